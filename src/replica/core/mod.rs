@@ -246,8 +246,9 @@ impl Core {
         assert!(self.waiting.is_in_order(), "answers leave in the order of their zxids");
     }
 
+    /// Writes a marker behind the last batch of an idle journal, but not while the driver reads the disk again.
     pub fn seal_when_idle(&mut self, now: Now, out: &mut Effects) {
-        if !self.failed {
+        if !self.failed && !matches!(self.past, Past::Reading) {
             self.journal.seal_when_idle(now.mono, &mut out.disk);
         }
     }

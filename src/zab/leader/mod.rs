@@ -283,7 +283,7 @@ impl Leader {
             let why = format!("no quorum came together within initLimit ({} ms)", timing.init_ms);
             return self.abdicate(why, out);
         }
-        if self.stage == Stage::Gathering && now.millis_since(self.stage_since) > self.gather_ms_max {
+        if self.lacks_voters() && now.millis_since(self.stage_since) > self.gather_ms_max {
             return self.abdicate(format!("no quorum came within {} ms", self.gather_ms_max), out);
         }
         self.learners.drop_silent(now, out);
@@ -312,9 +312,20 @@ impl Leader {
         self.view.has_quorum(servers) || self.oracle.grants_through().is_some()
     }
 
+    /// Whether the epoch cannot begin with the voters that are connected. A voter that came and left does not come back by
+    /// itself: it follows only a leader that has a quorum.
+    fn lacks_voters(&self) -> bool {
+        self.stage == Stage::Gathering || self.stage < Stage::Established && !self.has_quorum_at(LinkStage::Waiting)
+    }
+
     /// Whether a quorum of voters, ourselves included, is connected and past its handshake.
     fn hears_quorum(&self) -> bool {
-        let voters = self.learners.iter().filter(|(_, link)| link.votes && link.stage >= LinkStage::Acked);
+        self.has_quorum_at(LinkStage::Acked)
+    }
+
+    /// Whether this server and the voters whose links have reached `stage` are a quorum.
+    fn has_quorum_at(&self, stage: LinkStage) -> bool {
+        let voters = self.learners.iter().filter(|(_, link)| link.votes && link.stage >= stage);
         self.has_quorum(&voters.map(|(_, link)| link.server).chain([self.me]).collect())
     }
 }
