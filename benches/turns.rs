@@ -6,6 +6,7 @@
 use std::time::{Duration, Instant as Clock};
 
 use bytes::Bytes;
+use ringkeeper::base::limits::MULTI_OPS_MAX;
 use ringkeeper::base::{ConnId, Id, Instant, Now, Origin, SessionId, ShardId, WallMs, Xid, Zxid, open_acl};
 use ringkeeper::codec::Writer;
 use ringkeeper::codec::opcode::OpCode;
@@ -145,12 +146,12 @@ fn main() {
     }
     rig.tell(&format!("{znodes} creates, half of them TTL nodes"));
 
-    rig.submit(OpCode::Multi, multi((0..30_000).map(|n| (OpCode::Create, format!("/{n}")))));
-    rig.tell("a multi of 30,000 creates");
-    rig.submit(OpCode::Multi, multi((0..30_000).map(|n| (OpCode::Delete, format!("/{n}")))));
-    rig.tell("a multi of 30,000 deletes");
-    rig.submit(OpCode::Multi, multi((0..50_000).map(|_| (OpCode::Check, "/t".into()))));
-    rig.tell("a multi of 50,000 checks");
+    rig.submit(OpCode::Multi, multi((0..MULTI_OPS_MAX).map(|n| (OpCode::Create, format!("/{n}")))));
+    rig.tell("the longest multi of creates");
+    rig.submit(OpCode::Multi, multi((0..MULTI_OPS_MAX).map(|n| (OpCode::Delete, format!("/{n}")))));
+    rig.tell("the longest multi of deletes");
+    rig.submit(OpCode::Multi, multi((0..MULTI_OPS_MAX).map(|_| (OpCode::Check, "/t".into()))));
+    rig.tell("the longest multi of checks");
 
     for number in 0..200_000 {
         rig.create(&format!("/t/e{number}"), 1);

@@ -14,6 +14,7 @@ use cli::args::ServeArgs;
 use cli::{Cli, Command, check, log};
 
 fn main() -> ExitCode {
+    abort_at_panics();
     let Cli { command, log } = Cli::parse();
     if let Err(code) = log::start(&log) {
         return code;
@@ -48,11 +49,23 @@ fn main() -> ExitCode {
     }
 }
 
+/// A thread that panics ends the process, in every profile: the other threads must not go on without it.
+fn abort_at_panics() {
+    let tell = std::panic::take_hook();
+    std::panic::set_hook(Box::new(move |panic| {
+        tell(panic);
+        std::process::abort();
+    }));
+}
+
 fn serve(args: &ServeArgs) -> ExitCode {
     let config = match args.request().and_then(|request| Config::load(&request)) {
         Ok(config) => config,
         Err(error) => return refuse(&error),
     };
+    if let Some(file) = &config.auth.kerberos_config {
+        runtime::use_kerberos_config(file);
+    }
     if config.config_file.is_none() {
         let (address, data) = (config.client.client_addr, config.journal.data_dir.display());
         tracing::info!(
@@ -84,6 +97,9 @@ fn check_config(args: &ServeArgs) -> ExitCode {
         Ok(config) => config,
         Err(error) => return refuse(&error),
     };
+    if let Some(file) = &config.auth.kerberos_config {
+        runtime::use_kerberos_config(file);
+    }
     let mask = match check::affinity_mask() {
         Ok(mask) => mask,
         Err(error) => return fail(&format!("the CPUs of this process are unknown: {error}; allow sched_getaffinity")),

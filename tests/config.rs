@@ -67,7 +67,7 @@ fn warnings(config: &Config) -> Vec<String> {
     loud.map(|notice| notice.to_string()).collect()
 }
 
-use ringkeeper::sasl::Mechanism;
+use ringkeeper::sasl::{Account, Mechanism, User, Users};
 use ringkeeper::tls::{ClientAuth, Protocol};
 use ringkeeper::tree::auth::DigestAlg;
 
@@ -476,7 +476,6 @@ fn security_that_is_missing_is_never_silent() {
         "portUnification=true\nssl.quorum.ocsp=true",
         "ssl.quorum.context.supplier.class=com.example.Mine",
         "authProvider.mine=com.example.Mine",
-        "ensembleAuthName=prod",
         "audit.impl.class=com.example.Mine",
     ] {
         let refusal = good(text).startable().expect_err(text);
@@ -645,8 +644,11 @@ fn members_may_have_to_prove_who_they_are() {
     let all = format!("{on}quorum.auth.learnerRequireSasl=true\nquorum.auth.serverRequireSasl=true\n");
     let config = load(&format!("{all}quorum.auth.learner.saslLoginContext=Mine")).unwrap();
     let guard = config.quorum.guard.as_ref().unwrap();
-    assert_eq!((guard.users.password("zk"), guard.is_required), (Some("hunter2"), true));
-    assert_eq!(guard.account.as_ref().unwrap().pair(), ("zk", "hunter2"));
+    assert_eq!(
+        (&guard.callers, guard.is_required),
+        (&Mechanism::DigestMd5(Users::from_iter([("zk", "hunter2")])), true)
+    );
+    assert_eq!(guard.account, Some(Account::DigestMd5(User::new("zk", "hunter2"))));
     assert!(
         !format!("{config:?}").contains("hunter")
             && guard.line().contains("must prove who they are, as one of 1 users")
@@ -667,6 +669,10 @@ fn members_may_have_to_prove_who_they_are() {
 
 #[test]
 fn secrets_stay_out_of_the_report() {
+    let config = good("ringkeeper.sessionSecret=hunter2hunter2hunter2");
+    assert!(config.auth.passwords != Default::default() && !format!("{config:?}").contains("hunter2"));
+    let short = World::default().with("/c/zoo.cfg", &format!("{BASE}ringkeeper.sessionSecret=hunter2"));
+    assert!(!short.load().unwrap_err().to_string().contains("hunter2"));
     let config = good("DigestAuthenticationProvider.superDigest=super:hunter2");
     assert_eq!(config.auth.super_digest.as_deref(), Some("super:hunter2"));
     assert!(config.effective.iter().all(|setting| !setting.value.contains("hunter2")));
@@ -783,6 +789,9 @@ fn the_table_of_limits_is_true() {
     let mib = |bytes: usize| format!("{} MiB", bytes >> 20);
     let millis = |nanos: u64| format!("{} ms of work", nanos / 1_000_000);
     for (what, limit) in [
+        ("operations in a multi", limits::MULTI_OPS_MAX.to_string()),
+        ("entries of an ACL", limits::ACL_ENTRIES_MAX.to_string()),
+        ("watches set again at a stretch", limits::WATCHES_AT_ONCE.to_string()),
         ("first frame", format!("{} bytes", limits::HANDSHAKE_BYTES_MAX)),
         ("requests served at a stretch", millis(limits::VISIT_NANOS)),
         ("TLS handshakes at a stretch", format!("{} us", limits::TURN_GREETING_MICROS)),

@@ -130,6 +130,13 @@ pub const BACKLOG_BYTES_MAX: usize = PEER_OUTPUT_MAX_BYTES / 2;
 /// znode may have to look at all of them.
 pub const ACL_ENTRIES_MAX: usize = 1000;
 
+/// Operations in one multi, unless `ringkeeper.maxMultiOperations` says otherwise; a longer one fails with MarshallingError. A multi
+/// is applied in one piece. With paths of 36 bytes, no request of the usual megabyte has so many.
+pub const MULTI_OPS_MAX: usize = 20_000;
+
+/// Watches that a reconnecting client has set again in one piece; others are served between the pieces.
+pub const WATCHES_AT_ONCE: usize = 2048;
+
 /// Znodes that one piece of background work of the replication core (a snapshot, the reaper, the end of silent sessions) looks at
 /// before everybody else has his turn: about a millisecond when none of them is in a cache.
 pub const ZNODES_AT_ONCE: usize = 4096;

@@ -4,7 +4,6 @@ use std::fmt::Write;
 
 use ringkeeper::config::{Config, ConfigError, Placement, placement};
 use ringkeeper::runtime::{KerberosAcceptor, Ways};
-use ringkeeper::sasl::Mechanism;
 use ringkeeper::tls::Context;
 
 /// The CPUs this process may use. Errors: the kernel's, which only a broken sandbox gives.
@@ -47,22 +46,22 @@ pub fn report(config: &Config, mask: &[usize]) -> (String, bool) {
             }
         }
     }
-    let mut has_ticket_key = true;
+    let mut keytabs = Vec::new();
     if let Some(login) = &config.auth.login {
         line(format_args!("# {}", login.line()));
-        if let Mechanism::Kerberos(keytab) = &login.mechanism
-            && let Err(error) = KerberosAcceptor::open(keytab)
-        {
-            has_ticket_key = false;
-            line(format_args!("# error: {error}"));
-        }
+        keytabs.extend(login.mechanism.keytab());
     }
     if let Some(guard) = &config.quorum.guard {
         line(format_args!("# {}", guard.line()));
+        keytabs.extend(guard.keytabs());
+    }
+    for error in keytabs.into_iter().filter_map(|keytab| KerberosAcceptor::open(keytab).err()) {
+        has_keys = false;
+        line(format_args!("# error: {error}"));
     }
     config.warnings.iter().for_each(|notice| line(format_args!("# {:?}: {notice}", notice.level)));
     config.refusals.iter().for_each(|refusal: &ConfigError| line(format_args!("# refused: {refusal}")));
-    let starts = placed.is_ok() && ways.is_ok() && has_keys && has_ticket_key && config.refusals.is_empty();
+    let starts = placed.is_ok() && ways.is_ok() && has_keys && config.refusals.is_empty();
     line(format_args!("# {}", if starts { "a server would start" } else { "a server would not start" }));
     (text, starts)
 }

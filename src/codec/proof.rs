@@ -4,7 +4,6 @@ use bytes::Bytes;
 
 use super::partial::{Lack, Partial};
 use super::{Malformed, Writer};
-use crate::base::limits;
 
 /// What each record begins with. Nothing else on these links does (ZK: QuorumAuth.QUORUM_AUTH_MAGIC_NUMBER).
 const MAGIC: i64 = 0x5f24_3501_3501_edcc;
@@ -37,8 +36,8 @@ pub fn may_begin(bytes: &[u8]) -> bool {
 type Record<'a> = (Status, &'a [u8], usize);
 
 /// Cuts a record off the front; `None` while it is not complete.
-pub fn cut(bytes: &[u8]) -> Result<Option<Record<'_>>, Malformed> {
-    let mut partial = Partial::new(bytes, limits::SASL_TOKEN_BYTES_MAX);
+pub fn cut(bytes: &[u8], token_bytes_max: usize) -> Result<Option<Record<'_>>, Malformed> {
+    let mut partial = Partial::new(bytes, token_bytes_max);
     match take(&mut partial) {
         Ok((status, token)) => Ok(Some((status, token, partial.taken()))),
         Err(lack) => lack.to_be_awaited(),
@@ -62,6 +61,10 @@ fn take<'a>(partial: &mut Partial<'a>) -> Result<(Status, &'a [u8]), Lack> {
 mod tests {
     use super::*;
     use crate::codec::hex;
+
+    fn cut(bytes: &[u8]) -> Result<Option<Record<'_>>, Malformed> {
+        super::cut(bytes, 4096)
+    }
 
     #[test]
     fn records_are_apaches_to_the_byte() {

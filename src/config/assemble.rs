@@ -262,6 +262,7 @@ fn finish(mut draft: Draft, outside: &dyn Outside) -> Result<Config, ConfigError
     }
     draft.config.server_id = my_id(&draft.config.journal.data_dir, outside)?;
     settle_ensemble(&mut draft, outside)?;
+    login::settle_hosts(&mut draft);
     Ok(draft.config)
 }
 

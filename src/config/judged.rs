@@ -12,6 +12,7 @@ use super::model::EngineWish;
 use super::placement::SHARDS_MAX;
 use super::value;
 use crate::base::limits;
+use crate::session::Passwords;
 use crate::tree::auth::DigestAlg;
 
 type Judged = Result<(), ConfigError>;
@@ -109,29 +110,38 @@ pub(super) fn election_alg(_: &mut Draft, setting: &Setting) -> Judged {
 }
 
 pub(super) fn auth_provider(draft: &mut Draft, setting: &Setting) -> Judged {
-    const X509: &str = "org.apache.zookeeper.server.auth.X509AuthenticationProvider";
-    const SASL: &str = "org.apache.zookeeper.server.auth.SASLAuthenticationProvider";
-    draft.config.auth.x509_enabled |= setting.value == X509;
-    draft.config.auth.sasl_enabled |= setting.value == SASL;
-    const BUILT_IN: [&str; 4] = [
-        "org.apache.zookeeper.server.auth.DigestAuthenticationProvider",
-        "org.apache.zookeeper.server.auth.IPAuthenticationProvider",
-        X509,
-        SASL,
-    ];
-    if !BUILT_IN.contains(&setting.value.as_str()) {
-        let problem = format!(
-            "{}={} cannot be honoured: it promises an authentication scheme that is not supported yet",
-            setting.key, setting.value
-        );
-        let remedy = "remove it; the schemes world, auth, ip, digest, sasl, x509 and super are built in";
-        draft.config.refusals.push(ConfigError::new(
-            ConfigErrorKind::Unsupported,
-            setting.place.clone(),
-            problem,
-            remedy,
-        ));
+    match setting.value.strip_prefix("org.apache.zookeeper.server.auth.").unwrap_or_default() {
+        "DigestAuthenticationProvider" | "IPAuthenticationProvider" => {}
+        "X509AuthenticationProvider" => draft.config.auth.x509_enabled = true,
+        "SASLAuthenticationProvider" => draft.config.auth.sasl_enabled = true,
+        "EnsembleAuthenticationProvider" => draft.config.auth.ensemble_enabled = true,
+        "KeyAuthenticationProvider" => {
+            let text =
+                "the scheme key is ZooKeeper's example of a provider; clients that use it are refused: use digest";
+            draft.warn(&setting.place, text);
+        }
+        _ => {
+            let problem = "cannot be honoured: it promises an authentication scheme in a Java class";
+            let remedy = "remove it; the schemes world, auth, ip, digest, sasl, x509, ensemble and super are built in";
+            let refusal = ConfigError { kind: ConfigErrorKind::Unsupported, ..setting.wrong(problem, remedy) };
+            draft.config.refusals.push(refusal);
+        }
     }
+    Ok(())
+}
+
+pub(super) fn ensemble_names(draft: &mut Draft, names: &str) {
+    let names = names.split(',').map(str::trim).filter(|name| !name.is_empty());
+    draft.config.auth.ensemble_names = names.map(str::to_owned).collect();
+}
+
+/// Each client knows one password with its id, and can try secrets at leisure. So a secret must be long.
+pub(super) fn session_secret(draft: &mut Draft, setting: &Setting) -> Judged {
+    draft.config.auth.passwords = match setting.value.len() {
+        0 => Passwords::default(),
+        1..20 => return Err(setting.wrong("is shorter than 20 characters", "make one with `openssl rand -base64 24`")),
+        _ => Passwords::with_secret(&setting.value),
+    };
     Ok(())
 }
 

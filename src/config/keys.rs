@@ -157,7 +157,7 @@ const NETTY: &str = "there is no Netty here";
 const THREADS: &str = "there are no such thread pools here; ringkeeper.shards and ringkeeper.shardCpus place the work";
 const LOGGING: &str = "logging is set with --log-level, --log-format and RUST_LOG";
 const CLIENT: &str = "it configures Java clients";
-const KERBEROS: &str = "the system's library takes it from krb5.conf, and needs no ticket of its own";
+const KERBEROS: &str = "the system's library takes it from krb5.conf, and renews tickets by itself";
 const NO_ADMIN: &str = "the admin HTTP server does not exist yet; use the four-letter words";
 const GROUP_COMMIT: &str = "group commit has no timer here: what queues while one write is under way is the next write";
 const STALE: &str = "a waiting request waits in its connection and goes with it";
@@ -300,9 +300,9 @@ pub static KEYS: &[Key] = &[
     key("quorum.auth.enableSasl", Native, "false", Ensemble(NativeBool(|d, v| d.login.members.is_on = v)), "members may prove to each other who they are, by the login file"),
     key("quorum.auth.serverRequireSasl", Native, "false", Ensemble(NativeBool(|d, v| d.login.members.are_callers_judged = v)), "refuse members that call and do not prove who they are"),
     key("quorum.auth.learnerRequireSasl", Native, "false", Ensemble(NativeBool(|d, v| d.login.members.is_account_used = v)), "prove to members that are called who this one is; to those alone that have SASL, too"),
-    key("quorum.auth.learner.saslLoginContext", Native, "QuorumLearner", Ensemble(Text(|d, v| d.login.members.account_section = v.to_owned())), "section of the login file with this member's name and password"),
+    key("quorum.auth.learner.saslLoginContext", Native, "QuorumLearner", Ensemble(Text(|d, v| d.login.members.account_section = v.to_owned())), "section of the login file with this member's name and password, or its keytab"),
     key("quorum.auth.server.saslLoginContext", Native, "QuorumServer", Ensemble(Text(|d, v| d.login.members.callers_section = v.to_owned())), "section of the login file with the users that members may call as"),
-    key("quorum.auth.kerberos.servicePrincipal", Native, "zkquorum/localhost", Pointless(UNREAD, "there is no Kerberos between members yet; a login file that asks for it is refused"), "Kerberos principal"),
+    key("quorum.auth.kerberos.servicePrincipal", Native, "zkquorum/localhost", Ensemble(Text(|d, v| d.login.members.service = v.to_owned())), "Kerberos principal of a member that is called; _HOST stands for its host"),
     key("quorum.cnxn.threads.size", Native, "20", Pointless(UNREAD_INT, THREADS), "threads"),
     key("fips-mode", Property, "true", Honoured(Flag(|d, v| d.fips_mode = v)), "false = members' certificates must name their hosts, unless ssl.quorum.hostnameVerification=false"),
 
@@ -322,7 +322,7 @@ pub static KEYS: &[Key] = &[
     key("enforce.auth.schemes", Property, "", Honoured(Judged(judged::enforce_auth_schemes)), "by one of these schemes"),
     key("skipACL", Property, "no", Honoured(Exactly("yes", judged::skip_acl)), "every ACL check passes"),
     key("enableEagerACLCheck", Property, "false", Ensemble(Flag(|d, v| d.config.auth.enable_eager_acl_check = v)), "check ACLs before queueing"),
-    key("ensembleAuthName", Property, "", Refused(str::is_empty, "it promises that clients of another ensemble are turned away, and the scheme ensemble is not supported", "remove it"), "names of this ensemble"),
+    key("ensembleAuthName", Property, "", Honoured(Text(judged::ensemble_names)), "names of this ensemble: a client that asks for another one by the scheme ensemble is turned away"),
     key("sasl.serverconfig", Property, "Server", Honoured(Judged(login::section)), "section of the login file for clients"),
     key("sasl.*", Property, "", Pointless(UNREAD, CLIENT), "SASL of Java clients"),
     key("security.auth_to_local", Property, "DEFAULT", Honoured(Judged(login::name_rules)), "how principals become names; there is only DEFAULT"),
@@ -334,6 +334,7 @@ pub static KEYS: &[Key] = &[
     key("server.realm", Property, "", Pointless(UNREAD, KERBEROS), "Kerberos realm"),
     key("server.principal", Property, "", Pointless(UNREAD, CLIENT), "Kerberos principal"),
     key("java.security.auth.login.config", Bare, "", Honoured(Judged(login::file)), "login file of a Java server: its section Server names the users who may log in by SASL"),
+    key("java.security.krb5.conf", Bare, "", Honoured(Text(|d, v| d.config.auth.kerberos_config = (!v.is_empty()).then(|| v.into()))), "configuration of Kerberos, in place of /etc/krb5.conf"),
     key("sun.security.jgss.native", Bare, "", Pointless(UNREAD, KERBEROS), "native Kerberos"),
 
     // Limits and throttling: CF-160 to CF-183.
@@ -454,4 +455,6 @@ pub static KEYS: &[Key] = &[
     key("ringkeeper.maxWatches", Ours, "0", Honoured(Reading::Native(0, I64, |d, v| d.config.client.allowance.watches = v as usize)), "watches of all clients; 0 = unlimited"),
     key("ringkeeper.maxClientWatches", Ours, "0", Honoured(Reading::Native(0, I64, |d, v| d.config.client.allowance.client_watches = v as usize)), "paths that one connection may watch; 0 = unlimited"),
     key("ringkeeper.maxClientIdentities", Ours, "64", Honoured(Reading::Native(1, I32, |d, v| d.config.client.allowance.identities = v as usize)), "identities that one connection may have, its address included"),
+    key("ringkeeper.maxMultiOperations", Ours, "20000", Honoured(Reading::Native(1, I32, |d, v| d.config.znode.multi_ops_max = v as usize)), "operations in one multi"),
+    key("ringkeeper.sessionSecret", Ours, "", Honoured(Judged(judged::session_secret)), "makes session passwords that no client can work out; the same at all members, none of which may be Apache's"),
 ];

@@ -1,5 +1,6 @@
 //! SASL, for clients and between members: the login file, and what depends on several keys. Facts: parity sections 6.3 and 10.5.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use super::assemble::Outside;
@@ -7,7 +8,7 @@ use super::draft::{Draft, Setting};
 use super::error::{ConfigError, ConfigErrorKind, Place};
 use crate::replica::GuardSettings;
 use crate::sasl::jaas::{self, Module, Sections};
-use crate::sasl::{Account, Mechanism, Users};
+use crate::sasl::{Account, Mechanism};
 
 type Judged = Result<(), ConfigError>;
 
@@ -32,6 +33,7 @@ pub struct MemberKeys {
     pub is_account_used: bool,
     pub callers_section: String,
     pub account_section: String,
+    pub service: String,
 }
 
 impl Default for MemberKeys {
@@ -42,6 +44,7 @@ impl Default for MemberKeys {
             is_account_used: false,
             callers_section: "QuorumServer".to_owned(),
             account_section: "QuorumLearner".to_owned(),
+            service: "zkquorum/localhost".to_owned(),
         }
     }
 }
@@ -127,7 +130,7 @@ impl LoginFile {
     /// An error about a section.
     fn wrong(&self, section: &str, problem: String) -> ConfigError {
         let problem = format!("the section {section} {problem}");
-        let remedy = "use org.apache.zookeeper.server.auth.DigestLoginModule as deploy/README.md has it";
+        let remedy = "use DigestLoginModule or Krb5LoginModule as deploy/README.md has them";
         ConfigError::new(ConfigErrorKind::Unsupported, Place::File(self.path.clone()), problem, remedy)
     }
 
@@ -199,9 +202,19 @@ fn settle_members(draft: &mut Draft, keys: &MemberKeys, file: Option<&LoginFile>
         return wrong("quorum.auth.enableSasl=true wants a login file", "name it in java.security.auth.login.config");
     };
     draft.config.quorum.guard = Some(GuardSettings {
-        users: file.of(&keys.callers_section, Users::of)?,
+        callers: file.of(&keys.callers_section, Mechanism::of)?,
+        service: keys.service.clone(),
+        hosts: Vec::new(),
         is_required: keys.are_callers_judged,
         account: keys.is_account_used.then(|| file.of(&keys.account_section, Account::of)).transpose()?,
     });
     Ok(())
+}
+
+/// Tells the guard the members' hosts, once the list of servers is known.
+pub(super) fn settle_hosts(draft: &mut Draft) {
+    if let (Some(guard), Some(ensemble)) = (&mut draft.config.quorum.guard, &draft.config.ensemble) {
+        let addresses = ensemble.members.values().flat_map(|member| &member.addresses);
+        guard.hosts.extend(addresses.map(|address| address.host.clone()).collect::<BTreeSet<_>>());
+    }
 }

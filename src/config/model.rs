@@ -10,7 +10,9 @@ use std::path::PathBuf;
 use super::cpuset::CpuSet;
 use super::login::LoginSection;
 use crate::admin::Whitelist;
+use crate::base::limits;
 use crate::sasl::Principals;
+use crate::session::Passwords;
 use crate::shard::Allowance;
 use crate::tls;
 use crate::tree::auth::DigestAlg;
@@ -181,6 +183,14 @@ pub struct AuthConfig {
     pub login: Option<LoginSection>,
     /// How Kerberos' principals become names; the default realm is the system's.
     pub principals: Principals,
+    /// The file that Kerberos reads in place of `/etc/krb5.conf`.
+    pub kerberos_config: Option<PathBuf>,
+    /// The scheme ensemble exists.
+    pub ensemble_enabled: bool,
+    /// The names of this ensemble; empty: any name is right.
+    pub ensemble_names: Vec<String>,
+    /// How the passwords of sessions are made.
+    pub passwords: Passwords,
     /// The scheme sasl exists.
     pub sasl_enabled: bool,
     /// The users who are super.
@@ -208,6 +218,10 @@ impl Default for AuthConfig {
             x509_super: None,
             login: None,
             principals: Principals::default(),
+            kerberos_config: None,
+            ensemble_enabled: false,
+            ensemble_names: Vec::new(),
+            passwords: Passwords::default(),
             sasl_enabled: false,
             sasl_supers: Vec::new(),
             sasl_anybody: None,
@@ -229,6 +243,8 @@ pub struct ZnodeConfig {
     pub container_check_interval_ms: u32,
     /// Deletions the reaper may submit per minute (ZN-44).
     pub container_max_per_minute: u32,
+    /// The most operations in one multi.
+    pub multi_ops_max: usize,
     /// A container that never had a child goes after this long; 0 = never (ZN-45; 0 is 3.9's default).
     pub container_max_never_used_interval_ms: u64,
 }
@@ -239,6 +255,7 @@ impl Default for ZnodeConfig {
             extended_types_enabled: true,
             container_check_interval_ms: 60_000,
             container_max_per_minute: 10_000,
+            multi_ops_max: limits::MULTI_OPS_MAX,
             container_max_never_used_interval_ms: 0,
         }
     }

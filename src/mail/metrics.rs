@@ -114,6 +114,7 @@ family! {
 /// How often clients met a limit of this server, each under the name it has in deploy/limits.md. ZooKeeper has none of them.
 Limit {
     Turn = "limit_turn",
+    Multi = "limit_multi",
     MultiRead = "limit_multi_read",
     ClientMemory = "limit_client_memory",
     Watches = "limit_watches",

@@ -24,6 +24,8 @@ pub struct Settings {
     /// The longest transaction this server orders, encoded, in bytes: what every member takes, Apache's too
     /// (`jute.maxbuffer` and its extra size).
     pub record_bytes_max: usize,
+    /// The most operations in one multi (`ringkeeper.maxMultiOperations`).
+    pub multi_ops_max: usize,
     /// A journal write that takes longer counts as slow, in milliseconds (`fsync.warningthresholdms`).
     pub slow_sync_ms: u64,
     /// There is an audit log (`audit.enable`).
@@ -57,6 +59,7 @@ impl Settings {
             reconfig_enabled: false,
             segment_bytes: 64 << 20,
             record_bytes_max: 2 << 20,
+            multi_ops_max: limits::MULTI_OPS_MAX,
             slow_sync_ms: 1000,
             audits: false,
             digest: true,

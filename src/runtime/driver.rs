@@ -40,7 +40,7 @@ use super::post::{Post, Shards};
 use super::stop::{Phase, Stop};
 use super::stretches::Stretches;
 use super::wake::Wake;
-use crate::base::{Instant, Now, Zxid, limits};
+use crate::base::{ConnId, Instant, Now, Zxid, limits};
 use crate::journal::{DiskEffect, DiskNews};
 use crate::mail::{ToReplica, ToShard};
 use crate::{replica, shard};
@@ -58,7 +58,7 @@ pub struct ShardSide<S> {
     /// Without room in it no client may write. `None`: nothing depends on that.
     pub trail: Option<Arc<Trail>>,
     /// Judges clients that come with Kerberos; `None` when there are none.
-    pub logins: Option<Logins>,
+    pub logins: Option<Logins<ConnId>>,
 }
 
 /// The replica, with its mail, its disk and its connections to other members.
@@ -236,9 +236,9 @@ impl<S: ShardMachine, R: ReplicaMachine> Driver<S, R> {
                 busy = true;
                 shard.net.open(arrival, &mut self.engine, &mut shard.machine, now, says);
             }
-            for judged in shard.logins.iter().flat_map(Logins::take_news) {
+            for (conn, judged) in shard.logins.iter().flat_map(Logins::take_news) {
                 busy = true;
-                shard.machine.on_login(judged, now, says);
+                shard.machine.on_login(conn, judged, now, says);
             }
             let ShardSide { machine, net, from_replica, to_replica, trail, .. } = shard;
             if let Some(trail) = trail {

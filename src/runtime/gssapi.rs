@@ -1,10 +1,12 @@
 //! Kerberos, by the system's own library: it is loaded when a login file asks for it, so that the server starts without it everywhere else.
 //!
-//! Only what a server needs to accept clients is declared here, as RFC 2744 and MIT's `gssapi_ext.h` have it. What the library gives is
-//! given back when its owner here is dropped.
+//! Only the functions that accept a caller or call a server are declared here, as RFC 2744 and MIT's `gssapi_ext.h` have them. An object
+//! of the library is given back when its owner here is dropped.
 
 use std::ffi::{CStr, CString, c_char, c_int, c_void};
+use std::path::Path;
 use std::ptr::{null, null_mut};
+use std::sync::LazyLock;
 
 use libloading::Library;
 
@@ -27,6 +29,12 @@ struct Oid {
 }
 
 #[repr(C)]
+struct Oids {
+    count: usize,
+    elements: *const Oid,
+}
+
+#[repr(C)]
 struct KeyValue {
     key: *const c_char,
     value: *const c_char,
@@ -46,7 +54,7 @@ type AcquireFrom = unsafe extern "C" fn(
     Minor,
     Handle,
     u32,
-    *const c_void,
+    *const Oids,
     c_int,
     *const KeyValues,
     *mut Handle,
@@ -66,6 +74,21 @@ type Accept = unsafe extern "C" fn(
     *mut u32,
     *mut Handle,
 ) -> u32;
+type Initiate = unsafe extern "C" fn(
+    Minor,
+    Handle,
+    *mut Handle,
+    Handle,
+    *const Oid,
+    u32,
+    u32,
+    *const c_void,
+    *const Buffer,
+    *mut c_void,
+    *mut Buffer,
+    *mut u32,
+    *mut u32,
+) -> u32;
 type Wrap = unsafe extern "C" fn(Minor, Handle, c_int, u32, *const Buffer, *mut c_int, *mut Buffer) -> u32;
 type Unwrap = unsafe extern "C" fn(Minor, Handle, *const Buffer, *mut Buffer, *mut c_int, *mut u32) -> u32;
 type DisplayName = unsafe extern "C" fn(Minor, Handle, *mut Buffer, *mut c_void) -> u32;
@@ -80,18 +103,26 @@ struct Calls {
     import_name: ImportName,
     acquire_from: AcquireFrom,
     accept: Accept,
+    initiate: Initiate,
     wrap: Wrap,
     unwrap: Unwrap,
     display_name: DisplayName,
     display_status: DisplayStatus,
     release_buffer: ReleaseBuffer,
     release_name: Release,
+    release_credential: Release,
     delete_context: DeleteContext,
     init_kerberos: InitKerberos,
     default_realm: DefaultRealm,
 }
 
 impl Calls {
+    /// Loads the library once. Errors: as [`Calls::load`].
+    fn get() -> Result<&'static Calls, String> {
+        static CALLS: LazyLock<Result<Calls, String>> = LazyLock::new(Calls::load);
+        CALLS.as_ref().map_err(String::clone)
+    }
+
     /// Errors: what is missing, and which package brings it.
     fn load() -> Result<Calls, String> {
         let missing = |error: libloading::Error| {
@@ -112,16 +143,50 @@ impl Calls {
             import_name: call!("gss_import_name", ImportName),
             acquire_from: call!("gss_acquire_cred_from", AcquireFrom),
             accept: call!("gss_accept_sec_context", Accept),
+            initiate: call!("gss_init_sec_context", Initiate),
             wrap: call!("gss_wrap", Wrap),
             unwrap: call!("gss_unwrap", Unwrap),
             display_name: call!("gss_display_name", DisplayName),
             display_status: call!("gss_display_status", DisplayStatus),
             release_buffer: call!("gss_release_buffer", ReleaseBuffer),
             release_name: call!("gss_release_name", Release),
+            release_credential: call!("gss_release_cred", Release),
             delete_context: call!("gss_delete_sec_context", DeleteContext),
             init_kerberos: call!("krb5_init_context", InitKerberos),
             default_realm: call!("krb5_get_default_realm", DefaultRealm),
         })
+    }
+}
+
+impl Oid {
+    /// The mechanism Kerberos 5, 1.2.840.113554.1.2.2.
+    const KERBEROS: Oid = Oid::of(&[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x12, 1, 2, 2]);
+    /// GSS_KRB5_NT_PRINCIPAL_NAME, 1.2.840.113554.1.2.2.1.
+    const PRINCIPAL: Oid = Oid::of(&[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x12, 1, 2, 2, 1]);
+
+    const fn of(bytes: &'static [u8]) -> Oid {
+        Oid { length: bytes.len() as u32, elements: bytes.as_ptr().cast() }
+    }
+}
+
+/// A name or a credential of the library, or null.
+struct Owned {
+    handle: Handle,
+    release: Release,
+}
+
+impl Owned {
+    fn none(release: Release) -> Owned {
+        Owned { handle: null_mut(), release }
+    }
+}
+
+impl Drop for Owned {
+    fn drop(&mut self) {
+        if !self.handle.is_null() {
+            // SAFETY: the object is the library's, of the kind that this function frees, and this was its only owner.
+            unsafe { (self.release)(&mut 0, &mut self.handle) };
+        }
     }
 }
 
@@ -165,15 +230,42 @@ impl Calls {
     }
 
     /// A principal as the library has it.
-    fn name(&self, principal: &str) -> Result<Handle, String> {
-        // GSS_KRB5_NT_PRINCIPAL_NAME, 1.2.840.113554.1.2.2.1.
-        const PRINCIPAL: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x12, 1, 2, 2, 1];
-        let kind = Oid { length: PRINCIPAL.len() as u32, elements: PRINCIPAL.as_ptr().cast() };
-        let (mut minor, mut name) = (0, null_mut());
+    fn name(&self, principal: &str) -> Result<Owned, String> {
+        let (mut minor, mut name, text) = (0, Owned::none(self.release_name), Buffer::lend(principal.as_bytes()));
         // SAFETY: all that is pointed to lives here; the library copies what it keeps.
-        let status = unsafe { (self.import_name)(&mut minor, &Buffer::lend(principal.as_bytes()), &kind, &mut name) };
+        let status = unsafe { (self.import_name)(&mut minor, &text, &Oid::PRINCIPAL, &mut name.handle) };
         self.judge(status, minor)?;
         Ok(name)
+    }
+
+    fn text(&self, name: &Owned) -> String {
+        let mut text = Buffer::EMPTY;
+        // SAFETY: the name is the library's own; for a null one it fills nothing.
+        unsafe { (self.display_name)(&mut 0, name.handle, &mut text, null_mut()) };
+        String::from_utf8_lossy(&self.take(text)).into_owned()
+    }
+
+    /// The credential of a keytab's principal. A caller's tickets stay in the memory of this process, and the library gets new
+    /// ones from the KDC before they expire.
+    fn credential(&self, keytab: &Keytab, usage: Usage) -> Result<Owned, String> {
+        let name = keytab.principal.as_deref().map_or(Ok(Owned::none(self.release_name)), |name| self.name(name))?;
+        let file = CString::new(&*keytab.file.to_string_lossy()).map_err(|_| "the keytab's name has a zero byte")?;
+        let pair = |key: &CStr, value: &CStr| KeyValue { key: key.as_ptr(), value: value.as_ptr() };
+        let pairs = match usage {
+            Usage::Accept => vec![pair(c"keytab", &file)],
+            Usage::Call => vec![pair(c"client_keytab", &file), pair(c"ccache", c"MEMORY:ringkeeper")],
+        };
+        let store = KeyValues { count: pairs.len() as u32, elements: pairs.as_ptr() };
+        let kerberos = Oid::KERBEROS;
+        let only = Oids { count: 1, elements: &kerberos };
+        let (mut minor, mut credential) = (0, Owned::none(self.release_credential));
+        // SAFETY: all that is pointed to lives here; what is null may be.
+        let status = unsafe {
+            let (usage, made) = (usage as c_int, &mut credential.handle);
+            (self.acquire_from)(&mut minor, name.handle, 0, &only, usage, &store, made, null_mut(), null_mut())
+        };
+        self.judge(status, minor)?;
+        Ok(credential)
     }
 
     /// The realm that names without one are in, by `krb5.conf`.
@@ -189,10 +281,28 @@ impl Calls {
     }
 }
 
+/// GSS_C_INITIATE and GSS_C_ACCEPT.
+#[derive(Clone, Copy)]
+enum Usage {
+    Call = 1,
+    Accept = 2,
+}
+
+/// Makes the library read this file in place of `/etc/krb5.conf`. The library has only the environment for that.
+///
+/// # Panics
+/// If the process has a second thread.
+pub fn use_kerberos_config(file: &Path) {
+    let threads = std::fs::read_dir("/proc/self/task").map_or(1, Iterator::count);
+    assert_eq!(threads, 1, "the environment is changed before threads start");
+    // SAFETY: there is no other thread that could read the environment.
+    unsafe { std::env::set_var("KRB5_CONFIG", file) };
+}
+
 /// This server's key, for as long as it runs.
 pub struct Acceptor {
-    calls: Calls,
-    credential: Handle,
+    calls: &'static Calls,
+    credential: Owned,
     pub default_realm: String,
 }
 
@@ -202,111 +312,110 @@ unsafe impl Send for Acceptor {}
 unsafe impl Sync for Acceptor {}
 
 impl Acceptor {
-    /// Errors: what is missing or wrong, and what to do.
+    /// Does not ask the KDC. Errors: what is missing or wrong, and what to do.
     pub fn open(keytab: &Keytab) -> Result<Acceptor, String> {
-        const ACCEPT: c_int = 2;
-        let calls = Calls::load()?;
-        let mut name = keytab.principal.as_deref().map_or(Ok(null_mut()), |principal| calls.name(principal))?;
-        let file = keytab.file.to_string_lossy();
-        let value = CString::new(&*file).map_err(|_| "the name of the keytab has a zero byte in it".to_owned())?;
-        let element = KeyValue { key: c"keytab".as_ptr(), value: value.as_ptr() };
-        let store = KeyValues { count: 1, elements: &element };
-        let (mut minor, mut credential) = (0, null_mut());
-        // SAFETY: all that is pointed to lives here; what is null may be.
-        let status = unsafe {
-            let credential = &mut credential;
-            (calls.acquire_from)(&mut minor, name, 0, null(), ACCEPT, &store, credential, null_mut(), null_mut())
-        };
-        if !name.is_null() {
-            // SAFETY: the name is the library's, and nobody looks at it again.
-            unsafe { (calls.release_name)(&mut 0, &mut name) };
-        }
-        calls.judge(status, minor).map_err(|why| {
-            let who = keytab.principal.as_deref().unwrap_or("any principal");
+        let calls = Calls::get()?;
+        let credential = calls.credential(keytab, Usage::Accept).map_err(|why| {
+            let (who, file) = (keytab.principal.as_deref().unwrap_or("any principal"), keytab.file.display());
             format!("no key for {who} can be had from {file}: {why}; klist -k lists what is in it")
         })?;
-        let default_realm = calls.default_realm().unwrap_or_default();
-        Ok(Acceptor { calls, credential, default_realm })
+        Ok(Acceptor { calls, credential, default_realm: calls.default_realm().unwrap_or_default() })
     }
 
-    /// Takes a client's token. `context` is null for the first, and to be given back with [`Acceptor::forget`]. It may read files.
+    /// The context for a caller's first token.
+    pub fn context(&self) -> Context {
+        Context { calls: self.calls, handle: null_mut() }
+    }
+
+    /// Takes a caller's token. It may read files.
     pub fn accept(&self, context: &mut Context, token: &[u8]) -> Result<Accepted, String> {
         const CONTINUES: u32 = 1;
-        let (mut minor, mut name, mut answer) = (0, null_mut(), Buffer::EMPTY);
+        let (mut minor, mut name, mut answer) = (0, Owned::none(self.calls.release_name), Buffer::EMPTY);
         // SAFETY: all that is pointed to lives here, and the context is the library's own, or null.
         let status = unsafe {
-            let (context, name) = (&mut context.0, &mut name);
-            let (no_kind, nothing) = (null_mut(), null_mut());
-            let token = Buffer::lend(token);
-            let credential = self.credential;
             (self.calls.accept)(
                 &mut minor,
-                context,
-                credential,
-                &token,
+                &mut context.handle,
+                self.credential.handle,
+                &Buffer::lend(token),
                 null(),
-                name,
-                no_kind,
+                &mut name.handle,
+                null_mut(),
                 &mut answer,
-                nothing,
+                null_mut(),
                 null_mut(),
                 null_mut(),
             )
         };
         let token = self.calls.take(answer);
-        let client = if name.is_null() { String::new() } else { self.text(name) };
         self.calls.judge(status, minor)?;
-        Ok(Accepted { token, client: (status & CONTINUES == 0).then_some(client) })
+        Ok(Accepted { token, client: (status & CONTINUES == 0).then(|| self.calls.text(&name)) })
+    }
+}
+
+/// One login, on either side.
+pub struct Context {
+    calls: &'static Calls,
+    handle: Handle,
+}
+
+impl Context {
+    /// Begins a login at the principal `service`; returns the token with the ticket, too. It may wait for the KDC.
+    pub fn call(keytab: &Keytab, service: &str) -> Result<(Context, Vec<u8>), String> {
+        const INTEGRITY: u32 = 32;
+        let calls = Calls::get()?;
+        let (credential, service) = (calls.credential(keytab, Usage::Call)?, calls.name(service)?);
+        let (mut minor, mut context, mut token) = (0, Context { calls, handle: null_mut() }, Buffer::EMPTY);
+        // SAFETY: all that is pointed to lives here; what is null may be.
+        let status = unsafe {
+            (calls.initiate)(
+                &mut minor,
+                credential.handle,
+                &mut context.handle,
+                service.handle,
+                &Oid::KERBEROS,
+                INTEGRITY,
+                0,
+                null(),
+                null(),
+                null_mut(),
+                &mut token,
+                null_mut(),
+                null_mut(),
+            )
+        };
+        let token = calls.take(token);
+        calls.judge(status, minor)?;
+        Ok((context, token))
     }
 
-    /// The text of a name, which the library gets back.
-    fn text(&self, mut name: Handle) -> String {
-        let mut text = Buffer::EMPTY;
-        // SAFETY: the name is the library's own; nobody looks at it again.
-        unsafe {
-            (self.calls.display_name)(&mut 0, name, &mut text, null_mut());
-            (self.calls.release_name)(&mut 0, &mut name);
-        }
-        String::from_utf8_lossy(&self.calls.take(text)).into_owned()
-    }
-
-    /// A message that only the client can have, signed and not encrypted.
-    pub fn wrap(&self, context: &Context, message: &[u8]) -> Result<Vec<u8>, String> {
-        let (mut minor, mut wrapped) = (0, Buffer::EMPTY);
-        // SAFETY: all that is pointed to lives here, and the context is established.
-        let status =
-            unsafe { (self.calls.wrap)(&mut minor, context.0, 0, 0, &Buffer::lend(message), null_mut(), &mut wrapped) };
+    /// Signs a message for the other side, and does not encrypt it.
+    pub fn wrap(&self, message: &[u8]) -> Result<Vec<u8>, String> {
+        let (mut minor, message, mut wrapped) = (0, Buffer::lend(message), Buffer::EMPTY);
+        // SAFETY: all that is pointed to lives here, and the context is the library's own.
+        let status = unsafe { (self.calls.wrap)(&mut minor, self.handle, 0, 0, &message, null_mut(), &mut wrapped) };
         self.calls.judge(status, minor)?;
         Ok(self.calls.take(wrapped))
     }
 
-    /// What the client has wrapped.
-    pub fn unwrap(&self, context: &Context, message: &[u8]) -> Result<Vec<u8>, String> {
-        let (mut minor, mut plain) = (0, Buffer::EMPTY);
-        // SAFETY: all that is pointed to lives here, and the context is established.
-        let status = unsafe {
-            (self.calls.unwrap)(&mut minor, context.0, &Buffer::lend(message), &mut plain, null_mut(), null_mut())
-        };
+    /// The message that the other side has signed.
+    pub fn unwrap(&self, message: &[u8]) -> Result<Vec<u8>, String> {
+        let (mut minor, message, mut plain) = (0, Buffer::lend(message), Buffer::EMPTY);
+        // SAFETY: all that is pointed to lives here, and the context is the library's own.
+        let status =
+            unsafe { (self.calls.unwrap)(&mut minor, self.handle, &message, &mut plain, null_mut(), null_mut()) };
         self.calls.judge(status, minor)?;
         Ok(self.calls.take(plain))
     }
-
-    pub fn forget(&self, mut context: Context) {
-        if !context.0.is_null() {
-            // SAFETY: the context is the library's own, and this was its only owner.
-            unsafe { (self.calls.delete_context)(&mut 0, &mut context.0, null_mut()) };
-        }
-    }
 }
 
-/// One client that logs in.
-pub struct Context(Handle);
-
-// SAFETY: a context has one owner, which uses it from one thread at a time.
-unsafe impl Send for Context {}
-
-impl Context {
-    pub const NEW: Context = Context(null_mut());
+impl Drop for Context {
+    fn drop(&mut self) {
+        if !self.handle.is_null() {
+            // SAFETY: the context is the library's own, and this was its only owner.
+            unsafe { (self.calls.delete_context)(&mut 0, &mut self.handle, null_mut()) };
+        }
+    }
 }
 
 /// What accepting a token gave.

@@ -1,9 +1,9 @@
-//! Clients that log in by Kerberos. The system's library may read files for each token (the keytab, the record of tokens it has seen), so a thread
-//! beside each shard asks it. Only the client whose token it is waits.
+//! Logins by Kerberos. The system's library reads files and asks the KDC, so a thread beside the executor calls it. Only the
+//! connection whose token it is waits.
 //!
 //! The exchange is RFC 4752's: tokens until both know each other, then an offer of protection, which here is none, and its acceptance.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::sync::{Arc, mpsc};
 
@@ -11,88 +11,104 @@ use super::gssapi::{Accepted, Acceptor, Context};
 use super::helper::Helper;
 use super::news::News;
 use super::wake::Wake;
-use crate::base::ConnId;
-use crate::shard::{LoginNews, LoginOrder, Ticket};
+use crate::sasl::{Keytab, Ticket, TicketNews, TicketOrder};
 
-pub type Logins = Helper<LoginOrder, LoginNews>;
+/// The thread for one side of logins. `Key` names a connection.
+pub type Logins<Key> = Helper<(Key, TicketOrder), (Key, TicketNews)>;
 
-/// Starts the thread of one shard.
-pub fn start(acceptor: Arc<Acceptor>, executor: Arc<Wake>) -> io::Result<Logins> {
-    Helper::start("logins", executor, move |orders, news| work(&acceptor, &orders, &news))
+/// The side of logins that a thread takes, with its key.
+pub enum Side {
+    Accepts(Arc<Acceptor>),
+    Calls(Keytab),
 }
 
-fn work(acceptor: &Acceptor, orders: &mpsc::Receiver<LoginOrder>, news: &News<LoginNews>) {
-    let mut clients: BTreeMap<ConnId, Client> = BTreeMap::new();
-    for order in orders {
-        match order {
-            LoginOrder::Judge { conn, xid, token } => {
-                let client = clients.entry(conn).or_insert(Client { context: Context::NEW, step: Step::Accepting });
-                let judged = client.go_on(acceptor, &token);
-                if !matches!(&judged, Ok(Ticket { client: None, .. })) {
-                    clients.remove(&conn).into_iter().for_each(|client| acceptor.forget(client.context));
-                }
-                news.tell([LoginNews { conn, xid, judged }]);
+pub fn start<Key: Ord + Copy + Send + 'static>(side: Side, executor: Arc<Wake>) -> io::Result<Logins<Key>> {
+    Helper::start("logins", executor, move |orders, news| work(&side, &orders, &news))
+}
+
+fn work<Key: Ord + Copy>(side: &Side, orders: &mpsc::Receiver<(Key, TicketOrder)>, news: &News<(Key, TicketNews)>) {
+    let mut logins: BTreeMap<Key, Login> = BTreeMap::new();
+    let mut waiting: VecDeque<(Key, TicketOrder)> = VecDeque::new();
+    loop {
+        let Ok(first) = waiting.is_empty().then(|| orders.recv()).transpose() else { return };
+        // Orders of connections that have ended are dropped. So the queue is no longer than the list of connections.
+        for (key, order) in first.into_iter().chain(orders.try_iter()) {
+            if order == TicketOrder::Forget {
+                logins.remove(&key);
+                waiting.retain(|(other, _)| *other != key);
+            } else {
+                waiting.push_back((key, order));
             }
-            LoginOrder::Forget { conn } => {
-                clients.remove(&conn).into_iter().for_each(|client| acceptor.forget(client.context));
-            }
+        }
+        if let Some((key, order)) = waiting.pop_front() {
+            let ticket = step(side, logins.remove(&key), order).map(|(ticket, next)| {
+                logins.extend(next.map(|login| (key, login)));
+                ticket
+            });
+            news.tell([(key, ticket)]);
         }
     }
 }
 
-struct Client {
-    context: Context,
-    step: Step,
+/// A login that waits for the next token of the other side.
+enum Login {
+    Accepting(Context),
+    /// The caller is this principal, and has been sent this server's proof.
+    Known(Context, String),
+    Offered(Context, String),
+    /// This server has sent its ticket.
+    Calling(Context),
 }
 
-enum Step {
-    Accepting,
-    /// Both know each other.
-    Known {
-        principal: String,
-    },
-    Offered {
-        principal: String,
-    },
-}
+/// The result of a step, and the login if another step follows.
+type Step = Result<(Ticket, Option<Login>), String>;
 
-/// No protection, which wants no buffers either.
-const OFFER: [u8; 4] = [1, 0, 0, 0];
+/// No protection, which wants no buffers either: as an offer, and as its acceptance.
+const PLAIN: [u8; 4] = [1, 0, 0, 0];
 
-impl Client {
-    fn go_on(&mut self, acceptor: &Acceptor, token: &[u8]) -> Result<Ticket, String> {
-        match &self.step {
-            Step::Accepting => {
-                let Accepted { token, client } = acceptor.accept(&mut self.context, token)?;
-                match client {
-                    None => Ok(Ticket { token: Some(token), client: None }),
-                    Some(principal) if token.is_empty() => self.offer(acceptor, principal),
-                    Some(principal) => {
-                        self.step = Step::Known { principal };
-                        Ok(Ticket { token: Some(token), client: None })
-                    }
-                }
-            }
-            Step::Known { principal } if token.is_empty() => {
-                let principal = principal.clone();
-                self.offer(acceptor, principal)
-            }
-            Step::Known { .. } => Err("it sends a token where none is due".to_owned()),
-            Step::Offered { principal } => {
-                let answer = acceptor.unwrap(&self.context, token)?;
-                let Some(([1, ..], wanted)) = answer.split_first_chunk::<4>() else {
-                    return Err("it wants protection that was not offered".to_owned());
-                };
-                let wanted = String::from_utf8_lossy(wanted).into_owned();
-                let wanted = if wanted.is_empty() { principal.clone() } else { wanted };
-                Ok(Ticket { token: None, client: Some((principal.clone(), wanted)) })
-            }
+fn step(side: &Side, login: Option<Login>, order: TicketOrder) -> Step {
+    match (side, order, login) {
+        (Side::Accepts(acceptor), TicketOrder::Judge { token }, None) => accept(acceptor, acceptor.context(), &token),
+        (Side::Accepts(acceptor), TicketOrder::Judge { token }, Some(Login::Accepting(context))) => {
+            accept(acceptor, context, &token)
         }
+        (_, TicketOrder::Judge { token }, Some(Login::Known(context, principal))) if token.is_empty() => {
+            offer(context, principal)
+        }
+        (_, TicketOrder::Judge { token }, Some(Login::Offered(context, principal))) => {
+            let answer = context.unwrap(&token)?;
+            let Some(([1, ..], wanted)) = answer.split_first_chunk::<4>() else {
+                return Err("the caller wants protection that was not offered".to_owned());
+            };
+            let wanted = if wanted.is_empty() { principal.clone() } else { String::from_utf8_lossy(wanted).into() };
+            Ok((Ticket { token: None, client: Some((principal, wanted)) }, None))
+        }
+        (Side::Calls(keytab), TicketOrder::Call { service }, None) => {
+            let (context, token) =
+                Context::call(keytab, &service).map_err(|why| format!("there is no ticket for {service}: {why}"))?;
+            say(token, Some(Login::Calling(context)))
+        }
+        (_, TicketOrder::Answer { offer }, Some(Login::Calling(context))) => match context.unwrap(&offer)?[..] {
+            [kinds, _, _, _] if kinds & PLAIN[0] != 0 => say(context.wrap(&PLAIN)?, None),
+            _ => Err("the server wants a protection that this one does not have".to_owned()),
+        },
+        _ => Err("a token comes where none is due".to_owned()),
     }
+}
 
-    fn offer(&mut self, acceptor: &Acceptor, principal: String) -> Result<Ticket, String> {
-        let token = acceptor.wrap(&self.context, &OFFER)?;
-        self.step = Step::Offered { principal };
-        Ok(Ticket { token: Some(token), client: None })
+fn accept(acceptor: &Acceptor, mut context: Context, token: &[u8]) -> Step {
+    let Accepted { token, client } = acceptor.accept(&mut context, token)?;
+    match client {
+        None => say(token, Some(Login::Accepting(context))),
+        Some(principal) if token.is_empty() => offer(context, principal),
+        Some(principal) => say(token, Some(Login::Known(context, principal))),
     }
+}
+
+fn offer(context: Context, principal: String) -> Step {
+    say(context.wrap(&PLAIN)?, Some(Login::Offered(context, principal)))
+}
+
+fn say(token: Vec<u8>, next: Option<Login>) -> Step {
+    Ok((Ticket { token: Some(token), client: None }, next))
 }

@@ -6,7 +6,8 @@ use crate::base::{ConnId, Now, Zxid};
 use crate::journal::DiskNews;
 use crate::mail::{HostFacts, ToReplica, ToShard};
 use crate::replica::{BootMedia, PeerNews, Reload, StretchNews};
-use crate::shard::{LoginNews, SecureNews};
+use crate::sasl::TicketNews;
+use crate::shard::SecureNews;
 use crate::{replica, shard};
 
 /// The methods of a shard that the driver calls; see [`shard::Shard`].
@@ -23,7 +24,7 @@ pub trait ShardMachine: Send + 'static {
     fn has_left(&self) -> bool;
     fn on_secure(&mut self, conn: ConnId, news: SecureNews<'_>, now: Now, out: &mut shard::Effects);
     fn refuse_writes(&mut self, refuses: bool);
-    fn on_login(&mut self, news: LoginNews, now: Now, out: &mut shard::Effects);
+    fn on_login(&mut self, conn: ConnId, news: TicketNews, now: Now, out: &mut shard::Effects);
 }
 
 /// The methods of the replica that the driver calls; see [`replica::Replica`].
@@ -79,8 +80,8 @@ impl ShardMachine for shard::Shard {
     fn refuse_writes(&mut self, refuses: bool) {
         self.refuse_writes(refuses);
     }
-    fn on_login(&mut self, news: LoginNews, now: Now, out: &mut shard::Effects) {
-        self.on_login(news, now, out);
+    fn on_login(&mut self, conn: ConnId, news: TicketNews, now: Now, out: &mut shard::Effects) {
+        self.on_login(conn, news, now, out);
     }
 }
 

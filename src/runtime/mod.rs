@@ -67,7 +67,7 @@ pub use descriptors::make_room;
 pub use engine::Buffers;
 pub use ensemble::{ensemble_settings, peer_setup};
 pub use files::{DataDirs, LockError};
-pub use gssapi::Acceptor as KerberosAcceptor;
+pub use gssapi::{Acceptor as KerberosAcceptor, use_kerberos_config};
 pub use host::{Board, Host};
 pub use journal_thread::ask_for_short_slices;
 pub use keyring::Keyring;

@@ -13,6 +13,7 @@ use rustix::event::{EventfdFlags, eventfd};
 
 use super::accept::{Acceptor, Admission, Arrival, Door, Speech, Way, listen};
 use super::audit::Trail;
+use super::clock;
 use super::descriptors;
 use super::disk::{DiskPort, DiskSettings};
 use super::driver::{Driver, ReplicaSide, ShardSide};
@@ -35,10 +36,9 @@ use super::stop::{Phase, Stop};
 use super::stretches::{self, Stretches};
 use super::wake::Wake;
 use super::ways::Ways;
-use super::{chance, clock};
 use crate::base::{Now, limits};
 use crate::config::EngineWish;
-use crate::replica::{self, Guard, GuardSettings, PeerPort};
+use crate::replica::{self, GuardSettings, PeerPort};
 
 /// Everything the driver must be told.
 pub struct Setup {
@@ -330,7 +330,7 @@ fn join_ensemble(
         oracle,
         setup.keepalive,
     )
-    .guarded_by(setup.guard.clone().map(|settings| Guard::new(settings, chance::nonces())));
+    .guarded_by(setup.guard.as_ref().map(|settings| peers::Guarded::start(settings, wake)).transpose()?);
     Ok((peers, stretches::start(dirs.clone(), wake.clone())?))
 }
 
@@ -396,8 +396,11 @@ impl<S: ShardMachine, R: ReplicaMachine> Plan<S, R> {
             };
             let net = Net::new(setup.admission.clone(), loads[shard].clone(), setup.keyring.clone());
             let trail = setup.trail.clone().filter(|trail| trail.refuses_writes());
-            let logins =
-                setup.kerberos.clone().map(|acceptor| logins::start(acceptor, wakes[seat].clone())).transpose()?;
+            let logins = setup
+                .kerberos
+                .clone()
+                .map(|acceptor| logins::start(logins::Side::Accepts(acceptor), wakes[seat].clone()))
+                .transpose()?;
             let side = ShardSide { machine, net, arrivals, acceptor: None, to_replica, from_replica, logins, trail };
             seats[seat].shard = Some(side);
         }

@@ -66,6 +66,7 @@ fn run(config: &Config, placement: &Placement, trail: Option<&Arc<Trail>>) -> Re
         tracing::info!("{}", login.line());
     }
     if let Some(guard) = &config.quorum.guard {
+        guard.keytabs().try_for_each(|keytab| KerberosAcceptor::open(keytab).map(drop)).map_err(ServeError::Login)?;
         tracing::info!("{}", guard.line());
     }
     let setup = Setup {
@@ -303,6 +304,7 @@ fn replica_settings(config: &Config, shard_count: u16) -> replica::Settings {
         shard_count,
         segment_bytes: journal.segment_bytes().max(limits::SEGMENT_BYTES_MIN),
         record_bytes_max: config.client.field_bytes_max().min(limits::RECORD_BYTES_MAX),
+        multi_ops_max: znode.multi_ops_max,
         reconfig_enabled: config.quorum.reconfig_enabled,
         slow_sync_ms: journal.fsync_warning_threshold_ms,
         audits: config.audit.is_on,
@@ -353,6 +355,8 @@ fn shard_settings(
         session_timeout_max_ms: client.max_session_timeout_ms as i32,
         sessionless_timeout_ms: u64::from(client.sessionless_cnxn_timeout_ms),
         auth: auth_rules(&config.auth),
+        passwords: config.auth.passwords.clone(),
+        ensemble_names: config.auth.ensemble_enabled.then(|| config.auth.ensemble_names.clone()),
         login: login(&config.auth, kerberos),
         enforced_schemes: config.auth.enforce_auth_schemes.clone(),
         outstanding_max: client.global_outstanding_limit,

@@ -26,6 +26,13 @@ impl Mechanism {
             None => Users::of(modules).map(Mechanism::DigestMd5),
         }
     }
+
+    pub fn keytab(&self) -> Option<&Keytab> {
+        match self {
+            Mechanism::Kerberos(keytab) => Some(keytab),
+            Mechanism::DigestMd5(_) => None,
+        }
+    }
 }
 
 const KERBEROS: &str = ".Krb5LoginModule";
@@ -62,9 +69,6 @@ impl Users {
         const DIGEST: &str = "org.apache.zookeeper.server.auth.DigestLoginModule";
         let mut users = Users::default();
         for module in modules {
-            if module.class.ends_with(KERBEROS) {
-                return Err("asks for Kerberos, which is not supported between members yet".to_owned());
-            }
             if module.class != DIGEST {
                 return Err(format!("names the Java class {}, which cannot be loaded here", module.class));
             }
@@ -107,26 +111,43 @@ impl fmt::Debug for Users {
     }
 }
 
-/// As whom this server logs in elsewhere.
+/// How this server logs in elsewhere.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Account {
+    DigestMd5(User),
+    Kerberos(Keytab),
+}
+
+impl Account {
+    /// The keytab of a section, or its options `username` and `password`. Errors: a module that cannot be had here, or lacks them.
+    pub fn of(modules: &[Module]) -> Result<Account, String> {
+        let option = |name: &str| modules.iter().find_map(|module| module.options.get(name));
+        match (Mechanism::of(modules)?, option("username"), option("password")) {
+            (Mechanism::Kerberos(Keytab { principal: None, .. }), ..) => Err("has no principal=\"...\"".to_owned()),
+            (Mechanism::Kerberos(keytab), ..) => Ok(Account::Kerberos(keytab)),
+            (_, Some(user), Some(password)) => Ok(Account::DigestMd5(User::new(user, password))),
+            _ => Err("has no username=\"...\" with a password=\"...\"".to_owned()),
+        }
+    }
+
+    pub fn keytab(&self) -> Option<&Keytab> {
+        match self {
+            Account::Kerberos(keytab) => Some(keytab),
+            Account::DigestMd5(_) => None,
+        }
+    }
+}
+
+/// A name with its password.
 #[derive(Clone, PartialEq, Eq)]
-pub struct Account {
+pub struct User {
     user: String,
     password: String,
 }
 
-impl Account {
-    pub fn new(user: &str, password: &str) -> Account {
-        Account { user: user.to_owned(), password: password.to_owned() }
-    }
-
-    /// The options `username` and `password` of a section. Errors: a module that cannot be had here, or none of them.
-    pub fn of(modules: &[Module]) -> Result<Account, String> {
-        Users::of(modules)?;
-        let option = |name: &str| modules.iter().find_map(|module| module.options.get(name));
-        match (option("username"), option("password")) {
-            (Some(user), Some(password)) => Ok(Account::new(user, password)),
-            _ => Err("has no username=\"...\" with a password=\"...\"".to_owned()),
-        }
+impl User {
+    pub fn new(user: &str, password: &str) -> User {
+        User { user: user.to_owned(), password: password.to_owned() }
     }
 
     /// Its name and its password.
@@ -135,7 +156,7 @@ impl Account {
     }
 }
 
-impl fmt::Debug for Account {
+impl fmt::Debug for User {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("(hidden)")
     }
@@ -182,11 +203,10 @@ mod tests {
         found.change_password("nobody", "5");
         assert_eq!((found.len(), found.password("super")), (3, Some("4")));
         assert_eq!(format!("{found:?}"), "3 users");
-        assert!(users("com.sun.security.auth.module.Krb5LoginModule required;").unwrap_err().contains("Kerberos"));
         assert!(users("com.example.Login required;").unwrap_err().contains("com.example.Login"));
         assert!(users("").unwrap().is_empty());
         let account = |options: &str| Account::of(&jaas::parse(&format!("S {{ {class} {options}; }};")).unwrap()["S"]);
-        assert_eq!(account("username=\"a\" password=\"b\"").unwrap().pair(), ("a", "b"));
+        assert_eq!(account("username=\"a\" password=\"b\""), Ok(Account::DigestMd5(User::new("a", "b"))));
         assert!(account("username=\"a\"").unwrap_err().contains("password"));
     }
 

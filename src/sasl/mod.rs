@@ -3,7 +3,7 @@
 //! ```text
 //!   jaas.rs         the login file of a Java server        names.rs       what users are called
 //!   login.rs        what one section of it says            directives.rs  a token's text: name=value, ...
-//!   digest_md5.rs   the mechanism DIGEST-MD5
+//!   digest_md5.rs   the mechanism DIGEST-MD5               tickets.rs     the steps of Kerberos
 //! ```
 //!
 //! Does not know: which requests carry the tokens, what a name is allowed to do, or where chance comes from.
@@ -13,7 +13,9 @@ mod directives;
 pub mod jaas;
 mod login;
 mod names;
+mod tickets;
 
 pub use digest_md5::{Progress, Reply, Response, Service, answer};
-pub use login::{Account, Keytab, Mechanism, Nonces, Users};
+pub use login::{Account, Keytab, Mechanism, Nonces, User, Users};
 pub use names::{Principals, is_name};
+pub use tickets::{Ticket, TicketNews, TicketOrder};

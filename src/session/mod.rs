@@ -13,5 +13,5 @@ mod table;
 pub use hearing::HearingClock;
 pub use ids::{HighestIds, SessionIds};
 pub use local::{LocalSessions, Upgrading};
-pub use password::{password, password_is};
+pub use password::Passwords;
 pub use table::{Owner, SessionTable};

@@ -1,14 +1,51 @@
-//! A session's password: nothing is stored, the id is the seed (parity SE-04..SE-07), so that a client can
-//! move between servers, ZooKeeper's own included.
+//! A session's password. Nothing is stored: every member works it out from the id, so that a client can move between them.
+//!
+//! ZooKeeper's passwords follow from the id alone (parity SE-04..SE-07), so any client can work out those of the others. With a
+//! secret that all members share, no client can.
+
+use std::fmt;
+
+use digest::Digest;
+use sha2::Sha256;
+use subtle::ConstantTimeEq;
 
 use crate::base::SessionId;
+
+/// Makes and checks passwords. By default they are ZooKeeper's.
+#[derive(Clone, PartialEq, Eq, Default)]
+pub struct Passwords {
+    key: Option<[u8; 32]>,
+}
+
+impl Passwords {
+    pub fn with_secret(secret: &str) -> Passwords {
+        Passwords { key: Some(Sha256::digest(secret).into()) }
+    }
+
+    pub fn of(&self, id: SessionId) -> [u8; 16] {
+        let Some(key) = self.key else { return zookeepers(id) };
+        let hash = Sha256::new().chain_update(key).chain_update(id.0.to_be_bytes()).finalize();
+        std::array::from_fn(|at| hash[at])
+    }
+
+    /// Whether `claimed` opens that session. Id 0 is nobody's (parity SE-07).
+    pub fn opens(&self, id: SessionId, claimed: &[u8]) -> bool {
+        id != SessionId::NONE && bool::from(claimed.ct_eq(&self.of(id)))
+    }
+}
+
+impl fmt::Debug for Passwords {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(if self.key.is_some() { "with a secret" } else { "ZooKeeper's" })
+    }
+}
 
 const SALT: i64 = 0xb341_5c00;
 const MULTIPLIER: u64 = 0x5_deec_e66d;
 const MASK: u64 = (1 << 48) - 1;
 
-/// The password of a session. ZK: ZooKeeperServer.generatePasswd.
-pub fn password(id: SessionId) -> [u8; 16] {
+/// ZK: ZooKeeperServer.generatePasswd.
+fn zookeepers(id: SessionId) -> [u8; 16] {
     // java.util.Random, word by word.
     let mut state = ((id.0 ^ SALT) as u64 ^ MULTIPLIER) & MASK;
     let mut password = [0; 16];
@@ -19,17 +56,13 @@ pub fn password(id: SessionId) -> [u8; 16] {
     password
 }
 
-/// Whether `claimed` opens that session. Id 0 is nobody's (parity SE-07).
-pub fn password_is(id: SessionId, claimed: &[u8]) -> bool {
-    id != SessionId::NONE && claimed == password(id)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
     fn passwords_are_the_ones_zookeeper_makes() {
+        let passwords = Passwords::default();
         for (id, expected) in [
             (0x0100_0000_0000_0000, 0xf22a_cd4a_97e6_9d6d_20a4_9bb6_38ea_db38),
             (0x1, 0x054c_c74a_3732_7db2_15e7_02e2_0c73_f005),
@@ -37,10 +70,10 @@ mod tests {
             (0x1000_abcd_1234_0000, 0x6ed4_85dc_6378_d327_fcff_7770_e4ae_06cd_u128),
         ] {
             let id = SessionId(id);
-            assert_eq!(password(id), expected.to_be_bytes());
-            assert!(password_is(id, &expected.to_be_bytes()));
-            assert!(!password_is(id, &[0; 16]));
+            assert_eq!(passwords.of(id), expected.to_be_bytes());
+            assert!(passwords.opens(id, &expected.to_be_bytes()));
+            assert!(!passwords.opens(id, &[0; 16]));
         }
-        assert!(!password_is(SessionId::NONE, &password(SessionId::NONE)));
+        assert!(!passwords.opens(SessionId::NONE, &passwords.of(SessionId::NONE)));
     }
 }

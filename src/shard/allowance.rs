@@ -6,7 +6,6 @@
 use super::conn::{Conn, Phase};
 use super::{Effects, Shard};
 use crate::base::{ConnId, ErrorCode, Id, Now, limits};
-use crate::codec::request::SetWatches;
 use crate::mail::metrics::{Limit, Metrics};
 use crate::watch::{Mode, WatchTable};
 
@@ -77,8 +76,8 @@ impl Allowance {
 impl Shard {
     /// Whether the watches that a client brings from another server fit in here. All or none: a client would not know which of
     /// them are lost.
-    pub(super) fn permits_set_watches(&mut self, conn: ConnId, asked: &SetWatches<'_>) -> bool {
-        let permits = self.allowance.permits_watches(&self.watches, conn, asked.path_count);
+    pub(super) fn permits_set_watches(&mut self, conn: ConnId, count: usize) -> bool {
+        let permits = self.allowance.permits_watches(&self.watches, conn, count);
         if !permits {
             self.metrics.meet(Limit::Watches);
         }

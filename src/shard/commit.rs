@@ -11,7 +11,6 @@ use crate::codec::reply::{self, ConnectResponse, EventKind};
 use crate::codec::request::RequestHeader;
 use crate::mail::metrics::{Advanced, Counter};
 use crate::mail::{Answer, AnswerKind, Body, Entry};
-use crate::session;
 use crate::tree::{Change, Znode, ZnodeKind};
 
 /// Changes of one transaction that are looked up together. Few have as many: a multi, or the end of a session.
@@ -142,7 +141,8 @@ impl Shard {
         let is_new = c.session == SessionId::NONE;
         c.phase = Phase::Live;
         (c.session, c.timeout_ms) = (session, timeout_ms);
-        ConnectResponse { timeout_ms, session, password: session::password(session), read_only }.encode(&mut c.output);
+        let password = self.settings.passwords.of(session);
+        ConnectResponse { timeout_ms, session, password, read_only }.encode(&mut c.output);
         let latency_ms = now.mono.millis_since(c.active);
         c.active = now.mono;
         self.stats.sent += 1;

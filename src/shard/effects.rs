@@ -1,8 +1,8 @@
 //! The effects that a shard wants from its driver. The driver owns the buffer, and empties it after each turn.
 
-use super::LoginOrder;
 use crate::base::ConnId;
 use crate::mail::ToReplica;
+use crate::sasl::TicketOrder;
 
 /// Close this connection after its output has been sent. The driver may take the whole output now, or send it as usual.
 /// It need not call `Shard::on_hangup` afterwards.
@@ -23,5 +23,5 @@ pub struct Effects {
     pub resume: Vec<ConnId>,
     pub mail: Vec<ToReplica>,
     /// For whoever judges clients that log in by Kerberos.
-    pub logins: Vec<LoginOrder>,
+    pub logins: Vec<(ConnId, TicketOrder)>,
 }

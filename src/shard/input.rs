@@ -11,7 +11,6 @@ use crate::codec::request::{ConnectRequest, Request, RequestHeader, is_ordered};
 use crate::codec::{Malformed, Reader};
 use crate::mail::metrics::{Advanced, Basic, Counter, Limit};
 use crate::mail::{Connect, Service, Submit, ToReplica};
-use crate::session;
 use crate::tree::auth;
 
 /// Bodies of requests are cut from pieces of memory of this size.
@@ -199,7 +198,7 @@ impl Shard {
         let old_client = request.read_only.is_none();
         if renews {
             self.metrics.count(Counter::ConnectionRevalidateCount);
-            if !session::password_is(request.session, &request.password) {
+            if !self.settings.passwords.opens(request.session, &request.password) {
                 return self.refuse_handshake(conn, old_client, out);
             }
         }
@@ -342,6 +341,18 @@ impl Shard {
             (Some("ip"), _) => Some(Vec::new()),
             // So is what its certificate says.
             (Some("x509"), _) if self.has_certificate(conn) => Some(Vec::new()),
+            (Some("ensemble"), name) if self.settings.ensemble_names.is_some() => {
+                if !self.is_ensemble(name.unwrap_or_default()) {
+                    return self.fault(
+                        conn,
+                        "the client asks for another ensemble (ensembleAuthName)",
+                        false,
+                        now,
+                        out,
+                    );
+                }
+                Some(Vec::new())
+            }
             _ => None,
         };
         let Some(c) = self.conns.get_mut(conn) else { return };
@@ -358,6 +369,18 @@ impl Shard {
         };
         self.answer_now(conn, xid, Some(ErrorCode::AuthFailed), out);
         self.fault(conn, fault, false, now, out);
+    }
+
+    /// Whether a client that asks for the ensemble of this name is right here (parity A-46).
+    fn is_ensemble(&mut self, name: &[u8]) -> bool {
+        let names = self.settings.ensemble_names.as_deref().unwrap_or_default();
+        if name.is_empty() || names.is_empty() {
+            self.metrics.count(Counter::EnsembleAuthSkip);
+            return true;
+        }
+        let is_ours = names.iter().any(|ours| ours.as_bytes() == name);
+        self.metrics.count(if is_ours { Counter::EnsembleAuthSuccess } else { Counter::EnsembleAuthFail });
+        is_ours
     }
 
     fn has_certificate(&self, conn: ConnId) -> bool {

@@ -39,17 +39,17 @@ mod tests;
 pub use admission::{Admission, Refusal};
 pub use allowance::Allowance;
 pub use effects::{Close, Effects};
-pub use sasl::{Judge, Login, LoginNews, LoginOrder, Ticket};
+pub use sasl::{Judge, Login};
 pub use secure::SecureNews;
 pub use settings::Settings;
 pub use throttle::{ConnectionThrottle, TokenBucket};
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::SocketAddr;
 
 use bytes::BytesMut;
 
-use crate::base::{ConnId, Instant, Now, Origin, Throttle, Zxid, limits};
+use crate::base::{ConnId, Instant, Now, Origin, Throttle, Xid, Zxid, limits};
 use crate::mail::metrics::{Counter, Metrics, Summary};
 use crate::mail::{Service, Sizes, ToReplica, ToShard};
 use crate::tree::Tree;
@@ -79,6 +79,8 @@ pub struct Shard {
     /// This shard's share of the limits for clients.
     allowance: Allowance,
     inquiries: Inquiries,
+    /// The requests whose tokens the Kerberos library judges.
+    judged: BTreeMap<ConnId, Xid>,
     /// Connections whose line is ready to be served but whose output is too full.
     blocked: BTreeSet<ConnId>,
     effort: Effort,
@@ -121,6 +123,7 @@ impl Shard {
             load: Load::new(&settings),
             allowance: settings.allowance.share(settings.shard_count),
             inquiries: Inquiries::default(),
+            judged: BTreeMap::new(),
             blocked: BTreeSet::new(),
             effort: Effort::new(settings.visit_nanos, settings.turn_nanos),
             conns: Slots::default(),

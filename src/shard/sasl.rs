@@ -7,7 +7,7 @@ use crate::codec::opcode::OpCode;
 use crate::codec::reply;
 use crate::codec::request::Request;
 use crate::mail::metrics::Limit;
-use crate::sasl::{Nonces, Principals, Progress, Service, Users, answer};
+use crate::sasl::{Nonces, Principals, Progress, Service, Ticket, TicketNews, TicketOrder, Users, answer};
 use crate::tree::auth;
 
 /// What a shard needs to let clients log in.
@@ -23,32 +23,8 @@ pub struct Login {
 pub enum Judge {
     /// The shard itself.
     DigestMd5 { users: Users, nonces: Nonces },
-    /// Somebody who may take his time, by [`LoginOrder`]s. The client waits, and nobody else.
+    /// The driver, by [`TicketOrder`]s. The client waits, and nobody else.
     Kerberos(Principals),
-}
-
-#[derive(PartialEq, Eq, Debug)]
-pub enum LoginOrder {
-    /// Answered by [`Shard::on_login`].
-    Judge { conn: ConnId, xid: Xid, token: Box<[u8]> },
-    /// The client is gone before it was believed.
-    Forget { conn: ConnId },
-}
-
-/// A token has been judged. Errors: why the client is not believed.
-#[derive(Debug)]
-pub struct LoginNews {
-    pub conn: ConnId,
-    pub xid: Xid,
-    pub judged: Result<Ticket, String>,
-}
-
-/// The answer to a good token.
-#[derive(Debug)]
-pub struct Ticket {
-    pub token: Option<Vec<u8>>,
-    /// After the last one: the client's principal, and who it wants to be.
-    pub client: Option<(String, String)>,
 }
 
 impl Shard {
@@ -77,14 +53,15 @@ impl Shard {
             Judge::Kerberos(_) => {
                 c.sasl = Progress::Challenged;
                 c.is_stalled = true;
-                out.logins.push(LoginOrder::Judge { conn, xid, token: token.into() });
+                self.judged.insert(conn, xid);
+                out.logins.push((conn, TicketOrder::Judge { token: token.into() }));
             }
         }
     }
 
     /// A client's token has been judged elsewhere, and its next requests may be taken.
-    pub fn on_login(&mut self, news: LoginNews, now: Now, out: &mut Effects) {
-        let LoginNews { conn, xid, judged } = news;
+    pub fn on_login(&mut self, conn: ConnId, judged: TicketNews, now: Now, out: &mut Effects) {
+        let Some(xid) = self.judged.remove(&conn) else { return };
         let Some(c) = self.conns.get_mut(conn).filter(|c| c.is_stalled) else { return };
         let Some(Login { judge: Judge::Kerberos(principals), .. }) = &self.settings.login else { return };
         c.is_stalled = false;
@@ -111,7 +88,8 @@ impl Shard {
     pub(super) fn forget_login(&mut self, conn: ConnId, out: &mut Effects) {
         let is_under_way = self.conns.get(conn).is_some_and(|c| c.sasl == Progress::Challenged);
         if is_under_way && matches!(self.settings.login, Some(Login { judge: Judge::Kerberos(_), .. })) {
-            out.logins.push(LoginOrder::Forget { conn });
+            self.judged.remove(&conn);
+            out.logins.push((conn, TicketOrder::Forget));
         }
     }
 

@@ -4,7 +4,8 @@
 
 use super::conn::Conn;
 use super::effort::{self, ENTRY, Price};
-use super::slices::{Sliced, Written};
+use super::slices::{List, Sliced, Written};
+use super::watching::Rewatch;
 use super::{Effects, Shard, mark_dirty};
 use crate::base::{ConnId, ErrorCode, Instant, Now, Perms, Xid, Zxid, limits, path};
 use crate::codec::frame::LENGTH_BYTES;
@@ -55,14 +56,7 @@ impl Shard {
             return self.fault(conn, "unsupported operation", false, now, out);
         };
         let asked = Asked { xid: header.xid, op, arrived };
-        let request = match Request::decode(op, record) {
-            Ok(Request::SetWatches(lists)) if !self.permits_set_watches(conn, &lists) => {
-                let reason = "it brings more watches than ringkeeper.maxWatches or ringkeeper.maxClientWatches allows";
-                return self.fault(conn, reason, false, now, out);
-            }
-            request => request,
-        };
-        match self.answer(conn, &asked, request) {
+        match self.answer(conn, &asked, Request::decode(op, record)) {
             Answered::Now { bytes, error } => self.finish(conn, &asked, bytes, error, now, out),
             Answered::InSlices => {
                 self.serve_slice(conn, now, out);
@@ -76,12 +70,13 @@ impl Shard {
 
     /// Writes the reply, or begins to.
     fn answer(&mut self, conn: ConnId, asked: &Asked, request: Result<Request<'_>, Malformed>) -> Answered {
-        if let Ok(Request::SetWatches(asked)) = &request {
-            self.set_watches(conn, asked);
-        }
         let zxid = self.applied;
         let Shard { conns, tree, watches, settings, metrics, effort, allowance, .. } = self;
         let Some(c) = conns.get_mut(conn) else { return Answered::Nobody };
+        if let Ok(Request::SetWatches(lists)) = &request {
+            c.sliced = Some(Box::new(Sliced::Watches(Rewatch::new(*asked, lists))));
+            return Answered::InSlices;
+        }
         let view = View { tree, rules: &settings.auth };
         let mut output = std::mem::take(&mut c.output);
         let start = output.len();
@@ -89,7 +84,7 @@ impl Shard {
         let mut sliced = None;
         // A malformed request gets an error, and the connection lives on (parity X-14).
         let answer = |w: &mut Writer<'_>| match request.map_err(|_| ErrorCode::MarshallingError)? {
-            Request::Ping | Request::SetWatches(_) => Ok(()),
+            Request::Ping => Ok(()),
             Request::GetData { path, watch } => {
                 let node = view.readable(&path, c)?;
                 if watch {
@@ -198,14 +193,15 @@ impl Shard {
             }
             Request::CheckWatches { path, kind } => super::watching::check(watches, c.id.slot, key(&path), kind),
             Request::RemoveWatches { path, kind } => super::watching::remove(watches, c.id.slot, key(&path), kind),
-            // Cannot come here: writes that can be decoded went to the replica, and auth and sasl were answered when
-            // they were read.
+            // Cannot come here: writes that can be decoded went to the replica, auth and sasl were answered when
+            // they were read, and setWatches above.
             Request::Create(_)
             | Request::Delete { .. }
             | Request::SetData { .. }
             | Request::SetAcl { .. }
             | Request::Sync { .. }
             | Request::Multi(_)
+            | Request::SetWatches(_)
             | Request::Reconfig
             | Request::CloseSession
             | Request::Auth { .. }
@@ -218,7 +214,8 @@ impl Shard {
             // The price of sharing the tree's slots with the listing.
             effort.pay(tree.znode_count() as Price / 8);
             let written = Written::default();
-            c.sliced = Some(Box::new(Sliced { asked: *asked, zxid, listing, prefix, stat, parent, written }));
+            let list = List { asked: *asked, zxid, listing, prefix, stat, parent, written };
+            c.sliced = Some(Box::new(Sliced::List(list)));
             return Answered::InSlices;
         }
         let bytes = output.len() - start;

@@ -5,6 +5,7 @@ use super::sasl::Login;
 use super::throttle::ConnectionThrottle;
 use crate::admin::Whitelist;
 use crate::base::{Id, ShardId, limits};
+use crate::session::Passwords;
 use crate::tree::auth::AuthRules;
 
 #[derive(Clone, Debug)]
@@ -24,6 +25,9 @@ pub struct Settings {
     /// check for connections with a session.
     pub sessionless_timeout_ms: u64,
     pub auth: AuthRules,
+    pub passwords: Passwords,
+    /// `ensembleAuthName`; empty: any name is right. `None`: there is no scheme `ensemble`.
+    pub ensemble_names: Option<Vec<String>>,
     /// `None`: nobody can log in by SASL.
     pub login: Option<Login>,
     /// `enforce.auth.schemes` (or sasl for `sessionRequireClientSASLAuth`); empty when not enforced.
@@ -62,6 +66,8 @@ impl Settings {
             session_timeout_max_ms: tick_ms.saturating_mul(20),
             sessionless_timeout_ms: 10_000,
             auth: AuthRules::default(),
+            passwords: Passwords::default(),
+            ensemble_names: None,
             login: None,
             enforced_schemes: Vec::new(),
             outstanding_max: 1000,

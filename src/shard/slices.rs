@@ -6,14 +6,22 @@
 
 use super::effort::{ENTRY, Price};
 use super::serve::{Asked, count_read};
+use super::watching::Rewatch;
 use super::{Effects, Shard};
 use crate::base::{ConnId, Now, Stat, Zxid};
 use crate::codec::{Writer, reply};
 use crate::tree::Listing;
 
+/// A request that takes several turns. The connection's next requests wait for it.
+#[derive(Debug)]
+pub(super) enum Sliced {
+    List(List),
+    Watches(Rewatch),
+}
+
 /// A list that is being written.
 #[derive(Debug)]
-pub(super) struct Sliced {
+pub(super) struct List {
     pub asked: Asked,
     /// The last committed zxid when it began, which the reply tells.
     pub zxid: Zxid,
@@ -38,24 +46,42 @@ pub(super) struct Written {
 }
 
 impl Sliced {
-    /// Buffer for events of this client, while the list is being written.
-    pub fn events(&mut self) -> &mut Vec<u8> {
-        &mut self.written.events
+    /// Buffer for events of this client, if they must come behind the reply.
+    pub fn events(&mut self) -> Option<&mut Vec<u8>> {
+        match self {
+            Sliced::List(list) => Some(&mut list.written.events),
+            Sliced::Watches(_) => None,
+        }
     }
 
     /// Bytes it takes.
     pub fn memory(&self) -> usize {
-        self.written.reply.capacity() + self.written.events.capacity()
+        match self {
+            Sliced::List(list) => list.written.reply.capacity() + list.written.events.capacity(),
+            Sliced::Watches(watches) => watches.memory(),
+        }
     }
 }
 
 const COUNT_END: usize = reply::HEAD_BYTES + 4;
 
 impl Shard {
-    /// Writes the next slice of the list that this connection waits for; sends the reply behind the last one.
+    /// Serves the next slice of the request that this connection waits for; sends the reply behind the last one.
     pub(super) fn serve_slice(&mut self, conn: ConnId, now: Now, out: &mut Effects) {
-        let Some(c) = self.conns.get_mut(conn) else { return };
-        let Some(Sliced { listing, prefix, written, .. }) = c.sliced.as_deref_mut() else { return };
+        let Some(sliced) = self.conns.get_mut(conn).and_then(|c| c.sliced.take()) else { return };
+        let rest = match *sliced {
+            Sliced::List(list) => self.list_slice(conn, list, now, out).map(Sliced::List),
+            Sliced::Watches(watches) => self.watch_slice(conn, watches, now, out).map(Sliced::Watches),
+        };
+        if let Some(c) = self.conns.get_mut(conn) {
+            c.sliced = rest.map(Box::new);
+        }
+    }
+
+    /// Returns the list if it has more names.
+    fn list_slice(&mut self, conn: ConnId, mut list: List, now: Now, out: &mut Effects) -> Option<List> {
+        let c = self.conns.get_mut(conn)?;
+        let List { listing, prefix, written, .. } = &mut list;
         let Written { reply, count, name_bytes, .. } = written;
         if reply.is_empty() {
             reply.resize(COUNT_END, 0);
@@ -71,10 +97,9 @@ impl Shard {
         });
         self.effort.pay(seen as Price * ENTRY);
         if has_more {
-            return;
+            return Some(list);
         }
-        let Some(sliced) = c.sliced.take() else { return };
-        let Sliced { asked, zxid, stat, parent, written, .. } = *sliced;
+        let List { asked, zxid, stat, parent, written, .. } = list;
         let Written { mut reply, count, name_bytes, events } = written;
         reply[reply::HEAD_BYTES..COUNT_END].copy_from_slice(&count.to_be_bytes());
         if let Some(stat) = stat {
@@ -92,5 +117,6 @@ impl Shard {
             count_read(&mut self.metrics, &parent, name_bytes);
         }
         self.finish(conn, &asked, bytes, None, now, out);
+        None
     }
 }

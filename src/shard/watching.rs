@@ -1,6 +1,10 @@
 //! The watches of connections: setting them again after a reconnect, checking and removing them, and sending events.
 
+use std::collections::VecDeque;
+use std::ops::Range;
+
 use super::effort::{Price, WATCH};
+use super::serve::Asked;
 use super::{Effects, Shard, mark_dirty};
 use crate::base::{ConnId, ErrorCode, Now, Perms, Zxid, limits, path};
 use crate::codec::reply::{self, EventKind};
@@ -19,12 +23,63 @@ pub(super) fn remove(table: &mut WatchTable, watcher: Watcher, path: &str, kind:
     if table.disarm(watcher, path, kind) { Ok(()) } else { Err(ErrorCode::NoWatcher) }
 }
 
+/// The watches that a client has brought from its last connection, and that are not set yet.
+#[derive(Debug)]
+pub(super) struct Rewatch {
+    asked: Asked,
+    /// The last zxid that the client has seen.
+    since: Zxid,
+    /// All paths, one behind the other.
+    paths: String,
+    watches: VecDeque<(WatchList, Range<u32>)>,
+}
+
+impl Rewatch {
+    pub fn new(asked: Asked, lists: &SetWatches<'_>) -> Rewatch {
+        let (mut paths, mut watches) = (String::new(), VecDeque::with_capacity(lists.path_count));
+        lists.for_each(|list, path| {
+            let start = paths.len() as u32;
+            paths.push_str(path);
+            watches.push_back((list, start..paths.len() as u32));
+        });
+        Rewatch { asked, since: lists.relative_zxid, paths, watches }
+    }
+
+    /// Bytes it takes.
+    pub fn memory(&self) -> usize {
+        self.paths.capacity() + self.watches.capacity() * size_of::<(WatchList, Range<u32>)>()
+    }
+}
+
 impl Shard {
     /// A client has reconnected and brings its watches. It gets the events that it missed, and its other watches are set again
-    /// (parity WA-50..WA-56). The events come before the reply.
-    pub(super) fn set_watches(&mut self, conn: ConnId, asked: &SetWatches<'_>) {
-        self.effort.pay(asked.path_count as Price * WATCH);
-        asked.for_each(|list, path| self.watch_since(conn, list, path, asked.relative_zxid));
+    /// (parity WA-50..WA-56). The events come before the reply. Returns the watches that are left for the next slice: to the client
+    /// that is as if it had sent several requests, which Java's does.
+    pub(super) fn watch_slice(
+        &mut self,
+        conn: ConnId,
+        mut rest: Rewatch,
+        now: Now,
+        out: &mut Effects,
+    ) -> Option<Rewatch> {
+        if !self.permits_set_watches(conn, rest.watches.len()) {
+            let reason = "it brings more watches than ringkeeper.maxWatches or ringkeeper.maxClientWatches allows";
+            self.fault(conn, reason, false, now, out);
+            return None;
+        }
+        let count = rest.watches.len().min(limits::WATCHES_AT_ONCE);
+        self.effort.pay(count as Price * WATCH);
+        for (list, at) in rest.watches.drain(..count) {
+            self.watch_since(conn, list, &rest.paths[at.start as usize..at.end as usize], rest.since);
+        }
+        let c = self.conns.get_mut(conn)?;
+        if !rest.watches.is_empty() {
+            mark_dirty(c, out);
+            return Some(rest);
+        }
+        reply::reply(&mut c.output, rest.asked.xid, self.applied, None, |_| {});
+        self.finish(conn, &rest.asked, reply::HEAD_BYTES, None, now, out);
+        None
     }
 
     /// Sets a watch that a client has had since that zxid, or sends the event that it missed. A path that can never exist is
@@ -100,7 +155,7 @@ impl Shard {
                 continue;
             }
             // Events of changes after the list began come behind the list.
-            let output = c.sliced.as_mut().map_or(&mut c.output, |sliced| sliced.events());
+            let output = c.sliced.as_mut().and_then(|sliced| sliced.events()).unwrap_or(&mut c.output);
             let room = output.capacity();
             output.extend_from_slice(&self.event);
             let (has_grown, is_full) = (output.capacity() > room, output.len() > limits::CONN_OUTPUT_MAX_BYTES);

@@ -70,6 +70,7 @@ elif [ "$matrix" = short ]; then
     part basics sessions rk,rk,a38 --observers rk --leader a38
     part basics lengths rk,rk,a39 --leader rk
     part basics sasl rk,rk,a39 --observers rk
+    part basics sasl rk,rk,a39 --kerberos
     part basics secure rk,rk,rk
     part faults faults rk,rk,rk --seconds "$seconds" --seed "$seed"
     part faults faults rk,rk,a38 --observers rk --seconds $((seconds / 5)) --seed "$seed"
@@ -91,6 +92,7 @@ else
     part basics sessions rk,rk,rk --observers rk
     part basics sasl rk,rk,a39 --observers a39
     part basics sasl a39,a39,rk --observers rk
+    part basics sasl a39,a39,rk --observers rk --kerberos
     part basics secure rk,rk,a39 --observers a39
     part basics secure a39,a39,rk --observers rk
     part basics epochs rk,rk,rk --observers rk

@@ -27,12 +27,9 @@ if __name__ == "__main__":
     servers.use_venv()
 
 import cluster as ensemble  # noqa: E402
-import workers as load  # noqa: E402
-from cluster import Failed, kinds, wait_for  # noqa: E402
-from crowd import Crowd  # noqa: E402
-from history import History  # noqa: E402
+from audience import Audience  # noqa: E402
+from cluster import kinds, wait_for  # noqa: E402
 from member import expect  # noqa: E402
-from rolling import check_held, check_watches  # noqa: E402
 
 CERTIFICATES = Path(__file__).resolve().parent.parent / "certificates"
 STEPS = {
@@ -73,17 +70,12 @@ def refuses_plain(member):
             return True
 
 
-def switch(cluster, step, crowd):
+def switch(cluster, step, audience):
     """Restarts every member with the settings of a step, the leader last."""
     begun = time.monotonic()
     for member in sorted(cluster.members, key=lambda member: member.mode == "leader"):
         member.settings = keys(member) + STEPS[step]
-        member.stop()
-        member.launch()
-        cluster.wait_serving(cluster.members, 60)
-        wait_for("every session is connected", lambda: crowd.ready == len(crowd.people), 40)
-        if crowd.lost:
-            raise Failed(f"{crowd.lost} sessions lost")
+        audience.restart(member)
     cluster.settle()
     for member in cluster.members:
         expect(speaks_tls(member), f"{member} does not speak TLS: {step}")
@@ -138,35 +130,17 @@ def main():
     servers.exit_on_signal()
     ensemble.limit_seconds(400)
     started = time.monotonic()
-    history = History()
     with ensemble.Cluster(options.voters, options.observers, tick=1000) as cluster:
-        with cluster.leader().connect() as client:
-            Crowd.prepare(client, options.sessions)
-            load.prepare(client)
         for member in cluster.members:
             shutil.copy(CERTIFICATES / "server.p12", member.directory / "key.p12")
-        crowd = Crowd([member.address for member in cluster.members], options.sessions, 20_000)
-        crowd.start()
-        everybody = [load.Worker(number, cluster.hosts, history, options.seed, timeout=20, pause=0.01) for number in range(options.clients)]
-        for worker in everybody:
-            worker.begin()
-        wait_for("every session is connected", lambda: crowd.ready == options.sessions, 30)
+        audience = Audience(cluster, options.seed, options.sessions, options.clients)
         for step in STEPS:
-            switch(cluster, step, crowd)
+            switch(cluster, step, audience)
         keep_out(cluster)
         took = besiege(cluster)
-        wait_for("every session is connected", lambda: crowd.ready == options.sessions, 40)
-        for worker in everybody:
-            worker.stop()
-        lost = sum(worker.lost for worker in everybody) + crowd.lost
-        if lost:
-            raise Failed(f"{lost} sessions lost")
-        check_watches(cluster, crowd)
-        check_held(cluster, crowd)
-        told = load.judge(cluster, everybody, history, strict_sync=True)
-        crowd.stop()
+        told = audience.judge()
     print(f"secure: {'+'.join(options.voters + options.observers)} from plain to TLS, a new leader {1000 * took:.0f} ms after a kill among strangers; "
-          f"{options.sessions} holding sessions, {told}; {time.monotonic() - started:.0f} s")
+          f"{told}; {time.monotonic() - started:.0f} s")
 
 
 if __name__ == "__main__":

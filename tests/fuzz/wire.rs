@@ -195,7 +195,7 @@ pub fn handshake(dice: &mut Dice) -> Vec<u8> {
     w.i32(if is_plain { 10_000 } else { dice.number() as i32 });
     let session = if is_plain { 0 } else { dice.number() };
     w.i64(session);
-    let password = ringkeeper::session::password(SessionId(session));
+    let password = ringkeeper::session::Passwords::default().of(SessionId(session));
     w.buffer(Some(if dice.one_in(3) { &password } else { &[0; 16] }));
     if !dice.one_in(4) {
         w.bool(dice.one_in(2));

@@ -42,6 +42,11 @@ class Realm:
     def keytab(self, principal):
         return self.directory / f"{principal.replace('/', '-')}.keytab"
 
+    def section(self, name, principal):
+        """A section of a login file with the key of this principal."""
+        return (f"{name} {{\n    com.sun.security.auth.module.Krb5LoginModule required useKeyTab=true storeKey=true useTicketCache=false\n"
+                f'    keyTab="{self.keytab(principal)}" principal="{principal}@{NAME}";\n}};\n')
+
     def run(self, program, *words):
         done = subprocess.run([f"/usr/sbin/{program}", *map(str, words)], env=os.environ | self.environment, capture_output=True, text=True,
                               timeout=60)

@@ -19,6 +19,7 @@ SUPER = "DigestAuthenticationProvider.superDigest=super:D/InIHSb7yEEbrWz8b9l71Rj
 SASL = "authProvider.1=org.apache.zookeeper.server.auth.SASLAuthenticationProvider\n"
 LOGIN = (f"-Djava.security.auth.login.config={Path(__file__).resolve().parent.parent}/logins/server.conf",
          "-Dzookeeper.superUser.a=root", "-Dzookeeper.letAnySaslUserDoX=anybody")
+ENSEMBLE = "authProvider.1=org.apache.zookeeper.server.auth.EnsembleAuthenticationProvider\nensembleAuthName=one, two\n"
 QUICK_TICKS = BASE.replace("tickTime=2000", "tickTime=200")
 
 
@@ -37,7 +38,7 @@ GROUPS = {
     "short-ticks": Group(QUICK_TICKS + WORDS + "extendedTypesEnabled=true\n",
                          ("-Dznode.container.checkIntervalMs=300", "-Dznode.container.maxNeverUsedIntervalMs=600")),
     "session-bounds": Group(QUICK_TICKS + WORDS + "minSessionTimeout=900\nmaxSessionTimeout=5000\n"),
-    "super": Group(BASE + WORDS + SUPER),
+    "super": Group(BASE + WORDS + SUPER + ENSEMBLE),
     "quota": Group(BASE + WORDS + "enforceQuota=true\n"),
     "skip-acl": Group(BASE + WORDS + "skipACL=yes\n"),
     "eager-acl": Group(BASE + WORDS + "enableEagerACLCheck=true\n"),

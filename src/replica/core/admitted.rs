@@ -6,9 +6,9 @@
 //! transaction is judged, not the request, and nothing is logged that was not (ZOOKEEPER-4306).
 
 use super::Core;
-use crate::base::{ErrorCode, Instant, Now, SessionId};
+use crate::base::{ErrorCode, Now, SessionId};
 use crate::codec::txn::Txn;
-use crate::mail::metrics::Counter;
+use crate::mail::metrics::{Counter, Limit};
 
 /// A transaction that every member can log. Whatever the server orders passes through one.
 #[derive(Debug)]
@@ -40,9 +40,6 @@ impl<'a> Admitted<'a> {
     }
 }
 
-/// Between two lines in the log about transactions that are too long, in milliseconds.
-const WARN_EVERY_MS: u64 = 10_000;
-
 impl Core {
     pub fn admit<'a>(&self, txn: Txn<'a>) -> Option<Admitted<'a>> {
         Admitted::judge(txn, self.settings.record_bytes_max)
@@ -51,14 +48,23 @@ impl Core {
     /// A client's request makes a transaction that is too long for the log. Returns the error for the client.
     pub fn too_long(&mut self, session: SessionId, now: Now) -> ErrorCode {
         self.watch.metrics.count(Counter::LargeRequestsRejected);
-        if self.warned_of_length.is_none_or(|warned: Instant| now.mono.millis_since(warned) >= WARN_EVERY_MS) {
-            self.warned_of_length = Some(now.mono);
+        if let Some(left_out) = self.complaints.allow(now.mono) {
             tracing::warn!(
                 %session,
+                left_out,
                 bytes_max = self.settings.record_bytes_max,
                 "a client's write is refused: as a transaction it is longer than the members of an ensemble take; if it \
                  is wanted, raise jute.maxbuffer on all of them"
             );
+        }
+        ErrorCode::MarshallingError
+    }
+
+    /// A client's multi would keep all other clients waiting for too long. Returns the error for the client.
+    pub fn too_many(&mut self, session: SessionId, operations: usize, now: Now) -> ErrorCode {
+        self.watch.metrics.meet(Limit::Multi);
+        if let Some(left_out) = self.complaints.allow(now.mono) {
+            tracing::warn!(%session, operations, left_out, "a client's multi is refused: see ringkeeper.maxMultiOperations");
         }
         ErrorCode::MarshallingError
     }

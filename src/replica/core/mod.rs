@@ -32,7 +32,7 @@ pub use survey::{StartTimes, owned};
 
 use super::recovery::State;
 use super::{Effects, Halt, Settings};
-use crate::base::{Instant, Now, Zxid, limits};
+use crate::base::{Now, Throttle, Zxid, limits};
 use crate::codec::Chunks;
 use crate::journal::{BatchId, DiskNews, Durable, Journal, JournalPosition};
 use crate::mail::metrics::Counter;
@@ -71,8 +71,8 @@ pub struct Core {
     snapshots: Snapshots,
     reaper: Reaper,
     pub watch: Watch,
-    /// When the log last told the operator that a write was too long for the journal.
-    warned_of_length: Option<Instant>,
+    /// Limits the log lines about refused requests.
+    complaints: Throttle,
     /// The first batch of this start is on disk.
     pub has_landed: bool,
     /// The disk failed: nothing is proposed or acknowledged any more.
@@ -122,7 +122,7 @@ impl Core {
             snapshots: Snapshots::new(settings.snapshots.clone(), kept, loaded, seed, now.mono),
             reaper: Reaper::new(settings.reaper.clone(), now.mono),
             watch: Watch::new(settings.shard_count, now),
-            warned_of_length: None,
+            complaints: Throttle::new(1, 10_000),
             has_landed: false,
             failed: false,
             tree: state.tree,

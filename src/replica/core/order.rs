@@ -47,6 +47,10 @@ impl Core {
                 self.answer(submit.origin, AnswerKind::Reply { xid: submit.xid, error: None, body });
             }
             Request::CloseSession => self.close_session(submit.session, submit.xid, now),
+            Request::Multi(ops) if ops.len() > self.settings.multi_ops_max => {
+                let code = self.too_many(submit.session, ops.len(), now);
+                self.refuse(submit, code, now);
+            }
             Request::Multi(ops) => self.propose_multi(submit, &ops, ephemerals, now),
             // A lone server has nobody to reconfigure with, even where the operation is enabled (parity OPE-18).
             Request::Reconfig if self.settings.reconfig_enabled => self.refuse(submit, ErrorCode::Unimplemented, now),

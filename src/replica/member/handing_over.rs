@@ -79,8 +79,9 @@ impl Member {
             None => {
                 let last = turn.core.last_proposed;
                 let Role::Leading(leader) = &self.role else { return };
-                // Before it is established, a leader has the last epoch's zxid.
-                if !leader.is_established() {
+                // Before it is established, a leader has the last epoch's zxid. And a leader that is losing its quorum
+                // must not keep its clients for a hand-over on top of syncLimit (invariant 37).
+                if !leader.is_answered() {
                     return;
                 }
                 let may_grow = self.outgrown_at.is_none_or(|at| now.millis_since(at) > OUTGROWN_EVERY_MS);

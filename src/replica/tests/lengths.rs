@@ -2,8 +2,9 @@
 
 use super::members::*;
 use super::*;
-use crate::base::{Acl, AuthIds, Id, SessionId};
+use crate::base::{Acl, AuthIds, Id, SessionId, limits};
 use crate::codec::opcode::OpCode;
+use crate::codec::reply;
 
 /// The last transaction the leader proposed, decoded.
 fn last_type(members: &Members) -> i32 {
@@ -102,5 +103,28 @@ fn identities_that_no_leader_takes_cost_their_client_its_connection() {
     members.submit_as(FOLLOWER, client, 1, OpCode::Create, create("/x", 0), ids);
     members.settle();
     assert_eq!(members.texts(FOLLOWER, client.0), ["hangup"]);
+    are_together(&mut members);
+}
+
+#[test]
+fn a_multi_with_too_many_operations_is_refused_at_every_member() {
+    let mut members = Members::serving(|_| {});
+    let checks = |count| {
+        encoded(|w| {
+            for _ in 0..count {
+                reply::multi_header(w, OpCode::Check.code(), -1);
+                w.string("/");
+                w.i32(-1);
+            }
+            reply::multi_end(w);
+        })
+    };
+    for at in [LEADER, FOLLOWER] {
+        let client = members.client(at, 1, 10_000);
+        members.submit(at, client, 1, OpCode::Multi, checks(limits::MULTI_OPS_MAX + 1));
+        members.submit(at, client, 2, OpCode::Multi, checks(limits::MULTI_OPS_MAX));
+        members.settle();
+        assert_eq!(members.texts(at, client.0), ["1 MarshallingError", "2 ok"]);
+    }
     are_together(&mut members);
 }

@@ -1,18 +1,68 @@
 //! Links whose members prove to each other who they are: the guard sees all news before the replica, and all its effects before the
 //! sockets.
 
+use std::io;
+use std::sync::Arc;
+
+use super::super::chance;
 use super::super::engine::Poller;
+use super::super::gssapi::Acceptor;
+use super::super::logins::{self, Logins, Side};
 use super::super::machines::ReplicaMachine;
+use super::super::wake::Wake;
 use super::Peers;
-use crate::base::Now;
-use crate::replica::{Effects, Guard, Heard, PeerNews};
+use crate::base::{LinkId, Now};
+use crate::replica::{Effects, Guard, GuardSettings, Heard, PeerEffect, PeerNews};
+use crate::sasl::{Account, TicketOrder};
+
+/// The guard, and its threads for Kerberos. There are two, so that callers are judged while the KDC does not answer.
+pub struct Guarded {
+    guard: Guard,
+    accepts: Option<Logins<LinkId>>,
+    calls: Option<Logins<LinkId>>,
+}
+
+impl Guarded {
+    /// Errors: a key or a thread cannot be had.
+    pub fn start(settings: &GuardSettings, executor: &Arc<Wake>) -> io::Result<Guarded> {
+        let acceptor = settings.callers.keytab().map(Acceptor::open).transpose().map_err(io::Error::other)?;
+        let start = |side: Option<Side>| side.map(|side| logins::start(side, executor.clone())).transpose();
+        Ok(Guarded {
+            guard: Guard::new(settings.clone(), chance::nonces()),
+            accepts: start(acceptor.map(Arc::new).map(Side::Accepts))?,
+            calls: start(settings.account.as_ref().and_then(Account::keytab).cloned().map(Side::Calls))?,
+        })
+    }
+
+    /// Calls the guard, and hands its orders to the threads.
+    pub fn ask<T>(&mut self, call: impl FnOnce(&mut Guard) -> T) -> T {
+        let answer = call(&mut self.guard);
+        for (link, order) in self.guard.take_orders() {
+            let submit = |thread: &Logins<LinkId>| thread.submit((link, order.clone()));
+            match order {
+                TicketOrder::Judge { .. } => self.accepts.iter().for_each(submit),
+                TicketOrder::Call { .. } | TicketOrder::Answer { .. } => self.calls.iter().for_each(submit),
+                TicketOrder::Forget => self.threads().for_each(submit),
+            }
+        }
+        answer
+    }
+
+    pub fn has_news(&self) -> bool {
+        self.threads().any(Logins::has_news)
+    }
+
+    fn threads(&self) -> impl Iterator<Item = &Logins<LinkId>> {
+        self.accepts.iter().chain(&self.calls)
+    }
+}
 
 impl Peers {
-    pub fn guarded_by(self, guard: Option<Guard>) -> Peers {
+    pub fn guarded_by(self, guard: Option<Guarded>) -> Peers {
         Peers { guard, ..self }
     }
 
-    /// Tells the replica what the guard lets it hear, after what the guard itself has to say.
+    /// Tells the replica the news that the guard lets through.
     pub(super) fn tell_guarded(
         &mut self,
         machine: &mut impl ReplicaMachine,
@@ -21,35 +71,57 @@ impl Peers {
         now: Now,
         out: &mut Effects,
     ) {
-        let Some(guard) = &mut self.guard else { return machine.on_peer(news, now, out) };
-        let mut first = Vec::new();
-        let heard = guard.on_news(&news, now.mono, &mut first);
-        first.into_iter().for_each(|effect| self.perform(effect, poller, now));
-        match heard {
-            Heard::Same => machine.on_peer(news, now, out),
-            Heard::Nothing => {}
-            Heard::Bytes(link, bytes) => machine.on_peer(PeerNews::Bytes { link, bytes: &bytes }, now, out),
-            Heard::Closed(link) => machine.on_peer(PeerNews::Closed { link }, now, out),
+        match self.ask_guard(poller, now, |guard, first| guard.on_news(&news, now.mono, first)) {
+            None | Some(Heard::Same) => machine.on_peer(news, now, out),
+            Some(heard) => tell_instead(machine, heard, now, out),
         }
     }
 
-    /// Ends the calls that nobody believes, and tells the replica.
-    pub(super) fn end_refused(
+    /// Gives the guard the answers of Kerberos, and ends the calls that are not believed.
+    pub(super) fn hear_guard(
         &mut self,
         machine: &mut impl ReplicaMachine,
         poller: &Poller,
         now: Now,
         out: &mut Effects,
     ) {
-        let Some(guard) = &mut self.guard else { return };
-        let mut first = Vec::new();
-        let over = guard.take_over(now.mono, &mut first);
-        first.into_iter().for_each(|effect| self.perform(effect, poller, now));
-        for (link, is_told) in over {
+        let Some(guarded) = &self.guard else { return };
+        let tickets: Vec<_> = guarded.threads().flat_map(Logins::take_news).collect();
+        for (link, news) in tickets {
+            if let Some(heard) =
+                self.ask_guard(poller, now, |guard, first| guard.on_ticket(link, news, now.mono, first))
+            {
+                tell_instead(machine, heard, now, out);
+                self.carry_out(&mut out.peer, poller, now);
+            }
+        }
+        let over = self.ask_guard(poller, now, |guard, first| guard.take_over(now.mono, first));
+        for (link, is_told) in over.unwrap_or_default() {
             self.close(link, now);
             if is_told {
                 self.tell(machine, PeerNews::Closed { link }, poller, now, out);
             }
         }
+    }
+
+    /// Calls the guard, if there is one, and carries out its own effects.
+    fn ask_guard<T>(
+        &mut self,
+        poller: &Poller,
+        now: Now,
+        call: impl FnOnce(&mut Guard, &mut Vec<PeerEffect>) -> T,
+    ) -> Option<T> {
+        let mut first = Vec::new();
+        let answer = self.guard.as_mut()?.ask(|guard| call(guard, &mut first));
+        first.into_iter().for_each(|effect| self.perform(effect, poller, now));
+        Some(answer)
+    }
+}
+
+fn tell_instead(machine: &mut impl ReplicaMachine, heard: Heard, now: Now, out: &mut Effects) {
+    match heard {
+        Heard::Bytes(link, bytes) => machine.on_peer(PeerNews::Bytes { link, bytes: &bytes }, now, out),
+        Heard::Closed(link) => machine.on_peer(PeerNews::Closed { link }, now, out),
+        Heard::Same | Heard::Nothing => {}
     }
 }

@@ -35,6 +35,7 @@ use std::net::TcpListener;
 
 pub use callers::{Allowed, Callers};
 use dial::Dial;
+pub use guarded::Guarded;
 use link::{Conn, Lingering, Output, Sent};
 pub use listen::{BindError, PeerListen, RETRY_PAUSE_MS, Unbound, bind_all};
 use oracle::Oracle;
@@ -47,7 +48,7 @@ use super::machines::ReplicaMachine;
 use super::net::abort;
 use crate::base::{LinkId, Now, Throttle};
 use crate::journal::DiskNews;
-use crate::replica::{Effects, Guard, PeerEffect, PeerNews, PeerPort};
+use crate::replica::{Effects, PeerEffect, PeerNews, PeerPort};
 
 /// The sockets of this member's links. Lives on: the replication core.
 pub struct Peers {
@@ -75,7 +76,7 @@ pub struct Peers {
     epochs: EpochWriter,
     oracle: Option<Oracle>,
     /// `None`: whoever may call is believed.
-    guard: Option<Guard>,
+    guard: Option<Guarded>,
     keepalive: bool,
     complaints: Throttle,
     /// Limits log lines about strangers, so that other lines are not lost.
@@ -224,7 +225,7 @@ impl Peers {
         self.carry_out(&mut out.peer, poller, now);
         self.take_addresses(poller, now);
         self.judge_attempts(poller, now);
-        self.end_refused(machine, poller, now, out);
+        self.hear_guard(machine, poller, now, out);
         let mut busy = false;
         for news in self.epochs.take_news() {
             busy = true;
@@ -252,7 +253,7 @@ impl Peers {
             return;
         }
         if let Some(guard) = &mut self.guard {
-            guard.on_effects(effects, now.mono);
+            guard.ask(|guard| guard.on_effects(effects, now.mono));
         }
         let mut work = std::mem::replace(effects, std::mem::take(&mut self.spare));
         work.drain(..).for_each(|effect| self.perform(effect, poller, now));
@@ -318,6 +319,7 @@ impl Peers {
             || self.epochs.has_news()
             || self.oracle.as_ref().is_some_and(Oracle::has_news)
             || self.greeter.as_ref().is_some_and(Greeter::has_news)
+            || self.guard.as_ref().is_some_and(Guarded::has_news)
     }
 
     /// Time passes: dials end, closed links are given up, and what had no descriptor is accepted.

@@ -61,6 +61,24 @@ fn a_wrong_password_looks_like_an_expired_session() {
 }
 
 #[test]
+fn with_a_secret_only_the_password_that_was_given_opens_a_session() {
+    let member = |secret| Rig::with(|settings| settings.passwords = crate::session::Passwords::with_secret(secret));
+    let mut home = member("ours");
+    let conn = home.accept();
+    home.send(conn, &handshake(SessionId::NONE, &[0; 16], 10_000));
+    let session = home.grant(conn);
+    let given = handshake(session, &home.output(conn)[24..40], 10_000);
+    for (secret, claim, opens) in
+        [("ours", &given, true), ("theirs", &given, false), ("ours", &renewal(session), false)]
+    {
+        let mut rig = member(secret);
+        let conn = rig.accept();
+        rig.send(conn, claim);
+        assert_eq!(rig.is_closed(conn), !opens);
+    }
+}
+
+#[test]
 fn requests_pipelined_behind_the_handshake_wait_for_it() {
     let mut rig = Rig::new();
     let conn = rig.accept();

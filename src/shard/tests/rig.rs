@@ -185,7 +185,7 @@ pub fn handshake_of(session: SessionId, password: &[u8], timeout_ms: i32, read_o
 }
 
 pub fn renewal(session: SessionId) -> Vec<u8> {
-    handshake(session, &session::password(session), 10_000)
+    handshake(session, &session::Passwords::default().of(session), 10_000)
 }
 
 pub fn request(xid: i32, op: OpCode, body: impl FnOnce(&mut Writer<'_>)) -> Vec<u8> {

@@ -4,8 +4,8 @@ use super::rig::*;
 use crate::base::{ConnId, ErrorCode, Xid};
 use crate::codec::Reader;
 use crate::codec::opcode::OpCode;
-use crate::sasl::{Nonces, Principals, Response, Service, Users};
-use crate::shard::{Judge, Login, LoginNews, LoginOrder, Settings, Ticket};
+use crate::sasl::{Nonces, Principals, Response, Service, Ticket, TicketOrder, Users};
+use crate::shard::{Judge, Login, Settings};
 
 const NULL: [u8; 4] = [0xff; 4];
 
@@ -99,8 +99,8 @@ fn kerberos() -> (Rig, ConnId, impl Fn(&mut Rig, Result<Ticket, String>)) {
     });
     let conn = rig.connect();
     let tell = move |rig: &mut Rig, judged| {
-        let (news, now) = (LoginNews { conn, xid: Xid(9), judged }, rig.now);
-        rig.shard.on_login(news, now, &mut rig.out);
+        let now = rig.now;
+        rig.shard.on_login(conn, judged, now, &mut rig.out);
         rig.end_turn();
     };
     (rig, conn, tell)
@@ -111,7 +111,7 @@ fn whoever_waits_for_kerberos_is_served_behind_the_answer() {
     let (mut rig, conn, tell) = kerberos();
     let token = request(9, OpCode::Sasl, |w| w.buffer(Some(b"ticket")));
     rig.send(conn, &[token, request(10, OpCode::WhoAmI, |_| {})].concat());
-    assert_eq!(rig.out.logins, [LoginOrder::Judge { conn, xid: Xid(9), token: b"ticket"[..].into() }]);
+    assert_eq!(rig.out.logins, [(conn, TicketOrder::Judge { token: b"ticket"[..].into() })]);
     assert!(rig.output(conn).is_empty());
     tell(&mut rig, Ok(Ticket { token: None, client: Some(("me@R".into(), "root@R".into())) }));
     assert_eq!(heads(&rig.output(conn)), [(9, 0), (10, 0)]);
@@ -129,6 +129,6 @@ fn whoever_kerberos_does_not_know_is_closed_and_whoever_leaves_is_forgotten() {
     let (mut rig, conn, tell) = kerberos();
     rig.send(conn, &request(9, OpCode::Sasl, |w| w.buffer(Some(b"ticket"))));
     rig.shard.on_hangup(conn, &mut rig.out);
-    assert_eq!(rig.out.logins.last(), Some(&LoginOrder::Forget { conn }));
+    assert_eq!(rig.out.logins.last(), Some(&(conn, TicketOrder::Forget)));
     tell(&mut rig, Ok(Ticket { token: None, client: None }));
 }

@@ -1,7 +1,7 @@
 //! Replies that are written in slices, while other clients are served.
 
 use super::rig::*;
-use crate::base::{SessionId, open_acl};
+use crate::base::{SessionId, limits, open_acl};
 use crate::codec::Reader;
 use crate::codec::opcode::OpCode;
 
@@ -70,4 +70,29 @@ fn a_connection_that_ends_takes_its_half_written_reply_along() {
     rig.shard.on_hangup(conn, &mut rig.out);
     rig.end_turn();
     assert!(!rig.shard.has_left() && rig.output(conn).is_empty());
+}
+
+#[test]
+fn many_watches_are_set_again_in_slices_and_no_change_between_them_is_missed() {
+    let mut rig = with_family();
+    let (greedy, modest, seen) = (rig.connect(), rig.connect(), rig.zxid);
+    let count = 3 * limits::WATCHES_AT_ONCE;
+    let asked = request(-8, OpCode::SetWatches, |w| {
+        w.i64(seen.0);
+        w.i32(0);
+        w.i32(count as i32);
+        (1..=count).for_each(|number| w.string(&format!("/{number}")));
+        w.i32(0);
+    });
+    rig.shard.on_bytes(greedy, &[asked, get_data(2, "/a", false)].concat(), rig.now, &mut rig.out);
+    rig.shard.on_bytes(modest, &get_data(1, "/a", false), rig.now, &mut rig.out);
+    assert_eq!((heads(&rig.output(greedy)), heads(&rig.output(modest))), (vec![], vec![(1, 0)]));
+    // The first of these paths is watched by now, the second is not.
+    let paths = ["/1".to_owned(), format!("/{count}")];
+    let entries = paths.iter().map(|path| rig.entry(SessionId(0x77), &create(path, b""), None)).collect();
+    rig.deliver(entries);
+    rig.end_turn();
+    let frames = frames(&rig.output(greedy));
+    assert_eq!([frames[0].event(), frames[1].event()], paths.map(|path| (1, path)));
+    assert_eq!(frames[2..].iter().map(|frame| frame.xid).collect::<Vec<_>>(), [-8, 2]);
 }

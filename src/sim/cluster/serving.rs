@@ -45,6 +45,8 @@ impl<M: Machine> Cluster<M> {
             ToShard::Reset(past) => serving.told[shard] = past.zxid.0,
             ToShard::Serve(service) => {
                 serving.everybody = *service == Service::Everybody;
+                // A follower that waits for the others' synchronization owes no word. Silence counts from here on.
+                serving.silent_us.fill(0);
                 let told = serving.told[shard];
                 if serving.everybody && M::SPEAKS_ZAB && !self.history.holds(told, due) {
                     return Err(format!(

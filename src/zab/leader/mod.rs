@@ -315,17 +315,26 @@ impl Leader {
     /// Whether the epoch cannot begin with the voters that are connected. A voter that came and left does not come back by
     /// itself: it follows only a leader that has a quorum.
     fn lacks_voters(&self) -> bool {
-        self.stage == Stage::Gathering || self.stage < Stage::Established && !self.has_quorum_at(LinkStage::Waiting)
+        match self.stage {
+            Stage::Gathering => true,
+            Stage::Established | Stage::Over => false,
+            _ => !self.is_alone() && !self.has_quorum_with(|_| true),
+        }
     }
 
     /// Whether a quorum of voters, ourselves included, is connected and past its handshake.
     fn hears_quorum(&self) -> bool {
-        self.has_quorum_at(LinkStage::Acked)
+        self.has_quorum_with(|link| link.stage >= LinkStage::Acked)
     }
 
-    /// Whether this server and the voters whose links have reached `stage` are a quorum.
-    fn has_quorum_at(&self, stage: LinkStage) -> bool {
-        let voters = self.learners.iter().filter(|(_, link)| link.votes && link.stage >= stage);
+    /// Whether the epoch is established, and a quorum has answered within the last tick, or the oracle decides.
+    pub fn is_answered(&self) -> bool {
+        self.is_established() && (self.is_alone() || self.has_quorum_with(|link| self.learners.answers(link)))
+    }
+
+    /// Whether this server and the voters with such a link are a quorum.
+    fn has_quorum_with(&self, counts: impl Fn(&Link) -> bool) -> bool {
+        let voters = self.learners.iter().filter(|(_, link)| link.votes && counts(link));
         self.has_quorum(&voters.map(|(_, link)| link.server).chain([self.me]).collect())
     }
 }

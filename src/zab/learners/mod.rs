@@ -390,6 +390,11 @@ impl Learners {
         }
     }
 
+    /// Whether the learner is synchronized, and was heard within the last tick.
+    pub(super) fn answers(&self, link: &Link) -> bool {
+        link.stage == LinkStage::Live && self.clock.now().millis_since(link.heard) <= self.limits.timing.tick_ms
+    }
+
     /// The server at each link that has told its id.
     pub fn servers(&self) -> impl Iterator<Item = (LinkId, ServerId)> {
         self.iter().filter(|(_, state)| state.stage > LinkStage::Greeting).map(|(link, state)| (link, state.server))

@@ -134,3 +134,13 @@ def long_list(s):
     a = s.connect("a")
     for number, count in enumerate((1000, 1001)):
         a.create(f"~/n{number}", b"", [(bits << 5 | 31, "world", "anyone") for bits in range(count)])
+
+
+@case("a client that asks for another ensemble is turned away", "A-46", "super")
+def ensemble(s):
+    a = s.connect("a")
+    for name in (b"", b"one", b"two"):
+        a.auth("ensemble", name)
+    a.call(wire.WHO_AM_I, b"")
+    a.auth("ensemble", b"three")
+    a.note_fate("afterwards")
