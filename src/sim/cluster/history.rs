@@ -194,17 +194,16 @@ impl History {
         if reign.history >> 32 >= epoch {
             return Err(format!("a leader of epoch {epoch:#x} begins with {:#x} (invariant 23)", reign.history));
         }
-        // A leader that is late, because the others have gone on without it, is never established: no member
-        // acknowledges its epoch.
-        let is_late = self.reigns.range(epoch..).any(|(_, reign)| reign.established);
-        if !is_late && !self.holds(reign.history, self.committed) {
+        // A leader may be late, because the others have gone on without it. It cannot know what later epochs have committed.
+        let committed = self.reigns.range(epoch..).map(|(_, later)| later.committed).fold(self.committed, i64::min);
+        if !self.holds(reign.history, committed) {
             return Err(format!(
-                "member {} leads epoch {epoch:#x} with a history that ends at {:#x} and lacks {:#x}, which is \
+                "member {} leads epoch {epoch:#x} with a history that ends at {:#x} and lacks {committed:#x}, which is \
                  committed (invariant 26)",
-                reign.member, reign.history, self.committed
+                reign.member, reign.history
             ));
         }
-        self.reigns.insert(epoch, reign);
+        self.reigns.insert(epoch, Reign { committed, ..reign });
         Ok(())
     }
 
