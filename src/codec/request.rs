@@ -8,6 +8,13 @@ use crate::base::{Acl, SessionId, Xid, Zxid};
 
 type Str<'a> = Cow<'a, str>;
 
+/// The path with which most records begin, without a look at the rest. For other records it is any bytes, or `None`.
+#[inline]
+pub fn first_path(record: &[u8]) -> Option<&[u8]> {
+    let (length, rest) = record.split_first_chunk()?;
+    rest.get(..usize::try_from(i32::from_be_bytes(*length)).ok()?)
+}
+
 /// The first frame of a connection (parity H-01..H-03).
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ConnectRequest {

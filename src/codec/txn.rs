@@ -363,8 +363,7 @@ pub fn births(payload: &[u8]) -> i64 {
 /// The first field of an encoded entry, which is a path in most types of transactions. The type is not checked: for
 /// other types the result has no meaning.
 pub fn first_path(payload: &[u8]) -> Option<&[u8]> {
-    let (length, rest) = payload.get(HEADER_BYTES..)?.split_first_chunk()?;
-    rest.get(..usize::try_from(i32::from_be_bytes(*length)).ok()?)
+    super::request::first_path(payload.get(HEADER_BYTES..)?)
 }
 
 /// Decodes the payload of a log entry. It has a digest if there are enough bytes for one behind the body.

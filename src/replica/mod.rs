@@ -37,6 +37,7 @@ pub use recovery::{
 pub use settings::{ReaperSettings, Settings, SnapshotSettings};
 
 use crate::base::{Now, SessionId, Zxid};
+use crate::codec::request;
 use crate::journal::DiskNews;
 use crate::mail::{HostFacts, ToReplica};
 use crate::tree::Tree;
@@ -56,6 +57,16 @@ pub struct Replica {
 impl Replica {
     /// How often the driver should call [`Replica::on_tick`], in milliseconds.
     pub const TICK_MS: u64 = core::TICK_MS;
+
+    /// This mail comes next: fetches the znodes that it names. A driver need not call it.
+    pub fn prefetch(&self, mail: &[ToReplica]) {
+        if self.member.as_ref().is_none_or(|member| member.orders()) {
+            self.core.tree.prefetch(mail.iter().filter_map(|mail| match mail {
+                ToReplica::Submit(submit) => request::first_path(&submit.body),
+                _ => None,
+            }));
+        }
+    }
 
     /// News from a shard. Batches are formed in [`Replica::on_turn_end`].
     pub fn on_mail(&mut self, mail: ToReplica, now: Now, out: &mut Effects) {

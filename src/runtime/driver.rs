@@ -43,6 +43,7 @@ use super::wake::Wake;
 use crate::base::{ConnId, Instant, Now, Zxid, limits};
 use crate::journal::{DiskEffect, DiskNews};
 use crate::mail::{ToReplica, ToShard};
+use crate::tree::PREFETCHED;
 use crate::{replica, shard};
 
 /// A shard, with its sockets and its mail.
@@ -95,8 +96,7 @@ pub struct Driver<S, R> {
     /// Mail from shards that the replica has not had time for. While there is any, the shard here takes in no new
     /// requests.
     unheard: VecDeque<ToReplica>,
-    /// Mail within this executor.
-    up: Vec<ToReplica>,
+    /// Mail for the shard of this executor.
     down: Vec<ToShard>,
     news: Vec<DiskNews>,
     blocking: Blocking,
@@ -172,7 +172,6 @@ impl<S: ShardMachine, R: ReplicaMachine> Driver<S, R> {
             shard_says: shard::Effects::default(),
             replica_says: replica::Effects::default(),
             unheard: VecDeque::new(),
-            up: Vec::new(),
             down: Vec::new(),
             news: Vec::new(),
             blocking: Blocking::new(clock::now()),
@@ -354,41 +353,20 @@ impl<S: ShardMachine, R: ReplicaMachine> Driver<S, R> {
         if let Some(peers) = &mut replica.peers {
             busy |= peers.hear(&mut replica.machine, &self.engine.poller, now, says);
         }
-        let mut since = None;
-        let mut is_late = || since.get_or_insert_with(std::time::Instant::now).elapsed() >= ORDERING_MAX;
-        while let Some(mail) = self.unheard.pop_front() {
-            busy = true;
-            replica.machine.on_mail(mail, now, says);
-            if is_late() {
-                break;
-            }
-        }
         if self.unheard.is_empty() {
-            for mail in replica.from_shards.iter_mut().flat_map(Inbox::drain) {
-                busy = true;
+            self.unheard.extend(replica.from_shards.iter_mut().flat_map(Inbox::drain));
+            if !self.unheard.is_empty() {
                 self.blocking.hear_many(now);
-                if self.unheard.is_empty() && !is_late() {
-                    replica.machine.on_mail(mail, now, says);
-                } else {
-                    self.unheard.push_back(mail);
-                }
             }
         }
-        if let Some(shard) = &mut self.shard
-            && matches!(shard.to_replica, Post::Here)
-        {
-            self.up.append(&mut self.shard_says.mail);
-            for mail in self.up.drain(..) {
-                busy = true;
-                if matches!(mail, ToReplica::Submit(_)) {
-                    self.blocking.hear_write();
-                }
-                if self.unheard.is_empty() && !is_late() {
-                    replica.machine.on_mail(mail, now, says);
-                } else {
-                    self.unheard.push_back(mail);
-                }
-            }
+        if let Some(ShardSide { to_replica: Post::Here, .. }) = &self.shard {
+            let writes = self.shard_says.mail.iter().filter(|mail| matches!(mail, ToReplica::Submit(_)));
+            writes.for_each(|_| self.blocking.hear_write());
+            self.unheard.extend(self.shard_says.mail.drain(..));
+        }
+        if !self.unheard.is_empty() {
+            busy = true;
+            order(&mut replica.machine, &mut self.unheard, now, says);
         }
         replica.disk.take_news(&mut self.engine, &mut self.news);
         for news in self.news.drain(..) {
@@ -554,6 +532,24 @@ impl<S: ShardMachine, R: ReplicaMachine> Driver<S, R> {
             || self.peers().is_some_and(Peers::has_news)
             || self.stop.phase() != phase
             || (phase == Phase::Quieting && self.stop.all_quiet() && !self.saw_all_quiet)
+    }
+}
+
+/// Lets the replica hear the mail of shards, for [`ORDERING_MAX`] at most.
+fn order(machine: &mut impl ReplicaMachine, unheard: &mut VecDeque<ToReplica>, now: Now, says: &mut replica::Effects) {
+    let mut since = None;
+    for count in 0.. {
+        if count % PREFETCHED == 0 && unheard.len() > 1 {
+            let (next, _) = unheard.as_slices();
+            machine.prefetch(&next[..next.len().min(PREFETCHED)]);
+            since.get_or_insert_with(std::time::Instant::now);
+        }
+        // Once empty, the queue begins at its front again, which is in the cache.
+        let Some(mail) = unheard.pop_front() else { return unheard.clear() };
+        machine.on_mail(mail, now, says);
+        if since.is_some_and(|since| since.elapsed() >= ORDERING_MAX) {
+            return;
+        }
     }
 }
 

@@ -29,6 +29,7 @@ pub trait ShardMachine: Send + 'static {
 
 /// The methods of the replica that the driver calls; see [`replica::Replica`].
 pub trait ReplicaMachine: Send + 'static {
+    fn prefetch(&self, _mail: &[ToReplica]) {}
     fn on_mail(&mut self, mail: ToReplica, now: Now, out: &mut replica::Effects);
     fn on_turn_end(&mut self, now: Now, out: &mut replica::Effects);
     fn on_disk(&mut self, news: DiskNews, now: Now, out: &mut replica::Effects);
@@ -86,6 +87,9 @@ impl ShardMachine for shard::Shard {
 }
 
 impl ReplicaMachine for replica::Replica {
+    fn prefetch(&self, mail: &[ToReplica]) {
+        self.prefetch(mail);
+    }
     fn on_mail(&mut self, mail: ToReplica, now: Now, out: &mut replica::Effects) {
         self.on_mail(mail, now, out);
     }

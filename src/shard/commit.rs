@@ -11,16 +11,16 @@ use crate::codec::reply::{self, ConnectResponse, EventKind};
 use crate::codec::request::RequestHeader;
 use crate::mail::metrics::{Advanced, Counter};
 use crate::mail::{Answer, AnswerKind, Body, Entry};
-use crate::tree::{Change, Znode, ZnodeKind};
-
-/// Changes of one transaction that are looked up together. Few have as many: a multi, or the end of a session.
-const PREFETCHED: usize = 256;
+use crate::tree::{Change, PREFETCHED, Znode, ZnodeKind};
 
 impl Shard {
     /// Entries of the committed stream, in order. For each, the events come first, then the answer, then the reads that waited
     /// for it: so they see exactly the state after their client's write (parity WA-40, W-14).
     pub(super) fn on_batch(&mut self, entries: &[Entry], now: Now, out: &mut Effects) {
-        for entry in entries {
+        for (at, entry) in entries.iter().enumerate() {
+            if at % PREFETCHED == 0 && entries.len() > 1 {
+                self.tree.prefetch_changes(entries[at..].iter().take(PREFETCHED).filter_map(|it| it.changes.first()));
+            }
             // A read that is late, because its client does not read or had its share of a turn, must still not see a later
             // write of that client.
             if let Some(Answer { to, kind: AnswerKind::Reply { .. } }) = &entry.answer
@@ -28,9 +28,10 @@ impl Shard {
             {
                 while self.serve_front(to.conn, now, out) {}
             }
+            // A multi, or the end of a session, has many changes of its own.
             for changes in entry.changes.chunks(PREFETCHED) {
                 if changes.len() == PREFETCHED {
-                    self.tree.prefetch_changes(changes);
+                    self.tree.prefetch_changes(changes.iter());
                 }
                 changes.iter().for_each(|change| self.absorb(change, entry.zxid, now, out));
             }
@@ -66,7 +67,7 @@ impl Shard {
                 self.count_write(node, 0);
                 self.count_ttl(node, Counter::TtlNodeDeletedCount);
             }
-            Change::SetData { node } => {
+            Change::SetData { node, .. } => {
                 self.tree.absorb(change);
                 self.count_write(node, node.data_len());
                 if !self.watches.is_empty() {

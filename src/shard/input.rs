@@ -7,14 +7,17 @@ use crate::base::{ConnId, ErrorCode, Instant, Now, SessionId, Xid, Zxid, limits}
 use crate::codec::frame;
 use crate::codec::opcode::OpCode;
 use crate::codec::reply::{self, ConnectResponse};
-use crate::codec::request::{ConnectRequest, Request, RequestHeader, is_ordered};
+use crate::codec::request::{ConnectRequest, Request, RequestHeader, first_path, is_ordered};
 use crate::codec::{Malformed, Reader};
 use crate::mail::metrics::{Advanced, Basic, Counter, Limit};
 use crate::mail::{Connect, Service, Submit, ToReplica};
-use crate::tree::auth;
+use crate::tree::{PREFETCHED, auth};
 
 /// Bodies of requests are cut from pieces of memory of this size.
 const ARENA_BYTES: usize = 64 * 1024;
+
+/// Fewer bytes than this are hardly more than one request.
+const PIPELINE_BYTES: usize = 256;
 
 impl Shard {
     /// Serves what can be served of `bytes` in one pass; returns how many were used.
@@ -24,6 +27,23 @@ impl Shard {
             Some(Phase::Greeting) if !bytes.is_empty() => self.greet(conn, bytes, now, out),
             _ => 0,
         }
+    }
+
+    /// Fetches the znodes of the first reads in `bytes`, if a client has sent many requests at once.
+    pub(super) fn prefetch(&self, mut bytes: &[u8]) {
+        if bytes.len() < PIPELINE_BYTES {
+            return;
+        }
+        let payloads = std::iter::from_fn(|| {
+            let (payload, used) = frame::cut(bytes, self.settings.frame_bytes_max).ok()??;
+            bytes = &bytes[used..];
+            Some(payload)
+        });
+        self.tree.prefetch(payloads.take(PREFETCHED).filter_map(|payload| {
+            let mut record = Reader::new(payload);
+            let op = OpCode::from_i32(RequestHeader::decode(&mut record).ok()?.op)?;
+            if op.goes_to_replica() { None } else { first_path(record.rest()) }
+        }));
     }
 
     /// The first bytes of a connection: a four-letter word, or the handshake. The bytes behind it wait for the answer.

@@ -161,6 +161,7 @@ impl Shard {
         self.metrics.count_by(Counter::BytesReceivedCount, bytes.len() as u64);
         self.effort.begin_visit();
         if c.input.is_empty() {
+            self.prefetch(bytes);
             let used = self.consume(conn, bytes, now, out);
             if used < bytes.len()
                 && let Some(c) = self.conns.get_mut(conn).filter(|c| c.phase != Phase::Closing)

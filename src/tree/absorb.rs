@@ -8,16 +8,6 @@ use super::znode::Znode;
 use crate::base::{Zxid, path};
 
 impl Tree {
-    /// Fetches from memory the places that these changes will need, many at a time, so that the processor does not wait for
-    /// each. Changes nothing.
-    pub fn prefetch_changes(&self, changes: &[Change]) {
-        self.prefetch(changes.iter().filter_map(|change| match change {
-            Change::Insert { node, .. } | Change::Remove { node, .. } => Some(node.path_bytes()),
-            Change::SetData { node } | Change::SetAcl { node } | Change::Usage { node } => Some(node.path_bytes()),
-            _ => None,
-        }));
-    }
-
     /// Makes one change that the replica's tree has made.
     ///
     /// # Panics
@@ -38,7 +28,11 @@ impl Tree {
                 self.unlink(slot);
                 self.raise_to(parent, *parent_pzxid);
             }
-            Change::SetData { node } | Change::SetAcl { node } | Change::Usage { node } => {
+            Change::SetData { node, slot } => {
+                self.expect_in(*slot);
+                self.replace(self.followed(node), node.clone());
+            }
+            Change::SetAcl { node } | Change::Usage { node } => {
                 let slot = self.followed(node);
                 self.replace(slot, node.clone());
             }

@@ -201,7 +201,7 @@ impl Tree {
         let meta = Meta { version, mzxid: header.zxid, mtime: header.time, ..old.meta() };
         let node = old.with_data(&meta, data);
         self.replace(slot, node.clone());
-        changes.push(Change::SetData { node });
+        changes.push(Change::SetData { node, slot });
         self.count_usage(path, 0, grown, changes);
         Ok(())
     }

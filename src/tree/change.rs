@@ -19,6 +19,8 @@ pub enum Change {
     /// A new version by setData: watches hear of it.
     SetData {
         node: Znode,
+        /// Its place in the replica's tree. A shard's tree nearly always has the same, and need not look the path up.
+        slot: u32,
     },
     /// A new version by setACL: nobody hears of it (parity WA-23).
     SetAcl {

@@ -14,7 +14,7 @@ use crate::base::{HashSecret, KeyedHash};
 const PARTS: usize = 256;
 
 /// A path's hash.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(super) struct PathHash(u64);
 
 impl PathHash {
@@ -91,22 +91,24 @@ impl Names {
         self.parts[hash.part()].find(hash.0, |slot| slab.at(*slot).znode().path_bytes() == path).copied()
     }
 
-    /// Fetches from memory what [`Names::find`] will read, and where [`Names::insert`] will write. One kind of it after the other:
-    /// each is a wait of its own, and the processor waits for several at a time if little stands between.
-    pub fn prefetch(&self, slab: &Slab, sought: &[(PathHash, &[u8])]) {
-        for (hash, _) in sought {
-            black_box(self.parts[hash.part()].find(hash.0, |_| false));
-        }
-        for (hash, _) in sought {
-            // A new slot goes near the place that the lowest bits say, next to others. (A store that waits for memory makes those
-            // behind it wait as well.)
-            let part = &self.parts[hash.part()];
+    /// Fetches the place where a search for this hash begins, and near which [`Names::insert`] would write.
+    #[inline]
+    pub fn prefetch(&self, hash: PathHash) {
+        let part = &self.parts[hash.part()];
+        black_box(part.get_bucket(hash.0 as usize & part.num_buckets().wrapping_sub(1)).copied());
+    }
+
+    /// The first slot whose path may have this hash. No znode is read for it.
+    #[inline]
+    pub fn guess(&self, hash: PathHash) -> Option<u32> {
+        let part = &self.parts[hash.part()];
+        let found = part.find(hash.0, |_| true).copied();
+        if found.is_none() {
+            // A new slot goes next to others. (A store that waits for memory makes those behind it wait as well.)
             let mask = part.num_buckets().wrapping_sub(1);
             black_box((0..8).find_map(|step| part.get_bucket((hash.0 as usize).wrapping_add(step) & mask)).copied());
         }
-        for (hash, path) in sought {
-            black_box(self.find(slab, *hash, path));
-        }
+        found
     }
 
     /// Adds the path of `slot`, which must be new.

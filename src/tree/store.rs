@@ -3,8 +3,6 @@
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 
-use smallvec::SmallVec;
-
 use super::acl_table::AclTable;
 use super::digest::Digests;
 use super::edit::Undo;
@@ -111,10 +109,11 @@ impl Tree {
         }
     }
 
-    /// Fetches into the processor's caches what the next lookups of these paths will need. Changes nothing.
-    pub fn prefetch<'a>(&self, paths: impl Iterator<Item = &'a [u8]>) {
-        let sought: SmallVec<[_; 256]> = paths.map(|path| (self.names.hash(path), path)).collect();
-        self.names.prefetch(&self.slab, &sought);
+    /// The next path that is looked up is probably in this slot.
+    pub(super) fn expect_in(&self, slot: u32) {
+        if slot < self.slab.end() {
+            self.found.set(slot);
+        }
     }
 
     pub(super) fn find(&self, path: &[u8], hash: PathHash) -> Option<u32> {

@@ -201,6 +201,14 @@ impl Znode {
         Znode::build(meta, self.path_len(), data.is_none(), [self.path_bytes(), data.unwrap_or_default()])
     }
 
+    /// Reads a byte of each cache line of a small znode, so that all of them come from memory together.
+    #[inline]
+    pub(super) fn prefetch(&self) {
+        let bytes = &self.0.slice;
+        let last = bytes.len() - 1; // There is always a path.
+        std::hint::black_box(bytes[last.min(32)] | bytes[last.min(96)] | bytes[last.min(160)]);
+    }
+
     #[inline]
     fn header(&self) -> &Header {
         &self.0.header.header

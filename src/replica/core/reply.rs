@@ -12,7 +12,7 @@ impl Core {
     /// it.
     pub fn reply_body(&self, op: OpCode, changes: &Changes) -> Body {
         let node = changes.iter().find_map(|change| match change {
-            Change::Insert { node, .. } | Change::SetData { node } | Change::SetAcl { node } => Some(node),
+            Change::Insert { node, .. } | Change::SetData { node, .. } | Change::SetAcl { node } => Some(node),
             _ => None,
         });
         let Some(node) = node else { return Body::None };

@@ -386,7 +386,7 @@ impl Member {
 
     /// Carries out the queued steps, and those that follow from them, until none is left.
     pub fn carry_out(&mut self, turn: &mut Turn<'_>) {
-        while let Some(step) = self.steps.pop() {
+        while let Some(step) = self.steps.pop(&turn.core.tree) {
             match step {
                 Step::Mesh(effect) => self.on_mesh(effect, turn),
                 Step::Election(effect) => self.on_election(effect, turn),

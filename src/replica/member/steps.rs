@@ -2,6 +2,8 @@
 
 use std::collections::VecDeque;
 
+use crate::codec::{request, txn};
+use crate::tree::{PREFETCHED, Tree};
 use crate::zab::{ElectionEffect, LeaderEffect, LearnerEffect, MasterEffect, MeshEffect};
 
 #[derive(Debug)]
@@ -17,6 +19,19 @@ pub enum Step {
 }
 
 impl Step {
+    /// The znode that the step will probably look up.
+    fn path(&self) -> Option<&[u8]> {
+        match self {
+            Step::Learner(LearnerEffect::Proposal { record, .. } | LearnerEffect::Inform { record, .. }) => {
+                txn::first_path(record)
+            }
+            Step::Leader(LeaderEffect::Learner(MasterEffect::Request { request, .. })) => {
+                request::first_path(&request.body)
+            }
+            _ => None,
+        }
+    }
+
     /// Whether the step means nothing once the present role is over.
     fn is_of_role(&self) -> bool {
         !matches!(self, Step::Mesh(_) | Step::Election(_))
@@ -41,10 +56,15 @@ impl From<MasterEffect> for Step {
     }
 }
 
+/// A queue of so many steps comes from several writes.
+const LONG: usize = 8;
+
 /// First in, first out: a step that follows from another one comes behind everything that was queued before it.
 #[derive(Default)]
 pub struct Steps {
     queue: VecDeque<Step>,
+    /// For so many of the next steps the znodes have been fetched.
+    fetched: usize,
     /// Buffers, empty between two calls, kept for their capacity.
     leader_says: Vec<LeaderEffect>,
     learner_says: Vec<LearnerEffect>,
@@ -81,7 +101,13 @@ impl Steps {
         self.queue.is_empty()
     }
 
-    pub fn pop(&mut self) -> Option<Step> {
+    /// The next step. The znodes of a long queue's steps are fetched from `tree` together.
+    pub fn pop(&mut self, tree: &Tree) -> Option<Step> {
+        if self.fetched == 0 && self.queue.len() >= LONG {
+            self.fetched = self.queue.len().min(PREFETCHED);
+            tree.prefetch(self.queue.range(..self.fetched).filter_map(Step::path));
+        }
+        self.fetched = self.fetched.saturating_sub(1);
         self.queue.pop_front()
     }
 
