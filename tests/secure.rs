@@ -307,3 +307,38 @@ fn a_new_ensemble_gets_its_keys_with_one_command() {
     assert!((728..=730).contains(&days), "{days}");
     std::fs::remove_dir_all(scratch).unwrap();
 }
+
+#[test]
+fn the_load_generator_speaks_tls() {
+    let port = free_port();
+    let _server = Server::start("secure-bench", &secure(port));
+    let bench = |more: &str| {
+        let line =
+            format!("bench --server 127.0.0.1:{port} --json -c 2 --keys 4 --warmup 100ms --duration 500ms {more}");
+        Command::new(env!("CARGO_BIN_EXE_ringkeeper"))
+            .current_dir(certificates())
+            .args(line.split(' '))
+            .output()
+            .unwrap()
+    };
+    let report = |more: &str| {
+        let done = bench(&format!("--trust-store authority.pem --key-store client.pem {more}"));
+        assert!(done.status.success(), "{more}: {}", String::from_utf8_lossy(&done.stderr));
+        serde_json::from_slice::<serde_json::Value>(&done.stdout).unwrap()
+    };
+    assert!(report("--workload read -k 16")["ops"].as_u64() > Some(0));
+    // Requests and replies of this size fill the sockets.
+    report("--read-ratio 1 -k 16 --value-bytes 900000");
+    report("--measure watchers --rounds 2");
+    assert_eq!(report("--measure handshakes")["resumed"], 0);
+    let again = report("--measure resumed-handshakes");
+    let full = again["handshakes"].as_u64().unwrap() - again["resumed"].as_u64().unwrap();
+    assert!(full <= 2, "only the first handshake of each client is a full one: {again}");
+    for (stores, reason) in [
+        ("--trust-store alone.pem --key-store client.pem", "UnknownIssuer"),
+        ("--trust-store authority.pem --measure handshakes", "TLS with"),
+    ] {
+        let refusal = String::from_utf8(bench(stores).stderr).unwrap();
+        assert!(refusal.contains(reason), "{stores}: {refusal}");
+    }
+}

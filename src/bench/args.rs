@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use super::mix::spec::{Spec, Terms};
 use super::mix::{clickhouse, keeper_bench};
+use super::stores::Stores;
 use super::system;
 
 /// What to ask of the server.
@@ -73,6 +74,10 @@ pub enum Measure {
     LoadZnodes,
     /// Waits until the server opens a session and answers a read; reports how long that took
     FirstRead,
+    /// Full TLS handshakes per second: --connections clients connect, say ruok and leave, again and again
+    Handshakes,
+    /// The same with clients that try to resume their TLS sessions; reports how many handshakes were resumed
+    ResumedHandshakes,
     /// Load against a built-in server that answers constants: the generator's own limit
     Generator,
 }
@@ -88,6 +93,7 @@ Examples:
   ringkeeper bench --workload clickhouse-prod-mix --duration 60s
   ringkeeper bench --keeper-bench prod_mix.yaml --server 127.0.0.1:9181
   ringkeeper bench --rate 20000 --beside connect-storm      tails under a disturbance
+  ringkeeper bench --server zk1:2281 --trust-store authority.pem --key-store client.pem      over TLS
 
 A run makes a znode /bench-* for itself and removes it at the end. It fails (exit code 1) if any request
 was answered with an error, out of order, or not at all, and if any connection was lost.
@@ -180,6 +186,14 @@ pub struct BenchArgs {
     /// Leave the znodes where they are
     #[arg(long)]
     pub keep: bool,
+    #[command(flatten)]
+    pub output: Output,
+    #[command(flatten)]
+    pub stores: Stores,
+}
+
+#[derive(Clone, Debug, clap::Args)]
+pub struct Output {
     /// One JSON object on standard output instead of text
     #[arg(long)]
     pub json: bool,
@@ -252,7 +266,7 @@ impl BenchArgs {
     }
 
     pub fn progress(&self, text: &str) {
-        if !self.quiet {
+        if !self.output.quiet {
             eprintln!("bench: {text}");
         }
     }
@@ -279,6 +293,13 @@ impl BenchArgs {
         range("keys", self.keys, 1, 9_999_999)?;
         range("value-bytes", self.value_bytes, 0, 1_000_000)?;
         range("rounds", self.rounds, 1, 100_000)?;
+        if matches!(self.measure, Some(Measure::Handshakes | Measure::ResumedHandshakes)) {
+            // Each of these clients is a thread.
+            range("connections", self.connections(), 1, 1000)?;
+        }
+        if self.measure == Some(Measure::Generator) && self.stores.client.is_some() {
+            return Err("the built-in server of --measure generator does not speak TLS".into());
+        }
         if self.rate.is_some_and(|rate| rate.is_nan() || rate <= 0.0) {
             return Err("--rate must be above zero".into());
         }

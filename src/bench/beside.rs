@@ -5,12 +5,12 @@
 //! 4 ms each time, and that would look like the server's tail. The disturbance rests between its turns, and the report says how
 //! much processor time it took.
 
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use super::endpoint::{self, Endpoint};
 use super::measure::create_all;
 use super::session::{self, Opened, Session};
 use super::{BenchArgs, Beside, plan, system, wire};
@@ -28,7 +28,7 @@ const UNREAD_REPLIES: i32 = 64;
 /// A disturbance whose znodes are there.
 pub struct Disturbance {
     what: Beside,
-    servers: Vec<SocketAddr>,
+    servers: Vec<Endpoint>,
     path: String,
     cpu: Option<usize>,
 }
@@ -45,7 +45,7 @@ pub struct Done {
 impl Disturbance {
     /// Makes the znodes it needs below `root`, which exists.
     pub fn prepare(what: Beside, args: &BenchArgs, root: &str) -> Result<Disturbance, String> {
-        let servers = session::resolve(args.server())?;
+        let servers = endpoint::resolve(args)?;
         let path = format!("{root}/beside");
         let mut session = Session::open(&servers, 30_000)?;
         let bytes = if what == Beside::SilentReader { BIG_BYTES } else { 0 };
@@ -130,12 +130,12 @@ impl Disturbance {
 
     fn ask_and_forget(&self) -> Result<Opened, String> {
         use std::io::Write;
-        let opened = session::open_batch(&self.servers, 0, 1, 30_000)?.remove(0);
+        let mut opened = session::open_batch(&self.servers, 0, 1, 30_000)?.remove(0);
         let mut requests = Vec::new();
         for xid in 1..=UNREAD_REPLIES {
             wire::read(&mut requests, xid, wire::op::GET_DATA, &self.path, false);
         }
-        (&opened.stream).write_all(&requests).map_err(|e| format!("lost the connection: {e}"))?;
+        opened.stream.write_all(&requests).map_err(|e| format!("lost the connection: {e}"))?;
         Ok(opened)
     }
 }

@@ -6,11 +6,11 @@
 
 use std::io::{ErrorKind, Read, Write};
 
-use mio::net::TcpStream;
 use mio::{Interest, Registry, Token};
 
 use super::mix::Own;
 use super::plan::{Asked, Plan, Rng};
+use super::stream::Stream;
 use super::tally::Tally;
 use super::wire;
 
@@ -23,7 +23,7 @@ struct Pending {
 }
 
 pub struct Conn {
-    stream: TcpStream,
+    stream: Stream,
     token: Token,
     own: Own,
     next_xid: i32,
@@ -48,16 +48,9 @@ fn after(xid: i32) -> i32 {
 
 impl Conn {
     /// Takes over a connection whose handshake is done. `timeout_ms` is the session's.
-    pub fn new(
-        stream: std::net::TcpStream,
-        timeout_ms: u32,
-        id: u32,
-        outstanding: usize,
-        plan: &Plan,
-    ) -> Result<Conn, String> {
-        stream.set_nonblocking(true).map_err(|e| e.to_string())?;
-        Ok(Conn {
-            stream: TcpStream::from_std(stream),
+    pub fn new(stream: Stream, timeout_ms: u32, id: u32, outstanding: usize, plan: &Plan) -> Conn {
+        Conn {
+            stream,
             token: Token(0),
             own: plan.own(id),
             next_xid: 1,
@@ -71,12 +64,12 @@ impl Conn {
             partial: Vec::with_capacity(4096),
             last_sent: 0,
             ping_after: u64::from(timeout_ms) * 1_000_000 / 3,
-        })
+        }
     }
 
     pub fn register(&mut self, registry: &Registry, token: Token) -> Result<(), String> {
         self.token = token;
-        registry.register(&mut self.stream, token, Interest::READABLE).map_err(|e| e.to_string())
+        self.stream.register(registry, token).map_err(|e| e.to_string())
     }
 
     pub fn in_flight(&self) -> usize {
@@ -126,7 +119,7 @@ impl Conn {
     }
 
     fn watch(&mut self, registry: &Registry, interest: Interest) -> Result<(), String> {
-        registry.reregister(&mut self.stream, self.token, interest).map_err(|e| e.to_string())
+        self.stream.reregister(registry, self.token, interest).map_err(|e| e.to_string())
     }
 
     pub fn has_unwritten(&self) -> bool {
@@ -135,7 +128,7 @@ impl Conn {
 
     /// Sends a ping if the session would otherwise fall silent for a third of its timeout.
     pub fn ping_if_idle(&mut self, registry: &Registry, now: u64) -> Result<(), String> {
-        if now - self.last_sent < self.ping_after || self.has_unwritten() {
+        if now.saturating_sub(self.last_sent) < self.ping_after || self.has_unwritten() {
             return Ok(());
         }
         wire::header_only(&mut self.out, wire::XID_PING, wire::op::PING);

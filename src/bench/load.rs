@@ -18,7 +18,7 @@ use super::beside::{Disturbance, Done};
 use super::conn::{Conn, READ_BYTES_MIN};
 use super::plan::{Plan, Rng};
 use super::tally::{Counted, Tally};
-use super::{BenchArgs, session, system};
+use super::{BenchArgs, endpoint, session, system};
 
 /// How long a server may keep silent with requests on their way before the run fails.
 const SILENCE_MAX: u64 = 30_000_000_000;
@@ -63,14 +63,14 @@ pub struct Outcome {
 /// Opens the connections, runs warm-up and window, and returns what was measured.
 /// What the plan asks for must have been prepared below `root`.
 pub fn run(args: &BenchArgs, root: &str, plan: Plan) -> Result<Outcome, String> {
-    let servers = session::resolve(args.server())?;
+    let servers = endpoint::resolve(args)?;
     let cpus = args.cpus()?;
     let plan = Arc::new(plan);
     let disturbance = args.beside.map(|what| Disturbance::prepare(what, args, root)).transpose()?;
     let opened = session::open_many(&servers, args.connections(), args.session_timeout_ms(), |_| {})?;
     let mut conns: Vec<Vec<Conn>> = (0..args.threads).map(|_| Vec::new()).collect();
     for (id, one) in opened.into_iter().enumerate() {
-        let conn = Conn::new(one.stream, one.timeout_ms, id as u32, args.outstanding(), &plan)?;
+        let conn = Conn::new(one.stream, one.timeout_ms, id as u32, args.outstanding(), &plan);
         conns[id % args.threads].push(conn);
     }
     let (begin, end) = (args.warmup().as_nanos() as u64, (args.warmup() + args.duration()).as_nanos() as u64);

@@ -1,17 +1,17 @@
 //! Preparing and cleaning up, and the measurements that are not load.
 
-use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use serde_json::json;
 
+use super::endpoint::{self, Endpoint};
 use super::plan::{self, Plan};
 use super::session::{self, Opened, Session};
 use super::{BenchArgs, Workload, report, system, wire};
 
 /// Creates the znodes that a workload needs below `root`.
 pub fn prepare(args: &BenchArgs, root: &str, plan: &Plan) -> Result<(), String> {
-    let mut session = Session::open(&session::resolve(args.server())?, 30_000)?;
+    let mut session = Session::open(&endpoint::resolve(args)?, 30_000)?;
     let data = plan::value(args.value_bytes);
     create_all(&mut session, 1, |_| root.to_string(), b"")?;
     if let Plan::Mix(mix) = plan {
@@ -40,7 +40,7 @@ pub fn clean_up(args: &BenchArgs, root: &str) -> Result<(), String> {
     if args.keep {
         return Ok(());
     }
-    let mut session = Session::open(&session::resolve(args.server())?, 30_000)?;
+    let mut session = Session::open(&endpoint::resolve(args)?, 30_000)?;
     let mut told = Instant::now();
     session
         .delete_tree(root, |removed| {
@@ -66,7 +66,7 @@ fn created(path: &str, err: i32) -> Result<(), String> {
 }
 
 /// As many sessions as `--connections` asks for, telling how far it is.
-pub fn open_sessions(args: &BenchArgs, servers: &[SocketAddr]) -> Result<Vec<Opened>, String> {
+pub fn open_sessions(args: &BenchArgs, servers: &[Endpoint]) -> Result<Vec<Opened>, String> {
     let mut told = Instant::now();
     session::open_many(servers, args.connections(), 60_000, |count| {
         if told.elapsed() >= Duration::from_secs(2) {
@@ -83,7 +83,7 @@ pub fn needs_pids(args: &BenchArgs) -> Result<&[u32], String> {
 /// How much the server grows by `--connections` idle sessions.
 pub fn idle_sessions(args: &BenchArgs) -> Result<(), String> {
     let pids = needs_pids(args)?;
-    let servers = session::resolve(args.server())?;
+    let servers = endpoint::resolve(args)?;
     Session::open(&servers, 30_000)?.close()?;
     let before = settled_memory(pids)?;
     let start = Instant::now();
@@ -91,7 +91,7 @@ pub fn idle_sessions(args: &BenchArgs) -> Result<(), String> {
     let took = start.elapsed();
     let after = settled_memory(pids)?;
     let open = sessions.len() as f64;
-    drop(sessions);
+    session::close_all(sessions)?;
     report::print_measure(
         args,
         json!({
@@ -123,7 +123,7 @@ pub fn settled_memory(pids: &[u32]) -> Result<u64, String> {
 /// Creates `--count` znodes as /root/xxx/yyy, a thousand below each parent, and reports memory.
 pub fn load_znodes(args: &BenchArgs) -> Result<(), String> {
     const FAN_OUT: u64 = 1000;
-    let servers = session::resolve(args.server())?;
+    let servers = endpoint::resolve(args)?;
     let before = needs_pids(args).ok().map(settled_memory).transpose()?;
     let root = args.root();
     let data = plan::value(args.value_bytes);
@@ -169,7 +169,7 @@ pub fn load_znodes(args: &BenchArgs) -> Result<(), String> {
 
 /// How long until the server serves: a session opened, a read answered.
 pub fn first_read(args: &BenchArgs) -> Result<(), String> {
-    let server = session::resolve(args.server())?[0];
+    let server = &endpoint::resolve(args)?[0];
     let took = session::wait_until_served(server, Duration::from_secs(300))?;
     report::print_measure(args, json!({ "measure": "first-read", "ms": took.as_secs_f64() * 1e3 }));
     Ok(())

@@ -6,27 +6,33 @@
 //! connection or a request without an answer makes the run fail.
 //!
 //! ```text
-//! args      the command line
-//! wire      the generator's own jute, not shared with the server
-//! plan      workloads as templates
-//! mix       weighted mixes: ClickHouse's, and keeper-bench's files
-//! session   blocking housekeeping: prepare, clean up, open many sessions
-//! conn      one loaded connection
-//! load      the loop, closed and open
-//! tally     histograms and counts
-//! beside    what disturbs the load
-//! measure   one-shot measurements: idle sessions, watchers, a million znodes, first read
-//! watches   one-shot measurements of watches: many watchers, many watches
-//! answers   the constant answers of a server without any state
-//! mirror    such a server: how fast is the generator itself?
-//! report    text and JSON
-//! system    CPU time and memory of a process, affinity, file limits
+//! args        the command line
+//! stores      the options for TLS
+//! endpoint    the servers, and connecting to one
+//! stream      a connection, plain or with TLS
+//! wire        the generator's own jute, not shared with the server
+//! plan        workloads as templates
+//! mix         weighted mixes: ClickHouse's, and keeper-bench's files
+//! session     blocking housekeeping: prepare, clean up, open many sessions
+//! conn        one loaded connection
+//! load        the loop, closed and open
+//! tally       histograms and counts
+//! beside      what disturbs the load
+//! measure     one-shot measurements: idle sessions, watchers, a million znodes, first read
+//! watches     one-shot measurements of watches: many watchers, many watches
+//! handshakes  TLS handshakes per second
+//! answers     the constant answers of a server without any state
+//! mirror      such a server: how fast is the generator itself?
+//! report      text and JSON
+//! system      CPU time and memory of a process, affinity, file limits
 //! ```
 
 pub mod answers;
 mod args;
 mod beside;
 mod conn;
+mod endpoint;
+mod handshakes;
 mod load;
 mod measure;
 mod mirror;
@@ -34,6 +40,8 @@ mod mix;
 mod plan;
 mod report;
 mod session;
+mod stores;
+mod stream;
 mod system;
 mod tally;
 mod watches;
@@ -52,6 +60,7 @@ pub fn run(mut args: BenchArgs) -> Result<(), String> {
     if let Some(spec) = &mix {
         args.accept(&spec.terms);
     }
+    args.stores.open()?;
     args.check()?;
     // Connections, those of a disturbance, housekeeping, epoll, standard streams.
     let beside = if args.beside.is_some() { beside::CONNECTIONS_MAX } else { 0 };
@@ -69,6 +78,7 @@ pub fn run(mut args: BenchArgs) -> Result<(), String> {
         Some(Measure::Watches) => watches::watches(&args),
         Some(Measure::LoadZnodes) => measure::load_znodes(&args),
         Some(Measure::FirstRead) => measure::first_read(&args),
+        Some(Measure::Handshakes | Measure::ResumedHandshakes) => handshakes::measure(&args),
         Some(Measure::Generator) => {
             let mirror = mirror::Mirror::start(Some(args.mirror_cpu), args.value_bytes, mirror::Fault::None)?;
             load_and_report(&BenchArgs { server: Some(mirror.address().to_string()), ..args }, mix.as_ref())

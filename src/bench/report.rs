@@ -33,6 +33,7 @@ fn load_json(args: &BenchArgs, outcome: &Outcome) -> Value {
     let plain = !args.is_mix();
     let mut value = json!({
         "server": args.server(),
+        "tls": args.stores.client.is_some(),
         "workload": args.workload_name(),
         "connections": args.connections(),
         "outstanding": args.outstanding(),
@@ -69,7 +70,7 @@ fn load_json(args: &BenchArgs, outcome: &Outcome) -> Value {
 
 pub fn print_load(args: &BenchArgs, outcome: &Outcome) {
     let value = load_json(args, outcome);
-    if args.json {
+    if args.output.json {
         println!("{value}");
         return;
     }
@@ -127,7 +128,7 @@ pub fn print_load(args: &BenchArgs, outcome: &Outcome) {
 
 /// Prints the result of a one-shot measurement.
 pub fn print_measure(args: &BenchArgs, value: Value) {
-    if args.json {
+    if args.output.json {
         println!("{value}");
         return;
     }

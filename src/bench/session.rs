@@ -1,16 +1,15 @@
 //! A blocking session: prepares and removes the nodes a measurement needs, and opens sessions in bulk.
 
 use std::io::{Read, Write};
-use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use socket2::{Domain, Socket, Type};
-
+use super::endpoint::Endpoint;
+use super::stream::Stream;
 use super::wire;
 
 /// How long a single answer may take before the server is given up.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
+pub const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long an attempt to reach a starting server may take.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(250);
 /// Requests on their way at a time while preparing; below Apache's globalOutstandingLimit of 1000.
@@ -21,26 +20,9 @@ const PIPELINE_BYTES: usize = 128 << 10;
 /// which the kernel drops connection attempts and retries them a second later.
 const HANDSHAKES: usize = 32;
 
-/// Resolves `host:port[,host:port...]`.
-pub fn resolve(servers: &str) -> Result<Vec<SocketAddr>, String> {
-    servers
-        .split(',')
-        .map(|server| {
-            server
-                .to_socket_addrs()
-                .map_err(|e| format!("--server `{server}`: {e} (expected host:port)"))?
-                .next()
-                .ok_or(format!("--server `{server}`: no address"))
-        })
-        .collect()
-}
-
-/// Connections from one loopback address, which has some 28,000 ports to connect from.
-const CONNECTIONS_PER_SOURCE: usize = 20_000;
-
 /// A connection whose handshake is done.
 pub struct Opened {
-    pub stream: TcpStream,
+    pub stream: Stream,
     /// The session timeout the server granted, in milliseconds.
     pub timeout_ms: u32,
 }
@@ -48,7 +30,7 @@ pub struct Opened {
 /// Opens `count` sessions, spread over `servers`, many handshakes at a time. Those that are open already are kept
 /// alive meanwhile.
 pub fn open_many(
-    servers: &[SocketAddr],
+    servers: &[Endpoint],
     count: usize,
     timeout_ms: u32,
     mut progress: impl FnMut(usize),
@@ -59,7 +41,7 @@ pub fn open_many(
         all.extend(open_batch(servers, all.len(), HANDSHAKES.min(count - all.len()), timeout_ms)?);
         if pinged.elapsed() >= Duration::from_millis(u64::from(all[0].timeout_ms) / 4) {
             pinged = Instant::now();
-            ping_all(&all)?;
+            ping_all(&mut all)?;
         }
         progress(all.len());
     }
@@ -67,13 +49,17 @@ pub fn open_many(
 }
 
 /// Opens `count` sessions at once. `first` is the number of the first among all of the run. Gives way to other threads after each.
-pub fn open_batch(servers: &[SocketAddr], first: usize, count: usize, timeout_ms: u32) -> Result<Vec<Opened>, String> {
+pub fn open_batch(servers: &[Endpoint], first: usize, count: usize, timeout_ms: u32) -> Result<Vec<Opened>, String> {
     let mut streams = Vec::with_capacity(count);
     for number in first..first + count {
-        let server = servers[number % servers.len()];
+        let server = &servers[number % servers.len()];
         let stream =
             greet(server, number, timeout_ms, ANSWER_TIMEOUT).map_err(|e| format!("connection {}: {e}", number + 1))?;
         streams.push((server, stream));
+        thread::yield_now();
+    }
+    for (server, stream) in streams.iter_mut().filter(|(server, _)| server.tls.is_some()) {
+        stream.finish_handshake(server)?;
         thread::yield_now();
     }
     let take = |(server, stream)| {
@@ -83,61 +69,47 @@ pub fn open_batch(servers: &[SocketAddr], first: usize, count: usize, timeout_ms
     streams.into_iter().map(take).collect()
 }
 
-fn ping_all(sessions: &[Opened]) -> Result<(), String> {
+fn ping_all(sessions: &mut [Opened]) -> Result<(), String> {
     let mut ping = Vec::new();
     wire::header_only(&mut ping, wire::XID_PING, wire::op::PING);
     for session in sessions {
-        (&session.stream).write_all(&ping).map_err(|e| format!("lost a connection: {e}"))?;
+        session.stream.write_all(&ping).map_err(|e| format!("lost a connection: {e}"))?;
     }
     Ok(())
 }
 
 /// Ends sessions that have asked nothing, all at once, as clients do. Gives way to other threads after each.
-pub fn close_all(sessions: Vec<Opened>) -> Result<(), String> {
+pub fn close_all(mut sessions: Vec<Opened>) -> Result<(), String> {
     let mut close = Vec::new();
     wire::header_only(&mut close, 1, wire::op::CLOSE_SESSION);
-    for session in &sessions {
-        (&session.stream).write_all(&close).map_err(|e| format!("lost a connection: {e}"))?;
+    for session in &mut sessions {
+        session.stream.write_all(&close).map_err(|e| format!("lost a connection: {e}"))?;
         thread::yield_now();
     }
-    for session in &sessions {
+    for session in &mut sessions {
         thread::yield_now();
-        read_frame(&session.stream).map_err(|e| format!("closeSession: {e}"))?;
+        read_frame(&mut session.stream).map_err(|e| format!("closeSession: {e}"))?;
     }
     Ok(())
 }
 
-fn open_one(server: SocketAddr, timeout_ms: u32, patience: Duration) -> Result<Opened, String> {
-    take_greeting(server, greet(server, 0, timeout_ms, patience)?)
+fn open_one(server: &Endpoint, timeout_ms: u32, patience: Duration) -> Result<Opened, String> {
+    let mut stream = greet(server, 0, timeout_ms, patience)?;
+    stream.finish_handshake(server)?;
+    take_greeting(server, stream)
 }
 
 /// Connects and sends the handshake. `patience` holds for connecting and for every later answer; `number` is the
 /// connection's among all of the run.
-fn greet(server: SocketAddr, number: usize, timeout_ms: u32, patience: Duration) -> Result<TcpStream, String> {
-    let stream = connect(server, number, patience).map_err(|e| format!("cannot connect to {server}: {e}"))?;
-    stream.set_nodelay(true).map_err(|e| e.to_string())?;
-    stream.set_read_timeout(Some(patience)).map_err(|e| e.to_string())?;
+fn greet(server: &Endpoint, number: usize, timeout_ms: u32, patience: Duration) -> Result<Stream, String> {
     let mut request = Vec::new();
     wire::connect_request(&mut request, timeout_ms as i32);
-    (&stream).write_all(&request).map_err(|e| format!("handshake with {server}: {e}"))?;
-    Ok(stream)
-}
-
-/// Connects; to a server on this machine from 127.0.0.2 and so on where one address has not enough ports.
-fn connect(server: SocketAddr, number: usize, patience: Duration) -> std::io::Result<TcpStream> {
-    let socket = Socket::new(Domain::for_address(server), Type::STREAM, None)?;
-    let source = number / CONNECTIONS_PER_SOURCE;
-    if source > 0 && server.is_ipv4() && server.ip().is_loopback() {
-        // Below a million connections this stays far from the end of the last byte.
-        socket.bind(&SocketAddr::from(([127, 0, 0, 1 + source as u8], 0)).into())?;
-    }
-    socket.connect_timeout(&server.into(), patience)?;
-    Ok(socket.into())
+    server.call(number, patience, &request)
 }
 
 /// Takes the server's half of the handshake (ZK: ConnectResponse).
-fn take_greeting(server: SocketAddr, stream: TcpStream) -> Result<Opened, String> {
-    let answer = read_frame(&stream).map_err(|e| format!("handshake with {server}: {e}"))?;
+fn take_greeting(server: &Endpoint, mut stream: Stream) -> Result<Opened, String> {
+    let answer = read_frame(&mut stream).map_err(|e| format!("handshake with {server}: {e}"))?;
     // A timeout of zero is how a server says no.
     if answer.len() < 16 || wire::int_at(&answer, 4) <= 0 {
         return Err(format!("{server} refused a session"));
@@ -147,7 +119,7 @@ fn take_greeting(server: SocketAddr, stream: TcpStream) -> Result<Opened, String
 }
 
 /// Reads exactly one frame, without its length.
-fn read_frame(mut stream: &TcpStream) -> Result<Vec<u8>, String> {
+fn read_frame(stream: &mut Stream) -> Result<Vec<u8>, String> {
     let mut length = [0; 4];
     stream.read_exact(&mut length).map_err(|e| e.to_string())?;
     let length = usize::try_from(i32::from_be_bytes(length)).unwrap_or(usize::MAX);
@@ -166,14 +138,14 @@ pub struct Sent {
 
 /// A session for housekeeping.
 pub struct Session {
-    stream: TcpStream,
+    stream: Stream,
     xid: i32,
     inbuf: Vec<u8>,
 }
 
 impl Session {
-    pub fn open(servers: &[SocketAddr], timeout_ms: u32) -> Result<Session, String> {
-        open_one(servers[0], timeout_ms, ANSWER_TIMEOUT).map(Session::over)
+    pub fn open(servers: &[Endpoint], timeout_ms: u32) -> Result<Session, String> {
+        open_one(&servers[0], timeout_ms, ANSWER_TIMEOUT).map(Session::over)
     }
 
     /// Goes on with a connection whose handshake is done.
@@ -207,7 +179,7 @@ impl Session {
                 bytes_each = out.len() - before;
                 sent += 1;
             }
-            (&self.stream).write_all(&out).map_err(|e| format!("lost the connection: {e}"))?;
+            self.stream.write_all(&out).map_err(|e| format!("lost the connection: {e}"))?;
             self.receive()?;
             let mut at = 0;
             while let Some(frame) = frame_at(&self.inbuf, at)? {
@@ -234,7 +206,7 @@ impl Session {
     fn receive(&mut self) -> Result<(), String> {
         let have = self.inbuf.len();
         self.inbuf.resize(have + (256 << 10), 0);
-        let got = (&self.stream).read(&mut self.inbuf[have..]).map_err(|e| format!("no answer: {e}"))?;
+        let got = self.stream.read(&mut self.inbuf[have..]).map_err(|e| format!("no answer: {e}"))?;
         self.inbuf.truncate(have + got);
         if got == 0 { Err("the server closed the connection".into()) } else { Ok(()) }
     }
@@ -258,13 +230,13 @@ impl Session {
         let xid = self.next_xid();
         let mut out = Vec::new();
         encode(xid, &mut out);
-        (&self.stream).write_all(&out).map_err(|e| format!("lost the connection: {e}"))?;
+        self.stream.write_all(&out).map_err(|e| format!("lost the connection: {e}"))?;
         Ok(Sent { xid })
     }
 
     /// Takes the answer to a request sent alone.
     pub fn finish(&mut self, sent: Sent) -> Result<(), String> {
-        let answer = read_frame(&self.stream).map_err(|e| format!("no answer: {e}"))?;
+        let answer = read_frame(&mut self.stream).map_err(|e| format!("no answer: {e}"))?;
         match answer.len() {
             0..wire::HEADER_BYTES => Err(format!("a reply of {} bytes", answer.len())),
             _ if wire::int_at(&answer, 0) != sent.xid => Err("a reply out of order".into()),
@@ -327,8 +299,8 @@ impl Session {
         let xid = self.next_xid();
         let mut out = Vec::new();
         wire::header_only(&mut out, xid, wire::op::CLOSE_SESSION);
-        (&self.stream).write_all(&out).map_err(|e| e.to_string())?;
-        read_frame(&self.stream).map(drop)
+        self.stream.write_all(&out).map_err(|e| e.to_string())?;
+        read_frame(&mut self.stream).map(drop)
     }
 }
 
@@ -362,7 +334,7 @@ fn parse_strings(body: &[u8]) -> Option<Vec<String>> {
 ///
 /// A server that is starting may take a connection and never answer on it (Apache does so while it loads
 /// its data), so each attempt has little patience and the next one a new connection, as with real clients.
-pub fn wait_until_served(server: SocketAddr, patience: Duration) -> Result<Duration, String> {
+pub fn wait_until_served(server: &Endpoint, patience: Duration) -> Result<Duration, String> {
     let start = Instant::now();
     loop {
         let attempt = open_one(server, 10_000, ATTEMPT_TIMEOUT).and_then(|opened| {
@@ -376,23 +348,6 @@ pub fn wait_until_served(server: SocketAddr, patience: Duration) -> Result<Durat
             Ok(took) => return Ok(took),
             Err(e) if start.elapsed() > patience => return Err(format!("{server} does not serve: {e}")),
             Err(_) => std::thread::sleep(Duration::from_millis(5)),
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn more_connections_than_one_address_has_ports_come_from_the_next() {
-        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-        let server = listener.local_addr().unwrap();
-        for (number, expected) in
-            [(0, "127.0.0.1"), (19_999, "127.0.0.1"), (20_000, "127.0.0.2"), (99_999, "127.0.0.5")]
-        {
-            let stream = connect(server, number, ANSWER_TIMEOUT).unwrap();
-            assert_eq!(stream.local_addr().unwrap().ip().to_string(), expected, "connection {number}");
         }
     }
 }

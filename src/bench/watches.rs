@@ -1,19 +1,20 @@
 //! One-shot measurements of watches: how soon many watchers of one znode are told, what many watches weigh.
 
-use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use mio::{Events, Interest, Poll, Token};
+use mio::{Events, Poll, Token};
 use serde_json::{Value, json};
 
+use super::endpoint::{self, Endpoint};
 use super::measure::{create_all, needs_pids, open_sessions, settled_memory};
 use super::session::{self, Session};
+use super::stream::Stream;
 use super::{BenchArgs, plan, report, wire};
 
 /// Time from sending a setData until the last of `--connections` watchers has its event; the median of
 /// `--rounds` rounds. Each round's watches are set anew and acknowledged before the clock starts.
 pub fn watchers(args: &BenchArgs) -> Result<(), String> {
-    let servers = session::resolve(args.server())?;
+    let servers = endpoint::resolve(args)?;
     let root = args.root();
     let mut writer = Session::open(&servers, 30_000)?;
     create_all(&mut writer, 1, |_| root.clone(), &plan::value(args.value_bytes))?;
@@ -36,19 +37,13 @@ pub fn watchers(args: &BenchArgs) -> Result<(), String> {
     Ok(())
 }
 
-fn watch_rounds(
-    args: &BenchArgs,
-    servers: &[SocketAddr],
-    root: &str,
-    writer: &mut Session,
-) -> Result<Vec<f64>, String> {
+fn watch_rounds(args: &BenchArgs, servers: &[Endpoint], root: &str, writer: &mut Session) -> Result<Vec<f64>, String> {
     let mut poll = Poll::new().map_err(|e| format!("epoll: {e}"))?;
     let mut events = Events::with_capacity(1024);
     let mut watchers = Vec::with_capacity(args.connections());
     for (number, opened) in open_sessions(args, servers)?.into_iter().enumerate() {
-        opened.stream.set_nonblocking(true).map_err(|e| e.to_string())?;
-        let mut stream = mio::net::TcpStream::from_std(opened.stream);
-        poll.registry().register(&mut stream, Token(number), Interest::READABLE).map_err(|e| e.to_string())?;
+        let mut stream = opened.stream;
+        stream.register(poll.registry(), Token(number)).map_err(|e| e.to_string())?;
         watchers.push(Watcher { stream, bytes: Vec::new() });
     }
     let mut expected_event = Vec::new();
@@ -96,7 +91,7 @@ fn watch_rounds(
 }
 
 struct Watcher {
-    stream: mio::net::TcpStream,
+    stream: Stream,
     bytes: Vec<u8>,
 }
 
@@ -158,7 +153,7 @@ fn gather(
 /// How much the server grows by `--count` data watches: all sessions watch all of the same znodes.
 pub fn watches(args: &BenchArgs) -> Result<(), String> {
     let pids = needs_pids(args)?;
-    let servers = session::resolve(args.server())?;
+    let servers = endpoint::resolve(args)?;
     let root = args.root();
     let mut writer = Session::open(&servers, 30_000)?;
     let result = set_watches(args, pids, &servers, &root, &mut writer);
@@ -171,7 +166,7 @@ pub fn watches(args: &BenchArgs) -> Result<(), String> {
 fn set_watches(
     args: &BenchArgs,
     pids: &[u32],
-    servers: &[SocketAddr],
+    servers: &[Endpoint],
     root: &str,
     writer: &mut Session,
 ) -> Result<Value, String> {

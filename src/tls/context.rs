@@ -185,7 +185,7 @@ impl Context {
 }
 
 /// The cryptography, without what the operator left out.
-fn provider(settings: &Settings) -> CryptoProvider {
+pub(super) fn provider(settings: &Settings) -> CryptoProvider {
     #[expect(
         deprecated,
         reason = "it lacks post-quantum key exchange, which Java's clients have not got either, and builds in a fifth of the time"
@@ -253,7 +253,7 @@ fn revoked(settings: &Settings, read: Read<'_>) -> Result<Vec<CertificateRevocat
 }
 
 /// Errors: why the key cannot sign for the certificate.
-fn certified(identity: Identity, provider: &CryptoProvider) -> Result<CertifiedKey, String> {
+pub(super) fn certified(identity: Identity, provider: &CryptoProvider) -> Result<CertifiedKey, String> {
     let Identity { key, chain } = identity;
     let key = completed(key, &chain[0]);
     let key = provider.key_provider.load_private_key(key).map_err(|_| {

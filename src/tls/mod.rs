@@ -5,13 +5,14 @@
 //!   store.rs     a file's key and certificates    trust.rs    is this certificate good?
 //!   jks.rs, pem.rs, der.rs   formats              names.rs    who a certificate speaks of, in Java's words
 //!   suites.rs    Java's names of ciphers          session.rs  one connection: records in, bytes out, and back
-//!   issue.rs     new keys and certificates, for those who have none
+//!   issue.rs     new keys and certificates        client.rs   the client's side, for tools
 //! ```
 //!
 //! rustls does the cryptography. It is given bytes and gives bytes, so nothing here has a socket; files come through a function.
 //!
 //! Does not know: what is said inside, or which thread listens.
 
+mod client;
 mod context;
 mod der;
 mod issue;
@@ -27,6 +28,7 @@ mod trust;
 #[cfg(test)]
 mod tests;
 
+pub use client::Client;
 pub use context::{Context, Served};
 pub use issue::{Authority, Holder};
 pub use names::{Facts, is_name};

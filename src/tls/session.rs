@@ -4,8 +4,9 @@ use std::io::{Read, Write};
 use std::net::IpAddr;
 
 use rustls::pki_types::ServerName;
-use rustls::{ClientConnection, Connection, ServerConnection};
+use rustls::{ClientConnection, Connection, HandshakeKind, ServerConnection};
 
+use super::client::Client;
 use super::context::Context;
 use super::names::Facts;
 use crate::base::WallMs;
@@ -39,9 +40,14 @@ impl Session {
     /// With the member at `address`, which was dialled. Errors: as [`Session::new`].
     pub fn dial(context: &Context, address: IpAddr) -> Result<Session, String> {
         let config = context.dials.clone().expect("only members are dialled, and their context has it");
-        let tls =
-            ClientConnection::new(config, ServerName::IpAddress(address.into())).map_err(|error| error.to_string())?;
-        Ok(Session::of(tls.into(), context.dialled_named_by))
+        Session::connect(&Client { config, named_by: context.dialled_named_by }, address)
+    }
+
+    /// A client's session with the server at `address`. Errors: as [`Session::new`].
+    pub fn connect(client: &Client, address: IpAddr) -> Result<Session, String> {
+        let name = ServerName::IpAddress(address.into());
+        let tls = ClientConnection::new(client.config.clone(), name).map_err(|error| error.to_string())?;
+        Ok(Session::of(tls.into(), client.named_by))
     }
 
     fn of(mut tls: Connection, named_by: Option<&'static str>) -> Session {
@@ -53,6 +59,11 @@ impl Session {
     /// Whether the handshake is over.
     pub fn is_open(&self) -> bool {
         !self.tls.is_handshaking()
+    }
+
+    /// Whether the handshake resumed an earlier session.
+    pub fn is_resumed(&self) -> bool {
+        self.tls.handshake_kind() == Some(HandshakeKind::Resumed)
     }
 
     /// Takes in what the other side sent; what it said with it goes to the end of `plain`.

@@ -1,0 +1,85 @@
+//! The servers of a run, and how a connection to one of them begins.
+
+use std::fmt;
+use std::io::Write;
+use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
+use std::time::Duration;
+
+use socket2::{Domain, Socket, Type};
+
+use super::BenchArgs;
+use super::stream::Stream;
+use crate::tls::{Client, Session};
+
+/// Connections from one loopback address, which has some 28,000 ports to connect from.
+const CONNECTIONS_PER_SOURCE: usize = 20_000;
+
+/// One server of `--server`.
+#[derive(Clone)]
+pub struct Endpoint {
+    pub address: SocketAddr,
+    /// The host as the user wrote it.
+    pub host: String,
+    pub tls: Option<Client>,
+}
+
+/// Resolves `host:port[,host:port...]`.
+pub fn resolve(args: &BenchArgs) -> Result<Vec<Endpoint>, String> {
+    let one = |server: &str| {
+        let mut found =
+            server.to_socket_addrs().map_err(|e| format!("--server `{server}`: {e} (expected host:port)"))?;
+        let address = found.next().ok_or(format!("--server `{server}`: no address"))?;
+        let host = server.rsplit_once(':').map_or(server, |(host, _)| host).to_owned();
+        Ok(Endpoint { address, host, tls: args.stores.client.clone() })
+    };
+    args.server().split(',').map(one).collect()
+}
+
+impl Endpoint {
+    /// Connects and writes the `first` bytes. [`Stream::finish_handshake`] must follow. `number` counts the connections
+    /// of the run. `patience` holds for connecting and for every later answer.
+    pub fn call(&self, number: usize, patience: Duration, first: &[u8]) -> Result<Stream, String> {
+        let socket = connect(self.address, number, patience).map_err(|e| format!("cannot connect to {self}: {e}"))?;
+        socket.set_nodelay(true).map_err(|e| e.to_string())?;
+        socket.set_read_timeout(Some(patience)).map_err(|e| e.to_string())?;
+        let session = self.tls.as_ref().map(|client| Session::connect(client, self.address.ip())).transpose()?;
+        let mut stream = Stream::new(socket, session);
+        stream.write_all(first).map_err(|e| format!("handshake with {self}: {e}"))?;
+        Ok(stream)
+    }
+}
+
+impl fmt::Display for Endpoint {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}", self.address)
+    }
+}
+
+/// Connects; to a server on this machine from 127.0.0.2 and so on where one address has not enough ports.
+fn connect(server: SocketAddr, number: usize, patience: Duration) -> std::io::Result<TcpStream> {
+    let socket = Socket::new(Domain::for_address(server), Type::STREAM, None)?;
+    let source = number / CONNECTIONS_PER_SOURCE;
+    if source > 0 && server.is_ipv4() && server.ip().is_loopback() {
+        // Below a million connections this stays far from the end of the last byte.
+        socket.bind(&SocketAddr::from(([127, 0, 0, 1 + source as u8], 0)).into())?;
+    }
+    socket.connect_timeout(&server.into(), patience)?;
+    Ok(socket.into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn more_connections_than_one_address_has_ports_come_from_the_next() {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let server = listener.local_addr().unwrap();
+        for (number, expected) in
+            [(0, "127.0.0.1"), (19_999, "127.0.0.1"), (20_000, "127.0.0.2"), (99_999, "127.0.0.5")]
+        {
+            let stream = connect(server, number, Duration::from_secs(60)).unwrap();
+            assert_eq!(stream.local_addr().unwrap().ip().to_string(), expected, "connection {number}");
+        }
+    }
+}

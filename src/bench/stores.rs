@@ -1,0 +1,50 @@
+//! The options for TLS, and the stores that they name.
+
+use std::path::{Path, PathBuf};
+
+use crate::tls::{self, Client, Kind, Store};
+
+#[derive(Clone, Debug, clap::Args)]
+#[command(next_help_heading = "TLS")]
+pub struct Stores {
+    /// Speak TLS, and trust the certificates in this file (PEM, JKS or PKCS12)
+    #[arg(long, value_name = "FILE")]
+    trust_store: Option<PathBuf>,
+    /// A file with the password of the trust store
+    #[arg(long, requires = "trust_store", value_name = "FILE")]
+    trust_store_password_file: Option<PathBuf>,
+    /// The key and certificate to show to the server (PEM, JKS or PKCS12)
+    #[arg(long, requires = "trust_store", value_name = "FILE")]
+    key_store: Option<PathBuf>,
+    /// A file with the password of the key store
+    #[arg(long, requires = "key_store", value_name = "FILE")]
+    key_store_password_file: Option<PathBuf>,
+    /// Accept a trusted certificate that names neither the server's host nor its address
+    #[arg(long, requires = "trust_store")]
+    any_host_name: bool,
+    /// The result of `open`. `None`: connections are plain.
+    #[arg(skip)]
+    pub client: Option<Client>,
+}
+
+impl Stores {
+    /// Reads the stores, if there are any. Each file is read once, so a pipe may stand for it.
+    pub fn open(&mut self) -> Result<(), String> {
+        let Some(path) = &self.trust_store else { return Ok(()) };
+        let trusted = read_store(path, self.trust_store_password_file.as_deref())?;
+        let own = self.key_store.as_ref().map(|path| read_store(path, self.key_store_password_file.as_deref()));
+        let named_by = (!self.any_host_name).then_some("see --any-host-name");
+        self.client = Some(Client::new(trusted, own.transpose()?, named_by)?);
+        Ok(())
+    }
+}
+
+/// The content of a store tells its format.
+fn read_store(path: &Path, password_file: Option<&Path>) -> Result<Store, String> {
+    let read = |path: &Path| std::fs::read(path).map_err(|e| format!("cannot read {}: {e}", path.display()));
+    let bytes = read(path)?;
+    let password = password_file.map(read).transpose()?.unwrap_or_default();
+    let kind = if String::from_utf8_lossy(&bytes).contains("-----BEGIN") { Kind::Pem } else { Kind::Pkcs12 };
+    tls::open(kind, &bytes, String::from_utf8_lossy(&password).trim_end_matches('\n'))
+        .map_err(|why| format!("{} {why}", path.display()))
+}

@@ -1,0 +1,165 @@
+//! A connection to a server, plain or with TLS. Both kinds are read and written like a socket.
+
+use std::cell::RefCell;
+use std::io::{self, ErrorKind, Read, Write};
+use std::net::TcpStream;
+use std::os::fd::AsRawFd;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use mio::unix::SourceFd;
+use mio::{Interest, Registry, Token};
+
+use super::endpoint::Endpoint;
+use crate::base::WallMs;
+use crate::tls::Session;
+
+/// Bytes of records that one read of a socket asks for.
+const INCOMING_BYTES: usize = 64 << 10;
+
+thread_local! {
+    /// All connections of a thread read their records into this buffer, so it stays in the processor's cache.
+    static INCOMING: RefCell<Vec<u8>> = RefCell::new(vec![0; INCOMING_BYTES]);
+}
+
+/// A stream blocks until it is registered. After that, a short read means that the socket is empty, and a write that
+/// would block must be repeated with the same bytes at its beginning.
+pub struct Stream {
+    socket: TcpStream,
+    tls: Option<Box<Records>>,
+}
+
+/// The TLS layer of a stream.
+struct Records {
+    session: Session,
+    blocks: bool,
+    /// Decrypted bytes, and how many of them the reader has taken.
+    plain: Vec<u8>,
+    taken: usize,
+    /// Records that the socket has not taken yet, and how many plain bytes went into them.
+    unsent: Vec<u8>,
+    carried: usize,
+}
+
+impl Stream {
+    /// With TLS the first write begins the handshake. Its bytes wait until [`Stream::finish_handshake`].
+    pub fn new(socket: TcpStream, session: Option<Session>) -> Stream {
+        let records =
+            |session| Records { session, blocks: true, plain: Vec::new(), taken: 0, unsent: Vec::new(), carried: 0 };
+        Stream { socket, tls: session.map(records).map(Box::new) }
+    }
+
+    /// Completes the TLS handshake, if there is one, and checks that the certificate names `server`.
+    pub fn finish_handshake(&mut self, server: &Endpoint) -> Result<(), String> {
+        let Some(tls) = &mut self.tls else { return Ok(()) };
+        tls.finish_handshake(&self.socket, server).map_err(|e| format!("TLS with {server}: {e}"))
+    }
+
+    pub fn is_resumed(&self) -> bool {
+        self.tls.as_ref().is_some_and(|tls| tls.session.is_resumed())
+    }
+
+    /// Makes the stream non-blocking. The poller reports when bytes arrive.
+    pub fn register(&mut self, registry: &Registry, token: Token) -> io::Result<()> {
+        self.socket.set_nonblocking(true)?;
+        if let Some(tls) = &mut self.tls {
+            tls.blocks = false;
+        }
+        registry.register(&mut SourceFd(&self.socket.as_raw_fd()), token, Interest::READABLE)
+    }
+
+    pub fn reregister(&self, registry: &Registry, token: Token, interest: Interest) -> io::Result<()> {
+        registry.reregister(&mut SourceFd(&self.socket.as_raw_fd()), token, interest)
+    }
+}
+
+impl Read for Stream {
+    #[inline]
+    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+        match &mut self.tls {
+            None => self.socket.read(into),
+            Some(tls) => tls.read(&self.socket, into),
+        }
+    }
+}
+
+impl Write for Stream {
+    #[inline]
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        match &mut self.tls {
+            None => self.socket.write(bytes),
+            Some(tls) => tls.write(&self.socket, bytes),
+        }
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+impl Records {
+    fn finish_handshake(&mut self, socket: &TcpStream, server: &Endpoint) -> io::Result<()> {
+        while !self.session.is_open() {
+            self.send(socket)?;
+            if self.receive(socket)? == 0 {
+                return Err(io::Error::other("the server closed the connection; is this its port for TLS?"));
+            }
+        }
+        let now = WallMs(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as i64);
+        self.session.other(server.address.ip(), std::slice::from_ref(&server.host), now).map_err(io::Error::other)?;
+        self.send(socket)
+    }
+
+    fn read(&mut self, socket: &TcpStream, into: &mut [u8]) -> io::Result<usize> {
+        if self.taken == self.plain.len() {
+            self.refill(socket)?;
+        }
+        let count = (&self.plain[self.taken..]).read(into)?;
+        self.taken += count;
+        Ok(count)
+    }
+
+    /// Receives until there are plain bytes or the stream ends. A non-blocking socket is emptied.
+    fn refill(&mut self, socket: &TcpStream) -> io::Result<()> {
+        self.plain.clear();
+        self.taken = 0;
+        loop {
+            match self.receive(socket) {
+                Ok(0) => return Ok(()),
+                Ok(count) if !self.plain.is_empty() && (self.blocks || count < INCOMING_BYTES) => return Ok(()),
+                Ok(_) => {}
+                Err(e) if e.kind() == ErrorKind::WouldBlock && !self.plain.is_empty() => return Ok(()),
+                Err(e) => return Err(e),
+            }
+        }
+    }
+
+    /// Reads the socket once and decrypts. Returns the number of bytes read.
+    fn receive(&mut self, mut socket: &TcpStream) -> io::Result<usize> {
+        INCOMING.with_borrow_mut(|incoming| {
+            let count = socket.read(incoming)?;
+            self.session.take(&incoming[..count], &mut self.plain).map_err(io::Error::other)?;
+            Ok(count)
+        })
+    }
+
+    /// Bytes count as written when the socket has taken all their records.
+    fn write(&mut self, socket: &TcpStream, bytes: &[u8]) -> io::Result<usize> {
+        if self.carried == 0 {
+            if !self.session.put(bytes, &mut self.unsent) {
+                return Err(io::Error::other("the TLS session has ended"));
+            }
+            self.carried = bytes.len();
+        }
+        self.send(socket)?;
+        Ok(std::mem::take(&mut self.carried))
+    }
+
+    fn send(&mut self, mut socket: &TcpStream) -> io::Result<()> {
+        self.session.flush(&mut self.unsent);
+        while !self.unsent.is_empty() {
+            let count = socket.write(&self.unsent)?;
+            self.unsent.drain(..count);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,56 @@
+//! The client's side of TLS, for tools that connect to a server.
+
+use std::sync::Arc;
+
+use rustls::client::{ClientConfig, Resumption};
+use rustls::crypto::CryptoProvider;
+use rustls::crypto::ring::kx_group::{SECP256R1, SECP384R1, X25519};
+use rustls::sign::SingleCertAndKey;
+
+use super::context::{certified, provider};
+use super::settings::{ClientAuth, Settings};
+use super::store::Store;
+use super::trust::Trust;
+
+/// The certificates that a client trusts, and its own key. A client offers TLS 1.3 and 1.2 with all suites.
+#[derive(Clone, Debug)]
+pub struct Client {
+    pub(super) config: Arc<ClientConfig>,
+    /// The setting that a refusal cites if a certificate does not name its server. `None`: names are not compared.
+    pub(super) named_by: Option<&'static str>,
+}
+
+impl Client {
+    /// A client that makes a full handshake each time. Errors: which store cannot be used, and why.
+    pub fn new(trust_store: Store, key_store: Option<Store>, named_by: Option<&'static str>) -> Result<Client, String> {
+        // Java and OpenSSL list the groups in this order.
+        let kx_groups = vec![X25519, SECP256R1, SECP384R1];
+        let provider = Arc::new(CryptoProvider { kx_groups, ..provider(&Settings::default()) });
+        let trust = Trust::new(trust_store.trusted, Vec::new(), ClientAuth::None, &provider)
+            .map_err(|error| format!("the trust store: {error}"))?;
+        let builder = ClientConfig::builder_with_provider(provider.clone())
+            .with_safe_default_protocol_versions()
+            .map_err(|error| error.to_string())?
+            .dangerous()
+            .with_custom_certificate_verifier(Arc::new(trust));
+        let mut config = match key_store {
+            None => builder.with_no_client_auth(),
+            Some(store) => {
+                let identity = store.identity.filter(|identity| !identity.chain.is_empty());
+                let identity = identity.ok_or("the key store has no private key with a certificate")?;
+                let key = certified(identity, &provider)
+                    .map_err(|error| format!("the key in the key store cannot be used: {error}"))?;
+                builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(key)))
+            }
+        };
+        config.resumption = Resumption::disabled();
+        Ok(Client { config: Arc::new(config), named_by })
+    }
+
+    /// A client with the same stores that keeps tickets of its own and resumes its sessions.
+    pub fn resuming(&self) -> Client {
+        let mut config = ClientConfig::clone(&self.config);
+        config.resumption = Resumption::default();
+        Client { config: Arc::new(config), named_by: self.named_by }
+    }
+}
