@@ -21,6 +21,7 @@ fn bench(party: &Party, addresses: &str, arguments: &[String]) -> Result<Value, 
     let output = Command::new(binary())
         .args(["bench", "--json", "--quiet", "--server", addresses])
         .args(["--server-pid", &pids.join(",")])
+        .args(party.servers[0].stores())
         .args(arguments)
         .stdin(Stdio::null())
         .output()
@@ -36,6 +37,7 @@ fn bench(party: &Party, addresses: &str, arguments: &[String]) -> Result<Value, 
 pub fn first_read(server: &mut Server) -> Result<(), String> {
     let mut child = Command::new(binary())
         .args(["bench", "--json", "--quiet", "--measure", "first-read", "--server", &server.address()])
+        .args(server.stores())
         .stdin(Stdio::null())
         .stdout(Stdio::null())
         .spawn()
@@ -61,7 +63,7 @@ fn seconds(time: Duration) -> String {
 /// Load that is not measured.
 pub fn warm_up(options: &Options, party: &Party) -> Result<(), String> {
     let addresses = party.addresses(false)?;
-    let half = options.warm_up() / 2;
+    let half = options.warm_up(party.kind) / 2;
     for (connections, outstanding) in ["128", "16"].into_iter().zip(["16", "1"]) {
         let arguments = ["--workload", "mixed", "--read-ratio", "2", "--warmup", "0", "--duration", &seconds(half)];
         let size = ["--connections", connections, "--outstanding", outstanding];
@@ -127,13 +129,18 @@ pub fn undisturbed(
 
 /// A load, closed unless `more` says otherwise.
 pub fn load(options: &Options, party: &Party, load: &Load, more: &[&str]) -> Result<Value, String> {
-    let warm = seconds(if options.quick { Duration::from_millis(500) } else { Duration::from_secs(2) });
+    let warm = seconds(options.lead_in(party.kind));
     let (connections, outstanding) = (load.connections.to_string(), load.outstanding.to_string());
     let arguments = ["--workload", load.workload, "--connections", &connections, "--outstanding", &outstanding];
     let duration = seconds(options.duration());
     let times = ["--warmup", &warm, "--duration", &duration];
     let more = more.iter().copied();
     bench(party, &party.addresses(load.at_follower)?, &pinned(options, arguments.into_iter().chain(times).chain(more)))
+}
+
+/// A measurement of TLS handshakes, by 16 clients at a time.
+pub fn handshakes(options: &Options, party: &Party, measure: &str, time: Duration) -> Result<Value, String> {
+    one_shot(options, party, measure, &["--connections", "16", "--warmup", "300ms", "--duration", &seconds(time)])
 }
 
 /// The one-shot measurements of `ringkeeper bench`.

@@ -2,11 +2,14 @@
 
 use std::time::Duration;
 
+use serde_json::Value;
+
 use crate::generator::{self, Round};
 use crate::options::{Kind, Load, Options};
 use crate::party::Party;
 use crate::server::Manner;
 use crate::single::Single;
+use crate::wanted;
 
 /// How long an ensemble is idle before its memory is looked at.
 pub const IDLE: Duration = Duration::from_secs(8);
@@ -31,6 +34,7 @@ pub struct Figures {
 
 pub struct LoadResult {
     pub title: String,
+    pub wanted: &'static str,
     pub figures: Vec<Figures>,
 }
 
@@ -41,7 +45,7 @@ pub fn median(values: &mut [f64]) -> f64 {
     if values.len() % 2 == 1 { values[half] } else { (values[half - 1] + values[half]) / 2.0 }
 }
 
-pub fn number(report: &serde_json::Value, name: &str) -> Result<f64, String> {
+pub fn number(report: &Value, name: &str) -> Result<f64, String> {
     report[name].as_f64().ok_or(format!("the generator's report has no {name}"))
 }
 
@@ -58,7 +62,8 @@ pub fn measure(options: &Options, kinds: &[Kind], loads: &[Load]) -> Result<(Vec
         let manner = Manner { spin_us: if spin { SPIN_US } else { 0 }, ..Manner::plain("load", &options.jvm) };
         let mut parties = warm_parties(options, kinds, &manner)?;
         for load in loads {
-            results.push(measure_row(options, &mut parties, load)?);
+            let figures = measure_row(options, &mut parties, load)?;
+            results.push(LoadResult { title: load.title(), wanted: wanted::plain(load, options.ensemble), figures });
         }
         if options.ensemble {
             std::thread::sleep(IDLE);
@@ -71,42 +76,66 @@ pub fn measure(options: &Options, kinds: &[Kind], loads: &[Load]) -> Result<(Vec
     Ok((results, None))
 }
 
-fn measure_row(options: &Options, parties: &mut [Party], load: &Load) -> Result<LoadResult, String> {
+/// The figures of one load, in the order of the parties.
+pub fn measure_row(options: &Options, parties: &mut [Party], load: &Load) -> Result<Vec<Figures>, String> {
+    let rounds =
+        alternate(options, parties, &load.title(), "ops_per_s", |party| generator::load(options, party, load, &[]))?;
+    parties.iter().zip(&rounds).map(|(party, rounds)| figures(options, party.kind, load, rounds)).collect()
+}
+
+/// Measures the parties in turn and returns the rounds of each. `rate` names the figure that is shown as progress.
+pub fn alternate(
+    options: &Options,
+    parties: &mut [Party],
+    title: &str,
+    rate: &str,
+    measure: impl Fn(&Party) -> Result<Value, String>,
+) -> Result<Vec<Vec<Round>>, String> {
     let mut rounds: Vec<Vec<Round>> = parties.iter().map(|_| Vec::new()).collect();
-    for number in 0..options.rounds() {
+    for turn in 1..=options.rounds() {
         for (party, rounds) in parties.iter_mut().zip(&mut rounds) {
-            let what = format!("{} round {} {}", load.title(), number + 1, party.kind);
-            let round = party.alone(|party| {
-                generator::undisturbed(options, party, &what, |party| generator::load(options, party, load, &[]))
-            })?;
-            let rate = round.report["ops_per_s"].as_f64().unwrap_or_default();
-            eprintln!("versus: {what}: {rate:.0} operations/s");
+            let what = format!("{title} round {turn} {party}");
+            let round = party.alone(|party| generator::undisturbed(options, party, &what, &measure))?;
+            eprintln!("versus: {what}: {:.0}/s", number(&round.report, rate)?);
             rounds.push(round);
         }
     }
-    let figures: Result<Vec<Figures>, String> =
-        parties.iter().zip(&rounds).map(|(party, rounds)| figures(options, party.kind, load, rounds)).collect();
-    Ok(LoadResult { title: load.title(), figures: figures? })
+    Ok(rounds)
 }
 
-/// Medians over the quiet rounds; if there is none, over all, and marked.
-fn figures(options: &Options, kind: Kind, load: &Load, rounds: &[Round]) -> Result<Figures, String> {
-    let quiet: Vec<&Round> = rounds.iter().filter(|round| round.noise <= options.noise).collect();
-    let used = if quiet.is_empty() { rounds.iter().collect() } else { quiet.clone() };
-    let of = |read: &dyn Fn(&serde_json::Value) -> Result<f64, String>| {
-        let values: Result<Vec<f64>, String> = used.iter().map(|round| read(&round.report)).collect();
+/// The rounds of one party that count.
+pub struct Rounds<'a> {
+    used: Vec<&'a Round>,
+    /// Most of the rounds stayed disturbed.
+    pub disturbed: bool,
+}
+
+impl<'a> Rounds<'a> {
+    /// The quiet rounds, or all rounds if none was quiet.
+    pub fn quiet(options: &Options, rounds: &'a [Round]) -> Rounds<'a> {
+        let quiet: Vec<&Round> = rounds.iter().filter(|round| round.noise <= options.noise).collect();
+        let disturbed = quiet.len() * 2 < rounds.len();
+        Rounds { used: if quiet.is_empty() { rounds.iter().collect() } else { quiet }, disturbed }
+    }
+
+    pub fn median(&self, read: impl Fn(&Value) -> Result<f64, String>) -> Result<f64, String> {
+        let values: Result<Vec<f64>, String> = self.used.iter().map(|round| read(&round.report)).collect();
         values.map(|mut values| median(&mut values))
-    };
-    let latency = |name: &'static str| of(&move |report| number(&report[load.latency_of()], name));
+    }
+}
+
+fn figures(options: &Options, kind: Kind, load: &Load, rounds: &[Round]) -> Result<Figures, String> {
+    let rounds = Rounds::quiet(options, rounds);
+    let latency = |name: &str| rounds.median(|report| number(&report[load.latency_of()], name));
     Ok(Figures {
         kind,
-        ops_per_s: of(&|report| number(report, "ops_per_s"))?,
-        cpu_s_per_million: of(&|report| number(report, "server_cpu_s_per_million"))?,
+        ops_per_s: rounds.median(|report| number(report, "ops_per_s"))?,
+        cpu_s_per_million: rounds.median(|report| number(report, "server_cpu_s_per_million"))?,
         p50_us: latency("p50_us")?,
         p99_us: latency("p99_us")?,
         p999_us: latency("p99.9_us")?,
-        generator: of(&|report| number(report, "generator_cpu"))?,
-        disturbed: quiet.len() * 2 < rounds.len(),
+        generator: rounds.median(|report| number(report, "generator_cpu"))?,
+        disturbed: rounds.disturbed,
     })
 }
 

@@ -113,6 +113,9 @@ pub fn describe(options: &Options, kinds: &[Kind]) -> Result<String, String> {
         let built = options.candidate_cmd.clone().unwrap_or(format!("ringkeeper {}", env!("CARGO_PKG_VERSION")));
         text += &format!(" Candidate: {built}.");
     }
+    if let Some(path) = &options.before {
+        text += &format!(" Before: {}.", path.display());
+    }
     Ok(text + "\n")
 }
 

@@ -5,7 +5,9 @@
 //!     cargo bench --bench versus -- --rows reads-128x16,writes-1x1
 //!     cargo bench --bench versus -- --only apache,ringkeeper
 //!     cargo bench --bench versus -- --ensemble        three servers against three; half an hour
-//!     cargo bench --bench versus -- --whole           both, one after the other
+//!     cargo bench --bench versus -- --tls             clients that speak TLS
+//!     cargo bench --bench versus -- --whole           all three parts, one after the other
+//!     cargo bench --bench versus -- --only ringkeeper --before PATH      this build against an earlier binary
 //!
 //! The server under test is alone on its processor (`--server-cpu`), the generator (`ringkeeper bench`)
 //! alone on another; the three servers of an ensemble share theirs. Rounds alternate, A F R A F R, the other
@@ -24,6 +26,8 @@
 //!     load        the load rows
 //!     single      memory, restarts, sessions, watchers
 //!     tails       the slowest requests while something else goes on
+//!     tls         throughput, handshakes and memory with TLS
+//!     wanted      the goals
 //!     machine     what this was measured on
 //!     table       the tables
 
@@ -38,6 +42,8 @@ mod server;
 mod single;
 mod table;
 mod tails;
+mod tls;
+mod wanted;
 
 use clap::Parser;
 
@@ -46,7 +52,7 @@ use options::Row;
 fn main() -> std::process::ExitCode {
     let options = options::Options::parse();
     let outcome = match options.whole {
-        true => run(&options).and_then(|()| run(&options::Options { ensemble: true, ..options })),
+        true => run_whole(options),
         false => run(&options),
     };
     match outcome {
@@ -56,6 +62,14 @@ fn main() -> std::process::ExitCode {
             std::process::ExitCode::FAILURE
         }
     }
+}
+
+fn run_whole(mut options: options::Options) -> Result<(), String> {
+    for part in [(false, false), (true, false), (false, true)] {
+        (options.ensemble, options.tls) = part;
+        run(&options)?;
+    }
+    Ok(())
 }
 
 fn run(options: &options::Options) -> Result<(), String> {
@@ -69,6 +83,11 @@ fn run(options: &options::Options) -> Result<(), String> {
     std::fs::create_dir_all(&options.dir).map_err(|e| format!("{}: {e}", options.dir.display()))?;
     machine::refuse_memory_file_system(&options.dir)?;
     println!("{}", machine::describe(options, &kinds)?);
+    if options.tls {
+        let (rows, memory) = tls::measure(options, &servers)?;
+        println!("{}\n\n{}\n{}", tls::TERMS, table::tls(&rows, &servers), table::single(&[memory], &servers));
+        return Ok(());
+    }
 
     let loads: Vec<_> = rows.iter().filter_map(Row::load).collect();
     let mut singles = Vec::new();
@@ -100,10 +119,10 @@ fn run(options: &options::Options) -> Result<(), String> {
         }
     }
     if !singles.is_empty() {
-        println!("{}", table::single(&singles));
+        println!("{}", table::single(&singles, &servers));
     }
     if rows.iter().any(|row| matches!(row, Row::Tails)) {
-        println!("{}", table::tails(&tails::measure(options, &servers)?));
+        println!("{}", table::tails(&tails::measure(options, &servers)?, &servers));
     }
     Ok(())
 }

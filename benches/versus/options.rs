@@ -14,6 +14,8 @@ pub enum Kind {
     Apache,
     FloorEpoll,
     FloorUring,
+    /// The binary of `--before`.
+    Before,
     Ringkeeper,
     /// The same without its ring; only where it is asked for.
     RingkeeperEpoll,
@@ -21,7 +23,7 @@ pub enum Kind {
 
 impl Kind {
     pub fn is_ours(self) -> bool {
-        matches!(self, Kind::Ringkeeper | Kind::RingkeeperEpoll)
+        matches!(self, Kind::Before | Kind::Ringkeeper | Kind::RingkeeperEpoll)
     }
 
     pub fn is_floor(self) -> bool {
@@ -35,6 +37,7 @@ impl fmt::Display for Kind {
             Kind::Apache => "Apache",
             Kind::FloorEpoll => "floor, epoll",
             Kind::FloorUring => "floor, io_uring",
+            Kind::Before => "before",
             Kind::Ringkeeper => "ringkeeper",
             Kind::RingkeeperEpoll => "ringkeeper, epoll",
         })
@@ -61,8 +64,11 @@ pub struct Options {
     /// Three servers against three, in place of one against one
     #[arg(long)]
     pub ensemble: bool,
-    /// One against one, then three against three: every figure there is
-    #[arg(long, conflicts_with_all = ["ensemble", "rows", "only"])]
+    /// Clients that speak TLS: throughput, handshakes, memory of a session
+    #[arg(long, conflicts_with_all = ["ensemble", "rows"])]
+    pub tls: bool,
+    /// One against one, three against three, then TLS: every figure there is
+    #[arg(long, conflicts_with_all = ["ensemble", "tls", "rows", "only"])]
     pub whole: bool,
     /// Rows to measure: {reads|mixed|writes}-CONNECTIONSxOUTSTANDING, of single servers with -spin for the latency profile, of
     /// ensembles with -follower; of single servers znodes, start, sessions, watchers, tails; of ensembles idle, fill
@@ -71,6 +77,9 @@ pub struct Options {
     /// Measure only these [default: all; of ensembles there is no floor]
     #[arg(long, value_enum, value_delimiter = ',', value_name = "KIND")]
     pub only: Vec<Kind>,
+    /// An earlier ringkeeper binary, which takes its turns as one more party
+    #[arg(long, value_name = "PATH")]
+    pub before: Option<PathBuf>,
     /// How to start the candidate; {cfg} stands for the path of its zoo.cfg [default: this build, `serve {cfg}`]
     #[arg(long, value_name = "COMMAND")]
     pub candidate_cmd: Option<String>,
@@ -83,8 +92,8 @@ pub struct Options {
     /// Seconds of a round that count [default: 5; of ensembles 10; quick: 2]
     #[arg(long, value_name = "SECONDS")]
     pub seconds: Option<u64>,
-    /// Seconds of load that each server gets before the first round, so that the JVM has compiled its code [default: 20; an
-    /// ensemble, whose three JVMs share the processor: 60]
+    /// Seconds of load that Apache gets before the first round, so that the JVM has compiled its code [default: 20; an
+    /// ensemble, whose three JVMs share the processor: 60]. The other servers get 2 at most
     #[arg(long, value_name = "SECONDS")]
     pub warm_up: Option<u64>,
     /// Processor(s) of the server, or of all three, as taskset writes them
@@ -266,10 +275,11 @@ impl Options {
     /// Everything that is asked for, in the order of its turns.
     pub fn kinds(&self) -> Vec<Kind> {
         let asked_for = |kind: &Kind| match self.only.is_empty() {
+            _ if *kind == Kind::Before => self.before.is_some(),
             true => *kind != Kind::RingkeeperEpoll,
             false => self.only.contains(kind),
         };
-        let exists = |kind: &Kind| !(self.ensemble && kind.is_floor());
+        let exists = |kind: &Kind| !((self.ensemble || self.tls) && kind.is_floor());
         Kind::value_variants().iter().copied().filter(|kind| asked_for(kind) && exists(kind)).collect()
     }
 
@@ -301,9 +311,17 @@ impl Options {
         Duration::from_secs(self.seconds.unwrap_or(if self.quick { 2 } else { usual }))
     }
 
-    pub fn warm_up(&self) -> Duration {
+    /// The load before the first round. Only a JVM has code to compile.
+    pub fn warm_up(&self, kind: Kind) -> Duration {
         let usual = if self.ensemble { 60 } else { 20 };
-        Duration::from_secs(self.warm_up.unwrap_or(if self.quick { 5 } else { usual }))
+        let seconds = self.warm_up.unwrap_or(if self.quick { 5 } else { usual });
+        Duration::from_secs(if kind == Kind::Apache { seconds } else { seconds.min(2) })
+    }
+
+    /// The beginning of each round, which does not count. A JVM compiles again when the load changes.
+    pub fn lead_in(&self, kind: Kind) -> Duration {
+        let least = Duration::from_millis(500);
+        if kind == Kind::Apache && !self.quick { (self.duration() / 2).min(Duration::from_secs(2)) } else { least }
     }
 
     /// Rounds of the measurements that start servers anew.
@@ -318,8 +336,11 @@ impl Options {
         if self.rounds == Some(0) || self.seconds == Some(0) {
             return Err("--rounds and --seconds must be at least 1".into());
         }
+        if let Some(path) = self.before.as_ref().filter(|path| !path.is_file()) {
+            return Err(format!("--before {}: no such file", path.display()));
+        }
         if self.kinds().is_empty() {
-            return Err("--only leaves nothing to measure: there is no floor of ensembles".into());
+            return Err("--only leaves nothing to measure: there is no floor of ensembles or of TLS".into());
         }
         Ok(())
     }

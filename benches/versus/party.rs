@@ -1,5 +1,6 @@
 //! What is measured: one server alone, or an ensemble of three of the same kind.
 
+use std::fmt;
 use std::time::{Duration, Instant};
 
 use crate::options::{Kind, Options};
@@ -16,6 +17,12 @@ const REST: Duration = Duration::from_secs(1);
 pub struct Party {
     pub kind: Kind,
     pub servers: Vec<Server>,
+}
+
+impl fmt::Display for Party {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}{}", self.kind, if self.servers[0].tls { " TLS" } else { "" })
+    }
 }
 
 impl Party {

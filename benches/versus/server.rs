@@ -9,11 +9,13 @@ use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::generator;
 use crate::options::{Kind, Options};
+use crate::{generator, tls};
 
 /// How Debian starts its ZooKeeper: this class path, this class.
 const APACHE_CLASS_PATH: &str = "/etc/zookeeper/conf:/usr/share/java/zookeeper.jar";
+/// Parts of Netty that TLS needs and Debian's class path lacks.
+const NETTY_CLASS_PATH: &str = ":/usr/share/java/netty-codec.jar:/usr/share/java/netty-resolver.jar:/usr/share/java/netty-transport-native-unix-common.jar";
 const APACHE_MAIN: &str = "org.apache.zookeeper.server.quorum.QuorumPeerMain";
 /// How long a server may take to tell its mode.
 const WORD_PATIENCE: Duration = Duration::from_secs(2);
@@ -34,18 +36,21 @@ pub struct Manner<'a> {
     /// Records between snapshots, if not the servers' own default.
     pub snap_count: Option<u32>,
     pub listen: &'a str,
+    /// Clients must speak TLS.
+    pub tls: bool,
 }
 
 impl<'a> Manner<'a> {
     /// As they come.
     pub fn plain(name: &'a str, jvm: &'a str) -> Manner<'a> {
-        Manner { name, jvm, spin_us: 0, shards: None, snap_count: None, listen: "127.0.0.1" }
+        Manner { name, jvm, spin_us: 0, shards: None, snap_count: None, listen: "127.0.0.1", tls: false }
     }
 }
 
 /// A running server; killed when dropped.
 pub struct Server {
     pub kind: Kind,
+    pub tls: bool,
     child: Option<Child>,
     port: u16,
     dir: PathBuf,
@@ -80,7 +85,7 @@ impl Server {
         fs::write(&config, text).map_err(|e| format!("{}: {e}", config.display()))?;
         let command = command_line(options, kind, manner, &dir, port)?;
         let id = member.map(|(id, _)| id);
-        let server = Server { kind, child: None, port, dir, command, keep: options.keep, id };
+        let server = Server { kind, tls: manner.tls, child: None, port, dir, command, keep: options.keep, id };
         server.write_id()?;
         Ok(server)
     }
@@ -160,6 +165,11 @@ impl Server {
         format!("127.0.0.1:{}", self.port)
     }
 
+    /// The options that the generator needs to be let in.
+    pub fn stores(&self) -> Vec<String> {
+        if self.tls { tls::stores() } else { Vec::new() }
+    }
+
     pub fn pid(&self) -> u32 {
         self.child.as_ref().map_or(0, Child::id)
     }
@@ -224,8 +234,10 @@ fn zoo_cfg(options: &Options, kind: Kind, manner: &Manner, data: &Path, port: u1
     let mut lines = vec![
         "tickTime=2000".to_string(),
         format!("dataDir={}", data.display()),
-        format!("clientPort={port}"),
-        format!("clientPortAddress={}", manner.listen),
+        match manner.tls {
+            true => tls::settings(manner.listen, port),
+            false => format!("clientPort={port}\nclientPortAddress={}", manner.listen),
+        },
         "maxClientCnxns=0".to_string(),
         "forceSync=yes".to_string(),
         "admin.enableServer=false".to_string(),
@@ -247,7 +259,8 @@ fn command_line(options: &Options, kind: Kind, manner: &Manner, dir: &Path, port
         (Kind::Apache, _) => {
             command.push("java".into());
             command.extend(manner.jvm.split_whitespace().map(String::from));
-            command.extend(["-cp", APACHE_CLASS_PATH, APACHE_MAIN, &config].map(String::from));
+            let class_path = [APACHE_CLASS_PATH, if manner.tls { NETTY_CLASS_PATH } else { "" }].concat();
+            command.extend(["-cp", &class_path, APACHE_MAIN, &config].map(String::from));
         }
         (Kind::FloorEpoll | Kind::FloorUring, _) => {
             let ourselves = std::env::current_exe().map_err(|e| format!("where is this program? {e}"))?;
@@ -256,6 +269,10 @@ fn command_line(options: &Options, kind: Kind, manner: &Manner, dir: &Path, port
             command.extend([ourselves.display().to_string(), "floor".into(), "--engine".into(), engine.into()]);
             command.extend(["--port".into(), port, "--file".into(), file.display().to_string()]);
             command.extend(["--spin-us".into(), spin]);
+        }
+        (Kind::Before, _) => {
+            let binary = options.before.as_ref().expect("only --before adds this party");
+            command.extend([Path::new(".").join(binary).display().to_string(), "serve".into(), config]);
         }
         (Kind::Ringkeeper | Kind::RingkeeperEpoll, Some(given)) => {
             command.extend(given.split_whitespace().map(|word| word.replace("{cfg}", &config)));

@@ -4,12 +4,17 @@ use crate::load::{Figures, LoadResult};
 use crate::options::Kind;
 use crate::single::Single;
 use crate::tails::Tail;
+use crate::tls::{Rate, TlsRow};
 
 /// A generator busier than this may have been what limited the result.
 const GENERATOR_LIMIT: f64 = 0.95;
 
 fn rate(value: f64) -> String {
-    if value >= 1e6 { format!("{:.2} M/s", value / 1e6) } else { format!("{:.1} k/s", value / 1e3) }
+    match value {
+        1e6.. => format!("{:.2} M/s", value / 1e6),
+        1e3.. => format!("{:.1} k/s", value / 1e3),
+        _ => format!("{value:.0} /s"),
+    }
 }
 
 fn seconds(value: f64) -> String {
@@ -29,6 +34,19 @@ fn ratio(a: Option<f64>, b: Option<f64>) -> String {
 
 fn of(values: &[(Kind, f64)], kind: Kind) -> Option<f64> {
     values.iter().find(|(other, _)| *other == kind).map(|(_, value)| *value)
+}
+
+/// The servers among `kinds` to which ringkeeper has a column of ratios.
+fn rivals(kinds: &[Kind]) -> impl Iterator<Item = Kind> {
+    kinds.iter().copied().filter(|kind| matches!(kind, Kind::Apache | Kind::Before))
+}
+
+fn ratio_titles(kinds: &[Kind]) -> impl Iterator<Item = String> {
+    rivals(kinds).map(|kind| format!("to {kind}"))
+}
+
+fn ratios(values: &[(Kind, f64)], kinds: &[Kind]) -> impl Iterator<Item = String> {
+    rivals(kinds).map(move |kind| ratio(of(values, Kind::Ringkeeper), of(values, kind)))
 }
 
 fn line(cells: impl IntoIterator<Item = String>) -> String {
@@ -60,12 +78,15 @@ const FIGURES: [Figure; 5] = [
 
 /// The load rows: a table for each figure, with the ratios of ours to Apache's and to the better floor's.
 pub fn load(results: &[LoadResult], kinds: &[Kind]) -> String {
-    let mut text = FIGURES.iter().map(|figure| table_of(figure, results, kinds)).collect::<Vec<_>>().join("\n");
-    let any = |is: fn(&Figures) -> bool| results.iter().flat_map(|result| &result.figures).any(is);
-    if any(|figures| figures.disturbed) {
+    explained(FIGURES.iter().map(|figure| table_of(figure, results, kinds)).collect::<Vec<_>>().join("\n"))
+}
+
+/// Adds a footnote for each kind of mark in the tables.
+fn explained(mut text: String) -> String {
+    if text.contains(" * ") {
         text += "\n\\* something else used the machine in most of these rounds\n";
     }
-    if any(|figures| figures.generator > GENERATOR_LIMIT) {
+    if text.contains(" + ") {
         text += "\n\\+ the generator was busy all the time: the server may be faster\n";
     }
     text
@@ -74,32 +95,63 @@ pub fn load(results: &[LoadResult], kinds: &[Kind]) -> String {
 fn table_of(figure: &Figure, results: &[LoadResult], kinds: &[Kind]) -> String {
     let title = format!("{}, connections x outstanding", figure.title);
     let names = kinds.iter().map(Kind::to_string);
-    let ratios = ["to Apache", "to the floor"].map(String::from);
-    let mut text = heading(std::iter::once(title).chain(names).chain(ratios).collect());
+    let last = ratio_titles(kinds).chain(["to the floor".into()]).chain(figure.is_rate.then(|| "wanted".into()));
+    let mut text = heading(std::iter::once(title).chain(names).chain(last).collect());
     for result in results {
         let values: Vec<(Kind, f64)> = result.figures.iter().map(|f| (f.kind, (figure.read)(f))).collect();
         let floors = values.iter().filter(|(kind, _)| kind.is_floor()).map(|(_, value)| *value);
         let floor = floors.reduce(if figure.is_rate { f64::max } else { f64::min });
         let ours = of(&values, Kind::Ringkeeper);
         let shown = result.figures.iter().map(|figures| {
-            let marks = if figure.is_rate { marks(figures) } else { String::new() };
+            let marks = if figure.is_rate { marks(figures.disturbed, figures.generator) } else { String::new() };
             (figure.show)((figure.read)(figures)) + &marks
         });
-        let ratios = [ratio(ours, of(&values, Kind::Apache)), ratio(ours, floor)];
-        text += &line(std::iter::once(result.title.clone()).chain(shown).chain(ratios));
+        let last =
+            ratios(&values, kinds).chain([ratio(ours, floor)]).chain(figure.is_rate.then(|| result.wanted.into()));
+        text += &line(std::iter::once(result.title.clone()).chain(shown).chain(last));
     }
     text
 }
 
-fn marks(figures: &Figures) -> String {
-    let star = if figures.disturbed { " *" } else { "" };
-    let dagger = if figures.generator > GENERATOR_LIMIT { " +" } else { "" };
+fn marks(disturbed: bool, generator: f64) -> String {
+    let star = if disturbed { " *" } else { "" };
+    let dagger = if generator > GENERATOR_LIMIT { " +" } else { "" };
     format!("{star}{dagger}")
 }
 
-/// The measurements of one number; the ratio is ours to Apache's, smaller is better.
-pub fn single(singles: &[Single]) -> String {
-    let mut text = heading(["measurement", "Apache", "ringkeeper", "ratio"].map(String::from).to_vec());
+/// The rows of TLS: a table of rates, and a table of the servers' CPU time.
+pub fn tls(rows: &[TlsRow], kinds: &[Kind]) -> String {
+    let with_marks = |one: &Rate| {
+        let resumed = one.resumed.map_or(String::new(), |share| format!(" ({:.0} % resumed)", share * 100.0));
+        rate(one.per_s) + &marks(one.disturbed, one.generator) + &resumed
+    };
+    let table = |title: &str, is_rate: bool| {
+        let read = |one: &Rate| if is_rate { one.per_s } else { one.cpu_us };
+        let show = |one: &Rate| if is_rate { with_marks(one) } else { seconds(one.cpu_us) };
+        let mut names = vec![title.to_owned()];
+        names.extend(kinds.iter().map(|kind| format!("{kind} TLS")).chain(["ringkeeper plain".into()]));
+        names.extend(ratio_titles(kinds).chain(["to plain".into()]).chain(is_rate.then(|| "wanted".into())));
+        let mut text = heading(names);
+        for row in rows {
+            let values: Vec<(Kind, f64)> = row.secure.iter().map(|one| (one.kind, read(one))).collect();
+            let mut cells = vec![row.title.clone()];
+            cells.extend(row.secure.iter().map(show));
+            cells.push(row.plain.as_ref().map_or("-".into(), show));
+            cells.extend(ratios(&values, kinds));
+            cells.push(ratio(of(&values, Kind::Ringkeeper), row.plain.as_ref().map(read)));
+            cells.extend(is_rate.then(|| row.wanted.to_owned()));
+            text += &line(cells);
+        }
+        text
+    };
+    explained(table("operations", true) + "\n" + &table("CPU-us of the server for each", false))
+}
+
+/// The measurements of one number; smaller is better.
+pub fn single(singles: &[Single], kinds: &[Kind]) -> String {
+    let mut names = vec!["measurement".to_owned()];
+    names.extend(kinds.iter().map(Kind::to_string).chain(ratio_titles(kinds)).chain(["wanted".into()]));
+    let mut text = heading(names);
     for single in singles {
         let show = |value: Option<f64>| {
             value.map_or("-".into(), |value| {
@@ -107,28 +159,28 @@ pub fn single(singles: &[Single]) -> String {
                 format!("{value:.digits$} {}", single.unit)
             })
         };
-        let [apache, ours] = [Kind::Apache, Kind::Ringkeeper].map(|kind| of(&single.values, kind));
-        text += &line([single.title.clone(), show(apache), show(ours), ratio(ours, apache)]);
+        let mut cells = vec![single.title.clone()];
+        cells.extend(kinds.iter().map(|kind| show(of(&single.values, *kind))));
+        cells.extend(ratios(&single.values, kinds).chain([show(single.wanted)]));
+        text += &line(cells);
     }
     text
 }
 
 /// The tails, each with its ratio to the same server's quiet one, and ours to Apache's.
-pub fn tails(tails: &[Tail]) -> String {
-    let names = ["p99.9 at half load, while", "Apache", "to quiet", "ringkeeper", "to quiet", "to Apache"];
-    let mut text = heading(names.map(String::from).to_vec());
+pub fn tails(tails: &[Tail], kinds: &[Kind]) -> String {
+    let mut names = vec!["p99.9 at half load, while".to_owned()];
+    names.extend(kinds.iter().flat_map(|kind| [kind.to_string(), "to quiet".into()]).chain(ratio_titles(kinds)));
+    let mut text = heading(names);
     let quiet = |kind| tails.first().and_then(|tail| of(&tail.p999_us, kind));
     for tail in tails {
-        let [apache, ours] = [Kind::Apache, Kind::Ringkeeper].map(|kind| of(&tail.p999_us, kind));
-        let show = |value: Option<f64>| value.map_or("-".into(), micros);
-        text += &line([
-            tail.beside.clone(),
-            show(apache),
-            ratio(apache, quiet(Kind::Apache)),
-            show(ours),
-            ratio(ours, quiet(Kind::Ringkeeper)),
-            ratio(ours, apache),
-        ]);
+        let mut cells = vec![tail.beside.clone()];
+        for kind in kinds {
+            let value = of(&tail.p999_us, *kind);
+            cells.extend([value.map_or("-".into(), micros), ratio(value, quiet(*kind))]);
+        }
+        cells.extend(ratios(&tail.p999_us, kinds));
+        text += &line(cells);
     }
     text
 }
