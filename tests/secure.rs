@@ -13,10 +13,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ringkeeper::codec::opcode::OpCode;
-use rustls::crypto::ring;
+use rustls::crypto::ring::kx_group::{SECP256R1, SECP384R1, X25519};
+use rustls::crypto::{CryptoProvider, SupportedKxGroup, ring};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
-use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
+use rustls::{ClientConfig, ClientConnection, HandshakeKind, RootCertStore, StreamOwned};
 use support::{Server, free_port};
 
 fn certificates() -> String {
@@ -41,8 +42,12 @@ fn connect(port: u16, name: &str) -> Link {
 }
 
 fn connect_with(port: u16, folder: &Path, name: &str) -> Link {
+    connect_offering(port, folder, name, vec![X25519, SECP256R1, SECP384R1])
+}
+
+fn connect_offering(port: u16, folder: &Path, name: &str, kx_groups: Vec<&'static dyn SupportedKxGroup>) -> Link {
     #[expect(deprecated, reason = "it is the server's")]
-    let provider = Arc::new(ring::default_provider());
+    let provider = Arc::new(CryptoProvider { kx_groups, ..ring::default_provider() });
     let mut roots = RootCertStore::empty();
     let read = |name: &str| std::fs::read(folder.join(name)).unwrap();
     roots.add(CertificateDer::from_pem_slice(&read("authority.pem")).unwrap()).unwrap();
@@ -340,5 +345,20 @@ fn the_load_generator_speaks_tls() {
     ] {
         let refusal = String::from_utf8(bench(stores).stderr).unwrap();
         assert!(refusal.contains(reason), "{stores}: {refusal}");
+    }
+}
+
+#[test]
+fn a_client_gets_its_favourite_key_exchange_without_a_second_hello() {
+    let port = free_port();
+    let _server = Server::start("secure-groups", &secure(port));
+    for groups in
+        [vec![X25519, SECP384R1], vec![SECP256R1, SECP384R1, X25519], vec![SECP384R1, X25519], vec![SECP384R1]]
+    {
+        let favourite = groups[0].name();
+        let mut link = connect_offering(port, Path::new(&certificates()), "client.pem", groups);
+        assert_eq!(word(&mut link, "ruok"), "imok");
+        assert_eq!(link.conn.negotiated_key_exchange_group().unwrap().name(), favourite);
+        assert_eq!(link.conn.handshake_kind(), Some(HandshakeKind::Full));
     }
 }

@@ -15,6 +15,7 @@ use x509_parser::certificate::X509Certificate;
 use x509_parser::prelude::FromDer;
 
 use super::der::{self, OCTETS, SEQUENCE};
+use super::groups;
 use super::names::Facts;
 use super::settings::{ClientAuth, Others, Settings, StoreFile};
 use super::store::{self, Identity, Kind, Store};
@@ -24,6 +25,8 @@ use super::trust::Trust;
 pub struct Context {
     /// For those who connect.
     pub(super) accepts: Arc<ServerConfig>,
+    /// The same without P-384: see `groups.rs`.
+    pub(super) accepts_fast: Arc<ServerConfig>,
     /// For members that are dialled.
     pub(super) dials: Option<Arc<ClientConfig>>,
     /// The settings by which a certificate must name whoever shows it.
@@ -156,13 +159,17 @@ impl Context {
         let dials = trust.clone().filter(|_| are_dialled);
         let dials = dials.map(|trust| dialling(&key, trust, &provider, &versions)).transpose().map_err(nothing)?;
         let asked = trust.filter(|_| settings.client_auth != ClientAuth::None);
+        let fast = Arc::new(groups::without_p384(&provider));
+        let mut accepts_fast = accepting(key.clone(), asked.clone(), fast, &versions).map_err(nothing)?;
         let accepts = accepting(key, asked, provider, &versions).map_err(nothing)?;
+        accepts_fast.ticketer = accepts.ticketer.clone();
         let (callers_named_by, dialled_named_by) = match settings.others {
             Others::Clients => ("ssl.clientHostnameVerification", None),
             Others::Members => ("ssl.quorum.clientHostnameVerification", Some("ssl.quorum.hostnameVerification")),
         };
         Ok(Context {
             accepts: Arc::new(accepts),
+            accepts_fast: Arc::new(accepts_fast),
             dials: dials.map(Arc::new),
             callers_named_by: settings.callers_are_named.then_some(callers_named_by),
             dialled_named_by: dialled_named_by.filter(|_| settings.dialled_are_named),

@@ -6,6 +6,7 @@
 //!   jks.rs, pem.rs, der.rs   formats              names.rs    who a certificate speaks of, in Java's words
 //!   suites.rs    Java's names of ciphers          session.rs  one connection: records in, bytes out, and back
 //!   issue.rs     new keys and certificates        client.rs   the client's side, for tools
+//!   groups.rs    the choice of the key exchange
 //! ```
 //!
 //! rustls does the cryptography. It is given bytes and gives bytes, so nothing here has a socket; files come through a function.
@@ -15,6 +16,7 @@
 mod client;
 mod context;
 mod der;
+mod groups;
 mod issue;
 mod jks;
 mod names;

@@ -2,12 +2,14 @@
 
 use std::io::{Read, Write};
 use std::net::IpAddr;
+use std::sync::Arc;
 
 use rustls::pki_types::ServerName;
-use rustls::{ClientConnection, Connection, HandshakeKind, ServerConnection};
+use rustls::{ClientConnection, Connection, HandshakeKind, ServerConfig, ServerConnection};
 
 use super::client::Client;
 use super::context::Context;
+use super::groups;
 use super::names::Facts;
 use crate::base::WallMs;
 
@@ -18,6 +20,8 @@ pub struct Session {
     tls: Connection,
     /// The setting by which the other side's certificate must name it.
     named_by: Option<&'static str>,
+    /// A server's configuration without P-384, until the first bytes decide whether it is used.
+    fast: Option<Arc<ServerConfig>>,
 }
 
 /// What came of some bytes.
@@ -34,7 +38,7 @@ impl Session {
     /// Errors: rustls found its own configuration wanting, which `Context::open` would have noticed.
     pub fn new(context: &Context) -> Result<Session, String> {
         let tls = ServerConnection::new(context.accepts.clone()).map_err(|error| error.to_string())?;
-        Ok(Session::of(tls.into(), context.callers_named_by))
+        Ok(Session { fast: Some(context.accepts_fast.clone()), ..Session::of(tls.into(), context.callers_named_by) })
     }
 
     /// With the member at `address`, which was dialled. Errors: as [`Session::new`].
@@ -53,7 +57,7 @@ impl Session {
     fn of(mut tls: Connection, named_by: Option<&'static str>) -> Session {
         // What is encrypted at a time is bounded where it is sent.
         tls.set_buffer_limit(None);
-        Session { tls, named_by }
+        Session { tls, named_by, fast: None }
     }
 
     /// Whether the handshake is over.
@@ -70,6 +74,12 @@ impl Session {
     ///
     /// Errors: it broke a rule, and why. [`Session::flush`] has what it is told of that.
     pub fn take(&mut self, mut records: &[u8], plain: &mut Vec<u8>) -> Result<Took, String> {
+        if let Some(config) = self.fast.take_if(|_| !records.is_empty())
+            && groups::prefers_fast_group(records)
+        {
+            let tls = ServerConnection::new(config).map_err(|error| error.to_string())?;
+            *self = Session::of(tls.into(), self.named_by);
+        }
         while !records.is_empty() {
             self.tls.read_tls(&mut records).map_err(|error| error.to_string())?;
             let state = self.tls.process_new_packets().map_err(|error| error.to_string())?;
