@@ -1,4 +1,4 @@
-//! Answers that are always the same: what a server without any state says to each request.
+//! Constant answers: the replies of a server without any state.
 //!
 //! The mirror gives them, and so does the floor that `benches/versus` measures beside the real servers.
 
@@ -18,7 +18,7 @@ pub struct Answers {
 }
 
 impl Answers {
-    /// Those of a server whose znodes all have `value_bytes` bytes of data.
+    /// The answers of a server whose znodes all have `value_bytes` bytes of data.
     pub fn new(value_bytes: usize) -> Self {
         fn frame(fill: impl for<'a> FnOnce(wire::FrameWriter<'a>) -> wire::FrameWriter<'a>) -> Vec<u8> {
             let mut out = Vec::new();

@@ -8,7 +8,7 @@ use super::mix::{clickhouse, keeper_bench};
 use super::stores::Stores;
 use super::system;
 
-/// What to ask of the server.
+/// The requests that the server gets.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, clap::ValueEnum)]
 pub enum Workload {
     /// getData of random keys
@@ -47,7 +47,7 @@ pub enum Workload {
     ClickhouseLargeMulti,
 }
 
-/// What disturbs the load while it is measured. Each works on a connection and a thread of its own.
+/// A disturbance of the measured load. Each works on a connection and a thread of its own.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, clap::ValueEnum)]
 pub enum Beside {
     /// 1,000 clients connect at once, and leave again; once a second
@@ -138,13 +138,13 @@ pub struct BenchArgs {
     /// Bytes of data in a znode
     #[arg(long, default_value_t = 100, value_name = "BYTES")]
     pub value_bytes: usize,
-    /// What to ask
+    /// The requests to send
     #[arg(long, value_enum, default_value_t = Workload::Mixed)]
     pub workload: Workload,
     /// A keeper-bench configuration to take setup and requests from, instead of a workload
     #[arg(long, conflicts_with_all = ["workload", "measure"], value_name = "FILE.yaml")]
     pub keeper_bench: Option<PathBuf>,
-    /// What disturbs the load while it is measured
+    /// A disturbance of the load while it is measured
     #[arg(long, value_enum, conflicts_with = "measure", value_name = "WHAT")]
     pub beside: Option<Beside>,
     /// Reads per write in a mixed load
@@ -257,7 +257,7 @@ impl BenchArgs {
         }
     }
 
-    /// What this run asks, for its report.
+    /// The name of this run's workload, for the report.
     pub fn workload_name(&self) -> String {
         match (&self.keeper_bench, clap::ValueEnum::to_possible_value(&self.workload)) {
             (Some(file), _) => file.display().to_string(),

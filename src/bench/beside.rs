@@ -1,6 +1,6 @@
-//! What disturbs the load while it is measured: a thread with connections of its own, which are not counted.
+//! A disturbance of the measured load: a thread with connections of its own, which are not counted.
 //!
-//! It begins with the window that counts and shares the load threads' processors, so that the server is not
+//! The thread begins with the window that counts and shares the load threads' processors, so that the server is not
 //! robbed of its own. The two give way to each other all the time: else the load would wait for the generator's scheduler, up to
 //! 4 ms each time, and that would look like the server's tail. The disturbance rests between its turns, and the report says how
 //! much processor time it took.
@@ -33,7 +33,7 @@ pub struct Disturbance {
     cpu: Option<usize>,
 }
 
-/// What a disturbance did.
+/// The report of a disturbance.
 pub struct Done {
     pub what: String,
     pub times: u64,
@@ -97,7 +97,7 @@ impl Disturbance {
             }
             done.times += 1;
             done.slowest = done.slowest.max(start.elapsed());
-            // What it could not do in time it does not make up for.
+            // A disturbance does not make up for missed turns.
             due = (due + period).max(Instant::now());
             rest_until(due.min(end));
         }

@@ -1,4 +1,4 @@
-//! One loaded connection: what it has sent, what it waits for, and the two buffers between.
+//! One loaded connection: its requests on their way, and its two buffers.
 //!
 //! Lives on: the load thread that was given it. After its start it allocates nothing: the ring and the
 //! outgoing buffer are as large as the requests allowed on their way, and incoming bytes lie in a buffer
@@ -155,7 +155,7 @@ impl Conn {
             self.partial.clear();
             let (got, drained) = match self.stream.read(&mut inbuf[kept..]) {
                 Ok(0) => return Err("the server closed a connection".into()),
-                // A short read has emptied the socket: what comes later announces itself again.
+                // A short read has emptied the socket. The poller reports later bytes again.
                 Ok(count) => (count, kept + count < inbuf.len() && !until_empty),
                 Err(e) if e.kind() == ErrorKind::WouldBlock => (0, true),
                 Err(e) if e.kind() == ErrorKind::Interrupted => (0, false),
@@ -214,5 +214,5 @@ impl Conn {
     }
 }
 
-/// What a read asks for at least; large, so that one call takes many replies.
+/// The least size of a read; large, so that one call takes many replies.
 pub const READ_BYTES_MIN: usize = 64 << 10;

@@ -3,7 +3,7 @@
 //! Closed loop: every answer is followed by the next request on the same connection, and all that one read
 //! answered goes out again in one write. Open loop: requests are due at fixed times, whatever the server
 //! does, and latency counts from when a request was due, so that a stalled server cannot make its stall
-//! look like a single slow request (coordinated omission). Whatever was due in the window counts, even if it is
+//! look like a single slow request (coordinated omission). A request due in the window counts, even if it is
 //! answered after it or was never sent.
 
 use std::collections::VecDeque;
@@ -27,7 +27,7 @@ const DRAIN_MAX: u64 = 30_000_000_000;
 /// How often idle connections and silence are looked at.
 const HOUSEKEEPING: u64 = 500_000_000;
 
-/// What a load thread needs besides its connections.
+/// The settings and shared state of a load thread.
 struct Task {
     plan: Arc<Plan>,
     base: Instant,
@@ -48,7 +48,7 @@ struct Task {
     thread_id: Arc<AtomicU32>,
 }
 
-/// What came out of a run.
+/// The result of a run.
 pub struct Outcome {
     pub tally: Tally,
     /// Length of the window in seconds.
@@ -61,7 +61,7 @@ pub struct Outcome {
 }
 
 /// Opens the connections, runs warm-up and window, and returns what was measured.
-/// What the plan asks for must have been prepared below `root`.
+/// The plan's znodes must have been prepared below `root`.
 pub fn run(args: &BenchArgs, root: &str, plan: Plan) -> Result<Outcome, String> {
     let servers = endpoint::resolve(args)?;
     let cpus = args.cpus()?;

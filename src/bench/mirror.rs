@@ -15,7 +15,7 @@ use mio::{Events, Interest, Poll, Token};
 use super::answers::Answers;
 use super::{system, wire};
 
-/// What the mirror is to do wrong; the number is the reply of each connection that it happens to.
+/// A fault that the mirror makes on purpose. The number says at which reply of each connection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[cfg_attr(not(test), allow(dead_code, reason = "the faults are for the tests"))]
 pub enum Fault {

@@ -1,4 +1,4 @@
-//! What is asked: the workloads, encoded in advance where they can be.
+//! The workloads, encoded in advance where they can be.
 //!
 //! Every request of a plain workload is a template that lies ready in one table; to send it means to copy it and
 //! to write the xid into it (and, for paths that must be new, sixteen digits). Nothing is encoded while measuring.
@@ -14,7 +14,7 @@ pub enum Kind {
     Write = 1,
 }
 
-/// What a request was, so that its reply can be judged and counted.
+/// The kind of a request, so that its reply can be judged and counted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Asked {
     pub kind: Kind,
@@ -110,7 +110,7 @@ pub enum Plan {
 }
 
 impl Plan {
-    /// The longest request, in bytes: what one outstanding request may need in a buffer.
+    /// The longest request, in bytes. A buffer needs this much for each outstanding request.
     pub fn request_bytes_max(&self) -> usize {
         match self {
             Plan::Templates(templates) => templates.request_bytes_max(),
@@ -126,7 +126,7 @@ impl Plan {
         }
     }
 
-    /// What a connection keeps for itself, the `number`th of the run.
+    /// The first state of the run's connection `number`.
     pub fn own(&self, number: u32) -> Own {
         match self {
             Plan::Templates(_) => Own::new(number),

@@ -27,7 +27,7 @@ pub struct Opened {
     pub timeout_ms: u32,
 }
 
-/// Opens `count` sessions, spread over `servers`, many handshakes at a time. Those that are open already are kept
+/// Opens `count` sessions, spread over `servers`, many handshakes at a time. Open sessions are kept
 /// alive meanwhile.
 pub fn open_many(
     servers: &[Endpoint],

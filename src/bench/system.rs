@@ -1,4 +1,4 @@
-//! What the machine says: processor time and memory of a process, affinity, file limits.
+//! The operating system: processor time and memory of a process, affinity, file limits.
 
 use std::fs;
 
@@ -31,7 +31,7 @@ fn times_in(path: &str) -> Result<f64, String> {
     }
 }
 
-/// Resident memory of processes in bytes (proc(5), `status`, VmRSS); what they share counts for each.
+/// Resident memory of processes in bytes (proc(5), `status`, VmRSS). Shared pages count for each process.
 pub fn resident_bytes(pids: &[u32]) -> Result<u64, String> {
     pids.iter().map(|pid| resident_in(*pid)).sum()
 }
@@ -59,7 +59,7 @@ pub fn raise_file_limit(needed: u64) -> Result<(), String> {
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
     let limit = getrlimit(Resource::Nofile);
     let hard = limit.maximum.unwrap_or(u64::MAX);
-    // Whoever may raise the hard limit (root) gets what is needed; the others get the hard limit.
+    // Root may raise the hard limit as far as needed. Other users get the hard limit.
     let wanted = Rlimit { current: Some(needed.max(hard)), maximum: Some(needed.max(hard)) };
     if setrlimit(Resource::Nofile, wanted).is_err() {
         let _ = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, maximum: limit.maximum });

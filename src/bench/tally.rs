@@ -1,4 +1,4 @@
-//! What was measured: latencies in two histograms, counts, errors.
+//! The measured values: latencies in two histograms, counts, errors.
 
 use std::collections::BTreeMap;
 
@@ -18,9 +18,9 @@ pub fn histogram() -> Histogram<u64> {
 /// Which requests belong to the window.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Counted {
-    /// Those answered in it: what a server got done (closed loop).
+    /// Requests answered in the window (closed loop).
     ByAnswer,
-    /// Those due in it, however late they are answered: else the slow ones at its end would be missing (open loop).
+    /// Requests due in the window, however late their answers. Else the slow ones at its end would be missing (open loop).
     ByDue,
 }
 

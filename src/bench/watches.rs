@@ -1,4 +1,4 @@
-//! One-shot measurements of watches: how soon many watchers of one znode are told, what many watches weigh.
+//! One-shot measurements of watches: the time to tell many watchers of one znode, and the memory of many watches.
 
 use std::time::{Duration, Instant};
 

@@ -127,7 +127,7 @@ pub struct ExportArgs {
 }
 
 impl ServeArgs {
-    /// What to load. Errors: numbers of arguments that are neither form (CF-06).
+    /// The configuration to load. Errors: the number of arguments fits neither form (CF-06).
     pub fn request(&self) -> Result<Request, ConfigError> {
         let mut request = match self.positional.as_slice() {
             [] => Request::without_file(),

@@ -10,10 +10,10 @@ use ringkeeper::tls::{Authority, Holder};
 
 use super::args::CertArgs;
 
-/// What is written: a name in the folder, its text, and whether others may read it.
+/// A file to write: its name in the folder, its text, and whether other users may read it.
 type Made = (PathBuf, String, bool);
 
-/// Makes what is missing. Returns what to write where. Errors: what is wrong, and what to do.
+/// Makes the missing files. Returns the settings for servers and clients. Errors: the fault and its remedy.
 pub fn make(args: &CertArgs) -> Result<String, String> {
     let now = super::seconds_now();
     let folder = std::path::absolute(&args.folder).unwrap_or_else(|_| args.folder.clone());

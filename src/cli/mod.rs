@@ -1,4 +1,4 @@
-//! The command line: what can be asked of the binary, turned into requests the library understands.
+//! The command line: turns the binary's arguments into requests to the library.
 //!
 //! Nothing is decided here that a config file could not decide too: a flag is a setting with the highest precedence.
 

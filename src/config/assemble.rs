@@ -40,7 +40,7 @@ impl Outside for Nowhere {
     }
 }
 
-/// What the command line gave.
+/// The values from the command line.
 #[derive(Clone, Debug, Default)]
 pub struct Request {
     /// The zoo.cfg to read.
@@ -226,7 +226,7 @@ fn entries(path: &Path, bytes: &[u8]) -> Result<Vec<Setting>, ConfigError> {
     Ok(entries.into_iter().map(|entry| Setting::new(entry.key, entry.value, at(entry.line))).collect())
 }
 
-/// What counts, for `check-config`: every honoured key and where its value comes from.
+/// The settings in effect, for `check-config`: every honoured key and the source of its value.
 fn effective(gathered: &Gathered) -> Vec<EffectiveSetting> {
     let mut settings = Vec::new();
     for row in KEYS.iter().filter(|row| matches!(row.class, Class::Honoured(_) | Class::Ensemble(_))) {

@@ -1,4 +1,4 @@
-//! A configuration in the making: what has been read so far, and the notices that go with it.
+//! A configuration in the making: the settings read so far, and their notices.
 
 use super::ensemble::MemberLines;
 use super::error::{ConfigError, ConfigErrorKind, ConfigNotice, NoticeLevel, Place};
@@ -31,13 +31,13 @@ impl Setting {
     }
 }
 
-/// What `ssl.*` or `ssl.quorum.*` asks for in several keys.
+/// The choices that several keys of `ssl.*` or `ssl.quorum.*` make together.
 #[derive(Default)]
 pub struct TlsWishes {
     /// `hostnameVerification`, without which `clientHostnameVerification` does nothing.
     pub names: Option<bool>,
     pub callers_names: Option<bool>,
-    /// Those that ask whether certificates are revoked.
+    /// The keys that ask whether certificates are revoked.
     pub revocation: Vec<Setting>,
 }
 

@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use super::error::{ConfigError, ConfigErrorKind, ConfigNotice, NoticeLevel, Place};
 use super::value;
 
-/// What a member does in a quorum.
+/// The role of a member in a quorum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
     Participant,
@@ -71,7 +71,7 @@ pub struct EnsembleConfig {
     pub dynamic_config_file: Option<PathBuf>,
 }
 
-/// What the member lines say before it is known whether they make an ensemble.
+/// The content of the member lines, before it is known whether they make an ensemble.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MemberLines {
     pub members: BTreeMap<i64, Member>,

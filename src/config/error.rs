@@ -1,6 +1,6 @@
-//! What can be wrong with a configuration, and what is merely worth a line.
+//! Errors in a configuration, and notices that are only logged.
 //!
-//! These texts are read by somebody whose server did not start: each says where (file and line), what, and what would be
+//! An operator reads these texts when a server did not start. Each names the file and line, the fault, and what would be
 //! right.
 
 use std::fmt;
@@ -57,9 +57,9 @@ pub enum ConfigErrorKind {
 pub struct ConfigError {
     pub kind: ConfigErrorKind,
     pub place: Option<Place>,
-    /// What is wrong.
+    /// The fault.
     pub problem: String,
-    /// What would be right.
+    /// The remedy.
     pub remedy: String,
 }
 
@@ -99,7 +99,7 @@ pub enum NoticeLevel {
     Warning,
 }
 
-/// A line for the log: what happened, to what, what can be done.
+/// A line for the log: the event, its subject, and the remedy.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConfigNotice {
     pub level: NoticeLevel,

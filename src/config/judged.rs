@@ -272,7 +272,7 @@ pub(super) fn requires_sasl(draft: &mut Draft, setting: &Setting) -> Judged {
     Ok(())
 }
 
-/// "yes" would leave the door open that somebody meant to close.
+/// "yes" would leave access open that the operator meant to close.
 fn is_on(setting: &Setting) -> Result<bool, ConfigError> {
     value::strict_bool(&setting.value).ok_or_else(|| setting.wrong("is not a truth value", "write true or false"))
 }
@@ -281,7 +281,7 @@ fn is_on(setting: &Setting) -> Result<bool, ConfigError> {
 pub(super) fn settle_enforced_schemes(draft: &mut Draft) -> Judged {
     let (schemes, names) = match (draft.requires_sasl.clone(), draft.enforce_auth.clone()) {
         (None, None) => return Ok(()),
-        // Whatever enforce.auth.* says besides.
+        // This holds regardless of enforce.auth.*.
         (Some(required), _) => (required, "sasl".to_owned()),
         (None, Some(enabled)) => {
             let schemes = draft.enforce_auth_schemes.clone().filter(|schemes| !schemes.value.trim().is_empty());

@@ -30,7 +30,7 @@ pub fn flags(text: &str) -> Vec<Flag> {
         .collect()
 }
 
-/// What a sourced `java.env` left behind.
+/// The variables that a sourced `java.env` has set.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Sourced {
     /// Variables after the file, those before included.

@@ -1,4 +1,4 @@
-//! What the operator wants: zoo.cfg, system properties and flags, read into one plain [`Config`].
+//! The operator's settings: zoo.cfg, system properties and flags, read into one plain [`Config`].
 //!
 //! ```text
 //! properties.rs   bytes -> key, value, line        jvm.rs       -D definitions and java.env
@@ -9,7 +9,7 @@
 //! load.rs         the only one that reads files    error.rs     what is wrong, where, and what would be right
 //! ```
 //!
-//! It does not know who uses a setting, nor whether the machine can do what is asked.
+//! This module does not know which code uses a setting, nor whether the machine can honour it.
 
 pub mod assemble;
 pub mod cpuset;
@@ -65,7 +65,7 @@ pub struct Config {
     pub quorum: QuorumConfig,
     /// The members, if this is one of several. Refused by [`Config::startable`] for now.
     pub ensemble: Option<EnsembleConfig>,
-    /// What is worth a line in the log.
+    /// Notices for the log.
     pub warnings: Vec<ConfigNotice>,
     /// Why a server must not start with this, although it was understood.
     pub refusals: Vec<ConfigError>,
@@ -95,7 +95,7 @@ impl Config {
         self.refusals.first().cloned().map_or(Ok(()), Err)
     }
 
-    /// What TLS between members needs; `None` where none of them speaks it.
+    /// The settings for TLS between members; `None` where no member speaks TLS.
     pub fn members_tls(&self) -> Option<&tls::Settings> {
         let secure = &self.quorum.secure;
         (self.ensemble.is_some() && secure.needs_keys()).then_some(&secure.tls)

@@ -1,4 +1,4 @@
-//! The settings themselves: plain data with units in the names, grouped by who reads them.
+//! The settings themselves: plain data with units in the names, grouped by the part that reads them.
 //!
 //! Nothing here knows where a value came from; `keys.rs` says which key of zoo.cfg fills which field, and a test holds the
 //! defaults below against the defaults of that table. Where Apache writes `-1` or `0` for "off", the field is an `Option`
@@ -17,7 +17,7 @@ use crate::shard::Allowance;
 use crate::tls;
 use crate::tree::auth::DigestAlg;
 
-/// What a client connection meets: listener, limits, session bounds, throttles.
+/// Settings for client connections: listener, limits, session bounds, throttles.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ClientConfig {
     /// Where plain clients connect; port 0 asks the kernel for one. `None`: no plain listener (CF-20).
@@ -55,7 +55,7 @@ pub struct ClientConfig {
     pub request_throttle: RequestThrottleConfig,
     /// Which four-letter words are answered; `srvr` always is (FL-02, FL-03).
     pub four_letter_words: Whitelist,
-    /// What clients may hold of the server's memory.
+    /// The limit of the server's memory that clients may hold.
     pub allowance: Allowance,
     pub secure: SecureConfig,
 }
@@ -164,7 +164,7 @@ pub struct RequestThrottleConfig {
     pub throttled_op_wait_time_ms: u32,
 }
 
-/// Who may do what: ACL switches, the digest scheme, forced authentication, quotas.
+/// Access control: ACL switches, the digest scheme, forced authentication, quotas.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AuthConfig {
     /// Every ACL check passes; say so at start.
@@ -179,7 +179,7 @@ pub struct AuthConfig {
     pub x509_enabled: bool,
     /// The name whose certificate makes super.
     pub x509_super: Option<String>,
-    /// Who may log in by SASL; `None`: nobody.
+    /// The login by SASL; `None`: no client can log in.
     pub login: Option<LoginSection>,
     /// How Kerberos' principals become names; the default realm is the system's.
     pub principals: Principals,
@@ -193,11 +193,11 @@ pub struct AuthConfig {
     pub passwords: Passwords,
     /// The scheme sasl exists.
     pub sasl_enabled: bool,
-    /// The users who are super.
+    /// The super users.
     pub sasl_supers: Vec<String>,
     /// The id in an ACL that stands for every user.
     pub sasl_anybody: Option<String>,
-    /// Whoever fails to log in by SASL stays, as nobody.
+    /// A client whose SASL login fails stays connected, without that identity.
     pub keeps_sasl_failed: bool,
     /// Schemes of which a connection must hold an id before anything but auth. Empty = not enforced.
     pub enforce_auth_schemes: Vec<String>,
@@ -323,7 +323,7 @@ impl JournalConfig {
     }
 }
 
-/// Who did what, on file (parity 15.2).
+/// The audit log (parity 15.2).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AuditConfig {
     /// There is an audit log.

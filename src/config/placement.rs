@@ -17,7 +17,7 @@ use super::model::CoresConfig;
 pub struct Core {
     /// CPU it is pinned to; `None` = the kernel decides (`ringkeeper.pin=false`).
     pub cpu: Option<usize>,
-    /// It runs the replica.
+    /// This executor runs the replica.
     pub replica: bool,
     /// The shard it runs.
     pub shard: Option<usize>,
@@ -83,7 +83,7 @@ pub fn placement(mask: &[usize], cores: &CoresConfig) -> Result<Placement, Confi
     Ok(Placement { cores: placed })
 }
 
-/// Fills in who may spin, and takes the CPUs away again where pinning is off.
+/// Marks the executors that may spin, and takes the CPUs away again where pinning is off.
 fn settle(placed: &mut [Core], pin: bool) {
     for index in 0..placed.len() {
         let cpu = placed[index].cpu;

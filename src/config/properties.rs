@@ -16,7 +16,7 @@ pub struct Entry {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BadEscape {
     pub line: usize,
-    /// What stood there.
+    /// The text that stood in the file.
     pub text: String,
 }
 

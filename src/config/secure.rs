@@ -70,7 +70,7 @@ pub(super) fn suites(draft: &mut Draft, setting: &Setting) -> Judged {
     Ok(())
 }
 
-/// Those of a list that this server has. The others are said, and left out as Java leaves out what it does not know.
+/// The items of a list that this server supports. Other items get a notice and are left out, as Java leaves them out.
 fn known<T>(
     draft: &mut Draft,
     setting: &Setting,
@@ -138,7 +138,7 @@ pub(super) fn settle(draft: &mut Draft, outside: &dyn Outside) -> Judged {
     Ok(())
 }
 
-/// What cannot be honoured. Errors: what contradicts itself.
+/// Finds settings that cannot be honoured. Errors: settings contradict each other.
 fn judge(tls: &tls::Settings, wishes: &TlsWishes, place: &Option<Place>) -> Result<Vec<ConfigError>, ConfigError> {
     let prefix = tls.others.prefix();
     if let Some(protocol) =

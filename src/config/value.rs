@@ -2,7 +2,7 @@
 
 /// `Integer.parseInt` / `Long.parseLong`: an optional sign and decimal digits. Native keys are read so.
 pub fn parse_long(text: &str) -> Option<i64> {
-    // Rust accepts the same sign and digits; what Java accepts beyond (digits of other scripts) nobody writes.
+    // Rust accepts the same sign and digits. Java also accepts digits of other scripts, which no operator writes.
     text.parse().ok()
 }
 

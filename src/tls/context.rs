@@ -21,21 +21,21 @@ use super::settings::{ClientAuth, Others, Settings, StoreFile};
 use super::store::{self, Identity, Kind, Store};
 use super::trust::Trust;
 
-/// What one opening of the stores gave. Those who began with it keep it.
+/// The result of opening the stores once. A session keeps the context that it began with.
 pub struct Context {
-    /// For those who connect.
+    /// For incoming connections.
     pub(super) accepts: Arc<ServerConfig>,
     /// The same without P-384: see `groups.rs`.
     pub(super) accepts_fast: Arc<ServerConfig>,
     /// For members that are dialled.
     pub(super) dials: Option<Arc<ClientConfig>>,
-    /// The settings by which a certificate must name whoever shows it.
+    /// The settings by which a certificate must name the peer that shows it.
     pub(super) callers_named_by: Option<&'static str>,
     pub(super) dialled_named_by: Option<&'static str>,
     pub served: Served,
 }
 
-/// What the others meet, for the operator.
+/// The served certificate and the demands on peers, for the operator.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Served {
     pub others: Others,
@@ -43,12 +43,12 @@ pub struct Served {
     /// Subjects of those in the trust store.
     pub trusted: Vec<String>,
     pub client_auth: ClientAuth,
-    /// Their certificates must name where they are.
+    /// A peer's certificate must name its address.
     pub are_named: bool,
 }
 
 impl Served {
-    /// A line each for what is served and who is let in, and whether all is well with it. `now`: seconds since 1970.
+    /// One line on the certificate and one on the admitted peers, each with whether all is well. `now`: seconds since 1970.
     pub fn lines(&self, now: i64) -> Vec<(bool, String)> {
         const WEEKS_4: i64 = 28 * 24 * 3600;
         let Facts { subject, hosts, valid: (from, to), until, .. } = &self.certificate;
@@ -100,7 +100,7 @@ fn accepting(
     };
     let mut config = builder.with_cert_resolver(Arc::new(SingleCertAndKey::from(key)));
     config.ignore_client_order = true;
-    // A crowd that comes back need not be asked for its certificates again, and the server remembers nobody for it.
+    // With a ticket a returning client need not show its certificate again, and the server keeps no state for it.
     config.ticketer = ring::Ticketer::new()?;
     config.send_tls13_tickets = 1;
     Ok(config)
@@ -116,7 +116,7 @@ fn dialling(
     let builder = ClientConfig::builder_with_provider(provider.clone()).with_protocol_versions(versions)?;
     let builder = builder.dangerous().with_custom_certificate_verifier(trust);
     let mut config = builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(key.clone())));
-    // Members are few and connect seldom: each time the other shows who it is.
+    // Members are few and connect seldom, so they show their certificates each time.
     config.resumption = Resumption::disabled();
     Ok(config)
 }

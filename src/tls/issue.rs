@@ -12,13 +12,13 @@ const AUTHORITY_DAYS: u32 = 3650;
 
 pub struct Authority {
     issuer: Issuer<'static, KeyPair>,
-    /// What everybody is given to trust.
+    /// The certificate that all servers and clients trust.
     pub certificate: String,
-    /// Whoever has it can let anybody in.
+    /// The holder of this key can let any client in.
     pub key: String,
 }
 
-/// Whom a certificate is for.
+/// The holder of a certificate.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Holder<'a> {
     /// All names and addresses by which it is called, the first of them its own.

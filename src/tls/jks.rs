@@ -15,7 +15,7 @@ const KEY: u32 = 1;
 const TRUSTED: u32 = 2;
 const HASH_BYTES: usize = 20;
 
-/// Reads a store. Errors: what is wrong, in words that follow the file's name.
+/// Reads a store. Errors: the fault, in words that follow the file's name.
 pub fn read(bytes: &[u8], password: &str) -> Result<Store, String> {
     let password: Vec<u8> = password.encode_utf16().flat_map(u16::to_be_bytes).collect();
     let at = bytes.len().checked_sub(HASH_BYTES).ok_or(SHORT)?;
@@ -54,7 +54,7 @@ pub fn read(bytes: &[u8], password: &str) -> Result<Store, String> {
 
 const SHORT: &str = "ends too soon";
 
-/// What has not been read yet.
+/// The bytes that have not been read yet.
 struct Rest<'a>(&'a [u8]);
 
 impl<'a> Rest<'a> {

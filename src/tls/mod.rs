@@ -1,9 +1,9 @@
-//! TLS with clients and between members: what an operator's stores hold, whom the server trusts, and the records of one connection.
+//! TLS with clients and between members: the operator's stores, trust in certificates, and the records of one connection.
 //!
 //! ```text
-//!   settings.rs  what zoo.cfg says (ssl.*)        context.rs  all of it together: what a handshake needs
+//!   settings.rs  the ssl.* keys of zoo.cfg        context.rs  keys and trust, ready for handshakes
 //!   store.rs     a file's key and certificates    trust.rs    is this certificate good?
-//!   jks.rs, pem.rs, der.rs   formats              names.rs    who a certificate speaks of, in Java's words
+//!   jks.rs, pem.rs, der.rs   formats              names.rs    a certificate's names, as Java writes them
 //!   suites.rs    Java's names of ciphers          session.rs  one connection: records in, bytes out, and back
 //!   issue.rs     new keys and certificates        client.rs   the client's side, for tools
 //!   groups.rs    the choice of the key exchange
@@ -11,7 +11,7 @@
 //!
 //! rustls does the cryptography. It is given bytes and gives bytes, so nothing here has a socket; files come through a function.
 //!
-//! Does not know: what is said inside, or which thread listens.
+//! Does not know: the protocol inside the records, or which thread listens.
 
 mod client;
 mod context;

@@ -1,4 +1,4 @@
-//! Whom a certificate speaks of: its subject as Java writes it, its other names, and how long it is good.
+//! The facts of a certificate: its subject as Java writes it, its other names, and its validity.
 
 use std::fmt::Write;
 use std::net::IpAddr;
@@ -10,7 +10,7 @@ use x509_parser::x509::{AttributeTypeAndValue, X509Name};
 
 use super::der;
 
-/// What a certificate says of itself.
+/// The names and the validity of a certificate.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Facts {
     /// As `X500Principal.getName` has it, which is what ACLs of scheme x509 are compared with (parity A-41).
@@ -19,7 +19,7 @@ pub struct Facts {
     pub hosts: Vec<String>,
     /// The first and the last second of its validity, since 1970.
     pub valid: (i64, i64),
-    /// Its last second, for people.
+    /// The end of the validity, as text for people.
     pub until: String,
 }
 
@@ -102,7 +102,7 @@ fn java_name(name: &X509Name<'_>) -> String {
 }
 
 fn java_attribute(attribute: &AttributeTypeAndValue<'_>) -> String {
-    // Those that Java takes for text: UTF-8, Printable, Teletex, IA5, General, BMP.
+    // The string types that Java takes for text: UTF-8, Printable, Teletex, IA5, General, BMP.
     const TEXTS: [u32; 6] = [0x0c, 0x13, 0x14, 0x16, 0x1b, 0x1e];
     let kind = attribute.attr_type().to_id_string();
     let (tag, value) = (attribute.attr_value().tag().0, attribute.as_slice());
@@ -234,7 +234,7 @@ mod tests {
         der::value(der::SEQUENCE, &[&der::value(0x31, &[&attribute])])
     }
 
-    /// What Java 17 prints for the same bytes.
+    /// Java 17 prints these names for the same bytes.
     #[test]
     fn names_are_written_as_java_does() {
         const CN: &[u8] = &[0x55, 4, 3];
@@ -256,7 +256,7 @@ mod tests {
         }
     }
 
-    /// What Java 17 takes and refuses.
+    /// Java 17 takes and refuses the same names.
     #[test]
     fn an_id_is_a_name_that_java_reads() {
         for good in [

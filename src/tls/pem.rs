@@ -13,7 +13,7 @@ const ENCRYPTED: [&str; 2] = ["-----BEGIN ENCRYPTED PRIVATE KEY-----", "-----END
 
 /// Every certificate is trusted, and if there is a key they are its chain, as ZooKeeper reads such files (parity TL-41, TL-42).
 ///
-/// Errors: what is wrong, in words that follow the file's name.
+/// Errors: the fault, in words that follow the file's name.
 pub fn read(bytes: &[u8], password: &str) -> Result<Store, String> {
     let trusted: Vec<CertificateDer<'static>> = CertificateDer::pem_slice_iter(bytes)
         .collect::<Result<_, _>>()

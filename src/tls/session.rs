@@ -1,4 +1,4 @@
-//! The records of one connection: what the other side sends becomes bytes, and bytes become what it is sent.
+//! The records of one connection: incoming records become plain bytes, and plain bytes become outgoing records.
 
 use std::io::{Read, Write};
 use std::net::IpAddr;
@@ -13,7 +13,7 @@ use super::groups;
 use super::names::Facts;
 use crate::base::WallMs;
 
-/// The first byte of whoever speaks TLS: the kind of record that a handshake is in.
+/// The first byte of every TLS connection: the record type of a handshake.
 pub const HANDSHAKE: u8 = 0x16;
 
 pub struct Session {
@@ -24,7 +24,7 @@ pub struct Session {
     fast: Option<Arc<ServerConfig>>,
 }
 
-/// What came of some bytes.
+/// The state of the stream after some records.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Took {
     More,
@@ -33,7 +33,7 @@ pub enum Took {
 }
 
 impl Session {
-    /// With somebody who connected.
+    /// A session with a peer that has connected.
     ///
     /// Errors: rustls found its own configuration wanting, which `Context::open` would have noticed.
     pub fn new(context: &Context) -> Result<Session, String> {
@@ -55,7 +55,7 @@ impl Session {
     }
 
     fn of(mut tls: Connection, named_by: Option<&'static str>) -> Session {
-        // What is encrypted at a time is bounded where it is sent.
+        // The caller bounds how many bytes are encrypted at a time.
         tls.set_buffer_limit(None);
         Session { tls, named_by, fast: None }
     }
@@ -70,7 +70,7 @@ impl Session {
         self.tls.handshake_kind() == Some(HandshakeKind::Resumed)
     }
 
-    /// Takes in what the other side sent; what it said with it goes to the end of `plain`.
+    /// Decrypts the other side's records and appends their content to `plain`.
     ///
     /// Errors: it broke a rule, and why. [`Session::flush`] has what it is told of that.
     pub fn take(&mut self, mut records: &[u8], plain: &mut Vec<u8>) -> Result<Took, String> {
@@ -108,14 +108,14 @@ impl Session {
         is_taken
     }
 
-    /// What the protocol itself has to say.
+    /// Appends the records that wait to be sent.
     pub fn flush(&mut self, records: &mut Vec<u8>) {
         while self.tls.wants_write() {
             self.tls.write_tls(records).expect("a Vec takes everything");
         }
     }
 
-    /// The last record: nothing follows, and nobody has cut the connection short.
+    /// Appends the last record. It tells the other side that the connection was not cut short.
     pub fn close(&mut self, records: &mut Vec<u8>) {
         self.tls.send_close_notify();
         self.flush(records);

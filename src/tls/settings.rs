@@ -1,4 +1,4 @@
-//! What an operator says about TLS, as plain data. Secrets in it cannot be printed.
+//! The operator's TLS settings, as plain data. Their secrets cannot be printed.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use super::store::Kind;
 use super::suites::{Protocol, Suite};
 
-/// A password. Its text is only for whoever opens the store.
+/// A password. Only the code that opens the store reads its text.
 #[derive(Clone, PartialEq, Eq, Default)]
 pub struct Secret(pub String);
 
@@ -27,7 +27,7 @@ pub struct StoreFile {
     pub kind: Option<Kind>,
 }
 
-/// Whether those who connect show a certificate (parity TL-03).
+/// Whether connecting peers show a certificate (parity TL-03).
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum ClientAuth {
     #[default]
@@ -36,7 +36,7 @@ pub enum ClientAuth {
     None,
 }
 
-/// Who is at the other end. Each has settings of its own.
+/// The kind of peer at the other end. Each kind has settings of its own.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum Others {
     #[default]
@@ -73,11 +73,11 @@ pub struct Settings {
     /// The server's favourites first.
     pub suites: Vec<Suite>,
     pub client_auth: ClientAuth,
-    /// The certificate of whoever connects must name the address that it calls from.
+    /// The certificate of a connecting peer must name the address that the peer calls from.
     pub callers_are_named: bool,
     /// The certificate of a member that is dialled must name it.
     pub dialled_are_named: bool,
-    /// Lists of revoked certificates. `None`: nobody asks whether one is revoked.
+    /// Lists of revoked certificates. `None`: revocation is not checked.
     pub revoked: Option<PathBuf>,
 }
 

@@ -19,7 +19,7 @@ const BCFKS: &str = "BCFKS is Bouncy Castle's own format, which is not read here
                      keytool -importkeystore -deststoretype PKCS12";
 
 impl Kind {
-    /// What `ssl.keyStore.type` says. Errors: what to write instead.
+    /// The kind that `ssl.keyStore.type` names. Errors: advice for the operator.
     pub fn from_name(name: &str) -> Result<Kind, &'static str> {
         match name.to_ascii_uppercase().as_str() {
             "JKS" => Ok(Kind::Jks),
@@ -30,7 +30,7 @@ impl Kind {
         }
     }
 
-    /// What the end of a file's name says (parity TL-23).
+    /// The kind that a file's extension names (parity TL-23).
     pub fn of_file(path: &Path) -> Result<Kind, &'static str> {
         match path.extension().and_then(|end| end.to_str()) {
             Some("jks") => Ok(Kind::Jks),
@@ -55,7 +55,7 @@ pub struct Store {
     pub trusted: Vec<CertificateDer<'static>>,
 }
 
-/// Reads a store. Errors: what is wrong, in words that follow the file's name.
+/// Reads a store. Errors: the fault, in words that follow the file's name.
 pub fn open(kind: Kind, bytes: &[u8], password: &str) -> Result<Store, String> {
     match kind {
         Kind::Pem => pem::read(bytes, password),

@@ -159,7 +159,7 @@ fn client(name: Option<&str>, protocol: Protocol) -> ClientConnection {
     ClientConnection::new(Arc::new(config), ServerName::try_from("localhost").unwrap()).unwrap()
 }
 
-/// Carries records to and fro until nobody has any. Errors: the server's.
+/// Carries records to and fro until neither side has any. Errors: the server's.
 fn talk(client: &mut ClientConnection, server: &mut Session, heard: &mut Vec<u8>) -> Result<Took, String> {
     loop {
         let (mut there, mut back) = (Vec::new(), Vec::new());
@@ -171,7 +171,7 @@ fn talk(client: &mut ClientConnection, server: &mut Session, heard: &mut Vec<u8>
         let mut rest = &back[..];
         while !rest.is_empty() {
             client.read_tls(&mut rest).unwrap();
-            // What a refused client is told comes with the server's error.
+            // The alert for a refused client comes with the server's error.
             let told = client.process_new_packets();
             assert!(took.is_err() || told.is_ok(), "{told:?}");
         }
@@ -274,7 +274,7 @@ fn whoever_broke_a_rule_is_told_nothing_more() {
     server.close(&mut Vec::new());
 }
 
-/// One member dials another. What each finds: the other's name, or why it does not listen to it.
+/// One member dials another. Each side's result is the other's name, or the reason for a refusal.
 fn meet(dials: &Settings, accepts: &Settings, host: &str) -> [Result<Option<String>, String>; 2] {
     let (address, hosts) = ("10.0.0.7".parse::<IpAddr>().unwrap(), [host.to_owned()]);
     let open = |settings: &Settings| {

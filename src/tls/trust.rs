@@ -27,7 +27,7 @@ pub struct Trust {
     trusted: Vec<CertificateDer<'static>>,
     algorithms: WebPkiSupportedAlgorithms,
     is_needed: bool,
-    /// Then whoever cannot be looked up in a list is refused.
+    /// If set, a certificate that no list covers is refused.
     asks_whether_revoked: bool,
 }
 
@@ -39,7 +39,7 @@ struct Chains {
 }
 
 impl Trust {
-    /// Errors: why nobody could be trusted.
+    /// Errors: why no certificate could be trusted.
     pub fn new(
         trusted: Vec<CertificateDer<'static>>,
         revoked: Vec<CertificateRevocationListDer<'static>>,
@@ -94,7 +94,7 @@ impl Trust {
                     && self.trusted.iter().any(|trusted| is_authority(trusted) && self.has_signed(trusted, &parsed)))
     }
 
-    /// What becomes of webpki's judgement.
+    /// Overrules a refusal by webpki where Java would accept the certificate.
     fn settle(&self, judged: Result<(), Error>, certificate: &CertificateDer<'_>, now: UnixTime) -> Result<(), Error> {
         judged.or_else(|error| match !self.asks_whether_revoked && self.knows(certificate, now) {
             true => Ok(()),

@@ -1,7 +1,7 @@
 //! The mixes that ClickHouse publishes for its Keeper (`tests/stress/keeper/workloads`), by name.
 //!
 //! All start from the same znodes: one hot one, a pool of 64, and an empty parent whose children come and go;
-//! 640 connections ask one request at a time. What differs is the shares, and in one the size of values.
+//! 640 connections ask one request at a time. The mixes differ in their shares, and one in the size of values.
 
 use super::spec::{Request, SetupNode, Size, Source, Spec, Terms, Text, Weighted};
 use crate::bench::Workload;

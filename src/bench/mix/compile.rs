@@ -7,9 +7,9 @@ use super::spec::{Request, Size, Source, Spec, Text, Weighted};
 use crate::bench::plan::{self, Kind};
 use crate::bench::wire;
 
-/// A mix, ready to be drawn from. What changes while it runs, each connection keeps for itself (`Own`).
+/// A mix, ready to be drawn from. Each connection keeps its changing state for itself (`Own`).
 pub struct Mix {
-    /// What must be there before the first request, parents first.
+    /// The znodes that must exist before the first request, parents first.
     pub znodes: Vec<Znode>,
     pub(super) requests: Choice,
     /// Sets of created znodes that requests take from; each connection has its own.
@@ -94,7 +94,7 @@ impl Mix {
         self.request_bytes_max
     }
 
-    /// What the likeliest request is.
+    /// The kind of the likeliest request.
     pub fn usual_kind(&self) -> Kind {
         let (mut reads, mut last) = (0, 0);
         for (op, limit) in self.requests.ops.iter().zip(&self.requests.limits) {
@@ -158,7 +158,7 @@ fn output(under: &[Source], tag: Option<&String>) -> Option<Source> {
 
 struct Compiler {
     setup: Setup,
-    /// Sets that creates add to and somebody takes from.
+    /// Sets that creates add to and other requests take from.
     pools: HashMap<Source, usize>,
     pool_count: usize,
     value_bytes_max: usize,

@@ -10,7 +10,7 @@ use super::spec::Size;
 use crate::bench::plan::{Asked, Rng};
 use crate::bench::wire::{Ask, FrameWriter};
 
-/// What a connection keeps for itself.
+/// The state of one connection.
 pub struct Own {
     /// Number among all connections of the run; part of the names of the znodes it creates.
     pub conn: u32,
@@ -18,7 +18,7 @@ pub struct Own {
     pub step: u64,
     /// Names it has given.
     named: u64,
-    /// What it has created and not deleted.
+    /// The znodes that the connection has created and not deleted.
     pools: Vec<Vec<Place>>,
     /// The path of the request that is being written.
     path: Vec<u8>,
@@ -38,7 +38,7 @@ enum Place {
 }
 
 impl Mix {
-    /// What connection `conn` begins with: nothing created.
+    /// The first state of connection `conn`: no znode is created yet.
     pub fn own(&self, conn: u32) -> Own {
         Own { pools: vec![Vec::new(); self.pools], ..Own::new(conn) }
     }

@@ -213,7 +213,7 @@ fn weighted(key: &str, node: &Node, place: &str) -> Result<Weighted, String> {
     Ok(Weighted { weight, request })
 }
 
-/// What a `path` stands for: a path, a list of them, `children_of` a znode, or the `tagged` ones.
+/// The meaning of a `path`: a path, a list of paths, `children_of` a znode, or the `tagged` znodes.
 fn sources(node: &Node) -> Result<Vec<Source>, String> {
     let mut all = Vec::new();
     for one in node.items() {

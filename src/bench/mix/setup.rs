@@ -8,7 +8,7 @@ use std::collections::HashMap;
 use super::spec::{SetupNode, Size, Source, Text};
 use crate::bench::plan::{self, Rng};
 
-/// What a name or a random value of keeper-bench is made of.
+/// The characters in keeper-bench's names and random values.
 pub const LETTERS: &[u8; 62] = b"0123456789abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ";
 
 /// A znode to be created.

@@ -1,4 +1,4 @@
-//! What a mix is, as it is written down: the znodes it starts from and the requests it chooses among.
+//! The description of a mix: the znodes it starts from and the requests it chooses among.
 
 /// A number, drawn anew each time it is used; both ends belong to it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -97,6 +97,6 @@ pub struct Terms {
     pub warmup_s: Option<f64>,
     pub duration_s: Option<f64>,
     pub session_timeout_ms: Option<u64>,
-    /// What was asked for that a run does otherwise.
+    /// Notes on settings that a run does not follow exactly.
     pub notes: Vec<&'static str>,
 }

@@ -79,7 +79,7 @@ impl Node {
         }
     }
 
-    /// What one key stands for: the items of a list, or else the node alone.
+    /// The values of one key: the items of a list, or else the node alone.
     pub fn items(&self) -> &[Node] {
         match &self.value {
             Value::List(items) => items,
