@@ -312,3 +312,53 @@ fn items(text: &str) -> Vec<(usize, String, usize, usize)> {
     }
     found
 }
+
+/// Files of one room of the replica that call each other, each pair with its reason. The list only gets shorter.
+const MUTUAL: &[(&str, &str, &str)] = &[
+    // `order` shows a write from the request to the log on one page. Two kinds of request leave it, and come back to be logged.
+    ("core", "multi", "order"),
+    ("core", "order", "sessions"),
+    // A new history reaches the disk as a snapshot. If that one fails, the server stops.
+    ("core", "past", "snapshots"),
+    ("core", "mod", "snapshots"),
+    // The roles are a circle: each is entered from `roles`, and ends by going back there.
+    ("member", "dialling", "roles"),
+    ("member", "leading", "roles"),
+    ("member", "roles", "voting"),
+    // Requests go up, and their answers come down the same way.
+    ("member", "forwarding", "mastering"),
+    ("member", "leading", "teaching"),
+];
+
+/// The methods of `Core` or `Member` that a file defines, and those that it calls.
+fn methods(text: &str) -> (Vec<&str>, Vec<&str>) {
+    let (mut defined, mut called, mut is_inside) = (Vec::new(), Vec::new(), false);
+    for (_, line) in production(text) {
+        is_inside = ["impl Core {", "impl Member {"].contains(&line) || is_inside && line != "}";
+        if is_inside {
+            let names = |before| line.split(before).skip(1).filter_map(|rest| Some(rest.split_once(['(', '<'])?.0));
+            defined.extend(names(" fn "));
+            called.extend(names("self."));
+        }
+    }
+    (defined, called)
+}
+
+#[test]
+fn no_file_of_the_replica_calls_back_into_its_caller() {
+    let mut found = Vec::new();
+    for room in ["core", "member"] {
+        let paths = sources(&src().join("replica").join(room));
+        let texts: Vec<String> = paths.iter().map(|path| fs::read_to_string(path).unwrap()).collect();
+        let files: Vec<_> = texts.iter().map(|text| methods(text)).collect();
+        let calls = |from: usize, to: usize| files[from].1.iter().any(|name| files[to].0.contains(name));
+        let name = |at: usize| paths[at].file_stem().unwrap().display();
+        for one in 0..files.len() {
+            let others = (one + 1..files.len()).filter(|other| calls(one, *other) && calls(*other, one));
+            found.extend(others.map(|other| format!("{room}: {} and {}", name(one), name(other))));
+        }
+    }
+    let mut known: Vec<String> = MUTUAL.iter().map(|(room, one, other)| format!("{room}: {one} and {other}")).collect();
+    known.sort();
+    assert_eq!(found, known);
+}

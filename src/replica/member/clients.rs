@@ -1,4 +1,4 @@
-//! Requests of a member's clients, and which clients it serves. When that changes, every client's connection ends.
+//! Requests of a member's clients.
 
 use super::forwarding::Asker;
 use super::{Member, Role, Turn};
@@ -6,7 +6,7 @@ use crate::base::{Instant, Origin, SessionId, ShardId};
 use crate::codec::Reader;
 use crate::codec::opcode::OpCode;
 use crate::codec::request::Request;
-use crate::mail::{AnswerKind, Connect, Service, Submit, ToReplica, ToShard};
+use crate::mail::{AnswerKind, Connect, Service, Submit, ToReplica};
 use crate::replica::core::sync_echo;
 
 impl Member {
@@ -132,44 +132,5 @@ impl Member {
         if self.orders() {
             turn.core.expire_sessions(turn.now);
         }
-    }
-
-    /// Closes a client's connection without an answer: behind its earlier answers, or at once if there is no leader.
-    pub fn hang_up(&mut self, origin: Origin, turn: &mut Turn<'_>) {
-        if self.orders() {
-            turn.core.answer(origin, AnswerKind::Hangup);
-        } else {
-            turn.core.answer_now(origin, AnswerKind::Hangup, turn.out);
-        }
-    }
-
-    /// Changes which clients are served. Connections of before are closed, and local sessions end.
-    pub fn serve_clients(&mut self, service: Service, turn: &mut Turn<'_>) {
-        if std::mem::replace(&mut self.service, service) == service {
-            return;
-        }
-        self.local.clear();
-        if service == Service::Everybody {
-            turn.core.release(turn.out);
-        }
-        for shard in 0..turn.core.settings.shard_count {
-            turn.out.mail.push((ShardId(shard), ToShard::Serve(service)));
-        }
-    }
-
-    /// Closes every client's connection. A request that is logged may still be committed.
-    pub fn hang_up_on_all(&mut self, turn: &mut Turn<'_>) {
-        self.hand_over = None;
-        self.told.clear();
-        self.forwarding.clear();
-        turn.core.waiting.forget_answers();
-        // A shard that stands still may not know of this yet, and submit an old request of such a connection later.
-        turn.core.sessions.disown(self.settings.me);
-        self.serve_clients(Service::Nobody, turn);
-    }
-
-    /// Which clients this server serves.
-    pub fn service(&self) -> Service {
-        self.service
     }
 }

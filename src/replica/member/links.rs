@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+use super::{Member, Role, Step};
 use crate::base::{Instant, LinkId};
+use crate::replica::{Effects, PeerEffect, StretchEffect};
 use crate::zab::{self, LinkIds};
 
 pub enum Use {
@@ -78,5 +80,34 @@ impl Links {
 
     fn those(&self, are_wanted: impl Fn(&Use) -> bool) -> Vec<LinkId> {
         self.uses.iter().filter(|(_, it)| are_wanted(it)).map(|(link, _)| *link).collect()
+    }
+}
+
+impl Member {
+    /// News for the machine that has the learners: the leader, or the observer master.
+    pub fn on_learner_bytes(&mut self, link: LinkId, bytes: &[u8], now: Instant) {
+        match &mut self.role {
+            Role::Leading(leader) => {
+                self.steps.leader(|out| leader.on_bytes(link, bytes, now, out));
+                self.steps.push(Step::Commit);
+            }
+            role => {
+                let master = role.following().master();
+                self.steps.hear(|out| master.on_bytes(link, bytes, now, out));
+            }
+        }
+    }
+
+    pub fn close_link(&mut self, link: LinkId, out: &mut Effects) {
+        self.forget_stretch(link, out);
+        self.links.remove(link);
+        out.peer.push(PeerEffect::Close { link });
+    }
+
+    /// This link needs nothing more from the journal.
+    pub fn forget_stretch(&mut self, link: LinkId, out: &mut Effects) {
+        if self.stretches.remove(&link) {
+            out.stretches.push(StretchEffect::Forget { link });
+        }
     }
 }

@@ -31,10 +31,6 @@ impl Member {
         }
     }
 
-    pub fn is_observer_master(&self) -> bool {
-        matches!(&self.role, Role::Following(following) if following.master.is_some())
-    }
-
     /// Somebody connected to the port for observers.
     pub fn on_observer(&mut self, link: LinkId, from: IpAddr, turn: &mut Turn<'_>) {
         if !self.is_observer_master() {

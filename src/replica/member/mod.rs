@@ -11,8 +11,7 @@
 //! the disk any more does the server vote, because its vote says what the disk holds (spec: quorum 5, 22;
 //! ZOOKEEPER-2845, 4712).
 //!
-//! News goes to the machine that it is for (`crate::zab`); what the machine says to that queues, and is carried out first
-//! in, first out ([`Steps`]).
+//! Begin to read at `news.rs`: all news comes in there.
 //!
 //! Source: ZK: QuorumPeer.run.
 
@@ -27,10 +26,12 @@ mod links;
 mod local_sessions;
 mod mastering;
 mod membership;
+mod news;
 mod read_only;
 mod replacing;
 mod report;
 mod roles;
+mod service;
 mod steps;
 mod teaching;
 mod voting;
@@ -41,18 +42,17 @@ use bytes::Bytes;
 
 use super::core::Core;
 use super::recovery::JudgedEpochs;
-use super::{Effects, EnsembleSettings, PeerEffect, PeerNews, PeerPort};
+use super::{Effects, EnsembleSettings};
 use crate::base::{Dice, Instant, LinkId, Now, ServerId, Zxid};
-use crate::journal::BatchId;
-use crate::mail::{Service, ToReplica};
+use crate::mail::Service;
 use crate::session::LocalSessions;
-use crate::zab::{History, Leader, Learner, Learners, MasterEffect};
+use crate::zab::{History, Leader, Learner, Learners};
 use dialling::Masters;
 use epochs::OwnEpochs;
 use following::Following;
 use forwarding::Forwarding;
 use handing_over::HandOver;
-use links::{Links, Use};
+use links::Links;
 use steps::{Step, Steps};
 use voting::Voting;
 
@@ -210,198 +210,6 @@ impl Member {
         membership::show(&self.settings, core, now);
     }
 
-    /// News from a shard. Batches are formed in [`Member::on_turn_end`].
-    pub fn on_mail(&mut self, mail: ToReplica, turn: &mut Turn<'_>) {
-        // A sign of life counts from when it came, not from the tick before it: after a stall those are far apart.
-        turn.core.hearing.advance(turn.now.mono);
-        self.take_mail(mail, turn);
-        self.carry_out(turn);
-    }
-
-    /// News of the connections to other members, and of the epoch files.
-    pub fn on_peer(&mut self, news: PeerNews<'_>, turn: &mut Turn<'_>) {
-        let now = turn.now.mono;
-        // A sign of life that a learner passes on counts from now, like those from the shards here.
-        turn.core.hearing.advance(now);
-        match news {
-            PeerNews::Accepted { link, port: PeerPort::Election, from } => {
-                self.links.set(link, Use::Election);
-                self.steps.hear(|out| self.voting.mesh.on_accepted(link, from, now, out));
-            }
-            PeerNews::Accepted { link, port: PeerPort::Quorum, from } => self.on_learner(link, from.ip(), turn),
-            PeerNews::Accepted { link, port: PeerPort::Observers, from } => self.on_observer(link, from.ip(), turn),
-            PeerNews::Connected { link } => match self.links.get(link) {
-                Some(Use::Election) => self.steps.hear(|out| self.voting.mesh.on_connected(link, now, out)),
-                Some(Use::Leader) => {
-                    let learner = self.role.learner();
-                    self.steps.learner(|out| learner.on_connected(now, out));
-                }
-                Some(Use::Learner | Use::Early { .. }) | None => {} // This server has closed the link meanwhile.
-            },
-            PeerNews::Bytes { link, bytes } => self.on_bytes(link, bytes, turn),
-            PeerNews::Drained { link } => {
-                if let Some(Use::Learner) = self.links.get(link) {
-                    let learners = self.role.learners();
-                    self.steps.hear::<MasterEffect, _>(|out| learners.on_drained(link, now, out));
-                }
-            }
-            PeerNews::Closed { link } => self.on_closed(link, turn),
-            PeerNews::EpochWritten { file, epoch } => {
-                self.on_epoch_written(file, epoch, turn);
-                self.carry_out(turn);
-                self.look_when_at_rest(turn);
-            }
-            PeerNews::OracleSays { yes } => self.on_oracle(yes, turn),
-        }
-        self.carry_out(turn);
-    }
-
-    fn on_bytes(&mut self, link: LinkId, bytes: &[u8], turn: &mut Turn<'_>) {
-        let now = turn.now.mono;
-        match self.links.get(link) {
-            Some(Use::Election) => {
-                self.steps.hear(|out| self.voting.mesh.on_bytes(link, bytes, now, &mut self.links.ids, out));
-            }
-            Some(Use::Learner) => self.on_learner_bytes(link, bytes, now),
-            Some(Use::Leader) => {
-                let learner = self.role.learner();
-                self.steps.learner(|out| learner.on_bytes(bytes, now, out));
-            }
-            Some(Use::Early { .. }) => self.on_early_bytes(link, bytes, turn.out),
-            None => {} // Closed by this server meanwhile.
-        }
-    }
-
-    /// A learner takes this server for the leader before the election is over. What it says is kept until then, as far as there
-    /// is room.
-    fn on_early_bytes(&mut self, link: LinkId, bytes: &[u8], out: &mut Effects) {
-        if !self.links.keep_early(link, bytes) {
-            self.close_link(link, out);
-        }
-    }
-
-    /// News for the machine that has the learners: the leader, or the observer master.
-    fn on_learner_bytes(&mut self, link: LinkId, bytes: &[u8], now: Instant) {
-        match &mut self.role {
-            Role::Leading(leader) => {
-                self.steps.leader(|out| leader.on_bytes(link, bytes, now, out));
-                self.steps.push(Step::Commit);
-            }
-            role => {
-                let master = role.following().master();
-                self.steps.hear(|out| master.on_bytes(link, bytes, now, out));
-            }
-        }
-    }
-
-    fn on_closed(&mut self, link: LinkId, turn: &mut Turn<'_>) {
-        match self.links.remove(link) {
-            Some(Use::Election) => {
-                let (mesh, ids) = (&mut self.voting.mesh, &mut self.links.ids);
-                self.steps.hear(|out| mesh.on_closed(link, turn.now.mono, ids, out));
-            }
-            Some(Use::Learner) => {
-                self.forget_stretch(link, turn.out);
-                self.role.learners().on_gone(link);
-            }
-            Some(Use::Leader) => self.on_leader_closed(turn),
-            Some(Use::Early { .. }) | None => {}
-        }
-    }
-
-    fn close_link(&mut self, link: LinkId, out: &mut Effects) {
-        self.forget_stretch(link, out);
-        self.links.remove(link);
-        out.peer.push(PeerEffect::Close { link });
-    }
-
-    /// A batch is on disk: for a leader that is its own acknowledgement, for a learner what it may acknowledge.
-    pub fn on_batch_landed(&mut self, batch: BatchId, turn: &mut Turn<'_>) {
-        turn.core.land(batch, turn.now);
-        self.on_durable(turn);
-        self.carry_out(turn);
-        self.look_when_at_rest(turn);
-        self.carry_out(turn);
-        self.end_epoch_when_done(turn);
-        turn.core.close_durable_snapshot(turn.out);
-        if let Some(epoch) = turn.core.settle_past(turn.out) {
-            self.on_published(epoch, turn);
-        }
-        self.carry_out(turn);
-        turn.core.write_next(turn.now, turn.out);
-    }
-
-    /// Time passes.
-    pub fn on_tick(&mut self, turn: &mut Turn<'_>) {
-        let now = turn.now.mono;
-        turn.core.hearing.advance(now);
-        self.steps.hear(|out| self.voting.mesh.on_tick(now, &mut self.links.ids, out));
-        self.carry_out(turn);
-        self.steps.hear(|out| self.voting.election.on_tick(now, out));
-        self.carry_out(turn);
-        self.tick_role(turn);
-        self.carry_out(turn);
-        self.tick_hand_over(turn);
-        self.carry_out(turn);
-        self.serve_read_only_when_due(turn);
-        for link in self.links.late(self.settings.init_ms(), now) {
-            self.close_link(link, turn.out); // An early learner of a server that was not elected.
-        }
-        self.look_when_at_rest(turn);
-        self.carry_out(turn);
-        self.expire_sessions(turn);
-        if self.orders() {
-            turn.core.reap(turn.now);
-        }
-        if self.stretches.is_empty() && self.is_in_epoch() {
-            turn.core.purge_when_due(turn.core.last_committed, turn.now, turn.out);
-        }
-        turn.core.seal_when_idle(turn.now, turn.out);
-        self.on_turn_end(turn);
-    }
-
-    /// The driver has delivered all the news it had: whatever queued becomes the next write.
-    pub fn on_turn_end(&mut self, turn: &mut Turn<'_>) {
-        self.continue_hand_over(turn);
-        self.carry_out(turn);
-        self.send_proposals(turn.core); // Followers are told first, so that their disks write while ours does.
-        self.carry_out(turn);
-        if !self.is_unadopted(turn.core) {
-            turn.core.start_due_snapshot(self.vouched_epoch(), turn.now, turn.out);
-        }
-        turn.core.open_waiting_snapshot(turn.now, turn.out);
-        turn.core.write_next(turn.now, turn.out);
-        turn.core.release(turn.out);
-        self.check(turn.core);
-    }
-
-    /// Checks what always holds between two pieces of news; see [`Core::check`].
-    fn check(&self, core: &Core) {
-        core.check();
-        assert!(self.steps.is_empty(), "something was asked for and not carried out");
-        assert!(core.proposals.unsent.is_empty(), "something was ordered and not sent");
-        let is_alone = self.service == Service::Everybody && !self.is_in_epoch() && self.hand_over.is_none();
-        assert!(!is_alone, "clients are served without a leader");
-    }
-
-    /// Carries out the queued steps, and those that follow from them, until none is left.
-    pub fn carry_out(&mut self, turn: &mut Turn<'_>) {
-        while let Some(step) = self.steps.pop(&turn.core.tree) {
-            match step {
-                Step::Mesh(effect) => self.on_mesh(effect, turn),
-                Step::Election(effect) => self.on_election(effect, turn),
-                Step::Leader(effect) => self.on_leader(effect, turn),
-                Step::Learner(effect) => self.on_learner_effect(effect, turn),
-                Step::Master(effect) => self.on_master(effect, turn),
-                Step::Commit => {
-                    let leader = self.role.leader();
-                    self.steps.leader(|out| leader.commit(out));
-                }
-            }
-        }
-        turn.core.release(turn.out);
-    }
-
     /// Whether this server leads, or is about to. Then the followers' acknowledgements may commit a transaction before its own
     /// disk has it.
     pub fn leads(&self) -> bool {
@@ -415,6 +223,10 @@ impl Member {
             Role::Following(following) => following.is_live(),
             Role::Resting | Role::Looking => false,
         }
+    }
+
+    pub fn is_observer_master(&self) -> bool {
+        matches!(&self.role, Role::Following(following) if following.master.is_some())
     }
 
     /// Whether this server orders requests itself.

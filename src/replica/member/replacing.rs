@@ -74,8 +74,8 @@ impl Member {
         turn.core.show_shards(turn.out);
     }
 
-    /// What [`Effects::reload`](crate::replica::Effects) asked for: `media` is the disk as it is now.
-    pub fn on_reload(&mut self, what: Reload, media: &dyn BootMedia, turn: &mut Turn<'_>) {
+    /// Reads a state from the disk, and goes on with it.
+    pub fn reload(&mut self, what: Reload, media: &dyn BootMedia, turn: &mut Turn<'_>) {
         let settings = &turn.core.settings;
         match what {
             Reload::All => {
@@ -124,9 +124,6 @@ impl Member {
                 }
             },
         }
-        self.carry_out(turn);
-        self.look_when_at_rest(turn);
-        self.carry_out(turn);
     }
 
     /// A batch is on disk: everything durable may be acknowledged, unless memory holds another history.

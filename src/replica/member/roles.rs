@@ -2,7 +2,7 @@
 
 use super::links::Use;
 use super::{Member, Role, Step, Turn};
-use crate::base::{LinkId, ServerId, Zxid, limits};
+use crate::base::{LinkId, ServerId, Zxid};
 use crate::mail::metrics::{Basic, Counter};
 use crate::replica::{PeerEffect, Reload};
 use crate::zab::{LeaderEffect, LearnerEffect, MasterEffect};
@@ -23,18 +23,6 @@ impl Member {
                 self.steps.leader(|out| leader.on_link(link, from, turn.now.mono, out));
                 self.on_learner_bytes(link, &said, turn.now.mono);
             }
-        }
-    }
-
-    pub fn tick_role(&mut self, turn: &mut Turn<'_>) {
-        // While a new history gets its name on disk, the journal writes nothing. A long queue is then no fault of the disk.
-        if turn.core.journal.queued_batches() > limits::JOURNAL_BATCHES_MAX && !turn.core.past.is_publishing() {
-            self.leave_role("this server's disk is too far behind: more waits for it than may", turn);
-        }
-        match &mut self.role {
-            Role::Leading(leader) => self.steps.leader(|out| leader.on_tick(turn.now.mono, out)),
-            Role::Following(_) => self.tick_following(turn),
-            Role::Resting | Role::Looking => {}
         }
     }
 

@@ -99,7 +99,7 @@ impl Member {
     }
 
     /// News of a stretch of the journal that is read for a learner.
-    pub fn on_stretch(&mut self, news: StretchNews, turn: &mut Turn<'_>) {
+    pub fn pass_stretch_on(&mut self, news: StretchNews, turn: &mut Turn<'_>) {
         let now = turn.now.mono;
         let (StretchNews::Proven { link }
         | StretchNews::Refused { link, .. }
@@ -131,14 +131,6 @@ impl Member {
                 let why = format!("the journal on disk cannot be read on: {why}");
                 self.steps.hear::<MasterEffect, _>(|out| learners.drop_link(link, &why, out));
             }
-        }
-        self.carry_out(turn);
-    }
-
-    /// This link needs nothing more from the journal.
-    pub fn forget_stretch(&mut self, link: LinkId, out: &mut Effects) {
-        if self.stretches.remove(&link) {
-            out.stretches.push(StretchEffect::Forget { link });
         }
     }
 
