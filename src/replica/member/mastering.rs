@@ -9,7 +9,7 @@ use std::net::IpAddr;
 
 use super::forwarding::{Asker, PendingSync, Renewal};
 use super::links::Use;
-use super::{Member, Role, Turn};
+use super::{Member, Turn};
 use crate::base::{AuthIds, LinkId, SessionId};
 use crate::codec::opcode::OpCode;
 use crate::codec::peer::{Forwarded, Revalidated};

@@ -10,7 +10,7 @@ use crate::codec::peer::{Packet, PacketKind};
 use crate::mail::metrics::{Basic, Counter};
 use crate::replica::core::Core;
 use crate::replica::recovery::put_committed;
-use crate::replica::{Effects, PeerEffect, StretchEffect, StretchNews, StretchOrder};
+use crate::replica::{PeerEffect, StretchEffect, StretchNews, StretchOrder};
 use crate::snapshot::{StreamChunks, stream};
 use crate::zab::{MasterEffect, Plan, SyncKind};
 

@@ -1,7 +1,7 @@
 //! Clients that log in by SASL, or fail to.
 
 use super::rig::*;
-use crate::base::{ConnId, ErrorCode, Xid};
+use crate::base::{ConnId, ErrorCode};
 use crate::codec::Reader;
 use crate::codec::opcode::OpCode;
 use crate::sasl::{Nonces, Principals, Response, Service, Ticket, TicketOrder, Users};

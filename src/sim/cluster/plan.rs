@@ -106,6 +106,9 @@ const SEGMENT_BYTES: [u64; 4] = [32 << 10, 128 << 10, 512 << 10, 4 << 20];
 /// How much is done at once of what is done in slices: few, so that there are slices.
 const SLICES: [usize; 3] = [1, 5, 4096];
 
+/// Hardly any night makes so many znodes.
+const ZNODES: u64 = 300;
+
 /// Of voters, in the nights that have them.
 const GROUPS: usize = 3;
 
@@ -209,6 +212,12 @@ impl Plan {
         SLICES[(self.first_slice + number) % SLICES.len()]
     }
 
+    /// Each slice of a snapshot waits for the disk. A learner whose snapshot takes longer than initLimit is never synchronized.
+    fn znodes_at_once_min(&self) -> usize {
+        let init_us = u64::from(self.init_limit) * self.tick_ms as u64 * 1000;
+        if self.is_alone() { 1 } else { (ZNODES * self.disk_delay_us).div_ceil(init_us) as usize }
+    }
+
     fn voters(&self) -> impl Iterator<Item = usize> {
         self.votes.iter().enumerate().filter(|(_, votes)| **votes).map(|(member, _)| member)
     }
@@ -257,7 +266,7 @@ impl Plan {
             rules: Rules { extended_types: self.extended_types, enforce_quota: self.quotas, ..settings.rules },
             // Each its own, as real ones have: whatever depended on it would differ between them.
             hash_secret: HashSecret(member as u64 + 1),
-            znodes_at_once: self.slice(member),
+            znodes_at_once: self.slice(member).max(self.znodes_at_once_min()),
             segment_bytes: self.segment_bytes,
             snapshots: SnapshotSettings {
                 snap_count: self.snap_count,

@@ -185,10 +185,12 @@ impl<M: Machine> Cluster<M> {
         Ok(())
     }
 
-    /// Whether the member accepts clients. A leader may never do so.
+    /// Whether the member accepts clients, or leads an epoch that has begun: a leader may never accept any.
     fn serves(&self, member: usize) -> bool {
+        let last = self.history.reigns.values().next_back();
+        let has_begun = last.is_some_and(|reign| reign.member == member && reign.established);
         let server = self.members[member].server.as_ref();
-        server.is_some_and(|server| server.serving.everybody || server.machine.leads())
+        server.is_some_and(|server| server.serving.everybody || server.machine.leads() && has_begun)
     }
 
     /// A running member that does not lead.
