@@ -59,6 +59,19 @@ fn a_leader_nobody_comes_to_does_not_wait_for_init_limit() {
 }
 
 #[test]
+fn a_leader_whose_voter_came_and_left_does_not_wait_for_init_limit() {
+    let elected = Elected { gather_ms_max: 50, ..elected(1, &[2, 3]) };
+    let mut leader = Leader::new(elected, view_of(&[1, 2, 3], &[]).into(), limits(TIMING), at(0), &mut Vec::new());
+    hello(&mut leader, 2, 2, 0, 0);
+    let mut out = Vec::new();
+    leader.on_tick(at(51), &mut out);
+    assert!(out.is_empty(), "a slow voter is waited for: {out:?}");
+    leader.learners_mut().on_gone(LinkId(2));
+    leader.on_tick(at(52), &mut out);
+    assert!(matches!(out[..], [LeaderEffect::Abdicate { .. }]), "{out:?}");
+}
+
+#[test]
 fn a_leader_whose_epoch_is_decided_does_not_care_who_looks() {
     let mut leader = waiting_leader(Some(0));
     for server in [2, 3] {
