@@ -4,11 +4,12 @@
 # Idempotent: what is there is left alone and a second run takes well under a second. Everything that is not a Debian package lands in
 # $RINGKEEPER_CACHE (default ~/.cache/ringkeeper):
 #
-#   venv/        Python environment: kazoo, pytest, xdist, timeout, pure-sasl; cargo-deny
+#   venv/        Python environment: kazoo, pytest, xdist, timeout, pure-sasl, pykerberos; cargo-deny
 #   apache39/    zookeeper-3.9.5.jar, zookeeper-jute, curator-*.jar and what they lean on
 #   kazoo-src/   kazoo's source tree with its own tests
+#   csecure/     the C client with TLS and SASL: libzookeeper.a and include/
 #
-# Usage: tests/lib/apache.sh [debian] [venv] [deny] [sasl] [kerberos] [jars39] [kazoo] [cclient]      (no argument: all of them)
+# Usage: tests/lib/apache.sh [debian] [venv] [deny] [sasl] [kerberos] [pykerberos] [jars39] [kazoo] [cclient] [csecure]   (no argument: all of them)
 set -euo pipefail
 
 CACHE="${RINGKEEPER_CACHE:-$HOME/.cache/ringkeeper}"
@@ -38,7 +39,7 @@ apt_install() {
 }
 
 debian() {
-    apt_install zookeeper libzookeeper-java openjdk-17-jdk-headless libjline2-java
+    apt_install zookeeper libzookeeper-java openjdk-17-jdk-headless libjline2-java openssl
 }
 
 venv() {
@@ -76,6 +77,16 @@ kerberos() {
     fi
 }
 
+# What kazoo speaks Kerberos with. It comes as source.
+pykerberos() {
+    apt_install gcc libc6-dev libkrb5-dev krb5-user
+    [ -e "$CACHE/venv/.ready-pykerberos" ] && return 0
+    venv
+    [ -e "$("$CACHE/venv/bin/python" -c 'import sysconfig; print(sysconfig.get_path("include"))')/Python.h" ] || apt_install libpython3-dev
+    "$CACHE/venv/bin/pip" install -q --disable-pip-version-check --no-build-isolation pykerberos==1.2.4
+    touch "$CACHE/venv/.ready-pykerberos"
+}
+
 jars39() {
     [ -e "$CACHE/apache39/.ready" ] && return 0
     venv
@@ -109,6 +120,45 @@ cclient() {
     apt_install gcc libc6-dev libzookeeper-mt-dev zookeeper-bin
 }
 
-for part in "${@:-debian venv deny sasl kerberos jars39 kazoo cclient}"; do
+# Puts Debian's source of ZooKeeper into the current folder. apt gets lists of its own there, so the machine's stay as they are.
+debian_source() {
+    local own=(-qq -o "Dir::Etc::SourceList=$PWD/sources.list" -o Dir::Etc::SourceParts=- -o "Dir::State::Lists=$PWD/lists"
+        -o "Dir::Cache=$PWD" -o APT::Sandbox::User=root)
+    mkdir -p lists/partial
+    apt-get indextargets --no-release-info --format 'deb-src $(REPO_URI) $(RELEASE) main' 'Release: bookworm' 'Component: main' |
+        sort -u >sources.list
+    apt-get "${own[@]}" update
+    apt-get "${own[@]}" source --download-only zookeeper >/dev/null
+    tar -xzf zookeeper_*.orig.tar.gz --strip-components=1
+}
+
+# Debian builds its C client without TLS and SASL. This is the same one with both.
+csecure() {
+    apt_install gcc libc6-dev libssl-dev libsasl2-dev libsasl2-modules libsasl2-modules-gssapi-mit
+    [ -e "$CACHE/csecure/.ready" ] && return 0
+    debian
+    say "the C client with OpenSSL and Cyrus SASL"
+    rm -rf "$CACHE/csecure" && mkdir -p "$CACHE/csecure/source"
+    (
+        cd "$CACHE/csecure/source"
+        debian_source
+        cd zookeeper-client/zookeeper-client-c
+        java -cp /usr/share/java/zookeeper-jute.jar org.apache.jute.compiler.generated.Rcc -l c \
+            ../../zookeeper-jute/src/main/resources/zookeeper.jute >/dev/null
+        # Linux has all that its build would ask for.
+        sed 's/^#cmakedefine/#define/' cmake_config.h.in >config.h
+        # OpenSSL 3 no longer has this function, which only a line of the log asks.
+        echo '#define FIPS_mode() 0' >>config.h
+        gcc -c -w -DTHREADED -DHAVE_OPENSSL_H -DHAVE_CYRUS_SASL_H -I. -Iinclude zookeeper.jute.c src/hashtable/*.c \
+            src/{addrvec,mt_adaptor,recordio,zk_hashtable,zk_log,zk_sasl,zookeeper}.c
+        ar rcs "$CACHE/csecure/libzookeeper.a" ./*.o
+        mv zookeeper.jute.h include
+        mv include "$CACHE/csecure"
+    )
+    rm -rf "$CACHE/csecure/source"
+    touch "$CACHE/csecure/.ready"
+}
+
+for part in "${@:-debian venv deny sasl kerberos pykerberos jars39 kazoo cclient csecure}"; do
     for name in $part; do "$name"; done
 done
