@@ -5,7 +5,7 @@
     tests/interop/kazoo_suite.py --target apache39        the same for another server
     tests/interop/kazoo_suite.py --regenerate             runs Apache 3.8.0 and rewrites kazoo-apache.txt
 
-Tests that Apache does not pass in this setting (ensembles, TLS, SASL, reconfig need more than one plain server) are in the list as
+Tests that Apache does not pass in this setting (ensembles and reconfig need more than one server) are in the list as
 `failed` or `skipped` and are not asked of anyone. A test that fails the first time is run again alone before it counts: several of
 kazoo's tests race against their own timeouts on a busy machine. Exit code 1 when a test that must pass does not.
 """
@@ -27,7 +27,7 @@ import servers  # noqa: E402
 LIST = HERE / "kazoo-apache.txt"
 SOURCE = servers.CACHE / "kazoo-src"
 # Handlers for gevent and eventlet need packages we do not install.
-IGNORED = ("test_gevent_handler.py", "test_eventlet_handler.py", "test_sasl.py")
+IGNORED = ("test_gevent_handler.py", "test_eventlet_handler.py")
 
 
 def run(target, selection, workers):
@@ -60,7 +60,7 @@ def main():
     parser.add_argument("--regenerate", action="store_true", help="run Apache 3.8.0 and rewrite the list")
     parser.add_argument("--workers", type=int, default=6, help="parallel workers, each with its own server; most tests wait")
     options = parser.parse_args()
-    servers.install("debian", "venv", "jars39", "kazoo")
+    servers.install("debian", "venv", "sasl", "kerberos", "pykerberos", "jars39", "kazoo")
     target = "apache38" if options.regenerate else options.target
     servers.limit_minutes(20)
     with servers.Server(target, "tickTime=2000\nadmin.enableServer=false\n"):

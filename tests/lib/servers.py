@@ -27,7 +27,7 @@ LIB = Path(__file__).resolve().parent
 REPOSITORY = LIB.parent.parent
 CACHE = Path(os.environ.get("RINGKEEPER_CACHE", Path.home() / ".cache" / "ringkeeper"))
 TARGETS = ("apache39", "apache38", "ringkeeper")
-DEBIAN_JARS = ("zookeeper", "zookeeper-jute", "slf4j-simple", "jline2", "commons-cli")
+DEBIAN_JARS = ("zookeeper", "zookeeper-jute", "slf4j-simple", "jline2", "commons-cli", "netty-codec")
 # What a reference server tells in its log, for the reports of failed runs; its clients stay quiet (java/).
 REFERENCE_LOG = ("-Dreference.log=info", "-Dorg.slf4j.simpleLogger.defaultLogLevel=info")
 START_SECONDS = 40.0
