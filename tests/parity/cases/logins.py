@@ -108,6 +108,10 @@ WRONG = {
     "realm": {"realm": "elsewhere"},
     "no realm": {"realm": None},
     "nonce": {"nonce": "made up"},
+    "no nonce": {"nonce": None},
+    "count": {"nc": "00000002"},
+    "no count": {"nc": None},
+    "no user": {"username": None},
     "no cnonce": {"cnonce": None},
     "protection": {"qop": "auth-conf"},
     "no protection": {"qop": None},
@@ -117,6 +121,20 @@ WRONG = {
     "another's rights": {"authzid": "root"},
     "length": {"authzid": "x" * 4096},
 }
+
+
+def replay(s):
+    """A good token is sent again: by others who overheard it, and by its owner. And a challenge is sent back."""
+    owner = s.connect("owner")
+    token, _ = respond(step(owner, b"", "asks"), "me", "my secret")
+    step(owner, token, "logs in")
+    thief, hasty, mirror = s.connect("thief"), s.connect("hasty"), s.connect("mirror")
+    step(thief, b"", "asks")
+    challenge = step(mirror, b"", "asks")
+    for link, sent in ((thief, token), (hasty, token), (mirror, challenge), (owner, token)):
+        step(link, sent, "replays")
+        link.who_am_i()
+        link.alive()
 
 
 def try_all(s):
@@ -131,11 +149,12 @@ def try_all(s):
         log_in(a, changes.pop("user"), changes.pop("password"), f"with another {what}", **changes)
         a.who_am_i()
         a.alive()
-    for number, token in enumerate((b"", b"=", b"a", b'username="me', b"username=me,username=me", b",,,")):
+    for number, token in enumerate((b"", b"=", b"a", b'username="me', b"username=me,username=me", b",,,", b"\0\xff\x80=\xfe")):
         a = s.connect(f"b{number}")
         step(a, b"", "asks")
         step(a, token, f"answers {token!r}")
         a.alive()
+    replay(s)
     a = s.connect("null")
     a.call(wire.SASL, wire.buffer(None))
     a.note_fate("afterwards", 0.3)
