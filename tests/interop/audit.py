@@ -8,21 +8,21 @@ Lines are compared in their order, without time and level; sessions are numbered
     audit: N passed, M failed
 """
 
-import argparse
 import itertools
 import re
 import signal
 import socket
 import sys
 import time
-from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 HERE = Path(__file__).resolve().parent
 sys.path[:0] = [str(HERE.parent / "lib"), str(HERE.parent / "parity")]
 
+import comparison  # noqa: E402
 import servers  # noqa: E402
 import wire  # noqa: E402
+from session import Session  # noqa: E402
 
 CONFIG = "tickTime=2000\nadmin.enableServer=false\naudit.enable=true\nextendedTypesEnabled=true\n"
 OWN = [(wire.ALL, "auth", "")]
@@ -73,30 +73,10 @@ REQUESTS = [
 ]
 
 
-class Client:
-    """A session that asks one thing after the other."""
-
-    def __init__(self, port):
-        self.link = socket.create_connection(("127.0.0.1", port), 20)
-        self.ask(wire.connect_request(20000))
-
-    def ask(self, payload):
-        self.link.sendall(wire.frame(payload))
-        return self.take(int.from_bytes(self.take(4), "big"))
-
-    def take(self, size):
-        found = b""
-        while len(found) < size:
-            if not (chunk := self.link.recv(size - len(found))):
-                raise ConnectionError("the server closed the connection")
-            found += chunk
-        return found
-
-
 def lines(target):
     """What one server's audit log says in the end."""
     with servers.Server(target, CONFIG, name="audit") as server:
-        clients = {name: Client(server.port) for name in ("one", "two")}
+        clients = {name: Session(socket.create_connection(("127.0.0.1", server.port), 20)) for name in ("one", "two")}
         for xid, (name, operation, record) in enumerate(REQUESTS, 1):
             clients[name].ask(wire.header(xid, operation) + record)
         time.sleep(0.5)
@@ -126,26 +106,10 @@ def normal(found):
 
 
 def main():
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--reference", choices=servers.TARGETS, default="apache39")
-    parser.add_argument("--candidate", choices=servers.TARGETS, default="ringkeeper")
-    parser.add_argument("-v", "--verbose", action="store_true", help="print every line")
-    options = parser.parse_args()
-    servers.exit_on_signal()
-    servers.limit_minutes(3)
-    servers.use_venv()
-    servers.install("debian", "venv", "jars39")
-    with ThreadPoolExecutor(2) as threads:
-        one, other = threads.map(lines, (options.reference, options.candidate))
-    passed = failed = 0
-    for theirs, ours in itertools.zip_longest(one, other):
-        passed, failed = passed + (theirs == ours), failed + (theirs != ours)
-        if theirs != ours:
-            print(f"{options.reference}: {theirs}\n{options.candidate}: {ours}")
-        elif options.verbose:
-            print(theirs)
-    print(f"audit: {passed} passed, {failed} failed")
-    return 1 if failed or passed < 30 else 0
+    both = comparison.Comparison(comparison.parser(__doc__).parse_args())
+    comparison.prepare(3)
+    both.ask(lambda target: {f"line {number}": line for number, line in enumerate(lines(target), 1)})
+    return both.verdict("audit", at_least=30)
 
 
 if __name__ == "__main__":

@@ -13,7 +13,6 @@ Each client gets a fresh server of either kind, so zxids can be compared as they
 events, which arrive on a thread of their own, are compared as a list of their own. A line that only one side has is a failure.
 """
 
-import argparse
 import difflib
 import re
 import subprocess
@@ -26,6 +25,7 @@ from pathlib import Path
 HERE = Path(__file__).resolve().parent
 sys.path.insert(0, str(HERE.parent / "lib"))
 
+import comparison  # noqa: E402
 import servers  # noqa: E402
 
 CONFIG = ("tickTime=2000\nmaxClientCnxns=0\nadmin.enableServer=false\nforceSync=no\npreAllocSize=1024\nextendedTypesEnabled=true\n"
@@ -145,15 +145,10 @@ def compare(name, reference, candidate, verbose):
 
 
 def main():
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--reference", choices=servers.TARGETS, default="apache39")
-    parser.add_argument("--candidate", choices=servers.TARGETS, default="ringkeeper")
+    parser = comparison.parser(__doc__)
     parser.add_argument("--only", default=",".join(CLIENTS), help="comma list of clients")
-    parser.add_argument("-v", "--verbose", action="store_true", help="print the reference's lines")
     options = parser.parse_args()
-    servers.exit_on_signal()
-    servers.limit_minutes(10)
-    servers.install("debian", "venv", "jars39", "cclient")
+    comparison.prepare(10, "cclient")
     chosen = options.only.split(",")
     total = [0, 0]
     with tempfile.TemporaryDirectory(prefix="ringkeeper-clients-") as directory:
