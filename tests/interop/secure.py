@@ -5,27 +5,27 @@
 
 Each kind of store serves in turn (JKS, PKCS12, PEM), and each way to ask for certificates. Who is let in, by which protocol, and as whom:
 Python's own TLS asks that with every certificate in tests/certificates. Then the Java client 3.9 with its three kinds of store, and kazoo.
-Every answer is compared; the last line is for machines:
+The first server also meets the C client and the errors of tls_errors.py. Every answer is compared; the last line is for machines:
 
     secure: N passed, M failed
 """
 
-import argparse
 import socket
-import ssl
 import subprocess
 import sys
 import time
-from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 HERE = Path(__file__).resolve().parent
 sys.path[:0] = [str(HERE.parent / "lib"), str(HERE.parent / "parity")]
 
+import c_secure  # noqa: E402
+import comparison  # noqa: E402
 import servers  # noqa: E402
 import wire  # noqa: E402
+from session import Session  # noqa: E402
+from tls_errors import CERTIFICATES, NEW, OLD, VERSIONS, Caller, context, errors  # noqa: E402
 
-CERTIFICATES = HERE.parent / "certificates"
 CLIENTS = (None, "client", "rsa", "old", "alone", "expired", "stranger", "revoked")
 COMMON = """tickTime=2000
 maxClientCnxns=0
@@ -43,15 +43,14 @@ SERVED = {
     "pem": "ssl.keyStore.location={c}/sealed-old.pem\nssl.trustStore.location={c}/authority.pem\nclient.portUnification=true\n",
     "none": "ssl.keyStore.location={c}/server.p12\nssl.trustStore.location={c}/trust.p12\nssl.clientAuth=none\nssl.enabledProtocols=TLSv1.2\n",
 }
-
-
-def context(name, version):
-    """Python's TLS with one certificate, or none, and one protocol."""
-    made = ssl.create_default_context(cafile=CERTIFICATES / "authority.pem")
-    made.minimum_version = made.maximum_version = version
-    if name:
-        made.load_cert_chain(CERTIFICATES / f"{name}.pem")
-    return made
+NOT_SPOKEN = {"pkcs12": OLD, "none": NEW}
+EXPECTED = {
+    "TLSv1_2 nothing wrong": "imok",
+    "TLSv1_3 nothing wrong": "imok",
+    **c_secure.let_in("jks client", r"x509:CN=client,O=Tests\, Inc.,C=DE"),
+    **c_secure.refused("jks stranger", "connection loss"),
+    **c_secure.refused("jks expired", "connection loss"),
+}
 
 
 def identity(port, name, version):
@@ -59,39 +58,20 @@ def identity(port, name, version):
     try:
         with socket.create_connection(("127.0.0.1", port), 10) as plain, \
                 context(name, version).wrap_socket(plain, server_hostname="localhost") as link:
-            link.sendall(wire.frame(wire.connect_request(10000)))
-            frame(link)
-            link.sendall(wire.frame(wire.header(1, wire.WHO_AM_I)))
-            reader = wire.Reader(frame(link), 16)
-            found = [(reader.string(), reader.string()) for _ in range(reader.int32())]
+            found = Session(link).identities()
             link.sendall(wire.frame(wire.header(2, wire.CLOSE_SESSION)))
-            return sorted(found)
+            return found
     except (OSError, ConnectionError):
         return "refused"
 
 
-def frame(link):
-    size = int.from_bytes(take(link, 4), "big")
-    return take(link, size)
-
-
-def take(link, size):
-    found = b""
-    while len(found) < size:
-        chunk = link.recv(size - len(found))
-        if not chunk:
-            raise ConnectionError
-        found += chunk
-    return found
-
-
 def identities(secure, plain, kind):
     """One line for each certificate and protocol."""
-    for version in (ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3):
+    for version in VERSIONS:
         for name in CLIENTS:
             yield f"{kind} {version.name} {name}", identity(secure, name, version)
     yield f"{kind} plain client at the port for TLS", servers.four_letter_word(secure, "srvr")
-    yield f"{kind} TLS at the plain port", identity(plain, "client", ssl.TLSVersion.TLSv1_3)
+    yield f"{kind} TLS at the plain port", identity(plain, "client", NEW)
     yield f"{kind} plain client at the plain port", b"Mode: standalone" in servers.four_letter_word(plain, "srvr")
 
 
@@ -100,16 +80,15 @@ def words(secure, plain, kind):
     def ask(port, word, wrap):
         with socket.create_connection(("127.0.0.1", port), 10) as link:
             if wrap:
-                link = context("client", ssl.TLSVersion.TLSv1_3).wrap_socket(link, server_hostname="localhost")
+                link = context("client", NEW).wrap_socket(link, server_hostname="localhost")
             link.sendall(word)
             text = b""
             while chunk := link.recv(65536):
                 text += chunk
             return text.decode()
     with socket.create_connection(("127.0.0.1", secure), 10) as socket_, \
-            context("client", ssl.TLSVersion.TLSv1_3).wrap_socket(socket_, server_hostname="localhost") as link:
-        link.sendall(wire.frame(wire.connect_request(10000)))
-        frame(link)
+            context("client", NEW).wrap_socket(socket_, server_hostname="localhost") as link:
+        Session(link)
         for name, port, wrap in (("TLS", secure, True), ("plain", plain, False)):
             yield f"{kind} cons by {name}: sessions", ask(port, b"cons", wrap).count("sid=0x")
             yield f"{kind} stat by {name}: clients", ask(port, b"stat", wrap).count("queued=")
@@ -151,46 +130,36 @@ def kazoo(secure, _, kind):
         client.close()
 
 
-def answers(target, kind):
+def answers(target, kind, program):
     """All that is asked of one server: what, and the answer."""
     secure = servers.free_port()
     config = COMMON + f"secureClientPort={secure}\nsecureClientPortAddress=127.0.0.1\n" + SERVED[kind].format(c=CERTIFICATES)
     parts = [identities] if kind == "none" else [identities, words, java, kazoo]
     with servers.Server(target, config, name=f"secure-{kind}") as server:
         # Apache opens this port after the other.
-        while identity(secure, "client", ssl.TLSVersion.TLSv1_2 if kind == "none" else ssl.TLSVersion.TLSv1_3) == "refused":
+        while identity(secure, "client", OLD if kind == "none" else NEW) == "refused":
             time.sleep(0.1)
-        return {what: answer for part in parts for what, answer in part(secure, server.port, kind)}
-
-
-# What is answered otherwise on purpose: (the question, why).
-DECLARED = {}
+        found = {what: answer for part in parts for what, answer in part(secure, server.port, kind)}
+        if kind == "jks":
+            for name in ("client", "stranger", "expired"):
+                own = CERTIFICATES / f"{name}.pem"
+                found |= program.answers(f"{kind} {name}", secure, "tls", f"{CERTIFICATES}/authority.pem,{own},{own},none")
+            found.update(errors(secure))
+        if kind in NOT_SPOKEN:
+            found[f"{NOT_SPOKEN[kind].name} no common protocol"] = Caller(secure, NOT_SPOKEN[kind]).sees()
+        return found
 
 
 def main():
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--reference", choices=servers.TARGETS, default="apache39")
-    parser.add_argument("--candidate", choices=servers.TARGETS, default="ringkeeper")
-    parser.add_argument("-v", "--verbose", action="store_true", help="print every answer")
-    options = parser.parse_args()
-    servers.exit_on_signal()
-    servers.limit_minutes(5)
-    servers.use_venv()
-    servers.install("debian", "venv", "jars39")
-    passed = failed = 0
+    both = comparison.Comparison(comparison.parser(__doc__).parse_args())
+    comparison.prepare(5, "csecure")
+    program = c_secure.Program()
     for kind in SERVED:
         began = time.monotonic()
-        with ThreadPoolExecutor(2) as threads:
-            one, other = threads.map(lambda target, kind=kind: answers(target, kind), (options.reference, options.candidate))
-        for what in [*one, *(what for what in other if what not in one)]:
-            pair = (one.get(what), other.get(what))
-            agrees = pair[0] == pair[1] or what in DECLARED
-            passed, failed = passed + agrees, failed + (not agrees)
-            if options.verbose or not agrees:
-                print(f"{what}: " + (f"{pair[0]}" if pair[0] == pair[1] else f"{options.reference} {pair[0]!r}, {options.candidate} {pair[1]!r}"))
-        print(f"{kind}: {len(one)} answers, {time.monotonic() - began:.0f} s", flush=True)
-    print(f"secure: {passed} passed, {failed} failed")
-    return 1 if failed or passed < 100 else 0
+        both.ask(answers, kind, program)
+        print(f"{kind}: {time.monotonic() - began:.0f} s", flush=True)
+    both.expect(EXPECTED)
+    return both.verdict("secure", at_least=150)
 
 
 if __name__ == "__main__":
