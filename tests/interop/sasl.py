@@ -4,24 +4,26 @@
     tests/interop/sasl.py [--reference apache39] [--candidate ringkeeper] [-v]
 
 With DIGEST-MD5: the Java client 3.9 and kazoo, each with the right password, with a wrong one, and without any. With Kerberos, in a realm on
-loopback: the Java client as a user, as a service, and without a key. What each is told, as whom it is known, and what it may read is compared;
-the last line is for machines:
+loopback: the Java client as a user and as a service, and the errors of kerberos_errors.py. The C client tries both ways, with what is right
+and what is wrong. What each is told, as whom it is known, and what it may read is compared; the last line is for machines:
 
     sasl: N passed, M failed
 """
 
-import argparse
 import os
 import re
 import subprocess
 import sys
 import time
-from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 HERE = Path(__file__).resolve().parent
-sys.path.insert(0, str(HERE.parent / "lib"))
+sys.path[:0] = [str(HERE.parent / "lib"), str(HERE.parent / "parity")]
 
+import c_secure  # noqa: E402
+import comparison  # noqa: E402
+import kazoo_login  # noqa: E402
+import kerberos_errors  # noqa: E402
 import realm  # noqa: E402
 import servers  # noqa: E402
 
@@ -37,6 +39,17 @@ FLAGS = (f"-Djava.security.auth.login.config={LOGINS}/server.conf", "-Dzookeeper
 CLIENTS = {"right": "client", "wrong": "wrong", "none": None}
 SCRIPT = ("whoami\ncreate /java data\ncreate /java/mine secret\nsetAcl /java/mine auth::cdrwa\ngetAcl /java/mine\n"
           "get /java/mine\nsetAcl /java sasl:me:cdrwa,sasl:you:r\nget /java\n")
+PASSWORDS = {"right": "my secret", "wrong": "not my secret"}
+EXPECTED = {
+    "kazoo, password right, reads": b"secret",
+    "kazoo, password wrong, creates": "AuthFailedError",
+    "kazoo, password wrong, reads": "ConnectionClosedError",
+    "Kerberos, nothing wrong": "0 0 0 ['alice']",
+    **c_secure.let_in("password right", "sasl:me"),
+    **c_secure.refused("password wrong", "authentication failed"),
+    **c_secure.let_in("ticket for localhost", "sasl:alice"),
+    **c_secure.refused("ticket for elsewhere.test", "authentication failed"),
+}
 
 
 def java(port, kind):
@@ -64,7 +77,7 @@ def kazoo(port, kind):
     """kazoo with its library for SASL."""
     from kazoo.client import KazooClient
     from kazoo.security import make_acl
-    options = {"mechanism": "DIGEST-MD5", "username": "me", "password": "my secret" if kind == "right" else "not my secret"}
+    options = {"mechanism": "DIGEST-MD5", "username": "me", "password": PASSWORDS.get(kind)}
     client = KazooClient(hosts=f"127.0.0.1:{port}", sasl_options=None if kind == "none" else options)
 
     def ask(what, question):
@@ -76,6 +89,8 @@ def kazoo(port, kind):
     yield ask("starts", lambda: client.start(8))
     if client.connected:
         yield ask("creates", lambda: client.create("/kazoo", b"secret", acl=[make_acl("sasl", "me", all=True)]))
+        while client.client_state == "AUTH_FAILED":  # it is about to close
+            time.sleep(0.01)
         yield ask("creates for itself", lambda: client.create("/kazoo/mine", b"", acl=[make_acl("auth", "", all=True)]))
         yield ask("reads", lambda: client.get("/kazoo")[0])
         yield ask("reads the ACL", lambda: str(client.get_acls("/kazoo/mine")[0]))
@@ -94,7 +109,7 @@ KERBEROS = """{section} {{
 """
 
 
-def with_kerberos(target, kerberos):
+def with_kerberos(target, kerberos, program):
     """The same with Kerberos: what, and the answer."""
     def login(section, principal):
         path = kerberos.directory / f"{target}-{principal.replace('/', '-')}.conf"
@@ -109,43 +124,36 @@ def with_kerberos(target, kerberos):
                 asked = zkcli(server.port, f"Kerberos as {who}, short names {names}", login("Client", who), *kerberos.flags,
                               "-Dzookeeper.server.principal=zookeeper/localhost@TEST.LOCAL")
                 found |= dict(asked)
+            if names == "true":
+                for host in ("localhost", "elsewhere.test"):
+                    found |= program.answers(f"ticket for {host}", server.port, "GSSAPI", host)
+                found.update(kerberos_errors.errors(server.port))
     return found
 
 
-def answers(target):
+def answers(target, program):
     """All that is asked of one server: what, and the answer."""
     with servers.Server(target, CONFIG, jvm=FLAGS, name="sasl") as server:
-        return {what: answer for kind in CLIENTS for part in (java, kazoo) for what, answer in part(server.port, kind)}
+        found = {what: answer for kind in CLIENTS for part in (java, kazoo) for what, answer in part(server.port, kind)}
+        for kind, password in PASSWORDS.items():
+            file = server.directory / "password"
+            file.write_text(password)
+            found |= program.answers(f"password {kind}", server.port, "DIGEST-MD5", "zk-sasl-md5", "me", file)
+        return found
 
 
 def main():
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--reference", choices=servers.TARGETS, default="apache39")
-    parser.add_argument("--candidate", choices=servers.TARGETS, default="ringkeeper")
-    parser.add_argument("-v", "--verbose", action="store_true", help="print every answer")
-    options = parser.parse_args()
-    servers.exit_on_signal()
-    servers.limit_minutes(5)
-    servers.use_venv()
-    servers.install("debian", "venv", "sasl", "jars39")
-    began = time.monotonic()
-    targets = (options.reference, options.candidate)
-    with realm.Realm(["alice", "service/host", "zookeeper/localhost"]) as kerberos, ThreadPoolExecutor(2) as threads:
-        os.environ |= kerberos.environment
-        one, other = threads.map(lambda target: answers(target) | with_kerberos(target, kerberos), targets)
-    passed = failed = 0
-    for what in [*one, *(what for what in other if what not in one)]:
-        pair = (one.get(what), other.get(what))
-        agrees = pair[0] == pair[1]
-        passed, failed = passed + agrees, failed + (not agrees)
-        if options.verbose or not agrees:
-            print(f"{what}: " + (f"{pair[0]}" if agrees else f"{options.reference} {pair[0]!r}, {options.candidate} {pair[1]!r}"))
-    logged_in = one.get("kazoo, password right, reads") == b"secret" and one.get("kazoo, password wrong, reads") != b"secret"
-    if not logged_in:
-        print(f"{options.reference} did not tell the right password from the wrong one")
-    print(f"{len(one)} answers, {time.monotonic() - began:.0f} s")
-    print(f"sasl: {passed} passed, {failed + (not logged_in)} failed")
-    return 1 if failed or not logged_in else 0
+    both = comparison.Comparison(comparison.parser(__doc__).parse_args())
+    comparison.prepare(5, "sasl", "kerberos", "pykerberos", "csecure")
+    kazoo_login.wait_for_first_request()
+    program = c_secure.Program()
+    both.ask(answers, program)
+    with realm.Realm(["alice", "service/host", "zookeeper/localhost", "zookeeper/elsewhere.test", "other/localhost"]) as kerberos:
+        os.environ |= dict(kerberos.environment, KRB5CCNAME=str(kerberos.directory / "tickets"))
+        subprocess.run(["kinit", "-kt", kerberos.keytab("alice"), "alice"], check=True)
+        both.ask(with_kerberos, kerberos, program)
+    both.expect(EXPECTED)
+    return both.verdict("sasl", at_least=100)
 
 
 if __name__ == "__main__":
