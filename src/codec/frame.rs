@@ -31,3 +31,48 @@ mod tests {
         assert!(cut(&[0xff, 0, 0, 0], 10).is_err());
     }
 }
+
+/// Finds the ends of frames in a stream that passes in pieces of any size. A text, such as the answer to a four-letter word,
+/// looks like one very long frame.
+#[derive(Default)]
+pub struct FrameEnds {
+    /// How many bytes of the present frame's length have passed.
+    length_bytes: u8,
+    /// The length so far; once it is complete, the bytes of the payload that are still to come.
+    left: u32,
+}
+
+impl FrameEnds {
+    /// Cuts the next bytes of the stream behind each frame.
+    pub fn split<'a>(&mut self, mut bytes: &'a [u8]) -> impl Iterator<Item = &'a [u8]> {
+        std::iter::from_fn(move || {
+            let head = bytes.len().min(LENGTH_BYTES - usize::from(self.length_bytes));
+            self.left = bytes[..head].iter().fold(self.left, |left, byte| left << 8 | u32::from(*byte));
+            self.length_bytes += head as u8;
+            let payload = (bytes.len() - head).min(self.left as usize);
+            self.left -= payload as u32;
+            if self.left == 0 && usize::from(self.length_bytes) == LENGTH_BYTES {
+                self.length_bytes = 0;
+            }
+            bytes.split_off(..head + payload).filter(|piece| !piece.is_empty())
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn frames_end_at_the_same_places_however_the_stream_is_cut() {
+        let stream = [&[0, 0, 0, 2, 7, 7][..], &[0; 4], &[0, 0, 1, 0], &[9; 256], b"imok and more"].concat();
+        for size in 1..=stream.len() {
+            let (mut frames, mut ends) = (FrameEnds::default(), vec![0]);
+            for chunk in stream.chunks(size) {
+                frames.split(chunk).for_each(|piece| ends.push(ends[ends.len() - 1] + piece.len()));
+            }
+            let due = (0..=stream.len()).filter(|at| at % size == 0 || [6, 10, 270, stream.len()].contains(at));
+            assert_eq!(ends, due.collect::<Vec<_>>());
+        }
+    }
+}

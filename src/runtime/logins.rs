@@ -97,6 +97,9 @@ fn step(side: &Side, login: Option<Login>, order: TicketOrder) -> Step {
 }
 
 fn accept(acceptor: &Acceptor, mut context: Context, token: &[u8]) -> Step {
+    if token.is_empty() {
+        return Err("the token is empty".to_owned());
+    }
     let Accepted { token, client } = acceptor.accept(&mut context, token)?;
     match client {
         None => say(token, Some(Login::Accepting(context))),

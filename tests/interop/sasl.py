@@ -98,22 +98,11 @@ def kazoo(port, kind):
     client.close()
 
 
-KERBEROS = """{section} {{
-    com.sun.security.auth.module.Krb5LoginModule required
-    useKeyTab=true
-    storeKey=true
-    useTicketCache=false
-    keyTab="{keytab}"
-    principal="{principal}@TEST.LOCAL";
-}};
-"""
-
-
 def with_kerberos(target, kerberos, program):
     """The same with Kerberos: what, and the answer."""
     def login(section, principal):
         path = kerberos.directory / f"{target}-{principal.replace('/', '-')}.conf"
-        path.write_text(KERBEROS.format(section=section, principal=principal, keytab=kerberos.keytab(principal)))
+        path.write_text(kerberos.section(section, principal))
         return path
     found = {}
     for names in ("false", "true"):

@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 
 use super::{Net, get};
 use crate::base::{ConnId, Now, limits};
+use crate::codec::frame::FrameEnds;
 use crate::runtime::accept::Speech;
 use crate::runtime::engine::{Engine, Parcel, Sent};
 use crate::runtime::keyring::Keyring;
@@ -32,6 +33,9 @@ pub struct Secure {
     sent: usize,
     /// Bytes of the shard's output that they carry.
     carried: usize,
+    /// No record has bytes of two frames. ZooKeeper's C client reads one frame, and then waits for its socket: it would not see a
+    /// second frame that OpenSSL has already taken from there.
+    frames: FrameEnds,
     /// Nothing can be put into records any more.
     is_spent: bool,
     /// The client has said that it will say no more.
@@ -84,6 +88,7 @@ impl Secure {
                 records: Vec::new(),
                 sent: 0,
                 carried: 0,
+                frames: FrameEnds::default(),
                 is_spent: false,
                 has_ended: false,
                 unfinished: 0,
@@ -99,7 +104,7 @@ impl Secure {
         {
             match plain {
                 [] => session.flush(&mut self.records),
-                _ => self.is_spent |= !session.put(plain, &mut self.records),
+                _ => self.is_spent |= !self.frames.split(plain).all(|frame| session.put(frame, &mut self.records)),
             }
             self.carried = plain.len();
         }
@@ -144,8 +149,8 @@ impl Secure {
         let mut records = self.records.split_off(self.sent);
         if let Some(session) = &mut self.session {
             let rest = &plain[self.carried..];
-            if session.is_open() && !rest.is_empty() {
-                session.put(rest, &mut records);
+            if session.is_open() {
+                self.frames.split(rest).for_each(|frame| _ = session.put(frame, &mut records));
             }
             session.close(&mut records);
         }
