@@ -155,6 +155,10 @@ pub const UNIDENTIFIED_LINKS_MAX: usize = 32;
 /// How long a member that connects may take for its TLS handshake. As many take part in one at a time as may be without a name.
 pub const PEER_GREETING_MS: u64 = 10_000;
 
+/// Ended sessions that a leader with local sessions remembers; beyond it the oldest is forgotten. Each is needed only until the
+/// learners have heard of its end.
+pub const ENDED_SESSIONS_MAX: usize = 1 << 17;
+
 /// Learners that are in nobody's list of servers; beyond it they are refused.
 pub const UNLISTED_LEARNERS_MAX: usize = 128;
 

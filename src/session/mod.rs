@@ -4,12 +4,14 @@
 //!
 //! Does not know: connections, znodes, or how a closeSession gets committed; it only says who must go.
 
+mod ended;
 mod hearing;
 mod ids;
 mod local;
 mod password;
 mod table;
 
+pub use ended::Ended;
 pub use hearing::HearingClock;
 pub use ids::{HighestIds, SessionIds};
 pub use local::{LocalSessions, Upgrading};

@@ -38,6 +38,12 @@ pub struct Commits {
     pub extended_types: bool,
     /// The age at which containers that never had a child are deleted, in milliseconds; `None`: never.
     pub never_used_ms: Option<i64>,
+    /// A request whose transaction would be longer, in bytes, must be refused.
+    pub record_bytes_max: usize,
+    /// A session may write before a transaction has opened it, but no ephemeral (invariant 44).
+    pub local_sessions: bool,
+    /// Local sessions whose createSession a leader has proposed. From then on every member may grant them.
+    pub upgrading: BTreeSet<i64>,
 }
 
 const SESSION_EXPIRED: i32 = -112;
@@ -62,6 +68,9 @@ impl Commits {
             came_back: BTreeSet::new(),
             extended_types,
             never_used_ms,
+            record_bytes_max: usize::MAX,
+            local_sessions: false,
+            upgrading: BTreeSet::new(),
         }
     }
 
@@ -97,7 +106,11 @@ impl Commits {
         let Some(sent) = self.sent.get(&(session, xid)) else {
             return Err("nobody asked for it (invariants 20, 48)".into());
         };
-        if self.model.session(session).is_none() {
+        if self.local_sessions && !self.model.session_ever(session) {
+            if makes_ephemeral(txn) {
+                return Err("its session is a local one (invariant 44)".into());
+            }
+        } else if self.model.session(session).is_none() {
             // A learner may forward a request before it knows that the session has ended. The leader refuses it.
             if matches!(txn, Txn::Error { code: SESSION_EXPIRED }) {
                 return Ok(());
@@ -124,10 +137,17 @@ impl Commits {
             self.judge_order(session, xid, sent.link, sent.early)?;
         }
         let due = judge::expected(&mut self.model, header, &op, &ids, self.extended_types);
-        match due {
+        match due.map(|due| self.within_limit(header, due)) {
             Some(due) if same_txn(&due, txn) => Ok(()),
             due => Err(format!("{op:?} of {ids:?} should have become {due:?} (invariants 1, 11, 12, 13)")),
         }
+    }
+
+    /// The transaction, or the refusal that takes its place if its record is too long.
+    fn within_limit(&self, header: &txn::TxnHeader, due: Txn<'static>) -> Txn<'static> {
+        let mut record = Vec::new();
+        txn::encode(&mut record, header, &due, Some(txn::TxnDigest { version: DIGEST_VERSION, tree: 0 }));
+        if record.len() > self.record_bytes_max { Txn::Error { code: judge::MARSHALLING_ERROR } } else { due }
     }
 
     /// A session's writes are committed in the order in which its client asked for them (invariant 6).
@@ -168,6 +188,13 @@ impl Commits {
             _ => false,
         };
         if unused && node.children.is_empty() { Ok(()) } else { Err(format!("reaped, but it is {node:?}")) }
+    }
+}
+
+fn makes_ephemeral(txn: &Txn<'_>) -> bool {
+    match txn {
+        Txn::Multi(ops) => ops.iter().any(makes_ephemeral),
+        txn => matches!(txn, Txn::Create { kind: txn::CreateKind::Plain { ephemeral: true, .. }, .. }),
     }
 }
 

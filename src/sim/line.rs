@@ -5,7 +5,7 @@
 //! belong to durable transactions (33). Each watch event comes exactly once, and before any reply that could show its
 //! cause (9, 10).
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::client::{Event, Hello, Op, Reply, Welcome, password};
 use super::judge::{BAD_ARGUMENTS, MARSHALLING_ERROR, NO_WATCHER, UNIMPLEMENTED, valid};
@@ -57,6 +57,17 @@ pub struct Scene<'a> {
     pub doomed: &'a mut Vec<i64>,
     pub min_timeout_ms: i32,
     pub max_timeout_ms: i32,
+    /// The id of this server, if it has local sessions.
+    pub local_at: Option<i64>,
+    /// Local sessions whose createSession has been proposed.
+    pub upgrading: &'a BTreeSet<i64>,
+}
+
+impl Scene<'_> {
+    /// Whether the session may be a local one of this server: made here, and not opened by a transaction yet (invariant 44).
+    fn is_local(&self, session: i64) -> bool {
+        self.local_at == Some(session >> 56) && !self.model.session_lives_within(session, 0, self.applied.0)
+    }
 }
 
 pub struct Line {
@@ -185,7 +196,9 @@ impl Line {
         // The session must exist at the zxid of the grant, which the answer does not contain. If a disk hangs for a
         // whole timeout, one batch may have the grant and, behind it, the end of the session.
         let (before, after) = (scene.applied.0, scene.granted_through);
-        if !scene.model.session_lives_within(welcome.session, before, after) {
+        let is_upgrading = scene.upgrading.contains(&welcome.session) && !scene.model.session_ever(welcome.session);
+        let is_global = scene.model.session_lives_within(welcome.session, before, after);
+        if !(is_global || is_upgrading || scene.is_local(welcome.session)) {
             return Err(format!("session {:#x} was granted but does not live (invariant 18, 33)", welcome.session));
         }
         if hello.last_zxid_seen > scene.applied.1 {
@@ -330,6 +343,10 @@ impl Line {
 
     fn on_written(&mut self, asked: &Asked, reply: &mut Reply<'_>, scene: &Scene<'_>) -> Result<(), String> {
         let Some(&own) = scene.ledger.get(&(self.session, asked.xid)) else {
+            if asked.op == Op::CloseSession && scene.is_local(self.session) {
+                self.phase = Phase::Over;
+                return expect_error(reply, 0);
+            }
             return Err("answered, but no transaction carries it (invariant 1)".into());
         };
         if own > reply.zxid {

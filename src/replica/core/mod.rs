@@ -37,7 +37,7 @@ use crate::codec::Chunks;
 use crate::journal::{BatchId, DiskNews, Durable, Journal, JournalPosition};
 use crate::mail::metrics::Counter;
 use crate::mail::{Connect, Submit, ToReplica};
-use crate::session::{SessionIds, SessionTable};
+use crate::session::{Ended, SessionIds, SessionTable};
 use crate::tree::Tree;
 use hearing::Hearing;
 use reaper::Reaper;
@@ -55,6 +55,8 @@ pub struct Core {
     pub tree: Tree,
     /// Sessions that every server of the ensemble knows.
     pub sessions: SessionTable,
+    /// `None` where there are no local sessions.
+    pub ended: Option<Ended>,
     pub session_ids: SessionIds,
     pub journal: Journal,
     /// How the history in memory and the one on disk relate.
@@ -109,6 +111,7 @@ impl Core {
         }
         Core {
             sessions,
+            ended: None,
             session_ids: SessionIds::new(now.wall.0, settings.server_id, &state.highest_ids),
             last_proposed: position.last_zxid,
             last_committed: position.last_zxid,

@@ -81,6 +81,9 @@ impl Core {
     pub fn end_session(&mut self, session: SessionId, cxid: Xid, told: AnswerKind, now: Now) {
         let txn = self.list_ephemerals(session).unwrap_or_else(Admitted::close_session);
         let owner = self.sessions.close(session).and_then(Owner::conn);
+        if let Some(ended) = &mut self.ended {
+            ended.note(session);
+        }
         let (zxid, changes) = self.propose(session, cxid, &txn, now);
         self.waiting.push(Entry { zxid, changes, answer: owner.map(|to| Answer { to, kind: told }) });
     }

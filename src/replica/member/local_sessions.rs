@@ -98,9 +98,10 @@ impl Member {
     }
 
     /// Whether a learner's client may write under a session that is not known here: it may be local there. Not one of
-    /// this server's own making: those it would know (ZK: LeaderSessionTracker.checkSession).
+    /// this server's own making: those it would know (ZK: LeaderSessionTracker.checkSession). Nor one that has ended.
     pub fn may_be_local_elsewhere(&self, session: SessionId, core: &Core) -> bool {
-        self.settings.local_sessions && session.server() != core.settings.server_id && !core.sessions.contains(session)
+        let may_live = core.ended.as_ref().is_some_and(|ended| !ended.contains(session));
+        may_live && session.server() != core.settings.server_id && !core.sessions.contains(session)
     }
 
     /// The client of a local session ends it: no transaction, but its answer comes in line.

@@ -45,7 +45,7 @@ use super::recovery::JudgedEpochs;
 use super::{Effects, EnsembleSettings};
 use crate::base::{Dice, Instant, LinkId, Now, ServerId, Zxid};
 use crate::mail::Service;
-use crate::session::LocalSessions;
+use crate::session::{Ended, LocalSessions};
 use crate::zab::{History, Leader, Learner, Learners};
 use dialling::Masters;
 use epochs::OwnEpochs;
@@ -207,6 +207,7 @@ impl Member {
     /// Called once at the start, before shards copy the tree.
     pub fn join(&mut self, core: &mut Core, now: Now) {
         core.proposals.are_wanted = true;
+        core.ended = self.settings.local_sessions.then(Ended::default);
         membership::show(&self.settings, core, now);
     }
 

@@ -148,6 +148,9 @@ impl<M: Machine> Cluster<M> {
     /// A leader proposes a new transaction.
     pub(super) fn judge_proposal(&mut self, leader: usize, body: &[u8]) -> Result<(), String> {
         let entry = txn::decode(body).map_err(|error| error.to_string())?;
+        if self.plan.local_sessions && matches!(entry.txn, Txn::CreateSession { .. }) {
+            self.history.commits.upgrading.insert(entry.header.session.0);
+        }
         if let Txn::CloseSession { .. } = entry.txn
             && entry.header.cxid.0 == 0
         {

@@ -98,6 +98,10 @@ pub struct Plan {
     pub peace_us: u64,
     /// Where in [`SLICES`] a server begins.
     pub first_slice: usize,
+    /// The longest transaction, in bytes. In some nights clients ask for longer ones.
+    pub record_bytes_max: usize,
+    /// A session is known to its member alone until it asks for an ephemeral.
+    pub local_sessions: bool,
 }
 
 /// What a file of the journal may be long in a night.
@@ -177,6 +181,8 @@ impl Plan {
             lies: false,
             peace_us: 800_000,
             first_slice: 0,
+            record_bytes_max: if dice.chance(150) { dice.between(4_000, 8_000) as usize } else { 2 << 20 },
+            local_sessions: dice.chance(150),
         }
     }
 
@@ -194,6 +200,7 @@ impl Plan {
             clock_skew: false,
             lost_disks: false,
             has_groups: false,
+            local_sessions: false,
             nonsense: dice.chance(500),
             failing_snapshots: dice.chance(300),
             lies: dice.chance(300),
@@ -268,6 +275,7 @@ impl Plan {
             hash_secret: HashSecret(member as u64 + 1),
             znodes_at_once: self.slice(member).max(self.znodes_at_once_min()),
             segment_bytes: self.segment_bytes,
+            record_bytes_max: self.record_bytes_max,
             snapshots: SnapshotSettings {
                 snap_count: self.snap_count,
                 snap_bytes: None,
@@ -317,6 +325,8 @@ impl Plan {
             },
             epoch_txns_max: self.epoch_txns_max,
             leader_serves: self.leader_serves,
+            local_sessions: self.local_sessions,
+            local_sessions_upgrading: self.local_sessions,
             read_only_mode: self.read_only_mode,
             catch_up: CatchUp {
                 commit_log_count: self.commit_log_count,
