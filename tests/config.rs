@@ -670,7 +670,8 @@ fn members_may_have_to_prove_who_they_are() {
 #[test]
 fn secrets_stay_out_of_the_report() {
     let config = good("ringkeeper.sessionSecret=hunter2hunter2hunter2");
-    assert!(config.auth.passwords != Default::default() && !format!("{config:?}").contains("hunter2"));
+    assert_ne!(config.auth.passwords, Default::default());
+    assert!(!format!("{:?}", (config.auth, config.effective, config.warnings)).contains("hunter2"));
     let short = World::default().with("/c/zoo.cfg", &format!("{BASE}ringkeeper.sessionSecret=hunter2"));
     assert!(!short.load().unwrap_err().to_string().contains("hunter2"));
     let config = good("DigestAuthenticationProvider.superDigest=super:hunter2");

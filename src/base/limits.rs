@@ -134,7 +134,7 @@ pub const ACL_ENTRIES_MAX: usize = 1000;
 /// is applied in one piece. With paths of 36 bytes, no request of the usual megabyte has so many.
 pub const MULTI_OPS_MAX: usize = 20_000;
 
-/// Watches that a reconnecting client has set again in one piece; others are served between the pieces.
+/// Watches that are set again for a reconnecting client, or removed for a closed one, in one piece; others are served between the pieces.
 pub const WATCHES_AT_ONCE: usize = 2048;
 
 /// Znodes that one piece of background work of the replication core (a snapshot, the reaper, the end of silent sessions) looks at

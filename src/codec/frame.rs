@@ -18,20 +18,6 @@ pub fn cut(bytes: &[u8], payload_bytes_max: usize) -> Result<Option<(&[u8], usiz
     Ok(rest.get(..length).map(|payload| (payload, LENGTH_BYTES + length)))
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_frame_is_judged_by_its_length_word_alone() {
-        assert_eq!(cut(&[0, 0], 10), Ok(None));
-        assert_eq!(cut(&[0, 0, 0, 2, 7], 10), Ok(None));
-        assert_eq!(cut(&[0, 0, 0, 2, 7, 8, 9], 10), Ok(Some((&[7, 8][..], 6))));
-        assert!(cut(&[0, 0, 0, 11], 10).is_err());
-        assert!(cut(&[0xff, 0, 0, 0], 10).is_err());
-    }
-}
-
 /// Finds the ends of frames in a stream that passes in pieces of any size. A text, such as the answer to a four-letter word,
 /// looks like one very long frame.
 #[derive(Default)]
@@ -62,6 +48,15 @@ impl FrameEnds {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_frame_is_judged_by_its_length_word_alone() {
+        assert_eq!(cut(&[0, 0], 10), Ok(None));
+        assert_eq!(cut(&[0, 0, 0, 2, 7], 10), Ok(None));
+        assert_eq!(cut(&[0, 0, 0, 2, 7, 8, 9], 10), Ok(Some((&[7, 8][..], 6))));
+        assert!(cut(&[0, 0, 0, 11], 10).is_err());
+        assert!(cut(&[0xff, 0, 0, 0], 10).is_err());
+    }
 
     #[test]
     fn frames_end_at_the_same_places_however_the_stream_is_cut() {

@@ -63,7 +63,7 @@ pub struct Config {
     pub cores: CoresConfig,
     /// Knobs of replication; a standalone server does not use them.
     pub quorum: QuorumConfig,
-    /// The members, if this is one of several. Refused by [`Config::startable`] for now.
+    /// The members, if this is one of several.
     pub ensemble: Option<EnsembleConfig>,
     /// Notices for the log.
     pub warnings: Vec<ConfigNotice>,

@@ -396,11 +396,8 @@ impl<S: ShardMachine, R: ReplicaMachine> Plan<S, R> {
             };
             let net = Net::new(setup.admission.clone(), loads[shard].clone(), setup.keyring.clone());
             let trail = setup.trail.clone().filter(|trail| trail.refuses_writes());
-            let logins = setup
-                .kerberos
-                .clone()
-                .map(|acceptor| logins::start(logins::Side::Accepts(acceptor), wakes[seat].clone()))
-                .transpose()?;
+            let judge = setup.kerberos.clone().map(logins::Side::Accepts);
+            let logins = judge.map(|side| logins::start(side, wakes[seat].clone())).transpose()?;
             let side = ShardSide { machine, net, arrivals, acceptor: None, to_replica, from_replica, logins, trail };
             seats[seat].shard = Some(side);
         }

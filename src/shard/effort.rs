@@ -8,7 +8,7 @@
 use std::collections::VecDeque;
 
 use super::{Effects, Shard};
-use crate::base::{ConnId, Now};
+use crate::base::{ConnId, Now, limits};
 use crate::codec::Reader;
 use crate::codec::opcode::OpCode;
 use crate::codec::request::RequestHeader;
@@ -109,6 +109,7 @@ impl Shard {
     /// Not to be called while the mailbox to the replica is full, or the server stops.
     pub fn on_turn_end(&mut self, now: Now, out: &mut Effects) {
         self.effort.begin_turn();
+        self.watches.sweep(limits::WATCHES_AT_ONCE);
         if self.has_left() {
             self.serve_those_left(now, out);
             self.effort.begin_turn();
@@ -154,10 +155,10 @@ impl Shard {
                 .is_ok_and(|header| self.price(OpCode::from_i32(header.op), payload) > self.effort.visit_min)
     }
 
-    /// Whether connections are left with requests that have come already. The driver gets no other notice of them, so
-    /// its next turn must follow at once.
+    /// Whether work is left: requests that have come already, or many watches of closed connections. The driver gets no other
+    /// notice of it, so its next turn must follow at once.
     pub fn has_left(&self) -> bool {
-        !self.effort.left.is_empty()
+        !self.effort.left.is_empty() || self.watches.forgotten_count() > limits::WATCHES_AT_ONCE
     }
 
     /// The visit is over, and this connection has more requests.

@@ -9,9 +9,10 @@
 //! An edge knows its place in both lists, so removing a watch takes constant time. It does not matter how many watchers
 //! the path has, or how many paths the watcher has. ZooKeeper's two tables (data, child) are bits of the edge (ZK:
 //! WatchManager, DataTree).
+//!
+//! A closed connection may have millions of edges. They lose their effect at once, and are removed a few at a time.
 
-use hashbrown::HashTable;
-
+use super::index::Index;
 use crate::base::{HashSecret, KeyedHash, path};
 use crate::codec::reply::EventKind;
 
@@ -86,6 +87,31 @@ struct WatcherEntry {
     hit_by: u64,
     /// The memory of its watches, in bytes, as if it were the only watcher of their paths.
     bytes: usize,
+    counts: Counts,
+}
+
+/// How many edges have a recursive watch, one in the data table, and one in the child table.
+#[derive(Debug, Default)]
+struct Counts {
+    recursive: u32,
+    data: u32,
+    child: u32,
+}
+
+impl Counts {
+    /// The modes of one edge change.
+    fn change(&mut self, before: u8, after: u8) {
+        let moved = |count: u32, table: u8| count + u32::from(after & table != 0) - u32::from(before & table != 0);
+        self.recursive = moved(self.recursive, DATA_RECURSIVE);
+        self.data = moved(self.data, DATA_TABLE);
+        self.child = moved(self.child, CHILD_TABLE);
+    }
+
+    fn subtract(&mut self, other: &Counts) {
+        self.recursive -= other.recursive;
+        self.data -= other.data;
+        self.child -= other.child;
+    }
 }
 
 /// The memory of an edge, with its places in the lists and the index.
@@ -100,19 +126,19 @@ fn path_bytes(path: &str) -> usize {
 #[derive(Debug)]
 pub struct WatchTable {
     hash: KeyedHash,
-    // The two indexes are never iterated, so their order has no effect.
     /// Places in `paths`, by path.
-    path_index: HashTable<u32>,
+    path_index: Index,
     paths: Vec<PathEntry>,
     free_paths: Vec<u32>,
     /// Places in `edges`, by path and watcher.
-    edge_index: HashTable<u32>,
+    edge_index: Index,
     edges: Vec<Edge>,
     free_edges: Vec<u32>,
     watchers: Vec<WatcherEntry>,
-    recursive_count: usize,
-    data_count: usize,
-    child_count: usize,
+    /// Edges of closed connections that are not removed yet, and their memory as [`WatchTable::bytes_of`] counts it.
+    forgotten: Vec<u32>,
+    forgotten_bytes: usize,
+    counts: Counts,
     trigger: u64,
     bytes: usize,
 }
@@ -121,16 +147,16 @@ impl WatchTable {
     pub fn new(secret: HashSecret) -> WatchTable {
         WatchTable {
             hash: KeyedHash::new(secret),
-            path_index: HashTable::new(),
+            path_index: Index::new(),
             paths: Vec::new(),
             free_paths: Vec::new(),
-            edge_index: HashTable::new(),
+            edge_index: Index::new(),
             edges: Vec::new(),
             free_edges: Vec::new(),
             watchers: Vec::new(),
-            recursive_count: 0,
-            data_count: 0,
-            child_count: 0,
+            forgotten: Vec::new(),
+            forgotten_bytes: 0,
+            counts: Counts::default(),
             trigger: 0,
             bytes: 0,
         }
@@ -144,6 +170,8 @@ impl WatchTable {
             Mode::Persistent => DATA_PERSISTENT | CHILD_PERSISTENT,
             Mode::Recursive => DATA_RECURSIVE,
         };
+        // So clients that come and go cannot leave edges behind faster than they are removed.
+        self.sweep(1);
         let path = self.path_entry(path);
         let edge = self.edge_between(path, watcher);
         self.set_modes(edge, self.edges[edge as usize].modes | modes);
@@ -162,7 +190,7 @@ impl WatchTable {
             return (0, hit.len() - start);
         }
         self.take(path, DATA_TABLE, hit);
-        let mut up = if self.recursive_count > 0 { path::parent(path) } else { None };
+        let mut up = if self.counts.recursive > 0 { path::parent(path) } else { None };
         while let Some(ancestor) = up {
             self.take_recursive(ancestor, hit);
             up = path::parent(ancestor);
@@ -204,21 +232,44 @@ impl WatchTable {
         modes & doomed != 0
     }
 
-    /// Removes all watches of a closed connection (parity WA-15).
+    /// Ends all watches of a closed connection (parity WA-15). [`WatchTable::sweep`] frees their memory.
     pub fn forget(&mut self, watcher: Watcher) {
-        let Some(entry) = self.watchers.get_mut(watcher as usize) else { return };
-        entry.bytes = 0;
-        for edge in std::mem::take(&mut entry.edges) {
-            let Edge { path, at_path, modes, .. } = self.edges[edge as usize];
-            self.recount(modes, 0);
+        let Some(entry) = self.watchers.get_mut(watcher as usize).map(std::mem::take) else { return };
+        self.counts.subtract(&entry.counts);
+        self.forgotten_bytes += entry.bytes;
+        self.forgotten.extend(entry.edges);
+    }
+
+    /// Removes up to `count` edges of closed connections.
+    pub fn sweep(&mut self, count: usize) {
+        for _ in 0..count {
+            let Some(edge) = self.forgotten.pop() else { return };
+            let Edge { path, watcher, at_path, .. } = self.edges[edge as usize];
+            self.forgotten_bytes -= EDGE_BYTES + path_bytes(&self.paths[path as usize].path);
             self.leave_path(edge, path, watcher, at_path);
             self.free_edges.push(edge);
         }
     }
 
-    /// The memory of all watches, in bytes.
+    /// How many edges wait for [`WatchTable::sweep`].
+    pub fn forgotten_count(&self) -> usize {
+        self.forgotten.len()
+    }
+
+    /// Whether the edge belongs to the connection that has its watcher's number now.
+    fn is_live(&self, edge: u32) -> bool {
+        let Edge { watcher, at_watcher, .. } = self.edges[edge as usize];
+        self.forgotten.is_empty() || self.watchers[watcher as usize].edges.get(at_watcher as usize) == Some(&edge)
+    }
+
+    /// Whether the edge is a watch with one of these modes.
+    fn has(&self, edge: u32, modes: u8) -> bool {
+        self.edges[edge as usize].modes & modes != 0 && self.is_live(edge)
+    }
+
+    /// The memory of the watches of all open connections, in bytes.
     pub fn bytes(&self) -> usize {
-        self.bytes
+        self.bytes.saturating_sub(self.forgotten_bytes)
     }
 
     /// The memory of `watcher`'s watches, in bytes, as if it were the only watcher of their paths.
@@ -238,12 +289,12 @@ impl WatchTable {
 
     /// Watches in both tables (gauge watch_count, parity WA-66).
     pub fn watch_count(&self) -> usize {
-        self.data_count + self.child_count
+        self.counts.data as usize + self.counts.child as usize
     }
 
     /// The number of pairs (connection, path) in the data table (`wchs`).
     pub fn data_watch_count(&self) -> usize {
-        self.data_count
+        self.counts.data as usize
     }
 
     pub fn is_empty(&self) -> bool {
@@ -254,7 +305,7 @@ impl WatchTable {
     pub fn data_paths(&self) -> impl Iterator<Item = &str> {
         self.paths
             .iter()
-            .filter(|entry| entry.edges.iter().any(|e| self.edges[*e as usize].modes & DATA_TABLE != 0))
+            .filter(|entry| entry.edges.iter().any(|edge| self.has(*edge, DATA_TABLE)))
             .map(|entry| &*entry.path)
     }
 
@@ -274,12 +325,12 @@ impl WatchTable {
 
     fn find_path(&self, path: &str) -> Option<u32> {
         let hash = self.hash.of_bytes(path.as_bytes());
-        self.path_index.find(hash, |at| *self.paths[*at as usize].path == *path).copied()
+        self.path_index.find(hash, |at| *self.paths[*at as usize].path == *path)
     }
 
     fn find_edge(&self, path: u32, watcher: Watcher) -> Option<u32> {
         let is_it = |at: &u32| (self.edges[*at as usize].path, self.edges[*at as usize].watcher) == (path, watcher);
-        self.edge_index.find(self.hash.of(&(path, watcher)), is_it).copied()
+        self.edge_index.find(self.hash.of(&(path, watcher)), |at| is_it(at) && self.is_live(*at))
     }
 
     fn path_entry(&mut self, path: &str) -> u32 {
@@ -298,7 +349,7 @@ impl WatchTable {
             }
         };
         let hash = |at: &u32| self.hash.of_bytes(self.paths[*at as usize].path.as_bytes());
-        self.path_index.insert_unique(hash(&at), at, hash);
+        self.path_index.insert(at, hash);
         self.bytes += path_bytes(path);
         at
     }
@@ -326,7 +377,7 @@ impl WatchTable {
         self.paths[path as usize].edges.push(at);
         self.watchers[watcher as usize].edges.push(at);
         let hash = |at: &u32| self.hash.of(&(self.edges[*at as usize].path, self.edges[*at as usize].watcher));
-        self.edge_index.insert_unique(hash(&at), at, hash);
+        self.edge_index.insert(at, hash);
         self.watchers[watcher as usize].bytes += EDGE_BYTES + path_bytes(&self.paths[path as usize].path);
         self.bytes += EDGE_BYTES;
         at
@@ -340,7 +391,7 @@ impl WatchTable {
         for i in (0..self.paths[path as usize].edges.len()).rev() {
             let at = self.paths[path as usize].edges[i];
             let Edge { watcher, modes, .. } = self.edges[at as usize];
-            if modes & table == 0 {
+            if !self.has(at, table) {
                 continue;
             }
             let entry = &mut self.watchers[watcher as usize];
@@ -355,9 +406,9 @@ impl WatchTable {
     fn take_recursive(&mut self, path: &str, hit: &mut Vec<Watcher>) {
         let Some(path) = self.find_path(path) else { return };
         for edge in &self.paths[path as usize].edges {
-            let Edge { watcher, modes, .. } = self.edges[*edge as usize];
+            let (watcher, is_recursive) = (self.edges[*edge as usize].watcher, self.has(*edge, DATA_RECURSIVE));
             let entry = &mut self.watchers[watcher as usize];
-            if modes & DATA_RECURSIVE != 0 && entry.hit_by != self.trigger {
+            if is_recursive && entry.hit_by != self.trigger {
                 entry.hit_by = self.trigger;
                 hit.push(watcher);
             }
@@ -366,26 +417,16 @@ impl WatchTable {
 
     fn count_matches(&self, path: &str, table: u8) -> usize {
         let Some(path) = self.find_path(path) else { return 0 };
-        self.paths[path as usize].edges.iter().filter(|edge| self.edges[**edge as usize].modes & table != 0).count()
+        self.paths[path as usize].edges.iter().filter(|edge| self.has(**edge, table)).count()
     }
 
     fn set_modes(&mut self, edge: u32, modes: u8) {
         let before = std::mem::replace(&mut self.edges[edge as usize].modes, modes);
-        self.recount(before, modes);
+        self.counts.change(before, modes);
+        self.watchers[self.edges[edge as usize].watcher as usize].counts.change(before, modes);
         if modes == 0 {
             self.remove_edge(edge);
         }
-    }
-
-    fn recount(&mut self, before: u8, after: u8) {
-        let moved = |count: &mut usize, table: u8| match (before & table != 0, after & table != 0) {
-            (false, true) => *count += 1,
-            (true, false) => *count -= 1,
-            _ => {}
-        };
-        moved(&mut self.recursive_count, DATA_RECURSIVE);
-        moved(&mut self.data_count, DATA_TABLE);
-        moved(&mut self.child_count, CHILD_TABLE);
     }
 
     fn remove_edge(&mut self, edge: u32) {
@@ -405,9 +446,7 @@ impl WatchTable {
     }
 
     fn leave_path(&mut self, edge: u32, path: u32, watcher: Watcher, at_path: u32) {
-        if let Ok(place) = self.edge_index.find_entry(self.hash.of(&(path, watcher)), |at| *at == edge) {
-            place.remove();
-        }
+        self.edge_index.remove(self.hash.of(&(path, watcher)), edge);
         self.bytes -= EDGE_BYTES;
         let entry = &mut self.paths[path as usize];
         entry.edges.swap_remove(at_path as usize);
@@ -416,9 +455,7 @@ impl WatchTable {
         }
         if entry.edges.is_empty() {
             let gone = std::mem::take(&mut self.paths[path as usize]);
-            if let Ok(place) = self.path_index.find_entry(self.hash.of_bytes(gone.path.as_bytes()), |at| *at == path) {
-                place.remove();
-            }
+            self.path_index.remove(self.hash.of_bytes(gone.path.as_bytes()), path);
             self.bytes -= path_bytes(&gone.path);
             self.free_paths.push(path);
         }

@@ -125,6 +125,8 @@ fn agrees_with_a_list_scanned_end_to_end() {
         }
         assert!(table.is_empty());
         assert_eq!(table.data_paths().count(), 0);
+        table.sweep(usize::MAX);
+        assert_eq!((table.forgotten_count(), table.bytes()), (0, 0));
     }
 }
 
