@@ -110,6 +110,10 @@ impl Commits {
             if makes_ephemeral(txn) {
                 return Err("its session is a local one (invariant 44)".into());
             }
+            // Its client has gone to another member, for which the session does not exist.
+            if matches!(txn, Txn::Error { code: SESSION_EXPIRED }) && self.came_back.contains(&session) {
+                return Ok(());
+            }
         } else if self.model.session(session).is_none() {
             // A learner may forward a request before it knows that the session has ended. The leader refuses it.
             if matches!(txn, Txn::Error { code: SESSION_EXPIRED }) {

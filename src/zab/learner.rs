@@ -346,11 +346,14 @@ impl Learner {
             return Err(format!("the leader speaks protocol {version:#x}, this server {PROTOCOL_VERSION:#x}"));
         }
         self.epoch = packet.zxid.epoch();
-        // An observer's promise counts for nobody. The leader that got a higher one may never have led.
-        if self.epoch < self.summary.accepted && !self.observes {
+        // An observer's promise counts for nobody: the leader that got a higher one may never have led. But no learner goes back
+        // behind an epoch whose history it has.
+        let Summary { accepted, current, last, .. } = self.summary;
+        let least = if self.observes { current.max(last.epoch()) } else { accepted };
+        if self.epoch < least {
             return Err(format!(
-                "the leader's epoch {} is older than {}, which this server has promised",
-                self.epoch, self.summary.accepted
+                "the leader's epoch {} is older than {least}, which this server has promised",
+                self.epoch
             ));
         }
         if self.epoch <= self.summary.accepted {

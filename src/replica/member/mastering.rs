@@ -49,7 +49,9 @@ impl Member {
         let session = request.session;
         let moved = core.sessions.owner(session).is_some_and(|owner| owner != Owner::Learner(link))
             && !self.is_back(session, link, core);
-        if moved || self.forwarding.is_left(session, Asker::Observer(link)) {
+        // The upgrade of a local session is the observer's own request, not its client's.
+        let is_upgrade = request.op == OpCode::CreateSession.code();
+        if !is_upgrade && (moved || self.forwarding.is_left(session, Asker::Observer(link))) {
             // The session's client has left this observer. The leader cannot tell the clients of our observers from ours, so it
             // would order this late request behind newer ones. As an unknown operation it is refused, and the observer gets
             // that answer in the right order.
