@@ -329,6 +329,7 @@ pub static KEYS: &[Key] = &[
     key("requireKerberosConfig", Property, "false", Pointless(UNREAD, KERBEROS), "fail without a realm"),
     key("kerberos.removeHostFromPrincipal", Property, "false", Honoured(Flag(|d, v| d.config.auth.principals.drop_host = v)), "zookeeper/host@REALM is called zookeeper@REALM"),
     key("kerberos.removeRealmFromPrincipal", Property, "false", Honoured(Flag(|d, v| d.config.auth.principals.drop_realm = v)), "alice@REALM is called alice"),
+    key("kerberos.canonicalizeHostNames", Property, "false", Refused(|value| !value.eq_ignore_ascii_case("true"), "it promises that members' principals have other names than the list of servers", "write the hosts of the principals into the lines server.N"), "look up the members' canonical names"),
     key("kerberos.*", Property, "", Pointless(UNREAD, KERBEROS), "Kerberos details"),
     key("kinit", Property, "/usr/bin/kinit", Pointless(UNREAD, KERBEROS), "ticket refresh command"),
     key("server.realm", Property, "", Pointless(UNREAD, KERBEROS), "Kerberos realm"),

@@ -474,6 +474,7 @@ impl<S: ShardMachine, R: ReplicaMachine> Driver<S, R> {
         if let Some(replica) = &self.replica
             && self.saw_all_quiet
             && self.unheard.is_empty()
+            && !replica.from_shards.iter().any(Inbox::has_mail)
             && replica.to_shards.backlog() == 0
         {
             // Leader and learners send more transactions all the time. The stop does not wait for those.

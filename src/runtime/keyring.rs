@@ -37,7 +37,7 @@ impl Keyring {
         self.context.lock().expect("no holder panics").clone()
     }
 
-    /// The last second of the certificate that clients are shown, since 1970.
+    /// The last second of the certificate that this server shows, since 1970.
     pub fn expires(&self) -> i64 {
         self.context().served.certificate.valid.1
     }

@@ -91,7 +91,7 @@ fn run(config: &Config, placement: &Placement, trail: Option<&Arc<Trail>>) -> Re
         peers: peer_setup(config, members_keys.clone()),
     };
     let dirs = DataDirs::new(&config.journal.data_dir, &config.journal.data_log_dir);
-    let mut host = Host::new(config, &dirs, gauges(clients_keys.clone(), trail.cloned()));
+    let mut host = Host::new(config, &dirs, gauges([clients_keys.clone(), members_keys.clone()], trail.cloned()));
     let first = host.clone();
     serve(
         setup,
@@ -123,13 +123,15 @@ fn run(config: &Config, placement: &Placement, trail: Option<&Arc<Trail>>) -> Re
     )
 }
 
-/// What `mntr` shows of a server that has them.
-fn gauges(keyring: Option<Arc<Keyring>>, trail: Option<Arc<Trail>>) -> Vec<Gauge> {
-    let expiry = keyring.map(|keyring| -> Gauge {
-        Arc::new(move || ("certificate_expires_in_s", keyring.expires() - clock::now().wall.0 / 1000))
+/// What `mntr` shows of a server that has them. `keyrings`: for clients, and for members.
+fn gauges(keyrings: [Option<Arc<Keyring>>; 2], trail: Option<Arc<Trail>>) -> Vec<Gauge> {
+    let names = ["certificate_expires_in_s", "quorum_certificate_expires_in_s"];
+    let expiry = names.into_iter().zip(keyrings).filter_map(|(name, keyring)| -> Option<Gauge> {
+        let keyring = keyring?;
+        Some(Arc::new(move || (name, keyring.expires() - clock::now().wall.0 / 1000)))
     });
     let lost = trail.map(|trail| -> Gauge { Arc::new(move || ("audit_lost", trail.lost() as i64)) });
-    expiry.into_iter().chain(lost).collect()
+    expiry.chain(lost).collect()
 }
 
 fn open(tls: &tls::Settings) -> Result<Arc<Keyring>, ServeError> {

@@ -22,6 +22,6 @@ if [ ! -d "$glommio/src" ] || grep -rnwE 'bitmaps|lockfree' "$glommio/src"; then
     exit 1
 fi
 
-python3 deploy/components.py | python3 -c '
+python3 deploy/components.py | tee target/ringkeeper.cdx.json | python3 -c '
 import json, sys
-print("components:", len(json.load(sys.stdin)["components"]), "in the list that deploy/components.py makes")'
+print("components:", len(json.load(sys.stdin)["components"]), "in target/ringkeeper.cdx.json")'

@@ -140,7 +140,12 @@ impl Guard {
                 Heard::Same
             }
             PeerNews::Closed { link } => match self.links.get(&link) {
-                Some(Gate::Calling(calling)) if !calling.is_silent() => self.refuse(link, now),
+                Some(Gate::Calling(calling)) if !calling.is_silent() => {
+                    if calling.is_proving() && !calling.is_left {
+                        self.complain(link, "the member hangs up during the proof", now);
+                    }
+                    self.refuse(link, now)
+                }
                 _ => {
                     self.forget(link);
                     Heard::Same
@@ -161,6 +166,14 @@ impl Guard {
     /// The work for the Kerberos library that the last calls have caused.
     pub fn take_orders(&mut self) -> Vec<(LinkId, TicketOrder)> {
         std::mem::take(&mut self.orders)
+    }
+
+    /// The host that this member calls on a link whose proof is not complete.
+    pub fn host_of(&self, link: LinkId) -> Option<&str> {
+        match self.links.get(&link)? {
+            Gate::Calling(calling) => Some(&calling.host),
+            Gate::Called(_) => None,
+        }
     }
 
     /// As [`Guard::on_news`], for the answer to an order.

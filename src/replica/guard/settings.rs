@@ -52,8 +52,10 @@ impl GuardSettings {
         if principal != wanted {
             return Err(format!("{principal} wants to act under another name"));
         }
+        // Behind a backslash, a separator is a part of a name.
+        let is_plain = !principal.contains('\\');
         match principal.split(['/', '@']).collect::<Vec<_>>()[..] {
-            [_, host, _] if self.hosts.iter().any(|listed| listed.eq_ignore_ascii_case(host)) => Ok(()),
+            [_, host, _] if is_plain && self.hosts.iter().any(|listed| listed.eq_ignore_ascii_case(host)) => Ok(()),
             _ => Err(format!("the principal {principal} names no host in the list of servers")),
         }
     }

@@ -221,6 +221,7 @@ fn kerberos_lets_in_principals_of_listed_hosts_only() {
         ("zk/two@R", "zk/two@R", true),
         ("zk/three@R", "zk/two@R", false),
         ("one@R", "zk/two@R", false),
+        ("zk\\/one@R", "zk/two@R", false),
         ("zk/one@R", "zk/one@R", false),
     ] {
         for piece in [1, 13, 9999] {

@@ -1,6 +1,7 @@
 //! Links whose members prove to each other who they are: the guard sees all news before the replica, and all its effects before the
 //! sockets.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
@@ -15,23 +16,27 @@ use crate::base::{LinkId, Now};
 use crate::replica::{Effects, Guard, GuardSettings, Heard, PeerEffect, PeerNews};
 use crate::sasl::{Account, TicketOrder};
 
-/// The guard, and its threads for Kerberos. There are two, so that callers are judged while the KDC does not answer.
+/// The guard, and its threads for Kerberos: one for callers, and one for each host that is called. So a call that waits for a silent
+/// KDC holds up neither callers nor calls that have their ticket.
 pub struct Guarded {
     guard: Guard,
     accepts: Option<Logins<LinkId>>,
-    calls: Option<Logins<LinkId>>,
+    calls: BTreeMap<String, Logins<LinkId>>,
 }
 
 impl Guarded {
     /// Errors: a key or a thread cannot be had.
     pub fn start(settings: &GuardSettings, executor: &Arc<Wake>) -> io::Result<Guarded> {
         let acceptor = settings.callers.keytab().map(Acceptor::open).transpose().map_err(io::Error::other)?;
-        let start = |side: Option<Side>| side.map(|side| logins::start(side, executor.clone())).transpose();
-        Ok(Guarded {
-            guard: Guard::new(settings.clone(), chance::nonces()),
-            accepts: start(acceptor.map(Arc::new).map(Side::Accepts))?,
-            calls: start(settings.account.as_ref().and_then(Account::keytab).cloned().map(Side::Calls))?,
-        })
+        let start = |side| logins::start(side, executor.clone());
+        let accepts = acceptor.map(|acceptor| start(Side::Accepts(Arc::new(acceptor)))).transpose()?;
+        let mut calls = BTreeMap::new();
+        if let Some(Account::Kerberos(keytab)) = &settings.account {
+            for host in &settings.hosts {
+                calls.insert(host.clone(), start(Side::Calls(keytab.clone()))?);
+            }
+        }
+        Ok(Guarded { guard: Guard::new(settings.clone(), chance::nonces()), accepts, calls })
     }
 
     /// Calls the guard, and hands its orders to the threads.
@@ -41,7 +46,11 @@ impl Guarded {
             let submit = |thread: &Logins<LinkId>| thread.submit((link, order.clone()));
             match order {
                 TicketOrder::Judge { .. } => self.accepts.iter().for_each(submit),
-                TicketOrder::Call { .. } | TicketOrder::Answer { .. } => self.calls.iter().for_each(submit),
+                TicketOrder::Call { .. } | TicketOrder::Answer { .. } => {
+                    // A member that is called back may have given another name for its host.
+                    let own = self.guard.host_of(link).and_then(|host| self.calls.get(host));
+                    own.or(self.calls.values().next()).into_iter().for_each(submit);
+                }
                 TicketOrder::Forget => self.threads().for_each(submit),
             }
         }
@@ -53,7 +62,7 @@ impl Guarded {
     }
 
     fn threads(&self) -> impl Iterator<Item = &Logins<LinkId>> {
-        self.accepts.iter().chain(&self.calls)
+        self.accepts.iter().chain(self.calls.values())
     }
 }
 
