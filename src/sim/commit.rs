@@ -135,8 +135,8 @@ impl Commits {
         let (op, ids) = (sent.op.clone(), sent.ids.clone());
         // As in ZooKeeper, a leader accepts a closeSession from any connection of the session. So a client that has
         // sent one, and has come back by another connection, may find its session closed later.
-        let is_late_end = matches!(op, Op::CloseSession)
-            && self.writer.get(&session).is_some_and(|(link, last)| *link != sent.link && *last > xid);
+        let is_overtaken = self.writer.get(&session).is_some_and(|(link, last)| *link != sent.link && *last > xid);
+        let is_late_end = matches!(op, Op::CloseSession) && (is_overtaken || self.left.contains(&sent.link));
         if !is_late_end {
             self.judge_order(session, xid, sent.link, sent.early)?;
         }

@@ -30,8 +30,8 @@ impl<M: Machine> Cluster<M> {
     /// Such a moment has come for this member.
     pub(super) fn take_aim(&mut self, member: usize) {
         let is_taken = self.calm.is_on() || self.members[member].fate.aim.is_some();
-        // Few members are damaged, so each one's healing is disturbed.
-        let is_healed = self.members[member].lost && self.members[member].flip.is_some();
+        // Few members lose their history, so each one's healing is disturbed.
+        let is_healed = self.members[member].lost;
         if !is_taken && (is_healed || self.plan.aimed && self.dice.chance(300)) {
             let harm = *self.dice.pick(&[Harm::Power, Harm::Links, Harm::Links, Harm::Disk]);
             self.members[member].fate.aim = Some(Aim { effects: self.dice.between(1, EFFECTS_MAX), harm });
