@@ -290,7 +290,8 @@ impl Disk {
         }
         let (last_segment, last_offset) = self.last_batch?;
         let candidates: Vec<u64> = self.segments.range(..=last_segment).map(|(id, _)| *id).collect();
-        let segment = *dice.pick(&candidates);
+        // A start does not read old segments, so damage in them is seldom noticed.
+        let segment = if dice.chance(700) { last_segment } else { *dice.pick(&candidates) };
         let length = self.segments.get(&segment).map_or(0, Vec::len);
         let end = if segment == last_segment { last_offset as usize } else { length };
         if end == 0 {

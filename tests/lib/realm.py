@@ -20,6 +20,7 @@ class Realm:
     def __init__(self, principals, name="TEST.LOCAL"):
         servers.install("kerberos")
         self.directory = Path(tempfile.mkdtemp(prefix="ringkeeper-realm-"))
+        self.name = name
         self.port = servers.free_port()
         here = self.directory
         (here / "krb5.conf").write_text(
@@ -43,7 +44,7 @@ class Realm:
     def section(self, name, principal):
         """A section of a login file with the key of this principal."""
         return (f"{name} {{\n    com.sun.security.auth.module.Krb5LoginModule required useKeyTab=true storeKey=true useTicketCache=false\n"
-                f'    keyTab="{self.keytab(principal)}" principal="{principal}@{NAME}";\n}};\n')
+                f'    keyTab="{self.keytab(principal)}" principal="{principal}@{self.name}";\n}};\n')
 
     def run(self, program, *words):
         done = subprocess.run([f"/usr/sbin/{program}", *map(str, words)], env=os.environ | self.environment, capture_output=True, text=True,

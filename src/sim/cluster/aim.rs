@@ -26,6 +26,9 @@ pub struct Aim {
 /// Between DIFF, TRUNC or SNAP and serving clients there are hardly more effects than this.
 const EFFECTS_MAX: u64 = 40;
 
+/// Between SNAP and the name of a small snapshot there are about half as many as this.
+const HEALING_EFFECTS_MAX: u64 = 10;
+
 impl<M: Machine> Cluster<M> {
     /// Such a moment has come for this member.
     pub(super) fn take_aim(&mut self, member: usize) {
@@ -34,7 +37,8 @@ impl<M: Machine> Cluster<M> {
         let is_healed = self.members[member].lost;
         if !is_taken && (is_healed || self.plan.aimed && self.dice.chance(300)) {
             let harm = *self.dice.pick(&[Harm::Power, Harm::Links, Harm::Links, Harm::Disk]);
-            self.members[member].fate.aim = Some(Aim { effects: self.dice.between(1, EFFECTS_MAX), harm });
+            let effects = self.dice.between(1, if is_healed { HEALING_EFFECTS_MAX } else { EFFECTS_MAX });
+            self.members[member].fate.aim = Some(Aim { effects, harm });
         }
     }
 
