@@ -304,7 +304,10 @@ impl<M: Machine> Cluster<M> {
                 && hello.session != 0
             {
                 self.silence.on_read(hello.session, now);
-                self.ears.on_hello(hello.session, member, hello.timeout_ms.max(self.plan.tick_ms * 2), now);
+                // A member refuses a client that has seen a later epoch, and keeps the session's old timeout.
+                if hello.last_zxid_seen >> 32 <= self.members[member].epochs.accepted.unwrap_or(0) {
+                    self.ears.on_hello(hello.session, member, hello.timeout_ms.max(self.plan.tick_ms * 2), now);
+                }
             }
             return self.shard_turn(member, shard, |machine, now, out| machine.on_bytes(conn, &bytes, now, out));
         }
