@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::base::SessionId;
+use crate::base::{Dice, SessionId};
 
 /// The highest session id seen of each server.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
@@ -31,6 +31,8 @@ pub struct SessionIds {
     /// The low 56 bits of the next id.
     next: u64,
     last: SessionId,
+    /// How many ids are left out behind one of an earlier run.
+    gap: u64,
 }
 
 const COUNT_MASK: u64 = (1 << 56) - 1;
@@ -39,15 +41,25 @@ impl SessionIds {
     /// `server_id` is 1 on a standalone server (parity SE-02). `seen`: as [`SessionIds::note_all`].
     pub fn new(wall_ms: i64, server_id: u8, seen: &HighestIds) -> SessionIds {
         let next = ((wall_ms as u64) << 24) >> 8 & COUNT_MASK;
-        let mut ids = SessionIds { server: server_id, next, last: SessionId::NONE };
+        let mut ids = SessionIds { server: server_id, next, last: SessionId::NONE, gap: 0 };
         ids.note_all(seen);
         ids
+    }
+
+    /// Ids of local sessions are in no log. If the clock has gone back, a run that continued right behind the last logged id would
+    /// give them again, and their old clients could take the new sessions. So each run leaves out a random number of ids.
+    pub fn leave_gap(&mut self, dice: &mut Dice) {
+        self.gap = dice.below(1 << 36);
+        self.next += self.gap;
     }
 
     /// Notes an id that exists or existed: new ids of this server are higher. Ids of other servers cannot collide with ours.
     pub fn note(&mut self, seen: SessionId) {
         if seen.server() == self.server && seen != SessionId::NONE {
-            self.next = self.next.max((seen.0 as u64 & COUNT_MASK) + 1);
+            let count = seen.0 as u64 & COUNT_MASK;
+            if count >= self.next {
+                self.next = count + 1 + self.gap;
+            }
             self.last = self.last.max(seen);
         }
     }

@@ -207,7 +207,10 @@ impl Member {
     /// Called once at the start, before shards copy the tree.
     pub fn join(&mut self, core: &mut Core, now: Now) {
         core.proposals.are_wanted = true;
-        core.ended = self.settings.local_sessions.then(Ended::default);
+        if self.settings.local_sessions {
+            core.ended = Some(Ended::default());
+            core.session_ids.leave_gap(&mut Dice(now.wall.0 as u64 ^ now.mono.0));
+        }
         membership::show(&self.settings, core, now);
     }
 
