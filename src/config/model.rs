@@ -317,7 +317,7 @@ impl Default for JournalConfig {
 
 impl JournalConfig {
     /// How large a segment of the journal is to be; there is a minimum
-    /// ([`limits::SEGMENT_BYTES_MIN`](crate::base::limits::SEGMENT_BYTES_MIN)).
+    /// ([`limits::SEGMENT_BYTES_MIN`]).
     pub fn segment_bytes(&self) -> u64 {
         self.txn_log_size_limit_bytes.map_or(self.prealloc_bytes, |limit| limit.min(self.prealloc_bytes))
     }
