@@ -108,13 +108,13 @@ def zkcli38(address, _):
 
 
 def zkcli39(address, _):
-    command = ["java", "-Xmx256m", "-XX:TieredStopAtLevel=1", "-cp", servers.classpath("apache39"), *ZKCLI]
+    command = [*servers.JAVA_CLIENT, "-cp", servers.classpath("apache39"), *ZKCLI]
     lines = events_apart(masked(run(command, address, HERE / "zkcli.txt")))
     return sorted_runs(lines, r"\w+: [\w.]+")
 
 
 def curator(address, work):
-    command = ["java", "-Xmx256m", "-XX:TieredStopAtLevel=1", "-cp", f"{work}:{servers.classpath('apache39')}", "CuratorSession"]
+    command = [*servers.JAVA_CLIENT, "-cp", f"{work}:{servers.classpath('apache39')}", "CuratorSession"]
     return masked(run(command, address))
 
 

@@ -26,9 +26,10 @@ def prepare(minutes, *parts):
 
 
 def declared():
-    """{question: {target: answer}} by the rows H-nn of differences.md. A row may name several questions."""
-    rows = re.findall(r"^\| H-\d+ \| (.*?) \| `(.*?)` \| `(.*?)` \|", DIFFERENCES.read_text(), re.MULTILINE)
-    return {what: {"apache39": theirs, "ringkeeper": ours} for questions, theirs, ours in rows for what in re.findall("`(.*?)`", questions)}
+    """{question: {target: answers}} by the rows H-nn of differences.md. A row may name several questions, and an answer for each Java."""
+    rows = re.findall(r"^\| H-\d+ \| (.*?) \| (.*?) \| (.*?) \|", DIFFERENCES.read_text(), re.MULTILINE)
+    quoted = re.compile("`(.*?)`").findall
+    return {what: {"apache39": quoted(theirs), "ringkeeper": quoted(ours)} for questions, theirs, ours in rows for what in quoted(questions)}
 
 
 class Comparison:
@@ -46,7 +47,7 @@ class Comparison:
         for what in one | other:
             pair = self.answers[what] = (one.get(what), other.get(what))
             if what in self.declared and set(self.targets) == set(self.declared[what]):
-                self.count(what, dict(zip(self.targets, pair)) == self.declared[what])
+                self.count(what, all(answer in self.declared[what][target] for target, answer in zip(self.targets, pair)))
             else:
                 self.count(what, pair[0] == pair[1])
 

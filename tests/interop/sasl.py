@@ -62,7 +62,7 @@ def zkcli(port, kind, login, *settings):
     """What zkCli prints, line by line."""
     if login:
         settings = [*settings, f"-Djava.security.auth.login.config={login}"]
-    command = ["java", "-Xmx256m", "-XX:TieredStopAtLevel=1", *settings, "-cp", servers.classpath("apache39"),
+    command = [*servers.JAVA_CLIENT, *settings, "-cp", servers.classpath("apache39"),
                "org.apache.zookeeper.ZooKeeperMain", "-server", f"localhost:{port}"]
     done = subprocess.run(command, input=SCRIPT, capture_output=True, text=True, timeout=90, preexec_fn=servers.die_with_parent)
     noise = re.compile(r"\d\d|WATCHER|SLF4J|JLine|Connecting|\s+at ")

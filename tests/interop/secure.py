@@ -103,7 +103,7 @@ def java(secure, _, kind):
     settings = {"client.secure": "true", "clientCnxnSocket": "org.apache.zookeeper.ClientCnxnSocketNetty",
                 "ssl.keyStore.location": CERTIFICATES / f"client.{end}", "ssl.keyStore.password": password,
                 "ssl.trustStore.location": CERTIFICATES / trust, "ssl.trustStore.password": password}
-    command = ["java", "-Xmx256m", "-XX:TieredStopAtLevel=1", *(f"-Dzookeeper.{key}={value}" for key, value in settings.items()),
+    command = [*servers.JAVA_CLIENT, *(f"-Dzookeeper.{key}={value}" for key, value in settings.items()),
                "-cp", servers.classpath("apache39"), "org.apache.zookeeper.ZooKeeperMain", "-server", f"localhost:{secure}"]
     script = ("whoami\ncreate /java data\ncreate /java/mine secret\nsetAcl /java/mine auth::cdrwa\ngetAcl /java/mine\n"
               "setAcl /java x509:CN=other:r\nget /java\nget /java/mine\nsetAcl /java x509:nobody:r\nls /\n")

@@ -30,6 +30,8 @@ TARGETS = ("apache39", "apache38", "ringkeeper")
 DEBIAN_JARS = ("zookeeper", "zookeeper-jute", "slf4j-simple", "jline2", "commons-cli", "netty-codec")
 # What a reference server tells in its log, for the reports of failed runs; its clients stay quiet (java/).
 REFERENCE_LOG = ("-Dreference.log=info", "-Dorg.slf4j.simpleLogger.defaultLogLevel=info")
+# The servers listen on 127.0.0.1, and on many machines localhost is ::1 as well.
+JAVA_CLIENT = ("java", "-Xmx256m", "-XX:TieredStopAtLevel=1", "-Djava.net.preferIPv4Stack=true")
 START_SECONDS = 40.0
 
 _live = set()
