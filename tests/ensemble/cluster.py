@@ -209,6 +209,10 @@ class Cluster:
         """The Java members compare every txn with the digest it carries: their count of mismatches must be 0."""
         for member in self.awake():
             count = member.mismatches()
+            if count is None and at_rest:
+                # An epoch may have ended just now, and Apache tells no count until it serves again.
+                self.wait_serving([member])
+                count = member.mismatches()
             if count != member.replay_mismatches and (count is not None or at_rest):
                 raise Failed(f"{member} counts {count} digest mismatches, {member.replay_mismatches} of its own replay")
 
