@@ -27,7 +27,7 @@
 //! | 2 state | [`tree`], [`watch`], [`session`], [`journal`] | znodes; who waits; who lives; what is durable |
 //! | 3 protocol | [`mail`], [`prep`], [`snapshot`], [`zab`] | what crosses cores; request to txn; state as bytes; agreement |
 //! | 4 machines | [`shard`], [`replica`], [`admin`] | the two machines, and their read-only views |
-//! | 5 drivers | `runtime`, `sim` | sockets, files, time |
+//! | 5 drivers | `runtime`, `sim`, [`control`] | sockets, files, time; HTTP |
 //! | 5 tools | [`config`], `bench`, `convert` | zoo.cfg; load on any server; Apache's directories |
 //!
 //! Comments cite facts by number. "parity W-07": `tests/parity/zookeeper.md`, what ZooKeeper's clients and operators see;
@@ -41,6 +41,7 @@ pub mod base;
 pub mod bench;
 pub mod codec;
 pub mod config;
+pub mod control;
 pub mod convert;
 pub mod journal;
 pub mod mail;

@@ -11,7 +11,7 @@ const LAYERS: &[&[&str]] = &[
     &["tree", "watch", "session", "journal"],
     &["mail", "prep", "zab", "snapshot"],
     &["shard", "replica", "admin"],
-    &["runtime", "sim", "bench", "convert", "config", "cli"],
+    &["runtime", "control", "sim", "bench", "convert", "config", "cli"],
 ];
 
 /// Siblings that may lean on each other all the same, each with its reason.
@@ -25,6 +25,10 @@ const EXCEPTIONS: &[(&str, &str)] = &[
     ("cli", "convert"),
     ("cli", "runtime"),
     ("runtime", "config"),
+    ("control", "config"),
+    // The driver starts the control thread, whose `snapshot` and `restore` speak Apache's format.
+    ("runtime", "control"),
+    ("control", "convert"),
 ];
 
 fn sources(folder: &Path) -> Vec<PathBuf> {

@@ -62,12 +62,17 @@ impl Survey {
         self.trace_mask
     }
 
-    /// Starts a survey for the connection `to`. Appends the questions for the shards to `mail`. If no shard is needed,
-    /// the survey is complete at once and is returned.
-    pub fn on_ask(&mut self, to: Origin, kind: SurveyKind, mail: &mut Vec<(ShardId, ToShard)>) -> Option<Gathered> {
+    /// Takes the mask of a survey that sets one.
+    pub fn note_trace_mask(&mut self, kind: SurveyKind) {
         if let SurveyKind::TraceMask { set: Some(mask) } = kind {
             self.trace_mask = mask;
         }
+    }
+
+    /// Starts a survey for the connection `to`. Appends the questions for the shards to `mail`. If no shard is needed,
+    /// the survey is complete at once and is returned.
+    pub fn on_ask(&mut self, to: Origin, kind: SurveyKind, mail: &mut Vec<(ShardId, ToShard)>) -> Option<Gathered> {
+        self.note_trace_mask(kind);
         if !kind.needs_shards() {
             return Some(Gathered { to, kind, shards: Vec::new() });
         }

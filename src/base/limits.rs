@@ -81,6 +81,21 @@ pub const LOG_LINES_PER_SECOND: u32 = 10;
 /// tick, and are answered together.
 pub const SURVEYS_PER_SECOND: u32 = 10;
 
+/// Connections of one HTTP port. One more closes the oldest of the address that has the most.
+pub const HTTP_CONNECTIONS_MAX: usize = 64;
+/// The request line and the headers of an HTTP request.
+pub const HTTP_HEAD_BYTES_MAX: usize = 64 << 10;
+/// The body of an HTTP request, unless its path says otherwise.
+pub const HTTP_BODY_BYTES_MAX: usize = 64 << 10;
+/// Errands of the control thread that may wait for one machine.
+pub const ERRANDS_MAX: usize = 8;
+/// How long the control thread waits for a machine's answer, in milliseconds.
+pub const ERRAND_MS: u64 = 10_000;
+/// After a survey for HTTP, the next of its kind waits so many times as long as an executor worked for it.
+pub const SURVEY_REST_FACTOR: u32 = 200;
+/// It waits no longer than this, in milliseconds.
+pub const SURVEY_REST_MS_MAX: u64 = 10_000;
+
 /// Top-level path components that metrics tell apart, and how long their names may be; the others are counted as one.
 pub const NAMESPACES_MAX: usize = 1000;
 pub const NAMESPACE_BYTES_MAX: usize = 64;

@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use super::draft::{Draft, Setting};
 use super::error::{ConfigError, ConfigErrorKind, NoticeLevel, Place};
 use super::keys::{self, Class, KEYS, Key};
-use super::{Config, EffectiveSetting, EnsembleConfig, ensemble, judged, jvm, login, properties, secure, value};
+use super::{Config, EffectiveSetting, EnsembleConfig, ensemble, http, judged, jvm, login, properties, secure, value};
 use crate::admin::Whitelist;
 
 /// The world as far as a configuration may look at it.
@@ -263,6 +263,7 @@ fn finish(mut draft: Draft, outside: &dyn Outside) -> Result<Config, ConfigError
     draft.config.server_id = my_id(&draft.config.journal.data_dir, outside)?;
     settle_ensemble(&mut draft, outside)?;
     login::settle_hosts(&mut draft);
+    http::settle(&mut draft, outside)?;
     Ok(draft.config)
 }
 

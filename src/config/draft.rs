@@ -2,6 +2,7 @@
 
 use super::ensemble::MemberLines;
 use super::error::{ConfigError, ConfigErrorKind, ConfigNotice, NoticeLevel, Place};
+use super::http::HttpKeys;
 use super::keys::{Class, Key, Reading};
 use super::login::LoginKeys;
 use super::{Config, value};
@@ -57,6 +58,7 @@ pub struct Draft {
     pub max_session_timeout_ms: i64,
     pub extra_size_bytes: Option<i64>,
     pub four_letter_words: String,
+    pub http: HttpKeys,
     pub login: LoginKeys,
     /// `sessionRequireClientSASLAuth`, if it is on.
     pub requires_sasl: Option<Setting>,
@@ -83,6 +85,7 @@ impl Draft {
             max_session_timeout_ms: -1,
             extra_size_bytes: None,
             four_letter_words: "srvr".to_owned(),
+            http: HttpKeys::default(),
             login: LoginKeys::default(),
             requires_sasl: None,
             enforce_auth: None,

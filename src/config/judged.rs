@@ -192,21 +192,6 @@ pub(super) fn purge_interval(draft: &mut Draft, setting: &Setting) -> Judged {
     Ok(())
 }
 
-pub(super) fn metrics_provider(draft: &mut Draft, setting: &Setting) -> Judged {
-    match setting.value.as_str() {
-        "org.apache.zookeeper.metrics.impl.DefaultMetricsProvider"
-        | "org.apache.zookeeper.metrics.impl.NullMetricsProvider" => Ok(()),
-        "org.apache.zookeeper.metrics.prometheus.PrometheusMetricsProvider" => {
-            draft.warn(
-                &setting.place,
-                "the Prometheus endpoint does not exist yet; metrics are answered by the word mntr",
-            );
-            Ok(())
-        }
-        _ => Err(setting.wrong("is not a known metrics provider", "leave it out; Java classes cannot be loaded here")),
-    }
-}
-
 pub(super) fn peer_addresses(draft: &mut Draft, setting: &Setting) -> Judged {
     let network = |text: &str| {
         let text = text.trim();

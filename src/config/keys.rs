@@ -7,7 +7,7 @@
 
 use super::draft::{Draft, Setting};
 use super::error::ConfigError;
-use super::{judged, login, secure};
+use super::{http, judged, login, secure};
 use crate::tls::Secret;
 
 /// Where a key may be written.
@@ -158,7 +158,6 @@ const THREADS: &str = "there are no such thread pools here; ringkeeper.shards an
 const LOGGING: &str = "logging is set with --log-level, --log-format and RUST_LOG";
 const CLIENT: &str = "it configures Java clients";
 const KERBEROS: &str = "the system's library takes it from krb5.conf, and renews tickets by itself";
-const NO_ADMIN: &str = "the admin HTTP server does not exist yet; use the four-letter words";
 const GROUP_COMMIT: &str = "group commit has no timer here: what queues while one write is under way is the next write";
 const STALE: &str = "a waiting request waits in its connection and goes with it";
 const TESTING: &str = "it exists for Apache's own tests";
@@ -312,7 +311,7 @@ pub static KEYS: &[Key] = &[
     key("DigestAuthenticationProvider.superDigest", Property, "", Honoured(Text(|d, v| d.config.auth.super_digest = (!v.is_empty()).then(|| v.to_owned()))), "super:<base64> of the superuser"),
     key("DigestAuthenticationProvider.digestAlg", Property, "SHA1", Honoured(Judged(judged::digest_alg)), "hash of the digest scheme"),
     key("X509AuthenticationProvider.superUser", Property, "", Honoured(Text(|d, v| d.config.auth.x509_super = (!v.is_empty()).then(|| v.to_owned()))), "name in the certificate of the superuser, as X500Principal writes it"),
-    key("IPAuthenticationProvider.usexforwardedfor", Property, "false", NotYet(UNREAD, NO_ADMIN), "admin server trusts X-Forwarded-For"),
+    key("IPAuthenticationProvider.usexforwardedfor", Property, "false", Honoured(Flag(|d, v| d.config.http.trusts_forwarded_for = v)), "the AdminServer's scheme ip believes X-Forwarded-For"),
     key("SASLAuthenticationProvider.superPassword", Property, "", Honoured(Text(login::super_password)), "password of the user super in the login file, instead of the one there"),
     key("superUser*", Property, "", Honoured(Judged(login::super_user)), "a user of scheme sasl who is superuser; superUser.a, superUser.b and so on name others"),
     key("letAnySaslUserDoX", Property, "", Honoured(Text(|d, v| d.config.auth.sasl_anybody = (!v.is_empty()).then(|| v.to_owned()))), "id that stands for every user in ACLs of scheme sasl"),
@@ -386,11 +385,36 @@ pub static KEYS: &[Key] = &[
     key("maxBatchSize", Property, "1000", Pointless(UNREAD, GROUP_COMMIT), "requests per flush; 0 = unlimited"),
 
     // Admin, metrics, audit: CF-210 to CF-217.
-    key("admin.enableServer", Property, "false", NotYet(Flag(|_, _| {}), NO_ADMIN), "admin HTTP server"),
+    key("admin.enableServer", Property, "", Honoured(Unless("false", |d, v| d.http.admin_enabled = Some(v))), "the AdminServer; when neither this nor its address, port or TLS is set, it serves 127.0.0.1 only"),
+    key("admin.serverAddress", Property, "", Honoured(Judged(http::admin_address)), "address or name it binds; all when unset"),
+    key("admin.serverPort", Property, "", Honoured(Judged(http::admin_port)), "its port; 8080 when unset, 0 = any free one"),
+    key("admin.idleTimeout", Property, "30000", Honoured(Number(1, I32, |d, v| d.config.http.idle_timeout_ms = v as u64)), "ms until an HTTP connection that neither asks nor reads is closed"),
+    key("admin.commandURL", Property, "/commands", Honoured(Judged(http::command_url)), "path below which the commands are"),
+    key("admin.portUnification", Property, "false", Honoured(Flag(|d, v| d.http.admin_unified = v)), "the admin port speaks HTTPS too, with the stores of ssl.quorum.*"),
+    key("admin.forceHttps", Property, "false", Honoured(Flag(|d, v| d.http.admin_forces_https = v)), "the admin port speaks only HTTPS"),
+    key("admin.needClientAuth", Property, "false", Honoured(Flag(|d, v| d.http.admin_needs_certificate = v)), "callers by HTTPS must show a certificate"),
+    key("admin.rateLimiterIntervalInMS", Property, "300000", Honoured(Number(0, I32, |d, v| d.config.http.rate_interval_ms = v as u64)), "ms between two commands snapshot, and between two commands restore"),
+    key("admin.snapshot.enabled", Property, "true", Honoured(Flag(|d, v| d.config.http.snapshot_enabled = v)), "the command snapshot"),
+    key("admin.restore.enabled", Property, "true", Honoured(Flag(|d, v| d.config.http.restore_enabled = v)), "the command restore"),
+    key("ringkeeper.adminOpenToWorld", Ours, "false", Honoured(NativeBool(|d, v| d.config.http.open_to_world = v)), "true = an open root znode, or skipACL, lets callers from other hosts change things by HTTP, as with Apache"),
     key("admin.httpVersion", Property, "11", Pointless(UNREAD, JETTY), "HTTP version"),
-    key("admin.*", Property, "", NotYet(UNREAD, NO_ADMIN), "admin HTTP server details"),
-    key("metricsProvider.className", Native, "org.apache.zookeeper.metrics.impl.DefaultMetricsProvider", Honoured(Judged(judged::metrics_provider)), "where metrics go"),
-    key("metricsProvider.*", Native, "", NotYet(UNREAD, "metrics are answered by the word mntr only"), "metrics provider details"),
+    key("metricsProvider.className", Native, "org.apache.zookeeper.metrics.impl.DefaultMetricsProvider", Honoured(Judged(http::metrics_provider)), "org.apache.zookeeper.metrics.prometheus.PrometheusMetricsProvider opens a port for Prometheus"),
+    key("metricsProvider.httpHost", Native, "0.0.0.0", Honoured(Judged(http::metrics_host)), "address or name that the Prometheus provider binds"),
+    key("metricsProvider.httpPort", Native, "", Honoured(Reading::Native(-1, 65_535, |d, v| d.http.metrics_port = u16::try_from(v).ok())), "its port for HTTP; 7000 when neither port is set"),
+    key("metricsProvider.httpsPort", Native, "", Honoured(Reading::Native(-1, 65_535, |d, v| d.http.metrics_tls_port = u16::try_from(v).ok())), "its port for HTTPS; may be the same as httpPort"),
+    key("metricsProvider.exportJvmInfo", Native, "true", Honoured(Flag(|d, v| d.config.http.exports_process = v)), "export the families process_*"),
+    key("metricsProvider.ssl.keyStore.location", Native, "", Honoured(Text(|d, v| d.http.metrics_tls.key_store.location = secure::file(v))), "file with the key and certificates for httpsPort"),
+    key("metricsProvider.ssl.keyStore.password", Native, "", Honoured(Text(|d, v| d.http.metrics_tls.key_store.password = Secret(v.to_owned()))), "its password"),
+    key("metricsProvider.ssl.keyStore.type", Native, "", Honoured(Judged(secure::key_store_type)), "JKS, PKCS12 or PEM; the end of its name tells when unset"),
+    key("metricsProvider.ssl.trustStore.location", Native, "", Honoured(Text(|d, v| d.http.metrics_tls.trust_store.location = secure::file(v))), "file with the certificates that vouch for scrapers'"),
+    key("metricsProvider.ssl.trustStore.password", Native, "", Honoured(Text(|d, v| d.http.metrics_tls.trust_store.password = Secret(v.to_owned()))), "its password"),
+    key("metricsProvider.ssl.trustStore.type", Native, "", Honoured(Judged(secure::trust_store_type)), "JKS, PKCS12 or PEM; the end of its name tells when unset"),
+    key("metricsProvider.ssl.need.client.auth", Native, "true", Honoured(Flag(|d, v| d.http.metrics_needs_certificate = Some(v))), "scrapers must show a certificate"),
+    key("metricsProvider.ssl.want.client.auth", Native, "true", Honoured(Flag(|d, v| d.http.metrics_wants_certificate = Some(v))), "scrapers may show one, if there is a trust store"),
+    key("metricsProvider.ssl.enabledProtocols", Native, "TLSv1.3", Honoured(Judged(secure::protocols)), "protocols at httpsPort: TLSv1.3,TLSv1.2"),
+    key("metricsProvider.ssl.ciphersuites", Native, "", Honoured(Judged(secure::suites)), "cipher suites by their IANA names, the best first; all that are safe when unset"),
+    key("ringkeeper.countersEndWithTotal", Ours, "false", Honoured(NativeBool(|d, v| d.config.http.counters_end_with_total = v)), "names of Prometheus' counters: false = as ZooKeeper 3.9 has them; true = with _total, as 3.10"),
+    key("metricsProvider.*", Native, "", Pointless(UNREAD, "every core counts for itself, without queues or workers"), "workers of Apache's provider"),
     key("audit.enable", Property, "false", Honoured(Flag(|d, v| d.config.audit.is_on = v)), "write down which client changed what"),
     key("audit.impl.class", Property, "", Refused(is_own_audit, "it hands the audit log to a Java class", "leave it out: the lines go to ringkeeper.auditFile"), "audit log class"),
     key("pathStats.*", Property, "", NotYet(UNREAD, "request paths are not sampled"), "request path sampling"),

@@ -3,7 +3,7 @@
 //! ```text
 //! properties.rs   bytes -> key, value, line        jvm.rs       -D definitions and java.env
 //! keys.rs         the one table of keys            value.rs     numbers as Java reads them
-//! draft.rs        a setting meets its row          judged.rs, secure.rs, login.rs   rows with rules of their own
+//! draft.rs        a setting meets its row          judged.rs, secure.rs, login.rs, http.rs   rows with rules of their own
 //! ensemble.rs     server.N, group, weight          assemble.rs  precedence, and what depends on several keys
 //! model.rs, quorum.rs   the result                 placement.rs executors on CPUs
 //! load.rs         the only one that reads files    error.rs     what is wrong, where, and what would be right
@@ -16,6 +16,7 @@ pub mod cpuset;
 mod draft;
 pub mod ensemble;
 pub mod error;
+mod http;
 mod judged;
 mod jvm;
 pub mod keys;
@@ -35,6 +36,7 @@ pub use cpuset::CpuSet;
 pub use draft::Setting;
 pub use ensemble::{EnsembleConfig, Role};
 pub use error::{ConfigError, ConfigErrorKind, ConfigNotice, NoticeLevel, Place};
+pub use http::{HttpConfig, HttpPort};
 pub use load::Machine;
 pub use login::LoginSection;
 pub use model::{
@@ -60,6 +62,7 @@ pub struct Config {
     pub znode: ZnodeConfig,
     pub journal: JournalConfig,
     pub audit: AuditConfig,
+    pub http: HttpConfig,
     pub cores: CoresConfig,
     /// Knobs of replication; a standalone server does not use them.
     pub quorum: QuorumConfig,
@@ -112,6 +115,7 @@ impl Config {
             znode: ZnodeConfig::default(),
             journal: JournalConfig::default(),
             audit: AuditConfig::default(),
+            http: HttpConfig::default(),
             cores: CoresConfig::default(),
             quorum: QuorumConfig::default(),
             ensemble: None,

@@ -21,10 +21,11 @@ pub(super) fn port_address(draft: &mut Draft, setting: &Setting) -> Judged {
     Ok(())
 }
 
-/// The settings that a key belongs to: those for clients, or those between members.
+/// The settings that a key belongs to: for clients, between members, or of the Prometheus provider.
 fn tls<'a>(draft: &'a mut Draft, setting: &Setting) -> &'a mut tls::Settings {
     match setting.key.starts_with(Others::Members.prefix()) {
         true => &mut draft.config.quorum.secure.tls,
+        false if setting.key.starts_with(Others::Scrapers.prefix()) => &mut draft.http.metrics_tls,
         false => &mut draft.config.client.secure.tls,
     }
 }
@@ -105,8 +106,8 @@ pub(super) fn client_auth(draft: &mut Draft, setting: &Setting) -> Judged {
 /// `crl` and `ocsp`.
 pub(super) fn revocation(draft: &mut Draft, setting: &Setting) -> Judged {
     let wishes = match tls(draft, setting).others {
-        Others::Clients => &mut draft.clients_tls,
         Others::Members => &mut draft.members_tls,
+        _ => &mut draft.clients_tls,
     };
     if setting.value.eq_ignore_ascii_case("true") {
         wishes.revocation.push(setting.clone());
@@ -132,7 +133,7 @@ pub(super) fn settle(draft: &mut Draft, outside: &dyn Outside) -> Judged {
         config.auth.x509_enabled = true;
         config.refusals.extend(judge(&config.client.secure.tls, clients, &place)?);
     }
-    if config.quorum.secure.needs_keys() {
+    if config.quorum.secure.needs_keys() || draft.http.admin_needs_certificate {
         config.refusals.extend(judge(&config.quorum.secure.tls, members, &place)?);
     }
     Ok(())

@@ -210,6 +210,9 @@ pub struct ReplicaReport {
 /// What a member of an ensemble knows of it (parity FL-50, FL-53, FL-54).
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct MemberReport {
+    pub me: ServerId,
+    /// The members as they are now, in the text of `/zookeeper/config`.
+    pub view: String,
     /// `following - broadcast` and the like.
     pub peer_state: &'static str,
     pub epoch: i64,

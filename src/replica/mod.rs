@@ -39,7 +39,7 @@ pub use settings::{ReaperSettings, Settings, SnapshotSettings};
 use crate::base::{Now, SessionId, Zxid};
 use crate::codec::request;
 use crate::journal::DiskNews;
-use crate::mail::{HostFacts, ToReplica};
+use crate::mail::{HostFacts, ReplicaReport, SurveyKind, ToReplica};
 use crate::tree::Tree;
 use core::Core;
 use member::{Member, Turn};
@@ -123,6 +123,15 @@ impl Replica {
     /// What the driver knows of the machine; every later report shows it.
     pub fn on_host(&mut self, facts: HostFacts) {
         self.core.on_host(facts);
+    }
+
+    /// The replica's part of a survey that the driver gathers itself.
+    pub fn report(&mut self, kind: SurveyKind, now: Now) -> ReplicaReport {
+        self.core.obey_survey(kind);
+        match &self.member {
+            None => self.core.report(kind, now),
+            Some(member) => member.report(kind, &self.core, now),
+        }
     }
 
     /// How long the start took; its driver measured it.

@@ -147,7 +147,7 @@ impl Acceptor {
         })
     }
 
-    /// Reserves descriptors for connections to other members.
+    /// Reserves descriptors for connections that are not those of clients.
     pub fn keep_back(&mut self, descriptors: usize) {
         self.room = self.room.saturating_sub(descriptors).max(1);
     }

@@ -29,6 +29,7 @@ use super::blocking::Blocking;
 use super::clock;
 use super::disk::DiskPort;
 use super::engine::{Engine, Ready};
+use super::errands::Errands;
 use super::files::DataDirs;
 use super::host::Board;
 use super::logins::Logins;
@@ -49,6 +50,7 @@ use crate::{replica, shard};
 /// A shard, with its sockets and its mail.
 pub struct ShardSide<S> {
     pub machine: S,
+    pub errands: Errands<S, shard::Effects>,
     pub net: Net,
     /// New connections from an acceptor on another executor.
     pub arrivals: Option<Inbox<Arrival>>,
@@ -65,6 +67,7 @@ pub struct ShardSide<S> {
 /// The replica, with its mail, its disk and its connections to other members.
 pub struct ReplicaSide<R> {
     pub machine: R,
+    pub errands: Errands<R, replica::Effects>,
     /// One mailbox for each shard on another executor.
     pub from_shards: Vec<Inbox<ToReplica>>,
     pub to_shards: Shards,
@@ -239,7 +242,7 @@ impl<S: ShardMachine, R: ReplicaMachine> Driver<S, R> {
                 busy = true;
                 shard.machine.on_login(conn, judged, now, says);
             }
-            let ShardSide { machine, net, from_replica, to_replica, trail, .. } = shard;
+            let ShardSide { machine, errands, net, from_replica, to_replica, trail, .. } = shard;
             if let Some(trail) = trail {
                 machine.refuse_writes(trail.is_full());
             }
@@ -248,6 +251,7 @@ impl<S: ShardMachine, R: ReplicaMachine> Driver<S, R> {
                 self.down.drain(..).chain(away).map(|mail| machine.on_mail(mail, now, says)).count() > 0
             };
             busy |= hear(machine, says);
+            errands.run(machine, now, says);
             read_all = !quieting && to_replica.has_room() && self.unheard.is_empty();
             if read_all {
                 busy |= net.read(machine, &mut self.engine, now, says, hear);
@@ -377,6 +381,7 @@ impl<S: ShardMachine, R: ReplicaMachine> Driver<S, R> {
             busy = true;
             replica.machine.on_stretch(news, now, says);
         }
+        replica.errands.run(&mut replica.machine, now, says);
         if !self.said_serving && replica.machine.may_serve() {
             self.said_serving = true;
             self.stop.serve();
@@ -519,11 +524,13 @@ impl<S: ShardMachine, R: ReplicaMachine> Driver<S, R> {
         let shard_has = self.shard.as_ref().is_some_and(|shard| {
             shard.from_replica.as_ref().is_some_and(Inbox::has_mail)
                 || shard.arrivals.as_ref().is_some_and(Inbox::has_mail)
+                || shard.errands.are_there()
                 || shard.logins.as_ref().is_some_and(Logins::has_news)
                 || (phase > Phase::Starting && shard.acceptor.as_ref().is_some_and(Acceptor::has_pending))
         });
         let replica_has = self.replica.as_ref().is_some_and(|replica| {
             replica.disk.has_news()
+                || replica.errands.are_there()
                 || replica.from_shards.iter().any(Inbox::has_mail)
                 || replica.stretches.as_ref().is_some_and(Stretches::has_news)
         });

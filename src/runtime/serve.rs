@@ -18,6 +18,7 @@ use super::descriptors;
 use super::disk::{DiskPort, DiskSettings};
 use super::driver::{Driver, ReplicaSide, ShardSide};
 use super::epochs;
+use super::errands::Errands;
 use super::files::{DataDirs, LockError};
 use super::gssapi::Acceptor as KerberosAcceptor;
 use super::host::Board;
@@ -38,7 +39,9 @@ use super::wake::Wake;
 use super::ways::Ways;
 use crate::base::{Now, limits};
 use crate::config::EngineWish;
+use crate::control::Courier;
 use crate::replica::{self, GuardSettings, PeerPort};
+use crate::shard;
 
 /// Everything the driver must be told.
 pub struct Setup {
@@ -52,6 +55,8 @@ pub struct Setup {
     pub kerberos: Option<Arc<KerberosAcceptor>>,
     pub backlog: i32,
     pub keepalive: bool,
+    /// Descriptors that clients must leave to the control thread.
+    pub http_descriptors: usize,
     pub admission: Arc<dyn Admission>,
     pub data_dir: PathBuf,
     pub data_log_dir: PathBuf,
@@ -104,6 +109,8 @@ pub enum ServeError {
     },
     /// A port for the other members cannot be bound.
     PeerListen(Unbound),
+    /// An HTTP port that the operator has asked for cannot be bound.
+    Http(String),
     Lock(LockError),
     /// What TLS needs cannot be had; the text names the file and the setting.
     Tls(String),
@@ -122,11 +129,12 @@ pub enum ServeError {
 }
 
 impl ServeError {
-    /// As Apache's (parity PX-01): 3 for a data directory that cannot be used, 14 for a port for members (CF-52), 1 for
-    /// the rest; never 0 (UB-19).
+    /// As Apache's (parity PX-01): 3 for a data directory that cannot be used, 4 for an HTTP port, 14 for a port for members
+    /// (CF-52), 1 for the rest; never 0 (UB-19).
     pub fn exit_code(&self) -> u8 {
         match self {
             ServeError::Lock(_) | ServeError::Boot(_) => 3,
+            ServeError::Http(_) => 4,
             ServeError::PeerListen(_) => 14,
             ServeError::Tls(_) | ServeError::Login(_) => 2,
             _ => 1,
@@ -160,6 +168,7 @@ impl fmt::Display for ServeError {
             ServeError::Tls(what) | ServeError::Login(what) | ServeError::Boot(what) | ServeError::Start(what) => {
                 f.write_str(what)
             }
+            ServeError::Http(what) => f.write_str(what),
             ServeError::Halted(why) => write!(f, "the server stopped: {why}"),
             ServeError::StopTimedOut => {
                 write!(f, "the orderly stop took longer than {} s and was cut short", STOP_MS / 1000)
@@ -178,10 +187,12 @@ const STOP_MS: u64 = 10_000;
 
 /// Runs a server until SIGINT, SIGTERM or a fault. Call it from the first thread, before any other exists.
 ///
-/// `boot` reads the data and makes the machines; `ready` is told the addresses, and what the executors got, once clients are served.
+/// `boot` reads the data and makes the machines; `connect` is given the ways to them; `ready` is told the addresses,
+/// and what the executors got, once clients are served.
 pub fn serve<S: ShardMachine, R: ReplicaMachine>(
     setup: Setup,
-    boot: impl FnOnce(&DataDirs, Now) -> Result<Booted<S, R>, String>,
+    boot: impl FnOnce(&DataDirs, Now) -> Result<Booted<S, R>, ServeError>,
+    connect: impl FnOnce(Courier<R, replica::Effects>, Vec<Courier<S, shard::Effects>>),
     ready: impl FnOnce(&[(SocketAddr, Speech)], &Ways),
 ) -> Result<(), ServeError> {
     let signals = StopSignals::take().map_err(|error| ServeError::Start(format!("cannot take signals: {error}")))?;
@@ -202,12 +213,15 @@ pub fn serve<S: ShardMachine, R: ReplicaMachine>(
     if !setup.force_sync {
         tracing::warn!("forceSync=no: what clients are told is written may be lost when the machine loses power");
     }
-    let booted = boot(&dirs, clock::now()).map_err(ServeError::Boot)?;
+    let booted = boot(&dirs, clock::now())?;
     let disk =
         DiskSettings { dirs, force_sync: setup.force_sync, slow_write: Duration::from_millis(setup.slow_write_ms) };
     let plan = Plan::draw(&setup, booted, listeners, peer_listeners, disk, descriptors)
         .map_err(|error| ServeError::Start(error.to_string()))?;
     let stop = plan.stop.clone();
+    let replica = plan.seats.iter().find_map(|seat| seat.replica.as_ref()).expect("one place hosts the replica");
+    let shards = plan.seats.iter().filter_map(|seat| seat.shard.as_ref());
+    connect(replica.errands.courier(), shards.map(|shard| shard.errands.courier()).collect());
     let (threads, ways) = plan.start()?;
     let ended = wait_for_end(&signals, &stop, || {
         banner(&setup, &addresses, &ways);
@@ -398,13 +412,12 @@ impl<S: ShardMachine, R: ReplicaMachine> Plan<S, R> {
             let trail = setup.trail.clone().filter(|trail| trail.refuses_writes());
             let judge = setup.kerberos.clone().map(logins::Side::Accepts);
             let logins = judge.map(|side| logins::start(side, wakes[seat].clone())).transpose()?;
-            let side = ShardSide { machine, net, arrivals, acceptor: None, to_replica, from_replica, logins, trail };
+            let (errands, acceptor) = (Errands::new(&wakes[seat]), None);
+            let side = ShardSide { machine, errands, net, arrivals, acceptor, to_replica, from_replica, logins, trail };
             seats[seat].shard = Some(side);
         }
         let mut acceptor = Acceptor::new(listeners, ways, loads, setup.admission.clone(), descriptors)?;
-        if setup.peers.is_some() {
-            acceptor.keep_back(peers::DESCRIPTORS_MAX);
-        }
+        acceptor.keep_back(setup.http_descriptors + if setup.peers.is_some() { peers::DESCRIPTORS_MAX } else { 0 });
         seats[at[0]].shard.as_mut().expect("placed above").acceptor = Some(acceptor);
         let wake = &wakes[replica_at];
         let dirs = disk.dirs.clone();
@@ -413,6 +426,7 @@ impl<S: ShardMachine, R: ReplicaMachine> Plan<S, R> {
         let (peers, stretches) = ensemble.unzip();
         seats[replica_at].replica = Some(ReplicaSide {
             machine: booted.replica,
+            errands: Errands::new(wake),
             from_shards,
             to_shards: Shards::new(to_shards),
             disk: DiskPort::start(disk, wake)?,

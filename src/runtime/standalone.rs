@@ -16,9 +16,10 @@ use super::host::{Board, Gauge, Host, user_name};
 use super::keyring::Keyring;
 use super::placement::Place;
 use super::serve::{Booted, ServeError, Setup, serve};
-use super::{chance, clock};
+use super::{chance, clock, http};
 use crate::base::{HashSecret, Instant, Now, ShardId, Zxid, limits};
 use crate::config::{AuthConfig, Config, Placement};
+use crate::control::Machines;
 use crate::journal::SegmentId;
 use crate::prep::Rules;
 use crate::replica::{self, BootMedia, EmptyDisk, Epochs, ReaperSettings, Replica, SnapshotSettings, StartTimes};
@@ -43,16 +44,6 @@ pub fn standalone(config: &Config, placement: &Placement) -> Result<(), ServeErr
 }
 
 fn run(config: &Config, placement: &Placement, trail: Option<&Arc<Trail>>) -> Result<(), ServeError> {
-    let places: Vec<Place> = placement
-        .cores
-        .iter()
-        .map(|core| Place {
-            cpu: core.cpu,
-            replica: core.replica,
-            shard: core.shard.map(|shard| shard as u16),
-            may_spin: core.may_spin,
-        })
-        .collect();
     let shard_count = placement.shard_count() as u16;
     let board = Arc::new(Board::default());
     let secure = &config.client.secure;
@@ -70,12 +61,13 @@ fn run(config: &Config, placement: &Placement, trail: Option<&Arc<Trail>>) -> Re
         tracing::info!("{}", guard.line());
     }
     let setup = Setup {
-        places,
+        places: places(placement),
         listen: addresses(config),
         keyring: clients_keys.clone(),
         kerberos: kerberos.clone(),
         backlog: config.client.listen_backlog.map_or(DEFAULT_BACKLOG, |backlog| backlog as i32),
         keepalive: config.client.tcp_keep_alive,
+        http_descriptors: http::descriptors(config),
         admission: Arc::new(Limits(Mutex::new(shard::Admission::new(
             config.client.max_client_cnxns,
             config.client.max_cnxns,
@@ -92,12 +84,13 @@ fn run(config: &Config, placement: &Placement, trail: Option<&Arc<Trail>>) -> Re
     };
     let dirs = DataDirs::new(&config.journal.data_dir, &config.journal.data_log_dir);
     let mut host = Host::new(config, &dirs, gauges([clients_keys.clone(), members_keys.clone()], trail.cloned()));
-    let first = host.clone();
+    let (first, machines) = (host.clone(), Machines::default());
     serve(
         setup,
         |dirs, now| {
             // Not before the server has taken the signals, which the thread would get otherwise.
-            trail.map_or(Ok(()), Trail::start)?;
+            trail.map_or(Ok(()), Trail::start).map_err(ServeError::Boot)?;
+            http::start(config, auth_rules(&config.auth), &machines)?;
             // A member may need new certificates to serve anybody at all.
             for (keyring, tls) in [(clients_keys, &config.client.secure.tls), (members_keys, &config.quorum.secure.tls)]
             {
@@ -105,11 +98,12 @@ fn run(config: &Config, placement: &Placement, trail: Option<&Arc<Trail>>) -> Re
                     tracing::warn!(%error, "no thread for it: certificates stay as they were at the start");
                 }
             }
-            let mut booted = boot(dirs, config, kerberos.as_deref(), shard_count, now)?;
+            let mut booted = boot(dirs, config, kerberos.as_deref(), shard_count, now).map_err(ServeError::Boot)?;
             // The first client may come before the first tick.
             booted.replica.on_host(first.facts());
             Ok(booted)
         },
+        |replica, shards| machines.connect(replica, shards),
         |addresses, ways| {
             trail.into_iter().for_each(|trail| trail.on_started());
             host.set_ways(ways);
@@ -121,6 +115,19 @@ fn run(config: &Config, placement: &Placement, trail: Option<&Arc<Trail>>) -> Re
             }
         },
     )
+}
+
+fn places(placement: &Placement) -> Vec<Place> {
+    placement
+        .cores
+        .iter()
+        .map(|core| Place {
+            cpu: core.cpu,
+            replica: core.replica,
+            shard: core.shard.map(|shard| shard as u16),
+            may_spin: core.may_spin,
+        })
+        .collect()
 }
 
 /// What `mntr` shows of a server that has them. `keyrings`: for clients, and for members.

@@ -5,10 +5,16 @@ use super::{Shard, expires_ms};
 use crate::base::ShardId;
 use crate::codec::opcode::OpCode;
 use crate::mail::{ConnReport, QuotaReport, ShardReport, SurveyKind, TreeReport};
+use crate::tree::Tree;
 
 impl Shard {
+    /// The znodes as far as they are committed.
+    pub fn tree(&self) -> &Tree {
+        &self.tree
+    }
+
     /// Collects the numbers for a survey of this kind. The reset kinds clear their counters first.
-    pub(super) fn report(&mut self, kind: SurveyKind) -> ShardReport {
+    pub fn report(&mut self, kind: SurveyKind) -> ShardReport {
         match kind {
             SurveyKind::ResetConnections { secure } => {
                 self.conns.iter_mut().filter(|c| c.tls.by_its_port == secure).for_each(|c| c.stats.reset());

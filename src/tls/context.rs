@@ -56,6 +56,8 @@ impl Served {
         let (serves, others) = match self.others {
             Others::Clients => ("TLS serves", "clients"),
             Others::Members => ("TLS between members shows", "members"),
+            Others::Operators => ("the AdminServer shows", "callers of the AdminServer"),
+            Others::Scrapers => ("the Prometheus provider shows", "scrapers"),
         };
         let state = match now {
             _ if now < *from => "NOT VALID YET; it ends".to_owned(),
@@ -65,7 +67,7 @@ impl Served {
         };
         let asked = match self.client_auth {
             ClientAuth::None => {
-                format!("are not asked for a certificate when they connect ({}clientAuth=none)", self.others.prefix())
+                format!("are not asked for a certificate when they connect ({})", self.others.unasked_by())
             }
             auth => {
                 let need = if auth == ClientAuth::Need { "must" } else { "may" };
@@ -164,7 +166,7 @@ impl Context {
         let accepts = accepting(key, asked, provider, &versions).map_err(nothing)?;
         accepts_fast.ticketer = accepts.ticketer.clone();
         let (callers_named_by, dialled_named_by) = match settings.others {
-            Others::Clients => ("ssl.clientHostnameVerification", None),
+            Others::Clients | Others::Operators | Others::Scrapers => ("ssl.clientHostnameVerification", None),
             Others::Members => ("ssl.quorum.clientHostnameVerification", Some("ssl.quorum.hostnameVerification")),
         };
         Ok(Context {
@@ -181,6 +183,11 @@ impl Context {
                 are_named: settings.callers_are_named,
             },
         })
+    }
+
+    /// For a port whose connections another library drives.
+    pub fn for_callers(&self) -> Arc<ServerConfig> {
+        self.accepts.clone()
     }
 
     /// The files that were read, to be watched.
@@ -228,8 +235,8 @@ fn open<'a>(file: &'a StoreFile, key: &str, read: Read<'_>) -> Result<Option<(&'
 fn trusted(settings: &Settings, read: Read<'_>) -> Result<Vec<CertificateDer<'static>>, String> {
     let prefix = settings.others.prefix();
     let (others, or) = match settings.others {
-        Others::Clients => ("client", ", or set ssl.clientAuth=none"),
-        Others::Members => ("member", ""),
+        Others::Members => ("member", String::new()),
+        others => ("client", format!(", or set {}", others.unasked_by())),
     };
     let Some((path, store)) = open(&settings.trust_store, &format!("{prefix}trustStore"), read)? else {
         return Err(format!(

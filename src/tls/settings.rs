@@ -43,6 +43,10 @@ pub enum Others {
     Clients,
     /// Other members of the ensemble, which are dialled, too.
     Members,
+    /// Callers of the AdminServer, which has the stores of the members.
+    Operators,
+    /// Callers of the Prometheus provider.
+    Scrapers,
 }
 
 impl Others {
@@ -50,15 +54,26 @@ impl Others {
     pub fn prefix(self) -> &'static str {
         match self {
             Others::Clients => "ssl.",
-            Others::Members => "ssl.quorum.",
+            Others::Members | Others::Operators => "ssl.quorum.",
+            Others::Scrapers => "metricsProvider.ssl.",
+        }
+    }
+
+    /// The setting by which they are not asked for a certificate.
+    pub fn unasked_by(self) -> &'static str {
+        match self {
+            Others::Clients => "ssl.clientAuth=none",
+            Others::Members => "ssl.quorum.clientAuth=none",
+            Others::Operators => "admin.needClientAuth=false",
+            Others::Scrapers => "metricsProvider.ssl.need.client.auth=false",
         }
     }
 
     /// The setting for lists of revoked certificates.
     pub fn revoked_key(self) -> &'static str {
         match self {
-            Others::Clients => "ringkeeper.sslCrlFile",
-            Others::Members => "ringkeeper.sslQuorumCrlFile",
+            Others::Clients | Others::Scrapers => "ringkeeper.sslCrlFile",
+            Others::Members | Others::Operators => "ringkeeper.sslQuorumCrlFile",
         }
     }
 }

@@ -152,12 +152,18 @@ impl Core {
 
     /// An operator asks. Returns the survey if it needs no shard's part.
     pub fn on_survey(&mut self, origin: Origin, kind: SurveyKind, out: &mut Effects) -> Option<Gathered> {
+        self.obey_survey(kind);
+        self.watch.survey.on_ask(origin, kind, &mut out.mail)
+    }
+
+    /// Sets and clears what a survey of this kind asks to.
+    pub fn obey_survey(&mut self, kind: SurveyKind) {
         if kind == SurveyKind::ResetServer {
             self.watch.metrics.reset();
             self.watch.slow_sync_count = 0;
             self.watch.proposal_sizes = Sizes::default();
         }
-        self.watch.survey.on_ask(origin, kind, &mut out.mail)
+        self.watch.survey.note_trace_mask(kind);
     }
 
     /// One shard's part. Returns the survey if it was the last that was missing.

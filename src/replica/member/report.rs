@@ -17,7 +17,7 @@ impl Member {
         }
     }
 
-    fn report(&self, kind: SurveyKind, core: &Core, now: Now) -> ReplicaReport {
+    pub fn report(&self, kind: SurveyKind, core: &Core, now: Now) -> ReplicaReport {
         let lists_local = kind == SurveyKind::Dump && self.settings.local_sessions;
         ReplicaReport {
             service: self.service(),
@@ -54,6 +54,8 @@ impl Member {
         };
         let lists_sessions = leading.is_none() && kind == SurveyKind::Dump;
         MemberReport {
+            me: self.settings.me,
+            view: self.settings.view.to_text(),
             peer_state,
             epoch,
             quorum_size: self.settings.view.voters().count() as u64,

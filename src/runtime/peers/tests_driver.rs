@@ -139,6 +139,7 @@ fn start(name: &str, serves: Option<u16>) -> Running {
     let place = Place { cpu: None, replica: true, shard: None, may_spin: false };
     let main = move |_| {
         let replica = ReplicaSide {
+            errands: crate::runtime::errands::Errands::new(&wake),
             machine: Player { serves, link: None, buffer: Vec::new(), written: Vec::new(), ended },
             from_shards: Vec::new(),
             to_shards: Shards::new(Vec::new()),

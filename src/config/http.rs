@@ -1,0 +1,183 @@
+//! The HTTP ports: the keys `admin.*` and `metricsProvider.*`. Facts: parity sections 8 and 9.
+
+use std::net::{Ipv4Addr, SocketAddr};
+
+use super::assemble::{Outside, listener};
+use super::draft::{Draft, Setting};
+use super::ensemble::parse_port;
+use super::error::{ConfigError, Place};
+use crate::tls::{self, ClientAuth, Others};
+
+type Judged = Result<(), ConfigError>;
+
+/// Settings of the AdminServer and of the Prometheus provider.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct HttpConfig {
+    /// `None`: the AdminServer is off.
+    pub admin: Option<HttpPort>,
+    /// The ports of the Prometheus provider.
+    pub metrics: Vec<HttpPort>,
+    /// A connection that sends no request, or reads no answer, is closed after this long.
+    pub idle_timeout_ms: u64,
+    /// The path below which the commands are, without a `/` at its end.
+    pub command_url: String,
+    /// The least time between two `snapshot` commands, and between two `restore` commands.
+    pub rate_interval_ms: u64,
+    pub snapshot_enabled: bool,
+    pub restore_enabled: bool,
+    /// The scheme `ip` believes the header `X-Forwarded-For`.
+    pub trusts_forwarded_for: bool,
+    /// `world:anyone` and `skipACL` authorise callers from other hosts, too.
+    pub open_to_world: bool,
+    /// The names of counters end with `_total`, as from ZooKeeper 3.10 on.
+    pub counters_end_with_total: bool,
+    /// The families `process_*` are exported.
+    pub exports_process: bool,
+}
+
+impl Default for HttpConfig {
+    fn default() -> Self {
+        HttpConfig {
+            admin: None,
+            metrics: Vec::new(),
+            idle_timeout_ms: 30_000,
+            command_url: "/commands".to_owned(),
+            rate_interval_ms: 300_000,
+            snapshot_enabled: true,
+            restore_enabled: true,
+            trusts_forwarded_for: false,
+            open_to_world: false,
+            counters_end_with_total: false,
+            exports_process: true,
+        }
+    }
+}
+
+/// A port that speaks HTTP, HTTPS or both.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct HttpPort {
+    pub address: SocketAddr,
+    /// The key that sets its number.
+    pub key: &'static str,
+    /// The server does not start without it. Never true of a number that the operator has not written.
+    pub is_required: bool,
+    pub speaks_plain: bool,
+    /// `None`: it speaks no TLS.
+    pub tls: Option<tls::Settings>,
+}
+
+/// The keys that make the ports together.
+#[derive(Default)]
+pub struct HttpKeys {
+    pub admin_enabled: Option<bool>,
+    admin_port: Option<u16>,
+    admin_address: Option<Setting>,
+    pub admin_unified: bool,
+    pub admin_forces_https: bool,
+    pub admin_needs_certificate: bool,
+    prometheus: bool,
+    metrics_host: Option<Setting>,
+    pub metrics_port: Option<u16>,
+    pub metrics_tls_port: Option<u16>,
+    pub metrics_tls: tls::Settings,
+    pub metrics_needs_certificate: Option<bool>,
+    pub metrics_wants_certificate: Option<bool>,
+}
+
+pub(super) fn admin_port(draft: &mut Draft, setting: &Setting) -> Judged {
+    draft.http.admin_port = Some(parse_port(&setting.key, &setting.value, &setting.place)?);
+    Ok(())
+}
+
+pub(super) fn admin_address(draft: &mut Draft, setting: &Setting) -> Judged {
+    draft.http.admin_address = Some(setting.clone());
+    Ok(())
+}
+
+pub(super) fn command_url(draft: &mut Draft, setting: &Setting) -> Judged {
+    if !setting.value.starts_with('/')
+        || !setting.value.chars().all(|c| c.is_ascii_alphanumeric() || "/-_.~".contains(c))
+    {
+        return Err(setting.wrong("is not a path", "write one like /commands, of letters, digits and / - _ . ~"));
+    }
+    setting.value.trim_end_matches('/').clone_into(&mut draft.config.http.command_url);
+    Ok(())
+}
+
+pub(super) fn metrics_provider(draft: &mut Draft, setting: &Setting) -> Judged {
+    draft.http.prometheus = match setting.value.strip_prefix("org.apache.zookeeper.metrics.") {
+        Some("impl.DefaultMetricsProvider" | "impl.NullMetricsProvider") => false,
+        Some("prometheus.PrometheusMetricsProvider") => true,
+        _ => {
+            return Err(
+                setting.wrong("is not a known metrics provider", "leave it out; Java classes cannot be loaded here")
+            );
+        }
+    };
+    Ok(())
+}
+
+pub(super) fn metrics_host(draft: &mut Draft, setting: &Setting) -> Judged {
+    draft.http.metrics_host = Some(setting.clone());
+    Ok(())
+}
+
+/// Makes the ports. It must be known by now whether the server is a member of an ensemble.
+pub(super) fn settle(draft: &mut Draft, outside: &dyn Outside) -> Judged {
+    if draft.http.admin_enabled != Some(false) {
+        draft.config.http.admin = Some(admin(draft, outside)?);
+    }
+    if draft.http.prometheus {
+        draft.config.http.metrics = metrics(&draft.http, outside)?;
+    }
+    Ok(())
+}
+
+fn address(port: u16, host: &Option<Setting>, outside: &dyn Outside) -> Result<SocketAddr, ConfigError> {
+    Ok(listener(&Some((port, Place::BuiltIn)), host, "", outside)?.expect("a port was given").0)
+}
+
+fn admin(draft: &Draft, outside: &dyn Outside) -> Result<HttpPort, ConfigError> {
+    let keys = &draft.http;
+    let speaks_tls = keys.admin_unified || keys.admin_forces_https;
+    let mut address = address(keys.admin_port.unwrap_or(8080), &keys.admin_address, outside)?;
+    // Its answers show sessions and paths. ZooKeeper 3.9 offers them to the network unasked, 3.10 to nobody (AD-01).
+    if keys.admin_enabled.is_none() && keys.admin_port.is_none() && keys.admin_address.is_none() && !speaks_tls {
+        address.set_ip(Ipv4Addr::LOCALHOST.into());
+    }
+    let tls = speaks_tls.then(|| tls::Settings {
+        others: Others::Operators,
+        client_auth: if keys.admin_needs_certificate { ClientAuth::Need } else { ClientAuth::None },
+        callers_are_named: false,
+        ..draft.config.quorum.secure.tls.clone()
+    });
+    let is_required = keys.admin_port.is_some() && draft.config.ensemble.is_none(); // AD-16
+    Ok(HttpPort { address, key: "admin.serverPort", is_required, speaks_plain: !keys.admin_forces_https, tls })
+}
+
+fn metrics(keys: &HttpKeys, outside: &dyn Outside) -> Result<Vec<HttpPort>, ConfigError> {
+    let client_auth = match (keys.metrics_needs_certificate, keys.metrics_wants_certificate) {
+        (Some(false), Some(false)) => ClientAuth::None,
+        (Some(false), _) if keys.metrics_tls.trust_store.location.is_none() => ClientAuth::None,
+        (Some(false), _) => ClientAuth::Want,
+        _ => ClientAuth::Need,
+    };
+    let tls = tls::Settings { others: Others::Scrapers, client_auth, ..keys.metrics_tls.clone() };
+    // The number, whether plain HTTP is spoken there, and whether TLS is.
+    let ports = match (keys.metrics_port, keys.metrics_tls_port) {
+        (plain, None) => vec![(plain.unwrap_or(7000), true, false)],
+        (None, Some(secure)) => vec![(secure, false, true)],
+        (Some(plain), Some(secure)) if plain == secure => vec![(plain, true, true)],
+        (Some(plain), Some(secure)) => vec![(plain, true, false), (secure, false, true)],
+    };
+    let port = |(number, speaks_plain, speaks_tls): (u16, bool, bool)| {
+        Ok(HttpPort {
+            address: address(number, &keys.metrics_host, outside)?,
+            key: if speaks_plain { "metricsProvider.httpPort" } else { "metricsProvider.httpsPort" },
+            is_required: keys.metrics_port.is_some() || speaks_tls,
+            speaks_plain,
+            tls: speaks_tls.then(|| tls.clone()),
+        })
+    };
+    ports.into_iter().map(port).collect()
+}

@@ -1,0 +1,92 @@
+//! Who may change something by HTTP: a caller that has every permission on the root znode (parity AD-12 to AD-14).
+//!
+//! On most ensembles the root is open to the world, and `snapshot` hands out every znode, whatever its own ACL says.
+//! So an open root, or `skipACL`, is enough only for a caller on this host, unless `ringkeeper.adminOpenToWorld` is set.
+
+use std::net::IpAddr;
+
+use axum::extract::FromRequestParts;
+use axum::http::request::Parts;
+use axum::http::{StatusCode, header};
+
+use super::{Caller, Control, Failure};
+use crate::base::{Acl, Id, Perms};
+use crate::tree::acl::{SUPER, permits};
+use crate::tree::auth::{AuthRules, digest_ids, x509_ids};
+
+/// An argument of a handler that only such a caller reaches. Others get 401 or 403.
+pub struct Authorised {
+    /// Where the request came from, for the log.
+    pub address: IpAddr,
+}
+
+impl FromRequestParts<Control> for Authorised {
+    type Rejection = Failure;
+
+    async fn from_request_parts(request: &mut Parts, control: &Control) -> Result<Authorised, Failure> {
+        let ids = control.identify(request)?;
+        let root = control
+            .machines
+            .shard(|shard, _, _| shard.tree().get("/").expect("every tree has a root").acl().to_vec())
+            .await?;
+        if !has_all(&root, &ids, &control.auth) {
+            return Err(Failure::new(StatusCode::FORBIDDEN, "Not authorized"));
+        }
+        let address = Caller::of(request).address.ip();
+        // A proxy on this host speaks for somebody else.
+        let is_local = address.is_loopback() && !request.headers.contains_key(FORWARDED_FOR);
+        if !(is_local || control.config.http.open_to_world || is_named(root, &ids, &control.auth)) {
+            let why = "Not authorized: a root znode that is open to the world admits only callers on the server's own host. \
+                       Log in as the super user, name the caller in the ACL of /, or set ringkeeper.adminOpenToWorld=true";
+            return Err(Failure::new(StatusCode::FORBIDDEN, why));
+        }
+        Ok(Authorised { address })
+    }
+}
+
+const FORWARDED_FOR: &str = "x-forwarded-for";
+
+impl Control {
+    /// The identities that the header `Authorization` proves: `digest USER:PASSWORD`, `x509` or `ip`.
+    pub fn identify(&self, request: &Parts) -> Result<Vec<Id>, Failure> {
+        let Some(claim) = request.headers.get(header::AUTHORIZATION) else {
+            return Err(Failure::new(StatusCode::UNAUTHORIZED, "Auth info is missing for the command"));
+        };
+        let caller = Caller::of(request);
+        let ids = match String::from_utf8_lossy(claim.as_bytes()).split(' ').collect::<Vec<_>>()[..] {
+            ["digest", secret] => digest_ids(&self.auth, secret.as_bytes()),
+            ["x509"] | ["x509", _] => caller.certificate.as_ref().map(|name| x509_ids(&self.auth, name)),
+            ["ip"] | ["ip", _] => self.address_of(request).map(|address| vec![Id::new("ip", &address.to_string())]),
+            _ => None,
+        };
+        ids.ok_or_else(|| Failure::new(StatusCode::UNAUTHORIZED, "Not authenticated"))
+    }
+
+    /// Of a list of proxies only the last entry counts: the caller itself may have written the others.
+    fn address_of(&self, request: &Parts) -> Option<IpAddr> {
+        match request
+            .headers
+            .get_all(FORWARDED_FOR)
+            .iter()
+            .next_back()
+            .filter(|_| self.config.http.trusts_forwarded_for)
+        {
+            Some(list) => list.to_str().ok()?.rsplit(',').next()?.trim().parse().ok(),
+            None => Some(Caller::of(request).address.ip()),
+        }
+    }
+}
+
+fn has_all(list: &[Acl], ids: &[Id], rules: &AuthRules) -> bool {
+    [Perms::READ, Perms::WRITE, Perms::CREATE, Perms::DELETE, Perms::ADMIN]
+        .iter()
+        .all(|one| permits(list, ids, *one, rules))
+}
+
+/// Whether the caller has all permissions because of who it is.
+fn is_named(mut list: Vec<Acl>, ids: &[Id], rules: &AuthRules) -> bool {
+    list.retain(|entry| entry.id.scheme != "world");
+    let strict = AuthRules { skip_acl: false, ..rules.clone() };
+    // An empty list grants everything.
+    ids.iter().any(|id| id.scheme == SUPER) || (!list.is_empty() && has_all(&list, ids, &strict))
+}

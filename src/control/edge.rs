@@ -1,0 +1,213 @@
+//! The HTTP ports: who gets a connection, TLS, and how long a connection may do nothing.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use axum::Router;
+use axum::http::request::Parts;
+use axum::http::{HeaderValue, Request, header};
+use hyper::body::Incoming;
+use hyper::server::conn::http1;
+use hyper::service::{Service, service_fn};
+use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper_util::service::TowerToHyperService;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::task::JoinHandle;
+use tokio::time::{Sleep, sleep, timeout};
+use tokio_rustls::TlsAcceptor;
+
+use super::{Control, Tally, routes};
+use crate::base::limits;
+use crate::tls;
+
+/// The certificates for a handshake that begins now.
+pub type Keys = Box<dyn Fn() -> Arc<tls::Context> + Send + Sync>;
+
+/// What a port is for.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Purpose {
+    Admin,
+    Metrics,
+}
+
+/// A port that is bound already.
+pub struct Door {
+    /// It must not block.
+    pub listener: std::net::TcpListener,
+    pub purpose: Purpose,
+    pub speaks_plain: bool,
+    /// `None`: it speaks no TLS.
+    pub keys: Option<Keys>,
+}
+
+/// The other end of a connection. Every request has it as an extension.
+#[derive(Clone, Debug)]
+pub struct Caller {
+    pub address: SocketAddr,
+    pub is_tls: bool,
+    /// The subject of the certificate that it has proven to own.
+    pub certificate: Option<String>,
+}
+
+impl Caller {
+    pub fn of(request: &Parts) -> &Caller {
+        request.extensions.get().expect("the edge adds it to every request")
+    }
+}
+
+/// What the connections of one port share.
+struct Port {
+    router: Router,
+    purpose: Purpose,
+    speaks_plain: bool,
+    keys: Option<Keys>,
+    idle: Duration,
+    tally: Arc<Tally>,
+}
+
+/// Starts the task that accepts at `door`.
+pub(super) fn open(door: Door, control: &Control) -> io::Result<()> {
+    let Door { listener, purpose, speaks_plain, keys } = door;
+    let idle = Duration::from_millis(control.config.http.idle_timeout_ms);
+    let port = Port {
+        router: routes::router(purpose, control),
+        purpose,
+        speaks_plain,
+        keys,
+        idle,
+        tally: control.tally.clone(),
+    };
+    tokio::spawn(accept(TcpListener::from_std(listener)?, Arc::new(port)));
+    Ok(())
+}
+
+async fn accept(listener: TcpListener, port: Arc<Port>) {
+    // Oldest first.
+    let mut open: Vec<(IpAddr, JoinHandle<io::Result<()>>)> = Vec::new();
+    loop {
+        let Ok((stream, from)) = listener.accept().await else {
+            // No descriptor is free, or the caller has gone already.
+            sleep(Duration::from_millis(50)).await;
+            continue;
+        };
+        open.retain(|(_, task)| !task.is_finished());
+        if open.len() >= limits::HTTP_CONNECTIONS_MAX {
+            let addresses: Vec<IpAddr> = open.iter().map(|(address, _)| *address).collect();
+            open.remove(oldest_of_the_greediest(&addresses)).1.abort();
+            port.tally.displaced.fetch_add(1, Relaxed);
+        }
+        let from = SocketAddr::new(from.ip().to_canonical(), from.port());
+        open.push((from.ip(), tokio::spawn(greet(stream, from, port.clone()))));
+        tokio::task::yield_now().await;
+    }
+}
+
+/// The connection that makes room. A probe gets in, however many connections somebody else holds.
+fn oldest_of_the_greediest(addresses: &[IpAddr]) -> usize {
+    let mut counts: BTreeMap<IpAddr, usize> = BTreeMap::new();
+    addresses.iter().for_each(|address| *counts.entry(*address).or_default() += 1);
+    let most = counts.values().max();
+    addresses.iter().position(|address| counts.get(address) == most).unwrap_or(0)
+}
+
+/// Finds out what the caller speaks, and serves it. An error ends the connection and concerns nobody else.
+async fn greet(stream: TcpStream, address: SocketAddr, port: Arc<Port>) -> io::Result<()> {
+    let mut first = [0];
+    timeout(port.idle, stream.peek(&mut first)).await??;
+    let stream = Impatient { stream, patience: port.idle, stalled: None };
+    match &port.keys {
+        Some(keys) if first[0] == tls::HANDSHAKE || !port.speaks_plain => {
+            let stream = timeout(port.idle, TlsAcceptor::from(keys().for_callers()).accept(stream)).await??;
+            let shown = stream.get_ref().1.peer_certificates().and_then(|chain| tls::Facts::of(chain.first()?));
+            serve(stream, Caller { address, is_tls: true, certificate: shown.map(|facts| facts.subject) }, &port).await
+        }
+        keys => {
+            port.tally.insecure.fetch_add(u64::from(keys.is_some() && port.purpose == Purpose::Admin), Relaxed);
+            serve(stream, Caller { address, is_tls: false, certificate: None }, &port).await
+        }
+    }
+}
+
+async fn serve(stream: impl AsyncRead + AsyncWrite + Unpin, caller: Caller, port: &Port) -> io::Result<()> {
+    let router = TowerToHyperService::new(port.router.clone());
+    let is_tls = caller.is_tls;
+    let service = service_fn(move |mut request: Request<Incoming>| {
+        request.extensions_mut().insert(caller.clone());
+        let answer = router.call(request);
+        async move {
+            let mut answer = answer.await;
+            if let (true, Ok(answer)) = (is_tls, &mut answer) {
+                let a_day = HeaderValue::from_static("max-age=86400; includeSubDomains");
+                answer.headers_mut().insert(header::STRICT_TRANSPORT_SECURITY, a_day);
+            }
+            answer
+        }
+    });
+    http1::Builder::new()
+        .timer(TokioTimer::new())
+        .header_read_timeout(port.idle)
+        .max_buf_size(limits::HTTP_HEAD_BYTES_MAX)
+        // An answer stays in its own memory until it is sent, and so keeps its place among the long answers.
+        .writev(true)
+        // `nc` closes its half when it has sent the request.
+        .half_close(true)
+        .serve_connection(TokioIo::new(stream), service)
+        .await
+        .map_err(io::Error::other)
+}
+
+/// A socket whose writes fail when the caller has read nothing for too long.
+struct Impatient {
+    stream: TcpStream,
+    patience: Duration,
+    stalled: Option<Pin<Box<Sleep>>>,
+}
+
+impl AsyncRead for Impatient {
+    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, into: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_read(cx, into)
+    }
+}
+
+impl AsyncWrite for Impatient {
+    fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        self.poll_write_vectored(cx, &[io::IoSlice::new(bytes)])
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        pieces: &[io::IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        let Impatient { stream, patience, stalled } = &mut *self;
+        let written = Pin::new(stream).poll_write_vectored(cx, pieces);
+        if written.is_ready() {
+            *stalled = None;
+            return written;
+        }
+        stalled
+            .get_or_insert_with(|| Box::pin(sleep(*patience)))
+            .as_mut()
+            .poll(cx)
+            .map(|()| Err(io::ErrorKind::TimedOut.into()))
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        true
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_shutdown(cx)
+    }
+}

@@ -1,0 +1,61 @@
+//! Probes: is this process worth keeping, and should clients be sent here?
+
+use axum::Json;
+use axum::extract::State;
+use axum::http::StatusCode;
+use serde_json::{Value, json};
+
+use super::{Control, Unanswered};
+use crate::mail::{ReplicaReport, Service, SurveyKind};
+
+type Verdict = (StatusCode, Json<Value>);
+
+fn verdict(is_good: bool, body: Value) -> Verdict {
+    (if is_good { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE }, Json(body))
+}
+
+/// A restart helps neither a server that reads its data nor one without a quorum, so both are live.
+pub(super) async fn live(State(control): State<Control>) -> Verdict {
+    let (is_live, reason) = match control.machines.survey(SurveyKind::Totals).await {
+        Ok(_) => (true, "every core answers".to_owned()),
+        Err(why) => (why == Unanswered::Starting, why.to_string()),
+    };
+    verdict(is_live, json!({ "live": is_live, "reason": reason }))
+}
+
+pub(super) async fn ready(State(control): State<Control>) -> Verdict {
+    let report = match control.machines.survey(SurveyKind::Totals).await {
+        Ok(report) => report,
+        Err(why) => return verdict(false, json!({ "ready": false, "reason": why.to_string() })),
+    };
+    let replica = &report.replica;
+    let (is_ready, reason) = readiness(replica);
+    let zxid = replica.last_zxid.to_string();
+    verdict(is_ready, json!({ "ready": is_ready, "reason": reason, "role": replica.server_state, "zxid": zxid }))
+}
+
+pub(super) async fn ready_as_keeper(State(control): State<Control>) -> Verdict {
+    let report = control.machines.survey(SurveyKind::Totals).await.ok();
+    let role = report.filter(|report| readiness(&report.replica).0).map(|report| report.replica.server_state);
+    let details = json!({ "role": role.unwrap_or("unknown"), "hasLeader": role.is_some() });
+    verdict(role.is_some(), json!({ "details": details, "status": if role.is_some() { "ok" } else { "fail" } }))
+}
+
+fn readiness(replica: &ReplicaReport) -> (bool, &'static str) {
+    match (&replica.member, replica.service) {
+        (None, Service::Everybody) => (true, "the server is standalone and serves clients"),
+        (None, _) => (false, "the server waits until its data is on disk"),
+        (Some(_), Service::Everybody) => (true, "the server is in a quorum and has caught up"),
+        (Some(_), Service::ReadOnly) => (false, "the server has no leader and serves only read-only clients"),
+        (Some(member), _) if member.peer_state.ends_with("broadcast") => {
+            (false, "the server is in a quorum but takes no clients")
+        }
+        (Some(member), _) if member.leading.is_some() => {
+            (false, "the server was elected and waits for a quorum to follow")
+        }
+        (Some(member), _) if member.leader.is_some() => (false, "the server is catching up with its leader"),
+        (Some(_), _) => {
+            (false, "the server looks for a leader: too few voters are up, or they cannot reach each other")
+        }
+    }
+}

@@ -1,0 +1,48 @@
+//! The table of HTTP paths.
+
+use axum::Router;
+use axum::extract::DefaultBodyLimit;
+use axum::routing::{MethodRouter, get};
+
+use super::{Control, Purpose, probes};
+use crate::base::limits;
+
+/// A row of the table.
+pub struct Route {
+    /// For the manual; `serves` decides.
+    pub method: &'static str,
+    pub path: &'static str,
+    /// The ports of the Prometheus provider have it, too. The admin port has all.
+    pub is_on_every_port: bool,
+    serves: fn() -> MethodRouter<Control>,
+    pub help: &'static str,
+}
+
+/// A path of the admin port.
+const fn admin(
+    method: &'static str,
+    path: &'static str,
+    serves: fn() -> MethodRouter<Control>,
+    help: &'static str,
+) -> Route {
+    Route { method, path, is_on_every_port: false, serves, help }
+}
+
+/// A path of every HTTP port.
+const fn everywhere(path: &'static str, serves: fn() -> MethodRouter<Control>, help: &'static str) -> Route {
+    Route { is_on_every_port: true, ..admin("GET", path, serves, help) }
+}
+
+/// Every path but those of the AdminServer's commands.
+#[rustfmt::skip]
+pub static ROUTES: &[Route] = &[
+    everywhere("/livez", || get(probes::live), "200 while every core answers, and while the server reads its data; needs no quorum"),
+    everywhere("/readyz", || get(probes::ready), "200 if the server is in a quorum and has caught up, else 503; the reason as JSON"),
+    everywhere("/ready", || get(probes::ready_as_keeper), "the same verdict with the JSON of ClickHouse Keeper"),
+];
+
+pub(super) fn router(purpose: Purpose, control: &Control) -> Router {
+    let routes = ROUTES.iter().filter(|route| route.is_on_every_port || purpose == Purpose::Admin);
+    let router = routes.fold(Router::new(), |router, route| router.route(route.path, (route.serves)()));
+    router.layer(DefaultBodyLimit::max(limits::HTTP_BODY_BYTES_MAX)).with_state(control.clone())
+}

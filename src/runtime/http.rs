@@ -1,0 +1,70 @@
+//! Binds the HTTP ports and opens their certificates, for the control thread.
+
+use std::net::{Ipv4Addr, Ipv6Addr};
+use std::sync::Arc;
+
+use super::accept::{ipv6_exists, listen};
+use super::keyring::Keyring;
+use super::serve::ServeError;
+use crate::base::limits;
+use crate::config::{Config, HttpPort};
+use crate::control::{self, Door, Keys, Machines, Purpose};
+use crate::tree::auth::AuthRules;
+
+fn ports(config: &Config) -> impl Iterator<Item = (&HttpPort, Purpose)> {
+    let admin = config.http.admin.iter().map(|port| (port, Purpose::Admin));
+    admin.chain(config.http.metrics.iter().map(|port| (port, Purpose::Metrics)))
+}
+
+/// How many descriptors the control thread may need: for each port its connections, and a few for listening and polling.
+pub fn descriptors(config: &Config) -> usize {
+    ports(config).count() * (limits::HTTP_CONNECTIONS_MAX + 8)
+}
+
+/// Starts the control thread, if it has a port. Call it after the signals are taken.
+pub fn start(config: &Config, auth: AuthRules, machines: &Machines) -> Result<(), ServeError> {
+    let mut doors = Vec::new();
+    for (port, purpose) in ports(config) {
+        doors.extend(bind(port, purpose)?);
+    }
+    if doors.is_empty() {
+        return Ok(());
+    }
+    control::start(doors, machines.clone(), config, auth)
+        .map_err(|error| ServeError::Start(format!("no control thread: {error}")))
+}
+
+/// `None`: the port cannot be had, and the server goes on without it.
+fn bind(port: &HttpPort, purpose: Purpose) -> Result<Option<Door>, ServeError> {
+    let what = if purpose == Purpose::Admin { "the AdminServer" } else { "the Prometheus provider" };
+    let mut address = port.address;
+    if address.ip() == Ipv4Addr::UNSPECIFIED && ipv6_exists() {
+        address.set_ip(Ipv6Addr::UNSPECIFIED.into());
+    }
+    let listener = match listen(address, 128, true) {
+        Ok(listener) => listener,
+        Err(error) => {
+            let why = format!("{what} cannot listen on {}: {error}; set {} to a free port", port.address, port.key);
+            if port.is_required {
+                return Err(ServeError::Http(format!("{why} [RK5001]")));
+            }
+            tracing::warn!(code = "RK5001", "{why}. The server goes on without it");
+            return Ok(None);
+        }
+    };
+    let mut keys: Option<Keys> = None;
+    if let Some(tls) = &port.tls {
+        let keyring = Arc::new(Keyring::open(tls).map_err(ServeError::Tls)?);
+        keyring
+            .watch(tls.clone())
+            .map_err(|error| ServeError::Start(format!("no thread for certificates: {error}")))?;
+        keys = Some(Box::new(move || keyring.context()));
+    }
+    let speaks = match (port.speaks_plain, keys.is_some()) {
+        (true, true) => "HTTP and HTTPS",
+        (true, false) => "HTTP",
+        (false, _) => "HTTPS",
+    };
+    tracing::info!("{what} speaks {speaks} on {}", listener.local_addr().unwrap_or(address));
+    Ok(Some(Door { listener, purpose, speaks_plain: port.speaks_plain, keys }))
+}
