@@ -29,6 +29,7 @@
 //! | 4 machines | [`shard`], [`replica`], [`admin`] | the two machines, and their read-only views |
 //! | 5 drivers | `runtime`, `sim`, [`control`] | sockets, files, time; HTTP |
 //! | 5 tools | [`config`], `bench`, `convert` | zoo.cfg; load on any server; Apache's directories |
+//! | 5 clients | [`client`] | a session with any server |
 //!
 //! Comments cite facts by number. "parity W-07": `tests/parity/zookeeper.md`, what ZooKeeper's clients and operators see;
 //! "quorum 8": `zab/quorum.md`, what its servers say to each other; "disk formats 3": `convert/disk.md`, its files; "invariant 33":
@@ -39,6 +40,7 @@
 pub mod admin;
 pub mod base;
 pub mod bench;
+pub mod client;
 pub mod codec;
 pub mod config;
 pub mod control;

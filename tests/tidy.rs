@@ -11,7 +11,7 @@ const LAYERS: &[&[&str]] = &[
     &["tree", "watch", "session", "journal"],
     &["mail", "prep", "zab", "snapshot"],
     &["shard", "replica", "admin"],
-    &["runtime", "control", "sim", "bench", "convert", "config", "cli"],
+    &["runtime", "control", "sim", "bench", "convert", "config", "client", "cli"],
 ];
 
 /// Siblings that may lean on each other all the same, each with its reason.
@@ -29,6 +29,9 @@ const EXCEPTIONS: &[(&str, &str)] = &[
     // The driver starts the control thread, whose `snapshot` and `restore` speak Apache's format.
     ("runtime", "control"),
     ("control", "convert"),
+    // Tools reach a server through one client. It borrows the system's Kerberos and chance.
+    ("bench", "client"),
+    ("client", "runtime"),
 ];
 
 fn sources(folder: &Path) -> Vec<PathBuf> {

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use super::mix::spec::{Spec, Terms};
 use super::mix::{clickhouse, keeper_bench};
-use super::stores::Stores;
 use super::system;
+use crate::client::Stores;
 
 /// The requests that the server gets.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, clap::ValueEnum)]

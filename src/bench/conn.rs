@@ -10,9 +10,9 @@ use mio::{Interest, Registry, Token};
 
 use super::mix::Own;
 use super::plan::{Asked, Plan, Rng};
-use super::stream::Stream;
 use super::tally::Tally;
 use super::wire;
+use crate::client::Stream;
 
 /// A request on its way.
 #[derive(Clone, Copy)]

@@ -8,7 +8,7 @@ use std::time::Duration;
 use socket2::{Domain, Socket, Type};
 
 use super::BenchArgs;
-use super::stream::Stream;
+use crate::client::Stream;
 use crate::tls::{Client, Session};
 
 /// Connections from one loopback address, which has some 28,000 ports to connect from.

@@ -68,7 +68,7 @@ fn repeat(server: &Endpoint, cpu: Option<usize>, progress: &Progress) -> Result<
     }
     while !progress.is_over.load(Relaxed) {
         let mut stream = server.call(0, ANSWER_TIMEOUT, b"ruok")?;
-        stream.finish_handshake(server)?;
+        stream.finish_handshake(server.address, &server.host)?;
         if stream.read_to_end(&mut Vec::new()).map_err(|e| format!("TLS with {server}: {e}"))? == 0 {
             return Err(format!("{server} closed a connection without an answer"));
         }

@@ -7,9 +7,7 @@
 //!
 //! ```text
 //! args        the command line
-//! stores      the options for TLS
 //! endpoint    the servers, and connecting to one
-//! stream      a connection, plain or with TLS
 //! wire        the generator's own jute, not shared with the server
 //! plan        workloads as templates
 //! mix         weighted mixes: ClickHouse's, and keeper-bench's files
@@ -40,8 +38,6 @@ mod mix;
 mod plan;
 mod report;
 mod session;
-mod stores;
-mod stream;
 mod system;
 mod tally;
 mod watches;

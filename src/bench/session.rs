@@ -5,8 +5,8 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use super::endpoint::Endpoint;
-use super::stream::Stream;
 use super::wire;
+use crate::client::Stream;
 
 /// How long a single answer may take before the server is given up.
 pub const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
@@ -59,7 +59,7 @@ pub fn open_batch(servers: &[Endpoint], first: usize, count: usize, timeout_ms: 
         thread::yield_now();
     }
     for (server, stream) in streams.iter_mut().filter(|(server, _)| server.tls.is_some()) {
-        stream.finish_handshake(server)?;
+        stream.finish_handshake(server.address, &server.host)?;
         thread::yield_now();
     }
     let take = |(server, stream)| {
@@ -95,7 +95,7 @@ pub fn close_all(mut sessions: Vec<Opened>) -> Result<(), String> {
 
 fn open_one(server: &Endpoint, timeout_ms: u32, patience: Duration) -> Result<Opened, String> {
     let mut stream = greet(server, 0, timeout_ms, patience)?;
-    stream.finish_handshake(server)?;
+    stream.finish_handshake(server.address, &server.host)?;
     take_greeting(server, stream)
 }
 

@@ -361,10 +361,15 @@ pub struct Context {
 
 impl Context {
     /// Begins a login at the principal `service`; returns the token with the ticket, too. It may wait for the KDC.
-    pub fn call(keytab: &Keytab, service: &str) -> Result<(Context, Vec<u8>), String> {
+    /// Without a keytab it takes the tickets that the user has from `kinit`.
+    pub fn call(keytab: Option<&Keytab>, service: &str) -> Result<(Context, Vec<u8>), String> {
         const INTEGRITY: u32 = 32;
         let calls = Calls::get()?;
-        let (credential, service) = (calls.credential(keytab, Usage::Call)?, calls.name(service)?);
+        let credential = match keytab {
+            Some(keytab) => calls.credential(keytab, Usage::Call)?,
+            None => Owned::none(calls.release_credential),
+        };
+        let service = calls.name(service)?;
         let (mut minor, mut context, mut token) = (0, Context { calls, handle: null_mut() }, Buffer::EMPTY);
         // SAFETY: all that is pointed to lives here; what is null may be.
         let status = unsafe {

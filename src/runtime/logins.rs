@@ -57,7 +57,7 @@ enum Login {
     Known(Context, String),
     Offered(Context, String),
     /// This server has sent its ticket.
-    Calling(Context),
+    Calling(KerberosCall),
 }
 
 /// The result of a step, and the login if another step follows.
@@ -84,14 +84,10 @@ fn step(side: &Side, login: Option<Login>, order: TicketOrder) -> Step {
             Ok((Ticket { token: None, client: Some((principal, wanted)) }, None))
         }
         (Side::Calls(keytab), TicketOrder::Call { service }, None) => {
-            let (context, token) =
-                Context::call(keytab, &service).map_err(|why| format!("there is no ticket for {service}: {why}"))?;
-            say(token, Some(Login::Calling(context)))
+            let (call, token) = KerberosCall::begin(Some(keytab), &service)?;
+            say(token, Some(Login::Calling(call)))
         }
-        (_, TicketOrder::Answer { offer }, Some(Login::Calling(context))) => match context.unwrap(&offer)?[..] {
-            [kinds, _, _, _] if kinds & PLAIN[0] != 0 => say(context.wrap(&PLAIN)?, None),
-            _ => Err("the server wants a protection that this one does not have".to_owned()),
-        },
+        (_, TicketOrder::Answer { offer }, Some(Login::Calling(call))) => say(call.answer(&offer)?, None),
         _ => Err("a token comes where none is due".to_owned()),
     }
 }
@@ -114,4 +110,24 @@ fn offer(context: Context, principal: String) -> Step {
 
 fn say(token: Vec<u8>, next: Option<Login>) -> Step {
     Ok((Ticket { token: Some(token), client: None }, next))
+}
+
+/// The caller's side of a login, between its two tokens.
+pub struct KerberosCall(Context);
+
+impl KerberosCall {
+    /// Returns the token with the ticket, too. It may wait for the KDC.
+    pub fn begin(keytab: Option<&Keytab>, service: &str) -> Result<(KerberosCall, Vec<u8>), String> {
+        let (context, token) =
+            Context::call(keytab, service).map_err(|why| format!("there is no ticket for {service}: {why}"))?;
+        Ok((KerberosCall(context), token))
+    }
+
+    /// Checks the server's offer, and returns the token that accepts it.
+    pub fn answer(self, offer: &[u8]) -> Result<Vec<u8>, String> {
+        match self.0.unwrap(offer)?[..] {
+            [kinds, _, _, _] if kinds & PLAIN[0] != 0 => self.0.wrap(&PLAIN),
+            _ => Err("the server wants a protection that this one does not have".to_owned()),
+        }
+    }
 }

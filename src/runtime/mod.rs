@@ -65,6 +65,7 @@ mod wake;
 mod ways;
 
 pub use accept::{Admission, NoLimits, Refusal, Speech};
+pub use chance::nonces;
 pub use descriptors::make_room;
 pub use engine::Buffers;
 pub use ensemble::{ensemble_settings, peer_setup};
@@ -73,6 +74,7 @@ pub use gssapi::{Acceptor as KerberosAcceptor, use_kerberos_config};
 pub use host::{Board, Host};
 pub use journal_thread::ask_for_short_slices;
 pub use keyring::Keyring;
+pub use logins::KerberosCall;
 pub use machines::{ReplicaMachine, ShardMachine};
 pub use mailbox::{Inbox, Outbox, mailbox};
 pub use peers::PeerListen;

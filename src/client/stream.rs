@@ -2,14 +2,13 @@
 
 use std::cell::RefCell;
 use std::io::{self, ErrorKind, Read, Write};
-use std::net::TcpStream;
+use std::net::{SocketAddr, TcpStream};
 use std::os::fd::AsRawFd;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use mio::unix::SourceFd;
 use mio::{Interest, Registry, Token};
 
-use super::endpoint::Endpoint;
 use crate::base::WallMs;
 use crate::tls::Session;
 
@@ -48,10 +47,10 @@ impl Stream {
         Stream { socket, tls: session.map(records).map(Box::new) }
     }
 
-    /// Completes the TLS handshake, if there is one, and checks that the certificate names `server`.
-    pub fn finish_handshake(&mut self, server: &Endpoint) -> Result<(), String> {
+    /// Completes the TLS handshake, if there is one, and checks that the certificate names `server` or `host`.
+    pub fn finish_handshake(&mut self, server: SocketAddr, host: &str) -> Result<(), String> {
         let Some(tls) = &mut self.tls else { return Ok(()) };
-        tls.finish_handshake(&self.socket, server).map_err(|e| format!("TLS with {server}: {e}"))
+        tls.finish_handshake(&self.socket, server, host).map_err(|e| format!("TLS with {server}: {e}"))
     }
 
     pub fn is_resumed(&self) -> bool {
@@ -97,7 +96,7 @@ impl Write for Stream {
 }
 
 impl Records {
-    fn finish_handshake(&mut self, socket: &TcpStream, server: &Endpoint) -> io::Result<()> {
+    fn finish_handshake(&mut self, socket: &TcpStream, server: SocketAddr, host: &str) -> io::Result<()> {
         while !self.session.is_open() {
             self.send(socket)?;
             if self.receive(socket)? == 0 {
@@ -105,7 +104,7 @@ impl Records {
             }
         }
         let now = WallMs(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as i64);
-        self.session.other(server.address.ip(), std::slice::from_ref(&server.host), now).map_err(io::Error::other)?;
+        self.session.other(server.ip(), &[host.to_owned()], now).map_err(io::Error::other)?;
         self.send(socket)
     }
 

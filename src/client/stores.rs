@@ -8,19 +8,31 @@ use crate::tls::{self, Client, Kind, Store};
 #[command(next_help_heading = "TLS")]
 pub struct Stores {
     /// Speak TLS, and trust the certificates in this file (PEM, JKS or PKCS12)
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, global = true, env = "RINGKEEPER_TRUST_STORE", value_name = "FILE")]
     trust_store: Option<PathBuf>,
     /// A file with the password of the trust store
-    #[arg(long, requires = "trust_store", value_name = "FILE")]
+    #[arg(
+        long,
+        global = true,
+        env = "RINGKEEPER_TRUST_STORE_PASSWORD_FILE",
+        requires = "trust_store",
+        value_name = "FILE"
+    )]
     trust_store_password_file: Option<PathBuf>,
     /// The key and certificate to show to the server (PEM, JKS or PKCS12)
-    #[arg(long, requires = "trust_store", value_name = "FILE")]
+    #[arg(long, global = true, env = "RINGKEEPER_KEY_STORE", requires = "trust_store", value_name = "FILE")]
     key_store: Option<PathBuf>,
     /// A file with the password of the key store
-    #[arg(long, requires = "key_store", value_name = "FILE")]
+    #[arg(
+        long,
+        global = true,
+        env = "RINGKEEPER_KEY_STORE_PASSWORD_FILE",
+        requires = "key_store",
+        value_name = "FILE"
+    )]
     key_store_password_file: Option<PathBuf>,
     /// Accept a trusted certificate that names neither the server's host nor its address
-    #[arg(long, requires = "trust_store")]
+    #[arg(long, global = true, env = "RINGKEEPER_ANY_HOST_NAME", requires = "trust_store")]
     any_host_name: bool,
     /// The result of `open`. `None`: connections are plain.
     #[arg(skip)]
@@ -39,12 +51,22 @@ impl Stores {
     }
 }
 
-/// The content of a store tells its format.
 fn read_store(path: &Path, password_file: Option<&Path>) -> Result<Store, String> {
-    let read = |path: &Path| std::fs::read(path).map_err(|e| format!("cannot read {}: {e}", path.display()));
+    open_store(path, &password_file.map(read_password).transpose()?.unwrap_or_default())
+}
+
+/// The content of a store tells its format.
+pub fn open_store(path: &Path, password: &str) -> Result<Store, String> {
     let bytes = read(path)?;
-    let password = password_file.map(read).transpose()?.unwrap_or_default();
     let kind = if String::from_utf8_lossy(&bytes).contains("-----BEGIN") { Kind::Pem } else { Kind::Pkcs12 };
-    tls::open(kind, &bytes, String::from_utf8_lossy(&password).trim_end_matches('\n'))
-        .map_err(|why| format!("{} {why}", path.display()))
+    tls::open(kind, &bytes, password).map_err(|why| format!("{} {why}", path.display()))
+}
+
+/// The text of a file without its last line end.
+pub fn read_password(path: &Path) -> Result<String, String> {
+    Ok(String::from_utf8_lossy(&read(path)?).trim_end_matches('\n').to_owned())
+}
+
+fn read(path: &Path) -> Result<Vec<u8>, String> {
+    std::fs::read(path).map_err(|e| format!("cannot read {}: {e}", path.display()))
 }

@@ -1,0 +1,167 @@
+//! Writes: alone, or several as one transaction.
+
+use super::{Client, Error, Options, Pending};
+use crate::base::{Acl, OPEN_ACL, Stat};
+use crate::codec::opcode::OpCode;
+use crate::codec::reply::{multi_end, multi_header};
+use crate::codec::{Malformed, Reader, Writer};
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Lifetime {
+    Persistent,
+    Ephemeral,
+    /// It cannot be sequential.
+    Container,
+    /// In milliseconds.
+    Ttl(i64),
+}
+
+#[derive(Clone, Debug)]
+pub struct NewNode {
+    pub path: String,
+    pub data: Option<Vec<u8>>,
+    pub acl: Vec<Acl>,
+    pub lifetime: Lifetime,
+    pub is_sequential: bool,
+}
+
+impl NewNode {
+    /// A persistent znode that is open to all.
+    pub fn new(path: &str, data: &[u8]) -> NewNode {
+        let (path, data) = (path.to_owned(), Some(data.to_vec()));
+        NewNode { path, data, acl: OPEN_ACL.to_vec(), lifetime: Lifetime::Persistent, is_sequential: false }
+    }
+
+    /// The operation, and its flags (ZK: CreateMode).
+    fn mode(&self) -> (OpCode, i32) {
+        let sequential = i32::from(self.is_sequential);
+        match self.lifetime {
+            Lifetime::Persistent => (OpCode::Create, 2 * sequential),
+            Lifetime::Ephemeral => (OpCode::Create, 1 + 2 * sequential),
+            Lifetime::Container => (OpCode::CreateContainer, 4),
+            Lifetime::Ttl(_) => (OpCode::CreateTtl, 5 + sequential),
+        }
+    }
+}
+
+#[derive(Clone, Debug)]
+pub enum Change {
+    Create(NewNode),
+    Set { path: String, data: Option<Vec<u8>>, version: i32 },
+    Delete { path: String, version: i32 },
+    Check { path: String, version: i32 },
+}
+
+/// The result of one change of a transaction.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Done {
+    Created(String),
+    Set(Stat),
+    Deleted,
+    Checked,
+}
+
+/// Which change has made a transaction fail, and why.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Refusal {
+    pub index: usize,
+    pub error: Error,
+}
+
+impl Change {
+    pub fn path(&self) -> &str {
+        match self {
+            Change::Create(NewNode { path, .. })
+            | Change::Set { path, .. }
+            | Change::Delete { path, .. }
+            | Change::Check { path, .. } => path,
+        }
+    }
+
+    fn op(&self) -> OpCode {
+        match self {
+            Change::Create(node) => node.mode().0,
+            Change::Set { .. } => OpCode::SetData,
+            Change::Delete { .. } => OpCode::Delete,
+            Change::Check { .. } => OpCode::Check,
+        }
+    }
+
+    fn encode(&self, w: &mut Writer<'_>, options: &Options) {
+        w.text(&options.server_path(self.path()));
+        match self {
+            Change::Create(node) => {
+                w.buffer(node.data.as_deref());
+                w.acl(&node.acl);
+                w.i32(node.mode().1);
+                if let Lifetime::Ttl(ms) = node.lifetime {
+                    w.i64(ms);
+                }
+            }
+            Change::Set { data, version, .. } => {
+                w.buffer(data.as_deref());
+                w.i32(*version);
+            }
+            Change::Delete { version, .. } | Change::Check { version, .. } => w.i32(*version),
+        }
+    }
+}
+
+impl Client {
+    /// Returns the path that the znode has got.
+    pub fn create(&self, node: NewNode) -> Pending<String> {
+        let change = Change::Create(node);
+        self.submit(change.op(), None, |w| change.encode(w, self.options()), created)
+    }
+
+    pub fn set(&self, path: &str, data: Option<Vec<u8>>, version: i32) -> Pending<Stat> {
+        let change = Change::Set { path: path.to_owned(), data, version };
+        self.submit(change.op(), None, |w| change.encode(w, self.options()), |r, _| r.stat())
+    }
+
+    pub fn delete(&self, path: &str, version: i32) -> Pending<()> {
+        let change = Change::Delete { path: path.to_owned(), version };
+        self.submit(change.op(), None, |w| change.encode(w, self.options()), |_, _| Ok(()))
+    }
+
+    /// Makes all changes or none.
+    pub fn multi(&self, changes: &[Change]) -> Pending<Result<Vec<Done>, Refusal>> {
+        let encode = |w: &mut Writer<'_>| {
+            for change in changes {
+                multi_header(w, change.op().code(), -1);
+                change.encode(w, self.options());
+            }
+            multi_end(w);
+        };
+        self.submit(OpCode::Multi, None, encode, results)
+    }
+}
+
+fn created(r: &mut Reader<'_>, options: &Options) -> Result<String, Malformed> {
+    Ok(options.client_path(&r.string()?).to_owned())
+}
+
+fn results(r: &mut Reader<'_>, options: &Options) -> Result<Result<Vec<Done>, Refusal>, Malformed> {
+    let mut all = Vec::new();
+    while let (op, false, _) = (r.i32()?, r.bool()?, r.i32()?) {
+        let done = match OpCode::from_i32(op) {
+            Some(OpCode::Create) => Done::Created(created(r, options)?),
+            Some(OpCode::Create2) => {
+                let path = created(r, options)?;
+                r.stat()?;
+                Done::Created(path)
+            }
+            Some(OpCode::SetData) => Done::Set(r.stat()?),
+            Some(OpCode::Delete) => Done::Deleted,
+            Some(OpCode::Check) => Done::Checked,
+            // The changes before the one that failed have the error 0.
+            Some(OpCode::Error) => match r.i32()? {
+                0 => Done::Checked,
+                code => return Ok(Err(Refusal { index: all.len(), error: Error::of_code(code) })),
+            },
+            _ => return Err(Malformed("unknown result in a multi")),
+        };
+        all.push(done);
+    }
+    Ok(Ok(all))
+}

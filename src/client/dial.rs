@@ -1,0 +1,117 @@
+//! The beginning of a connection: TCP, TLS, the handshake and the login. All of it blocks, for a limited time.
+
+use std::io::{self, ErrorKind, Read, Write};
+use std::net::{TcpStream, ToSocketAddrs};
+use std::time::Duration;
+
+use super::session::{Grant, XID_AUTH, auth_record, request_frame};
+use super::{Error, Login, Options, Stream};
+use crate::base::PeerAddress;
+use crate::codec::opcode::OpCode;
+use crate::codec::{Reader, Writer};
+use crate::runtime::{KerberosCall, nonces};
+use crate::sasl::{Response, Service};
+use crate::tls;
+
+/// The longest answer that is taken. The names of several million children fit.
+pub const ANSWER_BYTES_MAX: usize = 256 << 20;
+/// The longest answer during a handshake or a login.
+const GREETING_BYTES_MAX: usize = 64 << 10;
+
+/// Connects to the first address of `server` that accepts. `patience` holds for each later read and write, too.
+pub fn open(options: &Options, server: &PeerAddress, patience: Duration) -> Result<Stream, String> {
+    let failed = |error: io::Error| format!("cannot connect to {server}: {}", explain(&error));
+    let mut connected = Err(io::Error::other("the name has no address"));
+    for address in (&*server.host, server.port).to_socket_addrs().map_err(failed)? {
+        connected = connected.or_else(|_| Ok((TcpStream::connect_timeout(&address, patience)?, address)));
+    }
+    let (socket, address) = connected.map_err(failed)?;
+    socket.set_nodelay(true).map_err(failed)?;
+    socket.set_read_timeout(Some(patience)).map_err(failed)?;
+    socket.set_write_timeout(Some(patience)).map_err(failed)?;
+    let session = options.tls.as_ref().map(|client| tls::Session::connect(client, address.ip())).transpose()?;
+    let mut stream = Stream::new(socket, session);
+    stream.finish_handshake(address, &server.host)?;
+    Ok(stream)
+}
+
+/// What an error of a socket means here.
+pub fn explain(error: &io::Error) -> String {
+    match error.kind() {
+        ErrorKind::WouldBlock | ErrorKind::TimedOut => "it is silent".to_owned(),
+        ErrorKind::ConnectionRefused => "nothing listens there".to_owned(),
+        ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset | ErrorKind::BrokenPipe => {
+            "it closes the connection (it has no quorum, has too many clients, or wants TLS)".to_owned()
+        }
+        _ => error.to_string(),
+    }
+}
+
+/// A connection that does not carry requests yet.
+pub struct Greeting<'a> {
+    pub stream: Stream,
+    pub server: &'a PeerAddress,
+}
+
+impl Greeting<'_> {
+    pub fn shake_hands(&mut self, request: &[u8]) -> Result<Grant, Error> {
+        Ok(Grant::decode(&self.exchange(request)?)?)
+    }
+
+    pub fn log_in(&mut self, login: &Login) -> Result<(), Error> {
+        match login {
+            Login::Digest(user) => {
+                let (name, password) = user.pair();
+                self.call(XID_AUTH, OpCode::Auth, &auth_record("digest", format!("{name}:{password}").as_bytes()))
+                    .map(drop)
+            }
+            Login::Sasl(user) => {
+                let response = Response::new(Service::CLIENTS, user.pair(), &nonces().of(0), &self.sasl(b"")?)
+                    .map_err(|why| Error::Login(why.to_owned()))?;
+                let is_proven = response.is_answered_by(&self.sasl(&response.token)?);
+                is_proven
+                    .then_some(())
+                    .ok_or_else(|| Error::Login(format!("{} does not know the password", self.server)))
+            }
+            Login::Kerberos { keytab, service } => {
+                let service =
+                    if service.contains('/') { service.clone() } else { format!("{service}/{}", self.server.host) };
+                let (call, ticket) = KerberosCall::begin(keytab.as_ref(), &service).map_err(Error::Login)?;
+                let acceptance = call.answer(&self.sasl(&ticket)?).map_err(Error::Login)?;
+                self.sasl(&acceptance).map(drop)
+            }
+        }
+    }
+
+    fn sasl(&mut self, token: &[u8]) -> Result<Vec<u8>, Error> {
+        let mut record = Vec::new();
+        Writer(&mut record).buffer(Some(token));
+        let reply = self.call(0, OpCode::Sasl, &record)?;
+        Ok(Reader::new(&reply).buffer()?.unwrap_or_default().to_vec())
+    }
+
+    /// One step of a login. Returns the record of the reply.
+    fn call(&mut self, xid: i32, op: OpCode, record: &[u8]) -> Result<Vec<u8>, Error> {
+        let mut request = Vec::new();
+        request_frame(&mut request, xid, op, record);
+        let reply = self.exchange(&request)?;
+        let mut reader = Reader::new(&reply);
+        match (reader.i32()?, reader.zxid()?, reader.i32()?) {
+            (_, _, 0) => Ok(reader.rest().to_vec()),
+            _ => Err(Error::Login(format!("{} refuses the credentials", self.server))),
+        }
+    }
+
+    fn exchange(&mut self, request: &[u8]) -> Result<Vec<u8>, Error> {
+        let failed = |error| Error::Unreachable(format!("{} gives no session: {}", self.server, explain(&error)));
+        let mut length = [0; 4];
+        self.stream.write_all(request).and_then(|()| self.stream.read_exact(&mut length)).map_err(failed)?;
+        let length = u32::from_be_bytes(length) as usize;
+        if length > GREETING_BYTES_MAX {
+            return Err(Error::Protocol(format!("{} is not a client port, or it wants TLS", self.server)));
+        }
+        let mut reply = vec![0; length];
+        self.stream.read_exact(&mut reply).map_err(failed)?;
+        Ok(reply)
+    }
+}

@@ -1,0 +1,218 @@
+//! The thread of a session: finds a server, carries bytes, pings, and tells the listener of events.
+
+use std::io::{self, ErrorKind, Read, Write};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use mio::{Events, Interest, Poll, Token, Waker};
+
+use super::dial::{self, Greeting};
+use super::session::{Session, request_frame};
+use super::{Error, Event, Options, Stream};
+use crate::base::{PeerAddress, Xid};
+use crate::codec::frame;
+use crate::codec::opcode::OpCode;
+
+/// The pause after all servers were tried. It doubles from the first to the second.
+const PAUSES: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(1));
+
+pub type Listener = Box<dyn FnMut(Event) + Send>;
+
+/// What the thread shares with the callers.
+pub struct Shared {
+    pub options: Options,
+    session: Mutex<Session>,
+    listener: Mutex<Listener>,
+    waker: Waker,
+}
+
+impl Shared {
+    pub fn session(&self) -> MutexGuard<'_, Session> {
+        self.session.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub fn listener(&self) -> MutexGuard<'_, Listener> {
+        self.listener.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub fn wake(&self) {
+        // If this fails, the thread still wakes for its next ping.
+        let _ = self.waker.wake();
+    }
+
+    /// Changes the session, and tells the listener what came of it.
+    fn update<T>(&self, change: impl FnOnce(&mut Session) -> T) -> T {
+        let mut session = self.session();
+        let (result, events) = (change(&mut session), std::mem::take(&mut session.events));
+        drop(session);
+        events.into_iter().for_each(&mut *self.listener());
+        result
+    }
+}
+
+pub struct Driver {
+    shared: Arc<Shared>,
+    poll: Poll,
+    /// Counts the attempts to connect, and so picks the next server.
+    attempts: usize,
+    pause: Duration,
+    /// Whether a server has ever accepted a connection. If so, it may only be electing.
+    has_hope: bool,
+}
+
+impl Driver {
+    pub fn new(options: &Options, listener: Listener) -> Result<Driver, Error> {
+        let poll = Poll::new().map_err(cannot_start)?;
+        let waker = Waker::new(poll.registry(), Token(0)).map_err(cannot_start)?;
+        let shared =
+            Shared { options: options.clone(), session: Mutex::default(), listener: Mutex::new(listener), waker };
+        Ok(Driver { shared: Arc::new(shared), poll, attempts: 0, pause: PAUSES.0, has_hope: false })
+    }
+
+    /// Makes the first connection, on the caller's thread.
+    pub fn connect(&mut self) -> Result<Link, Error> {
+        let deadline = Instant::now() + self.shared.options.connect_timeout;
+        loop {
+            match self.try_all() {
+                Err(Error::Unreachable(_)) if self.has_hope && Instant::now() < deadline => self.rest(),
+                result => return result,
+            }
+        }
+    }
+
+    pub fn spawn(self, first: Option<Link>) -> Result<Arc<Shared>, Error> {
+        let shared = self.shared.clone();
+        thread::Builder::new().name("client".to_owned()).spawn(move || self.run(first)).map_err(cannot_start)?;
+        Ok(shared)
+    }
+
+    fn run(mut self, mut first: Option<Link>) {
+        while !self.shared.session().is_ended() {
+            match first.take().map_or_else(|| self.try_all(), Ok) {
+                Ok(link) => {
+                    let began = Instant::now();
+                    if let Err(error) = self.carry(link) {
+                        tracing::debug!("the client has lost its connection: {error}");
+                        self.shared.update(|session| session.on_lost(Instant::now()));
+                    }
+                    if began.elapsed() > PAUSES.1 {
+                        self.pause = PAUSES.0;
+                    }
+                }
+                Err(why @ Error::Unreachable(_)) => {
+                    self.shared.session().give_up(Instant::now(), self.shared.options.connect_timeout, &why)
+                }
+                Err(why) => self.shared.update(|session| session.end(why)),
+            }
+            self.rest();
+        }
+    }
+
+    fn rest(&mut self) {
+        thread::sleep(self.pause);
+        self.pause = (self.pause * 2).min(PAUSES.1);
+    }
+
+    /// Tries each server once.
+    fn try_all(&mut self) -> Result<Link, Error> {
+        let (servers, mut reasons) = (self.shared.options.servers.clone(), Vec::new());
+        for _ in &servers {
+            let server = &servers[self.attempts % servers.len()];
+            self.attempts += 1;
+            match self.try_one(server) {
+                Err(Error::Unreachable(why) | Error::Protocol(why)) => reasons.push(why),
+                result => return result,
+            }
+        }
+        Err(Error::Unreachable(reasons.join("; ")))
+    }
+
+    fn try_one(&mut self, server: &PeerAddress) -> Result<Link, Error> {
+        let options = &self.shared.options;
+        let share = options.connect_timeout.min(options.session_timeout) / options.servers.len() as u32;
+        let stream = dial::open(options, server, share.max(Duration::from_secs(1))).map_err(Error::Unreachable)?;
+        let mut greeting = Greeting { stream, server };
+        let handshake = self.shared.session().handshake(options);
+        let grant = greeting.shake_hands(&handshake);
+        self.has_hope |= !matches!(grant, Err(Error::Protocol(_)));
+        self.shared.session().on_grant(server, grant?)?;
+        if let Some(login) = &options.login {
+            greeting.log_in(login)?;
+        }
+        let mut link = Link { stream: greeting.stream, input: Vec::new(), output: Vec::new() };
+        self.shared.update(|session| session.on_connected(&mut link.output));
+        Ok(link)
+    }
+
+    /// Serves one connection until the session ends. Errors: the connection has ended first.
+    fn carry(&mut self, mut link: Link) -> io::Result<()> {
+        link.stream.register(self.poll.registry(), Token(1))?;
+        link.stream.reregister(self.poll.registry(), Token(1), Interest::READABLE | Interest::WRITABLE)?;
+        let timeout = self.shared.session().status.timeout;
+        let (mut heard, mut pinged, mut events) = (Instant::now(), Instant::now(), Events::with_capacity(2));
+        while !self.shared.session().is_ended() {
+            if pinged.elapsed() >= timeout / 4 {
+                request_frame(&mut link.output, Xid::PING.0, OpCode::Ping, &[]);
+                pinged = Instant::now();
+            }
+            self.shared.session().send(&mut link.output);
+            link.write()?;
+            if link.read(&self.shared)? {
+                heard = Instant::now();
+                continue;
+            }
+            // The last third of the timeout is for finding another server.
+            let silence_left = (timeout * 2 / 3).checked_sub(heard.elapsed()).ok_or(ErrorKind::TimedOut)?;
+            match self.poll.poll(&mut events, Some(silence_left.min((timeout / 4).saturating_sub(pinged.elapsed())))) {
+                Err(error) if error.kind() != ErrorKind::Interrupted => return Err(error),
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+}
+
+fn cannot_start(error: io::Error) -> Error {
+    Error::Unreachable(format!("cannot start a client: {error}"))
+}
+
+/// A connection with its unfinished bytes.
+pub struct Link {
+    stream: Stream,
+    input: Vec<u8>,
+    output: Vec<u8>,
+}
+
+impl Link {
+    fn write(&mut self) -> io::Result<()> {
+        while !self.output.is_empty() {
+            match self.stream.write(&self.output) {
+                Ok(count) => drop(self.output.drain(..count)),
+                Err(error) if error.kind() == ErrorKind::WouldBlock => break,
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(())
+    }
+
+    /// Reads once, and gives the complete frames to the session. Returns whether there were bytes.
+    fn read(&mut self, shared: &Shared) -> io::Result<bool> {
+        let mut piece = [0; 32 << 10];
+        match self.stream.read(&mut piece) {
+            Ok(0) => return Err(ErrorKind::UnexpectedEof.into()),
+            Ok(count) => self.input.extend_from_slice(&piece[..count]),
+            Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(false),
+            Err(error) => return Err(error),
+        }
+        let mut at = 0;
+        while let Some((payload, size)) =
+            frame::cut(&self.input[at..], dial::ANSWER_BYTES_MAX).map_err(io::Error::other)?
+        {
+            shared.update(|session| session.on_frame(payload, &shared.options)).map_err(io::Error::other)?;
+            at += size;
+        }
+        self.input.drain(..at);
+        Ok(true)
+    }
+}

@@ -1,0 +1,84 @@
+//! Why a request has no result, in words for the user.
+
+use std::fmt;
+
+use crate::base::ErrorCode;
+use crate::codec::Malformed;
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Error {
+    /// The server has refused the request.
+    Refused(ErrorCode),
+    /// No server took the request, so it had no effect.
+    Unreachable(String),
+    /// The connection ended before the answer came. A write may have been done.
+    ConnectionLoss,
+    /// The session is over, with its ephemeral znodes and its watches.
+    Expired,
+    Login(String),
+    /// The server's answer cannot be used.
+    Protocol(String),
+}
+
+impl Error {
+    /// The error that a reply's number stands for.
+    pub(super) fn of_code(code: i32) -> Error {
+        match ErrorCode::from_code(code) {
+            Some(ErrorCode::SessionExpired) => Error::Expired,
+            Some(code) => Error::Refused(code),
+            // ClickHouse Keeper sends ConnectionLoss and OperationTimeout when it has no leader.
+            None if matches!(code, -4 | -7) => Error::ConnectionLoss,
+            None => Error::Protocol(format!("the server answers with the unknown error {code}")),
+        }
+    }
+}
+
+impl From<Malformed> for Error {
+    fn from(fault: Malformed) -> Error {
+        Error::Protocol(format!("the server's answer cannot be read: {fault}"))
+    }
+}
+
+impl fmt::Display for Error {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Error::Refused(code) => f.write_str(meaning(*code)),
+            Error::Unreachable(why) | Error::Protocol(why) => f.write_str(why),
+            Error::ConnectionLoss => {
+                f.write_str("the connection ended before the answer came; a change may have been made")
+            }
+            Error::Expired => f.write_str("the session has expired"),
+            Error::Login(why) => write!(f, "the login has failed: {why}"),
+        }
+    }
+}
+
+impl std::error::Error for Error {}
+
+fn meaning(code: ErrorCode) -> &'static str {
+    use ErrorCode::*;
+    match code {
+        RuntimeInconsistency => "an earlier operation of the transaction has failed",
+        MarshallingError => "the server cannot read the request",
+        Unimplemented => "the server does not have this operation, or it is switched off",
+        BadArguments => "the server refuses the arguments",
+        UnknownSession | SessionExpired | SessionMoved => "the server does not have this session",
+        NewConfigNoQuorum => "too few of the new members are connected and up to date",
+        ReconfigInProgress => "another change of the members is under way",
+        NoNode => "no such znode",
+        NoAuth => "the ACL does not allow it",
+        BadVersion => "the version is not the expected one",
+        NoChildrenForEphemerals => "an ephemeral znode cannot have children",
+        NodeExists => "the znode exists already",
+        NotEmpty => "the znode has children",
+        InvalidAcl => "the ACL is not valid",
+        AuthFailed => "the server refuses the credentials",
+        NotReadOnly => "the server has no quorum and serves only reads",
+        EphemeralOnLocalSession => "a local session cannot own ephemeral znodes",
+        NoWatcher => "no such watch",
+        ReconfigDisabled => "the members cannot be changed without reconfigEnabled=true",
+        SessionClosedRequireAuth => "the server serves only clients that log in",
+        QuotaExceeded => "a hard quota would be exceeded",
+        ThrottledOp => "the server is overloaded; try again",
+    }
+}

@@ -1,0 +1,103 @@
+//! Where a client connects, and as whom.
+
+use std::time::Duration;
+
+use crate::base::{PeerAddress, path};
+use crate::sasl::{Keytab, User};
+use crate::tls;
+
+#[derive(Clone, Debug)]
+pub struct Options {
+    /// Tried in this order; never empty.
+    pub servers: Vec<PeerAddress>,
+    /// The znode that the client sees as `/`. Empty for the real root.
+    pub chroot: String,
+    pub tls: Option<tls::Client>,
+    pub login: Option<Login>,
+    pub session_timeout: Duration,
+    /// How long a request waits for a server.
+    pub connect_timeout: Duration,
+    /// Whether a server without a quorum will do.
+    pub accepts_read_only: bool,
+}
+
+#[derive(Clone, Debug)]
+pub enum Login {
+    /// The scheme `digest`.
+    Digest(User),
+    /// SASL with DIGEST-MD5.
+    Sasl(User),
+    /// Without a keytab the tickets of `kinit` are used. A `service` without a slash gets the server's host.
+    Kerberos { keytab: Option<Keytab>, service: String },
+}
+
+impl Options {
+    /// Plain connections without a login to `HOST[:PORT][,HOST[:PORT]...][/CHROOT]`.
+    pub fn new(connect_string: &str) -> Result<Options, String> {
+        let (hosts, chroot) = connect_string.split_at(connect_string.find('/').unwrap_or(connect_string.len()));
+        if !chroot.is_empty() && !path::is_valid(chroot) {
+            return Err(format!("`{chroot}` behind the servers is not the path of a znode"));
+        }
+        Ok(Options {
+            servers: hosts
+                .trim_end_matches(',')
+                .split(',')
+                .map(|host| parse_address(host.trim(), 2181))
+                .collect::<Result<_, _>>()?,
+            chroot: chroot.trim_end_matches('/').to_owned(),
+            tls: None,
+            login: None,
+            session_timeout: Duration::from_secs(30),
+            connect_timeout: Duration::from_secs(10),
+            accepts_read_only: false,
+        })
+    }
+
+    /// The same credentials for one server.
+    pub fn at(&self, server: &PeerAddress) -> Options {
+        Options { servers: vec![server.clone()], ..self.clone() }
+    }
+
+    /// A client's path as the server knows it.
+    pub fn server_path(&self, path: &str) -> String {
+        if path == "/" && !self.chroot.is_empty() { self.chroot.clone() } else { format!("{}{path}", self.chroot) }
+    }
+
+    /// A server's path as the client knows it. A path outside the chroot stays as it is.
+    pub fn client_path<'a>(&self, path: &'a str) -> &'a str {
+        match path.strip_prefix(&self.chroot) {
+            Some("") => "/",
+            Some(rest) if rest.starts_with('/') => rest,
+            _ => path,
+        }
+    }
+}
+
+/// `HOST`, `HOST:PORT`, or either with an IPv6 address in brackets.
+pub fn parse_address(text: &str, default_port: u16) -> Result<PeerAddress, String> {
+    let (host, port) = match text.rsplit_once(':') {
+        Some((host, port)) if !text.ends_with(']') => (host, port.parse().ok()),
+        _ => (text, Some(default_port)),
+    };
+    match (host.trim_matches(['[', ']']), port) {
+        (host, Some(port)) if !host.is_empty() => Ok(PeerAddress { host: host.to_owned(), port }),
+        _ => Err(format!("`{text}` is not the address of a server; write HOST or HOST:PORT")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_connect_string_has_servers_and_a_chroot() {
+        let options = Options::new("a, b:1,[::1],[::2]:3/app").unwrap();
+        let servers: Vec<String> = options.servers.iter().map(ToString::to_string).collect();
+        assert_eq!(servers, ["a:2181", "b:1", "[::1]:2181", "[::2]:3"]);
+        assert_eq!(["/", "/x"].map(|path| options.server_path(path)), ["/app", "/app/x"]);
+        assert_eq!(["/app", "/app/x", "/apple"].map(|path| options.client_path(path)), ["/", "/x", "/apple"]);
+        for wrong in ["", "a:b", ":1", "a/x/", "a:65536"] {
+            assert!(Options::new(wrong).is_err(), "{wrong}");
+        }
+    }
+}

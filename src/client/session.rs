@@ -1,0 +1,302 @@
+//! The state of a session across its connections: which requests wait, which are on their way, what is watched.
+//! It has no socket and no clock.
+
+use std::collections::VecDeque;
+use std::sync::mpsc::Sender;
+use std::time::{Duration, Instant};
+
+use super::watches::{Watch, Watches};
+use super::{Error, Options};
+use crate::base::{ErrorCode, PeerAddress, SessionId, Xid, Zxid};
+use crate::codec::opcode::OpCode;
+use crate::codec::reply::{EventKind, framed};
+use crate::codec::{Malformed, Reader, Writer};
+
+pub const XID_AUTH: i32 = -4;
+const XID_SET_WATCHES: i32 = -8;
+
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub enum State {
+    #[default]
+    Connecting,
+    Connected,
+    /// Connected to a server that has no quorum.
+    ReadOnly,
+    /// For good. Every request gets this error.
+    Ended(Error),
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct Status {
+    pub state: State,
+    /// The server of the last connection.
+    pub server: Option<PeerAddress>,
+    pub session: SessionId,
+    /// The session timeout that the server has granted.
+    pub timeout: Duration,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Event {
+    /// A watch has fired. Servers before 3.9 give [`Zxid::NONE`].
+    Node {
+        kind: EventKind,
+        path: String,
+        zxid: Zxid,
+    },
+    State(State),
+}
+
+/// A server's answer to the handshake.
+pub struct Grant {
+    timeout_ms: i32,
+    session: SessionId,
+    password: Vec<u8>,
+    is_read_only: bool,
+}
+
+impl Grant {
+    pub fn decode(payload: &[u8]) -> Result<Grant, Malformed> {
+        let mut r = Reader::new(payload);
+        r.i32()?;
+        Ok(Grant {
+            timeout_ms: r.i32()?,
+            session: SessionId(r.i64()?),
+            password: r.buffer()?.unwrap_or_default().to_vec(),
+            is_read_only: r.bool().unwrap_or(false),
+        })
+    }
+}
+
+pub struct Request {
+    pub op: OpCode,
+    pub record: Vec<u8>,
+    /// The watch that it sets, if it succeeds.
+    pub watch: Option<(String, Watch)>,
+    pub answer: Sender<Result<Vec<u8>, Error>>,
+    /// Since when it waits for a server.
+    pub since: Instant,
+    pub is_repeated: bool,
+}
+
+impl Request {
+    fn finish(self, result: Result<Vec<u8>, Error>) {
+        // The caller may have stopped waiting.
+        let _ = self.answer.send(result);
+    }
+}
+
+#[derive(Default)]
+pub struct Session {
+    pub status: Status,
+    pub watches: Watches,
+    /// What the listener has not been told yet.
+    pub events: Vec<Event>,
+    /// The id and the password with which the session moves on. A read-only server's session cannot move.
+    ticket: Option<(SessionId, Vec<u8>)>,
+    is_read_only: bool,
+    seen: Zxid,
+    xid: i32,
+    /// The records of the auth requests that have succeeded.
+    auths: Vec<Vec<u8>>,
+    waiting: VecDeque<Request>,
+    /// `None` stands for a request of the session itself.
+    sent: VecDeque<(i32, Option<Request>)>,
+}
+
+impl Session {
+    pub fn submit(&mut self, request: Request) {
+        match &self.status.state {
+            State::Ended(error) => request.finish(Err(error.clone())),
+            _ => self.waiting.push_back(request),
+        }
+    }
+
+    pub fn is_ended(&self) -> bool {
+        matches!(self.status.state, State::Ended(_))
+    }
+
+    /// The first frame of a connection.
+    pub fn handshake(&self, options: &Options) -> Vec<u8> {
+        let (session, password) = self.ticket.clone().unwrap_or((SessionId::NONE, vec![0; 16]));
+        let mut frame = Vec::new();
+        framed(&mut frame, |w| {
+            w.i32(0);
+            w.i64(self.seen.0);
+            w.i32(i32::try_from(options.session_timeout.as_millis()).unwrap_or(i32::MAX));
+            w.i64(session.0);
+            w.buffer(Some(&password));
+            w.bool(options.accepts_read_only);
+        });
+        frame
+    }
+
+    pub fn on_grant(&mut self, server: &PeerAddress, grant: Grant) -> Result<(), Error> {
+        // ClickHouse Keeper moves no session: it grants a new one instead.
+        let is_other = self.ticket.as_ref().is_some_and(|(session, _)| *session != grant.session);
+        if grant.timeout_ms <= 0 || is_other {
+            return Err(Error::Expired);
+        }
+        self.status.server = Some(server.clone());
+        self.status.session = grant.session;
+        self.status.timeout = Duration::from_millis(grant.timeout_ms as u64);
+        self.is_read_only = grant.is_read_only;
+        if !grant.is_read_only {
+            self.ticket = Some((grant.session, grant.password));
+        }
+        Ok(())
+    }
+
+    /// The connection is ready. Identities and watches go before all requests.
+    pub fn on_connected(&mut self, out: &mut Vec<u8>) {
+        let auths = self.auths.iter().map(|record| (XID_AUTH, OpCode::Auth, record.clone()));
+        let watches = self.watches.requests(self.seen).into_iter().map(|(op, record)| (XID_SET_WATCHES, op, record));
+        for (xid, op, record) in auths.chain(watches) {
+            request_frame(out, xid, op, &record);
+            self.sent.push_back((xid, None));
+        }
+        self.enter(if self.is_read_only { State::ReadOnly } else { State::Connected });
+    }
+
+    /// Appends the requests that wait.
+    pub fn send(&mut self, out: &mut Vec<u8>) {
+        while let Some(request) = self.waiting.pop_front() {
+            self.xid = self.xid.checked_add(1).unwrap_or(1);
+            let xid = if request.op == OpCode::Auth { XID_AUTH } else { self.xid };
+            request_frame(out, xid, request.op, &request.record);
+            self.sent.push_back((xid, Some(request)));
+        }
+    }
+
+    pub fn on_frame(&mut self, payload: &[u8], options: &Options) -> Result<(), Malformed> {
+        let mut r = Reader::new(payload);
+        let (xid, zxid, code) = (r.i32()?, r.zxid()?, r.i32()?);
+        match Xid(xid) {
+            Xid::PING => return Ok(()),
+            Xid::NOTIFICATION => return self.on_event(r, zxid, options),
+            _ => {}
+        }
+        // The answer to an auth request overtakes the others.
+        let at = self.sent.iter().position(|(sent, _)| *sent == xid);
+        let (_, request) = at.and_then(|at| self.sent.remove(at)).ok_or(Malformed("a reply to no request"))?;
+        let result = if code == 0 { Ok(r.rest().to_vec()) } else { Err(Error::of_code(code)) };
+        if let Err(error @ (Error::Expired | Error::Refused(ErrorCode::AuthFailed))) = &result {
+            self.end(error.clone());
+        }
+        let Some(mut request) = request else { return Ok(()) };
+        self.seen = self.seen.max(zxid);
+        match (request.op, request.watch.take(), &result) {
+            (OpCode::Auth, _, Ok(_)) => self.auths.push(request.record.clone()),
+            (OpCode::Exists, Some((path, _)), Err(Error::Refused(ErrorCode::NoNode))) => {
+                self.watches.add(path, Watch::Exist)
+            }
+            (OpCode::CloseSession, ..) => self.end(Error::Expired),
+            (_, Some((path, watch)), Ok(_)) => self.watches.add(path, watch),
+            _ => {}
+        }
+        request.finish(result);
+        Ok(())
+    }
+
+    fn on_event(&mut self, mut r: Reader<'_>, zxid: Zxid, options: &Options) -> Result<(), Malformed> {
+        use EventKind::*;
+        let (code, _state, path) = (r.i32()?, r.i32()?, r.string()?);
+        let kinds = [NodeCreated, NodeDeleted, NodeDataChanged, NodeChildrenChanged];
+        if let Some(kind) = kinds.into_iter().find(|kind| *kind as i32 == code) {
+            self.watches.fired(&path, kind);
+            self.events.push(Event::Node { kind, path: options.client_path(&path).to_owned(), zxid });
+        }
+        Ok(())
+    }
+
+    /// A write that was on its way fails, because it may have been done. A read is repeated once.
+    pub fn on_lost(&mut self, now: Instant) {
+        self.enter(State::Connecting);
+        for request in self.sent.drain(..).rev().filter_map(|(_, request)| request) {
+            if request.is_repeated || request.op.goes_to_replica() && request.op != OpCode::Sync {
+                request.finish(Err(Error::ConnectionLoss));
+            } else {
+                self.waiting.push_front(Request { since: now, is_repeated: true, ..request });
+            }
+        }
+    }
+
+    /// No server serves. The requests fail that have waited for `patience`.
+    pub fn give_up(&mut self, now: Instant, patience: Duration, why: &Error) {
+        while let Some(request) = self.waiting.pop_front_if(|request| request.since + patience <= now) {
+            request.finish(Err(why.clone()));
+        }
+    }
+
+    pub fn end(&mut self, why: Error) {
+        self.enter(State::Ended(why.clone()));
+        let sent = self.sent.drain(..).filter_map(|(_, request)| request);
+        sent.chain(self.waiting.drain(..)).for_each(|request| request.finish(Err(why.clone())));
+    }
+
+    fn enter(&mut self, state: State) {
+        if !self.is_ended() {
+            self.status.state = state.clone();
+            self.events.push(Event::State(state));
+        }
+    }
+}
+
+pub fn request_frame(out: &mut Vec<u8>, xid: i32, op: OpCode, record: &[u8]) {
+    framed(out, |w| {
+        w.i32(xid);
+        w.i32(op.code());
+        w.0.extend_from_slice(record);
+    });
+}
+
+pub fn auth_record(scheme: &str, auth: &[u8]) -> Vec<u8> {
+    let mut record = Vec::new();
+    let mut w = Writer(&mut record);
+    w.i32(0);
+    w.text(scheme);
+    w.buffer(Some(auth));
+    record
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc::{Receiver, channel};
+
+    use super::*;
+
+    fn submit(session: &mut Session, op: OpCode) -> Receiver<Result<Vec<u8>, Error>> {
+        let (answer, receiver) = channel();
+        session.submit(Request {
+            op,
+            record: Vec::new(),
+            watch: None,
+            answer,
+            since: Instant::now(),
+            is_repeated: false,
+        });
+        receiver
+    }
+
+    #[test]
+    fn a_lost_write_is_never_repeated_and_a_lost_read_once() {
+        let mut session = Session::default();
+        let (write, read) = (submit(&mut session, OpCode::Create), submit(&mut session, OpCode::GetData));
+        session.send(&mut Vec::new());
+        session.on_lost(Instant::now());
+        assert_eq!(write.try_recv(), Ok(Err(Error::ConnectionLoss)));
+        assert!(read.try_recv().is_err());
+        let mut out = Vec::new();
+        session.send(&mut out);
+        assert_eq!(out, [0, 0, 0, 8, 0, 0, 0, 3, 0, 0, 0, 4]);
+        session.on_lost(Instant::now());
+        assert_eq!(read.try_recv(), Ok(Err(Error::ConnectionLoss)));
+    }
+
+    #[test]
+    fn another_session_in_place_of_ours_is_an_expiry() {
+        let (mut session, server) = (Session::default(), PeerAddress { host: "a".to_owned(), port: 1 });
+        let grant = |id| Grant { timeout_ms: 4000, session: SessionId(id), password: Vec::new(), is_read_only: false };
+        assert_eq!([7, 7, 8].map(|id| session.on_grant(&server, grant(id))), [Ok(()), Ok(()), Err(Error::Expired)]);
+    }
+}
