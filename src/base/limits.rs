@@ -181,6 +181,15 @@ pub const UNLISTED_LEARNERS_MAX: usize = 128;
 /// ensemble gives up its role besides, and votes again when the disk has caught up: others go on without it.
 pub const JOURNAL_BATCHES_MAX: usize = 64;
 
+/// How many znodes, watches or connections a shard shows the console at a time.
+pub const CONSOLE_SLICE: u32 = 256;
+
+/// How many reads, and how many changes, a shard keeps each time the console asks for samples.
+pub const CONSOLE_SAMPLES: usize = 64;
+
+/// The longest path that the console samples, finds, or can be asked for.
+pub const CONSOLE_PATH_BYTES_MAX: usize = 2048;
+
 /// Memory of what waits to be written into the audit log. Beyond it lines are lost, or writes refused, as `ringkeeper.auditWhenFull` says.
 pub const AUDIT_BYTES_MAX: usize = 64 << 20;
 

@@ -65,6 +65,11 @@ pub fn is_in_namespace(path: &str, name: &str) -> bool {
     path.strip_prefix(name).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
 
+/// Whether `path` is a descendant of `top`.
+pub fn is_below(path: &[u8], top: &[u8]) -> bool {
+    path.len() > top.len() && path.starts_with(top) && (top == b"/" || path[top.len()] == b'/')
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

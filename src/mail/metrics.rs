@@ -332,17 +332,38 @@ pub fn counted_as(namespace: &str, count: usize) -> &str {
 pub struct Namespaces {
     entries: Vec<(Box<str>, Summary)>,
     last: usize,
+    /// How many of the next paths are wanted as samples.
+    wanted: usize,
 }
 
 impl Namespaces {
     /// Counts what was done with the znode of that path. Neighbouring requests mostly share a namespace, so the last one
     /// found is tried first. The root is in no namespace.
+    ///
+    /// Returns whether the path is wanted as a sample. While samples are wanted there is no last namespace, so the quick way
+    /// need not ask.
     #[inline]
-    pub fn add(&mut self, path: &str, value: u64) {
+    pub fn add(&mut self, path: &str, value: u64) -> bool {
         match self.entries.get_mut(self.last) {
             Some((name, summary)) if path::is_in_namespace(path, name) => summary.add(value),
-            _ => self.add_elsewhere(path::namespace(path), value),
+            _ => return self.add_slowly(path, value),
         }
+        false
+    }
+
+    fn add_slowly(&mut self, path: &str, value: u64) -> bool {
+        self.add_elsewhere(path::namespace(path), value);
+        if self.wanted == 0 {
+            return false;
+        }
+        (self.wanted, self.last) = (self.wanted - 1, usize::MAX);
+        path.len() <= limits::CONSOLE_PATH_BYTES_MAX
+    }
+
+    /// The next `count` paths are wanted as samples. Returns how many paths have been counted so far.
+    pub fn sample(&mut self, count: usize) -> u64 {
+        (self.wanted, self.last) = (count, usize::MAX);
+        self.entries.iter().map(|(_, summary)| summary.count).sum()
     }
 
     fn add_elsewhere(&mut self, namespace: &str, value: u64) {
@@ -383,6 +404,8 @@ pub struct Metrics {
     advanced: Vec<Sampled>,
     pub read_per_namespace: Namespaces,
     pub write_per_namespace: Namespaces,
+    /// Samples of the paths that were read.
+    pub read_paths: Vec<Box<str>>,
     /// quota_exceeded_error_per_namespace.
     pub quota_exceeded: BTreeMap<Box<str>, u64>,
 }
@@ -396,6 +419,7 @@ impl Default for Metrics {
             advanced: vec![Sampled::default(); Advanced::COUNT],
             read_per_namespace: Namespaces::default(),
             write_per_namespace: Namespaces::default(),
+            read_paths: Vec::new(),
             quota_exceeded: BTreeMap::new(),
         }
     }
@@ -410,6 +434,12 @@ impl Metrics {
     #[inline]
     pub fn count_by(&mut self, counter: Counter, by: u64) {
         self.counters[counter as usize] = self.counters[counter as usize].saturating_add(by);
+    }
+
+    /// Keeps a path that [`Namespaces::add`] wants as a sample.
+    #[cold]
+    pub fn sample_read(&mut self, path: &str) {
+        self.read_paths.push(path.into());
     }
 
     /// A client met this limit.

@@ -13,8 +13,8 @@ mod to_shard;
 
 pub use audit::{Audited, Deed, Outcome};
 pub use survey::{
-    ConnReport, HostFacts, LeadingReport, LearnerState, MemberReport, QuotaReport, ReplicaReport, Report, ShardReport,
-    Sizes, SurveyKind, TreeReport,
+    ConnReport, Elected, ElectionReport, HostFacts, LeadingReport, LearnerState, MemberReport, QuotaReport,
+    ReplicaReport, Report, ShardReport, Sizes, SurveyKind, TreeReport,
 };
 pub use to_replica::{Connect, Submit, ToReplica};
 pub use to_shard::{Answer, AnswerKind, Body, Changes, Entry, Past, Service, ToShard};

@@ -219,6 +219,8 @@ pub struct MemberReport {
     /// Voters of the view.
     pub quorum_size: u64,
     pub election_ms: u64,
+    /// The last elections, the oldest first.
+    pub elections: Arc<Vec<ElectionReport>>,
     /// The server that this one learns from: the leader, or an observer's master.
     pub leader: Option<ServerId>,
     /// Observers that learn from this follower and are up to date; `None` if it serves none.
@@ -229,6 +231,27 @@ pub struct MemberReport {
     pub pending_proposals: u64,
     /// Filled on a leader.
     pub leading: Option<LeadingReport>,
+}
+
+/// An election, as one member saw it.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct ElectionReport {
+    pub began: WallMs,
+    /// Why this member's role ended.
+    pub cause: Box<str>,
+    /// The leader until then.
+    pub former: Option<ServerId>,
+    /// `None` while the election goes on.
+    pub elected: Option<Elected>,
+}
+
+/// The result of an election.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Elected {
+    pub epoch: i64,
+    pub leader: ServerId,
+    /// How long this member was without a leader.
+    pub took_ms: u64,
 }
 
 /// What a leader knows of its learners and proposals.

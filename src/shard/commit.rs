@@ -51,7 +51,7 @@ impl Shard {
         match change {
             Change::Insert { node, .. } => {
                 self.tree.absorb(change);
-                self.count_write(node, node.data_len());
+                self.count_write(change, node, node.data_len());
                 self.count_ttl(node, Counter::TtlNodeCreatedCount);
                 if !self.watches.is_empty() {
                     self.fire(EventKind::NodeCreated, node.path(), zxid, now, out);
@@ -64,12 +64,12 @@ impl Shard {
                     self.fire_parent(node.path(), zxid, now, out);
                 }
                 self.tree.absorb(change);
-                self.count_write(node, 0);
+                self.count_write(change, node, 0);
                 self.count_ttl(node, Counter::TtlNodeDeletedCount);
             }
             Change::SetData { node, .. } => {
                 self.tree.absorb(change);
-                self.count_write(node, node.data_len());
+                self.count_write(change, node, node.data_len());
                 if !self.watches.is_empty() {
                     self.fire(EventKind::NodeDataChanged, node.path(), zxid, now, out);
                 }
@@ -90,10 +90,12 @@ impl Shard {
     }
 
     /// Every shard applies every write, so only the first shard counts them.
-    fn count_write(&mut self, node: &Znode, data_bytes: usize) {
+    fn count_write(&mut self, change: &Change, node: &Znode, data_bytes: usize) {
         if self.settings.shard == ShardId(0) {
             let path = node.path();
-            self.metrics.write_per_namespace.add(path, (path.len() + data_bytes) as u64);
+            if self.metrics.write_per_namespace.add(path, (path.len() + data_bytes) as u64) {
+                self.sample_change(change);
+            }
         }
     }
 

@@ -326,6 +326,11 @@ impl Slots {
         self.slots.get_mut(slot as usize)?.conn.as_deref_mut()
     }
 
+    /// As [`Slots::in_slot`], to be read.
+    pub fn at(&self, slot: u32) -> Option<&Conn> {
+        self.slots.get(slot as usize)?.conn.as_deref()
+    }
+
     pub fn free(&mut self, id: ConnId) {
         let slot = &mut self.slots[id.slot as usize];
         if slot.generation == id.generation

@@ -19,6 +19,7 @@ mod commit;
 mod conn;
 mod effects;
 mod effort;
+mod guest;
 mod input;
 mod inquiries;
 mod load;
@@ -27,6 +28,7 @@ mod sasl;
 mod secure;
 mod serve;
 mod settings;
+mod showing;
 mod slices;
 mod throttle;
 mod watching;
@@ -42,6 +44,7 @@ pub use effects::{Close, Effects};
 pub use sasl::{Judge, Login};
 pub use secure::SecureNews;
 pub use settings::Settings;
+pub use showing::{ChangeSight, ClientSight, Samples, WatchSight};
 pub use throttle::{ConnectionThrottle, TokenBucket};
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -113,6 +116,8 @@ struct ShardStats {
     response_sizes: Sizes,
     /// How many certificates were refused and TLS handshakes failed.
     auth_failed: u64,
+    /// Samples for the console.
+    changes: Vec<ChangeSight>,
 }
 
 impl Shard {

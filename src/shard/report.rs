@@ -100,7 +100,7 @@ impl Shard {
         report
     }
 
-    fn conn_report(&self, c: &Conn) -> ConnReport {
+    pub(super) fn conn_report(&self, c: &Conn) -> ConnReport {
         const READ: u8 = 1;
         const WRITE: u8 = 4;
         ConnReport {

@@ -328,7 +328,9 @@ fn key(path: &str) -> &str {
 }
 
 pub(super) fn count_read(metrics: &mut Metrics, path: &str, bytes: usize) {
-    metrics.read_per_namespace.add(path, (path.len() + bytes + STAT_BYTES) as u64);
+    if metrics.read_per_namespace.add(path, (path.len() + bytes + STAT_BYTES) as u64) {
+        metrics.sample_read(key(path));
+    }
 }
 
 /// Whether a client may send the operation outside a multi. deleteContainer and createSession are refused, though

@@ -15,6 +15,7 @@
 //! | `ephemerals` | what a session owns, all of it or in slices |
 //! | `listing` | a znode's children of one moment, in slices |
 //! | `picture` | the znodes of one moment, to be sent to somebody |
+//! | `sight` | znodes for an operator's eyes, in slices |
 //! | `walk`, `loader` | an exact snapshot in slices, and the way back |
 //! | `acl`, `auth`, `ip` | who may do what |
 //!
@@ -38,6 +39,7 @@ mod names;
 mod picture;
 mod prefetch;
 mod quota;
+mod sight;
 mod slab;
 mod store;
 mod walk;
@@ -51,6 +53,7 @@ pub use loader::TreeLoader;
 pub use picture::Picture;
 pub use prefetch::PREFETCHED;
 pub use quota::{Limits, QuotaView, Usage, is_dead_limit_path};
+pub use sight::{Guards, Sight};
 pub use store::{Node, Tree};
 pub use walk::SnapshotNode;
 pub use znode::{

@@ -153,7 +153,7 @@ impl Tree {
     }
 
     #[inline]
-    fn node_at(&self, slot: u32) -> Node<'_> {
+    pub(super) fn node_at(&self, slot: u32) -> Node<'_> {
         let slot = self.slab.at(slot);
         Node { tree: self, znode: slot.znode(), slot }
     }

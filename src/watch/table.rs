@@ -319,6 +319,26 @@ impl WatchTable {
             .map(|edge| &*self.paths[edge.path as usize].path)
     }
 
+    /// Gives the watches of `max` edges to `sink`, beginning at the edge `from`. Returns where to go on.
+    pub fn scan(&self, from: u32, max: u32, mut sink: impl FnMut(Watcher, &str, Mode)) -> Option<u32> {
+        const MODES: [(u8, Mode); 4] = [
+            (DATA, Mode::Data),
+            (CHILD, Mode::Child),
+            (DATA_PERSISTENT, Mode::Persistent),
+            (DATA_RECURSIVE, Mode::Recursive),
+        ];
+        let end = from.saturating_add(max).min(self.edges.len() as u32);
+        for at in from..end {
+            let Edge { path, watcher, at_watcher, modes, .. } = self.edges[at as usize];
+            // Free and forgotten edges are in no watcher's list.
+            if self.watchers[watcher as usize].edges.get(at_watcher as usize) == Some(&at) {
+                let set = MODES.iter().filter(|(bit, _)| modes & bit != 0);
+                set.for_each(|(_, mode)| sink(watcher, &self.paths[path as usize].path, *mode));
+            }
+        }
+        ((end as usize) < self.edges.len()).then_some(end)
+    }
+
     fn find(&self, watcher: Watcher, path: &str) -> Option<u32> {
         self.find_edge(self.find_path(path)?, watcher)
     }

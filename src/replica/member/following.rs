@@ -266,7 +266,7 @@ impl Member {
         let committed = following.committed;
         let took_ms = turn.now.mono.millis_since(following.began);
         tracing::info!(leader = %following.leader(), epoch, took_ms, "following");
-        self.note_available(turn);
+        self.note_available(epoch, turn);
         let metric = if self.settings.observer { Basic::ObserverSyncTime } else { Basic::FollowerSyncTime };
         turn.core.watch.metrics.add(metric, took_ms);
         self.voting.election.on_established(epoch);

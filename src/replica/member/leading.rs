@@ -104,7 +104,7 @@ impl Member {
     fn on_established(&mut self, epoch: i64, turn: &mut Turn<'_>) {
         tracing::info!(epoch, "leading: a quorum has this server's history");
         self.voting.election.on_established(epoch);
-        self.note_available(turn);
+        self.note_available(epoch, turn);
         let core = &mut turn.core;
         // Parity SE-15.
         core.sessions.restart(core.hearing.now());

@@ -34,6 +34,7 @@ mod roles;
 mod service;
 mod steps;
 mod teaching;
+mod timeline;
 mod voting;
 
 use std::collections::{BTreeSet, VecDeque};

@@ -60,6 +60,7 @@ impl Member {
             epoch,
             quorum_size: self.settings.view.voters().count() as u64,
             election_ms: self.voting.took_ms,
+            elections: self.voting.timeline.0.clone(),
             leader,
             observers,
             observes: self.settings.observer,

@@ -37,6 +37,7 @@ impl Member {
             let delay_ms = self.dice.below(self.settings.observer_election_delay_ms);
             self.rests_until = turn.now.mono.plus_ms(delay_ms);
         }
+        self.voting.timeline.on_lost(why, turn.now);
         self.end_role(turn);
         self.hang_up_on_all(turn);
         turn.core.give_up_publishing(turn.out);
@@ -118,9 +119,10 @@ impl Member {
     }
 
     /// The epoch has begun for this server, so its elections were a success.
-    pub fn note_available(&mut self, turn: &mut Turn<'_>) {
+    pub fn note_available(&mut self, epoch: i64, turn: &mut Turn<'_>) {
         self.vain_terms = 0;
         let gone_ms = turn.now.mono.millis_since(self.idle_since);
+        self.voting.timeline.on_epoch(epoch, self.voting.election.vote().leader, gone_ms, turn.now);
         let metrics = &mut turn.core.watch.metrics;
         metrics.add(Basic::UnavailableTime, gone_ms);
         if self.leads() {

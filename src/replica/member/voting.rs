@@ -9,6 +9,7 @@ use crate::replica::{EnsembleSettings, PeerEffect};
 use crate::zab::{Election, ElectionEffect, Mesh, MeshEffect};
 
 use super::links::Use;
+use super::timeline::Timeline;
 
 pub struct Voting {
     pub election: Election,
@@ -17,6 +18,7 @@ pub struct Voting {
     pub since: Instant,
     /// How long the last election took, in milliseconds.
     pub took_ms: u64,
+    pub timeline: Timeline,
 }
 
 impl Voting {
@@ -26,6 +28,7 @@ impl Voting {
             mesh: Mesh::new(settings.me, settings.view.clone(), settings.mesh()),
             since: now,
             took_ms: 0,
+            timeline: Timeline::default(),
         }
     }
 }

@@ -1,0 +1,112 @@
+//! What a shard shows the console: its tree, its clients, their watches, and samples of their requests.
+//!
+//! Each call does a bounded piece of work, and tells where the next one goes on. While nobody takes samples, a request runs no
+//! instruction for them: see [`Namespaces::add`](crate::mail::metrics::Namespaces::add).
+
+use std::net::SocketAddr;
+
+use super::conn::{Conn, Phase};
+use super::{Settings, Shard};
+use crate::base::{AuthIds, SessionId, Zxid, limits};
+use crate::mail::ConnReport;
+use crate::tree::{Change, Guards};
+use crate::watch::Mode;
+
+/// A connection with a session.
+#[derive(Clone, Debug)]
+pub struct ClientSight {
+    pub conn: ConnReport,
+    pub ids: AuthIds,
+    pub watched_paths: usize,
+    pub ephemerals: usize,
+}
+
+/// One watch, and the client that has set it.
+#[derive(Clone, Copy, Debug)]
+pub struct WatchSight {
+    pub session: SessionId,
+    pub peer: SocketAddr,
+    pub mode: Mode,
+}
+
+/// A committed creation, deletion or change of a value.
+#[derive(Clone, Debug)]
+pub struct ChangeSight {
+    pub operation: &'static str,
+    pub path: Box<str>,
+    pub zxid: Zxid,
+    pub guards: Guards,
+}
+
+/// The first reads and changes since samples were last taken. Only the first shard has changes.
+#[derive(Debug)]
+pub struct Samples {
+    pub reads: Vec<(Box<str>, Guards)>,
+    pub changes: Vec<ChangeSight>,
+    /// All reads and changes that this shard has counted since the last `srst`.
+    pub read_count: u64,
+    pub change_count: u64,
+}
+
+impl Shard {
+    /// The last transaction that [`Shard::tree`] contains.
+    pub fn applied(&self) -> Zxid {
+        self.applied
+    }
+
+    pub fn settings(&self) -> &Settings {
+        &self.settings
+    }
+
+    /// The clients in a slice of the slots, and where the next slice begins.
+    pub fn show_clients(&self, from: u32) -> (Vec<ClientSight>, Option<u32>) {
+        let end = from.saturating_add(limits::CONSOLE_SLICE);
+        let clients = (from..end).filter_map(|slot| self.client_in(slot)).map(|c| ClientSight {
+            conn: self.conn_report(c),
+            ids: c.ids.clone(),
+            watched_paths: self.watches.path_count_of(c.id.slot),
+            ephemerals: self.tree.ephemeral_count_of(c.session),
+        });
+        (clients.collect(), ((end as usize) < self.conns.end()).then_some(end))
+    }
+
+    /// Those of a slice of the watches whose path and mode are wanted, and where the next slice begins.
+    pub fn show_watches(&self, from: u32, is_wanted: impl Fn(&str, Mode) -> bool) -> (Vec<WatchSight>, Option<u32>) {
+        let mut found = Vec::new();
+        let next = self.watches.scan(from, limits::CONSOLE_SLICE, |watcher, path, mode| {
+            if is_wanted(path, mode) {
+                found.extend(self.client_in(watcher).map(|c| WatchSight { session: c.session, peer: c.peer, mode }));
+            }
+        });
+        (found, next)
+    }
+
+    /// Takes the samples, and asks for the next ones. Sampling ends by itself when there are enough.
+    pub fn take_samples(&mut self) -> Samples {
+        let guarded = |path: Box<str>| self.tree.guards(&path).map(|guards| (path, guards));
+        Samples {
+            reads: self.metrics.read_paths.drain(..).filter_map(guarded).collect(),
+            changes: std::mem::take(&mut self.stats.changes),
+            read_count: self.metrics.read_per_namespace.sample(limits::CONSOLE_SAMPLES),
+            change_count: self.metrics.write_per_namespace.sample(limits::CONSOLE_SAMPLES),
+        }
+    }
+
+    /// Keeps a change that the tree has just absorbed.
+    #[cold]
+    pub(super) fn sample_change(&mut self, change: &Change) {
+        let (operation, node, zxid) = match change {
+            Change::Insert { node, .. } => ("create", node, node.czxid()),
+            Change::Remove { node, parent_pzxid } => ("delete", node, *parent_pzxid),
+            Change::SetData { node, .. } => ("set", node, node.mzxid()),
+            _ => return,
+        };
+        if let Some(guards) = self.tree.guards(node.path()) {
+            self.stats.changes.push(ChangeSight { operation, path: node.path().into(), zxid, guards });
+        }
+    }
+
+    fn client_in(&self, slot: u32) -> Option<&Conn> {
+        self.conns.at(slot).filter(|c| c.phase == Phase::Live)
+    }
+}

@@ -1,0 +1,134 @@
+//! Znodes for an operator's eyes. A [`Sight`] borrows nothing, so another thread can judge its ACLs and search its value.
+//!
+//! Scans come in slices, and the tree may move on between two of them. A znode that is there all the time is shown once. One
+//! that comes or goes meanwhile may be shown or not.
+
+use super::auth::AuthRules;
+use super::slab::NIL;
+use super::{AclId, Tree, Znode, ZnodeKind, acl};
+use crate::base::{Acl, AclList, Id, Perms, SessionId, Stat, path};
+
+/// How many ancestors of a znode are looked at. A deeper znode is revealed only to the super user.
+const DEPTH_MAX: usize = 64;
+
+/// A znode with all that the tree knows about it.
+#[derive(Clone, Debug)]
+pub struct Sight {
+    pub znode: Znode,
+    pub stat: Stat,
+    pub kind: ZnodeKind,
+    pub acl: AclList,
+    pub descendants: u32,
+    /// Bytes of the values of all descendants.
+    pub bytes_below: u64,
+    pub guards: Guards,
+}
+
+/// The ACLs that keep a path secret: those of its ancestors that are not open, each with the length of the ancestor's path.
+#[derive(Clone, Debug, Default)]
+pub struct Guards(Vec<(usize, AclList)>);
+
+impl Guards {
+    /// Whether a client with these ids could find the path by listing children, if it knows the ancestor `from`.
+    pub fn reveal(&self, from: &str, ids: &[Id], rules: &AuthRules) -> bool {
+        self.0.iter().all(|(length, list)| *length < from.len() || acl::permits(list, ids, Perms::READ, rules))
+    }
+}
+
+impl Tree {
+    pub fn sight(&self, path: &str) -> Option<Sight> {
+        self.slot_of(path).map(|slot| self.sight_at(slot))
+    }
+
+    /// The guards of a path, whether it has a znode or not. `None` if its parent does not exist.
+    pub fn guards(&self, path: &str) -> Option<Guards> {
+        path::parent(path).map_or(Some(NIL), |parent| self.slot_of(parent)).map(|parent| self.guards_from(parent))
+    }
+
+    /// The descendants of `top` among `max` places of the tree, beginning at the place `from` (0 is the first). Also returns
+    /// where to go on.
+    pub fn scan(&self, top: &str, from: u32, max: u32) -> (Vec<Sight>, Option<u32>) {
+        let Some(top_slot) = self.slot_of(top) else { return (Vec::new(), None) };
+        if from == 0 && self.slab.family(self.slab.at(top_slot)).below <= max {
+            return (self.below(top_slot).map(|slot| self.sight_at(slot)).collect(), None);
+        }
+        let end = self.slab.end().min(from.saturating_add(max));
+        let is_below = |slot: &u32| {
+            self.slab.at(*slot).node.as_ref().is_some_and(|it| path::is_below(it.path_bytes(), top.as_bytes()))
+        };
+        let found = (from..end).filter(is_below).map(|slot| self.sight_at(slot));
+        (found.collect(), (end < self.slab.end()).then_some(end))
+    }
+
+    /// At most `max` ephemerals, beginning at a place (`None` is the first). Also returns where to go on.
+    pub fn scan_ephemerals(
+        &self,
+        from: Option<(SessionId, u32)>,
+        max: usize,
+    ) -> (Vec<Sight>, Option<(SessionId, u32)>) {
+        let (first, first_slot) = from.unwrap_or((SessionId(i64::MIN), 0));
+        let mut places = self.ephemerals.range(first..).flat_map(|(session, slots)| {
+            let start = if *session == first { first_slot } else { 0 };
+            slots.range(start..).map(|slot| (*session, *slot))
+        });
+        (places.by_ref().take(max).map(|(_, slot)| self.sight_at(slot)).collect(), places.next())
+    }
+
+    fn sight_at(&self, slot: u32) -> Sight {
+        let (node, slot) = (self.node_at(slot), self.slab.at(slot));
+        let family = self.slab.family(slot);
+        Sight {
+            znode: node.znode().clone(),
+            stat: node.stat(),
+            kind: node.kind(),
+            acl: self.acl_list(node.acl_id()).clone(),
+            descendants: family.below,
+            bytes_below: family.bytes_below,
+            guards: self.guards_from(slot.parent),
+        }
+    }
+
+    fn guards_from(&self, mut ancestor: u32) -> Guards {
+        let mut guards = Vec::new();
+        for depth in 0..=DEPTH_MAX {
+            if ancestor == NIL {
+                break;
+            }
+            let slot = self.slab.at(ancestor);
+            let (length, id) = (slot.znode().path_bytes().len(), slot.znode().acl_id());
+            if depth == DEPTH_MAX {
+                guards.push((length, [Acl { perms: 0, id: Id::new("world", "anyone") }].into()));
+            } else if id != AclId::OPEN {
+                guards.push((length, self.acl_list(id).clone()));
+            }
+            ancestor = slot.parent;
+        }
+        Guards(guards)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tree::{Meta, TreeRules};
+
+    #[test]
+    fn slices_of_any_size_show_each_znode_once() {
+        let mut tree = Tree::new(TreeRules::default());
+        let expected: Vec<String> = (10..50).map(|number| format!("/a/{number}")).collect();
+        ["/a", "/ab"].iter().for_each(|path| tree.plant(&Znode::new(&Meta::default(), path, None)));
+        for (owner, path) in [-9, 4, 7].into_iter().cycle().zip(&expected) {
+            tree.plant(&Znode::new(&Meta { owner, ..Meta::default() }, path, None));
+        }
+        for max in [1, 7, 39, 40, 100] {
+            let below = std::iter::successors(Some(tree.scan("/a", 0, max)), |it| Some(tree.scan("/a", it.1?, max)));
+            let slice = |from| Some(tree.scan_ephemerals(from, max as usize));
+            let owned = std::iter::successors(slice(None), |it| slice(Some(it.1?)));
+            for sights in [below.flat_map(|it| it.0).collect::<Vec<_>>(), owned.flat_map(|it| it.0).collect()] {
+                let mut paths: Vec<&str> = sights.iter().map(|it| it.znode.path()).collect();
+                paths.sort_unstable();
+                assert_eq!(paths, expected);
+            }
+        }
+    }
+}
