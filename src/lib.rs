@@ -30,6 +30,7 @@
 //! | 5 drivers | `runtime`, `sim`, [`control`] | sockets, files, time; HTTP |
 //! | 5 tools | [`config`], `bench`, `convert` | zoo.cfg; load on any server; Apache's directories |
 //! | 5 clients | [`client`] | a session with any server |
+//! | 6 commands | [`operate`] | what a disk holds; a lost quorum; changing the members |
 //!
 //! Comments cite facts by number. "parity W-07": `tests/parity/zookeeper.md`, what ZooKeeper's clients and operators see;
 //! "quorum 8": `zab/quorum.md`, what its servers say to each other; "disk formats 3": `convert/disk.md`, its files; "invariant 33":
@@ -47,6 +48,7 @@ pub mod control;
 pub mod convert;
 pub mod journal;
 pub mod mail;
+pub mod operate;
 pub mod prep;
 pub mod replica;
 pub mod runtime;

@@ -6,7 +6,7 @@ use std::process::ExitCode;
 
 use clap::Parser;
 use ringkeeper::config::{Config, ConfigError, placement};
-use ringkeeper::{convert, runtime};
+use ringkeeper::{convert, operate, runtime};
 
 mod cli;
 
@@ -33,6 +33,8 @@ fn main() -> ExitCode {
             Ok(()) => ExitCode::SUCCESS,
             Err(what) => fail(&what),
         },
+        Command::Inspect(args) => done(operate::inspect(&args)),
+        Command::Recover(args) => done(operate::recover(&args)),
         Command::Import(args) => convert(|say| {
             convert::import(
                 &args.apache_dir,
@@ -107,6 +109,10 @@ fn check_config(args: &ServeArgs) -> ExitCode {
     let (text, starts) = check::report(&config, &mask);
     print!("{text}");
     if starts { ExitCode::SUCCESS } else { ExitCode::from(2) }
+}
+
+fn done(outcome: Result<(), String>) -> ExitCode {
+    outcome.map_or_else(|what| fail(&what), |()| ExitCode::SUCCESS)
 }
 
 fn refuse(error: &ConfigError) -> ExitCode {

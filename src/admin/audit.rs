@@ -1,6 +1,6 @@
 //! The lines of the audit log, field for field as Apache writes them (parity AU-02 to AU-09).
 
-use crate::base::{Acl, AuthIds, Perms, SessionId};
+use crate::base::{Acl, AuthIds, SessionId};
 use crate::codec::Reader;
 use crate::codec::opcode::OpCode;
 use crate::codec::request::{CreateRequest, MultiOp, RawAcl, Request};
@@ -155,15 +155,9 @@ fn operation(op: OpCode) -> &'static str {
 }
 
 fn acl_text(acl: &RawAcl) -> Option<String> {
-    let entry = |Acl { perms, id }: &Acl| {
-        let letters =
-            [(Perms::CREATE, 'c'), (Perms::DELETE, 'd'), (Perms::READ, 'r'), (Perms::WRITE, 'w'), (Perms::ADMIN, 'a')];
-        let letters: String = letters.iter().filter(|(bit, _)| perms & bit != 0).map(|(_, letter)| letter).collect();
-        format!("{}:{}:{letters}", id.scheme, id.id)
-    };
     match acl {
         RawAcl::Open => Some("world:anyone:cdrwa".to_owned()),
-        RawAcl::List(list) => list.as_ref().map(|list| list.iter().flatten().map(entry).collect()),
+        RawAcl::List(list) => list.as_ref().map(|list| list.iter().flatten().map(Acl::to_string).collect()),
     }
 }
 

@@ -37,6 +37,16 @@ pub struct Acl {
     pub id: Id,
 }
 
+/// `world:anyone:cdrwa`.
+impl std::fmt::Display for Acl {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let all =
+            [(Perms::CREATE, 'c'), (Perms::DELETE, 'd'), (Perms::READ, 'r'), (Perms::WRITE, 'w'), (Perms::ADMIN, 'a')];
+        let letters: String = all.iter().filter(|(bit, _)| self.perms & bit != 0).map(|(_, letter)| letter).collect();
+        write!(f, "{}:{}:{letters}", self.id.scheme, self.id.id)
+    }
+}
+
 /// An access control list, shared by all znodes that have it.
 pub type AclList = Arc<[Acl]>;
 

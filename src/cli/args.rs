@@ -45,6 +45,10 @@ pub enum Command {
     Import(ImportArgs),
     /// Convert a data directory of ringkeeper into one that Apache ZooKeeper starts on.
     Export(ExportArgs),
+    /// Show what a data directory holds, ours or Apache's: epochs, members, transactions, znodes.
+    Inspect(ringkeeper::operate::InspectArgs),
+    /// Make a new ensemble from the best survivor, when a quorum of members is gone for good.
+    Recover(ringkeeper::operate::RecoverArgs),
     /// Put load on any ZooKeeper-compatible server and measure it.
     Bench(Box<ringkeeper::bench::BenchArgs>),
 }

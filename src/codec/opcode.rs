@@ -109,3 +109,12 @@ impl OpCode {
         matches!(self, Create | Create2 | CreateContainer | CreateTtl | Delete | SetData | SetAcl | Multi | Reconfig)
     }
 }
+
+/// As ZooKeeper's clients call it: `setData`.
+impl std::fmt::Display for OpCode {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let mut name = format!("{self:?}").replace("Acl", "ACL").replace("Ttl", "TTL");
+        name[..1].make_ascii_lowercase();
+        f.pad(&name)
+    }
+}

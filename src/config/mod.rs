@@ -44,6 +44,7 @@ pub use model::{
     RequestThrottleConfig, SecureConfig, ZnodeConfig,
 };
 pub use placement::{Core, Placement, placement};
+pub use properties::replace_settings;
 pub use quorum::QuorumConfig;
 
 use crate::tls;

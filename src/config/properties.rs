@@ -27,6 +27,29 @@ pub fn parse(bytes: &[u8]) -> Result<Vec<Entry>, BadEscape> {
     logical_lines(bytes).into_iter().map(|(line, text)| entry(&text, line)).collect()
 }
 
+/// The same file with the keys that `is_replaced` names as comments, and `settings` at its end.
+pub fn replace_settings(bytes: &[u8], is_replaced: impl Fn(&str) -> bool, settings: &[(&str, &str)]) -> Vec<u8> {
+    let mut starts = logical_lines(bytes).into_iter().peekable();
+    let (mut file, mut hides) = (Vec::new(), false);
+    for (number, line) in (1..).zip(natural_lines(bytes)) {
+        if let Some((_, text)) = starts.next_if(|(start, _)| *start == number) {
+            hides = entry(&text, number).is_ok_and(|entry| is_replaced(&entry.key));
+        }
+        if hides && !matches!(skip_blanks(&line).first(), None | Some('#' | '!')) {
+            file.extend(b"# ");
+        }
+        file.extend(line.iter().map(|c| *c as u8).chain([b'\n']));
+    }
+    let escaped = |unit: u16| match u8::try_from(unit) {
+        Ok(plain @ b' '..=b'~') if plain != b'\\' => char::from(plain).to_string(),
+        _ => format!("\\u{unit:04x}"),
+    };
+    for (key, value) in settings {
+        file.extend(format!("{key}={}\n", value.encode_utf16().map(escaped).collect::<String>()).bytes());
+    }
+    file
+}
+
 /// Joins continued lines and drops comments and empty ones. A comment is never continued; a continued line may not be one.
 fn logical_lines(bytes: &[u8]) -> Vec<(usize, Vec<char>)> {
     let mut lines = Vec::new();

@@ -74,6 +74,22 @@ pub(super) fn replay(
     Ok(replayed)
 }
 
+/// Shows `visit` every transaction of one file, up to its end or its damage.
+pub(crate) fn each_apache_transaction(path: &Path, mut visit: impl FnMut(&Entry<'_>)) -> Result<(), ConvertError> {
+    let bytes = std::fs::read(path).map_err(io_error(path))?;
+    if bytes.is_empty() {
+        return Ok(());
+    }
+    check_header(path, &bytes)?;
+    let mut at = FILE_HEADER_BYTES;
+    while let Some((payload, end)) = record(&bytes, at) {
+        let fault = |what| ConvertError::Bad { path: path.into(), offset: at as u64, what };
+        visit(&txn::decode(payload).map_err(|error| fault(error.to_string()))?);
+        at = end;
+    }
+    check_end(path, &bytes, at).map(drop)
+}
+
 fn check_header(path: &Path, bytes: &[u8]) -> Result<(), ConvertError> {
     let word = |at: usize| bytes.get(at..)?.first_chunk().map(|bytes| u32::from_be_bytes(*bytes));
     if bytes.len() < FILE_HEADER_BYTES || word(0) != Some(MAGIC) || word(4) != Some(VERSION) {

@@ -25,7 +25,7 @@ pub fn export(
     let ours = data_dir.join(files::OURS);
     let target = apache_dir.join(files::APACHE);
     for kind in ["snapshot", "log"] {
-        if let Some((_, path)) = files::apache_files(&target, kind)?.first() {
+        if let Some((_, path)) = files::numbered(&target, kind)?.first() {
             return Err(ConvertError::Refused(format!(
                 "{} is there already: export to an empty directory",
                 path.display()

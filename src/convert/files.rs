@@ -3,16 +3,16 @@
 use super::{ConvertError, io_error};
 use std::fs::{self, DirBuilder, File};
 use std::io::Write;
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, fchown};
 use std::path::{Path, PathBuf};
 
 /// The name of our folder inside a data directory.
-pub(super) const OURS: &str = "ringkeeper";
+pub(crate) const OURS: &str = "ringkeeper";
 /// The name of Apache's folder inside a data directory.
-pub(super) const APACHE: &str = "version-2";
+pub(crate) const APACHE: &str = "version-2";
 
 /// The sorted names in a directory; none if the directory does not exist.
-pub(super) fn names(dir: &Path) -> Result<Vec<String>, ConvertError> {
+pub(crate) fn names(dir: &Path) -> Result<Vec<String>, ConvertError> {
     let entries = match fs::read_dir(dir) {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(Vec::new()),
         entries => entries.map_err(io_error(dir))?,
@@ -26,8 +26,8 @@ pub(super) fn names(dir: &Path) -> Result<Vec<String>, ConvertError> {
     Ok(names)
 }
 
-/// Apache's files of one kind (`log`, `snapshot`) with their zxids, oldest first. Files with other names are ignored.
-pub(super) fn apache_files(dir: &Path, kind: &str) -> Result<Vec<(i64, PathBuf)>, ConvertError> {
+/// The files of one kind (`log`, `journal`, `snapshot`) with their numbers, oldest first. Files with other names are ignored.
+pub(crate) fn numbered(dir: &Path, kind: &str) -> Result<Vec<(i64, PathBuf)>, ConvertError> {
     let mut files: Vec<(i64, PathBuf)> = names(dir)?
         .into_iter()
         .filter_map(|name| {
@@ -42,19 +42,19 @@ pub(super) fn apache_files(dir: &Path, kind: &str) -> Result<Vec<(i64, PathBuf)>
 }
 
 /// The `version-2` folder: `dir` itself or inside it.
-pub(super) fn apache_dir(dir: &Path) -> PathBuf {
+pub(crate) fn apache_dir(dir: &Path) -> PathBuf {
     let inner = dir.join(APACHE);
     if inner.is_dir() { inner } else { dir.into() }
 }
 
 /// Creates the directory and its parents. Only their owner can read them, and the files in them, because they contain
 /// all data.
-pub(super) fn create_dir(dir: &Path) -> Result<(), ConvertError> {
+pub(crate) fn create_dir(dir: &Path) -> Result<(), ConvertError> {
     DirBuilder::new().recursive(true).mode(0o700).create(dir).map_err(io_error(dir))
 }
 
 /// A new file under a temporary name. It gets its final name when it is complete and on disk.
-pub(super) struct NewFile {
+pub(crate) struct NewFile {
     file: File,
     temporary: PathBuf,
     path: PathBuf,
@@ -78,6 +78,12 @@ impl NewFile {
         self.file.write_all(bytes).map_err(io_error(&self.temporary))
     }
 
+    /// Gives it the permissions of another file, and its owner as far as this user may.
+    pub fn share_like(&self, other: &fs::Metadata) -> Result<(), ConvertError> {
+        let _ = fchown(&self.file, Some(other.uid()), Some(other.gid()));
+        self.file.set_permissions(other.permissions()).map_err(io_error(&self.temporary))
+    }
+
     /// Syncs the file, renames it, and syncs the directory.
     pub fn finish(mut self) -> Result<PathBuf, ConvertError> {
         self.file.sync_all().map_err(io_error(&self.temporary))?;
@@ -99,7 +105,7 @@ impl Drop for NewFile {
 }
 
 /// Takes the lock of the data directory, so that no server can use it at the same time.
-pub(super) fn lock(dir: &Path) -> Result<File, ConvertError> {
+pub(crate) fn lock(dir: &Path) -> Result<File, ConvertError> {
     let path = dir.join("lock");
     let file = File::options().create(true).truncate(false).write(true).open(&path).map_err(io_error(&path))?;
     match file.try_lock() {

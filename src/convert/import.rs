@@ -6,6 +6,8 @@ use super::{ConvertError, Progress, Report, apache_log, files, tree_rules};
 use crate::base::{SessionId, WallMs, Zxid};
 use crate::codec::txn::{DIGEST_VERSION, Entry, Txn};
 use crate::journal::SegmentId;
+use crate::replica;
+use crate::session::HighestIds;
 use crate::snapshot::{self, SnapshotHead, SnapshotWriter};
 use crate::tree::{Change, Tree, TreeRules};
 use std::path::{Path, PathBuf};
@@ -40,12 +42,44 @@ pub fn import(
     options: &ImportOptions,
     say: &mut dyn FnMut(&str),
 ) -> Result<Report, ConvertError> {
-    let progress = &mut Progress::new(say);
     let ours = data_dir.join(files::OURS);
     refuse_if_used(&ours, &data_log_dir.unwrap_or(data_dir).join(files::OURS))?;
-    let snapshots = files::apache_files(&files::apache_dir(apache_dir), "snapshot")?;
+    let (state, report) = read(apache_dir, apache_log_dir, options, &mut Progress::new(say))?;
+    files::create_dir(&ours)?;
+    let _lock = files::lock(&ours)?;
+    let head = SnapshotHead {
+        zxid: report.last_zxid,
+        wall: state.last_time,
+        digest: report.digest,
+        max_session: state.max_session,
+        floor: SegmentId(0),
+        journal: 0,
+        epoch: 0,
+    };
+    Ok(Report { written: write_snapshot(&ours, &head, &mut state.at(head.zxid), say)?, ..report })
+}
+
+/// The last state in Apache's directories, and notes for the operator.
+pub(crate) fn read_apache(dir: &Path, log_dir: &Path) -> Result<(replica::State, Vec<String>), ConvertError> {
+    let (state, report) = read(dir, Some(log_dir), &ImportOptions::default(), &mut Progress::new(&mut |_| {}))?;
+    Ok((state.at(report.last_zxid), report.notes))
+}
+
+/// The tree in one of Apache's snapshots. It may be fuzzy.
+pub(crate) fn read_apache_snapshot(file: &Path) -> Result<Tree, ConvertError> {
+    Ok(apache_snapshot::read(file, tree_rules(), &mut Progress::new(&mut |_| {}))?.tree)
+}
+
+/// The newest snapshot with the logs on top of it. The report names no written file yet.
+fn read(
+    apache_dir: &Path,
+    apache_log_dir: Option<&Path>,
+    options: &ImportOptions,
+    progress: &mut Progress,
+) -> Result<(State, Report), ConvertError> {
+    let snapshots = files::numbered(&files::apache_dir(apache_dir), "snapshot")?;
     let log_dir = files::apache_dir(apache_log_dir.unwrap_or(apache_dir));
-    let logs = files::apache_files(&log_dir, "log")?;
+    let logs = files::numbered(&log_dir, "log")?;
     let mut notes = Vec::new();
     let found = newest(&snapshots, options, progress, &mut notes)?;
     let (snapshot_zxid, source, snapshot) = match found {
@@ -83,8 +117,7 @@ pub fn import(
             )));
         }
     }
-    let written = state.write(&ours, replayed.last_zxid, progress)?;
-    Ok(Report {
+    let report = Report {
         source_snapshot: source,
         snapshot_zxid,
         replayed: replayed.count,
@@ -92,9 +125,10 @@ pub fn import(
         znodes: state.tree.znode_count(),
         sessions: state.sessions.len(),
         digest: state.tree.digest(),
-        written,
+        written: PathBuf::new(),
         notes,
-    })
+    };
+    Ok((state, report))
 }
 
 fn refuse_if_used(snapshots: &Path, journal: &Path) -> Result<(), ConvertError> {
@@ -217,29 +251,31 @@ impl State {
         Ok(())
     }
 
-    fn write(&mut self, dir: &Path, zxid: Zxid, progress: &mut Progress) -> Result<PathBuf, ConvertError> {
-        files::create_dir(dir)?;
-        let _lock = files::lock(dir)?;
-        let head = SnapshotHead {
-            zxid,
-            wall: self.last_time,
-            digest: self.tree.digest(),
-            max_session: self.max_session,
-            floor: SegmentId(0),
-            journal: 0,
-            epoch: 0,
-        };
-        let sessions = self.sessions.iter().map(|(id, timeout_ms)| (*id, *timeout_ms));
-        let mut writer = SnapshotWriter::begin(&head, sessions, self.tree.acls());
-        let mut file = files::NewFile::create(dir, &snapshot::file_name(zxid))?;
-        self.tree.snapshot_begin();
-        while self.tree.snapshot_next(1024, &mut |node| writer.node(node)) {
-            if writer.is_chunk_full() {
-                file.write(&writer.take())?;
-            }
-            progress.step(|| format!("wrote {} znodes", writer.node_count()));
-        }
-        file.write(&writer.finish())?;
-        file.finish()
+    fn at(self, zxid: Zxid) -> replica::State {
+        let mut highest_ids = HighestIds::default();
+        self.sessions.keys().chain([&self.max_session]).for_each(|session| highest_ids.note(*session));
+        replica::State { tree: self.tree, sessions: self.sessions, highest_ids, zxid }
     }
+}
+
+/// Writes a snapshot of ours into `dir`. It is complete, or not there.
+pub(crate) fn write_snapshot(
+    dir: &Path,
+    head: &SnapshotHead,
+    state: &mut replica::State,
+    say: &mut dyn FnMut(&str),
+) -> Result<PathBuf, ConvertError> {
+    let mut progress = Progress::new(say);
+    let sessions = state.sessions.iter().map(|(id, timeout_ms)| (*id, *timeout_ms));
+    let mut writer = SnapshotWriter::begin(head, sessions, state.tree.acls());
+    let mut file = files::NewFile::create(dir, &snapshot::file_name(head.zxid))?;
+    state.tree.snapshot_begin();
+    while state.tree.snapshot_next(1024, &mut |node| writer.node(node)) {
+        if writer.is_chunk_full() {
+            file.write(&writer.take())?;
+        }
+        progress.step(|| format!("wrote {} znodes", writer.node_count()));
+    }
+    file.write(&writer.finish())?;
+    file.finish()
 }

@@ -8,11 +8,13 @@ mod apache_log;
 mod apache_snapshot;
 mod compression;
 mod export;
-mod files;
+pub(crate) mod files;
 mod import;
 
+pub(crate) use apache_log::each_apache_transaction;
 pub use export::export;
 pub use import::{ImportOptions, import};
+pub(crate) use import::{read_apache, read_apache_snapshot, write_snapshot};
 
 use crate::base::{HashSecret, Zxid};
 use crate::tree::TreeRules;
@@ -21,7 +23,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 /// The rules for reading znodes. Extended types are on by default, because TTL znodes are refused without them.
-fn tree_rules() -> TreeRules {
+pub(crate) fn tree_rules() -> TreeRules {
     TreeRules { extended_types: true, emulate_353: false, secret: HashSecret::of(&RandomState::new()) }
 }
 

@@ -34,6 +34,7 @@ pub use recovery::{
     BootError, BootMedia, EpochError, Epochs, JudgedEpochs, NoMedia, REPAIR, State, Stretch, StretchEffect,
     StretchNews, StretchOrder, judge_epochs, reload,
 };
+pub use recovery::{Inventory, NewEnsemble, NoRecovery, Rebuilt, Survivor, plan_recovery, rebuild};
 pub use settings::{ReaperSettings, Settings, SnapshotSettings};
 
 use crate::base::{Now, SessionId, Zxid};

@@ -66,10 +66,12 @@ mod ways;
 
 pub use accept::{Admission, NoLimits, Refusal, Speech};
 pub use chance::nonces;
+pub use clock::now;
 pub use descriptors::make_room;
 pub use engine::Buffers;
 pub use ensemble::{ensemble_settings, peer_setup};
-pub use files::{DataDirs, LockError};
+pub use epochs::{read as read_epochs, write as write_epoch};
+pub use files::{DataDirs, Lock, LockError, create_durably, sync_directory};
 pub use gssapi::{Acceptor as KerberosAcceptor, use_kerberos_config};
 pub use host::{Board, Host};
 pub use journal_thread::ask_for_short_slices;

@@ -19,7 +19,7 @@ impl HighestIds {
     }
 
     /// `SessionId::NONE` for none.
-    fn of(&self, server: u8) -> SessionId {
+    pub fn of(&self, server: u8) -> SessionId {
         self.0.get(&server).copied().unwrap_or(SessionId::NONE)
     }
 }

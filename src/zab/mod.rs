@@ -22,7 +22,7 @@ mod vote;
 
 pub use election::{Election, ElectionEffect, ElectionSettings};
 pub use history::{History, Plan};
-pub use leader::{Elected, Leader, LeaderEffect};
+pub use leader::{EPOCH_JUMP_MAX, Elected, Leader, LeaderEffect};
 pub use learner::{Learner, LearnerEffect, Summary};
 pub use learners::{LearnerLimits, LearnerReport, Learners, MasterEffect, SyncKind, Timing};
 pub use mesh::{LinkIds, Mesh, MeshEffect, MeshSettings};

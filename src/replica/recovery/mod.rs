@@ -5,6 +5,7 @@
 mod ahead;
 mod epochs;
 mod history;
+mod lost_quorum;
 mod media;
 mod stretch;
 #[cfg(test)]
@@ -12,5 +13,6 @@ mod stretch_tests;
 
 pub use epochs::{EpochError, Epochs, JudgedEpochs, REPAIR, judge_epochs};
 pub use history::{Inventory, Rebuilt, State, rebuild, reload, reload_below, tree_rules};
+pub use lost_quorum::{NewEnsemble, NoRecovery, Survivor, plan_recovery};
 pub use media::{BootError, BootMedia, NoMedia};
 pub use stretch::{Stretch, StretchEffect, StretchNews, StretchOrder, put_committed};

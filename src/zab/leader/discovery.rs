@@ -7,7 +7,7 @@ use crate::zab::learners::{LinkStage, MasterEffect};
 
 /// An acceptedEpoch this far above that of the elected server is a mistake or an attack: so many elections in a row do not
 /// fail. It would be used up after a few of these, and no member could ever start again.
-const EPOCH_JUMP_MAX: i64 = 1 << 20;
+pub const EPOCH_JUMP_MAX: i64 = 1 << 20;
 
 impl Leader {
     /// FOLLOWERINFO or OBSERVERINFO.

@@ -18,6 +18,8 @@ mod lone;
 mod packets;
 mod syncs;
 
+pub use discovery::EPOCH_JUMP_MAX;
+
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 

@@ -1,0 +1,207 @@
+//! A data directory, ours or Apache's, read without a server. Nothing here writes.
+
+use std::fs::{self, File};
+use std::io::{self, BufReader, Read};
+use std::path::{Path, PathBuf};
+
+use serde::{Deserialize, Serialize};
+
+use super::at;
+use crate::base::Zxid;
+use crate::codec::txn::{self, Entry};
+use crate::convert::{self, files};
+use crate::journal::{self, Damage, SegmentId, Walk};
+use crate::replica::{BootError, BootMedia, Epochs, Inventory, State, rebuild};
+use crate::runtime::{self, DataDirs};
+use crate::snapshot;
+use crate::tree::Tree;
+
+/// Whose files these are.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Format {
+    Ringkeeper,
+    Apache,
+}
+
+pub struct Disk {
+    pub format: Format,
+    pub data_dir: PathBuf,
+    pub log_dir: PathBuf,
+}
+
+/// The last state that can be read.
+pub struct Contents {
+    pub state: State,
+    pub epochs: Epochs,
+    /// Why the journal cannot be read behind the state.
+    pub damage: Option<String>,
+    pub notes: Vec<String>,
+}
+
+impl Disk {
+    /// Where a directory has data of both kinds, ours count: they were imported from the others.
+    pub fn find(data_dir: &Path, log_dir: &Path) -> Result<Disk, String> {
+        fs::read_dir(data_dir).map_err(at(data_dir))?;
+        let of = |format| Disk { format, data_dir: data_dir.into(), log_dir: log_dir.into() };
+        let is_apaches = of(Format::Ringkeeper).files()?.is_empty() && !of(Format::Apache).files()?.is_empty();
+        Ok(of(if is_apaches { Format::Apache } else { Format::Ringkeeper }))
+    }
+
+    /// Where a server of ours has its files, or would have them.
+    pub fn dirs(&self) -> DataDirs {
+        DataDirs::new(&self.data_dir, &self.log_dir)
+    }
+
+    /// The folder with the files, inside one of the two directories.
+    pub fn folder(&self, dir: &Path) -> PathBuf {
+        match self.format {
+            Format::Ringkeeper => dir.join(files::OURS),
+            Format::Apache => files::apache_dir(dir),
+        }
+    }
+
+    /// Snapshots, then logs; the oldest first.
+    pub fn files(&self) -> Result<Vec<PathBuf>, String> {
+        Ok([self.numbered(&self.data_dir, "snapshot")?, self.all_logs()?].concat())
+    }
+
+    fn all_logs(&self) -> Result<Vec<PathBuf>, String> {
+        self.numbered(&self.log_dir, if self.format == Format::Apache { "log" } else { "journal" })
+    }
+
+    /// The logs of the history that counts, oldest first.
+    pub fn logs(&self) -> Result<Vec<PathBuf>, String> {
+        let mut logs = self.all_logs()?;
+        if self.format == Format::Ringkeeper && !logs.is_empty() {
+            let floor = Inventory::take(&self.dirs()).map_err(at(&self.data_dir))?.floor;
+            logs.retain(|log| segment_of(log) >= Some(floor));
+        }
+        Ok(logs)
+    }
+
+    fn numbered(&self, dir: &Path, kind: &str) -> Result<Vec<PathBuf>, String> {
+        let found = files::numbered(&self.folder(dir), kind).map_err(|error| error.to_string())?;
+        let paths = found.into_iter().map(|(_, path)| path);
+        Ok(paths.filter(|path| path.extension().is_none_or(|end| end != "damaged")).collect())
+    }
+
+    /// Whether a server of ours has the directory. Apache's takes no lock.
+    pub fn is_locked(&self) -> bool {
+        let lock = File::open(self.dirs().snapshot_folder().join("lock"));
+        lock.is_ok_and(|lock| matches!(lock.try_lock_shared(), Err(fs::TryLockError::WouldBlock)))
+    }
+
+    /// Reads and checks the newest snapshot and all transactions behind it.
+    pub fn read(&self) -> Result<Contents, String> {
+        let epochs = runtime::read_epochs(&self.folder(&self.data_dir)).map_err(|error| error.to_string())?;
+        if self.files()?.is_empty() {
+            return Ok(Contents {
+                state: State::empty(convert::tree_rules()),
+                epochs,
+                damage: None,
+                notes: Vec::new(),
+            });
+        }
+        match self.format {
+            Format::Ringkeeper => self.read_ours(epochs).map_err(|error| match self.data_dir == self.log_dir {
+                true => format!("{}: {error}", self.data_dir.display()),
+                false => format!("{} and {}: {error}", self.data_dir.display(), self.log_dir.display()),
+            }),
+            Format::Apache => {
+                let read = convert::read_apache(&self.data_dir, &self.log_dir);
+                let (state, notes) = read.map_err(|error| error.to_string())?;
+                Ok(Contents { state, epochs, damage: None, notes })
+            }
+        }
+    }
+
+    fn read_ours(&self, mut epochs: Epochs) -> Result<Contents, BootError> {
+        let dirs = self.dirs();
+        let read =
+            |media: &dyn BootMedia| rebuild(media, &Inventory::take(media)?, convert::tree_rules(), None, 1, |_, _| {});
+        let (rebuilt, damage) = match read(&dirs) {
+            Err(BootError::Damage(damage)) => {
+                // If the damage lies before the snapshot's zxid, the snapshot is all there is.
+                let nothing = Damage { segment: SegmentId(0), ..damage.clone() };
+                let rebuilt = read(&Before(&dirs, &damage)).or_else(|_| read(&Before(&dirs, &nothing)))?;
+                let Damage { segment, offset, what, .. } = damage;
+                (rebuilt, Some(format!("{} at offset {offset}: {what}", segment.file_name())))
+            }
+            other => (other?, None),
+        };
+        epochs.current = epochs.current.max(Some(Inventory::take(&dirs)?.epoch).filter(|epoch| *epoch > 0));
+        let torn = rebuilt.position.torn.map(|(segment, offset)| {
+            format!("{} ends in an unfinished write at offset {offset}, left out", segment.file_name())
+        });
+        Ok(Contents { state: rebuilt.state, epochs, damage, notes: torn.into_iter().collect() })
+    }
+}
+
+/// A disk whose journal ends where the damage begins.
+struct Before<'a>(&'a DataDirs, &'a Damage);
+
+impl BootMedia for Before<'_> {
+    fn snapshots(&self) -> io::Result<Vec<Zxid>> {
+        self.0.snapshots()
+    }
+
+    fn read_snapshot(&self, zxid: Zxid) -> io::Result<Box<dyn Read>> {
+        self.0.read_snapshot(zxid)
+    }
+
+    fn segments(&self) -> io::Result<Vec<SegmentId>> {
+        Ok(self.0.segments()?.into_iter().filter(|segment| *segment <= self.1.segment).collect())
+    }
+
+    fn read_segment(&self, segment: SegmentId, bytes: &mut Vec<u8>) -> io::Result<()> {
+        self.0.read_segment(segment, bytes)?;
+        if segment == self.1.segment {
+            bytes.get_mut(self.1.offset as usize..).unwrap_or_default().fill(0);
+        }
+        Ok(())
+    }
+}
+
+fn segment_of(file: &Path) -> Option<SegmentId> {
+    SegmentId::from_file_name(file.file_name()?.to_str()?.trim_end_matches(".damaged"))
+}
+
+/// Shows `visit` the transactions of one log, ours or Apache's.
+///
+/// Errors: the file is damaged. The transactions before the damage have been shown.
+pub fn each_transaction(log: &Path, mut visit: impl FnMut(&Entry<'_>)) -> Result<(), String> {
+    let Some(segment) = segment_of(log) else {
+        return convert::each_apache_transaction(log, visit).map_err(|error| error.to_string());
+    };
+    let bytes = fs::read(log).map_err(at(log))?;
+    // A segment that is prepared and not written yet has no identity.
+    let identity = journal::identity_in(segment, &bytes);
+    let mut walk = Walk::new(identity.unwrap_or(0), vec![segment]);
+    let mut read = |_, offset: u64, length: usize, into: &mut Vec<u8>| {
+        let rest = bytes.get(offset as usize..).unwrap_or_default();
+        rest[..rest.len().min(length)].clone_into(into);
+        Ok(())
+    };
+    let mut end = 0;
+    while let Some(batch) = walk.next(&mut read).map_err(at(log))? {
+        end += batch.disk_bytes();
+        for (_, record) in batch.records() {
+            visit(&txn::decode(record).map_err(at(log))?);
+        }
+    }
+    let mut later = (end..bytes.len()).step_by(crate::base::limits::BLOCK_BYTES).skip(1);
+    match later.find(|offset| journal::identity_in(segment, &bytes[*offset..]).is_some()) {
+        Some(next) => Err(format!("{} is damaged at offset {end}, and goes on at {next}", log.display())),
+        None => Ok(()),
+    }
+}
+
+/// The tree in one snapshot, ours or Apache's.
+pub fn read_snapshot(file: &Path) -> Result<Tree, String> {
+    let open = || File::open(file).map(BufReader::new).map_err(at(file));
+    match snapshot::read_head(open()?) {
+        Ok(_) => Ok(snapshot::load(open()?, convert::tree_rules(), 0).map_err(at(file))?.tree),
+        Err(ours) => convert::read_apache_snapshot(file).map_err(|error| format!("{error} (read as ours: {ours})")),
+    }
+}

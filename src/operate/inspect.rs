@@ -1,0 +1,146 @@
+//! `ringkeeper inspect`: what a data directory or one of its files holds.
+
+use std::fmt::Display;
+use std::io::{self, BufWriter, StdoutLock, Write};
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use serde::Serialize;
+
+use super::disk::{Disk, each_transaction, read_snapshot};
+use super::records::{Transaction, Znode};
+use super::summary::{Last, Summary};
+use super::{at, patiently};
+use crate::config::{Config, Request};
+use crate::tree::Tree;
+
+#[derive(Clone, Debug, Args)]
+pub struct InspectArgs {
+    /// A zoo.cfg, a data directory, or one snapshot, journal or log file.
+    pub path: PathBuf,
+
+    /// Where the journal of a data directory lies, if not in it (dataLogDir).
+    #[arg(long, value_name = "DIR")]
+    pub data_log_dir: Option<PathBuf>,
+
+    /// How many of the last transactions the summary lists [default: 10, as JSON 1000].
+    #[arg(long, value_name = "COUNT", conflicts_with_all = ["transactions", "znodes"])]
+    pub last: Option<usize>,
+
+    /// List every transaction that is still on disk, one a line.
+    #[arg(long, conflicts_with = "znodes")]
+    pub transactions: bool,
+
+    /// List this znode and all below it, one a line.
+    #[arg(long, value_name = "ZNODE")]
+    pub znodes: Option<String>,
+
+    /// Show data and ACLs too. They may hold secrets.
+    #[arg(long)]
+    pub values: bool,
+
+    /// Print JSON; in a list, one object a line.
+    #[arg(long)]
+    pub json: bool,
+}
+
+/// So many transactions of two survivors are compared.
+pub(super) const COMPARED: usize = 1000;
+
+/// Prints to standard output, and changes nothing.
+///
+/// Errors: the data cannot be read, or is damaged. All that could be read has been printed.
+pub fn inspect(args: &InspectArgs) -> Result<(), String> {
+    let mut out = Lines { to: BufWriter::new(io::stdout().lock()), json: args.json, written: Ok(()) };
+    let read = print(args, &mut out);
+    match out.written.and_then(|()| out.to.flush()) {
+        Err(error) if error.kind() != io::ErrorKind::BrokenPipe => Err(format!("standard output: {error}")),
+        _ => read,
+    }
+    .map_err(|what| format!("{what} [RK6001]"))
+}
+
+fn print(args: &InspectArgs, out: &mut Lines) -> Result<(), String> {
+    let path = args.path.as_path();
+    let reading = format!("reading {}", path.display());
+    let is_directory = path.metadata().map_err(at(path))?.is_dir();
+    let config = match path.file_name().and_then(|name| name.to_str()?.split('.').next()) {
+        _ if is_directory => None,
+        Some("journal" | "log") if args.znodes.is_some() => return Err(at(path)("a log has no znodes")),
+        Some("journal" | "log") => return transactions(&[path.into()], args, out),
+        Some("snapshot") if args.transactions => return Err(at(path)("a snapshot has no transactions")),
+        Some("snapshot") => return znodes(&patiently(&reading, || read_snapshot(path))?, args, out),
+        _ => Some(Config::inspect(&Request::file(path)).map_err(|error| error.to_string())?),
+    };
+    let (data_dir, log_dir): (&Path, &Path) =
+        config.as_ref().map_or((path, path), |config| (&config.journal.data_dir, &config.journal.data_log_dir));
+    let disk = Disk::find(data_dir, args.data_log_dir.as_deref().unwrap_or(log_dir))?;
+    if is_directory && disk.files()?.is_empty() {
+        return Err(at(path)("no snapshot and no journal; name the directory that zoo.cfg has as dataDir"));
+    }
+    if args.transactions {
+        return transactions(&disk.logs()?, args, out);
+    }
+    let running = disk.is_locked();
+    let mut contents = patiently(&reading, || disk.read())?;
+    if is_directory && disk.logs()?.is_empty() {
+        contents.notes.push("there is no journal here; if the server has a dataLogDir, give --data-log-dir".into());
+    }
+    if args.znodes.is_some() {
+        contents.notes.iter().for_each(|note| eprintln!("note: {note}"));
+        znodes(&contents.state.tree, args, out)?;
+    } else {
+        let last = Last { count: args.last.unwrap_or(if args.json { COMPARED } else { 10 }), with_values: args.values };
+        let mut summary = patiently(&reading, || Summary::of(&disk, &contents, config.as_ref(), last))?;
+        summary.running = running;
+        out.put(&summary);
+    }
+    match contents.damage {
+        Some(damage) if running => Err(format!("{damage}; the server may just have written there, so try again")),
+        Some(damage) => Err(format!("the journal is damaged: {damage}")),
+        None => Ok(()),
+    }
+}
+
+fn transactions(logs: &[PathBuf], args: &InspectArgs, out: &mut Lines) -> Result<(), String> {
+    // The logs behind a damaged one are worth reading.
+    let mut faults = Vec::new();
+    for log in logs {
+        if out.written.is_ok() {
+            faults.extend(each_transaction(log, |entry| out.put(&Transaction::of(entry, args.values))).err());
+        }
+    }
+    if faults.is_empty() { Ok(()) } else { Err(faults.join("; ")) }
+}
+
+/// Parents come before their children, and these in the order of their names.
+fn znodes(tree: &Tree, args: &InspectArgs, out: &mut Lines) -> Result<(), String> {
+    let mut left = vec![args.znodes.clone().unwrap_or_else(|| "/".into())];
+    while out.written.is_ok()
+        && let Some(path) = left.pop()
+    {
+        let node = tree.get(&path).ok_or_else(|| format!("there is no znode {path}"))?;
+        out.put(&Znode::of(&path, &node, args.values));
+        let from = left.len();
+        left.extend(tree.children(&node).map(|name| format!("{}/{name}", path.trim_end_matches('/'))));
+        left[from..].sort_unstable_by(|one, other| other.cmp(one));
+    }
+    Ok(())
+}
+
+/// Standard output, which takes nothing more after its first error.
+struct Lines {
+    to: BufWriter<StdoutLock<'static>>,
+    json: bool,
+    written: io::Result<()>,
+}
+
+impl Lines {
+    fn put(&mut self, item: &(impl Display + Serialize)) {
+        if self.written.is_ok() {
+            let line =
+                if self.json { serde_json::to_string(item).map_err(io::Error::from) } else { Ok(item.to_string()) };
+            self.written = line.and_then(|line| writeln!(self.to, "{}", line.trim_end()));
+        }
+    }
+}

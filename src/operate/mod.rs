@@ -1,0 +1,53 @@
+//! Commands for the bad days of an ensemble.
+//!
+//! ```text
+//!   disk.rs      a data directory, ours or Apache's, read without a server
+//!   records.rs   transactions and znodes, as lines and as JSON
+//!   summary.rs   what a disk comes to
+//!   inspect.rs   `ringkeeper inspect`
+//!   recover.rs   `ringkeeper recover`: the plan and its checks; refound.rs writes it
+//! ```
+//!
+//! Does not know: which survivor is the best. That is decided in `replica`, where the simulator can ask for it.
+
+mod disk;
+mod inspect;
+mod records;
+mod recover;
+mod refound;
+mod summary;
+
+use std::fmt::Display;
+use std::path::Path;
+use std::sync::mpsc::{RecvTimeoutError, channel};
+use std::time::{Duration, Instant};
+
+pub use inspect::{InspectArgs, inspect};
+pub use recover::{RecoverArgs, recover};
+
+/// How often a command says that it still works.
+const PROGRESS: Duration = Duration::from_secs(2);
+
+/// Does `work`, and says on standard error what is being done while it takes long.
+fn patiently<T>(doing: &str, work: impl FnOnce() -> T) -> T {
+    let began = Instant::now();
+    std::thread::scope(|scope| {
+        let (_working, ended) = channel::<()>();
+        scope.spawn(move || {
+            while ended.recv_timeout(PROGRESS) == Err(RecvTimeoutError::Timeout) {
+                eprintln!("{doing}: {} s", began.elapsed().as_secs());
+            }
+        });
+        work()
+    })
+}
+
+/// Puts the name of a file in front of its error.
+fn at<E: Display>(path: &Path) -> impl Fn(E) -> String + '_ {
+    move |error| format!("{}: {error}", path.display())
+}
+
+/// `1,2,3`.
+fn listed(items: impl IntoIterator<Item = impl Display>) -> String {
+    items.into_iter().map(|item| item.to_string()).collect::<Vec<_>>().join(",")
+}

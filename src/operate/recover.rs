@@ -1,0 +1,179 @@
+//! `ringkeeper recover`: shows the survivors and the plan, and carries out this member's part once the plan is confirmed.
+
+use std::collections::BTreeSet;
+use std::net::{TcpStream, ToSocketAddrs};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use clap::Args;
+use sha2::{Digest, Sha256};
+
+use super::disk::Disk;
+use super::inspect::COMPARED;
+use super::summary::{Last, Summary};
+use super::{at, listed, patiently, refound};
+use crate::base::{PeerAddress, ServerId};
+use crate::config::{Config, Request};
+use crate::replica::{NewEnsemble, NoRecovery, Survivor, plan_recovery};
+use crate::runtime::ensemble_settings;
+use crate::zab::Member;
+
+#[derive(Clone, Debug, Args)]
+pub struct RecoverArgs {
+    /// The configuration of the surviving member on this machine. Its server must be stopped.
+    pub zoo_cfg: PathBuf,
+
+    /// The other survivors: for each, a file with the output of `ringkeeper inspect ZOO_CFG --json`.
+    #[arg(value_name = "SURVIVOR.json")]
+    pub survivors: Vec<PathBuf>,
+
+    /// The voters that are gone for good, and will never start on their old data again.
+    #[arg(long, value_name = "ID,ID", value_delimiter = ',')]
+    pub lost: Vec<i64>,
+
+    /// Carry out the plan with this name. Without it the plan is shown, and nothing is changed.
+    #[arg(long, value_name = "PLAN")]
+    pub confirm: Option<String>,
+}
+
+/// How long a member has to answer, to count as running.
+const KNOCK: Duration = Duration::from_secs(3);
+
+/// Errors: why there is no recovery, and what to do.
+pub fn recover(args: &RecoverArgs) -> Result<(), String> {
+    let unreadable = |what: String| format!("{what} [RK6001]");
+    let config = Config::inspect(&Request::file(&args.zoo_cfg)).map_err(|error| unreadable(error.to_string()))?;
+    let settings = ensemble_settings(&config)
+        .ok_or_else(|| at(&args.zoo_cfg)("this is a lone server, which has no quorum to lose [RK6003]"))?;
+    let disk = Disk::find(&config.journal.data_dir, &config.journal.data_log_dir).map_err(unreadable)?;
+    if disk.is_locked() {
+        return Err(at(&disk.data_dir)("a server is running on this directory; stop it first [RK6002]"));
+    }
+    refuse_running(settings.view.members.get(&settings.me))?;
+    let _lock = args.confirm.as_ref().map(|_| refound::lock(&disk)).transpose().map_err(unreadable)?;
+    let reading = format!("reading {}", disk.data_dir.display());
+    let contents = patiently(&reading, || disk.read()).map_err(unreadable)?;
+    let last = Last { count: COMPARED, with_values: false };
+    let own = patiently(&reading, || Summary::of(&disk, &contents, Some(&config), last)).map_err(unreadable)?;
+    let (survivors, summaries): (Vec<_>, Vec<_>) = gather(own, args).map_err(unreadable)?.into_iter().unzip();
+    summaries.iter().for_each(|summary| println!("{}", summary.brief(5)));
+
+    let lost: BTreeSet<ServerId> = args.lost.iter().copied().map(ServerId).collect();
+    let plan = plan_recovery(&survivors, &lost).map_err(|why| refusal(&why))?;
+    // The founder may serve already when another survivor gives up its data.
+    refuse_running(plan.old_voters.values().filter(|voter| voter.id != plan.founder))?;
+    let name = name_of(&survivors, &lost);
+    explain(&plan, &name, &survivors, &summaries, &lost);
+    let done = match &args.confirm {
+        None => Ok(format!("Nothing was changed. To go on, run this on every survivor with: --confirm {name}")),
+        Some(given) if *given != name => {
+            return Err(format!(
+                "this is plan {name}, not {given}: a disk has changed, or other survivors were named. Nothing was \
+                 changed; read the plan again [RK6005]"
+            ));
+        }
+        Some(_) if plan.founder == settings.me => {
+            patiently("writing", || refound::found(&plan, contents.state, &disk, &config, &args.zoo_cfg))
+        }
+        Some(_) => refound::retire(&plan, &disk),
+    };
+    let unfinished = |what| format!("{what}. The recovery is not finished: do not start this server yet [RK6006]");
+    println!("\n{}", done.map_err(unfinished)?);
+    Ok(())
+}
+
+/// All survivors, by id. This member's own file may be among the others, so that one command line serves on every machine.
+fn gather(own: Summary, args: &RecoverArgs) -> Result<Vec<(Survivor, Summary)>, String> {
+    let read = |file: &Path| {
+        let text = std::fs::read(file).map_err(|error| error.to_string())?;
+        let summary: Summary = serde_json::from_slice(&text)
+            .map_err(|error| format!("this is not the output of `ringkeeper inspect ZOO_CFG --json`: {error}"))?;
+        Ok::<_, String>((summary.survivor()?, summary))
+    };
+    let mut all = vec![(own.survivor().map_err(at(&args.zoo_cfg))?, own)];
+    for file in &args.survivors {
+        all.push(read(file).map_err(at(file))?);
+    }
+    all.sort_by_key(|(survivor, _)| survivor.id);
+    all.dedup_by_key(|(survivor, _)| facts(survivor));
+    Ok(all)
+}
+
+/// All that the decision takes from a survivor.
+fn facts(survivor: &Survivor) -> String {
+    let Survivor { id, accepted_epoch, current_epoch, last_zxid, digests, view, proposed, is_damaged } = survivor;
+    let views = listed([view].into_iter().chain(proposed).map(|view| view.to_text()));
+    format!("{id} {accepted_epoch} {current_epoch} {last_zxid} {} {is_damaged} {views}", digests[last_zxid])
+}
+
+/// The same on every machine that is shown the same disks.
+fn name_of(survivors: &[Survivor], lost: &BTreeSet<ServerId>) -> String {
+    let hash = Sha256::digest(format!("{} {}", listed(survivors.iter().map(facts)), listed(lost)));
+    hash[..5].iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+/// A running member of any kind listens at its election port.
+fn refuse_running<'a>(members: impl IntoIterator<Item = &'a Member>) -> Result<(), String> {
+    let answers = |address: &PeerAddress| {
+        let mut found = (address.host.as_str(), address.port).to_socket_addrs().into_iter().flatten();
+        found.any(|address| TcpStream::connect_timeout(&address, KNOCK).is_ok())
+    };
+    for member in members {
+        let doing = format!("making sure that server {} does not run", member.id);
+        if let Some(address) = patiently(&doing, || member.election_addresses().into_iter().find(answers)) {
+            return Err(format!(
+                "server {} is running: {address} answers. Stop it first; if it has data, it is a survivor [RK6002]",
+                member.id
+            ));
+        }
+    }
+    Ok(())
+}
+
+fn refusal(why: &NoRecovery) -> String {
+    const CHOOSE: &str = "find out which is right, and name the other one in --lost [RK6004]";
+    match why {
+        NoRecovery::NoData => "no survivor has any data; restore a backup [RK6003]".into(),
+        NoRecovery::HasQuorum => "the survivors are a quorum: start them, and nothing is lost [RK6003]".into(),
+        NoRecovery::NoEpochLeft => "the epochs are used up; copy the znodes into a new ensemble [RK6003]".into(),
+        NoRecovery::NotLost(id) => format!("server {id} is a survivor; take it out of --lost [RK6003]"),
+        NoRecovery::Stranger(id) => format!("server {id} is not a member of this ensemble [RK6003]"),
+        NoRecovery::Unaccounted(ids) => format!(
+            "nothing is known of server {}. If its disk exists, add a file with its `ringkeeper inspect ZOO_CFG --json`. \
+             If it is gone for good, name it in --lost [RK6003]",
+            listed(ids)
+        ),
+        NoRecovery::Twice(id) => {
+            format!("there are two different disks of server {id}; leave out the file that is out of date [RK6004]")
+        }
+        NoRecovery::OtherHistory(one, other, zxid) => {
+            format!("servers {one} and {other} disagree: their trees differ at zxid {zxid}; {CHOOSE}")
+        }
+        NoRecovery::OtherMembers(one, other) => format!("servers {one} and {other} disagree on who votes; {CHOOSE}"),
+    }
+}
+
+fn explain(plan: &NewEnsemble, name: &str, survivors: &[Survivor], summaries: &[Summary], lost: &BTreeSet<ServerId>) {
+    let all = || survivors.iter().zip(summaries);
+    let (best, summary) = all().find(|(it, _)| it.id == plan.founder).expect("the founder is a survivor");
+    let others = || all().filter(|(it, _)| it.id != plan.founder);
+    println!("Plan {name}");
+    println!("  Server {} has the newest history. It becomes an ensemble of one, in epoch {}.", best.id, plan.epoch);
+    others().for_each(|(other, _)| println!("  Server {} sets its data aside, and can then be added again.", other.id));
+    lost.iter().for_each(|id| println!("  Server {id} must never start on its old data again."));
+    println!("What is lost");
+    let time = summary.last_transactions.last().map_or(String::new(), |last| format!(" ({})", last.time));
+    match plan.may_lose_writes {
+        true => println!("  Every write after zxid {}{time}. Clients may have had some acknowledged.", best.last_zxid),
+        false => println!("  No acknowledged write: each needed one of the survivors."),
+    }
+    println!("  All {} sessions, with their {} ephemeral znodes.", summary.sessions, summary.ephemerals);
+    let kept: BTreeSet<i64> = summary.last_transactions.iter().map(|txn| txn.zxid.0).collect();
+    let known_from = kept.first().copied().unwrap_or(best.last_zxid.0);
+    for (other, theirs) in others() {
+        for txn in theirs.last_transactions.iter().filter(|txn| txn.zxid.0 > known_from && !kept.contains(&txn.zxid.0))
+        {
+            println!("  Only on server {}: {txn}", other.id);
+        }
+    }
+}

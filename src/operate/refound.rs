@@ -1,0 +1,147 @@
+//! What a recovery writes. It deletes no data: the old files move to a folder `before-recovery.EPOCH`.
+//!
+//! The founder's steps are ordered so that a crash between any two is harmless, and `recover` can be run again:
+//!
+//! 1. acceptedEpoch: no old leader gets this member back.
+//! 2. A snapshot in the new epoch, whose floor hides the old history.
+//! 3. The old files move away.
+//! 4. zoo.cfg. Only now can the member lead alone.
+
+use std::fs;
+use std::os::unix::fs::{MetadataExt, lchown};
+use std::path::{Path, PathBuf};
+
+use super::at;
+use super::disk::{Disk, Format};
+use crate::config::{self, Config};
+use crate::convert::{self, files, files::NewFile};
+use crate::journal::SegmentId;
+use crate::replica::{EpochFile, Inventory, NewEnsemble, State};
+use crate::runtime::{self, Lock};
+use crate::snapshot::SnapshotHead;
+
+/// Keeps servers of ours away from the disk.
+pub fn lock(disk: &Disk) -> Result<Lock, String> {
+    let lock = disk.dirs().lock().map_err(|error| error.to_string())?;
+    leave_to_server(disk)?;
+    Ok(lock)
+}
+
+/// Makes this member the new ensemble. Returns what the operator does next.
+pub fn found(plan: &NewEnsemble, mut state: State, disk: &Disk, config: &Config, cfg: &Path) -> Result<String, String> {
+    // Prepared first: a configuration that cannot be written must not leave the data half done.
+    let configuration = prepare_configuration(plan, config, cfg)?;
+    let mut old = disk.files()?;
+    if disk.format == Format::Apache {
+        old.extend(epoch_files(disk));
+    }
+    let dirs = disk.dirs();
+    let folder = dirs.snapshot_folder();
+    let inventory = Inventory::take(&dirs).map_err(at(folder))?;
+    let last_segment = inventory.segments.last().copied().unwrap_or_default().max(inventory.floor);
+    let wall = runtime::now().wall;
+    plan.found(&mut state, wall);
+    let max_session = state.highest_ids.of(plan.founder.0 as u8);
+    let (zxid, digest, floor) = (state.zxid, state.tree.digest(), SegmentId(last_segment.0 + 1));
+    let head = SnapshotHead { zxid, wall, digest, max_session, floor, journal: 0, epoch: plan.epoch };
+    runtime::write_epoch(folder, EpochFile::Accepted, plan.epoch).map_err(at(folder))?;
+    convert::write_snapshot(folder, &head, &mut state, &mut |_| {}).map_err(|error| error.to_string())?;
+    runtime::write_epoch(folder, EpochFile::Current, plan.epoch).map_err(at(folder))?;
+    leave_to_server(disk)?;
+    let aside = set_aside(plan, disk, &old)?;
+    let proposed = with_ending(cfg, ".dynamic.next");
+    if proposed.exists() {
+        fs::remove_file(&proposed).map_err(at(&proposed))?;
+    }
+    configuration.into_iter().try_for_each(|file| file.finish().map(drop)).map_err(|error| error.to_string())?;
+    Ok(format!(
+        "Server {} is the new ensemble. Its old files are in {}.\nStart it with `ringkeeper serve {}`, then add members: \
+         until then one more failure loses everything.",
+        plan.founder,
+        aside.display(),
+        cfg.display()
+    ))
+}
+
+/// Leaves this member with an empty disk, which has no vote: it cannot help old members to a quorum.
+pub fn retire(plan: &NewEnsemble, disk: &Disk) -> Result<String, String> {
+    let aside = set_aside(plan, disk, &[disk.files()?, epoch_files(disk)].concat())?;
+    Ok(format!(
+        "This server's data is now in {}.\nWhen server {} serves, add this one to it as a new member.",
+        aside.display(),
+        plan.founder
+    ))
+}
+
+fn epoch_files(disk: &Disk) -> Vec<PathBuf> {
+    let files = ["currentEpoch", "acceptedEpoch"].map(|name| disk.folder(&disk.data_dir).join(name));
+    files.into_iter().filter(|file| file.exists()).collect()
+}
+
+/// Each file stays on its file system. Returns the place in dataDir, which `inspect` reads as a data directory.
+fn set_aside(plan: &NewEnsemble, disk: &Disk, old: &[PathBuf]) -> Result<PathBuf, String> {
+    let name = format!("before-recovery.{}", plan.epoch);
+    for dir in [&disk.data_dir, &disk.log_dir] {
+        let from = disk.folder(dir);
+        let to = dir.join(&name).join(if disk.format == Format::Apache { files::APACHE } else { files::OURS });
+        runtime::create_durably(&to).map_err(at(&to))?;
+        for file in old.iter().filter(|file| file.parent() == Some(&from) && file.exists()) {
+            fs::rename(file, to.join(file.file_name().unwrap_or_default())).map_err(at(file))?;
+        }
+        [&to, &from].into_iter().try_for_each(|folder| runtime::sync_directory(folder).map_err(at(folder)))?;
+    }
+    Ok(disk.data_dir.join(name))
+}
+
+/// Where root recovers for the server's user, that user gets the new files.
+fn leave_to_server(disk: &Disk) -> Result<(), String> {
+    if !rustix::process::geteuid().is_root() {
+        return Ok(());
+    }
+    for dir in [&disk.data_dir, &disk.log_dir] {
+        let folder = dir.join(files::OURS);
+        let mut owners = [&folder, dir].into_iter().filter_map(|path| path.metadata().ok());
+        let Some(owner) = owners.find(|owner| owner.uid() != 0) else { continue };
+        let names = files::names(&folder).map_err(|error| error.to_string())?;
+        for path in names.iter().map(|name| folder.join(name)).chain([folder.clone()]) {
+            lchown(&path, Some(owner.uid()), Some(owner.gid())).map_err(at(&path))?;
+        }
+    }
+    Ok(())
+}
+
+/// The new files of the configuration, in the order in which they take their names.
+fn prepare_configuration(plan: &NewEnsemble, config: &Config, cfg: &Path) -> Result<Vec<NewFile>, String> {
+    let cfg = &fs::canonicalize(cfg).map_err(at(cfg))?;
+    let like = cfg.metadata().map_err(at(cfg))?;
+    let prepare = |path: &Path, bytes: &[u8]| {
+        let name = path.file_name().unwrap_or_default().to_string_lossy();
+        let mut file = NewFile::create(path.parent().unwrap_or(path), &name)?;
+        file.write(bytes).and_then(|()| file.share_like(&like)).map(|()| file)
+    };
+    let text = plan.view.to_text();
+    let (key, value) = text.lines().next().and_then(|line| line.split_once('=')).expect("the founder's line is first");
+    let dynamic = with_ending(cfg, &format!(".dynamic.{:x}", plan.view.version));
+    let dynamic_name = dynamic.to_string_lossy();
+    let mut new = Vec::new();
+    // With reconfiguration, the version in the file's name tells old members that their list is out of date.
+    let members = if config.quorum.reconfig_enabled {
+        new.push(prepare(&dynamic, format!("{key}={value}\n").as_bytes()));
+        ("dynamicConfigFile", &*dynamic_name)
+    } else {
+        (key, value)
+    };
+    let is_replaced = |key: &str| {
+        ["server.", "group", "weight"].iter().any(|start| key.starts_with(start))
+            || ["dynamicConfigFile", "standaloneEnabled", "peerType", "oraclePath"].contains(&key)
+    };
+    let before = fs::read(cfg).map_err(at(cfg))?;
+    new.push(prepare(cfg, &config::replace_settings(&before, is_replaced, &[("standaloneEnabled", "false"), members])));
+    new.into_iter().collect::<Result<_, _>>().map_err(|error| error.to_string())
+}
+
+fn with_ending(path: &Path, ending: &str) -> PathBuf {
+    let mut name = path.as_os_str().to_owned();
+    name.push(ending);
+    name.into()
+}

@@ -1,0 +1,254 @@
+//! The quorum is lost for good: which survivor becomes the new ensemble, in which epoch, with which members.
+//!
+//! The answer depends on the survivors alone, not on their order or on who asks. So every survivor that is shown the same
+//! disks names the same one. The new ensemble has that one member. It needs nobody's vote, and all others join it by snapshot.
+//!
+//! The new history begins in an epoch far above every old one. That keeps both apart:
+//!
+//! - A client that has seen lost transactions is not "ahead" of the new ensemble. It is let in, and hears that its session has ended.
+//! - A client that has seen the new ensemble is ahead of every old member, which refuses it.
+//! - No zxid is given twice, so zxids stay good as fencing tokens.
+//! - An old member that comes back loses every election against a new one, and no old leader takes a new member as its follower.
+//!
+//! Nothing here can stop old members that come back *as a quorum* from electing a leader among themselves. So the operator has to
+//! name each voter that is not shown as lost.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::State;
+use crate::base::{ServerId, SessionId, WallMs, Xid, Zxid, path};
+use crate::codec::txn::{Txn, TxnHeader};
+use crate::mail::Changes;
+use crate::zab::{EPOCH_JUMP_MAX, Member, View};
+
+/// Room for the epochs that lost members have begun without a survivor's knowledge. Each server id adds as much again: should two
+/// survivors ever be recovered apart, they do not give the same zxids to different transactions.
+const EPOCHS_UNSEEN: i64 = 2048;
+
+/// What the disk of a stopped member says.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Survivor {
+    pub id: ServerId,
+    pub accepted_epoch: i64,
+    pub current_epoch: i64,
+    /// The last transaction that can be read, committed or not.
+    pub last_zxid: Zxid,
+    /// The tree's digest after some of the last transactions.
+    pub digests: BTreeMap<Zxid, i64>,
+    /// The members, as this server would start with them. It is one of them.
+    pub view: View,
+    /// Later members that it has logged, and does not know to be committed.
+    pub proposed: Option<View>,
+    /// Its journal goes on behind `last_zxid`, and cannot be read there.
+    pub is_damaged: bool,
+}
+
+impl Survivor {
+    /// Zab's order of histories. A damaged one may lack a part of what its epoch began with.
+    fn rank(&self) -> (i64, Zxid, ServerId) {
+        let vouched = if self.is_damaged { 0 } else { self.current_epoch };
+        (vouched.max(self.last_zxid.epoch()), self.last_zxid, self.id)
+    }
+
+    fn has_data(&self) -> bool {
+        self.last_zxid > Zxid::ZERO
+    }
+}
+
+/// The ensemble that takes the place of the lost one.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct NewEnsemble {
+    /// The survivor whose history goes on. All others give up theirs.
+    pub founder: ServerId,
+    /// Its acceptedEpoch and currentEpoch.
+    pub epoch: i64,
+    /// The founder alone, as a voter. The version is the first zxid of the epoch.
+    pub view: View,
+    /// All voters that the old ensemble may have had at its end.
+    pub old_voters: BTreeMap<ServerId, Member>,
+    /// The lost voters were a quorum without the survivors, so they may have acknowledged writes that no survivor has.
+    pub may_lose_writes: bool,
+}
+
+/// Why there will be no new ensemble.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum NoRecovery {
+    NoData,
+    /// Two different disks have this id.
+    Twice(ServerId),
+    /// It is shown as a survivor, and named as lost.
+    NotLost(ServerId),
+    /// It is named as lost, or shown as a survivor, and is in no list of members.
+    Stranger(ServerId),
+    /// These voters are neither shown nor named as lost.
+    Unaccounted(Vec<ServerId>),
+    /// The survivors can elect a leader as they are.
+    HasQuorum,
+    /// Two survivors have different trees at the same zxid.
+    OtherHistory(ServerId, ServerId, Zxid),
+    /// Two survivors have different voters under the same version.
+    OtherMembers(ServerId, ServerId),
+    NoEpochLeft,
+}
+
+/// Decides. `lost`: the voters that the operator has declared to be gone for good.
+pub fn plan_recovery(survivors: &[Survivor], lost: &BTreeSet<ServerId>) -> Result<NewEnsemble, NoRecovery> {
+    for (at, one) in survivors.iter().enumerate() {
+        survivors[at + 1..].iter().try_for_each(|other| agree(one, other))?;
+    }
+    let with_data = || survivors.iter().filter(|it| it.has_data());
+    let best = with_data().max_by_key(|it| it.rank()).ok_or(NoRecovery::NoData)?;
+    // The newest members that are known to be committed, and all that were proposed after them.
+    let committed = with_data().map(|it| it.view.version).max().unwrap_or(0);
+    let all_views = || with_data().flat_map(|it| [&it.view].into_iter().chain(&it.proposed));
+    let views: Vec<&View> = all_views().filter(|view| view.version >= committed).collect();
+    let shown = |id: ServerId| survivors.iter().any(|it| it.id == id);
+    let is_whole = |id: ServerId| with_data().any(|it| it.id == id && !it.is_damaged);
+    if views.iter().all(|view| view.has_quorum_of(is_whole)) {
+        return Err(NoRecovery::HasQuorum);
+    }
+    if let Some(id) = lost.iter().find(|id| shown(**id)) {
+        return Err(NoRecovery::NotLost(*id));
+    }
+    if let Some(id) = lost.iter().find(|id| !all_views().any(|view| view.members.contains_key(id))) {
+        return Err(NoRecovery::Stranger(*id));
+    }
+    let members = views.iter().flat_map(|view| view.members.values());
+    let old_voters: BTreeMap<_, _> = members.filter(|it| !it.observer).map(|it| (it.id, it.clone())).collect();
+    let unaccounted: Vec<_> = old_voters.keys().copied().filter(|id| !shown(*id) && !lost.contains(id)).collect();
+    if !unaccounted.is_empty() {
+        return Err(NoRecovery::Unaccounted(unaccounted));
+    }
+    let highest = survivors.iter().map(|it| it.accepted_epoch.max(it.rank().0)).max().unwrap_or(0);
+    let epoch = highest.saturating_add(EPOCH_JUMP_MAX + EPOCHS_UNSEEN * (1 + i64::from(best.id.0 as u8)));
+    if epoch > i64::from(i32::MAX) - EPOCH_JUMP_MAX {
+        return Err(NoRecovery::NoEpochLeft);
+    }
+    let own = best.view.members.get(&best.id).ok_or(NoRecovery::Stranger(best.id))?;
+    let members = [(best.id, Member { observer: false, ..own.clone() })].into();
+    Ok(NewEnsemble {
+        founder: best.id,
+        epoch,
+        view: View { members, version: Zxid::begin_of(epoch).0, ..View::default() },
+        old_voters,
+        may_lose_writes: views.iter().any(|view| view.has_quorum_of(|id| !is_whole(id))),
+    })
+}
+
+/// Whether two disks can belong to two members of one ensemble.
+fn agree(one: &Survivor, other: &Survivor) -> Result<(), NoRecovery> {
+    let (low, high) = (one.id.min(other.id), one.id.max(other.id));
+    if low == high {
+        return Err(NoRecovery::Twice(low));
+    }
+    if !one.has_data() || !other.has_data() {
+        return Ok(());
+    }
+    if one.view.version == other.view.version && !one.view.voters().eq(other.view.voters()) {
+        return Err(NoRecovery::OtherMembers(low, high));
+    }
+    match one.digests.iter().find(|(zxid, digest)| other.digests.get(zxid).is_some_and(|theirs| theirs != *digest)) {
+        Some((zxid, _)) => Err(NoRecovery::OtherHistory(low, high, *zxid)),
+        None => Ok(()),
+    }
+}
+
+impl NewEnsemble {
+    /// Makes the founder's last state the first of the new ensemble.
+    ///
+    /// All sessions end. A session that went on might see its own writes undone, or hold a lock that a lost transaction gave away.
+    pub fn found(&self, state: &mut State, time: WallMs) {
+        state.zxid = Zxid::begin_of(self.epoch);
+        state.sessions.clear();
+        let text = self.view.to_text();
+        let members = Txn::Reconfig { path: path::CONFIG.into(), data: Some(text.as_bytes().into()), version: -1 };
+        let owners: BTreeSet<SessionId> = state.tree.sessions_with_ephemerals().collect();
+        let ends = owners.into_iter().map(|owner| (owner, Txn::CloseSession { ephemerals: None }));
+        for (session, txn) in ends.chain([(SessionId::NONE, members)]) {
+            let header = TxnHeader { session, cxid: Xid(0), zxid: state.zxid, time };
+            // Only the list of members can fail: a tree from before ZooKeeper 3.5 has no znode for it.
+            let _ = state.tree.apply(&header, &txn, &mut Changes::new());
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn view(voters: &[i64], version: i64) -> View {
+        let lines: String = voters.iter().map(|id| format!("server.{id}=zk{id}:2888:3888\n")).collect();
+        View { version, ..View::parse(&lines).unwrap() }
+    }
+
+    /// One of five.
+    fn survivor(id: i64, current_epoch: i64, last: i64) -> Survivor {
+        Survivor {
+            id: ServerId(id),
+            accepted_epoch: current_epoch,
+            current_epoch,
+            last_zxid: Zxid(last),
+            digests: [(Zxid(last), last)].into(),
+            view: view(&[1, 2, 3, 4, 5], 0),
+            proposed: None,
+            is_damaged: false,
+        }
+    }
+
+    /// The decision, which must be the same in the opposite order.
+    fn plan(survivors: &[&Survivor], lost: &[i64]) -> Result<NewEnsemble, NoRecovery> {
+        let lost = lost.iter().copied().map(ServerId).collect();
+        let mut survivors: Vec<Survivor> = survivors.iter().copied().cloned().collect();
+        let decided = plan_recovery(&survivors, &lost);
+        survivors.reverse();
+        assert_eq!(decided, plan_recovery(&survivors, &lost));
+        decided
+    }
+
+    #[test]
+    fn the_newest_history_goes_on_in_zabs_order() {
+        let founder = |one: &Survivor, other: &Survivor| plan(&[one, other], &[3, 4, 5]).unwrap().founder.0;
+        let two = survivor(2, 4, 0x4_0000_0009);
+        assert_eq!(founder(&survivor(1, 4, 0x4_0000_000a), &two), 1);
+        assert_eq!(founder(&survivor(1, 4, 0x4_0000_0009), &two), 2);
+        let later = survivor(1, 5, 0x4_0000_0007);
+        assert_eq!(founder(&later, &two), 1, "epoch 5 began without 8 and 9, so they were never committed");
+        assert_eq!(founder(&Survivor { is_damaged: true, ..later }, &two), 2);
+        assert_eq!(founder(&survivor(1, 9, 0), &two), 2);
+    }
+
+    #[test]
+    fn the_new_epoch_is_out_of_every_old_leaders_reach() {
+        let (one, two) = (survivor(1, 4, 0x4_0000_0009), survivor(2, 4, 0x4_0000_0001));
+        let new = plan(&[&one, &Survivor { accepted_epoch: 70_000, ..two.clone() }], &[3, 4, 5]).unwrap();
+        assert!(new.epoch > 70_000 + EPOCH_JUMP_MAX && new.may_lose_writes);
+        assert_eq!(new.view, view(&[1], new.epoch << 32));
+        assert_ne!(plan(&[&one], &[2, 3, 4, 5]).unwrap().epoch, plan(&[&two], &[1, 3, 4, 5]).unwrap().epoch);
+        assert_eq!(plan(&[&Survivor { accepted_epoch: i64::MAX, ..one }], &[2, 3, 4, 5]), Err(NoRecovery::NoEpochLeft));
+    }
+
+    #[test]
+    fn every_voter_is_shown_or_named_as_lost() {
+        let [one, two, three] = [1, 2, 3].map(|id| survivor(id, 1, 0x1_0000_0001));
+        assert_eq!(plan(&[&one], &[3, 4, 5]), Err(NoRecovery::Unaccounted(vec![ServerId(2)])));
+        assert_eq!(plan(&[&one], &[1, 2, 3, 4, 5]), Err(NoRecovery::NotLost(ServerId(1))));
+        assert_eq!(plan(&[&one], &[2, 3, 4, 5, 6]), Err(NoRecovery::Stranger(ServerId(6))));
+        assert_eq!(plan(&[&one, &two, &three], &[4, 5]), Err(NoRecovery::HasQuorum));
+        assert!(plan(&[&one, &two, &survivor(3, 0, 0)], &[4, 5]).is_ok(), "an empty disk has no vote");
+        assert_eq!(plan(&[&survivor(3, 0, 0)], &[1, 2, 4, 5]), Err(NoRecovery::NoData));
+        let moving = Survivor { proposed: Some(view(&[3, 6, 7], 0x1_0000_0001)), ..three };
+        assert_eq!(plan(&[&one, &two, &moving], &[4, 5, 6]), Err(NoRecovery::Unaccounted(vec![ServerId(7)])));
+        let of_two = Survivor { view: view(&[1, 2], 0), ..one };
+        assert!(!plan(&[&of_two], &[2]).unwrap().may_lose_writes, "each commit needed both");
+    }
+
+    #[test]
+    fn survivors_that_disagree_are_refused() {
+        let (one, two) = (survivor(1, 1, 0x1_0000_0005), survivor(2, 1, 0x1_0000_0007));
+        assert_eq!(plan(&[&one, &one], &[2, 3, 4, 5]), Err(NoRecovery::Twice(one.id)));
+        let forked = Survivor { digests: [(one.last_zxid, 0)].into(), ..two.clone() };
+        assert_eq!(plan(&[&one, &forked], &[3, 4, 5]), Err(NoRecovery::OtherHistory(one.id, two.id, one.last_zxid)));
+        let foreign = Survivor { view: view(&[1, 2, 3], 0), ..two };
+        assert_eq!(plan(&[&one, &foreign], &[3, 4, 5]), Err(NoRecovery::OtherMembers(one.id, foreign.id)));
+    }
+}
