@@ -22,16 +22,18 @@ fn main() -> ExitCode {
     match command {
         Command::Serve(args) => serve(&args),
         Command::CheckConfig(args) => check_config(&args),
+        Command::Help(args) => finish(cli::manual::help(&args)),
+        Command::Explain(args) => finish(cli::manual::explain(&args)),
         Command::Cert(args) => match cli::cert::make(&args) {
             Ok(lines) => {
                 print!("{lines}");
                 ExitCode::SUCCESS
             }
-            Err(what) => fail(&what),
+            Err(what) => fail(&format!("{what} [RK1205]")),
         },
         Command::Bench(args) => match ringkeeper::bench::run(*args) {
             Ok(()) => ExitCode::SUCCESS,
-            Err(what) => fail(&what),
+            Err(what) => fail(&format!("{what} [RK1401]")),
         },
         Command::Inspect(args) => done(operate::inspect(&args)),
         Command::Recover(args) => done(operate::recover(&args)),
@@ -78,7 +80,9 @@ fn serve(args: &ServeArgs) -> ExitCode {
     log::notices(&config.warnings);
     let mask = match check::affinity_mask() {
         Ok(mask) => mask,
-        Err(error) => return fail(&format!("the CPUs of this process are unknown: {error}; allow sched_getaffinity")),
+        Err(error) => {
+            return fail(&format!("the CPUs of this process are unknown: {error}; allow sched_getaffinity [RK1301]"));
+        }
     };
     let placed = match placement(&mask, &config.cores) {
         Ok(placed) => placed,
@@ -88,7 +92,7 @@ fn serve(args: &ServeArgs) -> ExitCode {
     match runtime::standalone(&config, &placed) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            eprintln!("ringkeeper: {error}");
+            eprintln!("ringkeeper: {error} [{}]", error.code());
             ExitCode::from(error.exit_code())
         }
     }
@@ -104,7 +108,9 @@ fn check_config(args: &ServeArgs) -> ExitCode {
     }
     let mask = match check::affinity_mask() {
         Ok(mask) => mask,
-        Err(error) => return fail(&format!("the CPUs of this process are unknown: {error}; allow sched_getaffinity")),
+        Err(error) => {
+            return fail(&format!("the CPUs of this process are unknown: {error}; allow sched_getaffinity [RK1301]"));
+        }
     };
     let (text, starts) = check::report(&config, &mask);
     print!("{text}");
@@ -116,8 +122,12 @@ fn done(outcome: Result<(), String>) -> ExitCode {
 }
 
 fn refuse(error: &ConfigError) -> ExitCode {
-    eprintln!("ringkeeper: {error}");
+    eprintln!("ringkeeper: {error} [{}]", error.code());
     ExitCode::from(error.exit_code())
+}
+
+fn finish(outcome: Result<(), String>) -> ExitCode {
+    outcome.map_or_else(|what| fail(&what), |()| ExitCode::SUCCESS)
 }
 
 fn fail(text: &str) -> ExitCode {
@@ -133,7 +143,7 @@ fn convert(job: impl FnOnce(&mut dyn FnMut(&str)) -> Result<convert::Report, con
             ExitCode::SUCCESS
         }
         Err(error) => {
-            eprintln!("ringkeeper: {error}");
+            eprintln!("ringkeeper: {error} [{}]", error.code());
             ExitCode::from(3)
         }
     }

@@ -1,6 +1,7 @@
 //! The laws of the source tree, as tests: layering, no hidden clocks or files in the pure layers, `unsafe` only
 //! in `runtime/`, an opening comment in every file.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -221,6 +222,40 @@ fn every_fact_that_is_cited_is_written_down() {
     }
     assert!(broken.is_empty(), "\n{}", broken.join("\n"));
     assert!(count > 100, "{count} citations were found");
+}
+
+/// The codes in a text: `RK` and four digits.
+fn codes(text: &str) -> impl Iterator<Item = &str> {
+    let words = text.split(|c: char| !c.is_ascii_alphanumeric());
+    words.filter(|word| word.len() == 6 && word.strip_prefix("RK").is_some_and(|rest| rest.parse::<u16>().is_ok()))
+}
+
+#[test]
+fn every_warning_has_a_code_and_every_code_is_explained_once() {
+    let (mut broken, mut used, mut explained) = (Vec::new(), BTreeSet::new(), BTreeSet::new());
+    for path in sources(&src()).into_iter().filter(|path| !is_test(path)) {
+        let text = fs::read_to_string(&path).unwrap();
+        let lines: Vec<&str> = text.lines().take(production(&text).count()).collect();
+        for (at, line) in lines.iter().enumerate().filter(|(_, line)| !line.trim_start().starts_with("//")) {
+            used.extend(codes(line).map(str::to_owned));
+            let Some((_, rest)) = line.split_once("warn!(").or(line.split_once("error!(")) else { continue };
+            let first = if rest.is_empty() { lines[at + 1].trim_start() } else { rest };
+            if !first.starts_with("code") {
+                broken.push(format!("{}:{}: the first field must be a code", path.display(), at + 1));
+            }
+        }
+    }
+    for page in fs::read_dir(src().with_file_name("deploy/manual/codes")).unwrap() {
+        let text = fs::read_to_string(page.unwrap().path()).unwrap();
+        for code in text.lines().filter(|line| line.starts_with("## ")).flat_map(codes) {
+            if !explained.insert(code.to_owned()) {
+                broken.push(format!("{code} is explained twice"));
+            }
+        }
+    }
+    broken.extend(used.difference(&explained).map(|code| format!("{code} is not in deploy/manual/codes")));
+    broken.extend(explained.difference(&used).map(|code| format!("{code} is explained, and nothing says it")));
+    assert!(broken.is_empty(), "\n{}", broken.join("\n"));
 }
 
 /// Rooms inside a folder: the files of the first name nothing of the second.

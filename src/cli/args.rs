@@ -7,7 +7,7 @@ use ringkeeper::config::{ConfigError, ConfigErrorKind, Place, Request, Setting};
 
 /// A coordination service that replaces Apache ZooKeeper without its clients noticing.
 #[derive(Debug, Parser)]
-#[command(name = "ringkeeper", version, arg_required_else_help = true)]
+#[command(name = "ringkeeper", version, arg_required_else_help = true, disable_help_subcommand = true)]
 pub struct Cli {
     #[command(subcommand)]
     pub command: Command,
@@ -39,6 +39,10 @@ pub enum Command {
     Serve(ServeArgs),
     /// Read a config file, print what counts and what was noticed, and say whether a server would start.
     CheckConfig(ServeArgs),
+    /// Read the manual: its contents, or a topic, a command, a setting, a metric or an alert.
+    Help(super::manual::HelpArgs),
+    /// Tell what the code of a warning or an error means, and what to do.
+    Explain(super::manual::ExplainArgs),
     /// Make keys and certificates for an ensemble and its clients, and print the lines that use them.
     Cert(CertArgs),
     /// Convert the newest snapshot and the logs of an Apache data directory into one of ringkeeper's.

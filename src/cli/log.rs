@@ -18,7 +18,7 @@ pub fn start(args: &LogArgs) -> Result<(), ExitCode> {
         None => Ok(EnvFilter::new("info")),
     };
     let filter = filter.map_err(|(what, reason)| {
-        eprintln!("ringkeeper: {what}: {reason}; write error, warn, info, debug or trace");
+        eprintln!("ringkeeper: {what}: {reason}; write error, warn, info, debug or trace [RK1007]");
         ExitCode::from(2)
     })?;
     let builder = tracing_subscriber::fmt()
@@ -37,7 +37,7 @@ pub fn notices(notices: &[ConfigNotice]) {
     for notice in notices {
         match notice.level {
             NoticeLevel::Info => tracing::info!("{notice}"),
-            NoticeLevel::Warning => tracing::warn!("{notice}"),
+            NoticeLevel::Warning => tracing::warn!(code = "RK1010", "{notice}"),
         }
     }
 }

@@ -6,6 +6,7 @@ pub mod args;
 pub mod cert;
 pub mod check;
 pub mod log;
+pub mod manual;
 
 pub use args::{Cli, Command};
 

@@ -73,6 +73,19 @@ impl ConfigError {
         ConfigError { kind, place: place.into(), problem: problem.into(), remedy: remedy.into() }
     }
 
+    /// The code that the manual explains.
+    pub fn code(&self) -> &'static str {
+        match self.kind {
+            ConfigErrorKind::Unreadable => "RK1001",
+            ConfigErrorKind::Syntax => "RK1002",
+            ConfigErrorKind::Value => "RK1003",
+            ConfigErrorKind::Missing => "RK1004",
+            ConfigErrorKind::Contradiction => "RK1005",
+            ConfigErrorKind::Unsupported => "RK1006",
+            ConfigErrorKind::CommandLine => "RK1007",
+        }
+    }
+
     /// The exit code of a process that could not start for this reason (PX-01).
     pub fn exit_code(&self) -> u8 {
         2

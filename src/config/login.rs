@@ -130,7 +130,7 @@ impl LoginFile {
     /// An error about a section.
     fn wrong(&self, section: &str, problem: String) -> ConfigError {
         let problem = format!("the section {section} {problem}");
-        let remedy = "use DigestLoginModule or Krb5LoginModule as deploy/README.md has them";
+        let remedy = "use DigestLoginModule or Krb5LoginModule as `ringkeeper help sasl` shows them";
         ConfigError::new(ConfigErrorKind::Unsupported, Place::File(self.path.clone()), problem, remedy)
     }
 

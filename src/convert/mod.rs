@@ -44,6 +44,17 @@ pub enum ConvertError {
     Refused(String),
 }
 
+impl ConvertError {
+    /// The code that the manual explains.
+    pub fn code(&self) -> &'static str {
+        match self {
+            ConvertError::Io { .. } => "RK2301",
+            ConvertError::Bad { .. } => "RK2302",
+            ConvertError::Refused(_) => "RK2303",
+        }
+    }
+}
+
 impl std::fmt::Display for ConvertError {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {

@@ -209,7 +209,7 @@ impl Acceptor {
         let peer = arrival.peer;
         if let Err(Refusal(reason)) = self.admission.admit(peer.ip()) {
             net::abort(&arrival.stream);
-            return self.complain(now, || format!("refused a connection from {peer}: {reason}"));
+            return self.complain(now, "RK4001", || format!("refused a connection from {peer}: {reason}"));
         }
         let shard = self.emptiest();
         self.loads[shard].fetch_add(1, Relaxed);
@@ -231,7 +231,7 @@ impl Acceptor {
         let exhausted = [Errno::MFILE, Errno::NFILE, Errno::NOBUFS, Errno::NOMEM];
         if exhausted.iter().any(|errno| error.raw_os_error() == Some(errno.raw_os_error())) {
             self.pause();
-            self.complain(now, || {
+            self.complain(now, "RK4002", || {
                 format!("cannot accept connections: {error}; raise the limit of open files (ulimit -n, LimitNOFILE=)")
             });
         } else {
@@ -248,12 +248,12 @@ impl Acceptor {
         timerfd_settime(&self.retry, TimerfdTimerFlags::empty(), &soon).expect("a valid timer can be set");
     }
 
-    fn complain(&mut self, now: Now, what: impl FnOnce() -> String) {
+    fn complain(&mut self, now: Now, code: &str, what: impl FnOnce() -> String) {
         if self.last_complaint.is_some_and(|last| now.mono.millis_since(last) < COMPLAINT_MS) {
             self.left_out += 1;
             return;
         }
         self.last_complaint = Some(now.mono);
-        tracing::warn!(left_out = std::mem::take(&mut self.left_out), "{}", what());
+        tracing::warn!(code, left_out = std::mem::take(&mut self.left_out), "{}", what());
     }
 }

@@ -158,7 +158,7 @@ impl Trail {
                 while let Err(error) = log.append(text.as_bytes()) {
                     if errors.allow(clock::now().mono).is_some() {
                         let then = if self.refuses_writes { "clients' writes are refused" } else { "lines are lost" };
-                        tracing::error!(file = %log.path.display(), %error, "the audit log cannot be written, so {then}");
+                        tracing::error!(code = "RK2201", file = %log.path.display(), %error, "the audit log cannot be written, so {then}");
                     }
                     if !self.refuses_writes || self.lock().is_ending {
                         self.lost.fetch_add(part.len() as u64, Relaxed);
@@ -171,7 +171,7 @@ impl Trail {
             self.is_full.store(false, Relaxed);
             if self.lost() > said_lost && errors.allow(clock::now().mono).is_some() {
                 said_lost = self.lost();
-                tracing::error!(lost = said_lost, "clients did what the audit log does not tell");
+                tracing::error!(code = "RK2201", lost = said_lost, "clients did what the audit log does not tell");
             }
         }
     }

@@ -87,14 +87,16 @@ impl Worker {
 
 fn delete(path: PathBuf) {
     if let Err(error) = std::fs::remove_file(&path) {
-        tracing::warn!(file = %path.display(), %error, "cannot delete a file that is no longer needed");
+        tracing::warn!(code = "RK2106", file = %path.display(), %error, "cannot delete a file that is no longer needed");
     }
 }
 
 fn set_aside(path: PathBuf) {
     let file = path.display();
     match std::fs::rename(&path, DataDirs::set_aside(&path)) {
-        Ok(()) => tracing::warn!(%file, "renamed to *.damaged: delete it when it is not needed any more"),
-        Err(error) => tracing::warn!(%file, %error, "cannot rename a file that is no longer needed"),
+        Ok(()) => {
+            tracing::warn!(code = "RK2108", %file, "renamed to *.damaged: delete it when it is not needed any more")
+        }
+        Err(error) => tracing::warn!(code = "RK2106", %file, %error, "cannot rename a file that is no longer needed"),
     }
 }

@@ -226,7 +226,7 @@ fn take_lock(folder: &Path) -> Result<File, LockError> {
     let told = file.set_len(0).and_then(|()| file.rewind()).and_then(|()| writeln!(file, "{}", std::process::id()));
     // A server must be able to start on a full disk. The lock works also without the pid.
     if let Err(error) = told {
-        tracing::warn!(%error, "cannot write the pid into the lock file");
+        tracing::warn!(code = "RK2106", %error, "cannot write the pid into the lock file");
     }
     Ok(file)
 }

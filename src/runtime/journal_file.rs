@@ -175,6 +175,7 @@ fn open_buffered(path: &Path, why: io::Error) -> io::Result<File> {
     }
     if !SAID_BUFFERED.swap(true, Relaxed) {
         tracing::warn!(
+            code = "RK2102",
             "the file system of the journal refuses direct writes (O_DIRECT): they go through the page cache \
              with fdatasync, which is safe but slower"
         );

@@ -157,6 +157,7 @@ impl Shared {
         self.pace.written_bytes.fetch_add(bytes as u64, Relaxed);
         if took > settings.slow_write {
             tracing::warn!(
+                code = "RK2101",
                 took_ms = took.as_millis() as u64,
                 bytes,
                 "a journal write took long; clients wait for it, so give the journal a disk of its own (dataLogDir)"

@@ -64,7 +64,10 @@ impl Keyring {
                 }
                 match open(&settings) {
                     Ok(context) => *keyring.context.lock().expect("no holder panics") = Arc::new(context),
-                    Err(why) => tracing::error!("the new certificates cannot be used, the old ones stay: {why}"),
+                    Err(why) => tracing::error!(
+                        code = "RK1202",
+                        "the new certificates cannot be used, the old ones stay: {why}"
+                    ),
                 }
             }
         })?;
@@ -78,7 +81,7 @@ fn open(settings: &Settings) -> Result<Context, String> {
     for (is_well, line) in context.served.lines(clock::now().wall.0 / 1000) {
         match is_well {
             true => tracing::info!("{line}"),
-            false => tracing::warn!("{line}"),
+            false => tracing::warn!(code = "RK1203", "{line}"),
         }
     }
     Ok(context)

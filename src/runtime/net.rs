@@ -149,7 +149,7 @@ impl Net {
             machine.on_secure(id, SecureNews::Arrived, now, out);
         }
         if let Err(error) = watched {
-            tracing::warn!(%peer, %error, "cannot watch a new connection; closing it");
+            tracing::warn!(code = "RK4002", %peer, %error, "cannot watch a new connection; closing it");
             self.hang_up(id, engine, machine, out);
         }
     }

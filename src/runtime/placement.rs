@@ -71,6 +71,6 @@ fn pin(cpu: Option<usize>) {
     let mut only = rustix::thread::CpuSet::new();
     only.set(cpu);
     if let Err(error) = rustix::thread::sched_setaffinity(None, &only) {
-        tracing::warn!(cpu, %error, "a core's thread could not be bound to its CPU");
+        tracing::warn!(code = "RK1301", cpu, %error, "a core's thread could not be bound to its CPU");
     }
 }

@@ -129,6 +129,21 @@ pub enum ServeError {
 }
 
 impl ServeError {
+    /// The code that the manual explains.
+    pub fn code(&self) -> &'static str {
+        match self {
+            ServeError::Listen { .. } | ServeError::Http(_) => "RK1101",
+            ServeError::PeerListen(_) => "RK1102",
+            ServeError::Tls(_) => "RK1201",
+            ServeError::Login(_) => "RK1204",
+            ServeError::Start(_) => "RK1303",
+            ServeError::StopTimedOut | ServeError::StopInterrupted => "RK1304",
+            ServeError::Lock(_) => "RK2001",
+            ServeError::Boot(_) => "RK2002",
+            ServeError::Halted(_) => "RK2003",
+        }
+    }
+
     /// As Apache's (parity PX-01): 3 for a data directory that cannot be used, 4 for an HTTP port, 14 for a port for members
     /// (CF-52), 1 for the rest; never 0 (UB-19).
     pub fn exit_code(&self) -> u8 {
@@ -211,7 +226,10 @@ pub fn serve<S: ShardMachine, R: ReplicaMachine>(
         None => return Ok(()), // Told to stop while it waited for a port.
     };
     if !setup.force_sync {
-        tracing::warn!("forceSync=no: what clients are told is written may be lost when the machine loses power");
+        tracing::warn!(
+            code = "RK2107",
+            "forceSync=no: what clients are told is written may be lost when the machine loses power"
+        );
     }
     let booted = boot(&dirs, clock::now())?;
     let disk =

@@ -35,13 +35,13 @@ pub fn start(dirs: DataDirs, executor: Arc<Wake>) -> io::Result<Helper<Zxid, Dis
             let outcome = match read.and_then(|file| snapshot::check(Unhurried { file, since: Instant::now() })) {
                 Ok(()) => Ok(true),
                 Err(SnapshotError::Bad { offset, what }) => {
-                    tracing::error!(%zxid, offset, what, "a snapshot on disk is bad");
+                    tracing::error!(code = "RK2103", %zxid, offset, what, "a snapshot on disk is bad");
                     Ok(false)
                 }
                 Err(SnapshotError::Io(error)) => Err(error),
             };
             if let Err(error) = &outcome {
-                tracing::warn!(%zxid, %error, "a snapshot cannot be read now; older ones are kept until it can");
+                tracing::warn!(code = "RK2104", %zxid, %error, "a snapshot cannot be read now; older ones are kept until it can");
             }
             news.tell([DiskNews::SnapshotChecked(zxid, outcome.ok())]);
         }

@@ -95,7 +95,7 @@ fn run(config: &Config, placement: &Placement, trail: Option<&Arc<Trail>>) -> Re
             for (keyring, tls) in [(clients_keys, &config.client.secure.tls), (members_keys, &config.quorum.secure.tls)]
             {
                 if let Some(Err(error)) = keyring.map(|keyring| keyring.watch(tls.clone())) {
-                    tracing::warn!(%error, "no thread for it: certificates stay as they were at the start");
+                    tracing::warn!(code = "RK1302", %error, "no thread for it: certificates stay as they were at the start");
                 }
             }
             let mut booted = boot(dirs, config, kerberos.as_deref(), shard_count, now).map_err(ServeError::Boot)?;
@@ -111,7 +111,7 @@ fn run(config: &Config, placement: &Placement, trail: Option<&Arc<Trail>>) -> Re
                 host.set_port(*speech, address.port());
             }
             if let Err(error) = host.watch(&board) {
-                tracing::warn!(%error, "no thread for it: sizes and descriptor counts will stay as they were at the start");
+                tracing::warn!(code = "RK1302", %error, "no thread for it: sizes and descriptor counts will stay as they were at the start");
             }
         },
     )

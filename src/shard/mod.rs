@@ -409,7 +409,7 @@ impl Shard {
             && c.phase != Phase::Closing
             && let Some(left_out) = self.faults.allow(now.mono)
         {
-            tracing::warn!(peer = %c.peer, session = %c.session, reason, left_out, "closing a client's connection");
+            tracing::warn!(code = "RK4003", peer = %c.peer, session = %c.session, reason, left_out, "closing a client's connection");
         }
         let owes_much = self.conns.get(conn).is_some_and(|c| c.output.len() > limits::LAST_OUTPUT_BYTES_MAX);
         self.close(conn, abort || owes_much, out);

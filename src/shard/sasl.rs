@@ -121,7 +121,7 @@ impl Shard {
         if keeps_failed && !is_required {
             if let Some(left_out) = self.faults.allow(now.mono) {
                 let (peer, session) = (c.peer, c.session);
-                tracing::warn!(%peer, %session, reason = why, left_out, "a client cannot log in, and stays without rights");
+                tracing::warn!(code = "RK4004", %peer, %session, reason = why, left_out, "a client cannot log in, and stays without rights");
             }
             return self.answer_sasl(conn, xid, None, None, out);
         }

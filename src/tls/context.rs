@@ -129,7 +129,8 @@ impl Context {
     /// Opens the stores. Errors: which setting or file is wrong, and what to do.
     pub fn open(settings: &Settings, read: Read<'_>) -> Result<Context, String> {
         let (provider, prefix) = (Arc::new(provider(settings)), settings.others.prefix());
-        let Some((path, store)) = open(&settings.key_store, &format!("{prefix}keyStore"), read)? else {
+        let with_key = |path: &Path| read_with_key(path, read);
+        let Some((path, store)) = open(&settings.key_store, &format!("{prefix}keyStore"), &with_key)? else {
             return Err(format!(
                 "{prefix}keyStore.location is not set: TLS needs a key store with this server's key and certificate"
             ));
@@ -194,7 +195,8 @@ impl Context {
     pub fn files(settings: &Settings) -> Vec<PathBuf> {
         let stores = [&settings.key_store, &settings.trust_store].into_iter();
         let files = stores.flat_map(|store| [store.location.clone(), store.password_path.clone()]);
-        files.chain([settings.revoked.clone()]).flatten().collect()
+        let key = settings.key_store.location.as_deref().and_then(store::key_beside);
+        files.chain([settings.revoked.clone(), key]).flatten().collect()
     }
 }
 
@@ -209,6 +211,17 @@ pub(super) fn provider(settings: &Settings) -> CryptoProvider {
     let cipher_suites =
         suites.filter_map(|wanted| all.cipher_suites.iter().find(|suite| wanted.is(suite.suite())).copied()).collect();
     CryptoProvider { cipher_suites, ..all }
+}
+
+/// The bytes of a key store, and those of its key if that has a file of its own.
+fn read_with_key(path: &Path, read: Read<'_>) -> io::Result<Vec<u8>> {
+    let bytes = read(path)?;
+    let Some(beside) = store::key_beside(path) else { return Ok(bytes) };
+    match read(&beside) {
+        Ok(key) => Ok([bytes, key].join(&b'\n')),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(bytes),
+        Err(error) => Err(io::Error::new(error.kind(), format!("its key {}: {error}", beside.display()))),
+    }
 }
 
 /// Opens one store, unless none is named. `key` begins the names of its settings.

@@ -1,6 +1,6 @@
 //! A file with a key, or with the certificates that are trusted.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use p12_keystore::{Certificate, KeyStore, KeyStoreEntry, Pkcs12ImportPolicy};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -35,7 +35,7 @@ impl Kind {
         match path.extension().and_then(|end| end.to_str()) {
             Some("jks") => Ok(Kind::Jks),
             Some("p12") => Ok(Kind::Pkcs12),
-            Some("pem") => Ok(Kind::Pem),
+            Some("pem" | "crt") => Ok(Kind::Pem),
             Some("bcfks") => Err(BCFKS),
             _ => Err("its name does not end in .jks, .p12 or .pem, so its type must be set to JKS, PKCS12 or PEM"),
         }
@@ -53,6 +53,11 @@ pub struct Store {
     /// The first key, if there is any.
     pub identity: Option<Identity>,
     pub trusted: Vec<CertificateDer<'static>>,
+}
+
+/// The file that has the key for `NAME.crt`: `NAME.key`. Kubernetes and cert-manager keep the two apart.
+pub fn key_beside(path: &Path) -> Option<PathBuf> {
+    path.extension().is_some_and(|end| end == "crt").then(|| path.with_extension("key"))
 }
 
 /// Reads a store. Errors: the fault, in words that follow the file's name.

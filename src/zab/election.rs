@@ -592,9 +592,11 @@ impl Election {
             Ok(theirs) if theirs.same_members(&self.view) => {}
             Ok(_) => {
                 let config: String = text.chars().take(CONFIG_SAID_MAX).collect();
-                tracing::error!(server = from.0, config, "a member has another list of members");
+                tracing::error!(code = "RK3103", server = from.0, config, "a member has another list of members");
             }
-            Err(fault) => tracing::warn!(server = from.0, fault, "a member's configuration cannot be read"),
+            Err(fault) => {
+                tracing::warn!(code = "RK3103", server = from.0, fault, "a member's list is unreadable")
+            }
         }
     }
 }

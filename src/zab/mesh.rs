@@ -345,7 +345,7 @@ impl Mesh {
 
     fn complain(&mut self, now: Instant, what: impl FnOnce() -> String) {
         if let Some(left_out) = self.complaints.allow(now) {
-            tracing::warn!(left_out, "{}", what());
+            tracing::warn!(code = "RK3006", left_out, "{}", what());
         }
     }
 

@@ -102,7 +102,7 @@ impl Visit for Text {
         match field.name() {
             "message" => self.message = format!("{value:?}"),
             // Of lines that are said now and then only.
-            "left_out" => {}
+            "code" | "left_out" => {}
             name => _ = write!(self.fields, " {name}={value:?}"),
         }
     }

@@ -50,6 +50,7 @@ impl Core {
         self.watch.metrics.count(Counter::LargeRequestsRejected);
         if let Some(left_out) = self.complaints.allow(now.mono) {
             tracing::warn!(
+                code = "RK4006",
                 %session,
                 left_out,
                 bytes_max = self.settings.record_bytes_max,
@@ -64,7 +65,7 @@ impl Core {
     pub fn too_many(&mut self, session: SessionId, operations: usize, now: Now) -> ErrorCode {
         self.watch.metrics.meet(Limit::Multi);
         if let Some(left_out) = self.complaints.allow(now.mono) {
-            tracing::warn!(%session, operations, left_out, "a client's multi is refused: see ringkeeper.maxMultiOperations");
+            tracing::warn!(code = "RK4007", %session, operations, left_out, "a client's multi is refused: see ringkeeper.maxMultiOperations");
         }
         ErrorCode::MarshallingError
     }

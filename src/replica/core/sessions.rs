@@ -42,7 +42,11 @@ impl Core {
     /// not fill the memory.
     pub fn turn_away(&mut self, origin: Origin, now: Now, out: &mut Effects) {
         if let Some(left_out) = self.watch.session_lines.allow(now.mono) {
-            tracing::warn!(left_out, "a client is hung up on: the disk is too far behind with the log; is it healthy?");
+            tracing::warn!(
+                code = "RK4005",
+                left_out,
+                "a client is hung up on: the disk is too far behind with the log; is it healthy?"
+            );
         }
         self.answer_now(origin, AnswerKind::Hangup, out);
     }

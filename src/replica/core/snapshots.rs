@@ -286,6 +286,7 @@ impl Core {
         } else if is_whole == Some(false) {
             self.watch.metrics.count(Counter::SnapshotErrorCount);
             tracing::error!(
+                code = "RK2103",
                 %zxid,
                 "a snapshot is bad: it is not counted, and older ones are kept in its place. If the next ones are bad, too, \
                  the memory or the disk of this machine fails: restart this server, it reads its state anew"
@@ -304,6 +305,7 @@ impl Core {
             return self.on_disk_failed(&format!("the snapshot that starts a new history: {what}"), out);
         }
         tracing::error!(
+            code = "RK2105",
             %zxid, what,
             "a snapshot could not be written; nothing is lost, the next one is tried later: free or repair the disk"
         );

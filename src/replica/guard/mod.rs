@@ -215,7 +215,7 @@ impl Guard {
             Gate::Calling(calling) => calling.host.clone(),
             Gate::Called(called) => called.from.to_string(),
         };
-        tracing::warn!(left_out, "no SASL with {peer}, so the connection between members ends: {why}");
+        tracing::warn!(code = "RK3007", left_out, "no SASL with {peer}, so the connection between members ends: {why}");
     }
 
     /// Lets the effects go that have waited for the proof. Returns whether the replica still wants news of the link.

@@ -222,7 +222,7 @@ impl Member {
             following.is_fuzzy = false;
         } else if !following.is_fuzzy {
             // This tree differs from the leader's, so it must not be served. The next synchronization brings a snapshot.
-            tracing::error!(%zxid, leader = promised.tree, here = digest, "the tree differs from the leader's");
+            tracing::error!(code = "RK3201", %zxid, leader = promised.tree, here = digest, "the tree differs from the leader's");
             self.may_vote = false;
             return Err("the tree's digest is not the one the leader has".into());
         }

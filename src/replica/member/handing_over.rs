@@ -108,7 +108,7 @@ impl Member {
             }
             Some(hand_over) if now.millis_since(hand_over.began) <= WAIT_MS_MAX.min(self.settings.sync_ms()) => {}
             Some(hand_over) if hand_over.next.is_some() => {
-                tracing::warn!("the new epoch is long in coming: clients are hung up on");
+                tracing::warn!(code = "RK3105", "the new epoch is long in coming: clients are hung up on");
                 self.hang_up_on_all(turn);
             }
             // Requests of learners have been dropped meanwhile. The learners know only when their links end.
@@ -130,7 +130,12 @@ impl Member {
     pub fn check_announced(&mut self, epoch: i64, turn: &mut Turn<'_>) {
         let announced = self.hand_over.as_ref().and_then(|hand_over| hand_over.next);
         if announced.is_some_and(|announced| announced != epoch) {
-            tracing::warn!(epoch, announced, "another epoch begins than the one announced: clients are hung up on");
+            tracing::warn!(
+                code = "RK3105",
+                epoch,
+                announced,
+                "another epoch begins than the one announced: clients are hung up on"
+            );
             self.hang_up_on_all(turn);
         }
     }

@@ -116,7 +116,7 @@ impl Member {
         let orphans: Vec<SessionId> =
             core.tree.sessions_with_ephemerals().filter(|owner| !core.sessions.contains(*owner)).collect();
         for session in orphans {
-            tracing::warn!(%session, "ephemerals of a session that does not exist: closing it");
+            tracing::warn!(code = "RK3204", %session, "ephemerals of a session that does not exist: closing it");
             core.end_session(session, Xid::default(), AnswerKind::Hangup, turn.now);
         }
         self.check_announced(epoch, turn);
@@ -129,7 +129,7 @@ impl Member {
         let (core, now) = (&mut turn.core, turn.now);
         let Forwarded { session, cxid, op, body } = request;
         let Some(op) = OpCode::from_i32(op) else {
-            tracing::warn!(%session, op, "a learner forwarded an unknown operation: refused");
+            tracing::warn!(code = "RK3106", %session, op, "a learner forwarded an unknown operation: refused");
             let submit = submit(session, cxid, OpCode::Error, body, ids);
             return core.refuse(&submit, ErrorCode::Unimplemented, now);
         };

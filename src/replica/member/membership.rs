@@ -22,6 +22,6 @@ pub fn show(settings: &EnsembleSettings, core: &mut Core, now: Now) {
     let header = TxnHeader { session: SessionId::NONE, cxid: Xid(0), zxid, time: now.wall };
     let set = Txn::Reconfig { path: path::CONFIG.into(), data: Some(text.as_bytes().into()), version: -1 };
     if let Err(error) = core.tree.apply(&header, &set, &mut Changes::new()) {
-        tracing::warn!(?error, "there is no znode for the list of members");
+        tracing::warn!(code = "RK3205", ?error, "there is no znode for the list of members");
     }
 }

@@ -31,7 +31,7 @@ impl Member {
             && !turn.core.failed
             && turn.now.mono.millis_since(self.voting.since) >= GRACE_MS_MIN.max(self.settings.tick_ms)
         {
-            tracing::warn!(zxid = %turn.core.last_released, "no leader is found: serving read-only clients");
+            tracing::warn!(code = "RK3104", zxid = %turn.core.last_released, "no leader is found: serving read-only clients");
             self.serve_clients(Service::ReadOnly, turn);
         }
     }

@@ -17,7 +17,7 @@ impl Member {
     /// TRUNC: everything above `to` has to go. Memory is read again from disk up to there.
     pub fn truncate(&mut self, to: Zxid, turn: &mut Turn<'_>) {
         let core = &mut turn.core;
-        tracing::warn!(mode = "Trunc", to = %to, from = %core.last_proposed, "synchronizing: cutting what was never committed");
+        tracing::warn!(code = "RK3202", mode = "Trunc", to = %to, from = %core.last_proposed, "synchronizing: cutting what was never committed");
         if to != core.journal.last_durable() || to != core.last_proposed {
             return core.read_again(Reload::Through(to), turn.out);
         }
@@ -102,7 +102,7 @@ impl Member {
                     turn.core.publish(self.vouched_epoch(), turn.now, turn.out);
                 }
                 Err(what) => {
-                    tracing::error!(%what, "no history of an epoch this server has adopted; a snapshot is asked for");
+                    tracing::error!(code = "RK3203", %what, "no history of an epoch this server has adopted; a snapshot is asked for");
                     turn.core.past = Past::Same;
                     self.may_vote = false;
                 }
@@ -117,7 +117,7 @@ impl Member {
                 }
                 Err(why) => {
                     // Not a zxid of ours: only a snapshot can bring the histories together (spec: quorum 25, T-9, D-11).
-                    tracing::error!(%why, "cannot cut the history where the leader says; a snapshot is asked for");
+                    tracing::error!(code = "RK3203", %why, "cannot cut the history where the leader says; a snapshot is asked for");
                     turn.core.past = Past::Apart;
                     self.may_vote &= !matches!(self.role, Role::Following(_));
                     self.leave_role("TRUNC to a zxid that is not in the history here", turn);

@@ -31,7 +31,7 @@ impl Member {
         if matches!(self.role, Role::Resting | Role::Looking) {
             return;
         }
-        tracing::warn!(why, state = self.state_name(), "role ended; looking for a leader");
+        tracing::warn!(code = "RK3101", why, state = self.state_name(), "role ended; looking for a leader");
         if self.settings.observer {
             // Observers wait a random time, so that they do not disturb the voters' election all at once.
             let delay_ms = self.dice.below(self.settings.observer_election_delay_ms);
@@ -89,7 +89,7 @@ impl Member {
         if last.epoch() > current && self.may_vote && logs {
             // A synchronization that did not get as far as its epoch: nothing of it was acknowledged. Without it, this
             // server is the voter that it was before (spec: quorum 1, 25 E-1).
-            tracing::warn!(%last, epoch = current, "cutting what belongs to an epoch never adopted");
+            tracing::warn!(code = "RK3202", %last, epoch = current, "cutting what belongs to an epoch never adopted");
             return core.read_again(Reload::Below(Zxid(Zxid::begin_of(current + 1).0 - 1)), turn.out);
         }
         core.last_proposed = last;

@@ -257,7 +257,7 @@ fn newest_snapshot(
         });
         match loaded {
             Ok(loaded) if loaded.tree.digest() != loaded.digest => {
-                tracing::error!(%zxid, "a snapshot's tree has another digest than the one it was taken of");
+                tracing::error!(code = "RK2103", %zxid, "a snapshot's tree has another digest than the one it was taken of");
                 unusable.push(format!("snapshot of {zxid}: its digest does not fit its znodes"));
             }
             Ok(loaded) => {
@@ -265,7 +265,7 @@ fn newest_snapshot(
                 return Ok(Some((loaded.into(), journal)));
             }
             Err(what) => {
-                tracing::error!(%zxid, what, "a snapshot cannot be used; trying the one before it");
+                tracing::error!(code = "RK2103", %zxid, what, "a snapshot cannot be used; trying the one before it");
                 unusable.push(format!("snapshot of {zxid}: {what}"));
             }
         }

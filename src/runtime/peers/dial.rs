@@ -128,7 +128,7 @@ impl Peers {
                 }
                 Err(why) => {
                     let host = &answer.asked.host;
-                    complain(&mut self.complaints, now, || {
+                    complain(&mut self.complaints, now, "RK3002", || {
                         format!("the host of a member, {host}, has no address: {why}; correct the server line or DNS")
                     });
                 }
@@ -147,7 +147,7 @@ impl Peers {
         let serial = self.claim(Owner::Attempt(id));
         if let Err(error) = poller.watch(&stream, token(serial), true) {
             self.owners.remove(&serial);
-            return tracing::warn!(%to, %error, "cannot watch a connection to a member");
+            return tracing::warn!(code = "RK3004", %to, %error, "cannot watch a connection to a member");
         }
         let dial = dialling(&mut self.links, id).expect("looked up above");
         dial.attempts.push((serial, stream));

@@ -57,7 +57,7 @@ pub fn bind_all(
                         return Err(BindError::Failed(Unbound { listen: listen.clone(), error }));
                     }
                     let host = listen.host.as_deref().unwrap_or("*");
-                    tracing::warn!(%error, "cannot listen on {host}:{} for members yet; trying again", listen.number);
+                    tracing::warn!(code = "RK1102", %error, "cannot listen on {host}:{} for members yet; trying again", listen.number);
                 }
             }
             if !pause() {

@@ -464,8 +464,8 @@ fn dialling(links: &mut BTreeMap<LinkId, Link>, id: LinkId) -> Option<&mut Dial>
 /// The same problem is logged at most once in this time.
 const COMPLAINT_MS: u64 = 10_000;
 
-fn complain(throttle: &mut Throttle, now: Now, what: impl FnOnce() -> String) {
+fn complain(throttle: &mut Throttle, now: Now, code: &str, what: impl FnOnce() -> String) {
     if let Some(left_out) = throttle.allow(now.mono) {
-        tracing::warn!(left_out, "{}", what());
+        tracing::warn!(code, left_out, "{}", what());
     }
 }

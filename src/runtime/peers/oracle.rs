@@ -29,7 +29,7 @@ fn says_yes(path: &Path) -> bool {
     match File::open(path).and_then(|mut file| file.read_exact(&mut first)) {
         Ok(()) => first[0] == b'1',
         Err(error) => {
-            tracing::warn!(path = %path.display(), %error, "the oracle cannot be read (oraclePath), which means no");
+            tracing::warn!(code = "RK3107", path = %path.display(), %error, "the oracle cannot be read (oraclePath), which means no");
             false
         }
     }

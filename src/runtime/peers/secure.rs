@@ -263,7 +263,9 @@ impl Peers {
         let handle = match stream.try_clone() {
             Ok(handle) => handle,
             Err(error) => {
-                return complain(&mut self.complaints, now, || format!("cannot greet a member at {from}: {error}"));
+                return complain(&mut self.complaints, now, "RK3003", || {
+                    format!("cannot greet a member at {from}: {error}")
+                });
             }
         };
         let others = greeter.callers.iter().map(|(link, (from, _))| (*link, *from));
@@ -300,7 +302,7 @@ impl Peers {
                         }
                     }
                     Ok(None) => {}
-                    Err(why) => complain(&mut self.refusals, now, || {
+                    Err(why) => complain(&mut self.refusals, now, "RK3003", || {
                         format!("refused a connection from {} to the port for {port}: {why}", at.ip().to_canonical())
                     }),
                 }
@@ -317,7 +319,7 @@ impl Peers {
             Ok(Some(line)) => self.stands(id, serial, line),
             Ok(None) => self.lose(id),
             Err(why) => {
-                complain(&mut self.refusals, now, || {
+                complain(&mut self.refusals, now, "RK3003", || {
                     format!(
                         "no TLS with the member at {at}: {why}. It needs sslQuorum=true or portUnification=true, and must \
                          trust this server's certificate"
@@ -356,7 +358,7 @@ impl Peers {
             Ok(Took::More) => {}
             Ok(Took::End) => self.lose_refused(id, now),
             Err(why) => {
-                complain(&mut self.refusals, now, || {
+                complain(&mut self.refusals, now, "RK3003", || {
                     let at = at.map_or("an address that is gone".to_owned(), |at| at.to_string());
                     format!("the TLS connection with the member at {at} is over: {why}")
                 });

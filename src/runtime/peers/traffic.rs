@@ -52,7 +52,7 @@ impl Peers {
                         if !dead && error.kind() != io::ErrorKind::WouldBlock {
                             self.listeners[index].stumbled = true;
                             let say = || format!("cannot accept a connection of a member: {error}");
-                            complain(&mut self.complaints, now, say);
+                            complain(&mut self.complaints, now, "RK3004", say);
                         }
                     }
                 }
@@ -84,7 +84,7 @@ impl Peers {
             }
             Verdict::Refused(Caller { stream, from, port, .. }) => {
                 abort(&stream);
-                complain(&mut self.refusals, now, || {
+                complain(&mut self.refusals, now, "RK3001", || {
                     format!(
                         "refused a connection from {} to the port for {port}: no member in the list of servers has this \
                          address. If it is a member behind address translation, or an observer that is not in the list, \
@@ -108,14 +108,14 @@ impl Peers {
             abort(&line.stream);
             let say =
                 || format!("refused a connection from {from}: {ACCEPTED_MAX} others have come to the member ports");
-            complain(&mut self.refusals, now, say);
+            complain(&mut self.refusals, now, "RK3004", say);
             return false;
         }
         let serial = self.claim(Owner::Link(id));
         if let Err(error) = poller.watch(&line.stream, token(serial), true) {
             self.owners.remove(&serial);
             let say = || format!("cannot watch a connection from {from}, which may be a member: {error}");
-            complain(&mut self.complaints, now, say);
+            complain(&mut self.complaints, now, "RK3004", say);
             return false;
         }
         self.accepted += 1;
@@ -209,7 +209,11 @@ impl Peers {
             }
         }
         if link.output.cost() > limits::PEER_OUTPUT_MAX_BYTES {
-            tracing::warn!(bytes = link.output.cost(), "a member does not read what it is sent; cutting it off");
+            tracing::warn!(
+                code = "RK3005",
+                bytes = link.output.cost(),
+                "a member does not read what it is sent; cutting it off"
+            );
             if let State::Open(conn) = &link.state {
                 abort(&conn.line.stream);
             }

@@ -211,7 +211,7 @@ impl Learners {
     pub fn drop_link<E: From<MasterEffect>>(&mut self, link: LinkId, why: &str, out: &mut Vec<E>) {
         if let Some(dropped) = self.links.remove(&link) {
             if let Some(left_out) = self.complaints.allow(self.clock.now()) {
-                tracing::warn!(server = %dropped.server, from = %dropped.from, why, left_out, "learner dropped");
+                tracing::warn!(code = "RK3102", server = %dropped.server, from = %dropped.from, why, left_out, "learner dropped");
             }
             out.push(MasterEffect::Close { link }.into());
         }

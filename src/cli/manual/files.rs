@@ -1,0 +1,71 @@
+//! The whole manual in a folder, for packages and for a web server.
+
+use std::fs;
+use std::io;
+use std::path::Path;
+
+use clap::{Command, CommandFactory};
+use pulldown_cmark::{Event, Tag, TagEnd};
+
+use super::{blocks, pages, roff};
+use crate::cli::Cli;
+
+const STYLE: &str = ":root{color-scheme:light dark}body{font:1rem/1.5 system-ui;max-width:60rem;margin:auto;padding:1rem}\
+                     pre{background:#8882;padding:.75rem}pre,table{display:block;overflow-x:auto}table{border-collapse:collapse}\
+                     td,th{border-bottom:1px solid #8884;padding:.3rem .6rem;text-align:left;vertical-align:top}";
+
+pub fn write(folder: &Path) -> io::Result<()> {
+    for part in ["man1", "man7", "html"] {
+        fs::create_dir_all(folder.join(part))?;
+    }
+    for (topic, text) in pages::all() {
+        fs::write(folder.join(format!("man7/ringkeeper-{topic}.7")), roff::render(topic, &blocks::parse(&text)))?;
+        fs::write(folder.join(format!("html/{topic}.html")), html(topic, &text))?;
+    }
+    let mut root = Cli::command();
+    root.build();
+    write_command(&root, &folder.join("man1"))
+}
+
+fn write_command(command: &Command, folder: &Path) -> io::Result<()> {
+    clap_mangen::Man::new(command.clone()).date(" ").source(roff::SOURCE).generate_to(folder)?;
+    command.get_subcommands().filter(|below| !below.is_hide_set()).try_for_each(|below| write_command(below, folder))
+}
+
+fn html(topic: &str, markdown: &str) -> String {
+    // Blocks of HTML in a page are comments for its test.
+    let mut events: Vec<Event<'_>> =
+        blocks::events(markdown).filter(|event| !matches!(event, Event::Html(_))).collect();
+    let mut rest = events.as_mut_slice();
+    while let [event, after @ ..] = rest {
+        match event {
+            Event::Start(Tag::Heading { id, .. }) => *id = Some(anchor(after).into()),
+            Event::Start(Tag::Link { dest_url, .. }) => {
+                if let Some(topic) = pages::topic_of(dest_url) {
+                    let place = dest_url.find('#').map_or("", |at| &dest_url[at..]);
+                    *dest_url = format!("{topic}.html{place}").into();
+                }
+            }
+            _ => {}
+        }
+        rest = after;
+    }
+    let mut page = format!(
+        "<!doctype html>\n<html lang=\"en\"><meta charset=\"utf-8\"><meta name=\"viewport\" content=\"width=device-width\">\n\
+         <title>ringkeeper: {topic}</title><style>{STYLE}</style>\n<nav><a href=\"index.html\">{}</a></nav><main>\n",
+        roff::SOURCE
+    );
+    pulldown_cmark::html::push_html(&mut page, events.into_iter());
+    page + "</main></html>\n"
+}
+
+/// The name by which links know the heading that these events begin with.
+fn anchor(events: &[Event<'_>]) -> String {
+    let mut title = String::new();
+    for event in events.iter().take_while(|event| !matches!(event, Event::End(TagEnd::Heading(_)))) {
+        if let Event::Text(text) | Event::Code(text) = event {
+            title.push_str(text);
+        }
+    }
+    title.to_lowercase().replace(' ', "-").replace(|c: char| !c.is_alphanumeric() && !"-_".contains(c), "")
+}

@@ -1,0 +1,95 @@
+"""What the tests of installation share: tools, commands, waiting, and the verdict."""
+
+import atexit
+import os
+import shutil
+import subprocess
+import sys
+import tempfile
+import time
+import traceback
+from pathlib import Path
+
+HERE = Path(__file__).resolve().parent
+sys.path.append(str(HERE.parent / "lib"))
+
+import servers  # noqa: E402
+
+REPOSITORY = servers.REPOSITORY
+MANUAL = REPOSITORY / "deploy/manual"
+BINARY = Path(servers.ringkeeper_binary()).resolve()
+
+
+class Failed(Exception):
+    pass
+
+
+class NotRun(Exception):
+    """This machine lacks what a check needs."""
+
+
+def expect(condition, otherwise):
+    if not condition:
+        raise Failed(otherwise)
+
+
+def with_tools():
+    servers.install("installing")
+    os.environ["PATH"] += f":{servers.CACHE}/helm/bin"
+
+
+def run(*words, fails=False, timeout=300, **options):
+    """The output of a command; if it is to fail, with its errors."""
+    words = [str(word) for word in words]
+    done = subprocess.run(words, capture_output=True, text=True, timeout=timeout, **{"input": ""} | options)
+    expect((done.returncode != 0) == fails, f"{' '.join(words)} ended with {done.returncode}:\n{done.stdout[-3000:]}{done.stderr[-3000:]}")
+    return done.stdout + done.stderr if fails else done.stdout
+
+
+def scratch():
+    """A folder that goes when the test ends."""
+    folder = Path(tempfile.mkdtemp(prefix="ringkeeper-install-"))
+    folder.chmod(0o755)
+    atexit.register(shutil.rmtree, folder, ignore_errors=True)
+    return folder
+
+
+def isolated(*words):
+    """A command line that runs with its own network, mounts and processes. What it starts ends with it."""
+    unshare = ["unshare", *(["--map-root-user"] if os.geteuid() else []), "--net", "--pid", "--mount-proc", "--kill-child"]
+    if subprocess.run([*unshare, "true"], capture_output=True).returncode:
+        raise NotRun("this machine allows no namespaces")
+    return [*unshare, "bash", "-c", 'ip link set lo up && mount -t tmpfs tmpfs /dev/shm && "$@"; exit', "-", *words]
+
+
+def until(what, condition, seconds=90):
+    deadline = time.monotonic() + seconds
+    while not (found := condition()):
+        expect(time.monotonic() < deadline, f"waited in vain for {what}")
+        time.sleep(0.1)
+    return found
+
+
+def named(*functions):
+    return [(function.__name__.replace("_", " "), function) for function in functions]
+
+
+def judge(step, checks):
+    """Runs (name, function) pairs, prints the verdict and ends the program."""
+    servers.exit_on_signal()
+    outcomes = []
+    for name, check in checks:
+        begun = time.monotonic()
+        try:
+            outcome, note = "ok", check()
+        except NotRun as why:
+            outcome, note = "not run", why
+        except Failed as why:
+            outcome, note = "FAILED", why
+        except Exception:
+            outcome, note = "FAILED", traceback.format_exc()
+        outcomes.append(outcome)
+        print(f"  {outcome}: {name} ({time.monotonic() - begun:.1f} s){f': {note}' if note else ''}", flush=True)
+    idle = f", {outcomes.count('not run')} not run" if "not run" in outcomes else ""
+    print(f"{step}: {outcomes.count('ok')} passed, {outcomes.count('FAILED')} failed{idle}")
+    sys.exit("FAILED" in outcomes)

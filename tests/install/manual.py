@@ -1,0 +1,102 @@
+#!/usr/bin/env python3
+"""Runs the commands that the manual shows.
+
+    tests/install/manual.py [TOPIC ...]
+
+All `console` blocks of a page run in one shell, in an empty directory, with a network of their own. A command begins with `$ ` and goes on in
+lines that begin with `> `. Each other line must occur in its output, where `...` stands for anything. Comments before a block:
+
+    <!-- given: server -->      a server runs: ports 2181, 8080 and 7000, ./zoo.cfg, ./data, ./zoo.pid
+    <!-- given: ensemble -->    members N = 1, 2, 3 run: ports 218N, 808N, 700N, 288N and 388N, ./N.cfg, ./N, ./N.pid
+    <!-- run: COMMAND -->       a command that the reader need not see
+    <!-- fails -->              the last command of the block must fail
+    <!-- tested by: FILE -->    that test runs the block, because it needs more than a shell
+"""
+
+import re
+import subprocess
+import sys
+from dataclasses import dataclass, field
+from functools import partial
+
+from common import BINARY, HERE, MANUAL, REPOSITORY, expect, isolated, judge, scratch, with_tools
+
+
+@dataclass
+class Command:
+    text: str
+    shown: list = field(default_factory=list)
+    fails: bool = False
+    tester: str = ""
+
+
+def commands(topic):
+    found, fails, tester = [], False, ""
+    parts = r"^ *<!-- (given|run|fails|tested by):? *(.*?) *-->|^( *)```console\n(.*?)^ *```"
+    for word, argument, indent, block in re.findall(parts, (MANUAL / f"{topic}.md").read_text(), re.M | re.S):
+        if word == "given":
+            found.append(Command(f"given_{argument}"))
+        elif word == "run":
+            found.append(Command(argument))
+        elif word == "fails":
+            fails = True
+        elif word == "tested by":
+            expect((REPOSITORY / argument).is_file(), f"{topic}: there is no test {argument}")
+            tester = argument
+        else:
+            expect(block.lstrip().startswith("$ "), f"{topic}: a block does not begin with a command: {block}")
+            for line in (line.removeprefix(indent) for line in block.splitlines()):
+                if line.startswith("$ "):
+                    found.append(Command(line[2:], tester=tester))
+                elif line[:2] in ("> ", ">") and not found[-1].shown:
+                    found[-1].text += "\n" + line[2:]
+                else:
+                    found[-1].shown.append(line)
+            found[-1].fails, fails, tester = fails, False, ""
+    return found
+
+
+def of_test(topic, file):
+    """The commands of a page that it leaves to the test in `file`."""
+    found = [command for command in commands(topic) if command.tester and (REPOSITORY / command.tester).samefile(file)]
+    expect(found, f"{topic} leaves no command to {file}")
+    return found
+
+
+def compare(command, output):
+    for line in command.shown:
+        pattern = ".*".join(r"\s+".join(map(re.escape, part.split())) for part in line.split("..."))
+        expect(re.search(pattern, output), f"$ {command.text}\ndoes not print {line!r}, but:\n{output[-3000:]}")
+
+
+def play(steps):
+    folder = scratch()
+    for name in "bin", "home":
+        (folder / name).mkdir()
+    for name in "ringkeeper", "zkCli.sh", "zkServer.sh":
+        (folder / "bin" / name).symlink_to(BINARY)
+    (folder / "home/deploy").symlink_to(REPOSITORY / "deploy")
+    script = ["set -eo pipefail", f"export HOME=$PWD PATH={folder}/bin:$PATH", f". {HERE}/given.sh"]
+    for number, step in enumerate(steps):
+        text = f"if {{ {step.text}\n}}; then echo 'It should have failed.'; exit 1; fi" if step.fails else step.text
+        script.append(f"{{ {text}\n}} >{folder}/{number}.out 2>&1\n: >{folder}/{number}.done")
+    (folder / "script").write_text("\n".join(script))
+    done = subprocess.run(isolated("timeout", "180", "bash", folder / "script"), cwd=folder / "home", stdin=subprocess.DEVNULL,
+                          capture_output=True, text=True)
+    for number, step in enumerate(steps):
+        out = folder / f"{number}.out"
+        output = out.read_text(errors="replace") if out.exists() else done.stderr
+        expect((folder / f"{number}.done").exists(), f"$ {step.text}\nended with {done.returncode}:\n{output[-3000:]}")
+        compare(step, output)
+    return f"{len(steps)} commands"
+
+
+def checks(topics=()):
+    for topic in topics or sorted(page.stem for page in MANUAL.glob("*.md")):
+        if steps := [command for command in commands(topic) if not command.tester]:
+            yield f"page {topic}", partial(play, steps)
+
+
+if __name__ == "__main__":
+    with_tools()
+    judge("manual", checks(sys.argv[1:]))
