@@ -22,8 +22,8 @@ fn main() -> ExitCode {
     match command {
         Command::Serve(args) => serve(&args),
         Command::CheckConfig(args) => check_config(&args),
-        Command::Help(args) => finish(cli::manual::help(&args)),
-        Command::Explain(args) => finish(cli::manual::explain(&args)),
+        Command::Help(args) => done(cli::manual::help(&args)),
+        Command::Explain(args) => done(cli::manual::explain(&args)),
         Command::Cert(args) => match cli::cert::make(&args) {
             Ok(lines) => {
                 print!("{lines}");
@@ -124,10 +124,6 @@ fn done(outcome: Result<(), String>) -> ExitCode {
 fn refuse(error: &ConfigError) -> ExitCode {
     eprintln!("ringkeeper: {error} [{}]", error.code());
     ExitCode::from(error.exit_code())
-}
-
-fn finish(outcome: Result<(), String>) -> ExitCode {
-    outcome.map_or_else(|what| fail(&what), |()| ExitCode::SUCCESS)
 }
 
 fn fail(text: &str) -> ExitCode {

@@ -46,7 +46,7 @@ fn bind(port: &HttpPort, purpose: Purpose) -> Result<Option<Door>, ServeError> {
         Err(error) => {
             let why = format!("{what} cannot listen on {}: {error}; set {} to a free port", port.address, port.key);
             if port.is_required {
-                return Err(ServeError::Http(format!("{why} [RK5001]")));
+                return Err(ServeError::Http(why));
             }
             tracing::warn!(code = "RK5001", "{why}. The server goes on without it");
             return Ok(None);

@@ -132,7 +132,8 @@ impl ServeError {
     /// The code that the manual explains.
     pub fn code(&self) -> &'static str {
         match self {
-            ServeError::Listen { .. } | ServeError::Http(_) => "RK1101",
+            ServeError::Listen { .. } => "RK1101",
+            ServeError::Http(_) => "RK5001",
             ServeError::PeerListen(_) => "RK1102",
             ServeError::Tls(_) => "RK1201",
             ServeError::Login(_) => "RK1204",

@@ -595,7 +595,7 @@ impl Election {
                 tracing::error!(code = "RK3103", server = from.0, config, "a member has another list of members");
             }
             Err(fault) => {
-                tracing::warn!(code = "RK3103", server = from.0, fault, "a member's list is unreadable")
+                tracing::warn!(code = "RK3103", server = from.0, fault, "a member's configuration cannot be read")
             }
         }
     }
