@@ -12,11 +12,14 @@ use ringkeeper::sim::{Sabotage, run};
 fn no_seed_breaks_a_promise() {
     let (count, total) = seeds::all(run);
     println!(
-        "cluster simulation: {count} seeds, {} ops, {} transactions, {} epochs, {} crashes, {} partitions, {} lost \
+        "cluster simulation: {count} seeds, {} ops, {} transactions, {} epochs, {} reconfigurations, {} hand-overs, \
+         {} crashes, {} partitions, {} lost \
          and {} damaged disks, {} moved sessions, {} expired, no violation; {} ms from healing to service on average",
         total.replies,
         total.transactions,
         total.epochs,
+        total.reconfigs,
+        total.hand_overs,
         total.crashes,
         total.partitions,
         total.lost_disks,
@@ -28,6 +31,7 @@ fn no_seed_breaks_a_promise() {
     // A world in which nothing happens keeps every promise.
     assert!(total.replies > count * 50 && total.transactions > count * 30 && total.epochs > count);
     assert!(count < 50 || (total.crashes > count && total.partitions > count / 2 && total.moves > count));
+    assert!(count < 50 || (total.reconfigs > count / 4 && total.hand_overs > count / 4));
     assert!(count < 50 || (total.mastered > count / 4 && total.damaged_disks > count / 50));
 }
 
@@ -81,4 +85,9 @@ fn a_vote_with_a_damaged_log_is_noticed() {
 fn a_vote_with_a_new_disk_in_place_of_a_full_one_is_noticed() {
     // What is lost may be a session, or a promise.
     seeds::notice(run, Sabotage::TrustsEmptyDisks, &["invariant 23", "invariant 26", "invariant 6"]);
+}
+
+#[test]
+fn a_member_that_forgets_its_list_of_servers_is_noticed() {
+    seeds::notice(run, Sabotage::ForgetsLists, &["23", "26", "29", "36", "39"]);
 }

@@ -62,6 +62,7 @@ fn deed_lines(deed: &Deed) -> Vec<AuditLine> {
             one(Fields { operation: "create", znode: Some(made), znode_type: mode(create.flags), acl: None })
         }
         Ok(Request::Delete { path, .. }) => one(Fields::on("delete", path)),
+        Ok(Request::Reconfig(_)) => one(Fields::on("reconfig", crate::base::path::CONFIG)),
         Ok(Request::SetData { path, .. }) => one(Fields::on("setData", path)),
         Ok(Request::SetAcl { path, acl, .. }) => {
             let acl = acl_text(acl);

@@ -177,6 +177,9 @@ pub const ENDED_SESSIONS_MAX: usize = 1 << 17;
 /// Learners that are in nobody's list of servers; beyond it they are refused.
 pub const UNLISTED_LEARNERS_MAX: usize = 128;
 
+/// The longest list of servers that a `reconfig` may make, in bytes: room for more than a hundred members with long names.
+pub const VIEW_BYTES_MAX: usize = 16 << 10;
+
 /// Journal batches that may wait for the disk; beyond it clients that want something of it are hung up on. A member of an
 /// ensemble gives up its role besides, and votes again when the disk has caught up: others go on without it.
 pub const JOURNAL_BATCHES_MAX: usize = 64;

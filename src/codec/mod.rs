@@ -15,6 +15,7 @@ pub mod peer_stream;
 pub mod proof;
 pub mod reply;
 pub mod request;
+pub mod succession;
 pub mod txn;
 pub mod vote;
 

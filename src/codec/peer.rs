@@ -300,6 +300,12 @@ pub struct Activate {
 }
 
 impl Activate {
+    /// The packet that commits a list of servers. `record`: its transaction, which an observer needs.
+    pub fn packet(zxid: Zxid, designated: ServerId, record: Option<&Bytes>) -> Packet {
+        let kind = if record.is_some() { PacketKind::InformAndActivate } else { PacketKind::CommitAndActivate };
+        Packet::with(kind, zxid, Activate { designated, payload: record.cloned().unwrap_or_default() }.encode())
+    }
+
     pub fn encode(&self) -> Bytes {
         let mut out = Vec::with_capacity(8 + self.payload.len());
         Writer(&mut out).i64(self.designated.0);

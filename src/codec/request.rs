@@ -161,6 +161,19 @@ impl<'a> SetWatches<'a> {
     }
 }
 
+/// A change of the list of servers. Each text is a list with commas.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct ReconfigRequest<'a> {
+    /// Lines `server.N=...` to add or to replace.
+    pub joining: Option<Str<'a>>,
+    /// Ids to remove.
+    pub leaving: Option<Str<'a>>,
+    /// The whole new list. With it, `joining` and `leaving` mean nothing.
+    pub members: Option<Str<'a>>,
+    /// The version that the present list must have; -1 is any.
+    pub version: i64,
+}
+
 /// A decoded request. It borrows from its frame.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Request<'a> {
@@ -202,7 +215,7 @@ pub enum Request<'a> {
     Ping,
     Multi(Vec<MultiOp<'a>>),
     MultiRead(Vec<ReadOp<'a>>),
-    Reconfig,
+    Reconfig(Box<ReconfigRequest<'a>>),
     CheckWatches {
         path: Str<'a>,
         kind: i32,
@@ -278,13 +291,12 @@ impl<'a> Request<'a> {
             OpCode::Ping => Request::Ping,
             OpCode::Multi => Request::Multi(multi(r)?),
             OpCode::MultiRead => Request::MultiRead(multi_read(r)?),
-            OpCode::Reconfig => {
-                for _ in 0..3 {
-                    r.string_or_null()?;
-                }
-                r.i64()?;
-                Request::Reconfig
-            }
+            OpCode::Reconfig => Request::Reconfig(Box::new(ReconfigRequest {
+                joining: r.string_or_null()?,
+                leaving: r.string_or_null()?,
+                members: r.string_or_null()?,
+                version: r.i64()?,
+            })),
             OpCode::CheckWatches => Request::CheckWatches { path: r.string()?, kind: r.i32()? },
             OpCode::RemoveWatches => Request::RemoveWatches { path: r.string()?, kind: r.i32()? },
             OpCode::Auth => {

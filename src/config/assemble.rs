@@ -394,7 +394,8 @@ fn settle_ensemble(draft: &mut Draft, outside: &dyn Outside) -> Result<(), Confi
     let is_ensemble = lines
         .is_ensemble(draft.config.quorum.standalone_enabled, &mut draft.config.warnings)
         .map_err(|error| ConfigError { place: error.place.or(place.clone()), ..error })?;
-    if let Some(own) = draft.config.server_id.and_then(|id| lines.members.get(&id)) {
+    let own = own_member(draft, &lines)?;
+    if let Some(own) = &own {
         adopt_own_client_address(draft, own, outside)?;
     }
     if !is_ensemble {
@@ -423,19 +424,21 @@ fn settle_ensemble(draft: &mut Draft, outside: &dyn Outside) -> Result<(), Confi
             "write the N of this server's server.N line into it",
         );
     };
-    let Some(own) = lines.members.get(&my_id) else {
+    let Some(own) = own else {
         return missing(
             &format!("<dataDir>/myid says {my_id}, but there is no server.{my_id} line"),
             "add it, or correct myid",
         );
     };
-    if own.role != draft.config.quorum.peer_type {
+    if own.role != draft.config.quorum.peer_type && version == 0 {
         let text = format!("peerType does not match server.{my_id}, which is a {:?}; the server line counts", own.role);
         let at = own.place.clone();
         draft.warn(&at, text.to_lowercase().replacen("peertype", "peerType", 1));
     }
     draft.config.ensemble = Some(EnsembleConfig {
         my_id,
+        own,
+        next: next_view(draft, outside)?.filter(|next| next.version > version),
         members: lines.members,
         groups: lines.groups,
         weights: lines.weights,
@@ -443,6 +446,28 @@ fn settle_ensemble(draft: &mut Draft, outside: &dyn Outside) -> Result<(), Confi
         dynamic_config_file: draft.dynamic_config_file.as_ref().map(|setting| setting.value.clone().into()),
     });
     Ok(())
+}
+
+/// This server's line: in the list, or beside it while a reconfiguration has left it out.
+fn own_member(draft: &Draft, lines: &ensemble::MemberLines) -> Result<Option<ensemble::Member>, ConfigError> {
+    let (quorum, mut beside) = (&draft.config.quorum, ensemble::MemberLines::default());
+    if let Some(setting) = draft.own_line.as_ref().filter(|_| quorum.reconfig_enabled)
+        && let Some((key, text)) = setting.value.split_once('=')
+    {
+        beside.take(key, text, quorum.multi_address_enabled, &setting.place)?;
+    }
+    Ok(draft.config.server_id.and_then(|id| lines.members.get(&id).or(beside.members.get(&id))).cloned())
+}
+
+/// The list of a reconfiguration that was under way when the server stopped (CF-90).
+fn next_view(draft: &Draft, outside: &dyn Outside) -> Result<Option<crate::zab::View>, ConfigError> {
+    let zoo_cfg = draft.config.config_file.as_deref().filter(|_| draft.config.quorum.reconfig_enabled);
+    let Some(path) = zoo_cfg.map(super::rewrite::next_file) else { return Ok(None) };
+    let Ok(bytes) = outside.read(&path) else { return Ok(None) };
+    crate::zab::View::parse(&String::from_utf8_lossy(&bytes)).map(Some).map_err(|problem| {
+        let remedy = "if the other members have a leader, delete this file";
+        ConfigError::new(ConfigErrorKind::Value, Place::File(path), problem, remedy)
+    })
 }
 
 /// Reads the member lines of zoo.cfg or of the dynamic file; returns the version of the list.

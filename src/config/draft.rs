@@ -67,6 +67,7 @@ pub struct Draft {
     pub sync_enabled_property: Option<bool>,
     pub member_settings: Vec<Setting>,
     pub dynamic_config_file: Option<Setting>,
+    pub own_line: Option<Setting>,
     pub members: MemberLines,
 }
 
@@ -93,6 +94,7 @@ impl Draft {
             sync_enabled_property: None,
             member_settings: Vec::new(),
             dynamic_config_file: None,
+            own_line: None,
             members: MemberLines::default(),
         }
     }

@@ -60,6 +60,10 @@ pub struct Member {
 pub struct EnsembleConfig {
     /// From `<dataDir>/myid`.
     pub my_id: i64,
+    /// This server's line. With `reconfigEnabled` it need not be among `members`.
+    pub own: Member,
+    /// The list in `zoo.cfg.dynamic.next`, if it is newer.
+    pub next: Option<crate::zab::View>,
     pub members: BTreeMap<i64, Member>,
     /// Group of each voter; empty = plain majority.
     pub groups: BTreeMap<i64, i64>,

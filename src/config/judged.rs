@@ -91,6 +91,11 @@ pub(super) fn member_line(draft: &mut Draft, setting: &Setting) -> Judged {
     Ok(())
 }
 
+pub(super) fn own_line(draft: &mut Draft, setting: &Setting) -> Judged {
+    draft.own_line = Some(setting.clone());
+    Ok(())
+}
+
 pub(super) fn dynamic_config_file(draft: &mut Draft, setting: &Setting) -> Judged {
     draft.dynamic_config_file = Some(setting.clone());
     Ok(())

@@ -463,6 +463,8 @@ pub static KEYS: &[Key] = &[
     key("auditlog.*", Property, "", Pointless(UNREAD, LOGGING), "logging"),
 
     // Ours.
+    key("ringkeeper.ownLine", Ours, "", Ensemble(Judged(judged::own_line)), "this server's line server.N=... while the list of servers does not have it; written by the server"),
+    key("ringkeeper.drainPerSecond", Ours, "2000", Ensemble(Number(1, U32_MAX, |d, v| d.config.quorum.drain_per_second = v as u32)), "how many clients a second a member sends to the others before it stops; more if that would take over 5 s"),
     key("ringkeeper.peerAddresses", Ours, "members", Ensemble(Judged(judged::peer_addresses)), "who may connect to the ports for members: members = the addresses in the list of servers; networks like 10.0.0.0/8,fd00::/8 = those as well; any = everybody"),
     key("ringkeeper.sslCrlFile", Ours, "", Honoured(Text(|d, v| d.config.client.secure.tls.revoked = secure::file(v))), "PEM file with lists of revoked certificates: clients with one of these are refused, and those that no list speaks of"),
     key("ringkeeper.auditFile", Ours, "", Honoured(Text(|d, v| d.config.audit.file = secure::file(v))), "file of the audit log; zookeeper_audit.log in dataDir when unset"),

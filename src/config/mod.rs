@@ -26,6 +26,7 @@ pub mod model;
 pub mod placement;
 mod properties;
 pub mod quorum;
+pub mod rewrite;
 mod secure;
 mod value;
 

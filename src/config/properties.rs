@@ -27,27 +27,31 @@ pub fn parse(bytes: &[u8]) -> Result<Vec<Entry>, BadEscape> {
     logical_lines(bytes).into_iter().map(|(line, text)| entry(&text, line)).collect()
 }
 
-/// The same file with the keys that `is_replaced` names as comments, and `settings` at its end.
+/// The same file without the keys that `is_replaced` names, and with `settings` at its end.
 pub fn replace_settings(bytes: &[u8], is_replaced: impl Fn(&str) -> bool, settings: &[(&str, &str)]) -> Vec<u8> {
-    let mut starts = logical_lines(bytes).into_iter().peekable();
-    let (mut file, mut hides) = (Vec::new(), false);
-    for (number, line) in (1..).zip(natural_lines(bytes)) {
-        if let Some((_, text)) = starts.next_if(|(start, _)| *start == number) {
-            hides = entry(&text, number).is_ok_and(|entry| is_replaced(&entry.key));
+    let entries = logical_lines(bytes).into_iter().filter_map(|(line, text)| entry(&text, line).ok());
+    let unwanted: Vec<usize> = entries.filter(|entry| is_replaced(&entry.key)).map(|entry| entry.line).collect();
+    let mut lines = natural_lines(bytes);
+    lines.pop_if(|last| last.is_empty());
+    let (mut kept, mut is_continued) = (Vec::new(), false);
+    for (index, line) in lines.iter().enumerate() {
+        if is_continued || unwanted.contains(&(index + 1)) {
+            is_continued = line.iter().rev().take_while(|c| **c == '\\').count() % 2 == 1;
+        } else {
+            kept.extend(line.iter().map(|c| *c as u8).chain([b'\n']));
         }
-        if hides && !matches!(skip_blanks(&line).first(), None | Some('#' | '!')) {
-            file.extend(b"# ");
-        }
-        file.extend(line.iter().map(|c| *c as u8).chain([b'\n']));
     }
-    let escaped = |unit: u16| match u8::try_from(unit) {
-        Ok(plain @ b' '..=b'~') if plain != b'\\' => char::from(plain).to_string(),
+    kept.extend(settings.iter().flat_map(|(key, value)| line(key, value).into_bytes()));
+    kept
+}
+
+/// A line that [`parse`] reads as this entry.
+fn line(key: &str, value: &str) -> String {
+    let escaped = value.encode_utf16().map(|unit| match u8::try_from(unit) {
+        Ok(byte @ b' '..=b'~') if byte != b'\\' => char::from(byte).to_string(),
         _ => format!("\\u{unit:04x}"),
-    };
-    for (key, value) in settings {
-        file.extend(format!("{key}={}\n", value.encode_utf16().map(escaped).collect::<String>()).bytes());
-    }
-    file
+    });
+    format!("{key}={}\n", escaped.collect::<String>())
 }
 
 /// Joins continued lines and drops comments and empty ones. A comment is never continued; a continued line may not be one.

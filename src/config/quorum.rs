@@ -41,6 +41,7 @@ pub struct QuorumConfig {
     pub max_time_to_wait_for_epoch_ms: Option<u32>,
     /// What `testingonly.initialZxid` leaves of an epoch's 2^32 - 1 transactions.
     pub epoch_txns_max: u32,
+    pub drain_per_second: u32,
     pub max_concurrent_snap_syncs: u32,
     pub max_concurrent_diff_syncs: u32,
     pub leader_connect_delay_during_retry_ms: u32,
@@ -117,6 +118,7 @@ impl Default for QuorumConfig {
             max_notification_interval_ms: 60_000,
             max_time_to_wait_for_epoch_ms: None,
             epoch_txns_max: u32::MAX,
+            drain_per_second: 2_000,
             max_concurrent_snap_syncs: 10,
             max_concurrent_diff_syncs: 100,
             leader_connect_delay_during_retry_ms: 100,

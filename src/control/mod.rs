@@ -13,6 +13,7 @@
 
 mod authority;
 mod edge;
+mod handover;
 mod machines;
 mod probes;
 mod reply;

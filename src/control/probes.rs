@@ -45,6 +45,7 @@ fn readiness(replica: &ReplicaReport) -> (bool, &'static str) {
     match (&replica.member, replica.service) {
         (None, Service::Everybody) => (true, "the server is standalone and serves clients"),
         (None, _) => (false, "the server waits until its data is on disk"),
+        (Some(member), _) if member.is_leaving => (false, "the server is about to stop"),
         (Some(_), Service::Everybody) => (true, "the server is in a quorum and has caught up"),
         (Some(_), Service::ReadOnly) => (false, "the server has no leader and serves only read-only clients"),
         (Some(member), _) if member.peer_state.ends_with("broadcast") => {

@@ -39,6 +39,7 @@ pub static ROUTES: &[Route] = &[
     everywhere("/livez", || get(probes::live), "200 while every core answers, and while the server reads its data; needs no quorum"),
     everywhere("/readyz", || get(probes::ready), "200 if the server is in a quorum and has caught up, else 503; the reason as JSON"),
     everywhere("/ready", || get(probes::ready_as_keeper), "the same verdict with the JSON of ClickHouse Keeper"),
+    admin("POST", "/handover", || axum::routing::post(super::handover::run), "moves leadership away from this server, with ?to=ID to that one; no client loses its connection"),
 ];
 
 pub(super) fn router(purpose: Purpose, control: &Control) -> Router {

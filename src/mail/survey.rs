@@ -210,6 +210,8 @@ pub struct ReplicaReport {
 /// What a member of an ensemble knows of it (parity FL-50, FL-53, FL-54).
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct MemberReport {
+    /// The server is about to stop, and takes no new clients.
+    pub is_leaving: bool,
     pub me: ServerId,
     /// The members as they are now, in the text of `/zookeeper/config`.
     pub view: String,

@@ -98,6 +98,12 @@ impl Judge<'_> {
         Ok(Txn::SetData { path, data: data.map(Cow::Borrowed), version })
     }
 
+    /// The transaction that makes `text` the list of servers.
+    pub fn reconfig(&self, text: String) -> Result<Txn<'static>, ErrorCode> {
+        self.require(&self.node(path::CONFIG)?, Perms::WRITE)?;
+        Ok(Txn::Reconfig { path: path::CONFIG.into(), data: Some(text.into_bytes().into()), version: -1 })
+    }
+
     fn set_acl<'a>(&self, path: Cow<'a, str>, acl: &RawAcl, version: i32) -> Result<Txn<'a>, ErrorCode> {
         if !path::is_valid(&path) {
             return Err(ErrorCode::BadArguments);

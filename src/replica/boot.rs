@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 
 use super::core::{Core, Unreadable};
-use super::member::Member;
+use super::member::{Member, Turn};
 use super::recovery::{BootError, BootMedia, Inventory, Rebuilt, State, judge_epochs, rebuild, tree_rules};
 use super::{Effects, EmptyDisk, EnsembleSettings, PeerEffect, Replica, Settings};
 use crate::base::{Now, Zxid};
@@ -98,11 +98,11 @@ fn join(
     let is_newcomer = is_empty
         && judged.current == 0
         && settings.empty_disk == EmptyDisk::MayBeNew
-        && settings.view.is_voter(settings.me);
+        && (settings.view.is_voter(settings.me) || settings.reconfig.is_some());
     let mut member = Box::new(Member::new(settings, &judged, last, recent, may_vote, seed, now));
     member.is_newcomer = is_newcomer;
     effects.peer.extend(judged.write.into_iter().map(|(file, epoch)| PeerEffect::WriteEpoch { file, epoch }));
-    member.join(core, now);
+    member.join(&mut Turn { core, now, out: effects });
     Ok(member)
 }
 

@@ -1,5 +1,6 @@
 //! What an operator may set about an ensemble, as the member needs it: defaults filled in, units in the names.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::Replica;
@@ -9,10 +10,14 @@ use crate::zab::{ElectionSettings, LearnerLimits, Member, MeshSettings, Timing, 
 /// The settings of a member. Who listens where, and how often binding is tried, is the driver's.
 #[derive(Clone, Debug)]
 pub struct EnsembleSettings {
-    /// From `myid`; a member of `view`.
+    /// From `myid`.
     pub me: ServerId,
-    /// The members as the configuration lists them.
+    /// The active list of servers.
     pub view: Arc<View>,
+    /// `None`: the list never changes at run time (`reconfigEnabled=false`).
+    pub reconfig: Option<ReconfigSettings>,
+    /// How many clients a second are sent to the other members before this one stops (`ringkeeper.drainPerSecond`).
+    pub drain_per_second: u64,
     /// This server has no vote: its line says so (`peerType` counts for nothing beside it).
     pub observer: bool,
     pub tick_ms: u64,
@@ -53,6 +58,17 @@ pub struct EnsembleSettings {
     pub empty_disk: EmptyDisk,
     /// The longest field of a packet between members, in bytes (`jute.maxbuffer` and its extra size).
     pub field_bytes_max: usize,
+}
+
+/// For a list of servers that may change.
+#[derive(Clone, Debug)]
+pub struct ReconfigSettings {
+    /// The fewest voters of a new list: 2, or 1 with `standaloneEnabled=false`.
+    pub voters_min: usize,
+    /// This server's line in the last list that had it.
+    pub own: Member,
+    /// A next list that came with NEWLEADER, and stands in no transaction (`zoo.cfg.dynamic.next`).
+    pub offered: Option<Arc<View>>,
 }
 
 /// What the vote of a member is worth whose disk is empty. It may be a new member; or its disk was replaced, and it has promised
@@ -111,6 +127,8 @@ impl EnsembleSettings {
             me,
             observer: !view.is_voter(me),
             view,
+            reconfig: None,
+            drain_per_second: 2_000,
             tick_ms,
             timeouts: Timeouts {
                 init_ticks: 10,
@@ -148,7 +166,24 @@ impl EnsembleSettings {
 
     /// This server's own line.
     pub fn own(&self) -> &Member {
-        &self.view.members[&self.me]
+        self.reconfig.as_ref().map_or_else(|| &self.view.members[&self.me], |reconfig| &reconfig.own)
+    }
+
+    /// The lines of conf that only a member of an ensemble has (ZK: QuorumZooKeeperServer.dumpConf).
+    pub fn conf_lines(&self) -> Vec<(&'static str, String)> {
+        let ports = |port: fn(&PeerAddress) -> u16, addresses: Vec<PeerAddress>| {
+            let ports: BTreeSet<u16> = addresses.iter().map(port).collect();
+            ports.iter().map(u16::to_string).collect::<Vec<_>>().join("|")
+        };
+        let own = self.own();
+        vec![
+            ("initLimit", self.timeouts.init_ticks.to_string()),
+            ("syncLimit", self.timeouts.sync_ticks.to_string()),
+            ("electionAlg", "3".to_owned()), // Since ZooKeeper 3.5 there is no other.
+            ("electionPort", ports(|at| at.port, own.election_addresses())),
+            ("quorumPort", ports(|at| at.port, own.quorum_addresses())),
+            ("peerType", i32::from(self.observer).to_string()),
+        ]
     }
 
     /// What this server calls itself on election ports.
@@ -161,8 +196,9 @@ impl EnsembleSettings {
 const PINGS_PER_TICK: u64 = 40;
 
 impl EnsembleSettings {
+    /// An observer that may become a voter at any time always logs.
     pub(super) fn logs(&self) -> bool {
-        self.observers_sync || !self.observer
+        self.observers_sync || !self.observer || self.reconfig.is_some()
     }
 
     pub(super) fn init_ms(&self) -> u64 {
@@ -208,12 +244,7 @@ impl EnsembleSettings {
             connect_timeout_ms: self.timeouts.cnx_ms,
             identify_timeout_ms: self.timeouts.preamble_ms,
             multi_address: self.multi_address,
-            dials_unlisted: self.dials_unlisted,
+            dials_unlisted: self.dials_unlisted || self.reconfig.is_some(),
         }
-    }
-
-    /// What goes with NEWLEADER, and stands in `/zookeeper/config`.
-    pub(super) fn config_text(&self) -> String {
-        self.view.to_text()
     }
 }

@@ -27,9 +27,9 @@ mod tests;
 pub use boot::{Booted, boot};
 pub use core::StartTimes;
 pub use effects::{Effects, Halt, Reload};
-pub use ensemble_settings::{CatchUp, EmptyDisk, EnsembleSettings, Timeouts};
+pub use ensemble_settings::{CatchUp, EmptyDisk, EnsembleSettings, ReconfigSettings, Timeouts};
 pub use guard::{Guard, GuardSettings, Heard};
-pub use peer_io::{EpochFile, PeerEffect, PeerNews, PeerPort};
+pub use peer_io::{EpochFile, Lists, PeerEffect, PeerNews, PeerPort};
 pub use recovery::{
     BootError, BootMedia, EpochError, Epochs, JudgedEpochs, NoMedia, REPAIR, State, Stretch, StretchEffect,
     StretchNews, StretchOrder, judge_epochs, reload,
@@ -37,7 +37,7 @@ pub use recovery::{
 pub use recovery::{Inventory, NewEnsemble, NoRecovery, Rebuilt, Survivor, plan_recovery, rebuild};
 pub use settings::{ReaperSettings, Settings, SnapshotSettings};
 
-use crate::base::{Now, SessionId, Zxid};
+use crate::base::{Now, ServerId, SessionId, Zxid};
 use crate::codec::request;
 use crate::journal::DiskNews;
 use crate::mail::{HostFacts, ReplicaReport, SurveyKind, ToReplica};
@@ -121,6 +121,20 @@ impl Replica {
         self.member.as_mut().expect(LONE).on_reload(what, media, &mut Turn { core: &mut self.core, now, out });
     }
 
+    /// Begins to move leadership to `wanted`, or to the follower that is furthest. Returns the successor.
+    ///
+    /// Errors: why leadership cannot move now, for the operator.
+    pub fn hand_over(&mut self, wanted: Option<ServerId>, now: Now, out: &mut Effects) -> Result<ServerId, String> {
+        let member = self.member.as_mut().ok_or(LONE)?;
+        member.on_hand_over(wanted, &mut Turn { core: &mut self.core, now, out })
+    }
+
+    /// The server is about to stop: a member hands its leadership over, and sends its clients to the others. Call this until it
+    /// returns true, which takes some seconds at most.
+    pub fn leave(&mut self, now: Now, out: &mut Effects) -> bool {
+        self.member.as_mut().is_none_or(|member| member.on_leave(&mut Turn { core: &mut self.core, now, out }))
+    }
+
     /// What the driver knows of the machine; every later report shows it.
     pub fn on_host(&mut self, facts: HostFacts) {
         self.core.on_host(facts);
@@ -150,6 +164,11 @@ impl Replica {
     /// Whether others follow this server, or are about to: what they say decides before its own disk does.
     pub fn leads(&self) -> bool {
         self.member.as_ref().is_some_and(|member| member.leads())
+    }
+
+    /// Who leads the epoch that this server is in.
+    pub fn leader(&self) -> Option<ServerId> {
+        self.member.as_ref()?.leader()
     }
 
     /// The tree with every proposal in it: what shards replicate at the start, when all of it is committed.

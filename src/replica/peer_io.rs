@@ -9,6 +9,7 @@ use std::net::SocketAddr;
 use bytes::Bytes;
 
 use crate::base::{LinkId, PeerAddress};
+use crate::zab::{Member, Views};
 
 /// The listeners of a member (`server.N=host:quorumPort:electionPort`, `observerMasterPort`).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -38,6 +39,14 @@ pub enum EpochFile {
     Current,
 }
 
+/// The lists of servers that a member keeps in its configuration.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Lists {
+    pub views: Views,
+    /// This server's line in the last list that had it.
+    pub own: Member,
+}
+
 /// To be carried out in order.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum PeerEffect {
@@ -55,6 +64,11 @@ pub enum PeerEffect {
     /// Make the number durable under its file's name (written aside, synced, renamed, directory synced). Answered
     /// by [`PeerNews::EpochWritten`]; a failure is [`DiskNews::Failed`](crate::journal::DiskNews).
     WriteEpoch { file: EpochFile, epoch: i64 },
+    /// Make the lists durable, in order with the epochs, and listen where the own line says. Answered by
+    /// [`PeerNews::ListsWritten`]; a failure is that of an epoch.
+    WriteLists(Box<Lists>),
+    /// Members may call from these hosts, too.
+    Admit { hosts: Vec<String> },
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -85,6 +99,7 @@ pub enum PeerNews<'a> {
         file: EpochFile,
         epoch: i64,
     },
+    ListsWritten,
     /// Whether this one of two voters may go on without the other.
     OracleSays {
         yes: bool,

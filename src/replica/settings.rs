@@ -17,7 +17,7 @@ pub struct Settings {
     /// High byte of the session ids this server issues; 1 when standalone.
     pub server_id: u8,
     pub shard_count: u16,
-    /// `reconfigEnabled`. The operation is always refused, but with another error.
+    /// `reconfigEnabled`. A lone server refuses the operation all the same, but with another error.
     pub reconfig_enabled: bool,
     /// Size of new journal segments, in bytes (`preAllocSize`).
     pub segment_bytes: u64,

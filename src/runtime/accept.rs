@@ -18,6 +18,7 @@ use socket2::{Domain, Protocol, Socket, Type};
 use super::engine::Poller;
 use super::mailbox::Outbox;
 use super::net;
+use super::peers::Moved;
 use crate::base::{Instant, Now, limits};
 
 /// The limits for connections: of the whole server, and of one address.
@@ -71,6 +72,8 @@ pub enum Way {
 /// Accepts connections for all shards. Lives on: the core of the first shard.
 pub struct Acceptor {
     doors: Vec<Door>,
+    /// A new list of servers may give the port that is not for TLS alone another address.
+    moved: Moved<Door>,
     ways: Vec<Way>,
     loads: Vec<Arc<AtomicUsize>>,
     admission: Arc<dyn Admission>,
@@ -125,7 +128,7 @@ pub fn ipv6_exists() -> bool {
 impl Acceptor {
     /// `descriptors`: how many file descriptors this process may have.
     pub fn new(
-        doors: Vec<Door>,
+        (doors, moved): (Vec<Door>, Moved<Door>),
         ways: Vec<Way>,
         loads: Vec<Arc<AtomicUsize>>,
         admission: Arc<dyn Admission>,
@@ -135,6 +138,7 @@ impl Acceptor {
         let retry = timerfd_create(TimerfdClockId::Monotonic, TimerfdFlags::CLOEXEC | TimerfdFlags::NONBLOCK)?;
         Ok(Acceptor {
             doors,
+            moved,
             ways,
             loads,
             admission,
@@ -158,6 +162,19 @@ impl Acceptor {
             poller.watch(listener, token, false)?;
         }
         poller.watch(&self.retry, token, false)
+    }
+
+    /// Takes a listener that was bound in place of the old one.
+    pub fn take_moved(&mut self, poller: &Poller, token: u64) {
+        let mut moved = Vec::new();
+        self.moved.take(&mut moved);
+        let Some(doors) = moved.pop() else { return };
+        if let Err(error) = doors.iter().try_for_each(|(listener, _)| poller.watch(listener, token, false)) {
+            tracing::error!(code = "RK7001", %error, "cannot watch the new port for clients; restart this server");
+        }
+        self.doors.retain(|(_, speech)| *speech == Speech::Tls);
+        self.doors.extend(doors);
+        self.pending = true;
     }
 
     /// The poller has reported the token.

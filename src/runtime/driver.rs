@@ -260,6 +260,11 @@ impl<S: ShardMachine, R: ReplicaMachine> Driver<S, R> {
             }
         }
         self.tick(now, heard == Heard::All && read_all);
+        if phase == Phase::Leaving
+            && self.replica.as_mut().is_some_and(|it| it.machine.leave(now, &mut self.replica_says))
+        {
+            self.stop.enter(Phase::Quieting);
+        }
         busy |= self.exchange(now);
         if let Some(shard) = &mut self.shard {
             if let Some(logins) = &shard.logins {
@@ -345,6 +350,7 @@ impl<S: ShardMachine, R: ReplicaMachine> Driver<S, R> {
             self.shard_tick_due = false;
             self.engine.tick();
             shard.net.tick(now);
+            shard.acceptor.iter_mut().for_each(|acceptor| acceptor.take_moved(&self.engine.poller, ACCEPT));
             shard.machine.on_tick(now, &mut self.shard_says);
         }
     }
@@ -492,7 +498,7 @@ impl<S: ShardMachine, R: ReplicaMachine> Driver<S, R> {
 
     fn has_ended(&mut self, now: Now, phase: Phase) -> bool {
         match phase {
-            Phase::Starting | Phase::Running | Phase::Quieting => false,
+            Phase::Starting | Phase::Running | Phase::Leaving | Phase::Quieting => false,
             Phase::Halted => true,
             Phase::Flushed => {
                 if let Some(peers) = self.replica.as_mut().and_then(|replica| replica.peers.as_mut()) {

@@ -2,13 +2,14 @@
 
 use std::sync::Arc;
 
+use super::accept::Speech;
 use super::keyring::Keyring;
-use super::peers::{Allowed, Manners, PeerListen};
+use super::peers::{Allowed, Manners, MovingSetup, PeerPorts};
 use super::serve::PeerSetup;
 use crate::base::{PeerAddress, ServerId};
 use crate::config::ensemble::HostPort;
 use crate::config::{Config, EnsembleConfig, Role};
-use crate::replica::{CatchUp, EmptyDisk, EnsembleSettings, PeerPort, Timeouts};
+use crate::replica::{CatchUp, EmptyDisk, EnsembleSettings, ReconfigSettings, Timeouts};
 use crate::zab::ElectionSettings;
 use crate::zab::{Member, MemberAddress, View};
 
@@ -26,8 +27,14 @@ pub fn ensemble_settings(config: &Config) -> Option<EnsembleSettings> {
     let me = ServerId(ensemble.my_id);
     Some(EnsembleSettings {
         me,
-        observer: !view.is_voter(me),
+        observer: view.is_observer(me),
         view: Arc::new(view),
+        reconfig: (quorum.reconfig_enabled && config.config_file.is_some()).then(|| ReconfigSettings {
+            voters_min: if quorum.standalone_enabled { 2 } else { 1 },
+            own: member(&ensemble.own),
+            offered: ensemble.next.clone().map(Arc::new),
+        }),
+        drain_per_second: u64::from(quorum.drain_per_second),
         tick_ms,
         timeouts: Timeouts {
             init_ticks: ticks(quorum.init_limit_ticks),
@@ -72,34 +79,22 @@ pub fn ensemble_settings(config: &Config) -> Option<EnsembleSettings> {
 /// [`Config::members_tls`].
 pub fn peer_setup(config: &Config, keyring: Option<Arc<Keyring>>) -> Option<PeerSetup> {
     let ensemble = config.ensemble.as_ref()?;
-    let everywhere = config.quorum.quorum_listen_on_all_ips;
-    let mut listen: Vec<PeerListen> = Vec::new();
-    for address in &ensemble.members[&ensemble.my_id].addresses {
-        let host = (!everywhere).then(|| address.host.clone());
-        for (port, number) in [(PeerPort::Election, address.election_port), (PeerPort::Quorum, address.quorum_port)] {
-            let listener = PeerListen { port, host: host.clone(), number };
-            // Several addresses may share their ports, which on all interfaces is one listener.
-            if !listen.contains(&listener) {
-                listen.push(listener);
-            }
-        }
-    }
-    // Observers of ours and of others learn from voters there.
-    if let (Some(number), Role::Participant) =
-        (config.quorum.observer_master_port, ensemble.members[&ensemble.my_id].role)
-    {
-        let hosts: Vec<Option<String>> = listen.iter().map(|listener| listener.host.clone()).collect();
-        for host in hosts {
-            let listener = PeerListen { port: PeerPort::Observers, host, number };
-            if !listen.contains(&listener) {
-                listen.push(listener);
-            }
-        }
-    }
+    let (own, may_change) = (member(&ensemble.own), config.quorum.reconfig_enabled);
+    let ports = PeerPorts {
+        everywhere: config.quorum.quorum_listen_on_all_ips,
+        for_observers: config.quorum.observer_master_port.filter(|_| !own.observer || may_change),
+    };
+    let client = (config.client.client_addr, if config.client.secure.unified { Speech::Either } else { Speech::Plain });
     let others = ensemble.members.values().filter(|member| member.id != ensemble.my_id);
     let hosts = others.flat_map(|member| member.addresses.iter().map(|address| address.host.clone())).collect();
     Some(PeerSetup {
-        listen,
+        listen: ports.of(&own),
+        moving: config.config_file.clone().filter(|_| may_change).map(|zoo_cfg| MovingSetup {
+            zoo_cfg,
+            own,
+            ports,
+            client,
+        }),
         callers: Allowed { hosts, networks: config.quorum.peer_networks.clone() },
         bind_attempts: config.quorum.election_port_bind_retry,
         keepalive: config.quorum.tcp_keep_alive,
@@ -114,18 +109,19 @@ pub fn peer_setup(config: &Config, keyring: Option<Arc<Keyring>>) -> Option<Peer
     })
 }
 
-fn view(ensemble: &EnsembleConfig) -> View {
+fn member(line: &crate::config::ensemble::Member) -> Member {
     let client = |at: &HostPort| PeerAddress { host: at.host.clone(), port: at.port }.to_string();
-    let members = ensemble.members.values().map(|member| {
-        let id = ServerId(member.id);
-        let addresses = member.addresses.iter().map(|at| MemberAddress {
-            host: at.host.clone(),
-            quorum_port: at.quorum_port,
-            election_port: at.election_port,
-        });
-        let observer = member.role == Role::Observer;
-        (id, Member { id, addresses: addresses.collect(), observer, client: member.client.as_ref().map(client) })
+    let addresses = line.addresses.iter().map(|at| MemberAddress {
+        host: at.host.clone(),
+        quorum_port: at.quorum_port,
+        election_port: at.election_port,
     });
+    let (id, observer) = (ServerId(line.id), line.role == Role::Observer);
+    Member { id, addresses: addresses.collect(), observer, client: line.client.as_ref().map(client) }
+}
+
+fn view(ensemble: &EnsembleConfig) -> View {
+    let members = ensemble.members.values().map(|line| (ServerId(line.id), member(line)));
     let by_server = |numbers: &std::collections::BTreeMap<i64, i64>| {
         numbers.iter().map(|(id, number)| (ServerId(*id), *number)).collect()
     };
@@ -141,6 +137,8 @@ fn view(ensemble: &EnsembleConfig) -> View {
 mod tests {
     use super::*;
     use crate::config::{Outside, Request, assemble};
+    use crate::replica::PeerPort;
+    use crate::runtime::peers::PeerListen;
     use std::io;
     use std::net::IpAddr;
     use std::path::Path;

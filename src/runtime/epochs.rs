@@ -15,7 +15,7 @@ use std::sync::Arc;
 use super::files::{plain_words, sync_directory};
 use super::helper::Helper;
 use super::wake::Wake;
-use crate::replica::{EpochFile, Epochs, REPAIR};
+use crate::replica::{EpochFile, Epochs, Lists, PeerNews, REPAIR};
 
 /// Reads the files of an earlier run. `folder`: the folder of the snapshots.
 ///
@@ -64,18 +64,33 @@ fn unfinished(path: &Path) -> PathBuf {
     path.with_extension("tmp")
 }
 
-/// An epoch that is on disk now, or the error as text for the operator.
-pub type EpochNews = Result<(EpochFile, i64), String>;
+/// What a member keeps beside its data.
+pub enum Kept {
+    Epoch(EpochFile, i64),
+    /// With the path of zoo.cfg.
+    Lists(PathBuf, Box<Lists>),
+}
 
-/// Writes the epochs, in the order of the requests.
-pub type EpochWriter = Helper<(EpochFile, i64), EpochNews>;
+/// Writes in the order of the requests. Tells what is on disk now, or the error as text for the operator.
+pub type EpochWriter = Helper<Kept, Result<PeerNews<'static>, String>>;
 
 /// Starts the thread; see [`Helper::start`]. `folder`: the folder of the snapshots.
 pub fn start(folder: PathBuf, executor: Arc<Wake>) -> io::Result<EpochWriter> {
     Helper::start("epochs", executor, move |wanted, told| {
-        for (file, epoch) in wanted {
-            let say = |error| format!("cannot write {}: {}", path(&folder, file).display(), plain_words(&error));
-            told.tell([write(&folder, file, epoch).map(|()| (file, epoch)).map_err(say)]);
+        for kept in wanted {
+            let news = match kept {
+                Kept::Epoch(file, epoch) => {
+                    write(&folder, file, epoch).map(|()| PeerNews::EpochWritten { file, epoch }).map_err(|error| {
+                        format!("cannot write {}: {}", path(&folder, file).display(), plain_words(&error))
+                    })
+                }
+                Kept::Lists(zoo_cfg, lists) => super::lists::write(&zoo_cfg, &lists).map(|()| PeerNews::ListsWritten),
+            };
+            let has_failed = news.is_err();
+            told.tell([news]);
+            if has_failed {
+                return; // Nothing may overtake it. The server stops.
+            }
         }
     })
 }

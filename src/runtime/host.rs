@@ -6,7 +6,6 @@
 //!
 //! Does not know: the texts of the answers.
 
-use std::collections::BTreeSet;
 use std::fs;
 use std::io;
 use std::net::SocketAddr;
@@ -21,10 +20,8 @@ use super::accept::Speech;
 use super::ensemble::ensemble_settings;
 use super::files::DataDirs;
 use super::ways::Ways;
-use crate::base::PeerAddress;
 use crate::config::Config;
 use crate::mail::HostFacts;
-use crate::replica::EnsembleSettings;
 
 /// The highest age of sizes and counts.
 const REFRESH: Duration = Duration::from_secs(3);
@@ -75,7 +72,7 @@ impl Host {
         let mut configuration = configuration(config, &snapshots, &journal);
         let mut membership = None;
         if let Some(ensemble) = ensemble_settings(config) {
-            configuration.extend(member_configuration(&ensemble));
+            configuration.extend(ensemble.conf_lines());
             membership = Some(ensemble.view.to_text());
         }
         Host { environment: environment(), configuration, membership, snapshots, journal, gauges }
@@ -149,23 +146,6 @@ fn configuration(config: &Config, snapshots: &Path, journal: &Path) -> Vec<(&'st
         ("clientPortListenBacklog", or_minus_one(client.listen_backlog.map(|backlog| backlog.to_string()))),
         // On a standalone server it is always 0.
         ("serverId", config.ensemble.as_ref().map_or(0, |ensemble| ensemble.my_id).to_string()),
-    ]
-}
-
-/// The lines of conf that only a member of an ensemble has (ZK: QuorumZooKeeperServer.dumpConf).
-fn member_configuration(ensemble: &EnsembleSettings) -> Vec<(&'static str, String)> {
-    let ports = |port: fn(&PeerAddress) -> u16, addresses: Vec<PeerAddress>| {
-        let ports: BTreeSet<u16> = addresses.iter().map(port).collect();
-        ports.iter().map(u16::to_string).collect::<Vec<_>>().join("|")
-    };
-    let own = ensemble.own();
-    vec![
-        ("initLimit", ensemble.timeouts.init_ticks.to_string()),
-        ("syncLimit", ensemble.timeouts.sync_ticks.to_string()),
-        ("electionAlg", "3".to_owned()), // Since ZooKeeper 3.5 there is no other.
-        ("electionPort", ports(|at| at.port, own.election_addresses())),
-        ("quorumPort", ports(|at| at.port, own.quorum_addresses())),
-        ("peerType", i32::from(ensemble.observer).to_string()),
     ]
 }
 

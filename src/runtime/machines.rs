@@ -42,6 +42,9 @@ pub trait ReplicaMachine: Send + 'static {
     fn last_logged(&self) -> Zxid;
     fn last_durable(&self) -> Zxid;
     fn leads(&self) -> bool;
+    fn leave(&mut self, _now: Now, _out: &mut replica::Effects) -> bool {
+        true
+    }
 }
 
 impl ShardMachine for shard::Shard {
@@ -125,5 +128,8 @@ impl ReplicaMachine for replica::Replica {
     }
     fn leads(&self) -> bool {
         self.leads()
+    }
+    fn leave(&mut self, now: Now, out: &mut replica::Effects) -> bool {
+        self.leave(now, out)
     }
 }

@@ -43,6 +43,7 @@ mod http;
 mod journal_file;
 mod journal_thread;
 mod keyring;
+mod lists;
 mod logins;
 mod machines;
 mod mailbox;

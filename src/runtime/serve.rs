@@ -77,6 +77,8 @@ pub struct Setup {
 /// How a member of an ensemble is reached by the others.
 pub struct PeerSetup {
     pub listen: Vec<PeerListen>,
+    /// `None`: the list of servers never changes.
+    pub moving: Option<peers::MovingSetup>,
     /// Attempts to bind each; 0 = for ever (`electionPortBindRetry`).
     pub bind_attempts: u32,
     /// SO_KEEPALIVE on connections between members (`tcpKeepAlive`).
@@ -199,7 +201,7 @@ impl fmt::Display for ServeError {
 impl std::error::Error for ServeError {}
 
 /// An orderly stop that takes longer is hung (a disk that does not answer).
-const STOP_MS: u64 = 10_000;
+const STOP_MS: u64 = 15_000;
 
 /// Runs a server until SIGINT, SIGTERM or a fault. Call it from the first thread, before any other exists.
 ///
@@ -281,7 +283,7 @@ fn wait_for_end(signals: &StopSignals, stop: &Stop, serving: impl FnOnce()) -> R
     while !stop.has_ended() {
         if signals.wait(&stop.bell, None).map_err(failed)? == Woken::Signal {
             tracing::info!("stopping: no new connections, what was taken in is being written");
-            stop.enter(Phase::Quieting);
+            stop.enter(if stop.phase() == Phase::Running { Phase::Leaving } else { Phase::Quieting });
             wait_for_rest(signals, stop)?;
             break;
         }
@@ -347,11 +349,14 @@ type PeerListeners = Vec<(PeerPort, TcpListener)>;
 
 /// What a member of an ensemble has beside a lone server: connections to the others, and a reader of the journal for them.
 fn join_ensemble(
-    setup: &PeerSetup,
-    peer_listeners: PeerListeners,
+    setup: &Setup,
+    (peer_listeners, doors): (PeerListeners, peers::Moved<Door>),
     wake: &Arc<Wake>,
     dirs: &DataDirs,
-) -> io::Result<(Peers, Stretches)> {
+) -> io::Result<Option<(Peers, Stretches)>> {
+    let options = (setup.backlog, setup.keepalive);
+    let Some(setup) = &setup.peers else { return Ok(None) };
+    let moving = setup.moving.clone().map(|it| peers::Moving::start(it, options, doors, wake.clone())).transpose()?;
     let oracle = setup.oracle.clone().map(|path| peers::oracle::start(path, wake.clone())).transpose()?;
     let greeter = setup.manners.clone().map(|manners| Greeter::start(manners, wake.clone())).transpose()?;
     let peers = Peers::new(
@@ -363,8 +368,9 @@ fn join_ensemble(
         oracle,
         setup.keepalive,
     )
+    .moved_by(moving)
     .guarded_by(setup.guard.as_ref().map(|settings| peers::Guarded::start(settings, wake)).transpose()?);
-    Ok((peers, stretches::start(dirs.clone(), wake.clone())?))
+    Ok(Some((peers, stretches::start(dirs.clone(), wake.clone())?)))
 }
 
 /// What one executor's thread takes with it.
@@ -435,13 +441,14 @@ impl<S: ShardMachine, R: ReplicaMachine> Plan<S, R> {
             let side = ShardSide { machine, errands, net, arrivals, acceptor, to_replica, from_replica, logins, trail };
             seats[seat].shard = Some(side);
         }
-        let mut acceptor = Acceptor::new(listeners, ways, loads, setup.admission.clone(), descriptors)?;
+        let doors = Arc::new(super::news::News::new(wakes[at[0]].clone()));
+        let mut acceptor =
+            Acceptor::new((listeners, doors.clone()), ways, loads, setup.admission.clone(), descriptors)?;
         acceptor.keep_back(setup.http_descriptors + if setup.peers.is_some() { peers::DESCRIPTORS_MAX } else { 0 });
         seats[at[0]].shard.as_mut().expect("placed above").acceptor = Some(acceptor);
         let wake = &wakes[replica_at];
         let dirs = disk.dirs.clone();
-        let ensemble =
-            setup.peers.as_ref().map(|setup| join_ensemble(setup, peer_listeners, wake, &dirs)).transpose()?;
+        let ensemble = join_ensemble(setup, (peer_listeners, doors), wake, &dirs)?;
         let (peers, stretches) = ensemble.unzip();
         seats[replica_at].replica = Some(ReplicaSide {
             machine: booted.replica,

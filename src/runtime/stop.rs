@@ -1,9 +1,9 @@
 //! Coordinates the start and the stop of all executors: a phase that only moves forward, and a wake for each executor.
 //!
 //! ```text
-//!   Starting --the journal's first batch is on disk--> Running
+//!   Starting --the journal's first batch is on disk--> Running --signal--> Leaving
 //!
-//!   Running --signal--> Quieting --every shard read its last--> (replica drains, its log lands) --> Flushed
+//!   Leaving ---left---> Quieting --every shard read its last--> (replica drains, its log lands) --> Flushed
 //!      \                                                                                              |
 //!       +--------------- halt: a disk failed ----------------> Halted                  last replies, close
 //! ```
@@ -22,6 +22,8 @@ pub enum Phase {
     /// No client is served yet.
     Starting,
     Running,
+    /// A member hands its leadership over, and sends its clients to the others.
+    Leaving,
     /// Shards take in no new requests. Those that they have are ordered and logged.
     Quieting,
     /// All requests are on disk and answered. The answers are sent, and the connections are closed.
@@ -57,8 +59,9 @@ impl Stop {
         match self.phase.load(SeqCst) {
             0 => Phase::Starting,
             1 => Phase::Running,
-            2 => Phase::Quieting,
-            3 => Phase::Flushed,
+            2 => Phase::Leaving,
+            3 => Phase::Quieting,
+            4 => Phase::Flushed,
             _ => Phase::Halted,
         }
     }

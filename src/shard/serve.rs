@@ -202,7 +202,7 @@ impl Shard {
             | Request::Sync { .. }
             | Request::Multi(_)
             | Request::SetWatches(_)
-            | Request::Reconfig
+            | Request::Reconfig(_)
             | Request::CloseSession
             | Request::Auth { .. }
             | Request::Sasl { .. } => Err(ErrorCode::MarshallingError),

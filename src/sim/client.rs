@@ -27,6 +27,13 @@ pub enum Op {
         data: Option<Vec<u8>>,
         version: i32,
     },
+    /// Each text is a list with commas.
+    Reconfig {
+        joining: String,
+        leaving: String,
+        members: Option<String>,
+        version: i64,
+    },
     SetAcl {
         path: String,
         acl: Option<Vec<Acl>>,
@@ -111,6 +118,7 @@ impl Op {
             Op::SetData { .. } => 5,
             Op::GetAcl { .. } => 6,
             Op::SetAcl { .. } => 7,
+            Op::Reconfig { .. } => 16,
             Op::GetChildren { with_stat: false, .. } => 8,
             Op::Sync { .. } => 9,
             Op::Ping => 11,
@@ -142,6 +150,7 @@ impl Op {
                 | Op::Delete { .. }
                 | Op::SetData { .. }
                 | Op::SetAcl { .. }
+                | Op::Reconfig { .. }
                 | Op::Multi(_)
                 | Op::CloseSession
         )
@@ -166,6 +175,12 @@ impl Op {
                 w.string(path);
                 w.buffer(data.as_deref());
                 w.i32(*version);
+            }
+            Op::Reconfig { joining, leaving, members, version } => {
+                w.string(joining);
+                w.string(leaving);
+                w.buffer(members.as_ref().map(String::as_bytes));
+                w.i64(*version);
             }
             Op::SetAcl { path, acl, version } => {
                 w.string(path);

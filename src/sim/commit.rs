@@ -140,6 +140,9 @@ impl Commits {
         if !is_late_end {
             self.judge_order(session, xid, sent.link, sent.early)?;
         }
+        if let Op::Reconfig { .. } = op {
+            return super::lists::judge(&self.model, header.zxid.0, &op, txn);
+        }
         let due = judge::expected(&mut self.model, header, &op, &ids, self.extended_types);
         match due.map(|due| self.within_limit(header, due)) {
             Some(due) if same_txn(&due, txn) => Ok(()),

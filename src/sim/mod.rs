@@ -18,6 +18,7 @@ mod disk;
 mod greed;
 mod judge;
 mod line;
+mod lists;
 mod model;
 mod net;
 mod night;

@@ -88,7 +88,7 @@ pub struct Step {
     pub triggers: Vec<Trigger>,
 }
 
-const CONFIG: &str = "/zookeeper/config";
+pub const CONFIG: &str = "/zookeeper/config";
 
 /// The part of a stat that is the same on all servers. Each server writes its list of members at another time.
 pub fn shared(path: &str, stat: Stat) -> Stat {
@@ -107,6 +107,8 @@ pub struct Model {
     triggers: Vec<Trigger>,
     /// Hard limits are enforced.
     pub quotas: bool,
+    /// The first leader gives the first list of servers a version, without a transaction. Nobody reads the list in such a night.
+    pub numbers_list: bool,
 }
 
 impl Model {
@@ -119,6 +121,7 @@ impl Model {
             digest: 0,
             triggers: Vec::new(),
             quotas: false,
+            numbers_list: false,
         };
         let open = Rc::new(vec![Acl { perms: Perms::ALL, id: crate::base::Id::new("world", "anyone") }]);
         let read_only = Rc::new(vec![Acl { perms: Perms::READ, id: crate::base::Id::new("world", "anyone") }]);
@@ -144,9 +147,9 @@ impl Model {
     }
 
     /// Sets the list of members in `/zookeeper/config`. Each member writes it there by itself (parity ZN-33).
-    pub fn show_members(&mut self, text: &str) {
+    pub fn show_members(&mut self, text: &str, mzxid: i64) {
         let node = Node::clone(self.node(CONFIG).expect("there from the start"));
-        self.put(0, CONFIG, Some(Node { data: Some(Rc::from(text.as_bytes())), version: -1, ..node }));
+        self.put(0, CONFIG, Some(Node { data: Some(Rc::from(text.as_bytes())), version: -1, mzxid, ..node }));
     }
 
     /// The zxid of the last step.
@@ -292,10 +295,11 @@ impl Model {
             Txn::Delete { path, .. } => self.remove(zxid, path),
             Txn::SetData { path, data, version } | Txn::Reconfig { path, data, version } => {
                 let mut node = self.must(path)?;
-                if *version != next_version(node.version) {
+                let is_list = matches!(txn, Txn::Reconfig { .. });
+                if *version != if is_list { -1 } else { next_version(node.version) } {
                     return Err(format!("setData {path} to version {version} from {}", node.version));
                 }
-                (node.version, node.mzxid, node.mtime) = (*version, zxid, header.time.0);
+                (node.version, node.mzxid, node.mtime) = (*version, zxid, if is_list { 0 } else { header.time.0 });
                 node.data = data.as_ref().map(|bytes| Rc::from(&bytes[..]));
                 self.triggers.push(Trigger::DataChanged(path.to_string(), node.acl.clone()));
                 self.put(zxid, path, Some(node));
@@ -412,6 +416,9 @@ impl Model {
         for (path, due) in self.tree_at(zxid) {
             count += 1;
             let Some(node) = tree.get(path) else { return Err(format!("{path} is missing")) };
+            if self.numbers_list && path == CONFIG && due.mzxid == 0 {
+                continue;
+            }
             let stat = shared(path, node.stat());
             if node.data() != due.data.as_deref() || stat != due.stat() || node.acl() != due.acl.as_slice() {
                 return Err(format!("{path} is {:?} {:?}, due was {due:?}", node.stat(), node.acl()));

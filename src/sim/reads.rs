@@ -178,6 +178,10 @@ pub fn check_written(model: &Model, step: &Step, op: &Op, reply: &mut Reply<'_>)
         (Op::SetData { .. } | Op::SetAcl { .. }, Txn::SetData { path, .. } | Txn::SetAcl { path, .. }) => {
             same(&r.stat().map_err(|error| error.to_string())?, &stat_of(path))
         }
+        (Op::Reconfig { .. }, Txn::Reconfig { path, data, .. }) => {
+            same(&r.buffer().map_err(|error| error.to_string())?, &data.as_deref())?;
+            same(&super::model::shared(path, r.stat().map_err(|error| error.to_string())?), &stat_of(path))
+        }
         (Op::Delete { .. }, Txn::Delete { .. }) | (Op::CloseSession, Txn::CloseSession { .. }) => Ok(()),
         (Op::Multi(ops), Txn::Multi(txns)) => {
             let told = slots(r).map_err(|error| error.to_string())?;

@@ -163,6 +163,11 @@ fn target(dice: &mut Rng, model: &Model) -> String {
 
 /// A path: mostly of a znode that exists, or could exist.
 pub fn path(dice: &mut Rng, model: &Model) -> String {
+    let path = any_path(dice, model);
+    if model.numbers_list && path == super::model::CONFIG { "/".into() } else { path }
+}
+
+fn any_path(dice: &mut Rng, model: &Model) -> String {
     match dice.below(100) {
         0 => (*dice.pick(&BAD_PATHS)).into(),
         1..4 => (*dice.pick(&SYSTEM_PATHS)).into(),

@@ -16,10 +16,12 @@
 //! voter that is merely slow is waited for as ever. And a server with an empty disk votes in a new ensemble only ([`Newcomer`]).
 //!
 //! The machine lives as long as the server. While not LOOKING it answers those who are: so a late joiner finds the leader.
-//! Configurations of peers are never applied (reconfiguration is off); one that differs is said once. ZK: FastLeaderElection.
+//! `lists.rs` tells what happens while the list of servers changes. ZK: FastLeaderElection.
 
 #[cfg(test)]
 mod grid;
+mod lists;
+mod newcomer;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -31,6 +33,7 @@ use super::vote::{Ballot, Vote};
 use crate::base::{Instant, ServerId, Zxid};
 use crate::codec::vote::{Notification, PeerState};
 use crate::journal::Durable;
+use newcomer::Newcomer;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ElectionSettings {
@@ -80,6 +83,11 @@ pub enum ElectionEffect {
 pub struct Election {
     me: ServerId,
     view: Arc<View>,
+    /// `view`, with the joiners as voters.
+    candidates: Arc<View>,
+    /// The list of servers may change at run time.
+    is_dynamic: bool,
+    own: lists::OwnHistory,
     settings: ElectionSettings,
     /// What goes with every notification.
     config: String,
@@ -118,43 +126,9 @@ pub struct Election {
     compared: BTreeMap<ServerId, Instant>,
 }
 
-/// A server with an empty disk, which may have replaced a full one: then this server has promised epochs and acknowledged
-/// transactions that it knows nothing of any more, and its vote could elect a leader without them. So it has none, unless all
-/// voters look for a leader and say that they have nothing, either.
-#[derive(Debug)]
-struct Newcomer {
-    /// Other voters without a transaction.
-    empty: BTreeSet<ServerId>,
-    /// The best of their votes: one of them may have begun an epoch already.
-    best: Vote,
-}
-
-impl Newcomer {
-    fn hear(&mut self, from: ServerId, vote: Vote, view: &View) {
-        // Who has adopted an epoch and votes with nothing at all cannot read its data.
-        let is_damaged = vote.zxid == Zxid::NONE && vote.peer_epoch > 0;
-        if vote.zxid > Zxid::ZERO || is_damaged {
-            self.empty.remove(&from);
-            return;
-        }
-        self.empty.insert(from);
-        if vote.zxid == Zxid::ZERO && vote.beats(&self.best, view) {
-            self.best = vote;
-        }
-    }
-
-    fn may_vote(&self, me: ServerId, view: &View) -> bool {
-        view.voters().all(|voter| voter == me || self.empty.contains(&voter))
-    }
-}
-
 /// The same answer to the same server is not repeated sooner, if that has no vote: two servers that are not in each other's
 /// view, or both new, would answer each other's answers for ever.
 const ANSWER_AGAIN_MS: u64 = 50;
-
-/// The same voter's other list of servers is not looked at sooner, and so many characters of it are written to the log.
-const COMPARE_AGAIN_MS: u64 = 60_000;
-const CONFIG_SAID_MAX: usize = 2_000;
 
 /// Non-voters whose last answer is remembered.
 const ANSWERED_MAX: usize = 256;
@@ -166,7 +140,10 @@ impl Election {
         let nobody = Vote::nobody(0);
         Election {
             me,
+            candidates: view.clone(),
             view,
+            is_dynamic: false,
+            own: lists::OwnHistory::default(),
             settings,
             config,
             state: PeerState::Looking,
@@ -234,7 +211,8 @@ impl Election {
         // Who was gone in the last election may be back; the connections say anew who is.
         self.gone.clear();
         self.interval_ms = self.settings.notification_interval_min_ms;
-        self.initial = if self.view.is_voter(self.me) {
+        self.own.last = (current_epoch, last_zxid);
+        self.initial = if self.stands() {
             Vote { leader: self.me, zxid: last_zxid, election_epoch: 0, peer_epoch: current_epoch }
         } else {
             Vote::nobody(0)
@@ -289,7 +267,7 @@ impl Election {
         self.decide_at = None;
         self.say_again_at = now.plus_ms(self.interval_ms);
         self.told.clear();
-        if self.view.is_voter(self.me) && !self.is_data_less() {
+        if self.candidates.is_voter(self.me) && !self.is_data_less() {
             self.votes.insert(self.me, Ballot { vote: self.proposal, state: PeerState::Looking, version: 0 });
         }
         self.broadcast(out);
@@ -297,7 +275,7 @@ impl Election {
 
     fn broadcast(&self, out: &mut Vec<ElectionEffect>) {
         let bytes = self.notification(self.proposal);
-        let voters = self.view.voters().filter(|voter| *voter != self.me);
+        let voters = self.candidates.voters().filter(|voter| *voter != self.me);
         out.extend(voters.map(|to| ElectionEffect::Send { to, bytes: bytes.clone() }));
     }
 
@@ -310,7 +288,7 @@ impl Election {
             election_epoch: if self.newcomer.is_some() { 0 } else { vote.election_epoch },
             peer_epoch: vote.peer_epoch,
             version: Notification::VERSION,
-            config: Some(self.config.clone()),
+            config: Some(self.config_said()),
         }
         .encode()
     }
@@ -326,7 +304,8 @@ impl Election {
         if from == self.me || self.round == 0 {
             return;
         }
-        if !self.view.is_voter(from) {
+        self.hear_joiner(from, &notification);
+        if !self.candidates.is_voter(from) {
             self.answer_once(from, now, out);
             return;
         }
@@ -339,7 +318,7 @@ impl Election {
             }
             if they_look {
                 let vote = Vote::of(&notification);
-                let has_better = vote.election_epoch >= self.round && vote.beats(&self.elected, &self.view);
+                let has_better = vote.election_epoch >= self.round && vote.beats(&self.elected, &self.candidates);
                 // It has given up, and would wait for our vote while we wait for it to lead.
                 let looks_again =
                     from == self.elected.leader && vote.election_epoch > self.elected.election_epoch.max(self.round);
@@ -355,7 +334,7 @@ impl Election {
             }
         }
         self.say_again_at = now.plus_ms(self.interval_ms);
-        if !self.view.is_voter(notification.leader) {
+        if !self.candidates.is_voter(notification.leader) {
             return;
         }
         match notification.state {
@@ -401,11 +380,11 @@ impl Election {
         if vote.election_epoch > self.round {
             self.round = vote.election_epoch;
             self.votes.clear();
-            let better = if vote.beats(&self.initial, &self.view) { vote } else { self.initial };
+            let better = if vote.beats(&self.initial, &self.candidates) { vote } else { self.initial };
             self.propose(better, now, out);
-        } else if vote.beats(&self.proposal, &self.view) {
+        } else if vote.beats(&self.proposal, &self.candidates) {
             self.propose(vote, now, out);
-        } else if self.proposal.beats(&vote, &self.view) && self.told.insert(from, vote) != Some(vote) {
+        } else if self.proposal.beats(&vote, &self.candidates) && self.told.insert(from, vote) != Some(vote) {
             // It may have been no part of the election yet when we spoke. The reference lets it wait until it says
             // everything again; a failover is quicker if it hears it now.
             out.push(ElectionEffect::Send { to: from, bytes: self.notification(self.proposal) });
@@ -422,7 +401,7 @@ impl Election {
         let mine = Ballot { vote: self.proposal, state: PeerState::Looking, version: 0 };
         if !self.agrees_a_quorum(&self.votes, &mine) {
             self.decide_at = None;
-        } else if !self.settings.waits_always && self.view.voters().all(|voter| self.has_said_all(voter)) {
+        } else if !self.settings.waits_always && self.candidates.voters().all(|voter| self.has_said_all(voter)) {
             self.conclude(now, out);
         } else if news || self.decide_at.is_none() {
             self.decide_at = Some(now.plus_ms(self.settings.finalize_wait_ms));
@@ -505,13 +484,8 @@ impl Election {
     }
 
     fn decide(&mut self, vote: Vote, out: &mut Vec<ElectionEffect>) {
-        self.state = if vote.leader == self.me {
-            PeerState::Leading
-        } else if self.view.is_voter(self.me) {
-            PeerState::Following
-        } else {
-            PeerState::Observing
-        };
+        self.state = self.state_under(vote.leader);
+        self.own.has_outrun |= self.own.last > (vote.peer_epoch, vote.zxid);
         self.elected = vote;
         self.newcomer = None;
         self.silent = None;
@@ -579,24 +553,6 @@ impl Election {
     /// same of all of them (ZK: QuorumPeer.updateElectionVote).
     pub fn on_established(&mut self, epoch: i64) {
         self.elected.peer_epoch = epoch;
-    }
-
-    /// A list of servers that is not ours is looked at, and said, now and then.
-    fn compare_config(&mut self, from: ServerId, notification: &Notification, now: Instant) {
-        let Some(text) = notification.config.as_deref().filter(|text| *text != self.config) else { return };
-        if self.compared.get(&from).is_some_and(|at| now < at.plus_ms(COMPARE_AGAIN_MS)) {
-            return;
-        }
-        self.compared.insert(from, now);
-        match View::parse(text) {
-            Ok(theirs) if theirs.same_members(&self.view) => {}
-            Ok(_) => {
-                let config: String = text.chars().take(CONFIG_SAID_MAX).collect();
-                tracing::error!(code = "RK3103", server = from.0, config, "a member has another list of members");
-            }
-            Err(fault) => {
-                tracing::warn!(code = "RK3103", server = from.0, fault, "a member's configuration cannot be read")
-            }
-        }
+        self.own.has_outrun = false;
     }
 }

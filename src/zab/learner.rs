@@ -21,10 +21,11 @@ use bytes::Bytes;
 use super::cadence::Cadence;
 use crate::base::{AuthIds, Instant, ServerId, SessionId, Zxid};
 use crate::codec::peer::{
-    AckEpoch, Forwarded, LeaderInfo, LearnerInfo, PROTOCOL_VERSION, Packet, PacketKind, Revalidate, Revalidated,
-    encode_touches,
+    AckEpoch, Activate, Forwarded, LeaderInfo, LearnerInfo, PROTOCOL_VERSION, Packet, PacketKind, Revalidate,
+    Revalidated, encode_touches,
 };
 use crate::codec::peer_stream::PacketStream;
+use crate::codec::succession::{self, Home};
 use crate::journal::Durable;
 
 /// What the learner asks of its owner.
@@ -66,7 +67,18 @@ pub enum LearnerEffect {
         record: Bytes,
     },
     /// Make everything so far durable (a snapshot under its final name, the log synced), then [`Learner::on_settled`].
-    Settle,
+    Settle {
+        /// The leader's newest list of servers.
+        config: Bytes,
+    },
+    /// The commit that follows is that of a list of servers, in which this one leads.
+    Designated {
+        leader: ServerId,
+    },
+    /// This server is to lead next. Forward nothing new; when all is answered, call [`Learner::say_prepared`].
+    Prepare,
+    /// Where the clients of these sessions are.
+    Homes(Vec<Home>),
     /// Make `currentEpoch` durable, then [`Learner::on_adopted`].
     Adopt {
         epoch: i64,
@@ -82,6 +94,8 @@ pub enum LearnerEffect {
     /// The leader ends its epoch, in which all it has ordered is committed, and begins this one: follow it there.
     Announced {
         epoch: i64,
+        /// Who leads it, if that is another server.
+        successor: Option<ServerId>,
     },
     Revalidated {
         session: SessionId,
@@ -284,13 +298,13 @@ impl Learner {
             (Stage::Summarized, other) => Err(format!("the leader sent {other:?} before DIFF, TRUNC or SNAP")),
             (Stage::Syncing, PacketKind::NewLeader) => {
                 self.enter(Stage::Settling, now);
-                out.push(LearnerEffect::Settle);
+                out.push(LearnerEffect::Settle { config: packet.data.unwrap_or_default() });
                 Ok(())
             }
             (Stage::Ready, PacketKind::UpToDate) => {
                 self.enter(Stage::Live, now);
                 self.cadence.begin(now);
-                self.send(&Packet::bare(PacketKind::Ack, Zxid::begin_of(self.epoch)), out);
+                self.send(&Packet::with(PacketKind::Ack, Zxid::begin_of(self.epoch), succession::MARK.into()), out);
                 out.push(LearnerEffect::Live { epoch: self.epoch });
                 Ok(())
             }
@@ -300,13 +314,40 @@ impl Learner {
                 out.push(LearnerEffect::Commit { zxid: packet.zxid });
                 Ok(())
             }
-            (_, PacketKind::CommitAndActivate | PacketKind::InformAndActivate) => {
-                Err("the leader changes the list of servers at run time, which this server does not do yet".into())
+            (_, PacketKind::CommitAndActivate | PacketKind::InformAndActivate) => self.on_activate(&packet, now, out),
+            _ => self.on_service_packet(&packet, now, out),
+        }
+    }
+
+    /// The commit of a list of servers.
+    fn on_activate(&mut self, packet: &Packet, now: Instant, out: &mut Vec<LearnerEffect>) -> Result<(), String> {
+        let Activate { designated, payload } =
+            packet.require_data().and_then(Activate::decode).map_err(|malformed| malformed.0)?;
+        out.push(LearnerEffect::Designated { leader: designated });
+        let plain = match packet.kind {
+            PacketKind::InformAndActivate => Packet::with(PacketKind::Inform, packet.zxid, payload),
+            _ => Packet::bare(PacketKind::Commit, packet.zxid),
+        };
+        self.on_packet(plain, now, out)
+    }
+
+    /// A packet that is no part of the history.
+    fn on_service_packet(&mut self, packet: &Packet, now: Instant, out: &mut Vec<LearnerEffect>) -> Result<(), String> {
+        let data = packet.data.as_deref().unwrap_or_default();
+        match (self.stage, packet.kind) {
+            (Stage::Live, succession::PREPARE) => {
+                out.push(LearnerEffect::Prepare);
+                Ok(())
+            }
+            (Stage::Live, succession::HOMES) => {
+                out.push(LearnerEffect::Homes(Home::decode_all(data).map_err(|malformed| malformed.0)?));
+                Ok(())
             }
             // A leader of the reference never names another epoch than its own.
             (Stage::Ready | Stage::Live, PacketKind::Ping) if packet.zxid.epoch() > self.epoch => {
                 self.enter(Stage::Over, now);
-                out.push(LearnerEffect::Announced { epoch: packet.zxid.epoch() });
+                let successor = data.first_chunk().map(|id| ServerId(i64::from_be_bytes(*id)));
+                out.push(LearnerEffect::Announced { epoch: packet.zxid.epoch(), successor });
                 Ok(())
             }
             (Stage::Live, PacketKind::Ping) => {
@@ -320,7 +361,6 @@ impl Learner {
                 Ok(())
             }
             (Stage::Live, PacketKind::Revalidate) => {
-                let data = packet.data.as_deref().unwrap_or_default();
                 let Revalidated { session, valid } = Revalidated::decode(data).map_err(|malformed| malformed.0)?;
                 out.push(LearnerEffect::Revalidated { session, valid });
                 Ok(())
@@ -472,6 +512,11 @@ impl Learner {
     /// The answer to a ping: which sessions were heard since the last one.
     pub fn pong(&self, zxid: Zxid, sessions: &[(SessionId, i32)], out: &mut Vec<LearnerEffect>) {
         self.send(&Packet::with(PacketKind::Ping, zxid, encode_touches(sessions)), out);
+    }
+
+    /// The answer to [`LearnerEffect::Prepare`].
+    pub fn say_prepared(&self, out: &mut Vec<LearnerEffect>) {
+        self.send(&Packet::bare(succession::PREPARE, Zxid::NONE), out);
     }
 
     /// A client's request that only the leader can order.

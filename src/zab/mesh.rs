@@ -135,6 +135,18 @@ impl Mesh {
         }
     }
 
+    /// The servers to speak to have changed. If this one is not among them, it keeps its address.
+    pub fn set_view(&mut self, view: &View) {
+        let mut view = view.clone();
+        if let Some(own) = self.view.members.get(&self.me) {
+            view.members.entry(self.me).or_insert_with(|| own.clone());
+        }
+        for id in view.members.keys().filter(|id| **id != self.me) {
+            self.peers.entry(*id).or_default();
+        }
+        self.view = Arc::new(view);
+    }
+
     /// Peers with a connection that says who they are.
     pub fn connected(&self) -> impl Iterator<Item = ServerId> + '_ {
         self.peers.iter().filter(|(_, peer)| peer.link.is_some()).map(|(id, _)| *id)
@@ -317,7 +329,7 @@ impl Mesh {
             self.close(link, out);
             return;
         }
-        let is_listed = self.view.members.contains_key(&from);
+        let way_back = self.way_back(from, address, &preamble);
         if !self.peers.contains_key(&from) && !self.admit_stranger(from) {
             self.close(link, out);
             return;
@@ -327,13 +339,7 @@ impl Mesh {
         if from > self.me {
             self.adopt(from, link, now, out);
         } else {
-            // A member is dialled where the list of servers says, anybody else at home if at all, whatever it says: nobody
-            // makes this server connect to a third.
-            let host = address.to_canonical().to_string();
-            let is_wanted = !is_listed && self.settings.dials_unlisted;
-            let port = preamble.addresses.iter().map(|said| said.port).find(|port| *port != 0 && is_wanted);
-            let (young, older) =
-                peer.challenged(port.map(|port| PeerAddress { host, port }).into_iter().collect(), now);
+            let (young, older) = peer.challenged(way_back, now);
             self.close(link, out);
             if !young {
                 older.into_iter().for_each(|older| self.close(older, out));
@@ -341,6 +347,24 @@ impl Mesh {
             }
         }
         self.tell_gone(out);
+    }
+
+    /// Where a caller is dialled back; empty for the addresses in the list. A member is dialled at its listed host, anybody else at
+    /// home if at all, whatever it says: nobody makes this server connect to a third.
+    fn way_back(&self, from: ServerId, address: IpAddr, preamble: &Preamble) -> Vec<PeerAddress> {
+        let Some(port) = preamble.addresses.iter().map(|said| said.port).find(|port| *port != 0) else {
+            return Vec::new();
+        };
+        match self.view.members.get(&from).map(|member| member.election_addresses()) {
+            // Its port may have changed while this server was away.
+            Some(listed) if self.view.version > 0 && listed.iter().all(|at| at.port != port) => {
+                listed.into_iter().flat_map(|at| [at.clone(), PeerAddress { port, ..at }]).collect()
+            }
+            None if self.settings.dials_unlisted => {
+                vec![PeerAddress { host: address.to_canonical().to_string(), port }]
+            }
+            _ => Vec::new(),
+        }
     }
 
     fn complain(&mut self, now: Instant, what: impl FnOnce() -> String) {

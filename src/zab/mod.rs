@@ -17,7 +17,9 @@ mod observer_master;
 mod quorum;
 mod unidentified;
 mod view;
+mod view_change;
 mod view_text;
+mod views;
 mod vote;
 
 pub use election::{Election, ElectionEffect, ElectionSettings};
@@ -29,6 +31,7 @@ pub use mesh::{LinkIds, Mesh, MeshEffect, MeshSettings};
 pub use observer_master::ObserverMaster;
 pub use unidentified::superfluous;
 pub use view::{Member, MemberAddress, View};
+pub use views::Views;
 pub use vote::Vote;
 
 #[cfg(test)]

@@ -21,8 +21,8 @@ use bytes::Bytes;
 
 use super::learners::{LearnerLimits, Learners, LinkStage, MasterEffect};
 use super::view::View;
-use crate::base::{Instant, LinkId, Zxid};
-use crate::codec::peer::{AckEpoch, LearnerInfo, PROTOCOL_VERSION, Packet, PacketKind};
+use crate::base::{Instant, LinkId, ServerId, Zxid};
+use crate::codec::peer::{AckEpoch, Activate, LearnerInfo, PROTOCOL_VERSION, Packet, PacketKind};
 
 /// While one leader is followed. Lives on: the replication core.
 #[derive(Debug)]
@@ -139,12 +139,20 @@ impl ObserverMaster {
         self.learners.send(link, &Packet::with(PacketKind::NewLeader, Zxid::begin_of(self.epoch), config), out);
     }
 
-    /// The leader committed one more.
-    pub fn on_commit(&mut self, zxid: Zxid, record: &Bytes, out: &mut Vec<MasterEffect>) {
+    /// Another list of servers is active.
+    pub fn set_view(&mut self, view: Arc<View>) {
+        self.view = view;
+    }
+
+    /// The leader committed one more. `designated`: it is a list of servers, in which this one leads.
+    pub fn on_commit(&mut self, zxid: Zxid, record: &Bytes, designated: Option<ServerId>, out: &mut Vec<MasterEffect>) {
         self.last_committed = zxid;
         let mut inform: Option<Bytes> = None;
         self.learners.feed_all(out, |link| {
-            let packet = || Packet::with(PacketKind::Inform, zxid, record.clone()).to_bytes();
+            let packet = || match designated {
+                Some(designated) => Activate::packet(zxid, designated, Some(record)).to_bytes(),
+                None => Packet::with(PacketKind::Inform, zxid, record.clone()).to_bytes(),
+            };
             (zxid > link.after).then(|| inform.get_or_insert_with(packet).clone())
         });
         self.learners.start_streams(zxid, out);

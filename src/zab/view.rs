@@ -77,6 +77,10 @@ impl View {
         self.members.get(&id).is_some_and(|member| !member.observer)
     }
 
+    pub fn is_observer(&self, id: ServerId) -> bool {
+        self.members.get(&id).is_some_and(|member| member.observer)
+    }
+
     pub fn is_hierarchical(&self) -> bool {
         !self.groups.is_empty()
     }

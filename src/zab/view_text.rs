@@ -16,7 +16,7 @@ impl View {
     pub fn to_text(&self) -> String {
         let mut text = String::new();
         for member in self.members.values() {
-            let _ = writeln!(text, "server.{}={}", member.id, member_text(member));
+            let _ = writeln!(text, "{}", member.to_text());
         }
         let mut groups: BTreeMap<i64, Vec<String>> = BTreeMap::new();
         for (id, group) in &self.groups {
@@ -74,6 +74,20 @@ impl View {
             return Err(format!("server {id} is in no group"));
         }
         Ok(view)
+    }
+}
+
+impl Member {
+    /// The line `server.N=...`.
+    pub fn to_text(&self) -> String {
+        format!("server.{}={}", self.id, member_text(self))
+    }
+
+    /// Reads such a line. As in the reference, the id is what follows the last dot of the key.
+    pub fn parse(line: &str) -> Result<Member, String> {
+        let (key, value) = line.split_once('=').ok_or_else(|| format!("{line:?} is not server.N=..."))?;
+        let id = key.rsplit_once('.').map_or(key, |(_, id)| id);
+        parse_member(ServerId(number(key, id)?), value.trim())
     }
 }
 

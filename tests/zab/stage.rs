@@ -268,6 +268,7 @@ impl Stage {
                 PeerEffect::Close { link } => self.close(member, link),
                 PeerEffect::WriteEpoch { file, epoch } => self.ask_disk(member, Wish::Epoch(file, epoch)),
                 PeerEffect::AskOracle => panic!("there is no oracle"),
+                PeerEffect::WriteLists(_) | PeerEffect::Admit { .. } => panic!("the list of servers never changes"),
             }
         }
         for effect in out.stretches {

@@ -79,6 +79,8 @@ pub struct Core {
     pub has_landed: bool,
     /// The disk failed: nothing is proposed or acknowledged any more.
     pub failed: bool,
+    /// How many files must reach the disk before the journal's next batch.
+    pub files_first: usize,
 }
 
 /// What is ordered here, for others to log as well: records as they travel and as they are logged, one encoding for both.
@@ -128,6 +130,7 @@ impl Core {
             complaints: Throttle::new(1, 10_000),
             has_landed: false,
             failed: false,
+            files_first: 0,
             tree: state.tree,
             settings,
         }
@@ -257,7 +260,7 @@ impl Core {
     }
 
     pub fn write_next(&mut self, now: Now, out: &mut Effects) {
-        if !self.failed {
+        if !self.failed && self.files_first == 0 {
             let before = out.disk.len();
             self.journal.next_batch(&mut out.disk);
             self.watch.on_disk_effects(&out.disk[before..], now);

@@ -53,8 +53,10 @@ impl Core {
             }
             Request::Multi(ops) => self.propose_multi(submit, &ops, ephemerals, now),
             // A lone server has nobody to reconfigure with, even where the operation is enabled (parity OPE-18).
-            Request::Reconfig if self.settings.reconfig_enabled => self.refuse(submit, ErrorCode::Unimplemented, now),
-            Request::Reconfig => self.refuse(submit, ErrorCode::ReconfigDisabled, now),
+            Request::Reconfig(_) if self.settings.reconfig_enabled => {
+                self.refuse(submit, ErrorCode::Unimplemented, now)
+            }
+            Request::Reconfig(_) => self.refuse(submit, ErrorCode::ReconfigDisabled, now),
             request => {
                 let judge = Judge { tree: &self.tree, rules: &self.settings.rules, ids: &submit.ids, ephemerals };
                 match judge.judge(&request) {
@@ -67,7 +69,7 @@ impl Core {
     }
 
     /// A single operation that passed its judgement.
-    fn propose_one(&mut self, submit: &Submit, txn: Txn<'_>, now: Now) {
+    pub fn propose_one(&mut self, submit: &Submit, txn: Txn<'_>, now: Now) {
         let Some(txn) = self.admit(txn) else {
             let code = self.too_long(submit.session, now);
             return self.refuse(submit, code, now);

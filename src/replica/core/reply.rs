@@ -21,6 +21,12 @@ impl Core {
             OpCode::Create => Body::Path(node.clone()),
             OpCode::Create2 | OpCode::CreateContainer | OpCode::CreateTtl => Body::PathStat(node.clone(), stat()),
             OpCode::SetData | OpCode::SetAcl => Body::Stat(stat()),
+            OpCode::Reconfig => {
+                let mut body = Vec::new();
+                Writer(&mut body).buffer(node.data());
+                Writer(&mut body).stat(&stat());
+                Body::Encoded(body.into())
+            }
             _ => Body::None,
         }
     }

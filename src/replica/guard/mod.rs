@@ -113,7 +113,15 @@ impl Guard {
                 return out.push(effect);
             }
             PeerEffect::Send { link, .. } | PeerEffect::TellDrained { link } | PeerEffect::Close { link } => *link,
-            PeerEffect::AskOracle | PeerEffect::WriteEpoch { .. } => return out.push(effect),
+            PeerEffect::AskOracle | PeerEffect::WriteEpoch { .. } | PeerEffect::WriteLists(_) => {
+                return out.push(effect);
+            }
+            PeerEffect::Admit { hosts } => {
+                let listed = &mut self.settings.hosts;
+                listed.retain(|host| !hosts.contains(host));
+                listed.extend_from_slice(hosts);
+                return out.push(effect);
+            }
         };
         let Some((gate, mut turn)) = self.gate(link, out) else { return out.push(effect) };
         match (gate, effect) {

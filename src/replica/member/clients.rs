@@ -58,6 +58,9 @@ impl Member {
     /// Judges a request and proposes the transaction it makes. The client may be connected to any member.
     pub fn order(&mut self, submit: &Submit, turn: &mut Turn<'_>) {
         let request = Request::decode(submit.op, Reader::new(&submit.body));
+        if let Ok(Request::Reconfig(request)) = &request {
+            return self.reconfigure(submit, request, turn);
+        }
         if submit.op != OpCode::Sync || request.is_err() {
             let ephemerals = self.may_own_ephemerals(submit.session, turn.core);
             return turn.core.order(submit, ephemerals, turn.now);
@@ -77,7 +80,7 @@ impl Member {
         if turn.core.failed {
             return;
         }
-        if self.service == Service::Nobody {
+        if self.service == Service::Nobody || self.leaving.is_some() {
             return self.hang_up(origin, turn);
         }
         turn.core.watch.on_request();

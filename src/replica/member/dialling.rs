@@ -96,9 +96,10 @@ impl Masters {
 
 impl Member {
     /// The election is over, and somebody else leads.
-    pub fn follow(&mut self, leader: ServerId, turn: &mut Turn<'_>) {
+    pub fn follow(&mut self, leader: ServerId, is_appointed: bool, turn: &mut Turn<'_>) {
         let (settings, now) = (&self.settings, turn.now.mono);
-        let has_history = self.may_vote && (!self.is_newcomer || self.voting.election.has_vote());
+        let has_history = self.may_vote
+            && (!self.is_newcomer || self.voting.election.has_vote() && settings.view.is_voter(settings.me));
         let summary = Summary {
             accepted: self.epochs.accepted,
             current: self.epochs.current,
@@ -113,7 +114,14 @@ impl Member {
             Some((port, (voter, is_round))) => (voter, Some(port), is_round, dial_ms.min(MASTER_WAIT_MS)),
             None => (leader, None, observes, dial_ms),
         };
-        let mut to = settings.view.members.get(&master).map(|member| member.quorum_addresses()).unwrap_or_default();
+        let mut to = self
+            .voting
+            .election
+            .candidates()
+            .members
+            .get(&master)
+            .map(|member| member.quorum_addresses())
+            .unwrap_or_default();
         to.iter_mut().for_each(|at| at.port = port.unwrap_or(at.port));
         // Observers wait a random time, so that they do not all come at once (`observer.reconnectDelayMs`).
         let delay_ms = if waits { settings.observer_reconnect_delay_ms } else { 0 };
@@ -121,7 +129,7 @@ impl Member {
         let dialling = Dialling::new(to, first, budget_ms);
         let limits = (settings.init_ms(), settings.sync_ms());
         let learner = Learner::new(settings.me, master, observes, summary, limits, settings.field_bytes_max, now);
-        self.role = Role::Following(Box::new(Following::new(learner, dialling, self.hand_over.is_some(), now)));
+        self.role = Role::Following(Box::new(Following::new(learner, dialling, is_appointed, now)));
         self.dial_when_due(turn);
     }
 
@@ -138,8 +146,8 @@ impl Member {
     /// The leader's process ended, or never listened: noticed at once, not by silence.
     pub fn on_leader_closed(&mut self, turn: &mut Turn<'_>) {
         let following = self.role.following();
-        // An observer's master closes without a word while it is itself between two epochs.
-        let was_early = self.hand_over.is_some() && following.epoch() < 0;
+        // A server closes without a word while it has not taken its own new role.
+        let was_early = following.is_return && following.epoch() < 0;
         if !following.learner.is_dialling() && !was_early {
             self.leave_role("the connection to the leader is gone", turn);
         } else if !following.dialling.on_failed(turn.now.mono, self.settings.timeouts.leader_connect_delay_ms) {

@@ -6,6 +6,7 @@
 //! Source: ZK: Learner.syncWithLeader, Follower, Observer, FollowerZooKeeperServer.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use bytes::Bytes;
 
@@ -20,14 +21,14 @@ use crate::replica::core::{Core, Past};
 use crate::replica::{EpochFile, PeerEffect};
 use crate::session::Owner;
 use crate::snapshot::StreamReader;
-use crate::zab::{Learner, LearnerEffect, ObserverMaster};
+use crate::zab::{Learner, LearnerEffect, ObserverMaster, View};
 
 /// Lives on: the replication core of a learner.
 pub struct Following {
     pub learner: Learner,
     pub link: LinkId,
     pub dialling: Dialling,
-    /// The leader only begins a new epoch: nobody has voted for it again.
+    /// The last leader has named this one: nobody has voted.
     pub is_return: bool,
     /// Observers learn from this server; `None` while it has not caught up, or if nobody asked for it.
     pub master: Option<Box<ObserverMaster>>,
@@ -45,6 +46,10 @@ pub struct Following {
     pub is_fuzzy: bool,
     /// Sessions heard since the last ping, with their timeouts.
     pub heard: BTreeMap<SessionId, i32>,
+    /// Who leads in the list of servers whose commit comes next.
+    designated: Option<ServerId>,
+    /// Pings that are not answered yet. An answer tells the leader that its list of servers is on this disk.
+    pings: Vec<Zxid>,
     began: Instant,
 }
 
@@ -63,6 +68,8 @@ impl Following {
             is_live: false,
             is_fuzzy: false,
             heard: BTreeMap::new(),
+            designated: None,
+            pings: Vec::new(),
             began: now,
         }
     }
@@ -132,17 +139,22 @@ impl Member {
                 turn.core.watch.metrics.count(Counter::LearnerCommitReceivedCount);
                 self.on_commit(zxid, turn);
             }
-            LearnerEffect::Settle => {
+            LearnerEffect::Designated { leader } => self.role.following().designated = Some(leader),
+            LearnerEffect::Prepare => self.prepare_to_lead(turn),
+            LearnerEffect::Homes(homes) => self.inherit(&homes, turn.core),
+            LearnerEffect::Settle { config } => {
+                if let Ok(view) = View::parse(&String::from_utf8_lossy(&config)) {
+                    self.offer(Arc::new(view), turn);
+                }
                 self.role.following().settles_at = turn.core.journal.last_appended();
                 self.settle(turn);
             }
             LearnerEffect::Live { epoch } => self.on_live(epoch, turn),
             LearnerEffect::Ping { zxid } => {
-                let following = self.role.following();
-                let heard = following.take_heard(self.settings.field_bytes_max / TOUCH_BYTES);
-                self.steps.learner(|out| following.learner.pong(zxid, &heard, out));
+                self.role.following().pings.push(zxid);
+                self.answer_pings(turn.core);
             }
-            LearnerEffect::Announced { epoch } => self.on_announced(epoch, turn),
+            LearnerEffect::Announced { epoch, successor } => self.on_announced(epoch, successor, turn),
             LearnerEffect::Revalidated { session, valid } => self.on_revalidated(session, valid, turn),
             LearnerEffect::Synced => self.on_synced(turn),
             LearnerEffect::Leave { why, is_silent } => {
@@ -151,6 +163,14 @@ impl Member {
                 }
                 self.leave_role(&why, turn);
             }
+        }
+    }
+
+    pub fn answer_pings(&mut self, core: &Core) {
+        let (Role::Following(following), 0) = (&mut self.role, core.files_first) else { return };
+        for zxid in std::mem::take(&mut following.pings) {
+            let heard = following.take_heard(self.settings.field_bytes_max / TOUCH_BYTES);
+            self.steps.learner(|out| following.learner.pong(zxid, &heard, out));
         }
     }
 
@@ -205,12 +225,14 @@ impl Member {
             Txn::CloseSession { .. } => {
                 let owner = core.sessions.close(header.session).and_then(Owner::conn);
                 self.forwarding.forget(header.session);
+                core.ended.iter_mut().for_each(|ended| ended.note(header.session));
                 // Closed by its client, which is answered, or expired by the leader, then it is hung up on.
                 answer = answer.or(owner.map(|to| Answer { to, kind: AnswerKind::Hangup }));
             }
+            Txn::Reconfig { .. } => self.on_view_logged(turn),
             _ => {}
         }
-        core.waiting.push(Entry { zxid, changes, answer });
+        turn.core.waiting.push(Entry { zxid, changes, answer });
         Ok(upgraded)
     }
 
@@ -231,6 +253,7 @@ impl Member {
 
     fn on_commit(&mut self, zxid: Zxid, turn: &mut Turn<'_>) {
         let following = self.role.following();
+        let designated = following.designated.take();
         if zxid <= following.committed {
             return; // It was committed when this server was synchronized.
         }
@@ -243,9 +266,12 @@ impl Member {
         };
         turn.core.last_committed = zxid;
         if let Some(master) = &mut following.master {
-            self.steps.hear(|out| master.on_commit(zxid, &record, out));
+            self.steps.hear(|out| master.on_commit(zxid, &record, designated, out));
         }
         self.history.push(zxid, record);
+        if self.settings.reconfig.is_some() {
+            self.activate_through(zxid, designated, turn);
+        }
     }
 
     /// What was synchronized is durable, so the epoch may be. An observer that does not log leaves the file as it is: the
@@ -275,8 +301,8 @@ impl Member {
         {
             self.history.push(zxid, record);
         }
-        self.release_epoch(epoch, turn);
         turn.core.last_committed = turn.core.last_committed.max(committed);
+        self.release_epoch(epoch, turn);
         self.check_announced(epoch, turn);
         self.serve_clients(Service::Everybody, turn);
         self.serve_observers(turn);

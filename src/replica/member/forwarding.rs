@@ -202,6 +202,13 @@ impl Forwarding {
         asked.map(|asked| asked.by)
     }
 
+    /// Whether the leader owes this server's own clients nothing.
+    pub fn is_settled(&self) -> bool {
+        self.writes.is_empty()
+            && self.syncs.iter().all(|asked| matches!(asked.by, PendingSync::Observer(_)))
+            && self.renewals.values().flatten().all(|asked| matches!(asked.by.asker, Asker::Observer(_)))
+    }
+
     /// How many forwarded requests are unanswered, for the operator.
     pub fn outstanding_count(&self) -> usize {
         self.writes.values().map(VecDeque::len).sum::<usize>() + self.syncs.len()

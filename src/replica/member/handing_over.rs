@@ -1,4 +1,5 @@
-//! A planned hand-over: an epoch ends and the next one begins, with the same leader, the same followers and all their clients.
+//! A planned hand-over: an epoch ends and the next one begins, with the same members and all their clients. The leader
+//! stays, or names a successor (`succession.rs`).
 //!
 //! An epoch has room for 2^32 - 1 transactions, and long before that its leader begins another one. It also does so for a voter that
 //! has promised a later epoch to a server which never came to lead it: that voter cannot follow before. Who leads is no
@@ -34,14 +35,14 @@ use crate::zab::MasterEffect;
 
 /// How long clients wait for the new epoch, unless `syncLimit` is shorter: nobody is served without a leader for longer than
 /// that. It takes some ten round trips and synced writes.
-const WAIT_MS_MAX: u64 = 1_000;
+pub const WAIT_MS_MAX: u64 = 1_000;
 
 /// At this counter the new epoch begins whether learners are ready or not.
 const COUNTER_URGENT: u32 = 0xf800_0000;
 
 /// How long the end of an epoch waits for followers that are a little behind: a follower that has everything needs no
 /// synchronization afterwards.
-const LAG_MS_MAX: u64 = 50;
+const LAG_MS_MAX: u64 = 10;
 
 /// The epoch is not ended for the sake of a voter more often: whoever speaks in a voter's name could use the epochs up.
 const OUTGROWN_EVERY_MS: u64 = 20 * 60_000;
@@ -51,14 +52,16 @@ pub struct HandOver {
     began: Instant,
     /// The epoch that comes next, once the old one has ended for this server.
     pub next: Option<i64>,
+    /// Who leads it, if that is not the present leader.
+    pub successor: Option<ServerId>,
     /// Mail of the shards that waits. Shards limit what each connection, and all together, may have under way, so this is
     /// bounded.
     mail: Vec<ToReplica>,
 }
 
 impl HandOver {
-    fn new(now: Instant) -> Box<HandOver> {
-        Box::new(HandOver { began: now, next: None, mail: Vec::new() })
+    pub fn new(now: Instant) -> Box<HandOver> {
+        Box::new(HandOver { began: now, next: None, successor: None, mail: Vec::new() })
     }
 
     pub fn hold(&mut self, mail: ToReplica) {
@@ -69,7 +72,7 @@ impl HandOver {
 impl Member {
     /// Whether this leader orders nothing new, because its epoch ends.
     pub fn is_epoch_ending(&self) -> bool {
-        self.hand_over.as_ref().is_some_and(|hand_over| hand_over.next.is_none())
+        self.hand_over.as_ref().is_some_and(|hand_over| hand_over.next.is_none()) && self.leads()
     }
 
     /// Time passes: an epoch may be used up, or a new one be too long in coming.
@@ -111,8 +114,10 @@ impl Member {
                 tracing::warn!(code = "RK3105", "the new epoch is long in coming: clients are hung up on");
                 self.hang_up_on_all(turn);
             }
+            // This follower was asked to lead next, and the leader has not come back to it.
+            Some(_) if !self.leads() => self.go_on(turn),
             // Requests of learners have been dropped meanwhile. The learners know only when their links end.
-            Some(_) => self.leave_role("the end of the used-up epoch gets no quorum", turn),
+            Some(_) => self.leave_role("the end of the epoch gets no quorum", turn),
         }
     }
 
@@ -120,7 +125,8 @@ impl Member {
     pub fn continue_hand_over(&mut self, turn: &mut Turn<'_>) {
         let Some(hand_over) = &self.hand_over else { return };
         match hand_over.next {
-            None => self.end_epoch_when_done(turn),
+            None if self.leads() => self.end_epoch_when_done(turn),
+            None => self.say_when_prepared(),
             Some(_) if self.is_in_epoch() => self.go_on(turn),
             Some(_) => {}
         }
@@ -148,26 +154,31 @@ impl Member {
         }
         let waits_for_all = turn.now.mono.millis_since(hand_over.began) < LAG_MS_MAX;
         if leader.is_done(waits_for_all) {
-            self.begin_again(leader.next_epoch(), turn);
+            let next = leader.next_epoch();
+            let successor = hand_over.successor.and_then(|successor| leader.successor(Some(successor)).ok());
+            successor.into_iter().for_each(|successor| self.bequeath(successor, turn.core));
+            self.begin_again(next, successor, turn);
         }
     }
 
     /// The leader says that nothing more comes in this epoch, and that `next` begins.
-    pub fn on_announced(&mut self, next: i64, turn: &mut Turn<'_>) {
-        if self.hand_over.is_none() && self.service() != Service::Everybody {
+    pub fn on_announced(&mut self, next: i64, successor: Option<ServerId>, turn: &mut Turn<'_>) {
+        let is_unprepared = successor == Some(self.settings.me) && !self.forwarding.is_settled();
+        if is_unprepared || self.hand_over.is_none() && self.service() != Service::Everybody {
+            self.voting.appointed = successor;
             return self.leave_role("the leader begins a new epoch", turn);
         }
         tracing::info!(epoch = next, "the leader begins a new epoch");
         self.hand_over.get_or_insert_with(|| HandOver::new(turn.now.mono));
         self.forwarding.forget_observers(); // The observers will ask again, too.
-        self.begin_again(next, turn);
+        self.begin_again(next, successor, turn);
     }
 
     /// The role ends, and begins again once the disk is at rest.
-    fn begin_again(&mut self, next: i64, turn: &mut Turn<'_>) {
+    fn begin_again(&mut self, next: i64, successor: Option<ServerId>, turn: &mut Turn<'_>) {
         if self.leads() || self.is_observer_master() {
             let learners = self.role.learners();
-            self.steps.hear::<MasterEffect, _>(|out| learners.announce(next, out));
+            self.steps.hear::<MasterEffect, _>(|out| learners.announce(next, successor, out));
             // Sessions stay with the member that their clients are connected to, though its next link will have another number.
             let servers: BTreeMap<LinkId, ServerId> = learners.servers().collect();
             turn.core.sessions.unlink(|link| servers.get(&link).copied());
@@ -175,7 +186,7 @@ impl Member {
         }
         self.masters.stay();
         if let Some(hand_over) = &mut self.hand_over {
-            hand_over.next = Some(next);
+            (hand_over.next, hand_over.successor) = (Some(next), successor);
         }
         self.end_role(turn);
         self.look_when_at_rest(turn);
@@ -197,7 +208,7 @@ impl Member {
         let hand_over = self.hand_over.take().expect("it is what has come to its end");
         let waited_ms = turn.now.mono.millis_since(hand_over.began);
         tracing::info!(waited_ms, held = hand_over.mail.len(), "clients go on in the new epoch");
-        if let Role::Following(_) = self.role {
+        if let (Role::Following(_), Some(_)) = (&self.role, hand_over.next) {
             self.ask_again();
         }
         for mail in hand_over.mail {

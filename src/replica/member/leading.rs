@@ -38,8 +38,8 @@ impl Member {
             last: turn.core.durable().expect("nobody votes for a server that has not said what is on its disk"),
             has_oracle: settings.election.has_oracle,
         };
-        let (view, limits) = (settings.view.clone(), settings.learner_limits());
-        let leader = self.steps.leader(|out| Leader::new(elected, view, limits, turn.now.mono, out));
+        let (views, limits) = (self.views(), settings.learner_limits());
+        let leader = self.steps.leader(|out| Leader::new(elected, views, limits, turn.now.mono, out));
         self.role = Role::Leading(Box::new(leader));
         self.vain_terms += 1;
         self.used_up_since = None;
@@ -53,12 +53,15 @@ impl Member {
                 self.links.set(link, Use::Learner);
                 self.steps.leader(|out| leader.on_link(link, from, turn.now.mono, out));
             }
-            Role::Resting | Role::Looking => {
+            // Learners may hear before this server does that it leads next.
+            Role::Following(_) if !self.hand_over.as_ref().is_some_and(|it| it.next.is_none()) => {
+                turn.out.peer.push(PeerEffect::Close { link });
+            }
+            _ => {
                 if let Some(gone) = self.links.add_early(link, from, turn.now.mono) {
                     self.close_link(gone, turn.out);
                 }
             }
-            Role::Following(_) => turn.out.peer.push(PeerEffect::Close { link }),
         }
     }
 
@@ -83,7 +86,15 @@ impl Member {
         match effect {
             LeaderEffect::Learner(effect) => self.on_master(effect, turn),
             LeaderEffect::Promise { epoch } => self.epochs.write(EpochFile::Accepted, epoch, turn.out),
-            LeaderEffect::Adopt { epoch } => self.epochs.write(EpochFile::Current, epoch, turn.out),
+            LeaderEffect::Adopt { epoch } => {
+                self.number_view(epoch, turn);
+                self.epochs.write(EpochFile::Current, epoch, turn.out);
+            }
+            LeaderEffect::Activated { designated } => {
+                self.activate_through(Zxid(i64::MAX), designated, turn);
+                turn.core.release(turn.out); // The answer leaves before the role may end.
+            }
+            LeaderEffect::Prepared { successor } => self.on_prepared(successor, turn),
             LeaderEffect::Established { epoch } => self.on_established(epoch, turn),
             LeaderEffect::Commit { zxid, record } => self.on_quorum(zxid, record, turn.core),
             LeaderEffect::Confirmed => turn.core.waiting.confirm(),

@@ -1,27 +1,234 @@
-//! `/zookeeper/config`: the members, for clients to read (parity ZN-33).
+//! The list of servers: where a member keeps it, how it learns of the next one, and when that becomes active.
 //!
-//! Each server writes its own configuration there when it starts, and again when its tree is replaced. It is no
-//! transaction: nothing below `/zookeeper/` is in the digest, and every server overwrites what it finds, so members
-//! need not agree on it, though their configurations should.
+//! ```text
+//!   reconfig --PROPOSAL--> logged  --+-- COMMIT, or the next epoch begins --> active: zoo.cfg.dynamic.<version>
+//!           NEWLEADER----> offered --+                                          ^
+//!                                            a vote carries a newer list -------+
+//! ```
 //!
-//! Source: ZK: ZKDatabase.initConfigInZKDatabase.
+//! A *logged* list is a transaction on `/zookeeper/config`. So it is on disk exactly when its history is, and goes when that
+//! history is cut. An *offered* list stands in no transaction: the first leader gives the operator's list its first version this
+//! way, and a leader of the reference may bring a proposal that never reached its log. It is kept in `zoo.cfg.dynamic.next`.
+//!
+//! The journal waits while these files are written. Otherwise a start could find the list after the next one, and skip a quorum.
+//!
+//! A list of version 0 was written by the operator, and counts for more than anything in the data.
+//!
+//! Source: ZK: QuorumPeer.processReconfig, ZKDatabase.initConfigInZKDatabase (spec: quorum 14; parity ZN-33).
 
-use crate::base::{Now, SessionId, Xid, Zxid, path};
+use std::sync::Arc;
+
+use super::dialling::Masters;
+use super::{Member, Role, Turn};
+use crate::base::{ErrorCode, ServerId, SessionId, Xid, Zxid, path};
+use crate::codec::request::ReconfigRequest;
 use crate::codec::txn::{Txn, TxnHeader};
-use crate::mail::Changes;
-use crate::replica::EnsembleSettings;
+use crate::mail::{Changes, Entry, Submit};
+use crate::prep::Judge;
 use crate::replica::core::Core;
+use crate::replica::{Lists, PeerEffect};
+use crate::zab::{View, Views};
 
-/// Must come before shards copy the tree. A lone server leaves the znode as it is.
-pub fn show(settings: &EnsembleSettings, core: &mut Core, now: Now) {
-    let text = settings.config_text();
-    if core.tree.get(path::CONFIG).is_some_and(|node| node.data() == Some(text.as_bytes())) {
-        return; // The last run, or a leader with the same configuration, has written it already.
+impl Member {
+    pub fn views(&self) -> Views {
+        let next = self.voting.logged.iter().chain(self.offered()).max_by_key(|view| view.version);
+        Views { active: self.settings.view.clone(), next: next.cloned() }
     }
-    let zxid = Zxid(settings.view.version);
-    let header = TxnHeader { session: SessionId::NONE, cxid: Xid(0), zxid, time: now.wall };
-    let set = Txn::Reconfig { path: path::CONFIG.into(), data: Some(text.as_bytes().into()), version: -1 };
-    if let Err(error) = core.tree.apply(&header, &set, &mut Changes::new()) {
-        tracing::warn!(code = "RK3205", ?error, "there is no znode for the list of members");
+
+    fn offered(&self) -> Option<&Arc<View>> {
+        self.settings.reconfig.as_ref()?.offered.as_ref()
     }
+
+    /// A client's `reconfig`, on the leader.
+    pub fn reconfigure(&mut self, submit: &Submit, request: &ReconfigRequest<'_>, turn: &mut Turn<'_>) {
+        match self.judge_reconfig(submit, request, turn) {
+            Ok((next, txn)) => {
+                turn.core.propose_one(submit, txn, turn.now);
+                self.on_view_logged(turn);
+                self.role.leader().propose_view(Arc::new(next));
+            }
+            Err(code) => turn.core.refuse(submit, code, turn.now),
+        }
+    }
+
+    /// The order of the checks is the reference's (parity OPE-18).
+    fn judge_reconfig(
+        &mut self,
+        submit: &Submit,
+        request: &ReconfigRequest<'_>,
+        turn: &mut Turn<'_>,
+    ) -> Result<(View, Txn<'static>), ErrorCode> {
+        let voters_min = self.settings.reconfig.as_ref().ok_or(ErrorCode::ReconfigDisabled)?.voters_min;
+        let (core, active) = (&mut turn.core, &self.settings.view);
+        if self.views().next.is_some() {
+            return Err(ErrorCode::ReconfigInProgress);
+        }
+        if request.version != -1 && request.version != active.version {
+            return Err(ErrorCode::BadVersion);
+        }
+        let next = active.changed_by(request).and_then(|next| {
+            if next.voters().count() < voters_min {
+                return Err("too few participants are left; one is enough with standaloneEnabled=false".to_owned());
+            }
+            if !self.settings.multi_address && next.members.values().any(|member| member.addresses.len() > 1) {
+                return Err("several addresses for one server need multiAddress.enabled=true".to_owned());
+            }
+            Ok(View { version: core.last_proposed.next().0, ..next })
+        });
+        let next = next.map_err(|why| {
+            if let Some(left_out) = core.watch.session_lines.allow(turn.now.mono) {
+                tracing::info!(session = %submit.session, why = format!("{why:.200}"), left_out, "a reconfig is refused");
+            }
+            ErrorCode::BadArguments
+        })?;
+        if !self.role.leader().has_quorum_in(&next) {
+            return Err(ErrorCode::NewConfigNoQuorum);
+        }
+        let judge = Judge { tree: &core.tree, rules: &core.settings.rules, ids: &submit.ids, ephemerals: Ok(()) };
+        let txn = judge.reconfig(next.to_text())?;
+        core.admit(txn.clone()).ok_or(ErrorCode::MarshallingError)?;
+        Ok((next, txn))
+    }
+
+    /// A `reconfig` was applied to the tree. There is one at a time, so the one before it in this history is committed.
+    pub fn on_view_logged(&mut self, turn: &mut Turn<'_>) {
+        let Some(next) = self.logged_view(turn.core) else { return };
+        if let Some(before) = self.voting.logged.take_if(|before| before.version < next.version) {
+            self.activate(before, turn);
+        }
+        tracing::info!(servers = next.to_text(), "a new list of servers is proposed");
+        self.voting.logged = Some(next);
+        self.spread_views(turn);
+    }
+
+    /// The tree was read from disk, or has come from a leader. To be called before shards copy it.
+    pub fn read_view(&mut self, turn: &mut Turn<'_>) {
+        self.voting.logged = self.logged_view(turn.core);
+        if let Some(next) = &self.voting.logged {
+            tracing::info!(
+                servers = next.to_text(),
+                "the data has a newer list of servers: a leader needs a quorum of it, too"
+            );
+        }
+        self.spread_views(turn);
+        self.show_view(turn);
+    }
+
+    /// The list in the tree, if it counts and is newer than the active one.
+    fn logged_view(&self, core: &Core) -> Option<Arc<View>> {
+        let active = self.settings.view.version;
+        self.settings.reconfig.as_ref().filter(|reconfig| active > 0 || reconfig.offered.is_some())?;
+        view_in_tree(core).filter(|view| view.version > active).map(Arc::new)
+    }
+
+    /// This server is about to lead `epoch`. The operator's list gets its first version, so that servers which come later with a
+    /// list of their own take this one (ZOOKEEPER-1783).
+    pub fn number_view(&mut self, epoch: i64, turn: &mut Turn<'_>) {
+        if self.settings.reconfig.is_some() && self.views().newest().version == 0 {
+            let first = Arc::new(View { version: Zxid::begin_of(epoch).0, ..(*self.settings.view).clone() });
+            self.role.leader().propose_view(first.clone());
+            self.offer(first, turn);
+        }
+    }
+
+    /// The newest list of this epoch's leader.
+    pub fn offer(&mut self, view: Arc<View>, turn: &mut Turn<'_>) {
+        let Some(reconfig) = &mut self.settings.reconfig else { return };
+        self.voting.logged.take_if(|logged| logged.version > view.version);
+        let known = self.voting.logged.as_ref().unwrap_or(&self.settings.view).version;
+        let offered = Some(view).filter(|view| view.version > known);
+        if reconfig.offered != offered {
+            reconfig.offered = offered;
+            self.write_lists(turn);
+        }
+        self.spread_views(turn);
+    }
+
+    /// Activates the lists up to `committed`. `designated`: who leads then, if the leader has said so.
+    pub fn activate_through(&mut self, committed: Zxid, designated: Option<ServerId>, turn: &mut Turn<'_>) {
+        let due = self.voting.logged.iter().chain(self.offered()).filter(|view| view.version <= committed.0);
+        let Some(view) = due.max_by_key(|view| view.version).cloned() else { return };
+        self.activate(view, turn);
+        if designated.is_some_and(|leader| leader != self.voting.election.vote().leader) {
+            self.voting.appointed = designated;
+        }
+    }
+
+    /// This list is committed.
+    pub fn activate(&mut self, view: Arc<View>, turn: &mut Turn<'_>) {
+        let settings = &mut self.settings;
+        let reconfig = settings.reconfig.as_mut().expect("other lists are heard of only where the list may change");
+        tracing::info!(servers = view.to_text(), "a new list of servers is active");
+        match view.members.get(&settings.me) {
+            Some(own) => reconfig.own = own.clone(),
+            None => {
+                tracing::info!("this server is not in the list: it follows without a vote until it is added or stopped")
+            }
+        }
+        reconfig.offered.take_if(|offered| offered.version <= view.version);
+        self.voting.logged.take_if(|logged| logged.version <= view.version);
+        let observer = view.is_observer(settings.me);
+        if let Role::Following(following) = &mut self.role {
+            following.master.iter_mut().for_each(|master| master.set_view(view.clone()));
+            if observer != settings.observer {
+                // A link is a follower's or an observer's from its first packet on.
+                self.voting.appointed = Some(self.voting.election.vote().leader);
+            }
+        }
+        (settings.view, settings.observer) = (view, observer);
+        self.masters = Masters::new(settings, &mut self.dice);
+        self.write_lists(turn);
+        self.spread_views(turn);
+    }
+
+    fn write_lists(&mut self, turn: &mut Turn<'_>) {
+        let views = Views { active: self.settings.view.clone(), next: self.offered().cloned() };
+        turn.core.files_first += 1;
+        turn.out.peer.push(PeerEffect::WriteLists(Box::new(Lists { views, own: self.settings.own().clone() })));
+    }
+
+    /// Tells the election and the driver who the members are.
+    fn spread_views(&mut self, turn: &mut Turn<'_>) {
+        if self.settings.reconfig.is_none() {
+            return;
+        }
+        let views = self.views();
+        self.voting.election.set_views(&views);
+        self.voting.mesh.set_view(self.voting.election.candidates());
+        let others = views.iter().flat_map(|view| view.members.values()).filter(|it| it.id != self.settings.me);
+        let hosts = others.flat_map(|member| &member.addresses).map(|at| at.host.clone()).collect();
+        turn.out.peer.push(PeerEffect::Admit { hosts });
+    }
+
+    /// Clients are shown a list that has become active without a transaction.
+    pub fn release_view(&mut self, turn: &mut Turn<'_>) {
+        if self.settings.reconfig.is_some() {
+            let changes = self.show_view(turn);
+            let zxid = turn.core.last_proposed.max(turn.core.last_committed);
+            turn.core.waiting.push(Entry { zxid, changes, answer: None });
+        }
+    }
+
+    /// Writes the active list into `/zookeeper/config`, unless that has it or the next one. This is no transaction: nothing below
+    /// `/zookeeper/` is in the digest.
+    fn show_view(&self, turn: &mut Turn<'_>) -> Changes {
+        let (active, mut changes) = (&self.settings.view, Changes::new());
+        let text = active.to_text();
+        if self.voting.logged.is_some() || view_in_tree(turn.core).is_some_and(|view| view.to_text() == text) {
+            return changes;
+        }
+        let header =
+            TxnHeader { session: SessionId::NONE, cxid: Xid(0), zxid: Zxid(active.version), time: turn.now.wall };
+        let set = Txn::Reconfig { path: path::CONFIG.into(), data: Some(text.as_bytes().into()), version: -1 };
+        if let Err(error) = turn.core.tree.apply(&header, &set, &mut changes) {
+            tracing::warn!(code = "RK3205", ?error, "there is no znode for the list of members");
+        }
+        changes
+    }
+}
+
+/// The list in `/zookeeper/config`. What a client has written there with `setData` is none: its version is never -1.
+fn view_in_tree(core: &Core) -> Option<View> {
+    let node = core.tree.get(path::CONFIG).filter(|node| node.znode().version() == -1)?;
+    View::parse(str::from_utf8(node.data()?).ok()?).ok()
 }

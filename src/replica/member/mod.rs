@@ -22,6 +22,7 @@ mod following;
 mod forwarding;
 mod handing_over;
 mod leading;
+mod leaving;
 mod links;
 mod local_sessions;
 mod mastering;
@@ -33,6 +34,7 @@ mod report;
 mod roles;
 mod service;
 mod steps;
+mod succession;
 mod teaching;
 mod timeline;
 mod voting;
@@ -53,6 +55,7 @@ use epochs::OwnEpochs;
 use following::Following;
 use forwarding::Forwarding;
 use handing_over::HandOver;
+use leaving::Leaving;
 use links::Links;
 use steps::{Step, Steps};
 use voting::Voting;
@@ -152,6 +155,8 @@ pub struct Member {
     outgrown_at: Option<Instant>,
     /// How often this server was elected since it last led or followed with success.
     vain_terms: u32,
+    /// The server is about to stop.
+    leaving: Option<Leaving>,
     masters: Masters,
     dice: Dice,
     /// When this server last had a role, or began.
@@ -198,6 +203,7 @@ impl Member {
             used_up_since: None,
             outgrown_at: None,
             vain_terms: 0,
+            leaving: None,
             dice,
             idle_since: now.mono,
             rests_until: now.mono,
@@ -206,13 +212,14 @@ impl Member {
     }
 
     /// Called once at the start, before shards copy the tree.
-    pub fn join(&mut self, core: &mut Core, now: Now) {
+    pub fn join(&mut self, turn: &mut Turn<'_>) {
+        let (core, now) = (&mut turn.core, turn.now);
         core.proposals.are_wanted = true;
         if self.settings.local_sessions {
             core.ended = Some(Ended::default());
             core.session_ids.leave_gap(&mut Dice(now.wall.0 as u64 ^ now.mono.0));
         }
-        membership::show(&self.settings, core, now);
+        self.read_view(turn);
     }
 
     /// Whether this server leads, or is about to. Then the followers' acknowledgements may commit a transaction before its own
@@ -228,6 +235,11 @@ impl Member {
             Role::Following(following) => following.is_live(),
             Role::Resting | Role::Looking => false,
         }
+    }
+
+    /// Who leads the epoch that this server is in.
+    pub fn leader(&self) -> Option<ServerId> {
+        self.is_in_epoch().then(|| self.voting.election.vote().leader)
     }
 
     pub fn is_observer_master(&self) -> bool {

@@ -3,7 +3,7 @@
 
 use super::links::Use;
 use super::{Member, Role, Step, Turn};
-use crate::base::{LinkId, limits};
+use crate::base::{LinkId, ServerId, limits};
 use crate::journal::BatchId;
 use crate::mail::{Service, ToReplica};
 use crate::replica::core::Core;
@@ -49,6 +49,13 @@ impl Member {
             PeerNews::Closed { link } => self.on_closed(link, turn),
             PeerNews::EpochWritten { file, epoch } => {
                 self.on_epoch_written(file, epoch, turn);
+                self.carry_out(turn);
+                self.look_when_at_rest(turn);
+            }
+            PeerNews::ListsWritten => {
+                turn.core.files_first -= 1;
+                self.answer_pings(turn.core);
+                self.on_durable(turn);
                 self.carry_out(turn);
                 self.look_when_at_rest(turn);
             }
@@ -161,6 +168,20 @@ impl Member {
         self.carry_out(turn);
     }
 
+    /// The operator wants another leader; see [`Replica::hand_over`](crate::replica::Replica::hand_over).
+    pub fn on_hand_over(&mut self, wanted: Option<ServerId>, turn: &mut Turn<'_>) -> Result<ServerId, String> {
+        let successor = self.ask_successor(wanted, turn);
+        self.carry_out(turn);
+        successor
+    }
+
+    /// See [`Replica::leave`](crate::replica::Replica::leave).
+    pub fn on_leave(&mut self, turn: &mut Turn<'_>) -> bool {
+        let has_left = self.keep_leaving(turn);
+        self.carry_out(turn);
+        has_left
+    }
+
     /// News of the thread that reads the journal for learners.
     pub fn on_stretch(&mut self, news: StretchNews, turn: &mut Turn<'_>) {
         self.pass_stretch_on(news, turn);
@@ -169,6 +190,9 @@ impl Member {
 
     /// The driver has delivered all the news it had: whatever queued becomes the next write.
     pub fn on_turn_end(&mut self, turn: &mut Turn<'_>) {
+        if self.voting.appointed.is_some() {
+            self.leave_role("the new list of servers gives this one another role, or another leader", turn);
+        }
         self.continue_hand_over(turn);
         self.carry_out(turn);
         self.send_proposals(turn.core); // Followers are told first, so that their disks write while ours does.

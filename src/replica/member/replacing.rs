@@ -6,7 +6,7 @@
 //!
 //! Source: ZK: Learner.syncWithLeader.
 
-use super::{Member, Role, Turn, membership};
+use super::{Member, Role, Turn};
 use crate::base::Zxid;
 use crate::replica::core::{Core, Past};
 use crate::replica::recovery::{self, State};
@@ -68,7 +68,7 @@ impl Member {
         if self.hand_over.is_some() {
             self.hang_up_on_all(turn); // The new epoch comes with another history: clients must not see that.
         }
-        membership::show(&self.settings, turn.core, turn.now);
+        self.read_view(turn);
         self.uncommitted.clear();
         self.history.restart(turn.core.last_proposed);
         turn.core.show_shards(turn.out);
@@ -145,7 +145,7 @@ impl Member {
     pub fn settle(&mut self, turn: &mut Turn<'_>) {
         let Turn { core, now, out } = turn;
         let following = self.role.following();
-        if !following.learner.is_settling() {
+        if !following.learner.is_settling() || core.files_first > 0 {
             return;
         }
         match core.durable() {

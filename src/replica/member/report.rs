@@ -1,10 +1,12 @@
 //! What a member shows an operator of itself, its leader and its learners.
 
+use std::sync::Arc;
+
 use super::{Member, Role, Turn};
 use crate::admin::Gathered;
 use crate::base::Now;
 use crate::codec::vote::PeerState;
-use crate::mail::{LeadingReport, LearnerState, MemberReport, ReplicaReport, Service, Sizes, SurveyKind};
+use crate::mail::{HostFacts, LeadingReport, LearnerState, MemberReport, ReplicaReport, Service, Sizes, SurveyKind};
 use crate::replica::core::{Core, owned};
 use crate::zab::{Leader, LearnerReport};
 
@@ -19,14 +21,27 @@ impl Member {
 
     pub fn report(&self, kind: SurveyKind, core: &Core, now: Now) -> ReplicaReport {
         let lists_local = kind == SurveyKind::Dump && self.settings.local_sessions;
+        let report = core.report(kind, now);
         ReplicaReport {
             service: self.service(),
+            host: self.host_facts(&report.host),
             server_state: self.state_name(),
             member: Some(self.member_report(kind, core, now)),
             local_session_count: self.local.len() as u64,
             local_session_buckets: lists_local.then(|| self.local.buckets().map(owned).collect()),
-            ..core.report(kind, now)
+            ..report
         }
+    }
+
+    /// The driver knows the list of servers as it was at the start.
+    fn host_facts(&self, facts: &Arc<HostFacts>) -> Arc<HostFacts> {
+        let Some(reconfig) = &self.settings.reconfig else { return facts.clone() };
+        let mut facts = HostFacts { membership: Some(self.settings.view.to_text()), ..HostFacts::clone(facts) };
+        let client = reconfig.own.client_socket().map(|(_, port)| ("clientPort", port.to_string()));
+        for (key, now) in self.settings.conf_lines().into_iter().chain(client) {
+            facts.configuration.iter_mut().filter(|line| line.0 == key).for_each(|line| line.1.clone_from(&now));
+        }
+        Arc::new(facts)
     }
 
     fn member_report(&self, kind: SurveyKind, core: &Core, now: Now) -> MemberReport {
@@ -57,6 +72,7 @@ impl Member {
             me: self.settings.me,
             view: self.settings.view.to_text(),
             peer_state,
+            is_leaving: self.leaving.is_some(),
             epoch,
             quorum_size: self.settings.view.voters().count() as u64,
             election_ms: self.voting.took_ms,

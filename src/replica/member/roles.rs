@@ -8,12 +8,12 @@ use crate::replica::{PeerEffect, Reload};
 use crate::zab::{LeaderEffect, LearnerEffect, MasterEffect};
 
 impl Member {
-    /// Takes the role that the election has given: leader or learner.
-    pub fn take_role(&mut self, leader: ServerId, turn: &mut Turn<'_>) {
+    /// Takes the role that the election has given: leader or learner. `is_appointed`: the last leader has given it.
+    pub fn take_role(&mut self, leader: ServerId, is_appointed: bool, turn: &mut Turn<'_>) {
         let early = self.links.early();
         if leader != self.settings.me {
             early.into_iter().for_each(|link| self.close_link(link, turn.out));
-            return self.follow(leader, turn);
+            return self.follow(leader, is_appointed, turn);
         }
         self.lead(turn);
         for link in early {
@@ -67,6 +67,7 @@ impl Member {
         // These proposals reached no follower, but they are in this server's journal.
         self.uncommitted.extend(turn.core.proposals.unsent.drain(..));
         self.idle_since = turn.now.mono;
+        self.voting.asked = None;
         let links: Vec<LinkId> = self.links.of_role();
         links.into_iter().for_each(|link| self.close_link(link, turn.out));
     }
@@ -74,7 +75,7 @@ impl Member {
     /// Begins to vote once nothing is on its way to the disk: then memory, disk and vote agree.
     pub fn look_when_at_rest(&mut self, turn: &mut Turn<'_>) {
         let core = &mut turn.core;
-        let at_rest = core.journal.is_idle() && self.epochs.are_written() && !core.failed;
+        let at_rest = core.journal.is_idle() && self.epochs.are_written() && core.files_first == 0 && !core.failed;
         if !matches!(self.role, Role::Resting) || !at_rest || turn.now.mono < self.rests_until {
             return;
         }
@@ -97,8 +98,10 @@ impl Member {
         for (zxid, record) in std::mem::take(&mut self.uncommitted) {
             self.history.push(zxid, record);
         }
-        if self.hand_over.is_some() {
-            return self.take_role(self.voting.election.vote().leader, turn);
+        let announced = self.hand_over.as_ref().map(|it| it.successor.unwrap_or(self.voting.election.vote().leader));
+        if let Some(leader) = announced.or(self.voting.appointed.take().filter(|_| self.may_vote)) {
+            self.voting.election.appoint(leader);
+            return self.take_role(leader, true, turn);
         }
         self.role = Role::Looking;
         core.watch.metrics.count(Counter::LookingCount);
@@ -115,7 +118,9 @@ impl Member {
             core.waiting.begin_epoch(begin);
         }
         core.last_committed = core.last_committed.max(begin);
-        core.release(turn.out);
+        self.activate_through(turn.core.last_committed, None, turn);
+        self.release_view(turn);
+        turn.core.release(turn.out);
     }
 
     /// The epoch has begun for this server, so its elections were a success.

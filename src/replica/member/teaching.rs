@@ -180,7 +180,7 @@ impl Member {
 
     /// Everything up to `through` is queued for the learner. From here on it gets the live stream.
     fn let_follow(&mut self, link: LinkId, through: Zxid) {
-        let config = self.settings.config_text();
+        let config = self.views().newest().to_text();
         match &mut self.role {
             Role::Leading(leader) => self.steps.leader(|out| leader.follow(link, through, through, &config, out)),
             role => {

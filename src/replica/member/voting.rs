@@ -1,12 +1,14 @@
 //! The election of a leader, and the connections that carry its votes.
 
+use std::sync::Arc;
+
 use super::{Member, Role, Turn};
 use crate::base::{Instant, ServerId};
 use crate::journal::Durable;
 use crate::mail::Service;
 use crate::mail::metrics::Basic;
 use crate::replica::{EnsembleSettings, PeerEffect};
-use crate::zab::{Election, ElectionEffect, Mesh, MeshEffect};
+use crate::zab::{Election, ElectionEffect, Mesh, MeshEffect, View};
 
 use super::links::Use;
 use super::timeline::Timeline;
@@ -14,6 +16,12 @@ use super::timeline::Timeline;
 pub struct Voting {
     pub election: Election,
     pub mesh: Mesh,
+    /// The next list of servers, if the history has one (`membership.rs`).
+    pub logged: Option<Arc<View>>,
+    /// A new list of servers ends the present role. The next one is taken under this leader, without an election.
+    pub appointed: Option<ServerId>,
+    /// The follower that this leader has asked to lead next, and when (`succession.rs`).
+    pub asked: Option<(ServerId, Instant)>,
     /// When this server last began to vote.
     pub since: Instant,
     /// How long the last election took, in milliseconds.
@@ -26,6 +34,9 @@ impl Voting {
         Voting {
             election: Election::new(settings.me, settings.view.clone(), settings.election, now),
             mesh: Mesh::new(settings.me, settings.view.clone(), settings.mesh()),
+            logged: None,
+            appointed: None,
+            asked: None,
             since: now,
             took_ms: 0,
             timeline: Timeline::default(),
@@ -39,7 +50,8 @@ impl Member {
         self.voting.since = now;
         self.voting.mesh.set_looking(true);
         let current = self.epochs.current;
-        if last.is_some() && self.is_newcomer {
+        let is_newcomer = self.is_newcomer && self.settings.view.is_voter(self.settings.me);
+        if last.is_some() && is_newcomer {
             tracing::info!(
                 "the disk is empty: in case it replaces another one, this server votes only if all voters say that they have nothing. \
                  If this ensemble is to begin without all of them, create the file `initialize` in dataDir and start again"
@@ -47,8 +59,8 @@ impl Member {
         }
         let election = &mut self.voting.election;
         self.steps.hear(|out| match last {
-            Some(_) if self.is_newcomer => election.look_as_newcomer(now, out),
-            last => election.look(last, current, now, out),
+            Some(_) if is_newcomer => election.look_as_newcomer(now, out),
+            last => election.look(last.filter(|_| !self.is_newcomer), current, now, out),
         });
     }
 
@@ -62,7 +74,14 @@ impl Member {
             MeshEffect::Send { link, bytes } => turn.out.peer.push(PeerEffect::Send { link, bytes }),
             MeshEffect::Close { link } => self.close_link(link, turn.out),
             MeshEffect::Notification { from, notification } => {
-                self.steps.hear(|out| election.on_notification(from, notification, now, out));
+                if let Some(view) =
+                    election.newer_view(from, &notification).filter(|_| matches!(self.role, Role::Looking))
+                {
+                    self.activate(Arc::new(view), turn);
+                    self.release_view(turn);
+                    self.look(turn.core.durable().filter(|_| self.may_vote).as_ref(), now);
+                }
+                self.steps.hear(|out| self.voting.election.on_notification(from, notification, now, out));
             }
             MeshEffect::Gone { voters } => self.steps.hear(|out| election.on_reach(voters, now, out)),
         }
@@ -104,7 +123,7 @@ impl Member {
         self.voting.mesh.set_looking(false);
         tracing::info!(leader = %leader, took_ms, "elected");
         self.serve_clients(Service::Nobody, turn); // Read-only clients now look for a server that has a leader.
-        self.take_role(leader, turn);
+        self.take_role(leader, false, turn);
     }
 
     /// A voter looks for a leader while this server has a role.

@@ -124,6 +124,7 @@ impl Rig {
                 }
                 PeerEffect::Close { link } => self.closed.push(link),
                 PeerEffect::AskOracle => panic!("there is no oracle"),
+                PeerEffect::WriteLists(_) | PeerEffect::Admit { .. } => panic!("the list of servers never changes"),
                 PeerEffect::WriteEpoch { file, epoch } => {
                     self.epochs.push((file, epoch));
                     let news = PeerNews::EpochWritten { file, epoch };

@@ -176,6 +176,7 @@ impl Members {
                 PeerEffect::Close { link } => self.close(at, link),
                 PeerEffect::WriteEpoch { file, epoch } => self.news.push_back((at, News::Epoch(file, epoch))),
                 PeerEffect::AskOracle => panic!("there is no oracle"),
+                PeerEffect::WriteLists(_) | PeerEffect::Admit { .. } => panic!("the list of servers never changes"),
             }
         }
         self.told[at].extend(out.mail.into_iter().map(|(_, mail)| mail));

@@ -74,12 +74,20 @@ const WAIT_MS: u64 = 5_000;
 
 impl Callers {
     pub fn new(allowed: Allowed) -> Callers {
-        let host = |host: String| {
-            let addresses: Vec<IpAddr> = host.parse().into_iter().collect();
-            (host, Host { addresses, asked: None, is_being_asked: false })
-        };
-        let members = allowed.networks.is_some().then(|| allowed.hosts.into_iter().map(host).collect());
-        Callers { members, networks: allowed.networks.unwrap_or_default(), waiting: VecDeque::new() }
+        let members = allowed.networks.is_some().then(BTreeMap::new);
+        let mut callers = Callers { members, networks: allowed.networks.unwrap_or_default(), waiting: VecDeque::new() };
+        callers.admit(allowed.hosts);
+        callers
+    }
+
+    /// These hosts may call from now on. A host that leaves the list stays here until the server restarts: it must be able to
+    /// hear that it was removed.
+    pub fn admit(&mut self, hosts: Vec<String>) {
+        let Some(members) = &mut self.members else { return };
+        for host in hosts {
+            let addresses = host.parse().into_iter().collect();
+            members.entry(host).or_insert(Host { addresses, ..Host::default() });
+        }
     }
 
     /// Whether a connection from there is taken, as far as is known.

@@ -6,6 +6,7 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener};
 use super::super::accept::{ipv6_exists, listen};
 use super::resolve;
 use crate::replica::PeerPort;
+use crate::zab::Member;
 
 /// One address of this member.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -15,6 +16,34 @@ pub struct PeerListen {
     pub host: Option<String>,
     /// 0 takes a free one.
     pub number: u16,
+}
+
+/// How the listeners of a member follow from its line.
+#[derive(Clone, Copy, Debug)]
+pub struct PeerPorts {
+    /// `quorumListenOnAllIPs`.
+    pub everywhere: bool,
+    /// `observerMasterPort`, if this member may be a voter.
+    pub for_observers: Option<u16>,
+}
+
+impl PeerPorts {
+    pub fn of(self, own: &Member) -> Vec<PeerListen> {
+        let own_ports = own
+            .addresses
+            .iter()
+            .flat_map(|at| [(at, PeerPort::Election, at.election_port), (at, PeerPort::Quorum, at.quorum_port)]);
+        let for_observers = own.addresses.iter().filter_map(|at| Some((at, PeerPort::Observers, self.for_observers?)));
+        let mut all = Vec::new();
+        for (at, port, number) in own_ports.chain(for_observers) {
+            let listener = PeerListen { port, host: (!self.everywhere).then(|| at.host.clone()), number };
+            // Several addresses may share their ports, which on all interfaces is one listener.
+            if !all.contains(&listener) {
+                all.push(listener);
+            }
+        }
+        all
+    }
 }
 
 /// What could not be bound.
@@ -69,7 +98,7 @@ pub fn bind_all(
 }
 
 /// Every address of the name that this machine has: members may know us by any of them.
-fn bind(wanted: &PeerListen) -> io::Result<Vec<TcpListener>> {
+pub(super) fn bind(wanted: &PeerListen) -> io::Result<Vec<TcpListener>> {
     let addresses: Vec<SocketAddr> = match &wanted.host {
         Some(host) => resolve::system(host)?.into_iter().map(|ip| SocketAddr::new(ip, wanted.number)).collect(),
         None if ipv6_exists() => vec![(Ipv6Addr::UNSPECIFIED, wanted.number).into()],

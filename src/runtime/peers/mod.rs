@@ -18,6 +18,7 @@ mod guarded;
 mod line;
 mod link;
 mod listen;
+mod moving;
 pub mod oracle;
 pub mod resolve;
 mod secure;
@@ -37,13 +38,14 @@ pub use callers::{Allowed, Callers};
 use dial::Dial;
 pub use guarded::Guarded;
 use link::{Conn, Lingering, Output, Sent};
-pub use listen::{BindError, PeerListen, RETRY_PAUSE_MS, Unbound, bind_all};
+pub use listen::{BindError, PeerListen, PeerPorts, RETRY_PAUSE_MS, Unbound, bind_all};
+pub use moving::{Moved, Moving, MovingSetup};
 use oracle::Oracle;
 use resolve::Resolver;
 pub use secure::{Greeter, Manners};
 
 use super::engine::{Poller, Ready};
-use super::epochs::EpochWriter;
+use super::epochs::{EpochWriter, Kept};
 use super::machines::ReplicaMachine;
 use super::net::abort;
 use crate::base::{LinkId, Now, Throttle};
@@ -77,6 +79,8 @@ pub struct Peers {
     oracle: Option<Oracle>,
     /// `None`: whoever may call is believed.
     guard: Option<Guarded>,
+    /// `None`: the list of servers never changes.
+    moving: Option<Moving>,
     keepalive: bool,
     complaints: Throttle,
     /// Limits log lines about strangers, so that other lines are not lost.
@@ -92,6 +96,12 @@ struct Listener {
     pending: bool,
     /// The last accept failed because something was missing, perhaps a descriptor. The tick tries again.
     stumbled: bool,
+}
+
+impl Listener {
+    fn new((port, listener): (PeerPort, TcpListener)) -> Listener {
+        Listener { port, listener, pending: true, stumbled: false }
+    }
 }
 
 /// A link the replica has not closed.
@@ -159,10 +169,8 @@ impl Peers {
         oracle: Option<Oracle>,
         keepalive: bool,
     ) -> Peers {
-        let listeners =
-            listeners.into_iter().map(|(port, listener)| Listener { port, listener, pending: true, stumbled: false });
         Peers {
-            listeners: listeners.collect(),
+            listeners: listeners.into_iter().map(Listener::new).collect(),
             links: BTreeMap::new(),
             owners: BTreeMap::new(),
             last_serial: 0,
@@ -180,6 +188,7 @@ impl Peers {
             epochs,
             oracle,
             guard: None,
+            moving: None,
             keepalive,
             complaints: Throttle::new(1, COMPLAINT_MS),
             refusals: Throttle::new(3, COMPLAINT_MS),
@@ -223,6 +232,7 @@ impl Peers {
     /// Returns whether there was anything.
     pub fn hear(&mut self, machine: &mut impl ReplicaMachine, poller: &Poller, now: Now, out: &mut Effects) -> bool {
         self.carry_out(&mut out.peer, poller, now);
+        self.take_moved(poller);
         self.take_addresses(poller, now);
         self.judge_attempts(poller, now);
         self.hear_guard(machine, poller, now, out);
@@ -230,7 +240,7 @@ impl Peers {
         for news in self.epochs.take_news() {
             busy = true;
             match news {
-                Ok((file, epoch)) => self.tell(machine, PeerNews::EpochWritten { file, epoch }, poller, now, out),
+                Ok(news) => self.tell(machine, news, poller, now, out),
                 Err(what) => machine.on_disk(DiskNews::Failed(what), now, out),
             }
         }
@@ -266,7 +276,9 @@ impl Peers {
             PeerEffect::Send { link, bytes } => self.queue(link, bytes),
             PeerEffect::TellDrained { link } => self.tell_drained(link),
             PeerEffect::Close { link } => self.close(link, now),
-            PeerEffect::WriteEpoch { file, epoch } => self.epochs.submit((file, epoch)),
+            PeerEffect::WriteEpoch { file, epoch } => self.epochs.submit(Kept::Epoch(file, epoch)),
+            PeerEffect::WriteLists(lists) => self.write_lists(lists),
+            PeerEffect::Admit { hosts } => self.callers.admit(hosts),
             PeerEffect::AskOracle => {
                 if let Some(oracle) = &self.oracle {
                     oracle.submit(());
@@ -317,6 +329,7 @@ impl Peers {
     pub fn has_news(&self) -> bool {
         self.resolver.has_news()
             || self.epochs.has_news()
+            || self.moving.as_ref().is_some_and(Moving::has_news)
             || self.oracle.as_ref().is_some_and(Oracle::has_news)
             || self.greeter.as_ref().is_some_and(Greeter::has_news)
             || self.guard.as_ref().is_some_and(Guarded::has_news)

@@ -68,7 +68,7 @@ impl ReplicaMachine for Machine {
             PeerNews::Drained { link } => self.told.push((link.0, Told::Drained)),
             PeerNews::Closed { link } => self.told.push((link.0, Told::Closed)),
             PeerNews::EpochWritten { file, epoch } => self.told.push((0, Told::Epoch(file, epoch))),
-            PeerNews::OracleSays { .. } => panic!("there is no oracle"),
+            PeerNews::OracleSays { .. } | PeerNews::ListsWritten => panic!("nobody has asked for it"),
             PeerNews::Bytes { link, bytes } => {
                 assert!(!bytes.is_empty());
                 self.bytes.entry(link.0).or_default().extend(bytes);

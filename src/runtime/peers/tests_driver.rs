@@ -110,7 +110,7 @@ impl ReplicaMachine for Player {
                     }
                 }
             }
-            PeerNews::Drained { .. } | PeerNews::OracleSays { .. } => {}
+            PeerNews::Drained { .. } | PeerNews::OracleSays { .. } | PeerNews::ListsWritten => {}
             PeerNews::Closed { .. } => self.end(out),
         }
     }

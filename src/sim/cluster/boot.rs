@@ -2,7 +2,6 @@
 
 use super::super::disk::Disk;
 use super::Sabotage;
-use super::epochs::EpochFiles;
 use super::machine::{Machine, Start};
 use super::member::{Fate, Server};
 use super::serving::Serving;
@@ -38,7 +37,9 @@ impl<M: Machine> Cluster<M> {
         let this = &mut self.members[member];
         let serving = Serving::new(shards.len(), self.plan.votes.len(), zxid.max(0), world);
         let server = Server::new(booted.machine, shards, zxid.max(0), serving);
-        this.server = Some(server);
+        let lists = this.epochs.lists.clone();
+        this.votes = lists.as_ref().map_or(self.plan.votes[member], |it| !it.views.active.is_observer(it.own.id));
+        this.server = Some(Server { lists, ..server });
         (this.has_lived, this.dark, this.since) = (true, false, world);
         self.ears.fault_until(self.now);
         self.plan_member(member, 0, News::ReplicaTick);
@@ -191,7 +192,8 @@ impl<M: Machine> Cluster<M> {
         self.note(|| format!("member {member} gets an empty disk"));
         self.summary.lost_disks += 1;
         let this = &mut self.members[member];
-        (this.disk, this.epochs, this.flip) = (Disk::default(), EpochFiles::default(), None);
+        (this.disk, this.flip) = (Disk::default(), None);
+        this.epochs.lose();
         (this.lost, this.durable, this.logged, this.floor) = (true, 0, 0, 0);
     }
 }

@@ -148,6 +148,10 @@ impl<M: Machine> Cluster<M> {
     /// A leader proposes a new transaction.
     pub(super) fn judge_proposal(&mut self, leader: usize, body: &[u8]) -> Result<(), String> {
         let entry = txn::decode(body).map_err(|error| error.to_string())?;
+        if let Txn::Reconfig { .. } = entry.txn {
+            self.note(|| format!("member {leader} proposes a list at {}", entry.header.zxid));
+            self.take_aim(leader);
+        }
         if self.plan.local_sessions && matches!(entry.txn, Txn::CreateSession { .. }) {
             self.history.commits.upgrading.insert(entry.header.session.0);
         }

@@ -165,7 +165,7 @@ impl Desk {
                 return Ok(ended);
             }
             PING if self.phase >= Phase::Promised => {}
-            REVALIDATE | SYNC if self.phase == Phase::Live => {}
+            REVALIDATE | SYNC | PREPARE | HOMES if self.phase == Phase::Live => {}
             LEADER_INFO | DIFF | TRUNC | SNAP | PROPOSAL | COMMIT | INFORM | NEW_LEADER | UP_TO_DATE | PING
             | REVALIDATE | SYNC => {
                 return Err(format!("it comes in phase {:?} (invariant 28)", self.phase));
@@ -190,7 +190,7 @@ impl Desk {
             committed: history.committed(),
             since: now,
             established: false,
-            supporters: if leader.votes { 1 << leader.member } else { 0 },
+            supporters: 1 << leader.member,
         };
         history.on_new_leader(self.epoch, reign)?;
         let due = history.reigns.get(&self.epoch).map_or(0, |reign| reign.history);
@@ -280,7 +280,7 @@ impl Desk {
                 }
                 self.last_ack = zxid;
             }
-            PING | REQUEST | REVALIDATE if self.phase >= Phase::Taken => {}
+            PING | REQUEST | REVALIDATE | PREPARE if self.phase >= Phase::Taken => {}
             FOLLOWER_INFO | OBSERVER_INFO | ACK_EPOCH | ACK | PING | REQUEST | REVALIDATE => {
                 return Err(format!("it comes in phase {:?} (invariant 28)", self.phase));
             }
@@ -307,9 +307,7 @@ impl Desk {
         if !history.holds(learner.durable, reign.history) {
             return Err(format!("history up to {:#x} is not on its disk (invariants 27, 33)", reign.history));
         }
-        if learner.votes
-            && let Some(reign) = history.reigns.get_mut(&self.epoch)
-        {
+        if let Some(reign) = history.reigns.get_mut(&self.epoch) {
             reign.supporters |= 1 << learner.member;
         }
         Ok(())

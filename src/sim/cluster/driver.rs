@@ -43,17 +43,18 @@ impl<M: Machine> Cluster<M> {
                 if self.plan.is_alone() && self.is_open(member) {
                     self.silence.judge_living(self.plan.tick_ms, self.now)?;
                 }
-                self.judge_silence(member)
+                self.judge_silence(member)?;
+                self.keep_leaving(member)
             }
             News::Disk(news) => self.disk_says(member, news),
             News::DiskLands => self.disk_lands(member),
             News::StretchSteps(link) => self.stretch_steps(member, link),
             News::EpochLands => match self.members[member].epochs.land()? {
-                Some((file, epoch)) => {
+                Some(news) => {
                     self.look_at_disk(member)?;
-                    match self.is_sabotaged(Sabotage::EpochBeforeDisk) {
-                        true => Ok(()),
-                        false => self.epoch_written(member, file, epoch),
+                    match news {
+                        PeerNews::EpochWritten { .. } if self.is_sabotaged(Sabotage::EpochBeforeDisk) => Ok(()),
+                        news => self.peer_turn(member, news),
                     }
                 }
                 None => Ok(()),
@@ -174,6 +175,8 @@ impl<M: Machine> Cluster<M> {
             PeerEffect::Send { link, bytes } => self.send_peer(member, link, &bytes)?,
             PeerEffect::TellDrained { link } => self.tell_drained(member, link),
             PeerEffect::Close { link } => self.close_peer(member, link),
+            PeerEffect::WriteLists(lists) => self.write_lists(member, *lists)?,
+            PeerEffect::Admit { .. } => {} // Everybody may call.
             PeerEffect::AskOracle => return Err("there is no oracle in this world".into()),
             PeerEffect::WriteEpoch { file, epoch } => {
                 self.note(|| format!("member {member}: writes {file:?} epoch {epoch}"));
@@ -347,11 +350,12 @@ impl<M: Machine> Cluster<M> {
         let Some(server) = &mut self.members[member].server else { return Ok(()) };
         let queue = &mut server.to_replica[shard].queue;
         let take = if all { queue.len() } else { queue.len().min(1) };
-        let mail: Vec<_> = queue.drain(..take).collect();
+        let mut mail: Vec<_> = queue.drain(..take).collect();
         if mail.is_empty() {
             return Ok(());
         }
-        for mail in &mail {
+        for mail in &mut mail {
+            self.authorize(mail);
             if let ToReplica::Connect(connect) = mail
                 && self.plan.is_alone()
                 && connect.last_zxid_seen.0 <= self.history.committed()

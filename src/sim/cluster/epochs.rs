@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 
 use super::super::rng::Rng;
-use crate::replica::EpochFile;
+use crate::replica::{EpochFile, Lists, PeerNews};
 
 #[derive(Clone, Default, Debug)]
 pub struct EpochFiles {
@@ -14,24 +14,48 @@ pub struct EpochFiles {
     pub vouched: i64,
     /// The content of a temporary file that was never renamed.
     pub current_tmp: Option<i64>,
-    under_way: VecDeque<(EpochFile, i64)>,
+    /// The lists of servers in its configuration; `None`: the one that the night began with.
+    pub lists: Option<Lists>,
+    under_way: VecDeque<Write>,
+}
+
+#[derive(Clone, Debug)]
+enum Write {
+    Epoch(EpochFile, i64),
+    Lists(Option<Lists>),
 }
 
 impl EpochFiles {
     pub fn write(&mut self, file: EpochFile, epoch: i64) {
-        self.under_way.push_back((file, epoch));
+        self.under_way.push_back(Write::Epoch(file, epoch));
+    }
+
+    pub fn write_lists(&mut self, lists: Option<Lists>) {
+        self.under_way.push_back(Write::Lists(lists));
+    }
+
+    /// The data directory is emptied. The configuration lies elsewhere.
+    pub fn lose(&mut self) {
+        *self = EpochFiles { lists: self.lists.take(), ..EpochFiles::default() };
     }
 
     /// Completes the oldest write. Neither epoch ever goes back (invariant 23).
-    pub fn land(&mut self) -> Result<Option<(EpochFile, i64)>, String> {
-        let Some((file, epoch)) = self.under_way.pop_front() else { return Ok(None) };
+    pub fn land(&mut self) -> Result<Option<PeerNews<'static>>, String> {
+        let (file, epoch) = match self.under_way.pop_front() {
+            Some(Write::Epoch(file, epoch)) => (file, epoch),
+            Some(Write::Lists(lists)) => {
+                self.lists = lists;
+                return Ok(Some(PeerNews::ListsWritten));
+            }
+            None => return Ok(None),
+        };
         let before = self.get(file);
         self.put(file, epoch);
         match before {
             Some(before) if before > epoch => {
                 Err(format!("{file:?} goes back from {before} to {epoch} (invariant 23)"))
             }
-            _ => Ok(Some((file, epoch))),
+            _ => Ok(Some(PeerNews::EpochWritten { file, epoch })),
         }
     }
 
@@ -59,11 +83,12 @@ impl EpochFiles {
 
     /// Cuts the power: the oldest write is there, or not there, or only in its temporary file.
     pub fn cut(&mut self, dice: &mut Rng) {
-        let Some((file, epoch)) = self.under_way.pop_front() else { return };
+        let Some(write) = self.under_way.pop_front() else { return };
         self.under_way.clear();
-        match (dice.below(3), file) {
-            (0, _) => self.put(file, epoch),
-            (1, EpochFile::Current) => self.current_tmp = Some(epoch),
+        match (dice.below(3), write) {
+            (0, Write::Lists(lists)) => self.lists = lists,
+            (0, Write::Epoch(file, epoch)) => self.put(file, epoch),
+            (1, Write::Epoch(EpochFile::Current, epoch)) => self.current_tmp = Some(epoch),
             _ => {}
         }
     }

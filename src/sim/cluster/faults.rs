@@ -78,14 +78,20 @@ impl<M: Machine> Cluster<M> {
     /// Members whose disks were lost, or may have been, as a set of bits. They cannot vote until they have caught up.
     pub(super) fn without_history(&self) -> u64 {
         let is_new = |epoch: Option<i64>| self.plan.doubts_empty_disks && epoch.is_none_or(|epoch| epoch == 0);
-        let without = self.members.iter().filter(|member| member.lost || member.votes && is_new(member.epochs.current));
+        let without = self.members.iter().filter(|member| member.lost || is_new(member.epochs.current));
         without.fold(0, |all, member| all | 1 << member.id)
+    }
+
+    /// Whether every list of servers that may still decide has a quorum without this member and those that are `missed`.
+    pub(super) fn can_spare(&self, member: usize, missed: u64) -> bool {
+        let mut lists = self.history.lists_from(self.oldest_list());
+        lists.all(|list| list.voters() & 1 << member == 0 || list.can_spare(missed | 1 << member))
     }
 
     /// Replaces or damages a disk, if a majority of voters keeps theirs.
     pub(super) fn hurt_disk(&mut self, member: usize) {
         let without = self.without_history();
-        let bearable = !self.members[member].votes || self.plan.electorate().can_spare(without | 1 << member);
+        let bearable = self.can_spare(member, without);
         if self.calm.is_on() || !bearable || !self.members[member].has_lived {
             return;
         }

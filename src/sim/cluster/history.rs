@@ -48,7 +48,8 @@ pub struct History {
     pub reigns: BTreeMap<i64, Reign>,
     committed: i64,
     pub commits: Commits,
-    electorate: Electorate,
+    /// The first list of servers at 0, and each that was proposed at its zxid.
+    electorates: BTreeMap<i64, Electorate>,
     /// Whether only the leader of an epoch may propose. A standalone server has no leader.
     pub has_leaders: bool,
     /// Which member was counted for which epoch. None may be counted twice.
@@ -63,7 +64,7 @@ impl History {
             reigns: BTreeMap::new(),
             committed: 0,
             commits,
-            electorate: electorate.into(),
+            electorates: BTreeMap::from([(0, electorate.into())]),
             has_leaders,
             promises: BTreeSet::new(),
         }
@@ -114,6 +115,24 @@ impl History {
         end >> 32 == zxid >> 32 && end >= zxid
     }
 
+    /// The lists of servers in the history that ends at `end`, with their zxids, newest first.
+    pub fn lists_in(&self, end: i64) -> impl Iterator<Item = (i64, &Electorate)> {
+        self.electorates.iter().rev().filter(move |(zxid, _)| self.holds(end, **zxid)).map(|(zxid, it)| (*zxid, it))
+    }
+
+    /// The list of this version, and all that were proposed later.
+    pub fn lists_from(&self, version: i64) -> impl Iterator<Item = &Electorate> {
+        let first = if self.electorates.contains_key(&version) { version } else { 0 };
+        self.electorates.range(first..).map(|(_, electorate)| electorate)
+    }
+
+    /// Whether these members decide about the history that ends at `end`: they are a quorum of its last committed list, and of a
+    /// later one (invariant 36).
+    fn is_quorum(&self, end: i64, members: u64) -> bool {
+        let open = self.lists_in(end).take_while(|(zxid, _)| !self.holds(self.committed, *zxid)).count();
+        self.lists_in(end).take(open + 1).all(|(_, electorate)| electorate.is_quorum(members))
+    }
+
     /// The tree's digest at `zxid`; `None` if no leader has proposed it.
     pub fn digest(&self, zxid: i64) -> Option<i64> {
         match self.place(zxid) {
@@ -161,6 +180,9 @@ impl History {
         };
         if zxid as u32 == 1 {
             self.roots.insert(epoch, last);
+        }
+        if let txn::Txn::Reconfig { data: Some(text), .. } = &entry.txn {
+            self.electorates.insert(zxid, super::super::lists::voters(&String::from_utf8_lossy(text)).into());
         }
         self.proposals.insert(zxid, Proposal { body: body.into(), digest, durable_on: 0 });
         Ok(true)
@@ -217,13 +239,13 @@ impl History {
 
     /// The leader of `epoch` begins to serve. A quorum must have taken over its history (invariant 23).
     pub fn on_established(&mut self, epoch: i64) -> Result<Vec<Expired>, String> {
-        let Some(reign) = self.reigns.get_mut(&epoch) else {
+        let Some(reign) = self.reigns.get(&epoch).copied() else {
             return Err(format!("epoch {epoch:#x} is established without a NEWLEADER (invariant 28)"));
         };
-        if !self.electorate.is_quorum(reign.supporters) {
+        if !self.is_quorum(reign.history, reign.supporters) {
             return Err(format!("{reign:?} of epoch {epoch:#x} is established without a quorum (invariant 23)"));
         }
-        reign.established = true;
+        self.reigns.insert(epoch, Reign { established: true, ..reign });
         let (history, who) = (reign.history, format!("the leader of {epoch:#x}, member {},", reign.member));
         self.on_claim(&who, history)
     }
@@ -265,12 +287,10 @@ impl History {
 
     fn commit(&mut self, who: &str, zxid: i64) -> Result<Option<Expired>, String> {
         let proposal = self.proposals.get(&zxid).ok_or_else(|| format!("{zxid:#x} is missing"))?;
-        let (holders, voters) = (proposal.durable_on, self.electorate.voters());
-        if !self.electorate.is_quorum(holders) {
+        let holders = proposal.durable_on;
+        if !self.is_quorum(zxid, holders) {
             return Err(format!(
-                "{who} calls {zxid:#x} committed, but only the disks of {:#b} of {voters:#b} ever held it \
-                 (invariant 33)",
-                holders & voters
+                "{who} calls {zxid:#x} committed, but only the disks of {holders:#b} ever held it (invariants 33, 36)"
             ));
         }
         let body = Rc::clone(&proposal.body);

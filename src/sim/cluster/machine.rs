@@ -8,7 +8,7 @@ use std::io::{self, Read};
 use super::super::disk::Disk;
 use super::super::disk::Media;
 use super::epochs::EpochFiles;
-use crate::base::{Now, Zxid};
+use crate::base::{Now, ServerId, Zxid};
 use crate::journal::{DiskNews, SegmentId};
 use crate::mail::ToReplica;
 use crate::replica::{self, BootMedia, Effects, EmptyDisk, Epochs, PeerNews, Reload, Replica, StretchNews};
@@ -57,6 +57,12 @@ pub trait Machine: Sized {
     fn on_disk(&mut self, news: DiskNews, now: Now, out: &mut Effects);
     fn on_reload(&mut self, what: Reload, media: &dyn BootMedia, now: Now, out: &mut Effects);
     fn on_stretch(&mut self, _: StretchNews, _: Now, _: &mut Effects) {}
+    fn hand_over(&mut self, _: Option<ServerId>, _: Now, _: &mut Effects) -> Result<ServerId, String> {
+        Err("nobody leads".into())
+    }
+    fn leave(&mut self, _: Now, _: &mut Effects) -> bool {
+        true
+    }
 }
 
 /// A member's disk as its replica reads it.
@@ -100,6 +106,10 @@ impl Machine for Replica {
         let mut settings = start.settings.clone();
         if let Some(ensemble) = &mut settings.ensemble {
             ensemble.empty_disk = start.empty_disk;
+            if let (Some(reconfig), Some(lists)) = (&mut ensemble.reconfig, start.epochs.lists.clone()) {
+                ensemble.observer = lists.views.active.is_observer(ensemble.me);
+                (ensemble.view, reconfig.offered, reconfig.own) = (lists.views.active, lists.views.next, lists.own);
+            }
         }
         let booted =
             replica::boot(&media as &dyn BootMedia, settings, start.seed, now).map_err(|error| error.to_string())?;
@@ -128,6 +138,14 @@ impl Machine for Replica {
 
     fn leads(&self) -> bool {
         Replica::leads(self)
+    }
+
+    fn hand_over(&mut self, wanted: Option<ServerId>, now: Now, out: &mut Effects) -> Result<ServerId, String> {
+        Replica::hand_over(self, wanted, now, out)
+    }
+
+    fn leave(&mut self, now: Now, out: &mut Effects) -> bool {
+        Replica::leave(self, now, out)
     }
 
     fn on_peer(&mut self, news: PeerNews<'_>, now: Now, out: &mut Effects) {

@@ -13,7 +13,7 @@ use super::serving::Serving;
 use crate::base::{Instant, LinkId, Now, WallMs};
 use crate::journal::BatchId;
 use crate::mail::{ToReplica, ToShard};
-use crate::replica::{EpochFile, Stretch};
+use crate::replica::{EpochFile, Lists, Stretch};
 use crate::shard::Shard;
 
 /// A one-way queue between two machines.
@@ -43,6 +43,10 @@ pub struct Server<M> {
     pub stopped_until: Vec<u64>,
     /// Shards that have more requests to serve, and will go on by themselves.
     pub goes_on: BTreeSet<usize>,
+    /// The lists of servers in its memory; `None`: the one that the night began with.
+    pub lists: Option<Lists>,
+    /// It was told to stop.
+    pub leaves: bool,
 }
 
 impl<M> Server<M> {
@@ -58,6 +62,8 @@ impl<M> Server<M> {
             to_shard: (0..count).map(|_| Mailbox::default()).collect(),
             stopped_until: vec![0; count + 1],
             goes_on: BTreeSet::new(),
+            lists: None,
+            leaves: false,
         }
     }
 
@@ -111,6 +117,7 @@ pub struct Fate {
 
 pub struct Member<M> {
     pub id: usize,
+    /// It is no observer in the list that it knows.
     pub votes: bool,
     /// Whether it writes its leader's proposals to its disk.
     pub logs: bool,
@@ -156,7 +163,7 @@ impl<M> Member<M> {
         Member {
             id,
             votes,
-            logs: votes || plan.observers_log,
+            logs: votes || plan.observers_log || plan.reconfigs,
             life: 0,
             server: None,
             disk: Disk::default(),

@@ -36,6 +36,7 @@ mod machine;
 mod member;
 mod network;
 mod nonsense;
+mod operator;
 mod packets;
 mod peers;
 mod plan;
@@ -84,6 +85,8 @@ pub enum Sabotage {
     QuotaIgnored,
     /// A shard serves what it has received without a look at what is committed.
     LooksTooLate,
+    /// A new list of servers is reported as written, but the member starts with its first one again.
+    ForgetsLists,
 }
 
 /// What a run amounted to.
@@ -95,6 +98,10 @@ pub struct Summary {
     pub transactions: u64,
     /// How many epochs were established.
     pub epochs: u64,
+    /// Committed changes of the list of servers.
+    pub reconfigs: u64,
+    /// How often a leader began to hand its leadership over.
+    pub hand_overs: u64,
     pub crashes: u64,
     pub lost_disks: u64,
     pub damaged_disks: u64,
@@ -118,6 +125,8 @@ impl std::ops::AddAssign for Summary {
         self.events += other.events;
         self.transactions += other.transactions;
         self.epochs += other.epochs;
+        self.reconfigs += other.reconfigs;
+        self.hand_overs += other.hand_overs;
         self.crashes += other.crashes;
         self.lost_disks += other.lost_disks;
         self.damaged_disks += other.damaged_disks;

@@ -11,6 +11,7 @@ pub const PING: i32 = 5;
 pub const REVALIDATE: i32 = 6;
 pub const SYNC: i32 = 7;
 pub const INFORM: i32 = 8;
+const COMMIT_AND_ACTIVATE: i32 = 9;
 pub const NEW_LEADER: i32 = 10;
 pub const FOLLOWER_INFO: i32 = 11;
 pub const UP_TO_DATE: i32 = 12;
@@ -20,6 +21,9 @@ pub const SNAP: i32 = 15;
 pub const OBSERVER_INFO: i32 = 16;
 pub const LEADER_INFO: i32 = 17;
 pub const ACK_EPOCH: i32 = 18;
+const INFORM_AND_ACTIVATE: i32 = 19;
+pub const PREPARE: i32 = 1001;
+pub const HOMES: i32 = 1002;
 
 /// The end of the snapshot in the stream: a string with its length in front.
 const SNAPSHOT_END: &[u8] = b"\0\0\0\x0aBenWasHere";
@@ -107,7 +111,12 @@ fn read(r: &mut Reader<'_>) -> Result<Packet, Malformed> {
         r.string()?;
         r.string()?;
     }
-    Ok(Packet { kind, zxid, data })
+    // The commit of a list of servers is judged like any other. Its data begins with the next leader's id.
+    Ok(match kind {
+        COMMIT_AND_ACTIVATE => Packet { kind: COMMIT, zxid, data: None },
+        INFORM_AND_ACTIVATE => Packet { kind: INFORM, zxid, data: data.map(|data| data.into_iter().skip(8).collect()) },
+        _ => Packet { kind, zxid, data },
+    })
 }
 
 #[cfg(test)]

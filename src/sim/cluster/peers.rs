@@ -10,6 +10,7 @@ use crate::replica::{PeerNews, PeerPort};
 
 /// The ports of members: their addresses are `member-1:2888:3888` and so on.
 pub const QUORUM_PORT: u16 = 2888;
+pub const MOVED_QUORUM_PORT: u16 = 2889;
 pub const ELECTION_PORT: u16 = 3888;
 pub const OBSERVERS_PORT: u16 = 2191;
 
@@ -26,13 +27,22 @@ impl<M: Machine> Cluster<M> {
     /// The member and port behind an address.
     pub(super) fn resolve(&self, address: &PeerAddress) -> Option<(usize, PeerPort)> {
         let port = match address.port {
-            QUORUM_PORT => PeerPort::Quorum,
+            QUORUM_PORT | MOVED_QUORUM_PORT => PeerPort::Quorum,
             ELECTION_PORT => PeerPort::Election,
             OBSERVERS_PORT => PeerPort::Observers,
             _ => return None,
         };
-        let number: usize = address.host.strip_prefix("member-")?.parse().ok()?;
+        let number: usize =
+            address.host.strip_prefix("member-").or(address.host.strip_prefix("127.0.1."))?.parse().ok()?;
         (1..=self.members.len()).contains(&number).then(|| (number - 1, port))
+    }
+
+    /// Whether the member has that port now.
+    fn listens(&self, (member, port): (usize, PeerPort), number: u16) -> bool {
+        let Some(server) = self.members[member].server.as_ref().filter(|_| port == PeerPort::Quorum) else {
+            return true;
+        };
+        number == server.lists.as_ref().map_or(QUORUM_PORT, |lists| lists.own.addresses[0].quorum_port)
     }
 
     pub(super) fn dial(
@@ -42,7 +52,11 @@ impl<M: Machine> Cluster<M> {
         to: &[PeerAddress],
         timeout_ms: u64,
     ) -> Result<(), String> {
-        if let Some(elsewhere) = to.iter().find(|address| self.resolve(address).is_none()) {
+        // Where the list changes, a caller is believed its port, but never its host.
+        let is_home = |host: &str| {
+            self.plan.reconfigs && ["member-", "127.0.1.", "10.9.9.9"].iter().any(|it| host.starts_with(it))
+        };
+        if let Some(elsewhere) = to.iter().find(|address| self.resolve(address).is_none() && !is_home(&address.host)) {
             return Err(format!("it dials {elsewhere}, which is no member's address"));
         }
         let life = self.members[caller].life;
@@ -50,7 +64,7 @@ impl<M: Machine> Cluster<M> {
         self.network.dials.insert((caller, link), Vec::new());
         let delay = self.peer_dice.latency(self.plan.peer_delay_us);
         let mut patience = timeout_ms * 1000;
-        match to.iter().find_map(|address| self.resolve(address)) {
+        match to.iter().find_map(|address| self.resolve(address).filter(|goal| self.listens(*goal, address.port))) {
             Some((goal, port)) => self.plan_in(delay, Happening::Called { caller, life, link, goal, port }),
             None => patience = delay,
         }

@@ -8,7 +8,7 @@ use super::electorate::Electorate;
 use super::peers::{ELECTION_PORT, OBSERVERS_PORT, QUORUM_PORT, host};
 use crate::base::{HashSecret, ServerId, ShardId};
 use crate::prep::Rules;
-use crate::replica::{self, CatchUp, EnsembleSettings, ReaperSettings, SnapshotSettings, Timeouts};
+use crate::replica::{self, CatchUp, EnsembleSettings, ReaperSettings, ReconfigSettings, SnapshotSettings, Timeouts};
 use crate::shard;
 use crate::zab::{ElectionSettings, Member, MemberAddress, View};
 
@@ -102,6 +102,12 @@ pub struct Plan {
     pub record_bytes_max: usize,
     /// A session is known to its member alone until it asks for an ephemeral.
     pub local_sessions: bool,
+    /// The list of servers changes.
+    pub reconfigs: bool,
+    /// The first list has a version already.
+    pub is_numbered: bool,
+    /// Leadership is handed over, and members are stopped in an orderly way.
+    pub hand_overs: bool,
 }
 
 /// What a file of the journal may be long in a night.
@@ -183,6 +189,9 @@ impl Plan {
             first_slice: 0,
             record_bytes_max: if dice.chance(150) { dice.between(4_000, 8_000) as usize } else { 2 << 20 },
             local_sessions: dice.chance(150),
+            reconfigs: dice.chance(400),
+            is_numbered: dice.chance(700),
+            hand_overs: dice.chance(400),
         }
     }
 
@@ -201,6 +210,8 @@ impl Plan {
             lost_disks: false,
             has_groups: false,
             local_sessions: false,
+            reconfigs: false,
+            hand_overs: false,
             nonsense: dice.chance(500),
             failing_snapshots: dice.chance(300),
             lies: dice.chance(300),
@@ -231,7 +242,7 @@ impl Plan {
 
     /// Whether observers learn from followers.
     pub fn has_second_hand(&self) -> bool {
-        self.observer_masters && self.votes.contains(&false)
+        self.observer_masters && (self.votes.contains(&false) || self.reconfigs)
     }
 
     pub fn electorate(&self) -> Electorate {
@@ -303,7 +314,12 @@ impl Plan {
         });
         let group = |member: usize| (ServerId(member as i64 + 1), (member % GROUPS) as i64 + 1);
         let groups = if self.has_groups { self.voters().map(group).collect() } else { BTreeMap::new() };
-        Some(View { members: members.collect(), groups, weights: BTreeMap::new(), version: 0 })
+        Some(View {
+            members: members.collect(),
+            groups,
+            weights: BTreeMap::new(),
+            version: i64::from(self.reconfigs && self.is_numbered),
+        })
     }
 
     fn ensemble_settings(&self, member: usize) -> Option<EnsembleSettings> {
@@ -323,6 +339,12 @@ impl Plan {
                 waits_always: member < self.foreign_count,
                 ..ElectionSettings::default()
             },
+            reconfig: self.reconfigs.then(|| ReconfigSettings {
+                voters_min: 2,
+                own: defaults.own().clone(),
+                offered: None,
+            }),
+            drain_per_second: 1,
             epoch_txns_max: self.epoch_txns_max,
             leader_serves: self.leader_serves,
             local_sessions: self.local_sessions,

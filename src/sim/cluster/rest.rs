@@ -41,6 +41,11 @@ impl<M: Machine> Cluster<M> {
     pub(super) fn come_to_rest(&mut self) -> Result<(), String> {
         self.calm.began = Some(self.now);
         self.await_sleepers()?;
+        for member in 0..self.members.len() {
+            if self.members[member].server.as_ref().is_some_and(|server| server.leaves) {
+                self.kill(member);
+            }
+        }
         self.free_clients();
         self.stay_away();
         let blocked: Vec<(usize, usize)> = self.network.blocked.iter().copied().collect();
@@ -64,6 +69,7 @@ impl<M: Machine> Cluster<M> {
             self.must_take_back()?;
         }
         self.must_fail_over()?;
+        self.must_pass_on()?;
         let epoch = self.history.reigns.keys().next_back().copied().unwrap_or(0);
         self.must_hear()?;
         self.must_hand_over()?;
@@ -92,9 +98,10 @@ impl<M: Machine> Cluster<M> {
     fn stay_away(&mut self) {
         // Members without their history count as absent.
         let mut missed = self.without_history();
-        let electorate = self.plan.electorate();
+        // A member with an old list may know nobody else than those who would stay away.
+        let is_known = self.history.lists_from(self.oldest_list()).count() == 1;
         for member in 0..self.members.len() {
-            let may = !self.members[member].votes || electorate.can_spare(missed | 1 << member);
+            let may = is_known && self.can_spare(member, missed);
             if may && !self.members[member].lost && self.dice.chance(150) {
                 self.calm.away.push(member);
                 missed |= 1 << member;
@@ -261,9 +268,8 @@ impl<M: Machine> Cluster<M> {
         self.must_serve()
     }
 
-    /// Two epochs are used up under load, and no client may lose its connection (invariant 46).
-    fn must_hand_over(&mut self) -> Result<(), String> {
-        let last = |world: &Self| world.history.reigns.keys().next_back().copied().unwrap_or(0);
+    /// Whether clients must keep their connections while a planned epoch begins.
+    fn clients_may_wait(&self) -> bool {
         // An observer that learns from a follower must wait for the follower, too. That may be longer than some clients
         // here wait.
         let is_second_hand = self.plan.has_second_hand();
@@ -273,8 +279,41 @@ impl<M: Machine> Cluster<M> {
         let is_anew = self.plan.snapshots_only;
         // While a learner seems to be synchronizing, a leader delays the end of its epoch by up to initLimit.
         let is_long = self.plan.init_limit > 10;
-        let may_wait = !is_second_hand && !is_short && !is_anew && !is_long;
-        if self.plan.epoch_txns_max == u32::MAX || !may_wait || !self.history.has_leaders {
+        !is_second_hand && !is_short && !is_anew && !is_long && self.history.has_leaders
+    }
+
+    /// Leadership moves under load, and no client may lose its connection (invariant 46).
+    fn must_pass_on(&mut self) -> Result<(), String> {
+        let plan = &self.plan;
+        // A successor that serves no clients as a leader hangs up on its own.
+        let is_judged = plan.hand_overs && plan.leader_serves && plan.epoch_txns_max == u32::MAX && !plan.strangers;
+        if !is_judged || !self.clients_may_wait() {
+            return Ok(());
+        }
+        self.must_follow(0, self.plan.election_us())?;
+        self.run_until(self.now + 2_000_000)?;
+        self.calm.busy = true;
+        self.run_until(self.now + 300_000)?;
+        let Some((&epoch, &reign)) = self.history.reigns.iter().next_back() else { return Ok(()) };
+        let unserved = self.calm.unserved;
+        let successor =
+            self.hand_over(reign.member, None)?.map_err(|why| format!("no hand-over: {why} (invariant 46)"))?;
+        self.must_follow(epoch, 1_000_000).map_err(|why| format!("after a hand-over: {why} (invariant 46)"))?;
+        self.run_until(self.now + 300_000)?;
+        self.calm.busy = false;
+        let leader = self.history.reigns.values().next_back().map(|reign| reign.member as i64 + 1);
+        match self.calm.unserved - unserved {
+            0 if leader == Some(successor.0) => Ok(()),
+            count => {
+                Err(format!("handed over to {successor}: {leader:?} leads, {count} connections ended (invariant 46)"))
+            }
+        }
+    }
+
+    /// Two epochs are used up under load, and no client may lose its connection (invariant 46).
+    fn must_hand_over(&mut self) -> Result<(), String> {
+        let last = |world: &Self| world.history.reigns.keys().next_back().copied().unwrap_or(0);
+        if self.plan.epoch_txns_max == u32::MAX || !self.clients_may_wait() {
             return Ok(());
         }
         self.must_follow(0, self.plan.election_us())?;

@@ -76,8 +76,7 @@ impl<M: Machine> Cluster<M> {
         // The clocks run at different speeds, and a member reads its own only at ticks.
         let limit_ms = u64::from(plan.sync_limit + 2) * plan.tick_ms as u64;
         let limit_us = limit_ms * 1_020 + 2 * STEP_MAX_US;
-        let electorate = plan.electorate();
-        let Some(Server { serving, machine, .. }) = &mut self.members[member].server else { return Ok(()) };
+        let Some(Server { serving, machine, lists, .. }) = &mut self.members[member].server else { return Ok(()) };
         let step = (self.now - std::mem::replace(&mut serving.last_tick, self.now)).min(STEP_MAX_US);
         serving.silent_us.iter_mut().for_each(|silent| *silent += step);
         if !serving.everybody || !M::SPEAKS_ZAB || plan.is_alone() {
@@ -86,7 +85,9 @@ impl<M: Machine> Cluster<M> {
         let heard = |other: &usize| *other == member || serving.silent_us[*other] <= limit_us;
         let heard: Vec<usize> = (0..plan.votes.len()).filter(heard).collect();
         if machine.leads() {
-            if !electorate.is_quorum(heard.iter().fold(0, |all, other| all | 1 << *other)) {
+            let version = lists.as_ref().map_or(0, |lists| lists.views.active.version);
+            let members = heard.iter().fold(0, |all, other| all | 1 << *other);
+            if !self.history.lists_from(version).take(1).all(|electorate| electorate.is_quorum(members)) {
                 return Err(format!("member {member} leads, but hears only {heard:?} (invariant 37)"));
             }
         } else if heard.len() == 1 {

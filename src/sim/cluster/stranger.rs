@@ -184,7 +184,8 @@ impl<M: Machine> Cluster<M> {
         let info = LearnerInfo { server, protocol_version: PROTOCOL_VERSION, config_version: 0 };
         let kind = *dice.pick(&[PacketKind::FollowerInfo, PacketKind::ObserverInfo]);
         let epoch = *dice.pick(&[0, 3, 1 << 19, i64::from(i32::MAX) - 1, i64::from(i32::MAX)]);
-        let as_voter = usize::try_from(server.0 - 1).is_ok_and(|index| self.plan.votes.get(index) == Some(&true));
+        let as_voter = usize::try_from(server.0 - 1)
+            .is_ok_and(|index| self.plan.votes.get(index).is_some_and(|votes| *votes || self.plan.reconfigs));
         (Packet::with(kind, Zxid::begin_of(epoch), info.encode()).to_bytes().to_vec(), as_voter)
     }
 }

@@ -96,6 +96,7 @@ pub enum Happening {
         client: usize,
     },
     Chaos,
+    Operator,
     /// A stranger acts.
     Stranger,
     StrangerSays {
@@ -205,7 +206,8 @@ impl<M: Machine> Cluster<M> {
         let mut commits = Commits::new(plan.extended_types, plan.never_used_ms, plan.quotas);
         (commits.record_bytes_max, commits.local_sessions) = (plan.record_bytes_max, plan.local_sessions);
         if let Some(view) = plan.view().filter(|_| M::SPEAKS_ZAB) {
-            commits.model.show_members(&view.to_text());
+            commits.model.show_members(&view.to_text(), view.version);
+            commits.model.numbers_list = plan.reconfigs && !plan.is_numbered;
         }
         Cluster {
             options,
@@ -247,6 +249,7 @@ impl<M: Machine> Cluster<M> {
         });
         self.summary.transactions = self.history.commits.model.step_count() as u64;
         self.summary.epochs = self.history.reigns.values().filter(|reign| reign.established).count() as u64;
+        self.summary.reconfigs = self.history.lists_in(self.history.committed()).count() as u64 - 1;
         match outcome {
             Ok(()) => Ok(self.summary),
             Err(what) => Err(Violation {
@@ -272,6 +275,9 @@ impl<M: Machine> Cluster<M> {
         self.plan_in(200_000, Happening::Chaos);
         if self.plan.strangers && M::SPEAKS_ZAB && self.history.has_leaders {
             self.plan_in(0, Happening::Stranger);
+        }
+        if self.history.has_leaders && (self.plan.reconfigs || self.plan.hand_overs) {
+            self.plan_in(300_000, Happening::Operator);
         }
         let end = self.now + self.plan.night_ms * 1000;
         self.run_until(end)?;
@@ -347,6 +353,7 @@ impl<M: Machine> Cluster<M> {
             Happening::Readable { link } => self.read_socket(link),
             Happening::Writable { link } => self.flush(link),
             Happening::Act { client } => self.act(client),
+            Happening::Operator => self.operate(),
             Happening::Chaos => self.chaos(),
             Happening::Stranger => self.stranger_acts(),
             Happening::StrangerSays { member, link, bytes } => self.stranger_says(member, link, &bytes),

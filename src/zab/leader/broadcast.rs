@@ -55,10 +55,14 @@ impl Leader {
         if !self.is_established() {
             return;
         }
-        let point = if self.outstanding.is_empty() { Zxid::ZERO } else { self.quorum_point() };
+        let point =
+            if self.outstanding.is_empty() || self.awaits_activation() { Zxid::ZERO } else { self.quorum_point() };
         let mut moved = false;
         while let Some(proposal) = self.outstanding.pop_front_if(|next| next.zxid <= point) {
             self.last_committed = proposal.zxid;
+            if self.views.next.as_ref().is_some_and(|next| next.version == proposal.zxid.0) {
+                return self.commit_view(proposal, out);
+            }
             self.announce(&proposal, out);
             out.push(LeaderEffect::Commit { zxid: proposal.zxid, record: proposal.record });
             moved = true;
@@ -82,7 +86,7 @@ impl Leader {
         // Sorted by zxid, all servers from one place on have at least the zxid at that place. The last place where they are a
         // quorum gives the result.
         let decides =
-            |from: &usize| self.view.has_quorum_of(|id| acks[*from..].iter().any(|(_, server)| *server == id));
+            |from: &usize| self.views.has_quorum_of(|id| acks[*from..].iter().any(|(_, server)| *server == id));
         (0..acks.len()).rev().find(decides).map_or(Zxid::ZERO, |from| acks[from].0)
     }
 
@@ -109,7 +113,6 @@ impl Leader {
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeMap;
-    use std::sync::Arc;
 
     use super::*;
     use crate::base::{Instant, ServerId};
@@ -128,7 +131,7 @@ mod tests {
         let members = (1..=3).map(|id| (ServerId(id), member(ServerId(id)))).collect();
         let view = View { members, groups: BTreeMap::new(), weights: BTreeMap::new(), version: 0 };
         let timing = Timing { tick_ms: 1000, init_ms: 1000, sync_ms: 1000, ping_ms: 100 };
-        let mut leader = Leader::new(elected(1, &[2]), Arc::new(view), limits(timing), now, &mut out);
+        let mut leader = Leader::new(elected(1, &[2]), view.into(), limits(timing), now, &mut out);
         let info = LearnerInfo { server: ServerId(2), protocol_version: PROTOCOL_VERSION, config_version: 0 };
         leader.on_link(LINK, FROM, now, &mut out);
         say(&mut leader, &Packet::with(PacketKind::FollowerInfo, Zxid::ZERO, info.encode()));

@@ -20,21 +20,21 @@ impl Leader {
     ) -> Result<(), &'static str> {
         let info = LearnerInfo::decode(packet.data.as_deref()).map_err(|malformed| malformed.0)?;
         let info = info.ok_or("it does not say who it is")?;
-        if info.config_version > self.view.version {
+        if info.config_version > self.views.active.version {
             return Err("it has a newer list of servers than this leader");
         }
         if info.protocol_version < PROTOCOL_VERSION {
             return Err("it speaks a protocol older than ZooKeeper 3.4");
         }
         let accepted = packet.zxid.epoch();
-        let votes = self.view.is_voter(info.server);
+        let votes = self.views.is_voter(info.server);
         if votes && accepted > (self.before.accepted + EPOCH_JUMP_MAX).min(EPOCH_MAX - 1) {
             return Err(
                 "its acceptedEpoch is far beyond this server's, which no number of elections explains; if it is a \
                         member of this ensemble, stop it, empty its data directory and start it again",
             );
         }
-        let is_listed = self.view.members.contains_key(&info.server);
+        let is_listed = self.views.lists(info.server);
         if !self.learners.claim(link, info.server, packet, out)? {
             return Ok(());
         }
@@ -75,7 +75,7 @@ impl Leader {
     pub fn on_voter_looks(&mut self, voter: ServerId, has_better: bool, now: Instant, out: &mut Vec<LeaderEffect>) {
         if self.stage == Stage::Gathering && has_better && self.lost.insert(voter) {
             let may_come = |id: ServerId| self.joined.contains(&id) || !self.lost.contains(&id);
-            if !self.view.has_quorum_of(may_come) {
+            if !self.views.has_quorum_of(may_come) {
                 out.push(LeaderEffect::Disloyal);
                 return self.abdicate("the voters it needs have found a better leader".into(), out);
             }
@@ -83,7 +83,7 @@ impl Leader {
         let waited_ms = now.millis_since(self.stage_since);
         if self.stage == Stage::Gathering
             && self.epoch_wait_ms_max.is_some_and(|max| waited_ms > max)
-            && self.electors.contains(&voter)
+            && self.before.electors.contains(&voter)
         {
             out.push(LeaderEffect::Disloyal);
             self.abdicate(format!("server {voter}, which had voted for this one, looks for a leader again"), out);
@@ -115,6 +115,8 @@ impl Leader {
         let Some(state) = self.learners.get_mut(link) else { return Ok(()) };
         state.peer = packet.zxid;
         state.stage = LinkStage::Promised;
+        // An observer that is about to become a voter may have promised a later epoch, and follow all the same.
+        state.votes &= !(state.observes && epoch == AckEpoch::PROMISED_BEFORE);
         // -1: it had promised this epoch before, so it is not counted again; a zxid of -1 is no history to count on.
         if epoch != AckEpoch::PROMISED_BEFORE {
             if (i64::from(epoch), packet.zxid) > (self.before.current, self.before.last)
@@ -141,7 +143,7 @@ impl Leader {
     /// noticed. If too few voters are left, it is better to vote again than to wait for initLimit.
     fn give_way(&mut self, ahead: Option<ServerId>, out: &mut Vec<LeaderEffect>) {
         self.lost.extend(ahead);
-        if !self.view.has_quorum_of(|id| !self.lost.contains(&id)) {
+        if !self.views.has_quorum_of(|id| !self.lost.contains(&id)) {
             self.abdicate("the voters it needs have a newer history".into(), out);
         }
     }
@@ -175,11 +177,15 @@ impl Leader {
 
     /// A learner has our history. With a quorum of voters that do, the epoch is established.
     pub(super) fn on_new_leader_ack(&mut self, now: Instant, out: &mut Vec<LeaderEffect>) {
-        if self.stage == Stage::Synchronizing && self.hears_quorum() {
+        let begins = self.stage == Stage::Synchronizing && self.hears_quorum();
+        if begins {
             self.enter(Stage::Established, now);
             self.next_check = now.plus_ms(self.learners.timing().tick_ms);
             self.last_proposed = self.epoch_zxid();
             self.last_committed = self.last_proposed;
+            if !self.activate_inherited(out) {
+                return;
+            }
             out.push(LeaderEffect::Established { epoch: self.epoch });
         }
         if self.stage == Stage::Established {

@@ -14,7 +14,6 @@ use crate::zab::learners::LinkStage;
 /// What is known of the oracle.
 #[derive(Debug)]
 pub(super) struct Oracle {
-    /// There is an oracle, and there are two voters.
     exists: bool,
     /// It was asked and has not answered.
     asked: Option<Asked>,
@@ -48,9 +47,15 @@ impl Oracle {
 }
 
 impl Leader {
+    /// Whether there is an oracle, and there are two voters who stay the same.
+    fn has_oracle(&self) -> bool {
+        let active = &self.views.active;
+        self.oracle.exists && active.voters().count() == 2 && active.voters().eq(self.views.newest().voters())
+    }
+
     /// Whether the other voter is not connected, so that the oracle decides.
     pub(super) fn is_alone(&self) -> bool {
-        self.oracle.exists && !self.learners.iter().any(|(_, link)| link.votes && link.stage >= LinkStage::Syncing)
+        self.has_oracle() && !self.learners.iter().any(|(_, link)| link.votes && link.stage >= LinkStage::Syncing)
     }
 
     /// Asks the oracle: something waits for a quorum, and there can be none.
@@ -89,6 +94,6 @@ impl Leader {
     /// There is no quorum. Returns whether the oracle may still decide in its place.
     pub(super) fn may_go_on(&mut self, out: &mut Vec<LeaderEffect>) -> bool {
         self.ask_oracle(out);
-        self.oracle.exists
+        self.has_oracle()
     }
 }

@@ -16,17 +16,18 @@ mod discovery;
 mod grid;
 mod lone;
 mod packets;
+mod reconfig;
+mod succession;
 mod syncs;
 
 pub use discovery::EPOCH_JUMP_MAX;
 
 use std::collections::{BTreeSet, VecDeque};
-use std::sync::Arc;
 
 use bytes::Bytes;
 
 use super::learners::{LearnerLimits, Learners, Link, LinkStage, MasterEffect};
-use super::view::View;
+use super::views::Views;
 use crate::base::{Instant, ServerId, Zxid};
 use crate::codec::Chunks;
 use crate::journal::Durable;
@@ -44,6 +45,11 @@ pub enum LeaderEffect {
     Established { epoch: i64 },
     /// Everything up to here has a quorum; its record, oldest first, one effect each.
     Commit { zxid: Zxid, record: Bytes },
+    /// The next list of servers is committed, and `designated` leads in it. If that is another server, [`LeaderEffect::Abdicate`]
+    /// follows. `None`: an election must decide.
+    Activated { designated: Option<ServerId> },
+    /// The answer to [`Leader::prepare`].
+    Prepared { successor: ServerId },
     /// A quorum still follows this server: the oldest [`Leader::sync_own`] may be answered.
     Confirmed,
     /// Ask the oracle, then [`Leader::on_oracle`].
@@ -105,9 +111,10 @@ pub struct Elected {
     pub has_oracle: bool,
 }
 
-/// What was on this server's disk when the term began: both epochs, and the last transaction.
+/// How the term began: who voted for this server, and both epochs and the last transaction on its disk.
 #[derive(Debug)]
 struct Before {
+    electors: BTreeSet<ServerId>,
     accepted: i64,
     current: i64,
     last: Zxid,
@@ -117,10 +124,11 @@ struct Before {
 #[derive(Debug)]
 pub struct Leader {
     me: ServerId,
-    electors: BTreeSet<ServerId>,
     epoch_wait_ms_max: Option<u64>,
     gather_ms_max: u64,
-    view: Arc<View>,
+    views: Views,
+    /// After a new list has become active, nothing is committed until a quorum has answered this round of pings.
+    activation_round: Option<u64>,
     stage: Stage,
     stage_since: Instant,
     /// The new epoch: above everything that its voters have promised so far; fixed from [`Stage::Promising`] on.
@@ -155,25 +163,24 @@ impl Leader {
     /// A term that begins: elected, but nobody follows yet.
     pub fn new(
         elected: Elected,
-        view: Arc<View>,
+        views: Views,
         limits: LearnerLimits,
         now: Instant,
         out: &mut Vec<LeaderEffect>,
     ) -> Leader {
         let Elected { me, accepted, announced, current, .. } = elected;
         let last = elected.last.through();
-        let exists = elected.has_oracle && view.voters().count() == 2;
         let mut leader = Leader {
             me,
-            electors: elected.by,
             epoch_wait_ms_max: elected.epoch_wait_ms_max,
             gather_ms_max: elected.gather_ms_max,
-            view,
+            views,
+            activation_round: None,
             stage: Stage::Gathering,
             stage_since: now,
             epoch: announced.unwrap_or(accepted + 1),
             is_announced: announced.is_some(),
-            before: Before { accepted, current, last },
+            before: Before { electors: elected.by, accepted, current, last },
             promised_elsewhere: 0,
             learners: Learners::new(limits, now),
             joined: BTreeSet::from([me]),
@@ -188,7 +195,7 @@ impl Leader {
             own_syncs: syncs::Own::new(),
             next_ping: now,
             next_check: now.plus_ms(limits.timing.tick_ms),
-            oracle: lone::Oracle::new(exists),
+            oracle: lone::Oracle::new(elected.has_oracle),
         };
         if accepted >= EPOCH_MAX {
             leader.abdicate("its acceptedEpoch is the last there can be".into(), out);
@@ -311,7 +318,7 @@ impl Leader {
 
     /// Whether these voters are a quorum, or the oracle has just allowed this server to decide alone.
     fn has_quorum(&self, servers: &BTreeSet<ServerId>) -> bool {
-        self.view.has_quorum(servers) || self.oracle.grants_through().is_some()
+        self.views.has_quorum_of(|id| servers.contains(&id)) || self.oracle.grants_through().is_some()
     }
 
     /// Whether the epoch cannot begin with the voters that are connected. A voter that came and left does not come back by

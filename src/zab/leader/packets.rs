@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use super::{Leader, LeaderEffect, Stage};
 use crate::base::{Instant, LinkId};
 use crate::codec::peer::{Packet, PacketKind};
+use crate::codec::succession;
 use crate::zab::learners::LinkStage;
 
 impl Leader {
@@ -51,7 +52,13 @@ impl Leader {
                 return Ok(());
             }
             // The ACK of a proposal (some versions of ZooKeeper send it before that of NEWLEADER), or of UPTODATE.
-            PacketKind::Ack => state.acked = state.acked.max(packet.zxid),
+            PacketKind::Ack => {
+                state.acked = state.acked.max(packet.zxid);
+                state.is_ours |= packet.data.as_deref() == Some(succession::MARK);
+            }
+            succession::PREPARE if state.stage == LinkStage::Live => {
+                out.push(LeaderEffect::Prepared { successor: state.server });
+            }
             // Pings from before the epoch was established name a zxid of an earlier one, and are not answered by everybody.
             PacketKind::Ping if packet.zxid >= epoch_zxid && state.stage == LinkStage::Live => {
                 state.rounds_answered += 1

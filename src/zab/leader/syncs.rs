@@ -77,7 +77,7 @@ impl Leader {
     }
 
     /// Whether a quorum, with `asker` if it votes, has followed this server in a round of pings.
-    fn led_in(&self, round: u64, asker: Option<ServerId>) -> bool {
+    pub(super) fn led_in(&self, round: u64, asker: Option<ServerId>) -> bool {
         self.oracle.grants(round) || self.is_quorum(asker, |link| link.has_followed_in(round))
     }
 
@@ -91,6 +91,6 @@ impl Leader {
     fn is_quorum(&self, asker: Option<ServerId>, counts: impl Fn(&Link) -> bool) -> bool {
         let is_counted =
             |id: ServerId| self.learners.iter().any(|(_, link)| link.server == id && link.votes && counts(link));
-        self.view.has_quorum_of(|id| id == self.me || asker == Some(id) || is_counted(id))
+        self.views.has_quorum_of(|id| id == self.me || asker == Some(id) || is_counted(id))
     }
 }

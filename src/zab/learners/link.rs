@@ -42,6 +42,8 @@ pub(in crate::zab) struct Link {
     pub votes: bool,
     /// Came with OBSERVERINFO: gets INFORM instead of PROPOSAL and COMMIT.
     pub observes: bool,
+    /// It knows how leadership moves without an election (`codec::succession`).
+    pub is_ours: bool,
     pub stage: LinkStage,
     /// Its address.
     pub(super) from: IpAddr,
@@ -84,6 +86,7 @@ impl Link {
             is_unlisted: false,
             votes: false,
             observes: false,
+            is_ours: false,
             stage: LinkStage::Greeting,
             from,
             since: now,

@@ -21,6 +21,7 @@ use bytes::Bytes;
 pub(super) use link::{Link, LinkStage};
 
 use super::unidentified::superfluous;
+use super::views::Views;
 use crate::base::{AuthIds, Instant, LinkId, ServerId, SessionId, Throttle, Zxid, limits};
 use crate::codec::peer::{
     Forwarded, LeaderInfo, PROTOCOL_VERSION, Packet, PacketKind, Revalidate, Revalidated, decode_touches,
@@ -300,6 +301,15 @@ impl Learners {
         Ok(())
     }
 
+    /// The lists of servers have changed. A learner whose role is another one now comes again, and need not rest before that.
+    pub(super) fn regroup(&mut self, views: &Views) {
+        self.begun.clear();
+        for state in self.links.values_mut().filter(|state| state.stage > LinkStage::Greeting) {
+            state.votes = views.is_voter(state.server) && !state.observes;
+            state.is_unlisted = !views.lists(state.server);
+        }
+    }
+
     /// The epoch is known: LEADERINFO.
     pub(super) fn inform<E: From<MasterEffect>>(&mut self, link: LinkId, epoch: i64, out: &mut Vec<E>) {
         let info = LeaderInfo { protocol_version: PROTOCOL_VERSION };
@@ -381,8 +391,12 @@ impl Learners {
     /// Speaks to everybody who is synchronized: it is how they know that this server lives, and by their answers this
     /// server knows who learnt from it in this round.
     pub(super) fn ping<E: From<MasterEffect>>(&mut self, last: Zxid, out: &mut Vec<E>) {
+        self.ping_with(&Packet::bare(PacketKind::Ping, last), out);
+    }
+
+    fn ping_with<E: From<MasterEffect>>(&mut self, packet: &Packet, out: &mut Vec<E>) {
         self.next_round();
-        let bytes = Packet::bare(PacketKind::Ping, last).to_bytes();
+        let bytes = packet.to_bytes();
         for (link, state) in &self.links {
             if state.stage >= LinkStage::Acked {
                 out.push(MasterEffect::Send { link: *link, bytes: bytes.clone() }.into());
@@ -401,8 +415,10 @@ impl Learners {
     }
 
     /// Says that `epoch` begins, and that nothing more comes in this one: as a ping, which every learner understands.
-    pub fn announce<E: From<MasterEffect>>(&mut self, epoch: i64, out: &mut Vec<E>) {
-        self.ping(Zxid::begin_of(epoch), out);
+    /// `successor`: who leads it, if that is another server.
+    pub fn announce<E: From<MasterEffect>>(&mut self, epoch: i64, successor: Option<ServerId>, out: &mut Vec<E>) {
+        let data = successor.map(|id| Bytes::copy_from_slice(&id.0.to_be_bytes()));
+        self.ping_with(&Packet { data, ..Packet::bare(PacketKind::Ping, Zxid::begin_of(epoch)) }, out);
     }
 
     /// Closes the links of learners that have been silent for too long, or whose syncs take too much memory.

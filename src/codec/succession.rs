@@ -1,0 +1,50 @@
+//! What members of ours say to each other when leadership moves. Apache's members never get a packet that they do not know.
+//!
+//! ```text
+//!   follower  -> leader      ACK of UPTODATE, data MARK        "I know these words"
+//!   leader    -> successor   PREPARE                           "forward nothing new"
+//!   successor -> leader      PREPARE                           "all that I have forwarded is answered"
+//!   leader    -> successor   HOMES, any number                 where the client of each session is
+//!   leader    -> learners    PING of the next epoch, data: the successor's id
+//! ```
+
+use bytes::Bytes;
+
+use super::peer::PacketKind;
+use super::{Malformed, Reader, Writer};
+use crate::base::{ServerId, SessionId};
+
+pub const MARK: &[u8] = b"ringkeeper";
+pub const PREPARE: PacketKind = PacketKind::Unknown(1001);
+pub const HOMES: PacketKind = PacketKind::Unknown(1002);
+
+/// The member that a session's client is connected to, and the timeout of that connection.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Home {
+    pub session: SessionId,
+    pub server: ServerId,
+    pub timeout_ms: i32,
+}
+
+impl Home {
+    pub const BYTES: usize = 20;
+
+    pub fn encode_all(homes: &[Home]) -> Bytes {
+        let mut out = Vec::with_capacity(homes.len() * Home::BYTES);
+        let w = &mut Writer(&mut out);
+        for home in homes {
+            w.i64(home.session.0);
+            w.i64(home.server.0);
+            w.i32(home.timeout_ms);
+        }
+        out.into()
+    }
+
+    pub fn decode_all(data: &[u8]) -> Result<Vec<Home>, Malformed> {
+        let decode = |bytes| {
+            let mut r = Reader::new(bytes);
+            Ok(Home { session: SessionId(r.i64()?), server: ServerId(r.i64()?), timeout_ms: r.i32()? })
+        };
+        data.chunks(Home::BYTES).map(decode).collect()
+    }
+}

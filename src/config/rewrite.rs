@@ -1,0 +1,67 @@
+//! The files of a list of servers that has changed at run time (parity CF-89 to CF-91; disk formats 6).
+//!
+//! The reference writes zoo.cfg anew, without comments and in any order. Here every other line stays as it is.
+
+use std::path::{Path, PathBuf};
+
+use super::properties;
+use crate::replica::Lists;
+use crate::zab::View;
+
+/// The key of a server's own line while the list does not have it. Without that line the server could not start again.
+pub const OWN_LINE: &str = "ringkeeper.ownLine";
+
+/// The file beside zoo.cfg whose name ends with `suffix`.
+pub fn beside(zoo_cfg: &Path, suffix: &str) -> PathBuf {
+    zoo_cfg.with_added_extension(suffix)
+}
+
+/// The file of a list that is not active yet.
+pub fn next_file(zoo_cfg: &Path) -> PathBuf {
+    beside(zoo_cfg, "dynamic.next")
+}
+
+/// Name and content of the dynamic file. The version is in its name.
+pub fn dynamic_file(zoo_cfg: &Path, view: &View) -> (PathBuf, String) {
+    let text = view.to_text();
+    let mut lines: Vec<&str> = text.lines().filter(|line| !line.starts_with("version=")).collect();
+    lines.sort_unstable();
+    (beside(zoo_cfg, &format!("dynamic.{:x}", view.version)), lines.join("\n"))
+}
+
+/// `before`, the content of zoo.cfg, with a pointer to `dynamic` in place of everything that the list says now.
+pub fn static_file(before: &[u8], dynamic: &Path, lists: &Lists) -> Vec<u8> {
+    let is_replaced = |key: &str| {
+        ["server.", "group", "weight"].iter().any(|prefix| key.starts_with(prefix))
+            || ["dynamicConfigFile", "peerType", OWN_LINE].contains(&key)
+            || lists.own.client.is_some() && ["clientPort", "clientPortAddress"].contains(&key)
+    };
+    let (own, dynamic) = (lists.own.to_text(), dynamic.to_string_lossy());
+    let mut settings = vec![("dynamicConfigFile", &*dynamic)];
+    if !lists.views.active.members.contains_key(&lists.own.id) {
+        settings.insert(0, (OWN_LINE, &own));
+    }
+    properties::replace_settings(before, is_replaced, &settings)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::zab::Member;
+
+    #[test]
+    fn only_what_the_list_says_leaves_zoo_cfg() {
+        let view = View::parse("server.2=b:1:2\nversion=1a").unwrap();
+        let (dynamic, text) = dynamic_file(Path::new("/\u{e9}/zoo.cfg"), &view);
+        assert_eq!(text, "server.2=b:1:2:participant");
+        let lists = Lists { views: view.into(), own: Member::parse("server.1=a:1:2;9").unwrap() };
+        let before = b"# ours\r\nserver.1=a:\\\n  1:2\nclientPort=9\n\nclientPortListenBacklog=5";
+        let after = static_file(before, &dynamic, &lists);
+        assert_eq!(
+            String::from_utf8_lossy(&after),
+            "# ours\n\nclientPortListenBacklog=5\nringkeeper.ownLine=server.1=a:1:2:participant;0.0.0.0:9\n\
+             dynamicConfigFile=/\\u00e9/zoo.cfg.dynamic.1a\n"
+        );
+        assert_eq!(static_file(&after, &dynamic, &lists), after);
+    }
+}

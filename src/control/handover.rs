@@ -1,0 +1,48 @@
+//! `POST /handover[?to=ID]`: if this server leads, another one does afterwards.
+
+use std::time::Duration;
+
+use axum::Json;
+use axum::extract::{Query, State};
+use axum::http::StatusCode;
+use serde_json::{Value, json};
+use tokio::time::{Instant, sleep};
+
+use super::{Authorised, Control, Failure};
+use crate::base::ServerId;
+
+/// The members have given up long before.
+const WAIT: Duration = Duration::from_secs(3);
+const LOOK_EVERY: Duration = Duration::from_millis(5);
+
+#[derive(serde::Deserialize)]
+pub(super) struct Wish {
+    to: Option<i64>,
+}
+
+pub(super) async fn run(
+    State(control): State<Control>,
+    _: Authorised,
+    Query(wish): Query<Wish>,
+) -> Result<Json<Value>, Failure> {
+    let refuse = |why: String| Failure::new(StatusCode::CONFLICT, why);
+    let standing = || control.machines.replica(|replica, _, _| (replica.leader(), replica.leads()));
+    let (wanted, began) = (wish.to.map(ServerId), Instant::now());
+    match standing().await? {
+        (None, _) => return Err(refuse("this server has no leader".to_owned())),
+        (Some(leader), leads) if wanted.map_or(!leads, |wanted| wanted == leader) => {
+            return Ok(Json(json!({ "leader": leader.0, "moved": false })));
+        }
+        (Some(leader), false) => return Err(refuse(format!("server {leader} leads: ask that one"))),
+        (Some(_), true) => {}
+    }
+    let successor = control.machines.replica(move |replica, now, out| replica.hand_over(wanted, now, out)).await?;
+    let successor = successor.map_err(refuse)?;
+    while began.elapsed() < WAIT {
+        sleep(LOOK_EVERY).await;
+        if standing().await?.0 == Some(successor) {
+            return Ok(Json(json!({ "leader": successor.0, "moved": true, "ms": began.elapsed().as_millis() })));
+        }
+    }
+    Err(refuse(format!("server {successor} has not taken over; its log says why")))
+}

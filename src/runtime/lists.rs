@@ -1,0 +1,65 @@
+//! Writes a member's lists of servers into its configuration (disk formats 6).
+//!
+//! The dynamic file comes first, then zoo.cfg points to it, and the file of the next list is last. So a power cut between two of
+//! them leaves a server that asks for one quorum too many, never for one too few.
+
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::path::Path;
+
+use super::files::{plain_words, sync_directory};
+use crate::config::rewrite::{beside, dynamic_file, next_file, static_file};
+use crate::replica::Lists;
+
+/// Blocks. Errors: text for the operator.
+pub fn write(zoo_cfg: &Path, lists: &Lists) -> Result<(), String> {
+    std::path::absolute(zoo_cfg).and_then(|zoo_cfg| write_files(&zoo_cfg, lists)).map_err(|error| {
+        format!(
+            "the list of servers cannot be written beside {}: {} (with reconfigEnabled=true that folder must be writable)",
+            zoo_cfg.display(),
+            plain_words(&error)
+        )
+    })
+}
+
+fn write_files(zoo_cfg: &Path, lists: &Lists) -> io::Result<()> {
+    let folder = zoo_cfg.parent().unwrap_or(zoo_cfg);
+    // zoo.cfg may hold passwords: no copy is open to more readers than it is.
+    let permissions = fs::metadata(zoo_cfg)?.permissions();
+    let fill = |path: &Path, bytes: &[u8]| {
+        let mut file = File::create(path)?;
+        if path != zoo_cfg {
+            file.set_permissions(permissions.clone())?;
+        }
+        file.write_all(bytes).and_then(|()| file.sync_all())
+    };
+    let replace = |path: &Path, bytes: &[u8]| {
+        let aside = beside(path, "tmp");
+        remove(&aside)?;
+        fill(&aside, bytes)?;
+        match fs::rename(&aside, path) {
+            // A file that is mounted into a container can only be overwritten.
+            Err(error) if error.kind() == io::ErrorKind::ResourceBusy => {
+                fill(path, bytes).and_then(|()| remove(&aside))
+            }
+            renamed => renamed.and_then(|()| sync_directory(folder)),
+        }
+    };
+    if lists.views.active.version > 0 {
+        let (before, backup) = (fs::read(zoo_cfg)?, beside(zoo_cfg, "bak"));
+        if !backup.exists() {
+            replace(&backup, &before)?;
+        }
+        let (dynamic, text) = dynamic_file(zoo_cfg, &lists.views.active);
+        replace(&dynamic, text.as_bytes())?;
+        replace(zoo_cfg, &static_file(&before, &dynamic, lists))?;
+    }
+    match &lists.views.next {
+        Some(next) => replace(&next_file(zoo_cfg), next.to_text().as_bytes()),
+        None => remove(&next_file(zoo_cfg)).and_then(|()| sync_directory(folder)),
+    }
+}
+
+fn remove(path: &Path) -> io::Result<()> {
+    fs::remove_file(path).or_else(|error| if error.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(error) })
+}

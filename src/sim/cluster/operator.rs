@@ -1,0 +1,136 @@
+//! The operator, who does not wait for a quiet moment: changes the list of servers, moves leadership, and stops members in an orderly
+//! way, all among the faults (invariants 36, 46).
+
+use super::super::client::Op;
+use super::super::crowd::State;
+use super::super::model::CONFIG;
+use super::Sabotage;
+use super::machine::Machine;
+use super::peers::{ELECTION_PORT, MOVED_QUORUM_PORT, QUORUM_PORT, host};
+use super::world::{Cluster, Happening, News};
+use crate::base::{Id, ServerId};
+use crate::codec::opcode::OpCode;
+use crate::mail::ToReplica;
+use crate::replica::Lists;
+
+impl<M: Machine> Cluster<M> {
+    pub(super) fn operate(&mut self) -> Result<(), String> {
+        if self.calm.is_on() {
+            return Ok(());
+        }
+        // At times right behind the last deed, as if there were two operators.
+        let next = if self.dice.chance(200) { self.dice.below(5_000) } else { self.dice.below(self.plan.peace_us) };
+        self.plan_in(next, Happening::Operator);
+        let anybody = self.dice.index(self.members.len());
+        let leader = self.history.reigns.values().next_back().map_or(anybody, |reign| reign.member);
+        match self.dice.below(10) {
+            0..6 if self.plan.reconfigs => self.ask_for_reconfig(),
+            6..9 if self.plan.hand_overs => {
+                let wanted = self.dice.chance(300).then_some(ServerId(anybody as i64 + 1));
+                if let Ok(successor) = self.hand_over(leader, wanted)? {
+                    self.take_aim(leader);
+                    self.take_aim(successor.0 as usize - 1);
+                }
+            }
+            9 if self.plan.hand_overs => {
+                let member = *self.dice.pick(&[leader, anybody]);
+                self.note(|| format!("member {member} is told to stop"));
+                self.members[member].server.iter_mut().for_each(|server| server.leaves = true);
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// Asks a member to hand its leadership over. Returns its answer.
+    pub(super) fn hand_over(
+        &mut self,
+        member: usize,
+        wanted: Option<ServerId>,
+    ) -> Result<Result<ServerId, String>, String> {
+        let mut answer = Err("it does not run".to_owned());
+        if self.members[member].server.as_ref().is_some_and(|server| server.replica_stopped_until() <= self.now) {
+            self.replica_turn(member, |machine, now, out| answer = machine.hand_over(wanted, now, out))?;
+        }
+        self.summary.hand_overs += u64::from(answer.is_ok());
+        self.note(|| format!("member {member} is to hand over: {answer:?}"));
+        Ok(answer)
+    }
+
+    /// The next step of a member that was told to stop.
+    pub(super) fn keep_leaving(&mut self, member: usize) -> Result<(), String> {
+        let mut has_left = false;
+        if self.members[member].server.as_ref().is_some_and(|server| server.leaves) {
+            self.replica_turn(member, |machine, now, out| has_left = machine.leave(now, out))?;
+        }
+        if has_left {
+            self.kill(member);
+        }
+        Ok(())
+    }
+
+    /// Any client asks for any list: one server more or less, or all anew.
+    fn ask_for_reconfig(&mut self) {
+        let (client, count) = (self.dice.index(self.clients.len()), self.members.len());
+        if self.clients[client].state != State::Up || self.clients[client].closing {
+            return;
+        }
+        let (mut joining, mut leaving, mut members) = (String::new(), String::new(), None);
+        let somebody = self.dice.index(count);
+        match self.dice.below(3) {
+            0 => joining = self.any_line(somebody),
+            1 => leaving = (somebody + 1).to_string(),
+            _ => {
+                let lines = (0..count).filter_map(|member| self.dice.chance(650).then(|| self.any_line(member)));
+                members = Some(lines.collect::<Vec<_>>().join(","));
+            }
+        }
+        let known = self.history.commits.model.node(CONFIG).map_or(0, |node| node.mzxid);
+        let version = if known > 0 && self.dice.chance(300) { known } else { -1 };
+        self.ask(client, vec![Op::Reconfig { joining, leaving, members, version }]);
+    }
+
+    fn any_line(&mut self, member: usize) -> String {
+        let port = if self.dice.chance(150) { MOVED_QUORUM_PORT } else { QUORUM_PORT };
+        let role = if self.dice.chance(200) { "observer" } else { "participant" };
+        format!("server.{}={}:{port}:{ELECTION_PORT}:{role};0.0.0.0:2181", member + 1, host(member))
+    }
+
+    /// Until the night is over, whoever asks for a reconfiguration is the super user.
+    pub(super) fn authorize(&self, mail: &mut ToReplica) {
+        if let ToReplica::Submit(submit) = mail
+            && submit.op == OpCode::Reconfig
+            && !self.calm.is_on()
+        {
+            submit.ids = vec![Id::new("super", "")].into();
+        }
+    }
+
+    /// A member writes its lists. The active one must be committed, and never goes back.
+    pub(super) fn write_lists(&mut self, member: usize, lists: Lists) -> Result<(), String> {
+        let active = lists.views.active.clone();
+        self.note(|| format!("member {member}: writes its lists, {:?} is active", active.to_text()));
+        let latency = self.disk_latency(member) + self.plan.epoch_file_us;
+        let is_lost = self.is_sabotaged(Sabotage::ForgetsLists);
+        let this = &mut self.members[member];
+        let before = this.server.as_mut().and_then(|server| server.lists.replace(lists.clone()));
+        if before.is_some_and(|before| before.views.active.version > active.version) {
+            return Err(format!("its list of servers goes back to {:#x} (invariant 36)", active.version));
+        }
+        this.votes = !active.is_observer(lists.own.id);
+        this.epochs.write_lists((!is_lost).then_some(lists));
+        self.plan_member(member, latency, News::EpochLands);
+        self.take_aim(member);
+        if active.version >> 32 > 0 && active.version as u32 > 0 {
+            let expired = self.history.on_claim(&format!("the list of member {member}"), active.version)?;
+            self.ended(expired);
+        }
+        Ok(())
+    }
+
+    /// The version of the oldest list that a member may start with.
+    pub(super) fn oldest_list(&self) -> i64 {
+        let version = |lists: &Lists| lists.views.active.version;
+        self.members.iter().map(|member| member.epochs.lists.as_ref().map_or(0, version)).min().unwrap_or(0)
+    }
+}

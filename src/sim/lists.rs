@@ -1,0 +1,48 @@
+//! The witness's own reading of lists of servers, and what a `reconfig` must make of one (invariant 36).
+
+use std::collections::BTreeMap;
+
+use super::client::Op;
+use super::judge::{BAD_ARGUMENTS, NO_AUTH};
+use super::model::{CONFIG, Model};
+use crate::codec::txn::Txn;
+
+const NEW_CONFIG_NO_QUORUM: i32 = -13;
+const RECONFIG_IN_PROGRESS: i32 = -14;
+const BAD_VERSION: i32 = -103;
+
+/// The lines `server.N=...` of a text, by N.
+fn lines(text: &str) -> BTreeMap<usize, &str> {
+    let id = |line: &str| line.strip_prefix("server.")?.split_once('=')?.0.parse().ok();
+    text.split(['\n', ',']).filter_map(|line| Some((id(line)?, line))).collect()
+}
+
+/// The participants, as bits: the lowest is server 1.
+pub fn voters(text: &str) -> u64 {
+    lines(text).iter().filter(|(_, line)| line.contains(":participant")).fold(0, |all, (id, _)| all | 1 << (id - 1))
+}
+
+/// Judges the transaction that a `reconfig` has become.
+pub fn judge(model: &Model, zxid: i64, op: &Op, txn: &Txn<'_>) -> Result<(), String> {
+    let (Op::Reconfig { joining, leaving, members, version }, Some(node)) = (op, model.node(CONFIG)) else {
+        return Err("there is no list of servers".into());
+    };
+    let before = String::from_utf8_lossy(node.data.as_deref().unwrap_or_default());
+    let mut due = lines(members.as_deref().unwrap_or(&before));
+    due.retain(|id, _| leaving.parse() != Ok(*id));
+    due.extend(lines(joining));
+    let due = format!("{}\nversion={zxid:x}", due.into_values().collect::<Vec<_>>().join("\n"));
+    let is_bad = voters(&due).count_ones() < 2 || members.is_none() && before.contains("group.");
+    let is_stale = *version != -1 && *version != node.mzxid;
+    let is_right = match txn {
+        // This one and the lack of a quorum depend on the moment, which the commit order does not show.
+        Txn::Error { code: RECONFIG_IN_PROGRESS } => node.mzxid >> 32 == zxid >> 32,
+        Txn::Error { code: BAD_VERSION } => is_stale,
+        _ if is_stale => false,
+        Txn::Error { code } if is_bad => *code == BAD_ARGUMENTS,
+        Txn::Error { code } => [NEW_CONFIG_NO_QUORUM, NO_AUTH].contains(code),
+        Txn::Reconfig { data, .. } => !is_bad && data.as_deref() == Some(due.as_bytes()),
+        _ => false,
+    };
+    if is_right { Ok(()) } else { Err(format!("{op:?} of {before:?} is not that (invariant 36)")) }
+}

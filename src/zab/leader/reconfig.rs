@@ -1,0 +1,94 @@
+//! The list of servers changes: the leader proposes the next one, commits it with a quorum of both, and says who leads then.
+//!
+//! Source: ZK: Leader.tryToCommit, Leader.getDesignatedLeader (spec: quorum 14).
+
+use std::sync::Arc;
+
+use super::{Leader, LeaderEffect, Outstanding};
+use crate::base::ServerId;
+use crate::codec::peer::Activate;
+use crate::zab::learners::{Link, LinkStage};
+use crate::zab::view::View;
+
+const RESIGNS: &str = "in the new list of servers this one has no vote, or another address";
+
+impl Leader {
+    /// Whether a quorum of `view` follows this leader now. Observers do not count: they acknowledge nothing.
+    pub fn has_quorum_in(&self, view: &View) -> bool {
+        view.has_quorum_of(|id| id == self.me || self.followers().any(|link| link.server == id))
+    }
+
+    /// The followers that are synchronized and answer, with or without a vote.
+    pub(super) fn followers(&self) -> impl Iterator<Item = &Link> {
+        self.learners.iter().map(|(_, link)| link).filter(|link| !link.observes && self.learners.answers(link))
+    }
+
+    /// From now on every decision needs a quorum in `next`, too. Its version is the zxid that commits it.
+    pub fn propose_view(&mut self, next: Arc<View>) {
+        assert!(self.views.next.is_none(), "one reconfiguration at a time");
+        self.views.next = Some(next);
+        self.learners.regroup(&self.views);
+    }
+
+    /// A quorum of both lists has the proposal of the next one.
+    pub(super) fn commit_view(&mut self, proposal: Outstanding, out: &mut Vec<LeaderEffect>) {
+        let Outstanding { zxid, record } = proposal;
+        let designated = self.designate();
+        self.learners.feed_all(out, |link| {
+            let packet = Activate::packet(zxid, designated, link.observes.then_some(&record));
+            if zxid > link.after { link.syncs.pass(zxid, packet.to_bytes()) } else { None }
+        });
+        out.push(LeaderEffect::Commit { zxid, record });
+        self.activate(Some(designated), out);
+        if designated != self.me {
+            return self.abdicate(RESIGNS.into(), out);
+        }
+        self.learners.start_streams(zxid, out);
+        self.answer_syncs(out);
+        self.learners.ping(self.last_proposed, out);
+        self.activation_round = Some(self.learners.round());
+        self.commit(out);
+    }
+
+    /// Whether a quorum has still to hear of the new list. A leader of the reference that finds a reconfiguration unfinished
+    /// compares histories in the old list only. It would cut what the new voters alone have committed, unless they refuse it.
+    pub(super) fn awaits_activation(&mut self) -> bool {
+        self.activation_round = self.activation_round.filter(|round| !self.led_in(*round, None));
+        self.activation_round.is_some()
+    }
+
+    /// The epoch is established, and so is a list that was proposed before it. Returns whether this server leads on.
+    pub(super) fn activate_inherited(&mut self, out: &mut Vec<LeaderEffect>) -> bool {
+        if self.views.next.is_none() {
+            return true;
+        }
+        let stays = self.designate() == self.me;
+        self.activate(stays.then_some(self.me), out);
+        if !stays {
+            for link in self.learners.at(LinkStage::Acked) {
+                self.learners.say_up_to_date(link, out);
+            }
+            self.abdicate(RESIGNS.into(), out);
+        }
+        stays
+    }
+
+    fn activate(&mut self, designated: Option<ServerId>, out: &mut Vec<LeaderEffect>) {
+        self.views.active = self.views.next.take().expect("a list was proposed");
+        self.learners.regroup(&self.views);
+        out.push(LeaderEffect::Activated { designated });
+    }
+
+    /// Who leads in the next list: this server if it votes there at its old address, else the voter with the longest history.
+    fn designate(&self) -> ServerId {
+        let next = self.views.newest();
+        let address = |view: &View| view.members.get(&self.me).map(|own| own.quorum_addresses());
+        let has_moved = address(&self.views.active).is_some_and(|before| Some(before) != address(next));
+        let may_lead = |id| next.is_voter(id) && next.weight(id) > 0;
+        if may_lead(self.me) && !has_moved {
+            return self.me;
+        }
+        let others = self.learners.iter().filter(|(_, link)| link.stage >= LinkStage::Acked && may_lead(link.server));
+        others.max_by_key(|(_, link)| (link.acked, link.server)).map_or(self.me, |(_, link)| link.server)
+    }
+}

@@ -1,0 +1,124 @@
+//! From a client's `reconfig` to the next list of servers (parity CF-94, CF-95).
+//!
+//! Every member will write that list into its configuration. So a list is refused if a server could not start with it.
+
+use std::net::IpAddr;
+
+use super::view::{Member, View};
+use super::view_text::split_host;
+use crate::base::{ServerId, limits};
+use crate::codec::request::ReconfigRequest;
+
+impl View {
+    /// The list that the request makes of this one, with the old version.
+    ///
+    /// Errors: what is wrong with the request, for the log. The client is told "bad arguments".
+    pub fn changed_by(&self, request: &ReconfigRequest<'_>) -> Result<View, String> {
+        let texts = [&request.joining, &request.leaving, &request.members];
+        let too_long = || format!("a list of servers has at most {} bytes", limits::VIEW_BYTES_MAX);
+        if texts.into_iter().flatten().map(|text| text.len()).sum::<usize>() > limits::VIEW_BYTES_MAX {
+            return Err(too_long());
+        }
+        let next = match &request.members {
+            Some(members) => View { version: self.version, ..View::parse(&members.replace(',', "\n"))? },
+            None => self.with(request.joining.as_deref(), request.leaving.as_deref())?,
+        };
+        if next.to_text().len() > limits::VIEW_BYTES_MAX {
+            return Err(too_long());
+        }
+        next.check().map(|()| next)
+    }
+
+    fn with(&self, joining: Option<&str>, leaving: Option<&str>) -> Result<View, String> {
+        if self.is_hierarchical() {
+            return Err("an ensemble with groups takes only a whole new list".to_owned());
+        }
+        let mut next = self.clone();
+        for id in items(leaving) {
+            next.members.remove(&ServerId(id.parse().map_err(|_| format!("{id:?} is not a server id"))?));
+        }
+        for line in items(joining) {
+            let joiner = Member::parse(line)?;
+            if joiner.client.is_none() {
+                return Err(format!("server {} has no client port", joiner.id));
+            }
+            next.members.insert(joiner.id, joiner);
+        }
+        Ok(next)
+    }
+
+    /// Errors: why this list must not be written into a configuration.
+    pub fn check(&self) -> Result<(), String> {
+        if let Some(id) = self.groups.keys().find(|id| !self.members.contains_key(id)) {
+            return Err(format!("a group names server {id}, which is not listed"));
+        }
+        let mut owners = std::collections::BTreeMap::new();
+        for member in self.members.values() {
+            if member.id.0 < 0 {
+                return Err(format!("{} is not a server id", member.id));
+            }
+            for (host, port) in sockets(member) {
+                if host.is_empty() || !host.chars().all(|c| c.is_ascii_alphanumeric() || ".-_:%".contains(c)) {
+                    return Err(format!("{host:?} is not a host"));
+                }
+                let is_local = host == "localhost"
+                    || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback() || ip.is_unspecified());
+                let other = owners.insert((host.to_ascii_lowercase(), port), member.id);
+                if let Some(other) = other.filter(|other| *other != member.id && !is_local) {
+                    return Err(format!("servers {other} and {} both use {host}:{port}", member.id));
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Member {
+    /// Host and port of the client listener, if the line names one.
+    pub fn client_socket(&self) -> Option<(&str, u16)> {
+        let (host, port) = split_host(self.client.as_deref()?)?;
+        Some((host, port.parse().ok()?))
+    }
+}
+
+fn items(list: Option<&str>) -> impl Iterator<Item = &str> {
+    list.unwrap_or_default().split(',').map(str::trim).filter(|item| !item.is_empty())
+}
+
+fn sockets(member: &Member) -> impl Iterator<Item = (&str, u16)> {
+    let peers = member.addresses.iter().flat_map(|at| [(&*at.host, at.quorum_port), (&*at.host, at.election_port)]);
+    peers.chain(member.client_socket())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn change(joining: &str, leaving: &str, members: Option<&str>) -> Result<String, String> {
+        let (joining, leaving) = (Some(joining.into()), Some(leaving.into()));
+        let request = ReconfigRequest { joining, leaving, members: members.map(Into::into), version: -1 };
+        View::parse("server.1=a:1:2\nserver.2=b:1:2\nversion=7")?.changed_by(&request).map(|view| view.to_text())
+    }
+
+    #[test]
+    fn servers_leave_first_and_then_join() {
+        assert_eq!(
+            change(" server.3=b:1:2;9 , 1=a:1:2:observer;9", "2,77", None).unwrap(),
+            "server.1=a:1:2:observer;0.0.0.0:9\nserver.3=b:1:2:participant;0.0.0.0:9\nversion=7"
+        );
+        assert_eq!(
+            change("x", "x", Some("server.5=e:1:2,version=f")).unwrap(),
+            "server.5=e:1:2:participant\nversion=7"
+        );
+    }
+
+    #[test]
+    fn a_list_that_no_server_could_start_with_is_refused() {
+        for joining in ["server.3=c:1:2", "server.3=B:2:3;9", "server.-3=c:1:2;9", "server.3=c\nd:1:2;9", "c:1:2;9"] {
+            assert!(change(joining, "", None).is_err(), "{joining}");
+        }
+        assert!(change("", "one", None).is_err());
+        assert!(change("", &"9,".repeat(limits::VIEW_BYTES_MAX), None).is_err());
+        assert!(change("", "", Some("server.1=a:1:2,group.1=1:2")).is_err());
+    }
+}
