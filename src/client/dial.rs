@@ -2,7 +2,7 @@
 
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use super::session::{Grant, XID_AUTH, auth_record, request_frame};
 use super::{Error, Login, Options, Stream};
@@ -35,8 +35,29 @@ pub fn open(options: &Options, server: &PeerAddress, patience: Duration) -> Resu
     Ok(stream)
 }
 
+/// Asks on a connection of its own, and reads until the server closes it.
+pub fn exchange(options: &Options, server: &PeerAddress, question: &str) -> Result<String, Error> {
+    let failed = |why: &dyn std::fmt::Display| Error::Unreachable(format!("{server} does not answer: {why}"));
+    let deadline = Instant::now() + options.connect_timeout;
+    let mut stream = open(options, server, options.connect_timeout).map_err(Error::Unreachable)?;
+    stream.write_all(question.as_bytes()).map_err(|error| failed(&error))?;
+    let (mut answer, mut piece) = (Vec::new(), [0; 16 << 10]);
+    loop {
+        match stream.read(&mut piece) {
+            Ok(0) => break,
+            Ok(count) => answer.extend_from_slice(&piece[..count]),
+            Err(error) if error.kind() == ErrorKind::ConnectionReset && !answer.is_empty() => break,
+            Err(error) => return Err(failed(&explain(&error))),
+        }
+        if answer.len() > ANSWER_BYTES_MAX || Instant::now() > deadline {
+            return Err(failed(&"the answer does not end"));
+        }
+    }
+    Ok(String::from_utf8_lossy(&answer).into_owned())
+}
+
 /// What an error of a socket means here.
-pub fn explain(error: &io::Error) -> String {
+fn explain(error: &io::Error) -> String {
     match error.kind() {
         ErrorKind::WouldBlock | ErrorKind::TimedOut => "it is silent".to_owned(),
         ErrorKind::ConnectionRefused => "nothing listens there".to_owned(),

@@ -10,9 +10,10 @@
 //!   stream.rs           plain or with TLS             session.rs   requests and replies, without a socket
 //!   words.rs            four-letter words             watches.rs   the watches to set again
 //!   error.rs            what can go wrong             driver.rs    the thread
+//!   http.rs             a request to an AdminServer
 //! ```
 //!
-//! Does not know: recipes, terminals, or HTTP.
+//! Does not know: recipes or terminals.
 
 mod args;
 mod change;
@@ -20,6 +21,7 @@ mod dial;
 mod driver;
 mod error;
 mod handle;
+pub mod http;
 mod options;
 mod requests;
 mod session;

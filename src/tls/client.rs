@@ -47,6 +47,11 @@ impl Client {
         Ok(Client { config: Arc::new(config), named_by })
     }
 
+    /// Whether it has a certificate to show.
+    pub fn has_key(&self) -> bool {
+        self.config.client_auth_cert_resolver.has_certs()
+    }
+
     /// A client with the same stores that keeps tickets of its own and resumes its sessions.
     pub fn resuming(&self) -> Client {
         let mut config = ClientConfig::clone(&self.config);
