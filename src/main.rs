@@ -47,6 +47,7 @@ fn main() -> ExitCode {
                 say,
             )
         }),
+        Command::Handover(args) => done(operate::handover(&args)),
         Command::Export(args) => {
             convert(|say| convert::export(&args.data_dir, args.data_log_dir.as_deref(), &args.apache_dir, say))
         }

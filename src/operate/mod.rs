@@ -11,6 +11,7 @@
 //! Does not know: which survivor is the best. That is decided in `replica`, where the simulator can ask for it.
 
 mod disk;
+mod handover;
 mod inspect;
 mod records;
 mod recover;
@@ -22,6 +23,7 @@ use std::path::Path;
 use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::time::{Duration, Instant};
 
+pub use handover::{HandoverArgs, handover};
 pub use inspect::{InspectArgs, inspect};
 pub use recover::{RecoverArgs, recover};
 

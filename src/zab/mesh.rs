@@ -26,7 +26,7 @@ use bytes::Bytes;
 
 use super::mesh_peer::{Link, Peer};
 use super::unidentified::superfluous;
-use super::view::View;
+use super::view::{Member, View};
 use crate::base::{Instant, LinkId, PeerAddress, ServerId, Throttle};
 use crate::codec::vote::{self, Notification, Preamble, PreambleVersion};
 
@@ -135,12 +135,10 @@ impl Mesh {
         }
     }
 
-    /// The servers to speak to have changed. If this one is not among them, it keeps its address.
-    pub fn set_view(&mut self, view: &View) {
+    /// The servers to speak to have changed. `own`: this server's line, which need not be among them.
+    pub fn set_view(&mut self, view: &View, own: &Member) {
         let mut view = view.clone();
-        if let Some(own) = self.view.members.get(&self.me) {
-            view.members.entry(self.me).or_insert_with(|| own.clone());
-        }
+        view.members.insert(self.me, own.clone());
         for id in view.members.keys().filter(|id| **id != self.me) {
             self.peers.entry(*id).or_default();
         }

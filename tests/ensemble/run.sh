@@ -65,6 +65,8 @@ elif [ "$matrix" = short ]; then
     part basics basic rk,rk,a39 --observers rk --leader a39
     part basics epochs rk,rk,rk --observers rk --parts used
     part basics epochs a39,rk,rk
+    part basics leaving rk,rk,rk
+    part basics leaving a39,rk,rk --parts handover --times 2
     part basics learners --apache a39 --only diff_from_disk --only an_observer_without_a_journal \
         --only observers_and_masters_of_every_kind
     part basics sessions rk,rk,a38 --observers rk --leader a38
@@ -98,6 +100,8 @@ else
     part basics epochs rk,rk,rk --observers rk
     part basics epochs rk,rk,rk --local --parts used
     part basics epochs a39,rk,rk --restarts 32
+    part basics leaving rk,rk,rk --times 30
+    part basics leaving a38,a39,rk,rk,rk --parts handover
     part faults faults rk,rk,rk --seconds "$seconds" --seed "$seed"
     part faults faults rk,rk,a38 --observers rk --seconds $((seconds / 5)) --seed "$seed"
     part faults faults a39,a39,rk --observers a38 --seconds $((seconds / 5)) --seed "$seed"

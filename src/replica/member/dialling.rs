@@ -62,18 +62,25 @@ pub struct Masters {
     /// Shuffled, so that not all observers begin with the same voter.
     voters: Vec<ServerId>,
     next: usize,
+    /// The last pick.
+    last: Option<ServerId>,
 }
 
 impl Masters {
     pub fn new(settings: &EnsembleSettings, dice: &mut Dice) -> Masters {
         let mut voters: Vec<ServerId> = settings.view.voters().collect();
         dice.shuffle(&mut voters);
-        Masters { voters, next: 0 }
+        Masters { voters, next: 0, last: None }
+    }
+
+    /// The voters have changed.
+    pub fn regroup(&mut self, settings: &EnsembleSettings, dice: &mut Dice) {
+        *self = Masters { last: self.last, ..Masters::new(settings, dice) };
     }
 
     /// The next pick is the last one again.
     pub fn stay(&mut self) {
-        self.next = self.next.saturating_sub(1);
+        self.next = self.voters.iter().position(|voter| Some(*voter) == self.last).unwrap_or(0);
     }
 
     /// The next one that is not the leader, who serves no observers there, and whether all have been tried before;
@@ -109,6 +116,8 @@ impl Member {
         let observes = settings.observer;
         let port = settings.observer_master_port.filter(|_| observes);
         let picked = port.and_then(|port| Some((port, self.masters.pick(leader)?)));
+        let has_moved =
+            std::mem::replace(&mut self.masters.last, picked.map(|(_, (voter, _))| voter)) != self.masters.last;
         let dial_ms = settings.dial_ms();
         let (master, port, waits, budget_ms) = match picked {
             Some((port, (voter, is_round))) => (voter, Some(port), is_round, dial_ms.min(MASTER_WAIT_MS)),
@@ -130,6 +139,9 @@ impl Member {
         let limits = (settings.init_ms(), settings.sync_ms());
         let learner = Learner::new(settings.me, master, observes, summary, limits, settings.field_bytes_max, now);
         self.role = Role::Following(Box::new(Following::new(learner, dialling, is_appointed, now)));
+        if has_moved && self.hand_over.is_some() {
+            self.hang_up_on_all(turn); // The leader expects these clients' requests through the old master.
+        }
         self.dial_when_due(turn);
     }
 

@@ -18,7 +18,6 @@
 
 use std::sync::Arc;
 
-use super::dialling::Masters;
 use super::{Member, Role, Turn};
 use crate::base::{ErrorCode, ServerId, SessionId, Xid, Zxid, path};
 use crate::codec::request::ReconfigRequest;
@@ -176,7 +175,7 @@ impl Member {
             }
         }
         (settings.view, settings.observer) = (view, observer);
-        self.masters = Masters::new(settings, &mut self.dice);
+        self.masters.regroup(settings, &mut self.dice);
         self.write_lists(turn);
         self.spread_views(turn);
     }
@@ -194,7 +193,7 @@ impl Member {
         }
         let views = self.views();
         self.voting.election.set_views(&views);
-        self.voting.mesh.set_view(self.voting.election.candidates());
+        self.voting.mesh.set_view(self.voting.election.candidates(), self.settings.own());
         let others = views.iter().flat_map(|view| view.members.values()).filter(|it| it.id != self.settings.me);
         let hosts = others.flat_map(|member| &member.addresses).map(|at| at.host.clone()).collect();
         turn.out.peer.push(PeerEffect::Admit { hosts });

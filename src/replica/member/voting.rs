@@ -78,7 +78,6 @@ impl Member {
                     election.newer_view(from, &notification).filter(|_| matches!(self.role, Role::Looking))
                 {
                     self.activate(Arc::new(view), turn);
-                    self.release_view(turn);
                     self.look(turn.core.durable().filter(|_| self.may_vote).as_ref(), now);
                 }
                 self.steps.hear(|out| self.voting.election.on_notification(from, notification, now, out));
