@@ -35,6 +35,9 @@ fn main() -> ExitCode {
             Ok(()) => ExitCode::SUCCESS,
             Err(what) => fail(&format!("{what} [RK1401]")),
         },
+        Command::Member(args) => done(operate::member(&args)),
+        Command::OkToStop(args) => done(operate::ok_to_stop(&args)),
+        Command::Slow(args) => done(operate::slow(&args)),
         Command::Inspect(args) => done(operate::inspect(&args)),
         Command::Recover(args) => done(operate::recover(&args)),
         Command::Import(args) => convert(|say| {
@@ -64,10 +67,11 @@ fn abort_at_panics() {
 }
 
 fn serve(args: &ServeArgs) -> ExitCode {
-    let config = match args.request().and_then(|request| Config::load(&request)) {
-        Ok(config) => config,
+    let (config, request) = match args.request().and_then(|request| Ok((Config::load(&request)?, request))) {
+        Ok(loaded) => loaded,
         Err(error) => return refuse(&error),
     };
+    log::follow(&config);
     if let Some(file) = &config.auth.kerberos_config {
         runtime::use_kerberos_config(file);
     }
@@ -90,7 +94,7 @@ fn serve(args: &ServeArgs) -> ExitCode {
         Err(error) => return refuse(&error),
     };
     check::placed_lines(&placed).into_iter().for_each(|line| tracing::info!("{line}"));
-    match runtime::standalone(&config, &placed) {
+    match runtime::standalone(&config, &placed, runtime::Source { request, on_taken: log::follow }) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("ringkeeper: {error} [{}]", error.code());

@@ -12,7 +12,7 @@ use ringkeeper::sim::{Sabotage, run};
 fn no_seed_breaks_a_promise() {
     let (count, total) = seeds::all(run);
     println!(
-        "cluster simulation: {count} seeds, {} ops, {} transactions, {} epochs, {} reconfigurations, {} hand-overs, \
+        "cluster simulation: {count} seeds, {} ops, {} transactions, {} epochs, {} reconfigurations, {} hand-overs, {} recoveries, \
          {} crashes, {} partitions, {} lost \
          and {} damaged disks, {} moved sessions, {} expired, no violation; {} ms from healing to service on average",
         total.replies,
@@ -20,6 +20,7 @@ fn no_seed_breaks_a_promise() {
         total.epochs,
         total.reconfigs,
         total.hand_overs,
+        total.recoveries,
         total.crashes,
         total.partitions,
         total.lost_disks,
@@ -31,7 +32,9 @@ fn no_seed_breaks_a_promise() {
     // A world in which nothing happens keeps every promise.
     assert!(total.replies > count * 50 && total.transactions > count * 30 && total.epochs > count);
     assert!(count < 50 || (total.crashes > count && total.partitions > count / 2 && total.moves > count));
-    assert!(count < 50 || (total.reconfigs > count / 4 && total.hand_overs > count / 4));
+    assert!(
+        count < 50 || (total.reconfigs > count / 4 && total.hand_overs > count / 4 && total.recoveries > count / 4)
+    );
     assert!(count < 50 || (total.mastered > count / 4 && total.damaged_disks > count / 50));
 }
 

@@ -791,6 +791,10 @@ fn the_table_of_limits_is_true() {
     let millis = |nanos: u64| format!("{} ms of work", nanos / 1_000_000);
     for (what, limit) in [
         ("operations in a multi", limits::MULTI_OPS_MAX.to_string()),
+        (
+            "slow requests remembered",
+            format!("{}, {} bytes of each path", limits::SLOW_REQUESTS, limits::SLOW_PATH_BYTES),
+        ),
         ("entries of an ACL", limits::ACL_ENTRIES_MAX.to_string()),
         ("watches set again at a stretch", limits::WATCHES_AT_ONCE.to_string()),
         ("first frame", format!("{} bytes", limits::HANDSHAKE_BYTES_MAX)),

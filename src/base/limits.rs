@@ -100,6 +100,11 @@ pub const SURVEY_REST_MS_MAX: u64 = 10_000;
 pub const NAMESPACES_MAX: usize = 1000;
 pub const NAMESPACE_BYTES_MAX: usize = 64;
 
+/// The slow requests that a server remembers, and that a shard reports at one tick.
+pub const SLOW_REQUESTS: usize = 1000;
+/// How much of the path of a slow request is kept.
+pub const SLOW_PATH_BYTES: usize = 256;
+
 /// What serving one connection may cost a turn of its shard, in nanoseconds as `shard/effort.rs` prices them. Its other
 /// requests wait for the next turn.
 pub const VISIT_NANOS: u64 = 1_000_000;

@@ -49,6 +49,12 @@ pub enum Command {
     Import(ImportArgs),
     /// Convert a data directory of ringkeeper into one that Apache ZooKeeper starts on.
     Export(ExportArgs),
+    /// List, add, remove or replace the members of a running ensemble, without losing its quorum.
+    Member(Box<ringkeeper::operate::MemberArgs>),
+    /// Say whether the ensemble keeps its quorum if a member stops now; exit code 0 is yes.
+    OkToStop(Box<ringkeeper::operate::OkToStopArgs>),
+    /// List a server's last slow requests, with the stage that took the time.
+    Slow(Box<ringkeeper::operate::SlowArgs>),
     /// Show what a data directory holds, ours or Apache's: epochs, members, transactions, znodes.
     Inspect(ringkeeper::operate::InspectArgs),
     /// Make a new ensemble from the best survivor, when a quorum of members is gone for good.

@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use ringkeeper::config::{Config, ConfigError, Placement, placement};
+use ringkeeper::config::{Config, ConfigError, LIVE_KEYS, Placement, placement};
 use ringkeeper::runtime::{KerberosAcceptor, Ways};
 use ringkeeper::tls::Context;
 
@@ -20,6 +20,7 @@ pub fn report(config: &Config, mask: &[usize]) -> (String, bool) {
         let place = setting.place.as_ref().map_or("default".to_owned(), |place| place.to_string());
         line(format_args!("{}={}  # {place}: {}", setting.key, setting.value, setting.doc));
     }
+    line(format_args!("# taken on SIGHUP, without a restart: {}", LIVE_KEYS.join(" ")));
     let placed = placement(mask, &config.cores);
     match &placed {
         Ok(placed) => placed_lines(placed).into_iter().for_each(|core| line(format_args!("# {core}"))),

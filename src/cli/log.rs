@@ -1,12 +1,17 @@
-//! Where log lines go: standard error, as text or JSON, filtered by `--log-level`, else RUST_LOG, else `info`.
+//! Where log lines go: standard error, as text or JSON, filtered by `--log-level`, else RUST_LOG, else `ringkeeper.logLevel`.
 
 use std::io::IsTerminal;
 use std::process::ExitCode;
+use std::sync::OnceLock;
 
-use ringkeeper::config::{ConfigNotice, NoticeLevel};
-use tracing_subscriber::EnvFilter;
+use ringkeeper::config::{Config, ConfigNotice, NoticeLevel};
+use tracing_subscriber::prelude::*;
+use tracing_subscriber::{EnvFilter, Registry, reload};
 
 use super::args::{LogArgs, LogFormat};
+
+/// The filter, if it is left to the configuration.
+static CONFIGURED: OnceLock<reload::Handle<EnvFilter, Registry>> = OnceLock::new();
 
 /// Starts logging. Errors: exit code 2, said on standard error, for a filter that cannot be read.
 pub fn start(args: &LogArgs) -> Result<(), ExitCode> {
@@ -21,15 +26,25 @@ pub fn start(args: &LogArgs) -> Result<(), ExitCode> {
         eprintln!("ringkeeper: {what}: {reason}; write error, warn, info, debug or trace [RK1007]");
         ExitCode::from(2)
     })?;
-    let builder = tracing_subscriber::fmt()
-        .with_env_filter(filter)
-        .with_ansi(std::io::stderr().is_terminal())
-        .with_writer(std::io::stderr);
+    let (filter, handle) = reload::Layer::new(filter);
+    if args.log_level.is_none() && std::env::var_os("RUST_LOG").is_none() {
+        CONFIGURED.get_or_init(|| handle);
+    }
+    let lines =
+        tracing_subscriber::fmt::layer().with_ansi(std::io::stderr().is_terminal()).with_writer(std::io::stderr);
+    let filtered = tracing_subscriber::registry().with(filter);
     match args.log_format {
-        LogFormat::Text => builder.init(),
-        LogFormat::Json => builder.json().init(),
+        LogFormat::Text => filtered.with(lines).init(),
+        LogFormat::Json => filtered.with(lines.json()).init(),
     }
     Ok(())
+}
+
+/// Takes the level of a server's configuration, at its start and on SIGHUP.
+pub fn follow(config: &Config) {
+    if let Some(filter) = CONFIGURED.get() {
+        filter.reload(EnvFilter::new(config.log_level.as_str())).expect("the log lives as long as the process");
+    }
 }
 
 /// Logs what the configuration made worth a line.

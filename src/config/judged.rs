@@ -239,6 +239,12 @@ pub(super) fn audit_when_full(draft: &mut Draft, setting: &Setting) -> Judged {
     Ok(())
 }
 
+pub(super) fn log_level(draft: &mut Draft, setting: &Setting) -> Judged {
+    let wrong = |_| setting.wrong("is not a level", "write error, warn, info, debug or trace");
+    draft.config.log_level = setting.value.parse().map_err(wrong)?;
+    Ok(())
+}
+
 pub(super) fn engine(draft: &mut Draft, setting: &Setting) -> Judged {
     draft.config.cores.engine = match setting.value.as_str() {
         "auto" => EngineWish::Auto,

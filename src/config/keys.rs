@@ -483,5 +483,7 @@ pub static KEYS: &[Key] = &[
     key("ringkeeper.maxClientWatches", Ours, "0", Honoured(Reading::Native(0, I64, |d, v| d.config.client.allowance.client_watches = v as usize)), "paths that one connection may watch; 0 = unlimited"),
     key("ringkeeper.maxClientIdentities", Ours, "64", Honoured(Reading::Native(1, I32, |d, v| d.config.client.allowance.identities = v as usize)), "identities that one connection may have, its address included"),
     key("ringkeeper.maxMultiOperations", Ours, "20000", Honoured(Reading::Native(1, I32, |d, v| d.config.znode.multi_ops_max = v as usize)), "operations in one multi"),
+    key("ringkeeper.slowRequestMs", Ours, "500", Honoured(Reading::Native(-1, I32, |d, v| d.config.client.slow_request_ms = u64::try_from(v).ok())), "ms; a write that takes so long is logged and listed with its stages; -1 = off"),
+    key("ringkeeper.logLevel", Ours, "info", Honoured(Judged(judged::log_level)), "error, warn, info, debug or trace; --log-level and RUST_LOG win over it"),
     key("ringkeeper.sessionSecret", Ours, "", Honoured(Judged(judged::session_secret)), "makes session passwords that no client can work out; the same at all members, none of which may be Apache's"),
 ];

@@ -7,6 +7,7 @@
 //! ensemble.rs     server.N, group, weight          assemble.rs  precedence, and what depends on several keys
 //! model.rs, quorum.rs   the result                 placement.rs executors on CPUs
 //! load.rs         the only one that reads files    error.rs     what is wrong, where, and what would be right
+//! live.rs         what a running server takes
 //! ```
 //!
 //! This module does not know which code uses a setting, nor whether the machine can honour it.
@@ -20,6 +21,7 @@ mod http;
 mod judged;
 mod jvm;
 pub mod keys;
+mod live;
 mod load;
 mod login;
 pub mod model;
@@ -38,6 +40,7 @@ pub use draft::Setting;
 pub use ensemble::{EnsembleConfig, Role};
 pub use error::{ConfigError, ConfigErrorKind, ConfigNotice, NoticeLevel, Place};
 pub use http::{HttpConfig, HttpPort};
+pub use live::{LIVE_KEYS, Reloaded};
 pub use load::Machine;
 pub use login::LoginSection;
 pub use model::{
@@ -70,6 +73,8 @@ pub struct Config {
     pub quorum: QuorumConfig,
     /// The members, if this is one of several.
     pub ensemble: Option<EnsembleConfig>,
+    /// The least level that is logged, unless the command line or the environment name one.
+    pub log_level: tracing::Level,
     /// Notices for the log.
     pub warnings: Vec<ConfigNotice>,
     /// Why a server must not start with this, although it was understood.
@@ -121,6 +126,7 @@ impl Config {
             cores: CoresConfig::default(),
             quorum: QuorumConfig::default(),
             ensemble: None,
+            log_level: tracing::Level::INFO,
             warnings: Vec::new(),
             refusals: Vec::new(),
             effective: Vec::new(),

@@ -53,6 +53,8 @@ pub struct ClientConfig {
     pub large_request_max_bytes: u32,
     pub connection_throttle: ConnectionThrottleConfig,
     pub request_throttle: RequestThrottleConfig,
+    /// A write that takes so long is a slow request; `None` = none is.
+    pub slow_request_ms: Option<u64>,
     /// Which four-letter words are answered; `srvr` always is (FL-02, FL-03).
     pub four_letter_words: Whitelist,
     /// The limit of the server's memory that clients may hold.
@@ -92,6 +94,7 @@ impl Default for ClientConfig {
             client_addr: None,
             client_addr_is_any: false,
             listen_backlog: None,
+            slow_request_ms: Some(500),
             tcp_keep_alive: false,
             tick_time_ms: 3000,
             min_session_timeout_ms: 6000,

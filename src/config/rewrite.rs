@@ -29,12 +29,16 @@ pub fn dynamic_file(zoo_cfg: &Path, view: &View) -> (PathBuf, String) {
     (beside(zoo_cfg, &format!("dynamic.{:x}", view.version)), lines.join("\n"))
 }
 
+/// Whether a key of zoo.cfg says who the members are.
+pub fn names_members(key: &str) -> bool {
+    ["server.", "group", "weight"].iter().any(|prefix| key.starts_with(prefix))
+        || ["dynamicConfigFile", "peerType", OWN_LINE].contains(&key)
+}
+
 /// `before`, the content of zoo.cfg, with a pointer to `dynamic` in place of everything that the list says now.
 pub fn static_file(before: &[u8], dynamic: &Path, lists: &Lists) -> Vec<u8> {
     let is_replaced = |key: &str| {
-        ["server.", "group", "weight"].iter().any(|prefix| key.starts_with(prefix))
-            || ["dynamicConfigFile", "peerType", OWN_LINE].contains(&key)
-            || lists.own.client.is_some() && ["clientPort", "clientPortAddress"].contains(&key)
+        names_members(key) || lists.own.client.is_some() && ["clientPort", "clientPortAddress"].contains(&key)
     };
     let (own, dynamic) = (lists.own.to_text(), dynamic.to_string_lossy());
     let mut settings = vec![("dynamicConfigFile", &*dynamic)];

@@ -18,6 +18,7 @@ mod machines;
 mod probes;
 mod reply;
 mod routes;
+mod slow;
 
 use std::io;
 use std::sync::Arc;
@@ -28,6 +29,7 @@ pub use edge::{Caller, Door, Keys, Purpose};
 pub use machines::{Courier, Errand, Machines, Unanswered};
 pub use reply::Failure;
 pub use routes::{ROUTES, Route};
+pub use slow::{SlowRequest, slow_requests};
 
 use crate::config::Config;
 use crate::tree::auth::AuthRules;

@@ -4,7 +4,7 @@ use axum::Router;
 use axum::extract::DefaultBodyLimit;
 use axum::routing::{MethodRouter, get};
 
-use super::{Control, Purpose, probes};
+use super::{Control, Purpose, probes, slow};
 use crate::base::limits;
 
 /// A row of the table.
@@ -40,6 +40,7 @@ pub static ROUTES: &[Route] = &[
     everywhere("/readyz", || get(probes::ready), "200 if the server is in a quorum and has caught up, else 503; the reason as JSON"),
     everywhere("/ready", || get(probes::ready_as_keeper), "the same verdict with the JSON of ClickHouse Keeper"),
     admin("POST", "/handover", || axum::routing::post(super::handover::run), "moves leadership away from this server, with ?to=ID to that one; no client loses its connection"),
+    admin("GET", "/slow", || get(slow::list), "the last slow requests, newest first, with the time of each stage; needs authorization"),
 ];
 
 pub(super) fn router(purpose: Purpose, control: &Control) -> Router {

@@ -7,11 +7,13 @@
 
 mod audit;
 pub mod metrics;
+mod slow;
 mod survey;
 mod to_replica;
 mod to_shard;
 
 pub use audit::{Audited, Deed, Outcome};
+pub use slow::{Late, STAGES, Slow};
 pub use survey::{
     ConnReport, Elected, ElectionReport, HostFacts, LeadingReport, LearnerState, MemberReport, QuotaReport,
     ReplicaReport, Report, ShardReport, Sizes, SurveyKind, TreeReport,

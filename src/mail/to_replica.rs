@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::{ShardReport, SurveyKind};
+use super::{Late, ShardReport, SurveyKind};
 use crate::base::{AuthIds, Instant, Origin, SessionId, ShardId, Xid, Zxid};
 use crate::codec::opcode::OpCode;
 
@@ -45,6 +45,8 @@ pub enum ToReplica {
         sessions: Vec<(SessionId, Instant)>,
         through: Instant,
     },
+    /// The requests that this shard has found slow since its last tick.
+    Slow(Vec<Late>),
     /// A four-letter word (or admin view) needs numbers of the whole server. Answered with `ToShard::Report`.
     Survey {
         origin: Origin,

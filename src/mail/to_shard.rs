@@ -51,6 +51,8 @@ pub enum Body {
     Stat(Stat),
     /// `sync`'s path and the slots of a multi, encoded already.
     Encoded(Bytes),
+    /// No record, because the request has failed. These are its own bytes, for the list of slow requests.
+    Refused(Bytes),
 }
 
 /// Which clients a server serves.

@@ -1,4 +1,4 @@
-//! Commands for the bad days of an ensemble.
+//! Commands for those who operate an ensemble.
 //!
 //! ```text
 //!   disk.rs      a data directory, ours or Apache's, read without a server
@@ -6,6 +6,10 @@
 //!   summary.rs   what a disk comes to
 //!   inspect.rs   `ringkeeper inspect`
 //!   recover.rs   `ringkeeper recover`: the plan and its checks; refound.rs writes it
+//!   roll.rs      who the members of a running ensemble are, and which are in step
+//!   steps.rs     from these members to the wanted ones
+//!   member.rs    `ringkeeper member`, `ringkeeper ok-to-stop`
+//!   slow.rs      `ringkeeper slow`
 //! ```
 //!
 //! Does not know: which survivor is the best. That is decided in `replica`, where the simulator can ask for it.
@@ -13,9 +17,13 @@
 mod disk;
 mod handover;
 mod inspect;
+mod member;
 mod records;
 mod recover;
 mod refound;
+mod roll;
+mod slow;
+mod steps;
 mod summary;
 
 use std::fmt::Display;
@@ -25,7 +33,9 @@ use std::time::{Duration, Instant};
 
 pub use handover::{HandoverArgs, handover};
 pub use inspect::{InspectArgs, inspect};
+pub use member::{MemberArgs, OkToStopArgs, member, ok_to_stop};
 pub use recover::{RecoverArgs, recover};
+pub use slow::{SlowArgs, slow};
 
 /// How often a command says that it still works.
 const PROGRESS: Duration = Duration::from_secs(2);

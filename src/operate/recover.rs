@@ -49,7 +49,7 @@ pub fn recover(args: &RecoverArgs) -> Result<(), String> {
     if disk.is_locked() {
         return Err(at(&disk.data_dir)("a server is running on this directory; stop it first [RK6002]"));
     }
-    refuse_running(settings.view.members.get(&settings.me))?;
+    refuse_running([settings.own()])?;
     let _lock = args.confirm.as_ref().map(|_| refound::lock(&disk)).transpose().map_err(unreadable)?;
     let reading = format!("reading {}", disk.data_dir.display());
     let contents = patiently(&reading, || disk.read()).map_err(unreadable)?;
@@ -101,7 +101,7 @@ fn gather(own: Summary, args: &RecoverArgs) -> Result<Vec<(Survivor, Summary)>, 
 
 /// All that the decision takes from a survivor.
 fn facts(survivor: &Survivor) -> String {
-    let Survivor { id, accepted_epoch, current_epoch, last_zxid, digests, view, proposed, is_damaged } = survivor;
+    let Survivor { id, accepted_epoch, current_epoch, last_zxid, digests, view, proposed, is_damaged, .. } = survivor;
     let views = listed([view].into_iter().chain(proposed).map(|view| view.to_text()));
     format!("{id} {accepted_epoch} {current_epoch} {last_zxid} {} {is_damaged} {views}", digests[last_zxid])
 }

@@ -13,12 +13,10 @@ use std::path::{Path, PathBuf};
 
 use super::at;
 use super::disk::{Disk, Format};
-use crate::config::{self, Config};
+use crate::config::{self, Config, rewrite};
 use crate::convert::{self, files, files::NewFile};
-use crate::journal::SegmentId;
 use crate::replica::{EpochFile, Inventory, NewEnsemble, State};
 use crate::runtime::{self, Lock};
-use crate::snapshot::SnapshotHead;
 
 /// Keeps servers of ours away from the disk.
 pub fn lock(disk: &Disk) -> Result<Lock, String> {
@@ -38,18 +36,13 @@ pub fn found(plan: &NewEnsemble, mut state: State, disk: &Disk, config: &Config,
     let dirs = disk.dirs();
     let folder = dirs.snapshot_folder();
     let inventory = Inventory::take(&dirs).map_err(at(folder))?;
-    let last_segment = inventory.segments.last().copied().unwrap_or_default().max(inventory.floor);
-    let wall = runtime::now().wall;
-    plan.found(&mut state, wall);
-    let max_session = state.highest_ids.of(plan.founder.0 as u8);
-    let (zxid, digest, floor) = (state.zxid, state.tree.digest(), SegmentId(last_segment.0 + 1));
-    let head = SnapshotHead { zxid, wall, digest, max_session, floor, journal: 0, epoch: plan.epoch };
+    let head = plan.found(&mut state, &inventory, runtime::now().wall);
     runtime::write_epoch(folder, EpochFile::Accepted, plan.epoch).map_err(at(folder))?;
     convert::write_snapshot(folder, &head, &mut state, &mut |_| {}).map_err(|error| error.to_string())?;
     runtime::write_epoch(folder, EpochFile::Current, plan.epoch).map_err(at(folder))?;
     leave_to_server(disk)?;
     let aside = set_aside(plan, disk, &old)?;
-    let proposed = with_ending(cfg, ".dynamic.next");
+    let proposed = rewrite::next_file(cfg);
     if proposed.exists() {
         fs::remove_file(&proposed).map_err(at(&proposed))?;
     }
@@ -80,7 +73,7 @@ fn epoch_files(disk: &Disk) -> Vec<PathBuf> {
 
 /// Each file stays on its file system. Returns the place in dataDir, which `inspect` reads as a data directory.
 fn set_aside(plan: &NewEnsemble, disk: &Disk, old: &[PathBuf]) -> Result<PathBuf, String> {
-    let name = format!("before-recovery.{}", plan.epoch);
+    let name = aside_name(plan);
     for dir in [&disk.data_dir, &disk.log_dir] {
         let from = disk.folder(dir);
         let to = dir.join(&name).join(if disk.format == Format::Apache { files::APACHE } else { files::OURS });
@@ -119,29 +112,22 @@ fn prepare_configuration(plan: &NewEnsemble, config: &Config, cfg: &Path) -> Res
         let mut file = NewFile::create(path.parent().unwrap_or(path), &name)?;
         file.write(bytes).and_then(|()| file.share_like(&like)).map(|()| file)
     };
-    let text = plan.view.to_text();
-    let (key, value) = text.lines().next().and_then(|line| line.split_once('=')).expect("the founder's line is first");
-    let dynamic = with_ending(cfg, &format!(".dynamic.{:x}", plan.view.version));
+    let before = fs::read(cfg).map_err(at(cfg))?;
+    let (dynamic, line) = rewrite::dynamic_file(cfg, &plan.view);
+    let mut new = vec![prepare(&rewrite::beside(cfg, &aside_name(plan)), &before)];
     let dynamic_name = dynamic.to_string_lossy();
-    let mut new = Vec::new();
     // With reconfiguration, the version in the file's name tells old members that their list is out of date.
     let members = if config.quorum.reconfig_enabled {
-        new.push(prepare(&dynamic, format!("{key}={value}\n").as_bytes()));
+        new.push(prepare(&dynamic, line.as_bytes()));
         ("dynamicConfigFile", &*dynamic_name)
     } else {
-        (key, value)
+        line.split_once('=').expect("the founder's line is a setting")
     };
-    let is_replaced = |key: &str| {
-        ["server.", "group", "weight"].iter().any(|start| key.starts_with(start))
-            || ["dynamicConfigFile", "standaloneEnabled", "peerType", "oraclePath"].contains(&key)
-    };
-    let before = fs::read(cfg).map_err(at(cfg))?;
+    let is_replaced = |key: &str| rewrite::names_members(key) || ["standaloneEnabled", "oraclePath"].contains(&key);
     new.push(prepare(cfg, &config::replace_settings(&before, is_replaced, &[("standaloneEnabled", "false"), members])));
     new.into_iter().collect::<Result<_, _>>().map_err(|error| error.to_string())
 }
 
-fn with_ending(path: &Path, ending: &str) -> PathBuf {
-    let mut name = path.as_os_str().to_owned();
-    name.push(ending);
-    name.into()
+fn aside_name(plan: &NewEnsemble) -> String {
+    format!("before-recovery.{}", plan.epoch)
 }

@@ -8,11 +8,11 @@ use serde::{Deserialize, Serialize};
 
 use super::disk::{Contents, Disk, Format, each_transaction};
 use super::records::{Hex, Transaction};
-use crate::base::{ServerId, Zxid, path};
+use crate::base::{Zxid, path};
 use crate::config::Config;
 use crate::replica::Survivor;
 use crate::runtime::ensemble_settings;
-use crate::zab::View;
+use crate::zab::{Member, View};
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Summary {
@@ -30,6 +30,9 @@ pub struct Summary {
     pub sessions: usize,
     /// By the configuration; `None` if none was read, or it is a lone server's.
     configured_members: Option<String>,
+    own_line: Option<String>,
+    /// By `zoo.cfg.dynamic.next`.
+    offered_members: Option<String>,
     /// By `/zookeeper/config`.
     logged_members: Option<String>,
     pub damage: Option<String>,
@@ -58,7 +61,7 @@ impl Summary {
         let my_id = std::fs::read_to_string(disk.data_dir.join("myid")).ok().and_then(|id| id.trim().parse().ok());
         // A running server deletes files at any time.
         let sized = |path: PathBuf| Some(DataFile { bytes: path.metadata().ok()?.len(), path });
-        let mut notes = notes.clone();
+        let (mut notes, member) = (notes.clone(), config.and_then(ensemble_settings));
         Ok(Summary {
             data_dir: disk.data_dir.clone(),
             format: disk.format,
@@ -71,7 +74,9 @@ impl Summary {
             znodes: state.tree.znode_count(),
             ephemerals: state.tree.ephemeral_count(),
             sessions: state.sessions.len(),
-            configured_members: config.and_then(ensemble_settings).map(|settings| settings.view.to_text()),
+            configured_members: member.as_ref().map(|member| member.view.to_text()),
+            own_line: member.as_ref().map(|member| member.own().to_text()),
+            offered_members: member.and_then(|member| member.reconfig?.offered).map(|view| view.to_text()),
             logged_members: logged.map(|text| String::from_utf8_lossy(text).into_owned()),
             damage: damage.clone(),
             files: disk.files()?.into_iter().filter_map(sized).collect(),
@@ -85,20 +90,21 @@ impl Summary {
         if self.running {
             return Err("its server was running; stop it and inspect it again".into());
         }
-        let (Some(id), Some(members)) = (self.server_id, &self.configured_members) else {
+        let (Some(own), Some(members)) = (&self.own_line, &self.configured_members) else {
             return Err("it names no ensemble; use the zoo.cfg of a member".into());
         };
-        let view = View::parse(members)?;
-        let logged = self.logged_members.as_deref().and_then(|text| View::parse(text).ok());
+        let (own, view) = (Member::parse(own)?, View::parse(members)?);
+        let others = self.logged_members.iter().chain(&self.offered_members).filter_map(|text| View::parse(text).ok());
         let last_zxid = Zxid(self.last_zxid.0);
         let digests = self.last_transactions.iter().filter_map(|txn| Some((Zxid(txn.zxid.0), txn.digest?.0)));
         Ok(Survivor {
-            id: ServerId(id),
+            id: own.id,
+            own,
             accepted_epoch: self.accepted_epoch.unwrap_or(last_zxid.epoch()),
             current_epoch: self.current_epoch.unwrap_or(last_zxid.epoch()),
             last_zxid,
             digests: digests.chain([(last_zxid, self.digest.0)]).collect(),
-            proposed: logged.filter(|logged| logged.version > view.version),
+            proposed: others.collect(),
             view,
             is_damaged: self.damage.is_some(),
         })
@@ -162,6 +168,7 @@ impl fmt::Display for Summary {
         let Summary { znodes, ephemerals, sessions, digest, .. } = self;
         rows("tree", vec![format!("{znodes} znodes, {ephemerals} ephemerals, {sessions} sessions, digest {digest}")])?;
         rows("members", lines(&self.configured_members))?;
+        rows("next members", lines(&self.offered_members))?;
         if self.logged_members != self.configured_members {
             rows("config znode", lines(&self.logged_members))?;
         }

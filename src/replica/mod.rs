@@ -34,13 +34,13 @@ pub use recovery::{
     BootError, BootMedia, EpochError, Epochs, JudgedEpochs, NoMedia, REPAIR, State, Stretch, StretchEffect,
     StretchNews, StretchOrder, judge_epochs, reload,
 };
-pub use recovery::{Inventory, NewEnsemble, NoRecovery, Rebuilt, Survivor, plan_recovery, rebuild};
+pub use recovery::{Inventory, NewEnsemble, NoRecovery, Rebuilt, Survivor, plan_recovery, rebuild, tree_rules};
 pub use settings::{ReaperSettings, Settings, SnapshotSettings};
 
-use crate::base::{Now, ServerId, SessionId, Zxid};
+use crate::base::{Instant, Now, ServerId, SessionId, Zxid};
 use crate::codec::request;
 use crate::journal::DiskNews;
-use crate::mail::{HostFacts, ReplicaReport, SurveyKind, ToReplica};
+use crate::mail::{HostFacts, ReplicaReport, Slow, SurveyKind, ToReplica};
 use crate::tree::Tree;
 use core::Core;
 use member::{Member, Turn};
@@ -75,6 +75,21 @@ impl Replica {
             None => self.core.on_mail(mail, now, out),
             Some(member) => member.on_mail(mail, &mut Turn { core: &mut self.core, now, out }),
         }
+    }
+
+    /// A turn has one time, so only the driver can say how long the mail took: until `now`. A driver need not call it.
+    pub fn on_ordered(&mut self, now: Instant) {
+        self.core.watch.slow.judged.reach(self.core.last_proposed, now);
+    }
+
+    /// The last slow requests of this server's clients, oldest first.
+    pub fn slow_requests(&self) -> Vec<Slow> {
+        self.core.watch.slow.last.iter().cloned().collect()
+    }
+
+    /// Takes those settings that can change while the server runs.
+    pub fn retune(&mut self, settings: Settings, now: Now) {
+        self.core.retune(settings, now);
     }
 
     /// The driver has delivered all the news it had: whatever queued becomes the next write.

@@ -90,7 +90,7 @@ impl Settings {
 }
 
 /// When to snapshot, and what to keep (parity RT-20, CF-190..195).
-#[derive(Clone, Debug)]
+#[derive(Clone, PartialEq, Debug)]
 pub struct SnapshotSettings {
     /// Transactions between snapshots, at most; the real count is drawn between half of it and all.
     pub snap_count: u64,

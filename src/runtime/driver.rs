@@ -377,6 +377,7 @@ impl<S: ShardMachine, R: ReplicaMachine> Driver<S, R> {
         if !self.unheard.is_empty() {
             busy = true;
             order(&mut replica.machine, &mut self.unheard, now, says);
+            replica.machine.on_ordered(clock::now().mono);
         }
         replica.disk.take_news(&mut self.engine, &mut self.news);
         for news in self.news.drain(..) {

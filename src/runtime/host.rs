@@ -20,7 +20,7 @@ use super::accept::Speech;
 use super::ensemble::ensemble_settings;
 use super::files::DataDirs;
 use super::ways::Ways;
-use crate::config::Config;
+use crate::config::{Config, LIVE_KEYS};
 use crate::mail::HostFacts;
 
 /// The highest age of sizes and counts.
@@ -38,16 +38,30 @@ const VERSION: &str = concat!(
 
 /// Passes the latest facts from the thread that collects them to the replica's executor.
 #[derive(Default)]
-pub struct Board(Mutex<Option<HostFacts>>);
+pub struct Board {
+    facts: Mutex<Option<HostFacts>>,
+    /// The lines of conf that SIGHUP has set.
+    retuned: Mutex<Vec<(&'static str, String)>>,
+}
 
 impl Board {
-    fn post(&self, facts: HostFacts) {
-        *self.0.lock().expect("no holder panics") = Some(facts);
+    fn post(&self, mut facts: HostFacts) {
+        for (key, value) in self.retuned.lock().expect("no holder panics").iter() {
+            facts.configuration.iter_mut().filter(|line| line.0 == *key).for_each(|line| line.1.clone_from(value));
+        }
+        *self.facts.lock().expect("no holder panics") = Some(facts);
+    }
+
+    /// The next facts show the live settings of `config`.
+    pub(super) fn retune(&self, config: &Config) {
+        let mut lines = configuration(config, Path::new(""), Path::new(""));
+        lines.retain(|(key, _)| LIVE_KEYS.contains(key));
+        *self.retuned.lock().expect("no holder panics") = lines;
     }
 
     /// New facts since the last call. Also `None` if they are being written at this moment.
     pub fn take(&self) -> Option<HostFacts> {
-        self.0.try_lock().ok()?.take()
+        self.facts.try_lock().ok()?.take()
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use crate::base::{ConnId, Now, Zxid};
+use crate::base::{ConnId, Instant, Now, Zxid};
 use crate::journal::DiskNews;
 use crate::mail::{HostFacts, ToReplica, ToShard};
 use crate::replica::{BootMedia, PeerNews, Reload, StretchNews};
@@ -30,6 +30,7 @@ pub trait ShardMachine: Send + 'static {
 /// The methods of the replica that the driver calls; see [`replica::Replica`].
 pub trait ReplicaMachine: Send + 'static {
     fn prefetch(&self, _mail: &[ToReplica]) {}
+    fn on_ordered(&mut self, _now: Instant) {}
     fn on_mail(&mut self, mail: ToReplica, now: Now, out: &mut replica::Effects);
     fn on_turn_end(&mut self, now: Now, out: &mut replica::Effects);
     fn on_disk(&mut self, news: DiskNews, now: Now, out: &mut replica::Effects);
@@ -90,6 +91,9 @@ impl ShardMachine for shard::Shard {
 }
 
 impl ReplicaMachine for replica::Replica {
+    fn on_ordered(&mut self, now: Instant) {
+        self.on_ordered(now);
+    }
     fn prefetch(&self, mail: &[ToReplica]) {
         self.prefetch(mail);
     }

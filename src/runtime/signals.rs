@@ -1,4 +1,4 @@
-//! Waits for SIGINT and SIGTERM.
+//! Waits for SIGINT and SIGTERM, and for SIGHUP.
 
 use std::io;
 use std::os::fd::{AsFd, FromRawFd, OwnedFd};
@@ -22,24 +22,7 @@ pub enum Woken {
 
 impl StopSignals {
     pub fn take() -> io::Result<StopSignals> {
-        // SAFETY: `set` is written by sigemptyset before it is read. All pointers point to it, and are used only during
-        // the call. A null old mask is allowed. The returned descriptor is new, has no other owner, and is checked
-        // first.
-        unsafe {
-            let mut set: libc::sigset_t = std::mem::zeroed();
-            libc::sigemptyset(&mut set);
-            libc::sigaddset(&mut set, libc::SIGINT);
-            libc::sigaddset(&mut set, libc::SIGTERM);
-            let errno = libc::pthread_sigmask(libc::SIG_BLOCK, &set, std::ptr::null_mut());
-            if errno != 0 {
-                return Err(io::Error::from_raw_os_error(errno));
-            }
-            let fd = libc::signalfd(-1, &set, libc::SFD_CLOEXEC | libc::SFD_NONBLOCK);
-            if fd < 0 {
-                return Err(io::Error::last_os_error());
-            }
-            Ok(StopSignals { signals: OwnedFd::from_raw_fd(fd) })
-        }
+        Ok(StopSignals { signals: take(&[libc::SIGINT, libc::SIGTERM], libc::SFD_NONBLOCK)? })
     }
 
     /// Waits for a signal, and takes it, or until `other` is readable.
@@ -59,5 +42,43 @@ impl StopSignals {
                 Err(error) => return Err(error.into()),
             }
         }
+    }
+}
+
+/// Receives SIGHUP. It is made before any other thread starts, too.
+pub struct Hangups(OwnedFd);
+
+impl Hangups {
+    pub fn take() -> io::Result<Hangups> {
+        take(&[libc::SIGHUP], 0).map(Hangups)
+    }
+
+    /// Signals that have come since the last wait count as one.
+    pub fn wait(&self) -> io::Result<()> {
+        let mut info = [0; size_of::<libc::signalfd_siginfo>()];
+        Ok(rustix::io::retry_on_intr(|| rustix::io::read(&self.0, &mut info)).map(drop)?)
+    }
+}
+
+/// Blocks the signals, and returns a descriptor from which they are read.
+fn take(signals: &[i32], flags: i32) -> io::Result<OwnedFd> {
+    // SAFETY: `set` is written by sigemptyset before it is read. All pointers point to it, and are used only during
+    // the call. A null old mask is allowed. The returned descriptor is new, has no other owner, and is checked
+    // first.
+    unsafe {
+        let mut set: libc::sigset_t = std::mem::zeroed();
+        libc::sigemptyset(&mut set);
+        for signal in signals {
+            libc::sigaddset(&mut set, *signal);
+        }
+        let errno = libc::pthread_sigmask(libc::SIG_BLOCK, &set, std::ptr::null_mut());
+        if errno != 0 {
+            return Err(io::Error::from_raw_os_error(errno));
+        }
+        let fd = libc::signalfd(-1, &set, libc::SFD_CLOEXEC | flags);
+        if fd < 0 {
+            return Err(io::Error::last_os_error());
+        }
+        Ok(OwnedFd::from_raw_fd(fd))
     }
 }

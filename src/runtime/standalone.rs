@@ -12,14 +12,14 @@ use super::ensemble::{ensemble_settings, peer_setup};
 use super::epochs;
 use super::files::DataDirs;
 use super::gssapi::Acceptor as KerberosAcceptor;
-use super::host::{Board, Gauge, Host, user_name};
+use super::host::{Gauge, Host, user_name};
 use super::keyring::Keyring;
 use super::placement::Place;
+use super::reload::{Reloader, Source};
 use super::serve::{Booted, ServeError, Setup, serve};
 use super::{chance, clock, http};
 use crate::base::{HashSecret, Instant, Now, ShardId, Zxid, limits};
 use crate::config::{AuthConfig, Config, Placement};
-use crate::control::Machines;
 use crate::journal::SegmentId;
 use crate::prep::Rules;
 use crate::replica::{self, BootMedia, EmptyDisk, Epochs, ReaperSettings, Replica, SnapshotSettings, StartTimes};
@@ -31,21 +31,28 @@ use crate::tree::auth::AuthRules;
 /// Serves clients until it is told to stop. The configuration was judged startable, the placement fits this machine.
 ///
 /// Errors: [`ServeError`], each saying what to change.
-pub fn standalone(config: &Config, placement: &Placement) -> Result<(), ServeError> {
+pub fn standalone(config: &Config, placement: &Placement, source: Source) -> Result<(), ServeError> {
+    let reloader = Reloader::new(source, config, placement.shard_count() as u16)
+        .map_err(|error| ServeError::Start(format!("cannot take signals: {error}")))?;
     find_directories(config)?;
     if !config.audit.is_on {
-        return run(config, placement, None);
+        return run(config, placement, reloader, None);
     }
     let file = config.journal.data_dir.join("zookeeper_audit.log");
     let trail = Trail::open(&config.audit, &file, user_name()).map_err(ServeError::Start)?;
-    let ended = run(config, placement, Some(&trail));
+    let ended = run(config, placement, reloader, Some(&trail));
     trail.on_stopped();
     ended
 }
 
-fn run(config: &Config, placement: &Placement, trail: Option<&Arc<Trail>>) -> Result<(), ServeError> {
+fn run(
+    config: &Config,
+    placement: &Placement,
+    reloader: Reloader,
+    trail: Option<&Arc<Trail>>,
+) -> Result<(), ServeError> {
     let shard_count = placement.shard_count() as u16;
-    let board = Arc::new(Board::default());
+    let board = reloader.board.clone();
     let secure = &config.client.secure;
     let clients_keys = secure.is_on().then(|| open(&secure.tls)).transpose()?;
     let members_keys = config.members_tls().map(open).transpose()?;
@@ -68,10 +75,7 @@ fn run(config: &Config, placement: &Placement, trail: Option<&Arc<Trail>>) -> Re
         backlog: config.client.listen_backlog.map_or(DEFAULT_BACKLOG, |backlog| backlog as i32),
         keepalive: config.client.tcp_keep_alive,
         http_descriptors: http::descriptors(config),
-        admission: Arc::new(Limits(Mutex::new(shard::Admission::new(
-            config.client.max_client_cnxns,
-            config.client.max_cnxns,
-        )))),
+        admission: reloader.admission.clone(),
         data_dir: config.journal.data_dir.clone(),
         data_log_dir: config.journal.data_log_dir.clone(),
         force_sync: config.journal.force_sync,
@@ -84,7 +88,7 @@ fn run(config: &Config, placement: &Placement, trail: Option<&Arc<Trail>>) -> Re
     };
     let dirs = DataDirs::new(&config.journal.data_dir, &config.journal.data_log_dir);
     let mut host = Host::new(config, &dirs, gauges([clients_keys.clone(), members_keys.clone()], trail.cloned()));
-    let (first, machines) = (host.clone(), Machines::default());
+    let (first, machines) = (host.clone(), reloader.machines.clone());
     serve(
         setup,
         |dirs, now| {
@@ -103,7 +107,10 @@ fn run(config: &Config, placement: &Placement, trail: Option<&Arc<Trail>>) -> Re
             booted.replica.on_host(first.facts());
             Ok(booted)
         },
-        |replica, shards| machines.connect(replica, shards),
+        |replica, shards| {
+            machines.connect(replica, shards);
+            reloader.start();
+        },
         |addresses, ways| {
             trail.into_iter().for_each(|trail| trail.on_started());
             host.set_ways(ways);
@@ -295,7 +302,7 @@ fn auth_rules(auth: &AuthConfig) -> AuthRules {
     }
 }
 
-fn replica_settings(config: &Config, shard_count: u16) -> replica::Settings {
+pub(super) fn replica_settings(config: &Config, shard_count: u16) -> replica::Settings {
     let (journal, znode) = (&config.journal, &config.znode);
     let never_used_ms = znode.container_max_never_used_interval_ms;
     replica::Settings {
@@ -346,7 +353,7 @@ fn login(auth: &AuthConfig, kerberos: Option<&KerberosAcceptor>) -> Option<shard
     Some(shard::Login { judge, keeps_failed: auth.keeps_sasl_failed })
 }
 
-fn shard_settings(
+pub(super) fn shard_settings(
     config: &Config,
     kerberos: Option<&KerberosAcceptor>,
     shard: u16,
@@ -388,6 +395,7 @@ fn shard_settings(
         },
         request_throttle_max: client.request_throttle.max_requests,
         throttled_op_wait_ms: u64::from(client.request_throttle.throttled_op_wait_time_ms),
+        slow_ms: client.slow_request_ms.unwrap_or(u64::MAX),
         words: client.four_letter_words,
         allowance: client.allowance,
         turn_nanos: limits::TURN_NANOS,
@@ -397,7 +405,17 @@ fn shard_settings(
 }
 
 /// The acceptor's limits, shared with the shards that give places back.
-struct Limits(Mutex<shard::Admission>);
+pub struct Limits(Mutex<shard::Admission>);
+
+impl Limits {
+    pub fn new(config: &Config) -> Limits {
+        Limits(Mutex::new(shard::Admission::new(config.client.max_client_cnxns, config.client.max_cnxns)))
+    }
+
+    pub fn retune(&self, config: &Config) {
+        self.0.lock().expect("no holder panics").retune(config.client.max_client_cnxns, config.client.max_cnxns);
+    }
+}
 
 impl Admission for Limits {
     fn admit(&self, peer: IpAddr) -> Result<(), Refusal> {

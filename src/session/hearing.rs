@@ -34,6 +34,11 @@ impl HearingClock {
         HearingClock { step_max: 2 * tick_ms * 1000, last: now, deaf: 0, gaps: VecDeque::new() }
     }
 
+    /// What the driver's clock showed last.
+    pub fn last(&self) -> Instant {
+        self.last
+    }
+
     /// The driver's clock shows `now`. Returns the heard time. If the driver's clock goes back, this one stands still.
     pub fn advance(&mut self, now: Instant) -> Instant {
         let deaf = now.micros_since(self.last).saturating_sub(self.step_max);

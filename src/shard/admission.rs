@@ -29,6 +29,11 @@ impl Admission {
         Admission { per_address_max, total_max, total: 0, by_address: BTreeMap::new() }
     }
 
+    /// New limits count for the next connection. Those that are open stay.
+    pub fn retune(&mut self, per_address_max: u32, total_max: u32) {
+        (self.per_address_max, self.total_max) = (per_address_max, total_max);
+    }
+
     /// Counts one more connection from `address`. For every `Ok`, [`Admission::release`] must be called later.
     pub fn admit(&mut self, address: IpAddr) -> Result<(), Refusal> {
         let address = address.to_canonical();

@@ -39,7 +39,7 @@ impl Shard {
             if let Some(answer) = &entry.answer
                 && answer.to.shard == self.settings.shard
             {
-                self.on_answer(answer, now, out);
+                self.on_answer(answer, entry, now, out);
                 self.end_visit(answer.to.conn);
             }
         }
@@ -105,7 +105,7 @@ impl Shard {
         }
     }
 
-    fn on_answer(&mut self, answer: &Answer, now: Now, out: &mut Effects) {
+    fn on_answer(&mut self, answer: &Answer, entry: &Entry, now: Now, out: &mut Effects) {
         let conn = answer.to.conn;
         self.effort.begin_visit();
         let Some(phase) = self.conns.get(conn).map(|c| c.phase).filter(|phase| *phase != Phase::Closing) else {
@@ -115,7 +115,9 @@ impl Shard {
             return;
         };
         match (&answer.kind, phase) {
-            (AnswerKind::Reply { xid, error, body }, Phase::Live) => self.on_reply(conn, *xid, *error, body, now, out),
+            (AnswerKind::Reply { xid, error, body }, Phase::Live) => {
+                self.on_reply(conn, (*xid, *error, body), entry, now, out)
+            }
             (AnswerKind::Granted { session, timeout_ms }, Phase::Connecting { old_client }) => {
                 self.on_granted(conn, *session, *timeout_ms, old_client, now, out);
             }
@@ -166,7 +168,14 @@ impl Shard {
         self.resume_input(conn, now, out);
     }
 
-    fn on_reply(&mut self, conn: ConnId, xid: Xid, error: Option<ErrorCode>, body: &Body, now: Now, out: &mut Effects) {
+    fn on_reply(
+        &mut self,
+        conn: ConnId,
+        (xid, error, body): (Xid, Option<ErrorCode>, &Body),
+        entry: &Entry,
+        now: Now,
+        out: &mut Effects,
+    ) {
         let applied = self.applied;
         let Some(c) = self.conns.get_mut(conn) else { return };
         let Some(Waiting::Submitted { xid: asked, op, bytes, arrived }) = c.pop_waiting() else {
@@ -175,7 +184,7 @@ impl Shard {
         assert_eq!(xid, asked, "replies come in the order of the requests");
         let start = c.output.len();
         reply::reply(&mut c.output, xid, applied, error, |w| match body {
-            Body::None => {}
+            Body::None | Body::Refused(_) => {}
             Body::Path(node) => w.string(node.path()),
             Body::PathStat(node, stat) => {
                 w.string(node.path());
@@ -189,7 +198,11 @@ impl Shard {
         let waited_ms = now.mono.millis_since(arrived);
         self.metrics.sample(Advanced::LocalWriteCommittedTimeMs, waited_ms);
         self.metrics.sample(Advanced::WriteCommitprocTimeMs, waited_ms);
-        self.finish(conn, &Asked { xid, op, arrived }, reply_bytes, error, now, out);
+        let asked = Asked { xid, op, arrived };
+        if waited_ms >= self.settings.slow_ms || start >= super::slow::BACKLOG_BYTES {
+            self.follow_reply(conn, &asked, entry, now);
+        }
+        self.finish(conn, &asked, reply_bytes, error, now, out);
         if op == OpCode::CloseSession {
             return self.close(conn, false, out);
         }

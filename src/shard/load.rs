@@ -35,6 +35,12 @@ impl Load {
         }
     }
 
+    /// Takes new limits. What counts as large stays, because waiting requests were counted by it.
+    pub fn retune(&mut self, settings: &Settings) {
+        let Load { requests, bytes, large_bytes, large_request_bytes, .. } = *self;
+        *self = Load { requests, bytes, large_bytes, large_request_bytes, ..Load::new(settings) };
+    }
+
     /// A request joins a connection's line.
     pub fn take(&mut self, bytes: usize) {
         self.requests += 1;

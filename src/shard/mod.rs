@@ -30,6 +30,7 @@ mod serve;
 mod settings;
 mod showing;
 mod slices;
+mod slow;
 mod throttle;
 mod watching;
 
@@ -84,7 +85,7 @@ pub struct Shard {
     inquiries: Inquiries,
     /// The requests whose tokens the Kerberos library judges.
     judged: BTreeMap<ConnId, Xid>,
-    /// Connections whose line is ready to be served but whose output is too full.
+    /// Connections whose line is ready to be served but whose output is too full, or whose reply `slow.rs` follows.
     blocked: BTreeSet<ConnId>,
     effort: Effort,
     bucket: TokenBucket,
@@ -116,6 +117,7 @@ struct ShardStats {
     response_sizes: Sizes,
     /// How many certificates were refused and TLS handshakes failed.
     auth_failed: u64,
+    stragglers: slow::Stragglers,
     /// Samples for the console.
     changes: Vec<ChangeSight>,
 }
@@ -222,6 +224,16 @@ impl Shard {
         }
     }
 
+    /// New limits count from now on. The shard keeps its number and its way of logging clients in.
+    pub fn retune(&mut self, settings: Settings, now: Instant) {
+        if settings.connection_throttle != self.settings.connection_throttle {
+            self.bucket = TokenBucket::new(settings.connection_throttle, settings.shard_count, now);
+        }
+        self.load.retune(&settings);
+        self.allowance = settings.allowance.share(settings.shard_count);
+        self.settings = Settings { shard: self.settings.shard, login: self.settings.login.take(), ..settings };
+    }
+
     /// Whether clients' writes are refused from now on, because the audit log cannot be written.
     pub fn refuse_writes(&mut self, refuses: bool) {
         self.refuses_writes = refuses;
@@ -234,6 +246,7 @@ impl Shard {
         out.mail.push(ToReplica::Heard { shard: self.settings.shard, sessions, through: now.mono });
         self.sweep(now, out);
         self.inquire_for_all(out);
+        self.report_slow(now.mono, out);
         self.release_stalled(now, out);
     }
 
@@ -271,6 +284,7 @@ impl Shard {
         }
         self.effort.begin_visit();
         if is_blocked {
+            self.look_at_unsent(conn, now.mono);
             self.serve_line(conn, now, out);
         }
         if self.conns.get(conn).is_some_and(|c| !c.is_read) {

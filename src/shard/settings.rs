@@ -43,6 +43,8 @@ pub struct Settings {
     pub request_throttle_max: u32,
     /// `throttled_op_wait_time`; 0 when off.
     pub throttled_op_wait_ms: u64,
+    /// `ringkeeper.slowRequestMs`; `u64::MAX` when off.
+    pub slow_ms: u64,
     pub words: Whitelist,
     pub allowance: Allowance,
     /// The work in a turn, for all connections and for one; see `effort.rs`.
@@ -76,6 +78,7 @@ impl Settings {
             connection_throttle: ConnectionThrottle::default(),
             request_throttle_max: 0,
             throttled_op_wait_ms: 0,
+            slow_ms: u64::MAX,
             words: Whitelist::parse(None, false),
             allowance: Allowance::default(),
             turn_nanos: limits::TURN_NANOS,

@@ -35,6 +35,8 @@ JAVA_CLIENT = ("java", "-Xmx256m", "-XX:TieredStopAtLevel=1", "-Djava.net.prefer
 START_SECONDS = 40.0
 
 _live = set()
+# Ports that this program has been given. Their servers may not run yet.
+_given = set()
 
 
 def install(*parts):
@@ -68,14 +70,17 @@ def unused_ports(count):
     """Ports below the range the kernel gives to outgoing connections: nobody takes them while their member is down."""
     found = []
     for port in random.SystemRandom().sample(range(12000, 32000), 2000):
+        if len(found) == count:
+            return found
+        if port in _given:
+            continue
         with socket.socket() as probe:
             try:
                 probe.bind(("127.0.0.1", port))
             except OSError:
                 continue
         found.append(port)
-        if len(found) == count:
-            return found
+        _given.add(port)
     raise RuntimeError("no free ports")
 
 

@@ -25,6 +25,11 @@ impl Hearing {
         self.clock.advance(now);
     }
 
+    /// The driver's clock at the last [`Hearing::advance`].
+    pub fn last_news(&self) -> Instant {
+        self.clock.last()
+    }
+
     /// Now, in hearing time: what a new deadline counts from.
     pub fn now(&self) -> Instant {
         self.clock.now()

@@ -19,6 +19,7 @@ mod past;
 mod reaper;
 mod reply;
 mod sessions;
+mod slow;
 mod snapshots;
 mod survey;
 mod waiting;
@@ -150,6 +151,7 @@ impl Core {
             ToReplica::Connect(connect) => self.on_connect(&connect, now, out),
             ToReplica::Gone { origin, session } => self.on_gone(session, origin),
             ToReplica::Heard { shard, sessions, through } => self.on_heard(shard, &sessions, through),
+            ToReplica::Slow(requests) => self.watch.slow.take(requests, true, now.mono),
             ToReplica::Survey { origin, kind } => {
                 let gathered = self.on_survey(origin, kind, out);
                 self.answer_survey(gathered, now, out);
@@ -159,6 +161,14 @@ impl Core {
                 self.answer_survey(gathered, now, out);
             }
         }
+    }
+
+    /// Takes those settings that can change while the server runs.
+    pub fn retune(&mut self, settings: Settings, now: Now) {
+        self.settings.rules.enforce_quota = settings.rules.enforce_quota;
+        self.settings.multi_ops_max = settings.multi_ops_max;
+        self.snapshots.retune(&settings.snapshots, now.mono);
+        self.settings.snapshots = settings.snapshots;
     }
 
     /// Time passes on a lone server.
@@ -217,6 +227,7 @@ impl Core {
         // A marker behind a history that memory has just left for another may still have been on its way.
         assert!(durable.through() <= self.last_proposed || !self.past.is_same(), "only proposals are ever written");
         self.has_landed = true;
+        self.watch.slow.durable.reach(durable.through(), now.mono);
         self.watch.on_landed(now, self.settings.slow_sync_ms);
         durable
     }

@@ -119,7 +119,7 @@ impl Core {
             self.journal.append(header.zxid, |record| txn::encode(record, header, txn, digest));
         }
         self.snapshots.on_record();
-        self.watch.on_record(now);
+        self.watch.on_record(header.zxid, now);
         self.watch.note_digest(header.zxid, self.tree.digest());
     }
 
@@ -127,7 +127,7 @@ impl Core {
     pub fn log_record(&mut self, zxid: Zxid, record: &[u8], now: Now) {
         self.journal.append(zxid, |bytes| bytes.extend_from_slice(record));
         self.snapshots.on_record();
-        self.watch.on_record(now);
+        self.watch.on_record(zxid, now);
     }
 
     /// Sends every shard the committed entries that it does not have yet.
@@ -145,6 +145,7 @@ impl Core {
 
     fn tell_shards(&mut self, entries: Arc<[Entry]>, out: &mut Effects) {
         self.last_released = entries.last().map_or(self.last_released, |entry| entry.zxid);
+        self.watch.slow.on_released(self.last_released, self.hearing.last_news());
         for shard in 0..self.settings.shard_count {
             out.mail.push((ShardId(shard), ToShard::Batch(Arc::clone(&entries))));
         }
@@ -159,7 +160,7 @@ impl Core {
     /// As [`Core::refuse`], for a request that has its zxid already.
     pub fn refuse_at(&mut self, header: &TxnHeader, submit: &Submit, code: ErrorCode, now: Now) {
         self.log(header, &Admitted::error(code), None, now);
-        self.conclude(submit, header.zxid, Changes::new(), Some(code), Body::None);
+        self.conclude(submit, header.zxid, Changes::new(), Some(code), Body::Refused(submit.body.clone()));
     }
 
     /// Queues an answer behind everything proposed so far, so that answers keep the order of their questions.

@@ -93,6 +93,15 @@ impl Snapshots {
         snapshots
     }
 
+    /// New settings count as at a start: a purge is due at once.
+    pub fn retune(&mut self, settings: &SnapshotSettings, now: Instant) {
+        if *settings != self.settings {
+            self.settings = settings.clone();
+            self.next_purge = settings.purge_interval_ms.map(|_| now);
+            self.draw();
+        }
+    }
+
     pub fn on_record(&mut self) {
         self.records_since += 1;
     }

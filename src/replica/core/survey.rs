@@ -1,10 +1,11 @@
 //! The replica's part in a survey of the server, and the numbers it keeps for it.
 //!
-//! Everything is counted per batch, not per record: a write pays nothing for being observed.
+//! Nearly everything is counted per batch, not per record: a write pays next to nothing for being observed.
 
 use std::collections::{BTreeSet, VecDeque};
 
 use super::Core;
+use super::slow::SlowLog;
 use crate::admin::{Gathered, Survey};
 use crate::base::{Instant, Now, Origin, SessionId, ShardId, Throttle, Zxid};
 use crate::journal::DiskEffect;
@@ -29,6 +30,7 @@ pub struct Watch {
     batch_left: Option<Instant>,
     snapshot_opened: Option<Instant>,
     slow_sync_count: u64,
+    pub slow: SlowLog,
     /// For lines about sessions that end or are refused without their client's doing.
     pub session_lines: Throttle,
     digests: VecDeque<(Zxid, i64)>,
@@ -47,6 +49,7 @@ impl Watch {
             batch_left: None,
             snapshot_opened: None,
             slow_sync_count: 0,
+            slow: SlowLog::default(),
             session_lines: Throttle::default(),
             digests: VecDeque::new(),
             proposal_sizes: Sizes::default(),
@@ -59,7 +62,8 @@ impl Watch {
     }
 
     /// A record was appended to the journal's queue.
-    pub fn on_record(&mut self, now: Now) {
+    pub fn on_record(&mut self, zxid: Zxid, now: Now) {
+        self.slow.begun.reach(zxid, now.mono);
         self.queue_began.get_or_insert(now.mono);
     }
 

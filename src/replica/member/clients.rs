@@ -21,6 +21,7 @@ impl Member {
             (ToReplica::Connect(connect), None) => self.on_connect(connect, turn),
             (ToReplica::Gone { origin, session }, None) => self.on_gone(session, origin, turn),
             (ToReplica::Heard { shard, sessions, through }, _) => self.on_heard(shard, sessions, through, turn),
+            (ToReplica::Slow(requests), _) => turn.core.watch.slow.take(requests, self.leads(), turn.now.mono),
             (ToReplica::Survey { origin, kind }, _) => {
                 let gathered = turn.core.on_survey(origin, kind, turn.out);
                 self.answer_survey(gathered, turn);

@@ -331,12 +331,16 @@ impl Member {
             return None;
         };
         let reply = |error, body| AnswerKind::Reply { xid, error, body };
+        let refused = || match &question {
+            Question::Request(request, _) => Body::Refused(request.body.clone()),
+            Question::Renewal(..) => Body::None,
+        };
         let kind = match txn {
-            Txn::Error { .. } if refusal.is_some() => reply(refusal, Body::None),
+            Txn::Error { .. } if refusal.is_some() => reply(refusal, refused()),
             Txn::Error { code } => match ErrorCode::from_code(*code) {
                 // Not an answer but the end of this connection (parity SE-21).
                 Some(ErrorCode::SessionExpired | ErrorCode::SessionMoved) => AnswerKind::Hangup,
-                error => reply(Some(error.unwrap_or(ErrorCode::RuntimeInconsistency)), Body::None),
+                error => reply(Some(error.unwrap_or(ErrorCode::RuntimeInconsistency)), refused()),
             },
             Txn::CreateSession { .. } => {
                 let _ = core.tree.apply(header, txn, changes);

@@ -15,10 +15,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::State;
+use super::{Inventory, State};
 use crate::base::{ServerId, SessionId, WallMs, Xid, Zxid, path};
 use crate::codec::txn::{Txn, TxnHeader};
+use crate::journal::SegmentId;
 use crate::mail::Changes;
+use crate::snapshot::SnapshotHead;
 use crate::zab::{EPOCH_JUMP_MAX, Member, View};
 
 /// Room for the epochs that lost members have begun without a survivor's knowledge. Each server id adds as much again: should two
@@ -35,10 +37,12 @@ pub struct Survivor {
     pub last_zxid: Zxid,
     /// The tree's digest after some of the last transactions.
     pub digests: BTreeMap<Zxid, i64>,
-    /// The members, as this server would start with them. It is one of them.
+    /// Its own line, which `view` may not have any more.
+    pub own: Member,
+    /// The members, as this server would start with them.
     pub view: View,
-    /// Later members that it has logged, and does not know to be committed.
-    pub proposed: Option<View>,
+    /// Other lists that it has logged or was offered. Those that are newer than `view` may be committed.
+    pub proposed: Vec<View>,
     /// Its journal goes on behind `last_zxid`, and cannot be read there.
     pub is_damaged: bool,
 }
@@ -48,6 +52,10 @@ impl Survivor {
     fn rank(&self) -> (i64, Zxid, ServerId) {
         let vouched = if self.is_damaged { 0 } else { self.current_epoch };
         (vouched.max(self.last_zxid.epoch()), self.last_zxid, self.id)
+    }
+
+    fn views(&self) -> impl Iterator<Item = &View> {
+        [&self.view].into_iter().chain(self.proposed.iter().filter(|next| next.version > self.view.version))
     }
 
     fn has_data(&self) -> bool {
@@ -78,7 +86,7 @@ pub enum NoRecovery {
     Twice(ServerId),
     /// It is shown as a survivor, and named as lost.
     NotLost(ServerId),
-    /// It is named as lost, or shown as a survivor, and is in no list of members.
+    /// It is named as lost, and is in no list of members.
     Stranger(ServerId),
     /// These voters are neither shown nor named as lost.
     Unaccounted(Vec<ServerId>),
@@ -100,8 +108,9 @@ pub fn plan_recovery(survivors: &[Survivor], lost: &BTreeSet<ServerId>) -> Resul
     let best = with_data().max_by_key(|it| it.rank()).ok_or(NoRecovery::NoData)?;
     // The newest members that are known to be committed, and all that were proposed after them.
     let committed = with_data().map(|it| it.view.version).max().unwrap_or(0);
-    let all_views = || with_data().flat_map(|it| [&it.view].into_iter().chain(&it.proposed));
-    let views: Vec<&View> = all_views().filter(|view| view.version >= committed).collect();
+    let all_views = || with_data().flat_map(Survivor::views);
+    let mut views: Vec<&View> = all_views().filter(|view| view.version >= committed).collect();
+    views.sort_by_key(|view| view.version);
     let shown = |id: ServerId| survivors.iter().any(|it| it.id == id);
     let is_whole = |id: ServerId| with_data().any(|it| it.id == id && !it.is_damaged);
     if views.iter().all(|view| view.has_quorum_of(is_whole)) {
@@ -124,8 +133,7 @@ pub fn plan_recovery(survivors: &[Survivor], lost: &BTreeSet<ServerId>) -> Resul
     if epoch > i64::from(i32::MAX) - EPOCH_JUMP_MAX {
         return Err(NoRecovery::NoEpochLeft);
     }
-    let own = best.view.members.get(&best.id).ok_or(NoRecovery::Stranger(best.id))?;
-    let members = [(best.id, Member { observer: false, ..own.clone() })].into();
+    let members = [(best.id, Member { observer: false, ..best.own.clone() })].into();
     Ok(NewEnsemble {
         founder: best.id,
         epoch,
@@ -154,10 +162,11 @@ fn agree(one: &Survivor, other: &Survivor) -> Result<(), NoRecovery> {
 }
 
 impl NewEnsemble {
-    /// Makes the founder's last state the first of the new ensemble.
+    /// Makes the founder's last state the first of the new ensemble. Returns the head of its snapshot, which hides all files
+    /// of `old`.
     ///
     /// All sessions end. A session that went on might see its own writes undone, or hold a lock that a lost transaction gave away.
-    pub fn found(&self, state: &mut State, time: WallMs) {
+    pub fn found(&self, state: &mut State, old: &Inventory, time: WallMs) -> SnapshotHead {
         state.zxid = Zxid::begin_of(self.epoch);
         state.sessions.clear();
         let text = self.view.to_text();
@@ -168,6 +177,15 @@ impl NewEnsemble {
             let header = TxnHeader { session, cxid: Xid(0), zxid: state.zxid, time };
             // Only the list of members can fail: a tree from before ZooKeeper 3.5 has no znode for it.
             let _ = state.tree.apply(&header, &txn, &mut Changes::new());
+        }
+        SnapshotHead {
+            zxid: state.zxid,
+            wall: time,
+            digest: state.tree.digest(),
+            max_session: state.highest_ids.of(self.founder.0 as u8),
+            floor: SegmentId(old.segments.last().map_or(old.floor, |last| old.floor.max(*last)).0 + 1),
+            journal: 0,
+            epoch: self.epoch,
         }
     }
 }
@@ -190,7 +208,8 @@ mod tests {
             last_zxid: Zxid(last),
             digests: [(Zxid(last), last)].into(),
             view: view(&[1, 2, 3, 4, 5], 0),
-            proposed: None,
+            own: view(&[id], 0).members[&ServerId(id)].clone(),
+            proposed: Vec::new(),
             is_damaged: false,
         }
     }
@@ -236,7 +255,7 @@ mod tests {
         assert_eq!(plan(&[&one, &two, &three], &[4, 5]), Err(NoRecovery::HasQuorum));
         assert!(plan(&[&one, &two, &survivor(3, 0, 0)], &[4, 5]).is_ok(), "an empty disk has no vote");
         assert_eq!(plan(&[&survivor(3, 0, 0)], &[1, 2, 4, 5]), Err(NoRecovery::NoData));
-        let moving = Survivor { proposed: Some(view(&[3, 6, 7], 0x1_0000_0001)), ..three };
+        let moving = Survivor { proposed: vec![view(&[3, 6, 7], 0x1_0000_0001)], ..three };
         assert_eq!(plan(&[&one, &two, &moving], &[4, 5, 6]), Err(NoRecovery::Unaccounted(vec![ServerId(7)])));
         let of_two = Survivor { view: view(&[1, 2], 0), ..one };
         assert!(!plan(&[&of_two], &[2]).unwrap().may_lose_writes, "each commit needed both");

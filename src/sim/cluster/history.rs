@@ -115,6 +115,15 @@ impl History {
         end >> 32 == zxid >> 32 && end >= zxid
     }
 
+    /// The last committed transaction of the history that ends at `end`.
+    pub fn committed_part(&self, end: i64) -> i64 {
+        let mut zxid = self.place(end);
+        while !self.holds(self.committed, zxid) {
+            zxid = self.before(zxid);
+        }
+        zxid
+    }
+
     /// The lists of servers in the history that ends at `end`, with their zxids, newest first.
     pub fn lists_in(&self, end: i64) -> impl Iterator<Item = (i64, &Electorate)> {
         self.electorates.iter().rev().filter(move |(zxid, _)| self.holds(end, **zxid)).map(|(zxid, it)| (*zxid, it))

@@ -40,6 +40,7 @@ mod operator;
 mod packets;
 mod peers;
 mod plan;
+mod recovery;
 mod rest;
 mod serving;
 mod shards;
@@ -102,6 +103,8 @@ pub struct Summary {
     pub reconfigs: u64,
     /// How often a leader began to hand its leadership over.
     pub hand_overs: u64,
+    /// Lost quorums that were recovered, on copies of the disks.
+    pub recoveries: u64,
     pub crashes: u64,
     pub lost_disks: u64,
     pub damaged_disks: u64,
@@ -127,6 +130,7 @@ impl std::ops::AddAssign for Summary {
         self.epochs += other.epochs;
         self.reconfigs += other.reconfigs;
         self.hand_overs += other.hand_overs;
+        self.recoveries += other.recoveries;
         self.crashes += other.crashes;
         self.lost_disks += other.lost_disks;
         self.damaged_disks += other.damaged_disks;

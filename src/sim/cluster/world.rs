@@ -280,6 +280,11 @@ impl<M: Machine> Cluster<M> {
             self.plan_in(300_000, Happening::Operator);
         }
         let end = self.now + self.plan.night_ms * 1000;
+        if self.history.has_leaders && self.options.sabotage.is_none() {
+            let mut dice = Rng::new(!self.options.seed);
+            self.run_until(dice.between(self.now, end))?;
+            self.rehearse_recovery(&mut dice)?;
+        }
         self.run_until(end)?;
         self.come_to_rest()
     }

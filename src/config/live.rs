@@ -1,0 +1,163 @@
+//! The settings that a running server takes on SIGHUP, and what becomes of its configuration then.
+
+use std::collections::BTreeSet;
+
+use super::{ClientConfig, Config, EffectiveSetting, NoticeLevel, Nowhere, Place, Request, Setting, assemble};
+
+/// None of them has to be the same on all members, and none holds a secret.
+pub const LIVE_KEYS: &[&str] = &[
+    "4lw.commands.whitelist",
+    "autopurge.purgeInterval",
+    "autopurge.snapRetainCount",
+    "connection_throttle_decrease_ratio",
+    "connection_throttle_drop_decrease",
+    "connection_throttle_drop_increase",
+    "connection_throttle_fill_count",
+    "connection_throttle_fill_time",
+    "connection_throttle_freeze_time",
+    "connection_throttle_global_session_weight",
+    "connection_throttle_local_session_weight",
+    "connection_throttle_renew_session_weight",
+    "connection_throttle_tokens",
+    "connection_throttle_weight_enabled",
+    "enforceQuota",
+    "globalOutstandingLimit",
+    "largeRequestMaxBytes",
+    "maxClientCnxns",
+    "maxCnxns",
+    "maxSessionTimeout",
+    "minSessionTimeout",
+    "request_throttle_max_requests",
+    "ringkeeper.clientMemoryMb",
+    "ringkeeper.logLevel",
+    "ringkeeper.maxClientIdentities",
+    "ringkeeper.maxClientWatches",
+    "ringkeeper.maxMultiOperations",
+    "ringkeeper.maxWatches",
+    "ringkeeper.slowRequestMs",
+    "snapCount",
+    "snapSizeLimitInKb",
+    "throttled_op_wait_time",
+];
+
+/// Live settings are derived from these, which stay as they were at the start.
+const BASES: [&str; 2] = ["tickTime", "readonlymode.enabled"];
+
+/// A running server has read its files again.
+#[derive(Debug)]
+pub struct Reloaded {
+    /// What counts from now on.
+    pub config: Config,
+    /// `key=value (was value)`.
+    pub taken: Vec<String>,
+    /// Keys that have changed, and count from the next start.
+    pub waiting: Vec<String>,
+}
+
+fn is_live(key: &str) -> bool {
+    LIVE_KEYS.contains(&key)
+}
+
+impl Config {
+    /// This configuration with the live settings of `new`.
+    ///
+    /// Errors: one of them cannot be used. A start would fall back to its default, but a running server has a better value.
+    pub fn reloaded(&self, new: &Config) -> Result<Reloaded, String> {
+        let keys: BTreeSet<&str> = self.effective.iter().chain(&new.effective).map(|it| it.key.as_str()).collect();
+        let (taken, mut waiting): (Vec<_>, Vec<_>) =
+            keys.into_iter().filter(|key| self.value(key) != new.value(key)).partition(|key| is_live(key));
+        // A reconfiguration writes these by itself.
+        let is_rewritten =
+            |key| super::rewrite::names_members(key) || ["clientPort", "clientPortAddress"].contains(&key);
+        waiting.retain(|key| !(self.quorum.reconfig_enabled && is_rewritten(*key)));
+
+        let live = || new.effective.iter().filter(|it| is_live(&it.key));
+        let bases = self.effective.iter().filter(|it| BASES.contains(&it.key.as_str()));
+        let written = |it: &EffectiveSetting| {
+            let place = it.place.clone()?;
+            Some(Setting::new(
+                &it.key,
+                &it.value,
+                if taken.contains(&it.key.as_str()) { place } else { Place::BuiltIn },
+            ))
+        };
+        let request =
+            Request { overrides: live().chain(bases).filter_map(written).collect(), ..Request::without_file() };
+        let tuned = assemble(&request, &Nowhere).map_err(|error| error.to_string())?;
+        let mut warnings = tuned.warnings.iter().filter(|notice| notice.level == NoticeLevel::Warning);
+        if let Some(doubt) = warnings.find(|notice| notice.place != Some(Place::BuiltIn)) {
+            return Err(doubt.to_string());
+        }
+        let mut config = self.with_live(tuned);
+        for setting in &mut config.effective {
+            if let Some(now) = live().find(|it| it.key == setting.key) {
+                setting.clone_from(now);
+            }
+        }
+        Ok(Reloaded {
+            config,
+            taken: taken.iter().map(|key| format!("{key}={} (was {})", new.value(key), self.value(key))).collect(),
+            waiting: waiting.into_iter().map(str::to_owned).collect(),
+        })
+    }
+
+    fn value(&self, key: &str) -> &str {
+        self.effective.iter().find(|setting| setting.key == key).map_or("", |setting| &setting.value)
+    }
+
+    fn with_live(&self, Config { client, auth, znode, journal, log_level, .. }: Config) -> Config {
+        let mut config = Config { log_level, ..self.clone() };
+        config.client = ClientConfig {
+            min_session_timeout_ms: client.min_session_timeout_ms,
+            max_session_timeout_ms: client.max_session_timeout_ms,
+            max_client_cnxns: client.max_client_cnxns,
+            max_cnxns: client.max_cnxns,
+            global_outstanding_limit: client.global_outstanding_limit,
+            large_request_max_bytes: client.large_request_max_bytes,
+            connection_throttle: client.connection_throttle,
+            request_throttle: client.request_throttle,
+            four_letter_words: client.four_letter_words,
+            allowance: client.allowance,
+            slow_request_ms: client.slow_request_ms,
+            ..config.client
+        };
+        config.auth.enforce_quota = auth.enforce_quota;
+        config.znode.multi_ops_max = znode.multi_ops_max;
+        config.journal.snap_count = journal.snap_count;
+        config.journal.snap_size_limit_bytes = journal.snap_size_limit_bytes;
+        config.journal.snap_retain_count = journal.snap_retain_count;
+        config.journal.purge_interval_ms = journal.purge_interval_ms;
+        config
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn with(key: &str, value: &str) -> Option<Config> {
+        let overrides = vec![Setting::new(key, value, Place::CommandLine(key.into()))];
+        assemble(&Request { overrides, ..Request::without_file() }, &Nowhere).ok()
+    }
+
+    #[test]
+    fn a_live_key_has_the_effect_that_it_has_at_a_start() {
+        let running = Config::default_for_dev();
+        for key in LIVE_KEYS {
+            let mut tried = ["7000", "0.5", "true", "debug", "mntr"].into_iter().filter_map(|value| with(key, value));
+            let has_effect = |new: &Config| Config { effective: running.effective.clone(), ..new.clone() } != running;
+            let new = tried.find(|new| new.warnings == running.warnings && has_effect(new)).expect(key);
+            let reloaded = running.reloaded(&new).unwrap();
+            assert_eq!((&reloaded.config, reloaded.taken.len(), reloaded.waiting.len()), (&new, 1, 0), "{key}");
+            assert_eq!(new.reloaded(&running).unwrap().config, running, "{key} is taken out again");
+        }
+    }
+
+    #[test]
+    fn other_keys_wait_and_nonsense_is_refused() {
+        let running = Config::default_for_dev();
+        let reloaded = running.reloaded(&with("tickTime", "100").unwrap()).unwrap();
+        assert_eq!((&reloaded.config, reloaded.waiting), (&running, vec!["tickTime".to_owned()]));
+        assert!(running.reloaded(&with("maxCnxns", "many").unwrap()).unwrap_err().contains("maxCnxns"));
+    }
+}

@@ -1,0 +1,45 @@
+//! A request that took long, and where its time went.
+
+use std::net::SocketAddr;
+
+use crate::base::{ErrorCode, Instant, SessionId, WallMs, Zxid};
+use crate::codec::opcode::OpCode;
+
+/// What the shard knows of it.
+#[derive(Clone, Debug)]
+pub struct Late {
+    pub op: OpCode,
+    /// The first one, cut short if it is long.
+    pub path: Option<Box<str>>,
+    pub error: Option<ErrorCode>,
+    pub session: SessionId,
+    pub peer: SocketAddr,
+    pub zxid: Zxid,
+    /// The time of day of `answered`.
+    pub wall: WallMs,
+    pub arrived: Instant,
+    pub answered: Instant,
+    /// When the socket had taken the reply.
+    pub sent: Instant,
+}
+
+/// The stages of a write, in their order.
+pub const STAGES: [&str; 6] = ["queue", "judge", "disk", "quorum", "apply", "send"];
+
+#[derive(Clone, Debug)]
+pub struct Slow {
+    pub request: Late,
+    /// For each of [`STAGES`].
+    pub stages_ms: [u64; 6],
+}
+
+impl Slow {
+    pub fn total_ms(&self) -> u64 {
+        self.stages_ms.iter().sum()
+    }
+
+    /// The stage that took longest.
+    pub fn stage(&self) -> &'static str {
+        STAGES.into_iter().zip(self.stages_ms).max_by_key(|(_, ms)| *ms).map_or("", |(stage, _)| stage)
+    }
+}

@@ -1,0 +1,67 @@
+//! `ringkeeper slow`: a server's last slow requests, from its admin port.
+
+use std::io::Write;
+
+use clap::Args;
+
+use super::patiently;
+use super::records::utc;
+use crate::base::WallMs;
+use crate::client::{ConnectArgs, http};
+use crate::control::SlowRequest;
+
+#[derive(Clone, Debug, Args)]
+pub struct SlowArgs {
+    /// The server's admin port [default: 8080 on the first host of --server].
+    #[arg(long, env = "RINGKEEPER_ADMIN", value_name = "HOST:PORT")]
+    admin: Option<String>,
+
+    /// Show only so many.
+    #[arg(long, value_name = "COUNT")]
+    last: Option<usize>,
+
+    /// Print JSON, one object a line.
+    #[arg(long)]
+    json: bool,
+
+    #[command(flatten)]
+    connect: ConnectArgs,
+}
+
+/// Prints the newest last. Errors: the server gives no list.
+pub fn slow(args: &SlowArgs) -> Result<(), String> {
+    let requests = patiently("asking the server", || fetch(args)).map_err(|why| format!("{why} [RK6011]"))?;
+    if requests.is_empty() {
+        eprintln!("No request was slow since this server started.");
+    }
+    let mut lines = requests.iter().take(args.last.unwrap_or(usize::MAX)).rev().map(|request| match args.json {
+        true => serde_json::to_string(request).expect("its keys are strings"),
+        false => line(request),
+    });
+    match lines.try_for_each(|line| writeln!(std::io::stdout(), "{line}")) {
+        Err(error) if error.kind() != std::io::ErrorKind::BrokenPipe => {
+            Err(format!("standard output: {error} [RK6011]"))
+        }
+        _ => Ok(()),
+    }
+}
+
+fn fetch(args: &SlowArgs) -> Result<Vec<SlowRequest>, String> {
+    let options = args.connect.options()?;
+    let usual = || crate::base::PeerAddress { port: http::ADMIN_PORT, ..options.servers[0].clone() }.to_string();
+    let answer = http::request(&options, &args.admin.clone().unwrap_or_else(usual), "GET", "/slow");
+    serde_json::from_value(answer.map_err(|error| error.to_string())?)
+        .map_err(|error| format!("the answer is no list of slow requests: {error}"))
+}
+
+fn line(request: &SlowRequest) -> String {
+    let SlowRequest { op, total_ms, stage, session, address, .. } = request;
+    let stages: Vec<String> = request.stages_ms.iter().map(|(stage, ms)| format!("{stage} {ms}")).collect();
+    format!(
+        "{} {op} {}{} {total_ms} ms, most in {stage}: {}; session {session}, {address}",
+        utc(WallMs(request.time)),
+        request.path.as_deref().unwrap_or("-").escape_debug(),
+        request.error.as_ref().map_or(String::new(), |error| format!(" ({error})")),
+        stages.join(", ")
+    )
+}

@@ -1,0 +1,159 @@
+//! Where the time of a slow write went, and the list of the last ones.
+//!
+//! No request carries a clock. Zxids pass each stage in order, so it is enough to note how far each stage had come, at most once
+//! a millisecond. The times of one request are looked up only after a shard has found it slow.
+
+use std::collections::VecDeque;
+
+use crate::base::{Instant, Throttle, Zxid, limits};
+use crate::codec::opcode::OpCode;
+use crate::mail::{Late, Slow};
+
+/// So many milliseconds in which a stage has moved are remembered.
+const MARKS: usize = 8192;
+
+/// When a stage had reached which zxid.
+pub struct Marks(VecDeque<(Zxid, Instant)>);
+
+impl Default for Marks {
+    fn default() -> Marks {
+        Marks(VecDeque::with_capacity(MARKS))
+    }
+}
+
+impl Marks {
+    #[inline]
+    pub fn reach(&mut self, zxid: Zxid, now: Instant) {
+        match self.0.back_mut() {
+            Some((last, at)) if now.micros_since(*at) < 1000 && zxid >= *last => *last = zxid,
+            _ => self.add(zxid, now),
+        }
+    }
+
+    #[cold]
+    fn add(&mut self, zxid: Zxid, now: Instant) {
+        match self.0.back() {
+            Some((last, _)) if *last == zxid => return,
+            Some((last, _)) if *last > zxid => self.0.clear(), // The history was cut.
+            _ if self.0.len() == MARKS => drop(self.0.pop_front()),
+            _ => {}
+        }
+        self.0.push_back((zxid, now));
+    }
+
+    fn when(&self, zxid: Zxid) -> Option<Instant> {
+        self.0.get(self.0.partition_point(|(reached, _)| *reached < zxid)).map(|(_, at)| *at)
+    }
+}
+
+/// Lives on: the replication core.
+pub struct SlowLog {
+    /// The turn began in which this server ordered the transaction, or got it from its leader.
+    pub begun: Marks,
+    pub judged: Marks,
+    pub durable: Marks,
+    released: Marks,
+    /// Oldest first.
+    pub last: VecDeque<Slow>,
+    lines: Throttle,
+}
+
+impl Default for SlowLog {
+    fn default() -> SlowLog {
+        let [begun, judged, durable, released] = Default::default();
+        SlowLog { begun, judged, durable, released, last: VecDeque::new(), lines: Throttle::new(10, 10_000) }
+    }
+}
+
+impl SlowLog {
+    /// Shards are told because of the last news: that of `heard`, or a later one from the disk.
+    pub fn on_released(&mut self, zxid: Zxid, heard: Instant) {
+        self.released.reach(zxid, self.durable.0.back().map_or(heard, |(_, at)| heard.max(*at)));
+    }
+
+    /// `orders`: this server judges its clients' writes itself.
+    pub fn take(&mut self, requests: Vec<Late>, orders: bool, now: Instant) {
+        for request in requests {
+            let slow = Slow { stages_ms: self.stages(&request, orders), request };
+            if let Some(left_out) = self.lines.allow(now) {
+                let Late { op, path, session, peer, .. } = &slow.request;
+                let [queue, judge, disk, quorum, apply, send] = slow.stages_ms;
+                let (path, total_ms, stage) = (path.as_deref(), slow.total_ms(), slow.stage());
+                tracing::warn!(
+                    code = "RK6010", %op, path, total_ms, stage, queue, judge, disk, quorum, apply, send, %session, %peer, left_out,
+                    "a slow request"
+                );
+            }
+            if self.last.len() == limits::SLOW_REQUESTS {
+                self.last.pop_front();
+            }
+            self.last.push_back(slow);
+        }
+    }
+
+    fn stages(&self, request: &Late, orders: bool) -> [u64; 6] {
+        let &Late { op, zxid, arrived, answered, sent, .. } = request;
+        let since_arrival = |at: Instant| at.millis_since(arrived);
+        // A stage that has not reached the zxid took until the next one did: a quorum may be faster than this server's disk.
+        let reached = |marks: &Marks, latest: u64| marks.when(zxid).map_or(latest, since_arrival).min(latest);
+        let answered = since_arrival(answered);
+        // A `sync` has the zxid of the write before it, and then waits for the other members.
+        let released = if op == OpCode::Sync { answered } else { reached(&self.released, answered) };
+        let durable = reached(&self.durable, released);
+        let begun = reached(&self.begun, durable);
+        let judged = self.judged.when(zxid).map(since_arrival).filter(|at| orders && (begun..=durable).contains(at));
+        let judged = judged.unwrap_or(begun);
+        // A learner cannot see what its leader spends the time on.
+        let (queue, at_leader) = if orders { (begun, 0) } else { (0, begun) };
+        let send = since_arrival(sent).saturating_sub(answered);
+        [queue, judged - begun, durable - judged, at_leader + released - durable, answered - released, send]
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::base::{SessionId, WallMs};
+
+    fn ms(ms: u64) -> Instant {
+        Instant(0).plus_ms(ms)
+    }
+
+    fn late(zxid: i64) -> Late {
+        Late {
+            op: OpCode::SetData,
+            path: None,
+            error: None,
+            session: SessionId(1),
+            peer: "127.0.0.1:1".parse().unwrap(),
+            zxid: Zxid(zxid),
+            wall: WallMs(0),
+            arrived: ms(100),
+            answered: ms(131),
+            sent: ms(163),
+        }
+    }
+
+    #[test]
+    fn each_stage_gets_its_own_time() {
+        let mut log = SlowLog::default();
+        let SlowLog { begun, judged, durable, released, .. } = &mut log;
+        for (marks, at) in [(begun, 101), (judged, 103), (durable, 107), (released, 115)] {
+            [(4, 50), (6, at), (6, 120), (9, 500)].into_iter().for_each(|(zxid, at)| marks.reach(Zxid(zxid), ms(at)));
+        }
+        assert_eq!(log.stages(&late(5), true), [1, 2, 4, 8, 16, 32]);
+        assert_eq!(log.stages(&late(6), false), [0, 0, 6, 9, 16, 32]);
+        assert_eq!(log.stages(&Late { op: OpCode::Sync, ..late(4) }, true), [0, 0, 0, 31, 0, 32]);
+        log.durable.reach(Zxid(2), ms(600));
+        assert_eq!(log.stages(&late(5), true), [1, 2, 12, 0, 16, 32], "others had it before this disk");
+    }
+
+    #[test]
+    fn memory_is_bounded() {
+        let mut log = SlowLog::default();
+        (1..20_000).for_each(|zxid| log.begun.reach(Zxid(zxid), ms(zxid as u64)));
+        log.take((1..=1500).map(late).collect(), true, ms(0));
+        assert_eq!((log.begun.0.len(), log.last.len(), log.last[0].request.zxid), (MARKS, 1000, Zxid(501)));
+        assert!(log.last.iter().all(|slow| slow.total_ms() == 63));
+    }
+}

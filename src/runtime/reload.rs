@@ -1,0 +1,95 @@
+//! SIGHUP: a thread reads the configuration again, and hands its live settings to the machines. No executor waits for a file.
+
+use std::io;
+use std::sync::Arc;
+
+use super::host::Board;
+use super::signals::Hangups;
+use super::standalone::{Limits, replica_settings, shard_settings};
+use crate::config::{Config, NoticeLevel, Reloaded, Request};
+use crate::control::{Machines, Unanswered};
+
+/// How a server comes by new settings.
+pub struct Source {
+    /// What the configuration was made from at the start.
+    pub request: Request,
+    /// Told of each new configuration, for what is not the server's own: the level of the log.
+    pub on_taken: fn(&Config),
+}
+
+pub struct Reloader {
+    hangups: Hangups,
+    source: Source,
+    running: Config,
+    shard_count: u16,
+    pub machines: Machines,
+    pub admission: Arc<Limits>,
+    pub board: Arc<Board>,
+}
+
+impl Reloader {
+    /// Takes the signal, so it is called before any other thread exists.
+    pub fn new(source: Source, config: &Config, shard_count: u16) -> io::Result<Reloader> {
+        Ok(Reloader {
+            hangups: Hangups::take()?,
+            source,
+            running: config.clone(),
+            shard_count,
+            machines: Machines::default(),
+            admission: Arc::new(Limits::new(config)),
+            board: Arc::default(),
+        })
+    }
+
+    /// Starts the thread, which lives as long as the process. A signal that came during the start is taken now.
+    pub fn start(mut self) {
+        let start = || -> io::Result<_> {
+            let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build()?;
+            std::thread::Builder::new().name("settings".to_owned()).spawn(move || {
+                while self.hangups.wait().is_ok() {
+                    runtime.block_on(self.reload());
+                }
+            })
+        };
+        if let Err(error) = start() {
+            tracing::warn!(code = "RK6020", %error, "no thread for it: SIGHUP will not change any setting");
+        }
+    }
+
+    async fn reload(&mut self) {
+        let Reloaded { config, taken, waiting } = match self.read() {
+            Ok(reloaded) => reloaded,
+            Err(why) => return tracing::error!(code = "RK6020", "SIGHUP: all settings stay as they are: {why}"),
+        };
+        // Some cores may have the new settings already, so there is no way back.
+        while let Err(why) = self.hand_out(&config).await {
+            tracing::warn!(code = "RK6020", "SIGHUP: {why}; trying again");
+        }
+        if !waiting.is_empty() {
+            tracing::warn!(code = "RK6021", "SIGHUP: these need a restart: {}", waiting.join(", "));
+        }
+        (self.source.on_taken)(&config);
+        tracing::info!("SIGHUP: taken: {}", if taken.is_empty() { "nothing new".into() } else { taken.join(", ") });
+        self.running = config;
+    }
+
+    fn read(&self) -> Result<Reloaded, String> {
+        let new = Config::load(&self.source.request).map_err(|error| error.to_string())?;
+        let reloaded = self.running.reloaded(&new)?;
+        let is_known = |text: &str| self.running.warnings.iter().any(|notice| notice.text == text);
+        for notice in new.warnings.iter().filter(|it| it.level == NoticeLevel::Warning && !is_known(&it.text)) {
+            tracing::warn!(code = "RK6021", "SIGHUP: {notice}");
+        }
+        Ok(reloaded)
+    }
+
+    async fn hand_out(&self, config: &Config) -> Result<(), Unanswered> {
+        let settings = shard_settings(config, None, 0, self.shard_count);
+        self.machines.shards(move |shard, now, _| shard.retune(settings, now.mono)).await?;
+        let settings = replica_settings(config, self.shard_count);
+        self.machines.replica(move |replica, now, _| replica.retune(settings, now)).await?;
+        self.admission.retune(config);
+        self.board.retune(config);
+        Ok(())
+    }
+}

@@ -1,0 +1,175 @@
+//! A lost quorum, rehearsed on copies of the disks: at some moment the power goes everywhere, and only a few members are left.
+//!
+//! They are recovered as `ringkeeper recover` does it, and the founder is started from its new disk. The night itself goes on
+//! as if nothing had happened.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use super::super::disk::{Disk, Media};
+use super::super::rng::Rng;
+use super::epochs::EpochFiles;
+use super::machine::{Machine, MemberMedia};
+use super::world::Cluster;
+use crate::base::{Now, ServerId, Zxid, path};
+use crate::codec::txn;
+use crate::replica::{
+    self, Inventory, NewEnsemble, NoRecovery, PeerEffect, PeerNews, Replica, State, Survivor, plan_recovery, rebuild,
+    tree_rules,
+};
+use crate::snapshot::SnapshotWriter;
+use crate::zab::View;
+
+/// The copy of a survivor's disk, and what was read from it.
+struct Remains {
+    member: usize,
+    disk: Disk,
+    inventory: Inventory,
+    state: State,
+    facts: Survivor,
+}
+
+/// A founder needs nobody's vote, so it leads within so many ticks.
+const TICKS_MAX: usize = 100;
+
+impl<M: Machine> Cluster<M> {
+    pub(super) fn rehearse_recovery(&mut self, dice: &mut Rng) -> Result<(), String> {
+        let count = self.members.len();
+        let drawn: BTreeSet<usize> = (0..count.div_ceil(2)).map(|_| dice.index(count)).collect();
+        let whole = drawn.into_iter().filter(|member| !self.members[*member].lost);
+        let mut remains = whole.map(|member| self.remains(member, dice)).collect::<Result<Vec<_>, _>>()?;
+        let plan = loop {
+            match decide(&remains)? {
+                Ok(plan) => break plan,
+                Err(NoRecovery::HasQuorum) => drop(remains.swap_remove(dice.index(remains.len()))),
+                Err(NoRecovery::NoData) => return Ok(()),
+                Err(why) => return Err(format!("members of one ensemble cannot be recovered: {why:?}")),
+            }
+        };
+        let ends: Vec<(ServerId, Zxid)> = remains.iter().map(|it| (it.facts.id, it.facts.last_zxid)).collect();
+        self.note(|| format!("a recovery is rehearsed with {ends:?}: {plan:?}"));
+        let founder = remains.into_iter().find(|it| it.facts.id == plan.founder).ok_or("the founder is no survivor")?;
+        self.judge_choice(&plan, &founder.state, &ends)?;
+        self.start_founder(&plan, founder, dice.next())?;
+        self.summary.recoveries += 1;
+        Ok(())
+    }
+
+    fn remains(&self, member: usize, dice: &mut Rng) -> Result<Remains, String> {
+        let (mut disk, mut epochs) = (self.members[member].disk.clone(), self.members[member].epochs.clone());
+        disk.cut(dice);
+        epochs.cut(dice);
+        let settings = self.plan.replica_settings(member);
+        let ensemble = settings.ensemble.as_ref().ok_or("a lone server has no quorum to lose")?;
+        let unreadable = |error| format!("the disk of member {member} is whole, but cannot be read: {error}");
+        let inventory = Inventory::take(&Media(&disk)).map_err(unreadable)?;
+        let mut digests = BTreeMap::new();
+        let note =
+            |zxid, record: &[u8]| digests.extend(txn::decode(record).ok().and_then(|it| Some((zxid, it.digest?.tree))));
+        let state = rebuild(&Media(&disk), &inventory, tree_rules(&settings), None, 1, note).map_err(unreadable)?.state;
+        let (view, offered, own) = match epochs.lists {
+            Some(lists) => (lists.views.active, lists.views.next, lists.own),
+            None => (ensemble.view.clone(), None, ensemble.own().clone()),
+        };
+        let logged = state.tree.get(path::CONFIG).and_then(|node| View::parse(str::from_utf8(node.data()?).ok()?).ok());
+        let facts = Survivor {
+            id: ensemble.me,
+            accepted_epoch: epochs.accepted.unwrap_or(0),
+            current_epoch: epochs.current.unwrap_or(0).max(inventory.epoch),
+            last_zxid: state.zxid,
+            digests,
+            own,
+            proposed: logged.into_iter().chain(offered.map(Arc::unwrap_or_clone)).collect(),
+            view: Arc::unwrap_or_clone(view),
+            is_damaged: false,
+        };
+        Ok(Remains { member, disk, inventory, state, facts })
+    }
+
+    /// The founder has a state that was proposed, with every committed transaction that any survivor has.
+    fn judge_choice(&self, plan: &NewEnsemble, state: &State, ends: &[(ServerId, Zxid)]) -> Result<(), String> {
+        let (history, chosen) = (&self.history, state.zxid.0);
+        if history.digest(chosen) != Some(state.tree.digest()) {
+            return Err(format!("a recovery goes on from a state at {chosen:#x} that nobody proposed"));
+        }
+        if !plan.may_lose_writes && !history.holds(chosen, history.committed()) {
+            return Err(format!("a recovery promises to lose nothing, and loses {:#x}", history.committed()));
+        }
+        if let Some((id, end)) = ends.iter().find(|(_, end)| !history.holds(chosen, history.committed_part(end.0))) {
+            return Err(format!(
+                "a recovery from {chosen:#x} drops committed transactions that server {id} has in {end}"
+            ));
+        }
+        match self.members.iter().find(|member| member.epochs.accepted >= Some(plan.epoch)) {
+            Some(member) => Err(format!("a recovery takes an epoch that member {} has reached", member.id)),
+            None => Ok(()),
+        }
+    }
+
+    /// The old files stay on the disk, as after a crash in the middle of the command.
+    fn start_founder(&self, plan: &NewEnsemble, founder: Remains, seed: u64) -> Result<(), String> {
+        let Remains { member, mut disk, inventory, mut state, facts } = founder;
+        let now = self.members[member].clock.now(self.now);
+        let lasting = state.tree.znode_count() - state.tree.ephemeral_count();
+        let head = plan.found(&mut state, &inventory, now.wall);
+        let mut writer = SnapshotWriter::begin(&head, state.sessions.into_iter(), state.tree.acls());
+        state.tree.snapshot_begin();
+        while state.tree.snapshot_next(1024, &mut |node| writer.node(node)) {}
+        disk.snapshot_open(head.zxid)?;
+        disk.snapshot_chunk(&writer.finish())?;
+        disk.snapshot_done();
+        let mut epochs = EpochFiles::default();
+        (epochs.accepted, epochs.current) = (Some(plan.epoch), Some(facts.current_epoch));
+        let mut settings = self.plan.replica_settings(member);
+        if let Some(ensemble) = &mut settings.ensemble {
+            (ensemble.view, ensemble.observer) = (Arc::new(plan.view.clone()), false);
+        }
+        let booted = replica::boot(&MemberMedia { disk: &disk, epochs: &epochs }, settings, seed, now)
+            .map_err(|error| format!("the founder of a new ensemble does not start: {error}"))?;
+        let tree = booted.replica.tree();
+        let found = (tree.digest(), tree.znode_count(), tree.ephemeral_count(), booted.replica.live_sessions().len());
+        if found != (head.digest, lasting, 0, 0) {
+            return Err(format!("the founder starts with (digest, znodes, ephemerals, sessions) = {found:?}"));
+        }
+        lead_alone(booted, plan.epoch, now)
+    }
+}
+
+/// The operator names as lost whom the command asks about. Errors: the order of the survivors matters.
+fn decide(remains: &[Remains]) -> Result<Result<NewEnsemble, NoRecovery>, String> {
+    let mut survivors: Vec<Survivor> = remains.iter().map(|it| it.facts.clone()).collect();
+    let lost = match plan_recovery(&survivors, &BTreeSet::new()) {
+        Err(NoRecovery::Unaccounted(ids)) => ids.into_iter().collect(),
+        _ => BTreeSet::new(),
+    };
+    let decided = plan_recovery(&survivors, &lost);
+    survivors.reverse();
+    match plan_recovery(&survivors, &lost) {
+        other if other == decided => Ok(decided),
+        other => Err(format!("the same survivors come to two recoveries: {decided:?} and {other:?}")),
+    }
+}
+
+/// Drives the founder, with a disk that never fails, until it has established an epoch above `epoch`.
+fn lead_alone(booted: replica::Booted, epoch: i64, mut now: Now) -> Result<(), String> {
+    let (mut replica, mut out) = (booted.replica, booted.effects);
+    for _ in 0..TICKS_MAX {
+        let asked = std::mem::take(&mut out);
+        asked.disk.iter().filter_map(|effect| effect.done()).for_each(|news| replica.on_disk(news, now, &mut out));
+        for effect in asked.peer {
+            let news = match effect {
+                PeerEffect::WriteEpoch { file, epoch } => PeerNews::EpochWritten { file, epoch },
+                PeerEffect::WriteLists(_) => PeerNews::ListsWritten,
+                PeerEffect::Dial { to, .. } => return Err(format!("the founder calls the old member at {to:?}")),
+                _ => continue,
+            };
+            replica.on_peer(news, now, &mut out);
+        }
+        now.mono = now.mono.plus_ms(Replica::TICK_MS);
+        replica.on_tick(now, &mut out);
+        if replica.leads() && replica.last_committed().epoch() > epoch {
+            return Ok(());
+        }
+    }
+    Err("the founder of a new ensemble does not come to lead".into())
+}

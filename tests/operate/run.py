@@ -1,0 +1,62 @@
+#!/usr/bin/env python3
+"""What operators do to real ensembles: change the members, recover a lost quorum, find slow requests, change settings.
+
+    tests/operate/run.py [NAME ...]     the checks whose names begin so, three at a time
+    tests/operate/run.py --long         more mixes of ringkeeper and Apache
+    tests/operate/run.py --one members.grow_and_shrink a39,a39,a39 a39,a39
+"""
+
+import argparse
+import importlib
+import subprocess
+import sys
+import time
+from concurrent.futures import ThreadPoolExecutor
+
+from common import servers
+
+CHECKS = [
+    "reconfig.as_apache rk,rk,rk,rk",
+    "members.grow_and_shrink rk,rk,a39 a39,rk",
+    "members.grow_and_shrink a39,rk,rk rk,a39",
+    "members.bad_input", "members.leader_dies", "members.ok_to_stop",
+    "lost.two_of_five", "lost.old_members_return", "lost.disagreement", "lost.damage", "lost.apache_survivor",
+    "tuning.slow_requests", "tuning.slow_disk", "tuning.sighup",
+]
+LONG = [
+    "reconfig.as_apache a39,rk,a39,rk", "reconfig.as_apache rk,a39,rk,a39",
+    "members.grow_and_shrink rk,rk,rk rk,rk", "members.grow_and_shrink a39,a39,a39 a39,a39",
+    "members.grow_and_shrink a38,a38,a38 rk,rk", "members.grow_and_shrink rk,rk,rk a38,a39",
+]
+
+
+def run(check):
+    began = time.monotonic()
+    done = subprocess.run([sys.executable, __file__, "--one", *check.split()], stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
+    print(f"{'FAILED' if done.returncode else 'ok'} {check} ({time.monotonic() - began:.0f} s) {done.stdout.strip()}", flush=True)
+    return done.returncode == 0
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("names", nargs="*")
+    parser.add_argument("--long", action="store_true")
+    parser.add_argument("--one", action="store_true", help="one check with its arguments, in this process")
+    options = parser.parse_args()
+    servers.use_venv()
+    if options.one:
+        servers.die_with_parent()
+        importlib.import_module("cluster").limit_seconds(600)
+        module, check = options.names[0].split(".")
+        print(getattr(importlib.import_module(module), check)(*options.names[1:]) or "")
+        return 0
+    servers.install("debian", "jars39", "kazoo", "cclient")
+    chosen = [check for check in CHECKS + LONG * options.long if check.startswith(tuple(options.names) or "")]
+    with ThreadPoolExecutor(3) as pool:
+        results = list(pool.map(run, chosen))
+    print(f"operate: {results.count(True)} passed, {results.count(False)} failed")
+    return 0 if results and all(results) else 1
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,6 @@
+#!/usr/bin/env bash
+# Changes of members in more mixes of ringkeeper and Apache, and with Apache alone.
+set -euo pipefail
+cd "$(dirname "$0")/../.."
+cargo build --release --locked
+RINGKEEPER_BIN=$PWD/target/release/ringkeeper exec python3 tests/operate/run.py --long "$@"
