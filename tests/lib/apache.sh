@@ -9,7 +9,8 @@
 #   kazoo-src/   kazoo's source tree with its own tests
 #   csecure/     the C client with TLS and SASL: libzookeeper.a and include/
 #
-# Usage: tests/lib/apache.sh [debian] [venv] [deny] [sasl] [kerberos] [pykerberos] [jars39] [kazoo] [cclient] [csecure]   (no argument: all of them)
+# Usage: tests/lib/apache.sh [debian] [venv] [deny] [sasl] [kerberos] [pykerberos] [jars39] [kazoo] [cclient] [csecure] [monitoring]
+#        (no argument: all of them)
 set -euo pipefail
 
 CACHE="${RINGKEEPER_CACHE:-$HOME/.cache/ringkeeper}"
@@ -68,13 +69,23 @@ sasl() {
     touch "$CACHE/venv/.ready-sasl"
 }
 
-kerberos() {
-    # A service of its own, which nobody asked for, would be started otherwise.
-    if ! dpkg-query -W -f '${Status}' krb5-admin-server 2>/dev/null | grep -q '^install ok installed'; then
+# For packages that would start a service of their own, which nobody asked for.
+apt_install_stopped() {
+    if ! dpkg-query -W -f '${Status}' "$1" 2>/dev/null | grep -q '^install ok installed'; then
         local policy=/usr/sbin/policy-rc.d
         [ -e "$policy" ] || { printf '#!/bin/sh\nexit 101\n' >"$policy"; chmod +x "$policy"; trap 'rm -f /usr/sbin/policy-rc.d' EXIT; }
-        apt_install krb5-kdc krb5-admin-server
+        apt_install "$@"
     fi
+}
+
+kerberos() {
+    apt_install_stopped krb5-admin-server krb5-kdc
+}
+
+# Prometheus with promtool, and what Apache's AdminServer runs on.
+monitoring() {
+    apt_install_stopped prometheus
+    apt_install libjetty9-java libservlet-api-java
 }
 
 # What kazoo speaks Kerberos with. It comes as source.
@@ -183,6 +194,6 @@ csecure() {
     touch "$CACHE/csecure/.ready"
 }
 
-for part in "${@:-debian venv deny sasl kerberos pykerberos jars39 kazoo cclient csecure}"; do
+for part in "${@:-debian venv deny sasl kerberos pykerberos jars39 kazoo cclient csecure monitoring}"; do
     for name in $part; do "$name"; done
 done

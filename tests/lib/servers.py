@@ -84,12 +84,12 @@ def unused_ports(count):
     raise RuntimeError("no free ports")
 
 
-def command(target, cfg, jvm):
+def command(target, cfg, jvm, jars=()):
     """The command line that serves `cfg`; `jvm` are -D definitions, given to ringkeeper through JVMFLAGS."""
     if target == "ringkeeper":
         return [ringkeeper_binary(), "serve", str(cfg)]
     return ["java", "-Xmx512m", "-Xms64m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-Xshare:auto", *REFERENCE_LOG, *jvm,
-            "-cp", classpath(target), "org.apache.zookeeper.server.quorum.QuorumPeerMain", str(cfg)]
+            "-cp", ":".join([classpath(target), *jars]), "org.apache.zookeeper.server.quorum.QuorumPeerMain", str(cfg)]
 
 
 def environment(jvm):
@@ -99,6 +99,8 @@ def environment(jvm):
 
 class Server:
     """One standalone server process in its own temporary directory."""
+
+    jars = ()  # for Apache, beside its own
 
     def __init__(self, target, config, jvm=(), name="", port=None):
         self.target = target
@@ -116,7 +118,7 @@ class Server:
         """Starts the process. The thread that does must outlive it: the kernel ends the child with its parent thread."""
         with open(self.log, "ab") as log:
             self.process = subprocess.Popen(
-                command(self.target, self.cfg, self.jvm), stdin=subprocess.DEVNULL, stdout=log, stderr=log,
+                command(self.target, self.cfg, self.jvm, self.jars), stdin=subprocess.DEVNULL, stdout=log, stderr=log,
                 env=environment(self.jvm), cwd=self.directory, start_new_session=True, preexec_fn=die_with_parent)
         _live.add(self)
 
