@@ -141,7 +141,7 @@ pub(super) fn watches_by_path(report: &Report) -> String {
 }
 
 /// `address:port` as Java's InetSocketAddress prints it.
-fn java_socket(peer: SocketAddr) -> String {
+pub(super) fn java_socket(peer: SocketAddr) -> String {
     match peer.ip().to_canonical() {
         std::net::IpAddr::V4(ip) => format!("{ip}:{}", peer.port()),
         std::net::IpAddr::V6(ip) => {

@@ -6,18 +6,22 @@
 //! ```
 //!
 //! Shard and replica both use this folder, but it depends on neither. The text of an answer depends only on a
-//! [`crate::mail::Report`].
+//! [`crate::mail::Report`]. So do the AdminServer's JSON (`fields.rs`) and the page for Prometheus (`prometheus.rs`).
 //!
 //! Does not know: sockets, or how the numbers are counted.
 
 mod audit;
+pub mod fields;
+mod gauges;
 mod lists;
 mod monitor;
+mod prometheus;
 mod render;
 mod survey;
 mod words;
 
 pub use audit::{AuditLine, audit_lines};
+pub use prometheus::{Exporter, Metric, Process, catalogue};
 pub use render::{not_whitelisted, render};
 pub use survey::{Gathered, Survey};
 pub use words::{Whitelist, Word};

@@ -1,180 +1,117 @@
 //! mntr: every gauge, counter and summary, one `zk_<key>TAB<value>` line each (parity 7.4).
 
 use std::collections::BTreeMap;
-use std::fmt::{Display, Write};
+use std::fmt::{Arguments, Write};
 
-use super::render::{Totals, or_minus_one};
-use crate::base::path;
-use crate::mail::metrics::{Advanced, Basic, Counter, Limit, Metrics, Namespaces, Sampled, Summary, counted_as};
-use crate::mail::{MemberReport, QuotaReport, Report, Service, ShardReport, Sizes};
+use super::gauges::{GAUGES, QUOTA_GAUGES, Seen, Value, by_namespace};
+use crate::mail::Report;
+use crate::mail::metrics::{Advanced, Basic, Counter, Limit, Metrics, Namespaces, Sampled, Summary};
 
-/// Collects lines.
-struct Lines(String);
-
-impl Lines {
-    fn put(&mut self, key: impl Display, value: impl Display) {
-        writeln!(self.0, "zk_{key}\t{value}").expect("a String takes everything");
-    }
-
-    /// Average, min, max, count and sum (parity FL-57).
-    fn summary(&mut self, name: &str, summary: &Summary) {
-        self.put(format_args!("avg_{name}"), format_args!("{:?}", summary.average()));
-        self.put(format_args!("min_{name}"), summary.min());
-        self.put(format_args!("max_{name}"), summary.max());
-        self.put(format_args!("cnt_{name}"), summary.count);
-        self.put(format_args!("sum_{name}"), summary.sum);
-    }
-}
+/// Takes a key without `zk_`, and its value.
+type Put<'a> = &'a mut dyn FnMut(Arguments<'_>, Value<'_>);
 
 pub(super) fn monitor(report: &Report) -> String {
-    let mut lines = Lines(String::new());
-    let replica = &report.replica;
-    lines.put("version", &replica.host.version);
-    lines.put("server_state", replica.server_state);
-    // A read-only server belongs to no quorum, so it has no gauges of a member.
-    let member = replica.member.as_ref().filter(|_| replica.service != Service::ReadOnly);
-    if let Some(member) = member {
-        lines.put("peer_state", member.peer_state);
+    let mut text = String::new();
+    monitored(report, &mut |key, value| writeln!(text, "zk_{key}\t{value}").expect("a String takes everything"));
+    text
+}
+
+/// Everything that the word and the AdminServer's command show.
+pub(super) fn monitored(report: &Report, put: Put<'_>) {
+    let (seen, cores) = (Seen::of(report), Cores::of(report));
+    put(format_args!("version"), Value::Text(&report.replica.host.version));
+    put(format_args!("server_state"), Value::Text(report.replica.server_state));
+    if let Some(member) = seen.member {
+        put(format_args!("peer_state"), Value::Text(member.peer_state));
         if let Some(leader) = member.leader.filter(|_| member.observes) {
-            lines.put("observer_master_id", leader);
+            put(format_args!("observer_master_id"), Value::Whole(leader.0));
         }
     }
-    gauges(&mut lines, report);
-    if let Some(member) = member {
-        member_gauges(&mut lines, member);
+    for gauge in GAUGES {
+        if let Some(value) = (gauge.read)(&seen) {
+            put(format_args!("{}", gauge.name), value);
+        }
     }
-    quota_gauges(&mut lines, &Totals::of(report).tree.quotas);
-
-    let shards = report.shards.iter().filter_map(|shard| shard.metrics.as_deref());
-    let cores: Vec<&Metrics> = shards.chain(replica.metrics.as_deref()).collect();
-    for counter in Counter::ALL {
-        lines.put(counter.name(), cores.iter().map(|core| core.counter(*counter)).sum::<u64>());
+    for (name, field, _) in QUOTA_GAUGES {
+        for (namespace, sum) in by_namespace(&seen.totals.tree.quotas, field) {
+            put(format_args!("{namespace}_{name}"), Value::Whole(sum));
+        }
     }
-    lines.put("client_memory", report.shards.iter().map(|shard| shard.client_memory_bytes).sum::<u64>());
-    let turn_nanos = report.shards.iter().map(|shard| shard.client_turn_nanos_max).max().unwrap_or(0);
-    lines.put("max_client_turn_us", turn_nanos / 1000);
-    for limit in Limit::ALL {
-        lines.put(limit.name(), cores.iter().map(|core| core.met(*limit)).sum::<u64>());
-    }
-    let mut refused: BTreeMap<&str, u64> = BTreeMap::new();
-    for (namespace, count) in cores.iter().flat_map(|core| &core.quota_exceeded) {
-        *refused.entry(namespace).or_default() += count;
-    }
-    for (namespace, count) in refused {
-        lines.put(format_args!("{namespace}_quota_exceeded_error_per_namespace"), count);
+    cores.counters().for_each(|(name, count, _)| put(format_args!("{name}"), count.into()));
+    for (namespace, count) in cores.quota_exceeded() {
+        put(format_args!("{namespace}_quota_exceeded_error_per_namespace"), count.into());
     }
     for basic in Basic::ALL {
-        lines.summary(basic.name(), &merged(cores.iter().map(|core| core.basic(*basic))));
+        summary(put, basic.name(), &cores.merged(|core| core.basic(*basic)));
     }
     for advanced in Advanced::ALL {
-        let parts: Vec<&Sampled> = cores.iter().map(|core| core.advanced(*advanced)).collect();
-        lines.summary(advanced.name(), &merged(parts.iter().map(|part| &part.summary)));
+        summary(put, advanced.name(), &cores.merged(|core| &core.advanced(*advanced).summary));
+        let parts: Vec<&Sampled> = cores.0.iter().map(|core| core.advanced(*advanced)).collect();
         let [p50, p95, p99, p999] = Sampled::quantiles(&parts, [0.5, 0.95, 0.99, 0.999]);
         for (quantile, value) in [("p50", p50), ("p95", p95), ("p99", p99), ("p999", p999)] {
-            lines.put(format_args!("{quantile}_{}", advanced.name()), value);
+            put(format_args!("{quantile}_{}", advanced.name()), value.into());
         }
     }
-    namespaces(&mut lines, "write_per_namespace", cores.iter().map(|core| &core.write_per_namespace));
-    namespaces(&mut lines, "read_per_namespace", cores.iter().map(|core| &core.read_per_namespace));
-    lines.0
-}
-
-/// The gauges every server has (parity FL-52).
-fn gauges(lines: &mut Lines, report: &Report) {
-    let totals = Totals::of(report);
-    let replica = &report.replica;
-    let mut sizes = Sizes::default();
-    report.shards.iter().for_each(|shard| sizes.merge(&shard.response_sizes));
-    let drop_probability = report.shards.iter().map(|shard| shard.connection_drop_probability).fold(0.0, f64::max);
-    lines.put("avg_latency", format_args!("{:?}", totals.latency_ms.average()));
-    lines.put("max_latency", totals.latency_ms.max());
-    lines.put("min_latency", totals.latency_ms.min());
-    lines.put("packets_received", totals.received);
-    lines.put("packets_sent", totals.sent);
-    lines.put("num_alive_connections", totals.connections);
-    lines.put("outstanding_requests", totals.outstanding);
-    lines.put("uptime", replica.uptime_ms);
-    lines.put("znode_count", totals.tree.znode_count);
-    lines.put("watch_count", report.shards.iter().map(|shard| shard.watch_count).sum::<u64>());
-    lines.put("ephemerals_count", totals.tree.ephemeral_count);
-    lines.put("approximate_data_size", totals.tree.approximate_data_size_bytes);
-    lines.put("global_sessions", replica.session_count);
-    lines.put("local_sessions", replica.local_session_count);
-    lines.put("open_file_descriptor_count", replica.host.open_file_descriptor_count);
-    lines.put("max_file_descriptor_count", replica.host.max_file_descriptor_count);
-    replica.host.gauges.iter().for_each(|(name, value)| lines.put(name, value));
-    lines.put("connection_drop_probability", format_args!("{drop_probability:?}"));
-    lines.put("last_client_response_size", sizes.last.unwrap_or(-1));
-    lines.put("max_client_response_size", sizes.max.unwrap_or(-1));
-    lines.put("min_client_response_size", sizes.min.unwrap_or(-1));
-    // These are failed authentications by certificate, not by password (ZK: NettyServerCnxnFactory).
-    let sum = |part: fn(&ShardReport) -> u64| report.shards.iter().map(part).sum::<u64>();
-    lines.put("outstanding_tls_handshake", sum(|shard| shard.tls_handshakes));
-    lines.put("auth_failed_count", sum(|shard| shard.auth_failed));
-    // Apache counts these only for plain clients of a Netty server.
-    lines.put("non_mtls_remote_conn_count", 0);
-    lines.put("non_mtls_local_conn_count", 0);
-}
-
-/// The gauges of a member of an ensemble. The leader has more (parity FL-53, FL-54).
-fn member_gauges(lines: &mut Lines, member: &MemberReport) {
-    lines.put("quorum_size", member.quorum_size);
-    if let Some(observers) = member.observers {
-        lines.put("synced_observers", observers);
-    }
-    let Some(leading) = &member.leading else { return };
-    let synced = || leading.learners.iter().filter(|learner| learner.synced);
-    let [last, min, max] = or_minus_one(&leading.proposal_sizes);
-    lines.put("learners", leading.learners.len());
-    lines.put("synced_followers", synced().filter(|learner| !learner.observes).count());
-    lines.put("synced_non_voting_followers", synced().filter(|learner| !learner.observes && !learner.votes).count());
-    lines.put("synced_observers", synced().filter(|learner| learner.observes).count());
-    lines.put("pending_syncs", leading.pending_syncs);
-    lines.put("leader_uptime", leading.uptime_ms);
-    lines.put("last_proposal_size", last);
-    lines.put("max_proposal_size", max);
-    lines.put("min_proposal_size", min);
-}
-
-/// The limits and the usage of quotas, added up by the first component of their paths (parity FL-55). ZK:
-/// QuotaMetricsUtils.
-fn quota_gauges(lines: &mut Lines, quotas: &[QuotaReport]) {
-    type Field = fn(&QuotaReport) -> i64;
-    let gauges: [(&str, Field); 4] = [
-        ("quota_count_limit_per_namespace", |quota| quota.count_limit),
-        ("quota_bytes_limit_per_namespace", |quota| quota.bytes_limit),
-        ("quota_count_usage_per_namespace", |quota| quota.count_usage),
-        ("quota_bytes_usage_per_namespace", |quota| quota.bytes_usage),
-    ];
-    for (name, field) in gauges {
-        let mut sums: BTreeMap<&str, i64> = BTreeMap::new();
-        for quota in quotas {
-            let namespace = path::namespace(&quota.path);
-            let is_known = sums.contains_key(namespace);
-            let name = if is_known { namespace } else { counted_as(namespace, sums.len()) };
-            // Clients choose the limits, so a sum might overflow.
-            let sum = sums.entry(name).or_default();
-            *sum = sum.saturating_add(field(quota));
-        }
-        for (namespace, sum) in sums {
-            lines.put(format_args!("{namespace}_{name}"), sum);
+    for (name, field, _) in PER_NAMESPACE {
+        for (namespace, whole) in cores.namespaces(field) {
+            summary(put, &format!("{namespace}_{name}"), &whole);
         }
     }
 }
 
-fn merged<'a>(parts: impl Iterator<Item = &'a Summary>) -> Summary {
-    let mut whole = Summary::default();
-    parts.for_each(|part| whole.merge(part));
-    whole
+/// Average, min, max, count and sum (parity FL-57).
+fn summary(put: Put<'_>, name: &str, summary: &Summary) {
+    put(format_args!("avg_{name}"), Value::Real(summary.average()));
+    put(format_args!("min_{name}"), summary.min().into());
+    put(format_args!("max_{name}"), summary.max().into());
+    put(format_args!("cnt_{name}"), summary.count.into());
+    put(format_args!("sum_{name}"), summary.sum.into());
 }
 
-fn namespaces<'a>(lines: &mut Lines, name: &str, cores: impl Iterator<Item = &'a Namespaces>) {
-    let mut whole: BTreeMap<&str, Summary> = BTreeMap::new();
-    for (namespace, summary) in cores.flat_map(Namespaces::iter) {
-        whole.entry(namespace).or_default().merge(summary);
+type NamespaceField = fn(&Metrics) -> &Namespaces;
+
+/// The summaries that each namespace has: name, field, help.
+pub(super) static PER_NAMESPACE: [(&str, NamespaceField, &str); 2] = [
+    ("write_per_namespace", |core| &core.write_per_namespace, "bytes of a write, by top-level znode"),
+    ("read_per_namespace", |core| &core.read_per_namespace, "bytes of a read, by top-level znode"),
+];
+
+/// The metrics of all cores, to be added up.
+pub(super) struct Cores<'a>(pub Vec<&'a Metrics>);
+
+impl<'a> Cores<'a> {
+    pub fn of(report: &'a Report) -> Cores<'a> {
+        let shards = report.shards.iter().filter_map(|shard| shard.metrics.as_deref());
+        Cores(shards.chain(report.replica.metrics.as_deref()).collect())
     }
-    for (namespace, summary) in whole {
-        lines.summary(&format!("{namespace}_{name}"), &summary);
+
+    /// Name, count and help of every counter.
+    pub fn counters(&self) -> impl Iterator<Item = (&'static str, u64, &'static str)> {
+        let counter = |it: &Counter| (it.name(), self.0.iter().map(|core| core.counter(*it)).sum(), it.help());
+        let limit = |it: &Limit| (it.name(), self.0.iter().map(|core| core.met(*it)).sum(), it.help());
+        Counter::ALL.iter().map(counter).chain(Limit::ALL.iter().map(limit))
+    }
+
+    pub fn quota_exceeded(&self) -> BTreeMap<&'a str, u64> {
+        let mut refused: BTreeMap<&str, u64> = BTreeMap::new();
+        for (namespace, count) in self.0.iter().flat_map(|core| &core.quota_exceeded) {
+            *refused.entry(namespace).or_default() += count;
+        }
+        refused
+    }
+
+    pub fn merged(&self, part: impl Fn(&Metrics) -> &Summary) -> Summary {
+        let mut whole = Summary::default();
+        self.0.iter().for_each(|core| whole.merge(part(core)));
+        whole
+    }
+
+    pub fn namespaces(&self, field: NamespaceField) -> BTreeMap<&'a str, Summary> {
+        let mut whole: BTreeMap<&str, Summary> = BTreeMap::new();
+        for (namespace, summary) in self.0.iter().flat_map(|core| field(core).iter()) {
+            whole.entry(namespace).or_default().merge(summary);
+        }
+        whole
     }
 }
 
@@ -182,7 +119,7 @@ fn namespaces<'a>(lines: &mut Lines, name: &str, cores: impl Iterator<Item = &'a
 mod tests {
     use super::*;
     use crate::base::{ServerId, Zxid};
-    use crate::mail::{LeadingReport, LearnerState, ReplicaReport, TreeReport};
+    use crate::mail::{LeadingReport, LearnerState, MemberReport, ReplicaReport, ShardReport, TreeReport};
 
     fn report() -> Report {
         let mut metrics = Metrics::default();

@@ -128,6 +128,7 @@ pub(super) fn or_minus_one(sizes: &Sizes) -> [i64; 3] {
 /// The sums over all shards.
 pub(super) struct Totals<'a> {
     pub latency_ms: Summary,
+    pub response_sizes: Sizes,
     pub received: u64,
     pub sent: u64,
     pub connections: u64,
@@ -146,9 +147,12 @@ impl<'a> Totals<'a> {
         };
         let mut latency_ms = Summary::default();
         report.shards.iter().for_each(|shard| latency_ms.merge(&shard.latency_ms));
+        let mut response_sizes = Sizes::default();
+        report.shards.iter().for_each(|shard| response_sizes.merge(&shard.response_sizes));
         let sum = |field: fn(&crate::mail::ShardReport) -> u64| report.shards.iter().map(field).sum::<u64>();
         Totals {
             latency_ms,
+            response_sizes,
             received: sum(|shard| shard.packets_received),
             sent: sum(|shard| shard.packets_sent),
             connections: sum(|shard| shard.connection_count),

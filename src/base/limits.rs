@@ -87,6 +87,10 @@ pub const HTTP_CONNECTIONS_MAX: usize = 64;
 pub const HTTP_HEAD_BYTES_MAX: usize = 64 << 10;
 /// The body of an HTTP request, unless its path says otherwise.
 pub const HTTP_BODY_BYTES_MAX: usize = 64 << 10;
+/// Lists of connections, sessions or watches that are being written for HTTP, or wait for their reader.
+pub const HTTP_LISTS_MAX: usize = 4;
+/// A list no longer than this does not count once it is written.
+pub const HTTP_SHORT_LIST_BYTES: usize = 1 << 20;
 /// Errands of the control thread that may wait for one machine.
 pub const ERRANDS_MAX: usize = 8;
 /// How long the control thread waits for a machine's answer, in milliseconds.

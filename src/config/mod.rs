@@ -105,6 +105,27 @@ impl Config {
         self.refusals.first().cloned().map_or(Ok(()), Err)
     }
 
+    /// The text of the file for others to read. Secrets are hidden, also those that are commented out.
+    pub fn text_without_secrets(&self) -> String {
+        let text = self.config_text.replace("\r\n", "\n").replace('\r', "\n");
+        let entries = properties::parse(text.as_bytes()).unwrap_or_default();
+        let (mut shown, mut is_continued) = (String::new(), false);
+        for (at, line) in text.split_inclusive('\n').enumerate() {
+            let key = match entries.iter().find(|entry| entry.line == at + 1) {
+                Some(entry) => Some(&*entry.key),
+                None => line.split_once(['=', ':']).map(|(key, _)| key),
+            };
+            let secret = key.filter(|key| keys::Key::is_secret(key));
+            match secret {
+                _ if is_continued => {}
+                Some(key) => shown.extend([key, "=(hidden)\n"]),
+                None => shown.push_str(line),
+            }
+            is_continued = (is_continued || secret.is_some()) && line.ends_with("\\\n");
+        }
+        shown
+    }
+
     /// The settings for TLS between members; `None` where no member speaks TLS.
     pub fn members_tls(&self) -> Option<&tls::Settings> {
         let secure = &self.quorum.secure;

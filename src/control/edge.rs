@@ -5,7 +5,6 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -23,8 +22,9 @@ use tokio::task::JoinHandle;
 use tokio::time::{Sleep, sleep, timeout};
 use tokio_rustls::TlsAcceptor;
 
-use super::{Control, Tally, routes};
+use super::{Control, Machines, routes};
 use crate::base::limits;
+use crate::mail::metrics::{Counter, Limit};
 use crate::tls;
 
 /// The certificates for a handshake that begins now.
@@ -69,20 +69,20 @@ struct Port {
     speaks_plain: bool,
     keys: Option<Keys>,
     idle: Duration,
-    tally: Arc<Tally>,
+    machines: Machines,
 }
 
 /// Starts the task that accepts at `door`.
 pub(super) fn open(door: Door, control: &Control) -> io::Result<()> {
     let Door { listener, purpose, speaks_plain, keys } = door;
-    let idle = Duration::from_millis(control.config.http.idle_timeout_ms);
+    let idle = control.idle_timeout();
     let port = Port {
         router: routes::router(purpose, control),
         purpose,
         speaks_plain,
         keys,
         idle,
-        tally: control.tally.clone(),
+        machines: control.machines.clone(),
     };
     tokio::spawn(accept(TcpListener::from_std(listener)?, Arc::new(port)));
     Ok(())
@@ -98,13 +98,13 @@ async fn accept(listener: TcpListener, port: Arc<Port>) {
             continue;
         };
         open.retain(|(_, task)| !task.is_finished());
-        if open.len() >= limits::HTTP_CONNECTIONS_MAX {
+        let displaces = open.len() >= limits::HTTP_CONNECTIONS_MAX;
+        if displaces {
             let addresses: Vec<IpAddr> = open.iter().map(|(address, _)| *address).collect();
             open.remove(oldest_of_the_greediest(&addresses)).1.abort();
-            port.tally.displaced.fetch_add(1, Relaxed);
         }
         let from = SocketAddr::new(from.ip().to_canonical(), from.port());
-        open.push((from.ip(), tokio::spawn(greet(stream, from, port.clone()))));
+        open.push((from.ip(), tokio::spawn(greet(stream, from, displaces, port.clone()))));
         tokio::task::yield_now().await;
     }
 }
@@ -118,7 +118,10 @@ fn oldest_of_the_greediest(addresses: &[IpAddr]) -> usize {
 }
 
 /// Finds out what the caller speaks, and serves it. An error ends the connection and concerns nobody else.
-async fn greet(stream: TcpStream, address: SocketAddr, port: Arc<Port>) -> io::Result<()> {
+async fn greet(stream: TcpStream, address: SocketAddr, displaces: bool, port: Arc<Port>) -> io::Result<()> {
+    if displaces {
+        port.machines.note(|metrics| metrics.meet(Limit::HttpConnections)).await;
+    }
     let mut first = [0];
     timeout(port.idle, stream.peek(&mut first)).await??;
     let stream = Impatient { stream, patience: port.idle, stalled: None };
@@ -129,7 +132,9 @@ async fn greet(stream: TcpStream, address: SocketAddr, port: Arc<Port>) -> io::R
             serve(stream, Caller { address, is_tls: true, certificate: shown.map(|facts| facts.subject) }, &port).await
         }
         keys => {
-            port.tally.insecure.fetch_add(u64::from(keys.is_some() && port.purpose == Purpose::Admin), Relaxed);
+            if keys.is_some() && port.purpose == Purpose::Admin {
+                port.machines.count(Counter::InsecureAdminCount).await;
+            }
             serve(stream, Caller { address, is_tls: false, certificate: None }, &port).await
         }
     }

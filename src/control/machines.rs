@@ -9,6 +9,7 @@ use tokio::sync::{Semaphore, oneshot};
 use tokio::time::{Instant, sleep_until, timeout};
 
 use crate::base::{Now, limits};
+use crate::mail::metrics::{Counter, Metrics};
 use crate::mail::{Report, SurveyKind};
 use crate::replica::{self, Replica};
 use crate::shard::{self, Shard};
@@ -116,6 +117,15 @@ impl Machines {
             answers.push(shard.ask(errand.clone()).await?);
         }
         Ok(answers)
+    }
+
+    /// Changes the replica's metrics, if it answers.
+    pub async fn note(&self, change: impl FnOnce(&mut Metrics) + Send + 'static) {
+        let _ = self.replica(|replica, _, _| change(replica.metrics())).await;
+    }
+
+    pub async fn count(&self, counter: Counter) {
+        self.note(move |metrics| metrics.count(counter)).await;
     }
 
     /// A report that was begun after this call. Callers that wait at the same time share one, and after each survey

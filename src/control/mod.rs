@@ -3,6 +3,7 @@
 //! ```text
 //!   edge.rs       ports, TLS, and the limits of a connection
 //!   routes.rs     the table of paths
+//!   commands.rs   the table of the AdminServer's commands
 //!   authority.rs  who may change something
 //!   machines.rs   errands: short functions that an executor runs on its machine between two requests
 //! ```
@@ -12,25 +13,33 @@
 //! Does not know: how executors are woken, or where certificates come from. The driver hands both in.
 
 mod authority;
+mod backup;
+mod commands;
 mod edge;
 mod handover;
+mod jackson;
 mod machines;
 mod probes;
 mod reply;
 mod routes;
+mod scrape;
 mod slow;
 
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
+use std::time::Duration;
+
+use tokio::sync::{Mutex, Semaphore};
 
 pub use authority::Authorised;
+pub use commands::{COMMANDS, Command};
 pub use edge::{Caller, Door, Keys, Purpose};
 pub use machines::{Courier, Errand, Machines, Unanswered};
 pub use reply::Failure;
 pub use routes::{ROUTES, Route};
 pub use slow::{SlowRequest, slow_requests};
 
+use crate::base::limits;
 use crate::config::Config;
 use crate::tree::auth::AuthRules;
 
@@ -41,27 +50,44 @@ pub struct Control {
     /// As it was at the start, with its secrets. The members of the ensemble may be others by now.
     pub config: Arc<Config>,
     auth: Arc<AuthRules>,
-    tally: Arc<Tally>,
+    scrapes: Arc<scrape::Scrapes>,
+    /// Places for long answers.
+    lists: Arc<Semaphore>,
+    /// Held while a file is looked at.
+    disk: Arc<Mutex<()>>,
+    snapshots: backup::Gate,
+    restores: backup::Gate,
 }
 
-/// What the ports count.
-#[derive(Default)]
-struct Tally {
-    /// Plain connections to an admin port that speaks TLS, too.
-    insecure: AtomicU64,
-    /// Connections that were closed to make room for another.
-    displaced: AtomicU64,
+impl Control {
+    fn idle_timeout(&self) -> Duration {
+        Duration::from_millis(self.config.http.idle_timeout_ms)
+    }
+}
+
+/// Does long work on another thread, so that probes are answered meanwhile.
+async fn aside<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+    tokio::task::spawn_blocking(work).await.expect("a panic ends the process")
 }
 
 /// Starts the thread, which lives as long as the process. It answers probes while the server still reads its data.
 ///
 /// Errors: the thread or its poller cannot be made.
 pub fn start(doors: Vec<Door>, machines: Machines, config: &Config, auth: AuthRules) -> io::Result<()> {
-    let control = Control { machines, config: Arc::new(config.clone()), auth: Arc::new(auth), tally: Arc::default() };
+    let control = Control {
+        machines,
+        config: Arc::new(config.clone()),
+        auth: Arc::new(auth),
+        scrapes: Arc::new(scrape::Scrapes::new(&config.http)),
+        lists: Arc::new(Semaphore::new(limits::HTTP_LISTS_MAX)),
+        disk: Arc::default(),
+        snapshots: backup::Gate::default(),
+        restores: backup::Gate::default(),
+    };
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_io()
         .enable_time()
-        .max_blocking_threads(4)
+        .max_blocking_threads(8)
         .thread_name("control-work")
         .build()?;
     for door in doors {

@@ -48,9 +48,7 @@ fn readiness(replica: &ReplicaReport) -> (bool, &'static str) {
         (Some(member), _) if member.is_leaving => (false, "the server is about to stop"),
         (Some(_), Service::Everybody) => (true, "the server is in a quorum and has caught up"),
         (Some(_), Service::ReadOnly) => (false, "the server has no leader and serves only read-only clients"),
-        (Some(member), _) if member.peer_state.ends_with("broadcast") => {
-            (false, "the server is in a quorum but takes no clients")
-        }
+        (Some(member), _) if member.is_in_quorum() => (false, "the server is in a quorum but takes no clients"),
         (Some(member), _) if member.leading.is_some() => {
             (false, "the server was elected and waits for a quorum to follow")
         }

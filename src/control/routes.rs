@@ -4,7 +4,7 @@ use axum::Router;
 use axum::extract::DefaultBodyLimit;
 use axum::routing::{MethodRouter, get};
 
-use super::{Control, Purpose, probes, slow};
+use super::{Control, Purpose, commands, probes, scrape, slow};
 use crate::base::limits;
 
 /// A row of the table.
@@ -36,6 +36,7 @@ const fn everywhere(path: &'static str, serves: fn() -> MethodRouter<Control>, h
 /// Every path but those of the AdminServer's commands.
 #[rustfmt::skip]
 pub static ROUTES: &[Route] = &[
+    everywhere("/metrics", || get(scrape::metrics), "every metric, for Prometheus"),
     everywhere("/livez", || get(probes::live), "200 while every core answers, and while the server reads its data; needs no quorum"),
     everywhere("/readyz", || get(probes::ready), "200 if the server is in a quorum and has caught up, else 503; the reason as JSON"),
     everywhere("/ready", || get(probes::ready_as_keeper), "the same verdict with the JSON of ClickHouse Keeper"),
@@ -46,5 +47,6 @@ pub static ROUTES: &[Route] = &[
 pub(super) fn router(purpose: Purpose, control: &Control) -> Router {
     let routes = ROUTES.iter().filter(|route| route.is_on_every_port || purpose == Purpose::Admin);
     let router = routes.fold(Router::new(), |router, route| router.route(route.path, (route.serves)()));
+    let router = if purpose == Purpose::Admin { router.fallback(commands::serve) } else { router };
     router.layer(DefaultBodyLimit::max(limits::HTTP_BODY_BYTES_MAX)).with_state(control.clone())
 }

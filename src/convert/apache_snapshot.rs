@@ -4,7 +4,7 @@ use super::{ConvertError, Progress, compression};
 use crate::base::{SessionId, WallMs, Zxid};
 use crate::codec::Writer;
 use crate::codec::txn::DIGEST_VERSION;
-use crate::snapshot::{SnapshotError, StreamReader, stream};
+use crate::snapshot::{Frozen, SnapshotError, StreamReader, stream};
 use crate::tree::{SnapshotNode, Tree, TreeRules};
 use adler2::Adler32;
 use std::collections::BTreeMap;
@@ -24,11 +24,37 @@ pub(super) struct ApacheSnapshot {
     pub sessions: BTreeMap<SessionId, i32>,
     /// The last zxid whose changes the tree may contain, and the digest (version 2) at that zxid.
     pub digest: Option<(Zxid, i64)>,
+    /// The zxid at the end of the file, which ZooKeeper writes since 3.9.
+    pub last_zxid: Option<Zxid>,
 }
 
 /// Reads a snapshot file.
 pub(super) fn read(path: &Path, rules: TreeRules, progress: &mut Progress) -> Result<ApacheSnapshot, ConvertError> {
     let source = compression::open(path).map_err(super::io_error(path))?;
+    read_from(source, path, (rules, FIELD_BYTES_MAX), progress)
+}
+
+/// Reads the tree of a snapshot that is not compressed, and the last zxid that the snapshot names ([`Zxid::ZERO`]: none).
+/// Paths and data longer than `field_bytes_max` are refused. `say` gets a line of progress every two seconds.
+pub fn read_backup(
+    source: impl Read,
+    rules: TreeRules,
+    field_bytes_max: usize,
+    say: &mut dyn FnMut(&str),
+) -> Result<(Tree, Zxid), ConvertError> {
+    let read = read_from(source, Path::new("the snapshot"), (rules, field_bytes_max), &mut Progress::new(say))?;
+    Ok((read.tree, read.last_zxid.or(read.digest.map(|(zxid, _)| zxid)).unwrap_or(Zxid::ZERO)))
+}
+
+/// The rules of the tree, and the bytes of the longest field.
+type Rules = (TreeRules, usize);
+
+fn read_from(
+    source: impl Read,
+    path: &Path,
+    rules: Rules,
+    progress: &mut Progress,
+) -> Result<ApacheSnapshot, ConvertError> {
     let mut input = Input { source: BufReader::with_capacity(1 << 16, source), adler: Adler32::new(), offset: 0 };
     read_all(&mut input, rules, progress).map_err(|fault| match fault {
         Fault::Io(error) if error.kind() == ErrorKind::UnexpectedEof => {
@@ -54,7 +80,7 @@ fn bad<T>(what: impl Into<String>) -> Result<T, Fault> {
     Err(Fault::Bad(what.into()))
 }
 
-fn read_all<R: Read>(input: &mut Input<R>, rules: TreeRules, progress: &mut Progress) -> Result<ApacheSnapshot, Fault> {
+fn read_all<R: Read>(input: &mut Input<R>, rules: Rules, progress: &mut Progress) -> Result<ApacheSnapshot, Fault> {
     if input.i32()? != MAGIC {
         return bad("this is not a snapshot of Apache ZooKeeper's");
     }
@@ -64,15 +90,15 @@ fn read_all<R: Read>(input: &mut Input<R>, rules: TreeRules, progress: &mut Prog
     }
     let state = read_state(input, rules, progress)?;
     input.seal()?;
-    let digest = read_trailers(input)?;
+    let (digest, last_zxid) = read_trailers(input)?;
     // The zxid and the time are not used: the importer sets them in the new snapshot.
     let loaded = state.into_loaded(Zxid::ZERO, WallMs(0)).map_err(fault)?;
-    Ok(ApacheSnapshot { tree: loaded.tree, sessions: loaded.sessions.into_iter().collect(), digest })
+    Ok(ApacheSnapshot { tree: loaded.tree, sessions: loaded.sessions.into_iter().collect(), digest, last_zxid })
 }
 
 /// Reads everything between the header and the first seal.
-fn read_state<R: Read>(input: &mut Input<R>, rules: TreeRules, progress: &mut Progress) -> Result<StreamReader, Fault> {
-    let (mut state, start) = (StreamReader::within_file(rules, FIELD_BYTES_MAX), input.offset);
+fn read_state<R: Read>(input: &mut Input<R>, rules: Rules, progress: &mut Progress) -> Result<StreamReader, Fault> {
+    let (mut state, start) = (StreamReader::within_file(rules.0, rules.1), input.offset);
     loop {
         let bytes = match input.source.fill_buf() {
             Ok([]) => return Err(Fault::Io(ErrorKind::UnexpectedEof.into())),
@@ -105,14 +131,17 @@ fn fault(error: SnapshotError) -> Fault {
     }
 }
 
+/// The digest with its zxid, and the last zxid.
+type Trailers = (Option<(Zxid, i64)>, Option<Zxid>);
+
 /// Reads the trailers behind the first seal. Their length tells their form (spec: disk formats 3.6).
-fn read_trailers<R: Read>(input: &mut Input<R>) -> Result<Option<(Zxid, i64)>, Fault> {
+fn read_trailers<R: Read>(input: &mut Input<R>) -> Result<Trailers, Fault> {
     const SEAL: usize = 13;
     let mut rest = Vec::new();
     (&mut input.source).take(4096).read_to_end(&mut rest)?;
     let mut tail = Input { source: BufReader::new(&rest[..]), adler: input.adler, offset: input.offset };
     let digest = match rest.len() {
-        0 => return Ok(None),
+        0 => return Ok((None, None)),
         len if len == 8 + SEAL => None,
         _ => {
             let (zxid, version) = (Zxid(tail.i64()?), tail.i32()?);
@@ -128,8 +157,9 @@ fn read_trailers<R: Read>(input: &mut Input<R>) -> Result<Option<(Zxid, i64)>, F
             }
         }
     };
+    let mut last_zxid = None;
     if tail.offset - input.offset < rest.len() as u64 {
-        tail.i64()?;
+        last_zxid = Some(Zxid(tail.i64()?));
         tail.seal()?;
     }
     let used = tail.offset - input.offset;
@@ -137,7 +167,7 @@ fn read_trailers<R: Read>(input: &mut Input<R>) -> Result<Option<(Zxid, i64)>, F
     if used != rest.len() as u64 {
         return bad(format!("{} bytes behind the end", rest.len() as u64 - used));
     }
-    Ok(digest)
+    Ok((digest, last_zxid))
 }
 
 /// Reads jute values from a stream, and computes the checksum of all bytes read.
@@ -215,11 +245,7 @@ pub(super) fn write(
     progress: &mut Progress,
     write: &mut dyn FnMut(&[u8]) -> Result<(), ConvertError>,
 ) -> Result<(), ConvertError> {
-    let mut out = Output { buffer: Vec::new(), adler: Adler32::new(), write };
-    let w = &mut Writer(&mut out.buffer);
-    w.i32(MAGIC);
-    w.i32(VERSION);
-    w.i64(DBID);
+    let mut out = Output::begin(write);
     stream::put_sessions(&mut out.buffer, sessions.iter().map(|(id, timeout_ms)| (*id, *timeout_ms)));
     stream::put_acls(&mut out.buffer, tree.acls());
     // A parent comes before its children. The stack contains paths, because the tree gives only the names of children.
@@ -239,16 +265,21 @@ pub(super) fn write(
         count += 1;
         progress.step(|| format!("wrote {count} znodes"));
     }
-    stream::put_end(&mut out.buffer);
-    out.seal()?;
-    let w = &mut Writer(&mut out.buffer);
-    w.i64(zxid.0);
-    w.i32(DIGEST_VERSION);
-    w.i64(tree.digest());
-    out.seal()?;
-    Writer(&mut out.buffer).i64(zxid.0);
-    out.seal()?;
-    out.flush()
+    out.finish(zxid, tree.digest())
+}
+
+/// Writes the snapshot of a running server, with the znodes in the order of its tree. Errors: those of `write`.
+pub fn write_backup(
+    mut state: Frozen,
+    write: &mut dyn FnMut(&[u8]) -> Result<(), ConvertError>,
+) -> Result<(), ConvertError> {
+    let mut out = Output::begin(write);
+    out.buffer.append(&mut state.tables);
+    while let Some(node) = state.znodes.next_znode() {
+        stream::put_node(&mut out.buffer, node);
+        out.flush_if_full()?;
+    }
+    out.finish(state.zxid, state.digest)
 }
 
 struct Output<'a> {
@@ -258,6 +289,29 @@ struct Output<'a> {
 }
 
 impl Output<'_> {
+    fn begin(write: &mut dyn FnMut(&[u8]) -> Result<(), ConvertError>) -> Output<'_> {
+        let mut out = Output { buffer: Vec::new(), adler: Adler32::new(), write };
+        let w = &mut Writer(&mut out.buffer);
+        w.i32(MAGIC);
+        w.i32(VERSION);
+        w.i64(DBID);
+        out
+    }
+
+    /// Everything behind the last znode.
+    fn finish(mut self, zxid: Zxid, digest: i64) -> Result<(), ConvertError> {
+        stream::put_end(&mut self.buffer);
+        self.seal()?;
+        let w = &mut Writer(&mut self.buffer);
+        w.i64(zxid.0);
+        w.i32(DIGEST_VERSION);
+        w.i64(digest);
+        self.seal()?;
+        Writer(&mut self.buffer).i64(zxid.0);
+        self.seal()?;
+        self.flush()
+    }
+
     fn flush_if_full(&mut self) -> Result<(), ConvertError> {
         if self.buffer.len() >= 1 << 18 { self.flush() } else { Ok(()) }
     }
@@ -296,7 +350,7 @@ mod tests {
 
     fn read_bytes(bytes: &[u8]) -> Result<ApacheSnapshot, Fault> {
         let mut input = Input { source: BufReader::new(bytes), adler: Adler32::new(), offset: 0 };
-        read_all(&mut input, TreeRules::default(), &mut Progress::new(&mut |_| {}))
+        read_all(&mut input, (TreeRules::default(), FIELD_BYTES_MAX), &mut Progress::new(&mut |_| {}))
     }
 
     /// The checksum of a file that Apache 3.8.0 has accepted (spec: disk formats 9).

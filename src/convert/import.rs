@@ -95,7 +95,7 @@ fn read(
         }
         None => {
             let tree = Tree::new(options.rules);
-            (Zxid::ZERO, log_dir, ApacheSnapshot { tree, sessions: Default::default(), digest: None })
+            (Zxid::ZERO, log_dir, ApacheSnapshot { tree, sessions: Default::default(), digest: None, last_zxid: None })
         }
     };
     let mut state = State::new(snapshot_zxid, snapshot, options.ignore_digest);

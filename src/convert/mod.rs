@@ -12,6 +12,7 @@ pub(crate) mod files;
 mod import;
 
 pub(crate) use apache_log::each_apache_transaction;
+pub use apache_snapshot::{read_backup, write_backup};
 pub use export::export;
 pub use import::{ImportOptions, import};
 pub(crate) use import::{read_apache, read_apache_snapshot, write_snapshot};

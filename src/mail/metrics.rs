@@ -8,10 +8,13 @@
 
 use std::collections::BTreeMap;
 
-use crate::base::{limits, path};
+use super::Spread;
+use crate::base::{ServerId, limits, path};
+
+const UNUSED: &str = "always 0: Apache measures this, ringkeeper does not";
 
 macro_rules! family {
-    ($(#[$doc:meta])* $name:ident { $($variant:ident = $text:literal,)* }) => {
+    ($(#[$doc:meta])* $name:ident { $($variant:ident = $text:literal: $help:expr,)* }) => {
         $(#[$doc])*
         #[derive(Clone, Copy, PartialEq, Eq, Debug)]
         pub enum $name { $($variant,)* }
@@ -24,6 +27,11 @@ macro_rules! family {
             pub fn name(self) -> &'static str {
                 match self { $($name::$variant => $text,)* }
             }
+
+            /// What it counts or measures, in one line.
+            pub fn help(self) -> &'static str {
+                match self { $($name::$variant => $help,)* }
+            }
         }
     };
 }
@@ -31,170 +39,171 @@ macro_rules! family {
 family! {
 /// Counters, which only rise until `srst` clears them.
 Counter {
-    SnapshotErrorCount = "snapshot_error_count",
-    SnapshotRateLimitedCount = "snapshot_rate_limited_count",
-    RestoreErrorCount = "restore_error_count",
-    RestoreRateLimitedCount = "restore_rate_limited_count",
-    BytesReceivedCount = "bytes_received_count",
-    LargeRequestsRejected = "large_requests_rejected",
-    ResponseBytes = "response_bytes",
-    WatchBytes = "watch_bytes",
-    ConnectionRequestCount = "connection_request_count",
-    ConnectionRejected = "connection_rejected",
-    RevalidateCount = "revalidate_count",
-    ConnectionDropCount = "connection_drop_count",
-    ConnectionRevalidateCount = "connection_revalidate_count",
-    SessionlessConnectionsExpired = "sessionless_connections_expired",
-    UnsuccessfulHandshake = "unsuccessful_handshake",
-    InsecureAdminCount = "insecure_admin_count",
-    TlsHandshakeExceeded = "tls_handshake_exceeded",
-    CnxnClosedWithoutZkServerRunning = "cnxn_closed_without_zk_server_running",
-    StaleSessionsExpired = "stale_sessions_expired",
-    StaleRequests = "stale_requests",
-    StaleRequestsDropped = "stale_requests_dropped",
-    StaleReplies = "stale_replies",
-    EnsembleAuthSuccess = "ensemble_auth_success",
-    EnsembleAuthFail = "ensemble_auth_fail",
-    EnsembleAuthSkip = "ensemble_auth_skip",
-    AddDeadWatcherStallTime = "add_dead_watcher_stall_time",
-    DeadWatchersQueued = "dead_watchers_queued",
-    DeadWatchersCleared = "dead_watchers_cleared",
-    ResponsePacketCacheHits = "response_packet_cache_hits",
-    ResponsePacketCacheMisses = "response_packet_cache_misses",
-    ResponsePacketGetChildrenCacheHits = "response_packet_get_children_cache_hits",
-    ResponsePacketGetChildrenCacheMisses = "response_packet_get_children_cache_misses",
-    ThrottledOps = "throttled_ops",
-    RequestThrottleWaitCount = "request_throttle_wait_count",
-    PrepProcessorRequestQueued = "prep_processor_request_queued",
-    OutstandingChangesQueued = "outstanding_changes_queued",
-    OutstandingChangesRemoved = "outstanding_changes_removed",
-    SyncProcessorRequestQueued = "sync_processor_request_queued",
-    RequestCommitQueued = "request_commit_queued",
-    SkipLearnerRequestToNextProcessorCount = "skip_learner_request_to_next_processor_count",
-    RequestsNotForwardedToCommitProcessor = "requests_not_forwarded_to_commit_processor",
-    CommitCount = "commit_count",
-    LearnerProposalReceivedCount = "learner_proposal_received_count",
-    LearnerCommitReceivedCount = "learner_commit_received_count",
-    ProposalCount = "proposal_count",
-    QuitLeadingDueToDisloyalVoter = "quit_leading_due_to_disloyal_voter",
-    LookingCount = "looking_count",
-    DiffCount = "diff_count",
-    SnapCount = "snap_count",
-    UnrecoverableErrorCount = "unrecoverable_error_count",
-    DigestMismatchesCount = "digest_mismatches_count",
-    TtlNodeDeletedCount = "ttl_node_deleted_count",
-    TtlNodeCreatedCount = "ttl_node_created_count",
-    OpCountTotal = "op_count_total",
-    OpCountAddWatch = "op_count_add_watch",
-    OpCountCheck = "op_count_check",
-    OpCountCheckWatches = "op_count_check_watches",
-    OpCountCloseSession = "op_count_close_session",
-    OpCountCreate = "op_count_create",
-    OpCountCreateSession = "op_count_create_session",
-    OpCountDelete = "op_count_delete",
-    OpCountExists = "op_count_exists",
-    OpCountGetAcl = "op_count_get_acl",
-    OpCountGetAllChildrenNumber = "op_count_get_all_children_number",
-    OpCountGetChildren = "op_count_get_children",
-    OpCountGetData = "op_count_get_data",
-    OpCountGetEphemerals = "op_count_get_ephemerals",
-    OpCountMulti = "op_count_multi",
-    OpCountMultiRead = "op_count_multi_read",
-    OpCountPing = "op_count_ping",
-    OpCountReconfig = "op_count_reconfig",
-    OpCountRemoveWatches = "op_count_remove_watches",
-    OpCountSetAcl = "op_count_set_acl",
-    OpCountSetData = "op_count_set_data",
-    OpCountSetWatches = "op_count_set_watches",
-    OpCountSync = "op_count_sync",
-    OpCountWhoAmI = "op_count_who_am_i",
+    SnapshotErrorCount = "snapshot_error_count": "snapshots that could not be written, or were bad when read back",
+    SnapshotRateLimitedCount = "snapshot_rate_limited_count": "commands snapshot that came too early",
+    RestoreErrorCount = "restore_error_count": "commands restore that failed",
+    RestoreRateLimitedCount = "restore_rate_limited_count": "commands restore that came too early",
+    BytesReceivedCount = "bytes_received_count": "bytes from clients",
+    LargeRequestsRejected = "large_requests_rejected": "requests that were refused for their size",
+    ResponseBytes = "response_bytes": "bytes of replies",
+    WatchBytes = "watch_bytes": "bytes of watch events",
+    ConnectionRequestCount = "connection_request_count": "handshakes of clients",
+    ConnectionRejected = "connection_rejected": "handshakes that the connection throttle refused",
+    RevalidateCount = "revalidate_count": "leader: sessions that learners asked about",
+    ConnectionDropCount = "connection_drop_count": "connections that their clients closed or lost",
+    ConnectionRevalidateCount = "connection_revalidate_count": "handshakes that renew a session",
+    SessionlessConnectionsExpired = "sessionless_connections_expired": "connections that opened no session in time",
+    UnsuccessfulHandshake = "unsuccessful_handshake": "handshakes that failed",
+    InsecureAdminCount = "insecure_admin_count": "plain connections to an admin port that speaks TLS too",
+    TlsHandshakeExceeded = "tls_handshake_exceeded": UNUSED,
+    CnxnClosedWithoutZkServerRunning = "cnxn_closed_without_zk_server_running": UNUSED,
+    StaleSessionsExpired = "stale_sessions_expired": "sessions that expired; the leader counts the global ones",
+    StaleRequests = "stale_requests": UNUSED,
+    StaleRequestsDropped = "stale_requests_dropped": UNUSED,
+    StaleReplies = "stale_replies": "answers whose connection was gone",
+    EnsembleAuthSuccess = "ensemble_auth_success": "clients that named this ensemble",
+    EnsembleAuthFail = "ensemble_auth_fail": "clients that named another ensemble",
+    EnsembleAuthSkip = "ensemble_auth_skip": "names of an ensemble that were not compared",
+    AddDeadWatcherStallTime = "add_dead_watcher_stall_time": UNUSED,
+    DeadWatchersQueued = "dead_watchers_queued": UNUSED,
+    DeadWatchersCleared = "dead_watchers_cleared": UNUSED,
+    ResponsePacketCacheHits = "response_packet_cache_hits": UNUSED,
+    ResponsePacketCacheMisses = "response_packet_cache_misses": UNUSED,
+    ResponsePacketGetChildrenCacheHits = "response_packet_get_children_cache_hits": UNUSED,
+    ResponsePacketGetChildrenCacheMisses = "response_packet_get_children_cache_misses": UNUSED,
+    ThrottledOps = "throttled_ops": "requests that waited too long and were refused",
+    RequestThrottleWaitCount = "request_throttle_wait_count": "times that the request throttle held a request back",
+    PrepProcessorRequestQueued = "prep_processor_request_queued": "requests that reached the replication core",
+    OutstandingChangesQueued = "outstanding_changes_queued": UNUSED,
+    OutstandingChangesRemoved = "outstanding_changes_removed": UNUSED,
+    SyncProcessorRequestQueued = "sync_processor_request_queued": "transactions written to the journal",
+    RequestCommitQueued = "request_commit_queued": "requests that waited for a commit",
+    SkipLearnerRequestToNextProcessorCount = "skip_learner_request_to_next_processor_count": UNUSED,
+    RequestsNotForwardedToCommitProcessor = "requests_not_forwarded_to_commit_processor": UNUSED,
+    CommitCount = "commit_count": "leader: committed transactions",
+    LearnerProposalReceivedCount = "learner_proposal_received_count": "follower: proposals received",
+    LearnerCommitReceivedCount = "learner_commit_received_count": "follower: commits received",
+    ProposalCount = "proposal_count": "leader: proposals",
+    QuitLeadingDueToDisloyalVoter = "quit_leading_due_to_disloyal_voter": "times that this server gave up leading because its voters chose another",
+    LookingCount = "looking_count": "times that this server began to look for a leader",
+    DiffCount = "diff_count": "learners that were sent the transactions they lacked",
+    SnapCount = "snap_count": "learners that were sent a snapshot",
+    UnrecoverableErrorCount = "unrecoverable_error_count": "failures of the disk that stop the server",
+    DigestMismatchesCount = "digest_mismatches_count": "times that this server's tree differed from the leader's",
+    TtlNodeDeletedCount = "ttl_node_deleted_count": "TTL znodes deleted",
+    TtlNodeCreatedCount = "ttl_node_created_count": "TTL znodes created",
+    OpCountTotal = "op_count_total": "requests of all kinds",
+    OpCountAddWatch = "op_count_add_watch": "requests of the kind addWatch",
+    OpCountCheck = "op_count_check": "requests of the kind check",
+    OpCountCheckWatches = "op_count_check_watches": "requests of the kind checkWatches",
+    OpCountCloseSession = "op_count_close_session": "requests of the kind closeSession",
+    OpCountCreate = "op_count_create": "requests of the kind create",
+    OpCountCreateSession = "op_count_create_session": "requests of the kind createSession",
+    OpCountDelete = "op_count_delete": "requests of the kind delete",
+    OpCountExists = "op_count_exists": "requests of the kind exists",
+    OpCountGetAcl = "op_count_get_acl": "requests of the kind getACL",
+    OpCountGetAllChildrenNumber = "op_count_get_all_children_number": "requests of the kind getAllChildrenNumber",
+    OpCountGetChildren = "op_count_get_children": "requests of the kind getChildren",
+    OpCountGetData = "op_count_get_data": "requests of the kind getData",
+    OpCountGetEphemerals = "op_count_get_ephemerals": "requests of the kind getEphemerals",
+    OpCountMulti = "op_count_multi": "requests of the kind multi",
+    OpCountMultiRead = "op_count_multi_read": "requests of the kind multiRead",
+    OpCountPing = "op_count_ping": "requests of the kind ping",
+    OpCountReconfig = "op_count_reconfig": "requests of the kind reconfig",
+    OpCountRemoveWatches = "op_count_remove_watches": "requests of the kind removeWatches",
+    OpCountSetAcl = "op_count_set_acl": "requests of the kind setACL",
+    OpCountSetData = "op_count_set_data": "requests of the kind setData",
+    OpCountSetWatches = "op_count_set_watches": "requests of the kind setWatches",
+    OpCountSync = "op_count_sync": "requests of the kind sync",
+    OpCountWhoAmI = "op_count_who_am_i": "requests of the kind whoAmI",
 }}
 
 family! {
 /// How often clients met a limit of this server, each under the name it has in deploy/limits.md. ZooKeeper has none of them.
 Limit {
-    Turn = "limit_turn",
-    Multi = "limit_multi",
-    MultiRead = "limit_multi_read",
-    ClientMemory = "limit_client_memory",
-    Watches = "limit_watches",
-    Identities = "limit_identities",
-    Surveys = "limit_surveys",
+    Turn = "limit_turn": "times that a client had to let others go first",
+    Multi = "limit_multi": "multis with too many operations",
+    MultiRead = "limit_multi_read": "multiReads whose reply was too long",
+    ClientMemory = "limit_client_memory": "clients that were reset to free memory",
+    Watches = "limit_watches": "watches that were refused",
+    Identities = "limit_identities": "identities that were refused",
+    HttpConnections = "limit_http_connections": "HTTP connections that were closed to make room for another",
+    Surveys = "limit_surveys": "four-letter words that waited to be answered together",
 }}
 
 family! {
 /// Summaries of count, sum, smallest and largest. Times are milliseconds.
 Basic {
-    Fsynctime = "fsynctime",
-    Snapshottime = "snapshottime",
-    RestoreTime = "restore_time",
-    Dbinittime = "dbinittime",
-    StartupTxnsLoaded = "startup_txns_loaded",
-    StartupTxnsLoadTime = "startup_txns_load_time",
-    StartupSnapLoadTime = "startup_snap_load_time",
-    NettyQueuedBufferCapacity = "netty_queued_buffer_capacity",
-    ConnectionTokenDeficit = "connection_token_deficit",
-    SocketClosingTime = "socket_closing_time",
-    NodeCreatedWatchCount = "node_created_watch_count",
-    NodeDeletedWatchCount = "node_deleted_watch_count",
-    NodeChangedWatchCount = "node_changed_watch_count",
-    NodeChildrenWatchCount = "node_children_watch_count",
-    PrepProcessorQueueSize = "prep_processor_queue_size",
-    PrepProcessTime = "prep_process_time",
-    ProposalProcessTime = "proposal_process_time",
-    SyncProcessorQueueSize = "sync_processor_queue_size",
-    SyncProcessTime = "sync_process_time",
-    SyncProcessorBatchSize = "sync_processor_batch_size",
-    RequestsInSessionQueue = "requests_in_session_queue",
-    PendingSessionQueueSize = "pending_session_queue_size",
-    ReadsAfterWriteInSessionQueue = "reads_after_write_in_session_queue",
-    ReadsIssuedFromSessionQueue = "reads_issued_from_session_queue",
-    SessionQueuesDrained = "session_queues_drained",
-    TimeWaitingEmptyPoolInCommitProcessorReadMs = "time_waiting_empty_pool_in_commit_processor_read_ms",
-    WriteBatchTimeInCommitProcessor = "write_batch_time_in_commit_processor",
-    ConcurrentRequestProcessingInCommitProcessor = "concurrent_request_processing_in_commit_processor",
-    ReadCommitProcReqQueued = "read_commit_proc_req_queued",
-    WriteCommitProcReqQueued = "write_commit_proc_req_queued",
-    CommitCommitProcReqQueued = "commit_commit_proc_req_queued",
-    ReadCommitProcIssued = "read_commit_proc_issued",
-    WriteCommitProcIssued = "write_commit_proc_issued",
-    CommitProcessTime = "commit_process_time",
-    LearnerRequestProcessorQueueSize = "learner_request_processor_queue_size",
-    FollowerSyncTime = "follower_sync_time",
-    ObserverSyncTime = "observer_sync_time",
-    ElectionTime = "election_time",
-    InflightSnapCount = "inflight_snap_count",
-    InflightDiffCount = "inflight_diff_count",
-    UnavailableTime = "unavailable_time",
-    LeaderUnavailableTime = "leader_unavailable_time",
+    Fsynctime = "fsynctime": "a synced write of the journal, ms",
+    Snapshottime = "snapshottime": "writing a snapshot, ms",
+    RestoreTime = "restore_time": "the command restore, ms",
+    Dbinittime = "dbinittime": "reading the data at the start, ms",
+    StartupTxnsLoaded = "startup_txns_loaded": "transactions replayed at the start",
+    StartupTxnsLoadTime = "startup_txns_load_time": "replaying the journal at the start, ms",
+    StartupSnapLoadTime = "startup_snap_load_time": "loading the snapshot at the start, ms",
+    NettyQueuedBufferCapacity = "netty_queued_buffer_capacity": UNUSED,
+    ConnectionTokenDeficit = "connection_token_deficit": "tokens that the connection throttle lacked at a handshake",
+    SocketClosingTime = "socket_closing_time": UNUSED,
+    NodeCreatedWatchCount = "node_created_watch_count": "watchers told of a new znode",
+    NodeDeletedWatchCount = "node_deleted_watch_count": "watchers told of a deleted znode",
+    NodeChangedWatchCount = "node_changed_watch_count": "watchers told of new data",
+    NodeChildrenWatchCount = "node_children_watch_count": "watchers told of other children",
+    PrepProcessorQueueSize = "prep_processor_queue_size": UNUSED,
+    PrepProcessTime = "prep_process_time": UNUSED,
+    ProposalProcessTime = "proposal_process_time": UNUSED,
+    SyncProcessorQueueSize = "sync_processor_queue_size": "transactions that waited for a write of the journal",
+    SyncProcessTime = "sync_process_time": "a synced write of the journal, ms",
+    SyncProcessorBatchSize = "sync_processor_batch_size": "transactions in a write of the journal",
+    RequestsInSessionQueue = "requests_in_session_queue": UNUSED,
+    PendingSessionQueueSize = "pending_session_queue_size": UNUSED,
+    ReadsAfterWriteInSessionQueue = "reads_after_write_in_session_queue": "reads that waited behind a write of their own session",
+    ReadsIssuedFromSessionQueue = "reads_issued_from_session_queue": UNUSED,
+    SessionQueuesDrained = "session_queues_drained": UNUSED,
+    TimeWaitingEmptyPoolInCommitProcessorReadMs = "time_waiting_empty_pool_in_commit_processor_read_ms": UNUSED,
+    WriteBatchTimeInCommitProcessor = "write_batch_time_in_commit_processor": UNUSED,
+    ConcurrentRequestProcessingInCommitProcessor = "concurrent_request_processing_in_commit_processor": UNUSED,
+    ReadCommitProcReqQueued = "read_commit_proc_req_queued": UNUSED,
+    WriteCommitProcReqQueued = "write_commit_proc_req_queued": UNUSED,
+    CommitCommitProcReqQueued = "commit_commit_proc_req_queued": UNUSED,
+    ReadCommitProcIssued = "read_commit_proc_issued": UNUSED,
+    WriteCommitProcIssued = "write_commit_proc_issued": UNUSED,
+    CommitProcessTime = "commit_process_time": UNUSED,
+    LearnerRequestProcessorQueueSize = "learner_request_processor_queue_size": UNUSED,
+    FollowerSyncTime = "follower_sync_time": "a follower's catching up with its leader, ms",
+    ObserverSyncTime = "observer_sync_time": "an observer's catching up, ms",
+    ElectionTime = "election_time": "an election, ms",
+    InflightSnapCount = "inflight_snap_count": "snapshots on their way to learners when another begins",
+    InflightDiffCount = "inflight_diff_count": "differences on their way to learners when another begins",
+    UnavailableTime = "unavailable_time": "from the end of a role until the next epoch serves, ms",
+    LeaderUnavailableTime = "leader_unavailable_time": "the same, if this server leads the next epoch, ms",
 }}
 
 family! {
 /// Summaries with percentiles. Times are milliseconds.
 Advanced {
-    Readlatency = "readlatency",
-    Updatelatency = "updatelatency",
-    PropagationLatency = "propagation_latency",
-    CloseSessionPrepTime = "close_session_prep_time",
-    DeadWatchersCleanerLatency = "dead_watchers_cleaner_latency",
-    RequestThrottleQueueTimeMs = "request_throttle_queue_time_ms",
-    PrepProcessorQueueTimeMs = "prep_processor_queue_time_ms",
-    SyncProcessorQueueAndFlushTimeMs = "sync_processor_queue_and_flush_time_ms",
-    SyncProcessorQueueTimeMs = "sync_processor_queue_time_ms",
-    SyncProcessorQueueFlushTimeMs = "sync_processor_queue_flush_time_ms",
-    ReadCommitprocTimeMs = "read_commitproc_time_ms",
-    WriteCommitprocTimeMs = "write_commitproc_time_ms",
-    LocalWriteCommittedTimeMs = "local_write_committed_time_ms",
-    ServerWriteCommittedTimeMs = "server_write_committed_time_ms",
-    ReadFinalProcTimeMs = "read_final_proc_time_ms",
-    WriteFinalProcTimeMs = "write_final_proc_time_ms",
-    OmProposalProcessTimeMs = "om_proposal_process_time_ms",
-    OmCommitProcessTimeMs = "om_commit_process_time_ms",
-    ProposalLatency = "proposal_latency",
-    ProposalAckCreationLatency = "proposal_ack_creation_latency",
-    CommitPropagationLatency = "commit_propagation_latency",
-    QuorumAckLatency = "quorum_ack_latency",
-    JvmPauseTimeMs = "jvm_pause_time_ms",
+    Readlatency = "readlatency": "from a read to its reply, ms",
+    Updatelatency = "updatelatency": "from a write to its reply, ms",
+    PropagationLatency = "propagation_latency": "from the oldest transaction of a batch until the batch is on disk, ms",
+    CloseSessionPrepTime = "close_session_prep_time": UNUSED,
+    DeadWatchersCleanerLatency = "dead_watchers_cleaner_latency": UNUSED,
+    RequestThrottleQueueTimeMs = "request_throttle_queue_time_ms": "waiting at the request throttle, ms",
+    PrepProcessorQueueTimeMs = "prep_processor_queue_time_ms": UNUSED,
+    SyncProcessorQueueAndFlushTimeMs = "sync_processor_queue_and_flush_time_ms": "waiting for the journal and writing it, ms",
+    SyncProcessorQueueTimeMs = "sync_processor_queue_time_ms": "waiting for the journal, ms",
+    SyncProcessorQueueFlushTimeMs = "sync_processor_queue_flush_time_ms": "a synced write of the journal, ms",
+    ReadCommitprocTimeMs = "read_commitproc_time_ms": "a read's wait behind a write of its session, ms",
+    WriteCommitprocTimeMs = "write_commitproc_time_ms": "a write's wait for its commit, ms",
+    LocalWriteCommittedTimeMs = "local_write_committed_time_ms": "from a write of this server's client to its commit, ms",
+    ServerWriteCommittedTimeMs = "server_write_committed_time_ms": UNUSED,
+    ReadFinalProcTimeMs = "read_final_proc_time_ms": UNUSED,
+    WriteFinalProcTimeMs = "write_final_proc_time_ms": UNUSED,
+    OmProposalProcessTimeMs = "om_proposal_process_time_ms": UNUSED,
+    OmCommitProcessTimeMs = "om_commit_process_time_ms": UNUSED,
+    ProposalLatency = "proposal_latency": UNUSED,
+    ProposalAckCreationLatency = "proposal_ack_creation_latency": UNUSED,
+    CommitPropagationLatency = "commit_propagation_latency": UNUSED,
+    QuorumAckLatency = "quorum_ack_latency": "leader: from a proposal until a quorum has it, ms; sampled",
+    JvmPauseTimeMs = "jvm_pause_time_ms": UNUSED,
 }}
 
 /// Count, sum, smallest, largest.
@@ -248,6 +257,7 @@ impl Summary {
 #[derive(Clone, Debug, Default)]
 pub struct Sampled {
     pub summary: Summary,
+    pub spread: Spread,
     samples: Vec<u64>,
     /// The next value that takes the place of another, by its number from 1: most are not looked at.
     next: u64,
@@ -263,6 +273,7 @@ impl Sampled {
     #[inline]
     pub fn add(&mut self, value: u64) {
         self.summary.add(value);
+        self.spread.add(value);
         if self.summary.count >= self.next {
             self.keep(value);
         }
@@ -395,13 +406,25 @@ impl Namespaces {
     }
 }
 
+/// What a leader has sampled of one follower.
+#[derive(Clone, Debug, Default)]
+pub struct Follower {
+    pub ack_ms: (Summary, Spread),
+    /// Proposals.
+    pub behind: (Summary, Spread),
+}
+
 /// The metrics of one core.
 #[derive(Clone, Debug)]
 pub struct Metrics {
     counters: [u64; Counter::COUNT],
     limits: [u64; Limit::COUNT],
     basic: [Summary; Basic::COUNT],
+    basic_spreads: Box<[Spread; Basic::COUNT]>,
     advanced: Vec<Sampled>,
+    pub followers: BTreeMap<ServerId, Follower>,
+    /// How often all of this was cleared.
+    pub resets: u64,
     pub read_per_namespace: Namespaces,
     pub write_per_namespace: Namespaces,
     /// Samples of the paths that were read.
@@ -416,6 +439,9 @@ impl Default for Metrics {
             counters: [0; Counter::COUNT],
             limits: [0; Limit::COUNT],
             basic: [Summary::default(); Basic::COUNT],
+            basic_spreads: Box::new(std::array::from_fn(|_| Spread::default())),
+            followers: BTreeMap::new(),
+            resets: 0,
             advanced: vec![Sampled::default(); Advanced::COUNT],
             read_per_namespace: Namespaces::default(),
             write_per_namespace: Namespaces::default(),
@@ -449,6 +475,16 @@ impl Metrics {
 
     pub fn add(&mut self, basic: Basic, value: u64) {
         self.basic[basic as usize].add(value);
+        self.basic_spreads[basic as usize].add(value);
+    }
+
+    /// A voter has acknowledged a proposal, and still owes `behind` later ones.
+    pub fn acknowledged(&mut self, voter: ServerId, took_ms: u64, behind: u64) {
+        let follower = self.followers.entry(voter).or_default();
+        for ((summary, spread), value) in [(&mut follower.ack_ms, took_ms), (&mut follower.behind, behind)] {
+            summary.add(value);
+            spread.add(value);
+        }
     }
 
     #[inline]
@@ -475,6 +511,10 @@ impl Metrics {
         &self.basic[basic as usize]
     }
 
+    pub fn basic_spread(&self, basic: Basic) -> &Spread {
+        &self.basic_spreads[basic as usize]
+    }
+
     pub fn advanced(&self, advanced: Advanced) -> &Sampled {
         &self.advanced[advanced as usize]
     }
@@ -482,6 +522,7 @@ impl Metrics {
     /// `srst` (parity FL-27).
     pub fn reset(&mut self) {
         let was = std::mem::take(self);
+        self.resets = was.resets + 1;
         // Keys once seen stay, at zero: a dashboard that found them keeps finding them, as in the reference.
         self.read_per_namespace = was.read_per_namespace.zeroed();
         self.write_per_namespace = was.write_per_namespace.zeroed();

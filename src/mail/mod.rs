@@ -8,15 +8,17 @@
 mod audit;
 pub mod metrics;
 mod slow;
+mod spread;
 mod survey;
 mod to_replica;
 mod to_shard;
 
 pub use audit::{Audited, Deed, Outcome};
 pub use slow::{Late, STAGES, Slow};
+pub use spread::Spread;
 pub use survey::{
-    ConnReport, Elected, ElectionReport, HostFacts, LeadingReport, LearnerState, MemberReport, QuotaReport,
-    ReplicaReport, Report, ShardReport, Sizes, SurveyKind, TreeReport,
+    ConnReport, Elected, ElectionReport, HostFacts, LeadingReport, LearnerState, MemberReport, ObserverLink,
+    QuotaReport, ReplicaReport, Report, ShardReport, Sizes, SurveyKind, TreeReport,
 };
 pub use to_replica::{Connect, Submit, ToReplica};
 pub use to_shard::{Answer, AnswerKind, Body, Changes, Entry, Past, Service, ToShard};

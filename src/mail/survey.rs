@@ -23,6 +23,10 @@ pub enum SurveyKind {
     Metrics,
     /// Totals and a line for each connection of one port: the one for TLS, or the other (stat, cons).
     Connections { secure: bool },
+    /// The same for both ports.
+    AllConnections,
+    /// The links of observers that learn from this server; their counters may be cleared first.
+    Observers { reset: bool },
     /// Connections, sessions by expiry, ephemerals by session (dump).
     Dump,
     /// Numbers of connections, paths and watches (wchs).
@@ -40,7 +44,7 @@ pub enum SurveyKind {
 impl SurveyKind {
     /// Whether the shards have a part in this survey.
     pub fn needs_shards(self) -> bool {
-        !matches!(self, SurveyKind::Host | SurveyKind::TraceMask { .. })
+        !matches!(self, SurveyKind::Host | SurveyKind::Observers { .. } | SurveyKind::TraceMask { .. })
     }
 }
 
@@ -132,6 +136,8 @@ pub struct ShardReport {
 #[derive(Clone, Debug)]
 pub struct ConnReport {
     pub peer: SocketAddr,
+    /// It came to the port for TLS.
+    pub is_secure: bool,
     /// Java's selection ops: 1 reads, 4 has something to write.
     pub interest_ops: u8,
     pub queued_count: u64,
@@ -166,6 +172,9 @@ pub struct HostFacts {
     pub membership: Option<String>,
     pub data_dir_size_bytes: u64,
     pub log_dir_size_bytes: u64,
+    /// What this process may still write to their file systems; `None` when unknown.
+    pub data_dir_free_bytes: Option<u64>,
+    pub log_dir_free_bytes: Option<u64>,
     /// -1 when unknown.
     pub open_file_descriptor_count: i64,
     pub max_file_descriptor_count: i64,
@@ -173,6 +182,13 @@ pub struct HostFacts {
     pub gauges: Vec<(&'static str, i64)>,
     /// `3.9.5-ringkeeper-<our version>-<commit>, built on <date>`: the leading number is ZooKeeper's.
     pub version: String,
+}
+
+impl HostFacts {
+    /// The value of a line of `conf`; empty if there is none.
+    pub fn setting(&self, key: &str) -> &str {
+        self.configuration.iter().find(|(other, _)| other == key).map_or("", |(_, value)| value)
+    }
 }
 
 /// The replication core's part.
@@ -185,6 +201,8 @@ pub struct ReplicaReport {
     /// `standalone`, later `leader`, `follower`, `observer`, `read-only` (parity FL-47).
     pub server_state: &'static str,
     pub last_zxid: Zxid,
+    /// The newest one on disk.
+    pub last_snapshot: Option<Zxid>,
     pub uptime_ms: u64,
     /// Requests in the ordering pipeline that no shard waits for (expiry, the reaper of containers).
     pub outstanding_count: u64,
@@ -227,6 +245,8 @@ pub struct MemberReport {
     pub leader: Option<ServerId>,
     /// Observers that learn from this follower and are up to date; `None` if it serves none.
     pub observers: Option<u64>,
+    /// Filled for `Observers`.
+    pub observer_links: Vec<ObserverLink>,
     pub observes: bool,
     /// Sessions with their timeouts in milliseconds: not the leader's, and filled for `Dump`.
     pub sessions: Vec<(SessionId, i32)>,
@@ -254,6 +274,27 @@ pub struct Elected {
     pub leader: ServerId,
     /// How long this member was without a leader.
     pub took_ms: u64,
+}
+
+impl MemberReport {
+    /// Whether it leads a quorum, or has caught up with such a leader.
+    pub fn is_in_quorum(&self) -> bool {
+        self.peer_state.ends_with("broadcast")
+    }
+}
+
+/// The link of an observer that learns from this server. It counts packets.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct ObserverLink {
+    pub server: ServerId,
+    pub peer: SocketAddr,
+    pub established: WallMs,
+    /// Behind its synchronization.
+    pub queued_count: usize,
+    pub queued_bytes: usize,
+    pub received_count: u64,
+    pub sent_count: u64,
+    pub request_count: u64,
 }
 
 /// What a leader knows of its learners and proposals.

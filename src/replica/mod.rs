@@ -12,6 +12,7 @@
 //!
 //! Does not know: sockets, files, the time of day (it is told), or how shards are scheduled.
 
+mod backup;
 mod boot;
 mod core;
 mod effects;
@@ -24,6 +25,7 @@ mod settings;
 #[cfg(test)]
 mod tests;
 
+pub use backup::SnapshotTicket;
 pub use boot::{Booted, boot};
 pub use core::StartTimes;
 pub use effects::{Effects, Halt, Reload};
@@ -40,7 +42,8 @@ pub use settings::{ReaperSettings, Settings, SnapshotSettings};
 use crate::base::{Instant, Now, ServerId, SessionId, Zxid};
 use crate::codec::request;
 use crate::journal::DiskNews;
-use crate::mail::{HostFacts, ReplicaReport, Slow, SurveyKind, ToReplica};
+use crate::mail::metrics::Metrics;
+use crate::mail::{HostFacts, ReplicaReport, Service, Slow, SurveyKind, ToReplica};
 use crate::tree::Tree;
 use core::Core;
 use member::{Member, Turn};
@@ -158,9 +161,23 @@ impl Replica {
     /// The replica's part of a survey that the driver gathers itself.
     pub fn report(&mut self, kind: SurveyKind, now: Now) -> ReplicaReport {
         self.core.obey_survey(kind);
+        self.member.iter_mut().for_each(|member| member.obey_survey(kind));
         match &self.member {
             None => self.core.report(kind, now),
             Some(member) => member.report(kind, &self.core, now),
+        }
+    }
+
+    /// For what the driver counts.
+    pub fn metrics(&mut self) -> &mut Metrics {
+        &mut self.core.watch.metrics
+    }
+
+    /// Whether clients are served here, or others serve them with this leader.
+    pub fn is_serving(&self) -> bool {
+        match &self.member {
+            None => self.core.service() != Service::Nobody,
+            Some(member) => member.service() != Service::Nobody || member.orders(),
         }
     }
 

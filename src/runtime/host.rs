@@ -120,6 +120,8 @@ impl Host {
             membership: self.membership.clone(),
             data_dir_size_bytes: size_of(&self.snapshots),
             log_dir_size_bytes: size_of(&self.journal),
+            data_dir_free_bytes: free_at(&self.snapshots),
+            log_dir_free_bytes: free_at(&self.journal),
             open_file_descriptor_count: open_descriptors(),
             max_file_descriptor_count: max_descriptors(),
             gauges: self.gauges.iter().map(|gauge| gauge()).collect(),
@@ -263,6 +265,11 @@ fn size_of(folder: &Path) -> u64 {
         Err(_) => 0,
     };
     entries.flatten().map(size).sum()
+}
+
+/// The bytes that a user without privileges may still write to the file system of this folder.
+fn free_at(folder: &Path) -> Option<u64> {
+    rustix::fs::statvfs(folder).ok().map(|system| system.f_bavail.saturating_mul(system.f_frsize))
 }
 
 /// How many file descriptors are open; -1 if there is no /proc.

@@ -53,7 +53,7 @@ use std::net::SocketAddr;
 
 use bytes::BytesMut;
 
-use crate::base::{ConnId, Instant, Now, Origin, Throttle, Xid, Zxid, limits};
+use crate::base::{ConnId, Dice, Instant, Now, Origin, Throttle, Xid, Zxid, limits};
 use crate::mail::metrics::{Counter, Metrics, Summary};
 use crate::mail::{Service, Sizes, ToReplica, ToShard};
 use crate::tree::Tree;
@@ -232,6 +232,15 @@ impl Shard {
         self.load.retune(&settings);
         self.allowance = settings.allowance.share(settings.shard_count);
         self.settings = Settings { shard: self.settings.shard, login: self.settings.login.take(), ..settings };
+    }
+
+    /// Closes each connection of a session with a chance of `percentage`, and returns how many. The sessions go on.
+    pub fn shed(&mut self, percentage: u64, now: Now, out: &mut Effects) -> usize {
+        let mut dice = Dice(now.mono.0);
+        let drawn = self.conns.iter().filter(|c| c.phase == Phase::Live && dice.below(100) < percentage);
+        let drawn: Vec<ConnId> = drawn.map(|c| c.id).collect();
+        drawn.iter().for_each(|conn| self.close(*conn, false, out));
+        drawn.len()
     }
 
     /// Whether clients' writes are refused from now on, because the audit log cannot be written.

@@ -46,9 +46,11 @@ impl Shard {
         }
         let is_listed = |c: &&Conn| match kind {
             SurveyKind::Connections { secure } => c.tls.by_its_port == secure,
-            _ => kind == SurveyKind::Dump,
+            _ => true,
         };
-        report.connections = self.conns.iter().filter(is_listed).map(|c| self.conn_report(c)).collect();
+        if matches!(kind, SurveyKind::Connections { .. } | SurveyKind::AllConnections | SurveyKind::Dump) {
+            report.connections = self.conns.iter().filter(is_listed).map(|c| self.conn_report(c)).collect();
+        }
         if matches!(kind, SurveyKind::WatchSummary | SurveyKind::Watches) {
             let live = self.conns.iter().filter(|c| c.phase == Phase::Live);
             for c in live {
@@ -105,6 +107,7 @@ impl Shard {
         const WRITE: u8 = 4;
         ConnReport {
             peer: c.peer,
+            is_secure: c.tls.by_its_port,
             interest_ops: if self.may_read(c) { READ } else { 0 } | if c.output.is_empty() { 0 } else { WRITE },
             queued_count: c.waiting.len() as u64,
             received_count: c.stats.received,

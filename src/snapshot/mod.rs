@@ -23,7 +23,7 @@ mod stream_read;
 mod write;
 
 pub use read::{Loaded, SnapshotError, check, load, read_head};
-pub use stream::StreamChunks;
+pub use stream::{Frozen, StreamChunks};
 pub use stream_read::StreamReader;
 pub use write::{SnapshotHead, SnapshotWriter};
 

@@ -11,7 +11,7 @@
 use bytes::Bytes;
 
 use super::format::CHUNK_BYTES;
-use crate::base::{AclList, SessionId};
+use crate::base::{AclList, SessionId, Zxid};
 use crate::codec::Writer;
 use crate::tree::{AclId, Picture, SnapshotNode, Tree};
 
@@ -85,6 +85,24 @@ const ZNODE_BYTES: u64 = 76;
 /// The size of the stream for this tree, without its ACL lists.
 pub fn bytes(tree: &Tree, session_count: usize) -> u64 {
     tree.approximate_data_size() + ZNODE_BYTES * tree.znode_count() as u64 + SESSION_BYTES * session_count as u64
+}
+
+/// The state at one zxid, to be encoded later and on any thread.
+#[derive(Clone)]
+pub struct Frozen {
+    pub zxid: Zxid,
+    pub digest: i64,
+    /// Sessions and ACL lists, encoded.
+    pub tables: Vec<u8>,
+    pub znodes: Picture,
+}
+
+impl Frozen {
+    /// As [`StreamChunks::new`].
+    pub fn new(tree: &Tree, sessions: impl Iterator<Item = (SessionId, i32)>, zxid: Zxid) -> Frozen {
+        let StreamChunks { out: tables, znodes, .. } = StreamChunks::new(tree, sessions);
+        Frozen { zxid, digest: tree.digest(), tables, znodes }
+    }
 }
 
 /// The bytes behind SNAP, in pieces of about 256 KiB (a large znode may make a piece much longer). Each piece is

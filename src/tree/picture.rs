@@ -5,6 +5,7 @@ use super::store::Tree;
 use super::walk::SnapshotNode;
 
 /// The slots at that moment. Those that have not changed since are shared with the tree.
+#[derive(Clone)]
 pub struct Picture {
     slab: Slab,
     next: u32,

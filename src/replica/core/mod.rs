@@ -18,9 +18,11 @@ mod order;
 mod past;
 mod reaper;
 mod reply;
+mod restoring;
 mod sessions;
 mod slow;
 mod snapshots;
+mod stopwatch;
 mod survey;
 mod waiting;
 
@@ -29,6 +31,7 @@ use bytes::Bytes;
 pub use admitted::Admitted;
 pub use past::{Past, Unreadable};
 pub use reply::sync_echo;
+pub use restoring::Restore;
 pub use survey::{StartTimes, owned};
 
 use super::recovery::State;
@@ -62,6 +65,9 @@ pub struct Core {
     pub journal: Journal,
     /// How the history in memory and the one on disk relate.
     pub past: Past,
+    /// How often memory was given another history.
+    pub histories: u64,
+    pub restore: Restore,
     /// Files that a start could not read, until there is a history to take their place.
     unreadable: Option<Unreadable>,
     pub last_proposed: Zxid,
@@ -71,7 +77,7 @@ pub struct Core {
     pub waiting: Waiting,
     pub proposals: Proposals,
     pub hearing: Hearing,
-    snapshots: Snapshots,
+    pub snapshots: Snapshots,
     reaper: Reaper,
     pub watch: Watch,
     /// Limits the log lines about refused requests.
@@ -121,6 +127,8 @@ impl Core {
             last_released: position.last_zxid,
             journal: Journal::new(position, settings.segment_bytes),
             past: Past::Same,
+            histories: 0,
+            restore: Restore::Over(None),
             unreadable,
             waiting: Waiting::default(),
             proposals: Proposals::default(),
@@ -175,7 +183,9 @@ impl Core {
     pub fn on_tick(&mut self, now: Now, out: &mut Effects) {
         self.hearing.advance(now.mono);
         self.expire_sessions(now);
-        self.reap(now);
+        if !self.restore.is_under_way() {
+            self.reap(now);
+        }
         self.purge_when_due(self.last_committed, now, out);
         self.seal_when_idle(now, out);
         self.on_turn_end(now, out);
@@ -187,6 +197,7 @@ impl Core {
         self.open_waiting_snapshot(now, out);
         self.write_next(now, out);
         self.release(out);
+        self.write_waiting_backup(now, out);
         self.check();
         assert!(self.last_committed <= self.journal.last_durable(), "alone, a server commits what its disk has");
     }
@@ -212,6 +223,7 @@ impl Core {
         let durable = self.land(batch, now);
         self.last_committed = self.last_committed.max(durable.through());
         self.close_durable_snapshot(out);
+        self.finish_restore(out);
         self.write_next(now, out);
         self.release(out);
     }

@@ -108,6 +108,7 @@ impl Core {
         self.session_ids.note_all(&state.highest_ids);
         self.last_proposed = state.zxid;
         self.last_committed = state.zxid;
+        self.histories += 1;
         self.waiting.clear();
         self.watch.forget_digests();
         self.tree = state.tree;

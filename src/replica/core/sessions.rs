@@ -18,6 +18,9 @@ impl Core {
             return;
         }
         self.watch.on_request();
+        if self.restore.is_under_way() {
+            return self.answer_now(connect.origin, AnswerKind::Hangup, out);
+        }
         if connect.last_zxid_seen > self.last_committed {
             // Not "proposed": what only runs ahead in memory must not be promised to anybody.
             return self.answer_now(connect.origin, AnswerKind::Behind, out);

@@ -20,6 +20,8 @@ pub struct Snapshots {
     /// Drawn anew after each snapshot, so that the servers of an ensemble do not all snapshot at once.
     records_due: u64,
     bytes_due: Option<u64>,
+    /// An operator wants one, whether it is due or not.
+    pub is_asked_for: bool,
     dice: Dice,
     open: Option<Open>,
     /// One that was given up while the disk was busy with it: its answer comes before that of any other.
@@ -82,6 +84,7 @@ impl Snapshots {
             bytes_before: 0,
             records_due: 0,
             bytes_due: None,
+            is_asked_for: false,
             dice: Dice(seed),
             open: None,
             given_up: None,
@@ -120,6 +123,16 @@ impl Snapshots {
         self.kept.retain(|kept| !snapshots.contains(&kept.zxid));
         self.kept.extend(snapshots.into_iter().map(|zxid| Kept { zxid, is_whole: None }));
         self.kept.sort_by_key(|kept| kept.zxid);
+    }
+
+    /// The newest one on disk.
+    pub fn newest(&self) -> Option<Zxid> {
+        self.kept.last().map(|kept| kept.zxid)
+    }
+
+    /// Whether one is being written, or is about to be.
+    pub fn is_busy(&self) -> bool {
+        self.is_asked_for || self.open.is_some()
     }
 
     /// Whether the open one is getting its name.
@@ -166,12 +179,14 @@ impl Core {
     /// Begins a snapshot if enough was logged since the last. `epoch`: the newest one whose initial history is logged here.
     pub fn start_due_snapshot(&mut self, epoch: i64, now: Now, out: &mut Effects) {
         let written = self.journal.stats().bytes;
-        let due = self.snapshots.records_since > self.snapshots.records_due
+        let due = self.snapshots.is_asked_for
+            || self.snapshots.records_since > self.snapshots.records_due
             || self.snapshots.bytes_due.is_some_and(|bytes| written - self.snapshots.bytes_before > bytes);
         // One that comes due while the last is still being written follows it: what a start has to replay stays short.
         if !due || self.snapshots.open.is_some() || self.failed || !self.past.is_same() {
             return;
         }
+        self.snapshots.is_asked_for = false;
         self.snapshots.records_since = 0;
         self.snapshots.bytes_before = written;
         self.snapshots.draw();

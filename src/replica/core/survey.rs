@@ -6,11 +6,12 @@ use std::collections::{BTreeSet, VecDeque};
 
 use super::Core;
 use super::slow::SlowLog;
+use super::stopwatch::Stopwatch;
 use crate::admin::{Gathered, Survey};
 use crate::base::{Instant, Now, Origin, SessionId, ShardId, Throttle, Zxid};
 use crate::journal::DiskEffect;
 use crate::mail::metrics::{Advanced, Basic, Counter, Metrics};
-use crate::mail::{HostFacts, ReplicaReport, Service, ShardReport, Sizes, SurveyKind};
+use crate::mail::{HostFacts, ReplicaReport, ShardReport, Sizes, SurveyKind};
 use crate::replica::Effects;
 
 /// Digests are remembered at every zxid divisible by this, as many as that (parity FL-37).
@@ -21,6 +22,7 @@ const DIGESTS_MAX: usize = 1024;
 pub struct Watch {
     survey: Survey,
     pub metrics: Metrics,
+    pub stopwatch: Stopwatch,
     started: Instant,
     /// When the oldest record came that waits for a batch. The queue's times are those of a batch's oldest
     /// record: what a client may have had to wait at most.
@@ -43,6 +45,7 @@ impl Watch {
         Watch {
             survey: Survey::new(shard_count),
             metrics: Metrics::default(),
+            stopwatch: Stopwatch::default(),
             started: now.mono,
             queue_began: None,
             batch_began: None,
@@ -183,15 +186,16 @@ impl Core {
         }
     }
 
-    /// As a lone server: it serves everybody.
+    /// As a lone server.
     pub fn report(&self, kind: SurveyKind, now: Now) -> ReplicaReport {
         let buckets = (kind == SurveyKind::Dump).then(|| self.sessions.buckets().map(owned).collect());
         ReplicaReport {
             host: self.watch.survey.host().clone(),
-            service: Service::Everybody,
+            service: self.service(),
             server_state: "standalone",
             member: None,
             last_zxid: self.last_committed,
+            last_snapshot: self.snapshots.newest(),
             uptime_ms: now.mono.millis_since(self.watch.started),
             outstanding_count: self.waiting.unasked_count() as u64,
             session_count: self.sessions.len() as u64,

@@ -236,7 +236,7 @@ impl Member {
         Ok(upgraded)
     }
 
-    fn check_digest(&mut self, zxid: Zxid, promised: Option<TxnDigest>, core: &Core) -> Result<(), String> {
+    fn check_digest(&mut self, zxid: Zxid, promised: Option<TxnDigest>, core: &mut Core) -> Result<(), String> {
         let digest = core.tree.digest();
         let Some(promised) = promised.filter(|promised| promised.version == DIGEST_VERSION) else { return Ok(()) };
         let following = self.role.following();
@@ -245,6 +245,7 @@ impl Member {
         } else if !following.is_fuzzy {
             // This tree differs from the leader's, so it must not be served. The next synchronization brings a snapshot.
             tracing::error!(code = "RK3201", %zxid, leader = promised.tree, here = digest, "the tree differs from the leader's");
+            core.watch.metrics.count(Counter::DigestMismatchesCount);
             self.may_vote = false;
             return Err("the tree's digest is not the one the leader has".into());
         }

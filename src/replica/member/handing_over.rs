@@ -78,6 +78,9 @@ impl Member {
     /// Time passes: an epoch may be used up, or a new one be too long in coming.
     pub fn tick_hand_over(&mut self, turn: &mut Turn<'_>) {
         let now = turn.now.mono;
+        if let Some(hand_over) = self.hand_over.as_mut().filter(|_| turn.core.restore.is_writing()) {
+            hand_over.began = Instant(now.0.saturating_sub(LAG_MS_MAX * 1000)); // It takes as long as the disk needs.
+        }
         match &self.hand_over {
             None => {
                 let last = turn.core.last_proposed;
@@ -123,6 +126,9 @@ impl Member {
 
     /// The driver has delivered all the news it had: the old epoch may be done, or the new one have begun.
     pub fn continue_hand_over(&mut self, turn: &mut Turn<'_>) {
+        if turn.core.restore.is_under_way() && self.judge_restore(turn) {
+            self.hand_over.get_or_insert_with(|| HandOver::new(turn.now.mono));
+        }
         let Some(hand_over) = &self.hand_over else { return };
         match hand_over.next {
             None if self.leads() => self.end_epoch_when_done(turn),
@@ -153,7 +159,11 @@ impl Member {
             return;
         }
         let waits_for_all = turn.now.mono.millis_since(hand_over.began) < LAG_MS_MAX;
-        if leader.is_done(waits_for_all) {
+        if leader.is_done(waits_for_all) && turn.core.restore.is_under_way() {
+            if let Some(next) = self.restore_before(leader.next_epoch(), turn) {
+                self.begin_again(next, None, turn);
+            }
+        } else if leader.is_done(waits_for_all) {
             let next = leader.next_epoch();
             let successor = hand_over.successor.and_then(|successor| leader.successor(Some(successor)).ok());
             successor.into_iter().for_each(|successor| self.bequeath(successor, turn.core));

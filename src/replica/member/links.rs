@@ -1,10 +1,10 @@
 //! What each link to another member is for.
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use super::{Member, Role, Step};
-use crate::base::{Instant, LinkId};
+use crate::base::{Instant, LinkId, WallMs};
 use crate::replica::{Effects, PeerEffect, StretchEffect};
 use crate::zab::{self, LinkIds};
 
@@ -30,6 +30,8 @@ pub struct Links {
     /// The next number for a link that this server dials.
     pub ids: LinkIds,
     uses: BTreeMap<LinkId, Use>,
+    /// From where and when links came, for the operator.
+    pub callers: BTreeMap<LinkId, (SocketAddr, WallMs)>,
 }
 
 impl Links {
@@ -39,6 +41,12 @@ impl Links {
 
     pub fn set(&mut self, link: LinkId, what: Use) {
         self.uses.insert(link, what);
+    }
+
+    /// Notes a new link, and forgets those that have ended.
+    pub fn note_caller(&mut self, link: LinkId, from: SocketAddr, when: WallMs) {
+        self.callers.retain(|link, _| self.uses.contains_key(link));
+        self.callers.insert(link, (from, when));
     }
 
     pub fn remove(&mut self, link: LinkId) -> Option<Use> {

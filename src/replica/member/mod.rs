@@ -31,6 +31,7 @@ mod news;
 mod read_only;
 mod replacing;
 mod report;
+mod restoring;
 mod roles;
 mod service;
 mod steps;

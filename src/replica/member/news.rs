@@ -24,6 +24,9 @@ impl Member {
         let now = turn.now.mono;
         // A sign of life that a learner passes on counts from now, like those from the shards here.
         turn.core.hearing.advance(now);
+        if let PeerNews::Accepted { link, from, .. } = news {
+            self.links.note_caller(link, from, turn.now.wall);
+        }
         match news {
             PeerNews::Accepted { link, port: PeerPort::Election, from } => {
                 self.links.set(link, Use::Election);
@@ -138,7 +141,7 @@ impl Member {
         self.look_when_at_rest(turn);
         self.carry_out(turn);
         self.expire_sessions(turn);
-        if self.orders() {
+        if self.orders() && !turn.core.restore.is_under_way() {
             turn.core.reap(turn.now);
         }
         if self.stretches.is_empty() && self.is_in_epoch() {
@@ -197,6 +200,10 @@ impl Member {
         self.carry_out(turn);
         self.send_proposals(turn.core); // Followers are told first, so that their disks write while ours does.
         self.carry_out(turn);
+        if let Role::Leading(leader) = &self.role {
+            let Core { watch, last_proposed, .. } = &mut *turn.core;
+            watch.stopwatch.on_turn_end(leader, *last_proposed, turn.now.mono, &mut watch.metrics);
+        }
         if !self.is_unadopted(turn.core) {
             turn.core.start_due_snapshot(self.vouched_epoch(), turn.now, turn.out);
         }

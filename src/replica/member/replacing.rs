@@ -68,6 +68,11 @@ impl Member {
         if self.hand_over.is_some() {
             self.hang_up_on_all(turn); // The new epoch comes with another history: clients must not see that.
         }
+        self.forget_history(turn);
+    }
+
+    /// The core has another state: the member and the shards go on from it.
+    pub fn forget_history(&mut self, turn: &mut Turn<'_>) {
         self.read_view(turn);
         self.uncommitted.clear();
         self.history.restart(turn.core.last_proposed);

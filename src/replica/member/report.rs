@@ -6,7 +6,9 @@ use super::{Member, Role, Turn};
 use crate::admin::Gathered;
 use crate::base::Now;
 use crate::codec::vote::PeerState;
-use crate::mail::{HostFacts, LeadingReport, LearnerState, MemberReport, ReplicaReport, Service, Sizes, SurveyKind};
+use crate::mail::{
+    HostFacts, LeadingReport, LearnerState, MemberReport, ObserverLink, ReplicaReport, Service, Sizes, SurveyKind,
+};
 use crate::replica::core::{Core, owned};
 use crate::zab::{Leader, LearnerReport};
 
@@ -79,10 +81,45 @@ impl Member {
             elections: self.voting.timeline.0.clone(),
             leader,
             observers,
+            observer_links: if matches!(kind, SurveyKind::Observers { .. }) {
+                self.observer_links()
+            } else {
+                Vec::new()
+            },
             observes: self.settings.observer,
             sessions: if lists_sessions { core.sessions.iter().collect() } else { Vec::new() },
             pending_proposals,
             leading,
+        }
+    }
+
+    fn observer_links(&self) -> Vec<ObserverLink> {
+        let learners = match &self.role {
+            Role::Leading(leader) => Some(leader.learners()),
+            Role::Following(following) => following.master.as_ref().map(|master| master.learners()),
+            _ => None,
+        };
+        let observers = learners.into_iter().flat_map(|learners| learners.observers());
+        let links = observers.filter_map(|(link, server, traffic, (queued_count, queued_bytes))| {
+            let (peer, established) = *self.links.callers.get(&link)?;
+            Some(ObserverLink {
+                server,
+                peer,
+                established,
+                queued_count,
+                queued_bytes,
+                received_count: traffic.received,
+                sent_count: traffic.sent,
+                request_count: traffic.requests,
+            })
+        });
+        links.collect()
+    }
+
+    /// Clears what a survey of this kind asks to.
+    pub fn obey_survey(&mut self, kind: SurveyKind) {
+        if kind == (SurveyKind::Observers { reset: true }) && (self.leads() || self.is_observer_master()) {
+            self.role.learners().reset_traffic();
         }
     }
 

@@ -21,6 +21,10 @@ impl Member {
             MasterEffect::Send { link, bytes } => turn.out.peer.push(PeerEffect::Send { link, bytes }),
             MasterEffect::TellDrained { link } => turn.out.peer.push(PeerEffect::TellDrained { link }),
             MasterEffect::Close { link } => self.close_link(link, turn.out),
+            MasterEffect::Sync { link, .. } if turn.core.restore.is_writing() => {
+                let learners = self.role.learners();
+                self.steps.hear::<MasterEffect, _>(|out| learners.drop_link(link, "a backup is being restored", out));
+            }
             MasterEffect::Sync { link, server, peer } => {
                 tracing::info!(%server, zxid = %peer, "learner synchronizes");
                 self.synchronize(link, peer, turn);

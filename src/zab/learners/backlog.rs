@@ -53,6 +53,11 @@ impl Backlog {
         Backlog { source, packets: Vec::new(), cost: 0, cost_max }
     }
 
+    /// How many packets wait, and their bytes.
+    pub fn size(&self) -> (usize, usize) {
+        (self.packets.len(), self.cost - PACKET_COST * self.packets.len())
+    }
+
     /// Adds a packet at the end. Returns whether there is room for it.
     pub fn push(&mut self, bytes: Bytes) -> bool {
         self.cost += bytes.len() + PACKET_COST;

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use super::backlog::Backlog;
 use super::claims::Claim;
 use super::sync_line::SyncLine;
+use super::traffic::Traffic;
 use super::{MasterEffect, SyncKind};
 use crate::base::{Instant, LinkId, ServerId, Zxid};
 use crate::codec::peer_stream::PacketStream;
@@ -77,6 +78,7 @@ pub(in crate::zab) struct Link {
     /// A proposal that it had not acknowledged at the last check, and since when it owes this ACK.
     pub owes: Option<(Zxid, Instant)>,
     pub(super) input: PacketStream,
+    pub(super) traffic: Traffic,
 }
 
 impl Link {
@@ -105,6 +107,7 @@ impl Link {
             syncs: SyncLine::default(),
             owes: None,
             input: PacketStream::default(),
+            traffic: Traffic::default(),
         }
     }
 
@@ -130,6 +133,7 @@ impl Link {
 
     /// Behind everything queued so far. Returns whether there is room for it.
     pub(super) fn queue<E: From<MasterEffect>>(&mut self, link: LinkId, bytes: Bytes, out: &mut Vec<E>) -> bool {
+        self.traffic.sent += 1;
         match &mut self.held {
             Some(held) => held.push(bytes),
             None => {

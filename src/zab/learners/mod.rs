@@ -11,6 +11,7 @@ mod backlog;
 mod claims;
 mod link;
 mod sync_line;
+mod traffic;
 mod turns;
 
 use std::collections::BTreeMap;
@@ -242,6 +243,8 @@ impl Learners {
         match state.input.next(field_bytes_max) {
             Ok(Some(packet)) => {
                 (state.heard, state.drops) = (state.received, 0);
+                state.traffic.received += 1;
+                state.traffic.requests += u64::from(packet.kind == PacketKind::Request);
                 Some(packet)
             }
             Ok(None) => None,
@@ -397,8 +400,9 @@ impl Learners {
     fn ping_with<E: From<MasterEffect>>(&mut self, packet: &Packet, out: &mut Vec<E>) {
         self.next_round();
         let bytes = packet.to_bytes();
-        for (link, state) in &self.links {
+        for (link, state) in &mut self.links {
             if state.stage >= LinkStage::Acked {
+                state.traffic.sent += 1;
                 out.push(MasterEffect::Send { link: *link, bytes: bytes.clone() }.into());
             }
         }

@@ -1,0 +1,270 @@
+//! The metrics in Prometheus' text format, under the names of Apache's provider (parity 9.1).
+//!
+//! No exporter library fits: the numbers live in the cores and come as a report, and the names of ZooKeeper 3.9 break
+//! the rule that counters end with `_total`.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::fmt::{Display, Write};
+
+use super::gauges::{GAUGES, OWN_GAUGES, QUOTA_GAUGES, Seen, by_namespace};
+use super::monitor::{Cores, PER_NAMESPACE};
+use crate::base::{Instant, ServerId};
+use crate::mail::metrics::{Advanced, Basic, Metrics, Summary};
+use crate::mail::{Report, Spread};
+
+/// Quantiles describe at least the last minute. They go back to a scrape, of which one is remembered every 15 s.
+const WINDOW_MS: u64 = 60_000;
+const REMEMBER_EVERY_MS: u64 = 15_000;
+
+/// ZooKeeper 3.9 has 0.9, and 3.10 has 0.95 in its place.
+const QUANTILES: &[f64] = &[0.5, 0.9, 0.95, 0.99];
+const MEDIAN: &[f64] = &[0.5];
+
+/// A family of metrics, for the manual.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Metric {
+    pub name: &'static str,
+    /// `gauge`, `counter` or `summary`.
+    pub kind: &'static str,
+    pub help: &'static str,
+}
+
+/// Every family that a server may export.
+pub fn catalogue() -> Vec<Metric> {
+    Exporter::new(false).page(&Report::default(), Some(&Process::default()), Instant(0)).families
+}
+
+/// What the operating system says of the process.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Process {
+    pub cpu_seconds: f64,
+    pub resident_bytes: u64,
+    pub virtual_bytes: u64,
+    /// Since 1970.
+    pub start_seconds: f64,
+}
+
+/// The summaries at one scrape, by name and follower.
+type Summaries = BTreeMap<(&'static str, Option<ServerId>), (Summary, Spread)>;
+
+/// Answers scrapes. Lives on: the control thread.
+pub struct Exporter {
+    counters_end_with_total: bool,
+    /// Oldest first.
+    earlier: VecDeque<(Instant, Summaries)>,
+    /// [`Metrics::resets`] at those scrapes.
+    resets: u64,
+}
+
+impl Exporter {
+    pub fn new(counters_end_with_total: bool) -> Exporter {
+        Exporter { counters_end_with_total, earlier: VecDeque::new(), resets: 0 }
+    }
+
+    /// `report` must be of the kind `Metrics`.
+    pub fn scrape(&mut self, report: &Report, process: Option<&Process>, now: Instant) -> String {
+        self.page(report, process, now).text
+    }
+
+    fn page(&mut self, report: &Report, process: Option<&Process>, now: Instant) -> Page {
+        let (mut page, cores) = (Page::default(), Cores::of(report));
+        gauges(&mut page, report);
+        for (name, count, help) in cores.counters() {
+            page.counter(name, self.counters_end_with_total, help).sample("", &[], count);
+        }
+        let help = "writes that a quota has refused, by top-level znode";
+        page.counter("quota_exceeded_error_per_namespace", self.counters_end_with_total, help);
+        cores.quota_exceeded().into_iter().for_each(|(key, count)| page.sample("", &[("key", key)], count));
+        self.summaries(&mut page, &cores, now);
+        for (name, field, help) in PER_NAMESPACE {
+            page.family(name, "summary", help);
+            cores.namespaces(field).into_iter().for_each(|(key, whole)| page.totals(&[("key", key)], &whole));
+        }
+        if let Some(process) = process {
+            let host = &report.replica.host;
+            page.counter("process_cpu_seconds_total", false, "processor time of all threads").sample(
+                "",
+                &[],
+                process.cpu_seconds,
+            );
+            let mut gauge = |name, help, value: &dyn Display| page.family(name, "gauge", help).sample("", &[], value);
+            gauge("process_resident_memory_bytes", "memory in use", &process.resident_bytes);
+            gauge("process_virtual_memory_bytes", "address space", &process.virtual_bytes);
+            gauge("process_start_time_seconds", "the start, in seconds since 1970", &process.start_seconds);
+            gauge("process_open_fds", "open file descriptors", &host.open_file_descriptor_count);
+            gauge("process_max_fds", "file descriptors that the process may have", &host.max_file_descriptor_count);
+        }
+        page
+    }
+
+    fn summaries(&mut self, page: &mut Page, cores: &Cores<'_>, now: Instant) {
+        let resets = cores.0.iter().map(|core| core.resets).sum();
+        if std::mem::replace(&mut self.resets, resets) != resets {
+            self.earlier.clear();
+        }
+        let is_old = |(at, _): &(Instant, Summaries)| now.millis_since(*at) >= WINDOW_MS;
+        while self.earlier.get(1).is_some_and(is_old) {
+            self.earlier.pop_front();
+        }
+        let before = self.earlier.front().filter(|first| is_old(first)).map(|(_, before)| before);
+        let (mut present, nothing) = (Summaries::new(), Default::default());
+        let mut put = |page: &mut Page, key: (&'static str, Option<ServerId>), quantiles, whole: (Summary, Spread)| {
+            page.summary(key.1, quantiles, &whole, before.and_then(|before| before.get(&key)).unwrap_or(&nothing));
+            present.insert(key, whole);
+        };
+        let spread = |part: &dyn Fn(&Metrics) -> &Spread| {
+            let mut whole = Spread::default();
+            cores.0.iter().for_each(|core| whole.merge(part(core)));
+            whole
+        };
+        for &it in Basic::ALL {
+            let whole = (cores.merged(|core| core.basic(it)), spread(&|core| core.basic_spread(it)));
+            put(page.family(it.name(), "summary", it.help()), (it.name(), None), MEDIAN, whole);
+        }
+        for &it in Advanced::ALL {
+            let whole = (cores.merged(|core| &core.advanced(it).summary), spread(&|core| &core.advanced(it).spread));
+            put(page.family(it.name(), "summary", it.help()), (it.name(), None), QUANTILES, whole);
+        }
+        let followers = || cores.0.iter().flat_map(|core| &core.followers);
+        let name = "ack_latency";
+        page.family(name, "summary", "leader: from a proposal to a follower's acknowledgement, ms; sampled");
+        followers().for_each(|(id, it)| put(page, (name, Some(*id)), QUANTILES, it.ack_ms.clone()));
+        let name = "learner_handler_qp_size";
+        page.family(
+            name,
+            "summary",
+            "leader: later proposals on their way to a follower when it acknowledges one; sampled",
+        );
+        followers().for_each(|(id, it)| put(page, (name, Some(*id)), MEDIAN, it.behind.clone()));
+        if self.earlier.back().is_none_or(|(at, _)| now.millis_since(*at) >= REMEMBER_EVERY_MS) {
+            self.earlier.push_back((now, present));
+        }
+    }
+}
+
+fn gauges(page: &mut Page, report: &Report) {
+    let (seen, replica) = (Seen::of(report), &report.replica);
+    let id = replica.member.as_ref().map_or(0, |member| member.me.0).to_string();
+    let version = replica.host.version.split(',').next().unwrap_or_default();
+    page.family("ringkeeper_info", "gauge", "always 1; the labels tell the server's id, role and version");
+    page.sample("", &[("id", &id), ("role", replica.server_state), ("version", version)], 1);
+    for gauge in OWN_GAUGES.iter().chain(GAUGES) {
+        page.family(gauge.name, "gauge", gauge.help);
+        if let Some(value) = (gauge.read)(&seen) {
+            page.sample("", &[], value);
+        }
+    }
+    for (name, field, help) in QUOTA_GAUGES {
+        page.family(name, "gauge", help);
+        by_namespace(&seen.totals.tree.quotas, field)
+            .into_iter()
+            .for_each(|(key, sum)| page.sample("", &[("key", key)], sum));
+    }
+}
+
+/// The text in the making. A family without samples is left out of it.
+#[derive(Default)]
+struct Page {
+    text: String,
+    families: Vec<Metric>,
+    /// What the name of the last family ends with here.
+    ending: &'static str,
+    is_introduced: bool,
+}
+
+type Labels<'a> = &'a [(&'a str, &'a str)];
+
+impl Page {
+    fn family(&mut self, name: &'static str, kind: &'static str, help: &'static str) -> &mut Page {
+        self.families.push(Metric { name, kind, help });
+        (self.ending, self.is_introduced) = ("", false);
+        self
+    }
+
+    fn counter(&mut self, name: &'static str, ends_with_total: bool, help: &'static str) -> &mut Page {
+        self.family(name, "counter", help);
+        if ends_with_total && !name.ends_with("_total") {
+            self.ending = "_total";
+        }
+        self
+    }
+
+    /// One line of the last family.
+    fn sample(&mut self, suffix: &str, labels: Labels<'_>, value: impl Display) {
+        let &Metric { name, kind, help } = self.families.last().expect("a sample follows its family");
+        let (text, ending) = (&mut self.text, self.ending);
+        if !std::mem::replace(&mut self.is_introduced, true) {
+            text.extend(["# HELP ", name, ending, " ", help, "\n# TYPE ", name, ending, " ", kind, "\n"]);
+        }
+        text.extend([name, ending, suffix]);
+        for (at, &(label, value)) in labels.iter().enumerate() {
+            text.extend([if at == 0 { "{" } else { "," }, label, "=\""]);
+            // Clients choose the names of namespaces.
+            for c in value.chars() {
+                match c {
+                    '\\' | '"' | '\n' => text.extend(c.escape_default()),
+                    _ => text.push(c),
+                }
+            }
+            text.push_str(if at + 1 == labels.len() { "\"}" } else { "\"" });
+        }
+        writeln!(text, " {value}").expect("a String takes everything");
+    }
+
+    fn totals(&mut self, labels: Labels<'_>, summary: &Summary) {
+        self.sample("_count", labels, summary.count);
+        self.sample("_sum", labels, summary.sum);
+    }
+
+    fn summary(
+        &mut self,
+        follower: Option<ServerId>,
+        quantiles: &[f64],
+        now: &(Summary, Spread),
+        before: &(Summary, Spread),
+    ) {
+        let follower = follower.map(|id| id.to_string());
+        let key = follower.as_deref().map(|id| ("key", id));
+        let count = now.0.count.saturating_sub(before.0.count);
+        for quantile in quantiles {
+            let shown = quantile.to_string();
+            let labels = [key.as_slice(), &[("quantile", &shown)]].concat();
+            match count {
+                0 => self.sample("", &labels, "NaN"),
+                _ => self.sample("", &labels, now.1.quantile_since(&before.1, count, *quantile).min(now.0.max())),
+            }
+        }
+        self.totals(key.as_slice(), &now.0);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn quantiles_forget_what_is_older_than_a_minute_and_what_was_reset() {
+        let (mut exporter, mut metrics) = (Exporter::new(false), Metrics::default());
+        let mut median = |metrics: &Metrics, seconds: u64| {
+            let mut report = Report::default();
+            report.replica.metrics = Some(Box::new(metrics.clone()));
+            let text = exporter.scrape(&report, None, Instant(0).plus_ms(seconds * 1000));
+            text.lines().find_map(|line| line.strip_prefix("fsynctime{quantile=\"0.5\"} ")).unwrap().to_owned()
+        };
+        assert_eq!(median(&metrics, 0), "NaN");
+        (0..1000).for_each(|_| metrics.add(Basic::Fsynctime, 2));
+        assert_eq!(median(&metrics, 30), "2");
+        metrics.add(Basic::Fsynctime, 900);
+        assert_eq!([60, 90, 120].map(|seconds| median(&metrics, seconds)), ["2", "900", "NaN"]);
+        metrics.reset();
+        (0..2000).for_each(|at| metrics.add(Basic::Fsynctime, if at == 0 { 5000 } else { 1 }));
+        assert_eq!(median(&metrics, 121), "1");
+    }
+
+    #[test]
+    fn the_catalogue_has_each_name_once() {
+        let names: std::collections::BTreeSet<&str> = catalogue().iter().map(|metric| metric.name).collect();
+        assert_eq!(names.len(), catalogue().len());
+        assert!(["learners", "ack_latency", "quota_count_limit_per_namespace"].iter().all(|name| names.contains(name)));
+    }
+}

@@ -1,0 +1,194 @@
+//! The commands `snapshot` and `restore` (parity 8.3). Both speak Apache's format, so either server restores the other's backup.
+
+use std::io::{self, Read};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use axum::body::{Body, HttpBody};
+use axum::http::request::Parts;
+use axum::http::{StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use bytes::{Buf, Bytes};
+use http_body_util::BodyExt;
+use tokio::runtime::Handle;
+use tokio::sync::{Mutex, OwnedMutexGuard, mpsc};
+use tokio::time::{sleep, timeout};
+
+use super::{Caller, Control, Failure, aside};
+use crate::base::Zxid;
+use crate::convert::{self, ConvertError};
+use crate::mail::metrics::{Basic, Counter};
+use crate::replica::{Replica, State};
+use crate::snapshot::Frozen;
+
+/// Lets one command run at a time, and remembers when the last one began.
+#[derive(Clone, Default)]
+pub(super) struct Gate(Arc<Mutex<Option<Instant>>>);
+
+type Pass = OwnedMutexGuard<Option<Instant>>;
+
+impl Gate {
+    /// `refusals` counts those that come too early.
+    async fn pass(&self, control: &Control, refusals: Counter) -> Result<Pass, Failure> {
+        let interval = Duration::from_millis(control.config.http.rate_interval_ms);
+        // The thread that has sent the last byte of a snapshot may need a moment to let go.
+        let why = match timeout(Duration::from_secs(1), self.0.clone().lock_owned()).await {
+            Err(_) => "The same command is still running for another caller".to_owned(),
+            Ok(mut pass) => match pass.and_then(|last| interval.checked_sub(last.elapsed())) {
+                Some(left) => format!("Try again in {} s (admin.rateLimiterIntervalInMS)", left.as_secs() + 1),
+                None => {
+                    *pass = Some(Instant::now());
+                    return Ok(pass);
+                }
+            },
+        };
+        control.machines.count(refusals).await;
+        Err(Failure::new(StatusCode::TOO_MANY_REQUESTS, why))
+    }
+}
+
+fn switched_off(key: &str) -> Failure {
+    Failure::new(StatusCode::SERVICE_UNAVAILABLE, format!("The command is switched off by {key}=false"))
+}
+
+fn broken(why: impl Into<String>) -> Failure {
+    Failure::new(StatusCode::INTERNAL_SERVER_ERROR, why)
+}
+
+/// Asks the replica until it knows how `what` has ended.
+async fn outcome<T: Send + 'static>(
+    control: &Control,
+    what: &str,
+    ask: impl FnOnce(&Replica) -> Option<Result<T, &'static str>> + Copy + Send + 'static,
+) -> Result<T, Failure> {
+    let (began, mut said) = (Instant::now(), 0);
+    loop {
+        if let Some(outcome) = control.machines.replica(move |replica, _, _| ask(replica)).await? {
+            return outcome.map_err(broken);
+        }
+        let seconds = began.elapsed().as_secs();
+        if seconds >= said + 2 {
+            said = seconds;
+            tracing::info!(seconds, "{what} is on its way to disk");
+        }
+        sleep(Duration::from_millis(20)).await;
+    }
+}
+
+/// A state that is committed. As a response it is encoded as fast as the caller reads.
+pub(super) struct Taken {
+    state: Frozen,
+    bytes: usize,
+    pass: Pass,
+}
+
+pub(super) async fn snapshot(request: &Parts, control: &Control) -> Result<Taken, Failure> {
+    if !control.config.http.snapshot_enabled {
+        return Err(switched_off("admin.snapshot.enabled"));
+    }
+    let pass = control.snapshots.pass(control, Counter::SnapshotRateLimitedCount).await?;
+    let (state, ticket) = control.machines.replica(|replica, _, _| replica.take_snapshot()).await?;
+    tracing::info!(caller = %Caller::of(request).address, zxid = %state.zxid, "the command snapshot begins");
+    outcome(control, "the snapshot", move |replica| replica.snapshot_outcome(ticket)).await?;
+    Ok(aside(move || {
+        let mut bytes = 0;
+        let counted = convert::write_backup(state.clone(), &mut |piece| {
+            bytes += piece.len();
+            Ok(())
+        });
+        counted.expect("only the receiver can fail");
+        Taken { state, bytes, pass }
+    })
+    .await)
+}
+
+impl Taken {
+    pub fn headers(&self) -> [(&'static str, String); 2] {
+        [("last_zxid", self.state.zxid.to_string()), ("snapshot_size", self.bytes.to_string())]
+    }
+}
+
+impl IntoResponse for Taken {
+    fn into_response(self) -> Response {
+        let Taken { state, bytes, pass } = self;
+        let (pieces, mut next) = mpsc::channel::<io::Result<Bytes>>(2);
+        tokio::task::spawn_blocking(move || {
+            let _pass = pass;
+            let gone = |_| ConvertError::Refused("the caller has gone".to_owned());
+            convert::write_backup(state, &mut |piece| {
+                pieces.blocking_send(Ok(Bytes::copy_from_slice(piece))).map_err(gone)
+            })
+        });
+        let headers = [
+            (header::CONTENT_TYPE, "application/octet-stream".to_owned()),
+            (header::CONTENT_LENGTH, bytes.to_string()),
+        ];
+        (headers, Body::from_stream(futures_util::stream::poll_fn(move |cx| next.poll_recv(cx)))).into_response()
+    }
+}
+
+/// Returns the zxid of the new state, once it is on the disks of a quorum.
+pub(super) async fn restore(request: &Parts, body: Body, control: &Control) -> Result<Zxid, Failure> {
+    if !control.config.http.restore_enabled {
+        return Err(switched_off("admin.restore.enabled"));
+    }
+    if body.is_end_stream() {
+        return Err(Failure::new(StatusCode::BAD_REQUEST, "The body must be a snapshot: curl --data-binary @FILE"));
+    }
+    control
+        .machines
+        .replica(|replica, _, _| replica.may_restore())
+        .await?
+        .map_err(|why| Failure::new(StatusCode::CONFLICT, why))?;
+    let pass = control.restores.pass(control, Counter::RestoreRateLimitedCount).await?;
+    let (caller, began) = (Caller::of(request).address, Instant::now());
+    tracing::info!(%caller, "the command restore begins");
+    let restored = replace(body, pass, control).await;
+    match &restored {
+        Ok(_) => {
+            let took_ms = began.elapsed().as_millis() as u64;
+            control.machines.note(move |metrics| metrics.add(Basic::RestoreTime, took_ms)).await;
+        }
+        Err(failure) => {
+            tracing::warn!(code = "RK5003", %caller, why = failure.error, "the command restore has failed");
+            control.machines.count(Counter::RestoreErrorCount).await;
+        }
+    }
+    restored
+}
+
+async fn replace(body: Body, pass: Pass, control: &Control) -> Result<Zxid, Failure> {
+    let rules = control.machines.replica(|replica, _, _| replica.tree().rules()).await?;
+    let field_bytes_max = control.config.client.field_bytes_max();
+    let upload = Upload { body, piece: Bytes::new(), patience: control.idle_timeout(), runtime: Handle::current() };
+    let (state, _pass) = aside(move || {
+        let read = convert::read_backup(upload, rules, field_bytes_max, &mut |line| tracing::info!("restore: {line}"));
+        (read.map_err(|why| why.to_string()).and_then(|(tree, zxid)| State::of_backup(tree, zxid)), pass)
+    })
+    .await;
+    let state = state.map_err(|why| broken(format!("Nothing was changed: {why}")))?;
+    control
+        .machines
+        .replica(|replica, _, out| replica.restore(state, out))
+        .await?
+        .map_err(|why| Failure::new(StatusCode::CONFLICT, why))?;
+    outcome(control, "the restored state", Replica::restore_outcome).await
+}
+
+/// The body of a request, for a thread that may block.
+struct Upload {
+    body: Body,
+    piece: Bytes,
+    patience: Duration,
+    runtime: Handle,
+}
+
+impl Read for Upload {
+    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+        while self.piece.is_empty() {
+            let Some(frame) = self.runtime.block_on(timeout(self.patience, self.body.frame()))? else { return Ok(0) };
+            self.piece = frame.map_err(io::Error::other)?.into_data().unwrap_or_default();
+        }
+        (&mut self.piece).reader().read(into)
+    }
+}

@@ -1,0 +1,275 @@
+//! Apache's AdminServer: the table of its commands, and the way of a request through it (parity 8).
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::time::{Duration, SystemTime};
+
+use axum::body::{Body, to_bytes};
+use axum::extract::{FromRequestParts, Query, Request, State};
+use axum::http::request::Parts;
+use axum::http::{Method, StatusCode, header};
+use axum::response::{Html, IntoResponse, Response};
+use bytes::Bytes;
+use serde_json::{Value, json};
+use tokio::sync::OwnedSemaphorePermit;
+use tokio::time::timeout;
+
+use super::{Authorised, Control, Failure, backup, jackson};
+use crate::admin::fields;
+use crate::base::limits;
+use crate::config::keys::{self, Origin};
+use crate::mail::{Report, SurveyKind};
+use crate::snapshot;
+
+/// A row of the table.
+pub struct Command {
+    /// The name in its answers, then its other names.
+    pub names: &'static [&'static str],
+    pub method: &'static str,
+    /// A member without a leader answers with an error.
+    pub needs_serving: bool,
+    work: Work,
+    pub help: &'static str,
+}
+
+enum Work {
+    /// A survey, and the fields that are made of it.
+    Show(SurveyKind, fn(&Report) -> Value),
+    /// The same for an answer whose length clients decide.
+    List(SurveyKind, fn(&Report) -> Value),
+    InitialConfiguration,
+    LastSnapshot,
+    Restore,
+    SetTraceMask,
+    Shed,
+    Snapshot,
+    SystemProperties,
+}
+
+const fn get(names: &'static [&'static str], work: Work, help: &'static str) -> Command {
+    Command { names, method: "GET", needs_serving: true, work, help }
+}
+
+const fn always(names: &'static [&'static str], work: Work, help: &'static str) -> Command {
+    Command { needs_serving: false, ..get(names, work, help) }
+}
+
+const fn post(names: &'static [&'static str], work: Work, help: &'static str) -> Command {
+    Command { method: "POST", ..get(names, work, help) }
+}
+
+use SurveyKind::Host;
+use Work::{List, Show};
+
+/// Every command, by name.
+#[rustfmt::skip]
+pub static COMMANDS: &[Command] = &[
+    get(&["configuration", "conf", "config"], Show(Host, fields::configuration), "ports, directories and timeouts"),
+    get(&["connection_stat_reset", "crst"], Show(SurveyKind::ResetConnections { secure: false }, fields::nothing), "clears the counters of the connections at clientPort"),
+    get(&["connections", "cons"], List(SurveyKind::AllConnections, fields::connections), "every connection, with its session and counters"),
+    get(&["dirs"], Show(Host, fields::dirs), "bytes of snapshots and of the journal"),
+    get(&["dump"], List(SurveyKind::Dump, fields::dump), "sessions by their expiry, and ephemeral znodes by session"),
+    always(&["environment", "env", "envi"], Show(Host, fields::environment), "version, host, user and memory"),
+    always(&["get_trace_mask", "gtmk"], Show(Host, fields::trace_mask), "the trace mask"),
+    get(&["hash"], Show(Host, fields::hash), "the tree's digest at every 128th of the latest zxids"),
+    get(&["initial_configuration", "icfg"], Work::InitialConfiguration, "zoo.cfg as it was at the start, without its secrets"),
+    get(&["is_read_only", "isro"], Show(Host, fields::is_read_only), "whether the server is in read-only mode"),
+    get(&["last_snapshot", "lsnp"], Work::LastSnapshot, "zxid and time of the newest snapshot on disk"),
+    get(&["leader", "lead"], Show(Host, fields::leader), "id and host of the leader"),
+    always(&["monitor", "mntr"], Show(SurveyKind::Metrics, fields::monitor), "the metrics of the word mntr"),
+    get(&["observer_connection_stat_reset", "orst"], Show(SurveyKind::Observers { reset: true }, fields::nothing), "clears the counters of the observers' connections"),
+    get(&["observers", "obsr"], Show(SurveyKind::Observers { reset: false }, fields::observers), "the observers that learn from this server"),
+    post(&["restore", "rest"], Work::Restore, "replaces all data by the snapshot in the body; needs authorisation"),
+    get(&["ruok"], Show(Host, fields::nothing), "no error if the server serves"),
+    get(&["server_stats", "srvr"], Show(SurveyKind::Totals, fields::server_stats), "role, zxid, latencies and counts"),
+    always(&["set_trace_mask", "stmk"], Work::SetTraceMask, "sets the trace mask to ?traceMask=N; the log does not depend on it"),
+    post(&["shed_connections", "shed"], Work::Shed, "closes {\"percentage\": N} of the clients' connections; needs authorisation"),
+    get(&["snapshot", "snap"], Work::Snapshot, "writes a snapshot, and sends it unless ?streaming=false; needs authorisation"),
+    get(&["stat_reset", "srst"], Show(SurveyKind::ResetServer, fields::nothing), "clears latencies, counters and summaries"),
+    get(&["stats", "stat"], List(SurveyKind::AllConnections, fields::stats), "server_stats, and every connection in brief"),
+    always(&["system_properties", "sysp"], Work::SystemProperties, "the settings that are system properties in Java, without secrets"),
+    get(&["voting_view"], Show(Host, fields::voting_view), "the voters and their addresses"),
+    get(&["watch_summary", "wchs"], List(SurveyKind::WatchSummary, fields::watch_summary), "how many connections watch the data of how many paths"),
+    get(&["watches", "wchc"], List(SurveyKind::Watches, fields::watches), "watched paths by session"),
+    get(&["watches_by_path", "wchp"], List(SurveyKind::Watches, fields::watches_by_path), "watching sessions by path"),
+    always(&["zabstate"], Show(Host, fields::zab_state), "the phase of the protocol, and whether the server votes"),
+];
+
+/// Every request to the admin port that no route has taken. Apache answers most errors with status 200 (parity AD-08).
+pub(super) async fn serve(State(control): State<Control>, request: Request) -> Response {
+    let (mut request, body) = request.into_parts();
+    let (root, uri) = (&control.config.http.command_url, request.uri.clone());
+    let name = match uri.path().strip_prefix(root) {
+        Some("" | "/") => return index(root),
+        Some(rest) if rest.starts_with('/') => &rest[1..],
+        _ => {
+            return Failure::new(StatusCode::NOT_FOUND, format!("no such path; {root}/ lists the commands"))
+                .into_response();
+        }
+    };
+    let Some(command) = COMMANDS.iter().find(|command| command.names.contains(&name)) else {
+        return failed(name, Failure::new(StatusCode::OK, format!("Unknown command: {name}")));
+    };
+    if request.method != command.method && (&request.method, command.method) != (&Method::HEAD, "GET") {
+        let failure = Failure::new(StatusCode::METHOD_NOT_ALLOWED, format!("The command takes {}", command.method));
+        return ([(header::ALLOW, command.method)], failed(name, failure)).into_response();
+    }
+    if let Err(failure) = admit(command, &mut request, &control).await {
+        return failed(name, failure);
+    }
+    run(command, &request, body, &control).await.unwrap_or_else(|failure| failed(command.names[0], failure))
+}
+
+fn index(root: &str) -> Response {
+    let link = |command: &Command| format!("<a href=\"{root}/{0}\">{0}</a>\n<br/>\n", command.names[0]);
+    Html(COMMANDS.iter().map(link).collect::<String>()).into_response()
+}
+
+async fn admit(command: &Command, request: &mut Parts, control: &Control) -> Result<(), Failure> {
+    if command.needs_serving && !control.machines.replica(|replica, _, _| replica.is_serving()).await? {
+        return Err(Failure::new(StatusCode::OK, "This ZooKeeper instance is not currently serving requests"));
+    }
+    if matches!(command.work, Work::Restore | Work::Shed | Work::Snapshot) {
+        Authorised::from_request_parts(request, control).await?;
+    }
+    Ok(())
+}
+
+async fn run(command: &Command, request: &Parts, body: Body, control: &Control) -> Result<Response, Failure> {
+    let name = command.names[0];
+    let fields = match command.work {
+        Show(kind, fields) => fields(&*control.machines.survey(kind).await?),
+        List(kind, fields) => return list(name, kind, fields, control).await,
+        Work::InitialConfiguration => json!({ "initial_configuration": control.config.text_without_secrets() }),
+        Work::LastSnapshot => last_snapshot(control).await?,
+        Work::Restore => json!({ "last_zxid": backup::restore(request, body, control).await?.0 }),
+        Work::SetTraceMask => set_trace_mask(parameter(request, "traceMask"), control).await?,
+        Work::Shed => shed(body, control).await?,
+        Work::Snapshot => {
+            let taken = backup::snapshot(request, control).await?;
+            let is_wanted = parameter(request, "streaming").is_none_or(|value| value.eq_ignore_ascii_case("true"));
+            let headers = taken.headers();
+            return Ok((headers, if is_wanted { taken.into_response() } else { answer(text(name, json!({}))) })
+                .into_response());
+        }
+        Work::SystemProperties => system_properties(control).await?,
+    };
+    Ok(answer(text(name, fields)))
+}
+
+/// The first value of that name in the query.
+fn parameter(request: &Parts, name: &str) -> Option<String> {
+    let Query(pairs) = Query::<Vec<(String, String)>>::try_from_uri(&request.uri).ok()?;
+    pairs.into_iter().find(|(key, _)| key == name).map(|(_, value)| value)
+}
+
+/// The fields, then `command` and `error` (parity AD-07).
+fn text(name: &str, mut fields: Value) -> Vec<u8> {
+    fields["command"] = name.into();
+    if fields.get("error").is_none() {
+        fields["error"] = Value::Null;
+    }
+    jackson::pretty(&fields)
+}
+
+fn answer(text: impl Into<Body>) -> Response {
+    ([(header::CONTENT_TYPE, "application/json")], text.into()).into_response()
+}
+
+fn failed(name: &str, failure: Failure) -> Response {
+    (failure.status, answer(jackson::pretty(&json!({ "command": name, "error": failure.error })))).into_response()
+}
+
+/// A long answer, which keeps its place until it is sent.
+struct Long {
+    text: Vec<u8>,
+    _place: OwnedSemaphorePermit,
+}
+
+impl AsRef<[u8]> for Long {
+    fn as_ref(&self) -> &[u8] {
+        &self.text
+    }
+}
+
+/// A list may take seconds to write and much memory to keep. So another thread writes it, and only a few exist at a time.
+async fn list(
+    name: &'static str,
+    kind: SurveyKind,
+    fields: fn(&Report) -> Value,
+    control: &Control,
+) -> Result<Response, Failure> {
+    let Ok(Ok(place)) = timeout(Duration::from_millis(limits::ERRAND_MS), control.lists.clone().acquire_owned()).await
+    else {
+        return Err(Failure::new(
+            StatusCode::SERVICE_UNAVAILABLE,
+            "Other callers have not read their long lists yet; try again",
+        ));
+    };
+    let report = control.machines.survey(kind).await?;
+    Ok(answer(
+        super::aside(move || match text(name, fields(&report)) {
+            text if text.len() > limits::HTTP_SHORT_LIST_BYTES => Bytes::from_owner(Long { text, _place: place }),
+            text => text.into(),
+        })
+        .await,
+    ))
+}
+
+async fn last_snapshot(control: &Control) -> Result<Value, Failure> {
+    let report = control.machines.survey(Host).await?;
+    let Some(zxid) = report.replica.last_snapshot else {
+        return Ok(json!({ "zxid": "ffffffffffffffff", "timestamp": -1 }));
+    };
+    let file = Path::new(report.replica.host.setting("dataDir")).join(snapshot::file_name(zxid));
+    // A disk that hangs must not take more and more threads.
+    let place = control.disk.clone().lock_owned().await;
+    let written = super::aside(move || {
+        let _place = place;
+        file.metadata().ok()?.modified().ok()?.duration_since(SystemTime::UNIX_EPOCH).ok()
+    });
+    let timestamp = written.await.map_or(-1, |since| since.as_secs() as i64);
+    Ok(json!({ "zxid": format!("{:x}", zxid.0), "timestamp": timestamp }))
+}
+
+async fn set_trace_mask(argument: Option<String>, control: &Control) -> Result<Value, Failure> {
+    const NEEDS: &str = "setTraceMask requires long traceMask argument";
+    let Some(argument) = argument else { return Ok(json!({ "error": NEEDS })) };
+    let Ok(mask) = argument.parse() else { return Ok(json!({ "error": format!("{NEEDS}, got {argument}") })) };
+    Ok(fields::trace_mask(&*control.machines.survey(SurveyKind::TraceMask { set: Some(mask) }).await?))
+}
+
+async fn system_properties(control: &Control) -> Result<Value, Failure> {
+    let report = control.machines.survey(Host).await?;
+    let is_property =
+        |key: &str| ["java.", "os.", "user."].iter().any(|it| key.starts_with(it)) && !key.contains("memory");
+    let host = report.replica.host.environment.iter().filter(|(key, value)| is_property(key) && !value.is_empty());
+    let mut properties: BTreeMap<String, String> = host.cloned().collect();
+    for setting in control.config.effective.iter().filter(|setting| setting.place.is_some()) {
+        let prefix = match keys::in_file(&setting.key).map(|key| key.origin) {
+            Some(Origin::Property | Origin::PropertyOrBare) => "zookeeper.",
+            Some(Origin::Bare | Origin::Ours) => "",
+            _ if setting.key.starts_with("server.") => "zookeeper.",
+            _ => continue,
+        };
+        properties.insert(format!("{prefix}{}", setting.key), setting.value.clone());
+    }
+    Ok(json!(properties))
+}
+
+async fn shed(body: Body, control: &Control) -> Result<Value, Failure> {
+    let bad = |why: &str| Failure::new(StatusCode::BAD_REQUEST, why);
+    let unreadable = |why: String| bad(&format!("Invalid JSON or failed to read request body: {why}"));
+    let body = timeout(control.idle_timeout(), to_bytes(body, limits::HTTP_BODY_BYTES_MAX)).await;
+    let body = body.map_err(|why| unreadable(why.to_string()))?.map_err(|why| unreadable(why.to_string()))?;
+    let asked: Value = serde_json::from_slice(&body).map_err(|why| unreadable(why.to_string()))?;
+    let asked = asked.get("percentage").ok_or_else(|| bad("Missing required field: percentage"))?;
+    let percentage = asked.as_u64().or_else(|| asked.as_str()?.parse().ok()).filter(|number| *number <= 100);
+    let percentage = percentage.ok_or_else(|| bad("Percentage must be between 0 and 100"))?;
+    let closed: usize =
+        control.machines.shards(move |shard, now, out| shard.shed(percentage, now, out)).await?.iter().sum();
+    if closed > 0 {
+        tracing::info!(closed, percentage, "connections of clients were closed by the command shed_connections");
+    }
+    Ok(json!({ "connections_shed": closed, "percentage_requested": percentage }))
+}

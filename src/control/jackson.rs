@@ -1,0 +1,40 @@
+//! JSON laid out as Apache's library lays it out. Health checks look for text like `"error" : null` in it.
+
+use serde_json::Value;
+
+pub(super) fn pretty(value: &Value) -> Vec<u8> {
+    let mut out = Vec::new();
+    put(&mut out, value, 0);
+    out
+}
+
+fn put(out: &mut Vec<u8>, value: &Value, depth: usize) {
+    const FITS: &str = "a Vec takes everything";
+    let new_line = |out: &mut Vec<u8>, depth: usize| {
+        out.push(b'\n');
+        out.resize(out.len() + 2 * depth, b' ');
+    };
+    match value {
+        Value::Object(fields) if fields.is_empty() => out.extend(b"{ }"),
+        Value::Object(fields) => {
+            for (at, (name, field)) in fields.iter().enumerate() {
+                out.push(if at == 0 { b'{' } else { b',' });
+                new_line(out, depth + 1);
+                serde_json::to_writer(&mut *out, name).expect(FITS);
+                out.extend(b" : ");
+                put(out, field, depth + 1);
+            }
+            new_line(out, depth);
+            out.push(b'}');
+        }
+        Value::Array(items) if items.is_empty() => out.extend(b"[ ]"),
+        Value::Array(items) => {
+            for (at, item) in items.iter().enumerate() {
+                out.extend(if at == 0 { b"[ " } else { b", " });
+                put(out, item, depth);
+            }
+            out.extend(b" ]");
+        }
+        plain => serde_json::to_writer(out, plain).expect(FITS),
+    }
+}

@@ -1,0 +1,57 @@
+//! `/metrics`.
+
+use std::sync::Mutex;
+use std::time::{Duration, Instant, SystemTime};
+
+use axum::extract::State;
+use axum::http::header;
+use axum::response::IntoResponse;
+use rustix::time::{ClockId, clock_gettime};
+
+use super::{Control, Failure};
+use crate::admin::{Exporter, Process};
+use crate::base;
+use crate::config::HttpConfig;
+use crate::mail::SurveyKind;
+
+/// What is kept from one scrape to the next.
+pub(super) struct Scrapes {
+    exporter: Mutex<Exporter>,
+    started: Instant,
+    /// The same moment, since 1970.
+    started_wall: Duration,
+}
+
+impl Scrapes {
+    pub fn new(config: &HttpConfig) -> Scrapes {
+        Scrapes {
+            exporter: Mutex::new(Exporter::new(config.counters_end_with_total)),
+            started: Instant::now(),
+            started_wall: SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default(),
+        }
+    }
+}
+
+pub(super) async fn metrics(State(control): State<Control>) -> Result<impl IntoResponse, Failure> {
+    let report = control.machines.survey(SurveyKind::Metrics).await?;
+    let scrapes = &control.scrapes;
+    let process = control.config.http.exports_process.then(|| process(scrapes.started_wall)).flatten();
+    let now = base::Instant(scrapes.started.elapsed().as_micros() as u64);
+    let text = scrapes.exporter.lock().expect("no holder panics").scrape(&report, process.as_ref(), now);
+    Ok(([(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")], text))
+}
+
+/// `None` where there is no /proc.
+fn process(started: Duration) -> Option<Process> {
+    let status = std::fs::read_to_string("/proc/self/status").ok()?;
+    let bytes = |key: &str| {
+        let kib = status.lines().find_map(|line| line.strip_prefix(key))?.split_whitespace().next()?;
+        Some(kib.parse::<u64>().ok()? << 10)
+    };
+    Some(Process {
+        cpu_seconds: Duration::try_from(clock_gettime(ClockId::ProcessCPUTime)).ok()?.as_secs_f64(),
+        resident_bytes: bytes("VmRSS:")?,
+        virtual_bytes: bytes("VmSize:")?,
+        start_seconds: started.as_secs_f64(),
+    })
+}

@@ -1,0 +1,114 @@
+//! Backups of a running server: its state is handed out, or another state takes its place.
+
+use super::core::Restore;
+use super::{Effects, Replica, State};
+use crate::base::{SessionId, WallMs, Xid, Zxid};
+use crate::codec::txn::{Txn, TxnHeader};
+use crate::mail::Changes;
+use crate::snapshot::Frozen;
+use crate::tree::{Tree, looks_like_ttl};
+
+/// Zxids never go back, so a backup with a later epoch would leave an ensemble too few of them.
+const EPOCH_MAX: i64 = 1 << 30;
+
+/// What [`Replica::snapshot_outcome`] waits for.
+#[derive(Clone, Copy, Debug)]
+pub struct SnapshotTicket {
+    zxid: Zxid,
+    history: u64,
+    is_for_disk: bool,
+}
+
+impl Replica {
+    /// The state with every proposal in it. Nobody may see it before [`Replica::snapshot_outcome`] says so. A snapshot
+    /// goes to this server's disk, too.
+    pub fn take_snapshot(&mut self) -> (Frozen, SnapshotTicket) {
+        let core = &mut self.core;
+        let zxid = core.last_proposed;
+        // A snapshot gets its name when its zxid is in the journal. That of an epoch without a transaction never is, and an
+        // observer may not log at all.
+        let is_for_disk = zxid == core.journal.last_appended() && core.snapshots.newest() < Some(zxid);
+        core.snapshots.is_asked_for |= is_for_disk;
+        (
+            Frozen::new(&core.tree, core.sessions.iter(), zxid),
+            SnapshotTicket { zxid, history: core.histories, is_for_disk },
+        )
+    }
+
+    /// `None` until the state is committed and on disk. Errors: why it never will be.
+    pub fn snapshot_outcome(&self, ticket: SnapshotTicket) -> Option<Result<(), &'static str>> {
+        let core = &self.core;
+        let may_commit = self.member.as_ref().is_none_or(|member| member.is_in_epoch());
+        let is_committed = core.last_committed >= ticket.zxid;
+        if core.histories != ticket.history || !core.past.is_same() || !(is_committed || may_commit) {
+            return Some(Err(
+                "The server has lost its leader, or was given other data, before the state was committed; try again",
+            ));
+        }
+        if ticket.is_for_disk && core.snapshots.newest() < Some(ticket.zxid) {
+            return (!core.snapshots.is_busy())
+                .then_some(Err("The snapshot could not be written to dataDir; the server's log says why"));
+        }
+        is_committed.then_some(Ok(()))
+    }
+
+    /// Errors: why this server cannot restore now, and what to do.
+    pub fn may_restore(&self) -> Result<(), &'static str> {
+        if self.core.restore.is_under_way() {
+            return Err("Another restore is under way");
+        }
+        match self.member.as_ref().map_or(self.core.has_landed, |member| member.orders()) {
+            true => Ok(()),
+            false => {
+                Err("Send the snapshot to the leader only, which gives it to all members; the command leader names it")
+            }
+        }
+    }
+
+    /// Begins to replace all data. Errors: as [`Replica::may_restore`].
+    pub fn restore(&mut self, state: State, out: &mut Effects) -> Result<(), &'static str> {
+        self.may_restore()?;
+        self.core.restore = Restore::Waiting(Box::new(state));
+        if self.member.is_none() {
+            self.core.tell_service(out);
+        }
+        Ok(())
+    }
+
+    /// How the last restore has ended; `None` while it is under way.
+    pub fn restore_outcome(&self) -> Option<Result<Zxid, &'static str>> {
+        match self.core.restore {
+            Restore::Over(outcome) => outcome,
+            _ => None,
+        }
+    }
+}
+
+impl State {
+    /// The state to go on with from a backup that names `zxid`. Its cost grows with the tree.
+    ///
+    /// No session survives, and so no ephemeral znode: its client would believe in locks and versions that are gone.
+    ///
+    /// Errors: why this server must not take it.
+    pub fn of_backup(mut tree: Tree, mut zxid: Zxid) -> Result<State, String> {
+        // Apache's snapshots are fuzzy, and older ones name no zxid.
+        let mut znodes = tree.picture();
+        while let Some(node) = znodes.next_znode() {
+            let meta = node.znode.meta();
+            zxid = zxid.max(node.pzxid).max(meta.mzxid).max(meta.czxid);
+        }
+        drop(znodes);
+        if zxid.epoch() > EPOCH_MAX {
+            return Err(format!("the snapshot has the zxid {zxid}, which no number of elections explains"));
+        }
+        for session in tree.sessions_with_ephemerals().collect::<Vec<SessionId>>() {
+            if !tree.rules().extended_types && looks_like_ttl(session.0) {
+                return Err("the snapshot has TTL znodes; set extendedTypesEnabled=true".to_owned());
+            }
+            let header = TxnHeader { session, cxid: Xid(0), zxid, time: WallMs(0) };
+            let ended = tree.apply(&header, &Txn::CloseSession { ephemerals: None }, &mut Changes::new());
+            ended.map_err(|code| format!("the ephemeral znodes of session {session} cannot be deleted ({code:?})"))?;
+        }
+        Ok(State { tree, zxid, sessions: Default::default(), highest_ids: Default::default() })
+    }
+}

@@ -1,0 +1,90 @@
+//! An operator's backup takes the place of all data.
+//!
+//! ```text
+//!   Over --> Waiting --all that was ordered is committed--> Writing --on disk--> (a member: Spreading) --> Over
+//! ```
+//!
+//! It goes to disk as any other history does (`past.rs`): a start finds all of the old data or all of the new. Its zxid is
+//! above every one that a client has seen, here or where the backup was made.
+
+use super::Core;
+use crate::base::{Now, SessionId, ShardId, Xid, Zxid, path};
+use crate::codec::txn::{Txn, TxnHeader};
+use crate::mail::{Changes, Service, ToShard};
+use crate::replica::Effects;
+use crate::replica::recovery::State;
+
+pub enum Restore {
+    /// How the last one has ended, if there was one.
+    Over(Option<Result<Zxid, &'static str>>),
+    Waiting(Box<State>),
+    /// Memory has the new state. Nothing may be ordered.
+    Writing,
+    /// The state of this zxid is on the leader's disk. It counts when the next epoch has begun.
+    Spreading(Zxid),
+}
+
+impl Restore {
+    pub fn is_under_way(&self) -> bool {
+        !matches!(self, Restore::Over(_))
+    }
+
+    pub fn is_writing(&self) -> bool {
+        matches!(self, Restore::Writing)
+    }
+}
+
+impl Core {
+    /// Whom a lone server serves.
+    pub fn service(&self) -> Service {
+        if self.has_landed && !self.restore.is_under_way() { Service::Everybody } else { Service::Nobody }
+    }
+
+    pub fn tell_service(&self, out: &mut Effects) {
+        out.mail.extend((0..self.settings.shard_count).map(|shard| (ShardId(shard), ToShard::Serve(self.service()))));
+    }
+
+    /// A lone server begins to write a backup once its journal is at rest.
+    #[inline]
+    pub(super) fn write_waiting_backup(&mut self, now: Now, out: &mut Effects) {
+        if matches!(self.restore, Restore::Waiting(_)) && self.journal.is_idle() && !self.failed {
+            self.swap_for_backup(out);
+            self.show_shards(out);
+            self.publish(0, now, out);
+        }
+    }
+
+    /// A batch of a lone server has landed. The first one behind a backup ends the restore.
+    #[inline]
+    pub(super) fn finish_restore(&mut self, out: &mut Effects) {
+        if self.restore.is_writing() && self.settle_past(out).is_some() {
+            self.restore = Restore::Over(Some(Ok(self.last_proposed)));
+            self.tell_service(out);
+        }
+    }
+
+    /// Memory becomes the state that waits. The list of members stays: the backup may be another ensemble's.
+    ///
+    /// # Panics
+    /// If none waits.
+    pub fn swap_for_backup(&mut self, out: &mut Effects) {
+        let Restore::Waiting(mut state) = std::mem::replace(&mut self.restore, Restore::Writing) else {
+            panic!("no backup waits");
+        };
+        if let Some(members) = self.tree.get(path::CONFIG) {
+            let meta = members.znode().meta();
+            let header = TxnHeader { session: SessionId::NONE, cxid: Xid(0), zxid: meta.mzxid, time: meta.mtime };
+            let set = Txn::Reconfig {
+                path: path::CONFIG.into(),
+                data: members.data().map(Into::into),
+                version: meta.version,
+            };
+            // It fails only on a tree from before ZooKeeper 3.5, which names no members.
+            let _ = state.tree.apply(&header, &set, &mut Changes::new());
+        }
+        state.zxid = state.zxid.max(self.last_proposed.next());
+        let (zxid, znodes) = (state.zxid, state.tree.znode_count());
+        tracing::warn!(code = "RK5002", %zxid, znodes, "a backup replaces all data, and all sessions end");
+        self.replace(*state, out);
+    }
+}
