@@ -36,6 +36,7 @@ fn main() {
     println!("cargo::rerun-if-changed=deploy/manual");
     list_pages("deploy/manual", "pages.rs");
     list_pages("deploy/manual/codes", "codes.rs");
+    list_pages("deploy/manual/alerts", "alerts.rs");
 }
 
 /// Writes an array with the name and the text of each Markdown file in `folder`.

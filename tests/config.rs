@@ -795,6 +795,15 @@ fn the_table_of_limits_is_true() {
             "slow requests remembered",
             format!("{}, {} bytes of each path", limits::SLOW_REQUESTS, limits::SLOW_PATH_BYTES),
         ),
+        ("connections of one HTTP port", limits::HTTP_CONNECTIONS_MAX.to_string()),
+        (
+            "head and body of a request",
+            format!("{} KiB, {} KiB", limits::HTTP_HEAD_BYTES_MAX >> 10, limits::HTTP_BODY_BYTES_MAX >> 10),
+        ),
+        (
+            "long lists that are not read yet",
+            format!("{} above {}", limits::HTTP_LISTS_MAX, mib(limits::HTTP_SHORT_LIST_BYTES)),
+        ),
         ("entries of an ACL", limits::ACL_ENTRIES_MAX.to_string()),
         ("watches set again at a stretch", limits::WATCHES_AT_ONCE.to_string()),
         ("first frame", format!("{} bytes", limits::HANDSHAKE_BYTES_MAX)),

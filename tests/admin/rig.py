@@ -13,6 +13,8 @@ from lib import servers
 COMMON = "tickTime=2000\ninitLimit=20\nsyncLimit=20\npreAllocSize=8192\nadmin.serverAddress=127.0.0.1\n4lw.commands.whitelist=*\n"
 PROVIDER = "metricsProvider.className=org.apache.zookeeper.metrics.prometheus.PrometheusMetricsProvider\nmetricsProvider.httpHost=127.0.0.1\n"
 NO_RATE_LIMIT = "admin.rateLimiterIntervalInMS=0\n"
+CERTIFICATES = servers.REPOSITORY / "tests/certificates"
+STORES = f"{{0}}keyStore.location={CERTIFICATES}/server.pem\n{{0}}trustStore.location={CERTIFICATES}/authority.pem\n"
 PATIENCE = 90
 
 

@@ -6,6 +6,7 @@ use ringkeeper::config::keys::{Class, KEYS, Key, Origin};
 use crate::cli::Cli;
 
 const WRITTEN: &[(&str, &str)] = &include!(concat!(env!("OUT_DIR"), "/pages.rs"));
+const ALERTS: &[(&str, &str)] = &include!(concat!(env!("OUT_DIR"), "/alerts.rs"));
 const CODES: &[(&str, &str)] = &include!(concat!(env!("OUT_DIR"), "/codes.rs"));
 
 /// Documents that stand beside what they describe.
@@ -16,7 +17,7 @@ const BORROWED: &[(&str, &str)] = &[
 
 /// Every topic with its page.
 pub fn all() -> Vec<(&'static str, String)> {
-    let written = WRITTEN.iter().chain(BORROWED).map(|(name, text)| (*name, (*text).to_owned()));
+    let written = WRITTEN.iter().chain(ALERTS).chain(BORROWED).map(|(name, text)| (*name, (*text).to_owned()));
     written.chain([("settings", settings()), ("commands", commands()), ("codes", codes())]).collect()
 }
 

@@ -1,0 +1,108 @@
+# Alerts for Prometheus. Targets with the same labels `job` and `namespace` are taken for one ensemble.
+# A name that Apache ZooKeeper exports too is joined with ringkeeper_info, so that no other target fires an alert.
+groups:
+  - name: ringkeeper
+    rules:
+      - alert: RingkeeperNoLeader
+        expr: max by (job, namespace) (ringkeeper_has_leader) == 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "No member of {{ $labels.job }} has a leader. Nothing can be written."
+          runbook: ringkeeper help RingkeeperNoLeader
+
+      - alert: RingkeeperMemberDown
+        expr: up == 0 and on (job, namespace, instance) last_over_time(ringkeeper_info[1d])
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} does not answer scrapes."
+          runbook: ringkeeper help RingkeeperMemberDown
+
+      - alert: RingkeeperQuorumAtRisk
+        expr: ringkeeper_quorum_at_risk == 1 and quorum_size > 1
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: "One more failure stops the writes of {{ $labels.job }}."
+          runbook: ringkeeper help RingkeeperQuorumAtRisk
+
+      - alert: RingkeeperMemberBehind
+        expr: |
+          (ringkeeper_has_leader == 0 or ringkeeper_zxid < on (job, namespace) group_left max by (job, namespace) (ringkeeper_zxid offset 2m))
+          and on (job, namespace) ringkeeper_has_leader == 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} has fallen behind the rest of its ensemble."
+          runbook: ringkeeper help RingkeeperMemberBehind
+
+      - alert: RingkeeperFrequentElections
+        expr: quantile by (job, namespace) (0.5, increase(election_time_count[1h]) and on (job, namespace, instance) ringkeeper_info) > 4.5
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.job }} has had more than four elections in an hour."
+          runbook: ringkeeper help RingkeeperFrequentElections
+
+      - alert: RingkeeperSlowDisk
+        expr: sync_processor_queue_flush_time_ms{quantile="0.99"} > 100 and on (job, namespace, instance) ringkeeper_info
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Synced writes of {{ $labels.instance }} take more than 100 ms at the 99th percentile."
+          runbook: ringkeeper help RingkeeperSlowDisk
+
+      - alert: RingkeeperDiskFillsUp
+        expr: |
+          predict_linear(ringkeeper_data_dir_free_bytes[6h], 86400) < 0 and ringkeeper_data_dir_free_bytes offset 1h
+          or predict_linear(ringkeeper_log_dir_free_bytes[6h], 86400) < 0 and ringkeeper_log_dir_free_bytes offset 1h
+        for: 30m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A disk of {{ $labels.instance }} will be full within a day."
+          runbook: ringkeeper help RingkeeperDiskFillsUp
+
+      - alert: RingkeeperSessionsExpiring
+        expr: |
+          sum by (job, namespace) (increase({__name__=~"stale_sessions_expired(_total)?"}[5m]) and on (job, namespace, instance) ringkeeper_info)
+          > clamp_min(0.1 * max by (job, namespace) (global_sessions offset 5m), 10)
+        labels:
+          severity: warning
+        annotations:
+          summary: "Many sessions of {{ $labels.job }} have expired at once."
+          runbook: ringkeeper help RingkeeperSessionsExpiring
+
+      - alert: RingkeeperDigestsDiffer
+        expr: increase({__name__=~"digest_mismatches_count(_total)?"}[1h]) > 0 and on (job, namespace, instance) ringkeeper_info
+        labels:
+          severity: critical
+        annotations:
+          summary: "The data of {{ $labels.instance }} has differed from its leader's."
+          runbook: ringkeeper help RingkeeperDigestsDiffer
+
+      - alert: RingkeeperCertificateExpires
+        expr: certificate_expires_in_s < 14 * 86400 or quorum_certificate_expires_in_s < 14 * 86400
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A certificate of {{ $labels.instance }} expires within two weeks."
+          runbook: ringkeeper help RingkeeperCertificateExpires
+
+      - alert: RingkeeperClocksDiffer
+        expr: |
+          max by (job, namespace) (ringkeeper_clock_seconds - timestamp(ringkeeper_clock_seconds))
+          - min by (job, namespace) (ringkeeper_clock_seconds - timestamp(ringkeeper_clock_seconds)) > 2
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The clocks of the members of {{ $labels.job }} are more than two seconds apart."
+          runbook: ringkeeper help RingkeeperClocksDiffer

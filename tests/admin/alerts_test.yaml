@@ -1,0 +1,172 @@
+# For `promtool test rules`. Each alert must fire for the job `bad`, and not for the near misses beside it.
+rule_files: [../../deploy/chart/files/alerts.yaml]
+evaluation_interval: 1m
+tests:
+  - interval: 1m
+    input_series:
+      - {series: 'ringkeeper_has_leader{job="bad", instance="bad1"}', values: "1 1 0x9"}
+      - {series: 'ringkeeper_has_leader{job="bad", instance="bad2"}', values: "1 1 0x9"}
+      - {series: 'ringkeeper_has_leader{job="good", instance="good1"}', values: "0x9"}
+      - {series: 'ringkeeper_has_leader{job="good", instance="good2"}', values: "1x9"}
+      - {series: 'ringkeeper_has_leader{job="brief", instance="brief1"}', values: "1x4 0 1x4"}
+    alert_rule_test:
+      - alertname: RingkeeperNoLeader
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: bad}
+            exp_annotations: {summary: "No member of bad has a leader. Nothing can be written.", runbook: ringkeeper help RingkeeperNoLeader}
+
+  - interval: 1m
+    input_series:
+      - {series: 'up{job="bad", instance="bad1"}', values: "1 1 0x30"}
+      - {series: 'ringkeeper_info{job="bad", instance="bad1"}', values: "1 1 stale"}
+      - {series: 'up{job="good", instance="good1"}', values: "1x17 0 0 0 1"}
+      - {series: 'ringkeeper_info{job="good", instance="good1"}', values: "1x200"}
+      - {series: 'up{job="foreign", instance="foreign1"}', values: "0x30"}
+    alert_rule_test:
+      - alertname: RingkeeperMemberDown
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: bad, instance: bad1}
+            exp_annotations: {summary: "bad1 does not answer scrapes.", runbook: ringkeeper help RingkeeperMemberDown}
+
+  - interval: 1m
+    input_series:
+      - {series: 'ringkeeper_quorum_at_risk{job="bad", instance="bad1"}', values: "1x20"}
+      - {series: 'ringkeeper_quorum_at_risk{job="brief", instance="brief1"}', values: "0x7 1 1 1 0"}
+      - {series: 'ringkeeper_quorum_at_risk{job="single", instance="single1"}', values: "1x20"}
+      - {series: 'quorum_size{job="bad", instance="bad1"}', values: "3x20"}
+      - {series: 'quorum_size{job="brief", instance="brief1"}', values: "3x20"}
+      - {series: 'quorum_size{job="single", instance="single1"}', values: "1x20"}
+    alert_rule_test:
+      - alertname: RingkeeperQuorumAtRisk
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: bad, instance: bad1}
+            exp_annotations: {summary: "One more failure stops the writes of bad.", runbook: ringkeeper help RingkeeperQuorumAtRisk}
+
+  - interval: 1m
+    input_series:
+      - {series: 'ringkeeper_has_leader{job="bad", instance="bad1"}', values: "1x20"}
+      - {series: 'ringkeeper_has_leader{job="bad", instance="bad2"}', values: "1x20"}
+      - {series: 'ringkeeper_has_leader{job="bad", instance="bad3"}', values: "0x20"}
+      - {series: 'ringkeeper_has_leader{job="bad", instance="bad4"}', values: "1x20"}
+      - {series: 'ringkeeper_has_leader{job="leaderless", instance="leaderless1"}', values: "0x20"}
+      - {series: 'ringkeeper_zxid{job="bad", instance="bad1"}', values: "100+100x20"}
+      - {series: 'ringkeeper_zxid{job="bad", instance="bad2"}', values: "100x20"}
+      - {series: 'ringkeeper_zxid{job="bad", instance="bad4"}', values: "10+100x20"}
+    alert_rule_test:
+      - alertname: RingkeeperMemberBehind
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: bad, instance: bad2}
+            exp_annotations: {summary: "bad2 has fallen behind the rest of its ensemble.", runbook: ringkeeper help RingkeeperMemberBehind}
+          - exp_labels: {severity: warning, job: bad, instance: bad3}
+            exp_annotations: {summary: "bad3 has fallen behind the rest of its ensemble.", runbook: ringkeeper help RingkeeperMemberBehind}
+
+  - interval: 1m
+    input_series:
+      - {series: 'election_time_count{job="bad", instance="bad1"}', values: "1x30 6x30"}
+      - {series: 'election_time_count{job="good", instance="good1"}', values: "1x30 5x30"}
+      - {series: 'election_time_count{job="good", instance="good2"}', values: "1x30 5x30"}
+      - {series: 'election_time_count{job="good", instance="good3"}', values: "1+1x60"}
+      - {series: 'election_time_count{job="foreign", instance="foreign1"}', values: "1+1x60"}
+      - {series: 'ringkeeper_info{job="bad", instance="bad1"}', values: "1x200"}
+      - {series: 'ringkeeper_info{job="good", instance="good1"}', values: "1x200"}
+      - {series: 'ringkeeper_info{job="good", instance="good2"}', values: "1x200"}
+      - {series: 'ringkeeper_info{job="good", instance="good3"}', values: "1x200"}
+    alert_rule_test:
+      - alertname: RingkeeperFrequentElections
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: bad}
+            exp_annotations: {summary: "bad has had more than four elections in an hour.", runbook: ringkeeper help RingkeeperFrequentElections}
+
+  - interval: 1m
+    input_series:
+      - {series: 'sync_processor_queue_flush_time_ms{job="bad", instance="bad1", quantile="0.99"}', values: "150x20"}
+      - {series: 'sync_processor_queue_flush_time_ms{job="good", instance="good1", quantile="0.99"}', values: "90x20"}
+      - {series: 'sync_processor_queue_flush_time_ms{job="brief", instance="brief1", quantile="0.99"}', values: "2x10 900x9"}
+      - {series: 'sync_processor_queue_flush_time_ms{job="foreign", instance="foreign1", quantile="0.99"}', values: "900x20"}
+      - {series: 'ringkeeper_info{job="bad", instance="bad1"}', values: "1x200"}
+      - {series: 'ringkeeper_info{job="good", instance="good1"}', values: "1x200"}
+      - {series: 'ringkeeper_info{job="brief", instance="brief1"}', values: "1x200"}
+    alert_rule_test:
+      - alertname: RingkeeperSlowDisk
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: bad, instance: bad1, quantile: "0.99"}
+            exp_annotations: {summary: "Synced writes of bad1 take more than 100 ms at the 99th percentile.", runbook: ringkeeper help RingkeeperSlowDisk}
+
+  - interval: 1m
+    input_series:
+      - {series: 'ringkeeper_data_dir_free_bytes{job="bad", instance="bad1"}', values: "1400-1x130"}
+      - {series: 'ringkeeper_log_dir_free_bytes{job="bad", instance="bad2"}', values: "1400-1x130"}
+      - {series: 'ringkeeper_data_dir_free_bytes{job="good", instance="good1"}', values: "1700-1x130"}
+      - {series: 'ringkeeper_log_dir_free_bytes{job="new", instance="new1"}', values: "_x80 1400-9x50"}
+    alert_rule_test:
+      - alertname: RingkeeperDiskFillsUp
+        eval_time: 120m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: bad, instance: bad1}
+            exp_annotations: {summary: "A disk of bad1 will be full within a day.", runbook: ringkeeper help RingkeeperDiskFillsUp}
+          - exp_labels: {severity: warning, job: bad, instance: bad2}
+            exp_annotations: {summary: "A disk of bad2 will be full within a day.", runbook: ringkeeper help RingkeeperDiskFillsUp}
+
+  - interval: 1m
+    input_series:
+      - {series: 'global_sessions{job="bad", instance="bad1"}', values: "100x20"}
+      - {series: 'stale_sessions_expired{job="bad", instance="bad1"}', values: "0x8 30x9"}
+      - {series: 'global_sessions{job="large", instance="large1"}', values: "5000x20"}
+      - {series: 'stale_sessions_expired{job="large", instance="large1"}', values: "0x8 30x9"}
+      - {series: 'global_sessions{job="small", instance="small1"}', values: "8x20"}
+      - {series: 'stale_sessions_expired{job="small", instance="small1"}', values: "0x8 5x9"}
+      - {series: 'ringkeeper_info{job="bad", instance="bad1"}', values: "1x200"}
+      - {series: 'ringkeeper_info{job="large", instance="large1"}', values: "1x200"}
+      - {series: 'ringkeeper_info{job="small", instance="small1"}', values: "1x200"}
+    alert_rule_test:
+      - alertname: RingkeeperSessionsExpiring
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: bad}
+            exp_annotations: {summary: "Many sessions of bad have expired at once.", runbook: ringkeeper help RingkeeperSessionsExpiring}
+
+  - interval: 1m
+    input_series:
+      - {series: 'digest_mismatches_count{job="bad", instance="bad1"}', values: "0x5 1x9"}
+      - {series: 'digest_mismatches_count{job="good", instance="good1"}', values: "1x20"}
+      - {series: 'ringkeeper_info{job="bad", instance="bad1"}', values: "1x200"}
+      - {series: 'ringkeeper_info{job="good", instance="good1"}', values: "1x200"}
+    alert_rule_test:
+      - alertname: RingkeeperDigestsDiffer
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: bad, instance: bad1}
+            exp_annotations: {summary: "The data of bad1 has differed from its leader's.", runbook: ringkeeper help RingkeeperDigestsDiffer}
+
+  - interval: 1m
+    input_series:
+      - {series: 'certificate_expires_in_s{job="bad", instance="bad1"}', values: "1100000-60x20"}
+      - {series: 'quorum_certificate_expires_in_s{job="bad", instance="bad2"}', values: "1100000-60x20"}
+      - {series: 'certificate_expires_in_s{job="good", instance="good1"}', values: "1300000-60x20"}
+    alert_rule_test:
+      - alertname: RingkeeperCertificateExpires
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: bad, instance: bad1}
+            exp_annotations: {summary: "A certificate of bad1 expires within two weeks.", runbook: ringkeeper help RingkeeperCertificateExpires}
+          - exp_labels: {severity: warning, job: bad, instance: bad2}
+            exp_annotations: {summary: "A certificate of bad2 expires within two weeks.", runbook: ringkeeper help RingkeeperCertificateExpires}
+
+  - interval: 1m
+    input_series:
+      - {series: 'ringkeeper_clock_seconds{job="bad", instance="bad1"}', values: "0+60x20"}
+      - {series: 'ringkeeper_clock_seconds{job="bad", instance="bad2"}', values: "3+60x20"}
+      - {series: 'ringkeeper_clock_seconds{job="good", instance="good1"}', values: "50+60x20"}
+      - {series: 'ringkeeper_clock_seconds{job="good", instance="good2"}', values: "51+60x20"}
+    alert_rule_test:
+      - alertname: RingkeeperClocksDiffer
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: bad}
+            exp_annotations: {summary: "The clocks of the members of bad are more than two seconds apart.", runbook: ringkeeper help RingkeeperClocksDiffer}

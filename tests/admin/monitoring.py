@@ -1,0 +1,112 @@
+"""Metrics, alerts and the dashboard, judged by Prometheus and promtool."""
+
+import contextlib
+import json
+import re
+import signal
+import subprocess
+import tempfile
+import urllib.parse
+from pathlib import Path
+
+from lib import servers
+from rig import PROVIDER, STORES, Server, ask, ensemble, serving, until
+
+HERE = Path(__file__).resolve().parent
+RULES = servers.REPOSITORY / "deploy/chart/files/alerts.yaml"
+DASHBOARD = RULES.with_name("dashboard.json")
+
+
+def promtool(*arguments, text=None):
+    done = subprocess.run(["promtool", *arguments], input=text, stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
+    return done.returncode, done.stdout.decode()
+
+
+@contextlib.contextmanager
+def prometheus(members):
+    """Scrapes the members. Gives a function that asks its API."""
+    port, = servers.unused_ports(1)
+    job = {"job_name": "zk", "static_configs": [{"targets": [f"127.0.0.1:{member.metrics}" for member in members]}]}
+    config = {"global": {"scrape_interval": "1s", "evaluation_interval": "1s"}, "rule_files": [str(RULES)], "scrape_configs": [job]}
+
+    def api(path, **query):
+        answer = ask(port, f"/api/v1/{path}?{urllib.parse.urlencode(query)}")
+        assert answer.status == 200, (query, answer)
+        return answer.json["data"]
+
+    with tempfile.TemporaryDirectory() as folder:
+        Path(folder, "config").write_text(json.dumps(config))
+        process = subprocess.Popen(["prometheus", f"--config.file={folder}/config", f"--storage.tsdb.path={folder}/data", "--log.level=error",
+                                    f"--web.listen-address=127.0.0.1:{port}"], preexec_fn=servers.die_with_parent)
+        try:
+            until("Prometheus is ready", lambda: ask(port, "/-/ready").status == 200)
+            yield api
+        finally:
+            process.kill()
+            process.wait()
+
+
+def names_in(query):
+    query = re.sub(r'\{__name__=~"(\w+)', r"\1{", query)
+    bare = re.sub(r"\{.*?\}|\[.*?\]|\b(by|on|group_left) ?\(.*?\)", "", query)
+    return set(re.findall(r"\b[a-z_]\w*\b(?! *\()", bare)) - {"and", "or", "offset", "group_left"}
+
+
+def test_every_alert_passes_its_test_and_has_a_page():
+    for arguments in ("check", "rules", "--lint-fatal", RULES), ("test", "rules", HERE / "alerts_test.yaml"):
+        code, said = promtool(*arguments)
+        assert code == 0, said
+    alerts = set(re.findall(r"- alert: (\w+)", RULES.read_text()))
+    assert alerts == set(re.findall(r"alertname: (\w+)", (HERE / "alerts_test.yaml").read_text()))
+    assert alerts == {page.stem for page in (servers.REPOSITORY / "deploy/manual/alerts").iterdir()}
+    for alert in alerts:
+        assert b"what to do" in subprocess.check_output([servers.ringkeeper_binary(), "help", alert]).lower()
+    return f"{len(alerts)} alerts"
+
+
+def test_counters_have_the_names_of_either_release():
+    for setting, ending in ("false", ""), ("true", "_total"):
+        with Server(f"ringkeeper.countersEndWithTotal={setting}\n") as server, server.client() as client:
+            client.create('/a"b\\c', b"12345")
+            found = server.scrape()
+            assert found[f"op_count_create{ending}"] == 1 and "op_count_total" in found and found["znode_count"] == 6
+            assert found[r'write_per_namespace_sum{key="a\"b\\c"}'] == 11
+            # promtool dislikes the style of ZooKeeper's names, and must find nothing else.
+            style = 'abbreviated units|should not have "_count" suffix' + ("" if ending else '|should have "_total" suffix')
+            code, said = promtool("check", "metrics", text=server.ask("/metrics").body)
+            faults = [line for line in said.splitlines() if line.startswith("ringkeeper_") or not re.search(style, line)]
+            assert code == 3 and not faults, faults
+
+
+def test_prometheus_and_probes_follow_three_members_into_a_lost_quorum():
+    secure = f"sslQuorum=true\nclient.portUnification=true\n{STORES.format('ssl.')}{STORES.format('ssl.quorum.')}"
+    with ensemble(3, config=f"{PROVIDER}metricsProvider.httpPort={{metrics}}\n{secure}") as members, prometheus(members) as api:
+        leader, one, other = serving(members)
+        values = lambda query: sorted(float(it["value"][1]) for it in api("query", query=query)["result"])
+        alerts = lambda: {it["labels"]["alertname"] for it in api("alerts")["alerts"]} - {"RingkeeperSlowDisk"}
+        probes = lambda member: [ask(member.metrics, path).status for path in ("/livez", "/readyz", "/ready")]
+        with one.client() as client:
+            client.create("/app", b"data")
+            client.get("/app")
+        until("all three are scraped", lambda: values("znode_count") == [6, 6, 6])
+        assert values("ringkeeper_is_leader") == [0, 0, 1] and values("synced_followers") == [2]
+        queries = [target["expr"] for panel in json.loads(DASHBOARD.read_text())["panels"] for target in panel.get("targets", [])]
+        for query in queries:
+            until(query, lambda: values(query.replace("$job", "zk").replace("$namespace", ".*").replace("$__rate_interval", "1m")))
+        rules = api("rules")["groups"][0]["rules"]
+        own = set().union(*map(names_in, queries + [rule["query"] for rule in rules]))
+        foreign = set(re.sub("#.*", "", (HERE / "foreign_names.txt").read_text()).split())
+        missing = (own | foreign) - set(api("label/__name__/values"))
+        assert all(name.startswith("jvm_") for name in missing) and all(rule["health"] == "ok" for rule in rules), (missing, rules)
+
+        until("no alert is pending", lambda: not alerts())
+        assert [probes(member) for member in members] == [[200] * 3] * 3
+        assert one.ask("/ready").json == {"status": "ok", "details": {"role": "follower", "hasLeader": True}}
+        one.kill(signal.SIGKILL)
+        until("the quorum is at risk", lambda: alerts() == {"RingkeeperMemberDown", "RingkeeperQuorumAtRisk"})
+        leader.kill(signal.SIGKILL)
+        until("there is no leader", lambda: alerts() == {"RingkeeperMemberDown", "RingkeeperNoLeader"})
+        assert probes(other) == [200, 503, 503] and "looks for a leader" in other.ask("/readyz").json["reason"]
+        one.launch()
+        until("the survivor is ready again", lambda: probes(other) == [200] * 3)
+    return f"{len(queries)} queries, {len(own)} own names, {len(foreign)} foreign ones of which {len(missing)} are the JVM's"
