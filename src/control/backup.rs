@@ -63,7 +63,8 @@ async fn outcome<T: Send + 'static>(
 ) -> Result<T, Failure> {
     let (began, mut said) = (Instant::now(), 0);
     loop {
-        if let Some(outcome) = control.machines.replica(move |replica, _, _| ask(replica)).await? {
+        // A replica that is busy with a large tree may miss a question. The command has not failed for that.
+        if let Ok(Some(outcome)) = control.machines.replica(move |replica, _, _| ask(replica)).await {
             return outcome.map_err(broken);
         }
         let seconds = began.elapsed().as_secs();

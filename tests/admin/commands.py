@@ -117,6 +117,8 @@ def test_members_answer_as_apache_in_every_role():
     with ensemble(2, 1, target="apache39") as theirs, ensemble(2, 1) as ours:
         leaders, followers, observers = zip(serving(theirs), serving(ours))
         count, commands = 0, listed(theirs[0])
+        commands.remove("initial_configuration")  # J-28
+        assert [leader.command("icfg").json["initial_configuration"] for leader in leaders] == [None, leaders[1].cfg.read_text()]
         for pair in leaders, followers, observers:
             with busy(pair) as clients:
                 for member in pair:  # Otherwise the last snapshot depends on when the member has joined.
