@@ -36,7 +36,8 @@ pub fn report(config: &Config, mask: &[usize]) -> (String, bool) {
     }
     let secure = &config.client.secure;
     let mut has_keys = true;
-    for tls in secure.is_on().then_some(&secure.tls).into_iter().chain(config.members_tls()) {
+    let https = config.http.admin.iter().chain(&config.http.metrics).filter_map(|port| port.tls.as_ref());
+    for tls in secure.is_on().then_some(&secure.tls).into_iter().chain(config.members_tls()).chain(https) {
         match Context::open(tls, &|path| std::fs::read(path)) {
             Ok(keys) => {
                 keys.served.lines(super::seconds_now()).iter().for_each(|(_, what)| line(format_args!("# {what}")));

@@ -87,7 +87,7 @@ pub static COMMANDS: &[Command] = &[
     get(&["snapshot", "snap"], Work::Snapshot, "writes a snapshot, and sends it unless ?streaming=false; needs authorisation"),
     get(&["stat_reset", "srst"], Show(SurveyKind::ResetServer, fields::nothing), "clears latencies, counters and summaries"),
     get(&["stats", "stat"], List(SurveyKind::AllConnections, fields::stats), "server_stats, and every connection in brief"),
-    always(&["system_properties", "sysp"], Work::SystemProperties, "the settings that are system properties in Java, without secrets"),
+    always(&["system_properties", "sysp"], Work::SystemProperties, "the settings that are system properties in Java, as at the start and without secrets"),
     get(&["voting_view"], Show(Host, fields::voting_view), "the voters and their addresses"),
     get(&["watch_summary", "wchs"], List(SurveyKind::WatchSummary, fields::watch_summary), "how many connections watch the data of how many paths"),
     get(&["watches", "wchc"], List(SurveyKind::Watches, fields::watches), "watched paths by session"),

@@ -5,6 +5,10 @@ Rounds alternate, and medians are compared. The poller shares the CPUs of the lo
 `ringkeeper bench` gets the arguments that this script does not know.
 
     tests/ensemble/polled.py --server-cpus 0 --load-cpus 1 -c 128 -k 16
+
+There the control thread shares its CPU with the executor. With one more CPU for the process, it does not:
+
+    JVMFLAGS="-Dringkeeper.shardCpus=0 -Dringkeeper.replicationCpu=0" tests/ensemble/polled.py --load-cpus 1 -c 128 -k 16
 """
 
 import argparse
