@@ -30,6 +30,7 @@
 //! | 5 drivers | `runtime`, `sim`, [`control`] | sockets, files, time; HTTP |
 //! | 5 tools | [`config`], `bench`, `convert` | zoo.cfg; load on any server; Apache's directories |
 //! | 5 clients | [`client`] | a session with any server |
+//! | 6 shell | [`shell`] | commands on znodes, for people and scripts; `zkCli.sh` and `zkServer.sh` |
 //! | 6 commands | [`operate`] | what a disk holds; a lost quorum; changing the members |
 //!
 //! Comments cite facts by number. "parity W-07": `tests/parity/zookeeper.md`, what ZooKeeper's clients and operators see;
@@ -55,6 +56,7 @@ pub mod runtime;
 pub mod sasl;
 pub mod session;
 pub mod shard;
+pub mod shell;
 pub mod sim;
 pub mod snapshot;
 pub mod tls;

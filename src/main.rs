@@ -15,6 +15,9 @@ use cli::{Cli, Command, check, log};
 
 fn main() -> ExitCode {
     abort_at_panics();
+    if let Some(code) = ringkeeper::shell::run_as_script() {
+        return code;
+    }
     let Cli { command, log } = Cli::parse();
     if let Err(code) = log::start(&log) {
         return code;
@@ -24,6 +27,8 @@ fn main() -> ExitCode {
         Command::CheckConfig(args) => check_config(&args),
         Command::Help(args) => done(cli::manual::help(&args)),
         Command::Explain(args) => done(cli::manual::explain(&args)),
+        Command::Shell(args) => ringkeeper::shell::run(*args),
+        Command::Completions { shell } => cli::completions(shell),
         Command::Cert(args) => match cli::cert::make(&args) {
             Ok(lines) => {
                 print!("{lines}");

@@ -13,7 +13,7 @@ const LAYERS: &[&[&str]] = &[
     &["mail", "prep", "zab", "snapshot"],
     &["shard", "replica", "admin"],
     &["runtime", "control", "sim", "bench", "convert", "config", "client", "cli"],
-    &["operate"],
+    &["operate", "shell"],
 ];
 
 /// Siblings that may lean on each other all the same, each with its reason.

@@ -16,6 +16,7 @@ mod gauges;
 mod lists;
 mod monitor;
 mod prometheus;
+pub mod recipes;
 mod render;
 mod survey;
 mod words;

@@ -40,10 +40,7 @@ pub struct Acl {
 /// `world:anyone:cdrwa`.
 impl std::fmt::Display for Acl {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let all =
-            [(Perms::CREATE, 'c'), (Perms::DELETE, 'd'), (Perms::READ, 'r'), (Perms::WRITE, 'w'), (Perms::ADMIN, 'a')];
-        let letters: String = all.iter().filter(|(bit, _)| self.perms & bit != 0).map(|(_, letter)| letter).collect();
-        write!(f, "{}:{}:{letters}", self.id.scheme, self.id.id)
+        write!(f, "{}:{}:{}", self.id.scheme, self.id.id, Perms::letters(self.perms))
     }
 }
 
@@ -60,6 +57,17 @@ impl Perms {
     pub const DELETE: i32 = 8;
     pub const ADMIN: i32 = 16;
     pub const ALL: i32 = 31;
+
+    const LETTERS: [(i32, char); 5] =
+        [(Perms::CREATE, 'c'), (Perms::DELETE, 'd'), (Perms::READ, 'r'), (Perms::WRITE, 'w'), (Perms::ADMIN, 'a')];
+
+    pub fn letters(perms: i32) -> String {
+        Perms::LETTERS.iter().filter(|(bit, _)| perms & bit != 0).map(|(_, letter)| letter).collect()
+    }
+
+    pub fn of_letter(letter: char) -> Option<i32> {
+        Perms::LETTERS.iter().find(|(_, own)| *own == letter).map(|(bit, _)| *bit)
+    }
 }
 
 /// The ACL list without restrictions: `world:anyone` has all permissions.

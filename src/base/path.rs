@@ -26,7 +26,7 @@ pub fn is_valid(path: &str) -> bool {
         && (is_plain || path.chars().all(is_legal_char))
 }
 
-fn is_legal_char(c: char) -> bool {
+pub fn is_legal_char(c: char) -> bool {
     !matches!(u32::from(c), 0..=0x1f | 0x7f..=0x9f | 0xd800..=0xf8ff | 0xfff0..)
 }
 

@@ -43,6 +43,13 @@ pub enum Command {
     Help(super::manual::HelpArgs),
     /// Tell what the code of a warning or an error means, and what to do.
     Explain(super::manual::ExplainArgs),
+    /// Read, change, copy and watch the znodes of any ZooKeeper-compatible server: one command, or at a prompt.
+    Shell(Box<ringkeeper::shell::ShellArgs>),
+    /// Print the script with which bash, zsh or fish completes ringkeeper's commands.
+    Completions {
+        /// The shell that will read the script.
+        shell: clap_complete::Shell,
+    },
     /// Make keys and certificates for an ensemble and its clients, and print the lines that use them.
     Cert(CertArgs),
     /// Convert the newest snapshot and the logs of an Apache data directory into one of ringkeeper's.

@@ -14,3 +14,11 @@ pub use args::{Cli, Command};
 fn seconds_now() -> i64 {
     std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).map_or(0, |since| since.as_secs() as i64)
 }
+
+pub fn completions(shell: clap_complete::Shell) -> std::process::ExitCode {
+    use std::io::Write;
+    // The generator panics if it cannot write.
+    let mut script = Vec::new();
+    clap_complete::generate(shell, &mut <Cli as clap::CommandFactory>::command(), "ringkeeper", &mut script);
+    u8::from(std::io::stdout().write_all(&script).is_err()).into()
+}

@@ -27,7 +27,7 @@ use crate::mail::HostFacts;
 const REFRESH: Duration = Duration::from_secs(3);
 
 /// ZooKeeper's version comes first, because tools derive a server's features from it (parity FL-46).
-const VERSION: &str = concat!(
+pub const VERSION: &str = concat!(
     "3.9.5-ringkeeper-",
     env!("CARGO_PKG_VERSION"),
     "-",

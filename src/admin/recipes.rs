@@ -1,0 +1,175 @@
+//! Locks, elections and groups, recognised by the names of their ephemeral znodes; and sessions that wait for each other.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::base::SessionId;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Kind {
+    Lock,
+    Election,
+    Semaphore,
+    Party,
+    /// Sequential ephemerals of no known library. Nearly all recipes let the lowest number hold.
+    Unknown,
+}
+
+impl Kind {
+    pub fn name(self) -> &'static str {
+        match self {
+            Kind::Lock => "lock",
+            Kind::Election => "election",
+            Kind::Semaphore => "semaphore",
+            Kind::Party => "party",
+            Kind::Unknown => "lock or election",
+        }
+    }
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Recipe {
+    /// Empty if several libraries use such names.
+    pub library: &'static str,
+    pub kind: Kind,
+    /// The holders, and then the queue.
+    pub contenders: Vec<Contender>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Contender {
+    /// Its place among the names that were given.
+    pub index: usize,
+    pub holds: bool,
+    pub is_reader: bool,
+}
+
+/// How a name ends before its sequence number.
+const STEMS: &[(&str, &str, Kind)] = &[
+    ("__lock__", "kazoo", Kind::Lock),
+    ("__rlock__", "kazoo", Kind::Lock),
+    ("__READ__", "Curator", Kind::Lock),
+    ("__WRIT__", "Curator", Kind::Lock),
+    ("latch-", "Curator", Kind::Election),
+    ("lease-", "Curator", Kind::Semaphore),
+    ("lock-", "", Kind::Lock),
+    ("json.info_", "Mesos", Kind::Election),
+    ("n_", "", Kind::Election),
+    ("member_", "", Kind::Party),
+];
+
+/// How the path of a znode ends whose owner leads.
+const SEATS: &[(&str, &str)] = &[
+    ("/controller", "Kafka"),
+    ("/hbase/master", "HBase"),
+    ("/ActiveStandbyElectorLock", "Hadoop"),
+    ("/overseer_elect/leader", "Solr"),
+    ("/leader", ""),
+];
+
+/// The recipe that the ephemeral children of one znode follow.
+pub fn recognise(names: &[&str]) -> Option<Recipe> {
+    let mut queue: Vec<((u32, &str), usize)> =
+        names.iter().enumerate().filter_map(|(index, name)| Some((sequence(name)?, index))).collect();
+    queue.sort_unstable();
+    let Some(((_, first), _)) = queue.first() else {
+        let members = (0..names.len()).filter(|index| names[*index].ends_with("__party__"));
+        let contenders: Vec<_> = members.map(|index| Contender { index, holds: true, is_reader: false }).collect();
+        return (!contenders.is_empty()).then_some(Recipe { library: "kazoo", kind: Kind::Party, contenders });
+    };
+    let (_, library, kind) = *STEMS.iter().find(|it| first.ends_with(it.0)).unwrap_or(&("", "", Kind::Unknown));
+    // Go's client writes the same mark, but no dashes in the UUID behind it.
+    let is_curator = first.starts_with("_c_") && first.as_bytes().get(11) == Some(&b'-');
+    let mut all_read = true;
+    let contenders = queue.iter().enumerate().map(|(place, ((_, stem), index))| {
+        let is_reader = stem.ends_with("__rlock__") || stem.ends_with("__READ__");
+        all_read &= is_reader;
+        let holds = place == 0 || all_read || matches!(kind, Kind::Semaphore | Kind::Party);
+        Contender { index: *index, holds, is_reader }
+    });
+    Some(Recipe { library: if is_curator { "Curator" } else { library }, kind, contenders: contenders.collect() })
+}
+
+/// The election that is won by creating the ephemeral of this path.
+pub fn recognise_seat(path: &str) -> Option<Recipe> {
+    let (_, library) = SEATS.iter().find(|(end, _)| path.ends_with(end))?;
+    let contenders = vec![Contender { index: 0, holds: true, is_reader: false }];
+    Some(Recipe { library, kind: Kind::Election, contenders })
+}
+
+/// The ten digits at the end of a name, and what stands before them.
+fn sequence(name: &str) -> Option<(u32, &str)> {
+    let (stem, digits) = name.split_at_checked(name.len().checked_sub(10)?)?;
+    Some((digits.parse().ok().filter(|_| !digits.starts_with('+'))?, stem))
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Vertex {
+    Session(SessionId),
+    Lock(usize),
+}
+
+/// At most `max` cycles among claims: the number of a lock, a session, and whether it holds. In each step of a cycle a session
+/// waits for a lock that the session of the next step holds.
+pub fn cycles(claims: &BTreeSet<(usize, SessionId, bool)>, max: usize) -> Vec<Vec<(SessionId, usize)>> {
+    let mut edges: BTreeMap<Vertex, Vec<Vertex>> = BTreeMap::new();
+    for &(lock, session, holds) in claims {
+        if holds {
+            edges.entry(Vertex::Lock(lock)).or_default().push(Vertex::Session(session));
+        } else if !claims.contains(&(lock, session, true)) {
+            // A session that waits for its own lock merely has two threads.
+            edges.entry(Vertex::Session(session)).or_default().push(Vertex::Lock(lock));
+        }
+    }
+    // A depth-first search that uses each edge up.
+    let (mut found, mut trail, mut places) = (Vec::new(), Vec::new(), BTreeMap::new());
+    while found.len() < max {
+        let next = match trail.last() {
+            Some(last) => edges.get_mut(last).and_then(Vec::pop),
+            None => edges.keys().next().copied(),
+        };
+        let Some(next) = next else {
+            let Some(done) = trail.pop() else { break };
+            edges.remove(&done);
+            places.remove(&done);
+            continue;
+        };
+        if let Some(&place) = places.get(&next) {
+            let round = [&trail[place..], &[next]].concat();
+            let step = |pair: &[Vertex]| match *pair {
+                [Vertex::Session(session), Vertex::Lock(lock)] => Some((session, lock)),
+                _ => None,
+            };
+            found.push(round.windows(2).filter_map(step).collect());
+        } else {
+            places.insert(next, trail.len());
+            trail.push(next);
+        }
+    }
+    found
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn holders(names: &[&str]) -> Vec<usize> {
+        recognise(names).unwrap().contenders.iter().filter(|it| it.holds).map(|it| it.index).collect()
+    }
+
+    #[test]
+    fn the_lowest_number_holds_and_readers_share_until_the_first_writer() {
+        assert_eq!(holders(&["a__lock__0000000002", "b__lock__0000000001"]), [1]);
+        let names = ["__READ__0000000001", "__READ__0000000002", "__WRIT__0000000003", "__READ__0000000004"];
+        assert_eq!((holders(&names), holders(&names[2..])), (vec![0, 1], vec![0]));
+        assert_eq!(recognise(&["host:1", "ééééé1", "", "+000000001"]), None);
+    }
+
+    #[test]
+    fn only_sessions_that_wait_for_each_other_are_a_cycle() {
+        let [a, b, c] = [1, 2, 3].map(SessionId);
+        let mut claims = BTreeSet::from([(0, b, true), (0, b, false), (0, a, false), (1, c, true), (1, b, false)]);
+        assert!(cycles(&claims, 9).is_empty());
+        claims.insert((0, c, false));
+        assert_eq!(cycles(&claims, 9), [[(b, 1), (c, 0)]]);
+    }
+}

@@ -1,0 +1,35 @@
+//! What the shell needs from the system, and cannot have without `unsafe`.
+
+use std::ffi::CStr;
+use std::os::unix::process::CommandExt;
+use std::process::Command;
+
+use rustix::process::{Signal, set_parent_process_death_signal, setsid};
+
+use crate::base::WallMs;
+
+/// A time in the user's zone, in a format of `strftime`. A time that the calendar cannot hold stays a number.
+pub fn local_time(time: WallMs, format: &CStr) -> String {
+    let (seconds, mut text) = (time.0.div_euclid(1000), [0u8; 64]);
+    // SAFETY: zeros are a valid `tm`. All that is pointed to lives here, and strftime is told the buffer's length.
+    let length = unsafe {
+        let mut parts: libc::tm = std::mem::zeroed();
+        if libc::localtime_r(&seconds, &mut parts).is_null() {
+            return time.0.to_string();
+        }
+        libc::strftime(text.as_mut_ptr().cast(), text.len(), format.as_ptr(), &parts)
+    };
+    String::from_utf8_lossy(&text[..length]).into_owned()
+}
+
+/// The kernel kills the child when the thread ends that has started it.
+pub fn bind_to_parent(command: &mut Command) -> &mut Command {
+    // SAFETY: the closure makes one system call. It takes no lock and no memory.
+    unsafe { command.pre_exec(|| Ok(set_parent_process_death_signal(Some(Signal::KILL))?)) }
+}
+
+/// The child gets no signal from the terminal.
+pub fn detach(command: &mut Command) -> &mut Command {
+    // SAFETY: as above.
+    unsafe { command.pre_exec(|| Ok(setsid().map(drop)?)) }
+}

@@ -1,0 +1,84 @@
+//! `acl`, and entries of an ACL as text: `SCHEME:ID:PERMS`.
+
+use clap::Args;
+
+use super::context::Shell;
+use super::failure::{At, Outcome};
+use super::output::{Cell, Progress};
+use super::signals;
+use super::text::plural;
+use super::walk::{Reach, Visit, Walk};
+use crate::base::{Acl, Id, Perms};
+use crate::client::{Client, pipelined};
+
+#[derive(Debug, Args)]
+pub struct AclArgs {
+    #[arg(default_value = ".")]
+    pub path: String,
+    /// The new list. PERMS are of cdrwa: create, delete, read, write, admin
+    #[arg(value_parser = parse, value_name = "SCHEME:ID:PERMS")]
+    pub entries: Vec<Acl>,
+    /// With all that is below
+    #[arg(short, long)]
+    recursive: bool,
+}
+
+pub fn acl(shell: &Shell, args: &AclArgs) -> Outcome {
+    let (path, client) = (shell.path(&args.path)?, shell.client()?);
+    let visits: Vec<Visit> = if args.recursive {
+        Walk::new(&client, &path, Reach { acl: true, skips_system: true, ..Reach::default() })
+            .collect::<Outcome<_>>()?
+    } else {
+        let (acl, stat) = client.acl(&path).wait().at(&path)?;
+        vec![Visit { path: path.clone(), acl, stat, ..Visit::default() }]
+    };
+    if args.entries.is_empty() {
+        let row = |path: &str, acl: &Acl| {
+            [path, &acl.id.scheme, &acl.id.id, &Perms::letters(acl.perms)].map(Cell::text).into()
+        };
+        let rows: Vec<_> = visits.iter().flat_map(|visit| visit.acl.iter().map(|acl| row(&visit.path, acl))).collect();
+        return shell.out().table(&["path", "scheme", "id", "perms"], &rows);
+    }
+    if !shell.permits(visits.iter().map(|visit| ("set-acl", visit.path.as_str())))? {
+        return Ok(());
+    }
+    shell.confirm(|| {
+        let has_admin = args.entries.iter().any(|acl| acl.perms & Perms::ADMIN != 0);
+        let warning = if has_admin { "" } else { "\nNo entry has `a`: only the super user could change it again." };
+        let (count, old, new) = (plural(visits.len(), "znode"), list(&visits[0].acl), list(&args.entries));
+        format!("This replaces the ACL of {count} at {path}:\n- {old}\n+ {new}{warning}")
+    })?;
+    set_all(&client, visits.iter().map(|visit| (visit.path.clone(), args.entries.as_slice(), visit.stat.aversion)))
+}
+
+/// Each change is a path, the new list and the version of the old one. They cannot be part of a transaction.
+pub fn set_all<'a>(client: &Client, changes: impl Iterator<Item = (String, &'a [Acl], i32)>) -> Outcome {
+    let mut progress = Progress::start();
+    for (done, (set, path)) in
+        pipelined(changes.map(|(path, acl, version)| (client.set_acl(&path, acl, version), path))).enumerate()
+    {
+        set.found().at(path)?;
+        signals::check()?;
+        progress.tell(|| format!("{done} ACLs are changed"));
+    }
+    Ok(())
+}
+
+pub fn list(entries: &[Acl]) -> String {
+    entries.iter().map(Acl::to_string).collect::<Vec<_>>().join(" ")
+}
+
+/// The scheme, the id and the letters. Only the id may contain colons.
+pub fn parts(entry: &str) -> Option<(&str, &str, &str)> {
+    let (scheme, rest) = entry.split_once(':')?;
+    rest.rsplit_once(':').map(|(id, letters)| (scheme, id, letters))
+}
+
+pub fn parse(entry: &str) -> Result<Acl, &'static str> {
+    let (scheme, id, letters) = parts(entry).ok_or("write SCHEME:ID:PERMS, such as world:anyone:r")?;
+    if id.contains(',') && scheme != "x509" {
+        return Err("write each entry as an argument of its own");
+    }
+    let perms = letters.chars().try_fold(0, |all, letter| Some(all | Perms::of_letter(letter)?));
+    Ok(Acl { perms: perms.ok_or("the permissions are letters of cdrwa")?, id: Id::new(scheme, id) })
+}

@@ -1,0 +1,136 @@
+//! The list of commands, and the options that all of them have. A command's own options stand beside its code.
+
+use clap::{Args, Subcommand};
+
+use super::output::Format;
+use super::{acl, browse, copy, lock, show, top, watch, write};
+use crate::client::ConnectArgs;
+
+#[derive(Debug, Args)]
+pub struct ShellArgs {
+    #[command(subcommand)]
+    pub(super) command: Option<Command>,
+    #[command(flatten)]
+    pub(super) manner: Manner,
+    /// The admin port of a ringkeeper server, for who, owner, watchers and top; port 8080 is tried without it
+    #[arg(long, global = true, env = "RINGKEEPER_ADMIN", value_name = "HOST:PORT", help_heading = "Connection")]
+    pub(super) admin: Option<String>,
+    /// Refuse every change, and accept a server that has no quorum
+    #[arg(long, global = true, help_heading = "Connection")]
+    pub(super) read_only: bool,
+    #[command(flatten)]
+    pub(super) connect: ConnectArgs,
+}
+
+#[derive(Clone, Copy, Debug, Args)]
+pub struct Manner {
+    /// The form of the output; without it, tables on a terminal and plain text in a pipe
+    #[arg(short, long, global = true, value_enum, value_name = "FORM", help_heading = "General")]
+    pub output: Option<Format>,
+    /// Do not ask before a dangerous change
+    #[arg(short, long, global = true, help_heading = "General")]
+    pub yes: bool,
+    /// Print the changes, and make none
+    #[arg(long, global = true, help_heading = "General")]
+    pub dry_run: bool,
+}
+
+impl Manner {
+    /// The options of one line, on top of those of the whole shell.
+    pub fn over(self, base: Manner) -> Manner {
+        Manner { output: self.output.or(base.output), yes: self.yes || base.yes, dry_run: self.dry_run || base.dry_run }
+    }
+}
+
+#[derive(Debug, Subcommand)]
+pub enum Command {
+    /// List the children of a znode
+    Ls(browse::Ls),
+    /// Draw a subtree
+    Tree(browse::Tree),
+    /// Find znodes by name, age, size or owner
+    #[command(after_help = "Example: find /app --name 'task-*' --older 7d")]
+    Find(browse::Find),
+    /// Search the values of a subtree
+    Grep(browse::Grep),
+    /// Count the znodes and bytes below each child, largest first
+    Du(browse::Du),
+    /// Print a value
+    #[command(visible_alias = "get")]
+    Cat(show::Cat),
+    /// Print the versions, times and owner of a znode
+    Stat {
+        #[arg(default_value = ".")]
+        path: String,
+    },
+    /// Create a znode
+    #[command(after_help = "Example: create -p /app/config --file config.json")]
+    Create(write::Create),
+    /// Change a value
+    Set(write::Set),
+    /// Create znodes, or write their values again so that watchers are told
+    Touch(write::Touch),
+    /// Change a value in $EDITOR, without overwriting somebody else's change
+    Edit { path: String },
+    /// Delete znodes
+    #[command(visible_alias = "delete")]
+    Rm(write::Rm),
+    /// Print or change who may do what
+    #[command(after_help = "Example: acl -r /app auth::cdrwa world:anyone:r")]
+    Acl(acl::AclArgs),
+    /// Make several changes, all or none
+    #[command(after_help = "Example: txn 'check /app 3' 'set /app/mode blue' 'rm /app/old'")]
+    Txn {
+        /// create, set, rm, or check PATH VERSION; without any, the lines of standard input
+        #[arg(value_name = "OPERATION")]
+        operations: Vec<String>,
+    },
+    /// Copy between znodes, ensembles, directories and JSON lines
+    #[command(after_help = "Example: cp -r /app json:app.jsonl")]
+    Cp {
+        /// With all that is below
+        #[arg(short, long)]
+        recursive: bool,
+        #[command(flatten)]
+        ends: copy::Ends,
+    },
+    /// Move a subtree
+    Mv { source: String, target: String },
+    /// Compare two subtrees
+    #[command(after_help = "Example: diff /app zk://staging:2181/app")]
+    Diff(copy::Ends),
+    /// Make the target equal to the source, by deleting too
+    #[command(after_help = "Example: sync dir:config /app/config")]
+    Sync(copy::Ends),
+    /// Print each change, or run a program after it
+    #[command(after_help = "Example: watch /app/config -- systemctl reload app")]
+    Watch(watch::Watch),
+    /// Print a value, and each new one
+    Tail(watch::Subject),
+    /// Run a program while holding a lock
+    #[command(after_help = "Example: lock --wait 0 /locks/backup -- backup.sh")]
+    Lock(lock::Lock),
+    /// Run a program whenever this candidate is the leader
+    Elect(lock::Claim),
+    /// Show who holds a lock or leads, and who waits
+    Who {
+        #[arg(default_value = ".")]
+        path: String,
+    },
+    /// Show the client that owns an ephemeral znode
+    Owner { path: String },
+    /// Show the clients that are told when a znode changes
+    Watchers {
+        #[arg(default_value = ".")]
+        path: String,
+        /// Or any znode below it
+        #[arg(short, long)]
+        recursive: bool,
+    },
+    /// Show the identities of this session
+    Whoami,
+    /// Show members, operations, clients and hot paths, live
+    Top(top::Top),
+    /// Send a four-letter word, such as srvr or mntr
+    Word { word: String },
+}

@@ -1,0 +1,84 @@
+//! Makes any number of changes, in transactions of a size that every server takes.
+
+use super::failure::{At, Outcome};
+use super::output::{Progress, note};
+use super::{paths, signals};
+use crate::base::ErrorCode;
+use crate::client::{Change, Client, Error, NewNode, Refusal};
+
+const CHANGES_MAX: usize = 1000;
+/// Half of the default of `jute.maxbuffer`.
+const BYTES_MAX: usize = 512 << 10;
+
+/// The verb and the path, as a dry run prints them.
+pub fn describe(change: &Change) -> (&str, &str) {
+    let verb = match change {
+        Change::Create(_) => "create",
+        Change::Set { .. } => "set",
+        Change::Delete { .. } => "delete",
+        Change::Check { .. } => "check",
+    };
+    (verb, change.path())
+}
+
+/// How many of the first changes go into one transaction; at least one.
+pub fn fitting(changes: &[Change]) -> usize {
+    let mut bytes = 0;
+    let fits = |change: &&Change| {
+        let (data, acl) = match change {
+            Change::Create(node) => (node.data.as_ref(), node.acl.as_slice()),
+            Change::Set { data, .. } => (data.as_ref(), &[][..]),
+            _ => (None, &[][..]),
+        };
+        bytes += 32
+            + change.path().len()
+            + data.map_or(0, Vec::len)
+            + acl.iter().map(|acl| 32 + acl.id.id.len()).sum::<usize>();
+        bytes <= BYTES_MAX
+    };
+    changes.iter().take(CHANGES_MAX).take_while(fits).count().max(1)
+}
+
+/// Stops at the first change that fails, and says how many were made.
+pub fn apply(client: &Client, changes: &[Change]) -> Outcome {
+    let (mut done, mut progress) = (0, Progress::start());
+    while done < changes.len() {
+        let so_far = format!("{done} of {} changes are made", changes.len());
+        let batch = &changes[done..][..fitting(&changes[done..])];
+        signals::check().inspect_err(|_| note(&so_far))?;
+        commit(client, batch.to_vec()).map_err(|failure| failure.and(&so_far))?;
+        progress.tell(|| so_far);
+        done += batch.len();
+    }
+    Ok(())
+}
+
+/// A znode that is gone already need not be deleted.
+fn commit(client: &Client, mut batch: Vec<Change>) -> Outcome {
+    while !batch.is_empty()
+        && let Err(Refusal { index, error }) = client.multi(&batch).wait()?
+    {
+        match batch.get(index) {
+            Some(Change::Delete { version: crate::client::ANY_VERSION, .. })
+                if error == Error::Refused(ErrorCode::NoNode) =>
+            {
+                batch.remove(index)
+            }
+            change => return Err(error).at(change.map_or("the transaction", Change::path)),
+        };
+    }
+    Ok(())
+}
+
+/// Creates the missing znodes above `path`, empty and open to all.
+pub fn make_parents(client: &Client, path: &str) -> Outcome {
+    for parent in paths::ancestors(path) {
+        if client.stat(parent, false).found() == Ok(None) {
+            match client.create(NewNode::new(parent, b"")).wait() {
+                Ok(_) | Err(Error::Refused(ErrorCode::NodeExists)) => {}
+                Err(error) => return Err(error).at(parent),
+            }
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,302 @@
+//! Commands that look through many znodes: ls, tree, du, find, grep.
+
+use std::cmp::Reverse;
+use std::time::Duration;
+
+use clap::Args;
+use regex_lite::{Regex, RegexBuilder};
+use unicode_width::UnicodeWidthStr;
+
+use super::context::Shell;
+use super::failure::{At, Kind, NO, Outcome};
+use super::output::{Cell, Format, Output, Progress, Style, screen};
+use super::walk::{Reach, Walk};
+use super::{paths, signals, text};
+use crate::base::{ErrorCode, Stat, path};
+use crate::client::{Client, Error, pipelined};
+
+/// Colours cost a request for each child, so a longer list has none.
+const COLOURED_MAX: usize = 500;
+
+#[derive(Debug, Args)]
+pub struct Ls {
+    #[arg(default_value = ".")]
+    path: String,
+    /// With size, children, version, time and owner
+    #[arg(short, long)]
+    long: bool,
+    /// The newest change first
+    #[arg(short, long)]
+    time: bool,
+    /// Only the first ones
+    #[arg(short = 'n', long, value_name = "COUNT")]
+    limit: Option<usize>,
+}
+
+/// A child, and its stat if that was asked for and may be read.
+type Listed = (String, Option<Stat>);
+
+pub fn ls(shell: &Shell, args: &Ls) -> Outcome {
+    let (path, client, out) = (shell.path(&args.path)?, shell.client()?, shell.out());
+    let (mut names, _) = client.children(&path, false).wait().at(&path)?;
+    let limit = args.limit.unwrap_or(usize::MAX);
+    names.sort_unstable();
+    if !args.time {
+        names.truncate(limit);
+    }
+    let mut listed = if args.long || args.time || out.format == Format::Table && names.len() <= COLOURED_MAX {
+        with_stats(&client, &path, names)?
+    } else {
+        names.into_iter().map(|name| (name, None)).collect()
+    };
+    if args.time {
+        listed.sort_by_key(|(_, stat)| Reverse(stat.map(|stat| stat.mzxid)));
+        listed.truncate(limit);
+    }
+    match (args.long, out.format) {
+        (true, _) => {
+            let rows: Vec<_> = listed.into_iter().map(long_row).collect();
+            out.table(&["name", "size", "children", "version", "modified", "owner"], &rows)
+        }
+        (false, Format::Table) => columns(out, listed),
+        (false, _) => out.table(&["name"], &listed.iter().map(|(name, _)| vec![Cell::text(name)]).collect::<Vec<_>>()),
+    }
+}
+
+fn with_stats(client: &Client, parent: &str, names: Vec<String>) -> Outcome<Vec<Listed>> {
+    let (mut listed, mut progress, count) = (Vec::new(), Progress::start(), names.len());
+    for (stat, name) in pipelined(names.into_iter().map(|name| (client.stat(&paths::join(parent, &name), false), name)))
+    {
+        signals::check()?;
+        progress.tell(|| format!("{} of {count} children read", listed.len()));
+        match stat.found() {
+            Ok(None) => {}
+            Err(Error::Refused(ErrorCode::NoAuth)) => listed.push((name, None)),
+            stat => listed.push((name, stat.at(parent)?)),
+        }
+    }
+    Ok(listed)
+}
+
+fn long_row((name, stat): Listed) -> Vec<Cell> {
+    let Some(stat) = stat else { return [Cell::text(name)].into_iter().chain([const { Cell::None }; 5]).collect() };
+    vec![
+        Cell::Text(name, Style::of(&stat)),
+        Cell::Size(stat.data_length.into()),
+        Cell::Count(stat.num_children.into()),
+        Cell::Count(stat.version.into()),
+        Cell::Time(stat.mtime),
+        Cell::owner(&stat),
+    ]
+}
+
+/// Names side by side, to be read downwards.
+fn columns(out: Output, listed: Vec<Listed>) -> Outcome {
+    let marked = |(name, stat): Listed| {
+        let stat = stat.unwrap_or_default();
+        (name + if stat.num_children > 0 { "/" } else { "" }, Style::of(&stat))
+    };
+    let names: Vec<_> = listed.into_iter().map(marked).collect();
+    let width = names.iter().map(|(name, _)| name.width()).max().unwrap_or(0) + 2;
+    let rows = names.len().div_ceil((screen().0 / width).max(1));
+    (0..rows).try_for_each(|row| {
+        signals::check()?;
+        let cells = names[row..]
+            .iter()
+            .step_by(rows)
+            .map(|(name, style)| out.paint(*style, name) + &" ".repeat(width - name.width()));
+        out.line(cells.collect::<String>().trim_end())
+    })
+}
+
+#[derive(Debug, Args)]
+pub struct Tree {
+    #[arg(default_value = ".")]
+    path: String,
+    /// Only so many levels
+    #[arg(short, long, value_name = "LEVELS")]
+    depth: Option<usize>,
+    /// With the beginning of each value
+    #[arg(short, long)]
+    values: bool,
+}
+
+pub fn tree(shell: &Shell, args: &Tree) -> Outcome {
+    let (root, client, out) = (shell.path(&args.path)?, shell.client()?, shell.out());
+    let mut rails: Vec<&str> = Vec::new();
+    Walk::new(&client, &root, Reach { depth: args.depth, data: args.values, ..Reach::default() }).each_readable(
+        |visit| {
+            let (value, children) = (Cell::Data(visit.data.unwrap_or_default()), visit.stat.num_children);
+            if out.format == Format::Json {
+                let row = [Cell::text(visit.path), Cell::Count(children.into()), value];
+                return out.row(&["path", "children", "value"], &row[..2 + usize::from(args.values)]);
+            }
+            let (name, branch, rail) = match (visit.depth, visit.is_last) {
+                (0, _) => (visit.path.as_str(), "", ""),
+                (_, false) => (path::name(&visit.path), "├── ", "│   "),
+                (_, true) => (path::name(&visit.path), "└── ", "    "),
+            };
+            rails.truncate(visit.depth);
+            let mut line = out.paint(Style::Dim, &(rails.concat() + branch)) + &out.paint(Style::of(&visit.stat), name);
+            rails.push(rail);
+            if args.depth == Some(visit.depth) && children > 0 {
+                line += &out.paint(Style::Dim, &format!(" (+{children})"));
+            }
+            if args.values && visit.stat.data_length > 0 {
+                line += &out.paint(Style::Dim, &format!(" = {}", value.for_people()));
+            }
+            out.line(&line)
+        },
+    )
+}
+
+#[derive(Debug, Args)]
+pub struct Du {
+    #[arg(default_value = ".")]
+    path: String,
+    /// How many levels get lines of their own
+    #[arg(short, long, default_value_t = 1, value_name = "LEVELS")]
+    depth: usize,
+    /// Order by the number of znodes, not by bytes
+    #[arg(short = 'c', long)]
+    by_count: bool,
+}
+
+pub fn du(shell: &Shell, args: &Du) -> Outcome {
+    let (root, client) = (shell.path(&args.path)?, shell.client()?);
+    // Bytes, znodes and path of each line; and the lines to which the present znode adds.
+    let (mut sums, mut open) = (Vec::<(i64, i64, String)>::new(), Vec::new());
+    let walked = Walk::new(&client, &root, Reach::default()).each_readable(|visit| {
+        open.truncate(visit.depth);
+        if visit.depth <= args.depth {
+            open.push(sums.len());
+            sums.push((0, 0, visit.path));
+        }
+        for line in &open {
+            sums[*line].0 += i64::from(visit.stat.data_length);
+            sums[*line].1 += 1;
+        }
+        Ok(())
+    });
+    if walked.as_ref().err().is_none_or(|failure| failure.is(Kind::Denied)) {
+        sums.sort_by_key(|(bytes, count, _)| Reverse(if args.by_count { *count } else { *bytes }));
+        let row = |(bytes, count, path)| vec![Cell::Size(bytes), Cell::Count(count), Cell::text(path)];
+        shell.out().table(&["size", "znodes", "path"], &sums.into_iter().map(row).collect::<Vec<_>>())?;
+    }
+    walked
+}
+
+#[derive(Debug, Args)]
+pub struct Find {
+    #[arg(default_value = ".")]
+    path: String,
+    /// The name fits this pattern, with * and ?
+    #[arg(long, value_parser = glob, value_name = "PATTERN")]
+    name: Option<Regex>,
+    /// The path contains this regular expression
+    #[arg(long)]
+    regex: Option<Regex>,
+    /// It is ephemeral
+    #[arg(short, long)]
+    ephemeral: bool,
+    /// This session owns it
+    #[arg(long, value_name = "SESSION", value_parser = |text: &str| u64::from_str_radix(text.trim_start_matches("0x"), 16))]
+    owner: Option<u64>,
+    /// Its value was written within this time
+    #[arg(long, value_parser = text::parse_duration, value_name = "TIME")]
+    newer: Option<Duration>,
+    /// Its value was not written within this time
+    #[arg(long, value_parser = text::parse_duration, value_name = "TIME")]
+    older: Option<Duration>,
+    /// Its value is larger than this
+    #[arg(long, value_parser = text::parse_size, value_name = "SIZE")]
+    larger: Option<u64>,
+    /// It has at least so many children
+    #[arg(long, value_name = "COUNT")]
+    children: Option<i32>,
+    /// Only so many levels
+    #[arg(short, long, value_name = "LEVELS")]
+    depth: Option<usize>,
+}
+
+fn glob(pattern: &str) -> Result<Regex, regex_lite::Error> {
+    let part = |c: char| match c {
+        '*' => ".*".to_owned(),
+        '?' => ".".to_owned(),
+        c => regex_lite::escape(&c.to_string()),
+    };
+    Regex::new(&format!("^{}$", pattern.chars().map(part).collect::<String>()))
+}
+
+impl Find {
+    fn matches(&self, path: &str, stat: &Stat) -> bool {
+        self.name.as_ref().is_none_or(|name| name.is_match(path::name(path)))
+            && self.regex.as_ref().is_none_or(|regex| regex.is_match(path))
+            && (!self.ephemeral || stat.ephemeral_owner.0 != 0)
+            && self.owner.is_none_or(|owner| owner == stat.ephemeral_owner.0 as u64)
+            && self.newer.is_none_or(|time| text::age(stat.mtime) <= time)
+            && self.older.is_none_or(|time| text::age(stat.mtime) > time)
+            && self.larger.is_none_or(|size| stat.data_length as u64 > size)
+            && self.children.is_none_or(|count| stat.num_children >= count)
+    }
+}
+
+pub fn find(shell: &Shell, args: &Find) -> Outcome {
+    let (root, client, out) = (shell.path(&args.path)?, shell.client()?, shell.out());
+    Walk::new(&client, &root, Reach { depth: args.depth, ..Reach::default() }).each_readable(|visit| {
+        if args.matches(&visit.path, &visit.stat) {
+            out.row(&["path"], &[Cell::Text(visit.path, Style::of(&visit.stat))])?;
+        }
+        Ok(())
+    })
+}
+
+#[derive(Debug, Args)]
+pub struct Grep {
+    /// A regular expression
+    pattern: String,
+    #[arg(default_value = ".")]
+    path: String,
+    /// Take a to z and A to Z as the same
+    #[arg(short, long)]
+    ignore_case: bool,
+    /// The pattern is plain text
+    #[arg(short = 'F', long)]
+    fixed: bool,
+    /// Print only the paths
+    #[arg(short, long)]
+    list: bool,
+}
+
+pub fn grep(shell: &Shell, args: &Grep) -> Outcome {
+    let pattern = if args.fixed { regex_lite::escape(&args.pattern) } else { args.pattern.clone() };
+    let regex = RegexBuilder::new(&pattern).case_insensitive(args.ignore_case).build();
+    let regex = regex.map_err(|error| Kind::Usage.because(format!("{pattern}: {error}; -F searches plain text")))?;
+    let (root, client, out) = (shell.path(&args.path)?, shell.client()?, shell.out());
+    let mut outcome = Err(NO);
+    Walk::new(&client, &root, Reach { data: true, ..Reach::default() }).each_readable(|visit| {
+        let value = String::from_utf8_lossy(visit.data.as_deref().unwrap_or_default());
+        for (line, found) in value.lines().filter_map(|line| Some((line, regex.find(line)?))) {
+            outcome = Ok(());
+            if args.list {
+                return out.row(&["path"], &[Cell::text(&visit.path)]);
+            } else if out.format == Format::Table {
+                // A value is often one very long line.
+                let from = line.floor_char_boundary(found.start().saturating_sub(40));
+                let before = format!(": {}{}", if from > 0 { "…" } else { "" }, &line[from..found.start()]);
+                let after = text::cut(&line[found.end()..], 60);
+                let parts = [
+                    (Style::Cyan, &*visit.path),
+                    (Style::Normal, &before),
+                    (Style::Red, found.as_str()),
+                    (Style::Normal, &after),
+                ];
+                out.line(&parts.map(|(style, text)| out.paint(style, text)).concat())?;
+            } else {
+                out.row(&["path", "line"], &[Cell::text(&visit.path), Cell::text(line)])?;
+            }
+        }
+        Ok(())
+    })?;
+    outcome
+}

@@ -1,0 +1,71 @@
+//! A program that runs for `lock`, `elect` or `watch`. It does not outlive the shell.
+
+use std::io::{self, IsTerminal};
+use std::os::unix::process::{CommandExt, ExitStatusExt};
+use std::process::{self, Command};
+use std::time::{Duration, Instant};
+
+use rustix::process::{Pid, Signal, kill_process, kill_process_group};
+
+use super::failure::{Failure, Outcome};
+use super::output::note;
+use super::signals::{self, GLANCE};
+use crate::runtime::bind_to_parent;
+
+pub struct Child {
+    process: process::Child,
+    /// With a process group of its own, signals reach its children too. But it could not read the terminal.
+    has_group: bool,
+    /// Whether the user has asked it to stop.
+    pub is_signalled: bool,
+}
+
+impl Child {
+    pub fn start(words: &[String], variables: &[(&str, &str)]) -> Outcome<Child> {
+        let (mut command, has_group) = (Command::new(&words[0]), !io::stdin().is_terminal());
+        bind_to_parent(&mut command).args(&words[1..]).envs(variables.iter().copied());
+        if has_group {
+            command.process_group(0);
+        }
+        let process = command.spawn().map_err(|error| {
+            note(&format!("ringkeeper: cannot run {}: {error}", words[0]));
+            Failure::Quiet(if error.kind() == io::ErrorKind::NotFound { 127 } else { 126 })
+        })?;
+        Ok(Child { process, has_group, is_signalled: false })
+    }
+
+    /// Passes the shell's signals on. Returns how the program has ended, once it has.
+    pub fn tend(&mut self) -> Option<Outcome> {
+        if let Some(signal) = signals::take().and_then(Signal::from_named_raw) {
+            self.is_signalled = true;
+            // The terminal sends Ctrl-C to our whole group itself.
+            if self.has_group || signal != Signal::INT {
+                self.signal(signal);
+            }
+        }
+        let ended = self.process.try_wait().transpose()?.map_err(Failure::from);
+        Some(ended.and_then(|status| match status.code().unwrap_or_else(|| 128 + status.signal().unwrap_or(0)) {
+            0 => Ok(()),
+            code => Err(Failure::Quiet(code as u8)),
+        }))
+    }
+
+    /// Asks it to end, and kills what is left after `grace`.
+    pub fn stop(&mut self, grace: Duration) {
+        self.signal(Signal::TERM);
+        let began = Instant::now();
+        while began.elapsed() < grace && matches!(self.process.try_wait(), Ok(None)) {
+            std::thread::sleep(GLANCE);
+        }
+        if self.has_group {
+            self.signal(Signal::KILL);
+        }
+        let _ = self.process.kill().and_then(|()| self.process.wait());
+    }
+
+    fn signal(&self, signal: Signal) {
+        let pid = Pid::from_child(&self.process);
+        // It may have ended already.
+        let _ = if self.has_group { kill_process_group(pid, signal) } else { kill_process(pid, signal) };
+    }
+}

@@ -1,0 +1,206 @@
+//! Completion and hints while the user types: commands and options from the grammar, paths from the server.
+
+use std::borrow::Cow;
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::rc::{Rc, Weak};
+use std::time::Duration;
+
+use rustyline::completion::{Completer, FilenameCompleter, Pair};
+use rustyline::highlight::Highlighter;
+use rustyline::hint::{Hint, Hinter, HistoryHinter};
+use rustyline::history::FileHistory;
+use rustyline::validate::Validator;
+use rustyline::{CompletionType, Config, Context, Editor, Helper};
+
+use super::output::{Output, Style};
+use super::paths;
+use crate::client::{Client, State};
+
+/// What a key may cost.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Effort {
+    children_max: i32,
+    patience: Duration,
+}
+
+const TYPING: Effort = Effort { children_max: 1000, patience: Duration::from_millis(80) };
+const TAB: Effort = Effort { children_max: 100_000, patience: Duration::from_secs(3) };
+
+pub fn config() -> rustyline::Result<Config> {
+    let builder = Config::builder().completion_type(CompletionType::List).completion_show_all_if_ambiguous(true);
+    Ok(builder.history_ignore_space(true).max_history_size(2000)?.build())
+}
+
+pub fn editor() -> rustyline::Result<Editor<Completion, FileHistory>> {
+    Editor::with_config(config()?)
+}
+
+/// It serves one line, and reads each list of children once.
+pub struct Completion {
+    grammar: Rc<clap::Command>,
+    client: Weak<Client>,
+    /// `None` in zkCli, which has no relative paths and no slash at the end of one.
+    cwd: Option<String>,
+    lists: RefCell<BTreeMap<(String, Effort), Vec<String>>>,
+}
+
+/// The end of an unfinished line: where its last word begins, and that word without quotes and escapes.
+fn last_word(line: &str) -> (usize, String) {
+    let (mut start, mut word, mut quote, mut chars) = (0, String::new(), None, line.char_indices());
+    while let Some((at, c)) = chars.next() {
+        match (c, quote) {
+            (' ', None) => (start, word) = (at + 1, String::new()),
+            ('\\', None | Some('"')) => word.extend(chars.next().map(|(_, c)| c)),
+            ('"' | '\'', None) => quote = Some(c),
+            _ if quote == Some(c) => quote = None,
+            _ => word.push(c),
+        }
+    }
+    (start, word)
+}
+
+pub fn escape(word: &str) -> String {
+    word.chars().flat_map(|c| " \\'\"#".contains(c).then_some('\\').into_iter().chain([c])).collect()
+}
+
+impl Completion {
+    pub fn new(grammar: Rc<clap::Command>, client: Option<&Rc<Client>>, cwd: Option<String>) -> Completion {
+        Completion { grammar, client: client.map(Rc::downgrade).unwrap_or_default(), cwd, lists: RefCell::default() }
+    }
+
+    fn candidates(&self, line: &str, effort: Effort) -> (usize, Vec<Pair>) {
+        let (start, word) = last_word(line);
+        let before: Vec<&str> = line[..start].split_whitespace().collect();
+        let command = before.first().filter(|name| **name != "help").map(|name| self.grammar.find_subcommand(name));
+        let mut words: Vec<String> = match command {
+            None => self
+                .grammar
+                .get_subcommands()
+                .flat_map(|command| command.get_name_and_visible_aliases())
+                .map(str::to_owned)
+                .collect(),
+            Some(None) => Vec::new(),
+            Some(Some(command)) if word.starts_with('-') => {
+                command.get_arguments().filter_map(|arg| Some(format!("--{}", arg.get_long()?))).collect()
+            }
+            Some(Some(command)) => {
+                let arg = expected(command, &before[1..]);
+                let scheme = ["dir:", "json:"].into_iter().find(|scheme| line[start..].starts_with(scheme));
+                if scheme.is_some() || arg.is_some_and(|arg| arg.get_id() == "file") {
+                    let from = start + scheme.map_or(0, str::len);
+                    let (at, files) =
+                        FilenameCompleter::new().complete_path(&line[from..], line.len() - from).unwrap_or_default();
+                    return (from + at, files);
+                }
+                let is_path =
+                    arg.is_some_and(|arg| ["path", "paths", "source", "target"].contains(&arg.get_id().as_str()));
+                if is_path || self.cwd.is_none() && word.starts_with('/') {
+                    return (start, self.znodes(&word, effort).unwrap_or_default());
+                }
+                arg.iter().flat_map(|arg| arg.get_possible_values()).map(|value| value.get_name().to_owned()).collect()
+            }
+        };
+        words.retain(|candidate| candidate.starts_with(&word));
+        words.sort();
+        (start, words.into_iter().map(|word| Pair { replacement: format!("{word} "), display: word }).collect())
+    }
+
+    fn znodes(&self, word: &str, effort: Effort) -> Option<Vec<Pair>> {
+        let client = self.client.upgrade().filter(|client| client.status().state != State::Connecting)?;
+        let (folder, begun) = word.split_at(word.rfind('/').map_or(0, |at| at + 1));
+        let parent = paths::resolve(self.cwd.as_deref().unwrap_or("/"), &format!("{folder}.")).ok()?;
+        let count = |path: &str| Some(client.stat(path, false).wait_for(effort.patience)?.ok()?.num_children);
+        let fetch = || {
+            count(&parent).filter(|count| (1..=effort.children_max).contains(count))?;
+            Some(client.children(&parent, false).wait_for(effort.patience)?.ok()?.0)
+        };
+        let mut lists = self.lists.borrow_mut();
+        let all = lists.entry((parent.clone(), effort)).or_insert_with(|| fetch().unwrap_or_default());
+        let mut names: Vec<_> =
+            all.iter().filter(|name| name.starts_with(begun) && !name.contains(char::is_control)).collect();
+        names.sort();
+        let end = match names[..] {
+            [only] if effort == TAB && count(&paths::join(&parent, only)) == Some(0) => " ",
+            [_] if effort == TAB => "/",
+            _ => "",
+        };
+        let pair = |name: &String| {
+            let path = format!("{folder}{name}");
+            Pair { display: name.clone(), replacement: if self.cwd.is_some() { escape(&path) + end } else { path } }
+        };
+        Some(names.into_iter().map(pair).collect())
+    }
+}
+
+/// The argument that comes after `words`.
+fn expected<'a>(command: &'a clap::Command, words: &[&str]) -> Option<&'a clap::Arg> {
+    let (mut position, mut option) = (0, None);
+    for word in words {
+        let is_named = |arg: &&clap::Arg| {
+            arg.get_long().is_some_and(|long| *word == format!("--{long}"))
+                || arg.get_short().is_some_and(|short| *word == format!("-{short}"))
+        };
+        position += usize::from(option.is_none() && !word.starts_with('-'));
+        option = command.get_arguments().find(is_named).filter(|arg| arg.get_action().takes_values());
+    }
+    let repeated = command.get_positionals().find(|arg| matches!(arg.get_action(), clap::ArgAction::Append));
+    option.or(command.get_positionals().nth(position)).or(repeated)
+}
+
+impl Completer for Completion {
+    type Candidate = Pair;
+
+    fn complete(&self, line: &str, at: usize, _: &Context<'_>) -> rustyline::Result<(usize, Vec<Pair>)> {
+        Ok(self.candidates(&line[..at], TAB))
+    }
+}
+
+/// Grey text behind the cursor.
+pub enum Suggestion {
+    /// The right arrow takes it.
+    Rest(String),
+    Usage(String),
+}
+
+impl Hint for Suggestion {
+    fn display(&self) -> &str {
+        let (Suggestion::Rest(text) | Suggestion::Usage(text)) = self;
+        text
+    }
+
+    fn completion(&self) -> Option<&str> {
+        matches!(self, Suggestion::Rest(_)).then(|| self.display())
+    }
+}
+
+impl Hinter for Completion {
+    type Hint = Suggestion;
+
+    fn hint(&self, line: &str, at: usize, context: &Context<'_>) -> Option<Suggestion> {
+        if line.is_empty() || at < line.len() {
+            return None;
+        }
+        if let Some(command) = line.strip_suffix(' ').and_then(|name| self.grammar.find_subcommand(name)) {
+            let mut parts: Vec<String> = command.get_positionals().map(ToString::to_string).collect();
+            parts.extend(command.get_about().map(|about| format!(" {about}")));
+            return Some(Suggestion::Usage(parts.join(" ")));
+        }
+        let only = || {
+            let (start, candidates) = self.candidates(line, TYPING);
+            let [only] = &candidates[..] else { return None };
+            only.replacement.strip_prefix(&line[start..]).filter(|_| start < line.len()).map(str::to_owned)
+        };
+        HistoryHinter::new().hint(line, at, context).or_else(only).map(Suggestion::Rest)
+    }
+}
+
+impl Highlighter for Completion {
+    fn highlight_hint<'h>(&self, hint: &'h str) -> Cow<'h, str> {
+        Output::new(None).paint(Style::Dim, hint).into()
+    }
+}
+
+impl Validator for Completion {}
+
+impl Helper for Completion {}

@@ -1,0 +1,91 @@
+//! What all commands share: the session, the current znode, and the user's say in changes.
+
+use std::cell::RefCell;
+use std::io::{self, IsTerminal};
+use std::rc::Rc;
+
+use super::args::{Manner, ShellArgs};
+use super::failure::{Kind, Outcome};
+use super::output::{Cell, Output, note};
+use super::paths;
+use crate::client::{Client, Options, State};
+
+pub struct Shell {
+    pub options: Options,
+    pub admin: Option<String>,
+    pub manner: Manner,
+    pub cwd: String,
+    pub previous_cwd: String,
+    pub is_interactive: bool,
+    /// Made by the first command that needs it.
+    pub session: RefCell<Option<Rc<Client>>>,
+}
+
+impl Shell {
+    pub fn new(args: &ShellArgs) -> Outcome<Shell> {
+        let options = args.connect.options().map_err(|why| Kind::Usage.because(why))?;
+        Ok(Shell {
+            options: Options { accepts_read_only: args.read_only, ..options },
+            admin: args.admin.clone(),
+            manner: args.manner,
+            cwd: "/".to_owned(),
+            previous_cwd: "/".to_owned(),
+            is_interactive: false,
+            session: RefCell::default(),
+        })
+    }
+
+    /// At the prompt an expired session is replaced. A script fails instead: it may count on its ephemeral znodes.
+    pub fn client(&self) -> Outcome<Rc<Client>> {
+        let mut session = self.session.borrow_mut();
+        if session.take_if(|client| self.is_interactive && matches!(client.status().state, State::Ended(_))).is_some() {
+            note("The session has ended, and its ephemeral znodes with it. A new one begins.");
+        }
+        match &*session {
+            Some(client) => Ok(client.clone()),
+            None => Ok(session.insert(Rc::new(Client::connect(&self.options)?)).clone()),
+        }
+    }
+
+    pub fn path(&self, typed: &str) -> Outcome<String> {
+        paths::resolve(&self.cwd, typed)
+    }
+
+    pub fn out(&self) -> Output {
+        Output::new(self.manner.output)
+    }
+
+    /// Every change of a znode passes here, as a verb and a path. Returns whether to make the changes.
+    pub fn permits<'a>(&self, changes: impl IntoIterator<Item = (&'a str, &'a str)>) -> Outcome<bool> {
+        if self.options.accepts_read_only && !self.manner.dry_run {
+            return Err(Kind::Denied.because("this shell was started with --read-only"));
+        }
+        self.is_for_real(changes)
+    }
+
+    /// A dry run prints the changes instead.
+    pub fn is_for_real<'a>(&self, changes: impl IntoIterator<Item = (&'a str, &'a str)>) -> Outcome<bool> {
+        if self.manner.dry_run {
+            let rows = changes.into_iter().map(|(verb, path)| vec![Cell::text(verb), Cell::text(path)]);
+            self.out().table(&["would", "path"], &rows.collect::<Vec<_>>())?;
+        }
+        Ok(!self.manner.dry_run)
+    }
+
+    /// Shows the effect of a dangerous change, and asks.
+    pub fn confirm(&self, effect: impl FnOnce() -> String) -> Outcome {
+        if self.manner.yes {
+            return Ok(());
+        }
+        note(&effect());
+        if !io::stdin().is_terminal() {
+            return Err(Kind::Usage.because("nothing was changed; add --yes to go on, or --dry-run to see each change"));
+        }
+        let config = rustyline::Config::builder().behavior(rustyline::Behavior::PreferTerm).build();
+        let answer = rustyline::DefaultEditor::with_config(config)?.readline("Go on? [y/N] ").unwrap_or_default();
+        if matches!(answer.trim().to_lowercase().as_str(), "y" | "yes") {
+            return Ok(());
+        }
+        Err(Kind::Usage.because("nothing was changed"))
+    }
+}

@@ -1,0 +1,103 @@
+//! A subtree as a directory. A znode without children is a file. One with children is a directory, and its value is in
+//! the file `.znode` there. Values may be secrets, so only the user can read new files.
+
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+
+use super::plan::{Entry, Plan, Step, Subtree};
+use crate::base::path;
+use crate::shell::failure::{At, Kind, Outcome};
+use crate::shell::output::Progress;
+use crate::shell::write::read_value;
+use crate::shell::{paths, signals};
+
+const VALUE: &str = ".znode";
+const NO_ZNODES: [&str; 2] = [VALUE, ".git"];
+
+pub fn read(root: &Path) -> Outcome<Subtree> {
+    let mut tree = Subtree::new();
+    let mut left = Vec::from_iter(root.try_exists().at(root.display())?.then(|| "/".to_owned()));
+    while let Some(path) = left.pop() {
+        signals::check()?;
+        let file = file_of(root, &path);
+        if file.is_dir() {
+            left.extend(children(&file, &path).at(file.display())?);
+        }
+        let data = match File::open(value_file(&file)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
+            opened => read_value(opened.at(file.display())?).at(file.display())?,
+        };
+        tree.insert(path, Entry { data: Some(data), ..Entry::default() });
+    }
+    Ok(tree)
+}
+
+fn children(folder: &Path, parent: &str) -> Outcome<Vec<String>> {
+    let mut found = Vec::new();
+    for entry in fs::read_dir(folder)? {
+        let entry = entry?;
+        let (name, kind) = (entry.file_name().to_string_lossy().into_owned(), entry.file_type()?);
+        let path = paths::join(parent, &name);
+        // A link could lead a read or a write out of the directory.
+        if !(path::is_valid(&path) && (kind.is_file() || kind.is_dir())) {
+            return Err(Kind::Other.because(format!("{name:?} is a link, a special file, or no name for a znode")));
+        }
+        found.extend((!NO_ZNODES.contains(&name.as_str())).then_some(path));
+    }
+    Ok(found)
+}
+
+pub fn write(root: &Path, plan: &Plan<'_>) -> Outcome {
+    if let Some((path, _)) = plan.iter().find(|(path, _)| NO_ZNODES.contains(&path::name(path))) {
+        return Err(Kind::Other.because(format!("a directory cannot hold {path}; copy to json:FILE")));
+    }
+    let mut progress = Progress::start();
+    for (done, (path, step)) in plan.iter().enumerate() {
+        signals::check()?;
+        progress.tell(|| format!("{done} of {} changes are made", plan.len()));
+        take(root, path, step).at(file_of(root, path).display())?;
+    }
+    Ok(())
+}
+
+fn take(root: &Path, path: &str, step: &Step<'_>) -> io::Result<()> {
+    let file = file_of(root, path);
+    match step {
+        Step::Create(new) | Step::Set { new, .. } => {
+            if let Some(parent) =
+                path::parent(path).map(|parent| file_of(root, parent)).filter(|parent| parent.is_file())
+            {
+                let value = fs::read(&parent)?;
+                fs::remove_file(&parent)?;
+                fs::create_dir(&parent)?;
+                put(&parent, &value)?;
+            }
+            put(&file, new.bytes())
+        }
+        Step::Delete(_) if file.is_dir() => put(&file, b"").and_then(|()| fs::remove_dir(&file)),
+        Step::Delete(_) => fs::remove_file(&file),
+        Step::SetAcl { .. } => Ok(()),
+    }
+}
+
+fn put(file: &Path, value: &[u8]) -> io::Result<()> {
+    match value_file(file) {
+        target if target == file || !value.is_empty() => create_private(&target)?.write_all(value),
+        target if target.exists() => fs::remove_file(target),
+        _ => Ok(()),
+    }
+}
+
+pub fn create_private(file: &Path) -> io::Result<File> {
+    File::options().write(true).create(true).truncate(true).mode(0o600).open(file)
+}
+
+fn file_of(root: &Path, path: &str) -> PathBuf {
+    root.join(&path[1..]).components().collect()
+}
+
+fn value_file(file: &Path) -> PathBuf {
+    if file.is_dir() { file.join(VALUE) } else { file.to_owned() }
+}

@@ -1,0 +1,86 @@
+//! A subtree as JSON lines: an object for each znode, parents first.
+
+use std::fs::{self, File};
+use std::io::{self, BufRead, BufReader, BufWriter, Write};
+use std::path::Path;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use serde::{Deserialize, Serialize};
+
+use super::files::create_private;
+use super::plan::{Entry, Subtree};
+use crate::base::{Acl, path};
+use crate::shell::acl;
+use crate::shell::failure::{At, Kind, Outcome};
+use crate::shell::text::{as_text, unique_name};
+
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Line {
+    path: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    value: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    base64: Option<String>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    acl: Vec<String>,
+    /// The first line counts all. Without that, a `sync` from a pipe that broke would delete the rest.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    znodes: Option<usize>,
+}
+
+/// Without a file, from standard input.
+pub fn read(file: Option<&Path>) -> Outcome<Subtree> {
+    match file {
+        Some(file) => parse(BufReader::new(File::open(file).at(file.display())?)).at(file.display()),
+        None => parse(io::stdin().lock()).at("standard input"),
+    }
+}
+
+fn parse(source: impl BufRead) -> Outcome<Subtree> {
+    let (mut tree, mut promised) = (Subtree::new(), 0);
+    for (at, text) in source.lines().enumerate() {
+        let wrong = |why: &dyn std::fmt::Display| Kind::Other.because(format!("line {}: {why}", at + 1));
+        let line: Line = match text?.trim() {
+            "" => continue,
+            text => serde_json::from_str(text).map_err(|error| wrong(&error))?,
+        };
+        if !path::is_valid(&line.path) || path::parent(&line.path).is_some_and(|parent| !tree.contains_key(parent)) {
+            return Err(wrong(&"the path is not valid, or no earlier line has its parent"));
+        }
+        let binary = line.base64.map(|text| STANDARD.decode(text)).transpose().map_err(|error| wrong(&error))?;
+        let acl =
+            line.acl.iter().map(|entry| acl::parse(entry)).collect::<Result<_, _>>().map_err(|why| wrong(&why))?;
+        tree.insert(line.path, Entry { data: binary.or(line.value.map(Vec::from)), acl, ..Entry::default() });
+        promised = line.znodes.unwrap_or(promised);
+    }
+    if tree.len() < promised {
+        return Err(Kind::Other.because(format!("it ends after {} of {promised} znodes", tree.len())));
+    }
+    Ok(tree)
+}
+
+/// Without a file, to standard output. An old file stays whole until the new one is.
+pub fn write(file: Option<&Path>, tree: &Subtree) -> Outcome {
+    let Some(file) = file else { return Ok(print(io::stdout().lock(), tree)?) };
+    if file.symlink_metadata().is_ok_and(|found| !found.is_file()) {
+        return create_private(file).and_then(|opened| print(opened, tree)).at(file.display());
+    }
+    let draft = file.with_extension(unique_name());
+    let written = create_private(&draft).and_then(|opened| print(&opened, tree).and_then(|()| opened.sync_all()));
+    written.and_then(|()| fs::rename(&draft, file)).inspect_err(|_| drop(fs::remove_file(&draft))).at(file.display())
+}
+
+fn print(target: impl Write, tree: &Subtree) -> io::Result<()> {
+    let mut target = BufWriter::new(target);
+    let lasting = || tree.iter().filter(|(_, entry)| !entry.is_ephemeral());
+    for (path, entry) in lasting() {
+        let value = entry.data.as_deref().and_then(as_text).map(str::to_owned);
+        let base64 = entry.data.as_ref().filter(|_| value.is_none()).map(|bytes| STANDARD.encode(bytes));
+        let (acl, znodes) = (entry.acl.iter().map(Acl::to_string).collect(), (path == "/").then(|| lasting().count()));
+        serde_json::to_writer(&mut target, &Line { path: path.clone(), value, base64, acl, znodes })?;
+        writeln!(target)?;
+    }
+    target.flush()
+}

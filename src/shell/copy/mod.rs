@@ -1,0 +1,210 @@
+//! cp, mv, diff and sync. Each reads both ends whole, plans the steps, shows them, and only then writes.
+
+mod files;
+mod lines;
+mod plan;
+mod znodes;
+
+use std::path::PathBuf;
+use std::rc::Rc;
+
+use clap::Args;
+use plan::{Plan, Step, Subtree, plan};
+
+use super::context::Shell;
+use super::failure::{Kind, NO, Outcome};
+use super::output::{Cell, Format, Style, note};
+use super::paths::{join, resolve, within};
+use super::show::difference;
+use super::text::plural;
+use super::walk::Reach;
+use super::{acl, batch};
+use crate::base::path;
+use crate::client::{Client, Options};
+
+/// How many dangerous steps are named before the question.
+const SHOWN_MAX: usize = 10;
+
+#[derive(Debug, Args)]
+pub struct Ends {
+    /// PATH, zk://HOST:PORT/PATH, dir:DIRECTORY or json:FILE (json:- is the pipe)
+    source: String,
+    /// The same forms
+    target: String,
+    /// Leave ACLs out: new znodes are open to all
+    #[arg(long)]
+    no_acl: bool,
+}
+
+enum Place {
+    Znodes(Rc<Client>, String),
+    Directory(PathBuf),
+    Lines(Option<PathBuf>),
+}
+
+impl Place {
+    fn open(shell: &Shell, text: &str) -> Outcome<Place> {
+        Ok(match text.split_once(':') {
+            Some(("dir" | "json", "")) => return Err(Kind::Usage.because(format!("{text} names no file"))),
+            Some(("dir", folder)) => Place::Directory(folder.into()),
+            Some(("json", file)) => Place::Lines((file != "-").then(|| file.into())),
+            Some(("zk", rest)) => {
+                let parts = rest.strip_prefix("//").and_then(|rest| Some(rest.split_at(rest.find('/')?)));
+                let (hosts, path) =
+                    parts.ok_or_else(|| Kind::Usage.because(format!("{text}: write zk://HOST:PORT/PATH")))?;
+                let Options { servers, chroot, .. } = Options::new(hosts).map_err(|why| Kind::Usage.because(why))?;
+                let client = Client::connect(&Options { servers, chroot, ..shell.options.clone() })?;
+                Place::Znodes(Rc::new(client), resolve("/", path)?)
+            }
+            _ => Place::Znodes(shell.client()?, shell.path(text)?),
+        })
+    }
+
+    fn read(&self, reach: Reach) -> Outcome<Subtree> {
+        let mut tree = match self {
+            Place::Znodes(client, root) => return znodes::read(client, root, reach),
+            Place::Directory(root) => files::read(root)?,
+            Place::Lines(file) => lines::read(file.as_deref())?,
+        };
+        tree.values_mut().filter(|_| !reach.acl).for_each(|entry| entry.acl.clear());
+        Ok(tree)
+    }
+
+    fn name(&self, below: &str) -> String {
+        match self {
+            Place::Znodes(_, root) => join(root, below),
+            Place::Directory(root) | Place::Lines(Some(root)) => join(&root.to_string_lossy(), below),
+            Place::Lines(None) => join("-", below),
+        }
+    }
+
+    fn read_existing(&self, reach: Reach) -> Outcome<Subtree> {
+        let tree = Some(self.read(reach)?).filter(|tree| !tree.is_empty());
+        tree.ok_or_else(|| Kind::NoNode.because(format!("{}: there is nothing", self.name("/"))))
+    }
+}
+
+impl Ends {
+    fn reach(&self) -> Reach {
+        Reach { acl: !self.no_acl && !self.target.starts_with("dir:"), ..Reach::default() }
+    }
+}
+
+/// A target that ends with a slash is the parent of the copy.
+fn inside(source: &Place, target: &str) -> String {
+    match source {
+        Place::Znodes(_, path) if target.ends_with('/') => format!("{target}{}", path::name(path)),
+        _ => target.to_owned(),
+    }
+}
+
+pub fn cp(shell: &Shell, ends: &Ends, is_recursive: bool) -> Outcome {
+    let reach = Reach { depth: (!is_recursive).then_some(0), ..ends.reach() };
+    let source = Place::open(shell, &ends.source)?;
+    let tree = source.read_existing(reach)?;
+    if !is_recursive && (tree.len() > 1 || tree["/"].stat.num_children > 0) {
+        return Err(Kind::Usage.because(format!("{} has children; cp -r copies them, too", ends.source)));
+    }
+    transfer(shell, &tree, &Place::open(shell, &inside(&source, &ends.target))?, Reach { acl: false, ..reach }, false)
+}
+
+pub fn sync(shell: &Shell, ends: &Ends) -> Outcome {
+    let tree = Place::open(shell, &ends.source)?.read_existing(ends.reach())?;
+    transfer(shell, &tree, &Place::open(shell, &ends.target)?, ends.reach(), true)
+}
+
+fn transfer(shell: &Shell, new: &Subtree, target: &Place, reach: Reach, deletes: bool) -> Outcome {
+    znodes::check_acls(new)?;
+    match new.values().filter(|entry| entry.is_ephemeral()).count() {
+        0 => {}
+        count if count == new.len() => return Err(Kind::Usage.because("the source is ephemeral; cat prints its value")),
+        count => note(&format!("Left out: {}.", plural(count, "ephemeral znode"))),
+    }
+    let old = if let Place::Lines(_) = target { Subtree::new() } else { target.read(reach)? };
+    let (mut steps, inhabited) = (plan(&old, new), plan::inhabited(&old));
+    steps.retain(|(path, step)| !matches!(step, Step::Delete(_)) || deletes && !inhabited.contains(path));
+    let names: Vec<_> = steps.iter().map(|(path, step)| (step.verb(), target.name(path))).collect();
+    let listed = names.iter().map(|(verb, name)| (*verb, name.as_str()));
+    let goes_on = if let Place::Znodes(..) = target { shell.permits(listed)? } else { shell.is_for_real(listed)? };
+    if !goes_on {
+        return Ok(());
+    }
+    let dangerous = names.iter().filter(|(verb, _)| *verb != "create").take(SHOWN_MAX);
+    let shown: Vec<_> = dangerous.map(|(verb, name)| format!("\n  {verb} {name}")).collect();
+    if !shown.is_empty() {
+        shell.confirm(|| format!("To do: {}. Among them:{}", summary(&steps), shown.concat()))?;
+    }
+    match target {
+        Place::Znodes(client, root) => znodes::write(client, root, &steps)?,
+        Place::Directory(root) => files::write(root, &steps)?,
+        Place::Lines(file) => {
+            if let Some(file) = file.as_ref().filter(|file| file.is_file()) {
+                shell.confirm(|| format!("This replaces the file {}.", file.display()))?;
+            }
+            lines::write(file.as_deref(), new)?;
+        }
+    }
+    note(&format!("Done: {}.", summary(&steps)));
+    Ok(())
+}
+
+fn summary(steps: &Plan<'_>) -> String {
+    let [new, gone] = ["create", "delete"].map(|verb| steps.iter().filter(|(_, step)| step.verb() == verb).count());
+    format!("{new} new, {} changed, {gone} deleted", steps.len() - new - gone)
+}
+
+pub fn mv(shell: &Shell, source: &str, target: &str) -> Outcome {
+    if [source, target].iter().any(|end| matches!(end.split_once(':'), Some(("zk" | "dir" | "json", _)))) {
+        return Err(Kind::Usage.because("mv stays in one ensemble; use cp -r, then rm -r"));
+    }
+    let (from, client) = (shell.path(source)?, shell.client()?);
+    let source = Place::Znodes(client.clone(), from.clone());
+    let to = shell.path(&inside(&source, target))?;
+    if within(&from, &to).is_some() {
+        return Err(Kind::Usage.because(format!("{from} cannot move into itself")));
+    }
+    let (tree, nothing) = (source.read_existing(Reach { acl: true, ..Reach::default() })?, Subtree::new());
+    znodes::check_acls(&tree)?;
+    if let Some((path, _)) = tree.iter().find(|(_, entry)| entry.is_ephemeral()) {
+        return Err(Kind::Usage.because(format!("{} is ephemeral: it belongs to its session", join(&from, path))));
+    }
+    let mut changes = znodes::changes(&to, &plan(&nothing, &tree));
+    changes.extend(znodes::changes(&from, &plan(&tree, &nothing)));
+    if !shell.permits(changes.iter().map(batch::describe))? {
+        return Ok(());
+    }
+    if batch::fitting(&changes) < changes.len() {
+        shell.confirm(|| format!("{from} is too large for one transaction. It is copied first, and then deleted."))?;
+    }
+    batch::make_parents(&client, &to)?;
+    batch::apply(&client, &changes)
+}
+
+pub fn diff(shell: &Shell, ends: &Ends) -> Outcome {
+    let read = |end| Place::open(shell, end)?.read_existing(ends.reach());
+    let (old, new, out) = (read(&ends.source)?, read(&ends.target)?, shell.out());
+    let mut steps = plan(&old, &new);
+    steps.sort_by_key(|(path, _)| *path);
+    for (path, step) in &steps {
+        let (word, style, details) = match step {
+            Step::Create(_) => ("added", Style::Green, String::new()),
+            Step::Delete(_) => ("removed", Style::Red, String::new()),
+            Step::Set { old, new } => ("changed", Style::Yellow, difference(old.bytes(), new.bytes())),
+            Step::SetAcl { old, new } => {
+                ("acl", Style::Yellow, format!("-{}\n+{}", acl::list(&old.acl), acl::list(&new.acl)))
+            }
+        };
+        let row = [Cell::Text(word.to_owned(), style), Cell::text(path), Cell::text(&details)];
+        let is_json = out.format == Format::Json;
+        out.row(&["difference", "path", "details"], &row[..2 + usize::from(is_json)])?;
+        for line in details.lines().filter(|_| !is_json) {
+            let style = match line.chars().next() {
+                Some('+') => Style::Green,
+                Some('-') => Style::Red,
+                _ => Style::Dim,
+            };
+            out.line(&format!("\t{}", out.paint(style, line)))?;
+        }
+    }
+    if steps.is_empty() { Ok(()) } else { Err(NO) }
+}

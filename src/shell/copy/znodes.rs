@@ -1,0 +1,56 @@
+//! A subtree in an ensemble.
+
+use super::plan::{Entry, Plan, Step, Subtree};
+use crate::base::OPEN_ACL;
+use crate::client::{Change, Client, NewNode};
+use crate::shell::failure::{Kind, Outcome};
+use crate::shell::paths::{join, within};
+use crate::shell::walk::{Reach, Visit, Walk};
+use crate::shell::{acl, batch};
+
+pub fn read(client: &Client, root: &str, reach: Reach) -> Outcome<Subtree> {
+    let entry = |Visit { path, data, acl, stat, .. }| {
+        (within(root, &path).unwrap_or(&path).to_owned(), Entry { data, acl, stat })
+    };
+    match Walk::new(client, root, Reach { data: true, skips_system: true, ..reach })
+        .map(|visit| visit.map(entry))
+        .collect::<Outcome<_>>()
+    {
+        Err(failure) if failure.is(Kind::NoNode) => Ok(Subtree::new()),
+        outcome => outcome,
+    }
+}
+
+/// The steps that fit into transactions. Each fails if its znode has changed since it was read.
+pub fn changes(root: &str, plan: &Plan<'_>) -> Vec<Change> {
+    let change = |path: String, step: &Step<'_>| match step {
+        Step::Create(entry) => {
+            let acl = if entry.acl.is_empty() { OPEN_ACL.to_vec() } else { entry.acl.clone() };
+            Some(Change::Create(NewNode { data: entry.data.clone(), acl, ..NewNode::new(&path, b"") }))
+        }
+        Step::Set { old, new } => Some(Change::Set { path, data: new.data.clone(), version: old.stat.version }),
+        Step::Delete(old) => Some(Change::Delete { path, version: old.stat.version }),
+        Step::SetAcl { .. } => None,
+    };
+    plan.iter().filter_map(|(path, step)| change(join(root, path), step)).collect()
+}
+
+pub fn write(client: &Client, root: &str, plan: &Plan<'_>) -> Outcome {
+    batch::make_parents(client, root)?;
+    batch::apply(client, &changes(root, plan))?;
+    let lists = plan.iter().filter_map(|(path, step)| match step {
+        Step::SetAcl { old, new } => Some((join(root, path), new.acl.as_slice(), old.stat.aversion)),
+        _ => None,
+    });
+    acl::set_all(client, lists)
+}
+
+/// A server hides the hashes of passwords from a client without the permission `a`. Such an ACL would admit nobody.
+pub fn check_acls(tree: &Subtree) -> Outcome {
+    let is_hidden = |entry: &Entry| entry.acl.iter().any(|acl| acl.id.scheme == "digest" && acl.id.id.ends_with(":x"));
+    match tree.iter().find(|(_, entry)| !entry.is_ephemeral() && is_hidden(entry)) {
+        Some((path, _)) => Err(Kind::Denied
+            .because(format!("the ACL of {path} in the source is hidden; log in as its admin, or copy with --no-acl"))),
+        None => Ok(()),
+    }
+}

@@ -1,0 +1,68 @@
+//! `edit`: a value in the user's editor. Neither the user's work nor somebody else's change is ever lost.
+
+use std::io::Write;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::Path;
+use std::process::Command;
+use std::{env, fs};
+
+use super::context::Shell;
+use super::failure::{At, Kind, Outcome};
+use super::output::note;
+use super::show::difference;
+use super::signals::Catch;
+use super::text::unique_name;
+use crate::client::Node;
+
+pub fn edit(shell: &Shell, path: &str) -> Outcome {
+    let path = shell.path(path)?;
+    let node = shell.client()?.get(&path, false).wait().at(&path)?;
+    if !shell.permits([("set", path.as_str())])? {
+        return Ok(());
+    }
+    // The ending tells the editor how to colour.
+    let ending = match node.bytes().trim_ascii_start().first() {
+        Some(b'{' | b'[') => "json",
+        Some(b'<') => "xml",
+        _ => "txt",
+    };
+    let file = env::temp_dir().join(format!("znode-{}.{ending}", unique_name()));
+    let created = fs::File::options().write(true).create_new(true).mode(0o600).open(&file);
+    created.and_then(|mut created| created.write_all(node.bytes())).at(file.display())?;
+    let saved = run_editor(&file).and_then(|()| save(shell, &path, &node, fs::read(&file)?));
+    if saved.is_err() && fs::read(&file).is_ok_and(|bytes| bytes != node.bytes()) {
+        return saved.map_err(|failure| failure.and(&format!("your text is kept in {}", file.display())));
+    }
+    saved.and(fs::remove_file(&file).at(file.display()))
+}
+
+fn run_editor(file: &Path) -> Outcome {
+    let chosen = ["VISUAL", "EDITOR"]
+        .iter()
+        .find_map(|name| shlex::split(&env::var(name).ok()?).filter(|words| !words.is_empty()));
+    let words = chosen.unwrap_or_else(|| vec!["vi".to_owned()]);
+    let _catch = Catch::interrupt();
+    match Command::new(&words[0]).args(&words[1..]).arg(file).status() {
+        Ok(status) if status.success() => Ok(()),
+        Ok(status) => Err(Kind::Other.because(format!("{} has failed ({status}); nothing was changed", words[0]))),
+        Err(error) => Err(Kind::Other.because(format!("cannot run {}: {error}; set EDITOR", words[0]))),
+    }
+}
+
+fn save(shell: &Shell, path: &str, old: &Node, mut new: Vec<u8>) -> Outcome {
+    // Editors end the last line by themselves.
+    new.pop_if(|last| *last == b'\n' && !old.bytes().ends_with(b"\n"));
+    if new == old.bytes() {
+        note("The value is the same; nothing was changed.");
+        return Ok(());
+    }
+    shell.confirm(|| difference(old.bytes(), &new))?;
+    let client = shell.client()?;
+    // The version alone would not show a znode that was deleted and made again.
+    let now = client.get(path, false).wait().at(path)?;
+    if now.bytes() != old.bytes() {
+        note(&format!("Meanwhile:\n{}", difference(old.bytes(), now.bytes())));
+        return Err(Kind::Conflict.because(format!("somebody else has changed {path}")));
+    }
+    client.set(path, Some(new), now.stat.version).wait().at(path).map(drop)
+}

@@ -1,0 +1,239 @@
+//! What the servers know of their clients. A ringkeeper's console tells it for the whole ensemble. Without one, each
+//! member is asked by four-letter words.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+
+use super::context::Shell;
+use super::failure::{Kind, Outcome};
+use super::output::note;
+use super::paths::within;
+use crate::base::PeerAddress;
+use crate::client::{self, Error, Options, http};
+use crate::zab::View;
+
+/// A client of the ensemble. Four-letter words leave the lists empty.
+#[derive(Clone, Default, Deserialize)]
+#[serde(default)]
+pub struct Peer {
+    pub session: String,
+    pub member: Option<String>,
+    pub host: String,
+    pub port: u16,
+    pub users: Vec<String>,
+    pub since: i64,
+    pub received: i64,
+    pub queued: i64,
+    pub latency_ms: f64,
+    pub last_op: String,
+    /// Of a watcher: the kinds of its watches.
+    pub kinds: Vec<String>,
+}
+
+/// Per second.
+#[derive(Deserialize)]
+pub struct HotPath {
+    pub path: String,
+    pub reads: f64,
+    pub writes: f64,
+}
+
+pub struct Found<T> {
+    pub items: Vec<T>,
+    /// Why there may be more.
+    pub gaps: Vec<String>,
+}
+
+impl<T> Found<T> {
+    /// Tells the user of the gaps.
+    pub fn told(self) -> Vec<T> {
+        self.gaps.iter().for_each(|gap| note(&format!("Incomplete: {gap}.")));
+        self.items
+    }
+}
+
+pub struct Insight {
+    options: Options,
+    /// Their client ports.
+    members: Vec<PeerAddress>,
+    console: Option<(Options, String)>,
+}
+
+impl Insight {
+    /// Needs no session: `top` must work when there is no quorum.
+    pub fn find(shell: &Shell) -> Insight {
+        let options = Options {
+            connect_timeout: shell.options.connect_timeout.min(Duration::from_secs(5)),
+            ..shell.options.clone()
+        };
+        let client = shell.client().ok();
+        let server =
+            client.as_ref().and_then(|client| client.status().server).unwrap_or_else(|| options.servers[0].clone());
+        let config = client.and_then(|client| client.config(false).wait().ok());
+        let view = config.and_then(|node| View::parse(&String::from_utf8_lossy(node.bytes())).ok());
+        let listed =
+            view.map(|view| client_ports(&view, server.port)).filter(|listed| listed.len() > options.servers.len());
+        let console = shell
+            .admin
+            .clone()
+            .map(|admin| (shell.options.clone(), admin))
+            .or_else(|| usual_console(&options, &server));
+        Insight { members: listed.unwrap_or_else(|| options.servers.clone()), options, console }
+    }
+
+    pub fn has_console(&self) -> bool {
+        self.console.is_some()
+    }
+
+    /// Asks all members at once.
+    pub fn ask_all(&self, word: &str) -> Vec<(&PeerAddress, Result<String, Error>)> {
+        std::thread::scope(|scope| {
+            let ask = |member| scope.spawn(move || (member, client::ask(&self.options, member, word)));
+            let threads: Vec<_> = self.members.iter().map(ask).collect();
+            threads.into_iter().filter_map(|thread| thread.join().ok()).collect()
+        })
+    }
+
+    /// What `read` makes of each member's answer. Fails if no member gives one.
+    pub fn gather<T>(&self, word: &str, read: impl Fn(&PeerAddress, &str) -> Vec<T>) -> Outcome<Found<T>> {
+        let mut found = Found { items: Vec::new(), gaps: Vec::new() };
+        for (member, answer) in self.ask_all(word) {
+            match answer {
+                Ok(text) => found.items.extend(read(member, &text)),
+                Err(error) => found.gaps.push(error.to_string()),
+            }
+        }
+        if found.gaps.len() == self.members.len() { Err(Kind::Other.because(found.gaps.remove(0))) } else { Ok(found) }
+    }
+
+    fn get<T: DeserializeOwned>(&self, target: &str, list: &str) -> Outcome<Found<T>> {
+        let needed = || Kind::Other.because("this needs a ringkeeper server; name its admin port with --admin");
+        let (options, admin) = self.console.as_ref().ok_or_else(needed)?;
+        let answer = http::request(options, admin, "GET", target)?;
+        let items = Vec::<T>::deserialize(&answer[list])
+            .map_err(|error| Kind::Other.because(format!("{admin}{target}: {error}")))?;
+        let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
+        let missing = answer["missing"].as_array().into_iter().flatten();
+        let mut gaps: Vec<_> =
+            missing.map(|gap| format!("member {}: {}", text(&gap["member"]), text(&gap["why"]))).collect();
+        let total = answer["total"].as_u64().filter(|total| *total > items.len() as u64);
+        gaps.extend(total.map(|total| format!("the server lists {} of {total} {list}", items.len())));
+        Ok(Found { items, gaps })
+    }
+
+    pub fn clients(&self) -> Outcome<Found<Peer>> {
+        if self.has_console() {
+            return self.get("/api/clients", "clients");
+        }
+        let read =
+            |member: &PeerAddress, text: &str| text.lines().filter_map(|line| connection(member, line)).collect();
+        self.gather("cons", read).map_err(|failure| failure.and(OR_ADMIN))
+    }
+
+    /// Those of `sessions` that are connected, as far as that can be known. It tells the user where it cannot.
+    pub fn clients_of(&self, sessions: &[String]) -> BTreeMap<String, Peer> {
+        /// The console's list has an end. So many sessions beyond it are asked for one by one.
+        const QUESTIONS_MAX: usize = 20;
+        let all =
+            self.clients().map(Found::told).inspect_err(|failure| note(&format!("Hosts are unknown: {failure}.")));
+        let mut known: BTreeMap<_, _> =
+            all.unwrap_or_default().into_iter().map(|peer| (peer.session.clone(), peer)).collect();
+        for session in sessions.iter().take(QUESTIONS_MAX) {
+            if !known.is_empty()
+                && !known.contains_key(session)
+                && let Ok(mut found) = self.get(&format!("/api/clients?session={session}"), "clients")
+            {
+                known.extend(found.items.pop().map(|peer| (session.clone(), peer)));
+            }
+        }
+        known
+    }
+
+    pub fn watchers(&self, path: &str, with_subtree: bool) -> Outcome<Found<Peer>> {
+        let path = self.options.server_path(path);
+        if self.has_console() {
+            let path: String = form_urlencoded::byte_serialize(path.as_bytes()).collect();
+            return self.get(&format!("/api/watchers?path={path}&subtree={with_subtree}"), "watchers");
+        }
+        let is_meant = |watched: &str| within(&path, watched).is_some_and(|below| with_subtree || below == "/");
+        let found = self.gather("wchp", |_, text| watching(text, is_meant));
+        let Found { items: sessions, mut gaps } = found.map_err(|failure| failure.and(OR_ADMIN))?;
+        gaps.push(
+            "watches on children, and recursive ones from above, need a ringkeeper server and --admin".to_owned(),
+        );
+        let mut known = self.clients_of(&sessions);
+        let items =
+            sessions.into_iter().map(|session| known.remove(&session).unwrap_or(Peer { session, ..Peer::default() }));
+        Ok(Found { items: items.collect(), gaps })
+    }
+
+    pub fn hot_paths(&self) -> Outcome<Found<HotPath>> {
+        self.get("/api/activity", "hot")
+    }
+}
+
+const OR_ADMIN: &str = "or name the admin port of a ringkeeper server with --admin";
+
+/// The console at the usual port, if it belongs to `server`. A port that was guessed never gets a password.
+fn usual_console(options: &Options, server: &PeerAddress) -> Option<(Options, String)> {
+    let admin = format!("http://{}", PeerAddress { host: server.host.clone(), port: http::ADMIN_PORT });
+    let options = Options { login: None, ..options.clone() };
+    let hasty = Options { connect_timeout: Duration::from_millis(500), ..options.clone() };
+    http::request(&hasty, &admin, "GET", "/commands/conf").ok().filter(|conf| conf["client_port"] == server.port)?;
+    http::request(&options, &admin, "GET", "/api/clients?session=0x0").is_ok().then_some((options, admin))
+}
+
+/// A member whose line has no client port is taken to use `usual_port`.
+fn client_ports(view: &View, usual_port: u16) -> Vec<PeerAddress> {
+    let ports = view.members.values().filter_map(|member| {
+        let written = member.client.as_ref().and_then(|text| client::parse_address(text, usual_port).ok());
+        let host = member.addresses.first()?.host.clone();
+        Some(match written {
+            Some(at) if !at.host.parse().is_ok_and(|ip: std::net::IpAddr| ip.is_unspecified()) => at,
+            _ => PeerAddress { host, port: written.map_or(usual_port, |at| at.port) },
+        })
+    });
+    std::collections::BTreeSet::from_iter(ports).into_iter().collect()
+}
+
+/// A line of `cons`: ` /10.0.0.7:41234[1](queued=0,recved=3,sid=0x1,...)`. Keeper pads ids, and has no slash and no `[1]`.
+fn connection(member: &PeerAddress, line: &str) -> Option<Peer> {
+    let (address, figures) = line.trim().trim_start_matches('/').strip_suffix(')')?.split_once('(')?;
+    let (host, port) = address.rsplit_once(':')?;
+    let figures: BTreeMap<&str, &str> = figures.split(',').filter_map(|pair| pair.split_once('=')).collect();
+    let figure = |name: &str| figures.get(name).copied().unwrap_or_default();
+    Some(Peer {
+        session: session_id(figure("sid"))?,
+        member: Some(member.to_string()),
+        host: host.trim_matches(['[', ']']).to_owned(),
+        port: port.split('[').next()?.parse().ok()?,
+        since: figure("est").parse().unwrap_or_default(),
+        received: figure("recved").parse().unwrap_or_default(),
+        queued: figure("queued").parse().unwrap_or_default(),
+        latency_ms: figure("avglat").parse().unwrap_or_default(),
+        last_op: figure("lop").to_owned(),
+        ..Peer::default()
+    })
+}
+
+fn session_id(text: &str) -> Option<String> {
+    u64::from_str_radix(text.strip_prefix("0x")?, 16).ok().map(|id| format!("{id:#x}"))
+}
+
+/// `wchp` lists each path, and below it, indented, the sessions.
+fn watching(text: &str, is_meant: impl Fn(&str) -> bool) -> Vec<String> {
+    let (mut sessions, mut counts) = (Vec::new(), false);
+    for line in text.lines() {
+        match line.strip_prefix('\t') {
+            Some(session) => sessions.extend(session_id(session).filter(|_| counts)),
+            None => counts = is_meant(line),
+        }
+    }
+    sessions.sort();
+    sessions.dedup();
+    sessions
+}

@@ -1,0 +1,138 @@
+//! What Apache's scripts find around them: the configuration's folder, variables, and a Java client's properties.
+
+use std::collections::BTreeMap;
+use std::fmt::Display;
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+use std::sync::Once;
+use std::{env, fs};
+
+use crate::client::{Login, Options, open_store, read_password};
+use crate::config::{jvm, properties};
+use crate::sasl::{Account, jaas};
+use crate::{runtime, tls};
+
+pub type Properties = BTreeMap<String, String>;
+
+/// What a client without a trust store believes, on Debian and on Red Hat.
+const SYSTEM_AUTHORITIES: [&str; 2] = ["/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt"];
+
+pub struct Installation {
+    /// The folder above the link by which the binary was called.
+    pub prefix: PathBuf,
+    pub config_dir: PathBuf,
+    /// The environment, and the assignments of `zookeeper-env.sh` and `java.env`.
+    variables: Properties,
+}
+
+impl Installation {
+    /// Takes `--config DIR` off the front of `words`.
+    pub fn find(called_as: &Path, words: &mut &[String]) -> Installation {
+        let bin = match called_as.parent().filter(|folder| *folder != Path::new("")) {
+            Some(folder) => std::path::absolute(folder).ok(),
+            None => env::split_paths(&env::var_os("PATH").unwrap_or_default())
+                .find(|folder| folder.join(called_as).exists()),
+        };
+        let prefix = bin.unwrap_or_default().join("..");
+        let usual = [prefix.join("conf"), prefix.join("etc/zookeeper")].into_iter().find(|folder| folder.exists());
+        let config_dir = match *words {
+            [option, folder, rest @ ..] if option == "--config" => {
+                *words = rest;
+                folder.into()
+            }
+            _ => env::var_os("ZOOCFGDIR").map(PathBuf::from).or(usual).unwrap_or_else(|| "/etc/ringkeeper".into()),
+        };
+        let environment =
+            env::vars_os().filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
+        let files =
+            ["zookeeper-env.sh", "java.env"].map(|name| fs::read_to_string(config_dir.join(name)).unwrap_or_default());
+        let variables = files.iter().fold(environment.collect(), |before, text| jvm::source(text, before).variables);
+        Installation { prefix, config_dir, variables }
+    }
+
+    pub fn variable(&self, name: &str) -> Option<&str> {
+        self.variables.get(name).map(String::as_str).filter(|value| !value.is_empty())
+    }
+
+    /// The `-D` definitions that a Java client would get.
+    pub fn definitions(&self) -> Properties {
+        let flags =
+            ["CLIENT_JVMFLAGS", "JVMFLAGS"].into_iter().filter_map(|name| self.variable(name)).flat_map(jvm::flags);
+        let definition = |flag| match flag {
+            jvm::Flag::Definition { name, value } => Some((name, value)),
+            jvm::Flag::Other(_) => None,
+        };
+        flags.filter_map(definition).collect()
+    }
+
+    /// TLS and SASL as the definitions and the properties in `file` ask for them. Call it first before any thread starts.
+    pub fn client_options(&self, servers: &str, file: Option<&Path>) -> Result<Options, String> {
+        static KERBEROS: Once = Once::new();
+        let mut all = self.definitions();
+        if let Some(file) = all.get("java.security.krb5.conf") {
+            KERBEROS.call_once(|| runtime::use_kerberos_config(Path::new(file)));
+        }
+        all.extend(file.map(read_properties).transpose()?.unwrap_or_default());
+        let tls = is(&all, "zookeeper.client.secure", "true").then(|| tls_client(&all)).transpose()?;
+        Ok(Options { tls, login: login(&all)?, ..Options::new(servers)? })
+    }
+}
+
+fn is(all: &Properties, key: &str, value: &str) -> bool {
+    all.get(key).is_some_and(|found| found.eq_ignore_ascii_case(value))
+}
+
+pub fn tls_client(all: &Properties) -> Result<tls::Client, String> {
+    const VERIFIES: &str = "zookeeper.ssl.hostnameVerification";
+    let store = |which: &str| {
+        let get = |key: &str| all.get(&format!("zookeeper.ssl.{which}.{key}"));
+        let password = get("passwordPath").map(|file| read_password(Path::new(file))).transpose()?;
+        let password = password.or_else(|| get("password").cloned()).unwrap_or_default();
+        get("location").map(|file| open_store(Path::new(file), &password)).transpose()
+    };
+    let trusted = match (store("trustStore")?, SYSTEM_AUTHORITIES.iter().map(Path::new).find(|file| file.exists())) {
+        (Some(store), _) => store,
+        (None, Some(file)) => open_store(file, "")?,
+        (None, None) => return Err("TLS needs zookeeper.ssl.trustStore.location".to_owned()),
+    };
+    tls::Client::new(trusted, store("keyStore")?, (!is(all, VERIFIES, "false")).then_some(VERIFIES))
+}
+
+fn login(all: &Properties) -> Result<Option<Login>, String> {
+    let get = |key: &str| all.get(key).map(String::as_str);
+    let Some(file) = get("java.security.auth.login.config").filter(|_| !is(all, "zookeeper.sasl.client", "false"))
+    else {
+        return Ok(None);
+    };
+    let text = fs::read_to_string(file).map_err(|error| format!("cannot read {file}: {error}"))?;
+    let sections = jaas::parse(&text).map_err(|wrong| format!("{file}:{}: {}", wrong.line, wrong.problem))?;
+    let name = get("zookeeper.sasl.clientconfig").unwrap_or("Client");
+    let Some(modules) = sections.get(name) else { return Ok(None) };
+    let service =
+        get("zookeeper.server.principal").or(get("zookeeper.sasl.client.username")).unwrap_or("zookeeper").to_owned();
+    let has_tickets = modules.iter().any(|module| is(&module.options, "useTicketCache", "true"));
+    match Account::of(modules) {
+        Ok(Account::DigestMd5(user)) => Ok(Some(Login::Sasl(user))),
+        Ok(Account::Kerberos(keytab)) => Ok(Some(Login::Kerberos { keytab: Some(keytab), service })),
+        Err(_) if has_tickets => Ok(Some(Login::Kerberos { keytab: None, service })),
+        Err(why) => Err(format!("{file}: the section {name} {why}")),
+    }
+}
+
+/// Errors: as Java says them, `FILE (REASON)`.
+pub fn read_properties(file: &Path) -> Result<Properties, String> {
+    let failed = |why: &str| format!("{} ({})", file.display(), why.split(" (os error").next().unwrap_or(why));
+    let bytes = fs::read(file).map_err(|error| failed(&error.to_string()))?;
+    let entries = properties::parse(&bytes).map_err(|bad| failed(&format!("bad escape on line {}", bad.line)))?;
+    Ok(entries.into_iter().map(|entry| (entry.key, entry.value.trim().to_owned())).collect())
+}
+
+/// Prints a line. As Apache's scripts do, it goes on when nobody reads.
+pub fn out(line: impl Display) {
+    let _ = writeln!(io::stdout(), "{line}");
+}
+
+/// As [`out`], on standard error.
+pub fn err(line: impl Display) {
+    let _ = io::stderr().write_all(format!("{line}\n").as_bytes());
+}

@@ -1,0 +1,220 @@
+//! `lock` and `elect`: a program runs while its ephemeral sequential znode is the first of the queue.
+//!
+//! The ensemble gives the lock to the next one a session timeout after it has last heard of us. The program must have
+//! ended by then. So the holder has a lease, counted from the moment at which it sent the last check that a quorum has
+//! confirmed. A ping would not do: a server that is cut off from the others still answers it.
+//!
+//! ```text
+//!   check sent ----- 1/6: next check ----- 2/3: SIGTERM ----- 5/6: SIGKILL ----- 1: the session may expire
+//! ```
+
+use std::time::{Duration, Instant};
+
+use clap::{Args, ValueEnum};
+
+use super::child::Child;
+use super::context::Shell;
+use super::failure::{At, Failure, Kind, Outcome};
+use super::output::{Cell, note};
+use super::signals::{self, Catch};
+use super::watch::{Events, reconnect};
+use super::{batch, paths, text};
+use crate::client::{ANY_VERSION, Change, Client, Done, Error, Lifetime, NewNode, Pending, Refusal, State};
+
+#[derive(Debug, Args)]
+pub struct Lock {
+    /// Give up after this time; 0 does not wait at all
+    #[arg(short, long, value_parser = text::parse_duration, value_name = "TIME")]
+    wait: Option<Duration>,
+    #[command(flatten)]
+    claim: Claim,
+}
+
+#[derive(Debug, Args)]
+pub struct Claim {
+    path: String,
+    /// What others see of this holder; without it, the host and the process id
+    #[arg(long, value_name = "TEXT")]
+    id: Option<String>,
+    /// Name the znode as this library does, so that its users respect it
+    #[arg(long, value_enum, default_value_t = Library::Curator, value_name = "LIBRARY")]
+    like: Library,
+    /// It finds RINGKEEPER_PATH and RINGKEEPER_FENCE in its environment
+    #[arg(last = true, required = true)]
+    program: Vec<String>,
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum Library {
+    Curator,
+    Kazoo,
+}
+
+enum End {
+    Program(Outcome),
+    /// The program was stopped, for this reason.
+    Lost(String),
+}
+
+pub fn lock(shell: &Shell, args: &Lock) -> Outcome {
+    let path = shell.path(&args.claim.path)?;
+    if !shell.permits([("lock", path.as_str())])? {
+        return Ok(());
+    }
+    let _catch = Catch::all();
+    let mut contender = Contender::new(Client::connect(&shell.options)?, &path, &args.claim, "lock-");
+    match contender.run(args.wait.map(|wait| Instant::now() + wait))? {
+        End::Program(outcome) => outcome,
+        End::Lost(why) => {
+            Err(Kind::Lock.because(format!("the lock {path} is lost, and the program was stopped: {why}")))
+        }
+    }
+}
+
+pub fn elect(shell: &Shell, claim: &Claim) -> Outcome {
+    let path = shell.path(&claim.path)?;
+    if !shell.permits([("elect", path.as_str())])? {
+        return Ok(());
+    }
+    let _catch = Catch::all();
+    let mut client = Client::connect(&shell.options)?;
+    loop {
+        match Contender::new(client, &path, claim, "latch-").run(None) {
+            Ok(End::Program(outcome)) => return outcome,
+            Ok(End::Lost(why)) | Err(Failure::Said(Kind::Connection, why)) => {
+                note(&format!("Not the leader of {path}: {why}. Standing again."))
+            }
+            Err(failure) => return Err(failure),
+        }
+        client = reconnect(&shell.options)?;
+    }
+}
+
+/// The sequential children, in the order of their numbers.
+fn queue(mut names: Vec<String>) -> Vec<String> {
+    let number = |name: &String| name.get(name.len().checked_sub(10)?..)?.parse::<u32>().ok();
+    names.retain(|name| number(name).is_some());
+    names.sort_by_key(number);
+    names
+}
+
+/// It has a session of its own, whose end takes it out of the queue.
+struct Contender<'a> {
+    client: Client,
+    events: Events,
+    parent: &'a str,
+    claim: &'a Claim,
+    /// The name of its znode, without the number. By this it finds the znode after a lost answer.
+    prefix: String,
+    has_told: bool,
+}
+
+impl<'a> Contender<'a> {
+    fn new(client: Client, parent: &'a str, claim: &'a Claim, curator_word: &str) -> Contender<'a> {
+        let prefix = match claim.like {
+            Library::Curator => format!("_c_{}-{curator_word}", text::unique_name()),
+            Library::Kazoo => text::unique_name().replace('-', "") + "__lock__",
+        };
+        Contender { events: Events::of(&client), client, parent, claim, prefix, has_told: false }
+    }
+
+    fn run(&mut self, deadline: Option<Instant>) -> Outcome<End> {
+        let is_late = || deadline.is_some_and(|deadline| Instant::now() >= deadline);
+        let own = loop {
+            signals::check()?;
+            let ahead = match self.look() {
+                Ok((own, None)) => break own,
+                Ok((_, Some(holder))) => holder,
+                Err(failure) if is_late() || matches!(self.client.status().state, State::Ended(_)) => {
+                    return Err(failure);
+                }
+                Err(failure) if failure.is(Kind::Connection) => continue,
+                Err(failure) => return Err(failure),
+            };
+            if is_late() {
+                return Err(Kind::Lock.because(format!("{} is held by {ahead}", self.parent)));
+            }
+            if !std::mem::replace(&mut self.has_told, true) {
+                note(&format!("Waiting for {}, which is held by {ahead}.", self.parent));
+            }
+            while self.events.glance().is_none() && !is_late() {
+                signals::check()?;
+            }
+        };
+        self.hold(&own)
+    }
+
+    /// Joins the queue, and watches the one ahead. Returns its own znode, and who the holder is if that is somebody else.
+    fn look(&self) -> Outcome<(String, Option<String>)> {
+        let Contender { client, parent, .. } = self;
+        loop {
+            client.sync(parent).wait().at(parent)?;
+            let names = queue(client.children(parent, false).found().at(parent)?.unwrap_or_default().0);
+            let path = |at: usize| paths::join(parent, &names[at]);
+            match names.iter().position(|name| name.starts_with(&self.prefix)) {
+                None => self.join()?,
+                Some(0) => return Ok((path(0), None)),
+                Some(at) if client.get(&path(at - 1), true).found().at(path(at - 1))?.is_some() => {
+                    let id =
+                        client.get(&path(0), false).wait().ok().and_then(|node| node.data).filter(|id| !id.is_empty());
+                    return Ok((path(at), Some(id.map_or_else(|| names[0].clone(), |id| Cell::Data(id).for_people()))));
+                }
+                Some(_) => {}
+            }
+        }
+    }
+
+    fn join(&self) -> Outcome {
+        let id = self.claim.id.clone().unwrap_or_else(|| format!("{} pid {}", text::host_name(), std::process::id()));
+        let path = paths::join(self.parent, &self.prefix);
+        batch::make_parents(&self.client, &path)?;
+        let node = NewNode { lifetime: Lifetime::Ephemeral, is_sequential: true, ..NewNode::new(&path, id.as_bytes()) };
+        match self.client.create(node).found().at(self.parent)? {
+            Some(created) if created.starts_with(&format!("{path}-")) => Err(Kind::Other
+                .because(format!("the numbers of {} have overflowed; delete it while nobody holds it", self.parent))),
+            Some(_) => Ok(()),
+            // Curator's parents are containers, which go away by themselves. A missing chroot stays missing.
+            None => self.client.stat("/", false).wait().at("/").map(drop),
+        }
+    }
+
+    fn check(&self, own: &str) -> Pending<Result<Vec<Done>, Refusal>> {
+        self.client.multi(&[Change::Check { path: own.to_owned(), version: ANY_VERSION }])
+    }
+
+    fn hold(&self, own: &str) -> Outcome<End> {
+        let timeout = self.client.status().timeout;
+        let fence = self.client.stat(own, true).wait().at(own)?.czxid.0.to_string();
+        let mut confirmed = loop {
+            let sent = Instant::now();
+            self.check(own).wait().at(own)?.map_err(|refusal| refusal.error).at(own)?;
+            signals::check()?;
+            if sent.elapsed() < timeout / 2 {
+                break sent;
+            }
+        };
+        let mut child = Child::start(&self.claim.program, &[("RINGKEEPER_PATH", own), ("RINGKEEPER_FENCE", &fence)])?;
+        let mut asked = None;
+        let why = loop {
+            let has_news = self.events.glance().is_some();
+            if confirmed.elapsed() > timeout * 2 / 3 {
+                break "no quorum has confirmed the session in time".to_owned();
+            }
+            if let Some(outcome) = child.tend() {
+                return Ok(End::Program(outcome));
+            }
+            if asked.is_none() && (has_news || confirmed.elapsed() > timeout / 6) {
+                asked = Some((Instant::now(), self.check(own)));
+            }
+            let Some((sent, check)) = asked.take() else { continue };
+            match check.wait_for(Duration::ZERO) {
+                None => asked = Some((sent, check)),
+                Some(Ok(Ok(_))) => confirmed = sent,
+                Some(Ok(Err(Refusal { error, .. })) | Err(error @ Error::Expired)) => break format!("{own}: {error}"),
+                Some(Err(_)) => {}
+            }
+        };
+        child.stop((timeout * 5 / 6).saturating_sub(confirmed.elapsed()).min(timeout / 6));
+        Ok(if child.is_signalled { End::Program(Err(Kind::Lock.because(why))) } else { End::Lost(why) })
+    }
+}

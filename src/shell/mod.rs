@@ -1,0 +1,114 @@
+//! `ringkeeper shell`, and the binary under the names of Apache's scripts. All of it is a client: it works with any server.
+//!
+//! ```text
+//!   args.rs      the commands and their options     browse.rs    ls, tree, du, find, grep
+//!   context.rs   what all commands share            show.rs      cat, stat
+//!   failure.rs   errors and exit codes              write.rs     create, set, touch, rm
+//!   output.rs    tables, plain text, JSON           edit.rs, acl.rs, txn.rs
+//!   text.rs      sizes, times, hostile text         copy/        cp, mv, diff, sync
+//!   paths.rs     relative paths                     watch.rs     watch, tail
+//!   walk.rs      reads a subtree                    lock.rs      lock, elect
+//!   batch.rs     makes many changes                 who.rs       who, owner, watchers
+//!   signals.rs, child.rs   Ctrl-C, programs         top.rs       the load, live
+//!   prompt.rs, complete.rs   the terminal           insight.rs   what servers know of their clients
+//!
+//!   zkcli/, zkserver.rs, installation.rs   Apache's scripts
+//! ```
+//!
+//! Does not know: the inside of a server.
+
+mod acl;
+mod args;
+mod batch;
+mod browse;
+mod child;
+mod complete;
+mod context;
+mod copy;
+mod edit;
+mod failure;
+mod insight;
+mod installation;
+mod lock;
+mod output;
+mod paths;
+mod prompt;
+mod show;
+mod signals;
+mod text;
+mod top;
+mod txn;
+mod walk;
+mod watch;
+mod who;
+mod write;
+mod zkcli;
+mod zkserver;
+
+use std::io::{self, IsTerminal};
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use args::Command;
+pub use args::ShellArgs;
+use context::Shell;
+use failure::Outcome;
+use installation::Installation;
+
+/// Runs one command; without one, those that the user types or that come on standard input.
+pub fn run(args: ShellArgs) -> ExitCode {
+    let outcome = Shell::new(&args).and_then(|mut shell| match args.command {
+        Some(command) => execute(&shell, command),
+        None if io::stdin().is_terminal() => prompt::converse(&mut shell),
+        None => prompt::read_script(&mut shell),
+    });
+    ExitCode::from(outcome.map_or_else(|failure| failure.report(), |()| 0))
+}
+
+/// Does the work of Apache's script, if the binary was called by the name of one.
+pub fn run_as_script() -> Option<ExitCode> {
+    let mut arguments = std::env::args_os();
+    let called_as = PathBuf::from(arguments.next()?);
+    let script = match called_as.file_stem()?.to_str()? {
+        "zkCli" => zkcli::run,
+        "zkServer" => zkserver::run,
+        _ => return None,
+    };
+    let words: Vec<String> = arguments.map(|word| word.to_string_lossy().into_owned()).collect();
+    let mut words = words.as_slice();
+    let installation = Installation::find(&called_as, &mut words);
+    Some(script(installation, words))
+}
+
+fn execute(shell: &Shell, command: Command) -> Outcome {
+    match command {
+        Command::Ls(args) => browse::ls(shell, &args),
+        Command::Tree(args) => browse::tree(shell, &args),
+        Command::Find(args) => browse::find(shell, &args),
+        Command::Grep(args) => browse::grep(shell, &args),
+        Command::Du(args) => browse::du(shell, &args),
+        Command::Cat(args) => show::cat(shell, &args),
+        Command::Stat { path } => show::stat(shell, &path),
+        Command::Create(args) => write::create(shell, &args),
+        Command::Set(args) => write::set(shell, &args),
+        Command::Touch(args) => write::touch(shell, &args),
+        Command::Edit { path } => edit::edit(shell, &path),
+        Command::Rm(args) => write::rm(shell, &args),
+        Command::Acl(args) => acl::acl(shell, &args),
+        Command::Txn { operations } => txn::txn(shell, operations),
+        Command::Cp { recursive, ends } => copy::cp(shell, &ends, recursive),
+        Command::Mv { source, target } => copy::mv(shell, &source, &target),
+        Command::Diff(ends) => copy::diff(shell, &ends),
+        Command::Sync(ends) => copy::sync(shell, &ends),
+        Command::Watch(args) => watch::watch(shell, &args),
+        Command::Tail(args) => watch::tail(shell, &args),
+        Command::Lock(args) => lock::lock(shell, &args),
+        Command::Elect(args) => lock::elect(shell, &args),
+        Command::Who { path } => who::who(shell, &path),
+        Command::Owner { path } => who::owner(shell, &path),
+        Command::Watchers { path, recursive } => who::watchers(shell, &path, recursive),
+        Command::Whoami => who::who_am_i(shell),
+        Command::Top(args) => top::top(shell, &args),
+        Command::Word { word } => top::word(shell, &word),
+    }
+}

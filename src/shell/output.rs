@@ -1,0 +1,233 @@
+//! Results in three forms. Only results go to standard output; all else is a [`note`].
+
+use std::fmt::Display;
+use std::io::{self, IsTerminal, Write};
+use std::time::{Duration, Instant};
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use serde_json::Value;
+use unicode_width::UnicodeWidthStr;
+
+use super::failure::Outcome;
+use super::text::{self, as_text, harmless};
+use crate::base::{Stat, WallMs};
+use crate::runtime::local_time;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, clap::ValueEnum)]
+pub enum Format {
+    Table,
+    Plain,
+    Json,
+}
+
+/// The numbers are the terminal's.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Style {
+    Normal = 0,
+    Bold = 1,
+    Dim = 2,
+    Red = 31,
+    Green = 32,
+    Yellow = 33,
+    Cyan = 36,
+}
+
+impl Style {
+    pub fn of(stat: &Stat) -> Style {
+        match (stat.ephemeral_owner.0, stat.num_children) {
+            (0, 0) => Style::Normal,
+            (0, _) => Style::Cyan,
+            _ => Style::Yellow,
+        }
+    }
+}
+
+/// One field of a result.
+pub enum Cell {
+    None,
+    /// Ids are text, too: they do not fit the numbers of JSON.
+    Text(String, Style),
+    Count(i64),
+    Fraction(f64),
+    Size(i64),
+    Time(WallMs),
+    /// A znode's value. In JSON its key is `base64` if it is not text.
+    Data(Vec<u8>),
+}
+
+impl Cell {
+    pub fn text(text: impl Display) -> Cell {
+        Cell::Text(text.to_string(), Style::Normal)
+    }
+
+    pub fn owner(stat: &Stat) -> Cell {
+        if stat.ephemeral_owner.0 == 0 { Cell::None } else { Cell::text(stat.ephemeral_owner) }
+    }
+
+    fn plain(&self) -> String {
+        match self {
+            Cell::None => "-".to_owned(),
+            Cell::Text(text, _) => harmless(text, ""),
+            Cell::Count(number) | Cell::Size(number) => number.to_string(),
+            Cell::Fraction(number) => format!("{number:.1}"),
+            Cell::Time(time) => local_time(*time, c"%Y-%m-%dT%H:%M:%S%z"),
+            Cell::Data(bytes) => {
+                as_text(bytes).map_or_else(|| bytes.escape_ascii().to_string(), |text| harmless(text, ""))
+            }
+        }
+    }
+
+    pub fn for_people(&self) -> String {
+        match self {
+            Cell::Size(bytes) => text::size(*bytes),
+            Cell::Time(WallMs(0)) => Cell::None.plain(),
+            Cell::Time(time) => text::ago(*time),
+            Cell::Data(_) => text::cut(&self.plain(), 48),
+            _ => self.plain(),
+        }
+    }
+
+    fn style(&self) -> Style {
+        match self {
+            Cell::Text(_, style) => *style,
+            Cell::None => Style::Dim,
+            _ => Style::Normal,
+        }
+    }
+
+    fn json(&self, key: &str) -> (String, Value) {
+        let value = match self {
+            Cell::None => Value::Null,
+            Cell::Text(text, _) => text.as_str().into(),
+            Cell::Count(number) | Cell::Size(number) | Cell::Time(WallMs(number)) => (*number).into(),
+            Cell::Fraction(number) => (*number).into(),
+            Cell::Data(bytes) => match as_text(bytes) {
+                Some(text) => text.into(),
+                None => return ("base64".to_owned(), STANDARD.encode(bytes).into()),
+            },
+        };
+        (key.replace("/s", "_per_second"), value)
+    }
+}
+
+/// One object. The control characters that JSON would let pass are escaped, too.
+fn json_line(keys: &[&str], row: &[Cell]) -> String {
+    let line = Value::Object(keys.iter().zip(row).map(|(key, cell)| cell.json(key)).collect()).to_string();
+    if line.is_ascii() {
+        return line;
+    }
+    let present = ('\u{80}'..='\u{9f}').filter(|c| line.contains(*c));
+    present.fold(line.clone(), |line, c| line.replace(c, &format!("\\u{:04x}", u32::from(c))))
+}
+
+#[derive(Clone, Copy)]
+pub struct Output {
+    pub format: Format,
+    has_colour: bool,
+}
+
+impl Output {
+    pub fn new(format: Option<Format>) -> Output {
+        let is_terminal = io::stdout().is_terminal();
+        let format = format.unwrap_or(if is_terminal { Format::Table } else { Format::Plain });
+        let variable = |name| std::env::var(name).unwrap_or_default();
+        let likes_colour = variable("NO_COLOR").is_empty() && variable("TERM") != "dumb";
+        Output { format, has_colour: is_terminal && format == Format::Table && likes_colour }
+    }
+
+    /// Makes `text` harmless, too.
+    pub fn paint(self, style: Style, text: &str) -> String {
+        let text = harmless(text, "\t");
+        if self.has_colour && style != Style::Normal { format!("\x1b[{}m{text}\x1b[0m", style as u8) } else { text }
+    }
+
+    pub fn bytes(self, bytes: &[u8]) -> Outcome {
+        let mut out = io::stdout().lock();
+        Ok(out.write_all(bytes).and_then(|()| out.flush())?)
+    }
+
+    pub fn line(self, line: &str) -> Outcome {
+        self.bytes(format!("{line}\n").as_bytes())
+    }
+
+    /// One result of many that come one by one.
+    pub fn row(self, keys: &[&str], row: &[Cell]) -> Outcome {
+        self.line(&self.render_row(keys, row))
+    }
+
+    fn render_row(self, keys: &[&str], row: &[Cell]) -> String {
+        match self.format {
+            Format::Json => json_line(keys, row),
+            _ => row.iter().map(|cell| self.paint(cell.style(), &cell.plain())).collect::<Vec<_>>().join("\t"),
+        }
+    }
+
+    pub fn table(self, keys: &[&str], rows: &[Vec<Cell>]) -> Outcome {
+        if rows.is_empty() { Ok(()) } else { self.line(&self.render_table(keys, rows).join("\n")) }
+    }
+
+    pub fn render_table(self, keys: &[&str], rows: &[Vec<Cell>]) -> Vec<String> {
+        if self.format != Format::Table {
+            return rows.iter().map(|row| self.render_row(keys, row)).collect();
+        }
+        let mut lines = vec![String::new(); rows.len() + 1];
+        for (column, key) in keys.iter().enumerate() {
+            let is_number =
+                rows.iter().any(|row| matches!(row[column], Cell::Count(_) | Cell::Size(_) | Cell::Fraction(_)));
+            let mut texts = vec![(key.to_uppercase().replace('_', " "), Style::Dim)];
+            texts.extend(rows.iter().map(|row| (row[column].for_people(), row[column].style())));
+            let width = texts.iter().map(|(text, _)| text.width()).max().unwrap_or(0);
+            for (line, (text, style)) in lines.iter_mut().zip(texts) {
+                let (gap, text) = (" ".repeat(width - text.width()), self.paint(style, &text));
+                line.extend(if is_number { [&*gap, &text, "  "] } else { [&*text, &gap, "  "] });
+            }
+        }
+        lines.iter().map(|line| line.trim_end().to_owned()).collect()
+    }
+
+    /// A single result, with a line for each field.
+    pub fn record(self, keys: &[&str], row: &[Cell]) -> Outcome {
+        if self.format == Format::Json {
+            return self.row(keys, row);
+        }
+        let width = keys.iter().map(|key| key.len()).max().unwrap_or(0);
+        keys.iter().zip(row).try_for_each(|(key, cell)| {
+            let label = self.paint(Style::Dim, &format!("{key:width$}"));
+            self.line(&match (self.format, cell) {
+                (Format::Plain, _) => format!("{key}\t{}", cell.plain()),
+                (_, Cell::Time(time)) if time.0 != 0 => {
+                    format!("{label}  {} ({})", local_time(*time, c"%F %T %Z"), text::ago(*time))
+                }
+                _ => format!("{label}  {}", cell.for_people()),
+            })
+        })
+    }
+}
+
+/// The columns and rows of the terminal.
+pub fn screen() -> (usize, usize) {
+    let size = rustix::termios::tcgetwinsize(io::stdout()).ok().filter(|size| size.ws_col > 0);
+    size.map_or((80, 24), |size| (size.ws_col.into(), size.ws_row.into()))
+}
+
+/// Says something on standard error.
+pub fn note(text: &str) {
+    super::installation::err(harmless(text, "\n\t"));
+}
+
+/// Says every two seconds how far a long job has come.
+pub struct Progress(Instant);
+
+impl Progress {
+    pub fn start() -> Progress {
+        Progress(Instant::now())
+    }
+
+    pub fn tell(&mut self, text: impl FnOnce() -> String) {
+        if self.0.elapsed() >= Duration::from_secs(2) {
+            note(&text());
+            self.0 = Instant::now();
+        }
+    }
+}

@@ -1,0 +1,248 @@
+//! Many commands in one session: typed at the prompt, or read from standard input.
+
+use std::io::{self, Write};
+use std::ops::ControlFlow;
+use std::path::PathBuf;
+use std::rc::Rc;
+use std::{env, fs};
+
+use clap::{CommandFactory, Parser, Subcommand};
+use rustix::termios::{self, LocalModes, OptionalActions};
+use rustyline::error::ReadlineError;
+use rustyline::history::{FileHistory, History};
+
+use super::args::{Command, Manner};
+use super::complete::{self, Completion, escape};
+use super::context::Shell;
+use super::failure::{At, Failure, Kind, Outcome};
+use super::output::{Cell, Output, Style, note};
+use super::signals::{self, Catch};
+use super::text::harmless;
+use crate::client::{self, Client, Login, Options, State};
+use crate::sasl::User;
+
+#[derive(Parser)]
+#[command(name = "", no_binary_name = true, about = None, override_usage = "COMMAND [OPTIONS] [ARGUMENTS]")]
+#[command(
+    after_help = "`help COMMAND` tells more. Tab completes, the right arrow takes a hint, Ctrl-R searches the history."
+)]
+struct Line {
+    #[command(subcommand)]
+    entry: Entry,
+    #[command(flatten)]
+    manner: Manner,
+}
+
+#[derive(Subcommand)]
+enum Entry {
+    #[command(flatten)]
+    Command(Box<Command>),
+    /// Go to another znode; - is the previous one
+    Cd {
+        #[arg(default_value = "/")]
+        path: String,
+    },
+    /// Print the current znode
+    Pwd,
+    /// Begin a session with other servers
+    Connect { servers: String },
+    /// Begin a session as this user; it asks for the password
+    Login {
+        user: String,
+        /// By SASL with DIGEST-MD5, not by the scheme digest
+        #[arg(long)]
+        sasl: bool,
+    },
+    /// Leave the shell
+    #[command(visible_alias = "quit")]
+    Exit,
+}
+
+/// Quotes, escapes and comments are those of sh.
+pub fn split(line: &str) -> Outcome<Vec<String>> {
+    shlex::split(line).ok_or_else(|| Kind::Usage.because("a quote is not closed"))
+}
+
+/// `None` if there is nothing more to do: the line is empty, or has asked for help.
+fn parse(text: &str) -> Outcome<Option<Line>> {
+    let words = split(text)?;
+    if words.is_empty() {
+        return Ok(None);
+    }
+    // `set /a > file` must not write ">".
+    if words
+        .iter()
+        .any(|word| ["|", ">", ">>", "<", "&&", ";"].contains(&word.as_str()) && text.contains(&format!(" {word} ")))
+    {
+        return Err(Kind::Usage.because("pipes and redirections are your own shell's: ringkeeper shell COMMAND | ..."));
+    }
+    Line::try_parse_from(words).map(Some).or_else(|error| {
+        error.print()?;
+        if error.use_stderr() { Err(Failure::Quiet(Kind::Usage as u8)) } else { Ok(None) }
+    })
+}
+
+fn perform(shell: &mut Shell, line: Option<Line>, base: Manner) -> Outcome<ControlFlow<()>> {
+    let Some(Line { entry, manner }) = line else { return Ok(ControlFlow::Continue(())) };
+    shell.manner = manner.over(base);
+    match entry {
+        Entry::Command(command) => super::execute(shell, *command)?,
+        Entry::Cd { path } => {
+            let path = shell.path(if path == "-" { &shell.previous_cwd } else { &path })?;
+            shell.client()?.stat(&path, false).wait().at(&path)?;
+            shell.previous_cwd = std::mem::replace(&mut shell.cwd, path);
+        }
+        Entry::Pwd => shell.out().row(&["path"], &[Cell::text(&shell.cwd)])?,
+        Entry::Connect { servers } => {
+            let Options { servers, chroot, .. } = Options::new(&servers).map_err(|why| Kind::Usage.because(why))?;
+            switch(shell, Options { servers, chroot, ..shell.options.clone() })?;
+            (shell.cwd, shell.admin) = ("/".to_owned(), None);
+        }
+        Entry::Login { user, sasl } => {
+            let user = User::new(&user, &ask_password()?);
+            let login = Some(if sasl { Login::Sasl(user) } else { Login::Digest(user) });
+            switch(shell, Options { login, ..shell.options.clone() })?;
+        }
+        Entry::Exit => return Ok(ControlFlow::Break(())),
+    }
+    Ok(ControlFlow::Continue(()))
+}
+
+/// The old session stays if there is no new one.
+fn switch(shell: &mut Shell, options: Options) -> Outcome {
+    shell.session.replace(Some(Rc::new(Client::connect(&options)?)));
+    shell.options = options;
+    Ok(())
+}
+
+fn ask_password() -> Outcome<String> {
+    let before = termios::tcgetattr(io::stdin())
+        .map_err(|_| Kind::Usage.because("login needs a terminal; a script takes --user"))?;
+    let (mut silent, mut password) = (before.clone(), String::new());
+    silent.local_modes = (silent.local_modes - LocalModes::ECHO) | LocalModes::ECHONL;
+    let set = |modes| termios::tcsetattr(io::stdin(), OptionalActions::Now, modes).map_err(io::Error::from);
+    set(&silent)?;
+    let read = write!(io::stderr(), "Password: ").and_then(|()| io::stdin().read_line(&mut password));
+    set(&before).and(read)?;
+    signals::check()?;
+    Ok(password.trim_end_matches('\n').to_owned())
+}
+
+/// Stops at the first command that fails.
+pub fn read_script(shell: &mut Shell) -> Outcome {
+    let base = shell.manner;
+    for number in 1u64.. {
+        let mut text = String::new();
+        if io::stdin().read_line(&mut text)? == 0
+            || parse(&text).and_then(|line| perform(shell, line, base)).at(format!("line {number}"))?.is_break()
+        {
+            break;
+        }
+    }
+    Ok(())
+}
+
+pub fn converse(shell: &mut Shell) -> Outcome {
+    shell.is_interactive = true;
+    greet(&*shell.client()?);
+    let (base, mut grammar, mut editor) = (shell.manner, Line::command(), complete::editor()?);
+    grammar.build();
+    let (grammar, file) = (Rc::new(grammar), history_file());
+    // The editor remembers whole lines. The file gets them without their secrets. The shell works without a file, too.
+    let mut saved = FileHistory::with_config(&complete::config()?);
+    let _ = file.as_ref().map(|file| editor.load_history(file));
+    loop {
+        editor.set_helper(Some(Completion::new(
+            grammar.clone(),
+            shell.session.borrow().as_ref(),
+            Some(shell.cwd.clone()),
+        )));
+        let typed = match editor.readline(&prompt(shell)) {
+            Err(ReadlineError::Interrupted) => continue,
+            Err(ReadlineError::Eof) => return Ok(()),
+            typed => typed?,
+        };
+        // Several lines can be pasted at once.
+        for text in typed.lines() {
+            editor.add_history_entry(text)?;
+            let line = parse(text);
+            if let (Some(file), Ok(Some(line))) = (&file, &line)
+                && !text.starts_with(' ')
+            {
+                let _ = saved.add(&without_secrets(&line.entry, text)).and_then(|_| saved.append(file));
+            }
+            let _catch = Catch::interrupt();
+            match line.and_then(|line| perform(shell, line, base)) {
+                Ok(ControlFlow::Break(())) => return Ok(()),
+                Ok(ControlFlow::Continue(())) => {}
+                Err(failure) => {
+                    if failure.report() > 128 {
+                        // The terminal has printed ^C.
+                        note("");
+                    }
+                    break;
+                }
+            }
+        }
+    }
+}
+
+/// Values, patterns, ACLs and the arguments of programs may be secrets. An empty line is not saved.
+fn without_secrets(entry: &Entry, text: &str) -> String {
+    let Entry::Command(command) = entry else { return text.to_owned() };
+    match &**command {
+        Command::Create(args) => format!("create {} ", escape(&args.node.path)),
+        Command::Set(args) => format!("set {} ", escape(&args.path)),
+        Command::Acl(args) if !args.entries.is_empty() => format!("acl {} ", escape(&args.path)),
+        Command::Watch(args) if !args.program.is_empty() => String::new(),
+        Command::Txn { .. } | Command::Grep(_) | Command::Lock(_) | Command::Elect(_) => String::new(),
+        _ => text.to_owned(),
+    }
+}
+
+fn history_file() -> Option<PathBuf> {
+    let state = env::var_os("XDG_STATE_HOME").filter(|folder| !folder.is_empty()).map(PathBuf::from);
+    let folder = state.or_else(|| Some(env::home_dir()?.join(".local/state")))?.join("ringkeeper");
+    fs::create_dir_all(&folder).ok().map(|()| folder.join("history"))
+}
+
+fn greet(client: &Client) {
+    let Some(server) = client.status().server else { return };
+    let answer = client::ask(client.options(), &server, "srvr").unwrap_or_default();
+    let about = match (client::field(&answer, "Mode"), client::field(&answer, "Node count")) {
+        (Some(mode), Some(count)) => format!(": {}, {mode}, {count} znodes", super::top::product(&answer)),
+        _ => String::new(),
+    };
+    note(&format!("Connected to {server}{about}.\nTab completes, `help` lists the commands, Ctrl-D leaves."));
+}
+
+/// Without colours, and with them.
+fn prompt(shell: &Shell) -> (String, String) {
+    let status = shell.session.borrow().as_ref().map(|client| client.status()).unwrap_or_default();
+    let (style, state) = match status.state {
+        State::Connected if shell.options.accepts_read_only => (Style::Yellow, " (read-only)"),
+        State::Connected => (Style::Green, ""),
+        State::ReadOnly => (Style::Yellow, " (no quorum)"),
+        State::Connecting | State::Ended(_) => (Style::Red, " (not connected)"),
+    };
+    let user = match &shell.options.login {
+        Some(Login::Digest(user) | Login::Sasl(user)) => format!("{}@", user.pair().0),
+        _ => String::new(),
+    };
+    let server = status.server.as_ref().unwrap_or(&shell.options.servers[0]);
+    let (place, out) = (format!("{user}{server}{}{state}", shell.options.chroot), Output::new(None));
+    (
+        harmless(&format!("{place} {}> ", shell.cwd), ""),
+        format!("{} {}> ", out.paint(style, &place), out.paint(Style::Cyan, &shell.cwd)),
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_grammar_is_consistent() {
+        Line::command().debug_assert();
+    }
+}

@@ -1,0 +1,101 @@
+//! Commands that show one znode: cat and stat. And the difference between two values.
+
+use std::io::Read;
+use std::time::Duration;
+
+use clap::Args;
+
+use super::context::Shell;
+use super::failure::{At, Kind, Outcome};
+use super::output::{Cell, Format, note};
+use super::text::{self, as_text, harmless};
+
+/// A megabyte of gzip can unpack to a gigabyte.
+const UNPACKED_BYTES_MAX: u64 = 64 << 20;
+
+#[derive(Debug, Args)]
+pub struct Cat {
+    #[arg(default_value = ".", value_name = "PATH")]
+    paths: Vec<String>,
+    /// As a hex dump
+    #[arg(short = 'x', long)]
+    hex: bool,
+    /// Unpack gzip first
+    #[arg(short = 'z', long)]
+    gunzip: bool,
+    /// Indent JSON
+    #[arg(short, long)]
+    pretty: bool,
+}
+
+pub fn cat(shell: &Shell, args: &Cat) -> Outcome {
+    let out = shell.out();
+    for path in &args.paths {
+        let path = shell.path(path)?;
+        let node = shell.client()?.get(&path, false).wait().at(&path)?;
+        let mut bytes = if args.gunzip { gunzip(node.bytes()).at(&path)? } else { node.bytes().to_vec() };
+        if args.pretty {
+            let value: serde_json::Value = serde_json::from_slice(&bytes)
+                .map_err(|error| Kind::Other.because(format!("{path} is not JSON: {error}")))?;
+            bytes = format!("{value:#}\n").into();
+        }
+        match (out.format, as_text(&bytes), args.hex) {
+            (Format::Json, ..) => {
+                let row = [Cell::text(path), Cell::Count(node.stat.version.into()), Cell::Data(bytes)];
+                out.row(&["path", "version", "value"], &row)?;
+            }
+            (Format::Plain, _, false) => out.bytes(&bytes)?,
+            (_, Some(""), false) => note("(no value)"),
+            (_, Some(text), false) => out.line(&harmless(text.strip_suffix('\n').unwrap_or(text), "\n\t"))?,
+            _ => {
+                text::hex_and_ascii(&bytes)
+                    .try_for_each(|(at, hex, ascii)| out.line(&format!("{at:08x}  {hex:47}  {ascii}")))?;
+                if bytes.starts_with(b"\x1f\x8b") && !args.hex {
+                    note("This is gzip; cat -z unpacks it.");
+                }
+            }
+        }
+    }
+    Ok(())
+}
+
+fn gunzip(packed: &[u8]) -> Outcome<Vec<u8>> {
+    let mut bytes = Vec::new();
+    if flate2::read::MultiGzDecoder::new(packed).take(UNPACKED_BYTES_MAX + 1).read_to_end(&mut bytes)? as u64
+        > UNPACKED_BYTES_MAX
+    {
+        return Err(Kind::Other.because("it unpacks to more than 64 MiB; pipe it into gunzip"));
+    }
+    Ok(bytes)
+}
+
+pub fn stat(shell: &Shell, path: &str) -> Outcome {
+    let path = shell.path(path)?;
+    let stat = shell.client()?.stat(&path, false).wait().at(&path)?;
+    let fields = [
+        ("path", Cell::text(path)),
+        ("size", Cell::Size(stat.data_length.into())),
+        ("children", Cell::Count(stat.num_children.into())),
+        ("owner", Cell::owner(&stat)),
+        ("created", Cell::Time(stat.ctime)),
+        ("modified", Cell::Time(stat.mtime)),
+        ("version", Cell::Count(stat.version.into())),
+        ("cversion", Cell::Count(stat.cversion.into())),
+        ("aversion", Cell::Count(stat.aversion.into())),
+        ("czxid", Cell::text(stat.czxid)),
+        ("mzxid", Cell::text(stat.mzxid)),
+        ("pzxid", Cell::text(stat.pzxid)),
+    ];
+    let (keys, row): (Vec<_>, Vec<_>) = fields.into_iter().unzip();
+    shell.out().record(&keys, &row)
+}
+
+/// A unified diff, without its last line end.
+pub fn difference(old: &[u8], new: &[u8]) -> String {
+    let (Some(old), Some(new)) = (as_text(old), as_text(new)) else {
+        return format!("binary values of {} and {} bytes", old.len(), new.len());
+    };
+    let diff = similar::TextDiff::configure().timeout(Duration::from_secs(1)).diff_lines(old, new);
+    let text = diff.unified_diff().missing_newline_hint(old.ends_with('\n') != new.ends_with('\n')).to_string();
+    text.trim_end_matches('\n').to_owned()
+}

@@ -1,0 +1,66 @@
+//! A signal ends the process, unless a command catches it. That command looks for it between two steps.
+
+use std::ffi::c_int;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
+use std::sync::{Arc, LazyLock};
+use std::time::Duration;
+
+use libc::{SIGHUP, SIGINT, SIGTERM};
+use signal_hook::flag;
+
+use super::failure::{Failure, Outcome};
+
+/// How long a command waits at most before it looks for a signal.
+pub const GLANCE: Duration = Duration::from_millis(25);
+
+/// The signal that was caught last, or 0.
+static CAUGHT: LazyLock<Arc<AtomicUsize>> = LazyLock::new(Arc::default);
+
+/// For each signal, whether it ends the process.
+static IS_FATAL: LazyLock<[Arc<AtomicBool>; 3]> = LazyLock::new(|| [SIGINT, SIGTERM, SIGHUP].map(handle));
+
+fn handle(signal: c_int) -> Arc<AtomicBool> {
+    let is_fatal = Arc::new(AtomicBool::new(true));
+    if !is_ignored(signal) {
+        flag::register_conditional_default(signal, is_fatal.clone())
+            .and_then(|_| flag::register_usize(signal, CAUGHT.clone(), signal as usize))
+            .expect("these signals can be handled");
+    }
+    is_fatal
+}
+
+/// What `nohup` has switched off stays off.
+fn is_ignored(signal: c_int) -> bool {
+    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let mask = crate::client::field(&status, "SigIgn").and_then(|mask| u64::from_str_radix(mask, 16).ok());
+    mask.is_some_and(|mask| mask & (1 << (signal - 1)) != 0)
+}
+
+/// Signals are caught while it lives.
+pub struct Catch(Vec<bool>);
+
+impl Catch {
+    pub fn interrupt() -> Catch {
+        Catch(vec![IS_FATAL[0].swap(false, SeqCst)])
+    }
+
+    pub fn all() -> Catch {
+        Catch(IS_FATAL.iter().map(|is_fatal| is_fatal.swap(false, SeqCst)).collect())
+    }
+}
+
+impl Drop for Catch {
+    fn drop(&mut self) {
+        IS_FATAL.iter().zip(&self.0).for_each(|(is_fatal, before)| is_fatal.store(*before, SeqCst));
+        take();
+    }
+}
+
+pub fn take() -> Option<c_int> {
+    Some(CAUGHT.swap(0, SeqCst) as c_int).filter(|signal| *signal != 0)
+}
+
+/// Fails if a signal has come.
+pub fn check() -> Outcome {
+    take().map_or(Ok(()), |signal| Err(Failure::Quiet(128 + signal as u8)))
+}

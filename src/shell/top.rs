@@ -1,0 +1,295 @@
+//! `top`: the load of an ensemble, drawn again and again. And `word`, for what it does not show.
+
+use std::collections::BTreeMap;
+use std::io::{self, IsTerminal};
+use std::time::{Duration, Instant};
+
+use clap::{Args, ValueEnum};
+use rustix::termios::{self, LocalModes, OptionalActions, SpecialCodeIndex, Termios};
+
+use super::context::Shell;
+use super::failure::{Kind, Outcome};
+use super::insight::{Found, HotPath, Insight, Peer};
+use super::output::{Cell, Format, Output, Style, note, screen};
+use super::signals::{self, Catch, GLANCE};
+use super::{text, who};
+use crate::client::{self, field};
+
+#[derive(Debug, Args)]
+pub struct Top {
+    /// Only this part
+    #[arg(value_enum)]
+    view: Option<View>,
+    /// Measure one interval, print, and end; as it always does in a pipe
+    #[arg(long)]
+    once: bool,
+    /// The time between two looks
+    #[arg(short, long, default_value = "2s", value_parser = text::parse_duration, value_name = "TIME")]
+    interval: Duration,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
+enum View {
+    Members,
+    Operations,
+    Clients,
+    Paths,
+}
+
+/// The counters of `mntr` that add up to each kind of operation.
+const OPERATIONS: [&[&str]; 4] = [
+    &["zk_cnt_readlatency"],
+    &["zk_cnt_updatelatency"],
+    &[
+        "zk_sum_node_created_watch_count",
+        "zk_sum_node_deleted_watch_count",
+        "zk_sum_node_changed_watch_count",
+        "zk_sum_node_children_watch_count",
+    ],
+    &["zk_connection_request_count"],
+];
+
+impl View {
+    fn name(self) -> String {
+        format!("{self:?}").to_lowercase()
+    }
+
+    fn keys(self) -> &'static [&'static str] {
+        match self {
+            View::Members => {
+                &["member", "role", "zxid", "znodes", "clients", "requests/s", "queued", "avg_ms", "version"]
+            }
+            View::Operations => &["member", "reads/s", "writes/s", "watch_events/s", "connects/s"],
+            View::Clients => &["host", "user", "session", "requests/s", "queued", "avg_ms", "last", "member"],
+            View::Paths => &["reads/s", "writes/s", "path"],
+        }
+    }
+}
+
+type Rows = Outcome<Found<Vec<Cell>>>;
+
+/// Makes rates of counters.
+#[derive(Default)]
+struct Meter {
+    before: BTreeMap<String, (Instant, i64)>,
+    now: BTreeMap<String, (Instant, i64)>,
+}
+
+impl Meter {
+    /// `None` at the first look, and after a counter was reset.
+    fn rate(&mut self, counter: String, count: Option<i64>) -> Option<f64> {
+        let before = self.before.get(&counter).copied();
+        self.now.insert(counter, (Instant::now(), count?));
+        let (then, old) = before?;
+        Some(count?.checked_sub(old).filter(|more| *more >= 0)? as f64 / then.elapsed().as_secs_f64())
+    }
+
+    fn look(&mut self, insight: &Insight, only: Option<View>) -> Vec<(View, Rows)> {
+        self.before = std::mem::take(&mut self.now);
+        let mut rows = |view| match view {
+            View::Members => Ok(self.members(insight)),
+            View::Operations => self.operations(insight),
+            View::Clients => self.clients(insight),
+            View::Paths => insight.hot_paths().map(|Found { items, gaps }| {
+                let row =
+                    |hot: HotPath| vec![Cell::Fraction(hot.reads), Cell::Fraction(hot.writes), Cell::text(hot.path)];
+                Found { items: items.into_iter().map(row).collect(), gaps }
+            }),
+        };
+        View::value_variants()
+            .iter()
+            .filter(|view| only.is_none_or(|only| only == **view))
+            .map(|view| (*view, rows(*view)))
+            .collect()
+    }
+
+    fn members(&mut self, insight: &Insight) -> Found<Vec<Cell>> {
+        let (mut items, mut gaps) = (Vec::new(), Vec::new());
+        for (member, answer) in insight.ask_all("srvr") {
+            let answer = answer.inspect_err(|error| gaps.push(error.to_string())).unwrap_or_default();
+            let (role, style) = match field(&answer, "Mode") {
+                Some(mode) => (mode, if mode == "leader" { Style::Green } else { Style::Normal }),
+                None => (if answer.is_empty() { "unreachable" } else { "not serving" }, Style::Red),
+            };
+            let count = |name| number(&answer, name).map_or(Cell::None, Cell::Count);
+            items.push(vec![
+                Cell::text(member),
+                Cell::Text(role.to_owned(), style),
+                field(&answer, "Zxid").map_or(Cell::None, Cell::text),
+                count("Node count"),
+                count("Connections"),
+                fraction(self.rate(member.to_string(), number(&answer, "Received"))),
+                count("Outstanding"),
+                fraction(field(&answer, "Latency min/avg/max").and_then(|all| all.split('/').nth(1)?.parse().ok())),
+                who::known(&product(&answer)),
+            ]);
+        }
+        Found { items, gaps }
+    }
+
+    fn operations(&mut self, insight: &Insight) -> Rows {
+        let counts = |answer: &str| {
+            OPERATIONS.map(|names| names.iter().try_fold(0i64, |sum, name| sum.checked_add(number(answer, name)?)))
+        };
+        let Found { items, gaps } =
+            insight.gather("mntr", |member, answer| vec![(member.to_string(), counts(answer))])?;
+        let row = |(member, counts): (String, [Option<i64>; 4])| {
+            let rates =
+                counts.iter().enumerate().map(|(at, count)| fraction(self.rate(format!("{member} {at}"), *count)));
+            [Cell::text(&member)].into_iter().chain(rates).collect()
+        };
+        Ok(Found { items: items.into_iter().map(row).collect(), gaps })
+    }
+
+    fn clients(&mut self, insight: &Insight) -> Rows {
+        let Found { items, gaps } = insight.clients()?;
+        let mut rated: Vec<_> =
+            items.into_iter().map(|peer| (self.rate(peer.session.clone(), Some(peer.received)), peer)).collect();
+        rated.sort_by(|one, other| other.0.unwrap_or(0.0).total_cmp(&one.0.unwrap_or(0.0)));
+        let row = |(rate, peer): (Option<f64>, Peer)| {
+            let [host, user, session, last] =
+                [&peer.host, &peer.users.join(","), &peer.session, &peer.last_op].map(|text| who::known(text));
+            vec![
+                host,
+                user,
+                session,
+                fraction(rate),
+                Cell::Count(peer.queued),
+                Cell::Fraction(peer.latency_ms),
+                last,
+                who::member(&peer),
+            ]
+        };
+        Ok(Found { items: rated.into_iter().map(row).collect(), gaps })
+    }
+}
+
+fn number(answer: &str, name: &str) -> Option<i64> {
+    field(answer, name)?.parse().ok()
+}
+
+fn fraction(number: Option<f64>) -> Cell {
+    number.map_or(Cell::None, Cell::Fraction)
+}
+
+/// The name and the version of a server, from its answer to `srvr`.
+pub fn product(answer: &str) -> String {
+    let Some((name, version)) = answer.lines().next().and_then(|line| line.split_once(" version: ")) else {
+        return String::new();
+    };
+    let (name, version) = version.split_once("-ringkeeper-").map_or((name, version), |(_, own)| ("ringkeeper", own));
+    format!("{name} {}", version.split(['-', ',']).next().unwrap_or(version))
+}
+
+pub fn top(shell: &Shell, args: &Top) -> Outcome {
+    let (insight, mut meter, out) = (Insight::find(shell), Meter::default(), shell.out());
+    let interval = args.interval.max(Duration::from_millis(100));
+    let _catch = Catch::all();
+    if args.once || out.format != Format::Table || !io::stdin().is_terminal() || !io::stdout().is_terminal() {
+        meter.look(&insight, args.view);
+        pause(interval, || None::<()>)?;
+        return print(out, meter.look(&insight, args.view));
+    }
+    let (_screen, mut view) = (Screen::enter(out)?, args.view);
+    loop {
+        draw(out, meter.look(&insight, view))?;
+        view = match pause(interval, Screen::key)? {
+            Some(b'q') => return Ok(()),
+            Some(key) => View::value_variants().iter().copied().find(|view| view.name().starts_with(char::from(key))),
+            None => view,
+        };
+    }
+}
+
+/// Ends early when `news` has something.
+fn pause<T>(time: Duration, news: impl Fn() -> Option<T>) -> Outcome<Option<T>> {
+    let (began, mut found) = (Instant::now(), None);
+    while found.is_none() && began.elapsed() < time {
+        std::thread::sleep(GLANCE);
+        signals::check()?;
+        found = news();
+    }
+    Ok(found)
+}
+
+fn print(out: Output, views: Vec<(View, Rows)>) -> Outcome {
+    let is_alone = views.len() == 1;
+    for (view, rows) in views {
+        match rows.map(Found::told) {
+            Err(failure) if is_alone => return Err(failure),
+            Err(failure) => note(&format!("No {}: {failure}.", view.name())),
+            Ok(rows) if out.format == Format::Table => out.table(view.keys(), &rows).and_then(|()| out.line(""))?,
+            Ok(mut rows) => {
+                rows.iter_mut().for_each(|row| row.insert(0, Cell::text(view.name())));
+                out.table(&[&["view"], view.keys()].concat(), &rows)?;
+            }
+        }
+    }
+    Ok(())
+}
+
+fn draw(out: Output, views: Vec<(View, Rows)>) -> Outcome {
+    let (height, count) = (screen().1, views.len());
+    let mut lines = vec![out.paint(Style::Bold, "[m]embers  [o]perations  [c]lients  [p]aths  [a]ll  [q]uit")];
+    for (at, (view, rows)) in views.into_iter().enumerate() {
+        lines.push(String::new());
+        match rows {
+            Ok(Found { mut items, gaps }) => {
+                if view == View::Clients {
+                    items.truncate(height.saturating_sub(lines.len() + 2) / (count - at));
+                }
+                lines.extend(out.render_table(view.keys(), &items));
+                lines.extend(gaps.first().map(|gap| out.paint(Style::Yellow, gap)));
+            }
+            Err(failure) => lines.push(out.paint(Style::Dim, &format!("No {}: {failure}.", view.name()))),
+        }
+    }
+    lines.truncate(height);
+    out.bytes(format!("\x1b[H{}\x1b[J", lines.join("\x1b[K\n")).as_bytes())
+}
+
+/// The terminal's second screen: no cursor, no wrapped lines, and keys without Enter.
+struct Screen {
+    before: Termios,
+    out: Output,
+}
+
+impl Screen {
+    fn enter(out: Output) -> Outcome<Screen> {
+        let screen = Screen { before: termios::tcgetattr(io::stdin()).map_err(io::Error::from)?, out };
+        let mut raw = screen.before.clone();
+        raw.local_modes -= LocalModes::ICANON | LocalModes::ECHO;
+        // A read does not wait, and Ctrl-Z does not leave the terminal in this state.
+        for code in [SpecialCodeIndex::VMIN, SpecialCodeIndex::VTIME, SpecialCodeIndex::VSUSP] {
+            raw.special_codes[code] = 0;
+        }
+        termios::tcsetattr(io::stdin(), OptionalActions::Now, &raw).map_err(io::Error::from)?;
+        out.bytes(b"\x1b[?1049h\x1b[?25l\x1b[?7l").map(|()| screen)
+    }
+
+    fn key() -> Option<u8> {
+        let mut key = [0];
+        (rustix::io::read(io::stdin(), &mut key) == Ok(1)).then_some(key[0])
+    }
+}
+
+impl Drop for Screen {
+    fn drop(&mut self) {
+        let _ = self.out.bytes(b"\x1b[?7h\x1b[?25h\x1b[?1049l");
+        let _ = termios::tcsetattr(io::stdin(), OptionalActions::Now, &self.before);
+    }
+}
+
+/// Asks the server of the session, or the first one.
+pub fn word(shell: &Shell, word: &str) -> Outcome {
+    if word.len() != 4 || !word.bytes().all(|byte| byte.is_ascii_lowercase()) {
+        return Err(Kind::Usage.because("a word has four small letters, such as srvr"));
+    }
+    let server = shell.session.borrow().as_ref().and_then(|client| client.status().server);
+    let answer = client::ask(&shell.options, server.as_ref().unwrap_or(&shell.options.servers[0]), word)?;
+    match shell.out().format {
+        _ if answer.is_empty() => Err(Kind::Other.because(format!("the server says nothing to `{word}`"))),
+        Format::Json => shell.out().row(&["answer"], &[Cell::text(answer)]),
+        _ => shell.out().line(&text::harmless(answer.trim_end(), "\n\t")),
+    }
+}

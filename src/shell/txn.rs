@@ -1,0 +1,73 @@
+//! `txn`: several changes as one transaction.
+
+use std::io::{self, IsTerminal};
+
+use clap::Parser;
+
+use super::context::Shell;
+use super::failure::{At, Kind, Outcome};
+use super::output::{Cell, note};
+use super::{batch, prompt, signals, write};
+use crate::client::{ANY_VERSION, Change, Done, Refusal};
+
+#[derive(Parser)]
+#[command(multicall = true, disable_help_subcommand = true)]
+enum Operation {
+    Create(write::Blueprint),
+    Set(write::Set),
+    #[command(alias = "delete")]
+    Rm {
+        path: String,
+        #[arg(short = 'v', long)]
+        if_version: Option<i32>,
+    },
+    Check {
+        path: String,
+        version: Option<i32>,
+    },
+}
+
+pub fn txn(shell: &Shell, mut lines: Vec<String>) -> Outcome {
+    if lines.is_empty() {
+        if io::stdin().is_terminal() {
+            note("One operation on each line: create, set, rm, check. Ctrl-D commits them.");
+        }
+        lines = io::stdin().lines().collect::<Result<_, _>>()?;
+        signals::check()?;
+    }
+    let changes: Vec<Change> =
+        lines.iter().filter_map(|line| parse(shell, line).transpose()).collect::<Outcome<_>>()?;
+    if changes.is_empty() || !shell.permits(changes.iter().map(batch::describe))? {
+        return Ok(());
+    }
+    let results = shell.client()?.multi(&changes).wait()?.or_else(|Refusal { index, error }| {
+        let (verb, path) = changes.get(index).map(batch::describe).unwrap_or_default();
+        Err(error)
+            .at(format!("operation {}, {verb} {path}", index + 1))
+            .map_err(|failure| failure.and("nothing was changed"))
+    })?;
+    let row = |(change, done): (&Change, &Done)| {
+        let (verb, path) = batch::describe(change);
+        vec![Cell::text(verb), Cell::text(if let Done::Created(path) = done { path } else { path })]
+    };
+    shell.out().table(&["operation", "path"], &changes.iter().zip(&results).map(row).collect::<Vec<_>>())
+}
+
+fn parse(shell: &Shell, line: &str) -> Outcome<Option<Change>> {
+    let words = prompt::split(line)?;
+    if words.is_empty() {
+        return Ok(None);
+    }
+    Ok(Some(match Operation::try_parse_from(words).map_err(|error| Kind::Usage.because(error.to_string().trim()))? {
+        Operation::Create(node) => Change::Create(node.build(shell)?),
+        Operation::Set(set) => {
+            set.build(shell).map(|(path, data, version)| Change::Set { path, data: Some(data), version })?
+        }
+        Operation::Rm { path, if_version } => {
+            Change::Delete { path: shell.path(&path)?, version: if_version.unwrap_or(ANY_VERSION) }
+        }
+        Operation::Check { path, version } => {
+            Change::Check { path: shell.path(&path)?, version: version.unwrap_or(ANY_VERSION) }
+        }
+    }))
+}

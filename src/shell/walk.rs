@@ -1,0 +1,124 @@
+//! Reads a subtree: each znode before its children, and those by name. Requests run ahead. No watch is set.
+
+use super::failure::{At, Kind, Outcome};
+use super::output::Progress;
+use super::{paths, signals, text};
+use crate::base::{Acl, Stat, path};
+use crate::client::{Client, Error, Node, Pending};
+
+/// For how many of the next znodes the requests are on their way.
+const AHEAD: usize = 48;
+
+/// What to read besides names and stats.
+#[derive(Clone, Copy, Default)]
+pub struct Reach {
+    pub depth: Option<usize>,
+    pub data: bool,
+    pub acl: bool,
+    /// Leave out `/zookeeper`, unless the walk starts there.
+    pub skips_system: bool,
+}
+
+#[derive(Default)]
+pub struct Visit {
+    pub path: String,
+    pub depth: usize,
+    /// Among its siblings.
+    pub is_last: bool,
+    pub stat: Stat,
+    pub data: Option<Vec<u8>>,
+    pub acl: Vec<Acl>,
+}
+
+struct Asked {
+    children: Pending<(Vec<String>, Stat)>,
+    data: Option<Pending<Node>>,
+    acl: Option<Pending<(Vec<Acl>, Stat)>>,
+}
+
+pub struct Walk<'a> {
+    client: &'a Client,
+    reach: Reach,
+    /// The next znode is the last.
+    stack: Vec<(Visit, Option<Box<Asked>>)>,
+    count: usize,
+    progress: Progress,
+}
+
+impl Walk<'_> {
+    pub fn new<'a>(client: &'a Client, root: &str, reach: Reach) -> Walk<'a> {
+        let stack = vec![(Visit { path: root.to_owned(), ..Visit::default() }, None)];
+        Walk { client, reach, stack, count: 0, progress: Progress::start() }
+    }
+
+    /// Goes on behind znodes that may not be read, and fails at the end if there were any.
+    pub fn each_readable(self, mut each: impl FnMut(Visit) -> Outcome) -> Outcome {
+        let mut denied = 0;
+        for visit in self {
+            match visit {
+                Err(failure) if failure.is(Kind::Denied) => {
+                    failure.report();
+                    denied += 1;
+                }
+                visit => each(visit?)?,
+            }
+        }
+        match denied {
+            0 => Ok(()),
+            _ => Err(Kind::Denied.because(format!("the result lacks {}", text::plural(denied, "subtree")))),
+        }
+    }
+
+    fn ask_ahead(&mut self) {
+        for (Visit { path, .. }, asked) in self.stack.iter_mut().rev().take(AHEAD).filter(|(_, asked)| asked.is_none())
+        {
+            *asked = Some(Box::new(Asked {
+                children: self.client.children(path, false),
+                data: self.reach.data.then(|| self.client.get(path, false)),
+                acl: self.reach.acl.then(|| self.client.acl(path)),
+            }));
+        }
+    }
+
+    fn fill(&mut self, visit: &mut Visit, asked: Asked) -> Result<(), Error> {
+        let mut names;
+        (names, visit.stat) = asked.children.wait()?;
+        if let Some(node) = asked.data.map(Pending::wait).transpose()? {
+            (visit.data, visit.stat) = (node.data, node.stat);
+        }
+        visit.acl = asked.acl.map(Pending::wait).transpose()?.unwrap_or_default().0;
+        if self.reach.depth == Some(visit.depth) {
+            return Ok(());
+        }
+        names.sort_unstable();
+        for (at, name) in names.iter().rev().enumerate() {
+            // A copy makes files of these names.
+            if matches!(name.as_str(), "" | "." | "..") || name.contains('/') {
+                return Err(Error::Protocol(format!("the server lists the impossible child {name:?}")));
+            }
+            let path = paths::join(&visit.path, name);
+            if !(self.reach.skips_system && self.client.options().server_path(&path) == path::ZOOKEEPER) {
+                self.stack.push((Visit { path, depth: visit.depth + 1, is_last: at == 0, ..Visit::default() }, None));
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Iterator for Walk<'_> {
+    type Item = Outcome<Visit>;
+
+    fn next(&mut self) -> Option<Outcome<Visit>> {
+        loop {
+            self.ask_ahead();
+            let (mut visit, asked) = self.stack.pop()?;
+            self.count += 1;
+            self.progress.tell(|| format!("{} znodes read, now at {}", self.count, visit.path));
+            match self.fill(&mut visit, *asked?).at(&visit.path) {
+                // It was deleted after its parent was read.
+                Err(failure) if failure.is(Kind::NoNode) && visit.depth > 0 => {}
+                outcome => return Some(signals::check().and(outcome).map(|()| visit)),
+            }
+        }
+    }
+}

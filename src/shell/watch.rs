@@ -1,0 +1,201 @@
+//! `watch` and `tail`. They go on through lost connections and expired sessions, and say where they may have missed something.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+use std::sync::mpsc::{Receiver, sync_channel};
+use std::thread::sleep;
+use std::time::Duration;
+
+use clap::Args;
+
+use super::child::Child;
+use super::context::Shell;
+use super::failure::{At, Kind, Outcome};
+use super::output::{Cell, Format, Style, note};
+use super::signals::{self, Catch, GLANCE};
+use crate::base::ErrorCode;
+use crate::client::{Client, Error, Event, Options, State};
+use crate::codec::reply::EventKind;
+use crate::runtime;
+
+/// Events that wait for a slow reader. Further ones become a gap.
+const BACKLOG: usize = 16_384;
+
+#[derive(Debug, Args)]
+pub struct Subject {
+    #[arg(default_value = ".")]
+    path: String,
+    /// With all that is below
+    #[arg(short, long)]
+    recursive: bool,
+    /// End after so many lines or runs
+    #[arg(short = 'n', long)]
+    count: Option<u64>,
+}
+
+#[derive(Debug, Args)]
+pub struct Watch {
+    #[command(flatten)]
+    subject: Subject,
+    /// Begin with the event `start`, once the watch is set
+    #[arg(short, long)]
+    initial: bool,
+    /// It finds RINGKEEPER_EVENT and RINGKEEPER_PATH in its environment
+    #[arg(last = true)]
+    pub program: Vec<String>,
+}
+
+/// The events of one session.
+pub struct Events {
+    queue: Receiver<Event>,
+    has_overflowed: Arc<AtomicBool>,
+}
+
+impl Events {
+    pub fn of(client: &Client) -> Events {
+        let ((sender, queue), has_overflowed) = (sync_channel(BACKLOG), Arc::new(AtomicBool::new(false)));
+        let flag = has_overflowed.clone();
+        client.listen(move |event| sender.try_send(event).unwrap_or_else(|_| flag.store(true, SeqCst)));
+        Events { queue, has_overflowed }
+    }
+
+    /// Waits only for a moment.
+    pub fn glance(&self) -> Option<Event> {
+        self.queue.recv_timeout(GLANCE).ok()
+    }
+}
+
+/// Waits for a new session as long as it takes.
+pub fn reconnect(options: &Options) -> Outcome<Client> {
+    loop {
+        signals::check()?;
+        match Client::connect(options) {
+            Err(Error::Unreachable(_) | Error::Expired) => sleep(Duration::from_millis(500)),
+            connected => return Ok(connected?),
+        }
+    }
+}
+
+/// The changes at one path. It has a session of its own, so no watch stays behind.
+struct Feed {
+    client: Client,
+    events: Events,
+    path: String,
+    is_recursive: bool,
+}
+
+impl Feed {
+    fn open(shell: &Shell, subject: &Subject) -> Outcome<Feed> {
+        let (path, client) = (shell.path(&subject.path)?, Client::connect(&shell.options)?);
+        let feed = Feed { events: Events::of(&client), client, path, is_recursive: subject.recursive };
+        feed.arm()?;
+        note(&format!("Watching {}. Ctrl-C ends it.", feed.path));
+        Ok(feed)
+    }
+
+    /// One znode needs only the watches that every server has.
+    fn arm(&self) -> Outcome {
+        let Feed { client, path, .. } = self;
+        client.stat(path, !self.is_recursive).found().at(path)?;
+        if !self.is_recursive {
+            return client.children(path, true).found().at(path).map(drop);
+        }
+        client
+            .add_watch(path, true)
+            .wait()
+            .at(path)
+            .map_err(|failure| failure.and("-r needs a server with addWatch, as ZooKeeper has since 3.6"))
+    }
+
+    /// The name of the next event, and its path.
+    fn wait(&mut self) -> Outcome<(&'static str, String)> {
+        loop {
+            signals::check()?;
+            let (name, path) = match self.events.glance() {
+                Some(Event::Node { kind: EventKind::NodeCreated, path, .. }) => ("created", path),
+                Some(Event::Node { kind: EventKind::NodeDeleted, path, .. }) => ("deleted", path),
+                Some(Event::Node { kind: EventKind::NodeDataChanged, path, .. }) => ("changed", path),
+                Some(Event::Node { kind: EventKind::NodeChildrenChanged, path, .. }) => ("children", path),
+                Some(Event::State(State::Connected | State::ReadOnly)) => ("gap", self.path.clone()),
+                Some(Event::State(State::Connecting)) => {
+                    note("The connection is lost. Looking for a server.");
+                    continue;
+                }
+                _ if matches!(self.client.status().state, State::Ended(_)) => {
+                    self.client = reconnect(self.client.options())?;
+                    self.events = Events::of(&self.client);
+                    ("gap", self.path.clone())
+                }
+                _ if self.events.has_overflowed.swap(false, SeqCst) => ("gap", self.path.clone()),
+                _ => continue,
+            };
+            return match if self.is_recursive && name != "gap" { Ok(()) } else { self.arm() } {
+                // The next connection begins with a gap, which sets the watches.
+                Err(failure) if !failure.is(Kind::Connection) => Err(failure),
+                _ => Ok((name, path)),
+            };
+        }
+    }
+}
+
+fn print(shell: &Shell, event: &str, path: &str, value: Option<Cell>) -> Outcome {
+    let (out, now) = (shell.out(), runtime::now().wall);
+    let time = if out.format == Format::Table {
+        Cell::Text(runtime::local_time(now, c"%T"), Style::Dim)
+    } else {
+        Cell::Time(now)
+    };
+    let style = match event {
+        "created" => Style::Green,
+        "deleted" | "gap" => Style::Red,
+        _ => Style::Yellow,
+    };
+    let row: Vec<Cell> =
+        [time, Cell::Text(event.to_owned(), style), Cell::text(path)].into_iter().chain(value).collect();
+    out.row(&["time", "event", "path", "value"], &row)
+}
+
+pub fn watch(shell: &Shell, args: &Watch) -> Outcome {
+    let _catch = Catch::all();
+    let mut feed = Feed::open(shell, &args.subject)?;
+    for number in 0..args.subject.count.unwrap_or(u64::MAX) {
+        let (event, path) = if number == 0 && args.initial { ("start", feed.path.clone()) } else { feed.wait()? };
+        if args.program.is_empty() || shell.manner.dry_run {
+            print(shell, event, &path, None)?;
+            continue;
+        }
+        let mut child = Child::start(&args.program, &[("RINGKEEPER_EVENT", event), ("RINGKEEPER_PATH", &path)])?;
+        loop {
+            match child.tend() {
+                None => sleep(GLANCE),
+                Some(Ok(())) if !child.is_signalled => break,
+                Some(ended) => return ended,
+            }
+        }
+    }
+    Ok(())
+}
+
+pub fn tail(shell: &Shell, args: &Subject) -> Outcome {
+    let _catch = Catch::all();
+    let mut feed = Feed::open(shell, args)?;
+    let (mut first, mut left) = (Some(("start", feed.path.clone())), args.count.unwrap_or(u64::MAX));
+    while left > 0 {
+        let (event, path) = first.take().map_or_else(|| feed.wait(), Ok)?;
+        let value = match event {
+            "children" => continue,
+            "deleted" => Cell::None,
+            _ => match feed.client.get(&path, false).wait() {
+                Ok(node) => Cell::Data(node.data.unwrap_or_default()),
+                Err(Error::Refused(ErrorCode::NoNode)) => Cell::None,
+                Err(error) => {
+                    note(&format!("{path}: {error}"));
+                    Cell::None
+                }
+            },
+        };
+        print(shell, event, &path, Some(value))?;
+        left -= 1;
+    }
+    Ok(())
+}

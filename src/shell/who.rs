@@ -1,0 +1,104 @@
+//! Commands that name clients: who, owner, watchers, whoami.
+
+use super::context::Shell;
+use super::failure::{At, NO, Outcome};
+use super::insight::{Insight, Peer};
+use super::output::{Cell, Format, Style, note};
+use super::walk::{Reach, Visit, Walk};
+use crate::admin::recipes::{self, Kind};
+use crate::base::{WallMs, path};
+
+/// A text that is empty if it is not known.
+pub fn known(text: &str) -> Cell {
+    if text.is_empty() { Cell::None } else { Cell::text(text) }
+}
+
+pub fn member(peer: &Peer) -> Cell {
+    peer.member.as_ref().map_or(Cell::None, Cell::text)
+}
+
+pub fn who(shell: &Shell, path: &str) -> Outcome {
+    let (path, client) = (shell.path(path)?, shell.client()?);
+    let walk = Walk::new(&client, &path, Reach { depth: Some(1), data: true, ..Reach::default() });
+    let ephemeral = walk.filter(|visit| !visit.as_ref().is_ok_and(|visit| visit.stat.ephemeral_owner.0 == 0));
+    let visits: Vec<Visit> = ephemeral.collect::<Outcome<_>>()?;
+    let names: Vec<&str> = visits.iter().map(|visit| path::name(&visit.path)).collect();
+    let recipe = match visits.first().map(|visit| visit.depth) {
+        None => {
+            note(&format!("Nobody: {path} is not ephemeral, and has no ephemeral children."));
+            return Err(NO);
+        }
+        Some(0) => recipes::recognise_seat(&path),
+        Some(_) => recipes::recognise(&names),
+    };
+    let mut roles = Vec::new();
+    if let Some(recipe) = &recipe {
+        let role = |contender: &recipes::Contender| match (contender.holds, recipe.kind) {
+            (false, _) => "waits",
+            (_, Kind::Election) => "leads",
+            (_, Kind::Party) => "present",
+            _ if contender.is_reader => "reads",
+            _ => "holds",
+        };
+        roles.extend(recipe.contenders.iter().map(|contender| (role(contender), &visits[contender.index])));
+    } else {
+        roles.extend(visits.iter().map(|visit| ("present", visit)));
+    }
+    let sessions: Vec<String> = roles.iter().map(|(_, visit)| visit.stat.ephemeral_owner.to_string()).collect();
+    let peers = Insight::find(shell).clients_of(&sessions);
+    let row = |((role, visit), session): (&(&str, &Visit), &String)| {
+        vec![
+            Cell::Text((*role).to_owned(), if *role == "waits" { Style::Normal } else { Style::Green }),
+            Cell::Time(visit.stat.ctime),
+            peers.get(session).map_or(Cell::None, |peer| known(&peer.host)),
+            Cell::text(session),
+            Cell::Data(visit.data.clone().unwrap_or_default()),
+            Cell::text(path::name(&visit.path)),
+        ]
+    };
+    // The names that recipes make are long, and mean nothing to people.
+    let columns = if recipe.is_some() && shell.out().format == Format::Table { 5 } else { 6 };
+    let keys = ["role", "joined", "host", "session", "value", "name"];
+    shell.out().table(&keys[..columns], &roles.iter().zip(&sessions).map(row).collect::<Vec<_>>())
+}
+
+pub fn owner(shell: &Shell, path: &str) -> Outcome {
+    let path = shell.path(path)?;
+    let stat = shell.client()?.stat(&path, false).wait().at(&path)?;
+    if stat.ephemeral_owner.0 == 0 {
+        note(&format!("Nobody: {path} is not ephemeral."));
+        return Err(NO);
+    }
+    let session = stat.ephemeral_owner.to_string();
+    let peer = Insight::find(shell).clients_of(std::slice::from_ref(&session)).remove(&session);
+    let details = peer.map_or([const { Cell::None }; 5], |peer| {
+        [
+            known(&peer.host),
+            Cell::Count(peer.port.into()),
+            known(&peer.users.join(",")),
+            member(&peer),
+            Cell::Time(WallMs(peer.since)),
+        ]
+    });
+    let row: Vec<Cell> = [Cell::text(session)].into_iter().chain(details).collect();
+    shell.out().record(&["session", "host", "port", "user", "member", "connected"], &row)
+}
+
+pub fn watchers(shell: &Shell, path: &str, is_recursive: bool) -> Outcome {
+    let path = shell.path(path)?;
+    shell.client()?;
+    let watchers = Insight::find(shell).watchers(&path, is_recursive)?.told();
+    if watchers.is_empty() {
+        note(&format!("No watcher of {path} was found."));
+        return Err(NO);
+    }
+    let row =
+        |peer: &Peer| vec![Cell::text(&peer.session), known(&peer.host), member(peer), known(&peer.kinds.join(","))];
+    shell.out().table(&["session", "host", "member", "kinds"], &watchers.iter().map(row).collect::<Vec<_>>())
+}
+
+pub fn who_am_i(shell: &Shell) -> Outcome {
+    let ids = shell.client()?.who_am_i().wait().at("whoami, which ZooKeeper has since 3.7")?;
+    let rows: Vec<_> = ids.iter().map(|id| vec![Cell::text(&id.scheme), Cell::text(&id.id)]).collect();
+    shell.out().table(&["scheme", "id"], &rows)
+}

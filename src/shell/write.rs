@@ -1,0 +1,252 @@
+//! Commands that change znodes: create, set, touch, rm.
+
+use std::collections::BTreeMap;
+use std::io::{self, Read};
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::{Args, ValueHint};
+
+use super::context::Shell;
+use super::failure::{At, Kind, Outcome};
+use super::insight::Insight;
+use super::output::{Cell, Format};
+use super::text::{self, plural};
+use super::walk::{Reach, Walk};
+use super::{acl, batch, paths};
+use crate::base::{Acl, ErrorCode, OPEN_ACL, Stat, path};
+use crate::client::{ANY_VERSION, Change, Error, Lifetime, NewNode};
+
+/// Far above any `jute.maxbuffer` in use.
+const VALUE_BYTES_MAX: u64 = 256 << 20;
+
+#[derive(Debug, Args)]
+pub struct Content {
+    /// The value, as text
+    #[arg(allow_negative_numbers = true)]
+    value: Option<String>,
+    /// Take the value from a file; - is standard input
+    #[arg(short, long, conflicts_with = "value", value_hint = ValueHint::FilePath)]
+    file: Option<PathBuf>,
+}
+
+impl Content {
+    fn read(&self) -> Outcome<Option<Vec<u8>>> {
+        match &self.file {
+            None => Ok(self.value.clone().map(Vec::from)),
+            Some(file) if file.as_os_str() == "-" => read_value(io::stdin()).map(Some),
+            Some(file) => read_value(std::fs::File::open(file).at(file.display())?).at(file.display()).map(Some),
+        }
+    }
+}
+
+pub fn read_value(source: impl Read) -> Outcome<Vec<u8>> {
+    let mut bytes = Vec::new();
+    if source.take(VALUE_BYTES_MAX).read_to_end(&mut bytes)? as u64 == VALUE_BYTES_MAX {
+        return Err(Kind::Usage.because("this is too large for a znode"));
+    }
+    Ok(bytes)
+}
+
+#[derive(Debug, Args)]
+pub struct Create {
+    #[command(flatten)]
+    pub node: Blueprint,
+    /// Create missing parents, too
+    #[arg(short, long)]
+    parents: bool,
+}
+
+#[derive(Debug, Args)]
+pub struct Blueprint {
+    pub path: String,
+    #[command(flatten)]
+    content: Content,
+    /// It ends with this session
+    #[arg(short, long, group = "lifetime")]
+    ephemeral: bool,
+    /// The server appends a rising number to the name
+    #[arg(short = 'S', long)]
+    sequential: bool,
+    /// It ends after its last child
+    #[arg(long, group = "lifetime", conflicts_with = "sequential")]
+    container: bool,
+    /// It ends when it has had no change and no child for this time
+    #[arg(long, group = "lifetime", value_parser = text::parse_duration, value_name = "TIME")]
+    ttl: Option<Duration>,
+    /// Who may do what; may be given several times. Without it, everybody may do everything
+    #[arg(long, value_parser = acl::parse, value_name = "SCHEME:ID:PERMS")]
+    acl: Vec<Acl>,
+}
+
+impl Blueprint {
+    pub fn build(&self, shell: &Shell) -> Outcome<NewNode> {
+        let mut path = shell.path(&self.path)?;
+        if self.sequential && self.path.ends_with('/') && path != "/" {
+            path.push('/');
+        }
+        let lifetime = match self.ttl {
+            Some(ttl) => Lifetime::Ttl(ttl.as_millis() as i64),
+            None if self.ephemeral => Lifetime::Ephemeral,
+            None if self.container => Lifetime::Container,
+            None => Lifetime::Persistent,
+        };
+        let acl = if self.acl.is_empty() { OPEN_ACL.to_vec() } else { self.acl.clone() };
+        let data = Some(self.content.read()?.unwrap_or_default());
+        Ok(NewNode { path, data, acl, lifetime, is_sequential: self.sequential })
+    }
+}
+
+pub fn create(shell: &Shell, args: &Create) -> Outcome {
+    let node = args.node.build(shell)?;
+    if shell.permits([("create", node.path.as_str())])? {
+        shell.out().row(&["path"], &[Cell::text(make(shell, node, args.parents)?)])?;
+    }
+    Ok(())
+}
+
+fn make(shell: &Shell, node: NewNode, with_parents: bool) -> Outcome<String> {
+    let (client, path, size) = (shell.client()?, node.path.clone(), node.data.as_ref().map_or(0, Vec::len));
+    if with_parents {
+        batch::make_parents(&client, &path)?;
+    }
+    match client.create(node).wait() {
+        Err(Error::Refused(ErrorCode::NoNode)) => {
+            Err(Kind::NoNode.because(format!("{path} has no parent; -p creates it")))
+        }
+        created => written(created, &path, size),
+    }
+}
+
+/// A server closes the connection when a request is too long, and does not say why.
+fn written<T>(result: Result<T, Error>, path: &str, size: usize) -> Outcome<T> {
+    let is_too_long = size > 1_000_000 && matches!(result, Err(Error::ConnectionLoss));
+    result.at(path).map_err(|failure| {
+        if is_too_long { failure.and("the value may exceed the server's jute.maxbuffer") } else { failure }
+    })
+}
+
+#[derive(Debug, Args)]
+pub struct Set {
+    pub path: String,
+    #[command(flatten)]
+    content: Content,
+    /// Only if the znode has this version
+    #[arg(short = 'v', long, value_name = "VERSION")]
+    if_version: Option<i32>,
+}
+
+impl Set {
+    /// The path, the value and the version.
+    pub fn build(&self, shell: &Shell) -> Outcome<(String, Vec<u8>, i32)> {
+        let data = self.content.read()?.ok_or_else(|| Kind::Usage.because("set needs a value, or --file"))?;
+        Ok((shell.path(&self.path)?, data, self.if_version.unwrap_or(ANY_VERSION)))
+    }
+}
+
+pub fn set(shell: &Shell, args: &Set) -> Outcome {
+    let (path, data, version) = args.build(shell)?;
+    if shell.permits([("set", path.as_str())])? {
+        let size = data.len();
+        let stat = written(shell.client()?.set(&path, Some(data), version).wait(), &path, size)?;
+        if shell.out().format == Format::Json {
+            shell.out().row(&["path", "version"], &[Cell::text(path), Cell::Count(stat.version.into())])?;
+        }
+    }
+    Ok(())
+}
+
+#[derive(Debug, Args)]
+pub struct Touch {
+    #[arg(required = true, value_name = "PATH")]
+    paths: Vec<String>,
+    /// Create missing parents, too
+    #[arg(short, long)]
+    parents: bool,
+}
+
+pub fn touch(shell: &Shell, args: &Touch) -> Outcome {
+    for path in &args.paths {
+        let (path, client) = (shell.path(path)?, shell.client()?);
+        let touched = match client.get(&path, false).found().at(&path)? {
+            _ if !shell.permits([("touch", path.as_str())])? => Ok(()),
+            Some(node) => client.set(&path, node.data, node.stat.version).wait().at(&path).map(drop),
+            None => make(shell, NewNode::new(&path, b""), args.parents).map(drop),
+        };
+        // If somebody else was faster, the znode is touched all the same.
+        touched.or_else(
+            |failure| if failure.is(Kind::Exists) || failure.is(Kind::Conflict) { Ok(()) } else { Err(failure) },
+        )?;
+    }
+    Ok(())
+}
+
+#[derive(Debug, Args)]
+pub struct Rm {
+    #[arg(required = true, value_name = "PATH")]
+    paths: Vec<String>,
+    /// With all that is below
+    #[arg(short, long)]
+    recursive: bool,
+    /// A znode that does not exist is no error
+    #[arg(short, long)]
+    force: bool,
+    /// Only if the znode has this version
+    #[arg(short = 'v', long, value_name = "VERSION", conflicts_with = "recursive")]
+    if_version: Option<i32>,
+}
+
+pub fn rm(shell: &Shell, args: &Rm) -> Outcome {
+    for path in &args.paths {
+        let path = shell.path(path)?;
+        match if args.recursive { remove_tree(shell, &path) } else { remove(shell, &path, args.if_version) } {
+            Err(failure) if failure.is(Kind::NoNode) && args.force => {}
+            Err(failure) if failure.is(Kind::Exists) => return Err(failure.and("rm -r deletes them, too")),
+            outcome => outcome?,
+        }
+    }
+    Ok(())
+}
+
+fn remove(shell: &Shell, path: &str, version: Option<i32>) -> Outcome {
+    if shell.permits([("delete", path)])? {
+        shell.client()?.delete(path, version.unwrap_or(ANY_VERSION)).wait().at(path)?;
+    }
+    Ok(())
+}
+
+fn remove_tree(shell: &Shell, root: &str) -> Outcome {
+    if root == "/" || paths::within(&shell.options.server_path(root), path::QUOTA).is_some() {
+        return Err(Kind::Usage.because(format!("{root} cannot be deleted; name the znodes below it")));
+    }
+    let (client, mut changes, mut stats) = (shell.client()?, Vec::new(), Vec::new());
+    for visit in Walk::new(&client, root, Reach::default()) {
+        let visit = visit?;
+        stats.push(visit.stat);
+        changes.push(Change::Delete { path: visit.path, version: ANY_VERSION });
+    }
+    changes.reverse();
+    if shell.permits(changes.iter().map(batch::describe))? {
+        shell.confirm(|| loss(shell, root, &stats))?;
+        batch::apply(&client, &changes)?;
+    }
+    Ok(())
+}
+
+/// What the deletion of a subtree hits.
+fn loss(shell: &Shell, root: &str, stats: &[Stat]) -> String {
+    let size = text::size(stats.iter().map(|stat| i64::from(stat.data_length)).sum());
+    let ephemeral = stats.iter().filter(|stat| stat.ephemeral_owner.0 != 0).count();
+    let mut text =
+        format!("This deletes {root}: {} with {size}, {ephemeral} of them ephemeral.", plural(stats.len(), "znode"));
+    // Without the console the question would make the servers list all their watches.
+    let insight = Some(Insight::find(shell)).filter(Insight::has_console);
+    let mut hosts = BTreeMap::<String, usize>::new();
+    for watcher in
+        insight.and_then(|insight| insight.watchers(root, true).ok()).map(|found| found.items).unwrap_or_default()
+    {
+        *hosts.entry(watcher.host).or_default() += 1;
+    }
+    text.extend(hosts.iter().map(|(host, count)| format!("\n  {} on {host} will be told", plural(*count, "watcher"))));
+    text
+}

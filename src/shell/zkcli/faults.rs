@@ -1,0 +1,122 @@
+//! The texts of zkCli's errors.
+
+use std::str::FromStr;
+
+use crate::base::{ErrorCode, path};
+use crate::client::Error;
+
+pub type Outcome<T = ()> = Result<T, Fault>;
+
+pub struct Fault {
+    pub text: String,
+    pub exit_code: u8,
+    /// No further command is read.
+    pub is_fatal: bool,
+}
+
+impl<T: Into<String>> From<T> for Fault {
+    fn from(text: T) -> Fault {
+        Fault { text: text.into(), exit_code: 1, is_fatal: false }
+    }
+}
+
+impl Fault {
+    /// An exception that Apache's shell does not catch. A script ends there, so it does here.
+    pub fn thrown(class: &str, text: &str) -> Fault {
+        Fault { is_fatal: true, ..format!("Exception in thread \"main\" java.{class}: {text}").into() }
+    }
+
+    pub fn of_options(class: &str, text: &str) -> Fault {
+        format!("org.apache.commons.cli.{class}Exception: {text}").into()
+    }
+}
+
+pub fn number<T: FromStr>(text: &str) -> Outcome<T> {
+    text.parse().map_err(|_| Fault::thrown("lang.NumberFormatException", &format!("For input string: \"{text}\"")))
+}
+
+pub trait About<T> {
+    /// Says an error in zkCli's words. `path` is empty for a request without one.
+    fn about(self, path: &str) -> Outcome<T>;
+}
+
+impl<T> About<T> for Result<T, Error> {
+    fn about(self, path: &str) -> Outcome<T> {
+        self.map_err(|error| {
+            if let Error::Unreachable(why) | Error::Login(why) | Error::Protocol(why) = &error {
+                // Apache's shell has the reason in its log.
+                super::print::err(format!("ringkeeper: {why}"));
+            }
+            friendly(&error, path).unwrap_or_else(|| exception(&error, path)).into()
+        })
+    }
+}
+
+fn friendly(error: &Error, path: &str) -> Option<String> {
+    use ErrorCode::*;
+    const BUSY: &str = "Another reconfiguration is in progress -- concurrent reconfigs not supported (yet)";
+    const NO_QUORUM: &str = "No quorum of new config is connected and up-to-date with the leader of last commmitted config - \
+                             try invoking reconfiguration after new servers are connected and synced";
+    let Error::Refused(code) = error else { return None };
+    let text = match code {
+        NoNode => "Node does not exist",
+        NoChildrenForEphemerals => "Ephemerals cannot have children",
+        NodeExists => "Node already exists",
+        NotEmpty => "Node not empty",
+        NotReadOnly => "Not a read-only call",
+        InvalidAcl => "Acl is not valid ",
+        NoAuth => "Insufficient permission ",
+        BadArguments => "Arguments are not valid ",
+        BadVersion => "version No is not valid ",
+        QuotaExceeded => "Quota has exceeded ",
+        ReconfigInProgress => return Some(BUSY.to_owned()),
+        NewConfigNoQuorum => return Some(NO_QUORUM.to_owned()),
+        _ => return None,
+    };
+    Some(format!("{text}: {path}"))
+}
+
+/// The message of Java's KeeperException.
+pub fn exception(error: &Error, path: &str) -> String {
+    use ErrorCode::*;
+    let name = match error {
+        Error::Unreachable(_) | Error::ConnectionLoss | Error::Protocol(_) => "ConnectionLoss",
+        Error::Expired => "Session expired",
+        Error::Login(_) => "AuthFailed",
+        Error::Refused(InvalidAcl) => "InvalidACL",
+        Error::Refused(SessionMoved) => "Session moved",
+        Error::Refused(NotReadOnly) => "Not a read-only call",
+        Error::Refused(EphemeralOnLocalSession) => "Ephemeral node on local session",
+        Error::Refused(NoWatcher) => "No such watcher",
+        Error::Refused(ReconfigDisabled) => "Reconfig is disabled",
+        Error::Refused(SessionClosedRequireAuth) => "Session closed because client failed to authenticate",
+        Error::Refused(ThrottledOp) => "Op throttled due to high load",
+        Error::Refused(code) => &format!("{code:?}"),
+    };
+    format!("KeeperErrorCode = {name}{}{path}", if path.is_empty() { "" } else { " for " })
+}
+
+/// Java's client checks a path before it sends it.
+pub fn check_path(text: &str) -> Outcome<&str> {
+    let names = match text.strip_prefix('/') {
+        None if text.is_empty() => return Err("Path length must be > 0".into()),
+        None => return Err("Path must start with / character".into()),
+        Some(names) if names.ends_with('/') => return Err("Path must not end with / character".into()),
+        Some(names) => names.split_terminator('/'),
+    };
+    let mut at = 1;
+    for name in names {
+        let (reason, offset) = match (name, name.chars().enumerate().find(|(_, c)| !path::is_legal_char(*c))) {
+            ("", _) => ("empty node name specified", 0),
+            ("." | "..", _) => ("relative paths not allowed", name.len() - 1),
+            (_, Some((offset, '\0'))) => ("null character not allowed", offset),
+            (_, Some((offset, _))) => ("invalid character", offset),
+            (_, None) => {
+                at += name.chars().count() + 1;
+                continue;
+            }
+        };
+        return Err(format!("Invalid path string \"{text}\" caused by {reason} @{}", at + offset).into());
+    }
+    Ok(text)
+}

@@ -1,0 +1,239 @@
+//! The binary under the name `zkCli.sh`: the arguments, the output and the exit codes of ZooKeeper 3.9.5's shell.
+//! Scripts read that output, so its oddities are kept.
+//!
+//! ```text
+//!   syntax.rs    words and options        znodes.rs   reads, writes, ACLs, watches
+//!   commands.rs  the table of commands    quotas.rs   setquota, listquota, delquota
+//!   faults.rs    the texts of errors      members.rs  config, reconfig
+//!   print.rs     stats, dumps, events
+//! ```
+
+mod commands;
+mod faults;
+mod members;
+mod print;
+mod quotas;
+mod syntax;
+mod znodes;
+
+use std::io::{self, BufRead, IsTerminal};
+use std::path::PathBuf;
+use std::process::ExitCode;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::time::{Duration, Instant};
+
+use commands::{Action, COMMANDS};
+use faults::{Fault, Outcome, number};
+use print::{err, out};
+use rustyline::error::ReadlineError;
+use syntax::Call;
+
+use super::complete::{self, Completion};
+use super::installation::Installation;
+use crate::client::{Client, Error, Options, State};
+
+/// How long a command waits for a server before it fails with ConnectionLoss.
+const PATIENCE: Duration = Duration::from_secs(5);
+
+struct ZkCli {
+    installation: Installation,
+    start: Start,
+    client: Option<Rc<Client>>,
+    history: Vec<String>,
+    prints_watches: Arc<AtomicBool>,
+    /// `addWatch` remembers its last mode.
+    watches_recursively: bool,
+    exit_code: u8,
+    is_over: bool,
+}
+
+/// The options before the command.
+#[derive(Default)]
+struct Start {
+    server: String,
+    timeout_ms: String,
+    properties: Option<PathBuf>,
+    is_read_only: bool,
+    waits: bool,
+}
+
+impl Start {
+    fn take(words: &mut &[String]) -> Start {
+        let mut start = Start { server: "localhost:2181".into(), timeout_ms: "30000".into(), ..Start::default() };
+        while let Some((option, rest)) = words.split_first().filter(|(word, _)| word.starts_with('-')) {
+            *words = rest;
+            let has_value = ["-server", "-timeout", "-client-configuration"].contains(&option.as_str());
+            match (option.as_str(), has_value.then(|| words.split_off_first().cloned())) {
+                (_, Some(None)) => err(format!("Error: no argument found for option {option}")),
+                ("-server", Some(Some(value))) => start.server = value,
+                ("-timeout", Some(Some(value))) => start.timeout_ms = value,
+                (_, Some(Some(value))) => start.properties = Some(value.into()),
+                ("-r", None) => start.is_read_only = true,
+                ("-waitforconnection", None) => start.waits = true,
+                _ => {}
+            }
+        }
+        start
+    }
+}
+
+pub fn run(installation: Installation, mut words: &[String]) -> ExitCode {
+    let mut cli = ZkCli {
+        installation,
+        start: Start::take(&mut words),
+        client: None,
+        history: Vec::new(),
+        prints_watches: Arc::new(AtomicBool::new(true)),
+        watches_recursively: true,
+        exit_code: 0,
+        is_over: false,
+    };
+    let is_terminal = io::stdin().is_terminal();
+    out(format!("Connecting to {}", cli.start.server));
+    if words.is_empty() {
+        out(format!("Welcome to ZooKeeper!\nJLine support is {}", if is_terminal { "enabled" } else { "disabled" }));
+    }
+    match cli.connect() {
+        Err(fault) => cli.conclude(Err(fault)),
+        Ok(()) if !words.is_empty() => cli.execute(words),
+        Ok(()) if is_terminal => cli.converse().unwrap_or_else(|error| cli.conclude(Err(error.to_string().into()))),
+        Ok(()) => {
+            let mut lines = io::stdin().lock().split(b'\n');
+            while !cli.is_over
+                && let Some(Ok(line)) = lines.next()
+            {
+                cli.take_line(String::from_utf8_lossy(&line).trim_end_matches('\r'));
+            }
+        }
+    }
+    // Only `quit` and `close` end the session. Without them its ephemeral znodes stay until it expires.
+    std::mem::forget(cli.client);
+    ExitCode::from(cli.exit_code)
+}
+
+impl ZkCli {
+    fn connect(&mut self) -> Outcome {
+        self.close();
+        let timeout = Duration::from_millis(number::<i32>(&self.start.timeout_ms)?.max(0) as u64);
+        let options = self.installation.client_options(&self.start.server, self.start.properties.as_deref());
+        let options = Options {
+            session_timeout: timeout,
+            connect_timeout: PATIENCE,
+            accepts_read_only: self.start.is_read_only,
+            ..options.map_err(|text| Fault { text, exit_code: 2, is_fatal: true })?
+        };
+        let (prints, has_sasl) = (self.prints_watches.clone(), options.login.is_some());
+        let listener = move |event| {
+            if prints.load(Relaxed) {
+                print::event(&event, has_sasl);
+            }
+        };
+        let client = Client::start(&options, listener).map_err(|error| error.to_string())?;
+        if self.start.waits && !settles(&client, timeout) {
+            let cause =
+                "org.apache.zookeeper.KeeperException$ConnectionLossException: KeeperErrorCode = ConnectionLoss";
+            return Err(Fault::thrown("io.IOException", cause));
+        }
+        self.client = Some(Rc::new(client));
+        Ok(())
+    }
+
+    fn close(&mut self) {
+        if self.alive().is_some() {
+            self.tell("Closed", "None", "null");
+        }
+        self.client = None;
+    }
+
+    /// Prints an event that the client makes itself.
+    fn tell(&self, state: &str, kind: &str, path: &str) {
+        if self.prints_watches.load(Relaxed) {
+            print::watched(state, kind, path, -1);
+        }
+    }
+
+    fn alive(&self) -> Option<Rc<Client>> {
+        self.client.clone().filter(|client| !matches!(client.status().state, State::Ended(_)))
+    }
+
+    fn converse(&mut self) -> rustyline::Result<()> {
+        let mut editor = complete::editor()?;
+        let grammar = Rc::new(commands::grammar());
+        while !self.is_over {
+            let state = self.client.as_ref().map(|client| {
+                settles(client, Duration::from_millis(500));
+                client.status().state
+            });
+            let state = match state {
+                Some(State::Connecting) => "CONNECTING",
+                Some(State::Connected) => "CONNECTED",
+                Some(State::ReadOnly) => "CONNECTEDREADONLY",
+                Some(State::Ended(Error::Expired)) | None => "CLOSED",
+                Some(State::Ended(_)) => "AUTH_FAILED",
+            };
+            editor.set_helper(Some(Completion::new(grammar.clone(), self.client.as_ref(), None)));
+            match editor.readline(&format!("[zk: {}({state}) {}] ", self.start.server, self.history.len())) {
+                Ok(line) => {
+                    editor.add_history_entry(&line)?;
+                    self.take_line(&line);
+                }
+                Err(ReadlineError::Eof | ReadlineError::Interrupted) => break,
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(())
+    }
+
+    fn take_line(&mut self, line: &str) {
+        if !line.is_empty() {
+            self.history.push(line.to_owned());
+            self.execute(&syntax::split(line));
+        }
+    }
+
+    fn execute(&mut self, words: &[String]) {
+        let outcome = self.dispatch(words);
+        self.conclude(outcome);
+    }
+
+    fn conclude(&mut self, outcome: Outcome) {
+        match outcome {
+            Ok(()) if self.is_over => {}
+            Ok(()) => self.exit_code = 0,
+            Err(fault) => {
+                err(fault.text);
+                (self.exit_code, self.is_over) = (fault.exit_code, fault.is_fatal);
+            }
+        }
+    }
+
+    fn dispatch(&mut self, words: &[String]) -> Outcome {
+        let name = words.first().map_or("", String::as_str);
+        let Some(command) = COMMANDS.iter().find(|command| command.name == name) else {
+            err("ZooKeeper -server host:port -client-configuration properties-file cmd args");
+            COMMANDS.iter().for_each(|command| err(format!("\t{} {}", command.name, command.synopsis)));
+            return Err(Fault { exit_code: 127, ..format!("Command not found: Command not found {name}").into() });
+        };
+        if let Action::Local(action) = command.action {
+            action(self, words.get(1).map(String::as_str))?;
+        }
+        match (self.alive(), &command.action) {
+            (None, _) if !self.is_over => out("Not connected"),
+            (Some(client), Action::Remote(action)) => action(&client, &Call::parse(command, words)?)?,
+            (Some(client), Action::Both(action)) => action(self, &client, &Call::parse(command, words)?)?,
+            _ => {}
+        }
+        Ok(())
+    }
+}
+
+/// Waits until the client no longer looks for a server. Returns whether that was in time.
+fn settles(client: &Client, patience: Duration) -> bool {
+    let began = Instant::now();
+    while client.status().state == State::Connecting && began.elapsed() < patience {
+        std::thread::sleep(Duration::from_millis(2));
+    }
+    client.status().state != State::Connecting
+}

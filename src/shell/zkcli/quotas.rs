@@ -1,0 +1,164 @@
+//! zkCli's quota commands. A quota is two znodes below `/zookeeper/quota`, which the client makes itself.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use super::faults::{About, Fault, Outcome, check_path, number};
+use super::print::{err, out};
+use super::syntax::Call;
+use super::znodes::visit;
+use crate::base::path::{self, QUOTA};
+use crate::client::{ANY_VERSION, Client, NewNode};
+use crate::shell::paths::{ancestors, join};
+
+const LIMITS: &str = "/zookeeper_limits";
+const USAGE: &str = "/zookeeper_stats";
+
+/// The value of either znode: numbers by their names.
+struct Figures(BTreeMap<String, i64>);
+
+impl Figures {
+    fn parse(text: &str) -> Outcome<Figures> {
+        let pairs = text.split([',', ';']).filter_map(|pair| pair.split_once('='));
+        pairs
+            .map(|(key, value)| Ok((key.to_owned(), number(value.trim_end_matches('='))?)))
+            .collect::<Outcome<_>>()
+            .map(Figures)
+    }
+
+    fn read(client: &Client, path: &str) -> Outcome<Option<Figures>> {
+        let node = client.get(check_path(path)?, false).found().about(path)?;
+        node.map(|node| Figures::parse(&String::from_utf8_lossy(node.bytes()))).transpose()
+    }
+
+    fn get(&self, option: &str) -> i64 {
+        self.0.get(key(option)).copied().unwrap_or(-1)
+    }
+
+    /// Returns the new value of the znode.
+    fn change(&mut self, option: &str, value: i64) -> Option<Vec<u8>> {
+        self.0.insert(key(option).to_owned(), value);
+        Some(self.to_string().into())
+    }
+}
+
+impl fmt::Display for Figures {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "count={},bytes={}", self.get("n"), self.get("b"))?;
+        let mut more = self.0.iter().filter(|(key, _)| !["count", "bytes"].contains(&key.as_str())).enumerate();
+        more.try_for_each(|(at, (key, value))| write!(f, "{};{key}={value}", if at == 0 { "=" } else { "" }))
+    }
+}
+
+fn key(option: &str) -> &'static str {
+    match option {
+        "n" => "count",
+        "b" => "bytes",
+        "N" => "countHardLimit",
+        _ => "byteHardLimit",
+    }
+}
+
+fn exists(client: &Client, path: &str) -> Outcome<bool> {
+    Ok(client.stat(check_path(path)?, false).found().about(path)?.is_some())
+}
+
+pub fn list(client: &Client, call: &Call) -> Outcome {
+    let path = call.argument(0)?;
+    err(format!("absolute path is {QUOTA}{path}{LIMITS}"));
+    let read = |leaf| Figures::read(client, &format!("{QUOTA}{path}{leaf}"));
+    match (read(LIMITS)?, read(USAGE)?) {
+        (Some(limits), Some(usage)) => out(format!("Output quota for {path} {limits}\nOutput stat for {path} {usage}")),
+        _ => err(format!("quota for {path} does not exist.")),
+    }
+    Ok(())
+}
+
+pub fn set(client: &Client, call: &Call) -> Outcome {
+    const MISSING: &str =
+        "Missing required option: [-n num soft quota, -b bytes soft quota, -N num hard quota, -B bytes hard quota]";
+    let (option, value) = call.choice()?.ok_or_else(|| Fault::of_options("MissingOption", MISSING))?;
+    let (path, is_count) = (call.argument(0)?, option.eq_ignore_ascii_case("n"));
+    match if is_count { value.parse::<i32>().map(i64::from) } else { value.parse() } {
+        _ if path.starts_with(QUOTA) => err(format!("cannot set a quota under the path: {QUOTA}")),
+        Err(_) => err("NumberFormatException happens when parsing the option value"),
+        Ok(..=0) if is_count => err("the num quota must be greater than zero"),
+        Ok(..0) => err("the bytes quota must be greater than or equal to zero"),
+        Ok(value) => {
+            check_place(client, path)?;
+            set_limit(client, path, option, value)?;
+        }
+    }
+    Ok(())
+}
+
+/// Quotas do not nest.
+fn check_place(client: &Client, path: &str) -> Outcome {
+    if !exists(client, path)? {
+        return Err(format!("{path} does not exist.").into());
+    }
+    let (folder, mut limited) = (format!("{QUOTA}{path}"), Vec::new());
+    if exists(client, &folder)? {
+        visit(client, &folder, false, |found| {
+            limited.extend(found[QUOTA.len()..].strip_suffix(LIMITS).map(str::to_owned))
+        })?;
+    }
+    if let Some(child) = limited.iter().find(|child| *child != path) {
+        return Err(format!("{path} has a child {child} which has a quota").into());
+    }
+    for parent in ancestors(path) {
+        if exists(client, &format!("{QUOTA}{parent}{LIMITS}"))? {
+            return Err(format!("{path} has a parent {parent} which has a quota").into());
+        }
+    }
+    Ok(())
+}
+
+fn set_limit(client: &Client, path: &str, option: &str, value: i64) -> Outcome {
+    let [limits_path, usage_path] = [LIMITS, USAGE].map(|leaf| format!("{QUOTA}{path}{leaf}"));
+    let create = |path: &str, data| client.create(NewNode { data, ..NewNode::new(path, b"") }).wait().about(path);
+    let limits = if let Some(mut limits) = Figures::read(client, &limits_path)? {
+        client.set(&limits_path, limits.change(option, value), ANY_VERSION).wait().about(&limits_path)?;
+        limits
+    } else {
+        for folder in ancestors(&limits_path) {
+            if !exists(client, folder)? {
+                create(folder, None)?;
+            }
+        }
+        let mut limits = Figures::parse("byteHardLimit=-1;countHardLimit=-1")?;
+        create(&limits_path, limits.change(option, value))?;
+        create(&usage_path, Some("count=0,bytes=0".into()))?;
+        limits
+    };
+    let Some(usage) = Figures::read(client, &usage_path)? else { return Ok(()) };
+    for options in [["n", "N"], ["b", "B"]] {
+        let (what, used) = (key(options[0]), usage.get(options[0]));
+        if options.iter().any(|option| (0..used).contains(&limits.get(option))) {
+            out(format!("[Warning]: the {what} quota you create is less than the existing {what}:{used}"));
+        }
+    }
+    Ok(())
+}
+
+pub fn delete(client: &Client, call: &Call) -> Outcome {
+    let (choice, path) = (call.choice()?, call.argument(0)?);
+    let limits_path = format!("{QUOTA}{path}{LIMITS}");
+    match (Figures::read(client, &limits_path)?, choice) {
+        (None, _) => out(format!("Quota does not exist for {path}")),
+        (Some(mut limits), Some((option, _))) => {
+            client.set(&limits_path, limits.change(option, -1), ANY_VERSION).wait().about(&limits_path)?;
+        }
+        (Some(_), None) => {
+            let names = |path: &str| client.children(path, false).wait().about(path).map(|(names, _)| names);
+            let remove = |path: &str| client.delete(path, ANY_VERSION).wait().about(path);
+            let mut folder = path::parent(&limits_path).unwrap_or(QUOTA);
+            names(folder)?.iter().try_for_each(|name| remove(&join(folder, name)))?;
+            while folder != QUOTA && names(folder)?.is_empty() {
+                remove(folder)?;
+                folder = path::parent(folder).unwrap_or(QUOTA);
+            }
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,130 @@
+//! How zkCli cuts a line into words, and words into options and arguments.
+
+use super::commands::Command;
+use super::faults::{Fault, Outcome, check_path, number};
+use super::print::err;
+use crate::client::ANY_VERSION;
+
+/// Quotes count only at the beginning of a word, and there are no escapes. A quote without its partner is dropped, unless
+/// a space is left in front of it: then both belong to the word.
+pub fn split(line: &str) -> Vec<String> {
+    let (mut words, mut rest) = (Vec::new(), line);
+    while !rest.is_empty() {
+        let spaces = rest.len() - rest.trim_ascii_start().len();
+        let text = &rest[spaces..];
+        let quote = text.chars().next().filter(|first| ['"', '\''].contains(first));
+        let end = spaces + text.find(|c: char| c.is_ascii_whitespace()).unwrap_or(text.len());
+        let (word, behind) = match quote.and_then(|quote| text[1..].split_once(quote)) {
+            Some(quoted) => quoted,
+            None if quote.is_none() && !text.is_empty() => (&rest[spaces..end], &rest[end..]),
+            None if spaces > 0 => (&rest[spaces - 1..end], &rest[end..]),
+            None => {
+                rest = &rest[1..];
+                continue;
+            }
+        };
+        words.push(word.to_owned());
+        rest = behind.trim_ascii_start();
+    }
+    words
+}
+
+/// A command with its options and arguments.
+pub struct Call {
+    command: &'static Command,
+    options: Vec<(String, String)>,
+    pub arguments: Vec<String>,
+}
+
+impl Call {
+    /// `words` begin with the command's name.
+    pub fn parse(command: &'static Command, words: &[String]) -> Outcome<Call> {
+        let call = Call::read(command, &words[1..])?;
+        let name = command.name;
+        let options = match name {
+            "get" if call.arguments.len() > 1 => "[-s] [-w]",
+            "ls" | "stat" if call.arguments.len() > 1 => "[-w]",
+            _ => return Ok(call),
+        };
+        err(format!("'{name} path [watch]' has been deprecated. Please use '{name} {options} path' instead."));
+        Call::read(command, &[&words[1..2], &["-w".to_owned()], &words[3..]].concat())
+    }
+
+    fn read(command: &'static Command, mut words: &[String]) -> Outcome<Call> {
+        let mut call = Call { command, options: Vec::new(), arguments: Vec::new() };
+        while let Some(word) = words.split_off_first() {
+            match word.strip_prefix('-') {
+                Some("-") => call.arguments.extend_from_slice(std::mem::take(&mut words)),
+                None | Some("") => call.arguments.push(word.clone()),
+                Some(letters) => call.read_options(letters, &mut words)?,
+            }
+        }
+        Ok(call)
+    }
+
+    /// Reads the options of one word. The last one may take the next word as its value.
+    fn read_options(&mut self, word: &str, words: &mut &[String]) -> Outcome {
+        let mut rest = word;
+        while !rest.is_empty() {
+            let unknown = || Fault::of_options("UnrecognizedOption", &format!("Unrecognized option: -{word}"));
+            let (name, has_value) = self.option_at(rest).ok_or_else(unknown)?;
+            rest = &rest[name.len()..];
+            let value = match (has_value, rest) {
+                (false, _) => "",
+                (true, "") => words
+                    .split_off_first()
+                    .filter(|next| next.strip_prefix('-').and_then(|next| self.option_at(next)).is_none())
+                    .ok_or_else(|| {
+                        Fault::of_options("MissingArgument", &format!("Missing argument for option: {name}"))
+                    })?,
+                (true, _) => std::mem::take(&mut rest).trim_start_matches('='),
+            };
+            self.options.push((name.to_owned(), value.to_owned()));
+        }
+        Ok(())
+    }
+
+    /// The option with which `text` begins, and whether it takes a value.
+    fn option_at(&self, text: &str) -> Option<(&'static str, bool)> {
+        let mut all =
+            self.command.options.split_whitespace().map(|name| (name.trim_end_matches(':'), name.ends_with(':')));
+        all.find(|(name, _)| text == *name || name.len() == 1 && text.starts_with(name))
+    }
+
+    pub fn value(&self, option: &str) -> Option<&str> {
+        self.options.iter().find(|(name, _)| name == option).map(|(_, value)| value.as_str())
+    }
+
+    pub fn has(&self, option: &str) -> bool {
+        self.value(option).is_some()
+    }
+
+    /// The option of a command whose options exclude each other.
+    pub fn choice(&self) -> Outcome<Option<(&str, &str)>> {
+        let Some((first, value)) = self.options.first() else { return Ok(None) };
+        let Some((other, _)) = self.options.iter().find(|(name, _)| name != first) else {
+            return Ok(Some((first, value)));
+        };
+        let text = format!(
+            "The option '{other}' was specified but an option from this group has already been selected: '{first}'"
+        );
+        Err(Fault::of_options("AlreadySelected", &text))
+    }
+
+    pub fn argument(&self, at: usize) -> Outcome<&str> {
+        self.arguments.get(at).map(String::as_str).ok_or_else(|| self.usage())
+    }
+
+    /// The first argument, which must be a valid path.
+    pub fn path(&self) -> Outcome<&str> {
+        check_path(self.argument(0)?)
+    }
+
+    pub fn version(&self) -> Outcome<i32> {
+        self.value("v").map_or(Ok(ANY_VERSION), number)
+    }
+
+    pub fn usage(&self) -> Fault {
+        self.command.usage().into()
+    }
+}

@@ -1,0 +1,248 @@
+//! zkCli's commands on znodes, their ACLs and their watches.
+
+use std::io::{self, Write};
+
+use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
+use base64::{DecodeError, Engine};
+
+use super::ZkCli;
+use super::faults::{About, Fault, Outcome, check_path, exception};
+use super::print::{self, err, out};
+use super::syntax::Call;
+use crate::base::{Acl, ErrorCode, Id, OPEN_ACL, Perms, Stat};
+use crate::client::{ANY_VERSION, Change, Client, Error, Lifetime, NewNode, Watch, WatchType, pipelined};
+use crate::shell::acl;
+use crate::shell::paths::join;
+
+const TTL_MS_MAX: i64 = (1 << 40) - 1;
+const INVALID_ACL: Error = Error::Refused(ErrorCode::InvalidAcl);
+
+pub fn stat_if_asked(call: &Call, stat: &Stat) -> Outcome {
+    if call.has("s") {
+        print::stat(stat);
+    }
+    Ok(())
+}
+
+pub fn ls(client: &Client, call: &Call) -> Outcome {
+    if call.has("?") {
+        out("usage: ls [options] path\n -?   help\n -R   recurse\n -s   stat\n -w   watch");
+    }
+    let path = call.path()?;
+    if call.has("R") {
+        return visit(client, path, call.has("w"), |path| out(path));
+    }
+    let (mut names, stat) = client.children(path, call.has("w")).wait().about(path)?;
+    names.sort();
+    out(format!("[{}]", names.join(", ")));
+    stat_if_asked(call, &stat)
+}
+
+/// Goes through a subtree in zkCli's order: all children of a znode come before the children of the first.
+pub fn visit(client: &Client, root: &str, watch: bool, mut each: impl FnMut(&str)) -> Outcome {
+    client.get(root, watch).wait().about(root)?;
+    each(root);
+    let mut parents = vec![root.to_owned()];
+    while let Some(parent) = parents.pop() {
+        let (names, _) = client.children(&parent, watch).found().about(&parent)?.unwrap_or_default();
+        let mut paths: Vec<String> = names.iter().map(|name| join(&parent, name)).collect();
+        paths.sort();
+        paths.iter().for_each(|path| each(path));
+        parents.extend(paths.into_iter().rev());
+    }
+    Ok(())
+}
+
+pub fn get(client: &Client, call: &Call) -> Outcome {
+    let path = call.path()?;
+    let node = client.get(path, call.has("w")).wait().about(path)?;
+    let data = node.data.as_deref().unwrap_or(b"null");
+    match (call.has("x"), call.has("b")) {
+        (true, _) => out(print::hex_dump(data)),
+        (_, true) => out(STANDARD.encode(data)),
+        _ => out(crate::codec::jute::decode_utf8(data)),
+    }
+    stat_if_asked(call, &node.stat)
+}
+
+pub fn stat(client: &Client, call: &Call) -> Outcome {
+    let path = call.path()?;
+    client.stat(path, call.has("w")).wait().about(path).map(|stat| print::stat(&stat))
+}
+
+pub fn count(client: &Client, call: &Call) -> Outcome {
+    let path = call.path()?;
+    client.descendant_count(path).wait().about(path).map(out)
+}
+
+pub fn ephemerals(client: &Client, call: &Call) -> Outcome {
+    let prefix = check_path(call.argument(0).unwrap_or("/"))?;
+    client.ephemerals(prefix).wait().about("").map(|paths| out(format!("[{}]", paths.join(", "))))
+}
+
+pub fn sync(client: &Client, call: &Call) -> Outcome {
+    match client.sync(call.path()?).wait() {
+        Ok(()) => out("Sync is OK"),
+        Err(Error::Refused(code)) => out(format!("Sync has failed. rc={}", code.code())),
+        Err(Error::Expired) => out("Sync has failed. rc=-112"),
+        Err(_) => out("Sync has failed. rc=-4"),
+    }
+    Ok(())
+}
+
+pub fn create(client: &Client, call: &Call) -> Outcome {
+    let (path, lifetime, is_sequential) = (call.argument(0)?, lifetime(call)?, call.has("s"));
+    let acl = call.argument(2).map_or_else(|_| OPEN_ACL.to_vec(), parse_acl);
+    check_path(&format!("{path}{}", if is_sequential { "1" } else { "" }))?;
+    if acl.is_empty() {
+        err(exception(&INVALID_ACL, ""));
+        return Err(INVALID_ACL).about("null");
+    }
+    let data = call.argument(1).ok().map(Vec::from);
+    let created = client.create(NewNode { path: path.to_owned(), data, acl, lifetime, is_sequential }).wait();
+    match &created {
+        Ok(path) => err(format!("Created {path}")),
+        Err(error) if *error == INVALID_ACL => err(exception(error, path)),
+        Err(Error::Refused(ErrorCode::EphemeralOnLocalSession)) => {
+            err("Unable to create ephemeral node on a local session")
+        }
+        Err(_) => {}
+    }
+    created.about(path).map(drop)
+}
+
+fn lifetime(call: &Call) -> Outcome<Lifetime> {
+    if call.has("c") && (call.has("e") || call.has("s")) {
+        return Err("-c cannot be combined with -s or -e. Containers cannot be ephemeral or sequential.".into());
+    }
+    let ttl = call.value("t").map(str::parse).transpose().map_err(|_| "-t argument must be a long value")?;
+    match (ttl, call.has("e"), call.has("c")) {
+        (Some(_), true, _) => Err("TTLs cannot be used with Ephemeral znodes".into()),
+        (Some(_), _, true) => Err("TTLs cannot be used with Container znodes".into()),
+        (Some(ms @ 1..=TTL_MS_MAX), ..) => Ok(Lifetime::Ttl(ms)),
+        (Some(_), ..) => Err(format!("ttl must be positive and cannot be larger than: {TTL_MS_MAX}").into()),
+        (None, true, _) => Ok(Lifetime::Ephemeral),
+        (None, _, true) => Ok(Lifetime::Container),
+        (None, ..) => Ok(Lifetime::Persistent),
+    }
+}
+
+pub fn set(client: &Client, call: &Call) -> Outcome {
+    let text = call.argument(1)?;
+    let data = if call.has("b") { from_base64(text)? } else { text.into() };
+    let (version, path) = (call.version()?, call.path()?);
+    stat_if_asked(call, &client.set(path, Some(data), version).wait().about(path)?)
+}
+
+fn from_base64(text: &str) -> Outcome<Vec<u8>> {
+    STANDARD_NO_PAD.decode(text.trim_end_matches('=')).map_err(|error| {
+        let why = match error {
+            DecodeError::InvalidByte(_, byte) => format!("Illegal base64 character {byte:x}"),
+            _ => "Last unit does not have enough valid bits".to_owned(),
+        };
+        Fault::thrown("lang.IllegalArgumentException", &why)
+    })
+}
+
+pub fn delete(client: &Client, call: &Call) -> Outcome {
+    if call.arguments.len() > 1 {
+        err("'delete path [version]' has been deprecated. Please use 'delete [-v version] path' instead.");
+    }
+    let path = call.path()?;
+    client.delete(path, call.version()?).wait().about(path)
+}
+
+pub fn delete_all(client: &Client, call: &Call) -> Outcome {
+    let batch: i32 = call.value("b").map_or(Ok(1000), str::parse).map_err(|_| "-b argument must be an int value")?;
+    let (mut all, mut level) = (Vec::new(), vec![call.path()?.to_owned()]);
+    while !level.is_empty() {
+        let mut next = Vec::new();
+        for (parent, children) in pipelined(level.iter().map(|parent| (parent, client.children(parent, false)))) {
+            next.extend(children.wait().about(parent)?.0.iter().map(|name| join(parent, name)));
+        }
+        all.extend(std::mem::replace(&mut level, next));
+    }
+    if batch <= 0 {
+        return all.iter().rev().try_for_each(|path| client.delete(path, ANY_VERSION).wait().about(path));
+    }
+    let changes: Vec<_> = all.into_iter().rev().map(|path| Change::Delete { path, version: ANY_VERSION }).collect();
+    if !changes.chunks(batch as usize).all(|changes| matches!(client.multi(changes).wait(), Ok(Ok(_)))) {
+        err("Failed to delete some node(s) in the subtree!");
+    }
+    Ok(())
+}
+
+pub fn get_acl(client: &Client, call: &Call) -> Outcome {
+    let path = call.path()?;
+    let (list, stat) = client.acl(path).wait().about(path)?;
+    // Jute writes the fields of a record like this.
+    let field = |text: &str| {
+        "%\0\n\r,}".chars().fold(format!("'{text}"), |text, c| text.replace(c, &format!("%{:02X}", u32::from(c))))
+    };
+    for Acl { perms, id } in list {
+        out(format!("{},{}\n: {}", field(&id.scheme), field(&id.id), Perms::letters(perms)));
+    }
+    stat_if_asked(call, &stat)
+}
+
+pub fn set_acl(client: &Client, call: &Call) -> Outcome {
+    let (list, version, path) = (parse_acl(call.argument(1)?), call.version()?, call.path()?);
+    if call.has("R") {
+        return visit(client, path, false, |path| {
+            if let Err(error) = client.set_acl(path, &list, version).wait() {
+                let _ = write!(io::stdout(), "{}", exception(&error, if list.is_empty() { "" } else { path }));
+            }
+        });
+    }
+    if list.is_empty() {
+        return Err(INVALID_ACL).about("null");
+    }
+    stat_if_asked(call, &client.set_acl(path, &list, version).wait().about(path)?)
+}
+
+/// What cannot be read is left out, with a complaint.
+fn parse_acl(text: &str) -> Vec<Acl> {
+    let mut list = Vec::new();
+    for entry in text.trim_end_matches(',').split(',') {
+        let Some((scheme, id, letters)) = acl::parts(entry) else {
+            err(format!("{entry} does not have the form scheme:id:perm"));
+            continue;
+        };
+        letters.chars().filter(|c| Perms::of_letter(*c).is_none()).for_each(|c| err(format!("Unknown perm type: {c}")));
+        let perms = letters.chars().filter_map(Perms::of_letter).fold(0, |all, one| all | one);
+        list.push(Acl { perms, id: Id::new(scheme, id) });
+    }
+    list
+}
+
+pub fn add_watch(cli: &mut ZkCli, client: &Client, call: &Call) -> Outcome {
+    cli.watches_recursively = match (call.arguments.len(), call.value("m").map(str::to_uppercase).as_deref()) {
+        (1, None) => cli.watches_recursively,
+        (1, Some("PERSISTENT")) => false,
+        (1, Some("PERSISTENT_RECURSIVE")) => true,
+        _ => return Err(call.usage()),
+    };
+    let path = call.path().map_err(|fault| Fault::thrown("lang.IllegalArgumentException", &fault.text))?;
+    client.add_watch(path, cli.watches_recursively).wait().about(path)
+}
+
+pub fn remove_watches(cli: &mut ZkCli, client: &Client, call: &Call) -> Outcome {
+    use WatchType::*;
+    let types = [("c", Children), ("d", Data), ("p", Persistent), ("r", Recursive)];
+    let which = types.into_iter().find(|(option, _)| call.has(option)).map_or(Any, |(_, which)| which);
+    let path = call.path()?;
+    let had = client.forget_watches(path, which);
+    let removed = client.remove_watches(path, which).wait();
+    if had.is_empty() || !call.has("l") {
+        removed.about(path)?;
+    }
+    let event = |watch| match watch {
+        Watch::Data | Watch::Exist => "DataWatchRemoved",
+        Watch::Child => "ChildWatchRemoved",
+        Watch::Persistent | Watch::Recursive => "PersistentWatchRemoved",
+    };
+    let mut events: Vec<_> = had.into_iter().map(event).collect();
+    events.dedup();
+    events.iter().for_each(|event| cli.tell("SyncConnected", event, path));
+    Ok(())
+}

@@ -1,0 +1,210 @@
+//! The binary under the name `zkServer.sh`: starts, stops and asks a server, with Apache's words and exit codes.
+
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::os::unix::process::CommandExt;
+use std::path::{Path, PathBuf};
+use std::process::{Command, ExitCode, Stdio};
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use rustix::process::{Pid, Signal, kill_process};
+
+use super::installation::{Installation, Properties, err, out, read_properties, tls_client};
+use crate::client::{self, Options};
+use crate::runtime::{self, VERSION};
+
+/// A server that lives so long has accepted its configuration.
+const START: Duration = Duration::from_secs(1);
+const STOP_PATIENCE: Duration = Duration::from_secs(60);
+
+/// Whether the command has succeeded. Errors: what kept it from trying.
+type Outcome = Result<bool, String>;
+
+struct Server {
+    installation: Installation,
+    file: PathBuf,
+}
+
+pub fn run(installation: Installation, words: &[String]) -> ExitCode {
+    let name = words.get(1).map(String::as_str).or(installation.variable("ZOOCFG")).unwrap_or("zoo.cfg");
+    let file = if name.contains('/') { name.into() } else { installation.config_dir.join(name) };
+    err(format!("Using config: {}", file.display()));
+    let server = Server { installation, file };
+    let outcome = match words.first().map_or("", String::as_str) {
+        "start" => server.start(),
+        "start-foreground" => server.command().and_then(|mut command| Err(format!("cannot start: {}", command.exec()))),
+        "stop" => server.stop(),
+        "restart" => server.stop().and_then(|_| server.start()),
+        "status" => server.status(),
+        "print-cmd" => server.command().and_then(|command| end(true, &format!("{command:?}"))),
+        "version" => end(true, &format!("Apache ZooKeeper, version {}", VERSION.replace(", built on", ""))),
+        _ => {
+            err(
+                "Usage: zkServer.sh [--config <conf-dir>] {start|start-foreground|stop|version|restart|status|print-cmd}",
+            );
+            return ExitCode::from(2);
+        }
+    };
+    let outcome = outcome.inspect_err(|why| err(format!("ringkeeper: {why} [RK8010]")));
+    ExitCode::from(u8::from(outcome != Ok(true)))
+}
+
+fn begin(what: &str) {
+    let _ = write!(io::stdout(), "{what} zookeeper ... ").and_then(|()| io::stdout().flush());
+}
+
+fn end(is_good: bool, line: &str) -> Outcome {
+    out(line);
+    Ok(is_good)
+}
+
+impl Server {
+    fn command(&self) -> Result<Command, String> {
+        let mut command =
+            Command::new(std::env::current_exe().map_err(|error| format!("cannot find the binary: {error}"))?);
+        // A copy of the binary may itself have the script's name.
+        command.arg0("ringkeeper").arg("serve").arg(&self.file);
+        if self.installation.variable("ZOO_DATADIR_AUTOCREATE_DISABLE").is_some() && !self.data_dir()?.exists() {
+            return Err(format!(
+                "{} is missing, and ZOO_DATADIR_AUTOCREATE_DISABLE is set",
+                self.data_dir()?.display()
+            ));
+        }
+        Ok(command)
+    }
+
+    fn data_dir(&self) -> Result<PathBuf, String> {
+        let folder = read_properties(&self.file)?.remove("dataDir");
+        folder.map(PathBuf::from).ok_or_else(|| format!("{} has no dataDir", self.file.display()))
+    }
+
+    fn pid_file(&self) -> Result<PathBuf, String> {
+        match self.installation.variable("ZOOPIDFILE") {
+            Some(file) => Ok(file.into()),
+            None => Ok(self.data_dir()?.join("zookeeper_server.pid")),
+        }
+    }
+
+    fn log_file(&self) -> Result<PathBuf, String> {
+        let Installation { prefix, config_dir, .. } = &self.installation;
+        let folder = match self.installation.variable("ZOO_LOG_DIR") {
+            Some(folder) => folder.into(),
+            None if config_dir.starts_with(prefix) => prefix.join("logs"),
+            // A link in /usr/bin must not make /usr/logs.
+            None => self.data_dir()?,
+        };
+        let user = self.installation.variable("USER").unwrap_or_default();
+        Ok(folder.join(format!("zookeeper-{user}-server-{}.out", super::text::host_name())))
+    }
+
+    fn start(&self) -> Outcome {
+        let (mut command, pid_file, log_file) = (self.command()?, self.pid_file()?, self.log_file()?);
+        begin("Starting");
+        if let Some(pid) = running(&pid_file) {
+            return end(false, &format!("already running as process {}.", pid.as_raw_pid()));
+        }
+        let _ = fs::remove_file(&pid_file);
+        command.stdin(Stdio::null()).stdout(append_to(&log_file)?).stderr(append_to(&log_file)?);
+        let mut pid = append_to(&pid_file)?;
+        let mut child = runtime::detach(&mut command).spawn().map_err(|error| format!("cannot start: {error}"))?;
+        if write!(pid, "{}", child.id()).is_err() {
+            return end(false, "FAILED TO WRITE PID");
+        }
+        sleep(START);
+        if matches!(child.try_wait(), Ok(None)) {
+            return end(true, "STARTED");
+        }
+        out("FAILED TO START");
+        Err(format!("the server has ended; the reason is in {}", log_file.display()))
+    }
+
+    /// Returns when the process has ended.
+    fn stop(&self) -> Outcome {
+        let pid_file = self.pid_file()?;
+        begin("Stopping");
+        if !pid_file.exists() {
+            return end(true, &format!("no zookeeper to stop (could not find file {})", pid_file.display()));
+        }
+        if let Some(pid) = running(&pid_file) {
+            let (began, number) = (Instant::now(), pid.as_raw_pid());
+            kill_process(pid, Signal::TERM).map_err(|error| format!("cannot stop process {number}: {error}"))?;
+            while has_threads(pid) {
+                if began.elapsed() > STOP_PATIENCE {
+                    return Err(format!("process {number} still runs a minute after SIGTERM"));
+                }
+                sleep(Duration::from_millis(20));
+            }
+        }
+        fs::remove_file(&pid_file).map_err(|error| format!("cannot remove {}: {error}", pid_file.display()))?;
+        end(true, "STOPPED")
+    }
+
+    fn status(&self) -> Outcome {
+        let settings = read_properties(&self.file)?;
+        let host = |key: &str| settings.get(key).map_or("localhost", String::as_str);
+        let plain = settings.get("clientPort").cloned().or_else(|| self.own_client_port(&settings));
+        if plain.is_none() {
+            out("Client port not found. Looking for secureClientPort in the static config.");
+        }
+        let (host, port) = match (&plain, settings.get("secureClientPort")) {
+            (Some(address), _) => address.rsplit_once(':').unwrap_or((host("clientPortAddress"), address)),
+            (None, Some(port)) => (host("secureClientPortAddress"), port.as_str()),
+            (None, None) => {
+                return end(false, "Unable to find either secure or unsecure client port in any configs. Terminating.");
+            }
+        };
+        let (host, is_secure) = (host.trim_matches(['[', ']']), plain.is_none());
+        out(format!("Client port found: {port}. Client address: {host}. Client SSL: {is_secure}."));
+        let tls = is_secure.then(|| tls_client(&self.installation.definitions())).transpose()?;
+        let options = Options { tls, ..Options::new(&format!("[{host}]:{port}"))? };
+        let answer = client::ask(&options, &options.servers[0], "srvr").unwrap_or_else(|error| error.to_string());
+        if let Some(mode) = client::field(&answer, "Mode") {
+            return end(true, &format!("Mode: {mode}"));
+        }
+        let advice = if is_secure { "; CLIENT_JVMFLAGS must name the client's stores" } else { "" };
+        err(format!("ringkeeper: {}{advice}", answer.trim()));
+        end(false, "Error contacting service. It is probably not running.")
+    }
+
+    /// What stands behind the semicolon of this member's `server.N` line.
+    fn own_client_port(&self, settings: &Properties) -> Option<String> {
+        let Some(id) = self.data_dir().ok().and_then(|folder| fs::read_to_string(folder.join("myid")).ok()) else {
+            out("myid could not be determined, will not able to locate clientPort in the server configs.");
+            return None;
+        };
+        let port =
+            |lines: &Properties| Some(lines.get(&format!("server.{}", id.trim()))?.rsplit_once(';')?.1.to_owned());
+        let found = port(settings).or_else(|| {
+            out("Client port not found in static config file. Looking in dynamic config file.");
+            port(&read_properties(Path::new(settings.get("dynamicConfigFile")?)).ok()?)
+        });
+        if found.is_none() {
+            out("Client port not found in the server configs");
+        }
+        found
+    }
+}
+
+fn append_to(file: &Path) -> Result<File, String> {
+    let opened = file
+        .parent()
+        .map_or(Ok(()), fs::create_dir_all)
+        .and_then(|()| File::options().create(true).append(true).open(file));
+    opened.map_err(|error| format!("cannot write {}: {error}", file.display()))
+}
+
+/// The server, ours or Apache's, that a pid file names. After a crash the number may be another program's.
+fn running(pid_file: &Path) -> Option<Pid> {
+    let pid = fs::read_to_string(pid_file).ok()?.trim().parse().ok().filter(|pid| *pid > 0)?;
+    let line = fs::read(format!("/proc/{pid}/cmdline")).ok()?;
+    let line = String::from_utf8_lossy(&line);
+    Pid::from_raw(pid).filter(|_| line.contains("ringkeeper\0serve\0") || line.contains("org.apache.zookeeper.server."))
+}
+
+/// A process holds its ports and files until its last thread has ended. Then it is gone, or a zombie.
+fn has_threads(pid: Pid) -> bool {
+    fs::read_to_string(format!("/proc/{}/status", pid.as_raw_pid())).is_ok_and(|status| {
+        client::field(&status, "State") != Some("Z (zombie)") || client::field(&status, "Threads") != Some("1")
+    })
+}

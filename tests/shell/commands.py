@@ -1,0 +1,107 @@
+"""Single commands. kazoo prepares what they read, and judges what they write."""
+
+import gzip
+import re
+from base64 import b64decode
+from pathlib import Path
+
+from kazoo.security import make_acl, make_digest_acl
+from rig import has, same, servers
+
+BYTES = bytes(range(256))
+
+
+def exit_codes(rig):
+    rig.put({"/e/a/b": b"1"})
+    rig.zk.create("/e/closed", acl=[make_digest_acl("a", "b", all=True)])
+    before = rig.dump("/e")
+    cases = {1: ["grep nothing /e/a", "owner /e", "who /e/a"],
+             2: ["nonsense", "set /e", "rm -r /e/a", "rm -ry /", "rm -ry /zookeeper", "cp /e/a /e/c", "mv /e /e/a/c", "acl /e world:anyone:r"],
+             3: ["cat /none", "create /e/x/y", "sync -y /none /e/a", "sync -y dir:none /e/a", "sync -y json:- /e/a"],
+             4: ["create /e", "rm /e", "mv /e/a/b /e/closed"], 5: ["set /e x -v 7", "rm /e/a/b -v 7"],
+             6: ["cat /e/closed", "rm -ry /e", "cp -r /e /e2", "--read-only touch /e/x"],
+             7: [f"-s 127.0.0.1:{servers.unused_ports(1)[0]} ls"], 9: ["set /e -f none", "top paths -i 0"]}
+    for code, lines in cases.items():
+        for line in lines:
+            same(rig.shell(*line.split(), code=code).out, "")
+    rig.shell("rm", "-ry", "", code=2)
+    has(rig.shell("txn", "set /e x", "check /e/a 7", code=5).err, "operation 2, check /e/a")
+    has(rig.shell(input=b"cd /e\ncat none\ntouch x\n", code=3).err, "line 2: /e/none")
+    same(rig.shell("find", "/e", code=6).out.split(), ["/e", "/e/a", "/e/a/b"])
+    for line in ("create -p /e/x/y", "set /e x", "touch /e/x", "rm /e/a/b", "rm -r /e/a", "mv /e/a /e/x", "cp -r /e/a /e/x", "sync /e/a/b /e/a",
+                 "acl /e world:anyone:r", "edit /e", "lock /e/x -- false", "txn"):
+        has(rig.shell("--dry-run", *line.split(), input=b"set /e x").out, "\t/e")
+    same(rig.dump("/e"), before)
+
+
+def values(rig):
+    rig.shell("create", "/v", "-f", "-", input=BYTES * 3900)
+    same(rig.zk.get("/v")[0], BYTES * 3900)
+    same(rig.shell("cat", "/v").stdout, BYTES * 3900)
+    same(b64decode(rig.json("cat", "/v")[0]["base64"]), BYTES * 3900)
+    same(rig.run("bash", "-c", "ringkeeper shell cat /v | true; exit $PIPESTATUS", code=141).err, "")
+    has(rig.shell("set", "/v", "-f", "-", input=BYTES * 5000, code=7).err, "jute.maxbuffer")
+    rig.put({"/v/zip": gzip.compress(b"packed"), "/v/evil": "a\x1b[2J\x9b\rb".encode()})
+    same(rig.shell("-s", f"{rig.address}/v", "cat", "-z", "zip").out, "packed")
+    for line in "cat /v/evil", "tree -v /v", "grep a /v/evil", "tail -n 1 /v/evil":
+        for form in "table", "json":
+            same(re.findall("[\x1b\x9b\r]|2J", rig.shell("-o", form, *line.split()).out), ["2J"])
+    stat = rig.zk.create("/v/mine", ephemeral=True, include_data=True)[1]
+    [ours] = rig.json("stat", "/v/mine")
+    same((ours["owner"], ours["czxid"], ours["created"]), (hex(stat.ephemeralOwner), hex(stat.czxid), stat.ctime))
+    same(rig.shell("find", "/v", "--owner", ours["owner"]).out, "/v/mine\n")
+    same(rig.shell("find", "/v", "--larger", "1k").out, "/v\n")
+    same(rig.shell("ls", "-t", "-n", "2", "/v").out, "mine\nevil\n")
+    rig.shell("txn", "create /v/ttl --ttl 1h", "create /v/box --container", "create -e /v/gone")
+    same(sorted(rig.zk.get_children("/v")), ["box", "evil", "mine", "ttl", "zip"])
+
+
+def copies(rig):
+    rig.put({"/c": b"top", "/c/a b/ü": BYTES, "/c/a": b"inner", "/c/a/x": b"", "/c/null": None})
+    rig.zk.set_acls("/c/a/x", [make_acl("ip", "127.0.0.1", all=True)])
+    original = rig.dump("/c")
+    rig.zk.create("/c/mine", ephemeral=True)
+    for source, target in ("/c", "json:c.jsonl"), ("json:c.jsonl", "/c1"), ("/c", "dir:c"), ("dir:c", "/c2"):
+        rig.shell("cp", "-r", source, target)
+    same(rig.dump("/c1"), original)
+    same({path: it[0] for path, it in rig.dump("/c2").items()}, {path: it[0] or b"" for path, it in original.items()})
+    rig.shell("diff", "/c", "/c1")
+    has(rig.shell("diff", "/c", "/c2", code=1).out, "^acl\t/a/x\n")
+    lines = (rig.folder / "c.jsonl").read_bytes().splitlines(keepends=True)
+    rig.shell("sync", "-y", "json:-", "/c1", input=b"".join(lines[:-1]), code=9)
+    rig.shell("cp", "-r", "json:-", "dir:out", input=b'{"path":"/"}\n{"path":"/.."}\n', code=9)
+    rig.put({"/c2/extra/deep": b""})
+    rig.zk.create("/c2/live/one", ephemeral=True, makepath=True)
+    rig.zk.delete("/c2/null")
+    rig.zk.set("/c2/a", b"other")
+    rig.shell("sync", "/c", "/c2", code=2)
+    rig.shell("sync", "-y", "/c", "/c2")
+    rig.zk.delete("/c2/live/one")
+    rig.zk.delete("/c2/live")
+    rig.shell("mv", "/c2", "/c1/")
+    same((rig.dump("/c1/c2"), rig.zk.exists("/c2")), (original, None))
+    (rig.folder / "c/.git").mkdir()
+    rig.shell("sync", "-y", "/c/a", "dir:c")
+    same(sorted(file.name for file in (rig.folder / "c").iterdir()), [".git", ".znode", "x"])
+    rig.zk.create("/c/hidden", acl=[make_digest_acl("a", "b", all=True), make_acl("world", "anyone", read=True)])
+    rig.shell("cp", "/c/hidden", "/c3", code=6)
+
+
+def many_znodes(rig):
+    names = [f"n{number:04}" for number in range(1200)]
+    rig.shell("txn", input="\n".join(["create /m", *(f"create /m/{name} 123" for name in names)]).encode())
+    rig.shell("mv", "/m", "/m2", code=2)
+    rig.shell("mv", "-y", "/m", "/m2")
+    same(sorted(rig.zk.get_children("/m2")), names)
+    same(rig.json("du", "-d", "0", "/m2"), [{"size": 3600, "znodes": 1201, "path": "/m2"}])
+    rig.shell("rm", "-ry", "/m2")
+    same((rig.zk.exists("/m"), rig.zk.exists("/m2")), (None, None))
+
+
+def an_edit_meets_another(rig):
+    rig.put({"/edited": b"old"})
+    done = rig.shell("edit", "-y", "/edited", code=5, VISUAL="""sh -c 'echo mine >$0; ringkeeper shell set /edited theirs'""")
+    same((rig.zk.get("/edited")[0], Path(re.search(r"kept in (\S+)", done.err)[1]).read_text()), (b"theirs", "mine\n"))
+
+
+CHECKS = [exit_codes, values, copies, many_znodes, an_edit_meets_another]

@@ -1,0 +1,130 @@
+"""Locks, elections and watches: beside other libraries, and over a line that fails."""
+
+from pathlib import Path
+
+from rig import Line, Running, has, same, servers, until
+
+HOLD = ["--", "sh", "-c", "echo held $$; read line"]
+
+
+def is_dead(pid):
+    try:
+        return "zombie" in Path(f"/proc/{pid}/status").read_text()
+    except OSError:
+        return True
+
+
+def locks_exclude(rig):
+    work = "mkdir inside && echo $RINGKEEPER_FENCE >>fences && sleep 0.02 && rmdir inside"
+    for contender in [rig.start("lock", "/l/many", "--", "sh", "-c", work) for _ in range(8)]:
+        contender.ends()
+    fences = list(map(int, (rig.folder / "fences").read_text().split()))
+    same((len(set(fences)), fences), (8, sorted(fences)))
+    rig.shell("lock", "/l/many", "--", "sh", "-c", "exit 42", code=42)
+    rig.shell("lock", "/l/many", "--", "no-such-program", code=127)
+    same(rig.zk.get_children("/l/many"), [])
+
+
+def locks_with_kazoo(rig):
+    with rig.zk.Lock("/l/kazoo", "python"):
+        has(rig.shell("lock", "-w", "0", "/l/kazoo", "--", "true", code=8).err, "held by python")
+        ours = rig.start("lock", "/l/kazoo", "--like", "kazoo", "--id", "rust", *HOLD)
+        ours.says("Waiting", "err")
+        same([(it["role"], it["value"], it["host"]) for it in rig.json("who", "/l/kazoo")],
+             [("holds", "python", "127.0.0.1"), ("waits", "rust", "127.0.0.1")])
+        same(ours.text(), "")
+    ours.says("held")
+    same(rig.zk.Lock("/l/kazoo").acquire(blocking=False), False)
+    ours.process.terminate()
+    ours.ends(143)
+    same(rig.zk.get_children("/l/kazoo"), [])
+
+
+def locks_with_curator(rig):
+    ours = rig.start("lock", "/l/curator", *HOLD)
+    ours.says("held")
+    java = Running(rig, [*servers.JAVA_CLIENT, "-cp", servers.classpath("apache39"), Path(__file__).with_name("Contend.java"), rig.address, "/l/curator"])
+    same(java.says(r"free: (\w+)\n")[1], "false")
+    ours.send("\n")
+    java.says("held")
+    rig.shell("lock", "-w", "0", "/l/curator", "--", "true", code=8)
+    java.send("\n")
+    java.ends()
+
+
+def a_lock_outlasts_lost_answers(rig):
+    line = Line(rig, loses=b"-lock-")
+    names = rig.shell("-s", line.address, "lock", "/l/lost", "--", "ringkeeper", "shell", "ls", "/l/lost").out
+    same((line.loses, [name[-10:] for name in names.split()]), (None, ["0000000000"]))
+
+
+def a_deposed_leader_stands_again(rig):
+    leader = rig.start("elect", "/l/leader", *HOLD)
+    first = leader.says(r"held (\d+)")[1]
+    rig.zk.delete("/l/leader/" + rig.zk.get_children("/l/leader")[0])
+    second = leader.says(r"held (\d+)")[1]
+    same(is_dead(first), True)
+    leader.process.kill()
+    until("the end of the program", lambda: is_dead(second))
+
+
+def watches_move_to_the_next_server(rig):
+    first, second = Line(rig), Line(rig)
+    one, below = (rig.start("-s", f"{first.address},{second.address}", *words, "/w") for words in (["tail"], ["watch", "-r"]))
+    one.says("start\t/w\t-")
+    below.says("Watching", "err")
+    rig.zk.create("/w", b"1")
+    one.says("created\t/w\t1")
+    below.says("created\t/w\n")
+    first.is_silent = True
+    rig.zk.set("/w", b"2")
+    first.cut(is_silent=True)
+    one.says("changed\t/w\t2")
+    below.says("gap\t/w\n")
+    rig.zk.create("/w/x")
+    rig.zk.delete("/w", recursive=True)
+    below.says("created\t/w/x\n.*deleted\t/w/x\n.*deleted\t/w\n")
+    one.says("deleted\t/w")
+    for watcher in one, below:
+        watcher.process.terminate()
+        watcher.ends(143)
+
+
+def a_holder_that_is_cut_off_stops_first(rig):
+    line = Line(rig)
+    tail = rig.start("-s", line.address, "--session-timeout", "4", "tail", "/after")
+    holder = rig.start("-s", line.address, "--session-timeout", "8", "lock", "/l/cut", "--", "sh", "-c", "trap '' TERM; sleep 300 & echo $!; wait")
+    grandchild = holder.says(r"(\d+)\n")[1]
+    tail.says("start")
+    line.is_silent = True
+    with rig.zk.Lock("/l/cut", extra_lock_patterns=["-lock-"]):
+        same(is_dead(grandchild), True)
+    holder.ends(8)
+    # The shorter session has expired, too.
+    line.cut()
+    tail.says("gap")
+    rig.zk.create("/after", b"new")
+    tail.says("/after\tnew")
+    tail.process.terminate()
+
+
+def top_counts(rig):
+    top, session = rig.start("top", "-o", "json", "-i", "500ms"), hex(rig.zk.client_id[0])
+    while top.process.poll() is None:
+        rig.zk.get("/")
+    for pattern in '"members".*"requests_per_second":[1-9]', '"operations".*"reads_per_second":[1-9]', f'"{session}","requests_per_second":[1-9]':
+        has(top.text(), pattern)
+
+
+def the_console(rig):
+    admin, path = ("--admin", f"127.0.0.1:{rig.admin_port}"), "/seen/a&b c"
+    rig.zk.create(f"{path}/mine", ephemeral=True, makepath=True)
+    rig.zk.get_children(path, watch=lambda event: None)
+    same([(it["session"], it["kinds"]) for it in rig.json(*admin, "watchers", path)], [(hex(rig.zk.client_id[0]), "children")])
+    same(rig.json(*admin, "owner", f"{path}/mine")[0]["user"], "super")
+    has(rig.shell(*admin, "rm", "-r", "/seen", code=2).err, "3 znodes.*1 of them ephemeral.\n  1 watcher on 127.0.0.1")
+    until("a hot path", lambda: [rig.zk.get(path) for _ in range(100)] and path in rig.shell(*admin, "top", "paths", "-i", "0").out)
+
+
+CHECKS = [locks_exclude, locks_with_kazoo, a_lock_outlasts_lost_answers, a_deposed_leader_stands_again, watches_move_to_the_next_server, top_counts]
+OUTAGES = [a_holder_that_is_cut_off_stops_first]
