@@ -24,7 +24,7 @@ pub struct ShellArgs {
 
 #[derive(Clone, Copy, Debug, Args)]
 pub struct Manner {
-    /// The form of the output; without it, tables on a terminal and plain text in a pipe
+    /// Without it: table on a terminal, plain in a pipe
     #[arg(short, long, global = true, value_enum, value_name = "FORM", help_heading = "General")]
     pub output: Option<Format>,
     /// Do not ask before a dangerous change

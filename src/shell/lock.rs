@@ -32,6 +32,7 @@ pub struct Lock {
 
 #[derive(Debug, Args)]
 pub struct Claim {
+    /// The znode below which all contenders queue; it is created if need be
     path: String,
     /// What others see of this holder; without it, the host and the process id
     #[arg(long, value_name = "TEXT")]
