@@ -391,8 +391,10 @@ fn settle_ensemble(draft: &mut Draft, outside: &dyn Outside) -> Result<(), Confi
     let version = gather_members(draft, outside)?;
     let lines = std::mem::take(&mut draft.members);
     let place = lines.first_place.clone().or_else(|| whole_file(draft));
+    // A server that joins a single voter has that one's list for a while. It must not start as a lone server on the ensemble's data.
+    let learns = version > 0 && draft.config.server_id.is_some_and(|me| lines.voters().all(|voter| voter.id != me));
     let is_ensemble = lines
-        .is_ensemble(draft.config.quorum.standalone_enabled, &mut draft.config.warnings)
+        .is_ensemble(draft.config.quorum.standalone_enabled && !learns, &mut draft.config.warnings)
         .map_err(|error| ConfigError { place: error.place.or(place.clone()), ..error })?;
     let own = own_member(draft, &lines)?;
     if let Some(own) = &own {

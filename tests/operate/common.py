@@ -109,6 +109,7 @@ class Changing(Cluster):
         new = self.enrol(kind, observer)
         new.launch()
         self.change("add", new.entry)
+        new.note_replay()
         return new
 
     def agree(self, more=()):

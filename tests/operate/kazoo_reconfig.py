@@ -13,5 +13,6 @@ from kazoo.testing import harness  # noqa: E402
 from kazoo.tests.test_client import TestReconfig  # noqa: E402
 
 harness.get_global_cluster = lambda: [types.SimpleNamespace(address=host, running=True) for host in sys.argv[1].split(",")]
+TestReconfig.tearDownClass = classmethod(lambda _: None)  # it would stop the servers
 result = unittest.TextTestRunner().run(unittest.defaultTestLoader.loadTestsFromTestCase(TestReconfig))
 sys.exit(not result.wasSuccessful() or result.testsRun - len(result.skipped) < 3)

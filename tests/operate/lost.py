@@ -104,7 +104,16 @@ def two_of_five():
         holder.connect(better.address)
         expect(holder.create("/after")[1].czxid > seen, "a zxid is given twice")
         holder.close()
-        # One comes with an empty disk. The other breaks the rule and brings the lost write along.
+        # Between the steps of `member add`, a joiner's files list one voter.
+        worse.observer = True
+        cluster.members.append(worse)
+        worse.launch()
+        cluster.change("add", worse.entry)
+        cluster.change("remove", worse.sid)
+        wait_for("the joiner has the list of one", lambda: worse.stored()[:-1] == [better.entry], LONG)
+        cluster.dismiss(worse)
+        worse.observer = False
+        # It goes on as a learner. The old leader breaks the rule and brings the lost write along.
         for member in worse, leader:
             cluster.members.append(member)
             member.launch()

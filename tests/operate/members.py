@@ -26,11 +26,19 @@ def watched(cluster, audience):
     wait_for("clients write", lambda: audience.history.acknowledged > before + 10, LONG)
 
 
+def remove_leader(cluster, audience):
+    leader = cluster.leader()
+    cluster.change("remove", leader.sid)
+    cluster.dismiss(leader)
+    watched(cluster, audience)
+    return leader
+
+
 def grow_and_shrink(three, two):
     """From three to five and back under load. The kind of the third member leads at first."""
     with Changing(three) as cluster:
         cluster.lead(cluster[3].kind)
-        audience, (fourth, fifth), leaders = Audience(cluster, 17, sessions=12, clients=2), two.split(","), []
+        audience, (fourth, fifth) = Audience(cluster, 17, sessions=12, clients=2), two.split(",")
         cluster.add(fourth)
         watched(cluster, audience)
         last = cluster.add(fifth, observer=True)
@@ -38,25 +46,21 @@ def grow_and_shrink(three, two):
         last.observer = False
         cluster.change("add", last.entry)
         watched(cluster, audience)
+        leaders = [remove_leader(cluster, audience)]
         for member in (*{it.kind: it for it in cluster.followers()}.values(), cluster.leader()):
             asked = next(other for other in cluster.members if other is not member)
             member.client_port, member.quorum_port, member.election_port = servers.unused_ports(3)
             asking = send_reconfig(asked, joining=member.entry)
             watched(cluster, audience)
             asking.drop()
-        for _ in range(2):
-            leaders.append(cluster.leader())
-            cluster.change("remove", leaders[-1].sid)
-            cluster.dismiss(leaders[-1])
-            watched(cluster, audience)
+        leaders.append(remove_leader(cluster, audience))
         # The three that are left elect a leader at their new ports, and one starts from the files that it has written.
         killed = cluster.leader()
         killed.kill()
         cluster.leader(LONG)
         killed.launch()
         watched(cluster, audience)
-        for member in cluster.members:
-            member.note_replay()
+        killed.note_replay()
         return f"leaders {leaders} removed; {audience.judge()}"
 
 

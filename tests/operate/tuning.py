@@ -49,7 +49,7 @@ def quorum_is_named(cluster, at_leader):
         for member in held:
             member.pause()
         send(client, (wire.CREATE, wire.create(path)), (wire.DELETE, wire.path_version("/absent")))
-        time.sleep(0.3)
+        time.sleep(0.2)
         for member in held:
             member.resume()
         try:
@@ -59,7 +59,7 @@ def quorum_is_named(cluster, at_leader):
         it = found(asked, path)
         expect((it["op"], it["session"], it["address"]) == ("create", hex(client.session), "%s:%d" % client.link.getsockname()), it)
         expect(found(asked, "/absent")["error"] == "NoNode" and "RK6010" in asked.words, "the failed write or the line in the log is missing")
-        return it["stage"] == "quorum" and it["stages_ms"]["quorum"] > 200
+        return it["stage"] == "quorum" and it["stages_ms"]["quorum"] > 150
 
 
 def slow_requests():
