@@ -43,6 +43,9 @@ impl Disk {
     /// Where a directory has data of both kinds, ours count: they were imported from the others.
     pub fn find(data_dir: &Path, log_dir: &Path) -> Result<Disk, String> {
         fs::read_dir(data_dir).map_err(at(data_dir))?;
+        if data_dir.join("lock").exists() && !data_dir.join(files::OURS).exists() && data_dir.ends_with(files::OURS) {
+            return Err(at(data_dir)("this folder lies inside a data directory; name the one above it"));
+        }
         let of = |format| Disk { format, data_dir: data_dir.into(), log_dir: log_dir.into() };
         let is_apaches = of(Format::Ringkeeper).files()?.is_empty() && !of(Format::Apache).files()?.is_empty();
         Ok(of(if is_apaches { Format::Apache } else { Format::Ringkeeper }))

@@ -2,21 +2,16 @@
 
 use clap::Args;
 
-use crate::base::PeerAddress;
-use crate::client::{ConnectArgs, http};
+use super::admin_port::AdminPort;
 
 #[derive(Clone, Debug, Args)]
 pub struct HandoverArgs {
-    /// The server's admin port [default: 8080 on the first host of --server].
-    #[arg(long, env = "RINGKEEPER_ADMIN", value_name = "HOST:PORT")]
-    admin: Option<String>,
-
     /// The next leader [default: the follower that is furthest].
     #[arg(long, value_name = "ID")]
     to: Option<u64>,
 
     #[command(flatten)]
-    connect: ConnectArgs,
+    server: AdminPort,
 }
 
 /// Errors: leadership has not moved, and why.
@@ -30,9 +25,6 @@ pub fn handover(args: &HandoverArgs) -> Result<(), String> {
 }
 
 fn ask(args: &HandoverArgs) -> Result<serde_json::Value, String> {
-    let options = args.connect.options()?;
-    let usual = || PeerAddress { port: http::ADMIN_PORT, ..options.servers[0].clone() }.to_string();
     let target = args.to.map_or("/handover".to_owned(), |to| format!("/handover?to={to}"));
-    http::request(&options, &args.admin.clone().unwrap_or_else(usual), "POST", &target)
-        .map_err(|error| error.to_string())
+    args.server.ask("POST", &target)
 }

@@ -14,6 +14,7 @@
 //!
 //! Does not know: which survivor is the best. That is decided in `replica`, where the simulator can ask for it.
 
+mod admin_port;
 mod disk;
 mod handover;
 mod inspect;

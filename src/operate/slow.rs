@@ -4,18 +4,13 @@ use std::io::Write;
 
 use clap::Args;
 
-use super::patiently;
+use super::admin_port::AdminPort;
 use super::records::utc;
 use crate::base::WallMs;
-use crate::client::{ConnectArgs, http};
 use crate::control::SlowRequest;
 
 #[derive(Clone, Debug, Args)]
 pub struct SlowArgs {
-    /// The server's admin port [default: 8080 on the first host of --server].
-    #[arg(long, env = "RINGKEEPER_ADMIN", value_name = "HOST:PORT")]
-    admin: Option<String>,
-
     /// Show only so many.
     #[arg(long, value_name = "COUNT")]
     last: Option<usize>,
@@ -25,12 +20,12 @@ pub struct SlowArgs {
     json: bool,
 
     #[command(flatten)]
-    connect: ConnectArgs,
+    server: AdminPort,
 }
 
 /// Prints the newest last. Errors: the server gives no list.
 pub fn slow(args: &SlowArgs) -> Result<(), String> {
-    let requests = patiently("asking the server", || fetch(args)).map_err(|why| format!("{why} [RK6011]"))?;
+    let requests = fetch(args).map_err(|why| format!("{why} [RK6011]"))?;
     if requests.is_empty() {
         eprintln!("No request was slow since this server started.");
     }
@@ -47,10 +42,7 @@ pub fn slow(args: &SlowArgs) -> Result<(), String> {
 }
 
 fn fetch(args: &SlowArgs) -> Result<Vec<SlowRequest>, String> {
-    let options = args.connect.options()?;
-    let usual = || crate::base::PeerAddress { port: http::ADMIN_PORT, ..options.servers[0].clone() }.to_string();
-    let answer = http::request(&options, &args.admin.clone().unwrap_or_else(usual), "GET", "/slow");
-    serde_json::from_value(answer.map_err(|error| error.to_string())?)
+    serde_json::from_value(args.server.ask("GET", "/slow")?)
         .map_err(|error| format!("the answer is no list of slow requests: {error}"))
 }
 

@@ -74,14 +74,17 @@ class Cases:
             "no election port": dict(joining="server.9=127.0.0.1:1;3"),
             "one port twice": dict(joining="server.9=127.0.0.1:1:1;3"),
             "no role": dict(joining="server.9=127.0.0.1:1:2:boss;3"),
-            "no id to join": dict(joining="server.x=127.0.0.1:1:2;3"),
-            "no id to leave": dict(leaving="x"),
             "one address twice": dict(joining="server.8=192.0.2.1:1:2;3,server.9=192.0.2.1:1:5;6"),
             "another key": dict(members=self.entries(["tickTime=1"])),
             "a voter without a group": dict(members=self.entries(["group.1=1:2"])),
             "an empty list": dict(members=""),
         }.items():
             self.refused(name, **request)
+        # A declared difference.
+        leader = self.cluster.leader()
+        for request in dict(joining="server.x=127.0.0.1:1:2;3"), dict(leaving="x"):
+            answer = self.ask("c", leader, **request)
+            expect(answer == ["-8" if leader.kind == "ringkeeper" else "-5"], f"{request}: {answer}")
         expect(self.cluster.agree() == self.version, "a refused request has changed the members")
 
     def permissions(self):
@@ -168,9 +171,11 @@ def answers(kinds, clients):
         return cases.told
 
 
-def as_apache(kinds):
+def as_apache(*mixes):
     with tempfile.TemporaryDirectory() as folder:
         clients = start_clients(folder)
-        ours, theirs = answers(kinds, clients), answers("a39,a39,a39,a39", clients)
-    expect(ours == theirs, "\n".join(difflib.unified_diff(theirs, ours, "Apache", kinds, lineterm="", n=0)))
-    return f"{len(ours)} answers are Apache's; kazoo's TestReconfig passes"
+        theirs = answers("a39,a39,a39,a39", clients)
+        for kinds in mixes:
+            ours = answers(kinds, clients)
+            expect(ours == theirs, "\n".join(difflib.unified_diff(theirs, ours, "Apache", kinds, lineterm="", n=0)))
+    return f"{len(theirs)} answers are Apache's; kazoo's TestReconfig passes"

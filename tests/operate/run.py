@@ -24,7 +24,7 @@ CHECKS = [
     "tuning.slow_requests", "tuning.slow_disk", "tuning.sighup",
 ]
 LONG = [
-    "reconfig.as_apache a39,rk,a39,rk", "reconfig.as_apache rk,a39,rk,a39",
+    "reconfig.as_apache a39,rk,a39,rk rk,a39,rk,a39",
     "members.grow_and_shrink rk,rk,rk rk,rk", "members.grow_and_shrink a39,a39,a39 a39,a39",
     "members.grow_and_shrink a38,a38,a38 rk,rk", "members.grow_and_shrink rk,rk,rk a38,a39",
 ]
@@ -33,8 +33,9 @@ LONG = [
 def run(check):
     began = time.monotonic()
     done = subprocess.run([sys.executable, __file__, "--one", *check.split()], stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
-    print(f"{'FAILED' if done.returncode else 'ok'} {check} ({time.monotonic() - began:.0f} s) {done.stdout.strip()}", flush=True)
-    return done.returncode == 0
+    verdict = "FAILED" if done.returncode else "skipped" if "NOT RUN" in done.stdout else "ok"
+    print(f"{verdict} {check} ({time.monotonic() - began:.0f} s) {done.stdout.strip()}", flush=True)
+    return verdict
 
 
 def main():
@@ -54,8 +55,8 @@ def main():
     chosen = [check for check in CHECKS + LONG * options.long if check.startswith(tuple(options.names) or "")]
     with ThreadPoolExecutor(3) as pool:
         results = list(pool.map(run, chosen))
-    print(f"operate: {results.count(True)} passed, {results.count(False)} failed")
-    return 0 if results and all(results) else 1
+    print(f"operate: {results.count('ok')} passed, {results.count('FAILED')} failed, {results.count('skipped')} not run")
+    return 0 if results and "FAILED" not in results else 1
 
 
 if __name__ == "__main__":
