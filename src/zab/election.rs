@@ -460,8 +460,7 @@ impl Election {
         }
         self.established.insert(from, ballot);
         if self.agrees_a_quorum(&self.established, &ballot) && self.is_leader_of(&self.established, &vote) {
-            self.round = vote.election_epoch;
-            self.decide(vote, out);
+            self.join(vote, out);
         } else {
             if self.decide_at.is_some() {
                 // A vote of this round may have been the last one waited for, or have left the quorum.
@@ -481,6 +480,12 @@ impl Election {
         } else {
             votes.get(&vote.leader).is_some_and(|ballot| ballot.state == PeerState::Leading)
         }
+    }
+
+    /// Follows a leader that others have. After a reconfiguration the reference says round 0 or -1, but here 0 means "not begun".
+    fn join(&mut self, vote: Vote, out: &mut Vec<ElectionEffect>) {
+        self.round = vote.election_epoch.max(1);
+        self.decide(vote, out);
     }
 
     fn decide(&mut self, vote: Vote, out: &mut Vec<ElectionEffect>) {
@@ -544,8 +549,7 @@ impl Election {
             (ballot.state == PeerState::Leading && ballot.vote.leader == *voter).then_some(ballot.vote)
         };
         if let Some(vote) = self.established.iter().find_map(leads) {
-            self.round = vote.election_epoch;
-            self.decide(vote, out);
+            self.join(vote, out);
         }
     }
 

@@ -584,3 +584,16 @@ fn the_oracle_elects_nobody_without_data() {
     booth.hear(2, says(Leading, 2, 9, 4, 1));
     assert_eq!(booth.oracle(false), Some(2));
 }
+
+#[test]
+fn who_joins_in_a_round_below_one_still_answers() {
+    for round in [0, -1] {
+        let mut booth = Booth::looking(1, view_of(&[1, 2, 3], &[]));
+        booth.hear(2, says(Following, 3, 7, round, 1));
+        booth.hear(3, says(Leading, 3, 7, round, 1));
+        assert_eq!((booth.decided(), booth.election.round()), (Some(3), 1));
+        booth.sent();
+        booth.hear(2, says(Looking, 2, 7, 1, 1));
+        assert_eq!(booth.sent_to(), [2]);
+    }
+}
