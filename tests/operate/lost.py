@@ -2,6 +2,7 @@
 
 import contextlib
 import json
+import os
 import re
 import shutil
 import subprocess
@@ -127,11 +128,16 @@ def two_of_five():
 
 def old_members_return():
     """As a quorum they serve again, which nothing can prevent. But they get neither the founder nor its clients."""
-    with Changing("rk,rk,rk", settings="") as cluster:
+    cluster = Changing("rk,rk,rk", settings="")
+    founder, *old = cluster.members
+    founder.settings = f"dataLogDir={founder.directory}/journal\n"
+    with cluster:
         write(cluster, "/old")
-        founder, *old = cluster.members
         kill(*cluster.members)
+        owner = os.geteuid() or 65534
+        os.chown(founder.data, owner, -1)
         recover(founder, "--lost", "2,3")
+        expect({file.stat().st_uid for file in founder.data.glob("ringkeeper/*")} == {owner}, "the server's user cannot read its files")
         cluster.launch()
         cluster.wait_serving(seconds=LONG)
         with founder.connect() as new, old[0].connect() as stale:
@@ -185,6 +191,15 @@ def damage():
         expect("DAMAGED" in recover(survivor, "--lost", "2,3"), "the plan hides the damage")
         survivor.launch()
         expect(names(survivor) == {"first"}, names(survivor))
+        # Without reconfiguration, the ensemble grows by copies.
+        survivor.stop()
+        survivor.cfg.unlink()
+        for member in cluster.members[1:]:
+            member.empty()
+            shutil.copytree(survivor.data / "ringkeeper", member.data / "ringkeeper")
+        cluster.launch()
+        cluster.settle()
+        expect(set(cluster.check_trees()) == {"/", "/first"}, "the copies have another tree")
 
 
 def apache_survivor():
