@@ -790,6 +790,7 @@ fn the_table_of_limits_is_true() {
     let mib = |bytes: usize| format!("{} MiB", bytes >> 20);
     let millis = |nanos: u64| format!("{} ms of work", nanos / 1_000_000);
     for (what, limit) in [
+        ("list of servers in a reconfig", format!("{} KiB", limits::VIEW_BYTES_MAX >> 10)),
         ("operations in a multi", limits::MULTI_OPS_MAX.to_string()),
         (
             "slow requests remembered",

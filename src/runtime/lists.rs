@@ -26,21 +26,15 @@ fn write_files(zoo_cfg: &Path, lists: &Lists) -> io::Result<()> {
     let folder = zoo_cfg.parent().unwrap_or(zoo_cfg);
     // zoo.cfg may hold passwords: no copy is open to more readers than it is.
     let permissions = fs::metadata(zoo_cfg)?.permissions();
-    let fill = |path: &Path, bytes: &[u8]| {
-        let mut file = File::create(path)?;
-        if path != zoo_cfg {
-            file.set_permissions(permissions.clone())?;
-        }
-        file.write_all(bytes).and_then(|()| file.sync_all())
-    };
     let replace = |path: &Path, bytes: &[u8]| {
         let aside = beside(path, "tmp");
         remove(&aside)?;
-        fill(&aside, bytes)?;
+        let mut file = File::create(&aside)?;
+        file.set_permissions(permissions.clone())?;
+        file.write_all(bytes).and_then(|()| file.sync_all())?;
         match fs::rename(&aside, path) {
-            // A file that is mounted into a container can only be overwritten.
             Err(error) if error.kind() == io::ErrorKind::ResourceBusy => {
-                fill(path, bytes).and_then(|()| remove(&aside))
+                overwrite(path, bytes).and_then(|()| remove(&aside))
             }
             renamed => renamed.and_then(|()| sync_directory(folder)),
         }
@@ -58,6 +52,15 @@ fn write_files(zoo_cfg: &Path, lists: &Lists) -> io::Result<()> {
         Some(next) => replace(&next_file(zoo_cfg), next.to_text().as_bytes()),
         None => remove(&next_file(zoo_cfg)).and_then(|()| sync_directory(folder)),
     }
+}
+
+/// A file that is mounted into a container cannot be replaced. It is overwritten with one write, and is never empty.
+fn overwrite(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    let mut file = File::options().write(true).open(path)?;
+    let mut padded = bytes.to_vec();
+    padded.resize(bytes.len().max(file.metadata()?.len() as usize), b'\n');
+    file.write_all(&padded).and_then(|()| file.sync_all())?;
+    file.set_len(bytes.len() as u64)
 }
 
 fn remove(path: &Path) -> io::Result<()> {

@@ -64,13 +64,15 @@ pub struct Masters {
     next: usize,
     /// The last pick.
     last: Option<ServerId>,
+    /// Picks since this server was last up to date.
+    pub vain: usize,
 }
 
 impl Masters {
     pub fn new(settings: &EnsembleSettings, dice: &mut Dice) -> Masters {
         let mut voters: Vec<ServerId> = settings.view.voters().collect();
         dice.shuffle(&mut voters);
-        Masters { voters, next: 0, last: None }
+        Masters { voters, next: 0, last: None, vain: 0 }
     }
 
     /// The voters have changed.
@@ -114,7 +116,10 @@ impl Member {
             config_version: settings.view.version,
         };
         let observes = settings.observer;
-        let port = settings.observer_master_port.filter(|_| observes);
+        // A leader that finishes a reconfiguration may need this observer before it has any follower that serves.
+        self.masters.vain += 1;
+        let may_be_needed = settings.reconfig.is_some() && self.masters.vain > self.masters.voters.len();
+        let port = settings.observer_master_port.filter(|_| observes && !may_be_needed);
         let picked = port.and_then(|port| Some((port, self.masters.pick(leader)?)));
         let has_moved =
             std::mem::replace(&mut self.masters.last, picked.map(|(_, (voter, _))| voter)) != self.masters.last;

@@ -12,7 +12,8 @@
 //!
 //! The journal waits while these files are written. Otherwise a start could find the list after the next one, and skip a quorum.
 //!
-//! A list of version 0 was written by the operator, and counts for more than anything in the data.
+//! A list of version 0 was written by the operator. If it has no server in common with the data's, the data is a copy from another
+//! ensemble, and that list means nothing. Otherwise zoo.cfg may come from an old template, and the data's list counts as logged.
 //!
 //! Source: ZK: QuorumPeer.processReconfig, ZKDatabase.initConfigInZKDatabase (spec: quorum 14; parity ZN-33).
 
@@ -26,7 +27,7 @@ use crate::mail::{Changes, Entry, Submit};
 use crate::prep::Judge;
 use crate::replica::core::Core;
 use crate::replica::{Lists, PeerEffect};
-use crate::zab::{View, Views};
+use crate::zab::{self, View, Views};
 
 impl Member {
     pub fn views(&self) -> Views {
@@ -72,6 +73,12 @@ impl Member {
             if !self.settings.multi_address && next.members.values().any(|member| member.addresses.len() > 1) {
                 return Err("several addresses for one server need multiAddress.enabled=true".to_owned());
             }
+            if core.last_proposed.0 < active.version {
+                return Err(
+                    "the list of servers is newer than the data; write it as server.N lines into every zoo.cfg"
+                        .to_owned(),
+                );
+            }
             Ok(View { version: core.last_proposed.next().0, ..next })
         });
         let next = next.map_err(|why| {
@@ -115,9 +122,12 @@ impl Member {
 
     /// The list in the tree, if it counts and is newer than the active one.
     fn logged_view(&self, core: &Core) -> Option<Arc<View>> {
-        let active = self.settings.view.version;
-        self.settings.reconfig.as_ref().filter(|reconfig| active > 0 || reconfig.offered.is_some())?;
-        view_in_tree(core).filter(|view| view.version > active).map(Arc::new)
+        let active = self.settings.reconfig.as_ref().map(|_| &self.settings.view)?;
+        let view = view_in_tree(core).filter(|view| view.version > active.version)?;
+        let is_shared =
+            |(id, old): (_, &zab::Member)| view.members.get(id).is_some_and(|it| it.addresses == old.addresses);
+        let counts = active.version > 0 || self.offered().is_some() || active.members.iter().any(is_shared);
+        counts.then(|| Arc::new(view))
     }
 
     /// This server is about to lead `epoch`. The operator's list gets its first version, so that servers which come later with a

@@ -125,7 +125,7 @@ impl Member {
 
     /// The epoch has begun for this server, so its elections were a success.
     pub fn note_available(&mut self, epoch: i64, turn: &mut Turn<'_>) {
-        self.vain_terms = 0;
+        (self.vain_terms, self.masters.vain) = (0, 0);
         let gone_ms = turn.now.mono.millis_since(self.idle_since);
         self.voting.timeline.on_epoch(epoch, self.voting.election.vote().leader, gone_ms, turn.now);
         let metrics = &mut turn.core.watch.metrics;

@@ -32,6 +32,8 @@ impl Member {
             MasterEffect::ReadOn { link } => turn.out.stretches.push(StretchEffect::ReadOn { link }),
             // The learner asks again in the next epoch.
             MasterEffect::Request { .. } | MasterEffect::Revalidate { .. } if self.is_epoch_ending() => {}
+            // This leader has just resigned.
+            MasterEffect::Request { .. } | MasterEffect::Revalidate { .. } if self.leads() && !self.orders() => {}
             MasterEffect::Request { link, request, ids } => match self.role {
                 Role::Leading(_) => self.on_forwarded(link, request, ids, turn),
                 _ => self.relay_request(link, request, ids, turn.core),
@@ -184,7 +186,10 @@ impl Member {
 
     /// Everything up to `through` is queued for the learner. From here on it gets the live stream.
     fn let_follow(&mut self, link: LinkId, through: Zxid) {
-        let config = self.views().newest().to_text();
+        // An observer master passes on only what is committed.
+        let views = self.views();
+        let is_sent = self.leads() || views.newest().version <= through.0;
+        let config = if is_sent { views.newest() } else { &views.active }.to_text();
         match &mut self.role {
             Role::Leading(leader) => self.steps.leader(|out| leader.follow(link, through, through, &config, out)),
             role => {

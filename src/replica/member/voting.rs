@@ -74,8 +74,9 @@ impl Member {
             MeshEffect::Send { link, bytes } => turn.out.peer.push(PeerEffect::Send { link, bytes }),
             MeshEffect::Close { link } => self.close_link(link, turn.out),
             MeshEffect::Notification { from, notification } => {
-                if let Some(view) =
-                    election.newer_view(from, &notification).filter(|_| matches!(self.role, Role::Looking))
+                if let Some(view) = election
+                    .newer_view(from, &notification)
+                    .filter(|_| matches!(self.role, Role::Looking) && turn.core.files_first == 0)
                 {
                     self.activate(Arc::new(view), turn);
                     self.look(turn.core.durable().filter(|_| self.may_vote).as_ref(), now);

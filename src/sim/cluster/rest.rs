@@ -232,9 +232,9 @@ impl<M: Machine> Cluster<M> {
     /// Waits until every running voter has taken over the history of one leader, in an epoch after `epoch`.
     fn must_follow(&mut self, epoch: i64, within_us: u64) -> Result<(), String> {
         let end = self.now + within_us;
-        let voters = self.present().into_iter().filter(|member| self.members[*member].votes);
-        let voters = voters.fold(0, |mask, member| mask | 1 << member);
         loop {
+            let voters = self.present().into_iter().filter(|member| self.members[*member].votes);
+            let voters = voters.fold(0, |mask, member| mask | 1 << member);
             let last = self.history.reigns.iter().next_back();
             if last
                 .is_some_and(|(last, reign)| *last > epoch && reign.established && reign.supporters & voters == voters)

@@ -20,12 +20,14 @@ pub struct Serving {
     /// How long each member was silent, in microseconds, on any wire between leader and learner.
     silent_us: Vec<u64>,
     last_tick: u64,
+    /// It led at that tick.
+    led: bool,
 }
 
 impl Serving {
     pub fn new(shard_count: usize, member_count: usize, zxid: i64, now: u64) -> Serving {
         let silent_us = vec![0; member_count];
-        Serving { told: vec![zxid; shard_count], everybody: false, silent_us, last_tick: now }
+        Serving { told: vec![zxid; shard_count], everybody: false, silent_us, last_tick: now, led: false }
     }
 
     pub fn heard(&mut self, from: usize) {
@@ -79,6 +81,9 @@ impl<M: Machine> Cluster<M> {
         let Some(Server { serving, machine, lists, .. }) = &mut self.members[member].server else { return Ok(()) };
         let step = (self.now - std::mem::replace(&mut serving.last_tick, self.now)).min(STEP_MAX_US);
         serving.silent_us.iter_mut().for_each(|silent| *silent += step);
+        if !std::mem::replace(&mut serving.led, machine.leads()) && serving.led {
+            serving.silent_us.fill(0); // A successor keeps its clients. Until now only its leader owed it a word.
+        }
         if !serving.everybody || !M::SPEAKS_ZAB || plan.is_alone() {
             return Ok(());
         }

@@ -177,8 +177,7 @@ impl Leader {
 
     /// A learner has our history. With a quorum of voters that do, the epoch is established.
     pub(super) fn on_new_leader_ack(&mut self, now: Instant, out: &mut Vec<LeaderEffect>) {
-        let begins = self.stage == Stage::Synchronizing && self.hears_quorum();
-        if begins {
+        if self.stage == Stage::Synchronizing && self.hears_quorum() {
             self.enter(Stage::Established, now);
             self.next_check = now.plus_ms(self.learners.timing().tick_ms);
             self.last_proposed = self.epoch_zxid();
@@ -188,10 +187,16 @@ impl Leader {
             }
             out.push(LeaderEffect::Established { epoch: self.epoch });
         }
-        if self.stage == Stage::Established {
-            for link in self.learners.at(LinkStage::Acked) {
-                self.learners.say_up_to_date(link, out);
-            }
+        // A learner of the reference activates the list of its NEWLEADER at UPTODATE, committed or not.
+        if self.stage == Stage::Established && self.views.next.is_none() {
+            self.let_serve(out);
+        }
+    }
+
+    /// UPTODATE for all that have acknowledged NEWLEADER.
+    pub(super) fn let_serve(&mut self, out: &mut Vec<LeaderEffect>) {
+        for link in self.learners.at(LinkStage::Acked) {
+            self.learners.say_up_to_date(link, out);
         }
     }
 

@@ -333,7 +333,9 @@ impl Leader {
 
     /// Whether a quorum of voters, ourselves included, is connected and past its handshake.
     fn hears_quorum(&self) -> bool {
-        self.has_quorum_with(|link| link.stage >= LinkStage::Acked)
+        // A learner of the reference acknowledges nothing while it waits for UPTODATE.
+        let least = if self.is_established() { LinkStage::Live } else { LinkStage::Acked };
+        self.has_quorum_with(|link| link.stage >= least)
     }
 
     /// Whether the epoch is established, and a quorum has answered within the last tick, or the oracle decides.

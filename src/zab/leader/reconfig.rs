@@ -43,6 +43,7 @@ impl Leader {
         if designated != self.me {
             return self.abdicate(RESIGNS.into(), out);
         }
+        self.let_serve(out);
         self.learners.start_streams(zxid, out);
         self.answer_syncs(out);
         self.learners.ping(self.last_proposed, out);
@@ -65,9 +66,7 @@ impl Leader {
         let stays = self.designate() == self.me;
         self.activate(stays.then_some(self.me), out);
         if !stays {
-            for link in self.learners.at(LinkStage::Acked) {
-                self.learners.say_up_to_date(link, out);
-            }
+            self.let_serve(out);
             self.abdicate(RESIGNS.into(), out);
         }
         stays
