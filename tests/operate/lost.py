@@ -195,7 +195,7 @@ def damage():
         survivor.stop()
         survivor.cfg.unlink()
         for member in cluster.members[1:]:
-            member.empty()
+            shutil.rmtree(member.data / "ringkeeper")
             shutil.copytree(survivor.data / "ringkeeper", member.data / "ringkeeper")
         cluster.launch()
         cluster.settle()
