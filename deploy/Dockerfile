@@ -1,17 +1,17 @@
 # docker build -f deploy/Dockerfile -t ringkeeper .
-# docker run -p 2181:2181 -v ringkeeper:/data ringkeeper
+# deploy/release/build.py makes the image without a daemon. It reads the lines behind the last COPY, so each stays on one line.
 FROM rust:1.95-bookworm AS build
+RUN apt-get update && apt-get install -y --no-install-recommends python3
 WORKDIR /src
 COPY . .
-RUN cargo build --release --locked --bin ringkeeper
+RUN deploy/release/build.py --out /out root
 
-FROM debian:bookworm-slim
-RUN useradd --system --uid 2181 --home-dir /data --create-home ringkeeper
-COPY --from=build /src/target/release/ringkeeper /usr/bin/ringkeeper
-COPY deploy/zoo.docker.cfg /etc/ringkeeper/zoo.cfg
-USER ringkeeper
-VOLUME /data
-EXPOSE 2181
-STOPSIGNAL SIGTERM
-ENTRYPOINT ["/usr/bin/ringkeeper"]
-CMD ["serve", "/etc/ringkeeper/zoo.cfg"]
+FROM scratch
+COPY --from=build /out/root /
+# The user of the official image's volumes, and the group of Bitnami's.
+USER 1000:0
+ENV PATH=/usr/bin
+VOLUME ["/data", "/datalog"]
+EXPOSE 2181 2888 3888 8080
+HEALTHCHECK CMD ["ringkeeper", "health"]
+CMD ["ringkeeper", "container"]

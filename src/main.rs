@@ -5,7 +5,7 @@
 use std::process::ExitCode;
 
 use clap::Parser;
-use ringkeeper::config::{Config, ConfigError, placement};
+use ringkeeper::config::{Config, ConfigError, Request, placement};
 use ringkeeper::{convert, operate, runtime};
 
 mod cli;
@@ -23,7 +23,10 @@ fn main() -> ExitCode {
         return code;
     }
     match command {
-        Command::Serve(args) => serve(&args),
+        Command::Serve(args) => args.request().map_or_else(|error| refuse(&error), serve),
+        Command::Container => cli::container::prepare().map_or_else(cli::container::Refusal::tell, serve),
+        Command::Health(args) => done(cli::health::run(&args)),
+        Command::Adopt(args) => done(cli::adopt::run(&args)),
         Command::CheckConfig(args) => check_config(&args),
         Command::Help(args) => done(cli::manual::help(&args)),
         Command::Explain(args) => done(cli::manual::explain(&args)),
@@ -71,9 +74,9 @@ fn abort_at_panics() {
     }));
 }
 
-fn serve(args: &ServeArgs) -> ExitCode {
-    let (config, request) = match args.request().and_then(|request| Ok((Config::load(&request)?, request))) {
-        Ok(loaded) => loaded,
+fn serve(request: Request) -> ExitCode {
+    let config = match Config::load(&request) {
+        Ok(config) => config,
         Err(error) => return refuse(&error),
     };
     log::follow(&config);
@@ -88,6 +91,10 @@ fn serve(args: &ServeArgs) -> ExitCode {
         );
     }
     log::notices(&config.warnings);
+    let holdings = convert::Holdings::of(&config.journal.data_dir, &config.journal.data_log_dir);
+    if holdings.is_ok_and(|found| found.apache && !found.ours) {
+        tracing::warn!(code = "RK1602", "dataDir has Apache's data, which count only after `ringkeeper import`");
+    }
     let mask = match check::affinity_mask() {
         Ok(mask) => mask,
         Err(error) => {

@@ -758,12 +758,10 @@ fn tuning_profiles_load_without_a_warning() {
 }
 
 #[test]
-fn the_samples_of_deploy_load_without_a_warning() {
-    for path in ["deploy/zoo.cfg", "deploy/zoo.docker.cfg"] {
-        let config = from_disk(path);
-        assert!(config.journal.data_dir.is_absolute());
-        placement(&[0], &config.cores).unwrap();
-    }
+fn the_sample_of_deploy_loads_without_a_warning() {
+    let config = from_disk("deploy/zoo.cfg");
+    assert!(config.journal.data_dir.is_absolute());
+    placement(&[0], &config.cores).unwrap();
 }
 
 fn from_disk(path: &str) -> Config {

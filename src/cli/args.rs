@@ -39,6 +39,12 @@ pub enum Command {
     Serve(ServeArgs),
     /// Read a config file, print what counts and what was noticed, and say whether a server would start.
     CheckConfig(ServeArgs),
+    /// Run a server in a container, with the variables and volumes of ZooKeeper's official image or of Bitnami's.
+    Container,
+    /// Say whether the server on this host serves; the exit code is 0 if it does.
+    Health(super::health::HealthArgs),
+    /// Judge an Apache installation on this host, and print the plan that replaces it. Changes nothing.
+    Adopt(super::adopt::AdoptArgs),
     /// Read the manual: its contents, or a topic, a command, a setting, a metric or an alert.
     Help(super::manual::HelpArgs),
     /// Tell what the code of a warning or an error means, and what to do.

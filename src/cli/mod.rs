@@ -2,9 +2,12 @@
 //!
 //! Nothing is decided here that a config file could not decide too: a flag is a setting with the highest precedence.
 
+pub mod adopt;
 pub mod args;
 pub mod cert;
 pub mod check;
+pub mod container;
+pub mod health;
 pub mod log;
 pub mod manual;
 

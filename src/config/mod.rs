@@ -6,6 +6,7 @@
 //! draft.rs        a setting meets its row          judged.rs, secure.rs, login.rs, http.rs   rows with rules of their own
 //! ensemble.rs     server.N, group, weight          assemble.rs  precedence, and what depends on several keys
 //! model.rs, quorum.rs   the result                 placement.rs executors on CPUs
+//! environment/    a container's variables as a zoo.cfg
 //! load.rs         the only one that reads files    error.rs     what is wrong, where, and what would be right
 //! live.rs         what a running server takes
 //! ```
@@ -16,6 +17,7 @@ pub mod assemble;
 pub mod cpuset;
 mod draft;
 pub mod ensemble;
+pub mod environment;
 pub mod error;
 mod http;
 mod judged;
@@ -48,7 +50,7 @@ pub use model::{
     RequestThrottleConfig, SecureConfig, ZnodeConfig,
 };
 pub use placement::{Core, Placement, placement};
-pub use properties::replace_settings;
+pub use properties::{replace_settings, value_in};
 pub use quorum::QuorumConfig;
 
 use crate::tls;

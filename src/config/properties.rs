@@ -54,6 +54,11 @@ fn line(key: &str, value: &str) -> String {
     format!("{key}={}\n", escaped.collect::<String>())
 }
 
+/// The value that counts for `key`, if the file can be read and has one.
+pub fn value_in(bytes: &[u8], key: &str) -> Option<String> {
+    parse(bytes).ok()?.into_iter().rfind(|entry| entry.key == key).map(|entry| entry.value)
+}
+
 /// Joins continued lines and drops comments and empty ones. A comment is never continued; a continued line may not be one.
 fn logical_lines(bytes: &[u8]) -> Vec<(usize, Vec<char>)> {
     let mut lines = Vec::new();

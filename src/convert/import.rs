@@ -131,7 +131,7 @@ fn read(
     Ok((state, report))
 }
 
-fn refuse_if_used(snapshots: &Path, journal: &Path) -> Result<(), ConvertError> {
+pub(super) fn refuse_if_used(snapshots: &Path, journal: &Path) -> Result<(), ConvertError> {
     let has_snapshots = files::names(snapshots)?.iter().any(|name| snapshot::zxid_of_file_name(name).is_some());
     let has_journal = files::names(journal)?.iter().any(|name| SegmentId::from_file_name(name).is_some());
     for (used, dir) in [(has_snapshots, snapshots), (has_journal, journal)] {

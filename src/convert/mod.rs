@@ -10,12 +10,14 @@ mod compression;
 mod export;
 pub(crate) mod files;
 mod import;
+mod take_over;
 
 pub(crate) use apache_log::each_apache_transaction;
 pub use apache_snapshot::{read_backup, write_backup};
 pub use export::export;
 pub use import::{ImportOptions, import};
 pub(crate) use import::{read_apache, read_apache_snapshot, write_snapshot};
+pub use take_over::{Holdings, take_over};
 
 use crate::base::{HashSecret, Zxid};
 use crate::tree::TreeRules;

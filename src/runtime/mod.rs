@@ -86,6 +86,7 @@ pub use peers::PeerListen;
 pub use placement::Place;
 pub use reload::Source;
 pub use serve::{Booted, PeerSetup, ServeError, Setup, serve};
+pub use signals::spawn_without_signals;
 pub use standalone::standalone;
 pub use tools::{bind_to_parent, detach, local_time};
 pub use wake::Wake;

@@ -82,3 +82,10 @@ fn take(signals: &[i32], flags: i32) -> io::Result<OwnedFd> {
         Ok(OwnedFd::from_raw_fd(fd))
     }
 }
+
+/// Starts a thread before the server does. From now on signals wait for the server, so that this thread gets none.
+pub fn spawn_without_signals(name: &str, work: impl FnOnce() + Send + 'static) -> io::Result<()> {
+    StopSignals::take()?;
+    Hangups::take()?;
+    std::thread::Builder::new().name(name.to_owned()).spawn(work).map(drop)
+}

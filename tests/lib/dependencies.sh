@@ -21,7 +21,3 @@ if [ ! -d "$glommio/src" ] || grep -rnwE 'bitmaps|lockfree' "$glommio/src"; then
     echo "glommio calls a crate that is unsound: see the exceptions in .deny.toml" >&2
     exit 1
 fi
-
-python3 deploy/components.py | tee target/ringkeeper.cdx.json | python3 -c '
-import json, sys
-print("components:", len(json.load(sys.stdin)["components"]), "in target/ringkeeper.cdx.json")'

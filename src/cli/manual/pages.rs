@@ -1,6 +1,7 @@
 //! The pages of the manual as Markdown: those that are written, and those that are made from the program's own tables.
 
 use clap::CommandFactory;
+use ringkeeper::config::environment::VARIABLES;
 use ringkeeper::config::keys::{Class, KEYS, Key, Origin};
 
 use crate::cli::Cli;
@@ -18,7 +19,8 @@ const BORROWED: &[(&str, &str)] = &[
 /// Every topic with its page.
 pub fn all() -> Vec<(&'static str, String)> {
     let written = WRITTEN.iter().chain(ALERTS).chain(BORROWED).map(|(name, text)| (*name, (*text).to_owned()));
-    written.chain([("settings", settings()), ("commands", commands()), ("codes", codes())]).collect()
+    let made = [("settings", settings()), ("variables", variables()), ("commands", commands()), ("codes", codes())];
+    written.chain(made).collect()
 }
 
 /// The topic that a link leads to; `None` if it leads out of the manual.
@@ -61,6 +63,17 @@ fn settings() -> String {
         chapters[chapter] += &format!("| `{name}` | {} | {} | {flag} |\n", escaped(&doc), escaped(default));
     }
     format!("# Settings\n\nEach may stand in zoo.cfg. A `*` stands for any ending.\n{}", chapters.concat())
+}
+
+fn variables() -> String {
+    let mut page =
+        "# Variables of the image\n\nEach is one setting. [Containers](containers.md) has those that do more.\n\n\
+                    | variable | setting | default of the image |\n|---|---|---|\n"
+            .to_owned();
+    for (key, names, _, default) in VARIABLES {
+        page += &format!("| `{}` | `{key}` | {default} |\n", names.join("`, `"));
+    }
+    page
 }
 
 /// Plain text as a cell of a table.

@@ -1,25 +1,19 @@
-#!/usr/bin/env python3
-"""Lists what the binary is made of, in the format CycloneDX 1.6 (an SBOM), on standard output.
+"""Lists what the binary and the image are made of, in the format CycloneDX 1.6 (an SBOM).
 
-    deploy/components.py [TARGET] > ringkeeper.cdx.json
-
-The list has each crate that is compiled into the binary or runs while it is built, with its licence and the checksum in Cargo.lock.
-The same commit gives the same bytes. TARGET is x86_64-unknown-linux-gnu unless named.
+The list has each crate that is compiled into the binary or runs while it is built, with its licence and the checksum in Cargo.lock, and the
+Debian packages whose libraries the image has.
 """
 
 import json
-import subprocess
-import sys
 import tomllib
-from pathlib import Path
+from urllib.parse import quote
 
-ROOT = Path(__file__).resolve().parent.parent
+from material import ROOT, VERSION, put, run
 
 
-def main():
-    target = sys.argv[1] if len(sys.argv) > 1 else "x86_64-unknown-linux-gnu"
-    command = ["cargo", "metadata", "--locked", "--format-version", "1", "--filter-platform", target]
-    facts = json.loads(subprocess.run(command, cwd=ROOT, check=True, stdout=subprocess.PIPE).stdout)
+def write(material, out):
+    target = f"{material.machine}-unknown-linux-gnu"
+    facts = json.loads(run("cargo", "metadata", "--locked", "--format-version", "1", "--filter-platform", target, cwd=ROOT))
     packages = {package["id"]: package for package in facts["packages"]}
     needs = {node["id"]: needed(node) for node in facts["resolve"]["nodes"]}
     locked = tomllib.loads((ROOT / "Cargo.lock").read_text())["package"]
@@ -43,16 +37,17 @@ def main():
         return found
 
     crates = sorted((packages[it] for it in reached), key=url)
-    json.dump({
+    libraries = [{"type": "library", "name": name, "version": version, "purl": f"pkg:deb/debian/{name}@{quote(version)}"}
+                 for name, version in material.library_packages.items()]
+    put(out / f"ringkeeper-{VERSION}-{material.machine}.cdx.json", json.dumps({
         "bomFormat": "CycloneDX",
         "specVersion": "1.6",
         "version": 1,
         "metadata": {"component": component(packages[server]) | {"type": "application"}},
-        "components": [component(package) for package in crates if package["id"] != server],
+        "components": [component(package) for package in crates if package["id"] != server] + libraries,
         "dependencies": [{"ref": url(package), "dependsOn": sorted(url(packages[it]) for it in needs[package["id"]])}
                          for package in crates],
-    }, sys.stdout, indent=1)
-    print()
+    }, indent=1) + "\n")
 
 
 def needed(node):
@@ -62,6 +57,3 @@ def needed(node):
 
 def url(package):
     return f"pkg:cargo/{package['name']}@{package['version']}"
-
-
-main()

@@ -1,0 +1,83 @@
+{{/* The variables from which the image writes a member's zoo.cfg. */}}
+{{- define "ringkeeper.environment" -}}
+{{- $v := .Values }}{{ $d := $v.derived }}{{ $ports := $v.containerPorts -}}
+{{- /* The probes need the AdminServer, and flags count beside your own zoo.cfg, too. */ -}}
+{{- $plain := dict
+  "JVMFLAGS" (printf "-Dzookeeper.admin.serverPort=%v %s" $ports.adminServer ($v.jvmFlags | default "") | trim)
+  "RINGKEEPER_FIRST_ID" $v.minServerId
+  "ZOO_PORT_NUMBER" (ternary "none" $ports.client $v.service.disableBaseClientPort)
+  "ZOO_DATA_LOG_DIR" $v.dataLogDir
+  "ZOO_TICK_TIME" $v.tickTime
+  "ZOO_INIT_LIMIT" $v.initLimit
+  "ZOO_SYNC_LIMIT" $v.syncLimit
+  "ZOO_PRE_ALLOC_SIZE" $v.preAllocSize
+  "ZOO_SNAPCOUNT" $v.snapCount
+  "ZOO_MAX_CLIENT_CNXNS" $v.maxClientCnxns
+  "ZOO_MAX_SESSION_TIMEOUT" $v.maxSessionTimeout
+  "ZOO_4LW_COMMANDS_WHITELIST" $v.fourlwCommandsWhitelist
+  "ZOO_LISTEN_ALLIPS_ENABLED" $v.listenOnAllIPs
+  "ZOO_AUTOPURGE_INTERVAL" $v.autopurge.purgeInterval
+  "ZOO_AUTOPURGE_RETAIN_COUNT" $v.autopurge.snapRetainCount
+  "ZOO_LOG_LEVEL" $v.logLevel -}}
+- name: ZOO_SERVERS
+{{- if $d.reconfig }}
+  {{- /* A new list must not restart the pods. */}}
+  valueFrom: {configMapKeyRef: {name: {{ $d.name }}-members, key: servers}}
+{{ include "ringkeeper.fromSecret" (list "RINGKEEPER_SUPER_PASSWORD" $d.superSecret "password") }}
+  {{- $_ := merge $plain (dict "ZOO_RECONFIG_ENABLED" "yes" "ZOO_STANDALONE_ENABLED" "no") }}
+{{- else }}
+  value: {{ include "ringkeeper.servers" . | quote }}
+{{- end }}
+{{- if $v.metrics.enabled }}
+  {{- $_ := merge $plain (dict "ZOO_ENABLE_PROMETHEUS_METRICS" "yes" "ZOO_PROMETHEUS_METRICS_PORT_NUMBER" $ports.metrics) }}
+{{- end }}
+{{- with $v.auth.client }}{{ if .enabled }}
+  {{- $_ := merge $plain (dict "ZOO_ENABLE_AUTH" "yes" "ZOO_SERVER_USERS" (required "auth.client needs serverUsers." .serverUsers)) }}
+  {{- if $v.service.disableBaseClientPort }}{{ $_ = set $plain "ZOO_CFG_sessionRequireClientSASLAuth" "true" }}{{ end }}
+{{ include "ringkeeper.fromSecret" (list "ZOO_SERVER_PASSWORDS" (tpl .existingSecret $ | default (print $d.name "-client-auth")) "server-password") }}
+{{- end }}{{ end }}
+{{- with $v.auth.quorum }}{{ if .enabled }}
+  {{- $secret := tpl .existingSecret $ | default (print $d.name "-quorum-auth") }}
+  {{- $_ := merge $plain (dict "ZOO_ENABLE_QUORUM_AUTH" "yes"
+    "ZOO_QUORUM_LEARNER_USER" (required "auth.quorum needs learnerUser." .learnerUser)
+    "ZOO_QUORUM_SERVER_USERS" (required "auth.quorum needs serverUsers." .serverUsers)) }}
+{{ include "ringkeeper.fromSecret" (list "ZOO_QUORUM_LEARNER_PASSWORD" $secret "quorum-learner-password") }}
+{{ include "ringkeeper.fromSecret" (list "ZOO_QUORUM_SERVER_PASSWORDS" $secret "quorum-server-password") }}
+{{- end }}{{ end }}
+{{- range $side, $store := $d.stores }}
+  {{- $tls := get $v.tls $side }}{{ $name := printf "ZOO_TLS_%s_" (upper $side) }}
+  {{- $_ := set $plain (print $name "ENABLE") "yes" }}
+  {{- $_ = set $plain (ternary "ZOO_TLS_CLIENT_AUTH" "ZOO_TLS_QUORUM_CLIENT_AUTH" (eq $side "client")) $tls.auth }}
+  {{- if eq $side "client" }}{{ $_ = set $plain "ZOO_TLS_PORT_NUMBER" $ports.tls }}{{ end }}
+  {{- range list "Keystore" "Truststore" }}
+    {{- $_ = set $plain (print $name (upper .) "_FILE") (printf "/tls/%s/%s" $side (get $store .)) }}
+    {{- if $store.passwords }}
+      {{- $key := and $tls.passwordsSecretName (get $tls (print "passwordsSecret" . "Key")) | default (print (lower .) "-password") }}
+{{ include "ringkeeper.fromSecret" (list (print $name (upper .) "_PASSWORD") $store.passwords $key) }}
+    {{- end }}
+  {{- end }}
+{{- end }}
+{{- $settings := list }}
+{{- range $key, $value := $v.settings }}
+  {{- /* In the name of a variable an underscore would stand for a dot. */}}
+  {{- if contains "_" $key }}{{ $settings = append $settings (print $key "=" (include "ringkeeper.text" $value)) }}
+  {{- else }}{{ $_ := set $plain (print "ZOO_CFG_" $key) $value }}{{ end }}
+{{- end }}
+{{- $_ := set $plain "ZOO_CFG_EXTRA" (join " " $settings) }}
+{{- range $name, $value := $plain }}{{ with include "ringkeeper.text" $value }}
+- {name: {{ $name }}, value: {{ quote . }}}
+{{- end }}{{ end }}
+{{- end -}}
+
+{{/* YAML's numbers are fractions to Helm, which would write a million as 1e+06. */}}
+{{- define "ringkeeper.text" -}}
+{{- if kindIs "string" . }}{{ . }}{{ else if not (kindIs "invalid" .) }}{{ toJson . }}{{ end -}}
+{{- end -}}
+
+{{- define "ringkeeper.servers" -}}
+{{- $servers := list -}}
+{{- range until (int .Values.derived.count) -}}
+  {{- $servers = append $servers (printf "%s::%d" (include "ringkeeper.address" (list $ .)) (add . $.Values.minServerId)) -}}
+{{- end -}}
+{{- tpl .Values.zooServers . | default (join " " $servers) -}}
+{{- end -}}

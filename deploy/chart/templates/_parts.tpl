@@ -1,0 +1,118 @@
+{{/* (context, value): a value as YAML. It may hold templates. */}}
+{{- define "ringkeeper.render" -}}
+{{- $value := last . }}{{ $text := ternary $value (toYaml $value) (kindIs "string" $value) -}}
+{{- if contains "{{" $text }}{{ tpl $text (first .) }}{{ else }}{{ $text }}{{ end -}}
+{{- end -}}
+
+{{/* (context, map): its entries that are not empty. */}}
+{{- define "ringkeeper.given" -}}
+{{- range $key, $value := last . }}{{ if $value }}
+{{ $key }}: {{- include "ringkeeper.render" (list (first $) $value) | nindent 2 }}
+{{- end }}{{ end -}}
+{{- end -}}
+
+{{/* (context, {suffix or name, namespace, component, labels, annotations}) */}}
+{{- define "ringkeeper.metadata" -}}
+{{- $d := (first .).Values.derived }}{{ $own := last . -}}
+metadata:
+  name: {{ $own.name | default (print $d.name ($own.suffix | default "")) }}
+  namespace: {{ $own.namespace | default $d.namespace | quote }}
+  {{- include "ringkeeper.marks" . | trim | nindent 2 }}
+{{- end -}}
+
+{{/* The same: labels and annotations alone. */}}
+{{- define "ringkeeper.marks" -}}
+{{- $top := first . }}{{ $v := $top.Values }}{{ $own := last . -}}
+{{- $labels := dict "app.kubernetes.io/component" ($own.component | default "zookeeper") "app.kubernetes.io/managed-by" $top.Release.Service -}}
+{{- $labels = merge $labels $v.derived.release ($own.labels | default dict) ($v.commonLabels | default dict) -}}
+{{- $annotations := merge (dict) ($own.annotations | default dict) ($v.commonAnnotations | default dict) -}}
+{{- include "ringkeeper.given" (list $top (dict "labels" $labels "annotations" $annotations)) -}}
+{{- end -}}
+
+{{/* (context, ordinal): where the others reach a member. */}}
+{{- define "ringkeeper.address" -}}
+{{- $v := (first .).Values -}}
+{{ $v.derived.name }}-{{ last . }}.{{ $v.derived.domain }}:{{ $v.containerPorts.follower }}:{{ $v.containerPorts.election }}
+{{- end -}}
+
+{{/* (context, a security context): OpenShift chooses users itself. */}}
+{{- define "ringkeeper.security" -}}
+{{- $top := first . }}{{ $context := last . -}}
+{{- $adapt := dig "compatibility" "openshift" "adaptSecurityContext" "auto" $top.Values.global -}}
+{{- if or (eq $adapt "force") (and (eq $adapt "auto") ($top.Capabilities.APIVersions.Has "security.openshift.io/v1")) -}}
+  {{- $context = omit $context "runAsUser" "runAsGroup" "fsGroup" -}}
+{{- end -}}
+securityContext: {{- ternary (omit $context "enabled") (dict) $context.enabled | toYaml | nindent 2 }}
+{{- end -}}
+
+{{/* What the containers of members and of jobs share. */}}
+{{- define "ringkeeper.container" -}}
+{{- $image := .Values.image -}}
+{{- $name := list (.Values.global.imageRegistry | default $image.registry) $image.repository | compact | join "/" -}}
+image: {{ $name }}{{ with $image.digest }}@{{ . }}{{ else }}:{{ $image.tag | default .Chart.AppVersion }}{{ end }}
+imagePullPolicy: {{ $image.pullPolicy }}
+terminationMessagePolicy: FallbackToLogsOnError
+{{ include "ringkeeper.security" (list . .Values.containerSecurityContext) }}
+{{- end -}}
+
+{{/* What their pods share. */}}
+{{- define "ringkeeper.pod" -}}
+{{- $v := .Values }}{{ $secrets := list -}}
+{{- range concat ($v.global.imagePullSecrets | default list) ($v.image.pullSecrets | default list) -}}
+  {{- $secrets = append $secrets (ternary . (dict "name" .) (kindIs "map" .)) -}}
+{{- end -}}
+serviceAccountName: {{ $v.serviceAccount.name | default (ternary $v.derived.name "default" $v.serviceAccount.create) }}
+automountServiceAccountToken: {{ $v.automountServiceAccountToken }}
+enableServiceLinks: {{ $v.enableServiceLinks }}
+{{ include "ringkeeper.security" (list . $v.podSecurityContext) }}
+{{- $given := pick $v "nodeSelector" "tolerations" "priorityClassName" "schedulerName" "hostAliases" "dnsPolicy" "dnsConfig" -}}
+{{- include "ringkeeper.given" (list . (set $given "imagePullSecrets" $secrets)) }}
+{{- end -}}
+
+{{- define "ringkeeper.affinity" -}}
+{{- $term := dict "topologyKey" "kubernetes.io/hostname" "labelSelector" (dict "matchLabels" .derived.selector) -}}
+{{- $node := .nodeAffinityPreset -}}
+{{- $nodes := dict "matchExpressions" (list (dict "key" $node.key "operator" "In" "values" $node.values)) -}}
+{{- range list
+  (list "podAntiAffinity" .podAntiAffinityPreset (list $term) (dict "podAffinityTerm" $term))
+  (list "podAffinity" .podAffinityPreset (list $term) (dict "podAffinityTerm" $term))
+  (list "nodeAffinity" $node.type (dict "nodeSelectorTerms" (list $nodes)) (dict "preference" $nodes)) }}
+{{- if eq (index . 1) "hard" }}
+{{ first . }}: {requiredDuringSchedulingIgnoredDuringExecution: {{ index . 2 | toJson }}}
+{{- else if eq (index . 1) "soft" }}
+{{ first . }}: {preferredDuringSchedulingIgnoredDuringExecution: [{{ set (last .) "weight" 100 | toJson }}]}
+{{- end }}
+{{- end }}
+{{- end -}}
+
+{{/* (variable, secret, key) */}}
+{{- define "ringkeeper.fromSecret" -}}
+- name: {{ first . }}
+  valueFrom: {secretKeyRef: {name: {{ index . 1 | quote }}, key: {{ last . | quote }}}}
+{{- end -}}
+
+{{/* (context, retries, arguments of `ringkeeper member` for each step). Init containers run one after the other. */}}
+{{- define "ringkeeper.job" -}}
+{{- $top := first . }}{{ $v := $top.Values }}{{ $d := $v.derived -}}
+spec:
+  backoffLimit: {{ index . 1 }}
+  template:
+    metadata:
+      {{- include "ringkeeper.marks" (list $top (dict "component" "scaling" "annotations" $v.scaling.podAnnotations)) | trim | nindent 6 }}
+    spec:
+      {{- include "ringkeeper.pod" $top | nindent 6 }}
+      restartPolicy: Never
+      {{- range $kind, $steps := dict "initContainers" (initial (last .)) "containers" (list (last (last .))) }}{{ with $steps }}
+      {{ $kind }}:
+        {{- range . }}
+        - name: {{ first . }}-{{ regexFind "[0-9]+" (last .) }}
+          {{- include "ringkeeper.container" $top | nindent 10 }}
+          command: [ringkeeper, member, {{ first . }}, {{ last . | quote }}, --timeout, {{ quote $v.scaling.timeoutSeconds }}]
+          env:
+            - {name: RINGKEEPER_SERVER, value: "{{ $d.domain }}:{{ $v.containerPorts.client }}"}
+            - {name: RINGKEEPER_USER, value: super}
+            {{- include "ringkeeper.fromSecret" (list "RINGKEEPER_PASSWORD" $d.superSecret "password") | nindent 12 }}
+          resources: {requests: {cpu: 10m, memory: 32Mi}, limits: {cpu: 500m, memory: 64Mi}}
+        {{- end }}
+      {{- end }}{{ end }}
+{{- end -}}

@@ -1,0 +1,138 @@
+{{/*
+Every template begins with this. It moves values from their old names to the new ones, drops what would need Bitnami's image,
+and puts what follows from them into .Values.derived.
+*/}}
+{{- define "ringkeeper.settle" -}}
+{{- if not .Values.derived -}}
+  {{- $_ := set .Values "derived" dict -}}
+  {{- include "ringkeeper.oldNames" .Values -}}
+  {{- include "ringkeeper.ignore" .Values -}}
+  {{- include "ringkeeper.names" . -}}
+  {{- include "ringkeeper.membership" . -}}
+  {{- include "ringkeeper.stores" . -}}
+  {{- include "ringkeeper.refuse" .Values -}}
+{{- end -}}
+{{- end -}}
+
+{{- define "ringkeeper.oldNames" -}}
+{{- $security := .securityContext | default dict -}}
+{{- range list
+  (list .config . "configuration")
+  (list .containerPort .containerPorts "client")
+  (list .tlsContainerPort .containerPorts "tls")
+  (list .followerContainerPort .containerPorts "follower")
+  (list .electionContainerPort .containerPorts "election")
+  (list .metrics.containerPort .containerPorts "metrics")
+  (list .service.port .service.ports "client")
+  (list .service.tlsClientPort .service.ports "tls")
+  (list .service.nodePorts.clientTls .service.nodePorts "tls") -}}
+  {{- if first . }}{{ $_ := set (index . 1) (last .) (first .) }}{{ end -}}
+{{- end -}}
+{{- $_ := mergeOverwrite .auth.client (omit .auth "client" "quorum") -}}
+{{- $_ = mergeOverwrite .pdb (.podDisruptionBudget | default dict) -}}
+{{- $_ = mergeOverwrite .podSecurityContext (pick $security "enabled" "fsGroup") -}}
+{{- $_ = mergeOverwrite .containerSecurityContext (pick $security "enabled" "runAsUser") -}}
+{{- if not (kindIs "map" .updateStrategy) -}}
+  {{- $_ = set . "updateStrategy" (dict "type" (.updateStrategy | default "RollingUpdate")) -}}
+{{- end -}}
+{{- with .rollingUpdatePartition }}{{ $_ = set $.updateStrategy "rollingUpdate" (dict "partition" (int .)) }}{{ end -}}
+{{- end -}}
+
+{{- define "ringkeeper.ignore" -}}
+{{- $ignored := list -}}
+{{- range list "heapSize" "resourcesPreset" "command" "args" -}}
+  {{- if get $ . }}{{ $ignored = append $ignored . }}{{ end -}}
+{{- end -}}
+{{- range list "volumePermissions" "diagnosticMode" -}}
+  {{- if (get $ . | default dict).enabled }}{{ $ignored = append $ignored . }}{{ end -}}
+{{- end -}}
+{{- range list "customLivenessProbe" "customReadinessProbe" "customStartupProbe" "lifecycleHooks" -}}
+  {{- if get $ . | toJson | replace `"command":["ringkeeper"` "" | contains `"command":` -}}
+    {{- $ignored = append $ignored (print . " (the image has no shell)") }}{{ $_ := unset $ . -}}
+  {{- end -}}
+{{- end -}}
+{{- if contains "zookeeper" (base .image.repository) -}}
+  {{- $ignored = append $ignored (printf "image %s (it is not ringkeeper)" .image.repository) -}}
+  {{- $_ := set . "image" (set (omit .image "tag" "digest") "repository" "ringkeeper") -}}
+{{- end -}}
+{{- $_ := set .derived "ignored" $ignored -}}
+{{- end -}}
+
+{{- define "ringkeeper.names" -}}
+{{- $v := .Values -}}
+{{- $app := $v.nameOverride | default "zookeeper" -}}
+{{- $name := ternary .Release.Name (print .Release.Name "-" $app) (contains $app .Release.Name) -}}
+{{- $name = $v.fullnameOverride | default $name | trunc 63 | trimSuffix "-" -}}
+{{- $namespace := $v.namespaceOverride | default .Release.Namespace -}}
+{{- $headless := print $name "-" ($v.service.headless.servicenameOverride | default "headless") | trunc 63 | trimSuffix "-" -}}
+{{- $own := merge (dict) ($v.podLabels | default dict) ($v.commonLabels | default dict) -}}
+{{- $own = include "ringkeeper.render" (list . (pick $own "app.kubernetes.io/name" "app.kubernetes.io/instance")) | fromYaml -}}
+{{- $release := merge $own (dict "app.kubernetes.io/name" $app "app.kubernetes.io/instance" .Release.Name) -}}
+{{- $_ := merge $v.derived (dict
+  "name" $name "namespace" $namespace "headless" $headless
+  "domain" (printf "%s.%s.svc.%s" $headless $namespace $v.clusterDomain)
+  "release" $release
+  "selector" (merge (dict "app.kubernetes.io/component" "zookeeper") $release)
+  "clientPorts" (compact (list (ternary "" "client" $v.service.disableBaseClientPort) (ternary "tls" "" $v.tls.client.enabled)))
+  "superSecret" (tpl $v.scaling.existingSecret . | default (print $name "-super"))) -}}
+{{- end -}}
+
+{{/* How many members there are, how many there will be, and whether reconfig leads from the one to the other. */}}
+{{- define "ringkeeper.membership" -}}
+{{- $v := .Values }}{{ $d := $v.derived -}}
+{{- $set := lookup "apps/v1" "StatefulSet" $d.namespace $d.name -}}
+{{- $known := (lookup "v1" "ConfigMap" $d.namespace (print $d.name "-members")).data | default dict -}}
+{{- $running := dig "spec" "replicas" 0 $set | int -}}
+{{- $from := $v.scaling.from | default $known.count | default $running | int -}}
+{{- $count := int $v.replicaCount | default $from -}}
+{{- $ownList := or $v.zooServers $v.configuration $v.existingConfigmap -}}
+{{- $replacesApache := and $set (not $known) -}}
+{{- $reconfig := and $v.scaling.enabled (not (or $ownList $replacesApache $v.service.disableBaseClientPort)) -}}
+{{- if and $from (ne $from $count) (not $ownList) -}}
+  {{- if and $set (not $running) -}}
+    {{- fail (printf "The ensemble is stopped and has %d members: set replicaCount=%d first, and change it when they run." $from $from) -}}
+  {{- else if and $set (ne (toString $reconfig) (toString $known.reconfig)) -}}
+    {{- fail (printf "This upgrade replaces Apache, or switches scaling on or off: keep replicaCount=%d, and change it in a later one." $from) -}}
+  {{- else if and (not $reconfig) (gt (sub (max $from $count) (min $from $count)) 1) -}}
+    {{- fail (printf "Without scaling, replicaCount may change by one at a time, from %d: the old and the new majority must overlap." $from) -}}
+  {{- end -}}
+{{- end -}}
+{{- range $key, $value := dict "from" $from "count" $count "reconfig" $reconfig }}{{ $_ := set $d $key $value }}{{ end -}}
+{{- end -}}
+
+{{/* For clients and for members, if they speak TLS: the secret, its files, and the secret with their passwords. */}}
+{{- define "ringkeeper.stores" -}}
+{{- $d := .Values.derived }}{{ $_ := set $d "stores" dict -}}
+{{- range $side, $tls := pick .Values.tls "client" "quorum" }}{{ if $tls.enabled -}}
+  {{- if not (or $tls.existingSecret $tls.autoGenerated) -}}
+    {{- fail (printf "tls.%s needs existingSecret or autoGenerated." $side) -}}
+  {{- end -}}
+  {{- $store := dict "secret" (tpl $tls.existingSecret $ | default (printf "%s-%s-crt" $d.name $side)) "Keystore" "tls.crt" "Truststore" "ca.crt" -}}
+  {{- $hasPem := hasKey ((lookup "v1" "Secret" $d.namespace $store.secret).data | default dict) "tls.crt" -}}
+  {{- $hasPassword := or $tls.keystorePassword $tls.passwordsSecretName -}}
+  {{- if and $tls.existingSecret (or $tls.existingSecretKeystoreKey (and $hasPassword (not $hasPem))) -}}
+    {{- $_ = set $store "Keystore" ($tls.existingSecretKeystoreKey | default "zookeeper.keystore.jks") -}}
+    {{- $_ = set $store "Truststore" ($tls.existingSecretTruststoreKey | default "zookeeper.truststore.jks") -}}
+    {{- $_ = set $store "passwords" (tpl $tls.passwordsSecretName $ | default (printf "%s-%s-tls-pass" $d.name $side)) -}}
+  {{- end -}}
+  {{- $_ = set $d.stores $side $store -}}
+{{- end }}{{ end -}}
+{{- end -}}
+
+{{- define "ringkeeper.refuse" -}}
+{{- $several := gt (int .replicaCount) 1 -}}
+{{- $oldTls := .service.tls | default dict -}}
+{{- if and $several (ne .podManagementPolicy "Parallel") -}}
+  {{- fail "podManagementPolicy must be Parallel: the first member is not ready before the others run." -}}
+{{- else if and $several .persistence.enabled (or .persistence.existingClaim .persistence.dataLogDir.existingClaim) -}}
+  {{- fail "Members cannot share an existingClaim: remove it, or set replicaCount=1." -}}
+{{- else if not .derived.clientPorts -}}
+  {{- fail "service.disableBaseClientPort leaves no port for clients: set tls.client.enabled." -}}
+{{- else if or $oldTls.client_enable $oldTls.quorum_enable -}}
+  {{- fail "service.tls is not read, so TLS would be off: use tls.client and tls.quorum." -}}
+{{- else if and (eq (toString .allowAnonymousLogin) "false") (not .auth.client.enabled) -}}
+  {{- fail "allowAnonymousLogin=false needs auth.client.enabled." -}}
+{{- else if and (or .configuration .existingConfigmap) .settings -}}
+  {{- fail "Your own zoo.cfg wins over `settings`: write them into it." -}}
+{{- end -}}
+{{- end -}}

@@ -1,0 +1,84 @@
+set -eu
+
+prepare() {
+    if [ -e "$data/ringkeeper" ]; then
+        echo "$data/ringkeeper exists: this host has moved, or ringkeeper has run here before." >&2
+        exit 1
+    fi
+    install -d -m 750 -o "$owner" "$conf" "$data" "$journal"
+    copy() { [ ! -e "$1" ] || install -m 640 -o "$owner" "$1" "$2"; }
+    copy "$apache_data/myid" "$data"
+    copy "${apache_cfg%/*}/java.env" "$conf"
+    copy "${apache_cfg%/*}/zookeeper-env.sh" "$conf"
+    copy "$apache_cfg" "$conf/zoo.cfg"
+    sed -i -E '/^\s*(dataDir|dataLogDir|dynamicConfigFile)\b/d' "$conf/zoo.cfg"
+    printf '\ndataDir=%s\ndataLogDir=%s\n' "$data" "$journal" >>"$conf/zoo.cfg"
+    members=$(sed -n -E 's/^\s*dynamicConfigFile[=: ]+(.*\S)\s*$/\1/p' "$apache_cfg")
+    if [ -n "$members" ]; then
+        copy "$members" "$conf"
+        echo "dynamicConfigFile=$conf/${members##*/}" >>"$conf/zoo.cfg"
+    fi
+    check
+}
+
+# As the server's user, who must be able to read keys and login files.
+check() {
+    report=$(runuser -u "$owner" -- ringkeeper check-config "$conf/zoo.cfg") || { echo "$report" | grep '^#'; exit 1; }
+    if [ ! -d "$data" ] || ! grep -qxF "dataDir=$data" "$conf/zoo.cfg"; then
+        echo "Run the step prepare first." >&2
+        exit 1
+    fi
+    echo "A server would start with $conf/zoo.cfg."
+}
+
+stop() {
+    check
+    systemctl disable --now "$apache_unit"
+}
+
+start() {
+    if systemctl is-active --quiet "$apache_unit"; then
+        echo "Apache still runs: run the step stop first." >&2
+        exit 1
+    fi
+    ringkeeper import "$apache_data" --apache-log-dir "$apache_log" --data-dir "$data" --data-log-dir "$journal"
+    epochs "$apache_data/version-2" "$data/ringkeeper"
+    chown -R "$owner" "$data/ringkeeper"
+    systemctl enable --now ringkeeper
+}
+
+move() {
+    ringkeeper ok-to-stop --wait --server "$server"
+    stop
+    start
+    ringkeeper health --wait 600 "$conf/zoo.cfg"
+}
+
+# Both servers' old files are kept, under names with the time in them.
+back() {
+    systemctl disable --now ringkeeper
+    if [ -d "$data/ringkeeper" ]; then
+        now=$(date +%s)
+        new=$apache_data/export.$now
+        ringkeeper export --data-dir "$data" --data-log-dir "$journal" "$new"
+        epochs "$data/ringkeeper" "$new/version-2"
+        chown -R --reference="$apache_data/version-2" "$new"
+        for old in "$apache_data/version-2" "$apache_log/version-2" "$data/ringkeeper" "$journal/ringkeeper"; do
+            [ ! -e "$old" ] || mv "$old" "$old.$now"
+        done
+        mv "$new/version-2" "$apache_data"
+        rmdir "$new"
+    fi
+    systemctl enable --now "$apache_unit"
+}
+
+# A member keeps what it has promised in elections.
+epochs() {
+    [ ! -e "$1/currentEpoch" ] || cp "$1/acceptedEpoch" "$1/currentEpoch" "$2"
+    sync -f "$2"
+}
+
+case ${1:-} in
+prepare | move | stop | start | back) "$1" ;;
+*) echo "usage: sh $0 prepare|move|stop|start|back" >&2 && exit 2 ;;
+esac

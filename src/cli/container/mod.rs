@@ -1,0 +1,152 @@
+//! `container`: what the scripts of other ZooKeeper images do before their server starts.
+//!
+//! ```text
+//! layout.rs   where the volumes and zoo.cfg are      fitting.rs  defaults for the CPU and memory at hand
+//! owners.rs   a new tree belongs to its users
+//! ```
+
+mod fitting;
+mod layout;
+mod owners;
+
+use std::fs::{self, DirBuilder, File};
+use std::io::{self, Write};
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+
+use ringkeeper::config::environment::{Environment, Written};
+use ringkeeper::config::{self, Config, ConfigError, Machine, Place, Request, Setting};
+use ringkeeper::convert::{self, ConvertError, Holdings};
+
+use layout::Layout;
+
+/// Why a container does not start.
+pub struct Refusal {
+    text: String,
+    exit_code: u8,
+}
+
+impl Refusal {
+    pub fn tell(self) -> ExitCode {
+        eprintln!("ringkeeper: {}", self.text);
+        ExitCode::from(self.exit_code)
+    }
+}
+
+impl From<ConfigError> for Refusal {
+    fn from(error: ConfigError) -> Refusal {
+        Refusal { text: format!("{error} [{}]", error.code()), exit_code: error.exit_code() }
+    }
+}
+
+impl From<ConvertError> for Refusal {
+    fn from(error: ConvertError) -> Refusal {
+        Refusal { text: format!("{error} [{}]", error.code()), exit_code: 3 }
+    }
+}
+
+/// Writes zoo.cfg and myid, and takes over what Apache has left. Returns what the server is to load.
+pub fn prepare() -> Result<Request, Refusal> {
+    let variables = &mut environment();
+    let layout = Layout::find(variables)?;
+    let zoo_cfg = layout.zoo_cfg();
+    let id = variables.server_id(&layout::host_name())?;
+    let mut written = Written::default();
+    if layout.mounted.is_none() {
+        written = Written::of(variables, &layout.places)?;
+        written.secrets.iter().try_for_each(|(file, text)| write(file, text.as_bytes(), 0o600))?;
+        write(&zoo_cfg, &written.zoo_cfg(&read(&zoo_cfg)?.unwrap_or_default()), 0o600)?;
+    }
+    let source = if layout.mounted.is_some() { "which wins over variables" } else { "written from the variables" };
+    tracing::info!("the configuration is {}, {source}", zoo_cfg.display());
+    let ignored = variables.ignored();
+    if !ignored.is_empty() {
+        tracing::warn!(code = "RK1501", "these variables are ignored: {}", ignored.join(", "));
+    }
+    if fs::read_dir("/docker-entrypoint.d").is_ok_and(|mut scripts| scripts.next().is_some()) {
+        tracing::warn!(code = "RK1501", "the scripts in /docker-entrypoint.d are ignored: there is no shell");
+    }
+    // A member's configuration cannot be loaded before it has its id.
+    if let Some(data) = config::value_in(&read(&zoo_cfg)?.unwrap_or_default(), "dataDir") {
+        settle_id(&Path::new(&data).join("myid"), id)?;
+    }
+    let mut request = Request::file(zoo_cfg);
+    let config = Config::load(&request)?;
+    let (key, value) = match written.is_bitnami {
+        true => ("4lw.commands.whitelist", "srvr,mntr"),
+        false => ("admin.enableServer", "true"),
+    };
+    request.defaults = fitting::defaults(&config.cores);
+    request.defaults.push(Setting::new(key, value, Place::BuiltIn));
+    let (data, journal) = (&config.journal.data_dir, &config.journal.data_log_dir);
+    if let Some(report) = convert::take_over(data, journal, &mut |line| tracing::info!("{line}"))? {
+        report.to_string().lines().for_each(|line| tracing::info!("taking over Apache's data: {line}"));
+    }
+    owners::begin(&config, &written.owners, !Holdings::of(data, journal)?.ours)?;
+    Ok(request)
+}
+
+/// The zoo.cfg of the server in this container.
+pub fn zoo_cfg() -> Result<PathBuf, ConfigError> {
+    Ok(Layout::find(&mut environment())?.zoo_cfg())
+}
+
+const LOG_LEVEL: &str = "ZOO_LOG_LEVEL";
+
+/// The level that Bitnami's variable asks for, in this server's words.
+pub fn log_level() -> Option<String> {
+    let level = std::env::var(LOG_LEVEL).ok()?.to_lowercase();
+    match level.as_str() {
+        "all" => Some("trace".to_owned()),
+        "fatal" => Some("error".to_owned()),
+        "trace" | "debug" | "info" | "warn" | "error" | "off" => Some(level),
+        _ => None,
+    }
+}
+
+fn environment() -> Environment<'static> {
+    let all = std::env::vars_os().map(|(name, value)| (name.display().to_string(), value.display().to_string()));
+    Environment::new(all.filter(|(name, _)| name != LOG_LEVEL || log_level().is_none()), &Machine)
+}
+
+/// The id on a volume belongs to its data, so it stays.
+fn settle_id(file: &Path, wanted: Option<u64>) -> Result<(), Refusal> {
+    let Some(known) = read(file)? else { return write(file, format!("{}\n", wanted.unwrap_or(1)).as_bytes(), 0o644) };
+    let known = String::from_utf8_lossy(known.trim_ascii());
+    if let Some(wanted) = wanted.filter(|wanted| wanted.to_string() != known) {
+        tracing::warn!(code = "RK1502", "this is server {known}, as {} says, and not {wanted}", file.display());
+    }
+    Ok(())
+}
+
+/// `None` if there is no such file.
+fn read(file: &Path) -> Result<Option<Vec<u8>>, Refusal> {
+    match fs::read(file) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        read => read.map(Some).map_err(|error| unusable(file, &error)),
+    }
+}
+
+/// Replaces a file whole or not at all. One that is right is left alone, so that a server starts on a full disk.
+fn write(file: &Path, bytes: &[u8], mode: u32) -> Result<(), Refusal> {
+    if read(file)?.as_deref() == Some(bytes) {
+        return Ok(());
+    }
+    let (folder, aside) = (file.parent().expect("it was joined to one"), file.with_added_extension("tmp"));
+    let replace = || {
+        DirBuilder::new().recursive(true).mode(0o770).create(folder)?;
+        let mut out = File::options().write(true).create(true).truncate(true).mode(mode).open(&aside)?;
+        out.write_all(bytes)?;
+        out.sync_all()?;
+        fs::rename(&aside, file)?;
+        File::open(folder)?.sync_all()
+    };
+    replace().map_err(|error| unusable(file, &error))
+}
+
+fn unusable(file: &Path, error: &io::Error) -> Refusal {
+    let (file, user) = (file.display(), rustix::process::geteuid().as_raw());
+    let text = format!("cannot use {file}: {error}; mount a volume there that user {user} may write to [RK1503]");
+    Refusal { text, exit_code: 3 }
+}

@@ -1,0 +1,53 @@
+//! With `ZOO_ENABLE_AUTH` the root of a new tree belongs to the users, as in Bitnami's image. Nothing else keeps anonymous clients out.
+//!
+//! The ACLs are set by a client, as soon as the server serves. A file remembers that this is still to be done.
+
+use std::thread;
+use std::time::Duration;
+
+use ringkeeper::base::{Acl, ErrorCode, Id, Perms};
+use ringkeeper::client::{Client, Error, Options};
+use ringkeeper::config::Config;
+
+use super::{Refusal, write};
+use crate::cli::health::from_here;
+
+/// `is_new`: the volume has no data yet. Of an ensemble only the first member acts.
+pub fn begin(config: &Config, users: &[String], is_new: bool) -> Result<(), Refusal> {
+    let is_first = config.ensemble.as_ref().is_none_or(|it| it.members.keys().next() == Some(&it.my_id));
+    let reminder = config.journal.data_dir.join("conf/root-is-open");
+    let must_log_in = !config.auth.enforce_auth_schemes.is_empty();
+    if users.is_empty() || must_log_in || !is_first || !(is_new || reminder.exists()) {
+        return Ok(());
+    }
+    let refusal =
+        |why: String| Refusal { text: format!("cannot give the root to the users: {why} [RK1504]"), exit_code: 2 };
+    let port = config.client.client_addr.ok_or_else(|| {
+        refusal("there is no plain port; keep others out with ZOO_CFG_sessionRequireClientSASLAuth=true".to_owned())
+    })?;
+    let options = Options::new(&from_here(port).to_string()).map_err(refusal)?;
+    let acl: Vec<Acl> = users.iter().map(|user| Acl { perms: Perms::ALL, id: Id::new("sasl", user) }).collect();
+    write(&reminder, b"", 0o644)?;
+    let work = move || {
+        while let Err(error) = close_root(&options, &acl) {
+            tracing::warn!(code = "RK1504", %error, "the root is still open to everybody; trying again");
+            thread::sleep(Duration::from_secs(1));
+        }
+        // If the file stays, the next start finds the work done.
+        let _ = std::fs::remove_file(reminder);
+    };
+    ringkeeper::runtime::spawn_without_signals("owners", work).map_err(|error| refusal(error.to_string()))
+}
+
+fn close_root(options: &Options, acl: &[Acl]) -> Result<(), Error> {
+    let client = Client::connect(options)?;
+    for path in ["/", "/zookeeper", "/zookeeper/quota"] {
+        match client.set_acl(path, acl, 0).wait() {
+            Ok(_) => tracing::info!("{path} now belongs to the users of ZOO_SERVER_USERS"),
+            // Somebody has set an ACL before.
+            Err(Error::Refused(ErrorCode::NoAuth | ErrorCode::BadVersion)) => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,63 @@
+//! `health`: whether the server of a configuration serves. For containers, which have no other tool to ask with.
+
+use std::net::{Ipv4Addr, SocketAddr};
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+use clap::Args;
+use ringkeeper::client::{self, Options};
+use ringkeeper::config::{Config, Request};
+
+#[derive(Clone, Debug, Args)]
+pub struct HealthArgs {
+    /// The server's zoo.cfg. Without it: the one of this container.
+    pub zoo_cfg: Option<PathBuf>,
+
+    /// Ask again for so long, until the server serves.
+    #[arg(long, default_value_t = 0, value_name = "SECONDS")]
+    pub wait: u64,
+}
+
+/// Errors: why the server does not serve.
+pub fn run(args: &HealthArgs) -> Result<(), String> {
+    let (began, mut said_at) = (Instant::now(), 0);
+    loop {
+        let (answer, waited) = (ask(args), began.elapsed().as_secs());
+        match answer {
+            Ok(state) => {
+                println!("{state}");
+                return Ok(());
+            }
+            Err(why) if waited >= args.wait => return Err(format!("{why} [RK1505]")),
+            Err(why) if waited >= said_at + 2 => {
+                eprintln!("waiting, {waited} s: {why}");
+                said_at = waited;
+            }
+            Err(_) => std::thread::sleep(Duration::from_millis(100)),
+        }
+    }
+}
+
+/// A port for TLS may want a client's certificate, so only plain ports are asked.
+fn ask(args: &HealthArgs) -> Result<String, String> {
+    let zoo_cfg = args.zoo_cfg.clone().map_or_else(super::container::zoo_cfg, Ok);
+    let config = zoo_cfg.and_then(|file| Config::inspect(&Request::file(file))).map_err(|error| error.to_string())?;
+    let http = config.http.admin.iter().chain(&config.http.metrics).find(|port| port.speaks_plain);
+    let port = config.client.client_addr.or(http.map(|port| port.address));
+    let server = from_here(port.ok_or("the server has no plain port for clients or for HTTP")?).to_string();
+    let options = Options { connect_timeout: Duration::from_secs(5), ..Options::new(&server)? };
+    if config.client.client_addr.is_none() {
+        client::http::request(&options, &server, "GET", "/readyz").map_err(|error| error.to_string())?;
+        return Ok("serving".to_owned());
+    }
+    let answer = client::ask(&options, &options.servers[0], "srvr").map_err(|error| error.to_string())?;
+    match client::field(&answer, "Mode") {
+        None | Some("read-only") => Err(format!("{server} has no leader")),
+        Some(mode) => Ok(format!("serving as {mode}")),
+    }
+}
+
+/// Where a program on the same host reaches a listener.
+pub fn from_here(listener: SocketAddr) -> SocketAddr {
+    if listener.ip().is_unspecified() { (Ipv4Addr::LOCALHOST, listener.port()).into() } else { listener }
+}

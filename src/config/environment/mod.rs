@@ -1,0 +1,85 @@
+//! The variables of ZooKeeper's official image and of Bitnami's, as a zoo.cfg. Pure: files come through [`Outside`].
+//!
+//! ```text
+//! table.rs    variables that are one setting each       written.rs  the zoo.cfg
+//! logins.rs   users and passwords as a login file
+//! ```
+
+mod logins;
+mod table;
+#[cfg(test)]
+mod tests;
+mod written;
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+pub use table::VARIABLES;
+pub use written::{Places, Written};
+
+use super::{ConfigError, ConfigErrorKind, Outside};
+
+/// The variables of a container. Each is taken once, so those that are left have had no effect.
+pub struct Environment<'a> {
+    left: BTreeMap<String, String>,
+    outside: &'a dyn Outside,
+}
+
+impl<'a> Environment<'a> {
+    /// An empty variable counts as one that is not set.
+    pub fn new(variables: impl Iterator<Item = (String, String)>, outside: &'a dyn Outside) -> Environment<'a> {
+        Environment { left: variables.filter(|(_, value)| !value.is_empty()).collect(), outside }
+    }
+
+    /// The value of `name`, or the content of the file in `name_FILE`. Errors: that file cannot be read.
+    pub fn take(&mut self, name: &str) -> Result<Option<String>, ConfigError> {
+        let value = self.left.remove(name);
+        let Some(file) = self.left.remove(&format!("{name}_FILE")) else { return Ok(value) };
+        let bytes = self.outside.read(Path::new(&file)).map_err(|error| {
+            let problem = format!("{name}_FILE names {file}, which cannot be read ({error})");
+            ConfigError::new(ConfigErrorKind::Unreadable, None, problem, "mount it, and let this user read it")
+        })?;
+        Ok(Some(String::from_utf8_lossy(&bytes).trim_end_matches('\n').to_owned()))
+    }
+
+    /// A misspelt "yes" must not leave TLS or logins off, so it is an error.
+    fn switch(&mut self, name: &str) -> Result<Option<bool>, ConfigError> {
+        match self.take(name)?.map(|value| value.to_lowercase()).as_deref() {
+            None => Ok(None),
+            Some("yes" | "true" | "1") => Ok(Some(true)),
+            Some("no" | "false" | "0") => Ok(Some(false)),
+            Some(other) => Err(wrong(format!("{name}={other} is not a truth value"), "write yes or no")),
+        }
+    }
+
+    fn number(&mut self, name: &str) -> Result<Option<u32>, ConfigError> {
+        let parse = |text: String| text.parse().map_err(|_| wrong(format!("{name}={text} is no id"), "write a number"));
+        self.take(name)?.map(parse).transpose()
+    }
+
+    /// This server's id, if a variable tells it. In a StatefulSet it follows from the number at the end of `host`.
+    pub fn server_id(&mut self, host: &str) -> Result<Option<u64>, ConfigError> {
+        let given = self.number("ZOO_MY_ID")?.or(self.number("ZOO_SERVER_ID")?);
+        let (None, Some(first)) = (given, self.number("RINGKEEPER_FIRST_ID")?) else { return Ok(given.map(u64::from)) };
+        match host.split('.').next().and_then(|name| name.rsplit_once('-')?.1.parse::<u32>().ok()) {
+            Some(ordinal) => Ok(Some(u64::from(first) + u64::from(ordinal))),
+            None => Err(wrong(format!("RINGKEEPER_FIRST_ID needs a host name like zk-0, not {host}"), "set ZOO_MY_ID")),
+        }
+    }
+
+    /// The names that were meant for a ZooKeeper and have not been taken.
+    pub fn ignored(&self) -> Vec<&str> {
+        let is_meant =
+            |name: &&str| ["ZOO_", "ZOOKEEPER_CLIENT_", "BITNAMI_", "JMX"].iter().any(|it| name.starts_with(it));
+        self.left.keys().map(String::as_str).filter(is_meant).collect()
+    }
+}
+
+fn wrong(problem: impl Into<String>, remedy: &str) -> ConfigError {
+    ConfigError::new(ConfigErrorKind::Value, None, problem, remedy)
+}
+
+/// The items of one of Bitnami's lists.
+fn items(list: &str) -> impl Iterator<Item = &str> {
+    list.split([',', ';', ' ', '\n']).filter(|item| !item.is_empty())
+}

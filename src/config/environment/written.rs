@@ -1,0 +1,141 @@
+//! The zoo.cfg that a container's variables ask for.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+use super::table::{Form, STORES, VARIABLES};
+use super::{Environment, items, wrong};
+use crate::config::{ConfigError, properties};
+use crate::tree::auth::{DigestAlg, digest_id};
+
+pub struct Places {
+    pub data: PathBuf,
+    pub journal: PathBuf,
+    /// A folder in memory, so that no password gets onto a volume or into its backups.
+    pub secrets: PathBuf,
+}
+
+#[derive(Default)]
+pub struct Written {
+    pub(super) settings: BTreeMap<String, String>,
+    /// The files that the settings name in [`Places::secrets`], with their texts.
+    pub secrets: Vec<(PathBuf, String)>,
+    /// The users who get all rights on the root of a new tree, in place of everybody.
+    pub owners: Vec<String>,
+    /// Only Bitnami's image knows one of the variables by which it was told who may log in.
+    pub is_bitnami: bool,
+}
+
+impl Written {
+    /// Errors: a variable makes no sense. Values of settings are judged later, when the file is read.
+    pub fn of(variables: &mut Environment<'_>, places: &Places) -> Result<Written, ConfigError> {
+        let mut written = Written::default();
+        written.set("dataDir", places.data.display());
+        written.set("dataLogDir", places.journal.display());
+        for (key, names, form, default) in VARIABLES {
+            written.set(key, default);
+            for name in *names {
+                let value = match form {
+                    Form::Text => variables.take(name)?,
+                    Form::Switch => variables.switch(name)?.map(|is_on| is_on.to_string()),
+                };
+                written.set(key, value.unwrap_or_default());
+            }
+        }
+        if variables.switch("ZOO_ENABLE_PROMETHEUS_METRICS")? == Some(true) {
+            written
+                .set("metricsProvider.className", "org.apache.zookeeper.metrics.prometheus.PrometheusMetricsProvider");
+        }
+        written.members(variables)?;
+        written.tls(variables, places)?;
+        written.logins(variables, places)?;
+        written.lines("ZOO_CFG_EXTRA", &variables.take("ZOO_CFG_EXTRA")?.unwrap_or_default())?;
+        for (name, value) in variables.left.extract_if(.., |name, _| name.starts_with("ZOO_CFG_")) {
+            written.set(&name["ZOO_CFG_".len()..].replace('_', "."), value);
+        }
+        if let Some(password) = variables.take("RINGKEEPER_SUPER_PASSWORD")? {
+            let hash = written.settings.get("DigestAuthenticationProvider.digestAlg");
+            let hash = hash.and_then(|name| DigestAlg::from_name(name)).unwrap_or(DigestAlg::Sha1);
+            let digest = digest_id(hash, format!("super:{password}").as_bytes());
+            written.set("DigestAuthenticationProvider.superDigest", digest);
+        }
+        Ok(written)
+    }
+
+    /// The file. With reconfig the ensemble owns the list of members, so what the server has written into `earlier` stays.
+    pub fn zoo_cfg(&self, earlier: &[u8]) -> Vec<u8> {
+        let mut settings: Vec<(&str, &str)> = self.settings.iter().map(|(key, value)| (&**key, &**value)).collect();
+        let mut kept = properties::parse(earlier).unwrap_or_default();
+        kept.retain(|entry| ["dynamicConfigFile", "ringkeeper.ownLine"].contains(&entry.key.as_str()));
+        let has_reconfig = self.settings.get("reconfigEnabled").is_some_and(|is_on| is_on.eq_ignore_ascii_case("true"));
+        if has_reconfig && !kept.is_empty() {
+            let in_the_list = ["server.", "group", "weight", "peerType", "dynamicConfigFile"];
+            settings.retain(|(key, _)| !in_the_list.iter().any(|start| key.starts_with(start)));
+            settings.extend(kept.iter().map(|entry| (&*entry.key, &*entry.value)));
+        }
+        properties::replace_settings(b"# Written at each start, from the container's variables.", |_| false, &settings)
+    }
+
+    /// An empty value sets nothing.
+    pub(super) fn set(&mut self, key: &str, value: impl std::fmt::Display) {
+        let value = value.to_string();
+        if !value.is_empty() {
+            self.settings.insert(key.to_owned(), value);
+        }
+    }
+
+    /// Sets `key` to a file that holds `text`.
+    pub(super) fn set_secret(&mut self, key: &str, text: String, places: &Places) {
+        let file = places.secrets.join(key);
+        self.set(key, file.display());
+        self.secrets.push((file, text));
+    }
+
+    /// Lines of zoo.cfg with blanks between them, as the official image takes them.
+    fn lines(&mut self, name: &str, text: &str) -> Result<(), ConfigError> {
+        for (number, line) in (1..).zip(text.split_whitespace()) {
+            let malformed =
+                || wrong(format!("word {number} of {name} is no setting"), "write KEY=VALUE without blanks");
+            let (key, value) = line.split_once('=').ok_or_else(malformed)?;
+            self.set(key, value);
+        }
+        Ok(())
+    }
+
+    /// `server.1=a:2888:3888;2181 ...` as the official image has it, or `a:2888:3888[::1],...` as Bitnami's.
+    fn members(&mut self, variables: &mut Environment<'_>) -> Result<(), ConfigError> {
+        let port = variables.take("ZOO_PORT_NUMBER")?.unwrap_or_else(|| "2181".to_owned());
+        let servers = variables.take("ZOO_SERVERS")?.unwrap_or_default();
+        if servers.contains('=') {
+            self.lines("ZOO_SERVERS", &servers)?;
+        } else {
+            let client = if port == "none" { String::new() } else { format!(";{port}") };
+            for (position, server) in (1..).zip(items(&servers)) {
+                let numbered = server.rsplit_once("::").and_then(|(address, id)| Some((address, id.parse().ok()?)));
+                let (address, id): (&str, u64) = numbered.unwrap_or((server, position));
+                if self.settings.insert(format!("server.{id}"), format!("{address}{client}")).is_some() {
+                    return Err(wrong(format!("ZOO_SERVERS has the id {id} twice"), "give each server its own"));
+                }
+            }
+        }
+        let lines_have_ports = servers.contains('=') && servers.contains(';');
+        if port != "none" && !lines_have_ports {
+            self.set("clientPort", port);
+        }
+        Ok(())
+    }
+
+    fn tls(&mut self, variables: &mut Environment<'_>, places: &Places) -> Result<(), ConfigError> {
+        if variables.switch("ZOO_TLS_CLIENT_ENABLE")? == Some(true) {
+            self.set("secureClientPort", variables.take("ZOO_TLS_PORT_NUMBER")?.as_deref().unwrap_or("3181"));
+        }
+        for (key, name) in STORES {
+            self.set(&format!("{key}.location"), variables.take(&format!("{name}_FILE"))?.unwrap_or_default());
+            self.set(&format!("{key}.type"), variables.take(&format!("{name}_TYPE"))?.unwrap_or_default());
+            if let Some(password) = variables.take(&format!("{name}_PASSWORD"))? {
+                self.set_secret(&format!("{key}.passwordPath"), password, places);
+            }
+        }
+        Ok(())
+    }
+}
