@@ -7,6 +7,7 @@ import subprocess
 import sys
 import tempfile
 import time
+import tomllib
 import traceback
 from pathlib import Path
 
@@ -17,6 +18,7 @@ import servers  # noqa: E402
 
 REPOSITORY = servers.REPOSITORY
 MANUAL = REPOSITORY / "deploy/manual"
+VERSION = tomllib.loads((REPOSITORY / "Cargo.toml").read_text())["package"]["version"]
 BINARY = Path(servers.ringkeeper_binary()).resolve()
 
 
@@ -34,8 +36,19 @@ def expect(condition, otherwise):
 
 
 def with_tools():
+    """Puts the binary under test on the PATH, by all its names, and the tools that judge it."""
     servers.install("installing")
-    os.environ["PATH"] += f":{servers.CACHE}/helm/bin"
+    links = scratch()
+    shutil.copy(BINARY, links / "ringkeeper")  # Other users may not reach it where it was built.
+    for name in "zkCli.sh", "zkServer.sh":
+        (links / name).symlink_to("ringkeeper")
+    os.environ["PATH"] = f"{links}:{servers.CACHE}/helm/bin:{servers.CACHE}/kubernetes/bin:{os.environ['PATH']}"
+
+
+def need_own_machine():
+    """For checks that use fixed ports, networks and mounts. run.py gives them namespaces where it can."""
+    if not os.environ.get("RINGKEEPER_ISOLATED"):
+        raise NotRun("it needs root, and a machine that allows namespaces")
 
 
 def run(*words, fails=False, timeout=300, **options):

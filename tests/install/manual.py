@@ -19,7 +19,7 @@ import sys
 from dataclasses import dataclass, field
 from functools import partial
 
-from common import BINARY, HERE, MANUAL, REPOSITORY, expect, isolated, judge, scratch, with_tools
+from common import HERE, MANUAL, REPOSITORY, expect, isolated, judge, run, scratch, with_tools
 
 
 @dataclass
@@ -69,14 +69,17 @@ def compare(command, output):
         expect(re.search(pattern, output), f"$ {command.text}\ndoes not print {line!r}, but:\n{output[-3000:]}")
 
 
+def follow(steps, *where, **options):
+    """Runs commands of `of_test`, each in a shell of its own. `where`: a command that starts this shell."""
+    for step in steps:
+        compare(step, run(*where, "bash", "-eo", "pipefail", "-c", f"exec 2>&1\n{step.text}", fails=step.fails, **options))
+
+
 def play(steps):
     folder = scratch()
-    for name in "bin", "home":
-        (folder / name).mkdir()
-    for name in "ringkeeper", "zkCli.sh", "zkServer.sh":
-        (folder / "bin" / name).symlink_to(BINARY)
+    (folder / "home").mkdir()
     (folder / "home/deploy").symlink_to(REPOSITORY / "deploy")
-    script = ["set -eo pipefail", f"export HOME=$PWD PATH={folder}/bin:$PATH", f". {HERE}/given.sh"]
+    script = ["set -eo pipefail", "export HOME=$PWD", f". {HERE}/given.sh"]
     for number, step in enumerate(steps):
         text = f"if {{ {step.text}\n}}; then echo 'It should have failed.'; exit 1; fi" if step.fails else step.text
         script.append(f"{{ {text}\n}} >{folder}/{number}.out 2>&1\n: >{folder}/{number}.done")

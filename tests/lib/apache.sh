@@ -100,7 +100,7 @@ pykerberos() {
 
 # What judges the image, the chart, the packages and the manual.
 installing() {
-    apt_install binutils curl jq netcat-openbsd openssl mandoc rpm podman runc catatonit
+    apt_install binutils curl jq netcat-openbsd openssl mandoc rpm podman runc catatonit netavark aardvark-dns iptables
     [ -e "$CACHE/helm/.ready" ] && return 0
     venv
     say "helm, and the schemas of Kubernetes"
@@ -120,6 +120,19 @@ installing() {
         rm -rf "$CACHE/helm/layer"
     fi
     touch "$CACHE/helm/.ready"
+}
+
+# What tests/soak/install.sh needs besides.
+installing_soak() {
+    apt_install debootstrap lintian containerd containernetworking-plugins dnsmasq-base qemu-user gcc-aarch64-linux-gnu libc6-dev-arm64-cross
+    if [ ! -x "$CACHE/kubernetes/bin/kubelet" ] && type -P micromamba >/dev/null; then
+        micromamba create -q -y -p "$CACHE/kubernetes" -c conda-forge kubernetes=1.33 etcd >/dev/null
+    fi
+    [ -e "$CACHE/bookworm.ready" ] && return 0
+    say "a fresh Debian 12 with systemd"
+    rm -rf --one-file-system "$CACHE/bookworm"
+    unshare --mount debootstrap --variant=minbase --include=systemd,rpm bookworm "$CACHE/bookworm" >"$CACHE/bookworm.log"
+    touch "$CACHE/bookworm.ready"
 }
 
 jars39() {

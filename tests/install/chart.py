@@ -1,0 +1,82 @@
+"""The chart without a cluster: linted, rendered, and held against the schemas of Kubernetes.
+
+$RINGKEEPER_VALUES may name a folder with further values files, for example those of projects that used Bitnami's chart.
+"""
+
+import base64
+import os
+from functools import partial
+from pathlib import Path
+
+import kubernetes_validate
+import yaml
+
+from common import HERE, REPOSITORY, VERSION, expect, named, run
+
+CHART = REPOSITORY / "deploy/chart"
+
+
+def rendered(*flags):
+    """The objects, by their kind and the end of their name."""
+    objects = filter(None, yaml.safe_load_all(run("helm", "template", "zk", CHART, *flags)))
+    return {it["kind"] + it["metadata"]["name"].removeprefix("zk-zookeeper"): it for it in objects}
+
+
+def valid(file):
+    run("helm", "lint", "--strict", CHART, "-f", file)
+    objects = [it for it in rendered("-f", file).values() if not it["apiVersion"].startswith("monitoring.coreos.com")]
+    for it in objects:
+        kubernetes_validate.validate(it, "1.33", strict=True)
+    return f"{len(objects)} objects"
+
+
+def member(objects):
+    container = objects["StatefulSet"]["spec"]["template"]["spec"]["containers"][0]
+    return container, {variable["name"]: variable.get("value") for variable in container["env"]}
+
+
+def same(*pairs):
+    for found, wanted in pairs:
+        expect(found == wanted, f"{found!r} in place of {wanted!r}")
+
+
+def old_names_count():
+    objects = rendered("-f", HERE / "values/old-names.yaml")
+    container, variables = member(objects)
+    same((container["image"], f"mirror.example.com/ringkeeper:{VERSION}"), (container["securityContext"]["runAsUser"], 7),
+         (container["livenessProbe"]["httpGet"]["path"], "/livez"), (variables["ZOO_PORT_NUMBER"], "2000"),
+         (variables["ZOO_SERVER_USERS"], "ann,bob"), (variables["ZOO_PROMETHEUS_METRICS_PORT_NUMBER"], "9000"),
+         (variables["ZOO_TLS_CLIENT_KEYSTORE_FILE"], "/tls/client/zookeeper.keystore.jks"), (objects["Service"]["spec"]["ports"][0]["port"], 2001),
+         (objects["PodDisruptionBudget"]["spec"]["maxUnavailable"], 2),
+         (objects["StatefulSet"]["spec"]["updateStrategy"]["rollingUpdate"], {"partition": 1}),
+         ("runAsUser" in member(rendered("--set=securityContext.enabled=false"))[0]["securityContext"], False))
+
+
+def new_names_count():
+    objects = rendered("-f", HERE / "values/everything.yaml")
+    container, variables = member(objects)
+    passwords = {key: base64.b64decode(value) for key, value in objects["Secret-client-auth"]["data"].items()}
+    job = objects["Job-shrink"]["spec"]["template"]["spec"]
+    same((variables["ZOO_SNAPCOUNT"], "1000000"), (variables["ZOO_MAX_CLIENT_CNXNS"], "0"), (variables["ZOO_TICK_TIME"], "500"),
+         (variables["ZOO_CFG_EXTRA"], "request_throttle_max_requests=2000000"), (len(variables), len(container["env"])),
+         ("lifecycle" in container, True), (passwords["server-password"].split(b",")[1], passwords["client-password"]),
+         ([step["command"][2:4] for step in job["initContainers"] + job["containers"]], [["remove", "14"], ["remove", "13"]]),
+         (objects["ServiceMonitor"]["spec"]["selector"]["matchLabels"].items() <= objects["Service-metrics"]["metadata"]["labels"].items(), True),
+         (objects["PrometheusRule"]["spec"]["groups"][:-1], yaml.safe_load((CHART / "files/alerts.yaml").read_text())["groups"]),
+         (objects["ConfigMap-dashboard"]["data"]["ringkeeper.json"], (CHART / "files/dashboard.json").read_text()))
+
+
+def what_cannot_work_is_refused():
+    for values, words in {"podManagementPolicy=OrderedReady": "must be Parallel", "persistence.existingClaim=one": "cannot share",
+                          "tls.quorum.enabled=true": "needs existingSecret", "service.disableBaseClientPort=true": "no port",
+                          "service.tls.client_enable=true": "TLS would be off", "allowAnonymousLogin=false": "needs auth",
+                          "scaling.enabled=false,scaling.from=1": "one at a time"}.items():
+        said = run("helm", "template", CHART, f"--set=replicaCount=3,{values}", fails=True)
+        expect(words in said, f"{values}: {said}")
+
+
+def checks():
+    folders = filter(None, [HERE / "values", os.environ.get("RINGKEEPER_VALUES")])
+    for file in [CHART / "values.yaml", *(file for folder in folders for file in sorted(Path(folder).glob("*.yaml")))]:
+        yield f"valid with {file.name}", partial(valid, file)
+    yield from named(old_names_count, new_names_count, what_cannot_work_is_refused)

@@ -1,0 +1,39 @@
+"""A podman with a store and networks of its own, and its default seccomp profile."""
+
+import atexit
+import os
+import resource
+import subprocess
+from functools import cache
+
+from common import NotRun, need_own_machine, run, scratch
+
+
+@cache
+def hindrance():
+    """Sets podman up, and tries it with a program that is not ours. Returns why that fails."""
+    folder = scratch()
+    # Podman's own limits may be above what this process can have.
+    limits = [f"{name}={resource.getrlimit(kind)[1]}" for name, kind in (("nofile", resource.RLIMIT_NOFILE), ("nproc", resource.RLIMIT_NPROC))]
+    (folder / "containers.conf").write_text(
+        f'[containers]\ndefault_ulimits={limits}\nlog_driver="k8s-file"\nhttp_proxy=false\n'
+        f'[engine]\nruntime="runc"\ncgroup_manager="cgroupfs"\nevents_logger="file"\n'
+        f'[network]\nnetwork_backend="netavark"\nnetwork_config_dir="{folder}/networks"\n')
+    (folder / "storage.conf").write_text(f'[storage]\ndriver="vfs"\ngraphroot="{folder}/store"\nrunroot="/run/containers"\n')
+    os.environ.update(CONTAINERS_CONF=f"{folder}/containers.conf", CONTAINERS_STORAGE_CONF=f"{folder}/storage.conf")
+    run("install", "-D", "/usr/bin/catatonit", folder / "root/init")
+    tried = subprocess.run(f"podman network create ensemble && podman run --rm --network=ensemble --cpus=0.5 --memory=64m --rootfs {folder}/root /init -V",
+                           shell=True, capture_output=True, text=True)
+    atexit.register(subprocess.run, "podman pod rm -af -t0; podman rm -af -t0", shell=True, capture_output=True)
+    return tried.returncode and " ".join(tried.stderr.split())[-300:]
+
+
+def podman(*words, **options):
+    need_own_machine()
+    if hindrance():
+        raise NotRun(f"podman cannot run containers here: {hindrance()}")
+    return run("podman", *words, **options)
+
+
+def log_of(container):
+    return run("sh", "-c", f"podman logs {container} 2>&1")

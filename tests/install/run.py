@@ -1,0 +1,36 @@
+#!/usr/bin/env python3
+"""Judges what an operator installs: the manual, the release's files, the image, the chart, and the way from Apache.
+
+    tests/install/run.py [PART[:WORDS] ...]
+
+A part is a file of this folder; WORDS choose among its checks. `packages`, `kubernetes` and `cross` run only if they are named, as
+tests/soak/install.sh does. All runs in namespaces of its own, so that nothing is left behind.
+"""
+
+import contextlib
+import importlib
+import os
+import sys
+
+from common import REPOSITORY, NotRun, isolated, judge, run, servers, with_tools
+
+PARTS = ["reference", "manual", "formats", "chart", "release", "image", "moving"]
+
+
+def checks():
+    for argument in sys.argv[1:] or PARTS:
+        part, _, words = argument.partition(":")
+        yield from ((f"{part}: {name}", check) for name, check in importlib.import_module(part).checks() if words in name)
+
+
+servers.use_venv()
+if os.environ.get("RINGKEEPER_ISOLATED"):
+    run("mount", "-t", "tmpfs", "tmpfs", "/run")
+else:
+    servers.install("installing", "jars39", "sasl")
+    run("cargo", "fetch", "--locked", cwd=REPOSITORY)
+    if os.geteuid() == 0:
+        with contextlib.suppress(NotRun):
+            os.execvpe("unshare", isolated(sys.executable, *sys.argv), os.environ | {"RINGKEEPER_ISOLATED": "1"})
+with_tools()
+judge("install", checks())
