@@ -19,7 +19,7 @@ TIGHT = ["--read-only", "--read-only-tmpfs=false", "--cap-drop=ALL", "--security
 
 @cache
 def image():
-    podman("load", "-i", release.only("*.oci.tar"))
+    podman("load", "-i", release.image())
     return f"ringkeeper:{VERSION}"
 
 
@@ -42,7 +42,7 @@ def stop(name):
 
 def as_the_manual_says():
     image()
-    manual.follow(manual.of_test("containers", __file__), cwd=release.dist())
+    manual.follow(manual.of_test("containers", __file__), cwd=release.image().parent)
 
 
 def with_the_official_variables_and_dockers_answer_to_io_uring():

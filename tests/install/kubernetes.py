@@ -16,7 +16,7 @@ HOSTS = ",".join(f"zk-zookeeper-{n}.{DOMAIN}" for n in range(3))
 
 @cache
 def home():
-    image = release.only("*.oci.tar")
+    image = release.image()
     Cluster().load(image)
     ((folder := scratch()) / "deploy").symlink_to(REPOSITORY / "deploy")
     return folder

@@ -5,7 +5,7 @@ import os
 from functools import cache
 
 import manual
-from common import REPOSITORY, VERSION, expect, named, run, scratch
+from common import BINARY, REPOSITORY, VERSION, expect, named, run, scratch
 
 
 def build():
@@ -21,6 +21,12 @@ dist = cache(build)
 def only(pattern, folder=None):
     [file] = (folder or dist()).glob(pattern)
     return file
+
+
+@cache
+def image():
+    run(REPOSITORY / "deploy/release/build.py", "--binary", BINARY, "--out", folder := scratch(), "image")
+    return only("*.oci.tar", folder)
 
 
 def a_second_build_has_the_same_bytes():

@@ -92,22 +92,9 @@ pub fn zoo_cfg() -> Result<PathBuf, ConfigError> {
     Ok(Layout::find(&mut environment())?.zoo_cfg())
 }
 
-const LOG_LEVEL: &str = "ZOO_LOG_LEVEL";
-
-/// The level that Bitnami's variable asks for, in this server's words.
-pub fn log_level() -> Option<String> {
-    let level = std::env::var(LOG_LEVEL).ok()?.to_lowercase();
-    match level.as_str() {
-        "all" => Some("trace".to_owned()),
-        "fatal" => Some("error".to_owned()),
-        "trace" | "debug" | "info" | "warn" | "error" | "off" => Some(level),
-        _ => None,
-    }
-}
-
 fn environment() -> Environment<'static> {
     let all = std::env::vars_os().map(|(name, value)| (name.display().to_string(), value.display().to_string()));
-    Environment::new(all.filter(|(name, _)| name != LOG_LEVEL || log_level().is_none()), &Machine)
+    Environment::new(all, &Machine)
 }
 
 /// The id on a volume belongs to its data, so it stays.

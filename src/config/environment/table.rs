@@ -6,9 +6,11 @@ pub enum Form {
     Text,
     /// yes or no, true or false, 1 or 0.
     Switch,
+    /// A level of Java's logging.
+    Level,
 }
 
-use Form::{Switch, Text};
+use Form::{Level, Switch, Text};
 
 /// The setting, the variables that set it, their form, and the image's default if it is not the server's.
 #[rustfmt::skip]
@@ -32,6 +34,7 @@ pub const VARIABLES: &[(&str, &[&str], Form, &str)] = &[
     ("admin.serverAddress", &["ZOO_ADMIN_SERVER_ADDRESS"], Text, ""),
     ("admin.serverPort", &["ZOO_ADMIN_SERVER_PORT_NUMBER"], Text, ""),
     ("metricsProvider.httpPort", &["ZOO_PROMETHEUS_METRICS_PORT_NUMBER"], Text, ""),
+    ("ringkeeper.logLevel", &["ZOO_LOG_LEVEL"], Level, ""),
     ("fips-mode", &["ZOO_FIPS_MODE"], Switch, ""),
     ("ssl.clientAuth", &["ZOO_TLS_CLIENT_AUTH"], Text, ""),
     ("sslQuorum", &["ZOO_TLS_QUORUM_ENABLE"], Switch, ""),

@@ -37,6 +37,11 @@ impl Written {
             for name in *names {
                 let value = match form {
                     Form::Text => variables.take(name)?,
+                    Form::Level => variables.take(name)?.map(|level| match level.to_lowercase().as_str() {
+                        "all" => "trace".to_owned(),
+                        "fatal" | "off" => "error".to_owned(),
+                        level => level.to_owned(),
+                    }),
                     Form::Switch => variables.switch(name)?.map(|is_on| is_on.to_string()),
                 };
                 written.set(key, value.unwrap_or_default());
