@@ -13,7 +13,7 @@ from clients import connected, writing
 from common import VERSION, Failed, expect, named, run, scratch, servers, until
 from podman import log_of, podman
 
-TIGHT = ["--read-only", "--read-only-tmpfs=false", "--cap-drop=ALL", "--security-opt=no-new-privileges", "--ulimit=memlock=65536",
+TIGHT = ["--read-only", "--read-only-tmpfs=false", "--cap-drop=ALL", "--security-opt=no-new-privileges",
          "--cpus=0.5", "--memory=64m", "--memory-swap=64m"]
 
 

@@ -2,21 +2,21 @@
 
 import atexit
 import os
-import resource
 import subprocess
 from functools import cache
 
 from common import NotRun, need_own_machine, run, scratch
+
+# Podman's own limits of files and processes may be above what this process can have.
+LIMITS = ["memlock=65536", "nofile=4096", "nproc=4096"]
 
 
 @cache
 def hindrance():
     """Sets podman up, and tries it with a program that is not ours. Returns why that fails."""
     folder = scratch()
-    # Podman's own limits may be above what this process can have.
-    limits = [f"{name}={resource.getrlimit(kind)[1]}" for name, kind in (("nofile", resource.RLIMIT_NOFILE), ("nproc", resource.RLIMIT_NPROC))]
     (folder / "containers.conf").write_text(
-        f'[containers]\ndefault_ulimits={limits}\nlog_driver="k8s-file"\nhttp_proxy=false\n'
+        f'[containers]\ndefault_ulimits={LIMITS}\nlog_driver="k8s-file"\nhttp_proxy=false\n'
         f'[engine]\nruntime="runc"\ncgroup_manager="cgroupfs"\nevents_logger="file"\n'
         f'[network]\nnetwork_backend="netavark"\nnetwork_config_dir="{folder}/networks"\n')
     (folder / "storage.conf").write_text(f'[storage]\ndriver="vfs"\ngraphroot="{folder}/store"\nrunroot="/run/containers"\n')
