@@ -3,12 +3,13 @@
 //! ```text
 //! pages.rs    the pages, written or generated       blocks.rs   Markdown -> headings, paragraphs, tables
 //! text.rs     blocks for a terminal                 roff.rs     blocks for man
-//! files.rs    the whole manual in a folder
+//! files.rs    the whole manual in a folder           reference.rs  pages made from tables
 //! ```
 
 mod blocks;
 mod files;
 mod pages;
+mod reference;
 mod roff;
 mod text;
 
