@@ -66,6 +66,10 @@ def new_names_count():
          (objects["ConfigMap-dashboard"]["data"]["ringkeeper.json"], (CHART / "files/dashboard.json").read_text()))
 
 
+def scaling_restarts_no_pod():
+    same([rendered(f"--set=replicaCount={count}")["StatefulSet"]["spec"]["template"] for count in (1, 5)])
+
+
 def what_cannot_work_is_refused():
     for values, words in {"podManagementPolicy=OrderedReady": "must be Parallel", "persistence.existingClaim=one": "cannot share",
                           "tls.quorum.enabled=true": "needs existingSecret", "service.disableBaseClientPort=true": "no port",
@@ -79,4 +83,4 @@ def checks():
     folders = filter(None, [HERE / "values", os.environ.get("RINGKEEPER_VALUES")])
     for file in [CHART / "values.yaml", *(file for folder in folders for file in sorted(Path(folder).glob("*.yaml")))]:
         yield f"valid with {file.name}", partial(valid, file)
-    yield from named(old_names_count, new_names_count, what_cannot_work_is_refused)
+    yield from named(old_names_count, new_names_count, scaling_restarts_no_pod, what_cannot_work_is_refused)

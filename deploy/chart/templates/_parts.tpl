@@ -93,7 +93,8 @@ enableServiceLinks: {{ $v.enableServiceLinks }}
 
 {{/* (context, retries, arguments of `ringkeeper member` for each step). Init containers run one after the other. */}}
 {{- define "ringkeeper.job" -}}
-{{- $top := first . }}{{ $v := $top.Values }}{{ $d := $v.derived -}}
+{{- $top := first . }}{{ $v := $top.Values }}{{ $d := $v.derived }}{{ $servers := list -}}
+{{- range until (int $d.count) }}{{ $servers = append $servers (printf "%s-%d.%s:%v" $d.name . $d.domain $v.containerPorts.client) }}{{ end -}}
 spec:
   backoffLimit: {{ index . 1 }}
   template:
@@ -109,7 +110,7 @@ spec:
           {{- include "ringkeeper.container" $top | nindent 10 }}
           command: [ringkeeper, member, {{ first . }}, {{ last . | quote }}, --timeout, {{ quote $v.scaling.timeoutSeconds }}]
           env:
-            - {name: RINGKEEPER_SERVER, value: "{{ $d.domain }}:{{ $v.containerPorts.client }}"}
+            - {name: RINGKEEPER_SERVER, value: {{ join "," $servers | quote }}}
             - {name: RINGKEEPER_USER, value: super}
             {{- include "ringkeeper.fromSecret" (list "RINGKEEPER_PASSWORD" $d.superSecret "password") | nindent 12 }}
           resources: {requests: {cpu: 10m, memory: 32Mi}, limits: {cpu: 500m, memory: 64Mi}}
