@@ -7,7 +7,8 @@ use std::net::IpAddr;
 
 use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
-use axum::http::{StatusCode, header};
+use axum::http::uri::Authority;
+use axum::http::{HeaderValue, StatusCode, header};
 
 use super::{Caller, Control, Failure};
 use crate::base::{Acl, Id, Perms};
@@ -33,10 +34,9 @@ impl FromRequestParts<Control> for Authorised {
             return Err(Failure::new(StatusCode::FORBIDDEN, "Not authorized"));
         }
         let address = Caller::of(request).address.ip();
-        // A proxy on this host speaks for somebody else.
-        let is_local = address.is_loopback() && !request.headers.contains_key(FORWARDED_FOR);
-        if !(is_local || control.config.http.open_to_world || is_named(root, &ids, &control.auth)) {
-            let why = "Not authorized: a root znode that is open to the world admits only callers on the server's own host. \
+        if !(is_local(request) || control.config.http.open_to_world || is_named(root, &ids, &control.auth)) {
+            let why = "Not authorized: a root znode that is open to the world admits only callers on the server's own host, \
+                       as localhost or 127.0.0.1. \
                        Log in as the super user, name the caller in the ACL of /, or set ringkeeper.adminOpenToWorld=true";
             return Err(Failure::new(StatusCode::FORBIDDEN, why));
         }
@@ -45,6 +45,18 @@ impl FromRequestParts<Control> for Authorised {
 }
 
 const FORWARDED_FOR: &str = "x-forwarded-for";
+
+/// Whether a program on this host asks for itself. A proxy speaks for somebody else. So does a browser that calls this host by a
+/// name: a foreign page can make its own name point here.
+fn is_local(request: &Parts) -> bool {
+    let is_ours = |host: &HeaderValue| {
+        let Ok(host) = Authority::try_from(host.as_bytes()) else { return false };
+        host.host() == "localhost" || host.host().trim_matches(['[', ']']).parse::<IpAddr>().is_ok()
+    };
+    Caller::of(request).address.ip().is_loopback()
+        && ![FORWARDED_FOR, "forwarded", "x-real-ip"].iter().any(|name| request.headers.contains_key(*name))
+        && request.headers.get(header::HOST).is_none_or(is_ours)
+}
 
 impl Control {
     /// The identities that the header `Authorization` proves: `digest USER:PASSWORD`, `x509` or `ip`.

@@ -126,6 +126,10 @@ fn index(root: &str) -> Response {
 }
 
 async fn admit(command: &Command, request: &mut Parts, control: &Control) -> Result<(), Failure> {
+    // Some commands reset counters by GET, and any page may make a browser send that.
+    if request.headers.get("sec-fetch-site").is_some_and(|site| site == "cross-site") {
+        return Err(Failure::new(StatusCode::FORBIDDEN, "A page of another site may not call commands"));
+    }
     if command.needs_serving && !control.machines.replica(|replica, _, _| replica.is_serving()).await? {
         return Err(Failure::new(StatusCode::OK, "This ZooKeeper instance is not currently serving requests"));
     }

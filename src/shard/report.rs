@@ -54,12 +54,13 @@ impl Shard {
         if matches!(kind, SurveyKind::WatchSummary | SurveyKind::Watches) {
             let live = self.conns.iter().filter(|c| c.phase == Phase::Live);
             for c in live {
-                let mut paths: Vec<Box<str>> = self.watches.data_paths_of(c.id.slot).map(Box::from).collect();
-                paths.sort_unstable();
-                if !paths.is_empty() {
+                let count = self.watches.data_paths_of(c.id.slot).count();
+                if count > 0 {
                     report.watching_connections += 1;
-                    report.watch_pairs += paths.len() as u64;
+                    report.watch_pairs += count as u64;
                     if kind == SurveyKind::Watches {
+                        let mut paths: Vec<Box<str>> = self.watches.data_paths_of(c.id.slot).map(Box::from).collect();
+                        paths.sort_unstable();
                         report.watches.push((c.session, paths));
                     }
                 }

@@ -67,6 +67,8 @@ def test_an_open_root_authorises_no_caller_from_elsewhere():
     status = lambda proxies: server.command("shed", NOTHING, "ip", headers={"X-Forwarded-For": proxies}).status
     with Server("skipACL=yes\nIPAuthenticationProvider.usexforwardedfor=true\n") as server, server.client() as client:
         assert status("10.0.0.1") == status("127.0.0.1") == 403
+        for header in ({"Host": "rebound.example"}, {"X-Real-IP": "10.0.0.1"}, {"Sec-Fetch-Site": "cross-site"}):
+            assert server.command("shed", NOTHING, "ip", headers=header).status == 403, header
         client.set_acls("/", [make_acl("world", "anyone", all=True), make_acl("ip", "10.0.0.1", all=True)])
         assert [status("10.0.0.2, 10.0.0.1"), status("10.0.0.1, 10.0.0.2"), status("nonsense")] == [200, 403, 401]
     with Server("ringkeeper.adminOpenToWorld=true\n") as server:
