@@ -7,6 +7,8 @@ use super::{lists, monitor};
 use crate::mail::metrics::Summary;
 use crate::mail::{Report, Service, Sizes, TreeReport};
 
+const NOT_SERVING: &str = "This ZooKeeper instance is not currently serving requests";
+
 /// The answer to a word that is not in the whitelist (parity FL-05).
 pub fn not_whitelisted(word: Word) -> String {
     format!("{} is not executed because it is not in the whitelist.\n", word.name())
@@ -17,7 +19,7 @@ pub fn render(word: Word, report: &Report) -> String {
     let replica = &report.replica;
     if replica.service == Service::Nobody && word.needs_serving() {
         let end = if word == Word::Hash { "" } else { "\n" };
-        return format!("This ZooKeeper instance is not currently serving requests{end}");
+        return format!("{NOT_SERVING}{end}");
     }
     match word {
         Word::Ruok => "imok".to_owned(),
@@ -83,6 +85,10 @@ fn configuration(report: &Report) -> String {
 
 /// The answer to srvr; with the clients, the answer to stat (parity FL-41).
 fn server(report: &Report, with_clients: bool) -> String {
+    // Nobody may count on a member that is about to stop.
+    if report.replica.member.as_ref().is_some_and(|member| member.is_leaving) {
+        return format!("{NOT_SERVING}\n");
+    }
     let totals = Totals::of(report);
     let replica = &report.replica;
     let mut text = format!("Zookeeper version: {}\n", replica.host.version);

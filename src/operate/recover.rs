@@ -64,6 +64,9 @@ pub fn recover(args: &RecoverArgs) -> Result<(), String> {
     refuse_running(plan.old_voters.values().filter(|voter| voter.id != plan.founder))?;
     let name = name_of(&survivors, &lost);
     explain(&plan, &name, &survivors, &summaries, &lost);
+    for id in settings.view.observers().filter(|id| !lost.contains(id) && survivors.iter().all(|it| it.id != *id)) {
+        println!("Observer {id} is not shown. If its disk is left, show it: it may have writes that no survivor has.");
+    }
     let done = match &args.confirm {
         None => Ok(format!("Nothing was changed. To go on, run this on every survivor with: --confirm {name}")),
         Some(given) if *given != name => {
