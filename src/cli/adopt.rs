@@ -133,14 +133,18 @@ fn obstacles(config: &Config, zoo_cfg: &Path, args: &AdoptArgs) -> Vec<String> {
     found
 }
 
+/// Whether the others go on while this server is down.
+fn can_be_spared(config: &Config) -> bool {
+    config.ensemble.iter().flat_map(|it| it.members.values()).filter(|it| it.role == Role::Participant).count() > 2
+}
+
 fn order(config: &Config) -> Vec<String> {
-    let voters = config.ensemble.iter().flat_map(|it| it.members.values()).filter(|it| it.role == Role::Participant);
-    let steps: &[&str] = match voters.count() {
-        0..=2 => &[
+    let steps: &[&str] = match can_be_spared(config) {
+        false => &[
             "`sh PLAN prepare` copies and checks the configuration. Apache goes on.",
             "`sh PLAN stop`, then `sh PLAN start`. No voter can be spared, so clients wait meanwhile.",
         ],
-        _ => &[
+        true => &[
             "`sh PLAN prepare` on every member, each with its own plan. Apache goes on.",
             "Under load: `sh PLAN move` on one member after the other, the leader last. Sessions stay.",
             "Or stopped: `sh PLAN stop` on all members, then `sh PLAN start` on all.",
@@ -162,6 +166,7 @@ fn variables(config: &Config, zoo_cfg: &Path, args: &AdoptArgs) -> String {
         ("conf", path(&args.config_dir)),
         ("data", path(&args.data_dir)),
         ("journal", path(args.data_log_dir.as_ref().unwrap_or(&args.data_dir))),
+        ("can_be_spared", can_be_spared(config).to_string()),
         ("owner", args.owner.clone()),
         ("server", port.map(|port| from_here(port).to_string()).unwrap_or_default()),
     ];

@@ -1,10 +1,12 @@
 set -eu
 
+refuse() {
+    echo "$1" >&2
+    exit 1
+}
+
 prepare() {
-    if [ -e "$data/ringkeeper" ]; then
-        echo "$data/ringkeeper exists: this host has moved, or ringkeeper has run here before." >&2
-        exit 1
-    fi
+    [ ! -e "$data/ringkeeper" ] || refuse "$data/ringkeeper exists: this host has moved, or ringkeeper has run here before."
     install -d -m 750 -o "$owner" "$conf" "$data" "$journal"
     copy() { [ ! -e "$1" ] || install -m 640 -o "$owner" "$1" "$2"; }
     copy "$apache_data/myid" "$data"
@@ -12,7 +14,7 @@ prepare() {
     copy "${apache_cfg%/*}/zookeeper-env.sh" "$conf"
     copy "$apache_cfg" "$conf/zoo.cfg"
     sed -i -E '/^\s*(dataDir|dataLogDir|dynamicConfigFile)\b/d' "$conf/zoo.cfg"
-    printf '\ndataDir=%s\ndataLogDir=%s\n' "$data" "$journal" >>"$conf/zoo.cfg"
+    printf '\n# Adopted from %s\ndataDir=%s\ndataLogDir=%s\n' "$apache_cfg" "$data" "$journal" >>"$conf/zoo.cfg"
     members=$(sed -n -E 's/^\s*dynamicConfigFile[=: ]+(.*\S)\s*$/\1/p' "$apache_cfg")
     if [ -n "$members" ]; then
         copy "$members" "$conf"
@@ -23,11 +25,8 @@ prepare() {
 
 # As the server's user, who must be able to read keys and login files.
 check() {
+    grep -sqxF "# Adopted from $apache_cfg" "$conf/zoo.cfg" || refuse "Run the step prepare first."
     report=$(runuser -u "$owner" -- ringkeeper check-config "$conf/zoo.cfg") || { echo "$report" | grep '^#'; exit 1; }
-    if [ ! -d "$data" ] || ! grep -qxF "dataDir=$data" "$conf/zoo.cfg"; then
-        echo "Run the step prepare first." >&2
-        exit 1
-    fi
     echo "A server would start with $conf/zoo.cfg."
 }
 
@@ -37,17 +36,17 @@ stop() {
 }
 
 start() {
-    if systemctl is-active --quiet "$apache_unit"; then
-        echo "Apache still runs: run the step stop first." >&2
-        exit 1
-    fi
+    check
+    ! systemctl is-active --quiet "$apache_unit" || refuse "Apache still runs: run the step stop first."
     ringkeeper import "$apache_data" --apache-log-dir "$apache_log" --data-dir "$data" --data-log-dir "$journal"
     epochs "$apache_data/version-2" "$data/ringkeeper"
+    touch "$data/imported"
     chown -R "$owner" "$data/ringkeeper"
     systemctl enable --now ringkeeper
 }
 
 move() {
+    $can_be_spared || refuse "No voter can be spared: run the steps stop and start."
     ringkeeper ok-to-stop --wait --server "$server"
     stop
     start
@@ -56,6 +55,13 @@ move() {
 
 # Both servers' old files are kept, under names with the time in them.
 back() {
+    ! systemctl is-active --quiet "$apache_unit" || refuse "Apache runs already."
+    if [ -d "$data/ringkeeper" ]; then
+        [ -e "$data/imported" ] || refuse "$data/ringkeeper is not from this plan: move it away."
+        newer=$(find "$apache_data/version-2" "$apache_log/version-2" -type f -newer "$data/imported")
+        [ -z "$newer" ] || refuse "Apache has run since the import. To keep its data, move $data/ringkeeper away."
+    fi
+    if $can_be_spared && ringkeeper health "$conf/zoo.cfg"; then ringkeeper ok-to-stop --wait --server "$server"; fi
     systemctl disable --now ringkeeper
     if [ -d "$data/ringkeeper" ]; then
         now=$(date +%s)
@@ -67,7 +73,7 @@ back() {
             [ ! -e "$old" ] || mv "$old" "$old.$now"
         done
         mv "$new/version-2" "$apache_data"
-        rmdir "$new"
+        rm -d "$new" "$data/imported"
     fi
     systemctl enable --now "$apache_unit"
 }

@@ -74,7 +74,7 @@ def what_cannot_work_is_refused():
     for values, words in {"podManagementPolicy=OrderedReady": "must be Parallel", "persistence.existingClaim=one": "cannot share",
                           "tls.quorum.enabled=true": "needs existingSecret", "service.disableBaseClientPort=true": "no port",
                           "service.tls.client_enable=true": "TLS would be off", "allowAnonymousLogin=false": "needs auth",
-                          "scaling.enabled=false,scaling.from=1": "one at a time"}.items():
+                          "scaling.enabled=false,scaling.from=5": "one at a time", "scaling.enabled=false,scaling.from=1": "cannot grow"}.items():
         said = run("helm", "template", CHART, f"--set=replicaCount=3,{values}", fails=True)
         expect(words in said, f"{values}: {said}")
 

@@ -101,6 +101,7 @@ def a_mounted_configuration_wins_and_apaches_volume_is_taken_over():
     flags = [f"-v{folder}/data:/data", f"-v{folder}/log:/datalog", f"-v{folder}/zoo.cfg:/conf/zoo.cfg:ro"]
     expect("RK1503" in podman("run", "--rm", *flags, image(), fails=True), "root's volume is not named as the fault")
     run("chown", "-R", "1000:1000", folder)
+    expect("RK1005" in podman("run", "--rm", "-eZOO_ENABLE_AUTH=yes", *flags, image(), fails=True), "it runs without the logins that were asked for")
     for found, written in (b"from Apache", b"newer"), (b"newer", b"newest"):
         start("heir", "-p2184:2999", *flags, ZOO_PORT_NUMBER=2000)
         healthy("heir")

@@ -57,8 +57,10 @@ def an_ensemble_under_load():
         for steps in preparing, [moving]:
             for host in hosts:
                 host.follow(steps)
-    for host in hosts:
-        host.run("systemctl disable --now ringkeeper")
+        hosts[0].run("sh plan.sh back")
+        hosts[0].mode()
+    for host, unit in zip(hosts, ["zookeeper", "ringkeeper", "ringkeeper"]):
+        host.run(f"systemctl disable --now {unit}")
     return f"{len(written)} writes and the session kept"
 
 
@@ -73,11 +75,16 @@ def a_standalone_server_and_back():
     write(0)
     refused = host.run("JVMFLAGS=-Dzookeeper.authProvider.1=com.example.Own ringkeeper adopt apache", fails=True)
     expect("com.example.Own" in refused and "systemctl" not in refused, f"a plan in spite of an obstacle: {refused}")
-    host.follow(manual.of_test("from-zookeeper", __file__)[:-1])
+    *planning, preparing, _ = manual.of_test("from-zookeeper", __file__)
+    host.follow(planning)
+    packaged = "mkdir ours new; echo dataDir=$PWD/new >ours/zoo.cfg"
+    expect("prepare first" in host.run(f"{packaged}; sh plan.sh stop", fails=True), "it moves to the package's zoo.cfg")
+    host.follow([preparing])
     expect("Apache still runs" in host.run("sh plan.sh start", fails=True), "it imports from a running server")
     host.run("sh plan.sh stop; sh plan.sh start")
     write(1)
-    host.run("sh plan.sh back")
+    expect("Apache has run" in host.run("touch old/version-2/new; sh plan.sh back", fails=True), "it replaces newer data")
+    host.run("rm old/version-2/new; sh plan.sh back")
     write(2)
     host.run("systemctl disable --now zookeeper")
 

@@ -25,6 +25,8 @@ def only(pattern, folder=None):
 
 @cache
 def image():
+    if dist.cache_info().currsize:
+        return only("*.oci.tar")
     run(REPOSITORY / "deploy/release/build.py", "--binary", BINARY, "--out", folder := scratch(), "image")
     return only("*.oci.tar", folder)
 

@@ -93,6 +93,8 @@ and puts what follows from them into .Values.derived.
     {{- fail (printf "The ensemble is stopped and has %d members: set replicaCount=%d first, and change it when they run." $from $from) -}}
   {{- else if and $set (ne (toString $reconfig) (toString $known.reconfig)) -}}
     {{- fail (printf "This upgrade replaces Apache, or switches scaling on or off: keep replicaCount=%d, and change it in a later one." $from) -}}
+  {{- else if and (not $reconfig) (eq $from 1) -}}
+    {{- fail "Without scaling a single server is standalone, and cannot grow: switch scaling on first." -}}
   {{- else if and (not $reconfig) (gt (sub (max $from $count) (min $from $count)) 1) -}}
     {{- fail (printf "Without scaling, replicaCount may change by one at a time, from %d: the old and the new majority must overlap." $from) -}}
   {{- end -}}

@@ -73,6 +73,7 @@ pub fn prepare() -> Result<Request, Refusal> {
     }
     let mut request = Request::file(zoo_cfg);
     let config = Config::load(&request)?;
+    variables.check_protections(&config)?;
     let (key, value) = match written.is_bitnami {
         true => ("4lw.commands.whitelist", "srvr,mntr"),
         false => ("admin.enableServer", "true"),

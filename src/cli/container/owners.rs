@@ -2,6 +2,7 @@
 //!
 //! The ACLs are set by a client, as soon as the server serves. A file remembers that this is still to be done.
 
+use std::os::unix::fs::MetadataExt;
 use std::thread;
 use std::time::Duration;
 
@@ -28,8 +29,10 @@ pub fn begin(config: &Config, users: &[String], is_new: bool) -> Result<(), Refu
     let options = Options::new(&from_here(port).to_string()).map_err(refusal)?;
     let acl: Vec<Acl> = users.iter().map(|user| Acl { perms: Perms::ALL, id: Id::new("sasl", user) }).collect();
     write(&reminder, b"", 0o644)?;
+    let reminded = reminder.metadata().map_err(|error| refusal(error.to_string()))?;
+    let since_ms = reminded.mtime() * 1000;
     let work = move || {
-        while let Err(error) = close_root(&options, &acl) {
+        while let Err(error) = close_root(&options, &acl, since_ms) {
             tracing::warn!(code = "RK1504", %error, "the root is still open to everybody; trying again");
             thread::sleep(Duration::from_secs(1));
         }
@@ -39,8 +42,17 @@ pub fn begin(config: &Config, users: &[String], is_new: bool) -> Result<(), Refu
     ringkeeper::runtime::spawn_without_signals("owners", work).map_err(|error| refusal(error.to_string()))
 }
 
-fn close_root(options: &Options, acl: &[Acl]) -> Result<(), Error> {
+fn close_root(options: &Options, acl: &[Acl], since_ms: i64) -> Result<(), Error> {
     let client = Client::connect(options)?;
+    match client.children("/", false).wait() {
+        // The volume is new, and the tree is older. Anonymous clients may depend on it.
+        Ok((names, root)) if root.aversion == 0 && has_older(&client, &names, since_ms) => {
+            tracing::warn!(code = "RK1504", "the root stays open to everybody, because the tree is in use");
+            return Ok(());
+        }
+        Ok(_) | Err(Error::Refused(ErrorCode::NoAuth)) => {}
+        Err(error) => return Err(error),
+    }
     for path in ["/", "/zookeeper", "/zookeeper/quota"] {
         match client.set_acl(path, acl, 0).wait() {
             Ok(_) => tracing::info!("{path} now belongs to the users of ZOO_SERVER_USERS"),
@@ -50,4 +62,10 @@ fn close_root(options: &Options, acl: &[Acl]) -> Result<(), Error> {
         }
     }
     Ok(())
+}
+
+/// A client that was quicker than this thread does not make the tree an old one. `/zookeeper` has the time 0.
+fn has_older(client: &Client, names: &[String], since_ms: i64) -> bool {
+    let mut stats = names.iter().filter_map(|name| client.stat(&format!("/{name}"), false).wait().ok());
+    stats.any(|stat| (1..since_ms).contains(&stat.ctime.0))
 }

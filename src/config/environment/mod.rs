@@ -17,7 +17,7 @@ use std::path::Path;
 pub use table::VARIABLES;
 pub use written::{Places, Written};
 
-use super::{ConfigError, ConfigErrorKind, Outside};
+use super::{Config, ConfigError, ConfigErrorKind, Outside};
 
 /// The variables of a container. Each is taken once, so those that are left have had no effect.
 pub struct Environment<'a> {
@@ -65,6 +65,24 @@ impl<'a> Environment<'a> {
             Some(ordinal) => Ok(Some(u64::from(first) + u64::from(ordinal))),
             None => Err(wrong(format!("RINGKEEPER_FIRST_ID needs a host name like zk-0, not {host}"), "set ZOO_MY_ID")),
         }
+    }
+
+    /// For a zoo.cfg that wins over the variables. Errors: it lacks a protection that one of them asks for.
+    pub fn check_protections(&mut self, config: &Config) -> Result<(), ConfigError> {
+        let protections = [
+            ("ZOO_ENABLE_AUTH", config.auth.login.is_some()),
+            ("ZOO_ENABLE_QUORUM_AUTH", config.ensemble.is_none() || config.quorum.guard.is_some()),
+            ("ZOO_TLS_CLIENT_ENABLE", config.client.secure.is_on()),
+            ("ZOO_TLS_QUORUM_ENABLE", config.ensemble.is_none() || config.quorum.secure.needs_keys()),
+        ];
+        for (name, is_there) in protections {
+            if self.switch(name)? == Some(true) && !is_there {
+                let problem = format!("{name} asks for a protection that the mounted zoo.cfg lacks");
+                let remedy = "write its settings into that file, which wins over variables, or remove the variable";
+                return Err(ConfigError::new(ConfigErrorKind::Contradiction, None, problem, remedy));
+            }
+        }
+        Ok(())
     }
 
     /// The names that were meant for a ZooKeeper and have not been taken.
