@@ -59,9 +59,9 @@ def run(*words, fails=False, timeout=300, **options):
     return done.stdout + done.stderr if fails else done.stdout
 
 
-def scratch():
+def scratch(parent=None):
     """A folder that goes when the test ends."""
-    folder = Path(tempfile.mkdtemp(prefix="ringkeeper-install-"))
+    folder = Path(tempfile.mkdtemp(prefix="ringkeeper-install-", dir=parent))
     folder.chmod(0o755)
     atexit.register(shutil.rmtree, folder, ignore_errors=True)
     return folder

@@ -6,7 +6,7 @@ from functools import cache
 
 import manual
 import release
-from common import BINARY, REPOSITORY, expect, named, run, scratch, servers, until
+from common import BINARY, REPOSITORY, Failed, expect, named, run, scratch, servers, until
 from podman import podman
 
 
@@ -25,8 +25,8 @@ def newer():
 
 def life(name, install, upgrade, remove):
     run("cp", "-a", servers.CACHE / "bookworm", root := scratch() / "root")
-    # The unit's sandbox needs mounts.
-    podman("run", "-d", "--name", name, "--systemd=always", "--cap-add=SYS_ADMIN", "--network=none", f"-v{release.dist()}:/first:ro",
+    # The unit's sandbox needs mounts, and a look into its own process.
+    podman("run", "-d", "--name", name, "--systemd=always", "--cap-add=SYS_ADMIN,SYS_PTRACE", "--network=none", f"-v{release.dist()}:/first:ro",
            f"-v{newer()}:/newer:ro", "--rootfs", root, "/lib/systemd/systemd")
     there = "podman", "exec", "-w/first", name
 
@@ -36,7 +36,10 @@ def life(name, install, upgrade, remove):
     until("systemd", lambda: subprocess.run([*there, "systemctl", "is-active", "basic.target"], capture_output=True).returncode == 0)
     steps = manual.of_test("packages", __file__)
     steps[0].text = install or steps[0].text
-    manual.follow(steps, *there)
+    try:
+        manual.follow(steps, *there)
+    except Failed as why:
+        raise Failed(f"{why}\n{shell('journalctl -n20')}") from None
     pid = shell("systemctl show --value -p MainPID ringkeeper").strip()
     expect(shell(f"stat -c %U /proc/{pid}") == "ringkeeper\n", "the server runs as another user")
     # With reconfig the server must be able to rewrite zoo.cfg.

@@ -14,10 +14,10 @@ LIMITS = ["memlock=65536", "nofile=4096", "nproc=4096"]
 @cache
 def hindrance():
     """Sets podman up, and tries it with a program that is not ours. Returns why that fails."""
-    folder = scratch()
+    folder, volumes = scratch(), scratch("/var/tmp")  # A volume in memory would count against its container.
     (folder / "containers.conf").write_text(
         f'[containers]\ndefault_ulimits={LIMITS}\nlog_driver="k8s-file"\nhttp_proxy=false\n'
-        f'[engine]\nruntime="runc"\ncgroup_manager="cgroupfs"\nevents_logger="file"\n'
+        f'[engine]\nruntime="runc"\ncgroup_manager="cgroupfs"\nevents_logger="file"\nvolume_path="{volumes}"\n'
         f'[network]\nnetwork_backend="netavark"\nnetwork_config_dir="{folder}/networks"\n')
     (folder / "storage.conf").write_text(f'[storage]\ndriver="vfs"\ngraphroot="{folder}/store"\nrunroot="/run/containers"\n')
     os.environ.update(CONTAINERS_CONF=f"{folder}/containers.conf", CONTAINERS_STORAGE_CONF=f"{folder}/storage.conf")

@@ -26,6 +26,7 @@ def checks():
 servers.use_venv()
 if os.environ.get("RINGKEEPER_ISOLATED"):
     run("mount", "-t", "tmpfs", "tmpfs", "/run")
+    os.environ["TMPDIR"] = "/run"  # Images and roots are copied often, and nothing here judges a disk.
 else:
     servers.install("installing", "jars39", "sasl")
     run("cargo", "fetch", "--locked", cwd=REPOSITORY)
