@@ -54,7 +54,7 @@ impl Member {
                 self.steps.leader(|out| leader.on_link(link, from, turn.now.mono, out));
             }
             // Learners may hear before this server does that it leads next.
-            Role::Following(_) if !self.hand_over.as_ref().is_some_and(|it| it.next.is_none()) => {
+            Role::Following(_) if self.hand_over.as_ref().is_none_or(|it| it.next.is_some()) => {
                 turn.out.peer.push(PeerEffect::Close { link });
             }
             _ => {

@@ -81,7 +81,8 @@ impl<M: Machine> Cluster<M> {
             0 => joining = self.any_line(somebody),
             1 => leaving = (somebody + 1).to_string(),
             _ => {
-                let lines = (0..count).filter_map(|member| self.dice.chance(650).then(|| self.any_line(member)));
+                let listed: Vec<usize> = (0..count).filter(|_| self.dice.chance(650)).collect();
+                let lines = listed.into_iter().map(|member| self.any_line(member));
                 members = Some(lines.collect::<Vec<_>>().join(","));
             }
         }
