@@ -27,7 +27,7 @@
 //! | 2 state | [`tree`], [`watch`], [`session`], [`journal`] | znodes; who waits; who lives; what is durable |
 //! | 3 protocol | [`mail`], [`prep`], [`snapshot`], [`zab`] | what crosses cores; request to txn; state as bytes; agreement |
 //! | 4 machines | [`shard`], [`replica`], [`admin`] | the two machines, and their read-only views |
-//! | 5 drivers | `runtime`, `sim`, [`control`] | sockets, files, time; HTTP |
+//! | 5 drivers | `runtime`, `sim`, [`control`], [`console`] | sockets, files, time; HTTP; pages for a browser |
 //! | 5 tools | [`config`], `bench`, `convert` | zoo.cfg; load on any server; Apache's directories |
 //! | 5 clients | [`client`] | a session with any server |
 //! | 6 shell | [`shell`] | commands on znodes, for people and scripts; `zkCli.sh` and `zkServer.sh` |
@@ -45,6 +45,7 @@ pub mod bench;
 pub mod client;
 pub mod codec;
 pub mod config;
+pub mod console;
 pub mod control;
 pub mod convert;
 pub mod journal;

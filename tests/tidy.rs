@@ -12,7 +12,7 @@ const LAYERS: &[&[&str]] = &[
     &["tree", "watch", "session", "journal"],
     &["mail", "prep", "zab", "snapshot"],
     &["shard", "replica", "admin"],
-    &["runtime", "control", "sim", "bench", "convert", "config", "client", "cli"],
+    &["runtime", "control", "console", "sim", "bench", "convert", "config", "client", "cli"],
     &["operate", "shell"],
 ];
 
@@ -31,6 +31,11 @@ const EXCEPTIONS: &[(&str, &str)] = &[
     // The driver starts the control thread, whose `snapshot` and `restore` speak Apache's format.
     ("runtime", "control"),
     ("control", "convert"),
+    // The driver puts the console on the control thread. It asks the other members as a tool does.
+    ("runtime", "console"),
+    ("console", "control"),
+    ("console", "config"),
+    ("console", "client"),
     // Tools reach a server through one client. It borrows the system's Kerberos and chance.
     ("bench", "client"),
     ("client", "runtime"),

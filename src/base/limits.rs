@@ -199,6 +199,18 @@ pub const CONSOLE_SLICE: u32 = 256;
 /// How many reads, and how many changes, a shard keeps each time the console asks for samples.
 pub const CONSOLE_SAMPLES: usize = 64;
 
+/// How many clients, hosts or watchers one answer of the console lists.
+pub const CONSOLE_ROWS_MAX: usize = 500;
+
+/// Among more ephemerals the console does not look for locks.
+pub const CONSOLE_EPHEMERALS_MAX: usize = 250_000;
+
+/// The largest subtree that the console deletes, in znodes.
+pub const CONSOLE_DELETED_MAX: usize = 5000;
+
+/// How long a request to the console may take, with its body, in milliseconds.
+pub const CONSOLE_REQUEST_MS: u64 = 25_000;
+
 /// The longest path that the console samples, finds, or can be asked for.
 pub const CONSOLE_PATH_BYTES_MAX: usize = 2048;
 

@@ -22,7 +22,7 @@ pub enum Error {
 
 impl Error {
     /// The error that a reply's number stands for.
-    pub(super) fn of_code(code: i32) -> Error {
+    pub fn of_code(code: i32) -> Error {
         match ErrorCode::from_code(code) {
             Some(ErrorCode::SessionExpired) => Error::Expired,
             Some(code) => Error::Refused(code),

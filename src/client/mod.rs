@@ -11,6 +11,7 @@
 //!   words.rs            four-letter words             watches.rs   the watches to set again
 //!   error.rs            what can go wrong             driver.rs    the thread
 //!   http.rs             a request to an AdminServer
+//!   roll.rs             which members are in step
 //! ```
 //!
 //! Does not know: recipes or terminals.
@@ -24,6 +25,7 @@ mod handle;
 pub mod http;
 mod options;
 mod requests;
+pub mod roll;
 mod session;
 mod stores;
 mod stream;

@@ -197,15 +197,20 @@ pub(super) fn purge_interval(draft: &mut Draft, setting: &Setting) -> Judged {
     Ok(())
 }
 
-pub(super) fn peer_addresses(draft: &mut Draft, setting: &Setting) -> Judged {
+/// Networks and addresses with commas between them.
+pub(super) fn networks(list: &str) -> Option<Vec<IpNet>> {
     let network = |text: &str| {
         let text = text.trim();
         text.parse::<IpNet>().or_else(|error| text.parse::<IpAddr>().map(IpNet::from).map_err(|_| error))
     };
+    list.split(',').map(network).collect::<Result<_, _>>().ok()
+}
+
+pub(super) fn peer_addresses(draft: &mut Draft, setting: &Setting) -> Judged {
     draft.config.quorum.peer_networks = match setting.value.trim() {
         "members" => Some(Vec::new()),
         "any" => None,
-        networks => Some(networks.split(',').map(network).collect::<Result<_, _>>().map_err(|_| {
+        list => Some(networks(list).ok_or_else(|| {
             setting.wrong("does not say who may connect", "write members, any, or networks like 10.0.0.0/8,fd00::/8")
         })?),
     };

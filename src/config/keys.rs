@@ -7,7 +7,7 @@
 
 use super::draft::{Draft, Setting};
 use super::error::ConfigError;
-use super::{http, judged, login, secure};
+use super::{console, http, judged, login, secure};
 use crate::tls::Secret;
 
 /// Where a key may be written.
@@ -472,6 +472,12 @@ pub static KEYS: &[Key] = &[
     key("ringkeeper.auditOldFiles", Ours, "10", Honoured(Reading::Native(1, 1000, |d, v| d.config.audit.old_files = v as u32)), "files of the audit log that are kept beside the newest"),
     key("ringkeeper.auditWhenFull", Ours, "drop", Honoured(Judged(judged::audit_when_full)), "while the audit log cannot be written: drop = lines are lost and counted; refuse = clients' writes are refused"),
     key("ringkeeper.sslQuorumCrlFile", Ours, "", Ensemble(Text(|d, v| d.config.quorum.secure.tls.revoked = secure::file(v))), "the same for members' certificates"),
+    key("ringkeeper.console", Ours, "read", Honoured(Judged(console::mode)), "pages for a browser on the admin port: off, read, or write"),
+    key("ringkeeper.consoleName", Ours, "", Honoured(Text(|d, v| d.config.console.name = v.to_owned())), "the ensemble's name on every page of the console"),
+    key("ringkeeper.consoleColour", Ours, "", Honoured(Judged(console::colour)), "the ensemble's colour in the console, as #rrggbb"),
+    key("ringkeeper.consoleAddresses", Ours, "", Honoured(Judged(console::addresses)), "networks that the console answers beside this host; it needs those of the members to show their clients"),
+    key("ringkeeper.consoleHosts", Ours, "", Honoured(Text(console::hosts)), "names that browsers reach the console by, beside localhost and the hosts of the members"),
+    key("ringkeeper.consoleMembers", Ours, "", Honoured(Judged(console::members)), "admin ports of members that differ from this server's, as ID=HOST:PORT,..."),
     key("ringkeeper.shards", Ours, "", Honoured(Judged(judged::shards)), "number of shards; one per CPU left over by replication when unset"),
     key("ringkeeper.shardCpus", Ours, "", Honoured(Judged(judged::shard_cpus)), "CPUs of the shards, for example 1-7"),
     key("ringkeeper.replicationCpu", Ours, "", Honoured(Judged(judged::replication_cpu)), "CPU of the replication core"),

@@ -14,6 +14,7 @@
 //! This module does not know which code uses a setting, nor whether the machine can honour it.
 
 pub mod assemble;
+mod console;
 pub mod cpuset;
 mod draft;
 pub mod ensemble;
@@ -37,6 +38,7 @@ mod value;
 use std::path::PathBuf;
 
 pub use assemble::{Nowhere, Outside, Request, assemble};
+pub use console::{ConsoleConfig, ConsoleMode};
 pub use cpuset::CpuSet;
 pub use draft::Setting;
 pub use ensemble::{EnsembleConfig, Role};
@@ -70,6 +72,7 @@ pub struct Config {
     pub journal: JournalConfig,
     pub audit: AuditConfig,
     pub http: HttpConfig,
+    pub console: ConsoleConfig,
     pub cores: CoresConfig,
     /// Knobs of replication; a standalone server does not use them.
     pub quorum: QuorumConfig,
@@ -146,6 +149,7 @@ impl Config {
             journal: JournalConfig::default(),
             audit: AuditConfig::default(),
             http: HttpConfig::default(),
+            console: ConsoleConfig::default(),
             cores: CoresConfig::default(),
             quorum: QuorumConfig::default(),
             ensemble: None,

@@ -75,7 +75,7 @@ impl Control {
     }
 
     /// Of a list of proxies only the last entry counts: the caller itself may have written the others.
-    fn address_of(&self, request: &Parts) -> Option<IpAddr> {
+    pub fn address_of(&self, request: &Parts) -> Option<IpAddr> {
         match request
             .headers
             .get_all(FORWARDED_FOR)

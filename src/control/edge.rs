@@ -73,11 +73,11 @@ struct Port {
 }
 
 /// Starts the task that accepts at `door`.
-pub(super) fn open(door: Door, control: &Control) -> io::Result<()> {
+pub(super) fn open(door: Door, pages: Router, control: &Control) -> io::Result<()> {
     let Door { listener, purpose, speaks_plain, keys } = door;
     let idle = control.idle_timeout();
     let port = Port {
-        router: routes::router(purpose, control),
+        router: routes::router(purpose, control).merge(pages),
         purpose,
         speaks_plain,
         keys,

@@ -104,7 +104,20 @@ impl Machines {
         &self,
         errand: impl FnOnce(&mut Shard, Now, &mut shard::Effects) -> T + Send + 'static,
     ) -> Result<T, Unanswered> {
-        self.reach()?.shards[0].ask(errand).await
+        self.shard_at(0, errand).await
+    }
+
+    /// Runs `errand` on the shard of a number below [`Machines::shard_count`].
+    pub async fn shard_at<T: Send + 'static>(
+        &self,
+        number: usize,
+        errand: impl FnOnce(&mut Shard, Now, &mut shard::Effects) -> T + Send + 'static,
+    ) -> Result<T, Unanswered> {
+        self.reach()?.shards[number].ask(errand).await
+    }
+
+    pub fn shard_count(&self) -> Result<usize, Unanswered> {
+        Ok(self.reach()?.shards.len())
     }
 
     /// Runs `errand` on one shard after the other.

@@ -29,12 +29,14 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use axum::Router;
 use tokio::sync::{Mutex, Semaphore};
 
 pub use authority::Authorised;
 pub use commands::{COMMANDS, Command};
 pub use edge::{Caller, Door, Keys, Purpose};
 pub use machines::{Courier, Errand, Machines, Unanswered};
+pub use probes::readiness;
 pub use reply::Failure;
 pub use routes::{ROUTES, Route};
 pub use slow::{SlowRequest, slow_requests};
@@ -49,7 +51,7 @@ pub struct Control {
     pub machines: Machines,
     /// As it was at the start, with its secrets. The members of the ensemble may be others by now.
     pub config: Arc<Config>,
-    auth: Arc<AuthRules>,
+    pub auth: Arc<AuthRules>,
     scrapes: Arc<scrape::Scrapes>,
     /// Places for long answers.
     lists: Arc<Semaphore>,
@@ -66,14 +68,21 @@ impl Control {
 }
 
 /// Does long work on another thread, so that probes are answered meanwhile.
-async fn aside<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+pub async fn aside<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
     tokio::task::spawn_blocking(work).await.expect("a panic ends the process")
 }
 
 /// Starts the thread, which lives as long as the process. It answers probes while the server still reads its data.
+/// `pages` makes further paths for the admin port.
 ///
 /// Errors: the thread or its poller cannot be made.
-pub fn start(doors: Vec<Door>, machines: Machines, config: &Config, auth: AuthRules) -> io::Result<()> {
+pub fn start(
+    doors: Vec<Door>,
+    machines: Machines,
+    config: &Config,
+    auth: AuthRules,
+    pages: impl Fn(&Control) -> Router,
+) -> io::Result<()> {
     let control = Control {
         machines,
         config: Arc::new(config.clone()),
@@ -92,7 +101,8 @@ pub fn start(doors: Vec<Door>, machines: Machines, config: &Config, auth: AuthRu
         .build()?;
     for door in doors {
         let _inside = runtime.enter();
-        edge::open(door, &control)?;
+        let pages = if door.purpose == Purpose::Admin { pages(&control) } else { Router::new() };
+        edge::open(door, pages, &control)?;
     }
     std::thread::Builder::new()
         .name("control".to_owned())

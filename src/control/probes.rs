@@ -41,7 +41,8 @@ pub(super) async fn ready_as_keeper(State(control): State<Control>) -> Verdict {
     verdict(role.is_some(), json!({ "details": details, "status": if role.is_some() { "ok" } else { "fail" } }))
 }
 
-fn readiness(replica: &ReplicaReport) -> (bool, &'static str) {
+/// Whether clients should be sent here, and why.
+pub fn readiness(replica: &ReplicaReport) -> (bool, &'static str) {
     match (&replica.member, replica.service) {
         (None, Service::Everybody) => (true, "the server is standalone and serves clients"),
         (None, _) => (false, "the server waits until its data is on disk"),

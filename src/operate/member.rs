@@ -5,10 +5,11 @@ use std::time::{Duration, Instant};
 use clap::{Args, Subcommand};
 use serde_json::json;
 
-use super::roll::{Caller, Roll};
+use super::roll::Caller;
 use super::steps::{Change, Step};
 use super::{PROGRESS, listed, patiently};
 use crate::base::{ErrorCode, ServerId};
+use crate::client::roll::Roll;
 use crate::client::{ConnectArgs, Error, Reconfig};
 use crate::zab::Member;
 

@@ -3,8 +3,8 @@
 //! Each step is taken from a new roll call, so a command that was cut short goes on where it was. A new server gets its vote only
 //! when it is in step, and no step leads to members without a quorum.
 
-use super::roll::{Answer, Roll};
 use crate::base::ServerId;
+use crate::client::roll::{Answer, Roll};
 use crate::zab::{Member, View};
 
 /// A change of the members: the one that is wanted, or a step towards it.

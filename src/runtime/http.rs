@@ -8,6 +8,7 @@ use super::keyring::Keyring;
 use super::serve::ServeError;
 use crate::base::limits;
 use crate::config::{Config, HttpPort};
+use crate::console::{self, Effective};
 use crate::control::{self, Door, Keys, Machines, Purpose};
 use crate::tree::auth::AuthRules;
 
@@ -22,7 +23,7 @@ pub fn descriptors(config: &Config) -> usize {
 }
 
 /// Starts the control thread, if it has a port. Call it after the signals are taken.
-pub fn start(config: &Config, auth: AuthRules, machines: &Machines) -> Result<(), ServeError> {
+pub fn start(config: &Config, auth: AuthRules, machines: &Machines, effective: &Effective) -> Result<(), ServeError> {
     let mut doors = Vec::new();
     for (port, purpose) in ports(config) {
         doors.extend(bind(port, purpose)?);
@@ -30,7 +31,7 @@ pub fn start(config: &Config, auth: AuthRules, machines: &Machines) -> Result<()
     if doors.is_empty() {
         return Ok(());
     }
-    control::start(doors, machines.clone(), config, auth)
+    control::start(doors, machines.clone(), config, auth, |control| console::router(control, effective.clone()))
         .map_err(|error| ServeError::Start(format!("no control thread: {error}")))
 }
 

@@ -7,6 +7,7 @@ use super::host::Board;
 use super::signals::Hangups;
 use super::standalone::{Limits, replica_settings, shard_settings};
 use crate::config::{Config, NoticeLevel, Reloaded, Request};
+use crate::console::Effective;
 use crate::control::{Machines, Unanswered};
 
 /// How a server comes by new settings.
@@ -24,6 +25,7 @@ pub struct Reloader {
     shard_count: u16,
     pub machines: Machines,
     pub admission: Arc<Limits>,
+    pub effective: Effective,
     pub board: Arc<Board>,
 }
 
@@ -37,6 +39,7 @@ impl Reloader {
             shard_count,
             machines: Machines::default(),
             admission: Arc::new(Limits::new(config)),
+            effective: Arc::new(config.effective.clone().into()),
             board: Arc::default(),
         })
     }
@@ -90,6 +93,7 @@ impl Reloader {
         self.machines.replica(move |replica, now, _| replica.retune(settings, now)).await?;
         self.admission.retune(config);
         self.board.retune(config);
+        self.effective.lock().expect("no holder panics").clone_from(&config.effective);
         Ok(())
     }
 }

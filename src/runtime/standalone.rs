@@ -88,13 +88,13 @@ fn run(
     };
     let dirs = DataDirs::new(&config.journal.data_dir, &config.journal.data_log_dir);
     let mut host = Host::new(config, &dirs, gauges([clients_keys.clone(), members_keys.clone()], trail.cloned()));
-    let (first, machines) = (host.clone(), reloader.machines.clone());
+    let (first, machines, effective) = (host.clone(), reloader.machines.clone(), reloader.effective.clone());
     serve(
         setup,
         |dirs, now| {
             // Not before the server has taken the signals, which the thread would get otherwise.
             trail.map_or(Ok(()), Trail::start).map_err(ServeError::Boot)?;
-            http::start(config, auth_rules(&config.auth), &machines)?;
+            http::start(config, auth_rules(&config.auth), &machines, &effective)?;
             // A member may need new certificates to serve anybody at all.
             for (keyring, tls) in [(clients_keys, &config.client.secure.tls), (members_keys, &config.quorum.secure.tls)]
             {

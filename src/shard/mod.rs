@@ -41,6 +41,7 @@ mod tests;
 
 pub use admission::{Admission, Refusal};
 pub use allowance::Allowance;
+pub use conn::java_address;
 pub use effects::{Close, Effects};
 pub use sasl::{Judge, Login};
 pub use secure::SecureNews;

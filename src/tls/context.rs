@@ -14,6 +14,7 @@ use rustls::{Error, InconsistentKeys, SupportedProtocolVersion};
 use x509_parser::certificate::X509Certificate;
 use x509_parser::prelude::FromDer;
 
+use super::client::Client;
 use super::der::{self, OCTETS, SEQUENCE};
 use super::groups;
 use super::names::Facts;
@@ -184,6 +185,11 @@ impl Context {
                 are_named: settings.callers_are_named,
             },
         })
+    }
+
+    /// A client with this server's own key and trust, for the ports of other members. `None` unless opened for members.
+    pub fn into_client(self) -> Option<Client> {
+        Some(Client { config: self.dials?, named_by: self.dialled_named_by })
     }
 
     /// For a port whose connections another library drives.

@@ -9,7 +9,7 @@
 #   kazoo-src/   kazoo's source tree with its own tests
 #   csecure/     the C client with TLS and SASL: libzookeeper.a and include/
 #
-# Usage: tests/lib/apache.sh [debian] [venv] [deny] [sasl] [kerberos] [pykerberos] [jars39] [kazoo] [cclient] [csecure] [monitoring]
+# Usage: tests/lib/apache.sh [debian] [venv] [deny] [sasl] [kerberos] [pykerberos] [jars39] [browser] [kazoo] [cclient] [csecure] [monitoring]
 #        (no argument: all of them)
 set -euo pipefail
 
@@ -153,6 +153,18 @@ jars39() {
     touch "$CACHE/apache39/.ready"
 }
 
+# Playwright drives Debian's Chromium and downloads no browser. axe judges accessibility.
+browser() {
+    apt_install chromium-headless-shell fonts-inter fonts-jetbrains-mono
+    [ -e "$CACHE/axe/.ready" ] && return 0
+    venv
+    say "playwright and axe"
+    "$CACHE/venv/bin/pip" install -q --disable-pip-version-check playwright==1.66.1 pillow
+    type -P npm >/dev/null || apt_install npm
+    mkdir -p "$CACHE/axe"
+    (cd "$CACHE/axe" && tar -xzf "$(npm pack --silent axe-core@4.14.1)" --strip-components=1 package/axe.min.js && touch .ready)
+}
+
 kazoo() {
     [ -e "$CACHE/kazoo-src/.ready-$KAZOO_VERSION" ] && return 0
     venv
@@ -207,6 +219,6 @@ csecure() {
     touch "$CACHE/csecure/.ready"
 }
 
-for part in "${@:-debian venv deny sasl kerberos pykerberos jars39 kazoo cclient csecure monitoring}"; do
+for part in "${@:-debian venv deny sasl kerberos pykerberos jars39 browser kazoo cclient csecure monitoring}"; do
     for name in $part; do "$name"; done
 done

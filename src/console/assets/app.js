@@ -1,0 +1,135 @@
+// The frame around the pages: navigation, login, theme, keys. The address after the # names the page and what it shows.
+
+import { html, render, useEffect, useLayoutEffect, useState } from './vendor/preact.js';
+import { post, setToken, useApi, usePoll } from './api.js';
+import { Asked, Badge, Dialog, Field, Icon, Table } from './parts.js';
+
+const PAGES = {
+  ensemble: 'Ensemble',
+  tree: 'Tree',
+  locks: 'Locks and leaders',
+  clients: 'Clients',
+  activity: 'Activity',
+  metrics: 'Metrics',
+  health: 'Health',
+  takeover: 'Take over',
+};
+
+const KEYS = [
+  ['1 to 8', 'Go to a page'],
+  ['/', 'Search or filter'],
+  ['↑ ↓ Home End', 'Move in the list of children'],
+  ['→ or Enter', 'Open the child'],
+  ['←', 'Go to the parent'],
+  ['f', 'Filter the children'],
+  ['e, n, d', 'Edit, new child, delete'],
+  ['Ctrl+Enter', 'Confirm a dialog'],
+  ['p', 'Pause the activity'],
+  ['t', 'Light or dark'],
+];
+
+function route() {
+  const [, page, rest] = location.hash.match(/^#\/(\w+)(\/.*)?$/) ?? [];
+  try {
+    return { page: Object.hasOwn(PAGES, page) ? page : 'ensemble', rest: decodeURIComponent(rest ?? '/') };
+  } catch {
+    return { page: 'ensemble', rest: '/' };
+  }
+}
+
+const systemTheme = matchMedia('(prefers-color-scheme: dark)');
+
+function applyTheme() {
+  document.documentElement.dataset.theme = localStorage.getItem('theme') ?? (systemTheme.matches ? 'dark' : 'light');
+  dispatchEvent(new Event('theme'));
+}
+
+function switchTheme() {
+  const wantsDark = document.documentElement.dataset.theme !== 'dark';
+  if (wantsDark === systemTheme.matches) localStorage.removeItem('theme');
+  else localStorage.setItem('theme', wantsDark ? 'dark' : 'light');
+  applyTheme();
+}
+
+/** A key presses whatever names it in aria-keyshortcuts. */
+function onKey(event) {
+  const isTyping = event.target.matches('input, textarea, select') || document.querySelector('dialog[open]');
+  if (isTyping || event.ctrlKey || event.metaKey || event.altKey || localStorage.getItem('keys') === 'off') return;
+  const target = document.querySelector(event.key === '/' ? '[type=search]' : `[aria-keyshortcuts="${CSS.escape(event.key)}"]`);
+  if (!target) return;
+  event.preventDefault();
+  if (target.matches('input')) target.focus();
+  else target.click();
+}
+
+const Keys = ({ onClose }) => html`
+  <${Dialog} title="Keys" onClose=${onClose}>
+    <${Table} label="Keys" rows=${KEYS} columns=${[['Key', it => html`<kbd>${it[0]}</kbd>`], ['What it does', it => it[1]]]} />
+    <label class="check">
+      <input type="checkbox" checked=${localStorage.getItem('keys') !== 'off'}
+        onChange=${event => localStorage.setItem('keys', event.target.checked ? 'on' : 'off')} />
+      Single letters and digits are shortcuts
+    </label>
+  <//>`;
+
+function Login({ onClose }) {
+  const [user, setUser] = useState('');
+  const [password, setPassword] = useState('');
+  const logIn = async () => setToken((await post('login', { user, password })).token);
+  return html`
+    <${Dialog} title="Log in" action="Log in" isReady=${user !== ''} onSubmit=${logIn} onClose=${onClose}>
+      <p class="soft">With a digest identity, as a client does. ZooKeeper has no list of users: a wrong password is accepted, and opens nothing.</p>
+      <${Field} label="User" autocomplete="username" value=${user} onText=${setUser} />
+      <${Field} label="Password" type="password" autocomplete="current-password" value=${password} onText=${setPassword} />
+    <//>`;
+}
+
+function Page({ page, ...props }) {
+  const module = usePoll(() => import(`./pages/${page}.js`), page, 0);
+  return html`<${Asked} for=${module}>${it => html`<${it.default} ...${props} />`}<//>`;
+}
+
+function Frame({ page, rest }) {
+  const me = useApi('me', {}, 10000).data ?? {};
+  const ensemble = useApi('ensemble', {}, ['ensemble', 'takeover'].includes(page) ? 1000 : 10000);
+  const [dialog, setDialog] = useState();
+  useEffect(() => void (document.title = [PAGES[page], me.name, 'ringkeeper'].filter(Boolean).join(' · ')), [page, me.name]);
+  useLayoutEffect(() => {
+    document.querySelector('main').focus();
+    scrollTo(0, 0);
+  }, [page]);
+  const hasApache = ensemble.data?.members.some(it => it.is_apache);
+  const pages = Object.keys(PAGES).filter(it => it !== 'takeover' || hasApache || it === page);
+  const logOut = () => post('logout').finally(() => setToken(null));
+  return html`
+    <header class="side" style=${{ '--ensemble': me.colour }}>
+      <div class="brand"><img src="assets/logo.svg" alt="" width="26" height="26" />ringkeeper</div>
+      <div class="where">
+        <strong>${me.name || location.host}</strong>
+        <span>${me.mode && (me.member ? `Member ${me.member}` : 'Standalone')} ${me.mode === 'read' && html`<${Badge}>read-only<//>`}</span>
+      </div>
+      <nav aria-label="Pages">
+        ${pages.map((it, at) => html`
+          <a href="#/${it}" aria-current=${it === page ? 'page' : null} aria-keyshortcuts=${at + 1}>
+            <${Icon} name=${it} />${PAGES[it]}<kbd aria-hidden="true">${at + 1}</kbd>
+          </a>`)}
+      </nav>
+      <div class="own">
+        <button onClick=${me.user ? logOut : () => setDialog('login')}><${Icon} name="user" /><span>${me.user ? `Log out ${me.user}` : 'Log in'}</span></button>
+        <button title="Light or dark" aria-label="Light or dark" aria-keyshortcuts="t" onClick=${switchTheme}><${Icon} name="theme" /></button>
+        <button title="Keys" aria-label="Keys" aria-keyshortcuts="?" onClick=${() => setDialog('keys')}><${Icon} name="keys" /></button>
+      </div>
+    </header>
+    <main tabindex="-1"><${Page} key=${page} page=${page} rest=${rest} me=${me} ensemble=${ensemble} /></main>
+    ${dialog && html`<${dialog === 'login' ? Login : Keys} onClose=${() => setDialog()} />`}`;
+}
+
+// The key drops all that was shown to another identity.
+const show = () => render(html`<${Frame} key=${sessionStorage.getItem('token') ?? ''} ...${route()} />`, document.getElementById('app'));
+
+addEventListener('hashchange', show);
+addEventListener('login', show);
+addEventListener('keydown', onKey);
+systemTheme.addEventListener('change', applyTheme);
+applyTheme();
+show();

@@ -1,0 +1,38 @@
+// Numbers, times and paths as people read them. Session ids and zxids are strings: they do not fit a number.
+
+const NONE = '–';
+const whole = new Intl.NumberFormat('en', { maximumFractionDigits: 0 });
+const short = new Intl.NumberFormat('en', { notation: 'compact', maximumSignificantDigits: 3 });
+const two = it => String(it).padStart(2, '0');
+
+export const count = it => (it == null ? NONE : whole.format(it));
+export const compact = it => (it == null ? NONE : short.format(Math.round(it * 100) / 100));
+export const plural = (it, one, many = `${one}s`) => `${count(it)} ${it === 1 ? one : many}`;
+export const sentence = it => it.charAt(0).toUpperCase() + it.slice(1);
+
+export function bytes(it) {
+  if (it == null) return NONE;
+  const power = Math.min(4, Math.floor(Math.log10(Math.max(it, 1)) / 3));
+  return `${Number((it / 1000 ** power).toPrecision(3))} ${['B', 'kB', 'MB', 'GB', 'TB'][power]}`;
+}
+
+export function duration(ms) {
+  if (ms == null) return NONE;
+  const [size, unit] = [[864e5, 'd'], [36e5, 'h'], [6e4, 'min'], [1e3, 's']].find(([least]) => ms >= least) ?? [1, 'ms'];
+  return `${Number((ms / size).toFixed(ms < 1 ? 2 : ms < 10 * size ? 1 : 0))} ${unit}`;
+}
+
+export const age = at => duration(Math.max(1, Math.round((Date.now() - at) / 1000)) * 1000);
+export const clock = at => new Date(at).toTimeString().slice(0, 8);
+
+export function date(at) {
+  const it = new Date(at);
+  return `${it.getFullYear()}-${two(it.getMonth() + 1)}-${two(it.getDate())} ${clock(at)}`;
+}
+
+/** Shows characters that are invisible or turn the text around, so that one name cannot pass for another. */
+export const plain = text => text.replace(/(?![\n\r\t])[\p{Cc}\p{Cf}\p{Zl}\p{Zp}]/gu, it => `\\u{${it.codePointAt(0).toString(16)}}`);
+
+export const parentOf = path => path.slice(0, path.lastIndexOf('/')) || '/';
+export const childOf = (path, name) => `${path === '/' ? '' : path}/${name}`;
+export const treeUrl = path => `#/tree${path.split('/').map(encodeURIComponent).join('/')}`;

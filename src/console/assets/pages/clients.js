@@ -1,0 +1,52 @@
+// The sessions of all members, one by one or summed by host or user.
+
+import { html, useEffect, useState } from '../vendor/preact.js';
+import { useApi } from '../api.js';
+import { age, count, duration, plain, plural } from '../format.js';
+import { Asked, Bar, Card, Choice, Filter, Heading, Missing, Session, Table } from '../parts.js';
+
+const GROUPS = { Sessions: 'clients', Hosts: 'hosts', Users: 'users' };
+const ORDERS = { Requests: 'received', Watches: 'watches', Ephemerals: 'ephemerals', Queued: 'queued' };
+
+function columns(group, order, rows) {
+  const numbers = Object.entries(ORDERS).map(([title, key]) => [
+    title,
+    it => html`${count(it[key])}${title === order && html`<${Bar} parts=${[it[key]]} of=${rows[0][key]} />`}`,
+    'number',
+  ]);
+  if (group !== 'Sessions') {
+    return [[group.slice(0, -1), it => plain(it.name) || 'Not logged in'], ['Sessions', it => count(it.sessions), 'number'], ...numbers];
+  }
+  return [
+    ['Client', it => html`<strong>${it.host}</strong><span class="soft">:${it.port}</span><small><${Session} id=${it.session} /></small>`],
+    ['User', it => plain(it.users.join(', ')) || '–', 'wrap'],
+    ['Member', it => it.member ?? '–'],
+    ...numbers,
+    ['Latency', it => duration(it.latency_ms), 'number'],
+    ['Timeout', it => duration(it.timeout_ms), 'number'],
+    ['Connected', it => age(it.since), 'number'],
+  ];
+}
+
+export default function Clients({ rest }) {
+  const [filter, setFilter] = useState(rest.slice(1));
+  const [group, setGroup] = useState('Sessions');
+  const [order, setOrder] = useState('Requests');
+  useEffect(() => setFilter(rest.slice(1)), [rest]);
+  return html`
+    <${Heading} title="Clients" lead="Who is connected to which member, and how much each asks for.">
+      <${Filter} label="Session, host or user" value=${filter} onText=${setFilter} />
+      <${Choice} label="Show" options=${Object.keys(GROUPS)} value=${group} onChoose=${setGroup} />
+    <//>
+    <${Asked} for=${useApi('clients', { filter, order: ORDERS[order] })}>${it => {
+      const rows = it[GROUPS[group]];
+      const orders = html`Most <${Choice} label="Order" options=${Object.keys(ORDERS)} value=${order} onChoose=${setOrder} />`;
+      return html`
+        <${Missing} members=${it.missing} />
+        <${Card} title=${plural(it.total, 'session')} aside=${orders}>
+          <${Table} label="Clients" columns=${columns(group, order, rows)} rows=${rows} keyOf=${row => row.session ?? row.name}
+            empty=${filter ? 'No connected client matches. A session outlives its connection until its timeout.' : 'No client is connected.'} />
+          ${it.total > it.clients.length && html`<p class="foot">At most ${it.clients.length} rows are shown. The filter finds the others.</p>`}
+        <//>`;
+    }}<//>`;
+}

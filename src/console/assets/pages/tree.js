@@ -1,0 +1,53 @@
+// The tree: the children of a znode on the left, the znode itself on the right. The address is the path.
+
+import { html, useEffect, useState } from '../vendor/preact.js';
+import { useApi } from '../api.js';
+import { parentOf, plain, treeUrl } from '../format.js';
+import { Choice, Filter, Heading } from '../parts.js';
+import { Children } from '../tree/children.js';
+import { Search } from '../tree/search.js';
+import { Znode } from '../tree/znode.js';
+
+function Crumbs({ path }) {
+  const names = path.split('/').filter(Boolean);
+  return html`
+    <nav class="crumbs mono" aria-label="Path">
+      <a href=${treeUrl('/')}>root</a>
+      ${names.map((name, at) => html`<span>/</span><a href=${treeUrl(`/${names.slice(0, at + 1).join('/')}`)}>${plain(name)}</a>`)}
+    </nav>`;
+}
+
+function Chosen({ path, me, onNode }) {
+  const node = useApi('node', { path });
+  useEffect(() => void ((node.data || node.error) && onNode(node.data)), [node.data, node.error]);
+  return html`<${Znode} node=${node} isWritable=${me.mode === 'write'} />`;
+}
+
+export default function Tree({ rest, me }) {
+  const path = rest.replace(/(.)\/$/, '$1');
+  const [text, setText] = useState('');
+  const [where, setWhere] = useState('Names');
+  const [search, setSearch] = useState();
+  // A znode without children is shown among its siblings.
+  const [listed, setListed] = useState();
+  useEffect(() => setSearch(), [path]);
+  const onSubmit = event => {
+    event.preventDefault();
+    if (text.startsWith('/') && where === 'Names') location.hash = treeUrl(text);
+    else setSearch(text && { path: listed ?? path, text, values: where === 'Values' });
+  };
+  return html`
+    <${Heading} title="Tree" lead="Read from this member's memory, without a session or a watch.">
+      <form class="tools" role="search" onSubmit=${onSubmit}>
+        <${Filter} label="Search, or go to a /path" value=${text} onText=${setText} />
+        <${Choice} label="Search in" options=${['Names', 'Values']} value=${where} onChoose=${setWhere} />
+        <button>Search</button>
+      </form>
+    <//>
+    <${Crumbs} path=${path} />
+    ${search ? html`<${Search} query=${search} onClose=${() => setSearch()} />` : html`
+      <div class="panes">
+        <section class="card children">${listed && html`<${Children} key=${listed} path=${listed} chosen=${path} />`}</section>
+        <${Chosen} key=${path} path=${path} me=${me} onNode=${node => setListed(node?.children ? path : parentOf(path))} />
+      </div>`}`;
+}

@@ -1,0 +1,96 @@
+// A list of any length. Only the rows in view exist, and only they and their neighbours are fetched.
+
+import { html, useLayoutEffect, useRef, useState } from '../vendor/preact.js';
+import { get, usePoll } from '../api.js';
+import { bytes, childOf, count, parentOf, plain, plural, treeUrl } from '../format.js';
+import { Badge, Empty, Failure, Icon } from '../parts.js';
+
+const ROW = 32;
+/** The server sends 200 rows. They begin at a multiple of this. */
+const STEP = 50;
+/** Browsers cannot lay out much more. A longer list moves more than a pixel for each pixel of scrolling. */
+const PIXELS_MAX = 8e6;
+
+const Row = ({ row }) => html`
+  <${Icon} name=${row.descendants ? 'branch' : 'leaf'} />
+  <span class="mono name" title=${plain(row.name)}>${plain(row.name)}</span>
+  ${row.kind !== 'persistent' && html`<${Badge}>${row.kind}<//>`}
+  ${row.bytes != null && html`<small>${row.descendants > 0 && `${count(row.descendants)} · `}${bytes(row.bytes)}</small>`}`;
+
+export function Children({ path, chosen }) {
+  const [box, pending] = [useRef(), useRef()];
+  const [filter, setFilter] = useState('');
+  const [{ top, height }, setView] = useState({ top: 0, height: 0 });
+  const [wanted, setCursor] = useState(0);
+  const offset = useRef(0);
+  // One request at a time, for wherever the list is by then: dragging the scrollbar builds no queue.
+  const ask = () => (pending.current ??= get('children', { path, filter, offset: offset.current }).finally(() => (pending.current = null)));
+  const { data, error, reload } = usePoll(ask, chosen, 2000);
+
+  const total = data?.total ?? 0;
+  const cursor = Math.min(wanted, total - 1);
+  const pixels = Math.min(total * ROW, PIXELS_MAX);
+  const stretch = pixels > height ? (total * ROW - height) / (pixels - height) : 1;
+  const first = Math.floor((top * stretch) / ROW);
+  const places = Array.from({ length: Math.max(0, Math.min(Math.ceil(height / ROW) + 1, total - first)) }, (_, at) => first + at);
+  const rowAt = place => data?.rows[place - data.offset];
+  offset.current = Math.max(0, Math.floor(first / STEP) - 1) * STEP;
+
+  const measure = () => setView({ top: box.current.scrollTop, height: box.current.clientHeight });
+  useLayoutEffect(() => {
+    if (data && (data.offset !== offset.current || data.filter !== filter)) reload();
+  }, [data, offset.current, filter]);
+  useLayoutEffect(() => {
+    const sizes = new ResizeObserver(measure);
+    sizes.observe(box.current);
+    if (document.activeElement.matches('body, main')) box.current.focus({ preventScroll: true });
+    return () => sizes.disconnect();
+  }, []);
+
+  const move = to => {
+    const place = Math.max(0, Math.min(total - 1, to));
+    box.current.scrollTop = Math.min((place * ROW) / stretch, Math.max(top, ((place + 1) * ROW - height) / stretch));
+    setCursor(place);
+    measure();
+  };
+  const open = place => {
+    if (!rowAt(place)) return;
+    setCursor(place);
+    location.hash = treeUrl(childOf(path, rowAt(place).name));
+  };
+  const onKeyDown = event => {
+    const page = Math.floor(height / ROW);
+    const step = { ArrowDown: 1, ArrowUp: -1, PageDown: page, PageUp: -page, Home: -Infinity, End: Infinity }[event.key];
+    if (event.altKey || event.metaKey) return;
+    if (step) move(cursor + step);
+    else if (['Enter', 'ArrowRight'].includes(event.key)) open(cursor);
+    else if (event.key === 'ArrowLeft') location.hash = treeUrl(parentOf(chosen));
+    else return;
+    event.preventDefault();
+  };
+  const leaveFilter = event => {
+    if (!['Enter', 'ArrowDown'].includes(event.key)) return;
+    event.preventDefault();
+    box.current.focus();
+  };
+  return html`
+    <div class="card-head">
+      <h2>${data ? plural(total, ...(parentOf(chosen) === path && chosen !== path ? ['sibling'] : ['child', 'children'])) : 'Children'}</h2>
+      <input type="search" aria-label="Filter the children" placeholder="Filter" aria-keyshortcuts="f" maxlength="256" value=${filter}
+        onInput=${event => (setFilter(event.target.value), move(0))} onKeyDown=${leaveFilter} />
+    </div>
+    <${Failure} error=${error} />
+    ${data && total === 0 && html`<${Empty}>${filter ? 'No name matches.' : 'No children.'}<//>`}
+    <div class="list" ref=${box} role="listbox" tabindex="0" aria-label="Children" onScroll=${measure} onKeyDown=${onKeyDown}
+      aria-activedescendant=${places.includes(cursor) ? `child-${cursor}` : null}>
+      <div style=${{ height: `${pixels}px` }}>${places.map(place => {
+        const row = rowAt(place);
+        return html`
+          <div key=${place} id="child-${place}" role="option" class=${place === cursor ? 'cursor' : ''} onClick=${() => open(place)}
+            aria-selected=${String(!!row && childOf(path, row.name) === chosen)} aria-posinset=${place + 1} aria-setsize=${total}
+            style=${{ top: `${Math.round(top + place * ROW - top * stretch)}px` }}>
+            ${row ? html`<${Row} row=${row} />` : html`<small>…</small>`}
+          </div>`;
+      })}</div>
+    </div>`;
+}

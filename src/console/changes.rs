@@ -1,0 +1,211 @@
+//! Writes. Each names the state that the visitor has seen, and is refused if somebody else has changed that since.
+
+use std::cmp::Reverse;
+use std::sync::Arc;
+
+use axum::Json;
+use axum::extract::{FromRequestParts, Query};
+use axum::http::request::Parts;
+use base64::prelude::{BASE64_STANDARD, Engine};
+use serde::Deserialize;
+use serde_json::json;
+
+use super::guest::{conflict, write};
+use super::visitor::{Visitor, check_path};
+use super::znodes::{Which, subtree_bytes};
+use super::{Answer, Console, forbidden, unusable};
+use crate::base::{Acl, Id, OPEN_ACL, Perms, limits, path};
+use crate::codec::opcode::OpCode;
+use crate::codec::{Writer, reply};
+use crate::config::ConsoleMode;
+use crate::control::Failure;
+use crate::tree::{Sight, ZnodeKind};
+
+/// A visitor of a console that may write. Others are refused before their request's body is read.
+pub(super) struct Editor(Visitor);
+
+impl FromRequestParts<Arc<Console>> for Editor {
+    type Rejection = Failure;
+
+    async fn from_request_parts(request: &mut Parts, console: &Arc<Console>) -> Result<Editor, Failure> {
+        if console.control.config.console.mode != ConsoleMode::Write {
+            return Err(forbidden("this console is read-only: set ringkeeper.console=write"));
+        }
+        Visitor::from_request_parts(request, console).await.map(Editor)
+    }
+}
+
+impl Editor {
+    async fn submit(&self, op: OpCode, path: &str, record: impl FnOnce(&mut Writer<'_>)) -> Answer {
+        write(&self.0, op, record).await?;
+        tracing::info!(?op, ?path, from = %self.0.address.ip(), "a visitor of the console has changed the tree");
+        Ok(Json(json!({})))
+    }
+}
+
+/// A znode as the visitor has read it.
+#[derive(Deserialize)]
+struct Seen {
+    path: String,
+    /// A znode that is deleted and created again counts its versions anew.
+    czxid: String,
+    version: i32,
+}
+
+impl Seen {
+    /// The leader compares the version.
+    async fn check(&self, visitor: &Visitor) -> Result<(), Failure> {
+        if self.version == -1 {
+            return Err(unusable("version -1 would overwrite any change, which the console does not do"));
+        }
+        let is_same = visitor.read(&self.path).await?.stat.czxid.to_string() == self.czxid;
+        if is_same { Ok(()) } else { Err(conflict()) }
+    }
+}
+
+fn decoded(value: &str) -> Result<Vec<u8>, Failure> {
+    BASE64_STANDARD.decode(value).map_err(|_| unusable("the value is not in base64"))
+}
+
+#[derive(Deserialize)]
+pub(super) struct Set {
+    #[serde(flatten)]
+    seen: Seen,
+    value: String,
+}
+
+pub(super) async fn set(editor: Editor, Json(Set { seen, value }): Json<Set>) -> Answer {
+    let data = decoded(&value)?;
+    seen.check(&editor.0).await?;
+    let record = |w: &mut Writer<'_>| {
+        w.text(&seen.path);
+        w.buffer(Some(&data));
+        w.i32(seen.version);
+    };
+    editor.submit(OpCode::SetData, &seen.path, record).await
+}
+
+#[derive(Deserialize)]
+pub(super) struct SetAcl {
+    #[serde(flatten)]
+    seen: Seen,
+    acl: Vec<Entry>,
+}
+
+#[derive(Deserialize)]
+struct Entry {
+    scheme: String,
+    id: String,
+    perms: i32,
+}
+
+pub(super) async fn set_acl(editor: Editor, Json(SetAcl { seen, acl }): Json<SetAcl>) -> Answer {
+    let list: Vec<Acl> = acl.iter().map(|it| Acl { perms: it.perms, id: Id::new(&it.scheme, &it.id) }).collect();
+    seen.check(&editor.0).await?;
+    let record = |w: &mut Writer<'_>| {
+        w.text(&seen.path);
+        w.acl(&list);
+        w.i32(seen.version);
+    };
+    editor.submit(OpCode::SetAcl, &seen.path, record).await
+}
+
+#[derive(Deserialize)]
+pub(super) struct Create {
+    path: String,
+    value: String,
+    access: Access,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum Access {
+    Parent,
+    Creator,
+    Open,
+}
+
+pub(super) async fn create(editor: Editor, Json(Create { path, value, access }): Json<Create>) -> Answer {
+    check_path(&path)?;
+    let (data, parent) = (decoded(&value)?, editor.0.read(path::parent(&path).unwrap_or("/")).await?);
+    let list = match access {
+        Access::Parent => parent.acl.to_vec(),
+        Access::Creator => vec![Acl { perms: Perms::ALL, id: Id::new("auth", "") }],
+        Access::Open => OPEN_ACL.to_vec(),
+    };
+    let record = |w: &mut Writer<'_>| {
+        w.text(&path);
+        w.buffer(Some(&data));
+        w.acl(&list);
+        w.i32(0);
+    };
+    editor.submit(OpCode::Create, &path, record).await
+}
+
+/// A znode and its descendants, children before their parents.
+async fn subtree(visitor: &Visitor, path: &str) -> Result<Vec<Sight>, Failure> {
+    let max = limits::CONSOLE_DELETED_MAX.min(visitor.console.control.config.znode.multi_ops_max);
+    let (mut znodes, mut next) = (vec![visitor.read(path).await?], Some(0));
+    while let Some(from) = next {
+        let count = znodes.len().max(znodes[0].descendants as usize + 1);
+        if count > max {
+            return Err(unusable(format!(
+                "this subtree has {count} znodes, and the console deletes at most {max} at once: use `ringkeeper shell rm -r`"
+            )));
+        }
+        let top = path.to_owned();
+        let (found, after) =
+            visitor.console.slice(0, move |shard| shard.tree().scan(&top, from, limits::CONSOLE_SLICE)).await?;
+        if !found.iter().all(|it| visitor.may(&it.acl, Perms::READ)) {
+            return Err(forbidden("this subtree has znodes that you may not read: log in as somebody who may"));
+        }
+        znodes.extend(found);
+        next = after;
+    }
+    znodes.sort_by_key(|it| Reverse(it.znode.path_bytes().len()));
+    Ok(znodes)
+}
+
+/// The last creation, deletion or new value in a subtree.
+fn last_change(znodes: &[Sight]) -> String {
+    znodes.iter().map(|it| it.stat.mzxid.max(it.stat.pzxid)).max().unwrap_or_default().to_string()
+}
+
+/// What a deletion would take away.
+pub(super) async fn effect(visitor: Visitor, Query(Which { path }): Query<Which>) -> Answer {
+    let znodes = subtree(&visitor, &path).await?;
+    Ok(Json(json!({
+        "descendants": znodes.len() - 1,
+        "ephemerals": znodes.iter().filter(|it| matches!(it.kind, ZnodeKind::Ephemeral(_))).count(),
+        "bytes": znodes.last().map(subtree_bytes),
+        "zxid": last_change(&znodes),
+    })))
+}
+
+#[derive(Deserialize)]
+pub(super) struct Delete {
+    path: String,
+    /// As [`effect`] has told it.
+    zxid: String,
+}
+
+/// Deletes the whole subtree in one transaction, or nothing.
+pub(super) async fn delete(editor: Editor, Json(Delete { path, zxid }): Json<Delete>) -> Answer {
+    let znodes = subtree(&editor.0, &path).await?;
+    if last_change(&znodes) != zxid {
+        return Err(conflict());
+    }
+    let path_bytes: usize = znodes.iter().map(|it| it.znode.path_bytes().len()).sum();
+    if path_bytes > editor.0.console.control.config.client.jute_max_buffer_bytes as usize {
+        return Err(unusable("the paths of this subtree do not fit one request: use `ringkeeper shell rm -r`"));
+    }
+    let record = |w: &mut Writer<'_>| {
+        for sight in &znodes {
+            reply::multi_header(w, OpCode::Delete.code(), -1);
+            w.text(sight.znode.path());
+            w.i32(sight.stat.version);
+        }
+        reply::multi_end(w);
+    };
+    editor.submit(OpCode::Multi, &path, record).await
+}

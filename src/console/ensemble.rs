@@ -1,0 +1,157 @@
+//! The members: a roll call by `srvr`, judged as `ringkeeper ok-to-stop` judges it. It needs no session.
+
+use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
+use std::sync::{Arc, Mutex};
+
+use axum::Json;
+use serde::Serialize;
+use serde_json::{Value, json};
+
+use super::history::Pulse;
+use super::visitor::Visitor;
+use super::{Answer, Console, aside, locked};
+use crate::admin::{self, Word};
+use crate::base::{PeerAddress, ServerId};
+use crate::client::roll::{self, Roll};
+use crate::client::{self, Options};
+use crate::control::Failure;
+use crate::mail::{ElectionReport, Report, SurveyKind};
+use crate::zab::View;
+
+pub(super) struct Ensemble {
+    pub report: Arc<Report>,
+    pub members: Vec<Row>,
+    /// The most that another member's clock surely differs from this one's. `None`: none has told its time.
+    pub clocks_apart_ms: Option<i64>,
+}
+
+#[derive(Default, Serialize)]
+pub(super) struct Row {
+    pub id: String,
+    /// `None`: its client port is not known.
+    pub address: Option<String>,
+    pub role: String,
+    pub serves: bool,
+    /// Why it is not in step, in words that follow "member N".
+    pub trouble: Option<String>,
+    /// Why it must not be stopped now.
+    pub must_stay: Option<String>,
+    is_apache: bool,
+    version: Option<String>,
+    zxid: Option<String>,
+    behind: Option<i64>,
+    sync_ms: Option<f64>,
+    latency_ms: Option<f64>,
+    connections: Option<u64>,
+}
+
+impl Row {
+    fn of(id: ServerId, address: Option<&PeerAddress>, srvr: &str, pulse: Option<&Pulse>) -> Row {
+        let field = |name| client::field(srvr, name);
+        let version = field("Zookeeper version");
+        let ours = version.and_then(|it| it.split("ringkeeper-").nth(1));
+        let otherwise = match address {
+            None => "unknown",
+            Some(_) if srvr.is_empty() => "silent",
+            Some(_) => "looking",
+        };
+        Row {
+            id: id.to_string(),
+            address: address.map(PeerAddress::to_string),
+            role: field("Mode").unwrap_or(otherwise).to_owned(),
+            serves: field("Mode").is_some_and(|mode| mode != "read-only"),
+            is_apache: version.is_some() && ours.is_none(),
+            version: ours.or(version).and_then(|it| it.split(['-', ',']).next()).map(str::to_owned),
+            zxid: field("Zxid").map(str::to_owned),
+            sync_ms: pulse.and_then(|it| it.sync_ms),
+            latency_ms: field("Latency min/avg/max").and_then(|it| it.split('/').nth(1)?.parse().ok()),
+            connections: field("Connections").and_then(|it| it.parse().ok()),
+            ..Row::default()
+        }
+    }
+}
+
+pub(super) async fn current(console: &Console) -> Result<Arc<Ensemble>, Failure> {
+    console.kept.ensemble.get((), ask(console)).await
+}
+
+async fn ask(console: &Console) -> Result<Ensemble, Failure> {
+    let (report, own) = (console.control.machines.survey(SurveyKind::Totals).await?, Pulse::of(console));
+    let Some(member) = &report.replica.member else {
+        let ports = &console.control.config.client;
+        let host = ports.client_addr.or(ports.secure.addr).map_or(Ipv4Addr::UNSPECIFIED.into(), |it| it.ip());
+        let address = PeerAddress { host: host.to_string(), port: own.client_port };
+        let row = Row::of(ServerId(1), Some(&address), &admin::render(Word::Srvr, &report), Some(&own));
+        let members = vec![Row { must_stay: Some("nobody serves without it".to_owned()), ..row }];
+        return Ok(Ensemble { report, members, clocks_apart_ms: None });
+    };
+    let (dialling, view) = (console.dialling().await?, View::parse(&member.view).unwrap_or_default());
+    let answers = console.ask_others::<Pulse>("pulse", dialling.admin.clone()).await?;
+    let mut pulses: BTreeMap<_, _> = answers.into_iter().filter_map(|(id, pulse)| Some((id, pulse.ok()?))).collect();
+    let after = Pulse::of(console).clock;
+    let apart = |it: &Pulse| own.clock.saturating_sub(it.clock).max(it.clock.saturating_sub(after)).max(0);
+    let clocks_apart_ms = pulses.values().map(apart).max();
+    pulses.insert(member.me, own);
+    let members = aside(move || call(view, &pulses, own.client_port, &dialling.client)).await;
+    Ok(Ensemble { report, members, clocks_apart_ms })
+}
+
+/// A port that is only guessed must be no other member's, or one server would be counted twice.
+fn client_ports(
+    view: &View,
+    pulses: &BTreeMap<ServerId, Pulse>,
+    usual: u16,
+    is_tls: bool,
+) -> BTreeMap<ServerId, PeerAddress> {
+    let port = |id| pulses.get(id).map_or(usual, |pulse| pulse.client_port);
+    let all: Vec<_> = view.members.iter().map(|(id, it)| (*id, roll::client_address(it, port(id), is_tls))).collect();
+    let is_unique = |address| all.iter().filter(|(_, other)| other == address).count() == 1;
+    all.iter().filter(|(id, address)| pulses.contains_key(id) || is_unique(address)).cloned().collect()
+}
+
+fn call(view: View, pulses: &BTreeMap<ServerId, Pulse>, usual_port: u16, options: &Options) -> Vec<Row> {
+    let addresses = client_ports(&view, pulses, usual_port, options.tls.is_some());
+    let (ids, texts) = (Vec::from_iter(view.members.keys().copied()), Mutex::new(BTreeMap::new()));
+    let roll = Roll::call(view, &ids, |id| {
+        let Some(address) = addresses.get(&id) else {
+            return roll::Answer::Silent(format!("its client port is not known; write it behind a ; in server.{id}"));
+        };
+        let told = client::ask(options, address, "srvr");
+        locked(&texts).insert(id, told.clone().unwrap_or_default());
+        roll::Answer::of(address, told)
+    });
+    let behind = |id| {
+        let (goal, zxid) = (roll.leader()?.0, roll.zxid(id)?);
+        if roll.is_in_step(id) { Some(0) } else { (zxid.epoch() == goal.epoch()).then(|| goal.0 - zxid.0) }
+    };
+    let row = |id| Row {
+        trouble: (!roll.is_in_step(id)).then(|| roll.state(id)),
+        must_stay: roll.has_quorum(&roll.view, &[id]).err(),
+        behind: behind(id),
+        ..Row::of(id, addresses.get(&id), locked(&texts).get(&id).map_or("", String::as_str), pulses.get(&id))
+    };
+    ids.into_iter().map(row).collect()
+}
+
+fn election(it: &ElectionReport) -> Value {
+    json!({
+        "began": it.began.0, "cause": it.cause, "former": it.former.map(|id| id.to_string()),
+        "leader": it.elected.map(|it| it.leader.to_string()),
+        "epoch": it.elected.map(|it| it.epoch), "took_ms": it.elected.map(|it| it.took_ms),
+    })
+}
+
+pub(super) async fn show(visitor: Visitor) -> Answer {
+    let ensemble = current(&visitor.console).await?;
+    let Report { shards, replica } = &*ensemble.report;
+    let tree = shards.iter().find_map(|shard| shard.tree.clone()).unwrap_or_default();
+    Ok(Json(json!({
+        "is_standalone": replica.member.is_none(),
+        "epoch": replica.last_zxid.epoch(),
+        "members": ensemble.members,
+        "elections": replica.member.iter().flat_map(|it| it.elections.iter().rev()).map(election).collect::<Value>(),
+        "znodes": tree.znode_count, "ephemerals": tree.ephemeral_count, "data_bytes": tree.approximate_data_size_bytes,
+        "sessions": replica.session_count + replica.local_session_count, "uptime_ms": replica.uptime_ms,
+    })))
+}

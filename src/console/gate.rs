@@ -1,0 +1,95 @@
+//! Which requests reach the console, and what a browser may do with the answers.
+//!
+//! An operator's browser also shows pages of strangers, and these can send requests to loopback. They cannot choose `Origin`.
+//! They can point a name of their own at this server (DNS rebinding), but then `Host` has that name.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::extract::{Request, State};
+use axum::http::request::Parts;
+use axum::http::uri::Authority;
+use axum::http::{HeaderValue, StatusCode};
+use axum::middleware::Next;
+use axum::response::{IntoResponse, Response};
+
+use super::{Console, forbidden};
+use crate::base::limits;
+use crate::control::{Caller, Control, Failure};
+
+const HEADERS: [(&str, &str); 6] = [
+    (
+        "content-security-policy",
+        "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; base-uri 'none'; \
+         form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'",
+    ),
+    ("x-content-type-options", "nosniff"),
+    ("cross-origin-resource-policy", "same-origin"),
+    ("cross-origin-opener-policy", "same-origin"),
+    ("referrer-policy", "same-origin"),
+    ("cache-control", "no-store"),
+];
+
+pub(super) async fn guard(State(console): State<Arc<Console>>, request: Request, next: Next) -> Response {
+    let answered = async {
+        let (head, body) = request.into_parts();
+        check_address(&console.control, &head)?;
+        check_host(&console, &head).await?;
+        check_origin(&head)?;
+        Ok::<_, Failure>(next.run(Request::from_parts(head, body)).await)
+    };
+    let late = "the console has not finished in time; a change may have been made or not";
+    let answer = tokio::time::timeout(Duration::from_millis(limits::CONSOLE_REQUEST_MS), answered).await;
+    let mut response = answer.map_err(|_| Failure::new(StatusCode::SERVICE_UNAVAILABLE, late)).into_response();
+    for (name, value) in HEADERS {
+        response.headers_mut().entry(name).or_insert(HeaderValue::from_static(value));
+    }
+    response
+}
+
+fn text<'a>(request: &'a Parts, header: &str) -> Option<&'a str> {
+    request.headers.get(header).map(|value| value.to_str().unwrap_or_default())
+}
+
+/// A proxy must be allowed itself, and so must the caller that it speaks for.
+fn check_address(control: &Control, request: &Parts) -> Result<(), Failure> {
+    let networks = &control.config.console.networks;
+    let is_proxied = ["x-forwarded-for", "forwarded"].iter().any(|name| request.headers.contains_key(*name));
+    for address in [Some(Caller::of(request).address.ip()), control.address_of(request)] {
+        let address = address.ok_or_else(|| forbidden("X-Forwarded-For does not end with an address"))?;
+        let is_local = address.is_loopback() && !is_proxied;
+        if !is_local && !networks.iter().any(|network| network.contains(&address)) {
+            return Err(forbidden(format!(
+                "the console does not answer {address}: add it to ringkeeper.consoleAddresses"
+            )));
+        }
+    }
+    Ok(())
+}
+
+async fn check_host(console: &Console, request: &Parts) -> Result<(), Failure> {
+    let authority = text(request, "host").and_then(|host| host.parse::<Authority>().ok());
+    let host = authority.as_ref().map_or("", |it| it.host().trim_matches(['[', ']']));
+    let is_it = |name: &str| name.eq_ignore_ascii_case(host);
+    let is_known = host.parse::<IpAddr>().is_ok()
+        || is_it("localhost")
+        || console.control.config.console.hosts.iter().any(|name| is_it(name))
+        || console.admin_ports().await?.iter().any(|(_, address)| is_it(&address.host));
+    if !is_known {
+        return Err(forbidden(format!("the console is not known as {host}: add it to ringkeeper.consoleHosts")));
+    }
+    Ok(())
+}
+
+/// Other pages may link to the console, and nothing else. Programs send neither header.
+fn check_origin(request: &Parts) -> Result<(), Failure> {
+    let is_foreign = match text(request, "sec-fetch-site") {
+        Some(site) => !matches!(site, "same-origin" | "none"),
+        None => text(request, "origin").is_some_and(|it| it.split("://").nth(1) != text(request, "host")),
+    };
+    if is_foreign && request.uri.path() != "/" {
+        return Err(forbidden("the request comes from a page that is not this console"));
+    }
+    Ok(())
+}

@@ -1,0 +1,108 @@
+//! One write, in a session of its own that has the visitor's address and identities. See `shard/guest.rs`.
+
+use std::time::Duration;
+
+use axum::http::StatusCode;
+use tokio::time::{sleep, timeout};
+
+use super::visitor::Visitor;
+use super::{forbidden, unusable};
+use crate::base::{ConnId, ErrorCode};
+use crate::codec::opcode::OpCode;
+use crate::codec::{Malformed, Reader, Writer, reply};
+use crate::control::{Failure, Machines};
+
+/// How long each reply is waited for, and how often the shard is asked for it.
+const PATIENCE: Duration = Duration::from_secs(5);
+const POLL: Duration = Duration::from_millis(2);
+
+fn request(op: OpCode, record: impl FnOnce(&mut Writer<'_>)) -> Vec<u8> {
+    let mut frame = Vec::new();
+    reply::framed(&mut frame, |w| {
+        w.i32(if op == OpCode::CloseSession { 2 } else { 1 });
+        w.i32(op.code());
+        record(w);
+    });
+    frame
+}
+
+/// Asks for a new session (parity H-01).
+fn handshake() -> Vec<u8> {
+    let mut frame = Vec::new();
+    reply::framed(&mut frame, |w| {
+        w.i32(0);
+        w.i64(0);
+        w.i32(2 * PATIENCE.as_millis() as i32);
+        w.i64(0);
+        w.buffer(Some(&[0; 16]));
+        w.bool(false);
+    });
+    frame
+}
+
+/// Sends one request. If this is cut short, the session expires like that of any client that has vanished.
+pub(super) async fn write(visitor: &Visitor, op: OpCode, record: impl FnOnce(&mut Writer<'_>)) -> Result<(), Failure> {
+    let (control, frame) = (&visitor.console.control, request(op, record));
+    if frame.len() > control.config.client.jute_max_buffer_bytes as usize {
+        return Err(unusable("the change is larger than one request may be (jute.maxbuffer); nothing was changed"));
+    }
+    let _turn = visitor.console.kept.writing.lock().await;
+    let (machines, address, ids) = (&control.machines, visitor.address, visitor.ids.clone());
+    let conn = machines.shard(move |shard, now, _| shard.on_guest(address, &ids, now)).await?;
+    let answer = if exchange(machines, conn, handshake()).await.is_some() {
+        let answer = exchange(machines, conn, frame).await;
+        exchange(machines, conn, request(OpCode::CloseSession, |_| {})).await;
+        answer
+            .and_then(|it| error_in(&it, op).ok())
+            .ok_or("the ensemble has not answered; the change may have been made or not")
+    } else {
+        Err("this member opens no session now, most likely because it has no leader; nothing was changed")
+    };
+    // A shard that does not answer now closes the silent connection later.
+    let _ = machines.shard(move |shard, _, out| shard.on_hangup(conn, out)).await;
+    match answer.map_err(|why| Failure::new(StatusCode::SERVICE_UNAVAILABLE, why))? {
+        0 => Ok(()),
+        code => Err(refusal(code)),
+    }
+}
+
+/// The reply to a frame. `None` if the connection is closed instead, or nothing comes.
+async fn exchange(machines: &Machines, conn: ConnId, frame: Vec<u8>) -> Option<Vec<u8>> {
+    let answered = async {
+        machines.shard(move |shard, now, out| shard.on_bytes(conn, &frame, now, out)).await.ok()?;
+        loop {
+            sleep(POLL).await;
+            let output = machines.shard(move |shard, _, _| shard.take_guest_output(conn)).await.ok()??;
+            if !output.is_empty() {
+                return Some(output);
+            }
+        }
+    };
+    timeout(PATIENCE, answered).await.ok()?
+}
+
+/// The error code of a reply. That of a multi, which has only deletions, is the first among its results.
+fn error_in(frame: &[u8], op: OpCode) -> Result<i32, Malformed> {
+    let mut r = Reader::new(frame);
+    r.take(reply::HEAD_BYTES - size_of::<i32>())?;
+    let mut code = r.i32()?;
+    while op == OpCode::Multi
+        && code == 0
+        && let (-1, false, _) = (r.i32()?, r.bool()?, r.i32()?)
+    {
+        code = r.i32()?;
+    }
+    Ok(code)
+}
+
+pub(super) fn conflict() -> Failure {
+    Failure::new(StatusCode::CONFLICT, "somebody else has changed this since you read it, so your change was not made")
+}
+
+fn refusal(code: i32) -> Failure {
+    match ErrorCode::from_code(code) {
+        Some(ErrorCode::BadVersion | ErrorCode::NotEmpty | ErrorCode::NoNode) => conflict(),
+        Some(ErrorCode::NoAuth) => forbidden("an ACL does not allow you this change: log in as somebody who may"),
+        _ => unusable(crate::client::Error::of_code(code).to_string()),
+    }
+}

@@ -1,0 +1,200 @@
+//! What is wrong, and what to do: readiness, the conditions of the alerts as far as one member and one hour show them, and what
+//! `check-config` says.
+
+use axum::Json;
+use serde::Serialize;
+use serde_json::{Value, json};
+
+use super::ensemble::{self, Ensemble};
+use super::history::{HOUR_MS, Point, total};
+use super::visitor::Visitor;
+use super::{Answer, forbidden, locked};
+use crate::base::Perms;
+use crate::config::{EffectiveSetting, NoticeLevel};
+use crate::control::readiness;
+use crate::mail::metrics::Counter;
+use crate::mail::{Report, SurveyKind};
+
+#[derive(Clone, Copy, PartialEq, Debug, Serialize)]
+#[serde(rename_all = "lowercase")]
+enum Level {
+    Good,
+    Warning,
+    Bad,
+}
+
+#[derive(Serialize)]
+struct Finding {
+    level: Level,
+    title: &'static str,
+    detail: String,
+    advice: String,
+}
+
+struct Facts<'a> {
+    report: &'a Report,
+    ensemble: &'a Ensemble,
+    /// The last hour.
+    points: &'a [Point],
+}
+
+/// Whether it is wrong, and what was found. `None`: it does not apply here, or is not known yet.
+type Verdict = Option<(bool, String)>;
+
+/// Title, level if it is wrong, judge, the alert of the same condition, advice.
+type Check = (&'static str, Level, fn(&Facts<'_>) -> Verdict, &'static str, &'static str);
+
+#[rustfmt::skip]
+const CHECKS: &[Check] = &[
+    ("Readiness", Level::Bad, ready, "NoLeader", "Start the voters that are down, and check the network between them."),
+    ("Quorum", Level::Warning, quorum, "QuorumAtRisk", "Stop no member. Bring back the one that is missing, or add a voter."),
+    ("Members", Level::Warning, members, "MemberBehind", "Look at that member's log, its disk and its network."),
+    ("Elections", Level::Warning, elections, "FrequentElections", "The page Ensemble has the cause of each."),
+    ("Disk sync", Level::Warning, sync, "SlowDisk", "Every write waits for it. Give dataLogDir a disk of its own."),
+    ("Disk space", Level::Bad, space, "DiskFillsUp", "Set autopurge.purgeInterval, or make room."),
+    ("Sessions", Level::Warning, sessions, "SessionsExpiring", "Look for pauses of the clients, and at their network."),
+    ("Digests", Level::Bad, digests, "DigestsDiffer", "Keep a copy of the data, and find the member that differs."),
+    ("Certificates", Level::Warning, certificates, "CertificateExpires", "Replace the key store."),
+    ("Clocks", Level::Warning, clocks, "ClocksDiffer", "Check the time service on each host."),
+];
+
+impl Facts<'_> {
+    fn last_minutes(&self, minutes: i64) -> &[Point] {
+        &self.points[self.points.partition_point(|it| it.at < self.report.replica.now_wall.0 - minutes * 60_000)..]
+    }
+}
+
+fn ready(facts: &Facts<'_>) -> Verdict {
+    let (is_ready, reason) = readiness(&facts.report.replica);
+    Some((!is_ready, reason.to_owned()))
+}
+
+fn quorum(facts: &Facts<'_>) -> Verdict {
+    let members = &facts.ensemble.members;
+    let is_known = members.len() > 1 && members.iter().all(|it| it.address.is_some());
+    let is_at_risk = members.iter().any(|it| it.must_stay.is_some());
+    let detail =
+        if is_at_risk { "one more failure can stop all writes" } else { "writes go on if any one voter fails" };
+    (is_known && members.iter().any(|it| it.role == "leader")).then(|| (is_at_risk, detail.to_owned()))
+}
+
+fn members(facts: &Facts<'_>) -> Verdict {
+    facts.report.replica.member.as_ref()?;
+    let troubles =
+        facts.ensemble.members.iter().filter_map(|it| Some(format!("member {} {}", it.id, it.trouble.as_ref()?)));
+    let troubles = troubles.collect::<Vec<_>>().join("; ");
+    Some(if troubles.is_empty() { (false, "all are in step with the leader".to_owned()) } else { (true, troubles) })
+}
+
+fn elections(facts: &Facts<'_>) -> Verdict {
+    let replica = &facts.report.replica;
+    let count =
+        replica.member.as_ref()?.elections.iter().filter(|it| it.began.0 > replica.now_wall.0 - HOUR_MS).count();
+    Some((count > 4, format!("{count} in the last hour")))
+}
+
+fn sync(facts: &Facts<'_>) -> Verdict {
+    let worst = facts.last_minutes(10).iter().filter_map(|it| it.sync_ms).max_by(f64::total_cmp)?;
+    Some((worst > 100.0, format!("a mean of {worst:.1} ms at the worst time in ten minutes")))
+}
+
+/// A short trend says little: the journal grows by whole segments.
+fn space(facts: &Facts<'_>) -> Verdict {
+    let (first, last) = (facts.points.first()?, facts.points.last()?);
+    let (free, hours) = (last.free_bytes? as f64, (last.at - first.at) as f64 / HOUR_MS as f64);
+    let fills_up = hours >= 0.5 && (first.free_bytes? as f64 - free) / hours * 24.0 >= free;
+    Some((
+        fills_up,
+        format!("{:.1} GB are free{}", free / 1e9, if fills_up { ", and at this rate none in a day" } else { "" }),
+    ))
+}
+
+/// Only the server that ends sessions counts them.
+fn sessions(facts: &Facts<'_>) -> Verdict {
+    let points = facts.last_minutes(5);
+    let (expired, before) = (points.iter().map(|it| it.expired).sum::<u64>(), points.first()?.sessions);
+    let counts = facts.report.replica.member.as_ref().is_none_or(|it| it.leading.is_some());
+    counts.then(|| (expired > (before / 10).max(10), format!("{expired} have expired in five minutes")))
+}
+
+fn digests(facts: &Facts<'_>) -> Verdict {
+    let count = total(facts.report, |it| it.counter(Counter::DigestMismatchesCount));
+    Some((count > 0, format!("{count} mismatches since the start")))
+}
+
+fn certificates(facts: &Facts<'_>) -> Verdict {
+    let gauges = facts.report.replica.host.gauges.iter();
+    let days =
+        gauges.filter(|it| it.0.ends_with("certificate_expires_in_s")).map(|it| it.1.div_euclid(86_400)).min()?;
+    Some((days < 14, if days < 0 { "one has expired".to_owned() } else { format!("the first expires in {days} days") }))
+}
+
+fn clocks(facts: &Facts<'_>) -> Verdict {
+    facts
+        .ensemble
+        .clocks_apart_ms
+        .map(|ms| (ms > 2000, format!("{:.1} s apart from the other members", ms as f64 / 1000.0)))
+}
+
+fn findings(facts: &Facts<'_>) -> Vec<Finding> {
+    let finding = |&(title, level, judge, alert, advice): &Check| {
+        let (is_wrong, detail) = judge(facts)?;
+        let advice = format!("{advice} More: `ringkeeper help Ringkeeper{alert}`");
+        Some(Finding { level: if is_wrong { level } else { Level::Good }, title, detail, advice })
+    };
+    CHECKS.iter().filter_map(finding).collect()
+}
+
+pub(super) async fn show(visitor: Visitor) -> Answer {
+    if !visitor.may(&visitor.read("/").await?.acl, Perms::ADMIN) {
+        return Err(forbidden("this page needs the permission admin on /: log in as somebody who has it"));
+    }
+    let (console, control) = (&visitor.console, &visitor.console.control);
+    let ensemble = ensemble::current(console).await?;
+    let report = console.kept.report.get((), async { Ok(control.machines.survey(SurveyKind::Metrics).await?) }).await?;
+    let mut points = locked(&console.kept.history.points);
+    let mut findings = findings(&Facts { report: &report, ensemble: &ensemble, points: points.make_contiguous() });
+    let notices = |level| control.config.warnings.iter().filter(move |it| it.level == level).map(ToString::to_string);
+    let doubt = |detail| Finding { level: Level::Warning, title: "Configuration", detail, advice: String::new() };
+    findings.extend(notices(NoticeLevel::Warning).map(doubt));
+    let setting = |it: &EffectiveSetting| json!({ "key": it.key, "value": it.value, "origin": it.place.as_ref().map(ToString::to_string), "doc": it.doc });
+    Ok(Json(json!({
+        "findings": findings,
+        "settings": locked(&console.effective).iter().map(setting).collect::<Value>(),
+        "notes": notices(NoticeLevel::Info).collect::<Value>(),
+    })))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::base::WallMs;
+
+    #[test]
+    fn every_check_names_an_alert_of_the_manual() {
+        let manual = include_str!("../../deploy/manual/alerts.md");
+        for (.., alert, _) in CHECKS {
+            assert!(manual.contains(&format!("## Ringkeeper{alert}\n")), "{alert}");
+        }
+    }
+
+    #[test]
+    fn a_bad_hour_is_told_from_a_good_one() {
+        let wrong = |free_bytes, sync_ms, expired, days: i64, apart_ms| {
+            let mut points = [Point::default(); 2];
+            let [first, last] = &mut points;
+            (first.free_bytes, last.free_bytes) = (Some(1000), Some(free_bytes));
+            (last.at, last.sync_ms, last.expired) = (HOUR_MS, Some(sync_ms), expired);
+            let mut report = Report::default();
+            report.replica.now_wall = WallMs(HOUR_MS);
+            Arc::make_mut(&mut report.replica.host).gauges.push(("quorum_certificate_expires_in_s", days * 86_400));
+            let ensemble = Ensemble { report: Arc::new(report), members: Vec::new(), clocks_apart_ms: Some(apart_ms) };
+            let found = findings(&Facts { report: &ensemble.report, ensemble: &ensemble, points: &points });
+            found.iter().filter(|it| it.level != Level::Good).map(|it| it.title).collect::<Vec<_>>()
+        };
+        assert!(wrong(970, 100.0, 10, 14, 2000).is_empty());
+        assert_eq!(wrong(950, 101.0, 11, 13, 2001), ["Disk sync", "Disk space", "Sessions", "Certificates", "Clocks"]);
+    }
+}

@@ -1,0 +1,122 @@
+//! Locks and leaders: all ephemerals are scanned once for all browsers, and each visitor is shown those that it may read.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+use axum::Json;
+use axum::extract::Query;
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::clients::{self, Client};
+use super::others::Gathered;
+use super::visitor::Visitor;
+use super::{Answer, Console, aside, unusable};
+use crate::admin::recipes::{self, Contender, Kind, Recipe};
+use crate::base::{Perms, SessionId, limits, path};
+use crate::control::Failure;
+use crate::tree::Sight;
+
+/// How much is shown.
+const RECIPES_MAX: usize = 100;
+const CONTENDERS_MAX: usize = 10;
+const CYCLES_MAX: usize = 5;
+const LABEL_BYTES_MAX: usize = 80;
+
+/// The longest queue is the first. `None`: there are too many ephemerals, and a part of them would name wrong holders.
+pub(super) type Locks = Option<Vec<Lock>>;
+
+pub(super) struct Lock {
+    path: String,
+    recipe: Recipe,
+    znodes: Vec<Sight>,
+}
+
+async fn scan(console: &Console) -> Result<Locks, Failure> {
+    let mut families: BTreeMap<String, Vec<Sight>> = BTreeMap::new();
+    let mut from = None;
+    loop {
+        let slice = console.slice(0, move |shard| {
+            let (tree, max) = (shard.tree(), limits::CONSOLE_SLICE as usize);
+            (tree.ephemeral_count() <= limits::CONSOLE_EPHEMERALS_MAX).then(|| tree.scan_ephemerals(from, max))
+        });
+        let Some((sights, next)) = slice.await? else { return Ok(None) };
+        for sight in sights.into_iter().filter(|it| it.znode.path_bytes().len() <= limits::CONSOLE_PATH_BYTES_MAX) {
+            families.entry(path::parent(sight.znode.path()).unwrap_or("/").to_owned()).or_default().push(sight);
+        }
+        from = next;
+        if from.is_none() {
+            return Ok(Some(aside(|| recognised(families)).await));
+        }
+    }
+}
+
+fn recognised(families: BTreeMap<String, Vec<Sight>>) -> Vec<Lock> {
+    let mut locks = Vec::new();
+    for (path, znodes) in families {
+        locks.extend(znodes.iter().filter_map(|seat| {
+            let recipe = recipes::recognise_seat(seat.znode.path())?;
+            Some(Lock { path: seat.znode.path().to_owned(), recipe, znodes: vec![seat.clone()] })
+        }));
+        let names: Vec<&str> = znodes.iter().map(|it| path::name(it.znode.path())).collect();
+        locks.extend(recipes::recognise(&names).map(|recipe| Lock { path, recipe, znodes }));
+    }
+    locks.sort_by_key(|lock| Reverse(lock.recipe.contenders.len()));
+    locks
+}
+
+#[derive(Deserialize)]
+pub(super) struct Filter {
+    #[serde(default)]
+    pub filter: String,
+}
+
+pub(super) async fn show(visitor: Visitor, Query(Filter { filter }): Query<Filter>) -> Answer {
+    let clients = clients::all(&visitor).await?;
+    let locks = visitor.console.kept.locks.get((), scan(&visitor.console)).await?;
+    let shown = aside(move || locks.as_deref().map(|locks| Json(shown(&visitor, locks, &clients, &filter))));
+    shown.await.ok_or_else(|| {
+        let max = limits::CONSOLE_EPHEMERALS_MAX;
+        unusable(format!("there are more than {max} ephemerals: ask for one lock with `ringkeeper shell who PATH`"))
+    })
+}
+
+fn shown(visitor: &Visitor, locks: &[Lock], clients: &Gathered<Client>, filter: &str) -> Value {
+    let is_readable = |it: &Sight| visitor.finds(&it.guards, "/") && visitor.may(&it.acl, Perms::READ);
+    let mut locks: Vec<&Lock> = locks.iter().filter(|lock| lock.znodes.iter().all(is_readable)).collect();
+    let cycles = cycles(&locks);
+    locks.retain(|lock| lock.path.contains(filter));
+    let sessions: BTreeMap<&str, &Client> = clients.rows.iter().map(|it| (&*it.session, it)).collect();
+    let recipe = |Lock { path, recipe, znodes }: &Lock| {
+        let first = recipe.contenders.iter().take(CONTENDERS_MAX);
+        json!({
+            "path": path, "library": recipe.library, "kind": recipe.kind.name(), "total": recipe.contenders.len(),
+            "contenders": first.map(|it| contender(it, &znodes[it.index], &sessions)).collect::<Value>(),
+        })
+    };
+    let recipes: Value = locks.iter().copied().take(RECIPES_MAX).map(recipe).collect();
+    json!({ "recipes": recipes, "total": locks.len(), "cycles": cycles, "missing": clients.missing })
+}
+
+fn contender(contender: &Contender, sight: &Sight, sessions: &BTreeMap<&str, &Client>) -> Value {
+    let session = sight.stat.ephemeral_owner.to_string();
+    let client = sessions.get(&*session);
+    let label = sight.znode.data().filter(|data| data.len() <= LABEL_BYTES_MAX).and_then(|it| str::from_utf8(it).ok());
+    json!({
+        "session": session, "holds": contender.holds, "is_reader": contender.is_reader, "since": sight.stat.ctime.0,
+        "label": label.unwrap_or_default(), "host": client.map(|it| &it.host), "member": client.map(|it| &it.member),
+    })
+}
+
+fn cycles(locks: &[&Lock]) -> Value {
+    let mut claims = BTreeSet::new();
+    for (number, lock) in locks.iter().enumerate().filter(|(_, lock)| lock.recipe.kind == Kind::Lock) {
+        claims.extend(
+            lock.recipe.contenders.iter().map(|it| (number, lock.znodes[it.index].stat.ephemeral_owner, it.holds)),
+        );
+    }
+    let step =
+        |(session, lock): (SessionId, usize)| json!({ "session": session.to_string(), "path": locks[lock].path });
+    let cycles = recipes::cycles(&claims, CYCLES_MAX).into_iter().filter(|it| it.len() <= limits::CONSOLE_ROWS_MAX);
+    cycles.map(|cycle| cycle.into_iter().map(step).collect::<Value>()).collect()
+}

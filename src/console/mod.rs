@@ -1,0 +1,144 @@
+//! The console: pages for a browser, and the JSON that they show. Lives on: the control thread, behind the admin port.
+//!
+//! Looking needs no session, no watch and no transaction. A shard copies a small slice of what it has, and this thread judges,
+//! searches and sorts it. What is expensive is made once for all browsers.
+//!
+//! ```text
+//!   gate.rs      which requests get in          shared.rs   one result for all browsers
+//!   visitor.rs   logins, and what ACLs allow    slices.rs   long scans in short errands
+//!   assets.rs    the files in assets/           others.rs   questions to the other members
+//!   changes.rs   writes                         guest.rs    the session of one write
+//!
+//!   what the pages show: ensemble, znodes, search, watchers, locks, clients, activity, history, health
+//! ```
+//!
+//! Session ids, server ids and zxids are strings in JSON: a browser's numbers have only 53 bits.
+
+mod activity;
+mod assets;
+mod changes;
+mod clients;
+mod ensemble;
+mod gate;
+mod guest;
+mod health;
+mod history;
+mod locks;
+mod others;
+mod search;
+mod shared;
+mod slices;
+mod visitor;
+mod watchers;
+mod znodes;
+
+use std::sync::{Arc, Mutex, MutexGuard};
+
+use axum::extract::DefaultBodyLimit;
+use axum::http::StatusCode;
+use axum::routing::{get, post};
+use axum::{Json, Router, middleware};
+use serde_json::Value;
+
+use crate::base::{Zxid, limits};
+use crate::config::{ConsoleMode, EffectiveSetting};
+use crate::control::{Control, Failure, aside};
+use crate::mail::Report;
+use shared::Shared;
+
+type Answer = Result<Json<Value>, Failure>;
+
+/// The settings in effect. SIGHUP changes them.
+pub type Effective = Arc<Mutex<Vec<EffectiveSetting>>>;
+
+struct Console {
+    effective: Effective,
+    control: Control,
+    kept: Kept,
+}
+
+/// What outlives a request.
+#[derive(Default)]
+struct Kept {
+    logins: Mutex<visitor::Logins>,
+    history: history::History,
+    activity: Mutex<activity::Activity>,
+    /// Whoever holds it may take a slice.
+    slicing: tokio::sync::Mutex<()>,
+    /// Whoever holds it may search a slice. So searches never take more than one processor.
+    searching: tokio::sync::Mutex<()>,
+    /// Whoever holds it may have a session.
+    writing: tokio::sync::Mutex<()>,
+    ensemble: Shared<(), ensemble::Ensemble>,
+    report: Shared<(), Arc<Report>>,
+    dialling: Shared<(), others::Dialling>,
+    names: Shared<(String, Zxid), znodes::Names>,
+    locks: Shared<(), locks::Locks>,
+    slow: Shared<(), activity::Slow>,
+    own_clients: Shared<(), Vec<clients::Client>>,
+    clients: Shared<(), others::Gathered<clients::Client>>,
+    own_watchers: Shared<watchers::Question, Vec<watchers::Watcher>>,
+    watchers: Shared<watchers::Question, others::Gathered<watchers::Watcher>>,
+}
+
+impl Kept {
+    /// Frees the results that nobody asks for any more.
+    fn sweep(&self) {
+        self.names.sweep();
+        self.locks.sweep();
+        self.own_clients.sweep();
+        self.clients.sweep();
+        self.own_watchers.sweep();
+        self.watchers.sweep();
+    }
+}
+
+/// The console's paths. Starts its sampler, so it must be called inside the control thread's runtime.
+pub fn router(control: &Control, effective: Effective) -> Router {
+    if control.config.console.mode == ConsoleMode::Off {
+        return Router::new();
+    }
+    let console = Arc::new(Console { effective, control: control.clone(), kept: Kept::default() });
+    tokio::spawn(history::sample(console.clone()));
+    // A value grows by a third in base64.
+    let a_value = DefaultBodyLimit::max(2 * control.config.client.jute_max_buffer_bytes as usize);
+    Router::new()
+        .route("/", get(assets::serve))
+        .route("/assets/{*name}", get(assets::serve))
+        .route("/api/me", get(visitor::me))
+        .route("/api/ensemble", get(ensemble::show))
+        .route("/api/node", get(znodes::node))
+        .route("/api/children", get(znodes::children))
+        .route("/api/search", get(search::search))
+        .route("/api/watchers", get(watchers::of_all))
+        .route("/api/locks", get(locks::show))
+        .route("/api/clients", get(clients::of_all))
+        .route("/api/activity", get(activity::show))
+        .route("/api/metrics", get(history::show))
+        .route("/api/health", get(health::show))
+        .route("/api/effect", get(changes::effect))
+        .route("/api/own/watchers", get(watchers::of_this_member))
+        .route("/api/own/clients", get(clients::of_this_member))
+        .route("/api/own/pulse", get(history::pulse))
+        .route("/api/login", post(visitor::log_in))
+        .route("/api/logout", post(visitor::log_out))
+        .route("/api/create", post(changes::create).layer(a_value))
+        .route("/api/set", post(changes::set).layer(a_value))
+        .route("/api/acl", post(changes::set_acl))
+        .route("/api/delete", post(changes::delete))
+        .route_layer(DefaultBodyLimit::max(limits::HTTP_BODY_BYTES_MAX))
+        .route_layer(middleware::from_fn_with_state(console.clone(), gate::guard))
+        .with_state(console)
+}
+
+fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().expect("no holder panics")
+}
+
+fn forbidden(why: impl Into<String>) -> Failure {
+    Failure::new(StatusCode::FORBIDDEN, why)
+}
+
+fn unusable(why: impl Into<String>) -> Failure {
+    Failure::new(StatusCode::BAD_REQUEST, why)
+}

@@ -1,0 +1,139 @@
+//! Questions to the consoles of the other members. Each member knows only its own clients.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use axum::Json;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::json;
+
+use super::visitor::Visitor;
+use super::{Answer, Console, aside, unusable};
+use crate::base::{PeerAddress, ServerId};
+use crate::client::roll::at_once;
+use crate::client::{Login, Options, http};
+use crate::control::Failure;
+use crate::mail::SurveyKind;
+use crate::sasl::User;
+use crate::tls;
+use crate::zab::View;
+
+/// How long another member is waited for: for a number, and for a scan.
+const QUICK: Duration = Duration::from_secs(2);
+const SCAN: Duration = Duration::from_secs(8);
+
+/// Certificates change while a server runs, so the stores are opened again after this long.
+const STORES_LAST: Duration = Duration::from_secs(60);
+
+/// How the ports of the others are spoken to: as this member's own want it.
+pub(super) struct Dialling {
+    opened: Instant,
+    pub client: Options,
+    pub admin: Options,
+}
+
+/// The rows of all members that have answered.
+pub(super) struct Gathered<T> {
+    pub rows: Vec<T>,
+    pub missing: Vec<Missing>,
+}
+
+#[derive(Serialize)]
+pub(super) struct Missing {
+    member: String,
+    why: String,
+}
+
+impl Console {
+    /// This server's id; `None` if it is standalone.
+    pub(super) fn member(&self) -> Option<String> {
+        let config = &self.control.config;
+        config.ensemble.as_ref().and(config.server_id).map(|id| id.to_string())
+    }
+
+    /// Those of all present members, this one too.
+    pub(super) async fn admin_ports(&self) -> Result<Vec<(ServerId, PeerAddress)>, Failure> {
+        let (config, report) = (&self.control.config, self.control.machines.survey(SurveyKind::Host).await?);
+        let view = report.replica.member.as_ref().and_then(|it| View::parse(&it.view).ok()).unwrap_or_default();
+        let port = config.http.admin.as_ref().map_or(http::ADMIN_PORT, |admin| admin.address.port());
+        let ports = view.members.into_values().map(|member| {
+            let alike = PeerAddress { host: member.addresses[0].host.clone(), port };
+            (member.id, config.console.members.get(&member.id).cloned().unwrap_or(alike))
+        });
+        Ok(ports.collect())
+    }
+
+    pub(super) async fn dialling(&self) -> Result<Arc<Dialling>, Failure> {
+        let config = self.control.config.clone();
+        let open = aside(move || {
+            // With stores that cannot be used for dialling, the plain attempt tells that the member wants TLS.
+            let options = |settings: Option<&tls::Settings>| {
+                let settings = settings.map(|it| tls::Settings { others: tls::Others::Members, ..it.clone() });
+                let tls =
+                    settings.and_then(|it| tls::Context::open(&it, &|path| std::fs::read(path)).ok()?.into_client());
+                Options::new("localhost")
+                    .map(|plain| Options { tls, connect_timeout: QUICK, ..plain })
+                    .map_err(unusable)
+            };
+            Ok(Dialling {
+                opened: Instant::now(),
+                client: options(config.client.client_addr.is_none().then_some(&config.client.secure.tls))?,
+                admin: options(config.http.admin.as_ref().and_then(|admin| admin.tls.as_ref()))?,
+            })
+        });
+        self.kept.dialling.get_unless((), |it| it.opened.elapsed() < STORES_LAST, open).await
+    }
+
+    /// Asks all other members at once for `/api/own/TARGET`.
+    pub(super) async fn ask_others<T: DeserializeOwned + Send + 'static>(
+        &self,
+        target: &str,
+        options: Options,
+    ) -> Result<Vec<(ServerId, Result<T, String>)>, Failure> {
+        let (mut ports, target) = (self.admin_ports().await?, format!("/api/own/{target}"));
+        ports.retain(|(id, _)| Some(id.0) != self.control.config.server_id);
+        Ok(aside(move || at_once(&ports, |(id, at)| (*id, ask(*id, at, &target, &options)))).await)
+    }
+
+    /// An answer for [`Console::ask_others`].
+    pub(super) fn own(&self, answer: impl Serialize) -> Answer {
+        Ok(Json(json!({ "member": self.member(), "answer": answer })))
+    }
+}
+
+fn ask<T: DeserializeOwned>(id: ServerId, at: &PeerAddress, target: &str, options: &Options) -> Result<T, String> {
+    // A password does not cross a network in the clear.
+    let is_private = options.tls.is_some() || at.host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
+    let options = Options { login: options.login.clone().filter(|_| is_private), ..options.clone() };
+    let mut told = http::request(&options, &at.to_string(), "GET", target).map_err(|error| error.to_string())?;
+    if told["member"].as_str() != Some(&id.to_string()) {
+        return Err(format!(
+            "{at} is the admin port of another server: name the right one in ringkeeper.consoleMembers"
+        ));
+    }
+    serde_json::from_value(told["answer"].take())
+        .map_err(|error| format!("the answer of {at} is not understood: {error}"))
+}
+
+impl Visitor {
+    /// This member's rows, and those of the others.
+    pub async fn gather<T: DeserializeOwned + Clone + Send + 'static>(
+        &self,
+        own: &[T],
+        target: &str,
+    ) -> Result<Gathered<T>, Failure> {
+        let login = self.secret.as_ref().and_then(|secret| secret.split_once(':'));
+        let login = login.map(|(user, password)| Login::Digest(User::new(user, password)));
+        let options = Options { login, connect_timeout: SCAN, ..self.console.dialling().await?.admin.clone() };
+        let mut all = Gathered { rows: own.to_vec(), missing: Vec::new() };
+        for (id, answer) in self.console.ask_others::<Vec<T>>(target, options).await? {
+            match answer {
+                Ok(rows) => all.rows.extend(rows),
+                Err(why) => all.missing.push(Missing { member: id.to_string(), why }),
+            }
+        }
+        Ok(all)
+    }
+}

@@ -1,0 +1,65 @@
+//! Searches the names or values below a znode. A request does a part of the work, and tells where the next one goes on.
+
+use std::time::{Duration, Instant};
+
+use axum::Json;
+use axum::extract::Query;
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::visitor::Visitor;
+use super::{Answer, aside};
+use crate::base::{Perms, limits, path};
+use crate::tree::Sight;
+
+/// A request takes no further slice after this long, or with this many matches.
+const PART: Duration = Duration::from_millis(250);
+const FOUND_MAX: usize = 100;
+
+/// Bytes of a value that are shown, and how many of them stand before the match.
+const EXCERPT: usize = 100;
+const BEFORE: usize = 30;
+
+#[derive(Deserialize, Default)]
+#[serde(default)]
+pub(super) struct Search {
+    path: String,
+    text: String,
+    values: bool,
+    from: u32,
+}
+
+pub(super) async fn search(visitor: Visitor, Query(Search { path, text, values, from }): Query<Search>) -> Answer {
+    visitor.read(&path).await?;
+    let (began, mut next, mut searched, mut found) = (Instant::now(), Some(from), 0, Vec::new());
+    while let Some(from) = next.filter(|_| found.len() < FOUND_MAX && began.elapsed() < PART) {
+        let _turn = visitor.console.kept.searching.lock().await;
+        let top = path.clone();
+        let (sights, after) =
+            visitor.console.slice(0, move |shard| shard.tree().scan(&top, from, limits::CONSOLE_SLICE)).await?;
+        (next, searched) = (after, searched + sights.len());
+        let (visitor, top, text) = (visitor.clone(), path.clone(), text.to_ascii_lowercase());
+        let matches = aside(move || {
+            let is_shown = |it: &&Sight| {
+                it.znode.path_bytes().len() <= limits::CONSOLE_PATH_BYTES_MAX
+                    && visitor.finds(&it.guards, &top)
+                    && visitor.may(&it.acl, Perms::READ)
+            };
+            sights.iter().filter(is_shown).filter_map(|it| matched(it, &text, values)).collect::<Vec<_>>()
+        });
+        found.extend(matches.await);
+    }
+    Ok(Json(json!({ "found": found, "searched": searched, "next": next })))
+}
+
+/// `text` is in lower case.
+fn matched(sight: &Sight, text: &str, in_value: bool) -> Option<Value> {
+    let (path, data) = (sight.znode.path(), sight.znode.data().unwrap_or_default());
+    if !in_value && !path::name(path).to_ascii_lowercase().contains(text) {
+        return None;
+    }
+    let value = String::from_utf8_lossy(data);
+    let at = if in_value { value.to_ascii_lowercase().find(text)? } else { 0 };
+    let start = value.floor_char_boundary(at.saturating_sub(BEFORE));
+    Some(json!({ "path": path, "excerpt": value[start..value.floor_char_boundary(start + EXCERPT)] }))
+}

@@ -1,0 +1,176 @@
+//! Who asks, and what the ACLs allow. A visitor has the identities of a client: its address, its certificate, its login.
+
+use std::collections::VecDeque;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use axum::Json;
+use axum::extract::FromRequestParts;
+use axum::http::request::Parts;
+use axum::http::{StatusCode, header};
+use base64::prelude::{BASE64_STANDARD, Engine};
+use serde::Deserialize;
+use serde_json::json;
+use subtle::ConstantTimeEq;
+
+use super::{Answer, Console, forbidden, locked, unusable};
+use crate::base::{Acl, Id, Perms, limits, path};
+use crate::config::ConsoleMode;
+use crate::control::{Caller, Failure};
+use crate::tls::ClientAuth;
+use crate::tree::{Guards, Sight, acl, auth};
+
+const LOGINS_MAX: usize = 1024;
+const LOGIN_LASTS: Duration = Duration::from_secs(12 * 3600);
+const SECRET_BYTES_MAX: usize = 512;
+
+/// The oldest is the first.
+pub(super) type Logins = VecDeque<Login>;
+
+pub(super) struct Login {
+    token: String,
+    secret: String,
+    since: Instant,
+}
+
+/// The first argument of every handler.
+#[derive(Clone)]
+pub(super) struct Visitor {
+    pub console: Arc<Console>,
+    pub address: SocketAddr,
+    pub ids: Vec<Id>,
+    /// `user:password`
+    pub secret: Option<String>,
+    token: Option<String>,
+}
+
+impl FromRequestParts<Arc<Console>> for Visitor {
+    type Rejection = Failure;
+
+    async fn from_request_parts(request: &mut Parts, console: &Arc<Console>) -> Result<Visitor, Failure> {
+        let (control, caller) = (&console.control, Caller::of(request));
+        let claim = request.headers.get(header::AUTHORIZATION).map(|it| String::from_utf8_lossy(it.as_bytes()));
+        let (secret, token) = match claim.as_deref().and_then(|claim| claim.split_once(' ')) {
+            Some(("digest", secret)) => (Some(secret.to_owned()), None),
+            Some(("Bearer", token)) => (Some(secret_of(console, token)?), Some(token.to_owned())),
+            _ => (None, None),
+        };
+        let ip = control.address_of(request).unwrap_or(caller.address.ip());
+        let mut ids = vec![Id::new("ip", &crate::shard::java_address(ip))];
+        ids.extend(caller.certificate.iter().flat_map(|name| auth::x509_ids(&control.auth, name)));
+        if let Some(secret) = &secret {
+            ids.extend(proven_by(console, secret)?);
+        }
+        Ok(Visitor {
+            console: console.clone(),
+            address: SocketAddr::new(ip, caller.address.port()),
+            ids,
+            secret,
+            token,
+        })
+    }
+}
+
+fn secret_of(console: &Console, token: &str) -> Result<String, Failure> {
+    let mut logins = locked(&console.kept.logins);
+    logins.retain(|login| login.since.elapsed() < LOGIN_LASTS);
+    let login = logins.iter().find(|login| login.token.as_bytes().ct_eq(token.as_bytes()).into());
+    login
+        .map(|it| it.secret.clone())
+        .ok_or_else(|| Failure::new(StatusCode::UNAUTHORIZED, "the login has ended: log in again"))
+}
+
+fn proven_by(console: &Console, secret: &str) -> Result<Vec<Id>, Failure> {
+    if secret.len() > SECRET_BYTES_MAX || secret.contains(char::is_control) {
+        return Err(unusable(format!(
+            "user and password may have {SECRET_BYTES_MAX} bytes, and no control characters"
+        )));
+    }
+    auth::digest_ids(&console.control.auth, secret.as_bytes())
+        .ok_or_else(|| forbidden("the scheme digest is switched off"))
+}
+
+impl Visitor {
+    pub fn may(&self, list: &[Acl], permission: i32) -> bool {
+        acl::permits(list, &self.ids, permission, &self.console.control.auth)
+    }
+
+    /// Whether the visitor could find a path with these guards, by listing children from the znode `from` on.
+    pub fn finds(&self, guards: &Guards, from: &str) -> bool {
+        guards.reveal(from, &self.ids, &self.console.control.auth)
+    }
+
+    /// The znode, if a client with these identities could read it. Every answer that tells of znodes or clients begins here.
+    pub async fn read(&self, path: &str) -> Result<Sight, Failure> {
+        let sight = self.look_up(path).await?;
+        if !self.may(&sight.acl, Perms::READ) {
+            return Err(forbidden(format!("the ACL of {path} does not let you read it: log in as somebody who may")));
+        }
+        Ok(sight)
+    }
+
+    /// The znode, whatever its ACL says. The console is no way around what the client ports demand of everybody.
+    async fn look_up(&self, path: &str) -> Result<Sight, Failure> {
+        check_path(path)?;
+        let (control, ids, wanted) = (&self.console.control, self.ids.clone(), path.to_owned());
+        let ports = &control.config.client;
+        let needs_certificate = ports.client_addr.is_none() && ports.secure.tls.client_auth == ClientAuth::Need;
+        if needs_certificate && !ids.iter().any(|id| id.scheme == "x509" || id.scheme == acl::SUPER) {
+            return Err(forbidden("clients of this server need a certificate: show one, or log in as the super user"));
+        }
+        let found = control
+            .machines
+            .shard(move |shard, _, _| shard.settings().admits(&ids).then(|| shard.tree().sight(&wanted)));
+        let schemes = &control.config.auth.enforce_auth_schemes;
+        found
+            .await?
+            .ok_or_else(|| forbidden(format!("this server enforces a login by {}", schemes.join(" or "))))?
+            .ok_or_else(|| Failure::new(StatusCode::NOT_FOUND, format!("there is no znode {path}")))
+    }
+}
+
+pub(super) fn check_path(path: &str) -> Result<(), Failure> {
+    if path.len() > limits::CONSOLE_PATH_BYTES_MAX {
+        return Err(unusable("the path is too long for the console: use `ringkeeper shell`"));
+    }
+    if path::is_valid(path) { Ok(()) } else { Err(unusable(format!("{path} is not a valid path"))) }
+}
+
+pub(super) async fn me(visitor: Visitor) -> Answer {
+    let config = &visitor.console.control.config;
+    Ok(Json(json!({
+        "name": config.console.name,
+        "colour": config.console.colour.as_deref().unwrap_or("#159484"),
+        "mode": if config.console.mode == ConsoleMode::Write { "write" } else { "read" },
+        "member": visitor.console.member(),
+        "user": visitor.secret.as_ref().and_then(|secret| secret.split(':').next()),
+    })))
+}
+
+#[derive(Deserialize)]
+pub(super) struct Credentials {
+    user: String,
+    password: String,
+}
+
+/// The token is no cookie: a browser would send that to every port of the host, and for pages of strangers.
+pub(super) async fn log_in(visitor: Visitor, Json(Credentials { user, password }): Json<Credentials>) -> Answer {
+    let secret = format!("{user}:{password}");
+    proven_by(&visitor.console, &secret)?;
+    let mut random = [0; 24];
+    getrandom::fill(&mut random)
+        .map_err(|error| Failure::new(StatusCode::INTERNAL_SERVER_ERROR, format!("no random numbers: {error}")))?;
+    let token = BASE64_STANDARD.encode(random);
+    let mut logins = locked(&visitor.console.kept.logins);
+    if logins.len() == LOGINS_MAX {
+        logins.pop_front();
+    }
+    logins.push_back(Login { token: token.clone(), secret, since: Instant::now() });
+    Ok(Json(json!({ "token": token })))
+}
+
+pub(super) async fn log_out(visitor: Visitor) -> Answer {
+    locked(&visitor.console.kept.logins).retain(|login| Some(&login.token) != visitor.token.as_ref());
+    Ok(Json(json!({})))
+}

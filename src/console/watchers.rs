@@ -1,0 +1,98 @@
+//! Who is told when a znode changes, or when its subtree is deleted.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use axum::Json;
+use axum::extract::Query;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use super::visitor::Visitor;
+use super::{Answer, aside};
+use crate::base::{limits, path};
+use crate::control::Failure;
+use crate::shard::{Shard, WatchSight};
+use crate::watch::Mode;
+
+#[derive(Clone, PartialEq, Deserialize)]
+pub(super) struct Question {
+    path: String,
+    #[serde(default)]
+    subtree: bool,
+}
+
+impl Question {
+    fn concerns(&self, watched: &str, mode: Mode) -> bool {
+        let is_deleted = || path::is_below(watched.as_bytes(), self.path.as_bytes());
+        let loses_a_child = || mode != Mode::Data && path::parent(&self.path) == Some(watched);
+        watched == self.path
+            || (mode == Mode::Recursive && path::is_below(self.path.as_bytes(), watched.as_bytes()))
+            || (self.subtree && (is_deleted() || loses_a_child()))
+    }
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct Watcher {
+    session: String,
+    member: Option<String>,
+    host: String,
+    kinds: BTreeSet<String>,
+    watches: u32,
+}
+
+async fn own(visitor: &Visitor, question: &Question) -> Result<Arc<Vec<Watcher>>, Failure> {
+    visitor.read(&question.path).await?;
+    let (console, asked) = (&visitor.console, question.clone());
+    let scan = async {
+        let mut watchers = BTreeMap::new();
+        let take = move |shard: &Shard, from| shard.show_watches(from, |path, mode| asked.concerns(path, mode));
+        let note = |WatchSight { session, peer, mode }| {
+            let watcher = watchers.entry(session).or_insert_with(|| Watcher {
+                session: session.to_string(),
+                member: console.member(),
+                host: peer.ip().to_canonical().to_string(),
+                kinds: BTreeSet::new(),
+                watches: 0,
+            });
+            watcher.watches += 1;
+            watcher.kinds.insert(String::from(match mode {
+                Mode::Data => "data",
+                Mode::Child => "children",
+                Mode::Persistent => "persistent",
+                Mode::Recursive => "recursive",
+            }));
+        };
+        console.scan_shards(take, note).await?;
+        Ok(watchers.into_values().collect())
+    };
+    console.kept.own_watchers.get(question.clone(), scan).await
+}
+
+pub(super) async fn of_this_member(visitor: Visitor, Query(question): Query<Question>) -> Answer {
+    let own = own(&visitor, &question).await?;
+    aside(move || visitor.console.own(&*own)).await
+}
+
+pub(super) async fn of_all(visitor: Visitor, Query(question): Query<Question>) -> Answer {
+    let own = own(&visitor, &question).await?;
+    let escaped: String = question.path.bytes().map(|byte| format!("%{byte:02x}")).collect();
+    let target = format!("watchers?path={escaped}&subtree={}", question.subtree);
+    let all = visitor.console.kept.watchers.get(question, visitor.gather(&own, &target)).await?;
+    let mut hosts: BTreeMap<&str, (u64, u64)> = BTreeMap::new();
+    for watcher in &all.rows {
+        let (sessions, watches) = hosts.entry(&watcher.host).or_default();
+        *sessions += 1;
+        *watches += u64::from(watcher.watches);
+    }
+    let mut hosts = Vec::from_iter(hosts);
+    hosts.sort_by_key(|(_, counts)| Reverse(*counts));
+    let host = |(host, (sessions, watches))| json!({ "host": host, "sessions": sessions, "watches": watches });
+    Ok(Json(json!({
+        "watchers": all.rows[..all.rows.len().min(limits::CONSOLE_ROWS_MAX)],
+        "hosts": hosts.into_iter().take(limits::CONSOLE_ROWS_MAX).map(host).collect::<Value>(),
+        "total": all.rows.len(),
+        "missing": all.missing,
+    })))
+}

@@ -1,0 +1,146 @@
+//! One znode, and a page of its children in the order of their names.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use axum::Json;
+use axum::extract::Query;
+use base64::prelude::{BASE64_STANDARD, Engine};
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::visitor::Visitor;
+use super::{Answer, Console, aside};
+use crate::base::{Perms, Zxid, limits};
+use crate::control::Failure;
+use crate::tree::{Sight, ZnodeKind, acl};
+
+const PAGE: usize = 200;
+
+#[derive(Deserialize)]
+pub(super) struct Which {
+    pub path: String,
+}
+
+fn kind(sight: &Sight) -> &'static str {
+    match sight.kind {
+        ZnodeKind::Persistent => "persistent",
+        ZnodeKind::Ephemeral(_) => "ephemeral",
+        ZnodeKind::Container => "container",
+        ZnodeKind::Ttl(_) => "TTL",
+    }
+}
+
+pub(super) fn subtree_bytes(sight: &Sight) -> u64 {
+    sight.bytes_below + sight.znode.data_len() as u64
+}
+
+pub(super) async fn node(visitor: Visitor, Query(Which { path }): Query<Which>) -> Answer {
+    let sight = visitor.read(&path).await?;
+    let may = |permission| visitor.may(&sight.acl, permission);
+    let list = if may(Perms::ADMIN) { sight.acl.to_vec() } else { acl::redact(&sight.acl) };
+    let list: Value =
+        list.iter().map(|it| json!({ "scheme": it.id.scheme, "id": it.id.id, "perms": it.perms })).collect();
+    let (stat, is_ephemeral) = (sight.stat, matches!(sight.kind, ZnodeKind::Ephemeral(_)));
+    Ok(Json(json!({
+        "path": path,
+        "kind": kind(&sight),
+        "owner": is_ephemeral.then(|| stat.ephemeral_owner.to_string()),
+        "ttl_ms": if let ZnodeKind::Ttl(ms) = sight.kind { Some(ms) } else { None },
+        "czxid": stat.czxid.to_string(), "mzxid": stat.mzxid.to_string(), "pzxid": stat.pzxid.to_string(),
+        "ctime": stat.ctime.0, "mtime": stat.mtime.0,
+        "version": stat.version, "cversion": stat.cversion, "aversion": stat.aversion,
+        "children": stat.num_children, "descendants": sight.descendants, "bytes": subtree_bytes(&sight),
+        "acl": list,
+        "may": { "write": may(Perms::WRITE), "create": may(Perms::CREATE) && !is_ephemeral, "admin": may(Perms::ADMIN) },
+        "value": sight.znode.data().map(|data| BASE64_STANDARD.encode(data)),
+    })))
+}
+
+/// The names of a znode's children at one moment, in one piece of memory.
+#[derive(Default)]
+pub(super) struct Names {
+    czxid: Zxid,
+    pzxid: Zxid,
+    text: String,
+    places: Vec<Range<usize>>,
+}
+
+impl Names {
+    fn push(&mut self, name: &str) {
+        let start = self.text.len();
+        self.text.push_str(&name[..name.floor_char_boundary(limits::CONSOLE_PATH_BYTES_MAX)]);
+        self.places.push(start..self.text.len());
+    }
+
+    /// How many names contain `filter`, and a page of them.
+    fn page(&self, filter: &str, offset: usize) -> (usize, Vec<String>) {
+        let name = |place: &Range<usize>| &self.text[place.clone()];
+        if filter.is_empty() {
+            return (
+                self.places.len(),
+                self.places.iter().skip(offset).take(PAGE).map(name).map(str::to_owned).collect(),
+            );
+        }
+        let matching: Vec<&str> = self.places.iter().map(name).filter(|name| name.contains(filter)).collect();
+        (matching.len(), matching.into_iter().skip(offset).take(PAGE).map(str::to_owned).collect())
+    }
+}
+
+/// The shard copies a few names itself. For many it hands out a listing, as it makes one for a client.
+async fn list(console: &Console, parent: &Sight) -> Result<Names, Failure> {
+    let mut names = Names { czxid: parent.stat.czxid, pzxid: parent.stat.pzxid, ..Names::default() };
+    let znode = parent.znode.clone();
+    let taken = console.slice(0, move |shard| {
+        let (tree, mut listing) = (shard.tree(), None);
+        // A new znode of the same path has an ACL that nobody has judged.
+        match tree.current(&znode).filter(|node| node.znode().czxid() == names.czxid) {
+            Some(node) if node.num_children() > limits::CONSOLE_SLICE as usize => {
+                listing = Some(tree.list_children(&node))
+            }
+            Some(node) => tree.children(&node).for_each(|name| names.push(name)),
+            None => {}
+        }
+        (names, listing)
+    });
+    let (mut names, listing) = taken.await?;
+    let sorted = aside(move || {
+        if let Some(mut listing) = listing {
+            listing.next(usize::MAX, |name| names.push(name));
+        }
+        names.places.sort_unstable_by_key(|place| &names.text.as_bytes()[place.clone()]);
+        names
+    });
+    Ok(sorted.await)
+}
+
+#[derive(Deserialize, Default)]
+#[serde(default)]
+pub(super) struct Page {
+    path: String,
+    filter: String,
+    offset: usize,
+}
+
+pub(super) async fn children(visitor: Visitor, Query(Page { path, filter, offset }): Query<Page>) -> Answer {
+    let (console, parent) = (&visitor.console, visitor.read(&path).await?);
+    let names = if parent.stat.num_children as u32 <= limits::CONSOLE_SLICE {
+        Arc::new(list(console, &parent).await?)
+    } else {
+        let is_unchanged = |names: &Names| names.pzxid == parent.stat.pzxid;
+        console.kept.names.get_unless((path.clone(), parent.stat.czxid), is_unchanged, list(console, &parent)).await?
+    };
+    let ((total, page), filter) = aside(move || (names.page(&filter, offset), filter)).await;
+    let paths: Vec<String> = page.iter().map(|name| format!("{}/{name}", path.trim_end_matches('/'))).collect();
+    let sights: Vec<_> =
+        console.slice(0, move |shard| paths.iter().map(|path| shard.tree().sight(path)).collect()).await?;
+    let row = |(name, sight): (&String, Option<Sight>)| match sight {
+        Some(it) if visitor.may(&it.acl, Perms::READ) => {
+            json!({ "name": name, "kind": kind(&it), "descendants": it.descendants, "bytes": subtree_bytes(&it) })
+        }
+        Some(_) => json!({ "name": name, "kind": "no access" }),
+        None => json!({ "name": name, "kind": "not found" }),
+    };
+    let rows: Value = page.iter().zip(sights).map(row).collect();
+    Ok(Json(json!({ "total": total, "offset": offset, "filter": filter, "rows": rows })))
+}

@@ -1,0 +1,80 @@
+#!/usr/bin/env python3
+"""The console in a real browser, on three real members with clients of kazoo and Curator.
+
+    tests/console/run.py [WORD ...]      the stories whose names have one of the words; without any, all
+    tests/console/run.py --minutes 60    browses so long, and compares watches, sessions and zxids of before and after
+"""
+
+import argparse
+import contextlib
+import sys
+import time
+import traceback
+
+from stage import Browser, ensemble, servers
+import changing
+import looking
+from shop import Shop
+
+STORIES = [
+    looking.looking_leaves_no_watch_session_or_zxid,
+    looking.locks_of_curator_and_kazoo_have_their_holders,
+    looking.session_ids_and_numbers_above_2_to_the_53_are_right,
+    looking.values_are_shown_as_what_they_are,
+    looking.a_hostile_name_stays_text_in_every_place,
+    looking.three_hundred_thousand_children,
+    looking.axe_finds_nothing_and_360_pixels_are_enough,
+    changing.two_browsers_edit_one_znode_at_once,
+    changing.a_save_keeps_bytes_and_spares_a_new_znode_of_the_same_name,
+    changing.a_delete_says_first_whom_it_hits,
+    changing.everything_by_keyboard,
+    changing.acls_judge_all_that_is_shown_and_changed,
+    changing.a_foreign_page_can_change_nothing,
+    changing.settings_say_who_may_do_what,
+    # These change the ensemble.
+    looking.a_killed_leader_appears_in_the_timeline,
+    looking.take_over_is_offered_while_apache_is_a_member,
+]
+
+
+def browsing(minutes):
+    def long_browsing_leaves_no_watch_session_or_zxid(shop, browser):
+        shop.cluster.settle()
+        before, end = looking.traces(shop.cluster), time.monotonic() + 60 * minutes
+        page = browser.open(shop.cluster[1], "ensemble")
+        while (left := end - time.monotonic()) > 0:
+            print(f"browsing, {left / 60:.1f} minutes left", flush=True)
+            looking.browse(page, dwell_ms=3000)
+        assert looking.traces(shop.cluster) == before
+    return long_browsing_leaves_no_watch_session_or_zxid
+
+
+def passes(story, shop, browser):
+    began, name = time.monotonic(), story.__name__.replace("_", " ")
+    try:
+        story(shop, browser)
+        assert not browser.faults
+        print(f"ok      {name} ({time.monotonic() - began:.1f} s)", flush=True)
+        return True
+    except Exception:
+        print(f"FAILED  {name}\n{traceback.format_exc(3)[:3000]}", *browser.faults, sep="\n", flush=True)
+        return False
+    finally:
+        browser.close_pages()
+        browser.faults.clear()
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
+    parser.add_argument("words", nargs="*", default=[""])
+    parser.add_argument("--minutes", type=int, default=0)
+    args = parser.parse_args()
+    servers.limit_minutes(args.minutes + 15)
+    stories = [browsing(args.minutes)] if args.minutes else [it for it in STORIES if any(word in it.__name__ for word in args.words)]
+    with ensemble("ringkeeper.slowRequestMs=1\n") as cluster, contextlib.closing(Shop(cluster)) as shop, Browser() as browser:
+        passed = sum(passes(story, shop, browser) for story in stories)
+    print(f"console: {passed} passed, {len(stories) - passed} failed")
+    sys.exit(not 0 < passed == len(stories))
+
+
+main()
