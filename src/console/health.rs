@@ -95,7 +95,7 @@ fn elections(facts: &Facts<'_>) -> Verdict {
 
 fn sync(facts: &Facts<'_>) -> Verdict {
     let worst = facts.last_minutes(10).iter().filter_map(|it| it.sync_ms).max_by(f64::total_cmp)?;
-    Some((worst > 100.0, format!("a mean of {worst:.1} ms at the worst time in ten minutes")))
+    Some((worst > 100.0, format!("worst mean in ten minutes: {worst:.0} ms")))
 }
 
 /// A short trend says little: the journal grows by whole segments.
@@ -173,10 +173,10 @@ mod tests {
     use crate::base::WallMs;
 
     #[test]
-    fn every_check_names_an_alert_of_the_manual() {
-        let manual = include_str!("../../deploy/manual/alerts.md");
+    fn every_check_names_an_alert() {
+        let rules = include_str!("../../deploy/chart/files/alerts.yaml");
         for (.., alert, _) in CHECKS {
-            assert!(manual.contains(&format!("## Ringkeeper{alert}\n")), "{alert}");
+            assert!(rules.contains(&format!("alert: Ringkeeper{alert}\n")), "{alert}");
         }
     }
 

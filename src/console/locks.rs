@@ -23,7 +23,8 @@ const CONTENDERS_MAX: usize = 10;
 const CYCLES_MAX: usize = 5;
 const LABEL_BYTES_MAX: usize = 80;
 
-/// The longest queue is the first. `None`: there are too many ephemerals, and a part of them would name wrong holders.
+/// The longest queue is the first, and parties are last.
+/// `None`: there are too many ephemerals, and a part of them would name wrong holders.
 pub(super) type Locks = Option<Vec<Lock>>;
 
 pub(super) struct Lock {
@@ -61,7 +62,7 @@ fn recognised(families: BTreeMap<String, Vec<Sight>>) -> Vec<Lock> {
         let names: Vec<&str> = znodes.iter().map(|it| path::name(it.znode.path())).collect();
         locks.extend(recipes::recognise(&names).map(|recipe| Lock { path, recipe, znodes }));
     }
-    locks.sort_by_key(|lock| Reverse(lock.recipe.contenders.len()));
+    locks.sort_by_key(|Lock { recipe, .. }| (recipe.kind == Kind::Party, Reverse(recipe.contenders.len())));
     locks
 }
 

@@ -74,6 +74,7 @@ def main():
             cluster[3].kill()
             cluster.leader()
             go(page, "health").wait_for_selector("text=one more failure")
+            page.get_by_label("Find a setting").fill("limit")
             take(page, directory, "health")
             hand_to_apache(cluster, cluster[3])
             go(page, "takeover").wait_for_selector("text=may be stopped now")

@@ -22,7 +22,7 @@ export function duration(ms) {
   return `${Number((ms / size).toFixed(ms < 1 ? 2 : ms < 10 * size ? 1 : 0))} ${unit}`;
 }
 
-export const age = at => duration(Math.max(1, Math.round((Date.now() - at) / 1000)) * 1000);
+export const age = at => duration(Math.max(1000, Date.now() - at)).replace(/\.\d/, '');
 export const clock = at => new Date(at).toTimeString().slice(0, 8);
 
 export function date(at) {

@@ -8,7 +8,7 @@ import { Asked, Card, Choice, Filter, Heading, Notice, Prose, Status, Table } fr
 const SETTINGS = [
   ['Key', it => html`<span class="mono">${it.key}</span><small>${it.doc}</small>`, 'wrap'],
   ['Value', it => html`<span class="mono">${it.value}</span>`, 'wrap'],
-  ['From', it => html`<span class="soft">${it.origin ?? 'default'}</span>`, 'wrap'],
+  ['From', it => html`<span class="soft" title=${it.origin}>${it.origin?.replace(/^\/.*\//, '') ?? 'default'}</span>`],
 ];
 
 function Findings({ findings }) {

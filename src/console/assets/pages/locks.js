@@ -5,11 +5,11 @@ import { useApi } from '../api.js';
 import { age, count, date, plain, plural } from '../format.js';
 import { Asked, Badge, Empty, Filter, Heading, Missing, Notice, Path, Session } from '../parts.js';
 
-const VERBS = { election: 'leads', party: 'is in', semaphore: 'leases' };
+const VERBS = { election: 'leads', party: 'joined', semaphore: 'leases' };
 
 const Contender = ({ it, place }) => html`
   <li class=${it.holds ? 'holder' : 'waiter'}>
-    <span><${Badge} tone=${it.holds ? 'gold' : ''}>${place}<//></span>
+    <span><${Badge} tone=${it.holds && place !== VERBS.party ? 'gold' : ''}>${place}<//></span>
     <div>
       <strong>${it.host ?? 'Unknown host'}</strong> <span class="soft">${plain(it.label)}</span>
       <small><${Session} id=${it.session} />${it.member && ` on member ${it.member}`}${it.is_reader && ', reader'}</small>
