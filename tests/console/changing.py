@@ -1,9 +1,13 @@
 """Stories of somebody who changes the tree, or must not."""
 
+import contextlib
 import http.server
+import re
+import signal
+import ssl
 import threading
 
-from stage import api, button, client, expect, go, standalone
+from stage import api, button, client, ensemble, expect, go, servers, standalone
 from kazoo.security import CREATOR_ALL_ACL, READ_ACL_UNSAFE, make_acl
 from member import wait_for
 from shop import queue_up
@@ -102,7 +106,7 @@ def everything_by_keyboard(shop, browser):
     then("Tab a Control+Enter", ".znode h2", "typed")
     then("e End b Control+Enter", ".value", "ab")
     tab_to("ACL")
-    then("e Tab Tab Tab Tab Space Control+Enter", ".znode tbody", "readcreate")
+    then("e Tab Tab Tab Tab Space Control+Enter", ".znode tbody", "read create")
     assert shop.zk.get("/config/billing/typed")[0] == b"ab" and shop.zk.get_acls("/config/billing/typed")[0][0].perms == 29
     press("d")
     expect(page.locator("dialog .primary")).to_be_enabled()
@@ -209,6 +213,9 @@ def settings_say_who_may_do_what(_, browser):
         expect(button(page, "Edit")).to_have_count(0)
         expect(go(page, "ensemble").locator(".hero")).to_contain_text("One server, serving")
         expect(go(page, "health").locator("tr", has_text="consoleName")).to_contain_text("zoo.cfg")
+        server.cfg.write_text(server.cfg.read_text() + "maxClientCnxns=4711\n")
+        server.process.send_signal(signal.SIGHUP)
+        expect(page.locator("tr", has_text="maxClientCnxns")).to_contain_text("4711")
         assert all(it["value"] != "hidden" for it in api(server, "health")[1]["settings"])
         assert api(server, "create", creation("/a"))[0] == 403
         assert api(server, "me", headers={"X-Forwarded-For": "10.1.1.1"})[0] == 403
@@ -226,3 +233,30 @@ def settings_say_who_may_do_what(_, browser):
         audit = server.directory / "data/zookeeper_audit.log"
         wait_for("the audit log names the visitor", lambda: "ip=10.1.1.1\toperation=create\tznode=/ours/a" in audit.read_text(), 40)
         wait_for("the writes leave no session", lambda: api(server, "ensemble")[1]["sessions"] == 0, 40)
+
+
+def members_that_speak_only_tls_ask_each_other_and_demand_certificates(*_):
+    keys = servers.REPOSITORY / "tests/certificates"
+    stores = "".join(f"{it}.keyStore.location={keys}/server.pem\n{it}.trustStore.location={keys}/authority.pem\n"
+                     for it in ("ssl", "ssl.quorum"))
+    tls = ssl.create_default_context(cafile=keys / "authority.pem")
+    tls.load_cert_chain(keys / "client.pem")
+    with contextlib.closing(ensemble(f"{stores}admin.forceHttps=true\n")) as cluster:
+        for member in cluster.members:
+            del member.line
+            member.settings += f"secureClientPort={member.client_port}\nadmin.needClientAuth={str(member.sid < 3).lower()}\n"
+            member.write_configuration()
+            member.cfg.write_text(re.sub(r"(?m)^clientPort.*", "", member.cfg.read_text()))
+            member.write_configuration = lambda: None
+        cluster.launch()
+
+        def all_serve():
+            with contextlib.suppress(OSError, KeyError):
+                return [it["serves"] for it in api(cluster[1], "ensemble", tls=tls)[1]["members"]] == [True] * 3
+
+        wait_for("the console sees all members serve", all_serve, 60)
+        assert api(cluster[1], "create", creation("/mine") | {"access": "creator"}, tls=tls)[0] == 200
+        assert "CN=client" in api(cluster[1], "node", path="/mine", tls=tls)[1]["acl"][0]["id"]
+        # The admin port of member 3 asks for no certificate, but its client port does.
+        assert api(cluster[3], "node", path="/", tls=tls)[0] == 403
+        assert [it["member"] for it in api(cluster[1], "clients", tls=tls)[1]["missing"]] == ["3"]

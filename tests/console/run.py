@@ -31,6 +31,7 @@ STORIES = [
     changing.acls_judge_all_that_is_shown_and_changed,
     changing.a_foreign_page_can_change_nothing,
     changing.settings_say_who_may_do_what,
+    changing.members_that_speak_only_tls_ask_each_other_and_demand_certificates,
     # These change the ensemble.
     looking.a_killed_leader_appears_in_the_timeline,
     looking.take_over_is_offered_while_apache_is_a_member,
@@ -71,7 +72,7 @@ def main():
     args = parser.parse_args()
     servers.limit_minutes(args.minutes + 15)
     stories = [browsing(args.minutes)] if args.minutes else [it for it in STORIES if any(word in it.__name__ for word in args.words)]
-    with ensemble("ringkeeper.slowRequestMs=1\n") as cluster, contextlib.closing(Shop(cluster)) as shop, Browser() as browser:
+    with ensemble("ringkeeper.slowRequestMs=0\n") as cluster, contextlib.closing(Shop(cluster)) as shop, Browser() as browser:
         passed = sum(passes(story, shop, browser) for story in stories)
     print(f"console: {passed} passed, {len(stories) - passed} failed")
     sys.exit(not 0 < passed == len(stories))

@@ -66,9 +66,12 @@ def client(server, host="127.0.0.1", login=None):
     return zk
 
 
-def api(server, name, body=None, headers=None, **query):
+def api(server, name, body=None, headers=None, tls=None, **query):
     """The status and the JSON of an answer. A `body` is posted."""
     with contextlib.closing(http.client.HTTPConnection("127.0.0.1", server.admin, timeout=40)) as link:
+        if tls:
+            link.connect()
+            link.sock = tls.wrap_socket(link.sock, server_hostname="127.0.0.1")
         link.request("POST" if body else "GET", f"/api/{name}?{urlencode(query)}", body and json.dumps(body),
                      {"Content-Type": "application/json"} | (headers or {}))
         answer = link.getresponse()
