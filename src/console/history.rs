@@ -100,10 +100,10 @@ impl Point {
 /// Runs as long as the server.
 pub(super) async fn sample(console: Arc<Console>) {
     let (history, mut last) = (&console.kept.history, None);
-    for step in 0..u64::MAX {
+    for step in 0_u64.. {
         tokio::time::sleep(STEP).await;
         console.kept.sweep();
-        if (history.was_asked.swap(false, Relaxed) || step % IDLE_STEPS == 0)
+        if (history.was_asked.swap(false, Relaxed) || step.is_multiple_of(IDLE_STEPS))
             && let Ok(report) = console.control.machines.survey(SurveyKind::Metrics).await
             && let Some(before) = last.replace(report.clone())
         {

@@ -114,7 +114,7 @@ export function Delete({ node: { path }, onClose }) {
         <${Figures} of=${[['Descendants', count(it.descendants)], ['Ephemerals', count(it.ephemerals)], ['Data', bytes(it.bytes)]]} />`}
       <//>
       <${Asked} for=${watchers}>${it => html`
-        <p><strong>${plural(it.total, 'watching session')}</strong> will be told. A deletion cannot be undone.</p>
+        <p><strong>${it.missing.length > 0 && 'At least '}${plural(it.total, 'watching session')}</strong> will be told. A deletion cannot be undone.</p>
         ${it.total > 0 && html`<${Table} label="Watchers by host" columns=${HOSTS} rows=${it.hosts} />`}
         <${Missing} members=${it.missing} />`}
       <//>
