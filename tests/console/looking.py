@@ -193,3 +193,15 @@ def take_over_is_offered_while_apache_is_a_member(shop, browser):
     expect(page.locator("main")).to_contain_text(f"Wait for member {member.sid}")
     shop.cluster.replace(member, "ringkeeper", "convert")
     expect(page.locator("main")).to_contain_text("3 of 3 members run ringkeeper")
+
+
+def a_member_without_a_quorum_says_so_and_writes_nothing(shop, browser):
+    shop.cluster[2].kill()
+    shop.cluster[3].kill()
+    page = browser.open(shop.cluster[1], "ensemble")
+    expect(page.locator(".timeline")).to_contain_text("An election is going on")
+    expect(go(page, "tree").get_by_role("status")).to_contain_text("may be out of date")
+    button(page, "Edit").click()
+    button(page, "Save").click()
+    expect(page.get_by_role("alert")).to_contain_text("nothing was changed")
+    expect(go(page, "health").get_by_role("alert")).to_contain_text("looks for a leader")

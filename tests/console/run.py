@@ -35,6 +35,7 @@ STORIES = [
     # These change the ensemble.
     looking.a_killed_leader_appears_in_the_timeline,
     looking.take_over_is_offered_while_apache_is_a_member,
+    looking.a_member_without_a_quorum_says_so_and_writes_nothing,
 ]
 
 

@@ -2,7 +2,7 @@
 
 import { html, render, useEffect, useLayoutEffect, useState } from './vendor/preact.js';
 import { post, setToken, useApi, usePoll } from './api.js';
-import { Asked, Badge, Dialog, Field, Icon, Table } from './parts.js';
+import { Asked, Badge, Dialog, Field, Icon, Notice, Table } from './parts.js';
 
 const PAGES = {
   ensemble: 'Ensemble',
@@ -99,6 +99,7 @@ function Frame({ page, rest }) {
     scrollTo(0, 0);
   }, [page]);
   const hasApache = ensemble.data?.members.some(it => it.is_apache);
+  const isStale = ['tree', 'locks', 'activity'].includes(page) && ensemble.data?.members.some(it => it.id === me.member && !it.serves);
   const pages = Object.keys(PAGES).filter(it => it !== 'takeover' || hasApache || it === page);
   const logOut = () => post('logout').finally(() => setToken(null));
   return html`
@@ -120,7 +121,10 @@ function Frame({ page, rest }) {
         <button title="Keys" aria-label="Keys" aria-keyshortcuts="?" onClick=${() => setDialog('keys')}><${Icon} name="keys" /></button>
       </div>
     </header>
-    <main tabindex="-1"><${Page} key=${page} page=${page} rest=${rest} me=${me} ensemble=${ensemble} /></main>
+    <main tabindex="-1">
+      ${isStale && html`<${Notice} tone="warning">This member does not serve clients now. What it shows may be out of date.<//>`}
+      <${Page} key=${page} page=${page} rest=${rest} me=${me} ensemble=${ensemble} />
+    </main>
     ${dialog && html`<${dialog === 'login' ? Login : Keys} onClose=${() => setDialog()} />`}`;
 }
 

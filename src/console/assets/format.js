@@ -6,7 +6,7 @@ const short = new Intl.NumberFormat('en', { notation: 'compact', maximumSignific
 const two = it => String(it).padStart(2, '0');
 
 export const count = it => (it == null ? NONE : whole.format(it));
-export const compact = it => (it == null ? NONE : short.format(Math.round(it * 100) / 100));
+export const compact = it => (it == null ? NONE : short.format(Math.round(it * 100) / 100 || 0));
 export const plural = (it, one, many = `${one}s`) => `${count(it)} ${it === 1 ? one : many}`;
 export const sentence = it => it.charAt(0).toUpperCase() + it.slice(1);
 
