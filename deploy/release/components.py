@@ -10,6 +10,9 @@ from urllib.parse import quote
 
 from material import ROOT, VERSION, put, run
 
+# What lies in src/console/assets/vendor. The file of htm contains Preact.
+VENDORED = [("htm", "3.1.1", "Apache-2.0 AND MIT"), ("uplot", "1.6.32", "MIT")]
+
 
 def write(material, out):
     target = f"{material.machine}-unknown-linux-gnu"
@@ -39,6 +42,8 @@ def write(material, out):
     crates = sorted((packages[it] for it in reached), key=url)
     libraries = [{"type": "library", "name": name, "version": version, "purl": f"pkg:deb/debian/{name}@{quote(version)}"}
                  for name, version in material.library_packages.items()]
+    libraries += [{"type": "library", "name": name, "version": version, "licenses": [{"expression": licence}],
+                   "purl": f"pkg:npm/{name}@{version}"} for name, version, licence in VENDORED]
     put(out / f"ringkeeper-{VERSION}-{material.machine}.cdx.json", json.dumps({
         "bomFormat": "CycloneDX",
         "specVersion": "1.6",

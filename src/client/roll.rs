@@ -130,8 +130,14 @@ pub fn client_address(member: &Member, usual_port: u16, is_tls: bool) -> PeerAdd
 
 /// Asks in parallel, so that silent servers cost their time once.
 pub fn at_once<T: Sync, A: Send, All: FromIterator<A>>(items: &[T], ask: impl Fn(&T) -> A + Sync) -> All {
+    let ask = &ask;
     std::thread::scope(|scope| {
-        let threads: Vec<_> = items.iter().map(|item| scope.spawn(|| ask(item))).collect();
-        threads.into_iter().map(|thread| thread.join().expect("asking does not panic")).collect()
+        let start = |item| std::thread::Builder::new().spawn_scoped(scope, move || ask(item)).map_err(|_| item);
+        let threads: Vec<_> = items.iter().map(start).collect();
+        // What gets no thread is asked by this one.
+        threads
+            .into_iter()
+            .map(|it| it.map_or_else(ask, |thread| thread.join().expect("asking does not panic")))
+            .collect()
     })
 }

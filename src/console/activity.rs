@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 
 use super::locks::Filter;
 use super::visitor::Visitor;
-use super::{Answer, Console, locked};
+use super::{Answer, Console, compute, locked};
 use crate::base::WallMs;
 use crate::control::{Failure, SlowRequest, slow_requests};
 use crate::shard::{ChangeSight, Samples};
@@ -30,12 +30,12 @@ const CHANGES_KEPT: usize = 1000;
 const SHOWN: usize = 50;
 
 /// The newest is the first in both lists.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct Activity {
     /// `None` while no task takes samples.
     asked: Option<Instant>,
-    changes: VecDeque<(WallMs, ChangeSight)>,
-    rounds: VecDeque<Round>,
+    changes: VecDeque<(WallMs, Arc<ChangeSight>)>,
+    rounds: VecDeque<Arc<Round>>,
 }
 
 #[derive(Default)]
@@ -61,11 +61,11 @@ impl Activity {
             round.paths.extend(samples.reads.into_iter().map(|(path, guards)| (path, guards, [read, 0.0])));
             for change in samples.changes {
                 round.paths.push((change.path.clone(), change.guards.clone(), [0.0, write]));
-                self.changes.push_front((at, change));
+                self.changes.push_front((at, Arc::new(change)));
             }
         }
         self.changes.truncate(CHANGES_KEPT);
-        self.rounds.push_front(round);
+        self.rounds.push_front(Arc::new(round));
         self.rounds.truncate(ROUNDS);
     }
 
@@ -107,10 +107,10 @@ async fn sample_while_asked(console: Arc<Console>) {
     }
 }
 
-/// The last slow requests. One without guards has no path, or none whose ACLs are still known.
-pub(super) type Slow = Vec<(SlowRequest, Option<Guards>)>;
+/// A slow request. One without guards has no path, or none whose ACLs are still known.
+pub(super) type Slow = (SlowRequest, Option<Guards>);
 
-async fn slow(console: &Console) -> Result<Slow, Failure> {
+async fn slow(console: &Console) -> Result<Vec<Slow>, Failure> {
     let mut requests = slow_requests(&console.control.machines).await?;
     requests.truncate(SHOWN);
     let guarded = console.slice(0, |shard| {
@@ -123,25 +123,29 @@ async fn slow(console: &Console) -> Result<Slow, Failure> {
 pub(super) async fn show(visitor: Visitor, Query(Filter { filter }): Query<Filter>) -> Answer {
     visitor.read("/").await?;
     let console = &visitor.console;
-    let is_shown = |path: &str, guards: &Guards| path.contains(&filter) && visitor.finds(guards, "/");
     let slow = console.kept.slow.get((), slow(console)).await?;
+    if locked(&console.kept.activity).asked.replace(Instant::now()).is_none() {
+        tokio::spawn(sample_while_asked(console.clone()));
+    }
+    Ok(Json(compute(move || shown(&visitor, &slow, &filter)).await))
+}
+
+fn shown(visitor: &Visitor, slow: &[Slow], filter: &str) -> Value {
+    let activity = locked(&visitor.console.kept.activity).clone();
+    let is_shown = |path: &str, guards: &Guards| path.contains(filter) && visitor.finds(guards, "/");
     let slow = slow.iter().filter_map(|(request, guards)| {
         let path = request.path.clone().filter(|path| guards.as_ref().is_some_and(|guards| is_shown(path, guards)));
         (path.is_some() || filter.is_empty()).then(|| SlowRequest { path, ..request.clone() })
     });
-    let mut activity = locked(&console.kept.activity);
-    if activity.asked.replace(Instant::now()).is_none() {
-        tokio::spawn(sample_while_asked(console.clone()));
-    }
     let changes = activity.changes.iter().filter(|(_, it)| is_shown(&it.path, &it.guards)).take(SHOWN);
     let changes = changes.map(
         |(at, it)| json!({ "time": at.0, "operation": it.operation, "path": it.path, "zxid": it.zxid.to_string() }),
     );
-    Ok(Json(json!({
+    json!({
         "changes": changes.collect::<Value>(),
         "changes_per_second": activity.per_second(activity.rounds.iter().map(|it| it.change_count as f64).sum()),
         "is_sample": activity.rounds.iter().any(|round| round.has_missed),
         "hot": activity.hot(is_shown),
         "slow": slow.collect::<Vec<_>>(),
-    })))
+    })
 }

@@ -156,7 +156,7 @@ async fn subtree(visitor: &Visitor, path: &str) -> Result<Vec<Sight>, Failure> {
         let top = path.to_owned();
         let (found, after) =
             visitor.console.slice(0, move |shard| shard.tree().scan(&top, from, limits::CONSOLE_SLICE)).await?;
-        if !found.iter().all(|it| visitor.may(&it.acl, Perms::READ)) {
+        if !found.iter().all(|it| visitor.may_read(&it.acl)) {
             return Err(forbidden("this subtree has znodes that you may not read: log in as somebody who may"));
         }
         znodes.extend(found);

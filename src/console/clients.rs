@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use super::others::Gathered;
 use super::visitor::Visitor;
-use super::{Answer, aside};
+use super::{Answer, compute};
 use crate::base::{Id, limits};
 use crate::control::Failure;
 use crate::shard::{ClientSight, Shard};
@@ -116,7 +116,7 @@ pub(super) async fn all(visitor: &Visitor) -> Result<Arc<Gathered<Client>>, Fail
 
 pub(super) async fn of_this_member(visitor: Visitor) -> Answer {
     let own = own(&visitor).await?;
-    aside(move || visitor.console.own(&*own)).await
+    compute(move || visitor.console.own(&*own)).await
 }
 
 #[derive(Deserialize, Default)]
@@ -129,7 +129,7 @@ pub(super) struct Choice {
 
 pub(super) async fn of_all(visitor: Visitor, Query(choice): Query<Choice>) -> Answer {
     let all = all(&visitor).await?;
-    Ok(Json(aside(move || chosen(&all, &choice)).await))
+    Ok(Json(compute(move || chosen(&all, &choice)).await))
 }
 
 fn chosen(all: &Gathered<Client>, Choice { session, filter, order }: &Choice) -> Value {

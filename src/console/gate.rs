@@ -55,7 +55,8 @@ fn text<'a>(request: &'a Parts, header: &str) -> Option<&'a str> {
 /// A proxy must be allowed itself, and so must the caller that it speaks for.
 fn check_address(control: &Control, request: &Parts) -> Result<(), Failure> {
     let networks = &control.config.console.networks;
-    let is_proxied = ["x-forwarded-for", "forwarded"].iter().any(|name| request.headers.contains_key(*name));
+    let is_proxied =
+        ["x-forwarded-for", "forwarded", "x-real-ip"].iter().any(|name| request.headers.contains_key(*name));
     for address in [Some(Caller::of(request).address.ip()), control.address_of(request)] {
         let address = address.ok_or_else(|| forbidden("X-Forwarded-For does not end with an address"))?;
         let is_local = address.is_loopback() && !is_proxied;

@@ -11,9 +11,9 @@ use serde_json::{Value, json};
 use super::clients::{self, Client};
 use super::others::Gathered;
 use super::visitor::Visitor;
-use super::{Answer, Console, aside, unusable};
+use super::{Answer, Console, compute, unusable};
 use crate::admin::recipes::{self, Contender, Kind, Recipe};
-use crate::base::{Perms, SessionId, limits, path};
+use crate::base::{SessionId, limits, path};
 use crate::control::Failure;
 use crate::tree::Sight;
 
@@ -47,7 +47,7 @@ async fn scan(console: &Console) -> Result<Locks, Failure> {
         }
         from = next;
         if from.is_none() {
-            return Ok(Some(aside(|| recognised(families)).await));
+            return Ok(Some(compute(|| recognised(families)).await));
         }
     }
 }
@@ -75,7 +75,7 @@ pub(super) struct Filter {
 pub(super) async fn show(visitor: Visitor, Query(Filter { filter }): Query<Filter>) -> Answer {
     let clients = clients::all(&visitor).await?;
     let locks = visitor.console.kept.locks.get((), scan(&visitor.console)).await?;
-    let shown = aside(move || locks.as_deref().map(|locks| Json(shown(&visitor, locks, &clients, &filter))));
+    let shown = compute(move || locks.as_deref().map(|locks| Json(shown(&visitor, locks, &clients, &filter))));
     shown.await.ok_or_else(|| {
         let max = limits::CONSOLE_EPHEMERALS_MAX;
         unusable(format!("there are more than {max} ephemerals: ask for one lock with `ringkeeper shell who PATH`"))
@@ -83,7 +83,7 @@ pub(super) async fn show(visitor: Visitor, Query(Filter { filter }): Query<Filte
 }
 
 fn shown(visitor: &Visitor, locks: &[Lock], clients: &Gathered<Client>, filter: &str) -> Value {
-    let is_readable = |it: &Sight| visitor.finds(&it.guards, "/") && visitor.may(&it.acl, Perms::READ);
+    let is_readable = |it: &Sight| visitor.finds(&it.guards, "/") && visitor.may_read(&it.acl);
     let mut locks: Vec<&Lock> = locks.iter().filter(|lock| lock.znodes.iter().all(is_readable)).collect();
     let cycles = cycles(&locks);
     locks.retain(|lock| lock.path.contains(filter));

@@ -39,6 +39,7 @@ use axum::http::StatusCode;
 use axum::routing::{get, post};
 use axum::{Json, Router, middleware};
 use serde_json::Value;
+use tokio::sync::Semaphore;
 
 use crate::base::{Zxid, limits};
 use crate::config::{ConsoleMode, EffectiveSetting};
@@ -65,8 +66,6 @@ struct Kept {
     activity: Mutex<activity::Activity>,
     /// Whoever holds it may take a slice.
     slicing: tokio::sync::Mutex<()>,
-    /// Whoever holds it may search a slice. So searches never take more than one processor.
-    searching: tokio::sync::Mutex<()>,
     /// Whoever holds it may have a session.
     writing: tokio::sync::Mutex<()>,
     ensemble: Shared<(), ensemble::Ensemble>,
@@ -74,7 +73,7 @@ struct Kept {
     dialling: Shared<(), others::Dialling>,
     names: Shared<(String, Zxid), znodes::Names>,
     locks: Shared<(), locks::Locks>,
-    slow: Shared<(), activity::Slow>,
+    slow: Shared<(), Vec<activity::Slow>>,
     own_clients: Shared<(), Vec<clients::Client>>,
     clients: Shared<(), others::Gathered<clients::Client>>,
     own_watchers: Shared<watchers::Question, Vec<watchers::Watcher>>,
@@ -133,6 +132,14 @@ pub fn router(control: &Control, effective: Effective) -> Router {
 
 fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().expect("no holder panics")
+}
+
+/// Sorts, searches or judges on another thread. A job keeps its place until it ends, even if its request is gone. So browsers
+/// never take more than two threads for this.
+async fn compute<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+    static PLACES: Semaphore = Semaphore::const_new(2);
+    let place = PLACES.acquire().await;
+    aside(move || (work(), place).0).await
 }
 
 fn forbidden(why: impl Into<String>) -> Failure {

@@ -8,8 +8,8 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::visitor::Visitor;
-use super::{Answer, aside};
-use crate::base::{Perms, limits, path};
+use super::{Answer, compute};
+use crate::base::{limits, path};
 use crate::tree::Sight;
 
 /// A request takes no further slice after this long, or with this many matches.
@@ -33,17 +33,16 @@ pub(super) async fn search(visitor: Visitor, Query(Search { path, text, values, 
     visitor.read(&path).await?;
     let (began, mut next, mut searched, mut found) = (Instant::now(), Some(from), 0, Vec::new());
     while let Some(from) = next.filter(|_| found.len() < FOUND_MAX && began.elapsed() < PART) {
-        let _turn = visitor.console.kept.searching.lock().await;
         let top = path.clone();
         let (sights, after) =
             visitor.console.slice(0, move |shard| shard.tree().scan(&top, from, limits::CONSOLE_SLICE)).await?;
         (next, searched) = (after, searched + sights.len());
         let (visitor, top, text) = (visitor.clone(), path.clone(), text.to_ascii_lowercase());
-        let matches = aside(move || {
+        let matches = compute(move || {
             let is_shown = |it: &&Sight| {
                 it.znode.path_bytes().len() <= limits::CONSOLE_PATH_BYTES_MAX
                     && visitor.finds(&it.guards, &top)
-                    && visitor.may(&it.acl, Perms::READ)
+                    && visitor.may_read(&it.acl)
             };
             sights.iter().filter(is_shown).filter_map(|it| matched(it, &text, values)).collect::<Vec<_>>()
         });

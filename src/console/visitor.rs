@@ -1,8 +1,8 @@
 //! Who asks, and what the ACLs allow. A visitor has the identities of a client: its address, its certificate, its login.
 
-use std::collections::VecDeque;
-use std::net::SocketAddr;
-use std::sync::Arc;
+use std::collections::{BTreeMap, VecDeque};
+use std::net::{IpAddr, SocketAddr};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use axum::Json;
@@ -15,9 +15,9 @@ use serde_json::json;
 use subtle::ConstantTimeEq;
 
 use super::{Answer, Console, forbidden, locked, unusable};
-use crate::base::{Acl, Id, Perms, limits, path};
+use crate::base::{Acl, AclList, Id, Perms, limits, path};
 use crate::config::ConsoleMode;
-use crate::control::{Caller, Failure};
+use crate::control::{Caller, Failure, oldest_of_the_greediest};
 use crate::tls::ClientAuth;
 use crate::tree::{Guards, Sight, acl, auth};
 
@@ -32,6 +32,7 @@ pub(super) struct Login {
     token: String,
     secret: String,
     since: Instant,
+    from: IpAddr,
 }
 
 /// The first argument of every handler.
@@ -43,7 +44,11 @@ pub(super) struct Visitor {
     /// `user:password`
     pub secret: Option<String>,
     token: Option<String>,
+    verdicts: Arc<Mutex<Verdicts>>,
 }
+
+/// By the address of the list, which is kept so that no other gets its address.
+type Verdicts = BTreeMap<usize, (AclList, bool)>;
 
 impl FromRequestParts<Arc<Console>> for Visitor {
     type Rejection = Failure;
@@ -58,12 +63,19 @@ impl FromRequestParts<Arc<Console>> for Visitor {
         };
         let ip = control.address_of(request).unwrap_or(caller.address.ip());
         let mut ids = vec![Id::new("ip", &crate::shard::java_address(ip))];
-        ids.extend(caller.certificate.iter().flat_map(|name| auth::x509_ids(&control.auth, name)));
+        // The admin port trusts what the members trust. Its certificates are clients' only if their port trusts the same.
+        let (clients, members) = (&control.config.client.secure.tls, &control.config.quorum.secure.tls);
+        let is_same =
+            clients.trust_store.location == members.trust_store.location && clients.revoked == members.revoked;
+        if is_same || request.uri.path().starts_with("/api/own/") {
+            ids.extend(caller.certificate.iter().flat_map(|name| auth::x509_ids(&control.auth, name)));
+        }
         if let Some(secret) = &secret {
             ids.extend(proven_by(console, secret)?);
         }
         Ok(Visitor {
             console: console.clone(),
+            verdicts: Arc::default(),
             address: SocketAddr::new(ip, caller.address.port()),
             ids,
             secret,
@@ -98,7 +110,13 @@ impl Visitor {
 
     /// Whether the visitor could find a path with these guards, by listing children from the znode `from` on.
     pub fn finds(&self, guards: &Guards, from: &str) -> bool {
-        guards.reveal(from, &self.ids, &self.console.control.auth)
+        guards.below(from).all(|list| self.may_read(list))
+    }
+
+    /// For many znodes: they share few lists, which may be long, so each list is judged once.
+    pub fn may_read(&self, list: &AclList) -> bool {
+        let judge = || (list.clone(), self.may(list, Perms::READ));
+        locked(&self.verdicts).entry(list.as_ptr().addr()).or_insert_with(judge).1
     }
 
     /// The znode, if a client with these identities could read it. Every answer that tells of znodes or clients begins here.
@@ -164,9 +182,10 @@ pub(super) async fn log_in(visitor: Visitor, Json(Credentials { user, password }
     let token = BASE64_STANDARD.encode(random);
     let mut logins = locked(&visitor.console.kept.logins);
     if logins.len() == LOGINS_MAX {
-        logins.pop_front();
+        let addresses: Vec<IpAddr> = logins.iter().map(|login| login.from).collect();
+        logins.remove(oldest_of_the_greediest(&addresses));
     }
-    logins.push_back(Login { token: token.clone(), secret, since: Instant::now() });
+    logins.push_back(Login { token: token.clone(), secret, since: Instant::now(), from: visitor.address.ip() });
     Ok(Json(json!({ "token": token })))
 }
 

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::visitor::Visitor;
-use super::{Answer, aside};
+use super::{Answer, compute};
 use crate::base::{limits, path};
 use crate::control::Failure;
 use crate::shard::{Shard, WatchSight};
@@ -72,7 +72,7 @@ async fn own(visitor: &Visitor, question: &Question) -> Result<Arc<Vec<Watcher>>
 
 pub(super) async fn of_this_member(visitor: Visitor, Query(question): Query<Question>) -> Answer {
     let own = own(&visitor, &question).await?;
-    aside(move || visitor.console.own(&*own)).await
+    compute(move || visitor.console.own(&*own)).await
 }
 
 pub(super) async fn of_all(visitor: Visitor, Query(question): Query<Question>) -> Answer {

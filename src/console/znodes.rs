@@ -10,7 +10,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::visitor::Visitor;
-use super::{Answer, Console, aside};
+use super::{Answer, Console, compute};
 use crate::base::{Perms, Zxid, limits};
 use crate::control::Failure;
 use crate::tree::{Sight, ZnodeKind, acl};
@@ -104,7 +104,7 @@ async fn list(console: &Console, parent: &Sight) -> Result<Names, Failure> {
         (names, listing)
     });
     let (mut names, listing) = taken.await?;
-    let sorted = aside(move || {
+    let sorted = compute(move || {
         if let Some(mut listing) = listing {
             listing.next(usize::MAX, |name| names.push(name));
         }
@@ -130,12 +130,12 @@ pub(super) async fn children(visitor: Visitor, Query(Page { path, filter, offset
         let is_unchanged = |names: &Names| names.pzxid == parent.stat.pzxid;
         console.kept.names.get_unless((path.clone(), parent.stat.czxid), is_unchanged, list(console, &parent)).await?
     };
-    let ((total, page), filter) = aside(move || (names.page(&filter, offset), filter)).await;
+    let ((total, page), filter) = compute(move || (names.page(&filter, offset), filter)).await;
     let paths: Vec<String> = page.iter().map(|name| format!("{}/{name}", path.trim_end_matches('/'))).collect();
     let sights: Vec<_> =
         console.slice(0, move |shard| paths.iter().map(|path| shard.tree().sight(path)).collect()).await?;
     let row = |(name, sight): (&String, Option<Sight>)| match sight {
-        Some(it) if visitor.may(&it.acl, Perms::READ) => {
+        Some(it) if visitor.may_read(&it.acl) => {
             json!({ "name": name, "kind": kind(&it), "descendants": it.descendants, "bytes": subtree_bytes(&it) })
         }
         Some(_) => json!({ "name": name, "kind": "no access" }),

@@ -110,7 +110,7 @@ async fn accept(listener: TcpListener, port: Arc<Port>) {
 }
 
 /// The connection that makes room. A probe gets in, however many connections somebody else holds.
-fn oldest_of_the_greediest(addresses: &[IpAddr]) -> usize {
+pub fn oldest_of_the_greediest(addresses: &[IpAddr]) -> usize {
     let mut counts: BTreeMap<IpAddr, usize> = BTreeMap::new();
     addresses.iter().for_each(|address| *counts.entry(*address).or_default() += 1);
     let most = counts.values().max();

@@ -34,7 +34,7 @@ use tokio::sync::{Mutex, Semaphore};
 
 pub use authority::Authorised;
 pub use commands::{COMMANDS, Command};
-pub use edge::{Caller, Door, Keys, Purpose};
+pub use edge::{Caller, Door, Keys, Purpose, oldest_of_the_greediest};
 pub use machines::{Courier, Errand, Machines, Unanswered};
 pub use probes::readiness;
 pub use reply::Failure;

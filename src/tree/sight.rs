@@ -3,10 +3,9 @@
 //! Scans come in slices, and the tree may move on between two of them. A znode that is there all the time is shown once. One
 //! that comes or goes meanwhile may be shown or not.
 
-use super::auth::AuthRules;
 use super::slab::NIL;
-use super::{AclId, Tree, Znode, ZnodeKind, acl};
-use crate::base::{Acl, AclList, Id, Perms, SessionId, Stat, path};
+use super::{AclId, Tree, Znode, ZnodeKind};
+use crate::base::{Acl, AclList, Id, SessionId, Stat, path};
 
 /// How many ancestors of a znode are looked at. A deeper znode is revealed only to the super user.
 const DEPTH_MAX: usize = 64;
@@ -29,9 +28,9 @@ pub struct Sight {
 pub struct Guards(Vec<(usize, AclList)>);
 
 impl Guards {
-    /// Whether a client with these ids could find the path by listing children, if it knows the ancestor `from`.
-    pub fn reveal(&self, from: &str, ids: &[Id], rules: &AuthRules) -> bool {
-        self.0.iter().all(|(length, list)| *length < from.len() || acl::permits(list, ids, Perms::READ, rules))
+    /// The lists that must let a client read, if it is to find the path by listing children from the ancestor `top` on.
+    pub fn below(&self, top: &str) -> impl Iterator<Item = &AclList> {
+        self.0.iter().filter(move |(length, _)| *length >= top.len()).map(|(_, list)| list)
     }
 }
 

@@ -3,6 +3,7 @@
 import contextlib
 import http.server
 import re
+import shutil
 import signal
 import ssl
 import threading
@@ -245,6 +246,8 @@ def members_that_speak_only_tls_ask_each_other_and_demand_certificates(*_):
         for member in cluster.members:
             del member.line
             member.settings += f"secureClientPort={member.client_port}\nadmin.needClientAuth={str(member.sid < 3).lower()}\n"
+            if member.sid == 2:
+                member.settings += f"ssl.trustStore.location={shutil.copy(keys / 'authority.pem', member.directory)}\n"
             member.write_configuration()
             member.cfg.write_text(re.sub(r"(?m)^clientPort.*", "", member.cfg.read_text()))
             member.write_configuration = lambda: None
@@ -257,6 +260,8 @@ def members_that_speak_only_tls_ask_each_other_and_demand_certificates(*_):
         wait_for("the console sees all members serve", all_serve, 60)
         assert api(cluster[1], "create", creation("/mine") | {"access": "creator"}, tls=tls)[0] == 200
         assert "CN=client" in api(cluster[1], "node", path="/mine", tls=tls)[1]["acl"][0]["id"]
+        # Member 2 has another trust store for clients.
+        assert api(cluster[2], "node", path="/", tls=tls)[0] == 403
         # The admin port of member 3 asks for no certificate, but its client port does.
         assert api(cluster[3], "node", path="/", tls=tls)[0] == 403
         assert [it["member"] for it in api(cluster[1], "clients", tls=tls)[1]["missing"]] == ["3"]

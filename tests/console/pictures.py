@@ -21,11 +21,11 @@ from shop import SETTINGS, Shop
 LOAD_SECONDS = 60
 
 
-def trade(shop):
+def trade(shop, closed):
     """Reads and orders that come in waves."""
     dice, orders = random.Random(1), []
     with contextlib.suppress(KazooException):
-        while True:
+        while not closed.wait(0.1):
             wave = 1.3 + math.sin(time.monotonic() / 6)
             for zk in dice.choices(shop.clients, range(9, 0, -1), k=int(6 + 8 * wave)):
                 zk.get_async(f"/config/{dice.choices(SETTINGS, (9, 3, 20, 14, 6, 1, 4, 2, 1))[0]}")
@@ -36,7 +36,6 @@ def trade(shop):
                 shop.zk.exists(orders[-1], lambda _: None)
             if dice.random() < 0.4:
                 shop.zk.set("/config/rate-limits", b"%d" % dice.randrange(1000))
-            time.sleep(0.1)
 
 
 def take(page, directory, name):
@@ -60,7 +59,8 @@ def main():
         old.launch()
         cluster.wait_serving()
         with contextlib.closing(Shop(cluster)) as shop:
-            threading.Thread(target=trade, args=[shop], daemon=True).start()
+            closed = threading.Event()
+            threading.Thread(target=trade, args=[shop, closed], daemon=True).start()
             page = browser.open(cluster[1], "metrics")
             print(f"{LOAD_SECONDS} s of load for the plots", flush=True)
             page.wait_for_timeout(LOAD_SECONDS * 1000)
@@ -71,6 +71,7 @@ def main():
             take(page, directory, "delete")
             go(page, "activity").wait_for_timeout(4000)
             take(page, directory, "activity")
+            closed.set()
             cluster[3].kill()
             cluster.leader()
             go(page, "health").wait_for_selector("text=one more failure")

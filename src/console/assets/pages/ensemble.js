@@ -28,7 +28,7 @@ function Ring({ members, epoch }) {
 function verdict({ members, is_standalone }) {
   if (is_standalone) return ['One server, serving', 'It has no other members. Clients wait while it is stopped.'];
   const unknown = members.find(it => !it.address);
-  if (unknown) return ['Not all members can be asked', `Write each client port into the list of servers: server.${unknown.id}=HOST:2888:3888;2181.`];
+  if (unknown) return ['Not all members can be asked', `The client port of member ${unknown.id} is not known. Write it into its server line, or set ringkeeper.consoleMembers.`];
   const serving = `${members.filter(it => it.serves).length} of ${members.length} members serve`;
   const leader = members.find(it => it.role === 'leader');
   if (!leader) return ['No leader answers', `${serving}. Writes need a leader with a quorum.`];
