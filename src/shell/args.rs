@@ -134,3 +134,24 @@ pub enum Command {
     /// Send a four-letter word, such as srvr or mntr
     Word { word: String },
 }
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    /// clap looks for this only in builds with debug assertions.
+    #[test]
+    fn no_option_of_a_command_hides_another() {
+        let shell = ShellArgs::augment_args(clap::Command::new("shell"));
+        for command in shell.get_subcommands() {
+            let mut names = BTreeSet::new();
+            for arg in shell.get_arguments().chain(command.get_arguments()) {
+                for name in arg.get_short().map(String::from).into_iter().chain([arg.get_id().to_string()]) {
+                    assert!(names.insert(name.clone()), "{} has {name} twice", command.get_name());
+                }
+            }
+        }
+    }
+}

@@ -1,7 +1,7 @@
 //! What the servers know of their clients. A ringkeeper's console tells it for the whole ensemble. Without one, each
 //! member is asked by four-letter words.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use serde::Deserialize;
@@ -13,6 +13,7 @@ use super::failure::{Kind, Outcome};
 use super::output::note;
 use super::paths::within;
 use crate::base::PeerAddress;
+use crate::client::roll::{at_once, client_address};
 use crate::client::{self, Error, Options, http};
 use crate::zab::View;
 
@@ -75,14 +76,17 @@ impl Insight {
             client.as_ref().and_then(|client| client.status().server).unwrap_or_else(|| options.servers[0].clone());
         let config = client.and_then(|client| client.config(false).wait().ok());
         let view = config.and_then(|node| View::parse(&String::from_utf8_lossy(node.bytes())).ok());
-        let listed =
-            view.map(|view| client_ports(&view, server.port)).filter(|listed| listed.len() > options.servers.len());
+        let lines = view.iter().flat_map(|view| view.members.values());
+        let listed: BTreeSet<_> =
+            lines.map(|member| client_address(member, server.port, options.tls.is_some())).collect();
+        let members =
+            if listed.len() > options.servers.len() { Vec::from_iter(listed) } else { options.servers.clone() };
         let console = shell
             .admin
             .clone()
             .map(|admin| (shell.options.clone(), admin))
             .or_else(|| usual_console(&options, &server));
-        Insight { members: listed.unwrap_or_else(|| options.servers.clone()), options, console }
+        Insight { members, options, console }
     }
 
     pub fn has_console(&self) -> bool {
@@ -90,12 +94,8 @@ impl Insight {
     }
 
     /// Asks all members at once.
-    pub fn ask_all(&self, word: &str) -> Vec<(&PeerAddress, Result<String, Error>)> {
-        std::thread::scope(|scope| {
-            let ask = |member| scope.spawn(move || (member, client::ask(&self.options, member, word)));
-            let threads: Vec<_> = self.members.iter().map(ask).collect();
-            threads.into_iter().filter_map(|thread| thread.join().ok()).collect()
-        })
+    pub fn ask_all(&self, word: &str) -> Vec<(PeerAddress, Result<String, Error>)> {
+        at_once(&self.members, |member| (member.clone(), client::ask(&self.options, member, word)))
     }
 
     /// What `read` makes of each member's answer. Fails if no member gives one.
@@ -103,7 +103,7 @@ impl Insight {
         let mut found = Found { items: Vec::new(), gaps: Vec::new() };
         for (member, answer) in self.ask_all(word) {
             match answer {
-                Ok(text) => found.items.extend(read(member, &text)),
+                Ok(text) => found.items.extend(read(&member, &text)),
                 Err(error) => found.gaps.push(error.to_string()),
             }
         }
@@ -185,19 +185,6 @@ fn usual_console(options: &Options, server: &PeerAddress) -> Option<(Options, St
     let hasty = Options { connect_timeout: Duration::from_millis(500), ..options.clone() };
     http::request(&hasty, &admin, "GET", "/commands/conf").ok().filter(|conf| conf["client_port"] == server.port)?;
     http::request(&options, &admin, "GET", "/api/clients?session=0x0").is_ok().then_some((options, admin))
-}
-
-/// A member whose line has no client port is taken to use `usual_port`.
-fn client_ports(view: &View, usual_port: u16) -> Vec<PeerAddress> {
-    let ports = view.members.values().filter_map(|member| {
-        let written = member.client.as_ref().and_then(|text| client::parse_address(text, usual_port).ok());
-        let host = member.addresses.first()?.host.clone();
-        Some(match written {
-            Some(at) if !at.host.parse().is_ok_and(|ip: std::net::IpAddr| ip.is_unspecified()) => at,
-            _ => PeerAddress { host, port: written.map_or(usual_port, |at| at.port) },
-        })
-    });
-    std::collections::BTreeSet::from_iter(ports).into_iter().collect()
 }
 
 /// A line of `cons`: ` /10.0.0.7:41234[1](queued=0,recved=3,sid=0x1,...)`. Keeper pads ids, and has no slash and no `[1]`.

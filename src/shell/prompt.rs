@@ -236,13 +236,3 @@ fn prompt(shell: &Shell) -> (String, String) {
         format!("{} {}> ", out.paint(style, &place), out.paint(Style::Cyan, &shell.cwd)),
     )
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_grammar_is_consistent() {
-        Line::command().debug_assert();
-    }
-}

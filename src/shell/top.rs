@@ -113,7 +113,7 @@ impl Meter {
             };
             let count = |name| number(&answer, name).map_or(Cell::None, Cell::Count);
             items.push(vec![
-                Cell::text(member),
+                Cell::text(&member),
                 Cell::Text(role.to_owned(), style),
                 field(&answer, "Zxid").map_or(Cell::None, Cell::text),
                 count("Node count"),
