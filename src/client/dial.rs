@@ -18,11 +18,16 @@ pub const ANSWER_BYTES_MAX: usize = 256 << 20;
 /// The longest answer during a handshake or a login.
 const GREETING_BYTES_MAX: usize = 64 << 10;
 
-/// Connects to the first address of `server` that accepts. `patience` holds for each later read and write, too.
+/// Connects to any address of `server` that accepts. `patience` holds for each later read and write, too.
 pub fn open(options: &Options, server: &PeerAddress, patience: Duration) -> Result<Stream, String> {
     let failed = |error: io::Error| format!("cannot connect to {server}: {}", explain(&error));
     let mut connected = Err(io::Error::other("the name has no address"));
-    for address in (&*server.host, server.port).to_socket_addrs().map_err(failed)? {
+    let mut addresses: Vec<_> = (&*server.host, server.port).to_socket_addrs().map_err(failed)?.collect();
+    // One name may stand for all members, and the first of them may have no leader. The preferred family stays in front.
+    let family = addresses.first().map(|first| first.is_ipv4());
+    crate::base::Dice(getrandom::u64().unwrap_or(0)).shuffle(&mut addresses);
+    addresses.sort_by_key(|address| Some(address.is_ipv4()) != family);
+    for address in addresses {
         connected = connected.or_else(|_| Ok((TcpStream::connect_timeout(&address, patience)?, address)));
     }
     let (socket, address) = connected.map_err(failed)?;

@@ -228,6 +228,11 @@ impl Election {
 
     /// As [`Election::look`], for a server whose disk is empty and may have been full.
     pub fn look_as_newcomer(&mut self, now: Instant, out: &mut Vec<ElectionEffect>) {
+        if self.initial.zxid == Zxid::ZERO {
+            // It has found the ensemble new before, and has forgotten nothing since. Without a round in its votes, those who had
+            // elected it would wait for it until initLimit.
+            return self.enter(Zxid::ZERO, 0, None, now, out);
+        }
         let best = Vote { leader: self.me, zxid: Zxid::ZERO, election_epoch: 0, peer_epoch: 0 };
         self.enter(Zxid::NONE, 0, Some(Newcomer { empty: BTreeSet::new(), best }), now, out);
         self.vote_if_new(now, out);
