@@ -18,16 +18,17 @@ pub const ANSWER_BYTES_MAX: usize = 256 << 20;
 /// The longest answer during a handshake or a login.
 const GREETING_BYTES_MAX: usize = 64 << 10;
 
-/// Connects to any address of `server` that accepts. `patience` holds for each later read and write, too.
-pub fn open(options: &Options, server: &PeerAddress, patience: Duration) -> Result<Stream, String> {
+/// Connects to the first address of `server` that accepts. `patience` holds for each later read and write, too.
+/// One name may stand for all members, so each `round` begins with another address.
+pub fn open(options: &Options, server: &PeerAddress, round: usize, patience: Duration) -> Result<Stream, String> {
     let failed = |error: io::Error| format!("cannot connect to {server}: {}", explain(&error));
     let mut connected = Err(io::Error::other("the name has no address"));
     let mut addresses: Vec<_> = (&*server.host, server.port).to_socket_addrs().map_err(failed)?.collect();
-    // One name may stand for all members, and the first of them may have no leader. The preferred family stays in front.
-    let family = addresses.first().map(|first| first.is_ipv4());
-    crate::base::Dice(getrandom::u64().unwrap_or(0)).shuffle(&mut addresses);
-    addresses.sort_by_key(|address| Some(address.is_ipv4()) != family);
-    for address in addresses {
+    if round > 0 {
+        // A resolver that rotates too could undo the rotation here.
+        addresses.sort();
+    }
+    for &address in addresses.iter().cycle().skip(round % addresses.len().max(1)).take(addresses.len()) {
         connected = connected.or_else(|_| Ok((TcpStream::connect_timeout(&address, patience)?, address)));
     }
     let (socket, address) = connected.map_err(failed)?;
@@ -44,7 +45,7 @@ pub fn open(options: &Options, server: &PeerAddress, patience: Duration) -> Resu
 pub fn exchange(options: &Options, server: &PeerAddress, question: &str) -> Result<String, Error> {
     let failed = |why: &dyn std::fmt::Display| Error::Unreachable(format!("{server} does not answer: {why}"));
     let deadline = Instant::now() + options.connect_timeout;
-    let mut stream = open(options, server, options.connect_timeout).map_err(Error::Unreachable)?;
+    let mut stream = open(options, server, 0, options.connect_timeout).map_err(Error::Unreachable)?;
     stream.write_all(question.as_bytes()).map_err(|error| failed(&error))?;
     let (mut answer, mut piece) = (Vec::new(), [0; 16 << 10]);
     loop {

@@ -119,7 +119,6 @@ impl Driver {
         let (servers, mut reasons) = (self.shared.options.servers.clone(), Vec::new());
         for _ in &servers {
             let server = &servers[self.attempts % servers.len()];
-            self.attempts += 1;
             match self.try_one(server) {
                 Err(Error::Unreachable(why) | Error::Protocol(why)) => reasons.push(why),
                 result => return result,
@@ -131,7 +130,10 @@ impl Driver {
     fn try_one(&mut self, server: &PeerAddress) -> Result<Link, Error> {
         let options = &self.shared.options;
         let share = options.connect_timeout.min(options.session_timeout) / options.servers.len() as u32;
-        let stream = dial::open(options, server, share.max(Duration::from_secs(1))).map_err(Error::Unreachable)?;
+        let round = self.attempts / options.servers.len();
+        self.attempts += 1;
+        let stream =
+            dial::open(options, server, round, share.max(Duration::from_secs(1))).map_err(Error::Unreachable)?;
         let mut greeting = Greeting { stream, server };
         let handshake = self.shared.session().handshake(options);
         let grant = greeting.shake_hands(&handshake);

@@ -1,11 +1,12 @@
 //! A program that runs for `lock`, `elect` or `watch`. It does not outlive the shell.
 
+use std::fs;
 use std::io::{self, IsTerminal};
 use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::process::{self, Command};
 use std::time::{Duration, Instant};
 
-use rustix::process::{Pid, Signal, kill_process, kill_process_group};
+use rustix::process::{Pid, Signal, kill_process, kill_process_group, test_kill_process_group};
 
 use super::failure::{Failure, Outcome};
 use super::output::note;
@@ -26,6 +27,8 @@ impl Child {
         bind_to_parent(&mut command).args(&words[1..]).envs(variables.iter().copied());
         if has_group {
             command.process_group(0);
+            // It would run on while the shell sleeps and its session expires.
+            signals::refuse_suspension();
         }
         let process = command.spawn().map_err(|error| {
             note(&format!("ringkeeper: cannot run {}: {error}", words[0]));
@@ -50,11 +53,24 @@ impl Child {
         }))
     }
 
+    /// Whether a process of its group still runs. A zombie does not: in a container nobody may ever collect it.
+    pub fn has_workers(&self) -> bool {
+        let group = self.process.id().to_string();
+        let is_worker = |process: fs::DirEntry| {
+            let stat = fs::read_to_string(process.path().join("stat")).unwrap_or_default();
+            let fields: Vec<&str> = stat.rsplit(") ").next().unwrap_or_default().split(' ').take(3).collect();
+            matches!(fields[..], [state, _parent, own] if state != "Z" && own == group)
+        };
+        self.has_group
+            && test_kill_process_group(Pid::from_child(&self.process)) != Err(rustix::io::Errno::SRCH)
+            && fs::read_dir("/proc").is_ok_and(|all| all.flatten().any(is_worker))
+    }
+
     /// Asks it to end, and kills what is left after `grace`.
     pub fn stop(&mut self, grace: Duration) {
         self.signal(Signal::TERM);
         let began = Instant::now();
-        while began.elapsed() < grace && matches!(self.process.try_wait(), Ok(None)) {
+        while began.elapsed() < grace && (matches!(self.process.try_wait(), Ok(None)) || self.has_workers()) {
             std::thread::sleep(GLANCE);
         }
         if self.has_group {

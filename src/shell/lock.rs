@@ -93,9 +93,8 @@ pub fn elect(shell: &Shell, claim: &Claim) -> Outcome {
 
 /// The sequential children, in the order of their numbers.
 fn queue(mut names: Vec<String>) -> Vec<String> {
-    let number = |name: &String| name.get(name.len().checked_sub(10)?..)?.parse::<u32>().ok();
-    names.retain(|name| number(name).is_some());
-    names.sort_by_key(number);
+    names.retain(|name| paths::sequence(name).is_some());
+    names.sort_by_key(|name| paths::sequence(name));
     names
 }
 
@@ -201,7 +200,7 @@ impl<'a> Contender<'a> {
             if confirmed.elapsed() > timeout * 2 / 3 {
                 break "no quorum has confirmed the session in time".to_owned();
             }
-            if let Some(outcome) = child.tend() {
+            if let Some(outcome) = child.tend().filter(|_| !child.has_workers()) {
                 return Ok(End::Program(outcome));
             }
             if asked.is_none() && (has_news || confirmed.elapsed() > timeout / 6) {

@@ -2,7 +2,7 @@
 
 use std::ffi::c_int;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
-use std::sync::{Arc, LazyLock};
+use std::sync::{Arc, LazyLock, Once};
 use std::time::Duration;
 
 use libc::{SIGHUP, SIGINT, SIGTERM};
@@ -54,6 +54,14 @@ impl Drop for Catch {
         IS_FATAL.iter().zip(&self.0).for_each(|(is_fatal, before)| is_fatal.store(*before, SeqCst));
         take();
     }
+}
+
+/// From now on Ctrl-Z does nothing.
+pub fn refuse_suspension() {
+    static ONCE: Once = Once::new();
+    ONCE.call_once(|| {
+        flag::register(libc::SIGTSTP, Arc::default()).expect("this signal can be handled");
+    });
 }
 
 pub fn take() -> Option<c_int> {

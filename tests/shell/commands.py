@@ -85,6 +85,13 @@ def copies(rig):
     same(sorted(file.name for file in (rig.folder / "c").iterdir()), [".git", ".znode", "x"])
     rig.zk.create("/c/hidden", acl=[make_digest_acl("a", "b", all=True), make_acl("world", "anyone", read=True)])
     rig.shell("cp", "/c/hidden", "/c3", code=6)
+    has(rig.shell("cp", "-y", "/c/a/x", "/c/null", code=2).err, "another ACL")
+    for target in "/c/a/x", "/c/a/x/new/deep":
+        has(rig.shell("cp", "-ry", "dir:c", target, code=2).err, "open to all")
+    rig.shell("cp", "-ry", "--no-acl", "dir:c", "/c/a/x")
+    rig.zk.create("/queue/item-", sequence=True, makepath=True)
+    for command in ["mv"], ["cp", "-r"]:
+        has(rig.shell(*command, "/queue", "/c3", code=2).err, "looks sequential")
 
 
 def many_znodes(rig):

@@ -1,5 +1,6 @@
 """Locks, elections and watches: beside other libraries, and over a line that fails."""
 
+import signal
 from pathlib import Path
 
 from rig import Line, Running, has, same, servers, until
@@ -15,7 +16,8 @@ def is_dead(pid):
 
 
 def locks_exclude(rig):
-    work = "mkdir inside && echo $RINGKEEPER_FENCE >>fences && sleep 0.02 && rmdir inside"
+    # The program itself ends at once, and leaves the work to its child.
+    work = "mkdir inside && echo $RINGKEEPER_FENCE >>fences && { (sleep 0.1; rmdir inside) & }"
     for contender in [rig.start("lock", "/l/many", "--", "sh", "-c", work) for _ in range(8)]:
         contender.ends()
     fences = list(map(int, (rig.folder / "fences").read_text().split()))
@@ -35,6 +37,7 @@ def locks_with_kazoo(rig):
         same(ours.text(), "")
     ours.says("held")
     same(rig.zk.Lock("/l/kazoo").acquire(blocking=False), False)
+    ours.process.send_signal(signal.SIGTSTP)
     ours.process.terminate()
     ours.ends(143)
     same(rig.zk.get_children("/l/kazoo"), [])

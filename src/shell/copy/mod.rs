@@ -14,7 +14,7 @@ use plan::{Plan, Step, Subtree, plan};
 use super::context::Shell;
 use super::failure::{Kind, NO, Outcome};
 use super::output::{Cell, Format, Style, note};
-use super::paths::{join, resolve, within};
+use super::paths::{join, resolve, sequence, within};
 use super::show::difference;
 use super::text::plural;
 use super::walk::Reach;
@@ -105,7 +105,7 @@ pub fn cp(shell: &Shell, ends: &Ends, is_recursive: bool) -> Outcome {
     if !is_recursive && (tree.len() > 1 || tree["/"].stat.num_children > 0) {
         return Err(Kind::Usage.because(format!("{} has children; cp -r copies them, too", ends.source)));
     }
-    transfer(shell, &tree, &Place::open(shell, &inside(&source, &ends.target))?, Reach { acl: false, ..reach }, false)
+    transfer(shell, &tree, &Place::open(shell, &inside(&source, &ends.target))?, reach, false)
 }
 
 pub fn sync(shell: &Shell, ends: &Ends) -> Outcome {
@@ -123,6 +123,11 @@ fn transfer(shell: &Shell, new: &Subtree, target: &Place, reach: Reach, deletes:
     let old = if let Place::Lines(_) = target { Subtree::new() } else { target.read(reach)? };
     let (mut steps, inhabited) = (plan(&old, new), plan::inhabited(&old));
     steps.retain(|(path, step)| !matches!(step, Step::Delete(_)) || deletes && !inhabited.contains(path));
+    if let Place::Znodes(client, root) = target
+        && reach.acl
+    {
+        znodes::check_exposure(client, root, &old, &steps, deletes)?;
+    }
     let names: Vec<_> = steps.iter().map(|(path, step)| (step.verb(), target.name(path))).collect();
     let listed = names.iter().map(|(verb, name)| (*verb, name.as_str()));
     let goes_on = if let Place::Znodes(..) = target { shell.permits(listed)? } else { shell.is_for_real(listed)? };
@@ -135,7 +140,10 @@ fn transfer(shell: &Shell, new: &Subtree, target: &Place, reach: Reach, deletes:
         shell.confirm(|| format!("To do: {}. Among them:{}", summary(&steps), shown.concat()))?;
     }
     match target {
-        Place::Znodes(client, root) => znodes::write(client, root, &steps)?,
+        Place::Znodes(client, root) => {
+            confirm_sequences(shell, root, &steps)?;
+            znodes::write(client, root, &steps)?;
+        }
         Place::Directory(root) => files::write(root, &steps)?,
         Place::Lines(file) => {
             if let Some(file) = file.as_ref().filter(|file| file.is_file()) {
@@ -146,6 +154,14 @@ fn transfer(shell: &Shell, new: &Subtree, target: &Place, reach: Reach, deletes:
     }
     note(&format!("Done: {}.", summary(&steps)));
     Ok(())
+}
+
+/// No client can set the counter from which a parent numbers its sequential children.
+fn confirm_sequences(shell: &Shell, root: &str, steps: &Plan<'_>) -> Outcome {
+    let mut created =
+        steps.iter().filter(|(_, step)| matches!(step, Step::Create(_))).map(|(path, _)| join(root, path));
+    let Some(path) = created.find(|path| sequence(path).is_some()) else { return Ok(()) };
+    shell.confirm(|| format!("{path} looks sequential. Later siblings may get a lower number, or the same."))
 }
 
 fn summary(steps: &Plan<'_>) -> String {
@@ -168,11 +184,13 @@ pub fn mv(shell: &Shell, source: &str, target: &str) -> Outcome {
     if let Some((path, _)) = tree.iter().find(|(_, entry)| entry.is_ephemeral()) {
         return Err(Kind::Usage.because(format!("{} is ephemeral: it belongs to its session", join(&from, path))));
     }
-    let mut changes = znodes::changes(&to, &plan(&nothing, &tree));
+    let steps = plan(&nothing, &tree);
+    let mut changes = znodes::changes(&to, &steps);
     changes.extend(znodes::changes(&from, &plan(&tree, &nothing)));
     if !shell.permits(changes.iter().map(batch::describe))? {
         return Ok(());
     }
+    confirm_sequences(shell, &to, &steps)?;
     if batch::fitting(&changes) < changes.len() {
         shell.confirm(|| format!("{from} is too large for one transaction. It is copied first, and then deleted."))?;
     }

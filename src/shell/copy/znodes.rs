@@ -1,9 +1,9 @@
 //! A subtree in an ensemble.
 
 use super::plan::{Entry, Plan, Step, Subtree};
-use crate::base::OPEN_ACL;
+use crate::base::{OPEN_ACL, path};
 use crate::client::{Change, Client, NewNode};
-use crate::shell::failure::{Kind, Outcome};
+use crate::shell::failure::{At, Kind, Outcome};
 use crate::shell::paths::{join, within};
 use crate::shell::walk::{Reach, Visit, Walk};
 use crate::shell::{acl, batch};
@@ -53,4 +53,33 @@ pub fn check_acls(tree: &Subtree) -> Outcome {
             .because(format!("the ACL of {path} in the source is hidden; log in as its admin, or copy with --no-acl"))),
         None => Ok(()),
     }
+}
+
+/// Refuses to put a value where more clients may read it than its source or its new parent suggests.
+pub fn check_exposure(client: &Client, root: &str, old: &Subtree, plan: &Plan<'_>, sets_acls: bool) -> Outcome {
+    let is_protected = |below: &str| match path::parent(below) {
+        Some(parent) => Ok(old.get(parent).is_some_and(|parent| parent.acl != OPEN_ACL)),
+        None => is_protected_above(client, root),
+    };
+    for (below, step) in plan {
+        let why = match step {
+            Step::SetAcl { .. } if !sets_acls => "has another ACL than its source",
+            Step::Create(entry) if entry.acl.is_empty() && is_protected(below)? => {
+                "would be open to all, unlike its parent"
+            }
+            _ => continue,
+        };
+        return Err(Kind::Usage.because(format!("{} {why}; --no-acl copies all the same", join(root, below))));
+    }
+    Ok(())
+}
+
+/// Whether the nearest znode above `root` is not open to all.
+fn is_protected_above(client: &Client, root: &str) -> Outcome<bool> {
+    for parent in std::iter::successors(path::parent(root), |parent| path::parent(parent)) {
+        if let Some((acl, _)) = client.acl(parent).found().at(parent)? {
+            return Ok(acl != OPEN_ACL);
+        }
+    }
+    Ok(false)
 }
