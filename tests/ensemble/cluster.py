@@ -243,7 +243,8 @@ class Cluster:
             leader = self.leader()
             if leader.kind == kind:
                 return leader
-            leader.stop()
+            # One of ours that is stopped names its successor, which is never Apache.
+            leader.kill() if leader.kind == "ringkeeper" else leader.stop()
             self.leader()
             leader.launch()
             self.settle()

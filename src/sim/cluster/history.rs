@@ -299,7 +299,7 @@ impl History {
         let holders = proposal.durable_on;
         if !self.is_quorum(zxid, holders) {
             return Err(format!(
-                "{who} calls {zxid:#x} committed, but only the disks of {holders:#b} ever held it (invariants 33, 36)"
+                "{who} calls {zxid:#x} committed, but only the disks of {holders:#b} ever held it (invariant 33)"
             ));
         }
         let body = Rc::clone(&proposal.body);
