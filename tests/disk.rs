@@ -242,7 +242,7 @@ fn wakes_of_the_journal(server: &Server) -> u64 {
 }
 
 /// Each writer creates a hundred znodes.
-async fn write_round(server: &Server, round: usize) {
+async fn write_round(server: &Server, round: u32) {
     let mut writers = Vec::new();
     for writer in 0..WRITERS {
         let client = server.client().await;
