@@ -32,7 +32,8 @@ class Group:
 
 
 GROUPS = {
-    "main": Group(BASE + WORDS + "extendedTypesEnabled=true\n"),
+    # No reaper of containers: on a slow machine it would come in the middle of a sequence, and take a zxid there.
+    "main": Group(BASE + WORDS + "extendedTypesEnabled=true\n", ("-Dznode.container.checkIntervalMs=3600000",)),
     "fresh": Group(BASE + WORDS),
     "untyped": Group(BASE),
     "short-ticks": Group(QUICK_TICKS + WORDS + "extendedTypesEnabled=true\n",
