@@ -6,11 +6,11 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use ringkeeper::client::{self, Options};
-use ringkeeper::config::{Config, Request};
+use ringkeeper::config::{Config, ConfigError, Request};
 
 #[derive(Clone, Debug, Args)]
 pub struct HealthArgs {
-    /// The server's zoo.cfg. Without it: the one of this container.
+    /// The server's zoo.cfg. Without it: the one of this container, or else the defaults of `serve`.
     pub zoo_cfg: Option<PathBuf>,
 
     /// Ask again for so long, until the server serves.
@@ -40,8 +40,7 @@ pub fn run(args: &HealthArgs) -> Result<(), String> {
 
 /// A port for TLS may want a client's certificate, so only plain ports are asked.
 fn ask(args: &HealthArgs) -> Result<String, String> {
-    let zoo_cfg = args.zoo_cfg.clone().map_or_else(super::container::zoo_cfg, Ok);
-    let config = zoo_cfg.and_then(|file| Config::inspect(&Request::file(file))).map_err(|error| error.to_string())?;
+    let config = config_of(args).map_err(|error| error.to_string())?;
     let http = config.http.admin.iter().chain(&config.http.metrics).find(|port| port.speaks_plain);
     let port = config.client.client_addr.or(http.map(|port| port.address));
     let server = from_here(port.ok_or("the server has no plain port for clients or for HTTP")?).to_string();
@@ -55,6 +54,14 @@ fn ask(args: &HealthArgs) -> Result<String, String> {
         None | Some("read-only") => Err(format!("{server} has no leader")),
         Some(mode) => Ok(format!("serving as {mode}")),
     }
+}
+
+fn config_of(args: &HealthArgs) -> Result<Config, ConfigError> {
+    let zoo_cfg = match &args.zoo_cfg {
+        None => Some(super::container::zoo_cfg()?).filter(|file| file.try_exists().unwrap_or(true)),
+        named => named.clone(),
+    };
+    Config::inspect(&zoo_cfg.map_or_else(Request::without_file, Request::file))
 }
 
 /// Where a program on the same host reaches a listener.

@@ -46,16 +46,16 @@ type Check = (&'static str, Level, fn(&Facts<'_>) -> Verdict, &'static str, &'st
 
 #[rustfmt::skip]
 const CHECKS: &[Check] = &[
-    ("Readiness", Level::Bad, ready, "NoLeader", "Start the voters that are down, and check the network between them."),
-    ("Quorum", Level::Warning, quorum, "QuorumAtRisk", "Stop no member. Bring back the one that is missing, or add a voter."),
-    ("Members", Level::Warning, members, "MemberBehind", "Look at that member's log, its disk and its network."),
-    ("Elections", Level::Warning, elections, "FrequentElections", "The page Ensemble has the cause of each."),
-    ("Disk sync", Level::Warning, sync, "SlowDisk", "Every write waits for it. Give dataLogDir a disk of its own."),
-    ("Disk space", Level::Bad, space, "DiskFillsUp", "Set autopurge.purgeInterval, or make room."),
-    ("Sessions", Level::Warning, sessions, "SessionsExpiring", "Look for pauses of the clients, and at their network."),
-    ("Digests", Level::Bad, digests, "DigestsDiffer", "Keep a copy of the data, and find the member that differs."),
-    ("Certificates", Level::Warning, certificates, "CertificateExpires", "Replace the key store."),
-    ("Clocks", Level::Warning, clocks, "ClocksDiffer", "Check the time service on each host."),
+    ("Readiness", Level::Bad, ready, "RingkeeperNoLeader", "Start the voters that are down, and check the network between them."),
+    ("Quorum", Level::Warning, quorum, "RingkeeperQuorumAtRisk", "Stop no member. Bring back the one that is missing, or add a voter."),
+    ("Members", Level::Warning, members, "RingkeeperMemberBehind", "Look at that member's log, its disk and its network."),
+    ("Elections", Level::Warning, elections, "RingkeeperFrequentElections", "The page Ensemble has the cause of each."),
+    ("Disk sync", Level::Warning, sync, "RingkeeperSlowDisk", "Every write waits for it. Give dataLogDir a disk of its own."),
+    ("Disk space", Level::Bad, space, "RingkeeperDiskFillsUp", "Set autopurge.purgeInterval, or make room."),
+    ("Sessions", Level::Warning, sessions, "RingkeeperSessionsExpiring", "Look for pauses of the clients, and at their network."),
+    ("Digests", Level::Bad, digests, "RingkeeperDigestsDiffer", "Keep a copy of the data, and find the member that differs."),
+    ("Certificates", Level::Warning, certificates, "RingkeeperCertificateExpires", "Replace the key store."),
+    ("Clocks", Level::Warning, clocks, "RingkeeperClocksDiffer", "Check the time service on each host."),
 ];
 
 impl Facts<'_> {
@@ -139,7 +139,7 @@ fn clocks(facts: &Facts<'_>) -> Verdict {
 fn findings(facts: &Facts<'_>) -> Vec<Finding> {
     let finding = |&(title, level, judge, alert, advice): &Check| {
         let (is_wrong, detail) = judge(facts)?;
-        let advice = format!("{advice} More: `ringkeeper help Ringkeeper{alert}`");
+        let advice = format!("{advice} More: `ringkeeper help {alert}`");
         Some(Finding { level: if is_wrong { level } else { Level::Good }, title, detail, advice })
     };
     CHECKS.iter().filter_map(finding).collect()

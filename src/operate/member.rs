@@ -78,7 +78,7 @@ pub struct OkToStopArgs {
 
 /// Between two roll calls.
 const PAUSE: Duration = Duration::from_millis(250);
-/// Servers have so long to find their leader, before a new one is invited or a change is refused.
+/// Servers have so long to find their leader, before a new one is invited, a change is refused or its result is shown.
 const GRACE: Duration = Duration::from_secs(3);
 
 fn parse_line(text: &str) -> Result<Member, String> {
@@ -127,17 +127,19 @@ fn change(wanted: &Change, force: bool, caller: &mut Caller, mut waiting: Waitin
                     Step::Unsafe(_) if force => Step::Make(wanted.clone()),
                     step => step,
                 };
-                let is_doubt = matches!(step, Step::Invite(_) | Step::Unsafe(_));
+                let is_settling = has_asked && !roll.view.voters().all(|id| roll.acknowledges(id));
+                let is_doubt = matches!(step, Step::Invite(_) | Step::Unsafe(_)) || (step == Step::Done && is_settling);
                 doubt_since = is_doubt.then(|| doubt_since.unwrap_or_else(Instant::now));
                 let is_early = doubt_since.is_some_and(|since| since.elapsed() < GRACE);
                 match step {
+                    Step::Done if is_early && !waiting.is_over() => "a voter is not in step".into(),
                     Step::Done => return Ok(roll),
                     Step::Wait(why) => why,
                     Step::Unsafe(why) if is_early => why,
                     Step::Invite(_) if is_early => "the new server looks for the leader".into(),
                     Step::Unsafe(why) | Step::Impossible(why) => return Err(format!("refused: {why} [RK6031]")),
                     Step::Invite(step) | Step::Make(step) => {
-                        has_asked = true;
+                        (has_asked, doubt_since) = (true, None);
                         match make(&step, &roll, caller) {
                             Ok(()) if !waiting.is_over() => continue,
                             Ok(()) => "the last step was made".into(),

@@ -41,6 +41,7 @@ def every_word_and_setting_is_there():
 def every_topic_that_a_message_or_an_alert_names_is_there():
     topics = set(run("grep", "-rhoP", r"ringkeeper help \K[a-zA-Z][a-z][\w-]+", "src", "deploy", "-I", cwd=REPOSITORY).split())
     topics |= set(re.findall(r"- alert: (\w+)", (REPOSITORY / "deploy/chart/files/alerts.yaml").read_text()))
+    topics |= set(re.findall(r'"(Ringkeeper\w+)"', (REPOSITORY / "src/console/health.rs").read_text()))
     for topic in topics | {VERSION, "zk_znode_count", "/readyz"}:
         run("ringkeeper", "help", topic)
     return f"{len(topics)} topics"
