@@ -62,7 +62,7 @@ fn deed_lines(deed: &Deed) -> Vec<AuditLine> {
             one(Fields { operation: "create", znode: Some(made), znode_type: mode(create.flags), acl: None })
         }
         Ok(Request::Delete { path, .. }) => one(Fields::on("delete", path)),
-        Ok(Request::Reconfig(_)) => one(Fields::on("reconfig", crate::base::path::CONFIG)),
+        Ok(Request::Reconfig(_)) if deed.error.is_none() => one(Fields::on("reconfig", crate::base::path::CONFIG)),
         Ok(Request::SetData { path, .. }) => one(Fields::on("setData", path)),
         Ok(Request::SetAcl { path, acl, .. }) => {
             let acl = acl_text(acl);
@@ -77,7 +77,7 @@ fn deed_lines(deed: &Deed) -> Vec<AuditLine> {
                 .collect(),
             None => vec![say(Fields::of("multiOperation"), Outcome::Failure)],
         },
-        // Its record is not whole: that it was tried is all there is to tell.
+        // It failed, or its record is not whole: that it was tried is all there is to tell.
         _ => one(Fields::of(operation(deed.op))),
     }
 }
