@@ -17,7 +17,9 @@ fn main() {
     println!("cargo::rerun-if-env-changed=RINGKEEPER_DATE");
     // A copy of the sources within somebody else's repository has no commit of its own.
     let ours = git(&["rev-parse", "--show-toplevel"]).is_some_and(|top| env::var("CARGO_MANIFEST_DIR") == Ok(top));
-    let tell = ours && env::var("PROFILE").is_ok_and(|profile| profile == "release");
+    // Cargo says "release" for `checked`, too. Only the folder tells them apart.
+    let for_tests = env::var("OUT_DIR").is_ok_and(|out| out.contains("/checked/build/"));
+    let tell = ours && !for_tests && env::var("PROFILE").is_ok_and(|profile| profile == "release");
     // The log of HEAD changes with every commit, checkout and merge, whatever branch it is on.
     if tell
         && let Some(log) = git(&["rev-parse", "--git-path", "logs/HEAD"])

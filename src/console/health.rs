@@ -176,7 +176,7 @@ mod tests {
     fn every_check_names_an_alert() {
         let rules = include_str!("../../deploy/chart/files/alerts.yaml");
         for (.., alert, _) in CHECKS {
-            assert!(rules.contains(&format!("alert: Ringkeeper{alert}\n")), "{alert}");
+            assert!(rules.contains(&format!("alert: {alert}\n")), "{alert}");
         }
     }
 
