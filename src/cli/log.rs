@@ -5,29 +5,27 @@ use std::process::ExitCode;
 use std::sync::OnceLock;
 
 use ringkeeper::config::{Config, ConfigNotice, NoticeLevel};
+use tracing_subscriber::filter::Targets;
 use tracing_subscriber::prelude::*;
-use tracing_subscriber::{EnvFilter, Registry, reload};
+use tracing_subscriber::{Registry, reload};
 
 use super::args::{LogArgs, LogFormat};
 
 /// The filter, if it is left to the configuration.
-static CONFIGURED: OnceLock<reload::Handle<EnvFilter, Registry>> = OnceLock::new();
+static CONFIGURED: OnceLock<reload::Handle<Targets, Registry>> = OnceLock::new();
 
 /// Starts logging. Errors: exit code 2, said on standard error, for a filter that cannot be read.
 pub fn start(args: &LogArgs) -> Result<(), ExitCode> {
-    let filter = match &args.log_level {
-        Some(level) => EnvFilter::try_new(level).map_err(|reason| (format!("--log-level {level}"), reason.to_string())),
-        None if std::env::var_os("RUST_LOG").is_some() => {
-            EnvFilter::try_from_default_env().map_err(|reason| ("RUST_LOG".to_owned(), reason.to_string()))
-        }
-        None => Ok(EnvFilter::new("info")),
-    };
-    let filter = filter.map_err(|(what, reason)| {
-        eprintln!("ringkeeper: {what}: {reason}; write error, warn, info, debug or trace [RK1007]");
+    let option = args.log_level.clone().map(|text| ("--log-level", text));
+    let given = option.or_else(|| Some(("RUST_LOG", std::env::var("RUST_LOG").ok()?)));
+    let is_configured = given.is_none();
+    let (what, text) = given.unwrap_or(("the default", "info".to_owned()));
+    let filter = text.parse::<Targets>().map_err(|reason| {
+        eprintln!("ringkeeper: {what} {text}: {reason}; write error, warn, info, debug or trace [RK1007]");
         ExitCode::from(2)
     })?;
     let (filter, handle) = reload::Layer::new(filter);
-    if args.log_level.is_none() && std::env::var_os("RUST_LOG").is_none() {
+    if is_configured {
         CONFIGURED.get_or_init(|| handle);
     }
     let lines =
@@ -43,7 +41,7 @@ pub fn start(args: &LogArgs) -> Result<(), ExitCode> {
 /// Takes the level of a server's configuration, at its start and on SIGHUP.
 pub fn follow(config: &Config) {
     if let Some(filter) = CONFIGURED.get() {
-        filter.reload(EnvFilter::new(config.log_level.as_str())).expect("the log lives as long as the process");
+        filter.reload(Targets::new().with_default(config.log_level)).expect("the log lives as long as the process");
     }
 }
 

@@ -4,6 +4,8 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use ringkeeper::sim::{Sabotage, Summary, Violation};
+use tracing_subscriber::filter::Targets;
+use tracing_subscriber::prelude::*;
 
 /// [`ringkeeper::sim::run`] or [`ringkeeper::sim::run_alone`].
 type Night = fn(u64, Option<Sabotage>) -> Result<Summary, Box<Violation>>;
@@ -64,7 +66,8 @@ pub fn all(night: Night) -> (u64, Summary) {
 /// Lives through the night `RINGKEEPER_SEED` again, if there is one, and prints how it ended. `RUST_LOG` shows what the servers say.
 pub fn replay(night: Night) {
     let Some(seed) = number("RINGKEEPER_SEED") else { return };
-    tracing_subscriber::fmt().with_env_filter(tracing_subscriber::EnvFilter::from_default_env()).without_time().init();
+    let shown: Targets = std::env::var("RUST_LOG").unwrap_or_default().parse().expect("RUST_LOG is a filter");
+    tracing_subscriber::registry().with(shown).with(tracing_subscriber::fmt::layer().without_time()).init();
     match night(seed, None) {
         Ok(summary) => println!("seed {seed} keeps every promise: {summary:?}"),
         Err(violation) => panic!("\n{violation}"),
