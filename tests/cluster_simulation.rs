@@ -92,5 +92,5 @@ fn a_vote_with_a_new_disk_in_place_of_a_full_one_is_noticed() {
 
 #[test]
 fn a_member_that_forgets_its_list_of_servers_is_noticed() {
-    seeds::notice(run, Sabotage::ForgetsLists, &["23", "26", "29", "33", "36", "39"]);
+    seeds::notice(run, Sabotage::ForgetsLists, &["invariant 36"]);
 }

@@ -208,6 +208,11 @@ impl Replica {
         &self.core.tree
     }
 
+    /// The version of the active list of servers; `None` for a lone server.
+    pub fn list_version(&self) -> Option<i64> {
+        self.member.as_ref().map(|member| member.views().active.version)
+    }
+
     pub fn last_committed(&self) -> Zxid {
         self.core.last_committed
     }

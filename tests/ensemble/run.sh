@@ -63,8 +63,6 @@ elif [ "$matrix" = short ]; then
     part basics basic rk,rk,rk --observers rk
     part basics basic a38,a39,rk --observers a38 --leader rk
     part basics basic rk,rk,a39 --observers rk --leader a39
-    part basics epochs rk,rk,rk --observers rk --parts used
-    part basics epochs a39,rk,rk
     part basics leaving rk,rk,rk
     part basics leaving a39,rk,rk --parts handover --times 2
     part basics learners --apache a39 --only diff_from_disk --only an_observer_without_a_journal \
@@ -79,6 +77,9 @@ elif [ "$matrix" = short ]; then
     part faults faults a39,a39,rk --observers a38 --seconds $((seconds / 5)) --seed "$seed"
     part rolling rolling --start a38,a38,a38 --to rk --how network --znodes "$znodes"
     part rolling rolling --start a39,a39,a39 --to rk --how convert --znodes "$znodes"
+    # These judge pauses, so they come when the faults that tests/run starts beside this have ended.
+    part basics epochs rk,rk,rk --observers rk --parts used
+    part basics epochs a39,rk,rk
 else
     part basics basic rk,rk,rk --observers rk
     # 2+1 and 1+2 with each version, each side leading, an observer of the other kind.

@@ -61,9 +61,7 @@ def ringkeeper_binary():
 
 def free_port():
     """A port nobody listens on at this moment."""
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        return probe.getsockname()[1]
+    return unused_ports(1)[0]
 
 
 def unused_ports(count):

@@ -8,6 +8,7 @@ use std::net::{TcpListener, TcpStream};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
 use zookeeper_client as zk;
@@ -65,9 +66,10 @@ impl Server {
         extra: &str,
         spawn: impl FnOnce(&mut Command) -> io::Result<Child>,
     ) -> Server {
-        let port = free_port();
+        let (port, admin) = (free_port(), free_port());
         let settings = format!(
-            "clientPort={port}\nclientPortAddress=127.0.0.1\ntickTime=500\ndataDir={}\n{extra}\n",
+            "clientPort={port}\nclientPortAddress=127.0.0.1\nadmin.serverPort={admin}\nadmin.serverAddress=127.0.0.1\n\
+             tickTime=500\ndataDir={}\n{extra}\n",
             data.display()
         );
         std::fs::write(directory.join("zoo.cfg"), settings).unwrap();
@@ -136,8 +138,14 @@ impl Drop for Server {
     }
 }
 
+/// A port that no other test gets: it is below those of the Python tests, and below those of outgoing connections.
 pub fn free_port() -> u16 {
-    TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port()
+    static TRIED: AtomicU32 = AtomicU32::new(0);
+    let next = || 9000 + ((std::process::id() * 101 + TRIED.fetch_add(1, Ordering::Relaxed)) % 3000) as u16;
+    std::iter::repeat_with(next)
+        .take(3000)
+        .find(|port| TcpListener::bind(("0.0.0.0", *port)).is_ok())
+        .expect("a free port")
 }
 
 /// A new directory of this process.

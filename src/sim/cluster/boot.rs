@@ -26,6 +26,12 @@ impl<M: Machine> Cluster<M> {
         };
         let zxid = booted.zxid;
         self.note(|| format!("member {member} boots at {zxid:#x}, {}", booted.story));
+        let written = self.members[member].epochs.list_version;
+        if let Some(version) = booted.machine.list_version().filter(|version| *version < written) {
+            return Err(format!(
+                "member {member} comes back with list {version:#x}, it wrote {written:#x} (invariant 36)"
+            ));
+        }
         self.judge_boot(member, zxid, booted.machine.tree())?;
         let shards: Vec<Shard> = (0..self.plan.shard_count)
             .map(|shard| {

@@ -16,13 +16,15 @@ pub struct EpochFiles {
     pub current_tmp: Option<i64>,
     /// The lists of servers in its configuration; `None`: the one that the night began with.
     pub lists: Option<Lists>,
+    /// The version of the last active list that was reported as written.
+    pub list_version: i64,
     under_way: VecDeque<Write>,
 }
 
 #[derive(Clone, Debug)]
 enum Write {
     Epoch(EpochFile, i64),
-    Lists(Option<Lists>),
+    Lists(i64, Option<Lists>),
 }
 
 impl EpochFiles {
@@ -30,21 +32,21 @@ impl EpochFiles {
         self.under_way.push_back(Write::Epoch(file, epoch));
     }
 
-    pub fn write_lists(&mut self, lists: Option<Lists>) {
-        self.under_way.push_back(Write::Lists(lists));
+    pub fn write_lists(&mut self, version: i64, lists: Option<Lists>) {
+        self.under_way.push_back(Write::Lists(version, lists));
     }
 
     /// The data directory is emptied. The configuration lies elsewhere.
     pub fn lose(&mut self) {
-        *self = EpochFiles { lists: self.lists.take(), ..EpochFiles::default() };
+        *self = EpochFiles { lists: self.lists.take(), list_version: self.list_version, ..EpochFiles::default() };
     }
 
     /// Completes the oldest write. Neither epoch ever goes back (invariant 23).
     pub fn land(&mut self) -> Result<Option<PeerNews<'static>>, String> {
         let (file, epoch) = match self.under_way.pop_front() {
             Some(Write::Epoch(file, epoch)) => (file, epoch),
-            Some(Write::Lists(lists)) => {
-                self.lists = lists;
+            Some(Write::Lists(version, lists)) => {
+                (self.list_version, self.lists) = (version, lists);
                 return Ok(Some(PeerNews::ListsWritten));
             }
             None => return Ok(None),
@@ -86,7 +88,7 @@ impl EpochFiles {
         let Some(write) = self.under_way.pop_front() else { return };
         self.under_way.clear();
         match (dice.below(3), write) {
-            (0, Write::Lists(lists)) => self.lists = lists,
+            (0, Write::Lists(_, lists)) => self.lists = lists,
             (0, Write::Epoch(file, epoch)) => self.put(file, epoch),
             (1, Write::Epoch(EpochFile::Current, epoch)) => self.current_tmp = Some(epoch),
             _ => {}

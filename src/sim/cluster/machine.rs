@@ -44,6 +44,10 @@ pub trait Machine: Sized {
     fn applied(&self) -> Option<i64>;
     /// Every session with its timeout, by id, if they are known.
     fn sessions(&self) -> Option<Vec<(i64, i32)>>;
+    /// The version of its active list of servers, if it has one.
+    fn list_version(&self) -> Option<i64> {
+        None
+    }
     /// Whether clients may be accepted.
     fn may_serve(&self) -> bool;
     /// Whether it leads: then others may commit before its own disk has the transaction.
@@ -130,6 +134,10 @@ impl Machine for Replica {
 
     fn sessions(&self) -> Option<Vec<(i64, i32)>> {
         Some(self.live_sessions().into_iter().map(|(session, timeout_ms)| (session.0, timeout_ms)).collect())
+    }
+
+    fn list_version(&self) -> Option<i64> {
+        Replica::list_version(self)
     }
 
     fn may_serve(&self) -> bool {

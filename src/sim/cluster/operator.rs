@@ -119,7 +119,7 @@ impl<M: Machine> Cluster<M> {
             return Err(format!("its list of servers goes back to {:#x} (invariant 36)", active.version));
         }
         this.votes = !active.is_observer(lists.own.id);
-        this.epochs.write_lists((!is_lost).then_some(lists));
+        this.epochs.write_lists(active.version, (!is_lost).then_some(lists));
         self.plan_member(member, latency, News::EpochLands);
         self.take_aim(member);
         if active.version >> 32 > 0 && active.version as u32 > 0 {
