@@ -124,6 +124,9 @@ def three_pods_are_killed_emptied_and_rolled():
         podman("pod", "create", "--replace", "--name", f"pod{n}", "--network=ensemble", f"-p219{n}:2181")
         start(f"zk{n}", f"--pod=pod{n}", *volumes, ZOO_RECONFIG_ENABLED="yes", **(bitnami if n == 1 else official))
 
+    # A bridge that podman makes changes its address when a pod comes or goes. The others then reach no name server for up to a minute.
+    bridge = podman("network", "inspect", "--format={{.NetworkInterface}}", "ensemble").strip()
+    run("sh", "-ec", f"ip link add {bridge} address 02:00:00:00:00:01 up type bridge; ip address add 10.89.0.1/24 dev {bridge}")
     member(1)
     expect("RK1505" in podman("exec", "zk1", "ringkeeper", "health", "--wait", "1", fails=True), "healthy without a quorum")
     member(2)

@@ -22,7 +22,8 @@ def hindrance():
     (folder / "storage.conf").write_text(f'[storage]\ndriver="vfs"\ngraphroot="{folder}/store"\nrunroot="/run/containers"\n')
     os.environ.update(CONTAINERS_CONF=f"{folder}/containers.conf", CONTAINERS_STORAGE_CONF=f"{folder}/storage.conf")
     run("install", "-D", "/usr/bin/catatonit", folder / "root/init")
-    tried = subprocess.run(f"podman network create ensemble && podman run --rm --network=ensemble --cpus=0.5 --memory=64m --rootfs {folder}/root /init -V",
+    tried = subprocess.run("podman network create --subnet=10.89.0.0/24 ensemble && "
+                           f"podman run --rm --network=ensemble --cpus=0.5 --memory=64m --rootfs {folder}/root /init -V",
                            shell=True, capture_output=True, text=True)
     atexit.register(subprocess.run, "podman pod rm -af -t0; podman rm -af -t0", shell=True, capture_output=True)
     return tried.returncode and " ".join(tried.stderr.split())[-300:]
