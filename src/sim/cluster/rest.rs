@@ -316,6 +316,11 @@ impl<M: Machine> Cluster<M> {
         if self.plan.epoch_txns_max == u32::MAX || !self.clients_may_wait() {
             return Ok(());
         }
+        // A handshake that a client has given up may arrive late, and move its session. The client learns of it at its next
+        // write, which ends its connection. That has nothing to do with an epoch, so each client writes once before.
+        self.calm.idle = false;
+        self.must_serve()?;
+        self.calm.idle = true;
         self.must_follow(0, self.plan.election_us())?;
         let (epoch, unserved) = (last(self), self.calm.unserved);
         self.calm.busy = true;
