@@ -12,12 +12,11 @@ use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::time::Duration;
 
 use zerocopy::{FromBytes, FromZeros, Immutable, IntoBytes};
 
 use super::files::{DataDirs, private, sync_directory};
-use super::journal_thread::Pace;
+use super::pace::{Filling, Pace};
 use crate::base::limits;
 use crate::journal::SegmentId;
 
@@ -216,21 +215,6 @@ pub fn prepare_segment(path: &Path, bytes: u64, recycle: Option<&Path>, sync: bo
 /// A new segment is filled in slices of this size, so that the journal can write in between.
 const SLICE_BYTES: usize = 256 << 10;
 
-/// How many bytes are filled for each byte that the journal writes meanwhile. With 2, the new segment would be ready at
-/// the moment when the old one, which was half full at the start, is full.
-const LEAD: u64 = 4;
-
-/// The time between two checks whether the journal has caught up.
-const LOOK: Duration = Duration::from_micros(500);
-
-/// Waits while the journal writes, and the `filled` bytes are well ahead of it. If the journal has no space left
-/// without this segment, it does not write, so there is no wait.
-fn give_way(pace: &Pace, filled: u64, written_before: u64) {
-    while pace.is_writing() && filled > LEAD * (pace.written_bytes() - written_before) {
-        std::thread::sleep(LOOK);
-    }
-}
-
 #[repr(align(4096))]
 struct Slice([u8; SLICE_BYTES]);
 
@@ -252,10 +236,10 @@ fn create(path: &Path, flags: i32) -> io::Result<File> {
 fn write_zeros(file: &File, zeros: &[u8], bytes: u64, pace: &Pace) -> io::Result<()> {
     // Reserves all blocks at once, if the file system can, so that they are contiguous.
     let _ = rustix::fs::fallocate(file, rustix::fs::FallocateFlags::empty(), 0, bytes);
-    let written_before = pace.written_bytes();
+    let mut filling = Filling::begin(pace);
     let mut at = 0;
     while at < bytes {
-        give_way(pace, at, written_before);
+        filling.give_way(at);
         let count = (bytes - at).min(zeros.len() as u64);
         file.write_all_at(&zeros[..count as usize], at)?;
         at += count;
@@ -271,6 +255,8 @@ fn zeroed() -> Box<Slice> {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
 
     #[test]

@@ -14,7 +14,6 @@
 //! time of a write. So an executor that has nothing else to do may write a batch itself (`DiskPort` decides when).
 
 use std::io;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -22,28 +21,10 @@ use super::disk::DiskSettings;
 use super::files::plain_words;
 use super::journal_file::{JournalFile, Lent};
 use super::news::News;
+use super::pace::Pace;
 use super::queue::Queue;
 use super::wake::Wake;
 use crate::journal::{Batch, DiskNews, SegmentId};
-
-/// The activity of the journal. Less urgent work on the same disk gives way to it.
-#[derive(Default)]
-pub struct Pace {
-    in_flight: AtomicBool,
-    written_bytes: AtomicU64,
-}
-
-impl Pace {
-    /// Whether a batch is being written.
-    pub fn is_writing(&self) -> bool {
-        self.in_flight.load(Relaxed)
-    }
-
-    /// How many bytes of batches have been written since the start.
-    pub fn written_bytes(&self) -> u64 {
-        self.written_bytes.load(Relaxed)
-    }
-}
 
 /// The executor's handle of the thread. When it is dropped, the thread ends after all queued batches.
 pub struct JournalThread {
@@ -98,9 +79,9 @@ impl JournalThread {
     /// [`JournalThread::landed`]. `None` if this thread must write it.
     pub fn lend(&self, batch: &Batch) -> Option<Lent> {
         let mut writer = self.shared.writer();
-        let lent = writer.file(batch.segment).ok()?.lend(batch.offset, &batch.bytes);
-        self.shared.pace.in_flight.store(lent.is_some(), Relaxed);
-        lent
+        let lent = writer.file(batch.segment).ok()?.lend(batch.offset, &batch.bytes)?;
+        self.shared.pace.on_write();
+        Some(lent)
     }
 
     /// The ring has written a batch, in the time `took`.
@@ -137,7 +118,7 @@ impl Shared {
     fn write(&self, batch: &Batch) -> DiskNews {
         let mut writer = self.writer();
         let started = Instant::now();
-        self.pace.in_flight.store(true, Relaxed);
+        self.pace.on_write();
         let news = match writer.write(batch) {
             Ok(()) => DiskNews::Landed(batch.id),
             Err(what) => DiskNews::Failed(what),
@@ -153,8 +134,7 @@ impl Shared {
 
     /// Notes a completed write.
     fn note(&self, bytes: usize, took: Duration, settings: &DiskSettings) {
-        self.pace.in_flight.store(false, Relaxed);
-        self.pace.written_bytes.fetch_add(bytes as u64, Relaxed);
+        self.pace.on_written(bytes);
         if took > settings.slow_write {
             tracing::warn!(
                 code = "RK2101",

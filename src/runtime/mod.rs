@@ -49,6 +49,7 @@ mod machines;
 mod mailbox;
 mod net;
 mod news;
+mod pace;
 mod peers;
 mod placement;
 mod post;

@@ -160,7 +160,8 @@ def main():
     options = parser.parse_args()
     servers.exit_on_signal()
     limit_seconds(600)
-    cluster, told = Cluster(options.voters), []
+    # Segments of the default size: a hand-over may meet the filling of the next one.
+    cluster, told = Cluster(options.voters, prealloc=65536), []
     for member in cluster.members:
         member.is_stopping = False
         if member.kind == "ringkeeper":

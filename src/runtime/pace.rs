@@ -1,0 +1,94 @@
+//! How fast a new segment is filled with zeros. Whoever syncs on the same disk waits for the zeros that were written before.
+//!
+//! So the filling only keeps ahead of the journal. It does not hurry in a short pause of the journal either: between two epochs the
+//! journal rests while the epoch files are synced, and every client waits for them (`tuning/experiments.md`).
+
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::time::{Duration, Instant};
+
+/// How many bytes are filled for each byte that the journal writes meanwhile. With 2, the new segment would be ready at
+/// the moment when the old one, which was half full at the start, is full.
+const LEAD: u64 = 4;
+
+/// A journal that has not written for so long has no clients, or waits for this segment.
+const SILENCE: Duration = Duration::from_millis(25);
+
+/// After so long the next slice takes any gap between two batches. Snapshots wait for the same thread.
+const REST: Duration = Duration::from_millis(10);
+
+/// The time between two looks at the journal.
+const LOOK: Duration = Duration::from_micros(500);
+
+/// The activity of the journal.
+#[derive(Default)]
+pub struct Pace {
+    in_flight: AtomicBool,
+    written_bytes: AtomicU64,
+}
+
+impl Pace {
+    /// A batch is on its way to the disk.
+    pub fn on_write(&self) {
+        self.in_flight.store(true, Relaxed);
+    }
+
+    pub fn on_written(&self, bytes: usize) {
+        self.written_bytes.fetch_add(bytes as u64, Relaxed);
+        self.in_flight.store(false, Relaxed);
+    }
+}
+
+/// The filling of one segment.
+pub struct Filling<'a> {
+    pace: &'a Pace,
+    /// The journal's bytes at the beginning, and at the last look.
+    before: u64,
+    seen: u64,
+    /// When they were last seen to grow.
+    grown: Option<Instant>,
+}
+
+impl Filling<'_> {
+    pub fn begin(pace: &Pace) -> Filling<'_> {
+        let before = pace.written_bytes.load(Relaxed);
+        Filling { pace, before, seen: before, grown: None }
+    }
+
+    /// Waits until the slice behind the first `filled` bytes may be written.
+    pub fn give_way(&mut self, filled: u64) {
+        let since = Instant::now();
+        while self.must_wait(filled, since, Instant::now()) {
+            std::thread::sleep(LOOK);
+        }
+    }
+
+    fn must_wait(&mut self, filled: u64, since: Instant, now: Instant) -> bool {
+        let written = self.pace.written_bytes.load(Relaxed);
+        if written != self.seen {
+            (self.seen, self.grown) = (written, Some(now));
+        }
+        let is_ahead = filled > LEAD * (written - self.before);
+        let rests = now < since + REST && self.grown.is_some_and(|at| now < at + SILENCE);
+        is_ahead && (rests || self.pace.in_flight.load(Relaxed))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_filling_waits_only_while_it_is_ahead_of_a_journal_in_use() {
+        let (pace, start) = (Pace::default(), Instant::now());
+        let mut filling = Filling::begin(&pace);
+        assert!(!filling.must_wait(1000, start, start), "the first segment of all");
+        pace.on_write();
+        assert!(filling.must_wait(1000, start, start));
+        pace.on_written(100);
+        assert!(filling.must_wait(1000, start, start), "a short pause");
+        assert!(!filling.must_wait(100 * LEAD, start, start), "the journal has caught up");
+        assert!(!filling.must_wait(1000, start, start + REST));
+        assert!(filling.must_wait(1000, start + REST, start + REST), "the next slice");
+        assert!(!filling.must_wait(1000, start + SILENCE, start + SILENCE), "the journal may wait for it");
+    }
+}
