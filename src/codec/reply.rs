@@ -94,7 +94,11 @@ pub struct ConnectResponse {
 }
 
 impl ConnectResponse {
+    /// With its length and the read-only flag.
+    const BYTES: usize = 41;
+
     pub fn encode(&self, out: &mut Vec<u8>) {
+        out.reserve(Self::BYTES);
         framed(out, |w| {
             w.i32(0);
             w.i32(self.timeout_ms);

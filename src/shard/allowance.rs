@@ -99,8 +99,8 @@ impl Shard {
 
     #[cold]
     fn close_greediest(&mut self, now: Now, out: &mut Effects) {
-        self.conns.drop_idle_buffers();
-        let taken = |c: &Conn| (c.memory() + c.waiting_bytes + self.watches.bytes_of(c.id.slot), c.id);
+        self.conns.trim();
+        let taken = |c: &Conn| (c.memory() + c.line.bytes() + self.watches.bytes_of(c.id.slot), c.id);
         let mut greediest: Vec<_> = self.conns.iter().filter(|c| c.phase != Phase::Closing).map(taken).collect();
         greediest.sort_unstable_by_key(|(bytes, _)| *bytes);
         while self.client_memory() > self.allowance.memory_bytes

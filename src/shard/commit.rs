@@ -1,7 +1,8 @@
 //! The committed stream: for each entry apply the changes, send watch events, send the answer, and serve the requests that
 //! waited behind it.
 
-use super::conn::{Phase, Waiting};
+use super::conn::Phase;
+use super::line::Waiting;
 use super::serve::Asked;
 use super::{Effects, Shard, effort, mark_dirty};
 use crate::base::{ConnId, ErrorCode, Now, SessionId, ShardId, Xid, Zxid, limits, path};
@@ -78,6 +79,7 @@ impl Shard {
             | Change::Usage { .. }
             | Change::DefineAcl { .. }
             | Change::ForgetAcl { .. }
+            | Change::Share(_)
             | Change::SessionOpened { .. }
             | Change::SessionClosed { .. } => self.tree.absorb(change),
         }
@@ -178,7 +180,7 @@ impl Shard {
     ) {
         let applied = self.applied;
         let Some(c) = self.conns.get_mut(conn) else { return };
-        let Some(Waiting::Submitted { xid: asked, op, bytes, arrived }) = c.pop_waiting() else {
+        let Some(Waiting::Submitted { xid: asked, op, bytes, arrived }) = c.line.pop() else {
             panic!("a reply to {xid:?} for {conn:?}, a connection that waits for none: {body:?}");
         };
         assert_eq!(xid, asked, "replies come in the order of the requests");
@@ -235,7 +237,7 @@ impl Shard {
             self.serve_slice(conn, now, out);
             return true;
         }
-        let Some(waiting) = c.pop_waiting() else { return false };
+        let Some(waiting) = c.line.pop() else { return false };
         self.load.give_back(waiting.bytes());
         match waiting {
             Waiting::Frame { bytes, arrived, .. } => {

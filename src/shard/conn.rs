@@ -1,15 +1,14 @@
 //! The connections of clients, and their slots.
 //!
 //! A connection is small, because a server has many idle ones. Fields that an idle connection does not need (kept
-//! input, waiting requests) are empty vectors without memory.
+//! input, waiting requests) take no memory of their own.
 
-use std::collections::VecDeque;
 use std::net::{IpAddr, SocketAddr};
 
-use super::effort::Price;
+use super::line::{Line, Waiting};
 use super::slices::Sliced;
 use crate::admin::Word;
-use crate::base::{AuthIds, ConnId, ErrorCode, Id, Instant, Now, SessionId, WallMs, Xid};
+use crate::base::{AuthIds, ConnId, Id, Instant, Now, SessionId, WallMs};
 use crate::codec::opcode::OpCode;
 use crate::mail::metrics::Summary;
 use crate::sasl::Progress;
@@ -36,32 +35,6 @@ pub struct Tls {
     pub by_its_port: bool,
     /// Its handshake is not over.
     pub is_greeting: bool,
-}
-
-/// A request in a connection's line. If the first one is not `Submitted`, it waits for the client to read, or for the next
-/// turn.
-#[derive(Debug)]
-pub enum Waiting {
-    /// The replica has it.
-    Submitted { xid: Xid, op: OpCode, bytes: u32, arrived: Instant },
-    /// A request this shard answers itself, once those before it are answered: the whole frame.
-    Frame { bytes: Box<[u8]>, price: Price, arrived: Instant },
-    /// An error whose turn has not come yet.
-    Refused { xid: Xid, error: ErrorCode },
-}
-
-impl Waiting {
-    pub fn bytes(&self) -> usize {
-        match self {
-            Waiting::Submitted { bytes, .. } => *bytes as usize,
-            Waiting::Frame { bytes, .. } => bytes.len(),
-            Waiting::Refused { .. } => 0,
-        }
-    }
-
-    fn price(&self) -> Price {
-        if let Waiting::Frame { price, .. } = self { *price } else { 0 }
-    }
 }
 
 /// A connection's place in the shard's next `Heard` report, valid if the report has this number.
@@ -101,14 +74,9 @@ pub struct Conn {
     pub output: Vec<u8>,
     /// The request that is being answered in slices. The others wait behind it.
     pub sliced: Option<Box<Sliced>>,
-    pub waiting: VecDeque<Waiting>,
-    pub waiting_bytes: usize,
-    /// The price of the waiting requests that this shard will serve itself.
-    pub waiting_price: Price,
+    pub line: Line,
     /// When bytes last moved in either direction.
     pub active: Instant,
-    /// Since when the request throttle holds this connection's next request.
-    pub held: Option<Instant>,
     heard: HeardPlace,
     pub stats: ConnStats,
 }
@@ -120,7 +88,7 @@ pub struct ConnStats {
     pub received: u64,
     pub sent: u64,
     pub last_op: Option<OpCode>,
-    pub last_cxid: i64,
+    pub last_cxid: i32,
     pub last_zxid: i64,
     pub last_response_ms: u64,
     pub last_latency_ms: u64,
@@ -171,11 +139,8 @@ impl Conn {
             input: Vec::new(),
             output: Vec::new(),
             sliced: None,
-            waiting: VecDeque::new(),
-            waiting_bytes: 0,
-            waiting_price: 0,
+            line: Line::default(),
             active: now.mono,
-            held: None,
             heard: HeardPlace::default(),
             stats: ConnStats::new(now.wall),
         }
@@ -205,35 +170,23 @@ impl Conn {
         self.memory() != self.weight
     }
 
-    pub fn push_waiting(&mut self, waiting: Waiting) {
-        self.waiting_bytes += waiting.bytes();
-        self.waiting_price += waiting.price();
-        self.waiting.push_back(waiting);
-    }
-
     /// Whether no request in its line waits for this shard.
     pub fn is_up_to_date(&self) -> bool {
-        self.sliced.is_none() && matches!(self.waiting.front(), None | Some(Waiting::Submitted { .. }))
+        self.sliced.is_none() && matches!(self.line.front(), None | Some(Waiting::Submitted { .. }))
     }
 
-    pub fn pop_waiting(&mut self) -> Option<Waiting> {
-        let front = self.waiting.pop_front()?;
-        self.waiting_bytes -= front.bytes();
-        self.waiting_price -= front.price();
-        if self.waiting.is_empty() && self.waiting.capacity() > IDLE_CAPACITY {
-            self.waiting = VecDeque::new();
+    /// Frees the empty buffers that are kept for the next request. Its memory must be counted again.
+    pub fn trim(&mut self) {
+        self.line.trim();
+        if self.output.is_empty() {
+            self.output = Vec::new();
         }
-        Some(front)
     }
 }
 
 fn id_bytes(id: &Id) -> usize {
     size_of::<Id>() + id.scheme.len() + id.id.len()
 }
-
-/// An empty line keeps its memory up to this capacity. So a client that sends one write after the other causes no
-/// allocation for each.
-const IDLE_CAPACITY: usize = 4;
 
 /// An address as Java prints it, because identities of the scheme ip have this form: IPv4 with dots (also if mapped to
 /// IPv6), IPv6 in eight groups with all zeros (parity H-18).
@@ -355,12 +308,10 @@ impl Slots {
         self.memory
     }
 
-    /// Frees the empty buffers that are kept for the next request.
-    pub fn drop_idle_buffers(&mut self) {
+    /// Trims every connection.
+    pub fn trim(&mut self) {
         for c in self.slots.iter_mut().filter_map(|slot| slot.conn.as_deref_mut()) {
-            if c.output.is_empty() {
-                c.output = Vec::new();
-            }
+            c.trim();
             let (before, now) = (c.weight, c.memory());
             c.weight = now;
             self.memory = self.memory - before + now;
@@ -394,7 +345,7 @@ mod tests {
     fn an_idle_connection_is_small() {
         // Its ip identity takes about 100 bytes more, with the allocator's own.
         let bytes = size_of::<Conn>() + size_of::<Slot>();
-        assert!(bytes <= 400, "{bytes}");
+        assert!(bytes <= 300, "{bytes}");
     }
 
     #[test]

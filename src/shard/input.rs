@@ -1,6 +1,7 @@
 //! From bytes to requests: four-letter words, the handshake, frames, and where each request goes.
 
-use super::conn::{Phase, Waiting};
+use super::conn::Phase;
+use super::line::Waiting;
 use super::{Effects, Shard, effort, mark_dirty};
 use crate::admin::{self, Word};
 use crate::base::{ConnId, ErrorCode, Instant, Now, SessionId, Xid, Zxid, limits};
@@ -77,7 +78,7 @@ impl Shard {
     /// Takes the requests of a live session, until one of them has to wait.
     fn take_requests(&mut self, conn: ConnId, bytes: &[u8], now: Now, out: &mut Effects) -> usize {
         let mut at = 0;
-        let held = self.conns.get(conn).and_then(|c| c.held);
+        let held = self.conns.get(conn).and_then(|c| c.line.held());
         let is_late = self.is_late(held, now.mono);
         while at < bytes.len()
             && let Some(c) = self.conns.get(conn)
@@ -166,7 +167,7 @@ impl Shard {
     fn stall(&mut self, conn: ConnId, since: Instant) {
         let Some(c) = self.conns.get_mut(conn) else { return };
         c.is_stalled = true;
-        c.held = Some(since);
+        c.line.hold(since);
         self.stalled.push_back(conn);
         self.metrics.count(Counter::RequestThrottleWaitCount);
     }
@@ -181,7 +182,7 @@ impl Shard {
             if let Some(c) = self.conns.get_mut(conn) {
                 c.is_stalled = false;
                 self.effort.begin_visit();
-                let waited_ms = c.held.map_or(0, |since| now.mono.millis_since(since));
+                let waited_ms = c.line.held().map_or(0, |since| now.mono.millis_since(since));
                 self.metrics.sample(Advanced::RequestThrottleQueueTimeMs, waited_ms);
                 self.resume_input(conn, now, out);
             }
@@ -259,7 +260,7 @@ impl Shard {
         self.effort.pay(effort::REQUEST + effort::bytes(payload.len()));
         self.stats.received += 1;
         let Some(c) = self.conns.get_mut(conn) else { return };
-        c.held = None;
+        c.line.end_hold();
         c.stats.received += 1;
         let mut record = Reader::with_limit(payload, self.settings.field_bytes_max);
         let Ok(header) = RequestHeader::decode(&mut record) else {
@@ -276,7 +277,7 @@ impl Shard {
             return self.fault(conn, "authentication is enforced", false, now, out);
         }
         self.heard.note(c, now.mono);
-        let is_first = c.waiting.is_empty();
+        let is_first = c.line.is_empty();
         if is_late && !matches!(op, Some(OpCode::Ping | OpCode::CloseSession)) {
             self.metrics.count(Counter::ThrottledOps);
             return self.refuse(conn, header.xid, ErrorCode::ThrottledOp, out);
@@ -298,8 +299,8 @@ impl Shard {
         let price = self.price(op, payload);
         self.load.take(payload.len());
         let Some(c) = self.conns.get_mut(conn) else { return };
-        self.metrics.add(Basic::ReadsAfterWriteInSessionQueue, c.waiting.len() as u64);
-        c.push_waiting(Waiting::Frame { bytes: payload.into(), price, arrived: now.mono });
+        self.metrics.add(Basic::ReadsAfterWriteInSessionQueue, c.line.len() as u64);
+        c.line.push(Waiting::Frame { bytes: payload.into(), price, arrived: now.mono });
     }
 
     fn submit(&mut self, conn: ConnId, xid: Xid, op: OpCode, payload: &[u8], now: Now, out: &mut Effects) {
@@ -316,7 +317,7 @@ impl Shard {
         self.arena.extend_from_slice(&payload[RequestHeader::BYTES..]);
         let body = self.arena.split().freeze();
         self.metrics.count(Counter::RequestCommitQueued);
-        c.push_waiting(Waiting::Submitted { xid, op, bytes: payload.len() as u32, arrived: now.mono });
+        c.line.push(Waiting::Submitted { xid, op, bytes: payload.len() as u32, arrived: now.mono });
         out.mail.push(ToReplica::Submit(Submit { origin, session: c.session, xid, op, body, ids: c.ids.clone() }));
         self.load.take(payload.len());
     }
@@ -324,10 +325,10 @@ impl Shard {
     /// Answers with an error, behind all earlier answers.
     fn refuse(&mut self, conn: ConnId, xid: Xid, error: ErrorCode, out: &mut Effects) {
         let Some(c) = self.conns.get_mut(conn) else { return };
-        if c.waiting.is_empty() {
+        if c.line.is_empty() {
             self.answer_error(conn, xid, error, out);
         } else {
-            c.push_waiting(Waiting::Refused { xid, error });
+            c.line.push(Waiting::Refused { xid, error });
             self.load.take(0);
         }
     }

@@ -22,6 +22,7 @@ mod effort;
 mod guest;
 mod input;
 mod inquiries;
+mod line;
 mod load;
 mod report;
 mod sasl;
@@ -340,7 +341,7 @@ impl Shard {
     /// that have some of them are not read (parity W-16). Requests that have been read already are still served.
     /// Otherwise the replies to requests that came together would leave in several pieces.
     fn may_read(&self, c: &Conn) -> bool {
-        self.may_take(c) && (c.waiting.is_empty() || !self.load.is_full())
+        self.may_take(c) && (c.line.is_empty() || !self.load.is_full())
     }
 
     /// Whether the next request may be taken from the bytes that have been read.
@@ -349,9 +350,9 @@ impl Shard {
             Phase::Greeting => true,
             Phase::Live => {
                 c.output.len() < limits::CONN_OUTPUT_PAUSE_BYTES
-                    && c.waiting.len() < limits::CONN_PENDING_MAX
-                    && c.waiting_bytes < limits::CONN_PENDING_BYTES_MAX
-                    && c.waiting_price < self.effort.line_max()
+                    && c.line.len() < limits::CONN_PENDING_MAX
+                    && c.line.bytes() < limits::CONN_PENDING_BYTES_MAX
+                    && c.line.price() < self.effort.line_max()
                     && !(c.is_stalled || c.is_left || c.sliced.is_some())
             }
             Phase::Connecting { .. } | Phase::Asking(_) | Phase::Closing => false,
@@ -394,10 +395,11 @@ impl Shard {
         }
     }
 
-    /// Closes idle connections (parity W-10, W-11). Each tick checks a part of the slots, so each slot is checked about
-    /// once a second.
+    /// Takes back the buffers of idle connections, and closes those that are silent for too long (parity W-10, W-11). Each tick
+    /// checks a part of the slots, so each slot is checked about once a second.
     fn sweep(&mut self, now: Now, out: &mut Effects) {
         const TICKS_A_ROUND: usize = 20;
+        const IDLE_MS: u64 = 500;
         let end = self.conns.end() as u32;
         let count = (self.conns.end() / TICKS_A_ROUND + 1) as u32;
         for _ in 0..count.min(end) {
@@ -411,7 +413,12 @@ impl Shard {
             let conn = c.id;
             match c.phase {
                 Phase::Closing if c.output.is_empty() => self.conns.free(conn),
-                _ if now.mono.millis() < expires_ms(c, granularity) => {}
+                _ if now.mono.millis() < expires_ms(c, granularity) => {
+                    if now.mono.millis_since(c.active) >= IDLE_MS {
+                        c.trim();
+                        self.conns.weigh(conn);
+                    }
+                }
                 // The client does not read its last replies.
                 Phase::Closing => {
                     out.close.push(Close { conn, abort: true });
@@ -463,7 +470,7 @@ impl Shard {
         c.phase = Phase::Closing;
         c.input = Vec::new();
         c.sliced = None;
-        while let Some(waiting) = self.conns.get_mut(conn).and_then(Conn::pop_waiting) {
+        while let Some(waiting) = self.conns.get_mut(conn).and_then(|c| c.line.pop()) {
             self.load.give_back(waiting.bytes());
         }
         self.watches.forget(conn.slot);

@@ -253,7 +253,7 @@ impl Shard {
         stats.sent += 1;
         stats.last_op = Some(op);
         if xid.0 >= 0 {
-            stats.last_cxid = i64::from(xid.0);
+            stats.last_cxid = xid.0;
         }
         stats.last_zxid = self.applied.0;
         stats.last_response_ms = now.mono.millis();

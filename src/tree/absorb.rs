@@ -38,6 +38,7 @@ impl Tree {
             }
             Change::DefineAcl { id, list } => self.acls.set(*id, Some(Entry { list: list.clone(), users: 0 })),
             Change::ForgetAcl { id } => self.acls.set(*id, None),
+            Change::Share(offer) => self.slab.accept(offer),
             Change::SessionOpened { .. } | Change::SessionClosed { .. } => {}
         }
     }

@@ -107,8 +107,12 @@ impl Tree {
         };
         let node = Znode::new(&meta, path, data);
         self.set_stat(parent, pzxid, cversion);
+        let end = self.slab.end();
         self.link(hash, node.clone(), header.zxid, 0, parent);
         changes.push(Change::Insert { node, parent_cversion: cversion, parent_pzxid: pzxid });
+        if let Some(offer) = self.slab.offer(end) {
+            changes.push(Change::Share(offer));
+        }
         if path.starts_with(quota::PREFIX) {
             self.quota_node_created(path, changes);
         }
@@ -470,5 +474,25 @@ mod tests {
         let node = tree.get(path::CONFIG).unwrap();
         assert_eq!((node.data(), node.stat().version, node.stat().mzxid), (Some(&b"server.1=x"[..]), -1, Zxid(5)));
         assert_eq!(tree.digest(), 1_371_985_504);
+    }
+
+    #[test]
+    fn a_copy_shares_full_chunks_unless_it_numbers_differently() {
+        let mut tree = Tree::new(TreeRules::default());
+        let mut copies = [tree.replicate(), tree.replicate()];
+        copies[1].slab.take();
+        for zxid in 1..600 {
+            for change in run(&mut tree, zxid, &create(&format!("/{zxid}"), -1)).1 {
+                copies.iter_mut().for_each(|copy| copy.absorb(&change));
+            }
+        }
+        let shared = |copy: &Tree| (0..600).filter(|at| std::ptr::eq(copy.slab.at(*at), tree.slab.at(*at))).count();
+        assert_eq!(copies.each_ref().map(shared), [512, 0]);
+        let changes = run(&mut tree, 600, &delete("/300")).1;
+        for mut copy in copies {
+            assert!(copy.get("/300").is_some(), "a copy does not see what is not committed");
+            changes.iter().for_each(|change| copy.absorb(change));
+            assert!(copy.children(&copy.get("/").unwrap()).eq(tree.children(&tree.get("/").unwrap())));
+        }
     }
 }

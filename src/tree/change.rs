@@ -1,5 +1,6 @@
 //! One change of a tree. The replica's tree makes them from transactions, and the shards' trees follow.
 
+use super::slab::Offer;
 use super::znode::{AclId, Znode};
 use crate::base::{AclList, SessionId, Zxid};
 
@@ -39,6 +40,8 @@ pub enum Change {
     ForgetAcl {
         id: AclId,
     },
+    /// Slots that the shards may share with the replica. It saves memory and changes nothing else.
+    Share(Offer),
     SessionOpened {
         session: SessionId,
         timeout_ms: i32,

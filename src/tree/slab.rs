@@ -1,5 +1,6 @@
 //! The slots a tree's znodes live in: chunks, so that growing never moves what is there, and a copy of the whole shares with
-//! the original each chunk that neither has changed since.
+//! the original each chunk that neither has changed since. A chunk that the original fills later is offered to its copies, so
+//! znodes that never change have their slots only once, however many shards there are.
 //!
 //! A slot threads its znode into its parent's list of children. What children do to a znode that itself stays as it is
 //! (pzxid, cversion, their list) is a record of its own: most znodes are leaves and have none. Slot numbers are a tree's
@@ -27,7 +28,7 @@ type Chunk = [Slot; CHUNK as usize];
 const FAMILIES: u32 = 4096;
 
 /// One place in the tree.
-#[derive(Clone)]
+#[derive(Clone, Debug)]
 pub(super) struct Slot {
     /// `None` while the slot is free; `next` then threads the list of free ones.
     pub node: Option<Znode>,
@@ -72,6 +73,13 @@ impl Slot {
         Slot { node: None, next, prev: NIL, parent: NIL, family: NIL }
     }
 
+    fn is_same(&self, other: &Slot) -> bool {
+        let fields = |Slot { node, next, prev, parent, family }: &Slot| {
+            (node.as_ref().map(Znode::address), *next, *prev, *parent, *family)
+        };
+        fields(self) == fields(other)
+    }
+
     /// The znode of a slot in use.
     #[inline]
     pub fn znode(&self) -> &Znode {
@@ -88,6 +96,13 @@ pub(super) struct Slab {
     live: u32,
     families: Vec<Vec<Family>>,
     free_family: u32,
+}
+
+/// A chunk of slots that a tree offers to its copies.
+#[derive(Clone, Debug)]
+pub struct Offer {
+    number: u32,
+    chunk: Arc<Chunk>,
 }
 
 /// The slots as they were at one moment.
@@ -134,6 +149,23 @@ impl Slab {
     /// Shares the slots as they are; what changes from now on is copied first.
     pub fn freeze(&self) -> Frozen {
         Frozen(self.chunks.clone())
+    }
+
+    /// The last full chunk, if a new one has been begun since the end was at `end_before`.
+    #[inline]
+    pub fn offer(&self, end_before: u32) -> Option<Offer> {
+        let is_begun = end_before.is_multiple_of(CHUNK) && self.end > end_before;
+        let number = (end_before / CHUNK).checked_sub(1).filter(|_| is_begun)?;
+        Some(Offer { number, chunk: self.chunks[number as usize].clone() })
+    }
+
+    /// Shares the chunk in place of its own, if the two are the same.
+    pub fn accept(&mut self, offer: &Offer) {
+        if let Some(own) = self.chunks.get_mut(offer.number as usize)
+            && own.iter().zip(offer.chunk.iter()).all(|(own, other)| own.is_same(other))
+        {
+            *own = offer.chunk.clone();
+        }
     }
 
     /// Slots in use.

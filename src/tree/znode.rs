@@ -201,6 +201,11 @@ impl Znode {
         Znode::build(meta, self.path_len(), data.is_none(), [self.path_bytes(), data.unwrap_or_default()])
     }
 
+    /// Equal for two handles on the same payload.
+    pub(super) fn address(&self) -> usize {
+        self.0.heap_ptr().addr()
+    }
+
     /// Reads a byte of each cache line of a small znode, so that all of them come from memory together.
     #[inline]
     pub(super) fn prefetch(&self) {

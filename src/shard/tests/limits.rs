@@ -30,6 +30,22 @@ fn a_client_that_does_not_read_its_replies_is_not_read_either() {
 }
 
 #[test]
+fn an_idle_connection_gives_its_buffers_back_and_loses_no_request() {
+    let mut rig = Rig::new();
+    let conn = rig.connect();
+    rig.commit(&create("/big", &[b'x'; 50_000]));
+    rig.send(conn, &[get_data(1, "/big", false), delete_request(2, "/a"), exists(3, "/big", false)].concat());
+    rig.shard.output(conn).clear();
+    rig.tick();
+    assert!(rig.shard.client_memory() > 50_000);
+    rig.pass_ms(1000);
+    rig.tick();
+    assert!(rig.shard.client_memory() < 1000);
+    rig.answer(conn, ok(2));
+    assert_eq!(heads(&rig.output(conn)), [(2, 0), (3, 0)]);
+}
+
+#[test]
 fn events_nobody_reads_end_the_connection() {
     let mut rig = Rig::new();
     let conn = rig.connect();
@@ -79,7 +95,7 @@ fn a_line_behind_a_write_is_bounded() {
     rig.shard.load.requests_max = usize::MAX;
     let reads: Vec<u8> = (2..6000).flat_map(|xid| get_data(xid, "/", false)).collect();
     rig.send(conn, &[delete_request(1, "/a"), reads].concat());
-    assert_eq!(rig.shard.conns.get(conn).unwrap().waiting.len(), limits::CONN_PENDING_MAX);
+    assert_eq!(rig.shard.conns.get(conn).unwrap().line.len(), limits::CONN_PENDING_MAX);
     assert!(!rig.shard.wants_input(conn));
     rig.answer(conn, ok(1));
     let output = rig.output(conn);
