@@ -61,7 +61,7 @@ fn batches(c: &mut Criterion) {
         b.iter(|| {
             let batch = world.batch();
             assert_eq!(i64::from(batch.record_count), RECORDS);
-            world.journal.give_back(black_box(batch).bytes);
+            black_box(batch);
         });
     });
     // One whole segment, as recovery reads it.

@@ -41,7 +41,6 @@ pub struct Journal {
     pub(super) next_segment: SegmentId,
     pub(super) recyclable: Option<SegmentId>,
     superfluous: Vec<SegmentId>,
-    spare: Vec<u8>,
     last_batch_bytes: usize,
     pub(super) stats: JournalStats,
 }
@@ -129,7 +128,6 @@ impl Journal {
             next_segment: position.next_segment,
             recyclable: None,
             superfluous: position.superfluous,
-            spare: Vec::new(),
             last_batch_bytes: 0,
             stats: JournalStats::default(),
         }
@@ -139,9 +137,8 @@ impl Journal {
     pub fn append(&mut self, zxid: Zxid, encode: impl FnOnce(&mut Vec<u8>)) {
         assert!(zxid > self.history.last_appended, "{zxid} appended after {}", self.history.last_appended);
         if self.queue.is_empty() {
-            let mut buffer = std::mem::take(&mut self.spare);
             // Under steady load batches are alike: take their memory at once instead of doubling up to it.
-            buffer.reserve(self.last_batch_bytes);
+            let buffer = Vec::with_capacity(self.last_batch_bytes);
             self.queue.push_back(Pending::new(buffer, self.history.last_appended));
         }
         self.history.last_appended = zxid;
@@ -279,13 +276,6 @@ impl Journal {
         while self.history.segments.len() > 1 && self.history.segments[0].last_zxid < zxid {
             let retired = self.history.segments.pop_front().expect("there are two").id;
             effects.extend(self.recyclable.replace(retired).map(DiskEffect::DeleteSegment));
-        }
-    }
-
-    /// Takes back the buffer of a batch that has landed, to fill it again.
-    pub fn give_back(&mut self, buffer: Vec<u8>) {
-        if buffer.capacity() > self.spare.capacity() {
-            self.spare = buffer;
         }
     }
 

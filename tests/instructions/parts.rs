@@ -143,10 +143,7 @@ fn batch_of(journal: &mut Journal, effects: Vec<DiskEffect>) -> Option<BatchId> 
     for effect in effects {
         match effect {
             DiskEffect::PrepareSegment { segment, .. } => journal.segment_ready(segment),
-            DiskEffect::WriteBatch(batch) => {
-                written = Some(batch.id);
-                journal.give_back(batch.bytes);
-            }
+            DiskEffect::WriteBatch(batch) => written = Some(batch.id),
             other => panic!("nothing else was asked for: {other:?}"),
         }
     }
