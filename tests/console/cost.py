@@ -21,19 +21,18 @@ from statistics import median
 from stage import PAGES, Browser, servers, standalone
 
 SHOWN = (*PAGES[:7], "ensemble", "activity", "tree/zookeeper")
-FIRST_PAGE = """new MutationObserver(() => { if (document.querySelector('.hero')) window.shownAt ??= performance.now(); })
+FIRST_PAGE = """new MutationObserver(() => { if (document.querySelector('.hero, body > pre')) window.shownAt ??= performance.now(); })
     .observe(document, { childList: true, subtree: true })"""
 
 
-def first_page_ms(browser, server):
-    """From the navigation until the ensemble is in the document, with an empty cache."""
-    page = browser.chromium.new_page()
-    page.add_init_script(FIRST_PAGE)
-    page.goto(f"http://127.0.0.1:{server.admin}/")
-    page.wait_for_timeout(1000)
-    page.wait_for_selector(".hero")
-    with contextlib.closing(page):
-        return page.evaluate("shownAt")
+def shown_ms(browser, server, path):
+    """From the navigation until the ensemble, or a text, is in the document: in a new browser with an empty cache, and once more."""
+    with contextlib.closing(browser.chromium.new_page()) as page:
+        page.add_init_script(FIRST_PAGE)
+        for _ in range(2):
+            page.goto(f"http://127.0.0.1:{server.admin}/{path}")
+            page.wait_for_timeout(1000)
+            yield page.evaluate("shownAt")
 
 
 @contextlib.contextmanager
@@ -90,7 +89,9 @@ def main():
     server = standalone("maxClientCnxns=0\n")
     os.sched_setaffinity(0, cpus[2:] or cpus)
     with server, Browser() as browser:
-        print(f"first page: {median(first_page_ms(browser, server) for _ in range(5)):.0f} ms", flush=True)
+        for what, path in ("first page", ""), ("a file of plain text", "assets/vendor/licences.txt"):
+            new, again = map(median, zip(*[list(shown_ms(browser, server, path)) for _ in range(5)]))
+            print(f"{what}: {new:.0f} ms in a new browser, {again:.0f} ms once more", flush=True)
         scripts = args.replay and record(browser, server, args.seconds + 2)
         for _ in range(args.rounds):
             # The server goes on sampling for some seconds after the last request.
