@@ -5,16 +5,16 @@
 #   tests/ensemble/run.sh --matrix short     one ensemble of each sort: five minutes and the seconds of faults
 #   tests/ensemble/run.sh --seconds 300      so many seconds of faults on three ringkeepers (default 300; mixed ensembles get a fifth)
 #   tests/ensemble/run.sh --matrix apache    the same harness with Apache alone: what the harness itself is worth
-#   tests/ensemble/run.sh --parts faults     only these parts (basics, faults, rolling; several with commas)
+#   tests/ensemble/run.sh --parts faults     only these parts (basics, faults, rolling, epochs; several with commas)
 #   tests/ensemble/run.sh --seed N           faults from this seed (default 20260725); `random` draws one
 #   tests/ensemble/run.sh --znodes N         for the rolling replacement (default 20000)
 #
 # Takes the binary from RINGKEEPER_BIN (default target/release/ringkeeper), and the recorder that belongs to it
 # (cargo build --example recorder). Every part runs, even after a failure; the last line tells of those that were asked for:
-#   ensemble: basics N passed, faults M passed, rolling K passed, F failed
+#   ensemble: basics N passed, faults M passed, rolling K passed, epochs E passed, F failed
 set -uo pipefail
 cd "$(dirname "$0")/../.."
-seconds=300 matrix=all seed=20260725 znodes=20000 parts=basics,faults,rolling
+seconds=300 matrix=all seed=20260725 znodes=20000 parts=basics,faults,rolling,epochs
 while [ $# -gt 0 ]; do
     case $1 in
     --seconds) seconds=$2 ;;
@@ -27,7 +27,7 @@ while [ $# -gt 0 ]; do
     shift 2
 done
 [ "$seed" != random ] || seed=$RANDOM$RANDOM
-[[ $parts =~ ^(basics|faults|rolling)(,(basics|faults|rolling))*$ ]] || { echo "--parts basics, faults, rolling" >&2; exit 2; }
+[[ $parts =~ ^(basics|faults|rolling|epochs)(,(basics|faults|rolling|epochs))*$ ]] || { echo "--parts basics, faults, rolling, epochs" >&2; exit 2; }
 case $matrix in all | short | apache) ;; *) echo "--matrix all, short or apache" >&2; exit 2 ;; esac
 log=$(mktemp)
 trap 'rm -f "$log"' EXIT
@@ -77,9 +77,8 @@ elif [ "$matrix" = short ]; then
     part faults faults a39,a39,rk --observers a38 --seconds $((seconds / 5)) --seed "$seed"
     part rolling rolling --start a38,a38,a38 --to rk --how network --znodes "$znodes"
     part rolling rolling --start a39,a39,a39 --to rk --how convert --znodes "$znodes"
-    # These judge pauses, so they come when the faults that tests/run starts beside this have ended.
-    part basics epochs rk,rk,rk --observers rk --parts used
-    part basics epochs a39,rk,rk
+    part epochs epochs rk,rk,rk --observers rk --parts used
+    part epochs epochs a39,rk,rk
 else
     part basics basic rk,rk,rk --observers rk
     # 2+1 and 1+2 with each version, each side leading, an observer of the other kind.
@@ -98,9 +97,9 @@ else
     part basics sasl a39,a39,rk --observers rk --kerberos
     part basics secure rk,rk,a39 --observers a39
     part basics secure a39,a39,rk --observers rk
-    part basics epochs rk,rk,rk --observers rk
-    part basics epochs rk,rk,rk --local --parts used
-    part basics epochs a39,rk,rk --restarts 32
+    part epochs epochs rk,rk,rk --observers rk
+    part epochs epochs rk,rk,rk --local --parts used
+    part epochs epochs a39,rk,rk --restarts 32
     part basics leaving rk,rk,rk --times 30
     part basics leaving a38,a39,rk,rk,rk --parts handover
     part faults faults rk,rk,rk --seconds "$seconds" --seed "$seed"

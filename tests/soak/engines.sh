@@ -6,5 +6,5 @@ set -euo pipefail
 cd "$(dirname "$0")/../.."
 export JVMFLAGS="${JVMFLAGS:-} -Dringkeeper.engine=epoll"
 steps=("$@")
-[ ${#steps[@]} -gt 0 ] || steps=(unit crash hostile ensemble faults parity convert interop)
+[ ${#steps[@]} -gt 0 ] || steps=(faults crash parity convert console shell operate admin hostile unit ensemble install interop epochs)
 exec tests/run "${steps[@]}"
