@@ -13,7 +13,7 @@ const LEAD: u64 = 4;
 /// A journal that has not written for so long has no clients, or waits for this segment.
 const SILENCE: Duration = Duration::from_millis(25);
 
-/// After so long the next slice takes any gap between two batches. Snapshots wait for the same thread.
+/// After so long a slice may follow the next batch. Snapshots wait for the same thread.
 const REST: Duration = Duration::from_millis(10);
 
 /// The time between two looks at the journal.
@@ -68,7 +68,7 @@ impl Filling<'_> {
             (self.seen, self.grown) = (written, Some(now));
         }
         let is_ahead = filled > LEAD * (written - self.before);
-        let rests = now < since + REST && self.grown.is_some_and(|at| now < at + SILENCE);
+        let rests = self.grown.is_some_and(|at| at < since + REST && now < at + SILENCE);
         is_ahead && (rests || self.pace.in_flight.load(Relaxed))
     }
 }
@@ -87,8 +87,11 @@ mod tests {
         pace.on_written(100);
         assert!(filling.must_wait(1000, start, start), "a short pause");
         assert!(!filling.must_wait(100 * LEAD, start, start), "the journal has caught up");
-        assert!(!filling.must_wait(1000, start, start + REST));
-        assert!(filling.must_wait(1000, start + REST, start + REST), "the next slice");
-        assert!(!filling.must_wait(1000, start + SILENCE, start + SILENCE), "the journal may wait for it");
+        let later = start + REST;
+        assert!(filling.must_wait(1000, start, later), "the pause goes on");
+        pace.on_written(100);
+        assert!(!filling.must_wait(1000, start, later));
+        assert!(filling.must_wait(1000, later, later), "the next slice");
+        assert!(!filling.must_wait(1000, later, later + SILENCE), "the journal may wait for it");
     }
 }
