@@ -1,6 +1,7 @@
 //! Who lives, and until when: sessions in buckets one tick wide (parity SE-10..SE-17).
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::num::NonZeroU64;
 
 use crate::base::{Instant, LinkId, Origin, ServerId, SessionId};
 
@@ -25,6 +26,9 @@ impl Owner {
     }
 }
 
+/// The end of a bucket, in milliseconds of heard time.
+type Deadline = NonZeroU64;
+
 #[derive(Clone, Copy, Debug)]
 struct Session {
     /// The timeout in the createSession transaction, which snapshots keep (parity SE-17).
@@ -33,8 +37,8 @@ struct Session {
     live_timeout_ms: i32,
     /// The timeout that another member has named since then; 0 if none has.
     told_timeout_ms: i32,
-    /// Milliseconds of heard time; `None` once it is closing.
-    deadline: Option<u64>,
+    /// `None` once it is closing.
+    deadline: Option<Deadline>,
     heard: Instant,
     owner: Option<Owner>,
 }
@@ -42,23 +46,24 @@ struct Session {
 /// Every session of the server. ZK: SessionTrackerImpl with its ExpiryQueue.
 #[derive(Debug)]
 pub struct SessionTable {
-    tick_ms: u64,
+    tick_ms: NonZeroU64,
     sessions: BTreeMap<SessionId, Session>,
-    buckets: BTreeMap<u64, BTreeSet<SessionId>>,
+    buckets: BTreeMap<Deadline, BTreeSet<SessionId>>,
 }
 
 impl SessionTable {
     /// # Panics
     /// If `tick_ms` is 0.
     pub fn new(tick_ms: u64) -> SessionTable {
-        assert!(tick_ms > 0, "a tick takes time");
+        let tick_ms = NonZeroU64::new(tick_ms).expect("a tick takes time");
         SessionTable { tick_ms, sessions: BTreeMap::new(), buckets: BTreeMap::new() }
     }
 
-    /// The end of the bucket in which a session heard at `heard` expires, in milliseconds of heard time.
-    fn deadline(&self, heard: Instant, timeout_ms: i32) -> u64 {
+    /// The end of the bucket in which a session heard at `heard` expires.
+    fn deadline(&self, heard: Instant, timeout_ms: i32) -> Deadline {
         let timeout_ms = u64::try_from(timeout_ms).unwrap_or(0);
-        (heard.millis().saturating_add(timeout_ms) / self.tick_ms).saturating_add(1).saturating_mul(self.tick_ms)
+        let last_ms = heard.millis().saturating_add(timeout_ms);
+        self.tick_ms.saturating_add(last_ms - last_ms % self.tick_ms)
     }
 
     /// A session with a full timeout from `now` (heard time). One that is there already, closing or not, is
@@ -87,7 +92,7 @@ impl SessionTable {
         session.owner
     }
 
-    fn leave_bucket(&mut self, id: SessionId, deadline: Option<u64>) {
+    fn leave_bucket(&mut self, id: SessionId, deadline: Option<Deadline>) {
         let Some(deadline) = deadline else { return };
         if let Some(bucket) = self.buckets.get_mut(&deadline) {
             bucket.remove(&id);
@@ -167,7 +172,7 @@ impl SessionTable {
     }
 
     /// Moves the session's deadline to `deadline`, unless it is later already or the session is closing.
-    fn extend(&mut self, id: SessionId, deadline: u64) {
+    fn extend(&mut self, id: SessionId, deadline: Deadline) {
         let Some(session) = self.sessions.get(&id) else { return };
         let Some(old) = session.deadline.filter(|old| *old < deadline) else { return };
         self.leave_bucket(id, Some(old));
@@ -218,7 +223,7 @@ impl SessionTable {
         let before: Vec<(SessionId, Session)> = self.sessions.iter().map(|(id, session)| (*id, *session)).collect();
         for (id, Session { timeout_ms, live_timeout_ms, told_timeout_ms, deadline, owner, .. }) in before {
             self.open(id, timeout_ms, now);
-            self.extend(id, deadline.unwrap_or(0));
+            self.extend(id, deadline.unwrap_or(Deadline::MIN));
             let Some(session) = self.sessions.get_mut(&id) else { continue };
             session.told_timeout_ms = told_timeout_ms;
             if owner.is_some() {
@@ -238,7 +243,7 @@ impl SessionTable {
     /// Takes the next session whose bucket ended by `heard_through` (heard time), in order of their deadlines, and marks it
     /// closing. It stays in the table until [`SessionTable::close`].
     pub fn next_expired(&mut self, heard_through: Instant) -> Option<SessionId> {
-        let mut bucket = self.buckets.first_entry().filter(|bucket| *bucket.key() <= heard_through.millis())?;
+        let mut bucket = self.buckets.first_entry().filter(|bucket| bucket.key().get() <= heard_through.millis())?;
         let id = bucket.get_mut().pop_first()?;
         if bucket.get().is_empty() {
             bucket.remove();
@@ -249,14 +254,14 @@ impl SessionTable {
         Some(id)
     }
 
-    /// How many sessions there are.
+    /// All that [`SessionTable::next_expired`] would take.
     pub fn expired(&mut self, heard_through: Instant) -> Vec<SessionId> {
         std::iter::from_fn(|| self.next_expired(heard_through)).collect()
     }
 
     /// Deadlines (milliseconds of heard time) and who expires at each, in order: the `dump` word.
     pub fn buckets(&self) -> impl Iterator<Item = (u64, &BTreeSet<SessionId>)> {
-        self.buckets.iter().map(|(deadline, ids)| (*deadline, ids))
+        self.buckets.iter().map(|(deadline, ids)| (deadline.get(), ids))
     }
 
     pub fn len(&self) -> usize {
@@ -351,7 +356,7 @@ mod tests {
     fn deadlines_are_the_end_of_the_bucket_after_the_timeout() {
         let table = SessionTable::new(2000);
         for (now, timeout, deadline) in [(0, 4000, 6000), (1999, 4000, 6000), (2000, 4000, 8000), (100, 1, 2000)] {
-            assert_eq!(table.deadline(ms(now), timeout), deadline, "{now} {timeout}");
+            assert_eq!(table.deadline(ms(now), timeout).get(), deadline, "{now} {timeout}");
         }
     }
 
