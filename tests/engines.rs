@@ -112,7 +112,7 @@ async fn a_container_that_forbids_io_uring_is_no_obstacle() {
     let refusals: [(Limit, &str); 2] =
         [(|| refuse_io_uring(libc::EPERM), "forbids io_uring"), (|| refuse_io_uring(libc::ENOSYS), "has no io_uring")];
     for (limit, why) in refusals {
-        let server = Server::start_within("refused", "", limit);
+        let server = Server::start_within("refused", "ringkeeper.engine=auto", limit);
         is_served(&server).await;
         is_told(&server, &["engine=\"epoll\"", "host=\"thread\"", why]);
     }
