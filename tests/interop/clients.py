@@ -31,10 +31,11 @@ import servers  # noqa: E402
 CONFIG = ("tickTime=2000\nmaxClientCnxns=0\nadmin.enableServer=false\nforceSync=no\npreAllocSize=1024\nextendedTypesEnabled=true\n"
           "4lw.commands.whitelist=*\n")
 ZKCLI = ["org.apache.zookeeper.ZooKeeperMain", "-server"]
+ZKCLI_EVENT = re.compile(r"\n(WATCHER::|WatchedEvent .*)\n")
 DATE = re.compile(r"\b(Mon|Tue|Wed|Thu|Fri|Sat|Sun) \w{3} [ \d]\d .*?\d{4}\b")
 
 
-NOISE = ("20", "WATCHER::", "SLF4J", "JLine support")  # logs and what the Java clients say about their own libraries
+NOISE = ("20", "SLF4J", "JLine support")  # logs and what the Java clients say about their own libraries
 
 
 def run(command, address, script=None, pause=0.0, seconds=120):
@@ -77,7 +78,7 @@ def masked(lines):
 
 def events_apart(lines):
     """The lines without the events, then the events."""
-    events = [line for line in lines if line.startswith(("WatchedEvent", "Watcher "))]
+    events = [line for line in lines if line.startswith("Watcher ")]
     return [line for line in lines if line not in events] + events
 
 
@@ -102,15 +103,19 @@ def cli_mt(address, _):
     return sorted_runs(lines, r"\t[^\s=]+")
 
 
+def zkcli(command, address):
+    """zkCli prints a list name by name. An event may fall between two names, with a line end before and behind it."""
+    text = "\n".join(run(command, address, HERE / "zkcli.txt"))
+    lines = [*ZKCLI_EVENT.sub("", text).splitlines(), *ZKCLI_EVENT.findall(text)]
+    return sorted_runs(masked(lines), r"\w+: [\w.]+")
+
+
 def zkcli38(address, _):
-    lines = events_apart(masked(run(["/usr/share/zookeeper/bin/zkCli.sh", "-server"], address, HERE / "zkcli.txt")))
-    return sorted_runs(lines, r"\w+: [\w.]+")
+    return zkcli(["/usr/share/zookeeper/bin/zkCli.sh", "-server"], address)
 
 
 def zkcli39(address, _):
-    command = [*servers.JAVA_CLIENT, "-cp", servers.classpath("apache39"), *ZKCLI]
-    lines = events_apart(masked(run(command, address, HERE / "zkcli.txt")))
-    return sorted_runs(lines, r"\w+: [\w.]+")
+    return zkcli([*servers.JAVA_CLIENT, "-cp", servers.classpath("apache39"), *ZKCLI], address)
 
 
 def curator(address, work):

@@ -3,8 +3,8 @@
 // Every test file uses some of it.
 #![allow(dead_code)]
 
-use std::io;
-use std::net::{TcpListener, TcpStream};
+use std::io::{self, Read};
+use std::net::{Shutdown, TcpListener, TcpStream};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
@@ -87,9 +87,10 @@ impl Server {
         self.child = launch(&self.directory, Command::spawn);
     }
 
+    /// Returns when the server has taken a connection. By then all its ports are open.
     pub fn wait_until_listening(&mut self) {
         let deadline = Instant::now() + Duration::from_secs(20);
-        while TcpStream::connect(("127.0.0.1", self.port)).is_err() {
+        while knock(self.port).is_err() {
             assert!(Instant::now() < deadline, "no server after 20 s: {}", self.log());
             assert!(self.child.try_wait().unwrap().is_none(), "the server ended: {}", self.log());
             std::thread::sleep(Duration::from_millis(10));
@@ -136,6 +137,14 @@ impl Drop for Server {
         let _ = self.child.wait();
         let _ = std::fs::remove_dir_all(&self.directory);
     }
+}
+
+/// Connects, says nothing, and waits until the other side closes, too.
+fn knock(port: u16) -> io::Result<()> {
+    let mut link = TcpStream::connect(("127.0.0.1", port))?;
+    link.set_read_timeout(Some(Duration::from_secs(20)))?;
+    link.shutdown(Shutdown::Write)?;
+    link.read_to_end(&mut Vec::new()).map(drop)
 }
 
 /// A port that no other test gets: it is below those of the Python tests, and below those of outgoing connections.
