@@ -8,9 +8,10 @@
 #   apache39/    zookeeper-3.9.5.jar, zookeeper-jute, curator-*.jar and what they lean on
 #   kazoo-src/   kazoo's source tree with its own tests
 #   csecure/     the C client with TLS and SASL: libzookeeper.a and include/
+#   upstream/    Apache's own tests of reconfiguration: Java's as source, the C client's as a program
 #
 # Usage: tests/lib/apache.sh [debian] [venv] [deny] [sasl] [kerberos] [pykerberos] [jars39] [browser] [kazoo] [cclient] [csecure] [monitoring]
-#        (no argument: all of them)
+#        (no argument: all of these); [upstream] only by name
 set -euo pipefail
 
 CACHE="${RINGKEEPER_CACHE:-$HOME/.cache/ringkeeper}"
@@ -217,6 +218,28 @@ csecure() {
     )
     rm -rf "$CACHE/csecure/source"
     touch "$CACHE/csecure/.ready"
+}
+
+# Apache's own tests of reconfiguration, for tests/operate/upstream.py.
+upstream() {
+    cclient
+    apt_install g++ libcppunit-dev junit5
+    [ -e "$CACHE/upstream/.ready" ] && return 0
+    say "Apache's tests of reconfiguration"
+    rm -rf "$CACHE/upstream" && mkdir -p "$CACHE/upstream/source"
+    (
+        cd "$CACHE/upstream/source"
+        debian_source
+        cp zookeeper-server/src/test/java/org/apache/zookeeper/{DummyWatcher,PortAssignment,ZKTestCase,test/Reconfig{,Exception,Misconfig}Test}.java ..
+        # All that 3.9.5 has changed in what these tests do: its client gives up a session by itself when nobody answers.
+        sed -i '/to new client port/{n;s/ e)/ | KeeperException.SessionExpiredException e)/}' ../ReconfigTest.java
+        cd zookeeper-client/zookeeper-client-c/tests
+        # The driver would start a single server, which these tests do not use.
+        g++ -w -include ctime -DTHREADED -DZKSERVER_CMD='"true"' -I/usr/include/zookeeper -o "$CACHE/upstream/TestReconfigServer" \
+            {TestDriver,TestReconfigServer,Util,ZooKeeperQuorumServer}.cc -lzookeeper_mt -lcppunit
+    )
+    rm -rf "$CACHE/upstream/source"
+    touch "$CACHE/upstream/.ready"
 }
 
 for part in "${@:-debian venv deny sasl kerberos pykerberos jars39 browser kazoo cclient csecure monitoring}"; do

@@ -2,7 +2,8 @@
 """What operators do to real ensembles: change the members, recover a lost quorum, find slow requests, change settings.
 
     tests/operate/run.py [NAME ...]     the checks whose names begin so, three at a time
-    tests/operate/run.py --long         more mixes of ringkeeper and Apache
+    tests/operate/run.py --long         more mixes of ringkeeper and Apache, and Apache's own tests
+    tests/operate/run.py --long upstream
     tests/operate/run.py --one members.grow_and_shrink a39,a39,a39 a39,a39
 """
 
@@ -24,6 +25,7 @@ CHECKS = [
     "tuning.slow_requests", "tuning.slow_disk", "tuning.sighup",
 ]
 LONG = [
+    "upstream.java rk", "upstream.java a39", "upstream.c rk,a39",
     "reconfig.as_apache a39,rk,a39,rk rk,a39,rk,a39",
     "members.grow_and_shrink rk,rk,rk rk,rk", "members.grow_and_shrink a39,a39,a39 a39,a39",
     "members.grow_and_shrink a38,a38,a38 rk,rk", "members.grow_and_shrink rk,rk,rk a38,a39",

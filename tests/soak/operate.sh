@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Changes of members in more mixes of ringkeeper and Apache, and with Apache alone.
+# Changes of members in more mixes of ringkeeper and Apache, and with Apache alone. Apache's own tests of reconfiguration.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 cargo build --release --locked
