@@ -17,6 +17,8 @@ use crate::tls;
 pub const ANSWER_BYTES_MAX: usize = 256 << 20;
 /// The longest answer during a handshake or a login.
 const GREETING_BYTES_MAX: usize = 64 << 10;
+/// The protocol version with which ClickHouse Keeper refuses a session. The rest of that answer looks like a grant.
+const KEEPER_REFUSES: i32 = 42;
 
 /// Connects to the first address of `server` that accepts. `patience` holds for each later read and write, too.
 /// One name may stand for all members, so each `round` begins with another address.
@@ -82,7 +84,11 @@ pub struct Greeting<'a> {
 
 impl Greeting<'_> {
     pub fn shake_hands(&mut self, request: &[u8]) -> Result<Grant, Error> {
-        Ok(Grant::decode(&self.exchange(request)?)?)
+        let reply = self.exchange(request)?;
+        if reply.starts_with(&KEEPER_REFUSES.to_be_bytes()) {
+            return Err(Error::Unreachable(format!("{} gives no session: it has no leader", self.server)));
+        }
+        Ok(Grant::decode(&reply)?)
     }
 
     pub fn log_in(&mut self, login: &Login) -> Result<(), Error> {
@@ -113,7 +119,10 @@ impl Greeting<'_> {
     fn sasl(&mut self, token: &[u8]) -> Result<Vec<u8>, Error> {
         let mut record = Vec::new();
         Writer(&mut record).buffer(Some(token));
-        let reply = self.call(0, OpCode::Sasl, &record)?;
+        let reply = self.call(0, OpCode::Sasl, &record).map_err(|error| match error {
+            Error::Unreachable(why) => Error::Unreachable(format!("{why}; it may have no SASL")),
+            other => other,
+        })?;
         Ok(Reader::new(&reply).buffer()?.unwrap_or_default().to_vec())
     }
 

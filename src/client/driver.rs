@@ -138,9 +138,15 @@ impl Driver {
         let handshake = self.shared.session().handshake(options);
         let grant = greeting.shake_hands(&handshake);
         self.has_hope |= !matches!(grant, Err(Error::Protocol(_)));
+        let is_new = self.shared.session().status.server.is_none();
         self.shared.session().on_grant(server, grant?)?;
-        if let Some(login) = &options.login {
-            greeting.log_in(login)?;
+        if let Some(login) = &options.login
+            && let Err(error) = greeting.log_in(login)
+        {
+            if is_new {
+                self.shared.session().forget_grant();
+            }
+            return Err(error);
         }
         let mut link = Link { stream: greeting.stream, input: Vec::new(), output: Vec::new() };
         self.shared.update(|session| session.on_connected(&mut link.output));

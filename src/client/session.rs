@@ -147,6 +147,11 @@ impl Session {
         Ok(())
     }
 
+    /// The first login has failed. The next attempt asks for a new session, or else it might hear only of an expiry.
+    pub fn forget_grant(&mut self) {
+        (self.ticket, self.status.server) = (None, None);
+    }
+
     /// The connection is ready. Identities and watches go before all requests.
     pub fn on_connected(&mut self, out: &mut Vec<u8>) {
         let auths = self.auths.iter().map(|record| (XID_AUTH, OpCode::Auth, record.clone()));

@@ -103,6 +103,10 @@ impl Insight {
         let mut found = Found { items: Vec::new(), gaps: Vec::new() };
         for (member, answer) in self.ask_all(word) {
             match answer {
+                // So ClickHouse Keeper refuses a word.
+                Ok(text) if text.is_empty() => {
+                    found.gaps.push(format!("{member} says nothing to `{word}`; it may not allow it"))
+                }
                 Ok(text) => found.items.extend(read(&member, &text)),
                 Err(error) => found.gaps.push(error.to_string()),
             }

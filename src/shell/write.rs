@@ -110,9 +110,14 @@ fn make(shell: &Shell, node: NewNode, with_parents: bool) -> Outcome<String> {
     if with_parents {
         batch::make_parents(&client, &path)?;
     }
+    let is_newer = matches!(node.lifetime, Lifetime::Container | Lifetime::Ttl(_));
     match client.create(node).wait() {
         Err(Error::Refused(ErrorCode::NoNode)) => {
             Err(Kind::NoNode.because(format!("{path} has no parent; -p creates it")))
+        }
+        // ClickHouse Keeper closes the connection at an operation that it does not know.
+        created @ Err(Error::ConnectionLoss) if is_newer => {
+            written(created, &path, size).map_err(|failure| failure.and("the server may lack --ttl and --container"))
         }
         created => written(created, &path, size),
     }

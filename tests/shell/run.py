@@ -18,13 +18,14 @@ servers.install("debian", "jars39", "kerberos", "pykerberos")
 
 from rig import Rig  # noqa: E402, I001
 from common import judge, named  # noqa: E402
-import commands, logins, pages, recipes, scripts, terminal  # noqa: E401, E402
+import commands, keeper, logins, pages, recipes, scripts, terminal  # noqa: E401, E402
 
-EVERYWHERE = [pages.the_manual, *commands.CHECKS, *recipes.CHECKS, logins.passwords]
+EVERYWHERE = [*pages.CHECKS, *commands.CHECKS, *recipes.CHECKS, logins.passwords]
 CHECKS = {
-    "ringkeeper": [*EVERYWHERE, *recipes.OUTAGES, *terminal.CHECKS, recipes.the_console, logins.tls, logins.kerberos, scripts.zkserver_life],
-    "apache39": [*EVERYWHERE, logins.tls, recipes.locks_with_curator, *scripts.COMPARISONS],
-    "apache38": EVERYWHERE,
+    "ringkeeper": [*EVERYWHERE, *recipes.OUTAGES, *terminal.CHECKS, recipes.the_console, logins.tls, logins.kerberos, scripts.zkserver_life,
+                   *keeper.CHECKS],
+    "apache39": [*EVERYWHERE, logins.tls, recipes.locks_with_curator, pages.the_manuals_ensemble, *scripts.COMPARISONS],
+    "apache38": [*EVERYWHERE, pages.the_manuals_ensemble],
 }
 
 

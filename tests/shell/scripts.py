@@ -6,9 +6,10 @@ import subprocess
 from pathlib import Path
 
 from rig import LOGINS, Running, expect, has, same, scratch, servers, until
+from standins import Refuser
 
 EVENTS = r"\nWATCHER::\n|\nWatchedEvent .*\n"
-DECLARED = r"(?m)^[\d:,]{12} ERROR .*\n|^\tat .*\n|^ringkeeper: .*\n|^ZooKeeper JMX .*\n|(?<=CLI version: 3\.9\.5-).*"
+DECLARED = r"(?m)^[\d:,]{12} ERROR .*\n|^\tat .*\n|^Caused by: .*\n|^\t\.\.\. \d+ more\n|^ringkeeper: .*\n|^ZooKeeper JMX .*\n|(?<=CLI version: 3\.9\.5-).*"
 # Two runs make their znodes one after the other. `zkcli_arguments` compares these fields, on the same znode.
 OF_THE_RUN = r"(?m)(?<=Zxid = 0x)\w+|(?<=time = ).*|(?<=Owner = 0x)\w\w+|(?<=zxid: )\d+|(?<=^version=)\w+|^\w{9}(?= 127)"
 
@@ -26,19 +27,60 @@ def compare(apache, ours):
     expect(apache == ours, "\n" + "".join(difflib.unified_diff(apache.splitlines(True), ours.splitlines(True), "Apache", "ringkeeper")))
 
 
-def zkcli_transcript(rig):
-    (rig.folder / "members").write_text(rig.member)
-    text = Path(__file__).with_name("zkcli.txt").read_text().replace("MEMBER", rig.member).replace("SERVER", rig.address)
-    lines, found = [line for line in text.splitlines() if not line.startswith("#")], []
+def type_into_both(rig, server, lines):
+    found = []
     for program in programs():
-        cli = Running(rig, [*program, "-server", rig.address])
+        cli = Running(rig, [*program, "-server", server])
         for line in lines:
             cli.says(line[2:]) if line.startswith("@ ") else cli.send(line + "\n")
         whole = transcript(cli.process.wait(120), cli.text(), cli.text("err"))
         found.append(re.sub(OF_THE_RUN, "", whole) + "".join(sorted(re.findall(EVENTS, re.sub(OF_THE_RUN, "", cli.text())))))
     compare(*found)
-    same(set(re.findall(r"^\t(\w+) ", found[0], re.M)) - {line.split(" ")[0] for line in lines}, set())
-    return f"{sum(not line.startswith('@') for line in lines)} commands, {len(found[0].splitlines())} lines"
+    return found[0]
+
+
+def zkcli_transcript(rig):
+    (rig.folder / "members").write_text(rig.member)
+    text = Path(__file__).with_name("zkcli.txt").read_text().replace("MEMBER", rig.member).replace("SERVER", rig.address)
+    text = text.replace("NUL", "\0").replace("BEL", "\a").replace("SPACES", "  ")
+    lines = [line for line in text.splitlines() if not line.startswith("#")]
+    whole = type_into_both(rig, rig.address, lines)
+    same(set(re.findall(r"^\t(\w+) ", whole, re.M)) - {line.split(" ")[0] for line in lines}, set())
+    return f"{sum(not line.startswith('@') for line in lines)} commands, {len(whole.splitlines())} lines"
+
+
+def zkcli_refusals(rig):
+    """Each command meets each error that a server can send, a lost connection, and the end of its session."""
+    asking = ["addWatch /z", "config", "create /z", "create -e /z", "delete /z", "deleteall /z", "delquota /z", "get /z", "getAcl /z",
+              "getAllChildrenNumber /z", "getEphemerals /z", "listquota /z", "ls /z", "ls -R /z", "reconfig -remove 2", "removewatches /z",
+              "set /z x", "setAcl /z world:anyone:r", "setAcl -R /z world:anyone:r", "setquota -n 1 /z", "stat /z", "sync /z", "whoami"]
+    codes = [-2, -4, -5, -6, -8, -13, -14, -101, -102, -103, -108, -110, -111, -114, -118, -119, -120, -121, -123, -124, -125, -127]
+    lines = ["@ SyncConnected", *(line for code in codes for line in [f"addauth error {-code}", *asking])]
+    lines += ["addauth error last", "set /z x", "@ Expired", "ls /z", "quit"]
+    type_into_both(rig, Refuser().address, lines)
+    return f"{len(asking)} commands, {len(codes)} errors"
+
+
+def zkcli_ends(rig):
+    """What Apache's shell does not catch. The command behind it shows whether the shell has ended."""
+    rig.put({"/ends": b""})
+    lines = ["redo x", "redo 0xg", "redo 08", "redo #a", 'redo ""', "set -v x /ends x", "setAcl -v x z x", "delete -v x z", "delete -v 2147483648 /ends",
+             *(f"set -b /ends {text}" for text in ["a", "a=", "=", "YQ=", "YQ=a", "YQ==a", "YWJj=", "YQü", "YR"])]
+    cases = [(f"-server {rig.address} -waitforconnection", f"{line}\nget /ends\n") for line in lines]
+    for name, limits in ("word", b"count=x"), ("bare", b"count"):
+        rig.put({f"/{name}": b"", f"/zookeeper/quota/{name}/zookeeper_limits": limits})
+        cases += [(cases[0][0], f"{command} /{name}\nget /ends\n") for command in ("listquota", "setquota -n 1", "delquota -n")]
+    nobody = f"-server 127.0.0.1:{servers.unused_ports(1)[0]}"
+    cases += [(f"{nobody} -timeout x", ""), (f"{nobody} -timeout 500 -waitforconnection", "")]
+    found = [[], []]
+    for words, text in cases:
+        for runs, program in zip(found, programs()):
+            done = rig.run(*program, *words.split(), input=text.encode(), code=None)
+            runs.append(f"{words}\n{text}{transcript(done.returncode, done.out, done.err)}")
+    for name in "word", "bare":
+        rig.zk.delete(f"/zookeeper/quota/{name}", recursive=True)
+    compare(*map("".join, found))
+    return f"{len(cases)} runs"
 
 
 def zkcli_arguments(rig):
@@ -97,4 +139,4 @@ def zkserver_life(rig):
     has(script("print-cmd"), f'"serve" "{home}/zoo.cfg"')
 
 
-COMPARISONS = [zkcli_transcript, zkcli_arguments, zkserver_status]
+COMPARISONS = [zkcli_transcript, zkcli_refusals, zkcli_ends, zkcli_arguments, zkserver_status]

@@ -4,8 +4,8 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use Action::{Both, Local, Remote};
 
-use super::faults::{About, Outcome, number};
-use super::print::out;
+use super::faults::{Outcome, number_in_any_radix};
+use super::print::{err, out};
 use super::syntax::{self, Call};
 use super::{ZkCli, members, quotas, znodes};
 use crate::client::Client;
@@ -118,7 +118,8 @@ fn history(cli: &mut ZkCli, _: Option<&str>) -> Outcome {
 fn redo(cli: &mut ZkCli, which: Option<&str>) -> Outcome {
     let Some(which) = which else { return Ok(()) };
     let now = cli.history.len().saturating_sub(1);
-    let at = usize::try_from(number::<i32>(which)?).ok().filter(|at| *at < now).ok_or("Command index out of range")?;
+    let at =
+        usize::try_from(number_in_any_radix(which)?).ok().filter(|at| *at < now).ok_or("Command index out of range")?;
     let words = syntax::split(&cli.history[at]);
     if words.first().is_some_and(|name| name == "redo") {
         return Err("No redoing redos".into());
@@ -143,7 +144,8 @@ fn add_auth(client: &Client, call: &Call) -> Outcome {
 }
 
 fn who_am_i(client: &Client, _: &Call) -> Outcome {
-    let ids = client.who_am_i().wait().about("")?;
+    // For Apache's shell a failure is an empty list.
+    let ids = client.who_am_i().wait().inspect_err(|error| err(format!("ringkeeper: {error}"))).unwrap_or_default();
     out("Auth scheme: User");
     ids.iter().for_each(|id| out(format!("{}: {}", id.scheme, id.id)));
     Ok(())

@@ -35,6 +35,20 @@ pub fn number<T: FromStr>(text: &str) -> Outcome<T> {
     text.parse().map_err(|_| Fault::thrown("lang.NumberFormatException", &format!("For input string: \"{text}\"")))
 }
 
+/// As [`number`], but hexadecimal behind `0x` or `#`, and octal behind `0`.
+pub fn number_in_any_radix(text: &str) -> Outcome<i32> {
+    let wrong = |why: &str| Fault::thrown("lang.NumberFormatException", why);
+    let (sign, rest) = text.split_at(usize::from(text.starts_with(['-', '+'])));
+    let (digits, radix) = match ["0x", "0X", "#"].into_iter().find_map(|mark| rest.strip_prefix(mark)) {
+        Some(digits) => (digits, 16),
+        None if rest.len() > 1 && rest.starts_with('0') => (&rest[1..], 8),
+        None if text.is_empty() => return Err(wrong("Zero length string")),
+        None => return number(text),
+    };
+    let text = format!("{sign}{digits}");
+    i32::from_str_radix(&text, radix).map_err(|_| wrong(&format!("For input string: \"{text}\" under radix {radix}")))
+}
+
 pub trait About<T> {
     /// Says an error in zkCli's words. `path` is empty for a request without one.
     fn about(self, path: &str) -> Outcome<T>;
@@ -52,7 +66,7 @@ impl<T> About<T> for Result<T, Error> {
     }
 }
 
-fn friendly(error: &Error, path: &str) -> Option<String> {
+pub fn friendly(error: &Error, path: &str) -> Option<String> {
     use ErrorCode::*;
     const BUSY: &str = "Another reconfiguration is in progress -- concurrent reconfigs not supported (yet)";
     const NO_QUORUM: &str = "No quorum of new config is connected and up-to-date with the leader of last commmitted config - \

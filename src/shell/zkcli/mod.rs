@@ -92,10 +92,11 @@ pub fn run(installation: Installation, mut words: &[String]) -> ExitCode {
     };
     let is_terminal = io::stdin().is_terminal();
     out(format!("Connecting to {}", cli.start.server));
-    if words.is_empty() {
+    let connected = cli.connect();
+    if words.is_empty() && connected.is_ok() {
         out(format!("Welcome to ZooKeeper!\nJLine support is {}", if is_terminal { "enabled" } else { "disabled" }));
     }
-    match cli.connect() {
+    match connected {
         Err(fault) => cli.conclude(Err(fault)),
         Ok(()) if !words.is_empty() => cli.execute(words),
         Ok(()) if is_terminal => cli.converse().unwrap_or_else(|error| cli.conclude(Err(error.to_string().into()))),

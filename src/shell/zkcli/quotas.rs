@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use super::faults::{About, Fault, Outcome, check_path, number};
+use super::faults::{About, Fault, Outcome, check_path};
 use super::print::{err, out};
 use super::syntax::Call;
 use super::znodes::visit;
@@ -19,11 +19,15 @@ struct Figures(BTreeMap<String, i64>);
 
 impl Figures {
     fn parse(text: &str) -> Outcome<Figures> {
-        let pairs = text.split([',', ';']).filter_map(|pair| pair.split_once('='));
-        pairs
-            .map(|(key, value)| Ok((key.to_owned(), number(value.trim_end_matches('='))?)))
-            .collect::<Outcome<_>>()
-            .map(Figures)
+        let mut figures = BTreeMap::new();
+        for pair in text.split([',', ';']).filter(|pair| !pair.is_empty()) {
+            let (key, value) = pair.trim_end_matches('=').split_once('=').ok_or_else(|| {
+                Fault::thrown("lang.ArrayIndexOutOfBoundsException", "Index 1 out of bounds for length 1")
+            })?;
+            let number: i64 = value.parse().map_err(|_| format!("For input string: \"{value}\""))?;
+            figures.insert(key.to_owned(), number);
+        }
+        Ok(Figures(figures))
     }
 
     fn read(client: &Client, path: &str) -> Outcome<Option<Figures>> {
@@ -77,7 +81,7 @@ pub fn list(client: &Client, call: &Call) -> Outcome {
 pub fn set(client: &Client, call: &Call) -> Outcome {
     const MISSING: &str =
         "Missing required option: [-n num soft quota, -b bytes soft quota, -N num hard quota, -B bytes hard quota]";
-    let (option, value) = call.choice()?.ok_or_else(|| Fault::of_options("MissingOption", MISSING))?;
+    let (option, value) = call.choice().ok_or_else(|| Fault::of_options("MissingOption", MISSING))?;
     let (path, is_count) = (call.argument(0)?, option.eq_ignore_ascii_case("n"));
     match if is_count { value.parse::<i32>().map(i64::from) } else { value.parse() } {
         _ if path.starts_with(QUOTA) => err(format!("cannot set a quota under the path: {QUOTA}")),
@@ -118,6 +122,7 @@ fn set_limit(client: &Client, path: &str, option: &str, value: i64) -> Outcome {
     let [limits_path, usage_path] = [LIMITS, USAGE].map(|leaf| format!("{QUOTA}{path}{leaf}"));
     let create = |path: &str, data| client.create(NewNode { data, ..NewNode::new(path, b"") }).wait().about(path);
     let limits = if let Some(mut limits) = Figures::read(client, &limits_path)? {
+        client.stat(&usage_path, false).wait().about(&usage_path)?;
         client.set(&limits_path, limits.change(option, value), ANY_VERSION).wait().about(&limits_path)?;
         limits
     } else {
@@ -142,7 +147,7 @@ fn set_limit(client: &Client, path: &str, option: &str, value: i64) -> Outcome {
 }
 
 pub fn delete(client: &Client, call: &Call) -> Outcome {
-    let (choice, path) = (call.choice()?, call.argument(0)?);
+    let (choice, path) = (call.choice(), call.argument(0)?);
     let limits_path = format!("{QUOTA}{path}{LIMITS}");
     match (Figures::read(client, &limits_path)?, choice) {
         (None, _) => out(format!("Quota does not exist for {path}")),

@@ -39,8 +39,8 @@ pub struct Call {
 impl Call {
     /// `words` begin with the command's name.
     pub fn parse(command: &'static Command, words: &[String]) -> Outcome<Call> {
-        let call = Call::read(command, &words[1..])?;
         let name = command.name;
+        let call = Call::read(command, if matches!(name, "close" | "whoami") { &words[..0] } else { &words[1..] })?;
         let options = match name {
             "get" if call.arguments.len() > 1 => "[-s] [-w]",
             "ls" | "stat" if call.arguments.len() > 1 => "[-w]",
@@ -68,6 +68,7 @@ impl Call {
         while !rest.is_empty() {
             let unknown = || Fault::of_options("UnrecognizedOption", &format!("Unrecognized option: -{word}"));
             let (name, has_value) = self.option_at(rest).ok_or_else(unknown)?;
+            self.check_choice(name)?;
             rest = &rest[name.len()..];
             let value = match (has_value, rest) {
                 (false, _) => "",
@@ -100,13 +101,15 @@ impl Call {
     }
 
     /// The option of a command whose options exclude each other.
-    pub fn choice(&self) -> Outcome<Option<(&str, &str)>> {
-        let Some((first, value)) = self.options.first() else { return Ok(None) };
-        let Some((other, _)) = self.options.iter().find(|(name, _)| name != first) else {
-            return Ok(Some((first, value)));
-        };
+    pub fn choice(&self) -> Option<(&str, &str)> {
+        self.options.first().map(|(name, value)| (name.as_str(), value.as_str()))
+    }
+
+    fn check_choice(&self, next: &str) -> Outcome {
+        let excludes = |(first, _): &(&str, &str)| *first != next && self.command.name.ends_with("quota");
+        let Some((first, _)) = self.choice().filter(excludes) else { return Ok(()) };
         let text = format!(
-            "The option '{other}' was specified but an option from this group has already been selected: '{first}'"
+            "The option '{next}' was specified but an option from this group has already been selected: '{first}'"
         );
         Err(Fault::of_options("AlreadySelected", &text))
     }

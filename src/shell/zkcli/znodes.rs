@@ -2,11 +2,11 @@
 
 use std::io::{self, Write};
 
-use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
-use base64::{DecodeError, Engine};
+use base64::engine::general_purpose::{GeneralPurpose, NO_PAD, STANDARD};
+use base64::{Engine, alphabet};
 
 use super::ZkCli;
-use super::faults::{About, Fault, Outcome, check_path, exception};
+use super::faults::{About, Fault, Outcome, check_path, exception, friendly};
 use super::print::{self, err, out};
 use super::syntax::Call;
 use crate::base::{Acl, ErrorCode, Id, OPEN_ACL, Perms, Stat};
@@ -77,7 +77,11 @@ pub fn count(client: &Client, call: &Call) -> Outcome {
 
 pub fn ephemerals(client: &Client, call: &Call) -> Outcome {
     let prefix = check_path(call.argument(0).unwrap_or("/"))?;
-    client.ephemerals(prefix).wait().about("").map(|paths| out(format!("[{}]", paths.join(", "))))
+    let found = client.ephemerals(prefix).wait();
+    if let Some(text) = found.as_ref().err().and_then(|error| friendly(error, "null")) {
+        return Err(text.into());
+    }
+    found.about("").map(|paths| out(format!("[{}]", paths.join(", "))))
 }
 
 pub fn sync(client: &Client, call: &Call) -> Outcome {
@@ -134,22 +138,36 @@ pub fn set(client: &Client, call: &Call) -> Outcome {
     stat_if_asked(call, &client.set(path, Some(data), version).wait().about(path)?)
 }
 
+/// As for Java, the padding may be missing but not wrong, and spare bits do not count.
 fn from_base64(text: &str) -> Outcome<Vec<u8>> {
-    STANDARD_NO_PAD.decode(text.trim_end_matches('=')).map_err(|error| {
-        let why = match error {
-            DecodeError::InvalidByte(_, byte) => format!("Illegal base64 character {byte:x}"),
-            _ => "Last unit does not have enough valid bits".to_owned(),
-        };
-        Fault::thrown("lang.IllegalArgumentException", &why)
-    })
+    const WRONG_END: &str = "Input byte array has wrong 4-byte ending unit";
+    let padding = text.trim_start_matches(|c: char| c.is_ascii_alphanumeric() || c == '+' || c == '/');
+    let digits = &text[..text.len() - padding.len()];
+    let end = digits.len().next_multiple_of(4);
+    let why = match (padding.chars().next(), digits.len() % 4) {
+        _ if text.chars().count() == 1 => "Input byte[] should at least have 2 bytes for base64 bytes".to_owned(),
+        (Some(other), _) if other != '=' => {
+            let byte = u8::try_from(other).unwrap_or(b'?') as i8;
+            format!("Illegal base64 character {}{:x}", if byte < 0 { "-" } else { "" }, byte.unsigned_abs())
+        }
+        (Some(_), 0) => WRONG_END.to_owned(),
+        (Some(_), 2) if !padding.starts_with("==") => WRONG_END.to_owned(),
+        (_, 1) => "Last unit does not have enough valid bits".to_owned(),
+        _ if text.len() > end => format!("Input byte array has incorrect ending byte at {end}"),
+        _ => {
+            let lenient = GeneralPurpose::new(&alphabet::STANDARD, NO_PAD.with_decode_allow_trailing_bits(true));
+            return lenient.decode(digits).map_err(|error| Fault::from(error.to_string()));
+        }
+    };
+    Err(Fault::thrown("lang.IllegalArgumentException", &why))
 }
 
 pub fn delete(client: &Client, call: &Call) -> Outcome {
     if call.arguments.len() > 1 {
         err("'delete path [version]' has been deprecated. Please use 'delete [-v version] path' instead.");
     }
-    let path = call.path()?;
-    client.delete(path, call.version()?).wait().about(path)
+    let (path, version) = (call.argument(0)?, call.version()?);
+    client.delete(check_path(path)?, version).wait().about(path)
 }
 
 pub fn delete_all(client: &Client, call: &Call) -> Outcome {
@@ -202,8 +220,8 @@ pub fn set_acl(client: &Client, call: &Call) -> Outcome {
 
 /// What cannot be read is left out, with a complaint.
 fn parse_acl(text: &str) -> Vec<Acl> {
-    let mut list = Vec::new();
-    for entry in text.trim_end_matches(',').split(',') {
+    let (mut list, entries) = (Vec::new(), text.trim_end_matches(','));
+    for entry in entries.split(',').filter(|_| text.is_empty() || !entries.is_empty()) {
         let Some((scheme, id, letters)) = acl::parts(entry) else {
             err(format!("{entry} does not have the form scheme:id:perm"));
             continue;
@@ -233,7 +251,10 @@ pub fn remove_watches(cli: &mut ZkCli, client: &Client, call: &Call) -> Outcome 
     let path = call.path()?;
     let had = client.forget_watches(path, which);
     let removed = client.remove_watches(path, which).wait();
-    if had.is_empty() || !call.has("l") {
+    if had.is_empty() {
+        return Err(Error::Refused(ErrorCode::NoWatcher)).about(path);
+    }
+    if !call.has("l") {
         removed.about(path)?;
     }
     let event = |watch| match watch {
