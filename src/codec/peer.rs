@@ -92,17 +92,28 @@ impl Packet {
         Packet { kind, zxid, data: Some(data), auth: None }
     }
 
+    /// The size of a packet without data and identities.
+    pub const BARE_BYTES: usize = 20;
+
     /// Appends the record to `out`.
     pub fn encode(&self, out: &mut Vec<u8>) {
-        let ids_bytes = self.auth.as_deref().map_or(4, ids_bytes);
-        out.reserve(16 + self.data.as_ref().map_or(0, Bytes::len) + ids_bytes);
+        let data = self.data.as_deref();
+        Packet::write(out, self.kind, self.zxid, data.as_ref().map(std::slice::from_ref), self.auth.as_deref());
+    }
+
+    /// Appends the record of a packet with these fields. Its `data` is given in parts.
+    #[inline]
+    pub fn write(out: &mut Vec<u8>, kind: PacketKind, zxid: Zxid, data: Option<&[&[u8]]>, auth: Option<&[Id]>) {
+        let data_bytes = data.map(|parts| parts.iter().map(|part| part.len()).sum::<usize>());
+        out.reserve(16 + data_bytes.unwrap_or(0) + auth.map_or(4, ids_bytes));
         let w = &mut Writer(out);
-        w.i32(self.kind.code());
-        w.i64(self.zxid.0);
-        w.buffer(self.data.as_deref());
-        let Some(auth) = &self.auth else { return w.i32(-1) };
+        w.i32(kind.code());
+        w.i64(zxid.0);
+        w.i32(data_bytes.map_or(-1, |bytes| bytes as i32));
+        data.into_iter().flatten().for_each(|part| w.0.extend_from_slice(part));
+        let Some(auth) = auth else { return w.i32(-1) };
         w.i32(auth.len() as i32);
-        for id in auth.iter() {
+        for id in auth {
             // Plain UTF-8: Apache's decoder reads it, but not the surrogate form that Apache's encoder writes.
             w.buffer(Some(id.scheme.as_bytes()));
             w.buffer(Some(id.id.as_bytes()));
@@ -173,13 +184,20 @@ pub struct Forwarded {
 
 impl Forwarded {
     pub fn encode(&self) -> Bytes {
-        let mut out = Vec::with_capacity(16 + self.body.len());
-        let w = &mut Writer(&mut out);
-        w.i64(self.session.0);
-        w.i32(self.cxid.0);
-        w.i32(self.op);
-        out.extend_from_slice(&self.body);
-        out.into()
+        [&self.head(), &self.body[..]].concat().into()
+    }
+
+    /// Appends the whole REQUEST, for a client with these identities.
+    pub fn write_packet(&self, out: &mut Vec<u8>, ids: &[Id]) {
+        Packet::write(out, PacketKind::Request, Zxid::NONE, Some(&[&self.head(), &self.body]), Some(ids));
+    }
+
+    fn head(&self) -> [u8; 16] {
+        let mut head = [0; 16];
+        head[..8].copy_from_slice(&self.session.0.to_be_bytes());
+        head[8..12].copy_from_slice(&self.cxid.0.to_be_bytes());
+        head[12..].copy_from_slice(&self.op.to_be_bytes());
+        head
     }
 
     /// The body shares the packet's memory.

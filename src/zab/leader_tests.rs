@@ -188,11 +188,11 @@ fn one_of_two_voters_leads_alone_as_long_as_the_oracle_says_so() {
     // What was durable when the oracle was asked is committed by its yes, and nothing more.
     let mut out = Vec::new();
     let record = |text: &'static str| bytes::Bytes::from_static(text.as_bytes());
-    leader.propose(Zxid(1 << 32 | 1), record("one"), &mut out);
+    leader.propose([(Zxid(1 << 32 | 1), record("one"))], &mut out);
     assert!(!asks(&out), "it is not even ours yet");
     leader.on_own_durable(&Durable::of(Zxid(1 << 32 | 1)), &mut out);
     assert!(asks(&out));
-    leader.propose(Zxid(1 << 32 | 2), record("two"), &mut out);
+    leader.propose([(Zxid(1 << 32 | 2), record("two"))], &mut out);
     leader.on_own_durable(&Durable::of(Zxid(1 << 32 | 2)), &mut out);
     out.clear();
     leader.on_oracle(true, at(300), &mut out);
@@ -231,7 +231,7 @@ fn with_the_other_voter_back_the_two_decide_again() {
     let mut out: Vec<LeaderEffect> = Vec::new();
     leader.follow(LinkId(2), Zxid::ZERO, Zxid::ZERO, "version=0", &mut out);
     let zxid = Zxid(1 << 32 | 1);
-    leader.propose(zxid, bytes::Bytes::from_static(b"one"), &mut out);
+    leader.propose([(zxid, bytes::Bytes::from_static(b"one"))], &mut out);
     leader.on_own_durable(&Durable::of(zxid), &mut out);
     leader.on_tick(at(450), &mut out);
     assert!(!asks(&out), "it is on its way in");
@@ -362,9 +362,9 @@ fn a_sync_holds_up_its_own_learner_and_nobody_else() {
     let mut leader = five();
     let (one, two) = (Zxid((1 << 32) + 1), Zxid((1 << 32) + 2));
     let mut out = Vec::new();
-    leader.propose(one, "one".into(), &mut out);
+    leader.propose([(one, "one".into())], &mut out);
     leader.sync(LinkId(2), &mut out);
-    leader.propose(two, "two".into(), &mut out);
+    leader.propose([(two, "two".into())], &mut out);
     leader.on_own_durable(&Durable::of(two), &mut out);
     hear(&mut leader, 3, &Packet::bare(PacketKind::Ack, two));
     let out = hear(&mut leader, 4, &Packet::bare(PacketKind::Ack, two));
@@ -485,7 +485,7 @@ fn a_leader_whose_disk_hangs_gives_up() {
         out.iter().any(|effect| matches!(effect, LeaderEffect::Abdicate { .. }))
     };
     assert!(!is_over(&mut leader, 0) && !is_over(&mut leader, 5_000), "nothing is to be written");
-    leader.propose(Zxid((1 << 32) + 1), "one".into(), &mut Vec::new());
+    leader.propose([(Zxid((1 << 32) + 1), "one".into())], &mut Vec::new());
     assert!((5_050..=5_550).step_by(100).all(|ms| !is_over(&mut leader, ms)));
     assert!(is_over(&mut leader, 5_600));
 }

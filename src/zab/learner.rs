@@ -19,7 +19,8 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 
 use super::cadence::Cadence;
-use crate::base::{AuthIds, Instant, ServerId, SessionId, Zxid};
+use crate::base::{Id, Instant, ServerId, SessionId, Zxid};
+use crate::codec::Chunks;
 use crate::codec::peer::{
     AckEpoch, Activate, Forwarded, LeaderInfo, LearnerInfo, PROTOCOL_VERSION, Packet, PacketKind, Revalidate,
     Revalidated, encode_touches,
@@ -153,6 +154,7 @@ pub struct Learner {
     cadence: Cadence,
     stage_since: Instant,
     input: PacketStream,
+    requests: Chunks,
     /// The last transaction received, in order.
     last: Zxid,
     /// Proposals that are logged or being logged, and not acknowledged yet.
@@ -184,6 +186,7 @@ impl Learner {
             cadence: Cadence::new(sync_ms, now),
             stage_since: now,
             input: PacketStream::default(),
+            requests: Chunks::default(),
             last: summary.last,
             unacked: VecDeque::new(),
             durable: summary.last,
@@ -520,10 +523,8 @@ impl Learner {
     }
 
     /// A client's request that only the leader can order.
-    pub fn forward(&self, request: &Forwarded, ids: AuthIds, out: &mut Vec<LearnerEffect>) {
-        let packet =
-            Packet { kind: PacketKind::Request, zxid: Zxid(-1), data: Some(request.encode()), auth: Some(ids) };
-        self.send(&packet, out);
+    pub fn forward(&mut self, request: &Forwarded, ids: &[Id], out: &mut Vec<LearnerEffect>) {
+        out.push(LearnerEffect::Send { bytes: self.requests.bytes(|out| request.write_packet(out, ids)) });
     }
 
     /// A client claims this session: is it alive?

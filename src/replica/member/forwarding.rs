@@ -34,9 +34,9 @@ pub enum Question {
 }
 
 impl Question {
-    pub fn ask(&self, learner: &Learner, out: &mut Vec<LearnerEffect>) {
+    pub fn ask(&self, learner: &mut Learner, out: &mut Vec<LearnerEffect>) {
         match self {
-            Question::Request(request, ids) => learner.forward(request, ids.clone(), out),
+            Question::Request(request, ids) => learner.forward(request, ids, out),
             Question::Renewal(session, timeout_ms) => learner.revalidate(*session, *timeout_ms, out),
         }
     }

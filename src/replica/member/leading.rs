@@ -73,12 +73,8 @@ impl Member {
         }
         watch.metrics.count_by(Counter::ProposalCount, proposals.unsent.len() as u64);
         let leader = self.role.leader();
-        self.steps.leader(|out| {
-            for (zxid, record) in proposals.unsent.drain(..) {
-                watch.proposal_sizes.add(record.len());
-                leader.propose(zxid, record, out);
-            }
-        });
+        proposals.unsent.iter().for_each(|(_, record)| watch.proposal_sizes.add(record.len()));
+        self.steps.leader(|out| leader.propose(proposals.unsent.drain(..), out));
     }
 
     /// Carries out what the leader's machine asks for.

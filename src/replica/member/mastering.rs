@@ -58,7 +58,7 @@ impl Member {
             request.op = OpCode::Error.code();
         }
         let learner = self.role.learner();
-        self.steps.learner(|out| learner.forward(&request, ids, out));
+        self.steps.learner(|out| learner.forward(&request, &ids, out));
     }
 
     /// An observer asks whether its client's session is alive.

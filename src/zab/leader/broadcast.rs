@@ -4,21 +4,24 @@ use bytes::Bytes;
 
 use super::{Leader, LeaderEffect, Outstanding};
 use crate::base::{LinkId, Zxid};
+use crate::codec::Chunks;
 use crate::codec::peer::{Packet, PacketKind};
 use crate::journal::Durable;
 use crate::zab::learners::LinkStage;
 
 impl Leader {
-    /// Sends `record` to all learners. `zxid` must be the next one of the epoch. The owner logs the record on this server, and
-    /// reports that with [`Leader::on_own_durable`].
-    pub fn propose(&mut self, zxid: Zxid, record: Bytes, out: &mut Vec<LeaderEffect>) {
+    /// Sends the records to all learners, in one piece. Their zxids must be the next ones of the epoch. The owner logs the records
+    /// on this server, and reports that with [`Leader::on_own_durable`].
+    pub fn propose(&mut self, records: impl IntoIterator<Item = (Zxid, Bytes)>, out: &mut Vec<LeaderEffect>) {
         assert!(self.is_established(), "nothing is proposed before the epoch is established");
-        assert!(self.last_proposed.is_right_before(zxid), "{zxid} does not follow {}", self.last_proposed);
-        self.last_proposed = zxid;
-        let proposal = Packet::with(PacketKind::Proposal, zxid, record.clone());
-        let packet = self.packets.bytes(|out| proposal.encode(out));
-        self.learners.feed_all(out, |link| (!link.observes).then(|| packet.clone()));
-        self.outstanding.push_back(Outstanding { zxid, record });
+        let first = self.outstanding.len();
+        for (zxid, record) in records {
+            assert!(self.last_proposed.is_right_before(zxid), "{zxid} does not follow {}", self.last_proposed);
+            self.last_proposed = zxid;
+            self.outstanding.push_back(Outstanding { zxid, record });
+        }
+        let packets = encode(&mut self.packets, PacketKind::Proposal, self.outstanding.range(first..));
+        self.learners.feed_all(out, |link| (!link.observes).then(|| packets.clone()));
     }
 
     /// Our own disk has everything up to `durable`: that is this server's acknowledgement.
@@ -57,17 +60,18 @@ impl Leader {
         }
         let point =
             if self.outstanding.is_empty() || self.awaits_activation() { Zxid::ZERO } else { self.quorum_point() };
-        let mut moved = false;
-        while let Some(proposal) = self.outstanding.pop_front_if(|next| next.zxid <= point) {
-            self.last_committed = proposal.zxid;
-            if self.views.next.as_ref().is_some_and(|next| next.version == proposal.zxid.0) {
-                return self.commit_view(proposal, out);
-            }
-            self.announce(&proposal, out);
-            out.push(LeaderEffect::Commit { zxid: proposal.zxid, record: proposal.record });
-            moved = true;
+        let view = self.views.next.as_ref().map(|next| Zxid(next.version));
+        let count = self.outstanding.iter().take_while(|next| next.zxid <= point && Some(next.zxid) != view).count();
+        self.announce(count, out);
+        for Outstanding { zxid, record } in self.outstanding.drain(..count) {
+            self.last_committed = zxid;
+            out.push(LeaderEffect::Commit { zxid, record });
         }
-        if moved {
+        if let Some(proposal) = self.outstanding.pop_front_if(|next| next.zxid <= point) {
+            self.last_committed = proposal.zxid;
+            return self.commit_view(proposal, out);
+        }
+        if count > 0 {
             self.learners.start_streams(self.last_committed, out);
         }
         self.answer_syncs(out);
@@ -90,24 +94,41 @@ impl Leader {
         (0..acks.len()).rev().find(decides).map_or(Zxid::ZERO, |from| acks[from].0)
     }
 
-    fn announce(&mut self, proposal: &Outstanding, out: &mut Vec<LeaderEffect>) {
-        let zxid = proposal.zxid;
-        let mut commit = None;
-        let mut inform = None;
-        let packets = &mut self.packets;
-        self.learners.feed_all(out, |link| {
-            let packet = match link.observes {
-                _ if zxid <= link.after => return None,
-                true => inform.get_or_insert_with(|| {
-                    let packet = Packet::with(PacketKind::Inform, zxid, proposal.record.clone());
-                    packets.bytes(|out| packet.encode(out))
-                }),
-                false => commit
-                    .get_or_insert_with(|| packets.bytes(|out| Packet::bare(PacketKind::Commit, zxid).encode(out))),
-            };
-            link.syncs.pass(zxid, packet.clone())
-        });
+    /// Tells the learners that the first `count` outstanding proposals are committed: in one piece, if all of them allow it.
+    fn announce(&mut self, count: usize, out: &mut Vec<LeaderEffect>) {
+        let mut from = 0;
+        while from < count {
+            let zxid = self.outstanding[from].zxid;
+            let is_one_piece = self.learners.iter().all(|(_, link)| link.takes_commits_together(zxid));
+            let to = if is_one_piece { count } else { from + 1 };
+            let (mut commit, mut inform) = (None, None);
+            let mut packets = |kind| encode(&mut self.packets, kind, self.outstanding.range(from..to));
+            self.learners.feed_all(out, |link| {
+                let packets = match link.observes {
+                    _ if zxid <= link.after => return None,
+                    true => inform.get_or_insert_with(|| packets(PacketKind::Inform)),
+                    false => commit.get_or_insert_with(|| packets(PacketKind::Commit)),
+                };
+                link.syncs.pass(zxid, packets.clone())
+            });
+            from = to;
+        }
     }
+}
+
+/// One packet of this kind for each proposal.
+fn encode<'a>(
+    chunks: &mut Chunks,
+    kind: PacketKind,
+    proposals: impl Iterator<Item = &'a Outstanding> + Clone,
+) -> Bytes {
+    let data = |proposal: &'a Outstanding| (kind != PacketKind::Commit).then_some(&proposal.record[..]);
+    chunks.bytes(|out| {
+        out.reserve(proposals.clone().map(|proposal| Packet::BARE_BYTES + data(proposal).map_or(0, <[u8]>::len)).sum());
+        proposals.for_each(|proposal| {
+            Packet::write(out, kind, proposal.zxid, data(proposal).as_ref().map(std::slice::from_ref), None)
+        });
+    })
 }
 
 #[cfg(test)]
@@ -162,9 +183,9 @@ mod tests {
     fn a_sync_is_answered_between_the_commits_around_it() {
         let mut leader = established();
         let mut out = Vec::new();
-        leader.propose(Zxid(EPOCH + 1), Bytes::from_static(b"one"), &mut out);
+        leader.propose([(Zxid(EPOCH + 1), Bytes::from_static(b"one"))], &mut out);
         leader.sync(LINK, &mut out);
-        leader.propose(Zxid(EPOCH + 2), Bytes::from_static(b"two"), &mut out);
+        leader.propose([(Zxid(EPOCH + 2), Bytes::from_static(b"two"))], &mut out);
         leader.on_own_durable(&Durable::of(Zxid(EPOCH + 2)), &mut out);
         let sent = say(&mut leader, &Packet::bare(PacketKind::Ack, Zxid(EPOCH + 2)));
         let due = [(PacketKind::Commit, EPOCH + 1), (PacketKind::Sync, 0), (PacketKind::Commit, EPOCH + 2)];

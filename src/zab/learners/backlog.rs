@@ -256,7 +256,7 @@ mod tests {
         let mut out = Vec::new();
         let mut leader = leader(&mut out);
         let zxid = Zxid(1 << 32 | 1);
-        leader.propose(zxid, Bytes::from_static(b"record"), &mut out);
+        leader.propose([(zxid, Bytes::from_static(b"record"))], &mut out);
         feed(&mut leader, zxid, &mut out);
         leader.follow(OBSERVER, zxid, zxid, "version=0", &mut out);
         assert!(sent(&mut out).is_empty(), "it shows what is not committed");
@@ -265,7 +265,7 @@ mod tests {
         assert_eq!(sent(&mut out), [b"snap".to_vec(), vec![0]]);
         // It is slow, but it takes what it is sent: neither silence nor a ping comes between.
         let second = Zxid(1 << 32 | 2);
-        leader.propose(second, Bytes::from_static(b"another"), &mut out);
+        leader.propose([(second, Bytes::from_static(b"another"))], &mut out);
         leader.on_own_durable(&Durable::of(second), &mut out);
         for (turn, chunk) in [(1, [1, 2]), (2, [3, 4])] {
             leader.on_tick(Instant(turn * 1_400_000), &mut out);
@@ -327,7 +327,7 @@ mod tests {
         awaiting_stretch(&mut leader, &mut out);
         leader.learners_mut().on_drained(OBSERVER, Instant(0), &mut out);
         let zxid = Zxid(1 << 32 | 1);
-        leader.propose(zxid, Bytes::from_static(b"record"), &mut out);
+        leader.propose([(zxid, Bytes::from_static(b"record"))], &mut out);
         leader.on_own_durable(&Durable::of(zxid), &mut out);
         assert!(sent(&mut out).is_empty());
         leader.learners_mut().on_stretch_proven(OBSERVER, Instant(0), &mut out);

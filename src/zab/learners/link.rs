@@ -131,6 +131,12 @@ impl Link {
         self.stage == LinkStage::Live && self.rounds_answered >= round.max(self.first_round + 1)
     }
 
+    /// Whether the commits from `first` on may come to it in one piece: it needs all of them, and no answer belongs between them.
+    /// An observer's packets are counted one by one.
+    pub fn takes_commits_together(&self, first: Zxid) -> bool {
+        !self.is_fed() || (!self.observes && self.after < first && self.syncs.is_empty())
+    }
+
     /// Behind everything queued so far. Returns whether there is room for it.
     pub(super) fn queue<E: From<MasterEffect>>(&mut self, link: LinkId, bytes: Bytes, out: &mut Vec<E>) -> bool {
         self.traffic.sent += 1;
