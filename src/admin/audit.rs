@@ -56,7 +56,7 @@ fn deed_lines(deed: &Deed) -> Vec<AuditLine> {
     match &request {
         Ok(Request::Create(create)) => {
             let made: &str = match &deed.body {
-                Body::Path(node) | Body::PathStat(node, _) => node.path(),
+                Body::Path(node) | Body::PathStat(node) => node.path(),
                 _ => &create.path,
             };
             one(Fields { operation: "create", znode: Some(made), znode_type: mode(create.flags), acl: None })

@@ -125,7 +125,7 @@ mod tests {
         let mut metrics = Metrics::default();
         metrics.count_by(Counter::OpCountTotal, 5);
         metrics.sample(Advanced::Readlatency, 3);
-        metrics.read_per_namespace.add("app", 10);
+        metrics.read_per_namespace.add(b"app", 10);
         let tree = TreeReport { znode_count: 5, approximate_data_size_bytes: 44, ..TreeReport::default() };
         let shard = ShardReport { tree: Some(tree), metrics: Some(Box::new(metrics)), ..ShardReport::default() };
         let other = ShardReport { tree: None, ..shard.clone() };

@@ -60,9 +60,9 @@ pub fn namespace(path: &str) -> &str {
 
 /// Whether [`namespace`] is `name`, which must not be empty. This is cheaper than to compute the namespace.
 #[inline]
-pub fn is_in_namespace(path: &str, name: &str) -> bool {
-    let path = path.strip_prefix('/').unwrap_or(path);
-    path.strip_prefix(name).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+pub fn is_in_namespace(path: &[u8], name: &str) -> bool {
+    let path = path.strip_prefix(b"/").unwrap_or(path);
+    path.strip_prefix(name.as_bytes()).is_some_and(|rest| matches!(rest, [] | [b'/', ..]))
 }
 
 /// Whether `path` is a descendant of `top`.
@@ -111,7 +111,7 @@ mod tests {
         assert_eq!(name("/"), "");
         assert_eq!(namespace("/a/b"), "a");
         for (path, name) in [("/a/b", "a"), ("/a", "a"), ("/ab", "a"), ("/ab/a", "a"), ("/", "a"), ("a", "a")] {
-            assert_eq!(is_in_namespace(path, name), namespace(path) == name, "{path}");
+            assert_eq!(is_in_namespace(path.as_bytes(), name), namespace(path) == name, "{path}");
         }
     }
 }

@@ -51,6 +51,7 @@ pub struct RequestHeader {
 impl RequestHeader {
     pub const BYTES: usize = 8;
 
+    #[inline]
     pub fn decode(reader: &mut Reader<'_>) -> Result<RequestHeader, Malformed> {
         Ok(RequestHeader { xid: Xid(reader.i32()?), op: reader.i32()? })
     }
@@ -267,11 +268,13 @@ impl<'a> Request<'a> {
     ///
     /// Errors: [`Malformed`] if the record is not one of this operation, or if the operation is not for clients (the
     /// caller has refused those already). A null field is reported only if the record is complete.
+    #[inline]
     pub fn decode(op: OpCode, reader: Reader<'a>) -> Result<Request<'a>, Malformed> {
-        Request::decode_fields(op, &mut reader.clone()).map_err(|malformed| match malformed {
-            Malformed::NULL_STRING | Malformed::NULL_ACL_ID => skip_write(op, reader).err().unwrap_or(malformed),
-            _ => malformed,
-        })
+        let mut decoded = Request::decode_fields(op, &mut reader.clone());
+        if let Err(null @ (Malformed::NULL_STRING | Malformed::NULL_ACL_ID)) = &mut decoded {
+            *null = skip_write(op, reader).err().unwrap_or(*null);
+        }
+        decoded
     }
 
     fn decode_fields(op: OpCode, r: &mut Reader<'a>) -> Result<Request<'a>, Malformed> {

@@ -13,6 +13,7 @@
 
 use super::{BatchId, SegmentId};
 use crate::base::{Zxid, limits};
+use smallvec::SmallVec;
 use zerocopy::little_endian::{I64, U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
@@ -64,8 +65,8 @@ pub(super) struct Pending {
     bytes: Vec<u8>,
     first_zxid: Zxid,
     last_zxid: Zxid,
-    record_count: u32,
-    payload_crc: u32,
+    /// Copies of the record headers, which are summed in one piece.
+    heads: SmallVec<[RecordHeader; 4]>,
 }
 
 /// The place of a batch: journal, file, and position in the chain.
@@ -90,7 +91,7 @@ impl Pending {
     pub fn new(mut buffer: Vec<u8>, last_zxid: Zxid) -> Pending {
         buffer.clear();
         buffer.resize(HEADER_BYTES, 0);
-        Pending { bytes: buffer, first_zxid: last_zxid, last_zxid, record_count: 0, payload_crc: 0 }
+        Pending { bytes: buffer, first_zxid: last_zxid, last_zxid, heads: SmallVec::new() }
     }
 
     /// Its length on disk, in bytes.
@@ -108,7 +109,7 @@ impl Pending {
         let body = &self.bytes[start + RECORD_HEADER_BYTES..];
         let head = RecordHeader { length: U32::new(body.len() as u32), crc: U32::new(crc32c::crc32c(body)) };
         self.bytes[start..start + RECORD_HEADER_BYTES].copy_from_slice(head.as_bytes());
-        if self.disk_bytes() > bytes_max && self.record_count > 0 {
+        if self.disk_bytes() > bytes_max && !self.heads.is_empty() {
             let mut next = Pending::new(Vec::with_capacity(self.bytes.len()), self.last_zxid);
             next.bytes.extend_from_slice(&self.bytes[start..]);
             next.count(zxid, &head);
@@ -120,12 +121,11 @@ impl Pending {
     }
 
     fn count(&mut self, zxid: Zxid, head: &RecordHeader) {
-        if self.record_count == 0 {
+        if self.heads.is_empty() {
             self.first_zxid = zxid;
         }
         self.last_zxid = zxid;
-        self.record_count += 1;
-        self.payload_crc = crc32c::crc32c_append(self.payload_crc, head.as_bytes());
+        self.heads.push(*head);
     }
 
     /// Gives it its place in the chain and fills it up to whole blocks.
@@ -133,7 +133,7 @@ impl Pending {
         let mut header = Header {
             magic: MAGIC,
             format: U32::new(FORMAT),
-            record_count: U32::new(self.record_count),
+            record_count: U32::new(self.heads.len() as u32),
             journal: U64::new(place.journal),
             segment: U64::new(place.segment.0),
             segment_bytes: U64::new(place.segment_bytes),
@@ -141,7 +141,7 @@ impl Pending {
             first_zxid: I64::new(self.first_zxid.0),
             last_zxid: I64::new(self.last_zxid.0),
             payload_bytes: U32::new((self.bytes.len() - HEADER_BYTES) as u32),
-            payload_crc: U32::new(self.payload_crc),
+            payload_crc: U32::new(crc32c::crc32c(self.heads.as_bytes())),
             previous_crc: U32::new(place.previous_crc),
             header_crc: U32::new(0),
         };
@@ -150,7 +150,7 @@ impl Pending {
         self.bytes[..HEADER_BYTES].copy_from_slice(header.as_bytes());
         let length = self.disk_bytes();
         self.bytes.resize(length, 0);
-        Sealed { bytes: self.bytes, header_crc, through: self.last_zxid, record_count: self.record_count }
+        Sealed { bytes: self.bytes, header_crc, through: self.last_zxid, record_count: header.record_count.get() }
     }
 }
 

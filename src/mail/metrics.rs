@@ -354,7 +354,7 @@ impl Namespaces {
     /// Returns whether the path is wanted as a sample. While samples are wanted there is no last namespace, so the quick way
     /// need not ask.
     #[inline]
-    pub fn add(&mut self, path: &str, value: u64) -> bool {
+    pub fn add(&mut self, path: &[u8], value: u64) -> bool {
         match self.entries.get_mut(self.last) {
             Some((name, summary)) if path::is_in_namespace(path, name) => summary.add(value),
             _ => return self.add_slowly(path, value),
@@ -362,8 +362,8 @@ impl Namespaces {
         false
     }
 
-    fn add_slowly(&mut self, path: &str, value: u64) -> bool {
-        self.add_elsewhere(path::namespace(path), value);
+    fn add_slowly(&mut self, path: &[u8], value: u64) -> bool {
+        self.add_elsewhere(path::namespace(str::from_utf8(path).unwrap_or_default()), value);
         if self.wanted == 0 {
             return false;
         }
@@ -544,7 +544,7 @@ mod tests {
         let mut metrics = Metrics::default();
         for number in 0..2000 {
             for name in [format!("{number}"), "x".repeat(1_000_000)] {
-                metrics.read_per_namespace.add(&name, 1);
+                metrics.read_per_namespace.add(name.as_bytes(), 1);
                 metrics.quota_exceeded(&name);
             }
         }

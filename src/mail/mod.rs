@@ -21,4 +21,4 @@ pub use survey::{
     QuotaReport, ReplicaReport, Report, ShardReport, Sizes, SurveyKind, TreeReport,
 };
 pub use to_replica::{Connect, Submit, ToReplica};
-pub use to_shard::{Answer, AnswerKind, Body, Changes, Entry, Past, Service, ToShard};
+pub use to_shard::{Answer, AnswerKind, Body, Changes, Entry, Past, Service, ToShard, written};

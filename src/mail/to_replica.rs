@@ -59,3 +59,11 @@ pub enum ToReplica {
         report: Box<ShardReport>,
     },
 }
+
+impl ToReplica {
+    /// Whether this is a short request that changes one znode at most.
+    pub fn is_small_write(&self) -> bool {
+        let ToReplica::Submit(Submit { op, body, .. }) = self else { return false };
+        body.len() <= 1024 && matches!(op, OpCode::Create | OpCode::Create2 | OpCode::Delete | OpCode::SetData)
+    }
+}

@@ -6,11 +6,19 @@ use bytes::Bytes;
 use smallvec::SmallVec;
 
 use super::{Report, SurveyKind};
-use crate::base::{ConnId, ErrorCode, Origin, SessionId, Stat, Xid, Zxid};
+use crate::base::{ConnId, ErrorCode, Origin, SessionId, Xid, Zxid};
 use crate::tree::{Change, Tree, Znode};
 
 /// What one transaction changes. Two fit in place: most transactions make one or two.
 pub type Changes = SmallVec<[Change; 2]>;
+
+/// The znode that a single write has made or changed. Its change is the first; the usage of a quota comes behind it.
+pub fn written(changes: &[Change]) -> Option<&Znode> {
+    changes.iter().find_map(|change| match change {
+        Change::Insert { node, .. } | Change::SetData { node, .. } | Change::SetAcl { node } => Some(node),
+        _ => None,
+    })
+}
 
 /// One step of the committed stream: what changed, and who waits for it. Every shard gets every entry.
 #[derive(Clone, Debug)]
@@ -42,13 +50,14 @@ pub enum AnswerKind {
     Hangup,
 }
 
-/// A write's reply record. The znode's path is the created path.
+/// A write's reply record. The znode's path is the created path. The stat is that of the entry's [`written`] znode: the shard
+/// takes it from its own tree.
 #[derive(Clone, Debug)]
 pub enum Body {
     None,
     Path(Znode),
-    PathStat(Znode, Stat),
-    Stat(Stat),
+    PathStat(Znode),
+    Stat,
     /// `sync`'s path and the slots of a multi, encoded already.
     Encoded(Bytes),
     /// No record, because the request has failed. These are its own bytes, for the list of slow requests.

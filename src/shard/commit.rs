@@ -11,7 +11,7 @@ use crate::codec::opcode::OpCode;
 use crate::codec::reply::{self, ConnectResponse, EventKind};
 use crate::codec::request::RequestHeader;
 use crate::mail::metrics::{Advanced, Counter};
-use crate::mail::{Answer, AnswerKind, Body, Entry};
+use crate::mail::{Answer, AnswerKind, Body, Entry, written};
 use crate::tree::{Change, PREFETCHED, Znode, ZnodeKind};
 
 impl Shard {
@@ -94,7 +94,7 @@ impl Shard {
     /// Every shard applies every write, so only the first shard counts them.
     fn count_write(&mut self, change: &Change, node: &Znode, data_bytes: usize) {
         if self.settings.shard == ShardId(0) {
-            let path = node.path();
+            let path = node.path_bytes();
             if self.metrics.write_per_namespace.add(path, (path.len() + data_bytes) as u64) {
                 self.sample_change(change);
             }
@@ -188,11 +188,11 @@ impl Shard {
         reply::reply(&mut c.output, xid, applied, error, |w| match body {
             Body::None | Body::Refused(_) => {}
             Body::Path(node) => w.string(node.path()),
-            Body::PathStat(node, stat) => {
+            Body::PathStat(node) => {
                 w.string(node.path());
-                w.stat(stat);
+                w.stat(&self.tree.stat_of(node));
             }
-            Body::Stat(stat) => w.stat(stat),
+            Body::Stat => w.stat(&self.tree.stat_of(written(&entry.changes).expect("a write has changed a znode"))),
             Body::Encoded(bytes) => w.0.extend_from_slice(bytes),
         });
         let reply_bytes = c.output.len() - start;

@@ -2,12 +2,11 @@
 //!
 //! A read borrows from the frame, the tree and the connection's output. It allocates nothing, unless it sets a watch.
 
-use super::conn::Conn;
 use super::effort::{self, ENTRY, Price};
 use super::slices::{List, Sliced, Written};
 use super::watching::Rewatch;
 use super::{Effects, Shard, mark_dirty};
-use crate::base::{ConnId, ErrorCode, Instant, Now, Perms, Xid, Zxid, limits, path};
+use crate::base::{ConnId, ErrorCode, Id, Instant, Now, Perms, Xid, Zxid, limits, path};
 use crate::codec::frame::LENGTH_BYTES;
 use crate::codec::opcode::OpCode;
 use crate::codec::request::{ReadOp, Request, RequestHeader};
@@ -56,7 +55,7 @@ impl Shard {
             return self.fault(conn, "unsupported operation", false, now, out);
         };
         let asked = Asked { xid: header.xid, op, arrived };
-        match self.answer(conn, &asked, Request::decode(op, record)) {
+        match self.answer(conn, &asked, &Request::decode(op, record)) {
             Answered::Now { bytes, error } => self.finish(conn, &asked, bytes, error, now, out),
             Answered::InSlices => {
                 self.serve_slice(conn, now, out);
@@ -69,53 +68,52 @@ impl Shard {
     }
 
     /// Writes the reply, or begins to.
-    fn answer(&mut self, conn: ConnId, asked: &Asked, request: Result<Request<'_>, Malformed>) -> Answered {
+    fn answer(&mut self, conn: ConnId, asked: &Asked, request: &Result<Request<'_>, Malformed>) -> Answered {
         let zxid = self.applied;
         let Shard { conns, tree, watches, settings, metrics, effort, allowance, .. } = self;
         let Some(c) = conns.get_mut(conn) else { return Answered::Nobody };
-        if let Ok(Request::SetWatches(lists)) = &request {
+        if let Ok(Request::SetWatches(lists)) = request {
             c.sliced = Some(Box::new(Sliced::Watches(Rewatch::new(*asked, lists))));
             return Answered::InSlices;
         }
-        let view = View { tree, rules: &settings.auth };
-        let mut output = std::mem::take(&mut c.output);
-        let start = output.len();
+        let view = View { tree, rules: &settings.auth, ids: &c.ids };
+        let start = c.output.len();
         let xid = if matches!(request, Ok(Request::Ping)) { Xid::PING } else { asked.xid };
         let mut sliced = None;
         // A malformed request gets an error, and the connection lives on (parity X-14).
-        let answer = |w: &mut Writer<'_>| match request.map_err(|_| ErrorCode::MarshallingError)? {
+        let answer = |w: &mut Writer<'_>| match *request.as_ref().map_err(|_| ErrorCode::MarshallingError)? {
             Request::Ping => Ok(()),
-            Request::GetData { path, watch } => {
-                let node = view.readable(&path, c)?;
+            Request::GetData { ref path, watch } => {
+                let node = view.readable(path)?;
                 if watch {
-                    allowance.arm(watches, metrics, c.id, key(&path), Mode::Data)?;
+                    allowance.arm(watches, metrics, c.id, key(path), Mode::Data)?;
                 }
                 data_and_stat(w, &node);
-                count_read(metrics, &path, node.data().map_or(0, <[u8]>::len));
+                count_read(metrics, path, node.data().map_or(0, <[u8]>::len));
                 Ok(())
             }
-            Request::Exists { path, watch } => {
+            Request::Exists { ref path, watch } => {
                 if path.contains('\0') {
                     return Err(ErrorCode::BadArguments);
                 }
-                let node = view.readable(&path, c);
+                let node = view.readable(path);
                 // This read sets its watch also if the znode does not exist: then the client waits for its creation
                 // (WA-12).
-                if watch && !matches!(node, Err(ErrorCode::NoAuth)) && (node.is_ok() || path::is_valid(&path)) {
-                    allowance.arm(watches, metrics, c.id, key(&path), Mode::Data)?;
+                if watch && !matches!(node, Err(ErrorCode::NoAuth)) && (node.is_ok() || path::is_valid(path)) {
+                    allowance.arm(watches, metrics, c.id, key(path), Mode::Data)?;
                 }
                 w.stat(&node?.stat());
-                count_read(metrics, &path, 0);
+                count_read(metrics, path, 0);
                 Ok(())
             }
-            Request::GetChildren { path, watch, with_stat } => {
-                let node = view.readable(&path, c)?;
+            Request::GetChildren { ref path, watch, with_stat } => {
+                let node = view.readable(path)?;
                 if watch {
-                    allowance.arm(watches, metrics, c.id, key(&path), Mode::Child)?;
+                    allowance.arm(watches, metrics, c.id, key(path), Mode::Child)?;
                 }
                 if node.num_children() > settings.entries_at_once {
                     let stat = with_stat.then(|| node.stat());
-                    sliced = Some((tree.list_children(&node), "".into(), stat, Some(path.into())));
+                    sliced = Some((tree.list_children(&node), "".into(), stat, Some(path.as_ref().into())));
                     return Ok(());
                 }
                 effort.pay(node.num_children() as Price * ENTRY);
@@ -123,15 +121,15 @@ impl Shard {
                 if with_stat {
                     w.stat(&node.stat());
                 }
-                count_read(metrics, &path, bytes);
+                count_read(metrics, path, bytes);
                 Ok(())
             }
-            Request::GetAcl { path } => {
-                let node = tree.get(&path).ok_or(ErrorCode::NoNode)?;
-                if !view.permits(&node, c, Perms::READ | Perms::ADMIN) {
+            Request::GetAcl { ref path } => {
+                let node = tree.get(path).ok_or(ErrorCode::NoNode)?;
+                if !view.permits(&node, Perms::READ | Perms::ADMIN) {
                     return Err(ErrorCode::NoAuth);
                 }
-                if view.permits(&node, c, Perms::ADMIN) {
+                if view.permits(&node, Perms::ADMIN) {
                     w.acl(node.acl());
                 } else {
                     w.acl(&acl::redact(node.acl()));
@@ -139,12 +137,12 @@ impl Shard {
                 w.stat(&node.stat());
                 Ok(())
             }
-            Request::GetAllChildrenNumber { path } => {
-                let node = view.readable(&path, c)?;
+            Request::GetAllChildrenNumber { ref path } => {
+                let node = view.readable(path)?;
                 w.i32(node.descendant_count() as i32);
                 Ok(())
             }
-            Request::GetEphemerals { prefix } => {
+            Request::GetEphemerals { ref prefix } => {
                 let prefix = prefix.as_deref().unwrap_or_default().trim_matches(|c: char| c <= ' ');
                 let prefix = if prefix == "/" { "" } else { prefix };
                 effort.pay(tree.ephemeral_count_of(c.session) as Price);
@@ -163,36 +161,36 @@ impl Shard {
                 }
                 Ok(())
             }
-            Request::MultiRead(ops) => {
+            Request::MultiRead(ref ops) => {
                 let end = w.0.len() + limits::MULTI_READ_FRAMES * settings.frame_bytes_max;
                 let mut price = 0;
-                for op in &ops {
+                for op in ops {
                     if w.0.len() > end || price > limits::MULTI_READ_NANOS {
                         effort.pay(price);
                         metrics.meet(Limit::MultiRead);
                         return Err(ErrorCode::MarshallingError);
                     }
-                    price += ENTRY + view.multi_read(w, op, c);
+                    price += ENTRY + view.multi_read(w, op);
                 }
                 effort.pay(price);
                 reply::multi_end(w);
                 Ok(())
             }
-            Request::AddWatch { path, mode } => {
+            Request::AddWatch { ref path, mode } => {
                 let mode = match mode {
                     0 => Mode::Persistent,
                     1 => Mode::Recursive,
                     _ => return Err(ErrorCode::MarshallingError),
                 };
-                if !path::is_valid(&path) {
+                if !path::is_valid(path) {
                     return Err(ErrorCode::BadArguments);
                 }
-                allowance.arm(watches, metrics, c.id, &path, mode)?;
+                allowance.arm(watches, metrics, c.id, path, mode)?;
                 w.i32(0);
                 Ok(())
             }
-            Request::CheckWatches { path, kind } => super::watching::check(watches, c.id.slot, key(&path), kind),
-            Request::RemoveWatches { path, kind } => super::watching::remove(watches, c.id.slot, key(&path), kind),
+            Request::CheckWatches { ref path, kind } => super::watching::check(watches, c.id.slot, key(path), kind),
+            Request::RemoveWatches { ref path, kind } => super::watching::remove(watches, c.id.slot, key(path), kind),
             // Cannot come here: writes that can be decoded went to the replica, auth and sasl were answered when
             // they were read, and setWatches above.
             Request::Create(_)
@@ -207,10 +205,9 @@ impl Shard {
             | Request::Auth { .. }
             | Request::Sasl { .. } => Err(ErrorCode::MarshallingError),
         };
-        let outcome = reply::reply_or_error(&mut output, xid, zxid, answer);
+        let outcome = reply::reply_or_error(&mut c.output, xid, zxid, answer);
         if let Some((listing, prefix, stat, parent)) = sliced {
-            output.truncate(start);
-            c.output = output;
+            c.output.truncate(start);
             // The price of sharing the tree's slots with the listing.
             effort.pay(tree.znode_count() as Price / 8);
             let written = Written::default();
@@ -218,9 +215,7 @@ impl Shard {
             c.sliced = Some(Box::new(Sliced::List(list)));
             return Answered::InSlices;
         }
-        let bytes = output.len() - start;
-        c.output = output;
-        Answered::Now { bytes, error: outcome.err() }
+        Answered::Now { bytes: c.output.len() - start, error: outcome.err() }
     }
 
     /// Updates the metrics after a request was answered. `bytes` is the size of the reply.
@@ -270,24 +265,27 @@ impl Shard {
 struct View<'a> {
     tree: &'a Tree,
     rules: &'a AuthRules,
+    /// The client's.
+    ids: &'a [Id],
 }
 
 impl<'a> View<'a> {
     /// The znode, if it is there (else NoNode) and this connection may read it (else NoAuth).
-    fn readable(&self, path: &str, c: &Conn) -> Result<Node<'a>, ErrorCode> {
+    #[inline]
+    fn readable(&self, path: &str) -> Result<Node<'a>, ErrorCode> {
         let node = self.tree.get(path).ok_or(ErrorCode::NoNode)?;
-        if self.permits(&node, c, Perms::READ) { Ok(node) } else { Err(ErrorCode::NoAuth) }
+        if self.permits(&node, Perms::READ) { Ok(node) } else { Err(ErrorCode::NoAuth) }
     }
 
-    fn permits(&self, node: &Node<'a>, c: &Conn, wanted: i32) -> bool {
-        node.acl_id() == AclId::OPEN || acl::permits(node.acl(), &c.ids, wanted, self.rules)
+    fn permits(&self, node: &Node<'a>, wanted: i32) -> bool {
+        node.acl_id() == AclId::OPEN || acl::permits(node.acl(), self.ids, wanted, self.rules)
     }
 
     /// Writes one result of a multiRead (parity MU-08, MU-11). Returns the price of a list of children without its
     /// bytes.
-    fn multi_read(&self, w: &mut Writer<'_>, op: &ReadOp<'_>, c: &Conn) -> Price {
+    fn multi_read(&self, w: &mut Writer<'_>, op: &ReadOp<'_>) -> Price {
         let (ReadOp::GetData { path } | ReadOp::GetChildren { path }) = op;
-        match (self.readable(path, c), op) {
+        match (self.readable(path), op) {
             (Ok(node), ReadOp::GetData { .. }) => {
                 reply::multi_header(w, OpCode::GetData.code(), 0);
                 data_and_stat(w, &node);
@@ -306,6 +304,7 @@ impl<'a> View<'a> {
     }
 }
 
+#[inline]
 fn data_and_stat(w: &mut Writer<'_>, node: &Node<'_>) {
     w.buffer(node.data());
     w.stat(&node.stat());
@@ -328,7 +327,7 @@ fn key(path: &str) -> &str {
 }
 
 pub(super) fn count_read(metrics: &mut Metrics, path: &str, bytes: usize) {
-    if metrics.read_per_namespace.add(path, (path.len() + bytes + STAT_BYTES) as u64) {
+    if metrics.read_per_namespace.add(path.as_bytes(), (path.len() + bytes + STAT_BYTES) as u64) {
         metrics.sample_read(key(path));
     }
 }

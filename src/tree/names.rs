@@ -88,7 +88,7 @@ impl Names {
     }
 
     pub fn find(&self, slab: &Slab, hash: PathHash, path: &[u8]) -> Option<u32> {
-        self.parts[hash.part()].find(hash.0, |slot| slab.at(*slot).znode().path_bytes() == path).copied()
+        self.parts[hash.part()].find(hash.0, |slot| slab.at(*slot).znode().has_path(path)).copied()
     }
 
     /// Fetches the place where a search for this hash begins, and near which [`Names::insert`] would write.

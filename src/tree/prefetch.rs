@@ -1,9 +1,10 @@
-//! Fetches znodes into the processor's caches before they are needed. Changes nothing.
+//! Fetches znodes into the processor's caches before they are needed. Changes no znode.
 //!
 //! A lookup waits for memory three times: for the table of names, for the slot, and for the znode. Each wait begins when the one
 //! before has ended. For many paths each of the three is done in a short loop of its own, in which the processor waits for many
-//! places at once (`tuning/experiments.md`).
+//! places at once (`tuning/experiments.md`). The slots that it finds are kept for the lookups that follow.
 
+use std::cell::Cell;
 use std::hint::black_box;
 
 use super::change::Change;
@@ -13,11 +14,42 @@ use super::store::Tree;
 /// How many znodes a caller should fetch together: they must still be in a near cache when their turn comes.
 pub const PREFETCHED: usize = 64;
 
-/// For fewer znodes than this, the second lookup costs more than the fetching saves.
+/// For fewer znodes than this, the fetching costs more than it saves.
 const FEW: usize = 4;
 
 /// Longer paths are not fetched: a client could have a megabyte hashed twice.
 const PATH_BYTES_MAX: usize = 512;
+
+/// The slots in which the next lookups will probably end, in their order. A slot is never trusted without a look at its path.
+pub(super) struct Foreseen {
+    slots: [Cell<u32>; PREFETCHED],
+    next: Cell<usize>,
+    end: Cell<usize>,
+}
+
+impl Foreseen {
+    pub fn new() -> Foreseen {
+        Foreseen { slots: [const { Cell::new(0) }; PREFETCHED], next: Cell::new(0), end: Cell::new(0) }
+    }
+
+    fn expect(&self, slots: impl Iterator<Item = u32>) {
+        self.next.set(0);
+        self.end.set(self.slots.iter().zip(slots).map(|(place, slot)| place.set(slot)).count());
+    }
+
+    #[inline]
+    fn rest(&self) -> &[Cell<u32>] {
+        &self.slots[self.next.get()..self.end.get()]
+    }
+
+    /// The first of the next few slots that is the right one. If none is, the lookups have gone another way, and all are forgotten.
+    #[inline]
+    pub fn take(&self, is_right: impl Fn(u32) -> bool) -> Option<u32> {
+        let found = self.rest().iter().map(Cell::get).take(FEW).enumerate().find(|(_, slot)| is_right(*slot));
+        self.next.set(found.map_or(self.end.get(), |(passed, _)| self.next.get() + passed + 1));
+        found.map(|(_, slot)| slot)
+    }
+}
 
 impl Tree {
     /// Fetches the znodes at these paths, or the places where they would be inserted. A path may be any bytes.
@@ -25,7 +57,8 @@ impl Tree {
         let hashes = paths.filter(|path| path.len() <= PATH_BYTES_MAX).map(|path| self.names.hash(path));
         in_groups(hashes, |hashes: &[PathHash]| {
             hashes.iter().for_each(|hash| self.names.prefetch(*hash));
-            self.prefetch_slots(hashes.iter().filter_map(|hash| self.names.guess(*hash)));
+            self.foreseen.expect(hashes.iter().filter_map(|hash| self.names.guess(*hash)));
+            self.prefetch_slots(self.foreseen.rest().iter().map(Cell::get));
         });
     }
 

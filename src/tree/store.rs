@@ -7,6 +7,7 @@ use super::acl_table::AclTable;
 use super::digest::Digests;
 use super::edit::Undo;
 use super::names::{Names, PathHash};
+use super::prefetch::Foreseen;
 use super::slab::{Family, NIL, ROOT, Slab, Slot};
 use super::walk::Walk;
 use super::znode::{AclId, Meta, TreeRules, Znode, ZnodeKind, text};
@@ -22,6 +23,7 @@ pub struct Tree {
     found: Cell<u32>,
     /// As `found`, for parents: several children of one znode are often created one after the other.
     found_parent: Cell<u32>,
+    pub(super) foreseen: Foreseen,
     pub(super) acls: AclTable,
     pub(super) ephemerals: BTreeMap<SessionId, BTreeSet<u32>>,
     pub(super) ephemeral_count: usize,
@@ -57,6 +59,7 @@ impl Tree {
             names: Names::new(rules.secret),
             found: Cell::new(ROOT),
             found_parent: Cell::new(ROOT),
+            foreseen: Foreseen::new(),
             acls: AclTable::new(rules.secret),
             ephemerals: BTreeMap::new(),
             ephemeral_count: 0,
@@ -96,6 +99,7 @@ impl Tree {
             names: self.names.clone(),
             found: Cell::new(ROOT),
             found_parent: Cell::new(ROOT),
+            foreseen: Foreseen::new(),
             acls: self.acls.clone(),
             ephemerals: self.ephemerals.clone(),
             ephemeral_count: self.ephemeral_count,
@@ -117,18 +121,28 @@ impl Tree {
     }
 
     pub(super) fn find(&self, path: &[u8], hash: PathHash) -> Option<u32> {
-        if path == b"/" { Some(ROOT) } else { self.look_up(&self.found, path, || hash) }
+        self.look_up(&self.found, path, || self.names.find(&self.slab, hash, path))
+    }
+
+    /// Tries the slot in `found` before it begins a `search`. "" is the root too.
+    #[inline]
+    fn look_up(&self, found: &Cell<u32>, path: &[u8], search: impl FnOnce() -> Option<u32>) -> Option<u32> {
+        if matches!(path, b"" | b"/") {
+            return Some(ROOT);
+        }
+        if !self.is_at(found.get(), path) {
+            found.set(search()?);
+        }
+        Some(found.get())
     }
 
     #[inline]
-    fn look_up(&self, found: &Cell<u32>, path: &[u8], hash: impl FnOnce() -> PathHash) -> Option<u32> {
-        let last = found.get();
-        if self.slab.at(last).node.as_ref().is_some_and(|node| node.path_bytes() == path) {
-            return Some(last);
-        }
-        let slot = self.names.find(&self.slab, hash(), path)?;
-        found.set(slot);
-        Some(slot)
+    fn is_at(&self, slot: u32, path: &[u8]) -> bool {
+        self.slab.at(slot).node.as_ref().is_some_and(|node| node.has_path(path))
+    }
+
+    fn search(&self, path: &[u8]) -> Option<u32> {
+        self.names.find(&self.slab, self.names.hash(path), path)
     }
 
     /// The slot of a path; "" is the root too.
@@ -138,18 +152,13 @@ impl Tree {
 
     /// As [`Tree::slot_of`]; the path of a znode is not looked at as text for it.
     pub(super) fn slot_of_bytes(&self, path: &[u8]) -> Option<u32> {
-        if path.is_empty() || path == b"/" {
-            return Some(ROOT);
-        }
-        self.look_up(&self.found, path, || self.names.hash(path))
+        let foreseen = || self.foreseen.take(|slot| self.is_at(slot, path));
+        self.look_up(&self.found, path, || foreseen().or_else(|| self.search(path)))
     }
 
     /// The slot of a path to which a child comes.
     pub(super) fn slot_of_parent(&self, path: &[u8]) -> Option<u32> {
-        if path.is_empty() || path == b"/" {
-            return Some(ROOT);
-        }
-        self.look_up(&self.found_parent, path, || self.names.hash(path))
+        self.look_up(&self.found_parent, path, || self.search(path))
     }
 
     #[inline]
@@ -159,6 +168,7 @@ impl Tree {
     }
 
     /// The znode at `path`, borrowed. "" is an alias of "/".
+    #[inline]
     pub fn get(&self, path: &str) -> Option<Node<'_>> {
         self.slot_of(path).map(|slot| self.node_at(slot))
     }
@@ -171,6 +181,12 @@ impl Tree {
     /// The znode now at the path of this version of it, borrowed.
     pub fn current(&self, version: &Znode) -> Option<Node<'_>> {
         self.slot_of_bytes(version.path_bytes()).map(|slot| self.node_at(slot))
+    }
+
+    /// The stat of a znode that has just been written.
+    #[inline]
+    pub fn stat_of(&self, version: &Znode) -> Stat {
+        self.current(version).map(|node| node.stat()).unwrap_or_default()
     }
 
     /// The names (not the paths) of a znode's children, the newest first.
@@ -256,6 +272,7 @@ pub struct Node<'a> {
 }
 
 impl<'a> Node<'a> {
+    #[inline]
     fn family(&self) -> Family {
         self.tree.slab.family(self.slot)
     }
@@ -268,6 +285,7 @@ impl<'a> Node<'a> {
         self.znode.path()
     }
 
+    #[inline]
     pub fn data(&self) -> Option<&'a [u8]> {
         self.znode.data()
     }
@@ -307,6 +325,7 @@ impl<'a> Node<'a> {
     }
 
     /// As clients see it (parity ZN-08, ZN-11).
+    #[inline]
     pub fn stat(&self) -> Stat {
         let family = self.family();
         let Meta { czxid, mzxid, ctime, mtime, version, aversion, .. } = self.znode.meta();

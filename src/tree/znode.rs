@@ -1,8 +1,7 @@
 //! One version of one znode: immutable, shared between the trees of all cores, one allocation.
 
 use crate::base::{HashSecret, SessionId, WallMs, Zxid};
-use smallvec::SmallVec;
-use triomphe::ThinArc;
+use triomphe::{Arc, HeaderWithLength, ThinArc};
 
 /// An interned ACL list. 0 is `world:anyone` with every permission and is never in the table.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
@@ -177,16 +176,19 @@ impl Znode {
         if let ([whole, []], false, false) = (content, owned, changed) {
             return Znode(ThinArc::from_header_and_slice(header, whole));
         }
-        let bytes = OWNER_BYTES + LATER_BYTES + content[0].len() + content[1].len();
-        let mut joined: SmallVec<[u8; 1024]> = SmallVec::with_capacity(bytes);
+        let bytes = usize::from(owned) * OWNER_BYTES + usize::from(changed) * LATER_BYTES;
+        let bytes = bytes + content[0].len() + content[1].len();
+        let mut node = Arc::from_header_and_iter(HeaderWithLength::new(header, bytes), std::iter::repeat_n(0, bytes));
+        let mut rest = &mut Arc::get_mut(&mut node).expect("nobody else has it yet").slice;
+        let mut put = |part: &[u8]| rest.split_off_mut(..part.len()).expect("counted above").copy_from_slice(part);
         if owned {
-            joined.extend_from_slice(&meta.owner.to_ne_bytes());
+            put(&meta.owner.to_ne_bytes());
         }
         if changed {
-            joined.extend_from_slice(&later.to_bytes());
+            put(&later.to_bytes());
         }
-        content.iter().for_each(|part| joined.extend_from_slice(part));
-        Znode(ThinArc::from_header_and_slice(header, &joined))
+        content.into_iter().for_each(put);
+        Znode(Arc::into_thin(node))
     }
 
     /// The same path and data under another `meta`.
@@ -258,6 +260,13 @@ impl Znode {
     #[inline]
     pub fn path_bytes(&self) -> &[u8] {
         &self.content()[..self.path_len()]
+    }
+
+    /// Siblings differ at the end of their paths, so the end is compared first.
+    #[inline]
+    pub(super) fn has_path(&self, path: &[u8]) -> bool {
+        let own = self.path_bytes();
+        own.last_chunk::<8>() == path.last_chunk::<8>() && own == path
     }
 
     /// `None` is null data, which clients tell from empty (parity ZN-18).

@@ -4,27 +4,20 @@ use super::Core;
 use crate::base::ErrorCode;
 use crate::codec::opcode::OpCode;
 use crate::codec::{Malformed, Reader, Writer};
-use crate::mail::{Body, Changes};
-use crate::tree::Change;
+use crate::mail::{Body, Changes, written};
 
 impl Core {
-    /// The reply's body for a successful `op`. The first change is that of the znode itself; the usage of a quota comes behind
-    /// it.
+    /// The reply's body for a successful `op`.
     pub fn reply_body(&self, op: OpCode, changes: &Changes) -> Body {
-        let node = changes.iter().find_map(|change| match change {
-            Change::Insert { node, .. } | Change::SetData { node, .. } | Change::SetAcl { node } => Some(node),
-            _ => None,
-        });
-        let Some(node) = node else { return Body::None };
-        let stat = || self.tree.current(node).map(|found| found.stat()).unwrap_or_default();
+        let Some(node) = written(changes) else { return Body::None };
         match op {
             OpCode::Create => Body::Path(node.clone()),
-            OpCode::Create2 | OpCode::CreateContainer | OpCode::CreateTtl => Body::PathStat(node.clone(), stat()),
-            OpCode::SetData | OpCode::SetAcl => Body::Stat(stat()),
+            OpCode::Create2 | OpCode::CreateContainer | OpCode::CreateTtl => Body::PathStat(node.clone()),
+            OpCode::SetData | OpCode::SetAcl => Body::Stat,
             OpCode::Reconfig => {
                 let mut body = Vec::new();
                 Writer(&mut body).buffer(node.data());
-                Writer(&mut body).stat(&stat());
+                Writer(&mut body).stat(&self.tree.stat_of(node));
                 Body::Encoded(body.into())
             }
             _ => Body::None,

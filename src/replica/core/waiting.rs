@@ -41,7 +41,8 @@ impl Waiting {
             return None;
         }
         self.unconfirmed.iter_mut().for_each(|place| *place -= ready);
-        Some(self.entries.drain(..ready).collect())
+        // The length of a range is known, so the entries are moved only once.
+        Some((0..ready).map(|_| self.entries.pop_front().expect("counted above")).collect())
     }
 
     /// The audit log hears of this when the entry of `zxid` leaves.

@@ -96,9 +96,8 @@ fn create_replies_have_their_shapes() {
     let entry = rig.entry(SessionId(9), &create("/a", b""), None);
     let crate::tree::Change::Insert { node, .. } = entry.changes[0].clone() else { panic!() };
     rig.deliver(vec![entry]);
-    let stat = rig.shard.tree.get("/a").unwrap().stat();
     rig.answer(conn, AnswerKind::Reply { xid: Xid(1), error: None, body: Body::Path(node.clone()) });
-    rig.answer(conn, AnswerKind::Reply { xid: Xid(2), error: None, body: Body::PathStat(node, stat) });
+    rig.answer(conn, AnswerKind::Reply { xid: Xid(2), error: None, body: Body::PathStat(node) });
     let output = rig.output(conn);
     let replies = frames(&output);
     assert_eq!(replies[0].body, b"\0\0\0\x02/a");
