@@ -135,6 +135,11 @@ impl<L> Client<L> {
         self.in_flight = None;
     }
 
+    /// Whether some of its replies may be sent, and others wait for the disk.
+    pub fn is_half_answered(&self) -> bool {
+        (self.sent + 1..self.replies.len()).contains(&self.held_at())
+    }
+
     /// What may be sent now.
     pub fn sendable(&self) -> &[u8] {
         &self.replies[self.sent..self.held_at()]

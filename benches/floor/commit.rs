@@ -5,6 +5,7 @@ use std::os::fd::BorrowedFd;
 
 use super::clients::{Client, Clients, Id};
 use super::disk::{Batch, Disk};
+use ringkeeper::base::limits;
 use ringkeeper::bench::answers::Answers;
 
 pub struct Commit {
@@ -60,6 +61,15 @@ impl Commit {
             return Ok(());
         }
         self.disk.hand_over(batch)
+    }
+
+    /// As in the server, in a turn with many half answered clients their replies wait for the rest. These clients leave `dirty`, and
+    /// come back with their batch.
+    pub fn hold<L>(clients: &mut Clients<L>, dirty: &mut Vec<Id>) {
+        let mut is_half = |id: &Id| clients.get(*id).is_some_and(|client| client.is_half_answered());
+        if dirty.iter().filter(|id| is_half(id)).count() >= limits::HELD_CLIENTS_MIN {
+            dirty.retain(|id| !is_half(id));
+        }
     }
 
     /// Takes note of a batch that is durable. Clients whose replies may go now go to `dirty`.

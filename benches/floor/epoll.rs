@@ -53,6 +53,7 @@ pub fn serve(listener: TcpListener, mut commit: Commit, answers: &Answers, spin:
         }
         // The disk first: it works while the replies to reads are being sent.
         commit.depart(&mut clients, &mut dirty)?;
+        Commit::hold(&mut clients, &mut dirty);
         for id in dirty.drain(..) {
             flush(id, &mut clients);
         }

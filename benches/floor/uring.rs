@@ -83,6 +83,7 @@ pub fn serve(listener: TcpListener, commit: Commit, answers: &Answers, spin: Dur
         }
         engine.buffers.publish();
         engine.commit.depart(&mut engine.clients, &mut engine.dirty)?;
+        Commit::hold(&mut engine.clients, &mut engine.dirty);
         engine.flush()?;
     }
 }

@@ -127,6 +127,10 @@ pub const MULTI_READ_FRAMES: usize = 16;
 /// Bytes written to sockets in a turn. Beyond it those with little to send are still served, the others in the next turn.
 pub const TURN_SENT_BYTES: usize = 4 << 20;
 
+/// Replies wait for the commit of their client's next write only in a turn with so many clients in this state, and only so long.
+pub const HELD_CLIENTS_MIN: usize = 8;
+pub const HELD_MS_MAX: u64 = 2;
+
 /// Written to one socket at a time.
 pub const SEND_CHUNK_BYTES: usize = 1 << 20;
 

@@ -6,19 +6,18 @@
 
 use std::io;
 use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream};
-use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::time::Duration;
 
-use rustix::event::Timespec;
 use rustix::io::Errno;
-use rustix::time::{Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, timerfd_create, timerfd_settime};
 use socket2::{Domain, Protocol, Socket, Type};
 
 use super::engine::Poller;
 use super::mailbox::Outbox;
 use super::net;
 use super::peers::Moved;
+use super::timer::Timer;
 use crate::base::{Instant, Now, limits};
 
 /// The limits for connections: of the whole server, and of one address.
@@ -79,7 +78,7 @@ pub struct Acceptor {
     admission: Arc<dyn Admission>,
     /// The shard that gets the next connection if several have the fewest.
     next: usize,
-    retry: OwnedFd,
+    retry: Timer,
     /// For how many connections there are file descriptors, besides those that the server needs itself.
     room: usize,
     /// Connections may wait to be accepted.
@@ -94,7 +93,7 @@ pub struct Acceptor {
 const ACCEPTS_PER_TURN: usize = 8;
 
 /// The pause when there are no more file descriptors, in milliseconds (RT-85).
-const EXHAUSTED_PAUSE_MS: i64 = 10;
+const EXHAUSTED_PAUSE_MS: u64 = 10;
 
 /// The least time between two log lines about refused connections, in milliseconds.
 const COMPLAINT_MS: u64 = 1_000;
@@ -135,7 +134,7 @@ impl Acceptor {
         descriptors: u64,
     ) -> io::Result<Acceptor> {
         assert_eq!(ways.len(), loads.len());
-        let retry = timerfd_create(TimerfdClockId::Monotonic, TimerfdFlags::CLOEXEC | TimerfdFlags::NONBLOCK)?;
+        let retry = Timer::new()?;
         Ok(Acceptor {
             doors,
             moved,
@@ -258,11 +257,7 @@ impl Acceptor {
     }
 
     fn pause(&self) {
-        let soon = Itimerspec {
-            it_interval: Timespec { tv_sec: 0, tv_nsec: 0 },
-            it_value: Timespec { tv_sec: 0, tv_nsec: EXHAUSTED_PAUSE_MS * 1_000_000 },
-        };
-        timerfd_settime(&self.retry, TimerfdTimerFlags::empty(), &soon).expect("a valid timer can be set");
+        self.retry.ring_after(Duration::from_millis(EXHAUSTED_PAUSE_MS));
     }
 
     fn complain(&mut self, now: Now, code: &str, what: impl FnOnce() -> String) {

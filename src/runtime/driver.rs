@@ -16,12 +16,8 @@
 
 use std::collections::VecDeque;
 use std::io;
-use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::time::Duration;
-
-use rustix::event::Timespec;
-use rustix::time::{Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, timerfd_create, timerfd_settime};
 
 use super::accept::{Acceptor, Arrival};
 use super::audit::Trail;
@@ -40,6 +36,7 @@ use super::peers::{self, Peers};
 use super::post::{Post, Shards};
 use super::stop::{Phase, Stop};
 use super::stretches::Stretches;
+use super::timer::Timer;
 use super::wake::Wake;
 use crate::base::{ConnId, Instant, Now, Zxid, limits};
 use crate::journal::{DiskEffect, DiskNews};
@@ -89,7 +86,7 @@ pub struct Driver<S, R> {
     wake: Arc<Wake>,
     stop: Arc<Stop>,
     engine: Engine,
-    ticker: OwnedFd,
+    ticker: Timer,
     tick_due: bool,
     spin_micros: u64,
     events: Vec<Ready>,
@@ -131,9 +128,13 @@ const OUR_OWN: &str = "epoll_wait on our own descriptor";
 const WAKE: u64 = u64::MAX;
 const TICK: u64 = u64::MAX - 1;
 const ACCEPT: u64 = u64::MAX - 2;
+const ALARM: u64 = u64::MAX - 3;
 
 /// How long the replica handles mail from shards before it hears other members and the disk again.
 const ORDERING_MAX: Duration = Duration::from_millis(2);
+
+/// The clock is read once for so many small writes.
+const UNTIMED_WRITES: usize = 16;
 
 /// How long a stopping server waits for clients to read their last replies, in milliseconds.
 const LAST_REPLIES_MS: u64 = 1_000;
@@ -152,9 +153,11 @@ impl<S: ShardMachine, R: ReplicaMachine> Driver<S, R> {
         engine: Engine,
     ) -> io::Result<Self> {
         let poller = &engine.poller;
-        let ticker = ticker()?;
+        let ticker = Timer::new()?;
+        ticker.ring_every(Duration::from_millis(TICK_MS));
         poller.watch(wake.bell(), WAKE, false)?;
         poller.watch(&ticker, TICK, false)?;
+        shard.iter().try_for_each(|shard| poller.watch(shard.net.alarm(), ALARM, false))?;
         if let Some(acceptor) = shard.as_ref().and_then(|shard| shard.acceptor.as_ref()) {
             acceptor.watch(poller, ACCEPT)?;
         }
@@ -208,7 +211,7 @@ impl<S: ShardMachine, R: ReplicaMachine> Driver<S, R> {
             }
             let may_spin = now.mono.micros_since(busy_at) < self.spin_micros;
             if !(self.work_left || may_spin) {
-                self.wait(phase);
+                self.wait(now, phase);
             }
         }
     }
@@ -303,11 +306,9 @@ impl<S: ShardMachine, R: ReplicaMachine> Driver<S, R> {
     fn note_events(&mut self, now: Now) {
         for ready in self.events.drain(..) {
             match ready.token {
-                WAKE => {}
+                WAKE | ALARM => {}
                 TICK => {
-                    // Reading the timer arms it again.
-                    let mut count = [0; 8];
-                    let _ = rustix::io::read(&self.ticker, &mut count);
+                    self.ticker.hear();
                     self.tick_due = true;
                 }
                 ACCEPT => {
@@ -514,10 +515,11 @@ impl<S: ShardMachine, R: ReplicaMachine> Driver<S, R> {
     }
 
     /// Blocks the thread until a descriptor or another executor has news.
-    fn wait(&mut self, phase: Phase) {
+    fn wait(&mut self, now: Now, phase: Phase) {
         self.wake.prepare_to_sleep();
         // This check comes after the executor was marked as asleep, so any later news wakes it.
         if !(self.has_news(phase) || self.post()) {
+            self.shard.iter_mut().for_each(|shard| shard.net.set_alarm(now.mono));
             self.engine.wait().expect(OUR_OWN);
         }
         self.wake.awake();
@@ -561,16 +563,10 @@ fn order(machine: &mut impl ReplicaMachine, unheard: &mut VecDeque<ToReplica>, n
         }
         // Once empty, the queue begins at its front again, which is in the cache.
         let Some(mail) = unheard.pop_front() else { return unheard.clear() };
+        let looks_at_clock = !mail.is_small_write() || count % UNTIMED_WRITES == 0;
         machine.on_mail(mail, now, says);
-        if since.is_some_and(|since| since.elapsed() >= ORDERING_MAX) {
+        if looks_at_clock && since.is_some_and(|since| since.elapsed() >= ORDERING_MAX) {
             return;
         }
     }
-}
-
-fn ticker() -> io::Result<OwnedFd> {
-    let ticker = timerfd_create(TimerfdClockId::Monotonic, TimerfdFlags::CLOEXEC | TimerfdFlags::NONBLOCK)?;
-    let each = Timespec { tv_sec: 0, tv_nsec: TICK_MS as i64 * 1_000_000 };
-    timerfd_settime(&ticker, TimerfdTimerFlags::empty(), &Itimerspec { it_interval: each, it_value: each })?;
-    Ok(ticker)
 }

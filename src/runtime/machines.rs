@@ -22,6 +22,7 @@ pub trait ShardMachine: Send + 'static {
     fn wants_input(&mut self, conn: ConnId) -> bool;
     fn on_turn_end(&mut self, now: Now, out: &mut shard::Effects);
     fn has_left(&self) -> bool;
+    fn awaits_commit(&self, conn: ConnId) -> bool;
     fn on_secure(&mut self, conn: ConnId, news: SecureNews<'_>, now: Now, out: &mut shard::Effects);
     fn refuse_writes(&mut self, refuses: bool);
     fn on_login(&mut self, conn: ConnId, news: TicketNews, now: Now, out: &mut shard::Effects);
@@ -75,6 +76,9 @@ impl ShardMachine for shard::Shard {
     }
     fn on_turn_end(&mut self, now: Now, out: &mut shard::Effects) {
         self.on_turn_end(now, out);
+    }
+    fn awaits_commit(&self, conn: ConnId) -> bool {
+        self.awaits_commit(conn)
     }
     fn has_left(&self) -> bool {
         self.has_left()

@@ -64,6 +64,7 @@ mod standalone;
 mod stop;
 mod stretches;
 mod sync;
+mod timer;
 mod tools;
 mod wake;
 mod ways;

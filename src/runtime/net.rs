@@ -5,11 +5,13 @@
 //! sent from the shard's own buffer, with one `send` for each connection and turn. A client that does not read fills
 //! only its own buffer. It is served again when the kernel reports room.
 //!
-//! For a TLS client, `secure.rs` stands between the socket and the shard.
+//! For a TLS client, `secure.rs` stands between the socket and the shard. `held.rs` joins the sends of a busy turn with later ones.
 
+mod held;
 mod secure;
 
 use std::collections::{BTreeMap, VecDeque};
+use std::io;
 use std::mem::MaybeUninit;
 use std::net::{IpAddr, Shutdown, TcpStream};
 use std::os::fd::AsRawFd;
@@ -26,6 +28,7 @@ use super::keyring::Keyring;
 use super::machines::ShardMachine;
 use crate::base::{ConnId, Instant, Now, limits};
 use crate::shard::{Close, Effects, SecureNews};
+use held::Held;
 use secure::{Greetings, Line, Secure};
 
 /// The sockets behind a shard's connections. Lives on: every shard core.
@@ -35,6 +38,7 @@ pub struct Net {
     ready: Vec<ConnId>,
     /// Connections with much output, for which this turn had no time.
     unsent: Vec<ConnId>,
+    held: Held,
     /// Connections that the shard has closed, and whose sockets are still open; by token.
     leaving: VecDeque<(u64, Leaving)>,
     /// Closed connections whose client must still read its last replies.
@@ -71,6 +75,8 @@ struct Conn {
     full: bool,
     /// It is in `Net::unsent`.
     unsent: bool,
+    /// Its output waits in `Net::held`.
+    held: bool,
     /// Its output is in `Net::parcels`.
     under_way: bool,
 }
@@ -98,11 +104,16 @@ const CUT_BYTES: usize = 64 * 1024;
 const _: () = assert!(size_of::<Option<Conn>>() <= 64);
 
 impl Net {
-    pub fn new(admission: Arc<dyn Admission>, load: Arc<AtomicUsize>, keyring: Option<Arc<Keyring>>) -> Net {
-        Net {
+    pub fn new(
+        admission: Arc<dyn Admission>,
+        load: Arc<AtomicUsize>,
+        keyring: Option<Arc<Keyring>>,
+    ) -> io::Result<Net> {
+        Ok(Net {
             conns: Vec::new(),
             ready: Vec::new(),
             unsent: Vec::new(),
+            held: Held::new()?,
             leaving: VecDeque::new(),
             lingering: BTreeMap::new(),
             lingering_bytes: 0,
@@ -111,7 +122,7 @@ impl Net {
             spare: Effects::default(),
             parcels: Vec::new(),
             greetings: Greetings::new(keyring),
-        }
+        })
     }
 
     /// Takes in a connection that has been admitted and counted.
@@ -142,6 +153,7 @@ impl Net {
             broken: false,
             full: false,
             unsent: false,
+            held: false,
             under_way: false,
         };
         assert!(self.conns[slot].replace(conn).is_none(), "slot {slot} still has a socket");
@@ -244,6 +256,7 @@ impl Net {
                 out.dirty.push(id);
             }
         }
+        self.release_held(&mut out.dirty, now.mono);
         let mut sent = 0;
         // A flush may cause new output, when a paused connection is served again. The loop ends, because every round
         // sends the output of the one before, or leaves it for later.
@@ -258,6 +271,7 @@ impl Net {
                 self.close(close, engine, machine, now);
                 machine.on_hangup(conn, out);
             }
+            self.hold(&mut work.dirty, machine, now.mono);
             for id in work.dirty.drain(..) {
                 sent += self.pack(id, sent < limits::TURN_SENT_BYTES, machine);
             }
@@ -283,6 +297,7 @@ impl Net {
     /// bytes.
     fn pack(&mut self, id: ConnId, has_time: bool, machine: &mut impl ShardMachine) -> usize {
         let Some(conn) = get(&mut self.conns, id) else { return 0 };
+        conn.held = false;
         if conn.full || conn.under_way {
             return 0;
         }

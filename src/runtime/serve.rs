@@ -433,7 +433,7 @@ impl<S: ShardMachine, R: ReplicaMachine> Plan<S, R> {
                 ways.push(Way::There(out));
                 Some(end)
             };
-            let net = Net::new(setup.admission.clone(), loads[shard].clone(), setup.keyring.clone());
+            let net = Net::new(setup.admission.clone(), loads[shard].clone(), setup.keyring.clone())?;
             let trail = setup.trail.clone().filter(|trail| trail.refuses_writes());
             let judge = setup.kerberos.clone().map(logins::Side::Accepts);
             let logins = judge.map(|side| logins::start(side, wakes[seat].clone())).transpose()?;

@@ -63,6 +63,7 @@ use crate::watch::{WatchTable, Watcher};
 use conn::{Conn, Heard, Phase, Slots};
 use effort::Effort;
 use inquiries::Inquiries;
+use line::Waiting;
 use load::Load;
 
 /// The state of one core that serves clients: its connections, their watches, and a read-only copy of the tree.
@@ -273,6 +274,11 @@ impl Shard {
                 &mut self.nobody
             }
         }
+    }
+
+    /// Whether the connection's next reply is one that the replica gives.
+    pub fn awaits_commit(&self, conn: ConnId) -> bool {
+        self.conns.get(conn).is_some_and(|c| matches!(c.line.front(), Some(Waiting::Submitted { .. })))
     }
 
     /// The driver has sent some output. If the connection was paused because of it, it may be read again

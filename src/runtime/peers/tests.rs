@@ -439,7 +439,7 @@ fn strangers_do_not_get_every_descriptor() {
 #[test]
 fn tokens_meet_neither_clients_nor_the_drivers_own() {
     assert!(is_ours(token(0)) && is_ours(token(SERIALS - 1)));
-    for other in [u64::MAX, u64::MAX - 1, u64::MAX - 2, 0, u64::from(u32::MAX - 1) << 32 | 5] {
+    for other in [u64::MAX, u64::MAX - 1, u64::MAX - 2, u64::MAX - 3, 0, u64::from(u32::MAX - 1) << 32 | 5] {
         assert!(!is_ours(other), "{other:x}");
     }
 }

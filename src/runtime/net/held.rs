@@ -1,0 +1,191 @@
+//! Replies that wait a moment for the rest of their burst.
+//!
+//! A client may send reads and writes together. The reads before its first write are answered at once, and the other requests
+//! after the commit. That takes two sends, and a send costs as much as twenty reads. So in a turn with many such clients, the first
+//! replies wait for the others (`tuning/experiments.md`).
+
+use std::io;
+use std::time::Duration;
+
+use super::{LITTLE_BYTES, Net, get};
+use crate::base::{ConnId, Instant, limits};
+use crate::runtime::machines::ShardMachine;
+use crate::runtime::timer::Timer;
+
+/// The connections whose replies wait.
+pub struct Held {
+    /// Each with the end of its wait, the earliest first. Some may have been sent since.
+    conns: Vec<(ConnId, Instant)>,
+    /// Wakes the executor, if the commit does not.
+    alarm: Timer,
+    alarm_at: Instant,
+}
+
+impl Held {
+    pub fn new() -> io::Result<Held> {
+        Ok(Held { conns: Vec::new(), alarm: Timer::new()?, alarm_at: Instant::default() })
+    }
+}
+
+impl Net {
+    /// Takes those connections out of `dirty` whose replies shall wait. One that is dirty again while it waits is sent.
+    pub(super) fn hold(&mut self, dirty: &mut Vec<ConnId>, machine: &mut impl ShardMachine, now: Instant) {
+        let is_crowded = dirty.len() >= limits::HELD_CLIENTS_MIN
+            && dirty.iter().filter(|id| machine.awaits_commit(**id)).count() >= limits::HELD_CLIENTS_MIN;
+        if !is_crowded {
+            return;
+        }
+        dirty.retain(|&id| {
+            let Some(conn) = get(&mut self.conns, id).filter(|conn| !conn.held) else { return true };
+            conn.held = machine.awaits_commit(id) && machine.output(id).len() <= LITTLE_BYTES;
+            self.held.conns.extend(conn.held.then(|| (id, now.plus_ms(limits::HELD_MS_MAX))));
+            !conn.held
+        });
+    }
+
+    /// Adds the connections that have waited long enough to `dirty`.
+    pub(super) fn release_held(&mut self, dirty: &mut Vec<ConnId>, now: Instant) {
+        self.held.conns.retain(|&(id, until)| {
+            let is_held = get(&mut self.conns, id).is_some_and(|conn| conn.held);
+            dirty.extend((is_held && until <= now).then_some(id));
+            is_held && until > now
+        });
+    }
+
+    /// Becomes readable when a wait is over. It need not be read.
+    pub fn alarm(&self) -> &Timer {
+        &self.held.alarm
+    }
+
+    /// The executor is about to sleep. `now` is the time of its last turn.
+    pub fn set_alarm(&mut self, now: Instant) {
+        let Held { conns, alarm, alarm_at } = &mut self.held;
+        let Some(&(_, until)) = conns.first() else { return };
+        if *alarm_at <= now {
+            *alarm_at = until;
+            alarm.ring_after(Duration::from_micros(until.micros_since(now)));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::{Read, Write};
+    use std::net::{TcpListener, TcpStream};
+    use std::sync::Arc;
+
+    use rustix::event::{PollFd, PollFlags, Timespec, poll};
+
+    use super::*;
+    use crate::base::{Now, Origin, SessionId, ShardId, Xid, Zxid};
+    use crate::bench::wire::{self, op};
+    use crate::config::EngineWish;
+    use crate::mail::{Answer, AnswerKind, Body, Changes, Entry, ToShard};
+    use crate::runtime::accept::{Arrival, NoLimits, Speech};
+    use crate::runtime::engine::Engine;
+    use crate::shard::{Effects, Settings, Shard};
+    use crate::tree::{Tree, TreeRules};
+
+    /// The bytes of a reply without a record.
+    const REPLY: usize = 20;
+
+    /// A shard with real sockets and no replica.
+    struct Rig {
+        net: Net,
+        engine: Engine,
+        shard: Shard,
+        now: Now,
+        out: Effects,
+        clients: Vec<(ConnId, TcpStream)>,
+    }
+
+    impl Rig {
+        /// Each of so many clients has sent a ping and a write, and the turn has ended.
+        fn with_half_answered(count: usize) -> Rig {
+            let now = Now::default();
+            let settings = Settings::defaults(ShardId(0), 1, 2000);
+            let mut rig = Rig {
+                net: Net::new(Arc::new(NoLimits), Arc::default(), None).unwrap(),
+                engine: Engine::open(EngineWish::Epoll).unwrap().0,
+                shard: Shard::new(settings, Tree::new(TreeRules::default()), Zxid::ZERO, now.mono),
+                now,
+                out: Effects::default(),
+                clients: Vec::new(),
+            };
+            let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+            for slot in 0..count as u32 {
+                let client = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+                let (stream, peer) = listener.accept().unwrap();
+                stream.set_nodelay(true).unwrap();
+                let arrival = Arrival { stream, peer, speech: Speech::Plain };
+                rig.net.open(arrival, &mut rig.engine, &mut rig.shard, now, &mut rig.out);
+                rig.clients.push((ConnId { slot, generation: 1 }, client));
+            }
+            rig.all_say(|bytes| wire::connect_request(bytes, 10_000));
+            rig.all_are_answered(&AnswerKind::Granted { session: SessionId(1), timeout_ms: 10_000 });
+            rig.received();
+            rig.all_say(|bytes| {
+                wire::header_only(bytes, -2, op::PING);
+                wire::delete(bytes, 1, "/a");
+            });
+            rig
+        }
+
+        fn all_say(&mut self, write: impl Fn(&mut Vec<u8>)) {
+            let mut bytes = Vec::new();
+            write(&mut bytes);
+            self.clients.iter().for_each(|(conn, _)| self.shard.on_bytes(*conn, &bytes, self.now, &mut self.out));
+            self.settle();
+        }
+
+        fn all_are_answered(&mut self, kind: &AnswerKind) {
+            let entries = self.clients.iter().map(|&(conn, _)| {
+                let answer = Answer { to: Origin { shard: ShardId(0), conn }, kind: kind.clone() };
+                Entry { zxid: Zxid::ZERO, changes: Changes::new(), answer: Some(answer) }
+            });
+            self.shard.on_mail(ToShard::Batch(entries.collect()), self.now, &mut self.out);
+            self.settle();
+        }
+
+        fn settle(&mut self) {
+            self.net.settle(&mut self.shard, &mut self.engine, self.now, &mut self.out);
+        }
+
+        /// How many bytes the last client has been sent since the last call. A mark is sent behind them.
+        fn received(&mut self) -> usize {
+            let (conn, client) = self.clients.last().unwrap();
+            get(&mut self.net.conns, *conn).unwrap().stream.write_all(b"MARK").unwrap();
+            let mut bytes = Vec::new();
+            while !bytes.ends_with(b"MARK") {
+                assert_eq!(client.take(1).read_to_end(&mut bytes).unwrap(), 1);
+            }
+            bytes.len() - b"MARK".len()
+        }
+    }
+
+    #[test]
+    fn among_few_clients_no_reply_waits() {
+        assert_eq!(Rig::with_half_answered(limits::HELD_CLIENTS_MIN - 1).received(), REPLY);
+    }
+
+    #[test]
+    fn among_many_the_first_reply_leaves_with_the_commit() {
+        let mut rig = Rig::with_half_answered(limits::HELD_CLIENTS_MIN);
+        rig.settle();
+        assert_eq!(rig.received(), 0);
+        rig.all_are_answered(&AnswerKind::Reply { xid: Xid(1), error: None, body: Body::None });
+        assert_eq!(rig.received(), 2 * REPLY);
+    }
+
+    #[test]
+    fn without_a_commit_the_alarm_ends_the_wait() {
+        let mut rig = Rig::with_half_answered(limits::HELD_CLIENTS_MIN);
+        rig.net.set_alarm(rig.now.mono);
+        let patience = Timespec { tv_sec: 60, tv_nsec: 0 };
+        assert_eq!(poll(&mut [PollFd::new(rig.net.alarm(), PollFlags::IN)], Some(&patience)), Ok(1));
+        assert_eq!(rig.received(), 0);
+        rig.now.mono = rig.now.mono.plus_ms(limits::HELD_MS_MAX);
+        rig.settle();
+        assert_eq!(rig.received(), REPLY);
+    }
+}
