@@ -19,6 +19,7 @@ import time
 from statistics import median
 
 from stage import PAGES, Browser, servers, standalone
+from pairs import p99_change
 
 SHOWN = (*PAGES[:7], "ensemble", "activity", "tree/zookeeper")
 FIRST_PAGE = """new MutationObserver(() => { if (document.querySelector('.hero, body > pre')) window.shownAt ??= performance.now(); })
@@ -100,8 +101,7 @@ def main():
             with replaying(scripts, server) if args.replay else browsing(browser, server):
                 ten.append(p99_us(server, cpus[1], args.seconds))
             print(f"p99 with none {none[-1]:.0f} us, with ten {ten[-1]:.0f} us", flush=True)
-    print(f"medians: none {median(none):.0f} us ({min(none):.0f} to {max(none):.0f}), ten {median(ten):.0f} us "
-          f"({min(ten):.0f} to {max(ten):.0f}): {median(ten) / median(none) - 1:+.1%}")
+    print("ten browsers:", p99_change(none, ten))
 
 
 main()

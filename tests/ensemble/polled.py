@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Measures what polling costs clients: p99 of ten reads to a write, without and with every HTTP path asked ten times a second.
 
-Rounds alternate, and medians are compared. The poller shares the CPUs of the load, so the result errs on the high side.
+Rounds alternate, and neighbours are compared. The poller shares the CPUs of the load, so the result errs on the high side.
 `ringkeeper bench` gets the arguments that this script does not know.
 
     tests/ensemble/polled.py --server-cpus 0 --load-cpus 1 -c 128 -k 16
@@ -17,7 +17,6 @@ import json
 import os
 import re
 import socket
-import statistics
 import subprocess
 import sys
 import time
@@ -25,7 +24,7 @@ from pathlib import Path
 
 TESTS = Path(__file__).resolve().parent.parent
 sys.path[:0] = [str(TESTS), str(TESTS / "admin")]
-from lib import servers
+from lib import pairs, servers
 
 servers.use_venv()
 from rig import Server, ensemble
@@ -79,8 +78,7 @@ def main():
             assert load.returncode == 0 and result["error_count"] == 0, result
             p99[kind].append(result["all"]["p99_us"])
             print(f"{kind:6} {result['ops_per_s']:9.0f} requests/s, p99 {p99[kind][-1]:7.0f} us, {len(asked)} paths answered {rate:.1f} times/s")
-    quiet, polled = map(statistics.median, p99.values())
-    print(f"polled: p99 {quiet:.0f} us quiet ({min(p99['quiet']):.0f} to {max(p99['quiet']):.0f}), {polled:.0f} us polled: {polled / quiet - 1:+.1%}")
+    print("polled:", pairs.p99_change(*p99.values()))
 
 
 if __name__ == "__main__":

@@ -78,7 +78,8 @@ mod tests {
 
     use super::*;
     use crate::base::{Now, Origin, SessionId, ShardId, Xid, Zxid};
-    use crate::bench::wire::{self, op};
+    use crate::codec::opcode::OpCode;
+    use crate::codec::reply::framed;
     use crate::config::EngineWish;
     use crate::mail::{Answer, AnswerKind, Body, Changes, Entry, ToShard};
     use crate::runtime::accept::{Arrival, NoLimits, Speech};
@@ -100,7 +101,7 @@ mod tests {
     }
 
     impl Rig {
-        /// Each of so many clients has sent a ping and a write, and the turn has ended.
+        /// Each of so many clients has sent a ping and a sync, and the turn has ended.
         fn with_half_answered(count: usize) -> Rig {
             let now = Now::default();
             let settings = Settings::defaults(ShardId(0), 1, 2000);
@@ -121,12 +122,14 @@ mod tests {
                 rig.net.open(arrival, &mut rig.engine, &mut rig.shard, now, &mut rig.out);
                 rig.clients.push((ConnId { slot, generation: 1 }, client));
             }
-            rig.all_say(|bytes| wire::connect_request(bytes, 10_000));
+            // A handshake of zeros asks for a new session.
+            rig.all_say(|bytes| framed(bytes, |w| w.0.extend([0; 28])));
             rig.all_are_answered(&AnswerKind::Granted { session: SessionId(1), timeout_ms: 10_000 });
             rig.received();
             rig.all_say(|bytes| {
-                wire::header_only(bytes, -2, op::PING);
-                wire::delete(bytes, 1, "/a");
+                for (xid, op) in [(-2, OpCode::Ping), (1, OpCode::Sync)] {
+                    framed(bytes, |w| [xid, op.code(), 0].into_iter().for_each(|number| w.i32(number)));
+                }
             });
             rig
         }
