@@ -51,7 +51,7 @@ def zkcli_transcript(rig):
 
 def zkcli_refusals(rig):
     """Each command meets each error that a server can send, a lost connection, and the end of its session."""
-    asking = ["addWatch /z", "config", "create /z", "create -e /z", "delete /z", "deleteall /z", "delquota /z", "get /z", "getAcl /z",
+    asking = ["addWatch /w", "config", "create /z", "create -e /z", "delete /z", "deleteall /z", "delquota /z", "get /z", "getAcl /z",
               "getAllChildrenNumber /z", "getEphemerals /z", "listquota /z", "ls /z", "ls -R /z", "reconfig -remove 2", "removewatches /z",
               "set /z x", "setAcl /z world:anyone:r", "setAcl -R /z world:anyone:r", "setquota -n 1 /z", "stat /z", "sync /z", "whoami"]
     codes = [-2, -4, -5, -6, -8, -13, -14, -101, -102, -103, -108, -110, -111, -114, -118, -119, -120, -121, -123, -124, -125, -127]
