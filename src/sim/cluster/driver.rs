@@ -198,12 +198,18 @@ impl<M: Machine> Cluster<M> {
     }
 
     pub(super) fn disk_latency(&mut self, member: usize) -> u64 {
-        let stall = self.members[member].fate.stalled_until.saturating_sub(self.now);
-        self.disk_dice.latency(self.plan.disk_delay_us).max(1) + stall
+        self.disk_dice.latency(self.plan.disk_delay_us).max(1) + self.stall_left(member)
+    }
+
+    fn stall_left(&self, member: usize) -> u64 {
+        self.members[member].fate.stalled_until.saturating_sub(self.now)
     }
 
     fn disk_effect(&mut self, member: usize, effect: DiskEffect) -> Result<(), String> {
         let latency = self.disk_latency(member);
+        // Longer work takes several times as long, but a stall ends when it was meant to.
+        let stall = self.stall_left(member);
+        let longer = |times| stall + (latency - stall) * times;
         let done = effect.done();
         match effect {
             DiskEffect::WriteBatch(batch) => return self.write_batch(member, batch, latency),
@@ -212,9 +218,9 @@ impl<M: Machine> Cluster<M> {
                 let is_full = self.plan.full_disk;
                 let refuses = self.disk_refuses(member, 5) || self.disk_fails(is_full, 100);
                 let news = if refuses { Some(failure()) } else { done };
-                self.plan_disk(member, latency * 3, news);
+                self.plan_disk(member, longer(3), news);
             }
-            DiskEffect::CheckSnapshot(_) => self.plan_disk(member, latency * 9, done),
+            DiskEffect::CheckSnapshot(_) => self.plan_disk(member, longer(9), done),
             DiskEffect::DeleteSegment(segment) => self.members[member].disk.delete_segment(segment),
             DiskEffect::SnapshotOpen { zxid } => {
                 self.note(|| format!("member {member}: snapshot of {zxid} begins"));
