@@ -64,7 +64,7 @@ def zkcli_refusals(rig):
 def zkcli_ends(rig):
     """What Apache's shell does not catch. The command behind it shows whether the shell has ended."""
     rig.put({"/ends": b""})
-    lines = ["redo x", "redo 0xg", "redo 08", "redo #a", 'redo ""', "set -v x /ends x", "setAcl -v x z x", "delete -v x z", "delete -v 2147483648 /ends",
+    lines = ["redo x", "redo 0xg", "redo 08", "redo 0x+1", "redo #a", 'redo ""', "set -v x /ends x", "setAcl -v x z x", "delete -v x z", "delete -v 2147483648 /ends",
              *(f"set -b /ends {text}" for text in ["a", "a=", "=", "YQ=", "YQ=a", "YQ==a", "YWJj=", "YQü", "YR"])]
     cases = [(f"-server {rig.address} -waitforconnection", f"{line}\nget /ends\n") for line in lines]
     for name, limits in ("word", b"count=x"), ("bare", b"count"):

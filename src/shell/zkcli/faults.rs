@@ -45,6 +45,9 @@ pub fn number_in_any_radix(text: &str) -> Outcome<i32> {
         None if text.is_empty() => return Err(wrong("Zero length string")),
         None => return number(text),
     };
+    if digits.starts_with(['-', '+']) {
+        return Err(wrong("Sign character in wrong position"));
+    }
     let text = format!("{sign}{digits}");
     i32::from_str_radix(&text, radix).map_err(|_| wrong(&format!("For input string: \"{text}\" under radix {radix}")))
 }
