@@ -306,7 +306,8 @@ impl<S: ShardMachine, R: ReplicaMachine> Driver<S, R> {
     fn note_events(&mut self, now: Now) {
         for ready in self.events.drain(..) {
             match ready.token {
-                WAKE | ALARM => {}
+                WAKE => {}
+                ALARM => self.shard.iter_mut().for_each(|shard| shard.net.hear_alarm()),
                 TICK => {
                     self.ticker.hear();
                     self.tick_due = true;

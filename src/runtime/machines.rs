@@ -22,7 +22,7 @@ pub trait ShardMachine: Send + 'static {
     fn wants_input(&mut self, conn: ConnId) -> bool;
     fn on_turn_end(&mut self, now: Now, out: &mut shard::Effects);
     fn has_left(&self) -> bool;
-    fn awaits_commit(&self, conn: ConnId) -> bool;
+    fn is_half_answered(&self, conn: ConnId) -> bool;
     fn on_secure(&mut self, conn: ConnId, news: SecureNews<'_>, now: Now, out: &mut shard::Effects);
     fn refuse_writes(&mut self, refuses: bool);
     fn on_login(&mut self, conn: ConnId, news: TicketNews, now: Now, out: &mut shard::Effects);
@@ -77,8 +77,8 @@ impl ShardMachine for shard::Shard {
     fn on_turn_end(&mut self, now: Now, out: &mut shard::Effects) {
         self.on_turn_end(now, out);
     }
-    fn awaits_commit(&self, conn: ConnId) -> bool {
-        self.awaits_commit(conn)
+    fn is_half_answered(&self, conn: ConnId) -> bool {
+        self.is_half_answered(conn)
     }
     fn has_left(&self) -> bool {
         self.has_left()

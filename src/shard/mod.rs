@@ -276,9 +276,12 @@ impl Shard {
         }
     }
 
-    /// Whether the connection's next reply is one that the replica gives.
-    pub fn awaits_commit(&self, conn: ConnId) -> bool {
-        self.conns.get(conn).is_some_and(|c| matches!(c.line.front(), Some(Waiting::Submitted { .. })))
+    /// Whether this shard has answered the connection's last request itself, and the replica has the next one.
+    pub fn is_half_answered(&self, conn: ConnId) -> bool {
+        self.conns.get(conn).is_some_and(|c| {
+            matches!(c.line.front(), Some(Waiting::Submitted { .. }))
+                && c.stats.last_op.is_some_and(|op| !op.goes_to_replica())
+        })
     }
 
     /// The driver has sent some output. If the connection was paused because of it, it may be read again

@@ -2,12 +2,12 @@
 //!
 //! A client may send reads and writes together. The reads before its first write are answered at once, and the other requests
 //! after the commit. That takes two sends, and a send costs as much as twenty reads. So in a turn with many such clients, the first
-//! replies wait for the others (`tuning/experiments.md`).
+//! replies wait for the others, and so does an event that joins them (`tuning/experiments.md`).
 
 use std::io;
 use std::time::Duration;
 
-use super::{LITTLE_BYTES, Net, get};
+use super::{Conn, LITTLE_BYTES, Net, get};
 use crate::base::{ConnId, Instant, limits};
 use crate::runtime::machines::ShardMachine;
 use crate::runtime::timer::Timer;
@@ -18,12 +18,12 @@ pub struct Held {
     conns: Vec<(ConnId, Instant)>,
     /// Wakes the executor, if the commit does not.
     alarm: Timer,
-    alarm_at: Instant,
+    is_alarm_set: bool,
 }
 
 impl Held {
     pub fn new() -> io::Result<Held> {
-        Ok(Held { conns: Vec::new(), alarm: Timer::new()?, alarm_at: Instant::default() })
+        Ok(Held { conns: Vec::new(), alarm: Timer::new()?, is_alarm_set: false })
     }
 }
 
@@ -31,13 +31,13 @@ impl Net {
     /// Takes those connections out of `dirty` whose replies shall wait. One that is dirty again while it waits is sent.
     pub(super) fn hold(&mut self, dirty: &mut Vec<ConnId>, machine: &mut impl ShardMachine, now: Instant) {
         let is_crowded = dirty.len() >= limits::HELD_CLIENTS_MIN
-            && dirty.iter().filter(|id| machine.awaits_commit(**id)).count() >= limits::HELD_CLIENTS_MIN;
+            && dirty.iter().filter(|id| machine.is_half_answered(**id)).count() >= limits::HELD_CLIENTS_MIN;
         if !is_crowded {
             return;
         }
         dirty.retain(|&id| {
             let Some(conn) = get(&mut self.conns, id).filter(|conn| !conn.held) else { return true };
-            conn.held = machine.awaits_commit(id) && machine.output(id).len() <= LITTLE_BYTES;
+            conn.held = machine.is_half_answered(id) && machine.output(id).len() <= LITTLE_BYTES;
             self.held.conns.extend(conn.held.then(|| (id, now.plus_ms(limits::HELD_MS_MAX))));
             !conn.held
         });
@@ -46,26 +46,34 @@ impl Net {
     /// Adds the connections that have waited long enough to `dirty`.
     pub(super) fn release_held(&mut self, dirty: &mut Vec<ConnId>, now: Instant) {
         self.held.conns.retain(|&(id, until)| {
-            let is_held = get(&mut self.conns, id).is_some_and(|conn| conn.held);
+            let is_held = is_held(&mut self.conns, id);
             dirty.extend((is_held && until <= now).then_some(id));
             is_held && until > now
         });
     }
 
-    /// Becomes readable when a wait is over. It need not be read.
+    /// Becomes readable when a wait is over. Then call [`Net::hear_alarm`].
     pub fn alarm(&self) -> &Timer {
         &self.held.alarm
     }
 
+    pub fn hear_alarm(&mut self) {
+        self.held.alarm.hear();
+        self.held.is_alarm_set = false;
+    }
+
     /// The executor is about to sleep. `now` is the time of its last turn.
     pub fn set_alarm(&mut self, now: Instant) {
-        let Held { conns, alarm, alarm_at } = &mut self.held;
-        let Some(&(_, until)) = conns.first() else { return };
-        if *alarm_at <= now {
-            *alarm_at = until;
+        let Held { conns, alarm, is_alarm_set } = &mut self.held;
+        if !*is_alarm_set && let Some((_, until)) = conns.iter().find(|(id, _)| is_held(&mut self.conns, *id)) {
+            *is_alarm_set = true;
             alarm.ring_after(Duration::from_micros(until.micros_since(now)));
         }
     }
+}
+
+fn is_held(conns: &mut [Option<Conn>], id: ConnId) -> bool {
+    get(conns, id).is_some_and(|conn| conn.held)
 }
 
 #[cfg(test)]
@@ -89,6 +97,11 @@ mod tests {
 
     /// The bytes of a reply without a record.
     const REPLY: usize = 20;
+
+    /// With an empty path, which a ping ignores.
+    fn request(bytes: &mut Vec<u8>, xid: i32, op: OpCode) {
+        framed(bytes, |w| [xid, op.code(), 0].into_iter().for_each(|number| w.i32(number)));
+    }
 
     /// A shard with real sockets and no replica.
     struct Rig {
@@ -127,9 +140,8 @@ mod tests {
             rig.all_are_answered(&AnswerKind::Granted { session: SessionId(1), timeout_ms: 10_000 });
             rig.received();
             rig.all_say(|bytes| {
-                for (xid, op) in [(-2, OpCode::Ping), (1, OpCode::Sync)] {
-                    framed(bytes, |w| [xid, op.code(), 0].into_iter().for_each(|number| w.i32(number)));
-                }
+                request(bytes, -2, OpCode::Ping);
+                request(bytes, 1, OpCode::Sync);
             });
             rig
         }
@@ -181,12 +193,27 @@ mod tests {
     }
 
     #[test]
+    fn the_reply_to_a_write_does_not_wait_for_the_next_write() {
+        let mut rig = Rig::with_half_answered(limits::HELD_CLIENTS_MIN);
+        rig.all_say(|bytes| (2..=3).for_each(|xid| request(bytes, xid, OpCode::Sync)));
+        for (xid, replies) in [(1, 2), (2, 1)] {
+            rig.all_are_answered(&AnswerKind::Reply { xid: Xid(xid), error: None, body: Body::None });
+            assert_eq!(rig.received(), replies * REPLY);
+        }
+    }
+
+    #[test]
     fn without_a_commit_the_alarm_ends_the_wait() {
         let mut rig = Rig::with_half_answered(limits::HELD_CLIENTS_MIN);
-        rig.net.set_alarm(rig.now.mono);
-        let patience = Timespec { tv_sec: 60, tv_nsec: 0 };
-        assert_eq!(poll(&mut [PollFd::new(rig.net.alarm(), PollFlags::IN)], Some(&patience)), Ok(1));
-        assert_eq!(rig.received(), 0);
+        // A turn that has read its clock before the alarm may still hear it.
+        for _ in 0..2 {
+            rig.net.set_alarm(rig.now.mono);
+            let patience = Timespec { tv_sec: 60, tv_nsec: 0 };
+            assert_eq!(poll(&mut [PollFd::new(rig.net.alarm(), PollFlags::IN)], Some(&patience)), Ok(1));
+            rig.net.hear_alarm();
+            rig.settle();
+            assert_eq!(rig.received(), 0);
+        }
         rig.now.mono = rig.now.mono.plus_ms(limits::HELD_MS_MAX);
         rig.settle();
         assert_eq!(rig.received(), REPLY);

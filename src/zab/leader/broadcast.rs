@@ -138,7 +138,7 @@ mod tests {
     use super::*;
     use crate::base::{Instant, ServerId};
     use crate::codec::peer::{AckEpoch, LearnerInfo, PROTOCOL_VERSION};
-    use crate::codec::peer_stream::cut;
+    use crate::codec::peer_stream::PacketStream;
     use crate::zab::leader_tests::{FROM, elected, limits};
     use crate::zab::{MasterEffect, Member, Timing, View};
 
@@ -171,11 +171,25 @@ mod tests {
         let mut out = Vec::new();
         leader.on_bytes(LINK, &packet.to_bytes(), Instant(0), &mut out);
         leader.commit(&mut out);
-        let sent = out.into_iter().filter_map(|effect| match effect {
-            LeaderEffect::Learner(MasterEffect::Send { bytes, .. }) => cut(&bytes, 1 << 20).ok().flatten(),
-            _ => None,
-        });
-        sent.map(|(packet, _)| (packet.kind, packet.zxid.0)).collect()
+        let mut stream = PacketStream::default();
+        for effect in out {
+            if let LeaderEffect::Learner(MasterEffect::Send { bytes, .. }) = effect {
+                stream.push(&bytes);
+            }
+        }
+        std::iter::from_fn(|| stream.next(1 << 20).unwrap()).map(|packet| (packet.kind, packet.zxid.0)).collect()
+    }
+
+    #[test]
+    fn of_a_run_of_commits_a_learner_gets_those_that_it_lacks() {
+        for had in 0..=3 {
+            let (mut leader, mut out) = (established(), Vec::new());
+            leader.learners.get_mut(LINK).unwrap().after = Zxid(EPOCH + had);
+            leader.propose((1..=3).map(|count| (Zxid(EPOCH + count), Bytes::from_static(b"record"))), &mut out);
+            leader.on_own_durable(&Durable::of(Zxid(EPOCH + 3)), &mut out);
+            let due: Vec<_> = (had + 1..=3).map(|count| (PacketKind::Commit, EPOCH + count)).collect();
+            assert_eq!(say(&mut leader, &Packet::bare(PacketKind::Ack, Zxid(EPOCH + 3))), due);
+        }
     }
 
     /// One acknowledgement may commit much at once; a client that wrote, synced and wrote is answered in that order.

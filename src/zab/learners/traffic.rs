@@ -3,7 +3,7 @@
 use super::Learners;
 use crate::base::{LinkId, ServerId};
 
-/// Packets on one link. A synchronization counts as one.
+/// Packets on one link. A synchronization counts as one, and so does a piece with several for a follower.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Traffic {
     pub received: u64,
