@@ -6,7 +6,7 @@
 #[path = "support/seeds.rs"]
 mod seeds;
 
-use ringkeeper::sim::{Sabotage, run};
+use ringkeeper::sim::{Sabotage, Summary, run};
 
 #[test]
 fn no_seed_breaks_a_promise() {
@@ -65,7 +65,12 @@ fn commits_out_of_order_are_noticed() {
 
 #[test]
 fn an_epoch_on_the_disk_before_its_history_is_noticed() {
-    seeds::notice(run, Sabotage::EpochBeforeHistory, &["24", "27", "33"]);
+    // Some nights end earlier, because a member cannot read its disk at all. They do not show that these invariants are checked.
+    let night = |seed, sabotage| match run(seed, sabotage) {
+        Err(violation) if violation.what.contains("nothing to show for itself") => Ok(Summary::default()),
+        ended => ended,
+    };
+    seeds::notice(night, Sabotage::EpochBeforeHistory, &["24", "27", "33"]);
 }
 
 #[test]
