@@ -125,9 +125,10 @@ impl History {
         }
     }
 
-    /// TRUNC never crosses an epoch: a learner of the reference ends itself on such a one.
+    /// TRUNC never crosses an epoch: a learner of the reference ends itself on such a one. Nor does it name the beginning of
+    /// an epoch, which is in no journal: a learner that cannot cut has no vote until it gets a snapshot, and the quorum may need it.
     fn trunc_to(&self, peer: Zxid, to: Zxid) -> Plan {
-        if peer.epoch() == to.epoch() { Plan::Trunc { to } } else { Plan::Snap }
+        if peer.epoch() == to.epoch() && to.counter() != 0 { Plan::Trunc { to } } else { Plan::Snap }
     }
 }
 
@@ -186,6 +187,12 @@ mod tests {
         assert_eq!(history.plan(Zxid(0x1_0000_0009), false), Plan::Trunc { to: Zxid(0x1_0000_0007) });
         assert_eq!(history.plan(Zxid(0x1_0000_0003), false), Plan::Older);
         assert_eq!(history.plan(Zxid(0x2_0000_0001), false), Plan::Snap);
+    }
+
+    #[test]
+    fn no_learner_is_told_to_cut_at_the_beginning_of_an_epoch() {
+        let history = History::new(Zxid::begin_of(3), 500);
+        assert_eq!(history.plan(Zxid(0x3_0000_0010), false), Plan::Snap);
     }
 
     #[test]
