@@ -36,9 +36,11 @@ def run(target, selection, workers):
         report = Path(directory) / "report.xml"
         environment = dict(os.environ, KAZOO_TARGET=target, PYTHONPATH=f"{HERE}:{SOURCE}")
         environment.pop("CI", None)  # kazoo's tests would believe a variable instead of asking the server for its version
+        # At a timeout the whole worker ends. test_lock can miss a quick change of the holder, and its tearDown then waits for ever.
         subprocess.run(
             [str(servers.CACHE / "venv/bin/python"), "-m", "pytest", "-p", "kazoo_plugin", "-p", "no:cacheprovider", "-q", "--no-header",
-             "--tb=no", "-n", str(workers), "--dist", "loadscope", "--timeout", "90", "-o", "junit_family=xunit1",
+             "--tb=no", "-n", str(workers), "--dist", "loadscope", "--timeout", "90", "--timeout-method", "thread",
+             "-o", "junit_family=xunit1",
              f"--junitxml={report}", *(f"--ignore=kazoo/tests/{name}" for name in IGNORED), *(selection or ["kazoo/tests"])],
             cwd=SOURCE, env=environment, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL, timeout=900, check=False,
             preexec_fn=servers.die_with_parent)
