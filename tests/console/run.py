@@ -59,11 +59,12 @@ def passes(story, shop, browser):
         print(f"ok      {name} ({time.monotonic() - began:.1f} s)", flush=True)
         return True
     except Exception:
-        print(f"FAILED  {name}\n{traceback.format_exc(3)[:3000]}", *browser.faults, sep="\n", flush=True)
+        print(f"FAILED  {name}\n{traceback.format_exc(3)[:3000]}", *browser.faults, *browser.unanswered[-10:], sep="\n", flush=True)
         return False
     finally:
         browser.close_pages()
         browser.faults.clear()
+        browser.unanswered.clear()
 
 
 def main():

@@ -31,7 +31,6 @@ class Shop:
     """Client N comes from 127.0.1.(11 + N) and is connected to member N % 3 + 1. Curator is connected to member 2."""
 
     def __init__(self, cluster):
-        servers.install("jars39")
         java = [*servers.JAVA_CLIENT, "-cp", servers.classpath("apache39"), Path(__file__).with_name("Holder.java"), cluster[2].where]
         self.curator = subprocess.Popen(java, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
         self.cluster = cluster

@@ -12,9 +12,12 @@ from urllib.parse import quote, urlencode
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent / "ensemble"))
 
 from cluster import Cluster, servers  # noqa: E402
+import namespaces  # noqa: E402
 
-servers.install("browser")
+servers.install("browser", "debian", "jars39")
 servers.use_venv()
+# Chromium ends all its requests when an address of the machine changes (ERR_NETWORK_CHANGED), and other tests make networks.
+namespaces.enter()
 servers.exit_on_signal()
 
 from kazoo.client import KazooClient  # noqa: E402
@@ -41,7 +44,6 @@ def ensemble(settings=""):
 
 
 def hand_to_apache(cluster, member):
-    servers.install("jars39")
     member.settings = "admin.enableServer=false\n"
     cluster.replace(member, "apache39", "network")
     cluster.wait_serving(seconds=90)
@@ -80,10 +82,13 @@ def api(server, name, body=None, headers=None, tls=None, **query):
 
 
 class Browser:
-    """`faults` collects what no page may do: a script error, an alert, a breach of the policy, a request to another origin."""
+    """`faults` collects what no page may do: a script error, an alert, a breach of the policy, a request to another origin.
+
+    `unanswered` collects the requests that the browser gave up. They explain a failure, but are none.
+    """
 
     def __enter__(self):
-        self.faults = []
+        self.faults, self.unanswered = [], []
         self.driver = sync_playwright().start()
         flags = ["--host-resolver-rules=MAP *.example 127.0.0.1", "--no-proxy-server", "--disable-gpu", "--disable-lcd-text"]
         self.chromium = self.driver.chromium.launch(executable_path="/usr/bin/chromium-headless-shell", args=flags)
@@ -102,6 +107,7 @@ class Browser:
         page.on("dialog", lambda dialog: (self.faults.append(f"alert: {dialog.message}"), dialog.dismiss()))
         page.on("console", lambda line: "Content Security" in line.text and self.faults.append(line.text))
         page.on("request", lambda request: request.url.startswith(page.origin) or self.faults.append(request.url))
+        page.on("requestfailed", lambda request: self.unanswered.append(f"{request.url}: {request.failure}"))
         return go(page, where)
 
     def close_pages(self):

@@ -14,6 +14,7 @@ from pathlib import Path
 HERE = Path(__file__).resolve().parent
 sys.path.append(str(HERE.parent / "lib"))
 
+import namespaces  # noqa: E402
 import servers  # noqa: E402
 
 REPOSITORY = servers.REPOSITORY
@@ -47,7 +48,7 @@ def with_tools():
 
 def need_own_machine():
     """For checks that use fixed ports, networks and mounts. run.py gives them namespaces where it can."""
-    if not os.environ.get("RINGKEEPER_ISOLATED"):
+    if not namespaces.are_entered():
         raise NotRun("it needs root, and a machine that allows namespaces")
 
 
@@ -65,14 +66,6 @@ def scratch(parent=None):
     folder.chmod(0o755)
     atexit.register(shutil.rmtree, folder, ignore_errors=True)
     return folder
-
-
-def isolated(*words):
-    """A command line that runs with its own network, mounts and processes. What it starts ends with it."""
-    unshare = ["unshare", *(["--map-root-user"] if os.geteuid() else []), "--net", "--pid", "--mount-proc", "--kill-child"]
-    if subprocess.run([*unshare, "true"], capture_output=True).returncode:
-        raise NotRun("this machine allows no namespaces")
-    return [*unshare, "bash", "-c", 'ip link set lo up && mount -t tmpfs tmpfs /dev/shm && "$@"; exit', "-", *words]
 
 
 def until(what, condition, seconds=90):

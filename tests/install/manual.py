@@ -19,7 +19,7 @@ import sys
 from dataclasses import dataclass, field
 from functools import partial
 
-from common import HERE, MANUAL, REPOSITORY, expect, isolated, judge, run, scratch, with_tools
+from common import HERE, MANUAL, REPOSITORY, NotRun, expect, judge, namespaces, run, scratch, with_tools
 
 
 @dataclass
@@ -84,7 +84,9 @@ def play(steps):
         text = f"if {{ {step.text}\n}}; then echo 'It should have failed.'; exit 1; fi" if step.fails else step.text
         script.append(f"{{ {text}\n}} >{folder}/{number}.out 2>&1\n: >{folder}/{number}.done")
     (folder / "script").write_text("\n".join(script))
-    done = subprocess.run(isolated("timeout", "180", "bash", folder / "script"), cwd=folder / "home", stdin=subprocess.DEVNULL,
+    if not namespaces.are_allowed():
+        raise NotRun("this machine allows no namespaces")
+    done = subprocess.run(namespaces.around("timeout", "180", "bash", folder / "script"), cwd=folder / "home", stdin=subprocess.DEVNULL,
                           capture_output=True, text=True)
     for number, step in enumerate(steps):
         out = folder / f"{number}.out"

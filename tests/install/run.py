@@ -7,12 +7,11 @@ A part is a file of this folder; WORDS choose among its checks. `packages`, `kub
 tests/soak/install.sh does. All runs in namespaces of its own, so that nothing is left behind.
 """
 
-import contextlib
 import importlib
 import os
 import sys
 
-from common import REPOSITORY, NotRun, isolated, judge, run, servers, with_tools
+from common import REPOSITORY, judge, namespaces, run, servers, with_tools
 
 PARTS = ["reference", "manual", "formats", "chart", "release", "image", "moving"]
 
@@ -24,14 +23,12 @@ def checks():
 
 
 servers.use_venv()
-if os.environ.get("RINGKEEPER_ISOLATED"):
+if namespaces.are_entered():
     run("mount", "-t", "tmpfs", "tmpfs", "/run")
     os.environ["TMPDIR"] = "/run"  # Images and roots are copied often, and nothing here judges a disk.
 else:
     servers.install("installing", "jars39", "sasl")
     run("cargo", "fetch", "--locked", cwd=REPOSITORY)
-    if os.geteuid() == 0:
-        with contextlib.suppress(NotRun):
-            os.execvpe("unshare", isolated(sys.executable, *sys.argv), os.environ | {"RINGKEEPER_ISOLATED": "1"})
+    namespaces.enter()
 with_tools()
 judge("install", checks())
