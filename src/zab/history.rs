@@ -126,7 +126,7 @@ impl History {
     }
 
     /// TRUNC never crosses an epoch: a learner of the reference ends itself on such a one. Nor does it name the beginning of
-    /// an epoch, which is in no journal: a learner that cannot cut has no vote until it gets a snapshot, and the quorum may need it.
+    /// an epoch, which is in no journal: no learner could cut there.
     fn trunc_to(&self, peer: Zxid, to: Zxid) -> Plan {
         if peer.epoch() == to.epoch() && to.counter() != 0 { Plan::Trunc { to } } else { Plan::Snap }
     }

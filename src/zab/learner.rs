@@ -135,6 +135,8 @@ pub struct Summary {
     pub current: i64,
     /// The last logged transaction; -1 without usable data.
     pub last: Zxid,
+    /// It could not cut its history where the leader said. It asks for a snapshot, if that does not cost the leader a promise.
+    pub cannot_cut: bool,
     /// Version of its list of servers.
     pub config_version: i64,
 }
@@ -400,7 +402,10 @@ impl Learner {
             ));
         }
         if self.epoch <= self.summary.accepted {
-            // Promised before, perhaps to another leader: the answer is not to be counted.
+            // Promised before, perhaps to another leader: the answer is not to be counted. So it may hide the history.
+            if self.summary.cannot_cut {
+                self.summary.last = Zxid::NONE;
+            }
             self.summarize(AckEpoch::PROMISED_BEFORE, now, out);
         } else {
             self.enter(Stage::Promising, now);

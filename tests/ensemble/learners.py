@@ -16,6 +16,7 @@ TESTS = Path(__file__).resolve().parent.parent
 sys.path[:0] = [str(TESTS / "lib"), str(TESTS / "parity")]
 
 import servers  # noqa: E402
+import wire  # noqa: E402
 from cluster import Cluster, kinds, limit_seconds, wait_for  # noqa: E402
 from member import expect  # noqa: E402
 from network import usable  # noqa: E402
@@ -365,6 +366,57 @@ def one_of_two(kinds_of_both):
 def one_of_two_voters_goes_on_by_an_oracle(apache):
     one_of_two([RK, RK])
     one_of_two([RK, apache])
+
+
+@scenario
+def all_are_converted_at_once(apache):
+    """Each has a snapshot and no journal. Its first segment, of the usual size, takes a moment."""
+    with Cluster([apache] * 3, tick=500, prealloc=65536) as cluster:
+        with cluster.leader().connect() as client:
+            client.create("/kept")
+        cluster.settle()
+        for member in cluster.members:
+            member.stop()
+        for member in cluster.members:
+            cluster.replace(member, RK, "convert", launch=False)
+        cluster.launch()
+        with cluster.leader().connect() as client:
+            expect(client.exists("/kept"), "a write is lost")
+        cluster.check_same()
+
+
+def cannot_cut(others):
+    with Cluster([others, others, RK], tick=500) as cluster:
+        ours, rest = cluster.lead(RK), cluster.members[:2]
+        client = ours.connect(timeout_ms=10000)
+        client.create("/kept")
+        cluster.settle()
+        for member in rest:
+            member.pause()
+        client.link.sendall(wire.frame(wire.header(client.xid + 1, wire.CREATE) + wire.create("/lost")))
+        time.sleep(0.3)
+        for member in ours, *rest:
+            member.process.kill()
+            member.process.wait()
+        for member in rest:
+            member.launch()
+        cluster.wait_serving(rest)
+        leader = cluster.leader(among=rest)
+        next(member for member in rest if member is not leader).kill()
+        # An export is one snapshot. So the write that nobody has heard of cannot be cut any more.
+        cluster.replace(ours, "apache39", "convert", launch=False)
+        cluster.replace(ours, RK, "convert")
+        cluster.wait_serving([ours, leader])
+        expect("RK3203" in ours.words, "no TRUNC has failed")
+        with ours.connect() as client:
+            expect(client.exists("/kept") and not client.exists("/lost"), "the member has not got the leader's tree")
+        cluster.check_same()
+
+
+@scenario
+def who_cannot_cut_still_makes_a_quorum(apache):
+    cannot_cut(RK)
+    cannot_cut(apache)
 
 
 def main():

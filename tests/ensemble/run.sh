@@ -66,7 +66,7 @@ elif [ "$matrix" = short ]; then
     part basics leaving rk,rk,rk
     part basics leaving a39,rk,rk --parts handover --times 2
     part basics learners --apache a39 --only diff_from_disk --only an_observer_without_a_journal \
-        --only observers_and_masters_of_every_kind
+        --only observers_and_masters_of_every_kind --only all_are_converted_at_once --only who_cannot_cut_still_makes_a_quorum
     part basics sessions rk,rk,a38 --observers rk --leader a38
     part basics lengths rk,rk,a39 --leader rk
     part basics sasl rk,rk,a39 --observers rk

@@ -113,6 +113,7 @@ impl Member {
             accepted: self.epochs.accepted,
             current: self.epochs.current,
             last: if has_history { turn.core.last_proposed } else { Zxid::NONE },
+            cannot_cut: std::mem::take(&mut self.cannot_cut),
             config_version: settings.view.version,
         };
         let observes = settings.observer;

@@ -28,7 +28,7 @@ pub struct Following {
     pub learner: Learner,
     pub link: LinkId,
     pub dialling: Dialling,
-    /// The last leader has named this one: nobody has voted.
+    /// Nobody has voted: the last leader has named this one, or is this one.
     pub is_return: bool,
     /// Observers learn from this server; `None` while it has not caught up, or if nobody asked for it.
     pub master: Option<Box<ObserverMaster>>,

@@ -142,6 +142,8 @@ pub struct Member {
     forwarding: Forwarding,
     /// What is on the disk may be voted with: it is not damaged, nor cut or lost in a way that only a leader can mend.
     pub may_vote: bool,
+    /// The last TRUNC failed. The next link to the leader asks for a snapshot.
+    cannot_cut: bool,
     /// The disk was empty when this server started, and no epoch has been adopted since. See [`EmptyDisk::MayBeNew`](crate::replica::EmptyDisk::MayBeNew).
     pub is_newcomer: bool,
     service: Service,
@@ -197,6 +199,7 @@ impl Member {
             local: LocalSessions::new(settings.tick_ms),
             forwarding: Forwarding::default(),
             may_vote,
+            cannot_cut: false,
             is_newcomer: false,
             service: Service::Nobody,
             hand_over: None,

@@ -124,7 +124,12 @@ impl Member {
                     // Not a zxid of ours: only a snapshot can bring the histories together (spec: quorum 25, T-9, D-11).
                     tracing::error!(code = "RK3203", %why, "cannot cut the history where the leader says; a snapshot is asked for");
                     turn.core.past = Past::Apart;
-                    self.may_vote &= !matches!(self.role, Role::Following(_));
+                    // The disk is as it was, so this server keeps its vote. It goes back to the same leader without an
+                    // election: that one may have no quorum without it.
+                    if let Role::Following(_) = self.role {
+                        self.cannot_cut = true;
+                        self.voting.appointed = Some(self.voting.election.vote().leader);
+                    }
                     self.leave_role("TRUNC to a zxid that is not in the history here", turn);
                 }
             },

@@ -18,7 +18,7 @@ pub struct Voting {
     pub mesh: Mesh,
     /// The next list of servers, if the history has one (`membership.rs`).
     pub logged: Option<Arc<View>>,
-    /// A new list of servers ends the present role. The next one is taken under this leader, without an election.
+    /// A new list of servers or a failed TRUNC ends the present role. The next one is taken under this leader, without an election.
     pub appointed: Option<ServerId>,
     /// The follower that this leader has asked to lead next, and when (`succession.rs`).
     pub asked: Option<(ServerId, Instant)>,

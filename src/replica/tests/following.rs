@@ -1,9 +1,9 @@
 //! A follower whose history is cut, or may have to be: what of it reaches the disk, and when.
 
-use super::member_rig::{Rig, kinds, opening, origin, record};
+use super::member_rig::{Rig, kinds, opening, origin, promise, record};
 use super::*;
 use crate::base::SessionId;
-use crate::codec::peer::{Forwarded, Packet, PacketKind};
+use crate::codec::peer::{AckEpoch, Forwarded, Packet, PacketKind};
 use crate::mail::{Connect, Service, ToShard};
 
 const ONE: i64 = 1 << 32;
@@ -34,6 +34,32 @@ fn a_marker_may_land_after_its_history_was_cut() {
     let next = Zxid(2 * ONE + 1);
     rig.say(link, &Packet::with(PacketKind::Proposal, next, record(next)));
     assert_eq!(kinds(&rig.sent(link)), [(PacketKind::Ack, next.0)]);
+}
+
+/// A member that has promised epoch 3 to server 2, and has been told to cut at a zxid that it does not have.
+fn unable_to_cut() -> Rig {
+    let mut rig = Rig::new(member());
+    let link = rig.follow(2, 2, 3);
+    rig.lost(link);
+    rig.elect(2);
+    let (link, said) = rig.greet(3);
+    assert_eq!(said, promise(2 * ONE + 3, 2));
+    rig.say(link, &Packet::bare(PacketKind::Trunc, Zxid(ONE + 7)));
+    rig
+}
+
+/// With a bare quorum there would be no other leader.
+#[test]
+fn who_cannot_cut_asks_the_same_leader_for_a_snapshot() {
+    assert_eq!(unable_to_cut().greet(3).1, promise(-1, AckEpoch::PROMISED_BEFORE));
+}
+
+/// A leader must know the true history of each voter whose promise it counts.
+#[test]
+fn who_cannot_cut_keeps_its_vote_and_tells_its_history_in_the_next_epoch() {
+    let mut rig = unable_to_cut();
+    assert!(rig.replica.member().may_vote);
+    assert_eq!(rig.greet(4).1, promise(2 * ONE + 3, 2));
 }
 
 /// Snapshots take the place of older ones, and a boot without this epoch needs one from before it.

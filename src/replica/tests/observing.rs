@@ -119,7 +119,6 @@ fn what_an_observer_that_does_not_log_is_sent_as_a_whole_is_on_disk() {
     let (link, said) = rig.greet(2);
     assert_eq!(said, promise(ONE + 5, 1));
     rig.say(link, &Packet::bare(PacketKind::Trunc, Zxid(ONE + 2)));
-    rig.elect(1);
     let (_, said) = rig.greet(2);
     assert_eq!(kinds(&[said]), [(PacketKind::AckEpoch, -1)]);
 }

@@ -32,7 +32,7 @@ fn the_grid_is_as_printed() {
 
 /// The shortest way to each stage.
 fn reach(stage: &str) -> Learner {
-    let summary = Summary { accepted: 0, current: 0, last: Zxid::ZERO, config_version: 0 };
+    let summary = Summary { accepted: 0, current: 0, last: Zxid::ZERO, cannot_cut: false, config_version: 0 };
     let mut learner = Learner::new(ServerId(1), ServerId(2), false, summary, (1000, 500), 1 << 20, NOW);
     let way: &[&str] = match stage {
         "Dialling" => &[],
