@@ -13,7 +13,7 @@ fn no_seed_breaks_a_promise() {
     let (count, total) = seeds::all(run);
     println!(
         "cluster simulation: {count} seeds, {} ops, {} transactions, {} epochs, {} reconfigurations, {} hand-overs, {} recoveries, \
-         {} crashes, {} partitions, {} lost \
+         {} imports, {} crashes, {} partitions, {} lost \
          and {} damaged disks, {} moved sessions, {} expired, no violation; {} ms from healing to service on average",
         total.replies,
         total.transactions,
@@ -21,6 +21,7 @@ fn no_seed_breaks_a_promise() {
         total.reconfigs,
         total.hand_overs,
         total.recoveries,
+        total.imports,
         total.crashes,
         total.partitions,
         total.lost_disks,
@@ -35,7 +36,9 @@ fn no_seed_breaks_a_promise() {
     assert!(
         count < 50 || (total.reconfigs > count / 4 && total.hand_overs > count / 4 && total.recoveries > count / 4)
     );
-    assert!(count < 50 || (total.mastered > count / 4 && total.damaged_disks > count / 50));
+    assert!(
+        count < 50 || (total.mastered > count / 4 && total.damaged_disks > count / 50 && total.imports > count / 10)
+    );
 }
 
 #[test]

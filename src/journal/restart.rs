@@ -19,9 +19,12 @@ use super::writer::{History, Journal};
 use crate::base::Zxid;
 
 impl Journal {
-    /// No record is queued or being written, and the first marker is on disk. An empty journal needs no marker.
+    /// No record is queued or being written, and the first marker is on disk. An empty history needs no marker.
+    /// One that is only a snapshot, as after an import, does: without it there is no [`Journal::durable`] to vote with.
     pub fn is_idle(&self) -> bool {
-        let has_nothing = self.history.current.is_none() && self.next_floor() > self.published_floor();
+        let History { current, last_durable, .. } = &self.history;
+        let has_nothing =
+            current.is_none() && *last_durable == Zxid::ZERO && self.next_floor() > self.published_floor();
         self.queue.is_empty() && self.in_flight.is_none() && (!self.seal_wanted || self.is_held() || has_nothing)
     }
 

@@ -19,6 +19,7 @@ impl<M: Machine> Cluster<M> {
                 self.members[member].fate.fuse = Some(self.dice.between(1, 60));
                 self.note(|| format!("the fuse of member {member} is lit"));
             }
+            2 | 3 if plan.imports => return self.import_disks(member),
             2 | 3 if plan.kills => self.kill(member),
             // There are few leaders, and their loss is the most interesting one.
             4 if plan.kills || plan.power_cuts => {

@@ -31,6 +31,7 @@ mod epochs;
 mod expiry;
 mod faults;
 mod history;
+mod imports;
 mod lies;
 mod machine;
 mod member;
@@ -105,6 +106,8 @@ pub struct Summary {
     pub hand_overs: u64,
     /// Lost quorums that were recovered, on copies of the disks.
     pub recoveries: u64,
+    /// Disks that were exported and imported again.
+    pub imports: u64,
     pub crashes: u64,
     pub lost_disks: u64,
     pub damaged_disks: u64,
@@ -131,6 +134,7 @@ impl std::ops::AddAssign for Summary {
         self.reconfigs += other.reconfigs;
         self.hand_overs += other.hand_overs;
         self.recoveries += other.recoveries;
+        self.imports += other.imports;
         self.crashes += other.crashes;
         self.lost_disks += other.lost_disks;
         self.damaged_disks += other.damaged_disks;

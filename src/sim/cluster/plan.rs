@@ -108,6 +108,8 @@ pub struct Plan {
     pub is_numbered: bool,
     /// Leadership is handed over, and members are stopped in an orderly way.
     pub hand_overs: bool,
+    /// Members come back with imported data.
+    pub imports: bool,
 }
 
 /// What a file of the journal may be long in a night.
@@ -192,6 +194,7 @@ impl Plan {
             reconfigs: dice.chance(400),
             is_numbered: dice.chance(700),
             hand_overs: dice.chance(400),
+            imports: dice.chance(200),
         }
     }
 
@@ -212,6 +215,7 @@ impl Plan {
             local_sessions: false,
             reconfigs: false,
             hand_overs: false,
+            imports: false,
             nonsense: dice.chance(500),
             failing_snapshots: dice.chance(300),
             lies: dice.chance(300),

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use super::super::disk::{Disk, Media};
 use super::super::rng::Rng;
 use super::epochs::EpochFiles;
+use super::imports::write_snapshot;
 use super::machine::{Machine, MemberMedia};
 use super::world::Cluster;
 use crate::base::{Now, ServerId, Zxid, path};
@@ -17,7 +18,6 @@ use crate::replica::{
     self, Inventory, NewEnsemble, NoRecovery, PeerEffect, PeerNews, Replica, State, Survivor, plan_recovery, rebuild,
     tree_rules,
 };
-use crate::snapshot::SnapshotWriter;
 use crate::zab::View;
 
 /// The copy of a survivor's disk, and what was read from it.
@@ -112,12 +112,7 @@ impl<M: Machine> Cluster<M> {
         let now = self.members[member].clock.now(self.now);
         let lasting = state.tree.znode_count() - state.tree.ephemeral_count();
         let head = plan.found(&mut state, &inventory, now.wall);
-        let mut writer = SnapshotWriter::begin(&head, state.sessions.into_iter(), state.tree.acls());
-        state.tree.snapshot_begin();
-        while state.tree.snapshot_next(1024, &mut |node| writer.node(node)) {}
-        disk.snapshot_open(head.zxid)?;
-        disk.snapshot_chunk(&writer.finish())?;
-        disk.snapshot_done();
+        write_snapshot(&mut disk, &head, state)?;
         let mut epochs = EpochFiles::default();
         (epochs.accepted, epochs.current) = (Some(plan.epoch), Some(facts.current_epoch));
         let mut settings = self.plan.replica_settings(member);

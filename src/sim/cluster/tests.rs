@@ -11,7 +11,14 @@ fn flooded(seed: u64) -> Result<Summary, Violation> {
     let options = Options { seed, sabotage: None, trace: false };
     let world = Cluster::<Flood>::new(options, |dice| {
         let plan = Plan::draw(dice);
-        Plan { client_count: 0, night_ms: plan.night_ms.min(4_000), lost_disks: false, bad_network: false, ..plan }
+        Plan {
+            client_count: 0,
+            night_ms: plan.night_ms.min(4_000),
+            lost_disks: false,
+            bad_network: false,
+            imports: false,
+            ..plan
+        }
     });
     world.run("none")
 }

@@ -1,0 +1,62 @@
+//! Members whose data is exported and imported again. Each is left with one snapshot of all that it had logged, and no journal.
+//! It must vote with that, and it cannot cut what was never committed.
+
+use super::super::disk::{Disk, Media};
+use super::machine::Machine;
+use super::world::Cluster;
+use crate::journal::SegmentId;
+use crate::replica::{Inventory, State, rebuild, tree_rules};
+use crate::snapshot::{SnapshotHead, SnapshotWriter};
+
+impl<M: Machine> Cluster<M> {
+    /// Kills this member, and sometimes all, and converts their disks.
+    pub(super) fn import_disks(&mut self, member: usize) -> Result<(), String> {
+        let members = if self.dice.chance(300) { 0..self.members.len() } else { member..member + 1 };
+        for member in members {
+            self.kill(member);
+            self.import_disk(member)?;
+        }
+        Ok(())
+    }
+
+    fn import_disk(&mut self, member: usize) -> Result<(), String> {
+        let rules = tree_rules(&self.plan.replica_settings(member));
+        let this = &mut self.members[member];
+        if this.lost {
+            return Ok(());
+        }
+        let unreadable = |error| format!("the disk of member {member} is whole, but cannot be read: {error}");
+        let inventory = Inventory::take(&Media(&this.disk)).map_err(unreadable)?;
+        let state = rebuild(&Media(&this.disk), &inventory, rules, None, 1, |_, _| {}).map_err(unreadable)?.state;
+        let zxid = state.zxid;
+        // In the middle of a synchronization, the epoch file is behind the history. No Apache server would start from that.
+        if zxid.0 == 0 || this.epochs.current < Some(zxid.epoch().max(inventory.epoch)) {
+            return Ok(());
+        }
+        let head = SnapshotHead {
+            zxid,
+            wall: this.clock.now(self.now).wall,
+            digest: state.tree.digest(),
+            max_session: state.highest_ids.of(this.id as u8),
+            floor: SegmentId(0),
+            journal: 0,
+            epoch: 0,
+        };
+        (this.disk, this.floor) = (Disk::default(), 0);
+        write_snapshot(&mut this.disk, &head, state)?;
+        self.summary.imports += 1;
+        self.note(|| format!("the data of member {member} is imported at {zxid}"));
+        Ok(())
+    }
+}
+
+/// Writes a state as a command does it, while no server runs.
+pub(super) fn write_snapshot(disk: &mut Disk, head: &SnapshotHead, mut state: State) -> Result<(), String> {
+    let mut writer = SnapshotWriter::begin(head, state.sessions.into_iter(), state.tree.acls());
+    state.tree.snapshot_begin();
+    while state.tree.snapshot_next(1024, &mut |node| writer.node(node)) {}
+    disk.snapshot_open(head.zxid)?;
+    disk.snapshot_chunk(&writer.finish())?;
+    disk.snapshot_done();
+    Ok(())
+}
