@@ -211,7 +211,7 @@ impl<S: ShardMachine, R: ReplicaMachine> Driver<S, R> {
             }
             let may_spin = now.mono.micros_since(busy_at) < self.spin_micros;
             if !(self.work_left || may_spin) {
-                self.wait(now, phase);
+                self.wait(phase);
             }
         }
     }
@@ -516,11 +516,11 @@ impl<S: ShardMachine, R: ReplicaMachine> Driver<S, R> {
     }
 
     /// Blocks the thread until a descriptor or another executor has news.
-    fn wait(&mut self, now: Now, phase: Phase) {
+    fn wait(&mut self, phase: Phase) {
         self.wake.prepare_to_sleep();
         // This check comes after the executor was marked as asleep, so any later news wakes it.
         if !(self.has_news(phase) || self.post()) {
-            self.shard.iter_mut().for_each(|shard| shard.net.set_alarm(now.mono));
+            self.shard.iter_mut().for_each(|shard| shard.net.set_alarm(|| clock::now().mono));
             self.engine.wait().expect(OUR_OWN);
         }
         self.wake.awake();

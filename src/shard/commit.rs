@@ -1,7 +1,7 @@
 //! The committed stream: for each entry apply the changes, send watch events, send the answer, and serve the requests that
 //! waited behind it.
 
-use super::conn::Phase;
+use super::conn::{Phase, Replies};
 use super::line::Waiting;
 use super::serve::Asked;
 use super::{Effects, Shard, effort, mark_dirty};
@@ -150,6 +150,7 @@ impl Shard {
         (c.session, c.timeout_ms) = (session, timeout_ms);
         let password = self.settings.passwords.of(session);
         ConnectResponse { timeout_ms, session, password, read_only }.encode(&mut c.output);
+        c.replies = Replies::OfTheReplica;
         let latency_ms = now.mono.millis_since(c.active);
         c.active = now.mono;
         self.stats.sent += 1;
@@ -196,6 +197,7 @@ impl Shard {
             Body::Encoded(bytes) => w.0.extend_from_slice(bytes),
         });
         let reply_bytes = c.output.len() - start;
+        c.replies = Replies::OfTheReplica;
         self.load.give_back(bytes as usize);
         let waited_ms = now.mono.millis_since(arrived);
         self.metrics.sample(Advanced::LocalWriteCommittedTimeMs, waited_ms);

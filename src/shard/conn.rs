@@ -44,6 +44,16 @@ struct HeardPlace {
     at: u32,
 }
 
+/// Which replies are in a connection's output.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum Replies {
+    None,
+    /// Only those that the shard has made by itself.
+    OfTheShard,
+    /// At least one has waited for the replica.
+    OfTheReplica,
+}
+
 #[derive(Debug)]
 pub struct Conn {
     pub id: ConnId,
@@ -72,6 +82,7 @@ pub struct Conn {
     /// Received bytes that could not be served yet.
     pub input: Vec<u8>,
     pub output: Vec<u8>,
+    pub replies: Replies,
     /// The request that is being answered in slices. The others wait behind it.
     pub sliced: Option<Box<Sliced>>,
     pub line: Line,
@@ -138,6 +149,7 @@ impl Conn {
             weight: 0,
             input: Vec::new(),
             output: Vec::new(),
+            replies: Replies::None,
             sliced: None,
             line: Line::default(),
             active: now.mono,

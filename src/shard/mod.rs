@@ -60,7 +60,7 @@ use crate::mail::metrics::{Counter, Metrics, Summary};
 use crate::mail::{Service, Sizes, ToReplica, ToShard};
 use crate::tree::Tree;
 use crate::watch::{WatchTable, Watcher};
-use conn::{Conn, Heard, Phase, Slots};
+use conn::{Conn, Heard, Phase, Replies, Slots};
 use effort::Effort;
 use inquiries::Inquiries;
 use line::Waiting;
@@ -276,12 +276,10 @@ impl Shard {
         }
     }
 
-    /// Whether this shard has answered the connection's last request itself, and the replica has the next one.
+    /// Whether this shard has made all replies in the connection's output by itself, and the replica has the next request.
     pub fn is_half_answered(&self, conn: ConnId) -> bool {
-        self.conns.get(conn).is_some_and(|c| {
-            matches!(c.line.front(), Some(Waiting::Submitted { .. }))
-                && c.stats.last_op.is_some_and(|op| !op.goes_to_replica())
-        })
+        let Some(c) = self.conns.get(conn) else { return false };
+        c.replies == Replies::OfTheShard && matches!(c.line.front(), Some(Waiting::Submitted { .. }))
     }
 
     /// The driver has sent some output. If the connection was paused because of it, it may be read again
@@ -293,6 +291,8 @@ impl Shard {
             mark_dirty(c, out);
         } else if c.phase == Phase::Closing {
             return self.conns.free(conn);
+        } else {
+            c.replies = Replies::None;
         }
         let (is_paused, has_another_weight) = (!c.is_read, c.has_another_weight());
         if has_another_weight {

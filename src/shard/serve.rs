@@ -2,6 +2,7 @@
 //!
 //! A read borrows from the frame, the tree and the connection's output. It allocates nothing, unless it sets a watch.
 
+use super::conn::Replies;
 use super::effort::{self, ENTRY, Price};
 use super::slices::{List, Sliced, Written};
 use super::watching::Rewatch;
@@ -244,6 +245,7 @@ impl Shard {
         if error.is_none() {
             count_op(&mut self.metrics, op);
         }
+        c.replies = c.replies.max(Replies::OfTheShard);
         let stats = &mut c.stats;
         stats.sent += 1;
         stats.last_op = Some(op);

@@ -17,6 +17,9 @@ pub const PREFETCHED: usize = 64;
 /// For fewer znodes than this, the fetching costs more than it saves.
 const FEW: usize = 4;
 
+/// How many foreseen slots a lookup tries. Some requests before it may have needed no lookup.
+const TRIED: usize = 4;
+
 /// Longer paths are not fetched: a client could have a megabyte hashed twice.
 const PATH_BYTES_MAX: usize = 512;
 
@@ -45,7 +48,7 @@ impl Foreseen {
     /// The first of the next few slots that is the right one. If none is, the lookups have gone another way, and all are forgotten.
     #[inline]
     pub fn take(&self, is_right: impl Fn(u32) -> bool) -> Option<u32> {
-        let found = self.rest().iter().map(Cell::get).take(FEW).enumerate().find(|(_, slot)| is_right(*slot));
+        let found = self.rest().iter().map(Cell::get).take(TRIED).enumerate().find(|(_, slot)| is_right(*slot));
         self.next.set(found.map_or(self.end.get(), |(passed, _)| self.next.get() + passed + 1));
         found.map(|(_, slot)| slot)
     }

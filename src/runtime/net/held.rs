@@ -62,12 +62,12 @@ impl Net {
         self.held.is_alarm_set = false;
     }
 
-    /// The executor is about to sleep. `now` is the time of its last turn.
-    pub fn set_alarm(&mut self, now: Instant) {
+    /// The executor is about to sleep. The `clock` is read only if a reply waits.
+    pub fn set_alarm(&mut self, clock: impl FnOnce() -> Instant) {
         let Held { conns, alarm, is_alarm_set } = &mut self.held;
         if !*is_alarm_set && let Some((_, until)) = conns.iter().find(|(id, _)| is_held(&mut self.conns, *id)) {
             *is_alarm_set = true;
-            alarm.ring_after(Duration::from_micros(until.micros_since(now)));
+            alarm.ring_after(Duration::from_micros(until.micros_since(clock()).max(1)));
         }
     }
 }
@@ -98,9 +98,14 @@ mod tests {
     /// The bytes of a reply without a record.
     const REPLY: usize = 20;
 
-    /// With an empty path, which a ping ignores.
+    /// For a znode that does not exist, without a watch. A request that has no such field ignores it.
     fn request(bytes: &mut Vec<u8>, xid: i32, op: OpCode) {
-        framed(bytes, |w| [xid, op.code(), 0].into_iter().for_each(|number| w.i32(number)));
+        framed(bytes, |w| {
+            w.i32(xid);
+            w.i32(op.code());
+            w.string("/none");
+            w.bool(false);
+        });
     }
 
     /// A shard with real sockets and no replica.
@@ -195,8 +200,9 @@ mod tests {
     #[test]
     fn the_reply_to_a_write_does_not_wait_for_the_next_write() {
         let mut rig = Rig::with_half_answered(limits::HELD_CLIENTS_MIN);
-        rig.all_say(|bytes| (2..=3).for_each(|xid| request(bytes, xid, OpCode::Sync)));
-        for (xid, replies) in [(1, 2), (2, 1)] {
+        let more = [(2, OpCode::Sync), (3, OpCode::Sync), (4, OpCode::Exists), (5, OpCode::Sync)];
+        rig.all_say(|bytes| more.into_iter().for_each(|(xid, op)| request(bytes, xid, op)));
+        for (xid, replies) in [(1, 2), (2, 1), (3, 2)] {
             rig.all_are_answered(&AnswerKind::Reply { xid: Xid(xid), error: None, body: Body::None });
             assert_eq!(rig.received(), replies * REPLY);
         }
@@ -207,7 +213,7 @@ mod tests {
         let mut rig = Rig::with_half_answered(limits::HELD_CLIENTS_MIN);
         // A turn that has read its clock before the alarm may still hear it.
         for _ in 0..2 {
-            rig.net.set_alarm(rig.now.mono);
+            rig.net.set_alarm(|| rig.now.mono);
             let patience = Timespec { tv_sec: 60, tv_nsec: 0 };
             assert_eq!(poll(&mut [PollFd::new(rig.net.alarm(), PollFlags::IN)], Some(&patience)), Ok(1));
             rig.net.hear_alarm();
