@@ -11,6 +11,21 @@ pub const ADMIN_PORT: u16 = 8080;
 ///
 /// Errors: [`Error::Login`] for 401 and 403, [`Error::Protocol`] with the server's words for other refusals.
 pub fn request(options: &Options, server: &str, method: &str, target: &str) -> Result<Value, Error> {
+    let login = match &options.login {
+        Some(Login::Digest(user)) => Some(format!("digest {}:{}", user.pair().0, user.pair().1)),
+        _ => None,
+    };
+    request_as(login.as_deref(), options, server, method, target)
+}
+
+/// As [`request`], with `SCHEME USER:PASSWORD` in place of the login of `options`.
+pub fn request_as(
+    login: Option<&str>,
+    options: &Options,
+    server: &str,
+    method: &str,
+    target: &str,
+) -> Result<Value, Error> {
     let (tls, address) = match (server.split_once("://"), &options.tls) {
         (None, tls) => (tls.clone(), server),
         (Some(("http", address)), _) => (None, address),
@@ -18,11 +33,7 @@ pub fn request(options: &Options, server: &str, method: &str, target: &str) -> R
         _ => return Err(Error::Unreachable(format!("{server}: write http://, or https:// with --trust-store"))),
     };
     let address = parse_address(address.trim_end_matches('/'), ADMIN_PORT).map_err(Error::Unreachable)?;
-    let claim = match (&options.login, &tls) {
-        (Some(Login::Digest(user)), _) => format!("digest {}:{}", user.pair().0, user.pair().1),
-        (_, Some(tls)) if tls.has_key() => "x509".to_owned(),
-        _ => "ip".to_owned(),
-    };
+    let claim = login.unwrap_or(if tls.as_ref().is_some_and(|tls| tls.has_key()) { "x509" } else { "ip" });
     if claim.contains(char::is_control) {
         return Err(Error::Login("HTTP cannot carry a password with a control character".to_owned()));
     }

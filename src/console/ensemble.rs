@@ -87,7 +87,7 @@ async fn ask(console: &Console) -> Result<Ensemble, Failure> {
         return Ok(Ensemble { report, members, clocks_apart_ms: None });
     };
     let (dialling, view) = (console.dialling().await?, View::parse(&member.view).unwrap_or_default());
-    let answers = console.ask_others::<Pulse>("pulse", dialling.admin.clone()).await?;
+    let answers = console.ask_others::<Pulse>("pulse", dialling.admin.clone(), None).await?;
     let mut pulses: BTreeMap<_, _> = answers.into_iter().filter_map(|(id, pulse)| Some((id, pulse.ok()?))).collect();
     let after = Pulse::of(console).clock;
     let apart = |it: &Pulse| own.clock.saturating_sub(it.clock).max(it.clock.saturating_sub(after)).max(0);

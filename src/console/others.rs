@@ -13,10 +13,9 @@ use super::visitor::Visitor;
 use super::{Answer, Console, aside, unusable};
 use crate::base::{PeerAddress, ServerId};
 use crate::client::roll::at_once;
-use crate::client::{Login, Options, http};
+use crate::client::{Options, http};
 use crate::control::Failure;
 use crate::mail::SurveyKind;
-use crate::sasl::User;
 use crate::tls;
 use crate::zab::View;
 
@@ -86,15 +85,16 @@ impl Console {
         self.kept.dialling.get_unless((), |it| it.opened.elapsed() < STORES_LAST, open).await
     }
 
-    /// Asks all other members at once for `/api/own/TARGET`.
+    /// Asks all other members at once for `/api/own/TARGET`, with a visitor's `claim` if there is one.
     pub(super) async fn ask_others<T: DeserializeOwned + Send + 'static>(
         &self,
         target: &str,
         options: Options,
+        claim: Option<String>,
     ) -> Result<Vec<(ServerId, Result<T, String>)>, Failure> {
         let (mut ports, target) = (self.admin_ports().await?, format!("/api/own/{target}"));
         ports.retain(|(id, _)| Some(id.0) != self.control.config.server_id);
-        Ok(aside(move || at_once(&ports, |(id, at)| (*id, ask(*id, at, &target, &options)))).await)
+        Ok(aside(move || at_once(&ports, |(id, at)| (*id, ask(*id, at, &target, &options, claim.as_deref())))).await)
     }
 
     /// An answer for [`Console::ask_others`].
@@ -103,11 +103,17 @@ impl Console {
     }
 }
 
-fn ask<T: DeserializeOwned>(id: ServerId, at: &PeerAddress, target: &str, options: &Options) -> Result<T, String> {
+fn ask<T: DeserializeOwned>(
+    id: ServerId,
+    at: &PeerAddress,
+    target: &str,
+    options: &Options,
+    claim: Option<&str>,
+) -> Result<T, String> {
     // A password does not cross a network in the clear.
     let is_private = options.tls.is_some() || at.host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
-    let options = Options { login: options.login.clone().filter(|_| is_private), ..options.clone() };
-    let mut told = http::request(&options, &at.to_string(), "GET", target).map_err(|error| error.to_string())?;
+    let told = http::request_as(claim.filter(|_| is_private), options, &at.to_string(), "GET", target);
+    let mut told = told.map_err(|error| error.to_string())?;
     if told["member"].as_str() != Some(&id.to_string()) {
         return Err(format!(
             "{at} is the admin port of another server: name the right one in ringkeeper.consoleMembers"
@@ -124,11 +130,9 @@ impl Visitor {
         own: &[T],
         target: &str,
     ) -> Result<Gathered<T>, Failure> {
-        let login = self.secret.as_ref().and_then(|secret| secret.split_once(':'));
-        let login = login.map(|(user, password)| Login::Digest(User::new(user, password)));
-        let options = Options { login, connect_timeout: SCAN, ..self.console.dialling().await?.admin.clone() };
+        let options = Options { connect_timeout: SCAN, ..self.console.dialling().await?.admin.clone() };
         let mut all = Gathered { rows: own.to_vec(), missing: Vec::new() };
-        for (id, answer) in self.console.ask_others::<Vec<T>>(target, options).await? {
+        for (id, answer) in self.console.ask_others::<Vec<T>>(target, options, self.claim.clone()).await? {
             match answer {
                 Ok(rows) => all.rows.extend(rows),
                 Err(why) => all.missing.push(Missing { member: id.to_string(), why }),

@@ -18,6 +18,7 @@ use super::{Answer, Console, forbidden, locked, unusable};
 use crate::base::{Acl, AclList, Id, Perms, limits, path};
 use crate::config::ConsoleMode;
 use crate::control::{Caller, Failure, oldest_of_the_greediest};
+use crate::sasl::{Mechanism, Users};
 use crate::tls::ClientAuth;
 use crate::tree::{Guards, Sight, acl, auth};
 
@@ -30,7 +31,7 @@ pub(super) type Logins = VecDeque<Login>;
 
 pub(super) struct Login {
     token: String,
-    secret: String,
+    claim: String,
     since: Instant,
     from: IpAddr,
 }
@@ -41,8 +42,8 @@ pub(super) struct Visitor {
     pub console: Arc<Console>,
     pub address: SocketAddr,
     pub ids: Vec<Id>,
-    /// `user:password`
-    pub secret: Option<String>,
+    /// `SCHEME USER:PASSWORD`
+    pub claim: Option<String>,
     token: Option<String>,
     verdicts: Arc<Mutex<Verdicts>>,
 }
@@ -55,10 +56,10 @@ impl FromRequestParts<Arc<Console>> for Visitor {
 
     async fn from_request_parts(request: &mut Parts, console: &Arc<Console>) -> Result<Visitor, Failure> {
         let (control, caller) = (&console.control, Caller::of(request));
-        let claim = request.headers.get(header::AUTHORIZATION).map(|it| String::from_utf8_lossy(it.as_bytes()));
-        let (secret, token) = match claim.as_deref().and_then(|claim| claim.split_once(' ')) {
-            Some(("digest", secret)) => (Some(secret.to_owned()), None),
-            Some(("Bearer", token)) => (Some(secret_of(console, token)?), Some(token.to_owned())),
+        let header = request.headers.get(header::AUTHORIZATION).map(|it| String::from_utf8_lossy(it.as_bytes()));
+        let (claim, token) = match header.as_deref().and_then(|header| header.split_once(' ')) {
+            Some(("digest" | "sasl", _)) => (header.as_deref().map(str::to_owned), None),
+            Some(("Bearer", token)) => (Some(claim_of(console, token)?), Some(token.to_owned())),
             _ => (None, None),
         };
         let ip = control.address_of(request).unwrap_or(caller.address.ip());
@@ -70,37 +71,55 @@ impl FromRequestParts<Arc<Console>> for Visitor {
         if is_same || request.uri.path().starts_with("/api/own/") {
             ids.extend(caller.certificate.iter().flat_map(|name| auth::x509_ids(&control.auth, name)));
         }
-        if let Some(secret) = &secret {
-            ids.extend(proven_by(console, secret)?);
+        if let Some(claim) = &claim {
+            ids.extend(proven_by(console, claim)?);
         }
         Ok(Visitor {
             console: console.clone(),
             verdicts: Arc::default(),
             address: SocketAddr::new(ip, caller.address.port()),
             ids,
-            secret,
+            claim,
             token,
         })
     }
 }
 
-fn secret_of(console: &Console, token: &str) -> Result<String, Failure> {
+fn claim_of(console: &Console, token: &str) -> Result<String, Failure> {
     let mut logins = locked(&console.kept.logins);
     logins.retain(|login| login.since.elapsed() < LOGIN_LASTS);
     let login = logins.iter().find(|login| login.token.as_bytes().ct_eq(token.as_bytes()).into());
     login
-        .map(|it| it.secret.clone())
+        .map(|it| it.claim.clone())
         .ok_or_else(|| Failure::new(StatusCode::UNAUTHORIZED, "the login has ended: log in again"))
 }
 
-fn proven_by(console: &Console, secret: &str) -> Result<Vec<Id>, Failure> {
+fn proven_by(console: &Console, claim: &str) -> Result<Vec<Id>, Failure> {
+    let (scheme, secret) = claim.split_once(' ').unwrap_or_default();
     if secret.len() > SECRET_BYTES_MAX || secret.contains(char::is_control) {
         return Err(unusable(format!(
             "user and password may have {SECRET_BYTES_MAX} bytes, and no control characters"
         )));
     }
-    auth::digest_ids(&console.control.auth, secret.as_bytes())
-        .ok_or_else(|| forbidden("the scheme digest is switched off"))
+    let rules = &console.control.auth;
+    if scheme == "digest" {
+        return auth::digest_ids(rules, secret.as_bytes())
+            .ok_or_else(|| forbidden("the scheme digest is switched off"));
+    }
+    let users = sasl_users(console).ok_or_else(|| forbidden("this server has no login file with passwords"))?;
+    let (user, password) = secret.split_once(':').unwrap_or((secret, ""));
+    match users.password(user).is_some_and(|known| known.as_bytes().ct_eq(password.as_bytes()).into()) {
+        true => Ok(auth::sasl_ids(rules, user)),
+        false => Err(forbidden("the login file has no such user with this password")),
+    }
+}
+
+/// Those who may log in by DIGEST-MD5. `None` without SASL, and with Kerberos.
+fn sasl_users(console: &Console) -> Option<&Users> {
+    match &console.control.config.auth.login.as_ref()?.mechanism {
+        Mechanism::DigestMd5(users) => Some(users),
+        Mechanism::Kerberos(_) => None,
+    }
 }
 
 impl Visitor {
@@ -162,20 +181,23 @@ pub(super) async fn me(visitor: Visitor) -> Answer {
         "colour": config.console.colour.as_deref().unwrap_or("#159484"),
         "mode": if config.console.mode == ConsoleMode::Write { "write" } else { "read" },
         "member": visitor.console.member(),
-        "user": visitor.secret.as_ref().and_then(|secret| secret.split(':').next()),
+        "user": visitor.claim.as_ref().and_then(|claim| claim.split_once(' ')?.1.split(':').next()),
+        "has_sasl": sasl_users(&visitor.console).is_some(),
     })))
 }
 
 #[derive(Deserialize)]
 pub(super) struct Credentials {
+    #[serde(default)]
+    is_sasl: bool,
     user: String,
     password: String,
 }
 
 /// The token is no cookie: a browser would send that to every port of the host, and for pages of strangers.
-pub(super) async fn log_in(visitor: Visitor, Json(Credentials { user, password }): Json<Credentials>) -> Answer {
-    let secret = format!("{user}:{password}");
-    proven_by(&visitor.console, &secret)?;
+pub(super) async fn log_in(visitor: Visitor, Json(given): Json<Credentials>) -> Answer {
+    let claim = format!("{} {}:{}", if given.is_sasl { "sasl" } else { "digest" }, given.user, given.password);
+    proven_by(&visitor.console, &claim)?;
     let mut random = [0; 24];
     getrandom::fill(&mut random)
         .map_err(|error| Failure::new(StatusCode::INTERNAL_SERVER_ERROR, format!("no random numbers: {error}")))?;
@@ -185,7 +207,7 @@ pub(super) async fn log_in(visitor: Visitor, Json(Credentials { user, password }
         let addresses: Vec<IpAddr> = logins.iter().map(|login| login.from).collect();
         logins.remove(oldest_of_the_greediest(&addresses));
     }
-    logins.push_back(Login { token: token.clone(), secret, since: Instant::now(), from: visitor.address.ip() });
+    logins.push_back(Login { token: token.clone(), claim, since: Instant::now(), from: visitor.address.ip() });
     Ok(Json(json!({ "token": token })))
 }
 

@@ -236,6 +236,31 @@ def settings_say_who_may_do_what(_, browser):
         wait_for("the writes leave no session", lambda: api(server, "ensemble")[1]["sessions"] == 0, 40)
 
 
+def a_user_of_the_login_file_sees_all_members_and_writes(_, browser):
+    cluster = ensemble(f"java.security.auth.login.config={servers.REPOSITORY}/tests/logins/server.conf\n"
+                       "authProvider.1=org.apache.zookeeper.server.auth.SASLAuthenticationProvider\n")
+    with cluster:
+        server, zk = cluster[1], client(cluster[2])
+        zk.set_acls("/", [make_acl("sasl", "me", all=True)])
+        wait_for("the ACL is there", lambda: api(server, "node", path="/")[0] == 403, 40)
+        for claim in ("sasl me:wrong", "sasl me:", "sasl me", "sasl nobody:", "sasl root:r00t", "digest me:my secret"):
+            assert api(server, "node", path="/", headers={"Authorization": claim})[0] == 403, claim
+        page = browser.open(server, "clients")
+        button(page, "Log in").click()
+        page.get_by_label("User", exact=True).fill("me")
+        page.get_by_label("Password").fill("wrong")
+        button(page.locator("dialog"), "Log in").click()
+        expect(page.locator("dialog")).to_contain_text("no such user with this password")
+        page.get_by_label("Password").fill("my secret")
+        saved(page, "Log in")
+        # Only member 2 knows this client, and it judges the visitor itself.
+        expect(page.locator("main")).to_contain_text(zk.session)
+        me = {"Authorization": "sasl me:my secret"}
+        assert api(server, "create", creation("/mine") | {"access": "creator"}, me)[0] == 200
+        assert [(it["scheme"], it["id"]) for it in api(server, "node", path="/mine", headers=me)[1]["acl"]] == [("sasl", "me")]
+        zk.stop()
+
+
 def members_that_speak_only_tls_ask_each_other_and_demand_certificates(*_):
     keys = servers.REPOSITORY / "tests/certificates"
     stores = "".join(f"{it}.keyStore.location={keys}/server.pem\n{it}.trustStore.location={keys}/authority.pem\n"

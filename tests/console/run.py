@@ -31,6 +31,7 @@ STORIES = [
     changing.acls_judge_all_that_is_shown_and_changed,
     changing.a_foreign_page_can_change_nothing,
     changing.settings_say_who_may_do_what,
+    changing.a_user_of_the_login_file_sees_all_members_and_writes,
     changing.members_that_speak_only_tls_ask_each_other_and_demand_certificates,
     # These change the ensemble.
     looking.a_killed_leader_appears_in_the_timeline,

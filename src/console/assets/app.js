@@ -2,7 +2,7 @@
 
 import { html, render, useEffect, useLayoutEffect, useState } from './vendor/preact.js';
 import { post, setToken, useApi, usePoll } from './api.js';
-import { Asked, Badge, Dialog, Field, Icon, Notice, Table } from './parts.js';
+import { Asked, Badge, Choice, Dialog, Field, Icon, Notice, Table } from './parts.js';
 
 const PAGES = {
   ensemble: 'Ensemble',
@@ -72,15 +72,22 @@ const Keys = ({ onClose }) => html`
     </label>
   <//>`;
 
-function Login({ onClose }) {
+const SCHEMES = {
+  SASL: "As a user of the server's login file.",
+  Digest: 'With a digest identity, as a client does. ZooKeeper has no list of these: a wrong password is accepted, and opens nothing.',
+};
+
+function Login({ me, onClose }) {
+  const [scheme, setScheme] = useState(me.has_sasl ? 'SASL' : 'Digest');
   const [user, setUser] = useState('');
   const [password, setPassword] = useState('');
-  const logIn = async () => setToken((await post('login', { user, password })).token);
+  const logIn = async () => setToken((await post('login', { user, password, is_sasl: scheme === 'SASL' })).token);
   return html`
     <${Dialog} title="Log in" action="Log in" isReady=${user !== ''} onSubmit=${logIn} onClose=${onClose}>
-      <p class="soft">With a digest identity, as a client does. ZooKeeper has no list of users: a wrong password is accepted, and opens nothing.</p>
+      <p class="soft">${SCHEMES[scheme]}</p>
       <${Field} label="User" autocomplete="username" value=${user} onText=${setUser} />
       <${Field} label="Password" type="password" autocomplete="current-password" value=${password} onText=${setPassword} />
+      ${me.has_sasl && html`<div class="check">Scheme <${Choice} label="Scheme" options=${Object.keys(SCHEMES)} value=${scheme} onChoose=${setScheme} /></div>`}
     <//>`;
 }
 
@@ -125,7 +132,7 @@ function Frame({ page, rest }) {
       ${isStale && html`<${Notice} tone="warning">This member does not serve clients now. What it shows may be out of date.<//>`}
       <${Page} key=${page} page=${page} rest=${rest} me=${me} ensemble=${ensemble} />
     </main>
-    ${dialog && html`<${dialog === 'login' ? Login : Keys} onClose=${() => setDialog()} />`}`;
+    ${dialog && html`<${dialog === 'login' ? Login : Keys} me=${me} onClose=${() => setDialog()} />`}`;
 }
 
 // The key drops all that was shown to another identity.
