@@ -177,6 +177,9 @@ class Cluster:
             first = wait_for("one leader and equal zxids", same, seconds)
         except Failed as reason:
             raise Failed(f"{reason}: {[(member, member.status()) for member in self.members]}") from None
+        for member in self.awake():
+            if not member.replayed_to and member.has_misread_its_disk():
+                member.note_replay()
         return first
 
     def check_digests(self):
@@ -250,7 +253,7 @@ class Cluster:
             self.settle()
         raise Failed(f"no {kind} became leader in {rounds} rounds")
 
-    def replace(self, member, kind, how):
+    def replace(self, member, kind, how, launch=True):
         """Stops a member and starts another kind in its place: with nothing (`network`), with its data converted (`convert`), or with
         its data converted to ringkeeper's form and to Apache's again (`roundtrip`)."""
         if member.running:
@@ -275,7 +278,8 @@ class Cluster:
                 raise Failed(f"ringkeeper {verb} failed: {done.stderr[-1500:]}")
         member.data = new
         shutil.rmtree(old, ignore_errors=True)
-        member.launch()
+        if launch:
+            member.launch()
 
 
 def _close_all():

@@ -184,6 +184,11 @@ class Member:
         if self.kind != "ringkeeper" and (status := self.status()):
             self.replayed_to = status[1]
 
+    def has_misread_its_disk(self):
+        """Whether an Apache server has logged a wrong digest before it spoke to any other. It does so after one in fifty snapshots
+        that it has written under load, also when it runs alone."""
+        return self.kind != "ringkeeper" and "Digests are not matching" in self.words.partition("LOOKING")[0]
+
     def digests(self):
         """The digests of `hash`: zxid to digest, one for every 128th zxid."""
         answer = [line.split(": ") for line in self.word("hash", 5.0).splitlines() if ": " in line]

@@ -10,7 +10,7 @@ from common import REPOSITORY, NotRun, expect, named, run, scratch, servers
 
 
 def the_image_for_aarch64_serves_and_comes_back_after_a_kill():
-    binary, folder, port = os.environ.get("RINGKEEPER_AARCH64_BIN"), scratch(), servers.free_port()
+    binary, folder, port = os.environ.get("RINGKEEPER_AARCH64_BIN"), scratch(), servers.unused_ports(1)[0]
     if not binary:
         raise NotRun("there is no binary for aarch64")
     run(REPOSITORY / "deploy/release/build.py", "--machine=aarch64", "--binary", binary, "--out", folder, "image", "sbom")

@@ -41,7 +41,7 @@ JVM = ["-Dfile.encoding=UTF-8", "-Dreadonlymode.enabled=true"]
 os.environ.setdefault("ZOOKEEPER_CLUSTER_SIZE", "1")
 os.environ.setdefault("ZOOKEEPER_VERSION", "3.8.0")
 os.environ.setdefault("ZOOKEEPER_PATH", "/usr/share/java")
-os.environ["ZOOKEEPER_PORT_OFFSET"] = str(servers.free_port())
+os.environ["ZOOKEEPER_PORT_OFFSET"] = str(servers.unused_ports(1)[0])
 
 
 @pytest.fixture(scope="class", autouse=True)

@@ -44,8 +44,6 @@ python3 tests/interop/sasl.py >"$sasl_log" 2>&1 &
 sasl_process=$!
 part kazoo '^kazoo: ([0-9]+) passed, ([0-9]+) failed' python3 tests/interop/kazoo_suite.py
 kazoo=$passed_here kazoo_of=$((passed_here + failed_here))
-part clients '^clients: ([0-9]+) passed, ([0-9]+) failed' python3 tests/interop/clients.py
-clients=$passed_here
 code=0
 wait "$secure_process" || code=$?
 part secure '^secure: ([0-9]+) passed, ([0-9]+) failed' bash -c 'cat "$1"; exit "$2"' _ "$secure_log" "$code"
@@ -58,6 +56,9 @@ code=0
 wait "$sasl_process" || code=$?
 part sasl '^sasl: ([0-9]+) passed, ([0-9]+) failed' bash -c 'cat "$1"; exit "$2"' _ "$sasl_log" "$code"
 sasl=$passed_here
+# The C shell is fed by the clock, so it comes when the others have ended.
+part clients '^clients: ([0-9]+) passed, ([0-9]+) failed' python3 tests/interop/clients.py
+clients=$passed_here
 
 printf '\ninterop: kazoo %d of %d passed, clients %d passed, zookeeper-client %d passed, TLS %d passed, audit log %d passed, SASL %d passed, %d failed\n' \
     "$kazoo" "$kazoo_of" "$clients" "$crate" "$secure" "$audit" "$sasl" "$failed"

@@ -132,7 +132,7 @@ def kazoo(secure, _, kind):
 
 def answers(target, kind, program):
     """All that is asked of one server: what, and the answer."""
-    secure = servers.free_port()
+    secure = servers.unused_ports(1)[0]
     config = COMMON + f"secureClientPort={secure}\nsecureClientPortAddress=127.0.0.1\n" + SERVED[kind].format(c=CERTIFICATES)
     parts = [identities] if kind == "none" else [identities, words, java, kazoo]
     with servers.Server(target, config, name=f"secure-{kind}") as server:

@@ -21,7 +21,7 @@ class Realm:
         servers.install("kerberos")
         self.directory = Path(tempfile.mkdtemp(prefix="ringkeeper-realm-"))
         self.name = name
-        self.port = servers.free_port()
+        self.port = servers.unused_ports(1)[0]
         here = self.directory
         (here / "krb5.conf").write_text(
             f"[libdefaults]\ndefault_realm={name}\ndns_lookup_kdc=false\ndns_lookup_realm=false\ndns_canonicalize_hostname=false\nrdns=false\n"

@@ -35,8 +35,8 @@ JAVA_CLIENT = ("java", "-Xmx256m", "-XX:TieredStopAtLevel=1", "-Djava.net.prefer
 START_SECONDS = 40.0
 
 _live = set()
-# Ports that this program has been given. Their servers may not run yet.
-_given = set()
+# A claim on each port that this program has been given. Its server may not run yet, or be down for a while.
+_claims = []
 
 
 def install(*parts):
@@ -59,26 +59,22 @@ def ringkeeper_binary():
     return str(path)
 
 
-def free_port():
-    """A port nobody listens on at this moment."""
-    return unused_ports(1)[0]
-
-
 def unused_ports(count):
     """Ports below the range the kernel gives to outgoing connections: nobody takes them while their member is down."""
     found = []
     for port in random.SystemRandom().sample(range(12000, 32000), 2000):
         if len(found) == count:
             return found
-        if port in _given:
-            continue
+        claim = socket.socket(socket.AF_UNIX)
         with socket.socket() as probe:
             try:
+                # A name without a file: other tests see it, and it ends with this program.
+                claim.bind(f"\0ringkeeper-test-port-{port}")
                 probe.bind(("127.0.0.1", port))
             except OSError:
                 continue
         found.append(port)
-        _given.add(port)
+        _claims.append(claim)
     raise RuntimeError("no free ports")
 
 
@@ -104,7 +100,7 @@ class Server:
         self.target = target
         self.jvm = list(jvm)
         self.directory = Path(tempfile.mkdtemp(prefix=f"ringkeeper-{target}-{name}-"))
-        self.port = port or free_port()
+        self.port = port or unused_ports(1)[0]
         self.cfg = self.directory / "zoo.cfg"
         self.log = self.directory / "server.log"
         self.process = None
