@@ -180,6 +180,30 @@ fn a_second_server_on_the_same_data_is_refused() {
     assert!(text.contains(&holder), "{text}");
 }
 
+#[tokio::test]
+async fn a_server_without_its_journal_does_not_go_back_to_its_snapshot() {
+    let mut server = Server::start("journal-gone", "");
+    server.client().await.create("/acknowledged", b"", OPEN).await.unwrap();
+    server.signal("KILL");
+    server.wait_for_end(Duration::from_secs(20));
+    let elsewhere = server.directory.join("log-disk");
+    let settings = format!("dataLogDir={}", elsewhere.display());
+    let mut refused = Server::launch_on(&server.data, "journal-elsewhere", &settings);
+    assert_eq!(refused.wait_for_end(Duration::from_secs(20)).code(), Some(3), "{}", refused.log());
+    assert!(refused.log().contains(&format!("was last in {}", server.data.display())), "{}", refused.log());
+    for file in std::fs::read_dir(server.data.join("ringkeeper")).unwrap().map(Result::unwrap) {
+        if file.file_name().to_string_lossy().starts_with("journal.") {
+            std::fs::rename(file.path(), elsewhere.join("ringkeeper").join(file.file_name())).unwrap();
+        }
+    }
+    let mut export = Command::new(env!("CARGO_BIN_EXE_ringkeeper"));
+    let export =
+        export.args(["export", "--data-dir"]).args([&server.data, &server.directory.join("apache")]).output().unwrap();
+    assert!(String::from_utf8_lossy(&export.stderr).contains("the journal is missing"), "{export:?}");
+    let moved = Server::start_on(&server.data, "journal-moved", &settings);
+    assert!(moved.client().await.check_stat("/acknowledged").await.unwrap().is_some());
+}
+
 #[test]
 fn a_missing_data_directory_is_not_created_where_that_is_forbidden() {
     let directory = scratch("autocreate");

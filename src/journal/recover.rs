@@ -170,7 +170,9 @@ impl Recovery {
                 segment: last.segment(),
                 offset: self.position.offset,
                 what: format!("the journal ends at zxid {last_zxid}, before the snapshot of {}", self.snapshot),
-                advice: "the snapshot holds all of it: to go on from the snapshot, move every journal file away".into(),
+                advice: "the snapshot holds all of it: to go on from the snapshot, move every journal file away, \
+                         and the file has-journal"
+                    .into(),
             });
         }
         self.position.last_zxid = last_zxid;

@@ -74,6 +74,7 @@ fn epoch_files(disk: &Disk) -> Vec<PathBuf> {
 /// Each file stays on its file system. Returns the place in dataDir, which `inspect` reads as a data directory.
 fn set_aside(plan: &NewEnsemble, disk: &Disk, old: &[PathBuf]) -> Result<PathBuf, String> {
     let name = aside_name(plan);
+    disk.dirs().forget_journal().map_err(at(&disk.data_dir))?;
     for dir in [&disk.data_dir, &disk.log_dir] {
         let from = disk.folder(dir);
         let to = dir.join(&name).join(if disk.format == Format::Apache { files::APACHE } else { files::OURS });

@@ -41,6 +41,7 @@ mod helper;
 mod host;
 mod http;
 mod journal_file;
+mod journal_note;
 mod journal_thread;
 mod keyring;
 mod lists;
