@@ -60,7 +60,8 @@ fn main() -> ExitCode {
         }),
         Command::Handover(args) => done(operate::handover(&args)),
         Command::Export(args) => {
-            convert(|say| convert::export(&args.data_dir, args.data_log_dir.as_deref(), &args.apache_dir, say))
+            let dirs = runtime::DataDirs::new(&args.data_dir, args.data_log_dir.as_ref().unwrap_or(&args.data_dir));
+            convert(|say| convert::export(&args.data_dir, &dirs, &args.apache_dir, say))
         }
     }
 }

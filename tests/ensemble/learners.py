@@ -411,6 +411,9 @@ def cannot_cut(others):
         with ours.connect() as client:
             expect(client.exists("/kept") and not client.exists("/lost"), "the member has not got the leader's tree")
         cluster.check_same()
+        # A segment of the history before the snapshot is still there. It is not exported.
+        cluster.replace(ours, "apache39", "convert")
+        cluster.check_same()
 
 
 @scenario
