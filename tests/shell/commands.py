@@ -28,7 +28,7 @@ def exit_codes(rig):
     has(rig.shell("txn", "set /e x", "check /e/a 7", code=5).err, "operation 2, check /e/a")
     has(rig.shell(input=b"cd /e\ncat none\ntouch x\n", code=3).err, "line 2: /e/none")
     same(rig.shell("find", "/e", code=6).out.split(), ["/e", "/e/a", "/e/a/b"])
-    for line in ("create -p /e/x/y", "set /e x", "touch /e/x", "rm /e/a/b", "rm -r /e/a", "mv /e/a /e/x", "cp -r /e/a /e/x", "sync /e/a/b /e/a",
+    for line in ("create -p /e/x/y", "set /e x", "touch /e/x", "rm /e/a/b", "rm -r /e/a", "mv /e/a /e/x", "cp -r /e/a /e/x", "sync /e/a /e/x",
                  "acl /e world:anyone:r", "edit /e", "lock /e/x -- false", "txn"):
         has(rig.shell("--dry-run", *line.split(), input=b"set /e x").out, "\t/e")
     same(rig.dump("/e"), before)
@@ -94,6 +94,27 @@ def copies(rig):
         has(rig.shell(*command, "/queue", "/c3", code=2).err, "looks sequential")
 
 
+def copies_that_would_do_harm(rig):
+    rig.put({"/h": b"top", "/h/in": b"1", "/h/in/x": b"2", "/g": b"parent"})
+    rig.zk.create("/g/x", b"mine", ephemeral=True)
+    rig.zk.create("/guarded", acl=[make_acl("ip", "127.0.0.1", all=True)])
+    rig.shell("cp", "-r", "/h/in", "dir:harm")
+    rig.shell("cp", "-r", "/h/in", "json:harm.jsonl")
+    before = [rig.dump(root) for root in ("/h", "/g", "/guarded")]
+    for line, why in {"sync /h/in /h": "its own source", f"sync zk://{rig.address}/h/in /h": "its own source",
+                      "sync json:harm.jsonl dir:.": "its own source", "cp -r json:harm.jsonl /g/": "have no name",
+                      "cp -r /h/in /g": "belongs to its session", "sync /h /g/x": "belongs to its session", "diff /h /g/x": "is ephemeral",
+                      "mv /h /guarded/new/h": "create it first", "cp -r /h /guarded/new/h": "create it first"}.items():
+        has(rig.shell("-y", *line.split(), code=2).err, why)
+    same([rig.dump(root) for root in ("/h", "/g", "/guarded")], before)
+    has(rig.shell("diff", "/h/in", "/g", code=1).out, "removed\t/x")
+    rig.shell("cp", "-r", "dir:harm", "/g/")
+    same((rig.zk.get("/g")[0], rig.zk.get("/g/harm/x")[0]), (b"parent", b"2"))
+    (rig.folder / "harm/sub/.git").mkdir(parents=True)
+    rig.shell("sync", "-y", "/h/in/x", "dir:harm")
+    same(sorted(file.name for file in (rig.folder / "harm").rglob("*")), [".git", ".znode", "sub"])
+
+
 def many_znodes(rig):
     names = [f"n{number:04}" for number in range(1200)]
     rig.shell("txn", input="\n".join(["create /m", *(f"create /m/{name} 123" for name in names)]).encode())
@@ -111,4 +132,4 @@ def an_edit_meets_another(rig):
     same((rig.zk.get("/edited")[0], Path(re.search(r"kept in (\S+)", done.err)[1]).read_text()), (b"theirs", "mine\n"))
 
 
-CHECKS = [exit_codes, values, copies, many_znodes, an_edit_meets_another]
+CHECKS = [exit_codes, values, copies, copies_that_would_do_harm, many_znodes, an_edit_meets_another]

@@ -76,7 +76,11 @@ fn take(root: &Path, path: &str, step: &Step<'_>) -> io::Result<()> {
             }
             put(&file, new.bytes())
         }
-        Step::Delete(_) if file.is_dir() => put(&file, b"").and_then(|()| fs::remove_dir(&file)),
+        Step::Delete(_) if file.is_dir() => match put(&file, b"").and_then(|()| fs::remove_dir(&file)) {
+            // A `.git` is in it or below it.
+            Err(error) if error.kind() == io::ErrorKind::DirectoryNotEmpty => Ok(()),
+            removed => removed,
+        },
         Step::Delete(_) => fs::remove_file(&file),
         Step::SetAcl { .. } => Ok(()),
     }

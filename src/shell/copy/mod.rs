@@ -9,10 +9,10 @@ use std::path::PathBuf;
 use std::rc::Rc;
 
 use clap::Args;
-use plan::{Plan, Step, Subtree, plan};
+use plan::{Entry, Plan, Step, Subtree, plan};
 
 use super::context::Shell;
-use super::failure::{Kind, NO, Outcome};
+use super::failure::{At, Kind, NO, Outcome};
 use super::output::{Cell, Format, Style, note};
 use super::paths::{join, resolve, sequence, within};
 use super::show::difference;
@@ -78,6 +78,21 @@ impl Place {
         }
     }
 
+    /// Two ends are in one ensemble if they name a common server.
+    fn is_below(&self, other: &Place) -> bool {
+        match (self, other) {
+            (Place::Znodes(client, path), Place::Znodes(others, root)) => {
+                let (ours, theirs) = (client.options(), others.options());
+                ours.servers.iter().any(|server| theirs.servers.contains(server))
+                    && within(&theirs.server_path(root), &ours.server_path(path)).is_some_and(|rest| rest != "/")
+            }
+            (Place::Directory(path) | Place::Lines(Some(path)), Place::Directory(root)) => {
+                matches!((path.canonicalize(), root.canonicalize()), (Ok(path), Ok(root)) if path != root && path.starts_with(&root))
+            }
+            _ => false,
+        }
+    }
+
     fn read_existing(&self, reach: Reach) -> Outcome<Subtree> {
         let tree = Some(self.read(reach)?).filter(|tree| !tree.is_empty());
         tree.ok_or_else(|| Kind::NoNode.because(format!("{}: there is nothing", self.name("/"))))
@@ -91,11 +106,20 @@ impl Ends {
 }
 
 /// A target that ends with a slash is the parent of the copy.
-fn inside(source: &Place, target: &str) -> String {
-    match source {
-        Place::Znodes(_, path) if target.ends_with('/') => format!("{target}{}", path::name(path)),
-        _ => target.to_owned(),
-    }
+fn inside(source: &Place, target: &str) -> Outcome<String> {
+    let is_root = target == "/" || target.strip_prefix("zk://").is_some_and(|rest| rest.matches('/').count() == 1);
+    let name = match source {
+        _ if !target.ends_with('/') => String::new(),
+        Place::Znodes(_, path) => path::name(path).to_owned(),
+        Place::Directory(folder) => {
+            folder.canonicalize().at(folder.display())?.file_name().unwrap_or_default().to_string_lossy().into_owned()
+        }
+        Place::Lines(_) if is_root => String::new(),
+        Place::Lines(_) => {
+            return Err(Kind::Usage.because(format!("JSON lines have no name: write it behind {target}")));
+        }
+    };
+    Ok(format!("{target}{name}"))
 }
 
 pub fn cp(shell: &Shell, ends: &Ends, is_recursive: bool) -> Outcome {
@@ -105,12 +129,17 @@ pub fn cp(shell: &Shell, ends: &Ends, is_recursive: bool) -> Outcome {
     if !is_recursive && (tree.len() > 1 || tree["/"].stat.num_children > 0) {
         return Err(Kind::Usage.because(format!("{} has children; cp -r copies them, too", ends.source)));
     }
-    transfer(shell, &tree, &Place::open(shell, &inside(&source, &ends.target))?, reach, false)
+    transfer(shell, &tree, &Place::open(shell, &inside(&source, &ends.target)?)?, reach, false)
 }
 
 pub fn sync(shell: &Shell, ends: &Ends) -> Outcome {
-    let tree = Place::open(shell, &ends.source)?.read_existing(ends.reach())?;
-    transfer(shell, &tree, &Place::open(shell, &ends.target)?, ends.reach(), true)
+    let (source, target) = (Place::open(shell, &ends.source)?, Place::open(shell, &ends.target)?);
+    if source.is_below(&target) {
+        return Err(
+            Kind::Usage.because(format!("{} lies in {}: sync would delete its own source", ends.source, ends.target))
+        );
+    }
+    transfer(shell, &source.read_existing(ends.reach())?, &target, ends.reach(), true)
 }
 
 fn transfer(shell: &Shell, new: &Subtree, target: &Place, reach: Reach, deletes: bool) -> Outcome {
@@ -121,11 +150,16 @@ fn transfer(shell: &Shell, new: &Subtree, target: &Place, reach: Reach, deletes:
         count => note(&format!("Left out: {}.", plural(count, "ephemeral znode"))),
     }
     let old = if let Place::Lines(_) = target { Subtree::new() } else { target.read(reach)? };
+    let is_taken = |path: &&String| !new[*path].is_ephemeral() && old.get(*path).is_some_and(Entry::is_ephemeral);
+    if let Some(path) = new.keys().find(is_taken) {
+        return Err(Kind::Usage.because(format!("{} is ephemeral: it belongs to its session", target.name(path))));
+    }
     let (mut steps, inhabited) = (plan(&old, new), plan::inhabited(&old));
     steps.retain(|(path, step)| !matches!(step, Step::Delete(_)) || deletes && !inhabited.contains(path));
     if let Place::Znodes(client, root) = target
         && reach.acl
     {
+        znodes::check_parent(client, root)?;
         znodes::check_exposure(client, root, &old, &steps, deletes)?;
     }
     let names: Vec<_> = steps.iter().map(|(path, step)| (step.verb(), target.name(path))).collect();
@@ -175,7 +209,7 @@ pub fn mv(shell: &Shell, source: &str, target: &str) -> Outcome {
     }
     let (from, client) = (shell.path(source)?, shell.client()?);
     let source = Place::Znodes(client.clone(), from.clone());
-    let to = shell.path(&inside(&source, target))?;
+    let to = shell.path(&inside(&source, target)?)?;
     if within(&from, &to).is_some() {
         return Err(Kind::Usage.because(format!("{from} cannot move into itself")));
     }
@@ -184,6 +218,7 @@ pub fn mv(shell: &Shell, source: &str, target: &str) -> Outcome {
     if let Some((path, _)) = tree.iter().find(|(_, entry)| entry.is_ephemeral()) {
         return Err(Kind::Usage.because(format!("{} is ephemeral: it belongs to its session", join(&from, path))));
     }
+    znodes::check_parent(&client, &to)?;
     let steps = plan(&nothing, &tree);
     let mut changes = znodes::changes(&to, &steps);
     changes.extend(znodes::changes(&from, &plan(&tree, &nothing)));
@@ -199,7 +234,15 @@ pub fn mv(shell: &Shell, source: &str, target: &str) -> Outcome {
 }
 
 pub fn diff(shell: &Shell, ends: &Ends) -> Outcome {
-    let read = |end| Place::open(shell, end)?.read_existing(ends.reach());
+    let read = |end| {
+        let mut tree = Place::open(shell, end)?.read_existing(ends.reach())?;
+        tree.retain(|_, entry| !entry.is_ephemeral());
+        if tree.is_empty() {
+            Err(Kind::Usage.because(format!("{end} is ephemeral; cat prints its value")))
+        } else {
+            Ok(tree)
+        }
+    };
     let (old, new, out) = (read(&ends.source)?, read(&ends.target)?, shell.out());
     let mut steps = plan(&old, &new);
     steps.sort_by_key(|(path, _)| *path);

@@ -74,6 +74,15 @@ pub fn check_exposure(client: &Client, root: &str, old: &Subtree, plan: &Plan<'_
     Ok(())
 }
 
+/// Missing parents are made open to all. Below a protected znode that would let anybody delete or replace the copy.
+pub fn check_parent(client: &Client, root: &str) -> Outcome {
+    let Some(parent) = path::parent(root) else { return Ok(()) };
+    if client.stat(parent, false).found() == Ok(None) && is_protected_above(client, parent)? {
+        return Err(Kind::Usage.because(format!("{parent} would be open to all, unlike its parent; create it first")));
+    }
+    Ok(())
+}
+
 /// Whether the nearest znode above `root` is not open to all.
 fn is_protected_above(client: &Client, root: &str) -> Outcome<bool> {
     for parent in std::iter::successors(path::parent(root), |parent| path::parent(parent)) {
