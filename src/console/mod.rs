@@ -41,7 +41,7 @@ use axum::{Json, Router, middleware};
 use serde_json::Value;
 use tokio::sync::Semaphore;
 
-use crate::base::{Zxid, limits};
+use crate::base::{Throttle, Zxid, limits};
 use crate::config::{ConsoleMode, EffectiveSetting};
 use crate::control::{Control, Failure, aside};
 use crate::mail::Report;
@@ -62,6 +62,8 @@ struct Console {
 #[derive(Default)]
 struct Kept {
     logins: Mutex<visitor::Logins>,
+    /// Lines about wrong passwords.
+    refusals: Mutex<Throttle>,
     history: history::History,
     activity: Mutex<activity::Activity>,
     /// Whoever holds it may take a slice.

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, LazyLock, Mutex};
 use std::time::{Duration, Instant};
 
 use axum::Json;
@@ -15,7 +15,7 @@ use serde_json::json;
 use subtle::ConstantTimeEq;
 
 use super::{Answer, Console, forbidden, locked, unusable};
-use crate::base::{Acl, AclList, Id, Perms, limits, path};
+use crate::base::{self, Acl, AclList, Id, Perms, limits, path};
 use crate::config::ConsoleMode;
 use crate::control::{Caller, Failure, oldest_of_the_greediest};
 use crate::sasl::{Mechanism, Users};
@@ -72,7 +72,7 @@ impl FromRequestParts<Arc<Console>> for Visitor {
             ids.extend(caller.certificate.iter().flat_map(|name| auth::x509_ids(&control.auth, name)));
         }
         if let Some(claim) = &claim {
-            ids.extend(proven_by(console, claim)?);
+            ids.extend(proven_by(console, claim, ip)?);
         }
         Ok(Visitor {
             console: console.clone(),
@@ -94,7 +94,7 @@ fn claim_of(console: &Console, token: &str) -> Result<String, Failure> {
         .ok_or_else(|| Failure::new(StatusCode::UNAUTHORIZED, "the login has ended: log in again"))
 }
 
-fn proven_by(console: &Console, claim: &str) -> Result<Vec<Id>, Failure> {
+fn proven_by(console: &Console, claim: &str, from: IpAddr) -> Result<Vec<Id>, Failure> {
     let (scheme, secret) = claim.split_once(' ').unwrap_or_default();
     if secret.len() > SECRET_BYTES_MAX || secret.contains(char::is_control) {
         return Err(unusable(format!(
@@ -108,10 +108,14 @@ fn proven_by(console: &Console, claim: &str) -> Result<Vec<Id>, Failure> {
     }
     let users = sasl_users(console).ok_or_else(|| forbidden("this server has no login file with passwords"))?;
     let (user, password) = secret.split_once(':').unwrap_or((secret, ""));
-    match users.password(user).is_some_and(|known| known.as_bytes().ct_eq(password.as_bytes()).into()) {
-        true => Ok(auth::sasl_ids(rules, user)),
-        false => Err(forbidden("the login file has no such user with this password")),
+    if users.password(user).is_some_and(|known| known.as_bytes().ct_eq(password.as_bytes()).into()) {
+        return Ok(auth::sasl_ids(rules, user));
     }
+    static FIRST: LazyLock<Instant> = LazyLock::new(Instant::now);
+    if let Some(left_out) = locked(&console.kept.refusals).allow(base::Instant(FIRST.elapsed().as_micros() as u64)) {
+        tracing::warn!(code = "RK4004", peer = %from, left_out, "a visitor of the console gives a wrong SASL password");
+    }
+    Err(forbidden("the login file has no such user with this password"))
 }
 
 /// Those who may log in by DIGEST-MD5. `None` without SASL, and with Kerberos.
@@ -197,7 +201,7 @@ pub(super) struct Credentials {
 /// The token is no cookie: a browser would send that to every port of the host, and for pages of strangers.
 pub(super) async fn log_in(visitor: Visitor, Json(given): Json<Credentials>) -> Answer {
     let claim = format!("{} {}:{}", if given.is_sasl { "sasl" } else { "digest" }, given.user, given.password);
-    proven_by(&visitor.console, &claim)?;
+    proven_by(&visitor.console, &claim, visitor.address.ip())?;
     let mut random = [0; 24];
     getrandom::fill(&mut random)
         .map_err(|error| Failure::new(StatusCode::INTERNAL_SERVER_ERROR, format!("no random numbers: {error}")))?;

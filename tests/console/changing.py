@@ -245,6 +245,7 @@ def a_user_of_the_login_file_sees_all_members_and_writes(_, browser):
         wait_for("the ACL is there", lambda: api(server, "node", path="/")[0] == 403, 40)
         for claim in ("sasl me:wrong", "sasl me:", "sasl me", "sasl nobody:", "sasl root:r00t", "digest me:my secret"):
             assert api(server, "node", path="/", headers={"Authorization": claim})[0] == 403, claim
+        assert "RK4004" in server.words
         page = browser.open(server, "clients")
         button(page, "Log in").click()
         page.get_by_label("User", exact=True).fill("me")

@@ -54,7 +54,8 @@ impl Member {
         if last.is_some() && is_newcomer {
             tracing::info!(
                 "the disk is empty: in case it replaces another one, this server votes only if all voters say that they have nothing. \
-                 If this ensemble is to begin without all of them, create the file `initialize` in dataDir and start again"
+                 If this ensemble is to begin without all of them, or from a standalone server, create the file `initialize` in dataDir \
+                 and start again"
             );
         }
         let election = &mut self.voting.election;
