@@ -3,7 +3,7 @@
 use std::fmt::Write;
 
 use ringkeeper::config::{Config, ConfigError, LIVE_KEYS, Placement, placement};
-use ringkeeper::runtime::{KerberosAcceptor, Ways};
+use ringkeeper::runtime::{DataDirs, KerberosAcceptor, Ways};
 use ringkeeper::tls::Context;
 
 /// The CPUs this process may use. Errors: the kernel's, which only a broken sandbox gives.
@@ -61,9 +61,13 @@ pub fn report(config: &Config, mask: &[usize]) -> (String, bool) {
         has_keys = false;
         line(format_args!("# error: {error}"));
     }
+    // Whoever checks a configuration need not be allowed to read the data.
+    let journal = DataDirs::new(&config.journal.data_dir, &config.journal.data_log_dir).segments();
+    let missing = journal.err().filter(|error| error.raw_os_error().is_none());
+    missing.iter().for_each(|error| line(format_args!("# error: {error}")));
     config.warnings.iter().for_each(|notice| line(format_args!("# {:?}: {notice}", notice.level)));
     config.refusals.iter().for_each(|refusal: &ConfigError| line(format_args!("# refused: {refusal}")));
-    let starts = placed.is_ok() && ways.is_ok() && has_keys && config.refusals.is_empty();
+    let starts = placed.is_ok() && ways.is_ok() && has_keys && missing.is_none() && config.refusals.is_empty();
     line(format_args!("# {}", if starts { "a server would start" } else { "a server would not start" }));
     (text, starts)
 }

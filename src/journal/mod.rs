@@ -58,6 +58,9 @@ impl SegmentId {
     }
 }
 
+/// The name of a file beside the snapshots, which says how far the journal has come.
+pub const NOTE: &str = "has-journal";
+
 /// Proof that every record up to `through` is on disk: what is acknowledged, voted with or committed needs one. Only the
 /// [`Journal`] makes it, once the disk has answered, and nobody keeps it.
 #[derive(Debug)]

@@ -93,12 +93,13 @@ fn note_journal(dirs: &DataDirs) {
     }
 }
 
-/// Takes a segment out of the journal's folder. If it is the last one, the note of the journal goes first.
+/// Takes a segment out of the journal's folder. If it is the newest, the note of the journal goes first.
 fn give_up(dirs: &DataDirs, segment: SegmentId, remove: fn(PathBuf)) {
-    match dirs.segments().and_then(|all| if all == [segment] { dirs.forget_journal() } else { Ok(()) }) {
+    match dirs.segments().and_then(|all| if all.last() == Some(&segment) { dirs.forget_journal() } else { Ok(()) }) {
         Ok(()) => remove(dirs.segment_path(segment)),
         Err(error) => tracing::warn!(code = "RK2106", %error, "cannot remove a segment that is no longer needed"),
     }
+    note_journal(dirs);
 }
 
 fn delete(path: PathBuf) {

@@ -3,7 +3,7 @@
 //! ```text
 //!   <dataDir>/ringkeeper/lock                    held by the running server, with its pid in it
 //!   <dataDir>/ringkeeper/snapshot.<16 hex>       the state at that zxid
-//!   <dataDir>/ringkeeper/has-journal             there are segments; see `journal_note.rs`
+//!   <dataDir>/ringkeeper/has-journal             the path of the newest segment; see `journal_note.rs`
 //!   <dataLogDir>/ringkeeper/journal.<16 hex>     a segment
 //!   .../<name>.damaged                           could not be read, its data came from other members; never read
 //!   .../.tmp-*                                   unfinished; removed at the next start
@@ -156,18 +156,16 @@ impl DataDirs {
 
     /// Segments on disk, oldest first.
     ///
-    /// Errors: also if there were some, and all are gone.
+    /// Errors: also if the newest is gone.
     pub fn segments(&self) -> io::Result<Vec<SegmentId>> {
-        // Asked first: a running server makes the note after its first segment.
-        let were_some = self.has_journal_note()?;
-        let found = match numbered(&self.journal, JOURNAL_PREFIX) {
+        // Read first: a running server writes the note after it has made the segment.
+        let noted = self.noted_segment()?;
+        let found: Vec<SegmentId> = match numbered(&self.journal, JOURNAL_PREFIX) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
-            found => found?,
+            found => found?.into_iter().map(SegmentId).collect(),
         };
-        if were_some && found.is_empty() {
-            return Err(self.journal_is_missing());
-        }
-        Ok(found.into_iter().map(SegmentId).collect())
+        noted.map_or(Ok(()), |noted| self.check_journal_end(&noted, found.last().copied()))?;
+        Ok(found)
     }
 
     /// Replaces the content of `bytes` by the whole segment.

@@ -1,56 +1,70 @@
-//! A note beside the snapshots that there is a journal.
+//! A note beside the snapshots that says how far the journal has come.
 //!
 //! A snapshot alone is a valid state: an import leaves nothing else. So without the note, a server whose `dataLogDir` is empty,
 //! changed or not mounted would go back to its last snapshot, and vote as if it had never acknowledged more.
 //!
-//! The note is made after the first segment and before the first write to it. It goes before the last segment does.
+//! The note has the path of the newest segment. It is written after that segment is made, and before the first write to it. It
+//! goes before that segment does.
 
+use std::ffi::OsStr;
 use std::fs;
 use std::io::{self, Write};
 use std::os::unix::ffi::OsStrExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use super::files::{DataDirs, private, sync_directory};
+use crate::journal::{NOTE, SegmentId};
 
 impl DataDirs {
-    /// The file contains the journal's folder, for the operator.
-    fn journal_note(&self) -> PathBuf {
-        self.snapshot_folder().join("has-journal")
+    fn note_path(&self) -> PathBuf {
+        self.snapshot_folder().join(NOTE)
     }
 
-    pub(super) fn has_journal_note(&self) -> io::Result<bool> {
-        self.journal_note().try_exists()
+    /// The path in the note. `None` without a note.
+    pub(super) fn noted_segment(&self) -> io::Result<Option<PathBuf>> {
+        match fs::read(self.note_path()) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            text => Ok(Some(OsStr::from_bytes(text?.trim_ascii_end()).into())),
+        }
     }
 
-    /// Makes the note, if there are segments.
-    pub(super) fn note_journal(&self) -> io::Result<()> {
-        let folder = std::path::absolute(self.journal_folder())?;
-        let text = folder.as_os_str().as_bytes();
-        if fs::read(self.journal_note()).is_ok_and(|noted| noted == text) || self.segments()?.is_empty() {
+    /// Errors: the journal ends before the `noted` segment. It may have moved to another folder.
+    pub(super) fn check_journal_end(&self, noted: &Path, newest: Option<SegmentId>) -> io::Result<()> {
+        if newest >= noted.file_name().and_then(|name| SegmentId::from_file_name(name.to_str()?)) {
             return Ok(());
         }
-        let mut file = private().open(self.journal_note())?;
-        sync_directory(self.snapshot_folder())?;
-        file.write_all(text).and_then(|()| file.sync_data())
+        Err(io::Error::other(format!(
+            "the journal is missing, or its end is: it had reached {}, and {} has no such file. Mount its disk, name the \
+             right dataLogDir, or move the files there. If they are lost, empty the data directories of a member but for \
+             myid. A standalone server goes on without the lost writes if you delete {}",
+            noted.display(),
+            self.journal_folder().display(),
+            self.note_path().display()
+        )))
     }
 
-    /// Must be called before the last segment is deleted or moved away.
+    /// Notes the newest segment, if there is one.
+    pub(super) fn note_journal(&self) -> io::Result<()> {
+        let Some(newest) = self.segments()?.pop() else { return Ok(()) };
+        let path = std::path::absolute(self.segment_path(newest))?;
+        if self.noted_segment()?.as_ref() == Some(&path) {
+            return Ok(());
+        }
+        // With forceSync=no the segment's name is not durable yet.
+        sync_directory(self.journal_folder())?;
+        let temporary = DataDirs::temporary(&self.note_path());
+        let mut file = private().open(&temporary)?;
+        file.write_all(&[path.as_os_str().as_bytes(), b"\n"].concat())?;
+        file.sync_data()?;
+        fs::rename(temporary, self.note_path())?;
+        sync_directory(self.snapshot_folder())
+    }
+
+    /// Must be called before the newest segment is deleted or moved away.
     pub fn forget_journal(&self) -> io::Result<()> {
-        match fs::remove_file(self.journal_note()) {
+        match fs::remove_file(self.note_path()) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
             removed => removed.and_then(|()| sync_directory(self.snapshot_folder())),
         }
-    }
-
-    pub(super) fn journal_is_missing(&self) -> io::Error {
-        let (note, folder) = (self.journal_note(), self.journal_folder().display());
-        let was = fs::read_to_string(&note).ok().filter(|was| !was.is_empty());
-        io::Error::other(format!(
-            "the journal is missing: {folder} has no journal file{}. Mount its disk, name the right dataLogDir, or move the \
-             files. If it is lost, empty the data directory of a member but for myid. A standalone server goes back to \
-             its last snapshot, and loses all later writes, if you delete {}",
-            was.map(|was| format!(", and this data's journal was last in {was}")).unwrap_or_default(),
-            note.display()
-        ))
     }
 }
