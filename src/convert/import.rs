@@ -2,10 +2,10 @@
 //! snapshot.
 
 use super::apache_snapshot::{self, ApacheSnapshot};
-use super::{ConvertError, Progress, Report, apache_log, files, tree_rules};
+use super::{ConvertError, Progress, Report, apache_log, files, io_error, tree_rules};
 use crate::base::{SessionId, WallMs, Zxid};
 use crate::codec::txn::{DIGEST_VERSION, Entry, Txn};
-use crate::journal::SegmentId;
+use crate::journal::{self, SegmentId};
 use crate::replica;
 use crate::session::HighestIds;
 use crate::snapshot::{self, SnapshotHead, SnapshotWriter};
@@ -44,6 +44,7 @@ pub fn import(
 ) -> Result<Report, ConvertError> {
     let ours = data_dir.join(files::OURS);
     refuse_if_used(&ours, &data_log_dir.unwrap_or(data_dir).join(files::OURS))?;
+    refuse_without_logs(apache_dir, apache_log_dir)?;
     let (state, report) = read(apache_dir, apache_log_dir, options, &mut Progress::new(say))?;
     files::create_dir(&ours)?;
     let _lock = files::lock(&ours)?;
@@ -131,8 +132,28 @@ fn read(
     Ok((state, report))
 }
 
+/// Without its logs, a server's newest snapshot is a whole state, but an old one. An export or a backup has no logs, and is one
+/// snapshot. A server has several, or only the empty one of its first start.
+fn refuse_without_logs(apache_dir: &Path, log_dir: Option<&Path>) -> Result<(), ConvertError> {
+    if let Some(named) = log_dir {
+        return named.read_dir().map(drop).map_err(io_error(named));
+    }
+    let folder = files::apache_dir(apache_dir);
+    let is_a_servers = matches!(files::numbered(&folder, "snapshot")?[..], [(0, _)] | [_, _, ..]);
+    if is_a_servers && files::numbered(&folder, "log")?.is_empty() {
+        return Err(ConvertError::Refused(format!(
+            "{} has no logs, and the newest writes are only there: name Apache's dataLogDir with --apache-log-dir. If there \
+             are no logs anywhere, name this directory",
+            folder.display()
+        )));
+    }
+    Ok(())
+}
+
 pub(super) fn refuse_if_used(snapshots: &Path, journal: &Path) -> Result<(), ConvertError> {
-    let has_snapshots = files::names(snapshots)?.iter().any(|name| snapshot::zxid_of_file_name(name).is_some());
+    let has_snapshots = files::names(snapshots)?
+        .iter()
+        .any(|name| snapshot::zxid_of_file_name(name).is_some() || name == journal::NOTE);
     let has_journal = files::names(journal)?.iter().any(|name| SegmentId::from_file_name(name).is_some());
     for (used, dir) in [(has_snapshots, snapshots), (has_journal, journal)] {
         if used {

@@ -225,6 +225,11 @@ def stable_and_strict(binary, base, apache, data):
     must_run(binary, "export", "--data-dir", again, two)
     assert exported(one).name == exported(two).name
     assert exported(one).read_bytes() == exported(two).read_bytes(), "an export changes what it carries"
+    shutil.copytree(apache, base / "snapshots", ignore=shutil.ignore_patterns("log.*"))
+    for named, why in ([], "--apache-log-dir"), (["--apache-log-dir", base / "typo"], "typo"):
+        done = run(binary, "import", base / "snapshots", *named, "--data-dir", base / "apart")
+        assert done.returncode != 0 and why in done.stderr, done
+    must_run(binary, "import", base / "snapshots", "--apache-log-dir", apache, "--data-dir", base / "apart")
     logs = sorted((apache / "version-2").glob("log.*"), key=lambda path: int(path.suffix[1:], 16))
     log = logs[-1]
     content = log.read_bytes()
