@@ -4,7 +4,7 @@
 
 use std::net::IpAddr;
 
-use super::view::{Member, View};
+use super::view::{Member, MemberAddress, View};
 use super::view_text::split_host;
 use crate::base::{ServerId, limits};
 use crate::codec::request::ReconfigRequest;
@@ -26,7 +26,23 @@ impl View {
         if next.to_text().len() > limits::VIEW_BYTES_MAX {
             return Err(too_long());
         }
+        next.members.values().try_for_each(|member| self.check_client_port(member))?;
         next.check().map(|()| next)
+    }
+
+    /// Errors: the line is new, and its client port is 0 or one of its other ports. The reference takes such lines.
+    fn check_client_port(&self, member: &Member) -> Result<(), String> {
+        let has_port = |at: &MemberAddress, host: &str, port| {
+            [at.quorum_port, at.election_port].contains(&port)
+                && (at.host == host || host.parse().is_ok_and(|ip: IpAddr| ip.is_unspecified()))
+        };
+        match member.client_socket() {
+            _ if self.members.get(&member.id) == Some(member) => Ok(()),
+            Some((host, port)) if port == 0 || member.addresses.iter().any(|at| has_port(at, host, port)) => {
+                Err(format!("server {} cannot have the client port {port}", member.id))
+            }
+            _ => Ok(()),
+        }
     }
 
     fn with(&self, joining: Option<&str>, leaving: Option<&str>) -> Result<View, String> {
@@ -120,5 +136,13 @@ mod tests {
         assert!(change("", "one", None).is_err());
         assert!(change("", &"9,".repeat(limits::VIEW_BYTES_MAX), None).is_err());
         assert!(change("", "", Some("server.1=a:1:2,group.1=1:2")).is_err());
+    }
+
+    #[test]
+    fn a_member_keeps_a_port_for_its_clients() {
+        for joining in ["server.1=a:1:2;0", "server.1=a:1:2;2", "server.1=a:1:2;a:1"] {
+            assert!(change(joining, "", None).is_err(), "{joining}");
+        }
+        assert!(change("server.1=a:1:2;outside:2", "", None).is_ok());
     }
 }
