@@ -130,6 +130,9 @@ pub struct Election {
 /// view, or both new, would answer each other's answers for ever.
 const ANSWER_AGAIN_MS: u64 = 50;
 
+/// Nobody tells a server without a vote that an election is over. So it asks at least so often.
+const ASK_AGAIN_MS: u64 = 1_000;
+
 /// Non-voters whose last answer is remembered.
 const ANSWERED_MAX: usize = 256;
 
@@ -526,6 +529,9 @@ impl Election {
             return;
         }
         self.interval_ms = (self.interval_ms * 2).min(self.settings.notification_interval_max_ms);
+        if !self.view.is_voter(self.me) {
+            self.interval_ms = self.interval_ms.min(ASK_AGAIN_MS.max(self.settings.notification_interval_min_ms));
+        }
         self.say_again_at = now.plus_ms(self.interval_ms);
         self.broadcast(out);
         out.push(ElectionEffect::ConnectAll);
