@@ -571,3 +571,21 @@ impl Election {
         self.own.has_outrun = false;
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::zab::view::tests::view_of;
+
+    #[test]
+    fn an_observer_asks_each_second_however_long_nobody_leads() {
+        let view = Arc::new(view_of(&[1, 2, 3], &[7]));
+        let mut election = Election::new(ServerId(7), view, ElectionSettings::default(), Instant(0));
+        election.look(None, 0, Instant(0), &mut Vec::new());
+        for second in 1..=12 {
+            let mut out = Vec::new();
+            election.on_tick(Instant(0).plus_ms(second * 1000), &mut out);
+            assert!(out.contains(&ElectionEffect::ConnectAll), "after {second} s");
+        }
+    }
+}

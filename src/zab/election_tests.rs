@@ -452,16 +452,6 @@ fn an_observer_asks_with_the_least_vote_and_observes_the_leader() {
 }
 
 #[test]
-fn an_observer_asks_each_second_however_long_nobody_leads() {
-    let mut booth = Booth::looking(7, view_of(&[1, 2, 3], &[7]));
-    for _ in 0..12 {
-        booth.out.clear();
-        booth.wait(1_000);
-        assert!(booth.out.contains(&ElectionEffect::ConnectAll));
-    }
-}
-
-#[test]
 fn weight_zero_is_never_elected_but_a_quorum_may_be_without_it() {
     let mut view = view_of(&[1, 2, 3], &[]);
     view.groups = [1, 2, 3].map(|id| (ServerId(id), 1)).into();
