@@ -272,7 +272,9 @@ class Cluster:
             if how == "convert":
                 os.rename(old, new)
         for verb, source, target in steps:
-            words = [verb, source, "--data-dir", target] if verb == "import" else [verb, "--data-dir", source, target]
+            words = [verb, "--data-dir", source, target]
+            if verb == "import":  # A member that has only just got a snapshot has no log.
+                words = [verb, source, "--apache-log-dir", source, "--data-dir", target]
             done = subprocess.run([servers.ringkeeper_binary(), *map(str, words)], capture_output=True, text=True, timeout=600)
             if done.returncode != 0:
                 raise Failed(f"ringkeeper {verb} failed: {done.stderr[-1500:]}")
