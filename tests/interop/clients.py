@@ -104,9 +104,13 @@ def cli_mt(address, _):
 
 
 def zkcli(command, address):
-    """zkCli prints a list name by name. An event may fall between two names, with a line end before and behind it."""
+    """zkCli prints a list name by name. An event may fall between two names, with a line end before and behind it.
+
+    At `quit` it makes the event Closed by itself, and may end before it has printed that, or its heading.
+    """
     text = "\n".join(run(command, address, HERE / "zkcli.txt"))
-    lines = [*ZKCLI_EVENT.sub("", text).splitlines(), *ZKCLI_EVENT.findall(text)]
+    events = [event for event in ZKCLI_EVENT.findall(text) if event != "WATCHER::" and "state:Closed" not in event]
+    lines = [*ZKCLI_EVENT.sub("", text).splitlines(), *events]
     return sorted_runs(masked(lines), r"\w+: [\w.]+")
 
 
