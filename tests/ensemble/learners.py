@@ -387,14 +387,15 @@ def all_are_converted_at_once(apache):
 
 def cannot_cut(others):
     with Cluster([others, others, RK], tick=500) as cluster:
-        ours, rest = cluster.lead(RK), cluster.members[:2]
+        ours = cluster.lead(RK)
+        rest = cluster.followers()
         client = ours.connect(timeout_ms=10000)
         client.create("/kept")
         cluster.settle()
         for member in rest:
             member.pause()
         client.link.sendall(wire.frame(wire.header(client.xid + 1, wire.CREATE) + wire.create("/lost")))
-        time.sleep(0.3)
+        wait_for("the write is logged", lambda: any(b"/lost" in file.read_bytes() for file in ours.data.glob("ringkeeper/journal.*")), 20)
         for member in ours, *rest:
             member.process.kill()
             member.process.wait()
