@@ -470,6 +470,10 @@ fn whoever_comes_again_and_again_is_synchronized_now_and_then() {
     let mut out = Vec::new();
     leader.on_tick(at(4_100), &mut out);
     assert_eq!(asks(&out), 1, "but in the end it is");
+    leader.learners_mut().on_gone(LinkId(301));
+    hello(&mut leader, 302, 2, 0, 4_101);
+    let no_history = Packet::with(PacketKind::AckEpoch, Zxid::NONE, AckEpoch { current_epoch: -1 }.encode());
+    assert_eq!(asks(&say(&mut leader, 302, &no_history, at(4_101))), 1, "and a snapshot may follow at once");
 }
 
 /// Its followers would go on without it, and all they commit would wait in its memory.

@@ -161,7 +161,7 @@ impl Desk {
                 self.phase = Phase::Live;
                 let ended = history.on_established(self.epoch)?;
                 // Another leader may have been established meanwhile. This one does not know its commits.
-                self.committed = Some(history.committed()).filter(|zxid| zxid >> 32 <= self.epoch).unwrap_or(0);
+                self.committed = if history.shown_most() >> 32 <= self.epoch { history.committed() } else { 0 };
                 return Ok(ended);
             }
             PING if self.phase >= Phase::Promised => {}

@@ -20,7 +20,8 @@ impl<M: Machine> Cluster<M> {
     }
 
     fn import_disk(&mut self, member: usize) -> Result<(), String> {
-        let rules = tree_rules(&self.plan.replica_settings(member));
+        let settings = self.plan.replica_settings(member);
+        let (rules, me) = (tree_rules(&settings), settings.ensemble.as_ref().ok_or("only members are imported")?.me);
         let this = &mut self.members[member];
         if this.lost {
             return Ok(());
@@ -37,7 +38,7 @@ impl<M: Machine> Cluster<M> {
             zxid,
             wall: this.clock.now(self.now).wall,
             digest: state.tree.digest(),
-            max_session: state.highest_ids.of(this.id as u8),
+            max_session: state.highest_ids.of(me.0 as u8),
             floor: SegmentId(0),
             journal: 0,
             epoch: 0,

@@ -6,7 +6,7 @@
 //! And a member that comes again and again is brought up to date only now and then, because that is dear.
 
 use super::{Learners, LinkStage, MasterEffect};
-use crate::base::{Instant, LinkId, ServerId};
+use crate::base::{Instant, LinkId, ServerId, Zxid};
 use crate::codec::peer::Packet;
 
 /// The FOLLOWERINFO of a link that claims the id of another one.
@@ -76,7 +76,8 @@ impl Learners {
         let Some(state) = self.links.get_mut(&link) else { return false };
         self.begun.retain(|_, at| now.millis_since(*at) < PAUSE_MS);
         // Each address is counted by itself: a stranger with the same id costs the member nothing.
-        let who = (state.server, state.from);
+        // So are requests for a snapshot: one follows a failed TRUNC at once, and initLimit may be shorter than the pause.
+        let who = (state.server, state.from, state.peer == Zxid::NONE);
         if let Some(at) = self.begun.get(&who) {
             state.rests_until = Some(at.plus_ms(PAUSE_MS));
             return false;

@@ -124,7 +124,7 @@ pub struct Learners {
     /// All times here are this clock's: a pause of this server is no learner's silence.
     clock: HearingClock,
     /// Servers whose synchronization began a short time ago.
-    begun: BTreeMap<(ServerId, IpAddr), Instant>,
+    begun: BTreeMap<(ServerId, IpAddr, bool), Instant>,
     /// Limits log lines about links that end.
     complaints: Throttle,
 }
