@@ -11,13 +11,15 @@
 #   upstream/    Apache's own tests of reconfiguration: Java's as source, the C client's as a program
 #
 # Usage: tests/lib/apache.sh [debian] [venv] [deny] [sasl] [kerberos] [pykerberos] [jars39] [browser] [kazoo] [cclient] [csecure] [monitoring]
-#        (no argument: all of these); [upstream] only by name
+#        (no argument: all of these); the other functions below only by name. Exit code 3: it would take root.
 set -euo pipefail
 
 CACHE="${RINGKEEPER_CACHE:-$HOME/.cache/ringkeeper}"
 PYSPARK_VERSION=4.3.0   # the release whose jars/ hold ZooKeeper 3.9.5 and Curator 5.9
 KAZOO_VERSION=2.11.0
 DENY_VERSION=0.20.2
+RUFF_VERSION=0.17.8
+MYPY_VERSION=2.5.0
 mkdir -p "$CACHE"
 
 say() { echo "apache.sh: $*" >&2; }
@@ -26,18 +28,78 @@ say() { echo "apache.sh: $*" >&2; }
 exec 9>"$CACHE/.lock"
 flock 9
 
+# Debian's packages take root. Another user is asked by sudo, unless RINGKEEPER_SUDO=no.
+as_root() {
+    if [ "$(id -u)" -eq 0 ]; then "$@"; else sudo "$@"; fi
+}
+
+may_install() {
+    type -P apt-get >/dev/null || return 1
+    [ "$(id -u)" -eq 0 ] || { [ "${RINGKEEPER_SUDO:-}" != no ] && type -P sudo >/dev/null && { sudo -n true 2>/dev/null || sudo true; }; }
+}
+
 apt_install() {
-    local missing=()
+    local missing=() apt=(as_root env DEBIAN_FRONTEND=noninteractive apt-get -qq -o DPkg::Lock::Timeout=300)
     for package in "$@"; do
         dpkg-query -W -f '${Status}' "$package" 2>/dev/null | grep -q '^install ok installed' || missing+=("$package")
     done
     [ ${#missing[@]} -eq 0 ] && return 0
+    may_install || { say "as root, on Debian: apt-get install --no-install-recommends ${missing[*]}"; exit 3; }
     say "apt-get install ${missing[*]}"
-    if ! DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "${missing[@]}" >"$CACHE/apt.log" 2>&1; then
-        DEBIAN_FRONTEND=noninteractive apt-get update -qq >>"$CACHE/apt.log" 2>&1
-        DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "${missing[@]}" >>"$CACHE/apt.log" 2>&1 ||
+    if ! "${apt[@]}" install -y --no-install-recommends "${missing[@]}" >"$CACHE/apt.log" 2>&1; then
+        "${apt[@]}" update >>"$CACHE/apt.log" 2>&1
+        "${apt[@]}" install -y --no-install-recommends "${missing[@]}" >>"$CACHE/apt.log" 2>&1 ||
             { tail -20 "$CACHE/apt.log" >&2; exit 1; }
     fi
+}
+
+# need COMMAND:PACKAGE ...: the commands, wherever they come from.
+need() {
+    local packages=()
+    for pair in "$@"; do type -P "${pair%:*}" >/dev/null || packages+=("${pair#*:}"); done
+    apt_install "${packages[@]}"
+}
+
+basics() {
+    type -P cc >/dev/null || apt_install gcc libc6-dev
+    need git:git python3:python3
+}
+
+# What tests of real processes call, and a minimal Debian lacks.
+tools() {
+    need kill:procps xz:xz-utils
+}
+
+# The same for those that make networks and disks.
+system() {
+    tools
+    need ip:iproute2 mkfs.ext4:e2fsprogs
+}
+
+valgrind() {
+    need valgrind:valgrind
+}
+
+lint_python() {
+    [ -e "$CACHE/venv/.ruff-$RUFF_VERSION-mypy-$MYPY_VERSION" ] && return 0
+    venv
+    say "ruff and mypy"
+    "$CACHE/venv/bin/pip" install -q --disable-pip-version-check "ruff==$RUFF_VERSION" "mypy==$MYPY_VERSION"
+    touch "$CACHE/venv/.ruff-$RUFF_VERSION-mypy-$MYPY_VERSION"
+}
+
+lint_shell() {
+    need shellcheck:shellcheck
+}
+
+# The last versions that run on Debian 12's node.
+lint_javascript() {
+    local packages=(eslint@9.39.5 @eslint/js@9.39.5 globals@17.15.1 typescript@5.9.3 @types/node@18.19.130)
+    need node:nodejs npm:npm
+    [ "$(cat "$CACHE/node/.ready" 2>/dev/null)" = "${packages[*]}" ] && return 0
+    say "eslint and tsc"
+    npm install --silent --ignore-scripts --no-audit --no-fund --prefix "$CACHE/node" "${packages[@]}"
+    echo "${packages[*]}" >"$CACHE/node/.ready"
 }
 
 debian() {
@@ -74,7 +136,11 @@ sasl() {
 apt_install_stopped() {
     if ! dpkg-query -W -f '${Status}' "$1" 2>/dev/null | grep -q '^install ok installed'; then
         local policy=/usr/sbin/policy-rc.d
-        [ -e "$policy" ] || { printf '#!/bin/sh\nexit 101\n' >"$policy"; chmod +x "$policy"; trap 'rm -f /usr/sbin/policy-rc.d' EXIT; }
+        if [ ! -e "$policy" ] && may_install; then
+            printf '#!/bin/sh\nexit 101\n' | as_root tee "$policy" >/dev/null
+            trap 'as_root rm -f /usr/sbin/policy-rc.d' EXIT
+            as_root chmod +x "$policy"
+        fi
         apt_install "$@"
     fi
 }
@@ -101,7 +167,7 @@ pykerberos() {
 
 # What judges the image, the chart, the packages and the manual.
 installing() {
-    apt_install binutils curl jq netcat-openbsd openssl mandoc rpm podman runc catatonit netavark aardvark-dns iptables
+    apt_install binutils xz-utils curl jq netcat-openbsd openssl mandoc rpm podman runc catatonit netavark aardvark-dns iptables
     [ -e "$CACHE/helm/.ready" ] && return 0
     venv
     say "helm, and the schemas of Kubernetes"

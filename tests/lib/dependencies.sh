@@ -6,11 +6,14 @@ tests/lib/apache.sh deny
 deny="${RINGKEEPER_CACHE:-$HOME/.cache/ringkeeper}/venv/bin/cargo-deny"
 
 "$deny" --locked check bans licenses sources
+passed=4 skipped=0
 # The list of known faults is a repository of its own, which not every machine reaches.
 if timeout 30 "$deny" --locked fetch db 2>/dev/null; then
     "$deny" --locked check advisories
+    passed=5
 else
-    echo "advisories NOT CHECKED: https://github.com/rustsec/advisory-db cannot be reached from here"
+    skipped=1
+    echo "SKIPPED: advisories: https://github.com/rustsec/advisory-db cannot be reached from here"
 fi
 
 # Why .deny.toml lets two unsound crates in: glommio names them, and its code does not.
@@ -21,3 +24,4 @@ if [ ! -d "$glommio/src" ] || grep -rnwE 'bitmaps|lockfree' "$glommio/src"; then
     echo "glommio calls a crate that is unsound: see the exceptions in .deny.toml" >&2
     exit 1
 fi
+echo "dependencies: $passed passed, 0 failed, $skipped skipped"

@@ -1,0 +1,52 @@
+"""Installs what the tests need, builds them and runs them. A step that fails does not stop the others.
+
+    tests/run quick      format, linters, unit tests, a few simulator seeds; no root, no Java
+    tests/run            also simulation, real servers and an ensemble on loopback, kill -9, kazoo, parity with Apache
+    tests/run system     what needs root: namespaces, containers, a browser, Kerberos, packages
+    tests/run NAME ...   only these steps
+"""
+
+import argparse
+import os
+import signal
+import sys
+
+import cargo
+import steps
+from report import Report
+from schedule import Run
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser("tests/run", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("names", nargs="*", metavar="NAME", help="a size, a step or a group of steps")
+    parser.add_argument("--list", action="store_true", help="shows the steps, and runs nothing")
+    parser.add_argument("--jobs", type=int, default=2, metavar="N", help="steps at a time (default: 2)")
+    parser.add_argument("--verbose", action="store_true", help="shows all output of each step, not only the end of one that fails")
+    options = parser.parse_intermixed_args()
+    if options.jobs < 1:
+        parser.error("--jobs must be 1 or more")
+    workspace = cargo.workspace()
+    known = steps.with_tests(workspace.tests)
+    if options.list:
+        for size in steps.QUICK, steps.DEFAULT, steps.SYSTEM, *steps.GROUPS:
+            print(f"{size}:", *(step.name for step in steps.choose(known, [size])))
+        return 0
+    try:
+        chosen = steps.choose(known, options.names or [steps.DEFAULT])
+    except LookupError as error:
+        parser.error(str(error))
+    if options.names == [steps.QUICK]:
+        os.environ["RINGKEEPER_SUDO"] = "no"
+    for ending in signal.SIGTERM, signal.SIGHUP:
+        signal.signal(ending, signal.default_int_handler)
+    report = Report(verbose=options.verbose)
+    try:
+        Run(chosen, workspace.target / "test-logs", report).run(options.jobs, " ".join(["tests/run", *options.names]))
+    except KeyboardInterrupt:
+        print("interrupted", file=sys.stderr)
+        return 130
+    return report.close()
+
+
+sys.exit(main())

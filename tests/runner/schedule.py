@@ -1,0 +1,88 @@
+"""One run: installs and builds what the steps need, then runs them all, whatever fails."""
+
+import os
+import subprocess
+import time
+from collections.abc import Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+import cargo
+import outcome
+from lint import INSTALLER, NEEDS_ROOT
+from outcome import Outcome
+from processes import Processes
+from report import Report, Result
+from steps import SYSTEM, Step
+
+
+class Run:
+    def __init__(self, steps: Sequence[Step], logs: Path, report: Report, installer: Path = INSTALLER) -> None:
+        self.steps = steps
+        self.logs = logs
+        self.report = report
+        self.installer = installer
+        self.processes = Processes()
+        self.installed: dict[str, int] = {}
+        self.built = cargo.Built({}, {})
+
+    def run(self, jobs: int, again: str) -> None:
+        self.logs.mkdir(parents=True, exist_ok=True)
+        with ThreadPoolExecutor(jobs) as pool:
+            try:
+                # Downloads cost the compiler little. No step runs beside them: a disk that unpacks packages stalls.
+                building = pool.submit(self.build, again)
+                self.install()
+                building.result()
+                list(pool.map(self.step, self.steps))
+            finally:
+                pool.shutdown(wait=False, cancel_futures=True)
+                self.processes.stop()
+
+    def install(self) -> None:
+        for part in dict.fromkeys(part for step in self.steps for part in step.needs):
+            # On the terminal, where sudo can ask.
+            self.installed[part] = subprocess.run([self.installer, part]).returncode
+
+    def new_log(self, name: str) -> Path:
+        log = self.logs / f"{name}.log"
+        log.unlink(missing_ok=True)
+        return log
+
+    def build(self, again: str) -> None:
+        tests = {test for step in self.steps for test in step.tests}
+        if not tests and not any(step.needs_server for step in self.steps):
+            return
+        self.report.say("building")
+        begun, log = time.monotonic(), self.new_log("build")
+        optimized = any(SYSTEM in step.sizes for step in self.steps)
+        code, output = self.processes.run(cargo.build_command(tests, optimized=optimized), {}, log)
+        self.built = cargo.built(output)
+        result = Outcome(passed=1) if code == 0 else outcome.failed(f"exit code {code}")
+        self.report.add(Result("build", result, again, log), time.monotonic() - begun)
+
+    def environment(self, step: Step) -> Mapping[str, str]:
+        """A binary that the caller names is tested in place of the one that was built."""
+        programs = {"RINGKEEPER_BIN": "ringkeeper", "RINGKEEPER_RECORDER": "recorder"}
+        built = {variable: self.built.programs[name] for variable, name in programs.items() if name in self.built.programs}
+        return {variable: os.environ.get(variable, path) for variable, path in built.items()} | dict(step.environment)
+
+    def hindrance(self, step: Step) -> Outcome | None:
+        for part in step.needs:
+            if self.installed[part] == NEEDS_ROOT:
+                return outcome.skipped(f"installing what it needs takes root: tests/lib/apache.sh {part}")
+            if self.installed[part] != 0:
+                return outcome.failed(f"tests/lib/apache.sh {part} has failed")
+        if not set(step.tests) <= set(self.built.tests) or (step.needs_server and "ringkeeper" not in self.built.programs):
+            return outcome.failed("it was not built")
+        return None
+
+    def step(self, step: Step) -> None:
+        begun, log = time.monotonic(), self.new_log(step.name)
+        result = self.hindrance(step)
+        if result is None:
+            result = Outcome()
+            for words in [*step.commands, *([program, *step.arguments] for test in step.tests for program in self.built.tests[test])]:
+                code, output = self.processes.run(words, self.environment(step), log)
+                result += outcome.read(code, output, must_count=step.must_count)
+        self.report.add(Result(step.name, result, f"tests/run {step.name}", log), time.monotonic() - begun)

@@ -1,0 +1,114 @@
+"""The steps of each size of test. tests/README.md tells what they prove."""
+
+import os
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+
+import cargo
+
+QUICK, DEFAULT, SYSTEM = "quick", "default", "system"
+BOTH = (QUICK, DEFAULT)
+
+
+@dataclass(frozen=True)
+class Step:
+    """Runs `commands`, and the programs of the Rust tests `tests` with `arguments`."""
+
+    name: str
+    sizes: Sequence[str]
+    commands: Sequence[Sequence[str]] = ()
+    tests: Sequence[str] = ()
+    arguments: Sequence[str] = ()
+    environment: Mapping[str, str] = field(default_factory=dict)
+    needs: Sequence[str] = ()
+    """Parts of tests/lib/apache.sh."""
+    needs_server: bool = False
+    must_count: bool = False
+
+
+def suite(name: str, size: str, command: str, needs: str) -> Step:
+    """A program that starts real servers, and ends with a line `NAME: N passed, M failed`."""
+    return Step(name, [size], [command.split()], needs=needs.split(), needs_server=True, must_count=True)
+
+
+def ensemble(name: str, size: str, options: str, needs: str) -> Step:
+    return suite(name, size, f"bash tests/ensemble/run.sh --matrix short --parts {options}", f"debian venv jars39 {needs}")
+
+
+def seeds(variable: str) -> dict[str, str]:
+    return {"RINGKEEPER_SEEDS": os.environ.get(variable, "1000")}
+
+
+LOOM = ["--manifest-path", "tests/loom/Cargo.toml", "--locked", "--target-dir", "target/loom"]
+RUNNER_TESTS = ["python3", "tests/runner/test_runner.py"]
+
+# Steps begin in this order, so the long ones come first.
+STEPS = [
+    ensemble("faults", SYSTEM, f"faults --seconds {os.environ.get('RINGKEEPER_FAULT_SECONDS', '300')}", "system"),
+    ensemble("ensemble", SYSTEM, "basics", "system sasl kerberos"),
+    suite("install", SYSTEM, "python3 tests/install/run.py", "system debian jars39 sasl installing"),
+    suite("hostile", SYSTEM, "python3 tests/hostile/run.py", "system venv"),
+    suite("operate", SYSTEM, "python3 tests/operate/run.py", "system debian jars39 kazoo cclient"),
+    suite("console", SYSTEM, "python3 tests/console/run.py", "system debian jars39 sasl browser"),
+    suite("shell", SYSTEM, "python3 tests/shell/run.py", "system debian jars39 sasl kerberos"),
+    suite("admin", SYSTEM, "python3 tests/admin/run.py", "system debian jars39 monitoring"),
+    ensemble("rolling", SYSTEM, "rolling --znodes 5000", "system"),
+    ensemble("epochs", SYSTEM, "epochs", "system"),
+    suite("sasl", SYSTEM, "python3 tests/interop/sasl.py", "debian jars39 sasl kerberos pykerberos csecure"),
+    suite("tls", SYSTEM, "python3 tests/interop/secure.py", "debian jars39 csecure"),
+    suite("clients", SYSTEM, "python3 tests/interop/clients.py", "debian jars39 cclient"),
+    suite("audit", SYSTEM, "python3 tests/interop/audit.py", "debian jars39"),
+    Step("loom", [SYSTEM], [["cargo", "test", "--release", *LOOM]], must_count=True),
+    Step("instructions", [SYSTEM], tests=["instructions"], needs=["valgrind"], must_count=True),
+    Step("disk", [SYSTEM], tests=["disk"], needs=["system"], must_count=True),
+    # What differs is the way of the bytes; tests/soak/engines.sh runs all that starts a server once more.
+    Step("epoll", [SYSTEM], tests=["server", "secure", "cores"], must_count=True,
+         environment={"JVMFLAGS": f"{os.environ.get('JVMFLAGS', '')} -Dringkeeper.engine=epoll"}),
+    Step("linters-work", [SYSTEM], [["python3", "tests/runner/lint.py", "javascript"], [*RUNNER_TESTS, "Linters"]],
+         needs=["lint_python", "lint_shell", "lint_javascript"], must_count=True),
+
+    # Fixed seeds, so that a red run means a change; tests/soak draws new ones.
+    suite("parity", DEFAULT, "python3 tests/parity/run.py --strict --seed 156201766", "debian jars39"),
+    Step("clippy", BOTH, [cargo.command("clippy", "--all-targets", "--", "-D", "warnings"),
+                          ["cargo", "clippy", *LOOM, "--lib", "--tests", "--", "-D", "warnings"]]),
+    ensemble("loopback", DEFAULT, "loopback", ""),
+    Step("cluster", [DEFAULT], tests=["cluster_simulation"], arguments=["--nocapture"], environment=seeds("RINGKEEPER_CLUSTER_SEEDS")),
+    suite("kazoo", DEFAULT, "python3 tests/interop/kazoo_suite.py", "kazoo"),
+    Step("simulation", [DEFAULT], tests=["simulation"], arguments=["--nocapture"], environment=seeds("RINGKEEPER_SEEDS")),
+    suite("crash", DEFAULT, "bash tests/crash/run.sh --rounds 20", "venv"),
+    Step("unit", BOTH, tests=[cargo.UNIT], must_count=True),
+    suite("convert", DEFAULT, "bash tests/convert/run.sh", "debian"),
+    Step("rustdoc", [DEFAULT], [cargo.command("doc", "--no-deps", "--document-private-items", "--lib")],
+         environment={"RUSTDOCFLAGS": "-D warnings -A rustdoc::private_intra_doc_links"}),
+    Step("seeds", [QUICK], tests=["simulation", "cluster_simulation"], arguments=["no_seed_breaks_a_promise"],
+         environment={"RINGKEEPER_SEEDS": "20"}, must_count=True),
+    Step("format", BOTH, [["cargo", "fmt", "--all", "--check"], ["cargo", "fmt", "--check", "--manifest-path", "tests/loom/Cargo.toml"]]),
+    Step("linters", BOTH, [["python3", "tests/runner/lint.py"]], must_count=True),
+    Step("dependencies", [DEFAULT], [["bash", "tests/lib/dependencies.sh"]], needs=["deny"], must_count=True),
+    Step("tidy", BOTH, tests=["tidy"], must_count=True),
+    Step("runner", BOTH, [[*RUNNER_TESTS, "Outcomes", "Runs"]], must_count=True),
+]
+
+# These steps run a test in another way, and do not take its place.
+VARIANTS = ("epoll", "seeds")
+
+GROUPS = {
+    "lint": ["format", "clippy", "rustdoc", "linters", "dependencies"],
+    "interop": ["kazoo", "clients", "tls", "audit", "sasl", "server", "secure"],
+}
+
+
+def with_tests(tests: Sequence[str]) -> list[Step]:
+    """Each Rust test that no step runs becomes a step of the default size."""
+    placed = {test for step in STEPS if step.name not in VARIANTS for test in step.tests}
+    taken = {QUICK, DEFAULT, SYSTEM, *GROUPS, *(step.name for step in STEPS)}
+    return STEPS + [Step(f"{test}.rs" if test in taken else test, [DEFAULT], tests=[test]) for test in tests if test not in placed]
+
+
+def choose(steps: Sequence[Step], names: Sequence[str]) -> list[Step]:
+    """By sizes, groups and their own names."""
+    known = {QUICK, DEFAULT, SYSTEM, *GROUPS, *(step.name for step in steps)}
+    if unknown := [name for name in names if name not in known]:
+        raise LookupError(f"there is no step {', '.join(unknown)}; `tests/run --list` shows them")
+    wanted = {member for name in names for member in GROUPS.get(name, [name])}
+    return [step for step in steps if wanted & {step.name, *step.sizes}]

@@ -1,0 +1,148 @@
+"""The runner's own tests: what it counts, that a failure hides nothing, and that each linter finds a fault."""
+
+import contextlib
+import io
+import os
+import subprocess
+import sys
+import tempfile
+import time
+import unittest
+from pathlib import Path
+
+import outcome
+import steps
+from processes import Processes
+from report import Report
+from schedule import Run
+from steps import DEFAULT, QUICK, SYSTEM, Step
+
+HERE = Path(__file__).resolve().parent
+
+
+def counts(code, output, must_count=False):
+    found = outcome.read(code, output, must_count=must_count)
+    return found.passed, found.failed, found.skipped
+
+
+class InFolder(unittest.TestCase):
+    def setUp(self):
+        self.folder = Path(self.enterContext(tempfile.TemporaryDirectory()))
+
+
+class Outcomes(unittest.TestCase):
+    def test_a_test_that_gives_up_is_not_passed(self):
+        output = "test a ... SKIPPED: a: no ring\nok\ntest result: ok. 3 passed; 0 failed; 0 ignored; 0 measured\n"
+        self.assertEqual(counts(0, output), (2, 0, 1))
+
+    def test_an_ignored_test_is_skipped_once_and_has_a_reason(self):
+        output = "SKIPPED: a: no root\ntest b ... ignored, slow\ntest result: ok. 3 passed; 0 failed; 2 ignored\n"
+        self.assertEqual(counts(0, output), (3, 0, 2))
+        self.assertEqual(outcome.read(0, output, must_count=True).reasons, ["a: no root", "b: slow"])
+
+    def test_the_last_verdict_of_a_suite_counts(self):
+        self.assertEqual(counts(1, "basic: 9 passed, 0 failed\nensemble: 4 passed, 1 failed, 2 skipped; more\n"), (4, 1, 2))
+
+    def test_exit_code_and_verdict_must_both_be_good(self):
+        self.assertEqual(counts(1, "shell: 4 passed, 0 failed\n"), (4, 1, 0))
+        self.assertEqual(counts(0, "shell: 4 passed, 1 failed\n"), (4, 1, 0))
+
+    def test_a_suite_that_counts_nothing_has_failed(self):
+        for output in "", "shell: 0 passed, 0 failed\n", "test result: ok. 0 passed; 0 failed; 0 ignored\n":
+            self.assertEqual(counts(0, output, must_count=True), (0, 1, 0))
+
+    def test_a_plain_program_is_one_check(self):
+        self.assertEqual([counts(0, ""), counts(101, ""), counts(0, "SKIPPED: it: why\n")], [(1, 0, 0), (0, 1, 0), (0, 0, 1)])
+
+
+class Runs(InFolder):
+    def last_lines(self, *chosen):
+        installer = self.folder / "install"
+        installer.write_text('#!/bin/sh\nexit "$1"\n')
+        installer.chmod(0o755)
+        with contextlib.redirect_stdout(io.StringIO()) as printed:
+            report = Report(verbose=False)
+            Run(chosen, self.folder, report, installer).run(1, "tests/run")
+            code = report.close()
+        return code, printed.getvalue().split("The run took")[1].splitlines()[1:]
+
+    def test_a_failure_hides_no_other_step(self):
+        code, lines = self.last_lines(Step("one", [], [["false"], ["true"]]), Step("two", [], [["true"]]), Step("three", [], [["/none"]]))
+        self.assertEqual(code, 1)
+        self.assertEqual(lines, [f"FAILED: one, see {self.folder}/one.log; again: tests/run one",
+                                 f"FAILED: three, see {self.folder}/three.log; again: tests/run three", "2 passed, 2 failed, 0 skipped"])
+
+    def test_a_step_is_skipped_without_root_and_fails_with_its_install(self):
+        code, lines = self.last_lines(Step("one", [], [["true"]], needs=["3"]))
+        self.assertEqual((code, lines[-1]), (0, "0 passed, 0 failed, 1 skipped"))
+        self.assertIn("skipped in one: installing what it needs takes root", lines[0])
+        code, lines = self.last_lines(Step("one", [], [["true"]], needs=["1"]))
+        self.assertEqual((code, lines[-1]), (1, "0 passed, 1 failed, 0 skipped"))
+
+    def test_a_program_that_hangs_ends_with_its_children(self):
+        pipe = self.folder / "pipe"
+        os.mkfifo(pipe)
+        reader = os.open(pipe, os.O_RDONLY | os.O_NONBLOCK)
+        self.addCleanup(os.close, reader)
+        code, _ = Processes(seconds=1).run(["sh", "-c", f"sleep 600 >{pipe} & wait"], {}, self.folder / "log")
+        self.assertEqual(code, 124)
+        for _ in range(600):
+            with contextlib.suppress(BlockingIOError):
+                return self.assertEqual(os.read(reader, 1), b"")
+            time.sleep(0.1)
+        self.fail("the child still holds the pipe")
+
+    def test_a_new_rust_test_runs_without_being_listed(self):
+        known = steps.with_tests(["new", "shell", "disk", "server"])
+        added = {step.name: step.tests for step in steps.choose(known, [DEFAULT]) if step not in steps.STEPS}
+        self.assertEqual(added, {"new": ["new"], "shell.rs": ["shell"], "server": ["server"]})
+
+    def test_continuous_integration_runs_every_step(self):
+        left_out = [step.name for step in steps.STEPS if step not in steps.choose(steps.STEPS, [DEFAULT, SYSTEM])]
+        self.assertEqual(left_out, ["seeds"], "only a sample of the simulations belongs to the quick size alone")
+
+    def test_the_quick_size_installs_nothing_but_linters(self):
+        self.assertEqual([step.name for step in steps.choose(steps.STEPS, [QUICK]) if step.needs], [])
+
+    def test_an_unknown_name_is_refused(self):
+        self.assertRaisesRegex(LookupError, "no step lnit", steps.choose, steps.STEPS, ["lint", "lnit"])
+
+
+class Linters(InFolder):
+    def failures(self, files):
+        subprocess.run(["git", "init", "-q"], cwd=self.folder, check=True)
+        for name, text in files.items():
+            (self.folder / name).parent.mkdir(parents=True, exist_ok=True)
+            (self.folder / name).write_text(text)
+        done = subprocess.run([HERE / "lint.py"], cwd=self.folder, stdout=subprocess.PIPE, text=True)
+        found = [line.split()[1] for line in done.stdout.splitlines() if line.startswith("FAILED: ")]
+        self.assertEqual(done.returncode, int(bool(found)), done.stdout)
+        self.assertRegex(done.stdout, r"linters: \d+ passed, \d+ failed, 0 skipped")
+        return found
+
+    def test_each_linter_finds_a_fault_in_a_test(self):
+        files = {"tests/a.py": "import os\n", "tests/b": "#!/usr/bin/env bash\nrm $1\n", "tests/c.js": "nowhere();\n"}
+        self.assertEqual(self.failures(files), ["ruff", "shellcheck", "eslint"])
+
+    UNTYPED = {"a.py": "def same(it):\n    return it\n", "b.js": "export const same = (it) => it;\n"}
+
+    def test_source_needs_types(self):
+        self.assertEqual(self.failures({f"deploy/{name}": text for name, text in self.UNTYPED.items()}), ["mypy", "tsc"])
+
+    def test_tests_need_no_types(self):
+        self.assertEqual(self.failures({f"tests/{name}": text for name, text in self.UNTYPED.items()}), [])
+
+    def test_exempt_files_are_not_judged_even_if_new_ones_import_them(self):
+        self.assertEqual(self.failures({
+            "deploy/release/material.py": "import os\ndef same(it): return it\n",
+            "deploy/release/new.py": "from material import same\n\nsame(1)\n",
+            "src/console/assets/api.js": "export const same = (it) => nowhere(it);\n",
+            "src/console/assets/new.js": 'import { same } from "./api.js";\n\nsame(document.title);\n',
+            "tests/lib/apache.sh": "rm $1\n"}), [])
+
+
+if __name__ == "__main__":
+    result = unittest.main(exit=False).result
+    bad = len(result.failures) + len(result.errors)
+    print(f"runner: {result.testsRun - bad} passed, {bad} failed")
+    sys.exit(bad > 0)
