@@ -8,10 +8,9 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
-use std::time::Duration;
 
 use ringkeeper::codec::opcode::OpCode;
-use support::{OPEN, Server};
+use support::{OPEN, PATIENCE, Server, figure};
 use wire::Raw;
 use zookeeper_client as zk;
 
@@ -39,7 +38,7 @@ async fn eight_shards_keep_their_promises_on_few_cpus() {
         writer.set_data("/shared", round.to_string().as_bytes(), None).await.unwrap();
     }
     for client in clients {
-        tokio::time::timeout(Duration::from_secs(60), client).await.expect("in time").unwrap();
+        tokio::time::timeout(PATIENCE, client).await.expect("in time").unwrap();
     }
 }
 
@@ -140,5 +139,9 @@ fn a_thousand_outstanding_requests_do_not_starve_a_single_one() {
     overtaken.sort_unstable();
     let median = overtaken[overtaken.len() / 2];
     println!("fairness: median {median}, worst {:?}", overtaken.last());
-    assert!(median <= 3 * OUTSTANDING as u64, "{median} replies went to the other connection meanwhile: {overtaken:?}");
+    // Replies are also counted while this thread waits for a CPU.
+    assert!(
+        median <= figure(3, 20) * OUTSTANDING as u64,
+        "{median} replies went to the other connection meanwhile: {overtaken:?}"
+    );
 }

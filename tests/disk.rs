@@ -1,5 +1,5 @@
 //! Real disks that misbehave: one that fills up, one that knows no direct I/O. Each is a file system mounted for the
-//! test, which takes the right to mount; where that is missing the test counts as not run, and says so. That is why
+//! test, which takes the right to mount; where that is missing the test counts as skipped, and says so. That is why
 //! this file has a harness of its own: the usual one knows only passed and failed.
 
 mod support;
@@ -11,9 +11,9 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::SeqCst};
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use support::{OPEN, Server, scratch};
+use support::{OPEN, PATIENCE, Server, scratch};
 
 /// Why a test was not run.
 struct NotRun(String);
@@ -38,7 +38,8 @@ fn main() {
             }
             Ok(Err(NotRun(why))) => {
                 not_run += 1;
-                println!("test {name} ... not run: {why}");
+                println!("test {name} ... ignored");
+                println!("SKIPPED: {name}: {}", why.replace('\n', " "));
             }
             Err(_) => {
                 failed += 1;
@@ -127,13 +128,23 @@ fn value(number: u32) -> Vec<u8> {
 const VALUE_BYTES: usize = 64 * 1024;
 const WRITERS: u32 = 8;
 
+async fn ended(server: &mut Server) {
+    while server.child.try_wait().expect("a child can be asked").is_none() {
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+}
+
 /// Creates nodes of [`VALUE_BYTES`] until the server ends, and returns the numbers it acknowledged.
 async fn fill(server: &mut Server, next: &Arc<AtomicU32>) -> Vec<u32> {
     let acknowledged = Arc::new(Mutex::new(Vec::new()));
     let over = Arc::new(AtomicBool::new(false));
     let mut writers = Vec::new();
     for _ in 0..WRITERS {
-        let Ok(client) = server.connector().connect(&server.address()).await else { break };
+        let (connector, address) = (server.connector(), server.address());
+        let client = tokio::select! {
+            Ok(client) = connector.connect(&address) => client,
+            () = ended(server) => break,
+        };
         let (acknowledged, over, next) = (acknowledged.clone(), over.clone(), next.clone());
         writers.push(tokio::spawn(async move {
             while !over.load(SeqCst) {
@@ -145,7 +156,7 @@ async fn fill(server: &mut Server, next: &Arc<AtomicU32>) -> Vec<u32> {
             }
         }));
     }
-    let status = server.wait_for_end(Duration::from_secs(60));
+    let status = server.wait_for_end(PATIENCE);
     over.store(true, SeqCst);
     assert_eq!(status.code(), Some(1), "a full disk is the end, and not a clean one: {}", server.log());
     for writer in writers {
@@ -273,7 +284,8 @@ fn the_ring_writes_the_journal_of_a_disk_without_a_cache() -> Result<(), NotRun>
     on_tokio(async {
         // After a write that took long, the thread is meant to take over for a while. So a busy machine gets more rounds.
         let (mut rounds, mut wakes) = (0, u64::MAX);
-        while wakes >= 50 && rounds < 40 {
+        let deadline = Instant::now() + PATIENCE;
+        while wakes >= 50 && rounds < support::figure(40, 200) && Instant::now() < deadline {
             let before = wakes_of_the_journal(&server);
             write_round(&server, rounds).await;
             (rounds, wakes) = (rounds + 1, wakes_of_the_journal(&server) - before);

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use libc::{BPF_ABS, BPF_JEQ, BPF_JMP, BPF_K, BPF_LD, BPF_RET, BPF_W, sock_filter, sock_fprog};
 use ringkeeper::codec::opcode::OpCode;
-use support::{Limit, OPEN, Server};
+use support::{Limit, OPEN, PATIENCE, Server, figure};
 use wire::Raw;
 use zookeeper_client as zk;
 
@@ -30,7 +30,7 @@ async fn is_served(server: &Server) {
     other.create("/mine", &[7; 300_000], &ephemeral).await.unwrap();
     assert_eq!(client.get_data("/mine").await.unwrap().0.len(), 300_000);
     drop(other);
-    tokio::time::timeout(Duration::from_secs(10), async {
+    tokio::time::timeout(figure(Duration::from_secs(10), PATIENCE / 2), async {
         while client.check_stat("/mine").await.unwrap().is_some() {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
@@ -59,8 +59,11 @@ fn a_pause_of_the_server_ends_no_session() {
         w.i32(-2);
         w.i32(OpCode::Ping.code());
     });
-    for engine in ["auto", "epoll"] {
-        let server = Server::start("paused", &format!("ringkeeper.engine={engine}\nmaxSessionTimeout=1000"));
+    // The clients must come within one timeout, so they do not wait for the disk.
+    let timeout_s = figure(1, 5);
+    let pause = |engine: &str| {
+        let settings = format!("ringkeeper.engine={engine}\nmaxSessionTimeout={timeout_s}000\nforceSync=no");
+        let server = Server::start(&format!("paused-{engine}"), &settings);
         let mut clients: Vec<Raw> = (0..40).map(|_| Raw::connect(server.address())).collect();
         // Half of them have just been busy.
         for client in &mut clients[..20] {
@@ -76,14 +79,18 @@ fn a_pause_of_the_server_ends_no_session() {
             }
         };
         server.signal("STOP");
-        pings(&mut clients, 3);
+        pings(&mut clients, timeout_s + 2);
         server.signal("CONT");
         pings(&mut clients, 2);
         for client in &mut clients {
             // A session that had ended would have closed the connection.
-            (0..20).for_each(|_| drop(client.reply()));
+            (0..(timeout_s + 4) * 4).for_each(|_| drop(client.reply()));
         }
-    }
+    };
+    std::thread::scope(|scope| {
+        scope.spawn(|| pause("auto"));
+        pause("epoll");
+    });
 }
 
 /// Makes the three calls of io_uring fail with `errno`, for this process and what it starts.
@@ -131,7 +138,7 @@ async fn a_process_that_may_lock_no_memory_serves() {
 #[test]
 fn a_ring_that_was_asked_for_and_is_refused_ends_the_start() {
     let mut server = Server::launch_within("no-ring", "ringkeeper.engine=ring", || refuse_io_uring(libc::EPERM));
-    assert_eq!(server.wait_for_end(Duration::from_secs(20)).code(), Some(1));
+    assert_eq!(server.wait_for_end(PATIENCE).code(), Some(1));
     assert!(
         server.log().contains("ringkeeper.engine=ring, but a seccomp profile forbids io_uring"),
         "{}",

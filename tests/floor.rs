@@ -3,9 +3,10 @@
 
 #[path = "../benches/floor/mod.rs"]
 mod floor;
+mod support;
 
 use std::io::{Read, Write};
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::path::Path;
 use std::time::Duration;
 
@@ -25,13 +26,13 @@ const WRITES: i32 = 7;
 
 /// Starts a floor on a thread that ends with the test, and connects to it.
 fn connect(engine: &str) -> TcpStream {
-    let port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
+    let port = support::free_port();
     let file = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("floor-{engine}"));
     let words = ["floor", "--engine", engine, "--port", &port.to_string(), "--file", file.to_str().unwrap()];
     let args = Cli::parse_from(words).floor;
     std::thread::spawn(move || panic!("the floor ended: {:?}", floor::run(&args)));
     // It writes its file before it listens.
-    for _ in 0..1_000 {
+    for _ in 0..support::PATIENCE.as_millis() / 50 {
         if let Ok(stream) = TcpStream::connect(("127.0.0.1", port)) {
             return stream;
         }
@@ -85,7 +86,10 @@ fn io_uring_answers_in_order() {
     let release = system.release().to_string_lossy();
     let major: u32 = release.split('.').next().and_then(|number| number.parse().ok()).expect("a kernel's release");
     if major < 6 {
-        return eprintln!("not run: the ring's floor needs Linux 6.0, this is {release}");
+        return support::skip(&format!("the ring's floor needs Linux 6.0, this is {release}"));
+    }
+    if let Err(error) = io_uring::IoUring::new(2) {
+        return support::skip(&format!("io_uring is refused: {error}"));
     }
     answers_in_order("uring");
 }

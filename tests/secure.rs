@@ -60,7 +60,7 @@ fn connect_offering(port: u16, folder: &Path, name: &str, kx_groups: Vec<&'stati
         .unwrap();
     let tls = ClientConnection::new(Arc::new(config), ServerName::try_from("localhost").unwrap()).unwrap();
     let socket = TcpStream::connect(("127.0.0.1", port)).unwrap();
-    socket.set_read_timeout(Some(Duration::from_secs(10))).unwrap();
+    socket.set_read_timeout(Some(support::PATIENCE)).unwrap();
     socket.set_nodelay(true).unwrap();
     StreamOwned::new(tls, socket)
 }
@@ -106,7 +106,7 @@ fn create(path: &str, data: &[u8], scheme: &str, id: &str) -> Vec<u8> {
 }
 
 fn wait_for(server: &Server, text: &str) {
-    let deadline = Instant::now() + Duration::from_secs(20);
+    let deadline = Instant::now() + support::PATIENCE;
     while !server.log().contains(text) {
         assert!(Instant::now() < deadline, "no {text:?} in {}", server.log());
         std::thread::sleep(Duration::from_millis(20));
@@ -147,9 +147,17 @@ fn words_are_answered_at_both_ports_and_tell_of_their_own_clients() {
     assert_eq!(sessions(&word(plain(), "cons")), 0);
     assert!(word(plain(), "conf").contains(&format!("\nsecureClientPort={port}\n")));
     word_fails(connect(port, "stranger.pem"));
-    let numbers = word(plain(), "mntr");
+    let deadline = Instant::now() + support::PATIENCE;
     for line in ["zk_auth_failed_count\t1", "zk_unsuccessful_handshake\t1", "zk_outstanding_tls_handshake\t0"] {
-        assert!(numbers.contains(line), "{line} is not in {numbers}");
+        // The client may hear of its refusal before that is counted.
+        loop {
+            let numbers = word(plain(), "mntr");
+            if numbers.contains(line) {
+                break;
+            }
+            assert!(Instant::now() < deadline, "{line} is not in {numbers}");
+            std::thread::sleep(Duration::from_millis(20));
+        }
     }
     wait_for(&server, "UnknownIssuer");
 }
@@ -212,7 +220,7 @@ fn new_certificates_are_served_without_a_restart_and_bad_ones_are_not() {
 #[test]
 fn a_server_does_not_start_without_its_keys() {
     let mut server = Server::launch_on(&support::scratch("secure-none"), "secure-keys", "secureClientPort=0\n");
-    assert_eq!(server.wait_for_end(Duration::from_secs(10)).code(), Some(2));
+    assert_eq!(server.wait_for_end(support::PATIENCE).code(), Some(2));
     assert!(server.log().contains("ssl.keyStore.location is not set"), "{}", server.log());
 }
 
@@ -318,8 +326,9 @@ fn the_load_generator_speaks_tls() {
     let port = free_port();
     let _server = Server::start("secure-bench", &secure(port));
     let bench = |more: &str| {
+        let duration = support::figure("500ms", "1500ms");
         let line =
-            format!("bench --server 127.0.0.1:{port} --json -c 2 --keys 4 --warmup 100ms --duration 500ms {more}");
+            format!("bench --server 127.0.0.1:{port} --json -c 2 --keys 4 --warmup 100ms --duration {duration} {more}");
         Command::new(env!("CARGO_BIN_EXE_ringkeeper"))
             .current_dir(certificates())
             .args(line.split(' '))

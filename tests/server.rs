@@ -5,7 +5,7 @@ mod support;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use support::{OPEN, Server, free_port, scratch};
+use support::{OPEN, PATIENCE, Server, figure, free_port, scratch};
 use zookeeper_client as zk;
 
 #[tokio::test]
@@ -41,7 +41,6 @@ async fn sequential_and_ephemeral_znodes_keep_their_promises() {
     let (_, watcher) = other.list_and_watch_children("/q").await.unwrap();
     drop(client);
     assert_eq!(watcher.changed().await.event_type, zk::EventType::NodeChildrenChanged);
-    tokio::time::sleep(Duration::from_millis(200)).await;
     assert!(other.list_children("/q").await.unwrap().is_empty(), "a closed session leaves nothing behind");
 }
 
@@ -110,9 +109,11 @@ async fn containers_and_ttl_nodes_are_reaped_when_unused() {
     client.create("/c", b"", &container).await.unwrap();
     client.create("/c/x", b"", OPEN).await.unwrap();
     let ttl = zk::CreateMode::Persistent.with_acls(zk::Acls::anyone_all()).with_ttl(Duration::from_millis(150));
+    // Watched first: it may be gone before a later request arrives.
+    let mut life = client.watch("/t", zk::AddWatchMode::Persistent).await.unwrap();
     client.create("/t", b"", &ttl).await.unwrap();
-    let (_, gone) = client.check_and_watch_stat("/t").await.unwrap();
-    assert_eq!(gone.changed().await.event_type, zk::EventType::NodeDeleted);
+    assert_eq!(life.changed().await.event_type, zk::EventType::NodeCreated);
+    assert_eq!(life.changed().await.event_type, zk::EventType::NodeDeleted);
     let (_, gone) = client.check_and_watch_stat("/c").await.unwrap();
     client.delete("/c/x", None).await.unwrap();
     assert_eq!(gone.changed().await.event_type, zk::EventType::NodeDeleted);
@@ -141,7 +142,7 @@ async fn a_session_survives_a_restart_of_the_server() {
     server.child.wait().unwrap();
     server.launch();
     server.wait_until_listening();
-    let deadline = Instant::now() + Duration::from_secs(10);
+    let deadline = Instant::now() + PATIENCE;
     loop {
         match client.get_data("/kept").await {
             Ok((data, _)) => break assert_eq!(data, b"v"),
@@ -159,7 +160,7 @@ async fn an_interrupt_stops_the_server_cleanly() {
     let client = server.client().await;
     client.create("/x", b"", OPEN).await.unwrap();
     server.signal("INT");
-    let status = server.wait_for_end(Duration::from_secs(5));
+    let status = server.wait_for_end(figure(Duration::from_secs(5), PATIENCE));
     assert!(status.success(), "{status}: {}", server.log());
 }
 
@@ -185,11 +186,11 @@ async fn a_server_without_its_journal_does_not_go_back_to_its_snapshot() {
     let mut server = Server::start("journal-gone", "");
     server.client().await.create("/acknowledged", b"", OPEN).await.unwrap();
     server.signal("KILL");
-    server.wait_for_end(Duration::from_secs(20));
+    server.wait_for_end(PATIENCE);
     let elsewhere = server.directory.join("log-disk");
     let settings = format!("dataLogDir={}", elsewhere.display());
     let mut refused = Server::launch_on(&server.data, "journal-elsewhere", &settings);
-    assert_eq!(refused.wait_for_end(Duration::from_secs(20)).code(), Some(3), "{}", refused.log());
+    assert_eq!(refused.wait_for_end(PATIENCE).code(), Some(3), "{}", refused.log());
     assert!(refused.log().contains(&format!("had reached {}", server.data.display())), "{}", refused.log());
     for file in std::fs::read_dir(server.data.join("ringkeeper")).unwrap().map(Result::unwrap) {
         if file.file_name().to_string_lossy().starts_with("journal.") {
@@ -223,7 +224,7 @@ async fn what_nobody_can_write_down_is_refused_or_counted() {
     let strict = Server::start("audit-strict", &format!("{log}ringkeeper.auditWhenFull=refuse\n"));
     let client = strict.client().await;
     // The first line, which says that the server has started, may still be on its way.
-    let deadline = Instant::now() + Duration::from_secs(10);
+    let deadline = Instant::now() + PATIENCE;
     while client
         .create("/a-", b"", &zk::CreateMode::PersistentSequential.with_acls(zk::Acls::anyone_all()))
         .await
@@ -232,11 +233,14 @@ async fn what_nobody_can_write_down_is_refused_or_counted() {
         assert!(Instant::now() < deadline, "writes go on: {}", strict.log());
     }
     assert!(client.check_stat("/").await.unwrap().is_some(), "reads go on");
-    assert!(strict.log().contains("so clients' writes are refused"), "{}", strict.log());
+    while !strict.log().contains("so clients' writes are refused") {
+        assert!(Instant::now() < deadline, "{}", strict.log());
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
 
     let lenient = Server::start("audit-lenient", log);
     lenient.client().await.create("/a", b"", OPEN).await.unwrap();
-    let deadline = Instant::now() + Duration::from_secs(10);
+    let deadline = Instant::now() + PATIENCE;
     while !lenient.log().contains("so lines are lost") {
         assert!(Instant::now() < deadline, "{}", lenient.log());
         tokio::time::sleep(Duration::from_millis(20)).await;

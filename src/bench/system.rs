@@ -103,8 +103,8 @@ mod tests {
         assert!(resident_bytes(&[pid]).unwrap() > 100_000);
         let before = cpu_seconds(&[pid]).unwrap();
         let start = std::time::Instant::now();
-        while start.elapsed().as_millis() < 100 {
-            std::hint::spin_loop();
+        while cpu_seconds(&[pid]).unwrap() <= before {
+            assert!(start.elapsed().as_secs() < 120, "spinning takes no time");
         }
         assert!(cpu_seconds(&[pid, pid]).unwrap() > 2.0 * before);
     }

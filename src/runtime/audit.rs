@@ -330,7 +330,7 @@ mod tests {
             trail
         };
         let until = |done: &dyn Fn() -> bool| {
-            (0..2000).any(|_| {
+            (0..24_000).any(|_| {
                 thread::sleep(Duration::from_millis(5));
                 done()
             })

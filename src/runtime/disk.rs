@@ -317,7 +317,7 @@ mod tests {
     fn the_ring_writes_in_order_and_the_thread_what_it_cannot() {
         let (mut port, mut engine, file) = port("ring", 40);
         if !engine.writes_files() {
-            return; // An old kernel, or io_uring is refused.
+            return crate::runtime::skip::skip("the kernel is too old, or io_uring is refused");
         }
         port.is_written_through = true;
         for id in 0..20 {

@@ -59,6 +59,8 @@ mod refusal;
 mod reload;
 mod serve;
 mod signals;
+#[cfg(test)]
+mod skip;
 mod snapshot_check;
 mod snapshot_file;
 mod standalone;

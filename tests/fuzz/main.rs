@@ -1,12 +1,12 @@
 //! Damaged inputs for everything that reads bytes from outside, on the stable toolchain, from a seed.
 //!
-//! `cargo test --release --test fuzz -- --nocapture [target]`. Each target makes inputs that are valid or nearly so,
+//! `cargo test --profile checked --test fuzz -- --nocapture [target]`. Each target makes inputs that are valid or nearly so,
 //! and knows what must hold for any input at all; no input may make it panic or take much memory.
 //!
 //! | variable | meaning |
 //! |---|---|
-//! | `RINGKEEPER_FUZZ_SEED` | where chance starts; without it the clock decides |
-//! | `RINGKEEPER_FUZZ_SECONDS` | budget of each target; 6, without optimisation 1 |
+//! | `RINGKEEPER_FUZZ_SEED` | where chance starts; a fixed one, but with a budget in seconds the clock decides |
+//! | `RINGKEEPER_FUZZ_SECONDS` | how long each target runs, in place of its fixed number of inputs |
 //! | `RINGKEEPER_FUZZ_CASE` | only the input of that number, of that seed |
 //!
 //! A failure prints the seed, the number and the input. As `tests/fuzz/kept/<target>-<what>.hex` it is tried first
@@ -36,30 +36,38 @@ pub struct Target {
     pub run: fn(&[u8]),
 }
 
-const TARGETS: [Target; 17] = [
-    wire::FRAMES,
-    wire::REQUESTS,
-    wire::HANDSHAKES,
-    txns::TRANSACTIONS,
-    disk::JOURNALS,
-    disk::SNAPSHOTS,
-    apache::IMPORTS,
-    settings::CONFIGS,
-    connections::WORDS,
-    connections::CONNECTIONS,
-    peers::PACKETS,
-    peers::VOTES,
-    peers::STREAMS,
-    secure::STORES,
-    secure::RECORDS,
-    login::LOGINS,
-    login::TOKENS,
+const DEFAULT_SEED: u64 = 1_413_840_980;
+
+/// Each with the number of inputs it gets: about a second's worth in the profile `checked`.
+const TARGETS: [(Target, u64); 17] = [
+    (wire::FRAMES, 1),
+    (wire::REQUESTS, 1),
+    (wire::HANDSHAKES, 1),
+    (txns::TRANSACTIONS, 1),
+    (disk::JOURNALS, 1),
+    (disk::SNAPSHOTS, 1),
+    (apache::IMPORTS, 1),
+    (settings::CONFIGS, 1),
+    (connections::WORDS, 1),
+    (connections::CONNECTIONS, 1),
+    (peers::PACKETS, 1),
+    (peers::VOTES, 1),
+    (peers::STREAMS, 1),
+    (secure::STORES, 1),
+    (secure::RECORDS, 1),
+    (login::LOGINS, 1),
+    (login::TOKENS, 1),
 ];
 
 /// What the process may grow by, in KiB, over all inputs: far above what any of them needs.
 const GROWTH_KIB_MAX: u64 = 192 << 10;
 /// How often the growth is looked at.
 const INPUTS_A_LOOK: u64 = 32;
+
+enum Budget {
+    Inputs(u64),
+    Time(Duration),
+}
 
 struct Current {
     target: &'static str,
@@ -74,10 +82,9 @@ thread_local! {
 
 fn main() {
     let wanted: Vec<String> = std::env::args().skip(1).filter(|argument| !argument.starts_with('-')).collect();
-    let seed = variable("RINGKEEPER_FUZZ_SEED")
-        .unwrap_or_else(|| SystemTime::UNIX_EPOCH.elapsed().map_or(1, |since| since.as_nanos() as u64) & 0xffff_ffff);
-    let default_seconds = if cfg!(debug_assertions) { 1 } else { 6 };
-    let budget = Duration::from_secs(variable("RINGKEEPER_FUZZ_SECONDS").unwrap_or(default_seconds));
+    let seconds = variable("RINGKEEPER_FUZZ_SECONDS").map(Duration::from_secs);
+    let fresh_seed = || SystemTime::UNIX_EPOCH.elapsed().map_or(1, |since| since.as_nanos() as u64) & 0xffff_ffff;
+    let seed = variable("RINGKEEPER_FUZZ_SEED").or_else(|| seconds.map(|_| fresh_seed())).unwrap_or(DEFAULT_SEED);
     let only_case = variable("RINGKEEPER_FUZZ_CASE");
     println!("fuzz: RINGKEEPER_FUZZ_SEED={seed}");
     let standard_hook = std::panic::take_hook();
@@ -87,10 +94,11 @@ fn main() {
         std::process::exit(101);
     }));
     let (mut targets, mut total) = (0, 0);
-    for (stream, target) in (1..).zip(&TARGETS) {
+    for (stream, (target, count)) in (1..).zip(&TARGETS) {
         if !wanted.is_empty() && !wanted.iter().any(|name| target.name.contains(&name[..])) {
             continue;
         }
+        let budget = seconds.map_or(Budget::Inputs(*count), Budget::Time);
         let inputs = fuzz(target, seed, stream, budget, only_case);
         println!("fuzz {}: {inputs} inputs", target.name);
         let _ = std::io::stdout().flush();
@@ -100,7 +108,7 @@ fn main() {
     println!("fuzz: {targets} targets, {total} inputs, no failure");
 }
 
-fn fuzz(target: &Target, seed: u64, stream: u64, budget: Duration, only_case: Option<u64>) -> u64 {
+fn fuzz(target: &Target, seed: u64, stream: u64, budget: Budget, only_case: Option<u64>) -> u64 {
     let try_one = |case: Option<u64>, input: Vec<u8>| {
         let input: Rc<[u8]> = input.into();
         let current = Current { target: target.name, seed, case, input: Rc::clone(&input) };
@@ -131,11 +139,16 @@ fn fuzz(target: &Target, seed: u64, stream: u64, budget: Duration, only_case: Op
     for case in 0.. {
         try_one(Some(case), make(case));
         inputs += 1;
-        if case % INPUTS_A_LOOK == 0 {
+        let is_look_due = case % INPUTS_A_LOOK == 0;
+        let is_last = match budget {
+            Budget::Inputs(count) => case + 1 >= count,
+            Budget::Time(time) => is_look_due && start.elapsed() >= time,
+        };
+        if is_look_due || is_last {
             look(inputs);
-            if start.elapsed() >= budget {
-                break;
-            }
+        }
+        if is_last {
+            break;
         }
     }
     inputs

@@ -3,8 +3,10 @@
 // Every test file uses some of it.
 #![allow(dead_code)]
 
-use std::io::{self, Read};
+use std::io::{self, Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
+use std::os::linux::net::SocketAddrExt;
+use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
@@ -14,6 +16,21 @@ use std::time::{Duration, Instant};
 use zookeeper_client as zk;
 
 pub static OPEN: &zk::CreateOptions<'static> = &zk::CreateMode::Persistent.with_acls(zk::Acls::anyone_all());
+
+/// The bound of every wait, and the timeout of sessions. It only tells a hang from a busy machine.
+pub const PATIENCE: Duration = Duration::from_secs(120);
+
+/// `quiet` where speed is judged (`RINGKEEPER_FIGURES=1`), else `busy`.
+pub fn figure<T>(quiet: T, busy: T) -> T {
+    if std::env::var("RINGKEEPER_FIGURES").is_ok_and(|value| value == "1") { quiet } else { busy }
+}
+
+/// Says that the running test cannot check what it is for. libtest has no such verdict and captures `eprintln!`, so this writes to the
+/// stream itself; `tests/run` counts these lines.
+pub fn skip(reason: &str) {
+    let line = format!("\nSKIPPED: {}: {reason}\n", std::thread::current().name().unwrap_or("a test"));
+    io::stderr().write_all(line.as_bytes()).expect("stderr takes a line");
+}
 
 /// Called in a new process before it becomes a server.
 pub type Limit = fn() -> io::Result<()>;
@@ -67,9 +84,10 @@ impl Server {
         spawn: impl FnOnce(&mut Command) -> io::Result<Child>,
     ) -> Server {
         let (port, admin) = (free_port(), free_port());
+        let patience = PATIENCE.as_millis();
         let settings = format!(
             "clientPort={port}\nclientPortAddress=127.0.0.1\nadmin.serverPort={admin}\nadmin.serverAddress=127.0.0.1\n\
-             tickTime=500\ndataDir={}\n{extra}\n",
+             tickTime=500\nmaxSessionTimeout={patience}\nfsync.warningthresholdms={patience}\ndataDir={}\n{extra}\n",
             data.display()
         );
         std::fs::write(directory.join("zoo.cfg"), settings).unwrap();
@@ -89,9 +107,9 @@ impl Server {
 
     /// Returns when the server has taken a connection. By then all its ports are open.
     pub fn wait_until_listening(&mut self) {
-        let deadline = Instant::now() + Duration::from_secs(20);
+        let deadline = Instant::now() + PATIENCE;
         while knock(self.port).is_err() {
-            assert!(Instant::now() < deadline, "no server after 20 s: {}", self.log());
+            assert!(Instant::now() < deadline, "no server after {PATIENCE:?}: {}", self.log());
             assert!(self.child.try_wait().unwrap().is_none(), "the server ended: {}", self.log());
             std::thread::sleep(Duration::from_millis(10));
         }
@@ -118,7 +136,7 @@ impl Server {
     }
 
     pub fn connector(&self) -> zk::Connector {
-        zk::Client::connector().with_session_timeout(Duration::from_secs(6))
+        zk::Client::connector().with_session_timeout(PATIENCE)
     }
 
     pub fn address(&self) -> String {
@@ -142,7 +160,7 @@ impl Drop for Server {
 /// Connects, says nothing, and waits until the other side closes, too.
 fn knock(port: u16) -> io::Result<()> {
     let mut link = TcpStream::connect(("127.0.0.1", port))?;
-    link.set_read_timeout(Some(Duration::from_secs(20)))?;
+    link.set_read_timeout(Some(PATIENCE))?;
     link.shutdown(Shutdown::Write)?;
     link.read_to_end(&mut Vec::new()).map(drop)
 }
@@ -153,8 +171,14 @@ pub fn free_port() -> u16 {
     let next = || 9000 + ((std::process::id() * 101 + TRIED.fetch_add(1, Ordering::Relaxed)) % 3000) as u16;
     std::iter::repeat_with(next)
         .take(3000)
-        .find(|port| TcpListener::bind(("0.0.0.0", *port)).is_ok())
+        .find(|port| claim(*port) && TcpListener::bind(("0.0.0.0", *port)).is_ok())
         .expect("a free port")
+}
+
+/// Keeps other test processes off a port until this one ends: its server may not listen yet, or be down for a while.
+fn claim(port: u16) -> bool {
+    let name = SocketAddr::from_abstract_name(format!("ringkeeper-test-port-{port}")).unwrap();
+    UnixDatagram::bind_addr(&name).map(std::mem::forget).is_ok()
 }
 
 /// A new directory of this process.

@@ -21,7 +21,7 @@ pub fn handshake() -> Vec<u8> {
     frame(|w| {
         w.i32(0); // protocol
         w.i64(0); // last zxid seen
-        w.i32(10_000); // timeout
+        w.i32(120_000); // timeout
         w.i64(0); // session
         w.buffer(Some(&[0; 16])); // password
         w.bool(false); // read only

@@ -24,6 +24,8 @@ impl Dice {
 
 thread_local! {
     static CALLS: Cell<usize> = const { Cell::new(0) };
+    /// A test is counted as skipped once, however often it asks for engines.
+    static HAS_SKIPPED: Cell<bool> = const { Cell::new(false) };
 }
 
 /// How often the kernel was called.
@@ -59,7 +61,9 @@ fn engines() -> Vec<(&'static str, Engine)> {
     let mut engines = vec![("epoll", Engine::open(EngineWish::Epoll).unwrap().0)];
     let poller = Poller::new().unwrap();
     if let Err(error) = Ring::open(&poller) {
-        eprintln!("only epoll was tried: {error}");
+        if !HAS_SKIPPED.replace(true) {
+            crate::runtime::skip::skip(&format!("only epoll was tried: {error}"));
+        }
         return engines;
     }
     for (name, worse) in

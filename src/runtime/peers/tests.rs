@@ -2,7 +2,7 @@
 
 use std::io::Read;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpStream};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant as Clock};
 
 use bytes::Bytes;
@@ -16,6 +16,12 @@ use crate::base::{PeerAddress, Zxid};
 use crate::journal::DiskNews;
 use crate::mail::{HostFacts, ToReplica};
 use crate::replica::{BootMedia, EpochFile, Reload, StretchNews};
+
+/// The bound of every wait. It only tells a hang from a busy machine.
+pub const PATIENCE_MS: u64 = 120_000;
+
+/// The name "held" is not found while this is locked.
+static HOLD: Mutex<()> = Mutex::new(());
 
 /// What a machine was told.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -96,6 +102,10 @@ fn names(host: &str) -> io::Result<Vec<IpAddr>> {
         "member" => Ok(vec![Ipv4Addr::LOCALHOST.into()]),
         // Nobody listens on the first.
         "moved" => Ok(vec![Ipv4Addr::new(127, 0, 0, 77).into(), Ipv4Addr::LOCALHOST.into()]),
+        "held" => {
+            drop(HOLD.lock());
+            Ok(vec![Ipv4Addr::LOCALHOST.into()])
+        }
         "slow" => {
             std::thread::sleep(Duration::from_millis(600));
             Ok(vec![Ipv4Addr::LOCALHOST.into()])
@@ -163,7 +173,7 @@ impl Member {
 
 /// Turns all of them until it is so.
 pub fn until(members: &mut [&mut Member], mut so: impl FnMut(&[&mut Member]) -> bool) {
-    let deadline = Clock::now() + Duration::from_secs(20);
+    let deadline = Clock::now() + Duration::from_millis(PATIENCE_MS);
     loop {
         members.iter_mut().for_each(|member| member.turn());
         if so(members) {
@@ -174,14 +184,18 @@ pub fn until(members: &mut [&mut Member], mut so: impl FnMut(&[&mut Member]) -> 
     }
 }
 
+/// Counts turns as well: on a busy machine the time may pass without any.
 pub fn for_a_while(members: &mut [&mut Member]) {
-    let end = Clock::now() + Duration::from_millis(120);
-    until(members, |_| Clock::now() > end);
+    let (end, mut turns) = (Clock::now() + Duration::from_millis(120), 0);
+    until(members, |_| {
+        turns += 1;
+        turns > 100 && Clock::now() > end
+    });
 }
 
 fn connected() -> (Member, Member) {
     let (mut a, mut b) = (Member::new(), Member::new());
-    a.dial(2, &[("127.0.0.1", b.election.port())], 5_000);
+    a.dial(2, &[("127.0.0.1", b.election.port())], PATIENCE_MS);
     until(&mut [&mut a, &mut b], |both| {
         both[0].has(2, Told::Connected) && both[1].has(1, Told::Accepted(PeerPort::Election))
     });
@@ -269,10 +283,10 @@ fn no_news_of_a_link_follows_its_close() {
 fn a_dial_that_is_refused_is_closed_once() {
     let mut a = Member::new();
     let free = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
-    a.dial(2, &[("127.0.0.1", free)], 5_000);
+    a.dial(2, &[("127.0.0.1", free)], PATIENCE_MS);
     // What was queued for it goes with it.
     a.wants(PeerEffect::Send { link: LinkId(2), bytes: Bytes::from_static(b"lost") });
-    a.dial(4, &[], 5_000);
+    a.dial(4, &[], PATIENCE_MS);
     until(&mut [&mut a], |one| one[0].machine.told.len() == 2);
     for_a_while(&mut [&mut a]);
     a.machine.told.sort_by_key(|(link, _)| *link);
@@ -285,15 +299,15 @@ fn the_first_address_that_answers_wins() {
     let (mut a, mut b) = (Member::new(), Member::new());
     let free = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
     let good = b.election.port();
-    a.dial(2, &[("127.0.0.1", free), ("nobody", 1), ("127.0.0.1", good)], 5_000);
+    a.dial(2, &[("127.0.0.1", free), ("nobody", 1), ("127.0.0.1", good)], PATIENCE_MS);
     // Sent before it stands: it waits.
     a.wants(PeerEffect::Send { link: LinkId(2), bytes: Bytes::from_static(b"hello") });
     until(&mut [&mut a, &mut b], |both| both[1].heard(1) == 5);
     // A name whose first address is dead.
-    a.dial(4, &[("moved", good)], 5_000);
+    a.dial(4, &[("moved", good)], PATIENCE_MS);
     until(&mut [&mut a, &mut b], |both| both[0].has(4, Told::Connected));
     // Both of these connect; one is kept.
-    a.dial(6, &[("member", good), ("127.0.0.1", good)], 5_000);
+    a.dial(6, &[("member", good), ("127.0.0.1", good)], PATIENCE_MS);
     until(&mut [&mut a, &mut b], |both| both[0].has(6, Told::Connected));
     for_a_while(&mut [&mut a, &mut b]);
     assert_eq!(a.machine.told, [(2, Told::Connected), (4, Told::Connected), (6, Told::Connected)]);
@@ -304,7 +318,7 @@ fn the_first_address_that_answers_wins() {
 fn a_name_without_an_address_closes_the_link_and_names_are_asked_anew() {
     let mut a = Member::new();
     for link in [2, 4] {
-        a.dial(link, &[("nobody", 1), ("noone", 2)], 5_000);
+        a.dial(link, &[("nobody", 1), ("noone", 2)], PATIENCE_MS);
         until(&mut [&mut a], |one| one[0].has(link, Told::Closed));
     }
     assert_eq!(a.machine.told, [(2, Told::Closed), (4, Told::Closed)]);
@@ -316,18 +330,21 @@ fn a_name_without_an_address_closes_the_link_and_names_are_asked_anew() {
 fn a_dial_ends_at_its_timeout_and_a_slow_name_holds_up_no_other() {
     let (mut a, mut b) = (Member::new(), Member::new());
     let port = b.election.port();
-    a.dial(2, &[("slow", port)], 100);
-    a.dial(4, &[("slow", port)], 5_000);
-    a.dial(6, &[("member", port)], 5_000);
+    let hold = HOLD.lock().unwrap();
+    a.dial(2, &[("held", port)], 100);
+    a.dial(4, &[("held", port)], PATIENCE_MS);
+    a.dial(6, &[("member", port)], PATIENCE_MS);
     until(&mut [&mut a, &mut b], |both| both[0].has(6, Told::Connected) && both[0].has(2, Told::Closed));
     assert!(!a.has(4, Told::Connected));
+    drop(hold);
     until(&mut [&mut a, &mut b], |both| both[0].has(4, Told::Connected));
     // Given up before its name is known.
-    a.dial(8, &[("slow", port)], 5_000);
+    let hold = HOLD.lock().unwrap();
+    a.dial(8, &[("held", port)], PATIENCE_MS);
     a.turn();
     a.wants(PeerEffect::Close { link: LinkId(8) });
     a.turn();
-    std::thread::sleep(Duration::from_millis(700));
+    drop(hold);
     for_a_while(&mut [&mut a, &mut b]);
     assert_eq!(a.machine.told.len(), 3);
     assert_eq!(a.peers.links.len(), 2);
@@ -428,7 +445,7 @@ fn strangers_do_not_get_every_descriptor() {
     until(&mut [&mut a], |one| !one[0].machine.told.is_empty());
     for_a_while(&mut [&mut a]);
     assert_eq!(a.machine.told, [(1, Told::Accepted(PeerPort::Election))]);
-    second.set_read_timeout(Some(Duration::from_secs(5))).unwrap();
+    second.set_read_timeout(Some(Duration::from_millis(PATIENCE_MS))).unwrap();
     let end = std::io::Read::read(&mut &second, &mut [0; 8]);
     assert!(!matches!(&end, Ok(1..)) && end.as_ref().err().map(io::Error::kind) != Some(io::ErrorKind::WouldBlock));
     drop(first);
@@ -469,7 +486,7 @@ fn only_members_may_call() {
     unknown.set_read_timeout(Some(Duration::from_secs(30))).unwrap();
     let begun = Clock::now();
     while !a.has(1, Told::Accepted(PeerPort::Election)) {
-        assert!(begun.elapsed() < Duration::from_secs(30));
+        assert!(begun.elapsed() < Duration::from_millis(PATIENCE_MS));
         a.turn();
         b.turn();
         std::thread::yield_now();

@@ -78,7 +78,7 @@ impl ReplicaMachine for Player {
         if let Some(port) = self.serves.take() {
             // By name, so that the answer of another thread must wake the executor.
             let to = vec![PeerAddress { host: "localhost".to_owned(), port }];
-            out.peer.push(PeerEffect::Dial { link: LinkId(2), to, timeout_ms: 10_000 });
+            out.peer.push(PeerEffect::Dial { link: LinkId(2), to, timeout_ms: 120_000 });
         }
     }
 
@@ -163,7 +163,7 @@ fn two_drivers_talk_and_write_their_epochs_in_order() {
     let (port, folder_b, hear_b, thread_b) = start("b", None);
     let (_, folder_a, hear_a, thread_a) = start("a", Some(port));
     for (hear, folder, first) in [(hear_a, folder_a, 1), (hear_b, folder_b, 2)] {
-        let written = hear.recv_timeout(Duration::from_secs(60)).expect("the game ends");
+        let written = hear.recv_timeout(Duration::from_secs(120)).expect("the game ends");
         let expected: Vec<(EpochFile, i64)> = (first..=FLIGHTS)
             .step_by(2)
             .flat_map(|epoch| [(EpochFile::Accepted, epoch), (EpochFile::Current, epoch)])

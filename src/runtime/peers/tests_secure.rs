@@ -10,7 +10,7 @@ use bytes::Bytes;
 
 use super::super::keyring::Keyring;
 use super::super::wake::Wake;
-use super::tests::{Member, Told, callers, for_a_while, pattern, until};
+use super::tests::{Member, PATIENCE_MS, Told, callers, for_a_while, pattern, until};
 use super::*;
 use crate::base::limits;
 use crate::tls::{Others, Secret, Settings, StoreFile};
@@ -25,8 +25,13 @@ fn settings(key: &str) -> Settings {
 }
 
 fn member(settings: &Settings, dials_tls: bool, accepts_plain: bool) -> Member {
+    detecting(settings, dials_tls, accepts_plain, PATIENCE_MS)
+}
+
+/// A member that hangs up on a caller who says nothing for so long.
+fn detecting(settings: &Settings, dials_tls: bool, accepts_plain: bool, detection_ms: u64) -> Member {
     let keyring = Arc::new(Keyring::open(settings).unwrap_or_else(|why| panic!("{why}")));
-    let manners = Manners { keyring, dials_tls, accepts_plain, detection_ms: 500 };
+    let manners = Manners { keyring, dials_tls, accepts_plain, detection_ms };
     Member::speaking(callers("127.0.0.1"), Some(Greeter::start(manners, Wake::new().unwrap()).unwrap()))
 }
 
@@ -37,7 +42,7 @@ fn secure(key: &str) -> Member {
 const ACCEPTED: Told = Told::Accepted(PeerPort::Election);
 
 fn dial(a: &mut Member, b: &Member) {
-    a.dial(2, &[("127.0.0.1", b.election.port())], 5_000);
+    a.dial(2, &[("127.0.0.1", b.election.port())], PATIENCE_MS);
 }
 
 #[test]
@@ -135,13 +140,13 @@ fn whoever_cannot_show_a_good_certificate_is_not_heard() {
 /// Silence, half a handshake and garbage cost whoever sends them a connection, and a member beside them none.
 #[test]
 fn strangers_that_never_end_their_handshake_keep_nobody_out() {
-    let (mut a, mut b) = (secure("server.p12"), secure("server.p12"));
+    let (mut a, mut b) = (secure("server.p12"), detecting(&settings("server.p12"), true, false, 3_000));
     let mut strangers = Vec::new();
     for number in 0..3 * limits::UNIDENTIFIED_LINKS_MAX {
         let mut stranger = TcpStream::connect(b.election).unwrap();
         let said: &[u8] = [&b""[..], b"\x16\x03\x01\x00\x50half", b"\xff\xff\xff\xff\xff\xff\x00\x00"][number % 3];
         stranger.write_all(said).unwrap();
-        stranger.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
+        stranger.set_read_timeout(Some(Duration::from_millis(PATIENCE_MS))).unwrap();
         strangers.push(stranger);
         b.turn();
     }
