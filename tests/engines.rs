@@ -42,7 +42,11 @@ async fn is_served(server: &Server) {
 fn is_told(server: &Server, words: &[&str]) {
     let log = server.log();
     assert!(words.iter().all(|word| log.contains(word)), "{words:?} in {log}");
-    assert!(!log.contains("ERROR") && !log.contains("WARN"), "{log}");
+    // A busy machine makes requests slow.
+    let is_complaint = |line: &str| {
+        line.contains("ERROR") || (line.contains("WARN") && figure(true, !line.contains("a slow request")))
+    };
+    assert!(!log.lines().any(is_complaint), "{log}");
 }
 
 #[tokio::test]

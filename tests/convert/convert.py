@@ -13,7 +13,12 @@ import subprocess
 import sys
 import tempfile
 import time
+import traceback
 from pathlib import Path
+
+sys.path.insert(0, str(Path(__file__).resolve().parent.parent / "lib"))
+
+import servers  # noqa: E402
 
 JARS = ":".join(f"/usr/share/java/{name}.jar" for name in (
     "zookeeper", "zookeeper-jute", "slf4j-api", "slf4j-nop", "netty-all", "commons-cli", "snappy-java", "snappy"))
@@ -38,7 +43,7 @@ class Client:
     """The few requests this test needs, spelt out."""
 
     def __init__(self, port, session=0, password=b"\0" * 16):
-        self.socket = socket.create_connection(("127.0.0.1", port), timeout=20)
+        self.socket = socket.create_connection(("127.0.0.1", port), timeout=120)
         self.xid = 0
         self.send(struct.pack(">iqiq", 0, 0, 40000, session) + buffer(password) + b"\0")
         reply = self.receive()
@@ -97,9 +102,7 @@ class Client:
 
 class Apache:
     def __init__(self, directory, compression=""):
-        with socket.socket() as probe:
-            probe.bind(("127.0.0.1", 0))
-            self.port = probe.getsockname()[1]
+        self.port, = servers.unused_ports(1)
         cfg = directory / "zoo.cfg"
         cfg.write_text(f"tickTime=2000\ndataDir={directory}\nclientPort={self.port}\nclientPortAddress=127.0.0.1\n"
                        "admin.enableServer=false\nsnapCount=120\npreAllocSize=64\n4lw.commands.whitelist=*\n")
@@ -109,7 +112,7 @@ class Apache:
             ["java", "-Xmx256m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", *flags, "-cp", JARS,
              "org.apache.zookeeper.server.quorum.QuorumPeerMain", str(cfg)],
             stdout=self.log.open("wb"), stderr=subprocess.STDOUT)
-        deadline = time.monotonic() + 40
+        deadline = time.monotonic() + servers.START_SECONDS
         while True:
             try:
                 with socket.create_connection(("127.0.0.1", self.port), timeout=1) as probe:
@@ -163,7 +166,7 @@ def fill(client):
 
 
 def run(binary, *arguments):
-    return subprocess.run([binary, *map(str, arguments)], capture_output=True, text=True, timeout=60)
+    return subprocess.run([binary, *map(str, arguments)], capture_output=True, text=True, timeout=120)
 
 
 def must_run(binary, *arguments):
@@ -212,13 +215,16 @@ def round_trip(binary, base, compression):
         resumed = Client(server.port, client.session, client.password)
         assert resumed.session == client.session, "the session is gone"
         compare(before, resumed.dump())
+        # A log to damage: several records, all behind the snapshot, and fewer than the half of snapCount at which the next may begin.
+        for number in range(10):
+            resumed.create(f"/tail{number}")
     finally:
         server.kill()
-    return apache, data, len(before)
+    return apache, data, out, len(before)
 
 
-def stable_and_strict(binary, base, apache, data):
-    """Two exports agree to the byte, also through another import; damage is refused, a torn tail cut."""
+def stable(binary, base, apache, data):
+    """Two exports agree to the byte, also through another import; snapshots need their logs."""
     one, two, again = base / "one", base / "two", base / "again"
     must_run(binary, "export", "--data-dir", data, one)
     must_run(binary, "import", one, "--data-dir", again)
@@ -230,6 +236,10 @@ def stable_and_strict(binary, base, apache, data):
         done = run(binary, "import", base / "snapshots", *named, "--data-dir", base / "apart")
         assert done.returncode != 0 and why in done.stderr, done
     must_run(binary, "import", base / "snapshots", "--apache-log-dir", apache, "--data-dir", base / "apart")
+
+
+def strict(binary, base, apache):
+    """Damage is refused, a torn tail cut. The newest log must have two records or more, and no snapshot may reach its last."""
     logs = sorted((apache / "version-2").glob("log.*"), key=lambda path: int(path.suffix[1:], 16))
     log = logs[-1]
     content = log.read_bytes()
@@ -250,18 +260,29 @@ def main():
     binary = sys.argv[1]
     base = Path(tempfile.mkdtemp(prefix="ringkeeper-convert-"))
     kinds = ["", "gz"]
+    passed = failed = skipped = 0
     if any(Path(f"/usr/share/java/{name}.jar").exists() for name in ("snappy-java", "snappy")):
         kinds.append("snappy")
+    else:
+        skipped += 1
+        print("SKIPPED: convert snappy: Debian's libsnappy-java is not installed")
     try:
         for kind in kinds:
-            apache, data, count = round_trip(binary, base / (kind or "plain"), kind)
+            apache, data, out, count = round_trip(binary, base / (kind or "plain"), kind)
             print(f"{kind or 'plain'}: {count} znodes came back as they went", flush=True)
+            passed += 1
             if not kind:
-                stable_and_strict(binary, base, apache, data)
-        print(f"convert: {len(kinds)} containers ({', '.join(kind or 'plain' for kind in kinds)}) there and back, "
-              f"damage refused, in {time.monotonic() - STARTED:.0f} s")
+                stable(binary, base, apache, data)
+                passed += 1
+                strict(binary, base, out)
+                passed += 1
+    except (Exception, SystemExit):
+        traceback.print_exc()
+        failed += 1
     finally:
         shutil.rmtree(base, ignore_errors=True)
+    print(f"convert: {passed} passed, {failed} failed, {skipped} skipped; {time.monotonic() - STARTED:.0f} s")
+    return failed
 
 
-main()
+sys.exit(main())

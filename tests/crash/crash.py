@@ -21,6 +21,7 @@ import socket
 import struct
 import sys
 import time
+import traceback
 from pathlib import Path
 
 TESTS = Path(__file__).resolve().parent.parent
@@ -45,7 +46,7 @@ class Worker:
 
     def connect(self, port):
         """A handshake that takes the session up again; false if the server says that it is gone."""
-        self.link = socket.create_connection(("127.0.0.1", port), timeout=10)
+        self.link = socket.create_connection(("127.0.0.1", port), timeout=120)
         self.link.sendall(wire.frame(wire.connect_request(60000, self.session, self.password, self.last_zxid)))
         answer = read_frame(self.link)
         _, timeout, session, length = struct.unpack(">iiqi", answer[:20])
@@ -173,7 +174,7 @@ def main():
     config = "tickTime=2000\nmaxClientCnxns=0\nsnapCount=500\nautopurge.purgeInterval=1\n"
     server = servers.Server("ringkeeper", config, name="crash")
     workers = [Worker(number) for number in range(WORKERS)]
-    seen_sessions, acknowledged = set(), 0
+    seen_sessions, acknowledged, passed, failed = set(), 0, 0, 0
     try:
         server.wait_until_serving()
         for worker in workers:
@@ -202,10 +203,15 @@ def main():
             assert fresh.session not in seen_sessions, f"session id {fresh.session:#x} issued twice"
             seen_sessions.add(fresh.session)
             fresh.link.close()
+            passed += 1
+    except (Exception, SystemExit):
+        traceback.print_exc()
+        failed = 1
     finally:
         server.stop()
-    print(f"crash: {options.rounds} kills under load, {acknowledged} acknowledged writes, none lost")
+    print(f"crash: {passed} passed, {failed} failed; kills under load, {acknowledged} acknowledged writes")
+    return failed
 
 
 if __name__ == "__main__":
-    main()
+    sys.exit(main())

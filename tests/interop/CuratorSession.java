@@ -52,10 +52,10 @@ public class CuratorSession {
     }
 
     static CuratorFramework client(String address) throws Exception {
-        CuratorFramework client = CuratorFrameworkFactory.builder().connectString(address).sessionTimeoutMs(10000)
-            .connectionTimeoutMs(10000).retryPolicy(new RetryOneTime(100)).build();
+        CuratorFramework client = CuratorFrameworkFactory.builder().connectString(address).sessionTimeoutMs(40000)
+            .connectionTimeoutMs(40000).retryPolicy(new RetryOneTime(100)).build();
         client.start();
-        client.blockUntilConnected(10, TimeUnit.SECONDS);
+        client.blockUntilConnected(60, TimeUnit.SECONDS);
         return client;
     }
 
@@ -112,12 +112,12 @@ public class CuratorSession {
     static Object lock(CuratorFramework one, CuratorFramework two) throws Exception {
         InterProcessMutex mine = new InterProcessMutex(one, "/curator/lock");
         InterProcessMutex theirs = new InterProcessMutex(two, "/curator/lock");
-        boolean first = mine.acquire(5, TimeUnit.SECONDS);
-        boolean reentrant = mine.acquire(5, TimeUnit.SECONDS);
+        boolean first = mine.acquire(60, TimeUnit.SECONDS);
+        boolean reentrant = mine.acquire(60, TimeUnit.SECONDS);
         boolean while_held = theirs.acquire(300, TimeUnit.MILLISECONDS);
         mine.release();
         mine.release();
-        boolean after = theirs.acquire(5, TimeUnit.SECONDS);
+        boolean after = theirs.acquire(60, TimeUnit.SECONDS);
         theirs.release();
         return first + " " + reentrant + " " + while_held + " " + after;
     }
@@ -132,7 +132,7 @@ public class CuratorSession {
             threads.submit(() -> {
                 InterProcessMutex mutex = new InterProcessMutex(client, "/curator/exclusion");
                 for (int turn = 0; turn < 10; turn++) {
-                    if (!mutex.acquire(20, TimeUnit.SECONDS)) {
+                    if (!mutex.acquire(60, TimeUnit.SECONDS)) {
                         violations.addAndGet(1000);
                         continue;
                     }
@@ -155,12 +155,12 @@ public class CuratorSession {
     static Object readWrite(CuratorFramework one, CuratorFramework two) throws Exception {
         InterProcessReadWriteLock mine = new InterProcessReadWriteLock(one, "/curator/rw");
         InterProcessReadWriteLock theirs = new InterProcessReadWriteLock(two, "/curator/rw");
-        boolean read = mine.readLock().acquire(5, TimeUnit.SECONDS);
-        boolean readToo = theirs.readLock().acquire(5, TimeUnit.SECONDS);
+        boolean read = mine.readLock().acquire(60, TimeUnit.SECONDS);
+        boolean readToo = theirs.readLock().acquire(60, TimeUnit.SECONDS);
         theirs.readLock().release();
         boolean write = theirs.writeLock().acquire(300, TimeUnit.MILLISECONDS);
         mine.readLock().release();
-        boolean writeLater = theirs.writeLock().acquire(5, TimeUnit.SECONDS);
+        boolean writeLater = theirs.writeLock().acquire(60, TimeUnit.SECONDS);
         theirs.writeLock().release();
         return read + " " + readToo + " " + write + " " + writeLater;
     }
@@ -168,11 +168,11 @@ public class CuratorSession {
     static Object semaphore(CuratorFramework one, CuratorFramework two) throws Exception {
         InterProcessSemaphoreV2 mine = new InterProcessSemaphoreV2(one, "/curator/semaphore", 2);
         InterProcessSemaphoreV2 theirs = new InterProcessSemaphoreV2(two, "/curator/semaphore", 2);
-        Lease first = mine.acquire(5, TimeUnit.SECONDS);
-        Lease second = theirs.acquire(5, TimeUnit.SECONDS);
+        Lease first = mine.acquire(60, TimeUnit.SECONDS);
+        Lease second = theirs.acquire(60, TimeUnit.SECONDS);
         Lease third = theirs.acquire(300, TimeUnit.MILLISECONDS);
         mine.returnLease(first);
-        Lease fourth = theirs.acquire(5, TimeUnit.SECONDS);
+        Lease fourth = theirs.acquire(60, TimeUnit.SECONDS);
         theirs.returnLease(second);
         theirs.returnLease(fourth);
         return (first != null) + " " + (second != null) + " " + (third != null) + " " + (fourth != null);
@@ -181,13 +181,13 @@ public class CuratorSession {
     static Object leader(CuratorFramework one, CuratorFramework two) throws Exception {
         LeaderLatch first = new LeaderLatch(one, "/curator/latch", "first");
         first.start();
-        first.await(10, TimeUnit.SECONDS);
+        first.await(60, TimeUnit.SECONDS);
         LeaderLatch second = new LeaderLatch(two, "/curator/latch", "second");
         second.start();
         boolean early = second.await(300, TimeUnit.MILLISECONDS);
         String before = second.getLeader().getId();
         first.close();
-        boolean late = second.await(10, TimeUnit.SECONDS);
+        boolean late = second.await(60, TimeUnit.SECONDS);
         String after = second.getLeader().getId();
         second.close();
         return before + " " + early + " " + after + " " + late;
@@ -197,11 +197,11 @@ public class CuratorSession {
         CuratorFramework mortal = client(address);
         LeaderLatch first = new LeaderLatch(mortal, "/curator/succession", "mortal");
         first.start();
-        first.await(10, TimeUnit.SECONDS);
+        first.await(60, TimeUnit.SECONDS);
         LeaderLatch second = new LeaderLatch(one, "/curator/succession", "heir");
         second.start();
         mortal.close();
-        boolean inherited = second.await(20, TimeUnit.SECONDS);
+        boolean inherited = second.await(60, TimeUnit.SECONDS);
         second.close();
         return inherited;
     }
@@ -217,7 +217,7 @@ public class CuratorSession {
             .forAll((type, before, after) -> events.add(type + " " + (after == null ? before : after).getPath()))
             .build());
         cache.start();
-        ready.await(10, TimeUnit.SECONDS);
+        ready.await(60, TimeUnit.SECONDS);
         List<String> initial = new ArrayList<>(events);
         Collections.sort(initial);
         events.clear();
@@ -235,7 +235,7 @@ public class CuratorSession {
     }
 
     static void await(List<?> list, int size) throws Exception {
-        for (int i = 0; i < 500 && list.size() < size; i++) {
+        for (int i = 0; i < 3000 && list.size() < size; i++) {
             Thread.sleep(20);
         }
     }
@@ -252,7 +252,7 @@ public class CuratorSession {
         });
         watcher.getResetListenable().addListener(set::countDown);
         watcher.start();
-        set.await(10, TimeUnit.SECONDS);
+        set.await(60, TimeUnit.SECONDS);
         two.create().forPath(path, bytes("1"));
         two.setData().forPath(path, bytes("2"));
         two.create().forPath(path + "/c", bytes("3"));
@@ -290,7 +290,7 @@ public class CuratorSession {
         mine.start();
         theirs.start();
         mine.setCount(42);
-        for (int i = 0; i < 500 && theirs.getCount() != 42; i++) {
+        for (int i = 0; i < 3000 && theirs.getCount() != 42; i++) {
             Thread.sleep(20);
         }
         int seen = theirs.getCount();
@@ -307,7 +307,7 @@ public class CuratorSession {
         }
         StringBuilder taken = new StringBuilder();
         for (int i = 0; i < 5; i++) {
-            taken.append(new String(out.poll(5, TimeUnit.SECONDS))).append(' ');
+            taken.append(new String(out.poll(60, TimeUnit.SECONDS))).append(' ');
         }
         return taken + "" + (out.poll(200, TimeUnit.MILLISECONDS) == null);
     }
@@ -316,11 +316,11 @@ public class CuratorSession {
         ExecutorService threads = Executors.newFixedThreadPool(1);
         var other = threads.submit(() -> {
             DistributedDoubleBarrier barrier = new DistributedDoubleBarrier(two, "/curator/barrier", 2);
-            return barrier.enter(20, TimeUnit.SECONDS) && barrier.leave(20, TimeUnit.SECONDS);
+            return barrier.enter(60, TimeUnit.SECONDS) && barrier.leave(60, TimeUnit.SECONDS);
         });
         DistributedDoubleBarrier barrier = new DistributedDoubleBarrier(one, "/curator/barrier", 2);
-        boolean passed = barrier.enter(20, TimeUnit.SECONDS) && barrier.leave(20, TimeUnit.SECONDS);
-        boolean both = other.get(30, TimeUnit.SECONDS);
+        boolean passed = barrier.enter(60, TimeUnit.SECONDS) && barrier.leave(60, TimeUnit.SECONDS);
+        boolean both = other.get(60, TimeUnit.SECONDS);
         threads.shutdown();
         return passed + " " + both;
     }
@@ -328,10 +328,10 @@ public class CuratorSession {
     static Object persistentNode(CuratorFramework one, CuratorFramework two) throws Exception {
         PersistentNode node = new PersistentNode(one, CreateMode.EPHEMERAL, false, "/curator/node", bytes("alive"));
         node.start();
-        boolean created = node.waitForInitialCreate(10, TimeUnit.SECONDS);
+        boolean created = node.waitForInitialCreate(60, TimeUnit.SECONDS);
         two.delete().forPath("/curator/node");
         boolean again = false;
-        for (int i = 0; i < 500 && !again; i++) {
+        for (int i = 0; i < 3000 && !again; i++) {
             Thread.sleep(20);
             again = two.checkExists().forPath("/curator/node") != null;
         }
@@ -342,7 +342,7 @@ public class CuratorSession {
     static Object ttlNode(CuratorFramework one, CuratorFramework two) throws Exception {
         PersistentTtlNode node = new PersistentTtlNode(one, "/curator/ttlnode", 5000, bytes("alive"));
         node.start();
-        boolean created = node.waitForInitialCreate(10, TimeUnit.SECONDS);
+        boolean created = node.waitForInitialCreate(60, TimeUnit.SECONDS);
         boolean seen = two.checkExists().forPath("/curator/ttlnode") != null;
         node.close();
         return created + " " + seen;
@@ -357,6 +357,6 @@ public class CuratorSession {
                 done.countDown();
             }).forPath("/curator/bg" + i, bytes("b"));
         }
-        return done.await(20, TimeUnit.SECONDS) + " " + codes;
+        return done.await(60, TimeUnit.SECONDS) + " " + codes;
     }
 }

@@ -76,7 +76,7 @@ REQUESTS = [
 def lines(target):
     """What one server's audit log says in the end."""
     with servers.Server(target, CONFIG, name="audit") as server:
-        clients = {name: Session(socket.create_connection(("127.0.0.1", server.port), 20)) for name in ("one", "two")}
+        clients = {name: Session(socket.create_connection(("127.0.0.1", server.port), 120)) for name in ("one", "two")}
         for xid, (name, operation, record) in enumerate(REQUESTS, 1):
             clients[name].ask(wire.header(xid, operation) + record)
         time.sleep(0.5)
@@ -107,7 +107,7 @@ def normal(found):
 
 def main():
     both = comparison.Comparison(comparison.parser(__doc__).parse_args())
-    comparison.prepare(3)
+    comparison.prepare(10)
     both.ask(lambda target: {f"line {number}": line for number, line in enumerate(lines(target), 1)})
     return both.verdict("audit", at_least=30)
 

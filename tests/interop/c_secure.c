@@ -13,7 +13,7 @@
 #include "zookeeper.h"
 
 /* A ping after a third of the session's time would wake a client that is stuck. Patience ends before that. */
-enum { SESSION_MS = 40000, PATIENCE_SECONDS = 10, BYTES = 100000, AT_ONCE = 50 };
+enum { SESSION_MS = 40000, PATIENCE_SECONDS = 30, BYTES = 100000, AT_ONCE = 50 };
 
 static sem_t heard;
 

@@ -41,13 +41,13 @@ static void node_watcher(zhandle_t *zh, int type, int state, const char *path, v
     pthread_mutex_unlock(&lock);
 }
 
-/* Waits until `*counter` reaches `goal`, ten seconds at most. */
+/* Waits until `*counter` reaches `goal` or turns negative, a minute at most. */
 static void await(int *counter, int goal) {
     struct timespec deadline;
     clock_gettime(CLOCK_REALTIME, &deadline);
-    deadline.tv_sec += 10;
+    deadline.tv_sec += 60;
     pthread_mutex_lock(&lock);
-    while (*counter < goal && pthread_cond_timedwait(&changed, &lock, &deadline) == 0) {
+    while (*counter >= 0 && *counter < goal && pthread_cond_timedwait(&changed, &lock, &deadline) == 0) {
     }
     pthread_mutex_unlock(&lock);
 }
@@ -104,7 +104,7 @@ static void on_stat(int rc, const struct Stat *stat, const void *data) {
 
 static zhandle_t *start(const char *host, const clientid_t *id) {
     connected = 0;
-    zhandle_t *zh = zookeeper_init(host, global_watcher, 10000, id, NULL, 0);
+    zhandle_t *zh = zookeeper_init(host, global_watcher, 40000, id, NULL, 0);
     await(&connected, 1);
     return zh;
 }
@@ -166,9 +166,11 @@ int main(int count, char **arguments) {
     zoo_wget(zh, "/c", node_watcher, "removed", data, &length, &stat);
     printf("remove watches: %s\n", zerror(zoo_remove_watches(zh, "/c", ZWATCHTYPE_DATA, node_watcher, "removed", 0)));
     printf("remove watches again: %s\n", zerror(zoo_remove_watches(zh, "/c", ZWATCHTYPE_DATA, node_watcher, "removed", 0)));
-    usleep(200 * 1000);
+    /* Events of the removal are delivered before this completion. */
+    zoo_async(zh, "/c", on_string, NULL);
+    await(&completions, 1);
     pthread_mutex_lock(&lock);
-    events = 0;
+    events = completions = 0;
     pthread_mutex_unlock(&lock);
 
     zoo_op_t ops[5];

@@ -18,6 +18,7 @@ import re
 import subprocess
 import sys
 import tempfile
+import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -38,26 +39,53 @@ DATE = re.compile(r"\b(Mon|Tue|Wed|Thu|Fri|Sat|Sun) \w{3} [ \d]\d .*?\d{4}\b")
 NOISE = ("20", "SLF4J", "JLine support")  # logs and what the Java clients say about their own libraries
 
 
-def run(command, address, script=None, pause=0.0, seconds=120):
-    """The lines a client prints. `script` is fed to its input, line by line with `pause` seconds between them when that is set."""
+def run(command, address, script=None, seconds=300):
+    """The lines a client prints. `script` is fed to its input."""
     process = subprocess.Popen([*command, address], stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True,
                                preexec_fn=servers.die_with_parent)
     lines = script.read_text().splitlines(keepends=True) if script else []
     with ThreadPoolExecutor(1) as reader:
         output = reader.submit(process.stdout.read)
         try:
-            if pause:
-                time.sleep(1.0)
             for line in lines:
                 process.stdin.write(line)
                 process.stdin.flush()
-                time.sleep(pause)
             process.stdin.close()
             process.wait(seconds)
         except (subprocess.TimeoutExpired, BrokenPipeError) as reason:
             process.kill()
             return [*output.result().splitlines(), f"ended by {type(reason).__name__}"]
         return [*output.result().splitlines(), f"exit code {process.wait()}"]
+
+
+def converse(address, script, seconds=300):
+    """The lines that the C shell prints. Two of its threads print, so each command waits until the one before is answered in full.
+
+    Completions come in order: the answer to a `sync` behind the command tells that.
+    """
+    process = subprocess.Popen(["/usr/lib/zookeeper/bin/cli_mt", "-h", address], stdin=subprocess.PIPE, stdout=subprocess.PIPE,
+                               stderr=subprocess.STDOUT, text=True, preexec_fn=servers.die_with_parent)
+    watchdog = threading.Timer(seconds, process.kill)
+    watchdog.daemon = True
+    watchdog.start()
+    lines = []
+
+    def read_up_to(text):
+        for line in process.stdout:
+            lines.append(line)
+            if text in line:
+                return True
+        return False
+
+    is_running = read_up_to("Got a new session id")
+    for command in script.read_text().splitlines():
+        if is_running:
+            print(f"{command}\nsync /answered", file=process.stdin, flush=True)
+            is_running = read_up_to("name = /answered")
+    process.stdin.close()
+    lines += [*process.stdout, f"exit code {process.wait()}"]
+    watchdog.cancel()
+    return [line for line in lines if "/answered" not in line]
 
 
 def masked(lines):
@@ -99,7 +127,7 @@ def c_program(address, work):
 
 
 def cli_mt(address, _):
-    lines = events_apart(masked(run(["/usr/lib/zookeeper/bin/cli_mt", "-h"], address, HERE / "cli_mt.txt", pause=0.15)))
+    lines = events_apart(masked(converse(address, HERE / "cli_mt.txt")))
     return sorted_runs(lines, r"\t[^\s=]+")
 
 
@@ -157,7 +185,7 @@ def main():
     parser = comparison.parser(__doc__)
     parser.add_argument("--only", default=",".join(CLIENTS), help="comma list of clients")
     options = parser.parse_args()
-    comparison.prepare(10, "cclient")
+    comparison.prepare(20, "cclient")
     chosen = options.only.split(",")
     total = [0, 0]
     with tempfile.TemporaryDirectory(prefix="ringkeeper-clients-") as directory:

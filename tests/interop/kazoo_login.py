@@ -9,7 +9,7 @@ def wait_for_first_request():
     log_in = ConnectionHandler._authenticate_with_sasl
 
     def later(self, *arguments):
-        deadline = time.monotonic() + 5
+        deadline = time.monotonic() + 30
         while not self.client._queue and time.monotonic() < deadline:
             time.sleep(0.01)
         log_in(self, *arguments)

@@ -64,7 +64,7 @@ def zkcli(port, kind, login, *settings):
         settings = [*settings, f"-Djava.security.auth.login.config={login}"]
     command = [*servers.JAVA_CLIENT, *settings, "-cp", servers.classpath("apache39"),
                "org.apache.zookeeper.ZooKeeperMain", "-server", f"localhost:{port}"]
-    done = subprocess.run(command, input=SCRIPT, capture_output=True, text=True, timeout=90, preexec_fn=servers.die_with_parent)
+    done = subprocess.run(command, input=SCRIPT, capture_output=True, text=True, timeout=180, preexec_fn=servers.die_with_parent)
     noise = re.compile(r"\d\d|WATCHER|SLF4J|JLine|Connecting|\s+at ")
     lines = [line for line in (done.stdout + done.stderr).splitlines() if line and not noise.match(line)]
     # Java has no order for the identities that whoami lists, and events come when they like.
@@ -78,7 +78,7 @@ def kazoo(port, kind):
     from kazoo.client import KazooClient
     from kazoo.security import make_acl
     options = {"mechanism": "DIGEST-MD5", "username": "me", "password": PASSWORDS.get(kind)}
-    client = KazooClient(hosts=f"127.0.0.1:{port}", sasl_options=None if kind == "none" else options)
+    client = KazooClient(hosts=f"127.0.0.1:{port}", timeout=40, sasl_options=None if kind == "none" else options)
 
     def ask(what, question):
         try:
@@ -86,7 +86,7 @@ def kazoo(port, kind):
         except Exception as error:  # whatever a client is told
             answer = type(error).__name__
         return f"kazoo, password {kind}, {what}", answer
-    yield ask("starts", lambda: client.start(8))
+    yield ask("starts", lambda: client.start(60))
     if client.connected:
         yield ask("creates", lambda: client.create("/kazoo", b"secret", acl=[make_acl("sasl", "me", all=True)]))
         while client.client_state == "AUTH_FAILED":  # it is about to close
@@ -133,7 +133,7 @@ def answers(target, program):
 
 def main():
     both = comparison.Comparison(comparison.parser(__doc__).parse_args())
-    comparison.prepare(5, "sasl", "kerberos", "pykerberos", "csecure")
+    comparison.prepare(15, "sasl", "kerberos", "pykerberos", "csecure")
     kazoo_login.wait_for_first_request()
     program = c_secure.Program()
     both.ask(answers, program)

@@ -10,6 +10,7 @@ The first server also meets the C client and the errors of tls_errors.py. Every 
     secure: N passed, M failed
 """
 
+import contextlib
 import socket
 import subprocess
 import sys
@@ -56,10 +57,14 @@ EXPECTED = {
 def identity(port, name, version):
     """As whom a client is known that shows this certificate; `refused` if it is not let in."""
     try:
-        with socket.create_connection(("127.0.0.1", port), 10) as plain, \
+        with socket.create_connection(("127.0.0.1", port), 60) as plain, \
                 context(name, version).wrap_socket(plain, server_hostname="localhost") as link:
             found = Session(link).identities()
             link.sendall(wire.frame(wire.header(2, wire.CLOSE_SESSION)))
+            # The words count connections and sessions, so this one must be over.
+            with contextlib.suppress(OSError):
+                while link.recv(65536):
+                    pass
             return found
     except (OSError, ConnectionError):
         return "refused"
@@ -72,13 +77,13 @@ def identities(secure, plain, kind):
             yield f"{kind} {version.name} {name}", identity(secure, name, version)
     yield f"{kind} plain client at the port for TLS", servers.four_letter_word(secure, "srvr")
     yield f"{kind} TLS at the plain port", identity(plain, "client", NEW)
-    yield f"{kind} plain client at the plain port", b"Mode: standalone" in servers.four_letter_word(plain, "srvr")
+    yield f"{kind} plain client at the plain port", b"Mode: standalone" in servers.four_letter_word(plain, "srvr", 60)
 
 
 def words(secure, plain, kind):
     """What the words say of clients at either port."""
     def ask(port, word, wrap):
-        with socket.create_connection(("127.0.0.1", port), 10) as link:
+        with socket.create_connection(("127.0.0.1", port), 60) as link:
             if wrap:
                 link = context("client", NEW).wrap_socket(link, server_hostname="localhost")
             link.sendall(word)
@@ -86,7 +91,7 @@ def words(secure, plain, kind):
             while chunk := link.recv(65536):
                 text += chunk
             return text.decode()
-    with socket.create_connection(("127.0.0.1", secure), 10) as socket_, \
+    with socket.create_connection(("127.0.0.1", secure), 60) as socket_, \
             context("client", NEW).wrap_socket(socket_, server_hostname="localhost") as link:
         Session(link)
         for name, port, wrap in (("TLS", secure, True), ("plain", plain, False)):
@@ -107,7 +112,7 @@ def java(secure, _, kind):
                "-cp", servers.classpath("apache39"), "org.apache.zookeeper.ZooKeeperMain", "-server", f"localhost:{secure}"]
     script = ("whoami\ncreate /java data\ncreate /java/mine secret\nsetAcl /java/mine auth::cdrwa\ngetAcl /java/mine\n"
               "setAcl /java x509:CN=other:r\nget /java\nget /java/mine\nsetAcl /java x509:nobody:r\nls /\n")
-    done = subprocess.run(command, input=script, capture_output=True, text=True, timeout=60, preexec_fn=servers.die_with_parent)
+    done = subprocess.run(command, input=script, capture_output=True, text=True, timeout=180, preexec_fn=servers.die_with_parent)
     lines = [line for line in (done.stdout + done.stderr).splitlines() if line and not line.startswith(("20", "WATCHER", "SLF4J", "JLine", "WatchedEvent", "Connecting"))]
     # Java has no order for the identities that whoami lists.
     for number, line in enumerate(sorted(lines)):
@@ -118,9 +123,9 @@ def kazoo(secure, _, kind):
     """kazoo's own way to TLS."""
     from kazoo.client import KazooClient
     from kazoo.security import make_acl
-    client = KazooClient(hosts=f"localhost:{secure}", use_ssl=True, ca=str(CERTIFICATES / "authority.pem"),
+    client = KazooClient(hosts=f"localhost:{secure}", timeout=40, use_ssl=True, ca=str(CERTIFICATES / "authority.pem"),
                          certfile=str(CERTIFICATES / "client.pem"), keyfile=str(CERTIFICATES / "client.pem"))
-    client.start(15)
+    client.start(60)
     try:
         yield f"{kind} kazoo creates", client.create("/kazoo", b"x" * 500_000, acl=[make_acl("auth", "", all=True)])
         yield f"{kind} kazoo reads", len(client.get("/kazoo")[0])
@@ -152,7 +157,7 @@ def answers(target, kind, program):
 
 def main():
     both = comparison.Comparison(comparison.parser(__doc__).parse_args())
-    comparison.prepare(5, "csecure")
+    comparison.prepare(15, "csecure")
     program = c_secure.Program()
     for kind in SERVED:
         began = time.monotonic()

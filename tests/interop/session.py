@@ -6,7 +6,7 @@ import wire
 class Session:
     def __init__(self, link):
         self.link = link
-        self.ask(wire.connect_request(20000))
+        self.ask(wire.connect_request(40000))
 
     def ask(self, payload):
         self.link.sendall(wire.frame(payload))

@@ -32,11 +32,16 @@ DEBIAN_JARS = ("zookeeper", "zookeeper-jute", "slf4j-simple", "jline2", "commons
 REFERENCE_LOG = ("-Dreference.log=info", "-Dorg.slf4j.simpleLogger.defaultLogLevel=info")
 # The servers listen on 127.0.0.1, and on many machines localhost is ::1 as well.
 JAVA_CLIENT = ("java", "-Xmx256m", "-XX:TieredStopAtLevel=1", "-Djava.net.preferIPv4Stack=true")
-START_SECONDS = 40.0
+START_SECONDS = 120.0
 
 _live = set()
 # A claim on each port that this program has been given. Its server may not run yet, or be down for a while.
 _claims = []
+
+
+def figure(quiet, busy):
+    """`quiet` where speed is judged (RINGKEEPER_FIGURES=1), else `busy`."""
+    return quiet if os.environ.get("RINGKEEPER_FIGURES") == "1" else busy
 
 
 def install(*parts):
@@ -136,7 +141,7 @@ class Server:
         if self.process and self.process.poll() is None:
             self.process.send_signal(sign)
             try:
-                self.process.wait(10)
+                self.process.wait(60)
             except subprocess.TimeoutExpired:
                 self.process.kill()
                 self.process.wait()

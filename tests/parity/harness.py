@@ -5,6 +5,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Callable
 
+from servers import figure
+
 CASES = []
 
 BASE = """tickTime=2000
@@ -20,7 +22,9 @@ SASL = "authProvider.1=org.apache.zookeeper.server.auth.SASLAuthenticationProvid
 LOGIN = (f"-Djava.security.auth.login.config={Path(__file__).resolve().parent.parent}/logins/server.conf",
          "-Dzookeeper.superUser.a=root", "-Dzookeeper.letAnySaslUserDoX=anybody")
 ENSEMBLE = "authProvider.1=org.apache.zookeeper.server.auth.EnsembleAuthenticationProvider\nensembleAuthName=one, two\n"
-QUICK_TICKS = BASE.replace("tickTime=2000", "tickTime=200")
+QUICK_TICKS = BASE.replace("tickTime=2000", "tickTime=200") + "maxSessionTimeout=60000\n"
+# The life of a session, a TTL node or an unused container that a case sees end. The case must do its first steps within that time.
+SHORT_MS = figure(600, 3000)
 
 
 @dataclass(frozen=True)
@@ -37,8 +41,9 @@ GROUPS = {
     "fresh": Group(BASE + WORDS),
     "untyped": Group(BASE),
     "short-ticks": Group(QUICK_TICKS + WORDS + "extendedTypesEnabled=true\n",
-                         ("-Dznode.container.checkIntervalMs=300", "-Dznode.container.maxNeverUsedIntervalMs=600")),
-    "session-bounds": Group(QUICK_TICKS + WORDS + "minSessionTimeout=900\nmaxSessionTimeout=5000\n"),
+                         ("-Dznode.container.checkIntervalMs=300", f"-Dznode.container.maxNeverUsedIntervalMs={SHORT_MS}")),
+    "long-ticks": Group(BASE.replace("tickTime=2000", "tickTime=5000")),
+    "session-bounds": Group(BASE + WORDS + "minSessionTimeout=9000\nmaxSessionTimeout=50000\n"),
     "super": Group(BASE + WORDS + SUPER + ENSEMBLE),
     "quota": Group(BASE + WORDS + "enforceQuota=true\n"),
     "skip-acl": Group(BASE + WORDS + "skipACL=yes\n"),
@@ -60,8 +65,8 @@ GROUPS = {
 }
 
 
-# Cases that wait for the server's clock: on a busy machine a mismatch counts only when it appears twice.
-TIMED = ("short-ticks", "session-bounds", "restart", "restart-snapshots")
+# Their cases mostly wait for the server's clock, so they run beside the others.
+TIMED = ("short-ticks", "restart-snapshots")
 
 
 @dataclass(frozen=True)

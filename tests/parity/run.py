@@ -10,7 +10,7 @@
 Deliberate differences are listed in differences.md (and, where Apache 3.8 takes part, differences-3.8.md); everything else is a
 finding. Ends with one line for machines and exit code 1 when there is an undeclared difference:
 
-    parity: <cases> cases, <sequences> sequences, undeclared differences: N
+    parity: N passed, M failed; <cases> cases, <sequences> sequences, undeclared differences: D
 """
 
 import argparse
@@ -192,7 +192,7 @@ def main():
     parser.add_argument("-v", "--verbose", action="store_true", help="print every step and the reference's answer")
     options = parser.parse_args()
     servers.exit_on_signal()
-    servers.limit_minutes(15)
+    servers.limit_minutes(30)
 
     def wanted(value, patterns):
         return any(fnmatch.fnmatchcase(value, pattern.strip()) for pattern in patterns.split(","))
@@ -206,18 +206,22 @@ def main():
     declared = Declared(HERE, options.reference, options.candidate)
     sides = [Side(options.reference), Side(options.candidate)]
     found, started = [], time.monotonic()
-    for group in GROUPS:
-        members = [(number, case) for number, case in chosen if case.group == group]
-        if members:
-            at = time.monotonic()
-            mismatches = run_group(group, members, sides, options.verbose)
-            suspects = {mismatch[0] for mismatch in mismatches if not declared.covers(mismatch)}
-            if group in TIMED and suspects:
-                print(f"{group}: once more {', '.join(sorted(suspects))}")
-                mismatches = [mismatch for mismatch in mismatches if mismatch[0] not in suspects]
-                mismatches += run_group(group, [(number, case) for number, case in members if case.id in suspects], sides, False)
-            found += mismatches
-            print(f"{group}: {len(members)} cases in {time.monotonic() - at:.1f} s", flush=True)
+
+    def run_groups(groups, sides):
+        mismatches = []
+        for group in groups:
+            members = [(number, case) for number, case in chosen if case.group == group]
+            if members:
+                at = time.monotonic()
+                mismatches += run_group(group, members, sides, options.verbose)
+                print(f"{group}: {len(members)} cases in {time.monotonic() - at:.1f} s", flush=True)
+        return mismatches
+
+    apart = () if options.verbose else servers.figure((), TIMED)
+    with ThreadPoolExecutor(1) as beside:
+        timed = beside.submit(run_groups, apart, [Side(options.reference), Side(options.candidate)])
+        found += run_groups([group for group in GROUPS if group not in apart], sides)
+        found += timed.result()
     if options.sequences:
         seed = options.seed if options.seed is not None else random.SystemRandom().randrange(1 << 31)
         at = time.monotonic()
@@ -233,7 +237,11 @@ def main():
     for identifier in stale:
         print(f"\ndeclared difference {identifier} did not appear: remove it from the list")
     print(f"\ndeclared differences seen: {declared.seen_count()}, never seen: {len(stale)}, {time.monotonic() - started:.0f} s")
-    print(f"parity: {len(chosen)} cases, {options.sequences} sequences, undeclared differences: {len(undeclared)}")
+    wrong = {mismatch[0] for mismatch in undeclared}
+    failed = sum(case.id in wrong or f"group-{case.group}" in wrong for _, case in chosen)
+    failed += options.sequences if "sequences" in wrong else sum(name.startswith("sequence-") for name in wrong)
+    print(f"parity: {len(chosen) + options.sequences - failed} passed, {failed + len(stale) * options.strict} failed; "
+          f"{len(chosen)} cases, {options.sequences} sequences, undeclared differences: {len(undeclared)}")
     return 1 if undeclared or (stale and options.strict) else 0
 
 

@@ -18,8 +18,12 @@ import time
 
 import wire
 from requests_by_name import Requests
+from servers import figure
 
-ANSWER_SECONDS = 8.0
+# Shorter than the usual session of 30 s, whose end would close a connection as well.
+ANSWER_SECONDS = figure(8.0, 25.0)
+# Shorter than the 10 s after which both servers close a connection that has no session.
+CLOSE_SECONDS = 8.0
 CLOSED = "closed"
 SILENT = "no answer"
 
@@ -38,8 +42,8 @@ class Reply:
 class Stage:
     """The notes of one case on one server, and what is needed to make them comparable."""
 
-    def __init__(self, server, root, slow=1.0):
-        self.server, self.root, self.slow = server, root, slow
+    def __init__(self, server, root):
+        self.server, self.root = server, root
         self.port = server.port
         self.notes, self.links, self.sessions, self.names = [], [], {}, {}
         self.writes = 0          # grows with every change any connection made: tells who has to catch up before reading
@@ -219,7 +223,10 @@ class Link(Requests):
         stage = self.stage
         shown = " ".join(f"{key}={stage.session_name(value) if key == 'session' else stage.show(value)}"
                          for key, value in request.items() if key not in ("password", "last_zxid"))
+        began = time.monotonic()
         answer = self.read_frame(seconds)
+        if answer == CLOSED and time.monotonic() - began > CLOSE_SECONDS:
+            answer = SILENT
         if isinstance(answer, str):
             stage.note(f"{self.name} connect {shown}", answer)
             return answer
@@ -343,13 +350,29 @@ class Link(Requests):
         self.session = 0
         return reply
 
-    def fate(self, seconds=1.0):
-        """CLOSED, SILENT or the next frame, whichever comes; for connections that cannot be pinged."""
-        data = self.read_frame(seconds * self.stage.slow)
+    def fate(self, seconds=1.0, may_stay=False):
+        """CLOSED, SILENT or the next frame, whichever comes; for connections that cannot be pinged.
+
+        `seconds` is the bound where speed is judged. It is also the whole wait if a correct server `may_stay` silent.
+        """
+        data = self.read_frame(seconds if may_stay else figure(seconds, CLOSE_SECONDS))
+        if not self.session and not isinstance(data, str) and len(data) in (36, 37):
+            # A ConnectResponse. Left alone, its session would expire in a later case and take a zxid there.
+            if session := struct.unpack_from(">q", data, 8)[0]:
+                self.stage.sessions[session] = data[20:36]
         return data if isinstance(data, str) else f"frame {data.hex()}"
 
-    def note_fate(self, label, seconds=1.0):
-        self.stage.note(f"{self.name} {label}", self.fate(seconds))
+    def note_fate(self, label, seconds=1.0, may_stay=False):
+        self.stage.note(f"{self.name} {label}", self.fate(seconds, may_stay))
+
+    def wait_until_gone(self, path, seconds):
+        """Waits for the server to delete a node, and notes nothing; events stay due. `seconds` is the bound where speed is judged."""
+        deadline = time.monotonic() + figure(seconds, ANSWER_SECONDS)
+        while time.monotonic() < deadline:
+            self.send(wire.EXISTS, wire.path_watch(self.at(path)))
+            if self.next_reply(*self.outstanding.pop()[:2], ANSWER_SECONDS).err != 0:
+                return
+            time.sleep(0.05)
 
     def alive(self, label="still open?"):
         """Notes whether the connection still answers a ping."""

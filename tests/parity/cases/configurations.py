@@ -3,6 +3,7 @@
 import servers
 import wire
 from harness import case
+from stage import ANSWER_SECONDS
 
 SECRET = [(31, "digest", "somebody:hash")]
 
@@ -95,7 +96,7 @@ def enforce(s):
     a = s.connect("a")
     a.auth("nope", b"")
     a.note_fate("afterwards", 3.0)
-    s.note("ruok", servers.four_letter_word(s.port, "ruok").decode())
+    s.note("ruok", servers.four_letter_word(s.port, "ruok", ANSWER_SECONDS).decode())
 
 
 @case("required SASL refuses those without", "A-50 A-52 ER-30", "require-sasl")
@@ -138,9 +139,9 @@ def few(s):
         link = s.link(f"a{number}")
         link.handshake()
         links.append(link)
-    s.note("a word over the limit", repr(servers.four_letter_word(s.port, "ruok")))
+    s.note("a word over the limit", repr(servers.four_letter_word(s.port, "ruok", ANSWER_SECONDS)))
     over = s.link("over")
-    over.handshake(seconds=3.0)
+    over.handshake(seconds=servers.figure(3.0, ANSWER_SECONDS))
     links[0].ping()
     links[2].close_session()
     again = s.link("again")

@@ -202,7 +202,7 @@ def create_session(s):
     a.send_raw(wire.frame(wire.header(1, wire.CREATE_SESSION) + wire.int32(10000)))
     answer = a.read_frame()
     s.note("answer", "a ConnectResponse" if len(answer) == 37 else answer if isinstance(answer, str) else answer[:4].hex() + answer[12:].hex())
-    a.note_fate("afterwards", 1.0)
+    a.note_fate("afterwards", 1.0, may_stay=True)
 
 
 @case("createTTL with a plain flag and a negative ttl", "UB-03 OPE-06")

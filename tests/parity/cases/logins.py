@@ -137,12 +137,12 @@ def replay(s):
         link.alive()
 
 
-def try_all(s):
+def try_all(s, may_stay=False):
     """Each thing that can be wrong, on a connection of its own."""
     a = s.connect("early")
     step(a, b"x", "first token is not empty")
     step(a, b"", "and then it is")
-    a.note_fate("afterwards", 0.3)
+    a.note_fate("afterwards", 0.3, may_stay)
     for number, (what, changes) in enumerate(WRONG.items()):
         a = s.connect(f"a{number}")
         changes = {"user": "me", "password": "my secret"} | changes
@@ -167,7 +167,7 @@ def wrong(s):
 
 @case("whoever fails may stay", "A-53 OPE-20", "sasl-lenient")
 def lenient(s):
-    try_all(s)
+    try_all(s, may_stay=True)
 
 
 @case("whoever fails is closed where SASL is required", "A-50 A-51 A-52 ER-30", "sasl-required")

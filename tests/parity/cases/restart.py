@@ -3,7 +3,7 @@
 import time
 
 import wire
-from harness import case
+from harness import SHORT_MS, case
 
 
 def everything(link):
@@ -87,7 +87,7 @@ def ids(s):
 
 @case("many snapshots and logs later the tree is the same", "DF-14 SE-15 ZN-24 ZN-69", "restart-snapshots")
 def snapshots(s):
-    a = s.connect("a", timeout=4000)
+    a = s.connect("a")
     for number in range(15):
         a.create(f"~/n{number}", b"%d" % number, [(31, "world", "anyone"), (1, "ip", f"10.0.0.{number % 3}")])
     for turn in range(3):
@@ -99,7 +99,7 @@ def snapshots(s):
             a.set_acl(f"~/n{number}", [(31, "world", "anyone"), (2, "ip", f"10.0.0.{turn}")], turn)
         a.multi(*[(wire.DELETE, wire.path_version(a.at(f"~/n{number}/s-{2 * turn + 1:010}"))) for number in range(15)])
         s.restart(9 if turn == 1 else 15)
-        a = s.connect(f"a{turn}", timeout=4000, session=a.session, password=a.password)
+        a = s.connect(f"a{turn}", session=a.session, password=a.password)
         for number in range(15):
             a.get(f"~/n{number}")
             a.get_acl(f"~/n{number}")
@@ -109,33 +109,29 @@ def snapshots(s):
 
 @case("a session that does not come back after a restart expires", "SE-15 SE-12 ZN-41", "restart-snapshots")
 def expires(s):
-    a = s.connect("a", timeout=2000)
+    a = s.connect("a", timeout=max(2000, SHORT_MS))
     a.create("~/e", flags=wire.EPHEMERAL)
     a.create("~/p")
     s.restart()
-    b = s.connect("b", timeout=4000)
-    for _ in range(20):
-        time.sleep(0.2 * s.slow)
-        b.ping()
-    s.notes[-20:] = []  # when exactly it happened is not the question
+    b = s.connect("b")
+    b.wait_until_gone("~/e", 4.0)
     b.children("~")
 
 
 @case("TTL and container nodes are still such after a restart", "ZN-46 ZN-45 ZN-12 ZN-13 ZN-17", "restart-snapshots")
 def ttl(s):
-    a = s.connect("a", timeout=4000)
-    a.create_ttl("~/short", ttl=100)
+    a = s.connect("a")
+    a.create_ttl("~/short", ttl=SHORT_MS)
     a.create("~/short/child")
     a.create_ttl("~/long", ttl=3600000)
     a.create_container("~/box")
     a.create("~/box/child")
     s.restart()
-    b = s.connect("b", timeout=4000, session=a.session, password=a.password)
+    b = s.connect("b", session=a.session, password=a.password)
     b.children2("~")
-    b.delete("~/short/child")
-    b.delete("~/box/child")
-    for _ in range(6):
-        time.sleep(0.2 * s.slow)
-        b.send(wire.PING, xid=-2)
-        b.next_reply(*b.outstanding.pop()[:2], 5.0)
+    # At once, or the reaper might take a zxid between them.
+    b.multi(*[(wire.DELETE, wire.path_version(b.at(f"~/{name}/child"))) for name in ("short", "box")])
+    b.wait_until_gone("~/short", 1.2)
+    b.wait_until_gone("~/box", 1.2)
+    time.sleep(0.7)  # two rounds of the reaper, which must spare the third
     b.children("~")

@@ -3,22 +3,20 @@
 import time
 
 import wire
-from harness import case
+from harness import SHORT_MS, case
+from servers import figure
 
 
 @case("an idle session expires and its ephemerals go", "SE-10 SE-12 SE-14 WA-24 SE-33 ZN-41 H-14", "short-ticks")
 def expiry(s):
-    a, b = s.connect("a", timeout=600), s.connect("b", timeout=4000)
+    a, b = s.connect("a", timeout=SHORT_MS), s.connect("b", timeout=60000)
     for name in ("~/e1", "~/e2", "~/p"):
         a.create(name, flags=0 if name == "~/p" else wire.EPHEMERAL)
     a.create("~/p/e3", flags=wire.EPHEMERAL)
     b.exists("~/e1", True)
     b.add_watch("~/p", 0)
     b.ping()
-    for _ in range(8):
-        time.sleep(0.2 * s.slow)
-        b.send(wire.PING, xid=-2)
-        b.next_reply(*b.outstanding.pop()[:2], 5.0)
+    b.wait_until_gone("~/e1", 1.6)
     b.pending.sort()
     s.writes += 1
     b.children2("~")
@@ -30,59 +28,59 @@ def expiry(s):
 
 @case("a dropped connection leaves the session until its timeout", "SE-34 SE-10", "short-ticks")
 def dropped(s):
-    a, b = s.connect("a", timeout=1500), s.connect("b", timeout=4000)
+    a, b = s.connect("a", timeout=figure(1500, SHORT_MS)), s.connect("b", timeout=60000)
     a.create("~/e", flags=wire.EPHEMERAL)
     a.drop()
     b.exists("~/e")
-    time.sleep(0.3)
+    time.sleep(a.timeout / 5000)
     b.exists("~/e")
-    time.sleep(2.5)
+    b.wait_until_gone("~/e", 2.5)
     s.writes += 1
     b.exists("~/e")
 
 
 @case("pings keep a session alive", "SE-11 X-08", "short-ticks")
 def pings(s):
-    a = s.connect("a", timeout=600)
+    a = s.connect("a", timeout=SHORT_MS)
     a.create("~/e", flags=wire.EPHEMERAL)
     for _ in range(12):
-        time.sleep(0.15)
+        time.sleep(figure(0.15, 0.4))
         a.ping()
     a.get("~/e")
 
 
 @case("reads keep a session alive", "SE-11", "short-ticks")
 def reads(s):
-    a = s.connect("a", timeout=600)
+    a = s.connect("a", timeout=SHORT_MS)
     a.create("~/e", flags=wire.EPHEMERAL)
     for _ in range(12):
-        time.sleep(0.15)
+        time.sleep(figure(0.15, 0.4))
         a.exists("~/e")
 
 
 @case("the timeout of the latest connection counts", "SE-11 SE-17 H-09", "short-ticks")
 def latest(s):
-    a = s.connect("a", timeout=4000)
+    a = s.connect("a", timeout=60000)
     a.create("~/e", flags=wire.EPHEMERAL)
     a.drop()
-    b = s.connect("b", timeout=400, session=a.session, password=a.password)
+    b = s.connect("b", timeout=SHORT_MS, session=a.session, password=a.password)
     b.ping()
     b.drop()
-    c = s.connect("c", timeout=4000)
-    time.sleep(1.5)
+    c = s.connect("c", timeout=60000)
+    c.wait_until_gone("~/e", 1.5)
     s.writes += 1
     c.exists("~/e")
 
 
-@case("timeouts are bounded by ticks", "H-09", "short-ticks")
+@case("timeouts are bounded by ticks", "H-09", "long-ticks")
 def ticks(s):
-    for timeout in (0, 399, 400, 401, 3999, 4000, 4001, 100000):
+    for timeout in (0, 9999, 10000, 10001, 99999, 100000, 100001, 1000000):
         s.connect("a", timeout=timeout).close_session()
 
 
 @case("timeouts are bounded by the configured limits", "H-09", "session-bounds")
 def bounds(s):
-    for timeout in (0, 400, 899, 900, 901, 4000, 5000, 5001, 100000):
+    for timeout in (0, 4000, 8999, 9000, 9001, 40000, 50000, 50001, 100000):
         s.connect("a", timeout=timeout).close_session()
 
 

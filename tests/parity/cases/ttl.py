@@ -3,7 +3,10 @@
 import time
 
 import wire
-from harness import case
+from harness import SHORT_MS, case
+
+# The reaper comes twice in this time: what is still there then was not spared by chance.
+TWO_ROUNDS = 0.7
 
 
 @case("TTL nodes are created", "OP-22 ZN-11 ZN-48 OPR-09 OPE-06")
@@ -36,6 +39,10 @@ def children(s):
     a.set("~/t", b"1")
     a.set("~/c", b"1")
     a.get("~/c")
+    a.create_container("~/emptied")
+    a.create("~/emptied/x")
+    a.delete("~/emptied/x")
+    a.exists("~/emptied")
 
 
 @case("createTTL without extended types", "OPE-05 OPE-06 ER-07 ZN-13", "untyped")
@@ -59,43 +66,36 @@ def container_untyped(s):
 
 @case("an empty TTL node goes after its time", "ZN-42 ZN-46 ZN-47 WA-22", "short-ticks")
 def ttl_expires(s):
-    a = s.connect("a", timeout=4000)
-    a.create_ttl("~/t", ttl=100)
-    a.create_ttl("~/kept", ttl=100)
+    a = s.connect("a")
+    a.create_ttl("~/t", ttl=SHORT_MS)
+    a.create_ttl("~/kept", ttl=SHORT_MS)
     a.create("~/kept/child")
     a.create_ttl("~/long", ttl=600000)
     a.exists("~/t", True)
-    for _ in range(8):
-        time.sleep(0.2 * s.slow)
-        a.send(wire.PING, xid=-2)
-        a.next_reply(*a.outstanding.pop()[:2], 5.0)
+    a.wait_until_gone("~/t", 1.6)
+    time.sleep(TWO_ROUNDS)
     a.children2("~")
     a.get("~/long")
 
 
 @case("a container goes after its last child", "ZN-45 ZN-47", "short-ticks")
 def container(s):
-    a = s.connect("a", timeout=4000)
+    a = s.connect("a")
     a.create_container("~/c")
     a.create_container("~/full")
     a.create("~/full/x")
     a.create("~/c/x")
-    a.delete("~/c/x")
     a.exists("~/c", True)
-    for _ in range(6):
-        time.sleep(0.2 * s.slow)
-        a.send(wire.PING, xid=-2)
-        a.next_reply(*a.outstanding.pop()[:2], 5.0)
+    a.delete("~/c/x")
+    a.wait_until_gone("~/c", 1.2)
+    time.sleep(TWO_ROUNDS)
     a.children2("~")
 
 
 @case("a container never used goes after its own time", "ZN-45", "short-ticks")
 def never_used(s):
-    a = s.connect("a", timeout=4000)
+    a = s.connect("a")
     a.create_container("~/c")
     a.exists("~/c")
-    for _ in range(9):
-        time.sleep(0.2 * s.slow)
-        a.send(wire.PING, xid=-2)
-        a.next_reply(*a.outstanding.pop()[:2], 5.0)
+    a.wait_until_gone("~/c", 1.8)
     a.children2("~")

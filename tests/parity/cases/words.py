@@ -2,16 +2,28 @@
 
 import re
 import struct
+import time
 
 import servers
 import wire
 from harness import case
+from stage import ANSWER_SECONDS, CLOSE_SECONDS
 
 ALL = ("ruok", "isro", "gtmk", "envi", "dirs", "crst", "srst", "conf", "srvr", "stat", "cons", "dump", "mntr", "wchs", "wchc", "wchp", "hash")
 
 
 def ask(s, word):
-    return servers.four_letter_word(s.port, word).decode("utf-8", "backslashreplace")
+    return servers.four_letter_word(s.port, word, ANSWER_SECONDS).decode("utf-8", "backslashreplace")
+
+
+def settled_cons(s, link):
+    """`cons` once it has counted the last reply to `link`: the reference does so after the client may have read it."""
+    deadline = time.monotonic() + CLOSE_SECONDS
+    while True:
+        text = ask(s, "cons")
+        if re.search(rf"recved=(\d+),sent=\1,sid=0x{link.session:x},", text) or time.monotonic() > deadline:
+            return text
+        time.sleep(0.01)
 
 
 def masked(s, text):
@@ -109,7 +121,7 @@ def cons(s):
                  lambda: a.check_watches("~", 4), lambda: a.remove_watches("~", 4), lambda: a.set_acl("~/x"), lambda: a.delete("~/x"),
                  lambda: a.create2("~/x"), lambda: a.set_watches(0), lambda: a.set_watches2(0), lambda: a.ping(), lambda: a.get("~/nope")):
         call()
-        for line in ask(s, "cons").splitlines():
+        for line in settled_cons(s, a).splitlines():
             if f"sid=0x{a.session:x}," in line:
                 # `queued` too: the reference takes a reply off its queue after the client has read it.
                 line = re.sub(r"(:|queued=|est=|lresp=|llat=|minlat=|avglat=|maxlat=)[\d.]+", r"\1#", line)
@@ -128,6 +140,7 @@ def cons_shape(s):
 def crst(s):
     a = s.connect("a")
     a.exists("~")
+    settled_cons(s, a)
     ask(s, "crst")
     for line in ask(s, "cons").splitlines():
         if f"sid=0x{a.session:x}," in line:
