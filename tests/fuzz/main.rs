@@ -38,25 +38,25 @@ pub struct Target {
 
 const DEFAULT_SEED: u64 = 1_413_840_980;
 
-/// Each with the number of inputs it gets: about a second's worth in the profile `checked`.
+/// Each with the number of inputs it gets: about 15 s in all in the profile `checked`.
 const TARGETS: [(Target, u64); 17] = [
-    (wire::FRAMES, 1),
-    (wire::REQUESTS, 1),
-    (wire::HANDSHAKES, 1),
-    (txns::TRANSACTIONS, 1),
-    (disk::JOURNALS, 1),
-    (disk::SNAPSHOTS, 1),
-    (apache::IMPORTS, 1),
-    (settings::CONFIGS, 1),
-    (connections::WORDS, 1),
-    (connections::CONNECTIONS, 1),
-    (peers::PACKETS, 1),
-    (peers::VOTES, 1),
-    (peers::STREAMS, 1),
-    (secure::STORES, 1),
-    (secure::RECORDS, 1),
-    (login::LOGINS, 1),
-    (login::TOKENS, 1),
+    (wire::FRAMES, 70_000),
+    (wire::REQUESTS, 230_000),
+    (wire::HANDSHAKES, 100_000),
+    (txns::TRANSACTIONS, 6_400),
+    (disk::JOURNALS, 5_400),
+    (disk::SNAPSHOTS, 42_000),
+    (apache::IMPORTS, 4_100),
+    (settings::CONFIGS, 800),
+    (connections::WORDS, 3_900),
+    (connections::CONNECTIONS, 3_500),
+    (peers::PACKETS, 59_000),
+    (peers::VOTES, 100_000),
+    (peers::STREAMS, 10_000),
+    (secure::STORES, 1_200),
+    (secure::RECORDS, 810),
+    (login::LOGINS, 80_000),
+    (login::TOKENS, 22_000),
 ];
 
 /// What the process may grow by, in KiB, over all inputs: far above what any of them needs.

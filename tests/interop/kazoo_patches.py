@@ -29,6 +29,9 @@ RACES = [
     ("tests/test_watchers.py", "update.wait(20)", f'{WAIT}(lambda: "george" in all_children)'),
     ("tests/test_watchers.py",
      "while all_children:\n                all_children.pop()\n            all_children.extend(children)", "all_children[:] = children"),
+    # The watcher sets its event before it returns and is removed.
+    ("tests/test_watchers.py", '"smith")\n        update.wait(10)\n        assert session_watcher not in',
+     f'"smith")\n        {WAIT}(lambda: session_watcher not in self.client.state_listeners)\n        assert session_watcher not in'),
     # A tenth of a second stands for "until they have heard of the change".
     ("tests/test_partitioner.py", "time.sleep(0.1)", f"{WAIT}(lambda: not any(one.acquired for one in self.__partitioners))"),
 ]
@@ -41,6 +44,8 @@ BOUNDS = [
     ("tests/test_lease.py", "timeout=0.8", "timeout=15"),
     ("tests/test_lock.py", "timeout * 3", "60"),
     ("tests/test_queue.py", "q.get(0.1)", "q.get(4)"),
+    # This wait shows that nothing comes, unlike the others of ten seconds.
+    ("tests/test_watchers.py", "update.wait(10)\n        assert session_watcher not", "update.wait(4)\n        assert session_watcher not"),
     ("tests/test_watchers.py", "asy.get(timeout=1)", "asy.get(timeout=60)"),
     ("tests/test_watchers.py", "for retry in range(5)", "for retry in range(35)"),
     ("tests/test_watchers.py", "self.path, 0.5)", "self.path, 3)"),
