@@ -9,12 +9,12 @@ import traceback
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
-from lib import servers
+from lib import servers, skips
 
 
 def main():
     servers.use_venv()
-    servers.install("debian", "jars39", "monitoring")
+    skips.need_for_step("admin", "debian", "jars39", "monitoring")
     servers.exit_on_signal()
     servers.limit_minutes(15)
     logging.disable(logging.CRITICAL)

@@ -13,8 +13,9 @@ sys.path.insert(0, str(Path(__file__).resolve().parent.parent / "ensemble"))
 
 from cluster import Cluster, servers  # noqa: E402
 import namespaces  # noqa: E402
+import skips  # noqa: E402
 
-servers.install("browser", "debian", "jars39")
+skips.need_for_step("console", "browser", "debian", "jars39")
 servers.use_venv()
 # Chromium ends all its requests when an address of the machine changes (ERR_NETWORK_CHANGED), and other tests make networks.
 namespaces.enter()

@@ -25,7 +25,7 @@ from kazoo.client import KazooClient  # noqa: E402
 
 import wire  # noqa: E402
 from client import BAD_VERSION, NO_NODE, Client, Refused, SessionLost  # noqa: E402
-from cluster import Cluster, Failed, kinds, limit_seconds, wait_for  # noqa: E402
+from cluster import LONG_SESSION_MS, LONG_SESSIONS, Cluster, Failed, kinds, limit_seconds, wait_for  # noqa: E402
 from member import expect  # noqa: E402
 
 SCENARIOS = []
@@ -160,22 +160,31 @@ def ephemerals_vanish_everywhere(cluster):
     for member in cluster.members:
         with member.connect() as owner:
             owner.create(f"{root}/closed", flags=1)
-        dropped = member.connect(timeout_ms=2 * cluster.tick)
-        dropped.create(f"{root}/dropped", flags=1)
-        dropped.drop()
-        started = time.monotonic()
         for other in cluster.members:
             with other.connect() as reader:
                 reader.sync(root)
                 expect(reader.exists(f"{root}/closed") is None, f"the ephemeral of a closed session is left at {other}")
-        with member.connect() as reader:
-            wait_for("a dropped session expires", lambda: reader.exists(f"{root}/dropped") is None, 2 * cluster.tick / 1000 * 3 + 5)
-            took = time.monotonic() - started
-            expect(took > 2 * cluster.tick / 1000 - 0.5, f"a session of {dropped.timeout_ms} ms lived {took:.1f} s")
-        cluster.settle()
-        for other in cluster.members:
-            with other.connect() as reader:
-                expect(reader.exists(f"{root}/dropped") is None, f"the ephemeral of an expired session is left at {other}")
+    timeout, last_heard = 10 * cluster.tick / 1000, {}
+    for member in cluster.members:
+        dropped = member.connect(timeout_ms=10 * cluster.tick)
+        # Before its last request, so that a slow answer cannot make its life look shorter.
+        last_heard[member] = time.monotonic()
+        dropped.create(f"{root}/dropped{member.sid}", flags=1)
+        dropped.drop()
+    readers = {member: member.connect() for member in cluster.members}
+
+    def all_expired():
+        for member, reader in readers.items():
+            if reader.exists(f"{root}/dropped{member.sid}") is None and member in last_heard:
+                took = time.monotonic() - last_heard.pop(member)
+                expect(took > timeout - 0.5, f"a session of {timeout} s lived {took:.1f} s at {member}")
+        return not last_heard
+
+    wait_for("dropped sessions expire", all_expired, timeout + 7)
+    for member, reader in readers.items():
+        reader.sync(root)
+        expect(reader.children(root) == [], f"the ephemeral of an expired session is left at {member}")
+        reader.close()
 
 
 @scenario
@@ -201,7 +210,7 @@ def sessions_move(cluster):
     for member in cluster.members:
         expect(lost(client, member), f"{member} takes up a closed session")
     kazoo = KazooClient(hosts=cluster.hosts, timeout=20)
-    kazoo.start(20)
+    kazoo.start(60)
     first = kazoo.client_id
     kazoo.create(f"{root}/kazoo", ephemeral=True)
     for member in cluster.members:
@@ -263,7 +272,7 @@ def tail_is_cut(cluster, name, written):
     for number in range(5):
         client.xid += 1
         client.link.sendall(wire.frame(wire.header(client.xid, wire.CREATE) + wire.create(f"{root}/lost{number}")))
-    time.sleep(0.3)
+    wait_for("the leader logs a write", lambda: leader.has_logged(f"{root}/lost".encode()), 20)
     leader.kill()
     client.drop()
     # What the leader sent them waits unread in their sockets: it dies with the stopped processes.
@@ -335,13 +344,13 @@ def leader_lost(cluster, name, hurt, mend):
     root = below(cluster, name)
     leader = cluster.leader()
     survivors = [member for member in cluster.members if member is not leader]
-    client = survivors[0].connect(timeout_ms=20 * cluster.tick)
+    client = survivors[0].connect(timeout_ms=LONG_SESSION_MS)
     client.create(f"{root}/mine", flags=1)
     client.pipeline([("create", f"{root}/{n}", b"x") for n in range(100)])
     hurt(leader)
     cluster.leader(among=survivors, seconds=60)
     for member in survivors:
-        client.connect(member.address, seconds=30)
+        client.connect(member.address)
         client.sync()
         expect(len(client.children(root)) == 101, f"acknowledged and lost at {member}")
         client.set(f"{root}/mine", b"still here")
@@ -392,7 +401,7 @@ def main():
     chosen = [one for one in SCENARIOS if one.__name__ in options.only] if options.only else SCENARIOS
     if not chosen:
         sys.exit("no such scenario: " + ", ".join(one.__name__ for one in SCENARIOS))
-    with Cluster(options.voters, options.observers, tick=options.tick, settings="snapCount=1000\n") as cluster:
+    with Cluster(options.voters, options.observers, tick=options.tick, init=20, sync=10, settings="snapCount=1000\n" + LONG_SESSIONS) as cluster:
         for one in chosen:
             begun = time.monotonic()
             if lead:

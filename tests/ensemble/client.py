@@ -49,7 +49,7 @@ class Client:
 
     # ---- connection
 
-    def connect(self, address, seconds=20.0, retry=True):
+    def connect(self, address, seconds=60.0, retry=True):
         """Begins or takes up the session at `address`; retries while the server is not ready."""
         self.drop()
         deadline = time.monotonic() + seconds
@@ -194,7 +194,7 @@ class Client:
         _, reader = self.ask(wire.MULTI, "multi", wire.multi(*operations))
         return wire.reply_body(wire.MULTI, reader.data, reader.at)
 
-    def wait_events(self, count, seconds=10.0):
+    def wait_events(self, count, seconds=60.0):
         """Until so many events came; pings make the server speak."""
         deadline = time.monotonic() + seconds
         while len(self.events) < count and time.monotonic() < deadline:

@@ -22,6 +22,7 @@ TESTS = Path(__file__).resolve().parent.parent
 sys.path[:0] = [str(TESTS / "lib"), str(TESTS / "parity"), str(TESTS / "ensemble")]
 
 import servers  # noqa: E402
+from bounds import generous  # noqa: E402
 from client import Refused  # noqa: E402
 from clock import Clocks  # noqa: E402
 from disk import Disks  # noqa: E402
@@ -30,6 +31,9 @@ from network import Network, usable  # noqa: E402
 
 KINDS = {"a38": "apache38", "a39": "apache39", "rk": "ringkeeper"}
 KINDS |= {kind: kind for kind in servers.TARGETS}
+# For short ticks: a session that must outlive a member's start may ask for a minute instead of twenty ticks.
+LONG_SESSION_MS = 60000
+LONG_SESSIONS = f"maxSessionTimeout={LONG_SESSION_MS}\n"
 _open = set()
 
 
@@ -294,6 +298,8 @@ atexit.register(_close_all)
 
 def limit_seconds(seconds):
     """Ends the program, servers included, when it takes longer than anything reasonable."""
+    seconds = int(generous(seconds))
+
     def end(*_):
         print(f"gave up after {seconds} s", flush=True)
         _close_all()

@@ -4,8 +4,9 @@
 
   used      epochs of 3,000 transactions (`testingonly.initialZxid`) are used up under load. Clients on every member write, read and watch,
             each on one connection. Where all members are ringkeeper, no connection may end and nobody may wait for longer than
-            --gap-ms; elsewhere that is counted, and no session may be lost
-  restart   the leader is killed and started again at once, while the others may still be voting: every member must serve again soon
+            --gap-ms (8 s; 200 ms with RINGKEEPER_FIGURES=1); elsewhere that is counted, and no session may be lost
+  restart   the leader is killed and started again at once, while the others may still be voting: every member must serve again long
+            before initLimit is over (within 5 s with RINGKEEPER_FIGURES=1)
 
 Every write is conditional on the version that the one before it left, so one that is lost or done twice is an error.
 Ends with a line `epochs: ...`.
@@ -23,12 +24,15 @@ TESTS = Path(__file__).resolve().parent.parent
 sys.path[:0] = [str(TESTS / "lib"), str(TESTS / "parity")]
 
 import servers  # noqa: E402
+from bounds import FIGURES  # noqa: E402
 from client import Client  # noqa: E402
 from cluster import Cluster, Failed, kinds, limit_seconds, wait_for  # noqa: E402
 
 TXNS = 3000
-# A member that voted in vain is back well within this; one that waits for initLimit takes 20 s.
-RESTART_SECONDS_MAX = 5.0
+# A member that voted in vain is back well within this; one that waits for initLimit takes a minute.
+RESTART_SECONDS_MAX = 5.0 if FIGURES else 30.0
+# A change of epoch that waits for syncLimit takes 10 s.
+GAP_MS_MAX = 200 if FIGURES else 8000
 
 
 class Person(threading.Thread):
@@ -105,7 +109,7 @@ def used(options):
 
 
 def restart(options):
-    with Cluster(options.voters, observers=options.observers) as cluster:
+    with Cluster(options.voters, observers=options.observers, init=30) as cluster:
         took = []
         for _ in range(options.restarts):
             leader = cluster.lead("ringkeeper")
@@ -134,7 +138,7 @@ def main():
     parser.add_argument("--parts", type=lambda text: text.split(","), default=list(PARTS))
     parser.add_argument("--epochs", type=int, default=2)
     parser.add_argument("--restarts", type=int, default=8)
-    parser.add_argument("--gap-ms", type=float, default=200)
+    parser.add_argument("--gap-ms", type=float, default=GAP_MS_MAX)
     parser.add_argument("--local", action="store_true", help="sessions are local ones")
     options = parser.parse_args()
     unknown = set(options.parts) - set(PARTS)

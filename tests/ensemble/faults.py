@@ -7,7 +7,8 @@ a full disk, a slow disk, a lost one, everybody killed at once, a wall clock tha
 that was just booted or has been up for years. The clients are of two kinds, kazoo (workers.py) and the Rust crate `zookeeper-client`
 (recorder.py). After each fault all is mended and the ensemble must acknowledge writes again within a bound. At the end every
 acknowledged write is readable, the history is in order (history.py), ephemerals are exactly those of living sessions, and all members
-agree. Much of this needs root: what this machine does not allow is said in the verdict. Ends with a line `faults: ...`.
+agree. Much of this needs root: what this machine does not allow is told as skipped. Every other kind of fault happens at least once,
+even if that takes longer than --seconds. Ends with a line `faults: ...`.
 """
 
 import argparse
@@ -24,6 +25,7 @@ if __name__ == "__main__":
     servers.use_venv()
 
 import network  # noqa: E402
+import skips  # noqa: E402
 import workers as load  # noqa: E402
 from cluster import Cluster, Failed, kinds, limit_seconds, wait_for  # noqa: E402
 from disk import mount_small  # noqa: E402
@@ -31,6 +33,9 @@ from history import History  # noqa: E402
 from recorder import Recorder  # noqa: E402
 
 RECOVERY_SECONDS = 45.0
+NEEDS = dict.fromkeys(("isolate", "oneway", "pair", "clients"), "network namespaces (root and `ip`)") | {
+    "disk": "a file system on a loop device (root and `mkfs.ext4`)", "slow": "a control group that limits writes to this disk (root)",
+    "clock": "a C compiler", "boot": "a time namespace (root)"}
 # An Apache server syncs what a new leader has sent it, then its new epoch; killed in between it will not start again (ZOOKEEPER-2354).
 # Its operator takes its files away while all the others serve, and so do we.
 APACHE_REFUSES_ITS_EPOCH = "is older than the last zxid"
@@ -58,7 +63,7 @@ class Nemesis:
         if cluster.clocks.monotonic:
             every["boot"] = self.boot
         # What this machine does not allow.
-        self.missing = sorted({"isolate", "oneway", "pair", "clients", "disk", "slow", "clock", "boot"} - set(every))
+        self.missing = [] if allowed else sorted(set(NEEDS) - set(every))
         unknown = set(allowed or ()) - set(every)
         if unknown:
             raise SystemExit(f"cannot do {', '.join(sorted(unknown))} here; what can be done: {', '.join(every)}")
@@ -71,7 +76,7 @@ class Nemesis:
         order = list(self.faults)
         self.dice.shuffle(order)
         done = 0
-        while time.monotonic() < deadline:
+        while time.monotonic() < deadline or done < len(order):
             # Every fault once, then as the dice fall.
             name = order[done] if done < len(order) else self.dice.choice(order)
             begun, told = time.monotonic(), "under way"
@@ -322,6 +327,8 @@ def main():
             with cluster.leader().connect() as client:
                 load.prepare(client)
             nemesis = Nemesis(cluster, history, random.Random(options.seed), options.faults)
+            for name in nemesis.missing:
+                skips.tell(f"fault {name} on {names}", f"it needs {NEEDS[name]}")
             for worker in everybody:
                 worker.begin()
             nemesis.run(options.seconds)
@@ -333,7 +340,7 @@ def main():
     print(f"faults: {names}: seed {options.seed}: {faults}; {told}; slowest recovery {nemesis.slowest:.1f} s, "
           f"{f'{nemesis.replayed} digest mismatches in replays of Apache servers, ' if nemesis.replayed else ''}"
           f"{f'{nemesis.refused} Apache servers that refused their epoch emptied, ' if nemesis.refused else ''}"
-          f"{f'NOT POSSIBLE HERE: {nemesis.missing}, ' if nemesis.missing else ''}{time.monotonic() - started:.0f} s")
+          f"{time.monotonic() - started:.0f} s")
 
 
 if __name__ == "__main__":

@@ -16,13 +16,17 @@ TESTS = Path(__file__).resolve().parent.parent
 sys.path[:0] = [str(TESTS / "lib"), str(TESTS / "parity")]
 
 import servers  # noqa: E402
+import skips  # noqa: E402
 import wire  # noqa: E402
+from bounds import generous  # noqa: E402
 from cluster import Cluster, kinds, limit_seconds, wait_for  # noqa: E402
 from member import expect  # noqa: E402
 from network import usable  # noqa: E402
 
 RK = "ringkeeper"
 SCENARIOS = []
+# Where synchronizations and leaders are counted, a member that is slow for some seconds must not be given up.
+PATIENT = {"tick": 500, "init": 30, "sync": 20}
 
 
 def scenario(function):
@@ -84,7 +88,7 @@ def behind(cluster, member, count, data):
 @scenario
 def diff_from_disk(apache):
     """Further behind than the leader keeps in memory, but not by much: its journal serves. By more: a snapshot."""
-    with Cluster([RK, RK, apache], [apache, RK], tick=500) as cluster:
+    with Cluster([RK, RK, apache], [apache, RK], **PATIENT) as cluster:
         cluster.lead(RK)
         with cluster.leader().connect() as client:
             client.load("/tree", 20000)
@@ -102,7 +106,7 @@ def diff_from_disk(apache):
 @scenario
 def no_diff_from_disk(apache):
     """A negative factor: nobody is caught up from the journal."""
-    with Cluster([RK, RK, RK], [apache], tick=500, settings="snapshotSizeFactor=-1\n") as cluster:
+    with Cluster([RK, RK, RK], [apache], **PATIENT, settings="snapshotSizeFactor=-1\n") as cluster:
         with cluster.leader().connect() as client:
             client.load("/tree", 5000)
         for member in [cluster.followers()[0], cluster.members[-1]]:
@@ -145,7 +149,7 @@ def observers_wait_for_each_other(apache):
 @scenario
 def an_observer_without_a_journal(apache):
     """syncEnabled=false: it serves and writes nothing down, comes back with what it began with, and is caught up."""
-    with Cluster([RK, apache, RK], [RK, RK], tick=500) as cluster:
+    with Cluster([RK, apache, RK], [RK, RK], **PATIENT) as cluster:
         cluster.lead(RK)
         observer, other = cluster.members[-2:]
         observer.stop()
@@ -234,16 +238,16 @@ def serves_as_well(cluster, observer, round_number):
         expect(theirs.get(f"{root}/theirs")[0] == b"199" and theirs.exists(f"{root}/mine").owner == mine.session, "writes through it")
         expect(mine.wait_events(1)[0] == (4, root), f"events {mine.events}")
     # A session that only the observer hears lives on; one it hears no more ends.
-    kept, dropped = observer.connect(timeout_ms=2 * cluster.tick), observer.connect(timeout_ms=2 * cluster.tick)
+    kept, dropped = observer.connect(timeout_ms=8 * cluster.tick), observer.connect(timeout_ms=8 * cluster.tick)
     kept.create(f"{root}/kept", flags=1)
     dropped.create(f"{root}/dropped", flags=1)
     dropped.drop()
     ended = None
-    until = time.monotonic() + 6 * cluster.tick / 1000
-    while time.monotonic() < until or ended is None:
+    until = time.monotonic() + 12 * cluster.tick / 1000
+    while time.monotonic() < until or not ended:
         kept.ping()
         ended = ended or (kept.exists(f"{root}/dropped") is None and time.monotonic())
-        expect(time.monotonic() < until + 10, "the session of a client that is gone does not end")
+        expect(time.monotonic() < until + generous(10), "the session of a client that is gone does not end")
         time.sleep(cluster.tick / 5000)
     expect(kept.exists(f"{root}/kept") is not None, "a session with a living client ended")
     # It moves away and back again.
@@ -261,9 +265,10 @@ def serves_as_well(cluster, observer, round_number):
 def observer_masters(voters, observers):
     """Observers of every kind learn from followers of every kind, and go to another one when theirs ends."""
     # One port for all of them, so each needs an address of its own.
-    expect(usable(), "network namespaces (root and `ip`) are needed")
+    if not usable():
+        raise skips.Skipped("it needs network namespaces (root and `ip`)")
     settings = "observerMasterPort=2191\nobserver.reconnectDelayMs=100\n"
-    with Cluster(voters, observers, tick=500, settings=settings, hurtable=True) as cluster:
+    with Cluster(voters, observers, **PATIENT, settings=settings, hurtable=True) as cluster:
         learners = [member for member in cluster.members if member.observer]
         for observer in learners:
             serves_as_well(cluster, observer, 0)
@@ -395,7 +400,7 @@ def cannot_cut(others):
         for member in rest:
             member.pause()
         client.link.sendall(wire.frame(wire.header(client.xid + 1, wire.CREATE) + wire.create("/lost")))
-        wait_for("the write is logged", lambda: any(b"/lost" in file.read_bytes() for file in ours.data.glob("ringkeeper/journal.*")), 20)
+        wait_for("the write is logged", lambda: ours.has_logged(b"/lost"), 20)
         for member in ours, *rest:
             member.process.kill()
             member.process.wait()
@@ -435,11 +440,18 @@ def main():
     chosen = [one for one in SCENARIOS if one.__name__ in options.only] if options.only else SCENARIOS
     if not chosen:
         sys.exit("no such scenario: " + ", ".join(one.__name__ for one in SCENARIOS))
+    passed = 0
     for one in chosen:
         begun = time.monotonic()
-        one(apache)
+        try:
+            one(apache)
+        except skips.Skipped as reason:
+            skips.tell(f"learners {one.__name__}", reason)
+            continue
+        passed += 1
         print(f"  {one.__name__}: {time.monotonic() - begun:.1f} s", flush=True)
-    print(f"learners: with {apache}: {len(chosen)} scenarios passed, {time.monotonic() - started:.0f} s")
+    if passed:
+        print(f"learners: with {apache}: {passed} scenarios passed, {time.monotonic() - started:.0f} s")
 
 
 if __name__ == "__main__":

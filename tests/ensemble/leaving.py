@@ -8,6 +8,7 @@
 
 No session may be lost. Every write is conditional on the one before, so one that is lost or done twice is an error. The longest pause
 between two writes of one client is printed. With --figures, for a quiet machine, it must be below 50 ms (handover) and 100 ms (rolling).
+RINGKEEPER_FIGURES=1 does the same where all members are ringkeeper.
 """
 
 import argparse
@@ -22,6 +23,7 @@ import time
 
 from cluster import TESTS, Cluster, kinds, limit_seconds, servers
 from member import expect, wait_for
+from bounds import FIGURES
 
 BINARY = servers.command("ringkeeper", "zoo.cfg", [])[0]
 
@@ -130,9 +132,9 @@ def rolling(cluster, options):
 
 def drain(cluster, _):
     member, other = cluster.followers()[:2]
-    clients = [member.connect() for _ in range(200)]
-    member.process.send_signal(signal.SIGTERM)
+    clients = [member.connect(40000) for _ in range(200)]
     began, waiting = time.monotonic(), {client.link: client for client in clients}
+    member.process.send_signal(signal.SIGTERM)
     while waiting:
         ended = select.select(list(waiting), [], [], 20)[0]
         expect(ended, f"{len(waiting)} clients are not sent away")
@@ -143,7 +145,7 @@ def drain(cluster, _):
     for client in clients:
         client.connect(other.address)
         client.close()
-    member.process.wait(20)
+    member.process.wait(60)
     member.launch()
     return f"200 sessions drained in {took:.1f} s"
 
@@ -158,6 +160,7 @@ def main():
     parser.add_argument("--times", type=int, default=6)
     parser.add_argument("--figures", action="store_true")
     options = parser.parse_args()
+    options.figures |= FIGURES and set(options.voters) == {"ringkeeper"}
     servers.exit_on_signal()
     limit_seconds(600)
     # Segments of the default size: a hand-over may meet the filling of the next one.

@@ -1,5 +1,6 @@
 """One server of an ensemble: its directory, its process, what it says of itself, and the words for waiting on it."""
 
+import contextlib
 import re
 import shutil
 import signal
@@ -12,6 +13,7 @@ TESTS = Path(__file__).resolve().parent.parent
 sys.path[:0] = [str(TESTS / "lib"), str(TESTS / "parity"), str(TESTS / "ensemble")]
 
 import servers  # noqa: E402
+from bounds import generous  # noqa: E402
 from client import Client  # noqa: E402
 
 
@@ -25,7 +27,8 @@ def expect(truth, what):
 
 
 def wait_for(what, condition, seconds, pause=0.05):
-    """Polls until `condition()` is true and returns its value; fails with `what` after `seconds`."""
+    """Polls until `condition()` is true and returns its value; fails with `what` after `seconds`, made generous."""
+    seconds = generous(seconds)
     deadline = time.monotonic() + seconds
     while True:
         value = condition()
@@ -114,7 +117,7 @@ class Member:
                 self.resume()
             self.process.send_signal(sign)
             try:
-                self.process.wait(15)
+                self.process.wait(generous(15))
             except subprocess.TimeoutExpired:
                 self.process.kill()
                 self.process.wait()
@@ -144,8 +147,8 @@ class Member:
         for entry in self.data.iterdir():
             shutil.rmtree(entry) if entry.is_dir() else entry.unlink()
 
-    def word(self, word, timeout=2.0):
-        return servers.four_letter_word(self.client_port, word, timeout=timeout, host=self.host).decode(errors="replace")
+    def word(self, word, timeout=5.0):
+        return servers.four_letter_word(self.client_port, word, timeout=generous(timeout), host=self.host).decode(errors="replace")
 
     def status(self):
         """(mode, zxid) as `srvr` says, None while it does not serve."""
@@ -188,6 +191,14 @@ class Member:
         """Whether an Apache server has logged a wrong digest before it spoke to any other. It does so after one in fifty snapshots
         that it has written under load, also when it runs alone."""
         return self.kind != "ringkeeper" and "Digests are not matching" in self.words.partition("LOOKING")[0]
+
+    def has_logged(self, text):
+        """Whether these bytes are in one of its transaction logs."""
+        for file in (*self.data.glob("ringkeeper/journal.*"), *self.data.glob("version-2/log.*")):
+            with contextlib.suppress(FileNotFoundError):
+                if text in file.read_bytes():
+                    return True
+        return False
 
     def digests(self):
         """The digests of `hash`: zxid to digest, one for every 128th zxid."""

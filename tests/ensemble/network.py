@@ -20,15 +20,18 @@ def ip(*words, check=True):
 
 
 def usable():
-    """Whether this machine lets us make namespaces."""
+    """Whether this machine lets us make namespaces, and the links between them."""
     if os.geteuid() != 0 or not shutil.which("ip"):
         return False
     try:
         ip("netns", "add", f"rkprobe{os.getpid()}")
-        ip("netns", "del", f"rkprobe{os.getpid()}")
+        for kind in "bridge", "veth":
+            ip("-n", f"rkprobe{os.getpid()}", "link", "add", "type", kind)
         return True
     except subprocess.CalledProcessError:
         return False
+    finally:
+        ip("netns", "del", f"rkprobe{os.getpid()}", check=False)
 
 
 class Network:

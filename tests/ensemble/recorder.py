@@ -61,7 +61,7 @@ class Recorder(threading.Thread):
         """Ends the sessions as well."""
         self._order("end")
         self.join(30)
-        self.process.wait(5)
+        self.process.wait(30)
         if self.trouble:
             raise self.trouble
         if not self.ended:

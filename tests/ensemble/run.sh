@@ -5,16 +5,17 @@
 #   tests/ensemble/run.sh --matrix short     one ensemble of each sort: five minutes and the seconds of faults
 #   tests/ensemble/run.sh --seconds 300      so many seconds of faults on three ringkeepers (default 300; mixed ensembles get a fifth)
 #   tests/ensemble/run.sh --matrix apache    the same harness with Apache alone: what the harness itself is worth
-#   tests/ensemble/run.sh --parts faults     only these parts (basics, faults, rolling, epochs; several with commas)
+#   tests/ensemble/run.sh --parts faults     only these parts (loopback, basics, faults, rolling, epochs; several with commas)
 #   tests/ensemble/run.sh --seed N           faults from this seed (default 20260725); `random` draws one
 #   tests/ensemble/run.sh --znodes N         for the rolling replacement (default 20000)
 #
 # Takes the binary from RINGKEEPER_BIN (default target/release/ringkeeper), and the recorder that belongs to it
-# (cargo build --example recorder). Every part runs, even after a failure; the last line tells of those that were asked for:
-#   ensemble: basics N passed, faults M passed, rolling K passed, epochs E passed, F failed
+# (cargo build --example recorder). The part `loopback` needs no recorder, no root and no namespaces, and is the same for every user.
+# Speed is judged only with RINGKEEPER_FIGURES=1. Every case runs, even after a failure; the last line counts those that were asked for:
+#   ensemble: N passed, M failed, K skipped; PARTS
 set -uo pipefail
 cd "$(dirname "$0")/../.."
-seconds=300 matrix=all seed=20260725 znodes=20000 parts=basics,faults,rolling,epochs
+seconds=300 matrix=all seed=20260725 znodes=20000 parts=loopback,basics,faults,rolling,epochs
 while [ $# -gt 0 ]; do
     case $1 in
     --seconds) seconds=$2 ;;
@@ -27,41 +28,42 @@ while [ $# -gt 0 ]; do
     shift 2
 done
 [ "$seed" != random ] || seed=$RANDOM$RANDOM
-[[ $parts =~ ^(basics|faults|rolling|epochs)(,(basics|faults|rolling|epochs))*$ ]] || { echo "--parts basics, faults, rolling, epochs" >&2; exit 2; }
+[[ $parts =~ ^(loopback|basics|faults|rolling|epochs)(,(loopback|basics|faults|rolling|epochs))*$ ]] || { echo "--parts loopback, basics, faults, rolling, epochs" >&2; exit 2; }
 case $matrix in all | short | apache) ;; *) echo "--matrix all, short or apache" >&2; exit 2 ;; esac
 log=$(mktemp)
 trap 'rm -f "$log"' EXIT
-declare -A passed=()
-failed=0
+passed=0 failed=0 skipped=0
 failures=()
 
-# part NAME PROGRAM ARGUMENTS...: passed only if it returns 0 and gives its verdict line.
+# part NAME PROGRAM ARGUMENTS...: passed only if it returns 0 and gives its verdict line. What it tells as skipped is counted apart.
 part() {
-    local name=$1 program=$2 code=0
+    local name=$1 program=$2 code=0 skips
     [[ ,$parts, == *,$name,* ]] || return 0
     shift 2
     printf '\n--- %s %s\n' "$program" "$*"
     python3 "tests/ensemble/$program.py" "$@" 2>&1 | tee "$log" || code=$?
-    if [ "$code" -eq 0 ] && grep -q "^$program: .*;\|^$program: .* passed" "$log"; then
-        passed[$name]=$((${passed[$name]:-0} + 1))
-    else
+    skips=$(grep -ac '^SKIPPED: ' "$log")
+    skipped=$((skipped + skips))
+    if [ "$code" -eq 0 ] && grep -aq "^$program: .*;\|^$program: .* passed" "$log"; then
+        passed=$((passed + 1))
+    elif [ "$code" -ne 0 ] || [ "$skips" -eq 0 ]; then
         failed=$((failed + 1))
-        failures+=("$program $*")
+        failures+=("python3 tests/ensemble/$program.py $*")
     fi
 }
 
-tests/lib/apache.sh debian venv jars39 || exit 1
-python3 tests/ensemble/judge_test.py || { failed=1; failures+=("judge_test"); }
+tests/lib/apache.sh debian venv jars39 || { echo "ensemble: 0 passed, 1 failed; Apache and kazoo could not be installed"; exit 1; }
+part faults judge_test
 if [ "$matrix" = apache ]; then
-    part basics basic a38,a38,a38 --observers a39
+    part loopback basic a38,a38,a38 --observers a39
     part basics basic a38,a39,a39 --observers a38
     part basics sessions a39,a38,a39 --observers a38
     part faults faults a38,a39,a38 --seconds "$seconds" --seed "$seed"
     part rolling rolling --start a38,a38,a38 --to a39 --how network --znodes "$znodes"
     part rolling rolling --start a38,a38,a38 --to a39 --how convert --znodes "$znodes"
 elif [ "$matrix" = short ]; then
-    part basics basic rk,rk,rk --observers rk
-    part basics basic a38,a39,rk --observers a38 --leader rk
+    part loopback basic rk,rk,rk --observers rk
+    part loopback basic a38,a39,rk --observers a38 --leader rk
     part basics basic rk,rk,a39 --observers rk --leader a39
     part basics leaving rk,rk,rk
     part basics leaving a39,rk,rk --parts handover --times 2
@@ -80,7 +82,7 @@ elif [ "$matrix" = short ]; then
     part epochs epochs rk,rk,rk --observers rk --parts used
     part epochs epochs a39,rk,rk
 else
-    part basics basic rk,rk,rk --observers rk
+    part loopback basic rk,rk,rk --observers rk
     # 2+1 and 1+2 with each version, each side leading, an observer of the other kind.
     for apache in a38 a39; do
         part basics basic "$apache,$apache,rk" --observers rk --leader rk
@@ -112,7 +114,5 @@ else
 fi
 
 for failure in "${failures[@]}"; do echo "FAILED: $failure"; done
-printf '\nensemble: '
-for name in ${parts//,/ }; do printf '%s %d passed, ' "$name" "${passed[$name]:-0}"; done
-printf '%d failed\n' "$failed"
+printf '\nensemble: %d passed, %d failed, %d skipped; %s\n' "$passed" "$failed" "$skipped" "$parts"
 [ "$failed" -eq 0 ]

@@ -19,6 +19,7 @@ sys.path[:0] = [str(TESTS / "lib"), str(TESTS / "parity")]
 
 import realm  # noqa: E402
 import servers  # noqa: E402
+import skips  # noqa: E402
 
 if __name__ == "__main__":
     servers.use_venv()
@@ -117,4 +118,7 @@ def main():
 
 
 if __name__ == "__main__":
-    main()
+    try:
+        main()
+    except skips.Skipped as reason:
+        skips.tell(f"sasl {' '.join(sys.argv[1:])}", reason)

@@ -51,7 +51,7 @@ def speaks_tls(member):
     context = ssl.create_default_context(cafile=CERTIFICATES / "authority.pem")
     context.load_cert_chain(CERTIFICATES / "server.pem")
     try:
-        with socket.create_connection((member.host, member.election_port), 5) as link:
+        with socket.create_connection((member.host, member.election_port), 30) as link:
             context.wrap_socket(link, server_hostname="localhost").close()
         return True
     except OSError:
@@ -104,7 +104,7 @@ def besiege(cluster):
     for number in range(150):
         for member in cluster.members:
             if member.kind == "ringkeeper":
-                link = socket.create_connection((member.host, (member.election_port, member.quorum_port)[number % 2]), 5)
+                link = socket.create_connection((member.host, (member.election_port, member.quorum_port)[number % 2]), 30)
                 link.sendall((b"", b"\x16\x03\x01\x00\x50half", b"\x16")[number % 3])
                 strangers.append(link)
     leader = cluster.leader()

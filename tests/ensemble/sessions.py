@@ -7,6 +7,7 @@ nobody. Each with its own configuration, so each on an ensemble of its own.
 """
 
 import argparse
+import contextlib
 import logging
 import socket
 import sys
@@ -27,7 +28,7 @@ from kazoo.exceptions import NotReadOnlyCallError  # noqa: E402
 import wire  # noqa: E402
 from basic import below, lost, refused_with  # noqa: E402
 from client import Client, SessionLost  # noqa: E402
-from cluster import Cluster, Failed, kinds, limit_seconds, wait_for  # noqa: E402
+from cluster import LONG_SESSION_MS, LONG_SESSIONS, Cluster, Failed, kinds, limit_seconds, wait_for  # noqa: E402
 from member import expect  # noqa: E402
 
 NOT_READ_ONLY, EPHEMERAL_ON_LOCAL_SESSION, SESSION_EXPIRED = -119, -120, -112
@@ -71,7 +72,7 @@ def local_sessions_leave_no_trace(cluster):
         client.connect(member.address)
         expect(client.exists(root) is not None, "a read after the local session was renewed")
         client.close()
-        expect(counts(member) == before, f"{member} counts {counts(member)} after the close, before {before}")
+        wait_for(f"{member} counts {before} again after the close", lambda: counts(member) == before, 2)
         expect(lost(client, member), f"{member} takes up a closed local session")
     moved = {member: member.status()[1] for member in cluster.members}
     expect(set(moved.values()) == {zxid}, f"zxids moved from {zxid:#x}: { {m: hex(z) for m, z in moved.items()} }")
@@ -90,22 +91,25 @@ def local_sessions_leave_no_trace(cluster):
         expect(counts(member)[0] >= 1, f"{member} forgot its local session")
         client.close()
     for member in cluster.members:
-        expect(counts(member) == (0, 0), f"at the end {member} counts {counts(member)}")
+        wait_for(f"at the end {member} counts no session", lambda: counts(member) == (0, 0), 2)
 
 
 @scenario(UPGRADING)
 def local_sessions_expire_where_they_live(cluster):
-    short = 4 * cluster.tick
+    short = 8 * cluster.tick
     pairs = [(member, member.connect(timeout_ms=short), member.connect(timeout_ms=short)) for member in cluster.members]
     for _, idle, _ in pairs:
         idle.drop()
-    deadline = time.monotonic() + 3 * short / 1000
-    while time.monotonic() < deadline:
+    deadline = time.monotonic() + 2 * short / 1000
+
+    def only_the_kept_are_left():
         for _, _, kept in pairs:
             kept.ping()
-        time.sleep(0.1)
+        return time.monotonic() > deadline and all(counts(member)[0] <= 1 for member in cluster.members)
+
+    wait_for("idle local sessions expire", only_the_kept_are_left, 3 * short / 1000, 0.1)
     for member, idle, kept in pairs:
-        expect(lost(idle, member), f"a local session of {idle.timeout_ms} ms is alive after three times as long at {member}")
+        expect(lost(idle, member), f"a local session of {idle.timeout_ms} ms is alive after twice as long at {member}")
         expect(not lost(kept, member), f"a local session that pings is lost at {member}")
         kept.connect(member.address)
         kept.close()
@@ -116,7 +120,7 @@ def an_ephemeral_upgrades_its_session(cluster):
     root = below(cluster, "upgrade")
     for at, member in enumerate(cluster.members):
         before = counts(member)
-        client = member.connect(timeout_ms=8 * cluster.tick)
+        client = member.connect(timeout_ms=16 * cluster.tick)
         kind = at % 3
         if kind == 0:
             client.create(f"{root}/e{at}", flags=1)
@@ -155,7 +159,7 @@ def pipelines_around_an_upgrade(cluster):
     root = below(cluster, "pipelines")
     for member in cluster.members:
         for round_number in range(10):
-            client = member.connect()
+            client = member.connect(timeout_ms=10000)
             base = f"{root}/{member.sid}-{round_number}"
             requests = [(wire.CREATE, wire.create(base)), (wire.SYNC, wire.string(base)), (wire.CREATE2, wire.create(f"{base}/e", flags=1)),
                         (wire.CREATE, wire.create(f"{base}/f", flags=1)), (wire.GET_DATA, wire.path_watch(f"{base}/e")),
@@ -187,7 +191,7 @@ def clients_and_words_meet_local_sessions(cluster):
     root = below(cluster, "words")
     for member in cluster.members:
         kazoo = KazooClient(hosts=member.where, timeout=20)
-        kazoo.start(20)
+        kazoo.start(60)
         local = f"0x{kazoo.client_id[0] & (1 << 64) - 1:x}"
         text = member.word("dump")
         head, _, rest = text.partition("Global Session")
@@ -211,7 +215,7 @@ def upgraded_sessions_survive_the_leader_and_local_ones_do_not(cluster):
     root = below(cluster, "survive")
     leader = cluster.leader()
     survivor = next(member for member in cluster.voters if member is not leader)
-    upgraded, local = survivor.connect(timeout_ms=20 * cluster.tick), survivor.connect(timeout_ms=20 * cluster.tick)
+    upgraded, local = survivor.connect(timeout_ms=LONG_SESSION_MS), survivor.connect(timeout_ms=LONG_SESSION_MS)
     upgraded.create(f"{root}/e", flags=1)
     leader.kill()
     cluster.leader(among=[member for member in cluster.awake() if not member.observer], seconds=60)
@@ -258,16 +262,16 @@ def a_member_alone_serves_read_only(cluster):
     for alone in cluster.members:
         cluster.settle()
         others = [member for member in cluster.members if member is not alone]
-        ensembles = alone.connect(timeout_ms=40 * cluster.tick)
+        ensembles = alone.connect(timeout_ms=LONG_SESSION_MS)
         ensembles.create(f"{root}/e{alone.sid}", flags=1)
         cluster.settle()
         expect(alone.word("isro") == "rw", f"{alone} says isro {alone.word('isro')}")
         rw_kazoo = KazooClient(hosts=alone.where, timeout=20, read_only=True)
-        rw_kazoo.start(20)
+        rw_kazoo.start(60)
         expect(rw_kazoo.client_state == KeeperState.CONNECTED, f"kazoo is {rw_kazoo.client_state}")
+        began = time.monotonic()
         for member in others:
             member.kill()
-        began = time.monotonic()
         wait_for("it serves read-only", lambda: alone.word("isro") == "ro", 60)
         expect(time.monotonic() - began > 1.9, "it did not wait for a leader first")
         read_only_words(alone)
@@ -301,7 +305,7 @@ def a_member_alone_serves_read_only(cluster):
         kazoo = KazooClient(hosts=alone.where, timeout=20, read_only=True)
         states = []
         kazoo.add_listener(states.append)
-        kazoo.start(20)
+        kazoo.start(60)
         expect(kazoo.client_state == KeeperState.CONNECTED_RO, f"kazoo is {kazoo.client_state}")
         expect(kazoo.get(f"{root}/a")[0] == b"kept", "kazoo reads")
         try:
@@ -309,7 +313,7 @@ def a_member_alone_serves_read_only(cluster):
             raise Failed("kazoo writes")
         except NotReadOnlyCallError:
             pass
-        held = alone.connect(read_only=True, timeout_ms=40 * cluster.tick)
+        held = alone.connect(read_only=True, timeout_ms=LONG_SESSION_MS)
         # The rest is back: its clients are sent away and find a server with a leader.
         for member in others:
             member.launch()
@@ -330,7 +334,7 @@ def a_member_alone_serves_read_only(cluster):
 
 def ends(client):
     """Whether the server closes the connection."""
-    client.link.settimeout(5)
+    client.link.settimeout(20)
     try:
         while client.link.recv(65536):
             pass
@@ -355,7 +359,7 @@ def read_only_words(member):
 @scenario(None)
 def read_only_after_a_restart(kinds_of, observers):
     """A member that has never seen a leader since its start serves what its log holds."""
-    with Cluster(kinds_of, observers, tick=500, settings=LOCAL, jvm=READ_ONLY_JVM) as cluster:
+    with Cluster(kinds_of, observers, tick=500, init=20, sync=20, settings=LOCAL, jvm=READ_ONLY_JVM) as cluster:
         root = below(cluster, "restart")
         with cluster.leader().connect() as client:
             client.pipeline([("create", f"{root}/{number}", b"x") for number in range(50)])
@@ -378,7 +382,7 @@ def read_only_needs_both_settings(kinds_of, observers):
     """Without the property nobody is served; without local sessions no session can be opened. (ringkeeper alone is judged: the
     reference answers such a handshake with a bare reply header.)"""
     for settings, jvm in ((LOCAL, ()), ("", READ_ONLY_JVM)):
-        with Cluster(kinds_of, observers, tick=500, settings=settings, jvm=jvm) as cluster:
+        with Cluster(kinds_of, observers, tick=500, init=20, sync=20, settings=settings, jvm=jvm) as cluster:
             alone = next((member for member in cluster.members if member.kind == "ringkeeper"), None)
             if alone is None:
                 return None
@@ -402,10 +406,17 @@ def read_only_needs_both_settings(kinds_of, observers):
 # ---- a leader that serves nobody
 
 
+def opens_a_session(member):
+    with contextlib.suppress(OSError), member.connect(connect=False) as client:
+        client.connect(member.address, retry=False)
+        return True
+    return False
+
+
 @scenario(None)
 def a_leader_may_serve_nobody(kinds_of, observers):
     """leaderServes=no: the leader orders what its learners' clients ask, and takes no client itself."""
-    cluster = Cluster(kinds_of, observers, tick=500, settings="leaderServes=no\n")
+    cluster = Cluster(kinds_of, observers, tick=500, init=20, sync=20, settings="leaderServes=no\n")
     try:
         cluster.launch()
 
@@ -437,6 +448,9 @@ def a_leader_may_serve_nobody(kinds_of, observers):
                 expect(len([name for name in client.children("/") if name.startswith(f"{step}-")]) == len(serving), "writes of all")
             if step == 0:
                 now.kill()
+                # Until then a learner may still say that it serves, and the wrong one would be taken for the leader.
+                for member in serving:
+                    wait_for(f"{member} has noticed the leader's end", lambda: not member.status() or opens_a_session(member), 60)
         first.launch()
         wait_for("all but one serve", leader, 60)
     except Failed:
@@ -474,7 +488,8 @@ def main():
                 close(shared)
                 shared = None
             if not shared:
-                cluster = Cluster(options.voters, options.observers, tick=options.tick, settings="snapCount=1000\n" + settings, jvm=jvm)
+                cluster = Cluster(options.voters, options.observers, tick=options.tick, init=20, sync=20, jvm=jvm,
+                                  settings="snapCount=1000\n" + LONG_SESSIONS + settings)
                 shared = (settings, tuple(jvm)), cluster.__enter__()
             cluster = shared[1]
             try:

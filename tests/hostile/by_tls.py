@@ -3,11 +3,10 @@
 import functools
 import socket
 import ssl
-import time
 from pathlib import Path
 
 from attack import attack
-from caller import at_once, connect, sources, turned_away, until
+from caller import at_once, connect, hold, sources, turned_away, until
 
 CERTIFICATES = Path(__file__).resolve().parent.parent / "certificates"
 SECURE = (f"client.portUnification=true\nssl.keyStore.location={CERTIFICATES}/server.p12\nssl.keyStore.password=secret\n"
@@ -44,7 +43,7 @@ def half_tls_handshakes(place, seconds):
             link = connect(place.ports[0], source)
             links.append(link)
             link.sendall((greeting[:100], greeting, long)[number % 3])
-    time.sleep(seconds)
+    hold(seconds)
 
 
 @attack(heavy=True)

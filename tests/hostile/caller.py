@@ -15,6 +15,8 @@ sys.path.insert(0, str(Path(__file__).resolve().parent.parent / "parity"))
 import wire  # noqa: E402
 
 _addresses = itertools.count()
+# The judge says here whether an attack must go on beyond its time.
+goes_on = bool
 
 
 class TurnedAway(contextlib.suppress):
@@ -197,7 +199,13 @@ def at_once(jobs):
 
 
 def until(seconds):
-    """Rounds of an attack until its time is over."""
+    """Rounds of an attack until its time is over and it keeps nobody waiting."""
     end = time.monotonic() + seconds
-    while time.monotonic() < end:
+    while time.monotonic() < end or goes_on():
         yield
+
+
+def hold(seconds):
+    """Keeps what the attack has opened for as long."""
+    for _ in until(seconds):
+        time.sleep(0.05)

@@ -8,9 +8,9 @@ from functools import partial
 
 import wire
 from attack import attack as attack_of
-from caller import (ACK_EPOCH, Caller, Learner, at_once, callers, connect, greeting, learner_info, notification, packet, sources, tree,
+from caller import (ACK_EPOCH, Caller, Learner, at_once, callers, connect, greeting, hold, learner_info, notification, packet, sources, tree,
                     turned_away, until)
-from place import servers
+from place import generous, servers
 
 attack = partial(attack_of, "further", seconds=6)
 MEGABYTE = 1_000_000
@@ -256,7 +256,7 @@ def all_at_once_too_old(place, seconds):
         batches(caller, (operation for at in range(20_000) for operation in (
             (wire.CREATE_CONTAINER, wire.create(f"/box{at}", flags=wire.CONTAINER)), (wire.CREATE, wire.create(f"/box{at}/in")),
             (wire.DELETE, wire.path_version(f"/box{at}/in")))))
-    time.sleep(seconds / 2)
+    hold(seconds / 2)
 
 
 @attack(servers=3)
@@ -341,7 +341,7 @@ def list_of_a_wide_parent(place, seconds):
     """getChildren of 300,000 names, 200 times on each of twenty connections that read nothing."""
     crowd = callers(place.ports[0], 20)
     storm(crowd, lambda caller: caller.push(*[(wire.GET_CHILDREN2, wire.path_watch("/wide"))] * 200))
-    time.sleep(seconds - 1)
+    hold(seconds - 1)
 
 
 @attack(heavy=True, prepare=lambda place: wide(place.ports[0]))
@@ -466,10 +466,10 @@ def restart_leader_once(place):
     leader = place.leader()
     if leader is None:
         return ["nobody leads"]
-    leader.stop(10)
+    leader.stop(generous(10))
     time.sleep(1)
     leader.launch()
-    return [] if place.wait_until_serving(8) is not None else ["the members elected nobody within 8 s"]
+    return [] if place.wait_until_serving(generous(8)) is not None else [f"the members elected nobody within {generous(8)} s"]
 
 
 @attack(servers=3, seconds=10, meanwhile=restart_leader_once)

@@ -10,34 +10,37 @@ import time
 import traceback
 from pathlib import Path
 
+import caller
 from caller import turned_away
-from place import Place, come_first, servers
+from place import FIGURES, Place, generous, servers
 
 from client import Client  # place.py says where it is
 
 HERE = Path(__file__).resolve().parent
 
-# The rules. Seconds an honest client may wait for one answer: of one server, of an ensemble.
-WAIT_MAX = {1: 1.0, 3: 3.0}
+# The rules. Seconds an honest client may wait for one answer: of one server, of an ensemble. The generous bound is still below
+# syncLimit, so an ensemble that stands still until it gives a member up is found out.
+WAIT_MAX = {1: 1.0, 3: 3.0} if FIGURES else {1: 9.0, 3: 9.0}
 MEMORY_MORE = 1 << 30
 LOG_MORE = 50 << 20
-STOP_SECONDS = START_SECONDS = LIFE_SECONDS = 10
+STOP_SECONDS = START_SECONDS = generous(10)
+LIFE_SECONDS = 10
 # Clients beside each attack: as many on each server, so that all its cores are looked at.
 HONEST = 3
 KEPT = {f"/kept/{number}": b"kept %d" % number for number in range(50)}
 
 
 class Verdict:
-    """The harm that was seen, in sentences. What only a clock saw may be the fault of a busy machine."""
+    """The harm that was seen, in sentences."""
 
     def __init__(self):
-        self.harm, self.late, self.numbers = [], [], {}
+        self.harm, self.numbers = [], {}
 
     def add(self, sentences):
         self.harm += sentences
 
     def told(self):
-        return {"harm": self.harm, "late": self.late, "numbers": self.numbers}
+        return {"harm": self.harm, "numbers": self.numbers}
 
 
 def judge(attack, target, lock):
@@ -45,19 +48,19 @@ def judge(attack, target, lock):
     verdict = Verdict()
     place = Place(target, attack.servers, attack.settings, attack.jvm, attack.descriptors)
     place.launch()
-    if place.wait_until_serving(40) is None:
+    if place.wait_until_serving(generous(40)) is None:
         raise RuntimeError(f"the servers did not start: {[member.last_words() for member in place.members]}")
     with Client(("127.0.0.1", place.ports[0])) as client:
         client.create("/kept")
         for path, data in KEPT.items():
             client.create(path, data)
-    with alone(lock if attack.heavy else None):
+    with alone(lock if attack.heavy or FIGURES else None):
         if attack.prepare:
             prepare(attack, place)
         log = sum(member.log.stat().st_size for member in place.members)
-        words = [sys.executable, str(HERE / "witness.py"), *map(str, place.ports * (HONEST // attack.servers))]
+        words = [sys.executable, str(HERE / "witness.py"), str(place.waiting / "client"), *map(str, place.ports * (HONEST // attack.servers))]
         witness = subprocess.Popen(words, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True, start_new_session=True,
-                                   preexec_fn=come_first)
+                                   preexec_fn=servers.die_with_parent)
         if witness.stdout.readline() != "ready\n":
             raise RuntimeError("the honest clients could not begin")
         verdict.add(under_attack(attack, place, verdict.numbers))
@@ -94,10 +97,21 @@ def alone(lock):
 
 def under_attack(attack, place, numbers):
     """Sends it from another process, which gets a little more time than it should take; the harm that it reports."""
+    caller.goes_on = place.somebody_waits
     child = Child(attack.send, place, attack.seconds)
-    harm = attack.meanwhile(place) if attack.meanwhile else []
+    harm = []
+    if attack.meanwhile:
+        (place.waiting / "operator").touch()
+        harm = attack.meanwhile(place)
+        (place.waiting / "operator").unlink()
+
+    def lasts_until(end):
+        """A wait that has begun is seen to its end, or until it is too long."""
+        now = time.monotonic()
+        return now < end or (place.somebody_waits() and now < end + WAIT_MAX[attack.servers])
+
     deadline = time.monotonic() + attack.seconds + 2
-    while not child.ended() and time.monotonic() < deadline:
+    while not child.ended() and lasts_until(deadline):
         place.look()
         time.sleep(0.02)
     seen, away = child.result()
@@ -105,7 +119,7 @@ def under_attack(attack, place, numbers):
         numbers["turned away"] = f"{sum(count for _, count in away)} ({away[0][0]})"
     # A session that nobody holds any more is closed by the server: that may hurt, too.
     end = time.monotonic() + 1
-    while time.monotonic() < end:
+    while lasts_until(end):
         place.look()
         time.sleep(0.02)
     return harm + seen
@@ -115,7 +129,7 @@ def judge_witnessed(verdict, witnessed, wait_max):
     for kind in ("read", "write"):
         verdict.numbers[f"{kind} s"] = round(witnessed[kind], 2)
         if witnessed[kind] > wait_max:
-            verdict.late.append(f"an honest client waited {witnessed[kind]:.1f} s for a {kind}")
+            verdict.harm.append(f"an honest client waited {witnessed[kind]:.1f} s for a {kind}")
     if witnessed["lost"]:
         verdict.harm.append(f"{witnessed['lost']} honest sessions were lost")
     verdict.add(witnessed["wrong"])
@@ -134,7 +148,7 @@ def judge_restart(verdict, place, written):
     for member in [member for member in place.members if member.alive]:
         took = member.stop(STOP_SECONDS)
         if took is None:
-            verdict.late.append(f"{member} did not stop within {STOP_SECONDS} s")
+            verdict.harm.append(f"{member} did not stop within {STOP_SECONDS} s")
         else:
             verdict.numbers["stop s"] = round(max(verdict.numbers.get("stop s", 0), took), 2)
     place.launch()
@@ -145,7 +159,7 @@ def judge_restart(verdict, place, written):
         if ended:
             verdict.harm.append(f"after a restart {'; '.join(ended)}")
         else:
-            verdict.late.append(f"{silent} did not serve again within {START_SECONDS} s")
+            verdict.harm.append(f"{silent} did not serve again within {START_SECONDS} s")
         return
     verdict.numbers["start s"] = round(took, 2)
     time.sleep(LIFE_SECONDS)
@@ -154,8 +168,8 @@ def judge_restart(verdict, place, written):
             verdict.harm.append(f"{member} ended after the restart, {member.last_words()}")
             continue
         try:
-            with Client(("127.0.0.1", member.client_port), patience=5.0, connect=False) as client:
-                client.connect(("127.0.0.1", member.client_port), seconds=5)
+            with Client(("127.0.0.1", member.client_port), patience=generous(5.0), connect=False) as client:
+                client.connect(("127.0.0.1", member.client_port), seconds=generous(5))
                 client.sync()
                 lost = [path for path, data in KEPT.items() if client.get(path)[0] != data]
                 lost += [path for path, number in written.items() if number and int(client.get(path)[0]) < number]
@@ -210,7 +224,7 @@ class Child:
 def prepare(attack, place):
     """Fills the place with what the attack needs; that must succeed, and in time."""
     child = Child(attack.prepare, place)
-    child.process.join(60)
+    child.process.join(generous(60))
     _, away = child.result()
     if child.answer is None or away:
-        raise RuntimeError(f"the place could not be prepared: {away or 'it took more than a minute'}")
+        raise RuntimeError(f"the place could not be prepared: {away or 'it took too long'}")

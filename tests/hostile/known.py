@@ -6,10 +6,10 @@ from functools import partial
 
 import wire
 from attack import MONITORED, attack as attack_of
-from caller import (ACK, NEW_LEADER, REQUEST, UP_TO_DATE, Caller, Learner, at_once, callers, connect, greeting, is_closed,
+from caller import (ACK, NEW_LEADER, REQUEST, UP_TO_DATE, Caller, Learner, at_once, callers, connect, greeting, hold, is_closed,
                     learner_info, notification, packet, sources, tree, turned_away, until)
 from collisions import colliding_paths
-from place import servers
+from place import generous, servers
 
 attack = partial(attack_of, "known")
 BAD = b"\xff"  # No UTF-8: each such byte is three in what is logged.
@@ -154,7 +154,7 @@ def walks_of_the_tree(place, seconds):
     for caller in crowd:
         with turned_away:
             caller.push(*[(wire.GET_ALL_CHILDREN_NUMBER, wire.string("/big"))] * 900)
-    time.sleep(seconds)
+    hold(seconds)
 
 
 @attack(heavy=True)
@@ -179,7 +179,7 @@ def many_identities(place, seconds):
         for caller in crowd:
             with turned_away:
                 caller.push(*((wire.AUTH, wire.auth("digest", b"%d:p" % at)) for at in range(first, first + 3000)))
-    time.sleep(seconds / 2)
+    hold(seconds / 2)
 
 
 @attack(heavy=True, seconds=10)
@@ -190,7 +190,7 @@ def long_identities(place, seconds):
         for caller in crowd:
             with turned_away:
                 caller.push((wire.AUTH, wire.auth("digest", b"%d" % at + BAD * 1_000_000)))
-    time.sleep(seconds / 2)
+    hold(seconds / 2)
 
 
 @attack(servers=3)
@@ -287,7 +287,7 @@ def names_in_the_metrics(place, seconds):
     monitor = [connect(place.ports[0]) for _ in range(10)]
     for link in monitor:
         link.sendall(b"mntr")
-    time.sleep(seconds / 2)
+    hold(seconds / 2)
 
 
 @attack(heavy=True, seconds=8)
@@ -368,22 +368,22 @@ def restart_leader(place):
         leader = place.leader()
         if leader is None:
             return ["nobody leads"]
-        if leader.stop(10) is None:
-            return [f"{leader} did not stop within 10 s"]
+        if leader.stop(generous(10)) is None:
+            return [f"{leader} did not stop within {generous(10)} s"]
         leader.launch()
-        place.wait_until_serving(5)
+        place.wait_until_serving(generous(5))
     return []
 
 
 def restart_follower(place):
     """A follower is started anew and has to come back in spite of everything."""
     time.sleep(2)
-    follower = next((member for member in place.members if member.mode() == "follower"), None)
+    follower = place.find("follower")
     if follower is None:
         return ["nobody follows"]
-    follower.stop(10)
+    follower.stop(generous(10))
     follower.launch()
-    return [] if place.wait_until_serving(5, [follower]) else [f"{follower} could not come back within 5 s"]
+    return [] if place.wait_until_serving(generous(5), [follower]) else [f"{follower} could not come back within {generous(5)} s"]
 
 
 @attack(servers=3, seconds=9, meanwhile=restart_leader)

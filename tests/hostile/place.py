@@ -5,7 +5,6 @@ Launch from the main thread only: the kernel ends a child together with the thre
 """
 
 import atexit
-import contextlib
 import os
 import resource
 import shutil
@@ -20,6 +19,7 @@ TESTS = Path(__file__).resolve().parent.parent
 sys.path[:0] = [str(TESTS / "lib"), str(TESTS / "parity"), str(TESTS / "ensemble")]
 
 import servers  # noqa: E402
+from bounds import FIGURES, generous  # noqa: E402
 
 # What README's three servers have; everything else is the default.
 TICKS = "tickTime=2000\ninitLimit=10\nsyncLimit=5\n"
@@ -64,7 +64,7 @@ class Member:
 
     def prepare(self):
         """In the child: its files are made as under an ordinary login."""
-        come_first()
+        servers.die_with_parent()
         os.umask(0o022)
         if self.place.descriptors:
             resource.setrlimit(resource.RLIMIT_NOFILE, (self.place.descriptors, self.place.descriptors))
@@ -95,7 +95,7 @@ class Member:
 
     def mode(self):
         """`leader`, `follower`, `standalone`; None while it does not serve."""
-        answer = servers.four_letter_word(self.client_port, "srvr", timeout=1.0).decode(errors="replace")
+        answer = servers.four_letter_word(self.client_port, "srvr", timeout=generous(2.0)).decode(errors="replace")
         return next((line[6:] for line in answer.splitlines() if line.startswith("Mode: ")), None)
 
     def stop(self, seconds):
@@ -128,6 +128,9 @@ class Place:
     def __init__(self, target, count, settings="", jvm=(), descriptors=0):
         self.target, self.settings, self.jvm, self.descriptors = target, settings, list(jvm), descriptors
         self.directory = Path(tempfile.mkdtemp(prefix="ringkeeper-hostile-"))
+        # While this folder has a file, the attack goes on beyond its time: whom it keeps waiting must not be served only because it ends.
+        self.waiting = self.directory / "waiting"
+        self.waiting.mkdir()
         ports = servers.unused_ports(3 * count)
         self.members = []
         for at in range(count):
@@ -153,7 +156,17 @@ class Place:
 
     def leader(self):
         """The member that leads at this moment, if any."""
-        return next((member for member in self.members if member.mode() == "leader"), None)
+        return self.find("leader")
+
+    def find(self, mode):
+        """A member in this mode. Unless speed is judged, an election may take its time first."""
+        deadline = time.monotonic() + (0 if FIGURES else 15)
+        while not (found := next((member for member in self.members if member.mode() == mode), None)) and time.monotonic() < deadline:
+            time.sleep(0.05)
+        return found
+
+    def somebody_waits(self):
+        return any(self.waiting.iterdir())
 
     def look(self):
         for member in self.members:
@@ -168,13 +181,3 @@ class Place:
             print(f"kept: {self.directory}", file=sys.stderr)
         else:
             shutil.rmtree(self.directory, ignore_errors=True)
-
-
-def come_first():
-    """In a child that is a server or an honest client, and leads its session: it dies with the test, and what else this machine does must
-    not look like harm. In life attackers have machines of their own, so here they take what is left."""
-    servers.die_with_parent()
-    with contextlib.suppress(OSError):
-        os.nice(-10)
-        # Where the kernel shares processors out among sessions first, that counts within the session alone.
-        Path("/proc/self/autogroup").write_text("-10")

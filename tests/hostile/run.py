@@ -11,14 +11,15 @@ Each attack has servers of its own with default settings, one or an ensemble of 
 
   - a process ends, or its log grows by more than 50 MB
   - a process takes 1 GB of memory more than its tree needs
-  - an honest client waits longer than 1 s for an answer (3 s in an ensemble), loses its session or reads what is not true
-  - the servers do not stop within 10 s when asked, do not serve again with the same data within 10 s, or end in the 10 s after that
+  - an honest client waits longer than 9 s for an answer, loses its session or reads what is not true
+  - the servers do not stop within 30 s when asked, do not serve again with the same data within 30 s, or end in the 10 s after that
   - the stranger gets what he must not have
 
-When nothing but time speaks against a server the machine may have been busy: that is harm only if it is seen twice more, alone. Takes the
+An attack goes on for as long as it keeps an honest client waiting. With RINGKEEPER_FIGURES=1, for a quiet machine, attacks are sent one at
+a time, an answer may take 1 s (3 s in an ensemble), and a stop or a start 10 s. Takes the
 binary from RINGKEEPER_BIN (default target/release/ringkeeper). The last line is for machines, exit code 1 when there was harm:
 
-    hostile: N attacks, M did harm
+    hostile: N passed, M failed; ...
 """
 
 import argparse
@@ -71,40 +72,32 @@ def main():
 
 
 def attack_all(chosen, options):
-    """All of them, several at once; those that were only slow once more, one by one."""
-    harmful, slow = 0, []
+    """All of them, several at once, each one time."""
+    harmful = accepted = 0
     with tempfile.NamedTemporaryFile(prefix="ringkeeper-hostile-") as lock, ThreadPoolExecutor(options.at_once) as pool:
         # The heavy ones wait for each other, so they begin.
         order = sorted(chosen, key=lambda attack: not attack.heavy)
         running = {pool.submit(judged, attack, options.against, lock.name): attack for attack in order}
         for done in as_completed(running):
             attack, verdict = running[done], done.result()
-            if verdict["late"] and not verdict["harm"]:
-                slow.append(attack)
-                print(f"{attack.name:28} slow, to be judged alone: {'; '.join(verdict['late'])}", flush=True)
-            else:
-                harmful += tell(attack, verdict)
-    for attack in slow:
-        verdict = judged(attack, options.against)
-        if verdict["late"] and not verdict["harm"]:
-            verdict = judged(attack, options.against)
-        harmful += tell(attack, verdict)
-    print(f"hostile: {len(chosen)} attacks, {harmful} did harm")
+            harmful += tell(attack, verdict)
+            accepted += bool(verdict["harm"] and attack.accepted)
+    print(f"hostile: {len(chosen) - harmful} passed, {harmful} failed; {len(chosen)} attacks, {accepted} with harm that is accepted")
     return 1 if harmful else 0
 
 
-def judged(attack, target, lock=None):
+def judged(attack, target, lock):
     """The verdict of a process of its own; a test that breaks has not shown that an attack is harmless."""
-    words = [sys.executable, __file__, "--judge", attack.name, "--against", target, *(["--lock", lock] if lock else [])]
+    words = [sys.executable, __file__, "--judge", attack.name, "--against", target, "--lock", lock]
     done = subprocess.run(words, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True, preexec_fn=servers.die_with_parent)
     if done.returncode != 0:
-        return {"harm": [f"the test itself failed: {done.stderr.strip()[-1500:]}"], "late": [], "numbers": {}}
+        return {"harm": [f"the test itself failed: {done.stderr.strip()[-1500:]}"], "numbers": {}}
     return json.loads(done.stdout.splitlines()[-1])
 
 
 def tell(attack, verdict):
     """One line about one attack; whether it counts as harm."""
-    harm = verdict["harm"] + verdict["late"]
+    harm = verdict["harm"]
     numbers = ", ".join(f"{name} {number}" for name, number in verdict["numbers"].items())
     if harm and attack.accepted:
         print(f"{attack.name:28} accepted: {'; '.join(harm)}: {attack.accepted}", flush=True)

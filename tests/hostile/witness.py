@@ -1,22 +1,25 @@
 """Well-behaved clients beside an attack: each writes a number and reads it again, twenty times a second, and remembers how long it waited.
 
-    witness.py PORT...     one client for each port; says `ready` once each has written, and tells what it saw (JSON) when its input ends
+    witness.py FILE PORT...     one client for each port; says `ready` once each has written, and tells what it saw (JSON) when its input ends
 
 A client keeps its session: it comes back with it to the same server or to the next one, and what it waits meanwhile counts.
+FILE exists while one of them has been waiting for more than a second.
 """
 
 import json
 import os
+import select
 import sys
 import threading
 import time
 from pathlib import Path
 
-sys.path.insert(0, str(Path(__file__).resolve().parent.parent / "ensemble"))
+sys.path[:0] = [str(Path(__file__).resolve().parent.parent / folder) for folder in ("ensemble", "lib")]
 
+from bounds import generous  # noqa: E402
 from client import Client, Refused, SessionLost  # noqa: E402
 
-SESSION_MS = 10000
+SESSION_MS = generous(10) * 1000
 PAUSE = 0.05
 
 
@@ -81,14 +84,18 @@ class Witness(threading.Thread):
 
 
 def main():
-    ports = [int(port) for port in sys.argv[1:]]
+    flag, ports = Path(sys.argv[1]), [int(port) for port in sys.argv[2:]]
     witnesses = [Witness(number, ports) for number in range(len(ports))]
     for witness in witnesses:
         witness.start()
     while not all(witness.written or witness.wrong for witness in witnesses):
         time.sleep(0.01)
     print("ready", flush=True)
-    sys.stdin.read()
+    while not select.select([sys.stdin], [], [], PAUSE)[0]:
+        if any((asked := witness.asked) and witness.is_alive() and time.monotonic() - asked[1] > 1 for witness in witnesses):
+            flag.touch()
+        else:
+            flag.unlink(missing_ok=True)
     for witness in witnesses:
         witness.note(time.monotonic())
     print(json.dumps({

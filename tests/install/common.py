@@ -16,6 +16,7 @@ sys.path.append(str(HERE.parent / "lib"))
 
 import namespaces  # noqa: E402
 import servers  # noqa: E402
+import skips  # noqa: E402
 
 REPOSITORY = servers.REPOSITORY
 MANUAL = REPOSITORY / "deploy/manual"
@@ -27,8 +28,7 @@ class Failed(Exception):
     pass
 
 
-class NotRun(Exception):
-    """This machine lacks what a check needs."""
+NotRun = skips.Skipped
 
 
 def expect(condition, otherwise):
@@ -89,13 +89,15 @@ def judge(step, checks):
         try:
             outcome, note = "ok", check()
         except NotRun as why:
-            outcome, note = "not run", why
+            skips.tell(f"{step} {name}", why)
+            outcomes.append("skipped")
+            continue
         except Failed as why:
             outcome, note = "FAILED", why
         except Exception:
             outcome, note = "FAILED", traceback.format_exc()
         outcomes.append(outcome)
         print(f"  {outcome}: {name} ({time.monotonic() - begun:.1f} s){f': {note}' if note else ''}", flush=True)
-    idle = f", {outcomes.count('not run')} not run" if "not run" in outcomes else ""
+    idle = f", {outcomes.count('skipped')} skipped" if "skipped" in outcomes else ""
     print(f"{step}: {outcomes.count('ok')} passed, {outcomes.count('FAILED')} failed{idle}")
     sys.exit("FAILED" in outcomes)

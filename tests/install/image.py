@@ -128,7 +128,7 @@ def three_pods_are_killed_emptied_and_rolled():
     bridge = podman("network", "inspect", "--format={{.NetworkInterface}}", "ensemble").strip()
     run("sh", "-ec", f"ip link add {bridge} address 02:00:00:00:00:01 up type bridge; ip address add 10.89.0.1/24 dev {bridge}")
     member(1)
-    expect("RK1505" in podman("exec", "zk1", "ringkeeper", "health", "--wait", "1", fails=True), "healthy without a quorum")
+    expect("RK1505" in podman("exec", "zk1", "ringkeeper", "health", "--wait", "5", fails=True), "healthy without a quorum")
     member(2)
     member(3)
     [leader] = [n for n in ids if "leader" in healthy(f"zk{n}")]

@@ -11,7 +11,7 @@ import importlib
 import os
 import sys
 
-from common import REPOSITORY, judge, namespaces, run, servers, with_tools
+from common import REPOSITORY, judge, namespaces, run, servers, skips, with_tools
 
 PARTS = ["reference", "manual", "formats", "chart", "release", "image", "moving"]
 
@@ -27,7 +27,7 @@ if namespaces.are_entered():
     run("mount", "-t", "tmpfs", "tmpfs", "/run")
     os.environ["TMPDIR"] = "/run"  # Images and roots are copied often, and nothing here judges a disk.
 else:
-    servers.install("installing", "jars39", "sasl")
+    skips.need_for_step("install", "installing", "debian", "jars39", "sasl")
     run("cargo", "fetch", "--locked", cwd=REPOSITORY)
     namespaces.enter()
 with_tools()

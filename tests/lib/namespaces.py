@@ -1,6 +1,7 @@
 """A machine of its own for a test: its network, its mounts and its processes. What it starts ends with it."""
 
 import os
+import shutil
 import subprocess
 import sys
 
@@ -8,7 +9,7 @@ UNSHARE = ["unshare", *(["--map-root-user"] if os.geteuid() else []), "--net", "
 
 
 def are_allowed():
-    return subprocess.run([*UNSHARE, "true"], capture_output=True).returncode == 0
+    return bool(shutil.which("unshare")) and subprocess.run(around("true"), capture_output=True).returncode == 0
 
 
 def are_entered():

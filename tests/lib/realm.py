@@ -14,11 +14,12 @@ import time
 from pathlib import Path
 
 import servers
+import skips
 
 
 class Realm:
     def __init__(self, principals, name="TEST.LOCAL"):
-        servers.install("kerberos")
+        skips.need("kerberos")
         self.directory = Path(tempfile.mkdtemp(prefix="ringkeeper-realm-"))
         self.name = name
         self.port = servers.unused_ports(1)[0]
@@ -53,7 +54,7 @@ class Realm:
             raise RuntimeError(f"{program} {words}: {done.stdout}{done.stderr}")
 
     def __enter__(self):
-        deadline = time.monotonic() + 10
+        deadline = time.monotonic() + 60
         while time.monotonic() < deadline and self.process.poll() is None:
             log = self.directory / "kdc.log"
             if log.exists() and "commencing operation" in log.read_text():

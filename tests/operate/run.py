@@ -15,6 +15,7 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 
 from common import servers
+import skips
 
 CHECKS = [
     "reconfig.as_apache rk,rk,rk,rk",
@@ -35,8 +36,9 @@ LONG = [
 def run(check):
     began = time.monotonic()
     done = subprocess.run([sys.executable, __file__, "--one", *check.split()], stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
-    verdict = "FAILED" if done.returncode else "skipped" if "NOT RUN" in done.stdout else "ok"
-    print(f"{verdict} {check} ({time.monotonic() - began:.0f} s) {done.stdout.strip()}", flush=True)
+    verdict = "FAILED" if done.returncode else "skipped" if "SKIPPED: " in done.stdout else "ok"
+    heading = "" if verdict == "skipped" else f"{verdict} {check} ({time.monotonic() - began:.0f} s) "
+    print(f"{heading}{done.stdout.strip()}", flush=True)
     return verdict
 
 
@@ -51,13 +53,16 @@ def main():
         servers.die_with_parent()
         importlib.import_module("cluster").limit_seconds(600)
         module, check = options.names[0].split(".")
-        print(getattr(importlib.import_module(module), check)(*options.names[1:]) or "")
+        try:
+            print(getattr(importlib.import_module(module), check)(*options.names[1:]) or "")
+        except skips.Skipped as reason:
+            skips.tell(f"operate {' '.join(options.names)}", reason)
         return 0
-    servers.install("debian", "jars39", "kazoo", "cclient")
+    skips.need_for_step("operate", "debian", "jars39", "kazoo", "cclient")
     chosen = [check for check in CHECKS + LONG * options.long if check.startswith(tuple(options.names) or "")]
     with ThreadPoolExecutor(3) as pool:
         results = list(pool.map(run, chosen))
-    print(f"operate: {results.count('ok')} passed, {results.count('FAILED')} failed, {results.count('skipped')} not run")
+    print(f"operate: {results.count('ok')} passed, {results.count('FAILED')} failed, {results.count('skipped')} skipped")
     return 0 if results and "FAILED" not in results else 1
 
 

@@ -10,6 +10,7 @@ import urllib.request
 from common import LONG, Changing, Failed, command, expect, servers, wait_for, wire
 from client import Refused
 from disk import Disks
+from skips import Skipped
 
 
 def with_admin_ports(cluster):
@@ -41,7 +42,7 @@ def reload(member, lines):
 
 
 def quorum_is_named(cluster, at_leader):
-    """Pauses the members that a write needs. False if a busy machine has made that an election, or another stage longer."""
+    """Pauses the members that a write needs. The pause is far shorter than syncLimit, and longer than any other stage."""
     cluster.settle()
     leader, followers, path = cluster.leader(), cluster.followers(), f"/at{time.monotonic_ns()}"
     asked, held = (leader, followers) if at_leader else (followers[0], [leader])
@@ -49,24 +50,21 @@ def quorum_is_named(cluster, at_leader):
         for member in held:
             member.pause()
         send(client, (wire.CREATE, wire.create(path)), (wire.DELETE, wire.path_version("/absent")))
-        time.sleep(0.2)
+        time.sleep(3)
         for member in held:
             member.resume()
-        try:
-            client._reply(1), client._reply(1)
-        except ConnectionError:
-            return False
+        client._reply(1), client._reply(1)
         it = found(asked, path)
         expect((it["op"], it["session"], it["address"]) == ("create", hex(client.session), "%s:%d" % client.link.getsockname()), it)
         expect(found(asked, "/absent")["error"] == "NoNode" and "RK6010" in asked.words, "the failed write or the line in the log is missing")
-        return it["stage"] == "quorum" and it["stages_ms"]["quorum"] > 150
+        expect(it["stage"] == "quorum" and it["stages_ms"]["quorum"] > 150, it)
 
 
 def slow_requests():
     """Something is held up on purpose, and the list must name that stage."""
-    with with_admin_ports(Changing("rk,rk,rk", "ringkeeper.slowRequestMs=50\n")) as cluster:
+    with with_admin_ports(Changing("rk,rk,rk", "ringkeeper.slowRequestMs=50\n", init=20, sync=20)) as cluster:
         for at_leader in True, False:
-            wait_for("the quorum is named", lambda: quorum_is_named(cluster, at_leader), LONG)
+            quorum_is_named(cluster, at_leader)
         leader = cluster.leader()
         with leader.connect() as client:
             client.create("/large", bytes(300_000))
@@ -98,7 +96,7 @@ def slow_disk():
     cluster.disks = Disks(1)
     with cluster, cluster[1].connect() as client:
         if not cluster.disks.can_slow_down(1, cluster[1].data):
-            return "NOT RUN: this machine cannot slow a disk down"
+            raise Skipped("it needs a control group that limits writes to this disk (root)")
         cluster.disks.slow_down(1, cluster[1].data, 2)
         wait_for("the disk is named", lambda: client.set("/", b"") and any(it["stage"] == "disk" for it in slow(cluster[1])), LONG)
 

@@ -1,5 +1,6 @@
 """Every way to log in, for the shell and for zkCli.sh."""
 
+import skips
 from realm import Realm
 from rig import CERTIFICATES, LOGINS, SASL, Line, Running, has, servers
 
@@ -39,6 +40,7 @@ def tls(rig):
 
 
 def kerberos(rig):
+    skips.need("kerberos", "pykerberos")
     with Realm(["alice", "zookeeper/localhost"]) as realm:
         login = rig.folder / "kerberos.conf"
         login.write_text(realm.section("Server", "zookeeper/localhost") + realm.section("Client", "alice"))

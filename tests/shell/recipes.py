@@ -95,8 +95,8 @@ def watches_move_to_the_next_server(rig):
 
 def a_holder_that_is_cut_off_stops_first(rig):
     line = Line(rig)
-    tail = rig.start("-s", line.address, "--session-timeout", "4", "tail", "/after")
-    holder = rig.start("-s", line.address, "--session-timeout", "8", "lock", "/l/cut", "--", "sh", "-c", "trap '' TERM; sleep 300 & echo $!; wait")
+    tail = rig.start("-s", line.address, "--session-timeout", "8", "tail", "/after")
+    holder = rig.start("-s", line.address, "--session-timeout", "16", "lock", "/l/cut", "--", "sh", "-c", "trap '' TERM; sleep 300 & echo $!; wait")
     grandchild = holder.says(r"(\d+)\n")[1]
     tail.says("start")
     line.is_silent = True

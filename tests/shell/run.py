@@ -12,9 +12,10 @@ from pathlib import Path
 sys.path.append(str(Path(__file__).resolve().parent.parent / "lib"))
 
 import servers  # noqa: E402
+import skips  # noqa: E402
 
 servers.use_venv()
-servers.install("debian", "jars39", "kerberos", "pykerberos")
+skips.need_for_step("shell", "debian", "jars39")
 
 from rig import Rig  # noqa: E402, I001
 from common import judge, named  # noqa: E402

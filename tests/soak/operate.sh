@@ -3,4 +3,4 @@
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 cargo build --release --locked
-RINGKEEPER_BIN=$PWD/target/release/ringkeeper exec python3 tests/operate/run.py --long "$@"
+RINGKEEPER_FIGURES=1 RINGKEEPER_BIN=$PWD/target/release/ringkeeper exec python3 tests/operate/run.py --long "$@"
