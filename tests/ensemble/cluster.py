@@ -22,7 +22,7 @@ TESTS = Path(__file__).resolve().parent.parent
 sys.path[:0] = [str(TESTS / "lib"), str(TESTS / "parity"), str(TESTS / "ensemble")]
 
 import servers  # noqa: E402
-from bounds import generous  # noqa: E402
+from bounds import FIGURES, generous  # noqa: E402
 from client import Refused  # noqa: E402
 from clock import Clocks  # noqa: E402
 from disk import Disks  # noqa: E402
@@ -34,6 +34,8 @@ KINDS |= {kind: kind for kind in servers.TARGETS}
 # For short ticks: a session that must outlive a member's start may ask for a minute instead of twenty ticks.
 LONG_SESSION_MS = 60000
 LONG_SESSIONS = f"maxSessionTimeout={LONG_SESSION_MS}\n"
+# Where no election may happen. A leader of ours is left after a silence of a quarter tick at most: 350 ms at the usual tick, 4 s at this one.
+CALM_TICK = 2000 if FIGURES else 16000
 _open = set()
 
 

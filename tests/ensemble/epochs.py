@@ -26,12 +26,12 @@ sys.path[:0] = [str(TESTS / "lib"), str(TESTS / "parity")]
 import servers  # noqa: E402
 from bounds import FIGURES  # noqa: E402
 from client import Client  # noqa: E402
-from cluster import Cluster, Failed, kinds, limit_seconds, wait_for  # noqa: E402
+from cluster import CALM_TICK, Cluster, Failed, kinds, limit_seconds, wait_for  # noqa: E402
 
 TXNS = 3000
 # A member that voted in vain is back well within this; one that waits for initLimit takes a minute.
 RESTART_SECONDS_MAX = 5.0 if FIGURES else 30.0
-# A change of epoch that waits for syncLimit takes 10 s.
+# A change of epoch that waits for a tick or for syncLimit takes longer.
 GAP_MS_MAX = 200 if FIGURES else 8000
 
 
@@ -76,7 +76,7 @@ class Person(threading.Thread):
 def used(options):
     settings = f"testingonly.initialZxid={2**32 - 1 - TXNS}\n" + ("localSessionsEnabled=true\n" if options.local else "")
     ours = set(options.voters) == {"ringkeeper"}
-    with Cluster(options.voters, observers=options.observers, settings=settings) as cluster:
+    with Cluster(options.voters, observers=options.observers, tick=CALM_TICK, settings=settings) as cluster:
         with cluster.leader().connect() as client:
             client.ensure("/epochs")
         ending = threading.Event()

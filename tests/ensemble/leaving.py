@@ -21,7 +21,7 @@ import subprocess
 import threading
 import time
 
-from cluster import TESTS, Cluster, kinds, limit_seconds, servers
+from cluster import CALM_TICK, TESTS, Cluster, kinds, limit_seconds, servers
 from member import expect, wait_for
 from bounds import FIGURES
 
@@ -164,7 +164,7 @@ def main():
     servers.exit_on_signal()
     limit_seconds(600)
     # Segments of the default size: a hand-over may meet the filling of the next one.
-    cluster, told = Cluster(options.voters, prealloc=65536), []
+    cluster, told = Cluster(options.voters, tick=2000 if options.figures else CALM_TICK, prealloc=65536), []
     for member in cluster.members:
         member.is_stopping = False
         if member.kind == "ringkeeper":

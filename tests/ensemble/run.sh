@@ -63,8 +63,8 @@ if [ "$matrix" = apache ]; then
     part rolling rolling --start a38,a38,a38 --to a39 --how convert --znodes "$znodes"
 elif [ "$matrix" = short ]; then
     part loopback basic rk,rk,rk --observers rk
-    part loopback basic a38,a39,rk --observers a38 --leader rk
-    part basics basic rk,rk,a39 --observers rk --leader a39
+    part basics basic a38,a39,rk --observers a38 --leader rk
+    part loopback basic rk,rk,a39 --observers rk --leader a39
     part basics leaving rk,rk,rk
     part basics leaving a39,rk,rk --parts handover --times 2
     part basics learners --apache a39 --only diff_from_disk --only an_observer_without_a_journal \

@@ -42,7 +42,7 @@ def reload(member, lines):
 
 
 def quorum_is_named(cluster, at_leader):
-    """Pauses the members that a write needs. The pause is far shorter than syncLimit, and longer than any other stage."""
+    """Pauses the members that a write needs. The pause is longer than any other stage, and too short for an election at this tick."""
     cluster.settle()
     leader, followers, path = cluster.leader(), cluster.followers(), f"/at{time.monotonic_ns()}"
     asked, held = (leader, followers) if at_leader else (followers[0], [leader])
@@ -62,7 +62,7 @@ def quorum_is_named(cluster, at_leader):
 
 def slow_requests():
     """Something is held up on purpose, and the list must name that stage."""
-    with with_admin_ports(Changing("rk,rk,rk", "ringkeeper.slowRequestMs=50\n", init=20, sync=20)) as cluster:
+    with with_admin_ports(Changing("rk,rk,rk", "ringkeeper.slowRequestMs=50\n", tick=60000)) as cluster:
         for at_leader in True, False:
             quorum_is_named(cluster, at_leader)
         leader = cluster.leader()
