@@ -28,6 +28,7 @@ from clock import Clocks  # noqa: E402
 from disk import Disks  # noqa: E402
 from member import Failed, Member, wait_for  # noqa: E402
 from network import Network, usable  # noqa: E402
+from skips import Skipped  # noqa: E402
 
 KINDS = {"a38": "apache38", "a39": "apache39", "rk": "ringkeeper"}
 KINDS |= {kind: kind for kind in servers.TARGETS}
@@ -96,7 +97,7 @@ class Cluster:
         return all(member.status() for member in self.members)
 
     def __exit__(self, kind, *_):
-        if kind is not None and kind is not SystemExit:
+        if kind not in (None, SystemExit, Skipped):
             self.report()
         self.close()
 
