@@ -22,14 +22,21 @@ TESTS = Path(__file__).resolve().parent.parent
 sys.path[:0] = [str(TESTS / "lib"), str(TESTS / "parity"), str(TESTS / "ensemble")]
 
 import servers  # noqa: E402
+from bounds import FIGURES, generous  # noqa: E402
 from client import Refused  # noqa: E402
 from clock import Clocks  # noqa: E402
 from disk import Disks  # noqa: E402
 from member import Failed, Member, wait_for  # noqa: E402
 from network import Network, usable  # noqa: E402
+from skips import Skipped  # noqa: E402
 
 KINDS = {"a38": "apache38", "a39": "apache39", "rk": "ringkeeper"}
 KINDS |= {kind: kind for kind in servers.TARGETS}
+# For short ticks: a session that must outlive a member's start may ask for a minute instead of twenty ticks.
+LONG_SESSION_MS = 60000
+LONG_SESSIONS = f"maxSessionTimeout={LONG_SESSION_MS}\n"
+# Where no election may happen. A leader of ours is left after a silence of a quarter tick at most: 350 ms at the usual tick, 4 s at this one.
+CALM_TICK = 2000 if FIGURES else 16000
 _open = set()
 
 
@@ -90,7 +97,7 @@ class Cluster:
         return all(member.status() for member in self.members)
 
     def __exit__(self, kind, *_):
-        if kind is not None and kind is not SystemExit:
+        if kind not in (None, SystemExit, Skipped):
             self.report()
         self.close()
 
@@ -294,6 +301,8 @@ atexit.register(_close_all)
 
 def limit_seconds(seconds):
     """Ends the program, servers included, when it takes longer than anything reasonable."""
+    seconds = int(generous(seconds))
+
     def end(*_):
         print(f"gave up after {seconds} s", flush=True)
         _close_all()
