@@ -10,7 +10,7 @@ use crate::options::{Load, Options};
 use crate::party::Party;
 use crate::server::Server;
 
-/// The release binary that was built along with this benchmark.
+/// The binary that cargo built along with this benchmark, in the same profile.
 pub fn binary() -> &'static str {
     env!("CARGO_BIN_EXE_ringkeeper")
 }

@@ -9,7 +9,6 @@ use crate::options::{Kind, Load, Options};
 use crate::party::Party;
 use crate::server::Manner;
 use crate::single::Single;
-use crate::wanted;
 
 /// How long an ensemble is idle before its memory is looked at.
 pub const IDLE: Duration = Duration::from_secs(8);
@@ -34,7 +33,6 @@ pub struct Figures {
 
 pub struct LoadResult {
     pub title: String,
-    pub wanted: &'static str,
     pub figures: Vec<Figures>,
 }
 
@@ -63,7 +61,7 @@ pub fn measure(options: &Options, kinds: &[Kind], loads: &[Load]) -> Result<(Vec
         let mut parties = warm_parties(options, kinds, &manner)?;
         for load in loads {
             let figures = measure_row(options, &mut parties, load)?;
-            results.push(LoadResult { title: load.title(), wanted: wanted::plain(load, options.ensemble), figures });
+            results.push(LoadResult { title: load.title(), figures });
         }
         if options.ensemble {
             std::thread::sleep(IDLE);

@@ -110,13 +110,20 @@ pub fn describe(options: &Options, kinds: &[Kind]) -> Result<String, String> {
         text += " The floor: constant answers, durable writes.";
     }
     if kinds.contains(&Kind::Ringkeeper) {
-        let built = options.candidate_cmd.clone().unwrap_or(format!("ringkeeper {}", env!("CARGO_PKG_VERSION")));
+        let built = options.candidate_cmd.clone().unwrap_or_else(this_build);
         text += &format!(" Candidate: {built}.");
     }
     if let Some(path) = &options.before {
         text += &format!(" Before: {}.", path.display());
     }
     Ok(text + "\n")
+}
+
+/// Cargo does not tell a program its profile, so the binary's path is shown in its place.
+fn this_build() -> String {
+    let binary = Path::new(crate::generator::binary());
+    let shown = binary.strip_prefix(env!("CARGO_MANIFEST_DIR")).unwrap_or(binary);
+    format!("ringkeeper {} ({})", env!("CARGO_PKG_VERSION"), shown.display())
 }
 
 /// The version is in the name of the file that Debian's link stands beside.

@@ -27,7 +27,6 @@
 //!     single      memory, restarts, sessions, watchers
 //!     tails       the slowest requests while something else goes on
 //!     tls         throughput, handshakes and memory with TLS
-//!     wanted      the goals
 //!     machine     what this was measured on
 //!     table       the tables
 
@@ -43,7 +42,6 @@ mod single;
 mod table;
 mod tails;
 mod tls;
-mod wanted;
 
 use clap::Parser;
 

@@ -8,14 +8,12 @@ use crate::machine;
 use crate::options::{Kind, Options};
 use crate::party::Party;
 use crate::server::Manner;
-use crate::wanted;
 
 /// A measurement that is one number; smaller is better.
 pub struct Single {
     pub title: String,
     pub unit: &'static str,
     pub values: Vec<(Kind, f64)>,
-    pub wanted: Option<f64>,
 }
 
 /// What was measured of each kind, round by round.
@@ -25,11 +23,7 @@ impl Single {
     /// The medians.
     pub fn new(title: String, unit: &'static str, kinds: &[Kind], values: &mut [Vec<f64>]) -> Single {
         let values = kinds.iter().zip(values).map(|(kind, values)| (*kind, median(values))).collect();
-        Single { title, unit, values, wanted: None }
-    }
-
-    pub fn wanting(self, wanted: f64) -> Single {
-        Single { wanted: Some(wanted), ..self }
+        Single { title, unit, values }
     }
 }
 
@@ -47,7 +41,7 @@ pub fn measure_watchers(options: &Options, kinds: &[Kind], count: usize) -> Resu
     let title = format!("{count} watchers of one znode told");
     if let Err(why) = machine::allow_files(count + OTHER_FILES) {
         eprintln!("versus: {count} watchers are left out: {why}");
-        return Ok(Single { title, unit: "ms", values: Vec::new(), wanted: None });
+        return Ok(Single { title, unit: "ms", values: Vec::new() });
     }
     let crowd = count > CONNECTIONS_PER_ADDRESS;
     let jvm = if crowd { &options.jvm_znodes } else { &options.jvm };
@@ -89,7 +83,7 @@ pub fn measure_sessions(options: &Options, kinds: &[Kind]) -> Result<Single, Str
             values.push(bytes);
         }
     }
-    Ok(Single::new(format!("{count} idle sessions, each"), "bytes", kinds, &mut values).wanting(wanted::SESSION_BYTES))
+    Ok(Single::new(format!("{count} idle sessions, each"), "bytes", kinds, &mut values))
 }
 
 /// Memory and disk with many znodes, and the memory of a second shard, which only ringkeeper has.
@@ -117,14 +111,12 @@ pub fn measure_znodes(options: &Options, kinds: &[Kind]) -> Result<Vec<Single>, 
     let znodes = format!("{} znodes of 100 bytes", options.znodes);
     let mut singles = vec![
         Single::new(format!("{znodes}, resident"), "MB", kinds, &mut resident),
-        Single::new(format!("{znodes}, each"), "bytes", kinds, &mut each).wanting(wanted::ZNODE_BYTES),
+        Single::new(format!("{znodes}, each"), "bytes", kinds, &mut each),
         Single::new("on disk with them".into(), "MB", kinds, &mut disk),
     ];
     if !further.is_empty() {
         let title = "each of them, for a second shard".into();
-        singles.push(
-            Single::new(title, "bytes", &[Kind::Ringkeeper], &mut [further]).wanting(wanted::FURTHER_SHARD_BYTES),
-        );
+        singles.push(Single::new(title, "bytes", &[Kind::Ringkeeper], &mut [further]));
     }
     Ok(singles)
 }

@@ -95,7 +95,7 @@ fn explained(mut text: String) -> String {
 fn table_of(figure: &Figure, results: &[LoadResult], kinds: &[Kind]) -> String {
     let title = format!("{}, connections x outstanding", figure.title);
     let names = kinds.iter().map(Kind::to_string);
-    let last = ratio_titles(kinds).chain(["to the floor".into()]).chain(figure.is_rate.then(|| "wanted".into()));
+    let last = ratio_titles(kinds).chain(["to the floor".into()]);
     let mut text = heading(std::iter::once(title).chain(names).chain(last).collect());
     for result in results {
         let values: Vec<(Kind, f64)> = result.figures.iter().map(|f| (f.kind, (figure.read)(f))).collect();
@@ -106,8 +106,7 @@ fn table_of(figure: &Figure, results: &[LoadResult], kinds: &[Kind]) -> String {
             let marks = if figure.is_rate { marks(figures.disturbed, figures.generator) } else { String::new() };
             (figure.show)((figure.read)(figures)) + &marks
         });
-        let last =
-            ratios(&values, kinds).chain([ratio(ours, floor)]).chain(figure.is_rate.then(|| result.wanted.into()));
+        let last = ratios(&values, kinds).chain([ratio(ours, floor)]);
         text += &line(std::iter::once(result.title.clone()).chain(shown).chain(last));
     }
     text
@@ -130,7 +129,7 @@ pub fn tls(rows: &[TlsRow], kinds: &[Kind]) -> String {
         let show = |one: &Rate| if is_rate { with_marks(one) } else { seconds(one.cpu_us) };
         let mut names = vec![title.to_owned()];
         names.extend(kinds.iter().map(|kind| format!("{kind} TLS")).chain(["ringkeeper plain".into()]));
-        names.extend(ratio_titles(kinds).chain(["to plain".into()]).chain(is_rate.then(|| "wanted".into())));
+        names.extend(ratio_titles(kinds).chain(["to plain".into()]));
         let mut text = heading(names);
         for row in rows {
             let values: Vec<(Kind, f64)> = row.secure.iter().map(|one| (one.kind, read(one))).collect();
@@ -139,7 +138,6 @@ pub fn tls(rows: &[TlsRow], kinds: &[Kind]) -> String {
             cells.push(row.plain.as_ref().map_or("-".into(), show));
             cells.extend(ratios(&values, kinds));
             cells.push(ratio(of(&values, Kind::Ringkeeper), row.plain.as_ref().map(read)));
-            cells.extend(is_rate.then(|| row.wanted.to_owned()));
             text += &line(cells);
         }
         text
@@ -150,7 +148,7 @@ pub fn tls(rows: &[TlsRow], kinds: &[Kind]) -> String {
 /// The measurements of one number; smaller is better.
 pub fn single(singles: &[Single], kinds: &[Kind]) -> String {
     let mut names = vec!["measurement".to_owned()];
-    names.extend(kinds.iter().map(Kind::to_string).chain(ratio_titles(kinds)).chain(["wanted".into()]));
+    names.extend(kinds.iter().map(Kind::to_string).chain(ratio_titles(kinds)));
     let mut text = heading(names);
     for single in singles {
         let show = |value: Option<f64>| {
@@ -161,7 +159,7 @@ pub fn single(singles: &[Single], kinds: &[Kind]) -> String {
         };
         let mut cells = vec![single.title.clone()];
         cells.extend(kinds.iter().map(|kind| show(of(&single.values, *kind))));
-        cells.extend(ratios(&single.values, kinds).chain([show(single.wanted)]));
+        cells.extend(ratios(&single.values, kinds));
         text += &line(cells);
     }
     text

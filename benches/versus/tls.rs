@@ -9,7 +9,6 @@ use crate::options::{Kind, Load, Options};
 use crate::party::Party;
 use crate::server::Manner;
 use crate::single::Single;
-use crate::wanted;
 
 const CERTIFICATES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/certificates");
 pub const TERMS: &str = "TLS 1.3 with X25519 and AES-256-GCM; server and clients show certificates with P-256 keys.";
@@ -34,7 +33,6 @@ pub struct Rate {
 
 pub struct TlsRow {
     pub title: String,
-    pub wanted: &'static str,
     pub secure: Vec<Rate>,
     pub plain: Option<Rate>,
 }
@@ -64,7 +62,7 @@ pub fn measure(options: &Options, kinds: &[Kind]) -> Result<(Vec<TlsRow>, Single
         let load = Load { workload, connections: 128, outstanding, at_follower: false, spin: false };
         let mut secure: Vec<Rate> = load::measure_row(options, &mut parties, &load)?.iter().map(load_rate).collect();
         let plain = secure.pop();
-        rows.push(TlsRow { title: load.title(), wanted: wanted::tls(&load), secure, plain });
+        rows.push(TlsRow { title: load.title(), secure, plain });
     }
     parties.truncate(kinds.len());
     for (measure, title) in HANDSHAKES {
@@ -77,7 +75,7 @@ pub fn measure(options: &Options, kinds: &[Kind]) -> Result<(Vec<TlsRow>, Single
         })?;
         let rates = kinds.iter().zip(&rounds).map(|(kind, rounds)| handshake_rate(options, *kind, measure, rounds));
         let secure = rates.collect::<Result<_, _>>()?;
-        rows.push(TlsRow { title: title.into(), wanted: wanted::HANDSHAKES, secure, plain: None });
+        rows.push(TlsRow { title: title.into(), secure, plain: None });
     }
     Ok((rows, memory))
 }
@@ -96,7 +94,7 @@ fn start(options: &Options, kinds: &[Kind]) -> Result<(Vec<Party>, Single), Stri
         parties.push(party);
     }
     let memory = Single::new(format!("{count} idle TLS sessions, each (one round)"), "bytes", kinds, &mut bytes);
-    Ok((parties, memory.wanting(wanted::TLS_SESSION_BYTES)))
+    Ok((parties, memory))
 }
 
 fn load_rate(figures: &Figures) -> Rate {

@@ -12,7 +12,8 @@
 //! shard. So a committed transaction gets into the mailboxes of all shards at once, before any answer about it is sent.
 //! And a shard reads its mailbox after it has received a request and before it serves it.
 //!
-//! The driver is the only work of its thread. It sleeps in the poller, with one system call.
+//! The driver is the only work of its thread. It sleeps in the poller, with one system call. A sleep in glommio's
+//! reactor takes a dozen, and a member is woken four times for a write.
 
 use std::collections::VecDeque;
 use std::io;

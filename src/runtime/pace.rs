@@ -1,7 +1,7 @@
 //! How fast a new segment is filled with zeros. Whoever syncs on the same disk waits for the zeros that were written before.
 //!
 //! So the filling only keeps ahead of the journal. It does not hurry in a short pause of the journal either: between two epochs the
-//! journal rests while the epoch files are synced, and every client waits for them (`tuning/experiments.md`).
+//! journal rests while the epoch files are synced, and every client waits for them.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};

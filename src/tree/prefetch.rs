@@ -2,7 +2,7 @@
 //!
 //! A lookup waits for memory three times: for the table of names, for the slot, and for the znode. Each wait begins when the one
 //! before has ended. For many paths each of the three is done in a short loop of its own, in which the processor waits for many
-//! places at once (`tuning/experiments.md`). The slots that it finds are kept for the lookups that follow.
+//! places at once. The slots that it finds are kept for the lookups that follow.
 
 use std::cell::Cell;
 use std::hint::black_box;

@@ -2,7 +2,8 @@
 //!
 //! A client may send reads and writes together. The reads before its first write are answered at once, and the other requests
 //! after the commit. That takes two sends, and a send costs as much as twenty reads. So in a turn with many such clients, the first
-//! replies wait for the others, and so does an event that joins them (`tuning/experiments.md`).
+//! replies wait for the others, and so does an event that joins them. This gains nothing where a commit takes longer than
+//! the wait.
 
 use std::io;
 use std::time::Duration;
