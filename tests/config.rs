@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use ringkeeper::admin::Word;
 use ringkeeper::base::limits;
-use ringkeeper::config::keys::{Class, KEYS, Origin};
+use ringkeeper::config::keys::{Class, KEYS, Origin, Reading};
 use ringkeeper::config::{
     Config, ConfigError, ConfigErrorKind, NoticeLevel, Outside, Place, Request, Role, Setting, assemble, placement,
 };
@@ -135,7 +135,7 @@ fn every_key_does_what_its_class_says() {
                 );
                 seen[1] += 1;
             }
-            Class::Pointless(..) => {
+            Class::Pointless(reading, _) => {
                 // Some are read strictly, as booleans or numbers.
                 let config = if name.starts_with("server.") {
                     // In zoo.cfg this would be a member line.
@@ -143,6 +143,11 @@ fn every_key_does_what_its_class_says() {
                         .with("/c/zoo.cfg", BASE)
                         .variable_is("JVMFLAGS", &format!("-Dzookeeper.{name}=7"));
                     world.load().unwrap()
+                } else if matches!(reading, Reading::Flag(_)) {
+                    good(&line("true"))
+                } else if name == "serverCnxnFactory" {
+                    assert!(warnings(&good(&line("my.Own")))[0].contains("Java classes cannot be loaded"));
+                    good(&line("org.apache.zookeeper.server.NettyServerCnxnFactory"))
                 } else {
                     load(&line("7")).or_else(|_| load(&line("true"))).unwrap()
                 };
@@ -312,6 +317,12 @@ fn keys_without_a_meaning_here_are_not_reported_as_honoured() {
         ("maxBatchSize=100", "group commit has no timer"),
         ("snapshot.compression.method=gz", "a format of their own"),
         ("snapshot.trust.empty=true", "with or without a snapshot"),
+        ("enableEagerACLCheck=true", "as with false"),
+        ("leader.nodelay=false", "always have TCP_NODELAY"),
+        ("follower.nodelay=false", "always have TCP_NODELAY"),
+        ("multiAddress.reachabilityCheckEnabled=true", "no address is probed"),
+        ("multiAddress.reachabilityCheckTimeoutMs=50", "no address is probed"),
+        ("serverCnxnFactory=org.apache.zookeeper.server.NIOServerCnxnFactory", "one network layer"),
     ] {
         let config = good(line);
         let key = line.split('=').next().unwrap();
@@ -802,6 +813,14 @@ fn the_table_of_limits_is_true() {
         (
             "long lists that are not read yet",
             format!("{} above {}", limits::HTTP_LISTS_MAX, mib(limits::HTTP_SHORT_LIST_BYTES)),
+        ),
+        (
+            "the reply to a read waits for the commit of its client's next write",
+            format!(
+                "{} ms, and only in a turn with {} or more such clients",
+                limits::HELD_MS_MAX,
+                limits::HELD_CLIENTS_MIN
+            ),
         ),
         ("entries of an ACL", limits::ACL_ENTRIES_MAX.to_string()),
         ("watches set again at a stretch", limits::WATCHES_AT_ONCE.to_string()),

@@ -162,6 +162,8 @@ const GROUP_COMMIT: &str = "group commit has no timer here: what queues while on
 const STALE: &str = "a waiting request waits in its connection and goes with it";
 const TESTING: &str = "it exists for Apache's own tests";
 const JMX: &str = "there is no JMX here";
+const NO_PROBES: &str = "no address is probed: all are dialled at once, and the first that answers is taken";
+const NO_DELAY: &str = "connections between members always have TCP_NODELAY, as with true";
 
 fn is_x509(value: &str) -> bool {
     ["", "x509"].contains(&value)
@@ -200,7 +202,7 @@ pub static KEYS: &[Key] = &[
     key("clientPortListenBacklog", Native, "-1", Honoured(Reading::Native(I32_MIN, I32, |d, v| d.config.client.listen_backlog = (v > 0).then_some(v as u32))), "listen backlog; -1 = the platform's"),
     key("datadir.autocreate", Property, "true", Honoured(Flag(|d, v| d.config.journal.datadir_autocreate = v)), "create missing directories"),
     key("db.autocreate", Property, "true", Ensemble(Flag(|d, v| d.config.journal.db_autocreate = v)), "start empty when there is no data"),
-    key("serverCnxnFactory", Property, "", Honoured(Judged(judged::server_cnxn_factory)), "Apache's network classes; ringkeeper has one network layer"),
+    key("serverCnxnFactory", Property, "", Pointless(Judged(judged::server_cnxn_factory), "there is one network layer, and it speaks TLS, too"), "Apache's network class"),
 
     // Cluster: CF-40 to CF-75.
     key("server.*", Native, "", Ensemble(Judged(judged::member_line)), "a member of the ensemble"),
@@ -210,7 +212,7 @@ pub static KEYS: &[Key] = &[
     key("initLimit", Native, "0", Ensemble(Reading::Native(0, I32, |d, v| d.config.quorum.init_limit_ticks = v as u32)), "ticks to connect and synchronize"),
     key("syncLimit", Native, "0", Ensemble(Reading::Native(0, I32, |d, v| d.config.quorum.sync_limit_ticks = v as u32)), "ticks a learner may lag"),
     key("connectToLearnerMasterLimit", Native, "0", Ensemble(Reading::Native(0, I32, |d, v| d.config.quorum.connect_to_learner_master_limit_ticks = v as u32)), "ticks for the connect phase; 0 = initLimit"),
-    key("peerType", Native, "participant", Ensemble(Judged(judged::peer_type)), "participant or observer"),
+    key("peerType", Native, "participant", Ensemble(Judged(judged::peer_type)), "participant or observer; only compared with this server's line server.N, which decides"),
     key("electionAlg", Native, "3", Ensemble(Judged(judged::election_alg)), "only 3"),
     key("leaderServes", Property, "yes", Ensemble(Unless("no", |d, v| d.config.quorum.leader_serves = v)), "no = the leader takes no clients"),
     key("quorumListenOnAllIPs", Native, "false", Ensemble(NativeBool(|d, v| d.config.quorum.quorum_listen_on_all_ips = v)), "bind quorum and election ports everywhere"),
@@ -237,16 +239,16 @@ pub static KEYS: &[Key] = &[
     key("forward_learner_requests_to_commit_processor_disabled", Property, "false", Pointless(UNREAD, "there is no such processor here"), "Apache's pipeline"),
     key("follower.skipLearnerRequestToNextProcessor", Property, "false", Pointless(UNREAD, "there is no such processor here"), "Apache's pipeline"),
     key("multiAddress.enabled", NativeOrProperty, "false", Ensemble(NativeBool(|d, v| d.config.quorum.multi_address_enabled = v)), "several addresses per member"),
-    key("multiAddress.reachabilityCheckEnabled", NativeOrProperty, "true", Ensemble(NativeBool(|d, v| d.config.quorum.multi_address_reachability_check_enabled = v)), "probe them"),
-    key("multiAddress.reachabilityCheckTimeoutMs", NativeOrProperty, "1000", Ensemble(Reading::Native(0, I32, |d, v| d.config.quorum.multi_address_reachability_check_timeout_ms = v as u32)), "ms"),
+    key("multiAddress.reachabilityCheckEnabled", NativeOrProperty, "true", Pointless(NativeBool(|d, v| d.config.quorum.multi_address_reachability_check_enabled = v), NO_PROBES), "probe a member's addresses before one is dialled"),
+    key("multiAddress.reachabilityCheckTimeoutMs", NativeOrProperty, "1000", Pointless(Reading::Native(0, I32, |d, v| d.config.quorum.multi_address_reachability_check_timeout_ms = v as u32), NO_PROBES), "ms for such a probe"),
     key("oraclePath", Native, "", Ensemble(Text(|d, v| d.config.quorum.oracle_path = (!v.is_empty()).then(|| v.into()))), "file whose first character 1 lets this one of two voters go on without the other"),
     key("commitLogCount", Property, "500", Ensemble(Number(I32_MIN, I32, |d, v| d.config.quorum.commit_log_count = v.max(500) as u32)), "proposals kept for DIFF, at least 500"),
     key("snapshotSizeFactor", Property, "0.33", Ensemble(Real(f64::MIN, 1.0, |d, v| d.config.quorum.snapshot_size_factor = (v >= 0.0).then_some(v))), "learners get what they lack from the journal while that is below this share of a snapshot; 0 = always, negative = never"),
     key("forceSnapshotSync", Property, "false", Ensemble(Flag(|d, v| d.config.quorum.force_snapshot_sync = v)), "always SNAP"),
     key("localSessionsEnabled", Native, "false", Ensemble(NativeBool(|d, v| d.config.quorum.local_sessions_enabled = v)), "sessions known to one server only"),
     key("localSessionsUpgradingEnabled", Native, "false", Ensemble(NativeBool(|d, v| d.config.quorum.local_sessions_upgrading_enabled = v)), "local sessions become global for ephemerals"),
-    key("leader.nodelay", Bare, "true", Ensemble(Flag(|d, v| d.config.quorum.leader_nodelay = v)), "TCP_NODELAY of the leader"),
-    key("follower.nodelay", Bare, "true", Ensemble(Flag(|d, v| d.config.quorum.follower_nodelay = v)), "TCP_NODELAY of learners"),
+    key("leader.nodelay", Bare, "true", Pointless(Flag(|d, v| d.config.quorum.leader_nodelay = v), NO_DELAY), "TCP_NODELAY of the leader"),
+    key("follower.nodelay", Bare, "true", Pointless(Flag(|d, v| d.config.quorum.follower_nodelay = v), NO_DELAY), "TCP_NODELAY of learners"),
     key("standaloneEnabled", Native, "true", Ensemble(NativeBool(|d, v| d.config.quorum.standalone_enabled = v)), "one member runs standalone"),
     key("reconfigEnabled", Native, "false", Ensemble(NativeBool(|d, v| d.config.quorum.reconfig_enabled = v)), "membership may change at run time"),
 
@@ -320,7 +322,7 @@ pub static KEYS: &[Key] = &[
     key("enforce.auth.enabled", Property, "false", Honoured(Judged(judged::enforce_auth_enabled)), "every client must authenticate"),
     key("enforce.auth.schemes", Property, "", Honoured(Judged(judged::enforce_auth_schemes)), "by one of these schemes"),
     key("skipACL", Property, "no", Honoured(Exactly("yes", judged::skip_acl)), "every ACL check passes"),
-    key("enableEagerACLCheck", Property, "false", Ensemble(Flag(|d, v| d.config.auth.enable_eager_acl_check = v)), "check ACLs before queueing"),
+    key("enableEagerACLCheck", Property, "false", Pointless(Flag(|d, v| d.config.auth.enable_eager_acl_check = v), "the leader checks each write in its turn, as with false"), "the member that receives a write checks its ACL first"),
     key("ensembleAuthName", Property, "", Honoured(Text(judged::ensemble_names)), "names of this ensemble: a client that asks for another one by the scheme ensemble is turned away"),
     key("sasl.serverconfig", Property, "Server", Honoured(Judged(login::section)), "section of the login file for clients"),
     key("sasl.*", Property, "", Pointless(UNREAD, CLIENT), "SASL of Java clients"),

@@ -204,7 +204,7 @@ pub struct AuthConfig {
     pub keeps_sasl_failed: bool,
     /// Schemes of which a connection must hold an id before anything but auth. Empty = not enforced.
     pub enforce_auth_schemes: Vec<String>,
-    /// Check ACLs before a request is queued.
+    /// Has no effect: ACLs are checked in a write's turn, never before it is queued.
     pub enable_eager_acl_check: bool,
     /// Hard quota limits refuse writes.
     pub enforce_quota: bool,

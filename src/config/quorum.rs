@@ -55,7 +55,9 @@ pub struct QuorumConfig {
     pub observer_reconnect_delay_ms: u64,
     pub observer_election_delay_ms: u64,
     pub multi_address_enabled: bool,
+    /// Has no effect: no address is probed.
     pub multi_address_reachability_check_enabled: bool,
+    /// Has no effect either.
     pub multi_address_reachability_check_timeout_ms: u32,
     pub oracle_path: Option<PathBuf>,
     /// Committed proposals kept in memory for DIFF, at least 500.
@@ -65,7 +67,9 @@ pub struct QuorumConfig {
     pub force_snapshot_sync: bool,
     pub standalone_enabled: bool,
     pub reconfig_enabled: bool,
+    /// Has no effect: TCP_NODELAY is always on.
     pub leader_nodelay: bool,
+    /// Has no effect either.
     pub follower_nodelay: bool,
     /// How members prove to each other who they are; `None`: they need not, and cannot.
     pub guard: Option<GuardSettings>,
