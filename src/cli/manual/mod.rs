@@ -4,9 +4,12 @@
 //! pages.rs    the pages, written or generated       blocks.rs   Markdown -> headings, paragraphs, tables
 //! text.rs     blocks for a terminal                 roff.rs     blocks for man
 //! files.rs    the whole manual in a folder           reference.rs  pages made from tables
+//! copies_test.rs  keeps their copies in `deploy/manual/reference` true
 //! ```
 
 mod blocks;
+#[cfg(test)]
+mod copies_test;
 mod files;
 mod pages;
 mod reference;

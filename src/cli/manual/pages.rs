@@ -4,7 +4,7 @@ use super::reference;
 
 const WRITTEN: &[(&str, &str)] = &include!(concat!(env!("OUT_DIR"), "/pages.rs"));
 const ALERTS: &[(&str, &str)] = &include!(concat!(env!("OUT_DIR"), "/alerts.rs"));
-const CODES: &[(&str, &str)] = &include!(concat!(env!("OUT_DIR"), "/codes.rs"));
+pub const CODES: &[(&str, &str)] = &include!(concat!(env!("OUT_DIR"), "/codes.rs"));
 
 /// Documents that stand beside what they describe.
 const BORROWED: &[(&str, &str)] = &[

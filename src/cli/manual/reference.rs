@@ -1,4 +1,5 @@
-//! The pages that are made from the program's own tables, and so cannot be out of date.
+//! The pages that are made from the program's own tables. `deploy/manual/reference` has copies for readers of the sources,
+//! so links lead from there.
 
 use clap::CommandFactory;
 use ringkeeper::admin::{Metric, catalogue};
@@ -44,7 +45,7 @@ fn settings() -> String {
             Origin::NativeOrProperty | Origin::Property | Origin::PropertyOrBare => format!("`-Dzookeeper.{name}`"),
             Origin::Bare | Origin::Ours => format!("`-D{name}`"),
         };
-        let live = if LIVE_KEYS.contains(name) { "; changes [without a restart](reload.md)" } else { "" };
+        let live = if LIVE_KEYS.contains(name) { "; changes [without a restart](../reload.md)" } else { "" };
         chapters[chapter] += &format!("| `{name}` | {}{live} | {} | {flag} |\n", escaped(&doc), escaped(default));
     }
     format!("# Settings\n\nEach may stand in zoo.cfg. A `*` stands for any ending.\n{}", chapters.concat())
@@ -52,7 +53,7 @@ fn settings() -> String {
 
 fn variables() -> String {
     let mut page =
-        "# Variables of the image\n\nEach is one setting. [Containers](containers.md) has those that do more.\n\n\
+        "# Variables of the image\n\nEach is one setting. [Containers](../containers.md) has those that do more.\n\n\
                     | variable | setting | default of the image |\n|---|---|---|\n"
             .to_owned();
     for (key, names, _, default) in VARIABLES {
@@ -63,7 +64,7 @@ fn variables() -> String {
 
 fn metrics() -> String {
     let mut page =
-        "# Metrics\n\nAs [Prometheus](monitoring.md) gets them. The word `mntr` has ZooKeeper's with `zk_` in front, \
+        "# Metrics\n\nAs [Prometheus](../monitoring.md) gets them. The word `mntr` has ZooKeeper's with `zk_` in front, \
                     and a summary as `zk_avg_NAME`, `zk_max_NAME` and so on.\n\n| metric | | kind |\n|---|---|---|\n"
             .to_owned();
     let mut metrics = catalogue();
@@ -76,7 +77,7 @@ fn metrics() -> String {
 
 fn paths() -> String {
     let mut page =
-        "# HTTP paths\n\nAll that [the AdminServer](http.md) answers. `admin.commandURL` moves `/commands`.\n\n\
+        "# HTTP paths\n\nAll that [the AdminServer](../http.md) answers. `admin.commandURL` moves `/commands`.\n\n\
                     | path | | method |\n|---|---|---|\n"
             .to_owned();
     for route in ROUTES {
