@@ -1,0 +1,66 @@
+//! The names and exit codes of each release are still there: commands, flags, settings, routes, words and metrics.
+//!
+//! A failure here means that a script or a dashboard written for a release would break. Bring back what it names; a new name can
+//! stand beside it. Additions need no change here. `record.py` writes the lists of a new release.
+
+mod commands;
+mod exit_codes;
+mod served;
+mod settings;
+#[path = "../support/mod.rs"]
+mod support;
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+/// Only a failing test waits so long.
+const PATIENCE: Duration = Duration::from_secs(120);
+
+/// The rows of a list, of every release. Cells that a row lacks are empty.
+fn recorded<const CELLS: usize>(list: &str) -> Vec<[String; CELLS]> {
+    let mut rows = Vec::new();
+    for entry in fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/interface")).unwrap() {
+        let release = entry.unwrap().path();
+        if release.is_dir() && !release.ends_with("__pycache__") {
+            for line in fs::read_to_string(release.join(format!("{list}.tsv"))).unwrap().lines() {
+                let mut cells = line.split('\t');
+                rows.push(std::array::from_fn(|_| cells.next().unwrap_or("").to_owned()));
+            }
+        }
+    }
+    assert!(!rows.is_empty(), "no release has a list of {list}");
+    rows
+}
+
+/// The binary, without the variables of whoever runs the tests.
+fn ringkeeper() -> Command {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_ringkeeper"));
+    command.env_clear().env("PATH", "/usr/bin:/bin");
+    command
+}
+
+/// The exit code of a command, and all that it has printed.
+fn outcome(command: &mut Command) -> (Option<i32>, String) {
+    let output = command.output().expect("the binary starts");
+    (output.status.code(), String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned())
+}
+
+#[track_caller]
+fn assert_kept(broken: &[String]) {
+    assert!(broken.is_empty(), "a release had what this build lacks:\n{}", broken.join("\n"));
+}
+
+/// The same for what a server shows only after a while.
+#[track_caller]
+fn assert_kept_soon(mut broken: impl FnMut() -> Vec<String>) {
+    let deadline = Instant::now() + PATIENCE;
+    loop {
+        let found = broken();
+        if found.is_empty() || Instant::now() > deadline {
+            return assert_kept(&found);
+        }
+        std::thread::sleep(Duration::from_millis(100));
+    }
+}

@@ -1,0 +1,67 @@
+//! Settings in zoo.cfg and in JVMFLAGS, and the variables of the image.
+
+use std::fs;
+
+use ringkeeper::config::environment::VARIABLES;
+use ringkeeper::config::keys::{self, Class};
+
+use crate::support::scratch;
+use crate::{assert_kept, outcome, recorded, ringkeeper};
+
+/// 0.1.0 lists these as honoured, but they have no effect in any release.
+const WITHOUT_EFFECT: [&str; 5] = [
+    "enableEagerACLCheck",
+    "leader.nodelay",
+    "follower.nodelay",
+    "multiAddress.reachabilityCheckEnabled",
+    "multiAddress.reachabilityCheckTimeoutMs",
+];
+
+/// A name that a row stands for.
+fn instance(name: &str) -> String {
+    name.replace('*', "1")
+}
+
+#[test]
+fn check_config_knows_every_setting() {
+    let folder = scratch("interface-settings");
+    // A value that does not fit is an error that names the setting, which is known then.
+    let is_known = |name: &str| {
+        let value = keys::in_file(name).map_or("", |key| key.default);
+        let file = folder.join("zoo.cfg");
+        fs::write(&file, format!("clientPort=0\ndataDir={}\n{name}={value}\n", folder.display())).unwrap();
+        let (code, said) = outcome(ringkeeper().arg("check-config").arg(file));
+        matches!(code, Some(0 | 2)) && keys::in_file(name).is_some() && !said.contains("is not a known key")
+    };
+    assert!(!is_known("nonsense"));
+    let names = recorded("settings").into_iter().map(|[name]| name);
+    let broken: Vec<String> = names.filter(|name| !is_known(&instance(name))).collect();
+    fs::remove_dir_all(folder).unwrap();
+    assert_kept(&broken);
+}
+
+#[test]
+fn every_setting_keeps_its_effect_and_its_name_in_jvmflags() {
+    let mut broken = Vec::new();
+    for [name, effect, flag] in recorded("settings") {
+        let is_kept = keys::in_file(&instance(&name)).is_some_and(|key| match key.class {
+            Class::Honoured(..) | Class::Ensemble(..) => true,
+            Class::Refused(..) => effect == "refused",
+            _ => effect != "honoured" || WITHOUT_EFFECT.contains(&name.as_str()),
+        });
+        if !is_kept {
+            broken.push(format!("{name}, {effect}"));
+        }
+        if flag.strip_prefix("-D").is_some_and(|property| keys::in_flags(&instance(property)).is_none()) {
+            broken.push(flag);
+        }
+    }
+    assert_kept(&broken);
+}
+
+#[test]
+fn every_variable_of_the_image_sets_its_setting() {
+    let sets = |name: &str, setting: &str| VARIABLES.iter().any(|row| row.0 == setting && row.1.contains(&name));
+    let lacks = recorded("variables").into_iter().filter(|[name, setting]| !sets(name, setting));
+    assert_kept(&lacks.map(|row| row.join(" for ")).collect::<Vec<_>>());
+}
