@@ -10,6 +10,7 @@
 //! Does not know: what a transaction means, or how bytes reach a disk. The driver carries out [`DiskEffect`]s.
 
 mod batch;
+mod former;
 mod recover;
 mod restart;
 mod walk;

@@ -17,6 +17,7 @@ mod boot;
 mod core;
 mod effects;
 mod ensemble_settings;
+mod former;
 mod guard;
 mod member;
 mod peer_io;

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use crate::base::{ConnId, Instant, Now, Zxid};
-use crate::journal::DiskNews;
+use crate::journal::{BatchId, DiskNews, SegmentId};
 use crate::mail::{HostFacts, ToReplica, ToShard};
 use crate::replica::{BootMedia, PeerNews, Reload, StretchNews};
 use crate::sasl::TicketNews;
@@ -46,6 +46,16 @@ pub trait ReplicaMachine: Send + 'static {
     fn leads(&self) -> bool;
     fn leave(&mut self, _now: Now, _out: &mut replica::Effects) -> bool {
         true
+    }
+
+    // Names of 0.1.0, for its callers.
+    #[doc(hidden)]
+    fn on_batch_landed(&mut self, batch: BatchId, now: Now, out: &mut replica::Effects) {
+        self.on_disk(DiskNews::Landed(batch), now, out);
+    }
+    #[doc(hidden)]
+    fn on_segment_ready(&mut self, segment: SegmentId, now: Now, out: &mut replica::Effects) {
+        self.on_disk(DiskNews::SegmentReady(segment), now, out);
     }
 }
 

@@ -36,6 +36,7 @@ mod ensemble;
 mod epochs;
 mod errands;
 mod files;
+mod former;
 mod gssapi;
 mod helper;
 mod host;

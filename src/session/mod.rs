@@ -5,6 +5,7 @@
 //! Does not know: connections, znodes, or how a closeSession gets committed; it only says who must go.
 
 mod ended;
+mod former;
 mod hearing;
 mod ids;
 mod local;
@@ -12,6 +13,8 @@ mod password;
 mod table;
 
 pub use ended::Ended;
+#[doc(hidden)]
+pub use former::{password, password_is};
 pub use hearing::HearingClock;
 pub use ids::{HighestIds, SessionIds};
 pub use local::{LocalSessions, Upgrading};

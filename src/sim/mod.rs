@@ -10,7 +10,8 @@
 //! Does not know: glommio, files, the time of day.
 
 mod client;
-mod cluster;
+#[doc(hidden)]
+pub mod cluster;
 mod commit;
 mod crowd;
 mod disk;
@@ -32,4 +33,6 @@ mod watches;
 mod workload;
 
 pub use cluster::{Sabotage, Summary, run, run_alone};
+#[doc(hidden)]
+pub use night::Options;
 pub use night::Violation;

@@ -30,6 +30,7 @@ mod change;
 mod digest;
 mod edit;
 mod ephemerals;
+mod former;
 mod ip;
 mod listing;
 mod loader;
@@ -56,6 +57,8 @@ pub use quota::{Limits, QuotaView, Usage, is_dead_limit_path};
 pub use sight::{Guards, Sight};
 pub use store::{Node, Tree};
 pub use walk::SnapshotNode;
+#[doc(hidden)]
+pub use znode::TreeRules as OwnerRules;
 pub use znode::{
     AclId, CONTAINER_OWNER, Meta, PATH_BYTES_MAX, TTL_MAX_MS, TreeRules, Znode, ZnodeKind, looks_like_ttl, ttl_owner,
 };

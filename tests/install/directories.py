@@ -78,7 +78,9 @@ def write_every_kind(server: servers.Server, path: str) -> Client:
     client.ask(wire.CREATE, path, wire.create(f"{path}/private", b"ann's", acl=[ANN]))
     client.ask(wire.SET_ACL, path, wire.set_acl(f"{path}/nothing", [(wire.READ, "world", "anyone"), (wire.WRITE, "ip", "10.0.0.0/8"), ANN]))
     client.multi(
-        (wire.CHECK, wire.path_version(path, 1)), (wire.CREATE, wire.create(f"{path}/gone")), (wire.DELETE, wire.path_version(f"{path}/gone"))
+        (wire.CHECK, wire.path_version(path, 1)),
+        (wire.CREATE, wire.create(f"{path}/gone")),
+        (wire.DELETE, wire.path_version(f"{path}/gone")),
     )
     client.create(f"/zookeeper/quota{path}")
     client.create(f"/zookeeper/quota{path}/zookeeper_limits", b"count=1000,bytes=-1")
@@ -102,8 +104,13 @@ def write(kind: str, target: Path) -> None:
     with serving(folders, is_member, "snapCount=20\n") as started:
         first = write_every_kind(started[0], PARTS[0])
         written = first.last_zxid
-        until("snapshots", lambda: first.create("/filler-", flags=wire.SEQUENTIAL) and all(
-            max(snapshots(folder), default=0) > written for folder in folders.values()))  # fmt: skip
+        until(
+            "snapshots",
+            lambda: (
+                first.create("/filler-", flags=wire.SEQUENTIAL)
+                and all(max(snapshots(folder), default=0) > written for folder in folders.values())
+            ),
+        )
         for server in started:
             server.kill()
     with serving(folders, is_member) as started:
@@ -153,6 +160,8 @@ def keeps_its_ways(client: Client, path: str, owner: Client) -> None:
     owner.close()
     client.delete(f"{path}/container/child")
     client.delete(f"{path}/ttl/child")
-    until(f"the end of what is not persistent in {path}", lambda: not any(
-        name.startswith(("ephemeral", "container", "ttl")) for name in client.children(path)))  # fmt: skip
+    until(
+        f"the end of what is not persistent in {path}",
+        lambda: not any(name.startswith(("ephemeral", "container", "ttl")) for name in client.children(path)),
+    )
     expect(any(name.startswith("lasting-") for name in client.children(path)), f"a znode in {path} went before its TTL")

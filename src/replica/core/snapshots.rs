@@ -246,7 +246,7 @@ impl Core {
     }
 
     /// The open snapshot can take its next chunk: answered with `SnapshotChunk`, or `SnapshotClose` at the end.
-    pub(super) fn on_snapshot_ready(&mut self, out: &mut Effects) {
+    pub fn on_snapshot_ready(&mut self, out: &mut Effects) {
         if self.snapshots.given_up.take().is_some() {
             return;
         }
@@ -284,7 +284,7 @@ impl Core {
         }
     }
 
-    pub(super) fn on_snapshot_written(&mut self, zxid: Zxid, now: Now) {
+    pub fn on_snapshot_written(&mut self, zxid: Zxid, now: Now) {
         self.watch.on_snapshot_done(now);
         if self.snapshots.given_up.take().is_some() {
             // Of a history that is being replaced, or has just been read back; it has its name all the same.

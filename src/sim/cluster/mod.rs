@@ -54,10 +54,13 @@ mod tests;
 mod toy;
 mod world;
 
-use super::night::{Options, Violation, live_through};
+#[doc(hidden)]
+pub use super::night::Options;
+use super::night::{Violation, live_through};
 use crate::replica::Replica;
 use plan::Plan;
-use world::Cluster;
+#[doc(hidden)]
+pub use world::Cluster;
 
 /// Sabotages: faults that a test puts into the simulated driver, to see whether the checks notice them.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -1,0 +1,13 @@
+//! Names of 0.1.0 that lead to today's items, so that its programs compile.
+
+use super::{Journal, JournalPosition};
+use crate::base::limits;
+
+#[doc(hidden)]
+impl Journal {
+    pub const SEGMENT_BYTES_MIN: u64 = limits::SEGMENT_BYTES_MIN;
+
+    pub fn with_small_segments(position: JournalPosition, segment_bytes: u64) -> Journal {
+        Journal::new(position, segment_bytes)
+    }
+}

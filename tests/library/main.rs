@@ -1,0 +1,11 @@
+//! The public library of each release is still there: this test compiles.
+//!
+//! An error here means that a program written for a release would break. Bring back what the failing line names; a new
+//! form can stand beside it. Additions need no change here. `generate.py` writes the folder of a new release.
+
+// The checks are never called, and spell out types that nobody would write by hand.
+#![allow(dead_code, unused_imports, irrefutable_let_patterns, deprecated, clippy::all)]
+
+mod at_20175c0;
+mod at_83794d1;
+mod exact;
