@@ -40,7 +40,8 @@ def commands(path: list[str]) -> Iterator[str]:
         if flag := re.match(r" +(?:(-\w),? ?)?(--[\w-]+)?( \[?<)?", entry) if entry.lstrip().startswith("-") else None:
             variables = [f"${name}" for name in re.findall(r"\[env: (\w+)=", entry)]
             short = [flag[1]] if flag[1] and flag[2] else []
-            yield f"{' '.join(path)}\t{flag[2] or flag[1]}\t{' '.join(['value' if flag[3] else 'switch', *short, *variables, *choices(entry)])}"
+            traits = ["value" if flag[3] else "switch", *short, *variables, *choices(entry)]
+            yield f"{' '.join(path)}\t{flag[2] or flag[1]}\t{' '.join(traits)}"
     for line in text.partition("\nCommands:\n")[2].partition("\n\n")[0].splitlines():
         for name in [line.split()[0], *re.findall(r"\[alias(?:es)?: (\w+)]", line)]:
             if name != "help" or not path:
