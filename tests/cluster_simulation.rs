@@ -1,7 +1,7 @@
 //! The ensemble's bad nights: a fixed set of seeds on every run, and the proof that the checks can fail.
 //!
 //! `RINGKEEPER_SEEDS` sets how many, `RINGKEEPER_FIRST` where they begin.
-//! `RINGKEEPER_SEED=n cargo test --release --test cluster_simulation replay -- --nocapture` lives through one night again.
+//! `RINGKEEPER_SEED=n cargo test --profile checked --test cluster_simulation replay -- --nocapture` lives through one night again.
 
 #[path = "support/seeds.rs"]
 mod seeds;

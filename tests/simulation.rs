@@ -1,7 +1,7 @@
 //! Bad nights of a server alone: a fixed set of seeds on every run, and the proof that the checks can fail.
 //!
 //! `RINGKEEPER_SEEDS` sets how many, `RINGKEEPER_FIRST` where they begin.
-//! `RINGKEEPER_SEED=n cargo test --release --test simulation replay -- --nocapture` lives through one night again.
+//! `RINGKEEPER_SEED=n cargo test --profile checked --test simulation replay -- --nocapture` lives through one night again.
 
 #[path = "support/seeds.rs"]
 mod seeds;

@@ -33,9 +33,9 @@ def compiled(machine):
     # The binary must not depend on where the sources and the crates lie.
     places = {Path(os.environ.get("CARGO_HOME", Path.home() / ".cargo")): "/cargo", ROOT: "/ringkeeper"}
     flags = "\x1f".join(f"--remap-path-prefix={path}={name}" for path, name in places.items())
-    run("cargo", "build", "--release", "--locked", "--bin", "ringkeeper", "--target", target, "--target-dir", ROOT / "target",
+    run("cargo", "build", "--profile", "lto", "--locked", "--bin", "ringkeeper", "--target", target, "--target-dir", ROOT / "target",
         "--config", f'target.{target}.linker="{machine}-linux-gnu-gcc"', cwd=ROOT, env=os.environ | {"CARGO_ENCODED_RUSTFLAGS": flags})
-    return ROOT / "target" / target / "release/ringkeeper"
+    return ROOT / "target" / target / "lto/ringkeeper"
 
 
 def chart(material, out):

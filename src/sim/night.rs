@@ -29,7 +29,7 @@ impl std::fmt::Display for Violation {
         }
         let Violation { test, seed, step, what, .. } = self;
         writeln!(f, "seed {seed} broke a promise at step {step}: {what}")?;
-        write!(f, "replay: RINGKEEPER_SEED={seed} cargo test --release --test {test} replay -- --nocapture")
+        write!(f, "replay: RINGKEEPER_SEED={seed} cargo test --profile checked --test {test} replay -- --nocapture")
     }
 }
 

@@ -6,6 +6,7 @@
 //! | variable | meaning |
 //! |---|---|
 //! | `RINGKEEPER_FUZZ_SEED` | where chance starts; a fixed one, but with a budget in seconds the clock decides |
+//! | `RINGKEEPER_FUZZ_TIMES` | so many times the fixed number of inputs |
 //! | `RINGKEEPER_FUZZ_SECONDS` | how long each target runs, in place of its fixed number of inputs |
 //! | `RINGKEEPER_FUZZ_CASE` | only the input of that number, of that seed |
 //!
@@ -38,7 +39,7 @@ pub struct Target {
 
 const DEFAULT_SEED: u64 = 1_413_840_980;
 
-/// Each with the number of inputs it gets: about 15 s in all in the profile `checked`.
+/// Each with the number of inputs it gets: the cheaper one is, the more.
 const TARGETS: [(Target, u64); 17] = [
     (wire::FRAMES, 70_000),
     (wire::REQUESTS, 230_000),
@@ -85,6 +86,7 @@ fn main() {
     let seconds = variable("RINGKEEPER_FUZZ_SECONDS").map(Duration::from_secs);
     let fresh_seed = || SystemTime::UNIX_EPOCH.elapsed().map_or(1, |since| since.as_nanos() as u64) & 0xffff_ffff;
     let seed = variable("RINGKEEPER_FUZZ_SEED").or_else(|| seconds.map(|_| fresh_seed())).unwrap_or(DEFAULT_SEED);
+    let times = variable("RINGKEEPER_FUZZ_TIMES").unwrap_or(1);
     let only_case = variable("RINGKEEPER_FUZZ_CASE");
     println!("fuzz: RINGKEEPER_FUZZ_SEED={seed}");
     let standard_hook = std::panic::take_hook();
@@ -98,14 +100,14 @@ fn main() {
         if !wanted.is_empty() && !wanted.iter().any(|name| target.name.contains(&name[..])) {
             continue;
         }
-        let budget = seconds.map_or(Budget::Inputs(*count), Budget::Time);
+        let budget = seconds.map_or(Budget::Inputs(count * times), Budget::Time);
         let inputs = fuzz(target, seed, stream, budget, only_case);
         println!("fuzz {}: {inputs} inputs", target.name);
         let _ = std::io::stdout().flush();
         targets += 1;
         total += inputs;
     }
-    println!("fuzz: {targets} targets, {total} inputs, no failure");
+    println!("fuzz: {targets} passed, 0 failed; {total} inputs");
 }
 
 fn fuzz(target: &Target, seed: u64, stream: u64, budget: Budget, only_case: Option<u64>) -> u64 {

@@ -30,3 +30,9 @@ given_ensemble() {
     done
     for n in 1 2 3; do given_wait $n 218$n; done
 }
+
+given_all_killed() { # once the members have the same history
+    until [ "$(for n in 1 2 3; do echo srvr | nc 127.0.0.1 218$n | grep ^Zxid || echo $n; done | sort -u | wc -l)" = 1 ]; do sleep 0.1; done
+    kill -9 $(cat 1.pid 2.pid 3.pid)
+    wait $(cat 1.pid 2.pid 3.pid) || true
+}

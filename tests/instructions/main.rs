@@ -1,8 +1,8 @@
 //! Instructions per operation, counted by valgrind, which no other process on the machine can disturb.
 //!
-//! `cargo test --profile checked --test instructions` runs itself a second time under callgrind, prints a table and
+//! `tests/run instructions` builds it as a release is built. It runs itself a second time under callgrind, prints a table and
 //! compares it with `expected.txt`. What takes more than [`TOLERANCE`] and [`SLACK`] above what is recorded there fails, if the same compiler, C
-//! library and valgrind counted then and now. The last line of a good run is for machines: `instructions: N operations, all within T %`.
+//! library and valgrind counted then and now. The last line of a good run is for machines: `instructions: N passed, 0 failed; all within T %`.
 //!
 //! | variable | meaning |
 //! |---|---|
@@ -77,11 +77,8 @@ fn judge() -> Result<String, String> {
     recorded.has_no_other(&counts)?;
     let percent = TOLERANCE * 100.0;
     if !recorded.is_of_these_tools() {
-        println!("{} These counts can be shown and not judged.", recorded.origin());
-        return Ok(format!(
-            "instructions: {} operations, of other tools than were recorded: not compared",
-            counts.len()
-        ));
+        println!("SKIPPED: instructions: other tools have counted than were recorded. {}", recorded.origin());
+        return Ok(format!("instructions: 0 passed, 0 failed, {} skipped", counts.len()));
     }
     if !slower.is_empty() {
         return Err(format!(
@@ -98,5 +95,5 @@ fn judge() -> Result<String, String> {
             "{faster} operations got cheaper by over {percent} %: keep that with RINGKEEPER_RECORD=1 tests/run instructions"
         );
     }
-    Ok(format!("instructions: {} operations, all within {percent} %", counts.len()))
+    Ok(format!("instructions: {} passed, 0 failed; all within {percent} %", counts.len()))
 }

@@ -45,25 +45,30 @@ RUNNER_TESTS = ["python3", "tests/runner/test_runner.py"]
 # Steps begin in this order, so the long ones come first.
 STEPS = [
     ensemble("faults", SYSTEM, f"faults --seconds {os.environ.get('RINGKEEPER_FAULT_SECONDS', '300')}", "system"),
-    ensemble("ensemble", SYSTEM, "basics", "system sasl kerberos"),
+    ensemble("ensemble", SYSTEM, "basics", "system kerberos"),
     suite("install", SYSTEM, "python3 tests/install/run.py", "system debian jars39 sasl installing"),
-    suite("hostile", SYSTEM, "python3 tests/hostile/run.py", "system venv"),
+    suite("hostile", SYSTEM, "python3 tests/hostile/run.py", "system debian"),
     suite("operate", SYSTEM, "python3 tests/operate/run.py", "system debian jars39 kazoo cclient"),
     suite("console", SYSTEM, "python3 tests/console/run.py", "system debian jars39 sasl browser"),
-    suite("shell", SYSTEM, "python3 tests/shell/run.py", "system debian jars39 sasl kerberos"),
+    suite("shell", SYSTEM, "python3 tests/shell/run.py", "system debian jars39 sasl kerberos pykerberos"),
     suite("admin", SYSTEM, "python3 tests/admin/run.py", "system debian jars39 monitoring"),
     ensemble("rolling", SYSTEM, "rolling --znodes 5000", "system"),
     ensemble("epochs", SYSTEM, "epochs", "system"),
     suite("sasl", SYSTEM, "python3 tests/interop/sasl.py", "debian jars39 sasl kerberos pykerberos csecure"),
+    suite("kazoo-kerberos", SYSTEM, "python3 tests/interop/kazoo_suite.py --kerberos", "sasl kazoo kerberos pykerberos"),
     suite("tls", SYSTEM, "python3 tests/interop/secure.py", "debian jars39 csecure"),
     suite("clients", SYSTEM, "python3 tests/interop/clients.py", "debian jars39 cclient"),
     suite("audit", SYSTEM, "python3 tests/interop/audit.py", "debian jars39"),
+    Step("fuzz-long", [SYSTEM], tests=["fuzz"], environment={"RINGKEEPER_FUZZ_TIMES": "7"}, must_count=True),
     Step("loom", [SYSTEM], [["cargo", "test", "--release", *LOOM]], must_count=True),
     Step("instructions", [SYSTEM], tests=["instructions"], needs=["valgrind"], must_count=True),
     Step("disk", [SYSTEM], tests=["disk"], needs=["system"], must_count=True),
     # What differs is the way of the bytes; tests/soak/engines.sh runs all that starts a server once more.
     Step("epoll", [SYSTEM], tests=["server", "secure", "cores"], must_count=True,
          environment={"JVMFLAGS": f"{os.environ.get('JVMFLAGS', '')} -Dringkeeper.engine=epoll"}),
+    Step("rustdoc", [SYSTEM], [cargo.command("doc", "--no-deps", "--document-private-items", "--lib")],
+         environment={"RUSTDOCFLAGS": "-D warnings -A rustdoc::private_intra_doc_links"}),
+    Step("dependencies", [SYSTEM], [["bash", "tests/lib/dependencies.sh"]], needs=["deny"], must_count=True),
     Step("linters-work", [SYSTEM], [["python3", "tests/runner/lint.py", "javascript"], [*RUNNER_TESTS, "Linters"]],
          needs=["lint_python", "lint_shell", "lint_javascript"], must_count=True),
 
@@ -73,28 +78,26 @@ STEPS = [
                           ["cargo", "clippy", *LOOM, "--lib", "--tests", "--", "-D", "warnings"]]),
     ensemble("loopback", DEFAULT, "loopback", ""),
     Step("cluster", [DEFAULT], tests=["cluster_simulation"], arguments=["--nocapture"], environment=seeds("RINGKEEPER_CLUSTER_SEEDS")),
-    suite("kazoo", DEFAULT, "python3 tests/interop/kazoo_suite.py", "kazoo"),
+    suite("kazoo", DEFAULT, "python3 tests/interop/kazoo_suite.py", "sasl kazoo"),
     Step("simulation", [DEFAULT], tests=["simulation"], arguments=["--nocapture"], environment=seeds("RINGKEEPER_SEEDS")),
-    suite("crash", DEFAULT, "bash tests/crash/run.sh --rounds 20", "venv"),
+    suite("crash", DEFAULT, "bash tests/crash/run.sh --rounds 20", "tools"),
+    suite("formats", DEFAULT, "python3 tests/install/formats.py", "tools venv"),
     Step("unit", BOTH, tests=[cargo.UNIT], must_count=True),
     suite("convert", DEFAULT, "bash tests/convert/run.sh", "debian"),
-    Step("rustdoc", [DEFAULT], [cargo.command("doc", "--no-deps", "--document-private-items", "--lib")],
-         environment={"RUSTDOCFLAGS": "-D warnings -A rustdoc::private_intra_doc_links"}),
     Step("seeds", [QUICK], tests=["simulation", "cluster_simulation"], arguments=["no_seed_breaks_a_promise"],
          environment={"RINGKEEPER_SEEDS": "20"}, must_count=True),
     Step("format", BOTH, [["cargo", "fmt", "--all", "--check"], ["cargo", "fmt", "--check", "--manifest-path", "tests/loom/Cargo.toml"]]),
     Step("linters", BOTH, [["python3", "tests/runner/lint.py"]], must_count=True),
-    Step("dependencies", [DEFAULT], [["bash", "tests/lib/dependencies.sh"]], needs=["deny"], must_count=True),
-    Step("tidy", BOTH, tests=["tidy"], must_count=True),
+    *(Step(test, BOTH, tests=[test], must_count=True) for test in ["tidy", "links", "library"]),
     Step("runner", BOTH, [[*RUNNER_TESTS, "Outcomes", "Runs"]], must_count=True),
 ]
 
 # These steps run a test in another way, and do not take its place.
-VARIANTS = ("epoll", "seeds")
+VARIANTS = ("epoll", "seeds", "fuzz-long")
 
 GROUPS = {
     "lint": ["format", "clippy", "rustdoc", "linters", "dependencies"],
-    "interop": ["kazoo", "clients", "tls", "audit", "sasl", "server", "secure"],
+    "interop": ["kazoo", "kazoo-kerberos", "clients", "tls", "audit", "sasl", "server", "secure"],
 }
 
 
