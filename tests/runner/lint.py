@@ -42,10 +42,10 @@ def new_files() -> list[Path]:
 
 
 def is_source(file: Path) -> bool:
-    """Tests are what lies in tests/, apart from the tools there."""
+    """Tests are what lies in tests/, apart from the runner and the programs that record a release."""
     if file.parts[0] != "tests":
         return True
-    return file.parts[1] in ("runner", "tools") and not file.name.startswith("test_")
+    return file.parts[1] in ("runner", "library", "interface") and not file.name.startswith("test_")
 
 
 def passes(*words: str | Path) -> bool:
