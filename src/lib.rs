@@ -3,8 +3,8 @@
 //! Two pure state machines and a mailbox. A server is one [`replica::Replica`] (the ordering core: a request
 //! becomes a transaction, is logged, is committed) and N [`shard::Shard`]s (each owns client connections,
 //! watches and a read-only replica of the tree). Neither has a socket, file, clock, thread or `async`: they
-//! are told news and answer with effects. Two drivers carry the effects out: `runtime` (glommio, io_uring)
-//! and `sim` (an invented network, disk, clock and mailbox, from one seed).
+//! are told news and answer with effects. Two drivers carry the effects out: `runtime` (an io_uring of its own, or
+//! epoll, on executors that glommio hosts) and `sim` (an invented network, disk, clock and mailbox, from one seed).
 //!
 //! ```text
 //!   client bytes                                                   disk

@@ -9,7 +9,8 @@ use crate::support::scratch;
 use crate::{assert_kept, outcome, recorded, ringkeeper};
 
 /// 0.1.0 lists these as honoured, but they have no effect in any release.
-const WITHOUT_EFFECT: [&str; 5] = [
+const WITHOUT_EFFECT: [&str; 6] = [
+    "serverCnxnFactory",
     "enableEagerACLCheck",
     "leader.nodelay",
     "follower.nodelay",

@@ -49,7 +49,8 @@ def is_source(file: Path) -> bool:
 
 
 def passes(*words: str | Path) -> bool:
-    return subprocess.run(words, env=os.environ | {"NODE_PATH": str(CACHE / "node/node_modules")}).returncode == 0
+    places = {"NODE_PATH": str(CACHE / "node/node_modules"), "MYPYPATH": str(HERE.parent / "lib")}
+    return subprocess.run(words, env=os.environ | places).returncode == 0
 
 
 def python(files: list[Path]) -> Iterator[Check]:
@@ -87,6 +88,9 @@ LINTERS: dict[str, Callable[[list[Path]], Iterator[Check]]] = {"python": python,
 def main(asked: list[str]) -> int:
     if unknown := set(asked) - set(LINTERS):
         sys.exit(f"there is no language {', '.join(unknown)}\n{__doc__}")
+    if not Path(".git").exists():
+        print("SKIPPED: linters: only a checkout of git tells which files are the project's")
+        return 0
     new = {file: language(file) for file in new_files()}
     verdicts: list[bool] = []
     skipped = 0
