@@ -34,7 +34,6 @@ as_root() {
 }
 
 may_install() {
-    type -P apt-get >/dev/null || return 1
     [ "$(id -u)" -eq 0 ] || { [ "${RINGKEEPER_SUDO:-}" != no ] && type -P sudo >/dev/null && { sudo -n true 2>/dev/null || sudo true; }; }
 }
 
@@ -44,7 +43,8 @@ apt_install() {
         dpkg-query -W -f '${Status}' "$package" 2>/dev/null | grep -q '^install ok installed' || missing+=("$package")
     done
     [ ${#missing[@]} -eq 0 ] && return 0
-    may_install || { say "as root, on Debian: apt-get install --no-install-recommends ${missing[*]}"; exit 3; }
+    type -P apt-get >/dev/null || { say "these packages of Debian 12 are needed: ${missing[*]}"; exit 1; }
+    may_install || { say "as root: apt-get install --no-install-recommends ${missing[*]}"; exit 3; }
     say "apt-get install ${missing[*]}"
     if ! "${apt[@]}" install -y --no-install-recommends "${missing[@]}" >"$CACHE/apt.log" 2>&1; then
         "${apt[@]}" update >>"$CACHE/apt.log" 2>&1

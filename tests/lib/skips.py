@@ -1,9 +1,11 @@
 """Checks that cannot run on this machine: each says so in one line, and is never counted as passed."""
 
-import os
 import subprocess
 import sys
 from pathlib import Path
+
+# The exit code of apache.sh.
+NEEDS_ROOT = 3
 
 
 class Skipped(Exception):
@@ -15,10 +17,11 @@ def tell(check: str, reason: object) -> None:
 
 
 def need(*parts: str) -> None:
-    """Installs these parts of apache.sh. Root must succeed; for another user a part that cannot be installed is a reason to skip."""
-    done = subprocess.run([Path(__file__).with_name("apache.sh"), *parts], check=os.geteuid() == 0)
-    if done.returncode:
-        raise Skipped(f"this user cannot install what it needs: run `tests/lib/apache.sh {' '.join(parts)}` as root")
+    """Installs these parts of apache.sh. Only the lack of root is a reason to skip."""
+    done = subprocess.run([Path(__file__).with_name("apache.sh"), *parts])
+    if done.returncode == NEEDS_ROOT:
+        raise Skipped(f"installing what it needs takes root: tests/lib/apache.sh {' '.join(parts)}")
+    done.check_returncode()
 
 
 def need_for_step(step: str, *parts: str) -> None:

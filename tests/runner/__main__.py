@@ -7,7 +7,6 @@
 """
 
 import argparse
-import os
 import signal
 import sys
 
@@ -36,8 +35,6 @@ def main() -> int:
         chosen = steps.choose(known, options.names or [steps.DEFAULT])
     except LookupError as error:
         parser.error(str(error))
-    if options.names == [steps.QUICK]:
-        os.environ["RINGKEEPER_SUDO"] = "no"
     for ending in signal.SIGTERM, signal.SIGHUP:
         signal.signal(ending, signal.default_int_handler)
     report = Report(verbose=options.verbose)

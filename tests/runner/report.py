@@ -32,7 +32,7 @@ class Report:
 
     def add(self, result: Result, seconds: float) -> None:
         outcome = result.outcome
-        word = "FAILED" if outcome.failed else "ok" if outcome.passed else "skipped" if outcome.skipped else "empty"
+        word = "FAILED" if outcome.failed else "ok" if outcome.passed else "skipped"
         text = f"{word:7} {result.name} ({seconds:.0f} s): {outcome}{'; ' if outcome.remark else ''}{outcome.remark}"
         if (self.verbose or outcome.failed) and result.log.exists():
             lines = [line for line in result.log.read_text(errors="replace").splitlines() if not line.startswith('{"reason":')]

@@ -40,7 +40,7 @@ class Run:
                 self.processes.stop()
 
     def install(self) -> None:
-        for part in dict.fromkeys(part for step in self.steps for part in step.needs):
+        for part in dict.fromkeys(part for step in self.steps for part in [*step.needs, *step.wants]):
             # On the terminal, where sudo can ask.
             self.installed[part] = subprocess.run([self.installer, part]).returncode
 

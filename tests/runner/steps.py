@@ -22,13 +22,16 @@ class Step:
     environment: Mapping[str, str] = field(default_factory=dict)
     needs: Sequence[str] = ()
     """Parts of tests/lib/apache.sh."""
+    wants: Sequence[str] = ()
+    """Parts that are installed as well. Without them the step skips some checks by itself."""
     needs_server: bool = False
-    must_count: bool = False
+    must_count: bool = True
+    """Without a count of cases in its output it has failed."""
 
 
 def suite(name: str, size: str, command: str, needs: str) -> Step:
     """A program that starts real servers, and ends with a line `NAME: N passed, M failed`."""
-    return Step(name, [size], [command.split()], needs=needs.split(), needs_server=True, must_count=True)
+    return Step(name, [size], [command.split()], needs=needs.split(), needs_server=True)
 
 
 def ensemble(name: str, size: str, options: str, needs: str) -> Step:
@@ -59,37 +62,38 @@ STEPS = [
     suite("tls", SYSTEM, "python3 tests/interop/secure.py", "debian jars39 csecure"),
     suite("clients", SYSTEM, "python3 tests/interop/clients.py", "debian jars39 cclient"),
     suite("audit", SYSTEM, "python3 tests/interop/audit.py", "debian jars39"),
-    Step("fuzz-long", [SYSTEM], tests=["fuzz"], environment={"RINGKEEPER_FUZZ_TIMES": "7"}, must_count=True),
-    Step("loom", [SYSTEM], [["cargo", "test", "--release", *LOOM]], must_count=True),
-    Step("instructions", [SYSTEM], tests=["instructions"], needs=["valgrind"], must_count=True),
-    Step("disk", [SYSTEM], tests=["disk"], needs=["system"], must_count=True),
+    Step("fuzz-long", [SYSTEM], tests=["fuzz"], environment={"RINGKEEPER_FUZZ_TIMES": "7"}),
+    Step("loom", [SYSTEM], [["cargo", "test", "--release", *LOOM]]),
+    Step("instructions", [SYSTEM], tests=["instructions"], needs=["valgrind"]),
+    Step("disk", [SYSTEM], tests=["disk"], needs=["system"]),
     # What differs is the way of the bytes; tests/soak/engines.sh runs all that starts a server once more.
-    Step("epoll", [SYSTEM], tests=["server", "secure", "cores"], must_count=True,
+    Step("epoll", [SYSTEM], tests=["server", "secure", "cores"],
          environment={"JVMFLAGS": f"{os.environ.get('JVMFLAGS', '')} -Dringkeeper.engine=epoll"}),
     Step("rustdoc", [SYSTEM], [cargo.command("doc", "--no-deps", "--document-private-items", "--lib")],
-         environment={"RUSTDOCFLAGS": "-D warnings -A rustdoc::private_intra_doc_links"}),
-    Step("dependencies", [SYSTEM], [["bash", "tests/lib/dependencies.sh"]], needs=["deny"], must_count=True),
+         environment={"RUSTDOCFLAGS": "-D warnings -A rustdoc::private_intra_doc_links"}, must_count=False),
+    Step("dependencies", [SYSTEM], [["bash", "tests/lib/dependencies.sh"]], needs=["deny"]),
     Step("linters-work", [SYSTEM], [["python3", "tests/runner/lint.py", "javascript"], [*RUNNER_TESTS, "Linters"]],
-         needs=["lint_python", "lint_shell", "lint_javascript"], must_count=True),
+         needs=["lint_python", "lint_shell", "lint_javascript"]),
 
     # Fixed seeds, so that a red run means a change; tests/soak draws new ones.
     suite("parity", DEFAULT, "python3 tests/parity/run.py --strict --seed 156201766", "debian jars39"),
     Step("clippy", BOTH, [cargo.command("clippy", "--all-targets", "--", "-D", "warnings"),
-                          ["cargo", "clippy", *LOOM, "--lib", "--tests", "--", "-D", "warnings"]]),
+                          ["cargo", "clippy", *LOOM, "--lib", "--tests", "--", "-D", "warnings"]], must_count=False),
     ensemble("loopback", DEFAULT, "loopback", ""),
     Step("cluster", [DEFAULT], tests=["cluster_simulation"], arguments=["--nocapture"], environment=seeds("RINGKEEPER_CLUSTER_SEEDS")),
     suite("kazoo", DEFAULT, "python3 tests/interop/kazoo_suite.py", "sasl kazoo"),
     Step("simulation", [DEFAULT], tests=["simulation"], arguments=["--nocapture"], environment=seeds("RINGKEEPER_SEEDS")),
     suite("crash", DEFAULT, "bash tests/crash/run.sh --rounds 20", "tools"),
     suite("formats", DEFAULT, "python3 tests/install/formats.py", "tools venv"),
-    Step("unit", BOTH, tests=[cargo.UNIT], must_count=True),
+    Step("unit", BOTH, tests=[cargo.UNIT]),
     suite("convert", DEFAULT, "bash tests/convert/run.sh", "debian"),
     Step("seeds", [QUICK], tests=["simulation", "cluster_simulation"], arguments=["no_seed_breaks_a_promise"],
-         environment={"RINGKEEPER_SEEDS": "20"}, must_count=True),
-    Step("format", BOTH, [["cargo", "fmt", "--all", "--check"], ["cargo", "fmt", "--check", "--manifest-path", "tests/loom/Cargo.toml"]]),
-    Step("linters", BOTH, [["python3", "tests/runner/lint.py"]], must_count=True),
-    *(Step(test, BOTH, tests=[test], must_count=True) for test in ["tidy", "links", "library"]),
-    Step("runner", BOTH, [[*RUNNER_TESTS, "Outcomes", "Runs"]], must_count=True),
+         environment={"RINGKEEPER_SEEDS": "20"}),
+    Step("format", BOTH, [["cargo", "fmt", "--all", "--check"], ["cargo", "fmt", "--check", "--manifest-path", "tests/loom/Cargo.toml"]],
+         must_count=False),
+    Step("linters", BOTH, [["python3", "tests/runner/lint.py"]], wants=["lint_python", "lint_shell"]),
+    *(Step(test, BOTH, tests=[test]) for test in ["tidy", "links", "library"]),
+    Step("runner", BOTH, [[*RUNNER_TESTS, "Outcomes", "Runs"]]),
 ]
 
 # These steps run a test in another way, and do not take its place.

@@ -18,6 +18,7 @@ from schedule import Run
 from steps import DEFAULT, QUICK, SYSTEM, Step
 
 HERE = Path(__file__).resolve().parent
+GOOD = ["echo", "it: 1 passed, 0 failed"]
 
 
 def counts(code, output, must_count=False):
@@ -67,16 +68,20 @@ class Runs(InFolder):
         return code, printed.getvalue().split("The run took")[1].splitlines()[1:]
 
     def test_a_failure_hides_no_other_step(self):
-        code, lines = self.last_lines(Step("one", [], [["false"], ["true"]]), Step("two", [], [["true"]]), Step("three", [], [["/none"]]))
+        code, lines = self.last_lines(Step("one", [], [["false"], GOOD]), Step("two", [], [GOOD]), Step("three", [], [["/none"]]))
         self.assertEqual(code, 1)
         self.assertEqual(lines, [f"FAILED: one, see {self.folder}/one.log; again: tests/run one",
                                  f"FAILED: three, see {self.folder}/three.log; again: tests/run three", "2 passed, 2 failed, 0 skipped"])
 
     def test_a_step_is_skipped_without_root_and_fails_with_its_install(self):
-        code, lines = self.last_lines(Step("one", [], [["true"]], needs=["3"]))
+        code, lines = self.last_lines(Step("one", [], [GOOD], needs=["3"]))
         self.assertEqual((code, lines[-1]), (0, "0 passed, 0 failed, 1 skipped"))
         self.assertIn("skipped in one: installing what it needs takes root", lines[0])
-        code, lines = self.last_lines(Step("one", [], [["true"]], needs=["1"]))
+        code, lines = self.last_lines(Step("one", [], [GOOD], needs=["1"]))
+        self.assertEqual((code, lines[-1]), (1, "0 passed, 1 failed, 0 skipped"))
+
+    def test_a_step_that_ends_well_and_counts_nothing_has_failed(self):
+        code, lines = self.last_lines(Step("one", [], [["true"]]))
         self.assertEqual((code, lines[-1]), (1, "0 passed, 1 failed, 0 skipped"))
 
     def test_a_program_that_hangs_ends_with_its_children(self):

@@ -63,11 +63,14 @@ pub fn all(night: Night) -> (u64, Summary) {
     (count, total)
 }
 
-/// Lives through the night `RINGKEEPER_SEED` again, if there is one, and prints how it ended. `RUST_LOG` shows what the servers say.
+/// Repeats the run of `RINGKEEPER_SEED`, or else of the first seed, and prints how it ended. `RUST_LOG` shows what the servers say.
 pub fn replay(night: Night) {
-    let Some(seed) = number("RINGKEEPER_SEED") else { return };
-    let shown: Targets = std::env::var("RUST_LOG").unwrap_or_default().parse().expect("RUST_LOG is a filter");
-    tracing_subscriber::registry().with(shown).with(tracing_subscriber::fmt::layer().without_time()).init();
+    let asked = number("RINGKEEPER_SEED");
+    if asked.is_some() {
+        let shown: Targets = std::env::var("RUST_LOG").unwrap_or_default().parse().expect("RUST_LOG is a filter");
+        tracing_subscriber::registry().with(shown).with(tracing_subscriber::fmt::layer().without_time()).init();
+    }
+    let seed = asked.unwrap_or(1);
     match night(seed, None) {
         Ok(summary) => println!("seed {seed} keeps every promise: {summary:?}"),
         Err(violation) => panic!("\n{violation}"),
