@@ -14,7 +14,7 @@ fn no_seed_breaks_a_promise() {
     println!(
         "cluster simulation: {count} seeds, {} ops, {} transactions, {} epochs, {} reconfigurations, {} hand-overs, {} recoveries, \
          {} imports, {} crashes, {} partitions, {} lost \
-         and {} damaged disks, {} moved sessions, {} expired, no violation; {} ms from healing to service on average",
+         and {} damaged disks, {} lasting faults, {} moved sessions, {} expired, no violation; {} ms from healing to service on average",
         total.replies,
         total.transactions,
         total.epochs,
@@ -26,6 +26,7 @@ fn no_seed_breaks_a_promise() {
         total.partitions,
         total.lost_disks,
         total.damaged_disks,
+        total.lasting_faults,
         total.moves,
         total.expired,
         total.elections_ms / count
@@ -33,6 +34,7 @@ fn no_seed_breaks_a_promise() {
     // A world in which nothing happens keeps every promise.
     assert!(total.replies > count * 50 && total.transactions > count * 30 && total.epochs > count);
     assert!(count < 50 || (total.crashes > count && total.partitions > count / 2 && total.moves > count));
+    assert!(count < 50 || total.lasting_faults > count / 8);
     assert!(
         count < 50 || (total.reconfigs > count / 4 && total.hand_overs > count / 4 && total.recoveries > count / 4)
     );

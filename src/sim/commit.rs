@@ -52,6 +52,8 @@ const SESSION_MOVED: i32 = -118;
 /// The end of a session that no client has asked for.
 pub struct Expired {
     pub session: i64,
+    /// The timeout in its createSession transaction.
+    pub opened_ms: i32,
 }
 
 impl Commits {
@@ -97,7 +99,7 @@ impl Commits {
         match txn {
             Txn::CreateSession { .. } => return Ok(()),
             Txn::CloseSession { .. } if xid == 0 => {
-                expired.push(Expired { session });
+                expired.push(Expired { session, opened_ms: self.model.session(session).unwrap_or(0) });
                 return Ok(());
             }
             Txn::Delete { path, container: true } => return self.judge_reaping(path, header.time.0),

@@ -53,8 +53,6 @@ pub struct Scene<'a> {
     pub shown: &'a mut i64,
     /// The same for this server alone, since its last start.
     pub shown_here: &'a mut i64,
-    /// Sessions that were refused before the commit order has ended them. Their end must follow.
-    pub doomed: &'a mut Vec<i64>,
     pub min_timeout_ms: i32,
     pub max_timeout_ms: i32,
     /// The id of this server, if it has local sessions.
@@ -90,6 +88,8 @@ pub struct Line {
     /// The events of a setWatches that has not been answered yet.
     catching_up: Vec<Event>,
     last_zxid: i64,
+    /// When the request was sent that was answered last.
+    pub answered: u64,
     pub replies: u64,
     pub events: u64,
 }
@@ -118,6 +118,7 @@ impl Line {
             expected: VecDeque::new(),
             catching_up: Vec::new(),
             last_zxid,
+            answered: 0,
             replies: 0,
             events: 0,
         }
@@ -181,7 +182,7 @@ impl Line {
             if hello.password == password(hello.session)
                 && scene.model.session_at(hello.session, scene.durable).is_some()
             {
-                scene.doomed.push(hello.session);
+                return Err(format!("session {:#x} lives, and is called expired (invariant 50)", hello.session));
             }
             self.phase = Phase::Over;
             return Ok(());
@@ -262,6 +263,7 @@ impl Line {
         let Some(asked) = self.asked.pop_front() else {
             return Err(format!("a reply to nothing: xid {}", reply.xid));
         };
+        self.answered = asked.at;
         let wanted_xid = if asked.op == Op::Ping { -2 } else { asked.xid };
         if reply.xid != wanted_xid {
             return Err(format!("the reply to xid {} came where {asked:?} was due (invariant 5)", reply.xid));

@@ -1,6 +1,5 @@
 //! Checks that must hold at every moment: for a member's disk, its tree and its proposals.
 
-use super::super::commit::Expired;
 use super::Sabotage;
 use super::machine::Machine;
 use super::world::Cluster;
@@ -171,11 +170,5 @@ impl<M: Machine> Cluster<M> {
             self.ears.judge(session, leader, since.max(self.members[leader].since), self.now)?;
         }
         Ok(())
-    }
-
-    pub(super) fn ended(&mut self, expired: Vec<Expired>) {
-        for ended in expired {
-            self.ears.forget(ended.session);
-        }
     }
 }

@@ -7,7 +7,9 @@ use super::super::crowd::{Learned, State};
 use super::super::line::{Asked, Line, Phase};
 use super::super::net::{Link, pieces};
 use super::super::workload;
+use super::beliefs::Belief;
 use super::machine::Machine;
+use super::sickness::WRITER;
 use super::world::{Cluster, Happening, Visit};
 use crate::shard::{self, SecureNews};
 
@@ -102,7 +104,8 @@ impl<M: Machine> Cluster<M> {
     }
 
     fn connect(&mut self, number: usize) -> Result<(), String> {
-        let up: Vec<usize> = (0..self.members.len()).filter(|member| self.is_open(*member)).collect();
+        let shunned = if number == WRITER { self.calm.sick } else { 0 };
+        let up: Vec<usize> = (0..self.members.len()).filter(|it| self.is_open(*it) && shunned & 1 << it == 0).collect();
         if up.is_empty() {
             return Ok(());
         }
@@ -166,8 +169,8 @@ impl<M: Machine> Cluster<M> {
         let line = Line::new(shard as u16, conn, hello, address, client.is_none());
         let is_secure = client.is_some() && self.plan.secure && self.dice.chance(500);
         let records = is_secure.then(Box::default);
-        let link = Link::new(client, line);
-        self.visits.insert(id, Visit { member, link, heard: Vec::new(), touches: false, records });
+        let (link, belief) = (Link::new(client, line), Belief::new(self.now));
+        self.visits.insert(id, Visit { member, link, belief, heard: Vec::new(), touches: false, records });
         Ok(id)
     }
 
@@ -221,7 +224,7 @@ impl<M: Machine> Cluster<M> {
     }
 
     pub(super) fn at_server(&mut self, id: u64, bytes: &[u8]) -> Result<(), String> {
-        let Some(Visit { member, link, heard, touches, records }) = self.visits.get_mut(&id) else { return Ok(()) };
+        let Some(Visit { member, link, heard, touches, records, .. }) = self.visits.get_mut(&id) else { return Ok(()) };
         let Some(server) = &mut self.members[*member].server else { return Ok(()) };
         if !link.at_server || link.severed {
             return Ok(());

@@ -202,7 +202,8 @@ impl<M: Machine> Cluster<M> {
     }
 
     fn stall_left(&self, member: usize) -> u64 {
-        self.members[member].fate.stalled_until.saturating_sub(self.now)
+        let fate = &self.members[member].fate;
+        fate.stalled_until.saturating_sub(self.now) + fate.slow_us
     }
 
     fn disk_effect(&mut self, member: usize, effect: DiskEffect) -> Result<(), String> {

@@ -64,7 +64,7 @@ impl<M: Machine> Cluster<M> {
     /// A lone server is back. Whatever is on its disk is committed, whether anybody was told or not.
     pub(super) fn judge_return(&mut self, member: usize, zxid: i64, tree: &Tree) -> Result<(), String> {
         let expired = self.history.on_claim("the server that is back", zxid)?;
-        self.ended(expired);
+        self.ended(expired)?;
         let model = &self.history.commits.model;
         model.describes(tree, zxid).map_err(|why| format!("back at {zxid:#x}: {why} (invariants 2, 34)"))?;
         if self.members[member].lies.is_empty() && self.dice.chance(200) {

@@ -10,7 +10,7 @@ use super::super::disk::Media;
 use super::epochs::EpochFiles;
 use crate::base::{Now, ServerId, Zxid};
 use crate::journal::{DiskNews, SegmentId};
-use crate::mail::ToReplica;
+use crate::mail::{SurveyKind, ToReplica};
 use crate::replica::{self, BootMedia, Effects, EmptyDisk, Epochs, PeerNews, Reload, Replica, StretchNews};
 use crate::tree::Tree;
 
@@ -52,6 +52,10 @@ pub trait Machine: Sized {
     fn may_serve(&self) -> bool;
     /// Whether it leads: then others may commit before its own disk has the transaction.
     fn leads(&self) -> bool {
+        false
+    }
+    /// Whether it tells an operator that this follower is in step.
+    fn counts_on(&mut self, _: ServerId, _: Now) -> bool {
         false
     }
     fn on_peer(&mut self, news: PeerNews<'_>, now: Now, out: &mut Effects);
@@ -146,6 +150,11 @@ impl Machine for Replica {
 
     fn leads(&self) -> bool {
         Replica::leads(self)
+    }
+
+    fn counts_on(&mut self, follower: ServerId, now: Now) -> bool {
+        let leading = self.report(SurveyKind::Totals, now).member.and_then(|member| member.leading);
+        leading.is_some_and(|leading| leading.learners.iter().any(|it| it.server == follower && it.synced))
     }
 
     fn hand_over(&mut self, wanted: Option<ServerId>, now: Now, out: &mut Effects) -> Result<ServerId, String> {

@@ -113,6 +113,8 @@ pub struct Fate {
     pub must_halt: bool,
     /// Until then its disk does nothing.
     pub stalled_until: u64,
+    /// All that its disk does takes so much longer.
+    pub slow_us: u64,
 }
 
 pub struct Member<M> {

@@ -14,6 +14,7 @@
 //!
 //! At first anything may fail, as long as a majority of voters keeps its disks. No acknowledged write may be lost, and
 //! no client may see a wrong state. Then a majority is healed. It must soon serve clients, and have the same state.
+//! In half of the nights a minority then falls sick for good (`sickness`).
 //!
 //! A lone server is an ensemble of one: it has no leader, and everything on its disk is committed. Some of its nights are
 //! harder (`lies`), and one promise is judged more exactly there (`silence`).
@@ -21,6 +22,7 @@
 //! Does not know: the protocol's machines. Packets are read by a decoder of its own.
 
 mod aim;
+mod beliefs;
 mod boot;
 mod checks;
 mod clients;
@@ -45,6 +47,7 @@ mod recovery;
 mod rest;
 mod serving;
 mod shards;
+mod sickness;
 mod silence;
 mod stranger;
 mod stretches;
@@ -125,6 +128,8 @@ pub struct Summary {
     pub moves: u64,
     /// The time from the healing until every client had a write done, in milliseconds.
     pub elections_ms: u64,
+    /// Members that fell sick for good.
+    pub lasting_faults: u64,
 }
 
 impl std::ops::AddAssign for Summary {
@@ -148,6 +153,7 @@ impl std::ops::AddAssign for Summary {
         self.expired += other.expired;
         self.moves += other.moves;
         self.elections_ms += other.elections_ms;
+        self.lasting_faults += other.lasting_faults;
     }
 }
 

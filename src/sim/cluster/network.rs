@@ -42,8 +42,8 @@ pub struct End {
     pub under_way: usize,
     /// The sender to this end waits until all its bytes have arrived.
     pub drain_asked: bool,
-    /// The sender to this end gets no acknowledgements, and will give up.
-    pub doubted: bool,
+    /// Since when the sender to this end gets no acknowledgements.
+    pub doubted: Option<u64>,
     arrives: u64,
 }
 
@@ -86,7 +86,7 @@ impl Network {
             held: Vec::new(),
             under_way: 0,
             drain_asked: false,
-            doubted: false,
+            doubted: None,
             arrives: 0,
         };
         let ends = [end(caller.0, caller.1, caller.2, false), end(called.0, called.1, accepted, true)];

@@ -70,7 +70,7 @@ impl<M: Machine> Cluster<M> {
     }
 
     /// Any client asks for any list: one server more or less, or all anew.
-    fn ask_for_reconfig(&mut self) {
+    pub(super) fn ask_for_reconfig(&mut self) {
         let (client, count) = (self.dice.index(self.clients.len()), self.members.len());
         if self.clients[client].state != State::Up || self.clients[client].closing {
             return;
@@ -101,7 +101,7 @@ impl<M: Machine> Cluster<M> {
     pub(super) fn authorize(&self, mail: &mut ToReplica) {
         if let ToReplica::Submit(submit) = mail
             && submit.op == OpCode::Reconfig
-            && !self.calm.is_on()
+            && (!self.calm.is_on() || self.calm.reconfigures)
         {
             submit.ids = vec![Id::new("super", "")].into();
         }
@@ -124,7 +124,7 @@ impl<M: Machine> Cluster<M> {
         self.take_aim(member);
         if active.version >> 32 > 0 && active.version as u32 > 0 {
             let expired = self.history.on_claim(&format!("the list of member {member}"), active.version)?;
-            self.ended(expired);
+            self.ended(expired)?;
         }
         Ok(())
     }

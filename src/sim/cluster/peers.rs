@@ -4,6 +4,7 @@ use super::Sabotage;
 use super::machine::Machine;
 use super::network::{OnWire, Wire};
 use super::packets;
+use super::sickness::FOR_GOOD_US;
 use super::world::{Cluster, Happening};
 use crate::base::{LinkId, PeerAddress};
 use crate::replica::{PeerNews, PeerPort};
@@ -153,7 +154,7 @@ impl<M: Machine> Cluster<M> {
                 for body in news.proposed {
                     self.judge_proposal(member, &body)?;
                 }
-                self.ended(news.expired);
+                self.ended(news.expired)?;
                 if news.is_moment {
                     self.take_aim(learner);
                     self.take_aim(member);
@@ -375,9 +376,10 @@ impl<M: Machine> Cluster<M> {
 
     /// The sender to this end gets no acknowledgement. After some time it will give up.
     fn doubt(&mut self, id: u64, side: usize) {
-        let patience = self.peer_dice.between(500_000, 8_000_000);
+        let patience = if self.plan.backs_off { FOR_GOOD_US } else { self.peer_dice.between(500_000, 8_000_000) };
         let Some(end) = self.network.wires.get_mut(&id).map(|wire| &mut wire.ends[side]) else { return };
-        if !std::mem::replace(&mut end.doubted, true) {
+        if end.doubted.is_none() {
+            end.doubted = Some(self.now);
             self.plan_in(patience, Happening::WireGivenUp { wire: id, side });
         }
     }
@@ -385,7 +387,7 @@ impl<M: Machine> Cluster<M> {
     pub(super) fn wire_given_up(&mut self, id: u64, side: usize) -> Result<(), String> {
         let is_unheard = self.network.is_unheard(id, side);
         let Some(wire) = self.network.wires.get_mut(&id) else { return Ok(()) };
-        wire.ends[side].doubted = false;
+        wire.ends[side].doubted = None;
         if !is_unheard {
             return Ok(());
         }
@@ -419,7 +421,11 @@ impl<M: Machine> Cluster<M> {
             .map(|(id, side, _)| (id, side))
             .collect();
         for (wire, side) in waiting {
-            let late = self.peer_dice.below(200_000);
+            // Each pause between two attempts is twice the one before, so it is as long as all of them together.
+            let end = self.network.wires.get_mut(&wire).map(|wire| &mut wire.ends[side]);
+            let since = end.filter(|_| self.plan.backs_off).and_then(|end| end.doubted.take());
+            let late = self.peer_dice.below(200_000 + since.map_or(0, |since| self.now - since));
+            self.ears.fault_until(self.now + late);
             self.plan_in(late, Happening::WireResumes { wire, side });
         }
     }

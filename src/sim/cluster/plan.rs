@@ -110,6 +110,12 @@ pub struct Plan {
     pub hand_overs: bool,
     /// Members come back with imported data.
     pub imports: bool,
+    /// At the end a minority falls sick for good.
+    pub ends_sick: bool,
+    /// TCP never gives up, and the longer a path was blocked, the later it tries again.
+    pub backs_off: bool,
+    /// The longest pause before a vote is said again.
+    pub vote_again_ms: u64,
 }
 
 /// What a file of the journal may be long in a night.
@@ -130,7 +136,7 @@ impl Plan {
         let observers = dice.below(3).min(7 - voters) as usize;
         let mut votes = vec![true; voters as usize];
         votes.resize(voters as usize + observers, false);
-        Plan {
+        let plan = Plan {
             votes,
             shard_count: dice.between(1, 3) as u16,
             client_count: dice.between(2, 6) as usize,
@@ -195,7 +201,13 @@ impl Plan {
             is_numbered: dice.chance(700),
             hand_overs: dice.chance(400),
             imports: dice.chance(200),
-        }
+            ends_sick: dice.chance(500),
+            backs_off: dice.chance(500),
+            vote_again_ms: *dice.pick(&[2_000, 60_000]),
+        };
+        // ZooKeeper's usual limits are far longer than the times in which a member of ours acts by itself.
+        let usual = Plan { tick_ms: 2_000, init_limit: 10, sync_limit: 5, ends_sick: true, ..plan.clone() };
+        if dice.chance(80) { usual } else { plan }
     }
 
     /// One server and nobody else. More befalls it in less time.
@@ -216,6 +228,7 @@ impl Plan {
             reconfigs: false,
             hand_overs: false,
             imports: false,
+            tick_ms: plan.tick_ms.min(400),
             nonsense: dice.chance(500),
             failing_snapshots: dice.chance(300),
             lies: dice.chance(300),
@@ -339,7 +352,7 @@ impl Plan {
                 ..defaults.timeouts
             },
             election: ElectionSettings {
-                notification_interval_max_ms: 2_000,
+                notification_interval_max_ms: self.vote_again_ms,
                 waits_always: member < self.foreign_count,
                 ..ElectionSettings::default()
             },

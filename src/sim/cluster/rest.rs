@@ -29,6 +29,10 @@ pub struct Calm {
     pub severed: Option<usize>,
     /// Members that stay down.
     pub away: Vec<usize>,
+    /// Members that have fallen sick for good, one bit each.
+    pub sick: u64,
+    /// The operator changes the list of servers once more.
+    pub reconfigures: bool,
 }
 
 impl Calm {
@@ -58,8 +62,8 @@ impl<M: Machine> Cluster<M> {
                 self.plan_in(soon, Happening::Boot { member });
             }
         }
-        // Dead wires are closed: both ends notice it at once, as they would later anyway.
-        let dead = |wire: &Wire| wire.ends.iter().any(|end| end.dead);
+        // Where TCP gives up at all, both ends of a dead wire notice it now.
+        let dead = |wire: &Wire| !self.plan.backs_off && wire.ends.iter().any(|end| end.dead);
         let dead: Vec<u64> = self.network.wires.iter().filter(|(_, wire)| dead(wire)).map(|(id, _)| *id).collect();
         for wire in dead {
             (0..2).for_each(|side| self.plan_in(0, Happening::WireGivenUp { wire, side }));
@@ -77,7 +81,8 @@ impl<M: Machine> Cluster<M> {
         self.must_be_well()?;
         self.must_have_stayed(epoch)?;
         self.must_tell_the_last()?;
-        self.must_end()
+        let may_sicken = self.history.has_leaders && !self.plan.strangers;
+        if self.plan.ends_sick && may_sicken { self.must_outlive() } else { self.must_end() }
     }
 
     /// No new pause begins, and those under way come to their end: what a member does by its clock waits for that.
@@ -113,7 +118,7 @@ impl<M: Machine> Cluster<M> {
         }
     }
 
-    fn present(&self) -> Vec<usize> {
+    pub(super) fn present(&self) -> Vec<usize> {
         (0..self.members.len()).filter(|member| !self.calm.away.contains(member)).collect()
     }
 

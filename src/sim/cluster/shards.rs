@@ -47,7 +47,7 @@ impl<M: Machine> Cluster<M> {
             }
             server.applied[shard] = through;
             let expired = self.history.on_claim(&format!("member {member}"), through)?;
-            self.ended(expired);
+            self.ended(expired)?;
             if self.plan.is_alone() {
                 self.silence.count(self.history.commits.model.sessions_at(i64::MAX), self.now);
             }
@@ -148,7 +148,7 @@ impl<M: Machine> Cluster<M> {
 
     fn judge_outputs(&mut self, member: usize, shard: usize, before: i64, out: &shard::Effects) -> Result<(), String> {
         let swaps = self.is_sabotaged(Sabotage::EventAfterReply);
-        let Cluster { members, visits, history, shown, doomed, plan, ears, silence, summary, now, .. } = self;
+        let Cluster { members, visits, history, shown, expiries, plan, ears, silence, summary, now, .. } = self;
         let Some(server) = &mut members[member].server else { return Ok(()) };
         let mut scene = Scene {
             model: &history.commits.model,
@@ -158,7 +158,6 @@ impl<M: Machine> Cluster<M> {
             granted_through: history.committed(),
             shown,
             shown_here: &mut server.shown,
-            doomed,
             min_timeout_ms: plan.tick_ms * 2,
             max_timeout_ms: plan.tick_ms * 20,
             local_at: plan.local_sessions.then_some(member as i64 + 1),
@@ -168,7 +167,7 @@ impl<M: Machine> Cluster<M> {
         let of_shard = |visit: &Visit| {
             visit.member == member && visit.link.at_server && usize::from(visit.link.line.shard) == shard
         };
-        for (id, Visit { link, .. }) in visits.iter_mut().filter(|(_, visit)| of_shard(visit)) {
+        for (id, Visit { link, belief, .. }) in visits.iter_mut().filter(|(_, visit)| of_shard(visit)) {
             let conn = link.line.conn;
             let output = server.shards[shard].output(conn);
             let judged = link.line.judged;
@@ -185,7 +184,10 @@ impl<M: Machine> Cluster<M> {
                 let verdict = link.line.on_output(&fresh, &mut scene);
                 summary.replies += link.line.replies - replies;
                 summary.events += link.line.events - events;
-                verdict.map_err(|why| format!("link {id} at member {member}: {why}"))?;
+                belief.on_answer(link.line.answered);
+                verdict
+                    .and_then(|()| expiries.judge_answer(&link.line, belief))
+                    .map_err(|why| format!("link {id} at member {member}: {why}"))?;
                 if was_greeting && link.line.session != 0 {
                     ears.on_timeout(link.line.session, link.line.timeout_ms, true);
                     let origin = Origin { shard: ShardId(link.line.shard), conn };

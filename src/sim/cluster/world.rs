@@ -10,6 +10,7 @@ use super::super::night::{Options, Violation};
 use super::super::records::Records;
 use super::super::rng::Rng;
 use super::Summary;
+use super::beliefs::{Belief, Expiries};
 use super::expiry::Ears;
 use super::history::History;
 use super::machine::Machine;
@@ -142,6 +143,7 @@ pub enum News {
 pub struct Visit {
     pub member: usize,
     pub link: Link,
+    pub belief: Belief,
     /// The first bytes of an incomplete request.
     pub heard: Vec<u8>,
     /// A request that keeps the session alive has arrived since the shard read last.
@@ -175,7 +177,7 @@ pub struct Cluster<M: Machine> {
     pub(super) silence: Silence,
     /// The newest zxid shown to anybody.
     pub(super) shown: i64,
-    pub(super) doomed: Vec<i64>,
+    pub(super) expiries: Expiries,
     pub(super) calm: Calm,
     pub(super) summary: Summary,
     trace: Trace,
@@ -231,7 +233,7 @@ impl<M: Machine> Cluster<M> {
             ears,
             silence: Silence::default(),
             shown: 0,
-            doomed: Vec::new(),
+            expiries: Expiries::default(),
             calm: Calm::default(),
             summary: Summary::default(),
             trace: Trace { lines: VecDeque::new(), max: told.unwrap_or(TRACE_LINES) },

@@ -1,0 +1,79 @@
+//! What clients believe (invariants 49, 50). A lock is an ephemeral, so it has two holders as soon as a session expires whose
+//! client still takes itself for connected.
+
+use std::collections::BTreeMap;
+
+use super::super::commit::Expired;
+use super::super::line::Line;
+use super::machine::Machine;
+use super::world::{Cluster, Visit};
+
+/// When the expiry of each session was committed, in microseconds.
+#[derive(Default)]
+pub struct Expiries(BTreeMap<i64, u64>);
+
+impl Expiries {
+    /// A connection has just been answered.
+    pub fn judge_answer(&self, line: &Line, belief: &Belief) -> Result<(), String> {
+        match self.0.get(&line.session).filter(|ended| **ended < belief.answered) {
+            Some(ended) => Err(format!(
+                "session {:#x} is answered what it asked {} ms after its end (invariant 49)",
+                line.session,
+                (belief.answered - ended) / 1000
+            )),
+            None => Ok(()),
+        }
+    }
+}
+
+/// A client library takes itself for connected until it has had no answer for two thirds of its timeout.
+#[derive(Debug)]
+pub struct Belief {
+    /// When the last request was sent that has been answered, or the handshake.
+    answered: u64,
+    /// The longest time from one such request to the next.
+    gap_us: u64,
+}
+
+impl Belief {
+    pub fn new(now: u64) -> Belief {
+        Belief { answered: now, gap_us: 0 }
+    }
+
+    pub fn on_answer(&mut self, asked_at: u64) {
+        self.gap_us = self.gap_us.max(asked_at.saturating_sub(self.answered));
+        self.answered = self.answered.max(asked_at);
+    }
+
+    fn holds(&self, timeout_ms: i32, now: u64) -> bool {
+        self.gap_us.max(now - self.answered) < timeout_ms as u64 * 2000 / 3
+    }
+}
+
+impl<M: Machine> Cluster<M> {
+    /// The ends of these sessions are committed.
+    pub(super) fn ended(&mut self, expired: Vec<Expired>) -> Result<(), String> {
+        for Expired { session, opened_ms } in expired {
+            self.ears.forget(session);
+            if !self.history.has_leaders {
+                continue; // `silence` is stricter.
+            }
+            self.expiries.0.insert(session, self.now);
+            let believes = |(id, Visit { link, belief, .. }): &(&u64, &Visit)| {
+                let is_told = !link.severed && (link.closing || !link.at_server);
+                let is_used = link.client.is_some_and(|client| self.clients[client].link == Some(**id));
+                // A new leader knows only the timeout of the transaction.
+                let timeout_ms = link.line.timeout_ms.min(opened_ms);
+                link.line.session == session && is_used && !is_told && belief.holds(timeout_ms, self.now)
+            };
+            if let Some((id, Visit { member, belief, link, .. })) = self.visits.iter().find(believes) {
+                return Err(format!(
+                    "session {session:#x} of {} ms has expired, but its client is connected to member {member} by link {id}: \
+                     {belief:?} (invariant 49)",
+                    link.line.timeout_ms
+                ));
+            }
+        }
+        Ok(())
+    }
+}
