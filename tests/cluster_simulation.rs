@@ -104,3 +104,8 @@ fn a_vote_with_a_new_disk_in_place_of_a_full_one_is_noticed() {
 fn a_member_that_forgets_its_list_of_servers_is_noticed() {
     seeds::notice(run, Sabotage::ForgetsLists, &["invariant 36"]);
 }
+
+#[test]
+fn a_shard_that_serves_without_a_lease_is_noticed() {
+    seeds::notice(run, Sabotage::NoLeases, &["invariant 49"]);
+}

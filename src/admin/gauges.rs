@@ -130,7 +130,7 @@ pub(super) static GAUGES: &[Gauge] = &[
     gauge("max_client_turn_us", |it| whole(it.shards.iter().map(|shard| shard.client_turn_nanos_max).max().unwrap_or(0) / 1000), "most work that a shard has done for clients at a stretch, us"),
     gauge("quorum_size", |it| whole(it.member?.quorum_size), "voters of the ensemble"),
     gauge("learners", |it| whole(it.leading?.learners.len()), "leader: followers and observers that are connected"),
-    gauge("synced_followers", |it| it.synced(|learner| !learner.observes), "leader: followers that are up to date"),
+    gauge("synced_followers", |it| it.synced(|learner| !learner.observes), "leader: followers that are in step"),
     gauge("synced_non_voting_followers", |it| it.synced(|learner| !learner.observes && !learner.votes), "leader: followers without a vote that are up to date"),
     gauge("synced_observers", |it| it.synced(|learner| learner.observes).or_else(|| whole(it.member?.observers?)), "leader, observer master: its observers that are up to date"),
     gauge("pending_syncs", |it| whole(it.leading?.pending_syncs), "leader: sync requests of learners' clients that wait"),

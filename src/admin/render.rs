@@ -114,7 +114,8 @@ fn server(report: &Report, with_clients: bool) -> String {
         totals.sent,
         totals.connections,
         totals.outstanding,
-        replica.last_zxid,
+        // Tools count on a follower that shows its leader's zxid.
+        replica.member.as_ref().and_then(|member| member.disk_lags_at).unwrap_or(replica.last_zxid),
         replica.server_state,
         totals.tree.znode_count,
     )
@@ -122,6 +123,9 @@ fn server(report: &Report, with_clients: bool) -> String {
     if let Some(leading) = replica.member.as_ref().and_then(|member| member.leading.as_ref()) {
         let [last, min, max] = or_minus_one(&leading.proposal_sizes);
         writeln!(text, "Proposal sizes last/min/max: {last}/{min}/{max}").expect("a String takes everything");
+    }
+    if let Some(trouble) = replica.member.as_ref().and_then(|member| member.trouble) {
+        writeln!(text, "Trouble: {trouble}").expect("a String takes everything");
     }
     text
 }

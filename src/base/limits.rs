@@ -190,6 +190,10 @@ pub const ENDED_SESSIONS_MAX: usize = 1 << 17;
 /// Learners that are in nobody's list of servers; beyond it they are refused.
 pub const UNLISTED_LEARNERS_MAX: usize = 128;
 
+/// However short its session, a client is served so long without news of a quorum, if the session lasts (`mail::Lease`). Leaders of
+/// ours make up for it.
+pub(crate) const LEASE_FLOOR_MS: u64 = 1_000;
+
 /// The longest list of servers that a `reconfig` may make, in bytes: room for more than a hundred members with long names.
 pub const VIEW_BYTES_MAX: usize = 16 << 10;
 

@@ -16,6 +16,10 @@ impl Instant {
         Instant(self.0.saturating_add(ms.saturating_mul(1000)))
     }
 
+    pub(crate) fn minus_ms(self, ms: u64) -> Instant {
+        Instant(self.0.saturating_sub(ms.saturating_mul(1000)))
+    }
+
     /// Microseconds from `earlier` to this; 0 if `earlier` is later.
     pub fn micros_since(self, earlier: Instant) -> u64 {
         self.0.saturating_sub(earlier.0)

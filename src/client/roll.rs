@@ -14,7 +14,7 @@ const LAG_MAX: Duration = Duration::from_secs(1);
 /// What a server says of itself.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Answer {
-    /// Nothing, for this reason.
+    /// Nothing to count on, for this reason.
     Silent(String),
     /// It runs, and looks for a leader or catches up.
     NotServing,
@@ -31,6 +31,9 @@ impl Answer {
             Ok(text) => text,
             Err(error) => return Answer::Silent(error.to_string()),
         };
+        if let Some(trouble) = field(&text, "Trouble") {
+            return Answer::Silent(trouble.to_owned());
+        }
         let zxid = field(&text, "Zxid").and_then(|zxid| i64::from_str_radix(zxid.strip_prefix("0x")?, 16).ok());
         match field(&text, "Mode").zip(zxid) {
             Some((mode, zxid)) if mode != "read-only" => Answer::Serving { mode: mode.into(), zxid: Zxid(zxid) },

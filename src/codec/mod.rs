@@ -8,6 +8,7 @@
 mod chunks;
 pub mod frame;
 pub mod jute;
+pub(crate) mod lease;
 pub mod opcode;
 pub mod partial;
 pub mod peer;

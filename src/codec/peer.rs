@@ -234,6 +234,10 @@ pub struct Revalidated {
 }
 
 impl Revalidated {
+    pub(crate) fn packet(&self) -> Packet {
+        Packet::with(PacketKind::Revalidate, Zxid::NONE, self.encode())
+    }
+
     pub fn encode(&self) -> Bytes {
         let mut out = Vec::with_capacity(9);
         let w = &mut Writer(&mut out);

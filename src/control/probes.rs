@@ -43,6 +43,9 @@ pub(super) async fn ready_as_keeper(State(control): State<Control>) -> Verdict {
 
 /// Whether clients should be sent here, and why.
 pub fn readiness(replica: &ReplicaReport) -> (bool, &'static str) {
+    if let Some(trouble) = replica.member.as_ref().and_then(|member| member.trouble) {
+        return (false, trouble);
+    }
     match (&replica.member, replica.service) {
         (None, Service::Everybody) => (true, "the server is standalone and serves clients"),
         (None, _) => (false, "the server waits until its data is on disk"),

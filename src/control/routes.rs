@@ -38,7 +38,7 @@ const fn everywhere(path: &'static str, serves: fn() -> MethodRouter<Control>, h
 pub static ROUTES: &[Route] = &[
     everywhere("/metrics", || get(scrape::metrics), "every metric, for Prometheus"),
     everywhere("/livez", || get(probes::live), "200 while every core answers, and while the server reads its data; needs no quorum"),
-    everywhere("/readyz", || get(probes::ready), "200 if the server is in a quorum and has caught up, else 503; the reason as JSON"),
+    everywhere("/readyz", || get(probes::ready), "200 if the server is in a quorum, has caught up and its disk answers, else 503; the reason as JSON"),
     everywhere("/ready", || get(probes::ready_as_keeper), "the same verdict with the JSON of ClickHouse Keeper"),
     admin("POST", "/handover", || axum::routing::post(super::handover::run), "moves leadership away from this server, with ?to=ID to that one; no client loses its connection"),
     admin("GET", "/slow", || get(slow::list), "the last slow requests, newest first, with the time of each stage; needs authorization"),

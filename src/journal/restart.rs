@@ -28,6 +28,11 @@ impl Journal {
         self.queue.is_empty() && self.in_flight.is_none() && (!self.seal_wanted || self.is_held() || has_nothing)
     }
 
+    /// Whether a batch is on its way to the disk, or waits for it.
+    pub(crate) fn is_writing(&self) -> bool {
+        self.in_flight.is_some() || !self.queue.is_empty()
+    }
+
     /// A segment that is prepared, or on its way, has never been written: a new history may begin in it.
     fn next_floor(&self) -> SegmentId {
         self.ready.or(self.preparing).unwrap_or(self.next_segment)

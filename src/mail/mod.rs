@@ -6,6 +6,7 @@
 //! Does not know: how messages travel (rings, queues, an invented network), or what either side does with them.
 
 mod audit;
+mod lease;
 pub mod metrics;
 mod slow;
 mod spread;
@@ -14,6 +15,7 @@ mod to_replica;
 mod to_shard;
 
 pub use audit::{Audited, Deed, Outcome};
+pub use lease::Lease;
 pub use slow::{Late, STAGES, Slow};
 pub use spread::Spread;
 pub use survey::{

@@ -253,6 +253,10 @@ pub struct MemberReport {
     pub pending_proposals: u64,
     /// Filled on a leader.
     pub leading: Option<LeadingReport>,
+    /// Why nobody should count on this member, though it may have a role.
+    pub trouble: Option<&'static str>,
+    /// The last zxid on a follower's disk, if it has applied later ones.
+    pub disk_lags_at: Option<Zxid>,
 }
 
 /// An election, as one member saw it.
@@ -317,7 +321,7 @@ pub struct LearnerState {
     pub votes: bool,
     /// It follows as an observer.
     pub observes: bool,
-    /// It is up to date and serves.
+    /// It serves, is heard, and has acknowledged all that was proposed a second ago.
     pub synced: bool,
     /// The last transaction it acknowledged.
     pub acked: Zxid,

@@ -45,6 +45,8 @@ pub enum ToReplica {
         sessions: Vec<(SessionId, Instant)>,
         through: Instant,
     },
+    /// So many clients were hung up on since the last tick, because this server could not serve them.
+    TurnedAway(u64),
     /// The requests that this shard has found slow since its last tick.
     Slow(Vec<Late>),
     /// A four-letter word (or admin view) needs numbers of the whole server. Answered with `ToShard::Report`.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use smallvec::SmallVec;
 
-use super::{Report, SurveyKind};
+use super::{Lease, Report, SurveyKind};
 use crate::base::{ConnId, ErrorCode, Origin, SessionId, Xid, Zxid};
 use crate::tree::{Change, Tree, Znode};
 
@@ -93,6 +93,10 @@ pub enum ToShard {
     Batch(Arc<[Entry]>),
     /// Which clients to serve from now on. All connections of before are closed.
     Serve(Service),
+    /// Clients are served on this lease, until the next one or the next `Serve`. Without any, they are served for ever.
+    Lease(Lease),
+    /// The session that this connection asks for was opened with a shorter timeout.
+    Opened { conn: ConnId, timeout_ms: i32 },
     /// The history has been replaced (TRUNC, SNAP): the shard goes on from this state. No client is served at this time.
     Reset(Box<Past>),
     /// Tell the replica your part (`ToReplica::Surveyed`). `reset` kinds clear the counters they name.

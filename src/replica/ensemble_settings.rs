@@ -192,9 +192,6 @@ impl EnsembleSettings {
     }
 }
 
-/// How often a leader of ours speaks, as a part of a tick: its silence is then noticed soon (see `zab::Cadence`).
-const PINGS_PER_TICK: u64 = 40;
-
 impl EnsembleSettings {
     /// An observer that may become a voter at any time always logs.
     pub(super) fn logs(&self) -> bool {
@@ -235,7 +232,8 @@ impl EnsembleSettings {
             tick_ms: self.tick_ms,
             init_ms: self.init_ms(),
             sync_ms: self.sync_ms(),
-            ping_ms: (self.tick_ms / PINGS_PER_TICK).max(Replica::TICK_MS).min(self.tick_ms / 2),
+            // Whatever the tick: leases are renewed by it, and a leader's silence is noticed soon.
+            ping_ms: Replica::TICK_MS.min(self.tick_ms / 2),
         }
     }
 

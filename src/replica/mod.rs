@@ -40,7 +40,7 @@ pub use recovery::{
 pub use recovery::{Inventory, NewEnsemble, NoRecovery, Rebuilt, Survivor, plan_recovery, rebuild, tree_rules};
 pub use settings::{ReaperSettings, Settings, SnapshotSettings};
 
-use crate::base::{Instant, Now, ServerId, SessionId, Zxid};
+use crate::base::{Instant, LinkId, Now, ServerId, SessionId, Zxid};
 use crate::codec::request;
 use crate::journal::DiskNews;
 use crate::mail::metrics::Metrics;
@@ -128,6 +128,11 @@ impl Replica {
     /// On a lone server, which has none; so do [`Replica::on_stretch`] and [`Replica::on_reload`].
     pub fn on_peer(&mut self, news: PeerNews<'_>, now: Now, out: &mut Effects) {
         self.member.as_mut().expect(LONE).on_peer(news, &mut Turn { core: &mut self.core, now, out });
+    }
+
+    /// Why a dial has come to nothing, for the log.
+    pub(crate) fn on_dial_failed(&mut self, link: LinkId, why: &str) {
+        self.member.iter_mut().for_each(|member| member.on_dial_failed(link, why));
     }
 
     /// News of a stretch of the journal that is read for a learner.

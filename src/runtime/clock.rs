@@ -6,9 +6,10 @@ use rustix::time::{ClockId, clock_gettime};
 
 use crate::base::{Instant, Now, WallMs};
 
-/// Reads both clocks. CLOCK_MONOTONIC counts from the machine's start, so it is the same for all executors.
+/// Reads both clocks. CLOCK_BOOTTIME counts from the machine's start, so it is the same for all executors. It also counts while the
+/// machine is suspended, as a lease must.
 pub fn now() -> Now {
-    let mono = clock_gettime(ClockId::Monotonic);
+    let mono = clock_gettime(ClockId::Boottime);
     let micros = mono.tv_sec as u64 * 1_000_000 + mono.tv_nsec as u64 / 1000;
     Now { mono: Instant(micros), wall: wall() }
 }

@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use crate::base::{ConnId, Instant, Now, Zxid};
+use crate::base::{ConnId, Instant, LinkId, Now, Zxid};
 use crate::journal::{BatchId, DiskNews, SegmentId};
 use crate::mail::{HostFacts, ToReplica, ToShard};
 use crate::replica::{BootMedia, PeerNews, Reload, StretchNews};
@@ -47,6 +47,9 @@ pub trait ReplicaMachine: Send + 'static {
     fn leave(&mut self, _now: Now, _out: &mut replica::Effects) -> bool {
         true
     }
+    /// Why a dial came to nothing, in words for an operator. [`PeerNews::Closed`] of the link follows.
+    #[doc(hidden)]
+    fn on_dial_failed(&mut self, _link: LinkId, _why: &str) {}
 
     // Names of 0.1.0, for its callers.
     #[doc(hidden)]
@@ -107,6 +110,9 @@ impl ShardMachine for shard::Shard {
 impl ReplicaMachine for replica::Replica {
     fn on_ordered(&mut self, now: Instant) {
         self.on_ordered(now);
+    }
+    fn on_dial_failed(&mut self, link: LinkId, why: &str) {
+        self.on_dial_failed(link, why);
     }
     fn prefetch(&self, mail: &[ToReplica]) {
         self.prefetch(mail);

@@ -51,6 +51,11 @@ impl LocalSessions {
         self.table.contains(id)
     }
 
+    /// The timeout that a local session was opened with.
+    pub(crate) fn opened_ms(&self, id: SessionId) -> Option<i32> {
+        self.table.timeout_ms(id)
+    }
+
     /// Whether the session is to become a global one, and is not in the log yet.
     pub fn is_upgrading(&self, id: SessionId) -> bool {
         self.upgrading.contains_key(&id)

@@ -161,6 +161,14 @@ impl SessionTable {
         true
     }
 
+    /// As [`SessionTable::touch`], but the session keeps the time that it has: another member may be serving it on that.
+    pub(crate) fn renew(&mut self, id: SessionId, heard: Instant, timeout_ms: i32) -> bool {
+        let promised = self.sessions.get(&id).and_then(|session| session.deadline);
+        let lives = self.touch(id, heard, timeout_ms);
+        promised.into_iter().for_each(|deadline| self.extend(id, deadline));
+        lives
+    }
+
     /// Another member has heard the session's client over a connection with that timeout (`None`: not told). The client may
     /// have left that connection since, so this never brings the deadline forward. In ZooKeeper a stale ping may do so, and the
     /// session expires early.

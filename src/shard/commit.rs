@@ -2,6 +2,7 @@
 //! waited behind it.
 
 use super::conn::{Phase, Replies};
+use super::lease::is_due;
 use super::line::Waiting;
 use super::serve::Asked;
 use super::{Effects, Shard, effort, mark_dirty};
@@ -110,13 +111,17 @@ impl Shard {
     fn on_answer(&mut self, answer: &Answer, entry: &Entry, now: Now, out: &mut Effects) {
         let conn = answer.to.conn;
         self.effort.begin_visit();
-        let Some(phase) = self.conns.get(conn).map(|c| c.phase).filter(|phase| *phase != Phase::Closing) else {
+        let open = self.conns.get(conn).filter(|c| c.phase != Phase::Closing);
+        let Some((phase, is_due)) = open.map(|c| (c.phase, is_due(c, now.mono))) else {
             if matches!(answer.kind, AnswerKind::Reply { .. }) {
                 self.metrics.count(Counter::StaleReplies);
             }
             return;
         };
         match (&answer.kind, phase) {
+            (AnswerKind::Reply { .. }, Phase::Live) if is_due && self.judge_lease(conn, now, out) => {}
+            (AnswerKind::Granted { timeout_ms, .. }, Phase::Connecting { .. })
+                if self.is_granted_late(conn, *timeout_ms, now, out) => {}
             (AnswerKind::Reply { xid, error, body }, Phase::Live) => {
                 self.on_reply(conn, (*xid, *error, body), entry, now, out)
             }

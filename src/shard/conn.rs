@@ -5,11 +5,13 @@
 
 use std::net::{IpAddr, SocketAddr};
 
+use super::lease::Signs;
 use super::line::{Line, Waiting};
 use super::slices::Sliced;
 use crate::admin::Word;
 use crate::base::{AuthIds, ConnId, Id, Instant, Now, SessionId, WallMs};
 use crate::codec::opcode::OpCode;
+use crate::mail::Lease;
 use crate::mail::metrics::Summary;
 use crate::sasl::Progress;
 
@@ -89,6 +91,8 @@ pub struct Conn {
     /// When bytes last moved in either direction.
     pub active: Instant,
     heard: HeardPlace,
+    /// `None`: it is served without a lease.
+    pub signs: Option<Box<Signs>>,
     pub stats: ConnStats,
 }
 
@@ -154,6 +158,7 @@ impl Conn {
             line: Line::default(),
             active: now.mono,
             heard: HeardPlace::default(),
+            signs: None,
             stats: ConnStats::new(now.wall),
         }
     }
@@ -215,11 +220,15 @@ pub struct Heard {
     sessions: Vec<(SessionId, Instant)>,
     /// The number of the report. No report has the number 0.
     report: u32,
+    /// How far the reports have come; `None`: nobody else can end a session.
+    pub lease: Option<Lease>,
+    /// Clients that could not be taken since the last report.
+    pub turned_away: u64,
 }
 
 impl Default for Heard {
     fn default() -> Heard {
-        Heard { sessions: Vec::new(), report: 1 }
+        Heard { sessions: Vec::new(), report: 1, lease: None, turned_away: 0 }
     }
 }
 
@@ -232,6 +241,9 @@ impl Heard {
         } else {
             c.heard = HeardPlace { report: self.report, at: self.sessions.len() as u32 };
             self.sessions.push((c.session, now));
+            if let (Some(signs), Some(lease)) = (&mut c.signs, &self.lease) {
+                signs.note(lease, now);
+            }
         }
     }
 

@@ -1,6 +1,7 @@
 //! From bytes to requests: four-letter words, the handshake, frames, and where each request goes.
 
 use super::conn::Phase;
+use super::lease::{Signs, is_due};
 use super::line::Waiting;
 use super::{Effects, Shard, effort, mark_dirty};
 use crate::admin::{self, Word};
@@ -23,9 +24,10 @@ const PIPELINE_BYTES: usize = 256;
 impl Shard {
     /// Serves what can be served of `bytes` in one pass; returns how many were used.
     pub(super) fn consume(&mut self, conn: ConnId, bytes: &[u8], now: Now, out: &mut Effects) -> usize {
-        match self.conns.get(conn).map(|c| c.phase) {
-            Some(Phase::Live) => self.take_requests(conn, bytes, now, out),
-            Some(Phase::Greeting) if !bytes.is_empty() => self.greet(conn, bytes, now, out),
+        match self.conns.get(conn).map(|c| (c.phase, is_due(c, now.mono))) {
+            Some((Phase::Live, true)) if self.judge_lease(conn, now, out) => 0,
+            Some((Phase::Live, _)) => self.take_requests(conn, bytes, now, out),
+            Some((Phase::Greeting, _)) if !bytes.is_empty() => self.greet(conn, bytes, now, out),
             _ => 0,
         }
     }
@@ -201,7 +203,7 @@ impl Shard {
             return self.fault(conn, "not a handshake", false, now, out);
         };
         if self.service == Service::Nobody {
-            return self.fault(conn, "no leader to serve clients with", false, now, out);
+            return self.turn_away(conn, out);
         }
         let renews = request.session != SessionId::NONE;
         let (is_admitted, deficit) = self.bucket.admit(renews, now.mono);
@@ -212,7 +214,7 @@ impl Shard {
         }
         self.metrics.count(Counter::ConnectionRequestCount);
         if self.service == Service::ReadOnly && request.read_only != Some(true) {
-            return self.fault(conn, "not a read-only client, and no leader to serve others with", false, now, out);
+            return self.turn_away(conn, out);
         }
         let origin = self.origin(conn);
         let Some(c) = self.conns.get_mut(conn) else { return };
@@ -224,6 +226,7 @@ impl Shard {
             }
         }
         c.phase = Phase::Connecting { old_client };
+        c.signs = self.heard.lease.map(|_| Signs::new(now.mono));
         // The session is not used before it is granted. But if the connection ends, the replica must hear which session it
         // wanted.
         c.session = request.session;

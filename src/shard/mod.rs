@@ -22,6 +22,7 @@ mod effort;
 mod guest;
 mod input;
 mod inquiries;
+mod lease;
 mod line;
 mod load;
 mod report;
@@ -202,6 +203,8 @@ impl Shard {
         match mail {
             ToShard::Batch(entries) => self.on_batch(&entries, now, out),
             ToShard::Serve(service) => self.on_serve(service, out),
+            ToShard::Lease(lease) => self.on_lease(lease),
+            ToShard::Opened { conn, timeout_ms } => self.on_opened(conn, timeout_ms),
             ToShard::Reset(past) => (self.tree, self.applied) = (past.tree, past.zxid),
             ToShard::Survey { ticket, kind } => {
                 let report = Box::new(self.report(kind));
@@ -215,7 +218,7 @@ impl Shard {
     /// next answers must come from a server that has a leader, or tells them that it is read-only (ZK: a server that
     /// loses its leader is shut down, though not its process). Four-letter words are always answered.
     fn on_serve(&mut self, service: Service, out: &mut Effects) {
-        self.service = service;
+        (self.service, self.heard.lease) = (service, None);
         let clients: Vec<ConnId> = self
             .conns
             .iter()
@@ -253,6 +256,7 @@ impl Shard {
 
     /// Time passes; called every [`Shard::TICK_MS`] or so, after every readable socket was read.
     pub fn on_tick(&mut self, now: Now, out: &mut Effects) {
+        self.tick_lease(now, out);
         self.hear_for_the_paused(now.mono);
         let sessions = self.heard.take();
         out.mail.push(ToReplica::Heard { shard: self.settings.shard, sessions, through: now.mono });

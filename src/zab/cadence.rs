@@ -1,8 +1,7 @@
 //! How long a leader may be silent before it is left.
 //!
-//! A leader of the reference speaks every half tick, ours many times as often. The limit follows the cadence that is
-//! really heard, so a silent leader of ours is noticed in a third of a second, while one of the reference keeps its
-//! `syncLimit`. It follows the stalls, too: where the machines are so busy that a leader is silent for a moment now and then,
+//! A leader of ours speaks often, and its clients are served on a lease, so it is left after a third of a second. One that knows no
+//! leases serves on until `syncLimit`, and is waited for as long. The limit follows the stalls, too: where the machines are so busy that a leader is silent for a moment now and then,
 //! followers have the patience for it. Only time in which we could hear counts: after a pause of our own the bytes are
 //! waiting to be read.
 
@@ -10,11 +9,8 @@ use std::collections::VecDeque;
 
 use crate::base::Instant;
 
-/// A silence this many times as long as usual is no accident. A leader that pings this often is one of ours: for it a smaller
-/// factor is enough, unless it had long silences of late.
-const TIMES: u64 = 10;
-const OFTEN_MS: u64 = 100;
-const TIMES_OFTEN: u64 = 7;
+/// A silence this many times as long as usual is no accident, unless there were long silences of late.
+const TIMES: u64 = 7;
 const TIMES_WORST: u64 = 3;
 
 /// With each ping this part of the worst silence is forgotten: half of it within twenty seconds.
@@ -23,9 +19,6 @@ const FORGOTTEN_PART: u64 = 512;
 /// How many distances between pings are remembered, and how many are needed to know the cadence.
 const GAPS_MAX: usize = 9;
 const GAPS_MIN: usize = 2; // The longer of the two counts: after a stall the first pings may come at once.
-
-/// The part of `syncLimit` that a leader may be silent before its cadence is known.
-const UNKNOWN_PART: u64 = 4;
 
 /// Never hasty: on a quiet machine this is long, and stalls make it longer, up to a second.
 const LIMIT_MIN_MS: u64 = 350;
@@ -85,17 +78,21 @@ impl Cadence {
         self.silent_ms
     }
 
-    pub fn limit_ms(&self) -> u64 {
+    /// `is_foreign`: the leader has shown that it knows no leases.
+    pub fn limit_ms(&self, is_foreign: bool) -> u64 {
+        if is_foreign {
+            return self.sync_ms;
+        }
         if self.gaps_us.len() < GAPS_MIN {
-            // Not known yet: several pings of a leader of the reference with the usual limits, many of ours.
-            return (self.sync_ms / UNKNOWN_PART).max(LIMIT_OF_STALLS_MS.min(self.sync_ms));
+            return LIMIT_OF_STALLS_MS.min(self.sync_ms);
         }
         let mut gaps: Vec<u64> = self.gaps_us.iter().copied().collect();
         gaps.sort_unstable();
         let usual_ms = gaps[gaps.len() / 2] / 1000;
-        let times = if usual_ms <= OFTEN_MS { TIMES_OFTEN } else { TIMES };
-        let stalls_ms = (TIMES_WORST * self.worst_us / 1000).min(LIMIT_OF_STALLS_MS);
-        (times * usual_ms).max(stalls_ms).clamp(LIMIT_MIN_MS.min(self.sync_ms), self.sync_ms)
+        (TIMES * usual_ms)
+            .max(TIMES_WORST * self.worst_us / 1000)
+            .clamp(LIMIT_MIN_MS, LIMIT_OF_STALLS_MS)
+            .min(self.sync_ms)
     }
 }
 
@@ -118,10 +115,9 @@ mod tests {
 
     #[test]
     fn a_talkative_leader_is_missed_soon_and_one_of_the_reference_only_at_its_limit() {
-        assert_eq!(after_pings(50).limit_ms(), 350);
-        assert_eq!(after_pings(200).limit_ms(), 2_000);
-        assert_eq!(after_pings(1_000).limit_ms(), 10_000);
-        assert_eq!(Cadence::new(10_000, at(0)).limit_ms(), 2_500);
+        assert_eq!(after_pings(50).limit_ms(false), 350);
+        assert_eq!([50, 1_000].map(|every_ms| after_pings(every_ms).limit_ms(true)), [10_000; 2]);
+        assert_eq!(Cadence::new(10_000, at(0)).limit_ms(false), 1_000);
     }
 
     #[test]
@@ -130,13 +126,13 @@ mod tests {
         for late in [200, 201, 202] {
             cadence.spoke(at(20 * 50 + late));
         }
-        assert!((590..=600).contains(&cadence.limit_ms()));
+        assert!((590..=600).contains(&cadence.limit_ms(false)));
         for n in 1..=600 {
             cadence.spoke(at(20 * 50 + 202 + n * 50));
         }
-        assert_eq!(cadence.limit_ms(), 350);
+        assert_eq!(cadence.limit_ms(false), 350);
         cadence.spoke(at(200_000));
-        assert_eq!(cadence.limit_ms(), 1_000);
+        assert_eq!(cadence.limit_ms(false), 1_000);
     }
 
     #[test]

@@ -18,6 +18,7 @@
 //! The machine lives as long as the server. While not LOOKING it answers those who are: so a late joiner finds the leader.
 //! `lists.rs` tells what happens while the list of servers changes. ZK: FastLeaderElection.
 
+mod absence;
 #[cfg(test)]
 mod grid;
 mod lists;
@@ -106,6 +107,8 @@ pub struct Election {
     established: BTreeMap<ServerId, Ballot>,
     /// Voters that have nothing to vote with, as they say.
     data_less: BTreeSet<ServerId>,
+    /// This server has no role and does not vote yet.
+    is_absent: bool,
     /// Voters whose election port is known to refuse.
     gone: BTreeSet<ServerId>,
     /// The leader before this election, if it fell silent and has said nothing since.
@@ -114,8 +117,7 @@ pub struct Election {
     newcomer: Option<Newcomer>,
     /// Voters behind: the worse vote each was last told ours for.
     told: BTreeMap<ServerId, Vote>,
-    interval_ms: u64,
-    say_again_at: Instant,
+    again: Again,
     /// While settling.
     decide_at: Option<Instant>,
     /// A quorum for a leader that is gone was refused once since [`Election::look`].
@@ -124,6 +126,13 @@ pub struct Election {
     answered: BTreeMap<ServerId, (Instant, Bytes)>,
     /// When a voter's list of servers, which differs from ours, was looked at.
     compared: BTreeMap<ServerId, Instant>,
+}
+
+/// When everything is said again.
+#[derive(Debug)]
+struct Again {
+    interval_ms: u64,
+    at: Instant,
 }
 
 /// The same answer to the same server is not repeated sooner, if that has no vote: two servers that are not in each other's
@@ -157,12 +166,12 @@ impl Election {
             votes: BTreeMap::new(),
             established: BTreeMap::new(),
             data_less: BTreeSet::new(),
+            is_absent: false,
             gone: BTreeSet::new(),
             silent: None,
             newcomer: None,
             told: BTreeMap::new(),
-            interval_ms: settings.notification_interval_min_ms,
-            say_again_at: now,
+            again: Again { interval_ms: settings.notification_interval_min_ms, at: now },
             decide_at: None,
             refused_the_gone: false,
             answered: BTreeMap::new(),
@@ -192,7 +201,7 @@ impl Election {
 
     /// When [`Election::on_tick`] has something to do; `None` while not LOOKING.
     pub fn next_deadline(&self) -> Option<Instant> {
-        (self.state == PeerState::Looking && self.round > 0).then(|| self.decide_at.unwrap_or(self.say_again_at))
+        (self.state == PeerState::Looking && self.round > 0).then(|| self.decide_at.unwrap_or(self.again.at))
     }
 
     /// Enters LOOKING with what the disk holds. `None`: without data. Such a server never counts and never elects by
@@ -209,11 +218,11 @@ impl Election {
         now: Instant,
         out: &mut Vec<ElectionEffect>,
     ) {
-        self.newcomer = newcomer;
+        (self.newcomer, self.is_absent) = (newcomer, false);
         self.refused_the_gone = false;
         // Who was gone in the last election may be back; the connections say anew who is.
         self.gone.clear();
-        self.interval_ms = self.settings.notification_interval_min_ms;
+        self.again.interval_ms = self.settings.notification_interval_min_ms;
         self.own.last = (current_epoch, last_zxid);
         self.initial = if self.stands() {
             Vote { leader: self.me, zxid: last_zxid, election_epoch: 0, peer_epoch: current_epoch }
@@ -273,7 +282,7 @@ impl Election {
     fn propose(&mut self, vote: Vote, now: Instant, out: &mut Vec<ElectionEffect>) {
         self.proposal = Vote { election_epoch: self.round, ..vote };
         self.decide_at = None;
-        self.say_again_at = now.plus_ms(self.interval_ms);
+        self.again.at = now.plus_ms(self.again.interval_ms);
         self.told.clear();
         if self.candidates.is_voter(self.me) && !self.is_data_less() {
             self.votes.insert(self.me, Ballot { vote: self.proposal, state: PeerState::Looking, version: 0 });
@@ -309,11 +318,11 @@ impl Election {
         now: Instant,
         out: &mut Vec<ElectionEffect>,
     ) {
-        if from == self.me || self.round == 0 {
+        if from == self.me || self.round == 0 || self.is_absent {
             return;
         }
         self.hear_joiner(from, &notification);
-        if !self.candidates.is_voter(from) {
+        if !self.candidates.is_voter(from) || absence::is_question(&notification) {
             self.answer_once(from, now, out);
             return;
         }
@@ -341,7 +350,9 @@ impl Election {
                 out.push(ElectionEffect::Send { to: from, bytes: self.notification(self.proposal) });
             }
         }
-        self.say_again_at = now.plus_ms(self.interval_ms);
+        if !self.is_repeated(from, &notification) {
+            self.again.at = now.plus_ms(self.again.interval_ms);
+        }
         if !self.candidates.is_voter(notification.leader) {
             return;
         }
@@ -528,11 +539,12 @@ impl Election {
             self.conclude(now, out);
             return;
         }
-        self.interval_ms = (self.interval_ms * 2).min(self.settings.notification_interval_max_ms);
+        self.again.interval_ms = (self.again.interval_ms * 2).min(self.settings.notification_interval_max_ms);
         if !self.view.is_voter(self.me) {
-            self.interval_ms = self.interval_ms.min(ASK_AGAIN_MS.max(self.settings.notification_interval_min_ms));
+            self.again.interval_ms =
+                self.again.interval_ms.min(ASK_AGAIN_MS.max(self.settings.notification_interval_min_ms));
         }
-        self.say_again_at = now.plus_ms(self.interval_ms);
+        self.again.at = now.plus_ms(self.again.interval_ms);
         self.broadcast(out);
         out.push(ElectionEffect::ConnectAll);
         self.ask_oracle(out);

@@ -21,6 +21,7 @@ use bytes::Bytes;
 use super::cadence::Cadence;
 use crate::base::{Id, Instant, ServerId, SessionId, Zxid};
 use crate::codec::Chunks;
+use crate::codec::lease::Terms;
 use crate::codec::peer::{
     AckEpoch, Activate, Forwarded, LeaderInfo, LearnerInfo, PROTOCOL_VERSION, Packet, PacketKind, Revalidate,
     Revalidated, encode_touches,
@@ -163,6 +164,8 @@ pub struct Learner {
     unacked: VecDeque<Zxid>,
     durable: Zxid,
     field_bytes_max: usize,
+    /// The last answer to a question for a lease, with its terms if the leader knows leases.
+    granted: Option<Option<Terms>>,
 }
 
 impl Learner {
@@ -192,6 +195,7 @@ impl Learner {
             last: summary.last,
             unacked: VecDeque::new(),
             durable: summary.last,
+            granted: None,
             field_bytes_max,
         }
     }
@@ -367,6 +371,9 @@ impl Learner {
             }
             (Stage::Live, PacketKind::Revalidate) => {
                 let Revalidated { session, valid } = Revalidated::decode(data).map_err(|malformed| malformed.0)?;
+                if session == SessionId::NONE {
+                    self.granted = Some(Terms::of_answer(data));
+                }
                 out.push(LearnerEffect::Revalidated { session, valid });
                 Ok(())
             }
@@ -538,12 +545,32 @@ impl Learner {
         self.send(&Packet::with(PacketKind::Revalidate, Zxid(-1), question.encode()), out);
     }
 
+    /// Answered by [`LearnerEffect::Revalidated`] for [`SessionId::NONE`].
+    pub(crate) fn ask_for_lease(&self, terms: Terms, out: &mut Vec<LearnerEffect>) {
+        self.send(&terms.question(), out);
+    }
+
+    /// Of the last answer.
+    pub(crate) fn terms(&self) -> Option<Terms> {
+        self.granted.flatten()
+    }
+
+    /// Whether the other end has shown that it knows no leases.
+    pub(crate) fn is_led_by_foreigner(&self) -> bool {
+        self.granted == Some(None)
+    }
+
+    /// For how long the leader has said nothing, as far as this server was awake.
+    pub(crate) fn silent_ms(&mut self, now: Instant) -> u64 {
+        self.cadence.silent_ms(now)
+    }
+
     /// Time passes: a leader that is silent is left.
     pub fn on_tick(&mut self, now: Instant, out: &mut Vec<LearnerEffect>) {
         let silent_ms = self.cadence.silent_ms(now);
         if self.stage == Stage::Over {
         } else if self.stage == Stage::Live {
-            let limit_ms = self.cadence.limit_ms();
+            let limit_ms = self.cadence.limit_ms(self.is_led_by_foreigner());
             if silent_ms > limit_ms {
                 self.leave_silent(format!("the leader was silent for {silent_ms} ms (limit {limit_ms} ms)"), out);
             }

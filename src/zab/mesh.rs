@@ -8,7 +8,8 @@
 //!   me < peer   dial -> preamble -> hang up, be dialled  accepted -> preamble -> keep, drop an older one
 //! ```
 //!
-//! A smaller member that redials breaks a healthy link on Apache's side, so a connected peer is never dialled, and
+//! A smaller member that redials breaks a healthy link on Apache's side, so a connected peer is dialled only if it is silent
+//! (`silence.rs`), and
 //! after a larger one has closed we leave it a moment to come back by itself; until then a dial is only a probe that
 //! tells whether anybody is there.
 //!
@@ -18,11 +19,15 @@
 //! Whatever a link says is judged for that link alone; what it gets wrong closes it and nothing else.
 //! ZK: QuorumCnxManager.
 
+mod silence;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use bytes::Bytes;
+
+pub(super) use silence::Silence;
 
 use super::mesh_peer::{Link, Peer};
 use super::unidentified::superfluous;
@@ -159,6 +164,7 @@ impl Mesh {
         for peer in self.peers.values_mut() {
             peer.forget_failures();
             peer.take_back();
+            peer.silence = Silence::default();
         }
     }
 
@@ -204,6 +210,9 @@ impl Mesh {
         let Some(peer) = self.peers.get_mut(&to) else { return };
         peer.dialling = None;
         peer.forget_failures();
+        if peer.link.is_none() {
+            peer.silence.on_connected();
+        }
         let coming_back_until = peer.lost_at.map(|at| at.plus_ms(CROSSING_MS)).filter(|until| now < *until);
         if peer.link.is_some() {
             self.close(link, out);
@@ -282,6 +291,7 @@ impl Mesh {
     fn take_notifications(&mut self, link: LinkId, now: Instant, ids: &mut LinkIds, out: &mut Vec<MeshEffect>) {
         let Some(Link::Of { peer, bytes }) = self.links.get_mut(&link) else { return };
         let from = *peer;
+        self.peers.get_mut(&from).into_iter().for_each(|peer| peer.silence.on_heard(now));
         let (mut at, mut bad) = (0, None);
         let fault = loop {
             match vote::cut(&bytes[at..]) {

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use bytes::Bytes;
 
-use super::mesh::CROSSING_MS;
+use super::mesh::{CROSSING_MS, Silence};
 use crate::base::{Instant, LinkId, PeerAddress, ServerId};
 
 #[derive(Debug)]
@@ -37,6 +37,7 @@ pub(super) struct Peer {
     pub refused: bool,
     pub redial_at: Option<Instant>,
     backoff_ms: u64,
+    pub silence: Silence,
 }
 
 impl Peer {
@@ -61,6 +62,7 @@ impl Peer {
 
     /// Takes a new link; returns the one it replaces.
     pub fn adopt(&mut self, link: LinkId, now: Instant) -> Option<LinkId> {
+        self.silence.on_connected();
         self.linked_at = now;
         self.lost_at = None;
         self.dial_back_until = None;

@@ -22,6 +22,7 @@ use bytes::Bytes;
 use super::learners::{LearnerLimits, Learners, LinkStage, MasterEffect};
 use super::view::View;
 use crate::base::{Instant, LinkId, ServerId, Zxid};
+use crate::codec::lease::Terms;
 use crate::codec::peer::{AckEpoch, Activate, LearnerInfo, PROTOCOL_VERSION, Packet, PacketKind};
 
 /// While one leader is followed. Lives on: the replication core.
@@ -95,6 +96,12 @@ impl ObserverMaster {
                 // A quorum follows the leader that this server follows: there is nothing to wait for.
                 state.stage = LinkStage::Acked;
                 self.learners.say_up_to_date(link, out);
+            }
+            // Passed on like a question about a session.
+            PacketKind::Revalidate => {
+                if let Some(terms) = packet.data.as_deref().and_then(Terms::of_question) {
+                    self.learners.on_question(link, terms);
+                }
             }
             _ => {}
         }

@@ -359,6 +359,7 @@ impl Stage {
                     self.deeds.on_serving((member, actor.life), actor.client.applied);
                 }
             }
+            ToShard::Lease(_) | ToShard::Opened { .. } => {}
             ToShard::Reset(past) => {
                 actor.client.reset(*past);
             }
@@ -433,7 +434,8 @@ impl Stage {
                     end(vote.zxid),
                     vote.peer_epoch
                 );
-                if is_looking(&vote) && is_voter && self.actors[member - 1].vote != text {
+                let is_question = vote.peer_epoch == i64::MAX;
+                if is_looking(&vote) && is_voter && !is_question && self.actors[member - 1].vote != text {
                     self.telling.tell(member, &text);
                     self.actor(member).vote = text;
                 }

@@ -67,7 +67,11 @@ impl Wire {
             if packet.kind == PacketKind::LeaderInfo {
                 heard.epoch = packet.zxid.epoch();
             }
-            let is_news = packet.kind != PacketKind::Ping || heard.epoch > 0 && packet.zxid.epoch() > heard.epoch;
+            // Leases are renewed as often as pings come, by a question about the session 0.
+            let is_lease =
+                packet.kind == PacketKind::Revalidate && packet.data.as_ref().is_some_and(|it| it.starts_with(&[0; 8]));
+            let is_ping = packet.kind == PacketKind::Ping && (heard.epoch <= 0 || packet.zxid.epoch() <= heard.epoch);
+            let is_news = !is_lease && !is_ping;
             if is_news {
                 let (kind, item) = text(&packet);
                 said.push(Saying::Packet { kind, item, packet });

@@ -159,6 +159,7 @@ impl Core {
             ToReplica::Connect(connect) => self.on_connect(&connect, now, out),
             ToReplica::Gone { origin, session } => self.on_gone(session, origin),
             ToReplica::Heard { shard, sessions, through } => self.on_heard(shard, &sessions, through),
+            ToReplica::TurnedAway(_) => {} // Only during a restore, which the log tells of.
             ToReplica::Slow(requests) => self.watch.slow.take(requests, true, now.mono),
             ToReplica::Survey { origin, kind } => {
                 let gathered = self.on_survey(origin, kind, out);
@@ -182,7 +183,7 @@ impl Core {
     /// Time passes on a lone server.
     pub fn on_tick(&mut self, now: Now, out: &mut Effects) {
         self.hearing.advance(now.mono);
-        self.expire_sessions(now);
+        self.expire_sessions(0, now);
         if !self.restore.is_under_way() {
             self.reap(now);
         }

@@ -37,6 +37,12 @@ impl Core {
         if !self.sessions.touch(session, self.hearing.now(), timeout_ms) {
             return self.answer(origin, AnswerKind::Refused);
         }
+        self.grant(connect);
+    }
+
+    /// The session lives, and is this connection's from now on.
+    pub fn grant(&mut self, connect: &Connect) {
+        let Connect { origin, session, timeout_ms, .. } = *connect;
         self.give_session(session, Owner::Conn(origin));
         self.answer(origin, AnswerKind::Granted { session, timeout_ms });
     }
@@ -128,15 +134,16 @@ impl Core {
         }
     }
 
-    /// Ends the sessions whose silence every shard has confirmed.
-    pub fn expire_sessions(&mut self, now: Now) {
+    /// Ends the sessions whose silence every shard has confirmed. Other members' news are `late_ms` behind.
+    pub fn expire_sessions(&mut self, late_ms: u64, now: Now) {
         if self.failed {
             return;
         }
         // Thousands may fall silent together, and each may own thousands of znodes: some end in this tick, others in the next.
         let mut left = self.settings.znodes_at_once;
+        let through = self.hearing.confirmed().min(self.hearing.now().minus_ms(late_ms));
         while left > 0
-            && let Some(session) = self.sessions.next_expired(self.hearing.confirmed())
+            && let Some(session) = self.sessions.next_expired(through)
         {
             left = left.saturating_sub(1 + self.tree.ephemeral_count_of(session));
             self.watch.metrics.count(Counter::StaleSessionsExpired);

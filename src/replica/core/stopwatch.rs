@@ -20,11 +20,11 @@ pub struct Stopwatch {
 impl Stopwatch {
     /// A turn ends, and everything up to `proposed` is sent.
     pub fn on_turn_end(&mut self, leader: &Leader, proposed: Zxid, now: Instant, metrics: &mut Metrics) {
-        let followers = || leader.learners().reports().filter(|learner| learner.votes && learner.synced);
+        let followers = || leader.learners().acknowledged();
         self.owed.retain(|&(who, zxid, since)| {
             let acked = match who {
                 None => Some(leader.last_committed()),
-                Some(server) => followers().find(|it| it.server == server).map(|it| it.acked),
+                Some(server) => followers().find(|(id, _)| *id == server).map(|(_, acked)| acked),
             };
             match (acked.filter(|_| zxid.epoch() == leader.epoch()), who) {
                 (None, _) => {}
@@ -39,7 +39,7 @@ impl Stopwatch {
         if std::mem::replace(&mut self.seen, proposed) != proposed && now >= self.next && leader.outstanding_count() > 0
         {
             self.next = now.plus_ms(EVERY_MS);
-            for who in followers().map(|it| Some(it.server)).chain([None]) {
+            for who in followers().map(|(id, _)| Some(id)).chain([None]) {
                 if self.owed.iter().all(|(other, ..)| *other != who) {
                     self.owed.push((who, proposed, now));
                 }

@@ -7,7 +7,7 @@ use crate::codec::Reader;
 use crate::codec::opcode::OpCode;
 use crate::codec::request::Request;
 use crate::mail::{AnswerKind, Connect, Service, Submit, ToReplica};
-use crate::replica::core::sync_echo;
+use crate::replica::core::{Core, sync_echo};
 
 impl Member {
     /// News from a shard. While a planned epoch begins, every request that may need the leader waits, and with it what must
@@ -21,6 +21,7 @@ impl Member {
             (ToReplica::Connect(connect), None) => self.on_connect(connect, turn),
             (ToReplica::Gone { origin, session }, None) => self.on_gone(session, origin, turn),
             (ToReplica::Heard { shard, sessions, through }, _) => self.on_heard(shard, sessions, through, turn),
+            (ToReplica::TurnedAway(count), _) => self.voting.absences.turned_away += count,
             (ToReplica::Slow(requests), _) => turn.core.watch.slow.take(requests, self.leads(), turn.now.mono),
             (ToReplica::Survey { origin, kind }, _) => {
                 let gathered = turn.core.on_survey(origin, kind, turn.out);
@@ -66,11 +67,14 @@ impl Member {
             let ephemerals = self.may_own_ephemerals(submit.session, turn.core);
             return turn.core.order(submit, ephemerals, turn.now);
         }
-        // The answer comes behind those of earlier requests. It also waits until a quorum confirms that this server still
-        // leads.
         let kind = AnswerKind::Reply { xid: submit.xid, error: None, body: sync_echo(&submit.body) };
-        let entry = turn.core.answer_entry(submit.origin, kind);
-        turn.core.waiting.push_unconfirmed(entry);
+        self.answer_when_confirmed(submit.origin, kind, turn.core);
+    }
+
+    /// The answer comes behind those of earlier requests. It also waits until a quorum confirms that this server still leads.
+    fn answer_when_confirmed(&mut self, origin: Origin, kind: AnswerKind, core: &mut Core) {
+        let entry = core.answer_entry(origin, kind);
+        core.waiting.push_unconfirmed(entry);
         let leader = self.role.leader();
         self.steps.leader(|out| leader.sync_own(out));
     }
@@ -92,12 +96,20 @@ impl Member {
         if self.service == Service::ReadOnly {
             return self.connect_read_only(&connect, turn);
         }
+        self.note_timeout(origin, connect.session, connect.timeout_ms, turn);
         if self.connect_locally(&connect, turn) {
             return;
         }
-        match self.orders() {
-            true => turn.core.connect(&connect, turn.now),
-            false => self.connect_through_leader(&connect, turn.core),
+        let core = &mut turn.core;
+        if !self.orders() {
+            self.connect_through_leader(&connect, core);
+        } else if connect.session == SessionId::NONE {
+            core.connect(&connect, turn.now);
+        } else if core.sessions.renew(connect.session, core.hearing.now(), connect.timeout_ms) {
+            core.grant(&connect);
+        } else {
+            // Its end may not be committed yet. Or another leader has opened it.
+            self.answer_when_confirmed(origin, AnswerKind::Refused, core);
         }
     }
 
@@ -125,6 +137,7 @@ impl Member {
             let timeout_ms = |session| turn.core.sessions.live_timeout_ms(session);
             following.heard.extend(sessions.iter().filter_map(|(session, _)| Some((*session, timeout_ms(*session)?))));
         }
+        self.on_shard_heard(shard, through, turn.now.mono);
     }
 
     pub fn expire_sessions(&mut self, turn: &mut Turn<'_>) {
@@ -134,7 +147,11 @@ impl Member {
         }
         self.expire_local_sessions(turn);
         if self.orders() {
-            turn.core.expire_sessions(turn.now);
+            let (leader, before) = (self.role.leader(), turn.core.last_proposed);
+            turn.core.expire_sessions(leader.learners().report_age_ms(), turn.now);
+            if turn.core.last_proposed > before {
+                leader.note_expiry(turn.core.last_proposed);
+            }
         }
     }
 }

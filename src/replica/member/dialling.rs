@@ -4,12 +4,16 @@
 //! takes one of them after the other, so that the leader has fewer mouths to feed. A leader that was only just elected may
 //! not listen yet, so it is dialled a few times; after that the server looks for a leader anew.
 //!
+//! Until a learner is up to date, its leader may be silent for long: it waits for its disk, or for other learners. So it is asked on its
+//! election port whether it still leads.
+//!
 //! Source: ZK: Learner.connectToLeader, QuorumPeer.findLearnerMaster, Observer.
 
 use super::following::Following;
 use super::links::Use;
 use super::{Member, Role, Turn};
 use crate::base::{Dice, Instant, PeerAddress, ServerId, Zxid};
+use crate::codec::vote::PeerState;
 use crate::replica::{EnsembleSettings, PeerEffect};
 use crate::zab::{Learner, Summary};
 
@@ -19,6 +23,17 @@ const TRIES_MAX: u32 = 5;
 /// All attempts at one observer master take no longer: there are others, and a host without power does not even refuse.
 /// Long enough for the second SYN.
 const MASTER_WAIT_MS: u64 = 1_200;
+
+/// A leader that has been silent for so long is asked. It is left after four questions, and one more for each attempt in vain.
+const ASK_EVERY_MS: u64 = 200;
+const QUESTIONS: usize = 4;
+
+/// Questions for a leader that has not made this learner up to date yet.
+#[derive(Default)]
+pub struct Vigil {
+    unanswered: usize,
+    next: Instant,
+}
 
 /// Attempts to connect to one server.
 #[derive(Debug)]
@@ -158,6 +173,37 @@ impl Member {
             following.link = link;
             self.links.set(link, Use::Leader);
             turn.out.peer.push(PeerEffect::Dial { link, to, timeout_ms });
+        }
+    }
+
+    pub fn keep_vigil(&mut self, turn: &mut Turn<'_>) {
+        let (now, following) = (turn.now.mono, self.role.following());
+        // Apache's leaders may stand still for a collection of garbage, and would wait for this server until initLimit. Their
+        // kernel takes a call all the same.
+        let is_mixed = self.leases.is_mixed == Some(true) && !following.learner.is_dialling();
+        let patience_ms = if is_mixed { self.settings.sync_ms() } else { ASK_EVERY_MS };
+        if following.is_live() || following.learner.silent_ms(now) < patience_ms {
+            following.vigil.unanswered = 0;
+        } else if now < following.vigil.next {
+        } else if following.vigil.unanswered + 1 >= QUESTIONS + self.masters.vain {
+            if following.leader() == self.voting.election.vote().leader {
+                self.voting.election.miss_leader();
+            }
+            self.leave_role("the leader does not answer", turn);
+        } else {
+            following.vigil = Vigil { unanswered: following.vigil.unanswered + 1, next: now.plus_ms(ASK_EVERY_MS) };
+            let (to, question) = (following.leader(), self.voting.election.question());
+            self.steps.hear(|out| self.voting.mesh.send(to, question, now, &mut self.links.ids, out));
+        }
+    }
+
+    /// A server says on its election port which role it has.
+    pub fn on_role_told(&mut self, from: ServerId, state: PeerState) {
+        let due = if from == self.voting.election.vote().leader { PeerState::Leading } else { PeerState::Following };
+        if let Role::Following(following) = &mut self.role
+            && (following.leader(), state) == (from, due)
+        {
+            following.vigil.unanswered = 0;
         }
     }
 

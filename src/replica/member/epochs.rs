@@ -47,6 +47,7 @@ impl Member {
     pub fn on_epoch_written(&mut self, file: EpochFile, epoch: i64, turn: &mut Turn<'_>) {
         let now = turn.now.mono;
         self.epochs.written(file, epoch);
+        self.stalls.files_ms = 0;
         if self.is_newcomer && file == EpochFile::Current && epoch > 0 {
             // This disk must never look empty again, even if nobody writes anything in this epoch.
             self.is_newcomer = false;

@@ -10,7 +10,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::dialling::Dialling;
+use super::dialling::{Dialling, Vigil};
+use super::leases::Questions;
 use super::{Member, Role, Turn};
 use crate::base::{Instant, LinkId, ServerId, SessionId, Zxid};
 use crate::codec::peer::TOUCH_BYTES;
@@ -51,6 +52,8 @@ pub struct Following {
     /// Pings that are not answered yet. An answer tells the leader that its list of servers is on this disk.
     pings: Vec<Zxid>,
     began: Instant,
+    pub questions: Questions,
+    pub vigil: Vigil,
 }
 
 impl Following {
@@ -71,6 +74,8 @@ impl Following {
             designated: None,
             pings: Vec::new(),
             began: now,
+            questions: Questions::default(),
+            vigil: Vigil::default(),
         }
     }
 
@@ -79,7 +84,7 @@ impl Following {
     }
 
     /// Takes out at most `max` of the sessions heard. The others go with the next ping.
-    fn take_heard(&mut self, count_max: usize) -> Vec<(SessionId, i32)> {
+    pub fn take_heard(&mut self, count_max: usize) -> Vec<(SessionId, i32)> {
         let next = self.heard.keys().nth(count_max).copied();
         let later = next.map(|next| self.heard.split_off(&next)).unwrap_or_default();
         std::mem::replace(&mut self.heard, later).into_iter().collect()
@@ -155,6 +160,7 @@ impl Member {
                 self.answer_pings(turn.core);
             }
             LearnerEffect::Announced { epoch, successor } => self.on_announced(epoch, successor, turn),
+            LearnerEffect::Revalidated { session: SessionId::NONE, .. } => self.on_lease_granted(turn),
             LearnerEffect::Revalidated { session, valid } => self.on_revalidated(session, valid, turn),
             LearnerEffect::Synced => self.on_synced(turn),
             LearnerEffect::Leave { why, is_silent } => {
@@ -181,6 +187,8 @@ impl Member {
         if let Some(master) = &mut following.master {
             self.steps.hear(|out| master.on_tick(turn.now.mono, out));
         }
+        self.ask_for_lease_when_due(turn.now.mono);
+        self.keep_vigil(turn);
     }
 
     /// A transaction of the leader: applied to the tree that runs ahead, logged, kept until it is committed.
@@ -307,5 +315,6 @@ impl Member {
         self.check_announced(epoch, turn);
         self.serve_clients(Service::Everybody, turn);
         self.serve_observers(turn);
+        self.ask_for_lease(None, turn.now.mono);
     }
 }

@@ -24,7 +24,7 @@
 //! like any other. So it is if another epoch begins than the one announced, as for a follower that was asleep meanwhile: its
 //! clients may have gone on elsewhere, and what they asked here long ago must not be ordered behind that.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Member, Role, Turn};
 use crate::base::{Instant, LinkId, ServerId, SessionId};
@@ -46,6 +46,18 @@ const LAG_MS_MAX: u64 = 10;
 
 /// The epoch is not ended for the sake of a voter more often: whoever speaks in a voter's name could use the epochs up.
 const OUTGROWN_EVERY_MS: u64 = 20 * 60_000;
+
+/// What decides when a leader begins its next epoch.
+#[derive(Default)]
+pub struct Rollover {
+    /// Those that this leader told of its epoch before it began. The next one waits for them: who misses an epoch hangs up on
+    /// its clients.
+    pub told: BTreeSet<ServerId>,
+    /// Since when the leader's epoch is used up and could end.
+    pub used_up_since: Option<Instant>,
+    /// When an epoch was ended for a voter that could not follow.
+    outgrown_at: Option<Instant>,
+}
 
 /// Clients wait for a new epoch.
 pub struct HandOver {
@@ -90,13 +102,13 @@ impl Member {
                 if !leader.is_answered() {
                     return;
                 }
-                let may_grow = self.outgrown_at.is_none_or(|at| now.millis_since(at) > OUTGROWN_EVERY_MS);
+                let may_grow = self.rollover.outgrown_at.is_none_or(|at| now.millis_since(at) > OUTGROWN_EVERY_MS);
                 if leader.is_outgrown() && may_grow {
                     tracing::info!(
                         epoch = leader.next_epoch(),
                         "a voter has promised a later epoch than this one: a new one begins"
                     );
-                    (self.outgrown_at, self.hand_over) = (Some(now), Some(HandOver::new(now)));
+                    (self.rollover.outgrown_at, self.hand_over) = (Some(now), Some(HandOver::new(now)));
                     return;
                 }
                 if last.counter() < self.settings.epoch_txns_max {
@@ -104,9 +116,9 @@ impl Member {
                 }
                 // A learner that is being synchronized would have to begin anew: it gets the time that it may take. Others
                 // may follow it without an end, strangers among them.
-                let used_up_since = *self.used_up_since.get_or_insert(now);
+                let used_up_since = *self.rollover.used_up_since.get_or_insert(now);
                 let has_waited = now.millis_since(used_up_since) > self.settings.init_ms();
-                let are_back = !leader.is_synchronizing() && leader.has_back(&self.told);
+                let are_back = !leader.is_synchronizing() && leader.has_back(&self.rollover.told);
                 if has_waited || last.counter() >= COUNTER_URGENT || are_back {
                     tracing::info!(%last, "the epoch is used up: a new one begins");
                     self.hand_over = Some(HandOver::new(now));
@@ -192,7 +204,7 @@ impl Member {
             // Sessions stay with the member that their clients are connected to, though its next link will have another number.
             let servers: BTreeMap<LinkId, ServerId> = learners.servers().collect();
             turn.core.sessions.unlink(|link| servers.get(&link).copied());
-            self.told = servers.into_values().collect();
+            self.rollover.told = servers.into_values().collect();
         }
         self.masters.stay();
         if let Some(hand_over) = &mut self.hand_over {

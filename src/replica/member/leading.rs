@@ -17,7 +17,7 @@ use crate::mail::{AnswerKind, Entry, Service, Sizes, Submit};
 use crate::replica::core::{Admitted, Core};
 use crate::replica::{EpochFile, PeerEffect};
 use crate::session::Owner;
-use crate::zab::{Elected, Leader, LeaderEffect, MasterEffect};
+use crate::zab::{Elected, Leader, LeaderEffect};
 
 /// How long an elected server waits for a quorum to come: its voters may have found a better one since. Twice as long each
 /// time that nobody is established, for members that are slow.
@@ -39,10 +39,11 @@ impl Member {
             has_oracle: settings.election.has_oracle,
         };
         let (views, limits) = (self.views(), settings.learner_limits());
-        let leader = self.steps.leader(|out| Leader::new(elected, views, limits, turn.now.mono, out));
+        let mut leader = self.steps.leader(|out| Leader::new(elected, views, limits, turn.now.mono, out));
+        leader.set_after_mixed(self.leases.is_mixed != Some(false));
         self.role = Role::Leading(Box::new(leader));
         self.vain_terms += 1;
-        self.used_up_since = None;
+        self.rollover.used_up_since = None;
         turn.core.watch.proposal_sizes = Sizes::default();
     }
 
@@ -55,6 +56,10 @@ impl Member {
             }
             // Learners may hear before this server does that it leads next.
             Role::Following(_) if self.hand_over.as_ref().is_none_or(|it| it.next.is_some()) => {
+                turn.out.peer.push(PeerEffect::Close { link });
+            }
+            // Nobody may wait here for a disk that may never come to rest.
+            Role::Resting if self.hand_over.is_none() && self.voting.appointed.is_none() => {
                 turn.out.peer.push(PeerEffect::Close { link });
             }
             _ => {
@@ -127,6 +132,10 @@ impl Member {
             core.end_session(session, Xid::default(), AnswerKind::Hangup, turn.now);
         }
         self.check_announced(epoch, turn);
+        // The first lease should not be as old as the synchronization was long.
+        let leader = self.role.leader();
+        self.steps.leader(|out| leader.ask_who_follows(turn.now.mono, out));
+        self.renew_own_lease(turn);
         let serves = self.settings.leader_serves || self.settings.view.voters().count() == 1;
         self.serve_clients(if serves { Service::Everybody } else { Service::Nobody }, turn);
     }
@@ -185,14 +194,18 @@ impl Member {
     /// A learner's client says it has this session.
     pub fn on_revalidate(&mut self, link: LinkId, session: SessionId, timeout_ms: i32, core: &mut Core) {
         core.watch.metrics.count(Counter::RevalidateCount);
-        let valid = core.sessions.touch(session, core.hearing.now(), timeout_ms);
+        let valid = core.sessions.renew(session, core.hearing.now(), timeout_ms);
         if valid {
             core.give_session(session, Owner::Learner(link));
         }
         // Requests that the session sent through its former member are ordered before the move is confirmed.
         self.send_proposals(core);
-        let learners = self.role.learners();
-        self.steps.hear::<MasterEffect, _>(|out| learners.revalidated(link, &Revalidated { session, valid }, out));
+        let (leader, answer) = (self.role.leader(), Revalidated { session, valid }.packet());
+        // An end may not be committed yet, and a leader that has been replaced does not know the newest sessions.
+        self.steps.leader(|out| match valid {
+            true => leader.answer_behind(link, Zxid::ZERO, &answer, out),
+            false => leader.confirm(link, &answer, out),
+        });
     }
 }
 

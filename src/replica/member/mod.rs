@@ -15,13 +15,16 @@
 //!
 //! Source: ZK: QuorumPeer.run.
 
+mod absences;
 mod clients;
 mod dialling;
+mod doubts;
 mod epochs;
 mod following;
 mod forwarding;
 mod handing_over;
 mod leading;
+mod leases;
 mod leaving;
 mod links;
 mod local_sessions;
@@ -34,6 +37,7 @@ mod report;
 mod restoring;
 mod roles;
 mod service;
+mod stalls;
 mod steps;
 mod succession;
 mod teaching;
@@ -55,9 +59,11 @@ use dialling::Masters;
 use epochs::OwnEpochs;
 use following::Following;
 use forwarding::Forwarding;
-use handing_over::HandOver;
+use handing_over::{HandOver, Rollover};
+use leases::Leases;
 use leaving::Leaving;
 use links::Links;
+use stalls::Stalls;
 use steps::{Step, Steps};
 use voting::Voting;
 
@@ -149,13 +155,9 @@ pub struct Member {
     service: Service,
     /// The hand-over to a planned epoch, while clients wait for it.
     hand_over: Option<Box<HandOver>>,
-    /// Those that this leader told of its epoch before it began. The next one waits for them: who misses an epoch hangs up on
-    /// its clients.
-    told: BTreeSet<ServerId>,
-    /// Since when the leader's epoch is used up and could end.
-    used_up_since: Option<Instant>,
-    /// When an epoch was ended for a voter that could not follow.
-    outgrown_at: Option<Instant>,
+    rollover: Rollover,
+    leases: Leases,
+    stalls: Stalls,
     /// How often this server was elected since it last led or followed with success.
     vain_terms: u32,
     /// The server is about to stop.
@@ -203,9 +205,9 @@ impl Member {
             is_newcomer: false,
             service: Service::Nobody,
             hand_over: None,
-            told: BTreeSet::new(),
-            used_up_since: None,
-            outgrown_at: None,
+            rollover: Rollover::default(),
+            leases: Leases::default(),
+            stalls: Stalls::default(),
             vain_terms: 0,
             leaving: None,
             dice,
@@ -219,6 +221,7 @@ impl Member {
     pub fn join(&mut self, turn: &mut Turn<'_>) {
         let (core, now) = (&mut turn.core, turn.now);
         core.proposals.are_wanted = true;
+        self.leases = Leases::new(core.settings.shard_count, now.mono);
         if self.settings.local_sessions {
             core.ended = Some(Ended::default());
             core.session_ids.leave_gap(&mut Dice(now.wall.0 as u64 ^ now.mono.0));

@@ -57,12 +57,16 @@ impl Member {
             }
             PeerNews::ListsWritten => {
                 turn.core.files_first -= 1;
+                self.stalls.files_ms = 0;
                 self.answer_pings(turn.core);
                 self.on_durable(turn);
                 self.carry_out(turn);
                 self.look_when_at_rest(turn);
             }
-            PeerNews::OracleSays { yes } => self.on_oracle(yes, turn),
+            PeerNews::OracleSays { yes } => {
+                self.on_oracle(yes, turn);
+                self.renew_own_lease(turn);
+            }
         }
         self.carry_out(turn);
     }
@@ -96,6 +100,7 @@ impl Member {
             Some(Use::Election) => {
                 let (mesh, ids) = (&mut self.voting.mesh, &mut self.links.ids);
                 self.steps.hear(|out| mesh.on_closed(link, turn.now.mono, ids, out));
+                self.look_for_the_former_leader(turn.now.mono);
             }
             Some(Use::Learner) => {
                 self.forget_stretch(link, turn.out);
@@ -109,6 +114,7 @@ impl Member {
     /// A batch is on disk: for a leader that is its own acknowledgement, for a learner what it may acknowledge.
     pub fn on_batch_landed(&mut self, batch: BatchId, turn: &mut Turn<'_>) {
         turn.core.land(batch, turn.now);
+        self.stalls.journal_ms = 0;
         self.on_durable(turn);
         self.carry_out(turn);
         self.look_when_at_rest(turn);
@@ -130,8 +136,11 @@ impl Member {
         self.carry_out(turn);
         self.steps.hear(|out| self.voting.election.on_tick(now, out));
         self.carry_out(turn);
+        self.tick_stalls(turn);
+        self.carry_out(turn);
         self.tick_role(turn);
         self.carry_out(turn);
+        self.renew_own_lease(turn);
         self.tick_hand_over(turn);
         self.carry_out(turn);
         self.serve_read_only_when_due(turn);
@@ -140,6 +149,8 @@ impl Member {
         }
         self.look_when_at_rest(turn);
         self.carry_out(turn);
+        self.tick_absences(now);
+        self.vouch_for_the_unheard(turn);
         self.expire_sessions(turn);
         if self.orders() && !turn.core.restore.is_under_way() {
             turn.core.reap(turn.now);
@@ -159,7 +170,8 @@ impl Member {
         match &mut self.role {
             Role::Leading(leader) => self.steps.leader(|out| leader.on_tick(turn.now.mono, out)),
             Role::Following(_) => self.tick_following(turn),
-            Role::Resting | Role::Looking => {}
+            Role::Looking => self.tick_looking(turn.now.mono),
+            Role::Resting => {}
         }
     }
 
@@ -232,6 +244,7 @@ impl Member {
                 Step::Learner(effect) => self.on_learner_effect(effect, turn),
                 Step::Master(effect) => self.on_master(effect, turn),
                 Step::Commit => {
+                    self.renew_own_lease(turn);
                     let leader = self.role.leader();
                     self.steps.leader(|out| leader.commit(out));
                 }

@@ -50,7 +50,9 @@ impl Member {
             return self.hang_up(origin, turn);
         }
         if !self.connect_locally(connect, turn) {
-            turn.core.answer_now(origin, AnswerKind::Refused, turn.out);
+            // Of another member's session this one may just not have heard.
+            let is_own = session.server() == turn.core.settings.server_id;
+            turn.core.answer_now(origin, if is_own { AnswerKind::Refused } else { AnswerKind::Hangup }, turn.out);
         }
     }
 }

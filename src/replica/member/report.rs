@@ -70,6 +70,8 @@ impl Member {
             _ => (None, None),
         };
         let lists_sessions = leading.is_none() && kind == SurveyKind::Dump;
+        let follows = matches!(self.role, Role::Following(_)) && !self.settings.observer;
+        let disk_lags = follows && core.journal.last_durable() < core.last_committed.min(core.last_proposed);
         MemberReport {
             me: self.settings.me,
             view: self.settings.view.to_text(),
@@ -90,6 +92,11 @@ impl Member {
             sessions: if lists_sessions { core.sessions.iter().collect() } else { Vec::new() },
             pending_proposals,
             leading,
+            disk_lags_at: Some(core.journal.last_durable()).filter(|_| disk_lags),
+            trouble: match self.stalls.stands_still() {
+                true => Some("the server's disk does not answer"),
+                false => self.is_out_of_touch(now.mono).then_some("the server has lost touch with the quorum"),
+            },
         }
     }
 

@@ -68,6 +68,9 @@ impl Member {
         self.uncommitted.extend(turn.core.proposals.unsent.drain(..));
         self.idle_since = turn.now.mono;
         self.voting.asked = None;
+        self.voting.election.resign();
+        self.voting.mesh.set_looking(false);
+        self.stalls.avoids_reading = false;
         let links: Vec<LinkId> = self.links.of_role();
         links.into_iter().for_each(|link| self.close_link(link, turn.out));
     }
@@ -125,7 +128,7 @@ impl Member {
 
     /// The epoch has begun for this server, so its elections were a success.
     pub fn note_available(&mut self, epoch: i64, turn: &mut Turn<'_>) {
-        (self.vain_terms, self.masters.vain) = (0, 0);
+        (self.vain_terms, self.masters.vain, self.stalls.terms) = (0, 0, 0);
         let gone_ms = turn.now.mono.millis_since(self.idle_since);
         self.voting.timeline.on_epoch(epoch, self.voting.election.vote().leader, gone_ms, turn.now);
         let metrics = &mut turn.core.watch.metrics;

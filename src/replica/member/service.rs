@@ -22,6 +22,7 @@ impl Member {
         for shard in 0..turn.core.settings.shard_count {
             turn.out.mail.push((ShardId(shard), ToShard::Serve(service)));
         }
+        self.begin_leases(turn);
     }
 
     /// Closes a client's connection without an answer: behind its earlier answers, or at once if there is no leader.
@@ -36,7 +37,7 @@ impl Member {
     /// Closes every client's connection. A request that is logged may still be committed.
     pub fn hang_up_on_all(&mut self, turn: &mut Turn<'_>) {
         self.hand_over = None;
-        self.told.clear();
+        self.rollover.told.clear();
         self.forwarding.clear();
         turn.core.waiting.forget_answers();
         // A shard that stands still may not know of this yet, and submit an old request of such a connection later.

@@ -5,7 +5,7 @@
 use bytes::Bytes;
 
 use super::{Member, Role, Turn};
-use crate::base::{LinkId, Zxid};
+use crate::base::{LinkId, SessionId, Zxid};
 use crate::codec::peer::{Packet, PacketKind};
 use crate::mail::metrics::{Basic, Counter};
 use crate::replica::core::Core;
@@ -29,7 +29,13 @@ impl Member {
                 tracing::info!(%server, zxid = %peer, "learner synchronizes");
                 self.synchronize(link, peer, turn);
             }
-            MasterEffect::ReadOn { link } => turn.out.stretches.push(StretchEffect::ReadOn { link }),
+            MasterEffect::ReadOn { link } => {
+                self.stalls.reading_ms.get_or_insert(0);
+                turn.out.stretches.push(StretchEffect::ReadOn { link });
+            }
+            MasterEffect::Revalidate { link, session: SessionId::NONE, .. } if !self.leads() => {
+                self.ask_for_lease(Some(link), turn.now.mono);
+            }
             // The learner asks again in the next epoch.
             MasterEffect::Request { .. } | MasterEffect::Revalidate { .. } if self.is_epoch_ending() => {}
             // This leader has just resigned.
@@ -78,13 +84,18 @@ impl Member {
         let Some(factor) = self.settings.catch_up.snapshot_size_factor else { return false };
         let through = self.history.oldest().unwrap_or(self.history.last());
         let segments = core.journal.segments_from(after);
-        if segments.is_empty() || through > core.journal.last_durable() {
+        if self.stalls.avoids_reading
+            || self.stalls.stands_still()
+            || segments.is_empty()
+            || through > core.journal.last_durable()
+        {
             return false;
         }
         if !self.begin_sync(link, SyncKind::Diff, core) {
             return true;
         }
         self.stretches.insert(link);
+        self.stalls.reading_ms.get_or_insert(0);
         // ZK: ZKDatabase.calculateTxnLogSizeLimit, where 0 is no limit.
         let snapshot_bytes = stream::bytes(&core.tree, core.sessions.iter().count());
         let bytes_max = if factor == 0.0 { u64::MAX } else { (snapshot_bytes as f64 * factor) as u64 };
@@ -114,6 +125,7 @@ impl Member {
         if !self.stretches.contains(&link) {
             return; // The learner has gone meanwhile.
         }
+        self.stalls.reading_ms = None;
         if !matches!(news, StretchNews::Proven { .. } | StretchNews::Chunk { is_last: false, .. }) {
             self.stretches.remove(&link);
         }
@@ -138,6 +150,12 @@ impl Member {
                 self.steps.hear::<MasterEffect, _>(|out| learners.drop_link(link, &why, out));
             }
         }
+    }
+
+    /// The learner comes again.
+    pub fn give_up_stretch(&mut self, link: LinkId) {
+        let learners = self.role.learners();
+        self.steps.hear::<MasterEffect, _>(|out| learners.drop_link(link, "this server's disk does not answer", out));
     }
 
     /// Whether there is room for one more synchronization of this kind; if not, the link is closed.

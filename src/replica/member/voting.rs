@@ -3,13 +3,14 @@
 use std::sync::Arc;
 
 use super::{Member, Role, Turn};
-use crate::base::{Instant, ServerId};
+use crate::base::{Instant, LinkId, ServerId};
 use crate::journal::Durable;
 use crate::mail::Service;
 use crate::mail::metrics::Basic;
 use crate::replica::{EnsembleSettings, PeerEffect};
 use crate::zab::{Election, ElectionEffect, Mesh, MeshEffect, View};
 
+use super::absences::Absences;
 use super::links::Use;
 use super::timeline::Timeline;
 
@@ -27,6 +28,7 @@ pub struct Voting {
     /// How long the last election took, in milliseconds.
     pub took_ms: u64,
     pub timeline: Timeline,
+    pub absences: Absences,
 }
 
 impl Voting {
@@ -40,6 +42,7 @@ impl Voting {
             since: now,
             took_ms: 0,
             timeline: Timeline::default(),
+            absences: Absences::default(),
         }
     }
 }
@@ -63,6 +66,15 @@ impl Member {
             Some(_) if is_newcomer => election.look_as_newcomer(now, out),
             last => election.look(last.filter(|_| !self.is_newcomer), current, now, out),
         });
+        self.look_for_the_former_leader(now);
+    }
+
+    /// An election does not wait for a leader that has closed its connections.
+    pub fn look_for_the_former_leader(&mut self, now: Instant) {
+        let Voting { election, mesh, .. } = &mut self.voting;
+        if election.former_leader().is_some_and(|leader| mesh.has_lost(leader)) {
+            self.steps.hear(|out| election.on_leader_lost(now, out));
+        }
     }
 
     pub fn on_mesh(&mut self, effect: MeshEffect, turn: &mut Turn<'_>) {
@@ -82,6 +94,7 @@ impl Member {
                     self.activate(Arc::new(view), turn);
                     self.look(turn.core.durable().filter(|_| self.may_vote).as_ref(), now);
                 }
+                self.on_role_told(from, notification.state);
                 self.steps.hear(|out| self.voting.election.on_notification(from, notification, now, out));
             }
             MeshEffect::Gone { voters } => self.steps.hear(|out| election.on_reach(voters, now, out)),
@@ -97,6 +110,16 @@ impl Member {
             ElectionEffect::AskOracle => turn.out.peer.push(PeerEffect::AskOracle),
             ElectionEffect::VoterLooks { voter, has_better } => self.on_voter_looks(voter, has_better, turn),
         }
+    }
+
+    /// Time passes in an election.
+    pub fn tick_looking(&mut self, now: Instant) {
+        let question = self.voting.election.question();
+        self.steps.hear(|out| self.voting.mesh.ask_the_silent(&question, now, &mut self.links.ids, out));
+    }
+
+    pub fn on_dial_failed(&mut self, link: LinkId, why: &str) {
+        self.voting.mesh.on_dial_failed(link, why);
     }
 
     #[cfg(test)]

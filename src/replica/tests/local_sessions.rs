@@ -298,7 +298,8 @@ fn a_client_that_reconnects_in_the_middle_of_its_upgrade_waits_for_it() {
     let again = members.connect(FOLLOWER, 2, client.1, 1000);
     members.settle();
     assert_eq!(members.texts(FOLLOWER, again), [] as [&str; 0]);
-    let asked = members.packets().iter().any(|it| it.kind == crate::codec::peer::PacketKind::Revalidate);
+    let revalidates = members.packets().into_iter().filter(|it| it.kind == crate::codec::peer::PacketKind::Revalidate);
+    let asked = revalidates.filter(|it| !super::member_rig::is_lease_question(it)).count() > 0;
     assert!(!asked, "the leader is not asked yet");
     members.let_speak(LEADER);
     assert_eq!(members.texts(FOLLOWER, again), ["granted"]);

@@ -7,6 +7,7 @@ use bytes::Bytes;
 
 use super::*;
 use crate::base::{ConnId, LinkId, PeerAddress, ServerId, SessionId, WallMs, Xid};
+use crate::codec::lease::Terms;
 use crate::codec::peer::{AckEpoch, LeaderInfo, LearnerInfo, PROTOCOL_VERSION, Packet, PacketKind};
 use crate::codec::peer_stream::cut;
 use crate::codec::txn::{self, Txn, TxnHeader};
@@ -29,6 +30,8 @@ pub struct Rig {
     pub landing: Option<Vec<BatchId>>,
     /// Whoever is sent something takes it at once.
     pub drains: bool,
+    /// Questions for a lease that were seen in what it has sent.
+    pub questions: usize,
     accepted: u64,
 }
 
@@ -72,6 +75,10 @@ pub fn opening(zxid: Zxid, session: SessionId) -> Bytes {
     bytes.into()
 }
 
+pub fn is_lease_question(packet: &Packet) -> bool {
+    packet.kind == PacketKind::Revalidate && packet.data.as_deref().and_then(Terms::of_question).is_some()
+}
+
 pub fn kinds(packets: &[Packet]) -> Vec<(PacketKind, i64)> {
     packets.iter().map(|packet| (packet.kind, packet.zxid.0)).collect()
 }
@@ -92,6 +99,7 @@ impl Rig {
             mail: Vec::new(),
             landing: None,
             drains: true,
+            questions: 0,
             accepted: 1001,
         };
         rig.turn(|_, _, out| *out = effects);
@@ -205,13 +213,17 @@ impl Rig {
         self.sent.remove(&link).unwrap_or_default()
     }
 
-    /// What was sent on a link since the last look.
+    /// What was sent on a link since the last look. Questions for a lease are only counted.
     pub fn sent(&mut self, link: LinkId) -> Vec<Packet> {
         let bytes = self.sent.remove(&link).unwrap_or_default();
         let (mut packets, mut rest) = (Vec::new(), &bytes[..]);
         while !rest.is_empty() {
             let (packet, length) = cut(rest, 1 << 20).unwrap().expect("a whole packet");
-            packets.push(packet);
+            if is_lease_question(&packet) {
+                self.questions += 1;
+            } else {
+                packets.push(packet);
+            }
             rest = &rest[length..];
         }
         packets

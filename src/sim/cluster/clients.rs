@@ -27,6 +27,9 @@ impl<M: Machine> Cluster<M> {
                     self.clients[number].forget();
                 }
                 self.connect(number)?;
+                if self.calm.sick != 0 {
+                    pause += 100_000; // A sick member may turn it away for ever.
+                }
             }
             State::Greeting => {
                 // No client waits for ever. Without a leader it may wait long.
@@ -103,7 +106,7 @@ impl<M: Machine> Cluster<M> {
         Ok(pause)
     }
 
-    fn connect(&mut self, number: usize) -> Result<(), String> {
+    pub(super) fn connect(&mut self, number: usize) -> Result<(), String> {
         let shunned = if number == WRITER { self.calm.sick } else { 0 };
         let up: Vec<usize> = (0..self.members.len()).filter(|it| self.is_open(*it) && shunned & 1 << it == 0).collect();
         if up.is_empty() {
@@ -298,9 +301,7 @@ impl<M: Machine> Cluster<M> {
             let current = link.client.is_some_and(|client| self.clients[client].link == Some(id));
             // An auth or a part of a frame does not keep the session alive. Only bytes that surely do so count.
             let is_live = matches!(link.line.phase, Phase::Live) && link.line.session != 0;
-            if is_live && current && touches {
-                self.ears.on_server(link.line.session, member, now);
-            }
+            let heard = (is_live && current && touches).then_some(link.line.session);
             self.silence.on_read(link.line.session, now);
             // It takes the session over, however late it is heard, and whether or not the client waits for it.
             if let Phase::Greeting(hello) = &link.line.phase
@@ -312,7 +313,11 @@ impl<M: Machine> Cluster<M> {
                     self.ears.on_hello(hello.session, member, hello.timeout_ms.max(self.plan.tick_ms * 2), now);
                 }
             }
-            return self.shard_turn(member, shard, |machine, now, out| machine.on_bytes(conn, &bytes, now, out));
+            self.shard_turn(member, shard, |machine, now, out| machine.on_bytes(conn, &bytes, now, out))?;
+            // A member hangs up on a client that speaks too late for its lease, and that one has to shake hands anew.
+            let is_open = self.visits.get(&id).is_some_and(|visit| visit.link.at_server && !visit.link.closing);
+            heard.filter(|_| is_open).into_iter().for_each(|session| self.ears.on_server(session, member, now));
+            return Ok(());
         }
         if link.inbox_ended && link.inbox.is_empty() {
             link.at_server = false;

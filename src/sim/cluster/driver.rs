@@ -331,6 +331,9 @@ impl<M: Machine> Cluster<M> {
     }
 
     fn mail_shard(&mut self, member: usize, shard: usize, mail: ToShard) {
+        if matches!(mail, ToShard::Lease(_)) && self.is_sabotaged(Sabotage::NoLeases) {
+            return;
+        }
         let lag = self.dice.latency(self.plan.mail_lag_us);
         let now = self.now;
         let swap = self.is_sabotaged(Sabotage::CommitsOutOfOrder) && self.is_learner(member);

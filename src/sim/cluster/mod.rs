@@ -95,6 +95,8 @@ pub enum Sabotage {
     LooksTooLate,
     /// A new list of servers is reported as written, but the member starts with its first one again.
     ForgetsLists,
+    /// Shards are not told of leases, and serve until their replica says otherwise.
+    NoLeases,
 }
 
 /// What a run amounted to.

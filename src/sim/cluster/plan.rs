@@ -291,6 +291,14 @@ impl Plan {
         3_000_000 + 20 * (self.epoch_file_us + 10 * self.disk_delay_us + 10 * self.peer_delay_us)
     }
 
+    /// Whether the lease of a session with this timeout lasts while a planned epoch begins, in which no lease is renewed. That takes
+    /// four epoch files, and the lease may be three ticks of the machines old by then. 0: the handshake is not answered yet.
+    pub fn outlasts_a_new_epoch(&self, timeout_ms: i32) -> bool {
+        let takes_us = 150_000 + 4 * self.epoch_file_us + 50 * (self.disk_delay_us + self.peer_delay_us);
+        // The client's last sign of life before it may be a quarter of the timeout old.
+        timeout_ms == 0 || timeout_ms as u64 * 700 > takes_us
+    }
+
     pub fn replica_settings(&self, member: usize) -> replica::Settings {
         let lone = replica::Settings::defaults(self.tick_ms as u64, self.shard_count);
         let settings = match self.ensemble_settings(member) {

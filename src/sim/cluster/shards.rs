@@ -131,7 +131,9 @@ impl<M: Machine> Cluster<M> {
                 self.note(|| format!("link {id} is closed by member {member}"));
                 let link = &self.visits[&id].link;
                 let is_used = link.client.is_some_and(|client| self.clients[client].link == Some(id));
-                self.calm.unserved += u64::from(self.calm.is_on() && is_used && !link.severed);
+                let opened_ms = self.history.commits.model.session(link.line.session).unwrap_or(i32::MAX);
+                let may_stay = self.plan.outlasts_a_new_epoch(link.line.timeout_ms.min(opened_ms));
+                self.calm.unserved += u64::from(self.calm.is_on() && is_used && !link.severed && may_stay);
                 if close.abort { self.hang_up(id)? } else { self.flush(id)? }
             }
             if !self.members[member].burn() {

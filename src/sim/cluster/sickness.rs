@@ -56,7 +56,7 @@ impl<M: Machine> Cluster<M> {
         let within_us = self.plan.fail_over_us() + NOTICE_US * (sick.len() as u64).saturating_sub(1);
         let (mut due, mut since, mut lags_since) = (self.history.committed(), self.now, None);
         while self.now < end && self.is_minority(self.calm.sick) {
-            self.write_at_the_healthy();
+            self.write_at_the_healthy()?;
             self.run_until(self.now + WRITE_EVERY_US)?;
             let behind = self.healthy_voters_behind(due);
             if behind.is_empty() {
@@ -152,13 +152,17 @@ impl<M: Machine> Cluster<M> {
         }
     }
 
-    fn write_at_the_healthy(&mut self) {
-        let writer = &self.clients[WRITER];
+    fn write_at_the_healthy(&mut self) -> Result<(), String> {
         if self.homes[WRITER].is_some_and(|member| self.calm.sick & 1 << member != 0) {
             self.leave(WRITER);
+        }
+        let writer = &self.clients[WRITER];
+        if writer.state == State::Down {
+            self.connect(WRITER)?;
         } else if writer.state == State::Up && !writer.closing && writer.asked.len() < 10 {
             self.ask(WRITER, vec![Op::SetData { path: "/".into(), data: None, version: -1 }]);
         }
+        Ok(())
     }
 
     /// Those that have not shown their clients anything behind `zxid`.

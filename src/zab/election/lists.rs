@@ -96,7 +96,7 @@ impl Election {
 
     /// The last leader has named the next one. Nobody votes.
     pub fn appoint(&mut self, leader: ServerId) {
-        self.state = self.state_under(leader);
+        (self.state, self.is_absent) = (self.state_under(leader), false);
         self.elected = Vote { leader, ..self.elected };
         self.votes.clear();
     }

@@ -80,6 +80,9 @@ impl Leader {
                 return self.abdicate("the voters it needs have found a better leader".into(), out);
             }
         }
+        if self.stage < Stage::Established && !self.learners.servers().any(|(_, server)| server == voter) {
+            self.sought.get_or_insert((voter, now));
+        }
         let waited_ms = now.millis_since(self.stage_since);
         if self.stage == Stage::Gathering
             && self.epoch_wait_ms_max.is_some_and(|max| waited_ms > max)
@@ -88,6 +91,14 @@ impl Leader {
             out.push(LeaderEffect::Disloyal);
             self.abdicate(format!("server {voter}, which had voted for this one, looks for a leader again"), out);
         }
+    }
+
+    /// Whether a voter has looked for a leader for long, and does not come. It would if a quorum told it of this one, so those that
+    /// this one waits for are not slow, but gone.
+    pub(super) fn is_sought_in_vain(&mut self, now: Instant) -> bool {
+        self.sought.take_if(|(voter, _)| self.learners.servers().any(|(_, server)| server == *voter));
+        self.stage < Stage::Established
+            && self.sought.is_some_and(|(_, since)| now.millis_since(since.max(self.stage_since)) > self.gather_ms_max)
     }
 
     /// Our own acceptedEpoch is durable: the others may be asked for their promise.
@@ -178,8 +189,8 @@ impl Leader {
     /// A learner has our history. With a quorum of voters that do, the epoch is established.
     pub(super) fn on_new_leader_ack(&mut self, now: Instant, out: &mut Vec<LeaderEffect>) {
         if self.stage == Stage::Synchronizing && self.hears_quorum() {
+            self.begin_tenure(self.stage_since, now);
             self.enter(Stage::Established, now);
-            self.next_check = now.plus_ms(self.learners.timing().tick_ms);
             self.last_proposed = self.epoch_zxid();
             self.last_committed = self.last_proposed;
             if !self.activate_inherited(out) {

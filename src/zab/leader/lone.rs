@@ -48,7 +48,7 @@ impl Oracle {
 
 impl Leader {
     /// Whether there is an oracle, and there are two voters who stay the same.
-    fn has_oracle(&self) -> bool {
+    pub(super) fn has_oracle(&self) -> bool {
         let active = &self.views.active;
         self.oracle.exists && active.voters().count() == 2 && active.voters().eq(self.views.newest().voters())
     }
@@ -85,6 +85,7 @@ impl Leader {
             self.count_promises(now, out);
             self.on_new_leader_ack(now, out);
             self.commit(out);
+            self.renew();
             self.oracle.granted = None;
         } else if self.stage == Stage::Established {
             self.abdicate("the other voter is gone, and the oracle does not let this one lead alone".into(), out);

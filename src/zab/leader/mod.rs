@@ -14,6 +14,7 @@ mod broadcast;
 mod discovery;
 #[cfg(test)]
 mod grid;
+mod lease;
 mod lone;
 mod packets;
 mod reconfig;
@@ -143,6 +144,8 @@ pub struct Leader {
     joined: BTreeSet<ServerId>,
     /// Voters that have found a better leader since they voted, or have a newer history.
     lost: BTreeSet<ServerId>,
+    /// Since when a voter looks for a leader and has not come here.
+    sought: Option<(ServerId, Instant)>,
     /// Voters that have promised the epoch, this server included.
     promised: BTreeSet<ServerId>,
     outstanding: VecDeque<Outstanding>,
@@ -155,7 +158,7 @@ pub struct Leader {
     own_debt: Option<(Zxid, Instant)>,
     own_syncs: syncs::Own,
     next_ping: Instant,
-    next_check: Instant,
+    tenure: lease::Tenure,
     oracle: lone::Oracle,
 }
 
@@ -185,6 +188,7 @@ impl Leader {
             learners: Learners::new(limits, now),
             joined: BTreeSet::from([me]),
             lost: BTreeSet::new(),
+            sought: None,
             promised: BTreeSet::new(),
             outstanding: VecDeque::new(),
             packets: Chunks::default(),
@@ -194,7 +198,7 @@ impl Leader {
             own_debt: None,
             own_syncs: syncs::Own::new(),
             next_ping: now,
-            next_check: now.plus_ms(limits.timing.tick_ms),
+            tenure: lease::Tenure::default(),
             oracle: lone::Oracle::new(elected.has_oracle),
         };
         if accepted >= EPOCH_MAX {
@@ -295,6 +299,9 @@ impl Leader {
         if self.lacks_voters() && now.millis_since(self.stage_since) > self.gather_ms_max {
             return self.abdicate(format!("no quorum came within {} ms", self.gather_ms_max), out);
         }
+        if self.is_sought_in_vain(now) {
+            return self.abdicate("the voters it waits for are silent, and others look for a leader".into(), out);
+        }
         self.learners.drop_silent(now, out);
         self.drop_debtors(out);
         self.hear_claims(now, out);
@@ -305,14 +312,10 @@ impl Leader {
         if now >= self.next_ping {
             // Counted from the time at which this round was due, so that late ticks do not add up.
             self.next_ping = self.next_ping.plus_ms(timing.ping_ms).max(now);
-            self.learners.ping(self.last_proposed, out);
-            self.ask_if_waiting(out);
+            self.ask_who_follows(now, out);
         }
-        if self.stage == Stage::Established && now >= self.next_check {
-            self.next_check = now.plus_ms(timing.tick_ms);
-            if !self.hears_quorum() && !self.may_go_on(out) {
-                self.abdicate("fewer than a quorum of voters are heard".into(), out);
-            }
+        if self.is_established() {
+            self.judge_quorum(now, out);
         }
     }
 

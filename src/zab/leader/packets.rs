@@ -4,6 +4,7 @@ use std::net::IpAddr;
 
 use super::{Leader, LeaderEffect, Stage};
 use crate::base::{Instant, LinkId};
+use crate::codec::lease::Terms;
 use crate::codec::peer::{Packet, PacketKind};
 use crate::codec::succession;
 use crate::zab::learners::LinkStage;
@@ -61,7 +62,15 @@ impl Leader {
             }
             // Pings from before the epoch was established name a zxid of an earlier one, and are not answered by everybody.
             PacketKind::Ping if packet.zxid >= epoch_zxid && state.stage == LinkStage::Live => {
-                state.rounds_answered += 1
+                state.rounds_answered += 1;
+                self.renew();
+            }
+            // Apache's observer masters pass such a question on as it is.
+            PacketKind::Revalidate if state.is_ours => {
+                if let Some(terms) = packet.data.as_deref().and_then(Terms::of_question) {
+                    self.grant(link, terms, now, out);
+                    return Ok(());
+                }
             }
             _ => {}
         }
@@ -92,15 +101,16 @@ impl Leader {
         self.own_debt.is_some_and(|(_, since)| now.millis_since(since) > self.learners.timing().sync_ms)
     }
 
-    /// Closes the links of voters that have not acknowledged a proposal for syncLimit.
+    /// Closes the links of followers that have not acknowledged a proposal for syncLimit, be it committed by others or not.
     pub(super) fn drop_debtors(&mut self, out: &mut Vec<LeaderEffect>) {
         let (now, sync_ms) = (self.learners.now(), self.learners.timing().sync_ms);
         let mut debtors = Vec::new();
         for (link, state) in self.learners.iter_mut() {
-            if state.stage != LinkStage::Live || !state.votes || state.observes {
+            if state.stage != LinkStage::Live || state.observes {
                 continue;
             }
-            let owes = self.outstanding.iter().map(|proposal| proposal.zxid).find(|zxid| *zxid > state.acked);
+            let owes =
+                Some(self.last_proposed).filter(|last| *last > state.acked.max(state.after) && last.counter() > 0);
             state.owes = match (state.owes, owes) {
                 (Some((zxid, since)), Some(_)) if zxid > state.acked => {
                     if now.millis_since(since) > sync_ms {

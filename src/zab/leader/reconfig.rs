@@ -18,9 +18,12 @@ impl Leader {
         view.has_quorum_of(|id| id == self.me || self.followers().any(|link| link.server == id))
     }
 
-    /// The followers that are synchronized and answer, with or without a vote.
+    /// The followers that are in step and answer, with or without a vote.
     pub(super) fn followers(&self) -> impl Iterator<Item = &Link> {
-        self.learners.iter().map(|(_, link)| link).filter(|link| !link.observes && self.learners.answers(link))
+        self.learners
+            .iter()
+            .map(|(_, link)| link)
+            .filter(|link| !link.observes && self.learners.answers(link) && self.learners.is_in_step(link))
     }
 
     /// From now on every decision needs a quorum in `next`, too. Its version is the zxid that commits it.

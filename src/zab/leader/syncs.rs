@@ -13,7 +13,8 @@
 use std::collections::VecDeque;
 
 use super::{Leader, LeaderEffect};
-use crate::base::{LinkId, ServerId};
+use crate::base::{LinkId, ServerId, Zxid};
+use crate::codec::peer::{Packet, PacketKind};
 use crate::zab::learners::{Link, LinkStage};
 
 /// The rounds of pings that syncs of this server's own clients wait for. That these clients get their commits first is the
@@ -31,9 +32,14 @@ impl Leader {
 
     /// A learner's `sync`.
     pub fn sync(&mut self, link: LinkId, out: &mut Vec<LeaderEffect>) {
+        self.confirm(link, &Packet::bare(PacketKind::Sync, Zxid::ZERO), out);
+    }
+
+    /// Sends `answer` when it is true for the whole ensemble: all proposals so far are committed, and this server has led since.
+    pub(crate) fn confirm(&mut self, link: LinkId, answer: &Packet, out: &mut Vec<LeaderEffect>) {
         let (through, round) = (self.last_proposed, self.learners.round() + 1);
         if let Some(state) = self.learners.get_mut(link) {
-            state.syncs.ask(through, round);
+            state.syncs.answer(through, Some(round), answer.to_bytes());
         }
         self.commit(out);
         self.ask_if_waiting(out);
@@ -88,7 +94,7 @@ impl Leader {
             || self.is_quorum(None, |link| link.stage == LinkStage::Live && link.rounds_answered >= latest)
     }
 
-    fn is_quorum(&self, asker: Option<ServerId>, counts: impl Fn(&Link) -> bool) -> bool {
+    pub(super) fn is_quorum(&self, asker: Option<ServerId>, counts: impl Fn(&Link) -> bool) -> bool {
         let is_counted =
             |id: ServerId| self.learners.iter().any(|(_, link)| link.server == id && link.votes && counts(link));
         self.views.has_quorum_of(|id| id == self.me || asker == Some(id) || is_counted(id))

@@ -9,6 +9,7 @@ use bytes::Bytes;
 
 use super::backlog::Backlog;
 use super::claims::Claim;
+use super::standing::Reports;
 use super::sync_line::SyncLine;
 use super::traffic::Traffic;
 use super::{MasterEffect, SyncKind};
@@ -77,6 +78,7 @@ pub(in crate::zab) struct Link {
     pub syncs: SyncLine,
     /// A proposal that it had not acknowledged at the last check, and since when it owes this ACK.
     pub owes: Option<(Zxid, Instant)>,
+    pub reports: Reports,
     pub(super) input: PacketStream,
     pub(super) traffic: Traffic,
 }
@@ -106,6 +108,7 @@ impl Link {
             rounds_answered: 0,
             syncs: SyncLine::default(),
             owes: None,
+            reports: Reports::default(),
             input: PacketStream::default(),
             traffic: Traffic::default(),
         }

@@ -10,6 +10,7 @@
 mod backlog;
 mod claims;
 mod link;
+mod standing;
 mod sync_line;
 mod traffic;
 mod turns;
@@ -125,6 +126,7 @@ pub struct Learners {
     clock: HearingClock,
     /// Servers whose synchronization began a short time ago.
     begun: BTreeMap<(ServerId, IpAddr, bool), Instant>,
+    gone: Vec<standing::Gone>,
     /// Limits log lines about links that end.
     complaints: Throttle,
 }
@@ -141,6 +143,7 @@ impl Learners {
             round: 0,
             clock: HearingClock::new(HEARING_MS, now),
             begun: BTreeMap::new(),
+            gone: Vec::new(),
             complaints: Throttle::new(20, 10_000),
         }
     }
@@ -200,9 +203,13 @@ impl Learners {
         self.iter().filter(|(_, state)| state.stage == stage).map(|(link, _)| link).collect()
     }
 
+    fn remove(&mut self, link: LinkId) -> Option<Link> {
+        self.links.remove(&link).inspect(|state| self.note_gone(link, state))
+    }
+
     /// The connection ended on the learner's side.
     pub fn on_gone(&mut self, link: LinkId) {
-        if let Some(gone) = self.links.remove(&link)
+        if let Some(gone) = self.remove(link)
             && gone.stage >= LinkStage::Waiting
             && let Some(left_out) = self.complaints.allow(self.clock.now())
         {
@@ -211,7 +218,7 @@ impl Learners {
     }
 
     pub fn drop_link<E: From<MasterEffect>>(&mut self, link: LinkId, why: &str, out: &mut Vec<E>) {
-        if let Some(dropped) = self.links.remove(&link) {
+        if let Some(dropped) = self.remove(link) {
             if let Some(left_out) = self.complaints.allow(self.clock.now()) {
                 tracing::warn!(code = "RK3102", server = %dropped.server, from = %dropped.from, why, left_out, "learner dropped");
             }
@@ -265,6 +272,7 @@ impl Learners {
         let data = packet.data.as_deref().unwrap_or_default();
         match packet.kind {
             PacketKind::Ping => {
+                self.on_pong(link, packet.zxid);
                 let sessions = decode_touches(data).map_err(|malformed| malformed.0)?;
                 if !sessions.is_empty() {
                     out.push(MasterEffect::Heard { sessions }.into());
@@ -330,6 +338,7 @@ impl Learners {
             (state.first_round, state.rounds_answered) = (self.round, self.round);
             tracing::info!(server = %state.server, votes = state.votes, "learner is up to date");
         }
+        self.begin_reports(link);
     }
 
     /// A learner's synchronization begins; it lasts until NEWLEADER is acknowledged. Returns how many of its kind are under
@@ -358,7 +367,7 @@ impl Learners {
 
     /// Answers a learner's question about a session.
     pub fn revalidated<E: From<MasterEffect>>(&mut self, link: LinkId, answer: &Revalidated, out: &mut Vec<E>) {
-        self.send(link, &Packet::with(PacketKind::Revalidate, Zxid(-1), answer.encode()), out);
+        self.send(link, &answer.packet(), out);
     }
 
     pub(super) fn send<E: From<MasterEffect>>(&mut self, link: LinkId, packet: &Packet, out: &mut Vec<E>) {
@@ -453,7 +462,7 @@ impl Learners {
             server: link.server,
             votes: link.votes,
             observes: link.observes,
-            synced: link.stage == LinkStage::Live,
+            synced: self.is_in_step(link),
             acked: link.acked,
         })
     }

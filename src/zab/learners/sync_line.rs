@@ -2,30 +2,28 @@
 //!
 //! A client that writes, asks for a sync and writes again is answered in that order. So the answer to a sync has its place
 //! among the commits that its learner is told of: behind everything proposed when it was asked, before anything later.
+//! Answers about sessions and leases wait here, too, when they must not overtake a commit.
 
 use std::collections::VecDeque;
 
 use bytes::Bytes;
 
 use crate::base::Zxid;
-use crate::codec::peer::{Packet, PacketKind};
 
 /// The line of one link. It is empty while its clients ask for no syncs.
 #[derive(Debug, Default)]
 pub(in crate::zab) struct SyncLine {
-    /// Syncs whose place is not reached: what was proposed when they were asked, and their rounds.
-    asked: VecDeque<(Zxid, u64)>,
-    /// What is to leave, in this order; the first is a sync.
+    /// Answers whose place is not reached, each with the last commit before it.
+    asked: VecDeque<(Zxid, Waiting)>,
+    /// What is to leave, in this order; the first is an answer.
     waiting: VecDeque<Waiting>,
     cost: usize,
 }
 
 #[derive(Debug)]
 enum Waiting {
-    /// Answered when a quorum has followed in this round of pings.
-    Answer {
-        round: u64,
-    },
+    /// With the round of pings in which a quorum must have followed, if there is one.
+    Answer(Option<u64>, Bytes),
     Commit(Bytes),
 }
 
@@ -33,10 +31,10 @@ enum Waiting {
 const WAITING_COST: usize = 64;
 
 impl SyncLine {
-    /// A sync: everything up to `through` comes before its answer.
-    pub fn ask(&mut self, through: Zxid, round: u64) {
-        self.cost += WAITING_COST;
-        self.asked.push_back((through, round));
+    /// Everything up to `through` comes before this answer.
+    pub fn answer(&mut self, through: Zxid, round: Option<u64>, packet: Bytes) {
+        self.cost += WAITING_COST + packet.len();
+        self.asked.push_back((through, Waiting::Answer(round, packet)));
     }
 
     /// Something is committed. The learner is to be told at once if it is handed back; otherwise it waits.
@@ -54,23 +52,17 @@ impl SyncLine {
     /// led in a round.
     pub fn next(&mut self, committed: Zxid, followed: impl Fn(u64) -> bool) -> Option<Bytes> {
         self.reach(|through| through <= committed);
-        if matches!(self.waiting.front()?, Waiting::Answer { round } if !followed(*round)) {
+        if matches!(self.waiting.front()?, Waiting::Answer(Some(round), _) if !followed(*round)) {
             return None;
         }
-        let bytes = match self.waiting.pop_front()? {
-            Waiting::Answer { .. } => Packet::bare(PacketKind::Sync, Zxid::ZERO).to_bytes(),
-            Waiting::Commit(commit) => {
-                self.cost -= commit.len();
-                commit
-            }
-        };
-        self.cost -= WAITING_COST;
+        let (Waiting::Answer(_, bytes) | Waiting::Commit(bytes)) = self.waiting.pop_front()?;
+        self.cost -= WAITING_COST + bytes.len();
         Some(bytes)
     }
 
     fn reach(&mut self, is_reached: impl Fn(Zxid) -> bool) {
-        while let Some((_, round)) = self.asked.pop_front_if(|(through, _)| is_reached(*through)) {
-            self.waiting.push_back(Waiting::Answer { round });
+        while let Some((_, answer)) = self.asked.pop_front_if(|(through, _)| is_reached(*through)) {
+            self.waiting.push_back(answer);
         }
     }
 
@@ -80,16 +72,19 @@ impl SyncLine {
 
     /// How many syncs are not answered yet.
     pub fn sync_count(&self) -> usize {
-        self.asked.len() + self.waiting.iter().filter(|it| matches!(it, Waiting::Answer { .. })).count()
+        self.rounds().count()
     }
 
     /// The last round of pings that a sync here needs.
     pub fn last_round(&self) -> Option<u64> {
-        let placed = self.waiting.iter().rev().find_map(|it| match it {
-            Waiting::Answer { round } => Some(*round),
+        self.rounds().next_back()
+    }
+
+    fn rounds(&self) -> impl DoubleEndedIterator<Item = u64> {
+        self.waiting.iter().chain(self.asked.iter().map(|(_, answer)| answer)).filter_map(|it| match it {
+            Waiting::Answer(round, _) => *round,
             Waiting::Commit(_) => None,
-        });
-        self.asked.back().map(|(_, round)| *round).or(placed)
+        })
     }
 
     /// Bytes of memory that wait.
@@ -101,6 +96,7 @@ impl SyncLine {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::codec::peer::{Packet, PacketKind};
 
     #[test]
     fn a_sync_keeps_its_place_among_the_commits() {
@@ -108,10 +104,10 @@ mod tests {
         let sync = Packet::bare(PacketKind::Sync, Zxid::ZERO).to_bytes();
         let mut line = SyncLine::default();
         assert_eq!(line.pass(Zxid(1), commit(1)), Some(commit(1)), "nobody asked");
-        line.ask(Zxid(2), 7);
+        line.answer(Zxid(2), Some(7), sync.clone());
         assert_eq!(line.pass(Zxid(2), commit(2)), Some(commit(2)), "it comes before the answer");
         assert_eq!(line.pass(Zxid(3), commit(3)), None);
-        line.ask(Zxid(3), 8);
+        line.answer(Zxid(3), Some(8), sync.clone());
         assert_eq!((line.sync_count(), line.last_round()), (2, Some(8)));
         assert_eq!(line.pass(Zxid(4), commit(4)), None);
         assert_eq!(line.next(Zxid(4), |round| round < 7), None);

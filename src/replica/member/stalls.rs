@@ -1,0 +1,79 @@
+//! Whether this member's own disk moves. One that stands still must not hold up the others, nor be counted on by an operator.
+
+use super::{Member, Role, Turn};
+use crate::base::{Instant, LinkId};
+
+/// A disk that has not answered for so long stands still.
+const STALL_MS: u64 = 1_000;
+
+/// A longer time between two ticks was a pause of this server: the disk's answer may be waiting.
+const STEP_MAX_MS: u64 = 150;
+
+const WARN_EVERY_MS: u64 = 5_000;
+
+/// For how long each kind of work has waited for an answer, in milliseconds.
+#[derive(Default)]
+pub struct Stalls {
+    pub journal_ms: u64,
+    /// Epochs and lists of servers.
+    pub files_ms: u64,
+    /// The journal is read for a learner; `None` while nothing is asked.
+    pub reading_ms: Option<u64>,
+    /// Learners of this role get snapshots, which need no disk.
+    pub avoids_reading: bool,
+    /// Terms given up for the disk since the last epoch. Each doubles the patience: all disks may be that slow.
+    pub terms: u32,
+    last: Instant,
+}
+
+impl Stalls {
+    fn longest_ms(&self) -> u64 {
+        self.journal_ms.max(self.files_ms)
+    }
+
+    pub fn stands_still(&self) -> bool {
+        self.longest_ms() > STALL_MS
+    }
+}
+
+impl Member {
+    pub fn tick_stalls(&mut self, turn: &mut Turn<'_>) {
+        let (stalls, core) = (&mut self.stalls, &turn.core);
+        let step_ms = turn.now.mono.millis_since(std::mem::replace(&mut stalls.last, turn.now.mono)).min(STEP_MAX_MS);
+        let before_ms = stalls.longest_ms();
+        let writes_files = !self.epochs.are_written() || core.files_first > 0;
+        stalls.journal_ms =
+            if core.journal.is_writing() && core.past.is_same() { stalls.journal_ms + step_ms } else { 0 };
+        stalls.files_ms = if writes_files { stalls.files_ms + step_ms } else { 0 };
+        stalls.reading_ms = stalls.reading_ms.filter(|_| !self.stretches.is_empty()).map(|ms| ms + step_ms);
+        if stalls.longest_ms() / WARN_EVERY_MS > before_ms / WARN_EVERY_MS {
+            let disk = if stalls.files_ms > STALL_MS { "dataDir" } else { "dataLogDir" };
+            let (waited_ms, state) = (stalls.longest_ms(), self.state_name());
+            tracing::warn!(
+                code = "RK3111",
+                disk,
+                waited_ms,
+                state,
+                "the disk does not answer: nobody can count on this server"
+            );
+        }
+        self.spare_the_others(turn);
+    }
+
+    /// Followers commit without their leader's disk. But they cannot begin an epoch without it, nor catch up from it.
+    fn spare_the_others(&mut self, turn: &mut Turn<'_>) {
+        let Role::Leading(leader) = &mut self.role else { return };
+        let (stalls, me) = (&mut self.stalls, self.settings.me);
+        let is_needed = !self.settings.view.has_quorum_of(|id| id != me);
+        if !leader.is_established() && !is_needed && stalls.files_ms > STALL_MS << stalls.terms.min(16) {
+            stalls.terms += 1;
+            return self.leave_role("this server's disk does not take the new epoch", turn);
+        }
+        let is_urgent = !leader.is_established() || stalls.stands_still();
+        if is_urgent && stalls.reading_ms.is_some_and(|ms| ms > STALL_MS) {
+            stalls.avoids_reading = true;
+            let links: Vec<LinkId> = self.stretches.iter().copied().collect();
+            links.into_iter().for_each(|link| self.give_up_stretch(link));
+        }
+    }
+}

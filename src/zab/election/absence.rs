@@ -1,0 +1,62 @@
+//! A server says that it leads or follows only while it does, and can be asked whether it still does.
+
+use bytes::Bytes;
+
+use super::{Election, ElectionEffect};
+use crate::base::{Instant, ServerId, Zxid};
+use crate::codec::vote::{Notification, PeerState};
+use crate::zab::vote::{Ballot, Vote};
+
+impl Election {
+    /// The role is over, and the disk is not ready for a vote yet. Nobody is answered until this server looks or is appointed.
+    pub(crate) fn resign(&mut self) {
+        self.is_absent = true;
+    }
+
+    /// The last leader, during the election after it.
+    pub(crate) fn former_leader(&self) -> Option<ServerId> {
+        Some(self.elected.leader).filter(|_| self.state == PeerState::Looking)
+    }
+
+    /// Its process ends. Its port may take calls for a moment yet, so that it does not count as gone.
+    pub(crate) fn on_leader_lost(&mut self, now: Instant, out: &mut Vec<ElectionEffect>) {
+        self.miss_leader();
+        if self.decide_at.is_some() {
+            self.weigh(false, now, out);
+        }
+    }
+
+    /// Asks a server for its vote. Every server answers one that is rounds behind, and none counts a vote without a history.
+    pub(crate) fn question(&self) -> Bytes {
+        Notification {
+            state: PeerState::Looking,
+            leader: self.me,
+            zxid: Zxid::NONE,
+            election_epoch: 0,
+            // Above 0, or a newcomer would take this server for an empty one.
+            peer_epoch: QUESTION_EPOCH,
+            version: Notification::VERSION,
+            config: Some(self.config_said()),
+        }
+        .encode()
+    }
+
+    /// Whether this server has heard the same before. Answers to questions must not put off its own next word for ever.
+    pub(super) fn is_repeated(&self, from: ServerId, said: &Notification) -> bool {
+        let is_same = |ballot: &Ballot| (ballot.vote, ballot.state) == (Vote::of(said), said.state);
+        let is_unheeded = self.is_data_less() || said.zxid == Zxid::NONE;
+        is_unheeded || [&self.votes, &self.established].iter().any(|votes| votes.get(&from).is_some_and(is_same))
+    }
+
+    /// Whether this voter says that it has no history to vote with.
+    pub(crate) fn is_without_history(&self, voter: ServerId) -> bool {
+        if voter == self.me { self.is_data_less() } else { self.data_less.contains(&voter) }
+    }
+}
+
+/// No epoch is so high.
+const QUESTION_EPOCH: i64 = i64::MAX;
+
+pub(super) fn is_question(said: &Notification) -> bool {
+    (said.state, said.zxid, said.election_epoch, said.peer_epoch) == (PeerState::Looking, Zxid::NONE, 0, QUESTION_EPOCH)
+}

@@ -1,0 +1,129 @@
+//! When a quorum last followed this leader: its own clients are served on that, and its learners' (`mail::Lease`). A leader that
+//! hears no quorum gives up, so that those who still hear it are free to vote.
+
+use std::collections::VecDeque;
+
+use super::{Leader, LeaderEffect};
+use crate::base::{Instant, LinkId, Zxid};
+use crate::codec::lease::Terms;
+use crate::codec::peer::Packet;
+use crate::zab::learners::{Link, LinkStage};
+
+/// A follower of ours speaks several times as often.
+const HEARD_MS: u64 = 250;
+
+/// For so long a leader waits for a quorum to be heard again.
+const QUORUM_WAIT_MS: u64 = 1_000;
+
+const NO_QUORUM: &str = "fewer than a quorum of voters are heard";
+
+/// Unanswered rounds whose times are kept.
+const ROUNDS_MAX: usize = 64;
+
+#[derive(Debug, Default)]
+pub(super) struct Tenure {
+    /// By the driver's clock, which also runs while this server stands still.
+    led: Instant,
+    /// Rounds of pings that no quorum has answered yet, and when they began.
+    rounds: VecDeque<(u64, Instant)>,
+    /// When a quorum was heard last, in hearing time.
+    heard: Instant,
+    /// When the links are counted next.
+    next_check: Instant,
+    /// The last proposal that lets a session expire.
+    last_expiry: Zxid,
+    /// A member of an earlier epoch that knows no leases may be serving clients.
+    is_after_mixed: bool,
+}
+
+impl Leader {
+    /// A quorum followed this leader then, or later.
+    pub(crate) fn led(&self) -> Instant {
+        self.tenure.led
+    }
+
+    pub(crate) fn note_expiry(&mut self, zxid: Zxid) {
+        self.tenure.last_expiry = zxid;
+    }
+
+    pub(crate) fn is_after_mixed(&self) -> bool {
+        self.tenure.is_after_mixed
+    }
+
+    pub(crate) fn set_after_mixed(&mut self, is_after_mixed: bool) {
+        self.tenure.is_after_mixed = is_after_mixed;
+    }
+
+    /// Whether a member that knows no leases may be serving clients anywhere.
+    fn is_mixed(&self) -> bool {
+        self.tenure.is_after_mixed || self.learners.are_mixed()
+    }
+
+    /// A quorum has acknowledged NEWLEADER, which was sent at `since` or later.
+    pub(super) fn begin_tenure(&mut self, since: Instant, now: Instant) {
+        self.tenure.next_check = now.plus_ms(self.learners.timing().tick_ms);
+        (self.tenure.led, self.tenure.heard) = (since, self.learners.now());
+    }
+
+    /// Pings the learners, or asks the oracle in their place.
+    pub(crate) fn ask_who_follows(&mut self, now: Instant, out: &mut Vec<LeaderEffect>) {
+        self.learners.ping(self.last_proposed, out);
+        if self.is_established() {
+            self.tenure.rounds.truncate(ROUNDS_MAX - 1);
+            self.tenure.rounds.push_back((self.learners.round(), now));
+            self.renew();
+        }
+        self.ask_oracle(out);
+    }
+
+    pub(super) fn renew(&mut self) {
+        while let Some(&(_, at)) = self.tenure.rounds.front().filter(|(round, _)| self.led_in(*round, None)) {
+            self.tenure.led = at;
+            self.tenure.rounds.pop_front();
+        }
+    }
+
+    /// A learner asks for a lease. It must hear of every expiry first: it takes the answer to mean that its reports have counted.
+    pub(super) fn grant(&mut self, link: LinkId, asked: Terms, now: Instant, out: &mut Vec<LeaderEffect>) {
+        self.learners.on_question(link, asked);
+        let Some(state) = self.learners.get(link) else { return };
+        // It has followed when it asked, which is what its lease counts from.
+        let is_enough = self.is_quorum(state.votes.then_some(state.server), |_| false);
+        let age_ms = if is_enough { 0 } else { now.micros_since(self.tenure.led).div_ceil(1000) };
+        let answer = Terms { age_ms, is_mixed: self.is_mixed() }.answer();
+        self.answer_behind(link, self.tenure.last_expiry, &answer, out);
+    }
+
+    /// Sends `answer` when the learner has been told of the commit of `through`, and behind all answers before it.
+    pub(crate) fn answer_behind(&mut self, link: LinkId, through: Zxid, answer: &Packet, out: &mut Vec<LeaderEffect>) {
+        match self.learners.get_mut(link) {
+            Some(state) if through > self.last_committed || !state.syncs.is_empty() => {
+                state.syncs.answer(through, None, answer.to_bytes());
+            }
+            _ => self.learners.send(link, answer, out),
+        }
+    }
+
+    /// Apache's followers may stand still for a collection of garbage, so they have until syncLimit, when their links end.
+    pub(super) fn judge_quorum(&mut self, now: Instant, out: &mut Vec<LeaderEffect>) {
+        if now >= self.tenure.next_check {
+            self.tenure.next_check = now.plus_ms(self.learners.timing().tick_ms);
+            if !self.hears_quorum() && !self.may_go_on(out) {
+                return self.abdicate(NO_QUORUM.into(), out);
+            }
+        }
+        let now = self.learners.now();
+        let is_heard = |link: &Link| link.reports.is_foreign() || now.millis_since(link.heard) <= HEARD_MS;
+        if self.is_alone() || self.has_quorum_with(|link| link.stage == LinkStage::Live && is_heard(link)) {
+            self.tenure.heard = now;
+        } else if now.millis_since(self.tenure.heard) <= QUORUM_WAIT_MS {
+        } else if self.has_oracle() {
+            let silent = self.learners.iter().find(|(_, link)| link.votes && link.stage == LinkStage::Live);
+            if let Some((link, _)) = silent {
+                self.learners.drop_link(link, "it is silent: the oracle decides", out);
+            }
+        } else {
+            self.abdicate(NO_QUORUM.into(), out);
+        }
+    }
+}

@@ -1,0 +1,135 @@
+//! What can be said of each learner: whether it is in step, and whether it may be serving clients that this server does not hear of.
+
+use super::{Learners, Link, LinkStage, MasterEffect};
+use crate::base::{Instant, LinkId, ServerId, Zxid, limits};
+use crate::codec::lease::Terms;
+
+/// A learner that is silent for longer, or owes an acknowledgement, is not in step.
+const STEP_MS: u64 = 1_000;
+
+/// Reports come several times as often.
+const REPORT_MS: u64 = 200;
+
+/// How many ended links are remembered, the oldest not.
+const GONE_MAX: usize = 256;
+
+#[derive(Debug, Default)]
+pub(in crate::zab) struct Reports {
+    /// The learner has reported all signs of life that its clients had sent by then.
+    through: Instant,
+    /// What it has said with its last question for a lease.
+    terms: Option<Terms>,
+    has_answered: bool,
+}
+
+impl Reports {
+    /// Whether it knows no leases: a member of ours asks for one before it answers a ping.
+    pub fn is_foreign(&self) -> bool {
+        self.has_answered && self.terms.is_none()
+    }
+
+    /// Whether it, or an observer behind it, serves clients until syncLimit has passed without a word.
+    fn is_mixed(&self) -> bool {
+        self.is_foreign() || self.terms.is_some_and(|terms| terms.is_mixed)
+    }
+}
+
+/// A link that has ended. The learner may not know.
+#[derive(Debug)]
+pub(super) struct Gone {
+    link: LinkId,
+    server: ServerId,
+    is_mixed: bool,
+    serves_until: Instant,
+}
+
+impl Learners {
+    /// The one meaning of "in step": synchronized, heard, and with all on its disk that was proposed a moment ago.
+    pub(in crate::zab) fn is_in_step(&self, link: &Link) -> bool {
+        let is_recent = |at: Instant| self.now().millis_since(at) <= STEP_MS;
+        link.stage == LinkStage::Live && is_recent(link.heard) && link.owes.is_none_or(|(_, since)| is_recent(since))
+    }
+
+    /// What each synchronized voter has acknowledged.
+    pub(crate) fn acknowledged(&self) -> impl Iterator<Item = (ServerId, Zxid)> {
+        self.links.values().filter(|it| it.votes && it.stage == LinkStage::Live).map(|it| (it.server, it.acked))
+    }
+
+    /// A learner is synchronized. If it has had a link before, it has hung up on the clients of that.
+    pub(super) fn begin_reports(&mut self, link: LinkId) {
+        let Some(state) = self.links.get_mut(&link) else { return };
+        state.reports.through = self.clock.now();
+        self.gone.retain(|gone| gone.server != state.server || gone.server.0 < 0);
+    }
+
+    pub(super) fn on_pong(&mut self, link: LinkId, zxid: Zxid) {
+        let Some(state) = self.links.get_mut(&link).filter(|state| state.stage == LinkStage::Live) else { return };
+        // A PING without a zxid answers nothing.
+        if state.reports.terms.is_none() && zxid != Zxid::NONE {
+            (state.reports.through, state.reports.has_answered) = (self.clock.now(), true);
+        }
+    }
+
+    pub(in crate::zab) fn on_question(&mut self, link: LinkId, terms: Terms) {
+        let Some(Link { reports, .. }) = self.links.get_mut(&link) else { return };
+        reports.through = reports.through.max(self.clock.now().minus_ms(terms.age_ms));
+        reports.terms = Some(terms);
+    }
+
+    /// An observer master passes on its leader's answer, which has come after the observer's question.
+    pub(crate) fn grant<E: From<MasterEffect>>(&mut self, link: LinkId, terms: Terms, out: &mut Vec<E>) {
+        self.send(link, &terms.answer(), out);
+    }
+
+    pub(super) fn note_gone(&mut self, link: LinkId, state: &Link) {
+        if state.stage != LinkStage::Live {
+            return;
+        }
+        let (now, is_mixed) = (self.now(), state.reports.is_mixed());
+        self.gone.retain(|gone| now < gone.serves_until);
+        if self.gone.len() == GONE_MAX {
+            self.gone.remove(0);
+        }
+        self.gone.push(Gone { link, server: state.server, is_mixed, serves_until: self.serves_until(&state.reports) });
+    }
+
+    /// Until when a learner may answer its clients if it is sent nothing more, as far as a session's own timeout does not cover it.
+    fn serves_until(&self, reports: &Reports) -> Instant {
+        let timing = self.limits.timing;
+        match reports.is_mixed() {
+            true => self.now().plus_ms(timing.sync_ms + timing.sync_ms / 32),
+            false => reports.through.plus_ms(limits::LEASE_FLOOR_MS + REPORT_MS),
+        }
+    }
+
+    fn live(&self) -> impl Iterator<Item = (LinkId, &Reports)> {
+        self.iter().filter(|(_, link)| link.stage == LinkStage::Live).map(|(id, link)| (id, &link.reports))
+    }
+
+    fn lingering(&self) -> impl Iterator<Item = &Gone> {
+        self.gone.iter().filter(|gone| self.now() < gone.serves_until)
+    }
+
+    /// The links whose learners may be answering clients, and do not say so.
+    pub(crate) fn unheard(&self) -> Vec<LinkId> {
+        let is_late = |reports: &Reports| self.now().millis_since(reports.through) > REPORT_MS;
+        let silent = self.live().filter(|(_, reports)| is_late(reports) && self.now() < self.serves_until(reports));
+        silent.map(|(link, _)| link).chain(self.lingering().map(|gone| gone.link)).collect()
+    }
+
+    /// All other learners have reported what their clients had sent so long ago.
+    pub(crate) fn report_age_ms(&self) -> u64 {
+        let ages = self.live().map(|(_, reports)| self.now().millis_since(reports.through));
+        ages.filter(|age_ms| *age_ms <= REPORT_MS).max().unwrap_or(0)
+    }
+
+    /// Whether a member that knows no leases may be serving clients on this server's word.
+    pub(crate) fn are_mixed(&self) -> bool {
+        self.live().any(|(_, reports)| reports.is_mixed()) || self.lingering().any(|gone| gone.is_mixed)
+    }
+
+    /// Whether this server is synchronized.
+    pub(crate) fn has_live(&self, server: ServerId) -> bool {
+        self.links.values().any(|link| link.server == server && link.stage == LinkStage::Live)
+    }
+}

@@ -1,0 +1,101 @@
+//! A connection between election ports may be idle for months, and die without a word: a firewall forgets it, or TCP waits long
+//! before it tries again. So during an election a silent voter is asked something that it must answer, and is dialled anew if it
+//! does not.
+
+use bytes::Bytes;
+
+use super::{LinkIds, Mesh, MeshEffect};
+use crate::base::{Instant, LinkId, ServerId};
+use crate::zab::mesh_peer::Link;
+
+/// After so long a silence a voter is asked.
+const ASK_AFTER_MS: u64 = 250;
+
+/// How long it has for the answer: twice as long each time that it was dialled anew in this election.
+const ANSWER_MS_MIN: u64 = 500;
+const ANSWER_MS_MAX: u64 = 2_000;
+
+/// What is known of a peer's silence.
+#[derive(Debug, Default)]
+pub(in crate::zab) struct Silence {
+    /// It has said something in this election.
+    heard: Option<Instant>,
+    /// Since when it is silent on its present link; `None` until the next tick.
+    since: Option<Instant>,
+    asked: Option<Instant>,
+    redials: u32,
+    /// Why the last dial has failed, as the driver says.
+    failure: Option<String>,
+}
+
+impl Silence {
+    pub fn on_heard(&mut self, now: Instant) {
+        (self.heard, self.since, self.asked) = (Some(now), Some(now), None);
+    }
+
+    pub fn on_connected(&mut self) {
+        (self.since, self.asked, self.failure) = (None, None, None);
+    }
+}
+
+impl Mesh {
+    /// Time passes in an election. `question`: a notification that every server answers.
+    pub(crate) fn ask_the_silent(
+        &mut self,
+        question: &Bytes,
+        now: Instant,
+        ids: &mut LinkIds,
+        out: &mut Vec<MeshEffect>,
+    ) {
+        let mut dead = Vec::new();
+        for (id, peer) in self.peers.iter_mut().filter(|(id, _)| self.view.is_voter(**id)) {
+            let (Some(link), silence) = (peer.link, &mut peer.silence) else { continue };
+            let answer_ms = (ANSWER_MS_MIN << silence.redials.min(8)).min(ANSWER_MS_MAX);
+            match silence.asked {
+                None if now.millis_since(*silence.since.get_or_insert(now)) >= ASK_AFTER_MS => {
+                    silence.asked = Some(now);
+                    out.push(MeshEffect::Send { link, bytes: question.clone() });
+                }
+                Some(asked) if now.millis_since(asked) >= answer_ms => {
+                    silence.redials += 1;
+                    peer.link = None;
+                    dead.push((*id, link));
+                }
+                _ => {}
+            }
+        }
+        for (id, link) in dead {
+            self.close(link, out);
+            self.maybe_dial(id, now, ids, out);
+        }
+    }
+
+    /// Whether this server has closed its connection, and has not come back.
+    pub(crate) fn has_lost(&self, id: ServerId) -> bool {
+        self.peers.get(&id).is_some_and(|peer| peer.link.is_none() && peer.lost_at.is_some())
+    }
+
+    pub(crate) fn on_dial_failed(&mut self, link: LinkId, why: &str) {
+        if let Some(Link::Dialling { to }) = self.links.get(&link)
+            && let Some(peer) = self.peers.get_mut(to)
+        {
+            peer.silence.failure = Some(why.to_owned());
+        }
+    }
+
+    /// Why this server takes no part in the election, for the operator; `None` if it answers.
+    pub(crate) fn absence(&self, id: ServerId, now: Instant) -> Option<&str> {
+        let peer = self.peers.get(&id)?;
+        let is_heard = peer.silence.heard.is_some_and(|at| now.millis_since(at) <= ASK_AFTER_MS + ANSWER_MS_MAX);
+        Some(match (peer.link, &peer.silence.failure) {
+            (Some(_), _) if is_heard => return None,
+            (Some(_), _) => "it is connected and says nothing: its process or its disk may stand still",
+            (None, Some(failure)) => failure,
+            (None, None) if peer.dial_back_until.is_some() || peer.lost_at.is_some() => {
+                "it takes the call and does not answer: it may stand still, or refuse this server (see its log)"
+            }
+            (None, None) if peer.refused => "it cannot be connected to",
+            (None, None) => "the call is not answered",
+        })
+    }
+}
