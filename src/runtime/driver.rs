@@ -22,7 +22,6 @@ use std::time::Duration;
 
 use super::accept::{Acceptor, Arrival};
 use super::audit::Trail;
-use super::blocking::Blocking;
 use super::clock;
 use super::disk::DiskPort;
 use super::engine::{Engine, Ready};
@@ -40,7 +39,7 @@ use super::stretches::Stretches;
 use super::timer::Timer;
 use super::wake::Wake;
 use crate::base::{ConnId, Instant, Now, Zxid, limits};
-use crate::journal::{DiskEffect, DiskNews};
+use crate::journal::DiskNews;
 use crate::mail::{ToReplica, ToShard};
 use crate::tree::PREFETCHED;
 use crate::{replica, shard};
@@ -100,7 +99,6 @@ pub struct Driver<S, R> {
     /// Mail for the shard of this executor.
     down: Vec<ToShard>,
     news: Vec<DiskNews>,
-    blocking: Blocking,
     shard_tick_due: bool,
     /// The last turn left work for the next one.
     work_left: bool,
@@ -181,7 +179,6 @@ impl<S: ShardMachine, R: ReplicaMachine> Driver<S, R> {
             unheard: VecDeque::new(),
             down: Vec::new(),
             news: Vec::new(),
-            blocking: Blocking::new(clock::now()),
             shard_tick_due: false,
             work_left: false,
             said_serving: false,
@@ -207,7 +204,7 @@ impl<S: ShardMachine, R: ReplicaMachine> Driver<S, R> {
             if busy {
                 busy_at = now.mono;
             }
-            if let Some(replica) = &mut self.replica {
+            if let Some(replica) = &self.replica {
                 replica.disk.end_turn();
             }
             let may_spin = now.mono.micros_since(busy_at) < self.spin_micros;
@@ -219,7 +216,7 @@ impl<S: ShardMachine, R: ReplicaMachine> Driver<S, R> {
 
     /// Does all work that is there now. Returns whether there was any.
     fn turn(&mut self, now: Now, phase: Phase) -> bool {
-        let heard = self.look(now);
+        let heard = self.look();
         let quieting = phase >= Phase::Quieting;
         self.saw_all_quiet = quieting && self.stop.all_quiet();
         let mut busy = false;
@@ -291,20 +288,20 @@ impl<S: ShardMachine, R: ReplicaMachine> Driver<S, R> {
     }
 
     /// Asks the poller which descriptors are ready.
-    fn look(&mut self, now: Now) -> Heard {
+    fn look(&mut self) -> Heard {
         if self.engine.has_waited() {
             self.engine.tell_waited(&mut self.events).expect(OUR_OWN);
-            self.note_events(now);
+            self.note_events();
             if !self.tick_due && !self.shard_tick_due {
                 return Heard::Enough;
             }
         }
         let all = self.engine.poll(&mut self.events).expect(OUR_OWN);
-        self.note_events(now);
+        self.note_events();
         if all { Heard::All } else { Heard::Part }
     }
 
-    fn note_events(&mut self, now: Now) {
+    fn note_events(&mut self) {
         for ready in self.events.drain(..) {
             match ready.token {
                 WAKE => {}
@@ -314,7 +311,6 @@ impl<S: ShardMachine, R: ReplicaMachine> Driver<S, R> {
                     self.tick_due = true;
                 }
                 ACCEPT => {
-                    self.blocking.hear(ACCEPT, now);
                     if let Some(acceptor) = self.shard.as_mut().and_then(|shard| shard.acceptor.as_mut()) {
                         acceptor.note();
                     }
@@ -325,7 +321,6 @@ impl<S: ShardMachine, R: ReplicaMachine> Driver<S, R> {
                     }
                 }
                 _ => {
-                    self.blocking.hear(ready.token, now);
                     if let Some(shard) = &mut self.shard {
                         shard.net.note(ready, &mut self.shard_says);
                     }
@@ -368,13 +363,8 @@ impl<S: ShardMachine, R: ReplicaMachine> Driver<S, R> {
         }
         if self.unheard.is_empty() {
             self.unheard.extend(replica.from_shards.iter_mut().flat_map(Inbox::drain));
-            if !self.unheard.is_empty() {
-                self.blocking.hear_many(now);
-            }
         }
         if let Some(ShardSide { to_replica: Post::Here, .. }) = &self.shard {
-            let writes = self.shard_says.mail.iter().filter(|mail| matches!(mail, ToReplica::Submit(_)));
-            writes.for_each(|_| self.blocking.hear_write());
             self.unheard.extend(self.shard_says.mail.drain(..));
         }
         if !self.unheard.is_empty() {
@@ -382,7 +372,7 @@ impl<S: ShardMachine, R: ReplicaMachine> Driver<S, R> {
             order(&mut replica.machine, &mut self.unheard, now, says);
             replica.machine.on_ordered(clock::now().mono);
         }
-        replica.disk.take_news(&mut self.engine, &mut self.news);
+        replica.disk.take_news(&mut self.news);
         for news in self.news.drain(..) {
             busy = true;
             replica.machine.on_disk(news, now, says);
@@ -414,16 +404,8 @@ impl<S: ShardMachine, R: ReplicaMachine> Driver<S, R> {
             peers.carry_out(&mut self.replica_says.peer, &self.engine.poller, now);
             peers.settle();
         }
-        // A member that gets several transactions at once has a leader with several writers, so more will arrive during
-        // the write. A leader must hear its followers: two of them may have written before its own disk has.
-        let several = |effect: &DiskEffect| matches!(effect, DiskEffect::WriteBatch(batch) if batch.record_count > 1);
-        if replica.peers.is_some() && self.replica_says.disk.iter().any(several) {
-            self.blocking.hear_many(now);
-        }
-        let nothing_to_read = self.shard.as_ref().is_none_or(|shard| !shard.net.has_ready());
-        let quiet = nothing_to_read && self.blocking.delays_nobody(now) && !replica.machine.leads();
         for effect in self.replica_says.disk.drain(..) {
-            replica.disk.submit(effect, quiet, &mut self.engine);
+            replica.disk.submit(effect);
         }
         for effect in self.replica_says.stretches.drain(..) {
             replica.stretches.as_ref().expect("only members of an ensemble have learners").submit(effect);

@@ -10,7 +10,6 @@ use std::io;
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::Path;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use zerocopy::{FromBytes, FromZeros, Immutable, IntoBytes};
@@ -23,22 +22,13 @@ use crate::journal::SegmentId;
 /// A segment open for writing.
 pub struct JournalFile {
     segment: SegmentId,
-    file: Arc<File>,
+    file: File,
     is_direct: bool,
     sync: bool,
     /// The process has not written to any other segment before.
     is_first: bool,
     /// The source of direct writes. Kept, because it is used again.
     aligned: Vec<Block>,
-}
-
-/// A write that the ring makes: its bytes, and their place. The memory must stay until the kernel has completed the
-/// write.
-pub struct Lent {
-    file: Arc<File>,
-    blocks: Vec<Block>,
-    length: usize,
-    offset: u64,
 }
 
 /// A block with the alignment that O_DIRECT needs.
@@ -58,7 +48,7 @@ impl JournalFile {
             Ok(file) => (file, true),
             Err(error) => (open_buffered(path, error)?, false),
         };
-        Ok(JournalFile { segment, file: Arc::new(file), is_direct, sync, is_first, aligned: Vec::new() })
+        Ok(JournalFile { segment, file, is_direct, sync, is_first, aligned: Vec::new() })
     }
 
     pub fn segment(&self) -> SegmentId {
@@ -94,31 +84,12 @@ impl JournalFile {
         self.file.write_all_at(&bytes, offset - length)
     }
 
-    /// Prepares a write for the ring. When it is complete, the bytes are durable. `None` if [`JournalFile::write`]
-    /// would need more than one system call.
-    pub fn lend(&mut self, offset: u64, bytes: &[u8]) -> Option<Lent> {
-        if !(self.is_direct && self.sync) {
-            return None;
-        }
-        self.align(bytes);
-        let blocks = std::mem::take(&mut self.aligned);
-        Some(Lent { file: self.file.clone(), blocks, length: bytes.len(), offset })
-    }
-
-    /// Takes back the memory of a completed write.
-    pub fn take_back(&mut self, lent: Lent) {
-        self.aligned = lent.blocks;
-        self.trim();
-    }
-
-    fn align(&mut self, bytes: &[u8]) -> &mut [u8] {
+    fn align(&mut self, bytes: &[u8]) {
         let blocks = bytes.len() / limits::BLOCK_BYTES;
         if self.aligned.len() < blocks {
             self.aligned.resize_with(blocks, Block::new_zeroed);
         }
-        let aligned = self.aligned[..blocks].as_mut_bytes();
-        aligned.copy_from_slice(bytes);
-        aligned
+        self.aligned[..blocks].as_mut_bytes().copy_from_slice(bytes);
     }
 
     /// Frees the additional memory of a long transaction.
@@ -128,11 +99,11 @@ impl JournalFile {
     }
 
     fn write_direct(&mut self, offset: u64, bytes: &[u8]) -> io::Result<()> {
-        let file = self.file.clone();
-        let aligned = self.align(bytes);
+        self.align(bytes);
+        let aligned = &self.aligned.as_bytes()[..bytes.len()];
         let mut written = 0;
         while written < bytes.len() {
-            match file.write_at(&aligned[written..], offset + written as u64) {
+            match self.file.write_at(&aligned[written..], offset + written as u64) {
                 Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
                 // A partial write may end inside a block. This block is written again.
                 Ok(count) if written + count < bytes.len() => written += count - count % limits::BLOCK_BYTES,
@@ -148,23 +119,9 @@ impl JournalFile {
     fn fall_back(&mut self, why: io::Error) -> io::Result<()> {
         // Opens the file again by its descriptor.
         let path = format!("/proc/self/fd/{}", self.file.as_raw_fd());
-        self.file = Arc::new(open_buffered(Path::new(&path), why)?);
+        self.file = open_buffered(Path::new(&path), why)?;
         self.is_direct = false;
         Ok(())
-    }
-}
-
-impl Lent {
-    pub fn file(&self) -> &File {
-        &self.file
-    }
-
-    pub fn bytes(&self) -> &[u8] {
-        &self.blocks.as_bytes()[..self.length]
-    }
-
-    pub fn offset(&self) -> u64 {
-        self.offset
     }
 }
 
@@ -271,7 +228,7 @@ mod tests {
         let file = open_buffered(&path, io::ErrorKind::InvalidInput.into()).unwrap();
         let file = JournalFile {
             segment: SegmentId(1),
-            file: Arc::new(file),
+            file,
             is_direct: false,
             sync: true,
             is_first: true,

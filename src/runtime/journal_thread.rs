@@ -7,19 +7,20 @@
 //! that thread may ask for the shortest time slice there is: the scheduler (EEVDF, Linux 6.12) then lets it run the
 //! moment the disk answers. It needs no privilege, and where it is not understood nothing is lost but latency.
 //!
-//! On a disk that needs no flush, the ring writes, if there is one (`disk.rs`). Then this thread only does what the
-//! ring cannot do.
+//! Nor the ring on a disk that needs no flush. The kernel begins a ring's write on the thread that submits it, and may
+//! wait there for the file system: for its log, to change the file's time, or for a thaw. Forced onto a worker of the
+//! kernel, the write pays for the same thread switch as here, without the short slices.
 //!
-//! It takes two thread switches to pass on a batch and to hear of its end. For a single client this is a tenth of the
-//! time of a write. So an executor that has nothing else to do may write a batch itself (`DiskPort` decides when).
+//! It takes two thread switches to pass on a batch and to hear of its end. A single client pays for them with every
+//! write, so that no client ever waits for the disk with a read or a ping.
 
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, Instant};
+use std::sync::Arc;
+use std::time::Instant;
 
 use super::disk::DiskSettings;
 use super::files::plain_words;
-use super::journal_file::{JournalFile, Lent};
+use super::journal_file::JournalFile;
 use super::news::News;
 use super::pace::Pace;
 use super::queue::Queue;
@@ -35,9 +36,9 @@ struct Shared {
     batches: Queue<Batch>,
     news: News<DiskNews>,
     pace: Arc<Pace>,
-    writer: Mutex<Writer>,
 }
 
+/// What only the thread has.
 struct Writer {
     settings: DiskSettings,
     open: Option<JournalFile>,
@@ -49,17 +50,13 @@ impl JournalThread {
     ///
     /// Errors: the thread could not be started.
     pub fn start(settings: DiskSettings, executor: Arc<Wake>) -> io::Result<JournalThread> {
-        let shared = Arc::new(Shared {
-            batches: Queue::default(),
-            news: News::new(executor),
-            pace: Arc::default(),
-            writer: Mutex::new(Writer { settings, open: None }),
-        });
+        let shared = Arc::new(Shared { batches: Queue::default(), news: News::new(executor), pace: Arc::default() });
         let theirs = shared.clone();
         std::thread::Builder::new().name("journal".into()).spawn(move || {
             ask_for_short_slices();
+            let mut writer = Writer { settings, open: None };
             while let Some(batch) = theirs.batches.next() {
-                theirs.news.tell([theirs.write(&batch)]);
+                theirs.news.tell([writer.land(&batch, &theirs.pace)]);
             }
         })?;
         Ok(JournalThread { shared })
@@ -68,29 +65,6 @@ impl JournalThread {
     /// Queues a batch behind those before it.
     pub fn write(&self, batch: Batch) {
         self.shared.batches.push(batch);
-    }
-
-    /// Writes a batch on the calling thread. All batches before it must be on disk.
-    pub fn write_here(&self, batch: &Batch) -> DiskNews {
-        self.shared.write(batch)
-    }
-
-    /// Prepares a batch for the ring. All batches before it must be on disk, and no other may be written before
-    /// [`JournalThread::landed`]. `None` if this thread must write it.
-    pub fn lend(&self, batch: &Batch) -> Option<Lent> {
-        let mut writer = self.shared.writer();
-        let lent = writer.file(batch.segment).ok()?.lend(batch.offset, &batch.bytes)?;
-        self.shared.pace.on_write();
-        Some(lent)
-    }
-
-    /// The ring has written a batch, in the time `took`.
-    pub fn landed(&self, lent: Lent, took: Duration) {
-        let mut writer = self.shared.writer();
-        self.shared.note(lent.bytes().len(), took, &writer.settings);
-        if let Some(file) = &mut writer.open {
-            file.take_back(lent);
-        }
     }
 
     pub fn pace(&self) -> Arc<Pace> {
@@ -113,29 +87,14 @@ impl Drop for JournalThread {
     }
 }
 
-impl Shared {
-    /// Writes a batch. The lock allows one writer at a time: the thread, or the executor while the thread has no batch.
-    fn write(&self, batch: &Batch) -> DiskNews {
-        let mut writer = self.writer();
+impl Writer {
+    fn land(&mut self, batch: &Batch, pace: &Pace) -> DiskNews {
         let started = Instant::now();
-        self.pace.on_write();
-        let news = match writer.write(batch) {
-            Ok(()) => DiskNews::Landed(batch.id),
-            Err(what) => DiskNews::Failed(what),
-        };
-        self.note(batch.bytes.len(), started.elapsed(), &writer.settings);
-        news
-    }
-
-    fn writer(&self) -> MutexGuard<'_, Writer> {
-        // A poisoned lock means a thread died while it wrote; the process is aborting anyway.
-        self.writer.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Notes a completed write.
-    fn note(&self, bytes: usize, took: Duration, settings: &DiskSettings) {
-        self.pace.on_written(bytes);
-        if took > settings.slow_write {
+        pace.on_write();
+        let written = self.write(batch);
+        let (took, bytes) = (started.elapsed(), batch.bytes.len());
+        pace.on_written(bytes);
+        if took > self.settings.slow_write {
             tracing::warn!(
                 code = "RK2101",
                 took_ms = took.as_millis() as u64,
@@ -143,10 +102,9 @@ impl Shared {
                 "a journal write took long; clients wait for it, so give the journal a disk of its own (dataLogDir)"
             );
         }
+        written.map_or_else(DiskNews::Failed, |()| DiskNews::Landed(batch.id))
     }
-}
 
-impl Writer {
     fn write(&mut self, batch: &Batch) -> Result<(), String> {
         let written = self.file(batch.segment)?.write(batch.offset, &batch.bytes);
         written.map_err(|error| self.say("write", batch.segment, &error))

@@ -11,9 +11,11 @@
 //!     nothing left: sleep in the engine
 //!
 //!   disk = threads beside the replica's executor: one writes the journal, one synced write at a time (journal_thread.rs
-//!          says why), one does work that is not urgent (chores.rs), one writes the epochs of a member (epochs.rs);
-//!          the executor itself writes a small batch of a single client (disk.rs)
+//!          says why), one does work that is not urgent (chores.rs), one writes the epochs of a member (epochs.rs)
 //! ```
+//!
+//! An executor waits for nothing but its engine: it touches no file and looks up no name. Other threads do that for it,
+//! and hold no lock meanwhile that it takes.
 //!
 //! All these threads but the journal's are a `Helper` (helper.rs). The types that threads share (wake.rs, mailbox.rs,
 //! news.rs, queue.rs, stop.rs) take their locks and atomics from sync.rs, so that `tests/loom` can replace them.
@@ -23,13 +25,11 @@
 mod accept;
 mod audit;
 mod bell;
-mod blocking;
 mod chance;
 mod chores;
 mod clock;
 mod descriptors;
 mod disk;
-mod disk_cache;
 mod driver;
 mod engine;
 mod ensemble;

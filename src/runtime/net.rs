@@ -244,7 +244,7 @@ impl Net {
     }
 
     /// Whether some connection waits to be read on.
-    pub fn has_ready(&self) -> bool {
+    fn has_ready(&self) -> bool {
         !self.ready.is_empty()
     }
 

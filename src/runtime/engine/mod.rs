@@ -27,7 +27,6 @@ use ring::Ring;
 use rustix::io::Errno;
 use rustix::net::{RecvFlags, SendFlags, recv, send};
 
-use super::journal_file::Lent;
 use crate::base::{ConnId, limits};
 use crate::config::EngineWish;
 
@@ -116,22 +115,6 @@ impl Engine {
             Some(ring) if parcels.len() > 1 => ring.send(parcels, &self.poller),
             _ => parcels.iter_mut().for_each(send_one),
         }
-    }
-
-    /// Whether the engine has [`Engine::write`], and it is efficient.
-    pub fn writes_files(&self) -> bool {
-        self.ring.as_ref().is_some_and(Ring::writes_files)
-    }
-
-    /// Starts a write to a file; the caller goes on meanwhile. Only one write at a time, and only if the engine
-    /// [`writes_files`](Engine::writes_files).
-    pub fn write(&mut self, lent: Lent) {
-        self.ring.as_mut().expect("asked before").write(lent);
-    }
-
-    /// The write that has ended, and whether all bytes were written.
-    pub fn take_written(&mut self) -> Option<(Lent, bool)> {
-        self.ring.as_mut()?.take_written()
     }
 
     /// Forgets a client. Must be called before its socket is closed.

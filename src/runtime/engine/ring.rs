@@ -24,7 +24,7 @@ use io_uring::{IoUring, Submitter, cqueue, opcode, squeue};
 
 use super::buffers::Buffers;
 use super::poller::{Poller, Ready};
-use super::{Lent, Parcel, Sent, Took, send_one};
+use super::{Parcel, Sent, Took, send_one};
 
 pub struct Ring {
     ring: IoUring,
@@ -42,12 +42,8 @@ pub struct Ring {
     lines: Vec<Line>,
     /// Slots of clients that the ring receives for. Some may have stopped since.
     received_for: Vec<u32>,
-    /// How many receives and writes are in the kernel. It reports the end of each.
+    /// How many receives are in the kernel. It reports the end of each.
     under_way: usize,
-    /// The write to a file, with its result when it has ended.
-    lent: Option<(Lent, Option<i32>)>,
-    /// Linux 6.6 or newer.
-    is_recent: bool,
     /// Events that have not been taken yet.
     ready: Vec<Ready>,
     /// Epoll may have events.
@@ -136,8 +132,7 @@ const ROUNDS: usize = 8;
 /// following numbers, or the number of a parcel.
 const OURS: u64 = (u32::MAX as u64) << 32;
 const POLLER: u64 = OURS | u32::MAX as u64;
-const WRITE: u64 = POLLER - 1;
-const CANCEL: u64 = POLLER - 2;
+const CANCEL: u64 = POLLER - 1;
 
 /// IORING_ENTER_GETEVENTS: the kernel does its part of the work in this call.
 const GETEVENTS: u32 = 1;
@@ -153,7 +148,6 @@ impl Ring {
         builder.setup_single_issuer().setup_defer_taskrun().setup_taskrun_flag().setup_submit_all();
         builder.setup_cqsize(COMPLETIONS);
         let recent = builder.clone().setup_no_sqarray().build(SUBMISSIONS);
-        let is_recent = recent.is_ok();
         let ring = recent.or_else(|_| builder.build(SUBMISSIONS))?;
         let enter: Enter = |submitter, submit, wait, flags| {
             // SAFETY: the call itself takes no pointer. For the pointers in submitted entries see `push`.
@@ -171,8 +165,6 @@ impl Ring {
             lines: Vec::new(),
             received_for: Vec::new(),
             under_way: 0,
-            lent: None,
-            is_recent,
             ready: Vec::new(),
             poller_is_ready: false,
             watches_poller: false,
@@ -292,28 +284,6 @@ impl Ring {
         }
     }
 
-    /// Whether the ring writes efficiently. Before Linux 6.6 every direct write went through a worker thread.
-    pub fn writes_files(&self) -> bool {
-        self.is_recent
-    }
-
-    /// Submits a write at once. Only one write at a time.
-    pub fn write(&mut self, lent: Lent) {
-        let bytes = lent.bytes();
-        let entry = opcode::Write::new(Fd(lent.file().as_raw_fd()), bytes.as_ptr(), bytes.len() as u32);
-        self.push(&entry.offset(lent.offset()).build().user_data(WRITE));
-        assert!(self.lent.replace((lent, None)).is_none(), "one write at a time");
-        self.under_way += 1;
-        self.submit(0);
-    }
-
-    /// The write that has ended, and whether all bytes were written.
-    pub fn take_written(&mut self) -> Option<(Lent, bool)> {
-        let (lent, result) = self.lent.take_if(|(_, result)| result.is_some())?;
-        let is_whole = result == Some(lent.bytes().len() as i32);
-        Some((lent, is_whole))
-    }
-
     /// Forgets a client. Must be called before its socket is closed, because requests in the kernel refer to the
     /// descriptor.
     pub fn leave(&mut self, token: u64, poller: &Poller) {
@@ -380,7 +350,7 @@ impl Ring {
 
     /// Whether there are events that have not been taken yet.
     pub fn has_waited(&self) -> bool {
-        self.poller_is_ready || !self.ready.is_empty() || matches!(self.lent, Some((_, Some(_))))
+        self.poller_is_ready || !self.ready.is_empty()
     }
 
     /// Appends all events that have not been taken yet, epoll's included.
@@ -431,10 +401,6 @@ impl Ring {
             POLLER => {
                 self.watches_poller = false;
                 self.poller_is_ready = true;
-            }
-            WRITE => {
-                self.under_way -= 1;
-                self.lent.as_mut().expect("it is under way").1 = Some(completion.result());
             }
             // The result shows when the receive ends.
             CANCEL => {}
@@ -527,8 +493,8 @@ impl Ring {
     fn push(&mut self, entry: &squeue::Entry) {
         // SAFETY: all memory that an entry points to outlives its request. The bytes of parcels do not move until
         // `send` returns, and then the kernel has completed each of them. Receives fill buffers that are never freed.
-        // The memory of a write to a file is kept until the write has ended, or for ever (`drop`). The kernel looks up
-        // a descriptor when its entry is submitted, and `leave` submits all entries before the socket is closed.
+        // The kernel looks up a descriptor when its entry is submitted, and `leave` submits all entries before the
+        // socket is closed.
         while unsafe { self.ring.submission().push(entry) }.is_err() {
             self.submit(0);
         }
@@ -545,13 +511,6 @@ impl Ring {
             Err(error) if [libc::EINTR, libc::EBUSY, libc::EAGAIN].map(Some).contains(&error.raw_os_error()) => {}
             Err(error) => panic!("io_uring_enter on our own ring: {error}"),
         }
-    }
-}
-
-impl Drop for Ring {
-    fn drop(&mut self) {
-        // The kernel may still read from this memory.
-        std::mem::forget(self.lent.take());
     }
 }
 
