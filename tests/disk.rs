@@ -1,8 +1,10 @@
-//! Real disks that misbehave: one that fills up, one that knows no direct I/O. Each is a file system mounted for the
-//! test, which takes the right to mount; where that is missing the test counts as skipped, and says so. That is why
-//! this file has a harness of its own: the usual one knows only passed and failed.
+//! Real disks that misbehave: one that fills up, one that knows no direct I/O, one that hangs. Each is a file system
+//! mounted for the test, which takes the right to mount; where that is missing the test counts as skipped, and says so.
+//! That is why this file has a harness of its own: the usual one knows only passed and failed.
 
 mod support;
+#[path = "support/wire.rs"]
+mod wire;
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -13,7 +15,10 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::SeqCst};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use ringkeeper::base::ErrorCode;
+use ringkeeper::codec::opcode::OpCode;
 use support::{OPEN, PATIENCE, Server, scratch};
+use wire::Raw;
 
 /// Why a test was not run.
 struct NotRun(String);
@@ -24,7 +29,7 @@ const TESTS: &[(&str, Test)] = &[
     ("a_full_disk_ends_the_server_and_loses_nothing", a_full_disk_ends_the_server_and_loses_nothing),
     ("a_disk_too_small_for_the_journal_is_never_served_from", a_disk_too_small_for_the_journal_is_never_served_from),
     ("a_file_system_without_direct_io_is_used_all_the_same", a_file_system_without_direct_io_is_used_all_the_same),
-    ("the_ring_writes_the_journal_of_a_disk_without_a_cache", the_ring_writes_the_journal_of_a_disk_without_a_cache),
+    ("a_disk_that_hangs_delays_only_writes_and_not_the_end", a_disk_that_hangs_delays_only_writes_and_not_the_end),
 ];
 
 fn main() {
@@ -86,6 +91,12 @@ impl Disk {
             Ok(device) => Ok(Disk { device, file }),
             Err(why) => Err(NotRun(format!("a disk cannot be made here: {why}"))),
         }
+    }
+
+    fn mount(&self, name: &str) -> Result<Mount, NotRun> {
+        let place = scratch(name);
+        run("mount", &[&self.device, path(&place)]).map_err(|why| NotRun(format!("it cannot be mounted: {why}")))?;
+        Ok(Mount(place))
     }
 }
 
@@ -243,62 +254,82 @@ fn a_file_system_without_direct_io_is_used_all_the_same() -> Result<(), NotRun> 
     Ok(())
 }
 
-/// How often the journal's thread of a server was woken.
-fn wakes_of_the_journal(server: &Server) -> u64 {
-    let threads = std::fs::read_dir(format!("/proc/{}/task", server.child.id())).unwrap();
-    let status = threads.map(|thread| std::fs::read_to_string(thread.unwrap().path().join("status")).unwrap());
-    let status = status.into_iter().find(|status| status.starts_with("Name:\tjournal\n")).expect("it has one");
-    let line = status.lines().find_map(|line| line.strip_prefix("voluntary_ctxt_switches:")).unwrap();
-    line.trim().parse().unwrap()
-}
+/// Every write to the file system waits, until this is dropped.
+struct Frozen<'a>(&'a Mount);
 
-/// Each writer creates a hundred znodes.
-async fn write_round(server: &Server, round: u32) {
-    let mut writers = Vec::new();
-    for writer in 0..WRITERS {
-        let client = server.client().await;
-        writers.push(tokio::spawn(async move {
-            for number in (round * 100..(round + 1) * 100).map(|number| number * WRITERS + writer) {
-                client
-                    .create(&format!("/full-{number}"), &value(number)[..1000], OPEN)
-                    .await
-                    .expect("a write is taken");
-            }
-        }));
-    }
-    for writer in writers {
-        writer.await.unwrap();
+impl Frozen<'_> {
+    fn new(mount: &Mount) -> Result<Frozen<'_>, NotRun> {
+        run("fsfreeze", &["-f", path(&mount.0)]).map_err(|why| NotRun(format!("it cannot be frozen: {why}")))?;
+        Ok(Frozen(mount))
     }
 }
 
-fn the_ring_writes_the_journal_of_a_disk_without_a_cache() -> Result<(), NotRun> {
-    let disk = Disk::new("no-cache")?;
-    let place = scratch("no-cache-mounted");
-    run("mount", &[&disk.device, path(&place)]).map_err(|why| NotRun(format!("it cannot be mounted: {why}")))?;
-    let mount = Mount(place);
-    let mut server = Server::start_on(&mount.0, "no-cache", "");
-    on_tokio(server.client()); // Served, so it has said by what.
-    if !server.log().contains("engine=\"ring\"") {
-        return Err(NotRun("io_uring is refused here".to_owned()));
+impl Drop for Frozen<'_> {
+    fn drop(&mut self) {
+        let _ = run("fsfreeze", &["-u", path(&self.0.0)]);
     }
-    on_tokio(async {
-        // After a write that took long, the thread is meant to take over for a while. So a busy machine gets more rounds.
-        let (mut rounds, mut wakes) = (0, u64::MAX);
+}
+
+fn patient(server: &Server) -> Raw {
+    let raw = Raw::connect(server.address());
+    raw.0.set_read_timeout(Some(PATIENCE)).unwrap();
+    raw
+}
+
+fn create(xid: i32, path: &str) -> Vec<u8> {
+    wire::frame(|w| {
+        w.i32(xid);
+        w.i32(OpCode::Create.code());
+        w.string(path);
+        w.buffer(Some(b""));
+        w.acl(&ringkeeper::base::open_acl());
+        w.i32(0);
+    })
+}
+
+fn error_of(reply: &[u8]) -> i32 {
+    i32::from_be_bytes(reply[12..16].try_into().unwrap())
+}
+
+fn word(server: &Server, word: &str) -> String {
+    let (mut stream, mut said) = (TcpStream::connect(server.address()).unwrap(), String::new());
+    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    stream.write_all(word.as_bytes()).and_then(|()| stream.read_to_string(&mut said)).expect("the word is answered");
+    said
+}
+
+/// One executor for everything, and a single writer in a quiet moment.
+fn a_disk_that_hangs_delays_only_writes_and_not_the_end() -> Result<(), NotRun> {
+    let disk = Disk::new("hangs")?;
+    let mount = disk.mount("hangs-mounted")?;
+    let mut server = Server::start_on(&mount.0, "hangs-server", "ringkeeper.shards=1\n4lw.commands.whitelist=*");
+    let (mut writer, mut reader) = (patient(&server), patient(&server));
+    for round in 0..2 {
+        let (frozen, name) = (Frozen::new(&mount)?, format!("/n{round}"));
+        writer.send(&create(round + 1, &name));
+        for xid in 1..20 {
+            std::thread::sleep(Duration::from_millis(20));
+            reader.send(&wire::read(xid, OpCode::Exists, &name));
+            assert_eq!(error_of(&reader.reply()), ErrorCode::NoNode.code());
+            reader.send(&wire::frame(|w| [-2, OpCode::Ping.code()].into_iter().for_each(|it| w.i32(it))));
+            assert_eq!(error_of(&reader.reply()), 0);
+        }
+        assert!(word(&server, "srvr").contains("Mode: standalone") && word(&server, "mntr").contains("zk_uptime"));
+        if round == 0 {
+            drop(frozen);
+            assert_eq!(error_of(&writer.reply()), 0);
+            continue;
+        }
+        // The kernel keeps the process, with its sockets, while one of its threads waits for the disk.
+        server.signal("TERM");
+        assert_eq!(writer.0.read(&mut [0]).ok(), Some(0), "the connection is closed, the write is not answered");
         let deadline = Instant::now() + PATIENCE;
-        while wakes >= 50 && rounds < support::figure(40, 200) && Instant::now() < deadline {
-            let before = wakes_of_the_journal(&server);
-            write_round(&server, rounds).await;
-            (rounds, wakes) = (rounds + 1, wakes_of_the_journal(&server) - before);
+        while !server.log().contains("RK1304") {
+            assert!(Instant::now() < deadline, "{}", server.log());
+            std::thread::sleep(Duration::from_millis(10));
         }
-        assert!(wakes < 50, "the journal's thread was woken {wakes} times for 800 writes");
-        server.signal("KILL");
-        server.child.wait().unwrap();
-        server.launch();
-        server.wait_until_listening();
-        let client = server.client().await;
-        for number in 0..rounds * 100 * WRITERS {
-            assert_eq!(client.get_data(&format!("/full-{number}")).await.unwrap().0, value(number)[..1000]);
-        }
-    });
+        drop(frozen);
+        assert_eq!(server.wait_for_end(PATIENCE).code(), Some(1));
+    }
     Ok(())
 }

@@ -203,6 +203,9 @@ impl std::error::Error for ServeError {}
 /// An orderly stop that takes longer is hung (a disk that does not answer).
 const STOP_MS: u64 = 15_000;
 
+/// How long executors have to close their sockets after that.
+const ABANDON_MS: u64 = 1_000;
+
 /// Runs a server until SIGINT, SIGTERM or a fault. Call it from the first thread, before any other exists.
 ///
 /// `boot` reads the data and makes the machines; `connect` is given the ways to them; `ready` is told the addresses,
@@ -216,7 +219,7 @@ pub fn serve<S: ShardMachine, R: ReplicaMachine>(
     let signals = StopSignals::take().map_err(|error| ServeError::Start(format!("cannot take signals: {error}")))?;
     let descriptors = descriptors::make_room();
     let dirs = DataDirs::new(&setup.data_dir, &setup.data_log_dir);
-    let _lock = dirs.lock().map_err(ServeError::Lock)?;
+    let lock = dirs.lock().map_err(ServeError::Lock)?;
     let mut listeners = Vec::new();
     for &(address, speech) in &setup.listen {
         let listener = listen(address, setup.backlog, setup.keepalive);
@@ -249,12 +252,25 @@ pub fn serve<S: ShardMachine, R: ReplicaMachine>(
         ready(&addresses, &ways);
     });
     if matches!(ended, Err(ServeError::StopTimedOut | ServeError::StopInterrupted)) {
-        return ended; // Their threads may hang; joining them would, too.
+        abandon(&stop, &threads);
+        // A write may still land. No other server may have the directory until the last thread of this one is gone.
+        std::mem::forget(lock);
+        return ended;
     }
     for thread in threads {
         let _ = thread.join();
     }
     ended
+}
+
+/// Ends the executors without a wait for the disk. They close their sockets, which the kernel would keep open for as
+/// long as any thread of the process hangs.
+fn abandon(stop: &Stop, threads: &[JoinHandle<()>]) {
+    stop.enter(Phase::Halted);
+    let since = clock::now().mono;
+    while !threads.iter().all(JoinHandle::is_finished) && clock::now().mono.millis_since(since) < ABANDON_MS {
+        std::thread::sleep(Duration::from_millis(1));
+    }
 }
 
 /// Binds the ports for other members; `None` when a signal came first.
