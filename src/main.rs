@@ -3,9 +3,11 @@
 //! Exit codes are Apache's (parity PX-01): 0 normal, 1 unexpected, 2 bad invocation or configuration.
 
 use std::process::ExitCode;
+use std::time::Duration;
 
 use clap::Parser;
 use ringkeeper::config::{Config, ConfigError, Request, placement};
+use ringkeeper::runtime::Log;
 use ringkeeper::{convert, operate, runtime};
 
 mod cli;
@@ -66,11 +68,21 @@ fn main() -> ExitCode {
     }
 }
 
+/// How long it may take to tell of a panic, with a backtrace.
+const PANIC_PATIENCE: Duration = Duration::from_secs(5);
+
 /// A thread that panics ends the process, in every profile: the other threads must not go on without it.
 fn abort_at_panics() {
     let tell = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
-        tell(panic);
+        // The message does not go through the log's queue, so it may wait for a reader for ever.
+        let _ = std::thread::Builder::new().spawn(|| {
+            std::thread::sleep(PANIC_PATIENCE);
+            std::process::abort();
+        });
+        if Log::finish("") {
+            tell(panic);
+        }
         std::process::abort();
     }));
 }
@@ -83,6 +95,9 @@ fn serve(request: Request) -> ExitCode {
     log::follow(&config);
     if let Some(file) = &config.auth.kerberos_config {
         runtime::use_kerberos_config(file);
+    }
+    if let Err(error) = Log::detach() {
+        return fail(&format!("no thread for the log: {error} [RK1303]"));
     }
     if config.config_file.is_none() {
         let (address, data) = (config.client.client_addr, config.journal.data_dir.display());
@@ -108,11 +123,11 @@ fn serve(request: Request) -> ExitCode {
     };
     check::placed_lines(&placed).into_iter().for_each(|line| tracing::info!("{line}"));
     match runtime::standalone(&config, &placed, runtime::Source { request, on_taken: log::follow }) {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => {
-            eprintln!("ringkeeper: {error} [{}]", error.code());
-            ExitCode::from(error.exit_code())
+        Ok(()) => {
+            Log::finish("");
+            ExitCode::SUCCESS
         }
+        Err(error) => end(&format!("{error} [{}]", error.code()), error.exit_code()),
     }
 }
 
@@ -140,13 +155,17 @@ fn done(outcome: Result<(), String>) -> ExitCode {
 }
 
 fn refuse(error: &ConfigError) -> ExitCode {
-    eprintln!("ringkeeper: {error} [{}]", error.code());
-    ExitCode::from(error.exit_code())
+    end(&format!("{error} [{}]", error.code()), error.exit_code())
 }
 
 fn fail(text: &str) -> ExitCode {
-    eprintln!("ringkeeper: {text}");
-    ExitCode::from(1)
+    end(text, 1)
+}
+
+/// Says why the process ends, behind the lines of the log.
+fn end(text: &str, code: u8) -> ExitCode {
+    Log::finish(&format!("ringkeeper: {text}\n"));
+    ExitCode::from(code)
 }
 
 /// Runs a conversion, with its progress on standard error and what it did on standard output.

@@ -149,6 +149,7 @@ pub(super) static OWN_GAUGES: &[Gauge] = &[
     gauge("ringkeeper_zxid", |it| whole(it.replica.last_zxid.0), "the last committed zxid"),
     gauge("ringkeeper_epoch", |it| whole(it.replica.last_zxid.epoch()), "the epoch of the last committed zxid"),
     gauge("ringkeeper_clock_seconds", |it| real(it.replica.now_wall.0 as f64 / 1000.0), "the server's time of day, in seconds since 1970"),
+    gauge("ringkeeper_log_lines_dropped", |it| it.of_host("log_lines_dropped"), "log lines that standard error has not taken, since the start"),
     gauge("ringkeeper_data_dir_bytes", |it| whole(it.replica.host.data_dir_size_bytes), "size of this server's files in dataDir"),
     gauge("ringkeeper_log_dir_bytes", |it| whole(it.replica.host.log_dir_size_bytes), "size of this server's files in dataLogDir"),
     gauge("ringkeeper_data_dir_free_bytes", |it| whole(it.replica.host.data_dir_free_bytes?), "free space on the file system of dataDir"),

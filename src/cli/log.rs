@@ -5,6 +5,7 @@ use std::process::ExitCode;
 use std::sync::OnceLock;
 
 use ringkeeper::config::{Config, ConfigNotice, NoticeLevel};
+use ringkeeper::runtime::Log;
 use tracing_subscriber::filter::Targets;
 use tracing_subscriber::prelude::*;
 use tracing_subscriber::{Registry, reload};
@@ -28,8 +29,7 @@ pub fn start(args: &LogArgs) -> Result<(), ExitCode> {
     if is_configured {
         CONFIGURED.get_or_init(|| handle);
     }
-    let lines =
-        tracing_subscriber::fmt::layer().with_ansi(std::io::stderr().is_terminal()).with_writer(std::io::stderr);
+    let lines = tracing_subscriber::fmt::layer().with_ansi(std::io::stderr().is_terminal()).with_writer(|| Log);
     let filtered = tracing_subscriber::registry().with(filter);
     match args.log_format {
         LogFormat::Text => filtered.with(lines).init(),

@@ -65,7 +65,7 @@ impl Board {
     }
 }
 
-/// A number that only servers with certain settings have, with its name.
+/// A number that only the driver knows, with its name.
 pub type Gauge = Arc<dyn Fn() -> (&'static str, i64) + Send + Sync>;
 
 /// What does not change while the server runs.

@@ -14,6 +14,7 @@ use super::files::DataDirs;
 use super::gssapi::Acceptor as KerberosAcceptor;
 use super::host::{Gauge, Host, user_name};
 use super::keyring::Keyring;
+use super::log::Log;
 use super::placement::Place;
 use super::reload::{Reloader, Source};
 use super::serve::{Booted, ServeError, Setup, serve};
@@ -137,7 +138,7 @@ fn places(placement: &Placement) -> Vec<Place> {
         .collect()
 }
 
-/// What `mntr` shows of a server that has them. `keyrings`: for clients, and for members.
+/// The metrics that only the driver knows. `keyrings`: for clients, and for members.
 fn gauges(keyrings: [Option<Arc<Keyring>>; 2], trail: Option<Arc<Trail>>) -> Vec<Gauge> {
     let names = ["certificate_expires_in_s", "quorum_certificate_expires_in_s"];
     let expiry = names.into_iter().zip(keyrings).filter_map(|(name, keyring)| -> Option<Gauge> {
@@ -145,7 +146,8 @@ fn gauges(keyrings: [Option<Arc<Keyring>>; 2], trail: Option<Arc<Trail>>) -> Vec
         Some(Arc::new(move || (name, keyring.expires() - clock::now().wall.0 / 1000)))
     });
     let lost = trail.map(|trail| -> Gauge { Arc::new(move || ("audit_lost", trail.lost() as i64)) });
-    expiry.chain(lost).collect()
+    let dropped: Gauge = Arc::new(|| ("log_lines_dropped", Log::dropped() as i64));
+    expiry.chain(lost).chain([dropped]).collect()
 }
 
 fn open(tls: &tls::Settings) -> Result<Arc<Keyring>, ServeError> {

@@ -1,0 +1,207 @@
+//! A server's log lines on their way to standard error. A thread of its own writes them, so nobody else waits for
+//! whoever reads there. What does not fit into the queue is dropped and counted.
+
+use std::collections::VecDeque;
+use std::io::{self, Write};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use super::descriptors::make_room;
+use super::journal_thread::ask_for_short_slices;
+use super::signals::spawn_without_signals;
+
+/// The lines that may wait for the reader, in bytes.
+const WAITING_BYTES_MAX: usize = 1 << 20;
+
+/// How long the end of the process waits for the reader.
+const LAST_LINES: Duration = Duration::from_secs(2);
+
+/// Between two attempts at a full stream that does not block.
+const RETRY: Duration = Duration::from_millis(10);
+
+static LINES: Lines = Lines::new();
+static IS_DETACHED: AtomicBool = AtomicBool::new(false);
+
+/// Standard error, for a log. Each write must be a whole line.
+pub struct Log;
+
+impl Log {
+    /// From now on no write waits. Call it once, before the server starts; signals then wait for the server.
+    ///
+    /// Errors: the thread could not be started, and writes go on waiting.
+    pub fn detach() -> io::Result<()> {
+        make_room(); // It is slow once there is a second thread.
+        spawn_without_signals("log", || {
+            ask_for_short_slices(); // A line that waits for a CPU is lost if the process is killed.
+            LINES.write_on(&mut io::stderr(), |dropped| {
+                tracing::warn!(code = "RK1305", dropped, "log lines were dropped: standard error did not take them");
+            });
+        })?;
+        IS_DETACHED.store(true, Relaxed);
+        Ok(())
+    }
+
+    /// The process ends: adds `last_words`, also to a full queue, and waits a moment for the reader. Returns whether it
+    /// has taken everything.
+    pub fn finish(last_words: &str) -> bool {
+        if !IS_DETACHED.load(Relaxed) {
+            return io::stderr().write_all(last_words.as_bytes()).is_ok();
+        }
+        LINES.push(last_words.as_bytes(), usize::MAX);
+        LINES.drain(LAST_LINES)
+    }
+
+    /// How many lines were never written.
+    pub(super) fn dropped() -> u64 {
+        LINES.dropped.load(Relaxed)
+    }
+}
+
+impl Write for Log {
+    fn write(&mut self, line: &[u8]) -> io::Result<usize> {
+        match IS_DETACHED.load(Relaxed) {
+            true => LINES.push(line, WAITING_BYTES_MAX),
+            false => io::stderr().write_all(line)?,
+        }
+        Ok(line.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+struct Lines {
+    /// Never held during a write.
+    state: Mutex<State>,
+    /// There is something to write, or all is written.
+    bell: Condvar,
+    dropped: AtomicU64,
+}
+
+struct State {
+    waiting: VecDeque<Vec<u8>>,
+    bytes: usize,
+    /// All is written, and the thread sleeps.
+    is_idle: bool,
+}
+
+impl Lines {
+    const fn new() -> Lines {
+        let state = State { waiting: VecDeque::new(), bytes: 0, is_idle: true };
+        Lines { state: Mutex::new(state), bell: Condvar::new(), dropped: AtomicU64::new(0) }
+    }
+
+    fn push(&self, line: &[u8], bytes_max: usize) {
+        let mut state = self.lock();
+        if state.bytes + line.len() > bytes_max {
+            self.dropped.fetch_add(1, Relaxed);
+            return;
+        }
+        state.bytes += line.len();
+        state.waiting.push_back(line.to_vec());
+        if std::mem::take(&mut state.is_idle) {
+            drop(state);
+            self.bell.notify_all();
+        }
+    }
+
+    /// Writes for ever. When the reader has caught up, `tell` hears how many lines it has missed.
+    fn write_on(&self, out: &mut impl Write, tell: impl Fn(u64)) {
+        let mut told = 0;
+        loop {
+            if write_whole(out, &self.next()).is_err() {
+                self.dropped.fetch_add(1, Relaxed);
+                continue;
+            }
+            let dropped = self.dropped.load(Relaxed);
+            if dropped > told && self.lock().waiting.is_empty() {
+                tell(dropped - std::mem::replace(&mut told, dropped));
+            }
+        }
+    }
+
+    fn next(&self) -> Vec<u8> {
+        let mut state = self.lock();
+        loop {
+            if let Some(line) = state.waiting.pop_front() {
+                state.bytes -= line.len();
+                return line;
+            }
+            state.is_idle = true;
+            self.bell.notify_all();
+            state = self.bell.wait(state).unwrap_or_else(PoisonError::into_inner);
+        }
+    }
+
+    fn drain(&self, patience: Duration) -> bool {
+        let waited = self.bell.wait_timeout_while(self.lock(), patience, |state| !state.is_idle);
+        waited.is_ok_and(|(state, _)| state.is_idle)
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        // The lines before a panic matter most.
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// As `write_all`, but also for a stream that another of its owners has made non-blocking.
+fn write_whole(out: &mut impl Write, mut rest: &[u8]) -> io::Result<()> {
+    while !rest.is_empty() {
+        match out.write(rest) {
+            Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
+            Ok(count) => rest = &rest[count..],
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => std::thread::sleep(RETRY),
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::{BufRead, BufReader};
+    use std::os::unix::net::UnixStream;
+    use std::sync::Arc;
+
+    use super::*;
+
+    const PATIENCE: Duration = Duration::from_secs(120);
+
+    fn start(mut out: UnixStream) -> Arc<Lines> {
+        let lines = Arc::new(Lines::new());
+        let own = lines.clone();
+        let tell = |own: &Lines, count| own.push(format!("dropped {count}\n").as_bytes(), WAITING_BYTES_MAX);
+        std::thread::spawn(move || own.write_on(&mut out, |count| tell(&own, count)));
+        lines
+    }
+
+    #[test]
+    fn every_line_is_written_whole_and_in_order_or_counted() {
+        const COUNT: u64 = 50_000;
+        for blocks in [true, false] {
+            let (out, reader) = UnixStream::pair().unwrap();
+            out.set_nonblocking(!blocks).unwrap();
+            let lines = start(out);
+            (0..COUNT).for_each(|number| lines.push(format!("{number:099}\n").as_bytes(), WAITING_BYTES_MAX));
+            assert!(lines.lock().bytes <= WAITING_BYTES_MAX && !lines.drain(Duration::from_millis(20)));
+            let mut numbers = Vec::new();
+            let told = BufReader::new(reader).lines().map(Result::unwrap).find(|line| {
+                numbers.extend(line.parse::<u64>().ok().filter(|_| line.len() == 99));
+                line.starts_with("dropped")
+            });
+            assert_eq!(told, Some(format!("dropped {}", COUNT - numbers.len() as u64)));
+            assert!(numbers.is_sorted() && lines.drain(PATIENCE));
+        }
+    }
+
+    #[test]
+    fn lines_for_a_reader_that_is_gone_are_counted() {
+        let lines = start(UnixStream::pair().unwrap().0);
+        (0..3).for_each(|_| lines.push(b"line\n", WAITING_BYTES_MAX));
+        assert!(lines.drain(PATIENCE));
+        assert_eq!(lines.dropped.load(Relaxed), 3);
+    }
+}
