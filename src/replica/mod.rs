@@ -38,6 +38,7 @@ pub use recovery::{
     StretchNews, StretchOrder, judge_epochs, reload,
 };
 pub use recovery::{Inventory, NewEnsemble, NoRecovery, Rebuilt, Survivor, plan_recovery, rebuild, tree_rules};
+pub(crate) use recovery::{Reread, Rereading};
 pub use settings::{ReaperSettings, Settings, SnapshotSettings};
 
 use crate::base::{Instant, Now, ServerId, SessionId, Zxid};
@@ -137,7 +138,17 @@ impl Replica {
 
     /// What [`Effects::reload`] asked for: `media` is the disk as it is now.
     pub fn on_reload(&mut self, what: Reload, media: &dyn BootMedia, now: Now, out: &mut Effects) {
-        self.member.as_mut().expect(LONE).on_reload(what, media, &mut Turn { core: &mut self.core, now, out });
+        self.on_reread(self.rereading(what).read(media), now, out);
+    }
+
+    /// The first half of [`Replica::on_reload`], for a driver that reads on another thread. Any news may come before
+    /// the second half.
+    pub(crate) fn rereading(&self, what: Reload) -> Rereading {
+        self.core.rereading(what)
+    }
+
+    pub(crate) fn on_reread(&mut self, reread: Reread, now: Now, out: &mut Effects) {
+        self.member.as_mut().expect(LONE).on_reread(reread, &mut Turn { core: &mut self.core, now, out });
     }
 
     /// Begins to move leadership to `wanted`, or to the follower that is furthest. Returns the successor.

@@ -15,6 +15,7 @@ use super::snapshot_check;
 use super::wake::Wake;
 use crate::base::Zxid;
 use crate::journal::{DiskEffect, DiskNews};
+use crate::replica::{Reread, Rereading};
 
 /// Settings for the data directories' disk.
 #[derive(Clone, Debug)]
@@ -35,6 +36,8 @@ pub struct DiskPort {
     chores: Chores,
     /// Reads snapshots back.
     checks: Helper<Zxid, DiskNews>,
+    /// Reads the whole state again, when a member needs another one than it has in memory.
+    pub rereads: Helper<Rereading, Reread>,
     /// How many batches the journal's thread has.
     handed_over: usize,
     /// How many segments are being prepared.
@@ -50,7 +53,11 @@ impl DiskPort {
     /// Errors: a thread could not be started.
     pub fn start(settings: DiskSettings, executor: &Arc<Wake>) -> io::Result<DiskPort> {
         let journal = JournalThread::start(settings.clone(), executor.clone())?;
+        let dirs = settings.dirs.clone();
         Ok(DiskPort {
+            rereads: Helper::start("state-reader", executor.clone(), move |wanted, told| {
+                wanted.iter().for_each(|order: Rereading| told.tell([order.read(&dirs)]));
+            })?,
             chores: chores::start(settings.clone(), journal.pace(), executor.clone())?,
             checks: snapshot_check::start(settings.dirs, executor.clone())?,
             journal,
@@ -110,7 +117,7 @@ impl DiskPort {
 
     /// Whether there is news. Other threads also wake the executor for theirs.
     pub fn has_news(&self) -> bool {
-        self.journal.has_news() || self.chores.has_news() || self.checks.has_news()
+        self.journal.has_news() || self.chores.has_news() || self.checks.has_news() || self.rereads.has_news()
     }
 
     /// Whether no batch is being written, no segment is being prepared, and the driver has taken all news about them.

@@ -69,7 +69,7 @@ pub struct ReplicaSide<R> {
     pub from_shards: Vec<Inbox<ToReplica>>,
     pub to_shards: Shards,
     pub disk: DiskPort,
-    /// The data directories, for a replica that reads its data again.
+    /// The data directories, for a machine that has no [`ReplicaMachine::rereading`].
     pub dirs: DataDirs,
     pub host: Arc<Board>,
     /// Connections to the other members; `None` on a standalone server.
@@ -381,6 +381,10 @@ impl<S: ShardMachine, R: ReplicaMachine> Driver<S, R> {
             busy = true;
             replica.machine.on_stretch(news, now, says);
         }
+        if replica.disk.rereads.has_news() {
+            busy = true;
+            replica.disk.rereads.take_news().into_iter().for_each(|state| replica.machine.on_reread(state, now, says));
+        }
         replica.errands.run(&mut replica.machine, now, says);
         if !self.said_serving && replica.machine.may_serve() {
             self.said_serving = true;
@@ -422,7 +426,9 @@ impl<S: ShardMachine, R: ReplicaMachine> Driver<S, R> {
             self.stop.halt(halt.0);
         }
         if let Some(what) = self.replica_says.reload.take() {
-            // The member has no leader and serves no client, so the executor may wait for the disk.
+            if let Some(order) = replica.machine.rereading(what) {
+                return replica.disk.rereads.submit(order);
+            }
             replica.machine.on_reload(what, &replica.dirs, now, &mut self.replica_says);
             self.carry_out_replica(now);
         }

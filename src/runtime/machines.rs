@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use crate::base::{ConnId, Instant, Now, Zxid};
 use crate::journal::{BatchId, DiskNews, SegmentId};
 use crate::mail::{HostFacts, ToReplica, ToShard};
-use crate::replica::{BootMedia, PeerNews, Reload, StretchNews};
+use crate::replica::{BootMedia, PeerNews, Reload, Reread, Rereading, StretchNews};
 use crate::sasl::TicketNews;
 use crate::shard::SecureNews;
 use crate::{replica, shard};
@@ -37,6 +37,14 @@ pub trait ReplicaMachine: Send + 'static {
     fn on_disk(&mut self, news: DiskNews, now: Now, out: &mut replica::Effects);
     fn on_peer(&mut self, news: PeerNews<'_>, now: Now, out: &mut replica::Effects);
     fn on_reload(&mut self, what: Reload, media: &dyn BootMedia, now: Now, out: &mut replica::Effects);
+    /// `on_reload` in two halves, with the reading on another thread. `None`: the machine knows only `on_reload`, and its
+    /// executor waits for the disk.
+    #[doc(hidden)]
+    fn rereading(&self, _what: Reload) -> Option<Rereading> {
+        None
+    }
+    #[doc(hidden)]
+    fn on_reread(&mut self, _reread: Reread, _now: Now, _out: &mut replica::Effects) {}
     fn on_stretch(&mut self, news: StretchNews, now: Now, out: &mut replica::Effects);
     fn on_tick(&mut self, now: Now, out: &mut replica::Effects);
     fn on_host(&mut self, facts: HostFacts);
@@ -125,6 +133,12 @@ impl ReplicaMachine for replica::Replica {
     }
     fn on_reload(&mut self, what: Reload, media: &dyn BootMedia, now: Now, out: &mut replica::Effects) {
         self.on_reload(what, media, now, out);
+    }
+    fn rereading(&self, what: Reload) -> Option<Rereading> {
+        Some(self.rereading(what))
+    }
+    fn on_reread(&mut self, reread: Reread, now: Now, out: &mut replica::Effects) {
+        self.on_reread(reread, now, out);
     }
     fn on_stretch(&mut self, news: StretchNews, now: Now, out: &mut replica::Effects) {
         self.on_stretch(news, now, out);

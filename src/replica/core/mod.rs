@@ -283,7 +283,7 @@ impl Core {
     }
 
     pub fn write_next(&mut self, now: Now, out: &mut Effects) {
-        if !self.failed && self.files_first == 0 {
+        if !self.failed && self.files_first == 0 && !matches!(self.past, Past::Reading) {
             let before = out.disk.len();
             self.journal.next_batch(&mut out.disk);
             self.watch.on_disk_effects(&out.disk[before..], now);

@@ -19,7 +19,7 @@ use super::Core;
 use crate::base::{Now, ShardId, Zxid};
 use crate::journal::{DiskEffect, SegmentId};
 use crate::mail::{self, ToShard};
-use crate::replica::recovery::State;
+use crate::replica::recovery::{Rereading, State};
 use crate::replica::{Effects, Reload};
 use crate::session::SessionTable;
 
@@ -29,7 +29,8 @@ pub enum Past {
     /// The disk has what memory has, or will when the journal's queue is written.
     #[default]
     Same,
-    /// The driver is reading the state to go on with from disk; see [`Effects::reload`].
+    /// The driver is reading the state to go on with from disk; see [`Effects::reload`]. The journal begins no
+    /// write meanwhile.
     Reading,
     Apart,
     Writing(Replaced),
@@ -70,6 +71,12 @@ impl Core {
         assert!(matches!(self.past, Past::Same | Past::Apart), "the disk is read again while it is {:?}", self.past);
         self.past = Past::Reading;
         out.reload = Some(what);
+    }
+
+    /// The order for whoever reads it.
+    pub fn rereading(&self, what: Reload) -> Rereading {
+        let last = (!self.is_damaged()).then(|| self.journal.last_durable());
+        Rereading { what, last, settings: self.settings.clone() }
     }
 
     /// A synchronization broke off and left memory with half of a new history. Memory is read again from disk.

@@ -7,7 +7,7 @@ use crate::base::{LinkId, ServerId, limits};
 use crate::journal::BatchId;
 use crate::mail::{Service, ToReplica};
 use crate::replica::core::Core;
-use crate::replica::{BootMedia, Effects, PeerNews, PeerPort, Reload, StretchNews};
+use crate::replica::{Effects, PeerNews, PeerPort, Reread, StretchNews};
 use crate::zab::MasterEffect;
 
 impl Member {
@@ -163,9 +163,9 @@ impl Member {
         }
     }
 
-    /// The state that [`Effects::reload`] asked for can be read: `media` is the disk as it is now.
-    pub fn on_reload(&mut self, what: Reload, media: &dyn BootMedia, turn: &mut Turn<'_>) {
-        self.reload(what, media, turn);
+    /// The state that [`Effects::reload`] asked for has been read.
+    pub fn on_reread(&mut self, reread: Reread, turn: &mut Turn<'_>) {
+        self.reload(reread, turn);
         self.carry_out(turn);
         self.look_when_at_rest(turn);
         self.carry_out(turn);

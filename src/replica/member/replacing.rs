@@ -9,8 +9,7 @@
 use super::{Member, Role, Turn};
 use crate::base::Zxid;
 use crate::replica::core::{Core, Past};
-use crate::replica::recovery::{self, State};
-use crate::replica::{BootMedia, EpochFile, Reload};
+use crate::replica::{EpochFile, Reload, Reread};
 use crate::snapshot::StreamReader;
 
 impl Member {
@@ -79,28 +78,21 @@ impl Member {
         turn.core.show_shards(turn.out);
     }
 
-    /// Reads a state from the disk, and goes on with it.
-    pub fn reload(&mut self, what: Reload, media: &dyn BootMedia, turn: &mut Turn<'_>) {
-        let settings = &turn.core.settings;
+    /// Goes on with a state that was read from the disk. The role that has asked for it may be over, but no other has
+    /// begun.
+    pub fn reload(&mut self, Reread { what, state }: Reread, turn: &mut Turn<'_>) {
         match what {
-            Reload::All => {
-                let state = match turn.core.is_damaged() {
-                    // The start could not read it: until there is another history, this server has none.
-                    true => Ok(State::empty(recovery::tree_rules(settings))),
-                    false => recovery::reload(media, settings, turn.core.journal.last_durable()),
-                };
-                match state {
-                    Ok(state) => {
-                        turn.core.restore(state, turn.out);
-                        self.begin_anew(turn);
-                    }
-                    // The disk was readable at the start, and only this process writes to it.
-                    Err(what) => turn.core.on_disk_failed(&format!("it cannot be read again: {what}"), turn.out),
+            Reload::All => match state {
+                Ok(state) => {
+                    turn.core.restore(state, turn.out);
+                    self.begin_anew(turn);
                 }
-            }
+                // The disk was readable at the start, and only this process writes to it.
+                Err(what) => turn.core.on_disk_failed(&format!("it cannot be read again: {what}"), turn.out),
+            },
             // A marker is on its way to disk. The disk is read again when it has landed.
             Reload::Below(_) if !turn.core.journal.is_idle() => turn.core.past = Past::Same,
-            Reload::Below(bound) => match recovery::reload_below(media, settings, bound) {
+            Reload::Below(_) => match state {
                 Ok(state) => {
                     turn.core.replace(state, turn.out);
                     self.begin_anew(turn);
@@ -112,7 +104,7 @@ impl Member {
                     self.may_vote = false;
                 }
             },
-            Reload::Through(to) => match recovery::reload(media, settings, to) {
+            Reload::Through(_) => match state {
                 Ok(state) => {
                     turn.core.replace(state, turn.out);
                     self.begin_anew(turn);
