@@ -9,7 +9,7 @@ use super::world::{Cluster, Happening, News};
 use crate::base::{Now, ShardId};
 use crate::journal::{Batch, DiskEffect, DiskNews};
 use crate::mail::{ToReplica, ToShard};
-use crate::replica::{EpochFile, PeerEffect, PeerNews, Reload};
+use crate::replica::{EpochFile, PeerEffect, PeerNews, Reload, Rereading};
 use crate::{codec::txn, replica};
 
 impl<M: Machine> Cluster<M> {
@@ -48,6 +48,7 @@ impl<M: Machine> Cluster<M> {
             }
             News::Disk(news) => self.disk_says(member, news),
             News::DiskLands => self.disk_lands(member),
+            News::Rereads(order) => self.reread(member, &order),
             News::StretchSteps(link) => self.stretch_steps(member, link),
             News::EpochLands => match self.members[member].epochs.land()? {
                 Some(news) => {
@@ -148,7 +149,7 @@ impl<M: Machine> Cluster<M> {
             }
         }
         if let Some(what) = out.reload {
-            self.reload(member, what)?;
+            self.reload(member, what);
         }
         if let Some(halt) = out.halt {
             if !self.members[member].fate.must_halt {
@@ -159,14 +160,22 @@ impl<M: Machine> Cluster<M> {
         Ok(())
     }
 
-    /// The replica reads its disk again.
-    fn reload(&mut self, member: usize, what: Reload) -> Result<(), String> {
+    /// The replica wants its disk read again. That often takes longer than a tick, and all news goes on meanwhile.
+    fn reload(&mut self, member: usize, what: Reload) {
         self.note(|| format!("member {member}: reload {what:?}"));
-        let Member { disk, epochs, server, clock, .. } = &mut self.members[member];
-        let Some(server) = server else { return Ok(()) };
-        let mut out = replica::Effects::default();
-        server.machine.on_reload(what, &MemberMedia { disk, epochs }, clock.now(self.now), &mut out);
-        self.carry_out(member, out)
+        let order = self.members[member].server.as_ref().and_then(|server| server.machine.rereading(what));
+        let latency = self.disk_latency(member) + self.disk_dice.below(self.plan.tick_ms as u64 * 1000);
+        order.into_iter().for_each(|order| self.plan_member(member, latency, News::Rereads(Box::new(order))));
+    }
+
+    fn reread(&mut self, member: usize, order: &Rereading) -> Result<(), String> {
+        self.note(|| format!("member {member}: has read its disk again"));
+        let Member { disk, epochs, .. } = &self.members[member];
+        let reread = order.read(&MemberMedia { disk, epochs });
+        self.replica_turn(member, |machine, now, out| {
+            machine.on_reread(reread, now, out);
+            machine.on_turn_end(now, out);
+        })
     }
 
     fn peer_effect(&mut self, member: usize, effect: PeerEffect) -> Result<(), String> {

@@ -11,7 +11,9 @@ use super::epochs::EpochFiles;
 use crate::base::{Now, ServerId, Zxid};
 use crate::journal::{DiskNews, SegmentId};
 use crate::mail::ToReplica;
-use crate::replica::{self, BootMedia, Effects, EmptyDisk, Epochs, PeerNews, Reload, Replica, StretchNews};
+use crate::replica::{
+    self, BootMedia, Effects, EmptyDisk, Epochs, PeerNews, Reload, Replica, Reread, Rereading, StretchNews,
+};
 use crate::tree::Tree;
 
 /// The settings with which a member starts.
@@ -59,7 +61,10 @@ pub trait Machine: Sized {
     fn on_turn_end(&mut self, now: Now, out: &mut Effects);
     fn on_tick(&mut self, now: Now, out: &mut Effects);
     fn on_disk(&mut self, news: DiskNews, now: Now, out: &mut Effects);
-    fn on_reload(&mut self, what: Reload, media: &dyn BootMedia, now: Now, out: &mut Effects);
+    fn rereading(&self, _: Reload) -> Option<Rereading> {
+        None
+    }
+    fn on_reread(&mut self, _: Reread, _: Now, _: &mut Effects) {}
     fn on_stretch(&mut self, _: StretchNews, _: Now, _: &mut Effects) {}
     fn hand_over(&mut self, _: Option<ServerId>, _: Now, _: &mut Effects) -> Result<ServerId, String> {
         Err("nobody leads".into())
@@ -160,8 +165,12 @@ impl Machine for Replica {
         Replica::on_peer(self, news, now, out);
     }
 
-    fn on_reload(&mut self, what: Reload, media: &dyn BootMedia, now: Now, out: &mut Effects) {
-        Replica::on_reload(self, what, media, now, out);
+    fn rereading(&self, what: Reload) -> Option<Rereading> {
+        Some(Replica::rereading(self, what))
+    }
+
+    fn on_reread(&mut self, reread: Reread, now: Now, out: &mut Effects) {
+        Replica::on_reread(self, reread, now, out);
     }
 
     fn on_stretch(&mut self, news: StretchNews, now: Now, out: &mut Effects) {

@@ -166,8 +166,6 @@ impl Machine for Flood {
         }
         self.on_turn_end(now, out);
     }
-
-    fn on_reload(&mut self, _: crate::replica::Reload, _: &dyn crate::replica::BootMedia, _: Now, _: &mut Effects) {}
 }
 
 impl Flood {

@@ -21,7 +21,7 @@ use super::silence::Silence;
 use super::stranger::Stranger;
 use crate::base::LinkId;
 use crate::journal::DiskNews;
-use crate::replica::PeerPort;
+use crate::replica::{PeerPort, Rereading};
 
 #[derive(Debug)]
 pub enum Happening {
@@ -126,6 +126,8 @@ pub enum News {
     EpochLands,
     /// An epoch is reported before it is on the disk (sabotage).
     EpochTold,
+    /// The state is read from the disk again.
+    Rereads(Box<Rereading>),
     /// A stretch of the journal is read for a learner.
     StretchSteps(LinkId),
     ShardTick {
