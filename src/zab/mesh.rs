@@ -72,7 +72,7 @@ pub enum MeshEffect {
 }
 
 /// What an observer without an id calls itself (ZK: QuorumPeer.OBSERVER_ID).
-const OBSERVER_ID: ServerId = ServerId(i64::MAX);
+pub(super) const OBSERVER_ID: ServerId = ServerId(i64::MAX);
 
 /// How many peers outside the view are remembered: observers without an id, members of another configuration.
 const STRANGERS_MAX: usize = 64;
@@ -318,9 +318,14 @@ impl Mesh {
         out: &mut Vec<MeshEffect>,
     ) {
         let mut from = preamble.server;
-        if from == OBSERVER_ID || from.0 < 0 {
-            self.anonymous -= 1;
-            from = ServerId(self.anonymous);
+        // The caller goes by the id that it has said: if that is the larger one, it keeps this link and closes ours.
+        let is_larger = from > self.me;
+        if from == OBSERVER_ID || from.0 < 0 && !self.view.members.contains_key(&from) {
+            from = ServerId(self.anonymous - 1);
+            while self.view.members.contains_key(&from) {
+                from.0 -= 1;
+            }
+            self.anonymous = from.0;
         }
         if from == self.me {
             self.complain(now, || format!("{address} connects as server {from}, which is this one: check every myid"));
@@ -334,7 +339,7 @@ impl Mesh {
         }
         let peer = self.peers.get_mut(&from).expect("a member, or just admitted");
         peer.forget_failures();
-        if from > self.me {
+        if is_larger {
             self.adopt(from, link, now, out);
         } else {
             let (young, older) = peer.challenged(way_back, now);

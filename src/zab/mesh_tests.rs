@@ -322,7 +322,7 @@ fn our_own_id_from_outside_is_refused() {
 }
 
 #[test]
-fn an_observer_without_an_id_gets_one_and_is_dialled_back_at_home() {
+fn a_stranger_with_a_negative_id_gets_another_and_is_dialled_back_at_home() {
     let mut desk = desk();
     for (accepted, dialled, id) in [(1, 2, -1), (3, 4, -2)] {
         desk.accepted(accepted);
@@ -331,7 +331,7 @@ fn an_observer_without_an_id_gets_one_and_is_dialled_back_at_home() {
             to: vec![PeerAddress { host: "127.0.0.1".into(), port: 5 }],
             timeout_ms: 5_000,
         };
-        assert_eq!(desk.bytes(accepted, &preamble(i64::MAX, Some(("h", 5)))), [close(accepted), back]);
+        assert_eq!(desk.bytes(accepted, &preamble(-7, Some(("h", 5)))), [close(accepted), back]);
         desk.connected(dialled);
         let news = MeshEffect::Notification { from: ServerId(id), notification: notification() };
         assert_eq!(desk.bytes(dialled, &notification().encode()), [news]);
@@ -339,6 +339,17 @@ fn an_observer_without_an_id_gets_one_and_is_dialled_back_at_home() {
     }
     desk.closed(2);
     assert_eq!(desk.send(-1, "b"), [], "it is forgotten with its link");
+}
+
+#[test]
+fn a_caller_without_an_id_keeps_its_link_and_gets_no_members_number() {
+    let view = View::parse("server.-1=a:1:2\nserver.-2=b:1:2\nserver.3=c:1:2\nversion=0").unwrap();
+    let mut desk = desk_of(-2, view, false);
+    for (link, said, known_as) in [(1, i64::MAX, -3), (3, i64::MAX, -4), (5, -1, -1)] {
+        desk.accepted(link);
+        assert_eq!(desk.bytes(link, &preamble(said, Some(("h", 5)))), []);
+        assert_eq!(desk.send(known_as, "a"), [send(link, "a")]);
+    }
 }
 
 #[test]

@@ -8,6 +8,7 @@
 use super::{Learners, LinkStage, MasterEffect};
 use crate::base::{Instant, LinkId, ServerId, Zxid};
 use crate::codec::peer::Packet;
+use crate::zab::mesh::OBSERVER_ID;
 
 /// The FOLLOWERINFO of a link that claims the id of another one.
 #[derive(Debug)]
@@ -33,7 +34,8 @@ impl Learners {
     ) -> Result<bool, &'static str> {
         let now = self.clock.now();
         let other = self.iter().find(|(id, other)| {
-            *id != link && other.server == server && server.0 >= 0 && other.stage > LinkStage::Greeting
+            let is_anonymous = server == OBSERVER_ID || server.0 < 0 && other.is_unlisted;
+            *id != link && other.server == server && !is_anonymous && other.stage > LinkStage::Greeting
         });
         let timing = self.limits.timing;
         let answer_ms = PINGS * timing.ping_ms;
