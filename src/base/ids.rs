@@ -69,7 +69,7 @@ impl SessionId {
     /// No session. In a handshake it asks for a new one.
     pub const NONE: SessionId = SessionId(0);
 
-    /// The low byte of the [`ServerId`] that issued the session.
+    /// The low byte of the [`ServerId`] that issued the session. Several servers may have the same.
     pub fn server(self) -> u8 {
         (self.0 as u64 >> 56) as u8
     }

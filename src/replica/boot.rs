@@ -28,7 +28,8 @@ pub struct Booted {
 
 /// Rebuilds a replica from `media`, or starts an empty one if there is nothing.
 ///
-/// `seed` decides the small draws (when snapshots are due). Errors: [`BootError`], each saying what to do.
+/// `seed` decides the small draws: when snapshots are due, and where a member's session ids begin. So it should be
+/// another one for each start of each member. Errors: [`BootError`], each saying what to do.
 pub fn boot(media: &dyn BootMedia, mut settings: Settings, seed: u64, now: Now) -> Result<Booted, BootError> {
     let rules = tree_rules(&settings);
     let fresh_journal = now.wall.0 as u64;
@@ -102,6 +103,7 @@ fn join(
     let mut member = Box::new(Member::new(settings, &judged, last, recent, may_vote, seed, now));
     member.is_newcomer = is_newcomer;
     effects.peer.extend(judged.write.into_iter().map(|(file, epoch)| PeerEffect::WriteEpoch { file, epoch }));
+    member.begin_session_ids(core, now);
     member.join(&mut Turn { core, now, out: effects });
     Ok(member)
 }

@@ -8,3 +8,8 @@ pub fn nonces() -> Nonces {
     getrandom::fill(&mut secret).expect("the kernel has random bytes");
     Nonces::new(secret)
 }
+
+/// A number that is another one for each start of each server.
+pub fn seed() -> u64 {
+    getrandom::u64().expect("the kernel has random bytes")
+}

@@ -201,7 +201,7 @@ fn boot(
         ensemble.empty_disk = EmptyDisk::IsNew;
     }
     let media = Timed { dirs, snapshot_read: Cell::new(false), snapshot_done: Cell::new(None) };
-    let mut booted = replica::boot(&media, settings, now.wall.0 as u64, now).map_err(|error| error.to_string())?;
+    let mut booted = replica::boot(&media, settings, chance::seed(), now).map_err(|error| error.to_string())?;
     booted.replica.on_started(&media.times(now.mono, booted.replayed));
     if booted.replayed > 0 {
         tracing::info!(transactions = booted.replayed, "journal replayed");

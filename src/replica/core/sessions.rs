@@ -54,8 +54,18 @@ impl Core {
         self.answer_now(origin, AnswerKind::Hangup, out);
     }
 
+    /// An id for a new session. Never that of a live one, whoever has made it.
+    pub fn new_session_id(&mut self) -> SessionId {
+        loop {
+            let session = self.session_ids.next();
+            if !self.sessions.contains(session) {
+                return session;
+            }
+        }
+    }
+
     fn open_session(&mut self, origin: Origin, timeout_ms: i32, now: Now) {
-        let session = self.session_ids.next();
+        let session = self.new_session_id();
         self.sessions.open(session, timeout_ms, self.hearing.now());
         self.sessions.set_owner(session, Some(Owner::Conn(origin)));
         let (zxid, changes) = self.propose(session, Xid::default(), &Admitted::create_session(timeout_ms), now);

@@ -215,7 +215,10 @@ impl Member {
         match txn {
             Txn::CreateSession { timeout_ms } => {
                 // The id may also be one that this server gave before its disk was lost.
-                core.session_ids.note(header.session);
+                match self.is_in_epoch() {
+                    true => core.session_ids.note_new(header.session),
+                    false => core.session_ids.note(header.session),
+                }
                 core.sessions.open(header.session, timeout_ms, core.hearing.at(turn.now.mono));
                 if let Some(Answer { to, .. }) = &answer {
                     core.sessions.set_owner(header.session, Some(Owner::Conn(*to)));

@@ -272,7 +272,7 @@ impl Member {
         if connect.session != SessionId::NONE {
             return self.forward_renewal(connect.session, Renewal { asker: Asker::Client(origin), timeout_ms });
         }
-        self.forward_create_session(core.session_ids.next(), timeout_ms, Some(origin));
+        self.forward_create_session(core.new_session_id(), timeout_ms, Some(origin));
     }
 
     /// Asks the leader to make a local session a global one. `asker` is told when that is done.

@@ -13,7 +13,7 @@
 
 use super::forwarding::PendingSync;
 use super::{Member, Turn};
-use crate::base::{AuthIds, ErrorCode, SessionId, Xid};
+use crate::base::{AuthIds, Dice, ErrorCode, Now, SessionId, Xid};
 use crate::codec::opcode::OpCode;
 use crate::codec::peer::Forwarded;
 use crate::codec::request::{CreateRequest, MultiOp, Request};
@@ -24,12 +24,28 @@ use crate::replica::core::{Admitted, Core};
 use crate::session::Owner;
 
 impl Member {
+    /// Chooses where the session ids of this run come from; see `session/ids.rs`.
+    pub fn begin_session_ids(&self, core: &mut Core, now: Now) {
+        let seed = self.dice.clone().throw() ^ now.wall.0 as u64 ^ now.mono.0;
+        core.session_ids.leave_gap(&mut Dice(seed));
+        // Voters have different ids. Observers need not, and a wider id has its lowest byte in common with others.
+        if self.settings.observer || self.settings.me.0 != i64::from(core.settings.server_id) {
+            core.session_ids.scatter();
+        }
+    }
+
+    /// Whether a session has this id, or has had it a moment ago. A learner's own local session does not count.
+    pub fn is_id_taken(&self, session: SessionId, core: &Core) -> bool {
+        let has_ended = core.ended.as_ref().is_some_and(|ended| ended.contains(session));
+        has_ended || core.sessions.contains(session) || self.local.is_local(session)
+    }
+
     /// Answers a handshake for a local session. `false`: the session is a global one, or is to become one.
     pub fn connect_locally(&mut self, connect: &Connect, turn: &mut Turn<'_>) -> bool {
         let core = &mut turn.core;
         let Connect { origin, session, timeout_ms, .. } = *connect;
         if session == SessionId::NONE && self.settings.local_sessions {
-            let session = core.session_ids.next();
+            let session = core.new_session_id();
             self.local.open(session, timeout_ms, origin, core.hearing.now());
             core.answer_now(origin, AnswerKind::Granted { session, timeout_ms }, turn.out);
             return true;
@@ -98,10 +114,12 @@ impl Member {
     }
 
     /// Whether a learner's client may write under a session that is not known here: it may be local there. Not one of
-    /// this server's own making: those it would know (ZK: LeaderSessionTracker.checkSession). Nor one that has ended.
+    /// this server's own making: those it would know. Nor one that has ended. (ZK: LeaderSessionTracker.checkSession tells
+    /// its own by the top byte, which a learner may share.)
     pub fn may_be_local_elsewhere(&self, session: SessionId, core: &Core) -> bool {
         let may_live = core.ended.as_ref().is_some_and(|ended| !ended.contains(session));
-        may_live && session.server() != core.settings.server_id && !core.sessions.contains(session)
+        let is_own = core.session_ids.has_given(session) || self.local.is_local(session);
+        may_live && !is_own && !core.sessions.contains(session)
     }
 
     /// The client of a local session ends it: no transaction, but its answer comes in line.

@@ -217,11 +217,10 @@ impl Member {
 
     /// Called once at the start, before shards copy the tree.
     pub fn join(&mut self, turn: &mut Turn<'_>) {
-        let (core, now) = (&mut turn.core, turn.now);
+        let core = &mut turn.core;
         core.proposals.are_wanted = true;
         if self.settings.local_sessions {
             core.ended = Some(Ended::default());
-            core.session_ids.leave_gap(&mut Dice(now.wall.0 as u64 ^ now.mono.0));
         }
         self.read_view(turn);
     }

@@ -84,10 +84,30 @@ fn what_may_have_to_be_cut_is_in_no_snapshot() {
 #[test]
 fn no_session_id_is_given_again_that_a_leader_tells_of() {
     let mut rig = Rig::new(member());
-    let link = rig.follow(2, 1, 1);
-    let given = SessionId(0x01ff_0000_0000_0007);
-    let zxid = Zxid(ONE + 2);
+    rig.elect(2);
+    let (link, _) = rig.greet(2);
+    let (given, zxid) = (SessionId(0x01ff_0000_0000_0007), Zxid(ONE + 1));
+    rig.say(link, &Packet::bare(PacketKind::Diff, zxid));
     rig.say(link, &Packet::with(PacketKind::Proposal, zxid, opening(zxid, given)));
+    rig.say(link, &Packet::bare(PacketKind::Commit, zxid));
+    rig.finish(link, 2);
+    let next = asked_session(&mut rig, link);
+    assert!(next > given && next.server() == 1, "{next}");
+}
+
+/// Two servers have the same `myid`. Right behind the other one's id is its next one.
+#[test]
+fn a_member_does_not_fall_into_step_with_another_that_counts_with_its_byte() {
+    let mut rig = Rig::new(member());
+    let link = rig.follow(2, 1, 1);
+    let (given, zxid) = (SessionId(0x01ff_0000_0000_0007), Zxid(ONE + 2));
+    rig.say(link, &Packet::with(PacketKind::Proposal, zxid, opening(zxid, given)));
+    let next = asked_session(&mut rig, link);
+    assert!(next.0 < 0x0180_0000_0000_0000 && next.server() == 1, "{next}");
+}
+
+/// The id that the member asks its leader for when a new client comes.
+fn asked_session(rig: &mut Rig, link: crate::base::LinkId) -> SessionId {
     rig.sent(link);
     let connect = Connect { origin: origin(1), session: SessionId::NONE, timeout_ms: 900, last_zxid_seen: Zxid::ZERO };
     rig.turn(|replica, now, out| replica.on_mail(ToReplica::Connect(connect), now, out));
@@ -95,7 +115,7 @@ fn no_session_id_is_given_again_that_a_leader_tells_of() {
     let requests: Vec<_> = asked.iter().filter(|packet| packet.kind == PacketKind::Request).collect();
     assert_eq!(requests.len(), 1);
     let body = requests[0].data.as_ref().unwrap();
-    assert_eq!(Forwarded::decode(body).unwrap().session, SessionId(given.0 + 1));
+    Forwarded::decode(body).unwrap().session
 }
 
 /// The last COMMIT was lost with the link, and nobody writes any more.
