@@ -146,6 +146,13 @@ impl Member {
             let code = if lives { ErrorCode::SessionMoved } else { ErrorCode::SessionExpired };
             return core.refuse(&submit(session, cxid, op, body, ids), code, now);
         }
+        if op == OpCode::CreateSession && self.is_id_taken(session, core) {
+            // No learner asks twice: what it asks again in a new epoch was never ordered. Its client is hung up on.
+            if let Some(left_out) = core.watch.session_lines.allow(now.mono) {
+                tracing::warn!(code = "RK3206", %session, left_out, "a member has given a session id that is taken: refused");
+            }
+            return core.refuse(&submit(session, cxid, op, body, ids), ErrorCode::SessionMoved, now);
+        }
         // The reference waits for the learner's next ping to know that the session lives, and may be too late.
         core.sessions.vouch(session, core.hearing.now(), None);
         if op == OpCode::Sync {
@@ -155,6 +162,7 @@ impl Member {
         }
         if op == OpCode::CreateSession {
             let timeout_ms = Reader::new(&body).i32().unwrap_or(core.settings.tick_ms as i32 * 2);
+            core.session_ids.note_new(session);
             core.sessions.open(session, timeout_ms, core.hearing.now());
             core.sessions.set_owner(session, Some(Owner::Learner(link)));
             let (zxid, changes) = core.propose(session, cxid, &Admitted::create_session(timeout_ms), now);

@@ -75,7 +75,7 @@ impl Members {
             settings.view =
                 View::parse("server.1=a:1:2:participant\nserver.2=b:1:2:participant\nversion=0").unwrap().into();
             change(&mut settings);
-            let settings = Settings { server_id: number as u8, ..settings_of(Some(settings)) };
+            let settings = Settings { server_id: settings.me.0 as u8, ..settings_of(Some(settings)) };
             let mut booted = boot(&NoMedia, settings, 1, members.now()).unwrap_or_else(|error| panic!("{error}"));
             let effects = std::mem::take(&mut booted.effects);
             members.replicas.push(booted.replica);

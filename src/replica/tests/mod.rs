@@ -10,6 +10,7 @@ mod members;
 mod observing;
 mod order;
 mod read_only;
+mod session_ids;
 
 use bytes::Bytes;
 
