@@ -57,7 +57,7 @@ pub struct Scene<'a> {
     pub doomed: &'a mut Vec<i64>,
     pub min_timeout_ms: i32,
     pub max_timeout_ms: i32,
-    /// The id of this server, if it has local sessions.
+    /// The top byte of this server's session ids, if it has local sessions.
     pub local_at: Option<i64>,
     /// Local sessions whose createSession has been proposed.
     pub upgrading: &'a BTreeSet<i64>,

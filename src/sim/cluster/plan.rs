@@ -110,6 +110,8 @@ pub struct Plan {
     pub hand_overs: bool,
     /// Members come back with imported data.
     pub imports: bool,
+    /// The session ids of all members have the same top byte, as with the server ids 1, 257 and 513.
+    pub shares_byte: bool,
 }
 
 /// What a file of the journal may be long in a night.
@@ -195,6 +197,7 @@ impl Plan {
             is_numbered: dice.chance(700),
             hand_overs: dice.chance(400),
             imports: dice.chance(200),
+            shares_byte: dice.chance(200),
         }
     }
 
@@ -278,6 +281,10 @@ impl Plan {
         3_000_000 + 20 * (self.epoch_file_us + 10 * self.disk_delay_us + 10 * self.peer_delay_us)
     }
 
+    pub fn session_byte(&self, member: usize) -> u8 {
+        if self.shares_byte { 1 } else { member as u8 + 1 }
+    }
+
     pub fn replica_settings(&self, member: usize) -> replica::Settings {
         let lone = replica::Settings::defaults(self.tick_ms as u64, self.shard_count);
         let settings = match self.ensemble_settings(member) {
@@ -286,6 +293,7 @@ impl Plan {
         };
         replica::Settings {
             rules: Rules { extended_types: self.extended_types, enforce_quota: self.quotas, ..settings.rules },
+            server_id: self.session_byte(member),
             // Each its own, as real ones have: whatever depended on it would differ between them.
             hash_secret: HashSecret(member as u64 + 1),
             znodes_at_once: self.slice(member).max(self.znodes_at_once_min()),

@@ -161,7 +161,7 @@ impl<M: Machine> Cluster<M> {
             doomed,
             min_timeout_ms: plan.tick_ms * 2,
             max_timeout_ms: plan.tick_ms * 20,
-            local_at: plan.local_sessions.then_some(member as i64 + 1),
+            local_at: plan.local_sessions.then_some(i64::from(plan.session_byte(member))),
             upgrading: &history.commits.upgrading,
         };
         let dirty: BTreeSet<_> = out.dirty.iter().map(|conn| (conn.slot, conn.generation)).collect();
