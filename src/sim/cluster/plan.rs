@@ -116,6 +116,8 @@ pub struct Plan {
     pub backs_off: bool,
     /// The longest pause before a vote is said again.
     pub vote_again_ms: u64,
+    /// The session ids of all members have the same top byte, as with the server ids 1, 257 and 513.
+    pub shares_byte: bool,
 }
 
 /// What a file of the journal may be long in a night.
@@ -204,6 +206,7 @@ impl Plan {
             ends_sick: dice.chance(500),
             backs_off: dice.chance(500),
             vote_again_ms: *dice.pick(&[2_000, 60_000]),
+            shares_byte: dice.chance(200),
         };
         // ZooKeeper's usual limits are far longer than the times in which a member of ours acts by itself.
         let usual = Plan { tick_ms: 2_000, init_limit: 10, sync_limit: 5, ends_sick: true, ..plan.clone() };
@@ -299,6 +302,10 @@ impl Plan {
         timeout_ms == 0 || timeout_ms as u64 * 700 > takes_us
     }
 
+    pub fn session_byte(&self, member: usize) -> u8 {
+        if self.shares_byte { 1 } else { member as u8 + 1 }
+    }
+
     pub fn replica_settings(&self, member: usize) -> replica::Settings {
         let lone = replica::Settings::defaults(self.tick_ms as u64, self.shard_count);
         let settings = match self.ensemble_settings(member) {
@@ -307,6 +314,7 @@ impl Plan {
         };
         replica::Settings {
             rules: Rules { extended_types: self.extended_types, enforce_quota: self.quotas, ..settings.rules },
+            server_id: self.session_byte(member),
             // Each its own, as real ones have: whatever depended on it would differ between them.
             hash_secret: HashSecret(member as u64 + 1),
             znodes_at_once: self.slice(member).max(self.znodes_at_once_min()),
