@@ -50,10 +50,10 @@ def kinds(text):
 
 class Cluster:
     """Members 1, 2, 3, ...: the voters first, then the observers. With `hurtable` each has, as far as this machine allows, a network that
-    can be cut, a disk that can be slowed down and clocks that can be moved."""
+    can be cut, a disk that can be slowed down and clocks that can be moved. With `apart` it has only the network."""
 
     def __init__(self, voters, observers=(), tick=2000, init=10, sync=5, settings="", heap="256m", jvm=(), hurtable=False,
-                 prealloc=1024):
+                 prealloc=1024, apart=False):
         self.tick, self.sync, self.init = tick, sync, init
         self.heap, self.jvm = heap, list(jvm)
         # Left out when trees are compared node by node: the server's own corner, and what a test finds too big (digests cover it).
@@ -63,7 +63,7 @@ class Cluster:
         everyone = [*voters, *observers]
         servers.install("debian", *(["venv", "jars39"] if "apache39" in everyone else []))
         self.directory = Path(tempfile.mkdtemp(prefix="ringkeeper-ensemble-"))
-        self.network = Network(len(everyone)) if hurtable and usable() else None
+        self.network = Network(len(everyone)) if apart or hurtable and usable() else None
         self.disks = Disks(len(everyone)) if hurtable else None
         self.clocks = Clocks(self.directory) if hurtable else None
         ports = [] if self.network else servers.unused_ports(3 * len(everyone))

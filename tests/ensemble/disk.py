@@ -120,14 +120,14 @@ def device_of(path):
     return (entry.parent / "dev").read_text().strip() if (entry / "partition").exists() else name
 
 
-def mount_small(directory):
+def mount_small(directory, size=SMALL_BYTES):
     """A small file system of its own at `directory`; false where nothing can be mounted."""
     directory.mkdir(exist_ok=True)
     image = directory.with_name(directory.name + ".ext4")
     if os.geteuid() != 0 or not shutil.which("mkfs.ext4"):
         return False
     with open(image, "wb") as file:
-        file.truncate(SMALL_BYTES)
+        file.truncate(size)
     done = subprocess.run(["mkfs.ext4", "-q", "-O", "^has_journal", "-m", "0", str(image)], capture_output=True)
     if done.returncode != 0 or subprocess.run(["mount", "-o", "loop", str(image), str(directory)], capture_output=True).returncode != 0:
         return False

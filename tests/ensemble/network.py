@@ -2,7 +2,7 @@
 
 Each member lives in a network namespace; a bridge joins them, and the clients sit on the bridge. A cut makes the sender believe in a
 wrong hardware address for the receiver: its packets leave and nobody takes them, which is what a lost packet looks like to both
-ends. Needs root and nothing beyond `ip`. What a killed run left behind is removed by the next one.
+ends. Needs root and nothing beyond iproute2. What a killed run left behind is removed by the next one.
 """
 
 import ctypes
@@ -11,6 +11,7 @@ import shutil
 import subprocess
 
 CLIENTS = 0
+NOBODY = 253
 NOWHERE = "02:00:00:00:ff:fe"
 CLONE_NEWNET = 0x40000000
 
@@ -89,6 +90,18 @@ class Network:
         """Cuts both directions."""
         self.cut(one, other)
         self.cut(other, one)
+
+    def forget(self, member, port):
+        """What `member` sends on its present connections from or to `port` is lost for good, as behind a firewall that has forgotten
+        them. New connections pass. Returns how many there were."""
+        space, nobody = self.space(member), self.address(NOBODY)
+        ip("-n", space, "neigh", "replace", nobody, "lladdr", NOWHERE, "nud", "permanent", "dev", "eth0")
+        ip("-n", space, "route", "replace", "default", "via", nobody, "table", 9)
+        rows = ip("netns", "exec", space, "ss", "-Htn", "state", "established", f"sport = {port} or dport = {port}").stdout.splitlines()
+        for row in rows:
+            here, there = (end.rsplit(":", 1)[1] for end in row.split()[2:4])
+            ip("-n", space, "rule", "add", "ipproto", "tcp", "sport", here, "dport", there, "table", 9)
+        return len(rows)
 
     def heal(self):
         """Ends every cut."""

@@ -54,6 +54,7 @@ part() {
 
 tests/lib/apache.sh debian venv jars39 || { echo "ensemble: 0 passed, 1 failed; Apache and kazoo could not be installed"; exit 1; }
 part faults judge_test
+part faults beliefs_test
 if [ "$matrix" = apache ]; then
     part loopback basic a38,a38,a38 --observers a39
     part basics basic a38,a39,a39 --observers a38

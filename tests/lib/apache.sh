@@ -73,7 +73,7 @@ tools() {
 # The same for those that make networks and disks.
 system() {
     tools
-    need ip:iproute2 mkfs.ext4:e2fsprogs
+    need ip:iproute2 mkfs.ext4:e2fsprogs mount:mount fsfreeze:util-linux
 }
 
 valgrind() {
