@@ -1,10 +1,15 @@
+#!/usr/bin/env python3
 """How long an ensemble is away when its leader dies or hangs, and what that costs the sessions. Prints figures, judges only losses.
 
     tests/ensemble/failover.py rk,rk,rk [--kills 20] [--pauses 3] [--sessions 1000] [--znodes 1000000] [--parts kill,pause,...]
+    tests/ensemble/failover.py rk,rk,rk --parts kill,pause,cut,hang --pauses 5      # the time to the next write, in two minutes
 
   kill      the leader is killed (kill -9): until the next write is acknowledged to a client of a survivor; clients that lose their
             connection try the survivors again at once
   pause     the same for a leader that is stopped with SIGSTOP
+  cut       the same for a leader that is cut off from the other members. Needs root; not in the default list
+  hang      the leader's disk hangs, its journal alone and then all of it: the longest time without an acknowledged write, until another
+            member has led for a second. Needs root; not in the default list
   sessions  sessions over all servers, each with an ephemeral, when the leader is killed: how many are lost, how long until all are back
   fill      a follower with an empty directory in an ensemble with many znodes: from its start until it serves
   idle      resident memory of the three servers, an empty ensemble at rest
@@ -15,6 +20,7 @@ Ends with a line `failover: ...`.
 """
 
 import argparse
+import contextlib
 import os
 import random
 import statistics
@@ -27,7 +33,10 @@ from pathlib import Path
 TESTS = Path(__file__).resolve().parent.parent
 sys.path[:0] = [str(TESTS / "lib"), str(TESTS / "parity")]
 
+import isolated  # noqa: E402
 import servers  # noqa: E402
+import skips  # noqa: E402
+from beliefs import longest_gap  # noqa: E402
 from client import Client  # noqa: E402
 from cluster import Cluster, Failed, kinds, limit_seconds, wait_for  # noqa: E402
 from crowd import Crowd  # noqa: E402
@@ -41,6 +50,8 @@ class Writer(threading.Thread):
         self.client = Client(addresses[0], 20000, patience=20.0)
         self.addresses, self.path = addresses, path
         self.mark, self.after, self.written, self.ending = None, None, 0, False
+        # When each write was acknowledged, if somebody puts a list here.
+        self.times = None
 
     def run(self):
         at = 0
@@ -53,6 +64,8 @@ class Writer(threading.Thread):
                     began = time.monotonic()
                 self.client.set(self.path, b"x" * 100)
                 self.written += 1
+                if self.times is not None:
+                    self.times.append(time.monotonic())
                 if self.mark is not None and self.after is None and began >= self.mark:
                     self.after = time.monotonic()
             except (OSError, ConnectionError):
@@ -62,16 +75,28 @@ class Writer(threading.Thread):
                 time.sleep(0.005)
 
 
-def away(cluster, hurt, mend, limit):
-    """Seconds from the harm until an acknowledged write, by clients that only know the survivors."""
-    leader = cluster.leader()
-    addresses = [member.address for member in cluster.awake() if member is not leader]
+@contextlib.contextmanager
+def writing(survivors):
+    """A writer on each of these members, which knows no others."""
+    addresses = [member.address for member in survivors]
     writers = [Writer(addresses[at:] + addresses[:at], "/failover") for at in range(len(addresses))]
     try:
         for writer in writers:
             writer.start()
         wait_for("writes", lambda: all(writer.written > 10 for writer in writers), 20, 0.01)
         time.sleep(random.uniform(0, 0.5))
+        yield writers
+    finally:
+        for writer in writers:
+            writer.ending = True
+            writer.join(30)
+            writer.client.drop()
+
+
+def away(cluster, hurt, mend, limit):
+    """Seconds from the harm until an acknowledged write, by clients that only know the survivors."""
+    leader = cluster.leader()
+    with writing([member for member in cluster.awake() if member is not leader]) as writers:
         hurt(leader)
         harmed = time.monotonic()
         for writer in writers:
@@ -80,15 +105,29 @@ def away(cluster, hurt, mend, limit):
         took = min(writer.after for writer in writers if writer.after) - harmed
         wait_for("both clients write again", lambda: all(writer.after for writer in writers), limit, 0.01)
         everyone = max(writer.after for writer in writers) - harmed
-    finally:
-        for writer in writers:
-            writer.ending = True
-            writer.join(30)
-            writer.client.drop()
     mend(leader)
     cluster.wait_serving(cluster.members, 60)
     cluster.settle(60)
     return took, everyone
+
+
+def stalled(cluster, whole):
+    """The longest time without a write while the leader's disk hangs: of all clients together, and of the one that waited longest."""
+    leader = cluster.leader()
+    survivors = cluster.others(leader)
+    with writing(survivors) as writers:
+        began = time.monotonic()
+        for writer in writers:
+            writer.times = []
+        cluster.hang(leader, whole=whole)
+        cluster.leader(60, survivors)
+        led = time.monotonic()
+        wait_for("writes under the next leader", lambda: all(writer.times and writer.times[-1] > led + 1 for writer in writers), 60)
+    cluster.mend()
+    cluster.wait_serving(cluster.members, 60)
+    cluster.settle(60)
+    each = [[began, *writer.times] for writer in writers]
+    return longest_gap(sum(each, [])), max(map(longest_gap, each))
 
 
 def figures(name, seconds):
@@ -126,6 +165,19 @@ def pause(options):
         if lost:
             raise Failed(f"{lost} of 60 sessions lost by a paused leader")
         return f"{told}, no session of 60 lost"
+
+
+def cut(options):
+    with isolated.Isolated(options.voters, tick=options.tick) as cluster:
+        prepared(cluster)
+        return figures("leader cut off", [away(cluster, cluster.cut_off, lambda _: cluster.mend(), 90) for _ in range(options.cuts)])
+
+
+def hang(options):
+    with isolated.Isolated(options.voters, tick=options.tick, disks=True) as cluster:
+        prepared(cluster)
+        return "; ".join(figures(f"leader's {what} hangs, longest gap", [stalled(cluster, whole) for _ in range(options.hangs)])
+                         for what, whole in (("journal", False), ("whole disk", True)))
 
 
 def sessions(options):
@@ -243,7 +295,7 @@ def calm(options):
         return told
 
 
-PARTS = {"kill": kill, "pause": pause, "sessions": sessions, "fill": fill, "idle": idle, "calm": calm}
+PARTS = {"kill": kill, "pause": pause, "cut": cut, "hang": hang, "sessions": sessions, "fill": fill, "idle": idle, "calm": calm}
 
 
 def main():
@@ -252,6 +304,8 @@ def main():
     parser.add_argument("--parts", type=lambda text: text.split(","), default=["kill", "pause", "sessions", "fill", "idle"])
     parser.add_argument("--kills", type=int, default=20)
     parser.add_argument("--pauses", type=int, default=3)
+    parser.add_argument("--cuts", type=int, default=5)
+    parser.add_argument("--hangs", type=int, default=3, help="of each of the two sorts")
     parser.add_argument("--sessions", type=int, default=1000)
     parser.add_argument("--znodes", type=int, default=1_000_000)
     parser.add_argument("--fills", type=int, default=3)
@@ -263,6 +317,12 @@ def main():
     unknown = set(options.parts) - set(PARTS)
     if unknown:
         parser.error(f"unknown parts {', '.join(unknown)}: {', '.join(PARTS)}")
+    if {"cut", "hang"} & set(options.parts):
+        try:
+            isolated.enter(options.voters)
+        except skips.Skipped as reason:
+            skips.tell("failover cut, hang", reason)
+            options.parts = [part for part in options.parts if part not in ("cut", "hang")]
     servers.exit_on_signal()
     limit_seconds(1500 + int(60 * options.minutes) * ("calm" in options.parts))
     told = [PARTS[part](options) for part in options.parts]
