@@ -26,6 +26,7 @@ from isolated import Isolated, enter, prepare
 from member import expect
 from skips import tell
 
+RK, APACHE = kinds("rk,a39")
 THREE, FIVE, MIXED = kinds("rk,rk,rk"), kinds("rk,rk,rk,rk,rk"), kinds("rk,rk,a39")
 # Of a client whose own session is not in question. The servers cut it down to twenty ticks.
 PATIENT_MS = 30000
@@ -41,7 +42,7 @@ def judge(cluster: Isolated, clients: Believers) -> None:
     expect(not found, "; ".join(f"{it.rule}: {it.text}" for it in found[:3]))
 
 
-def follower_of(cluster: Isolated, leader: Member, kind: str = "ringkeeper") -> Member:
+def follower_of(cluster: Isolated, leader: Member, kind: str = RK) -> Member:
     return next(member for member in cluster.others(leader) if member.kind == kind)
 
 
@@ -67,7 +68,9 @@ def lock_moves(voters: list[str], leads: str, holds: str, timeout_ms: int, *, wa
             written(clients, 10)
             began, expiries = time.monotonic(), holder.expiries
             cluster.cut_off(victim, sends=way == "sends", hears=way == "hears")
-            wait_for("the rival gets the lock", lambda: rival.got_at > began, (timeout_ms + (cluster.sync + 2) * cluster.tick) / 1000)
+            # Sessions are spared for as long as an Apache member may still serve.
+            ticks = (cluster.init if APACHE in voters else cluster.sync) + 4
+            wait_for("the rival gets the lock", lambda: rival.got_at > began, (timeout_ms + ticks * cluster.tick) / 1000)
             got = rival.got_at - began
             wait_for("the holder loses its connection", lambda: not holder.holds, (cluster.sync + 2) * cluster.tick / 1000)
             believed = max(it.until for it in clients.ledger.beliefs if it.member == victim.sid) - began
@@ -105,7 +108,7 @@ def leader_hangs(*, whole: bool) -> str:
     """The followers race each other when it steps down, so it is tried more than once."""
     gaps = []
     with Isolated(THREE, disks=True, tick=500, init=NEVER_TICKS) as cluster:
-        for _ in range(3):
+        for is_last in False, False, True:
             leader = cluster.leader()
             healthy, seen = cluster.others(leader), len(leader.words)
             with Believers(cluster) as clients:
@@ -118,8 +121,9 @@ def leader_hangs(*, whole: bool) -> str:
                 written(clients, AWAY_SECONDS)
                 gaps.append(longest_gap([began, *clients.ledger.written_since(began)]))
                 expect(gaps[-1] < generous(AWAY_SECONDS), f"no write for {gaps[-1]:.1f} s")
+                if is_last:
+                    wait_for("the warning RK3111", partial(has_said, leader, seen, "RK3111"), 10)
                 judge(cluster, clients)
-        expect(has_said(leader, seen, "RK3111"), f"{leader} has not warned of its disk")
     return f"no write for {max(gaps):.1f} s at most"
 
 
@@ -329,14 +333,13 @@ def refused_clients_are_summed_up() -> str:
     return lines[-1]
 
 
-RK, APACHE = "ringkeeper", "apache39"
 # They begin in this order, so the long ones come first.
 CHECKS: dict[str, Callable[[], str]] = {
-    "election_after_a_long_cut": election_after_a_long_cut,
+    "apache_follower_cut_off": partial(lock_moves, MIXED, RK, APACHE, 4000),
     "apache_leader_cut_off": partial(lock_moves, MIXED, APACHE, "leader", 4000),
+    "election_after_a_long_cut": election_after_a_long_cut,
     "log_names_the_missing": log_names_the_missing,
     "leader_journal_hangs": partial(leader_hangs, whole=False),
-    "apache_follower_cut_off": partial(lock_moves, MIXED, RK, APACHE, 4000),
     "leader_disk_hangs": partial(leader_hangs, whole=True),
     "minority_calls_nobody_expired": minority_calls_nobody_expired,
     "follower_cut_off_from_apache": partial(lock_moves, MIXED, APACHE, RK, 4000),

@@ -19,6 +19,7 @@ import time
 from collections import Counter
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent / "ensemble"))
@@ -38,18 +39,21 @@ RECOVERY_SECONDS = 30
 
 
 def populate(cluster: Isolated, clients: Believers, seed: int) -> None:
-    """Each member has a client for each lock. Half of them know no other member, so that their sessions end when it is sick."""
+    """Each member has a writer, and a client for each lock. Half of these know no other member, so that their sessions end when it is
+    sick; they have the locks most of the time. Two more writers wander, and so meet members that have lost their quorum."""
     dice = random.Random(seed)
 
-    def keep() -> float:
-        return dice.uniform(0, 1) if dice.random() < 0.7 else dice.uniform(8, 25)
+    def keep(share_of_long: float) -> float:
+        return dice.uniform(8, 25) if dice.random() < share_of_long else dice.uniform(0, 1)
 
     for at, member in enumerate(cluster.members):
         everybody = cluster.members[at:] + cluster.members[:at]
         for lock, timeout_ms in enumerate((*TIMEOUTS_MS, TIMEOUTS_MS[0])):
-            clients.add(Contender, [member] if (at + lock) % 2 else everybody, timeout_ms, f"lock{lock}", keep)
-        if at < len(TIMEOUTS_MS):
-            clients.add(Writer, everybody, TIMEOUTS_MS[at], size=(10, 6000, 100)[at], roams=0.05)
+            members, share_of_long = ([member], 0.5) if (at + lock) % 2 else (everybody, 0.15)
+            clients.add(Contender, members, timeout_ms, f"lock{lock}", partial(keep, share_of_long))
+        clients.add(Writer, [member], TIMEOUTS_MS[-1])
+    for timeout_ms, size in zip(TIMEOUTS_MS[:2], (100, 6000), strict=True):
+        clients.add(Writer, cluster.members, timeout_ms, size=size, roams=0.1)
 
 
 class Nemesis:
@@ -113,7 +117,7 @@ class Nemesis:
         self.counts.update([*plan.values(), length])
         self.counts.update({"of a leader": leader in victims, "under an Apache leader": leader.kind != "ringkeeper",
                             "of an Apache member": any(it.kind != "ringkeeper" for it in victims), "under a holder": held > 0,
-                            "changed the leader": cluster.leader(RECOVERY_SECONDS) is not leader})
+                            "stopped writes for over 2 s": gap > 2, "changed the leader": cluster.leader(RECOVERY_SECONDS) is not leader})
         return f"{told}, under {held} holders: no write for {gap:.1f} s"
 
     def recover(self) -> None:
@@ -140,6 +144,10 @@ class Nemesis:
         expect(not wrong, f"{len(wrong)} findings: {'; '.join(wrong[:5])}")
 
 
+def listed(counts: Counter[str]) -> str:
+    return ", ".join(f"{count} {name}" for name, count in sorted(counts.items()) if count)
+
+
 def soak(ensemble: str, minutes: float, seed: int) -> str:
     with Isolated(kinds(ensemble), disks=True, settings="snapCount=2000\n") as cluster, Believers(cluster) as clients:
         ledger, nemesis = clients.ledger, Nemesis(cluster, clients, seed)
@@ -161,11 +169,11 @@ def soak(ensemble: str, minutes: float, seed: int) -> str:
             raise
     changes, by_expiry = ledger.lock_changes()
     expect(rounds and changes and ledger.writes, f"too little has happened: {rounds} faults, {changes} changes of a holder")
-    return (f"{rounds} faults ({', '.join(f'{count} {name}' for name, count in sorted(nemesis.counts.items()))}); "
+    return (f"{rounds} faults ({listed(nemesis.counts)}); "
             f"{changes} changes of a holder, {by_expiry} by expiry; {len(ledger.lives)} sessions, "
             f"{sum(it.expiries for it in clients.all)} expired; {sum(it.connections for it in clients.all)} connections; "
             f"{len(ledger.writes)} acknowledged writes; longest time without one {nemesis.longest[0]:.1f} s ({nemesis.longest[1]}); "
-            f"Apache's own findings: {dict(Counter(it.rule for it in found)) or 'none'}")
+            f"Apache's own faults: {listed(Counter(it.rule for it in found)) or 'none'}")
 
 
 def run_here(ensemble: str, minutes: float, seed: int) -> None:
