@@ -4,6 +4,7 @@
 mod allowance;
 mod effort;
 mod fuzz;
+mod leases;
 mod limits;
 mod read_only;
 mod reads;

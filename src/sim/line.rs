@@ -88,6 +88,7 @@ pub struct Line {
     /// The events of a setWatches that has not been answered yet.
     catching_up: Vec<Event>,
     last_zxid: i64,
+    pub committed_at_hello: i64,
     /// When the request was sent that was answered last.
     pub answered: u64,
     pub replies: u64,
@@ -118,6 +119,7 @@ impl Line {
             expected: VecDeque::new(),
             catching_up: Vec::new(),
             last_zxid,
+            committed_at_hello: 0,
             answered: 0,
             replies: 0,
             events: 0,
@@ -179,8 +181,9 @@ impl Line {
             if welcome.timeout_ms != 0 || welcome.password != [0; 16] || hello.session == 0 {
                 return Err(format!("refused {hello:?} with {welcome:?}"));
             }
-            if hello.password == password(hello.session)
-                && scene.model.session_at(hello.session, scene.durable).is_some()
+            // A local session may be refused by another member, and become a global one meanwhile.
+            let lives_at = |zxid| scene.model.session_at(hello.session, zxid).is_some();
+            if hello.password == password(hello.session) && lives_at(self.committed_at_hello) && lives_at(scene.durable)
             {
                 return Err(format!("session {:#x} lives, and is called expired (invariant 50)", hello.session));
             }

@@ -221,7 +221,7 @@ impl Member {
     pub fn join(&mut self, turn: &mut Turn<'_>) {
         let core = &mut turn.core;
         core.proposals.are_wanted = true;
-        self.leases = Leases::new(core.settings.shard_count, now.mono);
+        self.leases = Leases::new(core.settings.shard_count, turn.now.mono);
         if self.settings.local_sessions {
             core.ended = Some(Ended::default());
         }

@@ -51,7 +51,7 @@ impl Member {
         }
         if !self.connect_locally(connect, turn) {
             // Of another member's session this one may just not have heard.
-            let is_own = session.server() == turn.core.settings.server_id;
+            let is_own = turn.core.session_ids.has_given(session);
             turn.core.answer_now(origin, if is_own { AnswerKind::Refused } else { AnswerKind::Hangup }, turn.out);
         }
     }

@@ -2,6 +2,7 @@
 
 mod audit;
 mod following;
+mod leases;
 mod lengths;
 mod local_sessions;
 mod mastering;

@@ -169,7 +169,8 @@ impl<M: Machine> Cluster<M> {
             return Err("a connection had effects before it said a word".into());
         }
         self.next_link += 1;
-        let line = Line::new(shard as u16, conn, hello, address, client.is_none());
+        let mut line = Line::new(shard as u16, conn, hello, address, client.is_none());
+        line.committed_at_hello = self.history.committed();
         let is_secure = client.is_some() && self.plan.secure && self.dice.chance(500);
         let records = is_secure.then(Box::default);
         let (link, belief) = (Link::new(client, line), Belief::new(self.now));

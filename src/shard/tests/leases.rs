@@ -1,0 +1,108 @@
+//! A member's shard, whose replica tells it of leases or stands still. Every session has a timeout of ten seconds.
+
+use super::rig::*;
+use crate::base::{ConnId, Instant, SessionId};
+use crate::mail::{Lease, Service, ToReplica, ToShard};
+
+fn tell(rig: &mut Rig, reported: Instant) {
+    let lease = Lease { reported, led: rig.now.mono };
+    rig.shard.on_mail(ToShard::Lease(lease), rig.now, &mut rig.out);
+}
+
+fn renew(rig: &mut Rig) {
+    let now = rig.now.mono;
+    tell(rig, now);
+}
+
+fn member() -> Rig {
+    let mut rig = Rig::new();
+    renew(&mut rig);
+    rig
+}
+
+fn is_answered(rig: &mut Rig, conn: ConnId) -> bool {
+    rig.send(conn, &ping());
+    !rig.output(conn).is_empty()
+}
+
+#[test]
+fn without_news_of_a_quorum_a_third_of_the_timeout_is_served() {
+    let mut rig = member();
+    let (busy, idle) = (rig.connect(), rig.connect());
+    rig.pass_ms(3_200);
+    rig.tick();
+    assert!(is_answered(&mut rig, busy) && !rig.is_closed(idle));
+    rig.pass_ms(100);
+    assert!(!is_answered(&mut rig, busy) && rig.is_closed(busy), "before any tick");
+    rig.tick();
+    assert!(rig.is_closed(idle), "it need not speak to be told");
+}
+
+#[test]
+fn a_client_is_served_only_on_signs_of_life_that_the_leader_has() {
+    for are_reported in [true, false] {
+        let mut rig = member();
+        let (conn, began) = (rig.connect(), rig.now.mono);
+        let answered = (1..=30).take_while(|_| {
+            rig.pass_ms(1_000);
+            let reported = if are_reported { rig.now.mono } else { began };
+            tell(&mut rig, reported);
+            rig.tick();
+            is_answered(&mut rig, conn)
+        });
+        assert_eq!(answered.count(), if are_reported { 30 } else { 9 });
+    }
+}
+
+#[test]
+fn a_silent_client_keeps_its_connection_until_it_speaks_too_late() {
+    let mut rig = member();
+    let conn = rig.connect();
+    rig.pass_ms(9_900);
+    renew(&mut rig);
+    rig.tick();
+    assert!(!rig.is_closed(conn));
+    assert!(!is_answered(&mut rig, conn) && rig.is_closed(conn));
+}
+
+#[test]
+fn a_later_leader_goes_by_the_timeout_that_the_session_was_opened_with() {
+    let mut rig = member();
+    let conn = rig.accept();
+    rig.send(conn, &handshake(SessionId::NONE, &[0; 16], 10_000));
+    rig.shard.on_mail(ToShard::Opened { conn, timeout_ms: 500 }, rig.now, &mut rig.out);
+    rig.grant(conn);
+    assert_eq!(rig.output(conn).len(), 41);
+    rig.pass_ms(490);
+    assert!(!is_answered(&mut rig, conn));
+}
+
+#[test]
+fn nobody_is_granted_a_session_on_an_old_lease_or_left_waiting() {
+    let mut rig = member();
+    rig.pass_ms(5_000);
+    let [granted, waiting] = [(); 2].map(|()| rig.accept());
+    for conn in [granted, waiting] {
+        rig.send(conn, &handshake(SessionId::NONE, &[0; 16], 10_000));
+    }
+    rig.grant(granted);
+    assert!(rig.is_closed(granted) && rig.output(granted).is_empty() && !rig.is_closed(waiting));
+    rig.pass_ms(1_500);
+    rig.tick();
+    assert!(rig.is_closed(waiting));
+}
+
+#[test]
+fn clients_that_are_turned_away_are_counted_for_one_line() {
+    let mut rig = member();
+    rig.serve(Service::Nobody);
+    for _ in 0..7 {
+        let conn = rig.accept();
+        rig.send(conn, &handshake(SessionId::NONE, &[0; 16], 10_000));
+    }
+    rig.tick();
+    rig.tick();
+    let counts =
+        rig.mail().into_iter().filter_map(|mail| if let ToReplica::TurnedAway(n) = mail { Some(n) } else { None });
+    assert_eq!(counts.collect::<Vec<_>>(), [7]);
+}
