@@ -81,7 +81,7 @@ impl Leader {
             }
         }
         if self.stage < Stage::Established && !self.learners.servers().any(|(_, server)| server == voter) {
-            self.sought.get_or_insert((voter, now));
+            self.before.sought.get_or_insert((voter, now));
         }
         let waited_ms = now.millis_since(self.stage_since);
         if self.stage == Stage::Gathering
@@ -96,9 +96,12 @@ impl Leader {
     /// Whether a voter has looked for a leader for long, and does not come. It would if a quorum told it of this one, so those that
     /// this one waits for are not slow, but gone.
     pub(super) fn is_sought_in_vain(&mut self, now: Instant) -> bool {
-        self.sought.take_if(|(voter, _)| self.learners.servers().any(|(_, server)| server == *voter));
+        self.before.sought.take_if(|(voter, _)| self.learners.servers().any(|(_, server)| server == *voter));
         self.stage < Stage::Established
-            && self.sought.is_some_and(|(_, since)| now.millis_since(since.max(self.stage_since)) > self.gather_ms_max)
+            && self
+                .before
+                .sought
+                .is_some_and(|(_, since)| now.millis_since(since.max(self.stage_since)) > self.gather_ms_max)
     }
 
     /// Our own acceptedEpoch is durable: the others may be asked for their promise.

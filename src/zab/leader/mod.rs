@@ -116,6 +116,8 @@ pub struct Elected {
 #[derive(Debug)]
 struct Before {
     electors: BTreeSet<ServerId>,
+    /// Since when a voter looks for a leader and has not come here.
+    sought: Option<(ServerId, Instant)>,
     accepted: i64,
     current: i64,
     last: Zxid,
@@ -144,8 +146,6 @@ pub struct Leader {
     joined: BTreeSet<ServerId>,
     /// Voters that have found a better leader since they voted, or have a newer history.
     lost: BTreeSet<ServerId>,
-    /// Since when a voter looks for a leader and has not come here.
-    sought: Option<(ServerId, Instant)>,
     /// Voters that have promised the epoch, this server included.
     promised: BTreeSet<ServerId>,
     outstanding: VecDeque<Outstanding>,
@@ -183,12 +183,11 @@ impl Leader {
             stage_since: now,
             epoch: announced.unwrap_or(accepted + 1),
             is_announced: announced.is_some(),
-            before: Before { electors: elected.by, accepted, current, last },
+            before: Before { electors: elected.by, sought: None, accepted, current, last },
             promised_elsewhere: 0,
             learners: Learners::new(limits, now),
             joined: BTreeSet::from([me]),
             lost: BTreeSet::new(),
-            sought: None,
             promised: BTreeSet::new(),
             outstanding: VecDeque::new(),
             packets: Chunks::default(),
