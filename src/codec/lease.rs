@@ -6,13 +6,15 @@ use super::{Reader, Writer};
 use crate::base::{SessionId, Zxid};
 
 /// Each side tells the other how old its knowledge is.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Terms {
     /// In a question: the learner has reported all that its clients had sent so long ago. In an answer: a quorum followed the
     /// leader so long ago.
     pub age_ms: u64,
     /// A member that knows no leases may be serving clients: behind the learner, or anywhere in the ensemble.
     pub is_mixed: bool,
+    /// In an answer: a session has expired that the learner does not know of yet, so its reports may have come too late.
+    pub is_behind_expiry: bool,
 }
 
 const QUESTION_BYTES: usize = 12;
@@ -32,6 +34,7 @@ impl Terms {
         let w = &mut Writer(&mut data);
         w.i32(i32::try_from(self.age_ms).unwrap_or(i32::MAX));
         w.bool(self.is_mixed);
+        w.bool(self.is_behind_expiry);
         Packet::with(PacketKind::Revalidate, Zxid::NONE, data.into())
     }
 
@@ -46,7 +49,11 @@ impl Terms {
 
     fn read(data: &[u8], usual: usize) -> Option<Terms> {
         let r = &mut Reader::new(data.get(usual..).filter(|_| data.starts_with(&[0; 8]))?);
-        Some(Terms { age_ms: u64::try_from(r.i32().ok()?).ok()?, is_mixed: r.bool().ok()? })
+        Some(Terms {
+            age_ms: u64::try_from(r.i32().ok()?).ok()?,
+            is_mixed: r.bool().ok()?,
+            is_behind_expiry: r.bool().ok()?,
+        })
     }
 }
 
@@ -56,7 +63,7 @@ mod tests {
 
     #[test]
     fn others_read_a_question_about_a_session_that_does_not_exist() {
-        let terms = Terms { age_ms: 70, is_mixed: true };
+        let terms = Terms { age_ms: 70, is_mixed: true, is_behind_expiry: false };
         let (question, answer) = (terms.question().data.unwrap(), terms.answer().data.unwrap());
         assert_eq!((Terms::of_question(&question), Terms::of_answer(&answer)), (Some(terms), Some(terms)));
         assert_eq!(Revalidate::decode(&question).unwrap().session, SessionId::NONE);

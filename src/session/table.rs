@@ -248,6 +248,25 @@ impl SessionTable {
         self.buckets.clear();
     }
 
+    /// Of the sessions whose bucket ended by `heard_through`, those `in_doubt` move to the bucket of `now`. It is given the owner
+    /// and the timeout in milliseconds.
+    pub(crate) fn hold_back(
+        &mut self,
+        heard_through: Instant,
+        now: Instant,
+        in_doubt: impl Fn(Option<Owner>, u64) -> bool,
+    ) {
+        let due =
+            self.buckets.iter().take_while(|(end, _)| end.get() <= heard_through.millis()).flat_map(|(_, ids)| ids);
+        let is_held = |id: &SessionId| {
+            let session = &self.sessions[id];
+            in_doubt(session.owner, session.live_timeout_ms.max(session.told_timeout_ms).max(0) as u64)
+        };
+        for id in due.copied().filter(is_held).collect::<Vec<_>>() {
+            self.extend(id, self.deadline(now, 0));
+        }
+    }
+
     /// Takes the next session whose bucket ended by `heard_through` (heard time), in order of their deadlines, and marks it
     /// closing. It stays in the table until [`SessionTable::close`].
     pub fn next_expired(&mut self, heard_through: Instant) -> Option<SessionId> {

@@ -234,9 +234,9 @@ fn with_the_other_voter_back_the_two_decide_again() {
     leader.propose([(zxid, bytes::Bytes::from_static(b"one"))], &mut out);
     leader.on_own_durable(&Durable::of(zxid), &mut out);
     leader.on_tick(at(450), &mut out);
-    assert!(!asks(&out), "it is on its way in");
     leader.on_oracle(true, at(450), &mut out);
-    assert_eq!(leader.outstanding_count(), 1, "nobody asked for this answer");
+    assert_eq!(leader.outstanding_count(), 1, "it is on its way in");
+    assert_eq!(leader.led(), at(450), "until then clients are served on the oracle's word");
     say(&mut leader, 2, &Packet::bare(PacketKind::Ack, Zxid(1 << 32)), at(450));
     let effects = say(&mut leader, 2, &Packet::bare(PacketKind::Ack, zxid), at(450));
     leader.commit(&mut out);

@@ -434,7 +434,7 @@ impl Stage {
                     end(vote.zxid),
                     vote.peer_epoch
                 );
-                let is_question = vote.peer_epoch == i64::MAX;
+                let is_question = vote.election_epoch == 0 && vote.peer_epoch == 1;
                 if is_looking(&vote) && is_voter && !is_question && self.actors[member - 1].vote != text {
                     self.telling.tell(member, &text);
                     self.actor(member).vote = text;

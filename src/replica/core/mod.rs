@@ -183,7 +183,7 @@ impl Core {
     /// Time passes on a lone server.
     pub fn on_tick(&mut self, now: Now, out: &mut Effects) {
         self.hearing.advance(now.mono);
-        self.expire_sessions(0, now);
+        self.expire_sessions(self.hearing.confirmed(), now);
         if !self.restore.is_under_way() {
             self.reap(now);
         }

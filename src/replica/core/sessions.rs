@@ -144,14 +144,13 @@ impl Core {
         }
     }
 
-    /// Ends the sessions whose silence every shard has confirmed. Other members' news are `late_ms` behind.
-    pub fn expire_sessions(&mut self, late_ms: u64, now: Now) {
+    /// Ends the sessions whose silence is over by `through`, in hearing time. Every shard has confirmed that much.
+    pub fn expire_sessions(&mut self, through: Instant, now: Now) {
         if self.failed {
             return;
         }
         // Thousands may fall silent together, and each may own thousands of znodes: some end in this tick, others in the next.
         let mut left = self.settings.znodes_at_once;
-        let through = self.hearing.confirmed().min(self.hearing.now().minus_ms(late_ms));
         while left > 0
             && let Some(session) = self.sessions.next_expired(through)
         {

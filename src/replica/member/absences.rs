@@ -1,7 +1,8 @@
 //! What the log says while a member has no leader: who is missing, and how many clients it could not take.
 
+use super::links::Use;
 use super::{Member, Role};
-use crate::base::Instant;
+use crate::base::{Instant, LinkId, PeerAddress};
 
 const EVERY_MS: u64 = 5_000;
 
@@ -13,12 +14,22 @@ pub struct Absences {
     /// Since when this member is in no epoch.
     since: Option<Instant>,
     said: Instant,
+    /// Why its last role has ended, and why the last dial to a leader has failed.
+    pub last_end: String,
+    last_dial: Option<String>,
     /// Clients since the last line about them.
     pub turned_away: u64,
     counted_since: Option<Instant>,
 }
 
 impl Member {
+    pub fn on_dial_failed(&mut self, link: LinkId, why: &str) {
+        match self.links.get(link) {
+            Some(Use::Leader) => self.voting.absences.last_dial = Some(why.to_owned()),
+            _ => self.voting.mesh.on_dial_failed(link, why),
+        }
+    }
+
     pub fn tick_absences(&mut self, now: Instant) {
         let (is_in_epoch, absences) = (self.is_in_epoch(), &mut self.voting.absences);
         if absences.turned_away > 0 && now.millis_since(*absences.counted_since.get_or_insert(now)) >= EVERY_MS {
@@ -31,19 +42,43 @@ impl Member {
             );
         }
         if is_in_epoch {
-            absences.since = None;
+            (absences.since, absences.last_dial) = (None, None);
             return;
         }
         let since = *absences.since.get_or_insert(now);
-        let has_asked_all = matches!(self.role, Role::Looking) && now.millis_since(self.voting.since) >= ANSWER_MS;
-        if has_asked_all && now.millis_since(absences.said.max(since)) >= EVERY_MS {
-            absences.said = now;
-            tracing::warn!(
-                code = "RK3110",
-                "no quorum for {} s: {}",
-                now.millis_since(since) / 1000,
-                self.roll_call(now)
-            );
+        if now.millis_since(absences.said.max(since)) >= EVERY_MS
+            && let Some(why) = self.lack(now)
+        {
+            self.voting.absences.said = now;
+            tracing::warn!(code = "RK3110", "no quorum for {} s: {why}", now.millis_since(since) / 1000);
+        }
+    }
+
+    /// `None`: it is too early to say, or a synchronization is under way.
+    fn lack(&self, now: Instant) -> Option<String> {
+        let (voting, view) = (&self.voting, &self.settings.view);
+        let before = Some(&voting.absences.last_end).filter(|it| !it.is_empty());
+        let before = before.map(|why| format!("; the last role has ended because {why}")).unwrap_or_default();
+        match &self.role {
+            Role::Looking if now.millis_since(voting.since) >= ANSWER_MS => Some(self.roll_call(now)),
+            Role::Resting if self.stalls.stands_still() => Some("this server waits for its own disk".to_owned()),
+            Role::Following(following) if following.epoch() < 0 => {
+                let why = voting.absences.last_dial.as_deref().unwrap_or("no answer");
+                let (leader, at) = (following.leader(), listed(following.dialling.addresses()));
+                Some(format!(
+                    "an election has succeeded, but server {leader} ({at}) does not take this one: {why}{before}"
+                ))
+            }
+            Role::Leading(leader) if !leader.is_synchronizing() => {
+                let at = listed(&self.settings.own().quorum_addresses());
+                let others: Vec<String> =
+                    view.voters().filter(|id| *id != self.settings.me).map(|id| id.to_string()).collect();
+                Some(format!(
+                    "this server is elected, but of the servers {} none comes to {at}{before}",
+                    others.join(", ")
+                ))
+            }
+            _ => None,
         }
     }
 
@@ -55,10 +90,13 @@ impl Member {
             answering += usize::from(absence.is_none());
             let has_no_vote = voting.election.is_without_history(member.id);
             if let Some(why) = absence.or(has_no_vote.then_some("it has no history to vote with")) {
-                let addresses: Vec<String> = member.election_addresses().iter().map(ToString::to_string).collect();
-                notes += &format!("; server {} ({}): {why}", member.id, addresses.join(", "));
+                notes += &format!("; server {} ({}): {why}", member.id, listed(&member.election_addresses()));
             }
         }
         format!("{answering} of {} voters answer{notes}", view.voters().count())
     }
+}
+
+fn listed(addresses: &[PeerAddress]) -> String {
+    addresses.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
 }

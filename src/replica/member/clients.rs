@@ -147,11 +147,7 @@ impl Member {
         }
         self.expire_local_sessions(turn);
         if self.orders() {
-            let (leader, before) = (self.role.leader(), turn.core.last_proposed);
-            turn.core.expire_sessions(leader.learners().report_age_ms(), turn.now);
-            if turn.core.last_proposed > before {
-                leader.note_expiry(turn.core.last_proposed);
-            }
+            self.expire_the_silent(turn);
         }
     }
 }

@@ -52,6 +52,10 @@ impl Dialling {
         Dialling { to, tries: 0, next: Some(first), deadline: first.plus_ms(budget_ms) }
     }
 
+    pub fn addresses(&self) -> &[PeerAddress] {
+        &self.to
+    }
+
     /// The server to dial now, and the attempt's timeout in milliseconds.
     pub fn take_due(&mut self, now: Instant) -> Option<(Vec<PeerAddress>, u64)> {
         self.next.take_if(|at| *at <= now)?;
@@ -180,7 +184,7 @@ impl Member {
         let (now, following) = (turn.now.mono, self.role.following());
         // Apache's leaders may stand still for a collection of garbage, and would wait for this server until initLimit. Their
         // kernel takes a call all the same.
-        let is_mixed = self.leases.is_mixed == Some(true) && !following.learner.is_dialling();
+        let is_mixed = self.leases.has_met_foreigner && !following.learner.is_dialling();
         let patience_ms = if is_mixed { self.settings.sync_ms() } else { ASK_EVERY_MS };
         if following.is_live() || following.learner.silent_ms(now) < patience_ms {
             following.vigil.unanswered = 0;

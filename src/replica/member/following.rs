@@ -52,6 +52,8 @@ pub struct Following {
     /// Pings that are not answered yet. An answer tells the leader that its list of servers is on this disk.
     pings: Vec<Zxid>,
     began: Instant,
+    /// Sessions that observers have asked this server to open, until their transactions come.
+    pub opening: BTreeMap<SessionId, LinkId>,
     pub questions: Questions,
     pub vigil: Vigil,
 }
@@ -74,6 +76,7 @@ impl Following {
             designated: None,
             pings: Vec::new(),
             began: now,
+            opening: BTreeMap::new(),
             questions: Questions::default(),
             vigil: Vigil::default(),
         }
@@ -231,6 +234,9 @@ impl Member {
                 if let Some(Answer { to, .. }) = &answer {
                     core.sessions.set_owner(header.session, Some(Owner::Conn(*to)));
                 }
+                if let Some(link) = self.role.following().opening.remove(&header.session) {
+                    core.sessions.set_owner(header.session, Some(Owner::Learner(link)));
+                }
                 upgraded = self.finish_upgrade(header.session, core).then_some(header.session);
             }
             Txn::CloseSession { .. } => {
@@ -241,6 +247,7 @@ impl Member {
                 answer = answer.or(owner.map(|to| Answer { to, kind: AnswerKind::Hangup }));
             }
             Txn::Reconfig { .. } => self.on_view_logged(turn),
+            Txn::Error { .. } if header.cxid.0 == 0 => _ = self.role.following().opening.remove(&header.session),
             _ => {}
         }
         turn.core.waiting.push(Entry { zxid, changes, answer });

@@ -294,12 +294,10 @@ impl Member {
             Asker::Client(origin) => origin,
             Asker::Observer(link) => return self.observer_renewed(link, (session, timeout_ms), valid, core),
         };
-        // Apache's leader calls its own local sessions valid, too.
-        let may_be_local = self.settings.local_sessions && self.role.learner().is_led_by_foreigner();
         match (valid, core.sessions.contains(session)) {
             (true, true) => {}
             // Behind the commit of its end, which Apache's leader does not wait for.
-            (_, false) if !valid || may_be_local => return core.answer(origin, AnswerKind::Refused),
+            (false, false) => return core.answer(origin, AnswerKind::Refused),
             // This server has not heard of its beginning or its end yet. The client asks again.
             _ => return core.answer_now(origin, AnswerKind::Hangup, turn.out),
         }

@@ -40,7 +40,7 @@ impl Member {
         };
         let (views, limits) = (self.views(), settings.learner_limits());
         let mut leader = self.steps.leader(|out| Leader::new(elected, views, limits, turn.now.mono, out));
-        leader.set_after_mixed(self.leases.is_mixed != Some(false));
+        leader.set_after_mixed(!self.leases.all_lease);
         self.role = Role::Leading(Box::new(leader));
         self.vain_terms += 1;
         self.rollover.used_up_since = None;
@@ -211,7 +211,7 @@ impl Member {
         let (leader, answer) = (self.role.leader(), Revalidated { session, valid }.packet());
         // An end may not be committed yet, and a leader that has been replaced does not know the newest sessions.
         self.steps.leader(|out| match valid {
-            true => leader.answer_behind(link, Zxid::ZERO, &answer, out),
+            true => leader.answer_in_turn(link, &answer, out),
             false => leader.confirm(link, &answer, out),
         });
     }

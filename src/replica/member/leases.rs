@@ -34,9 +34,13 @@ pub struct Leases {
     shortest_ms: Option<i32>,
     /// What the shards were told last: a quorum followed the leader then.
     led: Instant,
-    /// Whether members that know no leases serve clients in this ensemble; `None` until an epoch has shown it.
-    pub is_mixed: Option<bool>,
-    /// When the sessions in doubt were last given more time (`doubts.rs`).
+    /// The last epoch has shown that all members which may be serving clients know leases.
+    pub all_lease: bool,
+    /// In that epoch this member has had to do with one that knows none.
+    pub has_met_foreigner: bool,
+    /// Until when members may have served under an earlier leader than this one (`doubts.rs`).
+    pub past_until: Instant,
+    /// When an observer master has last spoken for lost observers.
     pub vouched: Instant,
 }
 
@@ -110,8 +114,9 @@ impl Member {
         }
         let observers = following.master.as_ref().map(|master| master.learners());
         let terms = Terms {
-            age_ms: now.millis_since(self.leases.all_through()).max(observers.map_or(0, |it| it.report_age_ms())),
+            age_ms: now.millis_since(self.leases.all_through()).max(observers.map_or(0, |it| it.oldest_report_ms())),
             is_mixed: observers.is_some_and(|it| it.are_mixed()),
+            is_behind_expiry: false,
         };
         following.questions.unanswered.push_back(Question { at: now, through: self.leases.through.clone(), observer });
         if observer.is_none() {
@@ -125,18 +130,20 @@ impl Member {
         let following = self.role.following();
         let Some(Question { at, through, observer }) = following.questions.unanswered.pop_front() else { return };
         // Others answer as long as they take themselves for the leader. Their successor waits for as long.
-        let terms = following.learner.terms().unwrap_or(Terms { age_ms: 0, is_mixed: true });
+        let terms = following.learner.terms().unwrap_or(Terms { is_mixed: true, ..Terms::default() });
+        let is_foreign = following.learner.is_led_by_foreigner();
         // Their observer masters pass the question on at once, but what they have heard only every half tick.
         let is_second_hand = following.leader() != self.voting.election.vote().leader;
-        let lag_ms =
-            if is_second_hand && following.learner.is_led_by_foreigner() { self.settings.tick_ms * 5 / 8 } else { 0 };
+        let lag_ms = if is_second_hand && is_foreign { self.settings.tick_ms * 5 / 8 } else { 0 };
         if let Some(link) = observer {
             let learners = following.master().learners_mut();
             self.steps.hear::<MasterEffect, _>(|out| learners.grant(link, terms, out));
         }
-        (self.leases.is_mixed, self.leases.led) =
-            (Some(terms.is_mixed), self.leases.led.max(at.minus_ms(terms.age_ms)));
-        self.tell_leases(|shard| through[shard].minus_ms(lag_ms), turn);
+        (self.leases.all_lease, self.leases.has_met_foreigner) = (!terms.is_mixed, is_foreign);
+        self.leases.led = self.leases.led.max(at.minus_ms(terms.age_ms));
+        let reported =
+            |shard: usize| if terms.is_behind_expiry { Instant::default() } else { through[shard].minus_ms(lag_ms) };
+        self.tell_leases(reported, turn);
     }
 
     /// A leader's shards hear when a quorum has answered again. It knows what they have heard before it ends any session.

@@ -57,6 +57,9 @@ impl Member {
             // that answer in the right order.
             request.op = OpCode::Error.code();
         }
+        if is_upgrade {
+            self.role.following().opening.insert(session, link);
+        }
         let learner = self.role.learner();
         self.steps.learner(|out| learner.forward(&request, &ids, out));
     }

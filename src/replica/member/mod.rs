@@ -166,7 +166,7 @@ pub struct Member {
     dice: Dice,
     /// When this server last had a role, or began.
     idle_since: Instant,
-    /// An observer that lost its leader does not look for another one before this.
+    /// This server does not look for a leader before this.
     rests_until: Instant,
 }
 

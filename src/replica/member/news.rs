@@ -150,7 +150,7 @@ impl Member {
         self.look_when_at_rest(turn);
         self.carry_out(turn);
         self.tick_absences(now);
-        self.vouch_for_the_unheard(turn);
+        self.vouch_for_lost_observers(turn);
         self.expire_sessions(turn);
         if self.orders() && !turn.core.restore.is_under_way() {
             turn.core.reap(turn.now);

@@ -38,6 +38,7 @@ impl Member {
             self.rests_until = turn.now.mono.plus_ms(delay_ms);
         }
         self.voting.timeline.on_lost(why, turn.now);
+        why.clone_into(&mut self.voting.absences.last_end);
         self.end_role(turn);
         self.hang_up_on_all(turn);
         turn.core.give_up_publishing(turn.out);
@@ -70,7 +71,6 @@ impl Member {
         self.voting.asked = None;
         self.voting.election.resign();
         self.voting.mesh.set_looking(false);
-        self.stalls.avoids_reading = false;
         let links: Vec<LinkId> = self.links.of_role();
         links.into_iter().for_each(|link| self.close_link(link, turn.out));
     }
@@ -129,6 +129,7 @@ impl Member {
     /// The epoch has begun for this server, so its elections were a success.
     pub fn note_available(&mut self, epoch: i64, turn: &mut Turn<'_>) {
         (self.vain_terms, self.masters.vain, self.stalls.terms) = (0, 0, 0);
+        self.stalls.avoids_reading = false;
         let gone_ms = turn.now.mono.millis_since(self.idle_since);
         self.voting.timeline.on_epoch(epoch, self.voting.election.vote().leader, gone_ms, turn.now);
         let metrics = &mut turn.core.watch.metrics;

@@ -1,5 +1,7 @@
 //! Whether this member's own disk moves. One that stands still must not hold up the others, nor be counted on by an operator.
 
+use std::collections::BTreeSet;
+
 use super::{Member, Role, Turn};
 use crate::base::{Instant, LinkId};
 
@@ -8,6 +10,9 @@ const STALL_MS: u64 = 1_000;
 
 /// A longer time between two ticks was a pause of this server: the disk's answer may be waiting.
 const STEP_MAX_MS: u64 = 150;
+
+/// A server that has given up for its disk lets the others elect first.
+const STAND_BACK_MS: u64 = 500;
 
 const WARN_EVERY_MS: u64 = 5_000;
 
@@ -19,7 +24,9 @@ pub struct Stalls {
     pub files_ms: u64,
     /// The journal is read for a learner; `None` while nothing is asked.
     pub reading_ms: Option<u64>,
-    /// Learners of this role get snapshots, which need no disk.
+    /// Learners for whom nothing has been read yet.
+    pub unread: BTreeSet<LinkId>,
+    /// Learners get snapshots, which need no disk, until the next epoch has begun.
     pub avoids_reading: bool,
     /// Terms given up for the disk since the last epoch. Each doubles the patience: all disks may be that slow.
     pub terms: u32,
@@ -46,6 +53,7 @@ impl Member {
             if core.journal.is_writing() && core.past.is_same() { stalls.journal_ms + step_ms } else { 0 };
         stalls.files_ms = if writes_files { stalls.files_ms + step_ms } else { 0 };
         stalls.reading_ms = stalls.reading_ms.filter(|_| !self.stretches.is_empty()).map(|ms| ms + step_ms);
+        stalls.unread.retain(|link| self.stretches.contains(link));
         if stalls.longest_ms() / WARN_EVERY_MS > before_ms / WARN_EVERY_MS {
             let disk = if stalls.files_ms > STALL_MS { "dataDir" } else { "dataLogDir" };
             let (waited_ms, state) = (stalls.longest_ms(), self.state_name());
@@ -67,13 +75,14 @@ impl Member {
         let is_needed = !self.settings.view.has_quorum_of(|id| id != me);
         if !leader.is_established() && !is_needed && stalls.files_ms > STALL_MS << stalls.terms.min(16) {
             stalls.terms += 1;
+            self.rests_until = turn.now.mono.plus_ms(STAND_BACK_MS);
             return self.leave_role("this server's disk does not take the new epoch", turn);
         }
         let is_urgent = !leader.is_established() || stalls.stands_still();
         if is_urgent && stalls.reading_ms.is_some_and(|ms| ms > STALL_MS) {
             stalls.avoids_reading = true;
             let links: Vec<LinkId> = self.stretches.iter().copied().collect();
-            links.into_iter().for_each(|link| self.give_up_stretch(link));
+            links.into_iter().for_each(|link| self.give_up_stretch(link, turn));
         }
     }
 }

@@ -95,6 +95,7 @@ impl Member {
             return true;
         }
         self.stretches.insert(link);
+        self.stalls.unread.insert(link);
         self.stalls.reading_ms.get_or_insert(0);
         // ZK: ZKDatabase.calculateTxnLogSizeLimit, where 0 is no limit.
         let snapshot_bytes = stream::bytes(&core.tree, core.sessions.iter().count());
@@ -126,6 +127,7 @@ impl Member {
             return; // The learner has gone meanwhile.
         }
         self.stalls.reading_ms = None;
+        self.stalls.unread.remove(&link);
         if !matches!(news, StretchNews::Proven { .. } | StretchNews::Chunk { is_last: false, .. }) {
             self.stretches.remove(&link);
         }
@@ -152,8 +154,13 @@ impl Member {
         }
     }
 
-    /// The learner comes again.
-    pub fn give_up_stretch(&mut self, link: LinkId) {
+    /// The learner gets a snapshot instead. If it has been sent a part already, it has to come again for that.
+    pub fn give_up_stretch(&mut self, link: LinkId, turn: &mut Turn<'_>) {
+        if self.stalls.unread.contains(&link) {
+            turn.out.stretches.push(StretchEffect::Forget { link });
+            return self
+                .pass_stretch_on(StretchNews::Refused { link, why: "the journal is slow to read".into() }, turn);
+        }
         let learners = self.role.learners();
         self.steps.hear::<MasterEffect, _>(|out| learners.drop_link(link, "this server's disk does not answer", out));
     }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::{Member, Role, Turn};
-use crate::base::{Instant, LinkId, ServerId};
+use crate::base::{Instant, ServerId};
 use crate::journal::Durable;
 use crate::mail::Service;
 use crate::mail::metrics::Basic;
@@ -116,10 +116,6 @@ impl Member {
     pub fn tick_looking(&mut self, now: Instant) {
         let question = self.voting.election.question();
         self.steps.hear(|out| self.voting.mesh.ask_the_silent(&question, now, &mut self.links.ids, out));
-    }
-
-    pub fn on_dial_failed(&mut self, link: LinkId, why: &str) {
-        self.voting.mesh.on_dial_failed(link, why);
     }
 
     #[cfg(test)]

@@ -35,7 +35,7 @@ fn apaches_answer(session: SessionId) -> Packet {
 
 #[test]
 fn a_lease_counts_from_the_question_whoever_answers() {
-    let ours = Terms { age_ms: 30, is_mixed: false }.answer();
+    let ours = Terms { age_ms: 30, ..Terms::default() }.answer();
     for (answer, age_ms) in [(apaches_answer(SessionId::NONE), 0), (ours, 30)] {
         let mut rig = Rig::new(member());
         rig.ms = 1_000;
@@ -90,7 +90,7 @@ fn lead_an_observer(word: &Packet) -> (Rig, LinkId) {
 #[test]
 fn a_session_outlives_the_time_for_which_its_silent_member_may_serve_it() {
     let pong = Packet::with(PacketKind::Ping, Zxid(ONE), Bytes::new());
-    let question = Terms { age_ms: 0, is_mixed: false }.question();
+    let question = Terms::default().question();
     // It is dropped after syncLimit, and Apache's notices that after as long again.
     for (word, serves_ms) in [(question, 1_000), (pong, 2 * SYNC_TICKS * TICK_MS)] {
         let (mut rig, _) = lead_an_observer(&word);
@@ -103,7 +103,7 @@ fn a_session_outlives_the_time_for_which_its_silent_member_may_serve_it() {
 
 #[test]
 fn a_leader_says_not_valid_behind_the_commit() {
-    let (mut rig, link) = lead_an_observer(&Terms { age_ms: 0, is_mixed: false }.question());
+    let (mut rig, link) = lead_an_observer(&Terms::default().question());
     rig.landing = Some(Vec::new());
     let close = Forwarded { session: SessionId(77), cxid: Xid(1), op: -11, body: Bytes::new() };
     rig.say(link, &Packet::with(PacketKind::Request, Zxid::NONE, close.encode()));
@@ -131,7 +131,7 @@ fn a_follower_shows_only_what_is_on_its_disk_and_says_when_that_stands_still() {
     assert_eq!(shown(&mut rig), (Some(Zxid(ONE + 1)), None));
     for _ in 0..25 {
         pass(&mut rig, 50);
-        rig.say(link, &Terms { age_ms: 0, is_mixed: false }.answer());
+        rig.say(link, &Terms::default().answer());
     }
     assert_eq!(
         (rig.replica.service(), shown(&mut rig).1),
@@ -139,4 +139,33 @@ fn a_follower_shows_only_what_is_on_its_disk_and_says_when_that_stands_still() {
     );
     rig.land();
     assert_eq!(shown(&mut rig), (None, None));
+}
+
+#[test]
+fn a_member_that_is_silent_now_and_then_does_not_keep_a_dead_session_alive() {
+    let (mut rig, link) = lead_an_observer(&Terms::default().question());
+    pass(&mut rig, 1_500);
+    let open =
+        Forwarded { session: SessionId(78), cxid: Xid(0), op: -10, body: 2_000i32.to_be_bytes().to_vec().into() };
+    rig.say(link, &Packet::with(PacketKind::Request, Zxid::NONE, open.encode()));
+    for _ in 0..5 {
+        pass(&mut rig, 500);
+        rig.say(link, &Terms::default().question());
+    }
+    pass(&mut rig, 100);
+    assert_eq!(rig.replica.live_sessions(), []);
+}
+
+#[test]
+fn a_lease_is_renewed_while_a_sync_waits_for_the_disk() {
+    let (mut rig, link) = lead_an_observer(&Terms::default().question());
+    pass(&mut rig, 50);
+    rig.landing = Some(Vec::new());
+    for (op, body) in [(-11, Vec::new()), (9, b"\0\0\0\x01/".to_vec())] {
+        let request = Forwarded { session: SessionId(77), cxid: Xid(1), op, body: body.into() };
+        rig.say(link, &Packet::with(PacketKind::Request, Zxid::NONE, request.encode()));
+    }
+    rig.sent_raw(link);
+    rig.say(link, &Terms::default().question());
+    assert_eq!(rig.sent(link), [Terms::default().answer()]);
 }

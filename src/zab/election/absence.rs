@@ -33,7 +33,6 @@ impl Election {
             leader: self.me,
             zxid: Zxid::NONE,
             election_epoch: 0,
-            // Above 0, or a newcomer would take this server for an empty one.
             peer_epoch: QUESTION_EPOCH,
             version: Notification::VERSION,
             config: Some(self.config_said()),
@@ -54,8 +53,8 @@ impl Election {
     }
 }
 
-/// No epoch is so high.
-const QUESTION_EPOCH: i64 = i64::MAX;
+/// With 0 a newcomer would take this server for an empty one. With more, Apache's members would put off their decision for it.
+const QUESTION_EPOCH: i64 = 1;
 
 pub(super) fn is_question(said: &Notification) -> bool {
     (said.state, said.zxid, said.election_epoch, said.peer_epoch) == (PeerState::Looking, Zxid::NONE, 0, QUESTION_EPOCH)

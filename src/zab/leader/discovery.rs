@@ -80,8 +80,8 @@ impl Leader {
                 return self.abdicate("the voters it needs have found a better leader".into(), out);
             }
         }
-        if self.stage < Stage::Established && !self.learners.servers().any(|(_, server)| server == voter) {
-            self.before.sought.get_or_insert((voter, now));
+        if self.is_sought_in_vain(voter, now) {
+            return self.abdicate("the voters it waits for are silent, and others look for a leader".into(), out);
         }
         let waited_ms = now.millis_since(self.stage_since);
         if self.stage == Stage::Gathering
@@ -93,15 +93,16 @@ impl Leader {
         }
     }
 
-    /// Whether a voter has looked for a leader for long, and does not come. It would if a quorum told it of this one, so those that
-    /// this one waits for are not slow, but gone.
-    pub(super) fn is_sought_in_vain(&mut self, now: Instant) -> bool {
-        self.before.sought.take_if(|(voter, _)| self.learners.servers().any(|(_, server)| server == *voter));
-        self.stage < Stage::Established
-            && self
-                .before
-                .sought
-                .is_some_and(|(_, since)| now.millis_since(since.max(self.stage_since)) > self.gather_ms_max)
+    /// Whether this voter has looked for a leader for long, and does not come. It would if a quorum told it of this one, so those
+    /// that this one waits for are not slow, but gone.
+    fn is_sought_in_vain(&mut self, voter: ServerId, now: Instant) -> bool {
+        if self.stage >= Stage::Established || self.learners.servers().any(|(_, server)| server == voter) {
+            return false;
+        }
+        let (since, patience_ms) = (*self.before.sought.entry(voter).or_insert(now), self.gather_ms_max / 2);
+        let heard = self.learners.now();
+        now.millis_since(since) > patience_ms
+            && !self.has_quorum_with(|link| heard.millis_since(link.heard) <= patience_ms)
     }
 
     /// Our own acceptedEpoch is durable: the others may be asked for their promise.

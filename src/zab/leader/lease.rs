@@ -55,7 +55,7 @@ impl Leader {
     }
 
     /// Whether a member that knows no leases may be serving clients anywhere.
-    fn is_mixed(&self) -> bool {
+    pub(crate) fn is_mixed(&self) -> bool {
         self.tenure.is_after_mixed || self.learners.are_mixed()
     }
 
@@ -73,7 +73,9 @@ impl Leader {
             self.tenure.rounds.push_back((self.learners.round(), now));
             self.renew();
         }
-        self.ask_oracle(out);
+        if self.is_alone() || self.serves_alone() {
+            self.put_to_oracle(out);
+        }
     }
 
     pub(super) fn renew(&mut self) {
@@ -83,22 +85,23 @@ impl Leader {
         }
     }
 
-    /// A learner asks for a lease. It must hear of every expiry first: it takes the answer to mean that its reports have counted.
+    /// A learner asks for a lease. The answer waits for nothing.
     pub(super) fn grant(&mut self, link: LinkId, asked: Terms, now: Instant, out: &mut Vec<LeaderEffect>) {
         self.learners.on_question(link, asked);
         let Some(state) = self.learners.get(link) else { return };
         // It has followed when it asked, which is what its lease counts from.
         let is_enough = self.is_quorum(state.votes.then_some(state.server), |_| false);
         let age_ms = if is_enough { 0 } else { now.micros_since(self.tenure.led).div_ceil(1000) };
-        let answer = Terms { age_ms, is_mixed: self.is_mixed() }.answer();
-        self.answer_behind(link, self.tenure.last_expiry, &answer, out);
+        let last = self.tenure.last_expiry;
+        let is_behind_expiry = last > self.last_committed || state.syncs.holds_up(last);
+        self.learners.grant(link, Terms { age_ms, is_mixed: self.is_mixed(), is_behind_expiry }, out);
     }
 
-    /// Sends `answer` when the learner has been told of the commit of `through`, and behind all answers before it.
-    pub(crate) fn answer_behind(&mut self, link: LinkId, through: Zxid, answer: &Packet, out: &mut Vec<LeaderEffect>) {
+    /// Apache's observer masters need the answers about sessions in the order of their questions.
+    pub(crate) fn answer_in_turn(&mut self, link: LinkId, answer: &Packet, out: &mut Vec<LeaderEffect>) {
         match self.learners.get_mut(link) {
-            Some(state) if through > self.last_committed || !state.syncs.is_empty() => {
-                state.syncs.answer(through, None, answer.to_bytes());
+            Some(state) if !state.is_ours && !state.syncs.is_empty() => {
+                state.syncs.answer(Zxid::ZERO, None, answer.to_bytes())
             }
             _ => self.learners.send(link, answer, out),
         }
@@ -114,7 +117,7 @@ impl Leader {
         }
         let now = self.learners.now();
         let is_heard = |link: &Link| link.reports.is_foreign() || now.millis_since(link.heard) <= HEARD_MS;
-        if self.is_alone() || self.has_quorum_with(|link| link.stage == LinkStage::Live && is_heard(link)) {
+        if self.serves_alone() || self.has_quorum_with(|link| link.stage == LinkStage::Live && is_heard(link)) {
             self.tenure.heard = now;
         } else if now.millis_since(self.tenure.heard) <= QUORUM_WAIT_MS {
         } else if self.has_oracle() {

@@ -9,7 +9,7 @@
 
 use super::{Leader, LeaderEffect, Stage};
 use crate::base::{Instant, Zxid};
-use crate::zab::learners::LinkStage;
+use crate::zab::learners::{Link, LinkStage};
 
 /// What is known of the oracle.
 #[derive(Debug)]
@@ -60,7 +60,19 @@ impl Leader {
 
     /// Asks the oracle: something waits for a quorum, and there can be none.
     pub(super) fn ask_oracle(&mut self, out: &mut Vec<LeaderEffect>) {
-        if self.is_alone() && self.oracle.asked.is_none() && self.stage != Stage::Over {
+        if self.is_alone() {
+            self.put_to_oracle(out);
+        }
+    }
+
+    /// Whether clients are served on the oracle's word. That is also so while the other voter is synchronized.
+    pub(super) fn serves_alone(&self) -> bool {
+        let follows = |(_, link): (_, &Link)| link.votes && link.stage == LinkStage::Live;
+        self.is_established() && self.has_oracle() && !self.learners.iter().any(follows)
+    }
+
+    pub(super) fn put_to_oracle(&mut self, out: &mut Vec<LeaderEffect>) {
+        if self.oracle.asked.is_none() && self.stage != Stage::Over {
             self.oracle.asked = Some(Asked { through: self.own_durable, rounds: self.learners.next_round() });
             out.push(LeaderEffect::AskOracle);
         }
@@ -76,6 +88,11 @@ impl Leader {
     /// The oracle's answer.
     pub fn on_oracle(&mut self, yes: bool, now: Instant, out: &mut Vec<LeaderEffect>) {
         let Some(asked) = self.oracle.asked.take() else { return };
+        if yes && self.serves_alone() {
+            self.oracle.granted = Some(asked);
+            self.renew();
+            self.oracle.granted = None;
+        }
         if !self.is_alone() || self.stage == Stage::Over {
             return; // The other voter came meanwhile.
         }
@@ -85,7 +102,6 @@ impl Leader {
             self.count_promises(now, out);
             self.on_new_leader_ack(now, out);
             self.commit(out);
-            self.renew();
             self.oracle.granted = None;
         } else if self.stage == Stage::Established {
             self.abdicate("the other voter is gone, and the oracle does not let this one lead alone".into(), out);

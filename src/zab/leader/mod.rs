@@ -23,7 +23,7 @@ mod syncs;
 
 pub use discovery::EPOCH_JUMP_MAX;
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
 
@@ -116,8 +116,8 @@ pub struct Elected {
 #[derive(Debug)]
 struct Before {
     electors: BTreeSet<ServerId>,
-    /// Since when a voter looks for a leader and has not come here.
-    sought: Option<(ServerId, Instant)>,
+    /// Since when voters look for a leader and have not come here.
+    sought: BTreeMap<ServerId, Instant>,
     accepted: i64,
     current: i64,
     last: Zxid,
@@ -183,7 +183,7 @@ impl Leader {
             stage_since: now,
             epoch: announced.unwrap_or(accepted + 1),
             is_announced: announced.is_some(),
-            before: Before { electors: elected.by, sought: None, accepted, current, last },
+            before: Before { electors: elected.by, sought: BTreeMap::new(), accepted, current, last },
             promised_elsewhere: 0,
             learners: Learners::new(limits, now),
             joined: BTreeSet::from([me]),
@@ -297,9 +297,6 @@ impl Leader {
         }
         if self.lacks_voters() && now.millis_since(self.stage_since) > self.gather_ms_max {
             return self.abdicate(format!("no quorum came within {} ms", self.gather_ms_max), out);
-        }
-        if self.is_sought_in_vain(now) {
-            return self.abdicate("the voters it waits for are silent, and others look for a leader".into(), out);
         }
         self.learners.drop_silent(now, out);
         self.drop_debtors(out);

@@ -39,7 +39,9 @@ impl Reports {
 pub(super) struct Gone {
     link: LinkId,
     server: ServerId,
+    is_foreign: bool,
     is_mixed: bool,
+    since: Instant,
     serves_until: Instant,
 }
 
@@ -59,7 +61,11 @@ impl Learners {
     pub(super) fn begin_reports(&mut self, link: LinkId) {
         let Some(state) = self.links.get_mut(&link) else { return };
         state.reports.through = self.clock.now();
-        self.gone.retain(|gone| gone.server != state.server || gone.server.0 < 0);
+        for gone in
+            self.gone.iter_mut().filter(|gone| gone.is_foreign && gone.server == state.server && !state.is_unlisted)
+        {
+            gone.serves_until = gone.serves_until.min(self.clock.now());
+        }
     }
 
     pub(super) fn on_pong(&mut self, link: LinkId, zxid: Zxid) {
@@ -76,7 +82,7 @@ impl Learners {
         reports.terms = Some(terms);
     }
 
-    /// An observer master passes on its leader's answer, which has come after the observer's question.
+    /// Answers a question for a lease. An observer master passes on its leader's answer to a later one.
     pub(crate) fn grant<E: From<MasterEffect>>(&mut self, link: LinkId, terms: Terms, out: &mut Vec<E>) {
         self.send(link, &terms.answer(), out);
     }
@@ -86,11 +92,17 @@ impl Learners {
             return;
         }
         let (now, is_mixed) = (self.now(), state.reports.is_mixed());
-        self.gone.retain(|gone| now < gone.serves_until);
         if self.gone.len() == GONE_MAX {
             self.gone.remove(0);
         }
-        self.gone.push(Gone { link, server: state.server, is_mixed, serves_until: self.serves_until(&state.reports) });
+        self.gone.push(Gone {
+            link,
+            server: state.server,
+            is_foreign: state.reports.is_foreign(),
+            is_mixed,
+            since: now,
+            serves_until: self.serves_until(&state.reports),
+        });
     }
 
     /// Until when a learner may answer its clients if it is sent nothing more, as far as a session's own timeout does not cover it.
@@ -102,30 +114,44 @@ impl Learners {
         }
     }
 
-    fn live(&self) -> impl Iterator<Item = (LinkId, &Reports)> {
-        self.iter().filter(|(_, link)| link.stage == LinkStage::Live).map(|(id, link)| (id, &link.reports))
+    fn live(&self) -> impl Iterator<Item = (LinkId, &Link)> {
+        self.iter().filter(|(_, link)| link.stage == LinkStage::Live)
     }
 
     fn lingering(&self) -> impl Iterator<Item = &Gone> {
-        self.gone.iter().filter(|gone| self.now() < gone.serves_until)
+        self.gone.iter().filter(|gone| self.now() < gone.serves_until.max(gone.since.plus_ms(REPORT_MS)))
     }
 
-    /// The links whose learners may be answering clients, and do not say so.
-    pub(crate) fn unheard(&self) -> Vec<LinkId> {
-        let is_late = |reports: &Reports| self.now().millis_since(reports.through) > REPORT_MS;
-        let silent = self.live().filter(|(_, reports)| is_late(reports) && self.now() < self.serves_until(reports));
-        silent.map(|(link, _)| link).chain(self.lingering().map(|gone| gone.link)).collect()
+    /// The links that have just ended, or whose learners may still be serving.
+    pub(crate) fn lingering_links(&self) -> Vec<(LinkId, ServerId)> {
+        self.lingering().map(|gone| (gone.link, gone.server)).collect()
     }
 
-    /// All other learners have reported what their clients had sent so long ago.
+    /// For how long such a learner cannot have answered a client without saying so; `None` if it reports all that it does.
+    pub(crate) fn stopped_ms(&self, is_it: impl Fn(LinkId, ServerId) -> bool) -> Option<u64> {
+        let silent = self.live().filter(|(id, link)| is_it(*id, link.server) && self.age_ms(link) > REPORT_MS);
+        let gone = self.gone.iter().filter(|gone| is_it(gone.link, gone.server)).map(|gone| gone.serves_until);
+        let until = silent.map(|(_, link)| self.serves_until(&link.reports)).chain(gone).max()?;
+        Some(self.now().millis_since(until))
+    }
+
+    fn age_ms(&self, link: &Link) -> u64 {
+        self.now().millis_since(link.reports.through)
+    }
+
+    /// All learners that are not silent have reported what their clients had sent so long ago.
     pub(crate) fn report_age_ms(&self) -> u64 {
-        let ages = self.live().map(|(_, reports)| self.now().millis_since(reports.through));
-        ages.filter(|age_ms| *age_ms <= REPORT_MS).max().unwrap_or(0)
+        self.live().map(|(_, link)| self.age_ms(link)).filter(|age_ms| *age_ms <= REPORT_MS).max().unwrap_or(0)
+    }
+
+    /// The same for all learners.
+    pub(crate) fn oldest_report_ms(&self) -> u64 {
+        self.live().map(|(_, link)| self.age_ms(link)).max().unwrap_or(0)
     }
 
     /// Whether a member that knows no leases may be serving clients on this server's word.
     pub(crate) fn are_mixed(&self) -> bool {
-        self.live().any(|(_, reports)| reports.is_mixed()) || self.lingering().any(|gone| gone.is_mixed)
+        self.live().any(|(_, link)| link.reports.is_mixed()) || self.lingering().any(|gone| gone.is_mixed)
     }
 
     /// Whether this server is synchronized.

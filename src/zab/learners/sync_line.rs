@@ -2,7 +2,7 @@
 //!
 //! A client that writes, asks for a sync and writes again is answered in that order. So the answer to a sync has its place
 //! among the commits that its learner is told of: behind everything proposed when it was asked, before anything later.
-//! Answers about sessions and leases wait here, too, when they must not overtake a commit.
+//! Answers about sessions wait here, too, when they must not overtake a commit.
 
 use std::collections::VecDeque;
 
@@ -24,7 +24,7 @@ pub(in crate::zab) struct SyncLine {
 enum Waiting {
     /// With the round of pings in which a quorum must have followed, if there is one.
     Answer(Option<u64>, Bytes),
-    Commit(Bytes),
+    Commit(Zxid, Bytes),
 }
 
 /// Memory that each entry costs beside its bytes.
@@ -44,7 +44,7 @@ impl SyncLine {
             return Some(commit);
         }
         self.cost += WAITING_COST + commit.len();
-        self.waiting.push_back(Waiting::Commit(commit));
+        self.waiting.push_back(Waiting::Commit(zxid, commit));
         None
     }
 
@@ -55,7 +55,7 @@ impl SyncLine {
         if matches!(self.waiting.front()?, Waiting::Answer(Some(round), _) if !followed(*round)) {
             return None;
         }
-        let (Waiting::Answer(_, bytes) | Waiting::Commit(bytes)) = self.waiting.pop_front()?;
+        let (Waiting::Answer(_, bytes) | Waiting::Commit(_, bytes)) = self.waiting.pop_front()?;
         self.cost -= WAITING_COST + bytes.len();
         Some(bytes)
     }
@@ -68,6 +68,13 @@ impl SyncLine {
 
     pub fn is_empty(&self) -> bool {
         self.asked.is_empty() && self.waiting.is_empty()
+    }
+
+    /// Whether the commit of `zxid`, or an earlier one, waits here.
+    pub fn holds_up(&self, zxid: Zxid) -> bool {
+        let first =
+            self.waiting.iter().find_map(|it| if let Waiting::Commit(held, _) = it { Some(*held) } else { None });
+        first.is_some_and(|first| first <= zxid)
     }
 
     /// How many syncs are not answered yet.
@@ -83,7 +90,7 @@ impl SyncLine {
     fn rounds(&self) -> impl DoubleEndedIterator<Item = u64> {
         self.waiting.iter().chain(self.asked.iter().map(|(_, answer)| answer)).filter_map(|it| match it {
             Waiting::Answer(round, _) => *round,
-            Waiting::Commit(_) => None,
+            Waiting::Commit(..) => None,
         })
     }
 

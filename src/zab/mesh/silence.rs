@@ -8,8 +8,9 @@ use super::{LinkIds, Mesh, MeshEffect};
 use crate::base::{Instant, LinkId, ServerId};
 use crate::zab::mesh_peer::Link;
 
-/// After so long a silence a voter is asked.
+/// After so long a silence a voter is asked; later if it has been heard in this election.
 const ASK_AFTER_MS: u64 = 250;
+const ASK_AGAIN_MS: u64 = 1_000;
 
 /// How long it has for the answer: twice as long each time that it was dialled anew in this election.
 const ANSWER_MS_MIN: u64 = 500;
@@ -51,8 +52,9 @@ impl Mesh {
         for (id, peer) in self.peers.iter_mut().filter(|(id, _)| self.view.is_voter(**id)) {
             let (Some(link), silence) = (peer.link, &mut peer.silence) else { continue };
             let answer_ms = (ANSWER_MS_MIN << silence.redials.min(8)).min(ANSWER_MS_MAX);
+            let silent_ms = if silence.heard.is_some() { ASK_AGAIN_MS } else { ASK_AFTER_MS };
             match silence.asked {
-                None if now.millis_since(*silence.since.get_or_insert(now)) >= ASK_AFTER_MS => {
+                None if now.millis_since(*silence.since.get_or_insert(now)) >= silent_ms => {
                     silence.asked = Some(now);
                     out.push(MeshEffect::Send { link, bytes: question.clone() });
                 }
@@ -86,7 +88,7 @@ impl Mesh {
     /// Why this server takes no part in the election, for the operator; `None` if it answers.
     pub(crate) fn absence(&self, id: ServerId, now: Instant) -> Option<&str> {
         let peer = self.peers.get(&id)?;
-        let is_heard = peer.silence.heard.is_some_and(|at| now.millis_since(at) <= ASK_AFTER_MS + ANSWER_MS_MAX);
+        let is_heard = peer.silence.heard.is_some_and(|at| now.millis_since(at) <= ASK_AGAIN_MS + ANSWER_MS_MAX);
         Some(match (peer.link, &peer.silence.failure) {
             (Some(_), _) if is_heard => return None,
             (Some(_), _) => "it is connected and says nothing: its process or its disk may stand still",
