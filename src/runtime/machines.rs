@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use crate::base::{ConnId, Instant, Now, Zxid};
+use crate::base::{ConnId, Instant, LinkId, Now, Zxid};
 use crate::journal::{BatchId, DiskNews, SegmentId};
 use crate::mail::{HostFacts, ToReplica, ToShard};
 use crate::replica::{BootMedia, PeerNews, Reload, StretchNews};
@@ -47,6 +47,9 @@ pub trait ReplicaMachine: Send + 'static {
     fn leave(&mut self, _now: Now, _out: &mut replica::Effects) -> bool {
         true
     }
+    /// Why a dial came to nothing, in words for an operator. [`PeerNews::Closed`] of the link follows.
+    #[doc(hidden)]
+    fn on_dial_failed(&mut self, _link: LinkId, _why: &str) {}
 
     // Names of 0.1.0, for its callers.
     #[doc(hidden)]

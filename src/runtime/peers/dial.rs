@@ -12,7 +12,7 @@ use socket2::{Domain, Protocol, SockRef, Socket, Type};
 
 use super::super::engine::Poller;
 use super::line::Line;
-use super::link::{Conn, Output};
+use super::link::Conn;
 use super::resolve::Asker;
 use super::{Link, Outcome, Owner, Peers, State, complain, dialling, token};
 use crate::base::{Instant, LinkId, Now, PeerAddress};
@@ -20,6 +20,7 @@ use crate::base::{Instant, LinkId, Now, PeerAddress};
 /// One dial.
 pub struct Dial {
     pub deadline: Instant,
+    timeout_ms: u64,
     /// What the member is called, by all its addresses.
     pub hosts: Vec<String>,
     /// Names not yet answered.
@@ -38,6 +39,7 @@ impl Dial {
     pub fn new(to: &[PeerAddress], now: Instant, timeout_ms: u64) -> Dial {
         Dial {
             deadline: now.plus_ms(timeout_ms),
+            timeout_ms,
             hosts: to.iter().map(|address| address.host.clone()).collect(),
             names: 0,
             attempts: Vec::new(),
@@ -80,6 +82,12 @@ pub fn outcome(stream: &TcpStream) -> Option<io::Result<()>> {
     }
 }
 
+/// "connection refused", without the error's number.
+fn in_words(error: &io::Error) -> String {
+    let text = error.to_string().to_lowercase();
+    text.split(" (os error").next().unwrap_or_default().to_owned()
+}
+
 /// The options of every connection between members.
 pub fn prepare(stream: &TcpStream, keepalive: bool) {
     // Packets are written whole; waiting for more of them to share a segment only delays the peer.
@@ -92,11 +100,7 @@ pub fn prepare(stream: &TcpStream, keepalive: bool) {
 impl Peers {
     pub(super) fn dial(&mut self, id: LinkId, to: Vec<PeerAddress>, timeout_ms: u64, poller: &Poller, now: Now) {
         assert!(id.0.is_multiple_of(2), "{id:?} is not a number for a link that is dialled");
-        let link = Link {
-            state: State::Dialling(Dial::new(&to, now.mono, timeout_ms)),
-            output: Output::default(),
-            tells_drained: false,
-        };
+        let link = Link::new(State::Dialling(Dial::new(&to, now.mono, timeout_ms)));
         assert!(self.links.insert(id, link).is_none(), "{id:?} is in use");
         for address in to {
             if let Ok(ip) = address.host.parse() {
@@ -131,6 +135,7 @@ impl Peers {
                     complain(&mut self.complaints, now, "RK3002", || {
                         format!("the host of a member, {host}, has no address: {why}; correct the server line or DNS")
                     });
+                    self.note_failure(link, format!("the name cannot be looked up: {why}"));
                 }
             }
             self.lose_if_hopeless(link);
@@ -142,11 +147,12 @@ impl Peers {
         dial.last_start = now;
         let stream = match connect(to) {
             Ok(stream) => stream,
-            Err(error) => return tracing::debug!(%to, %error, "cannot connect to a member"),
+            Err(error) => return self.note_failure(id, in_words(&error)),
         };
         let serial = self.claim(Owner::Attempt(id));
         if let Err(error) = poller.watch(&stream, token(serial), true) {
             self.owners.remove(&serial);
+            self.note_failure(id, in_words(&error));
             return tracing::warn!(code = "RK3004", %to, %error, "cannot watch a connection to a member");
         }
         let dial = dialling(&mut self.links, id).expect("looked up above");
@@ -180,14 +186,14 @@ impl Peers {
                 }
                 Some(Ok(())) => true,
                 Some(Err(error)) => {
-                    tracing::debug!(%error, "cannot connect to a member");
-                    failed.push(*serial);
+                    failed.push((*serial, error));
                     false
                 }
             });
-            failed.iter().for_each(|serial| {
+            for (serial, error) in &failed {
                 self.owners.remove(serial);
-            });
+                self.note_failure(id, in_words(error));
+            }
             match won {
                 Some(serial) => self.connected(id, serial, now.mono),
                 None if failed.is_empty() => {}
@@ -220,10 +226,26 @@ impl Peers {
     /// The link stands, and the replica will be told.
     pub(super) fn stands(&mut self, id: LinkId, serial: u32, line: Line) {
         let Some(link) = self.links.get_mut(&id) else { return };
-        link.state = State::Open(Conn::new(line, serial));
+        (link.state, link.failure) = (State::Open(Conn::new(line, serial)), None);
         self.outcomes.push((id, Outcome::Connected));
         self.mark_ready(id);
         self.mark_dirty(id);
+    }
+
+    pub(super) fn note_failure(&mut self, id: LinkId, why: String) {
+        tracing::debug!(link = id.0, why, "cannot connect to a member");
+        if let Some(link) = self.links.get_mut(&id) {
+            link.failure = Some(why);
+        }
+    }
+
+    /// The time of a dial is over.
+    pub(super) fn give_up(&mut self, id: LinkId) {
+        let Some(dial) = dialling(&mut self.links, id) else { return };
+        let what = if dial.attempts.is_empty() { "the name cannot be looked up: no answer" } else { "no answer" };
+        let why = format!("{what} within {} ms", dial.timeout_ms);
+        self.note_failure(id, why);
+        self.lose(id);
     }
 
     fn lose_if_hopeless(&mut self, id: LinkId) {

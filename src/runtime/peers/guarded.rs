@@ -108,6 +108,7 @@ impl Peers {
         for (link, is_told) in over.unwrap_or_default() {
             self.close(link, now);
             if is_told {
+                machine.on_dial_failed(link, "the proof by SASL is refused, or not answered");
                 self.tell(machine, PeerNews::Closed { link }, poller, now, out);
             }
         }

@@ -110,6 +110,14 @@ struct Link {
     output: Output,
     /// The replica waits for the output to be empty.
     tells_drained: bool,
+    /// Of a dial that has not come through: the last thing that went wrong.
+    failure: Option<String>,
+}
+
+impl Link {
+    fn new(state: State) -> Link {
+        Link { state, output: Output::default(), tells_drained: false, failure: None }
+    }
 }
 
 enum State {
@@ -291,7 +299,7 @@ impl Peers {
     pub fn settle(&mut self) {
         let mut turn = std::mem::take(&mut self.dirty);
         for id in turn.drain(..) {
-            let Some(Link { state: State::Open(conn), output, tells_drained }) = self.links.get_mut(&id) else {
+            let Some(Link { state: State::Open(conn), output, tells_drained, .. }) = self.links.get_mut(&id) else {
                 continue;
             };
             conn.dirty = false;
@@ -347,7 +355,7 @@ impl Peers {
                 next.push(id);
             }
         }
-        late.into_iter().for_each(|id| self.lose(id));
+        late.into_iter().for_each(|id| self.give_up(id));
         self.tell_refused(now.mono);
         next.into_iter().for_each(|id| self.start_next(id, poller, now.mono));
         let lingering: Vec<u32> = self.lingering.keys().copied().collect();
@@ -405,7 +413,9 @@ impl Peers {
                 self.tell(machine, PeerNews::Drained { link: id }, poller, now, out);
             }
             (Outcome::Closed, State::Lost) => {
-                self.links.remove(&id);
+                if let Some(why) = self.links.remove(&id).and_then(|link| link.failure) {
+                    machine.on_dial_failed(id, &why);
+                }
                 self.tell(machine, PeerNews::Closed { link: id }, poller, now, out);
             }
             // It connected and was lost before that could be told; the loss is told next.

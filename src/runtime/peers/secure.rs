@@ -325,6 +325,7 @@ impl Peers {
                          trust this server's certificate"
                     )
                 });
+                self.note_failure(id, format!("no TLS: {why}"));
                 self.lose(id);
             }
         }
@@ -373,6 +374,7 @@ impl Peers {
         match &mut self.greeter {
             Some(greeter) if is_refused => {
                 greeter.refused.push((id, now.mono.plus_ms(REFUSED_PAUSE_MS)));
+                self.note_failure(id, "it hangs up after the TLS handshake; it may not trust this server".to_owned());
                 self.drop_socket(id);
             }
             _ => self.lose(id),

@@ -38,6 +38,8 @@ pub enum Told {
 pub struct Machine {
     pub told: Vec<(u64, Told)>,
     pub bytes: BTreeMap<u64, Vec<u8>>,
+    /// Why dials have failed.
+    pub failures: BTreeMap<u64, String>,
     pub echoes: bool,
     /// Closes a link when it says something.
     pub closes: bool,
@@ -66,6 +68,10 @@ impl ReplicaMachine for Machine {
     }
     fn leads(&self) -> bool {
         false
+    }
+    fn on_dial_failed(&mut self, link: LinkId, why: &str) {
+        assert!(!self.told.contains(&(link.0, Told::Closed)), "the reason comes first");
+        self.failures.insert(link.0, why.to_owned());
     }
     fn on_peer(&mut self, news: PeerNews<'_>, _: Now, out: &mut Effects) {
         match news {
@@ -292,6 +298,19 @@ fn a_dial_that_is_refused_is_closed_once() {
     a.machine.told.sort_by_key(|(link, _)| *link);
     assert_eq!(a.machine.told, [(2, Told::Closed), (4, Told::Closed)]);
     assert_eq!((a.peers.links.len(), a.peers.owners.len()), (0, 2));
+}
+
+#[test]
+fn a_dial_that_fails_says_why() {
+    let mut a = Member::new();
+    let taken = socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::STREAM, None).unwrap();
+    taken.bind(&SocketAddr::from((Ipv4Addr::LOCALHOST, 0)).into()).unwrap();
+    let port = taken.local_addr().unwrap().as_socket().unwrap().port();
+    a.dial(2, &[("127.0.0.1", port)], PATIENCE_MS);
+    a.dial(4, &[("nowhere", port)], PATIENCE_MS);
+    until(&mut [&mut a], |it| it[0].has(2, Told::Closed) && it[0].has(4, Told::Closed));
+    assert_eq!(a.machine.failures[&2], "connection refused");
+    assert_eq!(a.machine.failures[&4], "the name cannot be looked up: no such name");
 }
 
 #[test]

@@ -13,7 +13,7 @@ use super::super::net::abort;
 use super::callers::{Caller, Verdict};
 use super::dial::prepare;
 use super::line::Line;
-use super::link::{Conn, Lingering, Output, Sent};
+use super::link::{Conn, Lingering, Sent};
 use super::{Link, Listener, Outcome, Owner, Peers, State, complain, conn, token};
 use crate::base::{LinkId, Now, limits};
 use crate::replica::{Effects, PeerNews};
@@ -119,8 +119,7 @@ impl Peers {
             return false;
         }
         self.accepted += 1;
-        let state = State::Open(Conn::new(line, serial));
-        self.links.insert(id, Link { state, output: Output::default(), tells_drained: false });
+        self.links.insert(id, Link::new(State::Open(Conn::new(line, serial))));
         self.mark_ready(id);
         true
     }
