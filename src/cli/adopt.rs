@@ -98,7 +98,7 @@ fn differences(config: &Config, zoo_cfg: &Path, args: &AdoptArgs) -> Vec<String>
         ),
         (
             config.ensemble.is_some() && config.quorum.peer_networks.is_some(),
-            "Members must call from the addresses of their server.N lines: `ringkeeper help network`.",
+            "Without TLS or SASL, members must call from the addresses of their server.N lines: `ringkeeper help network`.",
         ),
         (
             config.http.admin.as_ref().is_some_and(|port| port.address.ip().is_loopback()),

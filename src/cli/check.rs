@@ -66,6 +66,7 @@ pub fn report(config: &Config, mask: &[usize]) -> (String, bool) {
     let missing = journal.err().filter(|error| error.raw_os_error().is_none());
     missing.iter().for_each(|error| line(format_args!("# error: {error}")));
     config.warnings.iter().for_each(|notice| line(format_args!("# {:?}: {notice}", notice.level)));
+    config.out_of_reach().iter().for_each(|warning| line(format_args!("# Warning: {warning} [RK3008]")));
     config.refusals.iter().for_each(|refusal: &ConfigError| line(format_args!("# refused: {refusal}")));
     let starts = placed.is_ok() && ways.is_ok() && has_keys && missing.is_none() && config.refusals.is_empty();
     line(format_args!("# {}", if starts { "a server would start" } else { "a server would not start" }));

@@ -110,10 +110,26 @@ pub fn member(args: &MemberArgs) -> Result<(), String> {
         }
         Verb::Replace { id, line } => (Some(line), Some(ServerId(id)), false),
     };
-    let roll = change(&Change { joining, leaving }, force, &mut caller, Waiting::at_most(args.timeout))?;
+    let wanted = Change { joining, leaving };
+    let roll = change(&wanted, force, &mut caller, Waiting::at_most(args.timeout))?;
     print_table(&roll);
+    wanted.joining.iter().for_each(|new| mention_absent(&roll, new));
     leaving.iter().for_each(|id| println!("Server {id} is not a member. Stop it, if it still runs."));
     Ok(())
+}
+
+/// A member that has missed a change knows the new server only by a proof, which not every server can give.
+fn mention_absent(roll: &Roll, new: &Member) {
+    let absent: Vec<ServerId> = roll.view.voters().filter(|id| *id != new.id && !roll.is_in_step(*id)).collect();
+    if !absent.is_empty() {
+        eprintln!(
+            "server {} may have missed this change; if it comes back and refuses server {} (RK3001), add the address of {} to its \
+             ringkeeper.peerAddresses",
+            listed(&absent),
+            new.id,
+            new.hosts().collect::<Vec<_>>().join(" and ")
+        );
+    }
 }
 
 fn change(wanted: &Change, force: bool, caller: &mut Caller, mut waiting: Waiting) -> Result<Roll, String> {

@@ -46,6 +46,7 @@ use crate::journal::DiskNews;
 use crate::mail::metrics::Metrics;
 use crate::mail::{HostFacts, ReplicaReport, Service, Slow, SurveyKind, ToReplica};
 use crate::tree::Tree;
+use crate::zab::card::Key;
 use core::Core;
 use member::{Member, Turn};
 
@@ -120,6 +121,16 @@ impl Replica {
             }
             (news, _) => self.core.on_disk(news, now, out),
         }
+    }
+
+    /// Where the list of servers may change: the members' key as it was kept, and random bytes for a new one.
+    pub(crate) fn on_keys(&mut self, kept: Option<Key>, fresh: Key) {
+        self.member.iter_mut().for_each(|member| member.on_keys(kept, fresh));
+    }
+
+    /// The members' key, for the driver to keep, and to judge callers by.
+    pub(crate) fn members_key(&self) -> Option<&Key> {
+        self.member.as_ref()?.key()
     }
 
     /// News of the connections to other members.

@@ -4,7 +4,11 @@ use crate::sasl::Nonces;
 
 /// Texts that nobody can foretell, others each time this is called.
 pub fn nonces() -> Nonces {
+    Nonces::new(secret())
+}
+
+pub fn secret() -> [u8; 32] {
     let mut secret = [0; 32];
     getrandom::fill(&mut secret).expect("the kernel has random bytes");
-    Nonces::new(secret)
+    secret
 }

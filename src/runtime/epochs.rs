@@ -14,8 +14,10 @@ use std::sync::Arc;
 
 use super::files::{plain_words, sync_directory};
 use super::helper::Helper;
+use super::lists::ZooCfg;
 use super::wake::Wake;
 use crate::replica::{EpochFile, Epochs, Lists, PeerNews, REPAIR};
+use crate::zab::card::Key;
 
 /// Reads the files of an earlier run. `folder`: the folder of the snapshots.
 ///
@@ -67,8 +69,9 @@ fn unfinished(path: &Path) -> PathBuf {
 /// What a member keeps beside its data.
 pub enum Kept {
     Epoch(EpochFile, i64),
-    /// With the path of zoo.cfg.
-    Lists(PathBuf, Box<Lists>),
+    Lists(ZooCfg, Box<Lists>),
+    /// Nobody waits for it.
+    Key(ZooCfg, Key),
 }
 
 /// Writes in the order of the requests. Tells what is on disk now, or the error as text for the operator.
@@ -85,6 +88,10 @@ pub fn start(folder: PathBuf, executor: Arc<Wake>) -> io::Result<EpochWriter> {
                     })
                 }
                 Kept::Lists(zoo_cfg, lists) => super::lists::write(&zoo_cfg, &lists).map(|()| PeerNews::ListsWritten),
+                Kept::Key(zoo_cfg, key) => {
+                    super::lists::write_key(&zoo_cfg, &key);
+                    continue;
+                }
             };
             let has_failed = news.is_err();
             told.tell([news]);

@@ -50,6 +50,14 @@ pub trait ReplicaMachine: Send + 'static {
     /// Why a dial came to nothing, in words for an operator. [`PeerNews::Closed`] of the link follows.
     #[doc(hidden)]
     fn on_dial_failed(&mut self, _link: LinkId, _why: &str) {}
+    /// Once, where the list of servers may change: the members' key as it was kept, and random bytes for a new one.
+    #[doc(hidden)]
+    fn on_keys(&mut self, _kept: Option<[u8; 32]>, _fresh: [u8; 32]) {}
+    /// The members' key, for the driver to keep, and to judge callers by.
+    #[doc(hidden)]
+    fn members_key(&self) -> Option<&[u8; 32]> {
+        None
+    }
 
     // Names of 0.1.0, for its callers.
     #[doc(hidden)]
@@ -108,6 +116,12 @@ impl ShardMachine for shard::Shard {
 }
 
 impl ReplicaMachine for replica::Replica {
+    fn on_keys(&mut self, kept: Option<[u8; 32]>, fresh: [u8; 32]) {
+        self.on_keys(kept, fresh);
+    }
+    fn members_key(&self) -> Option<&[u8; 32]> {
+        self.members_key()
+    }
     fn on_ordered(&mut self, now: Instant) {
         self.on_ordered(now);
     }

@@ -77,7 +77,7 @@ pub struct Setup {
 /// How a member of an ensemble is reached by the others.
 pub struct PeerSetup {
     pub listen: Vec<PeerListen>,
-    /// `None`: the list of servers never changes.
+    /// `None`: the listeners never change, nor does the list of servers.
     pub moving: Option<peers::MovingSetup>,
     /// Attempts to bind each; 0 = for ever (`electionPortBindRetry`).
     pub bind_attempts: u32,
@@ -356,7 +356,8 @@ fn join_ensemble(
 ) -> io::Result<Option<(Peers, Stretches)>> {
     let options = (setup.backlog, setup.keepalive);
     let Some(setup) = &setup.peers else { return Ok(None) };
-    let moving = setup.moving.clone().map(|it| peers::Moving::start(it, options, doors, wake.clone())).transpose()?;
+    let start = |it| peers::Moving::start(it, &peer_listeners, options, doors, wake.clone(), peers::resolve::system);
+    let moving = setup.moving.clone().map(start).transpose()?;
     let oracle = setup.oracle.clone().map(|path| peers::oracle::start(path, wake.clone())).transpose()?;
     let greeter = setup.manners.clone().map(|manners| Greeter::start(manners, wake.clone())).transpose()?;
     let peers = Peers::new(

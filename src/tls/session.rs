@@ -141,4 +141,10 @@ impl Session {
         }
         Ok(Some(facts.subject))
     }
+
+    /// The hosts in the other side's certificate.
+    pub(crate) fn hosts(&self) -> Vec<String> {
+        let facts = self.tls.peer_certificates().and_then(|chain| Facts::of(chain.first()?));
+        facts.map(|facts| facts.hosts).unwrap_or_default()
+    }
 }

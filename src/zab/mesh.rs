@@ -24,6 +24,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use super::card;
 use super::mesh_peer::{Link, Peer};
 use super::unidentified::superfluous;
 use super::view::{Member, View};
@@ -214,6 +215,9 @@ impl Mesh {
             let bytes = self.preamble().encode();
             out.push(MeshEffect::Send { link, bytes });
             if to > self.me {
+                // It may not know this server, and dials back only after a proof.
+                let proof = self.peers[&to].newest.clone().filter(|newest| card::is_on(newest));
+                out.extend(proof.map(|bytes| MeshEffect::Send { link, bytes }));
                 self.close(link, out);
                 self.peers.get_mut(&to).expect("just found").dial_back_until = Some(now.plus_ms(DIAL_BACK_MS));
             } else {

@@ -17,6 +17,7 @@ pub struct Called {
     /// The caller still has to say its name, which comes before the proof.
     is_nameless: bool,
     progress: Progress,
+    pub is_proven: bool,
     /// The Kerberos library has a token of the caller.
     is_being_judged: bool,
     heard: Vec<u8>,
@@ -38,6 +39,7 @@ impl Called {
             from: from.to_canonical(),
             is_nameless: port == PeerPort::Election,
             progress: Progress::default(),
+            is_proven: false,
             is_being_judged: false,
             heard: Vec::new(),
             name: Vec::new(),
@@ -105,6 +107,7 @@ impl Called {
             }
             Ok((token, true)) => {
                 turn.say(Status::Success, &token);
+                self.is_proven = true;
                 Ok(self.let_in())
             }
             Err(why) => {

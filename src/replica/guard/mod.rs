@@ -34,6 +34,8 @@ pub struct Guard {
     /// The links whose proof is not complete.
     links: BTreeMap<LinkId, Gate>,
     orders: Vec<(LinkId, TicketOrder)>,
+    /// The caller whose proof was completed last.
+    proven: Option<LinkId>,
     complaints: Throttle,
 }
 
@@ -90,7 +92,14 @@ impl Turn<'_> {
 
 impl Guard {
     pub fn new(settings: GuardSettings, nonces: Nonces) -> Guard {
-        Guard { settings, nonces, links: BTreeMap::new(), orders: Vec::new(), complaints: Throttle::new(5, 10_000) }
+        Guard {
+            settings,
+            nonces,
+            links: BTreeMap::new(),
+            orders: Vec::new(),
+            proven: None,
+            complaints: Throttle::new(5, 10_000),
+        }
     }
 
     /// Keeps back the effects that must wait for a proof, and adds the proof's own.
@@ -176,6 +185,11 @@ impl Guard {
         std::mem::take(&mut self.orders)
     }
 
+    /// The caller whose proof the last call has completed. Where none is required, others are believed, too.
+    pub(crate) fn take_proven(&mut self) -> Option<LinkId> {
+        self.proven.take()
+    }
+
     /// The host that this member calls on a link whose proof is not complete.
     pub fn host_of(&self, link: LinkId) -> Option<&str> {
         match self.links.get(&link)? {
@@ -230,7 +244,10 @@ impl Guard {
     fn open(&mut self, link: LinkId, out: &mut Vec<PeerEffect>) -> bool {
         let (held, is_wanted) = match self.forget(link) {
             Some(Gate::Calling(calling)) => (calling.held, !calling.is_left),
-            Some(Gate::Called(called)) => (called.held, true),
+            Some(Gate::Called(called)) => {
+                self.proven = called.is_proven.then_some(link);
+                (called.held, true)
+            }
             None => return false,
         };
         out.extend(held);

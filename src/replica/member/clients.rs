@@ -39,6 +39,7 @@ impl Member {
         }
         turn.core.watch.on_request();
         let session = submit.session;
+        self.end_wait_of(session, turn);
         let client = turn.core.client_of(session).or_else(|| self.local.owner(session));
         if self.forwarding.is_left(session, Asker::Client(submit.origin)) || client != Some(submit.origin) {
             // Expired, closed, or moved to another connection (parity SE-21): no answer, an end.
@@ -78,6 +79,7 @@ impl Member {
     /// A handshake. The shard has checked the password of a session that claims to exist.
     pub fn on_connect(&mut self, connect: Connect, turn: &mut Turn<'_>) {
         let origin = connect.origin;
+        self.end_wait_of(connect.session, turn);
         if turn.core.failed {
             return;
         }

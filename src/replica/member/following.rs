@@ -6,7 +6,6 @@
 //! Source: ZK: Learner.syncWithLeader, Follower, Observer, FollowerZooKeeperServer.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use bytes::Bytes;
 
@@ -21,7 +20,7 @@ use crate::replica::core::{Core, Past};
 use crate::replica::{EpochFile, PeerEffect};
 use crate::session::Owner;
 use crate::snapshot::StreamReader;
-use crate::zab::{Learner, LearnerEffect, ObserverMaster, View};
+use crate::zab::{Learner, LearnerEffect, ObserverMaster};
 
 /// Lives on: the replication core of a learner.
 pub struct Following {
@@ -143,9 +142,7 @@ impl Member {
             LearnerEffect::Prepare => self.prepare_to_lead(turn),
             LearnerEffect::Homes(homes) => self.inherit(&homes, turn.core),
             LearnerEffect::Settle { config } => {
-                if let Ok(view) = View::parse(&String::from_utf8_lossy(&config)) {
-                    self.offer(Arc::new(view), turn);
-                }
+                self.take_list(&String::from_utf8_lossy(&config), turn);
                 self.role.following().settles_at = turn.core.journal.last_appended();
                 self.settle(turn);
             }

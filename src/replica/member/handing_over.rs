@@ -154,6 +154,7 @@ impl Member {
 
     /// The leader ends its epoch as soon as everything in it is committed.
     pub fn end_epoch_when_done(&mut self, turn: &mut Turn<'_>) {
+        self.tend_guests(turn);
         let (Role::Leading(leader), Some(hand_over)) = (&self.role, &self.hand_over) else { return };
         if hand_over.next.is_some() || !turn.core.journal.is_idle() || !turn.core.proposals.unsent.is_empty() {
             return;

@@ -83,7 +83,8 @@ impl Member {
             LeaderEffect::Learner(effect) => self.on_master(effect, turn),
             LeaderEffect::Promise { epoch } => self.epochs.write(EpochFile::Accepted, epoch, turn.out),
             LeaderEffect::Adopt { epoch } => {
-                self.number_view(epoch, turn);
+                let is_new_list = self.number_view(epoch, turn);
+                self.make_key(is_new_list);
                 self.epochs.write(EpochFile::Current, epoch, turn.out);
             }
             LeaderEffect::Activated { designated } => {
@@ -133,6 +134,7 @@ impl Member {
 
     /// A request of a learner's client, in the order the learner sent it.
     pub fn on_forwarded(&mut self, link: LinkId, request: Forwarded, ids: AuthIds, turn: &mut Turn<'_>) {
+        self.end_wait_of(request.session, turn);
         let (core, now) = (&mut turn.core, turn.now);
         let Forwarded { session, cxid, op, body } = request;
         let Some(op) = OpCode::from_i32(op) else {

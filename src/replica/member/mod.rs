@@ -15,6 +15,7 @@
 //!
 //! Source: ZK: QuorumPeer.run.
 
+mod admission;
 mod clients;
 mod dialling;
 mod epochs;

@@ -130,6 +130,7 @@ impl Member {
         self.carry_out(turn);
         self.steps.hear(|out| self.voting.election.on_tick(now, out));
         self.carry_out(turn);
+        self.tick_admission(turn);
         self.tick_role(turn);
         self.carry_out(turn);
         self.tick_hand_over(turn);
@@ -196,6 +197,7 @@ impl Member {
         if self.voting.appointed.is_some() {
             self.leave_role("the new list of servers gives this one another role, or another leader", turn);
         }
+        self.tend_guests(turn);
         self.continue_hand_over(turn);
         self.carry_out(turn);
         self.send_proposals(turn.core); // Followers are told first, so that their disks write while ours does.

@@ -39,7 +39,10 @@ impl Member {
                 _ => self.relay_request(link, request, ids, turn.core),
             },
             MasterEffect::Revalidate { link, session, timeout_ms } => match self.role {
-                Role::Leading(_) => self.on_revalidate(link, session, timeout_ms, turn.core),
+                Role::Leading(_) => {
+                    self.end_wait_of(session, turn);
+                    self.on_revalidate(link, session, timeout_ms, turn.core);
+                }
                 _ => self.relay_renewal(link, session, timeout_ms),
             },
             MasterEffect::Heard { sessions } => match &mut self.role {
@@ -189,7 +192,7 @@ impl Member {
         // An observer master passes on only what is committed.
         let views = self.views();
         let is_sent = self.leads() || views.newest().version <= through.0;
-        let config = if is_sent { views.newest() } else { &views.active }.to_text();
+        let config = self.with_key(if is_sent { views.newest() } else { &views.active });
         match &mut self.role {
             Role::Leading(leader) => self.steps.leader(|out| leader.follow(link, through, through, &config, out)),
             role => {

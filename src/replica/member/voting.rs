@@ -10,6 +10,7 @@ use crate::mail::metrics::Basic;
 use crate::replica::{EnsembleSettings, PeerEffect};
 use crate::zab::{Election, ElectionEffect, Mesh, MeshEffect, View};
 
+use super::admission::Admission;
 use super::links::Use;
 use super::timeline::Timeline;
 
@@ -27,6 +28,7 @@ pub struct Voting {
     /// How long the last election took, in milliseconds.
     pub took_ms: u64,
     pub timeline: Timeline,
+    pub admission: Admission,
 }
 
 impl Voting {
@@ -40,6 +42,7 @@ impl Voting {
             since: now,
             took_ms: 0,
             timeline: Timeline::default(),
+            admission: Admission::default(),
         }
     }
 }
@@ -82,6 +85,7 @@ impl Member {
                     self.activate(Arc::new(view), turn);
                     self.look(turn.core.durable().filter(|_| self.may_vote).as_ref(), now);
                 }
+                self.welcome(self.voting.election.guests(from, &notification), turn);
                 self.steps.hear(|out| self.voting.election.on_notification(from, notification, now, out));
             }
             MeshEffect::Gone { voters } => self.steps.hear(|out| election.on_reach(voters, now, out)),
@@ -91,7 +95,7 @@ impl Member {
     pub fn on_election(&mut self, effect: ElectionEffect, turn: &mut Turn<'_>) {
         let (now, mesh, ids) = (turn.now.mono, &mut self.voting.mesh, &mut self.links.ids);
         match effect {
-            ElectionEffect::Send { to, bytes } => self.steps.hear(|out| mesh.send(to, bytes, now, ids, out)),
+            ElectionEffect::Send { to, bytes } => self.notify(to, bytes, now),
             ElectionEffect::ConnectAll => self.steps.hear(|out| mesh.connect_all(now, ids, out)),
             ElectionEffect::Decided { leader, .. } => self.on_decided(leader, turn),
             ElectionEffect::AskOracle => turn.out.peer.push(PeerEffect::AskOracle),

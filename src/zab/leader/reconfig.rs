@@ -82,7 +82,8 @@ impl Leader {
     fn designate(&self) -> ServerId {
         let next = self.views.newest();
         let address = |view: &View| view.members.get(&self.me).map(|own| own.quorum_addresses());
-        let has_moved = address(&self.views.active).is_some_and(|before| Some(before) != address(next));
+        let has_moved =
+            address(&self.views.active.with_hosts_of(next)).is_some_and(|before| Some(before) != address(next));
         let may_lead = |id| next.is_voter(id) && next.weight(id) > 0;
         if may_lead(self.me) && !has_moved {
             return self.me;
