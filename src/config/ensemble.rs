@@ -4,6 +4,7 @@
 //! ZK: QuorumPeer.QuorumServer, QuorumPeerConfig.parseDynamicConfig, QuorumHierarchical.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::path::PathBuf;
 
 use super::error::{ConfigError, ConfigErrorKind, ConfigNotice, NoticeLevel, Place};
@@ -53,6 +54,24 @@ pub struct Member {
     /// TLS client listener named on the line.
     pub secure_client: Option<HostPort>,
     pub place: Place,
+}
+
+impl Member {
+    pub(crate) fn has_wildcard(&self) -> bool {
+        self.addresses.iter().any(|at| at.host.parse().is_ok_and(|ip: IpAddr| ip.is_unspecified()))
+    }
+}
+
+/// The words of a warning, if a member that listens at `own` alone cannot be reached by `others`. `resolve` finds a host's address.
+pub(crate) fn out_of_reach(own: &[&str], others: &[&str], resolve: impl Fn(&str) -> Option<IpAddr>) -> Option<String> {
+    let at = own.iter().map(|host| resolve(host).filter(IpAddr::is_loopback)).collect::<Option<Vec<_>>>()?;
+    let far = others.iter().find(|host| resolve(host).is_some_and(|ip| !ip.is_loopback() && !ip.is_unspecified()))?;
+    Some(format!(
+        "this server's own host {} is {}, a loopback address, where the member on {far} cannot reach it; correct the server \
+         line or /etc/hosts, or set quorumListenOnAllIPs=true",
+        own.first()?,
+        at.first()?
+    ))
 }
 
 /// A list of members that makes sense.
@@ -420,6 +439,14 @@ mod tests {
         let whole = lines(&format!("{three} group.1=1:2 group.2=3 weight.3=0")).unwrap();
         assert!(whole.is_ensemble(true, &mut Vec::new()).unwrap());
         assert_eq!(whole.weights[&3], 0);
+    }
+
+    #[test]
+    fn a_member_on_loopback_is_out_of_reach_only_of_other_machines() {
+        let warns = |own, others| out_of_reach(own, others, |host| host.parse().ok()).is_some();
+        assert!(warns(&["127.0.1.1"], &["unknown", "10.0.0.2"]));
+        assert!(!warns(&["127.0.1.1"], &["127.0.0.2", "::1", "0.0.0.0", "unknown"]));
+        assert!(!warns(&["127.0.1.1", "10.0.0.1"], &["10.0.0.2"]) && !warns(&["unknown"], &["10.0.0.2"]));
     }
 
     #[test]

@@ -218,7 +218,7 @@ pub static KEYS: &[Key] = &[
     key("quorumListenOnAllIPs", Native, "false", Ensemble(NativeBool(|d, v| d.config.quorum.quorum_listen_on_all_ips = v)), "bind quorum and election ports everywhere"),
     key("cnxTimeout", Property, "5000", Ensemble(Number(1, I32, |d, v| d.config.quorum.cnx_timeout_ms = v as u32)), "ms; election connect timeout"),
     key("quorumCnxnTimeoutMs", Property, "-1", Ensemble(Number(I32_MIN, I32, |d, v| d.config.quorum.quorum_cnxn_timeout_ms = (v > 0).then_some(v as u32))), "ms; election read timeout"),
-    key("electionPortBindRetry", Property, "3", Ensemble(Number(0, I32, |d, v| d.config.quorum.election_port_bind_retry = v as u32)), "attempts; 0 = for ever"),
+    key("electionPortBindRetry", Property, "3", Ensemble(Number(0, I32, |d, v| d.config.quorum.election_port_bind_retry = v as u32)), "attempts; 0 = for ever; a name that is not this machine's yet is always waited for"),
     key("fastleader.minNotificationInterval", Property, "200", Ensemble(Number(1, I32, |d, v| d.config.quorum.min_notification_interval_ms = v as u32)), "ms; first election pause"),
     key("fastleader.maxNotificationInterval", Property, "60000", Ensemble(Number(1, I32, |d, v| d.config.quorum.max_notification_interval_ms = v as u32)), "ms; longest election pause of a voter"),
     key("leader.maxTimeToWaitForEpoch", Property, "-1", Ensemble(Number(I32_MIN, I32, |d, v| d.config.quorum.max_time_to_wait_for_epoch_ms = (v >= 0).then_some(v as u32))), "ms a leader waits for its epoch before a voter that looks for a leader again makes it give up; -1 = off"),
@@ -467,7 +467,7 @@ pub static KEYS: &[Key] = &[
     // Ours.
     key("ringkeeper.ownLine", Ours, "", Ensemble(Judged(judged::own_line)), "this server's line server.N=... while the list of servers does not have it; written by the server"),
     key("ringkeeper.drainPerSecond", Ours, "2000", Ensemble(Number(1, U32_MAX, |d, v| d.config.quorum.drain_per_second = v as u32)), "how many clients a second a member sends to the others before it stops; more if that would take over 5 s"),
-    key("ringkeeper.peerAddresses", Ours, "members", Ensemble(Judged(judged::peer_addresses)), "who may connect to the ports for members: members = the addresses in the list of servers; networks like 10.0.0.0/8,fd00::/8 = those as well; any = everybody"),
+    key("ringkeeper.peerAddresses", Ours, "members", Ensemble(Judged(judged::peer_addresses)), "who may connect to the ports for members: members = the hosts in the list of servers, this machine, and callers with a proof; networks like 10.0.0.0/8,fd00::/8 = those as well; any = everybody"),
     key("ringkeeper.sslCrlFile", Ours, "", Honoured(Text(|d, v| d.config.client.secure.tls.revoked = secure::file(v))), "PEM file with lists of revoked certificates: clients with one of these are refused, and those that no list speaks of"),
     key("ringkeeper.auditFile", Ours, "", Honoured(Text(|d, v| d.config.audit.file = secure::file(v))), "file of the audit log; zookeeper_audit.log in dataDir when unset"),
     key("ringkeeper.auditFileMb", Ours, "10", Honoured(Reading::Native(1, KIB / 1024, |d, v| d.config.audit.file_bytes = (v as u64) << 20)), "MiB; a longer file of the audit log is set aside as NAME.1"),

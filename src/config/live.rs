@@ -67,8 +67,12 @@ impl Config {
         let (taken, mut waiting): (Vec<_>, Vec<_>) =
             keys.into_iter().filter(|key| self.value(key) != new.value(key)).partition(|key| is_live(key));
         // A reconfiguration writes these by itself.
-        let is_rewritten =
-            |key| super::rewrite::names_members(key) || ["clientPort", "clientPortAddress"].contains(&key);
+        let had_wildcard = self.ensemble.as_ref().is_some_and(|ensemble| ensemble.own.has_wildcard());
+        let is_rewritten = |key| {
+            super::rewrite::names_members(key)
+                || ["clientPort", "clientPortAddress"].contains(&key)
+                || had_wildcard && key == super::rewrite::EVERYWHERE
+        };
         waiting.retain(|key| !(self.quorum.reconfig_enabled && is_rewritten(*key)));
 
         let live = || new.effective.iter().filter(|it| is_live(&it.key));

@@ -38,4 +38,13 @@ impl Config {
     pub fn inspect(request: &Request) -> Result<Config, ConfigError> {
         assemble(request, &Machine)
     }
+
+    /// Looks up the names of members, which may take long: a warning if the others could not reach this one.
+    #[doc(hidden)]
+    pub fn out_of_reach(&self) -> Option<String> {
+        let ensemble = self.ensemble.as_ref().filter(|_| !self.quorum.quorum_listen_on_all_ips)?;
+        let own: Vec<&str> = ensemble.own.addresses.iter().map(|at| &*at.host).collect();
+        let all: Vec<&str> = ensemble.members.values().flat_map(|it| &it.addresses).map(|at| &*at.host).collect();
+        super::ensemble::out_of_reach(&own, &all, |host| Machine.resolve(host))
+    }
 }

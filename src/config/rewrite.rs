@@ -11,6 +11,14 @@ use crate::zab::View;
 /// The key of a server's own line while the list does not have it. Without that line the server could not start again.
 pub const OWN_LINE: &str = "ringkeeper.ownLine";
 
+/// What remains of a wildcard in the own line when the list gives the server its host.
+pub(crate) const EVERYWHERE: &str = "quorumListenOnAllIPs";
+
+/// `before`, the content of zoo.cfg, for a server that goes on listening on all its addresses.
+pub(crate) fn listening_everywhere(before: &[u8]) -> Vec<u8> {
+    properties::replace_settings(before, |key| key == EVERYWHERE, &[(EVERYWHERE, "true")])
+}
+
 /// The file beside zoo.cfg whose name ends with `suffix`.
 pub fn beside(zoo_cfg: &Path, suffix: &str) -> PathBuf {
     zoo_cfg.with_added_extension(suffix)

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use super::accept::Speech;
 use super::keyring::Keyring;
+use super::lists::ZooCfg;
 use super::peers::{Allowed, Manners, MovingSetup, PeerPorts};
 use super::serve::PeerSetup;
 use crate::base::{PeerAddress, ServerId};
@@ -80,21 +81,19 @@ pub fn ensemble_settings(config: &Config) -> Option<EnsembleSettings> {
 pub fn peer_setup(config: &Config, keyring: Option<Arc<Keyring>>) -> Option<PeerSetup> {
     let ensemble = config.ensemble.as_ref()?;
     let (own, may_change) = (member(&ensemble.own), config.quorum.reconfig_enabled);
+    // The list will give this server a host, which may be no address of this machine.
+    let had_wildcard = may_change && own.has_wildcard();
     let ports = PeerPorts {
-        everywhere: config.quorum.quorum_listen_on_all_ips,
+        everywhere: config.quorum.quorum_listen_on_all_ips || had_wildcard,
         for_observers: config.quorum.observer_master_port.filter(|_| !own.observer || may_change),
     };
     let client = (config.client.client_addr, if config.client.secure.unified { Speech::Either } else { Speech::Plain });
-    let others = ensemble.members.values().filter(|member| member.id != ensemble.my_id);
-    let hosts = others.flat_map(|member| member.addresses.iter().map(|address| address.host.clone())).collect();
+    let all = ensemble.members.values().chain([&ensemble.own]);
+    let hosts: Vec<String> = all.flat_map(|member| member.addresses.iter().map(|at| at.host.clone())).collect();
+    let zoo_cfg = config.config_file.clone().filter(|_| may_change).map(|path| ZooCfg { path, had_wildcard });
     Some(PeerSetup {
         listen: ports.of(&own),
-        moving: config.config_file.clone().filter(|_| may_change).map(|zoo_cfg| MovingSetup {
-            zoo_cfg,
-            own,
-            ports,
-            client,
-        }),
+        moving: Some(MovingSetup { zoo_cfg, own, hosts: hosts.clone(), ports, client }),
         callers: Allowed { hosts, networks: config.quorum.peer_networks.clone() },
         bind_attempts: config.quorum.election_port_bind_retry,
         keepalive: config.quorum.tcp_keep_alive,

@@ -1,19 +1,56 @@
-//! Writes a member's lists of servers into its configuration (disk formats 6).
+//! Writes a member's lists of servers into its configuration (disk formats 6), and the members' key beside them.
 //!
 //! The dynamic file comes first, then zoo.cfg points to it, and the file of the next list is last. So a power cut between two of
 //! them leaves a server that asks for one quorum too many, never for one too few.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
-use std::path::Path;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
 
 use super::files::{plain_words, sync_directory};
-use crate::config::rewrite::{beside, dynamic_file, next_file, static_file};
+use crate::config::rewrite::{beside, dynamic_file, listening_everywhere, next_file, static_file};
 use crate::replica::Lists;
+use crate::zab::card::{self, Key};
+
+/// The file that a server was started with.
+#[derive(Clone)]
+pub struct ZooCfg {
+    pub path: PathBuf,
+    /// The server's own line had a wildcard for its host.
+    pub had_wildcard: bool,
+}
+
+/// The members' key, if one was kept. Blocks.
+pub fn read_key(zoo_cfg: &ZooCfg) -> Option<Key> {
+    let path = beside(&zoo_cfg.path, "key");
+    let key = fs::read_to_string(&path).and_then(|text| card::key_in(&text).ok_or(io::ErrorKind::InvalidData.into()));
+    key.inspect_err(|error| {
+        if error.kind() != io::ErrorKind::NotFound {
+            tracing::warn!(code = "RK3009", %error, "cannot read {}; the leader gives the key again", path.display());
+        }
+    })
+    .ok()
+}
+
+/// Blocks. A member can do without its key, so a failure does not stop it.
+pub fn write_key(zoo_cfg: &ZooCfg, key: &Key) {
+    let (path, aside) = (beside(&zoo_cfg.path, "key"), beside(&zoo_cfg.path, "key.tmp"));
+    let write = || {
+        remove(&aside)?;
+        let mut file = File::options().write(true).create_new(true).mode(0o600).open(&aside)?;
+        file.write_all(card::key_line(key).as_bytes()).and_then(|()| file.sync_all())?;
+        fs::rename(&aside, &path)?;
+        std::path::absolute(&path)?.parent().map_or(Ok(()), sync_directory)
+    };
+    if let Err(error) = write() {
+        tracing::warn!(code = "RK3009", "cannot write {}: {}", path.display(), plain_words(&error));
+    }
+}
 
 /// Blocks. Errors: text for the operator.
-pub fn write(zoo_cfg: &Path, lists: &Lists) -> Result<(), String> {
-    std::path::absolute(zoo_cfg).and_then(|zoo_cfg| write_files(&zoo_cfg, lists)).map_err(|error| {
+pub fn write(ZooCfg { path: zoo_cfg, had_wildcard }: &ZooCfg, lists: &Lists) -> Result<(), String> {
+    std::path::absolute(zoo_cfg).and_then(|zoo_cfg| write_files(&zoo_cfg, *had_wildcard, lists)).map_err(|error| {
         format!(
             "the list of servers cannot be written beside {}: {} (with reconfigEnabled=true that folder must be writable)",
             zoo_cfg.display(),
@@ -22,7 +59,7 @@ pub fn write(zoo_cfg: &Path, lists: &Lists) -> Result<(), String> {
     })
 }
 
-fn write_files(zoo_cfg: &Path, lists: &Lists) -> io::Result<()> {
+fn write_files(zoo_cfg: &Path, had_wildcard: bool, lists: &Lists) -> io::Result<()> {
     let folder = zoo_cfg.parent().unwrap_or(zoo_cfg);
     // zoo.cfg may hold passwords: no copy is open to more readers than it is.
     let permissions = fs::metadata(zoo_cfg)?.permissions();
@@ -46,6 +83,7 @@ fn write_files(zoo_cfg: &Path, lists: &Lists) -> io::Result<()> {
         }
         let (dynamic, text) = dynamic_file(zoo_cfg, &lists.views.active);
         replace(&dynamic, text.as_bytes())?;
+        let before = if had_wildcard && !lists.own.has_wildcard() { listening_everywhere(&before) } else { before };
         replace(zoo_cfg, &static_file(&before, &dynamic, lists))?;
     }
     match &lists.views.next {

@@ -6,6 +6,7 @@
 //! Does not know: what a transaction means, when something is durable (it is told), or what a socket is.
 
 mod cadence;
+pub(crate) mod card;
 mod election;
 mod history;
 mod leader;
@@ -19,6 +20,7 @@ mod unidentified;
 mod view;
 mod view_change;
 mod view_text;
+mod view_wildcards;
 mod views;
 mod vote;
 

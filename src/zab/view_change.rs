@@ -6,6 +6,7 @@ use std::net::IpAddr;
 
 use super::view::{Member, MemberAddress, View};
 use super::view_text::split_host;
+use super::view_wildcards::is_local;
 use crate::base::{ServerId, limits};
 use crate::codec::request::ReconfigRequest;
 
@@ -25,6 +26,9 @@ impl View {
         };
         if next.to_text().len() > limits::VIEW_BYTES_MAX {
             return Err(too_long());
+        }
+        if let Some(member) = next.nameless() {
+            return Err(format!("the others cannot find server {} at a wildcard address; name its host", member.id));
         }
         next.members.values().try_for_each(|member| self.check_client_port(member))?;
         next.check().map(|()| next)
@@ -77,10 +81,8 @@ impl View {
                 if host.is_empty() || !host.chars().all(|c| c.is_ascii_alphanumeric() || ".-_:%".contains(c)) {
                     return Err(format!("{host:?} is not a host"));
                 }
-                let is_local = host == "localhost"
-                    || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback() || ip.is_unspecified());
                 let other = owners.insert((host.to_ascii_lowercase(), port), member.id);
-                if let Some(other) = other.filter(|other| *other != member.id && !is_local) {
+                if let Some(other) = other.filter(|other| *other != member.id && !is_local(host)) {
                     return Err(format!("servers {other} and {} both use {host}:{port}", member.id));
                 }
             }
@@ -133,6 +135,7 @@ mod tests {
         for joining in ["server.3=c:1:2", "server.3=B:2:3;9", "server.-3=c:1:2;9", "server.3=c\nd:1:2;9", "c:1:2;9"] {
             assert!(change(joining, "", None).is_err(), "{joining}");
         }
+        assert!(change("server.3=0.0.0.0:1:2;9", "", None).unwrap_err().contains("wildcard"));
         assert!(change("", "one", None).is_err());
         assert!(change("", &"9,".repeat(limits::VIEW_BYTES_MAX), None).is_err());
         assert!(change("", "", Some("server.1=a:1:2,group.1=1:2")).is_err());

@@ -5,8 +5,10 @@ use std::path::PathBuf;
 
 use super::table::{Form, STORES, VARIABLES};
 use super::{Environment, items, wrong};
+use crate::config::rewrite::EVERYWHERE;
 use crate::config::{ConfigError, properties};
 use crate::tree::auth::{DigestAlg, digest_id};
+use crate::zab;
 
 pub struct Places {
     pub data: PathBuf,
@@ -74,6 +76,13 @@ impl Written {
         kept.retain(|entry| ["dynamicConfigFile", "ringkeeper.ownLine"].contains(&entry.key.as_str()));
         let has_reconfig = self.settings.get("reconfigEnabled").is_some_and(|is_on| is_on.eq_ignore_ascii_case("true"));
         if has_reconfig && !kept.is_empty() {
+            let has_wildcard = |(key, value): &(&str, &str)| {
+                zab::Member::parse(&format!("{key}={value}")).is_ok_and(|line| line.has_wildcard())
+            };
+            if settings.iter().any(has_wildcard) {
+                settings.retain(|(key, _)| *key != EVERYWHERE);
+                settings.push((EVERYWHERE, "true"));
+            }
             let in_the_list = ["server.", "group", "weight", "peerType", "dynamicConfigFile"];
             settings.retain(|(key, _)| !in_the_list.iter().any(|start| key.starts_with(start)));
             settings.extend(kept.iter().map(|entry| (&*entry.key, &*entry.value)));

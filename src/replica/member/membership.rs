@@ -39,25 +39,42 @@ impl Member {
         self.settings.reconfig.as_ref()?.offered.as_ref()
     }
 
-    /// A client's `reconfig`, on the leader.
-    pub fn reconfigure(&mut self, submit: &Submit, request: &ReconfigRequest<'_>, turn: &mut Turn<'_>) {
-        match self.judge_reconfig(submit, request, turn) {
-            Ok((next, txn)) => {
-                turn.core.propose_one(submit, txn, turn.now);
-                self.on_view_logged(turn);
-                self.role.leader().propose_view(Arc::new(next));
-            }
-            Err(code) => turn.core.refuse(submit, code, turn.now),
-        }
-    }
-
-    /// The order of the checks is the reference's (parity OPE-18).
-    fn judge_reconfig(
+    /// Orders a client's `reconfig`. The order of the checks is the reference's (parity OPE-18).
+    ///
+    /// Returns the list that it asks for, and leaves the request unanswered, if nothing is missing but a quorum of that list.
+    pub fn try_reconfig(
         &mut self,
         submit: &Submit,
         request: &ReconfigRequest<'_>,
         turn: &mut Turn<'_>,
-    ) -> Result<(View, Txn<'static>), ErrorCode> {
+    ) -> Option<View> {
+        let next = self.next_view(submit, request, turn);
+        let core = &mut turn.core;
+        let next = next.map_err(|code| core.refuse(submit, code, turn.now)).ok()?;
+        let judge = Judge { tree: &core.tree, rules: &core.settings.rules, ids: &submit.ids, ephemerals: Ok(()) };
+        let txn = match (judge.reconfig(next.to_text()), self.role.leader().has_quorum_in(&next)) {
+            (Ok(_), false) => return Some(next),
+            (Err(_), false) => Err(ErrorCode::NewConfigNoQuorum),
+            (txn, true) => txn.and_then(|txn| core.admit(txn.clone()).map(|_| txn).ok_or(ErrorCode::MarshallingError)),
+        };
+        match txn {
+            Ok(txn) => {
+                core.propose_one(submit, txn, turn.now);
+                self.on_view_logged(turn);
+                self.role.leader().propose_view(Arc::new(next));
+            }
+            Err(code) => core.refuse(submit, code, turn.now),
+        }
+        None
+    }
+
+    /// The list that the request asks for.
+    fn next_view(
+        &self,
+        submit: &Submit,
+        request: &ReconfigRequest<'_>,
+        turn: &mut Turn<'_>,
+    ) -> Result<View, ErrorCode> {
         let voters_min = self.settings.reconfig.as_ref().ok_or(ErrorCode::ReconfigDisabled)?.voters_min;
         let (core, active) = (&mut turn.core, &self.settings.view);
         if self.views().next.is_some() {
@@ -66,7 +83,7 @@ impl Member {
         if request.version != -1 && request.version != active.version {
             return Err(ErrorCode::BadVersion);
         }
-        let next = active.changed_by(request).and_then(|next| {
+        let next = self.voting.election.named_view().changed_by(request).and_then(|next| {
             if next.voters().count() < voters_min {
                 return Err("too few participants are left; one is enough with standaloneEnabled=false".to_owned());
             }
@@ -81,19 +98,12 @@ impl Member {
             }
             Ok(View { version: core.last_proposed.next().0, ..next })
         });
-        let next = next.map_err(|why| {
+        next.map_err(|why| {
             if let Some(left_out) = core.watch.session_lines.allow(turn.now.mono) {
                 tracing::info!(session = %submit.session, why = format!("{why:.200}"), left_out, "a reconfig is refused");
             }
             ErrorCode::BadArguments
-        })?;
-        if !self.role.leader().has_quorum_in(&next) {
-            return Err(ErrorCode::NewConfigNoQuorum);
-        }
-        let judge = Judge { tree: &core.tree, rules: &core.settings.rules, ids: &submit.ids, ephemerals: Ok(()) };
-        let txn = judge.reconfig(next.to_text())?;
-        core.admit(txn.clone()).ok_or(ErrorCode::MarshallingError)?;
-        Ok((next, txn))
+        })
     }
 
     /// A `reconfig` was applied to the tree. There is one at a time, so the one before it in this history is committed.
@@ -127,17 +137,21 @@ impl Member {
         let is_shared =
             |(id, old): (_, &zab::Member)| view.members.get(id).is_some_and(|it| it.addresses == old.addresses);
         let counts = active.version > 0 || self.offered().is_some() || active.members.iter().any(is_shared);
-        counts.then(|| Arc::new(view))
+        counts.then(|| Arc::new(view.with_hosts_of(active)))
     }
 
     /// This server is about to lead `epoch`. The operator's list gets its first version, so that servers which come later with a
-    /// list of their own take this one (ZOOKEEPER-1783).
-    pub fn number_view(&mut self, epoch: i64, turn: &mut Turn<'_>) {
-        if self.settings.reconfig.is_some() && self.views().newest().version == 0 {
-            let first = Arc::new(View { version: Zxid::begin_of(epoch).0, ..(*self.settings.view).clone() });
+    /// list of their own take this one (ZOOKEEPER-1783). Returns whether it has got one now.
+    pub fn number_view(&mut self, epoch: i64, turn: &mut Turn<'_>) -> bool {
+        let named = self.voting.election.named_view();
+        let is_due =
+            self.settings.reconfig.is_some() && self.views().newest().version == 0 && named.nameless().is_none();
+        if is_due {
+            let first = Arc::new(View { version: Zxid::begin_of(epoch).0, ..named });
             self.role.leader().propose_view(first.clone());
             self.offer(first, turn);
         }
+        is_due
     }
 
     /// The newest list of this epoch's leader.
@@ -145,7 +159,7 @@ impl Member {
         let Some(reconfig) = &mut self.settings.reconfig else { return };
         self.voting.logged.take_if(|logged| logged.version > view.version);
         let known = self.voting.logged.as_ref().unwrap_or(&self.settings.view).version;
-        let offered = Some(view).filter(|view| view.version > known);
+        let offered = Some(Arc::new(view.with_hosts_of(&self.settings.view))).filter(|view| view.version > known);
         if reconfig.offered != offered {
             reconfig.offered = offered;
             self.write_lists(turn);
@@ -166,6 +180,7 @@ impl Member {
     /// This list is committed.
     pub fn activate(&mut self, view: Arc<View>, turn: &mut Turn<'_>) {
         let settings = &mut self.settings;
+        let view = Arc::new(view.with_hosts_of(&settings.view));
         let reconfig = settings.reconfig.as_mut().expect("other lists are heard of only where the list may change");
         tracing::info!(servers = view.to_text(), "a new list of servers is active");
         match view.members.get(&settings.me) {
@@ -197,15 +212,19 @@ impl Member {
     }
 
     /// Tells the election and the driver who the members are.
-    fn spread_views(&mut self, turn: &mut Turn<'_>) {
+    pub fn spread_views(&mut self, turn: &mut Turn<'_>) {
         if self.settings.reconfig.is_none() {
             return;
         }
         let views = self.views();
         self.voting.election.set_views(&views);
-        self.voting.mesh.set_view(self.voting.election.candidates(), self.settings.own());
-        let others = views.iter().flat_map(|view| view.members.values()).filter(|it| it.id != self.settings.me);
-        let hosts = others.flat_map(|member| &member.addresses).map(|at| at.host.clone()).collect();
+        let (mut reached, guests) = (View::clone(self.voting.election.candidates()), &self.voting.admission.guests);
+        for guest in guests {
+            reached.members.entry(guest.id).or_insert_with(|| zab::Member { observer: true, ..guest.clone() });
+        }
+        self.voting.mesh.set_view(&reached, self.settings.own());
+        let all = views.iter().flat_map(|view| view.members.values()).chain(guests);
+        let hosts = all.flat_map(zab::Member::hosts).map(str::to_owned).collect();
         turn.out.peer.push(PeerEffect::Admit { hosts });
     }
 

@@ -1,17 +1,16 @@
-//! Who may call: the ports for members take connections from members' addresses only.
+//! Who may call without a proof: the ports for members take connections from members' hosts.
 //!
-//! Without TLS whoever speaks on these ports is believed, and with it a certificate says little about who may be a member. So a
-//! caller's address has to be one of a member's, as the list of servers has it. What is behind a name changes: when somebody unknown calls, the
-//! names are looked up anew, away from the executor, and the caller waits for that. A stranger costs an accept, at most one
-//! question a second for each name, a close, and now and then a line in the log.
+//! Without TLS whoever speaks on these ports is believed. So a caller's address has to be one of a member's, as the list of servers
+//! has it; anybody else must prove something (`hearing.rs`). What is behind a name changes: when somebody unknown calls, the names
+//! are looked up anew, away from the executor, and the caller waits for that: at most one question a second for each name.
 //!
 //! | the list of servers says | who may call |
 //! |---|---|
 //! | an address | that address |
 //! | a name | every address it has; if it cannot be looked up, those it had |
 //! | several addresses (`\|`) | each of them |
-//! | an address of this machine alone (`localhost`, `127.0.0.2`, `0.0.0.0`) | `127.0.0.1` and `::1`: from there the kernel calls, whichever of them is dialled |
-//! | this member itself | nobody: it does not call itself |
+//! | anything | this machine: a joiner beside this member, or a sidecar that passes calls on |
+//! | nothing but loopback addresses | they stand for hosts; of the others only `127.0.0.1` and `::1`, from where the kernel calls |
 //!
 //! `ringkeeper.peerAddresses` names networks besides, for members whose addresses are translated on the way and observers
 //! that are in no list; or `any`.
@@ -22,13 +21,14 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream};
 use ipnet::IpNet;
 
 use super::resolve::{Asker, Resolver};
+use super::routes;
 use crate::base::{Instant, PeerAddress};
 use crate::replica::PeerPort;
 
 /// From where connections are taken, as the configuration has it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Allowed {
-    /// Of the other members.
+    /// Of the members.
     pub hosts: Vec<String>,
     /// Besides them; `None` = from everywhere.
     pub networks: Option<Vec<IpNet>>,
@@ -62,7 +62,7 @@ pub struct Caller {
 /// The decision about a caller.
 pub enum Verdict {
     Admitted(Caller),
-    Refused(Caller),
+    Unknown(Caller),
 }
 
 /// A name is not looked up again sooner.
@@ -71,6 +71,14 @@ const ASK_AGAIN_MS: u64 = 1_000;
 /// How many callers may wait, and for how long.
 pub const WAITING_MAX: usize = 32;
 const WAIT_MS: u64 = 5_000;
+
+fn is_here(address: &IpAddr) -> bool {
+    address.is_loopback() || address.is_unspecified()
+}
+
+fn is_usual_loopback(address: IpAddr) -> bool {
+    address == Ipv4Addr::LOCALHOST || address == Ipv6Addr::LOCALHOST
+}
 
 impl Callers {
     pub fn new(allowed: Allowed) -> Callers {
@@ -90,26 +98,36 @@ impl Callers {
         }
     }
 
+    /// Whether [`Callers::admit`] would change nothing.
+    pub fn knows_all(&self, hosts: &[String]) -> bool {
+        self.members.as_ref().is_none_or(|members| hosts.iter().all(|host| members.contains_key(host)))
+    }
+
     /// Whether a connection from there is taken, as far as is known.
     fn admits(&self, from: IpAddr) -> bool {
         self.members.is_none()
             || self.hosts_at(from).next().is_some()
             || self.networks.iter().any(|network| network.contains(&from.to_canonical()))
+            || self.is_own_loopback(from.to_canonical())
+    }
+
+    fn is_own_loopback(&self, from: IpAddr) -> bool {
+        let mut listed = self.members.iter().flatten().flat_map(|(_, host)| &host.addresses);
+        from.is_loopback() && (is_usual_loopback(from) || listed.any(|address| !is_here(address)))
     }
 
     /// The hosts in the list of servers that may call from there.
     fn hosts_at(&self, from: IpAddr) -> impl Iterator<Item = &String> {
         let from = from.to_canonical();
-        let is_here = |address: &IpAddr| address.is_loopback() || address.is_unspecified();
-        let calls_itself = [IpAddr::from(Ipv4Addr::LOCALHOST), Ipv6Addr::LOCALHOST.into()].contains(&from);
-        let is_its = move |address: &IpAddr| *address == from || calls_itself && is_here(address);
+        let is_its = move |address: &IpAddr| *address == from || is_usual_loopback(from) && is_here(address);
         let members = self.members.iter().flatten();
         members.filter(move |(_, host)| host.addresses.iter().any(is_its)).map(|(name, _)| name)
     }
 
-    /// What the list of servers calls whoever calls from there.
+    /// What the list of servers calls whoever calls from there. From another address it may be any member.
     pub fn names_of(&self, from: IpAddr) -> Vec<String> {
-        self.hosts_at(from).cloned().collect()
+        let names: Vec<String> = self.hosts_at(from).cloned().collect();
+        if names.is_empty() { self.members.iter().flat_map(BTreeMap::keys).cloned().collect() } else { names }
     }
 
     /// Somebody calls. `None`: it is known only when names have been looked up; see [`Callers::judge`].
@@ -122,12 +140,13 @@ impl Callers {
         names: &Resolver,
     ) -> Option<Verdict> {
         let caller = Caller { stream, from, port, since: now };
-        if self.admits(from.ip()) {
+        let ip = from.ip().to_canonical();
+        if self.admits(ip) || !ip.is_loopback() && routes::is_own(ip) {
             return Some(Verdict::Admitted(caller));
         }
         self.look_up(now, names);
         if !self.is_asking() || self.waiting.len() >= WAITING_MAX {
-            return Some(Verdict::Refused(caller));
+            return Some(Verdict::Unknown(caller));
         }
         self.waiting.push_back(caller);
         None
@@ -163,7 +182,7 @@ impl Callers {
             !is_asking || now.millis_since(caller.since) >= WAIT_MS || self.admits(caller.from.ip())
         })?;
         let caller = self.waiting.remove(at)?;
-        Some(if self.admits(caller.from.ip()) { Verdict::Admitted(caller) } else { Verdict::Refused(caller) })
+        Some(if self.admits(caller.from.ip()) { Verdict::Admitted(caller) } else { Verdict::Unknown(caller) })
     }
 }
 
@@ -186,7 +205,7 @@ mod tests {
         for from in ["10.0.0.2", "::ffff:10.0.0.2", "2001:db8::3", "10.0.1.2", "192.168.7.7", "fd12::1"] {
             assert!(admits(&some, from), "{from}");
         }
-        for from in ["10.0.0.3", "127.0.0.1", "::1", "2001:db8::4", "::ffff:10.0.0.3"] {
+        for from in ["10.0.0.3", "2001:db8::4", "::ffff:10.0.0.3"] {
             assert!(!admits(&some, from), "{from}");
         }
         assert!(admits(&Callers::new(Allowed { hosts: Vec::new(), networks: None }), "10.0.0.3"));
@@ -198,6 +217,13 @@ mod tests {
             assert!(admits(&callers(&[host], &[]), "127.0.0.1") && admits(&callers(&[host], &[]), "::1"), "{host}");
             assert!(!admits(&callers(&[host], &[]), "10.0.0.2"), "{host}");
             assert!(!admits(&callers(&[host], &[]), "127.66.0.1"), "{host}");
+        }
+    }
+
+    #[test]
+    fn this_machine_may_call_and_so_may_its_sidecar() {
+        for from in ["127.0.0.1", "::1", "127.0.0.6", "::ffff:127.0.0.6"] {
+            assert!(admits(&callers(&["10.0.0.2"], &[]), from), "{from}");
         }
     }
 

@@ -2,10 +2,13 @@
 //!
 //! Several addresses of one *name* may lead to the same member, so they are tried a little apart; what a losing
 //! attempt leaves at the other end is a connection that says nothing.
+//!
+//! Members know each other by their listed addresses, so a dial begins at this member's. Where that cannot be bound, or leads nowhere,
+//! the kernel's choice is tried next.
 
 use std::collections::VecDeque;
 use std::io;
-use std::net::{SocketAddr, TcpStream};
+use std::net::{IpAddr, SocketAddr, TcpStream};
 
 use rustix::io::Errno;
 use socket2::{Domain, Protocol, SockRef, Socket, Type};
@@ -14,7 +17,7 @@ use super::super::engine::Poller;
 use super::line::Line;
 use super::link::Conn;
 use super::resolve::Asker;
-use super::{Link, Outcome, Owner, Peers, State, complain, dialling, token};
+use super::{Link, Outcome, Owner, Peers, State, complain, dialling, routes, token};
 use crate::base::{Instant, LinkId, Now, PeerAddress};
 
 /// One dial.
@@ -27,9 +30,17 @@ pub struct Dial {
     pub names: usize,
     /// Connections under way: their number at the poller, and the socket.
     pub attempts: Vec<(u32, TcpStream)>,
-    /// Further addresses of names, for when the first do not answer.
-    pub later: VecDeque<SocketAddr>,
+    /// Further ways, for when the first do not answer.
+    pub later: VecDeque<Way>,
     pub last_start: Instant,
+}
+
+/// An address to dial.
+#[derive(Clone, Copy)]
+pub enum Way {
+    /// From this member's listed address, if it has one that fits.
+    Listed(SocketAddr),
+    Usual(SocketAddr),
 }
 
 /// How long an address of a name has before the next is tried beside it.
@@ -56,10 +67,13 @@ impl Dial {
 
 /// Begins to connect without waiting for it.
 ///
-/// Errors: refused at once (no route, no descriptor).
-pub fn connect(to: SocketAddr) -> io::Result<TcpStream> {
+/// Errors: refused at once (no route, no descriptor, `from` is not of this machine).
+pub fn connect(from: Option<IpAddr>, to: SocketAddr) -> io::Result<TcpStream> {
     let socket = Socket::new(Domain::for_address(to), Type::STREAM, Some(Protocol::TCP))?;
     socket.set_nonblocking(true)?;
+    if let Some(from) = from {
+        socket.bind(&SocketAddr::new(from, 0).into())?;
+    }
     match socket.connect(&to.into()) {
         Ok(()) => {}
         Err(error) if error.raw_os_error() == Some(Errno::INPROGRESS.raw_os_error()) => {}
@@ -104,7 +118,7 @@ impl Peers {
         assert!(self.links.insert(id, link).is_none(), "{id:?} is in use");
         for address in to {
             if let Ok(ip) = address.host.parse() {
-                self.attempt(id, SocketAddr::new(ip, address.port), poller, now.mono);
+                self.attempt(id, Way::Listed(SocketAddr::new(ip, address.port)), poller, now.mono);
             } else {
                 let Some(dial) = dialling(&mut self.links, id) else { return };
                 dial.names += 1;
@@ -123,7 +137,7 @@ impl Peers {
             dial.names -= 1;
             match answer.found {
                 Ok(found) => {
-                    let mut found = found.into_iter();
+                    let mut found = found.into_iter().map(Way::Listed);
                     let first = found.next();
                     dial.later.extend(found);
                     if let Some(first) = first {
@@ -142,13 +156,19 @@ impl Peers {
         }
     }
 
-    fn attempt(&mut self, id: LinkId, to: SocketAddr, poller: &Poller, now: Instant) {
+    fn attempt(&mut self, id: LinkId, way: Way, poller: &Poller, now: Instant) {
         let Some(dial) = dialling(&mut self.links, id) else { return };
         dial.last_start = now;
-        let stream = match connect(to) {
+        let (from, to) = match way {
+            Way::Listed(to) => (self.moving.as_ref().and_then(|moving| routes::source(&moving.addresses, to)), to),
+            Way::Usual(to) => (None, to),
+        };
+        let stream = match connect(from, to) {
             Ok(stream) => stream,
+            Err(_) if from.is_some() => return self.attempt(id, Way::Usual(to), poller, now),
             Err(error) => return self.note_failure(id, in_words(&error)),
         };
+        dial.later.extend(from.map(|_| Way::Usual(to)));
         let serial = self.claim(Owner::Attempt(id));
         if let Err(error) = poller.watch(&stream, token(serial), true) {
             self.owners.remove(&serial);

@@ -81,8 +81,19 @@ impl Peers {
         out: &mut Effects,
     ) {
         match self.ask_guard(poller, now, |guard, first| guard.on_news(&news, now.mono, first)) {
-            None | Some(Heard::Same) => machine.on_peer(news, now, out),
-            Some(heard) => tell_instead(machine, heard, now, out),
+            None | Some(Heard::Same) => self.deliver(machine, news, now, out),
+            Some(heard) => self.tell_instead(machine, heard, now, out),
+        }
+    }
+
+    fn tell_instead(&mut self, machine: &mut impl ReplicaMachine, heard: Heard, now: Now, out: &mut Effects) {
+        if let Some(link) = self.guard.as_mut().and_then(|guarded| guarded.guard.take_proven()) {
+            self.believe(link, machine, now, out);
+        }
+        match heard {
+            Heard::Bytes(link, bytes) => self.deliver(machine, PeerNews::Bytes { link, bytes: &bytes }, now, out),
+            Heard::Closed(link) => self.deliver(machine, PeerNews::Closed { link }, now, out),
+            Heard::Same | Heard::Nothing => {}
         }
     }
 
@@ -100,7 +111,7 @@ impl Peers {
             if let Some(heard) =
                 self.ask_guard(poller, now, |guard, first| guard.on_ticket(link, news, now.mono, first))
             {
-                tell_instead(machine, heard, now, out);
+                self.tell_instead(machine, heard, now, out);
                 self.carry_out(&mut out.peer, poller, now);
             }
         }
@@ -125,13 +136,5 @@ impl Peers {
         let answer = self.guard.as_mut()?.ask(|guard| call(guard, &mut first));
         first.into_iter().for_each(|effect| self.perform(effect, poller, now));
         Some(answer)
-    }
-}
-
-fn tell_instead(machine: &mut impl ReplicaMachine, heard: Heard, now: Now, out: &mut Effects) {
-    match heard {
-        Heard::Bytes(link, bytes) => machine.on_peer(PeerNews::Bytes { link, bytes: &bytes }, now, out),
-        Heard::Closed(link) => machine.on_peer(PeerNews::Closed { link }, now, out),
-        Heard::Same | Heard::Nothing => {}
     }
 }

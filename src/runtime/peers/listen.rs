@@ -1,7 +1,7 @@
 //! Binding the election port and the quorum port when the server starts.
 
 use std::io;
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener};
 
 use super::super::accept::{ipv6_exists, listen};
 use super::resolve;
@@ -62,13 +62,16 @@ pub enum BindError {
 }
 
 /// As Java's sockets have it; members are few.
-const BACKLOG: i32 = 50;
+pub(super) const BACKLOG: i32 = 50;
 
 /// Between two attempts. ZK: QuorumCnxManager.Listener.
 pub const RETRY_PAUSE_MS: i64 = 1_000;
 
+/// Of so many failed attempts one is logged.
+const LOGGED_EVERY: u32 = 10;
+
 /// Binds all of them. `attempts` each (`electionPortBindRetry`; 0 = for ever); `pause` waits [`RETRY_PAUSE_MS`] and
-/// says whether to go on.
+/// says whether to go on. A name that does not stand for this machine yet is waited for, however long: names change.
 pub fn bind_all(
     wanted: &[PeerListen],
     attempts: u32,
@@ -82,11 +85,15 @@ pub fn bind_all(
                 Ok(listeners) => break bound.extend(listeners.into_iter().map(|listener| (listen.port, listener))),
                 Err(error) => {
                     tried += 1;
-                    if attempts != 0 && tried >= attempts {
+                    let is_name = listen.host.as_ref().is_some_and(|host| host.parse::<IpAddr>().is_err());
+                    let may_change = is_name && error.kind() == io::ErrorKind::AddrNotAvailable;
+                    if attempts != 0 && tried >= attempts && !may_change {
                         return Err(BindError::Failed(Unbound { listen: listen.clone(), error }));
                     }
                     let host = listen.host.as_deref().unwrap_or("*");
-                    tracing::warn!(code = "RK1102", %error, "cannot listen on {host}:{} for members yet; trying again", listen.number);
+                    if tried % LOGGED_EVERY == 1 {
+                        tracing::warn!(code = "RK1102", %error, "cannot listen on {host}:{} for members yet; trying again", listen.number);
+                    }
                 }
             }
             if !pause() {
@@ -97,13 +104,21 @@ pub fn bind_all(
     Ok(bound)
 }
 
+impl PeerListen {
+    /// Errors: the name has no address.
+    pub(super) fn addresses(&self, lookup: impl Fn(&str) -> io::Result<Vec<IpAddr>>) -> io::Result<Vec<SocketAddr>> {
+        let ips = match &self.host {
+            Some(host) => lookup(host).map_err(|error| io::Error::new(io::ErrorKind::AddrNotAvailable, error))?,
+            None if ipv6_exists() => vec![Ipv6Addr::UNSPECIFIED.into()],
+            None => vec![Ipv4Addr::UNSPECIFIED.into()],
+        };
+        Ok(ips.into_iter().map(|ip| SocketAddr::new(ip, self.number)).collect())
+    }
+}
+
 /// Every address of the name that this machine has: members may know us by any of them.
-pub(super) fn bind(wanted: &PeerListen) -> io::Result<Vec<TcpListener>> {
-    let addresses: Vec<SocketAddr> = match &wanted.host {
-        Some(host) => resolve::system(host)?.into_iter().map(|ip| SocketAddr::new(ip, wanted.number)).collect(),
-        None if ipv6_exists() => vec![(Ipv6Addr::UNSPECIFIED, wanted.number).into()],
-        None => vec![(Ipv4Addr::UNSPECIFIED, wanted.number).into()],
-    };
+fn bind(wanted: &PeerListen) -> io::Result<Vec<TcpListener>> {
+    let addresses = wanted.addresses(resolve::system)?;
     let mut bound: Vec<TcpListener> = Vec::new();
     let mut strange = None;
     for mut address in addresses {

@@ -4,6 +4,7 @@
 //!   Dial --> names (resolve.rs) --> attempts (dial.rs) --first that answers--+
 //!                                                                            v
 //!   listeners (listen.rs) --> callers (callers.rs) --> TLS (secure.rs) --> a link (link.rs) --Close--> lingering
+//!         ^ the own line and its names (moving.rs)             '--unknown--> a hearing (hearing.rs)
 //! ```
 //!
 //! The same poller as the clients', edge triggered. A turn reads one chunk of every ready link and sends what is
@@ -15,15 +16,20 @@
 mod callers;
 mod dial;
 mod guarded;
+mod hearing;
+mod keys;
 mod line;
 mod link;
 mod listen;
 mod moving;
 pub mod oracle;
 pub mod resolve;
+mod routes;
 mod secure;
 #[cfg(test)]
 mod tests;
+#[cfg(test)]
+mod tests_callers;
 #[cfg(test)]
 mod tests_driver;
 #[cfg(test)]
@@ -79,8 +85,12 @@ pub struct Peers {
     oracle: Option<Oracle>,
     /// `None`: whoever may call is believed.
     guard: Option<Guarded>,
-    /// `None`: the list of servers never changes.
+    /// Accepted links that the replica does not know of.
+    hearings: BTreeMap<LinkId, hearing::Hearing>,
+    /// `None`: the listeners never change.
     moving: Option<Moving>,
+    /// `None`: the list of servers never changes.
+    keys: Option<keys::Keys>,
     keepalive: bool,
     complaints: Throttle,
     /// Limits log lines about strangers, so that other lines are not lost.
@@ -92,6 +102,8 @@ pub struct Peers {
 struct Listener {
     port: PeerPort,
     listener: TcpListener,
+    /// Its number at the poller, once it is watched.
+    serial: Option<u32>,
     /// More may wait to be accepted.
     pending: bool,
     /// The last accept failed because something was missing, perhaps a descriptor. The tick tries again.
@@ -100,7 +112,7 @@ struct Listener {
 
 impl Listener {
     fn new((port, listener): (PeerPort, TcpListener)) -> Listener {
-        Listener { port, listener, pending: true, stumbled: false }
+        Listener { port, listener, serial: None, pending: true, stumbled: false }
     }
 }
 
@@ -196,7 +208,9 @@ impl Peers {
             epochs,
             oracle,
             guard: None,
+            hearings: BTreeMap::new(),
             moving: None,
+            keys: None,
             keepalive,
             complaints: Throttle::new(1, COMPLAINT_MS),
             refusals: Throttle::new(3, COMPLAINT_MS),
@@ -204,11 +218,14 @@ impl Peers {
         }
     }
 
-    /// Watches the listeners. Call it once, before anything else.
+    /// Watches the listeners that are new. Call it before anything else.
     pub fn watch(&mut self, poller: &Poller) -> io::Result<()> {
         for index in 0..self.listeners.len() {
-            let serial = self.claim(Owner::Listener(index));
-            poller.watch(&self.listeners[index].listener, token(serial), false)?;
+            if self.listeners[index].serial.is_none() {
+                let serial = self.claim(Owner::Listener(index));
+                poller.watch(&self.listeners[index].listener, token(serial), false)?;
+                self.listeners[index].serial = Some(serial);
+            }
         }
         Ok(())
     }
@@ -240,6 +257,7 @@ impl Peers {
     /// Returns whether there was anything.
     pub fn hear(&mut self, machine: &mut impl ReplicaMachine, poller: &Poller, now: Now, out: &mut Effects) -> bool {
         self.carry_out(&mut out.peer, poller, now);
+        self.keep_key(machine);
         self.take_moved(poller);
         self.take_addresses(poller, now);
         self.judge_attempts(poller, now);
@@ -357,6 +375,7 @@ impl Peers {
         }
         late.into_iter().for_each(|id| self.give_up(id));
         self.tell_refused(now.mono);
+        self.end_late_hearings(now);
         next.into_iter().for_each(|id| self.start_next(id, poller, now.mono));
         let lingering: Vec<u32> = self.lingering.keys().copied().collect();
         for serial in lingering {

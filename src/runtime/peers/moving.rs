@@ -1,9 +1,12 @@
-//! A new list of servers gives this member other ports. The old ones close at once, because another member on this host may want
-//! them. The new ones are bound by a thread, which tries until they are free. Connections that stand are kept.
+//! Where this member listens follows its line, which a new list of servers may change, and the names in that line, which are looked
+//! up anew every few seconds. Connections that stand are kept.
+//!
+//! Ports that the line no longer has close at once, because another member on this host may want them. An address that a name no
+//! longer has is left only for another one. Two threads do this, one for members and one for clients.
 
+use std::collections::BTreeMap;
 use std::io;
-use std::net::{Ipv6Addr, SocketAddr, TcpListener};
-use std::path::PathBuf;
+use std::net::{IpAddr, Ipv6Addr, SocketAddr, TcpListener};
 use std::sync::Arc;
 use std::sync::mpsc::{self, RecvTimeoutError, Sender};
 use std::time::Duration;
@@ -11,24 +14,36 @@ use std::time::Duration;
 use super::super::accept::{Door, Speech, ipv6_exists, listen};
 use super::super::engine::Poller;
 use super::super::epochs::Kept;
+use super::super::lists::ZooCfg;
 use super::super::news::News;
 use super::super::wake::Wake;
-use super::listen::{PeerPorts, bind};
-use super::{Listener, Owner, Peers, resolve};
+use super::keys::Keys;
+use super::listen::{BACKLOG, PeerPorts};
+use super::resolve::Lookup;
+use super::{Listener, Owner, Peers};
+use crate::config::ensemble::out_of_reach;
 use crate::replica::{Lists, PeerPort};
 use crate::zab::Member;
 
-/// The pause between two attempts to bind.
+/// The pause between two attempts to bind the ports of a new line.
 const RETRY: Duration = Duration::from_millis(20);
 
-/// Of so many failed attempts one is logged.
-const LOGGED_EVERY: u32 = 500;
+/// The pause between two looks at the own names.
+const LOOK_AGAIN: Duration = Duration::from_secs(2);
 
-/// For a member whose list of servers may change.
+/// A trouble that lasts is logged after so many attempts, and again after ten times as many.
+const ATTEMPTS_UNLOGGED: u32 = 50;
+
+/// Of so many looks that find the same trouble one is logged.
+const LOOKS_LOGGED_EVERY: u32 = 15;
+
 #[derive(Clone)]
 pub struct MovingSetup {
-    pub zoo_cfg: PathBuf,
+    /// `None`: the list of servers never changes.
+    pub zoo_cfg: Option<ZooCfg>,
     pub own: Member,
+    /// Of all members.
+    pub hosts: Vec<String>,
     pub ports: PeerPorts,
     /// The port for clients now, and what is spoken there.
     pub client: (Option<SocketAddr>, Speech),
@@ -37,104 +52,239 @@ pub struct MovingSetup {
 /// Listeners in place of the old ones; none while the new ones are being bound.
 pub type Moved<T> = Arc<News<Vec<T>>>;
 
+enum Change {
+    Opened(PeerPort, TcpListener),
+    Closed(PeerPort, SocketAddr),
+    /// What the own line stands for.
+    Addresses(Vec<IpAddr>),
+}
+
 pub struct Moving {
-    zoo_cfg: PathBuf,
+    zoo_cfg: Option<ZooCfg>,
     own: Member,
+    /// What the own line stands for, as far as is known.
+    pub(super) addresses: Vec<IpAddr>,
     for_members: Sender<Member>,
     for_clients: Sender<Member>,
-    moved: Moved<(PeerPort, TcpListener)>,
+    changes: Arc<News<Change>>,
 }
 
 impl Moving {
-    /// `doors`: the way to the acceptor. `backlog` and `keepalive`: as in [`listen`]. Errors: a thread cannot be started.
+    /// `bound`: the listeners for members now. `doors`: the way to the acceptor. `options`: backlog and keepalive, as in [`listen`].
+    ///
+    /// Errors: a thread cannot be started.
     pub fn start(
         setup: MovingSetup,
-        (backlog, keepalive): (i32, bool),
+        bound: &[(PeerPort, TcpListener)],
+        options: (i32, bool),
         doors: Moved<Door>,
         executor: Arc<Wake>,
+        lookup: Lookup,
     ) -> io::Result<Moving> {
-        let MovingSetup { zoo_cfg, own, ports, client: (mut bound, speech) } = setup;
-        let moved = Arc::new(News::new(executor));
-        let listeners = moved.clone();
-        let for_members = keep_trying(move |own| {
-            listeners.tell([Vec::new()]);
-            let mut all = Vec::new();
-            for wanted in ports.of(own) {
-                all.extend(bind(&wanted)?.into_iter().map(|listener| (wanted.port, listener)));
-            }
-            listeners.tell([all]);
-            Ok(())
-        })?;
-        let for_clients = keep_trying(move |own| {
-            let Some((host, port)) = own.client_socket() else { return Ok(()) };
-            let addresses = resolve::system(host)?;
-            if bound.is_some_and(|at| at.port() == port && addresses.contains(&at.ip())) {
-                return Ok(());
-            }
-            let ip = addresses.into_iter().min_by_key(|ip| ip.is_ipv6()).ok_or(io::ErrorKind::AddrNotAvailable)?;
-            bound = None;
-            doors.tell([Vec::new()]);
-            let wide = if ip.is_unspecified() && ipv6_exists() { Ipv6Addr::UNSPECIFIED.into() } else { ip };
-            doors.tell([vec![(listen(SocketAddr::new(wide, port), backlog, keepalive)?, speech)]]);
-            bound = Some(SocketAddr::new(ip, port));
-            Ok(())
-        })?;
-        Ok(Moving { zoo_cfg, own, for_members, for_clients, moved })
+        let MovingSetup { zoo_cfg, own, hosts, ports, client: (client, speech) } = setup;
+        let bound = bound.iter().map(|(port, it)| Ok((*port, it.local_addr()?))).collect::<io::Result<Vec<_>>>()?;
+        let at_first = |host: &str| host.parse().map_or(bound.iter().map(|(_, at)| at.ip()).collect(), |ip| vec![ip]);
+        let addresses = own.hosts().flat_map(at_first).collect();
+        let changes = Arc::new(News::new(executor));
+        let (found, told) = (BTreeMap::new(), changes.clone());
+        let mut members = MemberPorts { ports, hosts, bound, found, lookup, changes: told, looks_out_of_reach: 0 };
+        let mut clients = ClientPort { bound: client, speech, options, lookup, doors };
+        let for_members = keep_following(own.clone(), move |own, is_new| members.follow(own, is_new))?;
+        let for_clients = keep_following(own.clone(), move |own, is_new| clients.follow(own, is_new))?;
+        Ok(Moving { zoo_cfg, own, addresses, for_members, for_clients, changes })
     }
 
     pub fn has_news(&self) -> bool {
-        self.moved.are_there()
+        self.changes.are_there()
     }
 }
 
-/// A thread that calls `bind` for each line, until that succeeds or the next line comes.
-fn keep_trying(mut bind: impl FnMut(&Member) -> io::Result<()> + Send + 'static) -> io::Result<Sender<Member>> {
+/// The listeners for members, as their thread knows them.
+struct MemberPorts {
+    ports: PeerPorts,
+    hosts: Vec<String>,
+    bound: Vec<(PeerPort, SocketAddr)>,
+    /// The last addresses of each own host.
+    found: BTreeMap<String, Vec<IpAddr>>,
+    lookup: Lookup,
+    changes: Arc<News<Change>>,
+    looks_out_of_reach: u32,
+}
+
+impl MemberPorts {
+    fn follow(&mut self, own: &Member, is_new: bool) -> io::Result<()> {
+        self.look_up(own);
+        let known = |host: &str| self.found.get(host).cloned().ok_or(io::Error::other("the name has no address"));
+        let wanted: Vec<_> = self.ports.of(own).iter().map(|it| (it.port, it.addresses(known))).collect();
+        let all: Vec<_> = wanted.iter().flat_map(|(port, ats)| ats.iter().flatten().map(|at| (*port, *at))).collect();
+        if is_new {
+            self.close_all_but(&all);
+        }
+        let opened: Vec<_> = wanted.into_iter().map(|(port, addresses)| self.open(port, &addresses?)).collect();
+        opened.into_iter().collect::<io::Result<()>>().map(|()| self.close_all_but(&all))
+    }
+
+    fn look_up(&mut self, own: &Member) {
+        let last = |host: &str| (self.lookup)(host).ok().or_else(|| self.found.get(host).cloned());
+        let found: BTreeMap<_, _> = own.hosts().filter_map(|host| Some((host.to_owned(), last(host)?))).collect();
+        if found != self.found {
+            self.changes.tell([Change::Addresses(found.values().flatten().copied().collect())]);
+            self.found = found;
+        }
+        if self.ports.everywhere {
+            return;
+        }
+        let farthest = |host: &str| {
+            let addresses = self.found.get(host).cloned().or_else(|| (self.lookup)(host).ok())?;
+            addresses.into_iter().min_by_key(IpAddr::is_loopback)
+        };
+        let own: Vec<&str> = own.hosts().filter(|host| self.found.contains_key(*host)).collect();
+        let warning = out_of_reach(&own, &self.hosts.iter().map(String::as_str).collect::<Vec<_>>(), farthest);
+        self.looks_out_of_reach = if warning.is_some() { self.looks_out_of_reach.wrapping_add(1) } else { 0 };
+        if let Some(warning) = warning.filter(|_| self.looks_out_of_reach % LOOKS_LOGGED_EVERY == 1) {
+            tracing::warn!(code = "RK3008", "{warning}");
+        }
+    }
+
+    /// Listens at each of the addresses that this machine has. Errors: it has none of them, or a port is taken.
+    fn open(&mut self, port: PeerPort, addresses: &[SocketAddr]) -> io::Result<()> {
+        let mut outcome = Err(io::ErrorKind::AddrNotAvailable.into());
+        for at in addresses {
+            if !self.bound.contains(&(port, *at)) {
+                match listen(*at, BACKLOG, false) {
+                    Ok(listener) => self.changes.tell([Change::Opened(port, listener)]),
+                    Err(error) if error.kind() == io::ErrorKind::AddrNotAvailable => continue,
+                    Err(error) => return Err(error),
+                }
+                tracing::info!("listening for members on {at} ({port:?})");
+                self.bound.push((port, *at));
+            }
+            outcome = Ok(());
+        }
+        outcome
+    }
+
+    fn close_all_but(&mut self, wanted: &[(PeerPort, SocketAddr)]) {
+        // Port 0 has taken a free one, which stays.
+        let is_wanted = |(port, at): (PeerPort, SocketAddr)| {
+            wanted.contains(&(port, at)) || wanted.contains(&(port, SocketAddr::new(at.ip(), 0)))
+        };
+        for (port, at) in self.bound.extract_if(.., |it| !is_wanted(*it)) {
+            self.changes.tell([Change::Closed(port, at)]);
+        }
+    }
+}
+
+/// The listener for clients that the own line names.
+struct ClientPort {
+    bound: Option<SocketAddr>,
+    speech: Speech,
+    options: (i32, bool),
+    lookup: Lookup,
+    doors: Moved<Door>,
+}
+
+impl ClientPort {
+    fn follow(&mut self, own: &Member, is_new: bool) -> io::Result<()> {
+        let Some((host, port)) = own.client_socket() else { return Ok(()) };
+        let may_move = host.parse::<IpAddr>().is_err() && self.bound.is_some_and(|at| at.port() == port);
+        let addresses = match is_new {
+            true => (self.lookup)(host)?,
+            false if may_move => (self.lookup)(host).unwrap_or_default(),
+            false => return Ok(()),
+        };
+        if self.bound.is_some_and(|at| at.port() == port && addresses.contains(&at.ip())) {
+            return Ok(());
+        }
+        let Some(ip) = addresses.into_iter().min_by_key(|ip| ip.is_ipv6()) else { return Ok(()) };
+        if is_new {
+            self.bound = None;
+            self.doors.tell([Vec::new()]);
+        }
+        let wide = if ip.is_unspecified() && ipv6_exists() { Ipv6Addr::UNSPECIFIED.into() } else { ip };
+        let listener = listen(SocketAddr::new(wide, port), self.options.0, self.options.1)?;
+        self.doors.tell([vec![(listener, self.speech)]]);
+        self.bound = Some(SocketAddr::new(ip, port));
+        tracing::info!("listening for clients on {}", SocketAddr::new(ip, port));
+        Ok(())
+    }
+}
+
+/// A thread that calls `follow` with the newest line, again and again. Its flag says that the line is new, until it has succeeded.
+fn keep_following(
+    mut own: Member,
+    mut follow: impl FnMut(&Member, bool) -> io::Result<()> + Send + 'static,
+) -> io::Result<Sender<Member>> {
     let (lines, hear) = mpsc::channel::<Member>();
     std::thread::Builder::new().name("ports".to_owned()).spawn(move || {
-        while let Ok(mut own) = hear.recv() {
-            let mut failures = 0u32;
-            while let Err(error) = bind(&own) {
-                failures = failures.wrapping_add(1);
-                if failures % LOGGED_EVERY == LOGGED_EVERY / 10 {
-                    tracing::error!(code = "RK7001", %error, line = own.to_text(), "cannot listen where the new list of servers says; trying on");
+        let (mut is_new, mut failures) = (false, 0u32);
+        loop {
+            match follow(&own, is_new) {
+                Ok(()) => {
+                    if std::mem::take(&mut is_new) {
+                        tracing::info!(line = own.to_text(), "listening where the new list of servers says");
+                    }
+                    failures = 0;
                 }
-                match hear.recv_timeout(RETRY) {
-                    Ok(newer) => own = newer,
-                    Err(RecvTimeoutError::Timeout) => {}
-                    Err(RecvTimeoutError::Disconnected) => return,
+                Err(error) => {
+                    failures = failures.wrapping_add(1);
+                    if is_new && failures % (10 * ATTEMPTS_UNLOGGED) == ATTEMPTS_UNLOGGED {
+                        tracing::error!(code = "RK7001", %error, line = own.to_text(), "cannot listen where the new list of servers says; trying on");
+                    } else if !is_new && failures % LOOKS_LOGGED_EVERY == 2 {
+                        tracing::warn!(code = "RK3010", %error, line = own.to_text(), "cannot listen where this server's own name points now; staying where it was");
+                    }
                 }
             }
-            tracing::info!(line = own.to_text(), "listening where the new list of servers says");
+            match hear.recv_timeout(if is_new { RETRY } else { LOOK_AGAIN }) {
+                Ok(newer) => (own, is_new, failures) = (newer, true, 0),
+                Err(RecvTimeoutError::Timeout) => {}
+                Err(RecvTimeoutError::Disconnected) => return,
+            }
         }
     })?;
     Ok(lines)
 }
 
 impl Peers {
+    /// Reads the members' key, so not for an executor.
     pub fn moved_by(self, moving: Option<Moving>) -> Peers {
-        Peers { moving, ..self }
+        let keys = moving.as_ref().and_then(|moving| moving.zoo_cfg.clone()).map(Keys::read);
+        Peers { moving, keys, ..self }
     }
 
     pub(super) fn write_lists(&mut self, lists: Box<Lists>) {
-        let moving = self.moving.as_mut().expect("lists are written only where they may change");
-        let (before, own) = (std::mem::replace(&mut moving.own, lists.own.clone()), &lists.own);
+        let Some(Moving { zoo_cfg: Some(zoo_cfg), own, for_members, for_clients, .. }) = &mut self.moving else {
+            panic!("lists are written only where they may change")
+        };
+        let before = std::mem::replace(own, lists.own.clone());
         // The threads live as long as their senders.
         if before.addresses != own.addresses {
-            let _ = moving.for_members.send(own.clone());
+            let _ = for_members.send(own.clone());
         }
         if before.client != own.client {
-            let _ = moving.for_clients.send(own.clone());
+            let _ = for_clients.send(own.clone());
         }
-        self.epochs.submit(Kept::Lists(moving.zoo_cfg.clone(), lists));
+        self.epochs.submit(Kept::Lists(zoo_cfg.clone(), lists));
     }
 
     /// Takes the listeners that were bound meanwhile.
     pub(super) fn take_moved(&mut self, poller: &Poller) {
-        let mut moved = Vec::new();
-        self.moving.iter().for_each(|moving| moving.moved.take(&mut moved));
-        let Some(listeners) = moved.pop() else { return };
+        let Some(moving) = self.moving.as_mut().filter(|moving| moving.has_news()) else { return };
+        let mut changes = Vec::new();
+        moving.changes.take(&mut changes);
+        for change in changes {
+            match change {
+                Change::Addresses(addresses) => moving.addresses = addresses,
+                Change::Opened(port, listener) => self.listeners.push(Listener::new((port, listener))),
+                Change::Closed(port, at) => {
+                    self.listeners.retain(|it| it.port != port || it.listener.local_addr().is_ok_and(|own| own != at));
+                }
+            }
+        }
         self.owners.retain(|_, owner| !matches!(owner, Owner::Listener(_)));
-        self.listeners = listeners.into_iter().map(Listener::new).collect();
+        for (index, listener) in self.listeners.iter().enumerate() {
+            self.owners.extend(listener.serial.map(|serial| (serial, Owner::Listener(index))));
+        }
         if let Err(error) = self.watch(poller) {
             tracing::error!(code = "RK7001", %error, "cannot watch the new ports for members; restart this server");
         }

@@ -34,6 +34,9 @@ pub struct Answer {
     pub found: Result<Vec<SocketAddr>, String>,
 }
 
+/// Finds the addresses of a name, and blocks: [`system`], but for tests.
+pub type Lookup = fn(&str) -> io::Result<Vec<IpAddr>>;
+
 /// The threads that look names up.
 pub type Resolver = Helper<(Asker, PeerAddress), Answer>;
 
@@ -41,7 +44,7 @@ struct Lookups {
     answers: Arc<News<Answer>>,
     /// Who asked for each name that is being looked up.
     under_way: Mutex<BTreeMap<String, Vec<(Asker, PeerAddress)>>>,
-    lookup: fn(&str) -> io::Result<Vec<IpAddr>>,
+    lookup: Lookup,
 }
 
 /// Names looked up at the same time. Members are few; what a stranger sends as its address must not cost a thread each.
@@ -50,8 +53,8 @@ const LOOKUPS_MAX: usize = 64;
 /// Addresses of one name that are of use.
 const ADDRESSES_MAX: usize = 8;
 
-/// Starts the first of them; see [`Helper::start`]. `lookup` finds the addresses of a name: [`system`], but for tests.
-pub fn start(asker: Arc<Wake>, lookup: fn(&str) -> io::Result<Vec<IpAddr>>) -> io::Result<Resolver> {
+/// Starts the first of them; see [`Helper::start`].
+pub fn start(asker: Arc<Wake>, lookup: Lookup) -> io::Result<Resolver> {
     Helper::start("peer-names", asker, move |questions, answers| {
         let lookups = Arc::new(Lookups { answers, under_way: Mutex::default(), lookup });
         for (asker, asked) in questions {

@@ -24,7 +24,7 @@ use super::super::wake::Wake;
 use super::callers::Caller;
 use super::dial::prepare;
 use super::line::Line;
-use super::{Outcome, Peers, State, complain, conn};
+use super::{Outcome, Peers, State, complain, conn, resolve};
 use crate::base::{self, LinkId, Now, limits};
 use crate::replica::{Effects, PeerNews, PeerPort};
 use crate::tls::{HANDSHAKE, Session, Took};
@@ -46,8 +46,8 @@ pub struct Manners {
 pub struct Greeter {
     pub dials_tls: bool,
     threads: Helper<Newcomer, Greeted>,
-    /// Those who call: from where, and another handle of the socket to hang up with.
-    callers: BTreeMap<LinkId, (IpAddr, TcpStream)>,
+    /// Those who call: from where, whether members call from there, and another handle of the socket to hang up with.
+    callers: BTreeMap<LinkId, (IpAddr, bool, TcpStream)>,
     /// Links that ended before the other member had said a word, and when the replica is told.
     refused: Vec<(LinkId, base::Instant)>,
     /// Where bytes are put that were records; kept for its capacity.
@@ -74,9 +74,14 @@ struct Greeted {
     link: LinkId,
     at: SocketAddr,
     port: Option<PeerPort>,
-    /// `None`: it hung up before it said a word. Errors: why nobody listens to it.
-    came: Result<Option<Line>, String>,
+    came: Came,
 }
+
+/// The line, and whether a certificate has come with it. `None`: it hung up before it said a word. Errors: why nobody listens to it.
+type Came = Result<Option<(Line, bool)>, String>;
+
+/// Names of one certificate that are looked up.
+const NAMES_MAX: usize = 8;
 
 impl Greeter {
     /// See [`Helper::start`].
@@ -108,13 +113,13 @@ impl Greeter {
 }
 
 /// All that two members say before the protocol between them begins.
-fn greet(newcomer: Newcomer, manners: &Manners) -> Result<Option<Line>, String> {
+fn greet(newcomer: Newcomer, manners: &Manners) -> Came {
     let Newcomer { stream, at, port, hosts, timeout_ms, .. } = newcomer;
     stream.set_nonblocking(false).map_err(|error| error.to_string())?;
     if port.is_some() {
         let Some(first) = first_byte(&stream, manners.detection_ms)? else { return Ok(None) };
         if !speaks_tls(first, manners.accepts_plain)? {
-            return Ok(Some(Line::plain(stream)));
+            return Ok(Some((Line::plain(stream), false)));
         }
     }
     let context = manners.keyring.context();
@@ -124,8 +129,17 @@ fn greet(newcomer: Newcomer, manners: &Manners) -> Result<Option<Line>, String> 
     }?;
     let until = Instant::now() + Duration::from_millis(timeout_ms);
     shake_hands(&mut session, Patient { stream: &stream, until })?;
-    session.other(at.ip(), &hosts, clock::now().wall)?;
-    Ok(Some(Line::secure(stream, session)))
+    let mut subject = session.other(at.ip(), &hosts, clock::now().wall);
+    if subject.is_err() && port.is_some() {
+        // A server that no list names yet is known by a name that stands for its address.
+        let is_its = |name: &String| resolve::system(name).is_ok_and(|ips| ips.contains(&at.ip().to_canonical()));
+        if let Some(name) = session.hosts().into_iter().filter(|name| !name.contains('*')).take(NAMES_MAX).find(is_its)
+        {
+            subject = session.other(at.ip(), &[name], clock::now().wall);
+        }
+    }
+    let is_proven = subject?.is_some();
+    Ok(Some((Line::secure(stream, session), is_proven)))
 }
 
 /// What a caller says first, which stays in the socket; `None` if it hangs up instead.
@@ -232,8 +246,8 @@ fn explain(error: io::Error) -> String {
     }
 }
 
-/// Callers that are being greeted have two each.
-pub const DESCRIPTORS_MAX: usize = 2 * limits::UNIDENTIFIED_LINKS_MAX;
+/// Callers that are being greeted have two each. Known and unknown ones are counted apart, so that a flood keeps no member out.
+pub const DESCRIPTORS_MAX: usize = 4 * limits::UNIDENTIFIED_LINKS_MAX;
 
 impl Peers {
     /// A dial came through. The replica hears of it when the other member has been greeted.
@@ -254,8 +268,8 @@ impl Peers {
         }
     }
 
-    /// Somebody calls from where members do. The replica hears of it when it has been greeted.
-    pub(super) fn greet_caller(&mut self, caller: Caller, now: Now) {
+    /// Somebody calls; `is_known`: from where members do. The replica hears of it when it has been greeted.
+    pub(super) fn greet_caller(&mut self, caller: Caller, is_known: bool, now: Now) {
         let Caller { stream, from, port, .. } = caller;
         prepare(&stream, self.keepalive);
         let (link, hosts) = (self.next_link(), self.callers.names_of(from.ip()));
@@ -268,12 +282,12 @@ impl Peers {
                 });
             }
         };
-        let others = greeter.callers.iter().map(|(link, (from, _))| (*link, *from));
-        if let Some((_, stream)) = zab::superfluous(others, from.ip()).and_then(|gone| greeter.callers.remove(&gone)) {
+        let others = greeter.callers.iter().filter(|(_, it)| it.1 == is_known).map(|(link, it)| (*link, it.0));
+        if let Some((.., stream)) = zab::superfluous(others, from.ip()).and_then(|gone| greeter.callers.remove(&gone)) {
             abort(&stream);
             let _ = stream.shutdown(Shutdown::Both);
         }
-        greeter.callers.insert(link, (from.ip(), handle));
+        greeter.callers.insert(link, (from.ip(), is_known, handle));
         let timeout_ms = limits::PEER_GREETING_MS;
         greeter.greet(Newcomer { link, stream, at: from, port: Some(port), hosts, timeout_ms });
     }
@@ -294,10 +308,10 @@ impl Peers {
                 continue;
             };
             // Otherwise it had to make room for somebody else.
-            if self.greeter.as_mut().is_some_and(|greeter| greeter.callers.remove(&link).is_some()) {
+            if let Some((_, is_known, _)) = self.greeter.as_mut().and_then(|greeter| greeter.callers.remove(&link)) {
                 match came {
-                    Ok(Some(line)) => {
-                        if self.admit(link, line, at, poller, now) {
+                    Ok(Some((line, is_proven))) => {
+                        if self.let_in(link, line, (at, port), is_known || is_proven, poller, now) {
                             self.tell(machine, PeerNews::Accepted { link, port, from: at }, poller, now, out);
                         }
                     }
@@ -311,12 +325,12 @@ impl Peers {
         is_busy
     }
 
-    fn on_dialled_greeted(&mut self, id: LinkId, at: SocketAddr, came: Result<Option<Line>, String>, now: Now) {
+    fn on_dialled_greeted(&mut self, id: LinkId, at: SocketAddr, came: Came, now: Now) {
         // The replica may have closed the link in the meantime.
         let Some(State::Greeting { serial }) = self.links.get(&id).map(|link| &link.state) else { return };
         let serial = *serial;
         match came {
-            Ok(Some(line)) => self.stands(id, serial, line),
+            Ok(Some((line, _))) => self.stands(id, serial, line),
             Ok(None) => self.lose(id),
             Err(why) => {
                 complain(&mut self.refusals, now, "RK3003", || {

@@ -116,12 +116,20 @@ fn names(host: &str) -> io::Result<Vec<IpAddr>> {
             std::thread::sleep(Duration::from_millis(600));
             Ok(vec![Ipv4Addr::LOCALHOST.into()])
         }
+        "slow-elsewhere" => names("slow").map(|_| vec![Ipv4Addr::new(127, 0, 0, 5).into()]),
         _ => Err(io::Error::new(io::ErrorKind::NotFound, "no such name")),
     }
 }
 
 pub fn callers(host: &str) -> Callers {
     Callers::new(Allowed { hosts: vec![host.to_owned()], networks: Some(Vec::new()) })
+}
+
+pub fn call_from(from: &str, to: SocketAddr) -> TcpStream {
+    let socket = socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::STREAM, None).unwrap();
+    socket.bind(&SocketAddr::new(from.parse().unwrap(), 0).into()).unwrap();
+    socket.connect(&to.into()).unwrap();
+    socket.into()
 }
 
 impl Member {
@@ -143,6 +151,11 @@ impl Member {
         let poller = Poller::new().unwrap();
         peers.watch(&poller).unwrap();
         Member { peers, poller, machine: Machine::default(), out: Effects::default(), election }
+    }
+
+    pub fn with_peers(mut self, change: impl FnOnce(Peers) -> Peers) -> Member {
+        self.peers = change(self.peers);
+        self
     }
 
     pub fn wants(&mut self, effect: PeerEffect) {
@@ -499,9 +512,8 @@ fn the_system_is_asked_for_names() {
 /// Names are looked up when somebody calls who is not known, and whoever it is waits for that.
 #[test]
 fn only_members_may_call() {
-    let [mut a, mut b] = [Member::with(callers("slow")), Member::with(callers("nowhere"))];
-    let mut known = TcpStream::connect(a.election).unwrap();
-    let mut unknown = TcpStream::connect(b.election).unwrap();
+    let [mut a, mut b] = [Member::with(callers("slow-elsewhere")), Member::with(callers("nowhere"))];
+    let (mut known, mut unknown) = (call_from("127.0.0.5", a.election), call_from("127.0.0.5", b.election));
     unknown.set_read_timeout(Some(Duration::from_secs(30))).unwrap();
     let begun = Clock::now();
     while !a.has(1, Told::Accepted(PeerPort::Election)) {

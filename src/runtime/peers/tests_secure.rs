@@ -15,7 +15,7 @@ use super::*;
 use crate::base::limits;
 use crate::tls::{Others, Secret, Settings, StoreFile};
 
-fn settings(key: &str) -> Settings {
+pub fn settings(key: &str) -> Settings {
     let file = |name: &str| StoreFile {
         location: Some(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/certificates").join(name)),
         password: Secret("secret".to_owned()),
@@ -24,7 +24,7 @@ fn settings(key: &str) -> Settings {
     Settings { others: Others::Members, key_store: file(key), trust_store: file("trust.p12"), ..Settings::default() }
 }
 
-fn member(settings: &Settings, dials_tls: bool, accepts_plain: bool) -> Member {
+pub fn member(settings: &Settings, dials_tls: bool, accepts_plain: bool) -> Member {
     detecting(settings, dials_tls, accepts_plain, PATIENCE_MS)
 }
 

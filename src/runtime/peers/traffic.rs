@@ -16,7 +16,7 @@ use super::line::Line;
 use super::link::{Conn, Lingering, Sent};
 use super::{Link, Listener, Outcome, Owner, Peers, State, complain, conn, token};
 use crate::base::{LinkId, Now, limits};
-use crate::replica::{Effects, PeerNews};
+use crate::replica::{Effects, PeerNews, PeerPort};
 
 /// Links others opened to us, at most: a stranger must not take the descriptors the journal needs.
 pub(super) const ACCEPTED_MAX: usize = 512;
@@ -73,26 +73,35 @@ impl Peers {
         now: Now,
         out: &mut Effects,
     ) {
-        match verdict {
-            Verdict::Admitted(caller) if self.greeter.is_some() => self.greet_caller(caller, now),
-            Verdict::Admitted(Caller { stream, from, port, .. }) => {
-                prepare(&stream, self.keepalive);
-                let link = self.next_link();
-                if self.admit(link, Line::plain(stream), from, poller, now) {
-                    self.tell(machine, PeerNews::Accepted { link, port, from }, poller, now, out);
-                }
-            }
-            Verdict::Refused(Caller { stream, from, port, .. }) => {
-                abort(&stream);
-                complain(&mut self.refusals, now, "RK3001", || {
-                    format!(
-                        "refused a connection from {} to the port for {port}: no member in the list of servers has this \
-                         address. If it is a member behind address translation, or an observer that is not in the list, \
-                         add its network to ringkeeper.peerAddresses",
-                        from.ip().to_canonical()
-                    )
-                });
-            }
+        let (is_known, caller) = match verdict {
+            Verdict::Admitted(caller) => (true, caller),
+            Verdict::Unknown(caller) => (false, caller),
+        };
+        if self.greeter.is_some() {
+            return self.greet_caller(caller, is_known, now);
+        }
+        let Caller { stream, from, port, .. } = caller;
+        prepare(&stream, self.keepalive);
+        let (link, line) = (self.next_link(), Line::plain(stream));
+        if self.let_in(link, line, (from, port), is_known, poller, now) {
+            self.tell(machine, PeerNews::Accepted { link, port, from }, poller, now, out);
+        }
+    }
+
+    /// Whether the caller has a link now: as a member if it `is_known`, or else for a hearing.
+    pub(super) fn let_in(
+        &mut self,
+        link: LinkId,
+        line: Line,
+        call: (SocketAddr, PeerPort),
+        is_known: bool,
+        poller: &Poller,
+        now: Now,
+    ) -> bool {
+        if is_known {
+            self.admit(link, line, call.0, poller, now)
+        } else {
+            self.begin_hearing(link, line, call, poller, now)
         }
     }
 

@@ -10,6 +10,8 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
+
 use super::Election;
 use crate::base::{Instant, ServerId, Zxid, limits};
 use crate::codec::vote::{Notification, PeerState};
@@ -22,6 +24,9 @@ const CONFIG_SAID_MAX: usize = 2_000;
 /// In front of the line of a joiner that stands.
 const STANDS: &str = "#stands ";
 
+/// In front of the line of a server that a `reconfig` waits for.
+const INVITES: &str = "#invites ";
+
 /// No more servers are candidates.
 const CANDIDATES_MAX: usize = 256;
 
@@ -32,6 +37,8 @@ pub struct OwnHistory {
     pub last: (i64, Zxid),
     /// A server with a shorter history was elected, and no epoch has begun since.
     pub has_outrun: bool,
+    /// The list of another voter, while this server's own has a wildcard in the place of a host.
+    names: Option<View>,
 }
 
 impl Election {
@@ -94,6 +101,27 @@ impl Election {
         }
     }
 
+    /// This server's vote, for somebody who has not asked. A leader names its `guests` in it.
+    pub(crate) fn word(&self, guests: &[Member]) -> Bytes {
+        let Vote { leader, zxid, election_epoch, peer_epoch } = self.vote();
+        let lines = guests.iter().map(|guest| format!("{INVITES}{}\n", guest.to_text()));
+        let config = Some(lines.chain([self.config.clone()]).collect());
+        let (state, version) = (self.state, Notification::VERSION);
+        Notification { state, leader, zxid, election_epoch, peer_epoch, version, config }.encode()
+    }
+
+    /// The guests that this server's leader names.
+    pub(crate) fn guests(&self, from: ServerId, said: &Notification) -> Vec<Member> {
+        let is_leader = self.state != PeerState::Looking && from == self.elected.leader;
+        let lines = self.other_config(said).filter(|_| is_leader).unwrap_or_default().lines();
+        lines.map_while(|line| Member::parse(line.strip_prefix(INVITES)?).ok()).take(CANDIDATES_MAX).collect()
+    }
+
+    /// The active list as it may be shared: a server that calls itself by a wildcard has the host that the voters know it by.
+    pub(crate) fn named_view(&self) -> View {
+        self.view.with_hosts_of(self.own.names.as_ref().unwrap_or(&self.view))
+    }
+
     /// The last leader has named the next one. Nobody votes.
     pub fn appoint(&mut self, leader: ServerId) {
         self.state = self.state_under(leader);
@@ -120,6 +148,9 @@ impl Election {
         }
         self.compared.insert(from, now);
         match View::parse(text) {
+            Ok(theirs) if self.is_dynamic && self.named_view().nameless().is_some() && theirs.check().is_ok() => {
+                self.own.names = Some(self.named_view().with_hosts_of(&theirs));
+            }
             Ok(theirs) if self.is_dynamic || theirs.same_members(&self.view) => {}
             Ok(_) => {
                 let config: String = text.chars().take(CONFIG_SAID_MAX).collect();

@@ -1,0 +1,152 @@
+//! Callers from unknown addresses get a short hearing, if there is a way for them to prove something.
+//!
+//! | proof | then |
+//! |---|---|
+//! | a certificate (`secure.rs`), or SASL (`guarded.rs`) | the replica hears the link from its beginning |
+//! | a card at the election port (`zab/card.rs`) | the hosts on it are admitted; the link ends, and its caller dials again |
+//!
+//! Until then the replica knows nothing of the link. A hearing is bounded in time and bytes, and there are few at once.
+
+use std::net::SocketAddr;
+
+use super::super::engine::Poller;
+use super::super::machines::ReplicaMachine;
+use super::super::net::abort;
+use super::line::Line;
+use super::{Peers, complain, conn};
+use crate::base::{Instant, LinkId, Now, limits};
+use crate::replica::{Effects, PeerEffect, PeerNews, PeerPort};
+use crate::zab::card::{self, Shown};
+use crate::zab::superfluous;
+
+/// How long a caller may take to show a card, which it sends at once.
+const CARD_MS: u64 = 1_000;
+
+/// A server without a card dials again as soon as it is hung up on.
+const PAUSE_MS: u64 = 100;
+
+pub struct Hearing {
+    from: SocketAddr,
+    port: PeerPort,
+    until: Instant,
+    said: Vec<u8>,
+    /// It has shown nothing, and is hung up on in a moment.
+    is_over: bool,
+}
+
+impl Peers {
+    /// Takes a caller that has proven nothing so far. Returns whether it is heard, or was refused.
+    pub(super) fn begin_hearing(
+        &mut self,
+        link: LinkId,
+        line: Line,
+        (from, port): (SocketAddr, PeerPort),
+        poller: &Poller,
+        now: Now,
+    ) -> bool {
+        if self.guard.is_none() && self.key_for(port).is_none() {
+            abort(&line.stream);
+            self.say_refused(from, port, now);
+            return false;
+        }
+        let others = self.hearings.iter().map(|(link, hearing)| (*link, hearing.from.ip()));
+        superfluous(others, from.ip()).into_iter().for_each(|gone| self.refuse(gone, now));
+        let is_heard = self.admit(link, line, from, poller, now);
+        if is_heard {
+            let until = now.mono.plus_ms(if self.guard.is_some() { limits::PEER_GREETING_MS } else { CARD_MS });
+            self.hearings.insert(link, Hearing { from, port, until, said: Vec::new(), is_over: false });
+        }
+        is_heard
+    }
+
+    fn key_for(&self, port: PeerPort) -> Option<card::Key> {
+        self.keys.as_ref().filter(|_| port == PeerPort::Election)?.kept
+    }
+
+    /// Tells the replica the news, unless it is of a hearing.
+    pub(super) fn deliver(
+        &mut self,
+        machine: &mut impl ReplicaMachine,
+        news: PeerNews<'_>,
+        now: Now,
+        out: &mut Effects,
+    ) {
+        match news {
+            _ if self.hearings.is_empty() => machine.on_peer(news, now, out),
+            PeerNews::Accepted { link, .. } if self.hearings.contains_key(&link) => {}
+            PeerNews::Bytes { link, bytes } if self.hearings.contains_key(&link) => self.listen_to(link, bytes, now),
+            PeerNews::Closed { link } if self.hearings.contains_key(&link) => self.refuse(link, now),
+            _ => machine.on_peer(news, now, out),
+        }
+    }
+
+    fn listen_to(&mut self, link: LinkId, bytes: &[u8], now: Now) {
+        let Some(hearing) = self.hearings.get_mut(&link) else { return };
+        hearing.said.extend_from_slice(&bytes[..bytes.len().min(card::SAID_BYTES_MAX - hearing.said.len())]);
+        let Hearing { from, port, said, is_over, .. } = &self.hearings[&link];
+        let is_full = said.len() == card::SAID_BYTES_MAX;
+        let shown = match self.key_for(*port) {
+            _ if *is_over => Shown::Nothing,
+            Some(key) => card::shown(said, &key),
+            // The guard passes on a caller's name before its proof.
+            None if *port == PeerPort::Election && !is_full => Shown::NotYet,
+            None => Shown::Nothing,
+        };
+        match shown {
+            Shown::NotYet => {}
+            Shown::Hosts(hosts) if !self.callers.knows_all(&hosts) => {
+                tracing::info!(%from, ?hosts, "a server that is not in this one's list has the members' key: it is let in");
+                self.callers.admit(hosts);
+                self.end_hearing(link, now);
+            }
+            _ if is_full => self.refuse(link, now),
+            Shown::Hosts(_) | Shown::Nothing => {
+                let hearing = self.hearings.get_mut(&link).expect("found above");
+                (hearing.is_over, hearing.until) = (true, hearing.until.min(now.mono.plus_ms(PAUSE_MS)));
+            }
+        }
+    }
+
+    /// The caller has proven that it is a member.
+    pub(super) fn believe(&mut self, link: LinkId, machine: &mut impl ReplicaMachine, now: Now, out: &mut Effects) {
+        let Some(Hearing { from, port, said, .. }) = self.hearings.remove(&link) else { return };
+        machine.on_peer(PeerNews::Accepted { link, port, from }, now, out);
+        if !said.is_empty() {
+            machine.on_peer(PeerNews::Bytes { link, bytes: &said }, now, out);
+        }
+    }
+
+    pub(super) fn end_late_hearings(&mut self, now: Now) {
+        let late: Vec<LinkId> =
+            self.hearings.iter().filter(|(_, it)| now.mono >= it.until).map(|(id, _)| *id).collect();
+        late.into_iter().for_each(|link| self.refuse(link, now));
+    }
+
+    fn refuse(&mut self, link: LinkId, now: Now) {
+        if let Some(Hearing { from, port, .. }) = self.end_hearing(link, now) {
+            self.say_refused(from, port, now);
+        }
+    }
+
+    /// Nothing of the link lingers.
+    fn end_hearing(&mut self, link: LinkId, now: Now) -> Option<Hearing> {
+        conn(&mut self.links, link).into_iter().for_each(|conn| abort(&conn.line.stream));
+        self.drop_socket(link);
+        self.links.remove(&link);
+        if let Some(guard) = &mut self.guard {
+            guard.ask(|guard| guard.on_effects(&mut vec![PeerEffect::Close { link }], now.mono));
+        }
+        self.hearings.remove(&link)
+    }
+
+    fn say_refused(&mut self, from: SocketAddr, port: PeerPort, now: Now) {
+        complain(&mut self.refusals, now, "RK3001", || {
+            let from = from.ip().to_canonical();
+            format!(
+                "refused a connection from {from} to the port for {port}: no member in this server's list has this address, and \
+                 the caller has not proven that it is one. A new server gets in when `ringkeeper member add` or a reconfig names \
+                 it. If it is a member already, or an observer that is in no list, add {from} to ringkeeper.peerAddresses"
+            )
+        });
+    }
+}

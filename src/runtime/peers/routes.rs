@@ -1,0 +1,52 @@
+//! Which addresses this machine has, and from which one it calls. The kernel's routes say so to a UDP socket; nothing is sent.
+
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
+
+/// The address that a packet to `to` would have, from a socket that is bound to `from`.
+fn sender(from: IpAddr, to: SocketAddr) -> Option<IpAddr> {
+    let socket = UdpSocket::bind((from, 0)).ok()?;
+    socket.connect(to).and_then(|()| socket.local_addr()).ok().map(|at| at.ip())
+}
+
+fn usual_sender(to: SocketAddr) -> Option<IpAddr> {
+    sender(if to.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() }, to)
+}
+
+/// Whether this machine has the address. That it can be bound says nothing where `ip_nonlocal_bind` is set.
+pub fn is_own(address: IpAddr) -> bool {
+    let to = SocketAddr::new(address, 1);
+    // With IPv4 the usual sender is the first address of the interface, and only an own address has routes.
+    (if address.is_ipv4() { sender(address, to) } else { usual_sender(to) }) == Some(address)
+}
+
+/// The one of this member's `listed` addresses to dial `to` from. `None`: the kernel takes one of them anyway, or none fits.
+pub fn source(listed: &[IpAddr], to: SocketAddr) -> Option<IpAddr> {
+    nearest(listed, to.ip()).filter(|_| usual_sender(to).is_none_or(|usual| !listed.contains(&usual)))
+}
+
+fn nearest(listed: &[IpAddr], to: IpAddr) -> Option<IpAddr> {
+    let distance = |from: IpAddr| match (from, to) {
+        _ if from.is_unspecified() || to.is_unspecified() || from.is_loopback() != to.is_loopback() => None,
+        (IpAddr::V4(from), IpAddr::V4(to)) => Some(u128::from(from.to_bits() ^ to.to_bits())),
+        (IpAddr::V6(from), IpAddr::V6(to)) => Some(from.to_bits() ^ to.to_bits()),
+        _ => None,
+    };
+    listed.iter().filter_map(|from| Some((distance(*from)?, *from))).min().map(|(_, from)| from)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_source_is_of_the_goals_family_and_network() {
+        let listed = ["0.0.0.0", "127.0.1.1", "10.1.0.1", "10.2.0.1", "fd00::1"].map(|it| it.parse().unwrap());
+        let nearest = |listed, to: &str| nearest(listed, to.parse().unwrap()).map(|it| it.to_string());
+        for (to, from) in [("10.2.0.7", "10.2.0.1"), ("10.1.0.7", "10.1.0.1"), ("fd00::2", "fd00::1")] {
+            assert_eq!(nearest(&listed, to).as_deref(), Some(from));
+        }
+        assert_eq!(nearest(&listed[..2], "10.1.0.7"), None);
+        assert_eq!(nearest(&listed[2..], "127.0.0.1"), None);
+        assert_eq!(nearest(&listed[..4], "fd00::2"), None);
+    }
+}

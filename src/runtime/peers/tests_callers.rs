@@ -1,0 +1,144 @@
+//! Who gets in, and from where a member dials: on loopback, where 127.0.0.1 is known and 127.66.0.1 is not.
+
+use std::io::{Read, Write};
+use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU8, Ordering::SeqCst};
+
+use bytes::Bytes;
+
+use super::super::accept::Speech;
+use super::super::lists::{ZooCfg, write_key};
+use super::super::news::News;
+use super::super::wake::Wake;
+use super::tests::{Member, PATIENCE_MS, Told, call_from, callers, for_a_while, until};
+use super::tests_secure::{member, settings};
+use super::*;
+use crate::base::limits;
+use crate::tls::{ClientAuth, Settings};
+use crate::zab::{self, card};
+
+const UNKNOWN: &str = "127.66.0.1";
+const KEY: card::Key = [7; 32];
+
+/// The last byte of the address of "wanderer"; 0: it has none.
+static WANDERER: AtomicU8 = AtomicU8::new(1);
+
+fn names(host: &str) -> io::Result<Vec<IpAddr>> {
+    match (host, WANDERER.load(SeqCst)) {
+        ("wanderer", 0) => Err(io::ErrorKind::NotFound.into()),
+        ("wanderer", last) => Ok(vec![[127, 0, 0, last].into()]),
+        _ => resolve::system(host),
+    }
+}
+
+/// The member, with `host` in its own line.
+fn listed_as(host: &str, zoo_cfg: Option<ZooCfg>, member: Member) -> Member {
+    member.with_peers(|peers| {
+        let bound: Vec<_> = peers.listeners.iter().map(|it| (it.port, it.listener.try_clone().unwrap())).collect();
+        let [election, quorum] = [0, 1].map(|at| bound[at].1.local_addr().unwrap().port());
+        let own = zab::Member::parse(&format!("server.1={host}:{quorum}:{election}")).unwrap();
+        let ports = PeerPorts { everywhere: false, for_observers: None };
+        let setup = MovingSetup { zoo_cfg, own, hosts: Vec::new(), ports, client: (None, Speech::Plain) };
+        let wake = Wake::new().unwrap();
+        let doors = Arc::new(News::new(wake.clone()));
+        peers.moved_by(Some(Moving::start(setup, &bound, (1, false), doors, wake, names).unwrap()))
+    })
+}
+
+fn plain() -> Member {
+    Member::speaking(callers("127.0.0.1"), None)
+}
+
+fn with_key(name: &str) -> Member {
+    let path = std::env::temp_dir().join(format!("ringkeeper-{}-{name}.cfg", std::process::id()));
+    let zoo_cfg = ZooCfg { path: path.clone(), had_wildcard: false };
+    write_key(&zoo_cfg, &KEY);
+    let member = listed_as("127.0.0.1", Some(zoo_cfg), plain());
+    std::fs::remove_file(path.with_added_extension("key")).unwrap();
+    member
+}
+
+fn is_accepted(member: &Member) -> bool {
+    member.machine.told.iter().any(|(_, told)| matches!(told, Told::Accepted(_)))
+}
+
+/// Says this, and waits until it is hung up on without a word.
+fn is_turned_away(member: &mut Member, from: &str, bytes: &[u8]) {
+    let mut caller = call_from(from, member.election);
+    caller.write_all(bytes).unwrap();
+    caller.set_nonblocking(true).unwrap();
+    until(&mut [member], |_| match caller.read(&mut [0]) {
+        Ok(count) => count == 0 || panic!("it is answered"),
+        Err(error) => error.kind() != io::ErrorKind::WouldBlock,
+    });
+    assert!(member.machine.told.is_empty() && member.machine.bytes.is_empty());
+    assert_eq!((member.peers.hearings.len(), member.peers.links.len(), member.peers.accepted), (0, 0, 0));
+}
+
+#[test]
+fn a_card_lets_in_the_host_on_it_and_nothing_else_does() {
+    let (mut member, line) = (with_key("card"), format!("server.4={UNKNOWN}:1:2"));
+    let good = card::tests::call(&line, Some(&KEY));
+    let endless = [&4i64.to_be_bytes()[..], &500_000u32.to_be_bytes(), &[0; card::SAID_BYTES_MAX]].concat();
+    for said in [card::tests::call(&line, None), card::tests::call(&line, Some(&[8; 32])), endless, good[..30].to_vec()]
+    {
+        is_turned_away(&mut member, UNKNOWN, &said);
+    }
+    // A copy does nothing for the one who shows it.
+    (0..2).for_each(|_| is_turned_away(&mut member, "127.66.0.2", &good));
+    let _caller = call_from(UNKNOWN, member.election);
+    until(&mut [&mut member], |it| is_accepted(it[0]));
+}
+
+#[test]
+fn few_are_heard_at_once() {
+    let mut member = with_key("flood");
+    let mut flood = Vec::new();
+    for _ in 0..3 * limits::UNIDENTIFIED_LINKS_MAX {
+        flood.push(call_from(UNKNOWN, member.election));
+        member.turn();
+        assert!(member.peers.links.len() <= limits::UNIDENTIFIED_LINKS_MAX);
+    }
+    assert!(member.machine.told.is_empty());
+}
+
+#[test]
+fn a_certificate_lets_in_from_anywhere_and_tls_without_one_does_not() {
+    for client_auth in [ClientAuth::Need, ClientAuth::None] {
+        let mut called = member(&Settings { client_auth, ..settings("server.p12") }, true, true);
+        is_turned_away(&mut called, UNKNOWN, b"plain");
+        let mut caller = listed_as(UNKNOWN, None, member(&settings("server.p12"), true, false));
+        caller.dial(2, &[("127.0.0.1", called.election.port())], PATIENCE_MS);
+        caller.wants(PeerEffect::Send { link: LinkId(2), bytes: Bytes::from_static(b"hello") });
+        until(&mut [&mut caller, &mut called], |both| both[0].has(2, Told::Closed) || is_accepted(both[1]));
+        assert_eq!(is_accepted(&called), client_auth == ClientAuth::Need);
+    }
+}
+
+#[test]
+fn a_member_dials_from_its_listed_address() {
+    let goal = TcpListener::bind("127.0.0.1:0").unwrap();
+    for (listed, from) in [("127.0.0.9", "127.0.0.9"), ("0.0.0.0", "127.0.0.1")] {
+        let mut member = listed_as(listed, None, plain());
+        member.dial(2, &[("127.0.0.1", goal.local_addr().unwrap().port())], PATIENCE_MS);
+        until(&mut [&mut member], |it| it[0].has(2, Told::Connected));
+        assert_eq!(goal.accept().unwrap().1.ip().to_string(), from);
+    }
+}
+
+#[test]
+fn the_listeners_follow_the_own_name() {
+    let mut member = listed_as("wanderer", None, plain());
+    let (old, new) = (member.election, SocketAddr::from(([127, 0, 0, 8], member.election.port())));
+    let is_at = |member: &Member, ip| {
+        member.peers.listeners.iter().map(|it| it.listener.local_addr().unwrap().ip()).eq([ip, ip])
+    };
+    WANDERER.store(0, SeqCst);
+    for_a_while(&mut [&mut member]);
+    assert!(is_at(&member, old.ip()));
+    WANDERER.store(8, SeqCst);
+    until(&mut [&mut member], |it| is_at(it[0], new.ip()));
+    let _caller = TcpStream::connect(new).unwrap();
+    until(&mut [&mut member], |it| is_accepted(it[0]));
+}

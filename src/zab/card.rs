@@ -1,0 +1,141 @@
+//! How a server that is in nobody's list, or in a newer one only, proves that it belongs to the ensemble.
+//!
+//! Where the list of servers may change, members share a random *key*. A leader hands it to its learners, as a comment in the list
+//! of NEWLEADER. Whoever has it puts a *card* behind each notification: its own hosts, signed with the key. The reference, and
+//! earlier releases, read neither comments nor what follows a notification's list.
+//!
+//! A card lets in the hosts that it names, not whoever shows it. So a copy is of no use elsewhere.
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use hmac::{Hmac, KeyInit, Mac};
+use sha2::Sha256;
+
+use super::Member;
+use crate::base::limits;
+use crate::codec::frame::LENGTH_BYTES;
+use crate::codec::vote::{self, Preamble};
+
+pub type Key = [u8; 32];
+
+/// In front of the key, in the list of NEWLEADER and in its file.
+const KEY_LINE: &str = "#key ";
+
+/// Where the length of the list is in a notification.
+const LIST_AT: usize = 40;
+
+const SIGNATURE_BYTES: usize = 32;
+
+/// So much an unknown caller may say: a preamble, and a notification with the longest list and a card.
+pub const SAID_BYTES_MAX: usize = 3 * limits::VIEW_BYTES_MAX;
+
+/// What an unknown caller at the election port has shown.
+#[derive(PartialEq, Eq, Debug)]
+pub enum Shown {
+    NotYet,
+    Nothing,
+    Hosts(Vec<String>),
+}
+
+pub fn key_line(key: &Key) -> String {
+    format!("{KEY_LINE}{}\n", STANDARD.encode(key))
+}
+
+/// The key in the first line of `text`.
+pub fn key_in(text: &str) -> Option<Key> {
+    STANDARD.decode(text.lines().next()?.strip_prefix(KEY_LINE)?).ok()?.try_into().ok()
+}
+
+fn signature(key: &Key, hosts: &[u8]) -> Hmac<Sha256> {
+    Hmac::<Sha256>::new_from_slice(key).expect("a key may have any length").chain_update(hosts)
+}
+
+/// A framed notification, with the card of `own` behind it.
+pub fn attach(notification: &[u8], own: &Member, key: &Key) -> Bytes {
+    let hosts = own.hosts().collect::<Vec<_>>().join(" ");
+    let signed = signature(key, hosts.as_bytes()).finalize().into_bytes();
+    let payload = [&notification[LENGTH_BYTES..], &signed[..], hosts.as_bytes()].concat();
+    [&(payload.len() as u32).to_be_bytes()[..], &payload].concat().into()
+}
+
+/// Signature and hosts behind the list of a notification.
+fn card_in(payload: &[u8]) -> Option<(&[u8], &[u8])> {
+    let (length, rest) = payload.get(LIST_AT..)?.split_first_chunk()?;
+    rest.get(u32::from_be_bytes(*length) as usize..)?.split_at_checked(SIGNATURE_BYTES)
+}
+
+/// Whether a framed notification has a card.
+pub fn is_on(notification: &[u8]) -> bool {
+    notification.get(LENGTH_BYTES..).and_then(card_in).is_some()
+}
+
+/// Judges all that a caller has said. Only its first notification counts.
+pub fn shown(said: &[u8], key: &Key) -> Shown {
+    let first = Preamble::cut(said).and_then(|preamble| preamble.map_or(Ok(None), |(_, at)| vote::cut(&said[at..])));
+    match first {
+        Ok(None) if said.len() < SAID_BYTES_MAX => Shown::NotYet,
+        Ok(Some((payload, _))) => match card_in(payload) {
+            Some((signed, hosts)) if signature(key, hosts).verify_slice(signed).is_ok() => {
+                Shown::Hosts(String::from_utf8_lossy(hosts).split(' ').map(str::to_owned).collect())
+            }
+            _ => Shown::Nothing,
+        },
+        Ok(None) | Err(_) => Shown::Nothing,
+    }
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use super::*;
+    use crate::base::{ServerId, Zxid};
+    use crate::codec::vote::{Notification, PeerState, PreambleVersion};
+    use crate::zab::View;
+
+    const KEY: Key = [7; 32];
+
+    fn notification() -> Notification {
+        let (state, leader, config) = (PeerState::Looking, ServerId(4), Some("server.4=d:1:2\nversion=f".to_owned()));
+        Notification { state, leader, zxid: Zxid(9), election_epoch: 1, peer_epoch: 1, version: 2, config }
+    }
+
+    /// All that the server of this line says when it calls.
+    pub(crate) fn call(line: &str, key: Option<&Key>) -> Vec<u8> {
+        let (own, plain) = (Member::parse(line).unwrap(), notification().encode());
+        let preamble = Preamble { version: PreambleVersion::V1, server: own.id, addresses: own.election_addresses() };
+        [preamble.encode(), key.map_or(plain.clone(), |key| attach(&plain, &own, key))].concat()
+    }
+
+    #[test]
+    fn a_card_names_its_hosts_once_it_is_whole() {
+        let said = call("server.4=d:1:2|[::4]:1:2", Some(&KEY));
+        assert_eq!(shown(&said, &KEY), Shown::Hosts(vec!["d".into(), "::4".into()]));
+        assert!((0..said.len()).all(|length| shown(&said[..length], &KEY) == Shown::NotYet));
+    }
+
+    #[test]
+    fn nothing_else_is_a_proof() {
+        assert_eq!(shown(&call("server.4=d:1:2", None), &KEY), Shown::Nothing);
+        assert_eq!(shown(&call("server.4=d:1:2", Some(&[8; 32])), &KEY), Shown::Nothing);
+        let good = call("server.4=d:1:2", Some(&KEY));
+        for at in 0..good.len() {
+            let mut changed = good.clone();
+            changed[at] ^= 0x41;
+            let is_same = |hosts| hosts == ["d"] && at < good.len() - SIGNATURE_BYTES - 1;
+            assert!(if let Shown::Hosts(hosts) = shown(&changed, &KEY) { is_same(hosts) } else { true }, "byte {at}");
+        }
+        let endless = [&4i64.to_be_bytes()[..], &500_000u32.to_be_bytes(), &[0; SAID_BYTES_MAX]].concat();
+        assert_eq!(shown(&endless, &KEY), Shown::Nothing);
+    }
+
+    #[test]
+    fn those_who_know_nothing_of_keys_read_what_they_always_did() {
+        let plain = notification().encode();
+        let signed = attach(&plain, &Member::parse("server.4=d:1:2").unwrap(), &KEY);
+        assert!(is_on(&signed) && !is_on(&plain));
+        assert_eq!(Notification::decode(vote::cut(&signed).unwrap().unwrap().0), Ok(notification()));
+        let list = format!("{}server.4=d:1:2", key_line(&KEY));
+        assert_eq!((key_in(&list), View::parse(&list)), (Some(KEY), View::parse("server.4=d:1:2")));
+        assert_eq!(key_in("#key c2hvcnQ="), None);
+    }
+}

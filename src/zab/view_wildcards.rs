@@ -1,0 +1,75 @@
+//! `0.0.0.0` and `::` in a server's line. They tell that server where to listen, and tell nobody else where it is.
+//!
+//! So a wildcard never replaces a host that is known, and a list with one gets no version: without a version nobody takes it over.
+
+use std::net::IpAddr;
+
+use super::view::{Member, MemberAddress, View};
+
+fn is_wildcard(at: &MemberAddress) -> bool {
+    at.host.parse().is_ok_and(|ip: IpAddr| ip.is_unspecified())
+}
+
+/// Whether the host is another one on every machine.
+pub(super) fn is_local(host: &str) -> bool {
+    host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback() || ip.is_unspecified())
+}
+
+impl Member {
+    pub(crate) fn hosts(&self) -> impl Iterator<Item = &str> {
+        self.addresses.iter().map(|at| &*at.host)
+    }
+
+    pub(crate) fn has_wildcard(&self) -> bool {
+        self.addresses.iter().any(is_wildcard)
+    }
+}
+
+impl View {
+    /// A server that the others could not find by this list. Where all are on one machine, a wildcard means the same to them all.
+    pub(crate) fn nameless(&self) -> Option<&Member> {
+        let is_one_machine = self.members.len() > 1 && self.members.values().flat_map(Member::hosts).all(is_local);
+        self.members.values().find(|member| member.has_wildcard() && !is_one_machine)
+    }
+
+    /// This list, with the hosts that `known` has for the same servers in the place of wildcards.
+    pub(crate) fn with_hosts_of(&self, known: &View) -> View {
+        let mut named = self.clone();
+        for member in named.members.values_mut().filter(|_| self.nameless().is_some()) {
+            let Some(line) = known.members.get(&member.id) else { continue };
+            for at in member.addresses.iter_mut().filter(|at| is_wildcard(at)) {
+                let hosts = line.addresses.iter().filter(|other| !is_wildcard(other));
+                if let Some(other) = hosts.min_by_key(|other| other.quorum_port != at.quorum_port) {
+                    at.host.clone_from(&other.host);
+                }
+            }
+        }
+        named
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn view(lines: &str) -> View {
+        View::parse(&lines.replace(' ', "\n")).unwrap()
+    }
+
+    #[test]
+    fn a_wildcard_is_shared_only_by_servers_on_one_machine() {
+        let nameless = |lines| view(lines).nameless().map(|member| member.id.0);
+        assert_eq!(nameless("server.1=a:1:2 server.2=0.0.0.0:1:2"), Some(2));
+        assert_eq!(nameless("server.1=[::]:1:2"), Some(1), "the next one may be anywhere");
+        assert_eq!(nameless("server.1=a:1:2;0.0.0.0:3 server.2=b:1:2;3"), None);
+        assert_eq!(nameless("server.1=0.0.0.0:1:2 server.2=localhost:3:4"), None);
+    }
+
+    #[test]
+    fn a_known_host_takes_the_place_of_a_wildcard_and_of_nothing_else() {
+        let known = view("server.1=0.0.0.0:1:2 server.2=b:1:2 server.3=c:1:2");
+        let named =
+            view("server.1=a:1:2 server.2=[::]:5:6 server.3=moved:1:2 server.4=0.0.0.0:1:2").with_hosts_of(&known);
+        assert_eq!(named, view("server.1=a:1:2 server.2=b:5:6 server.3=moved:1:2 server.4=0.0.0.0:1:2"));
+    }
+}
