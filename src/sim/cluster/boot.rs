@@ -52,6 +52,7 @@ impl<M: Machine> Cluster<M> {
         for shard in 0..usize::from(self.plan.shard_count) {
             self.plan_member(member, 0, News::ShardTick { shard });
         }
+        self.give_keys(member);
         self.carry_out(member, booted.effects)
     }
 

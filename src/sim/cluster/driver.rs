@@ -102,6 +102,9 @@ impl<M: Machine> Cluster<M> {
     }
 
     pub(super) fn peer_turn(&mut self, member: usize, news: PeerNews<'_>) -> Result<(), String> {
+        if self.is_of_hearing(member, news) {
+            return Ok(());
+        }
         self.replica_turn(member, |machine, now, out| {
             machine.on_peer(news, now, out);
             machine.on_turn_end(now, out);
@@ -120,6 +123,7 @@ impl<M: Machine> Cluster<M> {
         let Some(server) = &mut self.members[member].server else { return Ok(()) };
         let mut out = replica::Effects::default();
         call(&mut server.machine, now, &mut out);
+        self.keep_key(member);
         self.carry_out(member, out)?;
         self.look_at_state(member)
     }
@@ -176,7 +180,7 @@ impl<M: Machine> Cluster<M> {
             PeerEffect::TellDrained { link } => self.tell_drained(member, link),
             PeerEffect::Close { link } => self.close_peer(member, link),
             PeerEffect::WriteLists(lists) => self.write_lists(member, *lists)?,
-            PeerEffect::Admit { .. } => {} // Everybody may call.
+            PeerEffect::Admit { hosts } => self.admit(member, hosts),
             PeerEffect::AskOracle => return Err("there is no oracle in this world".into()),
             PeerEffect::WriteEpoch { file, epoch } => {
                 self.note(|| format!("member {member}: writes {file:?} epoch {epoch}"));

@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 
 use super::super::rng::Rng;
 use crate::replica::{EpochFile, Lists, PeerNews};
+use crate::zab::card::Key;
 
 #[derive(Clone, Default, Debug)]
 pub struct EpochFiles {
@@ -18,6 +19,8 @@ pub struct EpochFiles {
     pub lists: Option<Lists>,
     /// The version of the last active list that was reported as written.
     pub list_version: i64,
+    /// The members' key, which lies beside the lists.
+    pub key: Option<Key>,
     under_way: VecDeque<Write>,
 }
 
@@ -38,7 +41,12 @@ impl EpochFiles {
 
     /// The data directory is emptied. The configuration lies elsewhere.
     pub fn lose(&mut self) {
-        *self = EpochFiles { lists: self.lists.take(), list_version: self.list_version, ..EpochFiles::default() };
+        *self = EpochFiles {
+            lists: self.lists.take(),
+            list_version: self.list_version,
+            key: self.key,
+            ..EpochFiles::default()
+        };
     }
 
     /// Completes the oldest write. Neither epoch ever goes back (invariant 23).

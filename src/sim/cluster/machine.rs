@@ -48,6 +48,10 @@ pub trait Machine: Sized {
     fn list_version(&self) -> Option<i64> {
         None
     }
+    fn on_keys(&mut self, _kept: Option<[u8; 32]>, _fresh: [u8; 32]) {}
+    fn members_key(&self) -> Option<[u8; 32]> {
+        None
+    }
     /// Whether clients may be accepted.
     fn may_serve(&self) -> bool;
     /// Whether it leads: then others may commit before its own disk has the transaction.
@@ -138,6 +142,14 @@ impl Machine for Replica {
 
     fn list_version(&self) -> Option<i64> {
         Replica::list_version(self)
+    }
+
+    fn on_keys(&mut self, kept: Option<[u8; 32]>, fresh: [u8; 32]) {
+        Replica::on_keys(self, kept, fresh);
+    }
+
+    fn members_key(&self) -> Option<[u8; 32]> {
+        Replica::members_key(self).copied()
     }
 
     fn may_serve(&self) -> bool {

@@ -8,6 +8,7 @@ use super::super::rng::Rng;
 use super::aim::Aim;
 use super::desk::Standing;
 use super::epochs::EpochFiles;
+use super::filter::Filter;
 use super::plan::Plan;
 use super::serving::Serving;
 use crate::base::{Instant, LinkId, Now, WallMs};
@@ -47,6 +48,7 @@ pub struct Server<M> {
     pub lists: Option<Lists>,
     /// It was told to stop.
     pub leaves: bool,
+    pub filter: Filter,
 }
 
 impl<M> Server<M> {
@@ -64,6 +66,7 @@ impl<M> Server<M> {
             goes_on: BTreeSet::new(),
             lists: None,
             leaves: false,
+            filter: Filter::default(),
         }
     }
 

@@ -30,6 +30,7 @@ mod electorate;
 mod epochs;
 mod expiry;
 mod faults;
+mod filter;
 mod history;
 mod imports;
 mod lies;

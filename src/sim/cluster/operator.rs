@@ -101,7 +101,7 @@ impl<M: Machine> Cluster<M> {
     pub(super) fn authorize(&self, mail: &mut ToReplica) {
         if let ToReplica::Submit(submit) = mail
             && submit.op == OpCode::Reconfig
-            && !self.calm.is_on()
+            && (!self.calm.is_on() || self.calm.may_reconfigure)
         {
             submit.ids = vec![Id::new("super", "")].into();
         }

@@ -104,6 +104,9 @@ impl<M: Machine> Cluster<M> {
         let accepted = self.network.wires.get(&wire).map_or(link, |wire| wire.ends[1].link);
         let from = ([127, 0, 1, caller as u8 + 1], 1024 + (wire % 60_000) as u16).into();
         self.note(|| format!("member {caller} calls {goal} for {port:?}: wire {wire}"));
+        if !self.lets_in(goal, caller, accepted, port) {
+            return Ok(());
+        }
         self.summary.mastered += u64::from(port == PeerPort::Observers);
         self.peer_turn(goal, PeerNews::Accepted { link: accepted, port, from })
     }

@@ -29,6 +29,9 @@ pub struct Calm {
     pub severed: Option<usize>,
     /// Members that stay down.
     pub away: Vec<usize>,
+    /// They may, as long as the list of this version is the last one.
+    pub counts_on: Option<i64>,
+    pub may_reconfigure: bool,
 }
 
 impl Calm {
@@ -68,12 +71,14 @@ impl<M: Machine> Cluster<M> {
         if self.plan.busy {
             self.must_take_back()?;
         }
+        self.must_outlive_an_old_list()?;
         self.must_fail_over()?;
         self.must_pass_on()?;
         let epoch = self.history.reigns.keys().next_back().copied().unwrap_or(0);
         self.must_hear()?;
         self.must_hand_over()?;
         self.must_agree()?;
+        self.must_share_a_key()?;
         self.must_be_well()?;
         self.must_have_stayed(epoch)?;
         self.must_tell_the_last()?;
@@ -96,12 +101,13 @@ impl<M: Machine> Cluster<M> {
 
     /// At times a minority stays down for good.
     fn stay_away(&mut self) {
+        if self.leave_a_bare_quorum() {
+            return;
+        }
         // Members without their history count as absent.
         let mut missed = self.without_history();
-        // A member with an old list may know nobody else than those who would stay away.
-        let is_known = self.history.lists_from(self.oldest_list()).count() == 1;
         for member in 0..self.members.len() {
-            let may = is_known && self.can_spare(member, missed);
+            let may = self.can_spare(member, missed);
             if may && !self.members[member].lost && self.dice.chance(150) {
                 self.calm.away.push(member);
                 missed |= 1 << member;
@@ -118,7 +124,7 @@ impl<M: Machine> Cluster<M> {
     }
 
     /// Every client must get a write done that it has sent after the healing.
-    fn must_serve(&mut self) -> Result<(), String> {
+    pub(super) fn must_serve(&mut self) -> Result<(), String> {
         let healed = self.now;
         let floor = self.history.commits.ledger.len();
         let before = self.history.committed();
@@ -230,7 +236,7 @@ impl<M: Machine> Cluster<M> {
     }
 
     /// Waits until every running voter has taken over the history of one leader, in an epoch after `epoch`.
-    fn must_follow(&mut self, epoch: i64, within_us: u64) -> Result<(), String> {
+    pub(super) fn must_follow(&mut self, epoch: i64, within_us: u64) -> Result<(), String> {
         let end = self.now + within_us;
         loop {
             let voters = self.present().into_iter().filter(|member| self.members[*member].votes);
