@@ -74,6 +74,7 @@ elif [ "$matrix" = short ]; then
     part basics sasl rk,rk,a39 --observers rk
     part basics sasl rk,rk,a39 --kerberos
     part basics secure rk,rk,rk
+    part basics callers --apache a39
     part faults faults rk,rk,rk --seconds "$seconds" --seed "$seed"
     part faults faults rk,rk,a38 --observers rk --seconds $((seconds / 5)) --seed "$seed"
     part faults faults a39,a39,rk --observers a38 --seconds $((seconds / 5)) --seed "$seed"
@@ -94,6 +95,8 @@ else
         part basics sessions "$apache,$apache,rk" --observers rk --leader "$apache"
     done
     part basics sessions rk,rk,rk --observers rk
+    part basics callers
+    part basics callers --apache a38
     part basics sasl rk,rk,a39 --observers a39
     part basics sasl a39,a39,rk --observers rk
     part basics sasl a39,a39,rk --observers rk --kerberos
