@@ -29,6 +29,7 @@ use bytes::Bytes;
 
 pub(super) use silence::Silence;
 
+use super::card;
 use super::mesh_peer::{Link, Peer};
 use super::unidentified::superfluous;
 use super::view::{Member, View};
@@ -223,6 +224,9 @@ impl Mesh {
             let bytes = self.preamble().encode();
             out.push(MeshEffect::Send { link, bytes });
             if to > self.me {
+                // It may not know this server, and dials back only after a proof.
+                let proof = self.peers[&to].newest.clone().filter(|newest| card::is_on(newest));
+                out.extend(proof.map(|bytes| MeshEffect::Send { link, bytes }));
                 self.close(link, out);
                 self.peers.get_mut(&to).expect("just found").dial_back_until = Some(now.plus_ms(DIAL_BACK_MS));
             } else {

@@ -16,6 +16,7 @@
 //! Source: ZK: QuorumPeer.run.
 
 mod absences;
+mod admission;
 mod clients;
 mod dialling;
 mod doubts;

@@ -138,6 +138,7 @@ impl Member {
         self.carry_out(turn);
         self.tick_stalls(turn);
         self.carry_out(turn);
+        self.tick_admission(turn);
         self.tick_role(turn);
         self.carry_out(turn);
         self.renew_own_lease(turn);
@@ -208,6 +209,7 @@ impl Member {
         if self.voting.appointed.is_some() {
             self.leave_role("the new list of servers gives this one another role, or another leader", turn);
         }
+        self.tend_guests(turn);
         self.continue_hand_over(turn);
         self.carry_out(turn);
         self.send_proposals(turn.core); // Followers are told first, so that their disks write while ours does.

@@ -11,6 +11,7 @@ use crate::replica::{EnsembleSettings, PeerEffect};
 use crate::zab::{Election, ElectionEffect, Mesh, MeshEffect, View};
 
 use super::absences::Absences;
+use super::admission::Admission;
 use super::links::Use;
 use super::timeline::Timeline;
 
@@ -29,6 +30,7 @@ pub struct Voting {
     pub took_ms: u64,
     pub timeline: Timeline,
     pub absences: Absences,
+    pub admission: Admission,
 }
 
 impl Voting {
@@ -43,6 +45,7 @@ impl Voting {
             took_ms: 0,
             timeline: Timeline::default(),
             absences: Absences::default(),
+            admission: Admission::default(),
         }
     }
 }
@@ -95,6 +98,7 @@ impl Member {
                     self.look(turn.core.durable().filter(|_| self.may_vote).as_ref(), now);
                 }
                 self.on_role_told(from, notification.state);
+                self.welcome(self.voting.election.guests(from, &notification), turn);
                 self.steps.hear(|out| self.voting.election.on_notification(from, notification, now, out));
             }
             MeshEffect::Gone { voters } => self.steps.hear(|out| election.on_reach(voters, now, out)),
@@ -104,7 +108,7 @@ impl Member {
     pub fn on_election(&mut self, effect: ElectionEffect, turn: &mut Turn<'_>) {
         let (now, mesh, ids) = (turn.now.mono, &mut self.voting.mesh, &mut self.links.ids);
         match effect {
-            ElectionEffect::Send { to, bytes } => self.steps.hear(|out| mesh.send(to, bytes, now, ids, out)),
+            ElectionEffect::Send { to, bytes } => self.notify(to, bytes, now),
             ElectionEffect::ConnectAll => self.steps.hear(|out| mesh.connect_all(now, ids, out)),
             ElectionEffect::Decided { leader, .. } => self.on_decided(leader, turn),
             ElectionEffect::AskOracle => turn.out.peer.push(PeerEffect::AskOracle),
