@@ -218,7 +218,7 @@ pub static KEYS: &[Key] = &[
     key("quorumListenOnAllIPs", Native, "false", Ensemble(NativeBool(|d, v| d.config.quorum.quorum_listen_on_all_ips = v)), "bind quorum and election ports everywhere"),
     key("cnxTimeout", Property, "5000", Ensemble(Number(1, I32, |d, v| d.config.quorum.cnx_timeout_ms = v as u32)), "ms; election connect timeout"),
     key("quorumCnxnTimeoutMs", Property, "-1", Ensemble(Number(I32_MIN, I32, |d, v| d.config.quorum.quorum_cnxn_timeout_ms = (v > 0).then_some(v as u32))), "ms; election read timeout"),
-    key("electionPortBindRetry", Property, "3", Ensemble(Number(0, I32, |d, v| d.config.quorum.election_port_bind_retry = v as u32)), "attempts; 0 = for ever; a name that is not this machine's yet is always waited for"),
+    key("electionPortBindRetry", Property, "3", Ensemble(Number(0, I32, |d, v| d.config.quorum.election_port_bind_retry = v as u32)), "attempts; 0 = for ever"),
     key("fastleader.minNotificationInterval", Property, "200", Ensemble(Number(1, I32, |d, v| d.config.quorum.min_notification_interval_ms = v as u32)), "ms; first election pause"),
     key("fastleader.maxNotificationInterval", Property, "60000", Ensemble(Number(1, I32, |d, v| d.config.quorum.max_notification_interval_ms = v as u32)), "ms; longest election pause of a voter"),
     key("leader.maxTimeToWaitForEpoch", Property, "-1", Ensemble(Number(I32_MIN, I32, |d, v| d.config.quorum.max_time_to_wait_for_epoch_ms = (v >= 0).then_some(v as u32))), "ms a leader waits for its epoch before a voter that looks for a leader again makes it give up; -1 = off"),

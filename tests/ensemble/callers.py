@@ -265,7 +265,7 @@ def the_own_name_is_looked_up_anew(hosts: Hosts) -> None:
     """At first it has no address on one host, and a loopback address on another."""
     for sid, own in (1, None), (2, "127.0.1.1"), (3, hosts.address(3)):
         hosts.name(sid, own)
-        hosts.configure(sid, "electionPortBindRetry=1", line(1), line(2).replace(";", ";zk2:"), line(3))
+        hosts.configure(sid, "electionPortBindRetry=0", line(1), line(2).replace(";", ";zk2:"), line(3))
     checked = subprocess.run(hosts.on(2, [servers.ringkeeper_binary(), "check-config", str(hosts.file(2, "zoo.cfg"))]), capture_output=True)
     expect(b"RK3008" in checked.stdout, "check-config does not warn")
     hosts.start(1, 2, 3)

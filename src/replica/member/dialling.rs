@@ -197,7 +197,7 @@ impl Member {
         } else {
             following.vigil = Vigil { unanswered: following.vigil.unanswered + 1, next: now.plus_ms(ASK_EVERY_MS) };
             let (to, question) = (following.leader(), self.voting.election.question());
-            self.steps.hear(|out| self.voting.mesh.send(to, question, now, &mut self.links.ids, out));
+            self.notify(to, question, now);
         }
     }
 

@@ -71,7 +71,7 @@ pub const RETRY_PAUSE_MS: i64 = 1_000;
 const LOGGED_EVERY: u32 = 10;
 
 /// Binds all of them. `attempts` each (`electionPortBindRetry`; 0 = for ever); `pause` waits [`RETRY_PAUSE_MS`] and
-/// says whether to go on. A name that does not stand for this machine yet is waited for, however long: names change.
+/// says whether to go on.
 pub fn bind_all(
     wanted: &[PeerListen],
     attempts: u32,
@@ -85,9 +85,7 @@ pub fn bind_all(
                 Ok(listeners) => break bound.extend(listeners.into_iter().map(|listener| (listen.port, listener))),
                 Err(error) => {
                     tried += 1;
-                    let is_name = listen.host.as_ref().is_some_and(|host| host.parse::<IpAddr>().is_err());
-                    let may_change = is_name && error.kind() == io::ErrorKind::AddrNotAvailable;
-                    if attempts != 0 && tried >= attempts && !may_change {
+                    if attempts != 0 && tried >= attempts {
                         return Err(BindError::Failed(Unbound { listen: listen.clone(), error }));
                     }
                     let host = listen.host.as_deref().unwrap_or("*");
