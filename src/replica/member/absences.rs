@@ -54,7 +54,7 @@ impl Member {
         }
     }
 
-    /// `None`: it is too early to say, or a synchronization is under way.
+    /// `None`: it is too early to say, or this server catches up.
     fn lack(&self, now: Instant) -> Option<String> {
         let (voting, view) = (&self.voting, &self.settings.view);
         let before = Some(&voting.absences.last_end).filter(|it| !it.is_empty());
@@ -76,6 +76,13 @@ impl Member {
                 Some(format!(
                     "this server is elected, but of the servers {} none comes to {at}{before}",
                     others.join(", ")
+                ))
+            }
+            Role::Leading(leader) => {
+                let come: Vec<String> = leader.learners().servers().map(|(_, id)| id.to_string()).collect();
+                Some(format!(
+                    "this server is elected, and waits for the servers {} to take over its history",
+                    come.join(", ")
                 ))
             }
             _ => None,
