@@ -85,7 +85,7 @@ fn a_history_that_was_cut_off_and_stays_is_noticed() {
 
 #[test]
 fn a_session_expired_after_a_leader_change_is_noticed() {
-    seeds::notice(run, Sabotage::ForgetsTouches, &["19", "46"]);
+    seeds::notice(run, Sabotage::ForgetsTouches, &["19", "46", "invariant 49"]);
 }
 
 #[test]

@@ -27,6 +27,8 @@ pub struct Calm {
     pub stopped: bool,
     /// The learner whose wire breaks when the next commit is on its way to it.
     pub severed: Option<usize>,
+    /// Clients whose lease has rightly ended for a new epoch. A handshake that they give up may end their next connection.
+    pub moving: Vec<usize>,
     /// Members that stay down.
     pub away: Vec<usize>,
     /// They may, as long as the list of this version is the last one.
@@ -310,7 +312,7 @@ impl<M: Machine> Cluster<M> {
             self.hand_over(reign.member, None)?.map_err(|why| format!("no hand-over: {why} (invariant 46)"))?;
         self.must_follow(epoch, 1_000_000).map_err(|why| format!("after a hand-over: {why} (invariant 46)"))?;
         self.run_until(self.now + 300_000)?;
-        self.calm.busy = false;
+        (self.calm.busy, self.calm.moving) = (false, Vec::new());
         let leader = self.history.reigns.values().next_back().map(|reign| reign.member as i64 + 1);
         match self.calm.unserved - unserved {
             0 if leader == Some(successor.0) => Ok(()),
@@ -339,7 +341,7 @@ impl<M: Machine> Cluster<M> {
             self.run_until(self.now + 100_000)?;
         }
         self.run_until(self.now + 2_000_000)?;
-        self.calm.busy = false;
+        (self.calm.busy, self.calm.moving) = (false, Vec::new());
         if last(self) < epoch + 2 {
             return Err(format!("after a minute of writes the epoch is still {:#x} (invariant 46)", last(self)));
         }

@@ -133,7 +133,10 @@ impl<M: Machine> Cluster<M> {
                 let is_used = link.client.is_some_and(|client| self.clients[client].link == Some(id));
                 let opened_ms = self.history.commits.model.session(link.line.session).unwrap_or(i32::MAX);
                 let may_stay = self.plan.outlasts_a_new_epoch(link.line.timeout_ms.min(opened_ms));
-                self.calm.unserved += u64::from(self.calm.is_on() && is_used && !link.severed && may_stay);
+                self.calm.moving.extend(link.client.filter(|_| self.calm.busy && is_used && !may_stay));
+                let is_moving = link.client.is_some_and(|client| self.calm.moving.contains(&client));
+                let is_judged = self.calm.is_on() && is_used && !link.severed && may_stay && !is_moving;
+                self.calm.unserved += u64::from(is_judged);
                 if close.abort { self.hang_up(id)? } else { self.flush(id)? }
             }
             if !self.members[member].burn() {
