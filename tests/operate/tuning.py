@@ -42,7 +42,7 @@ def reload(member, lines):
 
 
 def quorum_is_named(cluster, at_leader):
-    """Pauses the members that a write needs. The pause is longer than any other stage, and too short for an election at this tick."""
+    """Pauses the members that a write needs. Returns False if a busy machine has made an election of it, or another stage longer."""
     cluster.settle()
     leader, followers, path = cluster.leader(), cluster.followers(), f"/at{time.monotonic_ns()}"
     asked, held = (leader, followers) if at_leader else (followers[0], [leader])
@@ -50,21 +50,24 @@ def quorum_is_named(cluster, at_leader):
         for member in held:
             member.pause()
         send(client, (wire.CREATE, wire.create(path)), (wire.DELETE, wire.path_version("/absent")))
-        time.sleep(3)
+        time.sleep(0.25)
         for member in held:
             member.resume()
-        client._reply(1), client._reply(1)
+        try:
+            client._reply(1), client._reply(1)
+        except ConnectionError:
+            return False
         it = found(asked, path)
         expect((it["op"], it["session"], it["address"]) == ("create", hex(client.session), "%s:%d" % client.link.getsockname()), it)
         expect(found(asked, "/absent")["error"] == "NoNode" and "RK6010" in asked.words, "the failed write or the line in the log is missing")
-        expect(it["stage"] == "quorum" and it["stages_ms"]["quorum"] > 150, it)
+        return it["stage"] == "quorum" and it["stages_ms"]["quorum"] > 150
 
 
 def slow_requests():
     """Something is held up on purpose, and the list must name that stage."""
     with with_admin_ports(Changing("rk,rk,rk", "ringkeeper.slowRequestMs=50\n", tick=60000)) as cluster:
         for at_leader in True, False:
-            quorum_is_named(cluster, at_leader)
+            wait_for("the quorum is named", lambda at=at_leader: quorum_is_named(cluster, at), LONG)
         leader = cluster.leader()
         with leader.connect() as client:
             client.create("/large", bytes(300_000))

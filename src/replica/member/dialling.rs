@@ -18,7 +18,7 @@ use crate::replica::{EnsembleSettings, PeerEffect};
 use crate::zab::{Learner, Summary};
 
 /// Attempts before the server looks for a leader anew.
-const TRIES_MAX: u32 = 5;
+pub const TRIES_MAX: u32 = 5;
 
 /// All attempts at one observer master take no longer: there are others, and a host without power does not even refuse.
 /// Long enough for the second SYN.

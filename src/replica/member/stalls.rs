@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use super::dialling::TRIES_MAX;
 use super::{Member, Role, Turn};
 use crate::base::{Instant, LinkId};
 
@@ -11,7 +12,7 @@ const STALL_MS: u64 = 1_000;
 /// A longer time between two ticks was a pause of this server: the disk's answer may be waiting.
 const STEP_MAX_MS: u64 = 150;
 
-/// A server that has given up for its disk lets the others elect first.
+/// A server that has given up for its disk lets the others elect first: for so long after they have stopped dialling it.
 const STAND_BACK_MS: u64 = 500;
 
 const WARN_EVERY_MS: u64 = 5_000;
@@ -75,7 +76,8 @@ impl Member {
         let is_needed = !self.settings.view.has_quorum_of(|id| id != me);
         if !leader.is_established() && !is_needed && stalls.files_ms > STALL_MS << stalls.terms.min(16) {
             stalls.terms += 1;
-            self.rests_until = turn.now.mono.plus_ms(STAND_BACK_MS);
+            let dialled_ms = u64::from(TRIES_MAX) * self.settings.timeouts.leader_connect_delay_ms;
+            self.rests_until = turn.now.mono.plus_ms(dialled_ms.min(self.settings.dial_ms()) + STAND_BACK_MS);
             return self.leave_role("this server's disk does not take the new epoch", turn);
         }
         let is_urgent = !leader.is_established() || stalls.stands_still();

@@ -174,7 +174,8 @@ impl<M: Machine> Cluster<M> {
                 return Err(format!("in the calm {voters:?} do not become the members (invariant 39)"));
             }
             let client = self.clients.iter().position(|client| client.state == State::Up && !client.closing);
-            if let Some(client) = client.filter(|_| self.listed_voters() != bits || self.dice.chance(200)) {
+            let is_late = self.now + self.plan.election_us() > end;
+            if let Some(client) = client.filter(|_| self.listed_voters() != bits || self.dice.chance(200) || is_late) {
                 let (joining, leaving, members) = (String::new(), String::new(), members.clone());
                 self.ask(client, vec![Op::Reconfig { joining, leaving, members, version: -1 }]);
             }
