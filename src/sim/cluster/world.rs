@@ -366,6 +366,7 @@ impl<M: Machine> Cluster<M> {
             Happening::Chaos => self.chaos(),
             Happening::Stranger => self.stranger_acts(),
             Happening::StrangerSays { member, link, bytes } => self.stranger_says(member, link, &bytes),
+            Happening::Unblock { .. } if self.calm.sick != 0 => Ok(()), // It would end a cut that is to last.
             Happening::Unblock { paths } => {
                 self.unblock(&paths);
                 Ok(())
