@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use super::accept::Speech;
 use super::keyring::Keyring;
-use super::lists::ZooCfg;
 use super::peers::{Allowed, Manners, MovingSetup, PeerPorts};
 use super::serve::PeerSetup;
 use crate::base::{PeerAddress, ServerId};
@@ -90,10 +89,10 @@ pub fn peer_setup(config: &Config, keyring: Option<Arc<Keyring>>) -> Option<Peer
     let client = (config.client.client_addr, if config.client.secure.unified { Speech::Either } else { Speech::Plain });
     let all = ensemble.members.values().chain([&ensemble.own]);
     let hosts: Vec<String> = all.flat_map(|member| member.addresses.iter().map(|at| at.host.clone())).collect();
-    let zoo_cfg = config.config_file.clone().filter(|_| may_change).map(|path| ZooCfg { path, had_wildcard });
+    let zoo_cfg = config.config_file.clone().filter(|_| may_change).unwrap_or_default();
     Some(PeerSetup {
         listen: ports.of(&own),
-        moving: Some(MovingSetup { zoo_cfg, own, hosts: hosts.clone(), ports, client }),
+        moving: Some(MovingSetup { zoo_cfg, had_wildcard, own, hosts: hosts.clone(), ports, client }),
         callers: Allowed { hosts, networks: config.quorum.peer_networks.clone() },
         bind_attempts: config.quorum.election_port_bind_retry,
         keepalive: config.quorum.tcp_keep_alive,

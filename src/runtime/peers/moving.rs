@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr, TcpListener};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::mpsc::{self, RecvTimeoutError, Sender};
 use std::time::Duration;
@@ -39,11 +40,12 @@ const LOOKS_LOGGED_EVERY: u32 = 15;
 
 #[derive(Clone)]
 pub struct MovingSetup {
-    /// `None`: the list of servers never changes.
-    pub zoo_cfg: Option<ZooCfg>,
+    /// Empty if the list of servers never changes.
+    pub zoo_cfg: PathBuf,
+    pub(crate) had_wildcard: bool,
     pub own: Member,
     /// Of all members.
-    pub hosts: Vec<String>,
+    pub(crate) hosts: Vec<String>,
     pub ports: PeerPorts,
     /// The port for clients now, and what is spoken there.
     pub client: (Option<SocketAddr>, Speech),
@@ -81,7 +83,8 @@ impl Moving {
         executor: Arc<Wake>,
         lookup: Lookup,
     ) -> io::Result<Moving> {
-        let MovingSetup { zoo_cfg, own, hosts, ports, client: (client, speech) } = setup;
+        let MovingSetup { zoo_cfg: path, had_wildcard, own, hosts, ports, client: (client, speech) } = setup;
+        let zoo_cfg = (!path.as_os_str().is_empty()).then_some(ZooCfg { path, had_wildcard });
         let bound = bound.iter().map(|(port, it)| Ok((*port, it.local_addr()?))).collect::<io::Result<Vec<_>>>()?;
         let at_first = |host: &str| host.parse().map_or(bound.iter().map(|(_, at)| at.ip()).collect(), |ip| vec![ip]);
         let addresses = own.hosts().flat_map(at_first).collect();

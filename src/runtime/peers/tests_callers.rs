@@ -39,7 +39,8 @@ fn listed_as(host: &str, zoo_cfg: Option<ZooCfg>, member: Member) -> Member {
         let [election, quorum] = [0, 1].map(|at| bound[at].1.local_addr().unwrap().port());
         let own = zab::Member::parse(&format!("server.1={host}:{quorum}:{election}")).unwrap();
         let ports = PeerPorts { everywhere: false, for_observers: None };
-        let setup = MovingSetup { zoo_cfg, own, hosts: Vec::new(), ports, client: (None, Speech::Plain) };
+        let (zoo_cfg, had_wildcard) = zoo_cfg.map(|it| (it.path, it.had_wildcard)).unwrap_or_default();
+        let setup = MovingSetup { zoo_cfg, had_wildcard, own, hosts: Vec::new(), ports, client: (None, Speech::Plain) };
         let wake = Wake::new().unwrap();
         let doors = Arc::new(News::new(wake.clone()));
         peers.moved_by(Some(Moving::start(setup, &bound, (1, false), doors, wake, names).unwrap()))
