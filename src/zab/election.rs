@@ -351,7 +351,8 @@ impl Election {
                 out.push(ElectionEffect::Send { to: from, bytes: self.notification(self.proposal) });
             }
         }
-        if !self.is_repeated(from, &notification) {
+        // Those with a leader must be asked together: answers that come one by one may each name another epoch.
+        if they_look && !self.is_repeated(from, &notification) {
             self.again.at = now.plus_ms(self.again.interval_ms);
         }
         if !self.candidates.is_voter(notification.leader) {

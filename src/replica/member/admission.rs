@@ -201,14 +201,12 @@ impl Member {
             }
             return;
         }
-        let is_answered = match Request::decode(submit.op, Reader::new(&submit.body)) {
-            Ok(Request::Reconfig(request)) if !self.must_finish(turn) => {
-                self.try_reconfig(&submit, &request, turn).is_none()
-            }
-            _ => false,
+        // The list may have changed meanwhile, so the request is judged anew, also when it is too late to order it.
+        let code = match Request::decode(submit.op, Reader::new(&submit.body)) {
+            Ok(Request::Reconfig(request)) if self.must_finish(turn) => self.next_view(&submit, &request, turn).err(),
+            Ok(Request::Reconfig(request)) if self.try_reconfig(&submit, &request, turn).is_none() => return,
+            _ => None,
         };
-        if !is_answered {
-            turn.core.refuse(&submit, ErrorCode::NewConfigNoQuorum, turn.now);
-        }
+        turn.core.refuse(&submit, code.unwrap_or(ErrorCode::NewConfigNoQuorum), turn.now);
     }
 }

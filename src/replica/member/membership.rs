@@ -69,7 +69,7 @@ impl Member {
     }
 
     /// The list that the request asks for.
-    fn next_view(
+    pub fn next_view(
         &self,
         submit: &Submit,
         request: &ReconfigRequest<'_>,
