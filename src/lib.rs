@@ -27,6 +27,7 @@
 //! | 2 state | [`tree`], [`watch`], [`session`], [`journal`] | znodes; who waits; who lives; what is durable |
 //! | 3 protocol | [`mail`], [`prep`], [`snapshot`], [`zab`] | what crosses cores; request to txn; state as bytes; agreement |
 //! | 4 machines | [`shard`], [`replica`], [`admin`] | the two machines, and their read-only views |
+//! | 5 files | `storage` | durable files; what a data directory holds |
 //! | 5 drivers | `runtime`, `sim`, [`control`], [`console`] | sockets, files, time; HTTP; pages for a browser |
 //! | 5 tools | [`config`], `bench`, `convert` | zoo.cfg; load on any server; Apache's directories |
 //! | 5 clients | [`client`] | a session with any server |
@@ -60,6 +61,9 @@ pub mod shard;
 pub mod shell;
 pub mod sim;
 pub mod snapshot;
+// Public only for the binary.
+#[doc(hidden)]
+pub mod storage;
 pub mod tls;
 pub mod tree;
 pub mod watch;

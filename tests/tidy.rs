@@ -12,6 +12,7 @@ const LAYERS: &[&[&str]] = &[
     &["tree", "watch", "session", "journal"],
     &["mail", "prep", "zab", "snapshot"],
     &["shard", "replica", "admin"],
+    &["storage"],
     &["runtime", "control", "console", "sim", "bench", "convert", "config", "client", "cli"],
     &["operate", "shell"],
 ];
@@ -261,6 +262,37 @@ fn every_warning_has_a_code_and_every_code_is_explained_once() {
     broken.extend(used.difference(&explained).map(|code| format!("{code} is not in deploy/manual/codes")));
     broken.extend(explained.difference(&used).map(|code| format!("{code} is explained, and nothing says it")));
     assert!(broken.is_empty(), "\n{}", broken.join("\n"));
+}
+
+/// Files that sync or rename without `storage/durable.rs`, each with its reason.
+const SYNCS: &[(&str, &str)] = &[
+    // A zoo.cfg that is mounted into a container cannot be renamed.
+    ("runtime/lists.rs", "sync_all("),
+    // Writes into a file that has its name, or keeps its temporary one.
+    ("runtime/journal_file.rs", "sync_data("),
+    ("runtime/snapshot_file.rs", "sync_data("),
+    // Names that a crash may take back: forceSync=no, the audit log's rotation, `*.damaged`.
+    ("runtime/journal_file.rs", "fs::rename("),
+    ("runtime/audit.rs", "fs::rename("),
+    ("runtime/chores.rs", "fs::rename("),
+    ("runtime/journal_note.rs", "sync_data("),
+    ("runtime/journal_note.rs", "fs::rename("),
+];
+
+#[test]
+fn files_are_made_durable_in_one_place() {
+    let mut broken = Vec::new();
+    for path in sources(&src()).into_iter().filter(|path| !is_test(path) && !path.ends_with("storage/durable.rs")) {
+        for (number, line) in production(&fs::read_to_string(&path).unwrap()) {
+            for call in ["fs::rename(", "renameat", "sync_all(", "sync_data(", "fsync(", "fdatasync("] {
+                if line.contains(call) && !SYNCS.iter().any(|(file, allowed)| path.ends_with(file) && call == *allowed)
+                {
+                    broken.push(format!("{}:{number}: {call}", path.display()));
+                }
+            }
+        }
+    }
+    assert!(broken.is_empty(), "use storage::durable:\n{}", broken.join("\n"));
 }
 
 /// Rooms inside a folder: the files of the first name nothing of the second.

@@ -1,9 +1,10 @@
 //! Lists directories, locks them, and writes files that are either complete or absent.
 
 use super::{ConvertError, io_error};
-use std::fs::{self, DirBuilder, File};
+use crate::storage::durable::{self, Draft};
+use std::fs::{self, File};
 use std::io::Write;
-use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, fchown};
+use std::os::unix::fs::{MetadataExt, fchown};
 use std::path::{Path, PathBuf};
 
 /// The name of our folder inside a data directory.
@@ -50,57 +51,32 @@ pub(crate) fn apache_dir(dir: &Path) -> PathBuf {
 /// Creates the directory and its parents. Only their owner can read them, and the files in them, because they contain
 /// all data.
 pub(crate) fn create_dir(dir: &Path) -> Result<(), ConvertError> {
-    DirBuilder::new().recursive(true).mode(0o700).create(dir).map_err(io_error(dir))
+    durable::create_durably(dir).map_err(io_error(dir))
 }
 
-/// A new file under a temporary name. It gets its final name when it is complete and on disk.
-pub(crate) struct NewFile {
-    file: File,
-    temporary: PathBuf,
-    path: PathBuf,
-    is_done: bool,
-}
+/// A [`Draft`] whose errors name the file.
+pub(crate) struct NewFile(Draft);
 
 impl NewFile {
     pub fn create(dir: &Path, name: &str) -> Result<NewFile, ConvertError> {
-        let temporary = dir.join(format!(".tmp-{name}"));
-        let file = File::options()
-            .write(true)
-            .create(true)
-            .truncate(true)
-            .mode(0o600)
-            .open(&temporary)
-            .map_err(io_error(&temporary))?;
-        Ok(NewFile { file, temporary, path: dir.join(name), is_done: false })
+        let path = dir.join(name);
+        Draft::create(&path).map(NewFile).map_err(io_error(&path))
     }
 
     pub fn write(&mut self, bytes: &[u8]) -> Result<(), ConvertError> {
-        self.file.write_all(bytes).map_err(io_error(&self.temporary))
+        self.0.file().write_all(bytes).map_err(io_error(self.0.path()))
     }
 
     /// Gives it the permissions of another file, and its owner as far as this user may.
     pub fn share_like(&self, other: &fs::Metadata) -> Result<(), ConvertError> {
-        let _ = fchown(&self.file, Some(other.uid()), Some(other.gid()));
-        self.file.set_permissions(other.permissions()).map_err(io_error(&self.temporary))
+        let _ = fchown(self.0.file(), Some(other.uid()), Some(other.gid()));
+        self.0.file().set_permissions(other.permissions()).map_err(io_error(self.0.path()))
     }
 
-    /// Syncs the file, renames it, and syncs the directory.
-    pub fn finish(mut self) -> Result<PathBuf, ConvertError> {
-        self.file.sync_all().map_err(io_error(&self.temporary))?;
-        fs::rename(&self.temporary, &self.path).map_err(io_error(&self.path))?;
-        self.is_done = true;
-        let dir = self.path.parent().expect("it was joined to one");
-        File::open(dir).and_then(|dir| dir.sync_all()).map_err(io_error(dir))?;
-        Ok(self.path.clone())
-    }
-}
-
-impl Drop for NewFile {
-    fn drop(&mut self) {
-        if !self.is_done {
-            // A temporary file that stays does no harm, because no program reads it.
-            let _ = fs::remove_file(&self.temporary);
-        }
+    pub fn finish(self) -> Result<PathBuf, ConvertError> {
+        let path = self.0.path().to_owned();
+        self.0.finish().map_err(io_error(&path))?;
+        Ok(path)
     }
 }
 

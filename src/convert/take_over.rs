@@ -1,11 +1,12 @@
 //! Takes over a data directory that an Apache server has left, in its place.
 
-use std::fs::{self, File};
+use std::fs;
 use std::io::ErrorKind;
 use std::path::Path;
 
 use super::import::refuse_if_used;
 use super::{ConvertError, ImportOptions, Report, files, import, io_error};
+use crate::storage::durable;
 
 /// Whose data a server's directories hold.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -54,18 +55,14 @@ pub fn take_over(
             Err(error) if error.kind() == ErrorKind::NotFound => continue,
             read => read.map_err(io_error(&path))?,
         };
-        let mut file = files::NewFile::create(&data_dir.join(files::OURS), name)?;
-        file.write(&epoch)?;
-        file.finish()?;
+        let path = data_dir.join(files::OURS).join(name);
+        durable::replace(&path, &epoch).map_err(io_error(&path))?;
     }
-    let sync = |dir: &Path| File::open(dir).and_then(|dir| dir.sync_all()).map_err(io_error(dir));
-    sync(data_dir)?;
     for dir in [data_dir, data_log_dir] {
         let old = dir.join(files::APACHE);
         if old.is_dir() {
             let aside = old.with_added_extension(format!("imported-{:x}", report.last_zxid.0));
-            fs::rename(&old, &aside).map_err(io_error(&old))?;
-            sync(dir)?;
+            durable::rename(&old, &aside).map_err(io_error(&old))?;
             report.notes.push(format!("Apache's files are now in {}, which may be deleted", aside.display()));
         }
     }

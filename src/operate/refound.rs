@@ -17,6 +17,7 @@ use crate::config::{self, Config, rewrite};
 use crate::convert::{self, files, files::NewFile};
 use crate::replica::{EpochFile, Inventory, NewEnsemble, State};
 use crate::runtime::{self, Lock};
+use crate::storage::durable;
 
 /// Keeps servers of ours away from the disk.
 pub fn lock(disk: &Disk) -> Result<Lock, String> {
@@ -80,9 +81,8 @@ fn set_aside(plan: &NewEnsemble, disk: &Disk, old: &[PathBuf]) -> Result<PathBuf
         let to = dir.join(&name).join(if disk.format == Format::Apache { files::APACHE } else { files::OURS });
         runtime::create_durably(&to).map_err(at(&to))?;
         for file in old.iter().filter(|file| file.parent() == Some(&from) && file.exists()) {
-            fs::rename(file, to.join(file.file_name().unwrap_or_default())).map_err(at(file))?;
+            durable::rename(file, &to.join(file.file_name().unwrap_or_default())).map_err(at(file))?;
         }
-        [&to, &from].into_iter().try_for_each(|folder| runtime::sync_directory(folder).map_err(at(folder)))?;
     }
     Ok(disk.data_dir.join(name))
 }

@@ -8,15 +8,16 @@
 //! They have a thread of their own, so that a write does not wait for other work on the disk.
 
 use std::fs::{self, File};
-use std::io::{self, Write};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::files::{plain_words, sync_directory};
+use super::files::plain_words;
 use super::helper::Helper;
 use super::lists::ZooCfg;
 use super::wake::Wake;
 use crate::replica::{EpochFile, Epochs, Lists, PeerNews, REPAIR};
+use crate::storage::durable::Draft;
 use crate::zab::card::Key;
 
 /// Reads the files of an earlier run. `folder`: the folder of the snapshots.
@@ -46,13 +47,8 @@ pub fn read(folder: &Path) -> io::Result<Epochs> {
 /// Writes an epoch durably. Blocks.
 pub fn write(folder: &Path, file: EpochFile, epoch: i64) -> io::Result<()> {
     let path = path(folder, file);
-    let aside = unfinished(&path);
-    let mut out = File::create(&aside)?;
-    out.write_all(epoch.to_string().as_bytes())?;
-    out.sync_all()?;
-    drop(out);
-    fs::rename(&aside, &path)?;
-    sync_directory(folder)
+    Draft::open(&path, unfinished(&path), File::options().write(true).create(true).truncate(true))?
+        .finish_with(epoch.to_string().as_bytes())
 }
 
 fn path(folder: &Path, file: EpochFile) -> PathBuf {

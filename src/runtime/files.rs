@@ -11,15 +11,17 @@
 //!
 //! Only the server's user can read them, because they contain the data, the hashes of passwords and the sessions.
 
-use std::fs::{self, DirBuilder, File, OpenOptions};
+use std::fs::{self, File};
 use std::io::{self, Read, Seek, Write};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use rustix::fs::{FlockOperation, flock};
 
 use crate::base::Zxid;
 use crate::journal::SegmentId;
+pub(super) use crate::storage::durable::private;
+use crate::storage::durable::{self, TEMPORARY_PREFIX};
+pub use crate::storage::durable::{create_durably, sync_directory};
 
 /// The two directories of a server.
 #[derive(Clone, Debug)]
@@ -67,7 +69,6 @@ impl std::error::Error for LockError {}
 const FOLDER: &str = "ringkeeper";
 const SNAPSHOT_PREFIX: &str = "snapshot.";
 const JOURNAL_PREFIX: &str = "journal.";
-const TEMPORARY_PREFIX: &str = ".tmp-";
 
 impl DataDirs {
     /// `data_log_dir` may be the same directory.
@@ -133,8 +134,7 @@ impl DataDirs {
 
     /// The temporary name of an unfinished file.
     pub fn temporary(path: &Path) -> PathBuf {
-        let name = path.file_name().expect("a data file has a name").to_string_lossy();
-        path.with_file_name(format!("{TEMPORARY_PREFIX}{name}"))
+        durable::temporary(path)
     }
 
     /// The name of a damaged file. No start reads it.
@@ -200,25 +200,6 @@ impl DataDirs {
     }
 }
 
-/// A folder for this user alone.
-pub fn create_durably(folder: &Path) -> io::Result<()> {
-    if folder.is_dir() {
-        return Ok(());
-    }
-    DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
-    for ancestor in folder.ancestors().skip(1).take_while(|path| !path.as_os_str().is_empty()) {
-        sync_directory(ancestor)?;
-    }
-    Ok(())
-}
-
-/// The options for creating a data file.
-pub fn private() -> OpenOptions {
-    let mut options = OpenOptions::new();
-    options.write(true).create(true).truncate(true).mode(0o600);
-    options
-}
-
 fn take_lock(folder: &Path) -> Result<File, LockError> {
     let path = folder.join("lock");
     let say = |error| LockError::Io { path: path.clone(), error };
@@ -263,11 +244,6 @@ fn numbered(folder: &Path, prefix: &str) -> io::Result<Vec<u64>> {
     }
     found.sort_unstable();
     Ok(found)
-}
-
-/// Makes all created, renamed and removed names in a folder durable.
-pub fn sync_directory(folder: &Path) -> io::Result<()> {
-    File::open(folder)?.sync_all()
 }
 
 /// An error of the operating system as text, with advice for the operator if there is any.

@@ -14,10 +14,10 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use zerocopy::{FromBytes, FromZeros, Immutable, IntoBytes};
 
-use super::files::{DataDirs, private, sync_directory};
 use super::pace::{Filling, Pace};
 use crate::base::limits;
 use crate::journal::SegmentId;
+use crate::storage::durable::{self, Draft};
 
 /// A segment open for writing.
 pub struct JournalFile {
@@ -149,24 +149,21 @@ fn is_refusal(error: &io::Error) -> bool {
 /// A recycled file keeps its old bytes, because the journal recognises old batches. A new file is filled at a speed
 /// that depends on the journal's `pace`.
 pub fn prepare_segment(path: &Path, bytes: u64, recycle: Option<&Path>, sync: bool, pace: &Pace) -> io::Result<()> {
-    let folder = path.parent().unwrap_or(Path::new("."));
-    let temporary = DataDirs::temporary(path);
     if let Some(old) = recycle
         && fs::metadata(old).is_ok_and(|old| old.len() == bytes)
     {
-        fs::rename(old, path)?;
-    } else {
-        if let Err(error) = fill(&temporary, bytes, sync, pace) {
-            let _ = fs::remove_file(&temporary);
-            return Err(error);
-        }
-        fs::rename(&temporary, path)?;
-        if let Some(old) = recycle {
-            // The old file has another size, so it cannot be recycled.
-            let _ = fs::remove_file(old);
-        }
+        return if sync { durable::rename(old, path) } else { fs::rename(old, path) };
     }
-    if sync { sync_directory(folder) } else { Ok(()) }
+    let draft = match fill(path, libc::O_DIRECT, bytes, pace) {
+        Err(error) if is_refusal(&error) => fill(path, 0, bytes, pace)?,
+        filled => filled?,
+    };
+    if sync { draft.finish() } else { draft.finish_unsynced() }?;
+    if let Some(old) = recycle {
+        // The old file has another size, so it cannot be recycled.
+        let _ = if sync { durable::remove(old) } else { fs::remove_file(old) };
+    }
+    Ok(())
 }
 
 /// A new segment is filled in slices of this size, so that the journal can write in between.
@@ -175,19 +172,10 @@ const SLICE_BYTES: usize = 256 << 10;
 #[repr(align(4096))]
 struct Slice([u8; SLICE_BYTES]);
 
-fn fill(path: &Path, bytes: u64, sync: bool, pace: &Pace) -> io::Result<()> {
-    let zeros: Box<Slice> = zeroed();
-    let file =
-        create(path, libc::O_DIRECT).or_else(|error| if is_refusal(&error) { create(path, 0) } else { Err(error) })?;
-    match write_zeros(&file, &zeros.0, bytes, pace) {
-        Err(error) if is_refusal(&error) => write_zeros(&create(path, 0)?, &zeros.0, bytes, pace)?,
-        other => other?,
-    }
-    if sync { file.sync_all() } else { Ok(()) }
-}
-
-fn create(path: &Path, flags: i32) -> io::Result<File> {
-    private().custom_flags(flags).open(path)
+fn fill(path: &Path, flags: i32, bytes: u64, pace: &Pace) -> io::Result<Draft> {
+    let draft = Draft::open(path, durable::temporary(path), durable::private().custom_flags(flags))?;
+    write_zeros(draft.file(), &zeroed().0, bytes, pace)?;
+    Ok(draft)
 }
 
 fn write_zeros(file: &File, zeros: &[u8], bytes: u64, pace: &Pace) -> io::Result<()> {

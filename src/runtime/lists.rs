@@ -8,9 +8,10 @@ use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
-use super::files::{plain_words, sync_directory};
+use super::files::plain_words;
 use crate::config::rewrite::{beside, dynamic_file, listening_everywhere, next_file, static_file};
 use crate::replica::Lists;
+use crate::storage::durable::{self, Draft};
 use crate::zab::card::{self, Key};
 
 /// The file that a server was started with.
@@ -38,10 +39,8 @@ pub fn write_key(zoo_cfg: &ZooCfg, key: &Key) {
     let (path, aside) = (beside(&zoo_cfg.path, "key"), beside(&zoo_cfg.path, "key.tmp"));
     let write = || {
         remove(&aside)?;
-        let mut file = File::options().write(true).create_new(true).mode(0o600).open(&aside)?;
-        file.write_all(card::key_line(key).as_bytes()).and_then(|()| file.sync_all())?;
-        fs::rename(&aside, &path)?;
-        std::path::absolute(&path)?.parent().map_or(Ok(()), sync_directory)
+        Draft::open(&path, aside, File::options().write(true).create_new(true).mode(0o600))?
+            .finish_with(card::key_line(key).as_bytes())
     };
     if let Err(error) = write() {
         tracing::warn!(code = "RK3009", "cannot write {}: {}", path.display(), plain_words(&error));
@@ -60,20 +59,16 @@ pub fn write(ZooCfg { path: zoo_cfg, had_wildcard }: &ZooCfg, lists: &Lists) -> 
 }
 
 fn write_files(zoo_cfg: &Path, had_wildcard: bool, lists: &Lists) -> io::Result<()> {
-    let folder = zoo_cfg.parent().unwrap_or(zoo_cfg);
     // zoo.cfg may hold passwords: no copy is open to more readers than it is.
     let permissions = fs::metadata(zoo_cfg)?.permissions();
     let replace = |path: &Path, bytes: &[u8]| {
         let aside = beside(path, "tmp");
         remove(&aside)?;
-        let mut file = File::create(&aside)?;
-        file.set_permissions(permissions.clone())?;
-        file.write_all(bytes).and_then(|()| file.sync_all())?;
-        match fs::rename(&aside, path) {
-            Err(error) if error.kind() == io::ErrorKind::ResourceBusy => {
-                overwrite(path, bytes).and_then(|()| remove(&aside))
-            }
-            renamed => renamed.and_then(|()| sync_directory(folder)),
+        let draft = Draft::open(path, aside, &durable::private())?;
+        draft.file().set_permissions(permissions.clone())?;
+        match draft.finish_with(bytes) {
+            Err(error) if error.kind() == io::ErrorKind::ResourceBusy => overwrite(path, bytes),
+            finished => finished,
         }
     };
     if lists.views.active.version > 0 {
@@ -88,7 +83,7 @@ fn write_files(zoo_cfg: &Path, had_wildcard: bool, lists: &Lists) -> io::Result<
     }
     match &lists.views.next {
         Some(next) => replace(&next_file(zoo_cfg), next.to_text().as_bytes()),
-        None => remove(&next_file(zoo_cfg)).and_then(|()| sync_directory(folder)),
+        None => durable::remove(&next_file(zoo_cfg)),
     }
 }
 

@@ -1,19 +1,16 @@
 //! Writes a snapshot to disk: temporary name, chunks, sync, final name, sync of the directory.
 
-use std::fs::{self, File};
 use std::io::{self, Write};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
-use super::files::{DataDirs, private, sync_directory};
 use crate::base::Zxid;
+use crate::storage::durable::Draft;
 
-/// An unfinished snapshot. Dropping it leaves a temporary file, which the next start removes.
+/// An unfinished snapshot. Dropping it deletes it.
 #[derive(Debug)]
 pub struct SnapshotFile {
     zxid: Zxid,
-    path: PathBuf,
-    temporary: PathBuf,
-    file: File,
+    draft: Draft,
     unsynced_bytes: u64,
 }
 
@@ -22,9 +19,7 @@ const SYNC_BYTES: u64 = 4 << 20;
 
 impl SnapshotFile {
     pub fn create(zxid: Zxid, path: PathBuf) -> io::Result<SnapshotFile> {
-        let temporary = DataDirs::temporary(&path);
-        let file = private().open(&temporary)?;
-        Ok(SnapshotFile { zxid, path, temporary, file, unsynced_bytes: 0 })
+        Ok(SnapshotFile { zxid, draft: Draft::create(&path)?, unsynced_bytes: 0 })
     }
 
     pub fn zxid(&self) -> Zxid {
@@ -33,44 +28,30 @@ impl SnapshotFile {
 
     /// Appends bytes. On an error the temporary file is deleted.
     pub fn append(mut self, bytes: &[u8]) -> io::Result<SnapshotFile> {
-        match self.write(bytes) {
-            Ok(()) => Ok(self),
-            Err(error) => {
-                self.discard();
-                Err(error)
-            }
-        }
-    }
-
-    fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
-        self.file.write_all(bytes)?;
+        self.draft.file().write_all(bytes)?;
         self.unsynced_bytes += bytes.len() as u64;
         if self.unsynced_bytes >= SYNC_BYTES {
             self.unsynced_bytes = 0;
-            self.file.sync_data()?;
+            self.draft.file().sync_data()?;
         }
-        Ok(())
+        Ok(self)
     }
 
     /// Gives the complete snapshot its final name, durably.
     pub fn finish(self) -> io::Result<()> {
-        let made = self.file.sync_all().and_then(|()| fs::rename(&self.temporary, &self.path));
-        if let Err(error) = made {
-            self.discard();
-            return Err(error);
-        }
-        sync_directory(self.path.parent().unwrap_or(Path::new(".")))
+        self.draft.finish()
     }
 
     /// Deletes the unfinished snapshot.
     pub fn discard(self) {
-        // If this fails, the next start deletes the file.
-        let _ = fs::remove_file(&self.temporary);
+        drop(self.draft);
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
 
     #[test]

@@ -10,7 +10,7 @@ mod layout;
 mod owners;
 
 use std::fs::{self, DirBuilder, File};
-use std::io::{self, Write};
+use std::io;
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -18,6 +18,7 @@ use std::process::ExitCode;
 use ringkeeper::config::environment::{Environment, Written};
 use ringkeeper::config::{self, Config, ConfigError, Machine, Place, Request, Setting};
 use ringkeeper::convert::{self, ConvertError, Holdings};
+use ringkeeper::storage::durable::Draft;
 
 use layout::Layout;
 
@@ -124,11 +125,7 @@ fn write(file: &Path, bytes: &[u8], mode: u32) -> Result<(), Refusal> {
     let (folder, aside) = (file.parent().expect("it was joined to one"), file.with_added_extension("tmp"));
     let replace = || {
         DirBuilder::new().recursive(true).mode(0o770).create(folder)?;
-        let mut out = File::options().write(true).create(true).truncate(true).mode(mode).open(&aside)?;
-        out.write_all(bytes)?;
-        out.sync_all()?;
-        fs::rename(&aside, file)?;
-        File::open(folder)?.sync_all()
+        Draft::open(file, aside, File::options().write(true).create(true).truncate(true).mode(mode))?.finish_with(bytes)
     };
     replace().map_err(|error| unusable(file, &error))
 }

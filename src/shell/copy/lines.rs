@@ -1,6 +1,6 @@
 //! A subtree as JSON lines: an object for each znode, parents first.
 
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::{self, BufRead, BufReader, BufWriter, Write};
 use std::path::Path;
 
@@ -14,6 +14,7 @@ use crate::base::{Acl, path};
 use crate::shell::acl;
 use crate::shell::failure::{At, Kind, Outcome};
 use crate::shell::text::{as_text, unique_name};
+use crate::storage::durable::{self, Draft};
 
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -67,9 +68,8 @@ pub fn write(file: Option<&Path>, tree: &Subtree) -> Outcome {
     if file.symlink_metadata().is_ok_and(|found| !found.is_file()) {
         return create_private(file).and_then(|opened| print(opened, tree)).at(file.display());
     }
-    let draft = file.with_extension(unique_name());
-    let written = create_private(&draft).and_then(|opened| print(&opened, tree).and_then(|()| opened.sync_all()));
-    written.and_then(|()| fs::rename(&draft, file)).inspect_err(|_| drop(fs::remove_file(&draft))).at(file.display())
+    let draft = Draft::open(file, file.with_extension(unique_name()), &durable::private());
+    draft.and_then(|draft| print(draft.file(), tree).and_then(|()| draft.finish())).at(file.display())
 }
 
 fn print(target: impl Write, tree: &Subtree) -> io::Result<()> {

@@ -1,0 +1,138 @@
+//! Files that are whole or absent after a crash: write aside, sync, rename, sync the folder. Every call blocks.
+
+use std::fs::{self, DirBuilder, File, OpenOptions};
+use std::io::{self, Write};
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+
+use rustix::io::Errno;
+
+/// Files in a data folder with this prefix are unfinished. A start removes them.
+pub(crate) const TEMPORARY_PREFIX: &str = ".tmp-";
+
+/// Replaces or creates a small file that only this user can read.
+pub(crate) fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    Draft::create(path)?.finish_with(bytes)
+}
+
+/// A file under a temporary name. Dropping it before it has its final name deletes it.
+#[derive(Debug)]
+pub struct Draft {
+    file: File,
+    temporary: PathBuf,
+    path: PathBuf,
+    is_named: bool,
+}
+
+impl Draft {
+    /// A file for this user alone, under the name that [`temporary`] gives.
+    pub(crate) fn create(path: &Path) -> io::Result<Draft> {
+        Draft::open(path, temporary(path), &private())
+    }
+
+    /// With a temporary name in the same folder, and options, of the caller's choice.
+    pub fn open(path: &Path, temporary: PathBuf, options: &OpenOptions) -> io::Result<Draft> {
+        Ok(Draft { file: options.open(&temporary)?, temporary, path: path.into(), is_named: false })
+    }
+
+    pub(crate) fn file(&self) -> &File {
+        &self.file
+    }
+
+    /// The final name.
+    pub(crate) fn path(&self) -> &Path {
+        &self.path
+    }
+
+    /// Appends `bytes`, and finishes.
+    pub fn finish_with(mut self, bytes: &[u8]) -> io::Result<()> {
+        self.file.write_all(bytes)?;
+        self.finish()
+    }
+
+    /// Gives the file its final name, durably.
+    pub(crate) fn finish(self) -> io::Result<()> {
+        self.file.sync_all()?;
+        let folder = folder_of(&self.path).to_owned();
+        self.finish_unsynced()?;
+        sync_directory(&folder)
+    }
+
+    /// Gives the file its final name. The kernel decides when that is durable (`forceSync=no`).
+    pub(crate) fn finish_unsynced(mut self) -> io::Result<()> {
+        fs::rename(&self.temporary, &self.path)?;
+        self.is_named = true;
+        Ok(())
+    }
+}
+
+impl Drop for Draft {
+    fn drop(&mut self) {
+        if !self.is_named {
+            // If this fails, the file does no harm: no program reads it.
+            let _ = fs::remove_file(&self.temporary);
+        }
+    }
+}
+
+/// The temporary name of an unfinished file in a data folder.
+pub(crate) fn temporary(path: &Path) -> PathBuf {
+    let name = path.file_name().expect("a data file has a name").to_string_lossy();
+    path.with_file_name(format!("{TEMPORARY_PREFIX}{name}"))
+}
+
+/// The options for creating a data file.
+pub(crate) fn private() -> OpenOptions {
+    let mut options = OpenOptions::new();
+    options.write(true).create(true).truncate(true).mode(0o600);
+    options
+}
+
+/// Moves a file or folder that is durable already.
+pub(crate) fn rename(from: &Path, to: &Path) -> io::Result<()> {
+    fs::rename(from, to)?;
+    sync_directory(folder_of(to))?;
+    if folder_of(from) == folder_of(to) { Ok(()) } else { sync_directory(folder_of(from)) }
+}
+
+/// Deletes a file, if it exists.
+pub(crate) fn remove(path: &Path) -> io::Result<()> {
+    match fs::remove_file(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        removed => removed.and_then(|()| sync_directory(folder_of(path))),
+    }
+}
+
+/// Makes all created, renamed and removed names in a folder durable.
+pub fn sync_directory(folder: &Path) -> io::Result<()> {
+    match File::open(folder)?.sync_all() {
+        // Some file systems (SMB, FUSE, shared folders of virtual machines) have no such call. Nothing more can be done there.
+        Err(error) if matches!(Errno::from_io_error(&error), Some(Errno::INVAL | Errno::NOTSUP | Errno::NOSYS)) => {
+            Ok(())
+        }
+        synced => synced,
+    }
+}
+
+/// A folder for this user alone.
+pub fn create_durably(folder: &Path) -> io::Result<()> {
+    let folder = std::path::absolute(folder)?;
+    let missing = folder.ancestors().take_while(|path| !path.is_dir()).count();
+    if missing == 0 {
+        return Ok(());
+    }
+    DirBuilder::new().recursive(true).mode(0o700).create(&folder)?;
+    for (height, parent) in folder.ancestors().skip(1).enumerate() {
+        match sync_directory(parent) {
+            // Higher folders may be new, too, but they are the operator's: they may be unreadable, or read-only.
+            Err(_) if height >= missing => {}
+            Err(error) if error.kind() == io::ErrorKind::PermissionDenied => rustix::fs::syncfs(File::open(&folder)?)?,
+            synced => synced?,
+        }
+    }
+    Ok(())
+}
+
+fn folder_of(path: &Path) -> &Path {
+    path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."))
+}
