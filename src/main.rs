@@ -50,6 +50,7 @@ fn main() -> ExitCode {
         Command::Slow(args) => done(operate::slow(&args)),
         Command::Inspect(args) => done(operate::inspect(&args)),
         Command::Recover(args) => done(operate::recover(&args)),
+        Command::Detach(args) => done(operate::detach(&args)),
         Command::Import(args) => convert(|say| {
             convert::import(
                 &args.apache_dir,

@@ -95,6 +95,16 @@ fn a_vote_with_a_damaged_log_is_noticed() {
 }
 
 #[test]
+fn a_vote_with_a_file_that_is_empty_missing_or_old_is_noticed() {
+    seeds::notice(run, Sabotage::NoNotes, &["invariant 33", "invariant 35"]);
+}
+
+#[test]
+fn a_vote_with_the_disk_of_another_ensemble_is_noticed() {
+    seeds::notice(run, Sabotage::NoIdentities, &["51", "invariant 26"]);
+}
+
+#[test]
 fn a_vote_with_a_new_disk_in_place_of_a_full_one_is_noticed() {
     // What is lost may be a session, or a promise.
     seeds::notice(run, Sabotage::TrustsEmptyDisks, &["invariant 23", "invariant 26", "invariant 6"]);

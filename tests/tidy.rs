@@ -271,12 +271,11 @@ const SYNCS: &[(&str, &str)] = &[
     // Writes into a file that has its name, or keeps its temporary one.
     ("runtime/journal_file.rs", "sync_data("),
     ("runtime/snapshot_file.rs", "sync_data("),
+    ("runtime/notes.rs", "sync_data("),
     // Names that a crash may take back: forceSync=no, the audit log's rotation, `*.damaged`.
     ("runtime/journal_file.rs", "fs::rename("),
     ("runtime/audit.rs", "fs::rename("),
     ("runtime/chores.rs", "fs::rename("),
-    ("runtime/journal_note.rs", "sync_data("),
-    ("runtime/journal_note.rs", "fs::rename("),
 ];
 
 #[test]

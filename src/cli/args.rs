@@ -72,6 +72,8 @@ pub enum Command {
     Inspect(ringkeeper::operate::InspectArgs),
     /// Make a new ensemble from the best survivor, when a quorum of members is gone for good.
     Recover(ringkeeper::operate::RecoverArgs),
+    /// Let a member's data start standalone, or with other servers: it gives up its ensemble's identity.
+    Detach(ringkeeper::operate::DetachArgs),
     /// Move leadership to another member; no client loses its connection.
     Handover(Box<ringkeeper::operate::HandoverArgs>),
     /// Put load on any ZooKeeper-compatible server and measure it.

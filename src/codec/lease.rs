@@ -2,6 +2,7 @@
 //! in order with the PINGs before it. Members of ours say more behind the usual fields, where others do not look.
 
 use super::peer::{Packet, PacketKind, Revalidate, Revalidated};
+use super::stamp::{Identity, Stamp};
 use super::{Reader, Writer};
 use crate::base::{SessionId, Zxid};
 
@@ -15,6 +16,8 @@ pub struct Terms {
     pub is_mixed: bool,
     /// In an answer: a session has expired that the learner does not know of yet, so its reports may have come too late.
     pub is_behind_expiry: bool,
+    /// The learner's, or the leader's.
+    pub identity: Option<Identity>,
 }
 
 const QUESTION_BYTES: usize = 12;
@@ -35,6 +38,7 @@ impl Terms {
         w.i32(i32::try_from(self.age_ms).unwrap_or(i32::MAX));
         w.bool(self.is_mixed);
         w.bool(self.is_behind_expiry);
+        Stamp::of(self.identity).put(&mut data);
         Packet::with(PacketKind::Revalidate, Zxid::NONE, data.into())
     }
 
@@ -53,6 +57,7 @@ impl Terms {
             age_ms: u64::try_from(r.i32().ok()?).ok()?,
             is_mixed: r.bool().ok()?,
             is_behind_expiry: r.bool().ok()?,
+            identity: Stamp::cut(r.rest()).0.identity,
         })
     }
 }
@@ -63,7 +68,7 @@ mod tests {
 
     #[test]
     fn others_read_a_question_about_a_session_that_does_not_exist() {
-        let terms = Terms { age_ms: 70, is_mixed: true, is_behind_expiry: false };
+        let terms = Terms { age_ms: 70, is_mixed: true, ..Terms::default() };
         let (question, answer) = (terms.question().data.unwrap(), terms.answer().data.unwrap());
         assert_eq!((Terms::of_question(&question), Terms::of_answer(&answer)), (Some(terms), Some(terms)));
         assert_eq!(Revalidate::decode(&question).unwrap().session, SessionId::NONE);

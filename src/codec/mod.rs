@@ -16,6 +16,7 @@ pub mod peer_stream;
 pub mod proof;
 pub mod reply;
 pub mod request;
+pub(crate) mod stamp;
 pub mod succession;
 pub mod txn;
 pub mod vote;

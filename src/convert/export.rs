@@ -4,7 +4,7 @@
 use std::path::Path;
 
 use super::{ConvertError, Progress, Report, apache_snapshot, files, tree_rules};
-use crate::replica::{BootError, BootMedia, Inventory, Rebuilt, rebuild};
+use crate::replica::{BootError, BootMedia, Inventory, Rebuilt, prove_journal, rebuild};
 use crate::snapshot;
 
 /// Exports `data_dir` to `apache_dir/version-2`, which must not contain data yet. `media` reads its snapshots and its journal,
@@ -32,10 +32,12 @@ pub fn export(
         return Err(ConvertError::Refused(format!("{}: no data of ringkeeper's", data_dir.display())));
     }
     let _lock = files::lock(&ours)?;
+    let noted = media.notes().map_err(BootError::io).map_err(unreadable)?;
     let inventory = Inventory::take(media).map_err(unreadable)?;
     let on_record = |zxid, _: &[u8]| progress.step(|| format!("replayed up to zxid {zxid}"));
     let Rebuilt { state, snapshot, position } =
         rebuild(media, &inventory, tree_rules(), None, 1, on_record).map_err(unreadable)?;
+    prove_journal(media, &noted, &inventory, &position).map_err(unreadable)?;
     let snapshot_zxid = snapshot.ok_or_else(|| ConvertError::Refused(format!("{}: no snapshot", ours.display())))?;
     let skipped = inventory.snapshots.iter().filter(|zxid| **zxid > snapshot_zxid);
     let mut notes: Vec<_> =

@@ -59,7 +59,7 @@ impl SegmentId {
     }
 }
 
-/// The name of a file beside the snapshots, which says how far the journal has come.
+/// The name of a file in each data directory, which says how far the journal has come.
 pub const NOTE: &str = "has-journal";
 
 /// Proof that every record up to `through` is on disk: what is acknowledged, voted with or committed needs one. Only the
@@ -117,6 +117,11 @@ pub enum DiskEffect {
     /// deletion not answered, and not fatal if it fails.
     SetAsideSegment(SegmentId),
     SetAsideSnapshot(Zxid),
+    /// Keep the snapshots and the segments `below` this one under second names: another history is about to replace them. Not
+    /// answered, and not fatal if it fails.
+    SetAsideHistory {
+        below: SegmentId,
+    },
 }
 
 impl DiskEffect {
@@ -132,6 +137,7 @@ impl DiskEffect {
             | DiskEffect::SnapshotAbort { .. }
             | DiskEffect::DeleteSnapshot(_)
             | DiskEffect::SetAsideSegment(_)
+            | DiskEffect::SetAsideHistory { .. }
             | DiskEffect::SetAsideSnapshot(_) => None,
         }
     }

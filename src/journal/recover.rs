@@ -171,7 +171,7 @@ impl Recovery {
                 offset: self.position.offset,
                 what: format!("the journal ends at zxid {last_zxid}, before the snapshot of {}", self.snapshot),
                 advice: "the snapshot holds all of it: to go on from the snapshot, move every journal file away, \
-                         and the file has-journal"
+                         and the files has-journal in dataDir and dataLogDir"
                     .into(),
             });
         }

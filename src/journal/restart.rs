@@ -34,7 +34,7 @@ impl Journal {
     }
 
     /// A segment that is prepared, or on its way, has never been written: a new history may begin in it.
-    fn next_floor(&self) -> SegmentId {
+    pub(crate) fn next_floor(&self) -> SegmentId {
         self.ready.or(self.preparing).unwrap_or(self.next_segment)
     }
 
@@ -54,7 +54,7 @@ impl Journal {
             last_crc: 0,
             last_appended: after,
             last_durable: after,
-            is_proven: false,
+            landed_in: None,
             is_sealed: false,
             segments: VecDeque::new(),
             current: None,

@@ -54,8 +54,8 @@ pub(super) struct History {
     pub last_crc: u32,
     pub last_appended: Zxid,
     pub last_durable: Zxid,
-    /// Whether a batch of this history has landed since this start. Before that, nothing here is proven to be on disk.
-    pub is_proven: bool,
+    /// The segment of the last batch that has landed since this start. Before one has, nothing here is proven to be on disk.
+    pub landed_in: Option<SegmentId>,
     /// The last batch is a marker, or there is none to mark.
     pub is_sealed: bool,
     /// Oldest first; the last is the current one.
@@ -109,7 +109,7 @@ impl Journal {
                 last_crc: position.last_crc,
                 last_appended: position.last_zxid,
                 last_durable: position.last_zxid,
-                is_proven: false,
+                landed_in: None,
                 is_sealed: false,
                 segments: position.segments.into(),
                 current,
@@ -235,7 +235,8 @@ impl Journal {
     pub fn landed(&mut self, batch: BatchId) -> Durable {
         let (id, through) = self.in_flight.take().expect("a batch landed that was not in flight");
         assert_eq!(id, batch, "another batch landed than the one in flight");
-        (self.history.last_durable, self.history.is_proven) = (through, true);
+        self.history.last_durable = through;
+        self.history.landed_in = self.history.current.as_ref().map(|current| current.id);
         Durable { through }
     }
 
@@ -243,8 +244,13 @@ impl Journal {
     /// waits for [`Journal::publish`].
     pub fn durable(&self) -> Option<Durable> {
         // Where nothing was ever logged, nothing needs to be on disk.
-        let is_proven = self.history.is_proven || self.history.last_durable == Zxid::ZERO;
+        let is_proven = self.history.landed_in.is_some() || self.history.last_durable == Zxid::ZERO;
         (is_proven && !self.is_held()).then_some(Durable { through: self.history.last_durable })
+    }
+
+    /// Where the last batch of this start and this history lies, and its last zxid.
+    pub(crate) fn landed_in(&self) -> Option<(SegmentId, Zxid)> {
+        Some((self.history.landed_in?, self.history.last_durable))
     }
 
     /// The segment asked for with `PrepareSegment` is there.

@@ -11,7 +11,7 @@ use crate::base::Zxid;
 use crate::codec::txn::{self, Entry};
 use crate::convert::{self, files};
 use crate::journal::{self, Damage, SegmentId, Walk};
-use crate::replica::{BootError, BootMedia, Epochs, Inventory, State, rebuild};
+use crate::replica::{BootError, BootMedia, Epochs, Inventory, Note, State, prove_epochs, prove_journal, rebuild};
 use crate::runtime::{self, DataDirs};
 use crate::snapshot;
 use crate::tree::Tree;
@@ -34,7 +34,7 @@ pub struct Disk {
 pub struct Contents {
     pub state: State,
     pub epochs: Epochs,
-    /// Why the journal cannot be read behind the state.
+    /// Why the journal cannot be read behind the state, or why a member would not vote with it.
     pub damage: Option<String>,
     pub notes: Vec<String>,
 }
@@ -121,9 +121,11 @@ impl Disk {
 
     fn read_ours(&self, mut epochs: Epochs) -> Result<Contents, BootError> {
         let dirs = self.dirs();
+        let notes = dirs.notes().map_err(BootError::io)?;
+        let inventory = Inventory::take(&dirs)?;
         let read =
             |media: &dyn BootMedia| rebuild(media, &Inventory::take(media)?, convert::tree_rules(), None, 1, |_, _| {});
-        let (rebuilt, damage) = match read(&dirs) {
+        let (rebuilt, damage) = match rebuild(&dirs, &inventory, convert::tree_rules(), None, 1, |_, _| {}) {
             Err(BootError::Damage(damage)) => {
                 // If the damage lies before the snapshot's zxid, the snapshot is all there is.
                 let nothing = Damage { segment: SegmentId(0), ..damage.clone() };
@@ -131,9 +133,23 @@ impl Disk {
                 let Damage { segment, offset, what, .. } = damage;
                 (rebuilt, Some(format!("{} at offset {offset}: {what}", segment.file_name())))
             }
-            other => (other?, None),
+            Ok(rebuilt) => {
+                let lack = match prove_journal(&dirs, &notes, &inventory, &rebuilt.position) {
+                    Err(BootError::Damage(Damage { segment, what, .. })) => {
+                        Some(format!("{}: {what}", segment.file_name()))
+                    }
+                    proven => proven.map(|()| None)?,
+                };
+                // A standalone server has no epochs.
+                let is_member = epochs.accepted.is_some() || Note::of_all(&notes).accepted > 0;
+                let epochs = || prove_epochs(&epochs, &Note::of_all(&notes), inventory.epoch, rebuilt.state.zxid).err();
+                let lack = lack.or_else(|| epochs().filter(|_| is_member && !self.is_locked()));
+                (rebuilt, lack)
+            }
+            Err(error) => return Err(error),
         };
-        epochs.current = epochs.current.max(Some(Inventory::take(&dirs)?.epoch).filter(|epoch| *epoch > 0));
+        epochs.current = epochs.current.max(Some(inventory.epoch).filter(|epoch| *epoch > 0));
+        epochs.accepted = epochs.accepted.max(Some(Note::of_all(&notes).accepted).filter(|epoch| *epoch > 0));
         let torn = rebuilt.position.torn.map(|(segment, offset)| {
             format!("{} ends in an unfinished write at offset {offset}, left out", segment.file_name())
         });

@@ -6,6 +6,7 @@
 //!   summary.rs   what a disk comes to
 //!   inspect.rs   `ringkeeper inspect`
 //!   recover.rs   `ringkeeper recover`: the plan and its checks; refound.rs writes it
+//!   detach.rs    `ringkeeper detach`
 //!   roll.rs      who the members of a running ensemble are, and which are in step
 //!   steps.rs     from these members to the wanted ones
 //!   member.rs    `ringkeeper member`, `ringkeeper ok-to-stop`
@@ -15,6 +16,7 @@
 //! Does not know: which survivor is the best. That is decided in `replica`, where the simulator can ask for it.
 
 mod admin_port;
+mod detach;
 mod disk;
 mod handover;
 mod inspect;
@@ -32,6 +34,7 @@ use std::path::Path;
 use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::time::{Duration, Instant};
 
+pub use detach::{DetachArgs, detach};
 pub use handover::{HandoverArgs, handover};
 pub use inspect::{InspectArgs, inspect};
 pub use member::{MemberArgs, OkToStopArgs, member, ok_to_stop};

@@ -58,6 +58,13 @@ pub fn recover(args: &RecoverArgs) -> Result<(), String> {
     let (survivors, summaries): (Vec<_>, Vec<_>) = gather(own, args).map_err(unreadable)?.into_iter().unzip();
     summaries.iter().for_each(|summary| println!("{}", summary.brief(5)));
 
+    let identities: BTreeSet<&String> = summaries.iter().filter_map(|summary| summary.identity.as_ref()).collect();
+    if identities.len() > 1 {
+        return Err(format!(
+            "the survivors have the data of different ensembles ({}); name the strangers in --lost [RK6004]",
+            listed(identities)
+        ));
+    }
     let lost: BTreeSet<ServerId> = args.lost.iter().copied().map(ServerId).collect();
     let plan = plan_recovery(&survivors, &lost).map_err(|why| refusal(&why))?;
     // The founder may serve already when another survivor gives up its data.

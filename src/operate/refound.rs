@@ -49,7 +49,7 @@ pub fn found(plan: &NewEnsemble, mut state: State, disk: &Disk, config: &Config,
     }
     configuration.into_iter().try_for_each(|file| file.finish().map(drop)).map_err(|error| error.to_string())?;
     Ok(format!(
-        "Server {} is the new ensemble. Its old files are in {}.\nStart it with `ringkeeper serve {}`, then add members: \
+        "Server {} is the new ensemble. It keeps the old one's identity, and its old files are in {}.\nStart it with `ringkeeper serve {}`, then add members: \
          until then one more failure loses everything.",
         plan.founder,
         aside.display(),
@@ -60,6 +60,7 @@ pub fn found(plan: &NewEnsemble, mut state: State, disk: &Disk, config: &Config,
 /// Leaves this member with an empty disk, which has no vote: it cannot help old members to a quorum.
 pub fn retire(plan: &NewEnsemble, disk: &Disk) -> Result<String, String> {
     let aside = set_aside(plan, disk, &[disk.files()?, epoch_files(disk)].concat())?;
+    disk.dirs().forget_label().map_err(at(&disk.data_dir))?;
     Ok(format!(
         "This server's data is now in {}.\nWhen server {} serves, add this one to it as a new member.",
         aside.display(),
@@ -88,7 +89,7 @@ fn set_aside(plan: &NewEnsemble, disk: &Disk, old: &[PathBuf]) -> Result<PathBuf
 }
 
 /// Where root recovers for the server's user, that user gets the new files.
-fn leave_to_server(disk: &Disk) -> Result<(), String> {
+pub fn leave_to_server(disk: &Disk) -> Result<(), String> {
     if !rustix::process::geteuid().is_root() {
         return Ok(());
     }

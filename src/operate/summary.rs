@@ -19,6 +19,7 @@ pub struct Summary {
     data_dir: PathBuf,
     format: Format,
     server_id: Option<i64>,
+    pub identity: Option<String>,
     /// A server of ours had the directory while it was read.
     pub running: bool,
     accepted_epoch: Option<i64>,
@@ -66,6 +67,7 @@ impl Summary {
             data_dir: disk.data_dir.clone(),
             format: disk.format,
             server_id: config.and_then(|config| config.server_id).or(my_id),
+            identity: disk.dirs().label()?.and_then(|label| label.agreed()).map(|id| id.to_string()),
             running: false,
             accepted_epoch: epochs.accepted,
             current_epoch: epochs.current,
@@ -164,6 +166,7 @@ impl fmt::Display for Summary {
         rows("DAMAGED", self.damage.iter().map(|damage| format!("{damage}; all behind it is left out")).collect())?;
         rows("note", self.notes.clone())?;
         rows("epoch", vec![format!("current {}, accepted {}", known(self.current_epoch), known(self.accepted_epoch))])?;
+        rows("identity", self.identity.iter().cloned().collect())?;
         rows("last zxid", vec![self.last_zxid.to_string()])?;
         let Summary { znodes, ephemerals, sessions, digest, .. } = self;
         rows("tree", vec![format!("{znodes} znodes, {ephemerals} ephemerals, {sessions} sessions, digest {digest}")])?;

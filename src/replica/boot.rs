@@ -6,7 +6,10 @@ use bytes::Bytes;
 
 use super::core::{Core, Unreadable};
 use super::member::{Member, Turn};
-use super::recovery::{BootError, BootMedia, Inventory, Rebuilt, State, judge_epochs, rebuild, tree_rules};
+use super::recovery::{
+    BootError, BootMedia, Inventory, JudgedEpochs, Note, Rebuilt, State, doubtful_epochs, judge_epochs, prove_epochs,
+    prove_journal, rebuild, tree_rules,
+};
 use super::{Effects, EmptyDisk, EnsembleSettings, PeerEffect, Replica, Settings};
 use crate::base::{Now, Zxid};
 use crate::journal::{DiskEffect, JournalPosition, SegmentId};
@@ -21,7 +24,7 @@ pub struct Booted {
     pub replayed: u64,
     /// Where a write that was never acknowledged was cut off.
     pub torn: Option<(SegmentId, u64)>,
-    /// With [`Settings::heal_from_peers`]: why the data cannot be read. The replica is empty, writes nothing,
+    /// With [`Settings::heal_from_peers`]: why the data cannot be read, or believed. The replica is empty, writes nothing,
     /// and does not vote with this "history" until a leader has given it one; then the unreadable files are set aside.
     pub damaged: Option<String>,
 }
@@ -31,44 +34,36 @@ pub struct Booted {
 /// `seed` decides the small draws: when snapshots are due, and where a member's session ids begin. So it should be
 /// another one for each start of each member. Errors: [`BootError`], each saying what to do.
 pub fn boot(media: &dyn BootMedia, mut settings: Settings, seed: u64, now: Now) -> Result<Booted, BootError> {
-    let rules = tree_rules(&settings);
-    let fresh_journal = now.wall.0 as u64;
+    let notes = media.notes().map_err(BootError::io)?;
     let inventory = Inventory::take(media)?;
-    let mut recent = Recent::new(settings.commit_log_count);
-    let rebuilt = rebuild(media, &inventory, rules, None, fresh_journal, |zxid, record| recent.push(zxid, record));
-    let (Rebuilt { state, snapshot, position }, damaged) = match rebuilt {
-        Ok(rebuilt) => (rebuilt, None),
-        Err(error @ (BootError::Damage(_) | BootError::NoUsableSnapshot(_))) if settings.heal_from_peers => {
-            recent = Recent::new(0);
-            let position = beyond(&inventory, fresh_journal);
-            (Rebuilt { state: State::empty(rules), snapshot: None, position }, Some(error.to_string()))
-        }
-        Err(error) => return Err(error),
-    };
+    let Found { rebuilt: Rebuilt { state, snapshot, position }, recent, epochs, damaged } =
+        find(media, &notes, &inventory, &settings, now.wall.0 as u64)?;
     if !settings.rules.extended_types && state.tree.sessions_with_ephemerals().any(|owner| looks_like_ttl(owner.0)) {
         return Err(BootError::TtlNodesWithoutFeature);
     }
-    let (replayed, torn, vouched_epoch) = (position.replayed, position.torn, inventory.epoch);
+    let (replayed, torn) = (position.replayed, position.torn);
     let first_start = inventory.snapshots.is_empty();
     let mut effects = Effects::default();
     let mut kept = inventory.snapshots;
     let mut unreadable = None;
     if damaged.is_some() {
         kept.extend(inventory.superfluous);
-        unreadable = Some(Unreadable { segments: inventory.segments, snapshots: std::mem::take(&mut kept) });
+        let noted = Note::of_all(&notes);
+        let (accepted, current) = epochs.as_ref().map_or((0, 0), |epochs| (epochs.accepted, epochs.current));
+        let segment =
+            if notes.is_empty() { inventory.segments.last().copied().unwrap_or_default() } else { noted.segment };
+        let due = Note { segment, accepted, current, ..noted };
+        unreadable = Some(Unreadable { segments: inventory.segments, snapshots: std::mem::take(&mut kept), due });
     } else {
         // Another history has replaced theirs. The last run ended before it had deleted them.
         effects.disk.extend(inventory.superfluous.into_iter().map(DiskEffect::DeleteSnapshot));
     }
     let ensemble = settings.ensemble.take();
     let mut core = Core::new(state, position, settings, (kept, snapshot), unreadable, seed, now);
-    let member = match ensemble {
-        Some(settings) => {
-            let history = (vouched_epoch, recent.records.into());
-            Some(join(media, settings, history, &mut core, &mut effects, seed, now)?)
-        }
-        None => None,
-    };
+    let member = ensemble.zip(epochs).map(|(settings, epochs)| {
+        let turn = &mut Turn { core: &mut core, now, out: &mut effects };
+        join(settings, epochs, recent.records.into(), first_start, seed, turn)
+    });
     if damaged.is_some() {
         core.journal.restart(Zxid::ZERO);
     } else if first_start && member.as_ref().is_none_or(|member| member.may_vote && !member.is_newcomer) {
@@ -80,37 +75,82 @@ pub fn boot(media: &dyn BootMedia, mut settings: Settings, seed: u64, now: Now) 
     Ok(Booted { replica: Replica { core, member }, effects, replayed, torn, damaged })
 }
 
+/// What a server goes on from.
+struct Found {
+    rebuilt: Rebuilt,
+    recent: Recent,
+    /// A member's.
+    epochs: Option<JudgedEpochs>,
+    damaged: Option<String>,
+}
+
+/// The disk's data, if it proves all that the server has promised. Otherwise nothing, where others can heal this server.
+fn find(
+    media: &dyn BootMedia,
+    notes: &[Note],
+    inventory: &Inventory,
+    settings: &Settings,
+    fresh_journal: u64,
+) -> Result<Found, BootError> {
+    let (rules, noted) = (tree_rules(settings), Note::of_all(notes));
+    let files = settings.ensemble.as_ref().map(|_| media.epochs()).transpose().map_err(BootError::io)?;
+    let mut recent = Recent::new(settings.commit_log_count);
+    let read = rebuild(media, inventory, rules, None, fresh_journal, |zxid, record| recent.push(zxid, record))
+        .and_then(|rebuilt| prove_journal(media, notes, inventory, &rebuilt.position).map(|()| rebuilt));
+    let (why, last) = match read {
+        Ok(rebuilt) => {
+            let last = rebuilt.position.last_zxid;
+            match files.map(|files| prove_epochs(&files, &noted, inventory.epoch, last)).transpose() {
+                Ok(epochs) => return Ok(Found { rebuilt, recent, epochs, damaged: None }),
+                Err(why) if settings.heal_from_peers => (why, last),
+                Err(why) => {
+                    let judged = judge_epochs(&files.unwrap_or_default(), inventory.epoch, last);
+                    return Err(judged.map_or_else(BootError::Epochs, |_| BootError::Io(why)));
+                }
+            }
+        }
+        Err(error @ (BootError::Damage(_) | BootError::NoUsableSnapshot(_))) if settings.heal_from_peers => {
+            (error.to_string(), Zxid::ZERO)
+        }
+        Err(error) => return Err(error),
+    };
+    let position = beyond(inventory, &noted, fresh_journal);
+    Ok(Found {
+        rebuilt: Rebuilt { state: State::empty(rules), snapshot: None, position },
+        recent: Recent::new(0),
+        epochs: files.map(|files| doubtful_epochs(&files, &noted, inventory.epoch, last)),
+        damaged: Some(why),
+    })
+}
+
 /// A member votes with its epochs, and remembers the end of its journal for learners that lack it.
 fn join(
-    media: &dyn BootMedia,
     settings: EnsembleSettings,
-    (vouched_epoch, recent): (i64, Vec<(Zxid, Bytes)>),
-    core: &mut Core,
-    effects: &mut Effects,
+    judged: JudgedEpochs,
+    recent: Vec<(Zxid, Bytes)>,
+    has_no_snapshot: bool,
     seed: u64,
-    now: Now,
-) -> Result<Box<Member>, BootError> {
-    let last = core.last_proposed;
-    let judged =
-        judge_epochs(&media.epochs().map_err(BootError::io)?, vouched_epoch, last).map_err(BootError::Epochs)?;
-    let is_empty = last == Zxid::ZERO && media.snapshots().map_err(BootError::io)?.is_empty();
-    let may_vote = !core.is_damaged() && (!is_empty || settings.empty_disk != EmptyDisk::IsNotNew);
+    turn: &mut Turn<'_>,
+) -> Box<Member> {
+    let (last, is_damaged) = (turn.core.last_proposed, turn.core.is_damaged());
+    let is_empty = last == Zxid::ZERO && has_no_snapshot;
+    let may_vote = !is_damaged && (!is_empty || settings.empty_disk != EmptyDisk::IsNotNew);
     // With an epoch beside it, the history is known to be empty.
     let is_newcomer = is_empty
         && judged.current == 0
         && settings.empty_disk == EmptyDisk::MayBeNew
         && (settings.view.is_voter(settings.me) || settings.reconfig.is_some());
-    let mut member = Box::new(Member::new(settings, &judged, last, recent, may_vote, seed, now));
-    member.is_newcomer = is_newcomer;
-    effects.peer.extend(judged.write.into_iter().map(|(file, epoch)| PeerEffect::WriteEpoch { file, epoch }));
-    member.begin_session_ids(core, now);
-    member.join(&mut Turn { core, now, out: effects });
-    Ok(member)
+    let mut member = Box::new(Member::new(settings, &judged, last, recent, may_vote, seed, turn.now));
+    (member.is_newcomer, member.epochs.is_doubtful) = (is_newcomer, is_damaged);
+    turn.out.peer.extend(judged.write.into_iter().map(|(file, epoch)| PeerEffect::WriteEpoch { file, epoch }));
+    member.begin_session_ids(turn.core, turn.now);
+    member.join(turn);
+    member
 }
 
-/// A journal whose first segment is none of those on disk, and above every floor there.
-fn beyond(inventory: &Inventory, journal: u64) -> JournalPosition {
-    let last = inventory.segments.last().copied().unwrap_or_default().max(inventory.floor);
+/// A journal whose first segment is none of those that are or were on disk, and above every floor there.
+fn beyond(inventory: &Inventory, noted: &Note, journal: u64) -> JournalPosition {
+    let last = inventory.segments.last().copied().unwrap_or_default().max(inventory.floor).max(noted.segment);
     JournalPosition {
         next_segment: SegmentId(last.0 + 1),
         floor: inventory.floor,

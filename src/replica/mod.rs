@@ -38,11 +38,12 @@ pub use recovery::{
     StretchNews, StretchOrder, judge_epochs, reload,
 };
 pub use recovery::{Inventory, NewEnsemble, NoRecovery, Rebuilt, Survivor, plan_recovery, rebuild, tree_rules};
-pub(crate) use recovery::{Reread, Rereading};
+pub(crate) use recovery::{Note, Reread, Rereading, prove_epochs, prove_journal};
 pub use settings::{ReaperSettings, Settings, SnapshotSettings};
 
 use crate::base::{Instant, LinkId, Now, ServerId, SessionId, Zxid};
 use crate::codec::request;
+use crate::codec::stamp::{EnsembleId, Identity};
 use crate::journal::DiskNews;
 use crate::mail::metrics::Metrics;
 use crate::mail::{HostFacts, ReplicaReport, Service, Slow, SurveyKind, ToReplica};
@@ -132,6 +133,34 @@ impl Replica {
     /// The members' key, for the driver to keep, and to judge callers by.
     pub(crate) fn members_key(&self) -> Option<&Key> {
         self.member.as_ref()?.key()
+    }
+
+    /// Once, before any news: the identity on a member's disk, and one for the case that it founds the ensemble.
+    pub(crate) fn on_identity(&mut self, kept: Option<Identity>, fresh: EnsembleId) {
+        self.member.iter_mut().for_each(|member| member.on_identity(kept, fresh));
+    }
+
+    /// A member's identity, for the driver to keep.
+    pub(crate) fn identity(&self) -> Option<Identity> {
+        self.member.as_ref()?.identity()
+    }
+
+    /// What the disk has now, for the driver to note beside the data. `None`: the last note stands.
+    pub(crate) fn note(&self) -> Option<Note> {
+        let note = self.core.journal_note()?;
+        let Some(member) = self.member.as_ref().filter(|_| !self.core.is_damaged()) else { return Some(note) };
+        let (accepted, current) = member.epochs.on_disk()?;
+        Some(Note { accepted, current, ..note })
+    }
+
+    /// A member's accepted and current epoch.
+    pub(crate) fn epochs(&self) -> Option<(i64, i64)> {
+        self.member.as_ref().map(|member| (member.epochs.accepted, member.epochs.current))
+    }
+
+    /// The version of a list of servers in the data that the configuration has nothing in common with.
+    pub(crate) fn disowned_list(&self) -> Option<i64> {
+        self.member.as_ref()?.disowned_list(&self.core)
     }
 
     /// News of the connections to other members.

@@ -11,17 +11,17 @@ use super::helper::Helper;
 use super::journal_file::prepare_segment;
 use super::news::News;
 use super::pace::Pace;
+use super::set_aside::set_history_aside;
 use super::snapshot_file::SnapshotFile;
 use super::wake::Wake;
 use crate::base::Zxid;
-use crate::journal::{DiskEffect, DiskNews, SegmentId};
+use crate::journal::{DiskEffect, DiskNews};
 
 pub type Chores = Helper<DiskEffect, DiskNews>;
 
 /// Starts the thread; see [`Helper::start`]. It reads the `pace` of the journal, and gives way to it.
 pub fn start(settings: DiskSettings, pace: Arc<Pace>, executor: Arc<Wake>) -> io::Result<Chores> {
     Helper::start("disk-chores", executor, move |wanted, news| {
-        note_journal(&settings.dirs);
         let mut worker = Worker { settings, pace, news, snapshot: None };
         wanted.iter().for_each(|chore| worker.carry_out(chore));
     })
@@ -44,16 +44,17 @@ impl Worker {
                 let path = dirs.segment_path(segment);
                 let old = recycle.map(|old| dirs.segment_path(old));
                 let done = prepare_segment(&path, bytes, old.as_deref(), self.settings.force_sync, &self.pace);
-                self.news.tell([match done.map(|()| note_journal(dirs)) {
+                self.news.tell([match done {
                     Ok(()) => DiskNews::SegmentReady(segment),
                     Err(error) => {
                         DiskNews::Failed(format!("cannot prepare {}: {}", path.display(), plain_words(&error)))
                     }
                 }]);
             }
-            DiskEffect::DeleteSegment(segment) => give_up(dirs, segment, delete),
+            DiskEffect::DeleteSegment(segment) => delete(dirs.segment_path(segment)),
             DiskEffect::DeleteSnapshot(zxid) => delete(dirs.snapshot_path(zxid)),
-            DiskEffect::SetAsideSegment(segment) => give_up(dirs, segment, set_aside),
+            DiskEffect::SetAsideSegment(segment) => set_aside(dirs.segment_path(segment)),
+            DiskEffect::SetAsideHistory { below } => set_history_aside(dirs, below),
             DiskEffect::SetAsideSnapshot(zxid) => set_aside(dirs.snapshot_path(zxid)),
             DiskEffect::SnapshotOpen { zxid } => {
                 let opened = SnapshotFile::create(zxid, dirs.snapshot_path(zxid));
@@ -84,22 +85,6 @@ impl Worker {
         self.news.tell([news]);
         value
     }
-}
-
-/// A server must be able to start on a full disk, so it goes on without the note. It tries again with each segment.
-fn note_journal(dirs: &DataDirs) {
-    if let Err(error) = dirs.note_journal() {
-        tracing::warn!(code = "RK2106", %error, "cannot write the file has-journal: a lost journal may not be noticed");
-    }
-}
-
-/// Takes a segment out of the journal's folder. If it is the newest, the note of the journal goes first.
-fn give_up(dirs: &DataDirs, segment: SegmentId, remove: fn(PathBuf)) {
-    match dirs.segments().and_then(|all| if all.last() == Some(&segment) { dirs.forget_journal() } else { Ok(()) }) {
-        Ok(()) => remove(dirs.segment_path(segment)),
-        Err(error) => tracing::warn!(code = "RK2106", %error, "cannot remove a segment that is no longer needed"),
-    }
-    note_journal(dirs);
 }
 
 fn delete(path: PathBuf) {

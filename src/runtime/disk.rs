@@ -11,6 +11,7 @@ use super::chores::{self, Chores};
 use super::files::DataDirs;
 use super::helper::Helper;
 use super::journal_thread::JournalThread;
+use super::scribe::Scribe;
 use super::snapshot_check;
 use super::wake::Wake;
 use crate::base::Zxid;
@@ -38,6 +39,7 @@ pub struct DiskPort {
     checks: Helper<Zxid, DiskNews>,
     /// Reads the whole state again, when a member needs another one than it has in memory.
     pub rereads: Helper<Rereading, Reread>,
+    pub scribe: Scribe,
     /// How many batches the journal's thread has.
     handed_over: usize,
     /// How many segments are being prepared.
@@ -58,6 +60,7 @@ impl DiskPort {
             rereads: Helper::start("state-reader", executor.clone(), move |wanted, told| {
                 wanted.iter().for_each(|order: Rereading| told.tell([order.read(&dirs)]));
             })?,
+            scribe: Scribe::start(settings.clone())?,
             chores: chores::start(settings.clone(), journal.pace(), executor.clone())?,
             checks: snapshot_check::start(settings.dirs, executor.clone())?,
             journal,

@@ -198,6 +198,7 @@ impl<S: ShardMachine, R: ReplicaMachine> Driver<S, R> {
             let now = clock::now();
             let phase = self.stop.phase();
             let busy = self.turn(now, phase);
+            self.replica.iter_mut().for_each(|replica| replica.disk.scribe.keep(replica.machine.ledger()));
             if self.has_ended(now, phase) {
                 return;
             }

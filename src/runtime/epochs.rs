@@ -24,13 +24,23 @@ use crate::zab::card::Key;
 ///
 /// Errors: a file cannot be read, or contains no number. The text names the file.
 pub fn read(folder: &Path) -> io::Result<Epochs> {
+    read_or(folder, Err)
+}
+
+/// As [`read`], with -1 for a file that contains no number: a member can be healed of that.
+pub fn read_leniently(folder: &Path) -> io::Result<Epochs> {
+    read_or(folder, |_| Ok(-1))
+}
+
+fn read_or(folder: &Path, nonsense: fn(io::Error) -> io::Result<i64>) -> io::Result<Epochs> {
     let number = |path: &Path| -> io::Result<Option<i64>> {
         let say = |kind, what: String| io::Error::new(kind, format!("{}: {what}", path.display()));
-        match fs::read_to_string(path) {
+        match fs::read(path) {
             Ok(text) => {
+                let text = String::from_utf8_lossy(&text);
                 let line = text.lines().next().unwrap_or("").trim();
                 let bad = || say(io::ErrorKind::InvalidData, format!("{line:?} is not an epoch; {REPAIR}"));
-                line.parse().map(Some).map_err(|_| bad())
+                line.parse().or_else(|_| nonsense(bad())).map(Some)
             }
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
             Err(error) => Err(say(error.kind(), plain_words(&error))),
@@ -40,7 +50,7 @@ pub fn read(folder: &Path) -> io::Result<Epochs> {
     Ok(Epochs {
         accepted: number(&path(folder, EpochFile::Accepted))?,
         current: number(&current)?,
-        current_tmp: number(&unfinished(&current)).unwrap_or(None),
+        current_tmp: number(&unfinished(&current)).unwrap_or(None).filter(|epoch| *epoch >= 0),
     })
 }
 

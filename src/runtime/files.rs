@@ -3,8 +3,9 @@
 //! ```text
 //!   <dataDir>/ringkeeper/lock                    held by the running server, with its pid in it
 //!   <dataDir>/ringkeeper/snapshot.<16 hex>       the state at that zxid
-//!   <dataDir>/ringkeeper/has-journal             the path of the newest segment; see `journal_note.rs`
 //!   <dataLogDir>/ringkeeper/journal.<16 hex>     a segment
+//!   .../has-journal, .../identity                see `notes.rs`, `identity.rs`
+//!   .../replaced.<16 hex>/                       a history that another one has replaced; never read
 //!   .../<name>.damaged                           could not be read, its data came from other members; never read
 //!   .../.tmp-*                                   unfinished; removed at the next start
 //! ```
@@ -155,17 +156,11 @@ impl DataDirs {
     }
 
     /// Segments on disk, oldest first.
-    ///
-    /// Errors: also if the newest is gone.
     pub fn segments(&self) -> io::Result<Vec<SegmentId>> {
-        // Read first: a running server writes the note after it has made the segment.
-        let noted = self.noted_segment()?;
-        let found: Vec<SegmentId> = match numbered(&self.journal, JOURNAL_PREFIX) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
-            found => found?.into_iter().map(SegmentId).collect(),
-        };
-        noted.map_or(Ok(()), |noted| self.check_journal_end(&noted, found.last().copied()))?;
-        Ok(found)
+        match numbered(&self.journal, JOURNAL_PREFIX) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
+            found => Ok(found?.into_iter().map(SegmentId).collect()),
+        }
     }
 
     /// Replaces the content of `bytes` by the whole segment.

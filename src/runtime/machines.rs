@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 
+use super::scribe::Ledger;
 use crate::base::{ConnId, Instant, LinkId, Now, Zxid};
 use crate::journal::{BatchId, DiskNews, SegmentId};
 use crate::mail::{HostFacts, ToReplica, ToShard};
@@ -66,6 +67,11 @@ pub trait ReplicaMachine: Send + 'static {
     fn members_key(&self) -> Option<&[u8; 32]> {
         None
     }
+    /// What the driver keeps beside the data.
+    #[doc(hidden)]
+    fn ledger(&self) -> Ledger {
+        Ledger::default()
+    }
 
     // Names of 0.1.0, for its callers.
     #[doc(hidden)]
@@ -129,6 +135,9 @@ impl ReplicaMachine for replica::Replica {
     }
     fn members_key(&self) -> Option<&[u8; 32]> {
         self.members_key()
+    }
+    fn ledger(&self) -> Ledger {
+        Ledger { note: self.note(), identity: self.identity() }
     }
     fn on_ordered(&mut self, now: Instant) {
         self.on_ordered(now);

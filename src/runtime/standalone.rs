@@ -18,12 +18,12 @@ use super::log::Log;
 use super::placement::Place;
 use super::reload::{Reloader, Source};
 use super::serve::{Booted, ServeError, Setup, serve};
-use super::{chance, clock, http};
+use super::{chance, clock, http, identity};
 use crate::base::{HashSecret, Instant, Now, ShardId, Zxid, limits};
 use crate::config::{AuthConfig, Config, Placement};
 use crate::journal::SegmentId;
 use crate::prep::Rules;
-use crate::replica::{self, BootMedia, EmptyDisk, Epochs, ReaperSettings, Replica, SnapshotSettings, StartTimes};
+use crate::replica::{self, BootMedia, EmptyDisk, Epochs, Note, ReaperSettings, Replica, SnapshotSettings, StartTimes};
 use crate::sasl::{Mechanism, Principals};
 use crate::shard::{self, ConnectionThrottle, Judge, Shard};
 use crate::tls;
@@ -200,8 +200,10 @@ fn boot(
     {
         ensemble.empty_disk = EmptyDisk::IsNew;
     }
+    let label = identity::read_at_start(dirs, config.ensemble.is_some())?;
     let media = Timed { dirs, snapshot_read: Cell::new(false), snapshot_done: Cell::new(None) };
     let mut booted = replica::boot(&media, settings, chance::seed(), now).map_err(|error| error.to_string())?;
+    identity::go_on(dirs, label, &mut booted)?;
     booted.replica.on_started(&media.times(now.mono, booted.replayed));
     if booted.replayed > 0 {
         tracing::info!(transactions = booted.replayed, "journal replayed");
@@ -265,7 +267,10 @@ impl BootMedia for Timed<'_> {
         self.dirs.read_segment_at(segment, offset, length, bytes)
     }
     fn epochs(&self) -> io::Result<Epochs> {
-        BootMedia::epochs(self.dirs)
+        epochs::read_leniently(self.dirs.snapshot_folder())
+    }
+    fn notes(&self) -> io::Result<Vec<Note>> {
+        self.dirs.notes()
     }
 }
 
@@ -287,6 +292,9 @@ impl BootMedia for DataDirs {
     }
     fn epochs(&self) -> io::Result<Epochs> {
         epochs::read(self.snapshot_folder())
+    }
+    fn notes(&self) -> io::Result<Vec<Note>> {
+        self.notes()
     }
 }
 

@@ -65,7 +65,61 @@ pub enum Flip {
     Snapshot { zxid: i64, offset: usize, mask: u8 },
 }
 
+/// What becomes of a whole file.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Mishap {
+    Emptied,
+    Cut,
+    Missing,
+    Older,
+}
+
+impl Mishap {
+    /// Befalls the newest file, or any. Returns its name.
+    fn befall<K: Ord + Copy + std::fmt::LowerHex, V: Clone + AsRef<[u8]> + From<Vec<u8>>>(
+        self,
+        (files, old): (&mut BTreeMap<K, V>, &BTreeMap<K, V>),
+        newest: Option<K>,
+        dice: &mut Rng,
+    ) -> String {
+        let names: Vec<K> = files.keys().copied().collect();
+        let any = (!names.is_empty()).then(|| *dice.pick(&names));
+        let Some((name, file)) = newest.filter(|_| dice.chance(600)).or(any).and_then(|it| files.remove_entry(&it))
+        else {
+            return "none".into();
+        };
+        let bytes = file.as_ref();
+        let left = match self {
+            Mishap::Emptied if dice.chance(300) => Some(vec![0; bytes.len()].into()),
+            Mishap::Emptied => Some(Vec::new().into()),
+            Mishap::Cut => Some(bytes[..dice.index(bytes.len().max(1))].to_vec().into()),
+            Mishap::Missing => None,
+            Mishap::Older => old.get(&name).or(old.values().next_back()).cloned(),
+        };
+        files.extend(left.map(|left| (name, left)));
+        format!("{name:#x}")
+    }
+}
+
 impl Disk {
+    pub(super) fn spoil_segment(&mut self, how: Mishap, old: &Disk, dice: &mut Rng) -> String {
+        let newest = self.last_batch.take().map(|(segment, _)| segment);
+        format!("segment {}", how.befall((&mut self.segments, &old.segments), newest, dice))
+    }
+
+    pub(super) fn spoil_snapshot(&mut self, how: Mishap, old: &Disk, dice: &mut Rng) -> String {
+        let newest = self.snapshots.keys().next_back().copied();
+        format!("snapshot {}", how.befall((&mut self.snapshots, &old.snapshots), newest, dice))
+    }
+
+    pub(super) fn take_snapshots_of(&mut self, old: Disk) {
+        self.snapshots = old.snapshots;
+    }
+
+    pub(super) fn take_segments_of(&mut self, old: Disk) {
+        (self.segments, self.last_batch) = (old.segments, None);
+    }
+
     pub fn segment_ids(&self) -> Vec<SegmentId> {
         self.segments.keys().map(|id| SegmentId(*id)).collect()
     }
@@ -247,7 +301,7 @@ impl Disk {
                 0 => self.make(&preparing),
                 1 if preparing.recycle.is_none() => {
                     // The file exists, but is not complete.
-                    let bytes = dice.below(preparing.bytes / 4096) * 4096;
+                    let bytes = dice.below(preparing.bytes / 4096).max(1) * 4096;
                     self.make(&Preparing { bytes, ..preparing.clone() });
                 }
                 _ => {}

@@ -102,6 +102,7 @@ impl Rig {
                 DiskEffect::CheckSnapshot(_) => {}
                 DiskEffect::DeleteSegment(segment) => self.disk.delete_segment(segment),
                 DiskEffect::DeleteSnapshot(zxid) => self.disk.delete_snapshot(zxid),
+                DiskEffect::SetAsideHistory { .. } => {}
                 DiskEffect::SetAsideSegment(segment) => {
                     self.set_aside += 1;
                     self.disk.delete_segment(segment);

@@ -15,15 +15,13 @@ use sha2::Sha256;
 use super::Member;
 use crate::base::limits;
 use crate::codec::frame::LENGTH_BYTES;
+use crate::codec::stamp::Stamp;
 use crate::codec::vote::{self, Preamble};
 
 pub type Key = [u8; 32];
 
 /// In front of the key, in the list of NEWLEADER and in its file.
 const KEY_LINE: &str = "#key ";
-
-/// Where the length of the list is in a notification.
-const LIST_AT: usize = 40;
 
 const SIGNATURE_BYTES: usize = 32;
 
@@ -59,10 +57,9 @@ pub fn attach(notification: &[u8], own: &Member, key: &Key) -> Bytes {
     [&(payload.len() as u32).to_be_bytes()[..], &payload].concat().into()
 }
 
-/// Signature and hosts behind the list of a notification.
+/// Signature and hosts behind the list and the stamp of a notification.
 fn card_in(payload: &[u8]) -> Option<(&[u8], &[u8])> {
-    let (length, rest) = payload.get(LIST_AT..)?.split_first_chunk()?;
-    rest.get(u32::from_be_bytes(*length) as usize..)?.split_at_checked(SIGNATURE_BYTES)
+    Stamp::of_notification(payload).1.split_at_checked(SIGNATURE_BYTES)
 }
 
 /// Whether a framed notification has a card.

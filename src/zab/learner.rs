@@ -27,6 +27,7 @@ use crate::codec::peer::{
     Revalidated, encode_touches,
 };
 use crate::codec::peer_stream::PacketStream;
+use crate::codec::stamp::Stamp;
 use crate::codec::succession::{self, Home};
 use crate::journal::Durable;
 
@@ -166,6 +167,7 @@ pub struct Learner {
     field_bytes_max: usize,
     /// The last answer to a question for a lease, with its terms if the leader knows leases.
     granted: Option<Option<Terms>>,
+    pub(crate) stamp: Stamp,
 }
 
 impl Learner {
@@ -196,6 +198,7 @@ impl Learner {
             unacked: VecDeque::new(),
             durable: summary.last,
             granted: None,
+            stamp: Stamp::default(),
             field_bytes_max,
         }
     }
@@ -249,7 +252,9 @@ impl Learner {
             config_version: self.summary.config_version,
         };
         let kind = if self.observes { PacketKind::ObserverInfo } else { PacketKind::FollowerInfo };
-        self.send(&Packet::with(kind, Zxid::begin_of(self.summary.accepted), info.encode()), out);
+        let mut data = info.encode().to_vec();
+        self.stamp.put(&mut data);
+        self.send(&Packet::with(kind, Zxid::begin_of(self.summary.accepted), data.into()), out);
     }
 
     /// Bytes from the leader.

@@ -19,6 +19,7 @@
 //! Whatever a link says is judged for that link alone; what it gets wrong closes it and nothing else.
 //! ZK: QuorumCnxManager.
 
+mod foreign;
 mod silence;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -27,6 +28,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+pub(super) use foreign::Foreign;
 pub(super) use silence::Silence;
 
 use super::card;
@@ -34,6 +36,7 @@ use super::mesh_peer::{Link, Peer};
 use super::unidentified::superfluous;
 use super::view::{Member, View};
 use crate::base::{Instant, LinkId, PeerAddress, ServerId, Throttle};
+use crate::codec::stamp::{Identity, Stamp};
 use crate::codec::vote::{self, Notification, Preamble, PreambleVersion};
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -123,6 +126,7 @@ pub struct Mesh {
     gone: BTreeSet<ServerId>,
     /// Limits log lines about wrong messages of others.
     complaints: Throttle,
+    identity: Option<(Identity, Bytes)>,
 }
 
 impl Mesh {
@@ -138,6 +142,7 @@ impl Mesh {
             anonymous: 0,
             gone: BTreeSet::new(),
             complaints: Throttle::new(5, 10_000),
+            identity: None,
         }
     }
 
@@ -302,6 +307,11 @@ impl Mesh {
                 Ok(None) => break None,
                 Ok(Some((payload, taken))) => {
                     at += taken;
+                    let own = self.identity.as_ref().map(|(own, _)| *own);
+                    if let Some(theirs) = Stamp::of_notification(payload).0.foreign_to(own) {
+                        return self.turn_away((from, link), theirs, now, ids, out);
+                    }
+                    self.peers.get_mut(&from).into_iter().for_each(|peer| peer.foreign = None);
                     match Notification::decode(payload) {
                         Ok(notification) => out.push(MeshEffect::Notification { from, notification }),
                         Err(fault) => bad = Some(fault),

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use bytes::Bytes;
 
-use super::mesh::{CROSSING_MS, Silence};
+use super::mesh::{CROSSING_MS, Foreign, Silence};
 use crate::base::{Instant, LinkId, PeerAddress, ServerId};
 
 #[derive(Debug)]
@@ -38,6 +38,7 @@ pub(super) struct Peer {
     pub redial_at: Option<Instant>,
     backoff_ms: u64,
     pub silence: Silence,
+    pub foreign: Option<Foreign>,
 }
 
 impl Peer {

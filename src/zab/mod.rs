@@ -28,6 +28,7 @@ pub use election::{Election, ElectionEffect, ElectionSettings};
 pub use history::{History, Plan};
 pub use leader::{EPOCH_JUMP_MAX, Elected, Leader, LeaderEffect};
 pub use learner::{Learner, LearnerEffect, Summary};
+pub(crate) use learners::Carries;
 pub use learners::{LearnerLimits, LearnerReport, Learners, MasterEffect, SyncKind, Timing};
 pub use mesh::{LinkIds, Mesh, MeshEffect, MeshSettings};
 pub use observer_master::ObserverMaster;

@@ -111,6 +111,7 @@ impl ObserverMaster {
     fn on_info(&mut self, link: LinkId, packet: &Packet, out: &mut Vec<MasterEffect>) -> Result<(), &'static str> {
         let info = LearnerInfo::decode(packet.data.as_deref()).map_err(|malformed| malformed.0)?;
         let info = info.ok_or("it does not say who it is")?;
+        self.learners.vet(packet, Some(self.last_committed))?;
         if info.config_version > self.view.version {
             return Err("it has a newer list of servers than this server");
         }

@@ -55,6 +55,7 @@ STEPS = [
     suite("console", SYSTEM, "python3 tests/console/run.py", "system debian jars39 sasl browser"),
     suite("shell", SYSTEM, "python3 tests/shell/run.py", "system debian jars39 sasl kerberos pykerberos"),
     suite("admin", SYSTEM, "python3 tests/admin/run.py", "system debian jars39 monitoring"),
+    suite("damage", SYSTEM, "python3 tests/ensemble/damage.py", "debian"),
     suite("sick", SYSTEM, "python3 tests/ensemble/sick.py", "system debian venv jars39"),
     ensemble("rolling", SYSTEM, "rolling --znodes 5000", "system"),
     ensemble("epochs", SYSTEM, "epochs", "system"),

@@ -3,10 +3,12 @@
 use std::collections::BTreeMap;
 use std::io::{self, Read};
 
-use ringkeeper::base::{Zxid, limits};
+use ringkeeper::base::{SessionId, WallMs, Xid, Zxid, limits};
+use ringkeeper::codec::txn::{Txn, TxnHeader};
+use ringkeeper::mail::Changes;
 use ringkeeper::journal::{DiskEffect, SegmentId};
-use ringkeeper::replica::{BootMedia, EpochFile, Epochs};
-use ringkeeper::snapshot::read_head;
+use ringkeeper::replica::{BootMedia, EpochFile, Epochs, Settings, reload};
+use ringkeeper::snapshot::{SnapshotHead, SnapshotWriter, read_head};
 
 #[derive(Default)]
 pub struct Disk {
@@ -61,6 +63,7 @@ impl Disk {
             DiskEffect::DeleteSnapshot(zxid) | DiskEffect::SetAsideSnapshot(zxid) => {
                 self.snapshots.remove(&zxid);
             }
+            DiskEffect::SetAsideHistory { .. } => return Some(("sets aside its history, which ends with", self.last().to_string())),
             DiskEffect::CheckSnapshot(_) => {}
         }
         None
@@ -79,6 +82,20 @@ impl Disk {
         let file = self.segments.get_mut(&segment).expect("a segment that was written is there");
         // Behind the empty batch that every start begins with.
         file[limits::BLOCK_BYTES + 100] ^= 1;
+    }
+
+    /// All becomes one snapshot, in which the root has a value that no transaction has given it.
+    pub fn drift(&mut self, settings: &Settings) {
+        let mut state = reload(self, settings, self.last()).expect("a whole disk");
+        let header = TxnHeader { session: SessionId::NONE, cxid: Xid(0), zxid: state.zxid, time: WallMs(1) };
+        let set = Txn::SetData { path: "/".into(), data: Some(b"drifted"[..].into()), version: 1 };
+        state.tree.apply(&header, &set, &mut Changes::new()).expect("there is a root");
+        let (zxid, wall, digest, floor) = (state.zxid, header.time, state.tree.digest(), SegmentId(0));
+        let head = SnapshotHead { zxid, wall, digest, max_session: SessionId::NONE, floor, journal: 0, epoch: 0 };
+        let mut writer = SnapshotWriter::begin(&head, state.sessions.into_iter(), state.tree.acls());
+        state.tree.snapshot_begin();
+        while state.tree.snapshot_next(1024, &mut |node| writer.node(node)) {}
+        *self = Disk { snapshots: [(zxid, writer.finish())].into(), epochs: self.epochs, ..Disk::default() };
     }
 }
 

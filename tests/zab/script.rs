@@ -80,6 +80,7 @@ fn command(stage: &mut Stage, words: &[&str]) {
         ["land", ..] => members().for_each(|member| stage.land(member)),
         ["wipe", _] => stage.wipe(member),
         ["damage", _] => stage.damage(member),
+        ["drift", _] => stage.drift(member),
         ["cut", _] => (1..=stage.count()).filter(|other| *other != member).for_each(|other| stage.cut(member, other)),
         ["cut", _, other] => stage.cut(member, number(other)),
         ["heal"] => stage.heal(),

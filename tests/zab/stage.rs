@@ -542,6 +542,12 @@ impl Stage {
         self.actor(member).disk.damage();
     }
 
+    pub fn drift(&mut self, member: usize) {
+        self.kill(member);
+        let Actor { disk, settings, .. } = self.actor(member);
+        disk.drift(settings);
+    }
+
     /// The member's disk is replaced by an empty one.
     pub fn wipe(&mut self, member: usize) {
         self.kill(member);

@@ -19,7 +19,7 @@ use super::Core;
 use crate::base::{Now, ShardId, Zxid};
 use crate::journal::{DiskEffect, SegmentId};
 use crate::mail::{self, ToShard};
-use crate::replica::recovery::{Rereading, State};
+use crate::replica::recovery::{Note, Rereading, State};
 use crate::replica::{Effects, Reload};
 use crate::session::SessionTable;
 
@@ -52,6 +52,8 @@ pub struct Replaced {
 pub struct Unreadable {
     pub segments: Vec<SegmentId>,
     pub snapshots: Vec<Zxid>,
+    /// What the disk must have for the next start to believe it.
+    pub due: Note,
 }
 
 impl Past {
@@ -131,6 +133,13 @@ impl Core {
         self.last_released = self.last_proposed;
     }
 
+    /// To be called right before [`Core::publish`], if the new history takes away something that the one on disk has.
+    pub fn set_history_aside(&self, out: &mut Effects) {
+        if !self.is_damaged() {
+            out.disk.push(DiskEffect::SetAsideHistory { below: self.journal.next_floor() });
+        }
+    }
+
     /// Brings the history in memory to disk. `epoch`: the newest one whose initial history it has. What waits for a commit goes on
     /// waiting.
     ///
@@ -140,6 +149,10 @@ impl Core {
         assert!(matches!(self.past, Past::Apart), "a history is published that is {:?}", self.past);
         self.give_up_snapshot(out);
         let by = self.last_proposed;
+        if let Some(unreadable) = &mut self.unreadable {
+            // The new snapshot would take its name.
+            out.disk.extend(unreadable.snapshots.extract_if(.., |old| *old == by).map(DiskEffect::SetAsideSnapshot));
+        }
         self.journal.restart(by);
         let snapshots = self.snapshots.forget_kept();
         self.past = Past::Writing(Replaced { by, epoch, snapshots, segments: Vec::new() });
@@ -201,11 +214,19 @@ impl Core {
             out.disk.extend(self.journal.recycle(segment).map(DiskEffect::DeleteSegment));
         }
         if let Some(unreadable) = self.unreadable.take() {
-            let snapshots = unreadable.snapshots.into_iter().filter(|old| *old != replaced.by);
-            out.disk.extend(snapshots.map(DiskEffect::SetAsideSnapshot));
+            out.disk.extend(unreadable.snapshots.into_iter().map(DiskEffect::SetAsideSnapshot));
             out.disk.extend(unreadable.segments.into_iter().map(DiskEffect::SetAsideSegment));
         }
         Some(replaced.epoch)
+    }
+
+    /// How far the journal is known to have come, without epochs; `None` while there is nothing new to say.
+    pub fn journal_note(&self) -> Option<Note> {
+        if let Some(unreadable) = &self.unreadable {
+            return Some(unreadable.due);
+        }
+        let (segment, through) = self.journal.landed_in()?;
+        Some(Note { segment, through: Some(through), ..Note::default() })
     }
 
     /// Whether this start could not read what is on disk, and nothing has taken its place yet.

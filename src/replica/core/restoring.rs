@@ -50,6 +50,7 @@ impl Core {
         if matches!(self.restore, Restore::Waiting(_)) && self.journal.is_idle() && !self.failed {
             self.swap_for_backup(out);
             self.show_shards(out);
+            self.set_history_aside(out);
             self.publish(0, now, out);
         }
     }
@@ -84,7 +85,7 @@ impl Core {
         }
         state.zxid = state.zxid.max(self.last_proposed.next());
         let (zxid, znodes) = (state.zxid, state.tree.znode_count());
-        tracing::warn!(code = "RK5002", %zxid, znodes, "a backup replaces all data, and all sessions end");
+        tracing::warn!(code = "RK5002", %zxid, znodes, "a backup replaces all data, and all sessions end; the identity stays");
         self.replace(*state, out);
     }
 }

@@ -17,6 +17,7 @@ use super::{Member, Role, Turn};
 use crate::base::{ErrorCode, Instant, Origin, ServerId, SessionId};
 use crate::codec::Reader;
 use crate::codec::request::{ReconfigRequest, Request};
+use crate::codec::stamp::Stamp;
 use crate::mail::Submit;
 use crate::zab::card::{self, Key};
 use crate::zab::{self, View};
@@ -82,8 +83,9 @@ impl Member {
         }
     }
 
-    /// Sends a notification, with this server's card.
+    /// Sends a notification, with this server's stamp and card.
     pub fn notify(&mut self, to: ServerId, notification: Bytes, now: Instant) {
+        let notification = Bytes::from(Stamp::of(self.identity()).on_notification(&notification));
         let signed = self.voting.admission.key.map(|key| card::attach(&notification, self.settings.own(), &key));
         let (mesh, ids) = (&mut self.voting.mesh, &mut self.links.ids);
         self.steps.hear(|out| mesh.send(to, signed.unwrap_or(notification), now, ids, out));

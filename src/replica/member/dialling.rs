@@ -13,6 +13,7 @@ use super::following::Following;
 use super::links::Use;
 use super::{Member, Role, Turn};
 use crate::base::{Dice, Instant, PeerAddress, ServerId, Zxid};
+use crate::codec::stamp::Stamp;
 use crate::codec::vote::PeerState;
 use crate::replica::{EnsembleSettings, PeerEffect};
 use crate::zab::{Learner, Summary};
@@ -126,7 +127,9 @@ impl Member {
     /// The election is over, and somebody else leads.
     pub fn follow(&mut self, leader: ServerId, is_appointed: bool, turn: &mut Turn<'_>) {
         let (settings, now) = (&self.settings, turn.now.mono);
+        let disputed = self.voting.disputes.with(leader);
         let has_history = self.may_vote
+            && disputed.is_none()
             && (!self.is_newcomer || self.voting.election.has_vote() && settings.view.is_voter(settings.me));
         let summary = Summary {
             accepted: self.epochs.accepted,
@@ -162,7 +165,8 @@ impl Member {
         let first = now.plus_ms(self.dice.below(delay_ms));
         let dialling = Dialling::new(to, first, budget_ms);
         let limits = (settings.init_ms(), settings.sync_ms());
-        let learner = Learner::new(settings.me, master, observes, summary, limits, settings.field_bytes_max, now);
+        let mut learner = Learner::new(settings.me, master, observes, summary, limits, settings.field_bytes_max, now);
+        learner.stamp = Stamp { identity: self.identity(), disputed };
         self.role = Role::Following(Box::new(Following::new(learner, dialling, is_appointed, now)));
         if has_moved && self.hand_over.is_some() {
             self.hang_up_on_all(turn); // The leader expects these clients' requests through the old master.

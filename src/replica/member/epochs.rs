@@ -9,13 +9,23 @@ pub struct OwnEpochs {
     pub accepted: i64,
     /// The last one whose history this member has.
     pub current: i64,
+    /// The start has found damage: the file may hold less than `current`.
+    pub is_doubtful: bool,
     /// Files being written.
     writes: usize,
+    /// The writes of the start are done.
+    is_known: bool,
 }
 
 impl OwnEpochs {
     pub fn new(judged: &JudgedEpochs) -> OwnEpochs {
-        OwnEpochs { accepted: judged.accepted, current: judged.current, writes: judged.write.len() }
+        OwnEpochs {
+            accepted: judged.accepted,
+            current: judged.current,
+            is_doubtful: false,
+            writes: judged.write.len(),
+            is_known: judged.write.is_empty(),
+        }
     }
 
     pub fn write(&mut self, file: EpochFile, epoch: i64, out: &mut Effects) {
@@ -30,11 +40,17 @@ impl OwnEpochs {
 
     pub fn written(&mut self, file: EpochFile, epoch: i64) {
         self.writes -= 1;
+        self.is_known |= self.writes == 0;
         match file {
             EpochFile::Accepted => self.accepted = epoch,
             // Whether there is data that may vote is not this file's to say: a boot may just have made it anew.
-            EpochFile::Current => self.current = epoch,
+            EpochFile::Current => (self.current, self.is_doubtful) = (epoch, false),
         }
+    }
+
+    /// Accepted and current; `None` while the files may still hold less.
+    pub fn on_disk(&self) -> Option<(i64, i64)> {
+        (self.is_known || self.are_written()).then_some((self.accepted, self.current))
     }
 
     pub fn are_written(&self) -> bool {

@@ -36,6 +36,8 @@ pub struct Following {
     pub snapshot: Option<(Zxid, Box<StreamReader>)>,
     /// The state at the end of the synchronization is on disk as a snapshot.
     pub is_published: bool,
+    /// The leader's snapshot does not continue the history on disk.
+    pub sets_aside: bool,
     /// The last zxid that the leader has said is committed.
     pub committed: Zxid,
     /// The last zxid before NEWLEADER, which is acknowledged when everything up to here is on disk.
@@ -67,6 +69,7 @@ impl Following {
             master: None,
             snapshot: None,
             is_published: false,
+            sets_aside: false,
             committed: Zxid::ZERO,
             settles_at: Zxid::ZERO,
             is_live: false,
@@ -258,10 +261,9 @@ impl Member {
         if promised.tree == digest {
             following.is_fuzzy = false;
         } else if !following.is_fuzzy {
-            // This tree differs from the leader's, so it must not be served. The next synchronization brings a snapshot.
             tracing::error!(code = "RK3201", %zxid, leader = promised.tree, here = digest, "the tree differs from the leader's");
             core.watch.metrics.count(Counter::DigestMismatchesCount);
-            self.may_vote = false;
+            self.dispute(zxid);
             return Err("the tree's digest is not the one the leader has".into());
         }
         Ok(())

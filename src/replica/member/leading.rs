@@ -41,6 +41,7 @@ impl Member {
         let (views, limits) = (self.views(), settings.learner_limits());
         let mut leader = self.steps.leader(|out| Leader::new(elected, views, limits, turn.now.mono, out));
         leader.set_after_mixed(!self.leases.all_lease);
+        leader.learners_mut().set_identity(self.identity());
         self.role = Role::Leading(Box::new(leader));
         self.vain_terms += 1;
         self.rollover.used_up_since = None;

@@ -117,6 +117,7 @@ impl Member {
             age_ms: now.millis_since(self.leases.all_through()).max(observers.map_or(0, |it| it.oldest_report_ms())),
             is_mixed: observers.is_some_and(|it| it.are_mixed()),
             is_behind_expiry: false,
+            identity: self.voting.identities.own,
         };
         following.questions.unanswered.push_back(Question { at: now, through: self.leases.through.clone(), observer });
         if observer.is_none() {
@@ -127,6 +128,10 @@ impl Member {
 
     /// The oldest question is answered.
     pub fn on_lease_granted(&mut self, turn: &mut Turn<'_>) {
+        let identity = self.role.learner().terms().and_then(|terms| terms.identity);
+        if !self.hear_identity(identity, turn) {
+            return;
+        }
         let following = self.role.following();
         let Some(Question { at, through, observer }) = following.questions.unanswered.pop_front() else { return };
         // Others answer as long as they take themselves for the leader. Their successor waits for as long.

@@ -26,7 +26,8 @@ impl Member {
             let following = self.role.following();
             let (view, limits) = (settings.view.clone(), settings.observer_limits());
             let committed = turn.core.last_committed;
-            let master = ObserverMaster::new(view, limits, following.epoch(), committed, turn.now.mono);
+            let mut master = ObserverMaster::new(view, limits, following.epoch(), committed, turn.now.mono);
+            master.learners_mut().set_identity(self.voting.identities.own);
             following.master = Some(Box::new(master));
         }
     }

@@ -132,12 +132,23 @@ impl Member {
 
     /// The list in the tree, if it counts and is newer than the active one.
     fn logged_view(&self, core: &Core) -> Option<Arc<View>> {
+        let (view, counts) = self.newer_view_in_tree(core)?;
+        counts.then(|| Arc::new(view.with_hosts_of(&self.settings.view)))
+    }
+
+    /// The version of the list in the tree, if it is newer than the active one and does not count.
+    pub fn disowned_list(&self, core: &Core) -> Option<i64> {
+        self.newer_view_in_tree(core).and_then(|(view, counts)| (!counts).then_some(view.version))
+    }
+
+    /// With whether it counts: it does not under a list that was written by hand, and names other servers only.
+    fn newer_view_in_tree(&self, core: &Core) -> Option<(View, bool)> {
         let active = self.settings.reconfig.as_ref().map(|_| &self.settings.view)?;
         let view = view_in_tree(core).filter(|view| view.version > active.version)?;
         let is_shared =
             |(id, old): (_, &zab::Member)| view.members.get(id).is_some_and(|it| it.addresses == old.addresses);
         let counts = active.version > 0 || self.offered().is_some() || active.members.iter().any(is_shared);
-        counts.then(|| Arc::new(view.with_hosts_of(active)))
+        Some((view, counts))
     }
 
     /// This server is about to lead `epoch`. The operator's list gets its first version, so that servers which come later with a

@@ -141,6 +141,7 @@ impl Member {
         self.tick_admission(turn);
         self.tick_role(turn);
         self.carry_out(turn);
+        self.agree_on_identity();
         self.renew_own_lease(turn);
         self.tick_hand_over(turn);
         self.carry_out(turn);
@@ -218,7 +219,7 @@ impl Member {
             let Core { watch, last_proposed, .. } = &mut *turn.core;
             watch.stopwatch.on_turn_end(leader, *last_proposed, turn.now.mono, &mut watch.metrics);
         }
-        if !self.is_unadopted(turn.core) {
+        if !self.is_unadopted(turn.core) && !self.voting.disputes.is_tainted {
             turn.core.start_due_snapshot(self.vouched_epoch(), turn.now, turn.out);
         }
         turn.core.open_waiting_snapshot(turn.now, turn.out);

@@ -55,6 +55,7 @@ impl Member {
         };
         following.is_fuzzy = true;
         tracing::info!(zxid = %loaded.zxid, znodes = loaded.tree.znode_count(), "snapshot received");
+        self.compare_with_snapshot(&loaded, turn);
         turn.core.replace(loaded.into(), turn.out);
         self.begin_anew(turn);
         let learner = self.role.learner();
@@ -72,6 +73,7 @@ impl Member {
 
     /// The core has another state: the member and the shards go on from it.
     pub fn forget_history(&mut self, turn: &mut Turn<'_>) {
+        self.voting.disputes.is_tainted = false;
         self.read_view(turn);
         self.uncommitted.clear();
         self.history.restart(turn.core.last_proposed);
@@ -156,6 +158,9 @@ impl Member {
             }
             // A marker of the old journal may still be on its way, and must not land in the new one.
             None if matches!(core.past, Past::Apart) && core.journal.is_idle() => {
+                if following.sets_aside {
+                    core.set_history_aside(out);
+                }
                 core.publish(following.epoch(), *now, out);
             }
             _ => {}
@@ -166,7 +171,7 @@ impl Member {
     pub fn on_published(&mut self, epoch: i64, turn: &mut Turn<'_>) {
         self.may_vote = true;
         let Role::Following(following) = &mut self.role else {
-            if epoch > self.epochs.current {
+            if epoch > self.epochs.current || self.epochs.is_doubtful {
                 // The leader is gone, but the epoch is current with the snapshot: the epoch file has to follow.
                 self.epochs.write(EpochFile::Current, epoch, turn.out);
             }

@@ -39,6 +39,7 @@ impl Member {
                 turn.core.release(turn.out);
                 turn.core.swap_for_backup(turn.out);
                 self.forget_history(turn);
+                turn.core.set_history_aside(turn.out);
                 turn.core.publish(self.epochs.current, turn.now, turn.out);
                 None
             }

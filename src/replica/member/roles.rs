@@ -85,6 +85,9 @@ impl Member {
         if !core.past.is_same() {
             return core.read_if_apart(turn.out);
         }
+        if self.voting.disputes.is_tainted {
+            return core.read_again(Reload::All, turn.out);
+        }
         // An observer that does not log goes on from what it has in memory. If a leader without a quorum has put something
         // there that was never committed, the next one cuts it, and the observer asks for a snapshot.
         let logs = self.settings.logs();
@@ -130,6 +133,7 @@ impl Member {
     pub fn note_available(&mut self, epoch: i64, turn: &mut Turn<'_>) {
         (self.vain_terms, self.masters.vain, self.stalls.terms) = (0, 0, 0);
         self.stalls.avoids_reading = false;
+        self.voting.disputes.end();
         let gone_ms = turn.now.mono.millis_since(self.idle_since);
         self.voting.timeline.on_epoch(epoch, self.voting.election.vote().leader, gone_ms, turn.now);
         let metrics = &mut turn.core.watch.metrics;

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use super::{Member, Role, Turn};
 use crate::base::{Instant, ServerId};
+use crate::codec::stamp::Stamp;
 use crate::journal::Durable;
 use crate::mail::Service;
 use crate::mail::metrics::Basic;
@@ -12,6 +13,8 @@ use crate::zab::{Election, ElectionEffect, Mesh, MeshEffect, View};
 
 use super::absences::Absences;
 use super::admission::Admission;
+use super::disputes::Disputes;
+use super::identity::Identities;
 use super::links::Use;
 use super::timeline::Timeline;
 
@@ -31,6 +34,8 @@ pub struct Voting {
     pub timeline: Timeline,
     pub absences: Absences,
     pub admission: Admission,
+    pub identities: Identities,
+    pub disputes: Disputes,
 }
 
 impl Voting {
@@ -46,6 +51,8 @@ impl Voting {
             timeline: Timeline::default(),
             absences: Absences::default(),
             admission: Admission::default(),
+            identities: Identities::default(),
+            disputes: Disputes::default(),
         }
     }
 }
@@ -99,7 +106,9 @@ impl Member {
                 }
                 self.on_role_told(from, notification.state);
                 self.welcome(self.voting.election.guests(from, &notification), turn);
-                self.steps.hear(|out| self.voting.election.on_notification(from, notification, now, out));
+                if !matches!(self.role, Role::Looking) || !self.is_for_an_opponent(&notification) {
+                    self.steps.hear(|out| self.voting.election.on_notification(from, notification, now, out));
+                }
             }
             MeshEffect::Gone { voters } => self.steps.hear(|out| election.on_reach(voters, now, out)),
         }
@@ -118,7 +127,7 @@ impl Member {
 
     /// Time passes in an election.
     pub fn tick_looking(&mut self, now: Instant) {
-        let question = self.voting.election.question();
+        let question = Stamp::of(self.identity()).on_notification(&self.voting.election.question()).into();
         self.steps.hear(|out| self.voting.mesh.ask_the_silent(&question, now, &mut self.links.ids, out));
     }
 

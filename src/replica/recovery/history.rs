@@ -260,6 +260,10 @@ fn newest_snapshot(
                 tracing::error!(code = "RK2103", %zxid, "a snapshot's tree has another digest than the one it was taken of");
                 unusable.push(format!("snapshot of {zxid}: its digest does not fit its znodes"));
             }
+            Ok(loaded) if loaded.zxid != *zxid => {
+                tracing::error!(code = "RK2103", %zxid, holds = %loaded.zxid, "a snapshot has the name of another one");
+                unusable.push(format!("snapshot of {zxid}: it holds that of {}", loaded.zxid));
+            }
             Ok(loaded) => {
                 let journal = loaded.journal;
                 return Ok(Some((loaded.into(), journal)));

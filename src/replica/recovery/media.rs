@@ -2,7 +2,7 @@
 
 use std::io::{self, Read};
 
-use super::{EpochError, Epochs};
+use super::{EpochError, Epochs, Note};
 use crate::base::Zxid;
 use crate::journal::{Damage, SegmentId};
 
@@ -27,6 +27,11 @@ pub trait BootMedia {
     /// The epoch files of a member; a lone server has none.
     fn epochs(&self) -> io::Result<Epochs> {
         Ok(Epochs::default())
+    }
+    /// Those that can be read, of both directories.
+    #[doc(hidden)]
+    fn notes(&self) -> io::Result<Vec<Note>> {
+        Ok(Vec::new())
     }
 }
 

@@ -169,7 +169,7 @@ impl Rig {
                 let file = std::mem::take(&mut self.disk.draft);
                 self.disk.snapshots.insert(zxid, file);
             }
-            DiskEffect::CheckSnapshot(_) => {}
+            DiskEffect::CheckSnapshot(_) | DiskEffect::SetAsideHistory { .. } => {}
             DiskEffect::DeleteSegment(segment) | DiskEffect::SetAsideSegment(segment) => {
                 self.disk.segments.remove(&segment);
             }

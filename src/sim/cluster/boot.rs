@@ -4,6 +4,7 @@ use super::super::disk::Disk;
 use super::Sabotage;
 use super::machine::{Machine, Start};
 use super::member::{Fate, Server};
+use super::mishaps::Mishaps;
 use super::serving::Serving;
 use super::world::{Cluster, Happening, News};
 use crate::base::Zxid;
@@ -32,6 +33,11 @@ impl<M: Machine> Cluster<M> {
                 "member {member} comes back with list {version:#x}, it wrote {written:#x} (invariant 36)"
             ));
         }
+        self.members[member].mishaps.is_damaged = zxid < 0 && M::SPEAKS_ZAB;
+        match zxid {
+            0.. => self.judge_belief(member, booted.machine.epochs())?,
+            _ => self.members[member].mishaps.unseen = None,
+        }
         self.judge_boot(member, zxid, booted.machine.tree())?;
         let shards: Vec<Shard> = (0..self.plan.shard_count)
             .map(|shard| {
@@ -53,6 +59,8 @@ impl<M: Machine> Cluster<M> {
             self.plan_member(member, 0, News::ShardTick { shard });
         }
         self.give_keys(member);
+        self.give_identity(member);
+        self.note_damage(member);
         self.carry_out(member, booted.effects)
     }
 
@@ -66,7 +74,7 @@ impl<M: Machine> Cluster<M> {
                 EmptyDisk::IsNew
             } else if self.plan.doubts_empty_disks {
                 EmptyDisk::MayBeNew
-            } else if this.lost && this.flip.is_none() {
+            } else if this.lost && this.flip.is_none() && this.mishaps.unseen.is_none() {
                 EmptyDisk::IsNotNew
             } else {
                 EmptyDisk::IsNew
@@ -187,6 +195,7 @@ impl<M: Machine> Cluster<M> {
         let Some(flip) = this.disk.flip(&mut self.disk_dice) else { return false };
         if hides {
             this.disk.forget_from(flip);
+            this.epochs.notes = [None; 2];
         }
         (this.lost, this.flip) = (true, Some(flip));
         self.summary.damaged_disks += 1;
@@ -201,6 +210,7 @@ impl<M: Machine> Cluster<M> {
         let this = &mut self.members[member];
         (this.disk, this.flip) = (Disk::default(), None);
         this.epochs.lose();
+        this.mishaps = Mishaps::default();
         (this.lost, this.durable, this.logged, this.floor) = (true, 0, 0, 0);
     }
 }

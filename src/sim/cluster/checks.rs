@@ -45,6 +45,7 @@ impl<M: Machine> Cluster<M> {
         if M::SPEAKS_ZAB {
             self.members[member].take_stock();
             if replaces {
+                self.members[member].mishaps.is_damaged = false;
                 (self.members[member].durable, self.members[member].logged) = (zxid, zxid);
                 self.history.on_durable(member, zxid);
             }

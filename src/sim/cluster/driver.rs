@@ -125,6 +125,7 @@ impl<M: Machine> Cluster<M> {
         let mut out = replica::Effects::default();
         call(&mut server.machine, now, &mut out);
         self.keep_key(member);
+        self.keep_ledger(member, self.summary.steps.is_multiple_of(3))?;
         self.carry_out(member, out)?;
         self.look_at_state(member)
     }
@@ -225,6 +226,7 @@ impl<M: Machine> Cluster<M> {
         let stall = self.stall_left(member);
         let longer = |times| stall + (latency - stall) * times;
         let done = effect.done();
+        self.judge_keeping(member, &effect)?;
         match effect {
             DiskEffect::WriteBatch(batch) => return self.write_batch(member, batch, latency),
             DiskEffect::PrepareSegment { segment, bytes, recycle } => {
@@ -257,6 +259,7 @@ impl<M: Machine> Cluster<M> {
             DiskEffect::DeleteSnapshot(zxid) | DiskEffect::SetAsideSnapshot(zxid) => {
                 self.members[member].disk.delete_snapshot(zxid);
             }
+            DiskEffect::SetAsideHistory { .. } => self.note(|| format!("member {member} sets its history aside")),
             // A renamed file is as good as deleted.
             DiskEffect::SetAsideSegment(segment) => self.members[member].disk.delete_segment(segment),
         }

@@ -4,7 +4,8 @@
 use std::collections::VecDeque;
 
 use super::super::rng::Rng;
-use crate::replica::{EpochFile, Lists, PeerNews};
+use crate::codec::stamp::Identity;
+use crate::replica::{EpochFile, Lists, Note, PeerNews};
 use crate::zab::card::Key;
 
 #[derive(Clone, Default, Debug)]
@@ -21,6 +22,9 @@ pub struct EpochFiles {
     pub list_version: i64,
     /// The members' key, which lies beside the lists.
     pub key: Option<Key>,
+    /// In dataDir and in dataLogDir.
+    pub notes: [Option<Note>; 2],
+    pub identity: Option<Identity>,
     under_way: VecDeque<Write>,
 }
 

@@ -12,6 +12,9 @@ impl<M: Machine> Cluster<M> {
         let next = self.dice.between(self.plan.peace_us / 40, self.plan.peace_us);
         self.plan_in(next, Happening::Chaos);
         let member = self.dice.index(self.members.len());
+        if self.plan.lost_disks && self.disk_dice.chance(400) {
+            self.back_up(member);
+        }
         let plan = &self.plan;
         match self.dice.below(14) {
             0 | 1 if plan.power_cuts && self.members[member].server.is_some() => {
@@ -93,7 +96,8 @@ impl<M: Machine> Cluster<M> {
     pub(super) fn hurt_disk(&mut self, member: usize) {
         let without = self.without_history();
         let bearable = self.can_spare(member, without);
-        if self.calm.is_on() || !bearable || !self.members[member].has_lived {
+        let is_beside_foreign = self.has_foreign_disk() && !self.members[member].mishaps.is_foreign;
+        if self.calm.is_on() || !bearable || is_beside_foreign || !self.members[member].has_lived {
             return;
         }
         self.kill(member);
@@ -102,7 +106,14 @@ impl<M: Machine> Cluster<M> {
         if let Some(leader) = leader.filter(|_| self.dice.chance(500)) {
             self.kill(leader);
         }
-        if self.members[member].lost || self.dice.chance(500) || !self.damage_disk(member) {
+        let is_hurt = !self.members[member].lost
+            && match self.dice.below(8) {
+                0 => false,
+                1 => self.damage_disk(member),
+                2 => self.mount_foreign_disk(member),
+                _ => self.befall(member),
+            };
+        if !is_hurt {
             self.lose_disk(member);
         }
     }

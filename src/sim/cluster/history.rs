@@ -12,6 +12,7 @@ use std::rc::Rc;
 use super::super::commit::{Commits, Expired};
 use super::super::model::{FRESH_DIGEST, follows};
 use super::electorate::Electorate;
+use crate::codec::stamp::EnsembleId;
 use crate::codec::txn;
 
 /// The transaction that a leader has proposed with a zxid.
@@ -54,6 +55,8 @@ pub struct History {
     pub has_leaders: bool,
     /// Which member was counted for which epoch. None may be counted twice.
     promises: BTreeSet<(i64, usize)>,
+    /// The first that a member has agreed to.
+    pub(super) identity: Option<EnsembleId>,
 }
 
 impl History {
@@ -67,6 +70,7 @@ impl History {
             electorates: BTreeMap::from([(0, electorate.into())]),
             has_leaders,
             promises: BTreeSet::new(),
+            identity: None,
         }
     }
 

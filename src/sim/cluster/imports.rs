@@ -11,6 +11,9 @@ use crate::snapshot::{SnapshotHead, SnapshotWriter};
 impl<M: Machine> Cluster<M> {
     /// Kills this member, and sometimes all, and converts their disks.
     pub(super) fn import_disks(&mut self, member: usize) -> Result<(), String> {
+        if self.has_foreign_disk() {
+            return Ok(());
+        }
         let members = if self.dice.chance(300) { 0..self.members.len() } else { member..member + 1 };
         for member in members {
             self.kill(member);
@@ -44,6 +47,7 @@ impl<M: Machine> Cluster<M> {
             epoch: 0,
         };
         (this.disk, this.floor) = (Disk::default(), 0);
+        (this.epochs.notes, this.mishaps) = ([None; 2], Default::default());
         write_snapshot(&mut this.disk, &head, state)?;
         self.summary.imports += 1;
         self.note(|| format!("the data of member {member} is imported at {zxid}"));

@@ -9,10 +9,11 @@ use super::super::disk::Disk;
 use super::super::disk::Media;
 use super::epochs::EpochFiles;
 use crate::base::{Now, ServerId, Zxid};
+use crate::codec::stamp::{EnsembleId, Identity};
 use crate::journal::{DiskNews, SegmentId};
 use crate::mail::{SurveyKind, ToReplica};
 use crate::replica::{
-    self, BootMedia, Effects, EmptyDisk, Epochs, PeerNews, Reload, Replica, Reread, Rereading, StretchNews,
+    self, BootMedia, Effects, EmptyDisk, Epochs, Note, PeerNews, Reload, Replica, Reread, Rereading, StretchNews,
 };
 use crate::tree::Tree;
 
@@ -53,6 +54,15 @@ pub trait Machine: Sized {
     fn on_keys(&mut self, _kept: Option<[u8; 32]>, _fresh: [u8; 32]) {}
     fn members_key(&self) -> Option<[u8; 32]> {
         None
+    }
+    fn on_identity(&mut self, _kept: Option<Identity>, _fresh: EnsembleId) {}
+    /// What it wants kept beside its data.
+    fn ledger(&self) -> (Option<Note>, Option<Identity>) {
+        (None, None)
+    }
+    /// Accepted and current.
+    fn epochs(&self) -> (i64, i64) {
+        (0, 0)
     }
     /// Whether clients may be accepted.
     fn may_serve(&self) -> bool;
@@ -113,6 +123,10 @@ impl BootMedia for MemberMedia<'_> {
         let EpochFiles { accepted, current, current_tmp, .. } = *self.epochs;
         Ok(Epochs { accepted, current, current_tmp })
     }
+
+    fn notes(&self) -> io::Result<Vec<Note>> {
+        Ok(self.epochs.notes.into_iter().flatten().collect())
+    }
 }
 
 impl Machine for Replica {
@@ -159,6 +173,18 @@ impl Machine for Replica {
 
     fn members_key(&self) -> Option<[u8; 32]> {
         Replica::members_key(self).copied()
+    }
+
+    fn on_identity(&mut self, kept: Option<Identity>, fresh: EnsembleId) {
+        Replica::on_identity(self, kept, fresh);
+    }
+
+    fn ledger(&self) -> (Option<Note>, Option<Identity>) {
+        (self.note(), self.identity())
+    }
+
+    fn epochs(&self) -> (i64, i64) {
+        Replica::epochs(self).unwrap_or_default()
     }
 
     fn may_serve(&self) -> bool {

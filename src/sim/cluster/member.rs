@@ -9,6 +9,7 @@ use super::aim::Aim;
 use super::desk::Standing;
 use super::epochs::EpochFiles;
 use super::filter::Filter;
+use super::mishaps::Mishaps;
 use super::plan::Plan;
 use super::serving::Serving;
 use crate::base::{Instant, LinkId, Now, WallMs};
@@ -153,6 +154,7 @@ pub struct Member<M> {
     pub lost: bool,
     /// The damaged byte on its disk.
     pub flip: Option<Flip>,
+    pub mishaps: Mishaps,
     /// Those of a lone server, to be put right when it has started or refused to.
     pub lies: Vec<Flip>,
     /// When its life began, in microseconds.
@@ -185,6 +187,7 @@ impl<M> Member<M> {
             floor: 0,
             lost: false,
             flip: None,
+            mishaps: Mishaps::default(),
             lies: Vec::new(),
             since: 0,
             has_lived: false,

@@ -38,6 +38,7 @@ mod imports;
 mod lies;
 mod machine;
 mod member;
+mod mishaps;
 mod network;
 mod nonsense;
 mod operator;
@@ -98,6 +99,10 @@ pub enum Sabotage {
     ForgetsLists,
     /// Shards are not told of leases, and serve until their replica says otherwise.
     NoLeases,
+    /// No note says how far the journal and the epochs have come.
+    NoNotes,
+    /// Members do not know which ensemble their data is of.
+    NoIdentities,
 }
 
 /// What a run amounted to.

@@ -73,17 +73,23 @@ impl<M: Machine> Cluster<M> {
             (0..2).for_each(|side| self.plan_in(0, Happening::WireGivenUp { wire, side }));
         }
         self.must_serve()?;
+        if self.has_foreign_disk() {
+            self.empty_foreign_disk();
+            self.must_serve()?;
+        }
         if self.plan.busy {
             self.must_take_back()?;
         }
         self.must_outlive_an_old_list()?;
         self.must_fail_over()?;
         self.must_pass_on()?;
+        self.await_service()?;
         let epoch = self.history.reigns.keys().next_back().copied().unwrap_or(0);
         self.must_hear()?;
         self.must_hand_over()?;
         self.must_agree()?;
         self.must_share_a_key()?;
+        self.must_share_an_identity()?;
         self.must_be_well()?;
         self.must_have_stayed(epoch)?;
         self.must_tell_the_last()?;
@@ -96,6 +102,18 @@ impl<M: Machine> Cluster<M> {
         let servers = self.members.iter().filter_map(|member| member.server.as_ref());
         let awake = servers.flat_map(|server| server.stopped_until.iter().copied()).max();
         self.run_until(awake.unwrap_or(0).max(self.now))
+    }
+
+    /// The last writes may have been those of an epoch that the faults had ended already.
+    fn await_service(&mut self) -> Result<(), String> {
+        let end = self.now + self.plan.election_us();
+        while self.history.has_leaders
+            && self.now < end
+            && !self.present().into_iter().all(|member| self.serves(member))
+        {
+            self.run_until(self.now + 10_000)?;
+        }
+        Ok(())
     }
 
     /// Whoever had stopped reading reads on.

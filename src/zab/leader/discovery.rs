@@ -20,6 +20,7 @@ impl Leader {
     ) -> Result<(), &'static str> {
         let info = LearnerInfo::decode(packet.data.as_deref()).map_err(|malformed| malformed.0)?;
         let info = info.ok_or("it does not say who it is")?;
+        self.learners.vet(packet, self.is_established().then_some(self.last_committed))?;
         if info.config_version > self.views.active.version {
             return Err("it has a newer list of servers than this leader");
         }

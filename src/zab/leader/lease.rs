@@ -94,7 +94,8 @@ impl Leader {
         let age_ms = if is_enough { 0 } else { now.micros_since(self.tenure.led).div_ceil(1000) };
         let last = self.tenure.last_expiry;
         let is_behind_expiry = last > self.last_committed || state.syncs.holds_up(last);
-        self.learners.grant(link, Terms { age_ms, is_mixed: self.is_mixed(), is_behind_expiry }, out);
+        let (is_mixed, identity) = (self.is_mixed(), self.learners.identity());
+        self.learners.grant(link, Terms { age_ms, is_mixed, is_behind_expiry, identity }, out);
     }
 
     /// Apache's observer masters need the answers about sessions in the order of their questions.

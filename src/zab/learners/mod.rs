@@ -14,6 +14,7 @@ mod standing;
 mod sync_line;
 mod traffic;
 mod turns;
+mod vetting;
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -21,6 +22,7 @@ use std::net::IpAddr;
 use bytes::Bytes;
 
 pub(super) use link::{Link, LinkStage};
+pub(crate) use vetting::Carries;
 
 use super::unidentified::superfluous;
 use super::views::Views;
@@ -28,6 +30,7 @@ use crate::base::{AuthIds, Instant, LinkId, ServerId, SessionId, Throttle, Zxid,
 use crate::codec::peer::{
     Forwarded, LeaderInfo, PROTOCOL_VERSION, Packet, PacketKind, Revalidate, Revalidated, decode_touches,
 };
+use crate::codec::stamp::Identity;
 use crate::session::HearingClock;
 
 /// How often this server hears its learners, at the slowest.
@@ -129,6 +132,7 @@ pub struct Learners {
     gone: Vec<standing::Gone>,
     /// Limits log lines about links that end.
     complaints: Throttle,
+    identity: Option<Identity>,
 }
 
 /// Bytes of a packet that are a sign of life, though it is not whole: long ones take their time, but a drop now and then is
@@ -145,6 +149,7 @@ impl Learners {
             begun: BTreeMap::new(),
             gone: Vec::new(),
             complaints: Throttle::new(20, 10_000),
+            identity: None,
         }
     }
 

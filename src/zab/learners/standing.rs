@@ -18,7 +18,7 @@ pub(in crate::zab) struct Reports {
     /// The learner has reported all signs of life that its clients had sent by then.
     through: Instant,
     /// What it has said with its last question for a lease.
-    terms: Option<Terms>,
+    pub(super) terms: Option<Terms>,
     has_answered: bool,
 }
 

@@ -90,6 +90,7 @@ impl Mesh {
         let peer = self.peers.get(&id)?;
         let is_heard = peer.silence.heard.is_some_and(|at| now.millis_since(at) <= ASK_AGAIN_MS + ANSWER_MS_MAX);
         Some(match (peer.link, &peer.silence.failure) {
+            _ if peer.foreign.is_some() => "it has the data of another ensemble",
             (Some(_), _) if is_heard => return None,
             (Some(_), _) => "it is connected and says nothing: its process or its disk may stand still",
             (None, Some(failure)) => failure,

@@ -1,0 +1,147 @@
+//! What a member of ours says about its data, behind a notification, FOLLOWERINFO or the terms of a lease. Others do not look there.
+
+use std::fmt;
+use std::num::NonZeroU64;
+
+use super::{Reader, Writer};
+use crate::base::Zxid;
+
+/// Tells the data of one ensemble from that of all others. Drawn by chance; no secret.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub struct EnsembleId(pub NonZeroU64);
+
+impl EnsembleId {
+    pub fn of_chance(chance: u64) -> EnsembleId {
+        EnsembleId(NonZeroU64::MIN | chance)
+    }
+}
+
+impl fmt::Display for EnsembleId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:016x}", self.0)
+    }
+}
+
+/// Whose data a member has.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub struct Identity {
+    /// All voters have had it. Only then does it keep anybody out; before, a leader may give another one.
+    pub is_agreed: bool,
+    pub id: EnsembleId,
+}
+
+impl Identity {
+    pub fn agreed(self) -> Option<EnsembleId> {
+        self.is_agreed.then_some(self.id)
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct Stamp {
+    pub identity: Option<Identity>,
+    /// A transaction of this leader gave another digest here than it promised.
+    pub disputed: Option<Zxid>,
+}
+
+const MAGIC: &[u8] = b"rkid";
+
+/// Where the length of the list is in a notification.
+const LIST_AT: usize = 40;
+
+/// The length of FOLLOWERINFO without a stamp.
+const INFO_BYTES: usize = 20;
+
+impl Stamp {
+    pub fn of(identity: Option<Identity>) -> Stamp {
+        Stamp { identity, disputed: None }
+    }
+
+    /// Writes nothing if there is nothing to say.
+    pub fn put(self, out: &mut Vec<u8>) {
+        if self == Stamp::default() {
+            return;
+        }
+        out.extend_from_slice(MAGIC);
+        let w = &mut Writer(out);
+        w.i64(self.identity.map_or(0, |it| it.id.0.get() as i64));
+        w.bool(self.identity.is_some_and(|it| it.is_agreed));
+        w.i64(self.disputed.unwrap_or(Zxid::ZERO).0);
+    }
+
+    /// The stamp at the front of `bytes`, or an empty one, and what follows.
+    pub fn cut(bytes: &[u8]) -> (Stamp, &[u8]) {
+        let read = || {
+            let r = &mut Reader::new(bytes.strip_prefix(MAGIC)?);
+            let (id, is_agreed, disputed) = (r.i64().ok()?, r.bool().ok()?, Zxid(r.i64().ok()?));
+            let identity = NonZeroU64::new(id as u64).map(|id| Identity { id: EnsembleId(id), is_agreed });
+            Some((Stamp { identity, disputed: Some(disputed).filter(|zxid| *zxid > Zxid::ZERO) }, r.rest()))
+        };
+        read().unwrap_or((Stamp::default(), bytes))
+    }
+
+    pub fn of_info(data: &[u8]) -> Stamp {
+        Stamp::cut(data.get(INFO_BYTES..).unwrap_or_default()).0
+    }
+
+    /// The stamp of a notification without its frame, and what follows.
+    pub fn of_notification(payload: &[u8]) -> (Stamp, &[u8]) {
+        let behind_list = || {
+            let (length, rest) = payload.get(LIST_AT..)?.split_first_chunk()?;
+            rest.get(u32::from_be_bytes(*length) as usize..)
+        };
+        Stamp::cut(behind_list().unwrap_or_default())
+    }
+
+    /// A framed notification, with this stamp behind it.
+    pub fn on_notification(self, notification: &[u8]) -> Vec<u8> {
+        let mut stamped = notification.to_vec();
+        self.put(&mut stamped);
+        let length = (stamped.len() - super::frame::LENGTH_BYTES) as u32;
+        stamped[..super::frame::LENGTH_BYTES].copy_from_slice(&length.to_be_bytes());
+        stamped
+    }
+
+    /// The sender's ensemble, if it is known to be another one than `own`.
+    pub fn foreign_to(self, own: Option<Identity>) -> Option<EnsembleId> {
+        let own = own?.agreed()?;
+        self.identity?.agreed().filter(|theirs| *theirs != own)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::base::ServerId;
+    use crate::codec::peer::LearnerInfo;
+    use crate::codec::vote::{self, Notification, PeerState};
+
+    fn identity(id: u64, is_agreed: bool) -> Option<Identity> {
+        Some(Identity { id: EnsembleId::of_chance(id), is_agreed })
+    }
+
+    #[test]
+    fn those_who_know_no_stamps_read_what_they_always_did() {
+        let stamp = Stamp { identity: identity(u64::MAX, true), disputed: Some(Zxid(9)) };
+        let (state, leader, config) = (PeerState::Looking, ServerId(4), Some("server.4=d:1:2".to_owned()));
+        let plain = Notification { state, leader, zxid: Zxid(9), election_epoch: 1, peer_epoch: 1, version: 2, config };
+        let stamped = stamp.on_notification(&plain.encode());
+        let payload = vote::cut(&stamped).unwrap().unwrap().0;
+        assert_eq!((Notification::decode(payload), Stamp::of_notification(payload).0), (Ok(plain.clone()), stamp));
+        assert_eq!(Stamp::default().on_notification(&plain.encode()), plain.encode());
+        assert!((0..payload.len()).all(|length| Stamp::of_notification(&payload[..length]).0 == Stamp::default()));
+
+        let info = LearnerInfo { server: ServerId(3), protocol_version: 0x10000, config_version: 7 };
+        let mut data = info.encode().to_vec();
+        stamp.put(&mut data);
+        assert_eq!((LearnerInfo::decode(Some(&data)), Stamp::of_info(&data)), (Ok(Some(info)), stamp));
+    }
+
+    #[test]
+    fn only_two_agreed_identities_can_differ() {
+        let is_foreign = |theirs, own| Stamp::of(theirs).foreign_to(own).is_some();
+        assert!(is_foreign(identity(3, true), identity(5, true)));
+        for other in [None, identity(5, false), identity(3, true)] {
+            assert!(!is_foreign(identity(3, true), other) && !is_foreign(other, identity(3, true)));
+        }
+    }
+}

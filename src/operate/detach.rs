@@ -1,0 +1,56 @@
+//! `ringkeeper detach`: the data of a member stops being its ensemble's, so that a server may start on it in another mode.
+
+use std::path::PathBuf;
+
+use clap::Args;
+
+use super::disk::{Disk, Format};
+use super::{at, refound};
+use crate::config::{Config, Request};
+use crate::replica::Note;
+use crate::runtime::Label;
+
+#[derive(Clone, Debug, Args)]
+pub struct DetachArgs {
+    /// The configuration that the server is to start with: standalone, or with other servers. It must be stopped.
+    pub zoo_cfg: PathBuf,
+}
+
+/// Errors: why nothing was changed.
+pub fn detach(args: &DetachArgs) -> Result<(), String> {
+    let unreadable = |what: String| format!("{what} [RK6001]");
+    let config = Config::inspect(&Request::file(&args.zoo_cfg)).map_err(|error| unreadable(error.to_string()))?;
+    let disk = Disk::find(&config.journal.data_dir, &config.journal.data_log_dir).map_err(unreadable)?;
+    if disk.is_locked() {
+        return Err(at(&disk.data_dir)("a server is running on this directory; stop it first [RK6002]"));
+    }
+    if disk.format != Format::Ringkeeper || disk.files().map_err(unreadable)?.is_empty() {
+        return Err(at(&disk.data_dir)("there is no data of ringkeeper's here [RK6001]"));
+    }
+    let _lock = refound::lock(&disk).map_err(unreadable)?;
+    let dirs = disk.dirs();
+    let before = dirs.label()?.and_then(|label| label.agreed());
+    let label =
+        if config.ensemble.is_some() { Label { is_member: true, ..Label::default() } } else { Label::standalone() };
+    let write = || {
+        // Two labels must never differ.
+        dirs.forget_label()?;
+        dirs.write_label(&label)?;
+        match label.is_member {
+            true => Ok(()),
+            false => dirs.write_note(&Note { accepted: 0, current: 0, ..Note::of_all(&dirs.notes()?) }),
+        }
+    };
+    write().map_err(|error| unreadable(at(&disk.data_dir)(error)))?;
+    refound::leave_to_server(&disk).map_err(unreadable)?;
+    if let Some(before) = before {
+        println!("The data had the identity {before}.");
+    }
+    match label.agreed() {
+        Some(id) => println!("It is a standalone server's now, with the identity {id}. The ensemble will refuse it."),
+        None => println!(
+            "It has no identity now. Do the same on each server in the new list: they agree on one when all have started."
+        ),
+    }
+    Ok(())
+}

@@ -1,0 +1,146 @@
+//! Whether a disk still has all that it once promised.
+//!
+//! A journal cannot tell that its end is gone, nor an epoch file that it is an old one. So a running server keeps a [`Note`] of both
+//! in each of its directories. A note lags behind, and is never ahead: files that have less than a note says are damaged.
+
+use super::{BootError, BootMedia, Epochs, Inventory, JudgedEpochs, REPAIR, judge_epochs};
+use crate::base::{Zxid, limits};
+use crate::journal::{Damage, JournalPosition, NOTE, SegmentId};
+use crate::replica::EpochFile;
+
+/// What a server has had on its disk, at least.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct Note {
+    pub segment: SegmentId,
+    /// A batch of that segment ended here. `None`: only the file is known to have existed.
+    pub through: Option<Zxid>,
+    /// 0 on a standalone server.
+    pub accepted: i64,
+    pub current: i64,
+}
+
+impl Note {
+    /// All that these notes say together.
+    pub fn of_all(notes: &[Note]) -> Note {
+        let (segment, through) = notes.iter().map(|note| (note.segment, note.through)).max().unwrap_or_default();
+        let highest = |epoch: fn(&Note) -> i64| notes.iter().map(epoch).max().unwrap_or(0);
+        Note { segment, through, accepted: highest(|note| note.accepted), current: highest(|note| note.current) }
+    }
+}
+
+/// Errors: the journal that was read, and ends at `position`, was longer once. `notes` must have been read before `inventory`.
+pub(crate) fn prove_journal(
+    media: &dyn BootMedia,
+    notes: &[Note],
+    inventory: &Inventory,
+    position: &JournalPosition,
+) -> Result<(), BootError> {
+    let written = position.segments.last().map(|segment| segment.id);
+    // Below the floor lies a history that has been replaced since.
+    for note in notes.iter().filter(|note| note.segment >= inventory.floor.max(SegmentId(1))) {
+        let is_reached = match note.through {
+            Some(through) => written >= Some(note.segment) && position.last_zxid >= through,
+            None => inventory.segments.last() >= Some(&note.segment),
+        };
+        if !is_reached {
+            return Err(BootError::Damage(missing_end(note, position)));
+        }
+    }
+    let mut front = Vec::new();
+    for segment in inventory.segments.iter().filter(|id| **id >= inventory.floor && Some(**id) > written) {
+        let is_read = media.read_segment_at(*segment, 0, limits::BLOCK_BYTES, &mut front).is_ok();
+        if is_read && front.len() < limits::BLOCK_BYTES {
+            return Err(BootError::Damage(Damage {
+                segment: *segment,
+                offset: 0,
+                what: format!("the file has {} bytes, and was never made so short", front.len()),
+                advice: "put it back, or delete it: the next start says whether writes are missing without it".into(),
+            }));
+        }
+    }
+    Ok(())
+}
+
+fn missing_end(note: &Note, position: &JournalPosition) -> Damage {
+    let reached = note.through.map_or(String::new(), |zxid| format!(" and zxid {zxid}"));
+    Damage {
+        segment: note.segment,
+        offset: position.segments.last().filter(|last| last.id == note.segment).map_or(0, |_| position.offset),
+        what: format!(
+            "the journal is missing, or its end is: it had reached this file{reached}, and the data ends at {}",
+            position.last_zxid
+        ),
+        advice: format!(
+            "mount its disk, name the right dataLogDir, or put the files back. A standalone server goes on without the lost \
+             writes if you delete ringkeeper/{NOTE} in dataDir and in dataLogDir"
+        ),
+    }
+}
+
+/// The epochs of a member whose data ends at `last`. Errors: why its epoch files are not those of this data.
+pub fn prove_epochs(files: &Epochs, noted: &Note, vouched: i64, last: Zxid) -> Result<JudgedEpochs, String> {
+    for (name, epoch) in [("acceptedEpoch", files.accepted), ("currentEpoch", files.current)] {
+        if epoch.is_some_and(|epoch| !is_epoch(epoch)) {
+            return Err(format!("{name} holds no epoch; if no leader mends that, {REPAIR}"));
+        }
+    }
+    let judged = judge_epochs(files, vouched, last).map_err(|error| error.to_string())?;
+    // A synchronization that broke off leaves transactions beyond currentEpoch, but never beyond the promise.
+    let due = [
+        ("acceptedEpoch", judged.accepted, noted.accepted.max(last.epoch())),
+        ("currentEpoch", judged.current, noted.current),
+    ];
+    match due.into_iter().find(|(_, found, due)| found < due) {
+        Some((name, found, due)) => Err(format!(
+            "{name} is missing or old: it comes to {found}, and had reached {due}. dataDir may be of another time than dataLogDir"
+        )),
+        None => Ok(judged),
+    }
+}
+
+/// The epochs of a member whose disk is damaged: the highest that anything there tells of. Only its promise is written. currentEpoch
+/// stays as it is until there is a history for it, so that the next start finds the damage, too.
+pub fn doubtful_epochs(files: &Epochs, noted: &Note, vouched: i64, last: Zxid) -> JudgedEpochs {
+    let read = |epoch: Option<i64>| epoch.filter(|epoch| is_epoch(*epoch));
+    let (accepted, current) = (read(files.accepted), read(files.current));
+    let is_ahead_of_promise = accepted.is_none_or(|accepted| accepted < last.epoch());
+    let of_history = if is_ahead_of_promise { last.epoch() } else { 0 };
+    let current = current.unwrap_or(0).max(noted.current).max(vouched).max(of_history);
+    let promised = accepted.unwrap_or(0).max(noted.accepted).max(current);
+    let write = (accepted != Some(promised)).then_some((EpochFile::Accepted, promised));
+    JudgedEpochs { accepted: promised, current, is_ahead: false, write: write.into_iter().collect() }
+}
+
+fn is_epoch(epoch: i64) -> bool {
+    (0..=i64::from(i32::MAX)).contains(&epoch)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn files(accepted: Option<i64>, current: Option<i64>) -> Epochs {
+        Epochs { accepted, current, current_tmp: None }
+    }
+
+    #[test]
+    fn only_a_synchronization_that_broke_off_may_be_cut() {
+        let prove = |accepted| prove_epochs(&files(Some(accepted), Some(2)), &Note::default(), 0, Zxid(3 << 32 | 5));
+        assert!(prove(3).unwrap().is_ahead);
+        assert!(prove(2).unwrap_err().contains("acceptedEpoch is missing or old"));
+    }
+
+    #[test]
+    fn epoch_files_below_a_note_are_damage_until_there_is_a_new_history() {
+        let (noted, last) = (Note { accepted: 5, current: 4, ..Note::default() }, Zxid(3 << 32 | 5));
+        assert!(prove_epochs(&files(Some(5), Some(4)), &noted, 0, last).is_ok());
+        for current in [None, Some(3), Some(-1)] {
+            for accepted in [None, Some(3), Some(5), Some(-1)] {
+                assert!(prove_epochs(&files(accepted, current), &noted, 0, last).is_err());
+                let doubtful = doubtful_epochs(&files(accepted, current), &noted, 0, last);
+                assert_eq!((doubtful.accepted, doubtful.current), (5, 4));
+                assert!(doubtful.write.iter().all(|write| *write == (EpochFile::Accepted, 5)));
+            }
+        }
+    }
+}

@@ -1,0 +1,181 @@
+//! The file `identity` in each data folder: whose data this is, and in which mode it was served last.
+//!
+//! ```text
+//!   ensemble=5c1f00e2a9b7d433 agreed=true member=true disowned=0 crc=0b6d2f41
+//! ```
+
+use std::num::NonZeroU64;
+use std::{fs, io};
+
+use super::chance;
+use super::files::{DataDirs, plain_words};
+use crate::codec::stamp::{EnsembleId, Identity};
+use crate::replica::{Booted, Note, Replica};
+use crate::storage::durable;
+
+pub(crate) const FILE: &str = "identity";
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(crate) struct Label {
+    pub identity: Option<Identity>,
+    pub is_member: bool,
+    /// The version of a list of servers in the data that the operator has given up; 0 if there is none.
+    pub disowned: i64,
+}
+
+impl Label {
+    pub fn standalone() -> Label {
+        let identity = Identity { id: EnsembleId::of_chance(chance::seed()), is_agreed: true };
+        Label { identity: Some(identity), ..Label::default() }
+    }
+
+    pub fn agreed(&self) -> Option<EnsembleId> {
+        self.identity?.agreed()
+    }
+
+    fn text(&self) -> String {
+        let (id, is_agreed) = self.identity.map_or((0, false), |it| (it.id.0.get(), it.is_agreed));
+        let fields =
+            format!("ensemble={id:016x} agreed={is_agreed} member={} disowned={:x}", self.is_member, self.disowned);
+        format!("{fields} crc={:08x}\n", crc32c::crc32c(fields.as_bytes()))
+    }
+
+    fn parse(text: &str) -> Option<Label> {
+        let mut values = text.split(' ').filter_map(|field| Some(field.split_once('=')?.1));
+        let id = NonZeroU64::new(u64::from_str_radix(values.next()?, 16).ok()?);
+        let (is_agreed, is_member) = (values.next()?.parse().ok()?, values.next()?.parse().ok()?);
+        let identity = id.map(|id| Identity { id: EnsembleId(id), is_agreed });
+        let label = Label { identity, is_member, disowned: i64::from_str_radix(values.next()?, 16).ok()? };
+        (label.text() == text).then_some(label)
+    }
+}
+
+impl DataDirs {
+    /// Either folder's label speaks for both. Errors: they are of two ensembles, or cannot be read.
+    pub(crate) fn label(&self) -> Result<Option<Label>, String> {
+        let mut labels = Vec::new();
+        for path in self.folders().map(|folder| folder.join(FILE)) {
+            match fs::read(&path).map(|text| Label::parse(&String::from_utf8_lossy(&text))) {
+                Ok(Some(label)) => labels.push(label),
+                Ok(None) => {
+                    tracing::warn!(code = "RK2109", file = %path.display(), "a file is damaged, and is left out")
+                }
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                Err(error) => return Err(format!("{}: {}", path.display(), plain_words(&error))),
+            }
+        }
+        if let [Some(one), Some(other)] = labels.iter().map(Label::agreed).collect::<Vec<_>>()[..]
+            && one != other
+        {
+            return Err(format!(
+                "{} has the identity {one}, but {} has {other}: one of them belongs to another server. Mount the right \
+                 volume; nothing was changed [RK2005]",
+                self.snapshot_folder().display(),
+                self.journal_folder().display()
+            ));
+        }
+        Ok(labels.into_iter().rev().max_by_key(|label| (label.agreed().is_some(), label.is_member)))
+    }
+
+    pub(crate) fn write_label(&self, label: &Label) -> io::Result<()> {
+        let text = label.text();
+        let path_if_other = |folder: &std::path::Path| {
+            Some(folder.join(FILE)).filter(|it| !fs::read(it).is_ok_and(|old| old == text.as_bytes()))
+        };
+        self.folders().filter_map(path_if_other).try_for_each(|path| durable::replace(&path, text.as_bytes()))
+    }
+
+    pub(crate) fn forget_label(&self) -> io::Result<()> {
+        self.folders().try_for_each(|folder| durable::remove(&folder.join(FILE)))
+    }
+}
+
+/// Before a server reads its data. Errors: this data is not for this server.
+pub fn read_at_start(dirs: &DataDirs, is_member: bool) -> Result<Option<Label>, String> {
+    let label = dirs.label()?;
+    if !is_member {
+        refuse_a_members_data(dirs, label.as_ref())?;
+    }
+    Ok(label)
+}
+
+/// After it has read them. Errors: the configuration disowns the data's list of servers.
+pub fn go_on(dirs: &DataDirs, before: Option<Label>, booted: &mut Booted) -> Result<(), String> {
+    let mut label = label_for(&booted.replica, before)?;
+    let mut written = Ok(());
+    if let Some(why) = &booted.damaged {
+        tracing::error!(
+            code = "RK2004",
+            why,
+            "this member's disk is damaged: it has no vote until a leader has healed it"
+        );
+        // The tree is empty, and tells nothing of the data.
+        label.identity = before.and_then(|before| before.identity);
+        // Before an epoch is promised, which would cover the traces.
+        written = booted.replica.note().map_or(Ok(()), |note| dirs.write_note(&note));
+    }
+    if let Err(error) = written.and_then(|()| dirs.write_label(&label)) {
+        let error = plain_words(&error);
+        tracing::warn!(code = "RK2106", error, "cannot write has-journal or identity: damage may not be noticed");
+    }
+    if let Some(identity) = label.agreed() {
+        tracing::info!(%identity, "the data has an identity");
+    }
+    booted.replica.on_identity(label.identity, EnsembleId::of_chance(chance::seed()));
+    Ok(())
+}
+
+fn refuse_a_members_data(dirs: &DataDirs, label: Option<&Label>) -> Result<(), String> {
+    let noted = Note::of_all(&dirs.notes().map_err(|error| error.to_string())?).current;
+    let has_epoch = super::epochs::read_leniently(dirs.snapshot_folder()).is_ok_and(|it| it.current > Some(0));
+    if noted > 0 || has_epoch && label.is_some_and(|label| label.is_member) {
+        return Err(format!(
+            "{} has the data of a member of an ensemble, but the configuration lists no other servers. Alone it would take writes \
+             that the ensemble does not know. Put the server.N lines back, or run `ringkeeper detach` if it is to be a \
+             standalone server for good [RK2006]",
+            dirs.snapshot_folder().display()
+        ));
+    }
+    if has_epoch && label.is_none() {
+        tracing::warn!(code = "RK2006", "this data was once a member's: it is a standalone server's from now on");
+    }
+    Ok(())
+}
+
+fn label_for(replica: &Replica, before: Option<Label>) -> Result<Label, String> {
+    let before = before.unwrap_or_default();
+    if replica.list_version().is_none() {
+        return Ok(if before.agreed().is_some() { Label { is_member: false, ..before } } else { Label::standalone() });
+    }
+    let disowned = replica.disowned_list().unwrap_or(before.disowned);
+    if disowned != before.disowned && before.is_member && before.agreed().is_some() {
+        return Err(format!(
+            "the data has a list of servers (version {disowned:x}) that shares none with the configuration. With both, two \
+             ensembles might take writes. Start with the ensemble's present list (`ringkeeper inspect` shows it), or run \
+             `ringkeeper detach` if these servers are to be an ensemble of their own [RK2007]"
+        ));
+    }
+    // A server that was started alone by mistake, and never used, may join any ensemble.
+    let is_unused = !before.is_member && !replica.tree().has_users_znodes();
+    Ok(Label { identity: before.identity.filter(|_| !is_unused), is_member: true, disowned })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_label_is_read_as_it_was_written_or_not_at_all() {
+        for label in
+            [Label::default(), Label::standalone(), Label { is_member: true, disowned: 1 << 32, ..Label::standalone() }]
+        {
+            let text = label.text();
+            assert_eq!(Label::parse(&text), Some(label));
+            for at in 0..text.len() {
+                let changed = format!("{}5{}", &text[..at], &text[at + 1..]);
+                assert!(changed == text || Label::parse(&changed).is_none(), "{changed}");
+                assert_eq!(Label::parse(&text[..at]), None);
+            }
+        }
+    }
+}
