@@ -160,7 +160,7 @@ impl Replica {
 
     /// The version of a list of servers in the data that the configuration has nothing in common with.
     pub(crate) fn disowned_list(&self) -> Option<i64> {
-        self.member.as_ref()?.disowned_list(&self.core)
+        self.member.as_ref()?.disowned_list()
     }
 
     /// News of the connections to other members.

@@ -234,7 +234,7 @@ def a_member_votes_with_all_or_is_healed() -> None:
             hosts.have({*early, *late, "last"}, what)
             expect(hosts.agree() == identity, f"{what}: another identity")
             hosts.down()
-        due = {"log older", "log missing", "data older", "data missing", "data/ringkeeper/currentEpoch older"}
+        due = {"log older", "log missing", "data older", "data/ringkeeper/acceptedEpoch older"}
         expect(due <= set(healed) and not any("has-journal" in it for it in healed), f"healed: {healed}")
 
 

@@ -5,8 +5,8 @@ use std::io::{self, Read};
 
 use ringkeeper::base::{SessionId, WallMs, Xid, Zxid, limits};
 use ringkeeper::codec::txn::{Txn, TxnHeader};
-use ringkeeper::mail::Changes;
 use ringkeeper::journal::{DiskEffect, SegmentId};
+use ringkeeper::mail::Changes;
 use ringkeeper::replica::{BootMedia, EpochFile, Epochs, Settings, reload};
 use ringkeeper::snapshot::{SnapshotHead, SnapshotWriter, read_head};
 
@@ -63,7 +63,9 @@ impl Disk {
             DiskEffect::DeleteSnapshot(zxid) | DiskEffect::SetAsideSnapshot(zxid) => {
                 self.snapshots.remove(&zxid);
             }
-            DiskEffect::SetAsideHistory { .. } => return Some(("sets aside its history, which ends with", self.last().to_string())),
+            DiskEffect::SetAsideHistory { .. } => {
+                return Some(("sets aside its history, which ends with", self.last().to_string()));
+            }
             DiskEffect::CheckSnapshot(_) => {}
         }
         None

@@ -136,9 +136,14 @@ impl Member {
         counts.then(|| Arc::new(view.with_hosts_of(&self.settings.view)))
     }
 
-    /// The version of the list in the tree, if it is newer than the active one and does not count.
-    pub fn disowned_list(&self, core: &Core) -> Option<i64> {
-        self.newer_view_in_tree(core).and_then(|(view, counts)| (!counts).then_some(view.version))
+    /// At the start, before the active list takes the place of that in the tree.
+    pub fn note_disowned_list(&mut self, core: &Core) {
+        self.voting.disowned =
+            self.newer_view_in_tree(core).and_then(|(view, counts)| (!counts).then_some(view.version));
+    }
+
+    pub fn disowned_list(&self) -> Option<i64> {
+        self.voting.disowned
     }
 
     /// With whether it counts: it does not under a list that was written by hand, and names other servers only.

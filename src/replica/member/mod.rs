@@ -228,6 +228,7 @@ impl Member {
         if self.settings.local_sessions {
             core.ended = Some(Ended::default());
         }
+        self.note_disowned_list(turn.core);
         self.read_view(turn);
     }
 

@@ -23,6 +23,8 @@ pub struct Voting {
     pub mesh: Mesh,
     /// The next list of servers, if the history has one (`membership.rs`).
     pub logged: Option<Arc<View>>,
+    /// The version of a newer list that the start has found in the data, and that does not count.
+    pub disowned: Option<i64>,
     /// A new list of servers or a failed TRUNC ends the present role. The next one is taken under this leader, without an election.
     pub appointed: Option<ServerId>,
     /// The follower that this leader has asked to lead next, and when (`succession.rs`).
@@ -44,6 +46,7 @@ impl Voting {
             election: Election::new(settings.me, settings.view.clone(), settings.election, now),
             mesh: Mesh::new(settings.me, settings.view.clone(), settings.mesh()),
             logged: None,
+            disowned: None,
             appointed: None,
             asked: None,
             since: now,
