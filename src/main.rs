@@ -62,8 +62,12 @@ fn main() -> ExitCode {
         }),
         Command::Handover(args) => done(operate::handover(&args)),
         Command::Export(args) => {
-            let dirs = runtime::DataDirs::new(&args.data_dir, args.data_log_dir.as_ref().unwrap_or(&args.data_dir));
-            convert(|say| convert::export(&args.data_dir, &dirs, &args.apache_dir, say))
+            let log_dir = args.data_log_dir.as_ref().unwrap_or(&args.data_dir);
+            convert(|say| {
+                ringkeeper::storage::layout::check_roles(&args.data_dir, log_dir)
+                    .map_err(convert::ConvertError::Refused)?;
+                convert::export(&args.data_dir, &runtime::DataDirs::new(&args.data_dir, log_dir), &args.apache_dir, say)
+            })
         }
     }
 }
@@ -107,10 +111,6 @@ fn serve(request: Request) -> ExitCode {
         );
     }
     log::notices(&config.warnings);
-    let holdings = convert::Holdings::of(&config.journal.data_dir, &config.journal.data_log_dir);
-    if holdings.is_ok_and(|found| found.apache && !found.ours) {
-        tracing::warn!(code = "RK1602", "dataDir has Apache's data, which count only after `ringkeeper import`");
-    }
     let mask = match check::affinity_mask() {
         Ok(mask) => mask,
         Err(error) => {
@@ -127,7 +127,7 @@ fn serve(request: Request) -> ExitCode {
             Log::finish("");
             ExitCode::SUCCESS
         }
-        Err(error) => end(&format!("{error} [{}]", error.code()), error.exit_code()),
+        Err(error) => end(&cli::coded(&error, error.code()), error.exit_code()),
     }
 }
 
@@ -176,7 +176,7 @@ fn convert(job: impl FnOnce(&mut dyn FnMut(&str)) -> Result<convert::Report, con
             ExitCode::SUCCESS
         }
         Err(error) => {
-            eprintln!("ringkeeper: {error} [{}]", error.code());
+            eprintln!("ringkeeper: {}", cli::coded(&error, error.code()));
             ExitCode::from(3)
         }
     }

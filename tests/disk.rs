@@ -30,6 +30,10 @@ const TESTS: &[(&str, Test)] = &[
     ("a_disk_too_small_for_the_journal_is_never_served_from", a_disk_too_small_for_the_journal_is_never_served_from),
     ("a_file_system_without_direct_io_is_used_all_the_same", a_file_system_without_direct_io_is_used_all_the_same),
     ("a_disk_that_hangs_delays_only_writes_and_not_the_end", a_disk_that_hangs_delays_only_writes_and_not_the_end),
+    (
+        "a_killed_server_keeps_its_directory_until_its_write_is_over",
+        a_killed_server_keeps_its_directory_until_its_write_is_over,
+    ),
 ];
 
 fn main() {
@@ -304,6 +308,7 @@ fn a_disk_that_hangs_delays_only_writes_and_not_the_end() -> Result<(), NotRun> 
     let mount = disk.mount("hangs-mounted")?;
     let mut server = Server::start_on(&mount.0, "hangs-server", "ringkeeper.shards=1\n4lw.commands.whitelist=*");
     let (mut writer, mut reader) = (patient(&server), patient(&server));
+    std::fs::remove_file(mount.0.join("ringkeeper/lock")).unwrap();
     for round in 0..2 {
         let (frozen, name) = (Frozen::new(&mount)?, format!("/n{round}"));
         writer.send(&create(round + 1, &name));
@@ -328,8 +333,48 @@ fn a_disk_that_hangs_delays_only_writes_and_not_the_end() -> Result<(), NotRun> 
             assert!(Instant::now() < deadline, "{}", server.log());
             std::thread::sleep(Duration::from_millis(10));
         }
+        no_other_server_gets(&mount.0);
         drop(frozen);
         assert_eq!(server.wait_for_end(PATIENCE).code(), Some(1));
     }
+    Ok(())
+}
+
+/// Thaws the file system afterwards.
+fn no_other_server_gets(data: &Path) {
+    let mut second = Server::launch_on(data, "second", "");
+    // One that got past the lock would hang in the disk, and could not be killed before the thaw.
+    let deadline = Instant::now() + PATIENCE;
+    while second.child.try_wait().unwrap().is_none() && Instant::now() < deadline {
+        std::thread::sleep(Duration::from_millis(10));
+    }
+    let _ = run("fsfreeze", &["-u", path(data)]);
+    assert_eq!(second.wait_for_end(Duration::ZERO).code(), Some(3), "{}", second.log());
+    assert!(second.log().contains("another server") && second.log().contains("RK2001"), "{}", second.log());
+}
+
+fn a_killed_server_keeps_its_directory_until_its_write_is_over() -> Result<(), NotRun> {
+    let disk = Disk::new("killed")?;
+    let mount = disk.mount("killed-mounted")?;
+    let mut server = Server::start_on(&mount.0, "killed-server", "preAllocSize=8192");
+    let mut writer = patient(&server);
+    std::fs::remove_file(mount.0.join("ringkeeper/lock")).unwrap();
+    let frozen = Frozen::new(&mount)?;
+    writer.send(&create(1, "/under-way"));
+    let is_writing = || {
+        let threads = std::fs::read_dir(format!("/proc/{}/task", server.child.id())).unwrap().flatten();
+        threads.flat_map(|it| std::fs::read_to_string(it.path().join("stat"))).any(|it| it.contains("(journal) D"))
+    };
+    let deadline = Instant::now() + PATIENCE;
+    while !is_writing() {
+        assert!(Instant::now() < deadline, "{}", server.log());
+        std::thread::sleep(Duration::from_millis(10));
+    }
+    server.signal("KILL");
+    no_other_server_gets(&mount.0);
+    drop(frozen);
+    server.wait_for_end(PATIENCE);
+    server.launch();
+    server.wait_until_listening();
     Ok(())
 }

@@ -32,6 +32,8 @@ const EXCEPTIONS: &[(&str, &str)] = &[
     // The driver starts the control thread, whose `snapshot` and `restore` speak Apache's format.
     ("runtime", "control"),
     ("control", "convert"),
+    // A start compares its data with Apache's files beside it.
+    ("runtime", "convert"),
     // The driver puts the console on the control thread. It asks the other members as a tool does.
     ("runtime", "console"),
     ("console", "control"),

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use ringkeeper::config::{Config, Request, Role};
 use ringkeeper::convert::Holdings;
+use ringkeeper::storage::layout::is_same_directory;
 
 use super::check;
 use super::health::from_here;
@@ -89,7 +90,7 @@ fn differences(config: &Config, zoo_cfg: &Path, args: &AdoptArgs) -> Vec<String>
         ),
         (true, "Flags in Apache's unit or start script are not seen here: move them to JVMFLAGS in java.env."),
         (
-            journal.data_log_dir != journal.data_dir && args.data_log_dir.is_none(),
+            !is_same_directory(&journal.data_log_dir, &journal.data_dir) && args.data_log_dir.is_none(),
             "Apache's log has a directory of its own. Give the journal one with --data-log-dir.",
         ),
         (

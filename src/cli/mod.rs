@@ -25,3 +25,10 @@ pub fn completions(shell: clap_complete::Shell) -> std::process::ExitCode {
     clap_complete::generate(shell, &mut <Cli as clap::CommandFactory>::command(), "ringkeeper", &mut script);
     u8::from(std::io::stdout().write_all(&script).is_err()).into()
 }
+
+/// An error with the code of its kind, unless its text ends with a more exact one.
+pub fn coded(error: &dyn std::fmt::Display, code: &str) -> String {
+    let text = error.to_string();
+    let has_code = text.rsplit_once(" [RK").is_some_and(|(_, rest)| rest.len() == 5 && rest.ends_with(']'));
+    if has_code { text } else { format!("{text} [{code}]") }
+}

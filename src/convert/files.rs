@@ -2,15 +2,13 @@
 
 use super::{ConvertError, io_error};
 use crate::storage::durable::{self, Draft};
+use crate::storage::layout::lock_folder;
 use std::fs::{self, File};
 use std::io::Write;
 use std::os::unix::fs::{MetadataExt, fchown};
 use std::path::{Path, PathBuf};
 
-/// The name of our folder inside a data directory.
-pub(crate) const OURS: &str = "ringkeeper";
-/// The name of Apache's folder inside a data directory.
-pub(crate) const APACHE: &str = "version-2";
+pub(crate) use crate::storage::layout::{APACHE, OURS};
 
 /// The sorted names in a directory; none if the directory does not exist.
 pub(crate) fn names(dir: &Path) -> Result<Vec<String>, ConvertError> {
@@ -81,14 +79,14 @@ impl NewFile {
 }
 
 /// Takes the lock of the data directory, so that no server can use it at the same time.
-pub(crate) fn lock(dir: &Path) -> Result<File, ConvertError> {
+pub(crate) fn lock(dir: &Path) -> Result<[File; 2], ConvertError> {
+    let in_use = || ConvertError::Refused(format!("{} is in use: stop the server first", dir.display()));
+    let folder = lock_folder(dir).map_err(io_error(dir))?.ok_or_else(in_use)?;
     let path = dir.join("lock");
     let file = File::options().create(true).truncate(false).write(true).open(&path).map_err(io_error(&path))?;
     match file.try_lock() {
-        Ok(()) => Ok(file),
-        Err(fs::TryLockError::WouldBlock) => {
-            Err(ConvertError::Refused(format!("{} is in use: stop the server first", dir.display())))
-        }
+        Ok(()) => Ok([folder, file]),
+        Err(fs::TryLockError::WouldBlock) => Err(in_use()),
         Err(fs::TryLockError::Error(error)) => Err(ConvertError::Io { path, error }),
     }
 }

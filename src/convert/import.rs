@@ -2,13 +2,14 @@
 //! snapshot.
 
 use super::apache_snapshot::{self, ApacheSnapshot};
-use super::{ConvertError, Progress, Report, apache_log, files, io_error, tree_rules};
+use super::{ConvertError, Progress, Report, apache_log, beside, files, io_error, tree_rules};
 use crate::base::{SessionId, WallMs, Zxid};
 use crate::codec::txn::{DIGEST_VERSION, Entry, Txn};
 use crate::journal::{self, SegmentId};
 use crate::replica;
 use crate::session::HighestIds;
 use crate::snapshot::{self, SnapshotHead, SnapshotWriter};
+use crate::storage::layout::{self, is_same_directory};
 use crate::tree::{Change, Tree, TreeRules};
 use std::path::{Path, PathBuf};
 
@@ -43,11 +44,24 @@ pub fn import(
     say: &mut dyn FnMut(&str),
 ) -> Result<Report, ConvertError> {
     let ours = data_dir.join(files::OURS);
-    refuse_if_used(&ours, &data_log_dir.unwrap_or(data_dir).join(files::OURS))?;
+    let data_log_dir = data_log_dir.unwrap_or(data_dir);
+    layout::check_roles(data_dir, data_log_dir).map_err(ConvertError::Refused)?;
+    if !is_same_directory(apache_dir, data_dir) {
+        layout::refuse_inner_folder(data_dir, "--data-dir").map_err(ConvertError::Refused)?;
+    }
+    refuse_if_used(&ours, &data_log_dir.join(files::OURS))?;
     refuse_without_logs(apache_dir, apache_log_dir)?;
     let (state, report) = read(apache_dir, apache_log_dir, options, &mut Progress::new(say))?;
     files::create_dir(&ours)?;
     let _lock = files::lock(&ours)?;
+    // A server may have run while the source was read.
+    refuse_if_used(&ours, &data_log_dir.join(files::OURS))?;
+    let source = files::apache_dir(apache_dir);
+    if is_same_directory(&source, &data_dir.join(files::APACHE)) {
+        // The newest snapshot may have been left out.
+        let newest = files::numbered(&source, "snapshot")?.last().map_or(Zxid::ZERO, |(zxid, _)| Zxid(*zxid));
+        beside::note_as_old(data_dir, report.last_zxid.max(newest)).map_err(io_error(&ours))?;
+    }
     let head = SnapshotHead {
         zxid: report.last_zxid,
         wall: state.last_time,

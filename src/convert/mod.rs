@@ -6,6 +6,7 @@
 
 mod apache_log;
 mod apache_snapshot;
+pub(crate) mod beside;
 mod compression;
 mod export;
 pub(crate) mod files;

@@ -4,9 +4,12 @@ use std::fs;
 use std::io::ErrorKind;
 use std::path::Path;
 
+use super::beside::{self, Beside};
 use super::import::refuse_if_used;
 use super::{ConvertError, ImportOptions, Report, files, import, io_error};
+use crate::base::Zxid;
 use crate::storage::durable;
+use crate::storage::layout::{self, Contents, EPOCH_FILES};
 
 /// Whose data a server's directories hold.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -30,41 +33,51 @@ impl Holdings {
 
 /// Imports Apache's data and epochs, if there are any. Its folders are then renamed, so that no server ever starts on this old state.
 ///
-/// Errors: those of [`import()`]; both servers have data here, and only the operator knows which are the newer ones.
+/// After a crash at any point, the next call does the rest.
+///
+/// Errors: those of [`import()`]; Apache has written since this server got its data.
 pub fn take_over(
     data_dir: &Path,
     data_log_dir: &Path,
     say: &mut dyn FnMut(&str),
 ) -> Result<Option<Report>, ConvertError> {
-    match Holdings::of(data_dir, data_log_dir)? {
-        Holdings { apache: false, .. } => return Ok(None),
-        Holdings { ours: false, .. } => {}
-        Holdings { ours: true, .. } => {
-            return Err(ConvertError::Refused(format!(
-                "{} has data of Apache ZooKeeper (version-2) and of this server (ringkeeper): keep the folder of the \
-                 server that served last, and move the other one away, in dataLogDir too",
-                data_dir.display()
-            )));
+    layout::check_roles(data_dir, data_log_dir).map_err(ConvertError::Refused)?;
+    match beside::judge(data_dir, data_log_dir, None) {
+        Beside::Alone(_) if Holdings::of(data_dir, data_log_dir)?.apache => {
+            let options = ImportOptions::default();
+            let mut report = import(data_dir, Some(data_log_dir), data_dir, Some(data_log_dir), &options, say)?;
+            finish(data_dir, data_log_dir, report.last_zxid, &mut |note| report.notes.push(note.into()))?;
+            Ok(Some(report))
         }
+        // Without a journal, no server has started since the import.
+        Beside::Older(zxid) if !Contents::of(&data_log_dir.join(files::OURS)).journal => {
+            finish(data_dir, data_log_dir, zxid, say).map(|()| None)
+        }
+        Beside::Newer(zxid) => Err(ConvertError::Refused(beside::newer_text(data_dir, zxid))),
+        // The server judges the rest when it starts.
+        _ => Ok(None),
     }
-    let mut report =
-        import(data_dir, Some(data_log_dir), data_dir, Some(data_log_dir), &ImportOptions::default(), say)?;
-    for name in ["acceptedEpoch", "currentEpoch"] {
-        let path = data_dir.join(files::APACHE).join(name);
-        let epoch = match fs::read(&path) {
-            Err(error) if error.kind() == ErrorKind::NotFound => continue,
-            read => read.map_err(io_error(&path))?,
-        };
-        let path = data_dir.join(files::OURS).join(name);
-        durable::replace(&path, &epoch).map_err(io_error(&path))?;
+}
+
+/// The steps behind the import. Each may be done again.
+fn finish(data_dir: &Path, data_log_dir: &Path, zxid: Zxid, say: &mut dyn FnMut(&str)) -> Result<(), ConvertError> {
+    let ours = data_dir.join(files::OURS);
+    let _lock = files::lock(&ours)?;
+    for name in EPOCH_FILES {
+        let (theirs, path) = (data_dir.join(files::APACHE).join(name), ours.join(name));
+        match fs::read(&theirs) {
+            Err(error) if error.kind() == ErrorKind::NotFound => {}
+            _ if path.exists() => {}
+            epoch => durable::replace(&path, &epoch.map_err(io_error(&theirs))?).map_err(io_error(&path))?,
+        }
     }
     for dir in [data_dir, data_log_dir] {
         let old = dir.join(files::APACHE);
-        if old.is_dir() {
-            let aside = old.with_added_extension(format!("imported-{:x}", report.last_zxid.0));
+        let aside = old.with_added_extension(format!("imported-{:x}", zxid.0));
+        if old.is_dir() && !aside.exists() {
             durable::rename(&old, &aside).map_err(io_error(&old))?;
-            report.notes.push(format!("Apache's files are now in {}, which may be deleted", aside.display()));
+            say(&format!("Apache's files are now in {}, which may be deleted", aside.display()));
         }
     }
-    Ok(Some(report))
+    Ok(())
 }

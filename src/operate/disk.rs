@@ -14,6 +14,7 @@ use crate::journal::{self, Damage, SegmentId, Walk};
 use crate::replica::{BootError, BootMedia, Epochs, Inventory, State, rebuild};
 use crate::runtime::{self, DataDirs};
 use crate::snapshot;
+use crate::storage::layout;
 use crate::tree::Tree;
 
 /// Whose files these are.
@@ -46,6 +47,7 @@ impl Disk {
         if data_dir.join("lock").exists() && !data_dir.join(files::OURS).exists() && data_dir.ends_with(files::OURS) {
             return Err(at(data_dir)("this folder lies inside a data directory; name the one above it"));
         }
+        layout::check_roles(data_dir, log_dir)?;
         let of = |format| Disk { format, data_dir: data_dir.into(), log_dir: log_dir.into() };
         let is_apaches = of(Format::Ringkeeper).files()?.is_empty() && !of(Format::Apache).files()?.is_empty();
         Ok(of(if is_apaches { Format::Apache } else { Format::Ringkeeper }))
@@ -91,8 +93,9 @@ impl Disk {
 
     /// Whether a server of ours has the directory. Apache's takes no lock.
     pub fn is_locked(&self) -> bool {
-        let lock = File::open(self.dirs().snapshot_folder().join("lock"));
-        lock.is_ok_and(|lock| matches!(lock.try_lock_shared(), Err(fs::TryLockError::WouldBlock)))
+        let folder = self.data_dir.join(files::OURS);
+        let mut locks = [folder.join("lock"), folder].into_iter().flat_map(File::open);
+        locks.any(|lock| matches!(lock.try_lock_shared(), Err(fs::TryLockError::WouldBlock)))
     }
 
     /// Reads and checks the newest snapshot and all transactions behind it.

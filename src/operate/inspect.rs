@@ -12,6 +12,7 @@ use super::records::{Transaction, Znode};
 use super::summary::{Last, Summary};
 use super::{at, patiently};
 use crate::config::{Config, Request};
+use crate::convert::beside::{self, Beside};
 use crate::tree::Tree;
 
 #[derive(Clone, Debug, Args)]
@@ -57,7 +58,7 @@ pub fn inspect(args: &InspectArgs) -> Result<(), String> {
         Err(error) if error.kind() != io::ErrorKind::BrokenPipe => Err(format!("standard output: {error}")),
         _ => read,
     }
-    .map_err(|what| format!("{what} [RK6001]"))
+    .map_err(|what| if what.contains(" [RK") { what } else { format!("{what} [RK6001]") })
 }
 
 fn print(args: &InspectArgs, out: &mut Lines) -> Result<(), String> {
@@ -85,6 +86,9 @@ fn print(args: &InspectArgs, out: &mut Lines) -> Result<(), String> {
     let mut contents = patiently(&reading, || disk.read())?;
     if is_directory && disk.logs()?.is_empty() {
         contents.notes.push("there is no journal here; if the server has a dataLogDir, give --data-log-dir".into());
+    }
+    if let Beside::Newer(zxid) = beside::judge(&disk.data_dir, &disk.log_dir, Some(&disk.dirs())) {
+        contents.notes.push(beside::newer_text(&disk.data_dir, zxid));
     }
     if args.znodes.is_some() {
         contents.notes.iter().for_each(|note| eprintln!("note: {note}"));

@@ -15,7 +15,7 @@ use super::{at, listed, patiently, refound};
 use crate::base::{PeerAddress, ServerId};
 use crate::config::{Config, Request};
 use crate::replica::{NewEnsemble, NoRecovery, Survivor, plan_recovery};
-use crate::runtime::ensemble_settings;
+use crate::runtime::{check_directories, ensemble_settings};
 use crate::zab::Member;
 
 #[derive(Clone, Debug, Args)]
@@ -45,6 +45,7 @@ pub fn recover(args: &RecoverArgs) -> Result<(), String> {
     let config = Config::inspect(&Request::file(&args.zoo_cfg)).map_err(|error| unreadable(error.to_string()))?;
     let settings = ensemble_settings(&config)
         .ok_or_else(|| at(&args.zoo_cfg)("this is a lone server, which has no quorum to lose [RK6003]"))?;
+    check_directories(&config)?;
     let disk = Disk::find(&config.journal.data_dir, &config.journal.data_log_dir).map_err(unreadable)?;
     if disk.is_locked() {
         return Err(at(&disk.data_dir)("a server is running on this directory; stop it first [RK6002]"));

@@ -11,6 +11,7 @@ use super::chores::{self, Chores};
 use super::files::DataDirs;
 use super::helper::Helper;
 use super::journal_thread::JournalThread;
+use super::lost::Writing;
 use super::snapshot_check;
 use super::wake::Wake;
 use crate::base::Zxid;
@@ -25,6 +26,7 @@ pub struct DiskSettings {
     pub force_sync: bool,
     /// A journal write that takes longer causes a warning (`fsync.warningthresholdms`).
     pub slow_write: Duration,
+    pub writing: Arc<Writing>,
 }
 
 /// The longest time of a write on a good disk.
@@ -34,6 +36,7 @@ const PATIENCE: Duration = Duration::from_micros(250);
 pub struct DiskPort {
     journal: JournalThread,
     chores: Chores,
+    writing: Arc<Writing>,
     /// Reads snapshots back.
     checks: Helper<Zxid, DiskNews>,
     /// Reads the whole state again, when a member needs another one than it has in memory.
@@ -61,6 +64,7 @@ impl DiskPort {
             chores: chores::start(settings.clone(), journal.pace(), executor.clone())?,
             checks: snapshot_check::start(settings.dirs, executor.clone())?,
             journal,
+            writing: settings.writing,
             handed_over: 0,
             preparing: 0,
             writing_since: None,
@@ -69,6 +73,7 @@ impl DiskPort {
 
     /// Hands an effect to the thread that carries it out.
     pub fn submit(&mut self, effect: DiskEffect) {
+        self.writing.on_effect(&effect);
         match effect {
             DiskEffect::WriteBatch(batch) => {
                 self.writing_since = Some(Instant::now());
@@ -142,7 +147,8 @@ mod tests {
         let file = dirs.segment_path(SEGMENT);
         std::fs::create_dir_all(file.parent().unwrap()).unwrap();
         std::fs::write(&file, vec![0; blocks * limits::BLOCK_BYTES]).unwrap();
-        let settings = DiskSettings { dirs, force_sync: true, slow_write: Duration::from_secs(60) };
+        let settings =
+            DiskSettings { dirs, force_sync: true, slow_write: Duration::from_secs(60), writing: Arc::default() };
         (DiskPort::start(settings, &Wake::new().unwrap()).unwrap(), file)
     }
 

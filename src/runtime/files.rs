@@ -1,9 +1,10 @@
 //! The files of a server: their names, the lock on the data directory, and reading the data at the start.
 //!
 //! ```text
-//!   <dataDir>/ringkeeper/lock                    held by the running server, with its pid in it
+//!   <dataDir>/ringkeeper/lock                    locked by the running server, as its folder is; has its pid
 //!   <dataDir>/ringkeeper/snapshot.<16 hex>       the state at that zxid
 //!   <dataDir>/ringkeeper/has-journal             the path of the newest segment; see `journal_note.rs`
+//!   <dataDir>/ringkeeper/apache-zxid             where Apache's left-over files end; see `convert/beside.rs`
 //!   <dataLogDir>/ringkeeper/journal.<16 hex>     a segment
 //!   .../<name>.damaged                           could not be read, its data came from other members; never read
 //!   .../.tmp-*                                   unfinished; removed at the next start
@@ -22,6 +23,7 @@ use crate::journal::SegmentId;
 pub(super) use crate::storage::durable::private;
 use crate::storage::durable::{self, TEMPORARY_PREFIX};
 pub use crate::storage::durable::{create_durably, sync_directory};
+use crate::storage::layout::{OURS, is_same_directory, lock_folder};
 
 /// The two directories of a server.
 #[derive(Clone, Debug)]
@@ -66,14 +68,13 @@ impl std::fmt::Display for LockError {
 
 impl std::error::Error for LockError {}
 
-const FOLDER: &str = "ringkeeper";
 const SNAPSHOT_PREFIX: &str = "snapshot.";
 const JOURNAL_PREFIX: &str = "journal.";
 
 impl DataDirs {
     /// `data_log_dir` may be the same directory.
     pub fn new(data_dir: &Path, data_log_dir: &Path) -> DataDirs {
-        DataDirs { snapshots: data_dir.join(FOLDER), journal: data_log_dir.join(FOLDER) }
+        DataDirs { snapshots: data_dir.join(OURS), journal: data_log_dir.join(OURS) }
     }
 
     /// Creates missing folders, takes the lock, and removes unfinished files of an earlier run.
@@ -81,10 +82,10 @@ impl DataDirs {
         for folder in [&self.snapshots, &self.journal] {
             create_durably(folder).map_err(|error| LockError::Io { path: folder.clone(), error })?;
         }
-        let mut files = vec![take_lock(&self.snapshots)?];
-        if self.journal != self.snapshots {
+        let mut files = Vec::from(take_lock(&self.snapshots)?);
+        if !is_same_directory(&self.journal, &self.snapshots) {
             // Two servers may share dataLogDir by mistake even with different dataDirs.
-            files.push(take_lock(&self.journal)?);
+            files.extend(take_lock(&self.journal)?);
         }
         for folder in [&self.snapshots, &self.journal] {
             // An earlier run may have renamed files without syncing the folder. These names must be durable before the
@@ -200,18 +201,20 @@ impl DataDirs {
     }
 }
 
-fn take_lock(folder: &Path) -> Result<File, LockError> {
+/// Locks the folder, and its file `lock`: release 0.1 knows only that, and it works also where folders cannot be locked.
+fn take_lock(folder: &Path) -> Result<[File; 2], LockError> {
     let path = folder.join("lock");
     let say = |error| LockError::Io { path: path.clone(), error };
+    let taken = || LockError::Taken {
+        directory: folder.parent().unwrap_or(folder).to_path_buf(),
+        pid: fs::read_to_string(&path).ok().and_then(|holder| holder.trim().parse().ok()),
+    };
+    let locked =
+        lock_folder(folder).map_err(|error| LockError::Io { path: folder.into(), error })?.ok_or_else(taken)?;
     let mut file = private().read(true).truncate(false).open(&path).map_err(say)?;
     match flock(&file, FlockOperation::NonBlockingLockExclusive) {
         Ok(()) => {}
-        Err(rustix::io::Errno::WOULDBLOCK) => {
-            let mut holder = String::new();
-            let _ = file.read_to_string(&mut holder);
-            let directory = folder.parent().unwrap_or(folder).to_path_buf();
-            return Err(LockError::Taken { directory, pid: holder.trim().parse().ok() });
-        }
+        Err(rustix::io::Errno::WOULDBLOCK) => return Err(taken()),
         Err(error) => return Err(say(error.into())),
     }
     let told = file.set_len(0).and_then(|()| file.rewind()).and_then(|()| writeln!(file, "{}", std::process::id()));
@@ -219,7 +222,7 @@ fn take_lock(folder: &Path) -> Result<File, LockError> {
     if let Err(error) = told {
         tracing::warn!(code = "RK2106", %error, "cannot write the pid into the lock file");
     }
-    Ok(file)
+    Ok([locked, file])
 }
 
 fn remove_unfinished(folder: &Path) -> io::Result<()> {

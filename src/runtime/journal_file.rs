@@ -55,6 +55,10 @@ impl JournalFile {
         self.segment
     }
 
+    pub fn file(&self) -> &File {
+        &self.file
+    }
+
     /// Writes `bytes` at `offset`, both in whole blocks. On return they are durable.
     pub fn write(&mut self, offset: u64, bytes: &[u8]) -> io::Result<()> {
         assert!(offset.is_multiple_of(limits::BLOCK_BYTES as u64) && bytes.len().is_multiple_of(limits::BLOCK_BYTES));

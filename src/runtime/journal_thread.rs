@@ -114,7 +114,9 @@ impl Writer {
         if self.open.as_ref().is_none_or(|file| file.segment() != segment) {
             let path = self.settings.dirs.segment_path(segment);
             let file = JournalFile::open(segment, &path, self.settings.force_sync, self.open.is_none());
-            self.open = Some(file.map_err(|error| self.say("open", segment, &error))?);
+            let file = file.map_err(|error| self.say("open", segment, &error))?;
+            self.settings.writing.on_opened(segment, file.file());
+            self.open = Some(file);
         }
         Ok(self.open.as_mut().expect("opened above"))
     }

@@ -20,6 +20,8 @@
 //! All these threads but the journal's are a `Helper` (helper.rs). The types that threads share (wake.rs, mailbox.rs,
 //! news.rs, queue.rs, stop.rs) take their locks and atomics from sync.rs, so that `tests/loom` can replace them.
 //!
+//! directories.rs decides whether a server may start on its directories, and lost.rs notices when they vanish under it.
+//!
 //! Does not know: what a request, a znode or a session is.
 
 mod accept;
@@ -29,6 +31,7 @@ mod chance;
 mod chores;
 mod clock;
 mod descriptors;
+mod directories;
 mod disk;
 mod driver;
 mod engine;
@@ -48,6 +51,7 @@ mod keyring;
 mod lists;
 mod log;
 mod logins;
+mod lost;
 mod machines;
 mod mailbox;
 mod net;
@@ -78,6 +82,7 @@ pub use accept::{Admission, NoLimits, Refusal, Speech};
 pub use chance::nonces;
 pub use clock::now;
 pub use descriptors::make_room;
+pub use directories::check_directories;
 pub use engine::Buffers;
 pub use ensemble::{ensemble_settings, peer_setup};
 pub use epochs::{read as read_epochs, write as write_epoch};

@@ -24,6 +24,7 @@ use super::gssapi::Acceptor as KerberosAcceptor;
 use super::host::Board;
 use super::keyring::Keyring;
 use super::logins;
+use super::lost::Watch;
 use super::machines::{ReplicaMachine, ShardMachine};
 use super::mailbox::mailbox;
 use super::net::Net;
@@ -206,7 +207,8 @@ const STOP_MS: u64 = 15_000;
 /// How long executors have to close their sockets after that.
 const ABANDON_MS: u64 = 1_000;
 
-/// Runs a server until SIGINT, SIGTERM or a fault. Call it from the first thread, before any other exists.
+/// Runs a server until SIGINT, SIGTERM or a fault. Call it from the first thread, before any other exists. The
+/// directories stay locked until the process ends.
 ///
 /// `boot` reads the data and makes the machines; `connect` is given the ways to them; `ready` is told the addresses,
 /// and what the executors got, once clients are served.
@@ -220,6 +222,8 @@ pub fn serve<S: ShardMachine, R: ReplicaMachine>(
     let descriptors = descriptors::make_room();
     let dirs = DataDirs::new(&setup.data_dir, &setup.data_log_dir);
     let lock = dirs.lock().map_err(ServeError::Lock)?;
+    let cannot_start = |error: io::Error| ServeError::Start(error.to_string());
+    let watch = Watch::new(&dirs).map_err(cannot_start)?;
     let mut listeners = Vec::new();
     for &(address, speech) in &setup.listen {
         let listener = listen(address, setup.backlog, setup.keepalive);
@@ -238,11 +242,14 @@ pub fn serve<S: ShardMachine, R: ReplicaMachine>(
         );
     }
     let booted = boot(&dirs, clock::now())?;
-    let disk =
-        DiskSettings { dirs, force_sync: setup.force_sync, slow_write: Duration::from_millis(setup.slow_write_ms) };
-    let plan = Plan::draw(&setup, booted, listeners, peer_listeners, disk, descriptors)
-        .map_err(|error| ServeError::Start(error.to_string()))?;
+    // A write may be under way however this function ends. No other server may have the directories until the last thread of
+    // this process is gone.
+    std::mem::forget(lock);
+    let slow_write = Duration::from_millis(setup.slow_write_ms);
+    let disk = DiskSettings { dirs, force_sync: setup.force_sync, slow_write, writing: watch.writing() };
+    let plan = Plan::draw(&setup, booted, listeners, peer_listeners, disk, descriptors).map_err(cannot_start)?;
     let stop = plan.stop.clone();
+    let watching = watch.start(stop.clone()).map_err(cannot_start)?;
     let replica = plan.seats.iter().find_map(|seat| seat.replica.as_ref()).expect("one place hosts the replica");
     let shards = plan.seats.iter().filter_map(|seat| seat.shard.as_ref());
     connect(replica.errands.courier(), shards.map(|shard| shard.errands.courier()).collect());
@@ -253,14 +260,13 @@ pub fn serve<S: ShardMachine, R: ReplicaMachine>(
     });
     if matches!(ended, Err(ServeError::StopTimedOut | ServeError::StopInterrupted)) {
         abandon(&stop, &threads);
-        // A write may still land. No other server may have the directory until the last thread of this one is gone.
-        std::mem::forget(lock);
         return ended;
     }
     for thread in threads {
         let _ = thread.join();
     }
-    ended
+    watching.finish();
+    ended.and_then(|()| stop.why().map_or(Ok(()), |why| Err(ServeError::Halted(why))))
 }
 
 /// Ends the executors without a wait for the disk. They close their sockets, which the kernel would keep open for as

@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex};
 
 use super::accept::{Admission, Refusal, Speech, ipv6_exists};
 use super::audit::Trail;
+use super::directories::Found;
 use super::ensemble::{ensemble_settings, peer_setup};
 use super::epochs;
 use super::files::DataDirs;
@@ -36,12 +37,13 @@ pub fn standalone(config: &Config, placement: &Placement, source: Source) -> Res
     let reloader = Reloader::new(source, config, placement.shard_count() as u16)
         .map_err(|error| ServeError::Start(format!("cannot take signals: {error}")))?;
     find_directories(config)?;
+    let found = Found::in_directories(config).map_err(ServeError::Boot)?;
     if !config.audit.is_on {
-        return run(config, placement, reloader, None);
+        return run(config, placement, reloader, &found, None);
     }
     let file = config.journal.data_dir.join("zookeeper_audit.log");
     let trail = Trail::open(&config.audit, &file, user_name()).map_err(ServeError::Start)?;
-    let ended = run(config, placement, reloader, Some(&trail));
+    let ended = run(config, placement, reloader, &found, Some(&trail));
     trail.on_stopped();
     ended
 }
@@ -50,6 +52,7 @@ fn run(
     config: &Config,
     placement: &Placement,
     reloader: Reloader,
+    found: &Found,
     trail: Option<&Arc<Trail>>,
 ) -> Result<(), ServeError> {
     let shard_count = placement.shard_count() as u16;
@@ -103,7 +106,8 @@ fn run(
                     tracing::warn!(code = "RK1302", %error, "no thread for it: certificates stay as they were at the start");
                 }
             }
-            let mut booted = boot(dirs, config, kerberos.as_deref(), shard_count, now).map_err(ServeError::Boot)?;
+            let mut booted =
+                boot(dirs, found, config, kerberos.as_deref(), shard_count, now).map_err(ServeError::Boot)?;
             // The first client may come before the first tick.
             booted.replica.on_host(first.facts());
             Ok(booted)
@@ -189,6 +193,7 @@ fn addresses(config: &Config) -> Vec<(SocketAddr, Speech)> {
 
 fn boot(
     dirs: &DataDirs,
+    found: &Found,
     config: &Config,
     kerberos: Option<&KerberosAcceptor>,
     shard_count: u16,
@@ -200,6 +205,10 @@ fn boot(
     {
         ensemble.empty_disk = EmptyDisk::IsNew;
     }
+    if let Some(ensemble) = settings.ensemble.as_mut().filter(|_| found.is_not_new()) {
+        ensemble.empty_disk = EmptyDisk::IsNotNew;
+    }
+    found.settle();
     let media = Timed { dirs, snapshot_read: Cell::new(false), snapshot_done: Cell::new(None) };
     let mut booted = replica::boot(&media, settings, chance::seed(), now).map_err(|error| error.to_string())?;
     booted.replica.on_started(&media.times(now.mono, booted.replayed));

@@ -3,3 +3,4 @@
 //! Does not know: what is in a snapshot or a segment.
 
 pub mod durable;
+pub mod layout;

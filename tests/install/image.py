@@ -110,7 +110,11 @@ def a_mounted_configuration_wins_and_apaches_volume_is_taken_over():
             client.set("/old", written)
         stop("heir")
     shutil.copytree(release.only("data/version-2.imported-*", folder), folder / "data/version-2")
-    expect("RK2303" in podman("run", "--rm", *flags, image(), fails=True), "it chose between two histories")
+    start("heir", "-p2184:2999", *flags, ZOO_PORT_NUMBER=2000)
+    healthy("heir")
+    with connected("127.0.0.1:2184") as client:
+        expect(client.get("/old")[0] == b"newest", "Apache's old files count again")
+    stop("heir")
 
 
 def three_pods_are_killed_emptied_and_rolled():

@@ -86,6 +86,7 @@ STEPS = [
     Step("simulation", [DEFAULT], tests=["simulation"], arguments=["--nocapture"], environment=seeds("RINGKEEPER_SEEDS")),
     suite("crash", DEFAULT, "bash tests/crash/run.sh --rounds 20", "tools"),
     suite("formats", DEFAULT, "python3 tests/install/formats.py", "tools venv"),
+    suite("folders", DEFAULT, "python3 tests/install/folders.py", "tools debian venv"),
     Step("unit", BOTH, tests=[cargo.UNIT]),
     suite("convert", DEFAULT, "bash tests/convert/run.sh", "debian"),
     Step("seeds", [QUICK], tests=["simulation", "cluster_simulation"], arguments=["no_seed_breaks_a_promise"],

@@ -43,7 +43,7 @@ impl From<ConfigError> for Refusal {
 
 impl From<ConvertError> for Refusal {
     fn from(error: ConvertError) -> Refusal {
-        Refusal { text: format!("{error} [{}]", error.code()), exit_code: 3 }
+        Refusal { text: super::coded(&error, error.code()), exit_code: 3 }
     }
 }
 

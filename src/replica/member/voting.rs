@@ -7,7 +7,7 @@ use crate::base::{Instant, ServerId};
 use crate::journal::Durable;
 use crate::mail::Service;
 use crate::mail::metrics::Basic;
-use crate::replica::{EnsembleSettings, PeerEffect};
+use crate::replica::{EmptyDisk, EnsembleSettings, PeerEffect};
 use crate::zab::{Election, ElectionEffect, Mesh, MeshEffect, View};
 
 use super::absences::Absences;
@@ -55,7 +55,9 @@ impl Member {
     pub fn look(&mut self, last: Option<&Durable>, now: Instant) {
         self.voting.since = now;
         self.voting.mesh.set_looking(true);
-        let current = self.epochs.current;
+        // Nothing in epoch 0 is what a new server says, and empty voters would found an ensemble on that word.
+        let is_not_new = last.is_none() && self.settings.empty_disk == EmptyDisk::IsNotNew;
+        let current = self.epochs.current.max(is_not_new.into());
         let is_newcomer = self.is_newcomer && self.settings.view.is_voter(self.settings.me);
         if last.is_some() && is_newcomer {
             tracing::info!(

@@ -1,0 +1,146 @@
+//! Judges Apache's files in the directories of a server of ours: are they left over, or do they have writes that ours lack?
+//!
+//! Files that were once found to be left over are noted by their last zxid, in `ringkeeper/apache-zxid`. They stay old whatever
+//! becomes of our history, until Apache writes again. Without the note, the two histories are compared.
+
+use std::fs;
+use std::io;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use super::{ConvertError, each_apache_transaction, files, tree_rules};
+use crate::base::Zxid;
+use crate::replica::{BootMedia, Inventory, rebuild};
+use crate::storage::durable;
+use crate::storage::layout::{APACHE, Contents, OURS};
+
+const NOTE: &str = "apache-zxid";
+
+/// What Apache's files are to ours. A zxid is their last.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Beside {
+    Nothing,
+    /// We have no history.
+    Alone(Zxid),
+    Older(Zxid),
+    Newer(Zxid),
+    /// Our history cannot be read, so it is neither served nor voted with.
+    Unknown,
+}
+
+/// Where Apache's history ends.
+struct End {
+    zxid: Zxid,
+    /// When Apache logged its last transaction, in milliseconds. Copying changes the file's time, and a leader's clock may be
+    /// wrong, so this is the earlier of the two.
+    logged_at: Option<i64>,
+}
+
+/// `media` reads our files. It is used only if their names do not decide.
+pub(crate) fn judge(data_dir: &Path, data_log_dir: &Path, media: Option<&dyn BootMedia>) -> Beside {
+    let Some(end) = End::find(data_dir, data_log_dir) else { return Beside::Nothing };
+    let folders = [data_dir.join(OURS), data_log_dir.join(OURS)];
+    let Ok(snapshots) = files::numbered(&folders[0], "snapshot") else { return Beside::Unknown };
+    let has_journal = Contents::of(&folders[1]).journal;
+    let replayed = || {
+        let media = media?;
+        Some(rebuild(media, &Inventory::take(media).ok()?, tree_rules(), None, 1, |_, _| {}).ok()?.state.zxid)
+    };
+    let newest = match snapshots.iter().rfind(|(_, path)| path.extension().is_none_or(|end| end != "damaged")) {
+        Some((zxid, _)) => Zxid(*zxid),
+        None if !has_journal => return Beside::Alone(end.zxid),
+        None => match replayed() {
+            Some(Zxid::ZERO) => return Beside::Alone(end.zxid),
+            Some(last) => last,
+            None => return Beside::Unknown,
+        },
+    };
+    let noted = noted(data_dir);
+    if noted == Some(end.zxid) {
+        return Beside::Older(end.zxid);
+    }
+    // Both may have gone on from one state. Then the higher zxid says nothing.
+    if end.logged_at.is_some_and(|at| noted.is_some_and(|noted| noted < end.zxid) || at > last_written(&folders)) {
+        return Beside::Newer(end.zxid);
+    }
+    // A leader of a later epoch has judged what Apache had logged, and may have cut it.
+    let epoch = fs::read_to_string(folders[0].join("currentEpoch")).ok().and_then(|text| text.trim().parse().ok());
+    if let Some(noted) = noted.filter(|noted| *noted > end.zxid) {
+        return Beside::Older(noted);
+    } else if newest >= end.zxid || epoch > Some(end.zxid.epoch()) {
+        return Beside::Older(end.zxid);
+    }
+    match if has_journal { replayed() } else { Some(newest) } {
+        Some(last) if last >= end.zxid => Beside::Older(end.zxid),
+        Some(_) => Beside::Newer(end.zxid),
+        None => Beside::Unknown,
+    }
+}
+
+/// What to tell the operator about [`Beside::Newer`].
+pub(crate) fn newer_text(data_dir: &Path, zxid: Zxid) -> String {
+    format!(
+        "Apache ZooKeeper's data in {} goes up to zxid {zxid}, and has writes that this server's data lacks. To keep \
+         Apache's, move the folder {OURS} away; to keep this server's, move {APACHE} away; in dataLogDir too [RK1604]",
+        data_dir.display()
+    )
+}
+
+/// Notes that Apache's files up to `zxid` are left over.
+pub(crate) fn note_as_old(data_dir: &Path, zxid: Zxid) -> io::Result<()> {
+    if noted(data_dir) == Some(zxid) {
+        return Ok(());
+    }
+    durable::replace(&note_path(data_dir), format!("{:016x}\n", zxid.0).as_bytes())
+}
+
+fn note_path(data_dir: &Path) -> PathBuf {
+    data_dir.join(OURS).join(NOTE)
+}
+
+fn noted(data_dir: &Path) -> Option<Zxid> {
+    let text = fs::read_to_string(note_path(data_dir)).ok()?;
+    i64::from_str_radix(text.strip_suffix('\n')?, 16).ok().map(Zxid)
+}
+
+/// When a snapshot or segment of ours was last changed.
+fn last_written(folders: &[PathBuf; 2]) -> i64 {
+    let all = folders.iter().zip(["snapshot", "journal"]).flat_map(|(folder, kind)| files::numbered(folder, kind));
+    all.flatten().filter_map(|(_, file)| changed_at(&file)).max().unwrap_or(i64::MAX)
+}
+
+fn changed_at(file: &Path) -> Option<i64> {
+    file.metadata().ok().map(|found| found.mtime().saturating_mul(1000).saturating_add(found.mtime_nsec() / 1_000_000))
+}
+
+impl End {
+    /// Looks for all kinds of files in both directories, which may be swapped.
+    fn find(data_dir: &Path, data_log_dir: &Path) -> Option<End> {
+        let folders = [data_dir.join(APACHE), data_log_dir.join(APACHE)];
+        let list = |kind| {
+            let found = folders.iter().flat_map(|folder| files::numbered(folder, kind));
+            let mut found: Vec<_> = found.flatten().collect();
+            found.sort();
+            found
+        };
+        let (snapshots, logs) = (list("snapshot"), list("log"));
+        // A folder that this user may not list is not known to be empty.
+        let is_used = |folder: &PathBuf| folder.is_dir() && (folder.read_dir().is_err() || Contents::of(folder).epochs);
+        if snapshots.is_empty() && logs.is_empty() && !folders.iter().any(is_used) {
+            return None;
+        }
+        let of_snapshots = snapshots.last().map_or(Zxid::ZERO, |(zxid, _)| Zxid(*zxid));
+        let logged = logs.iter().rev().find_map(|(first, log)| End::of_log(Zxid(*first), log));
+        Some(logged.filter(|end| end.zxid >= of_snapshots).unwrap_or(End { zxid: of_snapshots, logged_at: None }))
+    }
+
+    fn of_log(first: Zxid, log: &Path) -> Option<End> {
+        let mut last = None;
+        let read = each_apache_transaction(log, |entry| last = Some((entry.header.zxid, entry.header.time.0)));
+        match (last, read) {
+            (Some((zxid, time)), _) => Some(End { zxid, logged_at: changed_at(log).map(|at| at.min(time)) }),
+            (None, Err(ConvertError::Io { .. })) => Some(End { zxid: first, logged_at: None }),
+            (None, _) => None,
+        }
+    }
+}

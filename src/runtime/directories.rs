@@ -1,0 +1,117 @@
+//! Decides whether a server may start on its directories, before anything in them is created or changed.
+
+use std::path::PathBuf;
+
+use super::files::{DataDirs, plain_words};
+use super::lost;
+use crate::base::Zxid;
+use crate::config::Config;
+use crate::convert::beside::{self, Beside};
+use crate::storage::layout::{self, Contents};
+
+/// What was found in the directories of a server that may start.
+pub(super) struct Found {
+    data_dir: PathBuf,
+    apache: Beside,
+    /// There is a snapshot, and the journal if there was one.
+    has_data: bool,
+    /// Left by a server whose data vanished.
+    marks: Vec<PathBuf>,
+}
+
+/// Errors: why a server would not start on its directories, and what to do. The text ends with its code.
+pub fn check_directories(config: &Config) -> Result<(), String> {
+    Found::in_directories(config).map(drop)
+}
+
+impl Found {
+    pub fn in_directories(config: &Config) -> Result<Found, String> {
+        let (data_dir, log_dir) = (&config.journal.data_dir, &config.journal.data_log_dir);
+        let dirs = DataDirs::new(data_dir, log_dir);
+        layout::check_roles(data_dir, log_dir)?;
+        layout::check_depth(data_dir, log_dir)?;
+        refuse_journal_left_behind(&dirs)?;
+        let found = Found {
+            data_dir: data_dir.clone(),
+            apache: beside::judge(data_dir, log_dir, Some(&dirs)),
+            has_data: Contents::of(dirs.snapshot_folder()).snapshots
+                && (Contents::of(dirs.journal_folder()).journal || matches!(dirs.noted_segment(), Ok(None))),
+            marks: lost::marks(&dirs),
+        };
+        let is_alone = config.ensemble.is_none();
+        match (found.apache, found.marks.first()) {
+            (Beside::Newer(zxid), _) => Err(beside::newer_text(data_dir, zxid)),
+            (Beside::Alone(_), _) if is_alone => Err(format!(
+                "the data in {0} is Apache ZooKeeper's, and must be converted first: run `ringkeeper import {0} \
+                 --apache-log-dir {1} --data-dir {0} --data-log-dir {1}` [RK1603]",
+                data_dir.display(),
+                log_dir.display()
+            )),
+            // Whoever checks a configuration need not be allowed to read the data.
+            (_, Some(mark)) if is_alone && !found.has_data && !is_closed(&dirs) => Err(format!(
+                "data vanished under a running server, and is still missing. Put it back, or import a backup. \
+                 To go on without it, delete {} [RK2013]",
+                mark.display()
+            )),
+            _ => Ok(found),
+        }
+    }
+
+    /// Whether this server has had data before, even if it has none of its own now.
+    pub fn is_not_new(&self) -> bool {
+        matches!(self.apache, Beside::Alone(_)) || !self.marks.is_empty()
+    }
+
+    /// Tells the operator, and notes what the next start has to know. The directories are locked.
+    pub fn settle(&self) {
+        match self.apache {
+            Beside::Alone(zxid) => {
+                tracing::warn!(
+                    code = "RK1602",
+                    "the data here is Apache ZooKeeper's: this member does not vote, and waits for a leader to send it the \
+                     data. If no leader is left, stop it, move the folder ringkeeper away, and run `ringkeeper import`"
+                );
+                self.note_as_old(zxid);
+            }
+            Beside::Older(zxid) => {
+                tracing::info!(%zxid, "Apache's files in version-2 are left over, and are not used");
+                self.note_as_old(zxid);
+            }
+            Beside::Nothing | Beside::Newer(_) | Beside::Unknown => {}
+        }
+        for mark in &self.marks {
+            let what = match self.has_data {
+                true => "there is data again. If it is from a copy, the writes since the copy are not in it",
+                false => "this member does not vote until a leader has sent it the data",
+            };
+            tracing::warn!(code = "RK2013", mark = %mark.display(), "data vanished under an earlier run; {what}");
+            if self.has_data {
+                lost::remove_mark(mark);
+            }
+        }
+    }
+
+    fn note_as_old(&self, zxid: Zxid) {
+        if let Err(error) = beside::note_as_old(&self.data_dir, zxid) {
+            tracing::warn!(code = "RK2106", "cannot write the file apache-zxid: {}", plain_words(&error));
+        }
+    }
+}
+
+fn is_closed(dirs: &DataDirs) -> bool {
+    dirs.snapshot_folder().read_dir().is_err_and(|error| error.kind() == std::io::ErrorKind::PermissionDenied)
+}
+
+/// Errors: `dataLogDir` was dropped or changed, and the journal is still where it was.
+fn refuse_journal_left_behind(dirs: &DataDirs) -> Result<(), String> {
+    let noted = dirs.noted_segment().ok().flatten();
+    match noted.as_ref().and_then(|segment| segment.parent()) {
+        Some(former) if Contents::of(former).journal && !Contents::of(dirs.journal_folder()).journal => Err(format!(
+            "the journal is in {0}, and not in {1}: name its directory as dataLogDir, or move the files {0}/journal.* \
+             to {1} [RK2010]",
+            former.display(),
+            dirs.journal_folder().display()
+        )),
+        _ => Ok(()),
+    }
+}

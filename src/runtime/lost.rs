@@ -1,0 +1,189 @@
+//! Notices when the files of a running server are deleted, moved or replaced.
+//!
+//! Writes to an open file succeed even when it has no name any more, so the journal cannot tell. A thread compares what is open
+//! with what the names lead to. If they differ it stops the server, and leaves a mark for the next start: `ringkeeper.lost` beside
+//! the folder. If the directory is gone as well, the mark lies higher up, so that the directory can be moved back.
+
+use std::fs::{self, File};
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use super::files::{DataDirs, plain_words};
+use super::stop::Stop;
+use crate::journal::{DiskEffect, SegmentId};
+use crate::storage::durable::{self, Draft};
+use crate::storage::layout::{Contents, is_same_file};
+
+const INTERVAL: Duration = Duration::from_millis(250);
+
+/// How long the end of a server waits for the last look, and for the mark.
+const PATIENCE: Duration = Duration::from_secs(5);
+
+/// No segment has this number.
+const NO_SEGMENT: u64 = u64::MAX;
+
+/// The segment that is being written.
+#[derive(Debug, Default)]
+pub struct Writing {
+    /// Where the last batch went, unless the replica has given that segment up since. An executor sets it, so it has no lock.
+    wanted: AtomicU64,
+    opened: Mutex<Option<Arc<Opened>>>,
+}
+
+#[derive(Debug)]
+struct Opened {
+    segment: SegmentId,
+    file: File,
+    bytes: u64,
+}
+
+impl Writing {
+    /// To be called before the effect is carried out.
+    pub fn on_effect(&self, effect: &DiskEffect) {
+        match effect {
+            DiskEffect::WriteBatch(batch) => self.wanted.store(batch.segment.0, SeqCst),
+            DiskEffect::DeleteSegment(old)
+            | DiskEffect::SetAsideSegment(old)
+            | DiskEffect::PrepareSegment { recycle: Some(old), .. } => {
+                let _ = self.wanted.compare_exchange(old.0, NO_SEGMENT, SeqCst, SeqCst);
+            }
+            _ => {}
+        }
+    }
+
+    /// The journal's thread has opened a segment. Without a descriptor to spare, only the folders are watched.
+    pub fn on_opened(&self, segment: SegmentId, file: &File) {
+        let opened = file.try_clone().and_then(|file| Ok(Opened { segment, bytes: file.metadata()?.len(), file }));
+        *self.opened.lock().unwrap_or_else(PoisonError::into_inner) = opened.ok().map(Arc::new);
+    }
+
+    fn loss(&self, dirs: &DataDirs) -> Option<String> {
+        let opened = self.opened.lock().unwrap_or_else(PoisonError::into_inner).clone()?;
+        let path = dirs.segment_path(opened.segment);
+        let is_cut = || opened.file.metadata().is_ok_and(|now| now.len() < opened.bytes);
+        let loss = fate(&opened.file, &path).or_else(|| is_cut().then(|| format!("{} was cut short", path.display())));
+        // Asked last: the server gives a segment up before it touches the file.
+        loss.filter(|_| self.wanted.load(SeqCst) == opened.segment.0)
+    }
+}
+
+/// What has become of the name of an open file or folder; `None` if nothing, or if that cannot be told.
+fn fate(opened: &File, path: &Path) -> Option<String> {
+    let what = match path.metadata() {
+        Ok(named) if is_same_file(&opened.metadata().ok()?, &named) => return None,
+        Ok(_) => "was replaced",
+        Err(error) => match error.kind() {
+            ErrorKind::NotFound | ErrorKind::NotADirectory | ErrorKind::StaleNetworkFileHandle => "is gone",
+            _ => return None,
+        },
+    };
+    Some(format!("{} {what}", path.display()))
+}
+
+/// The folders as they were when the server locked them.
+pub struct Watch {
+    dirs: DataDirs,
+    folders: [File; 2],
+    writing: Arc<Writing>,
+}
+
+/// The handle of the thread.
+pub struct Watching {
+    ending: mpsc::Sender<()>,
+    ended: mpsc::Receiver<()>,
+}
+
+impl Watch {
+    pub fn new(dirs: &DataDirs) -> io::Result<Watch> {
+        let folders = [File::open(dirs.snapshot_folder())?, File::open(dirs.journal_folder())?];
+        Ok(Watch { dirs: dirs.clone(), folders, writing: Arc::default() })
+    }
+
+    pub fn writing(&self) -> Arc<Writing> {
+        self.writing.clone()
+    }
+
+    pub fn start(self, stop: Arc<Stop>) -> io::Result<Watching> {
+        let ((ending, is_ending), (has_ended, ended)) = (mpsc::channel(), mpsc::channel());
+        std::thread::Builder::new().name("data-watch".into()).spawn(move || {
+            let _until_the_end = has_ended;
+            loop {
+                let is_last = is_ending.recv_timeout(INTERVAL) != Err(RecvTimeoutError::Timeout);
+                if let Some((folder, what)) = self.loss() {
+                    let why = format!("{what} under the running server, so its writes would not be found again");
+                    // If the server has halted for another reason, this is the cause.
+                    tracing::error!(code = "RK2012", "{why}");
+                    stop.halt(format!("{why}. Put the files back, or restore a backup [RK2012]"));
+                    return leave_mark(folder, &why);
+                } else if is_last {
+                    return;
+                }
+            }
+        })?;
+        Ok(Watching { ending, ended })
+    }
+
+    /// The folder that has lost something, and what.
+    fn loss(&self) -> Option<(&Path, String)> {
+        let (snapshots, journal) = (self.dirs.snapshot_folder(), self.dirs.journal_folder());
+        let is_emptied = || {
+            let found = || Contents::of(snapshots);
+            matches!(snapshots.join("lock").try_exists(), Ok(false))
+                && snapshots.read_dir().is_ok()
+                && !found().snapshots
+        };
+        let of_snapshots = fate(&self.folders[0], snapshots)
+            .or_else(|| is_emptied().then(|| format!("{} was emptied", snapshots.display())));
+        let of_journal = || fate(&self.folders[1], journal).or_else(|| self.writing.loss(&self.dirs));
+        of_snapshots.map(|what| (snapshots, what)).or_else(|| Some((journal, of_journal()?)))
+    }
+}
+
+impl Watching {
+    /// Looks once more: the server may have ended because of the loss, or right after it.
+    pub fn finish(self) {
+        drop(self.ending);
+        let _ = self.ended.recv_timeout(PATIENCE);
+    }
+}
+
+/// Where the mark of a folder may lie, the nearest place first: `/a/b/ringkeeper.lost`, `/a/b.ringkeeper.lost`, and so on.
+fn places(folder: &Path) -> Vec<PathBuf> {
+    let folder = std::path::absolute(folder).unwrap_or_default();
+    let place = |above: &Path| {
+        let below = folder.strip_prefix(above).unwrap_or(&folder).to_string_lossy().replace('/', ".");
+        above.join(format!("{below}.lost"))
+    };
+    folder.ancestors().skip(1).map(place).collect()
+}
+
+fn leave_mark(folder: &Path, why: &str) {
+    let Some(mark) = places(folder).into_iter().find(|mark| mark.parent().is_some_and(Path::is_dir)) else { return };
+    // Others may write to a folder that high, so no existing file is opened. On a full disk an empty mark has to do.
+    let mut new = durable::private();
+    new.create_new(true);
+    let draft = Draft::open(&mark, durable::temporary(&mark), &new);
+    let left = draft.and_then(|draft| draft.finish_with(format!("{why}\n").as_bytes()));
+    if let Err(error) = left.or_else(|error| new.open(&mark).map(drop).map_err(|_| error)) {
+        let (mark, error) = (mark.display(), plain_words(&error));
+        tracing::error!(code = "RK2012", "cannot write {mark}, so the next start may serve an empty tree: {error}");
+    }
+}
+
+/// The marks that earlier runs have left for these directories.
+pub fn marks(dirs: &DataDirs) -> Vec<PathBuf> {
+    let mut marks = [places(dirs.snapshot_folder()), places(dirs.journal_folder())].concat();
+    marks.retain(|mark| mark.is_file());
+    marks.sort();
+    marks.dedup();
+    marks
+}
+
+pub fn remove_mark(mark: &Path) {
+    // If it stays, the next start warns again.
+    let _ = fs::remove_file(mark);
+}

@@ -1,0 +1,135 @@
+//! Tells the directories of a server apart by what is in them, not by their names. Nothing here writes.
+//!
+//! A folder that cannot be listed counts as one without files: whoever goes on to use it gets the error.
+
+use std::fs::{self, File, Metadata, TryLockError};
+use std::io::{self, Read};
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+/// The name of our folder inside a data directory.
+pub(crate) const OURS: &str = "ringkeeper";
+/// The name of Apache's folder inside a data directory.
+pub(crate) const APACHE: &str = "version-2";
+/// Both servers keep them beside their snapshots.
+pub(crate) const EPOCH_FILES: [&str; 2] = ["acceptedEpoch", "currentEpoch"];
+/// How the folders begin in which `recover` keeps old files.
+const BEFORE_RECOVERY: &str = "before-recovery.";
+
+/// The kinds of data in one folder, ours or Apache's. All other files say nothing about which folder it is.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(crate) struct Contents {
+    pub snapshots: bool,
+    pub epochs: bool,
+    pub journal: bool,
+}
+
+impl Contents {
+    pub fn of(folder: &Path) -> Contents {
+        let mut found = Contents::default();
+        for path in entries(folder) {
+            let name = path.file_name().unwrap_or_default().to_string_lossy();
+            let mut parts = name.split('.');
+            let (kind, number) = (parts.next(), parts.next().unwrap_or(""));
+            found.epochs |= EPOCH_FILES.contains(&&*name);
+            if u64::from_str_radix(number, 16).is_ok() && !name.ends_with(".damaged") {
+                found.snapshots |= kind == Some("snapshot");
+                found.journal |= kind == Some("journal") && number.len() == 16;
+                found.journal = found.journal || kind == Some("log") && is_apache_log(&path);
+            }
+        }
+        found
+    }
+
+    pub fn is_empty(self) -> bool {
+        self == Contents::default()
+    }
+}
+
+/// A rotated text log may be called `log.1`, too.
+fn is_apache_log(file: &Path) -> bool {
+    let mut magic = [0; 4];
+    File::open(file).and_then(|mut file| file.read_exact(&mut magic)).is_ok() && magic == *b"ZKLG"
+}
+
+fn entries(folder: &Path) -> impl Iterator<Item = PathBuf> {
+    fs::read_dir(folder).into_iter().flatten().map_while(Result::ok).map(|entry| entry.path())
+}
+
+pub(crate) fn is_same_file(one: &Metadata, other: &Metadata) -> bool {
+    (one.dev(), one.ino()) == (other.dev(), other.ino())
+}
+
+/// Whether two names lead to one directory, as they may by a link or a bind mount.
+pub fn is_same_directory(one: &Path, other: &Path) -> bool {
+    one == other || matches!((one.metadata(), other.metadata()), (Ok(one), Ok(other)) if is_same_file(&one, &other))
+}
+
+/// Locks a folder itself, which still holds when its file `lock` is deleted. `None`: another process has it.
+pub(crate) fn lock_folder(folder: &Path) -> io::Result<Option<File>> {
+    let opened = File::open(folder)?;
+    // Where folders cannot be locked, the lock file has to do.
+    Ok((!matches!(opened.try_lock(), Err(TryLockError::WouldBlock))).then_some(opened))
+}
+
+/// Errors: a directory has files of ours that belong into the other one. The text says what to do, and ends with its code.
+pub fn check_roles(data_dir: &Path, data_log_dir: &Path) -> Result<(), String> {
+    let (snapshots, journal) = (data_dir.join(OURS), data_log_dir.join(OURS));
+    if is_same_directory(&snapshots, &journal) {
+        return Ok(());
+    }
+    let in_log_dir = Contents::of(&journal);
+    let strays = (Contents::of(&snapshots).journal, in_log_dir.snapshots || in_log_dir.epochs);
+    let (snapshots, journal) = (snapshots.display(), journal.display());
+    let what = match strays {
+        (false, false) => return Ok(()),
+        (true, true) => format!(
+            "dataDir and dataLogDir are swapped: {snapshots} has a journal, and {journal} has snapshots or epochs. \
+             Exchange the two settings, or their mounts"
+        ),
+        (true, false) => format!(
+            "dataDir has a journal, which belongs into dataLogDir. If that setting is new, move the files \
+             {snapshots}/journal.* to {journal}. If the two directories are swapped, exchange them"
+        ),
+        (false, true) => format!(
+            "dataLogDir has snapshots or epochs, which belong into dataDir. If that setting is new, move all files but \
+             journal.* from {journal} to {snapshots}. If the two directories are swapped, exchange them"
+        ),
+    };
+    Err(format!("{what} [RK2010]"))
+}
+
+/// Errors: a directory only looks empty, because it is one level below or above the one with the data.
+pub(crate) fn check_depth(data_dir: &Path, data_log_dir: &Path) -> Result<(), String> {
+    let has_data = |dir: &Path| [OURS, APACHE].iter().any(|name| !Contents::of(&dir.join(name)).is_empty());
+    for (dir, key) in [(data_dir, "dataDir"), (data_log_dir, "dataLogDir")] {
+        if has_data(dir) {
+            continue;
+        }
+        refuse_inner_folder(dir, key)?;
+        let is_stranger = |inner: &PathBuf| {
+            let is_old = inner.file_name().is_some_and(|name| name.to_string_lossy().starts_with(BEFORE_RECOVERY));
+            !is_old && has_data(inner) && ![data_dir, data_log_dir].iter().any(|own| is_same_directory(own, inner))
+        };
+        if let Some(inner) = entries(dir).find(is_stranger) {
+            let (dir, inner) = (dir.display(), inner.display());
+            return Err(format!(
+                "{key} {dir} has no data, but {inner} has: name that directory. If this server is to start without \
+                 that data, move it out of {dir} [RK2011]"
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// Errors: `dir` is itself a folder like `ringkeeper` or `version-2`.
+pub(crate) fn refuse_inner_folder(dir: &Path, key: &str) -> Result<(), String> {
+    if Contents::of(dir).is_empty() {
+        return Ok(());
+    }
+    Err(format!(
+        "{key} {} has data files directly in it, and not in a folder {OURS} or {APACHE}: name the directory above it, \
+         or move the files into such a folder [RK2011]",
+        dir.display()
+    ))
+}

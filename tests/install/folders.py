@@ -1,0 +1,421 @@
+#!/usr/bin/env python3
+"""Data directories as operators leave them: swapped, misnamed, Apache's, or deleted under a server.
+
+    tests/install/folders.py [WORDS]
+
+Each refusal must change nothing, and its advice in deploy/manual/codes is followed until the data is served.
+"""
+
+import contextlib
+import fcntl
+import functools
+import os
+import re
+import shutil
+import subprocess
+import sys
+
+from common import BINARY, HERE, NotRun, expect, judge, named, namespaces, run, scratch, servers, until
+
+if __name__ == "__main__":
+    servers.use_venv()
+    namespaces.enter()
+
+from clients import connected  # noqa: E402
+
+NOBODY = {"user": 65534, "group": 65534, "extra_groups": []}
+STARTED = []
+
+
+class Host:
+    """A server's configuration and its two directories. `data` and `log` may be changed between starts."""
+
+    def __init__(self, lines="", myid=None):
+        self.home, self.lines = scratch(), lines
+        self.data, self.log, self.cfg, self.output = (self.home / name for name in ("data", "log", "zoo.cfg", "output"))
+        self.port = servers.unused_ports(1)[0]
+        self.data.mkdir()
+        self.log.mkdir()
+        if myid:
+            (self.data / "myid").write_text(str(myid))
+
+    def configure(self):
+        self.cfg.write_text(f"clientPort={self.port}\nclientPortAddress=127.0.0.1\nadmin.enableServer=false\npreAllocSize=1024\n"
+                            f"tickTime=500\ninitLimit=60\nsyncLimit=30\ndataDir={self.data}\ndataLogDir={self.log}\n{self.lines}")
+        return self.cfg
+
+    def launch(self, target="ringkeeper", words=None, **options):
+        self.configure()
+        with self.output.open("w") as output:
+            self.process = subprocess.Popen(words or servers.command(target, self.cfg, []), stdin=subprocess.DEVNULL, stdout=output,
+                                            stderr=output, preexec_fn=servers.die_with_parent, **options)
+        STARTED.append(self.process)
+        return self
+
+    def said(self):
+        return self.output.read_text()
+
+    def serves(self):
+        expect(self.process.poll() is None, f"the server has ended:\n{self.said()}")
+        return b"Mode:" in servers.four_letter_word(self.port, "srvr")
+
+    def names(self, *new):
+        """The znodes below the root, after these were created."""
+        until("a server", self.serves)
+        with connected(f"127.0.0.1:{self.port}") as client:
+            for name in new:
+                client.create(f"/{name}")
+            client.sync("/")
+            return set(client.get_children("/")) - {"zookeeper"}
+
+    def stop(self):
+        self.process.terminate()
+        self.process.wait(60)
+
+    def has(self, *names, new=(), **options):
+        """Starts, finds exactly these znodes, creates new ones, and stops."""
+        found = self.launch(**options).names(*new)
+        expect(found == {*names, *new}, f"it serves {found}:\n{self.said()}")
+        self.stop()
+        return self
+
+    def files(self):
+        return {path: path.lstat().st_mtime_ns for path in self.home.rglob("*") if path not in (self.cfg, self.output)}
+
+    def ends(self, status, *words):
+        until("the end of the server", lambda: self.process.poll() is not None)
+        last = self.said().splitlines()[-1]
+        expect(self.process.returncode == status and all(it in last for it in words), f"{self.process.returncode}:\n{self.said()}")
+        return last
+
+    def is_refused(self, code, *words):
+        before = self.files()
+        last = self.launch().ends(3, code, *words)
+        expect(last.count("[RK") == 1 and code in run(BINARY, "check-config", self.cfg, fails=True), f"check-config differs: {last}")
+        expect(self.files() == before, "a refused start has changed files")
+        return last
+
+    def convert(self):
+        run(BINARY, "import", self.data, "--apache-log-dir", self.log, "--data-dir", self.data, "--data-log-dir", self.log)
+
+    def copy(self, other, folder):
+        for source, target in (other.data, self.data), (other.log, self.log):
+            shutil.copytree(source / folder, target / folder)
+        return self
+
+    def move_away(self, folder):
+        for directory in self.data, self.log:
+            shutil.move(directory / folder, scratch())
+
+
+def move(pattern, source, target):
+    (target / "ringkeeper").mkdir(parents=True, exist_ok=True)
+    for file in source.glob(f"ringkeeper/{pattern}"):
+        file.rename(target / "ringkeeper" / file.name)
+
+
+def ensemble():
+    ports = iter(servers.unused_ports(6))
+    lines = "".join(f"server.{myid}=127.0.0.1:{next(ports)}:{next(ports)}\n" for myid in (1, 2, 3))
+    return [Host(lines, myid) for myid in (1, 2, 3)]
+
+
+def have_no_leader(members):
+    """With a vote they would have one in a fraction of this time."""
+    until("the election", lambda: all("looking for a leader" in member.said() for member in members))
+    with contextlib.suppress(subprocess.TimeoutExpired):
+        members[0].process.wait(1.5)
+    expect(not any(member.serves() for member in members), "an ensemble was founded")
+
+
+@functools.cache
+def apache():
+    """Apache's directories with /old, and the same after Apache has run again and created /new."""
+    first = Host().has(new=["old"], target="apache38")
+    return first, Host().copy(first, "version-2").has("old", new=["new"], target="apache38")
+
+
+def swapped_directories():
+    host = Host().has(new=["kept"])
+    host.data, host.log = host.log, host.data
+    host.is_refused("RK2010", "swapped")
+    dirs = ["--data-dir", host.data, "--data-log-dir", host.log]
+    for words in ["inspect", host.cfg], ["export", *dirs, scratch()], ["import", scratch(), *dirs]:
+        expect("RK2010" in run(BINARY, *words, fails=True), f"{words[0]} takes them")
+    host.data, host.log = host.log, host.data
+    host.has("kept")
+
+
+def a_setting_changes_and_the_files_stay():
+    host = Host()
+    one, two, three = host.data, host.log, host.home / "three"
+    host.log = one
+    host.has(new=["kept"])
+    for former, new in (one, two), (two, three), (three, one):
+        host.log = new
+        host.is_refused("RK2010", f"{former}/ringkeeper/journal.* to {host.log}/ringkeeper")
+        move("journal.*", former, host.log)
+        host.has("kept")
+    host.data = host.home / "four"
+    host.is_refused("RK2010", "move all files but journal.*")
+    move("[!j]*", one, host.data)
+    host.has("kept")
+
+
+def two_names(host, name):
+    host.log = name
+    host.has(new=["kept"]).has("kept")
+    expect("/kept" in run(BINARY, "inspect", host.cfg, "--znodes", "/"), "inspect does not find the data")
+    run(BINARY, "export", "--data-dir", host.data, "--data-log-dir", name, scratch())
+
+
+def one_directory_under_two_names():
+    for form in "{}/link", "{}/data/../data", "{}/data/":
+        host = Host()
+        (host.home / "link").symlink_to("data")
+        two_names(host, form.format(host.home))
+
+
+def one_directory_mounted_twice():
+    if not namespaces.are_entered():
+        raise NotRun("it needs root, and a machine that allows namespaces")
+    host = Host()
+    mount = host.log
+    run("mount", "--bind", host.data, mount)
+    two_names(host, mount)
+    run("umount", mount)
+
+
+def a_level_too_deep_or_too_high():
+    host = Host().has(new=["kept"])
+    theirs = Host().copy(apache()[0], "version-2")
+    for it, inner in (host, "ringkeeper"), (theirs, "version-2"):
+        data, log = it.data, it.log
+        for wrong in (data / inner, log / inner), (it.home, it.home):
+            it.data, it.log = wrong
+            it.is_refused("RK2011")
+        it.data, it.log = data, log
+    host.has("kept")
+    host.data = host.log = host.home
+    for name in "data", "log":
+        shutil.move(host.home / name, scratch())
+    host.has()
+
+
+def a_standalone_server_on_apaches_data():
+    host = Host().copy(apache()[0], "version-2")
+    command = re.search("`ringkeeper (import .*)`", host.is_refused("RK1603"))
+    run(BINARY, *command[1].split())
+    host.has("old", new=["ours"]).has("old", "ours")
+    # Release 0.1 has left no note, and a copy changes the times of files.
+    (host.data / "ringkeeper/apache-zxid").unlink()
+    for file in host.home.glob("*/version-2/*"):
+        file.touch()
+    host.has("old", "ours")
+    host = Host().copy(apache()[0], "version-2")
+    host.move_away("version-2")
+    host.has()
+
+
+def apache_has_run_again():
+    ours = Host().copy(apache()[0], "version-2")
+    ours.convert()
+    # Ours has the higher zxid, and lacks Apache's write all the same.
+    many = [f"n{number}" for number in range(20)]
+    ours.has("old", new=many)
+    for has_note in True, False:
+        host = Host().copy(ours, "ringkeeper").copy(apache()[1], "version-2")
+        if not has_note:
+            (host.data / "ringkeeper/apache-zxid").unlink()
+            for file in host.home.glob("*/ringkeeper/*"):
+                os.utime(file, (1e9, 1e9))
+        host.is_refused("RK1604")
+        expect("RK1604" in run(BINARY, "inspect", host.cfg), "inspect does not say so")
+        if has_note:
+            host.move_away("version-2")
+            host.has("old", *many)
+    host.move_away("ringkeeper")
+    host.convert()
+    host.has("old", "new")
+    # An export has only a zxid to tell by.
+    older = Host().copy(host, "ringkeeper")
+    host.has("old", "new", new=["newest"])
+    run(BINARY, "export", "--data-dir", host.data, "--data-log-dir", host.log, older.data)
+    older.is_refused("RK1604")
+
+
+def members_on_apaches_data_found_no_ensemble():
+    members = ensemble()
+    for member in members:
+        (member.copy(apache()[0], "version-2").data / "initialize").touch()
+    have_no_leader([member.launch() for member in members])
+    expect(all("RK1602" in member.said() for member in members), "they do not say why")
+    for member in members[:2]:
+        member.stop()
+        member.move_away("ringkeeper")
+        member.convert()
+        member.launch()
+    expect(members[2].names() == {"old"}, "the leader has not sent the data")
+
+
+def empty_members_found_no_ensemble_beside_one_with_apaches_data():
+    members = ensemble()
+    members[0].copy(apache()[0], "version-2")
+    have_no_leader([member.launch() for member in members])
+
+
+def apaches_members_are_replaced_in_place():
+    members = [member.launch("apache38") for member in ensemble()]
+    names = members[0].names("apache")
+    for member in members:
+        until("all members", lambda: all(it.serves() for it in members))
+        member.stop()
+        names.add(f"port{member.port}")
+        expect(member.launch().names(f"port{member.port}") == names and "RK1602" in member.said(), member.said())
+    for member in members:
+        member.stop()
+    # As after an upgrade from release 0.1.
+    (members[0].data / "ringkeeper/apache-zxid").unlink()
+    for member in members:
+        member.launch()
+    expect(all(member.names() == names and "RK160" not in member.said() for member in members), "Apache's old files are in the way")
+
+
+def a_take_over_is_finished_after_a_crash():
+    for renamed in [], ["data"]:
+        host = Host().copy(apache()[0], "version-2")
+        for name in "acceptedEpoch", "currentEpoch":
+            (host.data / "version-2" / name).write_text("7")
+        host.convert()
+        for name in renamed:
+            (host.home / name / "version-2").rename(host.home / name / "version-2.imported-3")
+        host.has("old", words=[BINARY, "container"], env={"ZOO_CONF_DIR": str(host.home), "ZOO_CFG_admin_enableServer": "false"})
+        expect(not list(host.home.glob("*/version-2")), "Apache's folders have kept their names")
+        expect(renamed or (host.data / "ringkeeper/acceptedEpoch").read_text() == "7", "the epochs are not taken over")
+
+
+def a_directory_vanishes_and_comes_back():
+    for name in "data", "log", "data/ringkeeper":
+        host, away = Host(), scratch() / "away"
+        host.launch().names("kept")
+        (host.home / name).rename(away)
+        host.ends(1, "RK2012", "is gone")
+        host.is_refused("RK2013")
+        away.rename(host.home / name)
+        expect("RK2013" in host.has("kept").said() and "RK2013" not in host.has("kept").said(), "the loss is not told exactly once")
+
+
+def the_data_is_deleted_or_replaced():
+    def replace(host):
+        host.data.rename(scratch() / "away")
+        (host.data / "ringkeeper").mkdir(parents=True)
+
+    backup = apache()[0]
+    for lose in lambda it: shutil.rmtree(it.data), lambda it: run("sh", "-c", f"rm {it.data}/ringkeeper/*"), replace:
+        host = Host()
+        host.log = host.data
+        host.launch().names("lost")
+        lose(host)
+        host.ends(1, "RK2012")
+        mark = re.search(r"delete (\S+)", host.is_refused("RK2013"))[1]
+        if lose is replace:
+            run(BINARY, "import", backup.data, "--apache-log-dir", backup.log, "--data-dir", host.data)
+            host.has("old")
+        else:
+            os.unlink(mark)
+            host.has()
+
+
+def the_segment_is_lost():
+    for how in "rm $0", "cp $0 copy && mv copy $0", ": >$0":
+        host = Host()
+        host.launch().names("written-here")
+        segment = next(file for file in host.log.glob("ringkeeper/journal.*") if b"written-here" in file.read_bytes())
+        run("sh", "-c", how, segment, cwd=host.home)
+        host.ends(1, "RK2012", segment.name)
+
+
+def a_member_that_has_lost_its_data_has_no_vote():
+    members = [member.launch() for member in ensemble()]
+    members[0].names("kept")
+    for lost in members[:1], members:
+        until("all members", lambda: all(it.serves() for it in members))
+        for member in lost:
+            member.move_away("ringkeeper")
+        for member in lost:
+            member.ends(1, "RK2012")
+        for member in lost:
+            member.launch()
+        if lost is not members:
+            expect(members[0].names() == {"kept"}, "the leader has not sent the data")
+    have_no_leader(members)
+    for member in members:
+        expect("RK2013" in member.said(), "it does not say why")
+        member.stop()
+        for mark in member.home.glob("*/ringkeeper.lost"):
+            mark.unlink()
+    expect([member.launch() for member in members][0].names() == set(), "the ensemble is not new")
+
+
+def a_second_server_waits_for_the_first():
+    first, second = Host(), Host()
+    first.launch().names("kept")
+    for file in first.home.glob("*/ringkeeper/lock"):
+        file.unlink()
+    for data in second.data, first.data:
+        second.data, second.log = data, first.log
+        second.launch().ends(3, "RK2001", "another server")
+    expect("in use" in run(BINARY, "export", "--data-dir", first.data, "--data-log-dir", first.log, scratch(), fails=True), "it exports")
+    expect(first.names("later") == {"kept", "later"}, "the first server has not gone on")
+    first.stop()
+    # All that release 0.1 locks.
+    with (first.data / "ringkeeper/lock").open("w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        second.launch().ends(3, "RK2001")
+    second.has("kept", "later")
+
+
+def another_user_starts_below_unreadable_folders():
+    if os.geteuid() != 0:
+        raise NotRun("it needs root")
+    host = Host()
+    # The first folder may only be crossed, the second also be written to.
+    host.home.chmod(0o711)
+    host.log.chmod(0o733)
+    host.log /= "new/deeper"
+    as_nobody = {"words": [shutil.copy(BINARY, scratch()), "serve", host.cfg], **NOBODY}
+    host.launch(**as_nobody).ends(3, "RK2001", str(host.data))
+    os.chown(host.data, NOBODY["user"], NOBODY["group"])
+    host.has(new=["kept"], **as_nobody).has("kept", **as_nobody)
+
+
+def a_file_system_cannot_sync_folders():
+    library = scratch() / "no_folder_sync.so"
+    run("cc", "-shared", "-fPIC", "-o", library, HERE / "no_folder_sync.c")
+    environment = os.environ | {"LD_PRELOAD": str(library)}
+    run("sync", library.parent, env=environment, fails=True)
+    host = Host(f"standaloneEnabled=false\nserver.1=127.0.0.1:{':'.join(map(str, servers.unused_ports(2)))}\n", myid=1)
+    host.has(new=["kept"], env=environment).has("kept", env=environment)
+    expect("RK210" not in host.said().replace("RK2102", "").replace("RK2101", ""), host.said())
+
+
+def alone(check):
+    try:
+        check()
+    finally:
+        while STARTED:
+            STARTED[-1].kill()
+            STARTED.pop().wait()
+
+
+CHECKS = named(
+    swapped_directories, a_setting_changes_and_the_files_stay, one_directory_under_two_names, one_directory_mounted_twice,
+    a_level_too_deep_or_too_high, a_standalone_server_on_apaches_data, apache_has_run_again, members_on_apaches_data_found_no_ensemble,
+    empty_members_found_no_ensemble_beside_one_with_apaches_data, apaches_members_are_replaced_in_place,
+    a_take_over_is_finished_after_a_crash, a_directory_vanishes_and_comes_back, the_data_is_deleted_or_replaced, the_segment_is_lost,
+    a_member_that_has_lost_its_data_has_no_vote, a_second_server_waits_for_the_first, another_user_starts_below_unreadable_folders,
+    a_file_system_cannot_sync_folders,
+)
+
+if __name__ == "__main__":
+    judge("folders", [(name, functools.partial(alone, check)) for name, check in CHECKS if " ".join(sys.argv[1:]) in name])
