@@ -289,7 +289,7 @@ def a_take_over_is_finished_after_a_crash():
         host.convert()
         for name in renamed:
             (host.home / name / "version-2").rename(host.home / name / "version-2.imported-3")
-        host.has("old", words=[BINARY, "container"], env={"ZOO_CONF_DIR": str(host.home), "ZOO_CFG_admin_enableServer": "false"})
+        host.has("old", words=[BINARY, "container"], env={"ZOO_CONF_DIR": str(host.home)})
         expect(not list(host.home.glob("*/version-2")), "Apache's folders have kept their names")
         expect(renamed or (host.data / "ringkeeper/acceptedEpoch").read_text() == "7", "the epochs are not taken over")
 
