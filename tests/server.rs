@@ -191,7 +191,7 @@ async fn a_server_without_its_journal_does_not_go_back_to_its_snapshot() {
     let settings = format!("dataLogDir={}", elsewhere.display());
     let mut refused = Server::launch_on(&server.data, "journal-elsewhere", &settings);
     assert_eq!(refused.wait_for_end(PATIENCE).code(), Some(3), "{}", refused.log());
-    assert!(refused.log().contains(&format!("the journal is in {}", server.data.display())), "{}", refused.log());
+    assert!(refused.log().contains(&format!("move the files {}", server.data.display())), "{}", refused.log());
     std::fs::create_dir_all(elsewhere.join("ringkeeper")).unwrap();
     for file in std::fs::read_dir(server.data.join("ringkeeper")).unwrap().map(Result::unwrap) {
         if file.file_name().to_string_lossy().starts_with("journal.") {

@@ -108,7 +108,7 @@ fn refuse_journal_left_behind(dirs: &DataDirs) -> Result<(), String> {
     match noted.as_ref().and_then(|segment| segment.parent()) {
         Some(former) if Contents::of(former).journal && !Contents::of(dirs.journal_folder()).journal => Err(format!(
             "the journal is in {0}, and not in {1}: name its directory as dataLogDir, or move the files {0}/journal.* \
-             to {1} [RK2010]",
+             to {1}/ (create it) [RK2010]",
             former.display(),
             dirs.journal_folder().display()
         )),

@@ -89,11 +89,11 @@ pub fn check_roles(data_dir: &Path, data_log_dir: &Path) -> Result<(), String> {
         ),
         (true, false) => format!(
             "dataDir has a journal, which belongs into dataLogDir. If that setting is new, move the files \
-             {snapshots}/journal.* to {journal}. If the two directories are swapped, exchange them"
+             {snapshots}/journal.* to {journal}/ (create it). If the two directories are swapped, exchange them"
         ),
         (false, true) => format!(
             "dataLogDir has snapshots or epochs, which belong into dataDir. If that setting is new, move all files but \
-             journal.* from {journal} to {snapshots}. If the two directories are swapped, exchange them"
+             journal.* from {journal} to {snapshots}/ (create it). If the two directories are swapped, exchange them"
         ),
     };
     Err(format!("{what} [RK2010]"))

@@ -19,6 +19,7 @@ use ringkeeper::config::environment::{Environment, Written};
 use ringkeeper::config::{self, Config, ConfigError, Machine, Place, Request, Setting};
 use ringkeeper::convert::{self, ConvertError, Holdings};
 use ringkeeper::storage::durable::Draft;
+use ringkeeper::storage::layout::check_roles;
 
 use layout::Layout;
 
@@ -55,6 +56,7 @@ pub fn prepare() -> Result<Request, Refusal> {
     let id = variables.server_id(&layout::host_name())?;
     let mut written = Written::default();
     if layout.mounted.is_none() {
+        check_roles(&layout.places.data, &layout.places.journal).map_err(ConvertError::Refused)?;
         written = Written::of(variables, &layout.places)?;
         written.secrets.iter().try_for_each(|(file, text)| write(file, text.as_bytes(), 0o600))?;
         write(&zoo_cfg, &written.zoo_cfg(&read(&zoo_cfg)?.unwrap_or_default()), 0o600)?;
