@@ -50,6 +50,11 @@ fn a_disk_that_lies_is_noticed() {
 }
 
 #[test]
+fn a_segment_that_is_packed_too_early_is_noticed() {
+    seeds::notice(run_alone, Sabotage::PacksTooEarly, &["invariant 33", "invariants 33"]);
+}
+
+#[test]
 fn a_watch_event_after_its_reply_is_noticed() {
     seeds::notice(run_alone, Sabotage::EventAfterReply, &["invariant 9", "invariant 10"]);
 }

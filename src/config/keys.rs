@@ -480,6 +480,7 @@ pub static KEYS: &[Key] = &[
     key("ringkeeper.consoleAddresses", Ours, "", Honoured(Judged(console::addresses)), "networks that the console answers beside this host; it needs those of the members to show their clients"),
     key("ringkeeper.consoleHosts", Ours, "", Honoured(Text(console::hosts)), "names that browsers reach the console by, beside localhost and the hosts of the members"),
     key("ringkeeper.consoleMembers", Ours, "", Honoured(Judged(console::members)), "admin ports of members that differ from this server's, as ID=HOST:PORT,..."),
+    key("ringkeeper.packJournal", Ours, "true", Honoured(NativeBool(|d, v| d.config.journal.pack_journal = v)), "false = closed segments of the journal keep their padding, and a start unpacks those that ringkeeper 0.1 needs"),
     key("ringkeeper.shards", Ours, "", Honoured(Judged(judged::shards)), "number of shards; one per CPU left over by replication when unset"),
     key("ringkeeper.shardCpus", Ours, "", Honoured(Judged(judged::shard_cpus)), "CPUs of the shards, for example 1-7"),
     key("ringkeeper.replicationCpu", Ours, "", Honoured(Judged(judged::replication_cpu)), "CPU of the replication core"),

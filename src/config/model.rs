@@ -283,6 +283,8 @@ pub struct JournalConfig {
     pub txn_log_size_limit_bytes: Option<u64>,
     /// A segment of the journal, unless `txn_log_size_limit_bytes` is smaller.
     pub prealloc_bytes: u64,
+    /// Closed segments of the journal are packed.
+    pub pack_journal: bool,
     /// Sync before an acknowledgement. Off loses acknowledged writes in a power cut.
     pub force_sync: bool,
     /// A sync slower than this is logged and counted (RT-31).
@@ -308,6 +310,7 @@ impl Default for JournalConfig {
             snap_size_limit_bytes: Some(4_194_304 * 1024),
             txn_log_size_limit_bytes: None,
             prealloc_bytes: 65_536 * 1024,
+            pack_journal: true,
             force_sync: true,
             fsync_warning_threshold_ms: 1000,
             snap_retain_count: 3,

@@ -18,7 +18,7 @@ use zerocopy::little_endian::{I64, U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 pub(super) const MAGIC: [u8; 8] = *b"rkjournl";
-/// The number of this layout. A reader refuses every other one.
+/// The number of this layout. A reader of batches refuses every other one; 2 is that of `packed.rs`.
 pub(super) const FORMAT: u32 = 1;
 pub(super) const HEADER_BYTES: usize = size_of::<Header>();
 pub(super) const RECORD_HEADER_BYTES: usize = size_of::<RecordHeader>();
@@ -129,10 +129,15 @@ impl Pending {
     }
 
     /// Gives it its place in the chain and fills it up to whole blocks.
-    pub fn seal(mut self, place: &Place) -> Sealed {
+    pub fn seal(self, place: &Place) -> Sealed {
+        self.seal_as(FORMAT, place)
+    }
+
+    /// With another format's number it is the front of a file that has that format.
+    pub fn seal_as(mut self, format: u32, place: &Place) -> Sealed {
         let mut header = Header {
             magic: MAGIC,
-            format: U32::new(FORMAT),
+            format: U32::new(format),
             record_count: U32::new(self.heads.len() as u32),
             journal: U64::new(place.journal),
             segment: U64::new(place.segment.0),

@@ -2,7 +2,8 @@
 //!
 //! [`Journal`] packs records into batches and says when they are durable; [`Recovery`] finds them again. A batch
 //! carries everything that tells it from a torn, stale or misplaced one (`batch.rs`), so a prepared segment needs
-//! no header of its own. [`Walk`] reads records again while the journal is in use.
+//! no header of its own. [`Walk`] reads records again while the journal is in use. A closed segment is packed
+//! (`packing.rs`); readers get it back as it was (`packed.rs`).
 //!
 //! A member of an ensemble may have to take over another history. It starts in fresh segments
 //! ([`Journal::restart`]), and a snapshot that names the first of them as its floor decides which history counts.
@@ -11,6 +12,10 @@
 
 mod batch;
 mod former;
+pub(crate) mod packed;
+#[cfg(test)]
+mod packed_tests;
+pub(crate) mod packing;
 mod recover;
 mod restart;
 mod walk;
@@ -21,6 +26,7 @@ pub mod written;
 use crate::base::Zxid;
 
 pub use recover::{Damage, JournalPosition, Recovery, SegmentSpan, glance, identity_in, record_zxid};
+pub(crate) use walk::starts_after;
 pub use walk::{ReadSegment, Walk, Walked};
 pub use writer::{Journal, JournalStats};
 

@@ -18,6 +18,11 @@ const WINDOW_BYTES: usize = 256 << 10;
 /// Reads at most so many bytes at an offset of a segment into the buffer, in place of what is there; fewer at the file's end.
 pub type ReadSegment<'a> = dyn FnMut(SegmentId, u64, usize, &mut Vec<u8>) -> io::Result<()> + 'a;
 
+/// [`Walked::starts_after`] of a segment's first batch, if its header is whole and belongs to this segment.
+pub(crate) fn starts_after(segment: SegmentId, front: &[u8]) -> Option<Zxid> {
+    Header::read(front).filter(|header| header.segment() == segment).map(|header| header.starts_after())
+}
+
 /// A place in a journal.
 #[derive(Debug)]
 pub struct Walk {
@@ -35,7 +40,7 @@ pub struct Walk {
 /// One batch that the walk has read.
 #[derive(Debug)]
 pub struct Walked<'a> {
-    header: Header,
+    pub(super) header: Header,
     bytes: &'a [u8],
 }
 

@@ -42,19 +42,23 @@ impl Written {
             if effects.is_empty() {
                 return;
             }
-            for effect in effects {
-                match effect {
-                    DiskEffect::PrepareSegment { segment, bytes, .. } => {
-                        self.files.insert(segment, vec![0; bytes as usize]);
-                        self.journal.segment_ready(segment);
-                    }
-                    DiskEffect::WriteBatch(batch) => {
-                        let file = self.files.get_mut(&batch.segment).expect("prepared");
-                        file[batch.offset as usize..][..batch.bytes.len()].copy_from_slice(&batch.bytes);
-                        self.journal.landed(batch.id);
-                    }
-                    other => panic!("{other:?}"),
+            self.carry_out(effects);
+        }
+    }
+
+    pub fn carry_out(&mut self, effects: Vec<DiskEffect>) {
+        for effect in effects {
+            match effect {
+                DiskEffect::PrepareSegment { segment, bytes, .. } => {
+                    self.files.insert(segment, vec![0; bytes as usize]);
+                    self.journal.segment_ready(segment);
                 }
+                DiskEffect::WriteBatch(batch) => {
+                    let file = self.files.get_mut(&batch.segment).expect("prepared");
+                    file[batch.offset as usize..][..batch.bytes.len()].copy_from_slice(&batch.bytes);
+                    self.journal.landed(batch.id);
+                }
+                other => panic!("{other:?}"),
             }
         }
     }

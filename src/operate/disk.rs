@@ -10,7 +10,7 @@ use super::at;
 use crate::base::Zxid;
 use crate::codec::txn::{self, Entry};
 use crate::convert::{self, files};
-use crate::journal::{self, Damage, SegmentId, Walk};
+use crate::journal::{self, Damage, SegmentId, Walk, packed};
 use crate::replica::{BootError, BootMedia, Epochs, Inventory, State, rebuild};
 use crate::runtime::{self, DataDirs};
 use crate::snapshot;
@@ -158,7 +158,11 @@ impl BootMedia for Before<'_> {
     }
 
     fn read_segment(&self, segment: SegmentId, bytes: &mut Vec<u8>) -> io::Result<()> {
-        self.0.read_segment(segment, bytes)?;
+        match self.0.read_segment(segment, bytes) {
+            // A packed segment has given what stands in front of its damage.
+            Err(error) if segment == self.1.segment && error.kind() == io::ErrorKind::InvalidData => {}
+            read => read?,
+        }
         if segment == self.1.segment {
             bytes.get_mut(self.1.offset as usize..).unwrap_or_default().fill(0);
         }
@@ -177,7 +181,8 @@ pub fn each_transaction(log: &Path, mut visit: impl FnMut(&Entry<'_>)) -> Result
     let Some(segment) = segment_of(log) else {
         return convert::each_apache_transaction(log, visit).map_err(|error| error.to_string());
     };
-    let bytes = fs::read(log).map_err(at(log))?;
+    let mut bytes = Vec::new();
+    let unpacked = packed::read(segment, &File::open(log).map_err(at(log))?, 0, usize::MAX, &mut bytes);
     // A segment that is prepared and not written yet has no identity.
     let identity = journal::identity_in(segment, &bytes);
     let mut walk = Walk::new(identity.unwrap_or(0), vec![segment]);
@@ -193,6 +198,8 @@ pub fn each_transaction(log: &Path, mut visit: impl FnMut(&Entry<'_>)) -> Result
             visit(&txn::decode(record).map_err(at(log))?);
         }
     }
+    unpacked.map_err(at(log))?;
+    packed::mangled(segment, &bytes).map_or(Ok(()), Err).map_err(at(log))?;
     let mut later = (end..bytes.len()).step_by(crate::base::limits::BLOCK_BYTES).skip(1);
     match later.find(|offset| journal::identity_in(segment, &bytes[*offset..]).is_some()) {
         Some(next) => Err(format!("{} is damaged at offset {end}, and goes on at {next}", log.display())),

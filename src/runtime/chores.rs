@@ -37,6 +37,7 @@ struct Worker {
 
 impl Worker {
     fn carry_out(&mut self, chore: DiskEffect) {
+        let _names = super::packer::hold_names();
         let dirs = &self.settings.dirs;
         match chore {
             DiskEffect::WriteBatch(_) | DiskEffect::CheckSnapshot(_) => unreachable!("a thread of its own does it"),

@@ -25,6 +25,8 @@ pub struct DiskSettings {
     pub force_sync: bool,
     /// A journal write that takes longer causes a warning (`fsync.warningthresholdms`).
     pub slow_write: Duration,
+    /// `ringkeeper.packJournal`.
+    pub packs: bool,
 }
 
 /// The longest time of a write on a good disk.
@@ -142,7 +144,7 @@ mod tests {
         let file = dirs.segment_path(SEGMENT);
         std::fs::create_dir_all(file.parent().unwrap()).unwrap();
         std::fs::write(&file, vec![0; blocks * limits::BLOCK_BYTES]).unwrap();
-        let settings = DiskSettings { dirs, force_sync: true, slow_write: Duration::from_secs(60) };
+        let settings = DiskSettings { dirs, force_sync: true, slow_write: Duration::from_secs(60), packs: false };
         (DiskPort::start(settings, &Wake::new().unwrap()).unwrap(), file)
     }
 

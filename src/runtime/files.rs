@@ -4,7 +4,7 @@
 //!   <dataDir>/ringkeeper/lock                    held by the running server, with its pid in it
 //!   <dataDir>/ringkeeper/snapshot.<16 hex>       the state at that zxid
 //!   <dataDir>/ringkeeper/has-journal             the path of the newest segment; see `journal_note.rs`
-//!   <dataLogDir>/ringkeeper/journal.<16 hex>     a segment
+//!   <dataLogDir>/ringkeeper/journal.<16 hex>     a segment; a closed one may be packed
 //!   .../<name>.damaged                           could not be read, its data came from other members; never read
 //!   .../.tmp-*                                   unfinished; removed at the next start
 //! ```
@@ -19,7 +19,7 @@ use std::path::{Path, PathBuf};
 use rustix::fs::{FlockOperation, flock};
 
 use crate::base::Zxid;
-use crate::journal::SegmentId;
+use crate::journal::{SegmentId, packed};
 
 /// The two directories of a server.
 #[derive(Clone, Debug)]
@@ -160,19 +160,18 @@ impl DataDirs {
     pub fn segments(&self) -> io::Result<Vec<SegmentId>> {
         // Read first: a running server writes the note after it has made the segment.
         let noted = self.noted_segment()?;
-        let found: Vec<SegmentId> = match numbered(&self.journal, JOURNAL_PREFIX) {
+        let mut found: Vec<SegmentId> = match numbered(&self.journal, JOURNAL_PREFIX) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
             found => found?.into_iter().map(SegmentId).collect(),
         };
+        self.add_just_packed(&mut found);
         noted.map_or(Ok(()), |noted| self.check_journal_end(&noted, found.last().copied()))?;
         Ok(found)
     }
 
-    /// Replaces the content of `bytes` by the whole segment.
+    /// Replaces the content of `bytes` by the whole segment. A packed one is given as it was written.
     pub fn read_segment(&self, segment: SegmentId, bytes: &mut Vec<u8>) -> io::Result<()> {
-        bytes.clear();
-        // `File` reserves memory for its whole length at once.
-        File::open(self.segment_path(segment))?.read_to_end(bytes)?;
+        self.read_segment_at(segment, 0, usize::MAX, bytes)?;
         self.read_ahead(SegmentId(segment.0 + 1));
         Ok(())
     }
@@ -193,10 +192,7 @@ impl DataDirs {
         length: usize,
         bytes: &mut Vec<u8>,
     ) -> io::Result<()> {
-        bytes.clear();
-        let mut file = File::open(self.segment_path(segment))?;
-        file.seek(io::SeekFrom::Start(offset))?;
-        file.take(length as u64).read_to_end(bytes).map(drop)
+        packed::read(segment, &File::open(self.segment_path(segment))?, offset, length, bytes)
     }
 }
 

@@ -8,7 +8,7 @@
 use std::fs::{self, File, OpenOptions};
 use std::io;
 use std::os::fd::AsRawFd;
-use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
@@ -34,7 +34,7 @@ pub struct JournalFile {
 /// A block with the alignment that O_DIRECT needs.
 #[derive(FromBytes, IntoBytes, Immutable)]
 #[repr(C, align(4096))]
-struct Block([u8; limits::BLOCK_BYTES]);
+pub struct Block([u8; limits::BLOCK_BYTES]);
 
 /// Whether the warning about the page cache has been logged.
 static SAID_BUFFERED: AtomicBool = AtomicBool::new(false);
@@ -139,7 +139,7 @@ fn open_buffered(path: &Path, why: io::Error) -> io::Result<File> {
     OpenOptions::new().read(true).write(true).open(path)
 }
 
-fn is_refusal(error: &io::Error) -> bool {
+pub fn is_refusal(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::InvalidInput | io::ErrorKind::Unsupported)
 }
 
@@ -152,7 +152,7 @@ pub fn prepare_segment(path: &Path, bytes: u64, recycle: Option<&Path>, sync: bo
     let folder = path.parent().unwrap_or(Path::new("."));
     let temporary = DataDirs::temporary(path);
     if let Some(old) = recycle
-        && fs::metadata(old).is_ok_and(|old| old.len() == bytes)
+        && fs::metadata(old).is_ok_and(|old| old.len() == bytes && old.nlink() == 1)
     {
         fs::rename(old, path)?;
     } else {
@@ -162,7 +162,7 @@ pub fn prepare_segment(path: &Path, bytes: u64, recycle: Option<&Path>, sync: bo
         }
         fs::rename(&temporary, path)?;
         if let Some(old) = recycle {
-            // The old file has another size, so it cannot be recycled.
+            // It has another size, as every packed file has, or another name under which its bytes are kept.
             let _ = fs::remove_file(old);
         }
     }

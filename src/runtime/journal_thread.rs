@@ -15,7 +15,7 @@
 //! write, so that no client ever waits for the disk with a read or a ping.
 
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, mpsc};
 use std::time::Instant;
 
 use super::disk::DiskSettings;
@@ -23,6 +23,7 @@ use super::files::plain_words;
 use super::journal_file::JournalFile;
 use super::news::News;
 use super::pace::Pace;
+use super::packer;
 use super::queue::Queue;
 use super::wake::Wake;
 use crate::journal::{Batch, DiskNews, SegmentId};
@@ -42,6 +43,8 @@ struct Shared {
 struct Writer {
     settings: DiskSettings,
     open: Option<JournalFile>,
+    /// Is told each segment in which a first batch has landed.
+    packer: Option<mpsc::Sender<SegmentId>>,
 }
 
 impl JournalThread {
@@ -52,9 +55,10 @@ impl JournalThread {
     pub fn start(settings: DiskSettings, executor: Arc<Wake>) -> io::Result<JournalThread> {
         let shared = Arc::new(Shared { batches: Queue::default(), news: News::new(executor), pace: Arc::default() });
         let theirs = shared.clone();
+        let packer = settings.packs.then(|| packer::start(settings.dirs.clone(), shared.pace.clone())).transpose()?;
         std::thread::Builder::new().name("journal".into()).spawn(move || {
             ask_for_short_slices();
-            let mut writer = Writer { settings, open: None };
+            let mut writer = Writer { settings, open: None, packer };
             while let Some(batch) = theirs.batches.next() {
                 theirs.news.tell([writer.land(&batch, &theirs.pace)]);
             }
@@ -106,12 +110,22 @@ impl Writer {
     }
 
     fn write(&mut self, batch: &Batch) -> Result<(), String> {
+        let is_first = self.open.as_ref().is_none_or(|file| file.segment() != batch.segment);
         let written = self.file(batch.segment)?.write(batch.offset, &batch.bytes);
+        if is_first
+            && written.is_ok()
+            && let Some(packer) = &self.packer
+        {
+            // The thread lives as long as this sender.
+            let _ = packer.send(batch.segment);
+        }
         written.map_err(|error| self.say("write", batch.segment, &error))
     }
 
     fn file(&mut self, segment: SegmentId) -> Result<&mut JournalFile, String> {
         if self.open.as_ref().is_none_or(|file| file.segment() != segment) {
+            // The journal ends in a packed segment if it has lost what was behind that.
+            self.settings.dirs.unpack_segment(segment).map_err(|error| self.say("open", segment, &error))?;
             let path = self.settings.dirs.segment_path(segment);
             let file = JournalFile::open(segment, &path, self.settings.force_sync, self.open.is_none());
             self.open = Some(file.map_err(|error| self.say("open", segment, &error))?);

@@ -11,13 +11,14 @@
 //!     nothing left: sleep in the engine
 //!
 //!   disk = threads beside the replica's executor: one writes the journal, one synced write at a time (journal_thread.rs
-//!          says why), one does work that is not urgent (chores.rs), one writes the epochs of a member (epochs.rs)
+//!          says why), one does work that is not urgent (chores.rs), one writes the epochs of a member (epochs.rs),
+//!          one packs closed segments (packer.rs)
 //! ```
 //!
 //! An executor waits for nothing but its engine: it touches no file and looks up no name. Other threads do that for it,
 //! and hold no lock meanwhile that it takes.
 //!
-//! All these threads but the journal's are a `Helper` (helper.rs). The types that threads share (wake.rs, mailbox.rs,
+//! All these threads but the journal's and the packer are a `Helper` (helper.rs). The types that threads share (wake.rs, mailbox.rs,
 //! news.rs, queue.rs, stop.rs) take their locks and atomics from sync.rs, so that `tests/loom` can replace them.
 //!
 //! Does not know: what a request, a znode or a session is.
@@ -53,12 +54,14 @@ mod mailbox;
 mod net;
 mod news;
 mod pace;
+mod packer;
 mod peers;
 mod placement;
 mod post;
 mod queue;
 mod refusal;
 mod reload;
+mod segment_file;
 mod serve;
 mod signals;
 #[cfg(test)]

@@ -216,6 +216,17 @@ pub fn serve<S: ShardMachine, R: ReplicaMachine>(
     connect: impl FnOnce(Courier<R, replica::Effects>, Vec<Courier<S, shard::Effects>>),
     ready: impl FnOnce(&[(SocketAddr, Speech)], &Ways),
 ) -> Result<(), ServeError> {
+    serve_packing(setup, false, boot, connect, ready)
+}
+
+/// As [`serve`]. `packs`: whether closed segments of the journal are packed.
+pub(super) fn serve_packing<S: ShardMachine, R: ReplicaMachine>(
+    setup: Setup,
+    packs: bool,
+    boot: impl FnOnce(&DataDirs, Now) -> Result<Booted<S, R>, ServeError>,
+    connect: impl FnOnce(Courier<R, replica::Effects>, Vec<Courier<S, shard::Effects>>),
+    ready: impl FnOnce(&[(SocketAddr, Speech)], &Ways),
+) -> Result<(), ServeError> {
     let signals = StopSignals::take().map_err(|error| ServeError::Start(format!("cannot take signals: {error}")))?;
     let descriptors = descriptors::make_room();
     let dirs = DataDirs::new(&setup.data_dir, &setup.data_log_dir);
@@ -238,8 +249,8 @@ pub fn serve<S: ShardMachine, R: ReplicaMachine>(
         );
     }
     let booted = boot(&dirs, clock::now())?;
-    let disk =
-        DiskSettings { dirs, force_sync: setup.force_sync, slow_write: Duration::from_millis(setup.slow_write_ms) };
+    let slow_write = Duration::from_millis(setup.slow_write_ms);
+    let disk = DiskSettings { dirs, force_sync: setup.force_sync, slow_write, packs };
     let plan = Plan::draw(&setup, booted, listeners, peer_listeners, disk, descriptors)
         .map_err(|error| ServeError::Start(error.to_string()))?;
     let stop = plan.stop.clone();

@@ -17,7 +17,7 @@ use super::keyring::Keyring;
 use super::log::Log;
 use super::placement::Place;
 use super::reload::{Reloader, Source};
-use super::serve::{Booted, ServeError, Setup, serve};
+use super::serve::{Booted, ServeError, Setup, serve_packing};
 use super::{chance, clock, http};
 use crate::base::{HashSecret, Instant, Now, ShardId, Zxid, limits};
 use crate::config::{AuthConfig, Config, Placement};
@@ -90,8 +90,9 @@ fn run(
     let dirs = DataDirs::new(&config.journal.data_dir, &config.journal.data_log_dir);
     let mut host = Host::new(config, &dirs, gauges([clients_keys.clone(), members_keys.clone()], trail.cloned()));
     let (first, machines, effective) = (host.clone(), reloader.machines.clone(), reloader.effective.clone());
-    serve(
+    serve_packing(
         setup,
+        config.journal.pack_journal,
         |dirs, now| {
             // Not before the server has taken the signals, which the thread would get otherwise.
             trail.map_or(Ok(()), Trail::start).map_err(ServeError::Boot)?;
@@ -199,6 +200,9 @@ fn boot(
         && dirs.take_initialize()?
     {
         ensemble.empty_disk = EmptyDisk::IsNew;
+    }
+    if !config.journal.pack_journal {
+        dirs.unpack_for_going_back();
     }
     let media = Timed { dirs, snapshot_read: Cell::new(false), snapshot_done: Cell::new(None) };
     let mut booted = replica::boot(&media, settings, chance::seed(), now).map_err(|error| error.to_string())?;

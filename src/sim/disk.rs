@@ -10,9 +10,10 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io::{self, Read};
 use std::rc::Rc;
 
+use super::packing;
 use super::rng::Rng;
 use crate::base::Zxid;
-use crate::journal::{Batch, SegmentId};
+use crate::journal::{Batch, SegmentId, packed};
 use crate::replica::BootMedia;
 use crate::snapshot::{SnapshotHead, check, read_head};
 
@@ -103,9 +104,10 @@ impl Disk {
         if !self.in_flight.is_empty() && !may_queue {
             return Err("a batch was written while another is under way".into());
         }
-        let Some(file) = self.segments.get(&batch.segment.0) else {
+        let Some(file) = self.segments.get_mut(&batch.segment.0) else {
             return Err(format!("a batch for {:?}, which is not there", batch.segment));
         };
+        packing::unpack(batch.segment, file);
         let end = batch.offset as usize + batch.bytes.len();
         let aligned = (batch.offset as usize).is_multiple_of(crate::base::limits::BLOCK_BYTES)
             && batch.bytes.len().is_multiple_of(crate::base::limits::BLOCK_BYTES);
@@ -173,10 +175,15 @@ impl Disk {
         }
     }
 
+    /// See [`packing::pack_closed`].
+    pub fn pack_closed(&mut self, is_hasty: bool) {
+        packing::pack_closed(&mut self.segments, self.last_batch.map_or(0, |(segment, _)| segment), is_hasty);
+    }
+
     /// A recycled file keeps its old bytes. Recovery must not accept its old batches.
     fn make(&mut self, preparing: &Preparing) {
         let old = preparing.recycle.and_then(|id| self.segments.remove(&id.0));
-        let mut file = old.unwrap_or_default();
+        let mut file = old.filter(|old| old.len().is_multiple_of(crate::base::limits::BLOCK_BYTES)).unwrap_or_default();
         file.resize(preparing.bytes as usize, 0);
         self.segments.insert(preparing.segment.0, file);
     }
@@ -384,15 +391,10 @@ impl BootMedia for Media<'_> {
     }
 
     fn read_segment(&self, segment: SegmentId, bytes: &mut Vec<u8>) -> io::Result<()> {
-        bytes.clone_from(self.0.segment(segment).ok_or(io::ErrorKind::NotFound)?);
-        Ok(())
+        self.read_segment_at(segment, 0, usize::MAX, bytes)
     }
 
     fn read_segment_at(&self, segment: SegmentId, offset: u64, length: usize, bytes: &mut Vec<u8>) -> io::Result<()> {
-        let file = self.0.segment(segment).ok_or(io::ErrorKind::NotFound)?;
-        let behind = &file[file.len().min(offset as usize)..];
-        bytes.clear();
-        bytes.extend_from_slice(&behind[..behind.len().min(length)]);
-        Ok(())
+        packed::read(segment, self.0.segment(segment).ok_or(io::ErrorKind::NotFound)?, offset, length, bytes)
     }
 }

@@ -23,6 +23,7 @@ mod lists;
 mod model;
 mod net;
 mod night;
+mod packing;
 mod quotas;
 mod reads;
 #[cfg(test)]

@@ -94,6 +94,10 @@ def snapshots(data: Path) -> list[int]:
     return [int(file.suffix[1:], 16) for file in data.glob(f"ringkeeper/snapshot.{'?' * 16}")]
 
 
+def has_packed(data: Path) -> bool:
+    return any(file.stat().st_size % 4096 for file in data.glob("ringkeeper/journal.*"))
+
+
 def mode(server: servers.Server) -> str:
     return str(servers.four_letter_word(server.port, "srvr").decode().partition("Mode: ")[2].partition("\n")[0])
 
@@ -116,6 +120,9 @@ def write(kind: str, target: Path) -> None:
     with serving(folders, is_member) as started:
         sid, server = next((sid, server) for sid, server in zip(folders, started, strict=True) if mode(server) != "leader")
         second = write_every_kind(server, PARTS[1])
+        # Lone writes close a segment, so that the journal behind the snapshot begins in a packed one.
+        while not has_packed(folders[sid]):
+            second.set("/", b"")
         second.sync()
         sessions = [[client.session, client.password.hex()] for client in (first, second)]
         found, journal_from = tree(second), second.get(PARTS[1])[1].czxid

@@ -20,9 +20,10 @@ if __name__ == "__main__":
 
 from audience import Audience  # noqa: E402
 from cluster import Cluster, limit_seconds  # noqa: E402
-from member import expect, wait_for  # noqa: E402
+from member import Member, expect, wait_for  # noqa: E402
 
 WRITES_BETWEEN = 300
+SEGMENT_BYTES = 8 << 20
 
 
 def wait_for_writes(cluster: Cluster) -> None:
@@ -33,6 +34,10 @@ def wait_for_writes(cluster: Cluster) -> None:
 
     before = wait_for("a member that serves", zxid, 120)
     wait_for(f"{WRITES_BETWEEN} more writes", lambda: zxid() >= before + WRITES_BETWEEN, 300)
+
+
+def has_packed(member: Member) -> bool:
+    return any(file.stat().st_size < SEGMENT_BYTES for file in member.data.glob("ringkeeper/journal.*"))
 
 
 def roll(cluster: Cluster, audience: Audience, binary: Path) -> None:
@@ -60,11 +65,18 @@ def main() -> None:
     print(f"  seed {options.seed}", flush=True)
     os.environ["RINGKEEPER_BIN"] = str(old)
     # Each binary is to read snapshots of the other, not only its journal.
-    with Cluster(["ringkeeper"] * 3, init=30, settings=f"snapCount={WRITES_BETWEEN}\n") as cluster:
+    with Cluster(["ringkeeper"] * 3, init=30, settings=f"snapCount={WRITES_BETWEEN}\npreAllocSize={SEGMENT_BYTES >> 10}\n") as cluster:
         with cluster.leader().connect() as client:
             client.load("/data", options.znodes)
         audience = Audience(cluster, options.seed)
         wait_for_writes(cluster)
+        roll(cluster, audience, new)
+        with cluster.leader().connect() as client:
+            while not all(has_packed(member) for member in cluster.members):
+                client.set("/data", b"")
+        # The way back that the manual gives.
+        for member in cluster.members:
+            member.settings += "ringkeeper.packJournal=false\n"
         roll(cluster, audience, new)
         roll(cluster, audience, old)
         told = audience.judge()

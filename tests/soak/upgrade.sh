@@ -18,4 +18,6 @@ if [ -z "${RINGKEEPER_BIN:-}" ]; then
     cargo build --release --locked
     RINGKEEPER_BIN=$PWD/target/release/ringkeeper
 fi
+export RINGKEEPER_OLD_BIN RINGKEEPER_BIN
+tests/crash/packing.py
 exec tests/soak/upgrade.py "$RINGKEEPER_OLD_BIN" "$RINGKEEPER_BIN" "$@"

@@ -165,7 +165,10 @@ pub fn rebuild(
     let read = &inventory.segments[covered.len()..];
     for (number, segment) in read.iter().enumerate() {
         match media.read_segment(*segment, &mut bytes) {
+            Ok(()) if *segment >= inventory.floor => refuse_mangled(media, *segment, &bytes)?,
             Ok(()) => {}
+            // Nobody needs what a packed segment of another history holds.
+            Err(error) if *segment < inventory.floor && error.kind() == io::ErrorKind::InvalidData => {}
             // Of a running server: deleted or made into another since. It had nothing of this history.
             Err(error) if through.is_some() && error.kind() == io::ErrorKind::NotFound => continue,
             Err(error) => return Err(BootError::io(error)),
@@ -214,6 +217,16 @@ fn is_foreign(media: &dyn BootMedia, segment: SegmentId, journal: u64) -> bool {
     let mut front = Vec::new();
     media.read_segment_at(segment, 0, limits::BLOCK_BYTES, &mut front).is_ok()
         && journal::identity_in(segment, &front).is_some_and(|identity| identity != journal)
+}
+
+/// A packed segment that is empty or has lost its front must not pass for a prepared one. None of those is followed by
+/// a written one.
+fn refuse_mangled(media: &dyn BootMedia, segment: SegmentId, bytes: &[u8]) -> Result<(), BootError> {
+    let Some(damage) = journal::packed::mangled(segment, bytes) else { return Ok(()) };
+    let (next, mut front) = (SegmentId(segment.0.saturating_add(1)), Vec::new());
+    let is_followed = media.read_segment_at(next, 0, limits::BLOCK_BYTES, &mut front).is_ok()
+        && journal::identity_in(next, &front).is_some();
+    if is_followed { Err(BootError::Damage(damage)) } else { Ok(()) }
 }
 
 /// About how many znodes a segment makes if it goes on as it begins.

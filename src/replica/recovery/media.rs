@@ -69,8 +69,9 @@ pub enum BootError {
 }
 
 impl BootError {
+    /// The damage of a packed segment is found while it is read, and comes inside an `io::Error`.
     pub fn io(what: io::Error) -> BootError {
-        BootError::Io(what.to_string())
+        what.downcast().map_or_else(|what| BootError::Io(what.to_string()), BootError::Damage)
     }
 }
 

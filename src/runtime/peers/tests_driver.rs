@@ -133,7 +133,8 @@ fn start(name: &str, serves: Option<u16>) -> Running {
     let callers = Allowed { hosts: vec!["localhost".to_owned()], networks: Some(Vec::new()) };
     let stop = Stop::new(vec![wake.clone()], 0).unwrap();
     let dirs = DataDirs::new(&folder, &folder);
-    let settings = DiskSettings { dirs: dirs.clone(), force_sync: true, slow_write: Duration::from_secs(60) };
+    let settings =
+        DiskSettings { dirs: dirs.clone(), force_sync: true, slow_write: Duration::from_secs(60), packs: false };
     let disk = DiskPort::start(settings, &wake).unwrap();
     let epochs = epochs::start(folder.clone(), wake.clone()).unwrap();
     let place = Place { cpu: None, replica: true, shard: None, may_spin: false };

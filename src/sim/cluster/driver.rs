@@ -77,7 +77,10 @@ impl<M: Machine> Cluster<M> {
             DiskNews::Landed(batch) if this.early.remove(batch) => {}
             DiskNews::Landed(_) => self.disk_lands(member)?,
             DiskNews::Failed(_) | DiskNews::SnapshotReady => {}
-            DiskNews::SegmentReady(segment) => this.disk.prepared(*segment),
+            DiskNews::SegmentReady(segment) => {
+                this.disk.prepared(*segment);
+                this.disk.pack_closed(self.options.sabotage == Some(Sabotage::PacksTooEarly));
+            }
             DiskNews::SnapshotWritten(zxid) => self.snapshot_done(member, zxid.0)?,
             DiskNews::SnapshotFailed(..) => this.disk.snapshot_abort(),
             DiskNews::SnapshotChecked(zxid, is_whole) => *is_whole = Some(this.disk.is_whole(*zxid)),

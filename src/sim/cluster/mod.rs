@@ -98,6 +98,8 @@ pub enum Sabotage {
     ForgetsLists,
     /// Shards are not told of leases, and serve until their replica says otherwise.
     NoLeases,
+    /// A segment is packed as it was before it was closed.
+    PacksTooEarly,
 }
 
 /// What a run amounted to.

@@ -48,7 +48,8 @@ impl Machine for Flood {
         let mut recovery = Recovery::new(Zxid::ZERO, 1 + member as u64);
         let mut count = 0;
         for segment in start.disk.segment_ids() {
-            let bytes = start.disk.segment(segment).cloned().unwrap_or_default();
+            let mut bytes = start.disk.segment(segment).cloned().unwrap_or_default();
+            super::super::packing::unpack(segment, &mut bytes);
             let replay = |zxid: Zxid, _: &[u8]| {
                 count += 1;
                 if zxid.0 == count { Ok(()) } else { Err(format!("{zxid} is the {count}th")) }

@@ -1,0 +1,229 @@
+//! A closed segment without its padding: the layout, and reading it as the segment that it was. `packing.rs` writes it.
+//!
+//! ```text
+//!   file  = | front 104 | frame | frame | ... | index | zeros |
+//!   front = a batch of format 2 with one record: where the index is u64, its entries u32, crc32c of index and zeros u32
+//!   index = for each frame: where its batches end in the segment u64, its length u32, its crc32c u32
+//!   frame = first batch u64, the zxid before it i64, previous_crc u32, header_crc of the last batch u32, batches
+//!   batch = records u32; for each: length u32, body
+//! ```
+//!
+//! Numbers are little-endian. All else in a batch follows from these, so the writer's own code makes it again, and the
+//! checksum of a frame's last header proves that the whole chain is the one that was written.
+//!
+//! The front is shaped for ringkeeper 0.1, which must not take the file for an empty one: its start refuses the
+//! format's number, and its walk a record too short for a transaction. The zeros make the file longer than a block,
+//! which that walk needs, and never a whole number of blocks. So no release takes it for a segment to recycle.
+
+use std::io;
+
+use zerocopy::little_endian::{I64, U32, U64};
+use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
+
+use super::batch::{HEADER_BYTES, Header, Pending, Place, RECORD_HEADER_BYTES};
+use super::{BatchId, Damage, SegmentId, identity_in, record_zxid};
+use crate::base::{Zxid, limits};
+
+/// The number of this layout, in the place of `batch::FORMAT`.
+pub(super) const FORMAT: u32 = 2;
+pub(crate) const FRONT_BYTES: usize = HEADER_BYTES + RECORD_HEADER_BYTES + size_of::<Contents>();
+const BLOCK: u64 = limits::BLOCK_BYTES as u64;
+
+/// The record of the front.
+#[derive(FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]
+#[repr(C)]
+pub(super) struct Contents {
+    pub index_at: U64,
+    pub frames: U32,
+    pub index_crc: U32,
+}
+
+#[derive(FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]
+#[repr(C)]
+pub(super) struct IndexEntry {
+    pub end: U64,
+    pub bytes: U32,
+    pub crc: U32,
+}
+
+#[derive(FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]
+#[repr(C)]
+pub(super) struct FrameHead {
+    pub batch: U64,
+    pub after: I64,
+    pub previous_crc: U32,
+    pub last_crc: U32,
+}
+
+// Journals on disk depend on these.
+const _: () = assert!(FRONT_BYTES == 104 && size_of::<IndexEntry>() == 16 && size_of::<FrameHead>() == 24);
+
+/// The length of a packed file whose index ends there.
+pub(super) fn padded(index_end: u64) -> u64 {
+    let length = index_end.max(BLOCK);
+    length.saturating_add(u64::from(length.is_multiple_of(BLOCK)))
+}
+
+/// A segment's file, packed or not. It stays the same file while it is read.
+pub(crate) trait Stored {
+    fn length(&self) -> io::Result<u64>;
+    /// Replaces what is in `into` by at most `length` bytes from `offset` on; fewer at the file's end.
+    fn read_at(&self, offset: u64, length: usize, into: &mut Vec<u8>) -> io::Result<()>;
+}
+
+impl Stored for Vec<u8> {
+    fn length(&self) -> io::Result<u64> {
+        Ok(self.len() as u64)
+    }
+
+    fn read_at(&self, offset: u64, length: usize, into: &mut Vec<u8>) -> io::Result<()> {
+        let rest = self.get(offset as usize..).unwrap_or_default();
+        rest[..rest.len().min(length)].clone_into(into);
+        Ok(())
+    }
+}
+
+/// As [`Stored::read_at`], of the segment as it was written. Behind the last batch of a packed one there are zeros.
+///
+/// Errors: also [`Damage`], inside the `io::Error`. Then `into` has the batches in front of it.
+pub(crate) fn read(
+    segment: SegmentId,
+    file: &dyn Stored,
+    offset: u64,
+    length: usize,
+    into: &mut Vec<u8>,
+) -> io::Result<()> {
+    match Packed::open(segment, file).inspect_err(|_| into.clear())? {
+        Some(packed) => packed.read_at(offset, length, into),
+        None => file.read_at(offset, length, into),
+    }
+}
+
+/// The damage of a file that [`read`] gave as it is, though no segment is prepared with such a length: that is how a
+/// packed one looks without its front.
+pub(crate) fn mangled(segment: SegmentId, bytes: &[u8]) -> Option<Damage> {
+    let is_odd = bytes.is_empty() || !bytes.len().is_multiple_of(limits::BLOCK_BYTES);
+    (is_odd && identity_in(segment, bytes).is_none())
+        .then(|| damage(segment, 0, format!("the file has {} bytes, and no valid header", bytes.len())))
+}
+
+fn damage(segment: SegmentId, offset: u64, what: String) -> Damage {
+    Damage { segment, offset, what, advice: "restore this server's data from a backup or another member".into() }
+}
+
+fn damaged(segment: SegmentId, offset: u64, what: &str) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, damage(segment, offset, format!("the packed file {what}")))
+}
+
+/// A packed file whose front and index are whole.
+pub(crate) struct Packed<'a> {
+    file: &'a dyn Stored,
+    front: Header,
+    index: Vec<IndexEntry>,
+}
+
+impl<'a> Packed<'a> {
+    /// `None` unless the file says that it is this segment, packed.
+    pub fn open(segment: SegmentId, file: &'a dyn Stored) -> io::Result<Option<Packed<'a>>> {
+        let mut bytes = Vec::new();
+        file.read_at(0, FRONT_BYTES, &mut bytes)?;
+        let is_packed = |header: &Header| header.segment() == segment && header.format.get() == FORMAT;
+        let Some(front) = Header::read(&bytes).filter(is_packed) else { return Ok(None) };
+        let record = front.check_payload(&bytes).ok().and_then(|()| front.bodies(&bytes).next());
+        let Some(contents) = record.and_then(|record| Contents::read_from_bytes(record).ok()) else {
+            return Err(damaged(segment, 0, "has a front that fails its checksum"));
+        };
+        let (index_at, index_bytes) =
+            (contents.index_at.get(), contents.frames.get() as usize * size_of::<IndexEntry>());
+        let (found, due) = (file.length()?, padded(index_at.saturating_add(index_bytes as u64)));
+        if found != due {
+            return Err(damaged(segment, 0, &format!("has {found} of its {due} bytes")));
+        }
+        file.read_at(index_at, (due - index_at) as usize, &mut bytes)?;
+        if crc32c::crc32c(&bytes) != contents.index_crc.get() {
+            return Err(damaged(segment, 0, "has an index that fails its checksum"));
+        }
+        let entries = bytes.chunks_exact(size_of::<IndexEntry>()).take(contents.frames.get() as usize);
+        let index = entries.filter_map(|entry| IndexEntry::read_from_bytes(entry).ok()).collect();
+        Ok(Some(Packed { file, front, index }))
+    }
+
+    /// The length of the segment.
+    pub fn segment_bytes(&self) -> u64 {
+        self.front.segment_bytes.get()
+    }
+
+    /// See [`read`].
+    pub fn read_at(&self, offset: u64, length: usize, into: &mut Vec<u8>) -> io::Result<()> {
+        let length = self.segment_bytes().saturating_sub(offset).min(length as u64) as usize;
+        into.clear();
+        into.try_reserve_exact(length)?;
+        let end = offset + length as u64;
+        let read = self.batches(offset, end, |at, batch| {
+            let inside = |place: u64| (place.saturating_sub(at) as usize).min(batch.len());
+            into.extend_from_slice(&batch[inside(offset)..inside(end)]);
+        });
+        if let Err((good, _)) = &read {
+            into.truncate(good.saturating_sub(offset) as usize);
+        }
+        into.resize(length, 0);
+        read.map_err(|(_, error)| error)
+    }
+
+    /// Reads and checks every byte.
+    pub fn check(&self) -> io::Result<()> {
+        self.batches(0, u64::MAX, |_, _| {}).map_err(|(_, error)| error)
+    }
+
+    /// Shows the batches of every frame between `from` and `to`, each with its offset.
+    ///
+    /// Errors: with the offset from which on nothing counts that was shown.
+    fn batches(&self, from: u64, to: u64, mut show: impl FnMut(u64, &[u8])) -> Result<(), (u64, io::Error)> {
+        let (mut start, mut stored_at, mut frame) = (0, FRONT_BYTES as u64, Vec::new());
+        for entry in &self.index {
+            if start < to && from < entry.end.get() {
+                self.file.read_at(stored_at, entry.bytes.get() as usize, &mut frame).map_err(|error| (start, error))?;
+                let is_whole = crc32c::crc32c(&frame) == entry.crc.get()
+                    && self.unpack(&frame, start, &mut show) == Some(entry.end.get());
+                if !is_whole {
+                    let what = format!("fails its checksum in the frame at byte {stored_at}");
+                    return Err((start, damaged(self.front.segment(), start, &what)));
+                }
+            }
+            (start, stored_at) = (entry.end.get(), stored_at + u64::from(entry.bytes.get()));
+        }
+        Ok(())
+    }
+
+    /// Returns where the frame's batches end; `None` if they are not those that were packed.
+    fn unpack(&self, frame: &[u8], mut at: u64, show: &mut impl FnMut(u64, &[u8])) -> Option<u64> {
+        let (head, mut rest) = FrameHead::read_from_prefix(frame).ok()?;
+        let mut place = Place {
+            journal: self.front.journal.get(),
+            segment: self.front.segment(),
+            segment_bytes: self.segment_bytes(),
+            batch: BatchId(head.batch.get()),
+            previous_crc: head.previous_crc.get(),
+        };
+        let (mut after, mut buffer) = (Zxid(head.after.get()), Vec::new());
+        while !rest.is_empty() {
+            let mut pending = Pending::new(buffer, after);
+            for _ in 0..take_number(&mut rest)? {
+                let length = take_number(&mut rest)?;
+                let body = rest.split_off(..length)?;
+                // Without a limit no record is handed back.
+                let _ = pending.push(record_zxid(body)?, usize::MAX, |out| out.extend_from_slice(body));
+            }
+            let sealed = pending.seal(&place);
+            let end = at.checked_add(sealed.bytes.len() as u64).filter(|end| *end <= place.segment_bytes)?;
+            show(at, &sealed.bytes);
+            (place.batch, place.previous_crc) = (BatchId(place.batch.0.checked_add(1)?), sealed.header_crc);
+            (at, after, buffer) = (end, sealed.through, sealed.bytes);
+        }
+        (place.previous_crc == head.last_crc.get()).then_some(at)
+    }
+}
+
+fn take_number(rest: &mut &[u8]) -> Option<usize> {
+    Some(U32::read_from_bytes(rest.split_off(..size_of::<U32>())?).ok()?.get() as usize)
+}

@@ -1,0 +1,343 @@
+//! The thread that packs closed segments (`journal/packing.rs`), the newest first.
+//!
+//! The packed file is written aside, synced, read back from the disk, and renamed over the segment. A crash leaves the
+//! one or the other under that name, and readers get the same batches from both. No other work waits for this, so it
+//! gives way to the journal and to other threads.
+
+use std::collections::BTreeSet;
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::os::unix::fs::{FileExt, MetadataExt};
+use std::path::Path;
+use std::sync::mpsc::{self, RecvTimeoutError, TryRecvError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use super::files::{DataDirs, private, sync_directory};
+use super::pace::{Filling, Pace};
+use super::segment_file::Uncached;
+use crate::base::limits;
+use crate::journal::SegmentId;
+use crate::journal::packed::{FRONT_BYTES, Packed, Stored};
+use crate::journal::packing::Packing;
+
+/// The nice value of the thread: other threads get more of a shared CPU.
+const NICE: i32 = 10;
+
+/// What could not be packed is tried again after so long.
+const RETRY: Duration = Duration::from_secs(60);
+
+/// The file is synced each time after this many bytes. One large sync at the end would delay the journal's writes.
+const SYNC_BYTES: usize = 4 << 20;
+
+/// Whoever deletes, renames or recycles a segment of a running server holds this meanwhile. Otherwise the packed file
+/// could bring a deleted name back, or be recycled in place of the file that was looked at.
+pub fn hold_names() -> MutexGuard<'static, ()> {
+    static NAMES: Mutex<()> = Mutex::new(());
+    NAMES.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Starts the thread. Send it each segment in which a first batch has landed: those before it are closed. It gives up
+/// its work when the sender is dropped.
+pub fn start(dirs: DataDirs, pace: Arc<Pace>) -> io::Result<mpsc::Sender<SegmentId>> {
+    let (tell, written) = mpsc::channel();
+    std::thread::Builder::new().name("journal-packer".into()).spawn(move || {
+        // On Linux this changes only the calling thread.
+        let _ = rustix::process::setpriority_process(None, NICE);
+        Packer { dirs, pace, written, open: None, waiting: BTreeSet::new(), later: Vec::new() }.run();
+    })?;
+    Ok(tell)
+}
+
+struct Packer {
+    dirs: DataDirs,
+    pace: Arc<Pace>,
+    written: mpsc::Receiver<SegmentId>,
+    /// The segment being written.
+    open: Option<SegmentId>,
+    waiting: BTreeSet<SegmentId>,
+    /// To be tried again.
+    later: Vec<SegmentId>,
+}
+
+#[derive(PartialEq, Eq, Debug)]
+enum Outcome {
+    Packed,
+    /// It is gone, packed already, or not worth it.
+    Left,
+    /// It has another name, which would keep its blocks.
+    Linked,
+    Damaged(String),
+}
+
+impl Packer {
+    fn run(&mut self) {
+        // A full disk is told once, not for each segment.
+        let mut has_failed = false;
+        while self.wait() {
+            let Some(segment) = self.waiting.pop_last() else { continue };
+            let file = self.dirs.segment_path(segment);
+            let file = file.display();
+            match self.pack(segment) {
+                Ok(Outcome::Packed) => has_failed = false,
+                Ok(Outcome::Left) => {}
+                Ok(Outcome::Linked) => self.later.push(segment),
+                Ok(Outcome::Damaged(what)) => {
+                    tracing::warn!(code = "RK2121", %file, what, "a closed segment is damaged, and is left as it is");
+                }
+                Err(error) => {
+                    if !std::mem::replace(&mut has_failed, true) {
+                        tracing::warn!(code = "RK2120", %file, %error, "cannot pack a segment now; nothing is lost");
+                    }
+                    self.later.push(segment);
+                }
+            }
+        }
+    }
+
+    /// Waits until there may be work. False when the journal has ended.
+    fn wait(&mut self) -> bool {
+        if self.waiting.is_empty() {
+            match self.written.recv_timeout(RETRY) {
+                Ok(segment) => self.close_before(segment),
+                Err(RecvTimeoutError::Timeout) => {}
+                Err(RecvTimeoutError::Disconnected) => return false,
+            }
+            self.waiting.extend(self.later.drain(..));
+        }
+        self.listen()
+    }
+
+    /// False when the journal has ended.
+    fn listen(&mut self) -> bool {
+        loop {
+            match self.written.try_recv() {
+                Ok(segment) => self.close_before(segment),
+                Err(end) => return end == TryRecvError::Empty,
+            }
+        }
+    }
+
+    fn close_before(&mut self, open: SegmentId) {
+        if let Some(before) = self.open {
+            self.waiting.insert(before);
+        } else {
+            // Those of earlier runs. Without a list it is tried again with the next segment.
+            let Ok(all) = self.dirs.segments() else { return };
+            self.waiting.extend(all.into_iter().filter(|segment| *segment < open));
+        }
+        self.open = Some(open);
+    }
+
+    fn pack(&mut self, segment: SegmentId) -> io::Result<Outcome> {
+        let path = self.dirs.segment_path(segment);
+        let temporary = DataDirs::temporary(&path);
+        let outcome = self.replace(segment, &path, &temporary);
+        if !matches!(outcome, Ok(Outcome::Packed)) {
+            // If this fails, the next start deletes the file.
+            let _ = fs::remove_file(&temporary);
+        }
+        // What was read of a file that has been recycled meanwhile means nothing.
+        if path.try_exists().is_ok_and(|exists| !exists) { Ok(Outcome::Left) } else { outcome }
+    }
+
+    fn replace(&mut self, segment: SegmentId, path: &Path, temporary: &Path) -> io::Result<Outcome> {
+        let before = fs::metadata(path)?;
+        if !before.len().is_multiple_of(limits::BLOCK_BYTES as u64) {
+            return Ok(Outcome::Left);
+        }
+        let original = Uncached::open(path)?;
+        let (mut front, mut next_front) = (Vec::new(), Vec::new());
+        original.read_at(0, limits::BLOCK_BYTES, &mut front)?;
+        match self.dirs.read_segment_at(SegmentId(segment.0 + 1), 0, limits::BLOCK_BYTES, &mut next_front) {
+            Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::InvalidData) => {
+                return Ok(Outcome::Left);
+            }
+            read => read?,
+        }
+        let Some(packing) = Packing::begin(segment, before.len(), &front, &next_front).filter(Packing::is_worth_it)
+        else {
+            return Ok(Outcome::Left);
+        };
+        if before.nlink() > 1 {
+            return Ok(Outcome::Linked);
+        }
+        let packed = private().read(true).open(temporary)?;
+        match self.write(packing, &original, &packed)? {
+            Outcome::Packed => {}
+            other => return Ok(other),
+        }
+        // It tells an operator when the segment was written.
+        let _ = packed.set_modified(before.modified()?);
+        packed.sync_all()?;
+        // To read it from the page cache would prove nothing.
+        let _ = rustix::fs::fadvise(&packed, 0, None, rustix::fs::Advice::DontNeed);
+        Packed::open(segment, &packed)?.ok_or_else(|| io::Error::other("it does not read back"))?.check()?;
+        let _ = rustix::fs::fadvise(&packed, 0, None, rustix::fs::Advice::DontNeed);
+        {
+            let _names = hold_names();
+            if !self.listen() || fs::metadata(path)?.ino() != before.ino() {
+                return Ok(Outcome::Left);
+            }
+            fs::rename(temporary, path)?;
+        }
+        sync_directory(self.dirs.journal_folder())?;
+        tracing::debug!(file = %path.display(), before = before.len(), after = packed.length()?, "segment packed");
+        Ok(Outcome::Packed)
+    }
+
+    fn write(&mut self, mut packing: Packing, original: &Uncached, mut packed: &File) -> io::Result<Outcome> {
+        let pace = self.pace.clone();
+        let (mut filling, mut frame, mut unsynced) = (Filling::begin(&pace), Vec::new(), 0);
+        packed.write_all(&[0; FRONT_BYTES])?;
+        loop {
+            filling.give_way(packing.offset());
+            if !self.listen() {
+                return Ok(Outcome::Left);
+            }
+            match packing.next_frame(original, &mut frame) {
+                Ok(true) => packed.write_all(&frame)?,
+                Ok(false) => break,
+                Err(what) => return Ok(Outcome::Damaged(what)),
+            }
+            unsynced += frame.len();
+            if unsynced >= SYNC_BYTES {
+                unsynced = 0;
+                packed.sync_data()?;
+            }
+        }
+        let ends = match packing.finish() {
+            Ok(ends) => ends,
+            Err(what) => return Ok(Outcome::Damaged(what)),
+        };
+        packed.write_all(&ends.back)?;
+        packed.write_all_at(&ends.front, 0)?;
+        Ok(Outcome::Packed)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::journal_file::prepare_segment;
+    use super::*;
+    use crate::base::Zxid;
+    use crate::journal::written::Written;
+
+    const SEGMENT_BYTES: u64 = 64 << 10;
+    const FIRST: SegmentId = SegmentId(1);
+
+    /// A packer on a journal of lone writes, and the sender that keeps it at work.
+    struct Rig {
+        packer: Packer,
+        written: Written,
+        tell: Option<mpsc::Sender<SegmentId>>,
+    }
+
+    impl Rig {
+        fn new(name: &str) -> Rig {
+            let root = std::env::temp_dir().join(format!("ringkeeper-packer-{}-{name}", std::process::id()));
+            let dirs = DataDirs::new(&root, &root);
+            fs::create_dir_all(dirs.journal_folder()).unwrap();
+            let mut written = Written::behind(Zxid::ZERO, SEGMENT_BYTES);
+            for zxid in 1..=56 {
+                written.append(zxid, 100);
+                written.flush();
+            }
+            written.files.iter().for_each(|(segment, bytes)| fs::write(dirs.segment_path(*segment), bytes).unwrap());
+            let (tell, hear) = mpsc::channel();
+            let (pace, waiting) = (Arc::default(), BTreeSet::new());
+            let packer = Packer { dirs, pace, written: hear, open: None, waiting, later: Vec::new() };
+            Rig { packer, written, tell: Some(tell) }
+        }
+
+        fn path(&self) -> std::path::PathBuf {
+            self.packer.dirs.segment_path(FIRST)
+        }
+
+        fn has_temporary(&self) -> bool {
+            DataDirs::temporary(&self.path()).symlink_metadata().is_ok()
+        }
+
+        fn is_untouched(&self) -> bool {
+            fs::read(self.path()).unwrap() == self.written.files[&FIRST] && !self.has_temporary()
+        }
+    }
+
+    impl Drop for Rig {
+        fn drop(&mut self) {
+            let _ = fs::remove_dir_all(self.packer.dirs.journal_folder().parent().unwrap());
+        }
+    }
+
+    #[test]
+    fn only_segments_before_the_one_being_written_are_taken() {
+        let mut rig = Rig::new("closed");
+        assert_eq!(rig.written.files.len(), 5, "the last is prepared");
+        rig.packer.close_before(SegmentId(3));
+        rig.packer.close_before(SegmentId(4));
+        assert_eq!(rig.packer.waiting, [1, 2, 3].map(SegmentId).into());
+        let outcomes = [3, 2, 1, 1, 4, 5].map(|number| rig.packer.pack(SegmentId(number)).unwrap() == Outcome::Packed);
+        assert_eq!(outcomes, [true, true, true, false, false, false]);
+        let mut bytes = Vec::new();
+        for (segment, file) in &rig.written.files {
+            rig.packer.dirs.read_segment(*segment, &mut bytes).unwrap();
+            assert!(bytes == *file);
+        }
+        rig.packer.dirs.unpack_segment(FIRST).unwrap();
+        assert!(rig.is_untouched());
+    }
+
+    #[test]
+    fn a_full_disk_leaves_nothing_behind() {
+        let mut rig = Rig::new("full");
+        std::os::unix::fs::symlink("/dev/full", DataDirs::temporary(&rig.path())).unwrap();
+        assert_eq!(rig.packer.pack(FIRST).unwrap_err().kind(), io::ErrorKind::StorageFull);
+        assert!(rig.is_untouched());
+        assert_eq!(rig.packer.pack(FIRST).unwrap(), Outcome::Packed);
+    }
+
+    #[test]
+    fn nothing_is_renamed_after_the_journal_has_ended() {
+        let mut rig = Rig::new("ended");
+        rig.tell = None;
+        assert_eq!(rig.packer.pack(FIRST).unwrap(), Outcome::Left);
+        assert!(rig.is_untouched());
+    }
+
+    #[test]
+    fn a_segment_that_is_deleted_meanwhile_does_not_come_back() {
+        let mut rig = Rig::new("deleted");
+        let (path, names) = (rig.path(), hold_names());
+        std::thread::scope(|scope| {
+            let packing = scope.spawn(|| rig.packer.pack(FIRST).unwrap());
+            while !DataDirs::temporary(&path).exists() && !packing.is_finished() {
+                std::thread::sleep(Duration::from_millis(1));
+            }
+            fs::remove_file(&path).unwrap();
+            drop(names);
+            assert_eq!(packing.join().unwrap(), Outcome::Left);
+        });
+        assert!(!path.exists() && !rig.has_temporary());
+    }
+
+    #[test]
+    fn a_file_with_another_name_is_neither_packed_nor_recycled() {
+        let mut rig = Rig::new("linked");
+        let (link, next) = (rig.path().with_file_name("kept"), rig.packer.dirs.segment_path(SegmentId(9)));
+        fs::hard_link(rig.path(), &link).unwrap();
+        assert_eq!(rig.packer.pack(FIRST).unwrap(), Outcome::Linked);
+        prepare_segment(&next, SEGMENT_BYTES, Some(&rig.path()), false, &Pace::default()).unwrap();
+        assert_eq!(fs::read(next).unwrap(), [0; SEGMENT_BYTES as usize]);
+        assert!(fs::read(link).unwrap() == rig.written.files[&FIRST] && !rig.path().exists());
+    }
+
+    #[test]
+    fn a_packed_file_is_not_recycled() {
+        let mut rig = Rig::new("recycled");
+        let next = rig.packer.dirs.segment_path(SegmentId(9));
+        assert_eq!(rig.packer.pack(FIRST).unwrap(), Outcome::Packed);
+        prepare_segment(&next, SEGMENT_BYTES, Some(&rig.path()), false, &Pace::default()).unwrap();
+        assert_eq!(fs::read(next).unwrap(), [0; SEGMENT_BYTES as usize]);
+        assert!(!rig.path().exists());
+    }
+}

@@ -1,0 +1,158 @@
+//! Reading a segment's file, which may be packed (`journal/packed.rs`), and unpacking it on the disk.
+
+use std::cell::RefCell;
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, Read, Seek, Write};
+use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::path::Path;
+
+use zerocopy::{FromZeros, IntoBytes};
+
+use super::files::{DataDirs, private, sync_directory};
+use super::journal_file::{Block, is_refusal};
+use crate::base::{Zxid, limits};
+use crate::journal::SegmentId;
+use crate::journal::packed::{Packed, Stored};
+
+/// Going back unpacks the journal behind so many snapshots: the newest may turn out to be damaged.
+const SNAPSHOTS_UNPACKED: usize = 2;
+
+/// It leaves room for so many segments, so that the server can still work.
+const SEGMENTS_OF_ROOM: u64 = 2;
+
+impl Stored for File {
+    fn length(&self) -> io::Result<u64> {
+        Ok(self.metadata()?.len())
+    }
+
+    fn read_at(&self, offset: u64, length: usize, into: &mut Vec<u8>) -> io::Result<()> {
+        into.clear();
+        into.try_reserve_exact(self.length()?.saturating_sub(offset).min(length as u64) as usize)?;
+        let mut file = self;
+        file.seek(io::SeekFrom::Start(offset))?;
+        file.take(length as u64).read_to_end(into).map(drop)
+    }
+}
+
+/// A file that is read once, in whole blocks, past the page cache if the file system can.
+pub struct Uncached {
+    direct: Option<File>,
+    buffered: File,
+    aligned: RefCell<Vec<Block>>,
+}
+
+impl Uncached {
+    pub fn open(path: &Path) -> io::Result<Uncached> {
+        let direct = OpenOptions::new().read(true).custom_flags(libc::O_DIRECT).open(path).ok();
+        Ok(Uncached { direct, buffered: File::open(path)?, aligned: RefCell::default() })
+    }
+}
+
+impl Stored for Uncached {
+    fn length(&self) -> io::Result<u64> {
+        self.buffered.length()
+    }
+
+    fn read_at(&self, offset: u64, length: usize, into: &mut Vec<u8>) -> io::Result<()> {
+        if let Some(direct) = &self.direct {
+            let length = self.length()?.saturating_sub(offset).min(length as u64) as usize;
+            let mut aligned = self.aligned.borrow_mut();
+            aligned.resize_with(length.div_ceil(limits::BLOCK_BYTES), Block::new_zeroed);
+            let bytes = &mut aligned.as_mut_bytes()[..length];
+            match direct.read_exact_at(bytes, offset) {
+                Err(error) if is_refusal(&error) => {}
+                read => return read.map(|()| (*bytes).clone_into(into)),
+            }
+        }
+        Stored::read_at(&self.buffered, offset, length, into)
+    }
+}
+
+impl DataDirs {
+    /// Adds to a list of segments those that it lacks. Some file systems leave a name out of a listing when a file is
+    /// renamed over it meanwhile.
+    pub(super) fn add_just_packed(&self, listed: &mut Vec<SegmentId>) {
+        // The newest is never packed, so each is found from the one behind it.
+        for at in (0..listed.len()).rev() {
+            while let Some(before) = listed[at].0.checked_sub(1).map(SegmentId)
+                && listed[..at].last() != Some(&before)
+                && self.segment_path(before).exists()
+            {
+                listed.insert(at, before);
+            }
+        }
+    }
+
+    /// Makes a packed segment what it was. Any other file stays as it is.
+    pub(super) fn unpack_segment(&self, segment: SegmentId) -> io::Result<()> {
+        let path = self.segment_path(segment);
+        if fs::metadata(&path)?.len().is_multiple_of(limits::BLOCK_BYTES as u64) {
+            return Ok(());
+        }
+        let file = File::open(&path)?;
+        let Some(packed) = Packed::open(segment, &file)? else { return Ok(()) };
+        let temporary = DataDirs::temporary(&path);
+        let made = write_unpacked(&packed, &temporary).and_then(|()| fs::rename(&temporary, &path));
+        if made.is_err() {
+            // If this fails, the next start deletes the file.
+            let _ = fs::remove_file(&temporary);
+        }
+        made.and_then(|()| sync_directory(self.journal_folder()))
+    }
+
+    /// Unpacks the segments that a start may read, so that ringkeeper 0.1 starts on this directory. To unpack the older
+    /// ones, too, could take fifty times their room. Call it before the journal is written.
+    pub(super) fn unpack_for_going_back(&self) {
+        if let Err(error) = self.unpack_behind_snapshots() {
+            tracing::warn!(code = "RK2122", %error, "cannot unpack the journal: ringkeeper 0.1 may refuse it");
+        }
+    }
+
+    fn unpack_behind_snapshots(&self) -> io::Result<()> {
+        let snapshot = self.snapshots()?.get(SNAPSHOTS_UNPACKED - 1).copied().unwrap_or(Zxid(i64::MIN));
+        for segment in self.segments()?.into_iter().rev() {
+            let file = File::open(self.segment_path(segment))?;
+            if let Some(packed) = Packed::open(segment, &file)? {
+                let room = rustix::fs::fstatvfs(&file)?;
+                if room.f_bavail.saturating_mul(room.f_frsize) / (1 + SEGMENTS_OF_ROOM) < packed.segment_bytes() {
+                    return Err(io::ErrorKind::StorageFull.into());
+                }
+                self.unpack_segment(segment)?;
+                tracing::info!(segment = segment.file_name(), "segment unpacked");
+            }
+            let mut front = Vec::new();
+            self.read_segment_at(segment, 0, limits::BLOCK_BYTES, &mut front)?;
+            if crate::journal::starts_after(segment, &front).is_some_and(|after| after <= snapshot) {
+                break;
+            }
+        }
+        Ok(())
+    }
+}
+
+fn write_unpacked(packed: &Packed<'_>, path: &Path) -> io::Result<()> {
+    let (mut file, mut bytes) = (private().open(path)?, Vec::new());
+    for offset in (0..packed.segment_bytes()).step_by(limits::BATCH_BYTES_MAX) {
+        packed.read_at(offset, limits::BATCH_BYTES_MAX, &mut bytes)?;
+        file.write_all(&bytes)?;
+    }
+    file.sync_all()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_that_a_listing_has_missed_are_found() {
+        let root = std::env::temp_dir().join(format!("ringkeeper-listing-{}", std::process::id()));
+        let dirs = DataDirs::new(&root, &root);
+        fs::create_dir_all(dirs.journal_folder()).unwrap();
+        let all = [2, 3, 4, 5, 6, 9, 10].map(SegmentId);
+        all.iter().for_each(|segment| fs::write(dirs.segment_path(*segment), b"").unwrap());
+        let mut listed = [3, 6, 10].map(SegmentId).to_vec();
+        dirs.add_just_packed(&mut listed);
+        assert_eq!(listed, all);
+        fs::remove_dir_all(root).unwrap();
+    }
+}
