@@ -22,8 +22,8 @@ from client import Client  # noqa: E402
 SEGMENT_BYTES = 8 << 20
 CLOSED = 3
 OFF = "ringkeeper.packJournal=false\n"
-# Of a create of 100 bytes at such a path as here: checksum and length 12, header 32, body 147, digest 12, end 1.
-APACHE_BYTES = 204
+# Of a create of 100 bytes at such a path as here: checksum and length 12, header 32, body 152, digest 12, end 1.
+APACHE_BYTES = 209
 # What the server has written without packing, and has packed; the values that it has acknowledged.
 PLAIN, PACKED = scratch(), scratch()
 VALUES: dict[str, bytes] = {}
@@ -110,11 +110,11 @@ def segments_of_earlier_runs_are_packed() -> str:
 def a_kill_while_packing_loses_nothing() -> str:
     """Each kill comes a little later after the packer has begun a file."""
     data, interrupted = copy(PLAIN), 0
+    unfinished = [data / f"ringkeeper/.tmp-{segment(data, number).name}" for number in range(1, CLOSED + 1)]
     for delay_ms in (0, 0, 1, 2, 4, 8, 16, 32):
-        for number in range(1, CLOSED + 1):
-            if all(is_packed(data, other) for other in range(number, CLOSED + 1)) and is_packed(data, 1):
-                shutil.copy(segment(PLAIN, number), segment(data, number))
-        unfinished = [segment(data, number).with_name(f".tmp-{segment(data, number).name}") for number in range(1, CLOSED + 1)]
+        # The oldest is the last to be packed.
+        if is_packed(data, 1):
+            shutil.copy(segment(PLAIN, 1), segment(data, 1))
         server, began = start(data), time.time_ns()
         while not is_packed(data, 1) and not any(has_changed(file, began) for file in unfinished):
             expect(server.process.poll() is None and time.time_ns() < began + 120e9, server.log.read_text())

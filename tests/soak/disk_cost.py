@@ -86,7 +86,7 @@ def measure_speed(row: str, options: argparse.Namespace) -> None:
             binary, more = parties[name]
             with mock.patch.dict(os.environ, RINGKEEPER_BIN=binary), servers.Server("ringkeeper", SETTINGS + more) as server:
                 told = json.loads(load(server, row, options.seconds or 10, options.value_bytes).communicate()[0])
-                found[name].append((told["ops_per_second"], told["server"]["cpu_seconds_per_million"], packer_seconds(server)))
+                found[name].append((told["ops_per_s"], told["server_cpu_s_per_million"], packer_seconds(server)))
     for name, rounds in found.items():
         rate, cpu, packer = (statistics.median(column) for column in zip(*rounds, strict=True))
         rates = f"{rate:.0f} writes a second ({min(rounds)[0]:.0f} to {max(rounds)[0]:.0f})"
