@@ -4,7 +4,7 @@
 //!   <dataDir>/ringkeeper/lock                    locked by the running server, as its folder is; has its pid
 //!   <dataDir>/ringkeeper/snapshot.<16 hex>       the state at that zxid
 //!   <dataDir>/ringkeeper/apache-zxid             where Apache's left-over files end; see `convert/beside.rs`
-//!   <dataLogDir>/ringkeeper/journal.<16 hex>     a segment
+//!   <dataLogDir>/ringkeeper/journal.<16 hex>     a segment; a closed one may be packed
 //!   .../has-journal, .../identity                see `notes.rs`, `identity.rs`
 //!   .../replaced.<16 hex>/                       a history that another one has replaced; never read
 //!   .../<name>.damaged                           could not be read, its data came from other members; never read
@@ -20,7 +20,7 @@ use std::path::{Path, PathBuf};
 use rustix::fs::{FlockOperation, flock};
 
 use crate::base::Zxid;
-use crate::journal::SegmentId;
+use crate::journal::{SegmentId, packed};
 pub(super) use crate::storage::durable::private;
 use crate::storage::durable::{self, TEMPORARY_PREFIX};
 pub use crate::storage::durable::{create_durably, sync_directory};
@@ -158,17 +158,17 @@ impl DataDirs {
 
     /// Segments on disk, oldest first.
     pub fn segments(&self) -> io::Result<Vec<SegmentId>> {
-        match numbered(&self.journal, JOURNAL_PREFIX) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
-            found => Ok(found?.into_iter().map(SegmentId).collect()),
-        }
+        let mut found: Vec<SegmentId> = match numbered(&self.journal, JOURNAL_PREFIX) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
+            found => found?.into_iter().map(SegmentId).collect(),
+        };
+        self.add_just_packed(&mut found);
+        Ok(found)
     }
 
-    /// Replaces the content of `bytes` by the whole segment.
+    /// Replaces the content of `bytes` by the whole segment. A packed one is given as it was written.
     pub fn read_segment(&self, segment: SegmentId, bytes: &mut Vec<u8>) -> io::Result<()> {
-        bytes.clear();
-        // `File` reserves memory for its whole length at once.
-        File::open(self.segment_path(segment))?.read_to_end(bytes)?;
+        self.read_segment_at(segment, 0, usize::MAX, bytes)?;
         self.read_ahead(SegmentId(segment.0 + 1));
         Ok(())
     }
@@ -189,10 +189,7 @@ impl DataDirs {
         length: usize,
         bytes: &mut Vec<u8>,
     ) -> io::Result<()> {
-        bytes.clear();
-        let mut file = File::open(self.segment_path(segment))?;
-        file.seek(io::SeekFrom::Start(offset))?;
-        file.take(length as u64).read_to_end(bytes).map(drop)
+        packed::read(segment, &File::open(self.segment_path(segment))?, offset, length, bytes)
     }
 }
 

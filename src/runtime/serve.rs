@@ -218,6 +218,17 @@ pub fn serve<S: ShardMachine, R: ReplicaMachine>(
     connect: impl FnOnce(Courier<R, replica::Effects>, Vec<Courier<S, shard::Effects>>),
     ready: impl FnOnce(&[(SocketAddr, Speech)], &Ways),
 ) -> Result<(), ServeError> {
+    serve_packing(setup, false, boot, connect, ready)
+}
+
+/// As [`serve`]. `packs`: whether closed segments of the journal are packed.
+pub(super) fn serve_packing<S: ShardMachine, R: ReplicaMachine>(
+    setup: Setup,
+    packs: bool,
+    boot: impl FnOnce(&DataDirs, Now) -> Result<Booted<S, R>, ServeError>,
+    connect: impl FnOnce(Courier<R, replica::Effects>, Vec<Courier<S, shard::Effects>>),
+    ready: impl FnOnce(&[(SocketAddr, Speech)], &Ways),
+) -> Result<(), ServeError> {
     let signals = StopSignals::take().map_err(|error| ServeError::Start(format!("cannot take signals: {error}")))?;
     let descriptors = descriptors::make_room();
     let dirs = DataDirs::new(&setup.data_dir, &setup.data_log_dir);
@@ -246,7 +257,7 @@ pub fn serve<S: ShardMachine, R: ReplicaMachine>(
     // this process is gone.
     std::mem::forget(lock);
     let slow_write = Duration::from_millis(setup.slow_write_ms);
-    let disk = DiskSettings { dirs, force_sync: setup.force_sync, slow_write, writing: watch.writing() };
+    let disk = DiskSettings { dirs, force_sync: setup.force_sync, slow_write, writing: watch.writing(), packs };
     let plan = Plan::draw(&setup, booted, listeners, peer_listeners, disk, descriptors).map_err(cannot_start)?;
     let stop = plan.stop.clone();
     let watching = watch.start(stop.clone()).map_err(cannot_start)?;

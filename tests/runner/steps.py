@@ -86,6 +86,7 @@ STEPS = [
     suite("kazoo", DEFAULT, "python3 tests/interop/kazoo_suite.py", "sasl kazoo"),
     Step("simulation", [DEFAULT], tests=["simulation"], arguments=["--nocapture"], environment=seeds("RINGKEEPER_SEEDS")),
     suite("crash", DEFAULT, "bash tests/crash/run.sh --rounds 20", "tools"),
+    suite("packing", DEFAULT, "python3 tests/crash/packing.py", "tools"),
     suite("formats", DEFAULT, "python3 tests/install/formats.py", "tools venv"),
     suite("folders", DEFAULT, "python3 tests/install/folders.py", "tools debian venv"),
     Step("unit", BOTH, tests=[cargo.UNIT]),

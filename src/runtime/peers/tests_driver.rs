@@ -138,6 +138,7 @@ fn start(name: &str, serves: Option<u16>) -> Running {
         force_sync: true,
         slow_write: Duration::from_secs(60),
         writing: Default::default(),
+        packs: false,
     };
     let disk = DiskPort::start(settings, &wake).unwrap();
     let epochs = epochs::start(folder.clone(), wake.clone()).unwrap();

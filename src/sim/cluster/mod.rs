@@ -103,6 +103,8 @@ pub enum Sabotage {
     NoNotes,
     /// Members do not know which ensemble their data is of.
     NoIdentities,
+    /// A segment is packed as it was before it was closed.
+    PacksTooEarly,
 }
 
 /// What a run amounted to.
