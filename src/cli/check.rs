@@ -3,7 +3,7 @@
 use std::fmt::Write;
 
 use ringkeeper::config::{Config, ConfigError, LIVE_KEYS, Placement, placement};
-use ringkeeper::runtime::{DataDirs, KerberosAcceptor, Ways, check_directories};
+use ringkeeper::runtime::{KerberosAcceptor, Ways, check_directories};
 use ringkeeper::tls::Context;
 
 /// The CPUs this process may use. Errors: the kernel's, which only a broken sandbox gives.
@@ -61,10 +61,7 @@ pub fn report(config: &Config, mask: &[usize]) -> (String, bool) {
         has_keys = false;
         line(format_args!("# error: {error}"));
     }
-    // Whoever checks a configuration need not be allowed to read the data.
-    let journal = DataDirs::new(&config.journal.data_dir, &config.journal.data_log_dir).segments();
-    let missing = journal.err().filter(|error| error.raw_os_error().is_none()).map(|error| error.to_string());
-    let missing = check_directories(config).err().or(missing);
+    let missing = check_directories(config).err();
     missing.iter().for_each(|error| line(format_args!("# error: {error}")));
     config.warnings.iter().for_each(|notice| line(format_args!("# {:?}: {notice}", notice.level)));
     config.out_of_reach().iter().for_each(|warning| line(format_args!("# Warning: {warning} [RK3008]")));

@@ -21,7 +21,18 @@ pub(super) struct Found {
 
 /// Errors: why a server would not start on its directories, and what to do. The text ends with its code.
 pub fn check_directories(config: &Config) -> Result<(), String> {
-    Found::in_directories(config).map(drop)
+    Found::in_directories(config)?;
+    // The start finds more, by reading the data. Whoever checks a configuration need not be allowed to.
+    let dirs = DataDirs::new(&config.journal.data_dir, &config.journal.data_log_dir);
+    let (Ok(notes), Ok(segments), None) = (dirs.notes(), dirs.segments(), &config.ensemble) else { return Ok(()) };
+    match notes.iter().find(|note| Some(&note.segment) > segments.last()) {
+        Some(note) => Err(format!(
+            "the journal is missing, or its end is: {} has no {} [RK2002]",
+            dirs.journal_folder().display(),
+            note.segment.file_name()
+        )),
+        None => super::identity::read_at_start(&dirs, false).map(drop),
+    }
 }
 
 impl Found {

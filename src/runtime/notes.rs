@@ -8,6 +8,7 @@
 //! ringkeeper 0.1 writes the path alone, and reads nothing but its last part. The length never changes while a server runs, and is
 //! within one sector, so the file is overwritten in place.
 
+use std::ffi::OsStr;
 use std::fs::{self, File};
 use std::io;
 use std::os::unix::ffi::OsStrExt;
@@ -19,11 +20,12 @@ use crate::base::Zxid;
 use crate::journal::{NOTE, SegmentId};
 use crate::replica::Note;
 use crate::storage::durable;
+use crate::storage::layout::is_same_directory;
 
 impl DataDirs {
     /// One folder, or two.
     pub(crate) fn folders(&self) -> impl Iterator<Item = &Path> {
-        let journal = Some(self.journal_folder()).filter(|journal| *journal != self.snapshot_folder());
+        let journal = Some(self.journal_folder()).filter(|journal| !is_same_directory(journal, self.snapshot_folder()));
         [self.snapshot_folder()].into_iter().chain(journal)
     }
 
@@ -41,6 +43,16 @@ impl DataDirs {
             }
         }
         Ok(notes)
+    }
+
+    /// Where the journal was, by the note beside the snapshots.
+    pub(super) fn noted_segment(&self) -> io::Result<Option<PathBuf>> {
+        match fs::read(self.snapshot_folder().join(NOTE)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            text => {
+                Ok(text?.trim_ascii_end().rsplit(|byte| *byte == b'\n').next().map(|it| OsStr::from_bytes(it).into()))
+            }
+        }
     }
 
     /// Replaces both notes durably.

@@ -6,6 +6,7 @@ use std::{fs, io};
 
 use super::files::{DataDirs, create_durably, plain_words, sync_directory};
 use crate::journal::SegmentId;
+use crate::storage::layout::OURS;
 
 /// Blocks. A server must be able to heal on a full disk, so a failure does not stop it.
 pub fn set_history_aside(dirs: &DataDirs, below: SegmentId) {
@@ -27,13 +28,11 @@ pub fn set_history_aside(dirs: &DataDirs, below: SegmentId) {
 fn link_all(dirs: &DataDirs, name: &str, below: SegmentId) -> io::Result<()> {
     let snapshots = dirs.snapshots()?.into_iter().map(|zxid| dirs.snapshot_path(zxid));
     let segments = dirs.segments()?.into_iter().filter(|id| *id < below).map(|id| dirs.segment_path(id));
-    let files: Vec<PathBuf> = snapshots.chain(segments).collect();
-    for folder in dirs.folders() {
-        let aside = folder.join(name).join(folder.file_name().unwrap_or_default());
+    let (snapshots, segments): (Vec<PathBuf>, Vec<PathBuf>) = (snapshots.collect(), segments.collect());
+    for (folder, files) in [(dirs.snapshot_folder(), snapshots), (dirs.journal_folder(), segments)] {
+        let aside = folder.join(name).join(OURS);
         create_durably(&aside)?;
-        for file in files.iter().filter(|file| file.parent() == Some(folder)) {
-            link(file, &aside.join(file.file_name().unwrap_or_default()))?;
-        }
+        files.iter().try_for_each(|file| link(file, &aside.join(file.file_name().unwrap_or_default())))?;
         sync_directory(&aside)?;
     }
     Ok(())
