@@ -882,6 +882,7 @@ fn the_table_of_limits_is_true() {
         for setting in row[2].split('`').skip(1).step_by(2) {
             let key = KEYS.iter().find(|key| key.name == setting).unwrap_or_else(|| panic!("there is no {setting}"));
             let default = if row[1] == "unlimited" { "0" } else { row[1].split([' ', ',']).next().unwrap() };
+            let default = if row[1].ends_with("of the memory") { "" } else { default };
             assert_eq!(key.default, default, "{setting}");
         }
         counters += Limit::ALL.iter().filter(|limit| row[3].contains(limit.name())).count();

@@ -60,6 +60,11 @@ fn a_quota_that_is_not_enforced_is_noticed() {
 }
 
 #[test]
+fn a_tree_that_outgrows_its_limit_is_noticed() {
+    seeds::notice(run_alone, Sabotage::TreeWithoutLimit, &["beyond Capacity"]);
+}
+
+#[test]
 fn a_shard_that_answers_without_a_look_at_what_is_committed_is_noticed() {
     seeds::notice(run_alone, Sabotage::LooksTooLate, &["old answer"]);
 }

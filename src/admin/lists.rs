@@ -1,6 +1,6 @@
-//! The answers that are lists: connections, sessions, ephemerals, watches (parity FL-31..FL-36, FL-42, FL-43).
+//! The answers that are lists: connections, sessions, ephemerals (parity FL-31..FL-36, FL-42, FL-43).
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::net::SocketAddr;
 
@@ -101,42 +101,6 @@ pub(super) fn dump(report: &Report) -> String {
             writeln!(text, "\tip: /{} sessionId: {session}", java_socket(conn.peer)).expect(FITS);
         }
     }
-    text
-}
-
-/// The answer to wchs.
-pub(super) fn watch_summary(report: &Report) -> String {
-    let connections: u64 = report.shards.iter().map(|shard| shard.watching_connections).sum();
-    let pairs: u64 = report.shards.iter().map(|shard| shard.watch_pairs).sum();
-    let paths: BTreeSet<&str> = report.shards.iter().flat_map(|shard| &shard.watched_paths).map(|p| &**p).collect();
-    format!("{connections} connections watching {} paths\nTotal watches:{pairs}\n", paths.len())
-}
-
-/// The answer to wchc.
-pub(super) fn watches_by_session(report: &Report) -> String {
-    let mut text = String::new();
-    for (session, paths) in report.shards.iter().flat_map(|shard| &shard.watches) {
-        writeln!(text, "{session}").expect(FITS);
-        paths.iter().for_each(|path| writeln!(text, "\t{path}").expect(FITS));
-    }
-    text.push('\n');
-    text
-}
-
-/// The answer to wchp.
-pub(super) fn watches_by_path(report: &Report) -> String {
-    let mut by_path: BTreeMap<&str, BTreeSet<SessionId>> = BTreeMap::new();
-    for (session, paths) in report.shards.iter().flat_map(|shard| &shard.watches) {
-        paths.iter().for_each(|path| {
-            by_path.entry(path).or_default().insert(*session);
-        });
-    }
-    let mut text = String::new();
-    for (path, sessions) in by_path {
-        writeln!(text, "{path}").expect(FITS);
-        sessions.iter().for_each(|session| writeln!(text, "\t{session}").expect(FITS));
-    }
-    text.push('\n');
     text
 }
 

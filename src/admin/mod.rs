@@ -19,10 +19,12 @@ mod prometheus;
 pub mod recipes;
 mod render;
 mod survey;
+mod watch_text;
 mod words;
 
 pub use audit::{AuditLine, audit_lines};
 pub use prometheus::{Exporter, Metric, Process, catalogue};
 pub use render::{not_whitelisted, render};
 pub use survey::{Gathered, Survey};
+pub(crate) use watch_text::WatchText;
 pub use words::{Whitelist, Word};

@@ -3,7 +3,7 @@
 use std::fmt::Write;
 
 use super::words::Word;
-use super::{lists, monitor};
+use super::{WatchText, lists, monitor};
 use crate::mail::metrics::Summary;
 use crate::mail::{Report, Service, Sizes, TreeReport};
 
@@ -43,9 +43,13 @@ pub fn render(word: Word, report: &Report) -> String {
         Word::Cons => lists::connections(report),
         Word::Dump => lists::dump(report),
         Word::Mntr => monitor::monitor(report),
-        Word::Wchs => lists::watch_summary(report),
-        Word::Wchc => lists::watches_by_session(report),
-        Word::Wchp => lists::watches_by_path(report),
+        Word::Wchs | Word::Wchc | Word::Wchp => match WatchText::begin(word, report) {
+            Some(text) => text.finish(report),
+            None => format!(
+                "{} is not executed because its list does not fit into ringkeeper.clientMemoryMb.\n",
+                word.name()
+            ),
+        },
         Word::Hash => replica.digests.iter().map(|(zxid, digest)| format!("{:x}: {digest}\n", zxid.0)).collect(),
         // Never asked for: if the whitelist allows it, it is not treated as a word.
         Word::TelnetClose => String::new(),

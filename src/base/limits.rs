@@ -64,8 +64,8 @@ pub const TLS_GREETING_BYTES_MAX: usize = 64 * 1024;
 /// bits a handshake takes about a millisecond.
 pub const TURN_GREETING_MICROS: u64 = 500;
 
-/// What all clients' buffers, waiting requests, watches and identities may take together, unless
-/// `ringkeeper.clientMemoryMb` says otherwise. Beyond it the connection that takes most is closed.
+/// What all clients' buffers, waiting requests, watches and identities may take together, if neither the machine's memory nor
+/// `ringkeeper.clientMemoryMb` is known. Beyond it the connection that takes most is closed.
 pub const CLIENT_MEMORY_BYTES: usize = 512 << 20;
 
 /// Identities of one connection, unless `ringkeeper.maxClientIdentities` says otherwise; one more fails with AuthFailed.
@@ -80,6 +80,9 @@ pub const LOG_LINES_PER_SECOND: u32 = 10;
 /// Four-letter words that a shard has answered at once in a second, if their answer takes all shards. More wait for the next
 /// tick, and are answered together.
 pub const SURVEYS_PER_SECOND: u32 = 10;
+
+/// How much of the answer to a four-letter word its caller is given at a time.
+pub(crate) const ANSWER_PIECE_BYTES: usize = 64 << 10;
 
 /// Connections of one HTTP port. One more closes the oldest of the address that has the most.
 pub const HTTP_CONNECTIONS_MAX: usize = 64;

@@ -12,7 +12,9 @@ use std::path::{Path, PathBuf};
 use super::draft::{Draft, Setting};
 use super::error::{ConfigError, ConfigErrorKind, NoticeLevel, Place};
 use super::keys::{self, Class, KEYS, Key};
-use super::{Config, EffectiveSetting, EnsembleConfig, ensemble, http, judged, jvm, login, properties, secure, value};
+use super::{
+    Config, EffectiveSetting, EnsembleConfig, ensemble, http, judged, jvm, login, memory, properties, secure, value,
+};
 use crate::admin::Whitelist;
 
 /// The world as far as a configuration may look at it.
@@ -76,6 +78,7 @@ pub fn assemble(request: &Request, outside: &dyn Outside) -> Result<Config, Conf
     for setting in &request.overrides {
         gather_known(&mut draft, &mut gathered, Rank::CommandLine, setting.clone());
     }
+    gather_memory(&mut draft, &mut gathered, outside);
     for row in KEYS {
         for (_, key, setting) in gathered.values() {
             if std::ptr::eq(*key, row) {
@@ -113,6 +116,16 @@ fn gather_known(draft: &mut Draft, gathered: &mut Gathered, rank: Rank, setting:
                 }
             };
             draft.warn(&setting.place, text);
+        }
+    }
+}
+
+fn gather_memory(draft: &mut Draft, gathered: &mut Gathered, outside: &dyn Outside) {
+    let Some(bytes) = memory::available(outside) else { return };
+    let clients_mib = gathered.get(memory::CLIENTS_KEY).and_then(|(_, _, setting)| setting.value.parse().ok());
+    for setting in memory::defaults(bytes, clients_mib) {
+        if !gathered.contains_key(&setting.key) {
+            gather_known(draft, gathered, Rank::Default, setting);
         }
     }
 }

@@ -11,7 +11,7 @@ use super::error::{ConfigError, ConfigErrorKind};
 use super::model::EngineWish;
 use super::placement::SHARDS_MAX;
 use super::value;
-use crate::base::limits;
+use crate::base::{ErrorCode, limits};
 use crate::session::Passwords;
 use crate::tree::auth::DigestAlg;
 
@@ -240,6 +240,15 @@ pub(super) fn audit_when_full(draft: &mut Draft, setting: &Setting) -> Judged {
         "drop" => false,
         "refuse" => true,
         _ => return Err(setting.wrong("does not say what to do", "write drop or refuse")),
+    };
+    Ok(())
+}
+
+pub(super) fn tree_full_error(draft: &mut Draft, setting: &Setting) -> Judged {
+    draft.config.znode.tree_full_error = match setting.value.as_str() {
+        "BadArguments" => ErrorCode::BadArguments,
+        "QuotaExceeded" => ErrorCode::QuotaExceeded,
+        _ => return Err(setting.wrong("is not an error for a full tree", "write BadArguments or QuotaExceeded")),
     };
     Ok(())
 }

@@ -35,6 +35,8 @@ pub const LIVE_KEYS: &[&str] = &[
     "ringkeeper.maxMultiOperations",
     "ringkeeper.maxWatches",
     "ringkeeper.slowRequestMs",
+    "ringkeeper.treeFullError",
+    "ringkeeper.treeMemoryMb",
     "snapCount",
     "snapSizeLimitInKb",
     "throttled_op_wait_time",
@@ -127,6 +129,8 @@ impl Config {
         };
         config.auth.enforce_quota = auth.enforce_quota;
         config.znode.multi_ops_max = znode.multi_ops_max;
+        config.znode.tree_memory_bytes = znode.tree_memory_bytes;
+        config.znode.tree_full_error = znode.tree_full_error;
         config.journal.snap_count = journal.snap_count;
         config.journal.snap_size_limit_bytes = journal.snap_size_limit_bytes;
         config.journal.snap_retain_count = journal.snap_retain_count;
@@ -148,7 +152,9 @@ mod tests {
     fn a_live_key_has_the_effect_that_it_has_at_a_start() {
         let running = Config::default_for_dev();
         for key in LIVE_KEYS {
-            let mut tried = ["7000", "0.5", "true", "debug", "mntr"].into_iter().filter_map(|value| with(key, value));
+            let mut tried = ["7000", "0.5", "true", "debug", "mntr", "QuotaExceeded"]
+                .into_iter()
+                .filter_map(|value| with(key, value));
             let has_effect = |new: &Config| Config { effective: running.effective.clone(), ..new.clone() } != running;
             let new = tried.find(|new| new.warnings == running.warnings && has_effect(new)).expect(key);
             let reloaded = running.reloaded(&new).unwrap();

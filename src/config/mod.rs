@@ -8,7 +8,7 @@
 //! model.rs, quorum.rs   the result                 placement.rs executors on CPUs
 //! environment/    a container's variables as a zoo.cfg
 //! load.rs         the only one that reads files    error.rs     what is wrong, where, and what would be right
-//! live.rs         what a running server takes
+//! live.rs         what a running server takes      memory.rs    defaults for the memory at hand
 //! ```
 //!
 //! This module does not know which code uses a setting, nor whether the machine can honour it.
@@ -27,6 +27,7 @@ pub mod keys;
 mod live;
 mod load;
 mod login;
+pub(crate) mod memory;
 pub mod model;
 pub mod placement;
 pub(crate) mod properties;

@@ -10,7 +10,7 @@ use std::path::PathBuf;
 use super::cpuset::CpuSet;
 use super::login::LoginSection;
 use crate::admin::Whitelist;
-use crate::base::limits;
+use crate::base::{ErrorCode, limits};
 use crate::sasl::Principals;
 use crate::session::Passwords;
 use crate::shard::Allowance;
@@ -250,6 +250,10 @@ pub struct ZnodeConfig {
     pub multi_ops_max: usize,
     /// A container that never had a child goes after this long; 0 = never (ZN-45; 0 is 3.9's default).
     pub container_max_never_used_interval_ms: u64,
+    /// The memory that the tree may take; 0 = unlimited.
+    pub tree_memory_bytes: u64,
+    /// The answer to a write that would make it take more.
+    pub tree_full_error: ErrorCode,
 }
 
 impl Default for ZnodeConfig {
@@ -260,6 +264,8 @@ impl Default for ZnodeConfig {
             container_max_per_minute: 10_000,
             multi_ops_max: limits::MULTI_OPS_MAX,
             container_max_never_used_interval_ms: 0,
+            tree_memory_bytes: 0,
+            tree_full_error: ErrorCode::BadArguments,
         }
     }
 }

@@ -52,6 +52,7 @@ const CHECKS: &[Check] = &[
     ("Elections", Level::Warning, elections, "RingkeeperFrequentElections", "The page Ensemble has the cause of each."),
     ("Disk sync", Level::Warning, sync, "RingkeeperSlowDisk", "Every write waits for it. Give dataLogDir a disk of its own."),
     ("Disk space", Level::Bad, space, "RingkeeperDiskFillsUp", "Set autopurge.purgeInterval, or make room."),
+    ("Memory", Level::Warning, memory, "RingkeeperTreeFillsUp", "Delete znodes, or give every member more memory."),
     ("Sessions", Level::Warning, sessions, "RingkeeperSessionsExpiring", "Look for pauses of the clients, and at their network."),
     ("Digests", Level::Bad, digests, "RingkeeperDigestsDiffer", "Keep a copy of the data, and find the member that differs."),
     ("Certificates", Level::Warning, certificates, "RingkeeperCertificateExpires", "Replace the key store."),
@@ -115,6 +116,12 @@ fn sessions(facts: &Facts<'_>) -> Verdict {
     let (expired, before) = (points.iter().map(|it| it.expired).sum::<u64>(), points.first()?.sessions);
     let counts = facts.report.replica.member.as_ref().is_none_or(|it| it.leading.is_some());
     counts.then(|| (expired > (before / 10).max(10), format!("{expired} have expired in five minutes")))
+}
+
+fn memory(facts: &Facts<'_>) -> Verdict {
+    let gauge = |name| facts.report.replica.host.gauges.iter().find(|it| it.0 == name).map(|it| it.1);
+    let (bytes, limit) = (gauge("tree_memory")?, gauge("tree_memory_limit").filter(|limit| *limit > 0)?);
+    Some((bytes > limit / 5 * 4, format!("the tree takes {} of {} MiB", bytes >> 20, limit >> 20)))
 }
 
 fn digests(facts: &Facts<'_>) -> Verdict {
@@ -190,11 +197,17 @@ mod tests {
             let mut report = Report::default();
             report.replica.now_wall = WallMs(HOUR_MS);
             Arc::make_mut(&mut report.replica.host).gauges.push(("quorum_certificate_expires_in_s", days * 86_400));
+            Arc::make_mut(&mut report.replica.host)
+                .gauges
+                .extend([("tree_memory", 94 - days), ("tree_memory_limit", 100)]);
             let ensemble = Ensemble { report: Arc::new(report), members: Vec::new(), clocks_apart_ms: Some(apart_ms) };
             let found = findings(&Facts { report: &ensemble.report, ensemble: &ensemble, points: &points });
             found.iter().filter(|it| it.level != Level::Good).map(|it| it.title).collect::<Vec<_>>()
         };
         assert!(wrong(970, 100.0, 10, 14, 2000).is_empty());
-        assert_eq!(wrong(950, 101.0, 11, 13, 2001), ["Disk sync", "Disk space", "Sessions", "Certificates", "Clocks"]);
+        assert_eq!(
+            wrong(950, 101.0, 11, 13, 2001),
+            ["Disk sync", "Disk space", "Memory", "Sessions", "Certificates", "Clocks"]
+        );
     }
 }

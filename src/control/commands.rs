@@ -211,6 +211,12 @@ async fn list(
         ));
     };
     let report = control.machines.survey(kind).await?;
+    if report.is_too_long() {
+        return Err(Failure::new(
+            StatusCode::SERVICE_UNAVAILABLE,
+            "The list does not fit into ringkeeper.clientMemoryMb",
+        ));
+    }
     Ok(answer(
         super::aside(move || match text(name, fields(&report)) {
             text if text.len() > limits::HTTP_SHORT_LIST_BYTES => Bytes::from_owner(Long { text, _place: place }),

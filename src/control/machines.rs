@@ -10,9 +10,9 @@ use tokio::time::{Instant, sleep_until, timeout};
 
 use crate::base::{Now, limits};
 use crate::mail::metrics::{Counter, Metrics};
-use crate::mail::{Report, SurveyKind};
+use crate::mail::{Report, ShardReport, SurveyKind};
 use crate::replica::{self, Replica};
-use crate::shard::{self, Shard};
+use crate::shard::{self, Shard, WatchList};
 
 /// Work for the machine `M`, whose effects are `E`. Clients of that executor wait while it runs.
 pub type Errand<M, E> = Box<dyn FnOnce(&mut M, Now, &mut E) + Send>;
@@ -182,12 +182,31 @@ impl Machines {
 
     /// The report, and the most processor time that one executor may have spent on it.
     async fn gather(&self, kind: SurveyKind) -> Result<(Report, Duration), Unanswered> {
-        let (shards, costs): (Vec<_>, Vec<_>) = match kind.needs_shards() {
-            true => self.shards(move |shard, _, _| priced(|| shard.report(kind))).await?.into_iter().unzip(),
-            false => Default::default(),
-        };
+        let (mut shards, mut costs) = (Vec::new(), Vec::new());
+        for number in 0..if kind.needs_shards() { self.shard_count()? } else { 0 } {
+            let (part, cost) = self.gather_part(number, kind).await?;
+            shards.push(part);
+            costs.push(cost);
+        }
         let (replica, cost) = self.replica(move |replica, now, _| priced(|| replica.report(kind, now))).await?;
         Ok((Report { shards, replica }, cost + costs.into_iter().max().unwrap_or_default()))
+    }
+
+    /// One shard's part, and its processor time. Between two slices of its watches the shard serves its clients.
+    async fn gather_part(&self, number: usize, kind: SurveyKind) -> Result<(ShardReport, Duration), Unanswered> {
+        let (mut part, mut cost) =
+            self.shard_at(number, move |shard, _, _| priced(|| shard.report_without_watches(kind))).await?;
+        let Some(mut list) = WatchList::of(kind) else { return Ok((part, cost)) };
+        loop {
+            let slice =
+                move |shard: &mut Shard, _, _: &mut shard::Effects| (priced(|| shard.list_watches(&mut list)), list);
+            let ((has_more, took), longer) = self.shard_at(number, slice).await?;
+            (list, cost) = (longer, cost + took);
+            if !has_more {
+                list.fill(&mut part);
+                return Ok((part, cost));
+            }
+        }
     }
 }
 

@@ -333,3 +333,10 @@ pub struct Report {
     pub shards: Vec<ShardReport>,
     pub replica: ReplicaReport,
 }
+
+impl Report {
+    /// Whether a shard has watches, and no room in the memory for clients to list them.
+    pub(crate) fn is_too_long(&self) -> bool {
+        self.shards.iter().any(|it| it.watch_pairs > 0 && it.watches.is_empty() && it.watched_paths.is_empty())
+    }
+}

@@ -29,6 +29,7 @@ mod tests;
 pub use backup::SnapshotTicket;
 pub use boot::{Booted, boot};
 pub use core::StartTimes;
+pub(crate) use core::TreeLimit;
 pub use effects::{Effects, Halt, Reload};
 pub use ensemble_settings::{CatchUp, EmptyDisk, EnsembleSettings, ReconfigSettings, Timeouts};
 pub use guard::{Guard, GuardSettings, Heard};
@@ -98,6 +99,14 @@ impl Replica {
         self.core.retune(settings, now);
     }
 
+    /// From now on the writes that this server orders keep the tree within `limit`. What it remembers for learners follows it.
+    pub(crate) fn limit_tree(&mut self, limit: TreeLimit) {
+        self.core.limit_tree(limit);
+        if let Some(member) = &mut self.member {
+            member.history.limit_bytes(limit.bytes / 4);
+        }
+    }
+
     /// The driver has delivered all the news it had: whatever queued becomes the next write.
     pub fn on_turn_end(&mut self, now: Now, out: &mut Effects) {
         match &mut self.member {
@@ -108,6 +117,7 @@ impl Replica {
 
     /// Time passes; called every [`Replica::TICK_MS`] or so.
     pub fn on_tick(&mut self, now: Now, out: &mut Effects) {
+        self.core.look_at_weight(now);
         match &mut self.member {
             None => self.core.on_tick(now, out),
             Some(member) => member.on_tick(&mut Turn { core: &mut self.core, now, out }),

@@ -19,8 +19,10 @@ use rustix::process::{Resource, getrlimit, getuid};
 use super::accept::Speech;
 use super::ensemble::ensemble_settings;
 use super::files::DataDirs;
+use super::heap::Heap;
 use super::ways::Ways;
-use crate::config::{Config, LIVE_KEYS};
+use crate::config::memory::{available, meminfo};
+use crate::config::{Config, LIVE_KEYS, Machine};
 use crate::mail::HostFacts;
 
 /// The highest age of sizes and counts.
@@ -135,9 +137,11 @@ impl Host {
     pub fn watch(self, board: &Arc<Board>) -> io::Result<()> {
         let board = Arc::downgrade(board);
         thread::Builder::new().name("host-facts".to_owned()).spawn(move || {
+            let mut heap = Heap::default();
             while let Some(board) = board.upgrade() {
                 board.post(self.facts());
                 drop(board);
+                heap.trim_if_tight();
                 thread::sleep(REFRESH);
             }
         })?;
@@ -228,27 +232,9 @@ fn account(accounts: &str, uid: &str) -> Option<(String, String)> {
 fn memory() -> [(&'static str, Option<u64>); 3] {
     let table = fs::read_to_string("/proc/meminfo").unwrap_or_default();
     let total = meminfo(&table, "MemTotal");
-    let limit = group_limit();
-    let max = match (total, limit) {
-        (Some(total), Some(limit)) => Some(total.min(limit)),
-        (total, limit) => total.or(limit),
-    };
+    let max = available(&Machine);
     let free = meminfo(&table, "MemAvailable").map(|free| max.map_or(free, |max| free.min(max)));
     [("os.memory.free", free), ("os.memory.max", max), ("os.memory.total", total)]
-}
-
-/// One line of /proc/meminfo, converted from KiB to bytes.
-fn meminfo(table: &str, key: &str) -> Option<u64> {
-    let rest = table.lines().find_map(|line| line.strip_prefix(key)?.strip_prefix(':'))?;
-    Some(rest.split_whitespace().next()?.parse::<u64>().ok()? * 1024)
-}
-
-/// The memory limit of this process' control group, in bytes; `None` if there is none.
-fn group_limit() -> Option<u64> {
-    let groups = fs::read_to_string("/proc/self/cgroup").ok()?;
-    let group = groups.lines().find_map(|line| line.strip_prefix("0::/"))?;
-    let limit = fs::read_to_string(Path::new("/sys/fs/cgroup").join(group).join("memory.max")).ok()?;
-    limit.trim().parse().ok()
 }
 
 fn in_megabytes(bytes: Option<u64>) -> String {

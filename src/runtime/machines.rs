@@ -23,6 +23,10 @@ pub trait ShardMachine: Send + 'static {
     fn on_turn_end(&mut self, now: Now, out: &mut shard::Effects);
     fn has_left(&self) -> bool;
     fn is_half_answered(&self, conn: ConnId) -> bool;
+    #[doc(hidden)]
+    fn reads_long_answer(&self, _conn: ConnId) -> bool {
+        false
+    }
     fn on_secure(&mut self, conn: ConnId, news: SecureNews<'_>, now: Now, out: &mut shard::Effects);
     fn refuse_writes(&mut self, refuses: bool);
     fn on_login(&mut self, conn: ConnId, news: TicketNews, now: Now, out: &mut shard::Effects);
@@ -108,6 +112,9 @@ impl ShardMachine for shard::Shard {
     }
     fn is_half_answered(&self, conn: ConnId) -> bool {
         self.is_half_answered(conn)
+    }
+    fn reads_long_answer(&self, conn: ConnId) -> bool {
+        self.reads_long_answer(conn)
     }
     fn has_left(&self) -> bool {
         self.has_left()

@@ -38,6 +38,7 @@ mod errands;
 mod files;
 mod former;
 mod gssapi;
+mod heap;
 mod helper;
 mod host;
 mod http;

@@ -316,6 +316,10 @@ impl Net {
             None => Parcel { conn: id, socket, bytes: std::mem::take(output), from, to, sent: Sent::Bytes(0) },
             Some(secure) => secure.pack(id, socket, &output[from..to]),
         });
+        if to - from == limits::ANSWER_PIECE_BYTES && machine.reads_long_answer(id) {
+            // The kernel would take megabytes for a caller who does not read, and charge them to this server's control group.
+            let _ = SockRef::from(&conn.stream).set_send_buffer_size(limits::ANSWER_PIECE_BYTES);
+        }
         to - from
     }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::host::Board;
 use super::signals::Hangups;
-use super::standalone::{Limits, replica_settings, shard_settings};
+use super::standalone::{Limits, replica_settings, shard_settings, tree_limit};
 use crate::config::{Config, NoticeLevel, Reloaded, Request};
 use crate::console::Effective;
 use crate::control::{Machines, Unanswered};
@@ -91,6 +91,8 @@ impl Reloader {
         self.machines.shards(move |shard, now, _| shard.retune(settings, now.mono)).await?;
         let settings = replica_settings(config, self.shard_count);
         self.machines.replica(move |replica, now, _| replica.retune(settings, now)).await?;
+        let limit = tree_limit(config);
+        self.machines.replica(move |replica, _, _| replica.limit_tree(limit)).await?;
         self.admission.retune(config);
         self.board.retune(config);
         self.effective.lock().expect("no holder panics").clone_from(&config.effective);

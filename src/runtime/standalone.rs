@@ -23,9 +23,10 @@ use crate::base::{HashSecret, Instant, Now, ShardId, Zxid, limits};
 use crate::config::{AuthConfig, Config, Placement};
 use crate::journal::SegmentId;
 use crate::prep::Rules;
+use crate::replica::TreeLimit;
 use crate::replica::{self, BootMedia, EmptyDisk, Epochs, ReaperSettings, Replica, SnapshotSettings, StartTimes};
 use crate::sasl::{Mechanism, Principals};
-use crate::shard::{self, ConnectionThrottle, Judge, Shard};
+use crate::shard::{self, ConnectionThrottle, Judge, Pool, Shard};
 use crate::tls;
 use crate::tree::auth::AuthRules;
 
@@ -202,6 +203,7 @@ fn boot(
     }
     let media = Timed { dirs, snapshot_read: Cell::new(false), snapshot_done: Cell::new(None) };
     let mut booted = replica::boot(&media, settings, chance::seed(), now).map_err(|error| error.to_string())?;
+    booted.replica.limit_tree(tree_limit(config));
     booted.replica.on_started(&media.times(now.mono, booted.replayed));
     if booted.replayed > 0 {
         tracing::info!(transactions = booted.replayed, "journal replayed");
@@ -214,10 +216,11 @@ fn boot(
         );
     }
     let applied = booted.replica.last_committed();
+    let pool = Pool::default();
     let shards = (0..shard_count)
         .map(|shard| {
             let settings = shard_settings(config, kerberos, shard, shard_count);
-            Shard::new(settings, booted.replica.tree().replicate(), applied, now.mono)
+            Shard::new(settings, booted.replica.tree().replicate(), applied, now.mono).in_pool(&pool)
         })
         .collect();
     Ok(Booted { replica: booted.replica, shards, says: booted.effects })
@@ -342,6 +345,11 @@ pub(super) fn replica_settings(config: &Config, shard_count: u16) -> replica::Se
             max_never_used_ms: (never_used_ms > 0).then_some(never_used_ms),
         },
     }
+}
+
+pub(super) fn tree_limit(config: &Config) -> TreeLimit {
+    let bytes = config.znode.tree_memory_bytes;
+    TreeLimit { bytes: if bytes == 0 { u64::MAX } else { bytes }, error: config.znode.tree_full_error }
 }
 
 fn login(auth: &AuthConfig, kerberos: Option<&KerberosAcceptor>) -> Option<shard::Login> {

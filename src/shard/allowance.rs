@@ -2,9 +2,14 @@
 //!
 //! Memory is one budget for all clients: a limit for each connection, times the number of connections, would be more than any
 //! machine has. When the budget is used up, the connections that take most are closed, and modest clients do not notice.
+//!
+//! Each shard is sure of an even share of it, and may borrow what the others leave: one client may hold most of the watches.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 use super::conn::{Conn, Phase};
-use super::{Effects, Shard};
+use super::{Effects, Settings, Shard};
 use crate::base::{ConnId, ErrorCode, Id, Now, limits};
 use crate::mail::metrics::{Limit, Metrics};
 use crate::watch::{Mode, WatchTable};
@@ -33,11 +38,43 @@ impl Default for Allowance {
     }
 }
 
-impl Allowance {
-    /// The share of one of `shard_count` shards.
-    pub(super) fn share(self, shard_count: u16) -> Allowance {
-        let share = |total: usize| total.div_ceil(usize::from(shard_count.max(1)));
-        Allowance { memory_bytes: share(self.memory_bytes), watches: share(self.watches), ..self }
+/// The memory that the clients of all shards take, as each has told at its last tick.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Pool(Arc<AtomicUsize>);
+
+/// One shard's part of the [`Allowance`].
+#[derive(Debug, Default)]
+pub(super) struct Share {
+    /// Until the next tick.
+    pub memory_bytes: usize,
+    watches: usize,
+    client_watches: usize,
+    identities: usize,
+    /// With what this shard has told it. Without one it borrows nothing.
+    pool: Option<(Pool, usize)>,
+}
+
+impl Share {
+    pub(super) fn new(settings: &Settings) -> Share {
+        let Allowance { memory_bytes, watches, client_watches, identities } = settings.allowance;
+        let share = |total: usize| total.div_ceil(usize::from(settings.shard_count.max(1)));
+        Share { memory_bytes: share(memory_bytes), watches: share(watches), client_watches, identities, pool: None }
+    }
+
+    /// Takes new limits. `used`: the memory of this shard's clients.
+    pub(super) fn retune(&mut self, settings: &Settings, used: usize) {
+        *self = Share { pool: self.pool.take(), ..Share::new(settings) };
+        self.borrow(settings, used);
+    }
+
+    /// Tells the pool of `used`. Until the next tick this shard may grow by its part of what is free, so that all can do so at once.
+    pub(super) fn borrow(&mut self, settings: &Settings, used: usize) {
+        let Some((Pool(all), told)) = &mut self.pool else { return };
+        let more = used.wrapping_sub(std::mem::replace(told, used));
+        let all = all.fetch_add(more, Relaxed).wrapping_add(more);
+        let (total, shards) = (settings.allowance.memory_bytes, usize::from(settings.shard_count.max(1)));
+        let wanted = (used + total.saturating_sub(all) / shards).saturating_sub(all.saturating_sub(total));
+        self.memory_bytes = wanted.max(total.div_ceil(shards));
     }
 
     /// Whether this connection may watch `more` paths.
@@ -74,6 +111,12 @@ impl Allowance {
 }
 
 impl Shard {
+    /// The same shard as one of several that lend each other memory for clients.
+    pub(crate) fn in_pool(mut self, pool: &Pool) -> Shard {
+        self.allowance.pool = Some((pool.clone(), 0));
+        self
+    }
+
     /// Whether the watches that a client brings from another server fit in here. All or none: a client would not know which of
     /// them are lost.
     pub(super) fn permits_set_watches(&mut self, conn: ConnId, count: usize) -> bool {
@@ -86,10 +129,10 @@ impl Shard {
 
     /// Bytes that clients take of this shard.
     pub(super) fn client_memory(&self) -> usize {
-        self.conns.memory() + self.load.bytes + self.watches.bytes()
+        self.conns.memory() + self.load.bytes + self.watches.bytes() + self.inquiries.bytes
     }
 
-    /// While all clients together take too much memory, closes the connection that takes most.
+    /// While all clients together take too much memory, closes the callers of words, then the connection that takes most.
     #[inline]
     pub(super) fn relieve(&mut self, now: Now, out: &mut Effects) {
         if self.client_memory() > self.allowance.memory_bytes {
@@ -100,6 +143,7 @@ impl Shard {
     #[cold]
     fn close_greediest(&mut self, now: Now, out: &mut Effects) {
         self.conns.trim();
+        while self.client_memory() > self.allowance.memory_bytes && self.drop_inquiry(now, out) {}
         let taken = |c: &Conn| (c.memory() + c.line.bytes() + self.watches.bytes_of(c.id.slot), c.id);
         let mut greediest: Vec<_> = self.conns.iter().filter(|c| c.phase != Phase::Closing).map(taken).collect();
         greediest.sort_unstable_by_key(|(bytes, _)| *bytes);

@@ -112,6 +112,9 @@ impl Shard {
         self.watches.sweep(limits::WATCHES_AT_ONCE);
         if self.has_left() {
             self.serve_those_left(now, out);
+            if self.inquiries.has_work() {
+                self.work_on_lists(now, out);
+            }
             self.effort.begin_turn();
         }
         self.relieve(now, out);
@@ -158,7 +161,9 @@ impl Shard {
     /// Whether work is left: requests that have come already, or many watches of closed connections. The driver gets no other
     /// notice of it, so its next turn must follow at once.
     pub fn has_left(&self) -> bool {
-        !self.effort.left.is_empty() || self.watches.forgotten_count() > limits::WATCHES_AT_ONCE
+        !self.effort.left.is_empty()
+            || self.watches.forgotten_count() > limits::WATCHES_AT_ONCE
+            || self.inquiries.has_work()
     }
 
     /// The visit is over, and this connection has more requests.

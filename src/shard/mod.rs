@@ -15,6 +15,7 @@
 
 mod admission;
 mod allowance;
+mod answers;
 mod commit;
 mod conn;
 mod effects;
@@ -34,6 +35,7 @@ mod showing;
 mod slices;
 mod slow;
 mod throttle;
+mod watch_list;
 mod watching;
 
 #[cfg(test)]
@@ -43,6 +45,7 @@ mod tests;
 
 pub use admission::{Admission, Refusal};
 pub use allowance::Allowance;
+pub(crate) use allowance::Pool;
 pub use conn::java_address;
 pub use effects::{Close, Effects};
 pub use sasl::{Judge, Login};
@@ -50,6 +53,7 @@ pub use secure::SecureNews;
 pub use settings::Settings;
 pub use showing::{ChangeSight, ClientSight, Samples, WatchSight};
 pub use throttle::{ConnectionThrottle, TokenBucket};
+pub(crate) use watch_list::WatchList;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::SocketAddr;
@@ -61,6 +65,7 @@ use crate::mail::metrics::{Counter, Metrics, Summary};
 use crate::mail::{Service, Sizes, ToReplica, ToShard};
 use crate::tree::Tree;
 use crate::watch::{WatchTable, Watcher};
+use allowance::Share;
 use conn::{Conn, Heard, Phase, Replies, Slots};
 use effort::Effort;
 use inquiries::Inquiries;
@@ -85,7 +90,7 @@ pub struct Shard {
     refuses_writes: bool,
     load: Load,
     /// This shard's share of the limits for clients.
-    allowance: Allowance,
+    allowance: Share,
     inquiries: Inquiries,
     /// The requests whose tokens the Kerberos library judges.
     judged: BTreeMap<ConnId, Xid>,
@@ -132,7 +137,7 @@ impl Shard {
         let bucket = TokenBucket::new(settings.connection_throttle, settings.shard_count, now);
         Shard {
             load: Load::new(&settings),
-            allowance: settings.allowance.share(settings.shard_count),
+            allowance: Share::new(&settings),
             inquiries: Inquiries::default(),
             judged: BTreeMap::new(),
             blocked: BTreeSet::new(),
@@ -206,11 +211,8 @@ impl Shard {
             ToShard::Lease(lease) => self.on_lease(lease),
             ToShard::Opened { conn, timeout_ms } => self.on_opened(conn, timeout_ms),
             ToShard::Reset(past) => (self.tree, self.applied) = (past.tree, past.zxid),
-            ToShard::Survey { ticket, kind } => {
-                let report = Box::new(self.report(kind));
-                out.mail.push(ToReplica::Surveyed { ticket, shard: self.settings.shard, report });
-            }
-            ToShard::Report { conn, kind, report } => self.on_report(conn, kind, &report, out),
+            ToShard::Survey { ticket, kind } => self.on_survey(ticket, kind, out),
+            ToShard::Report { conn, kind, report } => self.on_report(conn, kind, &report, now, out),
         }
     }
 
@@ -236,7 +238,7 @@ impl Shard {
             self.bucket = TokenBucket::new(settings.connection_throttle, settings.shard_count, now);
         }
         self.load.retune(&settings);
-        self.allowance = settings.allowance.share(settings.shard_count);
+        self.allowance.retune(&settings, self.client_memory());
         self.settings = Settings { shard: self.settings.shard, login: self.settings.login.take(), ..settings };
     }
 
@@ -261,7 +263,9 @@ impl Shard {
         let sessions = self.heard.take();
         out.mail.push(ToReplica::Heard { shard: self.settings.shard, sessions, through: now.mono });
         self.sweep(now, out);
-        self.inquire_for_all(out);
+        self.inquire_for_all(now, out);
+        self.tick_answers(now, out);
+        self.allowance.borrow(&self.settings, self.client_memory());
         self.report_slow(now.mono, out);
         self.release_stalled(now, out);
     }
@@ -295,6 +299,8 @@ impl Shard {
             mark_dirty(c, out);
         } else if c.phase == Phase::Closing {
             return self.conns.free(conn);
+        } else if matches!(c.phase, Phase::Asking(_)) {
+            return self.give_next_piece(conn, now, out);
         } else {
             c.replies = Replies::None;
         }
@@ -489,6 +495,7 @@ impl Shard {
         self.watches.forget(conn.slot);
         self.paused.remove(&conn.slot);
         self.blocked.remove(&conn);
+        self.inquiries.answers.forget(conn);
     }
 
     fn origin(&self, conn: ConnId) -> Origin {

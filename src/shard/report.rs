@@ -1,7 +1,7 @@
 //! A shard's part of a survey. `admin/` prints it.
 
 use super::conn::{Conn, Phase};
-use super::{Shard, expires_ms};
+use super::{Shard, WatchList, expires_ms};
 use crate::base::ShardId;
 use crate::codec::opcode::OpCode;
 use crate::mail::{ConnReport, QuotaReport, ShardReport, SurveyKind, TreeReport};
@@ -15,6 +15,16 @@ impl Shard {
 
     /// Collects the numbers for a survey of this kind. The reset kinds clear their counters first.
     pub fn report(&mut self, kind: SurveyKind) -> ShardReport {
+        let mut report = self.report_without_watches(kind);
+        if let Some(mut list) = WatchList::of(kind) {
+            while self.list_watches(&mut list) {}
+            list.fill(&mut report);
+        }
+        report
+    }
+
+    /// As [`Shard::report`], for a caller who makes the [`WatchList`] in slices.
+    pub(crate) fn report_without_watches(&mut self, kind: SurveyKind) -> ShardReport {
         match kind {
             SurveyKind::ResetConnections { secure } => {
                 self.conns.iter_mut().filter(|c| c.tls.by_its_port == secure).for_each(|c| c.stats.reset());
@@ -50,23 +60,6 @@ impl Shard {
         };
         if matches!(kind, SurveyKind::Connections { .. } | SurveyKind::AllConnections | SurveyKind::Dump) {
             report.connections = self.conns.iter().filter(is_listed).map(|c| self.conn_report(c)).collect();
-        }
-        if matches!(kind, SurveyKind::WatchSummary | SurveyKind::Watches) {
-            let live = self.conns.iter().filter(|c| c.phase == Phase::Live);
-            for c in live {
-                let count = self.watches.data_paths_of(c.id.slot).count();
-                if count > 0 {
-                    report.watching_connections += 1;
-                    report.watch_pairs += count as u64;
-                    if kind == SurveyKind::Watches {
-                        let mut paths: Vec<Box<str>> = self.watches.data_paths_of(c.id.slot).map(Box::from).collect();
-                        paths.sort_unstable();
-                        report.watches.push((c.session, paths));
-                    }
-                }
-            }
-            report.watched_paths = self.watches.data_paths().map(Box::from).collect();
-            report.watched_paths.sort_unstable();
         }
         report
     }

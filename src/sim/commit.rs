@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::capacity::Capacity;
 use super::client::Op;
 use super::judge;
 use super::model::Model;
@@ -40,6 +41,8 @@ pub struct Commits {
     pub never_used_ms: Option<i64>,
     /// A request whose transaction would be longer, in bytes, must be refused.
     pub record_bytes_max: usize,
+    /// `None`: the tree has no limit.
+    pub capacity: Option<Capacity>,
     /// A session may write before a transaction has opened it, but no ephemeral (invariant 44).
     pub local_sessions: bool,
     /// Local sessions whose createSession a leader has proposed. From then on every member may grant them.
@@ -71,6 +74,7 @@ impl Commits {
             extended_types,
             never_used_ms,
             record_bytes_max: usize::MAX,
+            capacity: None,
             local_sessions: false,
             upgrading: BTreeSet::new(),
         }
@@ -83,7 +87,11 @@ impl Commits {
         let shown = format!("{header:?} {txn:?}");
         self.judge(&header, &txn, &mut expired).map_err(|why| format!("{shown}: {why}"))?;
         let lone_error = matches!(txn, Txn::Error { .. });
+        let weighed = self.capacity.map(|capacity| (capacity, txn.clone(), capacity.weight(&self.model)));
         self.model.apply(header, txn).map_err(|why| format!("{shown}: {why}"))?;
+        if let Some((capacity, txn, before)) = weighed {
+            capacity.judge_growth(&self.model, &txn, before).map_err(|why| format!("{shown}: {why}"))?;
+        }
         match digest {
             Some(digest) if digest.version == DIGEST_VERSION && digest.tree == self.model.digest() => {}
             None if lone_error => {}
@@ -148,6 +156,7 @@ impl Commits {
         let due = judge::expected(&mut self.model, header, &op, &ids, self.extended_types);
         match due.map(|due| self.within_limit(header, due)) {
             Some(due) if same_txn(&due, txn) => Ok(()),
+            Some(due) if self.capacity.is_some_and(|it| it.may_refuse(&self.model, &due, txn)) => Ok(()),
             due => Err(format!("{op:?} of {ids:?} should have become {due:?} (invariants 1, 11, 12, 13)")),
         }
     }

@@ -9,6 +9,7 @@
 //!
 //! Does not know: glommio, files, the time of day.
 
+mod capacity;
 mod client;
 #[doc(hidden)]
 pub mod cluster;

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use hashbrown::HashTable;
 use hashbrown::hash_table::Entry as Place;
 
+use super::weight;
 use super::znode::AclId;
 use crate::base::{Acl, AclList, HashSecret, Id, KeyedHash, open_acl};
 
@@ -27,6 +28,8 @@ pub(super) struct AclTable {
     open: AclList,
     /// The list of a znode whose id is not in the table (in a fuzzy snapshot, disk formats 4): nothing is allowed.
     sealed: AclList,
+    /// The memory of all lists.
+    bytes: u64,
 }
 
 impl AclTable {
@@ -38,7 +41,16 @@ impl AclTable {
             next: 1,
             open: open_acl(),
             sealed: [Acl { perms: 0, id: Id::new("world", "anyone") }].into(),
+            bytes: 0,
         }
+    }
+
+    pub fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    pub fn list_count(&self) -> u64 {
+        self.entries.len() as u64
     }
 
     pub fn list(&self, id: AclId) -> &AclList {
@@ -95,7 +107,9 @@ impl AclTable {
                     self.set(id, None);
                 }
                 let list = entry.list.clone();
-                self.entries.insert(id, entry);
+                if self.entries.insert(id, entry).is_none() {
+                    self.bytes += weight::of_list(&list);
+                }
                 let list_of = |id: &AclId| &self.entries[id].list;
                 let hash = |id: &AclId| self.hash.of(&**list_of(id));
                 match self.ids.entry(self.hash.of(&*list), |other| *list_of(other) == list, hash) {
@@ -105,6 +119,7 @@ impl AclTable {
             }
             None => {
                 if let Some(entry) = self.entries.remove(&id) {
+                    self.bytes -= weight::of_list(&entry.list);
                     // Two ids may carry the same list (an imported table); the other one keeps the name.
                     if let Ok(place) = self.ids.find_entry(self.hash.of(&*entry.list), |other| *other == id) {
                         place.remove();

@@ -12,6 +12,7 @@
 //! | `edit` | the few ways the index changes, each undoable and seen by an open snapshot |
 //! | `apply`, `absorb` | a transaction, planned; its changes, followed |
 //! | `quota`, `digest`, `acl_table` | what `apply` keeps true beside the znodes |
+//! | `weight` | the memory that it takes |
 //! | `ephemerals` | what a session owns, all of it or in slices |
 //! | `listing` | a znode's children of one moment, in slices |
 //! | `picture` | the znodes of one moment, to be sent to somebody |
@@ -44,6 +45,7 @@ mod sight;
 mod slab;
 mod store;
 mod walk;
+mod weight;
 mod znode;
 
 pub use change::Change;
@@ -57,6 +59,7 @@ pub use quota::{Limits, QuotaView, Usage, is_dead_limit_path};
 pub use sight::{Guards, Sight};
 pub use store::{Node, Tree};
 pub use walk::SnapshotNode;
+pub(crate) use weight::{SLOT_BYTES, ZNODE_BYTES};
 #[doc(hidden)]
 pub use znode::TreeRules as OwnerRules;
 pub use znode::{

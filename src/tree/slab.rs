@@ -96,6 +96,8 @@ pub(super) struct Slab {
     live: u32,
     families: Vec<Vec<Family>>,
     free_family: u32,
+    /// Znodes that have had a child.
+    parents: u32,
 }
 
 /// A chunk of slots that a tree offers to its copies.
@@ -116,7 +118,7 @@ impl Frozen {
 
 impl Slab {
     pub fn new() -> Slab {
-        Slab { chunks: Vec::new(), end: 0, free: NIL, live: 0, families: Vec::new(), free_family: NIL }
+        Slab { chunks: Vec::new(), end: 0, free: NIL, live: 0, families: Vec::new(), free_family: NIL, parents: 0 }
     }
 
     /// One past the highest slot ever used.
@@ -171,6 +173,10 @@ impl Slab {
     /// Slots in use.
     pub fn live(&self) -> usize {
         self.live as usize
+    }
+
+    pub fn parents(&self) -> u64 {
+        u64::from(self.parents)
     }
 
     #[inline]
@@ -234,6 +240,7 @@ impl Slab {
         }
         let family = self.family_mut(slot);
         (family.pzxid, family.cversion) = (pzxid, cversion);
+        self.parents = self.parents + u32::from(cversion != 0) - u32::from(was.cversion != 0);
         Some((was.pzxid, was.cversion))
     }
 
@@ -313,6 +320,7 @@ impl Slab {
         let mut was = std::mem::replace(self.at_mut(slot), Slot::vacant(free));
         let place = std::mem::replace(&mut was.family, NIL);
         if place != NIL {
+            self.parents -= u32::from(self.family_at(place).cversion != 0);
             self.family_at(place).first_child = std::mem::replace(&mut self.free_family, place);
         }
         was

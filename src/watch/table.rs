@@ -339,6 +339,17 @@ impl WatchTable {
         ((end as usize) < self.edges.len()).then_some(end)
     }
 
+    /// As [`WatchTable::scan`], for the data table, and once for each pair of watcher and path.
+    pub(crate) fn scan_data(&self, from: u32, max: u32, mut sink: impl FnMut(Watcher, &str)) -> Option<u32> {
+        let mut last = None;
+        self.scan(from, max, |watcher, path, mode| {
+            let pair = Some((watcher, path.as_ptr()));
+            if mode != Mode::Child && std::mem::replace(&mut last, pair) != pair {
+                sink(watcher, path);
+            }
+        })
+    }
+
     fn find(&self, watcher: Watcher, path: &str) -> Option<u32> {
         self.find_edge(self.find_path(path)?, watcher)
     }

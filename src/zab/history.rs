@@ -17,10 +17,12 @@ pub struct History {
     last: Zxid,
     count_max: usize,
     bytes: usize,
+    bytes_max: usize,
 }
 
 /// Bytes of records kept at most, whatever their count: a thousand large writes must not cost a gigabyte.
 const BYTES_MAX: usize = 64 << 20;
+const BYTES_MIN: usize = 4 << 20;
 
 /// How a learner gets from its last transaction to ours (spec: quorum 8.1).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -42,7 +44,12 @@ pub enum Plan {
 impl History {
     /// An empty history of a state at `last`. `count_max`: `commitLogCount`, at least 500.
     pub fn new(last: Zxid, count_max: usize) -> History {
-        History { records: VecDeque::new(), last, count_max: count_max.max(500), bytes: 0 }
+        History { records: VecDeque::new(), last, count_max: count_max.max(500), bytes: 0, bytes_max: BYTES_MAX }
+    }
+
+    /// A server with little memory keeps fewer bytes, from the next transaction on.
+    pub(crate) fn limit_bytes(&mut self, bytes: u64) {
+        self.bytes_max = bytes.clamp(BYTES_MIN as u64, BYTES_MAX as u64) as usize;
     }
 
     pub fn last(&self) -> Zxid {
@@ -63,7 +70,7 @@ impl History {
         self.bytes += record.len();
         self.records.push_back((zxid, record));
         self.last = zxid;
-        while self.records.len() > self.count_max || (self.bytes > BYTES_MAX && self.records.len() > 1) {
+        while self.records.len() > self.count_max || (self.bytes > self.bytes_max && self.records.len() > 1) {
             let (_, dropped) = self.records.pop_front().expect("there is more than one");
             self.bytes -= dropped.len();
         }

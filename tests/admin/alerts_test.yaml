@@ -115,6 +115,28 @@ tests:
 
   - interval: 1m
     input_series:
+      - {series: 'tree_memory{job="bad", instance="bad1"}', values: "81x20"}
+      - {series: 'tree_memory_limit{job="bad", instance="bad1"}', values: "100x20"}
+      - {series: 'tree_writes_refused{job="bad", instance="bad1"}', values: "0x8 3x9"}
+      - {series: 'tree_memory{job="good", instance="good1"}', values: "79x20"}
+      - {series: 'tree_memory_limit{job="good", instance="good1"}', values: "100x20"}
+      - {series: 'tree_writes_refused{job="good", instance="good1"}', values: "7x20"}
+      - {series: 'tree_memory{job="unlimited", instance="unlimited1"}', values: "500x20"}
+      - {series: 'tree_memory_limit{job="unlimited", instance="unlimited1"}', values: "0x20"}
+    alert_rule_test:
+      - alertname: RingkeeperTreeFillsUp
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: bad, instance: bad1}
+            exp_annotations: {summary: "The tree of bad1 takes more than 80 % of its limit.", runbook: ringkeeper help RingkeeperTreeFillsUp}
+      - alertname: RingkeeperTreeIsFull
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: bad, instance: bad1}
+            exp_annotations: {summary: "bad1 refuses writes, because its tree is full.", runbook: ringkeeper help RingkeeperTreeIsFull}
+
+  - interval: 1m
+    input_series:
       - {series: 'global_sessions{job="bad", instance="bad1"}', values: "100x20"}
       - {series: 'stale_sessions_expired{job="bad", instance="bad1"}', values: "0x8 30x9"}
       - {series: 'global_sessions{job="large", instance="large1"}', values: "5000x20"}

@@ -69,6 +69,23 @@ groups:
           summary: "A disk of {{ $labels.instance }} will be full within a day."
           runbook: ringkeeper help RingkeeperDiskFillsUp
 
+      - alert: RingkeeperTreeFillsUp
+        expr: tree_memory / (tree_memory_limit > 0) > 0.8
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The tree of {{ $labels.instance }} takes more than 80 % of its limit."
+          runbook: ringkeeper help RingkeeperTreeFillsUp
+
+      - alert: RingkeeperTreeIsFull
+        expr: tree_writes_refused > tree_writes_refused offset 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} refuses writes, because its tree is full."
+          runbook: ringkeeper help RingkeeperTreeIsFull
+
       - alert: RingkeeperSessionsExpiring
         expr: |
           sum by (job, namespace) (increase({__name__=~"stale_sessions_expired(_total)?"}[5m]) and on (job, namespace, instance) ringkeeper_info)

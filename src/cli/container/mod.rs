@@ -1,7 +1,7 @@
 //! `container`: what the scripts of other ZooKeeper images do before their server starts.
 //!
 //! ```text
-//! layout.rs   where the volumes and zoo.cfg are      fitting.rs  defaults for the CPU and memory at hand
+//! layout.rs   where the volumes and zoo.cfg are      fitting.rs  defaults for the CPUs at hand
 //! owners.rs   a new tree belongs to its users
 //! ```
 

@@ -10,6 +10,7 @@
 
 mod admitted;
 mod audit;
+mod capacity;
 #[cfg(test)]
 mod grid;
 mod hearing;
@@ -29,6 +30,7 @@ mod waiting;
 use bytes::Bytes;
 
 pub use admitted::Admitted;
+pub use capacity::TreeLimit;
 pub use past::{Past, Unreadable};
 pub use reply::sync_echo;
 pub use restoring::Restore;

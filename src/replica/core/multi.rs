@@ -23,6 +23,8 @@ impl Core {
         // Looked at as it grows: each operation may be worth many times its bytes.
         let (mut bytes, bytes_max) = (0, self.settings.record_bytes_max);
         let mut failed = None;
+        // Only the weight at the end counts. `outgrown`: the operation since which the tree is too heavy.
+        let (weight_max, mut outgrown) = (self.weight_max(), None);
         for op in ops {
             let judge = Judge { tree: &self.tree, rules: &self.settings.rules, ids: &submit.ids, ephemerals };
             match judge.judge_op(op) {
@@ -34,6 +36,7 @@ impl Core {
                     if let Err(code) = self.apply_slot(&header, &txn, &mut changes, &mut slots) {
                         panic!("{} was judged legal but does not apply: {code:?}", header.zxid);
                     }
+                    outgrown = (self.weight() > weight_max).then(|| outgrown.unwrap_or(txns.len()));
                     txns.push(txn);
                 }
                 Err(code) => {
@@ -41,6 +44,10 @@ impl Core {
                     break;
                 }
             }
+        }
+        if let Some(at) = outgrown.filter(|_| failed.is_none() && bytes <= bytes_max) {
+            txns.truncate(at);
+            failed = Some(self.tree_is_full(submit.session, now));
         }
         if let Some(code) = failed {
             changes.clear();

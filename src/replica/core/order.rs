@@ -60,7 +60,11 @@ impl Core {
             request => {
                 let judge = Judge { tree: &self.tree, rules: &self.settings.rules, ids: &submit.ids, ephemerals };
                 match judge.judge(&request) {
-                    Some(Ok(txn)) => self.propose_one(submit, txn, now),
+                    Some(Ok(txn)) if self.has_room_for(&txn, submit.session, now) => self.propose_one(submit, txn, now),
+                    Some(Ok(_)) => {
+                        let code = self.tree_is_full(submit.session, now);
+                        self.refuse(submit, code, now);
+                    }
                     Some(Err(code)) => self.refuse(submit, code, now),
                     None => self.refuse(submit, ErrorCode::Unimplemented, now),
                 }

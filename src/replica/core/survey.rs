@@ -3,8 +3,10 @@
 //! Nearly everything is counted per batch, not per record: a write pays next to nothing for being observed.
 
 use std::collections::{BTreeSet, VecDeque};
+use std::sync::Arc;
 
 use super::Core;
+use super::capacity::Capacity;
 use super::slow::SlowLog;
 use super::stopwatch::Stopwatch;
 use crate::admin::{Gathered, Survey};
@@ -38,6 +40,7 @@ pub struct Watch {
     digests: VecDeque<(Zxid, i64)>,
     /// Of this term as leader.
     pub proposal_sizes: Sizes,
+    pub capacity: Capacity,
 }
 
 impl Watch {
@@ -56,6 +59,7 @@ impl Watch {
             session_lines: Throttle::default(),
             digests: VecDeque::new(),
             proposal_sizes: Sizes::default(),
+            capacity: Capacity::new(shard_count),
         }
     }
 
@@ -189,8 +193,12 @@ impl Core {
     /// As a lone server.
     pub fn report(&self, kind: SurveyKind, now: Now) -> ReplicaReport {
         let buckets = (kind == SurveyKind::Dump).then(|| self.sessions.buckets().map(owned).collect());
+        let mut host = self.watch.survey.host().clone();
+        if kind == SurveyKind::Metrics {
+            Arc::make_mut(&mut host).gauges.extend(self.capacity_gauges());
+        }
         ReplicaReport {
-            host: self.watch.survey.host().clone(),
+            host,
             service: self.service(),
             server_state: "standalone",
             member: None,

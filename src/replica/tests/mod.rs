@@ -1,6 +1,7 @@
 //! The whole replica on an empty disk: what no part of it can be asked alone.
 
 mod audit;
+mod capacity;
 mod following;
 mod leases;
 mod lengths;

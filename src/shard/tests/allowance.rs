@@ -142,3 +142,27 @@ fn a_flood_of_words_is_answered_together() {
     rig.shard.on_mail(ToShard::Report { conn: origin.conn, kind, report: report.into() }, rig.now, &mut rig.out);
     assert!(late[2..].iter().all(|conn| rig.is_closed(*conn) && rig.output(*conn) == b"\n"));
 }
+
+#[test]
+fn a_shard_borrows_what_others_leave_and_gives_it_back() {
+    let pool = crate::shard::Pool::default();
+    let [mut busy, mut other] = [(); 2].map(|()| {
+        let mut rig = Rig::with(|settings| (settings.allowance.memory_bytes, settings.shard_count) = (4_000_000, 4));
+        rig.shard = rig.shard.in_pool(&pool);
+        rig
+    });
+    let watch = |rig: &mut Rig, rounds: usize| {
+        let conn = rig.connect();
+        for round in 0..rounds {
+            rig.send(conn, &set_watches(&(0..500).map(|at| format!("/{round:035}{at:036}")).collect::<Vec<_>>()));
+            rig.tick();
+        }
+        conn
+    };
+    let greedy = watch(&mut busy, 34);
+    assert!(busy.shard.client_memory() > 3_400_000 && !busy.is_closed(greedy));
+    let modest = watch(&mut other, 9);
+    busy.tick();
+    busy.end_turn();
+    assert!(busy.is_closed(greedy) && !other.is_closed(modest));
+}

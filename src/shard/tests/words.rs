@@ -120,3 +120,63 @@ fn words_must_be_whitelisted_and_come_first() {
     open.send(live, b"ruok");
     assert!(open.is_closed(live) && open.output(live).is_empty(), "after the handshake it is a length");
 }
+
+/// Two sessions watch the same `count` paths.
+fn with_watches(rig: &mut Rig, count: usize) -> [ConnId; 2] {
+    [(); 2].map(|()| {
+        let conn = rig.connect();
+        (0..count).rev().for_each(|number| rig.send(conn, &exists(1, &format!("/{number:039}"), true)));
+        rig.output(conn);
+        conn
+    })
+}
+
+/// Returns how many turns the answer has taken.
+fn ask_in_turns(rig: &mut Rig, conn: ConnId, word: &[u8]) -> usize {
+    let (mut survey, mut turns) = (Survey::new(1), 0);
+    rig.pass_ms(1000);
+    rig.send(conn, word);
+    play(rig, &mut survey);
+    while rig.shard.has_left() {
+        rig.shard.on_turn_end(rig.now, &mut rig.out);
+        play(rig, &mut survey);
+        turns += 1;
+    }
+    turns
+}
+
+#[test]
+fn many_watches_are_listed_in_slices_and_sent_in_pieces() {
+    let mut rig = Rig::new();
+    with_watches(&mut rig, 5000);
+    let sessions = ["0x100000000000001", "0x100000000000002"];
+    let paths = || (0..5000).map(|number| format!("/{number:039}"));
+    let own: String = paths().map(|path| format!("\t{path}\n")).collect();
+    let by_path: String = paths().map(|path| format!("{path}\n\t{}\n\t{}\n", sessions[0], sessions[1])).collect();
+    for (word, due) in [
+        (b"wchs", "2 connections watching 5000 paths\nTotal watches:10000\n".to_owned()),
+        (b"wchc", format!("{}\n{own}{}\n{own}\n", sessions[0], sessions[1])),
+        (b"wchp", by_path + "\n"),
+    ] {
+        let (conn, mut text) = (rig.accept(), Vec::new());
+        assert!(ask_in_turns(&mut rig, conn, word) > 5);
+        while let piece @ [_, ..] = &rig.output(conn)[..] {
+            assert!(piece.len() <= crate::base::limits::ANSWER_PIECE_BYTES);
+            text.extend_from_slice(piece);
+            rig.shard.on_flushed(conn, rig.now, &mut rig.out);
+        }
+        assert!(rig.is_closed(conn) && text == due.as_bytes());
+    }
+}
+
+#[test]
+fn an_unread_answer_counts_as_memory_and_goes_before_any_session() {
+    let mut rig = Rig::new();
+    let watchers = with_watches(&mut rig, 5000);
+    let (caller, before) = (rig.accept(), rig.shard.client_memory());
+    ask_in_turns(&mut rig, caller, b"wchp");
+    assert!(rig.shard.client_memory() > before + 400_000 && !rig.is_closed(caller));
+    rig.shard.allowance.memory_bytes = before + 1000;
+    rig.end_turn();
+    assert_eq!([caller, watchers[0], watchers[1]].map(|conn| rig.is_closed(conn)), [true, false, false]);
+}

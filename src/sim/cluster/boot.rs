@@ -72,6 +72,10 @@ impl<M: Machine> Cluster<M> {
                 EmptyDisk::IsNew
             },
             settings,
+            tree_limit: match self.is_sabotaged(Sabotage::TreeWithoutLimit) {
+                true => crate::replica::TreeLimit::NONE,
+                false => self.plan.tree_limit(member),
+            },
             seed,
             disk,
             epochs: &this.epochs,

@@ -21,6 +21,7 @@ pub struct Start<'a> {
     /// What its vote is worth if its disk is empty.
     pub empty_disk: EmptyDisk,
     pub settings: replica::Settings,
+    pub(crate) tree_limit: replica::TreeLimit,
     pub seed: u64,
     pub disk: &'a Disk,
     pub epochs: &'a EpochFiles,
@@ -128,8 +129,9 @@ impl Machine for Replica {
                 (ensemble.view, reconfig.offered, reconfig.own) = (lists.views.active, lists.views.next, lists.own);
             }
         }
-        let booted =
+        let mut booted =
             replica::boot(&media as &dyn BootMedia, settings, start.seed, now).map_err(|error| error.to_string())?;
+        booted.replica.limit_tree(start.tree_limit);
         let damaged = booted.damaged.is_some();
         let zxid = if damaged { -1 } else { booted.replica.last_durable().0 };
         let story = format!("{} replayed, torn {:?}", booted.replayed, booted.torn);

@@ -98,6 +98,8 @@ pub enum Sabotage {
     ForgetsLists,
     /// Shards are not told of leases, and serve until their replica says otherwise.
     NoLeases,
+    /// The tree grows beyond its limit.
+    TreeWithoutLimit,
 }
 
 /// What a run amounted to.

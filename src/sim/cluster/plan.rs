@@ -8,8 +8,10 @@ use super::electorate::Electorate;
 use super::peers::{ELECTION_PORT, OBSERVERS_PORT, QUORUM_PORT, host};
 use crate::base::{HashSecret, ServerId, ShardId};
 use crate::prep::Rules;
+use crate::replica::TreeLimit;
 use crate::replica::{self, CatchUp, EnsembleSettings, ReaperSettings, ReconfigSettings, SnapshotSettings, Timeouts};
 use crate::shard;
+use crate::sim::capacity::Capacity;
 use crate::zab::{ElectionSettings, Member, MemberAddress, View};
 
 #[derive(Clone, Debug)]
@@ -89,6 +91,8 @@ pub struct Plan {
     pub secure: bool,
     /// Clients set quotas, and the servers enforce them.
     pub quotas: bool,
+    /// The lowest limit of a member for its tree; that of the others is up to half as much again.
+    pub tree_bytes_max: Option<u64>,
     /// New files of the journal often find no room.
     pub full_disk: bool,
     pub failing_snapshots: bool,
@@ -131,6 +135,11 @@ const ZNODES: u64 = 300;
 
 /// Of voters, in the nights that have them.
 const GROUPS: usize = 3;
+
+/// From less than an empty tree takes to more than most nights need.
+fn draw_tree_limit(mut dice: Rng) -> Option<u64> {
+    dice.chance(150).then(|| dice.between(1_000, 30_000))
+}
 
 impl Plan {
     pub fn draw(dice: &mut Rng) -> Plan {
@@ -192,6 +201,7 @@ impl Plan {
             nonsense: dice.chance(300),
             secure: dice.chance(300),
             quotas: dice.chance(300),
+            tree_bytes_max: draw_tree_limit(dice.clone().fork()),
             full_disk: dice.chance(100),
             failing_snapshots: dice.chance(150),
             lies: false,
@@ -300,6 +310,18 @@ impl Plan {
         let takes_us = 150_000 + 4 * self.epoch_file_us + 50 * (self.disk_delay_us + self.peer_delay_us);
         // The client's last sign of life before it may be a quarter of the timeout old.
         timeout_ms == 0 || timeout_ms as u64 * 700 > takes_us
+    }
+
+    /// Not where records are short: there the model could not tell which of two refusals comes first.
+    pub fn capacity(&self) -> Option<Capacity> {
+        let lowest = self.tree_bytes_max.filter(|_| self.record_bytes_max > 1 << 20)?;
+        let highest = if self.is_alone() { lowest } else { lowest + lowest / 2 };
+        Some(Capacity { lowest, highest, indexes: 1 + u64::from(self.shard_count) })
+    }
+
+    pub fn tree_limit(&self, member: usize) -> TreeLimit {
+        let Some(Capacity { lowest, highest, .. }) = self.capacity() else { return TreeLimit::NONE };
+        TreeLimit { bytes: if member.is_multiple_of(2) { lowest } else { highest }, ..TreeLimit::NONE }
     }
 
     pub fn session_byte(&self, member: usize) -> u8 {

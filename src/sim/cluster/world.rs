@@ -209,6 +209,7 @@ impl<M: Machine> Cluster<M> {
         let told = std::env::var("RINGKEEPER_TRACE").ok().and_then(|lines| lines.parse().ok());
         let mut commits = Commits::new(plan.extended_types, plan.never_used_ms, plan.quotas);
         (commits.record_bytes_max, commits.local_sessions) = (plan.record_bytes_max, plan.local_sessions);
+        commits.capacity = plan.capacity().filter(|_| M::SPEAKS_ZAB);
         if let Some(view) = plan.view().filter(|_| M::SPEAKS_ZAB) {
             commits.model.show_members(&view.to_text(), view.version);
             commits.model.numbers_list = plan.reconfigs && !plan.is_numbered;

@@ -1,0 +1,170 @@
+//! How much memory this process may have, and the defaults that follow from it.
+//!
+//! ```text
+//!   | clients: a quarter | work: a quarter, 1 GiB at most | the tree | as much again |
+//! ```
+//!
+//! Work is what is on its way to disk and to other members, and the segment that a start reads. The second tree is the one that a
+//! synchronization brings, or the old values that a snapshot holds while they are overwritten.
+
+use std::path::Path;
+
+use super::assemble::Outside;
+use super::draft::Setting;
+use super::error::Place;
+
+pub(super) const CLIENTS_KEY: &str = "ringkeeper.clientMemoryMb";
+
+const CLIENTS_MIB_MIN: u64 = 16;
+const WORK_MIB_MAX: u64 = 1024;
+const SEGMENT_MIB_MIN: u64 = 8;
+const SEGMENT_MIB_MAX: u64 = 64;
+
+/// The defaults for `bytes` of memory. `clients_mib`: what the operator has given to clients.
+pub(super) fn defaults(bytes: u64, clients_mib: Option<u64>) -> Vec<Setting> {
+    let mib = bytes >> 20;
+    let quarter = (mib / 4).max(CLIENTS_MIB_MIN);
+    // A generous budget for clients must not leave the tree nothing.
+    let clients = clients_mib.unwrap_or(quarter).min(mib / 2);
+    let tree = (mib - clients - (mib / 4).min(WORK_MIB_MAX)) / 2;
+    let mut defaults = vec![(CLIENTS_KEY, quarter), ("ringkeeper.treeMemoryMb", tree.max(1))];
+    if mib / 16 < SEGMENT_MIB_MAX {
+        defaults.push(("preAllocSize", (mib / 16).max(SEGMENT_MIB_MIN) * 1024));
+    }
+    defaults.into_iter().map(|(key, value)| Setting::new(key, value.to_string(), Place::BuiltIn)).collect()
+}
+
+/// The least of the machine's memory and of the limits of this process' control groups, in bytes.
+pub(crate) fn available(outside: &dyn Outside) -> Option<u64> {
+    let machine = meminfo(&text(outside, Path::new("/proc/meminfo")), "MemTotal");
+    let groups = text(outside, Path::new("/proc/self/cgroup"));
+    let mounts = text(outside, Path::new("/proc/self/mountinfo"));
+    let limits = mounts.lines().filter_map(|mount| group_limit(mount, &groups, outside));
+    // Version 1 writes a huge number for "none".
+    limits.filter(|bytes| *bytes < 1 << 50).chain(machine).min()
+}
+
+/// One line of a table like /proc/meminfo, converted from KiB to bytes.
+pub(crate) fn meminfo(table: &str, key: &str) -> Option<u64> {
+    let rest = table.lines().find_map(|line| line.strip_prefix(key)?.strip_prefix(':'))?;
+    rest.split_whitespace().next()?.parse::<u64>().ok()?.checked_mul(1024)
+}
+
+/// The lowest limit from this process' group upwards, if `mount` (a line of mountinfo) shows groups that limit memory.
+fn group_limit(mount: &str, groups: &str, outside: &dyn Outside) -> Option<u64> {
+    let (place, kind) = mount.split_once(" - ")?;
+    let (place, kind): (Vec<&str>, Vec<&str>) = (place.split(' ').collect(), kind.split(' ').collect());
+    let (root, top) = (Path::new(place.get(3)?), Path::new(place.get(4)?));
+    let has = |list: &str, controller: &str| list.split(',').any(|it| it == controller);
+    let (controller, files) = match kind[..] {
+        ["cgroup2", ..] => ("", ["memory.max", "memory.high"]),
+        // Only memory.stat tells of the groups above a container's own.
+        ["cgroup", _, options] if has(options, "memory") => ("memory", ["memory.limit_in_bytes", "memory.stat"]),
+        _ => return None,
+    };
+    let own = groups.lines().find_map(|line| {
+        let (controllers, group) = line.split_once(':')?.1.split_once(':')?;
+        has(controllers, controller).then_some(Path::new(group))
+    })?;
+    let below = own.strip_prefix(root).unwrap_or(Path::new(""));
+    let limit_in = |file: &Path| -> Option<u64> {
+        text(outside, file).lines().find_map(|line| line.trim_start_matches("hierarchical_memory_limit ").parse().ok())
+    };
+    below.ancestors().flat_map(|group| files.map(|file| limit_in(&top.join(group).join(file)))).flatten().min()
+}
+
+fn text(outside: &dyn Outside, file: &Path) -> String {
+    String::from_utf8_lossy(&outside.read(file).unwrap_or_default()).into_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io;
+    use std::net::IpAddr;
+
+    use super::*;
+    use crate::config::{Config, Request, assemble};
+
+    const MIB: u64 = 1 << 20;
+    const MACHINE: (&str, &str) = ("/proc/meminfo", "MemTotal:       33554432 kB\n");
+    const V2: (&str, &str) = ("/proc/self/mountinfo", "30 24 0:26 / /sys/fs/cgroup rw shared:4 - cgroup2 cgroup2 rw\n");
+
+    struct Files<'a>(&'a [(&'a str, &'a str)]);
+
+    impl Outside for Files<'_> {
+        fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
+            let found = self.0.iter().find(|(name, _)| Path::new(name) == path);
+            found.map(|(_, text)| text.as_bytes().to_vec()).ok_or(io::ErrorKind::NotFound.into())
+        }
+        fn resolve(&self, host: &str) -> Option<IpAddr> {
+            host.parse().ok()
+        }
+        fn variable(&self, _: &str) -> Option<String> {
+            None
+        }
+    }
+
+    fn config(mib: u64, settings: &[(&str, &str)]) -> Config {
+        let set = |(key, value): &(&str, &str)| Setting::new(*key, *value, Place::CommandLine((*key).into()));
+        let request = Request { overrides: settings.iter().map(set).collect(), ..Request::without_file() };
+        assemble(&request, &Files(&[("/proc/meminfo", &format!("MemTotal: {} kB\n", mib * 1024))])).unwrap()
+    }
+
+    /// For clients, the tree and a segment, in MiB.
+    fn shares(config: &Config) -> [u64; 3] {
+        let clients = config.client.allowance.memory_bytes as u64;
+        [clients, config.znode.tree_memory_bytes, config.journal.segment_bytes()].map(|bytes| bytes / MIB)
+    }
+
+    #[test]
+    fn the_lowest_limit_above_the_process_counts_in_version_2() {
+        let with = |own: &str, parent: &str, high: &str| {
+            available(&Files(&[
+                MACHINE,
+                V2,
+                ("/proc/self/cgroup", "0::/a.slice/b.service\n"),
+                ("/sys/fs/cgroup/a.slice/b.service/memory.max", own),
+                ("/sys/fs/cgroup/a.slice/b.service/memory.high", high),
+                ("/sys/fs/cgroup/a.slice/memory.max", parent),
+            ]))
+        };
+        assert_eq!(with("max\n", "max\n", "max\n"), Some(32 << 30));
+        assert_eq!(with("700\n", "max\n", "max\n"), Some(700));
+        assert_eq!(with("700\n", "600\n", "max\n"), Some(600));
+        assert_eq!(with("700\n", "600\n", "500\n"), Some(500));
+        let container = [MACHINE, V2, ("/proc/self/cgroup", "0::/\n"), ("/sys/fs/cgroup/memory.max", "900\n")];
+        assert_eq!(available(&Files(&container)), Some(900));
+        assert_eq!(available(&Files(&[])), None);
+    }
+
+    #[test]
+    fn a_container_of_version_1_sees_its_own_group_at_the_top() {
+        let with = |own: &str, stat: &str| {
+            available(&Files(&[
+                ("/proc/self/mountinfo", "40 36 0:36 /docker/c /sys/fs/cgroup/memory ro - cgroup cgroup rw,memory\n"),
+                ("/proc/self/cgroup", "5:cpu,cpuacct:/other\n4:memory:/docker/c\n0::/\n"),
+                ("/sys/fs/cgroup/memory/memory.limit_in_bytes", own),
+                ("/sys/fs/cgroup/memory/memory.stat", stat),
+            ]))
+        };
+        assert_eq!(with("800\n", "rss 5\n"), Some(800));
+        assert_eq!(with("9223372036854771712\n", "rss 5\nhierarchical_memory_limit 300\n"), Some(300));
+        assert_eq!(with("9223372036854771712\n", ""), None);
+    }
+
+    #[test]
+    fn the_defaults_follow_the_memory_and_give_way_to_the_operator() {
+        assert_eq!(shares(&config(64, &[])), [16, 16, 8]);
+        assert_eq!(shares(&config(256, &[])), [64, 64, 16]);
+        assert_eq!(shares(&config(32768, &[])), [8192, 11776, 64]);
+        assert_eq!(shares(&config(1024, &[(CLIENTS_KEY, "64")])), [64, 352, 64]);
+        assert_eq!(shares(&config(1024, &[(CLIENTS_KEY, "2048")])), [2048, 128, 64]);
+        assert_eq!(shares(&config(256, &[("ringkeeper.treeMemoryMb", "0"), ("preAllocSize", "32768")])), [64, 0, 32]);
+    }
+
+    #[test]
+    fn a_reload_follows_a_group_that_has_grown() {
+        let reloaded = config(2048, &[]).reloaded(&config(4096, &[])).unwrap();
+        assert_eq!((shares(&reloaded.config), reloaded.waiting.len()), ([1024, 1024, 64], 0));
+    }
+}

@@ -1,0 +1,151 @@
+//! The limit for the tree's memory. Whoever orders a write refuses it if it makes the tree heavier and leaves it above the limit.
+//!
+//! Nothing else is ever refused for it: not what a leader has ordered, and not what a start finds on the disk.
+
+use super::Core;
+use crate::base::{ErrorCode, Now, SessionId, Throttle, Xid};
+use crate::codec::txn::{Txn, TxnHeader};
+use crate::mail::Changes;
+use crate::tree::Tree;
+
+/// From this part of the limit on, the log warns.
+const WARN_PERCENT: u64 = 80;
+/// How often the log repeats a warning about the tree's weight, and one about refused writes.
+const WARN_AGAIN_MS: u64 = 600_000;
+const REFUSED_AGAIN_MS: u64 = 10_000;
+
+/// What the tree may weigh.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct TreeLimit {
+    /// `ringkeeper.treeMemoryMb`; `u64::MAX`: there is no limit.
+    pub bytes: u64,
+    /// `ringkeeper.treeFullError`.
+    pub error: ErrorCode,
+}
+
+impl TreeLimit {
+    pub const NONE: TreeLimit = TreeLimit { bytes: u64::MAX, error: ErrorCode::BadArguments };
+}
+
+pub struct Capacity {
+    limit: TreeLimit,
+    /// The replica's and those of the shards.
+    indexes: u64,
+    /// Up to this weight, every single operation fits.
+    roomy_bytes: u64,
+    refused: u64,
+    near_lines: Throttle,
+    over_lines: Throttle,
+    refused_lines: Throttle,
+}
+
+impl Capacity {
+    pub fn new(shard_count: u16) -> Capacity {
+        Capacity {
+            limit: TreeLimit::NONE,
+            indexes: 1 + u64::from(shard_count),
+            roomy_bytes: u64::MAX,
+            refused: 0,
+            near_lines: Throttle::new(1, WARN_AGAIN_MS),
+            over_lines: Throttle::new(1, WARN_AGAIN_MS),
+            refused_lines: Throttle::new(1, REFUSED_AGAIN_MS),
+        }
+    }
+}
+
+impl Core {
+    pub fn limit_tree(&mut self, limit: TreeLimit) {
+        let capacity = &mut self.watch.capacity;
+        let growth_max = Tree::growth_max(self.settings.record_bytes_max, capacity.indexes);
+        (capacity.limit, capacity.roomy_bytes) = (limit, limit.bytes.saturating_sub(growth_max));
+    }
+
+    #[inline]
+    pub(super) fn weight(&self) -> u64 {
+        self.tree.weight(self.watch.capacity.indexes)
+    }
+
+    /// What the tree may weigh after the next write: one that is too heavy already may stay so.
+    #[inline]
+    pub(super) fn weight_max(&self) -> u64 {
+        self.weight().max(self.watch.capacity.limit.bytes)
+    }
+
+    /// Whether the tree has room for a single operation that was judged legal.
+    #[inline]
+    pub(super) fn has_room_for(&mut self, txn: &Txn<'_>, session: SessionId, now: Now) -> bool {
+        self.weight() <= self.watch.capacity.roomy_bytes || self.try_out(txn, session, now)
+    }
+
+    #[cold]
+    fn try_out(&mut self, txn: &Txn<'_>, session: SessionId, now: Now) -> bool {
+        if matches!(txn, Txn::Delete { .. }) {
+            return true;
+        }
+        let weight_max = self.weight_max();
+        let header = TxnHeader { session, cxid: Xid::default(), zxid: self.last_proposed.next(), time: now.wall };
+        self.tree.savepoint();
+        // One that does not apply is found out when it is proposed.
+        let _ = self.tree.apply(&header, txn, &mut Changes::new());
+        let fits = self.weight() <= weight_max;
+        self.tree.rollback();
+        fits
+    }
+
+    /// A client's write does not fit. Returns the error for the client.
+    #[cold]
+    pub(super) fn tree_is_full(&mut self, session: SessionId, now: Now) -> ErrorCode {
+        let capacity = &mut self.watch.capacity;
+        capacity.refused += 1;
+        if let Some(left_out) = capacity.refused_lines.allow(now.mono) {
+            tracing::warn!(
+                code = "RK2402",
+                %session,
+                left_out,
+                limit_mib = capacity.limit.bytes >> 20,
+                "the tree is full: a write that would make it larger is refused with {:?}. Delete znodes, or give the server \
+                 more memory (ringkeeper.treeMemoryMb)",
+                capacity.limit.error
+            );
+        }
+        capacity.limit.error
+    }
+
+    /// Warns of a tree that is near its limit, or beyond it.
+    pub fn look_at_weight(&mut self, now: Now) {
+        let (bytes, znodes) = (self.weight(), self.tree.znode_count());
+        let Capacity { limit, near_lines, over_lines, .. } = &mut self.watch.capacity;
+        let (tree_mib, limit_mib) = (bytes >> 20, limit.bytes >> 20);
+        if bytes > limit.bytes {
+            if over_lines.allow(now.mono).is_some() {
+                tracing::warn!(
+                    code = "RK2403",
+                    tree_mib,
+                    limit_mib,
+                    znodes,
+                    "the tree is larger than this server's limit, so a snapshot or a synchronization may exhaust its memory. \
+                     Delete znodes, or give it more memory (ringkeeper.treeMemoryMb)"
+                );
+            }
+        } else if bytes >= limit.bytes / 100 * WARN_PERCENT && near_lines.allow(now.mono).is_some() {
+            tracing::warn!(
+                code = "RK2401",
+                tree_mib,
+                limit_mib,
+                znodes,
+                "the tree is near its limit, at which writes that make it larger are refused. Delete znodes, or give the server \
+                 more memory (ringkeeper.treeMemoryMb)"
+            );
+        }
+    }
+
+    /// By the names that `mntr` shows. Without a limit, it is shown as 0.
+    pub(super) fn capacity_gauges(&self) -> [(&'static str, i64); 3] {
+        let Capacity { limit, refused, .. } = &self.watch.capacity;
+        [
+            ("tree_memory", self.weight() as i64),
+            ("tree_memory_limit", i64::try_from(limit.bytes).unwrap_or(0)),
+            ("tree_writes_refused", *refused as i64),
+        ]
+    }
+}

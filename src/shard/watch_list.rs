@@ -1,0 +1,93 @@
+//! A shard's watches for wchs, wchc and wchp, copied in slices: there may be millions.
+//!
+//! A watch that is there all the time is listed once; one that comes or goes meanwhile may be or not.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::Shard;
+use super::conn::Phase;
+use crate::base::{ConnId, SessionId, limits};
+use crate::mail::{ShardReport, SurveyKind};
+
+/// The memory of a copied path beside its bytes.
+pub(super) const PATH_BYTES: usize = 56;
+/// A list is there so many times before it is sent: as a report, and as text or JSON in the making.
+const COPIES: usize = 3;
+
+type Paths = BTreeSet<Box<str>>;
+
+#[derive(Debug)]
+pub(crate) struct WatchList {
+    kind: SurveyKind,
+    /// The edge that the next slice begins with.
+    next: u32,
+    pairs: u64,
+    /// The paths are filled for `Watches`.
+    by_conn: BTreeMap<ConnId, (SessionId, Paths)>,
+    /// Filled for `WatchSummary`.
+    paths: Paths,
+    bytes: usize,
+    /// It has no paths, and gets none: see [`Report::is_too_long`](crate::mail::Report::is_too_long).
+    is_given_up: bool,
+}
+
+impl WatchList {
+    /// `None` for a survey that lists no watches.
+    pub(crate) fn of(kind: SurveyKind) -> Option<WatchList> {
+        matches!(kind, SurveyKind::WatchSummary | SurveyKind::Watches).then(|| WatchList {
+            kind,
+            next: 0,
+            pairs: 0,
+            by_conn: BTreeMap::new(),
+            paths: Paths::new(),
+            bytes: 0,
+            is_given_up: false,
+        })
+    }
+
+    /// With what it will take when it is printed.
+    pub(super) fn memory(&self) -> usize {
+        if self.kind == SurveyKind::Watches { self.bytes * COPIES } else { self.bytes }
+    }
+
+    pub(super) fn give_up(&mut self) {
+        (self.by_conn, self.paths, self.bytes) = Default::default();
+        self.is_given_up = self.pairs > 0;
+    }
+
+    fn add(&mut self, conn: ConnId, session: SessionId, path: &str) {
+        self.pairs += 1;
+        let (_, own) = self.by_conn.entry(conn).or_insert_with(|| (session, Paths::new()));
+        let paths = if self.kind == SurveyKind::Watches { own } else { &mut self.paths };
+        if paths.insert(path.into()) {
+            self.bytes += PATH_BYTES + path.len();
+        }
+    }
+
+    /// Puts a complete list into its shard's part of a survey.
+    pub(crate) fn fill(self, report: &mut ShardReport) {
+        (report.watching_connections, report.watch_pairs) = (self.by_conn.len() as u64, self.pairs);
+        report.watched_paths = self.paths.into_iter().collect();
+        if self.kind == SurveyKind::Watches {
+            report.watches = self.by_conn.into_values().map(|(session, own)| (session, Vec::from_iter(own))).collect();
+        }
+    }
+}
+
+impl Shard {
+    /// Copies the next slice, and returns whether there is more. A list that outgrows what is left of the memory for clients is
+    /// given up.
+    pub(crate) fn list_watches(&self, list: &mut WatchList) -> bool {
+        let room = self.allowance.memory_bytes.saturating_sub(self.client_memory());
+        let next = self.watches.scan_data(list.next, limits::WATCHES_AT_ONCE as u32, |watcher, path| {
+            if let Some(c) = self.conns.at(watcher).filter(|c| c.phase == Phase::Live && !list.is_given_up) {
+                list.add(c.id, c.session, path);
+                if list.memory() > room {
+                    list.give_up();
+                }
+            }
+        });
+        list.next = next.unwrap_or(u32::MAX);
+        next.is_some() && !list.is_given_up
+    }
+}

@@ -1,0 +1,92 @@
+//! The limit for the tree's memory, as the model sees it.
+//!
+//! Members have different limits, and the model knows a tree's weight only between two bounds. So it says what no leader may
+//! refuse, and what none may order; in between, both are right.
+
+use super::judge::BAD_ARGUMENTS;
+use super::model::{CONFIG, Model};
+use crate::base::Acl;
+use crate::codec::txn::Txn;
+use crate::tree::{SLOT_BYTES, ZNODE_BYTES};
+
+/// More than the list of members takes, which each of them writes by itself, and than the usage of quotas can grow by.
+const UNKNOWN_BYTES: u64 = 2048;
+
+#[derive(Clone, Copy, Debug)]
+pub struct Capacity {
+    /// The lowest and the highest limit of a member, in bytes.
+    pub lowest: u64,
+    pub highest: u64,
+    pub indexes: u64,
+}
+
+impl Capacity {
+    /// Whether `told` is a refusal that a leader may give in place of `due`.
+    pub fn may_refuse(&self, model: &Model, due: &Txn<'_>, told: &Txn<'_>) -> bool {
+        let is_refusal = match (due, told) {
+            (Txn::Multi(due), Txn::Multi(told)) if due.len() == told.len() => {
+                let first = due.iter().zip(told).position(|(due, told)| due != told);
+                first.is_some_and(|at| told[at] == Txn::Error { code: BAD_ARGUMENTS })
+            }
+            (Txn::Multi(_), _) => false,
+            _ => *told == Txn::Error { code: BAD_ARGUMENTS },
+        };
+        let added = if is_refusal && !due.is_failed_multi() { self.added_at_most(model, due) } else { 0 };
+        let weights = model.tree_at(i64::MAX).map(|(path, node)| self.at_most(path, node.data.as_deref(), &node.acl));
+        added > 0 && weights.sum::<u64>() + UNKNOWN_BYTES + added > self.lowest
+    }
+
+    fn added_at_most(&self, model: &Model, txn: &Txn<'_>) -> u64 {
+        match txn {
+            Txn::Create { path, data, acl, .. } => self.at_most(path, data.as_deref(), acl),
+            Txn::SetAcl { acl, .. } => self.at_most("", None, acl),
+            Txn::SetData { path, data, .. } => {
+                let before = model.node(path).map_or(0, |node| length(node.data.as_deref()));
+                length(data.as_deref()).saturating_sub(before) + u64::from(model.quotas || path == CONFIG)
+            }
+            Txn::Multi(ops) => ops.iter().map(|op| self.added_at_most(model, op)).sum(),
+            // Beside other operations, a deletion is weighed with the usage that it rewrites.
+            Txn::Delete { .. } => u64::from(model.quotas),
+            _ => 0,
+        }
+    }
+
+    /// As if the znode were a parent and an ephemeral, and had an ACL list of its own.
+    fn at_most(&self, path: &str, data: Option<&[u8]>, acl: &[Acl]) -> u64 {
+        let list = match acl {
+            [only] if only.perms == 31 && only.id.id == "anyone" => 0,
+            _ => 32 + 80 * self.indexes + acl.iter().map(|it| 140 + it.id.id.len() as u64).sum::<u64>(),
+        };
+        self.at_least(path, data) + 48 * self.indexes + list
+    }
+
+    fn at_least(&self, path: &str, data: Option<&[u8]>) -> u64 {
+        path.len() as u64 + if path == CONFIG { 0 } else { length(data) } + ZNODE_BYTES + SLOT_BYTES * self.indexes
+    }
+
+    /// The least that the model's tree weighs.
+    pub fn weight(&self, model: &Model) -> u64 {
+        model.tree_at(i64::MAX).map(|(path, node)| self.at_least(path, node.data.as_deref())).sum()
+    }
+
+    /// Judges the model after `txn`. `before`: its [`Capacity::weight`] then.
+    pub fn judge_growth(&self, model: &Model, txn: &Txn<'_>, before: u64) -> Result<(), String> {
+        // A deletion may free more than the model knows of, and a new list of members is never refused.
+        let only_adds = |op: &Txn<'_>| match op {
+            Txn::Create { .. } | Txn::Check { .. } => true,
+            Txn::SetData { path, .. } => path != CONFIG,
+            _ => false,
+        };
+        let is_judged = if let Txn::Multi(ops) = txn { ops.iter().all(only_adds) } else { only_adds(txn) };
+        match self.weight(model) {
+            after if is_judged && after > before.max(self.highest) => {
+                Err(format!("the tree grows from {before} to {after} bytes, beyond {self:?}"))
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+fn length(data: Option<&[u8]>) -> u64 {
+    data.map_or(0, |data| data.len() as u64)
+}
