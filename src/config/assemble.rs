@@ -123,7 +123,8 @@ fn gather_known(draft: &mut Draft, gathered: &mut Gathered, rank: Rank, setting:
 fn gather_memory(draft: &mut Draft, gathered: &mut Gathered, outside: &dyn Outside) {
     let Some(bytes) = memory::available(outside) else { return };
     let clients_mib = gathered.get(memory::CLIENTS_KEY).and_then(|(_, _, setting)| setting.value.parse().ok());
-    for setting in memory::defaults(bytes, clients_mib) {
+    let is_member = gathered.keys().any(|key| key.starts_with("server.") || key == "dynamicConfigFile");
+    for setting in memory::defaults(bytes, clients_mib, is_member) {
         if !gathered.contains_key(&setting.key) {
             gather_known(draft, gathered, Rank::Default, setting);
         }

@@ -1,7 +1,7 @@
 //! How much memory this process may have, and the defaults that follow from it.
 //!
 //! ```text
-//!   | clients: a quarter | work: a quarter, 1 GiB at most | the tree | as much again |
+//!   | clients: a quarter | work: a quarter, of a member 3/8; 1 GiB at most | the tree | as much again |
 //! ```
 //!
 //! Work is what is on its way to disk and to other members, and the segment that a start reads. The second tree is the one that a
@@ -21,12 +21,14 @@ const SEGMENT_MIB_MIN: u64 = 8;
 const SEGMENT_MIB_MAX: u64 = 64;
 
 /// The defaults for `bytes` of memory. `clients_mib`: what the operator has given to clients.
-pub(super) fn defaults(bytes: u64, clients_mib: Option<u64>) -> Vec<Setting> {
+pub(super) fn defaults(bytes: u64, clients_mib: Option<u64>, is_member: bool) -> Vec<Setting> {
     let mib = bytes >> 20;
     let quarter = (mib / 4).max(CLIENTS_MIB_MIN);
     // A generous budget for clients must not leave the tree nothing.
     let clients = clients_mib.unwrap_or(quarter).min(mib / 2);
-    let tree = (mib - clients - (mib / 4).min(WORK_MIB_MAX)) / 2;
+    // Behind a synchronization wait the writes that come meanwhile, on both sides.
+    let work = if is_member { mib * 3 / 8 } else { mib / 4 };
+    let tree = (mib - clients - work.min(WORK_MIB_MAX)) / 2;
     let mut defaults = vec![(CLIENTS_KEY, quarter), ("ringkeeper.treeMemoryMb", tree.max(1))];
     if mib / 16 < SEGMENT_MIB_MAX {
         defaults.push(("preAllocSize", (mib / 16).max(SEGMENT_MIB_MIN) * 1024));
@@ -156,6 +158,7 @@ mod tests {
     fn the_defaults_follow_the_memory_and_give_way_to_the_operator() {
         assert_eq!(shares(&config(64, &[])), [16, 16, 8]);
         assert_eq!(shares(&config(256, &[])), [64, 64, 16]);
+        assert_eq!(defaults(256 * MIB, None, true)[1].value, "48");
         assert_eq!(shares(&config(32768, &[])), [8192, 11776, 64]);
         assert_eq!(shares(&config(1024, &[(CLIENTS_KEY, "64")])), [64, 352, 64]);
         assert_eq!(shares(&config(1024, &[(CLIENTS_KEY, "2048")])), [2048, 128, 64]);

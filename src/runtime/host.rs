@@ -19,7 +19,6 @@ use rustix::process::{Resource, getrlimit, getuid};
 use super::accept::Speech;
 use super::ensemble::ensemble_settings;
 use super::files::DataDirs;
-use super::heap::Heap;
 use super::ways::Ways;
 use crate::config::memory::{available, meminfo};
 use crate::config::{Config, LIVE_KEYS, Machine};
@@ -137,11 +136,9 @@ impl Host {
     pub fn watch(self, board: &Arc<Board>) -> io::Result<()> {
         let board = Arc::downgrade(board);
         thread::Builder::new().name("host-facts".to_owned()).spawn(move || {
-            let mut heap = Heap::default();
             while let Some(board) = board.upgrade() {
                 board.post(self.facts());
                 drop(board);
-                heap.trim_if_tight();
                 thread::sleep(REFRESH);
             }
         })?;

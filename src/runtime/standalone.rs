@@ -18,7 +18,7 @@ use super::log::Log;
 use super::placement::Place;
 use super::reload::{Reloader, Source};
 use super::serve::{Booted, ServeError, Setup, serve};
-use super::{chance, clock, http};
+use super::{chance, clock, heap, http};
 use crate::base::{HashSecret, Instant, Now, ShardId, Zxid, limits};
 use crate::config::{AuthConfig, Config, Placement};
 use crate::journal::SegmentId;
@@ -203,6 +203,9 @@ fn boot(
     }
     let media = Timed { dirs, snapshot_read: Cell::new(false), snapshot_done: Cell::new(None) };
     let mut booted = replica::boot(&media, settings, chance::seed(), now).map_err(|error| error.to_string())?;
+    if let Err(error) = heap::start() {
+        tracing::warn!(code = "RK1302", %error, "no thread for it: memory that is freed may stay with this process");
+    }
     booted.replica.limit_tree(tree_limit(config));
     booted.replica.on_started(&media.times(now.mono, booted.replayed));
     if booted.replayed > 0 {

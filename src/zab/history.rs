@@ -47,9 +47,10 @@ impl History {
         History { records: VecDeque::new(), last, count_max: count_max.max(500), bytes: 0, bytes_max: BYTES_MAX }
     }
 
-    /// A server with little memory keeps fewer bytes, from the next transaction on.
+    /// A server with little memory keeps fewer bytes.
     pub(crate) fn limit_bytes(&mut self, bytes: u64) {
         self.bytes_max = bytes.clamp(BYTES_MIN as u64, BYTES_MAX as u64) as usize;
+        self.drop_oldest();
     }
 
     pub fn last(&self) -> Zxid {
@@ -70,6 +71,10 @@ impl History {
         self.bytes += record.len();
         self.records.push_back((zxid, record));
         self.last = zxid;
+        self.drop_oldest();
+    }
+
+    fn drop_oldest(&mut self) {
         while self.records.len() > self.count_max || (self.bytes > self.bytes_max && self.records.len() > 1) {
             let (_, dropped) = self.records.pop_front().expect("there is more than one");
             self.bytes -= dropped.len();
