@@ -36,11 +36,15 @@ pub(super) struct Answers {
 impl Answers {
     /// Without the pieces, which are their connections' output.
     pub fn memory(&self) -> usize {
-        self.text_bytes() + self.readers.len() * SOCKET_BYTES
+        self.lengths().sum::<usize>() + self.readers.len() * SOCKET_BYTES
     }
 
-    fn text_bytes(&self) -> usize {
-        self.texts.iter().map(|text| text.len()).sum()
+    fn lengths(&self) -> impl Iterator<Item = usize> {
+        self.texts.iter().map(|text| text.len())
+    }
+
+    fn bytes_beside_longest(&self) -> usize {
+        self.lengths().sum::<usize>() - self.lengths().max().unwrap_or(0)
     }
 
     pub fn forget(&mut self, conn: ConnId) {
@@ -60,7 +64,10 @@ impl Shard {
             return callers.iter().for_each(|conn| self.give_piece(*conn, &text, 0, now, out));
         }
         self.inquiries.answers.drop_unwanted();
-        while self.inquiries.answers.text_bytes() + text.len() > self.answer_bytes_max() && self.drop_answer(now, out) {
+        while self.inquiries.answers.bytes_beside_longest() + text.len() > self.answer_bytes_max() {
+            if !self.drop_answer(now, out) {
+                break;
+            }
         }
         let answers = &mut self.inquiries.answers;
         let queue = if text.len() <= limits::ANSWER_PIECE_BYTES { &mut answers.short } else { &mut answers.long };
@@ -69,7 +76,7 @@ impl Shard {
         self.begin_answers(now, out);
     }
 
-    /// What texts may take, unless there is only one; and what readers may.
+    /// What texts may take beside the longest, and what readers may.
     fn answer_bytes_max(&self) -> usize {
         self.allowance.memory_bytes / 8
     }

@@ -16,10 +16,10 @@ use crate::mail::{Report, ShardReport, SurveyKind, ToReplica};
 
 /// A line takes about a microsecond to make, so a flood of callers gets a tenth of a core.
 const LINES_PER_REST_MS: u64 = 100;
-/// Well below the time for which a caller may stay without a session.
+/// Well below the time for which a caller usually may stay without a session.
 const REST_MS_MAX: u64 = 3_000;
-/// A list that has not come by then may be asked for again.
-const LIST_MS_MAX: u64 = 60_000;
+/// How long callers wait for a list of watches. One that has not come by then may be asked for again.
+pub(super) const LIST_MS_MAX: u64 = 60_000;
 
 #[derive(Debug)]
 pub(super) struct Inquiries {
@@ -33,6 +33,8 @@ pub(super) struct Inquiries {
     /// This shard's parts in surveys of watches, with their tickets. Only the first is being made.
     parts: VecDeque<(u64, SurveyKind, WatchList)>,
     printing: VecDeque<Printing>,
+    /// Paths of reports that have been printed. Millions of them take seconds to free.
+    litter: Vec<Vec<Box<str>>>,
     pub answers: Answers,
     /// Of `printing` and `answers`, as last weighed. A part fits itself into what is left.
     pub bytes: usize,
@@ -55,6 +57,7 @@ impl Default for Inquiries {
             rests: Vec::new(),
             parts: VecDeque::new(),
             printing: VecDeque::new(),
+            litter: Vec::new(),
             answers: Answers::default(),
             bytes: 0,
         }
@@ -65,7 +68,23 @@ impl Inquiries {
     /// Whether a slice waits for the end of a turn.
     #[inline]
     pub fn has_work(&self) -> bool {
-        !(self.parts.is_empty() && self.printing.is_empty())
+        !(self.parts.is_empty() && self.printing.is_empty() && self.litter.is_empty())
+    }
+
+    fn discard(&mut self, report: Arc<Report>) {
+        for shard in Arc::into_inner(report).into_iter().flat_map(|report| report.shards) {
+            let lists = shard.watches.into_iter().map(|(_, paths)| paths).chain([shard.watched_paths]);
+            self.litter.extend(lists.filter(|paths| !paths.is_empty()));
+        }
+    }
+
+    fn free_slice(&mut self) {
+        for _ in 0..4 * limits::WATCHES_AT_ONCE {
+            let Some(paths) = self.litter.last_mut() else { return };
+            if paths.pop().is_none() {
+                self.litter.pop();
+            }
+        }
     }
 
     pub fn weigh(&mut self) {
@@ -159,7 +178,7 @@ impl Shard {
         &mut self,
         conn: ConnId,
         kind: SurveyKind,
-        report: &Arc<Report>,
+        report: Arc<Report>,
         now: Now,
         out: &mut Effects,
     ) {
@@ -168,7 +187,7 @@ impl Shard {
         if let Some(at) = together.iter().position(|(first, of, _)| (*first, *of) == (conn, kind)) {
             askers.append(&mut together.swap_remove(at).2);
         }
-        self.inquiries.rest_after(kind, report, now);
+        self.inquiries.rest_after(kind, &report, now);
         let mut words: Vec<(Word, Vec<ConnId>)> = Vec::new();
         for conn in askers {
             let Some(Phase::Asking(word)) = self.conns.get(conn).map(|c| c.phase) else { continue };
@@ -178,16 +197,17 @@ impl Shard {
             }
         }
         for (word, callers) in words {
-            match WatchText::begin(word, report).filter(|_| lines(report) > limits::WATCHES_AT_ONCE as u64) {
+            match WatchText::begin(word, &report).filter(|_| lines(&report) > limits::WATCHES_AT_ONCE as u64) {
                 Some(text) => {
                     self.inquiries.printing.push_back(Printing { kind, report: report.clone(), text, callers })
                 }
-                None => self.answer_words(&callers, admin::render(word, report), now, out),
+                None => self.answer_words(&callers, admin::render(word, &report), now, out),
             }
         }
+        self.inquiries.discard(report);
     }
 
-    /// One slice of a part, and one of a text.
+    /// One slice of a part, of a text, and of what is left of both.
     #[cold]
     pub(super) fn work_on_lists(&mut self, now: Now, out: &mut Effects) {
         self.copy_slice(out);
@@ -195,15 +215,18 @@ impl Shard {
         if let Some(Printing { kind, report, text, callers }) = self.inquiries.printing.pop_front_if(is_done) {
             self.inquiries.rest_after(kind, &report, now);
             self.answer_words(&callers, text.finish(&report), now, out);
+            self.inquiries.discard(report);
         }
+        self.inquiries.free_slice();
         self.inquiries.weigh();
     }
 
     /// Frees memory at the cost of some callers of words. False if they take none.
     pub(super) fn drop_inquiry(&mut self, now: Now, out: &mut Effects) -> bool {
-        let Some(Printing { callers, .. }) = self.inquiries.printing.pop_front() else {
+        let Some(Printing { report, callers, .. }) = self.inquiries.printing.pop_front() else {
             return self.drop_answer(now, out);
         };
+        self.inquiries.discard(report);
         self.reset_callers(&callers, now, out);
         true
     }

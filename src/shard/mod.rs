@@ -60,6 +60,7 @@ use std::net::SocketAddr;
 
 use bytes::BytesMut;
 
+use crate::admin::Word;
 use crate::base::{ConnId, Dice, Instant, Now, Origin, Throttle, Xid, Zxid, limits};
 use crate::mail::metrics::{Counter, Metrics, Summary};
 use crate::mail::{Service, Sizes, ToReplica, ToShard};
@@ -212,7 +213,7 @@ impl Shard {
             ToShard::Opened { conn, timeout_ms } => self.on_opened(conn, timeout_ms),
             ToShard::Reset(past) => (self.tree, self.applied) = (past.tree, past.zxid),
             ToShard::Survey { ticket, kind } => self.on_survey(ticket, kind, out),
-            ToShard::Report { conn, kind, report } => self.on_report(conn, kind, &report, now, out),
+            ToShard::Report { conn, kind, report } => self.on_report(conn, kind, report, now, out),
         }
     }
 
@@ -516,6 +517,7 @@ fn expires_ms(c: &Conn, granularity_ms: u64) -> u64 {
     let granularity_ms = granularity_ms.max(1);
     let timeout_ms = match c.phase {
         Phase::Live => c.timeout_ms.max(0) as u64,
+        Phase::Asking(Word::Wchs | Word::Wchc | Word::Wchp) => granularity_ms.max(inquiries::LIST_MS_MAX),
         _ => granularity_ms,
     };
     ((c.active.millis() + timeout_ms) / granularity_ms + 1) * granularity_ms

@@ -19,13 +19,16 @@ type Paths = BTreeSet<Box<str>>;
 #[derive(Debug)]
 pub(crate) struct WatchList {
     kind: SurveyKind,
-    /// The edge that the next slice begins with.
-    next: u32,
+    /// The edge that the next slice begins with; `None` when all are copied.
+    next: Option<u32>,
     pairs: u64,
     /// The paths are filled for `Watches`.
     by_conn: BTreeMap<ConnId, (SessionId, Paths)>,
-    /// Filled for `WatchSummary`.
+    /// Filled for `WatchSummary`. At the end, the paths of each connection pass through here.
     paths: Paths,
+    /// Both as a report has them.
+    watches: Vec<(SessionId, Vec<Box<str>>)>,
+    watched_paths: Vec<Box<str>>,
     bytes: usize,
     /// It has no paths, and gets none: see [`Report::is_too_long`](crate::mail::Report::is_too_long).
     is_given_up: bool,
@@ -36,10 +39,12 @@ impl WatchList {
     pub(crate) fn of(kind: SurveyKind) -> Option<WatchList> {
         matches!(kind, SurveyKind::WatchSummary | SurveyKind::Watches).then(|| WatchList {
             kind,
-            next: 0,
+            next: Some(0),
             pairs: 0,
             by_conn: BTreeMap::new(),
             paths: Paths::new(),
+            watches: Vec::new(),
+            watched_paths: Vec::new(),
             bytes: 0,
             is_given_up: false,
         })
@@ -50,9 +55,9 @@ impl WatchList {
         if self.kind == SurveyKind::Watches { self.bytes * COPIES } else { self.bytes }
     }
 
-    pub(super) fn give_up(&mut self) {
+    fn give_up(&mut self) {
         (self.by_conn, self.paths, self.bytes) = Default::default();
-        self.is_given_up = self.pairs > 0;
+        self.is_given_up = true;
     }
 
     fn add(&mut self, conn: ConnId, session: SessionId, path: &str) {
@@ -64,12 +69,27 @@ impl WatchList {
         }
     }
 
+    /// Moves a slice from the sets to the lists, and returns whether there is more.
+    fn line_up(&mut self) -> bool {
+        for _ in 0..4 * limits::WATCHES_AT_ONCE {
+            if let Some(path) = self.paths.pop_first() {
+                self.watches.last_mut().map_or(&mut self.watched_paths, |(_, own)| own).push(path);
+            } else if let Some((_, (session, own))) = self.by_conn.pop_first() {
+                self.watches.push((session, Vec::with_capacity(own.len())));
+                self.paths = own;
+            } else {
+                return false;
+            }
+        }
+        true
+    }
+
     /// Puts a complete list into its shard's part of a survey.
     pub(crate) fn fill(self, report: &mut ShardReport) {
-        (report.watching_connections, report.watch_pairs) = (self.by_conn.len() as u64, self.pairs);
-        report.watched_paths = self.paths.into_iter().collect();
+        (report.watching_connections, report.watch_pairs) = (self.watches.len() as u64, self.pairs);
+        report.watched_paths = self.watched_paths;
         if self.kind == SurveyKind::Watches {
-            report.watches = self.by_conn.into_values().map(|(session, own)| (session, Vec::from_iter(own))).collect();
+            report.watches = self.watches;
         }
     }
 }
@@ -78,8 +98,9 @@ impl Shard {
     /// Copies the next slice, and returns whether there is more. A list that outgrows what is left of the memory for clients is
     /// given up.
     pub(crate) fn list_watches(&self, list: &mut WatchList) -> bool {
+        let Some(from) = list.next else { return list.line_up() };
         let room = self.allowance.memory_bytes.saturating_sub(self.client_memory());
-        let next = self.watches.scan_data(list.next, limits::WATCHES_AT_ONCE as u32, |watcher, path| {
+        let next = self.watches.scan_data(from, limits::WATCHES_AT_ONCE as u32, |watcher, path| {
             if let Some(c) = self.conns.at(watcher).filter(|c| c.phase == Phase::Live && !list.is_given_up) {
                 list.add(c.id, c.session, path);
                 if list.memory() > room {
@@ -87,7 +108,7 @@ impl Shard {
                 }
             }
         });
-        list.next = next.unwrap_or(u32::MAX);
-        next.is_some() && !list.is_given_up
+        list.next = next;
+        !list.is_given_up && (next.is_some() || list.line_up())
     }
 }

@@ -23,6 +23,8 @@ from bounds import FIGURES, generous  # noqa: E402
 
 # What README's three servers have; everything else is the default.
 TICKS = "tickTime=2000\ninitLimit=10\nsyncLimit=5\n"
+# The default of a machine with 2 GiB. The harm that a test looks for must not depend on the machine that runs it.
+BUDGET = "ringkeeper.clientMemoryMb=512\n"
 # A process above this is ended by the test: the machine has other uses for its memory.
 MEMORY_MAX = 3 << 30
 LOG_MAX = 400 << 20
@@ -55,7 +57,7 @@ class Member:
         lone = len(members) == 1
         if not lone:
             (self.data / "myid").write_text(f"{self.number}\n")
-        self.cfg.write_text(f"clientPort={self.client_port}\nclientPortAddress=127.0.0.1\ndataDir={self.data}\n{TICKS}"
+        self.cfg.write_text(f"clientPort={self.client_port}\nclientPortAddress=127.0.0.1\ndataDir={self.data}\n{TICKS}{BUDGET}"
                             + self.place.settings + ("" if lone else "".join(member.line for member in members)))
         with open(self.log, "ab") as log:
             self.process = subprocess.Popen(
