@@ -20,7 +20,8 @@ use super::accept::Speech;
 use super::ensemble::ensemble_settings;
 use super::files::DataDirs;
 use super::ways::Ways;
-use crate::config::{Config, LIVE_KEYS};
+use crate::config::memory::{available, meminfo};
+use crate::config::{Config, LIVE_KEYS, Machine};
 use crate::mail::HostFacts;
 
 /// The highest age of sizes and counts.
@@ -228,27 +229,9 @@ fn account(accounts: &str, uid: &str) -> Option<(String, String)> {
 fn memory() -> [(&'static str, Option<u64>); 3] {
     let table = fs::read_to_string("/proc/meminfo").unwrap_or_default();
     let total = meminfo(&table, "MemTotal");
-    let limit = group_limit();
-    let max = match (total, limit) {
-        (Some(total), Some(limit)) => Some(total.min(limit)),
-        (total, limit) => total.or(limit),
-    };
+    let max = available(&Machine);
     let free = meminfo(&table, "MemAvailable").map(|free| max.map_or(free, |max| free.min(max)));
     [("os.memory.free", free), ("os.memory.max", max), ("os.memory.total", total)]
-}
-
-/// One line of /proc/meminfo, converted from KiB to bytes.
-fn meminfo(table: &str, key: &str) -> Option<u64> {
-    let rest = table.lines().find_map(|line| line.strip_prefix(key)?.strip_prefix(':'))?;
-    Some(rest.split_whitespace().next()?.parse::<u64>().ok()? * 1024)
-}
-
-/// The memory limit of this process' control group, in bytes; `None` if there is none.
-fn group_limit() -> Option<u64> {
-    let groups = fs::read_to_string("/proc/self/cgroup").ok()?;
-    let group = groups.lines().find_map(|line| line.strip_prefix("0::/"))?;
-    let limit = fs::read_to_string(Path::new("/sys/fs/cgroup").join(group).join("memory.max")).ok()?;
-    limit.trim().parse().ok()
 }
 
 fn in_megabytes(bytes: Option<u64>) -> String {

@@ -19,14 +19,16 @@ use super::log::Log;
 use super::placement::Place;
 use super::reload::{Reloader, Source};
 use super::serve::{Booted, ServeError, Setup, serve_packing};
-use super::{chance, clock, http, identity};
+use super::{chance, clock, heap, http, identity};
 use crate::base::{HashSecret, Instant, Now, ShardId, Zxid, limits};
 use crate::config::{AuthConfig, Config, Placement};
 use crate::journal::SegmentId;
 use crate::prep::Rules;
-use crate::replica::{self, BootMedia, EmptyDisk, Epochs, Note, ReaperSettings, Replica, SnapshotSettings, StartTimes};
+use crate::replica::{
+    self, BootMedia, EmptyDisk, Epochs, Note, ReaperSettings, Replica, SnapshotSettings, StartTimes, TreeLimit,
+};
 use crate::sasl::{Mechanism, Principals};
-use crate::shard::{self, ConnectionThrottle, Judge, Shard};
+use crate::shard::{self, ConnectionThrottle, Judge, Pool, Shard};
 use crate::tls;
 use crate::tree::auth::AuthRules;
 
@@ -217,6 +219,10 @@ fn boot(
     let media = Timed { dirs, snapshot_read: Cell::new(false), snapshot_done: Cell::new(None) };
     let mut booted = replica::boot(&media, settings, chance::seed(), now).map_err(|error| error.to_string())?;
     identity::go_on(dirs, label, &mut booted)?;
+    if let Err(error) = heap::start() {
+        tracing::warn!(code = "RK1302", %error, "no thread for it: memory that is freed may stay with this process");
+    }
+    booted.replica.limit_tree(tree_limit(config));
     booted.replica.on_started(&media.times(now.mono, booted.replayed));
     if booted.replayed > 0 {
         tracing::info!(transactions = booted.replayed, "journal replayed");
@@ -229,10 +235,11 @@ fn boot(
         );
     }
     let applied = booted.replica.last_committed();
+    let pool = Pool::default();
     let shards = (0..shard_count)
         .map(|shard| {
             let settings = shard_settings(config, kerberos, shard, shard_count);
-            Shard::new(settings, booted.replica.tree().replicate(), applied, now.mono)
+            Shard::new(settings, booted.replica.tree().replicate(), applied, now.mono).in_pool(&pool)
         })
         .collect();
     Ok(Booted { replica: booted.replica, shards, says: booted.effects })
@@ -363,6 +370,11 @@ pub(super) fn replica_settings(config: &Config, shard_count: u16) -> replica::Se
             max_never_used_ms: (never_used_ms > 0).then_some(never_used_ms),
         },
     }
+}
+
+pub(super) fn tree_limit(config: &Config) -> TreeLimit {
+    let bytes = config.znode.tree_memory_bytes;
+    TreeLimit { bytes: if bytes == 0 { u64::MAX } else { bytes }, error: config.znode.tree_full_error }
 }
 
 fn login(auth: &AuthConfig, kerberos: Option<&KerberosAcceptor>) -> Option<shard::Login> {

@@ -105,6 +105,8 @@ pub enum Sabotage {
     NoIdentities,
     /// A segment is packed as it was before it was closed.
     PacksTooEarly,
+    /// The tree grows beyond its limit.
+    TreeWithoutLimit,
 }
 
 /// What a run amounted to.
