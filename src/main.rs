@@ -60,6 +60,7 @@ fn main() -> ExitCode {
                 say,
             )
         }),
+        Command::Purge(args) => done(operate::purge(&args)),
         Command::Handover(args) => done(operate::handover(&args)),
         Command::Export(args) => {
             let dirs = runtime::DataDirs::new(&args.data_dir, args.data_log_dir.as_ref().unwrap_or(&args.data_dir));

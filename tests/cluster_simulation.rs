@@ -101,6 +101,11 @@ fn a_vote_with_a_new_disk_in_place_of_a_full_one_is_noticed() {
 }
 
 #[test]
+fn a_disk_that_stays_full_of_old_files_is_noticed() {
+    seeds::notice(run, Sabotage::NeverPurges, &["invariant 39"]);
+}
+
+#[test]
 fn a_member_that_forgets_its_list_of_servers_is_noticed() {
     seeds::notice(run, Sabotage::ForgetsLists, &["invariant 36"]);
 }

@@ -72,6 +72,8 @@ pub enum Command {
     Inspect(ringkeeper::operate::InspectArgs),
     /// Make a new ensemble from the best survivor, when a quorum of members is gone for good.
     Recover(ringkeeper::operate::RecoverArgs),
+    /// Delete the old snapshots and journal files of a stopped server; works on a full disk.
+    Purge(ringkeeper::operate::PurgeArgs),
     /// Move leadership to another member; no client loses its connection.
     Handover(Box<ringkeeper::operate::HandoverArgs>),
     /// Put load on any ZooKeeper-compatible server and measure it.

@@ -34,6 +34,7 @@ pub const LIVE_KEYS: &[&str] = &[
     "ringkeeper.maxClientWatches",
     "ringkeeper.maxMultiOperations",
     "ringkeeper.maxWatches",
+    "ringkeeper.purgeWhenFull",
     "ringkeeper.slowRequestMs",
     "snapCount",
     "snapSizeLimitInKb",
@@ -131,6 +132,7 @@ impl Config {
         config.journal.snap_size_limit_bytes = journal.snap_size_limit_bytes;
         config.journal.snap_retain_count = journal.snap_retain_count;
         config.journal.purge_interval_ms = journal.purge_interval_ms;
+        config.journal.purge_when_full = journal.purge_when_full;
         config
     }
 }

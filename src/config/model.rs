@@ -291,6 +291,8 @@ pub struct JournalConfig {
     pub snap_retain_count: u32,
     /// Time between purges; 0 = no purge.
     pub purge_interval_ms: u64,
+    /// Old files go when the disk is short of room, whatever the two settings before say.
+    pub purge_when_full: bool,
     /// Keep and compare the tree digest (RT-70).
     pub digest_enabled: bool,
     /// closeSession records carry the paths they delete (SE-30).
@@ -312,6 +314,7 @@ impl Default for JournalConfig {
             fsync_warning_threshold_ms: 1000,
             snap_retain_count: 3,
             purge_interval_ms: 0,
+            purge_when_full: true,
             digest_enabled: true,
             close_session_txn_enabled: true,
         }

@@ -47,6 +47,7 @@ pub fn readiness(replica: &ReplicaReport) -> (bool, &'static str) {
         return (false, trouble);
     }
     match (&replica.member, replica.service) {
+        (None, _) if replica.host.gauges.contains(&("disk_full", 1)) => (false, "the server's disk is full"),
         (None, Service::Everybody) => (true, "the server is standalone and serves clients"),
         (None, _) => (false, "the server waits until its data is on disk"),
         (Some(member), _) if member.is_leaving => (false, "the server is about to stop"),

@@ -13,6 +13,7 @@ mod batch;
 mod former;
 mod recover;
 mod restart;
+mod supply;
 mod walk;
 mod writer;
 #[cfg(test)]

@@ -10,6 +10,7 @@
 //! ```
 
 use super::batch::{Pending, Place};
+use super::supply::Supply;
 use super::{Batch, BatchId, DiskEffect, Durable, JournalPosition, SegmentId, SegmentSpan};
 use crate::base::{Instant, Zxid, limits};
 use std::collections::VecDeque;
@@ -37,7 +38,8 @@ pub struct Journal {
     pub(super) preparing: Option<SegmentId>,
     pub(super) ready: Option<SegmentId>,
     /// The length of the segment that is ready or being prepared, in bytes.
-    prepared_bytes: u64,
+    pub(super) prepared_bytes: u64,
+    pub(crate) supply: Supply,
     pub(super) next_segment: SegmentId,
     pub(super) recyclable: Option<SegmentId>,
     superfluous: Vec<SegmentId>,
@@ -125,6 +127,7 @@ impl Journal {
             preparing: None,
             ready: None,
             prepared_bytes: 0,
+            supply: Supply::default(),
             next_segment: position.next_segment,
             recyclable: None,
             superfluous: position.superfluous,
@@ -157,14 +160,18 @@ impl Journal {
         if self.in_flight.is_none() && self.before.is_empty() && (!self.queue.is_empty() || self.seal_wanted) {
             waits_for_segment = !self.write_next(effects);
         }
+        self.supply.is_awaited = waits_for_segment;
         let half_full = self.history.current.as_ref().is_none_or(|current| current.offset >= current.bytes / 2);
-        if (half_full && self.ready.is_none() || waits_for_segment) && self.preparing.is_none() {
+        if (half_full && self.ready.is_none() || waits_for_segment)
+            && self.preparing.is_none()
+            && !self.supply.is_paused
+        {
             // One that is too short for what waits is made anew.
             let segment = self.ready.take().unwrap_or(self.next_segment);
             self.next_segment = self.next_segment.max(SegmentId(segment.0 + 1));
             self.preparing = Some(segment);
             let waiting = self.queue.front().map_or(0, |pending| pending.disk_bytes() as u64 + BLOCK);
-            self.prepared_bytes = self.segment_bytes.max(waiting);
+            self.prepared_bytes = self.segment_bytes.min(self.supply.bytes_max.unwrap_or(u64::MAX)).max(waiting);
             let recycle = self.recyclable.take();
             effects.push(DiskEffect::PrepareSegment { segment, bytes: self.prepared_bytes, recycle });
         }

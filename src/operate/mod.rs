@@ -6,6 +6,7 @@
 //!   summary.rs   what a disk comes to
 //!   inspect.rs   `ringkeeper inspect`
 //!   recover.rs   `ringkeeper recover`: the plan and its checks; refound.rs writes it
+//!   purge.rs     `ringkeeper purge`
 //!   roll.rs      who the members of a running ensemble are, and which are in step
 //!   steps.rs     from these members to the wanted ones
 //!   member.rs    `ringkeeper member`, `ringkeeper ok-to-stop`
@@ -19,6 +20,7 @@ mod disk;
 mod handover;
 mod inspect;
 mod member;
+mod purge;
 mod records;
 mod recover;
 mod refound;
@@ -35,6 +37,7 @@ use std::time::{Duration, Instant};
 pub use handover::{HandoverArgs, handover};
 pub use inspect::{InspectArgs, inspect};
 pub use member::{MemberArgs, OkToStopArgs, member, ok_to_stop};
+pub use purge::{PurgeArgs, purge};
 pub use recover::{RecoverArgs, recover};
 pub use slow::{SlowArgs, slow};
 

@@ -22,6 +22,7 @@ mod guard;
 mod member;
 mod peer_io;
 mod recovery;
+pub(crate) mod room;
 mod settings;
 #[cfg(test)]
 mod tests;
@@ -50,6 +51,7 @@ use crate::tree::Tree;
 use crate::zab::card::Key;
 use core::Core;
 use member::{Member, Turn};
+use room::{Room, RoomNews, RoomOrder};
 
 /// Only members have anything to do with others.
 const LONE: &str = "a lone server has no peers";
@@ -121,6 +123,32 @@ impl Replica {
                 member.on_batch_landed(batch, &mut Turn { core: &mut self.core, now, out });
             }
             (news, _) => self.core.on_disk(news, now, out),
+        }
+    }
+
+    /// The room on the disk at the start. `boot`: the first effects, before they are carried out. Without this call the server
+    /// knows nothing of room.
+    pub(crate) fn begin_with_room(&mut self, room: Room, now: Now, boot: &mut Effects) {
+        self.core.begin_with_room(room, now, boot);
+    }
+
+    /// Whether files go when the disk is short of room (`ringkeeper.purgeWhenFull`).
+    pub(crate) fn purge_when_full(&mut self, is_allowed: bool) {
+        self.core.snapshots.space.keeps_files = !is_allowed;
+    }
+
+    /// To be carried out behind the disk effects so far.
+    pub(crate) fn take_room_order(&mut self) -> Option<RoomOrder> {
+        self.core.snapshots.space.take_order()
+    }
+
+    pub(crate) fn on_room(&mut self, news: RoomNews, now: Now, out: &mut Effects) {
+        match &mut self.member {
+            None => {
+                self.core.on_room(news, now);
+                self.core.tend_own_space(now, out);
+            }
+            Some(member) => member.on_room(news, &mut Turn { core: &mut self.core, now, out }),
         }
     }
 

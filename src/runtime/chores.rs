@@ -2,7 +2,8 @@
 //! journal has a thread of its own.
 
 use std::io;
-use std::path::PathBuf;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::disk::DiskSettings;
@@ -11,19 +12,40 @@ use super::helper::Helper;
 use super::journal_file::prepare_segment;
 use super::news::News;
 use super::pace::Pace;
+use super::room::{Meter, is_lack};
 use super::snapshot_file::SnapshotFile;
 use super::wake::Wake;
 use crate::base::Zxid;
 use crate::journal::{DiskEffect, DiskNews, SegmentId};
+use crate::replica::room::{RoomNews, RoomOrder};
 
-pub type Chores = Helper<DiskEffect, DiskNews>;
+pub enum Chore {
+    Effect(DiskEffect),
+    Measure(RoomOrder),
+}
+
+pub type Chores = Helper<Chore, DiskNews>;
 
 /// Starts the thread; see [`Helper::start`]. It reads the `pace` of the journal, and gives way to it.
-pub fn start(settings: DiskSettings, pace: Arc<Pace>, executor: Arc<Wake>) -> io::Result<Chores> {
+pub fn start(
+    settings: DiskSettings,
+    pace: Arc<Pace>,
+    room: Arc<News<RoomNews>>,
+    executor: Arc<Wake>,
+) -> io::Result<Chores> {
     Helper::start("disk-chores", executor, move |wanted, news| {
         note_journal(&settings.dirs);
-        let mut worker = Worker { settings, pace, news, snapshot: None };
-        wanted.iter().for_each(|chore| worker.carry_out(chore));
+        let mut meter = Meter::new(settings.dirs.clone());
+        let mut worker = Worker { settings, pace, news, room, snapshot: None };
+        for chore in wanted {
+            match chore {
+                Chore::Measure(order) => worker.room.tell([RoomNews::Measured(meter.carry_out(order))]),
+                Chore::Effect(effect) => {
+                    meter.on_files_changed();
+                    worker.carry_out(effect);
+                }
+            }
+        }
     })
 }
 
@@ -31,6 +53,7 @@ struct Worker {
     settings: DiskSettings,
     pace: Arc<Pace>,
     news: Arc<News<DiskNews>>,
+    room: Arc<News<RoomNews>>,
     /// The snapshot that is being written. `None` after a failure, which the replica has been told.
     snapshot: Option<SnapshotFile>,
 }
@@ -43,7 +66,14 @@ impl Worker {
             DiskEffect::PrepareSegment { segment, bytes, recycle } => {
                 let path = dirs.segment_path(segment);
                 let old = recycle.map(|old| dirs.segment_path(old));
+                let before = inode(&path);
                 let done = prepare_segment(&path, bytes, old.as_deref(), self.settings.force_sync, &self.pace);
+                if done.as_ref().is_err_and(is_lack) && inode(&path) == before {
+                    // Neither holds anything that counts, and the next attempt may need their room.
+                    let leftovers = recycle.into_iter().chain([segment]).filter(|it| dirs.segment_path(*it).exists());
+                    leftovers.for_each(|leftover| give_up(dirs, leftover, delete));
+                    return self.room.tell([RoomNews::NoneForSegment]);
+                }
                 self.news.tell([match done.map(|()| note_journal(dirs)) {
                     Ok(()) => DiskNews::SegmentReady(segment),
                     Err(error) => {
@@ -66,7 +96,12 @@ impl Worker {
             }
             DiskEffect::SnapshotClose { zxid } => {
                 let Some(file) = self.snapshot.take() else { return };
-                self.tell(zxid, file.finish(), DiskNews::SnapshotWritten(zxid));
+                let path = dirs.snapshot_path(zxid);
+                let before = inode(&path);
+                // With its name it may count, so it cannot be given up for lack of room any more.
+                let finished =
+                    file.finish().map_err(|it| if inode(&path) == before { it } else { io::Error::other(it) });
+                self.tell(zxid, finished, DiskNews::SnapshotWritten(zxid));
             }
             DiskEffect::SnapshotAbort { .. } => {
                 if let Some(file) = self.snapshot.take() {
@@ -79,11 +114,20 @@ impl Worker {
     fn tell<T>(&self, zxid: Zxid, result: io::Result<T>, done: DiskNews) -> Option<T> {
         let (value, news) = match result {
             Ok(value) => (Some(value), done),
+            Err(error) if is_lack(&error) => {
+                self.room.tell([RoomNews::NoneForSnapshot(zxid)]);
+                return None;
+            }
             Err(error) => (None, DiskNews::SnapshotFailed(zxid, plain_words(&error))),
         };
         self.news.tell([news]);
         value
     }
+}
+
+/// Which file has this name. If that has changed in a chore that failed, the sync of the folder has failed, which is final.
+fn inode(path: &Path) -> Option<u64> {
+    std::fs::metadata(path).ok().map(|facts| facts.ino())
 }
 
 /// A server must be able to start on a full disk, so it goes on without the note. It tries again with each segment.

@@ -7,14 +7,16 @@ use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use super::chores::{self, Chores};
+use super::chores::{self, Chore, Chores};
 use super::files::DataDirs;
 use super::helper::Helper;
 use super::journal_thread::JournalThread;
+use super::news::News;
 use super::snapshot_check;
 use super::wake::Wake;
 use crate::base::Zxid;
 use crate::journal::{DiskEffect, DiskNews};
+use crate::replica::room::{RoomNews, RoomOrder};
 use crate::replica::{Reread, Rereading};
 
 /// Settings for the data directories' disk.
@@ -34,6 +36,8 @@ const PATIENCE: Duration = Duration::from_micros(250);
 pub struct DiskPort {
     journal: JournalThread,
     chores: Chores,
+    /// What the thread of the chores says of the room.
+    room: Arc<News<RoomNews>>,
     /// Reads snapshots back.
     checks: Helper<Zxid, DiskNews>,
     /// Reads the whole state again, when a member needs another one than it has in memory.
@@ -54,11 +58,13 @@ impl DiskPort {
     pub fn start(settings: DiskSettings, executor: &Arc<Wake>) -> io::Result<DiskPort> {
         let journal = JournalThread::start(settings.clone(), executor.clone())?;
         let dirs = settings.dirs.clone();
+        let room = Arc::new(News::new(executor.clone()));
         Ok(DiskPort {
             rereads: Helper::start("state-reader", executor.clone(), move |wanted, told| {
                 wanted.iter().for_each(|order: Rereading| told.tell([order.read(&dirs)]));
             })?,
-            chores: chores::start(settings.clone(), journal.pace(), executor.clone())?,
+            chores: chores::start(settings.clone(), journal.pace(), room.clone(), executor.clone())?,
+            room,
             checks: snapshot_check::start(settings.dirs, executor.clone())?,
             journal,
             handed_over: 0,
@@ -78,9 +84,20 @@ impl DiskPort {
             DiskEffect::CheckSnapshot(zxid) => self.checks.submit(zxid),
             chore => {
                 self.preparing += usize::from(matches!(chore, DiskEffect::PrepareSegment { .. }));
-                self.chores.submit(chore);
+                self.chores.submit(Chore::Effect(chore));
             }
         }
+    }
+
+    pub fn measure(&self, order: RoomOrder) {
+        self.chores.submit(Chore::Measure(order));
+    }
+
+    pub fn take_room_news(&mut self) -> Vec<RoomNews> {
+        let mut news = Vec::new();
+        self.room.take(&mut news);
+        self.preparing -= news.iter().filter(|news| **news == RoomNews::NoneForSegment).count();
+        news
     }
 
     /// Moves all news to the end of `out`.
@@ -117,7 +134,11 @@ impl DiskPort {
 
     /// Whether there is news. Other threads also wake the executor for theirs.
     pub fn has_news(&self) -> bool {
-        self.journal.has_news() || self.chores.has_news() || self.checks.has_news() || self.rereads.has_news()
+        self.journal.has_news()
+            || self.chores.has_news()
+            || self.checks.has_news()
+            || self.rereads.has_news()
+            || self.room.are_there()
     }
 
     /// Whether no batch is being written, no segment is being prepared, and the driver has taken all news about them.

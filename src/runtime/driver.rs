@@ -377,6 +377,10 @@ impl<S: ShardMachine, R: ReplicaMachine> Driver<S, R> {
             busy = true;
             replica.machine.on_disk(news, now, says);
         }
+        for news in replica.disk.take_room_news() {
+            busy = true;
+            replica.machine.on_room(news, now, says);
+        }
         for news in replica.stretches.iter().flat_map(Stretches::take_news) {
             busy = true;
             replica.machine.on_stretch(news, now, says);
@@ -410,6 +414,9 @@ impl<S: ShardMachine, R: ReplicaMachine> Driver<S, R> {
         }
         for effect in self.replica_says.disk.drain(..) {
             replica.disk.submit(effect);
+        }
+        if let Some(order) = replica.machine.take_room_order() {
+            replica.disk.measure(order);
         }
         for effect in self.replica_says.stretches.drain(..) {
             replica.stretches.as_ref().expect("only members of an ensemble have learners").submit(effect);

@@ -15,7 +15,9 @@ use std::sync::Arc;
 use super::files::{plain_words, sync_directory};
 use super::helper::Helper;
 use super::lists::ZooCfg;
+use super::room::{RETRY_PAUSE, is_lack};
 use super::wake::Wake;
+use crate::replica::room::RoomNews;
 use crate::replica::{EpochFile, Epochs, Lists, PeerNews, REPAIR};
 use crate::zab::card::Key;
 
@@ -74,27 +76,47 @@ pub enum Kept {
     Key(ZooCfg, Key),
 }
 
-/// Writes in the order of the requests. Tells what is on disk now, or the error as text for the operator.
-pub type EpochWriter = Helper<Kept, Result<PeerNews<'static>, String>>;
+/// Why something is not on disk.
+pub enum NotKept {
+    /// It is written again, from its beginning, until there is room.
+    Yet(RoomNews),
+    /// In words for the operator.
+    Failed(String),
+}
+
+/// Writes in the order of the requests. Tells what is on disk now.
+pub type EpochWriter = Helper<Kept, Result<PeerNews<'static>, NotKept>>;
 
 /// Starts the thread; see [`Helper::start`]. `folder`: the folder of the snapshots.
 pub fn start(folder: PathBuf, executor: Arc<Wake>) -> io::Result<EpochWriter> {
     Helper::start("epochs", executor, move |wanted, told| {
+        let when_room = |lack: RoomNews, write: &dyn Fn() -> io::Result<()>| loop {
+            match write() {
+                // Unless the server has ended.
+                Err(error) if is_lack(&error) && Arc::strong_count(&told) > 1 => told.tell([Err(NotKept::Yet(lack))]),
+                done => return done,
+            }
+            std::thread::sleep(RETRY_PAUSE);
+        };
         for kept in wanted {
             let news = match kept {
-                Kept::Epoch(file, epoch) => {
-                    write(&folder, file, epoch).map(|()| PeerNews::EpochWritten { file, epoch }).map_err(|error| {
+                Kept::Epoch(file, epoch) => when_room(RoomNews::NoneForEpoch, &|| write(&folder, file, epoch))
+                    .map(|()| PeerNews::EpochWritten { file, epoch })
+                    .map_err(|error| {
                         format!("cannot write {}: {}", path(&folder, file).display(), plain_words(&error))
-                    })
+                    }),
+                Kept::Lists(zoo_cfg, lists) => {
+                    when_room(RoomNews::NoneForLists, &|| super::lists::write(&zoo_cfg, &lists))
+                        .map(|()| PeerNews::ListsWritten)
+                        .map_err(|error| error.to_string())
                 }
-                Kept::Lists(zoo_cfg, lists) => super::lists::write(&zoo_cfg, &lists).map(|()| PeerNews::ListsWritten),
                 Kept::Key(zoo_cfg, key) => {
                     super::lists::write_key(&zoo_cfg, &key);
                     continue;
                 }
             };
             let has_failed = news.is_err();
-            told.tell([news]);
+            told.tell([news.map_err(NotKept::Failed)]);
             if has_failed {
                 return; // Nothing may overtake it. The server stops.
             }

@@ -192,7 +192,10 @@ fn create(path: &Path, flags: i32) -> io::Result<File> {
 
 fn write_zeros(file: &File, zeros: &[u8], bytes: u64, pace: &Pace) -> io::Result<()> {
     // Reserves all blocks at once, if the file system can, so that they are contiguous.
-    let _ = rustix::fs::fallocate(file, rustix::fs::FallocateFlags::empty(), 0, bytes);
+    match rustix::fs::fallocate(file, rustix::fs::FallocateFlags::empty(), 0, bytes).map_err(io::Error::from) {
+        Err(error) if super::room::is_lack(&error) => return Err(error),
+        _ => {}
+    }
     let mut filling = Filling::begin(pace);
     let mut at = 0;
     while at < bytes {

@@ -48,14 +48,15 @@ pub fn write_key(zoo_cfg: &ZooCfg, key: &Key) {
     }
 }
 
-/// Blocks. Errors: text for the operator.
-pub fn write(ZooCfg { path: zoo_cfg, had_wildcard }: &ZooCfg, lists: &Lists) -> Result<(), String> {
+/// Blocks. Errors: with a text for the operator.
+pub fn write(ZooCfg { path: zoo_cfg, had_wildcard }: &ZooCfg, lists: &Lists) -> io::Result<()> {
     std::path::absolute(zoo_cfg).and_then(|zoo_cfg| write_files(&zoo_cfg, *had_wildcard, lists)).map_err(|error| {
-        format!(
+        let text = format!(
             "the list of servers cannot be written beside {}: {} (with reconfigEnabled=true that folder must be writable)",
             zoo_cfg.display(),
             plain_words(&error)
-        )
+        );
+        io::Error::new(error.kind(), text)
     })
 }
 

@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use crate::base::{ConnId, Instant, LinkId, Now, Zxid};
 use crate::journal::{BatchId, DiskNews, SegmentId};
 use crate::mail::{HostFacts, ToReplica, ToShard};
+use crate::replica::room::{RoomNews, RoomOrder};
 use crate::replica::{BootMedia, PeerNews, Reload, Reread, Rereading, StretchNews};
 use crate::sasl::TicketNews;
 use crate::shard::SecureNews;
@@ -66,6 +67,20 @@ pub trait ReplicaMachine: Send + 'static {
     fn members_key(&self) -> Option<&[u8; 32]> {
         None
     }
+    /// News of the room on the disk. For a machine that does not know this method, a lack of room is a failure like any other.
+    #[doc(hidden)]
+    fn on_room(&mut self, news: RoomNews, now: Now, out: &mut replica::Effects) {
+        let what = "the disk is full".to_owned();
+        match news {
+            RoomNews::Measured(_) => {}
+            RoomNews::NoneForSnapshot(zxid) => self.on_disk(DiskNews::SnapshotFailed(zxid, what), now, out),
+            _ => self.on_disk(DiskNews::Failed(what), now, out),
+        }
+    }
+    #[doc(hidden)]
+    fn take_room_order(&mut self) -> Option<RoomOrder> {
+        None
+    }
 
     // Names of 0.1.0, for its callers.
     #[doc(hidden)]
@@ -124,6 +139,12 @@ impl ShardMachine for shard::Shard {
 }
 
 impl ReplicaMachine for replica::Replica {
+    fn on_room(&mut self, news: RoomNews, now: Now, out: &mut replica::Effects) {
+        self.on_room(news, now, out);
+    }
+    fn take_room_order(&mut self) -> Option<RoomOrder> {
+        self.take_room_order()
+    }
     fn on_keys(&mut self, kept: Option<[u8; 32]>, fresh: [u8; 32]) {
         self.on_keys(kept, fresh);
     }

@@ -59,7 +59,9 @@ mod post;
 mod queue;
 mod refusal;
 mod reload;
+mod room;
 mod serve;
+mod set_aside;
 mod signals;
 #[cfg(test)]
 mod skip;
@@ -94,6 +96,7 @@ pub use peers::PeerListen;
 pub use placement::Place;
 pub use reload::Source;
 pub use serve::{Booted, PeerSetup, ServeError, Setup, serve};
+pub(crate) use set_aside::{REPLACED_KEPT, SetAside};
 pub use signals::spawn_without_signals;
 pub use standalone::standalone;
 pub use tools::{bind_to_parent, detach, local_time};

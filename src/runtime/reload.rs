@@ -91,6 +91,8 @@ impl Reloader {
         self.machines.shards(move |shard, now, _| shard.retune(settings, now.mono)).await?;
         let settings = replica_settings(config, self.shard_count);
         self.machines.replica(move |replica, now, _| replica.retune(settings, now)).await?;
+        let purges = config.journal.purge_when_full;
+        self.machines.replica(move |replica, _, _| replica.purge_when_full(purges)).await?;
         self.admission.retune(config);
         self.board.retune(config);
         self.effective.lock().expect("no holder panics").clone_from(&config.effective);

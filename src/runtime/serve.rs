@@ -19,7 +19,7 @@ use super::disk::{DiskPort, DiskSettings};
 use super::driver::{Driver, ReplicaSide, ShardSide};
 use super::epochs;
 use super::errands::Errands;
-use super::files::{DataDirs, LockError};
+use super::files::{DataDirs, Lock, LockError};
 use super::gssapi::Acceptor as KerberosAcceptor;
 use super::host::Board;
 use super::keyring::Keyring;
@@ -32,12 +32,13 @@ use super::peers::{
 };
 use super::placement::{self, Place};
 use super::post::{Post, Shards};
+use super::room::{RETRY_PAUSE, is_lack};
 use super::signals::{StopSignals, Woken};
 use super::stop::{Phase, Stop};
 use super::stretches::{self, Stretches};
 use super::wake::Wake;
 use super::ways::Ways;
-use crate::base::{Now, limits};
+use crate::base::{Now, Throttle, limits};
 use crate::config::EngineWish;
 use crate::control::Courier;
 use crate::replica::{self, GuardSettings, PeerPort};
@@ -219,7 +220,7 @@ pub fn serve<S: ShardMachine, R: ReplicaMachine>(
     let signals = StopSignals::take().map_err(|error| ServeError::Start(format!("cannot take signals: {error}")))?;
     let descriptors = descriptors::make_room();
     let dirs = DataDirs::new(&setup.data_dir, &setup.data_log_dir);
-    let lock = dirs.lock().map_err(ServeError::Lock)?;
+    let Some(lock) = lock_when_room(&dirs, &signals)? else { return Ok(()) };
     let mut listeners = Vec::new();
     for &(address, speech) in &setup.listen {
         let listener = listen(address, setup.backlog, setup.keepalive);
@@ -261,6 +262,25 @@ pub fn serve<S: ShardMachine, R: ReplicaMachine>(
         let _ = thread.join();
     }
     ended
+}
+
+/// Takes the data directories. A first start waits for room to make them; `None` when a signal came first.
+fn lock_when_room(dirs: &DataDirs, signals: &StopSignals) -> Result<Option<Lock>, ServeError> {
+    let never = eventfd(0, EventfdFlags::CLOEXEC).map_err(|error| ServeError::Start(error.to_string()))?;
+    let mut lines = Throttle::new(1, 10_000);
+    loop {
+        let path = match dirs.lock() {
+            Err(LockError::Io { path, error }) if is_lack(&error) => path,
+            taken => return taken.map(Some).map_err(ServeError::Lock),
+        };
+        if lines.allow(clock::now().mono).is_some() {
+            let file = path.display();
+            tracing::error!(code = "RK2112", %file, "the disk is full: free some space, and the server starts by itself");
+        }
+        if !matches!(signals.wait(&never, Some(RETRY_PAUSE.as_millis() as i64)), Ok(Woken::TimedOut)) {
+            return Ok(None);
+        }
+    }
 }
 
 /// Ends the executors without a wait for the disk. They close their sockets, which the kernel would keep open for as

@@ -17,6 +17,7 @@ use super::keyring::Keyring;
 use super::log::Log;
 use super::placement::Place;
 use super::reload::{Reloader, Source};
+use super::room::Meter;
 use super::serve::{Booted, ServeError, Setup, serve};
 use super::{chance, clock, http};
 use crate::base::{HashSecret, Instant, Now, ShardId, Zxid, limits};
@@ -203,6 +204,8 @@ fn boot(
     let media = Timed { dirs, snapshot_read: Cell::new(false), snapshot_done: Cell::new(None) };
     let mut booted = replica::boot(&media, settings, chance::seed(), now).map_err(|error| error.to_string())?;
     booted.replica.on_started(&media.times(now.mono, booted.replayed));
+    booted.replica.purge_when_full(config.journal.purge_when_full);
+    booted.replica.begin_with_room(Meter::new(dirs.clone()).carry_out(Default::default()), now, &mut booted.effects);
     if booted.replayed > 0 {
         tracing::info!(transactions = booted.replayed, "journal replayed");
     }

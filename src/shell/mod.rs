@@ -12,7 +12,7 @@
 //!   signals.rs, child.rs   Ctrl-C, programs         top.rs       the load, live
 //!   prompt.rs, complete.rs   the terminal           insight.rs   what servers know of their clients
 //!
-//!   zkcli/, zkserver.rs, installation.rs   Apache's scripts
+//!   zkcli/, zkserver.rs, zkcleanup.rs, installation.rs   Apache's scripts
 //! ```
 //!
 //! Does not know: the inside of a server.
@@ -42,6 +42,7 @@ mod walk;
 mod watch;
 mod who;
 mod write;
+mod zkcleanup;
 mod zkcli;
 mod zkserver;
 
@@ -70,6 +71,7 @@ pub fn run_as_script() -> Option<ExitCode> {
     let mut arguments = std::env::args_os();
     let called_as = PathBuf::from(arguments.next()?);
     let script = match called_as.file_stem()?.to_str()? {
+        "zkCleanup" => zkcleanup::run,
         "zkCli" => zkcli::run,
         "zkServer" => zkserver::run,
         _ => return None,

@@ -22,6 +22,7 @@ mod restoring;
 mod sessions;
 mod slow;
 mod snapshots;
+mod space;
 mod stopwatch;
 mod survey;
 mod waiting;
@@ -32,6 +33,7 @@ pub use admitted::Admitted;
 pub use past::{Past, Unreadable};
 pub use reply::sync_echo;
 pub use restoring::Restore;
+pub use space::Leeway;
 pub use survey::{StartTimes, owned};
 
 use super::recovery::State;
@@ -188,6 +190,7 @@ impl Core {
             self.reap(now);
         }
         self.purge_when_due(self.last_committed, now, out);
+        self.tend_own_space(now, out);
         self.seal_when_idle(now, out);
         self.on_turn_end(now, out);
     }
@@ -210,12 +213,13 @@ impl Core {
             DiskNews::Failed(what) => self.on_disk_failed(&what, out),
             DiskNews::SegmentReady(segment) => {
                 self.journal.segment_ready(segment);
+                self.snapshots.space.on_segment_ready();
                 self.write_next(now, out);
             }
             DiskNews::SnapshotReady => self.on_snapshot_ready(out),
             DiskNews::SnapshotWritten(zxid) => self.on_snapshot_written(zxid, now),
             DiskNews::SnapshotFailed(zxid, what) => self.on_snapshot_failed(zxid, &what, out),
-            DiskNews::SnapshotChecked(zxid, is_whole) => self.on_snapshot_checked(zxid, is_whole),
+            DiskNews::SnapshotChecked(zxid, is_whole) => self.on_snapshot_checked(zxid, is_whole, now),
         }
     }
 
@@ -246,7 +250,7 @@ impl Core {
     }
 
     /// A write or sync of the journal failed. It is final: a failed sync says nothing about what is on disk, so
-    /// nothing more is acknowledged and the server stops (disk full included).
+    /// nothing more is acknowledged and the server stops. A new file that finds no room is no such failure (`space.rs`).
     pub fn on_disk_failed(&mut self, what: &str, out: &mut Effects) {
         self.failed = true;
         self.watch.metrics.count(Counter::UnrecoverableErrorCount);

@@ -4,6 +4,7 @@
 //! go on. It gets its final name only when that zxid is durable, so no snapshot ever holds more than the journal.
 
 use super::Core;
+use super::space::Space;
 use crate::base::{Dice, Instant, Now, Zxid};
 use crate::journal::DiskEffect;
 use crate::mail::metrics::Counter;
@@ -31,6 +32,24 @@ pub struct Snapshots {
     /// One that the disk was asked to read back. `false`: its name was given to another since.
     checking: Option<(Zxid, bool)>,
     next_purge: Option<Instant>,
+    /// A purge for room has none read back before this: the last could not be read.
+    next_check: Instant,
+    pub space: Space,
+}
+
+/// How long a purge for room waits after a snapshot could not be read, in milliseconds.
+const CHECK_AGAIN_MS: u64 = 5_000;
+
+/// What has come of a step of a purge for room.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Thinned {
+    Nothing,
+    /// A snapshot has to be read first.
+    NotYet,
+    Before {
+        oldest: Zxid,
+        snapshots_left: usize,
+    },
 }
 
 /// Which snapshots must stay.
@@ -91,6 +110,8 @@ impl Snapshots {
             kept,
             checking: None,
             next_purge,
+            next_check: now,
+            space: Space::default(),
         };
         snapshots.draw();
         snapshots
@@ -130,6 +151,33 @@ impl Snapshots {
         self.kept.last().map(|kept| kept.zxid)
     }
 
+    /// The newest that is not known to be bad; [`Zxid::ZERO`] if there is none.
+    pub(super) fn newest_good(&self) -> Zxid {
+        self.good().next_back().unwrap_or(Zxid::ZERO)
+    }
+
+    /// The one before [`Snapshots::newest_good`], or that one if it is alone.
+    pub fn newest_but_one(&self) -> Zxid {
+        self.good().nth_back(1).unwrap_or_else(|| self.newest_good())
+    }
+
+    fn good(&self) -> impl DoubleEndedIterator<Item = Zxid> {
+        self.kept.iter().filter(|kept| kept.is_whole != Some(false)).map(|kept| kept.zxid)
+    }
+
+    pub(super) fn has_whole(&self) -> bool {
+        self.kept.iter().any(|kept| kept.is_whole == Some(true))
+    }
+
+    pub(super) fn is_open(&self) -> bool {
+        self.open.is_some()
+    }
+
+    /// Whether the open one lacks only its name.
+    pub(super) fn is_complete(&self) -> bool {
+        self.open.as_ref().is_some_and(|open| open.complete)
+    }
+
     /// Whether one is being written, or is about to be.
     pub fn is_busy(&self) -> bool {
         self.is_asked_for || self.open.is_some()
@@ -149,7 +197,11 @@ impl Snapshots {
     /// The oldest of the newest `retain_count` that are whole, or of all if they are fewer. The next leader may cut the
     /// history back to `committed`: one of them has to lead there.
     fn oldest_needed(&self, committed: Zxid) -> Needed {
-        let mut left = self.settings.retain_count;
+        self.oldest_of(self.settings.retain_count, committed)
+    }
+
+    fn oldest_of(&self, count: usize, committed: Zxid) -> Needed {
+        let mut left = count;
         for kept in self.kept.iter().rev() {
             match kept.is_whole {
                 None => return Needed::Unknown(kept.zxid),
@@ -286,6 +338,7 @@ impl Core {
 
     pub fn on_snapshot_written(&mut self, zxid: Zxid, now: Now) {
         self.watch.on_snapshot_done(now);
+        self.snapshots.space.on_snapshot_written();
         if self.snapshots.given_up.take().is_some() {
             // Of a history that is being replaced, or has just been read back; it has its name all the same.
             if !self.supersede(zxid) {
@@ -300,13 +353,16 @@ impl Core {
     }
 
     /// A snapshot was read back: is it whole? `None` if the disk would not say.
-    pub(super) fn on_snapshot_checked(&mut self, zxid: Zxid, is_whole: Option<bool>) {
+    pub(super) fn on_snapshot_checked(&mut self, zxid: Zxid, is_whole: Option<bool>, now: Now) {
         let Some((_, true)) = self.snapshots.checking.take() else { return };
         for kept in self.snapshots.kept.iter_mut().filter(|kept| kept.zxid == zxid) {
             kept.is_whole = is_whole;
         }
         if is_whole.is_none() {
-            self.snapshots.put_purge_off();
+            self.snapshots.next_check = now.mono.plus_ms(CHECK_AGAIN_MS);
+            if self.snapshots.next_purge.is_some_and(|due| due <= now.mono) {
+                self.snapshots.put_purge_off();
+            }
         } else if is_whole == Some(false) {
             self.watch.metrics.count(Counter::SnapshotErrorCount);
             tracing::error!(
@@ -338,6 +394,49 @@ impl Core {
         }
     }
 
+    /// A snapshot has found no room. False if it had been given up before.
+    pub(super) fn drop_refused_snapshot(&mut self) -> bool {
+        if self.snapshots.given_up.take().is_some() {
+            return false;
+        }
+        self.tree.snapshot_cancel();
+        self.snapshots.open.take().is_some()
+    }
+
+    /// Deletes some of the oldest snapshots, and the journal before those that stay. The newest `count` stay, and the newest that
+    /// is whole and shows nothing after `committed`.
+    pub(super) fn thin_out(&mut self, count: usize, committed: Zxid, now: Now, out: &mut Effects) -> Thinned {
+        let snapshots = &mut self.snapshots;
+        let needed = match snapshots.oldest_of(1, committed) {
+            _ if snapshots.checking.is_some() => return Thinned::NotYet,
+            Needed::Unknown(_) if now.mono < snapshots.next_check => return Thinned::Nothing,
+            Needed::Unknown(zxid) => {
+                snapshots.checking = Some((zxid, true));
+                out.disk.push(DiskEffect::CheckSnapshot(zxid));
+                return Thinned::NotYet;
+            }
+            Needed::Nothing => return Thinned::Nothing,
+            Needed::From(zxid) => zxid,
+        };
+        let good: Vec<Zxid> = snapshots.good().collect();
+        // Of thousands, many go at a time.
+        let surplus = good.len().saturating_sub(count.max(1)).min(good.len().div_ceil(16));
+        let (oldest, before) = (good[surplus].min(needed), out.disk.len());
+        self.purge_before(oldest, out);
+        match out.disk.len() > before {
+            true => Thinned::Before { oldest, snapshots_left: self.snapshots.kept.len() },
+            false => Thinned::Nothing,
+        }
+    }
+
+    fn purge_before(&mut self, oldest: Zxid, out: &mut Effects) {
+        let is_needed = |kept: &Kept| kept.zxid >= oldest && kept.is_whole != Some(false);
+        let superfluous = self.snapshots.kept.iter().filter(|kept| !is_needed(kept));
+        out.disk.extend(superfluous.map(|kept| DiskEffect::DeleteSnapshot(kept.zxid)));
+        self.snapshots.kept.retain(is_needed);
+        self.journal.retire_before(oldest, &mut out.disk);
+    }
+
     /// Deletes what the newest `retain_count` whole snapshots do not need, snapshots before journal segments. Up to
     /// `committed` no leader will ever cut the history.
     pub fn purge_when_due(&mut self, committed: Zxid, now: Now, out: &mut Effects) {
@@ -354,11 +453,8 @@ impl Core {
             }
             Needed::Nothing => self.snapshots.put_purge_off(),
             Needed::From(oldest) => {
-                let is_needed = |kept: &Kept| kept.zxid >= oldest && kept.is_whole != Some(false);
-                let superfluous = self.snapshots.kept.iter().filter(|kept| !is_needed(kept));
-                out.disk.extend(superfluous.map(|kept| DiskEffect::DeleteSnapshot(kept.zxid)));
-                self.snapshots.kept.retain(is_needed);
-                self.journal.retire_before(oldest, &mut out.disk);
+                self.purge_before(oldest, out);
+                self.snapshots.space.measure().bounds_replaced = true;
                 self.snapshots.put_purge_off();
             }
         }

@@ -190,7 +190,7 @@ impl Core {
     pub fn report(&self, kind: SurveyKind, now: Now) -> ReplicaReport {
         let buckets = (kind == SurveyKind::Dump).then(|| self.sessions.buckets().map(owned).collect());
         ReplicaReport {
-            host: self.watch.survey.host().clone(),
+            host: self.snapshots.space.show(self.watch.survey.host()),
             service: self.service(),
             server_state: "standalone",
             member: None,

@@ -38,6 +38,7 @@ mod report;
 mod restoring;
 mod roles;
 mod service;
+mod space;
 mod stalls;
 mod steps;
 mod succession;

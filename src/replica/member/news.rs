@@ -7,6 +7,7 @@ use crate::base::{LinkId, ServerId, limits};
 use crate::journal::BatchId;
 use crate::mail::{Service, ToReplica};
 use crate::replica::core::Core;
+use crate::replica::room::RoomNews;
 use crate::replica::{Effects, PeerNews, PeerPort, Reread, StretchNews};
 use crate::zab::MasterEffect;
 
@@ -159,6 +160,8 @@ impl Member {
         if self.stretches.is_empty() && self.is_in_epoch() {
             turn.core.purge_when_due(turn.core.last_committed, turn.now, turn.out);
         }
+        self.tend_space(turn);
+        self.carry_out(turn);
         turn.core.seal_when_idle(turn.now, turn.out);
         self.on_turn_end(turn);
     }
@@ -181,6 +184,12 @@ impl Member {
         self.reload(reread, turn);
         self.carry_out(turn);
         self.look_when_at_rest(turn);
+        self.carry_out(turn);
+    }
+
+    /// News of the room on the disk.
+    pub fn on_room(&mut self, news: RoomNews, turn: &mut Turn<'_>) {
+        self.take_room_news(news, turn);
         self.carry_out(turn);
     }
 

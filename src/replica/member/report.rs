@@ -94,6 +94,7 @@ impl Member {
             leading,
             disk_lags_at: Some(core.journal.last_durable()).filter(|_| disk_lags),
             trouble: match self.stalls.stands_still() {
+                _ if core.snapshots.space.is_full() => Some(super::space::FULL),
                 true => Some("the server's disk does not answer"),
                 false => self.is_out_of_touch(now.mono).then_some("the server has lost touch with the quorum"),
             },

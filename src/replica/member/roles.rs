@@ -85,6 +85,9 @@ impl Member {
         if !core.past.is_same() {
             return core.read_if_apart(turn.out);
         }
+        if core.snapshots.space.bars_a_role() {
+            return;
+        }
         // An observer that does not log goes on from what it has in memory. If a leader without a quorum has put something
         // there that was never committed, the next one cuts it, and the observer asks for a snapshot.
         let logs = self.settings.logs();

@@ -55,7 +55,7 @@ impl Member {
         stalls.files_ms = if writes_files { stalls.files_ms + step_ms } else { 0 };
         stalls.reading_ms = stalls.reading_ms.filter(|_| !self.stretches.is_empty()).map(|ms| ms + step_ms);
         stalls.unread.retain(|link| self.stretches.contains(link));
-        if stalls.longest_ms() / WARN_EVERY_MS > before_ms / WARN_EVERY_MS {
+        if stalls.longest_ms() / WARN_EVERY_MS > before_ms / WARN_EVERY_MS && !core.snapshots.space.is_blocked() {
             let disk = if stalls.files_ms > STALL_MS { "dataDir" } else { "dataLogDir" };
             let (waited_ms, state) = (stalls.longest_ms(), self.state_name());
             tracing::warn!(

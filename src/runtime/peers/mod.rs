@@ -51,7 +51,7 @@ use resolve::Resolver;
 pub use secure::{Greeter, Manners};
 
 use super::engine::{Poller, Ready};
-use super::epochs::{EpochWriter, Kept};
+use super::epochs::{EpochWriter, Kept, NotKept};
 use super::machines::ReplicaMachine;
 use super::net::abort;
 use crate::base::{LinkId, Now, Throttle};
@@ -267,7 +267,8 @@ impl Peers {
             busy = true;
             match news {
                 Ok(news) => self.tell(machine, news, poller, now, out),
-                Err(what) => machine.on_disk(DiskNews::Failed(what), now, out),
+                Err(NotKept::Yet(lack)) => machine.on_room(lack, now, out),
+                Err(NotKept::Failed(what)) => machine.on_disk(DiskNews::Failed(what), now, out),
             }
         }
         for yes in self.oracle.as_ref().map(Oracle::take_news).unwrap_or_default() {

@@ -20,10 +20,11 @@ impl<M: Machine> Cluster<M> {
         let this = &self.members[member];
         let now = this.clock.now(self.now);
         let booted = M::boot(&self.start(member, &this.disk, seed), now);
-        let booted = match booted {
+        let mut booted = match booted {
             Ok(booted) => booted,
             Err(error) => return self.refused(member, &error),
         };
+        self.show_room(member, &mut booted);
         let zxid = booted.zxid;
         self.note(|| format!("member {member} boots at {zxid:#x}, {}", booted.story));
         let written = self.members[member].epochs.list_version;

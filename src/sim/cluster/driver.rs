@@ -50,6 +50,9 @@ impl<M: Machine> Cluster<M> {
             News::DiskLands => self.disk_lands(member),
             News::Rereads(order) => self.reread(member, &order),
             News::StretchSteps(link) => self.stretch_steps(member, link),
+            News::Measures => self.measure_room(member),
+            News::Room(news) => self.tell_of_room(member, news),
+            News::EpochLands if self.has_no_room_for_epochs(member) => self.try_epoch_again(member),
             News::EpochLands => match self.members[member].epochs.land()? {
                 Some(news) => {
                     self.look_at_disk(member)?;
@@ -136,6 +139,7 @@ impl<M: Machine> Cluster<M> {
                 return Ok(());
             }
         }
+        self.take_room_order(member);
         for effect in out.peer {
             self.peer_effect(member, effect).map_err(|why| format!("member {member}: {why}"))?;
             if !self.members[member].burn() {
@@ -214,13 +218,16 @@ impl<M: Machine> Cluster<M> {
         self.disk_dice.latency(self.plan.disk_delay_us).max(1) + self.stall_left(member)
     }
 
-    fn stall_left(&self, member: usize) -> u64 {
+    pub(super) fn stall_left(&self, member: usize) -> u64 {
         let fate = &self.members[member].fate;
         fate.stalled_until.saturating_sub(self.now) + fate.slow_us
     }
 
     fn disk_effect(&mut self, member: usize, effect: DiskEffect) -> Result<(), String> {
         let latency = self.disk_latency(member);
+        if self.finds_no_room(member, &effect, latency) {
+            return Ok(());
+        }
         // Longer work takes several times as long, but a stall ends when it was meant to.
         let stall = self.stall_left(member);
         let longer = |times| stall + (latency - stall) * times;

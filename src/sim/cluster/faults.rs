@@ -38,6 +38,7 @@ impl<M: Machine> Cluster<M> {
                 }
                 self.note(|| "the lights go out".into());
             }
+            11 if plan.filled_disks => self.fill_disk(member),
             12 if plan.nonsense => return self.intrude(member),
             13 if plan.bad_network => {
                 let client = self.dice.index(self.clients.len());

@@ -11,6 +11,7 @@ use super::epochs::EpochFiles;
 use crate::base::{Now, ServerId, Zxid};
 use crate::journal::{DiskNews, SegmentId};
 use crate::mail::{SurveyKind, ToReplica};
+use crate::replica::room::{Room, RoomNews};
 use crate::replica::{
     self, BootMedia, Effects, EmptyDisk, Epochs, PeerNews, Reload, Replica, Reread, Rereading, StretchNews,
 };
@@ -69,6 +70,12 @@ pub trait Machine: Sized {
     fn on_turn_end(&mut self, now: Now, out: &mut Effects);
     fn on_tick(&mut self, now: Now, out: &mut Effects);
     fn on_disk(&mut self, news: DiskNews, now: Now, out: &mut Effects);
+    /// `purges`: whether files go when the disk is short of room.
+    fn begin_with_room(&mut self, _: Room, _purges: bool, _: Now, _: &mut Effects) {}
+    fn wants_room_measured(&mut self) -> bool {
+        false
+    }
+    fn on_room(&mut self, _: RoomNews, _: Now, _: &mut Effects) {}
     fn rereading(&self, _: Reload) -> Option<Rereading> {
         None
     }
@@ -184,6 +191,19 @@ impl Machine for Replica {
 
     fn on_peer(&mut self, news: PeerNews<'_>, now: Now, out: &mut Effects) {
         Replica::on_peer(self, news, now, out);
+    }
+
+    fn begin_with_room(&mut self, room: Room, purges: bool, now: Now, boot: &mut Effects) {
+        self.purge_when_full(purges);
+        Replica::begin_with_room(self, room, now, boot);
+    }
+
+    fn wants_room_measured(&mut self) -> bool {
+        self.take_room_order().is_some()
+    }
+
+    fn on_room(&mut self, news: RoomNews, now: Now, out: &mut Effects) {
+        Replica::on_room(self, news, now, out);
     }
 
     fn rereading(&self, what: Reload) -> Option<Rereading> {

@@ -140,6 +140,8 @@ pub struct Member<M> {
     /// The new history was reported as published, but is not on the disk (sabotage).
     pub stale: bool,
     pub clock: Clock,
+    /// Until then another program takes all the room on its disk.
+    pub filled_until: u64,
     pub fate: Fate,
     /// Ends what it has written.
     pub logged: i64,
@@ -178,6 +180,7 @@ impl<M> Member<M> {
             early: BTreeSet::new(),
             stale: false,
             clock: Clock::draw(plan.clock_skew, dice),
+            filled_until: 0,
             fate: Fate::default(),
             logged: 0,
             durable: 0,

@@ -33,6 +33,7 @@ mod epochs;
 mod expiry;
 mod faults;
 mod filter;
+mod fullness;
 mod history;
 mod imports;
 mod lies;
@@ -98,6 +99,8 @@ pub enum Sabotage {
     ForgetsLists,
     /// Shards are not told of leases, and serve until their replica says otherwise.
     NoLeases,
+    /// A server deletes nothing when its own files have filled its disk.
+    NeverPurges,
 }
 
 /// What a run amounted to.

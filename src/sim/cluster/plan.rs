@@ -89,8 +89,12 @@ pub struct Plan {
     pub secure: bool,
     /// Clients set quotas, and the servers enforce them.
     pub quotas: bool,
-    /// New files of the journal often find no room.
+    /// New files of the journal often fail, for good.
     pub full_disk: bool,
+    /// Every disk is so small, and no regular purge runs.
+    pub disk_bytes: Option<u64>,
+    /// Other programs fill disks for a while.
+    pub filled_disks: bool,
     pub failing_snapshots: bool,
     /// Bytes change on the disk of a server that has nobody to ask.
     pub lies: bool,
@@ -193,6 +197,8 @@ impl Plan {
             secure: dice.chance(300),
             quotas: dice.chance(300),
             full_disk: dice.chance(100),
+            disk_bytes: None,
+            filled_disks: false,
             failing_snapshots: dice.chance(150),
             lies: false,
             peace_us: 800_000,
@@ -210,7 +216,9 @@ impl Plan {
         };
         // ZooKeeper's usual limits are far longer than the times in which a member of ours acts by itself.
         let usual = Plan { tick_ms: 2_000, init_limit: 10, sync_limit: 5, ends_sick: true, ..plan.clone() };
-        if dice.chance(80) { usual } else { plan }
+        let plan = if dice.chance(80) { usual } else { plan };
+        let disk_bytes = dice.chance(150).then(|| dice.between(1 << 20, 3 << 20));
+        Plan { disk_bytes, filled_disks: dice.chance(150), ..plan }
     }
 
     /// One server and nobody else. More befalls it in less time.
@@ -324,7 +332,7 @@ impl Plan {
                 snap_count: self.snap_count,
                 snap_bytes: None,
                 retain_count: self.retain_count,
-                purge_interval_ms: Some(700),
+                purge_interval_ms: self.disk_bytes.is_none().then_some(700),
             },
             reaper: ReaperSettings {
                 check_interval_ms: self.reap_interval_ms,

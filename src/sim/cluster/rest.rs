@@ -72,6 +72,7 @@ impl<M: Machine> Cluster<M> {
         for wire in dead {
             (0..2).for_each(|side| self.plan_in(0, Happening::WireGivenUp { wire, side }));
         }
+        self.must_find_room()?;
         self.must_serve()?;
         if self.plan.busy {
             self.must_take_back()?;

@@ -12,6 +12,8 @@ use crate::replica::PeerPort;
 enum Sickness {
     DiskHangs,
     DiskIsSlow,
+    /// Another program takes all its room.
+    DiskIsFull,
     /// Its shards go on.
     ReplicaStops,
     Paused,
@@ -21,11 +23,12 @@ enum Sickness {
     DiesUnheard,
 }
 
-const SICKNESSES: [Sickness; 10] = [
+const SICKNESSES: [Sickness; 11] = [
     Sickness::DiskHangs,
     Sickness::DiskHangs,
     Sickness::DiskHangs,
     Sickness::DiskIsSlow,
+    Sickness::DiskIsFull,
     Sickness::ReplicaStops,
     Sickness::Paused,
     Sickness::Cut(true, true),
@@ -135,6 +138,7 @@ impl<M: Machine> Cluster<M> {
         match sickness {
             Sickness::DiskHangs => this.fate.stalled_until = never,
             Sickness::DiskIsSlow => this.fate.slow_us = self.dice.between(100_000, 3_000_000),
+            Sickness::DiskIsFull => this.filled_until = never,
             Sickness::ReplicaStops => stops.take(1).for_each(|until| *until = never),
             Sickness::Paused => stops.for_each(|until| *until = never),
             Sickness::Cut(from, to) => {

@@ -22,6 +22,7 @@ use super::silence::Silence;
 use super::stranger::Stranger;
 use crate::base::LinkId;
 use crate::journal::DiskNews;
+use crate::replica::room::RoomNews;
 use crate::replica::{PeerPort, Rereading};
 
 #[derive(Debug)]
@@ -124,6 +125,9 @@ pub enum News {
     Disk(DiskNews),
     /// A batch is on the disk, but was reported before (sabotage).
     DiskLands,
+    /// The room on the disk is measured.
+    Measures,
+    Room(RoomNews),
     EpochLands,
     /// An epoch is reported before it is on the disk (sabotage).
     EpochTold,

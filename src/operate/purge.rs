@@ -1,0 +1,123 @@
+//! `ringkeeper purge`: deletes the old snapshots and journal files of a stopped server. It needs no room for that.
+
+use std::fs::{self, File};
+use std::io::{self, BufReader, Write};
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+
+use super::disk::{Disk, Format};
+use super::{at, patiently};
+use crate::base::Zxid;
+use crate::config::{Config, Request};
+use crate::replica::{Inventory, rebuild};
+use crate::runtime::{self, DataDirs, LockError, REPLACED_KEPT, SetAside};
+use crate::{convert, snapshot};
+
+#[derive(Clone, Debug, Args)]
+pub struct PurgeArgs {
+    /// A zoo.cfg, or a data directory. Its server must be stopped.
+    path: PathBuf,
+
+    /// Where the journal of a data directory lies, if not in it (dataLogDir).
+    #[arg(long, value_name = "DIR")]
+    data_log_dir: Option<PathBuf>,
+
+    /// How many whole snapshots stay, with the journal behind them; on a member at least 2 [default: autopurge.snapRetainCount, or 3].
+    #[arg(short = 'n', long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..))]
+    keep: Option<u32>,
+
+    /// Delete all replaced histories and damaged files, too. Without it the last two histories and all damaged files stay.
+    #[arg(long)]
+    set_aside: bool,
+
+    /// Only list what would be deleted.
+    #[arg(long)]
+    dry_run: bool,
+}
+
+/// Prints each file that it deletes.
+///
+/// Errors: the server runs, its data cannot be read, or a file cannot be deleted.
+pub fn purge(args: &PurgeArgs) -> Result<(), String> {
+    run(args).map_err(|what| format!("{what} [RK2114]"))
+}
+
+fn run(args: &PurgeArgs) -> Result<(), String> {
+    let (disk, retain_count) = if args.path.is_dir() {
+        (Disk::find(&args.path, args.data_log_dir.as_ref().unwrap_or(&args.path))?, 3)
+    } else {
+        let journal = Config::inspect(&Request::file(&args.path)).map_err(|error| error.to_string())?.journal;
+        let log_dir = args.data_log_dir.as_ref().unwrap_or(&journal.data_log_dir);
+        (Disk::find(&journal.data_dir, log_dir)?, journal.snap_retain_count)
+    };
+    if disk.format == Format::Apache {
+        return Err(at(&disk.data_dir)("these are Apache's files; purge them with Apache's zkCleanup.sh"));
+    }
+    if disk.files()?.is_empty() {
+        return Err(at(&disk.data_dir)("there is no snapshot and no journal here"));
+    }
+    let dirs = disk.dirs();
+    let unreadable = |what: String| format!("nothing is deleted, because the data cannot be read: {what}");
+    // Before the lock, which would make a missing folder.
+    fs::read_dir(dirs.journal_folder()).map_err(at(dirs.journal_folder())).map_err(unreadable)?;
+    let _lock = dirs.lock().map_err(|error| match error {
+        LockError::Taken { .. } => format!(
+            "nothing is deleted: {}. Stop it first, or let it purge by itself: set autopurge.purgeInterval and send SIGHUP",
+            error.to_string().replacen("another server", "a server", 1)
+        ),
+        error => error.to_string(),
+    })?;
+    let keep = args.keep.unwrap_or(retain_count) as usize;
+    let is_member = runtime::read_epochs(dirs.snapshot_folder()).map_err(|it| unreadable(it.to_string()))?.accepted;
+    if is_member.is_some() && keep < 2 {
+        return Err("a member keeps two snapshots at least: the newest may hold what was never committed".into());
+    }
+    let mut doomed = patiently("reading", || superfluous(&dirs, keep)).map_err(unreadable)?;
+    let mut set_aside = SetAside::list(&dirs);
+    if !args.set_aside {
+        set_aside.retain(|it| it.is_replaced);
+        set_aside.truncate(set_aside.len().saturating_sub(REPLACED_KEPT));
+    }
+    doomed.extend(set_aside.into_iter().flat_map(|it| it.paths));
+    // Standard output may be a file on the full disk.
+    let say = |line: String| drop(writeln!(io::stdout(), "{line}"));
+    for path in &doomed {
+        if !args.dry_run {
+            SetAside::remove(path).map_err(at(path))?;
+        }
+        say(format!("{} file: {}", if args.dry_run { "Would remove" } else { "Removing" }, path.display()));
+    }
+    if doomed.is_empty() {
+        say(format!("Nothing to remove: the newest {keep} snapshots need all that is here."));
+    }
+    Ok(())
+}
+
+/// What the newest `keep` whole snapshots do not need: snapshots, then segments, the oldest first. So an interrupted purge leaves
+/// no snapshot without its journal.
+fn superfluous(dirs: &DataDirs, keep: usize) -> Result<Vec<PathBuf>, String> {
+    let inventory = Inventory::take(dirs).map_err(|error| error.to_string())?;
+    let rebuilt = rebuild(dirs, &inventory, convert::tree_rules(), None, 1, |_, _| {}).map_err(|it| it.to_string())?;
+    let mut whole: Vec<Zxid> = Vec::new();
+    // A start has passed over those that are newer than the one it has loaded.
+    for zxid in inventory.snapshots.iter().rev().filter(|zxid| Some(**zxid) <= rebuilt.snapshot) {
+        if whole.len() < keep && is_whole(&dirs.snapshot_path(*zxid))? {
+            whole.push(*zxid);
+        }
+    }
+    let Some(&oldest) = whole.last() else { return Ok(Vec::new()) };
+    let snapshots = inventory.snapshots.iter().filter(|zxid| **zxid < oldest).map(|zxid| dirs.snapshot_path(*zxid));
+    // As `Journal::retire_before`.
+    let closed = rebuilt.position.segments.split_last().map_or(&[][..], |(_, closed)| closed);
+    let segments = closed.iter().take_while(|segment| segment.last_zxid < oldest);
+    Ok(snapshots.chain(segments.map(|segment| dirs.segment_path(segment.id))).collect())
+}
+
+fn is_whole(file: &Path) -> Result<bool, String> {
+    match snapshot::check(BufReader::new(File::open(file).map_err(at(file))?)) {
+        Ok(()) => Ok(true),
+        Err(snapshot::SnapshotError::Bad { .. }) => Ok(false),
+        Err(error) => Err(at(file)(error)),
+    }
+}

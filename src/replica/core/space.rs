@@ -1,0 +1,399 @@
+//! Keeps room on the disk, and waits for it when there is none.
+//!
+//! When a volume is short (`room.rs`), one thing goes at a time, and the room is measured again after each:
+//!
+//! 1. what the regular purge would delete, if it is due;
+//! 2. the oldest snapshots beyond `retain_count`, with their journal;
+//! 3. replaced histories and damaged files;
+//! 4. all snapshots before the newest that is whole and committed.
+//!
+//! If only a new snapshot would free more, one is taken. The journal leaves room for it.
+//!
+//! A file that finds no room is made again later. To all else here, the disk hangs meanwhile.
+
+use std::sync::Arc;
+
+use super::Core;
+use super::snapshots::Thinned;
+use crate::base::{Instant, Now, Throttle, Zxid, limits};
+use crate::mail::HostFacts;
+use crate::mail::metrics::Counter;
+use crate::replica::Effects;
+use crate::replica::room::{DATA, JOURNAL, Level, Room, RoomNews, RoomOrder};
+
+/// The time between two measurements, while there is ample room and while there is not. Each new segment brings one, too.
+const MEASURE_MS: u64 = 1_000;
+const MEASURE_SOON_MS: u64 = 200;
+
+/// A server that has waited for room so long says so, and a member steps aside. Its own purge is usually faster.
+const PATIENCE_MS: u64 = 1_000;
+
+/// The time between two attempts at a snapshot.
+const RETRY_MS: u64 = 2_000;
+
+/// A new history that has found no room is tried again after so long, whatever is measured.
+const HISTORY_RETRY_MS: u64 = 60_000;
+
+/// How long a limit is believed that only failures have shown. It may have been raised.
+const QUOTA_MS: u64 = 600_000;
+
+/// About what a znode or a session takes in a snapshot, beside path and data.
+const ENTRY_BYTES: u64 = 80;
+
+const DIRECTORIES: [&str; 2] = ["dataDir", "dataLogDir"];
+
+/// What the server's role allows at this moment.
+#[derive(Clone, Copy)]
+pub struct Leeway {
+    /// Up to here no leader will cut the history. `None`: no file may go.
+    pub committed: Option<Zxid>,
+    pub may_snapshot: bool,
+}
+
+pub struct Space {
+    /// `ringkeeper.purgeWhenFull=false`.
+    pub keeps_files: bool,
+    /// `None` with a driver that measures nothing.
+    room: Option<Room>,
+    quotas: [Quota; 2],
+    /// For the driver to take.
+    pub order: Option<RoomOrder>,
+    is_measuring: bool,
+    measured: Instant,
+    level: Level,
+    pub lack: Lack,
+    /// Since when the server cannot go on for lack of room.
+    blocked: Option<Instant>,
+    /// It has said so.
+    is_full: bool,
+    /// No snapshot is asked for before this.
+    next_snapshot: Instant,
+    purges: i64,
+    low_lines: Throttle,
+    full_lines: Throttle,
+}
+
+/// What has found no room, and is not on disk yet.
+#[derive(Default)]
+pub struct Lack {
+    segment: bool,
+    snapshot: bool,
+    /// An epoch, or the lists of servers.
+    pub file: bool,
+    /// The snapshot that starts a new history: when, and about how large.
+    history: Option<(Instant, u64)>,
+}
+
+/// A limit that the file system does not tell: files find no room although it says that there is some.
+#[derive(Clone, Copy, Default)]
+struct Quota {
+    /// The length of a file that has failed since the last measurement.
+    failed: Option<u64>,
+    /// The last such failure had no visible cause. One alone proves nothing: another program may just have freed its room.
+    suspected: Option<Instant>,
+    /// What this server's files cannot exceed, and since when that is known.
+    limit: Option<(u64, Instant)>,
+}
+
+impl Default for Space {
+    fn default() -> Space {
+        Space {
+            keeps_files: false,
+            room: None,
+            quotas: [Quota::default(); 2],
+            order: None,
+            is_measuring: false,
+            measured: Instant(0),
+            level: Level::Ample,
+            lack: Lack::default(),
+            blocked: None,
+            is_full: false,
+            next_snapshot: Instant(0),
+            purges: 0,
+            low_lines: Throttle::new(1, 600_000),
+            full_lines: Throttle::new(1, 10_000),
+        }
+    }
+}
+
+impl Space {
+    /// Whether the server has waited for room for some time, and still does.
+    pub fn is_full(&self) -> bool {
+        self.is_full
+    }
+
+    /// Whether a member would fail again if it looked for a leader now.
+    pub fn bars_a_role(&self) -> bool {
+        self.is_full || self.lack.history.is_some()
+    }
+
+    pub fn is_blocked(&self) -> bool {
+        self.blocked.is_some()
+    }
+
+    pub fn take_order(&mut self) -> Option<RoomOrder> {
+        let order = self.order.take_if(|_| !self.is_measuring)?;
+        self.is_measuring = true;
+        Some(order)
+    }
+
+    pub(super) fn measure(&mut self) -> &mut RoomOrder {
+        self.order.get_or_insert_default()
+    }
+
+    pub(super) fn on_segment_ready(&mut self) {
+        self.lack.segment = false;
+        self.measure();
+    }
+
+    pub(super) fn on_snapshot_written(&mut self) {
+        (self.lack.snapshot, self.next_snapshot) = (false, Instant(0));
+        self.measure();
+    }
+
+    /// The facts of the host, with the gauges of the room.
+    pub(super) fn show(&self, host: &Arc<HostFacts>) -> Arc<HostFacts> {
+        if self.room.is_none() {
+            return host.clone();
+        }
+        let mut host = HostFacts::clone(host);
+        let is_low = self.level > Level::Ample || self.is_full;
+        host.gauges.extend([
+            ("disk_low", is_low.into()),
+            ("disk_full", self.is_full.into()),
+            ("disk_purges", self.purges),
+        ]);
+        Arc::new(host)
+    }
+
+    fn on_failed(&mut self, volume: usize, bytes: u64) {
+        for at in [DATA, JOURNAL] {
+            if at == volume || self.room.is_some_and(|room| room.is_shared) {
+                self.quotas[at].failed = Some(bytes);
+            }
+        }
+        // The next measurement comes in its time: it lets the journal try again.
+        self.level = Level::Short;
+    }
+
+    fn on_measured(&mut self, room: Room, now: Instant) {
+        (self.room, self.is_measuring, self.measured) = (Some(room), false, now);
+        for (quota, volume) in self.quotas.iter_mut().zip(room.volumes) {
+            let is_recent = |since| now.millis_since(since) < QUOTA_MS;
+            quota.limit = quota.limit.filter(|(bytes, since)| volume.own <= *bytes && is_recent(*since));
+            let Some(bytes) = quota.failed.take() else { continue };
+            let is_unexplained = volume.free > 2 * bytes;
+            if is_unexplained && quota.suspected.is_some_and(is_recent) {
+                quota.limit = Some((volume.own + bytes, now));
+            }
+            quota.suspected = is_unexplained.then_some(now);
+        }
+    }
+
+    /// The room as it was measured, less what quotas seem to deny.
+    fn within_quotas(&self, mut room: Room) -> Room {
+        for (quota, volume) in self.quotas.iter().zip(&mut room.volumes) {
+            volume.free = quota.limit.map_or(volume.free, |(bytes, _)| volume.free.min(bytes - volume.own));
+        }
+        room
+    }
+}
+
+impl Core {
+    /// The room at the start. `boot`: the first effects, whose segment is asked for anew with a length that fits.
+    pub fn begin_with_room(&mut self, room: Room, now: Now, boot: &mut Effects) {
+        self.snapshots.space.on_measured(room, now.mono);
+        self.journal.recall_segment(&mut boot.disk);
+        self.journal.supply.bytes_max = Some(room.segment_bytes(self.settings.segment_bytes));
+        self.write_next(now, boot);
+    }
+
+    /// News of the room. A member gives a new history up when its snapshot has failed; a lone server writes it again.
+    pub fn on_room(&mut self, news: RoomNews, now: Now) {
+        let snapshot_bytes = self.snapshot_bytes();
+        match news {
+            RoomNews::Measured(room) => self.snapshots.space.on_measured(room, now.mono),
+            RoomNews::NoneForSegment => {
+                self.snapshots.space.lack.segment = true;
+                self.snapshots.space.on_failed(JOURNAL, self.journal.segment_refused());
+            }
+            RoomNews::NoneForSnapshot(_) if self.drop_refused_snapshot() => {
+                self.watch.metrics.count(Counter::SnapshotErrorCount);
+                let space = &mut self.snapshots.space;
+                space.on_failed(DATA, snapshot_bytes);
+                space.next_snapshot = now.mono.plus_ms(RETRY_MS);
+                if self.past.is_publishing() {
+                    space.lack.history = Some((now.mono, snapshot_bytes));
+                } else if !std::mem::replace(&mut space.lack.snapshot, true) {
+                    tracing::error!(
+                        code = "RK2105",
+                        "a snapshot has found no room; nothing is lost, it is written when there is"
+                    );
+                }
+            }
+            RoomNews::NoneForSnapshot(_) => {}
+            RoomNews::NoneForEpoch => {
+                self.snapshots.space.lack.file = true;
+                self.snapshots.space.on_failed(DATA, limits::BLOCK_BYTES as u64);
+            }
+            RoomNews::NoneForLists => self.snapshots.space.lack.file = true,
+        }
+    }
+
+    /// Whether the snapshot of a new history has failed, and nothing else is done about that history yet.
+    pub fn has_lost_its_snapshot(&self) -> bool {
+        matches!(self.past, super::Past::Writing(_)) && !self.snapshots.is_open()
+    }
+
+    /// As [`Core::tend_space`], on a lone server.
+    pub fn tend_own_space(&mut self, now: Now, out: &mut Effects) {
+        self.tend_space(Leeway { committed: Some(self.last_committed), may_snapshot: true }, now, out);
+        if self.has_lost_its_snapshot() && self.snapshots.space.lack.history.is_none() && !self.failed {
+            self.start_snapshot(0, now, out);
+        }
+    }
+
+    /// Call on every tick, and after news of the room.
+    pub fn tend_space(&mut self, leeway: Leeway, now: Now, out: &mut Effects) {
+        let snapshot_bytes = self.snapshot_bytes();
+        let space = &mut self.snapshots.space;
+        let Some(measured) = space.room.filter(|_| !self.failed) else { return };
+        let room = space.within_quotas(measured);
+        let history_bytes = space.lack.history.map_or(0, |(_, bytes)| bytes);
+        let levels = room.levels(self.settings.segment_bytes, snapshot_bytes.max(history_bytes));
+        let segment_bytes = room.segment_bytes(self.settings.segment_bytes);
+        self.journal.supply.bytes_max = Some(segment_bytes);
+        let has_failed = space.quotas.iter().any(|quota| quota.failed.is_some());
+        if !has_failed {
+            space.note_levels(levels, &room, now.mono);
+        }
+        space.lack.history.take_if(|(since, bytes)| {
+            let waited_ms = now.mono.millis_since(*since);
+            waited_ms >= HISTORY_RETRY_MS || (waited_ms >= RETRY_MS && measured.volumes[DATA].free > *bytes)
+        });
+
+        let is_short = levels.map(|level| level == Level::Short);
+        let is_fresh = !space.is_measuring && space.order.is_none();
+        let is_spent = is_fresh && is_short.contains(&true) && !self.make_room(is_short, leeway, now, out);
+
+        let may_snapshot = leeway.may_snapshot && self.past.is_same() && !self.is_damaged();
+        let would_free =
+            may_snapshot && self.journal.has_segment_between(self.snapshots.newest_good(), self.last_proposed);
+        let (is_busy, is_complete) = (self.snapshots.is_busy(), self.snapshots.is_complete());
+        let space = &mut self.snapshots.space;
+        let fits = measured.may_take(snapshot_bytes);
+        let is_wanted = space.lack.snapshot || (is_spent && is_short[JOURNAL] && would_free && !space.keeps_files);
+        let asks = is_wanted && may_snapshot && fits && !is_busy && now.mono >= space.next_snapshot;
+        if asks {
+            space.next_snapshot = now.mono.plus_ms(RETRY_MS);
+        }
+        // Room that a snapshot cannot use is better spent on the journal.
+        let is_in_vain = room.is_shared && (space.lack.snapshot || !(fits || is_busy));
+        let reserves = would_free && !is_complete && !is_in_vain;
+        let supply = &mut self.journal.supply;
+        supply.is_paused = space.quotas[JOURNAL].failed.is_some()
+            || (reserves && measured.is_down_to_reserve(segment_bytes, snapshot_bytes));
+        let waits = supply.is_awaited && (supply.is_paused || space.lack.segment);
+        space.note_wait(waits, &measured, now.mono);
+        let is_calm = space.level == Level::Ample && !space.is_blocked();
+        if !space.is_measuring
+            && now.mono.millis_since(space.measured) >= if is_calm { MEASURE_MS } else { MEASURE_SOON_MS }
+        {
+            space.measure();
+        }
+        self.snapshots.is_asked_for |= asks;
+    }
+
+    /// Takes the next step of those at the top of this file. False if none is left.
+    fn make_room(&mut self, is_short: [bool; 2], leeway: Leeway, now: Now, out: &mut Effects) -> bool {
+        let Some(committed) = leeway.committed.filter(|_| self.past.is_same() && !self.is_damaged()) else {
+            return false;
+        };
+        let before = out.disk.len();
+        self.purge_when_due(committed, now, out);
+        if is_short[JOURNAL] {
+            self.journal.give_up_recyclable(&mut out.disk);
+        }
+        if out.disk.len() > before || self.snapshots.space.order.is_some() {
+            self.snapshots.space.measure();
+            return true;
+        }
+        if self.snapshots.space.keeps_files {
+            return false;
+        }
+        let volumes = self.snapshots.space.room.map(|room| room.volumes).unwrap_or_default();
+        let discards_on = [DATA, JOURNAL].map(|at| is_short[at] && volumes[at].has_set_aside);
+        let mut thinned = self.thin_out(self.settings.snapshots.retain_count, committed, now, out);
+        if thinned == Thinned::Nothing && discards_on.contains(&true) && self.snapshots.has_whole() {
+            self.snapshots.space.measure().discards_on = discards_on;
+            self.snapshots.space.purges += 1;
+            return true;
+        }
+        if thinned == Thinned::Nothing {
+            thinned = self.thin_out(1, committed, now, out);
+        }
+        if let Thinned::Before { oldest, snapshots_left } = thinned {
+            self.journal.give_up_recyclable(&mut out.disk);
+            let disk = DIRECTORIES[usize::from(!is_short[DATA])];
+            let files = out.disk.len() - before;
+            tracing::warn!(
+                code = "RK2111",
+                disk, files, %oldest, snapshots_left,
+                "the disk is short of room: the oldest snapshots and journal files are deleted"
+            );
+            self.snapshots.space.purges += 1;
+            self.snapshots.space.measure();
+        }
+        thinned != Thinned::Nothing
+    }
+
+    /// About how long a snapshot would be now.
+    fn snapshot_bytes(&self) -> u64 {
+        self.tree.approximate_data_size() + ENTRY_BYTES * (self.tree.znode_count() + self.sessions.len()) as u64
+    }
+}
+
+/// What the operator is told.
+impl Space {
+    fn note_levels(&mut self, levels: [Level; 2], room: &Room, now: Instant) {
+        let at = if levels[DATA] >= levels[JOURNAL] { DATA } else { JOURNAL };
+        self.level = levels[at];
+        if self.level > Level::Ample && self.low_lines.allow(now).is_some() {
+            let (disk, free_bytes, own_bytes) = (DIRECTORIES[at], room.volumes[at].free, room.volumes[at].own);
+            let next = match self.keeps_files {
+                true => "ringkeeper.purgeWhenFull=false, so the server will wait when it is full",
+                false => "old snapshots and journal files will be deleted to keep some",
+            };
+            tracing::warn!(code = "RK2110", disk, free_bytes, own_bytes, "the disk is running out of room: {next}");
+        }
+    }
+
+    fn note_wait(&mut self, journal_waits: bool, room: &Room, now: Instant) {
+        let (what, at) = match self.lack {
+            Lack { file: true, .. } => ("an epoch or the list of servers", DATA),
+            Lack { history: Some(_), .. } => ("the snapshot of a new history", DATA),
+            _ if journal_waits => ("the journal", JOURNAL),
+            _ => {
+                self.blocked = None;
+                if std::mem::take(&mut self.is_full) {
+                    tracing::info!("there is room on the disk again");
+                }
+                return;
+            }
+        };
+        let waited_ms = now.millis_since(*self.blocked.get_or_insert(now));
+        self.is_full = waited_ms >= PATIENCE_MS;
+        if self.is_full && self.full_lines.allow(now).is_some() {
+            let (disk, free_bytes, own_bytes) = (DIRECTORIES[at], room.volumes[at].free, room.volumes[at].own);
+            tracing::error!(
+                code = "RK2112",
+                disk,
+                free_bytes,
+                own_bytes,
+                waited_ms,
+                "the disk is full, or its quota is used up: no room for {what}. Nothing is lost; free some space, and the \
+                 server goes on by itself"
+            );
+        }
+    }
+}

@@ -1,0 +1,143 @@
+//! Room on the disk: what the driver tells of it, and how much of it a server needs.
+//!
+//! All shares are of the room that this server can have: what is free, and what its own files take. So a large disk that is
+//! mostly other programs' is not short, and a small one that is all ours is.
+
+use crate::base::Zxid;
+
+/// A file system, as far as it concerns this server. In bytes.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct Volume {
+    pub free: u64,
+    /// This server's files, those that are set aside included.
+    pub own: u64,
+    /// There are replaced histories or damaged files that can be deleted.
+    pub has_set_aside: bool,
+}
+
+/// The file systems of `dataDir` and of `dataLogDir`, by [`DATA`] and [`JOURNAL`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Room {
+    pub volumes: [Volume; 2],
+    /// Both are the same one.
+    pub is_shared: bool,
+}
+
+pub const DATA: usize = 0;
+pub const JOURNAL: usize = 1;
+
+/// Delete this, and then measure the room, behind all earlier work on files. Answered by [`RoomNews::Measured`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct RoomOrder {
+    /// The oldest of what is set aside on these volumes.
+    pub discards_on: [bool; 2],
+    /// All replaced histories but the newest few.
+    pub bounds_replaced: bool,
+}
+
+/// Unlike every other failure of a disk, a lack of room is not final: nothing of the file counts, and it can be made anew.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum RoomNews {
+    Measured(Room),
+    /// The answer to `PrepareSegment`. The file to be recycled is deleted.
+    NoneForSegment,
+    /// The answer to a step of the open snapshot. Its file is deleted.
+    NoneForSnapshot(Zxid),
+    /// The driver keeps trying.
+    NoneForEpoch,
+    /// As for an epoch. The lists of servers may lie on any file system.
+    NoneForLists,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
+pub enum Level {
+    #[default]
+    Ample,
+    /// The operator is warned.
+    Low,
+    /// Old files go.
+    Short,
+}
+
+const SEGMENT_BYTES_MIN: u64 = 64 << 10;
+
+impl Volume {
+    /// An eighth of the room that this server can have.
+    fn share(&self) -> u64 {
+        self.free.saturating_add(self.own) / 8
+    }
+}
+
+impl Room {
+    /// The length of new segments. It changes in large steps, because only a file of the same length can be recycled.
+    pub fn segment_bytes(&self, configured: u64) -> u64 {
+        let volume = &self.volumes[JOURNAL];
+        let fits = volume.share().min(volume.free / 2).max(SEGMENT_BYTES_MIN);
+        if fits >= configured { configured } else { 1 << fits.ilog2() }
+    }
+
+    /// How it stands with each volume. There should be room for two segments, and for a snapshot that grows meanwhile.
+    pub fn levels(&self, segment_bytes: u64, snapshot_bytes: u64) -> [Level; 2] {
+        let segment_bytes = segment_bytes.min(self.volumes[JOURNAL].share().max(SEGMENT_BYTES_MIN));
+        let needs = [snapshot_bytes + snapshot_bytes / 2, 2 * segment_bytes];
+        [DATA, JOURNAL].map(|at| {
+            let volume = &self.volumes[at];
+            let short = volume.share().max(if self.is_shared { needs[DATA] + needs[JOURNAL] } else { needs[at] });
+            match volume.free {
+                free if free < short => Level::Short,
+                free if free < short + volume.share() => Level::Low,
+                _ => Level::Ample,
+            }
+        })
+    }
+
+    /// Whether a snapshot is worth trying. Its size is only a guess.
+    pub fn may_take(&self, snapshot_bytes: u64) -> bool {
+        self.volumes[DATA].free > snapshot_bytes / 2
+    }
+
+    /// Whether another segment would take the room that is needed to get rid of the older ones: for a snapshot, and for the
+    /// records that have to be on disk before it gets its name.
+    pub fn is_down_to_reserve(&self, segment_bytes: u64, snapshot_bytes: u64) -> bool {
+        let volume = &self.volumes[JOURNAL];
+        volume.free < segment_bytes + volume.share() / 2 + if self.is_shared { snapshot_bytes } else { 0 }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MIB: u64 = 1 << 20;
+
+    fn volume(free: u64, own: u64) -> Volume {
+        Volume { free: free * MIB, own: own * MIB, has_set_aside: false }
+    }
+
+    fn shared(free: u64, own: u64) -> Room {
+        Room { volumes: [volume(free, own); 2], is_shared: true }
+    }
+
+    #[test]
+    fn only_the_room_that_this_server_can_have_counts() {
+        let level = |free, own, snapshot| shared(free, own).levels(64 * MIB, snapshot * MIB)[DATA];
+        assert_eq!(level(1_000, 200, 10), Level::Ample, "however large the disk is that others have filled");
+        assert_eq!(
+            [30_000, 20_000, 10_000].map(|free| level(free, 100_000 - free, 10)),
+            [Level::Ample, Level::Low, Level::Short]
+        );
+        assert_eq!(level(3_000, 2_000, 2_000), Level::Short, "the next snapshot would just fit");
+        assert_eq!([level(60, 0, 0), level(14, 46, 0), level(0, 0, 0)], [Level::Ample, Level::Short, Level::Short]);
+        let apart = Room { volumes: [volume(100, 100), volume(5_000, 500)], is_shared: false };
+        assert_eq!(apart.levels(64 * MIB, 100 * MIB), [Level::Short, Level::Ample]);
+    }
+
+    #[test]
+    fn segments_fit_the_volume() {
+        let length = |free, own| shared(free, own).segment_bytes(64 * MIB);
+        assert_eq!(
+            [length(10_000, 0), length(60, 0), length(3, 57), length(0, 60)],
+            [64 * MIB, 4 * MIB, MIB, SEGMENT_BYTES_MIN]
+        );
+    }
+}

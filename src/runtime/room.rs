@@ -1,0 +1,120 @@
+//! Measures the room on the disk, and tells a lack of it from other failures. `replica/core/space.rs` decides what to do.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::io;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use super::files::DataDirs;
+use super::set_aside::{REPLACED_KEPT, SetAside};
+use crate::replica::room::{Room, RoomOrder, Volume};
+
+/// The time between two attempts at a file that has found no room.
+pub const RETRY_PAUSE: Duration = Duration::from_millis(200);
+
+/// The folders are listed again after so long, even if this thread has changed nothing in them.
+const LISTING_AGE_MAX: Duration = Duration::from_secs(5);
+
+/// What is free on a file system that does not say.
+const UNLIMITED: u64 = 1 << 60;
+
+/// Whether the same may succeed when files have gone.
+pub fn is_lack(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
+}
+
+pub struct Meter {
+    dirs: DataDirs,
+    /// The volumes without what is free, and when they were listed.
+    listed: Option<(Room, Instant)>,
+    /// What is set aside and cannot be deleted.
+    stuck: BTreeSet<PathBuf>,
+}
+
+impl Meter {
+    pub fn new(dirs: DataDirs) -> Meter {
+        Meter { dirs, listed: None, stuck: BTreeSet::new() }
+    }
+
+    pub fn on_files_changed(&mut self) {
+        self.listed = None;
+    }
+
+    /// Blocks.
+    pub fn carry_out(&mut self, order: RoomOrder) -> Room {
+        if order != RoomOrder::default() {
+            self.discard(order);
+            self.on_files_changed();
+        }
+        let listed = self.listed.filter(|(_, at)| at.elapsed() < LISTING_AGE_MAX);
+        let listed = listed.unwrap_or_else(|| (self.list(), Instant::now()));
+        let (mut room, _) = *self.listed.insert(listed);
+        for (volume, folder) in room.volumes.iter_mut().zip(self.folders()) {
+            let system = rustix::fs::statvfs(folder).ok().filter(|system| system.f_blocks > 0);
+            volume.free = system.map_or(UNLIMITED, |it| it.f_bavail.saturating_mul(it.f_frsize).min(UNLIMITED));
+        }
+        room
+    }
+
+    fn folders(&self) -> [&Path; 2] {
+        [self.dirs.snapshot_folder(), self.dirs.journal_folder()]
+    }
+
+    fn set_aside(&self) -> Vec<SetAside> {
+        let mut all = SetAside::list(&self.dirs);
+        all.retain(|it| !it.paths.iter().any(|path| self.stuck.contains(path)));
+        all
+    }
+
+    fn list(&self) -> Room {
+        let (folders, set_aside) = (self.folders(), self.set_aside());
+        let is_shared = device(folders[0]) == device(folders[1]);
+        let mut counted = BTreeSet::new();
+        let sizes = [bytes_below(folders[0], &mut counted), {
+            if folders[0] == folders[1] { 0 } else { bytes_below(folders[1], &mut counted) }
+        }];
+        let volumes = [0, 1].map(|at| Volume {
+            free: 0,
+            own: if is_shared { sizes[0] + sizes[1] } else { sizes[at] },
+            has_set_aside: set_aside.iter().any(|it| is_shared || it.lies_in(folders[at])),
+        });
+        Room { volumes, is_shared }
+    }
+
+    fn discard(&mut self, order: RoomOrder) {
+        let (mut all, mut doomed) = (self.set_aside(), Vec::new());
+        if order.bounds_replaced {
+            let surplus = all.iter().filter(|it| it.is_replaced).count().saturating_sub(REPLACED_KEPT);
+            doomed.extend(all.drain(..surplus).map(|it| (it, "newer ones are kept")));
+        }
+        let helps = |it: &SetAside| self.folders().iter().zip(order.discards_on).any(|(at, on)| on && it.lies_in(at));
+        doomed.extend(all.into_iter().find(helps).map(|it| (it, "the disk is short of room")));
+        for (path, why) in doomed.iter().flat_map(|(it, why)| it.paths.iter().map(move |path| (path, why))) {
+            let file = path.display();
+            match SetAside::remove(path) {
+                Ok(()) => tracing::warn!(code = "RK2113", %file, "data that was set aside is deleted: {why}"),
+                Err(error) => {
+                    tracing::warn!(code = "RK2106", %file, %error, "cannot delete data that was set aside");
+                    self.stuck.insert(path.clone());
+                }
+            }
+        }
+    }
+}
+
+fn device(folder: &Path) -> Option<u64> {
+    fs::metadata(folder).ok().map(|facts| facts.dev())
+}
+
+/// What the files below a folder take. `counted`: those with several names that have been seen.
+fn bytes_below(folder: &Path, counted: &mut BTreeSet<(u64, u64)>) -> u64 {
+    let Ok(entries) = fs::read_dir(folder) else { return 0 };
+    let bytes = |entry: fs::DirEntry| match entry.metadata() {
+        Ok(facts) if facts.is_dir() => bytes_below(&entry.path(), counted),
+        Ok(facts) if facts.nlink() == 1 || counted.insert((facts.dev(), facts.ino())) => facts.len(),
+        _ => 0,
+    };
+    entries.flatten().map(bytes).sum()
+}

@@ -1,0 +1,117 @@
+//! Disks that stay full until files go.
+//!
+//! In some nights every disk is small, and no regular purge runs: the servers must make room themselves, and serve on those disks
+//! when the calm has begun (invariant 39). In others, another program takes all free room for a while; `sickness` does that for good.
+//! Only new files need room: segments, snapshots, epochs and lists.
+
+use super::Sabotage;
+use super::machine::{Booted, Machine};
+use super::world::{Cluster, News};
+use crate::journal::DiskEffect;
+use crate::replica::room::{Room, RoomNews, Volume};
+
+/// A disk that is not small, in bytes.
+const LARGE: u64 = 1 << 40;
+
+/// The driver's pause between two attempts at an epoch file.
+const RETRY_US: u64 = 200_000;
+
+/// Longer than any pause of a server between two attempts.
+const SETTLE_US: u64 = 3_000_000;
+
+impl<M: Machine> Cluster<M> {
+    fn room(&self, member: usize) -> Room {
+        let this = &self.members[member];
+        let segments = this.disk.segment_ids().into_iter().filter_map(|id| Some(this.disk.segment(id)?.len()));
+        let snapshots = this.disk.snapshot_zxids().into_iter().filter_map(|it| Some(this.disk.snapshot(it)?.len()));
+        let own = segments.chain(snapshots).sum::<usize>() as u64;
+        let size = if self.now < this.filled_until { 0 } else { self.plan.disk_bytes.unwrap_or(LARGE) };
+        Room { volumes: [Volume { free: size.saturating_sub(own), own, has_set_aside: false }; 2], is_shared: true }
+    }
+
+    fn lacks(&self, member: usize, bytes: u64) -> bool {
+        let may_lack = self.plan.disk_bytes.is_some() || self.now < self.members[member].filled_until;
+        M::SPEAKS_ZAB && may_lack && self.room(member).volumes[0].free < bytes
+    }
+
+    /// Another program takes all that is free on a disk, and all that becomes free.
+    pub(super) fn fill_disk(&mut self, member: usize) {
+        let lasts = self.disk_dice.between(100_000, 4_000_000);
+        self.members[member].filled_until = self.now + lasts;
+        self.note(|| format!("the disk of member {member} is filled for {} ms", lasts / 1000));
+    }
+
+    pub(super) fn show_room(&self, member: usize, booted: &mut Booted<M>) {
+        let (now, purges) = (self.members[member].clock.now(self.now), !self.is_sabotaged(Sabotage::NeverPurges));
+        booted.machine.begin_with_room(self.room(member), purges, now, &mut booted.effects);
+    }
+
+    pub(super) fn take_room_order(&mut self, member: usize) {
+        if self.members[member].server.as_mut().is_some_and(|server| server.machine.wants_room_measured()) {
+            let wait = self.plan.disk_delay_us + self.stall_left(member);
+            self.plan_member(member, wait, News::Measures);
+        }
+    }
+
+    pub(super) fn measure_room(&mut self, member: usize) -> Result<(), String> {
+        self.tell_of_room(member, RoomNews::Measured(self.room(member)))
+    }
+
+    /// Whether there is no room for this effect. If so, it is answered.
+    pub(super) fn finds_no_room(&mut self, member: usize, effect: &DiskEffect, latency: u64) -> bool {
+        let disk = &self.members[member].disk;
+        let lack = match effect {
+            DiskEffect::PrepareSegment { segment, bytes, recycle } => {
+                let is_recycled = recycle.and_then(|old| disk.segment(old)).is_some_and(|it| it.len() as u64 == *bytes);
+                if is_recycled || !self.lacks(member, *bytes) {
+                    return false;
+                }
+                recycle.iter().chain([segment]).for_each(|id| self.members[member].disk.delete_segment(*id));
+                RoomNews::NoneForSegment
+            }
+            DiskEffect::SnapshotChunk { bytes } => match disk.draft_zxid() {
+                Some(zxid) if self.lacks(member, bytes.len() as u64) => RoomNews::NoneForSnapshot(zxid),
+                _ => return false,
+            },
+            _ => return false,
+        };
+        self.plan_member(member, latency, News::Room(lack));
+        true
+    }
+
+    pub(super) fn has_no_room_for_epochs(&self, member: usize) -> bool {
+        self.lacks(member, 1)
+    }
+
+    pub(super) fn try_epoch_again(&mut self, member: usize) -> Result<(), String> {
+        self.plan_member(member, RETRY_US, News::EpochLands);
+        self.tell_of_room(member, RoomNews::NoneForEpoch)
+    }
+
+    pub(super) fn tell_of_room(&mut self, member: usize, news: RoomNews) -> Result<(), String> {
+        if let RoomNews::NoneForSnapshot(_) = news {
+            self.members[member].disk.snapshot_abort();
+        }
+        if self.lacks(member, self.plan.disk_bytes.map_or(1, |bytes| bytes / 4)) {
+            // The member may wait for room, as for a disk that stalls.
+            self.ears.fault_until(self.now + RETRY_US);
+            self.note(|| format!("member {member}: {news:?}"));
+        }
+        self.replica_turn(member, |machine, now, out| {
+            machine.on_room(news, now, out);
+            machine.on_turn_end(now, out);
+        })
+    }
+
+    /// The other programs' files go. Service must return on the small disks; only then they are enlarged, because a member that
+    /// waits for room would break the finer promises of the calm.
+    pub(super) fn must_find_room(&mut self) -> Result<(), String> {
+        if self.plan.disk_bytes.is_none() && !self.plan.filled_disks {
+            return Ok(());
+        }
+        self.members.iter_mut().for_each(|member| member.filled_until = 0);
+        self.must_serve()?;
+        self.plan.disk_bytes = None;
+        self.run_until(self.now + SETTLE_US)
+    }
+}
