@@ -26,8 +26,8 @@ struct NotRun(String);
 type Test = fn() -> Result<(), NotRun>;
 
 const TESTS: &[(&str, Test)] = &[
-    ("a_full_disk_ends_the_server_and_loses_nothing", a_full_disk_ends_the_server_and_loses_nothing),
-    ("a_disk_too_small_for_the_journal_is_never_served_from", a_disk_too_small_for_the_journal_is_never_served_from),
+    ("a_full_disk_holds_writes_back_and_loses_nothing", a_full_disk_holds_writes_back_and_loses_nothing),
+    ("a_disk_too_small_for_the_journal_is_not_served_from", a_disk_too_small_for_the_journal_is_not_served_from),
     ("a_file_system_without_direct_io_is_used_all_the_same", a_file_system_without_direct_io_is_used_all_the_same),
     ("a_disk_that_hangs_delays_only_writes_and_not_the_end", a_disk_that_hangs_delays_only_writes_and_not_the_end),
 ];
@@ -139,23 +139,24 @@ fn value(number: u32) -> Vec<u8> {
 const VALUE_BYTES: usize = 64 * 1024;
 const WRITERS: u32 = 8;
 
-async fn ended(server: &mut Server) {
-    while server.child.try_wait().expect("a child can be asked").is_none() {
-        tokio::time::sleep(Duration::from_millis(10)).await;
+fn wait_until_full(server: &mut Server) {
+    let deadline = Instant::now() + PATIENCE;
+    while !server.log().contains("RK2112") {
+        let runs = server.child.try_wait().expect("a child can be asked").is_none();
+        assert!(runs && Instant::now() < deadline, "{}", server.log());
+        std::thread::sleep(Duration::from_millis(10));
     }
 }
 
-/// Creates nodes of [`VALUE_BYTES`] until the server ends, and returns the numbers it acknowledged.
+/// Creates nodes of [`VALUE_BYTES`] until the server waits for room, and returns the numbers it acknowledged.
 async fn fill(server: &mut Server, next: &Arc<AtomicU32>) -> Vec<u32> {
     let acknowledged = Arc::new(Mutex::new(Vec::new()));
     let over = Arc::new(AtomicBool::new(false));
-    let mut writers = Vec::new();
+    let (mut clients, mut writers) = (Vec::new(), Vec::new());
     for _ in 0..WRITERS {
-        let (connector, address) = (server.connector(), server.address());
-        let client = tokio::select! {
-            Ok(client) = connector.connect(&address) => client,
-            () = ended(server) => break,
-        };
+        clients.push(server.client().await);
+    }
+    for client in clients {
         let (acknowledged, over, next) = (acknowledged.clone(), over.clone(), next.clone());
         writers.push(tokio::spawn(async move {
             while !over.load(SeqCst) {
@@ -167,9 +168,8 @@ async fn fill(server: &mut Server, next: &Arc<AtomicU32>) -> Vec<u32> {
             }
         }));
     }
-    let status = server.wait_for_end(PATIENCE);
+    wait_until_full(server);
     over.store(true, SeqCst);
-    assert_eq!(status.code(), Some(1), "a full disk is the end, and not a clean one: {}", server.log());
     for writer in writers {
         writer.abort();
         let _ = writer.await;
@@ -186,26 +186,23 @@ async fn all_there(server: &Server, acknowledged: &[u32]) {
     }
 }
 
-fn a_full_disk_ends_the_server_and_loses_nothing() -> Result<(), NotRun> {
+fn a_full_disk_holds_writes_back_and_loses_nothing() -> Result<(), NotRun> {
     let disk = Mount::new("full-disk", "tmpfs", "size=40m")?;
     // The smallest segments there are, so that the disk is filled by several.
     let mut server = Server::start_on(&disk.0, "full", "preAllocSize=8192");
-    let full = |log: &str| log.matches("the disk is full").count();
     on_tokio(async {
         let next = Arc::new(AtomicU32::new(0));
-        let mut acknowledged = fill(&mut server, &next).await;
+        let acknowledged = fill(&mut server, &next).await;
         let log = server.log();
         assert!(acknowledged.len() > 100, "only {} writes fitted: {log}", acknowledged.len());
-        assert_eq!(full(&log), 1, "{log}");
-        assert!(log.contains("free some space") && log.contains(path(&disk.0)), "what to do, and where: {log}");
+        let told = log.lines().find(|line| line.contains("RK2112")).expect("it was waited for");
+        assert!(told.contains("free some space") && told.contains("dataLogDir"), "what to do, and where: {log}");
 
-        // Started without freeing anything it ends the same way, sooner or later.
+        // The tree has filled the disk, so a start finds nothing to delete.
+        server.signal("KILL");
+        server.child.wait().unwrap();
         server.launch();
-        acknowledged.extend(fill(&mut server, &next).await);
-        assert_eq!(full(&server.log()), 2, "{}", server.log());
-
         run("mount", &["-o", "remount,size=160m", path(&disk.0)]).expect("a mount of ours can grow");
-        server.launch();
         server.wait_until_listening();
         all_there(&server, &acknowledged).await;
         let client = server.client().await;
@@ -214,22 +211,17 @@ fn a_full_disk_ends_the_server_and_loses_nothing() -> Result<(), NotRun> {
     Ok(())
 }
 
-fn a_disk_too_small_for_the_journal_is_never_served_from() -> Result<(), NotRun> {
-    let disk = Mount::new("small-disk", "tmpfs", "size=4m")?;
+fn a_disk_too_small_for_the_journal_is_not_served_from() -> Result<(), NotRun> {
+    let disk = Mount::new("small-disk", "tmpfs", "size=32k")?;
     let mut server = Server::launch_on(&disk.0, "small", "preAllocSize=8192");
-    let mut said = Vec::new();
-    while server.child.try_wait().expect("a child can be asked").is_none() {
-        // The kernel may take the connection; nobody must answer on it.
-        if let Ok(mut stream) = TcpStream::connect(("127.0.0.1", server.port)) {
-            let _ = stream.write_all(b"srvr");
-            let _ = stream.read_to_end(&mut said);
-        }
-        std::thread::sleep(Duration::from_millis(1));
-    }
-    let (status, log) = (server.wait_for_end(Duration::ZERO), server.log());
-    assert!(said.is_empty(), "a client was answered: {}", String::from_utf8_lossy(&said));
-    assert_eq!(status.code(), Some(1), "{log}");
-    assert!(log.contains("the disk is full") && !log.contains("serving clients"), "{log}");
+    wait_until_full(&mut server);
+    // The kernel takes the connection; nobody must answer on it.
+    let mut stream = TcpStream::connect(server.address()).unwrap();
+    stream.set_read_timeout(Some(Duration::from_millis(300))).unwrap();
+    stream.write_all(b"srvr").unwrap();
+    assert!(stream.read(&mut [0]).is_err() && !server.log().contains("serving clients"), "{}", server.log());
+    run("mount", &["-o", "remount,size=4m", path(&disk.0)]).expect("a mount of ours can grow");
+    assert!(word(&server, "srvr").contains("Mode: standalone"));
     Ok(())
 }
 

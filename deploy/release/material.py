@@ -18,7 +18,7 @@ VERSION = PACKAGE["version"]
 # The kernel's names, and those of Debian and OCI.
 ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64"}
 # The binary acts as these scripts when it is called by their names.
-SCRIPTS = ("zkCli.sh", "zkServer.sh")
+SCRIPTS = ("zkCleanup.sh", "zkCli.sh", "zkServer.sh")
 
 
 def run(*words, **options):

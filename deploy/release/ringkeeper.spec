@@ -26,8 +26,8 @@ BuildArch: noarch
 Requires: ringkeeper = %{version}-%{release}
 
 %description zk-compat
-The commands zkServer.sh and zkCli.sh, for scripts that were written for
-Apache ZooKeeper.
+The commands zkServer.sh, zkCli.sh and zkCleanup.sh, for scripts that were
+written for Apache ZooKeeper.
 
 %install
 cp -a %{_topdir}/files/. %{buildroot}

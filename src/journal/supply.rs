@@ -33,6 +33,17 @@ impl Journal {
         });
     }
 
+    /// Forgets the records that wait for a segment, as the end of the process would. False if that does not leave the journal idle.
+    pub(crate) fn forget_queue(&mut self) -> bool {
+        if !self.supply.is_awaited || self.in_flight.is_some() || self.seal_wanted || self.is_held() {
+            return false;
+        }
+        self.queue.clear();
+        (self.history.last_appended, self.stats.queued_records) = (self.history.last_durable, 0);
+        self.supply.is_awaited = false;
+        true
+    }
+
     /// Deletes the file that was kept back to become the next segment.
     pub(crate) fn give_up_recyclable(&mut self, effects: &mut Vec<DiskEffect>) {
         effects.extend(self.recyclable.take().map(DiskEffect::DeleteSegment));

@@ -3,7 +3,7 @@
 //! All shares are of the room that this server can have: what is free, and what its own files take. So a large disk that is
 //! mostly other programs' is not short, and a small one that is all ours is.
 
-use crate::base::Zxid;
+use crate::base::{Zxid, limits};
 
 /// A file system, as far as it concerns this server. In bytes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -89,6 +89,12 @@ impl Room {
                 _ => Level::Ample,
             }
         })
+    }
+
+    /// How many batches may wait for the journal. A snapshot frees nothing before all that it shows has found room there.
+    pub fn batches_max(&self) -> usize {
+        let fit = self.volumes[JOURNAL].free / 2 / limits::BATCH_BYTES_MAX as u64;
+        fit.clamp(1, limits::JOURNAL_BATCHES_MAX as u64) as usize
     }
 
     /// Whether a snapshot is worth trying. Its size is only a guess.

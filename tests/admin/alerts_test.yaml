@@ -115,6 +115,24 @@ tests:
 
   - interval: 1m
     input_series:
+      - {series: 'ringkeeper_disk_low{job="bad", instance="bad1"}', values: "0x10 1 0x10"}
+      - {series: 'ringkeeper_disk_low{job="good", instance="good1"}', values: "1 0x20"}
+      - {series: 'ringkeeper_disk_full{job="bad", instance="bad1"}', values: "0x10 1x10"}
+      - {series: 'ringkeeper_disk_full{job="good", instance="good1"}', values: "1x10 0x10"}
+    alert_rule_test:
+      - alertname: RingkeeperDiskLow
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: bad, instance: bad1}
+            exp_annotations: {summary: "A disk of bad1 is running out of room.", runbook: ringkeeper help RingkeeperDiskLow}
+      - alertname: RingkeeperDiskFull
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: bad, instance: bad1}
+            exp_annotations: {summary: "bad1 waits for room on its disk.", runbook: ringkeeper help RingkeeperDiskFull}
+
+  - interval: 1m
+    input_series:
       - {series: 'global_sessions{job="bad", instance="bad1"}', values: "100x20"}
       - {series: 'stale_sessions_expired{job="bad", instance="bad1"}', values: "0x8 30x9"}
       - {series: 'global_sessions{job="large", instance="large1"}', values: "5000x20"}

@@ -41,7 +41,7 @@ def with_tools():
     servers.install("installing")
     links = scratch()
     shutil.copy(BINARY, links / "ringkeeper")  # Other users may not reach it where it was built.
-    for name in "zkCli.sh", "zkServer.sh":
+    for name in "zkCleanup.sh", "zkCli.sh", "zkServer.sh":
         (links / name).symlink_to("ringkeeper")
     os.environ["PATH"] = f"{links}:{servers.CACHE}/helm/bin:{servers.CACHE}/kubernetes/bin:{os.environ['PATH']}"
 

@@ -56,6 +56,7 @@ STEPS = [
     suite("shell", SYSTEM, "python3 tests/shell/run.py", "system debian jars39 sasl kerberos pykerberos"),
     suite("admin", SYSTEM, "python3 tests/admin/run.py", "system debian jars39 monitoring"),
     suite("sick", SYSTEM, "python3 tests/ensemble/sick.py", "system debian venv jars39"),
+    suite("space", SYSTEM, "python3 tests/ensemble/space.py", "system debian"),
     ensemble("rolling", SYSTEM, "rolling --znodes 5000", "system"),
     ensemble("epochs", SYSTEM, "epochs", "system"),
     suite("sasl", SYSTEM, "python3 tests/interop/sasl.py", "debian jars39 sasl kerberos pykerberos csecure"),

@@ -69,6 +69,22 @@ groups:
           summary: "A disk of {{ $labels.instance }} will be full within a day."
           runbook: ringkeeper help RingkeeperDiskFillsUp
 
+      - alert: RingkeeperDiskLow
+        expr: max_over_time(ringkeeper_disk_low[10m]) == 1
+        labels:
+          severity: warning
+        annotations:
+          summary: "A disk of {{ $labels.instance }} is running out of room."
+          runbook: ringkeeper help RingkeeperDiskLow
+
+      - alert: RingkeeperDiskFull
+        expr: max_over_time(ringkeeper_disk_full[1m]) == 1
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} waits for room on its disk."
+          runbook: ringkeeper help RingkeeperDiskFull
+
       - alert: RingkeeperSessionsExpiring
         expr: |
           sum by (job, namespace) (increase({__name__=~"stale_sessions_expired(_total)?"}[5m]) and on (job, namespace, instance) ringkeeper_info)

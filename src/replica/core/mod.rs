@@ -38,7 +38,7 @@ pub use survey::{StartTimes, owned};
 
 use super::recovery::State;
 use super::{Effects, Halt, Settings};
-use crate::base::{Now, Throttle, Zxid, limits};
+use crate::base::{Now, Throttle, Zxid};
 use crate::codec::Chunks;
 use crate::journal::{BatchId, DiskNews, Durable, Journal, JournalPosition};
 use crate::mail::metrics::Counter;
@@ -153,7 +153,7 @@ impl Core {
         self.hearing.advance(now.mono);
         match mail {
             ToReplica::Submit(Submit { origin, .. }) | ToReplica::Connect(Connect { origin, .. })
-                if self.journal.queued_batches() > limits::JOURNAL_BATCHES_MAX =>
+                if self.journal.queued_batches() > self.snapshots.space.batches_max =>
             {
                 self.turn_away(origin, now, out);
             }

@@ -13,8 +13,8 @@
 
 use std::sync::Arc;
 
-use super::Core;
 use super::snapshots::Thinned;
+use super::{Core, Past};
 use crate::base::{Instant, Now, Throttle, Zxid, limits};
 use crate::mail::HostFacts;
 use crate::mail::metrics::Counter;
@@ -53,6 +53,8 @@ pub struct Leeway {
 pub struct Space {
     /// `ringkeeper.purgeWhenFull=false`.
     pub keeps_files: bool,
+    /// Beyond so many batches that wait for the disk, a lone server turns clients away.
+    pub batches_max: usize,
     /// `None` with a driver that measures nothing.
     room: Option<Room>,
     quotas: [Quota; 2],
@@ -99,6 +101,7 @@ impl Default for Space {
     fn default() -> Space {
         Space {
             keeps_files: false,
+            batches_max: limits::JOURNAL_BATCHES_MAX,
             room: None,
             quotas: [Quota::default(); 2],
             order: None,
@@ -178,6 +181,7 @@ impl Space {
 
     fn on_measured(&mut self, room: Room, now: Instant) {
         (self.room, self.is_measuring, self.measured) = (Some(room), false, now);
+        self.batches_max = room.batches_max();
         for (quota, volume) in self.quotas.iter_mut().zip(room.volumes) {
             let is_recent = |since| now.millis_since(since) < QUOTA_MS;
             quota.limit = quota.limit.filter(|(bytes, since)| volume.own <= *bytes && is_recent(*since));
@@ -242,7 +246,17 @@ impl Core {
 
     /// Whether the snapshot of a new history has failed, and nothing else is done about that history yet.
     pub fn has_lost_its_snapshot(&self) -> bool {
-        matches!(self.past, super::Past::Writing(_)) && !self.snapshots.is_open()
+        matches!(self.past, Past::Writing(_)) && !self.snapshots.is_open()
+    }
+
+    /// The snapshot that would free the journal cannot get its name, because records before it find no room there. A member without
+    /// a role has acknowledged none of them: it goes back to what its disk has, and takes a snapshot of that.
+    pub fn fall_back_to_disk(&mut self, out: &mut Effects) {
+        let is_stuck = self.snapshots.is_complete() && !self.snapshots.is_closing() && self.past.is_same();
+        if is_stuck && !self.snapshots.space.keeps_files && self.journal.forget_queue() {
+            self.give_up_snapshot(out);
+            (self.past, self.snapshots.is_asked_for) = (Past::Apart, true);
+        }
     }
 
     /// As [`Core::tend_space`], on a lone server.

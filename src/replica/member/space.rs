@@ -1,6 +1,6 @@
 //! A member whose disk is short of room (`core/space.rs`): what it may delete, and when it leaves its clients to the others.
 
-use super::{Member, Turn};
+use super::{Member, Role, Turn};
 use crate::replica::core::Leeway;
 use crate::replica::room::RoomNews;
 
@@ -35,6 +35,9 @@ impl Member {
         core.tend_space(leeway, turn.now, turn.out);
         if core.snapshots.space.is_full() {
             self.leave_role(FULL, turn);
+            if matches!(self.role, Role::Resting) {
+                turn.core.fall_back_to_disk(turn.out);
+            }
         }
     }
 }

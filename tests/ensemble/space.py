@@ -1,0 +1,435 @@
+#!/usr/bin/env python3
+"""Real servers on small file systems that they, or other programs, fill. Each piece of advice in the manual about a full disk is followed.
+
+    tests/ensemble/space.py [CHECK ...]
+"""
+
+import contextlib
+import os
+import signal
+import subprocess
+import sys
+import tempfile
+import time
+import urllib.error
+import urllib.request
+from collections.abc import Callable, Iterator
+from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
+from pathlib import Path
+
+from cluster import Cluster
+from disk import mount_small
+from member import Member, expect, wait_for
+
+import servers  # isort: skip
+from skips import Skipped, tell  # isort: skip
+
+PADDING = bytes(50_000)
+FORBIDDEN = "ringkeeper.purgeWhenFull=false\n"
+CHECKS: dict[str, Callable[[], None]] = {}
+
+
+def check(function):
+    CHECKS[function.__name__] = function
+    return function
+
+
+def mount(folder: Path, options: str, failure: type[Exception] = Skipped) -> None:
+    done = subprocess.run(["mount", "-t", "tmpfs", "-o", options, "tmpfs", folder], capture_output=True, text=True)
+    if done.returncode != 0:
+        raise failure(f"a tmpfs cannot be mounted here: {done.stderr.strip()}")
+
+
+@contextlib.contextmanager
+def small(count: int, options: str = "size=16m", settings: str = "", apart: bool = False) -> Iterator[Cluster]:
+    """Servers with segments of the default size, on a tmpfs each; on ext4 without options. `apart`: the journal has another."""
+    cluster = Cluster(["ringkeeper"] * count, prealloc=65536, settings="ringkeeper.shards=1\nringkeeper.pin=false\n")
+    with contextlib.ExitStack() as stack:
+        stack.callback(cluster.close)
+        for member in cluster.members:
+            member.admin = servers.unused_ports(1)[0]
+            member.settings = f"{settings}admin.enableServer=true\nadmin.serverAddress=127.0.0.1\nadmin.serverPort={member.admin}\n"
+            member.data.mkdir()
+            if options:
+                mount(member.data, options)
+            elif not mount_small(member.data, 16 << 20):
+                raise Skipped("no ext4 can be mounted here")
+            if apart:
+                mount(log := Path(stack.enter_context(tempfile.TemporaryDirectory())), options)
+                stack.callback(subprocess.run, ["umount", "-l", log])
+                member.settings += f"dataLogDir={log}\n"
+        try:
+            cluster.launch()
+            cluster.wait_serving()
+            yield cluster
+        except Skipped:
+            raise
+        except Exception:
+            cluster.report()
+            raise
+
+
+def http(member: Member, path: str, body: bytes | None = None) -> tuple[int, bytes]:
+    request = urllib.request.Request(f"http://127.0.0.1:{member.admin}{path}", body, {"Authorization": "ip"})
+    try:
+        with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request, timeout=120) as answer:
+            return answer.status, answer.read()
+    except urllib.error.HTTPError as refusal:
+        return refusal.code, refusal.read()
+
+
+def gauge(member: Member, name: str) -> int:
+    lines = http(member, "/metrics")[1].decode().splitlines()
+    return next(int(line.split()[1]) for line in lines if line.startswith(f"ringkeeper_disk_{name} "))
+
+
+def says(member: Member, text: str) -> None:
+    wait_for(f"{member} says {text}", lambda: text in member.words, 20)
+
+
+def files(member: Member, pattern: str) -> list[Path]:
+    return sorted(member.data.glob(f"ringkeeper/{pattern}"))
+
+
+def fill(member: Member, leave: int = 0) -> Path:
+    """Another program takes all the room but `leave` bytes."""
+    filler = member.data / "filler"
+    with open(filler, "ab", buffering=0) as file:
+        for size in 1 << 20, 1024:
+            with contextlib.suppress(OSError):
+                while True:
+                    file.write(bytes(size))
+        file.truncate(os.fstat(file.fileno()).st_size - leave)
+    return filler
+
+
+def reload(member: Member, settings: str) -> None:
+    member.settings += settings
+    member.write_configuration()
+    member.process.send_signal(signal.SIGHUP)
+
+
+class Writer:
+    """Overwrites one znode, so that the journal grows and the tree does not."""
+
+    def __init__(self, member: Member):
+        self.acknowledged = 0
+        with member.connect() as client:
+            client.create("/n", b"0")
+
+    def write(self, member: Member, count: int) -> None:
+        with member.connect() as client:
+            for _ in range(count):
+                client.set("/n", b"%d " % (self.acknowledged + 1) + PADDING)
+                self.acknowledged += 1
+
+    def until_full(self, member: Member, is_foreign: bool = False) -> None:
+        """Writes until the server says that it waits for room. Another program may take what the server frees."""
+        for _ in range(1000):
+            client = member.connect(patience=1.5)
+            try:
+                for _ in range(1000):
+                    if is_foreign:
+                        fill(member)
+                    client.set("/n", b"%d " % (self.acknowledged + 1) + PADDING)
+                    self.acknowledged += 1
+                expect(False, "the disk does not fill")
+            except OSError:
+                if gauge(member, "full"):
+                    return
+            finally:
+                client.drop()
+
+    def check(self, member: Member) -> None:
+        """Nothing is lost, and writes go on."""
+        wait_for(f"{member} serves", member.status, 30)
+        with member.connect() as client:
+            client.sync()
+            found = int(client.get("/n")[0].split()[0])
+        expect(self.acknowledged <= found <= self.acknowledged + 1, f"{found} is there, {self.acknowledged} was acknowledged")
+        self.write(member, 1)
+
+
+def set_aside(member: Member) -> None:
+    for number in 1, 2, 3:
+        (folder := member.data / f"ringkeeper/replaced.{number:016x}").mkdir(exist_ok=True)
+        (folder / "snapshot.0000000000000001").write_bytes(PADDING)
+    (member.data / "ringkeeper/journal.0000000000000000.damaged").write_bytes(PADDING)
+
+
+@check
+def own_files():
+    """Four times the disk goes through a server with default settings."""
+    with small(1) as cluster:
+        server, writer = cluster[1], Writer(cluster[1])
+        set_aside(server)
+        writer.write(server, 1300)
+        log = server.words
+        expect(0 < log.find("RK2110") < log.find("RK2111") and gauge(server, "purges") > 0, "it warns, purges, and says so")
+        gone = [line.split("ringkeeper/")[1].split()[0][-8:] for line in log.splitlines() if "RK2113" in line]
+        expect(gone == ["00000001", "00000002", "00000003", ".damaged"], f"what is set aside goes in its order: {gone}")
+        server.kill()
+        server.launch()
+        writer.check(server)
+
+
+@check
+def own_files_of_members():
+    with small(3, apart=True) as cluster:
+        leader = cluster.leader()
+        writer = Writer(leader)
+        writer.write(leader, 700)
+        cluster.check_same()
+        for member in cluster.members:
+            expect("RK2111" in member.words and "dataLogDir" in member.words, f"{member} has purged")
+            writer.check(member)
+
+
+@check
+def bursts_that_are_larger_than_the_disk():
+    """Clients may be hung up on, but the servers find room again."""
+    for count in 1, 3:
+        with small(count, "size=60m") as cluster:
+            writer, server = Writer(cluster[1]), cluster[1]
+
+            def burst(_, server=server):
+                with contextlib.suppress(OSError), server.connect() as client:
+                    client.pipeline([("set", "/", bytes(500_000))] * 30)
+
+            with ThreadPoolExecutor(10) as pool:
+                list(pool.map(burst, range(10)))
+            cluster.wait_serving()
+            for member in cluster.members:
+                writer.check(member)
+
+
+@check
+def a_limit_that_the_file_system_does_not_tell():
+    """As with a user's quota, there seems to be room: here the number of files is limited."""
+    with small(1, "size=512m,nr_inodes=24", "snapCount=10\npreAllocSize=8192\n") as cluster:
+        server, writer = cluster[1], Writer(cluster[1])
+        writer.write(server, 400)
+        says(server, "RK2111")
+        writer.check(server)
+
+
+@check
+def purging_is_forbidden():
+    """The advice of RK2110 and RK2112."""
+    with small(1, settings=f"snapCount=20\n{FORBIDDEN}") as cluster:
+        server, writer = cluster[1], Writer(cluster[1])
+        set_aside(server)
+        writer.until_full(server)
+        expect(files(server, "snapshot.*0000000000000000") and "RK2111" not in server.words, "nothing is deleted")
+        expect(gauge(server, "low") == 1 and http(server, "/readyz")[0] == 503, "probes and metrics tell")
+        reload(server, "ringkeeper.purgeWhenFull=true\n")
+        writer.check(server)
+        reload(server, FORBIDDEN)
+        writer.until_full(server)
+        mount(server.data, "remount,size=24m", RuntimeError)
+        writer.check(server)
+        set_aside(server)
+        writer.until_full(server)
+        reload(server, "autopurge.purgeInterval=1\n")
+        writer.check(server)
+        wait_for("the warning ends", lambda: gauge(server, "low") == 0, 10)
+        expect([it.name[-1] for it in files(server, "replaced.*")] == ["2", "3"], "the regular purge leaves two histories")
+
+
+@check
+def purge_by_hand():
+    with small(1, "", f"snapCount=20\n{FORBIDDEN}") as cluster:
+        server, writer = cluster[1], Writer(cluster[1])
+        (script := server.directory / "zkCleanup.sh").symlink_to(Path(servers.ringkeeper_binary()).resolve())
+        cleanup, purge = [script, "--config", server.directory], [servers.ringkeeper_binary(), "purge", server.cfg]
+
+        def run(code: int, *words) -> str:
+            done = subprocess.run(words, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
+            expect(done.returncode == code, f"{words}: {done.returncode}, {done.stdout}")
+            return done.stdout
+
+        set_aside(server)
+        writer.until_full(server)
+        before = files(server, "snapshot.*")
+        expect("is running" in run(1, *cleanup, "-n", "3"), "it refuses beside a server")
+        server.stop()
+        expect(server.process.returncode == 0, "a server that waits for room stops in order")
+        fill(server)
+        run(1, *cleanup, "-n", "2")
+        expect("Would remove" in run(0, *purge, "--dry-run") and files(server, "snapshot.*") == before, "nothing is deleted yet")
+        with open(before[-2], "r+b") as damaged:
+            damaged.seek(1000)
+            damaged.write(b"damage")
+        expect(f"Removing file: {before[0]}" in run(0, *cleanup, "-n", "3"), "it names the files")
+        expect(files(server, "snapshot.*") == before[-4:], "a damaged snapshot does not count")
+        expect(len(files(server, "replaced.*")) == 2 and files(server, "*.damaged"), "what is set aside is bounded")
+        hidden = files(server, "journal.????????????????")[-1]
+        hidden.rename(server.data / "hidden")
+        expect("cannot be read" in run(1, *purge, "-n", "1") and len(files(server, "snapshot.*")) == 4, "unreadable data stay")
+        (server.data / "hidden").rename(hidden)
+        run(0, *purge, "-n", "1", "--set-aside")
+        expect(files(server, "snapshot.*") == before[-1:] and not files(server, "replaced.*") + files(server, "*.damaged"), "all goes")
+        server.launch()
+        writer.check(server)
+
+
+@check
+def a_start_purges():
+    """No member has room for an epoch before it has purged."""
+    with small(3, settings=f"snapCount=20\n{FORBIDDEN}") as cluster:
+        writer = Writer(leader := cluster.leader())
+        writer.write(leader, 150)
+        for member in cluster.members:
+            member.kill()
+        for member in cluster.members:
+            fill(member)
+            member.settings += "ringkeeper.purgeWhenFull=true\n"
+            member.launch()
+        for member in cluster.members:
+            writer.check(member)
+            says(member, "RK2111")
+
+
+@check
+def another_program_and_a_lone_server():
+    """The advice of RK2105, RK2106 and RK2112: free some space."""
+    with small(1, "", "snapCount=10\n") as cluster:
+        server, writer = cluster[1], Writer(cluster[1])
+        with server.connect() as reader:
+            writer.until_full(server, is_foreign=True)
+            expect(int(reader.get("/n")[0].split()[0]) == writer.acknowledged, "reads go on, and show only what is on disk")
+            expect("RK2105" in server.words and "RK2112" in server.words, "it says why")
+            (server.data / "filler").unlink()
+        writer.check(server)
+        newest = files(server, "snapshot.*")[-1]
+        writer.write(server, 12)
+        wait_for("snapshots are written again", lambda: files(server, "snapshot.*")[-1] > newest, 20)
+        writer.until_full(server, is_foreign=True)
+        server.kill()
+        (server.data / "ringkeeper/lock").write_bytes(b"")
+        filler = fill(server)
+        server.launch()
+        says(server, "RK2106")
+        filler.unlink()
+        writer.check(server)
+
+
+@check
+def a_restore_waits_for_room():
+    with small(1, settings="admin.rateLimiterIntervalInMS=0\n") as cluster, ThreadPoolExecutor() as pool:
+        server, writer = cluster[1], Writer(cluster[1])
+        writer.write(server, 1)
+        backup = http(server, "/commands/snapshot")[1]
+        writer.write(server, 5)
+        filler = fill(server)
+        restored = pool.submit(http, server, "/commands/restore", backup)
+        says(server, "a new history")
+        filler.unlink()
+        expect(restored.result()[0] == 200, f"the restore ends well: {restored.result()}")
+        writer.acknowledged = 1
+        writer.check(server)
+
+
+@check
+def another_program_and_members():
+    with small(3) as cluster:
+        full = cluster.leader()
+        others = [member for member in cluster.members if member is not full]
+        writer = Writer(full)
+        writer.write(full, 1)
+        while "RK2112" not in full.words:
+            fill(full)
+            with contextlib.suppress(OSError):
+                writer.write(others[0], 1)
+        leader = cluster.leader(among=others)
+        writer.check(leader)
+        expect(not full.status() and b"disk is full" in http(full, "/readyz")[1], "it leaves its clients, and says why")
+        (full.data / "filler").unlink()
+        writer.check(full)
+
+        # Only the epoch needs room, and without this member there is no quorum.
+        reload(full, FORBIDDEN)
+        says(full, "SIGHUP: taken")
+        filler = fill(full)
+        leader.kill()
+        says(full, "no room for an epoch")
+        filler.unlink()
+        writer.check(full)
+        leader.launch()
+        cluster.check_same()
+
+
+@check
+def a_new_history_waits_for_room():
+    with small(3, settings="forceSnapshotSync=true\n") as cluster:
+        late, leader = cluster.followers()[0], cluster.leader()
+        late.stop()
+        with leader.connect() as client:
+            for number in range(40):
+                client.create(f"/large{number}", PADDING)
+        late.settings += FORBIDDEN
+        filler = fill(late, leave=500_000)
+        late.launch()
+        says(late, "no room for the snapshot of a new history")
+        filler.unlink()
+        cluster.check_same()
+
+
+@check
+def a_folder_that_cannot_be_written():
+    """The advice of RK2003, RK2105 and RK2106: make it writable."""
+    with small(1, "", "snapCount=10\nautopurge.purgeInterval=100ms\n") as cluster:
+        server, writer = cluster[1], Writer(cluster[1])
+
+        def chattr(flag: str, path: Path) -> None:
+            if subprocess.run(["chattr", flag, path], capture_output=True).returncode != 0:
+                raise Skipped("a file cannot be made immutable here")
+
+        first = wait_for("a snapshot", lambda: files(server, "snapshot.*"), 20)[0]
+        chattr("+i", first)
+        while "RK2106" not in server.words:
+            writer.write(server, 5)
+        chattr("-i", first)
+        chattr("+i", first.parent)
+        with contextlib.suppress(OSError), server.connect() as client:
+            for _ in range(12):
+                client.set("/", b"")
+            says(server, "RK2105")
+            while True:
+                client.set("/", PADDING)
+        wait_for("the server stops", lambda: not server.running, 20)
+        expect(server.process.returncode == 1 and "RK2003" in server.words, "any other failure is final")
+        chattr("-i", first.parent)
+        server.launch()
+        writer.check(server)
+        wait_for("the purge after a start deletes what was left", lambda: not first.exists(), 20)
+
+
+def run_check(name: str) -> str:
+    began = time.monotonic()
+    signal.signal(signal.SIGALRM, lambda *_: expect(False, "it takes too long"))
+    signal.alarm(300)
+    try:
+        CHECKS[name]()
+    except Skipped as reason:
+        tell(name, reason)
+        return "skipped"
+    except Exception as reason:
+        print(f"FAILED: {name}: {reason!r}", flush=True)
+        return "failed"
+    finally:
+        signal.alarm(0)
+    print(f"ok: {name}, {time.monotonic() - began:.0f} s", flush=True)
+    return "passed"
+
+
+def main() -> int:
+    servers.exit_on_signal()
+    with ProcessPoolExecutor(3) as pool:
+        results = list(pool.map(run_check, sys.argv[1:] or CHECKS))
+    print("space:", ", ".join(f"{results.count(result)} {result}" for result in ("passed", "failed", "skipped")))
+    return int("failed" in results)
+
+
+if __name__ == "__main__":
+    sys.exit(main())
