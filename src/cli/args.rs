@@ -74,6 +74,8 @@ pub enum Command {
     Recover(ringkeeper::operate::RecoverArgs),
     /// Let a member's data start standalone, or with other servers: it gives up its ensemble's identity.
     Detach(ringkeeper::operate::DetachArgs),
+    /// Delete the old snapshots and journal files of a stopped server; works on a full disk.
+    Purge(ringkeeper::operate::PurgeArgs),
     /// Move leadership to another member; no client loses its connection.
     Handover(Box<ringkeeper::operate::HandoverArgs>),
     /// Put load on any ZooKeeper-compatible server and measure it.

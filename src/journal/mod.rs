@@ -18,6 +18,7 @@ mod packed_tests;
 pub(crate) mod packing;
 mod recover;
 mod restart;
+mod supply;
 mod walk;
 mod writer;
 #[cfg(test)]

@@ -7,6 +7,7 @@
 //!   inspect.rs   `ringkeeper inspect`
 //!   recover.rs   `ringkeeper recover`: the plan and its checks; refound.rs writes it
 //!   detach.rs    `ringkeeper detach`
+//!   purge.rs     `ringkeeper purge`
 //!   roll.rs      who the members of a running ensemble are, and which are in step
 //!   steps.rs     from these members to the wanted ones
 //!   member.rs    `ringkeeper member`, `ringkeeper ok-to-stop`
@@ -21,6 +22,7 @@ mod disk;
 mod handover;
 mod inspect;
 mod member;
+mod purge;
 mod records;
 mod recover;
 mod refound;
@@ -38,6 +40,7 @@ pub use detach::{DetachArgs, detach};
 pub use handover::{HandoverArgs, handover};
 pub use inspect::{InspectArgs, inspect};
 pub use member::{MemberArgs, OkToStopArgs, member, ok_to_stop};
+pub use purge::{PurgeArgs, purge};
 pub use recover::{RecoverArgs, recover};
 pub use slow::{SlowArgs, slow};
 

@@ -93,6 +93,8 @@ impl Reloader {
         self.machines.replica(move |replica, now, _| replica.retune(settings, now)).await?;
         let limit = tree_limit(config);
         self.machines.replica(move |replica, _, _| replica.limit_tree(limit)).await?;
+        let purges = config.journal.purge_when_full;
+        self.machines.replica(move |replica, _, _| replica.purge_when_full(purges)).await?;
         self.admission.retune(config);
         self.board.retune(config);
         self.effective.lock().expect("no holder panics").clone_from(&config.effective);

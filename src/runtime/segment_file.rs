@@ -8,11 +8,12 @@ use std::path::Path;
 
 use zerocopy::{FromZeros, IntoBytes};
 
-use super::files::{DataDirs, private, sync_directory};
+use super::files::DataDirs;
 use super::journal_file::{Block, is_refusal};
 use crate::base::{Zxid, limits};
 use crate::journal::SegmentId;
 use crate::journal::packed::{Packed, Stored};
+use crate::storage::durable::Draft;
 
 /// Going back unpacks the journal behind so many snapshots: the newest may turn out to be damaged.
 const SNAPSHOTS_UNPACKED: usize = 2;
@@ -91,13 +92,7 @@ impl DataDirs {
         }
         let file = File::open(&path)?;
         let Some(packed) = Packed::open(segment, &file)? else { return Ok(()) };
-        let temporary = DataDirs::temporary(&path);
-        let made = write_unpacked(&packed, &temporary).and_then(|()| fs::rename(&temporary, &path));
-        if made.is_err() {
-            // If this fails, the next start deletes the file.
-            let _ = fs::remove_file(&temporary);
-        }
-        made.and_then(|()| sync_directory(self.journal_folder()))
+        write_unpacked(&packed, Draft::create(&path)?)
     }
 
     /// Unpacks the segments that a start may read, so that ringkeeper 0.1 starts on this directory. To unpack the older
@@ -130,13 +125,13 @@ impl DataDirs {
     }
 }
 
-fn write_unpacked(packed: &Packed<'_>, path: &Path) -> io::Result<()> {
-    let (mut file, mut bytes) = (private().open(path)?, Vec::new());
+fn write_unpacked(packed: &Packed<'_>, draft: Draft) -> io::Result<()> {
+    let mut bytes = Vec::new();
     for offset in (0..packed.segment_bytes()).step_by(limits::BATCH_BYTES_MAX) {
         packed.read_at(offset, limits::BATCH_BYTES_MAX, &mut bytes)?;
-        file.write_all(&bytes)?;
+        draft.file().write_all(&bytes)?;
     }
-    file.sync_all()
+    draft.finish()
 }
 
 #[cfg(test)]

@@ -18,6 +18,7 @@ use super::keyring::Keyring;
 use super::log::Log;
 use super::placement::Place;
 use super::reload::{Reloader, Source};
+use super::room::Meter;
 use super::serve::{Booted, ServeError, Setup, serve_packing};
 use super::{chance, clock, heap, http, identity};
 use crate::base::{HashSecret, Instant, Now, ShardId, Zxid, limits};
@@ -224,6 +225,8 @@ fn boot(
     }
     booted.replica.limit_tree(tree_limit(config));
     booted.replica.on_started(&media.times(now.mono, booted.replayed));
+    booted.replica.purge_when_full(config.journal.purge_when_full);
+    booted.replica.begin_with_room(Meter::new(dirs.clone()).carry_out(Default::default()), now, &mut booted.effects);
     if booted.replayed > 0 {
         tracing::info!(transactions = booted.replayed, "journal replayed");
     }

@@ -198,7 +198,7 @@ impl Core {
             Arc::make_mut(&mut host).gauges.extend(self.capacity_gauges());
         }
         ReplicaReport {
-            host,
+            host: self.snapshots.space.show(&host),
             service: self.service(),
             server_state: "standalone",
             member: None,

@@ -88,6 +88,9 @@ impl Member {
         if self.voting.disputes.is_tainted {
             return core.read_again(Reload::All, turn.out);
         }
+        if core.snapshots.space.bars_a_role() {
+            return;
+        }
         // An observer that does not log goes on from what it has in memory. If a leader without a quorum has put something
         // there that was never committed, the next one cuts it, and the observer asks for a snapshot.
         let logs = self.settings.logs();

@@ -33,6 +33,7 @@ mod epochs;
 mod expiry;
 mod faults;
 mod filter;
+mod fullness;
 mod history;
 mod imports;
 mod lies;
@@ -107,6 +108,8 @@ pub enum Sabotage {
     PacksTooEarly,
     /// The tree grows beyond its limit.
     TreeWithoutLimit,
+    /// A server deletes nothing when its own files have filled its disk.
+    NeverPurges,
 }
 
 /// What a run amounted to.
