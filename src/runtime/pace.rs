@@ -38,7 +38,7 @@ impl Pace {
     }
 }
 
-/// The filling of one segment.
+/// The filling of one segment, or its packing.
 pub struct Filling<'a> {
     pace: &'a Pace,
     /// The journal's bytes at the beginning, and at the last look.
@@ -56,9 +56,14 @@ impl Filling<'_> {
 
     /// Waits until the slice behind the first `filled` bytes may be written.
     pub fn give_way(&mut self, filled: u64) {
+        self.give_way_looking(filled, LOOK);
+    }
+
+    /// With `look` between two looks at the journal. Each costs a thread switch.
+    pub fn give_way_looking(&mut self, filled: u64, look: Duration) {
         let since = Instant::now();
         while self.must_wait(filled, since, Instant::now()) {
-            std::thread::sleep(LOOK);
+            std::thread::sleep(look);
         }
     }
 

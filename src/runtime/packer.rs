@@ -24,6 +24,9 @@ use crate::journal::packing::Packing;
 /// The nice value of the thread: other threads get more of a shared CPU.
 const NICE: i32 = 10;
 
+/// The time between two looks at a busy journal. Nobody waits for a packed file.
+const LOOK: Duration = Duration::from_millis(10);
+
 /// What could not be packed is tried again after so long.
 const RETRY: Duration = Duration::from_secs(60);
 
@@ -191,7 +194,7 @@ impl Packer {
         let (mut filling, mut frame, mut unsynced) = (Filling::begin(&pace), Vec::new(), 0);
         packed.write_all(&[0; FRONT_BYTES])?;
         loop {
-            filling.give_way(packing.offset());
+            filling.give_way_looking(packing.offset(), LOOK);
             if !self.listen() {
                 return Ok(Outcome::Left);
             }
