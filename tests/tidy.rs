@@ -274,6 +274,9 @@ const SYNCS: &[(&str, &str)] = &[
     ("runtime/journal_file.rs", "sync_data("),
     ("runtime/snapshot_file.rs", "sync_data("),
     ("runtime/notes.rs", "sync_data("),
+    ("runtime/packer.rs", "sync_data("),
+    // It is read back from the disk before it gets its name.
+    ("runtime/packer.rs", "sync_all("),
     // Names that a crash may take back: forceSync=no, the audit log's rotation, `*.damaged`.
     ("runtime/journal_file.rs", "fs::rename("),
     ("runtime/audit.rs", "fs::rename("),

@@ -20,6 +20,7 @@ use crate::base::limits;
 use crate::journal::SegmentId;
 use crate::journal::packed::{FRONT_BYTES, Packed, Stored};
 use crate::journal::packing::Packing;
+use crate::storage::durable::Draft;
 
 /// The nice value of the thread: other threads get more of a shared CPU.
 const NICE: i32 = 10;
@@ -134,17 +135,12 @@ impl Packer {
 
     fn pack(&mut self, segment: SegmentId) -> io::Result<Outcome> {
         let path = self.dirs.segment_path(segment);
-        let temporary = DataDirs::temporary(&path);
-        let outcome = self.replace(segment, &path, &temporary);
-        if !matches!(outcome, Ok(Outcome::Packed)) {
-            // If this fails, the next start deletes the file.
-            let _ = fs::remove_file(&temporary);
-        }
+        let outcome = self.replace(segment, &path);
         // What was read of a file that has been recycled meanwhile means nothing.
         if path.try_exists().is_ok_and(|exists| !exists) { Ok(Outcome::Left) } else { outcome }
     }
 
-    fn replace(&mut self, segment: SegmentId, path: &Path, temporary: &Path) -> io::Result<Outcome> {
+    fn replace(&mut self, segment: SegmentId, path: &Path) -> io::Result<Outcome> {
         let before = fs::metadata(path)?;
         if !before.len().is_multiple_of(limits::BLOCK_BYTES as u64) {
             return Ok(Outcome::Left);
@@ -165,8 +161,9 @@ impl Packer {
         if before.nlink() > 1 {
             return Ok(Outcome::Linked);
         }
-        let packed = private().read(true).open(temporary)?;
-        match self.write(packing, &original, &packed)? {
+        let draft = Draft::open(path, DataDirs::temporary(path), private().read(true))?;
+        let packed = draft.file();
+        match self.write(packing, &original, packed)? {
             Outcome::Packed => {}
             other => return Ok(other),
         }
@@ -174,18 +171,19 @@ impl Packer {
         let _ = packed.set_modified(before.modified()?);
         packed.sync_all()?;
         // To read it from the page cache would prove nothing.
-        let _ = rustix::fs::fadvise(&packed, 0, None, rustix::fs::Advice::DontNeed);
-        Packed::open(segment, &packed)?.ok_or_else(|| io::Error::other("it does not read back"))?.check()?;
-        let _ = rustix::fs::fadvise(&packed, 0, None, rustix::fs::Advice::DontNeed);
+        let _ = rustix::fs::fadvise(packed, 0, None, rustix::fs::Advice::DontNeed);
+        Packed::open(segment, packed)?.ok_or_else(|| io::Error::other("it does not read back"))?.check()?;
+        let _ = rustix::fs::fadvise(packed, 0, None, rustix::fs::Advice::DontNeed);
+        let after = packed.length()?;
         {
             let _names = hold_names();
             if !self.listen() || fs::metadata(path)?.ino() != before.ino() {
                 return Ok(Outcome::Left);
             }
-            fs::rename(temporary, path)?;
+            draft.finish_unsynced()?;
         }
         sync_directory(self.dirs.journal_folder())?;
-        tracing::debug!(file = %path.display(), before = before.len(), after = packed.length()?, "segment packed");
+        tracing::debug!(file = %path.display(), before = before.len(), after, "segment packed");
         Ok(Outcome::Packed)
     }
 
