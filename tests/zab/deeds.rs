@@ -73,7 +73,7 @@ impl Deeds {
         self.push(Deed::Disk { member, last });
     }
 
-    /// A member comes back with a history that ends here.
+    /// A member goes on with a history that ends here. It may have heard more, and refused it.
     pub fn on_start(&mut self, member: usize, last: Zxid) {
         self.told.entry(member).or_default().retain(|zxid, _| *zxid <= last);
     }
@@ -96,9 +96,16 @@ impl Deeds {
                 let deed = Deed::Lead { by, epoch };
                 if !self.list.contains(&deed) {
                     self.leaders.entry(epoch).or_insert(by);
+                    let on_disk = |deed: &Deed| match deed {
+                        Deed::Disk { member, last } if *member == by.0 => Some(*last),
+                        _ => None,
+                    };
+                    let last = self.list.iter().rev().find_map(on_disk);
+                    last.into_iter().for_each(|last| self.on_start(by.0, last));
                     self.push(deed);
                 }
             }
+            PacketKind::AckEpoch if packet.zxid >= Zxid::ZERO => self.on_start(by.0, packet.zxid),
             PacketKind::Proposal | PacketKind::Inform => {
                 let txn = (packet.zxid, checksum(packet));
                 // A transaction that its leader could tell nobody is first heard of when another leader does.

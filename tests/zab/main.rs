@@ -32,7 +32,7 @@ fn every_story_goes_as_it_is_told() {
         let story = fs::read_to_string(&path).expect("a story");
         let (told, deeds) = script::play(&story);
         // Whatever it is about, it keeps the promises of the paper.
-        paper::judge(&deeds).unwrap_or_else(|why| panic!("{name}: {why}"));
+        paper::judge(&deeds).unwrap_or_else(|why| panic!("{name}: {why}\n{told}"));
         if told != story {
             let line = told.lines().zip(story.lines()).take_while(|(told, story)| told == story).count();
             let at = |text: &str| text.lines().nth(line).unwrap_or("(the end)").to_owned();

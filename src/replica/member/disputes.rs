@@ -11,6 +11,8 @@ use crate::codec::vote::{Notification, PeerState};
 use crate::replica::core::Core;
 use crate::snapshot::Loaded;
 
+const PAUSE_MS: u64 = 250;
+
 #[derive(Default)]
 pub struct Disputes {
     /// Leaders, each with its transaction. Forgotten when an epoch begins for this member.
@@ -22,6 +24,12 @@ pub struct Disputes {
 impl Disputes {
     pub fn with(&self, leader: ServerId) -> Option<Zxid> {
         self.with.get(&leader).copied()
+    }
+
+    /// Before the next election. The leader refuses this member until it has a quorum, and one of Apache's does not: it must have
+    /// lost the others by then, if they disagree, too.
+    pub fn pause_ms(&self) -> u64 {
+        if self.with.is_empty() { 0 } else { PAUSE_MS }
     }
 
     pub fn end(&mut self) {

@@ -37,6 +37,7 @@ impl Member {
             let delay_ms = self.dice.below(self.settings.observer_election_delay_ms);
             self.rests_until = turn.now.mono.plus_ms(delay_ms);
         }
+        self.rests_until = self.rests_until.max(turn.now.mono.plus_ms(self.voting.disputes.pause_ms()));
         self.voting.timeline.on_lost(why, turn.now);
         why.clone_into(&mut self.voting.absences.last_end);
         self.end_role(turn);
