@@ -315,6 +315,37 @@ def another_program_and_a_lone_server():
 
 
 @check
+def the_journal_leaves_room_to_get_rid_of_it():
+    """While no snapshot can be written, the journal fills its own disk with files that are all needed."""
+    with small(1, apart=True) as cluster:
+        server, writer = cluster[1], Writer(cluster[1])
+        filler = fill(server)
+        writer.until_full(server)
+        filler.unlink()
+        writer.check(server)
+        writer.write(server, 400)
+
+
+@check
+def a_member_that_cannot_read_its_data_deletes_nothing():
+    with small(3, settings="snapCount=20\n") as cluster:
+        writer, hurt = Writer(cluster.leader()), cluster.followers()[0]
+        writer.write(cluster.leader(), 60)
+        hurt.kill()
+        for snapshot in files(hurt, "snapshot.*"):
+            with open(snapshot, "r+b") as file:
+                file.seek(300)
+                file.write(b"damage")
+        set_aside(hurt)
+        before, filler = files(hurt, "*.*"), fill(hurt)
+        hurt.launch()
+        says(hurt, "RK2112")
+        expect(set(files(hurt, "*.*")) >= {it for it in before if not it.name.startswith(".tmp")}, "all files are there")
+        filler.unlink()
+        writer.check(hurt)
+
+
+@check
 def a_restore_waits_for_room():
     with small(1, settings="admin.rateLimiterIntervalInMS=0\n") as cluster, ThreadPoolExecutor() as pool:
         server, writer = cluster[1], Writer(cluster[1])
@@ -414,6 +445,9 @@ def run_check(name: str) -> str:
     except Skipped as reason:
         tell(name, reason)
         return "skipped"
+    except SystemExit:
+        # Told to end, and cleaned up. The pool would go on with the next check.
+        os._exit(1)
     except Exception as reason:
         print(f"FAILED: {name}: {reason!r}", flush=True)
         return "failed"

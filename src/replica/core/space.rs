@@ -209,6 +209,9 @@ impl Core {
         self.snapshots.space.on_measured(room, now.mono);
         self.journal.recall_segment(&mut boot.disk);
         self.journal.supply.bytes_max = Some(room.segment_bytes(self.settings.segment_bytes));
+        // Whether it may have the last of the room is decided at the first tick.
+        let levels = room.levels(self.settings.segment_bytes, self.snapshot_bytes());
+        self.journal.supply.is_paused = levels[JOURNAL] > Level::Ample;
         self.write_next(now, boot);
     }
 
