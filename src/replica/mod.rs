@@ -130,6 +130,7 @@ impl Replica {
     /// knows nothing of room.
     pub(crate) fn begin_with_room(&mut self, room: Room, now: Now, boot: &mut Effects) {
         self.core.begin_with_room(room, now, boot);
+        self.core.write_next(now, boot);
     }
 
     /// Whether files go when the disk is short of room (`ringkeeper.purgeWhenFull`).

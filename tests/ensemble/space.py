@@ -407,6 +407,24 @@ def a_new_history_waits_for_room():
 
 
 @check
+def what_a_member_has_missed_is_larger_than_its_disk():
+    with small(3) as cluster:
+        late, leader = cluster.followers()[0], cluster.leader()
+        writer = Writer(leader)
+        writer.check(late)
+        late.kill()
+        # Into an epoch that the late member has not adopted.
+        leader.kill()
+        leader.launch()
+        with cluster.leader().connect() as client:
+            for number in range(40):
+                client.create(f"/large{number}", PADDING)
+        writer.write(cluster.leader(), 400)
+        late.launch()
+        writer.check(late)
+
+
+@check
 def a_folder_that_cannot_be_written():
     """The advice of RK2003, RK2105 and RK2106: make it writable."""
     with small(1, "", "snapCount=10\nautopurge.purgeInterval=100ms\n") as cluster:

@@ -48,6 +48,8 @@ pub struct Leeway {
     /// Up to here no leader will cut the history. `None`: no file may go.
     pub committed: Option<Zxid>,
     pub may_snapshot: bool,
+    /// The journal ends in an epoch that is not adopted yet. If it stays so, it takes a snapshot to cut that end off.
+    pub is_unadopted: bool,
 }
 
 pub struct Space {
@@ -64,6 +66,8 @@ pub struct Space {
     measured: Instant,
     level: Level,
     pub lack: Lack,
+    /// The journal gets no new segment: the rest of the room is for a snapshot.
+    reserves: bool,
     /// Since when the server cannot go on for lack of room.
     blocked: Option<Instant>,
     /// It has said so.
@@ -109,6 +113,7 @@ impl Default for Space {
             measured: Instant(0),
             level: Level::Ample,
             lack: Lack::default(),
+            reserves: false,
             blocked: None,
             is_full: false,
             next_snapshot: Instant(0),
@@ -204,7 +209,7 @@ impl Space {
 }
 
 impl Core {
-    /// The room at the start. `boot`: the first effects, whose segment is asked for anew with a length that fits.
+    /// The room at the start. `boot`: the first effects, whose segment is taken back, to be asked for with a length that fits.
     pub fn begin_with_room(&mut self, room: Room, now: Now, boot: &mut Effects) {
         self.snapshots.space.on_measured(room, now.mono);
         self.journal.recall_segment(&mut boot.disk);
@@ -212,7 +217,6 @@ impl Core {
         // Whether it may have the last of the room is decided at the first tick.
         let levels = room.levels(self.settings.segment_bytes, self.snapshot_bytes());
         self.journal.supply.is_paused = levels[JOURNAL] > Level::Ample;
-        self.write_next(now, boot);
     }
 
     /// News of the room. A member gives a new history up when its snapshot has failed; a lone server writes it again.
@@ -252,19 +256,29 @@ impl Core {
         matches!(self.past, Past::Writing(_)) && !self.snapshots.is_open()
     }
 
-    /// The snapshot that would free the journal cannot get its name, because records before it find no room there. A member without
-    /// a role has acknowledged none of them: it goes back to what its disk has, and takes a snapshot of that.
-    pub fn fall_back_to_disk(&mut self, out: &mut Effects) {
-        let is_stuck = self.snapshots.is_complete() && !self.snapshots.is_closing() && self.past.is_same();
-        if is_stuck && !self.snapshots.space.keeps_files && self.journal.forget_queue() {
-            self.give_up_snapshot(out);
-            (self.past, self.snapshots.is_asked_for) = (Past::Apart, true);
+    /// A member without a role goes back to what its disk has, if the records that wait for room stand in the way of making some:
+    /// a snapshot cannot get its name before them, or they are the rest of a synchronization that does not fit. It has acknowledged
+    /// none of them. Returns whether it has gone back.
+    pub fn fall_back_to_disk(&mut self, is_unadopted: bool, out: &mut Effects) -> bool {
+        let space = &self.snapshots.space;
+        let lacks_name = self.snapshots.is_complete() && !space.keeps_files;
+        let is_stuck = (lacks_name || (is_unadopted && space.reserves)) && !self.snapshots.is_closing();
+        if !(is_stuck && self.past.is_same() && self.journal.forget_queue()) {
+            return false;
         }
+        self.give_up_snapshot(out);
+        self.past = Past::Apart;
+        self.snapshots.is_asked_for |= lacks_name;
+        true
     }
 
     /// As [`Core::tend_space`], on a lone server.
     pub fn tend_own_space(&mut self, now: Now, out: &mut Effects) {
-        self.tend_space(Leeway { committed: Some(self.last_committed), may_snapshot: true }, now, out);
+        self.tend_space(
+            Leeway { committed: Some(self.last_committed), may_snapshot: true, is_unadopted: false },
+            now,
+            out,
+        );
         if self.has_lost_its_snapshot() && self.snapshots.space.lack.history.is_none() && !self.failed {
             self.start_snapshot(0, now, out);
         }
@@ -306,10 +320,11 @@ impl Core {
         }
         // Room that a snapshot cannot use is better spent on the journal.
         let is_in_vain = room.is_shared && (space.lack.snapshot || !(fits || is_busy));
-        let reserves = would_free && !is_complete && !is_in_vain;
+        let is_needed = would_free || (leeway.is_unadopted && self.past.is_same());
+        space.reserves =
+            is_needed && !is_complete && !is_in_vain && measured.is_down_to_reserve(segment_bytes, snapshot_bytes);
         let supply = &mut self.journal.supply;
-        supply.is_paused = space.quotas[JOURNAL].failed.is_some()
-            || (reserves && measured.is_down_to_reserve(segment_bytes, snapshot_bytes));
+        supply.is_paused = space.quotas[JOURNAL].failed.is_some() || space.reserves;
         let waits = supply.is_awaited && (supply.is_paused || space.lack.segment);
         space.note_wait(waits, &measured, now.mono);
         let is_calm = space.level == Level::Ample && !space.is_blocked();

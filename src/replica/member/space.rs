@@ -28,15 +28,18 @@ impl Member {
             true => core.last_committed,
             false => core.last_committed.min(core.snapshots.newest_but_one()),
         };
+        let is_unadopted = has_history && self.is_unadopted(core);
         let leeway = Leeway {
             committed: (has_history && self.stretches.is_empty()).then_some(committed),
-            may_snapshot: has_history && self.settings.logs() && !self.is_unadopted(core),
+            may_snapshot: has_history && self.settings.logs() && !is_unadopted,
+            is_unadopted,
         };
         core.tend_space(leeway, turn.now, turn.out);
         if core.snapshots.space.is_full() {
             self.leave_role(FULL, turn);
-            if matches!(self.role, Role::Resting) {
-                turn.core.fall_back_to_disk(turn.out);
+            if matches!(self.role, Role::Resting) && turn.core.fall_back_to_disk(is_unadopted, turn.out) {
+                // The same transactions would not fit the next time either. The leader's snapshot may.
+                self.cannot_cut |= is_unadopted;
             }
         }
     }

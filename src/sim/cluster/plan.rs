@@ -138,11 +138,21 @@ const GROUPS: usize = 3;
 
 impl Plan {
     pub fn draw(dice: &mut Rng) -> Plan {
+        let plan = Plan::draw_brisk(dice);
+        // ZooKeeper's usual limits are far longer than the times in which a member of ours acts by itself.
+        let usual = Plan { tick_ms: 2_000, init_limit: 10, sync_limit: 5, ends_sick: true, ..plan.clone() };
+        let plan = if dice.chance(80) { usual } else { plan };
+        let disk_bytes = dice.chance(150).then(|| dice.between(1 << 20, 3 << 20));
+        Plan { disk_bytes, filled_disks: dice.chance(150), ..plan }
+    }
+
+    /// A night with short ticks and large disks.
+    fn draw_brisk(dice: &mut Rng) -> Plan {
         let voters = *dice.pick(&[3, 3, 3, 4, 5, 5]);
         let observers = dice.below(3).min(7 - voters) as usize;
         let mut votes = vec![true; voters as usize];
         votes.resize(voters as usize + observers, false);
-        let plan = Plan {
+        Plan {
             votes,
             shard_count: dice.between(1, 3) as u16,
             client_count: dice.between(2, 6) as usize,
@@ -213,12 +223,7 @@ impl Plan {
             backs_off: dice.chance(500),
             vote_again_ms: *dice.pick(&[2_000, 60_000]),
             shares_byte: dice.chance(200),
-        };
-        // ZooKeeper's usual limits are far longer than the times in which a member of ours acts by itself.
-        let usual = Plan { tick_ms: 2_000, init_limit: 10, sync_limit: 5, ends_sick: true, ..plan.clone() };
-        let plan = if dice.chance(80) { usual } else { plan };
-        let disk_bytes = dice.chance(150).then(|| dice.between(1 << 20, 3 << 20));
-        Plan { disk_bytes, filled_disks: dice.chance(150), ..plan }
+        }
     }
 
     /// One server and nobody else. More befalls it in less time.
