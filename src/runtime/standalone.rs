@@ -63,17 +63,7 @@ fn run(
     let secure = &config.client.secure;
     let clients_keys = secure.is_on().then(|| open(&secure.tls)).transpose()?;
     let members_keys = config.members_tls().map(open).transpose()?;
-    let kerberos = match config.auth.login.as_ref().map(|login| &login.mechanism) {
-        Some(Mechanism::Kerberos(keytab)) => Some(Arc::new(KerberosAcceptor::open(keytab).map_err(ServeError::Login)?)),
-        _ => None,
-    };
-    if let Some(login) = &config.auth.login {
-        tracing::info!("{}", login.line());
-    }
-    if let Some(guard) = &config.quorum.guard {
-        guard.keytabs().try_for_each(|keytab| KerberosAcceptor::open(keytab).map(drop)).map_err(ServeError::Login)?;
-        tracing::info!("{}", guard.line());
-    }
+    let kerberos = open_logins(config)?;
     let setup = Setup {
         places: places(placement),
         listen: addresses(config),
@@ -131,6 +121,22 @@ fn run(
             }
         },
     )
+}
+
+/// Opens every keytab. Returns that for clients, if they come with Kerberos.
+fn open_logins(config: &Config) -> Result<Option<Arc<KerberosAcceptor>>, ServeError> {
+    let kerberos = match config.auth.login.as_ref().map(|login| &login.mechanism) {
+        Some(Mechanism::Kerberos(keytab)) => Some(Arc::new(KerberosAcceptor::open(keytab).map_err(ServeError::Login)?)),
+        _ => None,
+    };
+    if let Some(login) = &config.auth.login {
+        tracing::info!("{}", login.line());
+    }
+    if let Some(guard) = &config.quorum.guard {
+        guard.keytabs().try_for_each(|keytab| KerberosAcceptor::open(keytab).map(drop)).map_err(ServeError::Login)?;
+        tracing::info!("{}", guard.line());
+    }
+    Ok(kerberos)
 }
 
 fn places(placement: &Placement) -> Vec<Place> {
