@@ -82,7 +82,7 @@ impl EpochFiles {
 
     /// The epoch that a boot would find to be current.
     pub fn in_force(&self) -> Option<i64> {
-        self.current.map(|current| current.max(self.vouched))
+        self.current.filter(|current| *current >= 0).map(|current| current.max(self.vouched))
     }
 
     fn put(&mut self, file: EpochFile, epoch: i64) {

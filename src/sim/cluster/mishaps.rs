@@ -130,6 +130,8 @@ impl<M: Machine> Cluster<M> {
         let this = &mut self.members[member];
         let Some((accepted, current)) = this.mishaps.unseen.take() else { return Ok(()) };
         this.lost = false;
+        // Every start would take the same from the history.
+        this.epochs.accepted.get_or_insert(epochs.0);
         match (Some(epochs.0) < accepted, Some(epochs.1) < current) {
             (false, false) => Ok(()),
             _ => Err(format!(
