@@ -170,11 +170,16 @@ impl Journal {
             let segment = self.ready.take().unwrap_or(self.next_segment);
             self.next_segment = self.next_segment.max(SegmentId(segment.0 + 1));
             self.preparing = Some(segment);
-            let waiting = self.queue.front().map_or(0, |pending| pending.disk_bytes() as u64 + BLOCK);
-            self.prepared_bytes = self.segment_bytes.min(self.supply.bytes_max.unwrap_or(u64::MAX)).max(waiting);
+            self.prepared_bytes = self.next_segment_bytes();
             let recycle = self.recyclable.take();
             effects.push(DiskEffect::PrepareSegment { segment, bytes: self.prepared_bytes, recycle });
         }
+    }
+
+    /// The length of a segment that is asked for now.
+    pub(crate) fn next_segment_bytes(&self) -> u64 {
+        let waiting = self.queue.front().map_or(0, |pending| pending.disk_bytes() as u64 + BLOCK);
+        self.segment_bytes.min(self.supply.bytes_max.unwrap_or(u64::MAX)).max(waiting)
     }
 
     /// Returns false if the current segment is full and the next one is not ready.

@@ -213,7 +213,7 @@ impl Core {
             DiskNews::Failed(what) => self.on_disk_failed(&what, out),
             DiskNews::SegmentReady(segment) => {
                 self.journal.segment_ready(segment);
-                self.snapshots.space.on_segment_ready();
+                self.note_new_segment();
                 self.write_next(now, out);
             }
             DiskNews::SnapshotReady => self.on_snapshot_ready(out),

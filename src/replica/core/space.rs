@@ -68,6 +68,8 @@ pub struct Space {
     pub lack: Lack,
     /// The journal gets no new segment: the rest of the room is for a snapshot.
     reserves: bool,
+    /// Nor before the room is measured again: near the reserve, a burst would take it between two measurements.
+    is_outdated: bool,
     /// Since when the server cannot go on for lack of room.
     blocked: Option<Instant>,
     /// It has said so.
@@ -114,6 +116,7 @@ impl Default for Space {
             level: Level::Ample,
             lack: Lack::default(),
             reserves: false,
+            is_outdated: false,
             blocked: None,
             is_full: false,
             next_snapshot: Instant(0),
@@ -149,11 +152,6 @@ impl Space {
         self.order.get_or_insert_default()
     }
 
-    pub(super) fn on_segment_ready(&mut self) {
-        self.lack.segment = false;
-        self.measure();
-    }
-
     pub(super) fn on_snapshot_written(&mut self) {
         (self.lack.snapshot, self.next_snapshot) = (false, Instant(0));
         self.measure();
@@ -186,6 +184,7 @@ impl Space {
 
     fn on_measured(&mut self, room: Room, now: Instant) {
         (self.room, self.is_measuring, self.measured) = (Some(room), false, now);
+        self.is_outdated &= self.order.is_some();
         self.batches_max = room.batches_max();
         for (quota, volume) in self.quotas.iter_mut().zip(room.volumes) {
             let is_recent = |since| now.millis_since(since) < QUOTA_MS;
@@ -217,6 +216,15 @@ impl Core {
         // Whether it may have the last of the room is decided at the first tick.
         let levels = room.levels(self.settings.segment_bytes, self.snapshot_bytes());
         self.journal.supply.is_paused = levels[JOURNAL] > Level::Ample;
+    }
+
+    pub(super) fn note_new_segment(&mut self) {
+        let (segment_bytes, snapshot_bytes) = (self.journal.next_segment_bytes(), self.snapshot_bytes());
+        let space = &mut self.snapshots.space;
+        space.lack.segment = false;
+        space.measure();
+        space.is_outdated = space.room.is_some_and(|room| room.is_down_to_reserve(3 * segment_bytes, snapshot_bytes));
+        self.journal.supply.is_paused |= space.is_outdated;
     }
 
     /// News of the room. A member gives a new history up when its snapshot has failed; a lone server writes it again.
@@ -292,8 +300,8 @@ impl Core {
         let room = space.within_quotas(measured);
         let history_bytes = space.lack.history.map_or(0, |(_, bytes)| bytes);
         let levels = room.levels(self.settings.segment_bytes, snapshot_bytes.max(history_bytes));
-        let segment_bytes = room.segment_bytes(self.settings.segment_bytes);
-        self.journal.supply.bytes_max = Some(segment_bytes);
+        self.journal.supply.bytes_max = Some(room.segment_bytes(self.settings.segment_bytes));
+        let segment_bytes = self.journal.next_segment_bytes();
         let has_failed = space.quotas.iter().any(|quota| quota.failed.is_some());
         if !has_failed {
             space.note_levels(levels, &room, now.mono);
@@ -326,6 +334,7 @@ impl Core {
         let supply = &mut self.journal.supply;
         supply.is_paused = space.quotas[JOURNAL].failed.is_some() || space.reserves;
         let waits = supply.is_awaited && (supply.is_paused || space.lack.segment);
+        supply.is_paused |= space.is_outdated;
         space.note_wait(waits, &measured, now.mono);
         let is_calm = space.level == Level::Ample && !space.is_blocked();
         if !space.is_measuring
