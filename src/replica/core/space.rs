@@ -327,8 +327,13 @@ impl Core {
             space.next_snapshot = now.mono.plus_ms(RETRY_MS);
         }
         // Room that a snapshot cannot use is better spent on the journal.
-        let is_in_vain = room.is_shared && (space.lack.snapshot || !(fits || is_busy));
-        let is_needed = would_free || (leeway.is_unadopted && self.past.is_same());
+        let is_in_vain = room.is_shared && ((space.lack.snapshot && may_snapshot) || !(fits || is_busy));
+        let is_needed = match self.past {
+            Past::Same => would_free || leeway.is_unadopted,
+            // The snapshot of a new history comes before its first segment.
+            Past::Reading | Past::Apart | Past::Writing(_) => !self.journal.supply.is_awaited,
+            Past::Named(_) => false,
+        };
         space.reserves =
             is_needed && !is_complete && !is_in_vain && measured.is_down_to_reserve(segment_bytes, snapshot_bytes);
         let supply = &mut self.journal.supply;
