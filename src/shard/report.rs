@@ -19,6 +19,10 @@ impl Shard {
         if let Some(mut list) = WatchList::of(kind) {
             while self.list_watches(&mut list) {}
             list.fill(&mut report);
+            // The server's own surveys spare themselves this work.
+            report.watched_paths = self.watches.data_paths().map(Box::from).collect();
+            report.watched_paths.sort_unstable();
+            report.watches.iter_mut().for_each(|(_, paths)| paths.sort_unstable());
         }
         report
     }
