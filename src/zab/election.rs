@@ -574,6 +574,10 @@ mod tests {
             let mut out = Vec::new();
             election.on_tick(Instant(0).plus_ms(second * 1000), &mut out);
             assert!(out.contains(&ElectionEffect::ConnectAll), "after {second} s");
+            // News of one voter, which is no quorum, does not put the next question off.
+            let (state, leader, zxid, peer_epoch) = (PeerState::Leading, ServerId(3), Zxid::ZERO, second as i64);
+            let said = Notification { state, leader, zxid, election_epoch: 1, peer_epoch, version: 2, config: None };
+            election.on_notification(leader, said, Instant(0).plus_ms(second * 1000 + 900), &mut out);
         }
     }
 }

@@ -327,6 +327,21 @@ def the_journal_leaves_room_to_get_rid_of_it():
 
 
 @check
+def room_that_comes_back_is_kept_for_the_snapshot_that_has_failed():
+    with small(1, settings="snapCount=100\n") as cluster:
+        server, writer = cluster[1], Writer(cluster[1])
+        with server.connect() as client:
+            for number in range(40):
+                client.create(f"/{number}", PADDING)
+            while "RK2105" not in server.words:
+                filler = fill(server, 300_000)
+                client.pipeline([("set", "/", b"")] * 110)
+            filler.unlink()
+        writer.write(server, 800)
+        writer.check(server)
+
+
+@check
 def a_member_that_cannot_read_its_data_deletes_nothing():
     with small(3, settings="snapCount=20\n") as cluster:
         writer, hurt = Writer(cluster.leader()), cluster.followers()[0]

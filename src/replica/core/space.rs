@@ -326,8 +326,10 @@ impl Core {
         if asks {
             space.next_snapshot = now.mono.plus_ms(RETRY_MS);
         }
-        // Room that a snapshot cannot use is better spent on the journal.
-        let is_in_vain = room.is_shared && ((space.lack.snapshot && may_snapshot) || !(fits || is_busy));
+        // Room that a snapshot cannot use is better spent on the journal. One that has failed gets it when room has come back.
+        let would_fail =
+            space.lack.snapshot && may_snapshot && !is_busy && measured.volumes[DATA].free < snapshot_bytes;
+        let is_in_vain = room.is_shared && (would_fail || !(fits || is_busy));
         let is_needed = match self.past {
             Past::Same => would_free || leeway.is_unadopted,
             // The snapshot of a new history comes before its first segment.
