@@ -328,14 +328,14 @@ def the_journal_leaves_room_to_get_rid_of_it():
 
 @check
 def room_that_comes_back_is_kept_for_the_snapshot_that_has_failed():
-    with small(1, settings="snapCount=100\n") as cluster:
+    with small(1, settings="snapCount=2000\n") as cluster:
         server, writer = cluster[1], Writer(cluster[1])
         with server.connect() as client:
             for number in range(40):
                 client.create(f"/{number}", PADDING)
             while "RK2105" not in server.words:
                 filler = fill(server, 300_000)
-                client.pipeline([("set", "/", b"")] * 110)
+                client.pipeline([("set", "/", b"")] * 500)
             filler.unlink()
         writer.write(server, 800)
         writer.check(server)
