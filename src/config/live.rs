@@ -154,7 +154,7 @@ mod tests {
     fn a_live_key_has_the_effect_that_it_has_at_a_start() {
         let running = Config::default_for_dev();
         for key in LIVE_KEYS {
-            let mut tried = ["7000", "0.5", "true", "debug", "mntr", "QuotaExceeded"]
+            let mut tried = ["7000", "0.5", "true", "false", "debug", "mntr", "QuotaExceeded"]
                 .into_iter()
                 .filter_map(|value| with(key, value));
             let has_effect = |new: &Config| Config { effective: running.effective.clone(), ..new.clone() } != running;

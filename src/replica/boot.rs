@@ -135,9 +135,8 @@ fn join(
     let (last, is_damaged) = (turn.core.last_proposed, turn.core.is_damaged());
     let is_empty = last == Zxid::ZERO && has_no_snapshot;
     let may_vote = !is_damaged && (!is_empty || settings.empty_disk != EmptyDisk::IsNotNew);
-    // With an epoch beside it, the history is known to be empty.
+    // Also with an epoch beside it: that may be all that is left of a history. Only a snapshot shows that it is empty.
     let is_newcomer = is_empty
-        && judged.current == 0
         && settings.empty_disk == EmptyDisk::MayBeNew
         && (settings.view.is_voter(settings.me) || settings.reconfig.is_some());
     let mut member = Box::new(Member::new(settings, &judged, last, recent, may_vote, seed, turn.now));

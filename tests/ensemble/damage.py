@@ -297,6 +297,27 @@ def an_ensemble_without_a_good_quorum_waits_for_recover() -> None:
         expect(hosts.agree() == identity, "another identity")
 
 
+def an_epoch_alone_is_no_history() -> None:
+    with Hosts(3) as hosts:
+        hosts.up()
+        hosts[1].write("kept")
+        hosts.have({"kept"})
+        hosts.down()
+        hosts.up(1, 2)
+        hosts.down()
+        for file in hosts[2].disk.glob("*/ringkeeper/*"):
+            if not file.name.endswith("Epoch"):
+                file.unlink()
+        hosts[2].launch()
+        hosts[3].launch()
+        wait_for("it has no vote", lambda: "no history to vote with" in hosts[3].words, 30)
+        hosts[2].kill()
+        hosts[2].launch()
+        wait_for("nor after a restart", lambda: "no history to vote with" in hosts[2].words, 30)
+        hosts.up()
+        hosts.have({"kept"})
+
+
 def a_volume_of_a_former_ensemble_is_refused() -> None:
     with Hosts(3) as hosts:
         for _ in range(3):
@@ -326,8 +347,8 @@ def a_volume_of_a_former_ensemble_is_refused() -> None:
         hosts[3].mount(volume)
         hosts[3].launch()
         hosts.up(1, 2)
-        for host in hosts.members:
-            wait_for(f"{host} says why", lambda host=host: re.search(f"RK3207.*({former}.*{identity}|{identity}.*{former})", host.words), 30)
+        line = f"RK3207.*({former}.*{identity}|{identity}.*{former})"
+        wait_for("all say why", lambda: all(re.search(line, host.words) for host in hosts.members), 30)
         expect(hosts[1].names() == {"present"} and not hosts[3].status(), "the former data counts")
         hosts[3].kill()
         expect("/former" in ringkeeper("inspect", hosts[3].cfg), "the former data is gone")
@@ -510,7 +531,7 @@ def a_member_that_only_lags_sets_nothing_aside() -> None:
 
 SCENARIOS: list[Callable[[], None]] = [
     a_standalone_server_has_all_or_refuses, a_member_votes_with_all_or_is_healed, the_advice_for_a_journal_works,
-    an_ensemble_without_a_good_quorum_waits_for_recover, a_volume_of_a_former_ensemble_is_refused,
+    an_ensemble_without_a_good_quorum_waits_for_recover, an_epoch_alone_is_no_history, a_volume_of_a_former_ensemble_is_refused,
     a_neighbour_with_a_wrong_line_does_not_displace_a_member, a_member_is_standalone_only_by_command,
     a_standalone_server_grows_with_its_identity, a_list_of_servers_is_disowned_only_by_command, the_majority_judges_a_tree_that_differs,
     restore_sets_the_data_aside, a_member_that_only_lags_sets_nothing_aside,

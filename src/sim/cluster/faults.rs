@@ -2,6 +2,7 @@
 //! its disks.
 
 use super::machine::Machine;
+use super::member::Member;
 use super::world::{Cluster, Happening};
 
 impl<M: Machine> Cluster<M> {
@@ -14,6 +15,8 @@ impl<M: Machine> Cluster<M> {
         let member = self.dice.index(self.members.len());
         if self.plan.lost_disks && self.disk_dice.chance(400) {
             self.back_up(member);
+        } else if self.plan.lost_disks && self.disk_dice.chance(250) {
+            self.aim_at_disk(member);
         }
         let plan = &self.plan;
         match self.dice.below(14) {
@@ -66,24 +69,28 @@ impl<M: Machine> Cluster<M> {
                 self.ears.fault_until(self.now + stall);
                 self.note(|| format!("the disk of member {member} stalls for {} ms", stall / 1000));
             }
-            2 if self.plan.lost_disks => {
-                // A voter that is stopped just before lacks the transactions that are only on this disk and on the
-                // leader's.
-                let behind = self.dice.index(self.members.len());
-                if behind != member && self.dice.chance(500) {
-                    self.kill(behind);
-                }
-                let soon = self.dice.between(1_000, 200_000);
-                self.plan_in(soon, Happening::DiskHurt { member });
-            }
+            2 if self.plan.lost_disks => self.aim_at_disk(member),
             _ => {}
         }
     }
 
+    fn aim_at_disk(&mut self, member: usize) {
+        // A voter that is stopped just before lacks the transactions that are only on this disk and on the leader's.
+        let behind = self.dice.index(self.members.len());
+        if behind != member && self.dice.chance(500) {
+            self.kill(behind);
+        }
+        let soon = self.dice.between(1_000, 200_000);
+        self.plan_in(soon, Happening::DiskHurt { member });
+    }
+
     /// Members whose disks were lost, or may have been, as a set of bits. They cannot vote until they have caught up.
     pub(super) fn without_history(&self) -> u64 {
-        let is_new = |epoch: Option<i64>| self.plan.doubts_empty_disks && epoch.is_none_or(|epoch| epoch == 0);
-        let without = self.members.iter().filter(|member| member.lost || is_new(member.epochs.current));
+        let is_new = |it: &Member<M>| {
+            let has_nothing = it.durable == 0 && it.disk.snapshot_zxids().is_empty();
+            self.plan.doubts_empty_disks && (has_nothing || it.epochs.current.is_none_or(|epoch| epoch == 0))
+        };
+        let without = self.members.iter().filter(|member| member.lost || is_new(member));
         without.fold(0, |all, member| all | 1 << member.id)
     }
 
@@ -108,10 +115,10 @@ impl<M: Machine> Cluster<M> {
             self.kill(leader);
         }
         let is_hurt = !self.members[member].lost
-            && match self.dice.below(8) {
-                0 => false,
-                1 => self.damage_disk(member),
-                2 => self.mount_foreign_disk(member),
+            && match self.dice.below(10) {
+                0 | 1 => false,
+                2 => self.damage_disk(member),
+                3 => self.mount_foreign_disk(member),
                 _ => self.befall(member),
             };
         if !is_hurt {
