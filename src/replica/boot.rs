@@ -7,8 +7,8 @@ use bytes::Bytes;
 use super::core::{Core, Unreadable};
 use super::member::{Member, Turn};
 use super::recovery::{
-    BootError, BootMedia, Inventory, JudgedEpochs, Note, Rebuilt, State, doubtful_epochs, judge_epochs, prove_epochs,
-    prove_journal, rebuild, tree_rules,
+    BootError, BootMedia, Epochs, Inventory, JudgedEpochs, Note, Rebuilt, State, doubtful_epochs, judge_epochs,
+    prove_epochs, prove_journal, rebuild, tree_rules,
 };
 use super::{Effects, EmptyDisk, EnsembleSettings, PeerEffect, Replica, Settings};
 use crate::base::{Now, Zxid};
@@ -100,7 +100,15 @@ fn find(
     let (why, last) = match read {
         Ok(rebuilt) => {
             let last = rebuilt.position.last_zxid;
-            match files.map(|files| prove_epochs(&files, &noted, inventory.epoch, last)).transpose() {
+            // No member adopts an epoch before its journal has a batch.
+            let is_bare = rebuilt.snapshot.is_none() && rebuilt.position.segments.is_empty();
+            let prove = |files: Epochs| match prove_epochs(&files, &noted, inventory.epoch, last)? {
+                epochs if is_bare && epochs.current > 0 => {
+                    Err("there is an epoch, but no snapshot and no journal".into())
+                }
+                epochs => Ok(epochs),
+            };
+            match files.map(prove).transpose() {
                 Ok(epochs) => return Ok(Found { rebuilt, recent, epochs, damaged: None }),
                 Err(why) if settings.heal_from_peers => (why, last),
                 Err(why) => {
@@ -135,8 +143,9 @@ fn join(
     let (last, is_damaged) = (turn.core.last_proposed, turn.core.is_damaged());
     let is_empty = last == Zxid::ZERO && has_no_snapshot;
     let may_vote = !is_damaged && (!is_empty || settings.empty_disk != EmptyDisk::IsNotNew);
-    // Also with an epoch beside it: that may be all that is left of a history. Only a snapshot shows that it is empty.
+    // With an epoch beside it, the history is known to be empty.
     let is_newcomer = is_empty
+        && judged.current == 0
         && settings.empty_disk == EmptyDisk::MayBeNew
         && (settings.view.is_voter(settings.me) || settings.reconfig.is_some());
     let mut member = Box::new(Member::new(settings, &judged, last, recent, may_vote, seed, turn.now));

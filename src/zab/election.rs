@@ -497,7 +497,8 @@ impl Election {
     /// Source: FastLeaderElection.checkLeader.
     fn is_leader_of(&self, votes: &BTreeMap<ServerId, Ballot>, vote: &Vote) -> bool {
         if vote.leader == self.me {
-            vote.election_epoch == self.round
+            // They may follow this server's last life, whose disk was whole.
+            vote.election_epoch == self.round && !self.is_data_less()
         } else {
             votes.get(&vote.leader).is_some_and(|ballot| ballot.state == PeerState::Leading)
         }

@@ -308,12 +308,11 @@ def an_epoch_alone_is_no_history() -> None:
         for file in hosts[2].disk.glob("*/ringkeeper/*"):
             if not file.name.endswith("Epoch"):
                 file.unlink()
-        hosts[2].launch()
         hosts[3].launch()
-        wait_for("it has no vote", lambda: "no history to vote with" in hosts[3].words, 30)
-        hosts[2].kill()
-        hosts[2].launch()
-        wait_for("nor after a restart", lambda: "no history to vote with" in hosts[2].words, 30)
+        for _ in range(2):
+            hosts[2].kill()
+            hosts[2].launch()
+            wait_for("it has no vote", lambda: re.search("RK2004.*looking for a leader", hosts[2].words, re.S), 30)
         hosts.up()
         hosts.have({"kept"})
 

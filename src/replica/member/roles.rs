@@ -80,6 +80,8 @@ impl Member {
     pub fn look_when_at_rest(&mut self, turn: &mut Turn<'_>) {
         let core = &mut turn.core;
         let at_rest = core.journal.is_idle() && self.epochs.are_written() && core.files_first == 0 && !core.failed;
+        // Even an empty history gets a batch first: an epoch without one is damage to the next start.
+        let at_rest = at_rest && (core.has_landed || core.is_damaged());
         if !matches!(self.role, Role::Resting) || !at_rest || turn.now.mono < self.rests_until {
             return;
         }

@@ -2,7 +2,6 @@
 //! its disks.
 
 use super::machine::Machine;
-use super::member::Member;
 use super::world::{Cluster, Happening};
 
 impl<M: Machine> Cluster<M> {
@@ -86,11 +85,8 @@ impl<M: Machine> Cluster<M> {
 
     /// Members whose disks were lost, or may have been, as a set of bits. They cannot vote until they have caught up.
     pub(super) fn without_history(&self) -> u64 {
-        let is_new = |it: &Member<M>| {
-            let has_nothing = it.durable == 0 && it.disk.snapshot_zxids().is_empty();
-            self.plan.doubts_empty_disks && (has_nothing || it.epochs.current.is_none_or(|epoch| epoch == 0))
-        };
-        let without = self.members.iter().filter(|member| member.lost || is_new(member));
+        let is_new = |epoch: Option<i64>| self.plan.doubts_empty_disks && epoch.is_none_or(|epoch| epoch == 0);
+        let without = self.members.iter().filter(|member| member.lost || is_new(member.epochs.current));
         without.fold(0, |all, member| all | 1 << member.id)
     }
 
