@@ -104,7 +104,7 @@ fn superfluous(dirs: &DataDirs, keep: usize) -> Result<Vec<PathBuf>, String> {
     let mut whole: Vec<Zxid> = Vec::new();
     // A start has passed over those that are newer than the one it has loaded.
     for zxid in inventory.snapshots.iter().rev().filter(|zxid| Some(**zxid) <= rebuilt.snapshot) {
-        if whole.len() < keep && is_whole(&dirs.snapshot_path(*zxid))? {
+        if whole.len() < keep && is_whole(&dirs.snapshot_path(*zxid), *zxid)? {
             whole.push(*zxid);
         }
     }
@@ -116,8 +116,8 @@ fn superfluous(dirs: &DataDirs, keep: usize) -> Result<Vec<PathBuf>, String> {
     Ok(snapshots.chain(segments.map(|segment| dirs.segment_path(segment.id))).collect())
 }
 
-fn is_whole(file: &Path) -> Result<bool, String> {
-    match snapshot::check(BufReader::new(File::open(file).map_err(at(file))?)) {
+fn is_whole(file: &Path, zxid: Zxid) -> Result<bool, String> {
+    match snapshot::check_named(BufReader::new(File::open(file).map_err(at(file))?), zxid) {
         Ok(()) => Ok(true),
         Err(snapshot::SnapshotError::Bad { .. }) => Ok(false),
         Err(error) => Err(at(file)(error)),

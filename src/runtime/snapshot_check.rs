@@ -32,7 +32,8 @@ pub fn start(dirs: DataDirs, executor: Arc<Wake>) -> io::Result<Helper<Zxid, Dis
         let _ = rustix::process::setpriority_process(None, NICE);
         for zxid in wanted {
             let read = open(&dirs.snapshot_path(zxid)).map_err(SnapshotError::Io);
-            let outcome = match read.and_then(|file| snapshot::check(Unhurried { file, since: Instant::now() })) {
+            let check = |file| snapshot::check_named(Unhurried { file, since: Instant::now() }, zxid);
+            let outcome = match read.and_then(check) {
                 Ok(()) => Ok(true),
                 Err(SnapshotError::Bad { offset, what }) => {
                     tracing::error!(code = "RK2103", %zxid, offset, what, "a snapshot on disk is bad");

@@ -15,7 +15,7 @@ use super::rng::Rng;
 use crate::base::Zxid;
 use crate::journal::{Batch, SegmentId, packed};
 use crate::replica::BootMedia;
-use crate::snapshot::{SnapshotHead, check, read_head};
+use crate::snapshot::{SnapshotHead, check_named, read_head};
 
 pub const SECTOR_BYTES: usize = 512;
 
@@ -150,7 +150,7 @@ impl Disk {
 
     /// Whether this snapshot is undamaged when it is read again.
     pub fn is_whole(&self, zxid: Zxid) -> bool {
-        self.snapshots.get(&zxid.0).is_some_and(|bytes| check(&bytes[..]).is_ok())
+        self.snapshots.get(&zxid.0).is_some_and(|bytes| check_named(&bytes[..], zxid).is_ok())
     }
 
     /// The replica writes a batch. Errors: the replica breaks a promise.

@@ -22,6 +22,7 @@ pub mod stream;
 mod stream_read;
 mod write;
 
+pub(crate) use read::check_named;
 pub use read::{Loaded, SnapshotError, check, load, read_head};
 pub use stream::{Frozen, StreamChunks};
 pub use stream_read::StreamReader;

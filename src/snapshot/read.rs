@@ -73,10 +73,22 @@ pub fn load(source: impl Read, rules: TreeRules, more: usize) -> Result<Loaded, 
 ///
 /// Errors: [`SnapshotError`].
 pub fn check(source: impl Read) -> Result<(), SnapshotError> {
+    checked_head(source).map(drop)
+}
+
+/// As [`check`], for the file that is named after `zxid`. A copy of another snapshot is whole, but no start would load it.
+pub(crate) fn check_named(source: impl Read, zxid: Zxid) -> Result<(), SnapshotError> {
+    match checked_head(source)?.zxid {
+        own if own == zxid => Ok(()),
+        other => Err(SnapshotError::Bad { offset: 0, what: format!("it is the snapshot of {other}") }),
+    }
+}
+
+fn checked_head(source: impl Read) -> Result<SnapshotHead, SnapshotError> {
     let mut digest = Digest(0);
     let Whole { head, offset, .. } = read_whole(source, &mut digest)?;
     match digest.0 == head.digest {
-        true => Ok(()),
+        true => Ok(head),
         false => Err(SnapshotError::Bad { offset, what: "its digest is not that of its znodes".into() }),
     }
 }

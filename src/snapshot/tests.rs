@@ -151,3 +151,10 @@ fn the_first_format_is_still_read() {
     old[68] ^= 1;
     assert!(load(&old[..], rules(), 0).is_err());
 }
+
+#[test]
+fn a_snapshot_under_the_name_of_another_is_not_whole() {
+    let file = write(&mut Tree::new(rules()));
+    assert!(check_named(&file[..], Zxid(40)).is_ok());
+    assert!(matches!(check_named(&file[..], Zxid(41)), Err(SnapshotError::Bad { .. })));
+}
