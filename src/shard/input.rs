@@ -270,6 +270,10 @@ impl Shard {
             return self.fault(conn, "frame shorter than a request header", false, now, out);
         };
         let op = OpCode::from_i32(header.op);
+        // ZooKeeper does not count a login as a sign of life. But a client that has an answer believes in its session.
+        if matches!(op, Some(OpCode::Auth | OpCode::Sasl)) && c.signs.is_some() && self.settings.admits(&c.ids) {
+            self.heard.note(c, now.mono);
+        }
         match op {
             Some(OpCode::Auth) => return self.on_auth(conn, header.xid, record, now, out),
             Some(OpCode::Sasl) => return self.on_sasl(conn, header.xid, record, now, out),

@@ -106,3 +106,18 @@ fn clients_that_are_turned_away_are_counted_for_one_line() {
         rig.mail().into_iter().filter_map(|mail| if let ToReplica::TurnedAway(n) = mail { Some(n) } else { None });
     assert_eq!(counts.collect::<Vec<_>>(), [7]);
 }
+
+#[test]
+fn a_login_that_is_answered_is_a_sign_of_life() {
+    let mut rig = member();
+    let conn = rig.connect();
+    for _ in 0..5 {
+        rig.pass_ms(3_000);
+        renew(&mut rig);
+        rig.send(conn, &auth("digest", "user:pass"));
+        assert!(!rig.output(conn).is_empty());
+        rig.tick();
+        let is_heard = |mail: &ToReplica| matches!(mail, ToReplica::Heard { sessions, .. } if sessions.len() == 1);
+        assert!(rig.mail().iter().any(is_heard));
+    }
+}
