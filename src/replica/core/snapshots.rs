@@ -235,7 +235,8 @@ impl Core {
             || self.snapshots.records_since > self.snapshots.records_due
             || self.snapshots.bytes_due.is_some_and(|bytes| written - self.snapshots.bytes_before > bytes);
         // One that comes due while the last is still being written follows it: what a start has to replay stays short.
-        if !due || self.snapshots.open.is_some() || self.failed || !self.past.is_same() {
+        // The empty tree of a damaged server is no history, and must not take the place of its files.
+        if !due || self.snapshots.open.is_some() || self.failed || !self.past.is_same() || self.is_damaged() {
             return;
         }
         self.snapshots.is_asked_for = false;

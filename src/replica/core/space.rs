@@ -299,9 +299,14 @@ impl Core {
         let Some(measured) = space.room.filter(|_| !self.failed) else { return };
         let room = space.within_quotas(measured);
         let history_bytes = space.lack.history.map_or(0, |(_, bytes)| bytes);
-        let levels = room.levels(self.settings.segment_bytes, snapshot_bytes.max(history_bytes));
+        let mut levels = room.levels(self.settings.segment_bytes, snapshot_bytes.max(history_bytes));
         self.journal.supply.bytes_max = Some(room.segment_bytes(self.settings.segment_bytes));
         let segment_bytes = self.journal.next_segment_bytes();
+        // A journal that is held back for a snapshot would wait for good, unless somebody makes room.
+        let is_down_to_reserve = measured.is_down_to_reserve(segment_bytes, snapshot_bytes);
+        if is_down_to_reserve {
+            levels[JOURNAL] = Level::Short;
+        }
         let has_failed = space.quotas.iter().any(|quota| quota.failed.is_some());
         if !has_failed {
             space.note_levels(levels, &room, now.mono);
@@ -336,8 +341,7 @@ impl Core {
             Past::Reading | Past::Apart | Past::Writing(_) => !self.journal.supply.is_awaited,
             Past::Named(_) => false,
         };
-        space.reserves =
-            is_needed && !is_complete && !is_in_vain && measured.is_down_to_reserve(segment_bytes, snapshot_bytes);
+        space.reserves = is_needed && !is_complete && !is_in_vain && is_down_to_reserve;
         let supply = &mut self.journal.supply;
         supply.is_paused = space.quotas[JOURNAL].failed.is_some() || space.reserves;
         let waits = supply.is_awaited && (supply.is_paused || space.lack.segment);
