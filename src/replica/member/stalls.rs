@@ -74,7 +74,9 @@ impl Member {
         let Role::Leading(leader) = &mut self.role else { return };
         let (stalls, me) = (&mut self.stalls, self.settings.me);
         let is_needed = !self.settings.view.has_quorum_of(|id| id != me);
-        if !leader.is_established() && !is_needed && stalls.files_ms > STALL_MS << stalls.terms.min(16) {
+        // It has to know before `initLimit` ends the term, or the others would elect it again and again.
+        let patience_ms = STALL_MS.min(self.settings.init_ms() * 2 / 3) << stalls.terms.min(16);
+        if !leader.is_established() && !is_needed && stalls.files_ms > patience_ms {
             stalls.terms += 1;
             let dialled_ms = u64::from(TRIES_MAX) * self.settings.timeouts.leader_connect_delay_ms;
             self.rests_until = turn.now.mono.plus_ms(dialled_ms.min(self.settings.dial_ms()) + STAND_BACK_MS);
