@@ -49,6 +49,22 @@ fn replay() {
 }
 
 #[test]
+fn rare_nights_keep_every_promise() {
+    let nights = [
+        (401_724, "a journal waits at the reserve of a disk that has room beside it"),
+        (402_542, "a client sends nothing but a login"),
+        (406_009, "a snapshot lies under the name of a later one"),
+        (412_139, "the disk of a successor is slower than a short initLimit"),
+        (412_595, "a snapshot comes due on a damaged member"),
+    ];
+    for (seed, what) in nights {
+        if let Err(violation) = run(seed, None) {
+            panic!("{what}:\n{violation}");
+        }
+    }
+}
+
+#[test]
 fn the_same_seed_is_the_same_night() {
     seeds::are_repeatable(run);
 }

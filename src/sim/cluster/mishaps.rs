@@ -22,8 +22,10 @@ pub struct Mishaps {
     backup: Option<Box<(Disk, EpochFiles)>>,
     /// What the replica has last wanted noted. The files lag behind.
     note: Option<Note>,
-    /// The epochs before a mishap that no start has seen yet.
-    pub unseen: Option<(Option<i64>, Option<i64>)>,
+    /// The accepted and the current epoch that it has last acted on. A write that ends with its life promises nothing.
+    epochs: (i64, i64),
+    /// Those before a mishap that no start has seen yet.
+    pub unseen: Option<(i64, i64)>,
     /// The last start has found damage, and no leader has mended it.
     pub is_damaged: bool,
     pub is_foreign: bool,
@@ -45,6 +47,7 @@ impl<M: Machine> Cluster<M> {
         let this = &mut self.members[member];
         let Some(server) = &this.server else { return Ok(()) };
         let (note, identity) = server.machine.ledger();
+        this.mishaps.epochs = server.machine.epochs();
         this.mishaps.note = note.or(this.mishaps.note);
         if !is_due {
             return Ok(());
@@ -80,8 +83,11 @@ impl<M: Machine> Cluster<M> {
         let (this, dice) = (&mut self.members[member], &mut self.disk_dice);
         let Some(note) = this.mishaps.note else { return false };
         // What was written in the last moment before a crash is in no note, and nothing can show its loss.
+        if this.epochs.vouched > this.mishaps.epochs.1 {
+            return false;
+        }
         this.epochs.notes = [Some(note).filter(|_| has_notes); 2];
-        let before = (this.epochs.accepted, this.epochs.in_force());
+        let before = this.mishaps.epochs;
         let (old_disk, old) = this.mishaps.backup.as_deref().cloned().unwrap_or_default();
         let how = *dice.pick(&[Mishap::Emptied, Mishap::Cut, Mishap::Missing, Mishap::Older]);
         let spoil = |epoch: Option<i64>, old| match how {
@@ -132,10 +138,10 @@ impl<M: Machine> Cluster<M> {
         this.lost = false;
         // Every start would take the same from the history.
         this.epochs.accepted.get_or_insert(epochs.0);
-        match (Some(epochs.0) < accepted, Some(epochs.1) < current) {
+        match (epochs.0 < accepted, epochs.1 < current) {
             (false, false) => Ok(()),
             _ => Err(format!(
-                "member {member} votes with the epochs {epochs:?}, it had {accepted:?}, {current:?} (invariant 35)"
+                "member {member} votes with the epochs {epochs:?}, it had {accepted}, {current} (invariant 35)"
             )),
         }
     }
