@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use ringkeeper::config::{Config, Request, Role};
 use ringkeeper::convert::Holdings;
+use ringkeeper::runtime::check_directories;
 use ringkeeper::storage::layout::is_same_directory;
 
 use super::check;
@@ -118,6 +119,9 @@ fn differences(config: &Config, zoo_cfg: &Path, args: &AdoptArgs) -> Vec<String>
 fn obstacles(config: &Config, zoo_cfg: &Path, args: &AdoptArgs) -> Vec<String> {
     let (report, _) = check::report(config, &check::affinity_mask().unwrap_or_default());
     let faults = report.lines().filter_map(|line| line.strip_prefix("# error: ").or(line.strip_prefix("# refused: ")));
+    // No server is going to start on Apache's directories.
+    let beside_the_point = check_directories(config).err();
+    let faults = faults.filter(|fault| Some(*fault) != beside_the_point.as_deref());
     let mut found: Vec<String> = faults.map(str::to_owned).collect();
     let (data, log) = (&config.journal.data_dir, &config.journal.data_log_dir);
     match Holdings::of(data, log) {

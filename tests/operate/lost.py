@@ -171,6 +171,9 @@ def disagreement():
                     client.create(f"/of{member.sid}")
                 server.kill()
                 shutil.copytree(server.directory / "data/ringkeeper", member.data / "ringkeeper")
+        command("recover", cluster[1].cfg, summary(cluster[2]), "--lost", "3,4,5", fails="different ensembles")
+        for member in cluster[1], cluster[2]:  # Data of 0.1 has no identity.
+            (member.data / "ringkeeper/identity").unlink()
         command("recover", cluster[1].cfg, summary(cluster[2]), "--lost", "3,4,5", fails="servers 1 and 2 disagree")
 
 
