@@ -174,8 +174,10 @@ impl std::ops::AddAssign for Summary {
 
 /// Lives through an ensemble's night of `seed`. A violation is lived through again with a trace, which it returns.
 pub fn run(seed: u64, sabotage: Option<Sabotage>) -> Result<Summary, Box<Violation>> {
+    // Few nights fill their disks.
+    let draw = if sabotage == Some(Sabotage::NeverPurges) { Plan::draw_cramped } else { Plan::draw };
     live_through(Options { seed, sabotage, trace: false }, |options| {
-        Cluster::<Replica>::new(options, Plan::draw).run("cluster_simulation")
+        Cluster::<Replica>::new(options, draw).run("cluster_simulation")
     })
 }
 

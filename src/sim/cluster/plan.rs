@@ -14,6 +14,8 @@ use crate::shard;
 use crate::sim::capacity::Capacity;
 use crate::zab::{ElectionSettings, Member, MemberAddress, View};
 
+const DISK_BYTES_MIN: u64 = 1 << 20;
+
 #[derive(Clone, Debug)]
 pub struct Plan {
     /// Whether each member votes, by index.
@@ -151,8 +153,13 @@ impl Plan {
         // ZooKeeper's usual limits are far longer than the times in which a member of ours acts by itself.
         let usual = Plan { tick_ms: 2_000, init_limit: 10, sync_limit: 5, ends_sick: true, ..plan.clone() };
         let plan = if dice.chance(80) { usual } else { plan };
-        let disk_bytes = dice.chance(150).then(|| dice.between(1 << 20, 3 << 20));
+        let disk_bytes = dice.chance(150).then(|| dice.between(DISK_BYTES_MIN, 3 * DISK_BYTES_MIN));
         Plan { disk_bytes, filled_disks: dice.chance(150), ..plan }
+    }
+
+    /// A night with the smallest disks that [`Plan::draw`] gives.
+    pub(super) fn draw_cramped(dice: &mut Rng) -> Plan {
+        Plan { disk_bytes: Some(DISK_BYTES_MIN), ..Plan::draw(dice) }
     }
 
     /// A night with short ticks and large disks.
