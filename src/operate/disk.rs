@@ -125,7 +125,7 @@ impl Disk {
     fn read_ours(&self, mut epochs: Epochs) -> Result<Contents, BootError> {
         let dirs = self.dirs();
         let notes = dirs.notes().map_err(BootError::io)?;
-        let inventory = Inventory::take(&dirs)?;
+        let (noted, inventory) = (Note::of_all(&notes), Inventory::take(&dirs)?);
         let read =
             |media: &dyn BootMedia| rebuild(media, &Inventory::take(media)?, convert::tree_rules(), None, 1, |_, _| {});
         let (rebuilt, damage) = match rebuild(&dirs, &inventory, convert::tree_rules(), None, 1, |_, _| {}) {
@@ -144,15 +144,15 @@ impl Disk {
                     proven => proven.map(|()| None)?,
                 };
                 // A standalone server has no epochs.
-                let is_member = epochs.accepted.is_some() || Note::of_all(&notes).accepted > 0;
-                let epochs = || prove_epochs(&epochs, &Note::of_all(&notes), inventory.epoch, rebuilt.state.zxid).err();
+                let is_member = epochs.accepted.is_some() || noted.accepted > 0;
+                let epochs = || prove_epochs(&epochs, &noted, inventory.epoch, rebuilt.state.zxid).err();
                 let lack = lack.or_else(|| epochs().filter(|_| is_member && !self.is_locked()));
                 (rebuilt, lack)
             }
             Err(error) => return Err(error),
         };
         epochs.current = epochs.current.max(Some(inventory.epoch).filter(|epoch| *epoch > 0));
-        epochs.accepted = epochs.accepted.max(Some(Note::of_all(&notes).accepted).filter(|epoch| *epoch > 0));
+        epochs.accepted = epochs.accepted.max(Some(noted.accepted).filter(|epoch| *epoch > 0));
         let torn = rebuilt.position.torn.map(|(segment, offset)| {
             format!("{} ends in an unfinished write at offset {offset}, left out", segment.file_name())
         });

@@ -53,17 +53,9 @@ impl Label {
 impl DataDirs {
     /// Either folder's label speaks for both. Errors: they are of two ensembles, or cannot be read.
     pub(crate) fn label(&self) -> Result<Option<Label>, String> {
-        let mut labels = Vec::new();
-        for path in self.folders().map(|folder| folder.join(FILE)) {
-            match fs::read(&path).map(|text| Label::parse(&String::from_utf8_lossy(&text))) {
-                Ok(Some(label)) => labels.push(label),
-                Ok(None) => {
-                    tracing::warn!(code = "RK2109", file = %path.display(), "a file is damaged, and is left out")
-                }
-                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-                Err(error) => return Err(format!("{}: {}", path.display(), plain_words(&error))),
-            }
-        }
+        let labels = self
+            .read_each(FILE, Label::parse)
+            .map_err(|(path, error)| format!("{}: {}", path.display(), plain_words(&error)))?;
         if let [Some(one), Some(other)] = labels.iter().map(Label::agreed).collect::<Vec<_>>()[..]
             && one != other
         {

@@ -29,20 +29,30 @@ impl DataDirs {
         [self.snapshot_folder()].into_iter().chain(journal)
     }
 
-    /// A damaged note proves nothing, and the data does not need it.
-    pub(crate) fn notes(&self) -> io::Result<Vec<Note>> {
-        let mut notes = Vec::new();
-        for path in self.folders().map(|folder| folder.join(NOTE)) {
+    /// The file `name` of each folder, where it is there and whole. Errors: with the file that cannot be read.
+    pub(super) fn read_each<T>(
+        &self,
+        name: &str,
+        parse: fn(&str) -> Option<T>,
+    ) -> Result<Vec<T>, (PathBuf, io::Error)> {
+        let mut found = Vec::new();
+        for path in self.folders().map(|folder| folder.join(name)) {
             match fs::read(&path).map(|text| parse(&String::from_utf8_lossy(&text))) {
-                Ok(Some(note)) => notes.push(note),
+                Ok(Some(value)) => found.push(value),
                 Ok(None) => {
                     tracing::warn!(code = "RK2109", file = %path.display(), "a file is damaged, and is left out")
                 }
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-                Err(error) => return Err(io::Error::new(error.kind(), format!("{}: {error}", path.display()))),
+                Err(error) => return Err((path, error)),
             }
         }
-        Ok(notes)
+        Ok(found)
+    }
+
+    /// A damaged note proves nothing, and the data does not need it.
+    pub(crate) fn notes(&self) -> io::Result<Vec<Note>> {
+        self.read_each(NOTE, parse)
+            .map_err(|(path, error)| io::Error::new(error.kind(), format!("{}: {error}", path.display())))
     }
 
     /// Where the journal was, by the note beside the snapshots.
