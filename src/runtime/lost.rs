@@ -115,9 +115,8 @@ impl Watch {
                 let is_last = is_ending.recv_timeout(INTERVAL) != Err(RecvTimeoutError::Timeout);
                 if let Some((folder, what)) = self.loss() {
                     let why = format!("{what} under the running server, so its writes would not be found again");
-                    // If the server has halted for another reason, this is the cause.
                     tracing::error!(code = "RK2012", "{why}");
-                    stop.halt(format!("{why}. Put the files back, or restore a backup [RK2012]"));
+                    stop.halt_for_cause(format!("{why}. Put the files back, or restore a backup [RK2012]"));
                     return leave_mark(folder, &why);
                 } else if is_last {
                     return;

@@ -278,7 +278,8 @@ pub(super) fn serve_packing<S: ShardMachine, R: ReplicaMachine>(
         let _ = thread.join();
     }
     watching.finish();
-    ended.and_then(|()| stop.why().map_or(Ok(()), |why| Err(ServeError::Halted(why))))
+    // The last look may have found the cause of a halt.
+    stop.why().map_or(ended, |why| Err(ServeError::Halted(why)))
 }
 
 /// Takes the data directories. A first start waits for room to make them; `None` when a signal came first.

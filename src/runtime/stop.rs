@@ -85,6 +85,12 @@ impl Stop {
         self.bell.ring();
     }
 
+    /// As [`Stop::halt`], for a reason that explains all others: it is the one reported.
+    pub(super) fn halt_for_cause(&self, why: String) {
+        *self.why.lock().unwrap_or_else(PoisonError::into_inner) = Some(why.clone());
+        self.halt(why);
+    }
+
     pub fn why(&self) -> Option<String> {
         self.why.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
