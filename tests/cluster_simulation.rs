@@ -53,9 +53,12 @@ fn rare_nights_keep_every_promise() {
     let nights = [
         (401_724, "a journal waits at the reserve of a disk that has room beside it"),
         (402_542, "a client sends nothing but a login"),
+        (405_319, "a candidate sends and hears nothing"),
         (406_009, "a snapshot lies under the name of a later one"),
         (412_139, "the disk of a successor is slower than a short initLimit"),
         (412_595, "a snapshot comes due on a damaged member"),
+        (414_365, "a leader's disk hangs while an observer is promoted"),
+        (415_082, "a leader goes deaf before UPTODATE"),
     ];
     for (seed, what) in nights {
         if let Err(violation) = run(seed, None) {

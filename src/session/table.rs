@@ -112,6 +112,11 @@ impl SessionTable {
         self.sessions.get(&id).map(|session| session.live_timeout_ms)
     }
 
+    /// The longer one of that, and of what another member has told since.
+    pub(crate) fn longest_timeout_ms(&self, id: SessionId) -> Option<i32> {
+        self.sessions.get(&id).map(|session| session.live_timeout_ms.max(session.told_timeout_ms))
+    }
+
     pub fn contains(&self, id: SessionId) -> bool {
         self.sessions.contains_key(&id)
     }

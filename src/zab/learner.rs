@@ -221,6 +221,10 @@ impl Learner {
         self.stage == Stage::Settling
     }
 
+    pub(crate) fn awaits_up_to_date(&self) -> bool {
+        self.stage == Stage::Ready
+    }
+
     fn enter(&mut self, stage: Stage, now: Instant) {
         self.stage = stage;
         self.stage_since = now;

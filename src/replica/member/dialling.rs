@@ -36,6 +36,13 @@ pub struct Vigil {
     next: Instant,
 }
 
+impl Vigil {
+    /// Whether the leader has had time for a question, and has not answered it.
+    pub fn is_unanswered(&self) -> bool {
+        self.unanswered > 1
+    }
+}
+
 /// Attempts to connect to one server.
 #[derive(Debug)]
 pub struct Dialling {
@@ -190,12 +197,14 @@ impl Member {
         // kernel takes a call all the same.
         let is_mixed = self.leases.has_met_foreigner && !following.learner.is_dialling();
         let patience_ms = if is_mixed { self.settings.sync_ms() } else { ASK_EVERY_MS };
-        if following.is_live() || following.learner.silent_ms(now) < patience_ms {
+        // A leader that hears nothing still pings those who wait for UPTODATE.
+        let is_pinged = !is_mixed && following.learner.awaits_up_to_date();
+        if following.is_live() || following.learner.silent_ms(now) < patience_ms && !is_pinged {
             following.vigil.unanswered = 0;
         } else if now < following.vigil.next {
         } else if following.vigil.unanswered + 1 >= QUESTIONS + self.masters.vain {
             if following.leader() == self.voting.election.vote().leader {
-                self.voting.election.miss_leader();
+                self.miss_leader(now);
             }
             self.leave_role("the leader does not answer", turn);
         } else {
@@ -203,6 +212,13 @@ impl Member {
             let (to, question) = (following.leader(), self.voting.election.question());
             self.notify(to, question, now);
         }
+    }
+
+    /// The leader is left because it is silent. It has the best vote, and would be elected again if it can send and not hear.
+    pub fn miss_leader(&mut self, now: Instant) {
+        let (leader, mesh) = (self.voting.election.vote().leader, &mut self.voting.mesh);
+        self.steps.hear(|out| mesh.dial_anew(leader, now, &mut self.links.ids, out));
+        self.voting.election.miss_leader();
     }
 
     /// A server says on its election port which role it has.

@@ -168,7 +168,7 @@ impl Member {
             LearnerEffect::Synced => self.on_synced(turn),
             LearnerEffect::Leave { why, is_silent } => {
                 if is_silent {
-                    self.voting.election.miss_leader();
+                    self.miss_leader(turn.now.mono);
                 }
                 self.leave_role(&why, turn);
             }

@@ -69,7 +69,8 @@ impl Member {
         self.spare_the_others(turn);
     }
 
-    /// Followers commit without their leader's disk. But they cannot begin an epoch without it, nor catch up from it.
+    /// Followers commit without their leader's disk. But they cannot begin an epoch without it, nor catch up from it, and a
+    /// new list of servers may need it.
     fn spare_the_others(&mut self, turn: &mut Turn<'_>) {
         let Role::Leading(leader) = &mut self.role else { return };
         let (stalls, me) = (&mut self.stalls, self.settings.me);
@@ -81,6 +82,9 @@ impl Member {
             let dialled_ms = u64::from(TRIES_MAX) * self.settings.timeouts.leader_connect_delay_ms;
             self.rests_until = turn.now.mono.plus_ms(dialled_ms.min(self.settings.dial_ms()) + STAND_BACK_MS);
             return self.leave_role("this server's disk does not take the new epoch", turn);
+        }
+        if stalls.stands_still() && leader.holds_up_next_view() {
+            return self.leave_role("this server's disk does not take the new list of servers", turn);
         }
         let is_urgent = !leader.is_established() || stalls.stands_still();
         if is_urgent && stalls.reading_ms.is_some_and(|ms| ms > STALL_MS) {

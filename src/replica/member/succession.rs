@@ -72,7 +72,7 @@ impl Member {
                 Owner::Learner(link) => servers.get(&link).copied().unwrap_or(ServerId(-1)),
                 Owner::Member(server) => server,
             };
-            Some(Home { session, server, timeout_ms: core.sessions.live_timeout_ms(session)? })
+            Some(Home { session, server, timeout_ms: core.sessions.longest_timeout_ms(session)? })
         };
         let homes: Vec<Home> = core.sessions.iter().filter_map(home).collect();
         for part in homes.chunks(self.settings.field_bytes_max / Home::BYTES) {
@@ -83,8 +83,11 @@ impl Member {
     /// Takes over what the leader knows of these sessions.
     pub fn inherit(&mut self, homes: &[Home], core: &mut Core) {
         for &Home { session, server, timeout_ms } in homes {
-            let lives = core.sessions.touch(session, core.hearing.now(), timeout_ms);
-            if lives && (server != self.settings.me || core.sessions.owner(session).is_none()) {
+            let is_here = server == self.settings.me && core.sessions.owner(session).is_some();
+            // What a connection of this server has negotiated, the leader may not have heard yet.
+            let own_ms = core.sessions.live_timeout_ms(session).filter(|_| is_here);
+            let lives = core.sessions.touch(session, core.hearing.now(), timeout_ms.max(own_ms.unwrap_or(0)));
+            if lives && !is_here {
                 core.give_session(session, Owner::Member(server));
             }
         }

@@ -175,6 +175,9 @@ impl Member {
             Role::Following(following)
                 if (has_better || following.is_return) && following.leader() == voter && following.epoch() < 0 =>
             {
+                if following.learner.is_dialling() && following.vigil.is_unanswered() {
+                    self.miss_leader(turn.now.mono);
+                }
                 self.leave_role("the elected server looks for a leader itself", turn);
             }
             _ => {}

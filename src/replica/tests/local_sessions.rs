@@ -195,6 +195,20 @@ fn an_upgrade_keeps_both_timeouts() {
 }
 
 #[test]
+fn a_hand_over_keeps_the_timeout_of_an_upgraded_session() {
+    let mut members = Members::serving(locals);
+    let first = members.client(FOLLOWER, 1, 400);
+    let again = members.connect(FOLLOWER, 2, first.1, 1500);
+    members.submit(FOLLOWER, (again, first.1), 1, OpCode::Create, create("/e", 1));
+    members.run(300);
+    members.hand_over();
+    members.run(300);
+    members.alive[FOLLOWER].clear();
+    members.run(1000);
+    assert_eq!(global(&members), [first.1]);
+}
+
+#[test]
 fn where_upgrading_is_off_an_ephemeral_is_refused_in_its_place_in_line() {
     for at in [FOLLOWER, LEADER] {
         let mut members = Members::serving(locals_that_stay);

@@ -131,6 +131,10 @@ impl Members {
         }
     }
 
+    pub fn hand_over(&mut self) {
+        self.turn(LEADER, |replica, now, out| _ = replica.hand_over(None, now, out).unwrap());
+    }
+
     /// Everything under way arrives; no time passes.
     pub fn settle(&mut self) {
         while self.step() {}

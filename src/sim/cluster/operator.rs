@@ -5,6 +5,7 @@ use super::super::client::Op;
 use super::super::crowd::State;
 use super::super::model::CONFIG;
 use super::Sabotage;
+use super::electorate::Electorate;
 use super::machine::Machine;
 use super::peers::{ELECTION_PORT, MOVED_QUORUM_PORT, QUORUM_PORT, host};
 use super::world::{Cluster, Happening, News};
@@ -77,23 +78,32 @@ impl<M: Machine> Cluster<M> {
         }
         let (mut joining, mut leaving, mut members) = (String::new(), String::new(), None);
         let somebody = self.dice.index(count);
+        let mut voters = self.history.lists_in(self.history.committed()).next().map_or(0, |(_, list)| list.voters());
         match self.dice.below(3) {
-            0 => joining = self.any_line(somebody),
-            1 => leaving = (somebody + 1).to_string(),
+            0 => joining = self.any_line(somebody, &mut voters),
+            1 => (leaving, voters) = ((somebody + 1).to_string(), voters & !(1 << somebody)),
             _ => {
                 let listed: Vec<usize> = (0..count).filter(|_| self.dice.chance(650)).collect();
-                let lines = listed.into_iter().map(|member| self.any_line(member));
+                voters = 0;
+                let lines = listed.into_iter().map(|member| self.any_line(member, &mut voters));
                 members = Some(lines.collect::<Vec<_>>().join(","));
             }
+        }
+        // The leader may not have noticed the loss of a disk yet. With such a list logged, the ensemble would rightly refuse.
+        let without = self.without_history() & voters;
+        if without != 0 && !Electorate::from(voters).can_spare(without) {
+            return;
         }
         let known = self.history.commits.model.node(CONFIG).map_or(0, |node| node.mzxid);
         let version = if known > 0 && self.dice.chance(300) { known } else { -1 };
         self.ask(client, vec![Op::Reconfig { joining, leaving, members, version }]);
     }
 
-    fn any_line(&mut self, member: usize) -> String {
+    /// Notes in `voters` whether the line gives the member a vote.
+    fn any_line(&mut self, member: usize, voters: &mut u64) -> String {
         let port = if self.dice.chance(150) { MOVED_QUORUM_PORT } else { QUORUM_PORT };
         let role = if self.dice.chance(200) { "observer" } else { "participant" };
+        *voters = *voters & !(1 << member) | u64::from(role == "participant") << member;
         format!("server.{}={}:{port}:{ELECTION_PORT}:{role};0.0.0.0:2181", member + 1, host(member))
     }
 

@@ -49,7 +49,7 @@ const NOTICE_US: u64 = 1_500_000;
 
 impl<M: Machine> Cluster<M> {
     pub(super) fn must_outlive(&mut self) -> Result<(), String> {
-        (self.calm.stopped, self.calm.idle) = (false, true);
+        (self.calm.stopped, self.calm.idle, self.calm.severed) = (false, true, None);
         (0..self.clients.len()).for_each(|client| self.plan_in(0, Happening::Act { client }));
         self.run_until(self.now + 300_000)?;
         let stirred = self.stir()?;

@@ -18,6 +18,17 @@ impl Leader {
         view.has_quorum_of(|id| id == self.me || self.followers().any(|link| link.server == id))
     }
 
+    /// Whether the next list of servers waits for this server's disk, and would not with another leader. Then the observers that it
+    /// makes voters would come as followers, and acknowledge it.
+    pub(crate) fn holds_up_next_view(&self) -> bool {
+        self.views.next.as_ref().is_some_and(|next| {
+            self.is_established()
+                && self.own_durable.0 < next.version
+                && self.views.has_quorum_of(|id| id != self.me)
+                && !next.has_quorum_of(|id| self.followers().any(|link| link.server == id))
+        })
+    }
+
     /// The followers that are in step and answer, with or without a vote.
     pub(super) fn followers(&self) -> impl Iterator<Item = &Link> {
         self.learners

@@ -60,13 +60,19 @@ impl Mesh {
                 }
                 Some(asked) if now.millis_since(asked) >= answer_ms => {
                     silence.redials += 1;
-                    peer.link = None;
-                    dead.push((*id, link));
+                    dead.push(*id);
                 }
                 _ => {}
             }
         }
-        for (id, link) in dead {
+        for id in dead {
+            self.dial_anew(id, now, ids, out);
+        }
+    }
+
+    /// Gives up the connection to a server. A new one proves both directions, so one that sends and hears nothing is heard no more.
+    pub(crate) fn dial_anew(&mut self, id: ServerId, now: Instant, ids: &mut LinkIds, out: &mut Vec<MeshEffect>) {
+        if let Some(link) = self.peers.get_mut(&id).and_then(|peer| peer.link.take()) {
             self.close(link, out);
             self.maybe_dial(id, now, ids, out);
         }
