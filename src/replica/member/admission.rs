@@ -120,7 +120,8 @@ impl Member {
                     connected.filter(|id| view.is_observer(*id) && self.settings.observer_master_port.is_some());
                 leader.learners().servers().map(|(_, id)| id).chain(elsewhere).chain([self.settings.me]).collect()
             }
-            _ => connected.chain(view.observers()).collect(),
+            // Also on a connection that stands: its other end may have lost power, and has forgotten this server.
+            _ => view.observers().collect(),
         };
         let absent: Vec<ServerId> = view.members.keys().copied().filter(|id| !here.contains(id)).collect();
         absent.into_iter().for_each(|id| self.notify(id, self.voting.election.word(&[]), now));

@@ -18,6 +18,8 @@ pub struct Standing {
     pub logged: i64,
     pub accepted: Option<i64>,
     pub current: Option<i64>,
+    /// What the file says. A snapshot may have a later epoch, which counts from the next start on at the latest.
+    pub current_file: Option<i64>,
     pub votes: bool,
     pub logs: bool,
 }
@@ -254,10 +256,11 @@ impl Desk {
                 }
                 // A member without a history names no zxid, and does not count.
                 if zxid >= 0 && epoch != Some(-1) {
-                    if epoch.map(i64::from) != learner.current {
+                    let claimed = epoch.map(i64::from);
+                    if claimed != learner.current && claimed != learner.current_file {
                         return Err(format!("it claims epoch {epoch:?} (invariant 24)"));
                     }
-                    if learner.current.is_none_or(|current| current < zxid >> 32) {
+                    if claimed.is_none_or(|current| current < zxid >> 32) {
                         return Err("no epoch of its own vouches for that history (invariant 24)".into());
                     }
                     if learner.votes {
@@ -332,6 +335,7 @@ mod tests {
             logged: durable,
             accepted: Some(1),
             current: Some(current),
+            current_file: Some(current),
             votes: true,
             logs: true,
         }

@@ -214,6 +214,7 @@ impl<M> Member<M> {
             logged: self.logged,
             accepted: self.epochs.accepted,
             current: self.epochs.in_force(),
+            current_file: self.epochs.current,
             votes: self.votes,
             logs: self.logs,
         }
