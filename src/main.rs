@@ -94,7 +94,7 @@ fn abort_at_panics() {
 }
 
 fn serve(request: Request) -> ExitCode {
-    let config = match Config::load(&request) {
+    let config = match Config::load_to_start(&request) {
         Ok(config) => config,
         Err(error) => return refuse(&error),
     };

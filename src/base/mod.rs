@@ -11,6 +11,9 @@ mod hash;
 mod ids;
 pub mod limits;
 pub mod path;
+// Public only for the binary.
+#[doc(hidden)]
+pub mod saved;
 mod stat;
 mod throttle;
 mod time;

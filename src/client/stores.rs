@@ -2,7 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
-use crate::tls::{self, Client, Kind, Store};
+use crate::base::saved;
+use crate::tls::{self, Client, Store};
 
 #[derive(Clone, Debug, clap::Args)]
 #[command(next_help_heading = "TLS")]
@@ -57,14 +58,12 @@ fn read_store(path: &Path, password_file: Option<&Path>) -> Result<Store, String
 
 /// The content of a store tells its format.
 pub fn open_store(path: &Path, password: &str) -> Result<Store, String> {
-    let bytes = read(path)?;
-    let kind = if String::from_utf8_lossy(&bytes).contains("-----BEGIN") { Kind::Pem } else { Kind::Pkcs12 };
-    tls::open(kind, &bytes, password).map_err(|why| format!("{} {why}", path.display()))
+    tls::open_any(&read(path)?, password).map_err(|why| format!("{} {why}", path.display()))
 }
 
 /// The text of a file without its last line end.
 pub fn read_password(path: &Path) -> Result<String, String> {
-    Ok(String::from_utf8_lossy(&read(path)?).trim_end_matches('\n').to_owned())
+    saved::value(&read(path)?).map_err(|fault| format!("{}: {fault}", path.display()))
 }
 
 fn read(path: &Path) -> Result<Vec<u8>, String> {

@@ -3,9 +3,11 @@
 use super::ensemble::MemberLines;
 use super::error::{ConfigError, ConfigErrorKind, ConfigNotice, NoticeLevel, Place};
 use super::http::HttpKeys;
-use super::keys::{Class, Key, Reading};
+use super::keys::{Class, Key, Origin, Reading};
 use super::login::LoginKeys;
 use super::{Config, value};
+
+const MEANT_WHEN_EMPTY: [&str; 2] = ["admin.serverAddress", "4lw.commands.whitelist"];
 
 /// A value and where it was written.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -69,6 +71,10 @@ pub struct Draft {
     pub dynamic_config_file: Option<Setting>,
     pub own_line: Option<Setting>,
     pub members: MemberLines,
+    /// The keys whose values were wrong.
+    pub failed: Vec<String>,
+    /// The line before has a secret.
+    pub follows_secret: bool,
 }
 
 impl Draft {
@@ -96,6 +102,8 @@ impl Draft {
             dynamic_config_file: None,
             own_line: None,
             members: MemberLines::default(),
+            failed: Vec::new(),
+            follows_secret: false,
         }
     }
 
@@ -178,6 +186,12 @@ impl Draft {
             Reading::Unless(word, set) => set(self, text != *word),
             Reading::Exactly(word, set) => set(self, text == *word),
             Reading::Text(set) => set(self, text),
+            // A template has left it so. What ZooKeeper's own parser reads has rules of its own.
+            Reading::Judged(_)
+                if text.is_empty() && key.origin != Origin::Native && !MEANT_WHEN_EMPTY.contains(&key.name) =>
+            {
+                self.notice(NoticeLevel::Info, &setting.place, format!("{} is empty, so it is not set", setting.key));
+            }
             Reading::Judged(judge) => return judge(self, setting),
         }
         Ok(())

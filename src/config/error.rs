@@ -21,6 +21,18 @@ pub enum Place {
     BuiltIn,
 }
 
+impl Place {
+    /// For sorting: the lines of a file in their order, and last what has no line.
+    #[doc(hidden)]
+    pub fn order(place: Option<&Place>) -> (bool, Option<(PathBuf, usize)>) {
+        match place {
+            Some(Place::Line { file, line }) => (false, Some((file.clone(), *line))),
+            Some(Place::Environment(_) | Place::CommandLine(_)) => (false, None),
+            _ => (true, None),
+        }
+    }
+}
+
 impl fmt::Display for Place {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

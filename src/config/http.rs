@@ -2,10 +2,11 @@
 
 use std::net::{Ipv4Addr, SocketAddr};
 
-use super::assemble::{Outside, listener};
+use super::assemble::{Outside, listener, place_of};
 use super::draft::{Draft, Setting};
 use super::ensemble::parse_port;
 use super::error::{ConfigError, Place};
+use super::judged;
 use crate::tls::{self, ClientAuth, Others};
 
 type Judged = Result<(), ConfigError>;
@@ -75,7 +76,7 @@ pub struct HttpKeys {
     pub admin_unified: bool,
     pub admin_forces_https: bool,
     pub admin_needs_certificate: bool,
-    prometheus: bool,
+    pub prometheus: bool,
     metrics_host: Option<Setting>,
     pub metrics_port: Option<u16>,
     pub metrics_tls_port: Option<u16>,
@@ -90,7 +91,7 @@ pub(super) fn admin_port(draft: &mut Draft, setting: &Setting) -> Judged {
 }
 
 pub(super) fn admin_address(draft: &mut Draft, setting: &Setting) -> Judged {
-    draft.http.admin_address = Some(setting.clone());
+    draft.http.admin_address = Some(judged::address(draft, setting));
     Ok(())
 }
 
@@ -118,7 +119,7 @@ pub(super) fn metrics_provider(draft: &mut Draft, setting: &Setting) -> Judged {
 }
 
 pub(super) fn metrics_host(draft: &mut Draft, setting: &Setting) -> Judged {
-    draft.http.metrics_host = Some(setting.clone());
+    draft.http.metrics_host = Some(judged::address(draft, setting));
     Ok(())
 }
 
@@ -126,6 +127,12 @@ pub(super) fn metrics_host(draft: &mut Draft, setting: &Setting) -> Judged {
 pub(super) fn settle(draft: &mut Draft, outside: &dyn Outside) -> Judged {
     if draft.http.admin_enabled != Some(false) {
         draft.config.http.admin = Some(admin(draft, outside)?);
+    }
+    let keys = &draft.http;
+    if keys.admin_enabled.is_none() && keys.admin_port.is_some() && keys.admin_address.is_none() {
+        let text = "admin.serverPort also opens the AdminServer on all addresses, as with Apache; add admin.serverAddress=127.0.0.1, or \
+                    admin.enableServer=true if that is meant";
+        draft.warn(&place_of(draft, "admin.serverPort"), text);
     }
     if draft.http.prometheus {
         draft.config.http.metrics = metrics(&draft.http, outside)?;

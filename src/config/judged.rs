@@ -5,13 +5,15 @@ use std::path::PathBuf;
 
 use ipnet::IpNet;
 
+use super::assemble::Outside;
 use super::draft::{Draft, Setting};
 use super::ensemble::{Role, parse_port};
 use super::error::{ConfigError, ConfigErrorKind};
 use super::model::EngineWish;
 use super::placement::SHARDS_MAX;
 use super::value;
-use crate::base::{ErrorCode, limits};
+use crate::admin::Word;
+use crate::base::{ErrorCode, limits, saved};
 use crate::session::Passwords;
 use crate::tree::auth::DigestAlg;
 
@@ -24,7 +26,27 @@ pub(super) fn client_port(draft: &mut Draft, setting: &Setting) -> Judged {
 }
 
 pub(super) fn client_port_address(draft: &mut Draft, setting: &Setting) -> Judged {
-    draft.client_port_address = Some(setting.clone());
+    draft.client_port_address = Some(address(draft, setting));
+    Ok(())
+}
+
+/// The setting for the address of a listener.
+pub(super) fn address(draft: &mut Draft, setting: &Setting) -> Setting {
+    if setting.value.is_empty() {
+        let text =
+            format!("{} is empty, which means 127.0.0.1, as with Apache; remove it for all addresses", setting.key);
+        draft.warn(&setting.place, text);
+    }
+    setting.clone()
+}
+
+pub(super) fn four_letter_words(draft: &mut Draft, setting: &Setting) -> Judged {
+    draft.four_letter_words.clone_from(&setting.value);
+    let is_word = |name: &&str| ["", "*"].contains(name) || Word::ALL.iter().any(|word| word.name() == *name);
+    for name in setting.value.split(',').map(str::trim).filter(|name| !is_word(name)) {
+        let text = format!("{}: there is no word {name}; `ringkeeper help words` lists them", setting.key);
+        draft.warn(&setting.place, text);
+    }
     Ok(())
 }
 
@@ -59,10 +81,16 @@ fn directory(draft: &mut Draft, setting: &Setting) -> Result<PathBuf, ConfigErro
 
 pub(super) fn jute_max_buffer(draft: &mut Draft, setting: &Setting) -> Judged {
     match value::decode_long(&setting.value).filter(|bytes| (1..=i64::from(i32::MAX)).contains(bytes)) {
-        Some(bytes) if bytes > limits::FRAME_BYTES_MAX as i64 => Err(setting.wrong(
-            "is more than this server can keep its word for",
-            format!("write {} or less, in bytes", limits::FRAME_BYTES_MAX),
-        )),
+        Some(bytes) if bytes > limits::FRAME_BYTES_MAX as i64 => {
+            let most = limits::FRAME_BYTES_MAX;
+            draft.config.client.jute_max_buffer_bytes = most as u32;
+            let text = format!(
+                "{}={} is lowered to {most}, the largest request that this server takes",
+                setting.key, setting.value
+            );
+            draft.warn(&setting.place, text);
+            Ok(())
+        }
         Some(bytes) => {
             draft.config.client.jute_max_buffer_bytes = bytes as u32;
             Ok(())
@@ -142,11 +170,28 @@ pub(super) fn ensemble_names(draft: &mut Draft, names: &str) {
 
 /// Each client knows one password with its id, and can try secrets at leisure. So a secret must be long.
 pub(super) fn session_secret(draft: &mut Draft, setting: &Setting) -> Judged {
-    draft.config.auth.passwords = match setting.value.len() {
-        0 => Passwords::default(),
-        1..20 => return Err(setting.wrong("is shorter than 20 characters", "make one with `openssl rand -base64 24`")),
-        _ => Passwords::with_secret(&setting.value),
+    draft.config.auth.passwords = passwords(&setting.value, setting)?;
+    Ok(())
+}
+
+fn passwords(secret: &str, setting: &Setting) -> Result<Passwords, ConfigError> {
+    match secret.len() {
+        _ if secret == "none" => Ok(Passwords::without_secret()),
+        ..20 => Err(setting.wrong("is shorter than 20 characters", "make one with `openssl rand -base64 24`")),
+        _ => Ok(Passwords::with_secret(secret)),
+    }
+}
+
+pub(super) fn settle_session_secret(draft: &mut Draft, outside: &dyn Outside) -> Judged {
+    let set = draft.config.effective.iter().find(|it| it.key == "ringkeeper.sessionSecretFile" && !it.value.is_empty());
+    let Some(file) = set.and_then(|it| Some(Setting::new(&it.key, &it.value, it.place.clone()?))) else {
+        return Ok(());
     };
+    let remedy = "name a file that this server may read, with the same secret at all members";
+    let bytes =
+        outside.read(file.value.as_ref()).map_err(|error| file.wrong(format!("cannot be read ({error})"), remedy))?;
+    let secret = saved::value(&bytes).map_err(|fault| file.wrong(format!("cannot be read: {fault}"), remedy))?;
+    draft.config.auth.passwords = passwords(secret.trim(), &file)?;
     Ok(())
 }
 
@@ -284,7 +329,9 @@ pub(super) fn requires_sasl(draft: &mut Draft, setting: &Setting) -> Judged {
 
 /// "yes" would leave access open that the operator meant to close.
 fn is_on(setting: &Setting) -> Result<bool, ConfigError> {
-    value::strict_bool(&setting.value).ok_or_else(|| setting.wrong("is not a truth value", "write true or false"))
+    let is_off = ["no", "off", "0"].iter().any(|word| setting.value.eq_ignore_ascii_case(word));
+    let truth = value::strict_bool(&setting.value).or(is_off.then_some(false));
+    truth.ok_or_else(|| setting.wrong("is not a truth value", "write true or false"))
 }
 
 /// Decides which schemes are enforced once all keys are known.

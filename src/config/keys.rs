@@ -87,7 +87,7 @@ impl Key {
         let name = name.to_ascii_lowercase();
         name.contains("password") && !name.ends_with("passwordpath")
             || name.contains("superdigest")
-            || name.contains("secret")
+            || name.contains("secret") && !name.ends_with("secretfile")
     }
 }
 
@@ -256,13 +256,13 @@ pub static KEYS: &[Key] = &[
     key("ssl.keyStore.location", Property, "", Honoured(Text(|d, v| d.config.client.secure.tls.key_store.location = secure::file(v))), "file with this server's key and certificates, for clients"),
     key("ssl.keyStore.password", Property, "", Honoured(Text(|d, v| d.config.client.secure.tls.key_store.password = Secret(v.to_owned()))), "its password"),
     key("ssl.keyStore.passwordPath", Property, "", Honoured(Text(|d, v| d.config.client.secure.tls.key_store.password_path = secure::file(v))), "file with its password; wins over the password"),
-    key("ssl.keyStore.type", Property, "", Honoured(Judged(secure::key_store_type)), "JKS, PKCS12 or PEM; the end of its name tells when unset"),
+    key("ssl.keyStore.type", Property, "", Honoured(Judged(secure::key_store_type)), "JKS, PKCS12 or PEM; its content tells"),
     key("ssl.trustStore.location", Property, "", Honoured(Text(|d, v| d.config.client.secure.tls.trust_store.location = secure::file(v))), "file with the certificates that vouch for clients'"),
     key("ssl.trustStore.password", Property, "", Honoured(Text(|d, v| d.config.client.secure.tls.trust_store.password = Secret(v.to_owned()))), "its password"),
     key("ssl.trustStore.passwordPath", Property, "", Honoured(Text(|d, v| d.config.client.secure.tls.trust_store.password_path = secure::file(v))), "file with its password; wins over the password"),
-    key("ssl.trustStore.type", Property, "", Honoured(Judged(secure::trust_store_type)), "JKS, PKCS12 or PEM; the end of its name tells when unset"),
-    key("ssl.protocol", Property, "TLSv1.3", Honoured(Judged(secure::protocols)), "the protocol for clients, unless several are enabled"),
-    key("ssl.enabledProtocols", Property, "", Honoured(Judged(secure::protocols)), "protocols for clients: TLSv1.3,TLSv1.2"),
+    key("ssl.trustStore.type", Property, "", Honoured(Judged(secure::trust_store_type)), "JKS, PKCS12 or PEM; its content tells"),
+    key("ssl.protocol", Property, "", Honoured(Judged(secure::protocols)), "the only protocol for clients, unless several are enabled"),
+    key("ssl.enabledProtocols", Property, "", Honoured(Judged(secure::protocols)), "protocols for clients; TLSv1.3,TLSv1.2 when unset"),
     key("ssl.ciphersuites", Property, "", Honoured(Judged(secure::suites)), "cipher suites by their IANA names, the best first; all that are safe when unset"),
     key("ssl.clientAuth", Property, "need", Honoured(Judged(secure::client_auth)), "whether clients show a certificate: need, want or none"),
     key("ssl.hostnameVerification", Property, "true", Honoured(Flag(|d, v| d.clients_tls.names = Some(v))), "false = ssl.clientHostnameVerification does nothing"),
@@ -277,13 +277,13 @@ pub static KEYS: &[Key] = &[
     key("ssl.quorum.keyStore.location", Property, "", Ensemble(Text(|d, v| d.config.quorum.secure.tls.key_store.location = secure::file(v))), "file with this server's key and certificates, for the other members"),
     key("ssl.quorum.keyStore.password", Property, "", Ensemble(Text(|d, v| d.config.quorum.secure.tls.key_store.password = Secret(v.to_owned()))), "its password"),
     key("ssl.quorum.keyStore.passwordPath", Property, "", Ensemble(Text(|d, v| d.config.quorum.secure.tls.key_store.password_path = secure::file(v))), "file with its password; wins over the password"),
-    key("ssl.quorum.keyStore.type", Property, "", Ensemble(Judged(secure::key_store_type)), "JKS, PKCS12 or PEM; the end of its name tells when unset"),
+    key("ssl.quorum.keyStore.type", Property, "", Ensemble(Judged(secure::key_store_type)), "JKS, PKCS12 or PEM; its content tells"),
     key("ssl.quorum.trustStore.location", Property, "", Ensemble(Text(|d, v| d.config.quorum.secure.tls.trust_store.location = secure::file(v))), "file with the certificates that vouch for the other members'"),
     key("ssl.quorum.trustStore.password", Property, "", Ensemble(Text(|d, v| d.config.quorum.secure.tls.trust_store.password = Secret(v.to_owned()))), "its password"),
     key("ssl.quorum.trustStore.passwordPath", Property, "", Ensemble(Text(|d, v| d.config.quorum.secure.tls.trust_store.password_path = secure::file(v))), "file with its password; wins over the password"),
-    key("ssl.quorum.trustStore.type", Property, "", Ensemble(Judged(secure::trust_store_type)), "JKS, PKCS12 or PEM; the end of its name tells when unset"),
-    key("ssl.quorum.protocol", Property, "TLSv1.3", Ensemble(Judged(secure::protocols)), "the protocol between members, unless several are enabled"),
-    key("ssl.quorum.enabledProtocols", Property, "", Ensemble(Judged(secure::protocols)), "protocols between members: TLSv1.3,TLSv1.2"),
+    key("ssl.quorum.trustStore.type", Property, "", Ensemble(Judged(secure::trust_store_type)), "JKS, PKCS12 or PEM; its content tells"),
+    key("ssl.quorum.protocol", Property, "", Ensemble(Judged(secure::protocols)), "the only protocol between members, unless several are enabled"),
+    key("ssl.quorum.enabledProtocols", Property, "", Ensemble(Judged(secure::protocols)), "protocols between members; TLSv1.3,TLSv1.2 when unset"),
     key("ssl.quorum.ciphersuites", Property, "", Ensemble(Judged(secure::suites)), "cipher suites by their IANA names, the best first; all that are safe when unset"),
     key("ssl.quorum.clientAuth", Property, "need", Ensemble(Judged(secure::client_auth)), "whether members that connect show a certificate: need, want or none"),
     key("ssl.quorum.hostnameVerification", Property, "", Ensemble(Flag(|d, v| d.members_tls.names = Some(v))), "a member's certificate must name where it is dialled; when unset, only with fips-mode=false"),
@@ -340,7 +340,7 @@ pub static KEYS: &[Key] = &[
     key("sun.security.jgss.native", Bare, "", Pointless(UNREAD, KERBEROS), "native Kerberos"),
 
     // Limits and throttling: CF-160 to CF-183.
-    key("jute.maxbuffer", Bare, "1048575", Honoured(Judged(judged::jute_max_buffer)), "bytes; largest frame"),
+    key("jute.maxbuffer", Bare, "1048575", Honoured(Judged(judged::jute_max_buffer)), "bytes; largest frame; more than 62914560 is lowered to that"),
     key("jute.maxbuffer.extrasize", Property, "", Honoured(Number(0, I32, |d, v| d.extra_size_bytes = Some(v))), "bytes a field may exceed it by; jute.maxbuffer when unset"),
     key("globalOutstandingLimit", Property, "1000", Honoured(Number(1, I32, |d, v| d.config.client.global_outstanding_limit = v as u32)), "requests in flight before reading pauses"),
     key("request_throttle_max_requests", Property, "0", Honoured(Number(I32_MIN, I32, |d, v| d.config.client.request_throttle.max_requests = v.max(0) as u32)), "requests in the pipeline; 0 = off"),
@@ -365,7 +365,7 @@ pub static KEYS: &[Key] = &[
     key("connection_throttle_renew_session_weight", Property, "2", Honoured(Number(1, I32, |d, v| d.config.client.connection_throttle.renew_session_weight = v as u32)), "tokens of a reconnect"),
     key("enforceQuota", Property, "false", Honoured(Flag(|d, v| d.config.auth.enforce_quota = v)), "hard quotas refuse writes"),
     key("netty.*", Property, "", Pointless(UNREAD, NETTY), "Netty details"),
-    key("4lw.commands.whitelist", Property, "srvr", Honoured(Text(|d, v| d.four_letter_words = v.to_owned())), "four-letter words that are answered"),
+    key("4lw.commands.whitelist", Property, "srvr", Honoured(Judged(judged::four_letter_words)), "four-letter words that are answered"),
     key("clientTcpKeepAlive", Property, "false", Honoured(Flag(|d, v| d.config.client.tcp_keep_alive = v)), "keepalive on client sockets"),
 
     // Snapshots, log, purge: CF-190 to CF-205.
@@ -376,8 +376,8 @@ pub static KEYS: &[Key] = &[
     key("autopurge.snapRetainCount", Native, "3", Honoured(Judged(judged::snap_retain_count)), "snapshots kept, at least 3"),
     key("autopurge.purgeInterval", Native, "0", Honoured(Judged(judged::purge_interval)), "hours, or with a suffix ms, s, m, h, d; 0 = off"),
     key("snapshot.compression.method", Property, "", Pointless(UNREAD, "snapshots have a format of their own; import reads Apache's in every compression, export writes plain ones"), "gz, snappy or nothing"),
-    key("snapshot.trust.empty", Property, "false", Pointless(UNREAD, "a journal that begins with the first transaction is the whole state, with or without a snapshot; one that begins later is refused without its snapshot"), "allow a log without a snapshot"),
-    key("serializeLastProcessedZxid.enabled", Property, "true", Pointless(UNREAD, "export always writes it, and every ZooKeeper reads past it"), "zxid trailer in exported snapshots"),
+    key("snapshot.trust.empty", Property, "false", Honoured(Flag(|d, v| d.config.journal.trust_empty = v)), "Apache's logs are taken over without a snapshot, as ZooKeeper 3.4 leaves them"),
+    key("serializeLastProcessedZxid.enabled", Property, "true", Pointless(UNREAD, "an export has no trailer, so Apache reads it whatever this says"), "zxid trailer in exported snapshots"),
     key("digest.enabled", Property, "true", Honoured(Flag(|d, v| d.config.journal.digest_enabled = v)), "keep the tree digest"),
     key("closeSessionTxn.enabled", Property, "true", Honoured(Flag(|d, v| d.config.journal.close_session_txn_enabled = v)), "closeSession records list their paths"),
     key("forceSync", Property, "yes", Honoured(Unless("no", judged::force_sync)), "no = acknowledge before the disk has it"),
@@ -407,13 +407,13 @@ pub static KEYS: &[Key] = &[
     key("metricsProvider.exportJvmInfo", Native, "true", Honoured(Flag(|d, v| d.config.http.exports_process = v)), "export the families process_*"),
     key("metricsProvider.ssl.keyStore.location", Native, "", Honoured(Text(|d, v| d.http.metrics_tls.key_store.location = secure::file(v))), "file with the key and certificates for httpsPort"),
     key("metricsProvider.ssl.keyStore.password", Native, "", Honoured(Text(|d, v| d.http.metrics_tls.key_store.password = Secret(v.to_owned()))), "its password"),
-    key("metricsProvider.ssl.keyStore.type", Native, "", Honoured(Judged(secure::key_store_type)), "JKS, PKCS12 or PEM; the end of its name tells when unset"),
+    key("metricsProvider.ssl.keyStore.type", Native, "", Honoured(Judged(secure::key_store_type)), "JKS, PKCS12 or PEM; its content tells"),
     key("metricsProvider.ssl.trustStore.location", Native, "", Honoured(Text(|d, v| d.http.metrics_tls.trust_store.location = secure::file(v))), "file with the certificates that vouch for scrapers'"),
     key("metricsProvider.ssl.trustStore.password", Native, "", Honoured(Text(|d, v| d.http.metrics_tls.trust_store.password = Secret(v.to_owned()))), "its password"),
-    key("metricsProvider.ssl.trustStore.type", Native, "", Honoured(Judged(secure::trust_store_type)), "JKS, PKCS12 or PEM; the end of its name tells when unset"),
+    key("metricsProvider.ssl.trustStore.type", Native, "", Honoured(Judged(secure::trust_store_type)), "JKS, PKCS12 or PEM; its content tells"),
     key("metricsProvider.ssl.need.client.auth", Native, "true", Honoured(Flag(|d, v| d.http.metrics_needs_certificate = Some(v))), "scrapers must show a certificate"),
     key("metricsProvider.ssl.want.client.auth", Native, "true", Honoured(Flag(|d, v| d.http.metrics_wants_certificate = Some(v))), "scrapers may show one, if there is a trust store"),
-    key("metricsProvider.ssl.enabledProtocols", Native, "TLSv1.3", Honoured(Judged(secure::protocols)), "protocols at httpsPort: TLSv1.3,TLSv1.2"),
+    key("metricsProvider.ssl.enabledProtocols", Native, "TLSv1.3,TLSv1.2", Honoured(Judged(secure::protocols)), "protocols at httpsPort"),
     key("metricsProvider.ssl.ciphersuites", Native, "", Honoured(Judged(secure::suites)), "cipher suites by their IANA names, the best first; all that are safe when unset"),
     key("ringkeeper.countersEndWithTotal", Ours, "false", Honoured(NativeBool(|d, v| d.config.http.counters_end_with_total = v)), "names of Prometheus' counters: false = as ZooKeeper 3.9 has them; true = with _total, as 3.10"),
     key("metricsProvider.*", Native, "", Pointless(UNREAD, "every core counts for itself, without queues or workers"), "workers of Apache's provider"),
@@ -497,5 +497,6 @@ pub static KEYS: &[Key] = &[
     key("ringkeeper.maxMultiOperations", Ours, "20000", Honoured(Reading::Native(1, I32, |d, v| d.config.znode.multi_ops_max = v as usize)), "operations in one multi"),
     key("ringkeeper.slowRequestMs", Ours, "500", Honoured(Reading::Native(-1, I32, |d, v| d.config.client.slow_request_ms = u64::try_from(v).ok())), "ms; a write that takes so long is logged and listed with its stages; -1 = off"),
     key("ringkeeper.logLevel", Ours, "info", Honoured(Judged(judged::log_level)), "error, warn, info, debug or trace; --log-level and RUST_LOG win over it"),
-    key("ringkeeper.sessionSecret", Ours, "", Honoured(Judged(judged::session_secret)), "makes session passwords that no client can work out; the same at all members, none of which may be Apache's"),
+    key("ringkeeper.sessionSecret", Ours, "", Honoured(Judged(judged::session_secret)), "makes session passwords that no client can work out; the same at all members, none of which may be Apache's; a standalone server makes its own when unset; none = Apache's passwords"),
+    key("ringkeeper.sessionSecretFile", Ours, "", Honoured(UNREAD), "file with that secret; wins over it"),
 ];

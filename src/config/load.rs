@@ -3,6 +3,7 @@
 use std::io;
 use std::net::{IpAddr, ToSocketAddrs};
 use std::path::Path;
+use std::time::Duration;
 
 use super::assemble::{Outside, Request, assemble};
 use super::{Config, ConfigError};
@@ -16,7 +17,16 @@ impl Outside for Machine {
     }
 
     fn resolve(&self, host: &str) -> Option<IpAddr> {
-        host.parse().ok().or_else(|| (host, 0).to_socket_addrs().ok()?.next().map(|found| found.ip()))
+        look_up(host).ok()?
+    }
+
+    fn why_unresolved(&self, host: &str) -> &'static str {
+        match look_up(host) {
+            Err(error) if is_temporary(&error) => {
+                "cannot be resolved now, because no name server answers (a start waits for one)"
+            }
+            _ => "cannot be resolved",
+        }
     }
 
     fn variable(&self, name: &str) -> Option<String> {
@@ -24,7 +34,50 @@ impl Outside for Machine {
     }
 }
 
+fn look_up(host: &str) -> io::Result<Option<IpAddr>> {
+    Ok((host, 0).to_socket_addrs()?.next().map(|found| found.ip()))
+}
+
+/// EAI_AGAIN, of which the standard library keeps only the text: glibc's, or musl's.
+fn is_temporary(error: &io::Error) -> bool {
+    ["Temporary failure", "Try again"].iter().any(|text| error.to_string().contains(text))
+}
+
+/// This machine at a start, when the name server may be starting, too.
+struct Starting;
+
+impl Outside for Starting {
+    fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
+        Machine.read(path)
+    }
+
+    fn resolve(&self, host: &str) -> Option<IpAddr> {
+        for attempt in 0_u64.. {
+            match look_up(host) {
+                Err(error) if is_temporary(&error) && attempt.is_multiple_of(10) => {
+                    tracing::warn!(code = "RK1011", host, "no name server answers; the start waits for one");
+                }
+                Err(error) if is_temporary(&error) => {}
+                found => return found.ok()?,
+            }
+            std::thread::sleep(Duration::from_millis(500));
+        }
+        None
+    }
+
+    fn variable(&self, name: &str) -> Option<String> {
+        Machine.variable(name)
+    }
+}
+
 impl Config {
+    /// As [`Config::load`], but waits for a name server that does not answer.
+    #[doc(hidden)]
+    pub fn load_to_start(request: &Request) -> Result<Config, ConfigError> {
+        let config = assemble(request, &Starting)?;
+        config.startable().map(|()| config)
+    }
+
     /// Reads what `request` asks for, and refuses what this server may not start with.
     ///
     /// Errors: the first problem of the texts, then the first of [`Config::refusals`].

@@ -1,11 +1,12 @@
 //! SASL, for clients and between members: the login file, and what depends on several keys. Facts: parity sections 6.3 and 10.5.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use super::assemble::Outside;
 use super::draft::{Draft, Setting};
 use super::error::{ConfigError, ConfigErrorKind, Place};
+use crate::base::saved;
 use crate::replica::GuardSettings;
 use crate::sasl::jaas::{self, Module, Sections};
 use crate::sasl::{Account, Mechanism};
@@ -24,6 +25,8 @@ pub struct LoginKeys {
     /// `security.auth_to_local`, if it has other rules than those that are there.
     name_rules: Option<Setting>,
     pub members: MemberKeys,
+    /// All `-D` definitions, for `${}` in the file.
+    pub properties: BTreeMap<String, String>,
 }
 
 /// `quorum.auth.*`.
@@ -111,7 +114,7 @@ struct LoginFile {
 }
 
 impl LoginFile {
-    fn read(setting: &Setting, outside: &dyn Outside) -> Result<LoginFile, ConfigError> {
+    fn read(setting: &Setting, keys: &LoginKeys, outside: &dyn Outside) -> Result<LoginFile, ConfigError> {
         // With a second `=` Java reads this file instead of others, of which there are none here.
         let path = PathBuf::from(setting.value.strip_prefix('=').unwrap_or(&setting.value));
         let bytes = outside.read(&path).map_err(|error| {
@@ -122,8 +125,13 @@ impl LoginFile {
             let place = Place::Line { file: path.clone(), line };
             ConfigError::new(ConfigErrorKind::Syntax, place, problem, "write it as a Java server's login file")
         };
-        let text = String::from_utf8(bytes).map_err(|_| wrong(1, "the file is not in UTF-8"))?;
-        let sections = jaas::parse(&text).map_err(|error| wrong(error.line, error.problem))?;
+        let mut used = vec![keys.section.as_ref().map_or(DEFAULT_SECTION, |section| &section.value)];
+        used.extend(keys.members.is_on.then_some(&*keys.members.callers_section));
+        used.extend(keys.members.is_account_used.then_some(&*keys.members.account_section));
+        let property =
+            |name: &str| keys.properties.get(name).cloned().or_else(|| jaas::of_java(name, |it| outside.variable(it)));
+        let sections = jaas::parse_sections(&saved::text(&bytes), &used, &property);
+        let sections = sections.map_err(|error| wrong(error.line, error.problem))?;
         Ok(LoginFile { path, named: setting.place.clone(), sections })
     }
 
@@ -143,7 +151,7 @@ impl LoginFile {
 
 pub(super) fn settle(draft: &mut Draft, outside: &dyn Outside) -> Judged {
     let keys = std::mem::take(&mut draft.login);
-    let file = keys.file.as_ref().map(|file| LoginFile::read(file, outside)).transpose()?;
+    let file = keys.file.as_ref().map(|file| LoginFile::read(file, &keys, outside)).transpose()?;
     settle_clients(draft, &keys, file.as_ref())?;
     settle_members(draft, &keys.members, file.as_ref())
 }

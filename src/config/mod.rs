@@ -1,10 +1,11 @@
 //! The operator's settings: zoo.cfg, system properties and flags, read into one plain [`Config`].
 //!
 //! ```text
-//! properties.rs   bytes -> key, value, line        jvm.rs       -D definitions and java.env
+//! properties.rs   bytes -> key, value, line        jvm.rs       -D definitions;  script/  java.env
 //! keys.rs         the one table of keys            value.rs     numbers as Java reads them
 //! draft.rs        a setting meets its row          judged.rs, secure.rs, login.rs, http.rs   rows with rules of their own
-//! ensemble.rs     server.N, group, weight          assemble.rs  precedence, and what depends on several keys
+//! ensemble.rs     server.N, group, weight          gather.rs    which of several values counts
+//! assemble.rs, membership.rs, ports.rs   what depends on several keys
 //! model.rs, quorum.rs   the result                 placement.rs executors on CPUs
 //! environment/    a container's variables as a zoo.cfg
 //! load.rs         the only one that reads files    error.rs     what is wrong, where, and what would be right
@@ -20,6 +21,7 @@ mod draft;
 pub mod ensemble;
 pub mod environment;
 pub mod error;
+mod gather;
 mod http;
 mod judged;
 pub(crate) mod jvm;
@@ -27,12 +29,15 @@ pub mod keys;
 mod live;
 mod load;
 mod login;
+mod membership;
 pub(crate) mod memory;
 pub mod model;
 pub mod placement;
+mod ports;
 pub(crate) mod properties;
 pub mod quorum;
 pub mod rewrite;
+mod script;
 mod secure;
 mod value;
 
@@ -115,18 +120,22 @@ impl Config {
     pub fn text_without_secrets(&self) -> String {
         let text = self.config_text.replace("\r\n", "\n").replace('\r', "\n");
         let entries = properties::parse(text.as_bytes()).unwrap_or_default();
-        let (mut shown, mut is_continued) = (String::new(), false);
+        let (mut shown, mut is_continued, mut was_secret) = (String::new(), false, false);
         for (at, line) in text.split_inclusive('\n').enumerate() {
             let key = match entries.iter().find(|entry| entry.line == at + 1) {
                 Some(entry) => Some(&*entry.key),
                 None => line.split_once(['=', ':']).map(|(key, _)| key),
             };
             let secret = key.filter(|key| keys::Key::is_secret(key));
+            let is_stray = entries.iter().any(|it| it.line == at + 1 && keys::in_file(&it.key).is_none());
             match secret {
                 _ if is_continued => {}
+                // It may be a part of a password.
+                _ if is_stray && (was_secret || !line.contains('=')) => shown.push_str("(hidden)\n"),
                 Some(key) => shown.extend([key, "=(hidden)\n"]),
                 None => shown.push_str(line),
             }
+            was_secret = secret.is_some();
             is_continued = (is_continued || secret.is_some()) && line.ends_with("\\\n");
         }
         shown

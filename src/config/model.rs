@@ -291,6 +291,8 @@ pub struct JournalConfig {
     pub prealloc_bytes: u64,
     /// Closed segments of the journal are packed.
     pub pack_journal: bool,
+    /// Apache's logs are taken over without a snapshot.
+    pub trust_empty: bool,
     /// Sync before an acknowledgement. Off loses acknowledged writes in a power cut.
     pub force_sync: bool,
     /// A sync slower than this is logged and counted (RT-31).
@@ -319,6 +321,7 @@ impl Default for JournalConfig {
             txn_log_size_limit_bytes: None,
             prealloc_bytes: 65_536 * 1024,
             pack_journal: true,
+            trust_empty: false,
             force_sync: true,
             fsync_warning_threshold_ms: 1000,
             snap_retain_count: 3,

@@ -1,8 +1,10 @@
 //! The syntax of a Java properties file, read so that every entry still knows its line.
 //!
-//! Source: java.util.Properties.load. Bytes are ISO-8859-1; `#` and `!` open a comment; `=`, `:` or blanks separate key and
+//! Source: java.util.Properties.load. Bytes are ISO-8859-1, unless [`saved`] finds otherwise; `#` and `!` open a comment; `=`, `:` or blanks separate key and
 //! value; a backslash escapes, or at the end of a line continues it. Keys and values are trimmed afterwards, as ZooKeeper
 //! does (CF-01). Duplicates are all returned; the caller lets the last one win and says so.
+
+use crate::base::saved;
 
 /// One `key=value` and the line its key begins on, counted from 1.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -38,7 +40,9 @@ pub fn replace_settings(bytes: &[u8], is_replaced: impl Fn(&str) -> bool, settin
         if is_continued || unwanted.contains(&(index + 1)) {
             is_continued = line.iter().rev().take_while(|c| **c == '\\').count() % 2 == 1;
         } else {
-            kept.extend(line.iter().map(|c| *c as u8).chain([b'\n']));
+            let bytes =
+                |c: &char| u8::try_from(*c).map_or_else(|_| escaped(&c.to_string()).into_bytes(), |byte| vec![byte]);
+            kept.extend(line.iter().flat_map(bytes).chain([b'\n']));
         }
     }
     kept.extend(settings.iter().flat_map(|(key, value)| line(key, value).into_bytes()));
@@ -47,11 +51,15 @@ pub fn replace_settings(bytes: &[u8], is_replaced: impl Fn(&str) -> bool, settin
 
 /// A line that [`parse`] reads as this entry.
 fn line(key: &str, value: &str) -> String {
-    let escaped = value.encode_utf16().map(|unit| match u8::try_from(unit) {
+    format!("{key}={}\n", escaped(value))
+}
+
+fn escaped(text: &str) -> String {
+    let escaped = text.encode_utf16().map(|unit| match u8::try_from(unit) {
         Ok(byte @ b' '..=b'~') if byte != b'\\' => char::from(byte).to_string(),
         _ => format!("\\u{unit:04x}"),
     });
-    format!("{key}={}\n", escaped.collect::<String>())
+    escaped.collect()
 }
 
 /// The value that counts for `key`, if the file can be read and has one.
@@ -82,19 +90,8 @@ fn logical_lines(bytes: &[u8]) -> Vec<(usize, Vec<char>)> {
     lines
 }
 
-/// Splits at `\n`, `\r` and `\r\n`.
 fn natural_lines(bytes: &[u8]) -> Vec<Vec<char>> {
-    let mut lines = vec![Vec::new()];
-    let mut previous = 0;
-    for &byte in bytes {
-        match byte {
-            b'\n' if previous == b'\r' => {}
-            b'\n' | b'\r' => lines.push(Vec::new()),
-            _ => lines.last_mut().expect("starts with one line").push(char::from(byte)),
-        }
-        previous = byte;
-    }
-    lines
+    saved::latin_text(bytes).split('\n').map(|line| line.chars().collect()).collect()
 }
 
 fn entry(text: &[char], line: usize) -> Result<Entry, BadEscape> {
@@ -123,7 +120,7 @@ fn unescape(text: &[char], line: usize) -> Result<String, BadEscape> {
     let mut rest = text.iter().copied();
     while let Some(c) = rest.next() {
         if c != '\\' {
-            units.push(c as u16);
+            units.extend(&*c.encode_utf16(&mut [0; 2]));
             continue;
         }
         match rest.next() {
@@ -137,7 +134,7 @@ fn unescape(text: &[char], line: usize) -> Result<String, BadEscape> {
                 let unit = plain.then(|| u16::from_str_radix(&digits, 16).ok()).flatten();
                 units.push(unit.ok_or_else(|| BadEscape { line, text: format!("\\u{digits}") })?);
             }
-            Some(other) => units.push(other as u16),
+            Some(other) => units.extend(&*other.encode_utf16(&mut [0; 2])),
             None => {}
         }
     }
@@ -214,6 +211,15 @@ mod tests {
     fn a_broken_unicode_escape_names_its_line() {
         for text in [r"a=\u12", r"a=\u12x4", r"a=\u+123", r"a=\u"] {
             assert_eq!(parse(format!("b=1\n{text}").as_bytes()).unwrap_err().line, 2, "{text}");
+        }
+    }
+
+    #[test]
+    fn a_file_is_read_and_rewritten_however_it_is_saved() {
+        for bytes in saved::ways("a=1,\\\n  2\n# \u{4e2d}\nb=3\n") {
+            assert_eq!(parse(&bytes).unwrap(), parse(b"a=1,2\n\n\nb=3").unwrap(), "{bytes:x?}");
+            let rewritten = replace_settings(&bytes, |key| key == "b", &[("c", "4")]);
+            assert_eq!(parse(&rewritten).unwrap(), parse(b"a=1,2\n\n\nc=4").unwrap(), "{bytes:x?}");
         }
     }
 

@@ -6,6 +6,7 @@ use super::assemble::{Outside, listener};
 use super::draft::{Draft, Setting, TlsWishes};
 use super::ensemble::parse_port;
 use super::error::{ConfigError, ConfigErrorKind, Place};
+use super::judged;
 use crate::tls::{self, ClientAuth, Kind, Others, Protocol, Suite};
 
 type Judged = Result<(), ConfigError>;
@@ -17,7 +18,7 @@ pub(super) fn port(draft: &mut Draft, setting: &Setting) -> Judged {
 }
 
 pub(super) fn port_address(draft: &mut Draft, setting: &Setting) -> Judged {
-    draft.secure_client_port_address = Some(setting.clone());
+    draft.secure_client_port_address = Some(judged::address(draft, setting));
     Ok(())
 }
 
@@ -55,6 +56,10 @@ fn kind(setting: &Setting) -> Result<Option<Kind>, ConfigError> {
 
 /// `protocol` and `enabledProtocols`: the second, if there, wins, because it comes later in the table.
 pub(super) fn protocols(draft: &mut Draft, setting: &Setting) -> Judged {
+    // Java's name for all of them.
+    if setting.value == "TLS" {
+        return Ok(());
+    }
     let known = known(draft, setting, Protocol::from_name, "is not offered: TLSv1.2 and TLSv1.3 are")?;
     tls(draft, setting).protocols = known;
     Ok(())
@@ -142,11 +147,9 @@ pub(super) fn settle(draft: &mut Draft, outside: &dyn Outside) -> Judged {
 /// Finds settings that cannot be honoured. Errors: settings contradict each other.
 fn judge(tls: &tls::Settings, wishes: &TlsWishes, place: &Option<Place>) -> Result<Vec<ConfigError>, ConfigError> {
     let prefix = tls.others.prefix();
-    if let Some(protocol) =
-        tls.protocols.iter().find(|protocol| !tls.suites.iter().any(|suite| suite.protocol() == **protocol))
-    {
-        let problem = format!("{prefix}ciphersuites has no suite for {protocol:?}, which is enabled");
-        let remedy = format!("add one, or leave the protocol out of {prefix}enabledProtocols");
+    if !tls.suites.iter().any(|suite| tls.protocols.contains(&suite.protocol())) {
+        let problem = format!("{prefix}ciphersuites has no suite for a protocol that is enabled");
+        let remedy = format!("add one, or remove {prefix}protocol and {prefix}enabledProtocols");
         return Err(ConfigError::new(ConfigErrorKind::Contradiction, place.clone(), problem, remedy));
     }
     let refused = |setting: &Setting| {

@@ -87,12 +87,13 @@ pub fn peer_setup(config: &Config, keyring: Option<Arc<Keyring>>) -> Option<Peer
         for_observers: config.quorum.observer_master_port.filter(|_| !own.observer || may_change),
     };
     let client = (config.client.client_addr, if config.client.secure.unified { Speech::Either } else { Speech::Plain });
+    let tls_port = config.client.secure.addr.map(|at| at.port());
     let all = ensemble.members.values().chain([&ensemble.own]);
     let hosts: Vec<String> = all.flat_map(|member| member.addresses.iter().map(|at| at.host.clone())).collect();
     let zoo_cfg = config.config_file.clone().filter(|_| may_change).unwrap_or_default();
     Some(PeerSetup {
         listen: ports.of(&own),
-        moving: Some(MovingSetup { zoo_cfg, had_wildcard, own, hosts: hosts.clone(), ports, client }),
+        moving: Some(MovingSetup { zoo_cfg, had_wildcard, own, hosts: hosts.clone(), ports, client, tls_port }),
         callers: Allowed { hosts, networks: config.quorum.peer_networks.clone() },
         bind_attempts: config.quorum.election_port_bind_retry,
         keepalive: config.quorum.tcp_keep_alive,

@@ -84,6 +84,7 @@ fn open(settings: &Settings) -> Result<Context, String> {
             false => tracing::warn!(code = "RK1203", "{line}"),
         }
     }
+    context.weaknesses().iter().for_each(|line| tracing::warn!(code = "RK1203", "{line}"));
     Ok(context)
 }
 

@@ -71,6 +71,7 @@ mod room;
 mod scribe;
 mod segment_file;
 mod serve;
+mod session_secret;
 mod set_aside;
 mod signals;
 #[cfg(test)]

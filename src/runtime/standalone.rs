@@ -245,9 +245,14 @@ fn boot(
     }
     let applied = booted.replica.last_committed();
     let pool = Pool::default();
+    let passwords =
+        super::session_secret::passwords(config, dirs, booted.replica.live_sessions().into_iter().map(|(id, _)| id));
     let shards = (0..shard_count)
         .map(|shard| {
-            let settings = shard_settings(config, kerberos, shard, shard_count);
+            let settings = shard::Settings {
+                passwords: passwords.clone(),
+                ..shard_settings(config, kerberos, shard, shard_count)
+            };
             Shard::new(settings, booted.replica.tree().replicate(), applied, now.mono).in_pool(&pool)
         })
         .collect();

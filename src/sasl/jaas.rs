@@ -11,6 +11,8 @@
 
 use std::collections::BTreeMap;
 
+use crate::base::saved::NO_TEXT;
+
 /// A login module of a section. It cannot be printed.
 pub struct Module {
     pub class: String,
@@ -29,6 +31,46 @@ pub struct Wrong {
 
 /// Reads the whole file, by the rules of Java's own reader.
 pub fn parse(text: &str) -> Result<Sections, Wrong> {
+    read(text, &|_| true, &|_| None)
+}
+
+/// As [`parse`], for the sections that are `used`. `property` has the values for `${name}`.
+pub(crate) fn parse_sections(text: &str, used: &[&str], property: Property<'_>) -> Result<Sections, Wrong> {
+    read(text, &|name| used.contains(&name), property)
+}
+
+type Property<'a> = &'a dyn Fn(&str) -> Option<String>;
+
+/// A property that Java sets by itself.
+pub(crate) fn of_java(name: &str, variable: impl Fn(&str) -> Option<String>) -> Option<String> {
+    match name {
+        "/" | "file.separator" => Some("/".to_owned()),
+        "user.home" => variable("HOME"),
+        "user.name" => variable("USER"),
+        "user.dir" => Some(".".to_owned()),
+        "java.io.tmpdir" => Some("/tmp".to_owned()),
+        _ => None,
+    }
+}
+
+/// As Java does it: `${{...}}` and a `${` without an end stay as they are.
+fn filled(mut value: &str, property: Property<'_>) -> Result<String, &'static str> {
+    if value.contains(NO_TEXT) {
+        return Err("a value is not text in UTF-8");
+    }
+    let mut text = String::new();
+    while let Some((before, rest)) = value.split_once("${") {
+        let is_kept = rest.starts_with('{');
+        let Some((name, after)) = rest.split_once(if is_kept { "}}" } else { "}" }) else { break };
+        let unset = "a property in ${} is not filled in, because no -D definition sets it";
+        text += before;
+        text += &if is_kept { format!("${{{name}}}}}") } else { property(name).ok_or(unset)? };
+        value = after;
+    }
+    Ok(text + value)
+}
+
+fn read(text: &str, is_used: &dyn Fn(&str) -> bool, property: Property<'_>) -> Result<Sections, Wrong> {
     let mut file = Tokens { rest: text, line: 1 };
     let mut sections = Sections::new();
     while let Some(token) = file.next()? {
@@ -38,7 +80,7 @@ pub fn parse(text: &str) -> Result<Sections, Wrong> {
         loop {
             match file.next()? {
                 Some(Token::Mark('}')) => break,
-                Some(token) => modules.push(module(token, &mut file)?),
+                Some(token) => modules.push(module(token, &mut file, is_used(&name).then_some(property))?),
                 None => return Err(file.wrong("the file ends inside a section, which wants };")),
             }
         }
@@ -47,10 +89,12 @@ pub fn parse(text: &str) -> Result<Sections, Wrong> {
             return Err(file.wrong("there is a section of this name already"));
         }
     }
+    sections.retain(|name, _| is_used(name));
     Ok(sections)
 }
 
-fn module(class: Token, file: &mut Tokens<'_>) -> Result<Module, Wrong> {
+/// `property` is `None` in a section that is not used.
+fn module(class: Token, file: &mut Tokens<'_>, property: Option<Property<'_>>) -> Result<Module, Wrong> {
     const FLAGS: [&str; 4] = ["required", "requisite", "sufficient", "optional"];
     const END: &str = "an option is name=\"value\", and ; stands behind the last one";
     let class = class.word().ok_or_else(|| file.wrong("a login module begins with the name of its class"))?;
@@ -68,10 +112,9 @@ fn module(class: Token, file: &mut Tokens<'_>) -> Result<Module, Wrong> {
         };
         file.expect('=', END)?;
         let value = file.next()?.and_then(Token::word).ok_or_else(|| file.wrong(END))?;
-        if value.contains("${") {
-            return Err(file.wrong("properties in ${} are not filled in here: write what is meant"));
+        if let Some(property) = property {
+            options.insert(key, filled(&value, property).map_err(|problem| file.wrong(problem))?);
         }
-        options.insert(key, value);
     }
 }
 
@@ -211,6 +254,44 @@ mod tests {
         let lengths: Vec<_> = parse(several).unwrap().into_values().map(|modules| modules.len()).collect();
         assert_eq!(lengths, [2, 0]);
         assert!(parse("").unwrap().is_empty());
+    }
+
+    #[test]
+    fn what_is_written_is_read_again_however_it_is_saved() {
+        let mut dice = crate::base::Dice(31);
+        let pieces = [
+            ("a", "a"),
+            ("\\\"", "\""),
+            ("\\\\", "\\"),
+            (" //", " //"),
+            ("é", "é"),
+            ("${p}", "P"),
+            ("${{p}}", "${{p}}"),
+            ("};", "};"),
+        ];
+        let gaps = [" ", "\n", "\t/* \" */ ", " // it's\n"];
+        for _ in 0..100 {
+            let (written, meant): (String, String) = (0..dice.below(6)).map(|_| *dice.pick(&pieces)).unzip();
+            let words = [
+                "S",
+                "{",
+                "m",
+                "required",
+                "a",
+                "=",
+                &format!("\"{written}\""),
+                ";",
+                "}",
+                ";",
+                "U{m required b=\"${q}\";};",
+            ];
+            let text: String = words.into_iter().flat_map(|word| [word, *dice.pick(&gaps)]).collect();
+            for bytes in crate::base::saved::ways(&text) {
+                let property = |name: &str| (name == "p").then(|| "P".to_owned());
+                let sections = parse_sections(&crate::base::saved::text(&bytes), &["S"], &property).expect(&text);
+                assert_eq!((sections.len(), &sections["S"][0].options["a"]), (1, &meant), "{text}");
+            }
+        }
     }
 
     #[test]

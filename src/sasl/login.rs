@@ -69,7 +69,9 @@ impl Users {
         const DIGEST: &str = "org.apache.zookeeper.server.auth.DigestLoginModule";
         let mut users = Users::default();
         for module in modules {
-            if module.class != DIGEST {
+            // ZooKeeper takes these options of any module, such as Kafka's, and does not ask the module itself.
+            if module.class != DIGEST && !module.options.keys().any(|key| key.starts_with("user_") || key == "username")
+            {
                 return Err(format!("names the Java class {}, which cannot be loaded here", module.class));
             }
             let options = module.options.iter();

@@ -3,7 +3,9 @@
 //! ZooKeeper's passwords follow from the id alone (parity SE-04..SE-07), so any client can work out those of the others. With a
 //! secret that all members share, no client can.
 
+use std::collections::BTreeSet;
 use std::fmt;
+use std::sync::Arc;
 
 use digest::Digest;
 use sha2::Sha256;
@@ -14,23 +16,51 @@ use crate::base::SessionId;
 /// Makes and checks passwords. By default they are ZooKeeper's.
 #[derive(Clone, PartialEq, Eq, Default)]
 pub struct Passwords {
-    key: Option<[u8; 32]>,
+    key: Option<Key>,
+    /// The operator has said which ones to use.
+    is_chosen: bool,
+    /// A secret that is no longer used, but for clients that have not been back since.
+    former: Option<Key>,
+    /// Sessions that are older than the secret, whose clients may still have ZooKeeper's password.
+    older: Arc<BTreeSet<SessionId>>,
 }
+
+type Key = [u8; 32];
 
 impl Passwords {
     pub fn with_secret(secret: &str) -> Passwords {
-        Passwords { key: Some(Sha256::digest(secret).into()) }
+        Passwords { key: Some(Sha256::digest(secret).into()), ..Passwords::without_secret() }
+    }
+
+    pub(crate) fn without_secret() -> Passwords {
+        Passwords { is_chosen: true, ..Passwords::default() }
+    }
+
+    pub(crate) fn is_chosen(&self) -> bool {
+        self.is_chosen
+    }
+
+    pub(crate) fn has_secret(&self) -> bool {
+        self.key.is_some()
+    }
+
+    pub(crate) fn after(self, former_secret: &str) -> Passwords {
+        Passwords { former: Passwords::with_secret(former_secret).key, ..self }
+    }
+
+    pub(crate) fn but_for(self, older: BTreeSet<SessionId>) -> Passwords {
+        Passwords { older: Arc::new(older), ..self }
     }
 
     pub fn of(&self, id: SessionId) -> [u8; 16] {
-        let Some(key) = self.key else { return zookeepers(id) };
-        let hash = Sha256::new().chain_update(key).chain_update(id.0.to_be_bytes()).finalize();
-        std::array::from_fn(|at| hash[at])
+        self.key.map_or_else(|| zookeepers(id), |key| keyed(key, id))
     }
 
     /// Whether `claimed` opens that session. Id 0 is nobody's (parity SE-07).
     pub fn opens(&self, id: SessionId, claimed: &[u8]) -> bool {
-        id != SessionId::NONE && bool::from(claimed.ct_eq(&self.of(id)))
+        let before = [self.former.map(|key| keyed(key, id)), self.older.contains(&id).then(|| zookeepers(id))];
+        let mut all = before.into_iter().flatten().chain([self.of(id)]);
+        id != SessionId::NONE && all.any(|password| claimed.ct_eq(&password).into())
     }
 }
 
@@ -38,6 +68,11 @@ impl fmt::Debug for Passwords {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(if self.key.is_some() { "with a secret" } else { "ZooKeeper's" })
     }
+}
+
+fn keyed(key: Key, id: SessionId) -> [u8; 16] {
+    let hash = Sha256::new().chain_update(key).chain_update(id.0.to_be_bytes()).finalize();
+    std::array::from_fn(|at| hash[at])
 }
 
 const SALT: i64 = 0xb341_5c00;

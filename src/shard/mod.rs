@@ -233,14 +233,15 @@ impl Shard {
         }
     }
 
-    /// New limits count from now on. The shard keeps its number and its way of logging clients in.
+    /// New limits count from now on. The shard keeps its number, its sessions' passwords and its way of logging clients in.
     pub fn retune(&mut self, settings: Settings, now: Instant) {
         if settings.connection_throttle != self.settings.connection_throttle {
             self.bucket = TokenBucket::new(settings.connection_throttle, settings.shard_count, now);
         }
         self.load.retune(&settings);
         self.allowance.retune(&settings, self.client_memory());
-        self.settings = Settings { shard: self.settings.shard, login: self.settings.login.take(), ..settings };
+        let (login, passwords) = (self.settings.login.take(), self.settings.passwords.clone());
+        self.settings = Settings { shard: self.settings.shard, login, passwords, ..settings };
     }
 
     /// Closes each connection of a session with a chance of `percentage`, and returns how many. The sessions go on.

@@ -7,8 +7,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Once;
 use std::{env, fs};
 
+use crate::base::saved;
 use crate::client::{Login, Options, open_store, read_password};
-use crate::config::{jvm, properties};
+use crate::config::{Machine, jvm, properties};
 use crate::sasl::{Account, jaas};
 use crate::{runtime, tls};
 
@@ -44,9 +45,7 @@ impl Installation {
         };
         let environment =
             env::vars_os().filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
-        let files =
-            ["zookeeper-env.sh", "java.env"].map(|name| fs::read_to_string(config_dir.join(name)).unwrap_or_default());
-        let variables = files.iter().fold(environment.collect(), |before, text| jvm::source(text, before).variables);
+        let variables = environment.chain(jvm::assigned(&config_dir, &Machine)).collect();
         Installation { prefix, config_dir, variables }
     }
 
@@ -56,13 +55,8 @@ impl Installation {
 
     /// The `-D` definitions that a Java client would get.
     pub fn definitions(&self) -> Properties {
-        let flags =
-            ["CLIENT_JVMFLAGS", "JVMFLAGS"].into_iter().filter_map(|name| self.variable(name)).flat_map(jvm::flags);
-        let definition = |flag| match flag {
-            jvm::Flag::Definition { name, value } => Some((name, value)),
-            jvm::Flag::Other(_) => None,
-        };
-        flags.filter_map(definition).collect()
+        let flags = ["CLIENT_JVMFLAGS", "JVMFLAGS"].into_iter().filter_map(|name| self.variable(name));
+        flags.flat_map(jvm::definitions).map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
     }
 
     /// TLS and SASL as the definitions and the properties in `file` ask for them. Call it first before any thread starts.
@@ -104,9 +98,11 @@ fn login(all: &Properties) -> Result<Option<Login>, String> {
     else {
         return Ok(None);
     };
-    let text = fs::read_to_string(file).map_err(|error| format!("cannot read {file}: {error}"))?;
-    let sections = jaas::parse(&text).map_err(|wrong| format!("{file}:{}: {}", wrong.line, wrong.problem))?;
+    let bytes = fs::read(file).map_err(|error| format!("cannot read {file}: {error}"))?;
     let name = get("zookeeper.sasl.clientconfig").unwrap_or("Client");
+    let property = |name: &str| all.get(name).cloned().or_else(|| jaas::of_java(name, |it| env::var(it).ok()));
+    let sections = jaas::parse_sections(&saved::text(&bytes), &[name], &property);
+    let sections = sections.map_err(|wrong| format!("{file}:{}: {}", wrong.line, wrong.problem))?;
     let Some(modules) = sections.get(name) else { return Ok(None) };
     let service =
         get("zookeeper.server.principal").or(get("zookeeper.sasl.client.username")).unwrap_or("zookeeper").to_owned();

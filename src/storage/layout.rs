@@ -13,6 +13,8 @@ pub(crate) const OURS: &str = "ringkeeper";
 pub(crate) const APACHE: &str = "version-2";
 /// Both servers keep them beside their snapshots.
 pub(crate) const EPOCH_FILES: [&str; 2] = ["acceptedEpoch", "currentEpoch"];
+/// Beside the snapshots of a standalone server.
+pub(crate) const SESSION_SECRET: &str = "session-secret";
 /// How the folders begin in which `recover` keeps old files.
 const BEFORE_RECOVERY: &str = "before-recovery.";
 

@@ -24,7 +24,7 @@ impl Client {
     /// A client that makes a full handshake each time. Errors: which store cannot be used, and why.
     pub fn new(trust_store: Store, key_store: Option<Store>, named_by: Option<&'static str>) -> Result<Client, String> {
         // Java and OpenSSL list the groups in this order.
-        let kx_groups = vec![X25519, SECP256R1, SECP384R1];
+        let kx_groups = vec![X25519, SECP256R1, SECP384R1, &super::curves::Secp521r1];
         let provider = Arc::new(CryptoProvider { kx_groups, ..provider(&Settings::default()) });
         let trust = Trust::new(trust_store.trusted, Vec::new(), ClientAuth::None, &provider)
             .map_err(|error| format!("the trust store: {error}"))?;

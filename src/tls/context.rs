@@ -6,7 +6,6 @@ use std::sync::Arc;
 
 use rustls::client::{ClientConfig, Resumption};
 use rustls::crypto::{CryptoProvider, ring};
-use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer};
 use rustls::server::{NoClientAuth, ServerConfig};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
@@ -16,11 +15,12 @@ use x509_parser::prelude::FromDer;
 
 use super::client::Client;
 use super::der::{self, OCTETS, SEQUENCE};
-use super::groups;
 use super::names::Facts;
 use super::settings::{ClientAuth, Others, Settings, StoreFile};
-use super::store::{self, Identity, Kind, Store};
+use super::store::{self, Identity, Store};
 use super::trust::Trust;
+use super::{curves, faults, groups, pem};
+use crate::base::saved;
 
 /// The result of opening the stores once. A session keeps the context that it began with.
 pub struct Context {
@@ -34,6 +34,7 @@ pub struct Context {
     pub(super) callers_named_by: Option<&'static str>,
     pub(super) dialled_named_by: Option<&'static str>,
     pub served: Served,
+    weaknesses: Vec<String>,
 }
 
 /// The served certificate and the demands on peers, for the operator.
@@ -116,7 +117,9 @@ fn dialling(
     provider: &Arc<CryptoProvider>,
     versions: Versions<'_>,
 ) -> Result<ClientConfig, Error> {
-    let builder = ClientConfig::builder_with_provider(provider.clone()).with_protocol_versions(versions)?;
+    let mut provider = CryptoProvider::clone(provider);
+    provider.kx_groups.push(&curves::Secp521r1);
+    let builder = ClientConfig::builder_with_provider(provider.into()).with_protocol_versions(versions)?;
     let builder = builder.dangerous().with_custom_certificate_verifier(trust);
     let mut config = builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(key.clone())));
     // Members are few and connect seldom, so they show their certificates each time.
@@ -142,6 +145,7 @@ impl Context {
         let about = |error: String| format!("the key in {} cannot be used: {error}", path.display());
         let certificate = identity.chain.first().and_then(|first| Facts::of(first));
         let certificate = certificate.ok_or_else(|| about("no certificate belongs to it".to_owned()))?;
+        let own = identity.chain.clone();
         let key = Arc::new(certified(identity, &provider).map_err(about)?);
 
         let are_dialled = settings.others == Others::Members;
@@ -149,6 +153,10 @@ impl Context {
             ClientAuth::None if !are_dialled => Vec::new(),
             _ => trusted(settings, read)?,
         };
+        let weak = |store: &str, all: &[CertificateDer<'_>]| -> Vec<String> {
+            all.iter().filter_map(|it| faults::weakness(it)).map(|what| format!("{prefix}{store}: {what}")).collect()
+        };
+        let weaknesses = [weak("keyStore", &own), weak("trustStore", &trusted)].concat();
         let subjects = trusted.iter().filter_map(|trusted| Facts::of(trusted)).map(|facts| facts.subject).collect();
         let trust = match trusted.is_empty() {
             true => None,
@@ -184,7 +192,14 @@ impl Context {
                 client_auth: settings.client_auth,
                 are_named: settings.callers_are_named,
             },
+            weaknesses,
         })
+    }
+
+    /// Certificates in the stores that Java may take, and that are refused here.
+    #[doc(hidden)]
+    pub fn weaknesses(&self) -> &[String] {
+        &self.weaknesses
     }
 
     /// A client with this server's own key and trust, for the ports of other members. `None` unless opened for members.
@@ -206,13 +221,17 @@ impl Context {
     }
 }
 
-/// The cryptography, without what the operator left out.
-pub(super) fn provider(settings: &Settings) -> CryptoProvider {
+pub(super) fn of_ring() -> CryptoProvider {
     #[expect(
         deprecated,
         reason = "it lacks post-quantum key exchange, which Java's clients have not got either, and builds in a fifth of the time"
     )]
-    let all = ring::default_provider();
+    ring::default_provider()
+}
+
+/// The cryptography, without what the operator left out.
+pub(super) fn provider(settings: &Settings) -> CryptoProvider {
+    let all = curves::widen(of_ring());
     let suites = settings.suites.iter();
     let cipher_suites =
         suites.filter_map(|wanted| all.cipher_suites.iter().find(|suite| wanted.is(suite.suite())).copied()).collect();
@@ -224,7 +243,7 @@ fn read_with_key(path: &Path, read: Read<'_>) -> io::Result<Vec<u8>> {
     let bytes = read(path)?;
     let Some(beside) = store::key_beside(path) else { return Ok(bytes) };
     match read(&beside) {
-        Ok(key) => Ok([bytes, key].join(&b'\n')),
+        Ok(key) => Ok(format!("{}\n{}", saved::text(&bytes), saved::text(&key)).into_bytes()),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(bytes),
         Err(error) => Err(io::Error::new(error.kind(), format!("its key {}: {error}", beside.display()))),
     }
@@ -234,20 +253,18 @@ fn read_with_key(path: &Path, read: Read<'_>) -> io::Result<Vec<u8>> {
 fn open<'a>(file: &'a StoreFile, key: &str, read: Read<'_>) -> Result<Option<(&'a Path, Store)>, String> {
     let Some(path) = &file.location else { return Ok(None) };
     let bytes = read(path).map_err(|error| format!("{} cannot be read: {error} ({key}.location)", path.display()))?;
-    let kind = match file.kind {
-        Some(kind) => kind,
-        None => Kind::of_file(path).map_err(|what| format!("{}: {what} ({key}.type)", path.display()))?,
-    };
-    let mut password = file.password.0.clone();
+    let mut passwords = vec![file.password.0.clone()];
     if let Some(path) = &file.password_path {
         let bytes =
             read(path).map_err(|error| format!("{} cannot be read: {error} ({key}.passwordPath)", path.display()))?;
-        password = String::from_utf8_lossy(&bytes).into_owned();
-        if password.ends_with('\n') {
-            password.pop();
-        }
+        // As it is meant, and as Apache reads it: with a mark or a carriage return in it.
+        passwords = Vec::from_iter(saved::value(&bytes));
+        passwords.push(String::from_utf8_lossy(bytes.strip_suffix(b"\n").unwrap_or(&bytes)).into_owned());
+        passwords.dedup();
     }
-    let store = store::open(kind, &bytes, &password).map_err(|what| format!("{} {what} ({key}.*)", path.display()))?;
+    let attempts = passwords.iter().map(|password| store::open_any(&bytes, password));
+    let store = attempts.reduce(Result::or).expect("there is a password");
+    let store = store.map_err(|what| format!("{} {what} ({key}.*)", path.display()))?;
     Ok(Some((path, store)))
 }
 
@@ -276,9 +293,8 @@ fn revoked(settings: &Settings, read: Read<'_>) -> Result<Vec<CertificateRevocat
     let Some(path) = &settings.revoked else { return Ok(Vec::new()) };
     let about = |what: String| format!("{} {what} ({})", path.display(), settings.others.revoked_key());
     let bytes = read(path).map_err(|error| about(format!("cannot be read: {error}")))?;
-    let lists: Vec<_> = CertificateRevocationListDer::pem_slice_iter(&bytes)
-        .collect::<Result<_, _>>()
-        .map_err(|error| about(format!("is no PEM file that can be read: {error}")))?;
+    let sections = pem::sections(&bytes).map_err(about)?.into_iter();
+    let lists: Vec<_> = sections.filter(|(label, _)| label == "X509 CRL").map(|(_, list)| list.into()).collect();
     match lists.is_empty() {
         true => Err(about("has no list of revoked certificates in it: -----BEGIN X509 CRL-----".to_owned())),
         false => Ok(lists),
@@ -289,9 +305,8 @@ fn revoked(settings: &Settings, read: Read<'_>) -> Result<Vec<CertificateRevocat
 pub(super) fn certified(identity: Identity, provider: &CryptoProvider) -> Result<CertifiedKey, String> {
     let Identity { key, chain } = identity;
     let key = completed(key, &chain[0]);
-    let key = provider.key_provider.load_private_key(key).map_err(|_| {
-        "its kind is not known here; RSA from 2048 bits, EC on P-256 or P-384, and Ed25519 are".to_owned()
-    })?;
+    let key = provider.key_provider.load_private_key(key.clone_key()).ok().or_else(|| curves::key_on_p521(&key));
+    let key = key.ok_or("it is damaged, or not RSA of 2048 to 4096 bits, EC on P-256, P-384 or P-521, or Ed25519")?;
     let key = CertifiedKey::new(chain, key);
     match key.keys_match() {
         Err(Error::InconsistentKeys(InconsistentKeys::KeyMismatch)) => {

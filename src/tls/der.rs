@@ -19,6 +19,16 @@ pub fn cut<'a>(bytes: &mut &'a [u8], tag: u8) -> Option<&'a [u8]> {
     (head[0] == tag).then_some(value)
 }
 
+/// The values that `bytes` consist of, each with its tag and length.
+pub fn values(mut bytes: &[u8]) -> Option<Vec<&[u8]>> {
+    let mut values = Vec::new();
+    while let before @ [tag, ..] = bytes {
+        cut(&mut bytes, *tag)?;
+        values.push(&before[..before.len() - bytes.len()]);
+    }
+    Some(values)
+}
+
 /// A value of this tag, made of `parts`.
 pub fn value(tag: u8, parts: &[&[u8]]) -> Vec<u8> {
     let length: usize = parts.iter().map(|part| part.len()).sum();

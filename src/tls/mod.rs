@@ -6,19 +6,25 @@
 //!   jks.rs, pem.rs, der.rs   formats              names.rs    a certificate's names, as Java writes them
 //!   suites.rs    Java's names of ciphers          session.rs  one connection: records in, bytes out, and back
 //!   issue.rs     new keys and certificates        client.rs   the client's side, for tools
-//!   groups.rs    the choice of the key exchange
+//!   groups.rs    the choice of the key exchange   chain.rs    from a certificate to an authority
+//!   curves.rs    P-521                            faults.rs   what has failed, and what is weak
+//!   legacy.rs    old ciphers of stores
 //! ```
 //!
 //! rustls does the cryptography. It is given bytes and gives bytes, so nothing here has a socket; files come through a function.
 //!
 //! Does not know: the protocol inside the records, or which thread listens.
 
+mod chain;
 mod client;
 mod context;
+mod curves;
 mod der;
+mod faults;
 mod groups;
 mod issue;
 mod jks;
+mod legacy;
 mod names;
 mod pem;
 mod session;
@@ -36,5 +42,6 @@ pub use issue::{Authority, Holder};
 pub use names::{Facts, is_name};
 pub use session::{HANDSHAKE, Session, Took};
 pub use settings::{ClientAuth, Others, Secret, Settings, StoreFile};
+pub(crate) use store::open_any;
 pub use store::{Kind, Store, open};
 pub use suites::{Protocol, Suite};

@@ -94,7 +94,7 @@ const NAMED: [(&str, &str); 9] = [
     ("0.9.2342.19200300.100.1.1", "UID"),
 ];
 
-fn java_name(name: &X509Name<'_>) -> String {
+pub(super) fn java_name(name: &X509Name<'_>) -> String {
     let part = |attributes: Vec<String>| attributes.join("+");
     let mut parts: Vec<String> = name.iter().map(|rdn| part(rdn.iter().map(java_attribute).collect())).collect();
     parts.reverse();

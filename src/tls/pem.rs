@@ -1,53 +1,109 @@
 //! PEM: certificates and keys as text, in any order, with whatever stands between them.
+//!
+//! No error has anything of the text but a line's number: any part of a damaged file may be the key.
 
 use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
+use base64::engine::general_purpose::STANDARD_PAD_INDIFFERENT;
 use p12_keystore::Pkcs12Archive;
-use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
-use super::der::{self, OCTETS, SEQUENCE};
-use super::store::{Identity, Store, explain};
+use super::der::{self, SEQUENCE};
+use super::legacy;
+use super::store::{Identity, Store, unseal};
+use crate::base::saved;
 
-const ENCRYPTED: [&str; 2] = ["-----BEGIN ENCRYPTED PRIVATE KEY-----", "-----END ENCRYPTED PRIVATE KEY-----"];
+pub fn is_pem(bytes: &[u8]) -> bool {
+    bytes.first() != Some(&SEQUENCE) && saved::text(bytes).contains("-BEGIN ")
+        || bytes.windows(10).any(|it| it == b"-----BEGIN")
+}
+
+/// The label and the bytes of each section. Line breaks may have become blanks, or `\n` in two characters.
+///
+/// Errors: the fault, in words that follow the file's name.
+pub fn sections(bytes: &[u8]) -> Result<Vec<(String, Vec<u8>)>, String> {
+    let text = saved::text(bytes);
+    let mut parts = text.split("-BEGIN ");
+    let (mut line, mut sections) = (1, Vec::new());
+    let mut before = parts.next().unwrap_or_default();
+    for part in parts {
+        line += before.matches('\n').count();
+        let wrong = |what: &str| format!("is damaged: the section that begins on line {line} {what}");
+        let (inside, rest) = part.split_once("-END ").ok_or_else(|| wrong("has no END"))?;
+        let (label, body) = inside.split_once('-').ok_or_else(|| wrong("is empty"))?;
+        if body.contains("Proc-Type") {
+            return Err(format!(
+                "has on line {line} a key that is sealed in OpenSSL's old way; convert it with openssl pkcs8 -topk8"
+            ));
+        }
+        let digits: String = body.trim_matches('-').replace("\\n", "").split_whitespace().collect();
+        let bytes = STANDARD_PAD_INDIFFERENT
+            .decode(digits)
+            .map_err(|_| wrong("has characters that are not base64, or lacks some"))?;
+        if label != "EC PARAMETERS" && der::cut(&mut &bytes[..], SEQUENCE).is_none() {
+            return Err(wrong("lacks a part"));
+        } else if rest.contains("-END ") {
+            return Err(wrong("is followed by one without BEGIN"));
+        }
+        sections.push((label.to_owned(), bytes));
+        before = part;
+    }
+    Ok(sections)
+}
 
 /// Every certificate is trusted, and if there is a key they are its chain, as ZooKeeper reads such files (parity TL-41, TL-42).
 ///
 /// Errors: the fault, in words that follow the file's name.
 pub fn read(bytes: &[u8], password: &str) -> Result<Store, String> {
-    let trusted: Vec<CertificateDer<'static>> = CertificateDer::pem_slice_iter(bytes)
-        .collect::<Result<_, _>>()
-        .map_err(|error| format!("is no PEM file that can be read: {error}"))?;
-    let text = String::from_utf8_lossy(bytes);
-    let sealed = text.split_once(ENCRYPTED[0]).and_then(|(_, rest)| rest.split_once(ENCRYPTED[1]));
-    let key = match sealed {
-        Some((sealed, _)) => Some(unlock(sealed, password)?),
-        None => PrivateKeyDer::from_pem_slice(bytes).ok(),
-    };
-    Ok(Store { identity: key.map(|key| Identity { key, chain: trusted.clone() }), trusted })
+    let (mut trusted, mut keys) = (Vec::new(), Vec::new());
+    for (label, bytes) in sections(bytes)? {
+        match &*label {
+            "CERTIFICATE" | "X509 CERTIFICATE" => trusted.push(CertificateDer::from(bytes)),
+            "PRIVATE KEY" => keys.push(PrivateKeyDer::Pkcs8(bytes.into())),
+            "RSA PRIVATE KEY" => keys.push(PrivateKeyDer::Pkcs1(bytes.into())),
+            "EC PRIVATE KEY" => keys.push(PrivateKeyDer::Sec1(bytes.into())),
+            "ENCRYPTED PRIVATE KEY" => keys.insert(0, unlock(&bytes, password)?),
+            _ => {}
+        }
+    }
+    Ok(Store { identity: keys.into_iter().next().map(|key| Identity { key, chain: trusted.clone() }), trusted })
 }
 
 /// A key with a password of its own is what a PKCS12 store has inside. So it is put into one, and there is one way to open both.
-fn unlock(text: &str, password: &str) -> Result<PrivateKeyDer<'static>, String> {
-    let digits: String = text.split_whitespace().collect();
-    let sealed = STANDARD.decode(digits).map_err(|error| format!("has a key that is not base64: {error}"))?;
-    let opened = Pkcs12Archive::from_pkcs12(&in_a_store(&sealed), password).map_err(|error| explain(&error))?;
+fn unlock(sealed: &[u8], password: &str) -> Result<PrivateKeyDer<'static>, String> {
+    let opened = unseal(&legacy::store_of(sealed), password, |store| Pkcs12Archive::from_pkcs12(store, password))?;
     let key = opened.keys.first().ok_or("has a key that cannot be read")?;
     Ok(PrivateKeyDer::Pkcs8(key.key.as_der().to_vec().into()))
 }
 
-/// RFC 7292: a store without a check sum, which holds this key alone.
-fn in_a_store(sealed: &[u8]) -> Vec<u8> {
-    const OBJECT: u8 = 0x06;
-    const INTEGER: u8 = 0x02;
-    const INSIDE: u8 = 0xa0;
-    const DATA: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 7, 1];
-    const SEALED_KEY: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 12, 10, 1, 2];
-    let typed = |object: &[u8], content: &[u8]| {
-        der::value(SEQUENCE, &[&der::value(OBJECT, &[object]), &der::value(INSIDE, &[content])])
-    };
-    let data = |content: Vec<u8>| typed(DATA, &der::value(OCTETS, &[&content]));
-    let bags = der::value(SEQUENCE, &[&typed(SEALED_KEY, sealed)]);
-    let safes = der::value(SEQUENCE, &[&data(bags)]);
-    der::value(SEQUENCE, &[&der::value(INTEGER, &[&[3]]), &data(safes)])
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::base::Dice;
+
+    const TEXT: &str = include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/certificates/server.pem"));
+
+    #[test]
+    fn a_file_is_the_same_however_it_is_saved() {
+        let meant = sections(TEXT.as_bytes()).unwrap();
+        assert_eq!(meant.iter().map(|it| &*it.0).collect::<Vec<_>>(), ["PRIVATE KEY", "CERTIFICATE"]);
+        let pasted = [" ", "\\n", "", " \n  "].map(|gap| TEXT.replace('\n', gap).into_bytes());
+        for bytes in saved::ways(TEXT).into_iter().chain(pasted).chain([[b"# \xe9\n", TEXT.as_bytes()].concat()]) {
+            assert!(is_pem(&bytes));
+            assert_eq!(sections(&bytes).as_ref(), Ok(&meant));
+        }
+    }
+
+    #[test]
+    fn no_damage_shows_the_text() {
+        let mut dice = Dice(31);
+        let mut said = std::collections::BTreeSet::new();
+        for _ in 0..3000 {
+            let mut bytes = TEXT.as_bytes().to_vec();
+            let at = dice.below(bytes.len() as u64) as usize;
+            let end = (at + dice.below(80) as usize).min(bytes.len());
+            bytes.splice(at..end, dice.pick(&["", "*", "\n", "-----", "\0"]).bytes());
+            said.extend(read(&bytes, "").err().map(|error| error.replace(|c: char| c.is_ascii_digit(), "")));
+        }
+        assert!((3..=5).contains(&said.len()), "each error is one of a few fixed texts: {said:?}");
+    }
 }

@@ -9,8 +9,8 @@ use rustls::{ClientConnection, Connection, HandshakeKind, ServerConfig, ServerCo
 
 use super::client::Client;
 use super::context::Context;
-use super::groups;
 use super::names::Facts;
+use super::{faults, groups};
 use crate::base::WallMs;
 
 /// The first byte of every TLS connection: the record type of a handshake.
@@ -22,7 +22,10 @@ pub struct Session {
     named_by: Option<&'static str>,
     /// A server's configuration without P-384, until the first bytes decide whether it is used.
     fast: Option<Arc<ServerConfig>>,
+    stores: faults::Stores,
 }
+
+const OF_A_SERVER: faults::Stores = ("the trust store", "the key store");
 
 /// The state of the stream after some records.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -44,20 +47,21 @@ impl Session {
     /// With the member at `address`, which was dialled. Errors: as [`Session::new`].
     pub fn dial(context: &Context, address: IpAddr) -> Result<Session, String> {
         let config = context.dials.clone().expect("only members are dialled, and their context has it");
-        Session::connect(&Client { config, named_by: context.dialled_named_by }, address)
+        let session = Session::connect(&Client { config, named_by: context.dialled_named_by }, address)?;
+        Ok(Session { stores: OF_A_SERVER, ..session })
     }
 
     /// A client's session with the server at `address`. Errors: as [`Session::new`].
     pub fn connect(client: &Client, address: IpAddr) -> Result<Session, String> {
         let name = ServerName::IpAddress(address.into());
         let tls = ClientConnection::new(client.config.clone(), name).map_err(|error| error.to_string())?;
-        Ok(Session::of(tls.into(), client.named_by))
+        Ok(Session { stores: ("--trust-store", "--key-store"), ..Session::of(tls.into(), client.named_by) })
     }
 
     fn of(mut tls: Connection, named_by: Option<&'static str>) -> Session {
         // The caller bounds how many bytes are encrypted at a time.
         tls.set_buffer_limit(None);
-        Session { tls, named_by, fast: None }
+        Session { tls, named_by, fast: None, stores: OF_A_SERVER }
     }
 
     /// Whether the handshake is over.
@@ -82,7 +86,7 @@ impl Session {
         }
         while !records.is_empty() {
             self.tls.read_tls(&mut records).map_err(|error| error.to_string())?;
-            let state = self.tls.process_new_packets().map_err(|error| error.to_string())?;
+            let state = self.tls.process_new_packets().map_err(|error| faults::explain(&error, self.stores))?;
             let (from, count) = (plain.len(), state.plaintext_bytes_to_read());
             if count > 0 {
                 plain.resize(from + count, 0);

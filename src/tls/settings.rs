@@ -23,7 +23,7 @@ pub struct StoreFile {
     pub password: Secret,
     /// A file that holds the password, and wins over it.
     pub password_path: Option<PathBuf>,
-    /// `None`: its name tells.
+    /// Its content counts before this.
     pub kind: Option<Kind>,
 }
 
@@ -102,7 +102,7 @@ impl Default for Settings {
             others: Others::default(),
             key_store: StoreFile::default(),
             trust_store: StoreFile::default(),
-            protocols: vec![Protocol::Tls13],
+            protocols: vec![Protocol::Tls13, Protocol::Tls12],
             suites: Suite::ALL.to_vec(),
             client_auth: ClientAuth::default(),
             callers_are_named: false,

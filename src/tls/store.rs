@@ -2,10 +2,12 @@
 
 use std::path::{Path, PathBuf};
 
+use p12_keystore::error::Error;
 use p12_keystore::{Certificate, KeyStore, KeyStoreEntry, Pkcs12ImportPolicy};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
-use super::{jks, pem};
+use super::names::Facts;
+use super::{der, jks, legacy, pem};
 
 /// ZK: KeyStoreFileType.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -60,18 +62,28 @@ pub fn key_beside(path: &Path) -> Option<PathBuf> {
     path.extension().is_some_and(|end| end == "crt").then(|| path.with_extension("key"))
 }
 
-/// Reads a store. Errors: the fault, in words that follow the file's name.
-pub fn open(kind: Kind, bytes: &[u8], password: &str) -> Result<Store, String> {
-    match kind {
-        Kind::Pem => pem::read(bytes, password),
-        // Java takes either for the other, and many a file called .jks was made by a keytool that writes PKCS12.
-        Kind::Jks | Kind::Pkcs12 if bytes.starts_with(&jks::MAGIC) => jks::read(bytes, password),
-        Kind::Jks | Kind::Pkcs12 => pkcs12(bytes, password),
+/// Reads a store by its content, whatever `_kind` it is said to be: many a file called .jks was made by a keytool that writes PKCS12.
+///
+/// Errors: the fault, in words that follow the file's name.
+pub fn open(_kind: Kind, bytes: &[u8], password: &str) -> Result<Store, String> {
+    open_any(bytes, password)
+}
+
+pub(crate) fn open_any(bytes: &[u8], password: &str) -> Result<Store, String> {
+    match bytes {
+        [] => Err("is empty".to_owned()),
+        _ if bytes.starts_with(&jks::MAGIC) => jks::read(bytes, password),
+        _ if pem::is_pem(bytes) => pem::read(bytes, password),
+        _ if Facts::of(bytes).is_some() => Ok(Store { identity: None, trusted: vec![bytes.to_vec().into()] }),
+        [der::SEQUENCE, ..] => pkcs12(bytes, password),
+        _ => {
+            Err("is no store of type PEM, JKS or PKCS12; convert another type with keytool -importkeystore".to_owned())
+        }
     }
 }
 
 fn pkcs12(bytes: &[u8], password: &str) -> Result<Store, String> {
-    let found = KeyStore::from_pkcs12(bytes, password, Pkcs12ImportPolicy::Strict).map_err(|error| explain(&error))?;
+    let found = unseal(bytes, password, |store| KeyStore::from_pkcs12(store, password, Pkcs12ImportPolicy::Strict))?;
     let certificate = |certificate: &Certificate| CertificateDer::from(certificate.as_der().to_vec());
     let mut store = Store::default();
     for (_, entry) in found.entries() {
@@ -87,11 +99,15 @@ fn pkcs12(bytes: &[u8], password: &str) -> Result<Store, String> {
     Ok(store)
 }
 
-/// Why something that a password protects cannot be read.
-pub(super) fn explain(error: &p12_keystore::error::Error) -> String {
-    use p12_keystore::error::Error;
-    match error {
-        Error::MacError(_) | Error::Pkcs5Error(_) => "has another password, or is damaged".to_owned(),
-        other => format!("cannot be read: {other}"),
-    }
+/// What `read` makes of a PKCS12 store. Errors: fixed words, because the library's may have bytes of a key.
+pub(super) fn unseal<T>(store: &[u8], password: &str, read: impl Fn(&[u8]) -> Result<T, Error>) -> Result<T, String> {
+    let first = read(store);
+    // The library looks at ciphers only when the check sum is right.
+    let opened = matches!(first, Err(Error::UnsupportedEncryptionScheme)).then(|| legacy::opened(store, password));
+    opened.flatten().map_or(first, |opened| read(&opened)).map_err(|error| match error {
+        Error::UnsupportedEncryptionScheme => {
+            "has another password, or a cipher that is not read here, such as RC4; write it anew with openssl or keytool".to_owned()
+        }
+        _ => "has another password, or is damaged".to_owned(),
+    })
 }

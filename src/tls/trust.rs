@@ -1,28 +1,24 @@
 //! Which certificates of others are good: those of an authority in the trust store, and those that stand in it themselves.
 //!
-//! webpki judges chains. Beside it stands what Java accepts and webpki does not: a certificate that is in the store itself, whatever it
-//! says it may be used for, and one of version 1, which `openssl x509 -req` makes unless it is told more.
+//! `chain.rs` judges the former. One of the latter is good whatever it says it may be used for, as with Java.
 
-use std::sync::Arc;
-
-use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms, verify_tls13_signature_with_raw_key};
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, ServerName, SubjectPublicKeyInfoDer, UnixTime};
-use rustls::server::WebPkiClientVerifier;
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, RootCertStore, SignatureScheme};
-use webpki::RawPublicKeyEntity;
+use webpki::{KeyUsage, OwnedCertRevocationList, RawPublicKeyEntity};
 use x509_parser::certificate::X509Certificate;
 use x509_parser::prelude::FromDer;
 use x509_parser::x509::X509Version;
 
+use super::chain::{Algorithms, Authorities};
+use super::faults;
 use super::settings::ClientAuth;
 
 #[derive(Debug)]
 pub struct Trust {
-    /// `None`: the store has no authority, only certificates of others.
-    chains: Option<Chains>,
+    authorities: Authorities,
     hints: Vec<DistinguishedName>,
     trusted: Vec<CertificateDer<'static>>,
     algorithms: WebPkiSupportedAlgorithms,
@@ -31,49 +27,28 @@ pub struct Trust {
     asks_whether_revoked: bool,
 }
 
-/// One for each use that a certificate may be meant for.
-#[derive(Debug)]
-struct Chains {
-    callers: Arc<dyn ClientCertVerifier>,
-    dialled: Arc<WebPkiServerVerifier>,
-}
-
 impl Trust {
     /// Errors: why no certificate could be trusted.
     pub fn new(
         trusted: Vec<CertificateDer<'static>>,
         revoked: Vec<CertificateRevocationListDer<'static>>,
         auth: ClientAuth,
-        provider: &Arc<CryptoProvider>,
+        provider: &CryptoProvider,
     ) -> Result<Trust, String> {
-        let (mut all, mut authorities) = (RootCertStore::empty(), RootCertStore::empty());
+        let mut all = RootCertStore::empty();
         all.add_parsable_certificates(trusted.iter().cloned());
         if all.is_empty() {
             return Err("no certificate in it can be read".to_owned());
         }
-        authorities.add_parsable_certificates(trusted.iter().filter(|one| is_authority(one)).cloned());
         let asks_whether_revoked = !revoked.is_empty();
-        let chains = match authorities.is_empty() {
-            true => None,
-            false => {
-                let authorities = Arc::new(authorities);
-                let callers = WebPkiClientVerifier::builder_with_provider(authorities.clone(), provider.clone())
-                    .with_crls(revoked.iter().cloned())
-                    .enforce_revocation_expiration()
-                    .build();
-                let dialled = WebPkiServerVerifier::builder_with_provider(authorities, provider.clone())
-                    .with_crls(revoked)
-                    .enforce_revocation_expiration()
-                    .build();
-                Some(Chains {
-                    callers: callers.map_err(|error| error.to_string())?,
-                    dialled: dialled.map_err(|error| error.to_string())?,
-                })
-            }
-        };
+        let lists = revoked.iter().map(|list| OwnedCertRevocationList::from_der(list).map(Into::into));
+        let lists = lists
+            .collect::<Result<_, _>>()
+            .map_err(|_| "a list of revoked certificates is damaged, or not of version 2")?;
+        let authorities = Authorities::new(trusted.iter().filter(|one| is_authority(one)), lists);
         let algorithms = provider.signature_verification_algorithms;
         Ok(Trust {
-            chains,
+            authorities,
             hints: all.subjects(),
             trusted,
             algorithms,
@@ -82,35 +57,28 @@ impl Trust {
         })
     }
 
-    /// Whether the store has this very certificate, or the authority that signed one of version 1.
+    /// Whether the store has this very certificate, and it is valid now.
     fn knows(&self, certificate: &CertificateDer<'_>, now: UnixTime) -> bool {
-        let Ok((_, parsed)) = X509Certificate::from_der(certificate) else { return false };
-        let validity = parsed.validity();
-        let is_valid =
-            (validity.not_before.timestamp()..=validity.not_after.timestamp()).contains(&(now.as_secs() as i64));
-        is_valid
-            && (self.trusted.iter().any(|trusted| trusted[..] == certificate[..])
-                || parsed.version() == X509Version::V1
-                    && self.trusted.iter().any(|trusted| is_authority(trusted) && self.has_signed(trusted, &parsed)))
+        let is_valid = |(_, parsed): (_, X509Certificate<'_>)| {
+            let validity = parsed.validity();
+            (validity.not_before.timestamp()..=validity.not_after.timestamp()).contains(&(now.as_secs() as i64))
+        };
+        self.trusted.iter().any(|trusted| trusted[..] == certificate[..])
+            && X509Certificate::from_der(certificate).is_ok_and(is_valid)
     }
 
-    /// Overrules a refusal by webpki where Java would accept the certificate.
-    fn settle(&self, judged: Result<(), Error>, certificate: &CertificateDer<'_>, now: UnixTime) -> Result<(), Error> {
-        judged.or_else(|error| match !self.asks_whether_revoked && self.knows(certificate, now) {
-            true => Ok(()),
-            false => Err(error),
-        })
-    }
-
-    fn has_signed(&self, authority: &CertificateDer<'_>, certificate: &X509Certificate<'_>) -> bool {
-        let Ok((_, authority)) = X509Certificate::from_der(authority) else { return false };
-        authority.subject().as_raw() == certificate.issuer().as_raw()
-            && is_signed(
-                authority.public_key().raw,
-                self.algorithms.all,
-                certificate.tbs_certificate.as_ref(),
-                &certificate.signature_value.data,
-            )
+    fn judge(
+        &self,
+        own: &CertificateDer<'_>,
+        others: &[CertificateDer<'_>],
+        usage: KeyUsage,
+        now: UnixTime,
+    ) -> Result<(), Error> {
+        if !self.asks_whether_revoked && self.knows(own, now) {
+            return Ok(());
+        }
+        let chain: Vec<_> = [own].into_iter().chain(others).collect();
+        self.authorities.judge(&chain, usage, self.algorithms.all, now).map_err(faults::of_chain)
     }
 }
 
@@ -121,8 +89,6 @@ fn is_authority(certificate: &CertificateDer<'_>) -> bool {
         parsed.version() == X509Version::V1 || parsed.is_ca() && may_sign
     })
 }
-
-type Algorithms<'a> = &'a [&'static dyn rustls::pki_types::SignatureVerificationAlgorithm];
 
 fn is_signed(key: &[u8], algorithms: Algorithms<'_>, message: &[u8], signature: &[u8]) -> bool {
     let key = SubjectPublicKeyInfoDer::from(key);
@@ -151,11 +117,7 @@ impl ClientCertVerifier for Trust {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        let judged = match &self.chains {
-            Some(chains) => chains.callers.verify_client_cert(certificate, intermediates, now).map(drop),
-            None => Err(CertificateError::UnknownIssuer.into()),
-        };
-        self.settle(judged, certificate, now).map(|()| ClientCertVerified::assertion())
+        self.judge(certificate, intermediates, KeyUsage::client_auth(), now).map(|()| ClientCertVerified::assertion())
     }
 
     fn verify_tls12_signature(
@@ -191,22 +153,12 @@ impl ServerCertVerifier for Trust {
         &self,
         certificate: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
-        name: &ServerName<'_>,
+        _: &ServerName<'_>,
         _: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        let judged = match &self.chains {
-            Some(chains) => chains.dialled.verify_server_cert(certificate, intermediates, name, &[], now).map(drop),
-            None => Err(CertificateError::UnknownIssuer.into()),
-        };
-        let judged = match judged {
-            // The name is looked at when all else is good. ZooKeeper has its own rules for that: see `Session::other`.
-            Err(Error::InvalidCertificate(
-                CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
-            )) => Ok(()),
-            judged => judged,
-        };
-        self.settle(judged, certificate, now).map(|()| ServerCertVerified::assertion())
+        // ZooKeeper has its own rules for the name: see `Session::other`.
+        self.judge(certificate, intermediates, KeyUsage::server_auth(), now).map(|()| ServerCertVerified::assertion())
     }
 
     fn verify_tls12_signature(

@@ -15,6 +15,7 @@ use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
+use ringkeeper::base::saved;
 use ringkeeper::config::environment::{Environment, Written};
 use ringkeeper::config::{self, Config, ConfigError, Machine, Place, Request, Setting};
 use ringkeeper::convert::{self, ConvertError, Holdings};
@@ -75,7 +76,7 @@ pub fn prepare() -> Result<Request, Refusal> {
         settle_id(&Path::new(&data).join("myid"), id)?;
     }
     let mut request = Request::file(zoo_cfg);
-    let config = Config::load(&request)?;
+    let config = Config::load_to_start(&request)?;
     variables.check_protections(&config)?;
     let (key, value) = match written.is_bitnami {
         true => ("4lw.commands.whitelist", "srvr,mntr"),
@@ -104,7 +105,8 @@ fn environment() -> Environment<'static> {
 /// The id on a volume belongs to its data, so it stays.
 fn settle_id(file: &Path, wanted: Option<u64>) -> Result<(), Refusal> {
     let Some(known) = read(file)? else { return write(file, format!("{}\n", wanted.unwrap_or(1)).as_bytes(), 0o644) };
-    let known = String::from_utf8_lossy(known.trim_ascii());
+    let known = saved::text(&known);
+    let known = known.trim();
     if let Some(wanted) = wanted.filter(|wanted| wanted.to_string() != known) {
         tracing::warn!(code = "RK1502", "this is server {known}, as {} says, and not {wanted}", file.display());
     }

@@ -112,10 +112,11 @@ impl Member {
             return;
         }
         self.voting.admission.called_at = now;
-        let (view, connected) = (&self.settings.view, self.voting.mesh.connected());
+        let view = &self.settings.view;
         let here: Vec<ServerId> = match &self.role {
             Role::Leading(leader) => {
                 // Such observers learn from followers.
+                let connected = self.voting.mesh.connected();
                 let elsewhere =
                     connected.filter(|id| view.is_observer(*id) && self.settings.observer_master_port.is_some());
                 leader.learners().servers().map(|(_, id)| id).chain(elsewhere).chain([self.settings.me]).collect()

@@ -49,6 +49,8 @@ pub struct MovingSetup {
     pub ports: PeerPorts,
     /// The port for clients now, and what is spoken there.
     pub client: (Option<SocketAddr>, Speech),
+    /// `secureClientPort`, which no line moves.
+    pub(crate) tls_port: Option<u16>,
 }
 
 /// Listeners in place of the old ones; none while the new ones are being bound.
@@ -83,7 +85,7 @@ impl Moving {
         executor: Arc<Wake>,
         lookup: Lookup,
     ) -> io::Result<Moving> {
-        let MovingSetup { zoo_cfg: path, had_wildcard, own, hosts, ports, client: (client, speech) } = setup;
+        let MovingSetup { zoo_cfg: path, had_wildcard, own, hosts, ports, client: (client, speech), tls_port } = setup;
         let zoo_cfg = (!path.as_os_str().is_empty()).then_some(ZooCfg { path, had_wildcard });
         let bound = bound.iter().map(|(port, it)| Ok((*port, it.local_addr()?))).collect::<io::Result<Vec<_>>>()?;
         let at_first = |host: &str| host.parse().map_or(bound.iter().map(|(_, at)| at.ip()).collect(), |ip| vec![ip]);
@@ -91,7 +93,7 @@ impl Moving {
         let changes = Arc::new(News::new(executor));
         let (found, told) = (BTreeMap::new(), changes.clone());
         let mut members = MemberPorts { ports, hosts, bound, found, lookup, changes: told, looks_out_of_reach: 0 };
-        let mut clients = ClientPort { bound: client, speech, options, lookup, doors };
+        let mut clients = ClientPort { bound: client, tls_port, speech, options, lookup, doors };
         let for_members = keep_following(own.clone(), move |own, is_new| members.follow(own, is_new))?;
         let for_clients = keep_following(own.clone(), move |own, is_new| clients.follow(own, is_new))?;
         Ok(Moving { zoo_cfg, own, addresses, for_members, for_clients, changes })
@@ -181,6 +183,7 @@ impl MemberPorts {
 /// The listener for clients that the own line names.
 struct ClientPort {
     bound: Option<SocketAddr>,
+    tls_port: Option<u16>,
     speech: Speech,
     options: (i32, bool),
     lookup: Lookup,
@@ -189,7 +192,14 @@ struct ClientPort {
 
 impl ClientPort {
     fn follow(&mut self, own: &Member, is_new: bool) -> io::Result<()> {
-        let Some((host, port)) = own.client_socket() else { return Ok(()) };
+        let Some((host, port)) = own.client_socket().filter(|(_, port)| Some(*port) != self.tls_port) else {
+            // The line has lost its plain port. Without another one the old stays, as in ZooKeeper.
+            if let Some(at) = self.bound.take_if(|_| is_new && self.tls_port.is_some()) {
+                self.doors.tell([Vec::new()]);
+                tracing::info!("no longer listening for clients on {at}");
+            }
+            return Ok(());
+        };
         let may_move = host.parse::<IpAddr>().is_err() && self.bound.is_some_and(|at| at.port() == port);
         let addresses = match is_new {
             true => (self.lookup)(host)?,

@@ -40,7 +40,15 @@ fn listed_as(host: &str, zoo_cfg: Option<ZooCfg>, member: Member) -> Member {
         let own = zab::Member::parse(&format!("server.1={host}:{quorum}:{election}")).unwrap();
         let ports = PeerPorts { everywhere: false, for_observers: None };
         let (zoo_cfg, had_wildcard) = zoo_cfg.map(|it| (it.path, it.had_wildcard)).unwrap_or_default();
-        let setup = MovingSetup { zoo_cfg, had_wildcard, own, hosts: Vec::new(), ports, client: (None, Speech::Plain) };
+        let setup = MovingSetup {
+            zoo_cfg,
+            had_wildcard,
+            own,
+            hosts: Vec::new(),
+            ports,
+            client: (None, Speech::Plain),
+            tls_port: None,
+        };
         let wake = Wake::new().unwrap();
         let doors = Arc::new(News::new(wake.clone()));
         peers.moved_by(Some(Moving::start(setup, &bound, (1, false), doors, wake, names).unwrap()))

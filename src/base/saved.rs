@@ -1,0 +1,206 @@
+//! Text as people save it: with a byte order mark, with CRLF, in UTF-16, with comments in an old encoding, without a last line end.
+//!
+//! Every file that a person writes is read through here. No error repeats what the file says, which may be a secret.
+
+use std::fmt;
+use std::io::{self, BufRead};
+
+const MARK: &[u8] = b"\xef\xbb\xbf";
+
+/// What stands for bytes that are no text. A reader refuses it outside of comments.
+pub const NO_TEXT: char = char::REPLACEMENT_CHARACTER;
+
+/// The text, with `\n` for every kind of line end.
+pub fn text(bytes: &[u8]) -> String {
+    with_plain_ends(widened(bytes).unwrap_or_else(|| String::from_utf8_lossy(unmarked(bytes)).into_owned()))
+}
+
+/// As [`text`], for Java's properties, whose bytes are ISO-8859-1.
+pub fn latin_text(bytes: &[u8]) -> String {
+    with_plain_ends(widened(bytes).unwrap_or_else(|| unmarked(bytes).iter().copied().map(char::from).collect()))
+}
+
+/// The text of a file with one value, such as a password, without the line ends behind it.
+pub fn value(bytes: &[u8]) -> Result<String, NotText> {
+    let text = text(bytes);
+    match text.find([NO_TEXT, '\0']) {
+        Some(at) => Err(NotText { line: text[..at].matches('\n').count() + 1 }),
+        None => Ok(text.trim_end_matches('\n').to_owned()),
+    }
+}
+
+/// How the file differs in its encoding from what Java and the shell expect.
+pub fn encoding(bytes: &[u8]) -> Option<&'static str> {
+    match Unit::of(bytes) {
+        Some(Unit { bytes: 2, .. }) => Some("is saved as UTF-16"),
+        Some(_) => Some("is saved as UTF-32"),
+        None => bytes.starts_with(MARK).then_some("begins with a byte order mark"),
+    }
+}
+
+/// A line has bytes that are not UTF-8, or zeros.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct NotText {
+    pub line: usize,
+}
+
+impl fmt::Display for NotText {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "line {} is not text in UTF-8; save the file in that encoding", self.line)
+    }
+}
+
+impl std::error::Error for NotText {}
+
+/// The lines of a script or a list, without their ends, each as soon as it has come. A line that is not text is an error, unless
+/// it begins with `#`.
+pub fn lines<R: BufRead>(source: R) -> Lines<R> {
+    Lines { source, ahead: Vec::new().into_iter(), is_spoilt: false, number: 0 }
+}
+
+pub struct Lines<R> {
+    source: R,
+    ahead: std::vec::IntoIter<String>,
+    /// The bytes of the lines ahead were not all UTF-8.
+    is_spoilt: bool,
+    number: usize,
+}
+
+impl<R: BufRead> Lines<R> {
+    fn read_ahead(&mut self) -> io::Result<()> {
+        let mut bytes = Vec::new();
+        self.source.read_until(b'\n', &mut bytes)?;
+        if self.number == 0 && Unit::of(&bytes).is_some() {
+            self.source.read_to_end(&mut bytes)?;
+        }
+        self.is_spoilt = str::from_utf8(&bytes).is_err();
+        // Files that were joined have a mark each.
+        let read = if self.number == 0 {
+            text(&bytes)
+        } else {
+            with_plain_ends(String::from_utf8_lossy(unmarked(&bytes)).into())
+        };
+        self.ahead = read.lines().map(str::to_owned).collect::<Vec<_>>().into_iter();
+        Ok(())
+    }
+}
+
+impl<R: BufRead> Iterator for Lines<R> {
+    type Item = io::Result<String>;
+
+    fn next(&mut self) -> Option<io::Result<String>> {
+        if self.ahead.len() == 0
+            && let Err(error) = self.read_ahead()
+        {
+            return Some(Err(error));
+        }
+        let line = self.ahead.next()?;
+        self.number += 1;
+        // The character itself is text, and a value that was copied out may have it.
+        let is_text = !line.contains('\0') && (!self.is_spoilt || !line.contains(NO_TEXT));
+        Some(match is_text || line.trim_start().starts_with('#') {
+            true => Ok(line),
+            false => Err(io::Error::new(io::ErrorKind::InvalidData, NotText { line: self.number })),
+        })
+    }
+}
+
+fn unmarked(bytes: &[u8]) -> &[u8] {
+    bytes.strip_prefix(MARK).unwrap_or(bytes)
+}
+
+fn with_plain_ends(text: String) -> String {
+    if text.contains('\r') { text.replace("\r\n", "\n").replace('\r', "\n") } else { text }
+}
+
+/// Of UTF-16 or UTF-32.
+struct Unit {
+    bytes: usize,
+    is_big_endian: bool,
+}
+
+impl Unit {
+    /// By the mark, or by the zeros of a first character from ASCII.
+    fn of(bytes: &[u8]) -> Option<Unit> {
+        let (bytes, is_big_endian) = match bytes {
+            [0xff, 0xfe, 0, 0, ..] | [1..=0x7f, 0, 0, 0, ..] => (4, false),
+            [0, 0, 0xfe, 0xff, ..] | [0, 0, 0, 1..=0x7f, ..] => (4, true),
+            [0xff, 0xfe, ..] | [1..=0x7f, 0, ..] => (2, false),
+            [0xfe, 0xff, ..] | [0, 1..=0x7f, ..] => (2, true),
+            _ => return None,
+        };
+        Some(Unit { bytes, is_big_endian })
+    }
+
+    fn number(&self, bytes: &[u8]) -> u32 {
+        let add = |sum: u32, byte: &u8| sum << 8 | u32::from(*byte);
+        match self.is_big_endian {
+            _ if bytes.len() < self.bytes => NO_TEXT.into(),
+            true => bytes.iter().fold(0, add),
+            false => bytes.iter().rev().fold(0, add),
+        }
+    }
+}
+
+/// The text, if its units are wider than a byte.
+fn widened(bytes: &[u8]) -> Option<String> {
+    let unit = Unit::of(bytes)?;
+    let numbers = bytes.chunks(unit.bytes).map(|bytes| unit.number(bytes));
+    let text: String = match unit.bytes {
+        2 => char::decode_utf16(numbers.map(|number| number as u16)).map(|it| it.unwrap_or(NO_TEXT)).collect(),
+        _ => numbers.map(|number| char::from_u32(number).unwrap_or(NO_TEXT)).collect(),
+    };
+    Some(text.trim_start_matches('\u{feff}').to_owned())
+}
+
+/// A text of whole lines in all the ways in which it may be saved.
+#[cfg(test)]
+pub(crate) fn ways(text: &str) -> Vec<Vec<u8>> {
+    let mut all = Vec::new();
+    for end in ["\n", "\r\n", "\r"] {
+        for body in [text, text.trim_end_matches('\n')] {
+            for mark in ["", "\u{feff}"] {
+                let text = format!("{mark}{}", body.replace('\n', end));
+                all.push(text.encode_utf16().flat_map(u16::to_le_bytes).collect());
+                all.push(text.encode_utf16().flat_map(u16::to_be_bytes).collect());
+                all.push(text.chars().map(u32::from).flat_map(u32::to_le_bytes).collect());
+                all.push(text.chars().map(u32::from).flat_map(u32::to_be_bytes).collect());
+                all.push(text.into_bytes());
+            }
+        }
+    }
+    all
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::base::Dice;
+
+    #[test]
+    fn a_text_is_the_same_however_it_is_saved() {
+        let mut dice = Dice(31);
+        let letters: Vec<char> = "ab =#\"\\\té中\u{a0a}😀".chars().collect();
+        for _ in 0..300 {
+            let mut line =
+                || (0..dice.below(9)).map(|_| *dice.pick(&letters)).fold("x".to_owned(), |all, c| format!("{all}{c}"));
+            let written = [line(), String::new(), line()];
+            let whole = written.join("\n");
+            for bytes in ways(&format!("{whole}\n")) {
+                assert_eq!(value(&bytes).as_ref(), Ok(&whole), "{bytes:x?}");
+                assert_eq!(lines(&bytes[..]).collect::<io::Result<Vec<_>>>().unwrap(), written, "{bytes:x?}");
+            }
+        }
+    }
+
+    #[test]
+    fn another_encoding_is_taken_in_comments_only() {
+        assert_eq!(value(b"a\nb\xe9"), Err(NotText { line: 2 }));
+        assert_eq!(value(b"ab\nc\0d\0"), Err(NotText { line: 2 }), "UTF-16 was appended");
+        assert_eq!(latin_text(b"\xef\xbb\xbfa=\xe9\r\n"), "a=\u{e9}\n");
+        let read: Vec<_> =
+            lines(&b"# \xe9\n\xef\xbb\xbfa\xef\xbf\xbd\n\xe9"[..]).map(|it| it.map_err(|it| it.to_string())).collect();
+        assert_eq!(read[1].as_deref(), Ok("a\u{fffd}"));
+        assert!(read[0].is_ok() && read[2].as_ref().unwrap_err().starts_with("line 3 is not text"), "{read:?}");
+    }
+}

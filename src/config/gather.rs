@@ -1,0 +1,218 @@
+//! Collects the settings from wherever they are written. Of several for one key the highest rank counts.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use super::assemble::{Outside, Request};
+use super::draft::{Draft, Setting};
+use super::error::{ConfigError, ConfigErrorKind, NoticeLevel, Place};
+use super::keys::{self, Class, KEYS, Key};
+use super::{EffectiveSetting, jvm, memory, properties};
+use crate::base::saved;
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Rank {
+    Default,
+    BareFlag,
+    PrefixedFlag,
+    File,
+    CommandLine,
+}
+
+pub(super) type Gathered = BTreeMap<String, (Rank, &'static Key, Setting)>;
+
+/// Errors: zoo.cfg cannot be read as a whole.
+pub(super) fn gather(draft: &mut Draft, request: &Request, outside: &dyn Outside) -> Result<Gathered, ConfigError> {
+    let mut gathered = Gathered::new();
+    for setting in &request.defaults {
+        gather_known(draft, &mut gathered, Rank::Default, setting.clone());
+    }
+    gather_flags(draft, &mut gathered, request, outside);
+    if let Some(path) = &request.config_file {
+        gather_file(draft, &mut gathered, path, outside)?;
+    }
+    for setting in &request.overrides {
+        gather_known(draft, &mut gathered, Rank::CommandLine, setting.clone());
+    }
+    gather_memory(draft, &mut gathered, outside);
+    Ok(gathered)
+}
+
+fn put(draft: &mut Draft, gathered: &mut Gathered, rank: Rank, key: &'static Key, setting: Setting) {
+    // Its value would be shown, and the secret in it.
+    if !Key::is_secret(&setting.key) && setting.value.split('=').rev().skip(1).any(Key::is_secret) {
+        let problem = format!("the value of {} has another setting in it", setting.key);
+        let remedy = "put a line break between settings, or a blank between flags";
+        return draft.config.refusals.push(ConfigError::new(ConfigErrorKind::Syntax, setting.place, problem, remedy));
+    }
+    let stays = gathered.get(&setting.key).is_some_and(|(known, _, _)| *known > rank);
+    if !stays {
+        gathered.insert(setting.key.clone(), (rank, key, setting));
+    }
+}
+
+fn gather_known(draft: &mut Draft, gathered: &mut Gathered, rank: Rank, setting: Setting) {
+    match keys::in_file(&setting.key) {
+        Some(key) => put(draft, gathered, rank, key, setting),
+        None => {
+            let text = match (
+                setting.key.strip_prefix("zookeeper.").filter(|short| keys::in_file(short).is_some()),
+                keys::suggestion(&setting.key),
+            ) {
+                (Some(short), _) => {
+                    format!("{} has no effect with this prefix; in this file write {short}", setting.key)
+                }
+                (None, Some(near)) => {
+                    format!("{} is not a known key and has no effect; did you mean {near}?", setting.key)
+                }
+                // It may be the rest of a password.
+                (None, None) if setting.value.is_empty() || draft.follows_secret => {
+                    "the line has no known key, and no effect; check its spelling or remove it".to_owned()
+                }
+                (None, None) => {
+                    format!("{} is not a known key and has no effect; check its spelling or remove it", setting.key)
+                }
+            };
+            draft.warn(&setting.place, text);
+        }
+    }
+}
+
+fn gather_memory(draft: &mut Draft, gathered: &mut Gathered, outside: &dyn Outside) {
+    let Some(bytes) = memory::available(outside) else { return };
+    let clients_mib = gathered.get(memory::CLIENTS_KEY).and_then(|(_, _, setting)| setting.value.parse().ok());
+    let is_member = gathered.keys().any(|key| key.starts_with("server.") || key == "dynamicConfigFile");
+    for setting in memory::defaults(bytes, clients_mib, is_member) {
+        if !gathered.contains_key(&setting.key) {
+            gather_known(draft, gathered, Rank::Default, setting);
+        }
+    }
+}
+
+fn gather_file(
+    draft: &mut Draft,
+    gathered: &mut Gathered,
+    path: &Path,
+    outside: &dyn Outside,
+) -> Result<(), ConfigError> {
+    let bytes = read(path, "name an existing zoo.cfg", outside)?;
+    draft.config.config_text = match saved::encoding(&bytes) {
+        Some(_) => saved::text(&bytes),
+        None => String::from_utf8_lossy(&bytes).into_owned(),
+    };
+    draft.config.config_file = Some(path.to_owned());
+    let (mut lines, mut oddity) = (BTreeMap::new(), saved::encoding(&bytes));
+    for setting in entries(path, &bytes)? {
+        let Place::Line { line, .. } = setting.place else { unreachable!("entries of a file have lines") };
+        if let Some(earlier) = lines.insert(setting.key.clone(), line).filter(|_| keys::in_file(&setting.key).is_some())
+        {
+            let text = format!("{} is set again; line {earlier} has no effect", setting.key);
+            draft.warn(&setting.place, text);
+        }
+        // Behind a mark alone only the first line differs for Apache.
+        if let Some(oddity) = oddity.take_if(|it| line == 1 || it.contains("UTF")) {
+            draft.warn(
+                &setting.place,
+                format!("the file {oddity}, for which Apache would not understand this line; here it counts"),
+            );
+        }
+        let is_secret = Key::is_secret(&setting.key);
+        gather_known(draft, gathered, Rank::File, setting);
+        draft.follows_secret = is_secret;
+    }
+    Ok(())
+}
+
+fn gather_flags(draft: &mut Draft, gathered: &mut Gathered, request: &Request, outside: &dyn Outside) {
+    let mut flags = jvm::flags(request.config_file.as_deref().and_then(Path::parent), outside);
+    draft.config.warnings.append(&mut flags.notices);
+    draft.config.refusals.append(&mut flags.refusals);
+    for definition in flags.definitions {
+        draft.login.properties.insert(definition.key.clone(), definition.value.clone());
+        let place = definition.place.clone();
+        flags.others.extend((!gather_flag(draft, gathered, definition)).then_some(place));
+    }
+    if let Some(place) = flags.others.last() {
+        let text = format!("flags of the Java virtual machine have no effect here ({} found)", flags.others.len());
+        draft.notice(NoticeLevel::Info, place, text);
+    }
+}
+
+/// `false` if the definition is the JVM's own business.
+fn gather_flag(draft: &mut Draft, gathered: &mut Gathered, Setting { key: name, value, place }: Setting) -> bool {
+    if let Some((key, short, prefixed)) = keys::in_flags(&name) {
+        let rank = if prefixed { Rank::PrefixedFlag } else { Rank::BareFlag };
+        put(draft, gathered, rank, key, Setting::new(short, value, place));
+        return true;
+    }
+    let Some(short) = name.strip_prefix("zookeeper.") else { return false };
+    let text = match keys::in_file(short) {
+        Some(key) if key.origin == keys::Origin::Native => {
+            format!("-D{name} has no effect: {short} is read from zoo.cfg only")
+        }
+        Some(_) => format!("-D{name} has no effect with this prefix; write -D{short}"),
+        None if value.is_empty() && Key::is_secret(&name) => "a definition lacks its = and has no effect".to_owned(),
+        None => format!("-D{name} is not a known property and has no effect; check its spelling or remove it"),
+    };
+    draft.warn(&place, text);
+    true
+}
+
+pub(super) fn read(path: &Path, remedy: &str, outside: &dyn Outside) -> Result<Vec<u8>, ConfigError> {
+    outside.read(path).map_err(|reason| unreadable(path, &reason, remedy))
+}
+
+pub(super) fn unreadable(path: &Path, reason: &std::io::Error, remedy: &str) -> ConfigError {
+    ConfigError::new(
+        ConfigErrorKind::Unreadable,
+        Place::File(path.to_owned()),
+        format!("cannot be read ({reason})"),
+        remedy,
+    )
+}
+
+pub(super) fn entries(path: &Path, bytes: &[u8]) -> Result<Vec<Setting>, ConfigError> {
+    let at = |line| Place::Line { file: path.to_owned(), line };
+    let text = saved::latin_text(bytes);
+    if let Some(at) =
+        text.split('\n').position(|line| line.contains('\0') && !line.trim_start().starts_with(['#', '!']))
+    {
+        let problem = "the line has zero bytes: it was appended in UTF-16, or this is no text file";
+        let place = Place::Line { file: path.to_owned(), line: at + 1 };
+        return Err(ConfigError::new(ConfigErrorKind::Syntax, place, problem, "save the whole file as UTF-8"));
+    }
+    let entries = properties::parse(bytes).map_err(|bad| {
+        let problem = "a \\u is not a unicode escape";
+        ConfigError::new(
+            ConfigErrorKind::Syntax,
+            at(bad.line),
+            problem,
+            "write four hexadecimal digits after \\u, or \\\\ for a backslash",
+        )
+    })?;
+    Ok(entries.into_iter().map(|entry| Setting::new(entry.key, entry.value, at(entry.line))).collect())
+}
+
+/// The settings in effect, for `check-config`: every honoured key and the source of its value.
+pub(super) fn effective(gathered: &Gathered) -> Vec<EffectiveSetting> {
+    let mut settings = Vec::new();
+    for row in KEYS.iter().filter(|row| matches!(row.class, Class::Honoured(_) | Class::Ensemble(_))) {
+        let set = gathered.values().filter(|(_, key, _)| std::ptr::eq(*key, row)).map(|(_, _, setting)| setting);
+        let before = settings.len();
+        settings.extend(set.map(|setting| EffectiveSetting {
+            key: setting.key.clone(),
+            value: setting.shown().to_owned(),
+            place: Some(setting.place.clone()),
+            doc: row.doc,
+        }));
+        if settings.len() == before && !row.name.ends_with('*') {
+            settings.push(EffectiveSetting {
+                key: row.name.to_owned(),
+                value: row.default.to_owned(),
+                place: None,
+                doc: row.doc,
+            });
+        }
+    }
+    settings
+}

@@ -1,0 +1,199 @@
+//! Which member this server is, and of which ensemble: `myid`, the member lines, the dynamic files.
+
+use std::io::ErrorKind;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::path::{Path, PathBuf};
+
+use super::assemble::{Outside, place_of, whole_file};
+use super::draft::Draft;
+use super::error::{ConfigError, ConfigErrorKind, Place};
+use super::gather::{entries, read, unreadable};
+use super::{EnsembleConfig, Role, ensemble, value};
+use crate::base::saved;
+
+/// Returns the errors of all lines, or else the first one of the list as a whole.
+pub(super) fn settle(draft: &mut Draft, outside: &dyn Outside) -> Vec<ConfigError> {
+    let mut errors = Vec::new();
+    let version = gather_members(draft, outside, &mut errors).map_err(|error| errors.push(error));
+    if draft.config.journal.data_dir.as_os_str().is_empty() {
+        return errors;
+    }
+    match my_id(&draft.config.journal.data_dir, outside) {
+        Ok(id) => draft.config.server_id = id,
+        // Only a member needs it.
+        Err(error) if error.kind == ConfigErrorKind::Unreadable && draft.members.members.is_empty() => {}
+        Err(error) => errors.push(error),
+    }
+    if let (Ok(version), true) = (version, errors.is_empty()) {
+        errors.extend(settle_ensemble(draft, version, outside).err());
+    }
+    errors
+}
+
+fn my_id(data_dir: &Path, outside: &dyn Outside) -> Result<Option<i64>, ConfigError> {
+    let path = data_dir.join("myid");
+    let bytes = match outside.read(&path) {
+        Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => return Ok(None),
+        read => read.map_err(|error| unreadable(&path, &error, "let this user read it"))?,
+    };
+    let text = saved::text(&bytes).trim_start().lines().next().unwrap_or("").trim_end().to_owned();
+    let id = value::parse_long(&text).ok_or_else(|| {
+        let place = Place::Line { file: path, line: 1 };
+        ConfigError::new(
+            ConfigErrorKind::Value,
+            place,
+            format!("{text:?} is not a server id"),
+            "write the N of this server's server.N line, nothing else",
+        )
+    })?;
+    Ok(Some(id))
+}
+
+fn settle_ensemble(draft: &mut Draft, version: i64, outside: &dyn Outside) -> Result<(), ConfigError> {
+    let lines = std::mem::take(&mut draft.members);
+    let place = lines.first_place.clone().or_else(|| whole_file(draft));
+    // A server that joins a single voter has that one's list for a while. It must not start as a lone server on the ensemble's data.
+    let learns = version > 0 && draft.config.server_id.is_some_and(|me| lines.voters().all(|voter| voter.id != me));
+    let is_ensemble = lines
+        .is_ensemble(draft.config.quorum.standalone_enabled && !learns, &mut draft.config.warnings)
+        .map_err(|error| ConfigError { place: error.place.or(place.clone()), ..error })?;
+    let own = own_member(draft, &lines)?;
+    if let Some(own) = &own {
+        adopt_own_client_address(draft, own, outside)?;
+    }
+    if !is_ensemble {
+        return Ok(());
+    }
+    let missing =
+        |what: &str, remedy: &str| Err(ConfigError::new(ConfigErrorKind::Missing, place.clone(), what, remedy));
+    if draft.config.quorum.read_only_mode && !draft.config.quorum.local_sessions_enabled {
+        let place = place_of(draft, "readonlymode.enabled");
+        draft.warn(
+            &place,
+            "readonlymode.enabled=true: only local sessions can be opened without a leader, so nobody will be served; \
+             add localSessionsEnabled=true",
+        );
+    }
+    let quorum = &draft.config.quorum;
+    if quorum.init_limit_ticks == 0 {
+        return missing("an ensemble is listed but initLimit is not set", "add initLimit=10");
+    }
+    if quorum.sync_limit_ticks == 0 {
+        return missing("an ensemble is listed but syncLimit is not set", "add syncLimit=5");
+    }
+    let Some(my_id) = draft.config.server_id else {
+        return missing(
+            "an ensemble is listed but <dataDir>/myid is missing",
+            "write the N of this server's server.N line into it",
+        );
+    };
+    let Some(own) = own else {
+        return missing(
+            &format!("<dataDir>/myid says {my_id}, but there is no server.{my_id} line"),
+            "add it, or correct myid",
+        );
+    };
+    if own.role != draft.config.quorum.peer_type && version == 0 {
+        let role = if own.role == Role::Observer { "an observer" } else { "a participant" };
+        draft.warn(
+            &own.place,
+            format!("peerType does not match server.{my_id}, which is {role}; the server line counts"),
+        );
+    }
+    draft.config.ensemble = Some(EnsembleConfig {
+        my_id,
+        own,
+        next: next_view(draft, outside)?.filter(|next| next.version > version),
+        members: lines.members,
+        groups: lines.groups,
+        weights: lines.weights,
+        version,
+        dynamic_config_file: draft.dynamic_config_file.as_ref().map(|setting| setting.value.clone().into()),
+    });
+    Ok(())
+}
+
+/// This server's line: in the list, or beside it while a reconfiguration has left it out.
+fn own_member(draft: &Draft, lines: &ensemble::MemberLines) -> Result<Option<ensemble::Member>, ConfigError> {
+    let (quorum, mut beside) = (&draft.config.quorum, ensemble::MemberLines::default());
+    if let Some(setting) = draft.own_line.as_ref().filter(|_| quorum.reconfig_enabled)
+        && let Some((key, text)) = setting.value.split_once('=')
+    {
+        beside.take(key, text, quorum.multi_address_enabled, &setting.place)?;
+    }
+    Ok(draft.config.server_id.and_then(|id| lines.members.get(&id).or(beside.members.get(&id))).cloned())
+}
+
+/// The list of a reconfiguration that was under way when the server stopped (CF-90).
+fn next_view(draft: &Draft, outside: &dyn Outside) -> Result<Option<crate::zab::View>, ConfigError> {
+    let zoo_cfg = draft.config.config_file.as_deref().filter(|_| draft.config.quorum.reconfig_enabled);
+    let Some(path) = zoo_cfg.map(super::rewrite::next_file) else { return Ok(None) };
+    let Ok(bytes) = outside.read(&path) else { return Ok(None) };
+    crate::zab::View::parse(&saved::text(&bytes)).map(Some).map_err(|problem| {
+        let remedy = "if the other members have a leader, delete this file";
+        ConfigError::new(ConfigErrorKind::Value, Place::File(path), problem, remedy)
+    })
+}
+
+/// Reads the member lines of zoo.cfg or of the dynamic file; returns the version of the list. `wrong` gets the lines' errors.
+fn gather_members(draft: &mut Draft, outside: &dyn Outside, wrong: &mut Vec<ConfigError>) -> Result<i64, ConfigError> {
+    let multi_address = draft.config.quorum.multi_address_enabled;
+    let Some(pointer) = draft.dynamic_config_file.clone() else {
+        for setting in std::mem::take(&mut draft.member_settings) {
+            wrong.extend(draft.members.take(&setting.key, &setting.value, multi_address, &setting.place).err());
+        }
+        return Ok(0);
+    };
+    if let Some(misplaced) = draft.member_settings.first() {
+        let remedy = format!("move it to {}, which dynamicConfigFile names", pointer.value);
+        let problem = format!("{} must not stand beside dynamicConfigFile", misplaced.key);
+        return Err(ConfigError::new(ConfigErrorKind::Contradiction, misplaced.place.clone(), problem, remedy));
+    }
+    let path = PathBuf::from(&pointer.value);
+    let bytes = read(&path, "dynamicConfigFile must name an existing file", outside)?;
+    for setting in entries(&path, &bytes)? {
+        let taken = draft.members.take(&setting.key, &setting.value, multi_address, &setting.place);
+        if taken.map_err(|error| wrong.push(error)) == Ok(false) {
+            let problem = format!("{} has no place in a dynamic file", setting.key);
+            let remedy = "keep only server., group and weight lines here; the version belongs into the file's name";
+            wrong.push(ConfigError::new(ConfigErrorKind::Contradiction, setting.place, problem, remedy));
+        }
+    }
+    Ok(ensemble::version_of_file_name(&pointer.value).unwrap_or(0))
+}
+
+/// The client address on this server's own line wins, but must not contradict zoo.cfg (CF-86).
+fn adopt_own_client_address(
+    draft: &mut Draft,
+    own: &ensemble::Member,
+    outside: &dyn Outside,
+) -> Result<(), ConfigError> {
+    // A line has no place for the TLS port, so it is sometimes written where the plain one goes.
+    let tls_port = draft.config.client.secure.addr.map(|at| at.port()).filter(|port| *port != 0);
+    let Some(listed) = own.client.as_ref().filter(|listed| Some(listed.port) != tls_port) else { return Ok(()) };
+    let ip = outside.resolve(&listed.host).ok_or_else(|| {
+        let problem =
+            format!("server.{}: the client host {} {}", own.id, listed.host, outside.why_unresolved(&listed.host));
+        ConfigError::new(ConfigErrorKind::Value, own.place.clone(), problem, "write an address of this machine")
+    })?;
+    let address = SocketAddr::new(ip, listed.port);
+    if let Some(configured) = draft.config.client.client_addr {
+        let agrees =
+            if configured.ip().is_unspecified() { configured.port() == address.port() } else { configured == address };
+        if !agrees {
+            let problem = format!(
+                "server.{} says clients connect to {address}, but clientPort and clientPortAddress say {configured}",
+                own.id
+            );
+            return Err(ConfigError::new(
+                ConfigErrorKind::Contradiction,
+                own.place.clone(),
+                problem,
+                "make them agree, or remove clientPort",
+            ));
+        }
+    }
+    draft.config.client.client_addr = Some(address);
+    draft.config.client.client_addr_is_any = ip == IpAddr::V4(Ipv4Addr::UNSPECIFIED);
+    Ok(())
+}

@@ -1,0 +1,48 @@
+//! Two listeners of one server cannot have the same port.
+
+use std::net::{IpAddr, SocketAddr};
+
+use super::assemble::place_of;
+use super::draft::Draft;
+use super::error::{ConfigError, ConfigErrorKind, Place};
+
+/// What asks for a listener, where that is written, its address (`None`: a name), and its port.
+type Listener = (String, Place, Option<IpAddr>, u16);
+
+fn listeners(draft: &Draft) -> Vec<Listener> {
+    let config = &draft.config;
+    let of = |key: &str, at: SocketAddr| (key.to_owned(), place_of(draft, key), Some(at.ip()), at.port());
+    let own = config.ensemble.as_ref().map(|it| &it.own);
+    let mut all =
+        Vec::from_iter(config.client.client_addr.map(|at| match own.filter(|_| draft.client_port.is_none()) {
+            Some(own) => (format!("the client port of server.{}", own.id), own.place.clone(), Some(at.ip()), at.port()),
+            None => of("clientPort", at),
+        }));
+    all.extend(config.client.secure.addr.map(|at| of("secureClientPort", at)));
+    let http = config.http.admin.iter().chain(&config.http.metrics);
+    all.extend(http.filter(|port| port.is_required).map(|port| of(port.key, port.address)));
+    for (own, at) in own.iter().flat_map(|own| own.addresses.iter().map(move |at| (own, at))) {
+        let ip = if config.quorum.quorum_listen_on_all_ips { Some([0; 4].into()) } else { at.host.parse().ok() };
+        for (name, port) in [("quorum", at.quorum_port), ("election", at.election_port)] {
+            all.push((format!("the {name} port of server.{}", own.id), own.place.clone(), ip, port));
+        }
+    }
+    all
+}
+
+pub(super) fn judge(draft: &Draft) -> Result<(), ConfigError> {
+    let all = listeners(draft);
+    for (at, (name, place, ip, port)) in all.iter().enumerate() {
+        let is_everywhere = |ip: &Option<IpAddr>| ip.is_some_and(|ip| ip.is_unspecified());
+        let meets = |other: &Option<IpAddr>| is_everywhere(ip) || is_everywhere(other) || ip.is_some() && ip == other;
+        if let Some((other, ..)) = all[..at].iter().find(|it| it.3 == *port && *port != 0 && meets(&it.2)) {
+            let problem = format!("{other} and {name} are both {port}");
+            let remedy = match name == "secureClientPort" {
+                true => "give each its own port, or take TLS at clientPort too with client.portUnification=true",
+                false => "give each its own port",
+            };
+            return Err(ConfigError::new(ConfigErrorKind::Contradiction, place.clone(), problem, remedy));
+        }
+    }
+    Ok(())
+}

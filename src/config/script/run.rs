@@ -1,0 +1,416 @@
+//! Carries out commands, as far as they concern variables.
+
+use std::collections::BTreeMap;
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
+
+use super::syntax::{self, Command, Piece, Script, Word};
+use super::{Assigned, Course, DOUBTS_MAX, Doubt, Followed, Mark, plain, unknown, words};
+use crate::base::saved;
+use crate::config::{Outside, Place};
+
+/// Commands in all courses together.
+const STEPS_MAX: usize = 200_000;
+/// Commands within commands, functions and files.
+const DEPTH_MAX: usize = 100;
+/// A loop whose end is not known is followed so often. What it appends shows by then.
+const GUESSED_ROUNDS: usize = 2;
+
+/// Whether a command succeeds. Errors: that is not known, for this doubt.
+pub type Status = Result<bool, usize>;
+
+/// Why the commands behind this one are left out.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Jump {
+    Break,
+    Continue,
+    Return,
+    Exit,
+}
+
+pub struct Run<'a> {
+    pub outside: &'a dyn Outside,
+    given: &'a [(&'a str, String)],
+    pub followed: Followed,
+    pub course: Course,
+    /// The results of the first conditions that are not known. Later ones are false.
+    planned: Vec<bool>,
+    scripts: BTreeMap<PathBuf, Result<Rc<Script>, Status>>,
+    functions: BTreeMap<String, (PathBuf, Rc<Script>)>,
+    /// Of the function that runs.
+    pub arguments: Option<Vec<String>>,
+    /// What its local variables hide.
+    hidden: Vec<(String, Option<Assigned>)>,
+    /// What has been printed, for `$(...)`.
+    pub output: String,
+    pub file: PathBuf,
+    line: usize,
+    status: Status,
+    jump: Option<Jump>,
+    steps: usize,
+    depth: usize,
+}
+
+fn is_assignment(word: &Word) -> bool {
+    matches!(word.first(), Some((Piece::Text(text), false)) if syntax::assignment(text).is_some())
+}
+
+impl<'a> Run<'a> {
+    pub fn new(given: &'a [(&'a str, String)], outside: &'a dyn Outside) -> Run<'a> {
+        Run {
+            outside,
+            given,
+            followed: Followed::default(),
+            course: Course::default(),
+            planned: Vec::new(),
+            scripts: BTreeMap::new(),
+            functions: BTreeMap::new(),
+            arguments: None,
+            hidden: Vec::new(),
+            output: String::new(),
+            file: PathBuf::new(),
+            line: 0,
+            status: Ok(true),
+            jump: None,
+            steps: 0,
+            depth: 0,
+        }
+    }
+
+    pub fn once(&mut self, files: &[PathBuf], planned: Vec<bool>) -> Course {
+        (self.planned, self.jump) = (planned, None);
+        self.functions.clear();
+        for file in files {
+            (self.file, self.line) = (file.clone(), 0);
+            _ = self.source(file);
+        }
+        Course { has_exited: self.jump.is_some(), ..std::mem::take(&mut self.course) }
+    }
+
+    fn here(&self, what: &str) -> Doubt {
+        let file = self.file.clone();
+        Doubt {
+            place: if self.line == 0 { Place::File(file) } else { Place::Line { file, line: self.line } },
+            what: what.into(),
+        }
+    }
+
+    pub fn doubt(&mut self, what: &str) -> usize {
+        let (doubt, doubts) = (self.here(what), &mut self.followed.doubts);
+        doubts.iter().position(|known| *known == doubt).unwrap_or_else(|| {
+            doubts.truncate(DOUBTS_MAX);
+            doubts.push(doubt);
+            doubts.len() - 1
+        })
+    }
+
+    /// Any variable may have changed.
+    pub fn lose_track(&mut self, doubt: usize) -> Status {
+        if !self.course.opaque.contains(&doubt) {
+            self.course.opaque.push(doubt);
+        }
+        Err(doubt)
+    }
+
+    pub fn give_up(&mut self, what: &str) -> Status {
+        let doubt = self.doubt(what);
+        self.lose_track(doubt)
+    }
+
+    fn remark(&mut self, what: &str) {
+        let remark = self.here(what);
+        if !self.followed.remarks.contains(&remark) {
+            self.followed.remarks.push(remark);
+        }
+    }
+
+    pub fn decide(&mut self, status: Status) -> bool {
+        status.unwrap_or_else(|doubt| {
+            let is_so = self.planned.get(self.course.guesses.len()) == Some(&true);
+            self.course.guesses.push((doubt, is_so));
+            is_so
+        })
+    }
+
+    pub fn get(&self, name: &str) -> Option<String> {
+        let given = || self.given.iter().find(|it| it.0 == name).map(|it| it.1.clone());
+        match self.course.variables.get(name) {
+            Some((value, _)) => value.clone(),
+            None => given().or_else(|| self.outside.variable(name)).map(|value| plain(&value)),
+        }
+    }
+
+    pub fn set(&mut self, name: &str, value: Option<String>) {
+        self.course.variables.insert(name.to_owned(), (value, self.here("").place));
+    }
+
+    /// Errors: `Ok(false)` for a file that is not there.
+    fn load(&mut self, file: &Path) -> Result<Rc<Script>, Status> {
+        let bytes = match self.outside.read(file) {
+            Err(error) if error.kind() == ErrorKind::NotFound => return Err(Ok(false)),
+            read => read.map_err(|error| Err(self.doubt(&format!("the file cannot be read ({error})"))))?,
+        };
+        if let Some(oddity) = saved::encoding(&bytes).or(bytes.contains(&b'\r').then_some("has carriage returns")) {
+            self.remark(&format!(
+                "the file {oddity}, which a shell would take for part of its text; here it is read as meant"
+            ));
+        }
+        let text = plain(&saved::text(&bytes));
+        let zero = text.find('\0').map(|at| text[..at].matches('\n').count() + 1);
+        zero.map_or_else(|| syntax::parse(&text), Err).map(Rc::new).map_err(|line| {
+            self.line = line;
+            const WHAT: &str = "the syntax is wrong here, or beyond what is followed";
+            if ["FLAGS", "-D", "source", ". ", "eval", "\0"].iter().any(|it| text.contains(it)) {
+                return Err(self.doubt(WHAT));
+            }
+            self.remark(&format!("{WHAT}; the file has no flags, and is left out"));
+            Ok(true)
+        })
+    }
+
+    /// `None` if the file is not there.
+    fn source(&mut self, file: &Path) -> Option<Status> {
+        let before = (std::mem::replace(&mut self.file, file.into()), std::mem::take(&mut self.line));
+        let script = self.scripts.get(file).cloned().unwrap_or_else(|| self.load(file));
+        self.scripts.insert(file.into(), script.clone());
+        let status = match script {
+            Ok(script) => Some(self.script(&script)),
+            Err(Err(doubt)) => Some(self.lose_track(doubt)),
+            Err(Ok(is_there)) => is_there.then_some(Ok(false)),
+        };
+        self.jump.take_if(|jump| *jump != Jump::Exit);
+        (self.file, self.line) = before;
+        status
+    }
+
+    pub fn script(&mut self, script: &Script) -> Status {
+        let mut status = Ok(true);
+        for (line, command) in script {
+            if self.jump.is_some() {
+                break;
+            }
+            (self.line, self.steps, self.depth) = (*line, self.steps + 1, self.depth + 1);
+            status = if self.steps > STEPS_MAX || self.depth > DEPTH_MAX {
+                self.jump = Some(Jump::Exit);
+                self.give_up("the script does not come to an end")
+            } else {
+                self.command(command)
+            };
+            (self.status, self.depth) = (status, self.depth - 1);
+            if self.output.len() > words::VALUE_BYTES_MAX {
+                self.output = Mark::Unknown(self.doubt("the output is too long")).text();
+            }
+        }
+        status
+    }
+
+    /// Runs it as another shell would.
+    pub fn apart(&mut self, script: &Script) -> Status {
+        let before = (self.course.variables.clone(), self.functions.clone(), self.course.opaque.len(), self.line);
+        let status = self.script(script);
+        // What it cannot tell stays in that shell, but for its output.
+        let lost = self.course.opaque.split_off(before.2).first().copied();
+        self.output.extend(lost.map(|doubt| Mark::Unknown(doubt).text()));
+        (self.course.variables, self.functions, self.line, self.jump) = (before.0, before.1, before.3, None);
+        self.status = lost.map_or(status, Err);
+        self.status
+    }
+
+    fn holds(&mut self, condition: &Script) -> bool {
+        let status = self.script(condition);
+        self.decide(status)
+    }
+
+    /// One round of a loop. Returns whether the loop goes on.
+    fn round(&mut self, body: &Script) -> bool {
+        _ = self.script(body);
+        let jump = self.jump.take_if(|jump| matches!(jump, Jump::Break | Jump::Continue));
+        jump != Some(Jump::Break) && self.jump.is_none()
+    }
+
+    fn command(&mut self, command: &Command) -> Status {
+        match command {
+            Command::Simple { words, input } => return self.simple(words, input.as_ref()),
+            Command::Test(words) => return self.extended_test(words),
+            Command::If(arms) => {
+                return arms
+                    .iter()
+                    .find(|(condition, _)| self.holds(condition))
+                    .map_or(Ok(true), |arm| self.script(&arm.1));
+            }
+            Command::Case(word, arms) => {
+                let value = self.expand(word);
+                let mut fits = |pattern: &Word| {
+                    let status = words::matches(&self.pattern(pattern), &value);
+                    self.decide(status)
+                };
+                return arms.iter().find(|arm| arm.0.iter().any(&mut fits)).map_or(Ok(true), |arm| self.script(&arm.1));
+            }
+            Command::For(name, words, body) => {
+                for value in self.fields(words) {
+                    let is_there = self.decide(unknown(&value).map_or(Ok(true), |(_, doubt)| Err(doubt)));
+                    self.set(name, Some(value));
+                    if is_there && !self.round(body) {
+                        break;
+                    }
+                }
+            }
+            Command::Loop(goes_on, condition, body) => {
+                let mut guessed = 0;
+                while guessed < GUESSED_ROUNDS && self.jump.is_none() {
+                    let before = self.course.guesses.len();
+                    if self.holds(condition) != *goes_on || !self.round(body) {
+                        break;
+                    }
+                    guessed += usize::from(self.course.guesses.len() > before);
+                }
+            }
+            Command::Group(script) => return self.script(script),
+            Command::Apart(script) => return self.apart(script),
+            Command::Pipe => return self.program("a pipeline"),
+            Command::Function(name, body) => _ = self.functions.insert(name.clone(), (self.file.clone(), body.clone())),
+            Command::Not(script) => return self.script(script).map(|is_so| !is_so),
+            Command::Chain(first, wanted, second) => {
+                return if self.holds(first) == *wanted { self.script(second) } else { Ok(!wanted) };
+            }
+        }
+        Ok(true)
+    }
+
+    /// Neither its result nor its output is known.
+    fn program(&mut self, name: &str) -> Status {
+        let doubt = self.doubt(&format!("{name} is not run"));
+        self.output += &Mark::Unknown(doubt).text();
+        Err(doubt)
+    }
+
+    /// A local assignment is undone when its function returns.
+    fn assign(&mut self, word: &Word, is_local: bool) {
+        let whole = self.expand(word);
+        self.assign_text(&whole, is_local);
+    }
+
+    fn assign_text(&mut self, text: &str, is_local: bool) {
+        let (name, appends, value) = syntax::assignment(text).unwrap_or((text, !is_local, ""));
+        if let Some((_, doubt)) = unknown(name) {
+            _ = self.lose_track(doubt);
+        } else if is_local || name != text {
+            self.hidden.extend(is_local.then(|| (name.to_owned(), self.course.variables.get(name).cloned())));
+            let before = self.get(name).filter(|_| appends).unwrap_or_default();
+            let whole = self.bounded(before + value);
+            self.set(name, Some(whole));
+        }
+    }
+
+    fn unhide(&mut self, from: usize) {
+        for (name, before) in self.hidden.split_off(from).into_iter().rev() {
+            self.course.variables.remove(&name);
+            self.course.variables.extend(before.map(|before| (name, before)));
+        }
+    }
+
+    fn simple(&mut self, words: &[Word], input: Option<&Word>) -> Status {
+        let (assignments, words) = words.split_at(words.iter().take_while(|word| is_assignment(word)).count());
+        let hidden = self.hidden.len();
+        let has_output = assignments.iter().flatten().any(|(piece, _)| matches!(piece, Piece::Output(_)));
+        // In front of a command they hold for that alone.
+        assignments.iter().for_each(|word| self.assign(word, !words.is_empty()));
+        let Some((first, arguments)) = words.split_first() else {
+            let file = input.map(|file| self.expand(file));
+            return file.map_or(if has_output { self.status } else { Ok(true) }, |file| self.cat(&[file]));
+        };
+        let mut fields = self.fields(std::slice::from_ref(first));
+        if let Some(name @ ("export" | "readonly" | "declare" | "typeset" | "local")) = fields.first().map(|it| &**it) {
+            let is_local = self.arguments.is_some() && !["export", "readonly"].contains(&name);
+            for word in arguments {
+                if is_assignment(word) {
+                    self.assign(word, is_local);
+                } else {
+                    let texts = self.fields(std::slice::from_ref(word));
+                    texts.iter().filter(|it| !it.starts_with('-')).for_each(|it| self.assign_text(it, is_local));
+                }
+            }
+            return Ok(true);
+        }
+        fields.extend(self.fields(arguments));
+        let status = fields.split_first().map_or(Ok(true), |(name, arguments)| self.call(name, arguments));
+        self.unhide(hidden);
+        status
+    }
+
+    fn call(&mut self, name: &str, arguments: &[String]) -> Status {
+        let first = arguments.first().map_or("", String::as_str);
+        if let Some((file, body)) = self.functions.get(name).cloned() {
+            let before = (self.arguments.replace(arguments.to_vec()), std::mem::replace(&mut self.file, file));
+            let status = self.script(&body);
+            self.jump.take_if(|jump| *jump != Jump::Exit);
+            (self.arguments, self.file) = before;
+            return status;
+        }
+        match (name, unknown(first)) {
+            ("true" | ":" | "umask" | "ulimit" | "shopt", _) => {}
+            ("false", _) => return Ok(false),
+            ("test", _) => return self.test(arguments),
+            ("[", _) => return self.test(&arguments[..arguments.len().saturating_sub(1)]),
+            ("break", _) => self.jump = Some(Jump::Break),
+            ("continue", _) => self.jump = Some(Jump::Continue),
+            ("exit" | "return", _) => {
+                self.jump = Some(if name == "exit" { Jump::Exit } else { Jump::Return });
+                return if first.is_empty() { self.status } else { words::matches(&words::exactly("0"), first) };
+            }
+            ("unset" | "." | "source", Some((_, doubt))) => return self.lose_track(doubt),
+            ("unset", _) if first != "-f" => arguments.iter().for_each(|name| self.set(name, None)),
+            ("." | "source", _) => {
+                return self.source(Path::new(&plain(first))).unwrap_or_else(|| {
+                    self.remark(&format!("there is no file {}", plain(first)));
+                    Ok(false)
+                });
+            }
+            ("eval" | "builtin" | "mapfile" | "readarray", _) => {
+                return self.give_up(&format!("`{name}` is not followed"));
+            }
+            // For `$(cd FOLDER && pwd)`.
+            ("cd", None) if first.starts_with('/') && arguments.len() == 1 => self.set("PWD", Some(first.to_owned())),
+            ("cd", _) => {
+                let doubt = self.doubt("`cd` is not followed");
+                self.set("PWD", Some(Mark::Unknown(doubt).text()));
+            }
+            ("pwd", _) if self.course.variables.contains_key("PWD") => {
+                self.output += &self.get("PWD").unwrap_or_default()
+            }
+            ("set", _) if self.arguments.is_none() => {}
+            ("shift", _) => {
+                self.arguments.iter_mut().for_each(|all| _ = all.drain(..all.len().min(first.parse().unwrap_or(1))))
+            }
+            ("read" | "printf" | "let", _) if name != "printf" || first == "-v" => {
+                let doubt = self.doubt(&format!("`{name}` is not followed"));
+                arguments
+                    .iter()
+                    .for_each(|it| self.set(&it[..syntax::name_bytes(it)], Some(Mark::Unknown(doubt).text())));
+                return Err(doubt);
+            }
+            ("echo", _) if !["-n", "-e"].contains(&first) => self.output += &(arguments.join(" ") + "\n"),
+            ("cat", _) if !arguments.is_empty() && !first.starts_with('-') => return self.cat(arguments),
+            ("dirname", None) if first.len() > 1 && first.contains('/') => {
+                self.output += &Path::new(&plain(first)).parent().unwrap_or(Path::new("/")).to_string_lossy();
+            }
+            _ if name.chars().all(|c| c.is_ascii_lowercase()) => return self.program(&format!("`{name}`")),
+            _ => return self.program("a program"),
+        }
+        Ok(true)
+    }
+
+    fn cat(&mut self, files: &[String]) -> Status {
+        for file in files {
+            let read = Some(file).filter(|it| unknown(it).is_none()).map(|it| self.outside.read(Path::new(&plain(it))));
+            let Some(Ok(bytes)) = read else {
+                let doubt = self.doubt("a file that this line reads cannot be read");
+                self.output += &Mark::Unknown(doubt).text();
+                return Err(doubt);
+            };
+            self.output += &plain(&saved::text(&bytes));
+        }
+        Ok(true)
+    }
+}

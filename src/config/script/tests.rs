@@ -1,0 +1,156 @@
+//! Scripts in, variables out. bash is the judge.
+
+use std::io;
+use std::net::IpAddr;
+use std::path::Path;
+use std::process::Command;
+
+use super::*;
+use crate::base::Dice;
+
+struct Script<'a>(&'a str);
+
+impl Outside for Script<'_> {
+    fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
+        if path == Path::new("/s") { Ok(self.0.into()) } else { Err(io::ErrorKind::NotFound.into()) }
+    }
+    fn resolve(&self, _: &str) -> Option<IpAddr> {
+        None
+    }
+    fn variable(&self, name: &str) -> Option<String> {
+        (name == "E").then(|| "from env".to_owned())
+    }
+}
+
+fn followed(text: &str) -> Followed {
+    follow(&["/s".into()], &[], &Script(text))
+}
+
+/// The values of A, B and C, if all is known.
+fn ours(text: &str) -> Option<String> {
+    let Followed { courses, .. } = followed(text);
+    let [course] = &courses[..] else { return None };
+    let values = ["A", "B", "C"].map(|name| course.variables.get(name).and_then(|it| it.0.clone()).unwrap_or_default());
+    let all = values.join("|");
+    (course.opaque.is_empty() && unknown(&all).is_none()).then(|| plain(&all))
+}
+
+fn assert_as_bash(scripts: &[String]) {
+    let each =
+        r#"for s in "$@"; do (f() { eval "$s"; }; f >/dev/null 2>&1; printf '%s|%s|%s\0' "${A[*]}" "$B" "$C"); done"#;
+    let bash = Command::new("bash").env_clear().env("E", "from env").args(["-c", each, "-"]).args(scripts).output();
+    let said = String::from_utf8(bash.unwrap().stdout).unwrap();
+    assert_eq!(said.matches('\0').count(), scripts.len());
+    for (script, theirs) in scripts.iter().zip(said.split('\0')) {
+        assert_eq!(ours(script).as_deref(), Some(theirs), "{script}");
+    }
+}
+
+#[test]
+fn what_people_write_is_followed_as_by_bash() {
+    let scripts = [
+        "A=512   # don't go higher\nB=\"x # y\" # \"\nC=a#b",
+        "export A='-Da=$b' B=\"$E \\\n \\$x \\q\"; C=$A\\ ${E}",
+        "A=1\nA+=\" 2\"\nB=$A\nunset A\nC=${A-none}${A:+set}",
+        "A=1 true; B=2 :; export C",
+        "if false; then\n A=1\nelif [ \"x$E\" = x ]; then A=2\nelse\n A=3\nfi",
+        "[ -f /no/such ] && A=1 || B=2; [[ $E == from* && -z $U ]] && C=3",
+        "case \"$E\" in\n a|b) A=1;;\n (*env) A=2 ;;\n *) A=3\nesac",
+        "for x in a $E \"$E\"; do A=\"$A,$x\"; [ \"$x\" = env ] && continue; B+=.; done",
+        "add() { local B=$1; shift; A=\"$A $B:$*\"; return; A=no; }\nfunction two { add 1 2 3; }\ntwo; add 4",
+        "cat <<END >/dev/null\nA='\nEND\nB=1; (C=1); C=2 | true",
+        "A=$(echo a  \"b  c\"); B=`dirname /x/y/z`; C=$(cd /tmp && pwd)",
+        "P=/a/b.c.d; A=${P%.*}${P%%.*}; B=\"${P#*/}${P##*/}\"; : ${C:=\"x y\"}",
+        "A=1\nif [ 3 -ge 10 -o ! -n \"$E\" ]; then B=1; else return; fi\nC=1",
+        "while [ \"$A\" != xxx ]; do A+=x; done; until true; do B=1; done",
+    ];
+    assert_as_bash(&scripts.map(str::to_owned));
+    assert_eq!(ours("A=(-Da\n # b\n \"-Dc\")\nA+=(-Dd); B=\"${A[@]}\"; unset A").unwrap(), "|-Da -Dc -Dd |");
+}
+
+fn any_word(dice: &mut Dice) -> String {
+    let pieces = [
+        "x",
+        "-Dy=1",
+        "$A",
+        "${B}",
+        "\"$C\"",
+        "\"a $A\"",
+        "'$B #'",
+        "\\ ",
+        "$E",
+        "${A:-d}",
+        "\"${B:+p q}\"",
+        "${C-u}",
+        "\"\"",
+        "$(echo $A)",
+        "\"it's\"",
+        "${A%x}",
+        "\"${B#*x}\"",
+    ];
+    (0..=dice.below(3)).map(|_| *dice.pick(&pieces)).collect()
+}
+
+fn any_script(dice: &mut Dice, depth: u32) -> String {
+    let statement = |dice: &mut Dice| {
+        let (name, word) = (*dice.pick(&["A", "B", "C"]), any_word(dice));
+        let condition = *dice.pick(&["true", "false", "[ -z \"$A\" ]", "[[ $B == *x* ]]", "! test \"$A\" = \"$C\""]);
+        let mut inner = || any_script(dice, depth + 1);
+        let (one, other) = if depth < 2 { (inner(), inner()) } else { (":\n".to_owned(), ":\n".to_owned()) };
+        let statement = match dice.below(12) {
+            0 => format!("{name}+={word}"),
+            1 => format!("export {name}={word}"),
+            2 => format!("unset {name}"),
+            3 => format!("if {condition}; then {one}else\n{other}fi"),
+            4 => format!("{condition} && {name}={word} || {{ {one}}}"),
+            5 => format!("case ${name} in x*) {one};; *) {other}esac"),
+            6 => format!("for {name} in p {word}; do {one}done"),
+            7 => format!("( {one})"),
+            _ => format!("{name}={word}"),
+        };
+        statement + *dice.pick(&["\n", "; ", " # it's \"so\n", "\n\n"])
+    };
+    (0..=dice.below(3)).map(|_| statement(dice)).collect()
+}
+
+#[test]
+fn random_scripts_are_followed_as_by_bash() {
+    let mut dice = Dice(31);
+    let scripts: Vec<String> = (0..400).map(|_| any_script(&mut dice, 0)).filter(|it| ours(it).is_some()).collect();
+    assert!(scripts.len() > 380, "only {} were followed", scripts.len());
+    assert_as_bash(&scripts);
+}
+
+#[test]
+fn what_only_a_program_knows_is_a_doubt_with_its_line() {
+    for text in
+        ["\nA=$(hostname)", "\nA=`id | cut`", "\neval x", "\n. \"$(which x)\"", "\nread A", "\nA=${B/x/y}", "-D\nif x"]
+    {
+        let Followed { courses, doubts, .. } = followed(text);
+        let value = courses[0].variables.get("A").and_then(|it| unknown(it.0.as_ref()?));
+        let doubt = value.map(|(_, doubt)| doubt).or(courses[0].opaque.first().copied()).expect(text);
+        assert_eq!(doubts[doubt].place.to_string(), "/s:2", "{text}");
+    }
+    let values =
+        |text| followed(text).courses.iter().map(|it| it.variables["A"].0.clone().unwrap()).collect::<Vec<_>>();
+    assert_eq!(values("A=0; if grep x y; then A=1; fi; pgrep z && A+=2"), ["0", "02", "1", "12"]);
+    assert_eq!(values("A=0; which java || exit 1; A=1"), ["1"]);
+}
+
+#[test]
+fn no_text_panics_or_goes_on_for_ever() {
+    for text in
+        ["while true; do A=x$A$A; done", "f() { f; }; f", ". /s", &"a && b; ".repeat(20), &"FLAGS=$(".repeat(999)]
+    {
+        assert!(followed(text).courses.iter().any(|course| !course.opaque.is_empty()), "{text}");
+    }
+    let pieces: Vec<&str> =
+        "A = \" ' \\ $ ` { } ( ) :- # % é ; | & < > [[ ]] [ if then fi for in do done case esac ! * ~/"
+            .split(' ')
+            .collect();
+    let mut dice = Dice(7);
+    for _ in 0..20_000 {
+        let text: String = (0..12).flat_map(|_| [*dice.pick(&pieces), *dice.pick(&["", "", " ", "\n"])]).collect();
+        assert!(!followed(&text).courses.is_empty(), "{text}");
+    }
+}

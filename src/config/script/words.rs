@@ -1,0 +1,243 @@
+//! What words stand for: expansions, patterns, and the conditions of `test`.
+
+use std::io::ErrorKind;
+use std::path::Path;
+
+use super::run::{Run, Status};
+use super::syntax::{Piece, Word};
+use super::{Mark, plain, unknown};
+use crate::base::saved;
+
+pub const VALUE_BYTES_MAX: usize = 64 << 10;
+
+/// Variables that bash sets by itself.
+const OF_THE_SHELL: [&str; 12] = [
+    "BASH",
+    "BASH_VERSION",
+    "EUID",
+    "HOSTNAME",
+    "HOSTTYPE",
+    "MACHTYPE",
+    "OSTYPE",
+    "PPID",
+    "PWD",
+    "RANDOM",
+    "SECONDS",
+    "UID",
+];
+
+/// Characters, each with whether it stands for itself.
+pub type Pattern = Vec<(char, bool)>;
+
+pub fn exactly(text: &str) -> Pattern {
+    text.chars().map(|c| (c, true)).collect()
+}
+
+/// `*` and `?` are followed. Errors: a part of either is not known.
+pub fn matches(pattern: &Pattern, value: &str) -> Status {
+    let written: String = pattern.iter().map(|(c, _)| c).collect();
+    if let Some((_, doubt)) = unknown(&written).or(unknown(value).filter(|_| pattern[..] != [('*', false)])) {
+        return Err(doubt);
+    }
+    let value: Vec<char> = plain(value).chars().collect();
+    // For each length: whether that much of the value fits the pattern so far.
+    let mut fits: Vec<bool> = (0..=value.len()).map(|length| length == 0).collect();
+    for &part in pattern.iter().filter(|(c, _)| Mark::of(*c).is_none()) {
+        if part == ('*', false) {
+            (1..fits.len()).for_each(|length| fits[length] |= fits[length - 1]);
+        } else {
+            let longer = value.iter().zip(&fits).map(|(c, fits)| *fits && (part.0 == *c || part == ('?', false)));
+            fits = [false].into_iter().chain(longer).collect();
+        }
+    }
+    Ok(fits[value.len()])
+}
+
+fn is_empty(value: &str) -> Status {
+    if plain(value).is_empty() { unknown(value).map_or(Ok(true), |(_, doubt)| Err(doubt)) } else { Ok(false) }
+}
+
+impl Run<'_> {
+    fn unknown(&mut self, what: &str) -> String {
+        Mark::Unknown(self.doubt(what)).text()
+    }
+
+    pub fn bounded(&mut self, value: String) -> String {
+        if value.len() > VALUE_BYTES_MAX { self.unknown("the value is too long") } else { value }
+    }
+
+    /// As in an assignment: the result is not split.
+    pub fn expand(&mut self, word: &Word) -> String {
+        let whole = word.iter().map(|(piece, is_quoted)| self.piece(piece, *is_quoted)).collect();
+        self.bounded(whole)
+    }
+
+    pub fn pattern(&mut self, word: &Word) -> Pattern {
+        let mut pattern = Pattern::new();
+        for (piece, is_quoted) in word {
+            let text = self.piece(piece, *is_quoted);
+            let text =
+                if !is_quoted && text.contains('[') { self.unknown("[ in a pattern is not followed") } else { text };
+            pattern.extend(text.chars().map(|c| (c, *is_quoted)));
+        }
+        pattern
+    }
+
+    /// As the arguments of a command: what is not quoted is split at blanks.
+    pub fn fields(&mut self, words: &[Word]) -> Vec<String> {
+        let mut fields = Vec::new();
+        for word in words {
+            let mut field: Option<String> = None;
+            for (piece, is_quoted) in word {
+                let text = self.piece(piece, *is_quoted);
+                if *is_quoted && !matches!(piece, Piece::Variable(name, _) if name == "@") {
+                    field.get_or_insert_default().push_str(&text);
+                    continue;
+                }
+                for c in text.chars().filter(|c| !matches!(Mark::of(*c), Some(Mark::Unset(_)))) {
+                    match c {
+                        ' ' | '\t' | '\n' => fields.extend(field.take()),
+                        '*' | '?' => field.get_or_insert_default().push_str(&self.unknown("files are not listed")),
+                        _ => field.get_or_insert_default().push(c),
+                    }
+                }
+            }
+            fields.extend(field);
+        }
+        fields
+    }
+
+    fn piece(&mut self, piece: &Piece, is_quoted: bool) -> String {
+        match piece {
+            Piece::Text(text) => {
+                let home = self.get("HOME").filter(|_| !is_quoted && text.contains("~/"));
+                let (before, path) = text.split_once("~/").unwrap_or_default();
+                let is_first = before.is_empty() || super::syntax::assignment(before).is_some_and(|it| it.2.is_empty());
+                let text =
+                    home.filter(|_| is_first).map_or_else(|| text.clone(), |home| format!("{before}{home}/{path}"));
+                match text.contains(saved::NO_TEXT) {
+                    true => text.replace(saved::NO_TEXT, &self.unknown("the line is not text in UTF-8")),
+                    false => text,
+                }
+            }
+            Piece::Variable(name, None) => self.variable(name).unwrap_or_else(|| Mark::Unset(self.doubt(name)).text()),
+            Piece::Variable(name, Some((operator, word))) => self.operate(name, operator, word),
+            Piece::Output(script) => {
+                let before = std::mem::take(&mut self.output);
+                _ = self.apart(script);
+                std::mem::replace(&mut self.output, before).trim_end_matches('\n').to_owned()
+            }
+            Piece::Arithmetic => self.unknown("arithmetic is not followed"),
+            Piece::Other => self.unknown("this kind of expansion is not followed"),
+        }
+    }
+
+    fn variable(&mut self, name: &str) -> Option<String> {
+        match (name, name.parse::<usize>(), &self.arguments) {
+            ("BASH_SOURCE", ..) => Some(self.file.to_string_lossy().into_owned()),
+            ("@" | "*", _, Some(all)) => Some(all.join(" ")),
+            ("#", _, Some(all)) => Some(all.len().to_string()),
+            (_, Ok(number @ 1..), Some(all)) => Some(all.get(number - 1).cloned().unwrap_or_default()),
+            _ => self.get(name).or_else(|| {
+                let is_shells = super::syntax::name_bytes(name) == 0 || OF_THE_SHELL.contains(&name);
+                is_shells.then(|| self.unknown(&format!("only the shell knows ${name}")))
+            }),
+        }
+    }
+
+    fn operate(&mut self, name: &str, operator: &str, word: &Word) -> String {
+        let value = self.variable(name);
+        if operator.starts_with(['%', '#']) {
+            return self.trim(&value.unwrap_or_default(), operator, word);
+        }
+        let is_absent =
+            value.as_ref().map_or(Ok(true), |it| if operator.starts_with(':') { is_empty(it) } else { Ok(false) });
+        match (operator.trim_start_matches(':'), self.decide(is_absent)) {
+            ("+", true) => String::new(),
+            ("+", false) | ("-", true) => self.expand(word),
+            ("=", true) => {
+                let value = self.expand(word);
+                self.set(name, Some(value.clone()));
+                value
+            }
+            _ => value.unwrap_or_else(|| self.unknown(&format!("{name} is not set"))),
+        }
+    }
+
+    /// Takes the shortest or the longest match off the front (`#`) or the end (`%`).
+    fn trim(&mut self, value: &str, operator: &str, word: &Word) -> String {
+        const TRIMMED_BYTES_MAX: usize = 1024;
+        let (pattern, is_front) = (self.pattern(word), operator.starts_with('#'));
+        if let Err(doubt) = matches(&pattern, value) {
+            return Mark::Unknown(doubt).text();
+        } else if value.len().max(pattern.len()) > TRIMMED_BYTES_MAX {
+            return self.unknown("the value is too long");
+        }
+        let halves = (0..=value.len()).filter_map(|at| value.split_at_checked(at));
+        let mut rests = halves.filter_map(|(front, end)| {
+            let (cut, rest) = if is_front { (front, end) } else { (end, front) };
+            (matches(&pattern, cut) == Ok(true)).then_some(rest)
+        });
+        if is_front == (operator.len() == 1) { rests.next() } else { rests.next_back() }.unwrap_or(value).to_owned()
+    }
+
+    /// `test` and `[`
+    pub fn test(&mut self, arguments: &[String]) -> Status {
+        let patterns: Vec<Pattern> = arguments.iter().map(|it| exactly(it)).collect();
+        self.condition(&patterns, ["-o", "-a"])
+    }
+
+    /// `[[ ]]`
+    pub fn extended_test(&mut self, words: &[Word]) -> Status {
+        let patterns: Vec<Pattern> = words.iter().map(|word| self.pattern(word)).collect();
+        self.condition(&patterns, ["||", "&&"])
+    }
+
+    /// `joins`: the words for "or" and for "and".
+    fn condition(&mut self, parts: &[Pattern], joins: [&str; 2]) -> Status {
+        let texts: Vec<String> = parts.iter().map(|part| part.iter().map(|(c, _)| c).collect()).collect();
+        let texts: Vec<&str> = texts.iter().map(String::as_str).collect();
+        for (join, ends_at) in
+            joins.into_iter().zip([true, false]).filter(|_| !texts.iter().any(|it| it.starts_with('(')))
+        {
+            if let Some(at) = texts.iter().rposition(|text| *text == join).filter(|at| *at > 0) {
+                let first = self.condition(&parts[..at], joins);
+                return if self.decide(first) == ends_at {
+                    Ok(ends_at)
+                } else {
+                    self.condition(&parts[at + 1..], joins)
+                };
+            }
+        }
+        let number = |text: &str| plain(text).trim().parse::<i64>().ok().filter(|_| unknown(text).is_none());
+        let compared = |left, operator, right| {
+            let order = number(left)?.cmp(&number(right)?);
+            let all = [("-eq", order.is_eq()), ("-ne", order.is_ne()), ("-lt", order.is_lt()), ("-le", order.is_le())];
+            all.into_iter().chain([("-gt", order.is_gt()), ("-ge", order.is_ge())]).find(|it| it.0 == operator)
+        };
+        match texts[..] {
+            [] => Ok(false),
+            [_, "=" | "==" | "!=", _] => matches(&parts[2], texts[0]).map(|fits| fits != (texts[1] == "!=")),
+            [value] | ["-n", value] => is_empty(value).map(|is_empty| !is_empty),
+            ["!", ..] => self.condition(&parts[1..], joins).map(|is_so| !is_so),
+            ["-z", value] => is_empty(value),
+            [kind @ ("-e" | "-f" | "-r" | "-s" | "-d" | "-x"), file] if unknown(file).is_none() => {
+                self.file_is(kind, &plain(file))
+            }
+            [left, operator, right] if let Some((_, is_so)) = compared(left, operator, right) => Ok(is_so),
+            _ => Err(self.doubt("the condition cannot be told")),
+        }
+    }
+
+    fn file_is(&mut self, kind: &str, file: &str) -> Status {
+        // A device may have no end.
+        let read =
+            if file.starts_with("/dev/") { Err(ErrorKind::Other.into()) } else { self.outside.read(Path::new(file)) };
+        match (kind, read.map_err(|error| error.kind())) {
+            (_, Err(ErrorKind::NotFound | ErrorKind::NotADirectory)) | ("-d", Ok(_)) => Ok(false),
+            (_, Err(ErrorKind::IsADirectory)) => Ok(kind != "-f"),
+            ("-e" | "-f" | "-r" | "-s", Ok(bytes)) => Ok(kind != "-s" || !bytes.is_empty()),
+            _ => Err(self.doubt("the condition cannot be told")),
+        }
+    }
+}

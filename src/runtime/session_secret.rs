@@ -1,0 +1,60 @@
+//! The secret behind the session passwords of a standalone server that was given none: `session-secret` beside the snapshots.
+//!
+//! Its first line is the secret. The other lines are the sessions that are older than it, in hexadecimal.
+
+use std::collections::BTreeSet;
+use std::io::{self, ErrorKind};
+use std::path::Path;
+
+use base64::prelude::{BASE64_STANDARD, Engine};
+
+use super::files::{DataDirs, plain_words};
+use crate::base::SessionId;
+use crate::config::Config;
+use crate::session::Passwords;
+use crate::storage::durable;
+use crate::storage::layout::SESSION_SECRET;
+
+const SECRET_BYTES: usize = 24;
+
+/// The passwords for this run. `sessions` are those that exist. Blocks.
+pub fn passwords(config: &Config, dirs: &DataDirs, sessions: impl Iterator<Item = SessionId>) -> Passwords {
+    let (path, given) = (dirs.snapshot_folder().join(SESSION_SECRET), config.auth.passwords.clone());
+    let kept = read(&path).inspect_err(|error| {
+        if error.kind() != ErrorKind::NotFound {
+            warn(&path, error, "clients whose passwords were made with it lose their sessions");
+        }
+    });
+    if given.is_chosen() || config.ensemble.is_some() {
+        // Clients get their new passwords as they come back. If the file stays, a later start would take their sessions for its own.
+        let _ = durable::remove(&path);
+        return kept.map_or(given.clone(), |(secret, _)| given.after(&secret));
+    }
+    match kept.or_else(|_| make(&path, sessions.collect())) {
+        Ok((secret, older)) => Passwords::with_secret(&secret).but_for(older),
+        Err(error) => {
+            warn(&path, &error, "until the next start clients can work out each other's session passwords");
+            given
+        }
+    }
+}
+
+fn warn(path: &Path, error: &io::Error, result: &str) {
+    tracing::warn!(code = "RK2014", "{}: {}; {result}", path.display(), plain_words(error));
+}
+
+fn read(path: &Path) -> io::Result<(String, BTreeSet<SessionId>)> {
+    let text = std::fs::read_to_string(path)?;
+    let mut lines = text.lines();
+    let secret = lines.next().filter(|line| BASE64_STANDARD.decode(line).is_ok_and(|it| it.len() == SECRET_BYTES));
+    let older = lines.filter_map(|line| u64::from_str_radix(line, 16).ok()).map(|id| SessionId(id as i64));
+    Ok((secret.ok_or_else(|| io::Error::other("the file is damaged"))?.to_owned(), older.collect()))
+}
+
+fn make(path: &Path, older: BTreeSet<SessionId>) -> io::Result<(String, BTreeSet<SessionId>)> {
+    let mut random = [0; SECRET_BYTES];
+    getrandom::fill(&mut random).map_err(|error| io::Error::other(error.to_string()))?;
+    let secret = BASE64_STANDARD.encode(random);
+    let ids: String = older.iter().map(|id| format!("{:x}\n", id.0)).collect();
+    durable::replace(path, format!("{secret}\n{ids}").as_bytes()).map(|()| (secret, older))
+}

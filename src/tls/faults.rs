@@ -1,0 +1,157 @@
+//! Why a handshake has failed or will fail, in words that say what to do.
+
+use rustls::{AlertDescription as Alert, CertificateError, Error, PeerIncompatible};
+use x509_parser::certificate::X509Certificate;
+use x509_parser::prelude::FromDer;
+use x509_parser::public_key::PublicKey;
+
+use super::names::java_name;
+
+/// What this side calls its trust store and its key store.
+pub type Stores = (&'static str, &'static str);
+
+const WEAK: &str = "SHA-1, MD5, DSA, RSA below 2048 bits, and curves other than P-256, P-384, P-521 and Ed25519";
+
+/// The error that tells the other side, by its alert, what webpki has found.
+pub fn of_chain(error: webpki::Error) -> Error {
+    use webpki::Error::*;
+    Error::InvalidCertificate(match error {
+        CertExpired { .. } | InvalidCertValidity => CertificateError::Expired,
+        CertNotValidYet { .. } => CertificateError::NotValidYet,
+        UnknownIssuer => CertificateError::UnknownIssuer,
+        CertRevoked => CertificateError::Revoked,
+        UnknownRevocationStatus => CertificateError::UnknownRevocationStatus,
+        CrlExpired { .. } => CertificateError::ExpiredRevocationList,
+        BadDer | BadDerTime | TrailingData(_) => CertificateError::BadEncoding,
+        InvalidSignatureForPublicKey
+        | UnsupportedSignatureAlgorithmContext(_)
+        | UnsupportedSignatureAlgorithmForPublicKeyContext(_) => CertificateError::BadSignature,
+        RequiredEkuNotFoundContext(_) | EmptyEkuExtension => CertificateError::InvalidPurpose,
+        UnsupportedCriticalExtension => CertificateError::UnhandledCriticalExtension,
+        other => CertificateError::Other(rustls::OtherError(std::sync::Arc::new(other))),
+    })
+}
+
+fn of_certificate(error: &CertificateError, trust: &str) -> String {
+    use CertificateError::*;
+    match error {
+        UnknownIssuer => {
+            format!("is from no authority that is trusted here; check {trust}, and that the whole chain is sent")
+        }
+        Expired => "has expired, or its authority's has; renew it".to_owned(),
+        NotValidYet => "is not valid yet; check the clocks".to_owned(),
+        Revoked => "is revoked".to_owned(),
+        UnknownRevocationStatus => {
+            "is from an authority that has no list of revoked certificates here; add its list".to_owned()
+        }
+        ExpiredRevocationList => {
+            "cannot be judged, because the list of revoked certificates has expired; renew the list".to_owned()
+        }
+        BadSignature => format!("has a signature that is wrong or weak; refused are {WEAK}"),
+        InvalidPurpose => {
+            "is not meant for this use; its extended key usage needs clientAuth to call, and serverAuth to be called"
+                .to_owned()
+        }
+        UnhandledCriticalExtension => "has a critical extension that is not understood; issue it without".to_owned(),
+        Other(other) => match other.0.downcast_ref() {
+            Some(webpki::Error::NameConstraintViolation) => "has a name that its authority may not sign for".to_owned(),
+            Some(webpki::Error::PathLenConstraintViolated) => {
+                "is from an authority deeper than the one above it allows".to_owned()
+            }
+            Some(webpki::Error::EndEntityUsedAsCa | webpki::Error::UnsupportedCertVersion) => {
+                "is signed by one that is no authority".to_owned()
+            }
+            _ => format!("breaks a rule of X.509 ({}); try `openssl verify` on it", in_words(&other.0)),
+        },
+        _ => "cannot be read".to_owned(),
+    }
+}
+
+/// `NoKxGroups(..)` as "no kx groups".
+fn in_words(name: &dyn std::fmt::Debug) -> String {
+    let name = format!("{name:?}");
+    let letters = name.chars().take_while(char::is_ascii_alphanumeric);
+    let spaced: String = letters.flat_map(|c| c.is_ascii_uppercase().then_some(' ').into_iter().chain([c])).collect();
+    spaced.trim().to_lowercase()
+}
+
+pub fn explain(error: &Error, (trust, key): Stores) -> String {
+    match error {
+        Error::InvalidCertificate(fault) => format!("its certificate {}", of_certificate(fault, trust)),
+        Error::NoCertificatesPresented => {
+            "it shows no certificate, and needs one from an authority that is trusted here".to_owned()
+        }
+        Error::InvalidMessage(_) => "it does not speak TLS at this port".to_owned(),
+        Error::AlertReceived(Alert::CertificateRequired) => format!("it wants a certificate; give {key}"),
+        Error::AlertReceived(Alert::CertificateExpired) => {
+            format!("it says that the certificate in {key} has expired; renew it")
+        }
+        Error::AlertReceived(Alert::CertificateRevoked) => format!("it says that the certificate in {key} is revoked"),
+        Error::AlertReceived(
+            Alert::UnknownCA | Alert::BadCertificate | Alert::CertificateUnknown | Alert::UnsupportedCertificate,
+        ) => {
+            format!("it refuses this side's certificate; its trust store must have the authority of {key}")
+        }
+        Error::AlertReceived(Alert::ProtocolVersion)
+        | Error::PeerIncompatible(
+            PeerIncompatible::Tls12NotOffered
+            | PeerIncompatible::Tls12NotOfferedOrEnabled
+            | PeerIncompatible::SupportedVersionsExtensionRequired
+            | PeerIncompatible::ServerDoesNotSupportTls12Or13
+            | PeerIncompatible::ServerTlsVersionIsDisabledByOurConfig,
+        ) => {
+            "no version of TLS is common to both; enable TLSv1.2 or TLSv1.3 on both sides (enabledProtocols)".to_owned()
+        }
+        Error::AlertReceived(Alert::HandshakeFailure) => {
+            format!("it ends the handshake: it wants a certificate ({key}), or no cipher suite is common to both")
+        }
+        Error::AlertReceived(alert) => {
+            format!("it ends the connection with the alert \"{}\"; its log says why", in_words(alert))
+        }
+        Error::PeerIncompatible(what) => {
+            format!(
+                "it offers too little ({}); it needs TLS 1.2 or 1.3 with ECDHE, and AES-GCM or ChaCha20",
+                in_words(what)
+            )
+        }
+        Error::PeerMisbehaved(what) => format!("it breaks the protocol ({})", in_words(what)),
+        Error::InappropriateMessage { .. } | Error::InappropriateHandshakeMessage { .. } => {
+            "it breaks the order of the protocol".to_owned()
+        }
+        other => other.to_string(),
+    }
+}
+
+/// What is weak about a certificate in one of this server's stores.
+pub fn weakness(certificate: &[u8]) -> Option<String> {
+    const ED25519: &str = "1.3.101.112";
+    const OLD_HASHES: [&str; 5] = [
+        "1.2.840.113549.1.1.2",
+        "1.2.840.113549.1.1.4",
+        "1.2.840.113549.1.1.5",
+        "1.2.840.10045.4.1",
+        "1.2.840.10040.4.3",
+    ];
+    const CURVES: [&str; 3] = ["1.2.840.10045.3.1.7", "1.3.132.0.34", "1.3.132.0.35"];
+    let (_, certificate) = X509Certificate::from_der(certificate).ok()?;
+    let algorithm = &certificate.public_key().algorithm;
+    let curve = || Some(algorithm.parameters.as_ref()?.as_oid().ok()?.to_id_string());
+    let what = match certificate.public_key().parsed().ok()? {
+        PublicKey::RSA(key) if key.key_size() < 2047 => "has an RSA key below 2048 bits",
+        PublicKey::EC(_) if curve().is_none_or(|curve| !CURVES.contains(&&*curve)) => {
+            "has a key on a curve that is not offered"
+        }
+        PublicKey::RSA(_) | PublicKey::EC(_)
+            if OLD_HASHES.contains(&&*certificate.signature_algorithm.algorithm.to_id_string()) =>
+        {
+            "is signed with SHA-1 or MD5, and so may be those that it has signed"
+        }
+        PublicKey::RSA(_) | PublicKey::EC(_) => return None,
+        _ if algorithm.algorithm.to_id_string() == ED25519 => return None,
+        _ => "has a kind of key that is not offered",
+    };
+    Some(format!(
+        "the certificate of {} {what}; issue new ones, because refused are {WEAK}",
+        java_name(certificate.subject())
+    ))
+}
