@@ -2,17 +2,20 @@
 //!
 //! Exit codes are Apache's (parity PX-01): 0 normal, 1 unexpected, 2 bad invocation or configuration.
 
+use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Parser;
+use ringkeeper::bench::BenchArgs;
 use ringkeeper::config::{Config, ConfigError, Request, placement};
 use ringkeeper::runtime::Log;
+use ringkeeper::shell::{advised, telling_what_is_left};
 use ringkeeper::{convert, operate, runtime};
 
 mod cli;
 
-use cli::args::ServeArgs;
+use cli::args::CheckArgs;
 use cli::{Cli, Command, check, log};
 
 fn main() -> ExitCode {
@@ -20,7 +23,9 @@ fn main() -> ExitCode {
     if let Some(code) = ringkeeper::shell::run_as_script() {
         return code;
     }
-    let Cli { command, log } = Cli::parse();
+    let Cli { command, log } = Cli::try_parse().unwrap_or_else(|error| {
+        if std::env::args_os().nth(1).is_some_and(|word| word == "shell") { advised(error) } else { error }.exit()
+    });
     if let Err(code) = log::start(&log) {
         return code;
     }
@@ -41,23 +46,22 @@ fn main() -> ExitCode {
             }
             Err(what) => fail(&format!("{what} [RK1205]")),
         },
-        Command::Bench(args) => match ringkeeper::bench::run(*args) {
-            Ok(()) => ExitCode::SUCCESS,
-            Err(what) => fail(&format!("{what} [RK1401]")),
-        },
+        Command::Bench(args) => bench(*args),
+        Command::SuperUser(args) => done(cli::super_user::run(&args).map_err(|what| format!("{what} [RK1206]"))),
         Command::Member(args) => done(operate::member(&args)),
         Command::OkToStop(args) => done(operate::ok_to_stop(&args)),
         Command::Slow(args) => done(operate::slow(&args)),
         Command::Inspect(args) => done(operate::inspect(&args)),
         Command::Recover(args) => done(operate::recover(&args)),
         Command::Detach(args) => done(operate::detach(&args)),
-        Command::Import(args) => convert(|say| {
+        Command::Import(args) => convert(&args.data_dir, |say| {
+            let (trust_empty, ignore_digest) = (args.trust_empty, args.ignore_digest);
             convert::import(
                 &args.apache_dir,
                 args.apache_log_dir.as_deref(),
                 &args.data_dir,
                 args.data_log_dir.as_deref(),
-                &convert::ImportOptions::default(),
+                &convert::ImportOptions { trust_empty, ignore_digest, ..Default::default() },
                 say,
             )
         }),
@@ -65,7 +69,7 @@ fn main() -> ExitCode {
         Command::Handover(args) => done(operate::handover(&args)),
         Command::Export(args) => {
             let log_dir = args.data_log_dir.as_ref().unwrap_or(&args.data_dir);
-            convert(|say| {
+            convert(&args.apache_dir, |say| {
                 ringkeeper::storage::layout::check_roles(&args.data_dir, log_dir)
                     .map_err(convert::ConvertError::Refused)?;
                 convert::export(&args.data_dir, &runtime::DataDirs::new(&args.data_dir, log_dir), &args.apache_dir, say)
@@ -133,23 +137,22 @@ fn serve(request: Request) -> ExitCode {
     }
 }
 
-fn check_config(args: &ServeArgs) -> ExitCode {
-    let config = match args.request().and_then(|request| Config::inspect(&request)) {
-        Ok(config) => config,
-        Err(error) => return refuse(&error),
-    };
-    if let Some(file) = &config.auth.kerberos_config {
-        runtime::use_kerberos_config(file);
-    }
-    let mask = match check::affinity_mask() {
-        Ok(mask) => mask,
-        Err(error) => {
-            return fail(&format!("the CPUs of this process are unknown: {error}; allow sched_getaffinity [RK1301]"));
+fn check_config(args: &CheckArgs) -> ExitCode {
+    match (args.serve.request(), check::affinity_mask()) {
+        (Err(error), _) => refuse(&error),
+        (_, Err(error)) => {
+            fail(&format!("the CPUs of this process are unknown: {error}; allow sched_getaffinity [RK1301]"))
         }
-    };
-    let (text, starts) = check::report(&config, &mask);
-    print!("{text}");
-    if starts { ExitCode::SUCCESS } else { ExitCode::from(2) }
+        (Ok(request), Ok(mask)) => check::run(args, &request, &mask).into(),
+    }
+}
+
+fn bench(mut args: BenchArgs) -> ExitCode {
+    let root = args.root();
+    let left =
+        format!("the znodes of this run stay: `ringkeeper shell -s {} rm -r {root}` deletes them", args.server());
+    args.root = Some(root);
+    done(telling_what_is_left(&left, || ringkeeper::bench::run(args)).map_err(|what| format!("{what} [RK1401]")))
 }
 
 fn done(outcome: Result<(), String>) -> ExitCode {
@@ -171,8 +174,15 @@ fn end(text: &str, code: u8) -> ExitCode {
 }
 
 /// Runs a conversion, with its progress on standard error and what it did on standard output.
-fn convert(job: impl FnOnce(&mut dyn FnMut(&str)) -> Result<convert::Report, convert::ConvertError>) -> ExitCode {
-    match job(&mut |line| eprintln!("{line}")) {
+fn convert(
+    target: &Path,
+    job: impl FnOnce(&mut dyn FnMut(&str)) -> Result<convert::Report, convert::ConvertError>,
+) -> ExitCode {
+    let left = format!(
+        "the source is unchanged, and {} may have an unfinished file `.tmp-*`: run this again",
+        target.display()
+    );
+    match telling_what_is_left(&left, || job(&mut |line| eprintln!("{line}"))) {
         Ok(report) => {
             println!("{report}");
             ExitCode::SUCCESS

@@ -60,6 +60,9 @@ extraEnvVars: []
 extraEnvVarsCM: ""
 extraEnvVarsSecret: ""
 
+# Has the secret behind session passwords under the key `secret`. When empty, `helm install` makes one for a new ensemble.
+existingSessionSecret: ""
+
 # SASL with DIGEST-MD5. Lists have commas.
 auth:
   # The secret's key: server-password.

@@ -41,6 +41,10 @@ pub fn audit_lines(audited: &Audited, server: &str) -> Vec<AuditLine> {
             let ended = |path| line(Some(*session), Some(server), None, Fields::on(operation, path), Outcome::Success);
             ephemerals.iter().map(|node| ended(node.path())).collect()
         }
+        Audited::Command { operation, ids, outcome } => {
+            let ip = ids.iter().find(|id| id.scheme == "ip").map(|id| &*id.id);
+            vec![line(None, users(ids).as_deref(), ip, Fields::of(operation), *outcome)]
+        }
         Audited::Server { operation, outcome } => {
             vec![line(None, Some(server), None, Fields::of(operation), *outcome)]
         }

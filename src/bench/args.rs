@@ -6,6 +6,7 @@ use std::time::Duration;
 use super::mix::spec::{Spec, Terms};
 use super::mix::{clickhouse, keeper_bench};
 use super::system;
+use crate::base::saved;
 use crate::client::Stores;
 
 /// The requests that the server gets.
@@ -85,7 +86,7 @@ pub enum Measure {
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_long_help = "\
 Examples:
-  ringkeeper bench --workload mixed --connections 128 --outstanding 16
+  ringkeeper bench --workload mixed --connections 50 --outstanding 16
   ringkeeper bench --rate 20000 --duration 60s            open loop, latency from when a request was due
   ringkeeper bench --server-pid $(pidof ringkeeper) --cpu 1 --json
   ringkeeper bench --measure idle-sessions --connections 10000 --server-pid 4711
@@ -118,9 +119,9 @@ CPU seconds are those of the processes --server-pid with all their threads, per 
 the kernel does for them in interrupts or kernel threads is not in that figure.")]
 pub struct BenchArgs {
     /// Servers as host:port[,host:port...]; connections are spread over them [default: 127.0.0.1:2181]
-    #[arg(long, value_name = "HOST:PORT")]
+    #[arg(long, short = 's', value_name = "HOST:PORT")]
     pub server: Option<String>,
-    /// Connections, each with a session of its own [default: 128]
+    /// Connections, each with a session of its own [default: 128, or 50 if the server takes fewer]
     #[arg(long, short = 'c', value_name = "N")]
     pub connections: Option<usize>,
     /// Requests on their way at a time, per connection [default: 1]
@@ -236,7 +237,7 @@ impl BenchArgs {
     pub fn mix(&self) -> Result<Option<Spec>, String> {
         let Some(file) = &self.keeper_bench else { return Ok(clickhouse::spec(self.workload)) };
         let name = file.display();
-        let text = std::fs::read_to_string(file).map_err(|e| format!("cannot read {name}: {e}"))?;
+        let text = saved::text(&std::fs::read(file).map_err(|e| format!("cannot read {name}: {e}"))?);
         keeper_bench::parse(&text).map(Some).map_err(|e| format!("{name}: {e}"))
     }
 

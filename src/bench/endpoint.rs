@@ -3,6 +3,7 @@
 use std::fmt;
 use std::io::Write;
 use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use socket2::{Domain, Socket, Type};
@@ -35,6 +36,12 @@ pub fn resolve(args: &BenchArgs) -> Result<Vec<Endpoint>, String> {
     args.server().split(',').map(one).collect()
 }
 
+/// The setting that limits the connections from one address.
+pub const CONNECTION_LIMIT: &str = "maxClientCnxns";
+
+/// This run has got a session.
+pub static HAS_SERVED: AtomicBool = AtomicBool::new(false);
+
 impl Endpoint {
     /// Connects and writes the `first` bytes. [`Stream::finish_handshake`] must follow. `number` counts the connections
     /// of the run. `patience` holds for connecting and for every later answer.
@@ -44,8 +51,19 @@ impl Endpoint {
         socket.set_read_timeout(Some(patience)).map_err(|e| e.to_string())?;
         let session = self.tls.as_ref().map(|client| Session::connect(client, self.address.ip())).transpose()?;
         let mut stream = Stream::new(socket, session);
-        stream.write_all(first).map_err(|e| format!("handshake with {self}: {e}"))?;
+        stream.write_all(first).map_err(|e| self.refusal(&e.to_string()))?;
         Ok(stream)
+    }
+
+    /// The words for a handshake that has failed. A server that has given a session before, and now hangs up, is at a limit.
+    pub fn refusal(&self, error: &str) -> String {
+        let has_hung_up = ["reset", "Broken pipe", "fill whole buffer"].iter().any(|words| error.contains(words));
+        match has_hung_up && HAS_SERVED.load(Ordering::Relaxed) {
+            true => {
+                format!("{self} takes no more connections: raise its {CONNECTION_LIMIT}, or give fewer --connections")
+            }
+            false => format!("handshake with {self}: {error}"),
+        }
     }
 }
 

@@ -49,6 +49,9 @@ use mix::Mix;
 use mix::spec::Spec;
 use plan::{Plan, Templates};
 
+/// The connections that fit into the default of `maxClientCnxns`, with room for other clients on this host.
+const FEWER: usize = 50;
+
 /// Runs what the arguments ask for and prints its result.
 /// An error is a message for the user; any wrong answer of the server is one.
 pub fn run(mut args: BenchArgs) -> Result<(), String> {
@@ -68,7 +71,16 @@ pub fn run(mut args: BenchArgs) -> Result<(), String> {
         system::pin_to(*cpu)?;
     }
     match args.measure {
-        None => load_and_report(&args, mix.as_ref()),
+        None => match load_and_report(&args, mix.as_ref()) {
+            Err(why) if args.connections.is_none() && why.contains(endpoint::CONNECTION_LIMIT) => {
+                eprintln!(
+                    "bench: the server's maxClientCnxns is too low for {} connections; using {FEWER}",
+                    args.connections()
+                );
+                load_and_report(&BenchArgs { connections: Some(FEWER), ..args }, mix.as_ref())
+            }
+            outcome => outcome,
+        },
         Some(Measure::IdleSessions) => measure::idle_sessions(&args),
         Some(Measure::Watchers) => watches::watchers(&args),
         Some(Measure::Watches) => watches::watches(&args),
@@ -90,7 +102,11 @@ fn load_and_report(args: &BenchArgs, mix: Option<&Spec>) -> Result<(), String> {
     };
     let prepared = measure::prepare(args, &root, &plan);
     let outcome = prepared.and_then(|()| load::run(args, &root, plan));
-    let cleaned = measure::clean_up(args, &root);
+    let cleaned = measure::clean_up(args, &root).or_else(|_| {
+        // The server may still count the connections of the load.
+        std::thread::sleep(std::time::Duration::from_millis(300));
+        measure::clean_up(args, &root)
+    });
     let outcome = outcome?;
     report::print_load(args, &outcome);
     match outcome.tally.error_count() {

@@ -109,11 +109,12 @@ fn greet(server: &Endpoint, number: usize, timeout_ms: u32, patience: Duration) 
 
 /// Takes the server's half of the handshake (ZK: ConnectResponse).
 fn take_greeting(server: &Endpoint, mut stream: Stream) -> Result<Opened, String> {
-    let answer = read_frame(&mut stream).map_err(|e| format!("handshake with {server}: {e}"))?;
+    let answer = read_frame(&mut stream).map_err(|e| server.refusal(&e))?;
     // A timeout of zero is how a server says no.
     if answer.len() < 16 || wire::int_at(&answer, 4) <= 0 {
         return Err(format!("{server} refused a session"));
     }
+    super::endpoint::HAS_SERVED.store(true, std::sync::atomic::Ordering::Relaxed);
     let timeout_ms = wire::int_at(&answer, 4) as u32;
     Ok(Opened { stream, timeout_ms })
 }

@@ -4,12 +4,12 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use ringkeeper::base::saved;
 use ringkeeper::config::{Config, Request, Role};
 use ringkeeper::convert::Holdings;
-use ringkeeper::runtime::check_directories;
 use ringkeeper::storage::layout::is_same_directory;
 
-use super::check;
+use super::check::{self, Findings};
 use super::health::from_here;
 
 #[derive(Clone, Debug, Args)]
@@ -42,10 +42,11 @@ pub struct AdoptArgs {
 pub fn run(args: &AdoptArgs) -> Result<(), String> {
     let zoo_cfg = absolute(&if args.apache.is_dir() { args.apache.join("zoo.cfg") } else { args.apache.clone() });
     let config = Config::inspect(&Request::file(&zoo_cfg)).map_err(|error| format!("{error} [{}]", error.code()))?;
-    let obstacles = obstacles(&config, &zoo_cfg, args);
+    let found = Findings::of(&config, &check::affinity_mask().unwrap_or_default());
+    let obstacles = [found.errors, obstacles(&config, &zoo_cfg, args)].concat();
     println!("#!/bin/sh\n# From Apache ZooKeeper to ringkeeper, on this host.");
     chapter("Works as it is", &working(&config));
-    chapter("Differs", &differences(&config, &zoo_cfg, args));
+    chapter("Differs", &[found.warnings, differences(&config, &zoo_cfg, args)].concat());
     if !obstacles.is_empty() {
         chapter("Stands in the way", &obstacles);
         println!("exit 1");
@@ -81,8 +82,9 @@ fn working(config: &Config) -> Vec<String> {
 
 fn differences(config: &Config, zoo_cfg: &Path, args: &AdoptArgs) -> Vec<String> {
     let journal = &config.journal;
-    let has_flags = fs::read_to_string(zoo_cfg.with_file_name("environment"))
-        .is_ok_and(|text| text.lines().any(|line| line.starts_with("JAVA_OPTS") && line.contains("-D")));
+    let has_flags = fs::read(zoo_cfg.with_file_name("environment")).is_ok_and(|bytes| {
+        saved::text(&bytes).lines().any(|line| line.starts_with("JAVA_OPTS") && line.contains("-D"))
+    });
     let is_elsewhere = |dir: &PathBuf| !dir.starts_with("/var/lib/ringkeeper");
     let notes = [
         (
@@ -117,12 +119,7 @@ fn differences(config: &Config, zoo_cfg: &Path, args: &AdoptArgs) -> Vec<String>
 }
 
 fn obstacles(config: &Config, zoo_cfg: &Path, args: &AdoptArgs) -> Vec<String> {
-    let (report, _) = check::report(config, &check::affinity_mask().unwrap_or_default());
-    let faults = report.lines().filter_map(|line| line.strip_prefix("# error: ").or(line.strip_prefix("# refused: ")));
-    // No server is going to start on Apache's directories.
-    let beside_the_point = check_directories(config).err();
-    let faults = faults.filter(|fault| Some(*fault) != beside_the_point.as_deref());
-    let mut found: Vec<String> = faults.map(str::to_owned).collect();
+    let mut found: Vec<String> = config.refusals.iter().map(ToString::to_string).collect();
     let (data, log) = (&config.journal.data_dir, &config.journal.data_log_dir);
     match Holdings::of(data, log) {
         Ok(Holdings { apache: true, .. }) => {}
@@ -172,6 +169,7 @@ fn variables(config: &Config, zoo_cfg: &Path, args: &AdoptArgs) -> String {
         ("data", path(&args.data_dir)),
         ("journal", path(args.data_log_dir.as_ref().unwrap_or(&args.data_dir))),
         ("can_be_spared", can_be_spared(config).to_string()),
+        ("import_option", if config.journal.trust_empty { "--trust-empty" } else { "" }.to_owned()),
         ("owner", args.owner.clone()),
         ("server", port.map(|port| from_here(port).to_string()).unwrap_or_default()),
     ];

@@ -30,15 +30,25 @@ check() {
     echo "A server would start with $conf/zoo.cfg."
 }
 
+# A step that is repeated on a host that has moved ends here.
+unless_moved() {
+    if [ -e "$data/imported" ] && systemctl is-active --quiet ringkeeper; then
+        echo "This host has moved."
+        exit 0
+    fi
+}
+
 stop() {
     check
     systemctl disable --now "$apache_unit"
 }
 
 start() {
+    unless_moved
+    [ ! -e "$data/imported" ] || refuse "This host has moved. Start it with: systemctl enable --now ringkeeper"
     check
     ! systemctl is-active --quiet "$apache_unit" || refuse "Apache still runs: run the step stop first."
-    ringkeeper import "$apache_data" --apache-log-dir "$apache_log" --data-dir "$data" --data-log-dir "$journal"
+    ringkeeper import "$apache_data" --apache-log-dir "$apache_log" --data-dir "$data" --data-log-dir "$journal" ${import_option:+"$import_option"}
     epochs "$apache_data/version-2" "$data/ringkeeper"
     touch "$data/imported"
     chown -R "$owner" "$data/ringkeeper"
@@ -46,6 +56,7 @@ start() {
 }
 
 move() {
+    unless_moved
     $can_be_spared || refuse "No voter can be spared: run the steps stop and start."
     ringkeeper ok-to-stop --wait --server "$server"
     stop
@@ -76,6 +87,7 @@ back() {
         rm -d "$new" "$data/imported"
     fi
     systemctl enable --now "$apache_unit"
+    echo "Apache is starting. Before the next host, wait until it serves: ringkeeper health --wait 600 $apache_cfg"
 }
 
 # A member keeps what it has promised in elections.

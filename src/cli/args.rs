@@ -38,8 +38,8 @@ pub enum Command {
     /// Run a server. Without a config file: standalone on 127.0.0.1:2181, data in ./ringkeeper-data.
     Serve(ServeArgs),
     /// Read a config file, print what counts and what was noticed, and say whether a server would start.
-    CheckConfig(ServeArgs),
-    /// Run a server in a container, with the variables and volumes of ZooKeeper's official image or of Bitnami's.
+    CheckConfig(CheckArgs),
+    /// Run a server in a container, with the variables and volumes of ZooKeeper's official image, Bitnami's or Confluent's.
     Container,
     /// Say whether the server on this host serves; the exit code is 0 if it does.
     Health(super::health::HealthArgs),
@@ -58,6 +58,8 @@ pub enum Command {
     },
     /// Make keys and certificates for an ensemble and its clients, and print the lines that use them.
     Cert(CertArgs),
+    /// Make the super user, who passes every ACL: its password, and the line for zoo.cfg.
+    SuperUser(super::super_user::SuperUserArgs),
     /// Convert the newest snapshot and the logs of an Apache data directory into one of ringkeeper's.
     Import(ImportArgs),
     /// Convert a data directory of ringkeeper into one that Apache ZooKeeper starts on.
@@ -110,6 +112,20 @@ pub struct ServeArgs {
 }
 
 #[derive(Clone, Debug, Args)]
+pub struct CheckArgs {
+    #[command(flatten)]
+    pub serve: ServeArgs,
+
+    /// End with 2 after a warning, too.
+    #[arg(long)]
+    pub strict: bool,
+
+    /// List the settings that have their defaults, too, as it always does in a pipe.
+    #[arg(long)]
+    pub all: bool,
+}
+
+#[derive(Clone, Debug, Args)]
 pub struct CertArgs {
     /// Where they go. An authority that is there signs the new ones; no file is overwritten.
     pub folder: PathBuf,
@@ -143,6 +159,14 @@ pub struct ImportArgs {
     /// Where the server will keep its journal, if not there (dataLogDir).
     #[arg(long, value_name = "DIR")]
     pub data_log_dir: Option<PathBuf>,
+
+    /// Without a snapshot, replay the logs on an empty tree (snapshot.trust.empty).
+    #[arg(long)]
+    pub trust_empty: bool,
+
+    /// Go on although the tree is not the one that Apache's digests describe.
+    #[arg(long)]
+    pub ignore_digest: bool,
 }
 
 #[derive(Clone, Debug, Args)]

@@ -6,9 +6,13 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
+use ringkeeper::base::saved;
 use ringkeeper::tls::{Authority, Holder};
 
 use super::args::CertArgs;
+
+/// The file with the secret behind session passwords.
+const SECRET: &str = "session-secret";
 
 /// A file to write: its name in the folder, its text, and whether other users may read it.
 type Made = (PathBuf, String, bool);
@@ -21,6 +25,11 @@ pub fn make(args: &CertArgs) -> Result<String, String> {
         args.hosts.iter().map(|names| names.split(',').map(|name| name.trim().to_owned()).collect()).collect();
     let mut made: Vec<Made> = Vec::new();
     let authority = authority(&folder, now, &mut made)?;
+    // Members that are there already may have no secret, and all must have the same.
+    let (secret, is_founding) = (folder.join(SECRET), !made.is_empty());
+    if is_founding && !secret.exists() {
+        made.push((secret.clone(), super::new_secret()? + "\n", false));
+    }
     let holders =
         servers.iter().map(|names| Holder::Server(names)).chain(args.client.iter().map(|name| Holder::Client(name)));
     for holder in holders {
@@ -44,13 +53,14 @@ pub fn make(args: &CertArgs) -> Result<String, String> {
         made.push((path, text, false));
     }
     write_all(&folder, &made)?;
-    Ok(lines(&folder, &servers, &args.client))
+    Ok(lines(&folder, &servers, &args.client, secret.exists().then_some(&secret)))
 }
 
 /// The one in the folder, or a new one.
 fn authority(folder: &Path, now: i64, made: &mut Vec<Made>) -> Result<Authority, String> {
     let (certificate, key) = (folder.join("authority.pem"), folder.join("authority.key"));
-    match (fs::read_to_string(&certificate), fs::read_to_string(&key)) {
+    let read = |file: &Path| fs::read(file).map(|bytes| saved::text(&bytes));
+    match (read(&certificate), read(&key)) {
         (Ok(known), Ok(secret)) => Authority::open(known, secret)
             .map_err(|error| format!("{} and {} are no authority: {error}", certificate.display(), key.display())),
         (Err(error), Err(other)) if is_missing(&error) && is_missing(&other) => {
@@ -90,7 +100,14 @@ fn write_all(folder: &Path, made: &[Made]) -> Result<(), String> {
     Ok(())
 }
 
-fn lines(folder: &Path, servers: &[Vec<String>], clients: &[String]) -> String {
+fn lines(folder: &Path, servers: &[Vec<String>], clients: &[String], secret: Option<&Path>) -> String {
+    let secret = secret.map_or_else(String::new, |file| {
+        format!(
+            "# For a new ensemble: the same file on all members. For a running one, see `ringkeeper help sasl`.\n\
+             ringkeeper.sessionSecretFile={}\n",
+            file.display()
+        )
+    });
     let mut text = String::new();
     let folder = folder.display();
     for names in servers {
@@ -98,7 +115,7 @@ fn lines(folder: &Path, servers: &[Vec<String>], clients: &[String]) -> String {
         write!(
             text,
             "# zoo.cfg of {name}, which needs {name}.pem and authority.pem\n\
-             secureClientPort=2281\nssl.keyStore.location={folder}/{name}.pem\nssl.trustStore.location={folder}/authority.pem\n\n"
+             secureClientPort=2281\nssl.keyStore.location={folder}/{name}.pem\nssl.trustStore.location={folder}/authority.pem\n{secret}\n"
         )
         .expect("a String takes everything");
     }

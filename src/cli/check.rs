@@ -1,10 +1,18 @@
 //! `check-config`: what a server would make of a configuration on this machine, without starting one.
 
-use std::fmt::Write;
+use std::io::{ErrorKind, IsTerminal, Write};
+use std::net::UdpSocket;
+use std::path::Path;
 
-use ringkeeper::config::{Config, ConfigError, LIVE_KEYS, Placement, placement};
-use ringkeeper::runtime::{KerberosAcceptor, Ways, check_directories};
+use ringkeeper::config::assemble::assemble_all;
+use ringkeeper::config::{
+    Config, ConfigError, EffectiveSetting, LIVE_KEYS, Machine, NoticeLevel, Place, Placement, Request, placement,
+};
+use ringkeeper::runtime::{KerberosAcceptor, Ways, check_directories, use_kerberos_config};
 use ringkeeper::tls::Context;
+use rustix::fs::Access;
+
+use super::args::CheckArgs;
 
 /// The CPUs this process may use. Errors: the kernel's, which only a broken sandbox gives.
 pub fn affinity_mask() -> std::io::Result<Vec<usize>> {
@@ -12,63 +20,144 @@ pub fn affinity_mask() -> std::io::Result<Vec<usize>> {
     Ok((0..rustix::thread::CpuSet::MAX_CPU).filter(|cpu| set.is_set(*cpu)).collect())
 }
 
-/// The report, and whether a server would start.
-pub fn report(config: &Config, mask: &[usize]) -> (String, bool) {
-    let mut text = String::new();
-    let mut line = |args: std::fmt::Arguments<'_>| writeln!(text, "{args}").expect("writing to a string");
-    for setting in &config.effective {
+/// What a start would meet, beyond the texts of the configuration.
+#[derive(Default)]
+pub struct Findings {
+    pub facts: Vec<String>,
+    pub warnings: Vec<String>,
+    /// Each of them stops a start.
+    pub errors: Vec<String>,
+}
+
+impl Findings {
+    /// Of all but the directories.
+    pub fn of(config: &Config, mask: &[usize]) -> Findings {
+        let mut found = Findings::default();
+        match placement(mask, &config.cores) {
+            Ok(placed) => found.facts.extend(placed_lines(&placed)),
+            Err(error) => found.errors.push(error.to_string()),
+        }
+        match Ways::rehearse(config.cores.engine) {
+            Ok(ways) => found.facts.extend([ways.to_string()].into_iter().chain(ways.advice())),
+            Err(error) => found.errors.push(error.to_string()),
+        }
+        found.keys(config);
+        found.addresses(config);
+        found.warnings.extend(config.out_of_reach().map(|warning| format!("{warning} [RK3008]")));
+        found
+    }
+
+    fn keys(&mut self, config: &Config) {
+        let secure = &config.client.secure;
+        let https = config.http.admin.iter().chain(&config.http.metrics).filter_map(|port| port.tls.as_ref());
+        for tls in secure.is_on().then_some(&secure.tls).into_iter().chain(config.members_tls()).chain(https) {
+            match Context::open(tls, &|path| std::fs::read(path)) {
+                Ok(keys) => {
+                    for (is_well, what) in keys.served.lines(super::seconds_now()) {
+                        if is_well { &mut self.facts } else { &mut self.warnings }.push(what);
+                    }
+                    self.warnings.extend_from_slice(keys.weaknesses());
+                }
+                Err(error) => self.errors.push(error),
+            }
+        }
+        let mut keytabs = Vec::new();
+        if let Some(login) = &config.auth.login {
+            self.facts.push(login.line());
+            keytabs.extend(login.mechanism.keytab());
+        }
+        if let Some(guard) = &config.quorum.guard {
+            self.facts.push(guard.line());
+            keytabs.extend(guard.keytabs());
+        }
+        self.errors.extend(keytabs.into_iter().filter_map(|it| KerberosAcceptor::open(it).err()));
+    }
+
+    /// The ports themselves are left alone: the server may be running, or starting.
+    fn addresses(&mut self, config: &Config) {
+        let clients =
+            [("clientPortAddress", config.client.client_addr), ("secureClientPortAddress", config.client.secure.addr)];
+        let http = config.http.admin.iter().chain(&config.http.metrics).filter(|port| port.is_required);
+        let clients = clients.into_iter().filter_map(|(key, address)| Some((key, address?)));
+        for (key, address) in clients.chain(http.map(|port| (port.key, port.address))) {
+            if UdpSocket::bind((address.ip(), 0)).is_err_and(|error| error.kind() == ErrorKind::AddrNotAvailable) {
+                self.errors
+                    .push(format!("cannot listen on {address} ({key}): this machine does not have that address"));
+            }
+        }
+    }
+
+    fn directories(&mut self, config: &Config) {
+        self.errors.extend(check_directories(config).err());
+        let (journal, audit) = (&config.journal, config.audit.file.as_deref().filter(|_| config.audit.is_on));
+        let log_dir = Some(&*journal.data_log_dir).filter(|dir| **dir != journal.data_dir);
+        for (key, dir) in [
+            ("dataDir", Some(&*journal.data_dir)),
+            ("dataLogDir", log_dir),
+            ("ringkeeper.auditFile", audit.and_then(Path::parent)),
+        ] {
+            let Some(nearest) = dir.and_then(|dir| dir.ancestors().find(|it| it.exists())) else { continue };
+            match rustix::fs::access(nearest, Access::WRITE_OK) {
+                _ if !nearest.is_dir() => self.errors.push(format!("{key}: {} is not a directory", nearest.display())),
+                Ok(()) => {}
+                // The server may have other rights, and systemd makes its directory for it.
+                Err(why) => {
+                    self.warnings.push(format!("{key}: this user cannot write to {}: {why}", nearest.display()))
+                }
+            }
+        }
+    }
+}
+
+/// Prints the report. Returns the exit code.
+pub fn run(args: &CheckArgs, request: &Request, mask: &[usize]) -> u8 {
+    let (mut config, mut errors) = assemble_all(request, &Machine);
+    config.warnings.sort_by_key(|notice| Place::order(notice.place.as_ref()));
+    let notices = config.warnings.iter().map(|notice| match notice.level {
+        NoticeLevel::Info => format!("Info: {notice}"),
+        NoticeLevel::Warning => format!("Warning: {notice}"),
+    });
+    let mut remarks: Vec<String> = notices.collect();
+    if let Some(code) = errors.first().map(ConfigError::exit_code) {
+        errors.append(&mut config.refusals);
+        errors.sort_by_key(|error| Place::order(error.place.as_ref()));
+        remarks.iter().for_each(|remark| println!("# {remark}"));
+        errors.iter().for_each(|error| eprintln!("ringkeeper: {error} [{}]", error.code()));
+        return code;
+    }
+    if let Some(file) = &config.auth.kerberos_config {
+        use_kerberos_config(file);
+    }
+    let mut found = Findings::of(&config, mask);
+    found.directories(&config);
+    config.refusals.sort_by_key(|error| Place::order(error.place.as_ref()));
+    remarks.extend(found.warnings.iter().map(|warning| format!("Warning: {warning}")));
+    let has_warnings = remarks.iter().any(|remark| remark.starts_with("Warning"));
+    remarks.extend(found.errors.iter().map(|error| format!("error: {error}")));
+    remarks.extend(config.refusals.iter().map(|refusal| format!("refused: {refusal}")));
+    let (verdict, code) = match found.errors.is_empty() && config.refusals.is_empty() {
+        true if args.strict && has_warnings => ("a server would start, but --strict allows no warning", 2),
+        true => ("a server would start", 0),
+        false => ("a server would not start", 2),
+    };
+    let mut text = settings(&config, args);
+    found.facts.iter().chain(&remarks).for_each(|line| text += &format!("# {line}\n"));
+    // A reader that has gone changes nothing about the verdict.
+    let _ = writeln!(std::io::stdout(), "{text}# {verdict}");
+    code
+}
+
+fn settings(config: &Config, args: &CheckArgs) -> String {
+    let has_all = args.all || !std::io::stdout().is_terminal();
+    let line = |setting: &EffectiveSetting| {
         let place = setting.place.as_ref().map_or("default".to_owned(), |place| place.to_string());
-        line(format_args!("{}={}  # {place}: {}", setting.key, setting.value, setting.doc));
+        format!("{}={}  # {place}: {}\n", setting.key, setting.value, setting.doc)
+    };
+    let lines: String = config.effective.iter().filter(|it| has_all || it.place.is_some()).map(line).collect();
+    match has_all {
+        true => format!("{lines}# taken on SIGHUP, without a restart: {}\n", LIVE_KEYS.join(" ")),
+        false => format!("{lines}# --all lists the defaults, too\n"),
     }
-    line(format_args!("# taken on SIGHUP, without a restart: {}", LIVE_KEYS.join(" ")));
-    let placed = placement(mask, &config.cores);
-    match &placed {
-        Ok(placed) => placed_lines(placed).into_iter().for_each(|core| line(format_args!("# {core}"))),
-        Err(error) => line(format_args!("# error: {error}")),
-    }
-    let ways = Ways::rehearse(config.cores.engine);
-    match &ways {
-        Ok(ways) => {
-            line(format_args!("# {ways}"));
-            ways.advice().into_iter().for_each(|advice| line(format_args!("# {advice}")));
-        }
-        Err(error) => line(format_args!("# error: {error}")),
-    }
-    let secure = &config.client.secure;
-    let mut has_keys = true;
-    let https = config.http.admin.iter().chain(&config.http.metrics).filter_map(|port| port.tls.as_ref());
-    for tls in secure.is_on().then_some(&secure.tls).into_iter().chain(config.members_tls()).chain(https) {
-        match Context::open(tls, &|path| std::fs::read(path)) {
-            Ok(keys) => {
-                keys.served.lines(super::seconds_now()).iter().for_each(|(_, what)| line(format_args!("# {what}")));
-            }
-            Err(error) => {
-                has_keys = false;
-                line(format_args!("# error: {error}"));
-            }
-        }
-    }
-    let mut keytabs = Vec::new();
-    if let Some(login) = &config.auth.login {
-        line(format_args!("# {}", login.line()));
-        keytabs.extend(login.mechanism.keytab());
-    }
-    if let Some(guard) = &config.quorum.guard {
-        line(format_args!("# {}", guard.line()));
-        keytabs.extend(guard.keytabs());
-    }
-    for error in keytabs.into_iter().filter_map(|keytab| KerberosAcceptor::open(keytab).err()) {
-        has_keys = false;
-        line(format_args!("# error: {error}"));
-    }
-    let missing = check_directories(config).err();
-    missing.iter().for_each(|error| line(format_args!("# error: {error}")));
-    config.warnings.iter().for_each(|notice| line(format_args!("# {:?}: {notice}", notice.level)));
-    config.out_of_reach().iter().for_each(|warning| line(format_args!("# Warning: {warning} [RK3008]")));
-    config.refusals.iter().for_each(|refusal: &ConfigError| line(format_args!("# refused: {refusal}")));
-    let starts = placed.is_ok() && ways.is_ok() && has_keys && missing.is_none() && config.refusals.is_empty();
-    line(format_args!("# {}", if starts { "a server would start" } else { "a server would not start" }));
-    (text, starts)
 }
 
 /// One line for each executor.

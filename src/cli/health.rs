@@ -52,16 +52,19 @@ fn ask(args: &HealthArgs) -> Result<String, String> {
     let answer = client::ask(&options, &options.servers[0], "srvr").map_err(|error| error.to_string())?;
     match client::field(&answer, "Mode") {
         None | Some("read-only") => Err(format!("{server} has no leader")),
+        Some(mode) if config.ensemble.is_some_and(|it| !it.members.contains_key(&it.my_id)) => {
+            Ok(format!("serving as {mode}, but not a member"))
+        }
         Some(mode) => Ok(format!("serving as {mode}")),
     }
 }
 
 fn config_of(args: &HealthArgs) -> Result<Config, ConfigError> {
-    let zoo_cfg = match &args.zoo_cfg {
-        None => Some(super::container::zoo_cfg()?).filter(|file| file.try_exists().unwrap_or(true)),
-        named => named.clone(),
+    let request = match &args.zoo_cfg {
+        Some(file) => Request::file(file),
+        None => super::container::request()?.unwrap_or_else(Request::without_file),
     };
-    Config::inspect(&zoo_cfg.map_or_else(Request::without_file, Request::file))
+    Config::inspect(&request)
 }
 
 /// Where a program on the same host reaches a listener.

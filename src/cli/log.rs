@@ -1,12 +1,16 @@
 //! Where log lines go: standard error, as text or JSON, filtered by `--log-level`, else RUST_LOG, else `ringkeeper.logLevel`.
 
+use std::fmt;
 use std::io::IsTerminal;
 use std::process::ExitCode;
 use std::sync::OnceLock;
 
 use ringkeeper::config::{Config, ConfigNotice, NoticeLevel};
 use ringkeeper::runtime::Log;
+use tracing::field::{Field, Visit};
+use tracing_subscriber::field::{MakeVisitor, VisitFmt, VisitOutput};
 use tracing_subscriber::filter::Targets;
+use tracing_subscriber::fmt::format::{DefaultFields, DefaultVisitor, Writer};
 use tracing_subscriber::prelude::*;
 use tracing_subscriber::{Registry, reload};
 
@@ -32,10 +36,49 @@ pub fn start(args: &LogArgs) -> Result<(), ExitCode> {
     let lines = tracing_subscriber::fmt::layer().with_ansi(std::io::stderr().is_terminal()).with_writer(|| Log);
     let filtered = tracing_subscriber::registry().with(filter);
     match args.log_format {
-        LogFormat::Text => filtered.with(lines).init(),
+        LogFormat::Text => filtered.with(lines.fmt_fields(Brief(DefaultFields::new()))).init(),
         LogFormat::Json => filtered.with(lines.json()).init(),
     }
     Ok(())
+}
+
+/// The usual fields, but `left_out` only if lines were left out.
+struct Brief<T>(T);
+
+impl<'a> MakeVisitor<Writer<'a>> for Brief<DefaultFields> {
+    type Visitor = Brief<DefaultVisitor<'a>>;
+
+    fn make_visitor(&self, target: Writer<'a>) -> Self::Visitor {
+        Brief(self.0.make_visitor(target))
+    }
+}
+
+impl Visit for Brief<DefaultVisitor<'_>> {
+    fn record_u64(&mut self, field: &Field, value: u64) {
+        if (field.name(), value) != ("left_out", 0) {
+            self.0.record_u64(field, value);
+        }
+    }
+
+    fn record_str(&mut self, field: &Field, value: &str) {
+        self.0.record_str(field, value);
+    }
+
+    fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
+        self.0.record_debug(field, value);
+    }
+}
+
+impl VisitOutput<fmt::Result> for Brief<DefaultVisitor<'_>> {
+    fn finish(self) -> fmt::Result {
+        self.0.finish()
+    }
+}
+
+impl VisitFmt for Brief<DefaultVisitor<'_>> {
+    fn writer(&mut self) -> &mut dyn fmt::Write {
+        self.0.writer()
+    }
 }
 
 /// Takes the level of a server's configuration, at its start and on SIGHUP.

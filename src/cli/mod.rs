@@ -10,8 +10,16 @@ pub mod container;
 pub mod health;
 pub mod log;
 pub mod manual;
+pub mod super_user;
 
 pub use args::{Cli, Command};
+
+/// A password or secret that nobody has chosen.
+fn new_secret() -> Result<String, String> {
+    let mut random = [0_u8; 24];
+    getrandom::fill(&mut random).map_err(|error| format!("the system gives no random numbers: {error}"))?;
+    Ok(random.iter().map(|byte| format!("{byte:02x}")).collect())
+}
 
 /// Seconds since 1970, by this machine's clock.
 fn seconds_now() -> i64 {

@@ -64,14 +64,15 @@ pub fn exchange(options: &Options, server: &PeerAddress, question: &str) -> Resu
     Ok(String::from_utf8_lossy(&answer).into_owned())
 }
 
+pub const NO_CLIENT_PORT: &str = "does not answer like a client port";
+pub const CLOSES: &str = "it closes the connection";
+
 /// What an error of a socket means here.
 fn explain(error: &io::Error) -> String {
     match error.kind() {
         ErrorKind::WouldBlock | ErrorKind::TimedOut => "it is silent".to_owned(),
         ErrorKind::ConnectionRefused => "nothing listens there".to_owned(),
-        ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset | ErrorKind::BrokenPipe => {
-            "it closes the connection (it has no quorum, has too many clients, or wants TLS)".to_owned()
-        }
+        ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset | ErrorKind::BrokenPipe => CLOSES.to_owned(),
         _ => error.to_string(),
     }
 }
@@ -144,7 +145,7 @@ impl Greeting<'_> {
         self.stream.write_all(request).and_then(|()| self.stream.read_exact(&mut length)).map_err(failed)?;
         let length = u32::from_be_bytes(length) as usize;
         if length > GREETING_BYTES_MAX {
-            return Err(Error::Protocol(format!("{} is not a client port, or it wants TLS", self.server)));
+            return Err(Error::Protocol(format!("{} {NO_CLIENT_PORT}", self.server)));
         }
         let mut reply = vec![0; length];
         self.stream.read_exact(&mut reply).map_err(failed)?;

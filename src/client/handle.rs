@@ -28,7 +28,7 @@ impl Client {
     /// Waits for a session, at most `connect_timeout`. Fails at once if no server accepts a connection.
     pub fn connect(options: &Options) -> Result<Client, Error> {
         let mut driver = Driver::new(options, Box::new(drop))?;
-        let link = driver.connect()?;
+        let link = driver.connect().map_err(|error| super::diagnosis::explained(error, options))?;
         Ok(Client { shared: driver.spawn(Some(link))? })
     }
 

@@ -1,12 +1,16 @@
 //! One request to an AdminServer. In HTTP/1.0 the answer has no chunks: it ends with the connection.
 
+use std::net::IpAddr;
+
 use serde_json::Value;
 
+use super::diagnosis::Protocol;
 use super::{Error, Login, Options, dial, parse_address};
+use crate::base::PeerAddress;
 
 pub const ADMIN_PORT: u16 = 8080;
 
-/// Asks `[http[s]://]HOST[:PORT]`, within `connect_timeout`. Without a scheme it speaks TLS if `options` do. The caller is
+/// Asks `[http[s]://]HOST[:PORT]`, within `connect_timeout`. Without a scheme it speaks TLS if `options` and the port do. The caller is
 /// the digest user of `options`; or else its certificate, or its address.
 ///
 /// Errors: [`Error::Login`] for 401 and 403, [`Error::Protocol`] with the server's words for other refusals.
@@ -33,16 +37,47 @@ pub fn request_as(
         _ => return Err(Error::Unreachable(format!("{server}: write http://, or https:// with --trust-store"))),
     };
     let address = parse_address(address.trim_end_matches('/'), ADMIN_PORT).map_err(Error::Unreachable)?;
+    let is_guess = tls.is_some() && !server.contains("://");
+    match exchange(login, &Options { tls, ..options.clone() }, &address, method, target) {
+        Err(Error::Unreachable(_)) if is_guess && Protocol::at(options, &address) == Protocol::Http => {
+            // Whoever is on the way could fake a plain port, to see the password.
+            if login.is_some() && !is_on_this_host(&address) {
+                let why =
+                    format!("{address} speaks plain HTTP; to send the password without TLS, write http://{address}");
+                return Err(Error::Unreachable(why));
+            }
+            exchange(login, &Options { tls: None, ..options.clone() }, &address, method, target)
+        }
+        answer => answer,
+    }
+}
+
+fn is_on_this_host(address: &PeerAddress) -> bool {
+    address.host == "localhost" || address.host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
+}
+
+fn exchange(
+    login: Option<&str>,
+    options: &Options,
+    address: &PeerAddress,
+    method: &str,
+    target: &str,
+) -> Result<Value, Error> {
+    let tls = &options.tls;
     let claim = login.unwrap_or(if tls.as_ref().is_some_and(|tls| tls.has_key()) { "x509" } else { "ip" });
     if claim.contains(char::is_control) {
         return Err(Error::Login("HTTP cannot carry a password with a control character".to_owned()));
     }
     let request =
         format!("{method} {target} HTTP/1.0\r\nHost: {address}\r\nAuthorization: {claim}\r\nContent-Length: 0\r\n\r\n");
-    let answer = dial::exchange(&Options { tls, ..options.clone() }, &address, &request)?;
+    let answer = dial::exchange(options, address, &request)?;
     let parts = answer.strip_prefix("HTTP/1.").and_then(|rest| Some((rest.get(2..5)?, rest.split_once("\r\n\r\n")?.1)));
-    let (status, body) =
-        parts.ok_or_else(|| Error::Protocol(format!("{address} is not an admin port, or it wants TLS")))?;
+    let (status, body) = parts.ok_or_else(|| {
+        Error::Protocol(match tls.is_none() && Protocol::at(options, address) == Protocol::Tls {
+            true => format!("{address} wants TLS: give --trust-store"),
+            false => format!("{address} is not an admin port"),
+        })
+    })?;
     let body: Value = serde_json::from_str(body).unwrap_or_default();
     let why = match body["error"].as_str() {
         _ if status.starts_with('2') && !body.is_null() => return Ok(body),

@@ -18,6 +18,7 @@
 
 mod args;
 mod change;
+mod diagnosis;
 mod dial;
 mod driver;
 mod error;

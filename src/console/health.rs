@@ -164,6 +164,12 @@ pub(super) async fn show(visitor: Visitor) -> Answer {
     let notices = |level| control.config.warnings.iter().filter(move |it| it.level == level).map(ToString::to_string);
     let doubt = |detail| Finding { level: Level::Warning, title: "Configuration", detail, advice: String::new() };
     findings.extend(notices(NoticeLevel::Warning).map(doubt));
+    findings.extend((!control.config.auth.passwords.has_secret() && control.config.ensemble.is_some()).then(|| Finding {
+        level: Level::Warning,
+        title: "Session passwords",
+        detail: "the session secret is missing, so a client can work out other clients' passwords and close their sessions".to_owned(),
+        advice: "Once no member is Apache's, give all the same ringkeeper.sessionSecretFile. More: `ringkeeper help sasl`".to_owned(),
+    }));
     let setting = |it: &EffectiveSetting| json!({ "key": it.key, "value": it.value, "origin": it.place.as_ref().map(ToString::to_string), "doc": it.doc });
     Ok(Json(json!({
         "findings": findings,

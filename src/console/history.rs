@@ -62,7 +62,6 @@ pub(super) fn total(report: &Report, read: impl Fn(&Metrics) -> u64) -> u64 {
 impl Point {
     fn between(before: &Report, now: &Report) -> Point {
         let seconds = now.replica.uptime_ms.saturating_sub(before.replica.uptime_ms).max(1) as f64 / 1000.0;
-        // `srst` lets counters fall.
         let rise = |read: &dyn Fn(&Metrics) -> u64| total(now, read).saturating_sub(total(before, read));
         let counted = |counter| rise(&|it| it.counter(counter));
         let rate_and_mean = |summary: fn(&Metrics) -> &Summary| {
@@ -97,6 +96,17 @@ impl Point {
     }
 }
 
+/// After `srst` the difference says nothing, so the next point begins anew.
+fn were_cleared(before: &Report, now: &Report) -> bool {
+    let received = |report| total(report, |it| it.counter(Counter::BytesReceivedCount));
+    let answered = |report| {
+        total(report, |it| {
+            it.advanced(Advanced::Readlatency).summary.count + it.advanced(Advanced::Updatelatency).summary.count
+        })
+    };
+    received(now) < received(before) || answered(now) < answered(before)
+}
+
 /// Runs as long as the server.
 pub(super) async fn sample(console: Arc<Console>) {
     let (history, mut last) = (&console.kept.history, None);
@@ -106,6 +116,7 @@ pub(super) async fn sample(console: Arc<Console>) {
         if (history.was_asked.swap(false, Relaxed) || step.is_multiple_of(IDLE_STEPS))
             && let Ok(report) = console.control.machines.survey(SurveyKind::Metrics).await
             && let Some(before) = last.replace(report.clone())
+            && !were_cleared(&before, &report)
         {
             let (point, mut points) = (Point::between(&before, &report), locked(&history.points));
             // The clock may have been set back.

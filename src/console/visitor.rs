@@ -19,7 +19,6 @@ use crate::base::{self, Acl, AclList, Id, Perms, limits, path};
 use crate::config::ConsoleMode;
 use crate::control::{Caller, Failure, oldest_of_the_greediest};
 use crate::sasl::{Mechanism, Users};
-use crate::tls::ClientAuth;
 use crate::tree::{Guards, Sight, acl, auth};
 
 const LOGINS_MAX: usize = 1024;
@@ -64,11 +63,7 @@ impl FromRequestParts<Arc<Console>> for Visitor {
         };
         let ip = control.address_of(request).unwrap_or(caller.address.ip());
         let mut ids = vec![Id::new("ip", &crate::shard::java_address(ip))];
-        // The admin port trusts what the members trust. Its certificates are clients' only if their port trusts the same.
-        let (clients, members) = (&control.config.client.secure.tls, &control.config.quorum.secure.tls);
-        let is_same =
-            clients.trust_store.location == members.trust_store.location && clients.revoked == members.revoked;
-        if is_same || request.uri.path().starts_with("/api/own/") {
+        if control.trusts_as_clients_do() || request.uri.path().starts_with("/api/own/") {
             ids.extend(caller.certificate.iter().flat_map(|name| auth::x509_ids(&control.auth, name)));
         }
         if let Some(claim) = &claim {
@@ -151,22 +146,15 @@ impl Visitor {
         Ok(sight)
     }
 
-    /// The znode, whatever its ACL says. The console is no way around what the client ports demand of everybody.
+    /// The znode, whatever its ACL says.
     async fn look_up(&self, path: &str) -> Result<Sight, Failure> {
         check_path(path)?;
-        let (control, ids, wanted) = (&self.console.control, self.ids.clone(), path.to_owned());
-        let ports = &control.config.client;
-        let needs_certificate = ports.client_addr.is_none() && ports.secure.tls.client_auth == ClientAuth::Need;
-        if needs_certificate && !ids.iter().any(|id| id.scheme == "x509" || id.scheme == acl::SUPER) {
-            return Err(forbidden("clients of this server need a certificate: show one, or log in as the super user"));
-        }
-        let found = control
+        let (control, wanted) = (&self.console.control, path.to_owned());
+        control.admit_as_client(self.ids.clone()).await?;
+        control
             .machines
-            .shard(move |shard, _, _| shard.settings().admits(&ids).then(|| shard.tree().sight(&wanted)));
-        let schemes = &control.config.auth.enforce_auth_schemes;
-        found
+            .shard(move |shard, _, _| shard.tree().sight(&wanted))
             .await?
-            .ok_or_else(|| forbidden(format!("this server enforces a login by {}", schemes.join(" or "))))?
             .ok_or_else(|| Failure::new(StatusCode::NOT_FOUND, format!("there is no znode {path}")))
     }
 }
@@ -201,7 +189,12 @@ pub(super) struct Credentials {
 /// The token is no cookie: a browser would send that to every port of the host, and for pages of strangers.
 pub(super) async fn log_in(visitor: Visitor, Json(given): Json<Credentials>) -> Answer {
     let claim = format!("{} {}:{}", if given.is_sasl { "sasl" } else { "digest" }, given.user, given.password);
-    proven_by(&visitor.console, &claim, visitor.address.ip())?;
+    let ids = proven_by(&visitor.console, &claim, visitor.address.ip())?;
+    // Any other digest login is only a claim, which no server can check.
+    let has_super = visitor.console.control.auth.super_digest.is_some();
+    if has_super && !given.is_sasl && given.user == acl::SUPER && !ids.iter().any(|id| id.scheme == acl::SUPER) {
+        return Err(forbidden("this is not the super user's password"));
+    }
     let mut random = [0; 24];
     getrandom::fill(&mut random)
         .map_err(|error| Failure::new(StatusCode::INTERNAL_SERVER_ERROR, format!("no random numbers: {error}")))?;

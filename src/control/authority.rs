@@ -5,13 +5,17 @@
 
 use std::net::IpAddr;
 
-use axum::extract::FromRequestParts;
+use axum::extract::{FromRequestParts, Request, State};
 use axum::http::request::Parts;
 use axum::http::uri::Authority;
 use axum::http::{HeaderValue, StatusCode, header};
+use axum::middleware::Next;
+use axum::response::{IntoResponse, Response};
 
 use super::{Caller, Control, Failure};
 use crate::base::{Acl, Id, Perms};
+use crate::mail::{Audited, Outcome};
+use crate::tls::ClientAuth;
 use crate::tree::acl::{SUPER, permits};
 use crate::tree::auth::{AuthRules, digest_ids, x509_ids};
 
@@ -58,7 +62,73 @@ fn is_local(request: &Parts) -> bool {
         && request.headers.get(header::HOST).is_none_or(is_ours)
 }
 
+/// On a port that only this host can reach, a strange name means a foreign page whose name was made to point here.
+pub(super) async fn check_host(State(control): State<Control>, request: Request, next: Next) -> Response {
+    let config = &control.config;
+    let Some(given) = request.headers().get(header::HOST) else { return next.run(request).await };
+    let authority = Authority::try_from(given.as_bytes()).ok();
+    let host = authority.as_ref().map_or("", |it| it.host().trim_matches(['[', ']']));
+    let members =
+        config.ensemble.iter().flat_map(|it| it.members.values()).flat_map(|it| &it.addresses).map(|at| &*at.host);
+    let named = config.console.hosts.iter().map(|it| &**it).chain(config.console.members.values().map(|at| &*at.host));
+    if host.parse::<IpAddr>().is_ok()
+        || named.chain(members).chain(["localhost"]).any(|name| name.eq_ignore_ascii_case(host))
+    {
+        return next.run(request).await;
+    }
+    let why = format!("this port is not known as {host}: add the name to ringkeeper.consoleHosts");
+    Failure::new(StatusCode::FORBIDDEN, why).into_response()
+}
+
 impl Control {
+    /// HTTP is no way around what the client ports demand of everybody. Errors: a client with `ids` would get nothing.
+    pub(crate) async fn admit_as_client(&self, ids: Vec<Id>) -> Result<(), Failure> {
+        let ports = &self.config.client;
+        let needs_certificate = ports.client_addr.is_none() && ports.secure.tls.client_auth == ClientAuth::Need;
+        let why = if needs_certificate && !ids.iter().any(|id| id.scheme == "x509" || id.scheme == SUPER) {
+            "clients of this server need a certificate: show one, or log in as the super user".to_owned()
+        } else if !self.machines.shard(move |shard, _, _| shard.settings().admits(&ids)).await? {
+            format!("this server enforces a login by {}", self.config.auth.enforce_auth_schemes.join(" or "))
+        } else {
+            return Ok(());
+        };
+        Err(Failure::new(StatusCode::FORBIDDEN, why))
+    }
+
+    /// The admin port trusts what the members trust. Its certificates are clients' only if their port trusts the same.
+    pub(crate) fn trusts_as_clients_do(&self) -> bool {
+        let (clients, members) = (&self.config.client.secure.tls, &self.config.quorum.secure.tls);
+        clients.trust_store.location == members.trust_store.location && clients.revoked == members.revoked
+    }
+
+    /// Errors: the caller may learn nothing of the znodes, not even their paths.
+    pub(super) async fn admit_to_data(&self, request: &Parts) -> Result<(), Failure> {
+        let mut ids = self.identify(request).unwrap_or_default();
+        if ids.iter().any(|id| id.scheme == SUPER) {
+            return Ok(());
+        }
+        let certificate = Caller::of(request).certificate.as_ref().filter(|_| self.trusts_as_clients_do());
+        ids.retain(|id| id.scheme != "x509");
+        ids.extend(certificate.into_iter().flat_map(|name| x509_ids(&self.auth, name)));
+        ids.extend(self.address_of(request).map(|address| Id::new("ip", &address.to_string())));
+        let advised =
+            |why: Failure| Failure::new(why.status, format!("{} (Authorization: digest super:PASSWORD)", why.error));
+        self.admit_as_client(ids)
+            .await
+            .map_err(|why| if why.status == StatusCode::FORBIDDEN { advised(why) } else { why })
+    }
+
+    /// Writes a line into the audit log, if there is one.
+    pub(super) async fn audit(&self, request: &Parts, operation: &'static str, outcome: Outcome) {
+        let mut ids = self.identify(request).unwrap_or_default();
+        ids.retain(|id| id.scheme != "ip");
+        ids.extend(self.address_of(request).map(|address| Id::new("ip", &address.to_string())));
+        let line = Audited::Command { operation, ids: ids.into(), outcome };
+        if self.config.audit.is_on {
+            let _ = self.machines.replica(move |_, _, out| out.audit.push(line)).await;
+        }
+    }
+
     /// The identities that the header `Authorization` proves: `digest USER:PASSWORD`, `x509` or `ip`.
     pub fn identify(&self, request: &Parts) -> Result<Vec<Id>, Failure> {
         let Some(claim) = request.headers.get(header::AUTHORIZATION) else {

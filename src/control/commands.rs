@@ -18,7 +18,7 @@ use super::{Authorised, Control, Failure, backup, jackson};
 use crate::admin::fields;
 use crate::base::limits;
 use crate::config::keys::{self, Origin};
-use crate::mail::{Report, SurveyKind};
+use crate::mail::{Outcome, Report, SurveyKind};
 use crate::snapshot;
 
 /// A row of the table.
@@ -114,10 +114,16 @@ pub(super) async fn serve(State(control): State<Control>, request: Request) -> R
         let failure = Failure::new(StatusCode::METHOD_NOT_ALLOWED, format!("The command takes {}", command.method));
         return ([(header::ALLOW, command.method)], failed(name, failure)).into_response();
     }
-    if let Err(failure) = admit(command, &mut request, &control).await {
-        return failed(name, failure);
+    let answer = match admit(command, &mut request, &control).await {
+        Ok(()) => run(command, &request, body, &control).await.map_err(|failure| failed(command.names[0], failure)),
+        Err(failure) => Err(failed(name, failure)),
+    };
+    if matches!(command.work, Work::Restore | Work::Snapshot) {
+        control
+            .audit(&request, command.names[0], if answer.is_ok() { Outcome::Success } else { Outcome::Failure })
+            .await;
     }
-    run(command, &request, body, &control).await.unwrap_or_else(|failure| failed(command.names[0], failure))
+    answer.into_response()
 }
 
 fn index(root: &str) -> Response {
@@ -135,6 +141,9 @@ async fn admit(command: &Command, request: &mut Parts, control: &Control) -> Res
     }
     if matches!(command.work, Work::Restore | Work::Shed | Work::Snapshot) {
         Authorised::from_request_parts(request, control).await?;
+    }
+    if matches!(command.work, Work::Restore | Work::Snapshot | List(SurveyKind::Dump | SurveyKind::Watches, _)) {
+        control.admit_to_data(request).await?;
     }
     Ok(())
 }

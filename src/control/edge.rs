@@ -76,14 +76,12 @@ struct Port {
 pub(super) fn open(door: Door, pages: Router, control: &Control) -> io::Result<()> {
     let Door { listener, purpose, speaks_plain, keys } = door;
     let idle = control.idle_timeout();
-    let port = Port {
-        router: routes::router(purpose, control).merge(pages),
-        purpose,
-        speaks_plain,
-        keys,
-        idle,
-        machines: control.machines.clone(),
-    };
+    let mut router = routes::router(purpose, control);
+    if listener.local_addr()?.ip().to_canonical().is_loopback() {
+        router = router.layer(axum::middleware::from_fn_with_state(control.clone(), super::authority::check_host));
+    }
+    let port =
+        Port { router: router.merge(pages), purpose, speaks_plain, keys, idle, machines: control.machines.clone() };
     tokio::spawn(accept(TcpListener::from_std(listener)?, Arc::new(port)));
     Ok(())
 }

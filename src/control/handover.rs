@@ -29,6 +29,9 @@ pub(super) async fn run(
     let standing = || control.machines.replica(|replica, _, _| (replica.leader(), replica.leads()));
     let (wanted, began) = (wish.to.map(ServerId), Instant::now());
     match standing().await? {
+        _ if control.config.ensemble.is_none() => {
+            return Err(refuse("this server is standalone, so there is nobody to take over".to_owned()));
+        }
         (None, _) => return Err(refuse("this server has no leader".to_owned())),
         (Some(leader), leads) if wanted.map_or(!leads, |wanted| wanted == leader) => {
             return Ok(Json(json!({ "leader": leader.0, "moved": false })));

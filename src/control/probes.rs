@@ -6,7 +6,7 @@ use axum::http::StatusCode;
 use serde_json::{Value, json};
 
 use super::{Control, Unanswered};
-use crate::mail::{ReplicaReport, Service, SurveyKind};
+use crate::mail::{MemberReport, ReplicaReport, Service, SurveyKind};
 
 type Verdict = (StatusCode, Json<Value>);
 
@@ -41,6 +41,10 @@ pub(super) async fn ready_as_keeper(State(control): State<Control>) -> Verdict {
     verdict(role.is_some(), json!({ "details": details, "status": if role.is_some() { "ok" } else { "fail" } }))
 }
 
+fn is_listed(member: &MemberReport) -> bool {
+    member.view.lines().any(|line| line.starts_with(&format!("server.{}=", member.me)))
+}
+
 /// Whether clients should be sent here, and why.
 pub fn readiness(replica: &ReplicaReport) -> (bool, &'static str) {
     if let Some(trouble) = replica.member.as_ref().and_then(|member| member.trouble) {
@@ -51,6 +55,9 @@ pub fn readiness(replica: &ReplicaReport) -> (bool, &'static str) {
         (None, Service::Everybody) => (true, "the server is standalone and serves clients"),
         (None, _) => (false, "the server waits until its data is on disk"),
         (Some(member), _) if member.is_leaving => (false, "the server is about to stop"),
+        (Some(member), Service::Everybody) if !is_listed(member) => {
+            (true, "the server is not a member, but follows the leader")
+        }
         (Some(_), Service::Everybody) => (true, "the server is in a quorum and has caught up"),
         (Some(_), Service::ReadOnly) => (false, "the server has no leader and serves only read-only clients"),
         (Some(member), _) if member.is_in_quorum() => (false, "the server is in a quorum but takes no clients"),

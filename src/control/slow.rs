@@ -2,6 +2,7 @@
 
 use axum::Json;
 use axum::extract::State;
+use axum::http::request::Parts;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
@@ -41,6 +42,14 @@ pub async fn slow_requests(machines: &Machines) -> Result<Vec<SlowRequest>, Unan
     Ok(machines.replica(|replica, _, _| replica.slow_requests()).await?.iter().rev().map(shown).collect())
 }
 
-pub(super) async fn list(State(control): State<Control>, _: Authorised) -> Result<Json<Vec<SlowRequest>>, Failure> {
-    Ok(Json(slow_requests(&control.machines).await?))
+pub(super) async fn list(
+    State(control): State<Control>,
+    _: Authorised,
+    request: Parts,
+) -> Result<Json<Vec<SlowRequest>>, Failure> {
+    let mut requests = slow_requests(&control.machines).await?;
+    if control.admit_to_data(&request).await.is_err() {
+        requests.iter_mut().for_each(|it| it.path = None);
+    }
+    Ok(Json(requests))
 }

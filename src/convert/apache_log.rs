@@ -18,6 +18,8 @@ const RECORD_END: u8 = b'B';
 pub(super) struct Replayed {
     pub count: u64,
     pub last_zxid: Zxid,
+    /// The newest log ends in a torn record.
+    pub is_torn: bool,
     pub notes: Vec<String>,
 }
 
@@ -30,12 +32,12 @@ pub(super) fn replay(
 ) -> Result<Replayed, ConvertError> {
     // Of the files that begin at or before the snapshot, only the newest can contain transactions behind it.
     let first = files.iter().rposition(|(zxid, _)| *zxid <= snapshot.0.saturating_add(1)).unwrap_or(0);
-    let mut replayed = Replayed { count: 0, last_zxid: snapshot, notes: Vec::new() };
+    let mut replayed = Replayed { count: 0, last_zxid: snapshot, is_torn: false, notes: Vec::new() };
     let mut previous: Option<(Zxid, Vec<u8>)> = None;
     for (index, (_, path)) in files.iter().enumerate().skip(first) {
         let is_newest = index + 1 == files.len();
         let bytes = std::fs::read(path).map_err(io_error(path))?;
-        if bytes.is_empty() && is_newest {
+        if is_newest && (bytes.len() < FILE_HEADER_BYTES || bytes.iter().all(|byte| *byte == 0)) {
             replayed.notes.push(format!("{} is empty, as a crash right after its creation leaves it", path.display()));
             continue;
         }
@@ -68,6 +70,7 @@ pub(super) fn replay(
             at = end;
         }
         if let Some(note) = check_end(path, &bytes, at)? {
+            replayed.is_torn = is_newest;
             replayed.notes.push(note);
         }
     }

@@ -1,4 +1,4 @@
-//! Reads Apache's snapshot files in all their forms, and writes them in the newest (spec: disk formats 3).
+//! Reads Apache's snapshot files in all their forms, and writes them (spec: disk formats 3).
 
 use super::{ConvertError, Progress, compression};
 use crate::base::{SessionId, WallMs, Zxid};
@@ -109,7 +109,11 @@ fn read_state<R: Read>(input: &mut Input<R>, rules: Rules, progress: &mut Progre
             Ok(end) => end,
             Err(SnapshotError::Bad { offset, what }) => {
                 input.offset = start + offset;
-                return bad(what);
+                return match (what.contains("jute.maxbuffer"), rules.1) {
+                    (true, FIELD_BYTES_MAX) => bad("the file is damaged: no field can be as long as this one claims"),
+                    (true, limit) => bad(format!("a field is longer than jute.maxbuffer allows here ({limit} bytes)")),
+                    (false, _) => bad(what),
+                };
             }
             Err(error) => return Err(fault(error)),
         };
@@ -236,11 +240,10 @@ impl<R: Read> Input<R> {
     }
 }
 
-/// Writes a whole snapshot in the form with all trailers, which ZooKeeper 3.5 and later can read. `write` takes the
-/// pieces.
+/// Writes a whole snapshot; `write` takes the pieces. It has no trailers: Apache does without them under any settings,
+/// but with `digest.enabled=false` it takes the first for the second, and finds the file damaged.
 pub(super) fn write(
     tree: &Tree,
-    zxid: Zxid,
     sessions: &BTreeMap<SessionId, i32>,
     progress: &mut Progress,
     write: &mut dyn FnMut(&[u8]) -> Result<(), ConvertError>,
@@ -265,7 +268,8 @@ pub(super) fn write(
         count += 1;
         progress.step(|| format!("wrote {count} znodes"));
     }
-    out.finish(zxid, tree.digest())
+    out.end()?;
+    out.flush()
 }
 
 /// Writes the snapshot of a running server, with the znodes in the order of its tree. Errors: those of `write`.
@@ -279,7 +283,8 @@ pub fn write_backup(
         stream::put_node(&mut out.buffer, node);
         out.flush_if_full()?;
     }
-    out.finish(state.zxid, state.digest)
+    out.end()?;
+    out.trailers(state.zxid, state.digest)
 }
 
 struct Output<'a> {
@@ -298,10 +303,13 @@ impl Output<'_> {
         out
     }
 
-    /// Everything behind the last znode.
-    fn finish(mut self, zxid: Zxid, digest: i64) -> Result<(), ConvertError> {
+    /// Behind the last znode.
+    fn end(&mut self) -> Result<(), ConvertError> {
         stream::put_end(&mut self.buffer);
-        self.seal()?;
+        self.seal()
+    }
+
+    fn trailers(mut self, zxid: Zxid, digest: i64) -> Result<(), ConvertError> {
         let w = &mut Writer(&mut self.buffer);
         w.i64(zxid.0);
         w.i32(DIGEST_VERSION);
@@ -340,11 +348,17 @@ mod tests {
     fn snapshot_of(tree: &Tree, sessions: &BTreeMap<SessionId, i32>) -> Vec<u8> {
         let mut file = Vec::new();
         let mut silent = |_: &str| {};
-        write(tree, Zxid::ZERO, sessions, &mut Progress::new(&mut silent), &mut |bytes| {
+        let mut take = |bytes: &[u8]| {
             file.extend_from_slice(bytes);
             Ok(())
+        };
+        let mut adler = Adler32::new();
+        write(tree, sessions, &mut Progress::new(&mut silent), &mut |bytes| {
+            adler.write_slice(bytes);
+            take(bytes)
         })
         .unwrap();
+        Output { buffer: Vec::new(), adler, write: &mut take }.trailers(Zxid::ZERO, tree.digest()).unwrap();
         file
     }
 

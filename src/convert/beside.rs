@@ -94,7 +94,7 @@ pub(crate) fn note_as_old(data_dir: &Path, zxid: Zxid) -> io::Result<()> {
     durable::replace(&note_path(data_dir), format!("{:016x}\n", zxid.0).as_bytes())
 }
 
-fn note_path(data_dir: &Path) -> PathBuf {
+pub(super) fn note_path(data_dir: &Path) -> PathBuf {
     data_dir.join(OURS).join(NOTE)
 }
 

@@ -1,19 +1,25 @@
 //! Opens Apache's snapshots in their three forms: plain, gzip, and the stream format of snappy-java.
 
-use std::io::{self, BufReader, Read};
+use std::io::{self, BufRead, BufReader, Read};
 use std::path::Path;
 
-/// Opens a snapshot file. As in Apache, the last extension tells the form.
+/// Opens a snapshot file. Its first bytes tell the form.
 pub(super) fn open(path: &Path) -> io::Result<Box<dyn Read>> {
     let file = std::fs::File::open(path)?;
-    let file = BufReader::with_capacity(1 << 18, file);
-    Ok(match path.extension().and_then(|extension| extension.to_str()) {
-        Some("gz") => Box::new(flate2::read::MultiGzDecoder::new(file)),
-        Some("snappy") => Box::new(Snappy::new(file)?),
+    let mut file = BufReader::with_capacity(1 << 18, file);
+    Ok(match file.fill_buf()? {
+        start if start.starts_with(GZIP_MARK) => Box::new(flate2::read::MultiGzDecoder::new(file)),
+        start if is_packed(start) => Box::new(Snappy::new(file)?),
         _ => Box::new(file),
     })
 }
 
+/// Whether a file that begins so is compressed.
+pub(crate) fn is_packed(start: &[u8]) -> bool {
+    start.starts_with(GZIP_MARK) || start.starts_with(&SNAPPY_HEADER[..8])
+}
+
+const GZIP_MARK: &[u8] = b"\x1f\x8b";
 const SNAPPY_HEADER: [u8; 16] = *b"\x82SNAPPY\0\0\0\0\x01\0\0\0\x01";
 /// The limit for one block. snappy-java makes blocks of 32 KiB, so a much larger one is damage.
 const SNAPPY_BLOCK_BYTES_MAX: usize = 64 << 20;

@@ -45,9 +45,11 @@ pub fn export(
     if let Some((segment, offset)) = position.torn {
         notes.push(format!("{} ends in a torn batch at offset {offset}, left out", segment.file_name()));
     }
-    files::create_dir(&target)?;
-    let mut file = files::NewFile::create(&target, &format!("snapshot.{:x}", state.zxid.0))?;
-    apache_snapshot::write(&state.tree, state.zxid, &state.sessions, progress, &mut |bytes| file.write(bytes))?;
+    let written = files::in_new_dir(&target, || {
+        let mut file = files::NewFile::create(&target, &format!("snapshot.{:x}", state.zxid.0))?;
+        apache_snapshot::write(&state.tree, &state.sessions, progress, &mut |bytes| file.write(bytes))?;
+        file.finish()
+    })?;
     Ok(Report {
         source_snapshot: ours.join(snapshot::file_name(snapshot_zxid)),
         snapshot_zxid,
@@ -56,7 +58,7 @@ pub fn export(
         znodes: state.tree.znode_count(),
         sessions: state.sessions.len(),
         digest: state.tree.digest(),
-        written: file.finish()?,
+        written,
         notes,
     })
 }

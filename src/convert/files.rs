@@ -40,6 +40,29 @@ pub(crate) fn numbered(dir: &Path, kind: &str) -> Result<Vec<(i64, PathBuf)>, Co
     Ok(files)
 }
 
+/// Apache's logs or snapshots, and apart from them the copies: a `log.1.bak` beside `log.1`.
+pub(crate) fn without_copies(dir: &Path, kind: &str) -> Result<[Vec<(i64, PathBuf)>; 2], ConvertError> {
+    let [mut files, mut copies] = [Vec::<(i64, PathBuf)>::new(), Vec::new()];
+    for file in numbered(dir, kind)? {
+        if files.last().is_some_and(|last| last.0 == file.0) { &mut copies } else { &mut files }.push(file);
+    }
+    Ok([files, copies])
+}
+
+/// Does `work` in `dir`, which it creates. If the work fails, the folders that were made for it go again.
+pub(crate) fn in_new_dir<T>(dir: &Path, work: impl FnOnce() -> Result<T, ConvertError>) -> Result<T, ConvertError> {
+    let missing: Vec<&Path> = dir.ancestors().take_while(|it| !it.as_os_str().is_empty() && !it.exists()).collect();
+    create_dir(dir).and_then(|()| work()).inspect_err(|_| {
+        // With a server in it the folder is no longer ours alone.
+        if !missing.is_empty()
+            && let Ok(Some(_alone)) = lock_folder(dir)
+        {
+            let _ = fs::remove_file(dir.join("lock"));
+            missing.iter().for_each(|folder| drop(fs::remove_dir(folder)));
+        }
+    })
+}
+
 /// The `version-2` folder: `dir` itself or inside it.
 pub(crate) fn apache_dir(dir: &Path) -> PathBuf {
     let inner = dir.join(APACHE);

@@ -52,16 +52,6 @@ pub fn import(
     refuse_if_used(&ours, &data_log_dir.join(files::OURS))?;
     refuse_without_logs(apache_dir, apache_log_dir)?;
     let (state, report) = read(apache_dir, apache_log_dir, options, &mut Progress::new(say))?;
-    files::create_dir(&ours)?;
-    let _lock = files::lock(&ours)?;
-    // A server may have run while the source was read.
-    refuse_if_used(&ours, &data_log_dir.join(files::OURS))?;
-    let source = files::apache_dir(apache_dir);
-    if is_same_directory(&source, &data_dir.join(files::APACHE)) {
-        // The newest snapshot may have been left out.
-        let newest = files::numbered(&source, "snapshot")?.last().map_or(Zxid::ZERO, |(zxid, _)| Zxid(*zxid));
-        beside::note_as_old(data_dir, report.last_zxid.max(newest)).map_err(io_error(&ours))?;
-    }
     let head = SnapshotHead {
         zxid: report.last_zxid,
         wall: state.last_time,
@@ -71,13 +61,33 @@ pub fn import(
         journal: 0,
         epoch: 0,
     };
-    Ok(Report { written: write_snapshot(&ours, &head, &mut state.at(head.zxid), say)?, ..report })
+    let written = files::in_new_dir(&ours, || {
+        let _lock = files::lock(&ours)?;
+        // A server may have run while the source was read.
+        refuse_if_used(&ours, &data_log_dir.join(files::OURS))?;
+        let source = files::apache_dir(apache_dir);
+        if is_same_directory(&source, &data_dir.join(files::APACHE)) {
+            // The newest snapshot may have been left out.
+            let newest = files::numbered(&source, "snapshot")?.last().map_or(Zxid::ZERO, |(zxid, _)| Zxid(*zxid));
+            beside::note_as_old(data_dir, head.zxid.max(newest)).map_err(io_error(&ours))?;
+        }
+        write_snapshot(&ours, &head, &mut state.at(head.zxid), say)
+            .inspect_err(|_| drop(std::fs::remove_file(beside::note_path(data_dir))))
+    })?;
+    Ok(Report { written, ..report })
 }
 
 /// The last state in Apache's directories, and notes for the operator.
 pub(crate) fn read_apache(dir: &Path, log_dir: &Path) -> Result<(replica::State, Vec<String>), ConvertError> {
-    let (state, report) = read(dir, Some(log_dir), &ImportOptions::default(), &mut Progress::new(&mut |_| {}))?;
+    let first = files::numbered(&files::apache_dir(log_dir), "log")?.first().map(|(zxid, _)| Zxid(*zxid));
+    let options = ImportOptions { trust_empty: first.is_some_and(is_first_ever), ..ImportOptions::default() };
+    let (state, report) = read(dir, Some(log_dir), &options, &mut Progress::new(&mut |_| {}))?;
     Ok((state.at(report.last_zxid), report.notes))
+}
+
+/// Of a standalone server, or of an ensemble.
+fn is_first_ever(zxid: Zxid) -> bool {
+    zxid.counter() == 1 && zxid.epoch() <= 1
 }
 
 /// The tree in one of Apache's snapshots. It may be fuzzy.
@@ -92,23 +102,17 @@ fn read(
     options: &ImportOptions,
     progress: &mut Progress,
 ) -> Result<(State, Report), ConvertError> {
-    let snapshots = files::numbered(&files::apache_dir(apache_dir), "snapshot")?;
+    let mut snapshots = files::numbered(&files::apache_dir(apache_dir), "snapshot")?;
+    // A copy is tried after its original.
+    snapshots.sort_by(|one, other| one.0.cmp(&other.0).then(other.1.cmp(&one.1)));
     let log_dir = files::apache_dir(apache_log_dir.unwrap_or(apache_dir));
-    let logs = files::numbered(&log_dir, "log")?;
+    let [logs, copies] = files::without_copies(&log_dir, "log")?;
     let mut notes = Vec::new();
-    let found = newest(&snapshots, options, progress, &mut notes)?;
-    let (snapshot_zxid, source, snapshot) = match found {
+    let (snapshot_zxid, source, snapshot) = match newest(&snapshots, options, progress, &mut notes) {
         Some(found) => found,
-        None if logs.is_empty() => {
-            return Err(ConvertError::Refused(format!("{}: neither snapshots nor logs", apache_dir.display())));
-        }
-        None if !options.trust_empty => {
-            return Err(ConvertError::Refused(format!(
-                "{}: there are logs but no snapshot they could continue",
-                apache_dir.display()
-            )));
-        }
         None => {
+            refuse_empty_tree(apache_dir, &snapshots, &logs, options, &notes)?;
+            notes.push("no snapshot is read: the logs are replayed on an empty tree".to_owned());
             let tree = Tree::new(options.rules);
             (Zxid::ZERO, log_dir, ApacheSnapshot { tree, sessions: Default::default(), digest: None, last_zxid: None })
         }
@@ -121,22 +125,34 @@ fn read(
     })?;
     notes.extend(replayed.notes);
     notes.append(&mut state.notes);
-    if let Some((zxid, _)) = state.awaited {
-        notes.push(format!("the logs end before zxid {zxid}, but the snapshot may contain changes up to it"));
-        if !options.ignore_digest {
+    for (_, copy) in &copies {
+        notes.push(leave_out(copy, replayed.last_zxid)?);
+    }
+    let mut last_zxid = replayed.last_zxid;
+    if let Some((zxid, digest)) = state.awaited {
+        notes.push(format!(
+            "the logs end at zxid {last_zxid}, but the snapshot has changes up to {zxid}; they are kept"
+        ));
+        // Apache begins a new log with each snapshot. If that one is there, no file is missing: a crash took its end.
+        let has_all_files = replayed.is_torn || logs.last().is_some_and(|(first, _)| *first > snapshot_zxid.0);
+        let is_exact = state.tree.digest() == digest;
+        if !(has_all_files || is_exact && !logs.is_empty() || options.ignore_digest) {
             return Err(ConvertError::Refused(format!(
-                "{}: it may contain changes up to zxid {zxid}, but the logs end at {}, so its state is inconsistent; \
-                 copy the missing logs too",
+                "{}: it may contain changes up to zxid {zxid}, but the logs end at {last_zxid}, so its state is inconsistent; \
+                 copy the missing logs too, or take it as it is with `ringkeeper import --ignore-digest`",
                 source.display(),
-                replayed.last_zxid
             )));
+        }
+        // The one lost record is known by its effect. Of several, one may have opened a session.
+        if is_exact && last_zxid.is_right_before(zxid) && state.logged_digest.is_some_and(|logged| logged != digest) {
+            last_zxid = zxid;
         }
     }
     let report = Report {
         source_snapshot: source,
         snapshot_zxid,
         replayed: replayed.count,
-        last_zxid: replayed.last_zxid,
+        last_zxid,
         znodes: state.tree.znode_count(),
         sessions: state.sessions.len(),
         digest: state.tree.digest(),
@@ -146,6 +162,43 @@ fn read(
     Ok((state, report))
 }
 
+/// No snapshot can be read, for the reasons in `notes`. Errors: the history is not known to begin with the logs.
+fn refuse_empty_tree(
+    dir: &Path,
+    snapshots: &[(i64, PathBuf)],
+    logs: &[(i64, PathBuf)],
+    options: &ImportOptions,
+    notes: &[String],
+) -> Result<(), ConvertError> {
+    const TRUST: &str = "If they begin with the first write, as ZooKeeper 3.4 leaves them, import with --trust-empty; \
+                         a container takes snapshot.trust.empty=true";
+    let is_whole = snapshots.is_empty() || logs.first().is_some_and(|(first, _)| is_first_ever(Zxid(*first)));
+    let is_empty = |file: &Path| file.metadata().is_ok_and(|it| it.len() == 0);
+    Err(ConvertError::Refused(match (snapshots, logs) {
+        ([], []) => format!("{}: neither snapshots nor logs", dir.display()),
+        // A crash at the very first start.
+        ([(0, file)], []) if is_empty(file) => return Ok(()),
+        _ if is_whole && options.trust_empty => return Ok(()),
+        ([], _) => format!("{}: there are logs but no snapshot they could continue. {TRUST}", dir.display()),
+        _ if is_whole => format!("no snapshot is readable:\n  {}\nThere are logs. {TRUST}", notes.join("\n  ")),
+        _ => format!("no snapshot is readable:\n  {}", notes.join("\n  ")),
+    }))
+}
+
+/// The note for a copy of a log. Errors: it has transactions behind `last`, which would be lost.
+fn leave_out(copy: &Path, last: Zxid) -> Result<String, ConvertError> {
+    let mut newest = Zxid::ZERO;
+    // It need not be whole, nor a log at all.
+    let _ = apache_log::each_apache_transaction(copy, |entry| newest = newest.max(entry.header.zxid));
+    if newest > last {
+        return Err(ConvertError::Refused(format!(
+            "{} goes up to zxid {newest}, and the logs only to {last}: give it the name of its original, or move it away",
+            copy.display()
+        )));
+    }
+    Ok(format!("{} is a copy with nothing new in it, left out", copy.display()))
+}
+
 /// Without its logs, a server's newest snapshot is a whole state, but an old one. An export or a backup has no logs, and is one
 /// snapshot. A server has several, or only the empty one of its first start.
 fn refuse_without_logs(apache_dir: &Path, log_dir: Option<&Path>) -> Result<(), ConvertError> {
@@ -153,7 +206,7 @@ fn refuse_without_logs(apache_dir: &Path, log_dir: Option<&Path>) -> Result<(), 
         return named.read_dir().map(drop).map_err(io_error(named));
     }
     let folder = files::apache_dir(apache_dir);
-    let is_a_servers = matches!(files::numbered(&folder, "snapshot")?[..], [(0, _)] | [_, _, ..]);
+    let is_a_servers = matches!(files::without_copies(&folder, "snapshot")?[0][..], [(0, _)] | [_, _, ..]);
     if is_a_servers && files::numbered(&folder, "log")?.is_empty() {
         return Err(ConvertError::Refused(format!(
             "{} has no logs, and the newest writes are only there: name Apache's dataLogDir with --apache-log-dir. If there \
@@ -189,17 +242,14 @@ fn newest(
     options: &ImportOptions,
     progress: &mut Progress,
     notes: &mut Vec<String>,
-) -> Result<Option<Found>, ConvertError> {
+) -> Option<Found> {
     for (zxid, path) in snapshots.iter().rev() {
         match apache_snapshot::read(path, options.rules, progress) {
-            Ok(snapshot) => return Ok(Some((Zxid(*zxid), path.clone(), snapshot))),
+            Ok(snapshot) => return Some((Zxid(*zxid), path.clone(), snapshot)),
             Err(error) => notes.push(format!("{error}; trying an older snapshot")),
         }
     }
-    match snapshots.is_empty() {
-        true => Ok(None),
-        false => Err(ConvertError::Refused(format!("no snapshot is readable:\n  {}", notes.join("\n  ")))),
-    }
+    None
 }
 
 struct State {
@@ -212,6 +262,8 @@ struct State {
     awaited: Option<(Zxid, i64)>,
     /// The snapshot had a digest, so the tree is exact when `awaited` is `None` again.
     is_comparable: bool,
+    /// The digest in the last record.
+    logged_digest: Option<i64>,
     ignore_digest: bool,
     notes: Vec<String>,
 }
@@ -227,6 +279,7 @@ impl State {
             last_time: WallMs(0),
             awaited,
             is_comparable: awaited.is_some(),
+            logged_digest: None,
             ignore_digest,
             notes: Vec::new(),
         }
@@ -251,6 +304,7 @@ impl State {
             self.max_session = self.max_session.max(entry.header.session);
         }
         self.last_time = self.last_time.max(entry.header.time);
+        self.logged_digest = entry.digest.map(|digest| digest.tree);
         let was_exact = self.is_comparable && self.awaited.is_none();
         self.compare_if_exact(entry.header.zxid)?;
         match entry.digest {
@@ -277,7 +331,7 @@ impl State {
         }
         let what = format!("the tree's digest is {digest:x}, Apache's was {expected:x}");
         if !self.ignore_digest {
-            return Err(what);
+            return Err(format!("{what}; `ringkeeper import --ignore-digest` takes the tree as it is"));
         }
         if self.is_comparable {
             self.notes.push(format!("{what}; digests are not compared any further"));

@@ -15,10 +15,11 @@ mod take_over;
 
 pub(crate) use apache_log::each_apache_transaction;
 pub use apache_snapshot::{read_backup, write_backup};
+pub(crate) use compression::is_packed;
 pub use export::export;
 pub use import::{ImportOptions, import};
 pub(crate) use import::{read_apache, read_apache_snapshot, write_snapshot};
-pub use take_over::{Holdings, take_over};
+pub use take_over::{Holdings, take_over, take_over_with};
 
 use crate::base::{HashSecret, Zxid};
 use crate::tree::TreeRules;

@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::io::ErrorKind;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use super::beside::{self, Beside};
 use super::import::refuse_if_used;
@@ -41,11 +41,21 @@ pub fn take_over(
     data_log_dir: &Path,
     say: &mut dyn FnMut(&str),
 ) -> Result<Option<Report>, ConvertError> {
+    take_over_with(data_dir, data_log_dir, &ImportOptions::default(), say)
+}
+
+/// As [`take_over`], with the options of the import.
+#[doc(hidden)]
+pub fn take_over_with(
+    data_dir: &Path,
+    data_log_dir: &Path,
+    options: &ImportOptions,
+    say: &mut dyn FnMut(&str),
+) -> Result<Option<Report>, ConvertError> {
     layout::check_roles(data_dir, data_log_dir).map_err(ConvertError::Refused)?;
     match beside::judge(data_dir, data_log_dir, None) {
         Beside::Alone(_) if Holdings::of(data_dir, data_log_dir)?.apache => {
-            let options = ImportOptions::default();
-            let mut report = import(data_dir, Some(data_log_dir), data_dir, Some(data_log_dir), &options, say)?;
+            let mut report = import(data_dir, Some(data_log_dir), data_dir, Some(data_log_dir), options, say)?;
             finish(data_dir, data_log_dir, report.last_zxid, &mut |note| report.notes.push(note.into()))?;
             Ok(Some(report))
         }
@@ -75,9 +85,22 @@ fn finish(data_dir: &Path, data_log_dir: &Path, zxid: Zxid, say: &mut dyn FnMut(
         let old = dir.join(files::APACHE);
         let aside = old.with_added_extension(format!("imported-{:x}", zxid.0));
         if old.is_dir() && !aside.exists() {
-            durable::rename(&old, &aside).map_err(io_error(&old))?;
+            let aside = match durable::rename(&old, &aside) {
+                Err(error) if error.kind() == ErrorKind::ResourceBusy => empty_mount_point(&old, zxid)?,
+                renamed => renamed.map(|()| aside).map_err(io_error(&old))?,
+            };
             say(&format!("Apache's files are now in {}, which may be deleted", aside.display()));
         }
     }
     Ok(())
+}
+
+/// A mount point cannot be renamed, so its files go into a folder inside it.
+fn empty_mount_point(old: &Path, zxid: Zxid) -> Result<PathBuf, ConvertError> {
+    let aside = old.join(format!("imported-{:x}", zxid.0));
+    files::create_dir(&aside)?;
+    for name in files::names(old)?.iter().filter(|name| old.join(name).is_file()) {
+        durable::rename(&old.join(name), &aside.join(name)).map_err(io_error(old))?;
+    }
+    Ok(aside)
 }

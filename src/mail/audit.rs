@@ -15,6 +15,12 @@ pub enum Audited {
         session: SessionId,
         ephemerals: Vec<Znode>,
     },
+    /// A caller of the admin port asked for this.
+    Command {
+        operation: &'static str,
+        ids: AuthIds,
+        outcome: Outcome,
+    },
     /// The server itself did this.
     Server {
         operation: &'static str,
@@ -51,7 +57,7 @@ impl Audited {
         match self {
             Audited::Deed(deed) => EACH + deed.request.len(),
             Audited::Ended { ephemerals, .. } => EACH * ephemerals.len(),
-            Audited::Server { .. } => EACH,
+            Audited::Command { .. } | Audited::Server { .. } => EACH,
         }
     }
 }

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use serde::{Deserialize, Serialize};
 
 use super::at;
-use crate::base::Zxid;
+use crate::base::{Zxid, saved};
 use crate::codec::txn::{self, Entry};
 use crate::convert::{self, files};
 use crate::journal::{self, Damage, SegmentId, Walk, packed};
@@ -86,7 +86,11 @@ impl Disk {
     }
 
     fn numbered(&self, dir: &Path, kind: &str) -> Result<Vec<PathBuf>, String> {
-        let found = files::numbered(&self.folder(dir), kind).map_err(|error| error.to_string())?;
+        let found = match self.format {
+            Format::Ringkeeper => files::numbered(&self.folder(dir), kind),
+            Format::Apache => files::without_copies(&self.folder(dir), kind).map(|[files, _]| files),
+        };
+        let found = found.map_err(|error| error.to_string())?;
         let paths = found.into_iter().map(|(_, path)| path);
         Ok(paths.filter(|path| path.extension().is_none_or(|end| end != "damaged")).collect())
     }
@@ -223,6 +227,38 @@ pub fn each_transaction(log: &Path, mut visit: impl FnMut(&Entry<'_>)) -> Result
     match later.find(|offset| journal::identity_in(segment, &bytes[*offset..]).is_some()) {
         Some(next) => Err(format!("{} is damaged at offset {end}, and goes on at {next}", log.display())),
         None => Ok(()),
+    }
+}
+
+/// What a single file is.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum FileKind {
+    Snapshot,
+    Log,
+    Text,
+}
+
+impl FileKind {
+    /// By its first bytes. The name counts for a damaged file, and for a journal, whose checksums depend on it.
+    pub fn of(file: &Path) -> Result<FileKind, String> {
+        let open = || File::open(file).map_err(at(file));
+        let mut start = Vec::new();
+        open()?.take(256).read_to_end(&mut start).map_err(at(file))?;
+        let name = file.file_name().unwrap_or_default().to_string_lossy();
+        let mut parts = name.split('.');
+        let named = parts.next().filter(|_| parts.next().is_some_and(|zxid| u64::from_str_radix(zxid, 16).is_ok()));
+        Ok(match named {
+            _ if start.starts_with(b"ZKLG") => FileKind::Log,
+            Some("journal") => FileKind::Log,
+            _ if start.starts_with(b"ZKSN") || convert::is_packed(&start) => FileKind::Snapshot,
+            _ if snapshot::read_head(BufReader::new(open()?)).is_ok() => FileKind::Snapshot,
+            Some("snapshot") => FileKind::Snapshot,
+            Some("log") => FileKind::Log,
+            _ if saved::text(&start).contains('\0') => {
+                return Err(at(file)("this is no snapshot, log or zoo.cfg; a journal file needs the name that it had"));
+            }
+            _ => FileKind::Text,
+        })
     }
 }
 

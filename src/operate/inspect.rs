@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use serde::Serialize;
 
-use super::disk::{Disk, each_transaction, read_snapshot};
+use super::disk::{Disk, FileKind, each_transaction, read_snapshot};
 use super::records::{Transaction, Znode};
 use super::summary::{Last, Summary};
 use super::{at, patiently};
@@ -17,7 +17,7 @@ use crate::tree::Tree;
 
 #[derive(Clone, Debug, Args)]
 pub struct InspectArgs {
-    /// A zoo.cfg, a data directory, or one snapshot, journal or log file.
+    /// A zoo.cfg, a data directory, or one snapshot, backup, journal or log file.
     pub path: PathBuf,
 
     /// Where the journal of a data directory lies, if not in it (dataLogDir).
@@ -65,13 +65,13 @@ fn print(args: &InspectArgs, out: &mut Lines) -> Result<(), String> {
     let path = args.path.as_path();
     let reading = format!("reading {}", path.display());
     let is_directory = path.metadata().map_err(at(path))?.is_dir();
-    let config = match path.file_name().and_then(|name| name.to_str()?.split('.').next()) {
-        _ if is_directory => None,
-        Some("journal" | "log") if args.znodes.is_some() => return Err(at(path)("a log has no znodes")),
-        Some("journal" | "log") => return transactions(&[path.into()], args, out),
-        Some("snapshot") if args.transactions => return Err(at(path)("a snapshot has no transactions")),
-        Some("snapshot") => return znodes(&patiently(&reading, || read_snapshot(path))?, args, out),
-        _ => Some(Config::inspect(&Request::file(path)).map_err(|error| error.to_string())?),
+    let config = match (!is_directory).then(|| FileKind::of(path)).transpose()? {
+        None => None,
+        Some(FileKind::Log) if args.znodes.is_some() => return Err(at(path)("a log has no znodes")),
+        Some(FileKind::Log) => return transactions(&[path.into()], args, out),
+        Some(FileKind::Snapshot) if args.transactions => return Err(at(path)("a snapshot has no transactions")),
+        Some(FileKind::Snapshot) => return znodes(&patiently(&reading, || read_snapshot(path))?, args, out),
+        Some(FileKind::Text) => Some(Config::inspect(&Request::file(path)).map_err(|error| error.to_string())?),
     };
     let (data_dir, log_dir): (&Path, &Path) =
         config.as_ref().map_or((path, path), |config| (&config.journal.data_dir, &config.journal.data_log_dir));

@@ -3,15 +3,15 @@
 use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
-use serde_json::json;
 
+use super::listing::{self, Form};
 use super::roll::Caller;
 use super::steps::{Change, Step};
 use super::{PROGRESS, listed, patiently};
 use crate::base::{ErrorCode, ServerId};
-use crate::client::roll::Roll;
-use crate::client::{ConnectArgs, Error, Reconfig};
-use crate::zab::Member;
+use crate::client::roll::{Answer, Roll, client_address};
+use crate::client::{self, ConnectArgs, Error, Options, Reconfig};
+use crate::zab::{Member, View};
 
 #[derive(Clone, Debug, Args)]
 pub struct MemberArgs {
@@ -21,6 +21,10 @@ pub struct MemberArgs {
     /// How long a change may take.
     #[arg(long, global = true, default_value_t = 300, value_name = "SECONDS")]
     timeout: u32,
+
+    /// Let the new line open a port without TLS, in an ensemble whose lines have none.
+    #[arg(long, global = true)]
+    open_port: bool,
 
     #[command(flatten)]
     connect: ConnectArgs,
@@ -33,10 +37,13 @@ enum Verb {
         /// Print JSON.
         #[arg(long)]
         json: bool,
+        /// End with 1 unless all members are in step.
+        #[arg(long)]
+        strict: bool,
     },
     /// Wait until a new server runs and has caught up, then give it its role.
     Add {
-        /// For example 'server.4=zk4:2888:3888;2181', or 'server.4=zk4:2888:3888:observer;2181'.
+        /// For example 'server.4=zk4:2888:3888;2181', or 'server.4=zk4:2888:3888:observer;2181'. With TLS alone: 'server.4=zk4:2888:3888'.
         #[arg(value_parser = parse_line)]
         line: Member,
     },
@@ -81,27 +88,71 @@ const PAUSE: Duration = Duration::from_millis(250);
 /// Servers have so long to find their leader, before a new one is invited, a change is refused or its result is shown.
 const GRACE: Duration = Duration::from_secs(3);
 
+const FORM: &str = "write 'server.N=HOST:QUORUM_PORT:ELECTION_PORT[:observer];CLIENT_PORT', in quotes";
+
 fn parse_line(text: &str) -> Result<Member, String> {
-    const FORM: &str = "write 'server.N=HOST:QUORUM_PORT:ELECTION_PORT[:observer];CLIENT_PORT', in quotes";
     if text.contains([',', '\n']) {
         return Err("add one server at a time".into());
     }
-    let member = Member::parse(text).map_err(|why| format!("{why}; {FORM}"))?;
-    member.client.is_some().then_some(member).ok_or_else(|| format!("the client port is missing; {FORM}"))
+    Member::parse(text).map_err(|why| format!("{why}; {FORM}"))
+}
+
+/// The line as it is to be listed. Its client port is a plain one, which the new member opens.
+fn judge_port(mut line: Member, args: &MemberArgs, view: &View, caller: &mut Caller) -> Result<Member, String> {
+    let (is_tls, usual_port) = (caller.options().tls.is_some(), caller.options().servers[0].port);
+    let plain_lines = view.members.values().filter(|it| it.client.is_some()).count();
+    if line.client.is_none() && plain_lines == view.members.len() && !is_tls {
+        return Err(format!("refused: the client port is missing, which all other lines have; {FORM} [RK6031]"));
+    }
+    if line.client.is_none() || !is_tls {
+        return Ok(line);
+    }
+    let address = client_address(&line, usual_port, false);
+    let speaks_tls = || !matches!(caller.answer_at(&address), Answer::Silent(_));
+    let speaks_plain = || {
+        let plain = Options { tls: None, connect_timeout: GRACE, ..caller.options().clone() };
+        !matches!(Answer::of(&address, client::ask(&plain, &address, "srvr")), Answer::Silent(_))
+    };
+    let would_be_first = plain_lines == 0 && !args.open_port;
+    if speaks_tls() && (would_be_first || !speaks_plain()) {
+        eprintln!("{address} is the new server's port for TLS, which a line does not name: it is listed without");
+        caller.include(address);
+        line.client = None;
+    } else if would_be_first {
+        return Err(format!(
+            "refused: this line would open port {} to clients without TLS, and no other line has such a port. Leave out the \
+             semicolon and what follows, or give --open-port [RK6031]",
+            address.port
+        ));
+    }
+    Ok(line)
+}
+
+/// Errors: this caller may not change the members. The request names a version that no list has, so it changes nothing.
+fn prove_rights(caller: &mut Caller) -> Result<(), String> {
+    let request = Reconfig { joining: None, leaving: None, members: None, from_version: Some(-2) };
+    match caller.ask(|session| session.reconfig(&request).wait()) {
+        Err(error @ Error::Refused(ErrorCode::NoAuth | ErrorCode::ReconfigDisabled)) => {
+            passing(&error, caller).map(drop)
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Errors: why the members are not as they are wanted.
 pub fn member(args: &MemberArgs) -> Result<(), String> {
     let mut caller = Caller::new(args.connect.options().map_err(cannot_ask)?);
     let (joining, leaving, force) = match args.verb.clone() {
-        Verb::List { json } => {
-            let roll = patiently("asking the members", || caller.call(None)).map_err(cannot_ask)?;
-            if json {
-                print_json(&roll, &caller)
-            } else {
-                print_table(&roll)
-            }
-            return Ok(());
+        Verb::List { json, strict } => {
+            let form = if json { Form::Json } else { Form::Table };
+            let roll = patiently("asking the members", || caller.call(None))
+                .map_err(|error| cannot_ask(listing::without_session(&error, &caller, form)))?;
+            listing::print(&roll, &caller, form);
+            let absent: Vec<_> = roll.view.members.keys().filter(|id| strict && !roll.is_in_step(**id)).collect();
+            return absent
+                .is_empty()
+                .then_some(())
+                .ok_or_else(|| cannot_ask(format!("server {} is not in step", listed(absent))));
         }
         Verb::Add { line } => (Some(line), None, false),
         Verb::Remove { id, force } => (None, Some(ServerId(id)), force),
@@ -110,13 +161,28 @@ pub fn member(args: &MemberArgs) -> Result<(), String> {
         }
         Verb::Replace { id, line } => (Some(line), Some(ServerId(id)), false),
     };
-    let wanted = Change { joining, leaving };
-    let roll = change(&wanted, force, &mut caller, Waiting::at_most(args.timeout))?;
-    print_table(&roll);
+    let (mut wanted, mut waiting) = (Change { joining, leaving }, Waiting::at_most(args.timeout));
+    if let Some(line) = wanted.joining.take() {
+        let view = first_roll(&mut caller, &mut waiting)?.view;
+        wanted.joining = Some(judge_port(line, args, &view, &mut caller)?);
+    }
+    let roll = change(&wanted, force, &mut caller, waiting)?;
+    listing::print(&roll, &caller, Form::Table);
     wanted.joining.iter().for_each(|new| mention_absent(&roll, new));
     leaving.iter().for_each(|id| println!("Server {id} is not a member. Stop it, if it still runs."));
     Ok(())
 }
+
+fn first_roll(caller: &mut Caller, waiting: &mut Waiting) -> Result<Roll, String> {
+    loop {
+        match patiently("asking the members", || caller.call(None)) {
+            Ok(roll) => return Ok(roll),
+            Err(error) => waiting.or_give_up(&passing(&error, caller)?, UNCHANGED)?,
+        }
+    }
+}
+
+const UNCHANGED: &str = "Nothing was changed";
 
 /// A member that has missed a change knows the new server only by a proof, which not every server can give.
 fn mention_absent(roll: &Roll, new: &Member) {
@@ -134,9 +200,10 @@ fn mention_absent(roll: &Roll, new: &Member) {
 
 fn change(wanted: &Change, force: bool, caller: &mut Caller, mut waiting: Waiting) -> Result<Roll, String> {
     let (mut was_listed, mut has_asked, mut doubt_since) = (false, false, None);
+    let mut has_rights = false;
     loop {
         let why = match patiently("asking the members", || caller.call(wanted.joining.as_ref())) {
-            Err(error) => passing(&error)?,
+            Err(error) => passing(&error, caller)?,
             Ok(roll) => {
                 was_listed |= wanted.joining.as_ref().is_some_and(|new| roll.view.members.contains_key(&new.id));
                 let step = match wanted.next(&roll, was_listed) {
@@ -150,40 +217,42 @@ fn change(wanted: &Change, force: bool, caller: &mut Caller, mut waiting: Waitin
                 match step {
                     Step::Done if is_early && !waiting.is_over() => "a voter is not in step".into(),
                     Step::Done => return Ok(roll),
-                    Step::Wait(why) => why,
+                    Step::Wait(why) if has_asked || std::mem::replace(&mut has_rights, true) => why,
+                    Step::Wait(why) => prove_rights(caller).map(|()| why)?,
                     Step::Unsafe(why) if is_early => why,
                     Step::Invite(_) if is_early => "the new server looks for the leader".into(),
                     Step::Unsafe(why) | Step::Impossible(why) => return Err(format!("refused: {why} [RK6031]")),
                     Step::Invite(step) | Step::Make(step) => {
                         (has_asked, doubt_since) = (true, None);
-                        match make(&step, &roll, caller) {
+                        match make(&step, wanted, &roll, caller) {
                             Ok(()) if !waiting.is_over() => continue,
                             Ok(()) => "the last step was made".into(),
-                            Err(error) => passing(&error)?,
+                            Err(error) => passing(&error, caller)?,
                         }
                     }
                 }
             }
         };
-        if !waiting.goes_on(&why) {
-            let state = if has_asked { "`member list` shows how far it came" } else { "Nothing was changed" };
-            return Err(format!("the time is over: {why}. {state}; the same command goes on from there [RK6032]"));
-        }
+        waiting.or_give_up(&why, if has_asked { "`member list` shows how far it came" } else { UNCHANGED })?;
     }
 }
 
 /// The step is made only if the members are still those of `roll`.
-fn make(step: &Change, roll: &Roll, caller: &mut Caller) -> Result<(), Error> {
+fn make(step: &Change, wanted: &Change, roll: &Roll, caller: &mut Caller) -> Result<(), Error> {
     let (joining, leaving) = (step.joining.as_ref().map(Member::to_text), step.leaving.map(|id| id.to_string()));
     let request = Reconfig { joining, leaving, members: None, from_version: Some(roll.view.version) };
     patiently("changing the members", || caller.ask(|session| session.reconfig(&request).wait()))?;
     request.joining.iter().for_each(|line| eprintln!("listed {line}"));
-    request.leaving.iter().for_each(|id| eprintln!("took server {id} off the list"));
+    match step.leaving {
+        Some(id) if step.leaving == wanted.leaving => eprintln!("took server {id} off the list"),
+        Some(id) => eprintln!("server {id} has caught up as an observer, and now joins as a voter"),
+        None => {}
+    }
     Ok(())
 }
 
 /// The words for an error that may pass by itself. Errors: any other.
-fn passing(error: &Error) -> Result<String, String> {
+fn passing(error: &Error, caller: &Caller) -> Result<String, String> {
     use ErrorCode::*;
     match error {
         Error::Refused(BadVersion) => Ok("somebody else has changed the members meanwhile".into()),
@@ -191,7 +260,13 @@ fn passing(error: &Error) -> Result<String, String> {
         | Error::ConnectionLoss
         | Error::Expired
         | Error::Refused(NewConfigNoQuorum | ReconfigInProgress | ThrottledOp | SessionMoved) => Ok(error.to_string()),
-        Error::Refused(NoAuth) => Err(cannot_ask("the ACL of /zookeeper/config does not allow it; log in with --user")),
+        Error::Refused(NoAuth) => Err(cannot_ask(match caller.options().login {
+            Some(_) => {
+                "the ACL of /zookeeper/config does not allow it for this login: the password is wrong, the user has no \
+                        right to write there, or this server lacks the superDigest"
+            }
+            None => "the ACL of /zookeeper/config does not allow it; log in with --user (`ringkeeper help super-user`)",
+        })),
         Error::Refused(BadArguments) => Err("the leader refuses: an address is another member's, or only one voter \
                                              would be left without standaloneEnabled=false [RK6031]"
             .into()),
@@ -209,7 +284,7 @@ pub fn ok_to_stop(args: &OkToStopArgs) -> Result<(), String> {
     let mut waiting = Waiting::at_most(if args.wait { args.timeout } else { 0 });
     loop {
         let why = match patiently("asking the members", || caller.call(None)) {
-            Err(error) => passing(&error)?,
+            Err(error) => passing(&error, &caller)?,
             Ok(roll) => {
                 let named = args.ids.iter().copied().map(ServerId);
                 let ids: Vec<_> = named.chain(caller.first(&roll.view).filter(|_| args.ids.is_empty())).collect();
@@ -249,6 +324,17 @@ impl Waiting {
         self.began.elapsed() >= self.longest
     }
 
+    /// `state`: what the command leaves if it ends here.
+    fn or_give_up(&mut self, why: &str, state: &str) -> Result<(), String> {
+        let seconds = self.longest.as_secs();
+        let gave_up = || {
+            format!(
+                "gave up after {seconds} s (--timeout): {why}. {state}; the same command goes on from there [RK6032]"
+            )
+        };
+        self.goes_on(why).then_some(()).ok_or_else(gave_up)
+    }
+
     fn goes_on(&mut self, why: &str) -> bool {
         if self.is_over() {
             return false;
@@ -260,30 +346,4 @@ impl Waiting {
         std::thread::sleep(PAUSE);
         true
     }
-}
-
-fn print_table(roll: &Roll) {
-    let width = roll.view.members.values().map(|member| member.to_text().len()).max().unwrap_or(0);
-    for (id, member) in &roll.view.members {
-        println!("{:width$}  {:8}  {}", member.to_text(), roll.mode(*id).unwrap_or("-"), roll.state(*id));
-    }
-    let (all, in_step) = (roll.view.voters().count(), roll.view.voters().filter(|id| roll.acknowledges(*id)).count());
-    println!("version {:x}: {in_step} of {all} voters are in step", roll.view.version);
-}
-
-fn print_json(roll: &Roll, caller: &Caller) {
-    let members = roll.view.members.iter().map(|(id, member)| {
-        json!({
-            "id": id.0,
-            "line": member.to_text(),
-            "role": if member.observer { "observer" } else { "participant" },
-            "address": caller.addresses.get(id).map(ToString::to_string),
-            "mode": roll.mode(*id),
-            "zxid": roll.zxid(*id).map(|zxid| zxid.to_string()),
-            "in_step": roll.is_in_step(*id),
-            "state": roll.state(*id),
-        })
-    });
-    let (version, leader) = (format!("{:x}", roll.view.version), roll.leader().map(|(_, id)| id.0));
-    println!("{}", json!({ "version": version, "leader": leader, "members": members.collect::<Vec<_>>() }));
 }

@@ -10,7 +10,7 @@
 //!   purge.rs     `ringkeeper purge`
 //!   roll.rs      who the members of a running ensemble are, and which are in step
 //!   steps.rs     from these members to the wanted ones
-//!   member.rs    `ringkeeper member`, `ringkeeper ok-to-stop`
+//!   member.rs    `ringkeeper member`, `ringkeeper ok-to-stop`; listing.rs prints the members
 //!   slow.rs      `ringkeeper slow`
 //! ```
 //!
@@ -21,6 +21,7 @@ mod detach;
 mod disk;
 mod handover;
 mod inspect;
+mod listing;
 mod member;
 mod purge;
 mod records;

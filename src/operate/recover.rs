@@ -97,7 +97,7 @@ pub fn recover(args: &RecoverArgs) -> Result<(), String> {
 fn gather(own: Summary, args: &RecoverArgs) -> Result<Vec<(Survivor, Summary)>, String> {
     let read = |file: &Path| {
         let text = std::fs::read(file).map_err(|error| error.to_string())?;
-        let summary: Summary = serde_json::from_slice(&text)
+        let summary: Summary = serde_json::from_str(&crate::base::saved::text(&text))
             .map_err(|error| format!("this is not the output of `ringkeeper inspect ZOO_CFG --json`: {error}"))?;
         Ok::<_, String>((summary.survivor()?, summary))
     };

@@ -3,6 +3,7 @@
 //! It needs a session and the word `srvr`, which no server can switch off. So members may be Apache's.
 
 use std::collections::BTreeMap;
+use std::sync::Mutex;
 use std::time::Duration;
 
 use crate::base::{PeerAddress, ServerId};
@@ -21,12 +22,36 @@ pub struct Caller {
     ids: BTreeMap<PeerAddress, u8>,
     /// The client ports of the last call.
     pub addresses: BTreeMap<ServerId, PeerAddress>,
+    /// What each member has last said that it runs.
+    versions: Mutex<BTreeMap<ServerId, String>>,
     session: Option<Client>,
 }
 
 impl Caller {
     pub fn new(options: Options) -> Caller {
-        Caller { options, ids: BTreeMap::new(), addresses: BTreeMap::new(), session: None }
+        Caller { options, ids: BTreeMap::new(), addresses: BTreeMap::new(), versions: Mutex::default(), session: None }
+    }
+
+    pub fn options(&self) -> &Options {
+        &self.options
+    }
+
+    /// One more client port, as if it had been on the command line.
+    pub fn include(&mut self, server: PeerAddress) {
+        if !self.options.servers.contains(&server) {
+            self.options.servers.push(server);
+        }
+    }
+
+    /// The version of a member that is not a ringkeeper.
+    pub fn foreign_version(&self, id: ServerId) -> Option<String> {
+        let version = self.versions.lock().expect("no holder panics").get(&id)?.clone();
+        (!version.contains("ringkeeper")).then(|| version.split(['-', ',']).next().unwrap_or_default().to_owned())
+    }
+
+    /// What the server at an address says of itself. It needs no session, and so no quorum.
+    pub fn answer_at(&self, address: &PeerAddress) -> Answer {
+        Answer::of(address, client::ask(&self.briefly(address), address, "srvr"))
     }
 
     /// Uses the session. After a failure the next one is made with any member that is known by then.
@@ -66,7 +91,18 @@ impl Caller {
         let members: Vec<&Member> = view.members.values().chain(joiner).collect();
         self.find(&members);
         let everybody: Vec<ServerId> = members.iter().map(|member| member.id).collect();
-        Ok(Roll::call(view, &everybody, |id| self.srvr(id)))
+        let mut roll = Roll::call(view, &everybody, |id| self.srvr(id));
+        if let Some(joiner) = joiner.filter(|it| !self.addresses.contains_key(&it.id) && self.has_waiting_stranger()) {
+            roll.answers.insert(joiner.id, Answer::NotServing);
+        }
+        Ok(roll)
+    }
+
+    /// A server without a leader gives no session, which would tell its id.
+    fn has_waiting_stranger(&self) -> bool {
+        let is_known =
+            |server: &PeerAddress| self.ids.contains_key(server) || self.addresses.values().any(|it| it == server);
+        self.options.servers.iter().any(|server| !is_known(server) && self.answer_at(server) == Answer::NotServing)
     }
 
     fn briefly(&self, server: &PeerAddress) -> Options {
@@ -99,6 +135,10 @@ impl Caller {
         let Some(address) = self.addresses.get(&id) else {
             return Answer::Silent("its client port is not known; name it in --server".into());
         };
-        Answer::of(address, client::ask(&self.briefly(address), address, "srvr"))
+        let told = client::ask(&self.briefly(address), address, "srvr");
+        if let Some(version) = told.as_deref().ok().and_then(|text| client::field(text, "Zookeeper version")) {
+            self.versions.lock().expect("no holder panics").insert(id, version.to_owned());
+        }
+        Answer::of(address, told)
     }
 }

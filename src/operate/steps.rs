@@ -33,7 +33,8 @@ impl Change {
         let leaving = self.leaving.filter(|id| wanted.members.remove(id).is_some());
         let listed = self.joining.as_ref().and_then(|new| wanted.members.insert(new.id, new.clone()));
         if let (Some(new), Some(listed)) = (&self.joining, &listed)
-            && !alone(new).same_members(&alone(&Member { observer: new.observer, ..listed.clone() }))
+            && (new.client_socket() != listed.client_socket()
+                || !alone(new).same_members(&alone(&Member { observer: new.observer, ..listed.clone() })))
         {
             return Step::Impossible(format!("there is a {} already; remove it, or take another id", listed.to_text()));
         }
@@ -120,6 +121,12 @@ mod tests {
         assert_eq!(next("vvv-", "lffn"), Step::Invite(add(4, true)));
         assert_eq!(next("vvvo", "lffo"), Step::Make(add(4, false)));
         assert_eq!(next("vvvv", "lfff"), Step::Done);
+    }
+
+    #[test]
+    fn another_client_port_is_not_taken_for_the_listed_one() {
+        let moved = Change { joining: Some(Member::parse("server.3=zk3:2888:3888;2182").unwrap()), leaving: None };
+        assert!(matches!(moved.next(&roll("vvv", "lff"), true), Step::Impossible(_)));
     }
 
     #[test]

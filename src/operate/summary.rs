@@ -59,7 +59,9 @@ impl Summary {
     pub fn of(disk: &Disk, contents: &Contents, config: Option<&Config>, last: Last) -> Result<Summary, String> {
         let Contents { state, epochs, damage, notes } = contents;
         let logged = state.tree.get(path::CONFIG).and_then(|node| node.data()).filter(|text| !text.is_empty());
-        let my_id = std::fs::read_to_string(disk.data_dir.join("myid")).ok().and_then(|id| id.trim().parse().ok());
+        let my_id = std::fs::read(disk.data_dir.join("myid"))
+            .ok()
+            .and_then(|id| crate::base::saved::text(&id).trim().parse().ok());
         // A running server deletes files at any time.
         let sized = |path: PathBuf| Some(DataFile { bytes: path.metadata().ok()?.len(), path });
         let (mut notes, member) = (notes.clone(), config.and_then(ensemble_settings));

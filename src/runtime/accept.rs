@@ -199,7 +199,8 @@ impl Acceptor {
                     break;
                 }
                 match self.doors[index].0.accept() {
-                    Ok((stream, peer)) => {
+                    Ok((stream, mut peer)) => {
+                        peer.set_ip(peer.ip().to_canonical());
                         accepted += 1;
                         let speech = self.doors[index].1;
                         self.deal(Arrival { stream, peer, speech }, now, here);

@@ -7,7 +7,7 @@ use super::accept::{ipv6_exists, listen};
 use super::keyring::Keyring;
 use super::serve::ServeError;
 use crate::base::limits;
-use crate::config::{Config, HttpPort};
+use crate::config::{Config, ConsoleMode, HttpPort};
 use crate::console::{self, Effective};
 use crate::control::{self, Door, Keys, Machines, Purpose};
 use crate::tree::auth::AuthRules;
@@ -26,7 +26,14 @@ pub fn descriptors(config: &Config) -> usize {
 pub fn start(config: &Config, auth: AuthRules, machines: &Machines, effective: &Effective) -> Result<(), ServeError> {
     let mut doors = Vec::new();
     for (port, purpose) in ports(config) {
-        doors.extend(bind(port, purpose)?);
+        let Some(door) = bind(port, purpose)? else { continue };
+        if let (Purpose::Admin, Ok(at), true) =
+            (purpose, door.listener.local_addr(), config.console.mode != ConsoleMode::Off)
+        {
+            let at = if at.ip().is_unspecified() { (Ipv4Addr::LOCALHOST, at.port()).into() } else { at };
+            tracing::info!("the console is at {}://{at}/", if door.speaks_plain { "http" } else { "https" });
+        }
+        doors.push(door);
     }
     if doors.is_empty() {
         return Ok(());
@@ -45,7 +52,11 @@ fn bind(port: &HttpPort, purpose: Purpose) -> Result<Option<Door>, ServeError> {
     let listener = match listen(address, 128, true) {
         Ok(listener) => listener,
         Err(error) => {
-            let why = format!("{what} cannot listen on {}: {error}; set {} to a free port", port.address, port.key);
+            // A port that is named is opened on all addresses, as Apache's is.
+            let is_default = purpose == Purpose::Admin && !port.is_required;
+            let stay = if is_default { ", and admin.serverAddress=127.0.0.1 to keep it on this host" } else { "" };
+            let why =
+                format!("{what} cannot listen on {}: {error}; set {} to a free port{stay}", port.address, port.key);
             if port.is_required {
                 return Err(ServeError::Http(why));
             }

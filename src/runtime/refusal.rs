@@ -20,6 +20,7 @@ fn explain(error: &io::Error, disabled: &str, locked_bytes: Option<u64>) -> Stri
         }
         (Some(libc::ENOSYS), _) => "this kernel has no io_uring, or a seccomp profile hides it".to_owned(),
         (Some(libc::EMFILE | libc::ENFILE), _) => format!("there is no free file descriptor for io_uring ({error})"),
+        (Some(libc::EINVAL), _) => "this kernel's io_uring is too old: it takes Linux 6.1".to_owned(),
         (Some(libc::ENOMEM), _) => match locked_bytes {
             Some(bytes) => {
                 format!("io_uring needs more locked memory than {} KiB (LimitMEMLOCK=, ulimit -l)", bytes >> 10)
@@ -41,6 +42,6 @@ mod tests {
         assert!(say(libc::EPERM, "0", None).contains("seccomp"));
         assert!(say(libc::ENOSYS, "", None).contains("kernel"));
         assert!(say(libc::ENOMEM, "0", Some(65_536)).contains("64 KiB"));
-        assert!(say(libc::EINVAL, "0", None).contains("Invalid"));
+        assert!(say(libc::EINVAL, "0", None).contains("Linux 6.1"));
     }
 }

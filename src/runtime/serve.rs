@@ -320,7 +320,7 @@ fn bind_for_peers(setup: &Setup, signals: &StopSignals) -> Result<Option<PeerLis
         Ok(peer_listeners) => {
             for (port, listener) in &peer_listeners {
                 if let Ok(address) = listener.local_addr() {
-                    tracing::info!("listening for members on {address} ({port:?})");
+                    tracing::info!("listening for members on {address} ({port})");
                 }
             }
             Ok(Some(peer_listeners))
@@ -382,7 +382,7 @@ fn banner(setup: &Setup, addresses: &[(SocketAddr, Speech)], ways: &Ways) {
         data = %setup.data_dir.display(),
         cores = %places,
         engine = ways.engine,
-        host = ways.host,
+        executors = ways.host,
         "serving clients on {addresses}"
     );
     if let Some(advice) = ways.advice() {

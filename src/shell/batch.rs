@@ -50,6 +50,7 @@ pub fn apply(client: &Client, changes: &[Change]) -> Outcome {
         progress.tell(|| so_far);
         done += batch.len();
     }
+    progress.finish(done);
     Ok(())
 }
 

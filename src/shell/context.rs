@@ -23,6 +23,9 @@ pub struct Shell {
 
 impl Shell {
     pub fn new(args: &ShellArgs) -> Outcome<Shell> {
+        if args.connect.server.starts_with('/') {
+            return Err(Kind::Usage.because("-s names the servers here; `stat PATH` prints what zkCli.sh's -s does"));
+        }
         let options = args.connect.options().map_err(|why| Kind::Usage.because(why))?;
         Ok(Shell {
             options: Options { accepts_read_only: args.read_only, ..options },

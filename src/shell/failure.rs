@@ -3,7 +3,7 @@
 use std::fmt::Display;
 use std::io;
 
-use super::output::note;
+use super::output::{Format, note};
 use crate::base::ErrorCode;
 use crate::client::Error;
 
@@ -73,6 +73,13 @@ impl Failure {
             }
             Failure::Quiet(code) => *code,
         }
+    }
+
+    /// As [`Failure::report`]; who asks for JSON gets the error so, too.
+    pub fn report_as(&self, format: Option<Format>) -> u8 {
+        let (Failure::Said(kind, why), Some(Format::Json)) = (self, format) else { return self.report() };
+        note(&serde_json::json!({ "error": why, "code": kind.code().trim_matches(['[', ']']) }).to_string());
+        *kind as u8
     }
 
     pub fn is(&self, kind: Kind) -> bool {

@@ -114,6 +114,16 @@ impl Insight {
         if found.gaps.len() == self.members.len() { Err(Kind::Other.because(found.gaps.remove(0))) } else { Ok(found) }
     }
 
+    /// The admin port and its figures, in the form of `mntr`.
+    pub fn monitor(&self) -> Option<(String, String)> {
+        let (options, admin) = self.console.as_ref()?;
+        let figures = http::request(options, admin, "GET", "/commands/monitor").ok()?;
+        Some((
+            admin.clone(),
+            figures.as_object()?.iter().map(|(name, value)| format!("zk_{name}\t{value}\n")).collect(),
+        ))
+    }
+
     fn get<T: DeserializeOwned>(&self, target: &str, list: &str) -> Outcome<Found<T>> {
         let needed = || Kind::Other.because("this needs a ringkeeper server; name its admin port with --admin");
         let (options, admin) = self.console.as_ref().ok_or_else(needed)?;

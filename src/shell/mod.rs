@@ -11,6 +11,7 @@
 //!   batch.rs     makes many changes                 who.rs       who, owner, watchers
 //!   signals.rs, child.rs   Ctrl-C, programs         top.rs       the load, live
 //!   prompt.rs, complete.rs   the terminal           insight.rs   what servers know of their clients
+//!   habits.rs    advice for zkCli.sh's words
 //!
 //!   zkcli/, zkserver.rs, zkcleanup.rs, installation.rs   Apache's scripts
 //! ```
@@ -27,6 +28,7 @@ mod context;
 mod copy;
 mod edit;
 mod failure;
+mod habits;
 mod insight;
 mod installation;
 mod lock;
@@ -54,16 +56,21 @@ use args::Command;
 pub use args::ShellArgs;
 use context::Shell;
 use failure::Outcome;
+#[doc(hidden)]
+pub use habits::advised;
 use installation::Installation;
+#[doc(hidden)]
+pub use signals::telling_what_is_left;
 
 /// Runs one command; without one, those that the user types or that come on standard input.
 pub fn run(args: ShellArgs) -> ExitCode {
+    let format = args.manner.output;
     let outcome = Shell::new(&args).and_then(|mut shell| match args.command {
         Some(command) => execute(&shell, command),
         None if io::stdin().is_terminal() => prompt::converse(&mut shell),
         None => prompt::read_script(&mut shell),
     });
-    ExitCode::from(outcome.map_or_else(|failure| failure.report(), |()| 0))
+    ExitCode::from(outcome.map_or_else(|failure| failure.report_as(format), |()| 0))
 }
 
 /// Does the work of Apache's script, if the binary was called by the name of one.

@@ -217,17 +217,27 @@ pub fn note(text: &str) {
 }
 
 /// Says every two seconds how far a long job has come.
-pub struct Progress(Instant);
+pub struct Progress {
+    since: Instant,
+    has_told: bool,
+}
 
 impl Progress {
     pub fn start() -> Progress {
-        Progress(Instant::now())
+        Progress { since: Instant::now(), has_told: false }
     }
 
     pub fn tell(&mut self, text: impl FnOnce() -> String) {
-        if self.0.elapsed() >= Duration::from_secs(2) {
+        if self.since.elapsed() >= Duration::from_secs(2) {
             note(&text());
-            self.0 = Instant::now();
+            (self.since, self.has_told) = (Instant::now(), true);
+        }
+    }
+
+    /// Who has seen a part of the work sees its end, too.
+    pub fn finish(self, changes: usize) {
+        if self.has_told {
+            note(&format!("Done: all {changes} changes are made"));
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Many commands in one session: typed at the prompt, or read from standard input.
 
-use std::io::{self, Write};
+use std::io::{self, BufRead, Write};
 use std::ops::ControlFlow;
 use std::path::PathBuf;
 use std::rc::Rc;
@@ -18,6 +18,7 @@ use super::failure::{At, Failure, Kind, Outcome};
 use super::output::{Cell, Output, Style, note};
 use super::signals::{self, Catch};
 use super::text::harmless;
+use crate::base::saved;
 use crate::client::{self, Client, Login, Options, State};
 use crate::sasl::User;
 
@@ -77,6 +78,7 @@ fn parse(text: &str) -> Outcome<Option<Line>> {
         return Err(Kind::Usage.because("pipes and redirections are your own shell's: ringkeeper shell COMMAND | ..."));
     }
     Line::try_parse_from(words).map(Some).or_else(|error| {
+        let error = super::habits::advised(error);
         error.print()?;
         if error.use_stderr() { Err(Failure::Quiet(Kind::Usage as u8)) } else { Ok(None) }
     })
@@ -128,14 +130,36 @@ fn ask_password() -> Outcome<String> {
     Ok(password.trim_end_matches('\n').to_owned())
 }
 
+/// Standard input, a line at a time. It holds no lock in between, because a command may read what follows it.
+#[derive(Default)]
+struct SharedInput(io::Cursor<Vec<u8>>);
+
+impl io::Read for SharedInput {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        self.fill_buf()?;
+        self.0.read(buffer)
+    }
+}
+
+impl BufRead for SharedInput {
+    fn fill_buf(&mut self) -> io::Result<&[u8]> {
+        if self.0.fill_buf()?.is_empty() {
+            self.0 = io::Cursor::default();
+            io::stdin().lock().read_until(b'\n', self.0.get_mut())?;
+        }
+        self.0.fill_buf()
+    }
+
+    fn consume(&mut self, count: usize) {
+        self.0.consume(count);
+    }
+}
+
 /// Stops at the first command that fails.
 pub fn read_script(shell: &mut Shell) -> Outcome {
     let base = shell.manner;
-    for number in 1u64.. {
-        let mut text = String::new();
-        if io::stdin().read_line(&mut text)? == 0
-            || parse(&text).and_then(|line| perform(shell, line, base)).at(format!("line {number}"))?.is_break()
-        {
+    for (number, text) in (1u64..).zip(saved::lines(SharedInput::default())) {
+        if parse(&text?).and_then(|line| perform(shell, line, base)).at(format!("line {number}"))?.is_break() {
             break;
         }
     }
@@ -149,7 +173,7 @@ pub fn converse(shell: &mut Shell) -> Outcome {
     grammar.build();
     let (grammar, file) = (Rc::new(grammar), history_file());
     // The editor remembers whole lines. The file gets them without their secrets. The shell works without a file, too.
-    let mut saved = FileHistory::with_config(&complete::config()?);
+    let mut kept = FileHistory::with_config(&complete::config()?);
     let _ = file.as_ref().map(|file| editor.load_history(file));
     loop {
         editor.set_helper(Some(Completion::new(
@@ -169,7 +193,7 @@ pub fn converse(shell: &mut Shell) -> Outcome {
             if let (Some(file), Ok(Some(line))) = (&file, &line)
                 && !text.starts_with(' ')
             {
-                let _ = saved.add(&without_secrets(&line.entry, text)).and_then(|_| saved.append(file));
+                let _ = kept.add(&without_secrets(&line.entry, text)).and_then(|_| kept.append(file));
             }
             let _catch = Catch::interrupt();
             match line.and_then(|line| perform(shell, line, base)) {

@@ -35,9 +35,9 @@ pub fn cat(shell: &Shell, args: &Cat) -> Outcome {
         let node = shell.client()?.get(&path, false).wait().at(&path)?;
         let mut bytes = if args.gunzip { gunzip(node.bytes()).at(&path)? } else { node.bytes().to_vec() };
         if args.pretty {
-            let value: serde_json::Value = serde_json::from_slice(&bytes)
+            serde_json::from_slice::<serde::de::IgnoredAny>(&bytes)
                 .map_err(|error| Kind::Other.because(format!("{path} is not JSON: {error}")))?;
-            bytes = format!("{value:#}\n").into();
+            bytes = indented(&bytes);
         }
         match (out.format, as_text(&bytes), args.hex) {
             (Format::Json, ..) => {
@@ -57,6 +57,31 @@ pub fn cat(shell: &Shell, args: &Cat) -> Outcome {
         }
     }
     Ok(())
+}
+
+/// Changes only the blanks of valid JSON. A parser would sort keys, drop repeated ones and round numbers.
+fn indented(json: &[u8]) -> Vec<u8> {
+    let (mut out, mut depth, mut is_quoted, mut is_escaped) = (Vec::<u8>::new(), 0, false, false);
+    for &byte in json {
+        if is_quoted {
+            (is_quoted, is_escaped) = (is_escaped || byte != b'"', !is_escaped && byte == b'\\');
+        } else if byte.is_ascii_whitespace() {
+            continue;
+        } else {
+            let (has_opened, closes) = (matches!(out.last(), Some(b'{' | b'[')), matches!(byte, b'}' | b']'));
+            depth = depth + usize::from(has_opened) - usize::from(closes);
+            if has_opened != closes || out.last() == Some(&b',') {
+                // Without a bound, a megabyte of brackets would become a terabyte.
+                out.extend([b"\n", &b"  ".repeat(depth.min(64))[..]].concat());
+            } else if out.last() == Some(&b':') {
+                out.push(b' ');
+            }
+            is_quoted = byte == b'"';
+        }
+        out.push(byte);
+    }
+    out.push(b'\n');
+    out
 }
 
 fn gunzip(packed: &[u8]) -> Outcome<Vec<u8>> {
@@ -98,4 +123,14 @@ pub fn difference(old: &[u8], new: &[u8]) -> String {
     let diff = similar::TextDiff::configure().timeout(Duration::from_secs(1)).diff_lines(old, new);
     let text = diff.unified_diff().missing_newline_hint(old.ends_with('\n') != new.ends_with('\n')).to_string();
     text.trim_end_matches('\n').to_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn indenting_changes_only_blanks() {
+        let indented = super::indented(br#" {"b":1.10, "a":[ ],"b":["{\" ,\\",{}]}"#);
+        let wanted = "{\n  \"b\": 1.10,\n  \"a\": [],\n  \"b\": [\n    \"{\\\" ,\\\\\",\n    {}\n  ]\n}\n";
+        assert_eq!(String::from_utf8(indented).unwrap(), wanted);
+    }
 }

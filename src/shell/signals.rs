@@ -2,6 +2,7 @@
 
 use std::ffi::c_int;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
+use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::sync::{Arc, LazyLock, Once};
 use std::time::Duration;
 
@@ -71,4 +72,21 @@ pub fn take() -> Option<c_int> {
 /// Fails if a signal has come.
 pub fn check() -> Outcome {
     take().map_or(Ok(()), |signal| Err(Failure::Quiet(128 + signal as u8)))
+}
+
+/// Does `work`. If a signal ends the process meanwhile, `left` is printed first: what remains, and what to do with it.
+pub fn telling_what_is_left<T>(left: &str, work: impl FnOnce() -> T) -> T {
+    let _catch = Catch::all();
+    std::thread::scope(|scope| {
+        let (_working, ended) = channel::<()>();
+        scope.spawn(move || {
+            while ended.recv_timeout(4 * GLANCE) == Err(RecvTimeoutError::Timeout) {
+                if let Some(signal) = take() {
+                    super::output::note(&format!("ringkeeper: interrupted; {left}"));
+                    let _ = signal_hook::low_level::emulate_default_handler(signal);
+                }
+            }
+        });
+        work()
+    })
 }

@@ -8,7 +8,7 @@ use clap::{Args, ValueEnum};
 use rustix::termios::{self, LocalModes, OptionalActions, SpecialCodeIndex, Termios};
 
 use super::context::Shell;
-use super::failure::{Kind, Outcome};
+use super::failure::{Failure, Kind, Outcome};
 use super::insight::{Found, HotPath, Insight, Peer};
 use super::output::{Cell, Format, Output, Style, note, screen};
 use super::signals::{self, Catch, GLANCE};
@@ -132,7 +132,10 @@ impl Meter {
             OPERATIONS.map(|names| names.iter().try_fold(0i64, |sum, name| sum.checked_add(number(answer, name)?)))
         };
         let Found { items, gaps } =
-            insight.gather("mntr", |member, answer| vec![(member.to_string(), counts(answer))])?;
+            insight.gather("mntr", |member, answer| vec![(member.to_string(), counts(answer))]).or_else(|failure| {
+                let (admin, answer) = insight.monitor().ok_or(failure)?;
+                Ok::<_, Failure>(Found { items: vec![(admin, counts(&answer))], gaps: Vec::new() })
+            })?;
         let row = |(member, counts): (String, [Option<i64>; 4])| {
             let rates =
                 counts.iter().enumerate().map(|(at, count)| fraction(self.rate(format!("{member} {at}"), *count)));

@@ -32,7 +32,7 @@ pub fn txn(shell: &Shell, mut lines: Vec<String>) -> Outcome {
         if io::stdin().is_terminal() {
             note("One operation on each line: create, set, rm, check. Ctrl-D commits them.");
         }
-        lines = io::stdin().lines().collect::<Result<_, _>>()?;
+        lines = crate::base::saved::lines(io::stdin().lock()).collect::<Result<_, _>>()?;
         signals::check()?;
     }
     let changes: Vec<Change> =

@@ -169,7 +169,12 @@ impl Server {
 
     /// What stands behind the semicolon of this member's `server.N` line.
     fn own_client_port(&self, settings: &Properties) -> Option<String> {
-        let Some(id) = self.data_dir().ok().and_then(|folder| fs::read_to_string(folder.join("myid")).ok()) else {
+        let Some(id) = self
+            .data_dir()
+            .ok()
+            .and_then(|folder| fs::read(folder.join("myid")).ok())
+            .map(|id| crate::base::saved::text(&id))
+        else {
             out("myid could not be determined, will not able to locate clientPort in the server configs.");
             return None;
         };

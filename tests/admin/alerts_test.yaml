@@ -23,10 +23,15 @@ tests:
       - {series: 'up{job="good", instance="good1"}', values: "1x17 0 0 0 1"}
       - {series: 'ringkeeper_info{job="good", instance="good1"}', values: "1x200"}
       - {series: 'up{job="foreign", instance="foreign1"}', values: "0x30"}
+      - {series: 'up{job="good", instance="foreign2"}', values: "0x30"}
+      - {series: 'ringkeeper_info{job="bad", instance="bad2", pod="zk-0"}', values: "1 1 stale"}
+      - {series: 'up{job="bad", instance="bad3", pod="zk-0"}', values: "_ _ 0x30"}
     alert_rule_test:
       - alertname: RingkeeperMemberDown
         eval_time: 20m
         exp_alerts:
+          - exp_labels: {severity: critical, job: bad, instance: bad3, pod: zk-0}
+            exp_annotations: {summary: "bad3 does not answer scrapes.", runbook: ringkeeper help RingkeeperMemberDown}
           - exp_labels: {severity: critical, job: bad, instance: bad1}
             exp_annotations: {summary: "bad1 does not answer scrapes.", runbook: ringkeeper help RingkeeperMemberDown}
 

@@ -13,7 +13,10 @@ groups:
           runbook: ringkeeper help RingkeeperNoLeader
 
       - alert: RingkeeperMemberDown
-        expr: up == 0 and on (job, namespace, instance) last_over_time(ringkeeper_info[1d])
+        # A pod that is replaced keeps its name, and gets another address.
+        expr: >-
+          up == 0 and on (job, namespace, instance) last_over_time(ringkeeper_info[1d])
+          or up == 0 and on (job, namespace, pod) last_over_time(ringkeeper_info{pod!=""}[1d])
         for: 5m
         labels:
           severity: critical

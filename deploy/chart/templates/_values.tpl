@@ -10,6 +10,7 @@ and puts what follows from them into .Values.derived.
   {{- include "ringkeeper.names" . -}}
   {{- include "ringkeeper.membership" . -}}
   {{- include "ringkeeper.stores" . -}}
+  {{- include "ringkeeper.sessionSecret" . -}}
   {{- include "ringkeeper.refuse" .Values -}}
 {{- end -}}
 {{- end -}}
@@ -119,6 +120,18 @@ and puts what follows from them into .Values.derived.
   {{- end -}}
   {{- $_ = set $d.stores $side $store -}}
 {{- end }}{{ end -}}
+{{- end -}}
+
+{{/*
+Members without the secret, or with another, end each other's sessions. So one is made only for a new ensemble, and only where
+the next rendering will find it again: a list is empty text without a cluster.
+*/}}
+{{- define "ringkeeper.sessionSecret" -}}
+{{- $v := .Values }}{{ $d := $v.derived }}{{ $own := print $d.name "-session" -}}
+{{- $isSet := contains "sessionSecret" (toJson (list $v.settings $v.jvmFlags $v.configuration $v.extraEnvVars)) -}}
+{{- $isNew := and (not (or $d.from $v.zooServers $v.configuration $v.existingConfigmap)) (not (lookup "apps/v1" "StatefulSet" $d.namespace $d.name)) -}}
+{{- $isMade := and (not $isSet) (or (lookup "v1" "Secret" $d.namespace $own) (and $isNew (lookup "v1" "Secret" $d.namespace ""))) -}}
+{{- $_ := set $d "sessionSecret" (tpl ($v.existingSessionSecret | default "") . | default (ternary $own "" (not (empty $isMade)))) -}}
 {{- end -}}
 
 {{- define "ringkeeper.refuse" -}}

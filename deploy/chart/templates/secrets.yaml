@@ -4,6 +4,9 @@
 {{- if and $d.reconfig (not $v.scaling.existingSecret) }}
   {{- $_ := set $secrets "-super" (dict "made" (dict "password" (randAlphaNum 32))) }}
 {{- end }}
+{{- if and $d.sessionSecret (not $v.existingSessionSecret) }}
+  {{- $_ := set $secrets "-session" (dict "made" (dict "secret" (randAlphaNum 32))) }}
+{{- end }}
 {{- range $side, $names := dict "client" (list "client" "") "quorum" (list "learner" "quorum-") }}
   {{- $auth := get $v.auth $side }}
   {{- if and $auth.enabled (not $auth.existingSecret) }}

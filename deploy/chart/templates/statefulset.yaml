@@ -66,6 +66,10 @@ spec:
             {{- $volumes = append $volumes (dict "name" (print $side "-tls") "secret" (dict "secretName" $store.secret)) }}
             - {name: {{ $side }}-tls, mountPath: /tls/{{ $side }}, readOnly: true}
             {{- end }}
+            {{- with $d.sessionSecret }}
+            {{- $volumes = append $volumes (dict "name" "session" "secret" (dict "secretName" .)) }}
+            - {name: session, mountPath: /session, readOnly: true}
+            {{- end }}
             {{- if or $v.configuration $v.existingConfigmap }}
             {{- $volumes = append $volumes (dict "name" "config" "configMap" (dict "name" ($v.existingConfigmap | default $d.name))) }}
             - {name: config, mountPath: /conf, readOnly: true}

@@ -1,4 +1,4 @@
-//! Where a container has its data and its zoo.cfg: at the official image's paths, or at Bitnami's.
+//! Where a container has its data and its zoo.cfg: at the official image's paths, at Bitnami's, or at Confluent's.
 
 use std::path::{Path, PathBuf};
 
@@ -6,6 +6,7 @@ use ringkeeper::config::ConfigError;
 use ringkeeper::config::environment::{Environment, Places};
 
 const BITNAMI_DATA: &str = "/bitnami/zookeeper/data";
+const CONFLUENT: &str = "/var/lib/zookeeper";
 
 pub struct Layout {
     pub places: Places,
@@ -15,9 +16,15 @@ pub struct Layout {
 
 impl Layout {
     pub fn find(variables: &mut Environment<'_>) -> Result<Layout, ConfigError> {
-        // The volume decides, and no variable of either image: adding a variable must not move the data.
-        let (data, journal) =
-            if is_on_a_volume(BITNAMI_DATA) { (BITNAMI_DATA, None) } else { ("/data", Some("/datalog")) };
+        // The volume decides, and no variable of any image: adding a variable must not move the data.
+        let mounts = mount_points();
+        let (data, journal) = if mounts.iter().any(|point| Path::new(BITNAMI_DATA).starts_with(point)) {
+            (BITNAMI_DATA, None)
+        } else if mounts.iter().any(|point| point.starts_with(CONFLUENT)) && !Path::new("/data/ringkeeper").exists() {
+            ("/var/lib/zookeeper/data", Some("/var/lib/zookeeper/log"))
+        } else {
+            ("/data", Some("/datalog"))
+        };
         let data = PathBuf::from(variables.take("ZOO_DATA_DIR")?.as_deref().unwrap_or(data));
         let journal = variables.take("ZOO_DATA_LOG_DIR")?.as_deref().or(journal).map_or(data.clone(), PathBuf::from);
         let secrets = PathBuf::from(format!("/dev/shm/ringkeeper-{}", host_name()));
@@ -38,8 +45,9 @@ pub fn host_name() -> String {
     rustix::system::uname().nodename().to_string_lossy().into_owned()
 }
 
-fn is_on_a_volume(path: &str) -> bool {
+/// Without the root.
+fn mount_points() -> Vec<PathBuf> {
     let mounts = std::fs::read("/proc/self/mounts").unwrap_or_default();
-    let holds = |point: &str| point != "/" && Path::new(path).starts_with(point);
-    String::from_utf8_lossy(&mounts).lines().filter_map(|mount| mount.split(' ').nth(1)).any(holds)
+    let text = String::from_utf8_lossy(&mounts);
+    text.lines().filter_map(|mount| mount.split(' ').nth(1)).filter(|point| *point != "/").map(PathBuf::from).collect()
 }

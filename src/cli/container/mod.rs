@@ -12,13 +12,13 @@ mod owners;
 use std::fs::{self, DirBuilder, File};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::ExitCode;
 
 use ringkeeper::base::saved;
 use ringkeeper::config::environment::{Environment, Written};
 use ringkeeper::config::{self, Config, ConfigError, Machine, Place, Request, Setting};
-use ringkeeper::convert::{self, ConvertError, Holdings};
+use ringkeeper::convert::{self, ConvertError, Holdings, ImportOptions};
 use ringkeeper::storage::durable::Draft;
 use ringkeeper::storage::layout::check_roles;
 
@@ -55,7 +55,7 @@ pub fn prepare() -> Result<Request, Refusal> {
     let layout = Layout::find(variables)?;
     let zoo_cfg = layout.zoo_cfg();
     let id = variables.server_id(&layout::host_name())?;
-    let mut written = Written::default();
+    let (mut written, flags) = (Written::default(), variables.kafka_flags());
     if layout.mounted.is_none() {
         check_roles(&layout.places.data, &layout.places.journal).map_err(ConvertError::Refused)?;
         written = Written::of(variables, &layout.places)?;
@@ -75,7 +75,7 @@ pub fn prepare() -> Result<Request, Refusal> {
     if let Some(data) = config::value_in(&read(&zoo_cfg)?.unwrap_or_default(), "dataDir") {
         settle_id(&Path::new(&data).join("myid"), id)?;
     }
-    let mut request = Request::file(zoo_cfg);
+    let mut request = Request { defaults: flags.clone(), ..Request::file(zoo_cfg) };
     let config = Config::load_to_start(&request)?;
     variables.check_protections(&config)?;
     let (key, value) = match written.is_bitnami {
@@ -84,17 +84,21 @@ pub fn prepare() -> Result<Request, Refusal> {
     };
     request.defaults = fitting::defaults(&config.cores);
     request.defaults.push(Setting::new(key, value, Place::BuiltIn));
+    request.defaults.extend(flags);
     let (data, journal) = (&config.journal.data_dir, &config.journal.data_log_dir);
-    if let Some(report) = convert::take_over(data, journal, &mut |line| tracing::info!("{line}"))? {
+    let options = ImportOptions { trust_empty: config.journal.trust_empty, ..ImportOptions::default() };
+    if let Some(report) = convert::take_over_with(data, journal, &options, &mut |line| tracing::info!("{line}"))? {
         report.to_string().lines().for_each(|line| tracing::info!("taking over Apache's data: {line}"));
     }
     owners::begin(&config, &written.owners, !Holdings::of(data, journal)?.ours)?;
     Ok(request)
 }
 
-/// The zoo.cfg of the server in this container.
-pub fn zoo_cfg() -> Result<PathBuf, ConfigError> {
-    Ok(Layout::find(&mut environment())?.zoo_cfg())
+/// What the server in this container has loaded; `None` if there is none.
+pub fn request() -> Result<Option<Request>, ConfigError> {
+    let variables = &mut environment();
+    let zoo_cfg = Some(Layout::find(variables)?.zoo_cfg()).filter(|file| file.try_exists().unwrap_or(true));
+    Ok(zoo_cfg.map(|file| Request { defaults: variables.kafka_flags(), ..Request::file(file) }))
 }
 
 fn environment() -> Environment<'static> {
@@ -136,6 +140,8 @@ fn write(file: &Path, bytes: &[u8], mode: u32) -> Result<(), Refusal> {
 
 fn unusable(file: &Path, error: &io::Error) -> Refusal {
     let (file, user) = (file.display(), rustix::process::geteuid().as_raw());
-    let text = format!("cannot use {file}: {error}; mount a volume there that user {user} may write to [RK1503]");
+    let text = format!(
+        "cannot use {file}: {error}; mount a volume there that user {user} may write to (`ringkeeper help containers`) [RK1503]"
+    );
     Refusal { text, exit_code: 3 }
 }

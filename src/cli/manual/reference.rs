@@ -4,7 +4,7 @@
 use clap::CommandFactory;
 use ringkeeper::admin::{Metric, catalogue};
 use ringkeeper::config::LIVE_KEYS;
-use ringkeeper::config::environment::VARIABLES;
+use ringkeeper::config::environment::{VARIABLES, confluent_variables};
 use ringkeeper::config::keys::{Class, KEYS, Key, Origin};
 use ringkeeper::control::{COMMANDS, ROUTES};
 
@@ -59,6 +59,7 @@ fn variables() -> String {
     for (key, names, _, default) in VARIABLES {
         page += &format!("| `{}` | `{key}` | {default} |\n", names.join("`, `"));
     }
+    page.extend(confluent_variables().map(|(name, key)| format!("| `{name}` | `{key}` |  |\n")));
     page
 }
 

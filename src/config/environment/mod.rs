@@ -1,10 +1,11 @@
-//! The variables of ZooKeeper's official image and of Bitnami's, as a zoo.cfg. Pure: files come through [`Outside`].
+//! The variables of ZooKeeper's official image, of Bitnami's and of Confluent's, as a zoo.cfg. Pure: files come through [`Outside`].
 //!
 //! ```text
 //! table.rs    variables that are one setting each       written.rs  the zoo.cfg
-//! logins.rs   users and passwords as a login file
+//! logins.rs   users and passwords as a login file       confluent.rs  the third image
 //! ```
 
+mod confluent;
 mod logins;
 mod table;
 #[cfg(test)]
@@ -14,10 +15,12 @@ mod written;
 use std::collections::BTreeMap;
 use std::path::Path;
 
+pub use confluent::confluent_variables;
 pub use table::VARIABLES;
 pub use written::{Places, Written};
 
 use super::{Config, ConfigError, ConfigErrorKind, Outside};
+use crate::base::saved;
 
 /// The variables of a container. Each is taken once, so those that are left have had no effect.
 pub struct Environment<'a> {
@@ -26,9 +29,12 @@ pub struct Environment<'a> {
 }
 
 impl<'a> Environment<'a> {
-    /// An empty variable counts as one that is not set.
+    /// An empty variable counts as one that is not set. So does the address that Kubernetes gives for a service `zookeeper-client`.
     pub fn new(variables: impl Iterator<Item = (String, String)>, outside: &'a dyn Outside) -> Environment<'a> {
-        Environment { left: variables.filter(|(_, value)| !value.is_empty()).collect(), outside }
+        let is_set = |(name, value): &(String, String)| {
+            !value.is_empty() && !(name.contains("_PORT") && value.starts_with("tcp://"))
+        };
+        Environment { left: variables.filter(is_set).collect(), outside }
     }
 
     /// The value of `name`, or the content of the file in `name_FILE`. Errors: that file cannot be read.
@@ -39,7 +45,7 @@ impl<'a> Environment<'a> {
             let problem = format!("{name}_FILE names {file}, which cannot be read ({error})");
             ConfigError::new(ConfigErrorKind::Unreadable, None, problem, "mount it, and let this user read it")
         })?;
-        Ok(Some(String::from_utf8_lossy(&bytes).trim_end_matches('\n').to_owned()))
+        saved::value(&bytes).map(Some).map_err(|why| wrong(format!("{name}_FILE names {file}"), &why.to_string()))
     }
 
     /// A misspelt "yes" must not leave TLS or logins off, so it is an error.
@@ -52,6 +58,13 @@ impl<'a> Environment<'a> {
         }
     }
 
+    /// Whether members are among the settings that the variables give by name.
+    fn has_extra_members(&self) -> bool {
+        let is_list = |text: &str| ["server.", "server_", "dynamicConfigFile"].iter().any(|key| text.starts_with(key));
+        let extra = self.left.get("ZOO_CFG_EXTRA").into_iter().flat_map(|text| text.split_whitespace());
+        self.left.keys().filter_map(|name| name.strip_prefix("ZOO_CFG_")).chain(extra).any(is_list)
+    }
+
     fn number(&mut self, name: &str) -> Result<Option<u32>, ConfigError> {
         let parse = |text: String| text.parse().map_err(|_| wrong(format!("{name}={text} is no id"), "write a number"));
         self.take(name)?.map(parse).transpose()
@@ -59,7 +72,11 @@ impl<'a> Environment<'a> {
 
     /// This server's id, if a variable tells it. In a StatefulSet it follows from the number at the end of `host`.
     pub fn server_id(&mut self, host: &str) -> Result<Option<u64>, ConfigError> {
-        let given = self.number("ZOO_MY_ID")?.or(self.number("ZOO_SERVER_ID")?);
+        let given = self.number("ZOO_MY_ID")?.or(self.number("ZOO_SERVER_ID")?).or(self.number("ZOOKEEPER_SERVER_ID")?);
+        let has = |name: &str| self.left.contains_key(name);
+        if given.is_none() && has("ZOOKEEPER_SERVERS") && !has("ZOO_SERVERS") && !has("RINGKEEPER_FIRST_ID") {
+            return Err(wrong("ZOOKEEPER_SERVERS is set, and no id", "set ZOOKEEPER_SERVER_ID"));
+        }
         let (None, Some(first)) = (given, self.number("RINGKEEPER_FIRST_ID")?) else { return Ok(given.map(u64::from)) };
         match host.split('.').next().and_then(|name| name.rsplit_once('-')?.1.parse::<u32>().ok()) {
             Some(ordinal) => Ok(Some(u64::from(first) + u64::from(ordinal))),
@@ -75,8 +92,12 @@ impl<'a> Environment<'a> {
             ("ZOO_TLS_CLIENT_ENABLE", config.client.secure.is_on()),
             ("ZOO_TLS_QUORUM_ENABLE", config.ensemble.is_none() || config.quorum.secure.needs_keys()),
         ];
-        for (name, is_there) in protections {
-            if self.switch(name)? == Some(true) && !is_there {
+        let confluents =
+            [("ZOOKEEPER_SSL_QUORUM", protections[3].1), ("ZOOKEEPER_SECURE_CLIENT_PORT", protections[2].1)];
+        for (name, is_there) in protections.into_iter().chain(confluents) {
+            let is_asked =
+                if name.ends_with("PORT") { self.take(name)?.is_some() } else { self.switch(name)? == Some(true) };
+            if is_asked && !is_there {
                 let problem = format!("{name} asks for a protection that the mounted zoo.cfg lacks");
                 let remedy = "write its settings into that file, which wins over variables, or remove the variable";
                 return Err(ConfigError::new(ConfigErrorKind::Contradiction, None, problem, remedy));
@@ -87,8 +108,10 @@ impl<'a> Environment<'a> {
 
     /// The names that were meant for a ZooKeeper and have not been taken.
     pub fn ignored(&self) -> Vec<&str> {
-        let is_meant =
-            |name: &&str| ["ZOO_", "ZOOKEEPER_CLIENT_", "BITNAMI_", "JMX"].iter().any(|it| name.starts_with(it));
+        const STARTS: [&str; 7] = ["ZOO_", "ZOOKEEPER_", "ZK_", "KAFKA_", "CONFLUENT_", "BITNAMI_", "JMX"];
+        // Kubernetes sets such names for each service.
+        let is_link = |name: &str| ["_SERVICE_HOST", "_SERVICE_PORT", "_TCP_"].iter().any(|it| name.contains(it));
+        let is_meant = |name: &&str| STARTS.iter().any(|it| name.starts_with(it)) && !is_link(name);
         self.left.keys().map(String::as_str).filter(is_meant).collect()
     }
 }

@@ -79,3 +79,34 @@ fn a_pod_counts_from_the_first_id_and_the_rest_is_ignored() {
     assert_eq!(variables.ignored(), ["ZOO_HEAP_SIZE"]);
     assert!(environment("RINGKEEPER_FIRST_ID=1").server_id("laptop").is_err());
 }
+
+#[test]
+fn confluents_variables_make_a_member() {
+    assert_eq!(confluent_variables().find(|(_, key)| keys::in_file(key).is_none()), None);
+    let text = "ZOOKEEPER_SERVERS=a:1:2;b:1:2|ZOOKEEPER_SERVER_ID=2|ZOOKEEPER_SECURE_CLIENT_PORT=9|ZOOKEEPER_TICK_TIME=7|\
+                ZOOKEEPER_SSL_KEYSTORE_PASSWORD=hush|ZOOKEEPER_CLIENT_PORT=tcp://10.0.0.1:2181|ZOOKEEPER_SERVICE_HOST=10.0.0.1|\
+                KAFKA_OPTS=-Xmx1g -Dzookeeper.sessionRequireClientSASLAuth=true|KAFKA_HEAP_OPTS=x|ZOOKEEPER_TICKTIME=1";
+    let variables = &mut environment(text);
+    assert_eq!(variables.server_id("host").unwrap(), Some(2));
+    let flags = variables.kafka_flags();
+    assert_eq!(
+        Vec::from_iter(flags.iter().map(|it| (&*it.key, &*it.value))),
+        [("sessionRequireClientSASLAuth", "true")]
+    );
+    let file = String::from_utf8(written(variables).unwrap().zoo_cfg(b"")).unwrap();
+    for line in
+        ["server.1=a:1:2\nserver.2=b:1:2\n", "secureClientPort=9\n", "tickTime=7\n", "keyStore.passwordPath=/s/"]
+    {
+        assert!(file.contains(line), "{file}");
+    }
+    assert!(!file.contains("clientPort=") && !file.contains("hush"), "{file}");
+    assert_eq!(variables.ignored(), ["KAFKA_HEAP_OPTS", "ZOOKEEPER_TICKTIME"]);
+    assert!(environment("ZOOKEEPER_SERVERS=a:1:2").server_id("host").is_err());
+    assert!(zoo_cfg("ZOOKEEPER_TICK_TIME=7|ZOO_TICK_TIME=8", "").contains("tickTime=8\n"));
+}
+
+#[test]
+fn a_quorum_of_one_gets_its_line() {
+    assert!(zoo_cfg("ZOO_STANDALONE_ENABLED=false", "").contains("server.1=localhost:2888:3888;2181\n"));
+    assert!(!zoo_cfg("ZOO_STANDALONE_ENABLED=false|ZOO_CFG_EXTRA=server.2=a:1:2", "").contains("server.1"));
+}

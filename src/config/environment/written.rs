@@ -34,8 +34,9 @@ impl Written {
         let mut written = Written::default();
         written.set("dataDir", places.data.display());
         written.set("dataLogDir", places.journal.display());
-        for (key, names, form, default) in VARIABLES {
-            written.set(key, default);
+        VARIABLES.iter().for_each(|(key, .., default)| written.set(key, default));
+        written.confluent_settings(variables, places)?;
+        for (key, names, form, _) in VARIABLES {
             for name in *names {
                 let value = match form {
                     Form::Text => variables.take(name)?,
@@ -118,8 +119,15 @@ impl Written {
 
     /// `server.1=a:2888:3888;2181 ...` as the official image has it, or `a:2888:3888[::1],...` as Bitnami's.
     fn members(&mut self, variables: &mut Environment<'_>) -> Result<(), ConfigError> {
-        let port = variables.take("ZOO_PORT_NUMBER")?.unwrap_or_else(|| "2181".to_owned());
-        let servers = variables.take("ZOO_SERVERS")?.unwrap_or_default();
+        let (port, mut servers) =
+            (variables.take("ZOO_PORT_NUMBER")?, variables.take("ZOO_SERVERS")?.unwrap_or_default());
+        let confluents = if servers.is_empty() { self.confluent_members(variables)? } else { None };
+        let port = port.or(confluents).unwrap_or_else(|| "2181".to_owned());
+        let has_quorum = self.settings.get("standaloneEnabled").is_some_and(|is_on| is_on == "false");
+        if has_quorum && servers.is_empty() && !self.settings.contains_key("server.1") && !variables.has_extra_members()
+        {
+            servers = "localhost:2888:3888".to_owned();
+        }
         if servers.contains('=') {
             self.lines("ZOO_SERVERS", &servers)?;
         } else {

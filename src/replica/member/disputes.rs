@@ -53,6 +53,7 @@ impl Member {
     /// A snapshot has come. Notes whether it takes away something that this server has.
     pub fn compare_with_snapshot(&mut self, theirs: &Loaded, turn: &Turn<'_>) {
         let Core { tree, last_proposed: last, .. } = &*turn.core;
+        self.voting.timeline.on_snapshot(self.voting.election.vote().leader, turn.now);
         let is_disputed = self.voting.disputes.with(self.voting.election.vote().leader).is_some();
         // The beginning of an epoch is no transaction: a snapshot may lie before it.
         let is_shorter = theirs.zxid < *last && last.counter() > 0;

@@ -265,7 +265,7 @@ impl Member {
             TxnHeader { session: SessionId::NONE, cxid: Xid(0), zxid: Zxid(active.version), time: turn.now.wall };
         let set = Txn::Reconfig { path: path::CONFIG.into(), data: Some(text.as_bytes().into()), version: -1 };
         if let Err(error) = turn.core.tree.apply(&header, &set, &mut changes) {
-            tracing::warn!(code = "RK3205", ?error, "there is no znode for the list of members");
+            tracing::warn!(code = "RK3205", error = error.code(), "there is no znode for the list of members");
         }
         changes
     }

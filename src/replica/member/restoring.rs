@@ -46,6 +46,7 @@ impl Member {
             Restore::Writing if !turn.core.past.is_same() => None,
             Restore::Writing => {
                 turn.core.restore = Restore::Spreading(last);
+                self.voting.timeline.on_lost(super::timeline::RESTORED, turn.now);
                 Some(next)
             }
             Restore::Spreading(_) | Restore::Over(_) => Some(next),

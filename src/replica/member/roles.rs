@@ -118,7 +118,8 @@ impl Member {
         self.role = Role::Looking;
         core.watch.metrics.count(Counter::LookingCount);
         let durable = core.durable().filter(|_| self.may_vote);
-        tracing::info!(?durable, epoch = current, "looking for a leader");
+        let on_disk = durable.as_ref().map(|it| tracing::field::display(it.through()));
+        tracing::info!(on_disk, epoch = current, "looking for a leader");
         self.look(durable.as_ref(), turn.now.mono);
     }
 

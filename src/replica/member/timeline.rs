@@ -12,10 +12,20 @@ const KEPT: usize = 64;
 #[derive(Default)]
 pub struct Timeline(pub Arc<Vec<ElectionReport>>);
 
+pub const RESTORED: &str = "a backup was restored";
+
 impl Timeline {
     /// The role has ended. If no epoch has begun since the last such end, this is still the same election.
     pub fn on_lost(&mut self, cause: &str, now: Now) {
         self.open(cause, now.wall);
+    }
+
+    /// A snapshot has come. A leader that stays in office, and sends one to a follower that had not lost it, has new data.
+    pub fn on_snapshot(&mut self, leader: ServerId, now: Now) {
+        if self.0.last().and_then(|last| last.elected).is_some_and(|elected| elected.leader == leader) {
+            tracing::info!(%leader, "{RESTORED} at the leader: its data replace this server's");
+            self.on_lost(RESTORED, now);
+        }
     }
 
     /// An epoch has begun for this member, which was without a role for `idle_ms`.

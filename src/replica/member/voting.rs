@@ -178,7 +178,7 @@ impl Member {
                 if following.learner.is_dialling() && following.vigil.is_unanswered() {
                     self.miss_leader(turn.now.mono);
                 }
-                self.leave_role("the elected server looks for a leader itself", turn);
+                self.leave_role("the server that was elected does not lead: it is in an election", turn);
             }
             _ => {}
         }

@@ -7,7 +7,8 @@ use std::sync::atomic::{AtomicU16, Ordering};
 use io_uring::Submitter;
 use io_uring::types::BufRingEntry;
 
-#[repr(C, align(4096))]
+/// The kernel wants them at the start of a page, and pages have up to 64 KiB.
+#[repr(C, align(65536))]
 struct Entries([BufRingEntry; Buffers::COUNT as usize]);
 
 /// A group of buffers. Each belongs either to the kernel, which fills it, or to the process, which reads it. Their

@@ -95,7 +95,7 @@ impl Peers {
         match shown {
             Shown::NotYet => {}
             Shown::Hosts(hosts) if !self.callers.knows_all(&hosts) => {
-                tracing::info!(%from, ?hosts, "a server that is not in this one's list has the members' key: it is let in");
+                tracing::info!(%from, hosts = hosts.join(","), "a server that is not in this one's list has the members' key: it is let in");
                 self.callers.admit(hosts);
                 self.end_hearing(link, now);
             }

@@ -161,7 +161,7 @@ impl MemberPorts {
                     Err(error) if error.kind() == io::ErrorKind::AddrNotAvailable => continue,
                     Err(error) => return Err(error),
                 }
-                tracing::info!("listening for members on {at} ({port:?})");
+                tracing::info!("listening for members on {at} ({port})");
                 self.bound.push((port, *at));
             }
             outcome = Ok(());

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use super::plan::{Entry, Plan, Step, Subtree};
 use crate::base::path;
 use crate::shell::failure::{At, Kind, Outcome};
-use crate::shell::output::Progress;
+use crate::shell::output::{Progress, note};
 use crate::shell::write::read_value;
 use crate::shell::{paths, signals};
 
@@ -50,16 +50,24 @@ fn children(folder: &Path, parent: &str) -> Outcome<Vec<String>> {
 }
 
 pub fn write(root: &Path, plan: &Plan<'_>) -> Outcome {
-    if let Some((path, _)) = plan.iter().find(|(path, _)| NO_ZNODES.contains(&path::name(path))) {
+    if let Some((path, _)) = plan.iter().find(|(path, _)| !fits(root, path)) {
         return Err(Kind::Other.because(format!("a directory cannot hold {path}; copy to json:FILE")));
     }
     let mut progress = Progress::start();
     for (done, (path, step)) in plan.iter().enumerate() {
-        signals::check()?;
-        progress.tell(|| format!("{done} of {} changes are made", plan.len()));
-        take(root, path, step).at(file_of(root, path).display())?;
+        let so_far = || format!("{done} of {} changes are made", plan.len());
+        signals::check().inspect_err(|_| note(&so_far()))?;
+        progress.tell(so_far);
+        take(root, path, step).at(file_of(root, path).display()).map_err(|failure| failure.and(&so_far()))?;
     }
+    progress.finish(plan.len());
     Ok(())
+}
+
+/// Whether the znode can have a file, by the limits of Linux.
+fn fits(root: &Path, path: &str) -> bool {
+    let (name, whole) = (path::name(path), root.as_os_str().len() + path.len() + VALUE.len() + 1);
+    !NO_ZNODES.contains(&name) && name.len() <= 255 && whole < libc::PATH_MAX as usize
 }
 
 fn take(root: &Path, path: &str, step: &Step<'_>) -> io::Result<()> {

@@ -10,10 +10,10 @@ use serde::{Deserialize, Serialize};
 
 use super::files::create_private;
 use super::plan::{Entry, Subtree};
-use crate::base::{Acl, path};
-use crate::shell::acl;
+use crate::base::{Acl, path, saved};
 use crate::shell::failure::{At, Kind, Outcome};
 use crate::shell::text::{as_text, unique_name};
+use crate::shell::{acl, paths};
 use crate::storage::durable::{self, Draft};
 
 #[derive(Serialize, Deserialize)]
@@ -31,6 +31,39 @@ struct Line {
     znodes: Option<usize>,
 }
 
+/// A line of `ringkeeper inspect --znodes --values --json`.
+#[derive(Deserialize)]
+struct Inspected {
+    path: String,
+    children: usize,
+    ephemeral_owner: String,
+    data: Option<String>,
+    data_base64: Option<String>,
+    acl: Option<Vec<String>>,
+}
+
+/// Such lines so far. Their paths are whole, and the first is the subtree's root.
+#[derive(Default)]
+struct Listing {
+    root: Option<String>,
+    promised: usize,
+}
+
+impl Listing {
+    /// `None` for a znode that is not copied.
+    fn take(&mut self, znode: Inspected) -> Result<Option<Line>, &'static str> {
+        self.promised += znode.children + usize::from(self.root.is_none());
+        let root = self.root.get_or_insert_with(|| znode.path.clone());
+        let path = paths::within(&znode.path, root).ok_or("the path is not below that of the first line")?.to_owned();
+        if znode.ephemeral_owner != "0x0" || paths::within(&znode.path, "/zookeeper").is_some() {
+            self.promised = self.promised.saturating_sub(1);
+            return Ok(None);
+        }
+        let acl = znode.acl.ok_or("it has no value and no ACL; give `inspect` the option --values")?;
+        Ok(Some(Line { path, value: znode.data, base64: znode.data_base64, acl, znodes: None }))
+    }
+}
+
 /// Without a file, from standard input.
 pub fn read(file: Option<&Path>) -> Outcome<Subtree> {
     match file {
@@ -40,12 +73,19 @@ pub fn read(file: Option<&Path>) -> Outcome<Subtree> {
 }
 
 fn parse(source: impl BufRead) -> Outcome<Subtree> {
-    let (mut tree, mut promised) = (Subtree::new(), 0);
-    for (at, text) in source.lines().enumerate() {
+    let (mut tree, mut promised, mut listing) = (Subtree::new(), 0, Listing::default());
+    for (at, text) in saved::lines(source).enumerate() {
         let wrong = |why: &dyn std::fmt::Display| Kind::Other.because(format!("line {}: {why}", at + 1));
         let line: Line = match text?.trim() {
             "" => continue,
-            text => serde_json::from_str(text).map_err(|error| wrong(&error))?,
+            text => match serde_json::from_str(text) {
+                Ok(line) => line,
+                Err(error) => {
+                    let znode = serde_json::from_str(text).map_err(|_| wrong(&error))?;
+                    let Some(line) = listing.take(znode).map_err(|why| wrong(&why))? else { continue };
+                    line
+                }
+            },
         };
         if !path::is_valid(&line.path) || path::parent(&line.path).is_some_and(|parent| !tree.contains_key(parent)) {
             return Err(wrong(&"the path is not valid, or no earlier line has its parent"));
@@ -56,6 +96,7 @@ fn parse(source: impl BufRead) -> Outcome<Subtree> {
         tree.insert(line.path, Entry { data: binary.or(line.value.map(Vec::from)), acl, ..Entry::default() });
         promised = line.znodes.unwrap_or(promised);
     }
+    let promised = promised.max(listing.promised);
     if tree.len() < promised {
         return Err(Kind::Other.because(format!("it ends after {} of {promised} znodes", tree.len())));
     }

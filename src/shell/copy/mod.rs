@@ -95,7 +95,7 @@ impl Place {
 
     fn read_existing(&self, reach: Reach) -> Outcome<Subtree> {
         let tree = Some(self.read(reach)?).filter(|tree| !tree.is_empty());
-        tree.ok_or_else(|| Kind::NoNode.because(format!("{}: there is nothing", self.name("/"))))
+        tree.ok_or_else(|| Kind::NoNode.because(format!("{} does not exist, or is empty", self.name("/"))))
     }
 }
 

@@ -16,7 +16,7 @@ mod quotas;
 mod syntax;
 mod znodes;
 
-use std::io::{self, BufRead, IsTerminal};
+use std::io::{self, IsTerminal};
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::rc::Rc;
@@ -101,11 +101,17 @@ pub fn run(installation: Installation, mut words: &[String]) -> ExitCode {
         Ok(()) if !words.is_empty() => cli.execute(words),
         Ok(()) if is_terminal => cli.converse().unwrap_or_else(|error| cli.conclude(Err(error.to_string().into()))),
         Ok(()) => {
-            let mut lines = io::stdin().lock().split(b'\n');
+            let mut lines = crate::base::saved::lines(io::stdin().lock());
             while !cli.is_over
-                && let Some(Ok(line)) = lines.next()
+                && let Some(line) = lines.next()
             {
-                cli.take_line(String::from_utf8_lossy(&line).trim_end_matches('\r'));
+                match line {
+                    Ok(line) => cli.take_line(&line),
+                    Err(error) => {
+                        cli.is_over = error.kind() != io::ErrorKind::InvalidData;
+                        cli.conclude(Err(error.to_string().into()));
+                    }
+                }
             }
         }
     }

@@ -55,7 +55,7 @@ const COLUMNS = [
 function outcome({ leader, former }) {
   if (!leader) return 'An election is going on';
   if (!former) return `Member ${leader} leads`;
-  return former === leader ? `Member ${leader} leads again` : `Member ${leader} took over from member ${former}`;
+  return former === leader ? `Member ${leader} stayed the leader` : `Member ${leader} took over from member ${former}`;
 }
 
 const Timeline = ({ elections }) => elections.length === 0 ? html`<${Empty}>This member has not found a leader since it started.<//>` : html`

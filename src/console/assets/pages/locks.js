@@ -32,7 +32,7 @@ function Recipe({ it }) {
 
 const Cycle = ({ steps }) => html`
   <${Notice} tone="warning">
-    <strong>These sessions wait for each other. It is a deadlock, unless other threads hold the locks than wait.</strong>
+    <strong>These sessions wait for each other. That is a deadlock if, in each session, the same thread holds one lock and waits for the other.</strong>
     ${steps.map((step, at) => html`
       <p><${Session} id=${step.session} /> holds <${Path} path=${steps.at(at - 1).path} /> and waits for <${Path} path=${step.path} /></p>`)}
   <//>`;

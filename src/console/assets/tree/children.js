@@ -53,6 +53,14 @@ export function Children({ path, chosen }) {
     setCursor(place);
     measure();
   };
+  // The cursor begins on the znode that the address names.
+  const chosenAt = data?.rows.findIndex(row => childOf(path, row.name) === chosen) ?? -1;
+  const placedFor = useRef();
+  useLayoutEffect(() => {
+    if (chosenAt < 0 || placedFor.current === chosen || !height) return;
+    placedFor.current = chosen;
+    move(data.offset + chosenAt);
+  }, [chosen, chosenAt, height]);
   const open = place => {
     if (!rowAt(place)) return;
     setCursor(place);

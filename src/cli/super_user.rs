@@ -1,0 +1,73 @@
+//! `super-user`: the password of the digest user `super`, and the setting by which servers know it.
+
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use ringkeeper::base::saved;
+use ringkeeper::client::read_password;
+use ringkeeper::config::assemble::assemble_all;
+use ringkeeper::config::{Machine, Request, value_in};
+use ringkeeper::tree::auth::{DigestAlg, digest_id};
+
+const KEY: &str = "DigestAuthenticationProvider.superDigest";
+
+#[derive(Clone, Debug, Args)]
+pub struct SuperUserArgs {
+    /// The file with the password. If there is none, it is made, with a random one.
+    pub password_file: PathBuf,
+
+    /// Files that get the setting. Without any, it is printed.
+    #[arg(value_name = "ZOO_CFG")]
+    pub zoo_cfgs: Vec<PathBuf>,
+}
+
+/// Errors: a file cannot be used. One that names another super user is refused before any is changed.
+pub fn run(args: &SuperUserArgs) -> Result<(), String> {
+    let file = &args.password_file;
+    let is_new = !file.try_exists().map_err(about(file))?;
+    let password = if is_new { super::new_secret()? } else { read_password(file)? };
+    if password.is_empty() || password.contains('\n') {
+        return Err(format!("{} is no password file: it must have one line", file.display()));
+    }
+    let digest = |hash: DigestAlg| digest_id(hash, format!("super:{password}").as_bytes());
+    let additions: Vec<_> = args.zoo_cfgs.iter().map(|zoo_cfg| addition(zoo_cfg, digest)).collect::<Result<_, _>>()?;
+    if is_new {
+        let made = File::options().write(true).create_new(true).mode(0o600).open(file);
+        made.and_then(|mut made| writeln!(made, "{password}").and_then(|()| made.sync_all())).map_err(about(file))?;
+    }
+    for (zoo_cfg, text) in args.zoo_cfgs.iter().zip(additions) {
+        let opened = File::options().append(true).open(zoo_cfg);
+        opened.and_then(|mut opened| opened.write_all(text.as_bytes())).map_err(about(zoo_cfg))?;
+        println!("{} has the super user, from its server's next start on.", zoo_cfg.display());
+    }
+    if args.zoo_cfgs.is_empty() {
+        println!("{KEY}={}", digest(DigestAlg::default()));
+    }
+    eprintln!("Log in with --user super --password-file {}", file.display());
+    Ok(())
+}
+
+/// What `zoo_cfg` lacks.
+fn addition(zoo_cfg: &Path, digest: impl Fn(DigestAlg) -> String) -> Result<String, String> {
+    let bytes = fs::read(zoo_cfg).map_err(about(zoo_cfg))?;
+    // Its other settings may be wrong yet, or be meant for another host.
+    let auth = assemble_all(&Request::file(zoo_cfg), &Machine).0.auth;
+    let (wanted, name) = (digest(auth.digest_algorithm), zoo_cfg.display());
+    let text = format!("{}{KEY}={wanted}\n", if bytes.ends_with(b"\n") { "" } else { "\n" });
+    match auth.super_digest {
+        Some(known) if known == wanted => Ok(String::new()),
+        Some(_) => Err(format!("{name} has a super user with another password: remove {KEY} first")),
+        None if value_in(&[&bytes, text.as_bytes()].concat(), KEY) == Some(wanted) => Ok(text),
+        None => {
+            let why = saved::encoding(&bytes).unwrap_or("ends in a continued line");
+            Err(format!("{name} {why}, so no line can be added: leave it out, and copy the line that is printed"))
+        }
+    }
+}
+
+fn about(file: &Path) -> impl Fn(io::Error) -> String + '_ {
+    move |error| format!("{}: {error}", file.display())
+}

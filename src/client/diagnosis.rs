@@ -1,0 +1,67 @@
+//! Asks a server why it gives no session. On the wire a refusal is only a closed connection.
+
+use std::io::{Read, Write};
+use std::time::Duration;
+
+use super::dial::{self, CLOSES, NO_CLIENT_PORT};
+use super::roll::{Answer, at_once};
+use super::{Error, Options, ask};
+use crate::base::PeerAddress;
+
+const PATIENCE: Duration = Duration::from_secs(1);
+
+/// What a port speaks.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Protocol {
+    Tls,
+    Http,
+    Unknown,
+}
+
+impl Protocol {
+    /// Sends an empty ClientHello. TLS answers with an alert, and HTTP with a status.
+    pub fn at(options: &Options, server: &PeerAddress) -> Protocol {
+        let mut start = [0; 2];
+        let plain = Options { tls: None, ..options.clone() };
+        let Ok(mut stream) = dial::open(&plain, server, 0, PATIENCE) else { return Protocol::Unknown };
+        let _ = stream.write_all(b"\x16\x03\x01\0\x04\x01\0\0\0").and_then(|()| stream.read_exact(&mut start));
+        match &start {
+            [0x15, 3] => Protocol::Tls,
+            b"HT" => Protocol::Http,
+            _ => Protocol::Unknown,
+        }
+    }
+}
+
+/// The same error, with the cause behind each server that has hung up.
+pub fn explained(error: Error, options: &Options) -> Error {
+    let Error::Unreachable(why) = error else { return error };
+    let symptom = |server: &PeerAddress| {
+        let symptoms = [format!("{server} gives no session: {CLOSES}"), format!("{server} {NO_CLIENT_PORT}")];
+        symptoms.into_iter().find(|symptom| why.contains(symptom))
+    };
+    let found: Vec<_> = at_once(&options.servers, |server| {
+        Some((symptom(server)?, format!("{server} gives no session: {}", cause(options, server)?)))
+    });
+    Error::Unreachable(found.into_iter().flatten().fold(why, |all, (symptom, cause)| all.replace(&symptom, &cause)))
+}
+
+fn cause(options: &Options, server: &PeerAddress) -> Option<String> {
+    let told = ask(&Options { connect_timeout: PATIENCE, ..options.clone() }, server, "srvr");
+    let text = told.clone().unwrap_or_default();
+    let cause = match Answer::of(server, told) {
+        Answer::NotServing => "it has no leader, so there is no quorum or it is still catching up",
+        Answer::Silent(trouble) if super::field(&text, "Trouble").is_some() => return Some(trouble),
+        Answer::Serving { .. } => "it serves others, but turns new sessions away; its log says why",
+        Answer::Silent(_) => match Protocol::at(options, server) {
+            Protocol::Tls if options.tls.is_none() => "this port wants TLS; give --trust-store",
+            Protocol::Tls => "it hangs up after the TLS handshake; give a --key-store that it trusts",
+            Protocol::Http => "this port speaks HTTP; name the client port",
+            Protocol::Unknown if text.is_empty() => {
+                "it closes every connection from here, as at the limit of maxClientCnxns"
+            }
+            Protocol::Unknown => return None,
+        },
+    };
+    Some(cause.to_owned())
+}

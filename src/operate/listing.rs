@@ -1,0 +1,75 @@
+//! What `ringkeeper member` prints of a roll call.
+
+use serde_json::json;
+
+use super::roll::Caller;
+use crate::client::Error;
+use crate::client::roll::{Answer, Roll, at_once};
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Form {
+    Table,
+    Json,
+}
+
+pub fn print(roll: &Roll, caller: &Caller, form: Form) {
+    match form {
+        Form::Table => print_table(roll, caller),
+        Form::Json => print_json(roll, caller),
+    }
+}
+
+fn print_table(roll: &Roll, caller: &Caller) {
+    let width = roll.view.members.values().map(|member| member.to_text().len()).max().unwrap_or(0);
+    for (id, member) in &roll.view.members {
+        let product = caller.foreign_version(*id).map(|version| format!(" (Apache {version})")).unwrap_or_default();
+        println!("{:width$}  {:8}  {}{product}", member.to_text(), roll.mode(*id).unwrap_or("-"), roll.state(*id));
+    }
+    let (all, in_step) = (roll.view.voters().count(), roll.view.voters().filter(|id| roll.acknowledges(*id)).count());
+    println!("version {:x}: {in_step} of {all} voters are in step", roll.view.version);
+}
+
+fn print_json(roll: &Roll, caller: &Caller) {
+    let members = roll.view.members.iter().map(|(id, member)| {
+        json!({
+            "id": id.0,
+            "line": member.to_text(),
+            "role": if member.observer { "observer" } else { "participant" },
+            "address": caller.addresses.get(id).map(ToString::to_string),
+            "mode": roll.mode(*id),
+            "zxid": roll.zxid(*id).map(|zxid| zxid.to_string()),
+            "in_step": roll.is_in_step(*id),
+            "state": roll.state(*id),
+            "apache": caller.foreign_version(*id),
+        })
+    });
+    let (version, leader) = (format!("{:x}", roll.view.version), roll.leader().map(|(_, id)| id.0));
+    println!("{}", json!({ "version": version, "leader": leader, "members": members.collect::<Vec<_>>() }));
+}
+
+/// Without a quorum the list cannot be read: prints a row for each address of the command line. Returns why there is no more.
+pub fn without_session(error: &Error, caller: &Caller, form: Form) -> String {
+    let Error::Unreachable(_) = error else { return error.to_string() };
+    let answers: Vec<_> = at_once(&caller.options().servers, |server| (server.to_string(), caller.answer_at(server)));
+    let count = |wanted: fn(&Answer) -> bool| answers.iter().filter(|(_, answer)| wanted(answer)).count();
+    let looking = count(|answer| *answer == Answer::NotServing);
+    if looking == 0 || count(|answer| matches!(answer, Answer::Serving { .. })) > 0 {
+        return error.to_string();
+    }
+    let rows = answers.iter().map(|(address, answer)| match answer {
+        Answer::Silent(why) => (address, format!("is silent ({why})")),
+        _ => (address, "looks for a leader".to_owned()),
+    });
+    match form {
+        Form::Table => rows.for_each(|(address, state)| println!("{address}  {state}")),
+        Form::Json => {
+            let members = rows.map(|(address, state)| json!({ "address": address, "in_step": false, "state": state }));
+            println!("{}", json!({ "version": null, "leader": null, "members": members.collect::<Vec<_>>() }));
+        }
+    }
+    format!(
+        "there is no leader: {looking} of these {} servers answer, and have no quorum. Start the others; if they are gone for \
+         good, see `ringkeeper help recover`",
+        answers.len()
+    )
+}

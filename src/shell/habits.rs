@@ -1,0 +1,30 @@
+//! Advice for those who type what zkCli.sh would take.
+
+use clap::error::{ContextKind, ContextValue, Error};
+
+/// The word that is not known here, and what does its work.
+const HABITS: [(&str, &str); 12] = [
+    ("deleteall", "`rm -r PATH` deletes a subtree"),
+    ("rmr", "`rm -r PATH` deletes a subtree"),
+    ("getAcl", "`acl PATH` prints an ACL"),
+    ("setAcl", "`acl PATH ENTRY...` changes an ACL"),
+    ("addauth", "give --user and --password-file; at the prompt, `login USER`"),
+    ("getAllChildrenNumber", "`du PATH` counts a subtree"),
+    ("getEphemerals", "`find` lists znodes by their owner"),
+    ("addWatch", "`watch PATH` prints each change"),
+    ("config", "`ringkeeper member list` shows the members"),
+    ("reconfig", "`ringkeeper member` changes the members"),
+    ("-R", "`tree PATH` and `find PATH` list a subtree"),
+    ("-w", "`watch PATH` prints each change"),
+];
+
+/// The same error of the command line, with advice in place of the nearest spelling.
+pub fn advised(mut error: Error) -> Error {
+    let unknown = error.get(ContextKind::InvalidSubcommand).or(error.get(ContextKind::InvalidArg));
+    let unknown = unknown.map(ToString::to_string).unwrap_or_default();
+    if let Some((_, advice)) = HABITS.iter().find(|(word, _)| *word == unknown) {
+        error.remove(ContextKind::SuggestedSubcommand);
+        error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![(*advice).into()]));
+    }
+    error
+}
