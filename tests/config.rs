@@ -120,7 +120,14 @@ fn every_key_does_what_its_class_says() {
         let line = |value: &str| format!("{name}={value}\n");
         match &key.class {
             Class::Refused(..) => {
-                let config = good(&line("true"));
+                let features = [
+                    ("ssl.quorum.", "sslQuorum=true"),
+                    ("ssl.", "secureClientPort=2281"),
+                    ("audit.", "audit.enable=true"),
+                    ("kerberos.", "quorum.auth.enableSasl=true"),
+                ];
+                let feature = features.iter().find(|(start, _)| name.starts_with(start)).map_or("", |it| it.1);
+                let config = good(&(line("true") + feature));
                 assert_eq!(config.refusals.len(), 1, "{name}");
                 let refusal = config.startable().unwrap_err();
                 assert_eq!((refusal.kind, refusal.exit_code()), (ConfigErrorKind::Unsupported, 2));
@@ -223,7 +230,7 @@ fn fatal_problems_say_where_and_what_would_be_right() {
         ("enforce.auth.enabled=on", "is not a truth value"),
         ("standaloneEnabled=false", "no participant is listed"),
         ("dataDir=", "dataDir= names no directory"),
-        ("snapCount=\\u12", "/c/zoo.cfg:3: \\u12 is not a unicode escape"),
+        ("snapCount=\\u12", "/c/zoo.cfg:3: a \\u is not a unicode escape"),
         ("ringkeeper.shards=0", "ringkeeper.shards=0 is not a number of shards; write a number from 1 to 256"),
         ("ringkeeper.shardCpus=3-1", "is not a list of CPUs: the range 3-1 runs backwards"),
         ("ringkeeper.replicationCpu=x", "is not a CPU number"),
@@ -316,7 +323,6 @@ fn keys_without_a_meaning_here_are_not_reported_as_honoured() {
         ("maxWriteQueuePollTime=5", "group commit has no timer"),
         ("maxBatchSize=100", "group commit has no timer"),
         ("snapshot.compression.method=gz", "a format of their own"),
-        ("snapshot.trust.empty=true", "with or without a snapshot"),
         ("enableEagerACLCheck=true", "as with false"),
         ("leader.nodelay=false", "always have TCP_NODELAY"),
         ("follower.nodelay=false", "always have TCP_NODELAY"),
@@ -398,7 +404,8 @@ fn definitions_of_the_scripts_count_in_their_order() {
         assert!(found.len() == 1 && found[0].contains(expected), "{flag}: {found:?}");
     }
     let shell = world().with("/c/java.env", "\nJVMFLAGS=$(cat x)").load().unwrap();
-    assert!(warnings(&shell)[0].starts_with("/c/java.env:2: this shell is not executed"), "{:?}", shell.warnings);
+    let refusal = shell.startable().unwrap_err().to_string();
+    assert!(refusal.starts_with("/c/java.env:2: ") && refusal.contains("a setting may depend on it"), "{refusal}");
 }
 
 const THREE: &str = "initLimit=10\nsyncLimit=5\nserver.1=a:2888:3888\nserver.2=b:2888:3888:observer;10.0.0.2:2182\nserver.3=c:2888:3888\nserver.4=d:2888:3888\n";
@@ -485,9 +492,9 @@ fn security_that_is_missing_is_never_silent() {
         "secureClientPort=2281\nssl.context.supplier.class=com.example.Mine",
         "sslQuorum=true\nssl.quorum.crl=true",
         "portUnification=true\nssl.quorum.ocsp=true",
-        "ssl.quorum.context.supplier.class=com.example.Mine",
+        "sslQuorum=true\nssl.quorum.context.supplier.class=com.example.Mine",
         "authProvider.mine=com.example.Mine",
-        "audit.impl.class=com.example.Mine",
+        "audit.enable=true\naudit.impl.class=com.example.Mine",
     ] {
         let refusal = good(text).startable().expect_err(text);
         assert_eq!(refusal.kind, ConfigErrorKind::Unsupported, "{text}");
@@ -565,21 +572,26 @@ fn members_speak_as_apaches_do_with_the_same_settings() {
 fn tls_settings_that_cannot_work_say_what_would() {
     for (text, problem) in [
         ("secureClientPortAddress=localhost", "secureClientPort is not"),
-        ("ssl.keyStore.type=BCFKS", "convert the store with keytool"),
-        ("ssl.keyStore.type=DOC", "write JKS, PKCS12 or PEM"),
-        ("ssl.enabledProtocols=TLSv1", "TLSv1.2 and TLSv1.3 are"),
-        ("ssl.clientAuth=maybe", "write need, want or none"),
-        ("secureClientPort=1\nssl.ciphersuites=TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384", "no suite for Tls13"),
+        ("secureClientPort=1\nssl.keyStore.type=BCFKS", "convert the store with keytool"),
+        ("secureClientPort=1\nssl.keyStore.type=DOC", "write JKS, PKCS12 or PEM"),
+        ("secureClientPort=1\nssl.enabledProtocols=TLSv1", "TLSv1.2 and TLSv1.3 are"),
+        ("secureClientPort=1\nssl.clientAuth=maybe", "write need, want or none"),
         (
-            "sslQuorum=true\nssl.quorum.ciphersuites=TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384",
+            "secureClientPort=1\nssl.enabledProtocols=TLSv1.3\nssl.ciphersuites=TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384",
+            "no suite for",
+        ),
+        (
+            "sslQuorum=true\nssl.quorum.enabledProtocols=TLSv1.3\nssl.quorum.ciphersuites=TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384",
             "ssl.quorum.ciphersuites has no suite",
         ),
-        ("ssl.quorum.trustStore.type=BCFKS", "convert the store with keytool"),
+        ("sslQuorum=true\nssl.quorum.trustStore.type=BCFKS", "convert the store with keytool"),
         ("enforce.auth.enabled=true\nenforce.auth.schemes=x509", "add secureClientPort"),
     ] {
         let error = error(text);
         assert!(error.contains(problem), "{text}: {error}");
     }
+    assert!(warnings(&good("ssl.keyStore.type=BCFKS")).join("").contains("not used without secureClientPort"));
+    assert!(good("secureClientPort=1\nssl.ciphersuites=TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384").startable().is_ok());
     assert!(warnings(&good("ssl.keyStor.location=/x")).join("").contains("not a known key"));
     let plain = good("ssl.crl=true");
     assert_eq!(

@@ -159,7 +159,7 @@ fn words_are_answered_at_both_ports_and_tell_of_their_own_clients() {
             std::thread::sleep(Duration::from_millis(20));
         }
     }
-    wait_for(&server, "UnknownIssuer");
+    wait_for(&server, "from no authority");
 }
 
 /// This client is not let in.
@@ -349,7 +349,7 @@ fn the_load_generator_speaks_tls() {
     let full = again["handshakes"].as_u64().unwrap() - again["resumed"].as_u64().unwrap();
     assert!(full <= 2, "only the first handshake of each client is a full one: {again}");
     for (stores, reason) in [
-        ("--trust-store alone.pem --key-store client.pem", "UnknownIssuer"),
+        ("--trust-store alone.pem --key-store client.pem", "from no authority"),
         ("--trust-store authority.pem --measure handshakes", "TLS with"),
     ] {
         let refusal = String::from_utf8(bench(stores).stderr).unwrap();

@@ -46,7 +46,10 @@ impl Endpoint {
     /// Connects and writes the `first` bytes. [`Stream::finish_handshake`] must follow. `number` counts the connections
     /// of the run. `patience` holds for connecting and for every later answer.
     pub fn call(&self, number: usize, patience: Duration, first: &[u8]) -> Result<Stream, String> {
-        let socket = connect(self.address, number, patience).map_err(|e| format!("cannot connect to {self}: {e}"))?;
+        let socket = connect(self.address, number, patience).map_err(|e| match e.kind() {
+            std::io::ErrorKind::ConnectionReset => self.refusal(&e.to_string()),
+            _ => format!("cannot connect to {self}: {e}"),
+        })?;
         socket.set_nodelay(true).map_err(|e| e.to_string())?;
         socket.set_read_timeout(Some(patience)).map_err(|e| e.to_string())?;
         let session = self.tls.as_ref().map(|client| Session::connect(client, self.address.ip())).transpose()?;

@@ -10,6 +10,7 @@ use ringkeeper::base::saved;
 use ringkeeper::client::read_password;
 use ringkeeper::config::assemble::assemble_all;
 use ringkeeper::config::{Machine, Request, value_in};
+use ringkeeper::storage::durable::Draft;
 use ringkeeper::tree::auth::{DigestAlg, digest_id};
 
 const KEY: &str = "DigestAuthenticationProvider.superDigest";
@@ -33,12 +34,17 @@ pub fn run(args: &SuperUserArgs) -> Result<(), String> {
         return Err(format!("{} is no password file: it must have one line", file.display()));
     }
     let digest = |hash: DigestAlg| digest_id(hash, format!("super:{password}").as_bytes());
-    let additions: Vec<_> = args.zoo_cfgs.iter().map(|zoo_cfg| addition(zoo_cfg, digest)).collect::<Result<_, _>>()?;
+    args.zoo_cfgs.iter().try_for_each(|zoo_cfg| addition(zoo_cfg, digest).map(drop))?;
     if is_new {
-        let made = File::options().write(true).create_new(true).mode(0o600).open(file);
-        made.and_then(|mut made| writeln!(made, "{password}").and_then(|()| made.sync_all())).map_err(about(file))?;
+        let draft = Draft::open(
+            file,
+            file.with_added_extension("tmp"),
+            File::options().write(true).create_new(true).mode(0o600),
+        );
+        draft.and_then(|draft| draft.finish_with(format!("{password}\n").as_bytes())).map_err(about(file))?;
     }
-    for (zoo_cfg, text) in args.zoo_cfgs.iter().zip(additions) {
+    for zoo_cfg in &args.zoo_cfgs {
+        let text = addition(zoo_cfg, digest)?;
         let opened = File::options().append(true).open(zoo_cfg);
         opened.and_then(|mut opened| opened.write_all(text.as_bytes())).map_err(about(zoo_cfg))?;
         println!("{} has the super user, from its server's next start on.", zoo_cfg.display());

@@ -41,7 +41,7 @@ pub(super) fn address(draft: &mut Draft, setting: &Setting) -> Setting {
 }
 
 pub(super) fn four_letter_words(draft: &mut Draft, setting: &Setting) -> Judged {
-    draft.four_letter_words.clone_from(&setting.value);
+    draft.four_letter_words = setting.value.clone();
     let is_word = |name: &&str| ["", "*"].contains(name) || Word::ALL.iter().any(|word| word.name() == *name);
     for name in setting.value.split(',').map(str::trim).filter(|name| !is_word(name)) {
         let text = format!("{}: there is no word {name}; `ringkeeper help words` lists them", setting.key);
@@ -182,11 +182,13 @@ fn passwords(secret: &str, setting: &Setting) -> Result<Passwords, ConfigError> 
     }
 }
 
+pub(super) fn session_secret_file(draft: &mut Draft, setting: &Setting) -> Judged {
+    draft.login.session_secret_file = Some(setting.clone()).filter(|it| !it.value.is_empty());
+    Ok(())
+}
+
 pub(super) fn settle_session_secret(draft: &mut Draft, outside: &dyn Outside) -> Judged {
-    let set = draft.config.effective.iter().find(|it| it.key == "ringkeeper.sessionSecretFile" && !it.value.is_empty());
-    let Some(file) = set.and_then(|it| Some(Setting::new(&it.key, &it.value, it.place.clone()?))) else {
-        return Ok(());
-    };
+    let Some(file) = draft.login.session_secret_file.clone() else { return Ok(()) };
     let remedy = "name a file that this server may read, with the same secret at all members";
     let bytes =
         outside.read(file.value.as_ref()).map_err(|error| file.wrong(format!("cannot be read ({error})"), remedy))?;

@@ -498,5 +498,5 @@ pub static KEYS: &[Key] = &[
     key("ringkeeper.slowRequestMs", Ours, "500", Honoured(Reading::Native(-1, I32, |d, v| d.config.client.slow_request_ms = u64::try_from(v).ok())), "ms; a write that takes so long is logged and listed with its stages; -1 = off"),
     key("ringkeeper.logLevel", Ours, "info", Honoured(Judged(judged::log_level)), "error, warn, info, debug or trace; --log-level and RUST_LOG win over it"),
     key("ringkeeper.sessionSecret", Ours, "", Honoured(Judged(judged::session_secret)), "makes session passwords that no client can work out; the same at all members, none of which may be Apache's; a standalone server makes its own when unset; none = Apache's passwords"),
-    key("ringkeeper.sessionSecretFile", Ours, "", Honoured(UNREAD), "file with that secret; wins over it"),
+    key("ringkeeper.sessionSecretFile", Ours, "", Honoured(Judged(judged::session_secret_file)), "file with that secret; wins over it"),
 ];

@@ -27,6 +27,7 @@ pub struct LoginKeys {
     pub members: MemberKeys,
     /// All `-D` definitions, for `${}` in the file.
     pub properties: BTreeMap<String, String>,
+    pub session_secret_file: Option<Setting>,
 }
 
 /// `quorum.auth.*`.

@@ -35,7 +35,9 @@ pub(super) fn judge(draft: &Draft) -> Result<(), ConfigError> {
     for (at, (name, place, ip, port)) in all.iter().enumerate() {
         let is_everywhere = |ip: &Option<IpAddr>| ip.is_some_and(|ip| ip.is_unspecified());
         let meets = |other: &Option<IpAddr>| is_everywhere(ip) || is_everywhere(other) || ip.is_some() && ip == other;
-        if let Some((other, ..)) = all[..at].iter().find(|it| it.3 == *port && *port != 0 && meets(&it.2)) {
+        if let Some((other, ..)) =
+            all[..at].iter().find(|it| it.0 != *name && it.3 == *port && *port != 0 && meets(&it.2))
+        {
             let problem = format!("{other} and {name} are both {port}");
             let remedy = match name == "secureClientPort" {
                 true => "give each its own port, or take TLS at clientPort too with client.portUnification=true",

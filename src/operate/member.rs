@@ -128,13 +128,11 @@ fn judge_port(mut line: Member, args: &MemberArgs, view: &View, caller: &mut Cal
     Ok(line)
 }
 
-/// Errors: this caller may not change the members. The request names a version that no list has, so it changes nothing.
+/// Errors: this caller may not change the members. A reconfig is judged by the ACL last, so this asks by a write that cannot succeed.
 fn prove_rights(caller: &mut Caller) -> Result<(), String> {
-    let request = Reconfig { joining: None, leaving: None, members: None, from_version: Some(-2) };
-    match caller.ask(|session| session.reconfig(&request).wait()) {
-        Err(error @ Error::Refused(ErrorCode::NoAuth | ErrorCode::ReconfigDisabled)) => {
-            passing(&error, caller).map(drop)
-        }
+    const NO_SUCH_VERSION: i32 = -2;
+    match caller.ask(|session| session.set(crate::base::path::CONFIG, None, NO_SUCH_VERSION).wait()) {
+        Err(error @ Error::Refused(ErrorCode::NoAuth)) => passing(&error, caller).map(drop),
         _ => Ok(()),
     }
 }
@@ -240,9 +238,15 @@ fn change(wanted: &Change, force: bool, caller: &mut Caller, mut waiting: Waitin
 /// The step is made only if the members are still those of `roll`.
 fn make(step: &Change, wanted: &Change, roll: &Roll, caller: &mut Caller) -> Result<(), Error> {
     let (joining, leaving) = (step.joining.as_ref().map(Member::to_text), step.leaving.map(|id| id.to_string()));
-    let request = Reconfig { joining, leaving, members: None, from_version: Some(roll.view.version) };
+    let mut request = Reconfig { joining, leaving, members: None, from_version: Some(roll.view.version) };
+    // ZooKeeper takes a line without a client port only in a whole list.
+    if let Some(new) = step.joining.as_ref().filter(|new| new.client.is_none()) {
+        let staying = roll.view.members.values().filter(|it| it.id != new.id && Some(it.id) != step.leaving);
+        let lines: Vec<String> = staying.chain([new]).map(Member::to_text).collect();
+        request = Reconfig { joining: None, leaving: None, members: Some(lines.join(",")), ..request };
+    }
     patiently("changing the members", || caller.ask(|session| session.reconfig(&request).wait()))?;
-    request.joining.iter().for_each(|line| eprintln!("listed {line}"));
+    step.joining.iter().for_each(|new| eprintln!("listed {}", new.to_text()));
     match step.leaving {
         Some(id) if step.leaving == wanted.leaving => eprintln!("took server {id} off the list"),
         Some(id) => eprintln!("server {id} has caught up as an observer, and now joins as a voter"),

@@ -382,7 +382,7 @@ fn banner(setup: &Setup, addresses: &[(SocketAddr, Speech)], ways: &Ways) {
         data = %setup.data_dir.display(),
         cores = %places,
         engine = ways.engine,
-        executors = ways.host,
+        host = ways.host,
         "serving clients on {addresses}"
     );
     if let Some(advice) = ways.advice() {

@@ -86,7 +86,8 @@ impl Stop {
     }
 
     /// As [`Stop::halt`], for a reason that explains all others: it is the one reported.
-    pub(super) fn halt_for_cause(&self, why: String) {
+    #[doc(hidden)]
+    pub fn halt_for_cause(&self, why: String) {
         *self.why.lock().unwrap_or_else(PoisonError::into_inner) = Some(why.clone());
         self.halt(why);
     }

@@ -106,7 +106,7 @@ fn a_store_that_cannot_be_read_says_why() {
         (Settings { key_store: StoreFile::default(), ..settings() }, "ssl.keyStore.location is not set"),
         (Settings { key_store: file("missing.pem"), ..settings() }, "missing.pem cannot be read"),
         (Settings { key_store: file("authority.pem"), ..settings() }, "authority.pem has no private key"),
-        (Settings { key_store: file("revoked.crl"), ..settings() }, "its name does not end in .jks, .p12 or .pem"),
+        (Settings { key_store: file("revoked.crl"), ..settings() }, "revoked.crl has no private key"),
         (Settings { trust_store: StoreFile::default(), ..settings() }, "ssl.trustStore.location is not set"),
         (Settings { trust_store: file("server.p12"), ..settings() }, "server.p12 has no trusted certificate"),
         (
@@ -205,16 +205,16 @@ fn clients_are_known_by_their_certificates() {
             (&both, Some("old.pem"), Ok(Some("CN=old,O=Tests"))),
             (&both, Some("alone.pem"), Ok(Some("CN=alone"))),
             (&both, Some("revoked.pem"), Ok(Some("CN=revoked,O=Tests"))),
-            (&both, Some("expired.pem"), Err("Expired")),
-            (&both, Some("stranger.pem"), Err("UnknownIssuer")),
-            (&both, Some("forged.pem"), Err("UnknownIssuer")),
-            (&both, None, Err("no certificates")),
+            (&both, Some("expired.pem"), Err("has expired")),
+            (&both, Some("stranger.pem"), Err("from no authority")),
+            (&both, Some("forged.pem"), Err("from no authority")),
+            (&both, None, Err("shows no certificate")),
             (&want, None, Ok(None)),
             (&want, Some("client.pem"), Ok(Some("CN=client,O=Tests\\, Inc.,C=DE"))),
-            (&want, Some("stranger.pem"), Err("UnknownIssuer")),
+            (&want, Some("stranger.pem"), Err("from no authority")),
             (&none, Some("stranger.pem"), Ok(None)),
             (&listed, Some("client.pem"), Ok(Some("CN=client,O=Tests\\, Inc.,C=DE"))),
-            (&listed, Some("revoked.pem"), Err("Revoked")),
+            (&listed, Some("revoked.pem"), Err("is revoked")),
             (&address, Some("client.pem"), Err("does not name 127.0.0.1 (ssl.clientHostnameVerification)")),
         ] {
             match (greet(settings, name, protocol), expected) {
@@ -230,7 +230,9 @@ fn clients_are_known_by_their_certificates() {
 
 #[test]
 fn only_enabled_protocols_are_spoken() {
-    assert!(greet(&settings(), Some("client.pem"), Protocol::Tls12).is_err());
+    assert!(greet(&settings(), Some("client.pem"), Protocol::Tls12).is_ok());
+    let new = Settings { protocols: vec![Protocol::Tls13], ..settings() };
+    assert!(greet(&new, Some("client.pem"), Protocol::Tls12).is_err());
     let old = Settings { protocols: vec![Protocol::Tls12], suites: vec![Suite::ALL[2]], ..settings() };
     assert!(greet(&old, Some("client.pem"), Protocol::Tls12).is_ok());
     assert!(greet(&old, Some("client.pem"), Protocol::Tls13).is_err());
@@ -315,13 +317,13 @@ fn members_judge_each_other_whoever_dials() {
     );
     let none = Settings { client_auth: ClientAuth::None, ..good.clone() };
     assert_eq!(meet(&plain, &none, "elsewhere"), [server(), Ok(None)]);
-    for (name, reason) in [("stranger.pem", "UnknownIssuer"), ("expired.pem", "Expired")] {
+    for (name, reason) in [("stranger.pem", "from no authority"), ("expired.pem", "has expired")] {
         assert!(meet(&good, &with(name), "localhost")[0].is_err(), "{name}");
         let [_, heard] = meet(&with(name), &good, "localhost");
         assert!(heard.as_ref().unwrap_err().contains(reason), "{heard:?}");
     }
     let listed = Settings { revoked: Some("revoked.crl".into()), ..good.clone() };
-    assert!(meet(&with("revoked.pem"), &listed, "localhost")[1].as_ref().unwrap_err().contains("Revoked"));
+    assert!(meet(&with("revoked.pem"), &listed, "localhost")[1].as_ref().unwrap_err().contains("is revoked"));
     assert_eq!(meet(&good, &listed, "localhost"), [server(), server()]);
 }
 

@@ -40,6 +40,14 @@ def same(*pairs):
         expect(found == wanted, f"{found!r} in place of {wanted!r}")
 
 
+def a_session_secret_is_mounted():
+    expect("Secret-session" not in rendered(), "without a cluster each rendering would make another")
+    objects = rendered("--set", "existingSessionSecret=mine")
+    expect("-Dringkeeper.sessionSecretFile=/session/secret" in member(objects)[1]["JVMFLAGS"], "the server is not told of it")
+    volumes = objects["StatefulSet"]["spec"]["template"]["spec"]["volumes"]
+    expect({"name": "session", "secret": {"secretName": "mine"}} in volumes, str(volumes))
+
+
 def old_names_count():
     objects = rendered("-f", HERE / "values/old-names.yaml")
     container, variables = member(objects)
@@ -83,4 +91,4 @@ def checks():
     folders = filter(None, [HERE / "values", os.environ.get("RINGKEEPER_VALUES")])
     for file in [CHART / "values.yaml", *(file for folder in folders for file in sorted(Path(folder).glob("*.yaml")))]:
         yield f"valid with {file.name}", partial(valid, file)
-    yield from named(old_names_count, new_names_count, scaling_restarts_no_pod, what_cannot_work_is_refused)
+    yield from named(old_names_count, new_names_count, a_session_secret_is_mounted, scaling_restarts_no_pod, what_cannot_work_is_refused)

@@ -26,13 +26,14 @@ given_ensemble() {
     for n in 1 2 3; do members+=("server.$n=127.0.0.1:288$n:388$n;218$n"); done
     for n in 1 2 3; do
         mkdir -p $n && echo $n >$n/myid
-        given_start $n $n 218$n 808$n 700$n initLimit=10 syncLimit=5 reconfigEnabled=true skipACL=yes "${members[@]}"
+        given_start $n $n 218$n 808$n 700$n initLimit=10 syncLimit=5 reconfigEnabled=true skipACL=yes "${members[@]}" \
+            "$(ringkeeper super-user super.password)"
     done
     for n in 1 2 3; do given_wait $n 218$n; done
 }
 
 given_all_killed() { # once the members have the same history
-    until [ "$(for n in 1 2 3; do echo srvr | nc 127.0.0.1 218$n | grep ^Zxid || echo $n; done | sort -u | wc -l)" = 1 ]; do sleep 0.1; done
+    until [ "$(for n in 1 2 3; do curl -s localhost:808$n/readyz | jq -e .zxid || echo $n; done | sort -u | wc -l)" = 1 ]; do sleep 0.1; done
     kill -9 $(cat 1.pid 2.pid 3.pid)
     wait $(cat 1.pid 2.pid 3.pid) || true
 }

@@ -8,9 +8,12 @@ lines that begin with `> `. Each other line must occur in its output, where `...
 
     <!-- given: server -->      a server runs: ports 2181, 8080 and 7000, ./zoo.cfg, ./data, ./zoo.pid
     <!-- given: ensemble -->    members N = 1, 2, 3 run: ports 218N, 808N, 700N, 288N and 388N, ./N.cfg, ./N, ./N.pid
+    <!-- given: secure -->      the ensemble of start.md runs, made by that page's commands
     <!-- run: COMMAND -->       a command that the reader need not see
     <!-- fails -->              the last command of the block must fail
     <!-- tested by: FILE -->    that test runs the block, because it needs more than a shell
+
+A page of the part "Operate" that is given an ensemble runs a second time, on the secure one.
 """
 
 import re
@@ -30,11 +33,25 @@ class Command:
     tester: str = ""
 
 
+def parsed(lines, tester=""):
+    found = []
+    for line in lines:
+        if line.startswith("$ "):
+            found.append(Command(line[2:], tester=tester))
+        elif line[:2] in ("> ", ">") and not found[-1].shown:
+            found[-1].text += "\n" + line[2:]
+        else:
+            found[-1].shown.append(line)
+    return found
+
+
 def commands(topic):
     found, fails, tester = [], False, ""
     parts = r"^ *<!-- (given|run|fails|tested by):? *(.*?) *-->|^( *)```console\n(.*?)^ *```"
     for word, argument, indent, block in re.findall(parts, (MANUAL / f"{topic}.md").read_text(), re.M | re.S):
-        if word == "given":
+        if (word, argument) == ("given", "secure"):
+            found += secure_ensemble()
+        elif word == "given":
             found.append(Command(f"given_{argument}"))
         elif word == "run":
             found.append(Command(argument))
@@ -45,15 +62,15 @@ def commands(topic):
             tester = argument
         else:
             expect(block.lstrip().startswith("$ "), f"{topic}: a block does not begin with a command: {block}")
-            for line in (line.removeprefix(indent) for line in block.splitlines()):
-                if line.startswith("$ "):
-                    found.append(Command(line[2:], tester=tester))
-                elif line[:2] in ("> ", ">") and not found[-1].shown:
-                    found[-1].text += "\n" + line[2:]
-                else:
-                    found[-1].shown.append(line)
+            found += parsed((line.removeprefix(indent) for line in block.splitlines()), tester)
             found[-1].fails, fails, tester = fails, False, ""
     return found
+
+
+def secure_ensemble():
+    steps = commands("start")
+    first, last = (next(at for at, step in enumerate(steps) if words in step.text) for words in ("cert keys", "export RINGKEEPER_TRUST"))
+    return [*steps[first:last + 1], Command("for n in 2 3; do ringkeeper health --wait 60 $n.cfg; done")]
 
 
 def of_test(topic, file):
@@ -100,6 +117,9 @@ def checks(topics=()):
     for topic in topics or sorted(page.stem for page in MANUAL.glob("*.md")):
         if steps := [command for command in commands(topic) if not command.tester]:
             yield f"page {topic}", partial(play, steps)
+            plain = Command("given_ensemble")
+            if f"({topic}.md)" in (MANUAL / "index.md").read_text().split("## Operate")[1].split("##")[0] and plain in steps:
+                yield f"page {topic}, secure", partial(play, [it for step in steps for it in (secure_ensemble() if step == plain else [step])])
 
 
 if __name__ == "__main__":

@@ -51,7 +51,9 @@ class Side:
         self.thread = ThreadPoolExecutor(1)
 
     def launch(self, group):
-        self.server = servers.Server(self.target, GROUPS[group].config, GROUPS[group].jvm, name=group)
+        # Apache's passwords, as members have them that stand beside Apache's.
+        jvm = [*GROUPS[group].jvm, "-Dringkeeper.sessionSecret=none"]
+        self.server = servers.Server(self.target, GROUPS[group].config, jvm, name=group)
 
     def play(self, case, number):
         """The notes of one case; a crash of the case or of the server is a note as well."""

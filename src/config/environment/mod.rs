@@ -31,9 +31,8 @@ pub struct Environment<'a> {
 impl<'a> Environment<'a> {
     /// An empty variable counts as one that is not set. So does the address that Kubernetes gives for a service `zookeeper-client`.
     pub fn new(variables: impl Iterator<Item = (String, String)>, outside: &'a dyn Outside) -> Environment<'a> {
-        let is_set = |(name, value): &(String, String)| {
-            !value.is_empty() && !(name.contains("_PORT") && value.starts_with("tcp://"))
-        };
+        let is_link = |name: &str, value: &str| name.contains("_PORT") && value.starts_with("tcp://");
+        let is_set = |(name, value): &(String, String)| !value.is_empty() && !is_link(name, value);
         Environment { left: variables.filter(is_set).collect(), outside }
     }
 

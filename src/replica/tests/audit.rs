@@ -23,7 +23,7 @@ fn each_server_tells_of_its_own_clients_and_both_of_a_sessions_end() {
     let text = |audited: &Audited| match audited {
         Audited::Deed(deed) => format!("{} {:?} {:?}", deed.session, deed.op, deed.error),
         Audited::Ended { session, ephemerals } => format!("{session} ended {}", ephemerals[0].path()),
-        Audited::Server { operation, .. } => panic!("{operation} is the driver's"),
+        Audited::Command { operation, .. } | Audited::Server { operation, .. } => panic!("{operation} is the driver's"),
     };
     let told = |at: usize| members.audited[at].iter().map(text).collect::<Vec<_>>();
     let (f, l) = (sessions[0], sessions[1]);
