@@ -9,7 +9,8 @@ from pathlib import Path
 from material import DEPLOY, PACKAGE, ROOT, SCRIPTS, TIME, VERSION, archive, link, put, run
 
 # A new volume takes its owner from the image. Group 0 may write, too, so any user will do.
-WRITABLE = dict.fromkeys(["data", "datalog", "conf", "bitnami/zookeeper", "bitnami/zookeeper/data"], 1000)
+WRITABLE = dict.fromkeys(["data", "datalog", "conf", "bitnami/zookeeper", "bitnami/zookeeper/data",
+                          "var/lib/zookeeper", "var/lib/zookeeper/data", "var/lib/zookeeper/log"], 1000)
 
 
 def root(material, out):

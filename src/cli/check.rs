@@ -1,7 +1,7 @@
 //! `check-config`: what a server would make of a configuration on this machine, without starting one.
 
 use std::io::{ErrorKind, IsTerminal, Write};
-use std::net::UdpSocket;
+use std::net::{SocketAddr, UdpSocket};
 use std::path::Path;
 
 use ringkeeper::config::assemble::assemble_all;
@@ -77,12 +77,18 @@ impl Findings {
     fn addresses(&mut self, config: &Config) {
         let clients =
             [("clientPortAddress", config.client.client_addr), ("secureClientPortAddress", config.client.secure.addr)];
-        let http = config.http.admin.iter().chain(&config.http.metrics).filter(|port| port.is_required);
-        let clients = clients.into_iter().filter_map(|(key, address)| Some((key, address?)));
-        for (key, address) in clients.chain(http.map(|port| (port.key, port.address))) {
+        let clients = clients.into_iter().filter_map(|(key, address)| Some((key, address?, true)));
+        let http =
+            config.http.admin.iter().chain(&config.http.metrics).map(|port| (port.key, port.address, port.is_required));
+        // A member keeps trying, because its address may yet come.
+        let own =
+            config.ensemble.iter().filter(|_| !config.quorum.quorum_listen_on_all_ips).flat_map(|it| &it.own.addresses);
+        let own =
+            own.filter_map(|at| Some(("its own line", SocketAddr::new(at.host.parse().ok()?, at.quorum_port), false)));
+        for (key, address, is_required) in clients.chain(http).chain(own) {
             if UdpSocket::bind((address.ip(), 0)).is_err_and(|error| error.kind() == ErrorKind::AddrNotAvailable) {
-                self.errors
-                    .push(format!("cannot listen on {address} ({key}): this machine does not have that address"));
+                let why = format!("cannot listen on {address} ({key}): this machine does not have that address");
+                if is_required { &mut self.errors } else { &mut self.warnings }.push(why);
             }
         }
     }
@@ -90,20 +96,32 @@ impl Findings {
     fn directories(&mut self, config: &Config) {
         self.errors.extend(check_directories(config).err());
         let (journal, audit) = (&config.journal, config.audit.file.as_deref().filter(|_| config.audit.is_on));
+        self.errors.extend(
+            audit
+                .filter(|file| file.is_dir())
+                .map(|file| format!("ringkeeper.auditFile: {} is a directory", file.display())),
+        );
+        if journal.data_dir.join("ringkeeper").is_dir() {
+            self.facts.push("the contents of the data are not read here; `ringkeeper inspect` checks them".to_owned());
+        }
         let log_dir = Some(&*journal.data_log_dir).filter(|dir| **dir != journal.data_dir);
         for (key, dir) in [
             ("dataDir", Some(&*journal.data_dir)),
             ("dataLogDir", log_dir),
             ("ringkeeper.auditFile", audit.and_then(Path::parent)),
         ] {
-            let Some(nearest) = dir.and_then(|dir| dir.ancestors().find(|it| it.exists())) else { continue };
+            let is_there = |it: &&Path| it.symlink_metadata().is_ok();
+            let Some(nearest) = dir.and_then(|dir| dir.ancestors().find(is_there)) else { continue };
+            let (name, is_the_kernels) =
+                (nearest.display(), ["/proc", "/sys"].iter().any(|it| nearest.starts_with(it)));
             match rustix::fs::access(nearest, Access::WRITE_OK) {
-                _ if !nearest.is_dir() => self.errors.push(format!("{key}: {} is not a directory", nearest.display())),
+                _ if !nearest.exists() => self.errors.push(format!("{key}: {name} is a link whose target is missing")),
+                _ if !nearest.is_dir() || is_the_kernels => {
+                    self.errors.push(format!("{key}: {name} is not a directory for files"))
+                }
                 Ok(()) => {}
                 // The server may have other rights, and systemd makes its directory for it.
-                Err(why) => {
-                    self.warnings.push(format!("{key}: this user cannot write to {}: {why}", nearest.display()))
-                }
+                Err(why) => self.warnings.push(format!("{key}: this user cannot write to {name}: {why}")),
             }
         }
     }
@@ -123,6 +141,12 @@ pub fn run(args: &CheckArgs, request: &Request, mask: &[usize]) -> u8 {
         errors.sort_by_key(|error| Place::order(error.place.as_ref()));
         remarks.iter().for_each(|remark| println!("# {remark}"));
         errors.iter().for_each(|error| eprintln!("ringkeeper: {error} [{}]", error.code()));
+        if !config.journal.data_dir.as_os_str().is_empty() {
+            let mut found = Findings::default();
+            found.keys(&config);
+            found.directories(&config);
+            found.errors.iter().for_each(|error| println!("# error: {error}"));
+        }
         return code;
     }
     if let Some(file) = &config.auth.kerberos_config {

@@ -60,12 +60,16 @@ pub fn run(args: &SuperUserArgs) -> Result<(), String> {
 fn addition(zoo_cfg: &Path, digest: impl Fn(DigestAlg) -> String) -> Result<String, String> {
     let bytes = fs::read(zoo_cfg).map_err(about(zoo_cfg))?;
     // Its other settings may be wrong yet, or be meant for another host.
-    let auth = assemble_all(&Request::file(zoo_cfg), &Machine).0.auth;
-    let (wanted, name) = (digest(auth.digest_algorithm), zoo_cfg.display());
+    let config = assemble_all(&Request::file(zoo_cfg), &Machine).0;
+    let (wanted, name) = (digest(config.auth.digest_algorithm), zoo_cfg.display());
     let text = format!("{}{KEY}={wanted}\n", if bytes.ends_with(b"\n") { "" } else { "\n" });
-    match auth.super_digest {
+    match config.auth.super_digest {
         Some(known) if known == wanted => Ok(String::new()),
-        Some(_) => Err(format!("{name} has a super user with another password: remove {KEY} first")),
+        Some(_) => {
+            let place = config.effective.iter().find(|it| it.key == KEY).and_then(|it| it.place.as_ref());
+            let place = place.map_or_else(|| name.to_string(), ToString::to_string);
+            Err(format!("{place} has a super user with another password: remove {KEY} first"))
+        }
         None if value_in(&[&bytes, text.as_bytes()].concat(), KEY) == Some(wanted) => Ok(text),
         None => {
             let why = saved::encoding(&bytes).unwrap_or("ends in a continued line");

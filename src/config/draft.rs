@@ -78,6 +78,16 @@ pub struct Draft {
 }
 
 impl Draft {
+    /// Apache knows one word for this setting, and takes any other for its opposite.
+    fn warn_of_synonym(&mut self, setting: &Setting, word: &str) {
+        let given = setting.value.to_ascii_lowercase();
+        let are_synonyms = |words: &[&str; 4]| words.contains(&word) && words.contains(&&*given);
+        if setting.value != word && [["yes", "true", "on", "1"], ["no", "false", "off", "0"]].iter().any(are_synonyms) {
+            let text = format!("{}={} means the opposite, as with Apache; write {word}", setting.key, setting.value);
+            self.warn(&setting.place, text);
+        }
+    }
+
     pub fn new(config: Config) -> Self {
         Draft {
             config,
@@ -183,8 +193,14 @@ impl Draft {
                 }
                 set(self, truth.unwrap_or(false));
             }
-            Reading::Unless(word, set) => set(self, text != *word),
-            Reading::Exactly(word, set) => set(self, text == *word),
+            Reading::Unless(word, set) => {
+                self.warn_of_synonym(setting, word);
+                set(self, text != *word);
+            }
+            Reading::Exactly(word, set) => {
+                self.warn_of_synonym(setting, word);
+                set(self, text == *word);
+            }
             Reading::Text(set) => set(self, text),
             // A template has left it so. What ZooKeeper's own parser reads has rules of its own.
             Reading::Judged(_)

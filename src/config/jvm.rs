@@ -126,11 +126,10 @@ impl Flags {
                 Mark::Unset(at) if NAMES.contains(&&*doubts[at].what) => {}
                 Mark::Unset(at) => {
                     let level = if is_setting(&known) { NoticeLevel::Warning } else { NoticeLevel::Info };
-                    self.notice(
-                        level,
-                        &doubts[at],
-                        format!("the variable {} is not set, and counts as empty", doubts[at].what),
-                    );
+                    // A `$` in a password makes the rest of it a variable's name.
+                    let is_secret = definition(&known).is_some_and(|(name, _)| keys::Key::is_secret(name));
+                    let name = if is_secret { "in a secret's value" } else { &doubts[at].what };
+                    self.notice(level, &doubts[at], format!("the variable {name} is not set, and counts as empty"));
                 }
                 Mark::Unknown(at) if self.refusals.is_empty() => {
                     self.notice(

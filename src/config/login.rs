@@ -117,7 +117,11 @@ struct LoginFile {
 impl LoginFile {
     fn read(setting: &Setting, keys: &LoginKeys, outside: &dyn Outside) -> Result<LoginFile, ConfigError> {
         // With a second `=` Java reads this file instead of others, of which there are none here.
-        let path = PathBuf::from(setting.value.strip_prefix('=').unwrap_or(&setting.value));
+        let named = setting.value.strip_prefix('=').unwrap_or(&setting.value);
+        let path = PathBuf::from(match named.strip_prefix("file:") {
+            Some(url) => url.trim_start_matches("//localhost").replacen("///", "/", 1).replace("%20", " "),
+            None => named.to_owned(),
+        });
         let bytes = outside.read(&path).map_err(|error| {
             let remedy = "name a login file that this server may read, or remove it";
             setting.wrong(format!("cannot be read ({error})"), remedy)

@@ -14,10 +14,11 @@ use axum::response::{IntoResponse, Response};
 
 use super::{Caller, Control, Failure};
 use crate::base::{Acl, Id, Perms};
-use crate::mail::{Audited, Outcome};
+use crate::mail::{Audited, Outcome, SurveyKind};
 use crate::tls::ClientAuth;
 use crate::tree::acl::{SUPER, permits};
 use crate::tree::auth::{AuthRules, digest_ids, x509_ids};
+use crate::zab::View;
 
 /// An argument of a handler that only such a caller reaches. Others get 401 or 403.
 pub struct Authorised {
@@ -83,8 +84,8 @@ pub(super) async fn check_host(State(control): State<Control>, request: Request,
 impl Control {
     /// HTTP is no way around what the client ports demand of everybody. Errors: a client with `ids` would get nothing.
     pub(crate) async fn admit_as_client(&self, ids: Vec<Id>) -> Result<(), Failure> {
-        let ports = &self.config.client;
-        let needs_certificate = ports.client_addr.is_none() && ports.secure.tls.client_auth == ClientAuth::Need;
+        let needs_certificate =
+            self.config.client.secure.tls.client_auth == ClientAuth::Need && !self.has_plain_port().await?;
         let why = if needs_certificate && !ids.iter().any(|id| id.scheme == "x509" || id.scheme == SUPER) {
             "clients of this server need a certificate: show one, or log in as the super user".to_owned()
         } else if !self.machines.shard(move |shard, _, _| shard.settings().admits(&ids)).await? {
@@ -93,6 +94,18 @@ impl Control {
             return Ok(());
         };
         Err(Failure::new(StatusCode::FORBIDDEN, why))
+    }
+
+    /// A new list of servers may have closed the port of the start.
+    async fn has_plain_port(&self) -> Result<bool, Failure> {
+        let ports = &self.config.client;
+        let is_in_line = self.config.ensemble.as_ref().is_some_and(|it| it.own.client.is_some());
+        let (Some(_), Some(tls), true) = (ports.client_addr, ports.secure.addr, is_in_line) else {
+            return Ok(ports.client_addr.is_some());
+        };
+        let report = self.machines.survey(SurveyKind::Host).await?;
+        let own = report.replica.member.as_ref().and_then(|it| View::parse(&it.view).ok()?.members.remove(&it.me));
+        Ok(own.is_none_or(|line| line.client_socket().is_some_and(|(_, port)| port != tls.port())))
     }
 
     /// The admin port trusts what the members trust. Its certificates are clients' only if their port trusts the same.

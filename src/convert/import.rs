@@ -13,6 +13,9 @@ use crate::storage::layout::{self, is_same_directory};
 use crate::tree::{Change, Tree, TreeRules};
 use std::path::{Path, PathBuf};
 
+/// For a session whose timeout is lost: the longest that ZooKeeper grants by default.
+const UNKNOWN_TIMEOUT_MS: i32 = 40_000;
+
 /// The operator's options for an import.
 #[derive(Clone, Copy, Debug)]
 pub struct ImportOptions {
@@ -108,7 +111,9 @@ fn read(
     let log_dir = files::apache_dir(apache_log_dir.unwrap_or(apache_dir));
     let [logs, copies] = files::without_copies(&log_dir, "log")?;
     let mut notes = Vec::new();
-    let (snapshot_zxid, source, snapshot) = match newest(&snapshots, options, progress, &mut notes) {
+    let found = newest(&snapshots, options, progress, &mut notes);
+    let begins_empty = found.is_none();
+    let (snapshot_zxid, source, snapshot) = match found {
         Some(found) => found,
         None => {
             refuse_empty_tree(apache_dir, &snapshots, &logs, options, &notes)?;
@@ -118,6 +123,8 @@ fn read(
         }
     };
     let mut state = State::new(snapshot_zxid, snapshot, options.ignore_digest);
+    // Only the digests can show that logs between two epochs are missing.
+    state.is_comparable |= begins_empty;
     state.compare_if_exact(snapshot_zxid).map_err(ConvertError::Refused)?;
     let replayed = apache_log::replay(&logs, snapshot_zxid, |entry| {
         progress.step(|| format!("replayed up to zxid {}", entry.header.zxid));
@@ -129,7 +136,15 @@ fn read(
         notes.push(leave_out(copy, replayed.last_zxid)?);
     }
     let mut last_zxid = replayed.last_zxid;
+    if let Some((_, unread)) = snapshots.last().filter(|(zxid, _)| begins_empty && *zxid > last_zxid.0) {
+        let why = format!("{} cannot be read, and the logs end before it, at zxid {last_zxid}", unread.display());
+        return Err(ConvertError::Refused(why));
+    }
     if let Some((zxid, digest)) = state.awaited {
+        // Their sessions began in the lost records. They must be able to expire.
+        for owner in state.tree.sessions_with_ephemerals() {
+            state.sessions.entry(owner).or_insert(UNKNOWN_TIMEOUT_MS);
+        }
         notes.push(format!(
             "the logs end at zxid {last_zxid}, but the snapshot has changes up to {zxid}; they are kept"
         ));

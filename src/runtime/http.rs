@@ -55,8 +55,11 @@ fn bind(port: &HttpPort, purpose: Purpose) -> Result<Option<Door>, ServeError> {
             // A port that is named is opened on all addresses, as Apache's is.
             let is_default = purpose == Purpose::Admin && !port.is_required;
             let stay = if is_default { ", and admin.serverAddress=127.0.0.1 to keep it on this host" } else { "" };
-            let why =
-                format!("{what} cannot listen on {}: {error}; set {} to a free port{stay}", port.address, port.key);
+            let remedy = match error.kind() {
+                std::io::ErrorKind::AddrNotAvailable => "name an address of this machine".to_owned(),
+                _ => format!("set {} to a free port{stay}", port.key),
+            };
+            let why = format!("{what} cannot listen on {}: {error}; {remedy}", port.address);
             if port.is_required {
                 return Err(ServeError::Http(why));
             }

@@ -28,9 +28,16 @@ pub fn passwords(config: &Config, dirs: &DataDirs, sessions: impl Iterator<Item 
     if given.is_chosen() || config.ensemble.is_some() {
         // Clients get their new passwords as they come back. If the file stays, a later start would take their sessions for its own.
         let _ = durable::remove(&path);
-        return kept.map_or(given.clone(), |(secret, _)| given.after(&secret));
+        return kept.map_or(given.clone(), |(secret, older)| given.after(&secret).but_for(older));
     }
-    match kept.or_else(|_| make(&path, sessions.collect())) {
+    let made = kept.or_else(|error| match error.kind() {
+        ErrorKind::NotFound => make(&path, sessions.collect()),
+        // The sessions had passwords from the lost secret. ZooKeeper's must not open them.
+        ErrorKind::InvalidData => make(&path, BTreeSet::new()),
+        // The file may be good, so it stays.
+        _ => random_secret().map(|secret| (secret, BTreeSet::new())),
+    });
+    match made {
         Ok((secret, older)) => Passwords::with_secret(&secret).but_for(older),
         Err(error) => {
             warn(&path, &error, "until the next start clients can work out each other's session passwords");
@@ -48,13 +55,20 @@ fn read(path: &Path) -> io::Result<(String, BTreeSet<SessionId>)> {
     let mut lines = text.lines();
     let secret = lines.next().filter(|line| BASE64_STANDARD.decode(line).is_ok_and(|it| it.len() == SECRET_BYTES));
     let older = lines.filter_map(|line| u64::from_str_radix(line, 16).ok()).map(|id| SessionId(id as i64));
-    Ok((secret.ok_or_else(|| io::Error::other("the file is damaged"))?.to_owned(), older.collect()))
+    Ok((
+        secret.ok_or_else(|| io::Error::new(ErrorKind::InvalidData, "the file is damaged"))?.to_owned(),
+        older.collect(),
+    ))
+}
+
+fn random_secret() -> io::Result<String> {
+    let mut random = [0; SECRET_BYTES];
+    getrandom::fill(&mut random).map_err(|error| io::Error::other(error.to_string()))?;
+    Ok(BASE64_STANDARD.encode(random))
 }
 
 fn make(path: &Path, older: BTreeSet<SessionId>) -> io::Result<(String, BTreeSet<SessionId>)> {
-    let mut random = [0; SECRET_BYTES];
-    getrandom::fill(&mut random).map_err(|error| io::Error::other(error.to_string()))?;
-    let secret = BASE64_STANDARD.encode(random);
+    let secret = random_secret()?;
     let ids: String = older.iter().map(|id| format!("{:x}\n", id.0)).collect();
     durable::replace(path, format!("{secret}\n{ids}").as_bytes()).map(|()| (secret, older))
 }

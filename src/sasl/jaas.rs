@@ -45,6 +45,8 @@ type Property<'a> = &'a dyn Fn(&str) -> Option<String>;
 pub(crate) fn of_java(name: &str, variable: impl Fn(&str) -> Option<String>) -> Option<String> {
     match name {
         "/" | "file.separator" => Some("/".to_owned()),
+        // Ours, for a password that has `${` in it.
+        "ringkeeper.dollar" => Some("$".to_owned()),
         "user.home" => variable("HOME"),
         "user.name" => variable("USER"),
         "user.dir" => Some(".".to_owned()),

@@ -72,7 +72,13 @@ impl Users {
             // ZooKeeper takes these options of any module, such as Kafka's, and does not ask the module itself.
             if module.class != DIGEST && !module.options.keys().any(|key| key.starts_with("user_") || key == "username")
             {
-                return Err(format!("names the Java class {}, which cannot be loaded here", module.class));
+                // Without quotes, the end of a password looks like a class.
+                let class = if module.class.ends_with("Module") || module.class.matches('.').count() > 1 {
+                    &module.class
+                } else {
+                    "(hidden)"
+                };
+                return Err(format!("names the Java class {class}, which cannot be loaded here"));
             }
             let options = module.options.iter();
             let named = options.filter_map(|(key, password)| Some((key.strip_prefix("user_")?, &password[..])));

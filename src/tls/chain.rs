@@ -10,6 +10,7 @@
 //!
 //! Signatures are verified over the originals, so a copy is good only if its original is.
 
+use std::net::IpAddr;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 use rustls::pki_types::{AlgorithmIdentifier, CertificateDer, InvalidSignature, SignatureVerificationAlgorithm};
@@ -77,7 +78,17 @@ impl Authorities {
             originals.push(self.anchors.iter().position(|it| it == path.anchor()).map(|at| &self.originals[at][..]));
             let parsed = originals.into_iter().map(|der| Some(X509Certificate::from_der(der?).ok()?.1));
             let parsed: Vec<_> = parsed.collect::<Option<_>>().ok_or(Error::BadDer)?;
-            let allows = |at: usize| parsed[..at].iter().all(|below| allows(&parsed[at], below) == Some(true));
+            // webpki does not look at it.
+            let may_sign = |it: &X509Certificate<'_>| {
+                it.key_usage().is_ok_and(|usage| usage.is_none_or(|it| it.value.key_cert_sign()))
+            };
+            if !parsed[1..parsed.len() - 1].iter().all(may_sign) {
+                return Err(Error::EndEntityUsedAsCa);
+            }
+            let allows = |at: usize| {
+                parsed[..at].iter().all(|below| allows(&parsed[at], below) == Some(true))
+                    && allows_common_names(&parsed[at], &parsed[0]) == Some(true)
+            };
             (1..parsed.len()).all(allows).then_some(()).ok_or(Error::NameConstraintViolation)
         };
         let own = EndEntityCert::try_from(&copies[0].der)?;
@@ -177,6 +188,49 @@ fn allows(authority: &X509Certificate<'_>, below: &X509Certificate<'_>) -> Optio
             (permitted.is_empty() || permitted.contains(&true)) && !excluded.contains(&true)
         })
     })
+}
+
+/// A certificate that names no host is known by its common names, so the constraints on hosts hold for these.
+fn allows_common_names(authority: &X509Certificate<'_>, own: &X509Certificate<'_>) -> Option<bool> {
+    let Some(constraints) = authority.name_constraints().ok()? else { return Some(true) };
+    let is_host = |name: &GeneralName<'_>| matches!(name, GeneralName::DNSName(_) | GeneralName::IPAddress(_));
+    if own.subject_alternative_name().ok()?.is_some_and(|names| names.value.general_names.iter().any(is_host)) {
+        return Some(true);
+    }
+    let verdicts = |subtrees: &Option<Vec<GeneralSubtree<'_>>>, host: &str| -> Vec<bool> {
+        subtrees.iter().flatten().filter_map(|subtree| is_host_within(host, &subtree.base)).collect()
+    };
+    let subject = java_name(own.subject()).to_lowercase();
+    let could_be_host = |name: &&str| name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-_*:".contains(&byte));
+    Some(subject.split(',').filter_map(|part| part.strip_prefix("cn=")).filter(could_be_host).all(|host| {
+        let permitted = verdicts(&constraints.value.permitted_subtrees, host);
+        (permitted.is_empty() || permitted.contains(&true))
+            && !verdicts(&constraints.value.excluded_subtrees, host).contains(&true)
+    }))
+}
+
+/// `None` if the constraint is for another kind of name.
+fn is_host_within(host: &str, base: &GeneralName<'_>) -> Option<bool> {
+    let address = host.parse::<IpAddr>().ok().map(|ip| match ip {
+        IpAddr::V4(ip) => ip.octets().to_vec(),
+        IpAddr::V6(ip) => ip.octets().to_vec(),
+    });
+    match (address, base) {
+        (None, GeneralName::DNSName(base)) => {
+            let base = base.to_lowercase();
+            let is_whole =
+                |rest: &str| base.is_empty() || base.starts_with('.') || rest.is_empty() || rest.ends_with('.');
+            Some(host.strip_suffix(&base).is_some_and(is_whole))
+        }
+        (Some(address), GeneralName::IPAddress(base)) => {
+            let (network, mask) = base.split_at(base.len() / 2);
+            Some(
+                address.len() == network.len()
+                    && address.iter().zip(network).zip(mask).all(|((a, n), m)| a & m == n & m),
+            )
+        }
+        _ => None,
+    }
 }
 
 /// `None` if they are not of one kind that is checked here.

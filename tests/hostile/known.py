@@ -217,7 +217,7 @@ def identities_against_acl(place, seconds):
         caller.replies(500)
 
 
-@attack(accepted="a session's password follows from its id, so that clients can move between Apache's servers and ours")
+@attack()
 def sessions_of_others(place, seconds):
     """Ids next to one's own, with the password that follows from each: their sessions are closed."""
     with Caller(place.ports[0]) as caller:

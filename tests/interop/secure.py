@@ -40,8 +40,10 @@ ssl.trustStore.password=secret
 # Each is served by both; what differs is the stores, who is asked for a certificate, and the protocols.
 SERVED = {
     "jks": "ssl.keyStore.location={c}/server.jks\nssl.trustStore.location={c}/trust.jks\nssl.enabledProtocols=TLSv1.2,TLSv1.3\n",
-    "pkcs12": "ssl.keyStore.location={c}/server.p12\nssl.trustStore.location={c}/trust.p12\nssl.clientAuth=want\n",
-    "pem": "ssl.keyStore.location={c}/sealed-old.pem\nssl.trustStore.location={c}/authority.pem\nclient.portUnification=true\n",
+    "pkcs12": "ssl.keyStore.location={c}/server.p12\nssl.trustStore.location={c}/trust.p12\nssl.clientAuth=want\n"
+              "ssl.enabledProtocols=TLSv1.3\n",
+    "pem": "ssl.keyStore.location={c}/sealed-old.pem\nssl.trustStore.location={c}/authority.pem\nclient.portUnification=true\n"
+           "ssl.enabledProtocols=TLSv1.3\n",
     "none": "ssl.keyStore.location={c}/server.p12\nssl.trustStore.location={c}/trust.p12\nssl.clientAuth=none\nssl.enabledProtocols=TLSv1.2\n",
 }
 NOT_SPOKEN = {"pkcs12": OLD, "none": NEW}

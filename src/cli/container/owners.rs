@@ -33,7 +33,10 @@ pub fn begin(config: &Config, users: &[String], is_new: bool) -> Result<(), Refu
     let since_ms = reminded.mtime() * 1000;
     let work = move || {
         while let Err(error) = close_root(&options, &acl, since_ms) {
-            tracing::warn!(code = "RK1504", %error, "the root is still open to everybody; trying again");
+            // A server that gives no session lets nobody else in, either.
+            if !matches!(error, Error::Unreachable(_)) {
+                tracing::warn!(code = "RK1504", %error, "the root is still open to everybody; trying again");
+            }
             thread::sleep(Duration::from_secs(1));
         }
         // If the file stays, the next start finds the work done.

@@ -54,6 +54,11 @@ pub fn help(args: &HelpArgs) -> Result<(), String> {
         found.extend(parts.map(|part| for_terminal(&part)));
     }
     if found.is_empty() {
+        found.extend(longer_name(&topic).and_then(|name| {
+            usage(&name).or_else(|| pages.iter().find_map(|(_, page)| row(page, &name)).map(|it| for_terminal(&it)))
+        }));
+    }
+    if found.is_empty() {
         return Err(format!("the manual has no topic {topic:?}; {} [RK1402]", mentions(&topic)));
     }
     show(&found.join("\n"))
@@ -70,6 +75,15 @@ pub fn explain(args: &ExplainArgs) -> Result<(), String> {
         Some(found) => show(&for_terminal(&found)),
         None => Err(format!("this version has no code {code}; `ringkeeper explain` lists its codes [RK1402]")),
     }
+}
+
+/// The command that begins with this word, or else the one setting that ends with it.
+fn longer_name(word: &str) -> Option<String> {
+    let root = Cli::command();
+    let command = root.get_subcommands().map(|it| it.get_name()).find(|name| name.split('-').next() == Some(word));
+    let names = ringkeeper::config::keys::KEYS.iter().map(|key| key.name);
+    let settings: Vec<&str> = names.filter(|name| name.rsplit('.').next() == Some(word)).collect();
+    command.or(settings.first().copied().filter(|_| settings.len() == 1)).map(str::to_owned)
 }
 
 /// What `--help` prints for a command.

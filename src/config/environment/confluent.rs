@@ -74,12 +74,23 @@ impl Environment<'_> {
     #[doc(hidden)]
     pub fn kafka_flags(&mut self) -> Vec<Setting> {
         let mut settings = Vec::new();
-        for variable in ["EXTRA_ARGS", "KAFKA_OPTS"] {
-            for (name, value) in jvm::definitions(&self.left.remove(variable).unwrap_or_default()) {
+        for variable in [
+            "EXTRA_ARGS",
+            "KAFKA_HEAP_OPTS",
+            "KAFKA_JVM_PERFORMANCE_OPTS",
+            "KAFKA_JMX_OPTS",
+            "KAFKA_LOG4J_OPTS",
+            "KAFKA_OPTS",
+        ] {
+            let (text, known) = (self.left.get(variable).cloned().unwrap_or_default(), settings.len());
+            for (name, value) in jvm::definitions(&text) {
                 // A misspelt name is passed on, to be warned of.
                 let key =
                     keys::in_flags(name).map(|(_, key, _)| key).or(name.strip_prefix("zookeeper.").map(str::to_owned));
                 settings.extend(key.map(|key| Setting::new(&key, value, Place::Environment(variable))));
+            }
+            if settings.len() > known {
+                self.left.remove(variable);
             }
         }
         settings

@@ -52,7 +52,7 @@ fn users(variables: &mut Environment<'_>, prefix: &str) -> Result<Vec<(String, S
 }
 
 fn section(name: &str, prefix: &str, options: &[(String, String)]) -> String {
-    let escaped = |text: &str| text.replace('\\', "\\\\").replace('"', "\\\"");
+    let escaped = |text: &str| text.replace('\\', "\\\\").replace('"', "\\\"").replace("${", "${ringkeeper.dollar}{");
     let option = |(key, value): &(String, String)| format!("\"{prefix}{}\"=\"{}\"", escaped(key), escaped(value));
     let options: Vec<String> = options.iter().map(option).collect();
     format!("{name} {{ org.apache.zookeeper.server.auth.DigestLoginModule required {}; }};\n", options.join(" "))

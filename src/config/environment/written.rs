@@ -42,6 +42,7 @@ impl Written {
                     Form::Text => variables.take(name)?,
                     Form::Level => variables.take(name)?.map(|level| match level.to_lowercase().as_str() {
                         "all" => "trace".to_owned(),
+                        "warning" => "warn".to_owned(),
                         "fatal" | "off" => "error".to_owned(),
                         level => level.to_owned(),
                     }),

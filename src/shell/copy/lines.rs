@@ -81,7 +81,9 @@ fn parse(source: impl BufRead) -> Outcome<Subtree> {
             text => match serde_json::from_str(text) {
                 Ok(line) => line,
                 Err(error) => {
-                    let znode = serde_json::from_str(text).map_err(|_| wrong(&error))?;
+                    let why = error.to_string().replace("at line 1 column", "at column");
+                    let znode = serde_json::from_str(text)
+                        .map_err(|_| wrong(&format!("{why}; each line must be one JSON object")))?;
                     let Some(line) = listing.take(znode).map_err(|why| wrong(&why))? else { continue };
                     line
                 }
