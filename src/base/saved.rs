@@ -96,8 +96,8 @@ impl<R: BufRead> Iterator for Lines<R> {
         }
         let line = self.ahead.next()?;
         self.number += 1;
-        // The character itself is text, and a value that was copied out may have it.
-        let is_text = !line.contains('\0') && (!self.is_spoilt || !line.contains(NO_TEXT));
+        // Several zeros are UTF-16 that was appended. The other character is text, and a value that was copied out may have it.
+        let is_text = line.matches('\0').count() < 2 && (!self.is_spoilt || !line.contains(NO_TEXT));
         Some(match is_text || line.trim_start().starts_with('#') {
             true => Ok(line),
             false => Err(io::Error::new(io::ErrorKind::InvalidData, NotText { line: self.number })),
