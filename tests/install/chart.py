@@ -11,6 +11,7 @@ from pathlib import Path
 import kubernetes_validate
 import yaml
 
+from api_server import cluster_with
 from common import HERE, REPOSITORY, VERSION, expect, named, run
 
 CHART = REPOSITORY / "deploy/chart"
@@ -46,6 +47,17 @@ def a_session_secret_is_mounted():
     expect("-Dringkeeper.sessionSecretFile=/session/secret" in member(objects)[1]["JVMFLAGS"], "the server is not told of it")
     volumes = objects["StatefulSet"]["spec"]["template"]["spec"]["volumes"]
     expect({"name": "session", "secret": {"secretName": "mine"}} in volumes, str(volumes))
+
+
+def only_a_new_ensemble_gets_a_session_secret():
+    with cluster_with() as flags:
+        first = rendered(*flags)
+    expect("sessionSecretFile" in member(first)[1]["JVMFLAGS"], "a new ensemble has none")
+    running = [first["StatefulSet"], first["ConfigMap-members"]]
+    with cluster_with(*running, first["Secret-session"]) as flags:
+        same((rendered(*flags)["Secret-session"]["data"], first["Secret-session"]["data"]))
+    with cluster_with(*running) as flags:
+        expect("Secret-session" not in rendered(*flags), "the sessions of a running ensemble would end")
 
 
 def old_names_count():
@@ -91,4 +103,5 @@ def checks():
     folders = filter(None, [HERE / "values", os.environ.get("RINGKEEPER_VALUES")])
     for file in [CHART / "values.yaml", *(file for folder in folders for file in sorted(Path(folder).glob("*.yaml")))]:
         yield f"valid with {file.name}", partial(valid, file)
-    yield from named(old_names_count, new_names_count, a_session_secret_is_mounted, scaling_restarts_no_pod, what_cannot_work_is_refused)
+    yield from named(old_names_count, new_names_count, a_session_secret_is_mounted, only_a_new_ensemble_gets_a_session_secret,
+                     scaling_restarts_no_pod, what_cannot_work_is_refused)

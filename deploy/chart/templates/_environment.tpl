@@ -4,7 +4,7 @@
 {{- /* The probes need the AdminServer, and flags count beside your own zoo.cfg, too. */ -}}
 {{- $session := ternary " -Dringkeeper.sessionSecretFile=/session/secret" "" (ne $d.sessionSecret "") -}}
 {{- $plain := dict
-  "JVMFLAGS" (printf "-Dzookeeper.admin.serverPort=%v%s %s" $ports.adminServer $session ($v.jvmFlags | default "") | trim)
+  "JVMFLAGS" (printf "-Dzookeeper.admin.enableServer=true -Dzookeeper.admin.serverPort=%v%s %s" $ports.adminServer $session ($v.jvmFlags | default "") | trim)
   "RINGKEEPER_FIRST_ID" $v.minServerId
   "ZOO_PORT_NUMBER" (ternary "none" $ports.client $v.service.disableBaseClientPort)
   "ZOO_DATA_LOG_DIR" $v.dataLogDir
