@@ -118,16 +118,21 @@ fn every_key_does_what_its_class_says() {
     for key in KEYS.iter().filter(|key| !matches!(key.name, "dataDir" | "clientPort")) {
         let name = key.name.replace('*', "x");
         let line = |value: &str| format!("{name}={value}\n");
+        let features = [
+            ("ssl.quorum.", "sslQuorum=true"),
+            ("ssl.", "secureClientPort=2281"),
+            ("audit.", "audit.enable=true"),
+            ("kerberos.", "quorum.auth.enableSasl=true\njava.security.auth.login.config=/c/jaas.conf"),
+        ];
+        let feature = features.iter().find(|(start, _)| name.starts_with(start)).map_or("", |it| it.1);
+        let with_feature = |text: &str| {
+            const LOGIN: &str =
+                "QuorumServer { m required user_a=\"b\"; }; QuorumLearner { m required username=a password=b; };";
+            World::default().with("/c/zoo.cfg", &format!("{BASE}{text}{feature}")).with("/c/jaas.conf", LOGIN)
+        };
         match &key.class {
             Class::Refused(..) => {
-                let features = [
-                    ("ssl.quorum.", "sslQuorum=true"),
-                    ("ssl.", "secureClientPort=2281"),
-                    ("audit.", "audit.enable=true"),
-                    ("kerberos.", "quorum.auth.enableSasl=true"),
-                ];
-                let feature = features.iter().find(|(start, _)| name.starts_with(start)).map_or("", |it| it.1);
-                let config = good(&(line("true") + feature));
+                let config = with_feature(&line("true")).load().unwrap();
                 assert_eq!(config.refusals.len(), 1, "{name}");
                 let refusal = config.startable().unwrap_err();
                 assert_eq!((refusal.kind, refusal.exit_code()), (ConfigErrorKind::Unsupported, 2));
@@ -173,8 +178,7 @@ fn every_key_does_what_its_class_says() {
             Class::Ensemble(_) => seen[4] += 1,
         }
         if matches!(key.origin, Origin::Property | Origin::PropertyOrBare) && matches!(key.class, Class::Refused(..)) {
-            let world =
-                World::default().with("/c/zoo.cfg", BASE).variable_is("JVMFLAGS", &format!("-Dzookeeper.{name}=true"));
+            let world = with_feature("").variable_is("JVMFLAGS", &format!("-Dzookeeper.{name}=true"));
             assert_eq!(world.load().unwrap().refusals.len(), 1, "-Dzookeeper.{name}");
         }
     }
