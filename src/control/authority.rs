@@ -1,4 +1,5 @@
-//! Who may change something by HTTP: a caller that has every permission on the root znode (parity AD-12 to AD-14).
+//! Who may do what by HTTP. Data takes what the client ports demand, and a change takes every permission on the root znode
+//! (parity AD-12 to AD-14).
 //!
 //! On most ensembles the root is open to the world, and `snapshot` hands out every znode, whatever its own ACL says.
 //! So an open root, or `skipACL`, is enough only for a caller on this host, unless `ringkeeper.adminOpenToWorld` is set.

@@ -4,7 +4,7 @@
 //!   edge.rs       ports, TLS, and the limits of a connection
 //!   routes.rs     the table of paths
 //!   commands.rs   the table of the AdminServer's commands
-//!   authority.rs  who may change something
+//!   authority.rs  who may read data, and who may change something
 //!   machines.rs   errands: short functions that an executor runs on its machine between two requests
 //! ```
 //!
