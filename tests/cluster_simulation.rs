@@ -59,6 +59,8 @@ fn rare_nights_keep_every_promise() {
         (412_595, "a snapshot comes due on a damaged member"),
         (414_365, "a leader's disk hangs while an observer is promoted"),
         (415_082, "a leader goes deaf before UPTODATE"),
+        (612_835, "a silent stranger has the id of a member that comes back"),
+        (613_895, "power fails again before a start has noted what it found"),
     ];
     for (seed, what) in nights {
         if let Err(violation) = run(seed, None) {

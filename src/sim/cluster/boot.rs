@@ -145,6 +145,9 @@ impl<M: Machine> Cluster<M> {
             }
             Some(_) => {}
         }
+        if zxid > this.durable {
+            this.mishaps.outdate_note();
+        }
         (this.durable, this.logged) = (zxid, zxid);
         if self.plan.is_alone() {
             self.history.forget_after(zxid);
@@ -177,7 +180,11 @@ impl<M: Machine> Cluster<M> {
         self.ears.fault_until(self.now);
         self.summary.crashes += 1;
         let this = &mut self.members[member];
-        this.fate = Fate { stalled_until: this.fate.stalled_until, ..Fate::default() };
+        this.fate = Fate {
+            stalled_until: this.fate.stalled_until,
+            impersonated_at: this.fate.impersonated_at,
+            ..Fate::default()
+        };
         this.server = None;
         this.life += 1;
         this.dark = !loud;

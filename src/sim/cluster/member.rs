@@ -119,6 +119,8 @@ pub struct Fate {
     pub stalled_until: u64,
     /// All that its disk does takes so much longer.
     pub slow_us: u64,
+    /// When a stranger has last greeted a leader with its id.
+    pub impersonated_at: Option<u64>,
 }
 
 pub struct Member<M> {

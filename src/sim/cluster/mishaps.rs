@@ -31,6 +31,13 @@ pub struct Mishaps {
     pub is_foreign: bool,
 }
 
+impl Mishaps {
+    /// A start has found records that had not landed before the crash. Until a turn has noted them, nothing could show their loss.
+    pub fn outdate_note(&mut self) {
+        self.note = None;
+    }
+}
+
 impl<M: Machine> Cluster<M> {
     /// A member has started.
     pub(super) fn give_identity(&mut self, member: usize) {

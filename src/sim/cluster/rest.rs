@@ -60,7 +60,7 @@ impl<M: Machine> Cluster<M> {
         self.unblock(&blocked);
         for member in 0..self.members.len() {
             let fate = &mut self.members[member].fate;
-            *fate = Fate { must_halt: fate.must_halt, ..Fate::default() };
+            *fate = Fate { must_halt: fate.must_halt, impersonated_at: fate.impersonated_at, ..Fate::default() };
             if !self.calm.away.contains(&member) {
                 let soon = self.dice.below(100_000);
                 self.plan_in(soon, Happening::Boot { member });
@@ -208,7 +208,10 @@ impl<M: Machine> Cluster<M> {
         // It is away for a second at most. Who leads is known, so this takes no longer than to find a new leader.
         let within_us = 1_000_000 + self.plan.fail_over_us();
         while !is_away || !self.serves(member) {
-            if self.now > begun + within_us {
+            // The leader cannot tell a silent stranger with its id from a member that waits for its disk (`claims.rs`).
+            let sync_us = u64::from(self.plan.sync_limit) * self.plan.tick_ms as u64 * 1000;
+            let is_taken = self.members[member].fate.impersonated_at.is_some_and(|at| at + sync_us > begun);
+            if self.now > begun + within_us + if is_taken { sync_us } else { 0 } {
                 if self.serves(member) {
                     break; // It lost its links between two epochs, and was back before its clients noticed.
                 }

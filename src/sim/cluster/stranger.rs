@@ -186,6 +186,9 @@ impl<M: Machine> Cluster<M> {
         let epoch = *dice.pick(&[0, 3, 1 << 19, i64::from(i32::MAX) - 1, i64::from(i32::MAX)]);
         let as_voter = usize::try_from(server.0 - 1)
             .is_ok_and(|index| self.plan.votes.get(index).is_some_and(|votes| *votes || self.plan.reconfigs));
+        if let Some(member) = usize::try_from(server.0 - 1).ok().and_then(|index| self.members.get_mut(index)) {
+            member.fate.impersonated_at = Some(self.now);
+        }
         (Packet::with(kind, Zxid::begin_of(epoch), info.encode()).to_bytes().to_vec(), as_voter)
     }
 }
