@@ -1,70 +1,206 @@
 //! ringkeeper: a coordination service that Apache ZooKeeper's clients cannot tell from the original.
 //!
-//! Two pure state machines and a mailbox. A server is one [`replica::Replica`] (the ordering core: a request
-//! becomes a transaction, is logged, is committed) and N [`shard::Shard`]s (each owns client connections,
-//! watches and a read-only replica of the tree). Neither has a socket, file, clock, thread or `async`: they
-//! are told news and answer with effects. Two drivers carry the effects out: `runtime` (an io_uring of its own, or
-//! epoll, on executors that glommio hosts) and `sim` (an invented network, disk, clock and mailbox, from one seed).
-//!
-//! ```text
-//!   client bytes                                                   disk
-//!       |  ^                                                       | ^
-//!   ====v==|============ runtime/ or sim/ =========================v=|====
-//!     every shard core                              replication core
-//!   +------------------+     ToReplica (mail/)      +-------------------+
-//!   |  shard::Shard    | -------------------------> |  replica::Replica |
-//!   |  FIFO, reads,    |                            |  prep, journal,   |
-//!   |  watches, tree   | <------------------------- |  sessions, tree   |
-//!   +------------------+   ToShard: committed batch +-------------------+
-//! ```
-//!
-//! Layers, lowest first; a folder may use only folders of lower layers (`tests/tidy.rs` enforces it):
-//!
-//! | layer | folders | what they know |
-//! |---|---|---|
-//! | 0 words | [`base`] | ids, time, error codes, paths, limits |
-//! | 1 bytes | [`codec`], [`tls`], [`sasl`] | jute, frames, requests, replies, transactions; certificates and records; logging in |
-//! | 2 state | [`tree`], [`watch`], [`session`], [`journal`] | znodes; who waits; who lives; what is durable |
-//! | 3 protocol | [`mail`], [`prep`], [`snapshot`], [`zab`] | what crosses cores; request to txn; state as bytes; agreement |
-//! | 4 machines | [`shard`], [`replica`], [`admin`] | the two machines, and their read-only views |
-//! | 5 files | `storage` | durable files; what a data directory holds |
-//! | 5 drivers | `runtime`, `sim`, [`control`], [`console`] | sockets, files, time; HTTP; pages for a browser |
-//! | 5 tools | [`config`], `bench`, `convert` | zoo.cfg; load on any server; Apache's directories |
-//! | 5 clients | [`client`] | a session with any server |
-//! | 6 shell | [`shell`] | commands on znodes, for people and scripts; `zkCli.sh` and `zkServer.sh` |
-//! | 6 commands | [`operate`] | what a disk holds; a lost quorum; changing the members |
-//!
-//! Comments cite facts by number. "parity W-07": `tests/parity/zookeeper.md`, what ZooKeeper's clients and operators see;
-//! "quorum 8": `zab/quorum.md`, what its servers say to each other; "disk formats 3": `convert/disk.md`, its files; "invariant 33":
-//! `sim/invariants.md`, what must always hold.
-//!
-//! In front of all of them, and not in this library, stands the binary: `main.rs`, with the command line in `cli`.
+//! This crate is the public library, and has no code of its own. What it lists is kept in every later release; the crates behind it
+//! promise nothing. `src/ARCHITECTURE.md` is the map.
 
-pub mod admin;
-pub mod base;
-pub mod bench;
-pub mod client;
-pub mod codec;
-pub mod config;
-pub mod console;
-pub mod control;
-pub mod convert;
-pub mod journal;
-pub mod mail;
-pub mod operate;
-pub mod prep;
-pub mod replica;
-pub mod runtime;
-pub mod sasl;
-pub mod session;
-pub mod shard;
-pub mod shell;
-pub mod sim;
-pub mod snapshot;
-// Public only for the binary.
-#[doc(hidden)]
-pub mod storage;
-pub mod tls;
-pub mod tree;
-pub mod watch;
-pub mod zab;
+/// Four-letter words, metrics and the audit log, as text.
+pub mod admin {
+    pub use ringkeeper_machines::admin::{
+        AuditLine, Exporter, Gathered, Metric, Process, Survey, Whitelist, Word, audit_lines, catalogue, fields,
+        not_whitelisted, recipes, render,
+    };
+}
+
+/// Ids, time, error codes, paths, ACLs and limits.
+pub mod base {
+    pub use ringkeeper_wire::base::{
+        Acl, AclList, AuthIds, ConnId, Dice, ErrorCode, HashSecret, Id, Instant, KeyedHash, LinkId, Now, OPEN_ACL,
+        Origin, PeerAddress, Perms, ServerId, SessionId, ShardId, Stat, Throttle, WallMs, Xid, Zxid, limits, open_acl,
+        path,
+    };
+}
+
+/// The load generator.
+pub mod bench {
+    pub use ringkeeper_tools::bench::{BenchArgs, Beside, Measure, Workload, answers, run, wire};
+}
+
+/// A client for any server of the protocol.
+pub mod client {
+    pub use ringkeeper_client::{
+        ANY_VERSION, Change, Client, ConnectArgs, Done, Error, Event, Lifetime, Login, NewNode, Node, Options, Pending,
+        Reconfig, Refusal, State, Status, Stores, Stream, Watch, WatchType, ask, field, http, open_store,
+        parse_address, pipelined, read_password, roll,
+    };
+}
+
+/// Requests, replies, transactions and the members' packets, as bytes.
+pub mod codec {
+    pub use ringkeeper_wire::codec::{
+        Chunks, Malformed, Reader, Writer, frame, jute, opcode, partial, peer, peer_stream, proof, reply, request,
+        succession, txn, vote,
+    };
+}
+
+/// zoo.cfg, system properties and flags.
+pub mod config {
+    pub use ringkeeper_config::{
+        AuditConfig, AuthConfig, ClientConfig, Config, ConfigError, ConfigErrorKind, ConfigNotice,
+        ConnectionThrottleConfig, ConsoleConfig, ConsoleMode, Core, CoresConfig, CpuSet, EffectiveSetting, EngineWish,
+        EnsembleConfig, HttpConfig, HttpPort, JournalConfig, LIVE_KEYS, LoginSection, Machine, NoticeLevel, Nowhere,
+        Outside, Place, Placement, QuorumConfig, Reloaded, Request, RequestThrottleConfig, Role, SecureConfig, Setting,
+        ZnodeConfig, assemble, cpuset, ensemble, environment, error, keys, model, placement, quorum, replace_settings,
+        rewrite, value_in,
+    };
+}
+
+/// The pages for a browser.
+pub mod console {
+    pub use ringkeeper_console::{Effective, router};
+}
+
+/// The AdminServer, probes and metrics over HTTP.
+pub mod control {
+    pub use ringkeeper_console::control::{
+        Authorised, COMMANDS, Caller, Command, Control, Courier, Door, Errand, Failure, Keys, Machines, Purpose,
+        ROUTES, Route, SlowRequest, Unanswered, aside, oldest_of_the_greediest, readiness, slow_requests, start,
+    };
+}
+
+/// Apache's data directories.
+pub mod convert {
+    pub use ringkeeper_convert::{
+        ConvertError, Holdings, ImportOptions, Report, export, import, read_backup, take_over, take_over_with,
+        write_backup,
+    };
+}
+
+/// The transaction log.
+pub mod journal {
+    pub use ringkeeper_state::journal::{
+        Batch, BatchId, Damage, DiskEffect, DiskNews, Durable, Journal, JournalPosition, JournalStats, NOTE,
+        ReadSegment, Recovery, SegmentId, SegmentSpan, Walk, Walked, glance, identity_in, record_zxid,
+    };
+}
+
+/// What the state machines send to each other.
+pub mod mail {
+    pub use ringkeeper_state::mail::{
+        Answer, AnswerKind, Audited, Body, Changes, ConnReport, Connect, Deed, Elected, ElectionReport, Entry,
+        HostFacts, Late, LeadingReport, LearnerState, Lease, MemberReport, ObserverLink, Outcome, Past, QuotaReport,
+        ReplicaReport, Report, STAGES, Service, ShardReport, Sizes, Slow, Spread, Submit, SurveyKind, ToReplica,
+        ToShard, TreeReport, metrics, written,
+    };
+}
+
+/// The commands for disks and members.
+pub mod operate {
+    pub use ringkeeper_tools::operate::{
+        DetachArgs, HandoverArgs, InspectArgs, MemberArgs, OkToStopArgs, PurgeArgs, RecoverArgs, SlowArgs, detach,
+        handover, inspect, member, ok_to_stop, purge, recover, slow,
+    };
+}
+
+/// From a request to its transaction.
+pub mod prep {
+    pub use ringkeeper_state::prep::{Judge, Rules};
+}
+
+/// The state machine that orders writes.
+pub mod replica {
+    pub use ringkeeper_machines::replica::{
+        BootError, BootMedia, Booted, CatchUp, Effects, EmptyDisk, EnsembleSettings, EpochError, EpochFile, Epochs,
+        Guard, GuardSettings, Halt, Heard, Inventory, JudgedEpochs, Lists, NewEnsemble, NoMedia, NoRecovery,
+        PeerEffect, PeerNews, PeerPort, REPAIR, ReaperSettings, Rebuilt, ReconfigSettings, Reload, Replica, Settings,
+        SnapshotSettings, SnapshotTicket, StartTimes, State, Stretch, StretchEffect, StretchNews, StretchOrder,
+        Survivor, Timeouts, boot, judge_epochs, plan_recovery, rebuild, reload, tree_rules,
+    };
+}
+
+/// The server on a real machine.
+pub mod runtime {
+    pub use ringkeeper_server::{
+        Admission, Board, Booted, Buffers, DataDirs, Host, Inbox, Keyring, Lock, LockError, Log, NoLimits, Outbox,
+        PeerListen, PeerSetup, Place, Refusal, ReplicaMachine, ServeError, Setup, ShardMachine, Source, Speech,
+        VERSION, Wake, Ways, ask_for_short_slices, check_directories, create_durably, ensemble_settings, mailbox,
+        make_room, peer_setup, read_epochs, serve, spawn_without_signals, standalone, sync_directory, write_epoch,
+    };
+    pub use ringkeeper_sys::clock::now;
+    pub use ringkeeper_sys::gssapi::{Acceptor as KerberosAcceptor, KerberosCall, use_kerberos_config};
+    pub use ringkeeper_sys::process::{bind_to_parent, detach, local_time};
+    pub use ringkeeper_sys::random::nonces;
+}
+
+/// Logins.
+pub mod sasl {
+    pub use ringkeeper_auth::sasl::{
+        Account, Keytab, Mechanism, Nonces, Principals, Progress, Reply, Response, Service, Ticket, TicketNews,
+        TicketOrder, User, Users, answer, is_name, jaas,
+    };
+}
+
+/// Sessions and their expiry.
+pub mod session {
+    pub use ringkeeper_state::session::{
+        Ended, HearingClock, HighestIds, LocalSessions, Owner, Passwords, SessionIds, SessionTable, Upgrading,
+        password, password_is,
+    };
+}
+
+/// The state machine that serves clients.
+pub mod shard {
+    pub use ringkeeper_machines::shard::{
+        Admission, Allowance, ChangeSight, ClientSight, Close, ConnectionThrottle, Effects, Judge, Login, Refusal,
+        Samples, SecureNews, Settings, Shard, TokenBucket, WatchSight, java_address,
+    };
+}
+
+/// Commands on znodes.
+pub mod shell {
+    pub use ringkeeper_tools::shell::{ShellArgs, advised, run, run_as_script, telling_what_is_left};
+}
+
+/// The deterministic simulator.
+#[cfg(feature = "sim")]
+pub mod sim {
+    pub use ringkeeper_sim::{Options, Sabotage, Summary, Violation, cluster, run, run_alone};
+}
+
+/// A server's state as bytes.
+pub mod snapshot {
+    pub use ringkeeper_state::snapshot::{
+        Frozen, Loaded, SnapshotError, SnapshotHead, SnapshotWriter, StreamChunks, StreamReader, check, file_name,
+        load, read_head, stream, zxid_of_file_name,
+    };
+}
+
+/// Certificates and TLS records.
+pub mod tls {
+    pub use ringkeeper_auth::tls::{
+        Authority, Client, ClientAuth, Context, Facts, HANDSHAKE, Holder, Kind, Others, Protocol, Secret, Served,
+        Session, Settings, Store, StoreFile, Suite, Took, is_name, open,
+    };
+}
+
+/// The znodes.
+pub mod tree {
+    pub use ringkeeper_state::tree::{
+        AclId, CONTAINER_OWNER, Change, EphemeralWalk, Guards, Limits, Listing, Meta, Node, OwnerRules, PATH_BYTES_MAX,
+        PREFETCHED, Picture, QuotaView, Sight, SnapshotNode, TTL_MAX_MS, Tree, TreeLoader, TreeRules, Usage, Znode,
+        ZnodeKind, acl, auth, digest_of, is_dead_limit_path, looks_like_ttl, ttl_owner,
+    };
+}
+
+/// Who waits for which change.
+pub mod watch {
+    pub use ringkeeper_state::watch::{Mode, WatchTable, Watcher, WatcherKind};
+}
+
+/// Election, synchronization and broadcast.
+pub mod zab {
+    pub use ringkeeper_zab::{
+        EPOCH_JUMP_MAX, Elected, Election, ElectionEffect, ElectionSettings, History, Leader, LeaderEffect, Learner,
+        LearnerEffect, LearnerLimits, LearnerReport, Learners, LinkIds, MasterEffect, Member, MemberAddress, Mesh,
+        MeshEffect, MeshSettings, ObserverMaster, Plan, Summary, SyncKind, Timing, View, Views, Vote, superfluous,
+    };
+}

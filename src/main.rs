@@ -7,11 +7,11 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Parser;
-use ringkeeper::bench::BenchArgs;
-use ringkeeper::config::{Config, ConfigError, Request, placement};
-use ringkeeper::runtime::Log;
-use ringkeeper::shell::{advised, telling_what_is_left};
-use ringkeeper::{convert, operate, runtime};
+use ringkeeper_config::{Config, ConfigError, Request, placement};
+use ringkeeper_server::Log;
+use ringkeeper_tools::bench::BenchArgs;
+use ringkeeper_tools::operate;
+use ringkeeper_tools::shell::{advised, telling_what_is_left};
 
 mod cli;
 
@@ -20,7 +20,7 @@ use cli::{Cli, Command, check, log};
 
 fn main() -> ExitCode {
     abort_at_panics();
-    if let Some(code) = ringkeeper::shell::run_as_script() {
+    if let Some(code) = ringkeeper_tools::shell::run_as_script() {
         return code;
     }
     let Cli { command, log } = Cli::try_parse().unwrap_or_else(|error| {
@@ -37,7 +37,7 @@ fn main() -> ExitCode {
         Command::CheckConfig(args) => check_config(&args),
         Command::Help(args) => done(cli::manual::help(&args)),
         Command::Explain(args) => done(cli::manual::explain(&args)),
-        Command::Shell(args) => ringkeeper::shell::run(*args),
+        Command::Shell(args) => ringkeeper_tools::shell::run(*args),
         Command::Completions { shell } => cli::completions(shell),
         Command::Cert(args) => match cli::cert::make(&args) {
             Ok(lines) => {
@@ -56,12 +56,12 @@ fn main() -> ExitCode {
         Command::Detach(args) => done(operate::detach(&args)),
         Command::Import(args) => convert(&args.data_dir, |say| {
             let (trust_empty, ignore_digest) = (args.trust_empty, args.ignore_digest);
-            convert::import(
+            ringkeeper_convert::import(
                 &args.apache_dir,
                 args.apache_log_dir.as_deref(),
                 &args.data_dir,
                 args.data_log_dir.as_deref(),
-                &convert::ImportOptions { trust_empty, ignore_digest, ..Default::default() },
+                &ringkeeper_convert::ImportOptions { trust_empty, ignore_digest, ..Default::default() },
                 say,
             )
         }),
@@ -70,9 +70,14 @@ fn main() -> ExitCode {
         Command::Export(args) => {
             let log_dir = args.data_log_dir.as_ref().unwrap_or(&args.data_dir);
             convert(&args.apache_dir, |say| {
-                ringkeeper::storage::layout::check_roles(&args.data_dir, log_dir)
-                    .map_err(convert::ConvertError::Refused)?;
-                convert::export(&args.data_dir, &runtime::DataDirs::new(&args.data_dir, log_dir), &args.apache_dir, say)
+                ringkeeper_sys::layout::check_roles(&args.data_dir, log_dir)
+                    .map_err(ringkeeper_convert::ConvertError::Refused)?;
+                ringkeeper_convert::export(
+                    &args.data_dir,
+                    &ringkeeper_server::DataDirs::new(&args.data_dir, log_dir),
+                    &args.apache_dir,
+                    say,
+                )
             })
         }
     }
@@ -104,7 +109,7 @@ fn serve(request: Request) -> ExitCode {
     };
     log::follow(&config);
     if let Some(file) = &config.auth.kerberos_config {
-        runtime::use_kerberos_config(file);
+        ringkeeper_sys::gssapi::use_kerberos_config(file);
     }
     if let Err(error) = Log::detach() {
         return fail(&format!("no thread for the log: {error} [RK1303]"));
@@ -128,7 +133,8 @@ fn serve(request: Request) -> ExitCode {
         Err(error) => return refuse(&error),
     };
     check::placed_lines(&placed).into_iter().for_each(|line| tracing::info!("{line}"));
-    match runtime::standalone(&config, &placed, runtime::Source { request, on_taken: log::follow }) {
+    match ringkeeper_server::standalone(&config, &placed, ringkeeper_server::Source { request, on_taken: log::follow })
+    {
         Ok(()) => {
             Log::finish("");
             ExitCode::SUCCESS
@@ -152,7 +158,7 @@ fn bench(mut args: BenchArgs) -> ExitCode {
     let left =
         format!("the znodes of this run stay: `ringkeeper shell -s {} rm -r {root}` deletes them", args.server());
     args.root = Some(root);
-    done(telling_what_is_left(&left, || ringkeeper::bench::run(args)).map_err(|what| format!("{what} [RK1401]")))
+    done(telling_what_is_left(&left, || ringkeeper_tools::bench::run(args)).map_err(|what| format!("{what} [RK1401]")))
 }
 
 fn done(outcome: Result<(), String>) -> ExitCode {
@@ -176,7 +182,7 @@ fn end(text: &str, code: u8) -> ExitCode {
 /// Runs a conversion, with its progress on standard error and what it did on standard output.
 fn convert(
     target: &Path,
-    job: impl FnOnce(&mut dyn FnMut(&str)) -> Result<convert::Report, convert::ConvertError>,
+    job: impl FnOnce(&mut dyn FnMut(&str)) -> Result<ringkeeper_convert::Report, ringkeeper_convert::ConvertError>,
 ) -> ExitCode {
     let left = format!(
         "the source is unchanged, and {} may have an unfinished file `.tmp-*`: run this again",

@@ -1,6 +1,8 @@
 //! The read path takes nothing from the allocator: a shard is driven with the bytes of requests, and every allocation of the
 //! thread is counted.
 
+#![allow(unsafe_code)]
+
 #[path = "support/wire.rs"]
 mod wire;
 

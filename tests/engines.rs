@@ -1,6 +1,8 @@
 //! Black box: the server starts and serves whatever the machine allows it of io_uring, says in its banner what it uses, and clients
 //! notice nothing.
 
+#![allow(unsafe_code)]
+
 mod support;
 #[path = "support/wire.rs"]
 mod wire;

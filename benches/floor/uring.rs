@@ -4,6 +4,8 @@
 //! A send never waits (MSG_DONTWAIT) and says nothing when it has taken all its bytes, so that call wakes up for what
 //! is new only, and when it returns all sends are over: the replies can be sent from where they are.
 
+#![allow(unsafe_code)]
+
 use std::io;
 use std::net::TcpListener;
 use std::os::fd::{AsRawFd, BorrowedFd};

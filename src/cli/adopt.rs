@@ -4,10 +4,10 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use ringkeeper::base::saved;
-use ringkeeper::config::{Config, Request, Role};
-use ringkeeper::convert::Holdings;
-use ringkeeper::storage::layout::is_same_directory;
+use ringkeeper_config::{Config, Request, Role};
+use ringkeeper_convert::Holdings;
+use ringkeeper_sys::layout::is_same_directory;
+use ringkeeper_wire::base::saved;
 
 use super::check::{self, Findings};
 use super::health::from_here;

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::{Args, Parser, Subcommand, ValueEnum};
-use ringkeeper::config::{ConfigError, ConfigErrorKind, Place, Request, Setting};
+use ringkeeper_config::{ConfigError, ConfigErrorKind, Place, Request, Setting};
 
 /// A coordination service that replaces Apache ZooKeeper without its clients noticing.
 #[derive(Debug, Parser)]
@@ -50,7 +50,7 @@ pub enum Command {
     /// Tell what the code of a warning or an error means, and what to do.
     Explain(super::manual::ExplainArgs),
     /// Read, change, copy and watch the znodes of any ZooKeeper-compatible server: one command, or at a prompt.
-    Shell(Box<ringkeeper::shell::ShellArgs>),
+    Shell(Box<ringkeeper_tools::shell::ShellArgs>),
     /// Print the script with which bash, zsh or fish completes ringkeeper's commands.
     Completions {
         /// The shell that will read the script.
@@ -65,23 +65,23 @@ pub enum Command {
     /// Convert a data directory of ringkeeper into one that Apache ZooKeeper starts on.
     Export(ExportArgs),
     /// List, add, remove or replace the members of a running ensemble, without losing its quorum.
-    Member(Box<ringkeeper::operate::MemberArgs>),
+    Member(Box<ringkeeper_tools::operate::MemberArgs>),
     /// Say whether the ensemble keeps its quorum if a member stops now; exit code 0 is yes.
-    OkToStop(Box<ringkeeper::operate::OkToStopArgs>),
+    OkToStop(Box<ringkeeper_tools::operate::OkToStopArgs>),
     /// List a server's last slow requests, with the stage that took the time.
-    Slow(Box<ringkeeper::operate::SlowArgs>),
+    Slow(Box<ringkeeper_tools::operate::SlowArgs>),
     /// Show what a data directory holds, ours or Apache's: epochs, members, transactions, znodes.
-    Inspect(ringkeeper::operate::InspectArgs),
+    Inspect(ringkeeper_tools::operate::InspectArgs),
     /// Make a new ensemble from the best survivor, when a quorum of members is gone for good.
-    Recover(ringkeeper::operate::RecoverArgs),
+    Recover(ringkeeper_tools::operate::RecoverArgs),
     /// Let a member's data start standalone, or with other servers: it gives up its ensemble's identity.
-    Detach(ringkeeper::operate::DetachArgs),
+    Detach(ringkeeper_tools::operate::DetachArgs),
     /// Delete the old snapshots and journal files of a stopped server; works on a full disk.
-    Purge(ringkeeper::operate::PurgeArgs),
+    Purge(ringkeeper_tools::operate::PurgeArgs),
     /// Move leadership to another member; no client loses its connection.
-    Handover(Box<ringkeeper::operate::HandoverArgs>),
+    Handover(Box<ringkeeper_tools::operate::HandoverArgs>),
     /// Put load on any ZooKeeper-compatible server and measure it.
-    Bench(Box<ringkeeper::bench::BenchArgs>),
+    Bench(Box<ringkeeper_tools::bench::BenchArgs>),
 }
 
 #[derive(Clone, Debug, Default, Args)]
@@ -223,8 +223,9 @@ fn legacy(port: &str, data_dir: &str, more: &[String]) -> Request {
 
 #[cfg(test)]
 mod tests {
+    use ringkeeper_config::{Config, Nowhere, assemble};
+
     use super::*;
-    use ringkeeper::config::{Config, Nowhere, assemble};
 
     fn serve(arguments: &str) -> Result<Config, ConfigError> {
         let words = ["ringkeeper", "serve"].into_iter().chain(arguments.split_whitespace());

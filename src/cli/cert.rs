@@ -6,8 +6,8 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
-use ringkeeper::base::saved;
-use ringkeeper::tls::{Authority, Holder};
+use ringkeeper_auth::tls::{Authority, Holder};
+use ringkeeper_wire::base::saved;
 
 use super::args::CertArgs;
 

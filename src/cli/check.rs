@@ -4,12 +4,13 @@ use std::io::{ErrorKind, IsTerminal, Write};
 use std::net::{SocketAddr, UdpSocket};
 use std::path::Path;
 
-use ringkeeper::config::assemble::assemble_all;
-use ringkeeper::config::{
+use ringkeeper_auth::tls::Context;
+use ringkeeper_config::assemble::assemble_all;
+use ringkeeper_config::{
     Config, ConfigError, EffectiveSetting, LIVE_KEYS, Machine, NoticeLevel, Place, Placement, Request, placement,
 };
-use ringkeeper::runtime::{KerberosAcceptor, Ways, check_directories, use_kerberos_config};
-use ringkeeper::tls::Context;
+use ringkeeper_server::{Ways, check_directories};
+use ringkeeper_sys::gssapi::{Acceptor as KerberosAcceptor, use_kerberos_config};
 use rustix::fs::Access;
 
 use super::args::CheckArgs;
@@ -186,7 +187,7 @@ fn settings(config: &Config, args: &CheckArgs) -> String {
 
 /// One line for each executor.
 pub fn placed_lines(placed: &Placement) -> Vec<String> {
-    let describe = |(index, core): (usize, &ringkeeper::config::Core)| {
+    let describe = |(index, core): (usize, &ringkeeper_config::Core)| {
         let work = match (core.replica, core.shard) {
             (true, Some(shard)) => format!("replication and shard {shard}"),
             (true, None) => "replication".to_owned(),

@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use ringkeeper::client::{self, Options};
-use ringkeeper::config::{Config, ConfigError, Request};
+use ringkeeper_client::Options;
+use ringkeeper_config::{Config, ConfigError, Request};
 
 #[derive(Clone, Debug, Args)]
 pub struct HealthArgs {
@@ -46,11 +46,11 @@ fn ask(args: &HealthArgs) -> Result<String, String> {
     let server = from_here(port.ok_or("the server has no plain port for clients or for HTTP")?).to_string();
     let options = Options { connect_timeout: Duration::from_secs(5), ..Options::new(&server)? };
     if config.client.client_addr.is_none() {
-        client::http::request(&options, &server, "GET", "/readyz").map_err(|error| error.to_string())?;
+        ringkeeper_client::http::request(&options, &server, "GET", "/readyz").map_err(|error| error.to_string())?;
         return Ok("serving".to_owned());
     }
-    let answer = client::ask(&options, &options.servers[0], "srvr").map_err(|error| error.to_string())?;
-    match client::field(&answer, "Mode") {
+    let answer = ringkeeper_client::ask(&options, &options.servers[0], "srvr").map_err(|error| error.to_string())?;
+    match ringkeeper_client::field(&answer, "Mode") {
         None | Some("read-only") => Err(format!("{server} has no leader")),
         Some(mode) if config.ensemble.is_some_and(|it| !it.members.contains_key(&it.my_id)) => {
             Ok(format!("serving as {mode}, but not a member"))

@@ -5,8 +5,8 @@ use std::io::IsTerminal;
 use std::process::ExitCode;
 use std::sync::OnceLock;
 
-use ringkeeper::config::{Config, ConfigNotice, NoticeLevel};
-use ringkeeper::runtime::Log;
+use ringkeeper_config::{Config, ConfigNotice, NoticeLevel};
+use ringkeeper_server::Log;
 use tracing::field::{Field, Visit};
 use tracing_subscriber::field::{MakeVisitor, VisitFmt, VisitOutput};
 use tracing_subscriber::filter::Targets;

@@ -6,12 +6,12 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use ringkeeper::base::saved;
-use ringkeeper::client::read_password;
-use ringkeeper::config::assemble::assemble_all;
-use ringkeeper::config::{Machine, Request, value_in};
-use ringkeeper::storage::durable::Draft;
-use ringkeeper::tree::auth::{DigestAlg, digest_id};
+use ringkeeper_client::read_password;
+use ringkeeper_config::assemble::assemble_all;
+use ringkeeper_config::{Machine, Request, value_in};
+use ringkeeper_state::tree::auth::{DigestAlg, digest_id};
+use ringkeeper_sys::durable::Draft;
+use ringkeeper_wire::base::saved;
 
 const KEY: &str = "DigestAuthenticationProvider.superDigest";
 

@@ -4,9 +4,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::value_parser;
+use ringkeeper_auth::sasl::{Keytab, User};
 
 use super::{Login, Options, Stores, read_password};
-use crate::sasl::{Keytab, User};
 
 #[derive(Clone, Debug, clap::Args)]
 #[command(next_help_heading = "Connection")]

@@ -1,10 +1,11 @@
 //! Writes: alone, or several as one transaction.
 
+use ringkeeper_wire::base::{Acl, OPEN_ACL, Stat};
+use ringkeeper_wire::codec::opcode::OpCode;
+use ringkeeper_wire::codec::reply::{multi_end, multi_header};
+use ringkeeper_wire::codec::{Malformed, Reader, Writer};
+
 use super::{Client, Error, Options, Pending};
-use crate::base::{Acl, OPEN_ACL, Stat};
-use crate::codec::opcode::OpCode;
-use crate::codec::reply::{multi_end, multi_header};
-use crate::codec::{Malformed, Reader, Writer};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Lifetime {

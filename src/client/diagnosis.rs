@@ -3,10 +3,11 @@
 use std::io::{Read, Write};
 use std::time::Duration;
 
+use ringkeeper_wire::base::PeerAddress;
+
 use super::dial::{self, CLOSES, NO_CLIENT_PORT};
 use super::roll::{Answer, at_once};
 use super::{Error, Options, ask};
-use crate::base::PeerAddress;
 
 const PATIENCE: Duration = Duration::from_secs(1);
 

@@ -4,14 +4,16 @@ use std::io::{self, ErrorKind, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
 use std::time::{Duration, Instant};
 
+use ringkeeper_auth::sasl::{Response, Service};
+use ringkeeper_auth::tls;
+use ringkeeper_sys::gssapi::KerberosCall;
+use ringkeeper_sys::random::nonces;
+use ringkeeper_wire::base::PeerAddress;
+use ringkeeper_wire::codec::opcode::OpCode;
+use ringkeeper_wire::codec::{Reader, Writer};
+
 use super::session::{Grant, XID_AUTH, auth_record, request_frame};
 use super::{Error, Login, Options, Stream};
-use crate::base::PeerAddress;
-use crate::codec::opcode::OpCode;
-use crate::codec::{Reader, Writer};
-use crate::runtime::{KerberosCall, nonces};
-use crate::sasl::{Response, Service};
-use crate::tls;
 
 /// The longest answer that is taken. The names of several million children fit.
 pub const ANSWER_BYTES_MAX: usize = 256 << 20;

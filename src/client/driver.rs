@@ -6,13 +6,13 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use mio::{Events, Interest, Poll, Token, Waker};
+use ringkeeper_wire::base::{PeerAddress, Xid};
+use ringkeeper_wire::codec::frame;
+use ringkeeper_wire::codec::opcode::OpCode;
 
 use super::dial::{self, Greeting};
 use super::session::{Session, request_frame};
 use super::{Error, Event, Options, Stream};
-use crate::base::{PeerAddress, Xid};
-use crate::codec::frame;
-use crate::codec::opcode::OpCode;
 
 /// The pause after all servers were tried. It doubles from the first to the second.
 const PAUSES: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(1));

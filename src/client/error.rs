@@ -2,8 +2,8 @@
 
 use std::fmt;
 
-use crate::base::ErrorCode;
-use crate::codec::Malformed;
+use ringkeeper_wire::base::ErrorCode;
+use ringkeeper_wire::codec::Malformed;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Error {

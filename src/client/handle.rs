@@ -5,12 +5,13 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, channel};
 use std::time::{Duration, Instant};
 
+use ringkeeper_wire::base::ErrorCode;
+use ringkeeper_wire::codec::opcode::OpCode;
+use ringkeeper_wire::codec::{Malformed, Reader, Writer};
+
 use super::driver::{Driver, Shared};
 use super::session::Request;
 use super::{Error, Event, Options, State, Status, Watch, WatchType};
-use crate::base::ErrorCode;
-use crate::codec::opcode::OpCode;
-use crate::codec::{Malformed, Reader, Writer};
 
 /// Requests that [`pipelined`] has on their way. A server takes 1,000 from all its clients together.
 const WINDOW: usize = 128;

@@ -2,11 +2,11 @@
 
 use std::net::IpAddr;
 
+use ringkeeper_wire::base::PeerAddress;
 use serde_json::Value;
 
 use super::diagnosis::Protocol;
 use super::{Error, Login, Options, dial, parse_address};
-use crate::base::PeerAddress;
 
 pub const ADMIN_PORT: u16 = 8080;
 

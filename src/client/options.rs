@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use crate::base::{PeerAddress, path};
-use crate::sasl::{Keytab, User};
-use crate::tls;
+use ringkeeper_auth::sasl::{Keytab, User};
+use ringkeeper_auth::tls;
+use ringkeeper_wire::base::{PeerAddress, path};
 
 #[derive(Clone, Debug)]
 pub struct Options {

@@ -2,12 +2,13 @@
 
 use std::borrow::Cow;
 
+use ringkeeper_wire::base::{Acl, Id, Stat, path};
+use ringkeeper_wire::codec::opcode::OpCode;
+use ringkeeper_wire::codec::{Malformed, Reader, Writer};
+
 use super::handle::Decode;
 use super::session::auth_record;
 use super::{Client, Options, Pending, Watch, WatchType};
-use crate::base::{Acl, Id, Stat, path};
-use crate::codec::opcode::OpCode;
-use crate::codec::{Malformed, Reader, Writer};
 
 /// As the expected version: do not compare.
 pub const ANY_VERSION: i32 = -1;

@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
+use ringkeeper_wire::base::{PeerAddress, ServerId, Zxid};
+use ringkeeper_zab::{Member, View};
+
 use super::{Error, field, parse_address};
-use crate::base::{PeerAddress, ServerId, Zxid};
-use crate::zab::{Member, View};
 
 /// A learner is in step if it has, within this time, all that its leader had.
 const LAG_MAX: Duration = Duration::from_secs(1);

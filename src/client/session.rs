@@ -5,12 +5,13 @@ use std::collections::VecDeque;
 use std::sync::mpsc::Sender;
 use std::time::{Duration, Instant};
 
+use ringkeeper_wire::base::{ErrorCode, PeerAddress, SessionId, Xid, Zxid};
+use ringkeeper_wire::codec::opcode::OpCode;
+use ringkeeper_wire::codec::reply::{EventKind, framed};
+use ringkeeper_wire::codec::{Malformed, Reader, Writer};
+
 use super::watches::{Watch, Watches};
 use super::{Error, Options};
-use crate::base::{ErrorCode, PeerAddress, SessionId, Xid, Zxid};
-use crate::codec::opcode::OpCode;
-use crate::codec::reply::{EventKind, framed};
-use crate::codec::{Malformed, Reader, Writer};
 
 pub const XID_AUTH: i32 = -4;
 const XID_SET_WATCHES: i32 = -8;

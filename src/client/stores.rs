@@ -2,8 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
-use crate::base::saved;
-use crate::tls::{self, Client, Store};
+use ringkeeper_auth::tls::{self, Client, Store};
+use ringkeeper_wire::base::saved;
 
 #[derive(Clone, Debug, clap::Args)]
 #[command(next_help_heading = "TLS")]

@@ -8,9 +8,8 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use mio::unix::SourceFd;
 use mio::{Interest, Registry, Token};
-
-use crate::base::WallMs;
-use crate::tls::Session;
+use ringkeeper_auth::tls::Session;
+use ringkeeper_wire::base::WallMs;
 
 /// Bytes of records that one read of a socket asks for.
 const INCOMING_BYTES: usize = 64 << 10;

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use crate::base::Zxid;
-use crate::codec::Writer;
-use crate::codec::opcode::OpCode;
-use crate::codec::reply::EventKind;
+use ringkeeper_wire::base::Zxid;
+use ringkeeper_wire::codec::Writer;
+use ringkeeper_wire::codec::opcode::OpCode;
+use ringkeeper_wire::codec::reply::EventKind;
 
 /// The bytes of paths at which a setWatches is full. It stays far below `jute.maxbuffer`.
 const BATCH_BYTES: usize = 128 << 10;

@@ -1,7 +1,8 @@
 //! Four-letter words: questions to one server, without a session.
 
+use ringkeeper_wire::base::PeerAddress;
+
 use super::{Error, Options, dial};
-use crate::base::PeerAddress;
 
 /// The answer of `server` to `word`, within `connect_timeout`. A word that the server does not allow is an
 /// [`Error::Protocol`].

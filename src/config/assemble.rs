@@ -8,12 +8,13 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 
+use ringkeeper_machines::admin::Whitelist;
+
 use super::draft::{Draft, Setting};
 use super::error::{ConfigError, ConfigErrorKind, Place};
 use super::gather::{Gathered, effective, gather};
 use super::keys::KEYS;
 use super::{Config, http, judged, login, membership, ports, secure};
-use crate::admin::Whitelist;
 
 /// The world as far as a configuration may look at it.
 pub trait Outside {

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use ipnet::IpNet;
+use ringkeeper_wire::base::{PeerAddress, ServerId};
 
 use super::draft::{Draft, Setting};
 use super::error::ConfigError;
 use super::judged::networks;
-use crate::base::{PeerAddress, ServerId};
 
 type Judged = Result<(), ConfigError>;
 

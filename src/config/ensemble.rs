@@ -57,13 +57,15 @@ pub struct Member {
 }
 
 impl Member {
-    pub(crate) fn has_wildcard(&self) -> bool {
+    #[doc(hidden)]
+    pub fn has_wildcard(&self) -> bool {
         self.addresses.iter().any(|at| at.host.parse().is_ok_and(|ip: IpAddr| ip.is_unspecified()))
     }
 }
 
 /// The words of a warning, if a member that listens at `own` alone cannot be reached by `others`. `resolve` finds a host's address.
-pub(crate) fn out_of_reach(own: &[&str], others: &[&str], resolve: impl Fn(&str) -> Option<IpAddr>) -> Option<String> {
+#[doc(hidden)]
+pub fn out_of_reach(own: &[&str], others: &[&str], resolve: impl Fn(&str) -> Option<IpAddr>) -> Option<String> {
     let at = own.iter().map(|host| resolve(host).filter(IpAddr::is_loopback)).collect::<Option<Vec<_>>>()?;
     let far = others.iter().find(|host| resolve(host).is_some_and(|ip| !ip.is_loopback() && !ip.is_unspecified()))?;
     Some(format!(
@@ -82,7 +84,7 @@ pub struct EnsembleConfig {
     /// This server's line. With `reconfigEnabled` it need not be among `members`.
     pub own: Member,
     /// The list in `zoo.cfg.dynamic.next`, if it is newer.
-    pub next: Option<crate::zab::View>,
+    pub next: Option<ringkeeper_zab::View>,
     pub members: BTreeMap<i64, Member>,
     /// Group of each voter; empty = plain majority.
     pub groups: BTreeMap<i64, i64>,

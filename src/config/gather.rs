@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use ringkeeper_wire::base::saved;
+
 use super::assemble::{Outside, Request};
 use super::draft::{Draft, Setting};
 use super::error::{ConfigError, ConfigErrorKind, NoticeLevel, Place};
 use super::keys::{self, Class, KEYS, Key};
 use super::{EffectiveSetting, jvm, memory, properties};
-use crate::base::saved;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Rank {

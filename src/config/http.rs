@@ -2,12 +2,13 @@
 
 use std::net::{Ipv4Addr, SocketAddr};
 
+use ringkeeper_auth::tls::{self, ClientAuth, Others};
+
 use super::assemble::{Outside, listener, place_of};
 use super::draft::{Draft, Setting};
 use super::ensemble::parse_port;
 use super::error::{ConfigError, Place};
 use super::judged;
-use crate::tls::{self, ClientAuth, Others};
 
 type Judged = Result<(), ConfigError>;
 

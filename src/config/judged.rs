@@ -4,6 +4,10 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 
 use ipnet::IpNet;
+use ringkeeper_machines::admin::Word;
+use ringkeeper_state::session::Passwords;
+use ringkeeper_state::tree::auth::DigestAlg;
+use ringkeeper_wire::base::{ErrorCode, limits, saved};
 
 use super::assemble::Outside;
 use super::draft::{Draft, Setting};
@@ -12,10 +16,6 @@ use super::error::{ConfigError, ConfigErrorKind};
 use super::model::EngineWish;
 use super::placement::SHARDS_MAX;
 use super::value;
-use crate::admin::Word;
-use crate::base::{ErrorCode, limits, saved};
-use crate::session::Passwords;
-use crate::tree::auth::DigestAlg;
 
 type Judged = Result<(), ConfigError>;
 

@@ -5,10 +5,11 @@
 //! without the feature would break a promise of safety or security. A key that is not in this table is unknown.
 //! Facts: parity sections 10 and 13 of ZooKeeper's own documentation and source, ids in the comments.
 
+use ringkeeper_auth::tls::Secret;
+
 use super::draft::{Draft, Setting};
 use super::error::ConfigError;
 use super::{console, http, judged, login, secure};
-use crate::tls::Secret;
 
 /// Where a key may be written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

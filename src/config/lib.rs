@@ -24,17 +24,17 @@ pub mod error;
 mod gather;
 mod http;
 mod judged;
-pub(crate) mod jvm;
+pub mod jvm;
 pub mod keys;
 mod live;
 mod load;
 mod login;
 mod membership;
-pub(crate) mod memory;
+pub mod memory;
 pub mod model;
 pub mod placement;
 mod ports;
-pub(crate) mod properties;
+pub mod properties;
 pub mod quorum;
 pub mod rewrite;
 mod script;
@@ -60,8 +60,7 @@ pub use model::{
 pub use placement::{Core, Placement, placement};
 pub use properties::{replace_settings, value_in};
 pub use quorum::QuorumConfig;
-
-use crate::tls;
+use ringkeeper_auth::tls;
 
 /// The whole configuration of a server. Plain data; made by [`Config::load`] or [`Config::default_for_dev`].
 #[derive(Clone, Debug, PartialEq)]

@@ -3,13 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
+use ringkeeper_auth::sasl::jaas::{self, Module, Sections};
+use ringkeeper_auth::sasl::{Account, Mechanism};
+use ringkeeper_machines::replica::GuardSettings;
+use ringkeeper_wire::base::saved;
+
 use super::assemble::Outside;
 use super::draft::{Draft, Setting};
 use super::error::{ConfigError, ConfigErrorKind, Place};
-use crate::base::saved;
-use crate::replica::GuardSettings;
-use crate::sasl::jaas::{self, Module, Sections};
-use crate::sasl::{Account, Mechanism};
 
 type Judged = Result<(), ConfigError>;
 

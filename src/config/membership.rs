@@ -4,12 +4,13 @@ use std::io::ErrorKind;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 
+use ringkeeper_wire::base::saved;
+
 use super::assemble::{Outside, place_of, whole_file};
 use super::draft::Draft;
 use super::error::{ConfigError, ConfigErrorKind, Place};
 use super::gather::{entries, read, unreadable};
 use super::{EnsembleConfig, Role, ensemble, value};
-use crate::base::saved;
 
 /// Returns the errors of all lines, or else the first one of the list as a whole.
 pub(super) fn settle(draft: &mut Draft, outside: &dyn Outside) -> Vec<ConfigError> {
@@ -125,11 +126,11 @@ fn own_member(draft: &Draft, lines: &ensemble::MemberLines) -> Result<Option<ens
 }
 
 /// The list of a reconfiguration that was under way when the server stopped (CF-90).
-fn next_view(draft: &Draft, outside: &dyn Outside) -> Result<Option<crate::zab::View>, ConfigError> {
+fn next_view(draft: &Draft, outside: &dyn Outside) -> Result<Option<ringkeeper_zab::View>, ConfigError> {
     let zoo_cfg = draft.config.config_file.as_deref().filter(|_| draft.config.quorum.reconfig_enabled);
     let Some(path) = zoo_cfg.map(super::rewrite::next_file) else { return Ok(None) };
     let Ok(bytes) = outside.read(&path) else { return Ok(None) };
-    crate::zab::View::parse(&saved::text(&bytes)).map(Some).map_err(|problem| {
+    ringkeeper_zab::View::parse(&saved::text(&bytes)).map(Some).map_err(|problem| {
         let remedy = "if the other members have a leader, delete this file";
         ConfigError::new(ConfigErrorKind::Value, Place::File(path), problem, remedy)
     })

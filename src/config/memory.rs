@@ -37,7 +37,7 @@ pub(super) fn defaults(bytes: u64, clients_mib: Option<u64>, is_member: bool) ->
 }
 
 /// The least of the machine's memory and of the limits of this process' control groups, in bytes.
-pub(crate) fn available(outside: &dyn Outside) -> Option<u64> {
+pub fn available(outside: &dyn Outside) -> Option<u64> {
     let machine = meminfo(&text(outside, Path::new("/proc/meminfo")), "MemTotal");
     let groups = text(outside, Path::new("/proc/self/cgroup"));
     let mounts = text(outside, Path::new("/proc/self/mountinfo"));
@@ -47,7 +47,7 @@ pub(crate) fn available(outside: &dyn Outside) -> Option<u64> {
 }
 
 /// One line of a table like /proc/meminfo, converted from KiB to bytes.
-pub(crate) fn meminfo(table: &str, key: &str) -> Option<u64> {
+pub fn meminfo(table: &str, key: &str) -> Option<u64> {
     let rest = table.lines().find_map(|line| line.strip_prefix(key)?.strip_prefix(':'))?;
     rest.split_whitespace().next()?.parse::<u64>().ok()?.checked_mul(1024)
 }
@@ -85,7 +85,7 @@ mod tests {
     use std::net::IpAddr;
 
     use super::*;
-    use crate::config::{Config, Request, assemble};
+    use crate::{Config, Request, assemble};
 
     const MIB: u64 = 1 << 20;
     const MACHINE: (&str, &str) = ("/proc/meminfo", "MemTotal:       33554432 kB\n");

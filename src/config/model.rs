@@ -7,15 +7,16 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
+use ringkeeper_auth::sasl::Principals;
+use ringkeeper_auth::tls;
+use ringkeeper_machines::admin::Whitelist;
+use ringkeeper_machines::shard::Allowance;
+use ringkeeper_state::session::Passwords;
+use ringkeeper_state::tree::auth::DigestAlg;
+use ringkeeper_wire::base::{ErrorCode, limits};
+
 use super::cpuset::CpuSet;
 use super::login::LoginSection;
-use crate::admin::Whitelist;
-use crate::base::{ErrorCode, limits};
-use crate::sasl::Principals;
-use crate::session::Passwords;
-use crate::shard::Allowance;
-use crate::tls;
-use crate::tree::auth::DigestAlg;
 
 /// Settings for client connections: listener, limits, session bounds, throttles.
 #[derive(Clone, Debug, PartialEq)]

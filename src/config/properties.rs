@@ -4,7 +4,7 @@
 //! value; a backslash escapes, or at the end of a line continues it. Keys and values are trimmed afterwards, as ZooKeeper
 //! does (CF-01). Duplicates are all returned; the caller lets the last one win and says so.
 
-use crate::base::saved;
+use ringkeeper_wire::base::saved;
 
 /// One `key=value` and the line its key begins on, counted from 1.
 #[derive(Clone, Debug, PartialEq, Eq)]

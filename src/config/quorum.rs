@@ -3,10 +3,10 @@
 use std::path::PathBuf;
 
 use ipnet::IpNet;
+use ringkeeper_auth::tls;
+use ringkeeper_machines::replica::GuardSettings;
 
 use super::ensemble::Role;
-use crate::replica::GuardSettings;
-use crate::tls;
 
 /// How members find, follow and outlive one another.
 #[derive(Clone, Debug, PartialEq)]

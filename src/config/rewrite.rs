@@ -4,9 +4,10 @@
 
 use std::path::{Path, PathBuf};
 
+use ringkeeper_machines::replica::Lists;
+use ringkeeper_zab::View;
+
 use super::properties;
-use crate::replica::Lists;
-use crate::zab::View;
 
 /// The key of a server's own line while the list does not have it. Without that line the server could not start again.
 pub const OWN_LINE: &str = "ringkeeper.ownLine";
@@ -15,7 +16,8 @@ pub const OWN_LINE: &str = "ringkeeper.ownLine";
 pub(crate) const EVERYWHERE: &str = "quorumListenOnAllIPs";
 
 /// `before`, the content of zoo.cfg, for a server that goes on listening on all its addresses.
-pub(crate) fn listening_everywhere(before: &[u8]) -> Vec<u8> {
+#[doc(hidden)]
+pub fn listening_everywhere(before: &[u8]) -> Vec<u8> {
     properties::replace_settings(before, |key| key == EVERYWHERE, &[(EVERYWHERE, "true")])
 }
 
@@ -58,8 +60,9 @@ pub fn static_file(before: &[u8], dynamic: &Path, lists: &Lists) -> Vec<u8> {
 
 #[cfg(test)]
 mod tests {
+    use ringkeeper_zab::Member;
+
     use super::*;
-    use crate::zab::Member;
 
     #[test]
     fn only_what_the_list_says_leaves_zoo_cfg() {

@@ -2,12 +2,13 @@
 
 use std::path::PathBuf;
 
+use ringkeeper_auth::tls::{self, ClientAuth, Kind, Others, Protocol, Suite};
+
 use super::assemble::{Outside, listener};
 use super::draft::{Draft, Setting, TlsWishes};
 use super::ensemble::parse_port;
 use super::error::{ConfigError, ConfigErrorKind, Place};
 use super::judged;
-use crate::tls::{self, ClientAuth, Kind, Others, Protocol, Suite};
 
 type Judged = Result<(), ConfigError>;
 

@@ -9,15 +9,15 @@ use std::time::{Duration, Instant};
 
 use axum::Json;
 use axum::extract::Query;
+use ringkeeper_machines::shard::{ChangeSight, Samples};
+use ringkeeper_state::tree::Guards;
+use ringkeeper_wire::base::WallMs;
 use serde_json::{Value, json};
 
 use super::locks::Filter;
 use super::visitor::Visitor;
 use super::{Answer, Console, compute, locked};
-use crate::base::WallMs;
 use crate::control::{Failure, SlowRequest, slow_requests};
-use crate::shard::{ChangeSight, Samples};
-use crate::tree::Guards;
 
 const ROUND: Duration = Duration::from_millis(250);
 /// Rates are those of so many rounds.

@@ -7,6 +7,11 @@ use axum::Json;
 use axum::extract::{FromRequestParts, Query};
 use axum::http::request::Parts;
 use base64::prelude::{BASE64_STANDARD, Engine};
+use ringkeeper_config::ConsoleMode;
+use ringkeeper_state::tree::{Sight, ZnodeKind};
+use ringkeeper_wire::base::{Acl, Id, OPEN_ACL, Perms, limits, path};
+use ringkeeper_wire::codec::opcode::OpCode;
+use ringkeeper_wire::codec::{Writer, reply};
 use serde::Deserialize;
 use serde_json::json;
 
@@ -14,12 +19,7 @@ use super::guest::{conflict, write};
 use super::visitor::{Visitor, check_path};
 use super::znodes::{Which, subtree_bytes};
 use super::{Answer, Console, forbidden, unusable};
-use crate::base::{Acl, Id, OPEN_ACL, Perms, limits, path};
-use crate::codec::opcode::OpCode;
-use crate::codec::{Writer, reply};
-use crate::config::ConsoleMode;
 use crate::control::Failure;
-use crate::tree::{Sight, ZnodeKind};
 
 /// A visitor of a console that may write. Others are refused before their request's body is read.
 pub(super) struct Editor(Visitor);

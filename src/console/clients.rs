@@ -6,15 +6,15 @@ use std::sync::Arc;
 
 use axum::Json;
 use axum::extract::Query;
+use ringkeeper_machines::shard::{ClientSight, Shard};
+use ringkeeper_wire::base::{Id, limits};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::others::Gathered;
 use super::visitor::Visitor;
 use super::{Answer, compute};
-use crate::base::{Id, limits};
 use crate::control::Failure;
-use crate::shard::{ClientSight, Shard};
 
 /// How many of a client's names are shown, and how many characters of each.
 const USERS_MAX: usize = 4;

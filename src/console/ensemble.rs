@@ -5,19 +5,19 @@ use std::net::Ipv4Addr;
 use std::sync::{Arc, Mutex};
 
 use axum::Json;
+use ringkeeper_client::Options;
+use ringkeeper_client::roll::{self, Roll};
+use ringkeeper_machines::admin::{self, Word};
+use ringkeeper_state::mail::{ElectionReport, Report, SurveyKind};
+use ringkeeper_wire::base::{PeerAddress, ServerId};
+use ringkeeper_zab::View;
 use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::history::Pulse;
 use super::visitor::Visitor;
 use super::{Answer, Console, aside, locked};
-use crate::admin::{self, Word};
-use crate::base::{PeerAddress, ServerId};
-use crate::client::roll::{self, Roll};
-use crate::client::{self, Options};
 use crate::control::Failure;
-use crate::mail::{ElectionReport, Report, SurveyKind};
-use crate::zab::View;
 
 pub(super) struct Ensemble {
     pub report: Arc<Report>,
@@ -48,7 +48,7 @@ pub(super) struct Row {
 
 impl Row {
     fn of(id: ServerId, address: Option<&PeerAddress>, srvr: &str, pulse: Option<&Pulse>) -> Row {
-        let field = |name| client::field(srvr, name);
+        let field = |name| ringkeeper_client::field(srvr, name);
         let version = field("Zookeeper version");
         let ours = version.and_then(|it| it.split("ringkeeper-").nth(1));
         let otherwise = match address {
@@ -117,7 +117,7 @@ fn call(view: View, pulses: &BTreeMap<ServerId, Pulse>, usual_port: u16, options
         let Some(address) = addresses.get(&id) else {
             return roll::Answer::Silent(format!("its client port is not known; write it behind a ; in server.{id}"));
         };
-        let told = client::ask(options, address, "srvr");
+        let told = ringkeeper_client::ask(options, address, "srvr");
         locked(&texts).insert(id, told.clone().unwrap_or_default());
         roll::Answer::of(address, told)
     });

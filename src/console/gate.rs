@@ -13,9 +13,9 @@ use axum::http::uri::Authority;
 use axum::http::{HeaderValue, StatusCode};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
+use ringkeeper_wire::base::limits;
 
 use super::{Console, forbidden};
-use crate::base::limits;
 use crate::control::{Caller, Control, Failure};
 
 const HEADERS: [(&str, &str); 6] = [

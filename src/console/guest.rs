@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use axum::http::StatusCode;
+use ringkeeper_wire::base::{ConnId, ErrorCode};
+use ringkeeper_wire::codec::opcode::OpCode;
+use ringkeeper_wire::codec::{Malformed, Reader, Writer, reply};
 use tokio::time::{sleep, timeout};
 
 use super::visitor::Visitor;
 use super::{forbidden, unusable};
-use crate::base::{ConnId, ErrorCode};
-use crate::codec::opcode::OpCode;
-use crate::codec::{Malformed, Reader, Writer, reply};
 use crate::control::{Failure, Machines};
 
 /// How long each reply is waited for, and how often the shard is asked for it.
@@ -103,6 +103,6 @@ fn refusal(code: i32) -> Failure {
     match ErrorCode::from_code(code) {
         Some(ErrorCode::BadVersion | ErrorCode::NotEmpty | ErrorCode::NoNode) => conflict(),
         Some(ErrorCode::NoAuth) => forbidden("an ACL does not allow you this change: log in as somebody who may"),
-        _ => unusable(crate::client::Error::of_code(code).to_string()),
+        _ => unusable(ringkeeper_client::Error::of_code(code).to_string()),
     }
 }

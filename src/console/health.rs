@@ -2,6 +2,10 @@
 //! `check-config` says.
 
 use axum::Json;
+use ringkeeper_config::{EffectiveSetting, NoticeLevel};
+use ringkeeper_state::mail::metrics::Counter;
+use ringkeeper_state::mail::{Report, SurveyKind};
+use ringkeeper_wire::base::Perms;
 use serde::Serialize;
 use serde_json::{Value, json};
 
@@ -9,11 +13,7 @@ use super::ensemble::{self, Ensemble};
 use super::history::{HOUR_MS, Point, total};
 use super::visitor::Visitor;
 use super::{Answer, forbidden, locked};
-use crate::base::Perms;
-use crate::config::{EffectiveSetting, NoticeLevel};
 use crate::control::readiness;
-use crate::mail::metrics::Counter;
-use crate::mail::{Report, SurveyKind};
 
 #[derive(Clone, Copy, PartialEq, Debug, Serialize)]
 #[serde(rename_all = "lowercase")]
@@ -182,8 +182,9 @@ pub(super) async fn show(visitor: Visitor) -> Answer {
 mod tests {
     use std::sync::Arc;
 
+    use ringkeeper_wire::base::WallMs;
+
     use super::*;
-    use crate::base::WallMs;
 
     #[test]
     fn every_check_names_an_alert() {

@@ -8,13 +8,13 @@ use std::time::{Duration, SystemTime};
 
 use axum::Json;
 use axum::extract::Query;
+use ringkeeper_state::mail::metrics::{Advanced, Basic, Counter, Metrics, Summary};
+use ringkeeper_state::mail::{Report, ShardReport, SurveyKind};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::visitor::Visitor;
 use super::{Answer, Console, locked};
-use crate::mail::metrics::{Advanced, Basic, Counter, Metrics, Summary};
-use crate::mail::{Report, ShardReport, SurveyKind};
 
 const STEP: Duration = Duration::from_secs(2);
 /// While nobody looks, only one of so many steps takes a sample.

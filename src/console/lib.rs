@@ -18,6 +18,7 @@ mod activity;
 mod assets;
 mod changes;
 mod clients;
+pub mod control;
 mod ensemble;
 mod gate;
 mod guest;
@@ -38,14 +39,14 @@ use axum::extract::DefaultBodyLimit;
 use axum::http::StatusCode;
 use axum::routing::{get, post};
 use axum::{Json, Router, middleware};
+use ringkeeper_config::{ConsoleMode, EffectiveSetting};
+use ringkeeper_state::mail::Report;
+use ringkeeper_wire::base::{Throttle, Zxid, limits};
 use serde_json::Value;
+use shared::Shared;
 use tokio::sync::Semaphore;
 
-use crate::base::{Throttle, Zxid, limits};
-use crate::config::{ConsoleMode, EffectiveSetting};
 use crate::control::{Control, Failure, aside};
-use crate::mail::Report;
-use shared::Shared;
 
 type Answer = Result<Json<Value>, Failure>;
 

@@ -5,6 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use axum::Json;
 use axum::extract::Query;
+use ringkeeper_machines::admin::recipes::{self, Contender, Kind, Recipe};
+use ringkeeper_state::tree::Sight;
+use ringkeeper_wire::base::{SessionId, limits, path};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -12,10 +15,7 @@ use super::clients::{self, Client};
 use super::others::Gathered;
 use super::visitor::Visitor;
 use super::{Answer, Console, compute, unusable};
-use crate::admin::recipes::{self, Contender, Kind, Recipe};
-use crate::base::{SessionId, limits, path};
 use crate::control::Failure;
-use crate::tree::Sight;
 
 /// How much is shown.
 const RECIPES_MAX: usize = 100;

@@ -5,19 +5,19 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use axum::Json;
+use ringkeeper_auth::tls;
+use ringkeeper_client::roll::at_once;
+use ringkeeper_client::{Options, http};
+use ringkeeper_state::mail::SurveyKind;
+use ringkeeper_wire::base::{PeerAddress, ServerId};
+use ringkeeper_zab::View;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::json;
 
 use super::visitor::Visitor;
 use super::{Answer, Console, aside, unusable};
-use crate::base::{PeerAddress, ServerId};
-use crate::client::roll::at_once;
-use crate::client::{Options, http};
 use crate::control::Failure;
-use crate::mail::SurveyKind;
-use crate::tls;
-use crate::zab::View;
 
 /// How long another member is waited for: for a number, and for a scan.
 const QUICK: Duration = Duration::from_secs(2);

@@ -4,13 +4,13 @@ use std::time::{Duration, Instant};
 
 use axum::Json;
 use axum::extract::Query;
+use ringkeeper_state::tree::Sight;
+use ringkeeper_wire::base::{limits, path};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::visitor::Visitor;
 use super::{Answer, compute};
-use crate::base::{limits, path};
-use crate::tree::Sight;
 
 /// A request takes no further slice after this long, or with this many matches.
 const PART: Duration = Duration::from_millis(250);

@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use ringkeeper_machines::shard::Shard;
+
 use super::Console;
 use crate::control::Failure;
-use crate::shard::Shard;
 
 /// The timer rounds it up to the next millisecond.
 const REST: Duration = Duration::from_micros(100);

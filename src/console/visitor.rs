@@ -10,16 +10,16 @@ use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
 use axum::http::{StatusCode, header};
 use base64::prelude::{BASE64_STANDARD, Engine};
+use ringkeeper_auth::sasl::{Mechanism, Users};
+use ringkeeper_config::ConsoleMode;
+use ringkeeper_state::tree::{Guards, Sight, acl, auth};
+use ringkeeper_wire::base::{self, Acl, AclList, Id, Perms, limits, path};
 use serde::Deserialize;
 use serde_json::json;
 use subtle::ConstantTimeEq;
 
 use super::{Answer, Console, forbidden, locked, unusable};
-use crate::base::{self, Acl, AclList, Id, Perms, limits, path};
-use crate::config::ConsoleMode;
 use crate::control::{Caller, Failure, oldest_of_the_greediest};
-use crate::sasl::{Mechanism, Users};
-use crate::tree::{Guards, Sight, acl, auth};
 
 const LOGINS_MAX: usize = 1024;
 const LOGIN_LASTS: Duration = Duration::from_secs(12 * 3600);
@@ -62,7 +62,7 @@ impl FromRequestParts<Arc<Console>> for Visitor {
             _ => (None, None),
         };
         let ip = control.address_of(request).unwrap_or(caller.address.ip());
-        let mut ids = vec![Id::new("ip", &crate::shard::java_address(ip))];
+        let mut ids = vec![Id::new("ip", &ringkeeper_machines::shard::java_address(ip))];
         if control.trusts_as_clients_do() || request.uri.path().starts_with("/api/own/") {
             ids.extend(caller.certificate.iter().flat_map(|name| auth::x509_ids(&control.auth, name)));
         }

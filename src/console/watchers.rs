@@ -6,15 +6,15 @@ use std::sync::Arc;
 
 use axum::Json;
 use axum::extract::Query;
+use ringkeeper_machines::shard::{Shard, WatchSight};
+use ringkeeper_state::watch::Mode;
+use ringkeeper_wire::base::{limits, path};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::visitor::Visitor;
 use super::{Answer, compute};
-use crate::base::{limits, path};
 use crate::control::Failure;
-use crate::shard::{Shard, WatchSight};
-use crate::watch::Mode;
 
 #[derive(Clone, PartialEq, Deserialize)]
 pub(super) struct Question {

@@ -6,14 +6,14 @@ use std::sync::Arc;
 use axum::Json;
 use axum::extract::Query;
 use base64::prelude::{BASE64_STANDARD, Engine};
+use ringkeeper_state::tree::{Sight, ZnodeKind, acl};
+use ringkeeper_wire::base::{Perms, Zxid, limits};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::visitor::Visitor;
 use super::{Answer, Console, compute};
-use crate::base::{Perms, Zxid, limits};
 use crate::control::Failure;
-use crate::tree::{Sight, ZnodeKind, acl};
 
 const PAGE: usize = 200;
 

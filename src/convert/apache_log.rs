@@ -3,10 +3,12 @@
 //! Apache treats most damage as the end of the file, and goes on with the next one: transactions are lost. Here the
 //! zxids must be contiguous, also across files. A bad record is a torn tail only if no good one follows it.
 
-use super::{ConvertError, io_error};
-use crate::base::Zxid;
-use crate::codec::txn::{self, Entry};
 use std::path::{Path, PathBuf};
+
+use ringkeeper_wire::base::Zxid;
+use ringkeeper_wire::codec::txn::{self, Entry};
+
+use super::{ConvertError, io_error};
 
 const MAGIC: u32 = 0x5a4b_4c47;
 const VERSION: u32 = 2;
@@ -78,7 +80,7 @@ pub(super) fn replay(
 }
 
 /// Shows `visit` every transaction of one file, up to its end or its damage.
-pub(crate) fn each_apache_transaction(path: &Path, mut visit: impl FnMut(&Entry<'_>)) -> Result<(), ConvertError> {
+pub fn each_apache_transaction(path: &Path, mut visit: impl FnMut(&Entry<'_>)) -> Result<(), ConvertError> {
     let bytes = std::fs::read(path).map_err(io_error(path))?;
     if bytes.is_empty() {
         return Ok(());
@@ -144,8 +146,9 @@ fn starts_after(snapshot: Zxid, first: Zxid) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use ringkeeper_state::tree::{Tree, TreeRules};
+
     use super::*;
-    use crate::tree::{Tree, TreeRules};
 
     /// Records that Apache 3.8.0 has accepted (spec: disk formats 9).
     const HEADER: &str = "5a4b4c47000000020000000000000000";

@@ -1,15 +1,17 @@
 //! Reads Apache's snapshot files in all their forms, and writes them (spec: disk formats 3).
 
-use super::{ConvertError, Progress, compression};
-use crate::base::{SessionId, WallMs, Zxid};
-use crate::codec::Writer;
-use crate::codec::txn::DIGEST_VERSION;
-use crate::snapshot::{Frozen, SnapshotError, StreamReader, stream};
-use crate::tree::{SnapshotNode, Tree, TreeRules};
-use adler2::Adler32;
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, ErrorKind, Read};
 use std::path::Path;
+
+use adler2::Adler32;
+use ringkeeper_state::snapshot::{Frozen, SnapshotError, StreamReader, stream};
+use ringkeeper_state::tree::{SnapshotNode, Tree, TreeRules};
+use ringkeeper_wire::base::{SessionId, WallMs, Zxid};
+use ringkeeper_wire::codec::Writer;
+use ringkeeper_wire::codec::txn::DIGEST_VERSION;
+
+use super::{ConvertError, Progress, compression};
 
 const MAGIC: i32 = 0x5a4b_534e;
 const VERSION: i32 = 2;
@@ -342,8 +344,9 @@ impl Output<'_> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use std::io::Write;
+
+    use super::*;
 
     fn snapshot_of(tree: &Tree, sessions: &BTreeMap<SessionId, i32>) -> Vec<u8> {
         let mut file = Vec::new();

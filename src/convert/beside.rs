@@ -3,22 +3,22 @@
 //! Files that were once found to be left over are noted by their last zxid, in `ringkeeper/apache-zxid`. They stay old whatever
 //! becomes of our history, until Apache writes again. Without the note, the two histories are compared.
 
-use std::fs;
-use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
+
+use ringkeeper_machines::replica::{BootMedia, Inventory, rebuild};
+use ringkeeper_sys::durable;
+use ringkeeper_sys::layout::{APACHE, Contents, OURS};
+use ringkeeper_wire::base::Zxid;
 
 use super::{ConvertError, each_apache_transaction, files, tree_rules};
-use crate::base::Zxid;
-use crate::replica::{BootMedia, Inventory, rebuild};
-use crate::storage::durable;
-use crate::storage::layout::{APACHE, Contents, OURS};
 
 const NOTE: &str = "apache-zxid";
 
 /// What Apache's files are to ours. A zxid is their last.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Beside {
+pub enum Beside {
     Nothing,
     /// We have no history.
     Alone(Zxid),
@@ -37,7 +37,7 @@ struct End {
 }
 
 /// `media` reads our files. It is used only if their names do not decide.
-pub(crate) fn judge(data_dir: &Path, data_log_dir: &Path, media: Option<&dyn BootMedia>) -> Beside {
+pub fn judge(data_dir: &Path, data_log_dir: &Path, media: Option<&dyn BootMedia>) -> Beside {
     let Some(end) = End::find(data_dir, data_log_dir) else { return Beside::Nothing };
     let folders = [data_dir.join(OURS), data_log_dir.join(OURS)];
     let Ok(snapshots) = files::numbered(&folders[0], "snapshot") else { return Beside::Unknown };
@@ -78,7 +78,7 @@ pub(crate) fn judge(data_dir: &Path, data_log_dir: &Path, media: Option<&dyn Boo
 }
 
 /// What to tell the operator about [`Beside::Newer`].
-pub(crate) fn newer_text(data_dir: &Path, zxid: Zxid) -> String {
+pub fn newer_text(data_dir: &Path, zxid: Zxid) -> String {
     format!(
         "Apache ZooKeeper's data in {} goes up to zxid {zxid}, and has writes that this server's data lacks. To keep \
          Apache's, move the folder {OURS} away; to keep this server's, move {APACHE} away; in dataLogDir too [RK1604]",
@@ -87,7 +87,7 @@ pub(crate) fn newer_text(data_dir: &Path, zxid: Zxid) -> String {
 }
 
 /// Notes that Apache's files up to `zxid` are left over.
-pub(crate) fn note_as_old(data_dir: &Path, zxid: Zxid) -> io::Result<()> {
+pub fn note_as_old(data_dir: &Path, zxid: Zxid) -> io::Result<()> {
     if noted(data_dir) == Some(zxid) {
         return Ok(());
     }

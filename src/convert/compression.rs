@@ -15,7 +15,7 @@ pub(super) fn open(path: &Path) -> io::Result<Box<dyn Read>> {
 }
 
 /// Whether a file that begins so is compressed.
-pub(crate) fn is_packed(start: &[u8]) -> bool {
+pub fn is_packed(start: &[u8]) -> bool {
     start.starts_with(GZIP_MARK) || start.starts_with(&SNAPPY_HEADER[..8])
 }
 

@@ -3,9 +3,10 @@
 
 use std::path::Path;
 
+use ringkeeper_machines::replica::{BootError, BootMedia, Inventory, Rebuilt, prove_journal, rebuild};
+use ringkeeper_state::snapshot;
+
 use super::{ConvertError, Progress, Report, apache_snapshot, files, tree_rules};
-use crate::replica::{BootError, BootMedia, Inventory, Rebuilt, prove_journal, rebuild};
-use crate::snapshot;
 
 /// Exports `data_dir` to `apache_dir/version-2`, which must not contain data yet. `media` reads its snapshots and its journal,
 /// as for a start. The server must be stopped. `say` gets a line of progress every two seconds.

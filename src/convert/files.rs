@@ -1,17 +1,18 @@
 //! Lists directories, locks them, and writes files that are either complete or absent.
 
-use super::{ConvertError, io_error};
-use crate::storage::durable::{self, Draft};
-use crate::storage::layout::lock_folder;
 use std::fs::{self, File};
 use std::io::Write;
 use std::os::unix::fs::{MetadataExt, fchown};
 use std::path::{Path, PathBuf};
 
-pub(crate) use crate::storage::layout::{APACHE, OURS};
+use ringkeeper_sys::durable::{self, Draft};
+use ringkeeper_sys::layout::lock_folder;
+pub use ringkeeper_sys::layout::{APACHE, OURS};
+
+use super::{ConvertError, io_error};
 
 /// The sorted names in a directory; none if the directory does not exist.
-pub(crate) fn names(dir: &Path) -> Result<Vec<String>, ConvertError> {
+pub fn names(dir: &Path) -> Result<Vec<String>, ConvertError> {
     let entries = match fs::read_dir(dir) {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(Vec::new()),
         entries => entries.map_err(io_error(dir))?,
@@ -26,7 +27,7 @@ pub(crate) fn names(dir: &Path) -> Result<Vec<String>, ConvertError> {
 }
 
 /// The files of one kind (`log`, `journal`, `snapshot`) with their numbers, oldest first. Files with other names are ignored.
-pub(crate) fn numbered(dir: &Path, kind: &str) -> Result<Vec<(i64, PathBuf)>, ConvertError> {
+pub fn numbered(dir: &Path, kind: &str) -> Result<Vec<(i64, PathBuf)>, ConvertError> {
     let mut files: Vec<(i64, PathBuf)> = names(dir)?
         .into_iter()
         .filter_map(|name| {
@@ -41,7 +42,7 @@ pub(crate) fn numbered(dir: &Path, kind: &str) -> Result<Vec<(i64, PathBuf)>, Co
 }
 
 /// Apache's logs or snapshots, and apart from them the copies: a `log.1.bak` beside `log.1`.
-pub(crate) fn without_copies(dir: &Path, kind: &str) -> Result<[Vec<(i64, PathBuf)>; 2], ConvertError> {
+pub fn without_copies(dir: &Path, kind: &str) -> Result<[Vec<(i64, PathBuf)>; 2], ConvertError> {
     let [mut files, mut copies] = [Vec::<(i64, PathBuf)>::new(), Vec::new()];
     for file in numbered(dir, kind)? {
         if files.last().is_some_and(|last| last.0 == file.0) { &mut copies } else { &mut files }.push(file);
@@ -64,19 +65,19 @@ pub(crate) fn in_new_dir<T>(dir: &Path, work: impl FnOnce() -> Result<T, Convert
 }
 
 /// The `version-2` folder: `dir` itself or inside it.
-pub(crate) fn apache_dir(dir: &Path) -> PathBuf {
+pub fn apache_dir(dir: &Path) -> PathBuf {
     let inner = dir.join(APACHE);
     if inner.is_dir() { inner } else { dir.into() }
 }
 
 /// Creates the directory and its parents. Only their owner can read them, and the files in them, because they contain
 /// all data.
-pub(crate) fn create_dir(dir: &Path) -> Result<(), ConvertError> {
+pub fn create_dir(dir: &Path) -> Result<(), ConvertError> {
     durable::create_durably(dir).map_err(io_error(dir))
 }
 
 /// A [`Draft`] whose errors name the file.
-pub(crate) struct NewFile(Draft);
+pub struct NewFile(Draft);
 
 impl NewFile {
     pub fn create(dir: &Path, name: &str) -> Result<NewFile, ConvertError> {
@@ -102,7 +103,7 @@ impl NewFile {
 }
 
 /// Takes the lock of the data directory, so that no server can use it at the same time.
-pub(crate) fn lock(dir: &Path) -> Result<[File; 2], ConvertError> {
+pub fn lock(dir: &Path) -> Result<[File; 2], ConvertError> {
     let in_use = || ConvertError::Refused(format!("{} is in use: stop the server first", dir.display()));
     let folder = lock_folder(dir).map_err(io_error(dir))?.ok_or_else(in_use)?;
     let path = dir.join("lock");

@@ -1,17 +1,19 @@
 //! Imports Apache's data. It reads the newest good snapshot, replays the logs on top of it, and writes one exact
 //! snapshot.
 
+use std::path::{Path, PathBuf};
+
+use ringkeeper_machines::replica;
+use ringkeeper_state::journal::{self, SegmentId};
+use ringkeeper_state::session::HighestIds;
+use ringkeeper_state::snapshot::{self, SnapshotHead, SnapshotWriter};
+use ringkeeper_state::tree::{Change, Tree, TreeRules};
+use ringkeeper_sys::layout::{self, is_same_directory};
+use ringkeeper_wire::base::{SessionId, WallMs, Zxid};
+use ringkeeper_wire::codec::txn::{DIGEST_VERSION, Entry, Txn};
+
 use super::apache_snapshot::{self, ApacheSnapshot};
 use super::{ConvertError, Progress, Report, apache_log, beside, files, io_error, tree_rules};
-use crate::base::{SessionId, WallMs, Zxid};
-use crate::codec::txn::{DIGEST_VERSION, Entry, Txn};
-use crate::journal::{self, SegmentId};
-use crate::replica;
-use crate::session::HighestIds;
-use crate::snapshot::{self, SnapshotHead, SnapshotWriter};
-use crate::storage::layout::{self, is_same_directory};
-use crate::tree::{Change, Tree, TreeRules};
-use std::path::{Path, PathBuf};
 
 /// For a session whose timeout is lost: the longest that ZooKeeper grants by default.
 const UNKNOWN_TIMEOUT_MS: i32 = 40_000;
@@ -81,7 +83,8 @@ pub fn import(
 }
 
 /// The last state in Apache's directories, and notes for the operator.
-pub(crate) fn read_apache(dir: &Path, log_dir: &Path) -> Result<(replica::State, Vec<String>), ConvertError> {
+#[doc(hidden)]
+pub fn read_apache(dir: &Path, log_dir: &Path) -> Result<(replica::State, Vec<String>), ConvertError> {
     let first = files::numbered(&files::apache_dir(log_dir), "log")?.first().map(|(zxid, _)| Zxid(*zxid));
     let options = ImportOptions { trust_empty: first.is_some_and(is_first_ever), ..ImportOptions::default() };
     let (state, report) = read(dir, Some(log_dir), &options, &mut Progress::new(&mut |_| {}))?;
@@ -94,7 +97,8 @@ fn is_first_ever(zxid: Zxid) -> bool {
 }
 
 /// The tree in one of Apache's snapshots. It may be fuzzy.
-pub(crate) fn read_apache_snapshot(file: &Path) -> Result<Tree, ConvertError> {
+#[doc(hidden)]
+pub fn read_apache_snapshot(file: &Path) -> Result<Tree, ConvertError> {
     Ok(apache_snapshot::read(file, tree_rules(), &mut Progress::new(&mut |_| {}))?.tree)
 }
 
@@ -363,7 +367,8 @@ impl State {
 }
 
 /// Writes a snapshot of ours into `dir`. It is complete, or not there.
-pub(crate) fn write_snapshot(
+#[doc(hidden)]
+pub fn write_snapshot(
     dir: &Path,
     head: &SnapshotHead,
     state: &mut replica::State,

@@ -6,29 +6,28 @@
 
 mod apache_log;
 mod apache_snapshot;
-pub(crate) mod beside;
+pub mod beside;
 mod compression;
 mod export;
-pub(crate) mod files;
+pub mod files;
 mod import;
 mod take_over;
 
-pub(crate) use apache_log::each_apache_transaction;
-pub use apache_snapshot::{read_backup, write_backup};
-pub(crate) use compression::is_packed;
-pub use export::export;
-pub use import::{ImportOptions, import};
-pub(crate) use import::{read_apache, read_apache_snapshot, write_snapshot};
-pub use take_over::{Holdings, take_over, take_over_with};
-
-use crate::base::{HashSecret, Zxid};
-use crate::tree::TreeRules;
 use std::hash::RandomState;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+pub use apache_log::each_apache_transaction;
+pub use apache_snapshot::{read_backup, write_backup};
+pub use compression::is_packed;
+pub use export::export;
+pub use import::{ImportOptions, import, read_apache, read_apache_snapshot, write_snapshot};
+use ringkeeper_state::tree::TreeRules;
+use ringkeeper_wire::base::{HashSecret, Zxid};
+pub use take_over::{Holdings, take_over, take_over_with};
+
 /// The rules for reading znodes. Extended types are on by default, because TTL znodes are refused without them.
-pub(crate) fn tree_rules() -> TreeRules {
+pub fn tree_rules() -> TreeRules {
     TreeRules { extended_types: true, emulate_353: false, secret: HashSecret::of(&RandomState::new()) }
 }
 

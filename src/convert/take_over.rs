@@ -4,12 +4,13 @@ use std::fs;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
+use ringkeeper_sys::durable;
+use ringkeeper_sys::layout::{self, Contents, EPOCH_FILES};
+use ringkeeper_wire::base::Zxid;
+
 use super::beside::{self, Beside};
 use super::import::refuse_if_used;
 use super::{ConvertError, ImportOptions, Report, files, import, io_error};
-use crate::base::Zxid;
-use crate::storage::durable;
-use crate::storage::layout::{self, Contents, EPOCH_FILES};
 
 /// Whose data a server's directories hold.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -3,11 +3,12 @@
 //! Members have different limits, and the model knows a tree's weight only between two bounds. So it says what no leader may
 //! refuse, and what none may order; in between, both are right.
 
+use ringkeeper_state::tree::{SLOT_BYTES, ZNODE_BYTES};
+use ringkeeper_wire::base::Acl;
+use ringkeeper_wire::codec::txn::Txn;
+
 use super::judge::BAD_ARGUMENTS;
 use super::model::{CONFIG, Model};
-use crate::base::Acl;
-use crate::codec::txn::Txn;
-use crate::tree::{SLOT_BYTES, ZNODE_BYTES};
 
 /// More than the list of members takes, which each of them writes by itself, and than the usage of quotas can grow by.
 const UNKNOWN_BYTES: u64 = 2048;

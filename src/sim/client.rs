@@ -3,8 +3,8 @@
 //! It is written from the protocol, and does not use the request decoder and the reply encoder of `codec/`. Otherwise a
 //! mistake there could not be noticed here. Only the primitives ([`Reader`], [`Writer`]) are shared.
 
-use crate::base::{Acl, Stat};
-use crate::codec::{Malformed, Reader, Writer};
+use ringkeeper_wire::base::{Acl, Stat};
+use ringkeeper_wire::codec::{Malformed, Reader, Writer};
 
 /// One request, before its xid.
 #[derive(Clone, Debug, PartialEq)]

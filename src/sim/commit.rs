@@ -2,12 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use ringkeeper_wire::base::Id;
+use ringkeeper_wire::codec::txn::{self, DIGEST_VERSION, Txn};
+
 use super::capacity::Capacity;
 use super::client::Op;
 use super::judge;
 use super::model::Model;
-use crate::base::Id;
-use crate::codec::txn::{self, DIGEST_VERSION, Txn};
 
 /// A write that a client sent.
 #[derive(Clone, Debug)]

@@ -3,10 +3,11 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
+use ringkeeper_wire::base::Id;
+
 use super::client::{Event, Hello, NODE_CHILDREN_CHANGED, Op, Reply, Welcome};
 use super::line::KNOWN_DIGESTS;
 use super::rng::Rng;
-use crate::base::Id;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum State {

@@ -10,12 +10,13 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io::{self, Read};
 use std::rc::Rc;
 
+use ringkeeper_machines::replica::BootMedia;
+use ringkeeper_state::journal::{Batch, SegmentId, packed};
+use ringkeeper_state::snapshot::{SnapshotHead, check_named, read_head};
+use ringkeeper_wire::base::Zxid;
+
 use super::packing;
 use super::rng::Rng;
-use crate::base::Zxid;
-use crate::journal::{Batch, SegmentId, packed};
-use crate::replica::BootMedia;
-use crate::snapshot::{SnapshotHead, check_named, read_head};
 
 pub const SECTOR_BYTES: usize = 512;
 
@@ -163,8 +164,8 @@ impl Disk {
         };
         packing::unpack(batch.segment, file);
         let end = batch.offset as usize + batch.bytes.len();
-        let aligned = (batch.offset as usize).is_multiple_of(crate::base::limits::BLOCK_BYTES)
-            && batch.bytes.len().is_multiple_of(crate::base::limits::BLOCK_BYTES);
+        let aligned = (batch.offset as usize).is_multiple_of(ringkeeper_wire::base::limits::BLOCK_BYTES)
+            && batch.bytes.len().is_multiple_of(ringkeeper_wire::base::limits::BLOCK_BYTES);
         if end > file.len() || !aligned || batch.bytes.is_empty() {
             return Err(format!("a batch of {} bytes at {} of {}", batch.bytes.len(), batch.offset, file.len()));
         }
@@ -237,7 +238,8 @@ impl Disk {
     /// A recycled file keeps its old bytes. Recovery must not accept its old batches.
     fn make(&mut self, preparing: &Preparing) {
         let old = preparing.recycle.and_then(|id| self.segments.remove(&id.0));
-        let mut file = old.filter(|old| old.len().is_multiple_of(crate::base::limits::BLOCK_BYTES)).unwrap_or_default();
+        let mut file =
+            old.filter(|old| old.len().is_multiple_of(ringkeeper_wire::base::limits::BLOCK_BYTES)).unwrap_or_default();
         file.resize(preparing.bytes as usize, 0);
         self.segments.insert(preparing.segment.0, file);
     }

@@ -7,15 +7,16 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
+use ringkeeper_machines::shard::{Effects, Settings, Shard};
+use ringkeeper_state::mail::{Answer, AnswerKind, Changes, Entry, ShardReport, SurveyKind, ToReplica, ToShard};
+use ringkeeper_state::tree::{Tree, TreeRules};
+use ringkeeper_wire::base::{ConnId, Instant, Now, Origin, SessionId, ShardId, WallMs, Xid, Zxid, limits, open_acl};
+use ringkeeper_wire::codec::Writer;
+use ringkeeper_wire::codec::opcode::OpCode;
+use ringkeeper_wire::codec::reply::{framed, multi_end, multi_header};
+use ringkeeper_wire::codec::txn::{CreateKind, Txn, TxnHeader};
+
 use super::rng::Rng;
-use crate::base::{ConnId, Instant, Now, Origin, SessionId, ShardId, WallMs, Xid, Zxid, limits, open_acl};
-use crate::codec::Writer;
-use crate::codec::opcode::OpCode;
-use crate::codec::reply::{framed, multi_end, multi_header};
-use crate::codec::txn::{CreateKind, Txn, TxnHeader};
-use crate::mail::{Answer, AnswerKind, Changes, Entry, ShardReport, SurveyKind, ToReplica, ToShard};
-use crate::shard::{Effects, Settings, Shard};
-use crate::tree::{Tree, TreeRules};
 
 /// Safeguards that a test can switch off, to see whether the checks notice.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -7,11 +7,12 @@ use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
+use ringkeeper_wire::base::{Acl, Id, Perms, limits};
+use ringkeeper_wire::codec::txn::{CreateKind, Txn, TxnHeader};
+
 use super::client::Op;
 use super::model::{Model, Node, next_version};
 use super::quotas::{QUOTA_EXCEEDED, usage_node};
-use crate::base::{Acl, Id, Perms, limits};
-use crate::codec::txn::{CreateKind, Txn, TxnHeader};
 
 pub const NO_NODE: i32 = -101;
 pub const NO_AUTH: i32 = -102;

@@ -9,6 +9,8 @@
 //!
 //! Does not know: glommio, files, the time of day.
 
+#![forbid(unsafe_code, clippy::disallowed_methods, clippy::disallowed_types)]
+
 mod capacity;
 mod client;
 #[doc(hidden)]

@@ -7,13 +7,14 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use ringkeeper_wire::base::{ConnId, Id};
+use ringkeeper_wire::codec::txn::Txn;
+
 use super::client::{Event, Hello, Op, Reply, Welcome, password};
 use super::judge::{BAD_ARGUMENTS, MARSHALLING_ERROR, NO_WATCHER, UNIMPLEMENTED, valid};
 use super::model::Model;
 use super::reads;
 use super::watches::Watches;
-use crate::base::{ConnId, Id};
-use crate::codec::txn::Txn;
 
 /// A request that is not answered yet.
 #[derive(Clone, Debug)]

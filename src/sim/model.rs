@@ -7,9 +7,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-use crate::base::{Acl, Perms, SessionId, Stat, WallMs, Zxid};
-use crate::codec::txn::{CreateKind, Txn, TxnHeader};
-use crate::tree::Tree;
+use ringkeeper_state::tree::Tree;
+use ringkeeper_wire::base::{Acl, Perms, SessionId, Stat, WallMs, Zxid};
+use ringkeeper_wire::codec::txn::{CreateKind, Txn, TxnHeader};
 
 /// `owner` of a container (parity ZN-12).
 pub const CONTAINER_OWNER: i64 = i64::MIN;
@@ -123,8 +123,9 @@ impl Model {
             quotas: false,
             numbers_list: false,
         };
-        let open = Rc::new(vec![Acl { perms: Perms::ALL, id: crate::base::Id::new("world", "anyone") }]);
-        let read_only = Rc::new(vec![Acl { perms: Perms::READ, id: crate::base::Id::new("world", "anyone") }]);
+        let open = Rc::new(vec![Acl { perms: Perms::ALL, id: ringkeeper_wire::base::Id::new("world", "anyone") }]);
+        let read_only =
+            Rc::new(vec![Acl { perms: Perms::READ, id: ringkeeper_wire::base::Id::new("world", "anyone") }]);
         let plain = |children: &[&str]| Node {
             data: Some(Rc::from(&b""[..])),
             acl: open.clone(),

@@ -2,10 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use crate::base::limits;
-use crate::journal::SegmentId;
-use crate::journal::packed;
-use crate::journal::packing::Packing;
+use ringkeeper_state::journal::packing::Packing;
+use ringkeeper_state::journal::{SegmentId, packed};
+use ringkeeper_wire::base::limits;
 
 /// Packs two in three of the segments before `open`, so that packed ones and others follow each other in every order.
 ///

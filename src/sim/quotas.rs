@@ -6,10 +6,11 @@
 
 use std::rc::Rc;
 
+use ringkeeper_wire::base::{Acl, Id, Perms, limits};
+
 use super::client::Op;
 use super::model::{Model, Node};
 use super::rng::Rng;
-use crate::base::{Acl, Id, Perms, limits};
 
 pub const QUOTA_EXCEEDED: i32 = -125;
 

@@ -1,13 +1,14 @@
 //! Checks replies: each must show the model at exactly the reply's own zxid.
 
+use ringkeeper_wire::base::{Acl, Id, Perms, Stat};
+use ringkeeper_wire::codec::txn::Txn;
+use ringkeeper_wire::codec::{Malformed, Reader};
+
 use super::client::{Op, Reply, Slot, slots};
 use super::judge::{NO_AUTH, NO_NODE, permits, valid};
 use super::line::expect_error;
 use super::model::{Model, Node, Step, shared};
 use super::watches::{Mode, Table, Watches};
-use crate::base::{Acl, Id, Perms, Stat};
-use crate::codec::txn::Txn;
-use crate::codec::{Malformed, Reader};
 
 /// The client that reads, and the zxid of its reply.
 pub struct Viewer<'a> {

@@ -7,17 +7,19 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
+use ringkeeper_machines::replica::{
+    self, BootError, BootMedia, Effects, Replica, SnapshotSettings, State, Stretch, StretchNews, StretchOrder, boot,
+};
+use ringkeeper_state::journal::{DiskEffect, DiskNews};
+use ringkeeper_state::mail::{AnswerKind, Connect, Submit, ToReplica, ToShard};
+use ringkeeper_wire::base::{ConnId, Instant, Now, Origin, SessionId, ShardId, WallMs, Xid, Zxid, limits, open_acl};
+use ringkeeper_wire::codec::Writer;
+use ringkeeper_wire::codec::opcode::OpCode;
+use ringkeeper_wire::codec::peer::PacketKind;
+use ringkeeper_wire::codec::peer_stream::cut;
+
 use super::disk::{Disk, Media, Preparing};
 use super::rng::Rng;
-use crate::base::{ConnId, Instant, Now, Origin, SessionId, ShardId, WallMs, Xid, Zxid, limits, open_acl};
-use crate::codec::Writer;
-use crate::codec::opcode::OpCode;
-use crate::codec::peer::PacketKind;
-use crate::codec::peer_stream::cut;
-use crate::journal::{DiskEffect, DiskNews};
-use crate::mail::{AnswerKind, Connect, Submit, ToReplica, ToShard};
-use crate::replica::{self, BootError, BootMedia, Effects, Replica, SnapshotSettings, State, boot};
-use crate::replica::{Stretch, StretchNews, StretchOrder};
 
 fn settings() -> replica::Settings {
     let defaults = replica::Settings::defaults(1000, 1);
@@ -419,8 +421,8 @@ fn the_state_at_a_zxid_is_exact_or_an_error() {
 fn stretch(disk: &Disk, after: i64, through: i64, bytes_max: u64) -> Option<Vec<i64>> {
     let media = Media(disk);
     let newest = *disk.snapshot_zxids().iter().max().unwrap();
-    let journal = crate::snapshot::read_head(media.read_snapshot(newest).unwrap()).unwrap().journal;
-    let link = crate::base::LinkId(1);
+    let journal = ringkeeper_state::snapshot::read_head(media.read_snapshot(newest).unwrap()).unwrap().journal;
+    let link = ringkeeper_wire::base::LinkId(1);
     let segments = disk.segment_ids();
     let mut stretch =
         Stretch::new(StretchOrder { link, journal, segments, after: Zxid(after), through: Zxid(through), bytes_max });
@@ -446,7 +448,7 @@ fn stretch(disk: &Disk, after: i64, through: i64, bytes_max: u64) -> Option<Vec<
         match packet.kind {
             PacketKind::Proposal => {
                 let record = packet.data.unwrap();
-                assert_eq!(crate::codec::txn::decode(&record).unwrap().header.zxid, packet.zxid);
+                assert_eq!(ringkeeper_wire::codec::txn::decode(&record).unwrap().header.zxid, packet.zxid);
                 found.push(packet.zxid.0);
             }
             kind => assert_eq!((kind, packet.zxid.0), (PacketKind::Commit, *found.last().unwrap())),
@@ -511,5 +513,5 @@ fn a_member_whose_data_is_damaged_waits_for_another_history() {
 }
 
 fn nothing() -> State {
-    State::empty(crate::tree::TreeRules { extended_types: true, ..Default::default() })
+    State::empty(ringkeeper_state::tree::TreeRules { extended_types: true, ..Default::default() })
 }

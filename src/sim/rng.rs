@@ -2,7 +2,7 @@
 //!
 //! This is our own code, not a crate, because a seed must give the same night also after an update of dependencies.
 
-use crate::base::Dice;
+use ringkeeper_wire::base::Dice;
 
 /// A stream of pseudo-random numbers. Not for secrets.
 #[derive(Clone, Debug)]

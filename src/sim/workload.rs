@@ -1,12 +1,13 @@
 //! The requests of clients: every operation of the protocol, on a small number of paths, so that clients affect each
 //! other.
 
+use ringkeeper_wire::base::{Acl, Id, Perms, limits};
+
 use super::client::Op;
 use super::line::KNOWN_DIGESTS;
 use super::model::Model;
 use super::quotas;
 use super::rng::Rng;
-use crate::base::{Acl, Id, Perms, limits};
 
 /// The paths for writes. There are few, so that two clients often use the same one.
 const PATHS: [&str; 16] = [

@@ -2,9 +2,8 @@
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use ringkeeper_wire::base::{Instant, Now, WallMs};
 use rustix::time::{ClockId, clock_gettime};
-
-use crate::base::{Instant, Now, WallMs};
 
 /// Reads both clocks. CLOCK_BOOTTIME counts from the machine's start, so it is the same for all executors. It also counts while the
 /// machine is suspended, as a lease must.

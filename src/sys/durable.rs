@@ -8,10 +8,10 @@ use std::path::{Path, PathBuf};
 use rustix::io::Errno;
 
 /// Files in a data folder with this prefix are unfinished. A start removes them.
-pub(crate) const TEMPORARY_PREFIX: &str = ".tmp-";
+pub const TEMPORARY_PREFIX: &str = ".tmp-";
 
 /// Replaces or creates a small file that only this user can read.
-pub(crate) fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
+pub fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
     Draft::create(path)?.finish_with(bytes)
 }
 
@@ -26,7 +26,8 @@ pub struct Draft {
 
 impl Draft {
     /// A file for this user alone, under the name that [`temporary`] gives.
-    pub(crate) fn create(path: &Path) -> io::Result<Draft> {
+    #[doc(hidden)]
+    pub fn create(path: &Path) -> io::Result<Draft> {
         Draft::open(path, temporary(path), &private())
     }
 
@@ -35,12 +36,14 @@ impl Draft {
         Ok(Draft { file: options.open(&temporary)?, temporary, path: path.into(), is_named: false })
     }
 
-    pub(crate) fn file(&self) -> &File {
+    #[doc(hidden)]
+    pub fn file(&self) -> &File {
         &self.file
     }
 
     /// The final name.
-    pub(crate) fn path(&self) -> &Path {
+    #[doc(hidden)]
+    pub fn path(&self) -> &Path {
         &self.path
     }
 
@@ -51,7 +54,8 @@ impl Draft {
     }
 
     /// Gives the file its final name, durably.
-    pub(crate) fn finish(self) -> io::Result<()> {
+    #[doc(hidden)]
+    pub fn finish(self) -> io::Result<()> {
         self.file.sync_all()?;
         let folder = folder_of(&self.path).to_owned();
         self.finish_unsynced()?;
@@ -59,7 +63,8 @@ impl Draft {
     }
 
     /// Gives the file its final name. The kernel decides when that is durable (`forceSync=no`).
-    pub(crate) fn finish_unsynced(mut self) -> io::Result<()> {
+    #[doc(hidden)]
+    pub fn finish_unsynced(mut self) -> io::Result<()> {
         fs::rename(&self.temporary, &self.path)?;
         self.is_named = true;
         Ok(())
@@ -76,27 +81,27 @@ impl Drop for Draft {
 }
 
 /// The temporary name of an unfinished file in a data folder.
-pub(crate) fn temporary(path: &Path) -> PathBuf {
+pub fn temporary(path: &Path) -> PathBuf {
     let name = path.file_name().expect("a data file has a name").to_string_lossy();
     path.with_file_name(format!("{TEMPORARY_PREFIX}{name}"))
 }
 
 /// The options for creating a data file.
-pub(crate) fn private() -> OpenOptions {
+pub fn private() -> OpenOptions {
     let mut options = OpenOptions::new();
     options.write(true).create(true).truncate(true).mode(0o600);
     options
 }
 
 /// Moves a file or folder that is durable already.
-pub(crate) fn rename(from: &Path, to: &Path) -> io::Result<()> {
+pub fn rename(from: &Path, to: &Path) -> io::Result<()> {
     fs::rename(from, to)?;
     sync_directory(folder_of(to))?;
     if folder_of(from) == folder_of(to) { Ok(()) } else { sync_directory(folder_of(from)) }
 }
 
 /// Deletes a file, if it exists.
-pub(crate) fn remove(path: &Path) -> io::Result<()> {
+pub fn remove(path: &Path) -> io::Result<()> {
     match fs::remove_file(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         removed => removed.and_then(|()| sync_directory(folder_of(path))),

@@ -9,8 +9,7 @@ use std::ptr::{null, null_mut};
 use std::sync::LazyLock;
 
 use libloading::Library;
-
-use crate::sasl::Keytab;
+use ringkeeper_auth::sasl::Keytab;
 
 /// The library's file, and Debian's name of what brings it.
 const FILE: &str = "libgssapi_krb5.so.2";
@@ -428,4 +427,27 @@ pub struct Accepted {
     pub token: Vec<u8>,
     /// Who the client is, when no more tokens are needed.
     pub client: Option<String>,
+}
+
+/// No protection, which wants no buffers either: as an offer, and as its acceptance.
+pub const PLAIN: [u8; 4] = [1, 0, 0, 0];
+
+/// The caller's side of a login, between its two tokens.
+pub struct KerberosCall(Context);
+
+impl KerberosCall {
+    /// Returns the token with the ticket, too. It may wait for the KDC.
+    pub fn begin(keytab: Option<&Keytab>, service: &str) -> Result<(KerberosCall, Vec<u8>), String> {
+        let (context, token) =
+            Context::call(keytab, service).map_err(|why| format!("there is no ticket for {service}: {why}"))?;
+        Ok((KerberosCall(context), token))
+    }
+
+    /// Checks the server's offer, and returns the token that accepts it.
+    pub fn answer(self, offer: &[u8]) -> Result<Vec<u8>, String> {
+        match self.0.unwrap(offer)?[..] {
+            [kinds, _, _, _] if kinds & PLAIN[0] != 0 => self.0.wrap(&PLAIN),
+            _ => Err("the server wants a protection that this one does not have".to_owned()),
+        }
+    }
 }

@@ -8,19 +8,19 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 /// The name of our folder inside a data directory.
-pub(crate) const OURS: &str = "ringkeeper";
+pub const OURS: &str = "ringkeeper";
 /// The name of Apache's folder inside a data directory.
-pub(crate) const APACHE: &str = "version-2";
+pub const APACHE: &str = "version-2";
 /// Both servers keep them beside their snapshots.
-pub(crate) const EPOCH_FILES: [&str; 2] = ["acceptedEpoch", "currentEpoch"];
+pub const EPOCH_FILES: [&str; 2] = ["acceptedEpoch", "currentEpoch"];
 /// Beside the snapshots of a standalone server.
-pub(crate) const SESSION_SECRET: &str = "session-secret";
+pub const SESSION_SECRET: &str = "session-secret";
 /// How the folders begin in which `recover` keeps old files.
 const BEFORE_RECOVERY: &str = "before-recovery.";
 
 /// The kinds of data in one folder, ours or Apache's. All other files say nothing about which folder it is.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(crate) struct Contents {
+pub struct Contents {
     pub snapshots: bool,
     pub epochs: bool,
     pub journal: bool,
@@ -58,7 +58,7 @@ fn entries(folder: &Path) -> impl Iterator<Item = PathBuf> {
     fs::read_dir(folder).into_iter().flatten().map_while(Result::ok).map(|entry| entry.path())
 }
 
-pub(crate) fn is_same_file(one: &Metadata, other: &Metadata) -> bool {
+pub fn is_same_file(one: &Metadata, other: &Metadata) -> bool {
     (one.dev(), one.ino()) == (other.dev(), other.ino())
 }
 
@@ -68,7 +68,7 @@ pub fn is_same_directory(one: &Path, other: &Path) -> bool {
 }
 
 /// Locks a folder itself, which still holds when its file `lock` is deleted. `None`: another process has it.
-pub(crate) fn lock_folder(folder: &Path) -> io::Result<Option<File>> {
+pub fn lock_folder(folder: &Path) -> io::Result<Option<File>> {
     let opened = File::open(folder)?;
     // Where folders cannot be locked, the lock file has to do.
     Ok((!matches!(opened.try_lock(), Err(TryLockError::WouldBlock))).then_some(opened))
@@ -102,7 +102,7 @@ pub fn check_roles(data_dir: &Path, data_log_dir: &Path) -> Result<(), String> {
 }
 
 /// Errors: a directory only looks empty, because it is one level below or above the one with the data.
-pub(crate) fn check_depth(data_dir: &Path, data_log_dir: &Path) -> Result<(), String> {
+pub fn check_depth(data_dir: &Path, data_log_dir: &Path) -> Result<(), String> {
     let has_data = |dir: &Path| [OURS, APACHE].iter().any(|name| !Contents::of(&dir.join(name)).is_empty());
     for (dir, key) in [(data_dir, "dataDir"), (data_log_dir, "dataLogDir")] {
         if has_data(dir) {
@@ -125,7 +125,7 @@ pub(crate) fn check_depth(data_dir: &Path, data_log_dir: &Path) -> Result<(), St
 }
 
 /// Errors: `dir` is itself a folder like `ringkeeper` or `version-2`.
-pub(crate) fn refuse_inner_folder(dir: &Path, key: &str) -> Result<(), String> {
+pub fn refuse_inner_folder(dir: &Path, key: &str) -> Result<(), String> {
     if Contents::of(dir).is_empty() {
         return Ok(());
     }

@@ -4,9 +4,8 @@ use std::ffi::CStr;
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 
+use ringkeeper_wire::base::WallMs;
 use rustix::process::{Signal, set_parent_process_death_signal, setsid};
-
-use crate::base::WallMs;
 
 /// A time in the user's zone, in a format of `strftime`. A time that the calendar cannot hold stays a number.
 pub fn local_time(time: WallMs, format: &CStr) -> String {

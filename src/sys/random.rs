@@ -1,6 +1,6 @@
 //! Chance, from the kernel.
 
-use crate::sasl::Nonces;
+use ringkeeper_auth::sasl::Nonces;
 
 /// Texts that nobody can foretell, others each time this is called.
 pub fn nonces() -> Nonces {

@@ -7,7 +7,7 @@
 
 use std::collections::VecDeque;
 
-use crate::base::Instant;
+use ringkeeper_wire::base::Instant;
 
 /// A silence this many times as long as usual is no accident, unless there were long silences of late.
 const TIMES: u64 = 7;

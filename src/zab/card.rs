@@ -10,13 +10,13 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use hmac::{Hmac, KeyInit, Mac};
+use ringkeeper_wire::base::limits;
+use ringkeeper_wire::codec::frame::LENGTH_BYTES;
+use ringkeeper_wire::codec::stamp::Stamp;
+use ringkeeper_wire::codec::vote::{self, Preamble};
 use sha2::Sha256;
 
 use super::Member;
-use crate::base::limits;
-use crate::codec::frame::LENGTH_BYTES;
-use crate::codec::stamp::Stamp;
-use crate::codec::vote::{self, Preamble};
 
 pub type Key = [u8; 32];
 
@@ -82,26 +82,35 @@ pub fn shown(said: &[u8], key: &Key) -> Shown {
     }
 }
 
-#[cfg(test)]
-pub(crate) mod tests {
+#[cfg(any(test, feature = "testing"))]
+pub mod testing {
+    use ringkeeper_wire::base::{ServerId, Zxid};
+    use ringkeeper_wire::codec::vote::{Notification, PeerState, PreambleVersion};
+
     use super::*;
-    use crate::base::{ServerId, Zxid};
-    use crate::codec::vote::{Notification, PeerState, PreambleVersion};
-    use crate::zab::View;
 
-    const KEY: Key = [7; 32];
-
-    fn notification() -> Notification {
+    pub fn notification() -> Notification {
         let (state, leader, config) = (PeerState::Looking, ServerId(4), Some("server.4=d:1:2\nversion=f".to_owned()));
         Notification { state, leader, zxid: Zxid(9), election_epoch: 1, peer_epoch: 1, version: 2, config }
     }
 
     /// All that the server of this line says when it calls.
-    pub(crate) fn call(line: &str, key: Option<&Key>) -> Vec<u8> {
+    pub fn call(line: &str, key: Option<&Key>) -> Vec<u8> {
         let (own, plain) = (Member::parse(line).unwrap(), notification().encode());
         let preamble = Preamble { version: PreambleVersion::V1, server: own.id, addresses: own.election_addresses() };
         [preamble.encode(), key.map_or(plain.clone(), |key| attach(&plain, &own, key))].concat()
     }
+}
+
+#[cfg(test)]
+mod tests {
+    use ringkeeper_wire::codec::vote::Notification;
+
+    use super::testing::{call, notification};
+    use super::*;
+    use crate::View;
+
+    const KEY: Key = [7; 32];
 
     #[test]
     fn a_card_names_its_hosts_once_it_is_whole() {

@@ -29,13 +29,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use newcomer::Newcomer;
+use ringkeeper_state::journal::Durable;
+use ringkeeper_wire::base::{Instant, ServerId, Zxid};
+use ringkeeper_wire::codec::vote::{Notification, PeerState};
 
 use super::view::View;
 use super::vote::{Ballot, Vote};
-use crate::base::{Instant, ServerId, Zxid};
-use crate::codec::vote::{Notification, PeerState};
-use crate::journal::Durable;
-use newcomer::Newcomer;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ElectionSettings {
@@ -521,7 +521,7 @@ impl Election {
     }
 
     /// Somebody was elected, however that came.
-    #[cfg(test)]
+    #[cfg(any(test, feature = "testing"))]
     pub fn elect(&mut self, leader: ServerId, out: &mut Vec<ElectionEffect>) {
         self.decide(Vote { leader, ..self.proposal }, out);
     }
@@ -564,7 +564,7 @@ impl Election {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::zab::view::tests::view_of;
+    use crate::view::tests::view_of;
 
     #[test]
     fn an_observer_asks_each_second_however_long_nobody_leads() {

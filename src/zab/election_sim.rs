@@ -6,13 +6,14 @@ use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use ringkeeper_state::journal::Durable;
+use ringkeeper_wire::base::{Dice, Instant, LinkId, ServerId, Zxid};
+use ringkeeper_wire::codec::vote::PeerState;
+
 use super::election::{Election, ElectionEffect, ElectionSettings};
 use super::mesh::{LinkIds, Mesh, MeshEffect, MeshSettings};
 use super::view::View;
 use super::view::tests::view_of;
-use crate::base::{Dice, Instant, LinkId, ServerId, Zxid};
-use crate::codec::vote::PeerState;
-use crate::journal::Durable;
 
 mod nights;
 

@@ -3,15 +3,15 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use PeerState::{Following, Leading, Looking, Observing};
+use ringkeeper_state::journal::Durable;
+use ringkeeper_wire::base::{Instant, ServerId, Zxid};
+use ringkeeper_wire::codec::vote::{self, Notification, PeerState};
+
 use super::election::{Election, ElectionEffect, ElectionSettings};
 use super::view::View;
 use super::view::tests::view_of;
 use super::vote::Vote;
-use crate::base::{Instant, ServerId, Zxid};
-use crate::codec::vote::{self, Notification, PeerState};
-use crate::journal::Durable;
-
-use PeerState::{Following, Leading, Looking, Observing};
 
 /// One server under test, its clock and what it asked for.
 struct Booth {

@@ -1,10 +1,11 @@
 //! When a leader's epoch begins, what number it has, and when its owner gives up waiting for one.
 
+use ringkeeper_wire::base::{LinkId, ServerId, Zxid};
+use ringkeeper_wire::codec::peer::{AckEpoch, LearnerInfo, PROTOCOL_VERSION, Packet, PacketKind};
+
 use super::leader_tests::{FROM, TIMING, at, elected, five, hello, is_closed, limits, say};
 use super::view::tests::view_of;
 use super::{Elected, Leader, LeaderEffect};
-use crate::base::{LinkId, ServerId, Zxid};
-use crate::codec::peer::{AckEpoch, LearnerInfo, PROTOCOL_VERSION, Packet, PacketKind};
 
 fn waiting_leader(epoch_wait_ms_max: Option<u64>) -> Leader {
     let elected = Elected { epoch_wait_ms_max, ..elected(1, &[2, 3]) };

@@ -6,8 +6,7 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-
-use crate::base::Zxid;
+use ringkeeper_wire::base::Zxid;
 
 /// A contiguous stretch of committed transactions, the last one the newest there is.
 #[derive(Debug)]
@@ -48,7 +47,8 @@ impl History {
     }
 
     /// A server with little memory keeps fewer bytes.
-    pub(crate) fn limit_bytes(&mut self, bytes: u64) {
+    #[doc(hidden)]
+    pub fn limit_bytes(&mut self, bytes: u64) {
         self.bytes_max = bytes.clamp(BYTES_MIN as u64, BYTES_MAX as u64) as usize;
         self.drop_oldest();
     }

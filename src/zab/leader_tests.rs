@@ -3,12 +3,13 @@
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr};
 
+use ringkeeper_state::journal::Durable;
+use ringkeeper_wire::base::{Instant, LinkId, ServerId, Zxid};
+use ringkeeper_wire::codec::peer::{AckEpoch, LearnerInfo, PROTOCOL_VERSION, Packet, PacketKind};
+use ringkeeper_wire::codec::peer_stream::cut;
+
 use super::view::tests::view_of;
 use super::{Elected, Leader, LeaderEffect, LearnerLimits, MasterEffect, SyncKind, Timing};
-use crate::base::{Instant, LinkId, ServerId, Zxid};
-use crate::codec::peer::{AckEpoch, LearnerInfo, PROTOCOL_VERSION, Packet, PacketKind};
-use crate::codec::peer_stream::cut;
-use crate::journal::Durable;
 
 /// Where learners connect from.
 pub const FROM: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);

@@ -17,19 +17,19 @@ mod grid;
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-
-use super::cadence::Cadence;
-use crate::base::{Id, Instant, ServerId, SessionId, Zxid};
-use crate::codec::Chunks;
-use crate::codec::lease::Terms;
-use crate::codec::peer::{
+use ringkeeper_state::journal::Durable;
+use ringkeeper_wire::base::{Id, Instant, ServerId, SessionId, Zxid};
+use ringkeeper_wire::codec::Chunks;
+use ringkeeper_wire::codec::lease::Terms;
+use ringkeeper_wire::codec::peer::{
     AckEpoch, Activate, Forwarded, LeaderInfo, LearnerInfo, PROTOCOL_VERSION, Packet, PacketKind, Revalidate,
     Revalidated, encode_touches,
 };
-use crate::codec::peer_stream::PacketStream;
-use crate::codec::stamp::Stamp;
-use crate::codec::succession::{self, Home};
-use crate::journal::Durable;
+use ringkeeper_wire::codec::peer_stream::PacketStream;
+use ringkeeper_wire::codec::stamp::Stamp;
+use ringkeeper_wire::codec::succession::{self, Home};
+
+use super::cadence::Cadence;
 
 /// What the learner asks of its owner.
 #[derive(Debug)]
@@ -167,7 +167,8 @@ pub struct Learner {
     field_bytes_max: usize,
     /// The last answer to a question for a lease, with its terms if the leader knows leases.
     granted: Option<Option<Terms>>,
-    pub(crate) stamp: Stamp,
+    #[doc(hidden)]
+    pub stamp: Stamp,
 }
 
 impl Learner {
@@ -221,7 +222,8 @@ impl Learner {
         self.stage == Stage::Settling
     }
 
-    pub(crate) fn awaits_up_to_date(&self) -> bool {
+    #[doc(hidden)]
+    pub fn awaits_up_to_date(&self) -> bool {
         self.stage == Stage::Ready
     }
 
@@ -555,22 +557,26 @@ impl Learner {
     }
 
     /// Answered by [`LearnerEffect::Revalidated`] for [`SessionId::NONE`].
-    pub(crate) fn ask_for_lease(&self, terms: Terms, out: &mut Vec<LearnerEffect>) {
+    #[doc(hidden)]
+    pub fn ask_for_lease(&self, terms: Terms, out: &mut Vec<LearnerEffect>) {
         self.send(&terms.question(), out);
     }
 
     /// Of the last answer.
-    pub(crate) fn terms(&self) -> Option<Terms> {
+    #[doc(hidden)]
+    pub fn terms(&self) -> Option<Terms> {
         self.granted.flatten()
     }
 
     /// Whether the other end has shown that it knows no leases.
-    pub(crate) fn is_led_by_foreigner(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_led_by_foreigner(&self) -> bool {
         self.granted == Some(None)
     }
 
     /// For how long the leader has said nothing, as far as this server was awake.
-    pub(crate) fn silent_ms(&mut self, now: Instant) -> u64 {
+    #[doc(hidden)]
+    pub fn silent_ms(&mut self, now: Instant) -> u64 {
         self.cadence.silent_ms(now)
     }
 

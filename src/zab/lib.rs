@@ -5,8 +5,10 @@
 //!
 //! Does not know: what a transaction means, when something is durable (it is told), or what a socket is.
 
+#![forbid(unsafe_code, clippy::disallowed_methods, clippy::disallowed_types)]
+
 mod cadence;
-pub(crate) mod card;
+pub mod card;
 mod election;
 mod history;
 mod leader;
@@ -28,8 +30,7 @@ pub use election::{Election, ElectionEffect, ElectionSettings};
 pub use history::{History, Plan};
 pub use leader::{EPOCH_JUMP_MAX, Elected, Leader, LeaderEffect};
 pub use learner::{Learner, LearnerEffect, Summary};
-pub(crate) use learners::Carries;
-pub use learners::{LearnerLimits, LearnerReport, Learners, MasterEffect, SyncKind, Timing};
+pub use learners::{Carries, LearnerLimits, LearnerReport, Learners, MasterEffect, SyncKind, Timing};
 pub use mesh::{LinkIds, Mesh, MeshEffect, MeshSettings};
 pub use observer_master::ObserverMaster;
 pub use unidentified::superfluous;

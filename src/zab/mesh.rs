@@ -27,17 +27,16 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use bytes::Bytes;
-
 pub(super) use foreign::Foreign;
+use ringkeeper_wire::base::{Instant, LinkId, PeerAddress, ServerId, Throttle};
+use ringkeeper_wire::codec::stamp::{Identity, Stamp};
+use ringkeeper_wire::codec::vote::{self, Notification, Preamble, PreambleVersion};
 pub(super) use silence::Silence;
 
 use super::card;
 use super::mesh_peer::{Link, Peer};
 use super::unidentified::superfluous;
 use super::view::{Member, View};
-use crate::base::{Instant, LinkId, PeerAddress, ServerId, Throttle};
-use crate::codec::stamp::{Identity, Stamp};
-use crate::codec::vote::{self, Notification, Preamble, PreambleVersion};
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct MeshSettings {

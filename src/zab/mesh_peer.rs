@@ -3,9 +3,9 @@
 use std::net::IpAddr;
 
 use bytes::Bytes;
+use ringkeeper_wire::base::{Instant, LinkId, PeerAddress, ServerId};
 
 use super::mesh::{CROSSING_MS, Foreign, Silence};
-use crate::base::{Instant, LinkId, PeerAddress, ServerId};
 
 #[derive(Debug)]
 pub(super) enum Link {

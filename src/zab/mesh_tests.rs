@@ -3,15 +3,14 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use MeshEffect::{Close, Dial, Gone, Send};
 use bytes::Bytes;
+use ringkeeper_wire::base::{Instant, LinkId, PeerAddress, ServerId, Zxid};
+use ringkeeper_wire::codec::vote::{Notification, PeerState, Preamble, PreambleVersion};
 
 use super::mesh::{LinkIds, Mesh, MeshEffect, MeshSettings};
 use super::view::View;
 use super::view::tests::view_of;
-use crate::base::{Instant, LinkId, PeerAddress, ServerId, Zxid};
-use crate::codec::vote::{Notification, PeerState, Preamble, PreambleVersion};
-
-use MeshEffect::{Close, Dial, Gone, Send};
 
 struct Desk {
     mesh: Mesh,

@@ -18,12 +18,12 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use ringkeeper_wire::base::{Instant, LinkId, ServerId, Zxid};
+use ringkeeper_wire::codec::lease::Terms;
+use ringkeeper_wire::codec::peer::{AckEpoch, Activate, LearnerInfo, PROTOCOL_VERSION, Packet, PacketKind};
 
 use super::learners::{LearnerLimits, Learners, LinkStage, MasterEffect};
 use super::view::View;
-use crate::base::{Instant, LinkId, ServerId, Zxid};
-use crate::codec::lease::Terms;
-use crate::codec::peer::{AckEpoch, Activate, LearnerInfo, PROTOCOL_VERSION, Packet, PacketKind};
 
 /// While one leader is followed. Lives on: the replication core.
 #[derive(Debug)]

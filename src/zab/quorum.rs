@@ -6,8 +6,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use ringkeeper_wire::base::ServerId;
+
 use super::view::View;
-use crate::base::ServerId;
 
 impl View {
     /// Whether these servers decide for all. Who is not a voter does not count, whoever put it in.

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use crate::base::{LinkId, limits};
+use ringkeeper_wire::base::{LinkId, limits};
 
 /// The link that must be closed before one more from `newcomer` is accepted, if there are too many.
 pub fn superfluous(links: impl Iterator<Item = (LinkId, IpAddr)>, newcomer: IpAddr) -> Option<LinkId> {

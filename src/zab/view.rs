@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use crate::base::{PeerAddress, ServerId};
+use ringkeeper_wire::base::{PeerAddress, ServerId};
 
 /// One address of a member: where it speaks Zab and where it elects.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -120,7 +120,7 @@ impl View {
 }
 
 #[cfg(test)]
-pub(crate) mod tests {
+pub mod tests {
     use super::*;
 
     /// A view from `server.N` roles alone: `voters` and `observers` at invented addresses.

@@ -4,11 +4,12 @@
 
 use std::net::IpAddr;
 
+use ringkeeper_wire::base::{ServerId, limits};
+use ringkeeper_wire::codec::request::ReconfigRequest;
+
 use super::view::{Member, MemberAddress, View};
 use super::view_text::split_host;
 use super::view_wildcards::is_local;
-use crate::base::{ServerId, limits};
-use crate::codec::request::ReconfigRequest;
 
 impl View {
     /// The list that the request makes of this one, with the old version.

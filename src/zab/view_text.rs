@@ -7,8 +7,9 @@
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
+use ringkeeper_wire::base::ServerId;
+
 use super::view::{Member, MemberAddress, View};
-use crate::base::ServerId;
 
 impl View {
     /// The text, without a newline at its end. The third `;` field (TLS client port) is never written: releases up to

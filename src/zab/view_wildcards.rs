@@ -16,24 +16,28 @@ pub(super) fn is_local(host: &str) -> bool {
 }
 
 impl Member {
-    pub(crate) fn hosts(&self) -> impl Iterator<Item = &str> {
+    #[doc(hidden)]
+    pub fn hosts(&self) -> impl Iterator<Item = &str> {
         self.addresses.iter().map(|at| &*at.host)
     }
 
-    pub(crate) fn has_wildcard(&self) -> bool {
+    #[doc(hidden)]
+    pub fn has_wildcard(&self) -> bool {
         self.addresses.iter().any(is_wildcard)
     }
 }
 
 impl View {
     /// A server that the others could not find by this list. Where all are on one machine, a wildcard means the same to them all.
-    pub(crate) fn nameless(&self) -> Option<&Member> {
+    #[doc(hidden)]
+    pub fn nameless(&self) -> Option<&Member> {
         let is_one_machine = self.members.len() > 1 && self.members.values().flat_map(Member::hosts).all(is_local);
         self.members.values().find(|member| member.has_wildcard() && !is_one_machine)
     }
 
     /// This list, with the hosts that `known` has for the same servers in the place of wildcards.
-    pub(crate) fn with_hosts_of(&self, known: &View) -> View {
+    #[doc(hidden)]
+    pub fn with_hosts_of(&self, known: &View) -> View {
         let mut named = self.clone();
         for member in named.members.values_mut().filter(|_| self.nameless().is_some()) {
             let Some(line) = known.members.get(&member.id) else { continue };

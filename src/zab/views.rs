@@ -7,8 +7,9 @@
 
 use std::sync::Arc;
 
+use ringkeeper_wire::base::ServerId;
+
 use super::view::View;
-use crate::base::ServerId;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Views {

@@ -6,9 +6,10 @@
 //! leader and epoch count, and between servers of before and after 3.4.6 not even the epoch.
 //! ZK: Vote.equals, FastLeaderElection.totalOrderPredicate.
 
+use ringkeeper_wire::base::{ServerId, Zxid};
+use ringkeeper_wire::codec::vote::{Notification, PeerState};
+
 use super::view::View;
-use crate::base::{ServerId, Zxid};
-use crate::codec::vote::{Notification, PeerState};
 
 /// The leader that a server votes for, or has.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

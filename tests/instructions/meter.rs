@@ -1,5 +1,7 @@
 //! What is counted: everything between entering and leaving one function, which callgrind knows by its name.
 
+#![allow(unsafe_code)]
+
 /// Set in the run under callgrind.
 const COUNTED: &str = "RINGKEEPER_COUNTED";
 

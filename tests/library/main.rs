@@ -4,7 +4,7 @@
 //! form can stand beside it. Additions need no change here. `generate.py` writes the folder of a new release.
 
 // The checks are never called, and spell out types that nobody would write by hand.
-#![allow(dead_code, unused_imports, irrefutable_let_patterns, deprecated, clippy::all)]
+#![allow(dead_code, unused_imports, irrefutable_let_patterns, deprecated, unsafe_code, clippy::all)]
 
 mod at_20175c0;
 mod at_83794d1;

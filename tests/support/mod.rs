@@ -1,5 +1,6 @@
 //! A real server for the black-box tests: the binary, a free port and a directory of its own.
 
+#![allow(unsafe_code)]
 // Every test file uses some of it.
 #![allow(dead_code)]
 

@@ -10,12 +10,12 @@
 
 use digest::Digest;
 use md5::Md5;
+use ringkeeper_wire::base::limits::SASL_TOKEN_BYTES_MAX;
 use subtle::ConstantTimeEq;
 
 use super::directives::{Directives, push_quoted};
 use super::login::Users;
 use super::names::is_name;
-use crate::base::limits::SASL_TOKEN_BYTES_MAX;
 
 /// What both sides must name. A proof for one service is worth nothing at another.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -11,7 +11,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::base::saved::NO_TEXT;
+use ringkeeper_wire::base::saved::NO_TEXT;
 
 /// A login module of a section. It cannot be printed.
 pub struct Module {
@@ -35,14 +35,16 @@ pub fn parse(text: &str) -> Result<Sections, Wrong> {
 }
 
 /// As [`parse`], for the sections that are `used`. `property` has the values for `${name}`.
-pub(crate) fn parse_sections(text: &str, used: &[&str], property: Property<'_>) -> Result<Sections, Wrong> {
+#[doc(hidden)]
+pub fn parse_sections(text: &str, used: &[&str], property: Property<'_>) -> Result<Sections, Wrong> {
     read(text, &|name| used.contains(&name), property)
 }
 
 type Property<'a> = &'a dyn Fn(&str) -> Option<String>;
 
 /// A property that Java sets by itself.
-pub(crate) fn of_java(name: &str, variable: impl Fn(&str) -> Option<String>) -> Option<String> {
+#[doc(hidden)]
+pub fn of_java(name: &str, variable: impl Fn(&str) -> Option<String>) -> Option<String> {
     match name {
         "/" | "file.separator" => Some("/".to_owned()),
         // Ours, for a password that has `${` in it.
@@ -260,7 +262,7 @@ mod tests {
 
     #[test]
     fn what_is_written_is_read_again_however_it_is_saved() {
-        let mut dice = crate::base::Dice(31);
+        let mut dice = ringkeeper_wire::base::Dice(31);
         let pieces = [
             ("a", "a"),
             ("\\\"", "\""),
@@ -288,9 +290,10 @@ mod tests {
                 "U{m required b=\"${q}\";};",
             ];
             let text: String = words.into_iter().flat_map(|word| [word, *dice.pick(&gaps)]).collect();
-            for bytes in crate::base::saved::ways(&text) {
+            for bytes in ringkeeper_wire::base::saved::ways(&text) {
                 let property = |name: &str| (name == "p").then(|| "P".to_owned());
-                let sections = parse_sections(&crate::base::saved::text(&bytes), &["S"], &property).expect(&text);
+                let sections =
+                    parse_sections(&ringkeeper_wire::base::saved::text(&bytes), &["S"], &property).expect(&text);
                 assert_eq!((sections.len(), &sections["S"][0].options["a"]), (1, &meant), "{text}");
             }
         }

@@ -4,6 +4,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use ringkeeper_wire::base::saved;
 use rustls::client::{ClientConfig, Resumption};
 use rustls::crypto::{CryptoProvider, ring};
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer};
@@ -20,7 +21,6 @@ use super::settings::{ClientAuth, Others, Settings, StoreFile};
 use super::store::{self, Identity, Store};
 use super::trust::Trust;
 use super::{curves, faults, groups, pem};
-use crate::base::saved;
 
 /// The result of opening the stores once. A session keeps the context that it began with.
 pub struct Context {

@@ -42,6 +42,5 @@ pub use issue::{Authority, Holder};
 pub use names::{Facts, is_name};
 pub use session::{HANDSHAKE, Session, Took};
 pub use settings::{ClientAuth, Others, Secret, Settings, StoreFile};
-pub(crate) use store::open_any;
-pub use store::{Kind, Store, open};
+pub use store::{Kind, Store, open, open_any};
 pub use suites::{Protocol, Suite};

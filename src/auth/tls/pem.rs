@@ -5,12 +5,12 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD_PAD_INDIFFERENT;
 use p12_keystore::Pkcs12Archive;
+use ringkeeper_wire::base::saved;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
 use super::der::{self, SEQUENCE};
 use super::legacy;
 use super::store::{Identity, Store, unseal};
-use crate::base::saved;
 
 pub fn is_pem(bytes: &[u8]) -> bool {
     bytes.first() != Some(&SEQUENCE) && saved::text(bytes).contains("-BEGIN ")
@@ -77,10 +77,11 @@ fn unlock(sealed: &[u8], password: &str) -> Result<PrivateKeyDer<'static>, Strin
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::base::Dice;
+    use ringkeeper_wire::base::Dice;
 
-    const TEXT: &str = include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/certificates/server.pem"));
+    use super::*;
+
+    const TEXT: &str = include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/certificates/server.pem"));
 
     #[test]
     fn a_file_is_the_same_however_it_is_saved() {

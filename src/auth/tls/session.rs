@@ -4,6 +4,7 @@ use std::io::{Read, Write};
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use ringkeeper_wire::base::WallMs;
 use rustls::pki_types::ServerName;
 use rustls::{ClientConnection, Connection, HandshakeKind, ServerConfig, ServerConnection};
 
@@ -11,7 +12,6 @@ use super::client::Client;
 use super::context::Context;
 use super::names::Facts;
 use super::{faults, groups};
-use crate::base::WallMs;
 
 /// The first byte of every TLS connection: the record type of a handshake.
 pub const HANDSHAKE: u8 = 0x16;
@@ -147,7 +147,8 @@ impl Session {
     }
 
     /// The hosts in the other side's certificate.
-    pub(crate) fn hosts(&self) -> Vec<String> {
+    #[doc(hidden)]
+    pub fn hosts(&self) -> Vec<String> {
         let facts = self.tls.peer_certificates().and_then(|chain| Facts::of(chain.first()?));
         facts.map(|facts| facts.hosts).unwrap_or_default()
     }

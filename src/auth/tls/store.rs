@@ -69,7 +69,7 @@ pub fn open(_kind: Kind, bytes: &[u8], password: &str) -> Result<Store, String> 
     open_any(bytes, password)
 }
 
-pub(crate) fn open_any(bytes: &[u8], password: &str) -> Result<Store, String> {
+pub fn open_any(bytes: &[u8], password: &str) -> Result<Store, String> {
     match bytes {
         [] => Err("is empty".to_owned()),
         _ if bytes.starts_with(&jks::MAGIC) => jks::read(bytes, password),

@@ -1,6 +1,6 @@
 //! Defaults for a container, which sees all CPUs of a machine and may use a small part.
 
-use ringkeeper::config::{CoresConfig, Place, Setting};
+use ringkeeper_config::{CoresConfig, Place, Setting};
 
 /// Each shard has an index of the tree, so a large machine must not give a small container many.
 const SHARDS_MAX: usize = 4;

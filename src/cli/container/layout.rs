@@ -2,8 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
-use ringkeeper::config::ConfigError;
-use ringkeeper::config::environment::{Environment, Places};
+use ringkeeper_config::ConfigError;
+use ringkeeper_config::environment::{Environment, Places};
 
 const BITNAMI_DATA: &str = "/bitnami/zookeeper/data";
 const CONFLUENT: &str = "/var/lib/zookeeper";

@@ -15,14 +15,13 @@ use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::Path;
 use std::process::ExitCode;
 
-use ringkeeper::base::saved;
-use ringkeeper::config::environment::{Environment, Written};
-use ringkeeper::config::{self, Config, ConfigError, Machine, Place, Request, Setting};
-use ringkeeper::convert::{self, ConvertError, Holdings, ImportOptions};
-use ringkeeper::storage::durable::Draft;
-use ringkeeper::storage::layout::check_roles;
-
 use layout::Layout;
+use ringkeeper_config::environment::{Environment, Written};
+use ringkeeper_config::{Config, ConfigError, Machine, Place, Request, Setting};
+use ringkeeper_convert::{ConvertError, Holdings, ImportOptions};
+use ringkeeper_sys::durable::Draft;
+use ringkeeper_sys::layout::check_roles;
+use ringkeeper_wire::base::saved;
 
 /// Why a container does not start.
 pub struct Refusal {
@@ -72,7 +71,7 @@ pub fn prepare() -> Result<Request, Refusal> {
         tracing::warn!(code = "RK1501", "the scripts in /docker-entrypoint.d are ignored: there is no shell");
     }
     // A member's configuration cannot be loaded before it has its id.
-    if let Some(data) = config::value_in(&read(&zoo_cfg)?.unwrap_or_default(), "dataDir") {
+    if let Some(data) = ringkeeper_config::value_in(&read(&zoo_cfg)?.unwrap_or_default(), "dataDir") {
         settle_id(&Path::new(&data).join("myid"), id)?;
     }
     let mut request = Request { defaults: flags.clone(), ..Request::file(zoo_cfg) };
@@ -87,7 +86,9 @@ pub fn prepare() -> Result<Request, Refusal> {
     request.defaults.extend(flags);
     let (data, journal) = (&config.journal.data_dir, &config.journal.data_log_dir);
     let options = ImportOptions { trust_empty: config.journal.trust_empty, ..ImportOptions::default() };
-    if let Some(report) = convert::take_over_with(data, journal, &options, &mut |line| tracing::info!("{line}"))? {
+    if let Some(report) =
+        ringkeeper_convert::take_over_with(data, journal, &options, &mut |line| tracing::info!("{line}"))?
+    {
         report.to_string().lines().for_each(|line| tracing::info!("taking over Apache's data: {line}"));
     }
     owners::begin(&config, &written.owners, !Holdings::of(data, journal)?.ours)?;

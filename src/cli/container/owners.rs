@@ -6,9 +6,9 @@ use std::os::unix::fs::MetadataExt;
 use std::thread;
 use std::time::Duration;
 
-use ringkeeper::base::{Acl, ErrorCode, Id, Perms};
-use ringkeeper::client::{Client, Error, Options};
-use ringkeeper::config::Config;
+use ringkeeper_client::{Client, Error, Options};
+use ringkeeper_config::Config;
+use ringkeeper_wire::base::{Acl, ErrorCode, Id, Perms};
 
 use super::{Refusal, write};
 use crate::cli::health::from_here;
@@ -42,7 +42,7 @@ pub fn begin(config: &Config, users: &[String], is_new: bool) -> Result<(), Refu
         // If the file stays, the next start finds the work done.
         let _ = std::fs::remove_file(reminder);
     };
-    ringkeeper::runtime::spawn_without_signals("owners", work).map_err(|error| refusal(error.to_string()))
+    ringkeeper_server::spawn_without_signals("owners", work).map_err(|error| refusal(error.to_string()))
 }
 
 fn close_root(options: &Options, acl: &[Acl], since_ms: i64) -> Result<(), Error> {

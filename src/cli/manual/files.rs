@@ -1,8 +1,7 @@
 //! The whole manual in a folder, for packages and for a web server.
 
-use std::fs;
-use std::io;
 use std::path::Path;
+use std::{fs, io};
 
 use clap::{Command, CommandFactory};
 use pulldown_cmark::{Event, Tag, TagEnd};

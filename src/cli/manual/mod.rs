@@ -19,10 +19,10 @@ mod text;
 use std::io::{self, IsTerminal, Write};
 use std::path::PathBuf;
 
+use blocks::{Block, plain};
 use clap::{Args, CommandFactory};
 
 use super::Cli;
-use blocks::{Block, plain};
 
 #[derive(Clone, Debug, Args)]
 pub struct HelpArgs {
@@ -81,7 +81,7 @@ pub fn explain(args: &ExplainArgs) -> Result<(), String> {
 fn longer_name(word: &str) -> Option<String> {
     let root = Cli::command();
     let command = root.get_subcommands().map(|it| it.get_name()).find(|name| name.split('-').next() == Some(word));
-    let names = ringkeeper::config::keys::KEYS.iter().map(|key| key.name);
+    let names = ringkeeper_config::keys::KEYS.iter().map(|key| key.name);
     let settings: Vec<&str> = names.filter(|name| name.rsplit('.').next() == Some(word)).collect();
     command.or(settings.first().copied().filter(|_| settings.len() == 1)).map(str::to_owned)
 }

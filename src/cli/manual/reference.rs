@@ -2,11 +2,11 @@
 //! so links lead from there.
 
 use clap::CommandFactory;
-use ringkeeper::admin::{Metric, catalogue};
-use ringkeeper::config::LIVE_KEYS;
-use ringkeeper::config::environment::{VARIABLES, confluent_variables};
-use ringkeeper::config::keys::{Class, KEYS, Key, Origin};
-use ringkeeper::control::{COMMANDS, ROUTES};
+use ringkeeper_config::LIVE_KEYS;
+use ringkeeper_config::environment::{VARIABLES, confluent_variables};
+use ringkeeper_config::keys::{Class, KEYS, Key, Origin};
+use ringkeeper_console::control::{COMMANDS, ROUTES};
+use ringkeeper_machines::admin::{Metric, catalogue};
 
 use crate::cli::Cli;
 

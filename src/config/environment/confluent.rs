@@ -1,7 +1,7 @@
 //! The variables of Confluent's image, `cp-zookeeper`.
 
 use super::{Environment, Places, Written, wrong};
-use crate::config::{ConfigError, Place, Setting, jvm, keys};
+use crate::{ConfigError, Place, Setting, jvm, keys};
 
 /// What follows `ZOOKEEPER_`, and its setting.
 const SETTINGS: &[(&str, &str)] = &[

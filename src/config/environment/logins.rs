@@ -1,7 +1,7 @@
 //! Bitnami's variables for users and passwords, as a login file and the settings that use it.
 
 use super::{Environment, Places, Written, items, wrong};
-use crate::config::ConfigError;
+use crate::ConfigError;
 
 impl Written {
     pub(super) fn logins(&mut self, variables: &mut Environment<'_>, places: &Places) -> Result<(), ConfigError> {

@@ -16,11 +16,11 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 pub use confluent::confluent_variables;
+use ringkeeper_wire::base::saved;
 pub use table::VARIABLES;
 pub use written::{Places, Written};
 
 use super::{Config, ConfigError, ConfigErrorKind, Outside};
-use crate::base::saved;
 
 /// The variables of a container. Each is taken once, so those that are left have had no effect.
 pub struct Environment<'a> {

@@ -1,7 +1,7 @@
 //! Variables in, zoo.cfg out.
 
 use super::*;
-use crate::config::{Nowhere, keys};
+use crate::{Nowhere, keys};
 
 /// `text` has `|` between its variables.
 fn environment(text: &str) -> Environment<'static> {

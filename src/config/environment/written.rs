@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
+use ringkeeper_state::tree::auth::{DigestAlg, digest_id};
+
 use super::table::{Form, STORES, VARIABLES};
 use super::{Environment, items, wrong};
-use crate::config::rewrite::EVERYWHERE;
-use crate::config::{ConfigError, properties};
-use crate::tree::auth::{DigestAlg, digest_id};
-use crate::zab;
+use crate::rewrite::EVERYWHERE;
+use crate::{ConfigError, properties};
 
 pub struct Places {
     pub data: PathBuf,
@@ -79,7 +79,7 @@ impl Written {
         let has_reconfig = self.settings.get("reconfigEnabled").is_some_and(|is_on| is_on.eq_ignore_ascii_case("true"));
         if has_reconfig && !kept.is_empty() {
             let has_wildcard = |(key, value): &(&str, &str)| {
-                zab::Member::parse(&format!("{key}={value}")).is_ok_and(|line| line.has_wildcard())
+                ringkeeper_zab::Member::parse(&format!("{key}={value}")).is_ok_and(|line| line.has_wildcard())
             };
             if settings.iter().any(has_wildcard) {
                 settings.retain(|(key, _)| *key != EVERYWHERE);

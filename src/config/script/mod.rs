@@ -16,8 +16,9 @@ mod words;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use super::{Outside, Place};
 use run::Run;
+
+use super::{Outside, Place};
 
 /// More courses are not followed.
 const COURSES_MAX: usize = 512;

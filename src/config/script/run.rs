@@ -5,10 +5,11 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
+use ringkeeper_wire::base::saved;
+
 use super::syntax::{self, Command, Piece, Script, Word};
 use super::{Assigned, Course, DOUBTS_MAX, Doubt, Followed, Mark, plain, unknown, words};
-use crate::base::saved;
-use crate::config::{Outside, Place};
+use crate::{Outside, Place};
 
 /// Commands in all courses together.
 const STEPS_MAX: usize = 200_000;

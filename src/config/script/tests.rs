@@ -5,8 +5,9 @@ use std::net::IpAddr;
 use std::path::Path;
 use std::process::Command;
 
+use ringkeeper_wire::base::Dice;
+
 use super::*;
-use crate::base::Dice;
 
 struct Script<'a>(&'a str);
 

@@ -3,10 +3,11 @@
 use std::io::ErrorKind;
 use std::path::Path;
 
+use ringkeeper_wire::base::saved;
+
 use super::run::{Run, Status};
 use super::syntax::{Piece, Word};
 use super::{Mark, plain, unknown};
-use crate::base::saved;
 
 pub const VALUE_BYTES_MAX: usize = 64 << 10;
 

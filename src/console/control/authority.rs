@@ -12,14 +12,14 @@ use axum::http::uri::Authority;
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
+use ringkeeper_auth::tls::ClientAuth;
+use ringkeeper_state::mail::{Audited, Outcome, SurveyKind};
+use ringkeeper_state::tree::acl::{SUPER, permits};
+use ringkeeper_state::tree::auth::{AuthRules, digest_ids, x509_ids};
+use ringkeeper_wire::base::{Acl, Id, Perms};
+use ringkeeper_zab::View;
 
 use super::{Caller, Control, Failure};
-use crate::base::{Acl, Id, Perms};
-use crate::mail::{Audited, Outcome, SurveyKind};
-use crate::tls::ClientAuth;
-use crate::tree::acl::{SUPER, permits};
-use crate::tree::auth::{AuthRules, digest_ids, x509_ids};
-use crate::zab::View;
 
 /// An argument of a handler that only such a caller reaches. Others get 401 or 403.
 pub struct Authorised {

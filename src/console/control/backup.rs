@@ -10,16 +10,16 @@ use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use bytes::{Buf, Bytes};
 use http_body_util::BodyExt;
+use ringkeeper_convert::ConvertError;
+use ringkeeper_machines::replica::{Replica, State};
+use ringkeeper_state::mail::metrics::{Basic, Counter};
+use ringkeeper_state::snapshot::Frozen;
+use ringkeeper_wire::base::Zxid;
 use tokio::runtime::Handle;
 use tokio::sync::{Mutex, OwnedMutexGuard, mpsc};
 use tokio::time::{sleep, timeout};
 
 use super::{Caller, Control, Failure, aside};
-use crate::base::Zxid;
-use crate::convert::{self, ConvertError};
-use crate::mail::metrics::{Basic, Counter};
-use crate::replica::{Replica, State};
-use crate::snapshot::Frozen;
 
 /// Lets one command run at a time, and remembers when the last one began.
 #[derive(Clone, Default)]
@@ -93,7 +93,7 @@ pub(super) async fn snapshot(request: &Parts, control: &Control) -> Result<Taken
     outcome(control, "the snapshot", move |replica| replica.snapshot_outcome(ticket)).await?;
     Ok(aside(move || {
         let mut bytes = 0;
-        let counted = convert::write_backup(state.clone(), &mut |piece| {
+        let counted = ringkeeper_convert::write_backup(state.clone(), &mut |piece| {
             bytes += piece.len();
             Ok(())
         });
@@ -116,7 +116,7 @@ impl IntoResponse for Taken {
         tokio::task::spawn_blocking(move || {
             let _pass = pass;
             let gone = |_| ConvertError::Refused("the caller has gone".to_owned());
-            convert::write_backup(state, &mut |piece| {
+            ringkeeper_convert::write_backup(state, &mut |piece| {
                 pieces.blocking_send(Ok(Bytes::copy_from_slice(piece))).map_err(gone)
             })
         });
@@ -163,7 +163,9 @@ async fn replace(body: Body, pass: Pass, control: &Control) -> Result<Zxid, Fail
     let field_bytes_max = control.config.client.field_bytes_max();
     let upload = Upload { body, piece: Bytes::new(), patience: control.idle_timeout(), runtime: Handle::current() };
     let (state, _pass) = aside(move || {
-        let read = convert::read_backup(upload, rules, field_bytes_max, &mut |line| tracing::info!("restore: {line}"));
+        let read = ringkeeper_convert::read_backup(upload, rules, field_bytes_max, &mut |line| {
+            tracing::info!("restore: {line}")
+        });
         (read.map_err(|why| why.to_string()).and_then(|(tree, zxid)| State::of_backup(tree, zxid)), pass)
     })
     .await;

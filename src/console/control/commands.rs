@@ -10,16 +10,16 @@ use axum::http::request::Parts;
 use axum::http::{Method, StatusCode, header};
 use axum::response::{Html, IntoResponse, Response};
 use bytes::Bytes;
+use ringkeeper_config::keys::{self, Origin};
+use ringkeeper_machines::admin::fields;
+use ringkeeper_state::mail::{Outcome, Report, SurveyKind};
+use ringkeeper_state::snapshot;
+use ringkeeper_wire::base::limits;
 use serde_json::{Value, json};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::timeout;
 
 use super::{Authorised, Control, Failure, backup, jackson};
-use crate::admin::fields;
-use crate::base::limits;
-use crate::config::keys::{self, Origin};
-use crate::mail::{Outcome, Report, SurveyKind};
-use crate::snapshot;
 
 /// A row of the table.
 pub struct Command {

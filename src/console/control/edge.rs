@@ -16,6 +16,9 @@ use hyper::server::conn::http1;
 use hyper::service::{Service, service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
+use ringkeeper_auth::tls;
+use ringkeeper_state::mail::metrics::{Counter, Limit};
+use ringkeeper_wire::base::limits;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinHandle;
@@ -23,9 +26,6 @@ use tokio::time::{Sleep, sleep, timeout};
 use tokio_rustls::TlsAcceptor;
 
 use super::{Control, Machines, routes};
-use crate::base::limits;
-use crate::mail::metrics::{Counter, Limit};
-use crate::tls;
 
 /// The certificates for a handshake that begins now.
 pub type Keys = Box<dyn Fn() -> Arc<tls::Context> + Send + Sync>;

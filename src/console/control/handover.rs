@@ -5,11 +5,11 @@ use std::time::Duration;
 use axum::Json;
 use axum::extract::{Query, State};
 use axum::http::StatusCode;
+use ringkeeper_wire::base::ServerId;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
 use super::{Authorised, Control, Failure};
-use crate::base::ServerId;
 
 /// The members have given up long before.
 const WAIT: Duration = Duration::from_secs(3);

@@ -4,15 +4,14 @@ use std::fmt;
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
+use ringkeeper_machines::replica::{self, Replica};
+use ringkeeper_machines::shard::{self, Shard, WatchList};
+use ringkeeper_state::mail::metrics::{Counter, Metrics};
+use ringkeeper_state::mail::{Report, ShardReport, SurveyKind};
+use ringkeeper_wire::base::{Now, limits};
 use rustix::time::{ClockId, clock_gettime};
 use tokio::sync::{Semaphore, oneshot};
 use tokio::time::{Instant, sleep_until, timeout};
-
-use crate::base::{Now, limits};
-use crate::mail::metrics::{Counter, Metrics};
-use crate::mail::{Report, ShardReport, SurveyKind};
-use crate::replica::{self, Replica};
-use crate::shard::{self, Shard, WatchList};
 
 /// Work for the machine `M`, whose effects are `E`. Clients of that executor wait while it runs.
 pub type Errand<M, E> = Box<dyn FnOnce(&mut M, Now, &mut E) + Send>;

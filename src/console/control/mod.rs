@@ -29,21 +29,19 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::Router;
-use tokio::sync::{Mutex, Semaphore};
-
 pub use authority::Authorised;
+use axum::Router;
 pub use commands::{COMMANDS, Command};
 pub use edge::{Caller, Door, Keys, Purpose, oldest_of_the_greediest};
 pub use machines::{Courier, Errand, Machines, Unanswered};
 pub use probes::readiness;
 pub use reply::Failure;
+use ringkeeper_config::Config;
+use ringkeeper_state::tree::auth::AuthRules;
+use ringkeeper_wire::base::limits;
 pub use routes::{ROUTES, Route};
 pub use slow::{SlowRequest, slow_requests};
-
-use crate::base::limits;
-use crate::config::Config;
-use crate::tree::auth::AuthRules;
+use tokio::sync::{Mutex, Semaphore};
 
 /// The state of every route.
 #[derive(Clone)]

@@ -3,10 +3,10 @@
 use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
+use ringkeeper_state::mail::{MemberReport, ReplicaReport, Service, SurveyKind};
 use serde_json::{Value, json};
 
 use super::{Control, Unanswered};
-use crate::mail::{MemberReport, ReplicaReport, Service, SurveyKind};
 
 type Verdict = (StatusCode, Json<Value>);
 

@@ -3,9 +3,9 @@
 use axum::Router;
 use axum::extract::DefaultBodyLimit;
 use axum::routing::{MethodRouter, get};
+use ringkeeper_wire::base::limits;
 
 use super::{Control, Purpose, commands, probes, scrape, slow};
-use crate::base::limits;
 
 /// A row of the table.
 pub struct Route {

@@ -6,13 +6,13 @@ use std::time::{Duration, Instant, SystemTime};
 use axum::extract::State;
 use axum::http::header;
 use axum::response::IntoResponse;
+use ringkeeper_config::HttpConfig;
+use ringkeeper_machines::admin::{Exporter, Process};
+use ringkeeper_state::mail::SurveyKind;
+use ringkeeper_wire::base;
 use rustix::time::{ClockId, clock_gettime};
 
 use super::{Control, Failure};
-use crate::admin::{Exporter, Process};
-use crate::base;
-use crate::config::HttpConfig;
-use crate::mail::SurveyKind;
 
 /// What is kept from one scrape to the next.
 pub(super) struct Scrapes {

@@ -3,11 +3,11 @@
 use axum::Json;
 use axum::extract::State;
 use axum::http::request::Parts;
+use ringkeeper_state::mail::{STAGES, Slow};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 use super::{Authorised, Control, Failure, Machines, Unanswered};
-use crate::mail::{STAGES, Slow};
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct SlowRequest {

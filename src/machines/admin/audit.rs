@@ -1,10 +1,10 @@
 //! The lines of the audit log, field for field as Apache writes them (parity AU-02 to AU-09).
 
-use crate::base::{Acl, AuthIds, SessionId};
-use crate::codec::Reader;
-use crate::codec::opcode::OpCode;
-use crate::codec::request::{CreateRequest, MultiOp, RawAcl, Request};
-use crate::mail::{Audited, Body, Deed, Outcome};
+use ringkeeper_state::mail::{Audited, Body, Deed, Outcome};
+use ringkeeper_wire::base::{Acl, AuthIds, SessionId};
+use ringkeeper_wire::codec::Reader;
+use ringkeeper_wire::codec::opcode::OpCode;
+use ringkeeper_wire::codec::request::{CreateRequest, MultiOp, RawAcl, Request};
 
 /// A line without its time.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -66,7 +66,9 @@ fn deed_lines(deed: &Deed) -> Vec<AuditLine> {
             one(Fields { operation: "create", znode: Some(made), znode_type: mode(create.flags), acl: None })
         }
         Ok(Request::Delete { path, .. }) => one(Fields::on("delete", path)),
-        Ok(Request::Reconfig(_)) if deed.error.is_none() => one(Fields::on("reconfig", crate::base::path::CONFIG)),
+        Ok(Request::Reconfig(_)) if deed.error.is_none() => {
+            one(Fields::on("reconfig", ringkeeper_wire::base::path::CONFIG))
+        }
         Ok(Request::SetData { path, .. }) => one(Fields::on("setData", path)),
         Ok(Request::SetAcl { path, acl, .. }) => {
             let acl = acl_text(acl);
@@ -125,7 +127,7 @@ fn line(
 
 /// The names of a client, without their schemes (parity AU-06).
 fn users(ids: &AuthIds) -> Option<String> {
-    let name = |id: &crate::base::Id| match &*id.scheme {
+    let name = |id: &ringkeeper_wire::base::Id| match &*id.scheme {
         "super" => String::new(),
         "digest" => id.id.split(':').next().unwrap_or_default().to_owned(),
         _ => id.id.to_string(),
@@ -204,10 +206,11 @@ fn slot_fields<'a>(op: &'a MultiOp<'_>, made: Option<&'a str>) -> Option<Fields<
 
 #[cfg(test)]
 mod tests {
+    use ringkeeper_wire::base::{ErrorCode, Id, OPEN_ACL};
+    use ringkeeper_wire::codec::Writer;
+    use ringkeeper_wire::codec::reply::{multi_end, multi_header};
+
     use super::*;
-    use crate::base::{ErrorCode, Id, OPEN_ACL};
-    use crate::codec::Writer;
-    use crate::codec::reply::{multi_end, multi_header};
 
     fn lines(op: OpCode, error: Option<ErrorCode>, body: Body, write: impl FnOnce(&mut Writer<'_>)) -> Vec<String> {
         let mut request = Vec::new();

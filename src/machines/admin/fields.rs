@@ -2,15 +2,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use ringkeeper_state::mail::{ConnReport, MemberReport, Report, Service, Sizes};
+use ringkeeper_wire::base::PeerAddress;
+use ringkeeper_wire::codec::txn::DIGEST_VERSION;
+use ringkeeper_zab::View;
 use serde_json::{Map, Value, json};
 
 use super::lists::java_socket;
 use super::render::{Totals, or_minus_one};
 use super::{gauges, monitor};
-use crate::base::PeerAddress;
-use crate::codec::txn::DIGEST_VERSION;
-use crate::mail::{ConnReport, MemberReport, Report, Service, Sizes};
-use crate::zab::View;
 
 pub fn nothing(_: &Report) -> Value {
     json!({})

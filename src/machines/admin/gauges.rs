@@ -3,13 +3,14 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use super::render::{Totals, or_minus_one};
-use crate::base::{ServerId, path};
-use crate::mail::metrics::counted_as;
-use crate::mail::{
+use ringkeeper_state::mail::metrics::counted_as;
+use ringkeeper_state::mail::{
     LeadingReport, LearnerState, MemberReport, QuotaReport, ReplicaReport, Report, Service, ShardReport,
 };
-use crate::zab::View;
+use ringkeeper_wire::base::{ServerId, path};
+use ringkeeper_zab::View;
+
+use super::render::{Totals, or_minus_one};
 
 /// The value of a metric. It is printed as Java prints it.
 #[derive(Clone, Copy, PartialEq, Debug)]

@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::net::SocketAddr;
 
+use ringkeeper_state::mail::{ConnReport, Report};
+use ringkeeper_wire::base::SessionId;
+
 use super::render::Totals;
-use crate::base::SessionId;
-use crate::mail::{ConnReport, Report};
 
 const FITS: &str = "a String takes everything";
 
@@ -142,8 +143,9 @@ fn java_date(wall_ms: i64) -> String {
 
 #[cfg(test)]
 mod tests {
+    use ringkeeper_state::mail::MemberReport;
+
     use super::*;
-    use crate::mail::MemberReport;
 
     #[test]
     fn dates_are_printed_as_java_does() {

@@ -6,7 +6,7 @@
 //! ```
 //!
 //! Shard and replica both use this folder, but it depends on neither. The text of an answer depends only on a
-//! [`crate::mail::Report`]. So do the AdminServer's JSON (`fields.rs`) and the page for Prometheus (`prometheus.rs`).
+//! [`ringkeeper_state::mail::Report`]. So do the AdminServer's JSON (`fields.rs`) and the page for Prometheus (`prometheus.rs`).
 //!
 //! Does not know: sockets, or how the numbers are counted.
 

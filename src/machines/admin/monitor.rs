@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 use std::fmt::{Arguments, Write};
 
+use ringkeeper_state::mail::Report;
+use ringkeeper_state::mail::metrics::{Advanced, Basic, Counter, Limit, Metrics, Namespaces, Sampled, Summary};
+
 use super::gauges::{GAUGES, QUOTA_GAUGES, Seen, Value, by_namespace};
-use crate::mail::Report;
-use crate::mail::metrics::{Advanced, Basic, Counter, Limit, Metrics, Namespaces, Sampled, Summary};
 
 /// Takes a key without `zk_`, and its value.
 type Put<'a> = &'a mut dyn FnMut(Arguments<'_>, Value<'_>);
@@ -117,9 +118,10 @@ impl<'a> Cores<'a> {
 
 #[cfg(test)]
 mod tests {
+    use ringkeeper_state::mail::{LeadingReport, LearnerState, MemberReport, ReplicaReport, ShardReport, TreeReport};
+    use ringkeeper_wire::base::{ServerId, Zxid};
+
     use super::*;
-    use crate::base::{ServerId, Zxid};
-    use crate::mail::{LeadingReport, LearnerState, MemberReport, ReplicaReport, ShardReport, TreeReport};
 
     fn report() -> Report {
         let mut metrics = Metrics::default();

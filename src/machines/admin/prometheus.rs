@@ -6,11 +6,12 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt::{Display, Write};
 
+use ringkeeper_state::mail::metrics::{Advanced, Basic, Metrics, Summary};
+use ringkeeper_state::mail::{Report, Spread};
+use ringkeeper_wire::base::{Instant, ServerId};
+
 use super::gauges::{GAUGES, OWN_GAUGES, QUOTA_GAUGES, Seen, by_namespace};
 use super::monitor::{Cores, PER_NAMESPACE};
-use crate::base::{Instant, ServerId};
-use crate::mail::metrics::{Advanced, Basic, Metrics, Summary};
-use crate::mail::{Report, Spread};
 
 /// Quantiles describe at least the last minute. They go back to a scrape, of which one is remembered every 15 s.
 const WINDOW_MS: u64 = 60_000;

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::base::SessionId;
+use ringkeeper_wire::base::SessionId;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Kind {

@@ -2,10 +2,11 @@
 
 use std::fmt::Write;
 
+use ringkeeper_state::mail::metrics::Summary;
+use ringkeeper_state::mail::{Report, Service, Sizes, TreeReport};
+
 use super::words::Word;
 use super::{WatchText, lists, monitor};
-use crate::mail::metrics::Summary;
-use crate::mail::{Report, Service, Sizes, TreeReport};
 
 const NOT_SERVING: &str = "This ZooKeeper instance is not currently serving requests";
 
@@ -163,7 +164,7 @@ impl<'a> Totals<'a> {
         report.shards.iter().for_each(|shard| latency_ms.merge(&shard.latency_ms));
         let mut response_sizes = Sizes::default();
         report.shards.iter().for_each(|shard| response_sizes.merge(&shard.response_sizes));
-        let sum = |field: fn(&crate::mail::ShardReport) -> u64| report.shards.iter().map(field).sum::<u64>();
+        let sum = |field: fn(&ringkeeper_state::mail::ShardReport) -> u64| report.shards.iter().map(field).sum::<u64>();
         Totals {
             latency_ms,
             response_sizes,
@@ -178,8 +179,9 @@ impl<'a> Totals<'a> {
 
 #[cfg(test)]
 mod tests {
+    use ringkeeper_state::mail::{HostFacts, LeadingReport, MemberReport, ReplicaReport};
+
     use super::*;
-    use crate::mail::{HostFacts, LeadingReport, MemberReport, ReplicaReport};
 
     fn member(leading: Option<LeadingReport>) -> Report {
         let configuration = [("dataDir", "/d/version-2"), ("serverId", "2"), ("peerType", "0")];

@@ -6,8 +6,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::base::{Origin, ShardId};
-use crate::mail::{HostFacts, ReplicaReport, Report, ShardReport, SurveyKind, ToShard};
+use ringkeeper_state::mail::{HostFacts, ReplicaReport, Report, ShardReport, SurveyKind, ToShard};
+use ringkeeper_wire::base::{Origin, ShardId};
 
 /// The default trace mask (ZK: ZooTrace).
 const TRACE_MASK: i64 = 306;
@@ -97,8 +97,9 @@ impl Survey {
 
 #[cfg(test)]
 mod tests {
+    use ringkeeper_wire::base::ConnId;
+
     use super::*;
-    use crate::base::ConnId;
 
     const ASKER: Origin = Origin { shard: ShardId(1), conn: ConnId { slot: 3, generation: 1 } };
 

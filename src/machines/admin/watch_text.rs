@@ -6,9 +6,10 @@ use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 use std::fmt::Write;
 
+use ringkeeper_state::mail::{Report, Service};
+use ringkeeper_wire::base::SessionId;
+
 use super::words::Word;
-use crate::base::SessionId;
-use crate::mail::{Report, Service};
 
 const FITS: &str = "a String takes everything";
 
@@ -33,7 +34,7 @@ pub(crate) struct WatchText {
 
 impl WatchText {
     /// `None` if the answer to this word is not made from watches.
-    pub(crate) fn begin(word: Word, report: &Report) -> Option<WatchText> {
+    pub fn begin(word: Word, report: &Report) -> Option<WatchText> {
         let is_refused = report.is_too_long() || report.replica.service == Service::Nobody && word.needs_serving();
         if is_refused || !matches!(word, Word::Wchs | Word::Wchc | Word::Wchp) {
             return None;
@@ -46,7 +47,7 @@ impl WatchText {
         Some(text)
     }
 
-    pub(crate) fn memory(&self) -> usize {
+    pub fn memory(&self) -> usize {
         self.text.len()
     }
 
@@ -63,7 +64,7 @@ impl WatchText {
     }
 
     /// Prints `count` watches at most, and returns whether there are more.
-    pub(crate) fn print(&mut self, report: &Report, count: usize) -> bool {
+    pub fn print(&mut self, report: &Report, count: usize) -> bool {
         for _ in 0..count {
             let Some(Reverse(head)) = self.heads.pop() else { break };
             let of_this_path = self.last.as_ref().filter(|last| last.path == head.path);
@@ -89,7 +90,7 @@ impl WatchText {
     }
 
     /// Prints the rest.
-    pub(crate) fn finish(mut self, report: &Report) -> String {
+    pub fn finish(mut self, report: &Report) -> String {
         self.print(report, usize::MAX);
         if self.word != Word::Wchs {
             return self.text + "\n";

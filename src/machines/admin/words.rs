@@ -1,7 +1,7 @@
 //! The four-letter words: their bytes on the wire, the whitelist, and the survey that each of them needs (parity
 //! section 7.1).
 
-use crate::mail::SurveyKind;
+use ringkeeper_state::mail::SurveyKind;
 
 /// ZK: FourLetterCommands.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]

@@ -1,12 +1,13 @@
 //! Backups of a running server: its state is handed out, or another state takes its place.
 
+use ringkeeper_state::mail::Changes;
+use ringkeeper_state::snapshot::Frozen;
+use ringkeeper_state::tree::{Tree, looks_like_ttl};
+use ringkeeper_wire::base::{SessionId, WallMs, Xid, Zxid};
+use ringkeeper_wire::codec::txn::{Txn, TxnHeader};
+
 use super::core::Restore;
 use super::{Effects, Replica, State};
-use crate::base::{SessionId, WallMs, Xid, Zxid};
-use crate::codec::txn::{Txn, TxnHeader};
-use crate::mail::Changes;
-use crate::snapshot::Frozen;
-use crate::tree::{Tree, looks_like_ttl};
 
 /// Zxids never go back, so a backup with a later epoch would leave an ensemble too few of them.
 const EPOCH_MAX: i64 = 1 << 30;

@@ -3,6 +3,9 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
+use ringkeeper_state::journal::{DiskEffect, JournalPosition, SegmentId};
+use ringkeeper_state::tree::looks_like_ttl;
+use ringkeeper_wire::base::{Now, Zxid};
 
 use super::core::{Core, Unreadable};
 use super::member::{Member, Turn};
@@ -11,9 +14,6 @@ use super::recovery::{
     prove_epochs, prove_journal, rebuild, tree_rules,
 };
 use super::{Effects, EmptyDisk, EnsembleSettings, PeerEffect, Replica, Settings};
-use crate::base::{Now, Zxid};
-use crate::journal::{DiskEffect, JournalPosition, SegmentId};
-use crate::tree::looks_like_ttl;
 
 /// A replica that has read its data, and what its driver must know to go on.
 pub struct Booted {

@@ -1,9 +1,10 @@
 //! What the replica asks of its driver. The caller owns the buffer and drains it after each piece of news.
 
+use ringkeeper_state::journal::DiskEffect;
+use ringkeeper_state::mail::{Audited, ToShard};
+use ringkeeper_wire::base::{ShardId, Zxid};
+
 use super::{PeerEffect, StretchEffect};
-use crate::base::{ShardId, Zxid};
-use crate::journal::DiskEffect;
-use crate::mail::{Audited, ToShard};
 
 /// Why the server must stop.
 #[derive(Clone, PartialEq, Eq, Debug)]

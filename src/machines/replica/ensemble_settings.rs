@@ -3,9 +3,10 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use ringkeeper_wire::base::{PeerAddress, ServerId, limits};
+use ringkeeper_zab::{ElectionSettings, LearnerLimits, Member, MeshSettings, Timing, View};
+
 use super::Replica;
-use crate::base::{PeerAddress, ServerId, limits};
-use crate::zab::{ElectionSettings, LearnerLimits, Member, MeshSettings, Timing, View};
 
 /// The settings of a member. Who listens where, and how often binding is tried, is the driver's.
 #[derive(Clone, Debug)]

@@ -1,8 +1,9 @@
 //! Names of 0.1.0 that lead to today's items, so that its programs compile.
 
+use ringkeeper_state::journal::{BatchId, DiskNews, SegmentId};
+use ringkeeper_wire::base::{Now, Zxid};
+
 use super::{Effects, Replica};
-use crate::base::{Now, Zxid};
-use crate::journal::{BatchId, DiskNews, SegmentId};
 
 #[doc(hidden)]
 impl Replica {

@@ -22,38 +22,38 @@ mod guard;
 mod member;
 mod peer_io;
 mod recovery;
-pub(crate) mod room;
+pub mod room;
 mod settings;
+#[cfg(any(test, feature = "testing"))]
+mod testing;
 #[cfg(test)]
 mod tests;
 
+use core::Core;
+pub use core::{StartTimes, TreeLimit};
+
 pub use backup::SnapshotTicket;
 pub use boot::{Booted, boot};
-pub use core::StartTimes;
-pub(crate) use core::TreeLimit;
 pub use effects::{Effects, Halt, Reload};
 pub use ensemble_settings::{CatchUp, EmptyDisk, EnsembleSettings, ReconfigSettings, Timeouts};
 pub use guard::{Guard, GuardSettings, Heard};
+use member::{Member, Turn};
 pub use peer_io::{EpochFile, Lists, PeerEffect, PeerNews, PeerPort};
 pub use recovery::{
-    BootError, BootMedia, EpochError, Epochs, JudgedEpochs, NoMedia, REPAIR, State, Stretch, StretchEffect,
-    StretchNews, StretchOrder, judge_epochs, reload,
+    BootError, BootMedia, EpochError, Epochs, Inventory, JudgedEpochs, NewEnsemble, NoMedia, NoRecovery, Note, REPAIR,
+    Rebuilt, Reread, Rereading, State, Stretch, StretchEffect, StretchNews, StretchOrder, Survivor, judge_epochs,
+    plan_recovery, prove_epochs, prove_journal, rebuild, reload, tree_rules,
 };
-pub use recovery::{Inventory, NewEnsemble, NoRecovery, Rebuilt, Survivor, plan_recovery, rebuild, tree_rules};
-pub(crate) use recovery::{Note, Reread, Rereading, prove_epochs, prove_journal};
-pub use settings::{ReaperSettings, Settings, SnapshotSettings};
-
-use crate::base::{Instant, LinkId, Now, ServerId, SessionId, Zxid};
-use crate::codec::request;
-use crate::codec::stamp::{EnsembleId, Identity};
-use crate::journal::DiskNews;
-use crate::mail::metrics::Metrics;
-use crate::mail::{HostFacts, ReplicaReport, Service, Slow, SurveyKind, ToReplica};
-use crate::tree::Tree;
-use crate::zab::card::Key;
-use core::Core;
-use member::{Member, Turn};
+use ringkeeper_state::journal::DiskNews;
+use ringkeeper_state::mail::metrics::Metrics;
+use ringkeeper_state::mail::{HostFacts, ReplicaReport, Service, Slow, SurveyKind, ToReplica};
+use ringkeeper_state::tree::Tree;
+use ringkeeper_wire::base::{Instant, LinkId, Now, ServerId, SessionId, Zxid};
+use ringkeeper_wire::codec::request;
+use ringkeeper_wire::codec::stamp::{EnsembleId, Identity};
+use ringkeeper_zab::card::Key;
 use room::{Room, RoomNews, RoomOrder};
+pub use settings::{ReaperSettings, Settings, SnapshotSettings};
 
 /// Only members have anything to do with others.
 const LONE: &str = "a lone server has no peers";
@@ -103,7 +103,8 @@ impl Replica {
     }
 
     /// From now on the writes that this server orders keep the tree within `limit`. What it remembers for learners follows it.
-    pub(crate) fn limit_tree(&mut self, limit: TreeLimit) {
+    #[doc(hidden)]
+    pub fn limit_tree(&mut self, limit: TreeLimit) {
         self.core.limit_tree(limit);
         if let Some(member) = &mut self.member {
             member.history.limit_bytes(limit.bytes / 4);
@@ -127,7 +128,7 @@ impl Replica {
         }
     }
 
-    /// News of the disk: what became of a [`DiskEffect`](crate::journal::DiskEffect).
+    /// News of the disk: what became of a [`DiskEffect`](ringkeeper_state::journal::DiskEffect).
     pub fn on_disk(&mut self, news: DiskNews, now: Now, out: &mut Effects) {
         match (news, &mut self.member) {
             (DiskNews::Landed(batch), Some(member)) => {
@@ -139,22 +140,26 @@ impl Replica {
 
     /// The room on the disk at the start. `boot`: the first effects, before they are carried out. Without this call the server
     /// knows nothing of room.
-    pub(crate) fn begin_with_room(&mut self, room: Room, now: Now, boot: &mut Effects) {
+    #[doc(hidden)]
+    pub fn begin_with_room(&mut self, room: Room, now: Now, boot: &mut Effects) {
         self.core.begin_with_room(room, now, boot);
         self.core.write_next(now, boot);
     }
 
     /// Whether files go when the disk is short of room (`ringkeeper.purgeWhenFull`).
-    pub(crate) fn purge_when_full(&mut self, is_allowed: bool) {
+    #[doc(hidden)]
+    pub fn purge_when_full(&mut self, is_allowed: bool) {
         self.core.snapshots.space.keeps_files = !is_allowed;
     }
 
     /// To be carried out behind the disk effects so far.
-    pub(crate) fn take_room_order(&mut self) -> Option<RoomOrder> {
+    #[doc(hidden)]
+    pub fn take_room_order(&mut self) -> Option<RoomOrder> {
         self.core.snapshots.space.take_order()
     }
 
-    pub(crate) fn on_room(&mut self, news: RoomNews, now: Now, out: &mut Effects) {
+    #[doc(hidden)]
+    pub fn on_room(&mut self, news: RoomNews, now: Now, out: &mut Effects) {
         match &mut self.member {
             None => {
                 self.core.on_room(news, now);
@@ -165,27 +170,32 @@ impl Replica {
     }
 
     /// Where the list of servers may change: the members' key as it was kept, and random bytes for a new one.
-    pub(crate) fn on_keys(&mut self, kept: Option<Key>, fresh: Key) {
+    #[doc(hidden)]
+    pub fn on_keys(&mut self, kept: Option<Key>, fresh: Key) {
         self.member.iter_mut().for_each(|member| member.on_keys(kept, fresh));
     }
 
     /// The members' key, for the driver to keep, and to judge callers by.
-    pub(crate) fn members_key(&self) -> Option<&Key> {
+    #[doc(hidden)]
+    pub fn members_key(&self) -> Option<&Key> {
         self.member.as_ref()?.key()
     }
 
     /// Once, before any news: the identity on a member's disk, and one for the case that it founds the ensemble.
-    pub(crate) fn on_identity(&mut self, kept: Option<Identity>, fresh: EnsembleId) {
+    #[doc(hidden)]
+    pub fn on_identity(&mut self, kept: Option<Identity>, fresh: EnsembleId) {
         self.member.iter_mut().for_each(|member| member.on_identity(kept, fresh));
     }
 
     /// A member's identity, for the driver to keep.
-    pub(crate) fn identity(&self) -> Option<Identity> {
+    #[doc(hidden)]
+    pub fn identity(&self) -> Option<Identity> {
         self.member.as_ref()?.identity()
     }
 
     /// What the disk has now, for the driver to note beside the data. `None`: the last note stands.
-    pub(crate) fn note(&self) -> Option<Note> {
+    #[doc(hidden)]
+    pub fn note(&self) -> Option<Note> {
         let note = self.core.journal_note()?;
         let Some(member) = self.member.as_ref().filter(|_| !self.core.is_damaged()) else { return Some(note) };
         let (accepted, current) = member.epochs.on_disk()?;
@@ -193,12 +203,14 @@ impl Replica {
     }
 
     /// A member's accepted and current epoch.
-    pub(crate) fn epochs(&self) -> Option<(i64, i64)> {
+    #[doc(hidden)]
+    pub fn epochs(&self) -> Option<(i64, i64)> {
         self.member.as_ref().map(|member| (member.epochs.accepted, member.epochs.current))
     }
 
     /// The version of a list of servers in the data that the configuration has nothing in common with.
-    pub(crate) fn disowned_list(&self) -> Option<i64> {
+    #[doc(hidden)]
+    pub fn disowned_list(&self) -> Option<i64> {
         self.member.as_ref()?.disowned_list()
     }
 
@@ -211,7 +223,8 @@ impl Replica {
     }
 
     /// Why a dial has come to nothing, for the log.
-    pub(crate) fn on_dial_failed(&mut self, link: LinkId, why: &str) {
+    #[doc(hidden)]
+    pub fn on_dial_failed(&mut self, link: LinkId, why: &str) {
         self.member.iter_mut().for_each(|member| member.on_dial_failed(link, why));
     }
 
@@ -227,11 +240,13 @@ impl Replica {
 
     /// The first half of [`Replica::on_reload`], for a driver that reads on another thread. Any news may come before
     /// the second half.
-    pub(crate) fn rereading(&self, what: Reload) -> Rereading {
+    #[doc(hidden)]
+    pub fn rereading(&self, what: Reload) -> Rereading {
         self.core.rereading(what)
     }
 
-    pub(crate) fn on_reread(&mut self, reread: Reread, now: Now, out: &mut Effects) {
+    #[doc(hidden)]
+    pub fn on_reread(&mut self, reread: Reread, now: Now, out: &mut Effects) {
         self.member.as_mut().expect(LONE).on_reread(reread, &mut Turn { core: &mut self.core, now, out });
     }
 

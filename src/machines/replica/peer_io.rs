@@ -7,9 +7,8 @@ use std::fmt;
 use std::net::SocketAddr;
 
 use bytes::Bytes;
-
-use crate::base::{LinkId, PeerAddress};
-use crate::zab::{Member, Views};
+use ringkeeper_wire::base::{LinkId, PeerAddress};
+use ringkeeper_zab::{Member, Views};
 
 /// The listeners of a member (`server.N=host:quorumPort:electionPort`, `observerMasterPort`).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -62,7 +61,7 @@ pub enum PeerEffect {
     /// Ask the oracle; answered by [`PeerNews::OracleSays`].
     AskOracle,
     /// Make the number durable under its file's name (written aside, synced, renamed, directory synced). Answered
-    /// by [`PeerNews::EpochWritten`]; a failure is [`DiskNews::Failed`](crate::journal::DiskNews).
+    /// by [`PeerNews::EpochWritten`]; a failure is [`DiskNews::Failed`](ringkeeper_state::journal::DiskNews).
     WriteEpoch { file: EpochFile, epoch: i64 },
     /// Make the lists durable, in order with the epochs, and listen where the own line says. Answered by
     /// [`PeerNews::ListsWritten`]; a failure is that of an epoch.

@@ -3,7 +3,7 @@
 //! All shares are of the room that this server can have: what is free, and what its own files take. So a large disk that is
 //! mostly other programs' is not short, and a small one that is all ours is.
 
-use crate::base::{Zxid, limits};
+use ringkeeper_wire::base::{Zxid, limits};
 
 /// A file system, as far as it concerns this server. In bytes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]

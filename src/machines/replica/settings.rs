@@ -1,9 +1,10 @@
 //! What an operator may set about the replication core.
 
+use ringkeeper_state::prep::Rules;
+use ringkeeper_state::tree::auth::AuthRules;
+use ringkeeper_wire::base::{HashSecret, limits};
+
 use super::EnsembleSettings;
-use crate::base::{HashSecret, limits};
-use crate::prep::Rules;
-use crate::tree::auth::AuthRules;
 
 #[derive(Clone, Debug)]
 pub struct Settings {

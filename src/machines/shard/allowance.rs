@@ -6,13 +6,15 @@
 //! Each shard is sure of an even share of it, and may borrow what the others leave: one client may hold most of the watches.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
+
+use ringkeeper_state::mail::metrics::{Limit, Metrics};
+use ringkeeper_state::watch::{Mode, WatchTable};
+use ringkeeper_wire::base::{ConnId, ErrorCode, Id, Now, limits};
 
 use super::conn::{Conn, Phase};
 use super::{Effects, Settings, Shard};
-use crate::base::{ConnId, ErrorCode, Id, Now, limits};
-use crate::mail::metrics::{Limit, Metrics};
-use crate::watch::{Mode, WatchTable};
 
 /// Limits of the whole server; a shard takes its share of those for all clients.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -40,7 +42,7 @@ impl Default for Allowance {
 
 /// The memory that the clients of all shards take, as each has told at its last tick.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Pool(Arc<AtomicUsize>);
+pub struct Pool(Arc<AtomicUsize>);
 
 /// One shard's part of the [`Allowance`].
 #[derive(Debug, Default)]
@@ -112,7 +114,8 @@ impl Share {
 
 impl Shard {
     /// The same shard as one of several that lend each other memory for clients.
-    pub(crate) fn in_pool(mut self, pool: &Pool) -> Shard {
+    #[doc(hidden)]
+    pub fn in_pool(mut self, pool: &Pool) -> Shard {
         self.allowance.pool = Some((pool.clone(), 0));
         self
     }

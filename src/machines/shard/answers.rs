@@ -6,9 +6,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use ringkeeper_state::mail::metrics::Limit;
+use ringkeeper_wire::base::{ConnId, Now, limits};
+
 use super::{Effects, Shard, mark_dirty};
-use crate::base::{ConnId, Now, limits};
-use crate::mail::metrics::Limit;
 
 /// An answer up to this size never waits.
 const LITTLE_BYTES: usize = 4096;
@@ -116,7 +117,8 @@ impl Shard {
     }
 
     /// Whether more of an answer follows this connection's output. The kernel should not take much of it either.
-    pub(crate) fn reads_long_answer(&self, conn: ConnId) -> bool {
+    #[doc(hidden)]
+    pub fn reads_long_answer(&self, conn: ConnId) -> bool {
         self.inquiries.answers.readers.contains_key(&conn)
     }
 

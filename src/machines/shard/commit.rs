@@ -1,19 +1,20 @@
 //! The committed stream: for each entry apply the changes, send watch events, send the answer, and serve the requests that
 //! waited behind it.
 
+use ringkeeper_state::mail::metrics::{Advanced, Counter};
+use ringkeeper_state::mail::{Answer, AnswerKind, Body, Entry, written};
+use ringkeeper_state::tree::{Change, PREFETCHED, Znode, ZnodeKind};
+use ringkeeper_wire::base::{ConnId, ErrorCode, Now, SessionId, ShardId, Xid, Zxid, limits, path};
+use ringkeeper_wire::codec::Reader;
+use ringkeeper_wire::codec::opcode::OpCode;
+use ringkeeper_wire::codec::reply::{self, ConnectResponse, EventKind};
+use ringkeeper_wire::codec::request::RequestHeader;
+
 use super::conn::{Phase, Replies};
 use super::lease::is_due;
 use super::line::Waiting;
 use super::serve::Asked;
 use super::{Effects, Shard, effort, mark_dirty};
-use crate::base::{ConnId, ErrorCode, Now, SessionId, ShardId, Xid, Zxid, limits, path};
-use crate::codec::Reader;
-use crate::codec::opcode::OpCode;
-use crate::codec::reply::{self, ConnectResponse, EventKind};
-use crate::codec::request::RequestHeader;
-use crate::mail::metrics::{Advanced, Counter};
-use crate::mail::{Answer, AnswerKind, Body, Entry, written};
-use crate::tree::{Change, PREFETCHED, Znode, ZnodeKind};
 
 impl Shard {
     /// Entries of the committed stream, in order. For each, the events come first, then the answer, then the reads that waited

@@ -5,15 +5,16 @@
 
 use std::net::{IpAddr, SocketAddr};
 
+use ringkeeper_auth::sasl::Progress;
+use ringkeeper_state::mail::Lease;
+use ringkeeper_state::mail::metrics::Summary;
+use ringkeeper_wire::base::{AuthIds, ConnId, Id, Instant, Now, SessionId, WallMs};
+use ringkeeper_wire::codec::opcode::OpCode;
+
 use super::lease::Signs;
 use super::line::{Line, Waiting};
 use super::slices::Sliced;
 use crate::admin::Word;
-use crate::base::{AuthIds, ConnId, Id, Instant, Now, SessionId, WallMs};
-use crate::codec::opcode::OpCode;
-use crate::mail::Lease;
-use crate::mail::metrics::Summary;
-use crate::sasl::Progress;
 
 /// The phase of a connection. `grid.rs` shows what can happen in each.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

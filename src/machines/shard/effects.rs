@@ -1,8 +1,8 @@
 //! The effects that a shard wants from its driver. The driver owns the buffer, and empties it after each turn.
 
-use crate::base::ConnId;
-use crate::mail::ToReplica;
-use crate::sasl::TicketOrder;
+use ringkeeper_auth::sasl::TicketOrder;
+use ringkeeper_state::mail::ToReplica;
+use ringkeeper_wire::base::ConnId;
 
 /// Close this connection after its output has been sent. The driver may take the whole output now, or send it as usual.
 /// It need not call `Shard::on_hangup` afterwards.

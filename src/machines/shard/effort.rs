@@ -7,12 +7,13 @@
 
 use std::collections::VecDeque;
 
+use ringkeeper_state::mail::metrics::Limit;
+use ringkeeper_wire::base::{ConnId, Now, limits};
+use ringkeeper_wire::codec::Reader;
+use ringkeeper_wire::codec::opcode::OpCode;
+use ringkeeper_wire::codec::request::RequestHeader;
+
 use super::{Effects, Shard};
-use crate::base::{ConnId, Now, limits};
-use crate::codec::Reader;
-use crate::codec::opcode::OpCode;
-use crate::codec::request::RequestHeader;
-use crate::mail::metrics::Limit;
 
 /// About a nanosecond of a core. Guessed generously, and never measured.
 pub type Price = u64;

@@ -3,11 +3,12 @@
 //! `=`: nothing changes. `.`: ignored, because the connection is closed already. `x`: the connection is closed. `!`:
 //! can happen only by a bug in the replica.
 
+use ringkeeper_state::mail::{AnswerKind, ReplicaReport, Service, SurveyKind, ToShard};
+use ringkeeper_wire::base::{ConnId, SessionId, assert_grid};
+
 use super::conn::Phase;
 use super::tests::rig::*;
 use crate::admin::Survey;
-use crate::base::{ConnId, SessionId, assert_grid};
-use crate::mail::{AnswerKind, ReplicaReport, Service, SurveyKind, ToShard};
 
 const GRID: &str = "            word        handshake   request     reply       granted     refused     hangup      report      service     peer_gone
 Greeting    Asking      Connecting  x           !           !           !           x           =           =           Gone
@@ -69,7 +70,7 @@ fn happen(rig: &mut Rig, conn: ConnId, event: &str) {
         "refused" => rig.answer(conn, AnswerKind::Refused),
         "hangup" => rig.answer(conn, AnswerKind::Hangup),
         "report" => {
-            let asker = crate::base::Origin { shard: SHARD, conn };
+            let asker = ringkeeper_wire::base::Origin { shard: SHARD, conn };
             let host = SurveyKind::Host;
             let gathered = Survey::new(1).on_ask(asker, host, &mut Vec::new()).expect("needs no shard");
             let (_, mail): (_, ToShard) = gathered.into_mail(ReplicaReport::default());

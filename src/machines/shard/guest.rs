@@ -6,8 +6,9 @@
 
 use std::net::SocketAddr;
 
+use ringkeeper_wire::base::{ConnId, Id, Now};
+
 use super::Shard;
-use crate::base::{ConnId, Id, Now};
 
 impl Shard {
     /// Opens a connection for somebody who has proven these identities.

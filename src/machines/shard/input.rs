@@ -1,19 +1,19 @@
 //! From bytes to requests: four-letter words, the handshake, frames, and where each request goes.
 
+use ringkeeper_state::mail::metrics::{Advanced, Basic, Counter, Limit};
+use ringkeeper_state::mail::{Connect, Service, Submit, ToReplica};
+use ringkeeper_state::tree::{PREFETCHED, auth};
+use ringkeeper_wire::base::{ConnId, ErrorCode, Instant, Now, SessionId, Xid, Zxid, limits};
+use ringkeeper_wire::codec::opcode::OpCode;
+use ringkeeper_wire::codec::reply::{self, ConnectResponse};
+use ringkeeper_wire::codec::request::{ConnectRequest, Request, RequestHeader, first_path, is_ordered};
+use ringkeeper_wire::codec::{Malformed, Reader, frame};
+
 use super::conn::Phase;
 use super::lease::{Signs, is_due};
 use super::line::Waiting;
 use super::{Effects, Shard, effort, mark_dirty};
 use crate::admin::{self, Word};
-use crate::base::{ConnId, ErrorCode, Instant, Now, SessionId, Xid, Zxid, limits};
-use crate::codec::frame;
-use crate::codec::opcode::OpCode;
-use crate::codec::reply::{self, ConnectResponse};
-use crate::codec::request::{ConnectRequest, Request, RequestHeader, first_path, is_ordered};
-use crate::codec::{Malformed, Reader};
-use crate::mail::metrics::{Advanced, Basic, Counter, Limit};
-use crate::mail::{Connect, Service, Submit, ToReplica};
-use crate::tree::{PREFETCHED, auth};
 
 /// Bodies of requests are cut from pieces of memory of this size.
 const ARENA_BYTES: usize = 64 * 1024;

@@ -5,14 +5,15 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use ringkeeper_state::mail::metrics::Limit;
+use ringkeeper_state::mail::{Report, ShardReport, SurveyKind, ToReplica};
+use ringkeeper_wire::base::{ConnId, Instant, Now, Origin, Throttle, limits};
+
 use super::answers::Answers;
 use super::conn::Phase;
 use super::watch_list::{PATH_BYTES, WatchList};
 use super::{Effects, Shard};
 use crate::admin::{self, WatchText, Word};
-use crate::base::{ConnId, Instant, Now, Origin, Throttle, limits};
-use crate::mail::metrics::Limit;
-use crate::mail::{Report, ShardReport, SurveyKind, ToReplica};
 
 /// A line takes about a microsecond to make, so a flood of callers gets a tenth of a core.
 const LINES_PER_REST_MS: u64 = 100;

@@ -1,10 +1,11 @@
 //! A member's shard ends each connection before its session can expire anywhere, by its own clock: the replica may be the one
 //! that stands still. `mail::Lease` has the rule. And it counts the clients that it cannot take.
 
+use ringkeeper_state::mail::{Lease, ToReplica};
+use ringkeeper_wire::base::{ConnId, Instant, Now};
+
 use super::conn::{Conn, Phase};
 use super::{Effects, Shard};
-use crate::base::{ConnId, Instant, Now};
-use crate::mail::{Lease, ToReplica};
 
 /// A lease is renewed more often. While it is, a silent client's connection ends with its session, as in ZooKeeper.
 const STALE_MS: u64 = 400;

@@ -4,9 +4,10 @@
 
 use std::collections::VecDeque;
 
+use ringkeeper_wire::base::{ErrorCode, Instant, Xid};
+use ringkeeper_wire::codec::opcode::OpCode;
+
 use super::effort::Price;
-use crate::base::{ErrorCode, Instant, Xid};
-use crate::codec::opcode::OpCode;
 
 /// An empty line keeps room for up to so many requests, so that a busy client causes no allocation for each round of them.
 const KEPT_MAX: usize = 32;

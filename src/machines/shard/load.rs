@@ -1,7 +1,8 @@
 //! The waiting requests of one shard, and its share of the server's limits for them.
 
+use ringkeeper_wire::base::limits;
+
 use super::Settings;
-use crate::base::limits;
 
 #[derive(Debug)]
 pub struct Load {

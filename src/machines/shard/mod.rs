@@ -43,35 +43,33 @@ mod grid;
 #[cfg(test)]
 mod tests;
 
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::net::SocketAddr;
+
 pub use admission::{Admission, Refusal};
-pub use allowance::Allowance;
-pub(crate) use allowance::Pool;
+use allowance::Share;
+pub use allowance::{Allowance, Pool};
+use bytes::BytesMut;
 pub use conn::java_address;
+use conn::{Conn, Heard, Phase, Replies, Slots};
 pub use effects::{Close, Effects};
+use effort::Effort;
+use inquiries::Inquiries;
+use line::Waiting;
+use load::Load;
+use ringkeeper_state::mail::metrics::{Counter, Metrics, Summary};
+use ringkeeper_state::mail::{Service, Sizes, ToReplica, ToShard};
+use ringkeeper_state::tree::Tree;
+use ringkeeper_state::watch::{WatchTable, Watcher};
+use ringkeeper_wire::base::{ConnId, Dice, Instant, Now, Origin, Throttle, Xid, Zxid, limits};
 pub use sasl::{Judge, Login};
 pub use secure::SecureNews;
 pub use settings::Settings;
 pub use showing::{ChangeSight, ClientSight, Samples, WatchSight};
 pub use throttle::{ConnectionThrottle, TokenBucket};
-pub(crate) use watch_list::WatchList;
-
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::net::SocketAddr;
-
-use bytes::BytesMut;
+pub use watch_list::WatchList;
 
 use crate::admin::Word;
-use crate::base::{ConnId, Dice, Instant, Now, Origin, Throttle, Xid, Zxid, limits};
-use crate::mail::metrics::{Counter, Metrics, Summary};
-use crate::mail::{Service, Sizes, ToReplica, ToShard};
-use crate::tree::Tree;
-use crate::watch::{WatchTable, Watcher};
-use allowance::Share;
-use conn::{Conn, Heard, Phase, Replies, Slots};
-use effort::Effort;
-use inquiries::Inquiries;
-use line::Waiting;
-use load::Load;
 
 /// The state of one core that serves clients: its connections, their watches, and a read-only copy of the tree.
 ///

@@ -1,11 +1,12 @@
 //! A shard's part of a survey. `admin/` prints it.
 
+use ringkeeper_state::mail::{ConnReport, QuotaReport, ShardReport, SurveyKind, TreeReport};
+use ringkeeper_state::tree::Tree;
+use ringkeeper_wire::base::ShardId;
+use ringkeeper_wire::codec::opcode::OpCode;
+
 use super::conn::{Conn, Phase};
 use super::{Shard, WatchList, expires_ms};
-use crate::base::ShardId;
-use crate::codec::opcode::OpCode;
-use crate::mail::{ConnReport, QuotaReport, ShardReport, SurveyKind, TreeReport};
-use crate::tree::Tree;
 
 impl Shard {
     /// The znodes as far as they are committed.
@@ -28,7 +29,8 @@ impl Shard {
     }
 
     /// As [`Shard::report`], for a caller who makes the [`WatchList`] in slices.
-    pub(crate) fn report_without_watches(&mut self, kind: SurveyKind) -> ShardReport {
+    #[doc(hidden)]
+    pub fn report_without_watches(&mut self, kind: SurveyKind) -> ShardReport {
         match kind {
             SurveyKind::ResetConnections { secure } => {
                 self.conns.iter_mut().filter(|c| c.tls.by_its_port == secure).for_each(|c| c.stats.reset());
@@ -81,7 +83,7 @@ impl Shard {
                 owners.map(|session| (session, self.tree.ephemerals_of(session).map(Box::from).collect())).collect();
         }
         if kind == SurveyKind::Metrics {
-            let unset = crate::tree::Usage { count: 0, bytes: 0 };
+            let unset = ringkeeper_state::tree::Usage { count: 0, bytes: 0 };
             report.quotas = self
                 .tree
                 .quotas()

@@ -1,14 +1,14 @@
 //! Clients that log in by SASL: each of their tokens is answered before their next request is taken.
 
+use ringkeeper_auth::sasl::{Nonces, Principals, Progress, Service, Ticket, TicketNews, TicketOrder, Users, answer};
+use ringkeeper_state::mail::metrics::Limit;
+use ringkeeper_state::tree::auth;
+use ringkeeper_wire::base::{ConnId, ErrorCode, Now, Xid, Zxid, limits};
+use ringkeeper_wire::codec::opcode::OpCode;
+use ringkeeper_wire::codec::request::Request;
+use ringkeeper_wire::codec::{Reader, reply};
+
 use super::{Effects, Shard, mark_dirty};
-use crate::base::{ConnId, ErrorCode, Now, Xid, Zxid, limits};
-use crate::codec::Reader;
-use crate::codec::opcode::OpCode;
-use crate::codec::reply;
-use crate::codec::request::Request;
-use crate::mail::metrics::Limit;
-use crate::sasl::{Nonces, Principals, Progress, Service, Ticket, TicketNews, TicketOrder, Users, answer};
-use crate::tree::auth;
 
 /// What a shard needs to let clients log in.
 #[derive(Clone, Debug)]

@@ -1,11 +1,12 @@
 //! Clients with TLS. The driver encrypts and decrypts; it tells the shard the client's name and the memory that TLS
 //! takes.
 
+use ringkeeper_state::mail::metrics::{Counter, Limit};
+use ringkeeper_state::tree::auth;
+use ringkeeper_wire::base::{ConnId, Now};
+
 use super::conn::Tls;
 use super::{Effects, Shard};
-use crate::base::{ConnId, Now};
-use crate::mail::metrics::{Counter, Limit};
-use crate::tree::auth;
 
 /// The driver's news about a connection's TLS.
 #[derive(Clone, Copy, Debug)]

@@ -2,20 +2,21 @@
 //!
 //! A read borrows from the frame, the tree and the connection's output. It allocates nothing, unless it sets a watch.
 
+use ringkeeper_state::mail::metrics::{Advanced, Counter, Limit, Metrics};
+use ringkeeper_state::tree::auth::AuthRules;
+use ringkeeper_state::tree::{AclId, Node, Tree, acl};
+use ringkeeper_state::watch::Mode;
+use ringkeeper_wire::base::{ConnId, ErrorCode, Id, Instant, Now, Perms, Xid, Zxid, limits, path};
+use ringkeeper_wire::codec::frame::LENGTH_BYTES;
+use ringkeeper_wire::codec::opcode::OpCode;
+use ringkeeper_wire::codec::request::{ReadOp, Request, RequestHeader};
+use ringkeeper_wire::codec::{Malformed, Reader, Writer, reply};
+
 use super::conn::Replies;
 use super::effort::{self, ENTRY, Price};
 use super::slices::{List, Sliced, Written};
 use super::watching::Rewatch;
 use super::{Effects, Shard, mark_dirty};
-use crate::base::{ConnId, ErrorCode, Id, Instant, Now, Perms, Xid, Zxid, limits, path};
-use crate::codec::frame::LENGTH_BYTES;
-use crate::codec::opcode::OpCode;
-use crate::codec::request::{ReadOp, Request, RequestHeader};
-use crate::codec::{Malformed, Reader, Writer, reply};
-use crate::mail::metrics::{Advanced, Counter, Limit, Metrics};
-use crate::tree::auth::AuthRules;
-use crate::tree::{AclId, Node, Tree, acl};
-use crate::watch::Mode;
 
 /// A `Stat` on the wire, as read_per_namespace counts it (parity ME-61).
 const STAT_BYTES: usize = 68;

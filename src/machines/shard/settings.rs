@@ -1,12 +1,13 @@
 //! The settings of one shard. Limits are those of the whole server; the shard computes its share.
 
+use ringkeeper_state::session::Passwords;
+use ringkeeper_state::tree::auth::AuthRules;
+use ringkeeper_wire::base::{Id, ShardId, limits};
+
 use super::allowance::Allowance;
 use super::sasl::Login;
 use super::throttle::ConnectionThrottle;
 use crate::admin::Whitelist;
-use crate::base::{Id, ShardId, limits};
-use crate::session::Passwords;
-use crate::tree::auth::AuthRules;
 
 #[derive(Clone, Debug)]
 pub struct Settings {

@@ -1,16 +1,17 @@
 //! What a shard shows the console: its tree, its clients, their watches, and samples of their requests.
 //!
 //! Each call does a bounded piece of work, and tells where the next one goes on. While nobody takes samples, a request runs no
-//! instruction for them: see [`Namespaces::add`](crate::mail::metrics::Namespaces::add).
+//! instruction for them: see [`Namespaces::add`](ringkeeper_state::mail::metrics::Namespaces::add).
 
 use std::net::SocketAddr;
 
+use ringkeeper_state::mail::ConnReport;
+use ringkeeper_state::tree::{Change, Guards};
+use ringkeeper_state::watch::Mode;
+use ringkeeper_wire::base::{AuthIds, SessionId, Zxid, limits};
+
 use super::conn::{Conn, Phase};
 use super::{Settings, Shard};
-use crate::base::{AuthIds, SessionId, Zxid, limits};
-use crate::mail::ConnReport;
-use crate::tree::{Change, Guards};
-use crate::watch::Mode;
 
 /// A connection with a session.
 #[derive(Clone, Debug)]

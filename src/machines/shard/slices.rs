@@ -4,13 +4,14 @@
 //! The client sees no difference. The list shows one moment. The answers to its next requests, and the events of later changes,
 //! come behind the list.
 
+use ringkeeper_state::tree::Listing;
+use ringkeeper_wire::base::{ConnId, Now, Stat, Zxid};
+use ringkeeper_wire::codec::{Writer, reply};
+
 use super::effort::{ENTRY, Price};
 use super::serve::{Asked, count_read};
 use super::watching::Rewatch;
 use super::{Effects, Shard};
-use crate::base::{ConnId, Now, Stat, Zxid};
-use crate::codec::{Writer, reply};
-use crate::tree::Listing;
 
 /// A request that takes several turns. The connection's next requests wait for it.
 #[derive(Debug)]

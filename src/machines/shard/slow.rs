@@ -5,14 +5,15 @@
 
 use std::collections::BTreeMap;
 
+use ringkeeper_state::mail::{Answer, AnswerKind, Body, Entry, Late, ToReplica};
+use ringkeeper_state::tree::Change;
+use ringkeeper_wire::base::{ConnId, Instant, Now, limits};
+use ringkeeper_wire::codec::opcode::OpCode;
+use ringkeeper_wire::codec::request::first_path;
+
 use super::conn::Phase;
 use super::serve::Asked;
 use super::{Effects, Shard};
-use crate::base::{ConnId, Instant, Now, limits};
-use crate::codec::opcode::OpCode;
-use crate::codec::request::first_path;
-use crate::mail::{Answer, AnswerKind, Body, Entry, Late, ToReplica};
-use crate::tree::Change;
 
 /// A reply behind so much output may have to wait for its client.
 pub(super) const BACKLOG_BYTES: usize = 256 << 10;

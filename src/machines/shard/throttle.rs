@@ -2,7 +2,7 @@
 //!
 //! Each shard has its share of the tokens, so no core asks another before it lets a client in.
 
-use crate::base::Instant;
+use ringkeeper_wire::base::Instant;
 
 /// The settings of the whole server; [`TokenBucket::new`] divides them.
 #[derive(Clone, Copy, PartialEq, Debug)]

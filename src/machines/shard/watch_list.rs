@@ -4,10 +4,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use ringkeeper_state::mail::{ShardReport, SurveyKind};
+use ringkeeper_wire::base::{ConnId, SessionId, limits};
+
 use super::Shard;
 use super::conn::Phase;
-use crate::base::{ConnId, SessionId, limits};
-use crate::mail::{ShardReport, SurveyKind};
 
 /// The memory of a copied path beside its bytes.
 pub(super) const PATH_BYTES: usize = 56;
@@ -17,7 +18,7 @@ const COPIES: usize = 3;
 type Paths = BTreeSet<Box<str>>;
 
 #[derive(Debug)]
-pub(crate) struct WatchList {
+pub struct WatchList {
     kind: SurveyKind,
     /// The edge that the next slice begins with; `None` when all are copied.
     next: Option<u32>,
@@ -30,13 +31,14 @@ pub(crate) struct WatchList {
     watches: Vec<(SessionId, Vec<Box<str>>)>,
     watched_paths: Vec<Box<str>>,
     bytes: usize,
-    /// It has no paths, and gets none: see [`Report::is_too_long`](crate::mail::Report::is_too_long).
+    /// It has no paths, and gets none: see [`Report::is_too_long`](ringkeeper_state::mail::Report::is_too_long).
     is_given_up: bool,
 }
 
 impl WatchList {
     /// `None` for a survey that lists no watches.
-    pub(crate) fn of(kind: SurveyKind) -> Option<WatchList> {
+    #[doc(hidden)]
+    pub fn of(kind: SurveyKind) -> Option<WatchList> {
         matches!(kind, SurveyKind::WatchSummary | SurveyKind::Watches).then(|| WatchList {
             kind,
             next: Some(0),
@@ -85,7 +87,8 @@ impl WatchList {
     }
 
     /// Puts a complete list into its shard's part of a survey.
-    pub(crate) fn fill(self, report: &mut ShardReport) {
+    #[doc(hidden)]
+    pub fn fill(self, report: &mut ShardReport) {
         (report.watching_connections, report.watch_pairs) = (self.watches.len() as u64, self.pairs);
         report.watched_paths = self.watched_paths;
         if self.kind == SurveyKind::Watches {
@@ -97,7 +100,8 @@ impl WatchList {
 impl Shard {
     /// Copies the next slice, and returns whether there is more. A list that outgrows what is left of the memory for clients is
     /// given up.
-    pub(crate) fn list_watches(&self, list: &mut WatchList) -> bool {
+    #[doc(hidden)]
+    pub fn list_watches(&self, list: &mut WatchList) -> bool {
         let Some(from) = list.next else { return list.line_up() };
         let room = self.allowance.memory_bytes.saturating_sub(self.client_memory());
         let next = self.watches.scan_data(from, limits::WATCHES_AT_ONCE as u32, |watcher, path| {

@@ -3,15 +3,16 @@
 use std::collections::VecDeque;
 use std::ops::Range;
 
+use ringkeeper_state::mail::metrics::{Basic, Counter};
+use ringkeeper_state::tree::{AclId, acl};
+use ringkeeper_state::watch::{Mode, WatchTable, Watcher, WatcherKind};
+use ringkeeper_wire::base::{ConnId, ErrorCode, Now, Perms, Zxid, limits, path};
+use ringkeeper_wire::codec::reply::{self, EventKind};
+use ringkeeper_wire::codec::request::{SetWatches, WatchList};
+
 use super::effort::{Price, WATCH};
 use super::serve::Asked;
 use super::{Effects, Shard, mark_dirty};
-use crate::base::{ConnId, ErrorCode, Now, Perms, Zxid, limits, path};
-use crate::codec::reply::{self, EventKind};
-use crate::codec::request::{SetWatches, WatchList};
-use crate::mail::metrics::{Basic, Counter};
-use crate::tree::{AclId, acl};
-use crate::watch::{Mode, WatchTable, Watcher, WatcherKind};
 
 pub(super) fn check(table: &WatchTable, watcher: Watcher, path: &str, kind: i32) -> Result<(), ErrorCode> {
     let kind = WatcherKind::from_i32(kind).ok_or(ErrorCode::MarshallingError)?;

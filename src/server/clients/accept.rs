@@ -7,18 +7,19 @@
 use std::io;
 use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use ringkeeper_wire::base::{Instant, Now, limits};
 use rustix::io::Errno;
 use socket2::{Domain, Protocol, Socket, Type};
 
-use super::engine::Poller;
-use super::mailbox::Outbox;
-use super::net;
-use super::peers::Moved;
-use super::timer::Timer;
-use crate::base::{Instant, Now, limits};
+use super::sockets;
+use crate::executor::engine::Poller;
+use crate::executor::mailbox::Outbox;
+use crate::executor::timer::Timer;
+use crate::peers::Moved;
 
 /// The limits for connections: of the whole server, and of one address.
 pub trait Admission: Send + Sync {
@@ -225,7 +226,7 @@ impl Acceptor {
     fn deal(&mut self, arrival: Arrival, now: Now, here: &mut Vec<Arrival>) {
         let peer = arrival.peer;
         if let Err(Refusal(reason)) = self.admission.admit(peer.ip()) {
-            net::abort(&arrival.stream);
+            sockets::abort(&arrival.stream);
             return self.complain(now, "RK4001", || format!("refused a connection from {peer}: {reason}"));
         }
         let shard = self.emptiest();

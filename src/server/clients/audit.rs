@@ -7,19 +7,19 @@ use std::fmt::Write as _;
 use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 use std::thread;
 use std::time::Duration;
 
+use ringkeeper_config::AuditConfig;
+use ringkeeper_machines::admin::audit_lines;
+use ringkeeper_state::mail::{Audited, Outcome};
+use ringkeeper_sys::clock;
+use ringkeeper_sys::durable::{create_durably, private};
+use ringkeeper_wire::base::{Now, Throttle, WallMs, limits};
 use time::OffsetDateTime;
-
-use super::clock;
-use super::files::{create_durably, private};
-use crate::admin::audit_lines;
-use crate::base::{Now, Throttle, WallMs, limits};
-use crate::config::AuditConfig;
-use crate::mail::{Audited, Outcome};
 
 /// What is written with one call: its lines are there together, or none of them is.
 const AT_ONCE: usize = 1024;
@@ -281,8 +281,9 @@ fn open(path: &Path) -> io::Result<File> {
 
 #[cfg(test)]
 mod tests {
+    use ringkeeper_wire::base::Instant;
+
     use super::*;
-    use crate::base::Instant;
 
     fn folder(name: &str) -> PathBuf {
         let folder = std::env::temp_dir().join(format!("ringkeeper-audit-{name}-{}", std::process::id()));

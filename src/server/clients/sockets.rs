@@ -16,20 +16,21 @@ use std::mem::MaybeUninit;
 use std::net::{IpAddr, Shutdown, TcpStream};
 use std::os::fd::AsRawFd;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use held::Held;
+use ringkeeper_machines::shard::{Close, Effects, SecureNews};
+use ringkeeper_wire::base::{ConnId, Instant, Now, limits};
 use rustix::net::{RecvFlags, recv};
+use secure::{Greetings, Line, Secure};
 use socket2::SockRef;
 
 use super::accept::{Admission, Arrival, Speech};
-use super::engine::{Engine, Parcel, Ready, Sent, Took, send_from};
-use super::keyring::Keyring;
-use super::machines::ShardMachine;
-use crate::base::{ConnId, Instant, Now, limits};
-use crate::shard::{Close, Effects, SecureNews};
-use held::Held;
-use secure::{Greetings, Line, Secure};
+use crate::executor::engine::{Engine, Parcel, Ready, Sent, Took, send_from};
+use crate::executor::machines::ShardMachine;
+use crate::start::keyring::Keyring;
 
 /// The sockets behind a shard's connections. Lives on: every shard core.
 pub struct Net {

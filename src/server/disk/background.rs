@@ -6,19 +6,20 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::disk::DiskSettings;
+use ringkeeper_machines::replica::room::{RoomNews, RoomOrder};
+use ringkeeper_state::journal::{DiskEffect, DiskNews};
+use ringkeeper_wire::base::Zxid;
+
+use super::effects::DiskSettings;
 use super::files::{DataDirs, plain_words};
-use super::helper::Helper;
 use super::journal_file::prepare_segment;
-use super::news::News;
 use super::pace::Pace;
 use super::room::{Meter, is_lack};
 use super::set_aside::set_history_aside;
 use super::snapshot_file::SnapshotFile;
-use super::wake::Wake;
-use crate::base::Zxid;
-use crate::journal::{DiskEffect, DiskNews};
-use crate::replica::room::{RoomNews, RoomOrder};
+use crate::executor::helper::Helper;
+use crate::executor::news::News;
+use crate::executor::wake::Wake;
 
 pub enum Chore {
     Effect(DiskEffect),

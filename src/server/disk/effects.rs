@@ -7,19 +7,20 @@ use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use super::chores::{self, Chore, Chores};
+use ringkeeper_machines::replica::room::{RoomNews, RoomOrder};
+use ringkeeper_machines::replica::{Reread, Rereading};
+use ringkeeper_state::journal::{DiskEffect, DiskNews};
+use ringkeeper_wire::base::Zxid;
+
+use super::background::{self, Chore, Chores};
 use super::files::DataDirs;
-use super::helper::Helper;
 use super::journal_thread::JournalThread;
 use super::lost::Writing;
-use super::news::News;
 use super::scribe::Scribe;
 use super::snapshot_check;
-use super::wake::Wake;
-use crate::base::Zxid;
-use crate::journal::{DiskEffect, DiskNews};
-use crate::replica::room::{RoomNews, RoomOrder};
-use crate::replica::{Reread, Rereading};
+use crate::executor::helper::Helper;
+use crate::executor::news::News;
+use crate::executor::wake::Wake;
 
 /// Settings for the data directories' disk.
 #[derive(Clone, Debug)]
@@ -71,7 +72,7 @@ impl DiskPort {
                 wanted.iter().for_each(|order: Rereading| told.tell([order.read(&dirs)]));
             })?,
             scribe: Scribe::start(settings.clone())?,
-            chores: chores::start(settings.clone(), journal.pace(), room.clone(), executor.clone())?,
+            chores: background::start(settings.clone(), journal.pace(), room.clone(), executor.clone())?,
             room,
             checks: snapshot_check::start(settings.dirs, executor.clone())?,
             journal,
@@ -159,9 +160,10 @@ impl DiskPort {
 
 #[cfg(test)]
 mod tests {
+    use ringkeeper_state::journal::{Batch, BatchId, SegmentId};
+    use ringkeeper_wire::base::limits;
+
     use super::*;
-    use crate::base::limits;
-    use crate::journal::{Batch, BatchId, SegmentId};
 
     const SEGMENT: SegmentId = SegmentId(1);
 

@@ -12,15 +12,16 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use ringkeeper_machines::replica::room::RoomNews;
+use ringkeeper_machines::replica::{EpochFile, Epochs, Lists, PeerNews, REPAIR};
+use ringkeeper_sys::durable::Draft;
+use ringkeeper_zab::card::Key;
+
 use super::files::plain_words;
-use super::helper::Helper;
 use super::lists::ZooCfg;
 use super::room::{RETRY_PAUSE, is_lack};
-use super::wake::Wake;
-use crate::replica::room::RoomNews;
-use crate::replica::{EpochFile, Epochs, Lists, PeerNews, REPAIR};
-use crate::storage::durable::Draft;
-use crate::zab::card::Key;
+use crate::executor::helper::Helper;
+use crate::executor::wake::Wake;
 
 /// Reads the files of an earlier run. `folder`: the folder of the snapshots.
 ///

@@ -17,14 +17,15 @@ use std::fs::{self, File};
 use std::io::{self, Read, Seek, Write};
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{FlockOperation, flock};
+use ringkeeper_state::journal::{SegmentId, packed};
+pub(super) use ringkeeper_sys::durable::private;
 
-use crate::base::Zxid;
-use crate::journal::{SegmentId, packed};
-pub(super) use crate::storage::durable::private;
-use crate::storage::durable::{self, TEMPORARY_PREFIX};
-pub use crate::storage::durable::{create_durably, sync_directory};
-use crate::storage::layout::{OURS, is_same_directory, lock_folder};
+use super::segment_file::Cached;
+use ringkeeper_sys::durable::{self, TEMPORARY_PREFIX};
+pub use ringkeeper_sys::durable::{create_durably, sync_directory};
+use ringkeeper_sys::layout::{OURS, is_same_directory, lock_folder};
+use ringkeeper_wire::base::Zxid;
+use rustix::fs::{FlockOperation, flock};
 
 /// The two directories of a server.
 #[derive(Clone, Debug)]
@@ -189,7 +190,7 @@ impl DataDirs {
         length: usize,
         bytes: &mut Vec<u8>,
     ) -> io::Result<()> {
-        packed::read(segment, &File::open(self.segment_path(segment))?, offset, length, bytes)
+        packed::read(segment, &Cached(File::open(self.segment_path(segment))?), offset, length, bytes)
     }
 }
 

@@ -7,16 +7,16 @@
 use std::num::NonZeroU64;
 use std::{fs, io};
 
-use super::chance;
-use super::files::{DataDirs, plain_words};
-use crate::codec::stamp::{EnsembleId, Identity};
-use crate::replica::{Booted, Note, Replica};
-use crate::storage::durable;
+use ringkeeper_machines::replica::{Booted, Note, Replica};
+use ringkeeper_sys::{durable, random};
+use ringkeeper_wire::codec::stamp::{EnsembleId, Identity};
 
-pub(crate) const FILE: &str = "identity";
+use super::files::{DataDirs, plain_words};
+
+pub const FILE: &str = "identity";
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(crate) struct Label {
+pub struct Label {
     pub identity: Option<Identity>,
     pub is_member: bool,
     /// The version of a list of servers in the data that the operator has given up; 0 if there is none.
@@ -25,7 +25,7 @@ pub(crate) struct Label {
 
 impl Label {
     pub fn standalone() -> Label {
-        let identity = Identity { id: EnsembleId::of_chance(chance::seed()), is_agreed: true };
+        let identity = Identity { id: EnsembleId::of_chance(random::seed()), is_agreed: true };
         Label { identity: Some(identity), ..Label::default() }
     }
 
@@ -52,7 +52,8 @@ impl Label {
 
 impl DataDirs {
     /// Either folder's label speaks for both. Errors: they are of two ensembles, or cannot be read.
-    pub(crate) fn label(&self) -> Result<Option<Label>, String> {
+    #[doc(hidden)]
+    pub fn label(&self) -> Result<Option<Label>, String> {
         let labels = self
             .read_each(FILE, Label::parse)
             .map_err(|(path, error)| format!("{}: {}", path.display(), plain_words(&error)))?;
@@ -69,7 +70,8 @@ impl DataDirs {
         Ok(labels.into_iter().rev().max_by_key(|label| (label.agreed().is_some(), label.is_member)))
     }
 
-    pub(crate) fn write_label(&self, label: &Label) -> io::Result<()> {
+    #[doc(hidden)]
+    pub fn write_label(&self, label: &Label) -> io::Result<()> {
         let text = label.text();
         let path_if_other = |folder: &std::path::Path| {
             Some(folder.join(FILE)).filter(|it| !fs::read(it).is_ok_and(|old| old == text.as_bytes()))
@@ -77,7 +79,8 @@ impl DataDirs {
         self.folders().filter_map(path_if_other).try_for_each(|path| durable::replace(&path, text.as_bytes()))
     }
 
-    pub(crate) fn forget_label(&self) -> io::Result<()> {
+    #[doc(hidden)]
+    pub fn forget_label(&self) -> io::Result<()> {
         self.folders().try_for_each(|folder| durable::remove(&folder.join(FILE)))
     }
 }
@@ -113,7 +116,7 @@ pub fn go_on(dirs: &DataDirs, before: Option<Label>, booted: &mut Booted) -> Res
     if let Some(identity) = label.agreed() {
         tracing::info!(%identity, "the data has an identity");
     }
-    booted.replica.on_identity(label.identity, EnsembleId::of_chance(chance::seed()));
+    booted.replica.on_identity(label.identity, EnsembleId::of_chance(random::seed()));
     Ok(())
 }
 

@@ -10,14 +10,15 @@ use std::io;
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::path::Path;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 
+use ringkeeper_state::journal::SegmentId;
+use ringkeeper_sys::durable::{self, Draft};
+use ringkeeper_wire::base::limits;
 use zerocopy::{FromBytes, FromZeros, Immutable, IntoBytes};
 
 use super::pace::{Filling, Pace};
-use crate::base::limits;
-use crate::journal::SegmentId;
-use crate::storage::durable::{self, Draft};
 
 /// A segment open for writing.
 pub struct JournalFile {

@@ -18,15 +18,16 @@ use std::io;
 use std::sync::{Arc, mpsc};
 use std::time::Instant;
 
-use super::disk::DiskSettings;
+use ringkeeper_state::journal::{Batch, DiskNews, SegmentId};
+
+use super::effects::DiskSettings;
 use super::files::plain_words;
 use super::journal_file::JournalFile;
-use super::news::News;
 use super::pace::Pace;
 use super::packer;
-use super::queue::Queue;
-use super::wake::Wake;
-use crate::journal::{Batch, DiskNews, SegmentId};
+use crate::executor::news::News;
+use crate::executor::queue::Queue;
+use crate::executor::wake::Wake;
 
 /// The executor's handle of the thread. When it is dropped, the thread ends after all queued batches.
 pub struct JournalThread {

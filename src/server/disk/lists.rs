@@ -8,11 +8,12 @@ use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
+use ringkeeper_config::rewrite::{beside, dynamic_file, listening_everywhere, next_file, static_file};
+use ringkeeper_machines::replica::Lists;
+use ringkeeper_sys::durable::{self, Draft};
+use ringkeeper_zab::card::{self, Key};
+
 use super::files::plain_words;
-use crate::config::rewrite::{beside, dynamic_file, listening_everywhere, next_file, static_file};
-use crate::replica::Lists;
-use crate::storage::durable::{self, Draft};
-use crate::zab::card::{self, Key};
 
 /// The file that a server was started with.
 #[derive(Clone)]

@@ -7,16 +7,18 @@
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::SeqCst;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use ringkeeper_state::journal::{DiskEffect, SegmentId};
+use ringkeeper_sys::durable::{self, Draft};
+use ringkeeper_sys::layout::{Contents, is_same_file};
+
 use super::files::{DataDirs, plain_words};
-use super::stop::Stop;
-use crate::journal::{DiskEffect, SegmentId};
-use crate::storage::durable::{self, Draft};
-use crate::storage::layout::{Contents, is_same_file};
+use crate::executor::stop::Stop;
 
 const INTERVAL: Duration = Duration::from_millis(250);
 

@@ -15,12 +15,13 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
+use ringkeeper_machines::replica::Note;
+use ringkeeper_state::journal::{NOTE, SegmentId};
+use ringkeeper_sys::durable;
+use ringkeeper_sys::layout::is_same_directory;
+use ringkeeper_wire::base::Zxid;
+
 use super::files::DataDirs;
-use crate::base::Zxid;
-use crate::journal::{NOTE, SegmentId};
-use crate::replica::Note;
-use crate::storage::durable;
-use crate::storage::layout::is_same_directory;
 
 impl DataDirs {
     /// One folder, or two.
@@ -50,13 +51,14 @@ impl DataDirs {
     }
 
     /// A damaged note proves nothing, and the data does not need it.
-    pub(crate) fn notes(&self) -> io::Result<Vec<Note>> {
+    #[doc(hidden)]
+    pub fn notes(&self) -> io::Result<Vec<Note>> {
         self.read_each(NOTE, parse)
             .map_err(|(path, error)| io::Error::new(error.kind(), format!("{}: {error}", path.display())))
     }
 
     /// Where the journal was, by the note beside the snapshots.
-    pub(super) fn noted_segment(&self) -> io::Result<Option<PathBuf>> {
+    pub(crate) fn noted_segment(&self) -> io::Result<Option<PathBuf>> {
         match fs::read(self.snapshot_folder().join(NOTE)) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
             text => {
@@ -66,7 +68,8 @@ impl DataDirs {
     }
 
     /// Replaces both notes durably.
-    pub(crate) fn write_note(&self, note: &Note) -> io::Result<()> {
+    #[doc(hidden)]
+    pub fn write_note(&self, note: &Note) -> io::Result<()> {
         self.folders().try_for_each(|folder| NoteFile::new(folder).write(self, note))
     }
 

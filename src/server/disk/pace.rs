@@ -3,7 +3,8 @@
 //! So the filling only keeps ahead of the journal. It does not hurry in a short pause of the journal either: between two epochs the
 //! journal rests while the epoch files are synced, and every client waits for them.
 
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::{Duration, Instant};
 
 /// How many bytes are filled for each byte that the journal writes meanwhile. With 2, the new segment would be ready at

@@ -13,14 +13,15 @@ use std::sync::mpsc::{self, RecvTimeoutError, TryRecvError};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use ringkeeper_state::journal::SegmentId;
+use ringkeeper_state::journal::packed::{FRONT_BYTES, Packed, Stored};
+use ringkeeper_state::journal::packing::Packing;
+use ringkeeper_sys::durable::Draft;
+use ringkeeper_wire::base::limits;
+
 use super::files::{DataDirs, private, sync_directory};
 use super::pace::{Filling, Pace};
-use super::segment_file::Uncached;
-use crate::base::limits;
-use crate::journal::SegmentId;
-use crate::journal::packed::{FRONT_BYTES, Packed, Stored};
-use crate::journal::packing::Packing;
-use crate::storage::durable::Draft;
+use super::segment_file::{Cached, Uncached};
 
 /// The nice value of the thread: other threads get more of a shared CPU.
 const NICE: i32 = 10;
@@ -172,9 +173,9 @@ impl Packer {
         packed.sync_all()?;
         // To read it from the page cache would prove nothing.
         let _ = rustix::fs::fadvise(packed, 0, None, rustix::fs::Advice::DontNeed);
-        Packed::open(segment, packed)?.ok_or_else(|| io::Error::other("it does not read back"))?.check()?;
+        Packed::open(segment, &Cached(packed))?.ok_or_else(|| io::Error::other("it does not read back"))?.check()?;
         let _ = rustix::fs::fadvise(packed, 0, None, rustix::fs::Advice::DontNeed);
-        let after = packed.length()?;
+        let after = packed.metadata()?.len();
         {
             let _names = hold_names();
             if !self.listen() || fs::metadata(path)?.ino() != before.ino() {
@@ -219,10 +220,11 @@ impl Packer {
 
 #[cfg(test)]
 mod tests {
+    use ringkeeper_state::journal::written::Written;
+    use ringkeeper_wire::base::Zxid;
+
     use super::super::journal_file::prepare_segment;
     use super::*;
-    use crate::base::Zxid;
-    use crate::journal::written::Written;
 
     const SEGMENT_BYTES: u64 = 64 << 10;
     const FIRST: SegmentId = SegmentId(1);

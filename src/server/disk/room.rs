@@ -1,15 +1,15 @@
 //! Measures the room on the disk, and tells a lack of it from other failures. `replica/core/space.rs` decides what to do.
 
 use std::collections::BTreeSet;
-use std::fs;
-use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
+use std::{fs, io};
+
+use ringkeeper_machines::replica::room::{Room, RoomOrder, Volume};
 
 use super::files::DataDirs;
 use super::set_aside::{REPLACED_KEPT, SetAside};
-use crate::replica::room::{Room, RoomOrder, Volume};
 
 /// The time between two attempts at a file that has found no room.
 pub const RETRY_PAUSE: Duration = Duration::from_millis(200);

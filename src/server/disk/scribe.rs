@@ -5,12 +5,13 @@ use std::sync::mpsc::{self, Receiver, RecvTimeoutError, SyncSender};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use super::disk::DiskSettings;
+use ringkeeper_machines::replica::Note;
+use ringkeeper_wire::codec::stamp::Identity;
+
+use super::effects::DiskSettings;
 use super::files::{plain_words, sync_directory};
 use super::identity::Label;
 use super::notes::NoteFile;
-use crate::codec::stamp::Identity;
-use crate::replica::Note;
 
 /// The least time between two notes, and so how far one lags when the process is killed.
 const PAUSE: Duration = Duration::from_millis(10);

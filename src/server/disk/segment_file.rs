@@ -1,19 +1,20 @@
 //! Reading a segment's file, which may be packed (`journal/packed.rs`), and unpacking it on the disk.
 
+use std::borrow::Borrow;
 use std::cell::RefCell;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Seek, Write};
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::Path;
 
+use ringkeeper_state::journal::SegmentId;
+use ringkeeper_state::journal::packed::{Packed, Stored};
+use ringkeeper_sys::durable::Draft;
+use ringkeeper_wire::base::{Zxid, limits};
 use zerocopy::{FromZeros, IntoBytes};
 
 use super::files::DataDirs;
 use super::journal_file::{Block, is_refusal};
-use crate::base::{Zxid, limits};
-use crate::journal::SegmentId;
-use crate::journal::packed::{Packed, Stored};
-use crate::storage::durable::Draft;
 
 /// Going back unpacks the journal behind so many snapshots: the newest may turn out to be damaged.
 const SNAPSHOTS_UNPACKED: usize = 2;
@@ -21,15 +22,18 @@ const SNAPSHOTS_UNPACKED: usize = 2;
 /// It leaves room for so many segments, so that the server can still work.
 const SEGMENTS_OF_ROOM: u64 = 2;
 
-impl Stored for File {
+/// A file that is read through the page cache.
+pub struct Cached<F = File>(pub F);
+
+impl<F: Borrow<File>> Stored for Cached<F> {
     fn length(&self) -> io::Result<u64> {
-        Ok(self.metadata()?.len())
+        Ok(self.0.borrow().metadata()?.len())
     }
 
     fn read_at(&self, offset: u64, length: usize, into: &mut Vec<u8>) -> io::Result<()> {
         into.clear();
         into.try_reserve_exact(self.length()?.saturating_sub(offset).min(length as u64) as usize)?;
-        let mut file = self;
+        let mut file: &File = self.0.borrow();
         file.seek(io::SeekFrom::Start(offset))?;
         file.take(length as u64).read_to_end(into).map(drop)
     }
@@ -38,14 +42,14 @@ impl Stored for File {
 /// A file that is read once, in whole blocks, past the page cache if the file system can.
 pub struct Uncached {
     direct: Option<File>,
-    buffered: File,
+    buffered: Cached,
     aligned: RefCell<Vec<Block>>,
 }
 
 impl Uncached {
     pub fn open(path: &Path) -> io::Result<Uncached> {
         let direct = OpenOptions::new().read(true).custom_flags(libc::O_DIRECT).open(path).ok();
-        Ok(Uncached { direct, buffered: File::open(path)?, aligned: RefCell::default() })
+        Ok(Uncached { direct, buffered: Cached(File::open(path)?), aligned: RefCell::default() })
     }
 }
 
@@ -65,7 +69,7 @@ impl Stored for Uncached {
                 read => return read.map(|()| (*bytes).clone_into(into)),
             }
         }
-        Stored::read_at(&self.buffered, offset, length, into)
+        self.buffered.read_at(offset, length, into)
     }
 }
 
@@ -90,14 +94,14 @@ impl DataDirs {
         if fs::metadata(&path)?.len().is_multiple_of(limits::BLOCK_BYTES as u64) {
             return Ok(());
         }
-        let file = File::open(&path)?;
+        let file = Cached(File::open(&path)?);
         let Some(packed) = Packed::open(segment, &file)? else { return Ok(()) };
         write_unpacked(&packed, Draft::create(&path)?)
     }
 
     /// Unpacks the segments that a start may read, so that ringkeeper 0.1 starts on this directory. To unpack the older
     /// ones, too, could take fifty times their room. Call it before the journal is written.
-    pub(super) fn unpack_for_going_back(&self) {
+    pub(crate) fn unpack_for_going_back(&self) {
         if let Err(error) = self.unpack_behind_snapshots() {
             tracing::warn!(code = "RK2122", %error, "cannot unpack the journal: ringkeeper 0.1 may refuse it");
         }
@@ -106,9 +110,9 @@ impl DataDirs {
     fn unpack_behind_snapshots(&self) -> io::Result<()> {
         let snapshot = self.snapshots()?.get(SNAPSHOTS_UNPACKED - 1).copied().unwrap_or(Zxid(i64::MIN));
         for segment in self.segments()?.into_iter().rev() {
-            let file = File::open(self.segment_path(segment))?;
+            let file = Cached(File::open(self.segment_path(segment))?);
             if let Some(packed) = Packed::open(segment, &file)? {
-                let room = rustix::fs::fstatvfs(&file)?;
+                let room = rustix::fs::fstatvfs(&file.0)?;
                 if room.f_bavail.saturating_mul(room.f_frsize) / (1 + SEGMENTS_OF_ROOM) < packed.segment_bytes() {
                     return Err(io::ErrorKind::StorageFull.into());
                 }
@@ -117,7 +121,7 @@ impl DataDirs {
             }
             let mut front = Vec::new();
             self.read_segment_at(segment, 0, limits::BLOCK_BYTES, &mut front)?;
-            if crate::journal::starts_after(segment, &front).is_some_and(|after| after <= snapshot) {
+            if ringkeeper_state::journal::starts_after(segment, &front).is_some_and(|after| after <= snapshot) {
                 break;
             }
         }

@@ -7,9 +7,10 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
+use ringkeeper_state::journal::SegmentId;
+use ringkeeper_sys::layout::{OURS, is_same_directory};
+
 use super::files::{DataDirs, create_durably, plain_words, sync_directory};
-use crate::journal::SegmentId;
-use crate::storage::layout::{OURS, is_same_directory};
 
 /// How many replaced histories a regular purge leaves.
 pub const REPLACED_KEPT: usize = 2;

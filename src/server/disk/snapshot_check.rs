@@ -9,12 +9,13 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use ringkeeper_state::journal::DiskNews;
+use ringkeeper_state::snapshot::{self, SnapshotError};
+use ringkeeper_wire::base::Zxid;
+
 use super::files::DataDirs;
-use super::helper::Helper;
-use super::wake::Wake;
-use crate::base::Zxid;
-use crate::journal::DiskNews;
-use crate::snapshot::{self, SnapshotError};
+use crate::executor::helper::Helper;
+use crate::executor::wake::Wake;
 
 /// The nice value of the thread: other threads get more of a shared CPU.
 const NICE: i32 = 10;

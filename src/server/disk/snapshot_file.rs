@@ -3,8 +3,8 @@
 use std::io::{self, Write};
 use std::path::PathBuf;
 
-use crate::base::Zxid;
-use crate::storage::durable::Draft;
+use ringkeeper_sys::durable::Draft;
+use ringkeeper_wire::base::Zxid;
 
 /// An unfinished snapshot. Dropping it deletes it.
 #[derive(Debug)]

@@ -8,12 +8,13 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::{Arc, mpsc};
 
+use ringkeeper_machines::replica::{Stretch, StretchEffect, StretchNews};
+use ringkeeper_wire::base::LinkId;
+
 use super::files::DataDirs;
-use super::helper::Helper;
-use super::news::News;
-use super::wake::Wake;
-use crate::base::LinkId;
-use crate::replica::{Stretch, StretchEffect, StretchNews};
+use crate::executor::helper::Helper;
+use crate::executor::news::News;
+use crate::executor::wake::Wake;
 
 /// The nice value of the thread: other threads get more of a shared CPU.
 const NICE: i32 = 10;

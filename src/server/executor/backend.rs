@@ -3,10 +3,11 @@
 use std::fmt;
 use std::sync::mpsc;
 
+use ringkeeper_config::EngineWish;
+
 use super::engine::Engine;
 use super::placement::{self, Place};
 use super::refusal;
-use crate::config::EngineWish;
 
 /// The log, `envi` and `check-config` show them.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 
+use ringkeeper_console::control::{Courier, Errand};
+use ringkeeper_wire::base::Now;
+
 use super::news::News;
 use super::wake::Wake;
-use crate::base::Now;
-use crate::control::{Courier, Errand};
 
 /// The executor's end. A turn without errands pays one load of a flag.
 pub struct Errands<M, E>(Arc<News<Errand<M, E>>>);

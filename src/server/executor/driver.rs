@@ -20,29 +20,30 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::accept::{Acceptor, Arrival};
-use super::audit::Trail;
-use super::clock;
-use super::disk::DiskPort;
+use ringkeeper_machines::{replica, shard};
+use ringkeeper_state::journal::DiskNews;
+use ringkeeper_state::mail::{ToReplica, ToShard};
+use ringkeeper_state::tree::PREFETCHED;
+use ringkeeper_sys::clock;
+use ringkeeper_wire::base::{ConnId, Instant, Now, Zxid, limits};
+
+use super::calls::Errands;
 use super::engine::{Engine, Ready};
-use super::errands::Errands;
-use super::files::DataDirs;
-use super::host::Board;
 use super::logins::Logins;
 use super::machines::{ReplicaMachine, ShardMachine};
 use super::mailbox::Inbox;
-use super::net::Net;
-use super::peers::{self, Peers};
 use super::post::{Post, Shards};
 use super::stop::{Phase, Stop};
-use super::stretches::Stretches;
 use super::timer::Timer;
 use super::wake::Wake;
-use crate::base::{ConnId, Instant, Now, Zxid, limits};
-use crate::journal::DiskNews;
-use crate::mail::{ToReplica, ToShard};
-use crate::tree::PREFETCHED;
-use crate::{replica, shard};
+use crate::clients::accept::{Acceptor, Arrival};
+use crate::clients::audit::Trail;
+use crate::clients::sockets::Net;
+use crate::disk::effects::DiskPort;
+use crate::disk::files::DataDirs;
+use crate::disk::stretches::Stretches;
+use crate::peers::{self, Peers};
+use crate::start::host::Board;
 
 /// A shard, with its sockets and its mail.
 pub struct ShardSide<S> {

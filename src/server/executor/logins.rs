@@ -7,11 +7,12 @@ use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::sync::{Arc, mpsc};
 
-use super::gssapi::{Accepted, Acceptor, Context};
+use ringkeeper_auth::sasl::{Keytab, Ticket, TicketNews, TicketOrder};
+use ringkeeper_sys::gssapi::{Accepted, Acceptor, Context, KerberosCall, PLAIN};
+
 use super::helper::Helper;
 use super::news::News;
 use super::wake::Wake;
-use crate::sasl::{Keytab, Ticket, TicketNews, TicketOrder};
 
 /// The thread for one side of logins. `Key` names a connection.
 pub type Logins<Key> = Helper<(Key, TicketOrder), (Key, TicketNews)>;
@@ -63,9 +64,6 @@ enum Login {
 /// The result of a step, and the login if another step follows.
 type Step = Result<(Ticket, Option<Login>), String>;
 
-/// No protection, which wants no buffers either: as an offer, and as its acceptance.
-const PLAIN: [u8; 4] = [1, 0, 0, 0];
-
 fn step(side: &Side, login: Option<Login>, order: TicketOrder) -> Step {
     match (side, order, login) {
         (Side::Accepts(acceptor), TicketOrder::Judge { token }, None) => accept(acceptor, acceptor.context(), &token),
@@ -110,24 +108,4 @@ fn offer(context: Context, principal: String) -> Step {
 
 fn say(token: Vec<u8>, next: Option<Login>) -> Step {
     Ok((Ticket { token: Some(token), client: None }, next))
-}
-
-/// The caller's side of a login, between its two tokens.
-pub struct KerberosCall(Context);
-
-impl KerberosCall {
-    /// Returns the token with the ticket, too. It may wait for the KDC.
-    pub fn begin(keytab: Option<&Keytab>, service: &str) -> Result<(KerberosCall, Vec<u8>), String> {
-        let (context, token) =
-            Context::call(keytab, service).map_err(|why| format!("there is no ticket for {service}: {why}"))?;
-        Ok((KerberosCall(context), token))
-    }
-
-    /// Checks the server's offer, and returns the token that accepts it.
-    pub fn answer(self, offer: &[u8]) -> Result<Vec<u8>, String> {
-        match self.0.unwrap(offer)?[..] {
-            [kinds, _, _, _] if kinds & PLAIN[0] != 0 => self.0.wrap(&PLAIN),
-            _ => Err("the server wants a protection that this one does not have".to_owned()),
-        }
-    }
 }

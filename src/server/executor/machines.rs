@@ -2,15 +2,16 @@
 
 use std::net::SocketAddr;
 
-use super::scribe::Ledger;
-use crate::base::{ConnId, Instant, LinkId, Now, Zxid};
-use crate::journal::{BatchId, DiskNews, SegmentId};
-use crate::mail::{HostFacts, ToReplica, ToShard};
-use crate::replica::room::{RoomNews, RoomOrder};
-use crate::replica::{BootMedia, PeerNews, Reload, Reread, Rereading, StretchNews};
-use crate::sasl::TicketNews;
-use crate::shard::SecureNews;
-use crate::{replica, shard};
+use ringkeeper_auth::sasl::TicketNews;
+use ringkeeper_machines::replica::room::{RoomNews, RoomOrder};
+use ringkeeper_machines::replica::{BootMedia, PeerNews, Reload, Reread, Rereading, StretchNews};
+use ringkeeper_machines::shard::SecureNews;
+use ringkeeper_machines::{replica, shard};
+use ringkeeper_state::journal::{BatchId, DiskNews, SegmentId};
+use ringkeeper_state::mail::{HostFacts, ToReplica, ToShard};
+use ringkeeper_wire::base::{ConnId, Instant, LinkId, Now, Zxid};
+
+use crate::disk::scribe::Ledger;
 
 /// The methods of a shard that the driver calls; see [`shard::Shard`].
 pub trait ShardMachine: Send + 'static {

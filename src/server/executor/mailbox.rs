@@ -17,7 +17,8 @@
 use std::collections::VecDeque;
 use std::sync::PoisonError;
 
-use super::sync::atomic::{AtomicUsize, Ordering::Acquire, Ordering::Release};
+use super::sync::atomic::AtomicUsize;
+use super::sync::atomic::Ordering::{Acquire, Release};
 use super::sync::{Arc, Mutex, MutexGuard};
 use super::wake::Wake;
 

@@ -3,7 +3,8 @@
 
 use std::sync::PoisonError;
 
-use super::sync::atomic::{AtomicBool, Ordering::Acquire, Ordering::Release};
+use super::sync::atomic::AtomicBool;
+use super::sync::atomic::Ordering::{Acquire, Release};
 use super::sync::{Arc, Mutex};
 use super::wake::Wake;
 

@@ -1,8 +1,9 @@
 //! The mail between the state machines of a server: within an executor, or by a mailbox to another one.
 
+use ringkeeper_state::mail::ToShard;
+use ringkeeper_wire::base::ShardId;
+
 use super::mailbox::{Outbox, send_together};
-use crate::base::ShardId;
-use crate::mail::ToShard;
 
 /// The way of mail to another state machine.
 pub enum Post<T> {

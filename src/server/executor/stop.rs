@@ -12,7 +12,8 @@ use std::io;
 use std::sync::PoisonError;
 
 use super::bell::Bell;
-use super::sync::atomic::{AtomicU8, AtomicUsize, Ordering::SeqCst};
+use super::sync::atomic::Ordering::SeqCst;
+use super::sync::atomic::{AtomicU8, AtomicUsize};
 use super::sync::{Arc, Mutex};
 use super::wake::Wake;
 

@@ -16,7 +16,8 @@ use std::io;
 
 use super::bell::Bell;
 use super::sync::Arc;
-use super::sync::atomic::{AtomicBool, Ordering::Relaxed, Ordering::SeqCst, fence};
+use super::sync::atomic::Ordering::{Relaxed, SeqCst};
+use super::sync::atomic::{AtomicBool, fence};
 
 pub struct Wake {
     asleep: AtomicBool,

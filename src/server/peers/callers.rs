@@ -19,11 +19,11 @@ use std::collections::{BTreeMap, VecDeque};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream};
 
 use ipnet::IpNet;
+use ringkeeper_machines::replica::PeerPort;
+use ringkeeper_wire::base::{Instant, PeerAddress};
 
 use super::resolve::{Asker, Resolver};
 use super::routes;
-use crate::base::{Instant, PeerAddress};
-use crate::replica::PeerPort;
 
 /// From where connections are taken, as the configuration has it.
 #[derive(Clone, PartialEq, Eq, Debug)]

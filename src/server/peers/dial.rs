@@ -10,15 +10,15 @@ use std::collections::VecDeque;
 use std::io;
 use std::net::{IpAddr, SocketAddr, TcpStream};
 
+use ringkeeper_wire::base::{Instant, LinkId, Now, PeerAddress};
 use rustix::io::Errno;
 use socket2::{Domain, Protocol, SockRef, Socket, Type};
 
-use super::super::engine::Poller;
 use super::line::Line;
 use super::link::Conn;
 use super::resolve::Asker;
 use super::{Link, Outcome, Owner, Peers, State, complain, dialling, routes, token};
-use crate::base::{Instant, LinkId, Now, PeerAddress};
+use crate::executor::engine::Poller;
 
 /// One dial.
 pub struct Dial {

@@ -5,16 +5,17 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
-use super::super::chance;
-use super::super::engine::Poller;
-use super::super::gssapi::Acceptor;
-use super::super::logins::{self, Logins, Side};
-use super::super::machines::ReplicaMachine;
-use super::super::wake::Wake;
+use ringkeeper_auth::sasl::{Account, TicketOrder};
+use ringkeeper_machines::replica::{Effects, Guard, GuardSettings, Heard, PeerEffect, PeerNews};
+use ringkeeper_sys::gssapi::Acceptor;
+use ringkeeper_sys::random;
+use ringkeeper_wire::base::{LinkId, Now};
+
 use super::Peers;
-use crate::base::{LinkId, Now};
-use crate::replica::{Effects, Guard, GuardSettings, Heard, PeerEffect, PeerNews};
-use crate::sasl::{Account, TicketOrder};
+use crate::executor::engine::Poller;
+use crate::executor::logins::{self, Logins, Side};
+use crate::executor::machines::ReplicaMachine;
+use crate::executor::wake::Wake;
 
 /// The guard, and its threads for Kerberos: one for callers, and one for each host that is called. So a call that waits for a silent
 /// KDC holds up neither callers nor calls that have their ticket.
@@ -36,7 +37,7 @@ impl Guarded {
                 calls.insert(host.clone(), start(Side::Calls(keytab.clone()))?);
             }
         }
-        Ok(Guarded { guard: Guard::new(settings.clone(), chance::nonces()), accepts, calls })
+        Ok(Guarded { guard: Guard::new(settings.clone(), random::nonces()), accepts, calls })
     }
 
     /// Calls the guard, and hands its orders to the threads.

@@ -9,15 +9,16 @@
 
 use std::net::SocketAddr;
 
-use super::super::engine::Poller;
-use super::super::machines::ReplicaMachine;
-use super::super::net::abort;
+use ringkeeper_machines::replica::{Effects, PeerEffect, PeerNews, PeerPort};
+use ringkeeper_wire::base::{Instant, LinkId, Now, limits};
+use ringkeeper_zab::card::{self, Shown};
+use ringkeeper_zab::superfluous;
+
 use super::line::Line;
 use super::{Peers, complain, conn};
-use crate::base::{Instant, LinkId, Now, limits};
-use crate::replica::{Effects, PeerEffect, PeerNews, PeerPort};
-use crate::zab::card::{self, Shown};
-use crate::zab::superfluous;
+use crate::clients::sockets::abort;
+use crate::executor::engine::Poller;
+use crate::executor::machines::ReplicaMachine;
 
 /// How long a caller may take to show a card, which it sends at once.
 const CARD_MS: u64 = 1_000;

@@ -1,11 +1,12 @@
 //! The members' key (`zab/card.rs`) on its way between the replica and its file.
 
-use super::super::chance;
-use super::super::epochs::Kept;
-use super::super::lists::{ZooCfg, read_key};
-use super::super::machines::ReplicaMachine;
+use ringkeeper_sys::random;
+use ringkeeper_zab::card::Key;
+
 use super::Peers;
-use crate::zab::card::Key;
+use crate::disk::epochs::Kept;
+use crate::disk::lists::{ZooCfg, read_key};
+use crate::executor::machines::ReplicaMachine;
 
 pub struct Keys {
     zoo_cfg: ZooCfg,
@@ -17,7 +18,7 @@ pub struct Keys {
 impl Keys {
     /// Blocks.
     pub fn read(zoo_cfg: ZooCfg) -> Keys {
-        Keys { kept: read_key(&zoo_cfg), fresh: Some(chance::secret()), zoo_cfg }
+        Keys { kept: read_key(&zoo_cfg), fresh: Some(random::secret()), zoo_cfg }
     }
 }
 

@@ -4,11 +4,11 @@
 
 use std::net::TcpStream;
 
+use ringkeeper_auth::tls::{Session, Took};
 use rustix::io::Errno;
 use rustix::net::{SendFlags, send};
 
 use super::link::{Output, Sent};
-use crate::tls::{Session, Took};
 
 pub struct Line {
     pub stream: TcpStream,

@@ -3,10 +3,11 @@
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener};
 
-use super::super::accept::{ipv6_exists, listen};
+use ringkeeper_machines::replica::PeerPort;
+use ringkeeper_zab::Member;
+
 use super::resolve;
-use crate::replica::PeerPort;
-use crate::zab::Member;
+use crate::clients::accept::{ipv6_exists, listen};
 
 /// One address of this member.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -48,15 +48,15 @@ pub use listen::{BindError, PeerListen, PeerPorts, RETRY_PAUSE_MS, Unbound, bind
 pub use moving::{Moved, Moving, MovingSetup};
 use oracle::Oracle;
 use resolve::Resolver;
+use ringkeeper_machines::replica::{Effects, PeerEffect, PeerNews, PeerPort};
+use ringkeeper_state::journal::DiskNews;
+use ringkeeper_wire::base::{LinkId, Now, Throttle};
 pub use secure::{Greeter, Manners};
 
-use super::engine::{Poller, Ready};
-use super::epochs::{EpochWriter, Kept, NotKept};
-use super::machines::ReplicaMachine;
-use super::net::abort;
-use crate::base::{LinkId, Now, Throttle};
-use crate::journal::DiskNews;
-use crate::replica::{Effects, PeerEffect, PeerNews, PeerPort};
+use crate::clients::sockets::abort;
+use crate::disk::epochs::{EpochWriter, Kept, NotKept};
+use crate::executor::engine::{Poller, Ready};
+use crate::executor::machines::ReplicaMachine;
 
 /// The sockets of this member's links. Lives on: the replication core.
 pub struct Peers {

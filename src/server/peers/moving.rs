@@ -12,19 +12,20 @@ use std::sync::Arc;
 use std::sync::mpsc::{self, RecvTimeoutError, Sender};
 use std::time::Duration;
 
-use super::super::accept::{Door, Speech, ipv6_exists, listen};
-use super::super::engine::Poller;
-use super::super::epochs::Kept;
-use super::super::lists::ZooCfg;
-use super::super::news::News;
-use super::super::wake::Wake;
+use ringkeeper_config::ensemble::out_of_reach;
+use ringkeeper_machines::replica::{Lists, PeerPort};
+use ringkeeper_zab::Member;
+
 use super::keys::Keys;
 use super::listen::{BACKLOG, PeerPorts};
 use super::resolve::Lookup;
 use super::{Listener, Owner, Peers};
-use crate::config::ensemble::out_of_reach;
-use crate::replica::{Lists, PeerPort};
-use crate::zab::Member;
+use crate::clients::accept::{Door, Speech, ipv6_exists, listen};
+use crate::disk::epochs::Kept;
+use crate::disk::lists::ZooCfg;
+use crate::executor::engine::Poller;
+use crate::executor::news::News;
+use crate::executor::wake::Wake;
 
 /// The pause between two attempts to bind the ports of a new line.
 const RETRY: Duration = Duration::from_millis(20);
@@ -45,7 +46,7 @@ pub struct MovingSetup {
     pub(crate) had_wildcard: bool,
     pub own: Member,
     /// Of all members.
-    pub(crate) hosts: Vec<String>,
+    pub hosts: Vec<String>,
     pub ports: PeerPorts,
     /// The port for clients now, and what is spoken there.
     pub client: (Option<SocketAddr>, Speech),

@@ -8,8 +8,8 @@ use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::super::helper::Helper;
-use super::super::wake::Wake;
+use crate::executor::helper::Helper;
+use crate::executor::wake::Wake;
 
 /// Each question gets an answer of its own, read after it was asked.
 pub type Oracle = Helper<(), bool>;
@@ -37,8 +37,9 @@ fn says_yes(path: &Path) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use std::fs;
+
+    use super::*;
 
     #[test]
     fn only_a_file_that_begins_with_a_one_says_yes() {

@@ -6,15 +6,15 @@
 //! dead name does not stand before the others.
 
 use std::collections::BTreeMap;
-use std::io;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 use std::sync::{Arc, Mutex, PoisonError};
-use std::thread;
+use std::{io, thread};
 
-use super::super::helper::Helper;
-use super::super::news::News;
-use super::super::wake::Wake;
-use crate::base::{LinkId, PeerAddress};
+use ringkeeper_wire::base::{LinkId, PeerAddress};
+
+use crate::executor::helper::Helper;
+use crate::executor::news::News;
+use crate::executor::wake::Wake;
 
 /// For what a name is looked up.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

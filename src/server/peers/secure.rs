@@ -14,21 +14,21 @@ use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use super::super::clock;
-use super::super::engine::Poller;
-use super::super::helper::Helper;
-use super::super::keyring::Keyring;
-use super::super::machines::ReplicaMachine;
-use super::super::net::abort;
-use super::super::wake::Wake;
+use ringkeeper_auth::tls::{HANDSHAKE, Session, Took};
+use ringkeeper_machines::replica::{Effects, PeerNews, PeerPort};
+use ringkeeper_sys::clock;
+use ringkeeper_wire::base::{self, LinkId, Now, limits};
+
 use super::callers::Caller;
 use super::dial::prepare;
 use super::line::Line;
 use super::{Outcome, Peers, State, complain, conn, resolve};
-use crate::base::{self, LinkId, Now, limits};
-use crate::replica::{Effects, PeerNews, PeerPort};
-use crate::tls::{HANDSHAKE, Session, Took};
-use crate::zab;
+use crate::clients::sockets::abort;
+use crate::executor::engine::Poller;
+use crate::executor::helper::Helper;
+use crate::executor::machines::ReplicaMachine;
+use crate::executor::wake::Wake;
+use crate::start::keyring::Keyring;
 
 /// What members speak to each other where some of them speak TLS.
 #[derive(Clone)]
@@ -283,7 +283,9 @@ impl Peers {
             }
         };
         let others = greeter.callers.iter().filter(|(_, it)| it.1 == is_known).map(|(link, it)| (*link, it.0));
-        if let Some((.., stream)) = zab::superfluous(others, from.ip()).and_then(|gone| greeter.callers.remove(&gone)) {
+        if let Some((.., stream)) =
+            ringkeeper_zab::superfluous(others, from.ip()).and_then(|gone| greeter.callers.remove(&gone))
+        {
             abort(&stream);
             let _ = stream.shutdown(Shutdown::Both);
         }

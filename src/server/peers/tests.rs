@@ -6,16 +6,16 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant as Clock};
 
 use bytes::Bytes;
+use ringkeeper_machines::replica::{BootMedia, EpochFile, Reload, StretchNews};
+use ringkeeper_state::journal::DiskNews;
+use ringkeeper_state::mail::{HostFacts, ToReplica};
+use ringkeeper_sys::clock;
+use ringkeeper_wire::base::{PeerAddress, Zxid, limits};
 
-use super::super::machines::ReplicaMachine;
-use super::super::wake::Wake;
-use super::super::{clock, epochs};
 use super::*;
-use crate::base::limits;
-use crate::base::{PeerAddress, Zxid};
-use crate::journal::DiskNews;
-use crate::mail::{HostFacts, ToReplica};
-use crate::replica::{BootMedia, EpochFile, Reload, StretchNews};
+use crate::disk::epochs;
+use crate::executor::machines::ReplicaMachine;
+use crate::executor::wake::Wake;
 
 /// The bound of every wait. It only tells a hang from a busy machine.
 pub const PATIENCE_MS: u64 = 120_000;

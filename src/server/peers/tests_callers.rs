@@ -3,20 +3,21 @@
 use std::io::{Read, Write};
 use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU8, Ordering::SeqCst};
+use std::sync::atomic::AtomicU8;
+use std::sync::atomic::Ordering::SeqCst;
 
 use bytes::Bytes;
+use ringkeeper_auth::tls::{ClientAuth, Settings};
+use ringkeeper_wire::base::limits;
+use ringkeeper_zab::card;
 
-use super::super::accept::Speech;
-use super::super::lists::{ZooCfg, write_key};
-use super::super::news::News;
-use super::super::wake::Wake;
 use super::tests::{Member, PATIENCE_MS, Told, call_from, callers, for_a_while, until};
 use super::tests_secure::{member, settings};
 use super::*;
-use crate::base::limits;
-use crate::tls::{ClientAuth, Settings};
-use crate::zab::{self, card};
+use crate::clients::accept::Speech;
+use crate::disk::lists::{ZooCfg, write_key};
+use crate::executor::news::News;
+use crate::executor::wake::Wake;
 
 const UNKNOWN: &str = "127.66.0.1";
 const KEY: card::Key = [7; 32];
@@ -37,7 +38,7 @@ fn listed_as(host: &str, zoo_cfg: Option<ZooCfg>, member: Member) -> Member {
     member.with_peers(|peers| {
         let bound: Vec<_> = peers.listeners.iter().map(|it| (it.port, it.listener.try_clone().unwrap())).collect();
         let [election, quorum] = [0, 1].map(|at| bound[at].1.local_addr().unwrap().port());
-        let own = zab::Member::parse(&format!("server.1={host}:{quorum}:{election}")).unwrap();
+        let own = ringkeeper_zab::Member::parse(&format!("server.1={host}:{quorum}:{election}")).unwrap();
         let ports = PeerPorts { everywhere: false, for_observers: None };
         let (zoo_cfg, had_wildcard) = zoo_cfg.map(|it| (it.path, it.had_wildcard)).unwrap_or_default();
         let setup = MovingSetup {
@@ -88,9 +89,10 @@ fn is_turned_away(member: &mut Member, from: &str, bytes: &[u8]) {
 #[test]
 fn a_card_lets_in_the_host_on_it_and_nothing_else_does() {
     let (mut member, line) = (with_key("card"), format!("server.4={UNKNOWN}:1:2"));
-    let good = card::tests::call(&line, Some(&KEY));
+    let good = card::testing::call(&line, Some(&KEY));
     let endless = [&4i64.to_be_bytes()[..], &500_000u32.to_be_bytes(), &[0; card::SAID_BYTES_MAX]].concat();
-    for said in [card::tests::call(&line, None), card::tests::call(&line, Some(&[8; 32])), endless, good[..30].to_vec()]
+    for said in
+        [card::testing::call(&line, None), card::testing::call(&line, Some(&[8; 32])), endless, good[..30].to_vec()]
     {
         is_turned_away(&mut member, UNKNOWN, &said);
     }

@@ -5,25 +5,25 @@ use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 use bytes::Bytes;
+use ringkeeper_config::EngineWish;
+use ringkeeper_machines::replica::{BootMedia, EpochFile, Halt, Reload, StretchNews};
+use ringkeeper_machines::shard::Shard;
+use ringkeeper_state::journal::DiskNews;
+use ringkeeper_state::mail::{HostFacts, ToReplica};
+use ringkeeper_wire::base::{PeerAddress, Zxid};
 
-use super::super::disk::{DiskPort, DiskSettings};
-use super::super::driver::{Driver, ReplicaSide};
-use super::super::engine::Engine;
-use super::super::epochs;
-use super::super::files::DataDirs;
-use super::super::host::Board;
-use super::super::machines::ReplicaMachine;
-use super::super::placement::{self, Place};
-use super::super::post::Shards;
-use super::super::stop::Stop;
-use super::super::wake::Wake;
 use super::*;
-use crate::base::{PeerAddress, Zxid};
-use crate::config::EngineWish;
-use crate::journal::DiskNews;
-use crate::mail::{HostFacts, ToReplica};
-use crate::replica::{BootMedia, EpochFile, Halt, Reload, StretchNews};
-use crate::shard::Shard;
+use crate::disk::effects::{DiskPort, DiskSettings};
+use crate::disk::epochs;
+use crate::disk::files::DataDirs;
+use crate::executor::driver::{Driver, ReplicaSide};
+use crate::executor::engine::Engine;
+use crate::executor::machines::ReplicaMachine;
+use crate::executor::placement::{self, Place};
+use crate::executor::post::Shards;
+use crate::executor::stop::Stop;
+use crate::executor::wake::Wake;
+use crate::start::host::Board;
 
 /// Plays ball with its peer: the number in the message goes up with every flight, and each is written as an epoch
 /// before it is answered. Whoever sees the last one ends.
@@ -145,7 +145,7 @@ fn start(name: &str, serves: Option<u16>) -> Running {
     let place = Place { cpu: None, replica: true, shard: None, may_spin: false };
     let main = move |_| {
         let replica = ReplicaSide {
-            errands: crate::runtime::errands::Errands::new(&wake),
+            errands: crate::executor::calls::Errands::new(&wake),
             machine: Player { serves, link: None, buffer: Vec::new(), written: Vec::new(), ended },
             from_shards: Vec::new(),
             to_shards: Shards::new(Vec::new()),

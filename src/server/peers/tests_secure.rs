@@ -7,17 +7,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use ringkeeper_auth::tls::{Others, Secret, Settings, StoreFile};
+use ringkeeper_wire::base::limits;
 
-use super::super::keyring::Keyring;
-use super::super::wake::Wake;
 use super::tests::{Member, PATIENCE_MS, Told, callers, for_a_while, pattern, until};
 use super::*;
-use crate::base::limits;
-use crate::tls::{Others, Secret, Settings, StoreFile};
+use crate::executor::wake::Wake;
+use crate::start::keyring::Keyring;
 
 pub fn settings(key: &str) -> Settings {
     let file = |name: &str| StoreFile {
-        location: Some(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/certificates").join(name)),
+        location: Some(Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/certificates").join(name)),
         password: Secret("secret".to_owned()),
         ..StoreFile::default()
     };

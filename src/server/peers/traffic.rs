@@ -4,19 +4,19 @@ use std::io;
 use std::net::SocketAddr;
 
 use bytes::Bytes;
+use ringkeeper_machines::replica::{Effects, PeerNews, PeerPort};
+use ringkeeper_wire::base::{LinkId, Now, limits};
 use rustix::io::Errno;
 use rustix::net::{RecvFlags, recv};
 
-use super::super::engine::Poller;
-use super::super::machines::ReplicaMachine;
-use super::super::net::abort;
 use super::callers::{Caller, Verdict};
 use super::dial::prepare;
 use super::line::Line;
 use super::link::{Conn, Lingering, Sent};
 use super::{Link, Listener, Outcome, Owner, Peers, State, complain, conn, token};
-use crate::base::{LinkId, Now, limits};
-use crate::replica::{Effects, PeerNews, PeerPort};
+use crate::clients::sockets::abort;
+use crate::executor::engine::Poller;
+use crate::executor::machines::ReplicaMachine;
 
 /// Links others opened to us, at most: a stranger must not take the descriptors the journal needs.
 pub(super) const ACCEPTED_MAX: usize = 512;

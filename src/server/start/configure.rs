@@ -6,32 +6,34 @@ use std::io::{self, Read};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex};
 
-use super::accept::{Admission, Refusal, Speech, ipv6_exists};
-use super::audit::Trail;
+use ringkeeper_auth::sasl::{Mechanism, Principals};
+use ringkeeper_auth::tls;
+use ringkeeper_config::{AuthConfig, Config, Placement};
+use ringkeeper_machines::replica::{
+    self, BootMedia, EmptyDisk, Epochs, Note, ReaperSettings, Replica, SnapshotSettings, StartTimes, TreeLimit,
+};
+use ringkeeper_machines::shard::{self, ConnectionThrottle, Judge, Pool, Shard};
+use ringkeeper_state::journal::SegmentId;
+use ringkeeper_state::prep::Rules;
+use ringkeeper_state::tree::auth::AuthRules;
+use ringkeeper_sys::gssapi::Acceptor as KerberosAcceptor;
+use ringkeeper_sys::{clock, random};
+use ringkeeper_wire::base::{HashSecret, Instant, Now, ShardId, Zxid, limits};
+
 use super::directories::Found;
 use super::ensemble::{ensemble_settings, peer_setup};
-use super::epochs;
-use super::files::DataDirs;
-use super::gssapi::Acceptor as KerberosAcceptor;
 use super::host::{Gauge, Host, user_name};
 use super::keyring::Keyring;
 use super::log::Log;
-use super::placement::Place;
 use super::reload::{Reloader, Source};
-use super::room::Meter;
 use super::serve::{Booted, ServeError, Setup, serve_packing};
-use super::{chance, clock, heap, http, identity};
-use crate::base::{HashSecret, Instant, Now, ShardId, Zxid, limits};
-use crate::config::{AuthConfig, Config, Placement};
-use crate::journal::SegmentId;
-use crate::prep::Rules;
-use crate::replica::{
-    self, BootMedia, EmptyDisk, Epochs, Note, ReaperSettings, Replica, SnapshotSettings, StartTimes, TreeLimit,
-};
-use crate::sasl::{Mechanism, Principals};
-use crate::shard::{self, ConnectionThrottle, Judge, Pool, Shard};
-use crate::tls;
-use crate::tree::auth::AuthRules;
+use super::{heap, http};
+use crate::clients::accept::{Admission, Refusal, Speech, ipv6_exists};
+use crate::clients::audit::Trail;
+use crate::disk::files::DataDirs;
+use crate::disk::room::Meter;
+use crate::disk::{epochs, identity};
+use crate::executor::placement::Place;
 
 /// Serves clients until it is told to stop. The configuration was judged startable, the placement fits this machine.
 ///
@@ -224,7 +226,7 @@ fn boot(
         dirs.unpack_for_going_back();
     }
     let media = Timed { dirs, snapshot_read: Cell::new(false), snapshot_done: Cell::new(None) };
-    let mut booted = replica::boot(&media, settings, chance::seed(), now).map_err(|error| error.to_string())?;
+    let mut booted = replica::boot(&media, settings, random::seed(), now).map_err(|error| error.to_string())?;
     identity::go_on(dirs, label, &mut booted)?;
     if let Err(error) = heap::start() {
         tracing::warn!(code = "RK1302", %error, "no thread for it: memory that is freed may stay with this process");
@@ -393,7 +395,7 @@ pub(super) fn tree_limit(config: &Config) -> TreeLimit {
 
 fn login(auth: &AuthConfig, kerberos: Option<&KerberosAcceptor>) -> Option<shard::Login> {
     let judge = match (&auth.login.as_ref()?.mechanism, kerberos) {
-        (Mechanism::DigestMd5(users), _) => Judge::DigestMd5 { users: users.clone(), nonces: chance::nonces() },
+        (Mechanism::DigestMd5(users), _) => Judge::DigestMd5 { users: users.clone(), nonces: random::nonces() },
         (Mechanism::Kerberos(_), kerberos) => {
             let default_realm = kerberos?.default_realm.clone();
             Judge::Kerberos(Principals { default_realm, ..auth.principals.clone() })

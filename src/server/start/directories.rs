@@ -2,12 +2,13 @@
 
 use std::path::PathBuf;
 
-use super::files::{DataDirs, plain_words};
-use super::lost;
-use crate::base::Zxid;
-use crate::config::Config;
-use crate::convert::beside::{self, Beside};
-use crate::storage::layout::{self, Contents};
+use ringkeeper_config::Config;
+use ringkeeper_convert::beside::{self, Beside};
+use ringkeeper_sys::layout::{self, Contents};
+use ringkeeper_wire::base::Zxid;
+
+use crate::disk::files::{DataDirs, plain_words};
+use crate::disk::lost;
 
 /// What was found in the directories of a server that may start.
 pub(super) struct Found {
@@ -31,7 +32,7 @@ pub fn check_directories(config: &Config) -> Result<(), String> {
             dirs.journal_folder().display(),
             note.segment.file_name()
         )),
-        None => super::identity::read_at_start(&dirs, false).map(drop),
+        None => crate::disk::identity::read_at_start(&dirs, false).map(drop),
     }
 }
 

@@ -2,16 +2,16 @@
 
 use std::sync::Arc;
 
-use super::accept::Speech;
+use ringkeeper_config::ensemble::HostPort;
+use ringkeeper_config::{Config, EnsembleConfig, Role};
+use ringkeeper_machines::replica::{CatchUp, EmptyDisk, EnsembleSettings, ReconfigSettings, Timeouts};
+use ringkeeper_wire::base::{PeerAddress, ServerId};
+use ringkeeper_zab::{ElectionSettings, Member, MemberAddress, View};
+
 use super::keyring::Keyring;
-use super::peers::{Allowed, Manners, MovingSetup, PeerPorts};
 use super::serve::PeerSetup;
-use crate::base::{PeerAddress, ServerId};
-use crate::config::ensemble::HostPort;
-use crate::config::{Config, EnsembleConfig, Role};
-use crate::replica::{CatchUp, EmptyDisk, EnsembleSettings, ReconfigSettings, Timeouts};
-use crate::zab::ElectionSettings;
-use crate::zab::{Member, MemberAddress, View};
+use crate::clients::accept::Speech;
+use crate::peers::{Allowed, Manners, MovingSetup, PeerPorts};
 
 /// What the replica of a member must be told; `None` for a standalone server.
 pub fn ensemble_settings(config: &Config) -> Option<EnsembleSettings> {
@@ -108,7 +108,7 @@ pub fn peer_setup(config: &Config, keyring: Option<Arc<Keyring>>) -> Option<Peer
     })
 }
 
-fn member(line: &crate::config::ensemble::Member) -> Member {
+fn member(line: &ringkeeper_config::ensemble::Member) -> Member {
     let client = |at: &HostPort| PeerAddress { host: at.host.clone(), port: at.port }.to_string();
     let addresses = line.addresses.iter().map(|at| MemberAddress {
         host: at.host.clone(),
@@ -134,13 +134,15 @@ fn view(ensemble: &EnsembleConfig) -> View {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::config::{Outside, Request, assemble};
-    use crate::replica::PeerPort;
-    use crate::runtime::peers::PeerListen;
     use std::io;
     use std::net::IpAddr;
     use std::path::Path;
+
+    use ringkeeper_config::{Outside, Request, assemble};
+    use ringkeeper_machines::replica::PeerPort;
+
+    use super::*;
+    use crate::peers::PeerListen;
 
     /// A zoo.cfg, and myid 2 in every data directory.
     struct Files(String);

@@ -1,6 +1,6 @@
 //! Names of 0.1.0 that lead to today's items, so that its programs compile.
 
-use super::{Host, Speech};
+use crate::{Host, Speech};
 
 #[doc(hidden)]
 impl Host {

@@ -6,8 +6,8 @@
 use std::time::Duration;
 use std::{fs, io, thread};
 
-use crate::config::Machine;
-use crate::config::memory::{available, meminfo};
+use ringkeeper_config::Machine;
+use ringkeeper_config::memory::{available, meminfo};
 
 /// Below this part of the memory nothing is done: threads that allocate wait while their heap is trimmed.
 const TRIM_PERCENT: u64 = 50;

@@ -6,23 +6,21 @@
 //!
 //! Does not know: the texts of the answers.
 
-use std::fs;
-use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
-use std::thread;
 use std::time::Duration;
+use std::{fs, io, thread};
 
+use ringkeeper_config::memory::{available, meminfo};
+use ringkeeper_config::{Config, LIVE_KEYS, Machine};
+use ringkeeper_state::mail::HostFacts;
 use rustix::process::{Resource, getrlimit, getuid};
 
-use super::accept::Speech;
 use super::ensemble::ensemble_settings;
-use super::files::DataDirs;
-use super::ways::Ways;
-use crate::config::memory::{available, meminfo};
-use crate::config::{Config, LIVE_KEYS, Machine};
-use crate::mail::HostFacts;
+use crate::clients::accept::Speech;
+use crate::disk::files::DataDirs;
+use crate::executor::backend::Ways;
 
 /// The highest age of sizes and counts.
 const REFRESH: Duration = Duration::from_secs(3);

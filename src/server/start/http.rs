@@ -3,14 +3,15 @@
 use std::net::{Ipv4Addr, Ipv6Addr};
 use std::sync::Arc;
 
-use super::accept::{ipv6_exists, listen};
+use ringkeeper_config::{Config, ConsoleMode, HttpPort};
+use ringkeeper_console::Effective;
+use ringkeeper_console::control::{self, Door, Keys, Machines, Purpose};
+use ringkeeper_state::tree::auth::AuthRules;
+use ringkeeper_wire::base::limits;
+
 use super::keyring::Keyring;
 use super::serve::ServeError;
-use crate::base::limits;
-use crate::config::{Config, ConsoleMode, HttpPort};
-use crate::console::{self, Effective};
-use crate::control::{self, Door, Keys, Machines, Purpose};
-use crate::tree::auth::AuthRules;
+use crate::clients::accept::{ipv6_exists, listen};
 
 fn ports(config: &Config) -> impl Iterator<Item = (&HttpPort, Purpose)> {
     let admin = config.http.admin.iter().map(|port| (port, Purpose::Admin));
@@ -38,8 +39,10 @@ pub fn start(config: &Config, auth: AuthRules, machines: &Machines, effective: &
     if doors.is_empty() {
         return Ok(());
     }
-    control::start(doors, machines.clone(), config, auth, |control| console::router(control, effective.clone()))
-        .map_err(|error| ServeError::Start(format!("no control thread: {error}")))
+    control::start(doors, machines.clone(), config, auth, |control| {
+        ringkeeper_console::router(control, effective.clone())
+    })
+    .map_err(|error| ServeError::Start(format!("no control thread: {error}")))
 }
 
 /// `None`: the port cannot be had, and the server goes on without it.

@@ -3,16 +3,14 @@
 //! An ordinary thread looks at the files every second, because certificates live for days and a server for months. New ones are for
 //! those who connect from then on. If they cannot be used the old ones stay, and the log says so.
 
-use std::fs;
-use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
-use std::thread;
 use std::time::Duration;
+use std::{fs, io, thread};
 
-use super::clock;
-use crate::tls::{Context, Settings};
+use ringkeeper_auth::tls::{Context, Settings};
+use ringkeeper_sys::clock;
 
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 

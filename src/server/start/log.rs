@@ -3,13 +3,14 @@
 
 use std::collections::VecDeque;
 use std::io::{self, Write};
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use super::descriptors::make_room;
-use super::journal_thread::ask_for_short_slices;
 use super::signals::spawn_without_signals;
+use crate::disk::journal_thread::ask_for_short_slices;
 
 /// The lines that may wait for the reader, in bytes.
 const WAITING_BYTES_MAX: usize = 1 << 20;

@@ -3,12 +3,13 @@
 use std::io;
 use std::sync::Arc;
 
+use ringkeeper_config::{Config, NoticeLevel, Reloaded, Request};
+use ringkeeper_console::Effective;
+use ringkeeper_console::control::{Machines, Unanswered};
+
+use super::configure::{Limits, replica_settings, shard_settings, tree_limit};
 use super::host::Board;
 use super::signals::Hangups;
-use super::standalone::{Limits, replica_settings, shard_settings, tree_limit};
-use crate::config::{Config, NoticeLevel, Reloaded, Request};
-use crate::console::Effective;
-use crate::control::{Machines, Unanswered};
 
 /// How a server comes by new settings.
 pub struct Source {

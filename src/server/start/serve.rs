@@ -1,49 +1,48 @@
 //! A server from its start to its end: lock, boot, executors, signals, orderly stop.
 
-use std::fmt;
-use std::io;
 use std::net::{SocketAddr, TcpListener};
 use std::path::PathBuf;
 use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, mpsc};
 use std::thread::JoinHandle;
 use std::time::Duration;
+use std::{fmt, io};
 
+use ringkeeper_config::EngineWish;
+use ringkeeper_console::control::Courier;
+use ringkeeper_machines::replica::{self, GuardSettings, PeerPort};
+use ringkeeper_machines::shard;
+use ringkeeper_sys::clock;
+use ringkeeper_sys::gssapi::Acceptor as KerberosAcceptor;
+use ringkeeper_wire::base::{Now, Throttle, limits};
 use rustix::event::{EventfdFlags, eventfd};
 
-use super::accept::{Acceptor, Admission, Arrival, Door, Speech, Way, listen};
-use super::audit::Trail;
-use super::clock;
 use super::descriptors;
-use super::disk::{DiskPort, DiskSettings};
-use super::driver::{Driver, ReplicaSide, ShardSide};
-use super::epochs;
-use super::errands::Errands;
-use super::files::{DataDirs, Lock, LockError};
-use super::gssapi::Acceptor as KerberosAcceptor;
 use super::host::Board;
 use super::keyring::Keyring;
-use super::logins;
-use super::lost::Watch;
-use super::machines::{ReplicaMachine, ShardMachine};
-use super::mailbox::mailbox;
-use super::net::Net;
-use super::peers::{
+use super::signals::{StopSignals, Woken};
+use crate::clients::accept::{Acceptor, Admission, Arrival, Door, Speech, Way, listen};
+use crate::clients::audit::Trail;
+use crate::clients::sockets::Net;
+use crate::disk::effects::{DiskPort, DiskSettings};
+use crate::disk::epochs;
+use crate::disk::files::{DataDirs, Lock, LockError};
+use crate::disk::lost::Watch;
+use crate::disk::room::{RETRY_PAUSE, is_lack};
+use crate::disk::stretches::{self, Stretches};
+use crate::executor::backend::Ways;
+use crate::executor::calls::Errands;
+use crate::executor::driver::{Driver, ReplicaSide, ShardSide};
+use crate::executor::logins;
+use crate::executor::machines::{ReplicaMachine, ShardMachine};
+use crate::executor::mailbox::mailbox;
+use crate::executor::placement::{self, Place};
+use crate::executor::post::{Post, Shards};
+use crate::executor::stop::{Phase, Stop};
+use crate::executor::wake::Wake;
+use crate::peers::{
     self, Allowed, BindError, Callers, Greeter, Manners, PeerListen, Peers, RETRY_PAUSE_MS, Unbound, bind_all,
 };
-use super::placement::{self, Place};
-use super::post::{Post, Shards};
-use super::room::{RETRY_PAUSE, is_lack};
-use super::signals::{StopSignals, Woken};
-use super::stop::{Phase, Stop};
-use super::stretches::{self, Stretches};
-use super::wake::Wake;
-use super::ways::Ways;
-use crate::base::{Now, Throttle, limits};
-use crate::config::EngineWish;
-use crate::control::Courier;
-use crate::replica::{self, GuardSettings, PeerPort};
-use crate::shard;
 
 /// Everything the driver must be told.
 pub struct Setup {
@@ -496,7 +495,7 @@ impl<S: ShardMachine, R: ReplicaMachine> Plan<S, R> {
             let side = ShardSide { machine, errands, net, arrivals, acceptor, to_replica, from_replica, logins, trail };
             seats[seat].shard = Some(side);
         }
-        let doors = Arc::new(super::news::News::new(wakes[at[0]].clone()));
+        let doors = Arc::new(crate::executor::news::News::new(wakes[at[0]].clone()));
         let mut acceptor =
             Acceptor::new((listeners, doors.clone()), ways, loads, setup.admission.clone(), descriptors)?;
         acceptor.keep_back(setup.http_descriptors + if setup.peers.is_some() { peers::DESCRIPTORS_MAX } else { 0 });

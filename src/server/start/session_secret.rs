@@ -7,13 +7,13 @@ use std::io::{self, ErrorKind};
 use std::path::Path;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
+use ringkeeper_config::Config;
+use ringkeeper_state::session::Passwords;
+use ringkeeper_sys::durable;
+use ringkeeper_sys::layout::SESSION_SECRET;
+use ringkeeper_wire::base::SessionId;
 
-use super::files::{DataDirs, plain_words};
-use crate::base::SessionId;
-use crate::config::Config;
-use crate::session::Passwords;
-use crate::storage::durable;
-use crate::storage::layout::SESSION_SECRET;
+use crate::disk::files::{DataDirs, plain_words};
 
 const SECRET_BYTES: usize = 24;
 

@@ -4,10 +4,11 @@
 //! From such a moment on, the member carries out a random number of effects. Then its power is cut, its links to leader
 //! and learners break, or its next request to the disk fails.
 
+use ringkeeper_machines::replica::PeerPort;
+
 use super::machine::Machine;
 use super::network::OnWire;
 use super::world::{Cluster, Happening};
-use crate::replica::PeerPort;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Harm {

@@ -1,5 +1,10 @@
 //! Starts and stops members.
 
+use ringkeeper_machines::replica::EmptyDisk;
+use ringkeeper_machines::shard::Shard;
+use ringkeeper_state::tree::Tree;
+use ringkeeper_wire::base::Zxid;
+
 use super::super::disk::Disk;
 use super::Sabotage;
 use super::machine::{Machine, Start};
@@ -7,10 +12,6 @@ use super::member::{Fate, Server};
 use super::mishaps::Mishaps;
 use super::serving::Serving;
 use super::world::{Cluster, Happening, News};
-use crate::base::Zxid;
-use crate::replica::EmptyDisk;
-use crate::shard::Shard;
-use crate::tree::Tree;
 
 impl<M: Machine> Cluster<M> {
     pub(super) fn boot(&mut self, member: usize) -> Result<(), String> {
@@ -82,7 +83,7 @@ impl<M: Machine> Cluster<M> {
             },
             settings,
             tree_limit: match self.is_sabotaged(Sabotage::TreeWithoutLimit) {
-                true => crate::replica::TreeLimit::NONE,
+                true => ringkeeper_machines::replica::TreeLimit::NONE,
                 false => self.plan.tree_limit(member),
             },
             seed,

@@ -1,10 +1,11 @@
 //! Checks that must hold at every moment: for a member's disk, its tree and its proposals.
 
+use ringkeeper_wire::base::{SessionId, Zxid};
+use ringkeeper_wire::codec::txn::{self, Txn};
+
 use super::Sabotage;
 use super::machine::Machine;
 use super::world::Cluster;
-use crate::base::{SessionId, Zxid};
-use crate::codec::txn::{self, Txn};
 
 impl<M: Machine> Cluster<M> {
     /// The present batch is on the disk.

@@ -1,6 +1,8 @@
 //! Clients at their sockets: they connect to any member, send requests, read replies, leave, and take their session to
 //! another member.
 
+use ringkeeper_machines::shard::{self, SecureNews};
+
 use super::super::client::{Hello, Op};
 use super::super::commit::Sent;
 use super::super::crowd::{Learned, State};
@@ -11,7 +13,6 @@ use super::beliefs::Belief;
 use super::machine::Machine;
 use super::sickness::WRITER;
 use super::world::{Cluster, Happening, Visit};
-use crate::shard::{self, SecureNews};
 
 impl<M: Machine> Cluster<M> {
     /// Lets a client act.

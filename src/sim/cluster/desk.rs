@@ -319,11 +319,12 @@ impl Desk {
 
 #[cfg(test)]
 mod tests {
+    use ringkeeper_wire::base::{SessionId, WallMs, Xid, Zxid};
+    use ringkeeper_wire::codec::txn::{self, Txn, TxnHeader};
+
     use super::super::super::commit::Commits;
     use super::super::packets::tests::packet;
     use super::*;
-    use crate::base::{SessionId, WallMs, Xid, Zxid};
-    use crate::codec::txn::{self, Txn, TxnHeader};
 
     const E1: i64 = 1 << 32;
 

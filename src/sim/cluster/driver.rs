@@ -1,16 +1,18 @@
 //! Carries out the effects of a member's replica in the simulated world, and gives it the news of its disk and its
 //! mailboxes. The power may be cut after every effect.
 
+use ringkeeper_machines::replica;
+use ringkeeper_machines::replica::{EpochFile, PeerEffect, PeerNews, Reload, Rereading};
+use ringkeeper_state::journal::{Batch, DiskEffect, DiskNews};
+use ringkeeper_state::mail::{ToReplica, ToShard};
+use ringkeeper_wire::base::{Now, ShardId};
+use ringkeeper_wire::codec::txn;
+
 use super::super::disk::{Preparing, records};
 use super::Sabotage;
 use super::machine::{Machine, MemberMedia};
 use super::member::Member;
 use super::world::{Cluster, Happening, News};
-use crate::base::{Now, ShardId};
-use crate::journal::{Batch, DiskEffect, DiskNews};
-use crate::mail::{ToReplica, ToShard};
-use crate::replica::{EpochFile, PeerEffect, PeerNews, Reload, Rereading};
-use crate::{codec::txn, replica};
 
 impl<M: Machine> Cluster<M> {
     pub(super) fn happen_in_member(&mut self, member: usize, life: u32, news: News) -> Result<(), String> {

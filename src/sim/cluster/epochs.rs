@@ -3,10 +3,11 @@
 
 use std::collections::VecDeque;
 
+use ringkeeper_machines::replica::{EpochFile, Lists, Note, PeerNews};
+use ringkeeper_wire::codec::stamp::Identity;
+use ringkeeper_zab::card::Key;
+
 use super::super::rng::Rng;
-use crate::codec::stamp::Identity;
-use crate::replica::{EpochFile, Lists, Note, PeerNews};
-use crate::zab::card::Key;
 
 #[derive(Clone, Default, Debug)]
 pub struct EpochFiles {

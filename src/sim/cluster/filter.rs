@@ -5,6 +5,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use ringkeeper_machines::replica::{Lists, PeerNews, PeerPort};
+use ringkeeper_wire::base::{LinkId, ServerId};
+use ringkeeper_zab::card::{self, Shown};
+
 use super::super::client::Op;
 use super::super::crowd::State;
 use super::super::lists;
@@ -12,9 +16,6 @@ use super::super::model::CONFIG;
 use super::machine::Machine;
 use super::peers::{ELECTION_PORT, QUORUM_PORT, host};
 use super::world::{Cluster, Happening};
-use crate::base::{LinkId, ServerId};
-use crate::replica::{Lists, PeerNews, PeerPort};
-use crate::zab::card::{self, Shown};
 
 /// Of one life of a member.
 #[derive(Default)]

@@ -4,11 +4,12 @@
 //! when the calm has begun (invariant 39). In others, another program takes all free room for a while; `sickness` does that for good.
 //! Only new files need room: segments, snapshots, epochs and lists.
 
+use ringkeeper_machines::replica::room::{Room, RoomNews, Volume};
+use ringkeeper_state::journal::DiskEffect;
+
 use super::Sabotage;
 use super::machine::{Booted, Machine};
 use super::world::{Cluster, News};
-use crate::journal::DiskEffect;
-use crate::replica::room::{Room, RoomNews, Volume};
 
 /// A disk that is not small, in bytes.
 const LARGE: u64 = 1 << 40;

@@ -9,11 +9,12 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::Rc;
 
+use ringkeeper_wire::codec::stamp::EnsembleId;
+use ringkeeper_wire::codec::txn;
+
 use super::super::commit::{Commits, Expired};
 use super::super::model::{FRESH_DIGEST, follows};
 use super::electorate::Electorate;
-use crate::codec::stamp::EnsembleId;
-use crate::codec::txn;
 
 /// The transaction that a leader has proposed with a zxid.
 struct Proposal {
@@ -315,9 +316,10 @@ impl History {
 
 #[cfg(test)]
 mod tests {
+    use ringkeeper_wire::base::{SessionId, WallMs, Xid, Zxid};
+    use ringkeeper_wire::codec::txn::{Txn, TxnHeader};
+
     use super::*;
-    use crate::base::{SessionId, WallMs, Xid, Zxid};
-    use crate::codec::txn::{Txn, TxnHeader};
 
     fn body(zxid: i64, session: i64) -> Vec<u8> {
         let header = TxnHeader { session: SessionId(session), cxid: Xid(0), zxid: Zxid(zxid), time: WallMs(1) };

@@ -1,12 +1,13 @@
 //! Members whose data is exported and imported again. Each is left with one snapshot of all that it had logged, and no journal.
 //! It must vote with that, and it cannot cut what was never committed.
 
+use ringkeeper_machines::replica::{Inventory, State, rebuild, tree_rules};
+use ringkeeper_state::journal::SegmentId;
+use ringkeeper_state::snapshot::{SnapshotHead, SnapshotWriter};
+
 use super::super::disk::{Disk, Media};
 use super::machine::Machine;
 use super::world::Cluster;
-use crate::journal::SegmentId;
-use crate::replica::{Inventory, State, rebuild, tree_rules};
-use crate::snapshot::{SnapshotHead, SnapshotWriter};
 
 impl<M: Machine> Cluster<M> {
     /// Kills this member, and sometimes all, and converts their disks.

@@ -1,11 +1,12 @@
 //! Disks that lie to a server which has nobody to ask: it notices and refuses to start, or it comes back with all that it had
 //! (invariants 33 to 35). Members of an ensemble are healed by the others (`boot`).
 
+use ringkeeper_state::tree::Tree;
+use ringkeeper_wire::base::Zxid;
+
 use super::super::disk::Flip;
 use super::machine::Machine;
 use super::world::{Cluster, Happening};
-use crate::base::Zxid;
-use crate::tree::Tree;
 
 impl<M: Machine> Cluster<M> {
     /// Bytes change while the power is off.

@@ -5,18 +5,18 @@
 
 use std::io::{self, Read};
 
-use super::super::disk::Disk;
-use super::super::disk::Media;
-use super::epochs::EpochFiles;
-use crate::base::{Now, ServerId, Zxid};
-use crate::codec::stamp::{EnsembleId, Identity};
-use crate::journal::{DiskNews, SegmentId};
-use crate::mail::{SurveyKind, ToReplica};
-use crate::replica::room::{Room, RoomNews};
-use crate::replica::{
+use ringkeeper_machines::replica::room::{Room, RoomNews};
+use ringkeeper_machines::replica::{
     self, BootMedia, Effects, EmptyDisk, Epochs, Note, PeerNews, Reload, Replica, Reread, Rereading, StretchNews,
 };
-use crate::tree::Tree;
+use ringkeeper_state::journal::{DiskNews, SegmentId};
+use ringkeeper_state::mail::{SurveyKind, ToReplica};
+use ringkeeper_state::tree::Tree;
+use ringkeeper_wire::base::{Now, ServerId, Zxid};
+use ringkeeper_wire::codec::stamp::{EnsembleId, Identity};
+
+use super::super::disk::{Disk, Media};
+use super::epochs::EpochFiles;
 
 /// The settings with which a member starts.
 pub struct Start<'a> {

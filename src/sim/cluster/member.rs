@@ -3,6 +3,12 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use ringkeeper_machines::replica::{EpochFile, Lists, Stretch};
+use ringkeeper_machines::shard::Shard;
+use ringkeeper_state::journal::BatchId;
+use ringkeeper_state::mail::{ToReplica, ToShard};
+use ringkeeper_wire::base::{Instant, LinkId, Now, WallMs};
+
 use super::super::disk::{Disk, Flip};
 use super::super::rng::Rng;
 use super::aim::Aim;
@@ -12,11 +18,6 @@ use super::filter::Filter;
 use super::mishaps::Mishaps;
 use super::plan::Plan;
 use super::serving::Serving;
-use crate::base::{Instant, LinkId, Now, WallMs};
-use crate::journal::BatchId;
-use crate::mail::{ToReplica, ToShard};
-use crate::replica::{EpochFile, Lists, Stretch};
-use crate::shard::Shard;
 
 /// A one-way queue between two machines.
 pub struct Mailbox<T> {

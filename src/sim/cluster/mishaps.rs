@@ -4,14 +4,15 @@
 
 use std::collections::BTreeSet;
 
+use ringkeeper_machines::replica::Note;
+use ringkeeper_state::journal::DiskEffect;
+use ringkeeper_wire::codec::stamp::{EnsembleId, Identity};
+
 use super::super::disk::{Disk, Mishap};
 use super::Sabotage;
 use super::epochs::EpochFiles;
 use super::machine::Machine;
 use super::world::Cluster;
-use crate::codec::stamp::{EnsembleId, Identity};
-use crate::journal::DiskEffect;
-use crate::replica::Note;
 
 /// By so many epochs the other ensemble is ahead.
 const AHEAD: i64 = 1_000;

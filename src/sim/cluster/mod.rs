@@ -60,13 +60,14 @@ mod tests;
 mod toy;
 mod world;
 
+use plan::Plan;
+use ringkeeper_machines::replica::Replica;
+#[doc(hidden)]
+pub use world::Cluster;
+
 #[doc(hidden)]
 pub use super::night::Options;
 use super::night::{Violation, live_through};
-use crate::replica::Replica;
-use plan::Plan;
-#[doc(hidden)]
-pub use world::Cluster;
 
 /// Sabotages: faults that a test puts into the simulated driver, to see whether the checks notice them.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -8,12 +8,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use ringkeeper_machines::replica::PeerPort;
+use ringkeeper_wire::base::LinkId;
+
 use super::super::net::pieces;
 use super::super::rng::Rng;
 use super::desk::Desk;
 use super::packets::Cutter;
-use crate::base::LinkId;
-use crate::replica::PeerPort;
 
 /// A message to one end of a wire.
 #[derive(Debug)]

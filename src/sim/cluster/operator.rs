@@ -1,6 +1,11 @@
 //! The operator, who does not wait for a quiet moment: changes the list of servers, moves leadership, and stops members in an orderly
 //! way, all among the faults (invariants 36, 46).
 
+use ringkeeper_machines::replica::Lists;
+use ringkeeper_state::mail::ToReplica;
+use ringkeeper_wire::base::{Id, ServerId};
+use ringkeeper_wire::codec::opcode::OpCode;
+
 use super::super::client::Op;
 use super::super::crowd::State;
 use super::super::model::CONFIG;
@@ -9,10 +14,6 @@ use super::electorate::Electorate;
 use super::machine::Machine;
 use super::peers::{ELECTION_PORT, MOVED_QUORUM_PORT, QUORUM_PORT, host};
 use super::world::{Cluster, Happening, News};
-use crate::base::{Id, ServerId};
-use crate::codec::opcode::OpCode;
-use crate::mail::ToReplica;
-use crate::replica::Lists;
 
 impl<M: Machine> Cluster<M> {
     pub(super) fn operate(&mut self) -> Result<(), String> {

@@ -1,7 +1,7 @@
 //! The witness's own decoder for packets between a leader and a learner (spec: quorum 6): jute records in a stream. The
 //! snapshot behind SNAP is skipped.
 
-use crate::codec::{Malformed, Reader};
+use ringkeeper_wire::codec::{Malformed, Reader};
 
 pub const REQUEST: i32 = 1;
 pub const PROPOSAL: i32 = 2;
@@ -121,8 +121,9 @@ fn read(r: &mut Reader<'_>) -> Result<Packet, Malformed> {
 
 #[cfg(test)]
 pub mod tests {
+    use ringkeeper_wire::codec::Writer;
+
     use super::*;
-    use crate::codec::Writer;
 
     pub fn packet(kind: i32, zxid: i64, data: Option<&[u8]>) -> Vec<u8> {
         let mut bytes = Vec::new();

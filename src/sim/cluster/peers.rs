@@ -1,13 +1,13 @@
 //! The connections between members: dialling, sending, closing, and the checks of the witness on the way.
 
-use super::Sabotage;
+use ringkeeper_machines::replica::{PeerNews, PeerPort};
+use ringkeeper_wire::base::{LinkId, PeerAddress};
+
 use super::machine::Machine;
 use super::network::{OnWire, Wire};
-use super::packets;
 use super::sickness::FOR_GOOD_US;
 use super::world::{Cluster, Happening};
-use crate::base::{LinkId, PeerAddress};
-use crate::replica::{PeerNews, PeerPort};
+use super::{Sabotage, packets};
 
 /// The ports of members: their addresses are `member-1:2888:3888` and so on.
 pub const QUORUM_PORT: u16 = 2888;

@@ -3,16 +3,18 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use ringkeeper_machines::replica::{
+    self, CatchUp, EnsembleSettings, ReaperSettings, ReconfigSettings, SnapshotSettings, Timeouts, TreeLimit,
+};
+use ringkeeper_machines::shard;
+use ringkeeper_state::prep::Rules;
+use ringkeeper_wire::base::{HashSecret, ServerId, ShardId};
+use ringkeeper_zab::{ElectionSettings, Member, MemberAddress, View};
+
 use super::super::rng::Rng;
 use super::electorate::Electorate;
 use super::peers::{ELECTION_PORT, OBSERVERS_PORT, QUORUM_PORT, host};
-use crate::base::{HashSecret, ServerId, ShardId};
-use crate::prep::Rules;
-use crate::replica::TreeLimit;
-use crate::replica::{self, CatchUp, EnsembleSettings, ReaperSettings, ReconfigSettings, SnapshotSettings, Timeouts};
-use crate::shard;
-use crate::sim::capacity::Capacity;
-use crate::zab::{ElectionSettings, Member, MemberAddress, View};
+use crate::capacity::Capacity;
 
 const DISK_BYTES_MIN: u64 = 1 << 20;
 
@@ -440,7 +442,7 @@ impl Plan {
     pub fn shard_settings(&self, shard: u16) -> shard::Settings {
         let mut settings = shard::Settings::defaults(ShardId(shard), self.shard_count, self.tick_ms);
         settings.serves_from_start = self.is_alone();
-        settings.words = crate::admin::Whitelist::parse(Some("*"), false);
+        settings.words = ringkeeper_machines::admin::Whitelist::parse(Some("*"), false);
         settings.entries_at_once = self.slice(usize::from(shard));
         settings
     }

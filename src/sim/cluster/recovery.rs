@@ -6,19 +6,20 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use ringkeeper_machines::replica::{
+    self, Inventory, NewEnsemble, NoRecovery, PeerEffect, PeerNews, Replica, State, Survivor, plan_recovery, rebuild,
+    tree_rules,
+};
+use ringkeeper_wire::base::{Now, ServerId, Zxid, path};
+use ringkeeper_wire::codec::txn;
+use ringkeeper_zab::View;
+
 use super::super::disk::{Disk, Media};
 use super::super::rng::Rng;
 use super::epochs::EpochFiles;
 use super::imports::write_snapshot;
 use super::machine::{Machine, MemberMedia};
 use super::world::Cluster;
-use crate::base::{Now, ServerId, Zxid, path};
-use crate::codec::txn;
-use crate::replica::{
-    self, Inventory, NewEnsemble, NoRecovery, PeerEffect, PeerNews, Replica, State, Survivor, plan_recovery, rebuild,
-    tree_rules,
-};
-use crate::zab::View;
 
 /// The copy of a survivor's disk, and what was read from it.
 struct Remains {

@@ -1,11 +1,12 @@
 //! Checks which members accept clients: none that lacks transactions committed before (invariants 7, 8), and none for
 //! long after it has lost its leader or its quorum (37, 38).
 
+use ringkeeper_machines::replica::PeerPort;
+use ringkeeper_state::mail::{Service, ToShard};
+
 use super::machine::Machine;
 use super::member::Server;
 use super::world::Cluster;
-use crate::mail::{Service, ToShard};
-use crate::replica::PeerPort;
 
 /// A member's own pause counts as silence for no more than this, in microseconds: messages of that time are still
 /// unread.

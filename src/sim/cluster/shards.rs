@@ -3,15 +3,16 @@
 
 use std::collections::BTreeSet;
 
+use ringkeeper_machines::shard::{self, Shard};
+use ringkeeper_state::mail::{ToReplica, ToShard};
+use ringkeeper_wire::base::{ConnId, Now, Origin, ShardId};
+
 use super::super::line::{Phase, Scene};
 use super::super::net::pieces;
 use super::Sabotage;
 use super::machine::Machine;
 use super::member::Member;
 use super::world::{Cluster, Happening, News, Visit};
-use crate::base::{ConnId, Now, Origin, ShardId};
-use crate::mail::{ToReplica, ToShard};
-use crate::shard::{self, Shard};
 
 impl<M: Machine> Cluster<M> {
     /// Lets the shard read its mailbox, as it does after it has received a request and before it serves it.

@@ -1,12 +1,13 @@
 //! Another end of a night: a minority falls sick and stays so. The others must go on committing, and must not count on it
 //! (invariants 40, 51). Clients keep coming to every member, so `beliefs` judges what the sick ones tell them.
 
+use ringkeeper_machines::replica::PeerPort;
+use ringkeeper_wire::base::ServerId;
+
 use super::super::client::Op;
 use super::super::crowd::State;
 use super::machine::Machine;
 use super::world::{Cluster, Happening};
-use crate::base::ServerId;
-use crate::replica::PeerPort;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Sickness {

@@ -7,8 +7,8 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use crate::base::{Origin, SessionId};
-use crate::mail::Connect;
+use ringkeeper_state::mail::Connect;
+use ringkeeper_wire::base::{Origin, SessionId};
 
 /// What a server may count of a pause as time in which it heard, in microseconds.
 const PAUSE_COUNTED_US: u64 = 250_000;

@@ -7,14 +7,17 @@
 
 use std::collections::BTreeMap;
 
+use ringkeeper_machines::replica::{PeerNews, PeerPort};
+use ringkeeper_wire::base::{LinkId, PeerAddress, ServerId, SessionId, Xid, Zxid};
+use ringkeeper_wire::codec::opcode::OpCode;
+use ringkeeper_wire::codec::peer::{
+    AckEpoch, Forwarded, LearnerInfo, PROTOCOL_VERSION, Packet, PacketKind, Revalidate,
+};
+use ringkeeper_wire::codec::vote::{Notification, PeerState, Preamble, PreambleVersion};
+
 use super::machine::Machine;
 use super::packets::{self, Cutter};
 use super::world::{Cluster, Happening};
-use crate::base::{LinkId, PeerAddress, ServerId, SessionId, Xid, Zxid};
-use crate::codec::opcode::OpCode;
-use crate::codec::peer::{AckEpoch, Forwarded, LearnerInfo, PROTOCOL_VERSION, Packet, PacketKind, Revalidate};
-use crate::codec::vote::{Notification, PeerState, Preamble, PreambleVersion};
-use crate::replica::{PeerNews, PeerPort};
 
 /// A server that is in no member's list.
 const NOBODY: ServerId = ServerId(77);

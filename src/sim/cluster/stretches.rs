@@ -1,10 +1,11 @@
 //! The thread that reads stretches of a member's journal, simulated step by step.
 
+use ringkeeper_machines::replica::{Stretch, StretchEffect};
+use ringkeeper_wire::base::LinkId;
+
 use super::machine::{Machine, MemberMedia};
 use super::member::Member;
 use super::world::{Cluster, News};
-use crate::base::LinkId;
-use crate::replica::{Stretch, StretchEffect};
 
 impl<M: Machine> Cluster<M> {
     pub(super) fn stretch_effect(&mut self, member: usize, effect: StretchEffect) {

@@ -7,14 +7,15 @@
 
 use std::collections::BTreeMap;
 
+use ringkeeper_machines::replica::{Effects, EpochFile, PeerEffect, PeerNews};
+use ringkeeper_state::journal::{DiskNews, Journal, Recovery};
+use ringkeeper_state::mail::ToReplica;
+use ringkeeper_state::tree::{Tree, TreeRules};
+use ringkeeper_wire::base::{Instant, LinkId, Now, PeerAddress, SessionId, WallMs, Xid, Zxid};
+use ringkeeper_wire::codec::txn::{self, Txn, TxnHeader};
+
 use super::machine::{Booted, Machine, Start};
 use super::peers::{ELECTION_PORT, host};
-use crate::base::{Instant, LinkId, Now, PeerAddress, SessionId, WallMs, Xid, Zxid};
-use crate::codec::txn::{self, Txn, TxnHeader};
-use crate::journal::{DiskNews, Journal, Recovery};
-use crate::mail::ToReplica;
-use crate::replica::{Effects, EpochFile, PeerEffect, PeerNews};
-use crate::tree::{Tree, TreeRules};
 
 pub struct Flood {
     member: usize,
@@ -162,7 +163,7 @@ impl Machine for Flood {
         match news {
             DiskNews::Landed(batch) => _ = self.journal.landed(batch),
             DiskNews::SegmentReady(segment) => self.journal.segment_ready(segment),
-            DiskNews::Failed(what) => out.halt = Some(crate::replica::Halt(what)),
+            DiskNews::Failed(what) => out.halt = Some(ringkeeper_machines::replica::Halt(what)),
             _ => {}
         }
         self.on_turn_end(now, out);

@@ -3,6 +3,11 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use ringkeeper_machines::replica::room::RoomNews;
+use ringkeeper_machines::replica::{PeerPort, Rereading};
+use ringkeeper_state::journal::DiskNews;
+use ringkeeper_wire::base::LinkId;
+
 use super::super::commit::Commits;
 use super::super::crowd::Client;
 use super::super::net::Link;
@@ -20,10 +25,6 @@ use super::plan::Plan;
 use super::rest::Calm;
 use super::silence::Silence;
 use super::stranger::Stranger;
-use crate::base::LinkId;
-use crate::journal::DiskNews;
-use crate::replica::room::RoomNews;
-use crate::replica::{PeerPort, Rereading};
 
 #[derive(Debug)]
 pub enum Happening {

@@ -11,11 +11,12 @@
 //! place of another is seen. Whoever reads must compare `journal`, `segment` and `batch` with what belongs there:
 //! a recycled file is full of perfectly good batches of another time.
 
-use super::{BatchId, SegmentId};
-use crate::base::{Zxid, limits};
+use ringkeeper_wire::base::{Zxid, limits};
 use smallvec::SmallVec;
 use zerocopy::little_endian::{I64, U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
+
+use super::{BatchId, SegmentId};
 
 pub(super) const MAGIC: [u8; 8] = *b"rkjournl";
 /// The number of this layout. A reader of batches refuses every other one; 2 is that of `packed.rs`.

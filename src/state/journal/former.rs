@@ -1,7 +1,8 @@
 //! Names of 0.1.0 that lead to today's items, so that its programs compile.
 
+use ringkeeper_wire::base::limits;
+
 use super::{Journal, JournalPosition};
-use crate::base::limits;
 
 #[doc(hidden)]
 impl Journal {

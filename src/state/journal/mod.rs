@@ -12,23 +12,21 @@
 
 mod batch;
 mod former;
-pub(crate) mod packed;
+pub mod packed;
 #[cfg(test)]
 mod packed_tests;
-pub(crate) mod packing;
+pub mod packing;
 mod recover;
 mod restart;
 mod supply;
 mod walk;
 mod writer;
-#[cfg(test)]
+#[cfg(any(test, feature = "testing"))]
 pub mod written;
 
-use crate::base::Zxid;
-
 pub use recover::{Damage, JournalPosition, Recovery, SegmentSpan, glance, identity_in, record_zxid};
-pub(crate) use walk::starts_after;
-pub use walk::{ReadSegment, Walk, Walked};
+use ringkeeper_wire::base::Zxid;
+pub use walk::{ReadSegment, Walk, Walked, starts_after};
 pub use writer::{Journal, JournalStats};
 
 /// One aligned write, the unit of group commit.
@@ -78,7 +76,7 @@ pub struct Durable {
 
 impl Durable {
     /// A proof for tests, without a disk.
-    #[cfg(test)]
+    #[cfg(any(test, feature = "testing"))]
     pub fn of(through: Zxid) -> Durable {
         Durable { through }
     }

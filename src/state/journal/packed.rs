@@ -17,16 +17,16 @@
 
 use std::io;
 
+use ringkeeper_wire::base::{Zxid, limits};
 use zerocopy::little_endian::{I64, U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use super::batch::{HEADER_BYTES, Header, Pending, Place, RECORD_HEADER_BYTES};
 use super::{BatchId, Damage, SegmentId, identity_in, record_zxid};
-use crate::base::{Zxid, limits};
 
 /// The number of this layout, in the place of `batch::FORMAT`.
 pub(super) const FORMAT: u32 = 2;
-pub(crate) const FRONT_BYTES: usize = HEADER_BYTES + RECORD_HEADER_BYTES + size_of::<Contents>();
+pub const FRONT_BYTES: usize = HEADER_BYTES + RECORD_HEADER_BYTES + size_of::<Contents>();
 const BLOCK: u64 = limits::BLOCK_BYTES as u64;
 
 /// The record of the front.
@@ -65,7 +65,7 @@ pub(super) fn padded(index_end: u64) -> u64 {
 }
 
 /// A segment's file, packed or not. It stays the same file while it is read.
-pub(crate) trait Stored {
+pub trait Stored {
     fn length(&self) -> io::Result<u64>;
     /// Replaces what is in `into` by at most `length` bytes from `offset` on; fewer at the file's end.
     fn read_at(&self, offset: u64, length: usize, into: &mut Vec<u8>) -> io::Result<()>;
@@ -86,13 +86,7 @@ impl Stored for Vec<u8> {
 /// As [`Stored::read_at`], of the segment as it was written. Behind the last batch of a packed one there are zeros.
 ///
 /// Errors: also [`Damage`], inside the `io::Error`. Then `into` has the batches in front of it.
-pub(crate) fn read(
-    segment: SegmentId,
-    file: &dyn Stored,
-    offset: u64,
-    length: usize,
-    into: &mut Vec<u8>,
-) -> io::Result<()> {
+pub fn read(segment: SegmentId, file: &dyn Stored, offset: u64, length: usize, into: &mut Vec<u8>) -> io::Result<()> {
     match Packed::open(segment, file).inspect_err(|_| into.clear())? {
         Some(packed) => packed.read_at(offset, length, into),
         None => file.read_at(offset, length, into),
@@ -101,7 +95,7 @@ pub(crate) fn read(
 
 /// The damage of a file that [`read`] gave as it is, though no segment is prepared with such a length: that is how a
 /// packed one looks without its front.
-pub(crate) fn mangled(segment: SegmentId, bytes: &[u8]) -> Option<Damage> {
+pub fn mangled(segment: SegmentId, bytes: &[u8]) -> Option<Damage> {
     let is_odd = bytes.is_empty() || !bytes.len().is_multiple_of(limits::BLOCK_BYTES);
     (is_odd && identity_in(segment, bytes).is_none())
         .then(|| damage(segment, 0, format!("the file has {} bytes, and no valid header", bytes.len())))
@@ -116,7 +110,7 @@ fn damaged(segment: SegmentId, offset: u64, what: &str) -> io::Error {
 }
 
 /// A packed file whose front and index are whole.
-pub(crate) struct Packed<'a> {
+pub struct Packed<'a> {
     file: &'a dyn Stored,
     front: Header,
     index: Vec<IndexEntry>,

@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use ringkeeper_wire::base::{Instant, Zxid, limits};
+
 use super::packed::{self, Stored};
 use super::packing::Packing;
 use super::written::Written;
 use super::{Damage, Recovery, SegmentId, Walk};
-use crate::base::{Instant, Zxid, limits};
 
 const FIRST: SegmentId = SegmentId(1);
 const SECOND: SegmentId = SegmentId(2);

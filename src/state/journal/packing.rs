@@ -3,19 +3,19 @@
 //! A segment is closed when a batch has landed in a later one. That batch is also the proof that all of the segment was
 //! found: damage to the last batch would otherwise look like its end, and be packed away.
 
+use ringkeeper_wire::base::{Zxid, limits};
 use zerocopy::IntoBytes;
 use zerocopy::little_endian::{I64, U32, U64};
 
 use super::batch::{self, HEADER_BYTES, Header, Pending, Place};
 use super::packed::{self, Contents, FRONT_BYTES, FrameHead, IndexEntry, Stored};
 use super::{SegmentId, Walk};
-use crate::base::{Zxid, limits};
 
 /// A frame ends with the batch that takes it to so many bytes of the segment. A reader unpacks whole frames.
 const FRAME_SPAN_BYTES: u64 = 256 << 10;
 
 /// One segment being packed. The file is [`FRONT_BYTES`] of room, all frames, and the [`Ends`].
-pub(crate) struct Packing {
+pub struct Packing {
     first: Header,
     /// The first header of the next segment.
     next: Header,
@@ -28,7 +28,7 @@ pub(crate) struct Packing {
 }
 
 /// What a packed file has around its frames.
-pub(crate) struct Ends {
+pub struct Ends {
     pub front: Vec<u8>,
     pub back: Vec<u8>,
 }

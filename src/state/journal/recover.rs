@@ -6,9 +6,10 @@
 //! behind it, it had been acknowledged, and the journal is damaged: nothing is guessed, the server does not start.
 //! (An idle journal ends in an empty marker, so the last acknowledged record is soon not the last batch.)
 
+use ringkeeper_wire::base::{Zxid, limits};
+
 use super::batch::{FORMAT, Header};
 use super::{BatchId, SegmentId};
-use crate::base::{Zxid, limits};
 
 /// The journal is damaged: where, how, and what an operator can do about it.
 #[derive(Clone, PartialEq, Eq, Debug)]

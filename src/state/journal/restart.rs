@@ -14,9 +14,10 @@
 
 use std::collections::VecDeque;
 
+use ringkeeper_wire::base::Zxid;
+
 use super::SegmentId;
 use super::writer::{History, Journal};
-use crate::base::Zxid;
 
 impl Journal {
     /// No record is queued or being written, and the first marker is on disk. An empty history needs no marker.
@@ -29,12 +30,14 @@ impl Journal {
     }
 
     /// Whether a batch is on its way to the disk, or waits for it.
-    pub(crate) fn is_writing(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_writing(&self) -> bool {
         self.in_flight.is_some() || !self.queue.is_empty()
     }
 
     /// A segment that is prepared, or on its way, has never been written: a new history may begin in it.
-    pub(crate) fn next_floor(&self) -> SegmentId {
+    #[doc(hidden)]
+    pub fn next_floor(&self) -> SegmentId {
         self.ready.or(self.preparing).unwrap_or(self.next_segment)
     }
 

@@ -8,9 +8,10 @@
 use std::collections::VecDeque;
 use std::io;
 
+use ringkeeper_wire::base::Zxid;
+
 use super::SegmentId;
 use super::batch::{HEADER_BYTES, Header};
-use crate::base::Zxid;
 
 /// Bytes read at a time, unless one batch has more.
 const WINDOW_BYTES: usize = 256 << 10;
@@ -19,7 +20,7 @@ const WINDOW_BYTES: usize = 256 << 10;
 pub type ReadSegment<'a> = dyn FnMut(SegmentId, u64, usize, &mut Vec<u8>) -> io::Result<()> + 'a;
 
 /// [`Walked::starts_after`] of a segment's first batch, if its header is whole and belongs to this segment.
-pub(crate) fn starts_after(segment: SegmentId, front: &[u8]) -> Option<Zxid> {
+pub fn starts_after(segment: SegmentId, front: &[u8]) -> Option<Zxid> {
     Header::read(front).filter(|header| header.segment() == segment).map(|header| header.starts_after())
 }
 

@@ -9,11 +9,13 @@
 //!                    current segment | ready segment (prepared while the current one fills up)
 //! ```
 
+use std::collections::VecDeque;
+
+use ringkeeper_wire::base::{Instant, Zxid, limits};
+
 use super::batch::{Pending, Place};
 use super::supply::Supply;
 use super::{Batch, BatchId, DiskEffect, Durable, JournalPosition, SegmentId, SegmentSpan};
-use crate::base::{Instant, Zxid, limits};
-use std::collections::VecDeque;
 
 const BLOCK: u64 = limits::BLOCK_BYTES as u64;
 
@@ -39,7 +41,8 @@ pub struct Journal {
     pub(super) ready: Option<SegmentId>,
     /// The length of the segment that is ready or being prepared, in bytes.
     pub(super) prepared_bytes: u64,
-    pub(crate) supply: Supply,
+    #[doc(hidden)]
+    pub supply: Supply,
     pub(super) next_segment: SegmentId,
     pub(super) recyclable: Option<SegmentId>,
     superfluous: Vec<SegmentId>,
@@ -177,7 +180,8 @@ impl Journal {
     }
 
     /// The length of a segment that is asked for now.
-    pub(crate) fn next_segment_bytes(&self) -> u64 {
+    #[doc(hidden)]
+    pub fn next_segment_bytes(&self) -> u64 {
         let waiting = self.queue.front().map_or(0, |pending| pending.disk_bytes() as u64 + BLOCK);
         self.segment_bytes.min(self.supply.bytes_max.unwrap_or(u64::MAX)).max(waiting)
     }
@@ -261,7 +265,8 @@ impl Journal {
     }
 
     /// Where the last batch of this start and this history lies, and its last zxid.
-    pub(crate) fn landed_in(&self) -> Option<(SegmentId, Zxid)> {
+    #[doc(hidden)]
+    pub fn landed_in(&self) -> Option<(SegmentId, Zxid)> {
         Some((self.history.landed_in?, self.history.last_durable))
     }
 

@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use ringkeeper_wire::base::Zxid;
+
 use super::{DiskEffect, Journal, JournalPosition, SegmentId};
-use crate::base::Zxid;
 
 pub struct Written {
     pub journal: Journal,

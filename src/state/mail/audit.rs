@@ -1,10 +1,10 @@
 //! What the audit log hears of (parity 15.2).
 
 use bytes::Bytes;
+use ringkeeper_wire::base::{AuthIds, ErrorCode, SessionId};
+use ringkeeper_wire::codec::opcode::OpCode;
 
 use super::Body;
-use crate::base::{AuthIds, ErrorCode, SessionId};
-use crate::codec::opcode::OpCode;
 use crate::tree::Znode;
 
 #[derive(Clone, Debug)]

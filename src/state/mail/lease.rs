@@ -4,15 +4,17 @@
 //! does so no sooner than a timeout after its own beginning, which is after the last moment at which a quorum followed this
 //! one. That holds for Apache's leaders, too, so a lease needs nobody's help to end in time.
 
-use crate::base::{Instant, limits};
+use ringkeeper_wire::base::{Instant, limits};
 
 /// What a member knows for sure, by its own clock.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Lease {
     /// The leader knows of every sign of life that this shard had got by then.
-    pub(crate) reported: Instant,
+    #[doc(hidden)]
+    pub reported: Instant,
     /// A quorum followed the leader then, or later.
-    pub(crate) led: Instant,
+    #[doc(hidden)]
+    pub led: Instant,
 }
 
 /// The clocks of two members may run apart by this part.
@@ -20,14 +22,16 @@ const DRIFT_PART: u64 = 32;
 
 impl Lease {
     /// Until when a session lives for sure whose timeout has begun at `since`.
-    pub(crate) fn life(since: Instant, timeout_ms: i32) -> Instant {
+    #[doc(hidden)]
+    pub fn life(since: Instant, timeout_ms: i32) -> Instant {
         let timeout_us = u64::try_from(timeout_ms).unwrap_or(0) * 1000;
         Instant(since.0 + timeout_us - timeout_us / DRIFT_PART)
     }
 
     /// Until when a client is answered if nothing more is heard of a quorum after `led`. A client believes in an answer for two
     /// thirds of its timeout, and the end of the connection may not reach it. So only the first third is used.
-    pub(crate) fn window(led: Instant, timeout_ms: i32) -> Instant {
+    #[doc(hidden)]
+    pub fn window(led: Instant, timeout_ms: i32) -> Instant {
         Lease::life(led, timeout_ms / 3).max(Lease::life(led, timeout_ms).min(led.plus_ms(limits::LEASE_FLOOR_MS)))
     }
 }

@@ -8,8 +8,9 @@
 
 use std::collections::BTreeMap;
 
+use ringkeeper_wire::base::{ServerId, limits, path};
+
 use super::Spread;
-use crate::base::{ServerId, limits, path};
 
 const UNUSED: &str = "always 0: Apache measures this, ringkeeper does not";
 

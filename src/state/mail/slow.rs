@@ -2,8 +2,8 @@
 
 use std::net::SocketAddr;
 
-use crate::base::{ErrorCode, Instant, SessionId, WallMs, Zxid};
-use crate::codec::opcode::OpCode;
+use ringkeeper_wire::base::{ErrorCode, Instant, SessionId, WallMs, Zxid};
+use ringkeeper_wire::codec::opcode::OpCode;
 
 /// What the shard knows of it.
 #[derive(Clone, Debug)]

@@ -8,9 +8,10 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use ringkeeper_wire::base::{ServerId, SessionId, WallMs, Zxid};
+
 use super::Service;
 use super::metrics::{Metrics, Summary};
-use crate::base::{ServerId, SessionId, WallMs, Zxid};
 
 /// Which numbers are asked for, so that a cheap word does not pay for expensive ones.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -336,7 +337,8 @@ pub struct Report {
 
 impl Report {
     /// Whether a shard has watches, and no room in the memory for clients to list them.
-    pub(crate) fn is_too_long(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_too_long(&self) -> bool {
         self.shards.iter().any(|it| it.watch_pairs > 0 && it.watches.is_empty() && it.watched_paths.is_empty())
     }
 }

@@ -1,10 +1,10 @@
 //! From a shard to the replication core.
 
 use bytes::Bytes;
+use ringkeeper_wire::base::{AuthIds, Instant, Origin, SessionId, ShardId, Xid, Zxid};
+use ringkeeper_wire::codec::opcode::OpCode;
 
 use super::{Late, ShardReport, SurveyKind};
-use crate::base::{AuthIds, Instant, Origin, SessionId, ShardId, Xid, Zxid};
-use crate::codec::opcode::OpCode;
 
 /// A request that must be ordered: a write, `sync`, or closeSession. Its record has decoded once already.
 #[derive(Clone, Debug)]

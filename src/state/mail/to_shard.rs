@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use ringkeeper_wire::base::{ConnId, ErrorCode, Origin, SessionId, Xid, Zxid};
 use smallvec::SmallVec;
 
 use super::{Lease, Report, SurveyKind};
-use crate::base::{ConnId, ErrorCode, Origin, SessionId, Xid, Zxid};
 use crate::tree::{Change, Tree, Znode};
 
 /// What one transaction changes. Two fit in place: most transactions make one or two.

@@ -2,11 +2,12 @@
 
 use std::borrow::Cow;
 
+use ringkeeper_wire::base::{ErrorCode, Perms, path};
+use ringkeeper_wire::codec::opcode::OpCode;
+use ringkeeper_wire::codec::request::CreateRequest;
+use ringkeeper_wire::codec::txn::{CreateKind, Txn};
+
 use super::{Judge, parent_of};
-use crate::base::{ErrorCode, Perms, path};
-use crate::codec::opcode::OpCode;
-use crate::codec::request::CreateRequest;
-use crate::codec::txn::{CreateKind, Txn};
 use crate::tree::acl::normalise;
 use crate::tree::{TTL_MAX_MS, ZnodeKind, is_dead_limit_path};
 

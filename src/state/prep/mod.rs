@@ -7,9 +7,10 @@ mod create;
 
 use std::borrow::Cow;
 
-use crate::base::{ErrorCode, Id, Perms, path};
-use crate::codec::request::{MultiOp, RawAcl, Request};
-use crate::codec::txn::Txn;
+use ringkeeper_wire::base::{ErrorCode, Id, Perms, path};
+use ringkeeper_wire::codec::request::{MultiOp, RawAcl, Request};
+use ringkeeper_wire::codec::txn::Txn;
+
 use crate::tree::acl::{normalise, permits};
 use crate::tree::auth::AuthRules;
 use crate::tree::{AclId, Node, Tree, ZnodeKind};

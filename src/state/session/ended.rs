@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use crate::base::{SessionId, limits};
+use ringkeeper_wire::base::{SessionId, limits};
 
 #[derive(Default, Debug)]
 pub struct Ended {

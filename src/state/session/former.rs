@@ -1,7 +1,8 @@
 //! Names of 0.1.0 that lead to today's items, so that its programs compile.
 
+use ringkeeper_wire::base::SessionId;
+
 use super::Passwords;
-use crate::base::SessionId;
 
 pub fn password(id: SessionId) -> [u8; 16] {
     Passwords::default().of(id)

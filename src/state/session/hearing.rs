@@ -6,7 +6,7 @@
 
 use std::collections::VecDeque;
 
-use crate::base::Instant;
+use ringkeeper_wire::base::Instant;
 
 /// A step of the clock that was longer than two ticks.
 #[derive(Clone, Copy, Debug)]

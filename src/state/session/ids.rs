@@ -17,7 +17,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use crate::base::{Dice, SessionId};
+use ringkeeper_wire::base::{Dice, SessionId};
 
 const COUNT_MASK: u64 = (1 << 56) - 1;
 
@@ -95,7 +95,8 @@ impl SessionIds {
     }
 
     /// Other servers may have the same byte: from now on this run scatters.
-    pub(crate) fn scatter(&mut self) {
+    #[doc(hidden)]
+    pub fn scatter(&mut self) {
         if !std::mem::replace(&mut self.scatters, true) {
             (self.first, self.next) = (self.place, self.place);
         }
@@ -128,7 +129,8 @@ impl SessionIds {
     }
 
     /// Notes an id that was given just now. If it is ahead of this server's count, another server counts with the same byte.
-    pub(crate) fn note_new(&mut self, seen: SessionId) {
+    #[doc(hidden)]
+    pub fn note_new(&mut self, seen: SessionId) {
         if self.is_ahead(seen) {
             self.scatter();
         }
@@ -136,7 +138,8 @@ impl SessionIds {
     }
 
     /// Whether this run has given the id, since it last had to leave ids out.
-    pub(crate) fn has_given(&self, id: SessionId) -> bool {
+    #[doc(hidden)]
+    pub fn has_given(&self, id: SessionId) -> bool {
         id.server() == self.server && (self.first..self.next).contains(&count_of(id))
     }
 

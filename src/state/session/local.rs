@@ -16,8 +16,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use ringkeeper_wire::base::{Instant, Origin, SessionId};
+
 use super::table::{Owner, SessionTable};
-use crate::base::{Instant, Origin, SessionId};
 
 /// A session whose createSession is on its way into the log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -52,7 +53,8 @@ impl LocalSessions {
     }
 
     /// The timeout that a local session was opened with.
-    pub(crate) fn opened_ms(&self, id: SessionId) -> Option<i32> {
+    #[doc(hidden)]
+    pub fn opened_ms(&self, id: SessionId) -> Option<i32> {
         self.table.timeout_ms(id)
     }
 
@@ -145,8 +147,9 @@ impl LocalSessions {
 
 #[cfg(test)]
 mod tests {
+    use ringkeeper_wire::base::{ConnId, ShardId};
+
     use super::*;
-    use crate::base::{ConnId, ShardId};
 
     const A: SessionId = SessionId(10);
     const B: SessionId = SessionId(20);

@@ -14,7 +14,9 @@ mod table;
 
 pub use ended::Ended;
 #[doc(hidden)]
-pub use former::{password, password_is};
+pub use former::password;
+#[doc(hidden)]
+pub use former::password_is;
 pub use hearing::HearingClock;
 pub use ids::{HighestIds, SessionIds};
 pub use local::{LocalSessions, Upgrading};

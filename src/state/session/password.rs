@@ -8,10 +8,9 @@ use std::fmt;
 use std::sync::Arc;
 
 use digest::Digest;
+use ringkeeper_wire::base::SessionId;
 use sha2::Sha256;
 use subtle::ConstantTimeEq;
-
-use crate::base::SessionId;
 
 /// Makes and checks passwords. By default they are ZooKeeper's.
 #[derive(Clone, PartialEq, Eq, Default)]
@@ -32,23 +31,28 @@ impl Passwords {
         Passwords { key: Some(Sha256::digest(secret).into()), ..Passwords::without_secret() }
     }
 
-    pub(crate) fn without_secret() -> Passwords {
+    #[doc(hidden)]
+    pub fn without_secret() -> Passwords {
         Passwords { is_chosen: true, ..Passwords::default() }
     }
 
-    pub(crate) fn is_chosen(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_chosen(&self) -> bool {
         self.is_chosen
     }
 
-    pub(crate) fn has_secret(&self) -> bool {
+    #[doc(hidden)]
+    pub fn has_secret(&self) -> bool {
         self.key.is_some()
     }
 
-    pub(crate) fn after(self, former_secret: &str) -> Passwords {
+    #[doc(hidden)]
+    pub fn after(self, former_secret: &str) -> Passwords {
         Passwords { former: Passwords::with_secret(former_secret).key, ..self }
     }
 
-    pub(crate) fn but_for(self, older: BTreeSet<SessionId>) -> Passwords {
+    #[doc(hidden)]
+    pub fn but_for(self, older: BTreeSet<SessionId>) -> Passwords {
         Passwords { older: Arc::new(older), ..self }
     }
 

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU64;
 
-use crate::base::{Instant, LinkId, Origin, ServerId, SessionId};
+use ringkeeper_wire::base::{Instant, LinkId, Origin, ServerId, SessionId};
 
 /// The connection that a session's client is on.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -113,7 +113,8 @@ impl SessionTable {
     }
 
     /// The longer one of that, and of what another member has told since.
-    pub(crate) fn longest_timeout_ms(&self, id: SessionId) -> Option<i32> {
+    #[doc(hidden)]
+    pub fn longest_timeout_ms(&self, id: SessionId) -> Option<i32> {
         self.sessions.get(&id).map(|session| session.live_timeout_ms.max(session.told_timeout_ms))
     }
 
@@ -167,7 +168,8 @@ impl SessionTable {
     }
 
     /// As [`SessionTable::touch`], but the session keeps the time that it has: another member may be serving it on that.
-    pub(crate) fn renew(&mut self, id: SessionId, heard: Instant, timeout_ms: i32) -> bool {
+    #[doc(hidden)]
+    pub fn renew(&mut self, id: SessionId, heard: Instant, timeout_ms: i32) -> bool {
         let promised = self.sessions.get(&id).and_then(|session| session.deadline);
         let lives = self.touch(id, heard, timeout_ms);
         promised.into_iter().for_each(|deadline| self.extend(id, deadline));
@@ -255,12 +257,8 @@ impl SessionTable {
 
     /// Of the sessions whose bucket ended by `heard_through`, those `in_doubt` move to the bucket of `now`. It is given the owner
     /// and the timeout in milliseconds.
-    pub(crate) fn hold_back(
-        &mut self,
-        heard_through: Instant,
-        now: Instant,
-        in_doubt: impl Fn(Option<Owner>, u64) -> bool,
-    ) {
+    #[doc(hidden)]
+    pub fn hold_back(&mut self, heard_through: Instant, now: Instant, in_doubt: impl Fn(Option<Owner>, u64) -> bool) {
         let due =
             self.buckets.iter().take_while(|(end, _)| end.get() <= heard_through.millis()).flat_map(|(_, ids)| ids);
         let is_held = |id: &SessionId| {
@@ -312,8 +310,9 @@ impl SessionTable {
 
 #[cfg(test)]
 mod tests {
+    use ringkeeper_wire::base::{ConnId, ShardId};
+
     use super::*;
-    use crate::base::{ConnId, ShardId};
 
     const A: SessionId = SessionId(10);
     const B: SessionId = SessionId(20);

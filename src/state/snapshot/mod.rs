@@ -22,13 +22,11 @@ pub mod stream;
 mod stream_read;
 mod write;
 
-pub(crate) use read::check_named;
-pub use read::{Loaded, SnapshotError, check, load, read_head};
+pub use read::{Loaded, SnapshotError, check, check_named, load, read_head};
+use ringkeeper_wire::base::Zxid;
 pub use stream::{Frozen, StreamChunks};
 pub use stream_read::StreamReader;
 pub use write::{SnapshotHead, SnapshotWriter};
-
-use crate::base::Zxid;
 
 /// `snapshot.<16 hex digits>`.
 pub fn file_name(zxid: Zxid) -> String {

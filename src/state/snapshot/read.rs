@@ -1,15 +1,17 @@
 //! Reads a snapshot: a stream of chunks becomes a tree.
 
+use std::io::Read;
+
+use ringkeeper_wire::base::{Acl, AclList, Id, SessionId, WallMs, Zxid};
+use zerocopy::{FromBytes, FromZeros, IntoBytes};
+
 use super::format::{
     AclEntry, AclHeader, CHUNK_BYTES, ChunkHeader, FORMAT, FORMAT_1_HEADER_BYTES, FileHeader, KIND_ACLS, KIND_NODES,
     KIND_SESSIONS, KIND_TRAILER, MAGIC, NO_DATA, NodeHeader, SessionRecord, Trailer,
 };
 use super::write::SnapshotHead;
-use crate::base::{Acl, AclList, Id, SessionId, WallMs, Zxid};
 use crate::journal::SegmentId;
 use crate::tree::{AclId, Meta, PATH_BYTES_MAX, Tree, TreeLoader, TreeRules, Znode, digest_of};
-use std::io::Read;
-use zerocopy::{FromBytes, FromZeros, IntoBytes};
 
 /// The content of a snapshot.
 pub struct Loaded {
@@ -77,7 +79,7 @@ pub fn check(source: impl Read) -> Result<(), SnapshotError> {
 }
 
 /// As [`check`], for the file that is named after `zxid`. A copy of another snapshot is whole, but no start would load it.
-pub(crate) fn check_named(source: impl Read, zxid: Zxid) -> Result<(), SnapshotError> {
+pub fn check_named(source: impl Read, zxid: Zxid) -> Result<(), SnapshotError> {
     match checked_head(source)?.zxid {
         own if own == zxid => Ok(()),
         other => Err(SnapshotError::Bad { offset: 0, what: format!("it is the snapshot of {other}") }),

@@ -9,10 +9,10 @@
 //! another number.
 
 use bytes::Bytes;
+use ringkeeper_wire::base::{AclList, SessionId, Zxid};
+use ringkeeper_wire::codec::Writer;
 
 use super::format::CHUNK_BYTES;
-use crate::base::{AclList, SessionId, Zxid};
-use crate::codec::Writer;
 use crate::tree::{AclId, Picture, SnapshotNode, Tree};
 
 /// `OPEN_UNSAFE_ACL_ID`: everybody has all permissions. The ACL table never contains this list.

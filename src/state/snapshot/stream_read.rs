@@ -2,12 +2,13 @@
 
 use std::collections::BTreeSet;
 
+use ringkeeper_wire::base::{Acl, Id, OPEN_ACL, SessionId, WallMs, Zxid};
+use ringkeeper_wire::codec::Malformed;
+use ringkeeper_wire::codec::jute::decode_utf8;
+use ringkeeper_wire::codec::partial::{Lack, Partial};
+
 use super::read::{Loaded, SnapshotError};
 use super::stream::{END_PATH, OPEN_ACL_ID, SIGNATURE};
-use crate::base::{Acl, Id, OPEN_ACL, SessionId, WallMs, Zxid};
-use crate::codec::Malformed;
-use crate::codec::jute::decode_utf8;
-use crate::codec::partial::{Lack, Partial};
 use crate::journal::SegmentId;
 use crate::tree::{AclId, Meta, PATH_BYTES_MAX, Tree, TreeLoader, TreeRules, Znode};
 

@@ -1,9 +1,10 @@
 //! A state in Apache's format is read back in pieces of any size, or it is refused.
 
+use ringkeeper_wire::base::{Acl, AclList, Id, SessionId, WallMs, Xid};
+use ringkeeper_wire::codec::hex;
+use ringkeeper_wire::codec::txn::{CreateKind, Txn, TxnHeader};
+
 use super::*;
-use crate::base::{Acl, AclList, Id, SessionId, WallMs, Xid};
-use crate::codec::hex;
-use crate::codec::txn::{CreateKind, Txn, TxnHeader};
 use crate::tree::{AclId, CONTAINER_OWNER, Meta, SnapshotNode, Tree, TreeRules, Znode};
 
 const MAX: usize = 1 << 20;
@@ -42,7 +43,7 @@ fn create<'a>(path: &'a str, data: Option<&'a [u8]>, ephemeral: bool, acl: &'a [
 /// slots than their parents.
 fn grown() -> Tree {
     let mut tree = Tree::new(rules());
-    let open = crate::base::open_acl();
+    let open = ringkeeper_wire::base::open_acl();
     let secret = [Acl { perms: 3, id: Id::new("digest", "u:\u{1f600}") }, Acl { perms: 1, id: Id::new("ip", "") }];
     for (zxid, name) in (1..).zip(["/gone1", "/gone2", "/gone3"]) {
         run(&mut tree, zxid, &create(name, None, false, &open));
@@ -169,7 +170,7 @@ fn parents_go_before_their_children() {
 #[test]
 fn chunks_are_of_a_size_and_all_of_one_moment() {
     let mut tree = Tree::new(rules());
-    let open = crate::base::open_acl();
+    let open = ringkeeper_wire::base::open_acl();
     for zxid in 1..=20 {
         run(&mut tree, zxid, &create(&format!("/n{zxid}"), Some(&[7; 100_000]), false, &open));
     }
@@ -190,7 +191,7 @@ fn chunks_are_of_a_size_and_all_of_one_moment() {
 #[test]
 fn a_large_znode_may_come_byte_by_byte() {
     let mut tree = Tree::new(rules());
-    let open = crate::base::open_acl();
+    let open = ringkeeper_wire::base::open_acl();
     run(&mut tree, 1, &create("/large", Some(&vec![1; MAX]), false, &open));
     let bytes = stream(&tree);
     let loaded = load_in(&bytes, 1).unwrap();
@@ -199,7 +200,7 @@ fn a_large_znode_may_come_byte_by_byte() {
 
 #[test]
 fn lists_that_mean_open_to_all_lose_their_number_and_missing_ones_are_borne() {
-    let open = crate::base::open_acl();
+    let open = ringkeeper_wire::base::open_acl();
     let empty: AclList = [].into();
     let znodes =
         [("/", 5), ("/a", 9)].map(|(path, acl)| Znode::new(&Meta { acl: AclId(acl), ..Meta::default() }, path, None));

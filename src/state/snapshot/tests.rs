@@ -1,17 +1,19 @@
 //! A snapshot is read back unchanged, or it is refused.
 
+use std::borrow::Cow;
+
+use ringkeeper_wire::base::{Acl, Id, SessionId, WallMs, Xid};
+use ringkeeper_wire::codec::txn::{CreateKind, Txn, TxnHeader};
+
 use super::*;
-use crate::base::{Acl, Id, SessionId, WallMs, Xid};
-use crate::codec::txn::{CreateKind, Txn, TxnHeader};
 use crate::journal::SegmentId;
 use crate::tree::{Tree, TreeRules};
-use std::borrow::Cow;
 
 fn grow(tree: &mut Tree, count: i64, data: impl Fn(i64) -> Option<Vec<u8>>) {
     for number in 1..=count {
         let header = TxnHeader { session: SessionId(7), cxid: Xid(1), zxid: Zxid(number), time: WallMs(number) };
         let secret = [Acl { perms: 3, id: Id::new("digest", "u:\u{1f600}") }];
-        let open = crate::base::open_acl();
+        let open = ringkeeper_wire::base::open_acl();
         let txn = Txn::Create {
             kind: CreateKind::Plain { two: false, ephemeral: number % 5 == 0 },
             path: Cow::Owned(format!("/n{number}")),

@@ -1,14 +1,15 @@
 //! Writes a snapshot. Lives on: the replication core, between other work. So each call does only a small part of it.
 
+use ringkeeper_wire::base::{AclList, SessionId, WallMs, Zxid};
+use zerocopy::IntoBytes;
+use zerocopy::little_endian::{I32, I64, U32, U64};
+
 use super::format::{
     AclEntry, AclHeader, CHUNK_BYTES, ChunkHeader, FORMAT, FileHeader, KIND_ACLS, KIND_NODES, KIND_SESSIONS,
     KIND_TRAILER, MAGIC, NO_DATA, NodeHeader, SessionRecord, Trailer,
 };
-use crate::base::{AclList, SessionId, WallMs, Zxid};
 use crate::journal::SegmentId;
 use crate::tree::{AclId, SnapshotNode};
-use zerocopy::IntoBytes;
-use zerocopy::little_endian::{I32, I64, U32, U64};
 
 /// The properties of the whole state when a snapshot begins.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -1,11 +1,12 @@
 //! How a shard's tree changes: it follows, step by step, the changes that the replica's tree has made.
 
+use ringkeeper_wire::base::{Zxid, path};
+
 use super::acl_table::Entry;
 use super::change::Change;
 use super::slab::NIL;
 use super::store::Tree;
 use super::znode::Znode;
-use crate::base::{Zxid, path};
 
 impl Tree {
     /// Makes one change that the replica's tree has made.

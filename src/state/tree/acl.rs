@@ -3,11 +3,12 @@
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 
+use ringkeeper_auth::{sasl, tls};
+use ringkeeper_wire::base::{Acl, ErrorCode, Id, OPEN_ACL, limits};
+use ringkeeper_wire::codec::request::RawAcl;
+
 use super::auth::{AuthRules, is_digest_id, sasl_matches};
 use super::ip;
-use crate::base::{Acl, ErrorCode, Id, OPEN_ACL, limits};
-use crate::codec::request::RawAcl;
-use crate::{sasl, tls};
 
 /// The scheme of the super user, who is allowed everything.
 pub const SUPER: &str = "super";
@@ -92,8 +93,9 @@ pub fn redact(list: &[Acl]) -> Vec<Acl> {
 
 #[cfg(test)]
 mod tests {
+    use ringkeeper_wire::base::Perms;
+
     use super::*;
-    use crate::base::Perms;
 
     fn acl(perms: i32, scheme: &str, id: &str) -> Acl {
         Acl { perms, id: Id::new(scheme, id) }

@@ -7,10 +7,10 @@ use std::collections::BTreeMap;
 
 use hashbrown::HashTable;
 use hashbrown::hash_table::Entry as Place;
+use ringkeeper_wire::base::{Acl, AclList, HashSecret, Id, KeyedHash, open_acl};
 
 use super::weight;
 use super::znode::AclId;
-use crate::base::{Acl, AclList, HashSecret, Id, KeyedHash, open_acl};
 
 #[derive(Clone, Debug)]
 pub(super) struct Entry {

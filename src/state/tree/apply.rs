@@ -4,6 +4,8 @@
 //! one (a fuzzy snapshot, spec: disk formats 4): what is there already is left or raised, never lowered,
 //! and what is missing is reported but harms nothing.
 
+use ringkeeper_wire::base::{Acl, ErrorCode, Zxid, path};
+use ringkeeper_wire::codec::txn::{CreateKind, Txn, TxnHeader};
 use smallvec::SmallVec;
 
 use super::change::Change;
@@ -12,8 +14,6 @@ use super::slab::{NIL, ROOT};
 use super::store::Tree;
 use super::znode::{CONTAINER_OWNER, Meta, Znode, ttl_owner};
 use super::{AclId, quota};
-use crate::base::{Acl, ErrorCode, Zxid, path};
-use crate::codec::txn::{CreateKind, Txn, TxnHeader};
 
 type Changes = SmallVec<[Change; 2]>;
 
@@ -230,8 +230,9 @@ impl Tree {
 
 #[cfg(test)]
 mod tests {
+    use ringkeeper_wire::base::{Id, SessionId, Stat, WallMs, Xid};
+
     use super::*;
-    use crate::base::{Id, SessionId, Stat, WallMs, Xid};
     use crate::tree::{TreeRules, ZnodeKind};
 
     const OWNER: SessionId = SessionId(0x1000_abcd_1234_0000);

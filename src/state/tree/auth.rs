@@ -3,9 +3,9 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use digest::Digest;
+use ringkeeper_wire::base::Id;
 
 use super::acl::SUPER;
-use crate::base::Id;
 
 /// The hash in a digest id. ZK: `zookeeper.DigestAuthenticationProvider.digestAlg`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]

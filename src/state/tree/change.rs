@@ -1,8 +1,9 @@
 //! One change of a tree. The replica's tree makes them from transactions, and the shards' trees follow.
 
+use ringkeeper_wire::base::{AclList, SessionId, Zxid};
+
 use super::slab::Offer;
 use super::znode::{AclId, Znode};
-use crate::base::{AclList, SessionId, Zxid};
 
 #[derive(Clone, Debug)]
 pub enum Change {

@@ -1,13 +1,15 @@
 //! Whether one tree can have grown from another.
 
+use ringkeeper_wire::base::{Zxid, path};
+
 use super::slab::ROOT;
 use super::store::{Node, Tree};
-use crate::base::{Zxid, path};
 
 impl Tree {
     /// False if this tree cannot have come from `earlier`, the tree at zxid `at`, by later transactions; and if it has no znode of
     /// `earlier` left, so that nothing shows it.
-    pub(crate) fn may_continue(&self, earlier: &Tree, at: Zxid) -> bool {
+    #[doc(hidden)]
+    pub fn may_continue(&self, earlier: &Tree, at: Zxid) -> bool {
         let mut survivors = 0;
         for node in [ROOT].into_iter().chain(self.below(ROOT)).map(|slot| self.node_at(slot)) {
             if node.znode().czxid() > at || is_built_in(&node) {
@@ -22,7 +24,8 @@ impl Tree {
         survivors > 1 || !earlier.has_users_znodes()
     }
 
-    pub(crate) fn has_users_znodes(&self) -> bool {
+    #[doc(hidden)]
+    pub fn has_users_znodes(&self) -> bool {
         self.below(ROOT).any(|slot| !is_built_in(&self.node_at(slot)))
     }
 }

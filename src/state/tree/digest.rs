@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use crc32fast::Hasher;
+use ringkeeper_wire::base::Zxid;
 use zerocopy::big_endian::{I32, I64};
 use zerocopy::{Immutable, IntoBytes, Unaligned};
 
 use super::znode::{Meta, Znode};
-use crate::base::Zxid;
 
 /// Parts that are allocated together, so that growing never moves what is there.
 const CHUNK: u32 = 4096;

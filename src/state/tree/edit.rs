@@ -1,6 +1,7 @@
 //! The few operations that change a tree's index; nothing else writes to it. Each keeps the other indexes correct, records its
 //! inverse in an open savepoint, and saves znodes that an open snapshot has not visited yet.
 
+use ringkeeper_wire::base::{Acl, Zxid};
 use smallvec::SmallVec;
 
 use super::acl_table::Entry;
@@ -9,7 +10,6 @@ use super::names::PathHash;
 use super::slab::{Family, NIL, ROOT, Slot};
 use super::store::Tree;
 use super::znode::{AclId, Znode, ZnodeKind};
-use crate::base::{Acl, Zxid};
 
 /// How to take one edit back.
 enum Step {
@@ -243,7 +243,7 @@ impl Tree {
             None => {
                 let id = self.acls.fresh_id();
                 self.note_acl(id);
-                let list: crate::base::AclList = list.into();
+                let list: ringkeeper_wire::base::AclList = list.into();
                 self.acls.set(id, Some(Entry { list: list.clone(), users: 1 }));
                 self.acls.set_next(id.0.wrapping_add(1));
                 changes.push(Change::DefineAcl { id, list });

@@ -3,10 +3,11 @@
 
 use std::vec;
 
+use ringkeeper_wire::base::SessionId;
+
 use super::slab::{Frozen, NIL};
 use super::store::{Node, Tree, name_start};
 use super::znode::text;
-use crate::base::SessionId;
 
 /// The slots at that moment. Those that have not changed since are shared with the tree.
 pub struct Listing {
@@ -64,8 +65,9 @@ impl std::fmt::Debug for Listing {
 
 #[cfg(test)]
 mod tests {
+    use ringkeeper_wire::base::Zxid;
+
     use super::*;
-    use crate::base::Zxid;
     use crate::tree::{Meta, TreeRules, Znode};
 
     #[test]

@@ -1,12 +1,13 @@
 //! Builds a tree from the znodes of a snapshot, in any order.
 
+use ringkeeper_wire::base::{AclList, Zxid, path};
+
 use super::acl_table::Entry;
 use super::names::PathHash;
 use super::slab::{NIL, ROOT, Slot};
 use super::store::Tree;
 use super::znode::{AclId, TreeRules, Znode, looks_like_ttl};
 use super::{digest, quota};
-use crate::base::{AclList, Zxid, path};
 
 /// Collects znodes; they are put in their places by [`TreeLoader::finish`].
 pub struct TreeLoader {
@@ -146,8 +147,9 @@ impl Tree {
 
 #[cfg(test)]
 mod tests {
+    use ringkeeper_wire::base::{Acl, Id};
+
     use super::*;
-    use crate::base::{Acl, Id};
     use crate::tree::{CONTAINER_OWNER, Meta, ttl_owner};
 
     fn node(path: &str, owner: i64, acl: u32) -> Znode {

@@ -60,7 +60,7 @@ pub use quota::{Limits, QuotaView, Usage, is_dead_limit_path};
 pub use sight::{Guards, Sight};
 pub use store::{Node, Tree};
 pub use walk::SnapshotNode;
-pub(crate) use weight::{SLOT_BYTES, ZNODE_BYTES};
+pub use weight::{SLOT_BYTES, ZNODE_BYTES};
 #[doc(hidden)]
 pub use znode::TreeRules as OwnerRules;
 pub use znode::{

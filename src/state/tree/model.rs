@@ -3,14 +3,14 @@
 
 use std::collections::BTreeMap;
 
+use ringkeeper_wire::base::{Acl, Dice, HashSecret, Id, SessionId, Stat, WallMs, Xid, Zxid, open_acl, path};
+use ringkeeper_wire::codec::txn::{CreateKind, Txn, TxnHeader};
 use smallvec::SmallVec;
 
 use super::change::Change;
 use super::ephemerals::EphemeralWalk;
 use super::store::Tree;
 use super::znode::{CONTAINER_OWNER, TreeRules, ZnodeKind, ttl_owner};
-use crate::base::{Acl, Dice, HashSecret, Id, SessionId, Stat, WallMs, Xid, Zxid, open_acl, path};
-use crate::codec::txn::{CreateKind, Txn, TxnHeader};
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 struct Plain {

@@ -7,9 +7,9 @@ use std::hint::black_box;
 
 use hashbrown::HashTable;
 use hashbrown::hash_table::Entry;
+use ringkeeper_wire::base::{HashSecret, KeyedHash};
 
 use super::slab::Slab;
-use crate::base::{HashSecret, KeyedHash};
 
 const PARTS: usize = 256;
 

@@ -6,13 +6,13 @@
 
 use std::ops::Bound;
 
+use ringkeeper_wire::base::{limits, path};
 use smallvec::SmallVec;
 
 use super::change::Change;
 use super::slab::Family;
 use super::store::Tree;
 use super::znode::Znode;
-use crate::base::{limits, path};
 
 type Changes = SmallVec<[Change; 2]>;
 
@@ -211,9 +211,10 @@ impl Tree {
 
 #[cfg(test)]
 mod tests {
+    use ringkeeper_wire::base::{SessionId, WallMs, Xid, Zxid};
+    use ringkeeper_wire::codec::txn::{CreateKind, Txn, TxnHeader};
+
     use super::*;
-    use crate::base::{SessionId, WallMs, Xid, Zxid};
-    use crate::codec::txn::{CreateKind, Txn, TxnHeader};
     use crate::tree::TreeRules;
 
     struct World {

@@ -3,9 +3,10 @@
 //! Scans come in slices, and the tree may move on between two of them. A znode that is there all the time is shown once. One
 //! that comes or goes meanwhile may be shown or not.
 
+use ringkeeper_wire::base::{Acl, AclList, Id, SessionId, Stat, path};
+
 use super::slab::NIL;
 use super::{AclId, Tree, Znode, ZnodeKind};
-use crate::base::{Acl, AclList, Id, SessionId, Stat, path};
 
 /// How many ancestors of a znode are looked at. A deeper znode is revealed only to the super user.
 const DEPTH_MAX: usize = 64;

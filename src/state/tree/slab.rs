@@ -8,10 +8,10 @@
 
 use std::array;
 
+use ringkeeper_wire::base::Zxid;
 use triomphe::Arc;
 
 use super::znode::Znode;
-use crate::base::Zxid;
 
 /// No slot.
 pub(super) const NIL: u32 = u32::MAX;

@@ -3,6 +3,8 @@
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 
+use ringkeeper_wire::base::{Acl, AclList, Id, Perms, SessionId, Stat, Zxid, path};
+
 use super::acl_table::AclTable;
 use super::digest::Digests;
 use super::edit::Undo;
@@ -11,7 +13,6 @@ use super::prefetch::Foreseen;
 use super::slab::{Family, NIL, ROOT, Slab, Slot};
 use super::walk::Walk;
 use super::znode::{AclId, Meta, TreeRules, Znode, ZnodeKind, text};
-use crate::base::{Acl, AclList, Id, Perms, SessionId, Stat, Zxid, path};
 
 /// One core's index over the shared znodes. ZK: DataTree.
 pub struct Tree {
@@ -350,9 +351,10 @@ impl<'a> Node<'a> {
 
 #[cfg(test)]
 mod tests {
+    use ringkeeper_wire::base::{WallMs, Xid};
+    use ringkeeper_wire::codec::txn::{CreateKind, Txn, TxnHeader};
+
     use super::*;
-    use crate::base::{WallMs, Xid};
-    use crate::codec::txn::{CreateKind, Txn, TxnHeader};
 
     #[test]
     fn a_fresh_tree_is_what_zookeeper_has() {

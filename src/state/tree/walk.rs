@@ -3,11 +3,11 @@
 
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
+use ringkeeper_wire::base::Zxid;
 
 use super::slab::Slab;
 use super::store::Tree;
 use super::znode::Znode;
-use crate::base::Zxid;
 
 /// A znode as a snapshot keeps it.
 #[derive(Clone, Copy, Debug)]
@@ -96,8 +96,9 @@ impl Tree {
 
 #[cfg(test)]
 mod tests {
-    use crate::base::{SessionId, WallMs, Xid, Zxid};
-    use crate::codec::txn::{CreateKind, Txn, TxnHeader};
+    use ringkeeper_wire::base::{SessionId, WallMs, Xid, Zxid};
+    use ringkeeper_wire::codec::txn::{CreateKind, Txn, TxnHeader};
+
     use crate::tree::{Tree, TreeRules};
 
     fn run(tree: &mut Tree, zxid: i64, txn: &Txn<'_>) {

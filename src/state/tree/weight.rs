@@ -3,13 +3,14 @@
 //! It is an upper bound, and depends only on what the tree holds: a change that is taken back leaves it as it was, and a restart
 //! does not move it.
 
+use ringkeeper_wire::base::{Acl, limits};
+
 use super::store::Tree;
-use crate::base::{Acl, limits};
 
 /// A payload beside its path and data: reference count, stat and digest, and what the allocator adds.
-pub(crate) const ZNODE_BYTES: u64 = 96;
+pub const ZNODE_BYTES: u64 = 96;
 /// In each index: a znode's slot and its place in the table of names.
-pub(crate) const SLOT_BYTES: u64 = 40;
+pub const SLOT_BYTES: u64 = 40;
 /// In each index: the record of a znode that has had a child.
 const PARENT_BYTES: u64 = 32;
 /// In each index: the place of an ephemeral, container or TTL znode in its set.
@@ -30,7 +31,8 @@ pub(super) fn of_list(list: &[Acl]) -> u64 {
 impl Tree {
     /// Bytes of the payloads, and of `indexes` indexes over them.
     #[inline]
-    pub(crate) fn weight(&self, indexes: u64) -> u64 {
+    #[doc(hidden)]
+    pub fn weight(&self, indexes: u64) -> u64 {
         let (znodes, owned) = (self.slab.live() as u64, (self.ephemeral_count + self.removables.len()) as u64);
         let index = znodes * SLOT_BYTES
             + self.slab.parents() * PARENT_BYTES
@@ -40,7 +42,8 @@ impl Tree {
     }
 
     /// The most weight that one operation adds whose record has `record_bytes`. It may rewrite the usage of a quota, too.
-    pub(crate) fn growth_max(record_bytes: usize, indexes: u64) -> u64 {
+    #[doc(hidden)]
+    pub fn growth_max(record_bytes: usize, indexes: u64) -> u64 {
         let list = ALLOCATION_BYTES + limits::ACL_ENTRIES_MAX * ENTRY_BYTES;
         let index = SLOT_BYTES + PARENT_BYTES + OWNED_BYTES + LIST_BYTES;
         (record_bytes + list + limits::QUOTA_TEXT_BYTES_MAX) as u64 + ZNODE_BYTES + index * indexes

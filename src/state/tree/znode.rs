@@ -1,6 +1,6 @@
 //! One version of one znode: immutable, shared between the trees of all cores, one allocation.
 
-use crate::base::{HashSecret, SessionId, WallMs, Zxid};
+use ringkeeper_wire::base::{HashSecret, SessionId, WallMs, Zxid};
 use triomphe::{Arc, HeaderWithLength, ThinArc};
 
 /// An interned ACL list. 0 is `world:anyone` with every permission and is never in the table.

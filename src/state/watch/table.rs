@@ -12,9 +12,10 @@
 //!
 //! A closed connection may have millions of edges. They lose their effect at once, and are removed a few at a time.
 
+use ringkeeper_wire::base::{HashSecret, KeyedHash, path};
+use ringkeeper_wire::codec::reply::EventKind;
+
 use super::index::Index;
-use crate::base::{HashSecret, KeyedHash, path};
-use crate::codec::reply::EventKind;
 
 /// A connection that watches paths: its slot in the shard.
 pub type Watcher = u32;
@@ -340,7 +341,8 @@ impl WatchTable {
     }
 
     /// As [`WatchTable::scan`], for the data table, and once for each pair of watcher and path.
-    pub(crate) fn scan_data(&self, from: u32, max: u32, mut sink: impl FnMut(Watcher, &str)) -> Option<u32> {
+    #[doc(hidden)]
+    pub fn scan_data(&self, from: u32, max: u32, mut sink: impl FnMut(Watcher, &str)) -> Option<u32> {
         let mut last = None;
         self.scan(from, max, |watcher, path, mode| {
             let pair = Some((watcher, path.as_ptr()));

@@ -1,9 +1,10 @@
 //! Compares the watch table with a simple model: a list that is searched from start to end, by the rules of parity
 //! section 4.
 
+use ringkeeper_wire::base::{Dice, HashSecret, path};
+use ringkeeper_wire::codec::reply::EventKind;
+
 use super::*;
-use crate::base::{Dice, HashSecret, path};
-use crate::codec::reply::EventKind;
 
 /// One element for each watch: watcher, path, mode. ZK: the sum of WatchManager's two instances.
 #[derive(Default)]

@@ -3,11 +3,12 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use ringkeeper_client::Stores;
+use ringkeeper_wire::base::saved;
+
 use super::mix::spec::{Spec, Terms};
 use super::mix::{clickhouse, keeper_bench};
 use super::system;
-use crate::base::saved;
-use crate::client::Stores;
 
 /// The requests that the server gets.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, clap::ValueEnum)]

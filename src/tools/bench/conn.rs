@@ -7,12 +7,12 @@
 use std::io::{ErrorKind, Read, Write};
 
 use mio::{Interest, Registry, Token};
+use ringkeeper_client::Stream;
 
 use super::mix::Own;
 use super::plan::{Asked, Plan, Rng};
 use super::tally::Tally;
 use super::wire;
-use crate::client::Stream;
 
 /// A request on its way.
 #[derive(Clone, Copy)]

@@ -6,11 +6,11 @@ use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use ringkeeper_auth::tls::{Client, Session};
+use ringkeeper_client::Stream;
 use socket2::{Domain, Socket, Type};
 
 use super::BenchArgs;
-use crate::client::Stream;
-use crate::tls::{Client, Session};
 
 /// Connections from one loopback address, which has some 28,000 ports to connect from.
 const CONNECTIONS_PER_SOURCE: usize = 20_000;

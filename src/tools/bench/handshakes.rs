@@ -4,7 +4,8 @@
 //! answer proves that the server has completed the handshake. No session is opened, so the disk has no part in the figure.
 
 use std::io::Read;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};

@@ -44,7 +44,6 @@ mod watches;
 pub mod wire;
 
 pub use args::{BenchArgs, Beside, Measure, Workload};
-
 use mix::Mix;
 use mix::spec::Spec;
 use plan::{Plan, Templates};

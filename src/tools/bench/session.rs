@@ -4,9 +4,10 @@ use std::io::{Read, Write};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use ringkeeper_client::Stream;
+
 use super::endpoint::Endpoint;
 use super::wire;
-use crate::client::Stream;
 
 /// How long a single answer may take before the server is given up.
 pub const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);

@@ -3,13 +3,13 @@
 use std::time::{Duration, Instant};
 
 use mio::{Events, Poll, Token};
+use ringkeeper_client::Stream;
 use serde_json::{Value, json};
 
 use super::endpoint::{self, Endpoint};
 use super::measure::{create_all, needs_pids, open_sessions, settled_memory};
 use super::session::{self, Session};
 use super::{BenchArgs, plan, report, wire};
-use crate::client::Stream;
 
 /// Time from sending a setData until the last of `--connections` watchers has its event; the median of
 /// `--rounds` rounds. Each round's watches are set anew and acknowledged before the clock starts.

@@ -1,11 +1,11 @@
 //! The options of a command that speaks to one server's admin port.
 
 use clap::Args;
+use ringkeeper_client::{ConnectArgs, http};
+use ringkeeper_wire::base::PeerAddress;
 use serde_json::Value;
 
 use super::patiently;
-use crate::base::PeerAddress;
-use crate::client::{ConnectArgs, http};
 
 #[derive(Clone, Debug, Args)]
 pub struct AdminPort {

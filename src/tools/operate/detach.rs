@@ -3,12 +3,12 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use ringkeeper_config::{Config, Request};
+use ringkeeper_machines::replica::Note;
+use ringkeeper_server::Label;
 
 use super::disk::{Disk, Format};
 use super::{at, refound};
-use crate::config::{Config, Request};
-use crate::replica::Note;
-use crate::runtime::Label;
 
 #[derive(Clone, Debug, Args)]
 pub struct DetachArgs {

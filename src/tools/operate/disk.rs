@@ -4,18 +4,20 @@ use std::fs::{self, File};
 use std::io::{self, BufReader, Read};
 use std::path::{Path, PathBuf};
 
+use ringkeeper_convert::files;
+use ringkeeper_machines::replica::{
+    BootError, BootMedia, Epochs, Inventory, Note, State, prove_epochs, prove_journal, rebuild,
+};
+use ringkeeper_server::DataDirs;
+use ringkeeper_state::journal::{self, Damage, SegmentId, Walk, packed};
+use ringkeeper_state::snapshot;
+use ringkeeper_state::tree::Tree;
+use ringkeeper_sys::layout;
+use ringkeeper_wire::base::{Zxid, saved};
+use ringkeeper_wire::codec::txn::{self, Entry};
 use serde::{Deserialize, Serialize};
 
 use super::at;
-use crate::base::{Zxid, saved};
-use crate::codec::txn::{self, Entry};
-use crate::convert::{self, files};
-use crate::journal::{self, Damage, SegmentId, Walk, packed};
-use crate::replica::{BootError, BootMedia, Epochs, Inventory, Note, State, prove_epochs, prove_journal, rebuild};
-use crate::runtime::{self, DataDirs};
-use crate::snapshot;
-use crate::storage::layout;
-use crate::tree::Tree;
 
 /// Whose files these are.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -104,10 +106,10 @@ impl Disk {
 
     /// Reads and checks the newest snapshot and all transactions behind it.
     pub fn read(&self) -> Result<Contents, String> {
-        let epochs = runtime::read_epochs(&self.folder(&self.data_dir)).map_err(|error| error.to_string())?;
+        let epochs = ringkeeper_server::read_epochs(&self.folder(&self.data_dir)).map_err(|error| error.to_string())?;
         if self.files()?.is_empty() {
             return Ok(Contents {
-                state: State::empty(convert::tree_rules()),
+                state: State::empty(ringkeeper_convert::tree_rules()),
                 epochs,
                 damage: None,
                 notes: Vec::new(),
@@ -119,7 +121,7 @@ impl Disk {
                 false => format!("{} and {}: {error}", self.data_dir.display(), self.log_dir.display()),
             }),
             Format::Apache => {
-                let read = convert::read_apache(&self.data_dir, &self.log_dir);
+                let read = ringkeeper_convert::read_apache(&self.data_dir, &self.log_dir);
                 let (state, notes) = read.map_err(|error| error.to_string())?;
                 Ok(Contents { state, epochs, damage: None, notes })
             }
@@ -130,9 +132,10 @@ impl Disk {
         let dirs = self.dirs();
         let notes = dirs.notes().map_err(BootError::io)?;
         let (noted, inventory) = (Note::of_all(&notes), Inventory::take(&dirs)?);
-        let read =
-            |media: &dyn BootMedia| rebuild(media, &Inventory::take(media)?, convert::tree_rules(), None, 1, |_, _| {});
-        let (rebuilt, damage) = match rebuild(&dirs, &inventory, convert::tree_rules(), None, 1, |_, _| {}) {
+        let read = |media: &dyn BootMedia| {
+            rebuild(media, &Inventory::take(media)?, ringkeeper_convert::tree_rules(), None, 1, |_, _| {})
+        };
+        let (rebuilt, damage) = match rebuild(&dirs, &inventory, ringkeeper_convert::tree_rules(), None, 1, |_, _| {}) {
             Err(BootError::Damage(damage)) => {
                 // If the damage lies before the snapshot's zxid, the snapshot is all there is.
                 let nothing = Damage { segment: SegmentId(0), ..damage.clone() };
@@ -202,10 +205,11 @@ fn segment_of(file: &Path) -> Option<SegmentId> {
 /// Errors: the file is damaged. The transactions before the damage have been shown.
 pub fn each_transaction(log: &Path, mut visit: impl FnMut(&Entry<'_>)) -> Result<(), String> {
     let Some(segment) = segment_of(log) else {
-        return convert::each_apache_transaction(log, visit).map_err(|error| error.to_string());
+        return ringkeeper_convert::each_apache_transaction(log, visit).map_err(|error| error.to_string());
     };
     let mut bytes = Vec::new();
-    let unpacked = packed::read(segment, &File::open(log).map_err(at(log))?, 0, usize::MAX, &mut bytes);
+    let unpacked =
+        packed::read(segment, &ringkeeper_server::Cached(File::open(log).map_err(at(log))?), 0, usize::MAX, &mut bytes);
     // A segment that is prepared and not written yet has no identity.
     let identity = journal::identity_in(segment, &bytes);
     let mut walk = Walk::new(identity.unwrap_or(0), vec![segment]);
@@ -223,7 +227,7 @@ pub fn each_transaction(log: &Path, mut visit: impl FnMut(&Entry<'_>)) -> Result
     }
     unpacked.map_err(at(log))?;
     packed::mangled(segment, &bytes).map_or(Ok(()), Err).map_err(at(log))?;
-    let mut later = (end..bytes.len()).step_by(crate::base::limits::BLOCK_BYTES).skip(1);
+    let mut later = (end..bytes.len()).step_by(ringkeeper_wire::base::limits::BLOCK_BYTES).skip(1);
     match later.find(|offset| journal::identity_in(segment, &bytes[*offset..]).is_some()) {
         Some(next) => Err(format!("{} is damaged at offset {end}, and goes on at {next}", log.display())),
         None => Ok(()),
@@ -250,7 +254,7 @@ impl FileKind {
         Ok(match named {
             _ if start.starts_with(b"ZKLG") => FileKind::Log,
             Some("journal") => FileKind::Log,
-            _ if start.starts_with(b"ZKSN") || convert::is_packed(&start) => FileKind::Snapshot,
+            _ if start.starts_with(b"ZKSN") || ringkeeper_convert::is_packed(&start) => FileKind::Snapshot,
             _ if snapshot::read_head(BufReader::new(open()?)).is_ok() => FileKind::Snapshot,
             Some("snapshot") => FileKind::Snapshot,
             Some("log") => FileKind::Log,
@@ -266,7 +270,9 @@ impl FileKind {
 pub fn read_snapshot(file: &Path) -> Result<Tree, String> {
     let open = || File::open(file).map(BufReader::new).map_err(at(file));
     match snapshot::read_head(open()?) {
-        Ok(_) => Ok(snapshot::load(open()?, convert::tree_rules(), 0).map_err(at(file))?.tree),
-        Err(ours) => convert::read_apache_snapshot(file).map_err(|error| format!("{error} (read as ours: {ours})")),
+        Ok(_) => Ok(snapshot::load(open()?, ringkeeper_convert::tree_rules(), 0).map_err(at(file))?.tree),
+        Err(ours) => {
+            ringkeeper_convert::read_apache_snapshot(file).map_err(|error| format!("{error} (read as ours: {ours})"))
+        }
     }
 }

@@ -5,15 +5,15 @@ use std::io::{self, BufWriter, StdoutLock, Write};
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use ringkeeper_config::{Config, Request};
+use ringkeeper_convert::beside::{self, Beside};
+use ringkeeper_state::tree::Tree;
 use serde::Serialize;
 
 use super::disk::{Disk, FileKind, each_transaction, read_snapshot};
 use super::records::{Transaction, Znode};
 use super::summary::{Last, Summary};
 use super::{at, patiently};
-use crate::config::{Config, Request};
-use crate::convert::beside::{self, Beside};
-use crate::tree::Tree;
 
 #[derive(Clone, Debug, Args)]
 pub struct InspectArgs {

@@ -1,10 +1,10 @@
 //! What `ringkeeper member` prints of a roll call.
 
+use ringkeeper_client::Error;
+use ringkeeper_client::roll::{Answer, Roll, at_once};
 use serde_json::json;
 
 use super::roll::Caller;
-use crate::client::Error;
-use crate::client::roll::{Answer, Roll, at_once};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Form {

@@ -3,15 +3,15 @@
 use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
+use ringkeeper_client::roll::{Answer, Roll, client_address};
+use ringkeeper_client::{ConnectArgs, Error, Options, Reconfig};
+use ringkeeper_wire::base::{ErrorCode, ServerId};
+use ringkeeper_zab::{Member, View};
 
 use super::listing::{self, Form};
 use super::roll::Caller;
 use super::steps::{Change, Step};
 use super::{PROGRESS, listed, patiently};
-use crate::base::{ErrorCode, ServerId};
-use crate::client::roll::{Answer, Roll, client_address};
-use crate::client::{self, ConnectArgs, Error, Options, Reconfig};
-use crate::zab::{Member, View};
 
 #[derive(Clone, Debug, Args)]
 pub struct MemberArgs {
@@ -111,7 +111,7 @@ fn judge_port(mut line: Member, args: &MemberArgs, view: &View, caller: &mut Cal
     let speaks_tls = || !matches!(caller.answer_at(&address), Answer::Silent(_));
     let speaks_plain = || {
         let plain = Options { tls: None, connect_timeout: GRACE, ..caller.options().clone() };
-        !matches!(Answer::of(&address, client::ask(&plain, &address, "srvr")), Answer::Silent(_))
+        !matches!(Answer::of(&address, ringkeeper_client::ask(&plain, &address, "srvr")), Answer::Silent(_))
     };
     let would_be_first = plain_lines == 0 && !args.open_port;
     if speaks_tls() && (would_be_first || !speaks_plain()) {
@@ -131,7 +131,7 @@ fn judge_port(mut line: Member, args: &MemberArgs, view: &View, caller: &mut Cal
 /// Errors: this caller may not change the members. A reconfig is judged by the ACL last, so this asks by a write that cannot succeed.
 fn prove_rights(caller: &mut Caller) -> Result<(), String> {
     const NO_SUCH_VERSION: i32 = -2;
-    match caller.ask(|session| session.set(crate::base::path::CONFIG, None, NO_SUCH_VERSION).wait()) {
+    match caller.ask(|session| session.set(ringkeeper_wire::base::path::CONFIG, None, NO_SUCH_VERSION).wait()) {
         Err(error @ Error::Refused(ErrorCode::NoAuth)) => passing(&error, caller).map(drop),
         _ => Ok(()),
     }

@@ -5,14 +5,14 @@ use std::io::{self, BufReader, Write};
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use ringkeeper_config::{Config, Request};
+use ringkeeper_machines::replica::{Inventory, prove_journal, rebuild};
+use ringkeeper_server::{DataDirs, LockError, REPLACED_KEPT, SetAside};
+use ringkeeper_state::snapshot;
+use ringkeeper_wire::base::Zxid;
 
 use super::disk::{Disk, Format};
 use super::{at, patiently};
-use crate::base::Zxid;
-use crate::config::{Config, Request};
-use crate::replica::{Inventory, prove_journal, rebuild};
-use crate::runtime::{self, DataDirs, LockError, REPLACED_KEPT, SetAside};
-use crate::{convert, snapshot};
 
 #[derive(Clone, Debug, Args)]
 pub struct PurgeArgs {
@@ -69,7 +69,8 @@ fn run(args: &PurgeArgs) -> Result<(), String> {
         error => error.to_string(),
     })?;
     let keep = args.keep.unwrap_or(retain_count) as usize;
-    let is_member = runtime::read_epochs(dirs.snapshot_folder()).map_err(|it| unreadable(it.to_string()))?.accepted;
+    let is_member =
+        ringkeeper_server::read_epochs(dirs.snapshot_folder()).map_err(|it| unreadable(it.to_string()))?.accepted;
     if is_member.is_some() && keep < 2 {
         return Err("a member keeps two snapshots at least: the newest may hold what was never committed".into());
     }
@@ -98,7 +99,8 @@ fn run(args: &PurgeArgs) -> Result<(), String> {
 /// no snapshot without its journal.
 fn superfluous(dirs: &DataDirs, keep: usize) -> Result<Vec<PathBuf>, String> {
     let inventory = Inventory::take(dirs).map_err(|error| error.to_string())?;
-    let rebuilt = rebuild(dirs, &inventory, convert::tree_rules(), None, 1, |_, _| {}).map_err(|it| it.to_string())?;
+    let rebuilt =
+        rebuild(dirs, &inventory, ringkeeper_convert::tree_rules(), None, 1, |_, _| {}).map_err(|it| it.to_string())?;
     let notes = dirs.notes().map_err(|error| error.to_string())?;
     prove_journal(dirs, &notes, &inventory, &rebuilt.position).map_err(|error| error.to_string())?;
     let mut whole: Vec<Zxid> = Vec::new();

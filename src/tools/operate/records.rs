@@ -3,12 +3,11 @@
 use std::fmt;
 
 use base64::Engine;
+use ringkeeper_state::tree::Node;
+use ringkeeper_wire::base::{Acl, ErrorCode, WallMs};
+use ringkeeper_wire::codec::opcode::OpCode;
+use ringkeeper_wire::codec::txn::{CreateKind, DIGEST_VERSION, Entry, Txn};
 use serde::{Deserialize, Serialize};
-
-use crate::base::{Acl, ErrorCode, WallMs};
-use crate::codec::opcode::OpCode;
-use crate::codec::txn::{CreateKind, DIGEST_VERSION, Entry, Txn};
-use crate::tree::Node;
 
 /// A number of 64 bits, written as `0x1f`. In JSON it is a string, because many readers round numbers above 53 bits.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]

@@ -6,17 +6,17 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
+use ringkeeper_config::{Config, Request};
+use ringkeeper_machines::replica::{NewEnsemble, NoRecovery, Survivor, plan_recovery};
+use ringkeeper_server::{check_directories, ensemble_settings};
+use ringkeeper_wire::base::{PeerAddress, ServerId};
+use ringkeeper_zab::Member;
 use sha2::{Digest, Sha256};
 
 use super::disk::Disk;
 use super::inspect::COMPARED;
 use super::summary::{Last, Summary};
 use super::{at, listed, patiently, refound};
-use crate::base::{PeerAddress, ServerId};
-use crate::config::{Config, Request};
-use crate::replica::{NewEnsemble, NoRecovery, Survivor, plan_recovery};
-use crate::runtime::{check_directories, ensemble_settings};
-use crate::zab::Member;
 
 #[derive(Clone, Debug, Args)]
 pub struct RecoverArgs {
@@ -97,7 +97,7 @@ pub fn recover(args: &RecoverArgs) -> Result<(), String> {
 fn gather(own: Summary, args: &RecoverArgs) -> Result<Vec<(Survivor, Summary)>, String> {
     let read = |file: &Path| {
         let text = std::fs::read(file).map_err(|error| error.to_string())?;
-        let summary: Summary = serde_json::from_str(&crate::base::saved::text(&text))
+        let summary: Summary = serde_json::from_str(&ringkeeper_wire::base::saved::text(&text))
             .map_err(|error| format!("this is not the output of `ringkeeper inspect ZOO_CFG --json`: {error}"))?;
         Ok::<_, String>((summary.survivor()?, summary))
     };

@@ -11,13 +11,15 @@ use std::fs;
 use std::os::unix::fs::{MetadataExt, lchown};
 use std::path::{Path, PathBuf};
 
+use ringkeeper_config::{Config, rewrite};
+use ringkeeper_convert::files;
+use ringkeeper_convert::files::NewFile;
+use ringkeeper_machines::replica::{EpochFile, Inventory, NewEnsemble, State};
+use ringkeeper_server::Lock;
+use ringkeeper_sys::durable;
+
 use super::at;
 use super::disk::{Disk, Format};
-use crate::config::{self, Config, rewrite};
-use crate::convert::{self, files, files::NewFile};
-use crate::replica::{EpochFile, Inventory, NewEnsemble, State};
-use crate::runtime::{self, Lock};
-use crate::storage::durable;
 
 /// Keeps servers of ours away from the disk.
 pub fn lock(disk: &Disk) -> Result<Lock, String> {
@@ -37,10 +39,10 @@ pub fn found(plan: &NewEnsemble, mut state: State, disk: &Disk, config: &Config,
     let dirs = disk.dirs();
     let folder = dirs.snapshot_folder();
     let inventory = Inventory::take(&dirs).map_err(at(folder))?;
-    let head = plan.found(&mut state, &inventory, runtime::now().wall);
-    runtime::write_epoch(folder, EpochFile::Accepted, plan.epoch).map_err(at(folder))?;
-    convert::write_snapshot(folder, &head, &mut state, &mut |_| {}).map_err(|error| error.to_string())?;
-    runtime::write_epoch(folder, EpochFile::Current, plan.epoch).map_err(at(folder))?;
+    let head = plan.found(&mut state, &inventory, ringkeeper_sys::clock::now().wall);
+    ringkeeper_server::write_epoch(folder, EpochFile::Accepted, plan.epoch).map_err(at(folder))?;
+    ringkeeper_convert::write_snapshot(folder, &head, &mut state, &mut |_| {}).map_err(|error| error.to_string())?;
+    ringkeeper_server::write_epoch(folder, EpochFile::Current, plan.epoch).map_err(at(folder))?;
     leave_to_server(disk)?;
     let aside = set_aside(plan, disk, &old)?;
     let proposed = rewrite::next_file(cfg);
@@ -80,7 +82,7 @@ fn set_aside(plan: &NewEnsemble, disk: &Disk, old: &[PathBuf]) -> Result<PathBuf
     for dir in [&disk.data_dir, &disk.log_dir] {
         let from = disk.folder(dir);
         let to = dir.join(&name).join(if disk.format == Format::Apache { files::APACHE } else { files::OURS });
-        runtime::create_durably(&to).map_err(at(&to))?;
+        ringkeeper_server::create_durably(&to).map_err(at(&to))?;
         for file in old.iter().filter(|file| file.parent() == Some(&from) && file.exists()) {
             durable::rename(file, &to.join(file.file_name().unwrap_or_default())).map_err(at(file))?;
         }
@@ -126,7 +128,10 @@ fn prepare_configuration(plan: &NewEnsemble, config: &Config, cfg: &Path) -> Res
         line.split_once('=').expect("the founder's line is a setting")
     };
     let is_replaced = |key: &str| rewrite::names_members(key) || ["standaloneEnabled", "oraclePath"].contains(&key);
-    new.push(prepare(cfg, &config::replace_settings(&before, is_replaced, &[("standaloneEnabled", "false"), members])));
+    new.push(prepare(
+        cfg,
+        &ringkeeper_config::replace_settings(&before, is_replaced, &[("standaloneEnabled", "false"), members]),
+    ));
     new.into_iter().collect::<Result<_, _>>().map_err(|error| error.to_string())
 }
 

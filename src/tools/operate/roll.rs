@@ -6,10 +6,10 @@ use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::time::Duration;
 
-use crate::base::{PeerAddress, ServerId};
-use crate::client::roll::{Answer, Roll, at_once, client_address};
-use crate::client::{self, Client, Error, Options};
-use crate::zab::{Member, View};
+use ringkeeper_client::roll::{Answer, Roll, at_once, client_address};
+use ringkeeper_client::{Client, Error, Options};
+use ringkeeper_wire::base::{PeerAddress, ServerId};
+use ringkeeper_zab::{Member, View};
 
 /// How long a member has to answer.
 const PATIENCE: Duration = Duration::from_secs(3);
@@ -51,7 +51,7 @@ impl Caller {
 
     /// What the server at an address says of itself. It needs no session, and so no quorum.
     pub fn answer_at(&self, address: &PeerAddress) -> Answer {
-        Answer::of(address, client::ask(&self.briefly(address), address, "srvr"))
+        Answer::of(address, ringkeeper_client::ask(&self.briefly(address), address, "srvr"))
     }
 
     /// Uses the session. After a failure the next one is made with any member that is known by then.
@@ -135,8 +135,9 @@ impl Caller {
         let Some(address) = self.addresses.get(&id) else {
             return Answer::Silent("its client port is not known; name it in --server".into());
         };
-        let told = client::ask(&self.briefly(address), address, "srvr");
-        if let Some(version) = told.as_deref().ok().and_then(|text| client::field(text, "Zookeeper version")) {
+        let told = ringkeeper_client::ask(&self.briefly(address), address, "srvr");
+        if let Some(version) = told.as_deref().ok().and_then(|text| ringkeeper_client::field(text, "Zookeeper version"))
+        {
             self.versions.lock().expect("no holder panics").insert(id, version.to_owned());
         }
         Answer::of(address, told)

@@ -3,11 +3,11 @@
 use std::io::Write;
 
 use clap::Args;
+use ringkeeper_console::control::SlowRequest;
+use ringkeeper_wire::base::WallMs;
 
 use super::admin_port::AdminPort;
 use super::records::utc;
-use crate::base::WallMs;
-use crate::control::SlowRequest;
 
 #[derive(Clone, Debug, Args)]
 pub struct SlowArgs {

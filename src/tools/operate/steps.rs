@@ -3,9 +3,9 @@
 //! Each step is taken from a new roll call, so a command that was cut short goes on where it was. A new server gets its vote only
 //! when it is in step, and no step leads to members without a quorum.
 
-use crate::base::ServerId;
-use crate::client::roll::{Answer, Roll};
-use crate::zab::{Member, View};
+use ringkeeper_client::roll::{Answer, Roll};
+use ringkeeper_wire::base::ServerId;
+use ringkeeper_zab::{Member, View};
 
 /// A change of the members: the one that is wanted, or a step towards it.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -75,8 +75,9 @@ fn alone(member: &Member) -> View {
 
 #[cfg(test)]
 mod tests {
+    use ringkeeper_wire::base::Zxid;
+
     use super::*;
-    use crate::base::Zxid;
 
     fn member(id: i64, observer: bool) -> Member {
         let view = View::parse(&format!("server.{id}=zk{id}:2888:3888;2181")).unwrap();

@@ -4,15 +4,15 @@ use std::collections::VecDeque;
 use std::fmt;
 use std::path::PathBuf;
 
+use ringkeeper_config::Config;
+use ringkeeper_machines::replica::Survivor;
+use ringkeeper_server::ensemble_settings;
+use ringkeeper_wire::base::{Zxid, path};
+use ringkeeper_zab::{Member, View};
 use serde::{Deserialize, Serialize};
 
 use super::disk::{Contents, Disk, Format, each_transaction};
 use super::records::{Hex, Transaction};
-use crate::base::{Zxid, path};
-use crate::config::Config;
-use crate::replica::Survivor;
-use crate::runtime::ensemble_settings;
-use crate::zab::{Member, View};
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Summary {
@@ -61,7 +61,7 @@ impl Summary {
         let logged = state.tree.get(path::CONFIG).and_then(|node| node.data()).filter(|text| !text.is_empty());
         let my_id = std::fs::read(disk.data_dir.join("myid"))
             .ok()
-            .and_then(|id| crate::base::saved::text(&id).trim().parse().ok());
+            .and_then(|id| ringkeeper_wire::base::saved::text(&id).trim().parse().ok());
         // A running server deletes files at any time.
         let sized = |path: PathBuf| Some(DataFile { bytes: path.metadata().ok()?.len(), path });
         let (mut notes, member) = (notes.clone(), config.and_then(ensemble_settings));

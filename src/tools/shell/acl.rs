@@ -1,6 +1,8 @@
 //! `acl`, and entries of an ACL as text: `SCHEME:ID:PERMS`.
 
 use clap::Args;
+use ringkeeper_client::{Client, pipelined};
+use ringkeeper_wire::base::{Acl, Id, Perms};
 
 use super::context::Shell;
 use super::failure::{At, Outcome};
@@ -8,8 +10,6 @@ use super::output::{Cell, Progress};
 use super::signals;
 use super::text::plural;
 use super::walk::{Reach, Visit, Walk};
-use crate::base::{Acl, Id, Perms};
-use crate::client::{Client, pipelined};
 
 #[derive(Debug, Args)]
 pub struct AclArgs {

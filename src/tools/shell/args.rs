@@ -1,10 +1,10 @@
 //! The list of commands, and the options that all of them have. A command's own options stand beside its code.
 
 use clap::{Args, Subcommand};
+use ringkeeper_client::ConnectArgs;
 
 use super::output::Format;
 use super::{acl, browse, copy, lock, show, top, watch, write};
-use crate::client::ConnectArgs;
 
 #[derive(Debug, Args)]
 pub struct ShellArgs {

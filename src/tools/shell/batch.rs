@@ -1,10 +1,11 @@
 //! Makes any number of changes, in transactions of a size that every server takes.
 
+use ringkeeper_client::{Change, Client, Error, NewNode, Refusal};
+use ringkeeper_wire::base::ErrorCode;
+
 use super::failure::{At, Outcome};
 use super::output::{Progress, note};
 use super::{paths, signals};
-use crate::base::ErrorCode;
-use crate::client::{Change, Client, Error, NewNode, Refusal};
 
 const CHANGES_MAX: usize = 1000;
 /// Half of the default of `jute.maxbuffer`.
@@ -60,7 +61,7 @@ fn commit(client: &Client, mut batch: Vec<Change>) -> Outcome {
         && let Err(Refusal { index, error }) = client.multi(&batch).wait()?
     {
         match batch.get(index) {
-            Some(Change::Delete { version: crate::client::ANY_VERSION, .. })
+            Some(Change::Delete { version: ringkeeper_client::ANY_VERSION, .. })
                 if error == Error::Refused(ErrorCode::NoNode) =>
             {
                 batch.remove(index)

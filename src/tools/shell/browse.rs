@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use clap::Args;
 use regex_lite::{Regex, RegexBuilder};
+use ringkeeper_client::{Client, Error, pipelined};
+use ringkeeper_wire::base::{ErrorCode, Stat, path};
 use unicode_width::UnicodeWidthStr;
 
 use super::context::Shell;
@@ -12,8 +14,6 @@ use super::failure::{At, Kind, NO, Outcome};
 use super::output::{Cell, Format, Output, Progress, Style, screen};
 use super::walk::{Reach, Walk};
 use super::{paths, signals, text};
-use crate::base::{ErrorCode, Stat, path};
-use crate::client::{Client, Error, pipelined};
 
 /// Colours cost a request for each child, so a longer list has none.
 const COLOURED_MAX: usize = 500;

@@ -6,12 +6,12 @@ use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::process::{self, Command};
 use std::time::{Duration, Instant};
 
+use ringkeeper_sys::process::bind_to_parent;
 use rustix::process::{Pid, Signal, kill_process, kill_process_group, test_kill_process_group};
 
 use super::failure::{Failure, Outcome};
 use super::output::note;
 use super::signals::{self, GLANCE};
-use crate::runtime::bind_to_parent;
 
 pub struct Child {
     process: process::Child,

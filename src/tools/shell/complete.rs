@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::rc::{Rc, Weak};
 use std::time::Duration;
 
+use ringkeeper_client::{Client, State};
 use rustyline::completion::{Completer, FilenameCompleter, Pair};
 use rustyline::highlight::Highlighter;
 use rustyline::hint::{Hint, Hinter, HistoryHinter};
@@ -15,7 +16,6 @@ use rustyline::{CompletionType, Config, Context, Editor, Helper};
 
 use super::output::{Output, Style};
 use super::paths;
-use crate::client::{Client, State};
 
 /// What a key may cost.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -4,11 +4,12 @@ use std::cell::RefCell;
 use std::io::{self, IsTerminal};
 use std::rc::Rc;
 
+use ringkeeper_client::{Client, Options, State};
+
 use super::args::{Manner, ShellArgs};
 use super::failure::{Kind, Outcome};
 use super::output::{Cell, Output, note};
 use super::paths;
-use crate::client::{Client, Options, State};
 
 pub struct Shell {
     pub options: Options,

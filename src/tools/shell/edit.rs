@@ -6,13 +6,14 @@ use std::path::Path;
 use std::process::Command;
 use std::{env, fs};
 
+use ringkeeper_client::Node;
+
 use super::context::Shell;
 use super::failure::{At, Kind, Outcome};
 use super::output::note;
 use super::show::difference;
 use super::signals::Catch;
 use super::text::unique_name;
-use crate::client::Node;
 
 pub fn edit(shell: &Shell, path: &str) -> Outcome {
     let path = shell.path(path)?;

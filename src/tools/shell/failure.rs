@@ -3,9 +3,10 @@
 use std::fmt::Display;
 use std::io;
 
+use ringkeeper_client::Error;
+use ringkeeper_wire::base::ErrorCode;
+
 use super::output::{Format, note};
-use crate::base::ErrorCode;
-use crate::client::Error;
 
 pub type Outcome<T = ()> = Result<T, Failure>;
 

@@ -4,6 +4,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use ringkeeper_client::roll::{at_once, client_address};
+use ringkeeper_client::{Error, Options, http};
+use ringkeeper_wire::base::PeerAddress;
+use ringkeeper_zab::View;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -12,10 +16,6 @@ use super::context::Shell;
 use super::failure::{Kind, Outcome};
 use super::output::note;
 use super::paths::within;
-use crate::base::PeerAddress;
-use crate::client::roll::{at_once, client_address};
-use crate::client::{self, Error, Options, http};
-use crate::zab::View;
 
 /// A client of the ensemble. Four-letter words leave the lists empty.
 #[derive(Clone, Default, Deserialize)]
@@ -95,7 +95,7 @@ impl Insight {
 
     /// Asks all members at once.
     pub fn ask_all(&self, word: &str) -> Vec<(PeerAddress, Result<String, Error>)> {
-        at_once(&self.members, |member| (member.clone(), client::ask(&self.options, member, word)))
+        at_once(&self.members, |member| (member.clone(), ringkeeper_client::ask(&self.options, member, word)))
     }
 
     /// What `read` makes of each member's answer. Fails if no member gives one.

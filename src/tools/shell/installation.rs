@@ -7,11 +7,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Once;
 use std::{env, fs};
 
-use crate::base::saved;
-use crate::client::{Login, Options, open_store, read_password};
-use crate::config::{Machine, jvm, properties};
-use crate::sasl::{Account, jaas};
-use crate::{runtime, tls};
+use ringkeeper_auth::sasl::{Account, jaas};
+use ringkeeper_auth::tls;
+use ringkeeper_client::{Login, Options, open_store, read_password};
+use ringkeeper_config::{Machine, jvm, properties};
+use ringkeeper_wire::base::saved;
 
 pub type Properties = BTreeMap<String, String>;
 
@@ -64,7 +64,7 @@ impl Installation {
         static KERBEROS: Once = Once::new();
         let mut all = self.definitions();
         if let Some(file) = all.get("java.security.krb5.conf") {
-            KERBEROS.call_once(|| runtime::use_kerberos_config(Path::new(file)));
+            KERBEROS.call_once(|| ringkeeper_sys::gssapi::use_kerberos_config(Path::new(file)));
         }
         all.extend(file.map(read_properties).transpose()?.unwrap_or_default());
         let tls = is(&all, "zookeeper.client.secure", "true").then(|| tls_client(&all)).transpose()?;

@@ -11,6 +11,7 @@
 use std::time::{Duration, Instant};
 
 use clap::{Args, ValueEnum};
+use ringkeeper_client::{ANY_VERSION, Change, Client, Done, Error, Lifetime, NewNode, Pending, Refusal, State};
 
 use super::child::Child;
 use super::context::Shell;
@@ -19,7 +20,6 @@ use super::output::{Cell, note};
 use super::signals::{self, Catch};
 use super::watch::{Events, reconnect};
 use super::{batch, paths, text};
-use crate::client::{ANY_VERSION, Change, Client, Done, Error, Lifetime, NewNode, Pending, Refusal, State};
 
 #[derive(Debug, Args)]
 pub struct Lock {

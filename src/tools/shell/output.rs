@@ -6,13 +6,13 @@ use std::time::{Duration, Instant};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use ringkeeper_sys::process::local_time;
+use ringkeeper_wire::base::{Stat, WallMs};
 use serde_json::Value;
 use unicode_width::UnicodeWidthStr;
 
 use super::failure::Outcome;
 use super::text::{self, as_text, harmless};
-use crate::base::{Stat, WallMs};
-use crate::runtime::local_time;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, clap::ValueEnum)]
 pub enum Format {

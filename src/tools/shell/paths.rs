@@ -1,7 +1,8 @@
 //! Paths as users type them.
 
+use ringkeeper_wire::base::path;
+
 use super::failure::{Kind, Outcome};
-use crate::base::path;
 
 /// The absolute path, without `.`, `..` and spare slashes.
 pub fn resolve(cwd: &str, typed: &str) -> Outcome<String> {

@@ -7,6 +7,9 @@ use std::rc::Rc;
 use std::{env, fs};
 
 use clap::{CommandFactory, Parser, Subcommand};
+use ringkeeper_auth::sasl::User;
+use ringkeeper_client::{Client, Login, Options, State};
+use ringkeeper_wire::base::saved;
 use rustix::termios::{self, LocalModes, OptionalActions};
 use rustyline::error::ReadlineError;
 use rustyline::history::{FileHistory, History};
@@ -18,9 +21,6 @@ use super::failure::{At, Failure, Kind, Outcome};
 use super::output::{Cell, Output, Style, note};
 use super::signals::{self, Catch};
 use super::text::harmless;
-use crate::base::saved;
-use crate::client::{self, Client, Login, Options, State};
-use crate::sasl::User;
 
 #[derive(Parser)]
 #[command(name = "", no_binary_name = true, about = None, override_usage = "COMMAND [OPTIONS] [ARGUMENTS]")]
@@ -232,8 +232,8 @@ fn history_file() -> Option<PathBuf> {
 
 fn greet(client: &Client) {
     let Some(server) = client.status().server else { return };
-    let answer = client::ask(client.options(), &server, "srvr").unwrap_or_default();
-    let about = match (client::field(&answer, "Mode"), client::field(&answer, "Node count")) {
+    let answer = ringkeeper_client::ask(client.options(), &server, "srvr").unwrap_or_default();
+    let about = match (ringkeeper_client::field(&answer, "Mode"), ringkeeper_client::field(&answer, "Node count")) {
         (Some(mode), Some(count)) => format!(": {}, {mode}, {count} znodes", super::top::product(&answer)),
         _ => String::new(),
     };

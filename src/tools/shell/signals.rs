@@ -1,7 +1,8 @@
 //! A signal ends the process, unless a command catches it. That command looks for it between two steps.
 
 use std::ffi::c_int;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
+use std::sync::atomic::Ordering::SeqCst;
+use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::sync::{Arc, LazyLock, Once};
 use std::time::Duration;
@@ -33,7 +34,7 @@ fn handle(signal: c_int) -> Arc<AtomicBool> {
 /// What `nohup` has switched off stays off.
 fn is_ignored(signal: c_int) -> bool {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let mask = crate::client::field(&status, "SigIgn").and_then(|mask| u64::from_str_radix(mask, 16).ok());
+    let mask = ringkeeper_client::field(&status, "SigIgn").and_then(|mask| u64::from_str_radix(mask, 16).ok());
     mask.is_some_and(|mask| mask & (1 << (signal - 1)) != 0)
 }
 

@@ -2,9 +2,8 @@
 
 use std::time::Duration;
 
+use ringkeeper_wire::base::WallMs;
 use unicode_width::UnicodeWidthChar;
-
-use crate::base::WallMs;
 
 const TIME_UNITS: [(&str, u64); 5] = [("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1000), ("ms", 1)];
 
@@ -59,7 +58,7 @@ pub fn plural(count: usize, thing: &str) -> String {
 }
 
 pub fn age(time: WallMs) -> Duration {
-    Duration::from_millis(crate::runtime::now().wall.0.saturating_sub(time.0).max(0) as u64)
+    Duration::from_millis(ringkeeper_sys::clock::now().wall.0.saturating_sub(time.0).max(0) as u64)
 }
 
 pub fn ago(time: WallMs) -> String {

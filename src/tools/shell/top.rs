@@ -5,6 +5,7 @@ use std::io::{self, IsTerminal};
 use std::time::{Duration, Instant};
 
 use clap::{Args, ValueEnum};
+use ringkeeper_client::field;
 use rustix::termios::{self, LocalModes, OptionalActions, SpecialCodeIndex, Termios};
 
 use super::context::Shell;
@@ -13,7 +14,6 @@ use super::insight::{Found, HotPath, Insight, Peer};
 use super::output::{Cell, Format, Output, Style, note, screen};
 use super::signals::{self, Catch, GLANCE};
 use super::{text, who};
-use crate::client::{self, field};
 
 #[derive(Debug, Args)]
 pub struct Top {
@@ -289,7 +289,7 @@ pub fn word(shell: &Shell, word: &str) -> Outcome {
         return Err(Kind::Usage.because("a word has four small letters, such as srvr"));
     }
     let server = shell.session.borrow().as_ref().and_then(|client| client.status().server);
-    let answer = client::ask(&shell.options, server.as_ref().unwrap_or(&shell.options.servers[0]), word)?;
+    let answer = ringkeeper_client::ask(&shell.options, server.as_ref().unwrap_or(&shell.options.servers[0]), word)?;
     match shell.out().format {
         _ if answer.is_empty() => Err(Kind::Other.because(format!("the server says nothing to `{word}`"))),
         Format::Json => shell.out().row(&["answer"], &[Cell::text(answer)]),

@@ -3,12 +3,12 @@
 use std::io::{self, IsTerminal};
 
 use clap::Parser;
+use ringkeeper_client::{ANY_VERSION, Change, Done, Refusal};
 
 use super::context::Shell;
 use super::failure::{At, Kind, Outcome};
 use super::output::{Cell, note};
 use super::{batch, prompt, signals, write};
-use crate::client::{ANY_VERSION, Change, Done, Refusal};
 
 #[derive(Parser)]
 #[command(multicall = true, disable_help_subcommand = true)]
@@ -32,7 +32,7 @@ pub fn txn(shell: &Shell, mut lines: Vec<String>) -> Outcome {
         if io::stdin().is_terminal() {
             note("One operation on each line: create, set, rm, check. Ctrl-D commits them.");
         }
-        lines = crate::base::saved::lines(io::stdin().lock()).collect::<Result<_, _>>()?;
+        lines = ringkeeper_wire::base::saved::lines(io::stdin().lock()).collect::<Result<_, _>>()?;
         signals::check()?;
     }
     let changes: Vec<Change> =

@@ -1,10 +1,11 @@
 //! Reads a subtree: each znode before its children, and those by name. Requests run ahead. No watch is set.
 
+use ringkeeper_client::{Client, Error, Node, Pending};
+use ringkeeper_wire::base::{Acl, Stat, path};
+
 use super::failure::{At, Kind, Outcome};
 use super::output::Progress;
 use super::{paths, signals, text};
-use crate::base::{Acl, Stat, path};
-use crate::client::{Client, Error, Node, Pending};
 
 /// For how many of the next znodes the requests are on their way.
 const AHEAD: usize = 48;

@@ -1,22 +1,22 @@
 //! `watch` and `tail`. They go on through lost connections and expired sessions, and say where they may have missed something.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::SeqCst;
 use std::sync::mpsc::{Receiver, sync_channel};
 use std::thread::sleep;
 use std::time::Duration;
 
 use clap::Args;
+use ringkeeper_client::{Client, Error, Event, Options, State};
+use ringkeeper_wire::base::ErrorCode;
+use ringkeeper_wire::codec::reply::EventKind;
 
 use super::child::Child;
 use super::context::Shell;
 use super::failure::{At, Kind, Outcome};
 use super::output::{Cell, Format, Style, note};
 use super::signals::{self, Catch, GLANCE};
-use crate::base::ErrorCode;
-use crate::client::{Client, Error, Event, Options, State};
-use crate::codec::reply::EventKind;
-use crate::runtime;
 
 /// Events that wait for a slow reader. Further ones become a gap.
 const BACKLOG: usize = 16_384;
@@ -139,9 +139,9 @@ impl Feed {
 }
 
 fn print(shell: &Shell, event: &str, path: &str, value: Option<Cell>) -> Outcome {
-    let (out, now) = (shell.out(), runtime::now().wall);
+    let (out, now) = (shell.out(), ringkeeper_sys::clock::now().wall);
     let time = if out.format == Format::Table {
-        Cell::Text(runtime::local_time(now, c"%T"), Style::Dim)
+        Cell::Text(ringkeeper_sys::process::local_time(now, c"%T"), Style::Dim)
     } else {
         Cell::Time(now)
     };

@@ -1,12 +1,13 @@
 //! Commands that name clients: who, owner, watchers, whoami.
 
+use ringkeeper_machines::admin::recipes::{self, Kind};
+use ringkeeper_wire::base::{WallMs, path};
+
 use super::context::Shell;
 use super::failure::{At, NO, Outcome};
 use super::insight::{Insight, Peer};
 use super::output::{Cell, Format, Style, note};
 use super::walk::{Reach, Visit, Walk};
-use crate::admin::recipes::{self, Kind};
-use crate::base::{WallMs, path};
 
 /// A text that is empty if it is not known.
 pub fn known(text: &str) -> Cell {

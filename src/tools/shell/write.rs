@@ -6,6 +6,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, ValueHint};
+use ringkeeper_client::{ANY_VERSION, Change, Error, Lifetime, NewNode};
+use ringkeeper_wire::base::{Acl, ErrorCode, OPEN_ACL, Stat, path};
 
 use super::context::Shell;
 use super::failure::{At, Kind, Outcome};
@@ -14,8 +16,6 @@ use super::output::{Cell, Format};
 use super::text::{self, plural};
 use super::walk::{Reach, Walk};
 use super::{acl, batch, paths};
-use crate::base::{Acl, ErrorCode, OPEN_ACL, Stat, path};
-use crate::client::{ANY_VERSION, Change, Error, Lifetime, NewNode};
 
 /// Far above any `jute.maxbuffer` in use.
 const VALUE_BYTES_MAX: u64 = 256 << 20;

@@ -8,11 +8,11 @@ use std::process::{Command, ExitCode, Stdio};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
+use ringkeeper_client::Options;
+use ringkeeper_server::VERSION;
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::installation::{Installation, Properties, err, out, read_properties, tls_client};
-use crate::client::{self, Options};
-use crate::runtime::{self, VERSION};
 
 /// A server that lives so long has accepted its configuration.
 const START: Duration = Duration::from_secs(1);
@@ -107,7 +107,8 @@ impl Server {
         let _ = fs::remove_file(&pid_file);
         command.stdin(Stdio::null()).stdout(append_to(&log_file)?).stderr(append_to(&log_file)?);
         let mut pid = append_to(&pid_file)?;
-        let mut child = runtime::detach(&mut command).spawn().map_err(|error| format!("cannot start: {error}"))?;
+        let mut child =
+            ringkeeper_sys::process::detach(&mut command).spawn().map_err(|error| format!("cannot start: {error}"))?;
         if write!(pid, "{}", child.id()).is_err() {
             return end(false, "FAILED TO WRITE PID");
         }
@@ -158,8 +159,9 @@ impl Server {
         out(format!("Client port found: {port}. Client address: {host}. Client SSL: {is_secure}."));
         let tls = is_secure.then(|| tls_client(&self.installation.definitions())).transpose()?;
         let options = Options { tls, ..Options::new(&format!("[{host}]:{port}"))? };
-        let answer = client::ask(&options, &options.servers[0], "srvr").unwrap_or_else(|error| error.to_string());
-        if let Some(mode) = client::field(&answer, "Mode") {
+        let answer =
+            ringkeeper_client::ask(&options, &options.servers[0], "srvr").unwrap_or_else(|error| error.to_string());
+        if let Some(mode) = ringkeeper_client::field(&answer, "Mode") {
             return end(true, &format!("Mode: {mode}"));
         }
         let advice = if is_secure { "; CLIENT_JVMFLAGS must name the client's stores" } else { "" };
@@ -173,7 +175,7 @@ impl Server {
             .data_dir()
             .ok()
             .and_then(|folder| fs::read(folder.join("myid")).ok())
-            .map(|id| crate::base::saved::text(&id))
+            .map(|id| ringkeeper_wire::base::saved::text(&id))
         else {
             out("myid could not be determined, will not able to locate clientPort in the server configs.");
             return None;
@@ -210,6 +212,7 @@ fn running(pid_file: &Path) -> Option<Pid> {
 /// A process holds its ports and files until its last thread has ended. Then it is gone, or a zombie.
 fn has_threads(pid: Pid) -> bool {
     fs::read_to_string(format!("/proc/{}/status", pid.as_raw_pid())).is_ok_and(|status| {
-        client::field(&status, "State") != Some("Z (zombie)") || client::field(&status, "Threads") != Some("1")
+        ringkeeper_client::field(&status, "State") != Some("Z (zombie)")
+            || ringkeeper_client::field(&status, "Threads") != Some("1")
     })
 }

@@ -82,7 +82,8 @@ pub const LOG_LINES_PER_SECOND: u32 = 10;
 pub const SURVEYS_PER_SECOND: u32 = 10;
 
 /// How much of the answer to a four-letter word its caller is given at a time.
-pub(crate) const ANSWER_PIECE_BYTES: usize = 64 << 10;
+#[doc(hidden)]
+pub const ANSWER_PIECE_BYTES: usize = 64 << 10;
 
 /// Connections of one HTTP port. One more closes the oldest of the address that has the most.
 pub const HTTP_CONNECTIONS_MAX: usize = 64;
@@ -195,7 +196,8 @@ pub const UNLISTED_LEARNERS_MAX: usize = 128;
 
 /// However short its session, a client is served so long without news of a quorum, if the session lasts (`mail::Lease`). Leaders of
 /// ours make up for it.
-pub(crate) const LEASE_FLOOR_MS: u64 = 1_000;
+#[doc(hidden)]
+pub const LEASE_FLOOR_MS: u64 = 1_000;
 
 /// The longest list of servers that a `reconfig` may make, in bytes: room for more than a hundred members with long names.
 pub const VIEW_BYTES_MAX: usize = 16 << 10;

@@ -5,7 +5,7 @@
 mod acl;
 mod dice;
 mod error;
-#[cfg(test)]
+#[cfg(any(test, feature = "testing"))]
 mod grid;
 mod hash;
 mod ids;
@@ -21,7 +21,7 @@ mod time;
 pub use acl::{Acl, AclList, AuthIds, Id, OPEN_ACL, Perms, open_acl};
 pub use dice::Dice;
 pub use error::ErrorCode;
-#[cfg(test)]
+#[cfg(any(test, feature = "testing"))]
 pub use grid::assert_grid;
 pub use hash::{HashSecret, KeyedHash};
 pub use ids::{ConnId, LinkId, Origin, PeerAddress, ServerId, SessionId, ShardId, Xid, Zxid};

@@ -154,8 +154,8 @@ fn widened(bytes: &[u8]) -> Option<String> {
 }
 
 /// A text of whole lines in all the ways in which it may be saved.
-#[cfg(test)]
-pub(crate) fn ways(text: &str) -> Vec<Vec<u8>> {
+#[cfg(any(test, feature = "testing"))]
+pub fn ways(text: &str) -> Vec<Vec<u8>> {
     let mut all = Vec::new();
     for end in ["\n", "\r\n", "\r"] {
         for body in [text, text.trim_end_matches('\n')] {

@@ -16,7 +16,8 @@ impl Instant {
         Instant(self.0.saturating_add(ms.saturating_mul(1000)))
     }
 
-    pub(crate) fn minus_ms(self, ms: u64) -> Instant {
+    #[doc(hidden)]
+    pub fn minus_ms(self, ms: u64) -> Instant {
         Instant(self.0.saturating_sub(ms.saturating_mul(1000)))
     }
 

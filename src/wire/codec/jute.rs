@@ -187,7 +187,8 @@ impl<'a> Reader<'a> {
 /// Decodes UTF-8 as Java does: each malformed sequence becomes one U+FFFD. The three bytes of a surrogate are one
 /// malformed sequence in Java, and three in Rust (parity J-13).
 #[inline]
-pub(crate) fn decode_utf8(bytes: &[u8]) -> Cow<'_, str> {
+#[doc(hidden)]
+pub fn decode_utf8(bytes: &[u8]) -> Cow<'_, str> {
     match std::str::from_utf8(bytes) {
         Ok(text) => Cow::Borrowed(text),
         Err(_) => Cow::Owned(repair_utf8(bytes)),

@@ -8,7 +8,7 @@
 mod chunks;
 pub mod frame;
 pub mod jute;
-pub(crate) mod lease;
+pub mod lease;
 pub mod opcode;
 pub mod partial;
 pub mod peer;
@@ -16,7 +16,7 @@ pub mod peer_stream;
 pub mod proof;
 pub mod reply;
 pub mod request;
-pub(crate) mod stamp;
+pub mod stamp;
 pub mod succession;
 pub mod txn;
 pub mod vote;
@@ -25,8 +25,8 @@ pub use chunks::Chunks;
 pub use jute::{Malformed, Reader, Writer};
 
 /// Bytes from their hexadecimal digits. Spaces and line ends are ignored.
-#[cfg(test)]
-pub(crate) fn hex(text: &str) -> Vec<u8> {
+#[cfg(any(test, feature = "testing"))]
+pub fn hex(text: &str) -> Vec<u8> {
     let digits: Vec<u8> = text.chars().filter_map(|c| c.to_digit(16)).map(|digit| digit as u8).collect();
     digits.chunks_exact(2).map(|pair| pair[0] << 4 | pair[1]).collect()
 }

@@ -234,7 +234,8 @@ pub struct Revalidated {
 }
 
 impl Revalidated {
-    pub(crate) fn packet(&self) -> Packet {
+    #[doc(hidden)]
+    pub fn packet(&self) -> Packet {
         Packet::with(PacketKind::Revalidate, Zxid::NONE, self.encode())
     }
 

@@ -1,25 +1,28 @@
 //! A server says that it leads or follows only while it does, and can be asked whether it still does.
 
 use bytes::Bytes;
+use ringkeeper_wire::base::{Instant, ServerId, Zxid};
+use ringkeeper_wire::codec::vote::{Notification, PeerState};
 
 use super::{Election, ElectionEffect};
-use crate::base::{Instant, ServerId, Zxid};
-use crate::codec::vote::{Notification, PeerState};
-use crate::zab::vote::{Ballot, Vote};
+use crate::vote::{Ballot, Vote};
 
 impl Election {
     /// The role is over, and the disk is not ready for a vote yet. Nobody is answered until this server looks or is appointed.
-    pub(crate) fn resign(&mut self) {
+    #[doc(hidden)]
+    pub fn resign(&mut self) {
         self.is_absent = true;
     }
 
     /// The last leader, during the election after it.
-    pub(crate) fn former_leader(&self) -> Option<ServerId> {
+    #[doc(hidden)]
+    pub fn former_leader(&self) -> Option<ServerId> {
         Some(self.elected.leader).filter(|_| self.state == PeerState::Looking)
     }
 
     /// Its process ends. Its port may take calls for a moment yet, so that it does not count as gone.
-    pub(crate) fn on_leader_lost(&mut self, now: Instant, out: &mut Vec<ElectionEffect>) {
+    #[doc(hidden)]
+    pub fn on_leader_lost(&mut self, now: Instant, out: &mut Vec<ElectionEffect>) {
         self.miss_leader();
         if self.decide_at.is_some() {
             self.weigh(false, now, out);
@@ -27,7 +30,8 @@ impl Election {
     }
 
     /// Asks a server for its vote. Every server answers one that is rounds behind, and none counts a vote without a history.
-    pub(crate) fn question(&self) -> Bytes {
+    #[doc(hidden)]
+    pub fn question(&self) -> Bytes {
         Notification {
             state: PeerState::Looking,
             leader: self.me,
@@ -48,7 +52,8 @@ impl Election {
     }
 
     /// Whether this voter says that it has no history to vote with.
-    pub(crate) fn is_without_history(&self, voter: ServerId) -> bool {
+    #[doc(hidden)]
+    pub fn is_without_history(&self, voter: ServerId) -> bool {
         if voter == self.me { self.is_data_less() } else { self.data_less.contains(&voter) }
     }
 }
@@ -65,8 +70,8 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
-    use crate::zab::ElectionSettings;
-    use crate::zab::view::tests::view_of;
+    use crate::ElectionSettings;
+    use crate::view::tests::view_of;
 
     #[test]
     fn a_leader_that_is_back_without_its_data_does_not_believe_its_followers() {

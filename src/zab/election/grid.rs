@@ -6,11 +6,12 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use ringkeeper_state::journal::Durable;
+use ringkeeper_wire::base::{Instant, ServerId, Zxid, assert_grid};
+use ringkeeper_wire::codec::vote::{Notification, PeerState};
+
 use super::{Election, ElectionSettings};
-use crate::base::{Instant, ServerId, Zxid, assert_grid};
-use crate::codec::vote::{Notification, PeerState};
-use crate::journal::Durable;
-use crate::zab::view::tests::view_of;
+use crate::view::tests::view_of;
 
 const GRID: &str = "           worse      agrees     better     earlier    later      follows    leads      no_data    refuses    time       look
 Proposing  +          Settling   Settling   +          +          =          =          =          =          +          +

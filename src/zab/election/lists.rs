@@ -11,11 +11,11 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use ringkeeper_wire::base::{Instant, ServerId, Zxid, limits};
+use ringkeeper_wire::codec::vote::{Notification, PeerState};
 
 use super::Election;
-use crate::base::{Instant, ServerId, Zxid, limits};
-use crate::codec::vote::{Notification, PeerState};
-use crate::zab::{Member, View, Views, Vote};
+use crate::{Member, View, Views, Vote};
 
 /// The same voter's other list of servers is not looked at sooner, and so many characters of it are written to the log.
 const COMPARE_AGAIN_MS: u64 = 60_000;
@@ -102,7 +102,8 @@ impl Election {
     }
 
     /// This server's vote, for somebody who has not asked. A leader names its `guests` in it.
-    pub(crate) fn word(&self, guests: &[Member]) -> Bytes {
+    #[doc(hidden)]
+    pub fn word(&self, guests: &[Member]) -> Bytes {
         let Vote { leader, zxid, election_epoch, peer_epoch } = self.vote();
         let lines = guests.iter().map(|guest| format!("{INVITES}{}\n", guest.to_text()));
         let config = Some(lines.chain([self.config.clone()]).collect());
@@ -111,14 +112,16 @@ impl Election {
     }
 
     /// The guests that this server's leader names.
-    pub(crate) fn guests(&self, from: ServerId, said: &Notification) -> Vec<Member> {
+    #[doc(hidden)]
+    pub fn guests(&self, from: ServerId, said: &Notification) -> Vec<Member> {
         let is_leader = self.state != PeerState::Looking && from == self.elected.leader;
         let lines = self.other_config(said).filter(|_| is_leader).unwrap_or_default().lines();
         lines.map_while(|line| Member::parse(line.strip_prefix(INVITES)?).ok()).take(CANDIDATES_MAX).collect()
     }
 
     /// The active list as it may be shared: a server that calls itself by a wildcard has the host that the voters know it by.
-    pub(crate) fn named_view(&self) -> View {
+    #[doc(hidden)]
+    pub fn named_view(&self) -> View {
         self.view.with_hosts_of(self.own.names.as_ref().unwrap_or(&self.view))
     }
 

@@ -4,8 +4,9 @@
 
 use std::collections::BTreeSet;
 
-use crate::base::{ServerId, Zxid};
-use crate::zab::{View, Vote};
+use ringkeeper_wire::base::{ServerId, Zxid};
+
+use crate::{View, Vote};
 
 #[derive(Debug)]
 pub struct Newcomer {

@@ -1,9 +1,10 @@
 //! An election between two voters of which one is gone: an oracle says whether the other may lead alone (`oraclePath`).
 
+use ringkeeper_wire::base::ServerId;
+use ringkeeper_wire::codec::vote::PeerState;
+
 use super::{Election, ElectionEffect};
-use crate::base::ServerId;
-use crate::codec::vote::PeerState;
-use crate::zab::vote::Ballot;
+use crate::vote::Ballot;
 
 impl Election {
     pub(super) fn ask_oracle(&self, out: &mut Vec<ElectionEffect>) {

@@ -1,13 +1,13 @@
 //! Phase 3: proposals go out, acknowledgements come in, commits follow in order.
 
 use bytes::Bytes;
+use ringkeeper_state::journal::Durable;
+use ringkeeper_wire::base::{LinkId, Zxid};
+use ringkeeper_wire::codec::Chunks;
+use ringkeeper_wire::codec::peer::{Packet, PacketKind};
 
 use super::{Leader, LeaderEffect, Outstanding};
-use crate::base::{LinkId, Zxid};
-use crate::codec::Chunks;
-use crate::codec::peer::{Packet, PacketKind};
-use crate::journal::Durable;
-use crate::zab::learners::LinkStage;
+use crate::learners::LinkStage;
 
 impl Leader {
     /// Sends the records to all learners, in one piece. Their zxids must be the next ones of the epoch. The owner logs the records
@@ -135,12 +135,13 @@ fn encode<'a>(
 mod tests {
     use std::collections::BTreeMap;
 
+    use ringkeeper_wire::base::{Instant, ServerId};
+    use ringkeeper_wire::codec::peer::{AckEpoch, LearnerInfo, PROTOCOL_VERSION};
+    use ringkeeper_wire::codec::peer_stream::PacketStream;
+
     use super::*;
-    use crate::base::{Instant, ServerId};
-    use crate::codec::peer::{AckEpoch, LearnerInfo, PROTOCOL_VERSION};
-    use crate::codec::peer_stream::PacketStream;
-    use crate::zab::leader_tests::{FROM, elected, limits};
-    use crate::zab::{MasterEffect, Member, Timing, View};
+    use crate::leader_tests::{FROM, elected, limits};
+    use crate::{MasterEffect, Member, Timing, View};
 
     const LINK: LinkId = LinkId(1);
     const EPOCH: i64 = 1 << 32;

@@ -1,9 +1,10 @@
 //! Phase 1 and 2 of an epoch: which number it has, who promised it, and whose history it starts with.
 
+use ringkeeper_wire::base::{Instant, LinkId, ServerId, Zxid};
+use ringkeeper_wire::codec::peer::{AckEpoch, LearnerInfo, PROTOCOL_VERSION, Packet, PacketKind};
+
 use super::{EPOCH_MAX, Leader, LeaderEffect, Stage};
-use crate::base::{Instant, LinkId, ServerId, Zxid};
-use crate::codec::peer::{AckEpoch, LearnerInfo, PROTOCOL_VERSION, Packet, PacketKind};
-use crate::zab::learners::{LinkStage, MasterEffect};
+use crate::learners::{LinkStage, MasterEffect};
 
 /// An acceptedEpoch this far above that of the elected server is a mistake or an attack: so many elections in a row do not
 /// fail. It would be used up after a few of these, and no member could ever start again.

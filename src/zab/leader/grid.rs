@@ -2,12 +2,13 @@
 //!
 //! `=` nothing happens, `+` it stays and asks its owner for something, `x` it gives up.
 
+use ringkeeper_state::journal::Durable;
+use ringkeeper_wire::base::{Instant, LinkId, ServerId, Zxid, assert_grid};
+use ringkeeper_wire::codec::peer::{AckEpoch, LearnerInfo, PROTOCOL_VERSION, Packet, PacketKind};
+
 use super::Leader;
-use crate::base::{Instant, LinkId, ServerId, Zxid, assert_grid};
-use crate::codec::peer::{AckEpoch, LearnerInfo, PROTOCOL_VERSION, Packet, PacketKind};
-use crate::journal::Durable;
-use crate::zab::leader_tests::{FROM, TIMING, elected, limits};
-use crate::zab::view::tests::view_of;
+use crate::leader_tests::{FROM, TIMING, elected, limits};
+use crate::view::tests::view_of;
 
 const GRID: &str = "              joins         promised      ACKEPOCH      adopted       ACK           own_disk      voter_gone    disloyal      initLimit
 Gathering     Promising     =             =             =             =             =             =             =             x

@@ -3,11 +3,12 @@
 
 use std::collections::VecDeque;
 
+use ringkeeper_wire::base::{Instant, LinkId, Zxid};
+use ringkeeper_wire::codec::lease::Terms;
+use ringkeeper_wire::codec::peer::Packet;
+
 use super::{Leader, LeaderEffect};
-use crate::base::{Instant, LinkId, Zxid};
-use crate::codec::lease::Terms;
-use crate::codec::peer::Packet;
-use crate::zab::learners::{Link, LinkStage};
+use crate::learners::{Link, LinkStage};
 
 /// A follower of ours speaks several times as often.
 const HEARD_MS: u64 = 250;
@@ -38,24 +39,29 @@ pub(super) struct Tenure {
 
 impl Leader {
     /// A quorum followed this leader then, or later.
-    pub(crate) fn led(&self) -> Instant {
+    #[doc(hidden)]
+    pub fn led(&self) -> Instant {
         self.tenure.led
     }
 
-    pub(crate) fn note_expiry(&mut self, zxid: Zxid) {
+    #[doc(hidden)]
+    pub fn note_expiry(&mut self, zxid: Zxid) {
         self.tenure.last_expiry = zxid;
     }
 
-    pub(crate) fn is_after_mixed(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_after_mixed(&self) -> bool {
         self.tenure.is_after_mixed
     }
 
-    pub(crate) fn set_after_mixed(&mut self, is_after_mixed: bool) {
+    #[doc(hidden)]
+    pub fn set_after_mixed(&mut self, is_after_mixed: bool) {
         self.tenure.is_after_mixed = is_after_mixed;
     }
 
     /// Whether a member that knows no leases may be serving clients anywhere.
-    pub(crate) fn is_mixed(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_mixed(&self) -> bool {
         self.tenure.is_after_mixed || self.learners.are_mixed()
     }
 
@@ -66,7 +72,8 @@ impl Leader {
     }
 
     /// Pings the learners, or asks the oracle in their place.
-    pub(crate) fn ask_who_follows(&mut self, now: Instant, out: &mut Vec<LeaderEffect>) {
+    #[doc(hidden)]
+    pub fn ask_who_follows(&mut self, now: Instant, out: &mut Vec<LeaderEffect>) {
         self.learners.ping(self.last_proposed, out);
         if self.is_established() {
             self.tenure.rounds.truncate(ROUNDS_MAX - 1);
@@ -99,7 +106,8 @@ impl Leader {
     }
 
     /// Apache's observer masters need the answers about sessions in the order of their questions.
-    pub(crate) fn answer_in_turn(&mut self, link: LinkId, answer: &Packet, out: &mut Vec<LeaderEffect>) {
+    #[doc(hidden)]
+    pub fn answer_in_turn(&mut self, link: LinkId, answer: &Packet, out: &mut Vec<LeaderEffect>) {
         match self.learners.get_mut(link) {
             Some(state) if !state.is_ours && !state.syncs.is_empty() => {
                 state.syncs.answer(Zxid::ZERO, None, answer.to_bytes())

@@ -7,9 +7,10 @@
 //!
 //! Source: ZK: QuorumOracleMaj, Leader.lead (spec: quorum 15).
 
+use ringkeeper_wire::base::{Instant, Zxid};
+
 use super::{Leader, LeaderEffect, Stage};
-use crate::base::{Instant, Zxid};
-use crate::zab::learners::{Link, LinkStage};
+use crate::learners::{Link, LinkStage};
 
 /// What is known of the oracle.
 #[derive(Debug)]

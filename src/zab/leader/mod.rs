@@ -21,17 +21,16 @@ mod reconfig;
 mod succession;
 mod syncs;
 
-pub use discovery::EPOCH_JUMP_MAX;
-
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
+pub use discovery::EPOCH_JUMP_MAX;
+use ringkeeper_state::journal::Durable;
+use ringkeeper_wire::base::{Instant, ServerId, Zxid};
+use ringkeeper_wire::codec::Chunks;
 
 use super::learners::{LearnerLimits, Learners, Link, LinkStage, MasterEffect};
 use super::views::Views;
-use crate::base::{Instant, ServerId, Zxid};
-use crate::codec::Chunks;
-use crate::journal::Durable;
 
 /// What the leader asks of its owner.
 #[derive(Debug)]

@@ -2,12 +2,13 @@
 
 use std::net::IpAddr;
 
+use ringkeeper_wire::base::{Instant, LinkId};
+use ringkeeper_wire::codec::lease::Terms;
+use ringkeeper_wire::codec::peer::{Packet, PacketKind};
+use ringkeeper_wire::codec::succession;
+
 use super::{Leader, LeaderEffect, Stage};
-use crate::base::{Instant, LinkId};
-use crate::codec::lease::Terms;
-use crate::codec::peer::{Packet, PacketKind};
-use crate::codec::succession;
-use crate::zab::learners::LinkStage;
+use crate::learners::LinkStage;
 
 impl Leader {
     /// A learner connected.

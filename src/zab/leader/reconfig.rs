@@ -4,11 +4,12 @@
 
 use std::sync::Arc;
 
+use ringkeeper_wire::base::ServerId;
+use ringkeeper_wire::codec::peer::Activate;
+
 use super::{Leader, LeaderEffect, Outstanding};
-use crate::base::ServerId;
-use crate::codec::peer::Activate;
-use crate::zab::learners::{Link, LinkStage};
-use crate::zab::view::View;
+use crate::learners::{Link, LinkStage};
+use crate::view::View;
 
 const RESIGNS: &str = "in the new list of servers this one has no vote, or another address";
 
@@ -20,7 +21,8 @@ impl Leader {
 
     /// Whether the next list of servers waits for this server's disk, and would not with another leader. Then the observers that it
     /// makes voters would come as followers, and acknowledge it.
-    pub(crate) fn holds_up_next_view(&self) -> bool {
+    #[doc(hidden)]
+    pub fn holds_up_next_view(&self) -> bool {
         self.views.next.as_ref().is_some_and(|next| {
             self.is_established()
                 && self.own_durable.0 < next.version

@@ -1,9 +1,10 @@
 //! The leader's part when leadership moves: it chooses a successor, and tells it what only a leader knows.
 
+use ringkeeper_wire::base::{ServerId, Zxid};
+use ringkeeper_wire::codec::peer::Packet;
+use ringkeeper_wire::codec::succession::{HOMES, Home, PREPARE};
+
 use super::{Leader, LeaderEffect};
-use crate::base::{ServerId, Zxid};
-use crate::codec::peer::Packet;
-use crate::codec::succession::{HOMES, Home, PREPARE};
 
 impl Leader {
     /// The follower that is to lead next: `wanted`, or the one that is furthest. Errors: why leadership cannot move now.

@@ -12,10 +12,11 @@
 
 use std::collections::VecDeque;
 
+use ringkeeper_wire::base::{LinkId, ServerId, Zxid};
+use ringkeeper_wire::codec::peer::{Packet, PacketKind};
+
 use super::{Leader, LeaderEffect};
-use crate::base::{LinkId, ServerId, Zxid};
-use crate::codec::peer::{Packet, PacketKind};
-use crate::zab::learners::{Link, LinkStage};
+use crate::learners::{Link, LinkStage};
 
 /// The rounds of pings that syncs of this server's own clients wait for. That these clients get their commits first is the
 /// owner's task.
@@ -36,7 +37,8 @@ impl Leader {
     }
 
     /// Sends `answer` when it is true for the whole ensemble: all proposals so far are committed, and this server has led since.
-    pub(crate) fn confirm(&mut self, link: LinkId, answer: &Packet, out: &mut Vec<LeaderEffect>) {
+    #[doc(hidden)]
+    pub fn confirm(&mut self, link: LinkId, answer: &Packet, out: &mut Vec<LeaderEffect>) {
         let (through, round) = (self.last_proposed, self.learners.round() + 1);
         if let Some(state) = self.learners.get_mut(link) {
             state.syncs.answer(through, Some(round), answer.to_bytes());

@@ -2,10 +2,11 @@
 //!
 //! `=` nothing happens, `+` it stays and asks its owner for something, `x` it leaves the leader.
 
+use ringkeeper_state::journal::Durable;
+use ringkeeper_wire::base::{Instant, ServerId, Zxid, assert_grid};
+use ringkeeper_wire::codec::peer::{LeaderInfo, PROTOCOL_VERSION, Packet, PacketKind};
+
 use super::{Learner, Summary};
-use crate::base::{Instant, ServerId, Zxid, assert_grid};
-use crate::codec::peer::{LeaderInfo, PROTOCOL_VERSION, Packet, PacketKind};
-use crate::journal::Durable;
 
 const GRID: &str = "             LEADERINFO   DIFF         TRUNC        SNAP         PROPOSAL     COMMIT       NEWLEADER    UPTODATE     PING         promised     truncated    settled      adopted
 Dialling     =            =            =            =            x            +            =            =            =            =            =            =            =

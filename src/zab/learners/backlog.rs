@@ -11,10 +11,10 @@
 use std::fmt;
 
 use bytes::Bytes;
+use ringkeeper_wire::base::{Instant, LinkId, Zxid};
 
 use super::link::LinkStage;
 use super::{Learners, MasterEffect};
-use crate::base::{Instant, LinkId, Zxid};
 
 /// Chunks of a snapshot made at a time: enough to keep a link busy through a turn, and a short turn.
 const CHUNKS_AT_ONCE: usize = 2;
@@ -139,7 +139,7 @@ impl Learners {
     }
 
     /// More is committed: snapshots that waited for it may leave.
-    pub(in crate::zab) fn start_streams<E: From<MasterEffect>>(&mut self, committed: Zxid, out: &mut Vec<E>) {
+    pub(crate) fn start_streams<E: From<MasterEffect>>(&mut self, committed: Zxid, out: &mut Vec<E>) {
         let is_due = |held: &Backlog| match &held.source {
             Source::Snapshot { waits_for, .. } => waits_for.is_some_and(|through| through <= committed),
             Source::Stretch { .. } => false,
@@ -193,12 +193,13 @@ impl Learners {
 
 #[cfg(test)]
 mod tests {
+    use ringkeeper_state::journal::Durable;
+    use ringkeeper_wire::base::ServerId;
+    use ringkeeper_wire::codec::peer::{AckEpoch, LearnerInfo, PROTOCOL_VERSION, Packet, PacketKind};
+
     use super::*;
-    use crate::base::ServerId;
-    use crate::codec::peer::{AckEpoch, LearnerInfo, PROTOCOL_VERSION, Packet, PacketKind};
-    use crate::journal::Durable;
-    use crate::zab::leader_tests::{FROM, TIMING, elected, limits};
-    use crate::zab::{Leader, LeaderEffect, View};
+    use crate::leader_tests::{FROM, TIMING, elected, limits};
+    use crate::{Leader, LeaderEffect, View};
 
     const OBSERVER: LinkId = LinkId(1);
 

@@ -5,10 +5,11 @@
 //!
 //! And a member that comes again and again is brought up to date only now and then, because that is dear.
 
+use ringkeeper_wire::base::{Instant, LinkId, ServerId, Zxid};
+use ringkeeper_wire::codec::peer::Packet;
+
 use super::{Learners, LinkStage, MasterEffect};
-use crate::base::{Instant, LinkId, ServerId, Zxid};
-use crate::codec::peer::Packet;
-use crate::zab::mesh::OBSERVER_ID;
+use crate::mesh::OBSERVER_ID;
 
 /// The FOLLOWERINFO of a link that claims the id of another one.
 #[derive(Debug)]
@@ -25,7 +26,7 @@ const PAUSE_MS: u64 = 1_000;
 
 impl Learners {
     /// Whether `link` may go on as `server`, as it says in `packet`. If not yet, it is among [`Learners::claims`] later.
-    pub(in crate::zab) fn claim<E: From<MasterEffect>>(
+    pub(crate) fn claim<E: From<MasterEffect>>(
         &mut self,
         link: LinkId,
         server: ServerId,
@@ -68,12 +69,12 @@ impl Learners {
     }
 
     /// The links that wait for such a decision, with their FOLLOWERINFO.
-    pub(in crate::zab) fn claims(&self) -> Vec<(LinkId, Packet)> {
+    pub(crate) fn claims(&self) -> Vec<(LinkId, Packet)> {
         self.iter().filter_map(|(link, state)| Some((link, state.claim.as_ref()?.packet.clone()))).collect()
     }
 
     /// Whether it is this learner's turn to be synchronized. If not, it is among [`Learners::rested`] later.
-    pub(in crate::zab) fn begins(&mut self, link: LinkId) -> bool {
+    pub(crate) fn begins(&mut self, link: LinkId) -> bool {
         let now = self.clock.now();
         let Some(state) = self.links.get_mut(&link) else { return false };
         self.begun.retain(|_, at| now.millis_since(*at) < PAUSE_MS);
@@ -89,7 +90,7 @@ impl Learners {
     }
 
     /// Learners whose pause is over.
-    pub(in crate::zab) fn rested(&mut self) -> Vec<LinkId> {
+    pub(crate) fn rested(&mut self) -> Vec<LinkId> {
         let now = self.clock.now();
         let due = self.iter_mut().filter_map(|(link, state)| {
             state.rests_until.take_if(|until| *until <= now)?;

@@ -6,6 +6,8 @@ mod grid;
 use std::net::IpAddr;
 
 use bytes::Bytes;
+use ringkeeper_wire::base::{Instant, LinkId, ServerId, Zxid};
+use ringkeeper_wire::codec::peer_stream::PacketStream;
 
 use super::backlog::Backlog;
 use super::claims::Claim;
@@ -13,12 +15,10 @@ use super::standing::Reports;
 use super::sync_line::SyncLine;
 use super::traffic::Traffic;
 use super::{MasterEffect, SyncKind};
-use crate::base::{Instant, LinkId, ServerId, Zxid};
-use crate::codec::peer_stream::PacketStream;
 
 /// How far a learner is.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(in crate::zab) enum LinkStage {
+pub(crate) enum LinkStage {
     /// Connected, its FOLLOWERINFO has not come.
     Greeting,
     /// Waits for the epoch: its own acceptedEpoch is counted.
@@ -36,7 +36,7 @@ pub(in crate::zab) enum LinkStage {
 }
 
 #[derive(Debug)]
-pub(in crate::zab) struct Link {
+pub(crate) struct Link {
     pub server: ServerId,
     /// The learner is not in the list of servers.
     pub(super) is_unlisted: bool,

@@ -20,18 +20,17 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use bytes::Bytes;
-
 pub(super) use link::{Link, LinkStage};
-pub(crate) use vetting::Carries;
+use ringkeeper_state::session::HearingClock;
+use ringkeeper_wire::base::{AuthIds, Instant, LinkId, ServerId, SessionId, Throttle, Zxid, limits};
+use ringkeeper_wire::codec::peer::{
+    Forwarded, LeaderInfo, PROTOCOL_VERSION, Packet, PacketKind, Revalidate, Revalidated, decode_touches,
+};
+use ringkeeper_wire::codec::stamp::Identity;
+pub use vetting::Carries;
 
 use super::unidentified::superfluous;
 use super::views::Views;
-use crate::base::{AuthIds, Instant, LinkId, ServerId, SessionId, Throttle, Zxid, limits};
-use crate::codec::peer::{
-    Forwarded, LeaderInfo, PROTOCOL_VERSION, Packet, PacketKind, Revalidate, Revalidated, decode_touches,
-};
-use crate::codec::stamp::Identity;
-use crate::session::HearingClock;
 
 /// How often this server hears its learners, at the slowest.
 const HEARING_MS: u64 = 75;

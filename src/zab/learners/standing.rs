@@ -1,8 +1,9 @@
 //! What can be said of each learner: whether it is in step, and whether it may be serving clients that this server does not hear of.
 
+use ringkeeper_wire::base::{Instant, LinkId, ServerId, Zxid, limits};
+use ringkeeper_wire::codec::lease::Terms;
+
 use super::{Learners, Link, LinkStage, MasterEffect};
-use crate::base::{Instant, LinkId, ServerId, Zxid, limits};
-use crate::codec::lease::Terms;
 
 /// A learner that is silent for longer, or owes an acknowledgement, is not in step.
 const STEP_MS: u64 = 1_000;
@@ -14,7 +15,7 @@ const REPORT_MS: u64 = 200;
 const GONE_MAX: usize = 256;
 
 #[derive(Debug, Default)]
-pub(in crate::zab) struct Reports {
+pub(crate) struct Reports {
     /// The learner has reported all signs of life that its clients had sent by then.
     through: Instant,
     /// What it has said with its last question for a lease.
@@ -47,13 +48,14 @@ pub(super) struct Gone {
 
 impl Learners {
     /// The one meaning of "in step": synchronized, heard, and with all on its disk that was proposed a moment ago.
-    pub(in crate::zab) fn is_in_step(&self, link: &Link) -> bool {
+    pub(crate) fn is_in_step(&self, link: &Link) -> bool {
         let is_recent = |at: Instant| self.now().millis_since(at) <= STEP_MS;
         link.stage == LinkStage::Live && is_recent(link.heard) && link.owes.is_none_or(|(_, since)| is_recent(since))
     }
 
     /// What each synchronized voter has acknowledged.
-    pub(crate) fn acknowledged(&self) -> impl Iterator<Item = (ServerId, Zxid)> {
+    #[doc(hidden)]
+    pub fn acknowledged(&self) -> impl Iterator<Item = (ServerId, Zxid)> {
         self.links.values().filter(|it| it.votes && it.stage == LinkStage::Live).map(|it| (it.server, it.acked))
     }
 
@@ -76,14 +78,15 @@ impl Learners {
         }
     }
 
-    pub(in crate::zab) fn on_question(&mut self, link: LinkId, terms: Terms) {
+    pub(crate) fn on_question(&mut self, link: LinkId, terms: Terms) {
         let Some(Link { reports, .. }) = self.links.get_mut(&link) else { return };
         reports.through = reports.through.max(self.clock.now().minus_ms(terms.age_ms));
         reports.terms = Some(terms);
     }
 
     /// Answers a question for a lease. An observer master passes on its leader's answer to a later one.
-    pub(crate) fn grant<E: From<MasterEffect>>(&mut self, link: LinkId, terms: Terms, out: &mut Vec<E>) {
+    #[doc(hidden)]
+    pub fn grant<E: From<MasterEffect>>(&mut self, link: LinkId, terms: Terms, out: &mut Vec<E>) {
         self.send(link, &terms.answer(), out);
     }
 
@@ -123,12 +126,14 @@ impl Learners {
     }
 
     /// The links that have just ended, or whose learners may still be serving.
-    pub(crate) fn lingering_links(&self) -> Vec<(LinkId, ServerId)> {
+    #[doc(hidden)]
+    pub fn lingering_links(&self) -> Vec<(LinkId, ServerId)> {
         self.lingering().map(|gone| (gone.link, gone.server)).collect()
     }
 
     /// For how long such a learner cannot have answered a client without saying so; `None` if it reports all that it does.
-    pub(crate) fn stopped_ms(&self, is_it: impl Fn(LinkId, ServerId) -> bool) -> Option<u64> {
+    #[doc(hidden)]
+    pub fn stopped_ms(&self, is_it: impl Fn(LinkId, ServerId) -> bool) -> Option<u64> {
         let silent = self.live().filter(|(id, link)| is_it(*id, link.server) && self.age_ms(link) > REPORT_MS);
         let gone = self.gone.iter().filter(|gone| is_it(gone.link, gone.server)).map(|gone| gone.serves_until);
         let until = silent.map(|(_, link)| self.serves_until(&link.reports)).chain(gone).max()?;
@@ -140,22 +145,26 @@ impl Learners {
     }
 
     /// All learners that are not silent have reported what their clients had sent so long ago.
-    pub(crate) fn report_age_ms(&self) -> u64 {
+    #[doc(hidden)]
+    pub fn report_age_ms(&self) -> u64 {
         self.live().map(|(_, link)| self.age_ms(link)).filter(|age_ms| *age_ms <= REPORT_MS).max().unwrap_or(0)
     }
 
     /// The same for all learners.
-    pub(crate) fn oldest_report_ms(&self) -> u64 {
+    #[doc(hidden)]
+    pub fn oldest_report_ms(&self) -> u64 {
         self.live().map(|(_, link)| self.age_ms(link)).max().unwrap_or(0)
     }
 
     /// Whether a member that knows no leases may be serving clients on this server's word.
-    pub(crate) fn are_mixed(&self) -> bool {
+    #[doc(hidden)]
+    pub fn are_mixed(&self) -> bool {
         self.live().any(|(_, link)| link.reports.is_mixed()) || self.lingering().any(|gone| gone.is_mixed)
     }
 
     /// Whether this server is synchronized.
-    pub(crate) fn has_live(&self, server: ServerId) -> bool {
+    #[doc(hidden)]
+    pub fn has_live(&self, server: ServerId) -> bool {
         self.links.values().any(|link| link.server == server && link.stage == LinkStage::Live)
     }
 }

@@ -7,12 +7,11 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-
-use crate::base::Zxid;
+use ringkeeper_wire::base::Zxid;
 
 /// The line of one link. It is empty while its clients ask for no syncs.
 #[derive(Debug, Default)]
-pub(in crate::zab) struct SyncLine {
+pub(crate) struct SyncLine {
     /// Answers whose place is not reached, each with the last commit before it.
     asked: VecDeque<(Zxid, Waiting)>,
     /// What is to leave, in this order; the first is an answer.
@@ -102,8 +101,9 @@ impl SyncLine {
 
 #[cfg(test)]
 mod tests {
+    use ringkeeper_wire::codec::peer::{Packet, PacketKind};
+
     use super::*;
-    use crate::codec::peer::{Packet, PacketKind};
 
     #[test]
     fn a_sync_keeps_its_place_among_the_commits() {

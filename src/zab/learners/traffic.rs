@@ -1,7 +1,8 @@
 //! What has passed on the links of observers, for the operator.
 
+use ringkeeper_wire::base::{LinkId, ServerId};
+
 use super::Learners;
-use crate::base::{LinkId, ServerId};
 
 /// Packets on one link. A synchronization counts as one, and so does a piece with several for a follower.
 #[derive(Clone, Copy, Debug, Default)]

@@ -12,8 +12,9 @@
 //!
 //! From the synchronization on, kinds that nobody knows yet are ignored, as the reference does. Anything else costs the link.
 
+use ringkeeper_wire::codec::peer::PacketKind;
+
 use super::LinkStage;
-use crate::codec::peer::PacketKind;
 
 impl LinkStage {
     /// Whether it is this packet's turn. An error says what is wrong with it.

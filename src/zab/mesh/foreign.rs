@@ -2,28 +2,30 @@
 //! says; and both sides pause, because it may be at that member's address.
 
 use bytes::Bytes;
+use ringkeeper_wire::base::{Instant, LinkId, ServerId};
+use ringkeeper_wire::codec::stamp::{EnsembleId, Identity};
 
 use super::{LinkIds, Mesh, MeshEffect};
-use crate::base::{Instant, LinkId, ServerId};
-use crate::codec::stamp::{EnsembleId, Identity};
 
 const PAUSE_MS: u64 = 1_000;
 const SAY_EVERY_MS: u64 = 5_000;
 
 /// What is known of a peer whose last word came from another ensemble.
 #[derive(Debug, Default)]
-pub(in crate::zab) struct Foreign {
+pub(crate) struct Foreign {
     pauses_until: Instant,
     says_at: Instant,
 }
 
 impl Mesh {
     /// `word`: a stamped notification that counts for nothing, and tells the other side why its link ends.
-    pub(crate) fn set_identity(&mut self, identity: Identity, word: Bytes) {
+    #[doc(hidden)]
+    pub fn set_identity(&mut self, identity: Identity, word: Bytes) {
         self.identity = Some((identity, word));
     }
 
-    pub(crate) fn is_foreign(&self, id: ServerId) -> bool {
+    #[doc(hidden)]
+    pub fn is_foreign(&self, id: ServerId) -> bool {
         self.peers.get(&id).is_some_and(|peer| peer.foreign.is_some())
     }
 

@@ -3,10 +3,10 @@
 //! does not.
 
 use bytes::Bytes;
+use ringkeeper_wire::base::{Instant, LinkId, ServerId};
 
 use super::{LinkIds, Mesh, MeshEffect};
-use crate::base::{Instant, LinkId, ServerId};
-use crate::zab::mesh_peer::Link;
+use crate::mesh_peer::Link;
 
 /// After so long a silence a voter is asked; later if it has been heard in this election.
 const ASK_AFTER_MS: u64 = 250;
@@ -18,7 +18,7 @@ const ANSWER_MS_MAX: u64 = 2_000;
 
 /// What is known of a peer's silence.
 #[derive(Debug, Default)]
-pub(in crate::zab) struct Silence {
+pub(crate) struct Silence {
     /// It has said something in this election.
     heard: Option<Instant>,
     /// Since when it is silent on its present link; `None` until the next tick.
@@ -41,13 +41,8 @@ impl Silence {
 
 impl Mesh {
     /// Time passes in an election. `question`: a notification that every server answers.
-    pub(crate) fn ask_the_silent(
-        &mut self,
-        question: &Bytes,
-        now: Instant,
-        ids: &mut LinkIds,
-        out: &mut Vec<MeshEffect>,
-    ) {
+    #[doc(hidden)]
+    pub fn ask_the_silent(&mut self, question: &Bytes, now: Instant, ids: &mut LinkIds, out: &mut Vec<MeshEffect>) {
         let mut dead = Vec::new();
         for (id, peer) in self.peers.iter_mut().filter(|(id, _)| self.view.is_voter(**id)) {
             let (Some(link), silence) = (peer.link, &mut peer.silence) else { continue };
@@ -71,7 +66,8 @@ impl Mesh {
     }
 
     /// Gives up the connection to a server. A new one proves both directions, so one that sends and hears nothing is heard no more.
-    pub(crate) fn dial_anew(&mut self, id: ServerId, now: Instant, ids: &mut LinkIds, out: &mut Vec<MeshEffect>) {
+    #[doc(hidden)]
+    pub fn dial_anew(&mut self, id: ServerId, now: Instant, ids: &mut LinkIds, out: &mut Vec<MeshEffect>) {
         if let Some(link) = self.peers.get_mut(&id).and_then(|peer| peer.link.take()) {
             self.close(link, out);
             self.maybe_dial(id, now, ids, out);
@@ -79,11 +75,13 @@ impl Mesh {
     }
 
     /// Whether this server has closed its connection, and has not come back.
-    pub(crate) fn has_lost(&self, id: ServerId) -> bool {
+    #[doc(hidden)]
+    pub fn has_lost(&self, id: ServerId) -> bool {
         self.peers.get(&id).is_some_and(|peer| peer.link.is_none() && peer.lost_at.is_some())
     }
 
-    pub(crate) fn on_dial_failed(&mut self, link: LinkId, why: &str) {
+    #[doc(hidden)]
+    pub fn on_dial_failed(&mut self, link: LinkId, why: &str) {
         if let Some(Link::Dialling { to }) = self.links.get(&link)
             && let Some(peer) = self.peers.get_mut(to)
         {
@@ -92,7 +90,8 @@ impl Mesh {
     }
 
     /// Why this server takes no part in the election, for the operator; `None` if it answers.
-    pub(crate) fn absence(&self, id: ServerId, now: Instant) -> Option<&str> {
+    #[doc(hidden)]
+    pub fn absence(&self, id: ServerId, now: Instant) -> Option<&str> {
         let peer = self.peers.get(&id)?;
         let is_heard = peer.silence.heard.is_some_and(|at| now.millis_since(at) <= ASK_AGAIN_MS + ANSWER_MS_MAX);
         Some(match (peer.link, &peer.silence.failure) {

@@ -5,10 +5,11 @@
 //! longer than `jute.maxbuffer` and its extra size allow, and leave; the next leader would send it to them again. So the
 //! transaction is judged, not the request, and nothing is logged that was not (ZOOKEEPER-4306).
 
+use ringkeeper_state::mail::metrics::{Counter, Limit};
+use ringkeeper_wire::base::{ErrorCode, Now, SessionId};
+use ringkeeper_wire::codec::txn::Txn;
+
 use super::Core;
-use crate::base::{ErrorCode, Now, SessionId};
-use crate::codec::txn::Txn;
-use crate::mail::metrics::{Counter, Limit};
 
 /// A transaction that every member can log. Whatever the server orders passes through one.
 #[derive(Debug)]

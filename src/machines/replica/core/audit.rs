@@ -1,10 +1,11 @@
 //! For the audit log: what clients of this server did, once it is committed, and what ended with sessions (parity AU-01, AU-08).
 
+use ringkeeper_state::mail::{Answer, AnswerKind, Audited, Deed, Entry, Submit};
+use ringkeeper_state::tree::Change;
+use ringkeeper_wire::base::{Origin, Zxid};
+
 use super::Core;
-use crate::base::{Origin, Zxid};
-use crate::mail::{Answer, AnswerKind, Audited, Deed, Entry, Submit};
 use crate::replica::Effects;
-use crate::tree::Change;
 
 impl Core {
     /// A client asked this and will be answered that. Those of other servers are in their own server's log.

@@ -2,11 +2,12 @@
 //!
 //! Nothing else is ever refused for it: not what a leader has ordered, and not what a start finds on the disk.
 
+use ringkeeper_state::mail::Changes;
+use ringkeeper_state::tree::Tree;
+use ringkeeper_wire::base::{ErrorCode, Now, SessionId, Throttle, Xid};
+use ringkeeper_wire::codec::txn::{Txn, TxnHeader};
+
 use super::Core;
-use crate::base::{ErrorCode, Now, SessionId, Throttle, Xid};
-use crate::codec::txn::{Txn, TxnHeader};
-use crate::mail::Changes;
-use crate::tree::Tree;
 
 /// From this part of the limit on, the log warns.
 const WARN_PERCENT: u64 = 80;

@@ -2,9 +2,10 @@
 //!
 //! `=` nothing changes, `!` must not be asked for, `stop` the server ends.
 
+use ringkeeper_state::journal::{DiskEffect, DiskNews};
+use ringkeeper_wire::base::assert_grid;
+
 use super::{Core, Past};
-use crate::base::assert_grid;
-use crate::journal::{DiskEffect, DiskNews};
 use crate::replica::recovery::State;
 use crate::replica::tests::{at, booted};
 use crate::replica::{Effects, Reload};

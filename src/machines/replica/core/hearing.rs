@@ -4,8 +4,8 @@
 //! which the server could hear). Deadlines are therefore set and judged on a [`HearingClock`], and no further
 //! than every shard has confirmed that it read all that had arrived.
 
-use crate::base::{Instant, ShardId};
-use crate::session::HearingClock;
+use ringkeeper_state::session::HearingClock;
+use ringkeeper_wire::base::{Instant, ShardId};
 
 pub struct Hearing {
     clock: HearingClock,

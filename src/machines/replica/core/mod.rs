@@ -28,30 +28,29 @@ mod stopwatch;
 mod survey;
 mod waiting;
 
-use bytes::Bytes;
-
 pub use admitted::Admitted;
+use bytes::Bytes;
 pub use capacity::TreeLimit;
+use hearing::Hearing;
 pub use past::{Past, Unreadable};
+use reaper::Reaper;
 pub use reply::sync_echo;
 pub use restoring::Restore;
+use ringkeeper_state::journal::{BatchId, DiskNews, Durable, Journal, JournalPosition};
+use ringkeeper_state::mail::metrics::Counter;
+use ringkeeper_state::mail::{Connect, Submit, ToReplica};
+use ringkeeper_state::session::{Ended, SessionIds, SessionTable};
+use ringkeeper_state::tree::Tree;
+use ringkeeper_wire::base::{Now, Throttle, Zxid};
+use ringkeeper_wire::codec::Chunks;
+use snapshots::Snapshots;
 pub use space::Leeway;
+use survey::Watch;
 pub use survey::{StartTimes, owned};
+use waiting::Waiting;
 
 use super::recovery::State;
 use super::{Effects, Halt, Settings};
-use crate::base::{Now, Throttle, Zxid};
-use crate::codec::Chunks;
-use crate::journal::{BatchId, DiskNews, Durable, Journal, JournalPosition};
-use crate::mail::metrics::Counter;
-use crate::mail::{Connect, Submit, ToReplica};
-use crate::session::{Ended, SessionIds, SessionTable};
-use crate::tree::Tree;
-use hearing::Hearing;
-use reaper::Reaper;
-use snapshots::Snapshots;
-use survey::Watch;
-use waiting::Waiting;
 
 /// How often time passes for the replication core, in milliseconds.
 pub const TICK_MS: u64 = 50;

@@ -3,15 +3,16 @@
 //! Each operation is judged and applied in turn, so the next sees its effect; a savepoint in the tree takes
 //! everything back when one fails. ZK: PrepRequestProcessor.pRequestHelper, case multi.
 
+use ringkeeper_state::mail::{Body, Changes, Submit};
+use ringkeeper_state::prep::Judge;
+use ringkeeper_wire::base::{ErrorCode, Now};
+use ringkeeper_wire::codec::opcode::OpCode;
+use ringkeeper_wire::codec::reply::{multi_end, multi_header};
+use ringkeeper_wire::codec::request::MultiOp;
+use ringkeeper_wire::codec::txn::{CreateKind, Txn, TxnHeader};
+use ringkeeper_wire::codec::{Writer, reply as wire};
+
 use super::Core;
-use crate::base::{ErrorCode, Now};
-use crate::codec::opcode::OpCode;
-use crate::codec::reply::{multi_end, multi_header};
-use crate::codec::request::MultiOp;
-use crate::codec::txn::{CreateKind, Txn, TxnHeader};
-use crate::codec::{Writer, reply as wire};
-use crate::mail::{Body, Changes, Submit};
-use crate::prep::Judge;
 
 impl Core {
     pub fn propose_multi(&mut self, submit: &Submit, ops: &[MultiOp<'_>], ephemerals: Result<(), ErrorCode>, now: Now) {

@@ -8,14 +8,15 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
+use ringkeeper_state::mail::{Answer, AnswerKind, Body, Changes, Entry, Submit, ToShard};
+use ringkeeper_state::prep::Judge;
+use ringkeeper_wire::base::{ErrorCode, Now, Origin, SessionId, ShardId, WallMs, Xid, Zxid};
+use ringkeeper_wire::codec::Reader;
+use ringkeeper_wire::codec::request::Request;
+use ringkeeper_wire::codec::txn::{self, DIGEST_VERSION, Txn, TxnDigest, TxnHeader};
+
 use super::reply::{code_of, sync_echo};
 use super::{Admitted, Core};
-use crate::base::{ErrorCode, Now, Origin, SessionId, ShardId, WallMs, Xid, Zxid};
-use crate::codec::Reader;
-use crate::codec::request::Request;
-use crate::codec::txn::{self, DIGEST_VERSION, Txn, TxnDigest, TxnHeader};
-use crate::mail::{Answer, AnswerKind, Body, Changes, Entry, Submit, ToShard};
-use crate::prep::Judge;
 use crate::replica::Effects;
 
 impl Core {

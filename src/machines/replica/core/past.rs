@@ -15,13 +15,14 @@
 //!
 //! `grid.rs` has all of it on a page. Only in *Same* does this server acknowledge, vote, begin a snapshot, or purge.
 
+use ringkeeper_state::journal::{DiskEffect, SegmentId};
+use ringkeeper_state::mail::{self, ToShard};
+use ringkeeper_state::session::SessionTable;
+use ringkeeper_wire::base::{Now, ShardId, Zxid};
+
 use super::Core;
-use crate::base::{Now, ShardId, Zxid};
-use crate::journal::{DiskEffect, SegmentId};
-use crate::mail::{self, ToShard};
 use crate::replica::recovery::{Note, Rereading, State};
 use crate::replica::{Effects, Reload};
-use crate::session::SessionTable;
 
 /// How the history in memory and the one on disk relate.
 #[derive(Default, Debug)]

@@ -2,9 +2,10 @@
 
 use std::collections::VecDeque;
 
-use crate::base::{Instant, Now, WallMs};
+use ringkeeper_state::tree::{Node, Tree, ZnodeKind};
+use ringkeeper_wire::base::{Instant, Now, WallMs};
+
 use crate::replica::ReaperSettings;
-use crate::tree::{Node, Tree, ZnodeKind};
 
 /// Scans all containers and TTL nodes once per interval, a part in each call. Znodes that may go are handed out at the allowed
 /// pace.
@@ -77,10 +78,11 @@ fn is_due(node: &Node<'_>, wall: WallMs, never_used_ms: Option<i64>) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use ringkeeper_state::tree::TreeRules;
+    use ringkeeper_wire::base::{SessionId, Xid, Zxid};
+    use ringkeeper_wire::codec::txn::{CreateKind, Txn, TxnHeader};
+
     use super::*;
-    use crate::base::{SessionId, Xid, Zxid};
-    use crate::codec::txn::{CreateKind, Txn, TxnHeader};
-    use crate::tree::TreeRules;
 
     fn at(ms: u64, wall: i64) -> Now {
         Now { mono: Instant(ms * 1000), wall: WallMs(wall) }

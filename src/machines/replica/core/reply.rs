@@ -1,10 +1,11 @@
 //! The body of the reply to a write.
 
+use ringkeeper_state::mail::{Body, Changes, written};
+use ringkeeper_wire::base::ErrorCode;
+use ringkeeper_wire::codec::opcode::OpCode;
+use ringkeeper_wire::codec::{Malformed, Reader, Writer};
+
 use super::Core;
-use crate::base::ErrorCode;
-use crate::codec::opcode::OpCode;
-use crate::codec::{Malformed, Reader, Writer};
-use crate::mail::{Body, Changes, written};
 
 impl Core {
     /// The reply's body for a successful `op`.

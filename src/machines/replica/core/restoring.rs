@@ -7,10 +7,11 @@
 //! It goes to disk as any other history does (`past.rs`): a start finds all of the old data or all of the new. Its zxid is
 //! above every one that a client has seen, here or where the backup was made.
 
+use ringkeeper_state::mail::{Changes, Service, ToShard};
+use ringkeeper_wire::base::{Now, SessionId, ShardId, Xid, Zxid, path};
+use ringkeeper_wire::codec::txn::{Txn, TxnHeader};
+
 use super::Core;
-use crate::base::{Now, SessionId, ShardId, Xid, Zxid, path};
-use crate::codec::txn::{Txn, TxnHeader};
-use crate::mail::{Changes, Service, ToShard};
 use crate::replica::Effects;
 use crate::replica::recovery::State;
 

@@ -2,14 +2,15 @@
 
 use std::borrow::Cow;
 
+use ringkeeper_state::mail::metrics::Counter;
+use ringkeeper_state::mail::{Answer, AnswerKind, Body, Connect, Entry};
+use ringkeeper_state::session::Owner;
+use ringkeeper_state::tree::EphemeralWalk;
+use ringkeeper_wire::base::{Instant, Now, Origin, SessionId, ShardId, Xid};
+use ringkeeper_wire::codec::txn::Txn;
+
 use super::{Admitted, Core};
-use crate::base::{Instant, Now, Origin, SessionId, ShardId, Xid};
-use crate::codec::txn::Txn;
-use crate::mail::metrics::Counter;
-use crate::mail::{Answer, AnswerKind, Body, Connect, Entry};
 use crate::replica::Effects;
-use crate::session::Owner;
-use crate::tree::EphemeralWalk;
 
 impl Core {
     /// A handshake with a lone server. The shard has checked the password of a session that claims to exist.

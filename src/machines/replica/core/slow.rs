@@ -5,9 +5,9 @@
 
 use std::collections::VecDeque;
 
-use crate::base::{Instant, Throttle, Zxid, limits};
-use crate::codec::opcode::OpCode;
-use crate::mail::{Late, Slow};
+use ringkeeper_state::mail::{Late, Slow};
+use ringkeeper_wire::base::{Instant, Throttle, Zxid, limits};
+use ringkeeper_wire::codec::opcode::OpCode;
 
 /// So many milliseconds in which a stage has moved are remembered.
 const MARKS: usize = 8192;
@@ -112,8 +112,9 @@ impl SlowLog {
 
 #[cfg(test)]
 mod tests {
+    use ringkeeper_wire::base::{SessionId, WallMs};
+
     use super::*;
-    use crate::base::{SessionId, WallMs};
 
     fn ms(ms: u64) -> Instant {
         Instant(0).plus_ms(ms)

@@ -3,13 +3,14 @@
 //! The tree keeps what the open snapshot has not visited as it was, so the file shows one zxid although writes
 //! go on. It gets its final name only when that zxid is durable, so no snapshot ever holds more than the journal.
 
+use ringkeeper_state::journal::DiskEffect;
+use ringkeeper_state::mail::metrics::Counter;
+use ringkeeper_state::snapshot::{SnapshotHead, SnapshotWriter};
+use ringkeeper_wire::base::{Dice, Instant, Now, Zxid};
+
 use super::Core;
 use super::space::Space;
-use crate::base::{Dice, Instant, Now, Zxid};
-use crate::journal::DiskEffect;
-use crate::mail::metrics::Counter;
 use crate::replica::{Effects, SnapshotSettings};
-use crate::snapshot::{SnapshotHead, SnapshotWriter};
 
 /// Znodes between two looks at whether the chunk is full.
 const NODES_PER_SLICE: usize = 512;

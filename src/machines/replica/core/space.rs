@@ -13,11 +13,12 @@
 
 use std::sync::Arc;
 
+use ringkeeper_state::mail::HostFacts;
+use ringkeeper_state::mail::metrics::Counter;
+use ringkeeper_wire::base::{Instant, Now, Throttle, Zxid, limits};
+
 use super::snapshots::Thinned;
 use super::{Core, Past};
-use crate::base::{Instant, Now, Throttle, Zxid, limits};
-use crate::mail::HostFacts;
-use crate::mail::metrics::Counter;
 use crate::replica::Effects;
 use crate::replica::room::{DATA, JOURNAL, Level, Room, RoomNews, RoomOrder};
 

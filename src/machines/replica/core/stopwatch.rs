@@ -1,8 +1,8 @@
 //! How long followers take to acknowledge. One proposal is timed for each follower now and then, so a write pays nothing.
 
-use crate::base::{Instant, ServerId, Zxid};
-use crate::mail::metrics::{Advanced, Metrics};
-use crate::zab::Leader;
+use ringkeeper_state::mail::metrics::{Advanced, Metrics};
+use ringkeeper_wire::base::{Instant, ServerId, Zxid};
+use ringkeeper_zab::Leader;
 
 /// The least time between two proposals that are timed.
 const EVERY_MS: u64 = 50;

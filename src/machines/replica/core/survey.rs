@@ -5,15 +5,16 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
+use ringkeeper_state::journal::DiskEffect;
+use ringkeeper_state::mail::metrics::{Advanced, Basic, Counter, Metrics};
+use ringkeeper_state::mail::{HostFacts, ReplicaReport, ShardReport, Sizes, SurveyKind};
+use ringkeeper_wire::base::{Instant, Now, Origin, SessionId, ShardId, Throttle, Zxid};
+
 use super::Core;
 use super::capacity::Capacity;
 use super::slow::SlowLog;
 use super::stopwatch::Stopwatch;
 use crate::admin::{Gathered, Survey};
-use crate::base::{Instant, Now, Origin, SessionId, ShardId, Throttle, Zxid};
-use crate::journal::DiskEffect;
-use crate::mail::metrics::{Advanced, Basic, Counter, Metrics};
-use crate::mail::{HostFacts, ReplicaReport, ShardReport, Sizes, SurveyKind};
 use crate::replica::Effects;
 
 /// Digests are remembered at every zxid divisible by this, as many as that (parity FL-37).

@@ -3,8 +3,8 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use crate::base::Zxid;
-use crate::mail::{Changes, Deed, Entry};
+use ringkeeper_state::mail::{Changes, Deed, Entry};
+use ringkeeper_wire::base::Zxid;
 
 /// Lives on: the replication core.
 #[derive(Default)]
@@ -87,9 +87,10 @@ impl Waiting {
 
 #[cfg(test)]
 mod tests {
+    use ringkeeper_state::mail::{Answer, AnswerKind};
+    use ringkeeper_wire::base::{ConnId, Origin, ShardId};
+
     use super::*;
-    use crate::base::{ConnId, Origin, ShardId};
-    use crate::mail::{Answer, AnswerKind};
 
     fn entry(zxid: i64) -> Entry {
         let to = Origin { shard: ShardId(0), conn: ConnId { slot: 1, generation: 1 } };

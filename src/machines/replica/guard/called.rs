@@ -2,12 +2,13 @@
 
 use std::net::IpAddr;
 
+use ringkeeper_auth::sasl::{Mechanism, Progress, Service, Ticket, TicketNews, TicketOrder, answer};
+use ringkeeper_wire::base::Instant;
+use ringkeeper_wire::codec::proof::{self, Status};
+use ringkeeper_wire::codec::vote::Preamble;
+
 use super::{Judged, Turn, Verdict, WAIT};
-use crate::base::Instant;
-use crate::codec::proof::{self, Status};
-use crate::codec::vote::Preamble;
 use crate::replica::{PeerEffect, PeerPort};
-use crate::sasl::{Mechanism, Progress, Service, Ticket, TicketNews, TicketOrder, answer};
 
 /// How long a caller that has said its name may take to begin its proof. Both come together.
 pub const PROOF_MS: u64 = 250;

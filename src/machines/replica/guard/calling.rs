@@ -6,13 +6,13 @@
 //! ```
 
 use bytes::Bytes;
+use ringkeeper_auth::sasl::{Account, Response, Service, TicketNews, TicketOrder};
+use ringkeeper_wire::base::{Instant, PeerAddress};
+use ringkeeper_wire::codec::proof::{self, Status};
+use ringkeeper_wire::codec::vote::{Preamble, PreambleVersion};
 
 use super::{Judged, Turn, Verdict, WAIT};
-use crate::base::{Instant, PeerAddress};
-use crate::codec::proof::{self, Status};
-use crate::codec::vote::{Preamble, PreambleVersion};
 use crate::replica::PeerEffect;
-use crate::sasl::{Account, Response, Service, TicketNews, TicketOrder};
 
 /// How long a whole proof may take.
 pub const PATIENCE_MS: u64 = 10_000;

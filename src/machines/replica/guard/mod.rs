@@ -19,13 +19,14 @@ mod tests;
 
 use std::collections::BTreeMap;
 
-use super::{PeerEffect, PeerNews};
-use crate::base::{Instant, LinkId, Throttle};
-use crate::codec::proof::{self, Status};
-use crate::sasl::{Nonces, TicketNews, TicketOrder};
 use called::Called;
 use calling::Calling;
+use ringkeeper_auth::sasl::{Nonces, TicketNews, TicketOrder};
+use ringkeeper_wire::base::{Instant, LinkId, Throttle};
+use ringkeeper_wire::codec::proof::{self, Status};
 pub use settings::GuardSettings;
+
+use super::{PeerEffect, PeerNews};
 
 /// Lives on: the replication core.
 pub struct Guard {
@@ -186,7 +187,8 @@ impl Guard {
     }
 
     /// The caller whose proof the last call has completed. Where none is required, others are believed, too.
-    pub(crate) fn take_proven(&mut self) -> Option<LinkId> {
+    #[doc(hidden)]
+    pub fn take_proven(&mut self) -> Option<LinkId> {
         self.proven.take()
     }
 

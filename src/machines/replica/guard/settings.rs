@@ -1,7 +1,7 @@
 //! Which callers are members, and the account with which this member calls.
 
-use crate::base::limits;
-use crate::sasl::{Account, Keytab, Mechanism};
+use ringkeeper_auth::sasl::{Account, Keytab, Mechanism};
+use ringkeeper_wire::base::limits;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct GuardSettings {

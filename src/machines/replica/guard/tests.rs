@@ -3,14 +3,14 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
+use ringkeeper_auth::sasl::{Account, Keytab, Mechanism, Ticket, User, Users};
+use ringkeeper_wire::base::{PeerAddress, ServerId};
+use ringkeeper_wire::codec::vote::{Preamble, PreambleVersion};
 
 use super::called::PROOF_MS;
 use super::calling::{PATIENCE_MS, PAUSE_MS};
 use super::*;
-use crate::base::{PeerAddress, ServerId};
-use crate::codec::vote::{Preamble, PreambleVersion};
 use crate::replica::PeerPort;
-use crate::sasl::{Account, Keytab, Mechanism, Ticket, User, Users};
 
 /// A member that calls, and one that is called. What one says the other hears in pieces of this length.
 struct Pair {

@@ -1,8 +1,9 @@
 //! What the log says while a member has no leader: who is missing, and how many clients it could not take.
 
+use ringkeeper_wire::base::{Instant, LinkId, PeerAddress};
+
 use super::links::Use;
 use super::{Member, Role};
-use crate::base::{Instant, LinkId, PeerAddress};
 
 const EVERY_MS: u64 = 5_000;
 

@@ -12,15 +12,15 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use ringkeeper_state::mail::Submit;
+use ringkeeper_wire::base::{ErrorCode, Instant, Origin, ServerId, SessionId};
+use ringkeeper_wire::codec::Reader;
+use ringkeeper_wire::codec::request::{ReconfigRequest, Request};
+use ringkeeper_wire::codec::stamp::Stamp;
+use ringkeeper_zab::View;
+use ringkeeper_zab::card::{self, Key};
 
 use super::{Member, Role, Turn};
-use crate::base::{ErrorCode, Instant, Origin, ServerId, SessionId};
-use crate::codec::Reader;
-use crate::codec::request::{ReconfigRequest, Request};
-use crate::codec::stamp::Stamp;
-use crate::mail::Submit;
-use crate::zab::card::{self, Key};
-use crate::zab::{self, View};
 
 /// Between two calls of a leader to a member that is away.
 const CALL_EVERY_MS: u64 = 1_000;
@@ -37,7 +37,7 @@ pub struct Admission {
     /// Random bytes, in case this server has to make the key.
     fresh: Option<Key>,
     /// Those of the last invitation.
-    pub guests: Vec<zab::Member>,
+    pub guests: Vec<ringkeeper_zab::Member>,
     invited_at: Instant,
     waiting: Option<Box<Waiting>>,
     called_at: Instant,
@@ -129,7 +129,7 @@ impl Member {
     }
 
     /// Lets the guests in, and tells them who leads: they may have given up asking.
-    pub fn welcome(&mut self, guests: Vec<zab::Member>, turn: &mut Turn<'_>) {
+    pub fn welcome(&mut self, guests: Vec<ringkeeper_zab::Member>, turn: &mut Turn<'_>) {
         if guests.is_empty() {
             return;
         }
@@ -149,9 +149,10 @@ impl Member {
     /// A `reconfig` that its client may make has no quorum in `next`. Returns whether it waits for guests.
     fn invite(&mut self, submit: &Submit, next: View, turn: &mut Turn<'_>) -> bool {
         let active = self.settings.view.clone();
-        let is_listed = |host: &str| active.members.values().flat_map(zab::Member::hosts).any(|it| it == host);
-        let is_guest = |member: &&zab::Member| !member.observer && !member.hosts().all(is_listed);
-        let guests: Vec<zab::Member> = next.members.values().filter(is_guest).cloned().collect();
+        let is_listed =
+            |host: &str| active.members.values().flat_map(ringkeeper_zab::Member::hosts).any(|it| it == host);
+        let is_guest = |member: &&ringkeeper_zab::Member| !member.observer && !member.hosts().all(is_listed);
+        let guests: Vec<ringkeeper_zab::Member> = next.members.values().filter(is_guest).cloned().collect();
         if guests.is_empty() {
             return false;
         }

@@ -1,12 +1,13 @@
 //! Requests of a member's clients.
 
+use ringkeeper_state::mail::{AnswerKind, Connect, Service, Submit, ToReplica};
+use ringkeeper_wire::base::{Instant, Origin, SessionId, ShardId};
+use ringkeeper_wire::codec::Reader;
+use ringkeeper_wire::codec::opcode::OpCode;
+use ringkeeper_wire::codec::request::Request;
+
 use super::forwarding::Asker;
 use super::{Member, Role, Turn};
-use crate::base::{Instant, Origin, SessionId, ShardId};
-use crate::codec::Reader;
-use crate::codec::opcode::OpCode;
-use crate::codec::request::Request;
-use crate::mail::{AnswerKind, Connect, Service, Submit, ToReplica};
 use crate::replica::core::{Core, sync_echo};
 
 impl Member {

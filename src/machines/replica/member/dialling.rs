@@ -9,14 +9,15 @@
 //!
 //! Source: ZK: Learner.connectToLeader, QuorumPeer.findLearnerMaster, Observer.
 
+use ringkeeper_wire::base::{Dice, Instant, PeerAddress, ServerId, Zxid};
+use ringkeeper_wire::codec::stamp::Stamp;
+use ringkeeper_wire::codec::vote::PeerState;
+use ringkeeper_zab::{Learner, Summary};
+
 use super::following::Following;
 use super::links::Use;
 use super::{Member, Role, Turn};
-use crate::base::{Dice, Instant, PeerAddress, ServerId, Zxid};
-use crate::codec::stamp::Stamp;
-use crate::codec::vote::PeerState;
 use crate::replica::{EnsembleSettings, PeerEffect};
-use crate::zab::{Learner, Summary};
 
 /// Attempts before the server looks for a leader anew.
 pub const TRIES_MAX: u32 = 5;

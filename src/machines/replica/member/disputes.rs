@@ -5,11 +5,12 @@
 
 use std::collections::BTreeMap;
 
+use ringkeeper_state::snapshot::Loaded;
+use ringkeeper_wire::base::{ServerId, Zxid};
+use ringkeeper_wire::codec::vote::{Notification, PeerState};
+
 use super::{Member, Turn};
-use crate::base::{ServerId, Zxid};
-use crate::codec::vote::{Notification, PeerState};
 use crate::replica::core::Core;
-use crate::snapshot::Loaded;
 
 const PAUSE_MS: u64 = 250;
 

@@ -4,10 +4,11 @@
 //!
 //! A new leader does not know where the clients are. It doubts all sessions that no member has claimed yet.
 
+use ringkeeper_state::session::Owner;
+use ringkeeper_wire::base::{SessionId, limits};
+
 use super::{Member, Role, Turn};
-use crate::base::{SessionId, limits};
 use crate::replica::core::Core;
-use crate::session::Owner;
 
 /// How often an observer master looks at all sessions, while an observer that it has lost may be serving.
 const EVERY_MS: u64 = 150;

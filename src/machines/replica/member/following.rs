@@ -8,20 +8,20 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use ringkeeper_state::mail::metrics::{Basic, Counter};
+use ringkeeper_state::mail::{Answer, AnswerKind, Changes, Entry, Service, ToReplica};
+use ringkeeper_state::session::Owner;
+use ringkeeper_state::snapshot::StreamReader;
+use ringkeeper_wire::base::{Instant, LinkId, ServerId, SessionId, Zxid};
+use ringkeeper_wire::codec::peer::TOUCH_BYTES;
+use ringkeeper_wire::codec::txn::{self, DIGEST_VERSION, Txn, TxnDigest};
+use ringkeeper_zab::{Learner, LearnerEffect, ObserverMaster};
 
 use super::dialling::{Dialling, Vigil};
 use super::leases::Questions;
 use super::{Member, Role, Turn};
-use crate::base::{Instant, LinkId, ServerId, SessionId, Zxid};
-use crate::codec::peer::TOUCH_BYTES;
-use crate::codec::txn::{self, DIGEST_VERSION, Txn, TxnDigest};
-use crate::mail::metrics::{Basic, Counter};
-use crate::mail::{Answer, AnswerKind, Changes, Entry, Service, ToReplica};
 use crate::replica::core::{Core, Past};
 use crate::replica::{EpochFile, PeerEffect};
-use crate::session::Owner;
-use crate::snapshot::StreamReader;
-use crate::zab::{Learner, LearnerEffect, ObserverMaster};
 
 /// Lives on: the replication core of a learner.
 pub struct Following {

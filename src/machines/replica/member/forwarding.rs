@@ -14,16 +14,16 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
+use ringkeeper_state::mail::{Answer, AnswerKind, Body, Changes, Connect, Submit};
+use ringkeeper_state::session::Owner;
+use ringkeeper_wire::base::{AuthIds, ErrorCode, LinkId, Origin, SessionId, Xid};
+use ringkeeper_wire::codec::opcode::OpCode;
+use ringkeeper_wire::codec::peer::{Forwarded, ids_bytes};
+use ringkeeper_wire::codec::txn::{Txn, TxnHeader};
+use ringkeeper_zab::{Learner, LearnerEffect};
 
 use super::{Member, Turn};
-use crate::base::{AuthIds, ErrorCode, LinkId, Origin, SessionId, Xid};
-use crate::codec::opcode::OpCode;
-use crate::codec::peer::{Forwarded, ids_bytes};
-use crate::codec::txn::{Txn, TxnHeader};
-use crate::mail::{Answer, AnswerKind, Body, Changes, Connect, Submit};
 use crate::replica::core::{Core, sync_echo};
-use crate::session::Owner;
-use crate::zab::{Learner, LearnerEffect};
 
 /// A question for the leader.
 #[derive(Debug)]

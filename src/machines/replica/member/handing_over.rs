@@ -26,12 +26,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use ringkeeper_state::mail::{Service, ToReplica};
+use ringkeeper_state::session::Owner;
+use ringkeeper_wire::base::{Instant, LinkId, ServerId, SessionId};
+use ringkeeper_zab::MasterEffect;
+
 use super::{Member, Role, Turn};
-use crate::base::{Instant, LinkId, ServerId, SessionId};
-use crate::mail::{Service, ToReplica};
 use crate::replica::core::Core;
-use crate::session::Owner;
-use crate::zab::MasterEffect;
 
 /// How long clients wait for the new epoch, unless `syncLimit` is shorter: nobody is served without a leader for longer than
 /// that. It takes some ten round trips and synced writes.

@@ -6,10 +6,11 @@
 //!
 //! The leader decides, and tells its learners with each lease. It hears every voter first, so it learns of any that was agreed before.
 
+use ringkeeper_wire::base::ServerId;
+use ringkeeper_wire::codec::stamp::{EnsembleId, Identity, Stamp};
+use ringkeeper_zab::Carries;
+
 use super::{Member, Role, Turn};
-use crate::base::ServerId;
-use crate::codec::stamp::{EnsembleId, Identity, Stamp};
-use crate::zab::Carries;
 
 #[derive(Default)]
 pub struct Identities {

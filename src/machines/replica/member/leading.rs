@@ -5,19 +5,19 @@
 use std::net::IpAddr;
 
 use bytes::Bytes;
+use ringkeeper_state::mail::metrics::Counter;
+use ringkeeper_state::mail::{AnswerKind, Entry, Service, Sizes, Submit};
+use ringkeeper_state::session::Owner;
+use ringkeeper_wire::base::{AuthIds, ErrorCode, LinkId, Origin, SessionId, Xid, Zxid};
+use ringkeeper_wire::codec::Reader;
+use ringkeeper_wire::codec::opcode::OpCode;
+use ringkeeper_wire::codec::peer::{Forwarded, Revalidated};
+use ringkeeper_zab::{Elected, Leader, LeaderEffect};
 
 use super::links::Use;
 use super::{Member, Role, Turn};
-use crate::base::{AuthIds, ErrorCode, LinkId, Origin, SessionId, Xid, Zxid};
-use crate::codec::Reader;
-use crate::codec::opcode::OpCode;
-use crate::codec::peer::{Forwarded, Revalidated};
-use crate::mail::metrics::Counter;
-use crate::mail::{AnswerKind, Entry, Service, Sizes, Submit};
 use crate::replica::core::{Admitted, Core};
 use crate::replica::{EpochFile, PeerEffect};
-use crate::session::Owner;
-use crate::zab::{Elected, Leader, LeaderEffect};
 
 /// How long an elected server waits for a quorum to come: its voters may have found a better one since. Twice as long each
 /// time that nobody is established, for members that are slow.

@@ -9,13 +9,14 @@
 
 use std::collections::VecDeque;
 
+use ringkeeper_state::mail::{Lease, Service, ToShard};
+use ringkeeper_wire::base::{Instant, LinkId, Origin, SessionId, ShardId, Zxid, limits};
+use ringkeeper_wire::codec::lease::Terms;
+use ringkeeper_wire::codec::peer::TOUCH_BYTES;
+use ringkeeper_zab::MasterEffect;
+
 use super::{Member, Role, Turn};
-use crate::base::{Instant, LinkId, Origin, SessionId, ShardId, Zxid, limits};
-use crate::codec::lease::Terms;
-use crate::codec::peer::TOUCH_BYTES;
-use crate::mail::{Lease, Service, ToShard};
 use crate::replica::Replica;
-use crate::zab::MasterEffect;
 
 /// A leader that knows no leases counts each question as a client's handshake, so it is asked only as often as the shortest
 /// session here needs it.

@@ -1,10 +1,11 @@
 //! A member is about to stop. It takes no new clients, hands its leadership over, and sends its clients to the other members a
 //! few at a time, so that they do not all come there at once. The last few stay for the orderly stop.
 
+use ringkeeper_wire::base::{Instant, Origin};
+
 use super::handing_over::WAIT_MS_MAX;
 use super::succession::PREPARE_MS_MAX;
 use super::{Member, Turn};
-use crate::base::{Instant, Origin};
 use crate::replica::Replica;
 
 /// Clients leave faster than the operator has said if they would take longer. Containers are killed after ten seconds.

@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 
+use ringkeeper_wire::base::{Instant, LinkId, WallMs};
+use ringkeeper_zab::LinkIds;
+
 use super::{Member, Role, Step};
-use crate::base::{Instant, LinkId, WallMs};
 use crate::replica::{Effects, PeerEffect, StretchEffect};
-use crate::zab::{self, LinkIds};
 
 pub enum Use {
     Election,
@@ -59,7 +60,7 @@ impl Links {
             Use::Early { from, .. } => Some((*link, *from)),
             _ => None,
         });
-        let gone = zab::superfluous(early, from);
+        let gone = ringkeeper_zab::superfluous(early, from);
         self.uses.insert(link, Use::Early { said: Vec::new(), from, since });
         gone
     }

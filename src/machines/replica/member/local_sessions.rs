@@ -11,17 +11,18 @@
 //!
 //! Source: ZK: QuorumZooKeeperServer.checkUpgradeSession, LearnerSessionTracker, LeaderSessionTracker.
 
+use ringkeeper_state::mail::metrics::Counter;
+use ringkeeper_state::mail::{AnswerKind, Body, Connect, Entry, Service, Submit};
+use ringkeeper_state::session::Owner;
+use ringkeeper_wire::base::{AuthIds, Dice, ErrorCode, Now, SessionId, Xid};
+use ringkeeper_wire::codec::opcode::OpCode;
+use ringkeeper_wire::codec::peer::Forwarded;
+use ringkeeper_wire::codec::request::{CreateRequest, MultiOp, Request};
+use ringkeeper_wire::codec::{Reader, Writer};
+
 use super::forwarding::PendingSync;
 use super::{Member, Turn};
-use crate::base::{AuthIds, Dice, ErrorCode, Now, SessionId, Xid};
-use crate::codec::opcode::OpCode;
-use crate::codec::peer::Forwarded;
-use crate::codec::request::{CreateRequest, MultiOp, Request};
-use crate::codec::{Reader, Writer};
-use crate::mail::metrics::Counter;
-use crate::mail::{AnswerKind, Body, Connect, Entry, Service, Submit};
 use crate::replica::core::{Admitted, Core};
-use crate::session::Owner;
 
 impl Member {
     /// Chooses where the session ids of this run come from; see `session/ids.rs`.

@@ -7,16 +7,17 @@
 
 use std::net::IpAddr;
 
+use ringkeeper_state::session::Owner;
+use ringkeeper_wire::base::{AuthIds, LinkId, SessionId};
+use ringkeeper_wire::codec::opcode::OpCode;
+use ringkeeper_wire::codec::peer::{Forwarded, Revalidated};
+use ringkeeper_zab::{MasterEffect, ObserverMaster};
+
 use super::forwarding::{Asker, PendingSync, Renewal};
 use super::links::Use;
 use super::{Member, Turn};
-use crate::base::{AuthIds, LinkId, SessionId};
-use crate::codec::opcode::OpCode;
-use crate::codec::peer::{Forwarded, Revalidated};
 use crate::replica::PeerEffect;
 use crate::replica::core::Core;
-use crate::session::Owner;
-use crate::zab::{MasterEffect, ObserverMaster};
 
 impl Member {
     /// This server is up to date. From now on observers may learn from it, if `observerMasterPort` is set.

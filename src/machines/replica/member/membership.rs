@@ -19,15 +19,16 @@
 
 use std::sync::Arc;
 
+use ringkeeper_state::mail::{Changes, Entry, Submit};
+use ringkeeper_state::prep::Judge;
+use ringkeeper_wire::base::{ErrorCode, ServerId, SessionId, Xid, Zxid, path};
+use ringkeeper_wire::codec::request::ReconfigRequest;
+use ringkeeper_wire::codec::txn::{Txn, TxnHeader};
+use ringkeeper_zab::{View, Views};
+
 use super::{Member, Role, Turn};
-use crate::base::{ErrorCode, ServerId, SessionId, Xid, Zxid, path};
-use crate::codec::request::ReconfigRequest;
-use crate::codec::txn::{Txn, TxnHeader};
-use crate::mail::{Changes, Entry, Submit};
-use crate::prep::Judge;
 use crate::replica::core::Core;
 use crate::replica::{Lists, PeerEffect};
-use crate::zab::{self, View, Views};
 
 impl Member {
     pub fn views(&self) -> Views {
@@ -150,8 +151,9 @@ impl Member {
     fn newer_view_in_tree(&self, core: &Core) -> Option<(View, bool)> {
         let active = self.settings.reconfig.as_ref().map(|_| &self.settings.view)?;
         let view = view_in_tree(core).filter(|view| view.version > active.version)?;
-        let is_shared =
-            |(id, old): (_, &zab::Member)| view.members.get(id).is_some_and(|it| it.addresses == old.addresses);
+        let is_shared = |(id, old): (_, &ringkeeper_zab::Member)| {
+            view.members.get(id).is_some_and(|it| it.addresses == old.addresses)
+        };
         let counts = active.version > 0 || self.offered().is_some() || active.members.iter().any(is_shared);
         Some((view, counts))
     }
@@ -236,11 +238,14 @@ impl Member {
         self.voting.election.set_views(&views);
         let (mut reached, guests) = (View::clone(self.voting.election.candidates()), &self.voting.admission.guests);
         for guest in guests {
-            reached.members.entry(guest.id).or_insert_with(|| zab::Member { observer: true, ..guest.clone() });
+            reached
+                .members
+                .entry(guest.id)
+                .or_insert_with(|| ringkeeper_zab::Member { observer: true, ..guest.clone() });
         }
         self.voting.mesh.set_view(&reached, self.settings.own());
         let all = views.iter().flat_map(|view| view.members.values()).chain(guests);
-        let hosts = all.flat_map(zab::Member::hosts).map(str::to_owned).collect();
+        let hosts = all.flat_map(ringkeeper_zab::Member::hosts).map(str::to_owned).collect();
         turn.out.peer.push(PeerEffect::Admit { hosts });
     }
 

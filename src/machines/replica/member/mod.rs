@@ -51,14 +51,6 @@ mod voting;
 use std::collections::{BTreeSet, VecDeque};
 
 use bytes::Bytes;
-
-use super::core::Core;
-use super::recovery::JudgedEpochs;
-use super::{Effects, EnsembleSettings};
-use crate::base::{Dice, Instant, LinkId, Now, ServerId, Zxid};
-use crate::mail::Service;
-use crate::session::{Ended, LocalSessions};
-use crate::zab::{History, Leader, Learner, Learners};
 use dialling::Masters;
 use epochs::OwnEpochs;
 use following::Following;
@@ -67,9 +59,17 @@ use handing_over::{HandOver, Rollover};
 use leases::Leases;
 use leaving::Leaving;
 use links::Links;
+use ringkeeper_state::mail::Service;
+use ringkeeper_state::session::{Ended, LocalSessions};
+use ringkeeper_wire::base::{Dice, Instant, LinkId, Now, ServerId, Zxid};
+use ringkeeper_zab::{History, Leader, Learner, Learners};
 use stalls::Stalls;
 use steps::{Step, Steps};
 use voting::Voting;
+
+use super::core::Core;
+use super::recovery::JudgedEpochs;
+use super::{Effects, EnsembleSettings};
 
 /// What a member needs while it handles one piece of news: the core, the time, and the effects.
 pub struct Turn<'a> {

@@ -1,15 +1,16 @@
-//! All news reaches a member here. It goes to the machine that it is for (`crate::zab`); the machine's effects queue, and are
+//! All news reaches a member here. It goes to the machine that it is for (`ringkeeper_zab`); the machine's effects queue, and are
 //! carried out first in, first out. This file calls the others, and none of them calls it.
+
+use ringkeeper_state::journal::BatchId;
+use ringkeeper_state::mail::{Service, ToReplica};
+use ringkeeper_wire::base::{LinkId, ServerId, limits};
+use ringkeeper_zab::MasterEffect;
 
 use super::links::Use;
 use super::{Member, Role, Step, Turn};
-use crate::base::{LinkId, ServerId, limits};
-use crate::journal::BatchId;
-use crate::mail::{Service, ToReplica};
 use crate::replica::core::Core;
 use crate::replica::room::RoomNews;
 use crate::replica::{Effects, PeerNews, PeerPort, Reread, StretchNews};
-use crate::zab::MasterEffect;
 
 impl Member {
     /// News from a shard. Batches are formed in [`Member::on_turn_end`].

@@ -14,9 +14,10 @@
 //!
 //! Source: ZK: ReadOnlyZooKeeperServer, QuorumPeer.run.
 
+use ringkeeper_state::mail::{AnswerKind, Connect, Service};
+use ringkeeper_wire::base::SessionId;
+
 use super::{Member, Role, Turn};
-use crate::base::SessionId;
-use crate::mail::{AnswerKind, Connect, Service};
 
 /// How long the search for a leader takes before read-only clients are let in: usually a leader is found sooner.
 const GRACE_MS_MIN: u64 = 2000;

@@ -6,11 +6,12 @@
 //!
 //! Source: ZK: Learner.syncWithLeader.
 
+use ringkeeper_state::snapshot::StreamReader;
+use ringkeeper_wire::base::Zxid;
+
 use super::{Member, Role, Turn};
-use crate::base::Zxid;
 use crate::replica::core::{Core, Past};
 use crate::replica::{EpochFile, Reload, Reread};
-use crate::snapshot::StreamReader;
 
 impl Member {
     /// TRUNC: everything above `to` has to go. Memory is read again from disk up to there.

@@ -2,15 +2,16 @@
 
 use std::sync::Arc;
 
-use super::{Member, Role, Turn};
-use crate::admin::Gathered;
-use crate::base::Now;
-use crate::codec::vote::PeerState;
-use crate::mail::{
+use ringkeeper_state::mail::{
     HostFacts, LeadingReport, LearnerState, MemberReport, ObserverLink, ReplicaReport, Service, Sizes, SurveyKind,
 };
+use ringkeeper_wire::base::Now;
+use ringkeeper_wire::codec::vote::PeerState;
+use ringkeeper_zab::{Leader, LearnerReport};
+
+use super::{Member, Role, Turn};
+use crate::admin::Gathered;
 use crate::replica::core::{Core, owned};
-use crate::zab::{Leader, LearnerReport};
 
 impl Member {
     /// Answers the operator, if the survey is complete.

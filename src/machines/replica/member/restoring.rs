@@ -6,8 +6,9 @@
 //!
 //! A backup with later zxids than the ensemble has waits for one more planned epoch, whose number is above them.
 
+use ringkeeper_state::mail::Service;
+
 use super::{Member, Turn};
-use crate::mail::Service;
 use crate::replica::core::Restore;
 
 impl Member {

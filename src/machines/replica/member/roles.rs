@@ -1,11 +1,12 @@
 //! From one role to the next.
 
+use ringkeeper_state::mail::metrics::{Basic, Counter};
+use ringkeeper_wire::base::{LinkId, ServerId, Zxid};
+use ringkeeper_zab::{LeaderEffect, LearnerEffect, MasterEffect};
+
 use super::links::Use;
 use super::{Member, Role, Step, Turn};
-use crate::base::{LinkId, ServerId, Zxid};
-use crate::mail::metrics::{Basic, Counter};
 use crate::replica::{PeerEffect, Reload};
-use crate::zab::{LeaderEffect, LearnerEffect, MasterEffect};
 
 impl Member {
     /// Takes the role that the election has given: leader or learner. `is_appointed`: the last leader has given it.

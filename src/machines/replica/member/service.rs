@@ -1,8 +1,9 @@
 //! Which clients a member serves. When that changes, every client's connection ends.
 
+use ringkeeper_state::mail::{AnswerKind, Service, ToShard};
+use ringkeeper_wire::base::{Origin, ShardId};
+
 use super::{Member, Turn};
-use crate::base::{Origin, ShardId};
-use crate::mail::{AnswerKind, Service, ToShard};
 
 impl Member {
     /// Which clients this server serves.

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeSet;
 
+use ringkeeper_wire::base::{Instant, LinkId};
+
 use super::dialling::TRIES_MAX;
 use super::{Member, Role, Turn};
-use crate::base::{Instant, LinkId};
 
 /// A disk that has not answered for so long stands still.
 const STALL_MS: u64 = 1_000;

@@ -2,9 +2,9 @@
 
 use std::collections::VecDeque;
 
-use crate::codec::{request, txn};
-use crate::tree::{PREFETCHED, Tree};
-use crate::zab::{ElectionEffect, LeaderEffect, LearnerEffect, MasterEffect, MeshEffect};
+use ringkeeper_state::tree::{PREFETCHED, Tree};
+use ringkeeper_wire::codec::{request, txn};
+use ringkeeper_zab::{ElectionEffect, LeaderEffect, LearnerEffect, MasterEffect, MeshEffect};
 
 #[derive(Debug)]
 pub enum Step {
@@ -14,7 +14,7 @@ pub enum Step {
     Learner(LearnerEffect),
     /// Asked by the machine that has the learners: the leader, or the observer master.
     Master(MasterEffect),
-    /// Count the learners' acknowledgements; see [`Leader::commit`](crate::zab::Leader::commit).
+    /// Count the learners' acknowledgements; see [`Leader::commit`](ringkeeper_zab::Leader::commit).
     Commit,
 }
 

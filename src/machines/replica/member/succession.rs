@@ -9,12 +9,13 @@
 
 use std::collections::BTreeMap;
 
+use ringkeeper_state::session::Owner;
+use ringkeeper_wire::base::{LinkId, ServerId};
+use ringkeeper_wire::codec::succession::Home;
+
 use super::handing_over::{HandOver, WAIT_MS_MAX};
 use super::{Member, Role, Turn};
-use crate::base::{LinkId, ServerId};
-use crate::codec::succession::Home;
 use crate::replica::core::Core;
-use crate::session::Owner;
 
 /// A successor that answers later is not believed: it does not wait much longer.
 pub const PREPARE_MS_MAX: u64 = WAIT_MS_MAX / 2;

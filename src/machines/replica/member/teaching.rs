@@ -3,16 +3,16 @@
 //! Source: ZK: LearnerHandler.syncFollower.
 
 use bytes::Bytes;
+use ringkeeper_state::mail::metrics::{Basic, Counter};
+use ringkeeper_state::snapshot::{StreamChunks, stream};
+use ringkeeper_wire::base::{LinkId, SessionId, Zxid};
+use ringkeeper_wire::codec::peer::{Packet, PacketKind};
+use ringkeeper_zab::{MasterEffect, Plan, SyncKind};
 
 use super::{Member, Role, Turn};
-use crate::base::{LinkId, SessionId, Zxid};
-use crate::codec::peer::{Packet, PacketKind};
-use crate::mail::metrics::{Basic, Counter};
 use crate::replica::core::Core;
 use crate::replica::recovery::put_committed;
 use crate::replica::{PeerEffect, StretchEffect, StretchNews, StretchOrder};
-use crate::snapshot::{StreamChunks, stream};
-use crate::zab::{MasterEffect, Plan, SyncKind};
 
 impl Member {
     /// Carries out what the machine that has the learners asks for.

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use crate::base::{Now, ServerId, WallMs};
-use crate::mail::{Elected, ElectionReport};
+use ringkeeper_state::mail::{Elected, ElectionReport};
+use ringkeeper_wire::base::{Now, ServerId, WallMs};
 
 /// How many elections are remembered.
 const KEPT: usize = 64;

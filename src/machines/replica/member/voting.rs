@@ -2,14 +2,12 @@
 
 use std::sync::Arc;
 
-use super::{Member, Role, Turn};
-use crate::base::{Instant, ServerId};
-use crate::codec::stamp::Stamp;
-use crate::journal::Durable;
-use crate::mail::Service;
-use crate::mail::metrics::Basic;
-use crate::replica::{EmptyDisk, EnsembleSettings, PeerEffect};
-use crate::zab::{Election, ElectionEffect, Mesh, MeshEffect, View};
+use ringkeeper_state::journal::Durable;
+use ringkeeper_state::mail::Service;
+use ringkeeper_state::mail::metrics::Basic;
+use ringkeeper_wire::base::{Instant, ServerId};
+use ringkeeper_wire::codec::stamp::Stamp;
+use ringkeeper_zab::{Election, ElectionEffect, Mesh, MeshEffect, View};
 
 use super::absences::Absences;
 use super::admission::Admission;
@@ -17,6 +15,8 @@ use super::disputes::Disputes;
 use super::identity::Identities;
 use super::links::Use;
 use super::timeline::Timeline;
+use super::{Member, Role, Turn};
+use crate::replica::{EmptyDisk, EnsembleSettings, PeerEffect};
 
 pub struct Voting {
     pub election: Election,

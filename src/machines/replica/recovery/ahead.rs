@@ -6,8 +6,8 @@
 use std::hint::black_box;
 use std::iter::Peekable;
 
-use crate::codec::txn;
-use crate::tree::Tree;
+use ringkeeper_state::tree::Tree;
+use ringkeeper_wire::codec::txn;
 
 /// How far: small enough that all of it is still in the nearest cache but one when its turn comes.
 const WINDOW_BYTES: usize = 32 << 10;

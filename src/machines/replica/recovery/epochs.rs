@@ -5,7 +5,8 @@
 //! not be whole, so it must not vote. One that was *replaced* begins with a snapshot that names the epoch, so that
 //! both take effect in one instant, and the file may follow later (closes ZOOKEEPER-1653, 2354).
 
-use crate::base::Zxid;
+use ringkeeper_wire::base::Zxid;
+
 use crate::replica::EpochFile;
 
 /// What the epoch files say; `None` for one that does not exist.

@@ -8,16 +8,17 @@
 use std::collections::BTreeMap;
 use std::io;
 
+use ringkeeper_state::journal::{self, JournalPosition, Recovery, SegmentId, Walk};
+use ringkeeper_state::mail::Changes;
+use ringkeeper_state::session::HighestIds;
+use ringkeeper_state::snapshot::{self, Loaded, SnapshotError};
+use ringkeeper_state::tree::{Tree, TreeRules};
+use ringkeeper_wire::base::{SessionId, Zxid, limits};
+use ringkeeper_wire::codec::txn::{self, DIGEST_VERSION, Txn};
+
 use super::ahead::Ahead;
 use super::{BootError, BootMedia};
-use crate::base::{SessionId, Zxid, limits};
-use crate::codec::txn::{self, DIGEST_VERSION, Txn};
-use crate::journal::{self, JournalPosition, Recovery, SegmentId, Walk};
-use crate::mail::Changes;
 use crate::replica::Settings;
-use crate::session::HighestIds;
-use crate::snapshot::{self, Loaded, SnapshotError};
-use crate::tree::{Tree, TreeRules};
 
 /// A server's state at one zxid.
 pub struct State {
@@ -312,11 +313,12 @@ pub fn reload_below(media: &dyn BootMedia, settings: &Settings, bound: Zxid) -> 
 
 #[cfg(test)]
 mod tests {
+    use ringkeeper_state::journal::written::Written;
+    use ringkeeper_state::session::SessionIds;
+    use ringkeeper_wire::base::WallMs;
+
     use super::super::stretch_tests::Disk;
     use super::*;
-    use crate::base::WallMs;
-    use crate::journal::written::Written;
-    use crate::session::SessionIds;
 
     /// What a start makes of a journal behind a snapshot: the zxids replayed, and how many files were not read.
     fn start(disk: &Disk, snapshot: Zxid) -> (Vec<i64>, usize) {

@@ -15,13 +15,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use ringkeeper_state::journal::SegmentId;
+use ringkeeper_state::mail::Changes;
+use ringkeeper_state::snapshot::SnapshotHead;
+use ringkeeper_wire::base::{ServerId, SessionId, WallMs, Xid, Zxid, path};
+use ringkeeper_wire::codec::txn::{Txn, TxnHeader};
+use ringkeeper_zab::{EPOCH_JUMP_MAX, Member, View};
+
 use super::{Inventory, State};
-use crate::base::{ServerId, SessionId, WallMs, Xid, Zxid, path};
-use crate::codec::txn::{Txn, TxnHeader};
-use crate::journal::SegmentId;
-use crate::mail::Changes;
-use crate::snapshot::SnapshotHead;
-use crate::zab::{EPOCH_JUMP_MAX, Member, View};
 
 /// Room for the epochs that lost members have begun without a survivor's knowledge. Each server id adds as much again: should two
 /// survivors ever be recovered apart, they do not give the same zxids to different transactions.

@@ -2,9 +2,10 @@
 
 use std::io::{self, Read};
 
+use ringkeeper_state::journal::{Damage, SegmentId};
+use ringkeeper_wire::base::Zxid;
+
 use super::{EpochError, Epochs, Note};
-use crate::base::Zxid;
-use crate::journal::{Damage, SegmentId};
 
 /// Where the driver keeps snapshots and segments; read before anything runs, and again when the disk must say
 /// what a history was ([`reload`](super::reload), [`Stretch`](super::Stretch)).

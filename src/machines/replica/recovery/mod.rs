@@ -17,7 +17,6 @@ pub use epochs::{EpochError, Epochs, JudgedEpochs, REPAIR, judge_epochs};
 pub use history::{Inventory, Rebuilt, State, rebuild, reload, reload_below, tree_rules};
 pub use lost_quorum::{NewEnsemble, NoRecovery, Survivor, plan_recovery};
 pub use media::{BootError, BootMedia, NoMedia};
-pub(crate) use proof::prove_journal;
-pub use proof::{Note, doubtful_epochs, prove_epochs};
+pub use proof::{Note, doubtful_epochs, prove_epochs, prove_journal};
 pub use rereading::{Reread, Rereading};
 pub use stretch::{Stretch, StretchEffect, StretchNews, StretchOrder, put_committed};

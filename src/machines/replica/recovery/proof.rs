@@ -3,9 +3,10 @@
 //! A journal cannot tell that its end is gone, nor an epoch file that it is an old one. So a running server keeps a [`Note`] of both
 //! in each of its directories. A note lags behind, and is never ahead: files that have less than a note says are damaged.
 
+use ringkeeper_state::journal::{Damage, JournalPosition, NOTE, SegmentId};
+use ringkeeper_wire::base::{Zxid, limits};
+
 use super::{BootError, BootMedia, Epochs, Inventory, JudgedEpochs, REPAIR, judge_epochs};
-use crate::base::{Zxid, limits};
-use crate::journal::{Damage, JournalPosition, NOTE, SegmentId};
 use crate::replica::EpochFile;
 
 /// What a server has had on its disk, at least.
@@ -29,7 +30,7 @@ impl Note {
 }
 
 /// Errors: the journal that was read, and ends at `position`, was longer once. `notes` must have been read before `inventory`.
-pub(crate) fn prove_journal(
+pub fn prove_journal(
     media: &dyn BootMedia,
     notes: &[Note],
     inventory: &Inventory,

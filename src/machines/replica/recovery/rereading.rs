@@ -1,8 +1,9 @@
 //! A member reads a state from its disk again. The order and its result are plain values, so that another thread can do
 //! the reading while the member goes on.
 
+use ringkeeper_wire::base::Zxid;
+
 use super::{BootError, BootMedia, State, reload, reload_below, tree_rules};
-use crate::base::Zxid;
 use crate::replica::{Reload, Settings};
 
 /// All that it takes to read what [`Effects::reload`](crate::replica::Effects::reload) asks for.
@@ -22,7 +23,7 @@ pub struct Reread {
 
 impl Rereading {
     /// Takes as long as a start.
-    pub(crate) fn read(&self, media: &dyn BootMedia) -> Reread {
+    pub fn read(&self, media: &dyn BootMedia) -> Reread {
         let settings = &self.settings;
         let state = match (self.what, self.last) {
             // Until there is another history, this server has none.

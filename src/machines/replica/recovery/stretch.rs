@@ -16,11 +16,11 @@
 //! ZK: LearnerHandler.syncFollower, ZKDatabase.getProposalsFromTxnLog.
 
 use bytes::Bytes;
+use ringkeeper_state::journal::{SegmentId, Walk};
+use ringkeeper_wire::base::{LinkId, Zxid};
+use ringkeeper_wire::codec::peer::{Packet, PacketKind};
 
 use super::BootMedia;
-use crate::base::{LinkId, Zxid};
-use crate::codec::peer::{Packet, PacketKind};
-use crate::journal::{SegmentId, Walk};
 
 /// What a learner lacks, and where it stands.
 #[derive(Clone, PartialEq, Eq, Debug)]

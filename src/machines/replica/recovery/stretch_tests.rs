@@ -2,13 +2,14 @@
 
 use std::io::{self, Read};
 
+use ringkeeper_state::journal::SegmentId;
+use ringkeeper_state::journal::written::Written;
+use ringkeeper_wire::base::{LinkId, Zxid};
+use ringkeeper_wire::codec::peer::PacketKind;
+use ringkeeper_wire::codec::peer_stream::cut;
+
 use super::stretch::{Stretch, StretchNews, StretchOrder};
 use super::{BootMedia, NoMedia};
-use crate::base::{LinkId, Zxid};
-use crate::codec::peer::PacketKind;
-use crate::codec::peer_stream::cut;
-use crate::journal::SegmentId;
-use crate::journal::written::Written;
 
 /// A disk with nothing but a journal on it, written by the real writer.
 pub struct Disk(pub Written);

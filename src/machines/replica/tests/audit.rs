@@ -1,9 +1,10 @@
 //! What members tell their audit logs.
 
+use ringkeeper_state::mail::Audited;
+use ringkeeper_wire::codec::opcode::OpCode;
+
 use super::members::*;
 use super::*;
-use crate::codec::opcode::OpCode;
-use crate::mail::Audited;
 
 #[test]
 fn each_server_tells_of_its_own_clients_and_both_of_a_sessions_end() {

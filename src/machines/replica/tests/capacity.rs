@@ -1,10 +1,11 @@
 //! The limit for the tree in an ensemble: what is refused at it, and whose limit counts.
 
+use ringkeeper_wire::base::ErrorCode;
+use ringkeeper_wire::codec::opcode::OpCode;
+use ringkeeper_wire::codec::reply::{multi_end, multi_header};
+
 use super::members::*;
 use super::*;
-use crate::base::ErrorCode;
-use crate::codec::opcode::OpCode;
-use crate::codec::reply::{multi_end, multi_header};
 
 const FULL: ErrorCode = ErrorCode::BadArguments;
 

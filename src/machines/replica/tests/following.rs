@@ -1,10 +1,11 @@
 //! A follower whose history is cut, or may have to be: what of it reaches the disk, and when.
 
+use ringkeeper_state::mail::{Connect, Service, ToShard};
+use ringkeeper_wire::base::SessionId;
+use ringkeeper_wire::codec::peer::{AckEpoch, Forwarded, Packet, PacketKind};
+
 use super::member_rig::{Rig, kinds, opening, origin, promise, record};
 use super::*;
-use crate::base::SessionId;
-use crate::codec::peer::{AckEpoch, Forwarded, Packet, PacketKind};
-use crate::mail::{Connect, Service, ToShard};
 
 const ONE: i64 = 1 << 32;
 
@@ -107,7 +108,7 @@ fn a_member_does_not_fall_into_step_with_another_that_counts_with_its_byte() {
 }
 
 /// The id that the member asks its leader for when a new client comes.
-fn asked_session(rig: &mut Rig, link: crate::base::LinkId) -> SessionId {
+fn asked_session(rig: &mut Rig, link: ringkeeper_wire::base::LinkId) -> SessionId {
     rig.sent(link);
     let connect = Connect { origin: origin(1), session: SessionId::NONE, timeout_ms: 900, last_zxid_seen: Zxid::ZERO };
     rig.turn(|replica, now, out| replica.on_mail(ToReplica::Connect(connect), now, out));

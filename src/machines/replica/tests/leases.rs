@@ -1,11 +1,12 @@
 //! A member beside one that knows no leases, which the simulator does not have; and one whose own disk stands still.
 
+use ringkeeper_state::mail::{Connect, Lease, Service, SurveyKind, ToShard};
+use ringkeeper_wire::base::{Instant, LinkId, SessionId};
+use ringkeeper_wire::codec::lease::Terms;
+use ringkeeper_wire::codec::peer::{Forwarded, Packet, PacketKind, Revalidate, Revalidated};
+
 use super::member_rig::{Rig, hello, kinds, origin, promise, record};
 use super::*;
-use crate::base::{Instant, LinkId, SessionId};
-use crate::codec::lease::Terms;
-use crate::codec::peer::{Forwarded, Packet, PacketKind, Revalidate, Revalidated};
-use crate::mail::{Connect, Lease, Service, SurveyKind, ToShard};
 
 const ONE: i64 = 1 << 32;
 const SYNC_TICKS: u64 = 50;
@@ -74,7 +75,7 @@ fn lead_an_observer(word: &Packet) -> (Rig, LinkId) {
     });
     pass(&mut rig, 500);
     let link = rig.accepted(PeerPort::Quorum);
-    let marked = Packet::with(PacketKind::Ack, Zxid(ONE), crate::codec::succession::MARK.into());
+    let marked = Packet::with(PacketKind::Ack, Zxid(ONE), ringkeeper_wire::codec::succession::MARK.into());
     for packet in
         [hello(PacketKind::ObserverInfo, 2, 0), promise(0, 0), Packet::bare(PacketKind::Ack, Zxid(ONE)), marked]
     {

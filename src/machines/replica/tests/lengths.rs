@@ -1,10 +1,11 @@
 //! Transactions that are longer than what they come from, and than members take. The members of these tests take 1 MB.
 
+use ringkeeper_wire::base::{Acl, AuthIds, Id, SessionId, limits};
+use ringkeeper_wire::codec::opcode::OpCode;
+use ringkeeper_wire::codec::reply;
+
 use super::members::*;
 use super::*;
-use crate::base::{Acl, AuthIds, Id, SessionId, limits};
-use crate::codec::opcode::OpCode;
-use crate::codec::reply;
 
 /// The last transaction the leader proposed, decoded.
 fn last_type(members: &Members) -> i32 {
@@ -23,7 +24,7 @@ fn create_with(path: &str, acl: &[Acl]) -> Bytes {
 /// The follower has what the leader has, over the link it had before.
 fn are_together(members: &mut Members) {
     members.settle();
-    assert_eq!(members.services(), [crate::mail::Service::Everybody; 2]);
+    assert_eq!(members.services(), [ringkeeper_state::mail::Service::Everybody; 2]);
     let [follower, leader] = [FOLLOWER, LEADER].map(|at| &members.replicas[at]);
     assert_eq!((follower.tree().digest(), follower.last_proposed()), (leader.tree().digest(), leader.last_proposed()));
 }

@@ -1,10 +1,11 @@
 //! Sessions of one member alone, on the leader and on a learner, and their way to becoming everybody's.
 
+use ringkeeper_state::mail::SurveyKind;
+use ringkeeper_wire::base::{ErrorCode, SessionId};
+use ringkeeper_wire::codec::opcode::OpCode;
+
 use super::members::*;
 use super::*;
-use crate::base::{ErrorCode, SessionId};
-use crate::codec::opcode::OpCode;
-use crate::mail::SurveyKind;
 use crate::replica::core::Admitted;
 
 const CREATE_SESSION: i32 = -10;
@@ -54,8 +55,9 @@ fn a_local_session_begins_works_and_ends_without_a_trace_in_the_log() {
         assert_eq!(members.logged(), [(CREATE, client.1), (19, client.1)]);
         members.submit(at, client, 5, OpCode::Create, create("/b", 0));
         assert_eq!(members.texts(at, client.0), ["hangup"], "and it is over");
-        let told = |packet: crate::codec::peer::Packet| {
-            packet.kind == crate::codec::peer::PacketKind::Ping && packet.data.is_some_and(|data| !data.is_empty())
+        let told = |packet: ringkeeper_wire::codec::peer::Packet| {
+            packet.kind == ringkeeper_wire::codec::peer::PacketKind::Ping
+                && packet.data.is_some_and(|data| !data.is_empty())
         };
         assert!(!members.packets().into_iter().any(told), "the leader hears of it in no ping");
     }
@@ -312,7 +314,8 @@ fn a_client_that_reconnects_in_the_middle_of_its_upgrade_waits_for_it() {
     let again = members.connect(FOLLOWER, 2, client.1, 1000);
     members.settle();
     assert_eq!(members.texts(FOLLOWER, again), [] as [&str; 0]);
-    let revalidates = members.packets().into_iter().filter(|it| it.kind == crate::codec::peer::PacketKind::Revalidate);
+    let revalidates =
+        members.packets().into_iter().filter(|it| it.kind == ringkeeper_wire::codec::peer::PacketKind::Revalidate);
     let asked = revalidates.filter(|it| !super::member_rig::is_lease_question(it)).count() > 0;
     assert!(!asked, "the leader is not asked yet");
     members.let_speak(LEADER);
@@ -350,7 +353,7 @@ fn local_sessions_end_with_the_role_and_upgraded_ones_do_not() {
     assert!(members.replicas[FOLLOWER].member().local.is_empty());
     members.join();
     members.run(5000);
-    assert_eq!(members.services(), [crate::mail::Service::Everybody; 2]);
+    assert_eq!(members.services(), [ringkeeper_state::mail::Service::Everybody; 2]);
     let [one, other] = [(3, local.1), (4, upgraded.1)].map(|(slot, session)| {
         let again = members.connect(FOLLOWER, slot, session, 10_000);
         members.settle();

@@ -1,13 +1,16 @@
 //! A follower between a leader and observers: what it passes on, in which order, and what it does not.
 
+use bytes::Bytes;
+use ringkeeper_state::mail::{AnswerKind, Connect};
+use ringkeeper_wire::base::{LinkId, ServerId, SessionId, Xid};
+use ringkeeper_wire::codec::opcode::OpCode;
+use ringkeeper_wire::codec::peer::{
+    Forwarded, Packet, PacketKind, Revalidate, Revalidated, decode_touches, encode_touches,
+};
+use ringkeeper_zab::View;
+
 use super::member_rig::{Rig, hello, kinds, origin, promise, record};
 use super::*;
-use crate::base::{LinkId, ServerId, SessionId, Xid};
-use crate::codec::opcode::OpCode;
-use crate::codec::peer::{Forwarded, Packet, PacketKind, Revalidate, Revalidated, decode_touches, encode_touches};
-use crate::mail::{AnswerKind, Connect};
-use crate::zab::View;
-use bytes::Bytes;
 
 const VIEW: &str = "server.1=a:1:2:participant;0.0.0.0:3\nserver.2=b:1:2:participant\nserver.3=c:1:2:participant\n\
                     server.8=d:1:2:observer\nserver.9=e:1:2:observer\nserver.10=f:1:2:observer\nversion=0";
@@ -49,7 +52,7 @@ fn request(session: i64, cxid: i32, op: OpCode) -> Packet {
     let request =
         Forwarded { session: SessionId(session), cxid: Xid(cxid), op: op.code(), body: Bytes::from_static(b"x") };
     let mut packet = Packet::with(PacketKind::Request, Zxid::NONE, request.encode());
-    packet.auth = Some([crate::base::Id::new("ip", "::1")].into());
+    packet.auth = Some([ringkeeper_wire::base::Id::new("ip", "::1")].into());
     packet
 }
 
@@ -339,7 +342,7 @@ fn an_observer_of_ours_is_fed_by_a_follower_of_ours() {
         }
     };
     relay(&mut follower, &mut observer);
-    assert_eq!(observer.replica.service(), crate::mail::Service::Everybody);
+    assert_eq!(observer.replica.service(), ringkeeper_state::mail::Service::Everybody);
     assert_eq!(observer.replica.core.tree.digest(), follower.replica.core.tree.digest());
     for counter in 6..=9 {
         follower.commit(leader, ONE + counter);

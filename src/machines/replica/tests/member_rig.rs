@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 use std::io::{self, Read};
 
 use bytes::Bytes;
+use ringkeeper_state::journal::DiskEffect;
+use ringkeeper_wire::base::{ConnId, LinkId, PeerAddress, ServerId, SessionId, WallMs, Xid};
+use ringkeeper_wire::codec::lease::Terms;
+use ringkeeper_wire::codec::peer::{AckEpoch, LeaderInfo, LearnerInfo, PROTOCOL_VERSION, Packet, PacketKind};
+use ringkeeper_wire::codec::peer_stream::cut;
+use ringkeeper_wire::codec::txn::{self, Txn, TxnHeader};
 
 use super::*;
-use crate::base::{ConnId, LinkId, PeerAddress, ServerId, SessionId, WallMs, Xid};
-use crate::codec::lease::Terms;
-use crate::codec::peer::{AckEpoch, LeaderInfo, LearnerInfo, PROTOCOL_VERSION, Packet, PacketKind};
-use crate::codec::peer_stream::cut;
-use crate::codec::txn::{self, Txn, TxnHeader};
-use crate::journal::DiskEffect;
 
 pub struct Rig {
     pub replica: Replica,
@@ -269,7 +269,7 @@ impl Rig {
         assert_eq!(kinds(&self.sent(link)), [(PacketKind::Ack, begin.0)]);
         self.say(link, &Packet::bare(PacketKind::UpToDate, Zxid::NONE));
         assert_eq!(kinds(&self.sent(link)), [(PacketKind::Ack, begin.0)]);
-        assert!(self.replica.service() == crate::mail::Service::Everybody);
+        assert!(self.replica.service() == ringkeeper_state::mail::Service::Everybody);
     }
 
     /// Makes the member follow `leader` in `epoch` with transactions up to `through` of it, all by DIFF.

@@ -4,14 +4,14 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use bytes::Bytes;
+use ringkeeper_state::journal::DiskEffect;
+use ringkeeper_state::mail::{Audited, Body, Service, Submit};
+use ringkeeper_wire::base::{AuthIds, ErrorCode, Id, LinkId, PeerAddress, SessionId, Xid};
+use ringkeeper_wire::codec::opcode::OpCode;
+use ringkeeper_wire::codec::peer::{self, Packet};
+use ringkeeper_wire::codec::{Writer, txn};
 
 use super::*;
-use crate::base::{AuthIds, ErrorCode, Id, LinkId, PeerAddress, SessionId, Xid};
-use crate::codec::opcode::OpCode;
-use crate::codec::peer::{self, Packet};
-use crate::codec::{Writer, txn};
-use crate::journal::DiskEffect;
-use crate::mail::{Audited, Body, Service, Submit};
 
 /// What a member hears next.
 enum News {
@@ -256,7 +256,7 @@ impl Members {
     pub fn packets(&self) -> Vec<Packet> {
         let wire = self.wires.iter().rfind(|wire| wire.port == PeerPort::Quorum);
         let (mut rest, mut packets) = (wire.map_or(&[][..], |wire| &wire.sent[0]), Vec::new());
-        while let Some((packet, used)) = crate::codec::peer_stream::cut(rest, 1 << 20).unwrap() {
+        while let Some((packet, used)) = ringkeeper_wire::codec::peer_stream::cut(rest, 1 << 20).unwrap() {
             packets.push(packet);
             rest = &rest[used..];
         }
@@ -362,7 +362,11 @@ impl Members {
     }
 
     /// The reports of surveys the shard has asked for; it is the only one, and has nothing to tell itself.
-    pub fn survey(&mut self, at: usize, kind: crate::mail::SurveyKind) -> crate::mail::ReplicaReport {
+    pub fn survey(
+        &mut self,
+        at: usize,
+        kind: ringkeeper_state::mail::SurveyKind,
+    ) -> ringkeeper_state::mail::ReplicaReport {
         let origin = Origin { shard: SHARD, conn: ConnId { slot: 99, generation: 1 } };
         self.mail(at, ToReplica::Survey { origin, kind });
         let ticket = self.told[at].iter().rev().find_map(|mail| match mail {
@@ -386,7 +390,7 @@ pub fn create(path: &str, flags: i32) -> Bytes {
 fn put_create(w: &mut Writer<'_>, path: &str, flags: i32) {
     w.string(path);
     w.buffer(Some(b"x"));
-    w.acl(&crate::base::open_acl());
+    w.acl(&ringkeeper_wire::base::open_acl());
     w.i32(flags);
 }
 
@@ -394,10 +398,10 @@ fn put_create(w: &mut Writer<'_>, path: &str, flags: i32) {
 pub fn creates(paths: &[(&str, i32)]) -> Bytes {
     encoded(|w| {
         for (path, flags) in paths {
-            crate::codec::reply::multi_header(w, OpCode::Create.code(), 0);
+            ringkeeper_wire::codec::reply::multi_header(w, OpCode::Create.code(), 0);
             put_create(w, path, *flags);
         }
-        crate::codec::reply::multi_end(w);
+        ringkeeper_wire::codec::reply::multi_end(w);
     })
 }
 
@@ -417,9 +421,9 @@ pub fn failed_multi(xid: i32, failed: usize, code: ErrorCode, count: usize) -> S
             std::cmp::Ordering::Equal => code.code(),
             std::cmp::Ordering::Greater => ErrorCode::RuntimeInconsistency.code(),
         };
-        crate::codec::reply::multi_header(w, -1, code);
+        ringkeeper_wire::codec::reply::multi_header(w, -1, code);
         w.i32(code);
     }
-    crate::codec::reply::multi_end(w);
+    ringkeeper_wire::codec::reply::multi_end(w);
     format!("{xid} {:?}", Bytes::from(slots))
 }

@@ -15,14 +15,14 @@ mod read_only;
 mod session_ids;
 
 use bytes::Bytes;
+use ringkeeper_state::journal::{BatchId, SegmentId};
+use ringkeeper_state::mail::{Answer, AnswerKind, Connect, Entry, Service, Submit, ToShard};
+use ringkeeper_wire::base::{ConnId, Instant, Origin, ServerId, SessionId, ShardId, WallMs, Xid, limits, path};
+use ringkeeper_wire::codec::Writer;
+use ringkeeper_wire::codec::opcode::OpCode;
+use ringkeeper_zab::View;
 
 use super::*;
-use crate::base::{ConnId, Instant, Origin, ServerId, SessionId, ShardId, WallMs, Xid, limits, path};
-use crate::codec::Writer;
-use crate::codec::opcode::OpCode;
-use crate::journal::{BatchId, SegmentId};
-use crate::mail::{Answer, AnswerKind, Connect, Entry, Service, Submit, ToShard};
-use crate::zab::View;
 
 const TICK_MS: u64 = 100;
 const SHARD: ShardId = ShardId(0);
@@ -202,40 +202,5 @@ impl Replica {
         let member = self.member.as_mut().expect("a member");
         member.elect(leader);
         member.carry_out(&mut Turn { core: &mut self.core, now, out });
-    }
-
-    /// Nothing appended is still on its way to disk.
-    pub fn is_drained(&self) -> bool {
-        self.core.journal.is_idle()
-    }
-
-    /// Makes `state` this server's history, in memory at once, on disk in good time.
-    pub fn rebase(&mut self, state: State, now: Now, out: &mut Effects) {
-        self.core.replace(state, out);
-        self.core.show_shards(out);
-        self.core.publish(0, now, out);
-    }
-
-    /// A batch has landed: it may be the one that what was begun with [`Replica::rebase`] waits for.
-    pub fn settle_rebase(&mut self, out: &mut Effects) {
-        self.core.settle_past(out);
-    }
-
-    /// What was begun with [`Replica::rebase`] is on disk for good.
-    pub fn rebase_is_durable(&self) -> bool {
-        self.core.past.is_same() && !self.core.is_damaged()
-    }
-
-    /// Gives that up. False: too late, the new history is getting its name, or has it.
-    pub fn abort_rebase(&mut self, out: &mut Effects) -> bool {
-        self.core.give_up_publishing(out);
-        matches!(self.core.past, core::Past::Apart)
-    }
-
-    /// Takes over in memory what the disk holds.
-    pub fn adopt(&mut self, state: State, out: &mut Effects) {
-        assert_eq!(state.zxid, self.last_durable(), "the disk is at another zxid");
-        self.core.restore(state, out);
-        self.core.show_shards(out);
     }
 }

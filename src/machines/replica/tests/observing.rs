@@ -1,10 +1,11 @@
 //! What is special about a member without a vote: when it looks for a leader, and that it may do without a journal.
 
+use ringkeeper_wire::base::ServerId;
+use ringkeeper_wire::codec::peer::{AckEpoch, Packet, PacketKind};
+use ringkeeper_zab::View;
+
 use super::member_rig::{Rig, kinds, promise, record};
 use super::*;
-use crate::base::ServerId;
-use crate::codec::peer::{AckEpoch, Packet, PacketKind};
-use crate::zab::View;
 
 const VIEW: &str = "server.1=a:1:2:participant;0.0.0.0:3\nserver.2=b:1:2:participant\nserver.3=c:1:2:participant\n\
                     server.9=d:1:2:observer\nversion=0";
@@ -103,7 +104,8 @@ fn what_an_observer_that_does_not_log_is_sent_as_a_whole_is_on_disk() {
     rig.elect(1);
     let (link, _) = rig.greet(1);
     // The state of another member at its fourth transaction.
-    let state = crate::snapshot::StreamChunks::new(&leader.replica.core.tree, leader.replica.core.sessions.iter());
+    let state =
+        ringkeeper_state::snapshot::StreamChunks::new(&leader.replica.core.tree, leader.replica.core.sessions.iter());
     rig.say(link, &Packet::bare(PacketKind::Snap, Zxid(ONE + 4)));
     for bytes in state {
         rig.hear(link, &bytes);

@@ -1,10 +1,11 @@
 //! What members promise about the order of what they tell each other, in whatever pieces it is read.
 
+use ringkeeper_state::mail::Service;
+use ringkeeper_wire::codec::opcode::OpCode;
+use ringkeeper_wire::codec::peer::PacketKind;
+
 use super::members::*;
 use super::*;
-use crate::codec::opcode::OpCode;
-use crate::codec::peer::PacketKind;
-use crate::mail::Service;
 
 /// An acknowledgement that completes a quorum and a sync beside it, read at once: the commit goes first. A client here
 /// would get its answers in the wrong order, and a learner of the reference, which pairs commits with its queue by

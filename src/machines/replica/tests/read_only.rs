@@ -1,9 +1,10 @@
 //! Members that find no leader and serve what they have.
 
+use ringkeeper_state::mail::{Service, SurveyKind};
+use ringkeeper_wire::codec::opcode::OpCode;
+
 use super::members::*;
 use super::*;
-use crate::codec::opcode::OpCode;
-use crate::mail::{Service, SurveyKind};
 
 fn read_only(settings: &mut EnsembleSettings) {
     settings.read_only_mode = true;

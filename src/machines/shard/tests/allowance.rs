@@ -1,10 +1,11 @@
 //! The limits for clients: those that take most are closed, and others notice nothing.
 
+use ringkeeper_state::mail::metrics::Limit;
+use ringkeeper_state::mail::{ReplicaReport, SurveyKind, ToReplica, ToShard};
+use ringkeeper_wire::base::{ConnId, limits};
+use ringkeeper_wire::codec::opcode::OpCode;
+
 use super::rig::*;
-use crate::base::{ConnId, limits};
-use crate::codec::opcode::OpCode;
-use crate::mail::metrics::Limit;
-use crate::mail::{ReplicaReport, SurveyKind, ToReplica, ToShard};
 
 fn set_watches(paths: &[String]) -> Vec<u8> {
     request(-8, OpCode::SetWatches, |w| {
@@ -138,7 +139,7 @@ fn a_flood_of_words_is_answered_together() {
     let [(origin, kind @ SurveyKind::Watches)] = surveys[..] else { panic!("{surveys:?}") };
     // The connection that asked for all of them may be gone when the answer comes.
     rig.shard.on_hangup(origin.conn, &mut rig.out);
-    let report = crate::mail::Report { shards: Vec::new(), replica: ReplicaReport::default() };
+    let report = ringkeeper_state::mail::Report { shards: Vec::new(), replica: ReplicaReport::default() };
     rig.shard.on_mail(ToShard::Report { conn: origin.conn, kind, report: report.into() }, rig.now, &mut rig.out);
     assert!(late[2..].iter().all(|conn| rig.is_closed(*conn) && rig.output(*conn) == b"\n"));
 }

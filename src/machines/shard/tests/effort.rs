@@ -1,9 +1,10 @@
 //! The work that one client may cause in a turn, measured in served requests.
 
+use ringkeeper_state::mail::ToReplica;
+use ringkeeper_wire::base::{SessionId, limits};
+use ringkeeper_wire::codec::opcode::OpCode;
+
 use super::rig::*;
-use crate::base::{SessionId, limits};
-use crate::codec::opcode::OpCode;
-use crate::mail::ToReplica;
 
 /// A request for a list of a hundred names. Its price is about 11 us.
 fn list(xid: i32) -> Vec<u8> {
@@ -102,11 +103,11 @@ fn a_multi_read_that_multiplies_its_bytes_is_refused() {
     let reads = |count: usize| {
         request(1, OpCode::MultiRead, |w| {
             for _ in 0..count {
-                crate::codec::reply::multi_header(w, OpCode::GetData.code(), -1);
+                ringkeeper_wire::codec::reply::multi_header(w, OpCode::GetData.code(), -1);
                 w.string("/big");
                 w.bool(false);
             }
-            crate::codec::reply::multi_end(w);
+            ringkeeper_wire::codec::reply::multi_end(w);
         })
     };
     rig.send(conn, &reads(limits::MULTI_READ_FRAMES - 1));

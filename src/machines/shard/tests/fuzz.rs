@@ -1,8 +1,9 @@
 //! Random bytes, and random pieces of valid requests: only their sender is affected.
 
+use ringkeeper_wire::base::{Dice, limits};
+use ringkeeper_wire::codec::opcode::OpCode;
+
 use super::rig::*;
-use crate::base::{Dice, limits};
-use crate::codec::opcode::OpCode;
 
 fn noise(dice: &mut Dice) -> Vec<u8> {
     let path = ["/", "/a", "", "/a/b", "x", "/\0"][dice.below(6) as usize];

@@ -1,8 +1,9 @@
 //! A member's shard, whose replica tells it of leases or stands still. Every session has a timeout of ten seconds.
 
+use ringkeeper_state::mail::{Lease, Service, ToReplica, ToShard};
+use ringkeeper_wire::base::{ConnId, Instant, SessionId};
+
 use super::rig::*;
-use crate::base::{ConnId, Instant, SessionId};
-use crate::mail::{Lease, Service, ToReplica, ToShard};
 
 fn tell(rig: &mut Rig, reported: Instant) {
     let lease = Lease { reported, led: rig.now.mono };

@@ -1,10 +1,11 @@
 //! The effect of each limit.
 
+use ringkeeper_state::mail::ToReplica;
+use ringkeeper_state::mail::metrics::Counter;
+use ringkeeper_wire::base::{SessionId, limits};
+use ringkeeper_wire::codec::opcode::OpCode;
+
 use super::rig::*;
-use crate::base::{SessionId, limits};
-use crate::codec::opcode::OpCode;
-use crate::mail::ToReplica;
-use crate::mail::metrics::Counter;
 use crate::shard::ConnectionThrottle;
 
 #[test]

@@ -1,10 +1,11 @@
 //! A read-only shard, which has no leader: the clients that it accepts, its answers, and the end of this mode (parity
 //! section 5.6).
 
+use ringkeeper_state::mail::{AnswerKind, Service, ToReplica};
+use ringkeeper_wire::base::SessionId;
+use ringkeeper_wire::codec::opcode::OpCode;
+
 use super::rig::*;
-use crate::base::SessionId;
-use crate::codec::opcode::OpCode;
-use crate::mail::{AnswerKind, Service, ToReplica};
 
 const NOT_READ_ONLY: i32 = -119;
 
@@ -15,7 +16,7 @@ fn reader() -> Rig {
     rig
 }
 
-fn let_in(rig: &mut Rig, read_only: Option<bool>) -> crate::base::ConnId {
+fn let_in(rig: &mut Rig, read_only: Option<bool>) -> ringkeeper_wire::base::ConnId {
     let conn = rig.accept();
     rig.mail();
     rig.send(conn, &handshake_of(SessionId::NONE, &[0; 16], 10_000, read_only));
@@ -23,7 +24,7 @@ fn let_in(rig: &mut Rig, read_only: Option<bool>) -> crate::base::ConnId {
 }
 
 /// A connection with a session, whose client accepts a read-only server.
-fn connect(rig: &mut Rig) -> crate::base::ConnId {
+fn connect(rig: &mut Rig) -> ringkeeper_wire::base::ConnId {
     let conn = let_in(rig, Some(true));
     assert!(matches!(rig.mail()[..], [ToReplica::Connect(_)]));
     rig.grant(conn);

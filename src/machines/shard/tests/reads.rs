@@ -1,11 +1,12 @@
 //! Handshakes, and requests answered by the shard alone.
 
+use ringkeeper_state::mail::{AnswerKind, ToReplica};
+use ringkeeper_state::tree::auth::AuthRules;
+use ringkeeper_wire::base::{Acl, ErrorCode, Id, Perms, SessionId};
+use ringkeeper_wire::codec::Reader;
+use ringkeeper_wire::codec::opcode::OpCode;
+
 use super::rig::*;
-use crate::base::{Acl, ErrorCode, Id, Perms, SessionId};
-use crate::codec::Reader;
-use crate::codec::opcode::OpCode;
-use crate::mail::{AnswerKind, ToReplica};
-use crate::tree::auth::AuthRules;
 
 #[test]
 fn a_new_session_is_granted_byte_for_byte() {
@@ -62,7 +63,8 @@ fn a_wrong_password_looks_like_an_expired_session() {
 
 #[test]
 fn with_a_secret_only_the_password_that_was_given_opens_a_session() {
-    let member = |secret| Rig::with(|settings| settings.passwords = crate::session::Passwords::with_secret(secret));
+    let member =
+        |secret| Rig::with(|settings| settings.passwords = ringkeeper_state::session::Passwords::with_secret(secret));
     let mut home = member("ours");
     let conn = home.accept();
     home.send(conn, &handshake(SessionId::NONE, &[0; 16], 10_000));
@@ -163,7 +165,7 @@ fn small_reads_have_their_bodies() {
     let conn = rig.connect();
     let session = rig.shard.conns.get(conn).unwrap().session;
     for path in ["/a", "/ab"] {
-        let entry = rig.entry(session, &create_with(path, b"", &crate::base::open_acl(), true), None);
+        let entry = rig.entry(session, &create_with(path, b"", &ringkeeper_wire::base::open_acl(), true), None);
         rig.deliver(vec![entry]);
     }
     let body = |rig: &mut Rig, bytes: Vec<u8>| {
@@ -231,11 +233,11 @@ fn a_multi_read_answers_each_part() {
         conn,
         &request(1, OpCode::MultiRead, |w| {
             for (op, path) in [(4, "/a"), (8, "/"), (4, "/none")] {
-                crate::codec::reply::multi_header(w, op, -1);
+                ringkeeper_wire::codec::reply::multi_header(w, op, -1);
                 w.string(path);
                 w.bool(true);
             }
-            crate::codec::reply::multi_end(w);
+            ringkeeper_wire::codec::reply::multi_end(w);
         }),
     );
     let output = rig.output(conn);

@@ -3,16 +3,19 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
+use ringkeeper_state::mail::{Answer, AnswerKind, Body, Changes, Entry, Service, ToReplica, ToShard};
+use ringkeeper_state::session;
+use ringkeeper_state::tree::{Tree, TreeRules};
+use ringkeeper_wire::base::{
+    Acl, ConnId, ErrorCode, Instant, Now, Origin, SessionId, ShardId, WallMs, Xid, Zxid, open_acl,
+};
+use ringkeeper_wire::codec::Writer;
+use ringkeeper_wire::codec::opcode::OpCode;
+use ringkeeper_wire::codec::reply::framed;
+use ringkeeper_wire::codec::txn::{CreateKind, Txn, TxnHeader};
+
 use crate::admin::Whitelist;
-use crate::base::{Acl, ConnId, ErrorCode, Instant, Now, Origin, SessionId, ShardId, WallMs, Xid, Zxid, open_acl};
-use crate::codec::Writer;
-use crate::codec::opcode::OpCode;
-use crate::codec::reply::framed;
-use crate::codec::txn::{CreateKind, Txn, TxnHeader};
-use crate::mail::{Answer, AnswerKind, Body, Changes, Entry, Service, ToReplica, ToShard};
-use crate::session;
 use crate::shard::{Effects, Settings, Shard};
-use crate::tree::{Tree, TreeRules};
 
 pub const SHARD: ShardId = ShardId(0);
 
@@ -255,7 +258,7 @@ impl Frame {
     /// (type, path) of an event.
     pub fn event(&self) -> (i32, String) {
         assert_eq!(self.xid, -1);
-        let mut reader = crate::codec::Reader::new(&self.body);
+        let mut reader = ringkeeper_wire::codec::Reader::new(&self.body);
         let kind = reader.i32().unwrap();
         assert_eq!(reader.i32(), Ok(3));
         (kind, reader.string().unwrap().into_owned())
@@ -266,8 +269,8 @@ pub fn frames(bytes: &[u8]) -> Vec<Frame> {
     let mut rest = bytes;
     let mut frames = Vec::new();
     while !rest.is_empty() {
-        let (payload, used) = crate::codec::frame::cut(rest, usize::MAX).unwrap().expect("whole frames only");
-        let mut reader = crate::codec::Reader::new(payload);
+        let (payload, used) = ringkeeper_wire::codec::frame::cut(rest, usize::MAX).unwrap().expect("whole frames only");
+        let mut reader = ringkeeper_wire::codec::Reader::new(payload);
         let (xid, zxid, error) = (reader.i32().unwrap(), reader.i64().unwrap(), reader.i32().unwrap());
         frames.push(Frame { xid, zxid, error, body: reader.rest().to_vec() });
         rest = &rest[used..];

@@ -1,10 +1,11 @@
 //! Clients that log in by SASL, or fail to.
 
+use ringkeeper_auth::sasl::{Nonces, Principals, Response, Service, Ticket, TicketOrder, Users};
+use ringkeeper_wire::base::{ConnId, ErrorCode};
+use ringkeeper_wire::codec::Reader;
+use ringkeeper_wire::codec::opcode::OpCode;
+
 use super::rig::*;
-use crate::base::{ConnId, ErrorCode};
-use crate::codec::Reader;
-use crate::codec::opcode::OpCode;
-use crate::sasl::{Nonces, Principals, Response, Service, Ticket, TicketOrder, Users};
 use crate::shard::{Judge, Login, Settings};
 
 const NULL: [u8; 4] = [0xff; 4];

@@ -1,9 +1,10 @@
 //! Replies that are written in slices, while other clients are served.
 
+use ringkeeper_wire::base::{SessionId, limits, open_acl};
+use ringkeeper_wire::codec::Reader;
+use ringkeeper_wire::codec::opcode::OpCode;
+
 use super::rig::*;
-use crate::base::{SessionId, limits, open_acl};
-use crate::codec::Reader;
-use crate::codec::opcode::OpCode;
 
 /// A rig with slices of four names, and ten znodes below /a.
 fn with_family() -> Rig {
@@ -30,7 +31,7 @@ fn a_long_list_is_of_one_moment_and_what_happened_since_is_told_behind_it() {
         rig.shard.on_bytes(greedy, &asked, rig.now, &mut rig.out);
         assert!(rig.output(greedy).is_empty() && rig.shard.has_left() && !rig.shard.wants_input(greedy));
         let entry = rig.entry(SessionId(0x77), &change, None);
-        let batch = crate::mail::ToShard::Batch([entry].into());
+        let batch = ringkeeper_state::mail::ToShard::Batch([entry].into());
         rig.shard.on_mail(batch, rig.now, &mut rig.out);
         rig.shard.on_bytes(modest, &get_data(1, "/a", false), rig.now, &mut rig.out);
         assert_eq!(heads(&rig.output(modest)), [(1, 0)], "served in between");

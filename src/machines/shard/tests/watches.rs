@@ -1,10 +1,11 @@
 //! Watches, from the request to the event on the wire.
 
-use super::rig::*;
-use crate::base::{Acl, Id, Perms, SessionId};
-use crate::codec::opcode::OpCode;
+use ringkeeper_wire::base::{Acl, Id, Perms, SessionId};
+use ringkeeper_wire::codec::opcode::OpCode;
 
-fn events(rig: &mut Rig, conn: crate::base::ConnId) -> Vec<(i32, String)> {
+use super::rig::*;
+
+fn events(rig: &mut Rig, conn: ringkeeper_wire::base::ConnId) -> Vec<(i32, String)> {
     let output = rig.output(conn);
     frames(&output).iter().filter(|frame| frame.xid == -1).map(Frame::event).collect()
 }
@@ -161,12 +162,12 @@ fn a_closed_session_is_told_once_per_ephemeral() {
     let watcher = rig.connect();
     let owner = SessionId(0x55);
     for path in ["/e1", "/e2"] {
-        let entry = rig.entry(owner, &create_with(path, b"", &crate::base::open_acl(), true), None);
+        let entry = rig.entry(owner, &create_with(path, b"", &ringkeeper_wire::base::open_acl(), true), None);
         rig.deliver(vec![entry]);
     }
     rig.send(watcher, &[exists(1, "/e1", true), exists(2, "/e2", true), children(3, "/", true)].concat());
     rig.output(watcher);
-    let close = crate::codec::txn::Txn::CloseSession { ephemerals: Some(vec!["/e1".into(), "/e2".into()]) };
+    let close = ringkeeper_wire::codec::txn::Txn::CloseSession { ephemerals: Some(vec!["/e1".into(), "/e2".into()]) };
     let entry = rig.entry(owner, &close, None);
     rig.deliver(vec![entry]);
     assert_eq!(events(&mut rig, watcher), [(2, "/e1".to_owned()), (4, "/".to_owned()), (2, "/e2".to_owned())]);

@@ -1,9 +1,10 @@
 //! Four-letter words. The test plays the replica's part of the survey.
 
+use ringkeeper_state::mail::{HostFacts, ReplicaReport, ToReplica, ToShard};
+use ringkeeper_wire::base::ConnId;
+
 use super::rig::*;
 use crate::admin::{Survey, Whitelist};
-use crate::base::ConnId;
-use crate::mail::{HostFacts, ReplicaReport, ToReplica, ToShard};
 
 /// Sends a word and plays the replica's part of the survey.
 fn ask(rig: &mut Rig, word: &[u8]) -> String {
@@ -161,7 +162,7 @@ fn many_watches_are_listed_in_slices_and_sent_in_pieces() {
         let (conn, mut text) = (rig.accept(), Vec::new());
         assert!(ask_in_turns(&mut rig, conn, word) > 5);
         while let piece @ [_, ..] = &rig.output(conn)[..] {
-            assert!(piece.len() <= crate::base::limits::ANSWER_PIECE_BYTES);
+            assert!(piece.len() <= ringkeeper_wire::base::limits::ANSWER_PIECE_BYTES);
             text.extend_from_slice(piece);
             rig.shard.on_flushed(conn, rig.now, &mut rig.out);
         }

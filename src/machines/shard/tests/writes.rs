@@ -1,10 +1,10 @@
 //! Requests that go to the replica, and the requests that wait behind them.
 
+use ringkeeper_state::mail::{AnswerKind, Body, ToReplica};
+use ringkeeper_wire::base::{ErrorCode, SessionId, Xid};
+use ringkeeper_wire::codec::opcode::OpCode;
+
 use super::rig::*;
-use crate::base::ErrorCode;
-use crate::base::{SessionId, Xid};
-use crate::codec::opcode::OpCode;
-use crate::mail::{AnswerKind, Body, ToReplica};
 
 #[test]
 fn a_write_is_submitted_with_its_record_alone() {
@@ -49,7 +49,7 @@ fn requests_are_answered_in_the_order_they_came() {
     // Both answers come in one batch, but the read between them must still see the znode.
     let refused = rig.entry(
         SessionId(9),
-        &crate::codec::txn::Txn::Error { code: -101 },
+        &ringkeeper_wire::codec::txn::Txn::Error { code: -101 },
         Some((conn, failed(2, ErrorCode::NoNode))),
     );
     let deleted = rig.entry(SessionId(9), &delete("/a"), Some((conn, ok(4))));
@@ -86,15 +86,15 @@ fn an_event_comes_before_the_reply_to_the_write_that_caused_it() {
 fn create_replies_have_their_shapes() {
     let mut rig = Rig::new();
     let conn = rig.connect();
-    let body = |w: &mut crate::codec::Writer<'_>| {
+    let body = |w: &mut ringkeeper_wire::codec::Writer<'_>| {
         w.string("/a");
         w.buffer(None);
-        w.acl(&crate::base::open_acl());
+        w.acl(&ringkeeper_wire::base::open_acl());
         w.i32(0);
     };
     rig.send(conn, &[request(1, OpCode::Create, body), request(2, OpCode::Create2, body)].concat());
     let entry = rig.entry(SessionId(9), &create("/a", b""), None);
-    let crate::tree::Change::Insert { node, .. } = entry.changes[0].clone() else { panic!() };
+    let ringkeeper_state::tree::Change::Insert { node, .. } = entry.changes[0].clone() else { panic!() };
     rig.deliver(vec![entry]);
     rig.answer(conn, AnswerKind::Reply { xid: Xid(1), error: None, body: Body::Path(node.clone()) });
     rig.answer(conn, AnswerKind::Reply { xid: Xid(2), error: None, body: Body::PathStat(node) });

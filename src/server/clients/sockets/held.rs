@@ -8,10 +8,11 @@
 use std::io;
 use std::time::Duration;
 
+use ringkeeper_wire::base::{ConnId, Instant, limits};
+
 use super::{Conn, LITTLE_BYTES, Net, get};
-use crate::base::{ConnId, Instant, limits};
-use crate::runtime::machines::ShardMachine;
-use crate::runtime::timer::Timer;
+use crate::executor::machines::ShardMachine;
+use crate::executor::timer::Timer;
 
 /// The connections whose replies wait.
 pub struct Held {
@@ -83,18 +84,18 @@ mod tests {
     use std::net::{TcpListener, TcpStream};
     use std::sync::Arc;
 
+    use ringkeeper_config::EngineWish;
+    use ringkeeper_machines::shard::{Effects, Settings, Shard};
+    use ringkeeper_state::mail::{Answer, AnswerKind, Body, Changes, Entry, ToShard};
+    use ringkeeper_state::tree::{Tree, TreeRules};
+    use ringkeeper_wire::base::{Now, Origin, SessionId, ShardId, Xid, Zxid};
+    use ringkeeper_wire::codec::opcode::OpCode;
+    use ringkeeper_wire::codec::reply::framed;
     use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
     use super::*;
-    use crate::base::{Now, Origin, SessionId, ShardId, Xid, Zxid};
-    use crate::codec::opcode::OpCode;
-    use crate::codec::reply::framed;
-    use crate::config::EngineWish;
-    use crate::mail::{Answer, AnswerKind, Body, Changes, Entry, ToShard};
-    use crate::runtime::accept::{Arrival, NoLimits, Speech};
-    use crate::runtime::engine::Engine;
-    use crate::shard::{Effects, Settings, Shard};
-    use crate::tree::{Tree, TreeRules};
+    use crate::clients::accept::{Arrival, NoLimits, Speech};
+    use crate::executor::engine::Engine;
 
     /// The bytes of a reply without a record.
     const REPLY: usize = 20;

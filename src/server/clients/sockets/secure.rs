@@ -9,15 +9,16 @@ use std::os::fd::RawFd;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use ringkeeper_auth::tls::{HANDSHAKE, Session, Took};
+use ringkeeper_machines::shard::{Effects, SecureNews};
+use ringkeeper_wire::base::{ConnId, Now, limits};
+use ringkeeper_wire::codec::frame::FrameEnds;
+
 use super::{Net, get};
-use crate::base::{ConnId, Now, limits};
-use crate::codec::frame::FrameEnds;
-use crate::runtime::accept::Speech;
-use crate::runtime::engine::{Engine, Parcel, Sent};
-use crate::runtime::keyring::Keyring;
-use crate::runtime::machines::ShardMachine;
-use crate::shard::{Effects, SecureNews};
-use crate::tls::{HANDSHAKE, Session, Took};
+use crate::clients::accept::Speech;
+use crate::executor::engine::{Engine, Parcel, Sent};
+use crate::executor::machines::ShardMachine;
+use crate::start::keyring::Keyring;
 
 /// The records of one client.
 pub struct Secure {

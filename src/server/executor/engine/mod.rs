@@ -24,11 +24,10 @@ use std::net::TcpStream;
 pub use buffers::Buffers;
 pub use poller::{Poller, Ready};
 use ring::Ring;
+use ringkeeper_config::EngineWish;
+use ringkeeper_wire::base::{ConnId, limits};
 use rustix::io::Errno;
 use rustix::net::{RecvFlags, SendFlags, recv, send};
-
-use crate::base::{ConnId, limits};
-use crate::config::EngineWish;
 
 pub struct Engine {
     /// Reports which descriptors are ready: for all users that need no more than this.

@@ -62,7 +62,7 @@ fn engines() -> Vec<(&'static str, Engine)> {
     let poller = Poller::new().unwrap();
     if let Err(error) = Ring::open(&poller) {
         if !HAS_SKIPPED.replace(true) {
-            crate::runtime::skip::skip(&format!("only epoll was tried: {error}"));
+            crate::skip::skip(&format!("only epoll was tried: {error}"));
         }
         return engines;
     }

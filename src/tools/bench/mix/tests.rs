@@ -2,14 +2,15 @@
 
 use std::collections::{BTreeMap, HashSet};
 
+use ringkeeper_wire::codec::Reader;
+use ringkeeper_wire::codec::opcode::OpCode;
+use ringkeeper_wire::codec::request::{CreateRequest, MultiOp, ReadOp, Request, RequestHeader};
+
 use super::draw::spell_name;
 use super::spec::{Size, Source, Spec, Text, Weighted};
 use super::*;
 use crate::bench::Workload;
 use crate::bench::plan::Rng;
-use crate::codec::Reader;
-use crate::codec::opcode::OpCode;
-use crate::codec::request::{CreateRequest, MultiOp, ReadOp, Request, RequestHeader};
 
 const ROOT: &str = "/bench-test";
 const CONNECTIONS: usize = 4;

@@ -6,8 +6,9 @@ use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
+use ringkeeper_wire::base::path;
+
 use super::plan::{Entry, Plan, Step, Subtree};
-use crate::base::path;
 use crate::shell::failure::{At, Kind, Outcome};
 use crate::shell::output::{Progress, note};
 use crate::shell::write::read_value;

@@ -6,15 +6,15 @@ use std::path::Path;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use ringkeeper_sys::durable::{self, Draft};
+use ringkeeper_wire::base::{Acl, path, saved};
 use serde::{Deserialize, Serialize};
 
 use super::files::create_private;
 use super::plan::{Entry, Subtree};
-use crate::base::{Acl, path, saved};
 use crate::shell::failure::{At, Kind, Outcome};
 use crate::shell::text::{as_text, unique_name};
 use crate::shell::{acl, paths};
-use crate::storage::durable::{self, Draft};
 
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]

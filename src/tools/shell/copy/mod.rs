@@ -10,6 +10,8 @@ use std::rc::Rc;
 
 use clap::Args;
 use plan::{Entry, Plan, Step, Subtree, plan};
+use ringkeeper_client::{Client, Options};
+use ringkeeper_wire::base::path;
 
 use super::context::Shell;
 use super::failure::{At, Kind, NO, Outcome};
@@ -19,8 +21,6 @@ use super::show::difference;
 use super::text::plural;
 use super::walk::Reach;
 use super::{acl, batch};
-use crate::base::path;
-use crate::client::{Client, Options};
 
 /// How many dangerous steps are named before the question.
 const SHOWN_MAX: usize = 10;

@@ -2,7 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::base::{Acl, Stat};
+use ringkeeper_wire::base::{Acl, Stat};
+
 use crate::shell::paths::ancestors;
 
 /// By the path below its root, which is `/`. A parent comes before its children. Empty if the root does not exist.

@@ -1,8 +1,9 @@
 //! A subtree in an ensemble.
 
+use ringkeeper_client::{Change, Client, NewNode};
+use ringkeeper_wire::base::{OPEN_ACL, path};
+
 use super::plan::{Entry, Plan, Step, Subtree};
-use crate::base::{OPEN_ACL, path};
-use crate::client::{Change, Client, NewNode};
 use crate::shell::failure::{At, Kind, Outcome};
 use crate::shell::paths::{join, within};
 use crate::shell::walk::{Reach, Visit, Walk};

@@ -3,13 +3,13 @@
 use std::sync::atomic::Ordering::Relaxed;
 
 use Action::{Both, Local, Remote};
+use ringkeeper_client::Client;
+use ringkeeper_server::VERSION;
 
 use super::faults::{Outcome, number_in_any_radix};
 use super::print::{err, out};
 use super::syntax::{self, Call};
 use super::{ZkCli, members, quotas, znodes};
-use crate::client::Client;
-use crate::runtime::VERSION;
 
 pub struct Command {
     pub name: &'static str,

@@ -2,8 +2,8 @@
 
 use std::str::FromStr;
 
-use crate::base::{ErrorCode, path};
-use crate::client::Error;
+use ringkeeper_client::Error;
+use ringkeeper_wire::base::{ErrorCode, path};
 
 pub type Outcome<T = ()> = Result<T, Fault>;
 

@@ -2,12 +2,13 @@
 
 use std::path::Path;
 
+use ringkeeper_client::{Client, Reconfig, field};
+use ringkeeper_wire::base::path;
+
 use super::faults::{About, Outcome};
 use super::print::out;
 use super::syntax::Call;
 use super::znodes::stat_if_asked;
-use crate::base::path;
-use crate::client::{Client, Reconfig, field};
 use crate::shell::installation::read_properties;
 
 pub fn config(client: &Client, call: &Call) -> Outcome {

@@ -21,18 +21,19 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use commands::{Action, COMMANDS};
 use faults::{Fault, Outcome, number};
 use print::{err, out};
+use ringkeeper_client::{Client, Error, Options, State};
 use rustyline::error::ReadlineError;
 use syntax::Call;
 
 use super::complete::{self, Completion};
 use super::installation::Installation;
-use crate::client::{Client, Error, Options, State};
 
 /// How long a command waits for a server before it fails with ConnectionLoss.
 const PATIENCE: Duration = Duration::from_secs(5);
@@ -101,7 +102,7 @@ pub fn run(installation: Installation, mut words: &[String]) -> ExitCode {
         Ok(()) if !words.is_empty() => cli.execute(words),
         Ok(()) if is_terminal => cli.converse().unwrap_or_else(|error| cli.conclude(Err(error.to_string().into()))),
         Ok(()) => {
-            let mut lines = crate::base::saved::lines(io::stdin().lock());
+            let mut lines = ringkeeper_wire::base::saved::lines(io::stdin().lock());
             while !cli.is_over
                 && let Some(line) = lines.next()
             {

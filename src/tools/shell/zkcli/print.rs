@@ -1,8 +1,9 @@
 //! How zkCli prints stats, dumps and events.
 
-use crate::base::Stat;
-use crate::client::{Error, Event, State};
-use crate::runtime::local_time;
+use ringkeeper_client::{Error, Event, State};
+use ringkeeper_sys::process::local_time;
+use ringkeeper_wire::base::Stat;
+
 pub use crate::shell::installation::{err, out};
 use crate::shell::text::hex_and_ascii;
 

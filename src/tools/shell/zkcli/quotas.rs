@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use ringkeeper_client::{ANY_VERSION, Client, NewNode};
+use ringkeeper_wire::base::path::{self, QUOTA};
+
 use super::faults::{About, Fault, Outcome, check_path};
 use super::print::{err, out};
 use super::syntax::Call;
 use super::znodes::visit;
-use crate::base::path::{self, QUOTA};
-use crate::client::{ANY_VERSION, Client, NewNode};
 use crate::shell::paths::{ancestors, join};
 
 const LIMITS: &str = "/zookeeper_limits";

@@ -1,9 +1,10 @@
 //! How zkCli cuts a line into words, and words into options and arguments.
 
+use ringkeeper_client::ANY_VERSION;
+
 use super::commands::Command;
 use super::faults::{Fault, Outcome, check_path, number};
 use super::print::err;
-use crate::client::ANY_VERSION;
 
 /// Quotes count only at the beginning of a word, and there are no escapes. A quote without its partner is dropped, unless
 /// a space is left in front of it: then both belong to the word.

@@ -4,13 +4,13 @@ use std::io::{self, Write};
 
 use base64::engine::general_purpose::{GeneralPurpose, NO_PAD, STANDARD};
 use base64::{Engine, alphabet};
+use ringkeeper_client::{ANY_VERSION, Change, Client, Error, Lifetime, NewNode, Watch, WatchType, pipelined};
+use ringkeeper_wire::base::{Acl, ErrorCode, Id, OPEN_ACL, Perms, Stat};
 
 use super::ZkCli;
 use super::faults::{About, Fault, Outcome, check_path, exception, friendly};
 use super::print::{self, err, out};
 use super::syntax::Call;
-use crate::base::{Acl, ErrorCode, Id, OPEN_ACL, Perms, Stat};
-use crate::client::{ANY_VERSION, Change, Client, Error, Lifetime, NewNode, Watch, WatchType, pipelined};
 use crate::shell::acl;
 use crate::shell::paths::join;
 
@@ -60,7 +60,7 @@ pub fn get(client: &Client, call: &Call) -> Outcome {
     match (call.has("x"), call.has("b")) {
         (true, _) => out(print::hex_dump(data)),
         (_, true) => out(STANDARD.encode(data)),
-        _ => out(crate::codec::jute::decode_utf8(data)),
+        _ => out(ringkeeper_wire::codec::jute::decode_utf8(data)),
     }
     stat_if_asked(call, &node.stat)
 }

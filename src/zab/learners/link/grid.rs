@@ -3,11 +3,12 @@
 //!
 //! `=` nothing happens, `+` the link stays as it is and its leader does something, `x` the link is closed.
 
-use crate::base::{Instant, LinkId, ServerId, SessionId, Xid, Zxid, assert_grid};
-use crate::codec::peer::{AckEpoch, Forwarded, LearnerInfo, PROTOCOL_VERSION, Packet, PacketKind};
-use crate::zab::Leader;
-use crate::zab::leader_tests::{FROM, TIMING, elected, limits};
-use crate::zab::view::tests::view_of;
+use ringkeeper_wire::base::{Instant, LinkId, ServerId, SessionId, Xid, Zxid, assert_grid};
+use ringkeeper_wire::codec::peer::{AckEpoch, Forwarded, LearnerInfo, PROTOCOL_VERSION, Packet, PacketKind};
+
+use crate::Leader;
+use crate::leader_tests::{FROM, TIMING, elected, limits};
+use crate::view::tests::view_of;
 
 const GRID: &str =
     "              FOLLOWERINFO  ACKEPOCH      ACK           PING          REQUEST       unknown       silence
