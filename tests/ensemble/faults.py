@@ -39,6 +39,9 @@ NEEDS = dict.fromkeys(("isolate", "oneway", "pair", "clients"), "network namespa
 # An Apache server syncs what a new leader has sent it, then its new epoch; killed in between it will not start again (ZOOKEEPER-2354).
 # Its operator takes its files away while all the others serve, and so do we.
 APACHE_REFUSES_ITS_EPOCH = "is older than the last zxid"
+# While its disk is full, an Apache server goes on from what it has in memory. That leaves a hole in its log, which its next start refuses
+# (ZOOKEEPER-4882). It is emptied as well, but only if it has not heard a leader since that start.
+APACHE_REFUSES_ITS_LOG = "Committed proposal cached out of order"
 # Many snapshots, and only the last ones kept: each start purges.
 SETTINGS = "snapCount=2000\nautopurge.purgeInterval=1\nautopurge.snapRetainCount=3\n"
 
@@ -70,6 +73,7 @@ class Nemesis:
         self.faults = {name: fault for name, fault in every.items() if not allowed or name in allowed}
         self.counts = dict.fromkeys(self.faults, 0)
         self.slowest, self.restarted, self.replayed, self.refused = 0.0, set(), 0, 0
+        self.was_full = None
 
     def run(self, seconds):
         deadline = time.monotonic() + seconds
@@ -117,6 +121,7 @@ class Nemesis:
                 member.note_replay()
                 self.replayed += member.replay_mismatches
             self.restarted.clear()
+            self.was_full = None
             now = time.monotonic()
             wait_for("an acknowledged write", lambda: self.history.last_acknowledged > now, RECOVERY_SECONDS)
         except Failed as reason:
@@ -129,7 +134,9 @@ class Nemesis:
         for member in members:
             if member.running:
                 continue
-            if member.kind == "ringkeeper" or APACHE_REFUSES_ITS_EPOCH not in member.words:
+            words = member.words
+            has_hole = member is self.was_full and APACHE_REFUSES_ITS_LOG in words and "LOOKING" not in words
+            if member.kind == "ringkeeper" or not (has_hole or APACHE_REFUSES_ITS_EPOCH in words):
                 raise Failed(f"{member} ended by itself: {member.last_words}")
             if len(serving) == len(members) - 1:
                 member.empty()
@@ -256,7 +263,7 @@ class Nemesis:
             except OSError:
                 pass
         self.last(2, 6)
-        victim = self.cluster[1]
+        victim = self.was_full = self.cluster[1]
         told = f"{victim}, {'still up' if victim.running else 'ended'}"
         # Whatever it did, an operator makes room and starts it again.
         filler.unlink()
@@ -339,7 +346,7 @@ def main():
     faults = ", ".join(f"{count} {name}" for name, count in sorted(nemesis.counts.items()))
     print(f"faults: {names}: seed {options.seed}: {faults}; {told}; slowest recovery {nemesis.slowest:.1f} s, "
           f"{f'{nemesis.replayed} digest mismatches in replays of Apache servers, ' if nemesis.replayed else ''}"
-          f"{f'{nemesis.refused} Apache servers that refused their epoch emptied, ' if nemesis.refused else ''}"
+          f"{f'{nemesis.refused} Apache servers that refused their files emptied, ' if nemesis.refused else ''}"
           f"{time.monotonic() - started:.0f} s")
 
 
