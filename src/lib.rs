@@ -3,6 +3,8 @@
 //! This crate is the public library, and has no code of its own. What it lists is kept in every later release; the crates behind it
 //! promise nothing. `src/ARCHITECTURE.md` is the map.
 
+mod former;
+
 /// Four-letter words, metrics and the audit log, as text.
 pub mod admin {
     pub use ringkeeper_machines::admin::{
@@ -14,10 +16,13 @@ pub mod admin {
 /// Ids, time, error codes, paths, ACLs and limits.
 pub mod base {
     pub use ringkeeper_wire::base::{
-        Acl, AclList, AuthIds, ConnId, Dice, ErrorCode, HashSecret, Id, Instant, KeyedHash, LinkId, Now, OPEN_ACL,
-        Origin, PeerAddress, Perms, ServerId, SessionId, ShardId, Stat, Throttle, WallMs, Xid, Zxid, limits, open_acl,
-        path,
+        Acl, AclList, AuthIds, ConnId, ErrorCode, HashSecret, Id, Instant, KeyedHash, LinkId, Now, OPEN_ACL, Origin,
+        PeerAddress, Perms, ServerId, SessionId, ShardId, SplitMix64, Stat, Throttle, WallMs, Xid, Zxid, limits,
+        open_acl, path,
     };
+
+    #[doc(hidden)]
+    pub use crate::former::base::*;
 }
 
 /// The load generator.
@@ -62,9 +67,13 @@ pub mod console {
 /// The AdminServer, probes and metrics over HTTP.
 pub mod control {
     pub use ringkeeper_console::control::{
-        Authorised, COMMANDS, Caller, Command, Control, Courier, Door, Errand, Failure, Keys, Machines, Purpose,
-        ROUTES, Route, SlowRequest, Unanswered, aside, oldest_of_the_greediest, readiness, slow_requests, start,
+        Authorised, COMMANDS, CallSender, Caller, Command, Control, Failure, HttpListener, Keys, MachineCall, Machines,
+        Purpose, ROUTES, Route, SlowRequest, Unanswered, aside, oldest_of_the_greediest, readiness, slow_requests,
+        start,
     };
+
+    #[doc(hidden)]
+    pub use crate::former::control::*;
 }
 
 /// Apache's data directories.
@@ -120,15 +129,18 @@ pub mod replica {
 /// The server on a real machine.
 pub mod runtime {
     pub use ringkeeper_server::{
-        Admission, Board, Booted, Buffers, DataDirs, Host, Inbox, Keyring, Lock, LockError, Log, NoLimits, Outbox,
-        PeerListen, PeerSetup, Place, Refusal, ReplicaMachine, ServeError, Setup, ShardMachine, Source, Speech,
-        VERSION, Wake, Ways, ask_for_short_slices, check_directories, create_durably, ensemble_settings, mailbox,
+        Admission, Board, Booted, Buffers, DataDirs, Host, Inbox, IoBackend, Keyring, Lock, LockError, Log, NoLimits,
+        Outbox, PeerListen, PeerSetup, Place, Refusal, ReplicaMachine, ServeError, Setup, ShardMachine, Source,
+        TlsMode, VERSION, Wake, ask_for_short_slices, check_directories, create_durably, ensemble_settings, mailbox,
         make_room, peer_setup, read_epochs, serve, spawn_without_signals, standalone, sync_directory, write_epoch,
     };
     pub use ringkeeper_sys::clock::now;
     pub use ringkeeper_sys::gssapi::{Acceptor as KerberosAcceptor, KerberosCall, use_kerberos_config};
     pub use ringkeeper_sys::process::{bind_to_parent, detach, local_time};
     pub use ringkeeper_sys::random::nonces;
+
+    #[doc(hidden)]
+    pub use crate::former::runtime::*;
 }
 
 /// Logins.
@@ -150,9 +162,12 @@ pub mod session {
 /// The state machine that serves clients.
 pub mod shard {
     pub use ringkeeper_machines::shard::{
-        Admission, Allowance, ChangeSight, ClientSight, Close, ConnectionThrottle, Effects, Judge, Login, Refusal,
-        Samples, SecureNews, Settings, Shard, TokenBucket, WatchSight, java_address,
+        Admission, Allowance, ChangeInfo, ClientInfo, Close, ConnectionThrottle, Effects, Judge, Login, Refusal,
+        Samples, SecureNews, Settings, Shard, TokenBucket, WatchInfo, java_address,
     };
+
+    #[doc(hidden)]
+    pub use crate::former::shard::*;
 }
 
 /// Commands on znodes.
@@ -186,9 +201,12 @@ pub mod tls {
 pub mod tree {
     pub use ringkeeper_state::tree::{
         AclId, CONTAINER_OWNER, Change, EphemeralWalk, Guards, Limits, Listing, Meta, Node, OwnerRules, PATH_BYTES_MAX,
-        PREFETCHED, Picture, QuotaView, Sight, SnapshotNode, TTL_MAX_MS, Tree, TreeLoader, TreeRules, Usage, Znode,
-        ZnodeKind, acl, auth, digest_of, is_dead_limit_path, looks_like_ttl, ttl_owner,
+        PREFETCHED, QuotaView, SnapshotNode, TTL_MAX_MS, Tree, TreeImage, TreeLoader, TreeRules, Usage, Znode,
+        ZnodeInfo, ZnodeKind, acl, auth, digest_of, is_dead_limit_path, looks_like_ttl, ttl_owner,
     };
+
+    #[doc(hidden)]
+    pub use crate::former::tree::*;
 }
 
 /// Who waits for which change.

@@ -23,20 +23,20 @@ mod wire;
 use std::sync::OnceLock;
 
 use deeds::{Deed, Deeds};
-use ringkeeper::base::{Dice, Zxid};
+use ringkeeper::base::{SplitMix64, Zxid};
 
 /// Nights that each property is judged on.
 const NIGHTS: u64 = 60;
 
 /// A night as a story: from a seed, whatever can go wrong with three to five members and their clients.
 fn night(seed: u64) -> String {
-    let mut dice = Dice(seed);
-    let voters = *dice.pick(&[3, 3, 4, 5]);
-    let mut story = format!("cluster {voters} observers={} running\n", dice.below(2));
+    let mut rng = SplitMix64(seed);
+    let voters = *rng.pick(&[3, 3, 4, 5]);
+    let mut story = format!("cluster {voters} observers={} running\n", rng.below(2));
     for _ in 0..25 {
-        let member = 1 + dice.below(voters);
-        let (one, other) = (1 + dice.below(voters), 1 + dice.below(voters));
-        let line = match dice.below(14) {
+        let member = 1 + rng.below(voters);
+        let (one, other) = (1 + rng.below(voters), 1 + rng.below(voters));
+        let line = match rng.below(14) {
             0 => format!("kill {member}"),
             1 | 2 => format!("start {member}"),
             3 => format!("cut {member}"),
@@ -46,8 +46,8 @@ fn night(seed: u64) -> String {
             7 => format!("wake {member}"),
             8 => format!("stall {member}"),
             9 => format!("land {member}"),
-            10 => format!("run {} ms", 50 * (1 + dice.below(100))),
-            _ => format!("connect {member}\ncreate {member} /{} x{}", dice.throw(), 1 + dice.below(9)),
+            10 => format!("run {} ms", 50 * (1 + rng.below(100))),
+            _ => format!("connect {member}\ncreate {member} /{} x{}", rng.next_u64(), 1 + rng.below(9)),
         };
         story += &(line + "\nrun 100 ms\n");
     }

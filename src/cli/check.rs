@@ -9,7 +9,7 @@ use ringkeeper_config::assemble::assemble_all;
 use ringkeeper_config::{
     Config, ConfigError, EffectiveSetting, LIVE_KEYS, Machine, NoticeLevel, Place, Placement, Request, placement,
 };
-use ringkeeper_server::{Ways, check_directories};
+use ringkeeper_server::{IoBackend, check_directories};
 use ringkeeper_sys::gssapi::{Acceptor as KerberosAcceptor, use_kerberos_config};
 use rustix::fs::Access;
 
@@ -38,7 +38,7 @@ impl Findings {
             Ok(placed) => found.facts.extend(placed_lines(&placed)),
             Err(error) => found.errors.push(error.to_string()),
         }
-        match Ways::rehearse(config.cores.engine) {
+        match IoBackend::probe(config.cores.engine) {
             Ok(ways) => found.facts.extend([ways.to_string()].into_iter().chain(ways.advice())),
             Err(error) => found.errors.push(error.to_string()),
         }

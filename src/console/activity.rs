@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use axum::Json;
 use axum::extract::Query;
-use ringkeeper_machines::shard::{ChangeSight, Samples};
+use ringkeeper_machines::shard::{ChangeInfo, Samples};
 use ringkeeper_state::tree::Guards;
 use ringkeeper_wire::base::WallMs;
 use serde_json::{Value, json};
@@ -34,7 +34,7 @@ const SHOWN: usize = 50;
 pub(super) struct Activity {
     /// `None` while no task takes samples.
     asked: Option<Instant>,
-    changes: VecDeque<(WallMs, Arc<ChangeSight>)>,
+    changes: VecDeque<(WallMs, Arc<ChangeInfo>)>,
     rounds: VecDeque<Arc<Round>>,
 }
 

@@ -8,7 +8,7 @@ use axum::extract::{FromRequestParts, Query};
 use axum::http::request::Parts;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use ringkeeper_config::ConsoleMode;
-use ringkeeper_state::tree::{Sight, ZnodeKind};
+use ringkeeper_state::tree::{ZnodeInfo, ZnodeKind};
 use ringkeeper_wire::base::{Acl, Id, OPEN_ACL, Perms, limits, path};
 use ringkeeper_wire::codec::opcode::OpCode;
 use ringkeeper_wire::codec::{Writer, reply};
@@ -143,7 +143,7 @@ pub(super) async fn create(editor: Editor, Json(Create { path, value, access }):
 }
 
 /// A znode and its descendants, children before their parents.
-async fn subtree(visitor: &Visitor, path: &str) -> Result<Vec<Sight>, Failure> {
+async fn subtree(visitor: &Visitor, path: &str) -> Result<Vec<ZnodeInfo>, Failure> {
     let max = limits::CONSOLE_DELETED_MAX.min(visitor.console.control.config.znode.multi_ops_max);
     let (mut znodes, mut next) = (vec![visitor.read(path).await?], Some(0));
     while let Some(from) = next {
@@ -167,7 +167,7 @@ async fn subtree(visitor: &Visitor, path: &str) -> Result<Vec<Sight>, Failure> {
 }
 
 /// The last creation, deletion or new value in a subtree.
-fn last_change(znodes: &[Sight]) -> String {
+fn last_change(znodes: &[ZnodeInfo]) -> String {
     znodes.iter().map(|it| it.stat.mzxid.max(it.stat.pzxid)).max().unwrap_or_default().to_string()
 }
 
@@ -200,10 +200,10 @@ pub(super) async fn delete(editor: Editor, Json(Delete { path, zxid }): Json<Del
         return Err(unusable("the paths of this subtree do not fit one request: use `ringkeeper shell rm -r`"));
     }
     let record = |w: &mut Writer<'_>| {
-        for sight in &znodes {
+        for info in &znodes {
             reply::multi_header(w, OpCode::Delete.code(), -1);
-            w.text(sight.znode.path());
-            w.i32(sight.stat.version);
+            w.text(info.znode.path());
+            w.i32(info.stat.version);
         }
         reply::multi_end(w);
     };

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use axum::Json;
 use axum::extract::Query;
-use ringkeeper_machines::shard::{ClientSight, Shard};
+use ringkeeper_machines::shard::{ClientInfo, Shard};
 use ringkeeper_wire::base::{Id, limits};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -84,7 +84,7 @@ fn user(id: &Id) -> Option<String> {
 async fn own(visitor: &Visitor) -> Result<Arc<Vec<Client>>, Failure> {
     visitor.read("/").await?;
     let console = &visitor.console;
-    let client = |ClientSight { conn, ids, watched_paths, ephemerals }| Client {
+    let client = |ClientInfo { conn, ids, watched_paths, ephemerals }| Client {
         session: conn.session.unwrap_or_default().to_string(),
         member: console.member(),
         host: conn.peer.ip().to_canonical().to_string(),
@@ -103,7 +103,7 @@ async fn own(visitor: &Visitor) -> Result<Arc<Vec<Client>>, Failure> {
     };
     let scan = async {
         let mut clients = Vec::new();
-        console.scan_shards(Shard::show_clients, |sight| clients.push(client(sight))).await?;
+        console.scan_shards(Shard::show_clients, |info| clients.push(client(info))).await?;
         Ok(clients)
     };
     console.kept.own_clients.get((), scan).await

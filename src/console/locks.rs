@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use axum::Json;
 use axum::extract::Query;
 use ringkeeper_machines::admin::recipes::{self, Contender, Kind, Recipe};
-use ringkeeper_state::tree::Sight;
+use ringkeeper_state::tree::ZnodeInfo;
 use ringkeeper_wire::base::{SessionId, limits, path};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -30,11 +30,11 @@ pub(super) type Locks = Option<Vec<Lock>>;
 pub(super) struct Lock {
     path: String,
     recipe: Recipe,
-    znodes: Vec<Sight>,
+    znodes: Vec<ZnodeInfo>,
 }
 
 async fn scan(console: &Console) -> Result<Locks, Failure> {
-    let mut families: BTreeMap<String, Vec<Sight>> = BTreeMap::new();
+    let mut families: BTreeMap<String, Vec<ZnodeInfo>> = BTreeMap::new();
     let mut from = None;
     loop {
         let slice = console.slice(0, move |shard| {
@@ -42,8 +42,8 @@ async fn scan(console: &Console) -> Result<Locks, Failure> {
             (tree.ephemeral_count() <= limits::CONSOLE_EPHEMERALS_MAX).then(|| tree.scan_ephemerals(from, max))
         });
         let Some((sights, next)) = slice.await? else { return Ok(None) };
-        for sight in sights.into_iter().filter(|it| it.znode.path_bytes().len() <= limits::CONSOLE_PATH_BYTES_MAX) {
-            families.entry(path::parent(sight.znode.path()).unwrap_or("/").to_owned()).or_default().push(sight);
+        for info in sights.into_iter().filter(|it| it.znode.path_bytes().len() <= limits::CONSOLE_PATH_BYTES_MAX) {
+            families.entry(path::parent(info.znode.path()).unwrap_or("/").to_owned()).or_default().push(info);
         }
         from = next;
         if from.is_none() {
@@ -52,7 +52,7 @@ async fn scan(console: &Console) -> Result<Locks, Failure> {
     }
 }
 
-fn recognised(families: BTreeMap<String, Vec<Sight>>) -> Vec<Lock> {
+fn recognised(families: BTreeMap<String, Vec<ZnodeInfo>>) -> Vec<Lock> {
     let mut locks = Vec::new();
     for (path, znodes) in families {
         locks.extend(znodes.iter().filter_map(|seat| {
@@ -83,7 +83,7 @@ pub(super) async fn show(visitor: Visitor, Query(Filter { filter }): Query<Filte
 }
 
 fn shown(visitor: &Visitor, locks: &[Lock], clients: &Gathered<Client>, filter: &str) -> Value {
-    let is_readable = |it: &Sight| visitor.finds(&it.guards, "/") && visitor.may_read(&it.acl);
+    let is_readable = |it: &ZnodeInfo| visitor.finds(&it.guards, "/") && visitor.may_read(&it.acl);
     let mut locks: Vec<&Lock> = locks.iter().filter(|lock| lock.znodes.iter().all(is_readable)).collect();
     let cycles = cycles(&locks);
     locks.retain(|lock| lock.path.contains(filter));
@@ -99,12 +99,12 @@ fn shown(visitor: &Visitor, locks: &[Lock], clients: &Gathered<Client>, filter: 
     json!({ "recipes": recipes, "total": locks.len(), "cycles": cycles, "missing": clients.missing })
 }
 
-fn contender(contender: &Contender, sight: &Sight, sessions: &BTreeMap<&str, &Client>) -> Value {
-    let session = sight.stat.ephemeral_owner.to_string();
+fn contender(contender: &Contender, info: &ZnodeInfo, sessions: &BTreeMap<&str, &Client>) -> Value {
+    let session = info.stat.ephemeral_owner.to_string();
     let client = sessions.get(&*session);
-    let label = sight.znode.data().filter(|data| data.len() <= LABEL_BYTES_MAX).and_then(|it| str::from_utf8(it).ok());
+    let label = info.znode.data().filter(|data| data.len() <= LABEL_BYTES_MAX).and_then(|it| str::from_utf8(it).ok());
     json!({
-        "session": session, "holds": contender.holds, "is_reader": contender.is_reader, "since": sight.stat.ctime.0,
+        "session": session, "holds": contender.holds, "is_reader": contender.is_reader, "since": info.stat.ctime.0,
         "label": label.unwrap_or_default(), "host": client.map(|it| &it.host), "member": client.map(|it| &it.member),
     })
 }

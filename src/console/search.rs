@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use axum::Json;
 use axum::extract::Query;
-use ringkeeper_state::tree::Sight;
+use ringkeeper_state::tree::ZnodeInfo;
 use ringkeeper_wire::base::{limits, path};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -39,7 +39,7 @@ pub(super) async fn search(visitor: Visitor, Query(Search { path, text, values, 
         (next, searched) = (after, searched + sights.len());
         let (visitor, top, text) = (visitor.clone(), path.clone(), text.to_ascii_lowercase());
         let matches = compute(move || {
-            let is_shown = |it: &&Sight| {
+            let is_shown = |it: &&ZnodeInfo| {
                 it.znode.path_bytes().len() <= limits::CONSOLE_PATH_BYTES_MAX
                     && visitor.finds(&it.guards, &top)
                     && visitor.may_read(&it.acl)
@@ -52,8 +52,8 @@ pub(super) async fn search(visitor: Visitor, Query(Search { path, text, values, 
 }
 
 /// `text` is in lower case.
-fn matched(sight: &Sight, text: &str, in_value: bool) -> Option<Value> {
-    let (path, data) = (sight.znode.path(), sight.znode.data().unwrap_or_default());
+fn matched(info: &ZnodeInfo, text: &str, in_value: bool) -> Option<Value> {
+    let (path, data) = (info.znode.path(), info.znode.data().unwrap_or_default());
     if !in_value && !path::name(path).to_ascii_lowercase().contains(text) {
         return None;
     }

@@ -12,7 +12,7 @@ use axum::http::{StatusCode, header};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use ringkeeper_auth::sasl::{Mechanism, Users};
 use ringkeeper_config::ConsoleMode;
-use ringkeeper_state::tree::{Guards, Sight, acl, auth};
+use ringkeeper_state::tree::{Guards, ZnodeInfo, acl, auth};
 use ringkeeper_wire::base::{self, Acl, AclList, Id, Perms, limits, path};
 use serde::Deserialize;
 use serde_json::json;
@@ -138,22 +138,22 @@ impl Visitor {
     }
 
     /// The znode, if a client with these identities could read it. Every answer that tells of znodes or clients begins here.
-    pub async fn read(&self, path: &str) -> Result<Sight, Failure> {
-        let sight = self.look_up(path).await?;
-        if !self.may(&sight.acl, Perms::READ) {
+    pub async fn read(&self, path: &str) -> Result<ZnodeInfo, Failure> {
+        let info = self.look_up(path).await?;
+        if !self.may(&info.acl, Perms::READ) {
             return Err(forbidden(format!("the ACL of {path} does not let you read it: log in as somebody who may")));
         }
-        Ok(sight)
+        Ok(info)
     }
 
     /// The znode, whatever its ACL says.
-    async fn look_up(&self, path: &str) -> Result<Sight, Failure> {
+    async fn look_up(&self, path: &str) -> Result<ZnodeInfo, Failure> {
         check_path(path)?;
         let (control, wanted) = (&self.console.control, path.to_owned());
         control.admit_as_client(self.ids.clone()).await?;
         control
             .machines
-            .shard(move |shard, _, _| shard.tree().sight(&wanted))
+            .shard(move |shard, _, _| shard.tree().info(&wanted))
             .await?
             .ok_or_else(|| Failure::new(StatusCode::NOT_FOUND, format!("there is no znode {path}")))
     }

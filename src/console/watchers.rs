@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use axum::Json;
 use axum::extract::Query;
-use ringkeeper_machines::shard::{Shard, WatchSight};
+use ringkeeper_machines::shard::{Shard, WatchInfo};
 use ringkeeper_state::watch::Mode;
 use ringkeeper_wire::base::{limits, path};
 use serde::{Deserialize, Serialize};
@@ -48,7 +48,7 @@ async fn own(visitor: &Visitor, question: &Question) -> Result<Arc<Vec<Watcher>>
     let scan = async {
         let mut watchers = BTreeMap::new();
         let take = move |shard: &Shard, from| shard.show_watches(from, |path, mode| asked.concerns(path, mode));
-        let note = |WatchSight { session, peer, mode }| {
+        let note = |WatchInfo { session, peer, mode }| {
             let watcher = watchers.entry(session).or_insert_with(|| Watcher {
                 session: session.to_string(),
                 member: console.member(),

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use axum::Json;
 use axum::extract::Query;
 use base64::prelude::{BASE64_STANDARD, Engine};
-use ringkeeper_state::tree::{Sight, ZnodeKind, acl};
+use ringkeeper_state::tree::{ZnodeInfo, ZnodeKind, acl};
 use ringkeeper_wire::base::{Perms, Zxid, limits};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -22,8 +22,8 @@ pub(super) struct Which {
     pub path: String,
 }
 
-fn kind(sight: &Sight) -> &'static str {
-    match sight.kind {
+fn kind(info: &ZnodeInfo) -> &'static str {
+    match info.kind {
         ZnodeKind::Persistent => "persistent",
         ZnodeKind::Ephemeral(_) => "ephemeral",
         ZnodeKind::Container => "container",
@@ -31,29 +31,29 @@ fn kind(sight: &Sight) -> &'static str {
     }
 }
 
-pub(super) fn subtree_bytes(sight: &Sight) -> u64 {
-    sight.bytes_below + sight.znode.data_len() as u64
+pub(super) fn subtree_bytes(info: &ZnodeInfo) -> u64 {
+    info.bytes_below + info.znode.data_len() as u64
 }
 
 pub(super) async fn node(visitor: Visitor, Query(Which { path }): Query<Which>) -> Answer {
-    let sight = visitor.read(&path).await?;
-    let may = |permission| visitor.may(&sight.acl, permission);
-    let list = if may(Perms::ADMIN) { sight.acl.to_vec() } else { acl::redact(&sight.acl) };
+    let info = visitor.read(&path).await?;
+    let may = |permission| visitor.may(&info.acl, permission);
+    let list = if may(Perms::ADMIN) { info.acl.to_vec() } else { acl::redact(&info.acl) };
     let list: Value =
         list.iter().map(|it| json!({ "scheme": it.id.scheme, "id": it.id.id, "perms": it.perms })).collect();
-    let (stat, is_ephemeral) = (sight.stat, matches!(sight.kind, ZnodeKind::Ephemeral(_)));
+    let (stat, is_ephemeral) = (info.stat, matches!(info.kind, ZnodeKind::Ephemeral(_)));
     Ok(Json(json!({
         "path": path,
-        "kind": kind(&sight),
+        "kind": kind(&info),
         "owner": is_ephemeral.then(|| stat.ephemeral_owner.to_string()),
-        "ttl_ms": if let ZnodeKind::Ttl(ms) = sight.kind { Some(ms) } else { None },
+        "ttl_ms": if let ZnodeKind::Ttl(ms) = info.kind { Some(ms) } else { None },
         "czxid": stat.czxid.to_string(), "mzxid": stat.mzxid.to_string(), "pzxid": stat.pzxid.to_string(),
         "ctime": stat.ctime.0, "mtime": stat.mtime.0,
         "version": stat.version, "cversion": stat.cversion, "aversion": stat.aversion,
-        "children": stat.num_children, "descendants": sight.descendants, "bytes": subtree_bytes(&sight),
+        "children": stat.num_children, "descendants": info.descendants, "bytes": subtree_bytes(&info),
         "acl": list,
         "may": { "write": may(Perms::WRITE), "create": may(Perms::CREATE) && !is_ephemeral, "admin": may(Perms::ADMIN) },
-        "value": sight.znode.data().map(|data| BASE64_STANDARD.encode(data)),
+        "value": info.znode.data().map(|data| BASE64_STANDARD.encode(data)),
     })))
 }
 
@@ -88,7 +88,7 @@ impl Names {
 }
 
 /// The shard copies a few names itself. For many it hands out a listing, as it makes one for a client.
-async fn list(console: &Console, parent: &Sight) -> Result<Names, Failure> {
+async fn list(console: &Console, parent: &ZnodeInfo) -> Result<Names, Failure> {
     let mut names = Names { czxid: parent.stat.czxid, pzxid: parent.stat.pzxid, ..Names::default() };
     let znode = parent.znode.clone();
     let taken = console.slice(0, move |shard| {
@@ -133,8 +133,8 @@ pub(super) async fn children(visitor: Visitor, Query(Page { path, filter, offset
     let ((total, page), filter) = compute(move || (names.page(&filter, offset), filter)).await;
     let paths: Vec<String> = page.iter().map(|name| format!("{}/{name}", path.trim_end_matches('/'))).collect();
     let sights: Vec<_> =
-        console.slice(0, move |shard| paths.iter().map(|path| shard.tree().sight(path)).collect()).await?;
-    let row = |(name, sight): (&String, Option<Sight>)| match sight {
+        console.slice(0, move |shard| paths.iter().map(|path| shard.tree().info(path)).collect()).await?;
+    let row = |(name, info): (&String, Option<ZnodeInfo>)| match info {
         Some(it) if visitor.may_read(&it.acl) => {
             json!({ "name": name, "kind": kind(&it), "descendants": it.descendants, "bytes": subtree_bytes(&it) })
         }

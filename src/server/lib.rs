@@ -35,14 +35,14 @@ mod peers;
 mod skip;
 mod start;
 
-pub use clients::accept::{Admission, NoLimits, Refusal, Speech};
+pub use clients::accept::{Admission, NoLimits, Refusal, TlsMode};
 pub use disk::epochs::{read as read_epochs, write as write_epoch};
 pub use disk::files::{DataDirs, Lock, LockError, create_durably, sync_directory};
 pub use disk::identity::Label;
 pub use disk::journal_thread::ask_for_short_slices;
 pub use disk::segment_file::Cached;
 pub use disk::set_aside::{REPLACED_KEPT, SetAside};
-pub use executor::backend::Ways;
+pub use executor::backend::IoBackend;
 pub use executor::engine::Buffers;
 pub use executor::machines::{ReplicaMachine, ShardMachine};
 pub use executor::mailbox::{Inbox, Outbox, mailbox};

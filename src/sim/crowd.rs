@@ -17,7 +17,7 @@ pub enum State {
 }
 
 pub struct Client {
-    pub dice: Rng,
+    pub rng: Rng,
     pub address: String,
     pub state: State,
     /// The number of its connection in the world.
@@ -51,9 +51,9 @@ pub enum Learned {
 }
 
 impl Client {
-    pub fn new(dice: Rng, address: String) -> Client {
+    pub fn new(rng: Rng, address: String) -> Client {
         Client {
-            dice,
+            rng,
             address,
             state: State::Down,
             link: None,
@@ -76,14 +76,14 @@ impl Client {
     /// A new connection's first frame.
     pub fn hello(&mut self, timeout_ms: i32) -> Hello {
         self.state = State::Greeting;
-        self.old = self.dice.chance(100);
+        self.old = self.rng.chance(100);
         self.inbox.clear();
         self.asked.clear();
         self.stuck = false;
         self.closing = false;
         self.ids = vec![Id::new("ip", &self.address)];
         let mut password = self.password;
-        if self.session != 0 && self.dice.chance(15) {
+        if self.session != 0 && self.rng.chance(15) {
             password[3] ^= 1;
         }
         Hello { last_zxid_seen: self.last_zxid, timeout_ms, session: self.session, password, old: self.old }
@@ -135,7 +135,7 @@ impl Client {
         if self.watches.iter().all(BTreeSet::is_empty) {
             return None;
         }
-        let two = self.dice.chance(700);
+        let two = self.rng.chance(700);
         let mut lists: [Vec<String>; 5] = std::array::from_fn(|at| self.watches[at].iter().cloned().collect());
         if !two {
             lists[3].clear();

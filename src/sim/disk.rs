@@ -82,19 +82,19 @@ impl Mishap {
         self,
         (files, old): (&mut BTreeMap<K, V>, &BTreeMap<K, V>),
         newest: Option<K>,
-        dice: &mut Rng,
+        rng: &mut Rng,
     ) -> String {
         let names: Vec<K> = files.keys().copied().collect();
-        let any = (!names.is_empty()).then(|| *dice.pick(&names));
-        let Some((name, file)) = newest.filter(|_| dice.chance(600)).or(any).and_then(|it| files.remove_entry(&it))
+        let any = (!names.is_empty()).then(|| *rng.pick(&names));
+        let Some((name, file)) = newest.filter(|_| rng.chance(600)).or(any).and_then(|it| files.remove_entry(&it))
         else {
             return "none".into();
         };
         let bytes = file.as_ref();
         let left = match self {
-            Mishap::Emptied if dice.chance(300) => Some(vec![0; bytes.len()].into()),
+            Mishap::Emptied if rng.chance(300) => Some(vec![0; bytes.len()].into()),
             Mishap::Emptied => Some(Vec::new().into()),
-            Mishap::Cut => Some(bytes[..dice.index(bytes.len().max(1))].to_vec().into()),
+            Mishap::Cut => Some(bytes[..rng.index(bytes.len().max(1))].to_vec().into()),
             Mishap::Missing => None,
             Mishap::Older => old.get(&name).or(old.values().next_back()).cloned(),
         };
@@ -104,14 +104,14 @@ impl Mishap {
 }
 
 impl Disk {
-    pub(super) fn spoil_segment(&mut self, how: Mishap, old: &Disk, dice: &mut Rng) -> String {
+    pub(super) fn spoil_segment(&mut self, how: Mishap, old: &Disk, rng: &mut Rng) -> String {
         let newest = self.last_batch.take().map(|(segment, _)| segment);
-        format!("segment {}", how.befall((&mut self.segments, &old.segments), newest, dice))
+        format!("segment {}", how.befall((&mut self.segments, &old.segments), newest, rng))
     }
 
-    pub(super) fn spoil_snapshot(&mut self, how: Mishap, old: &Disk, dice: &mut Rng) -> String {
+    pub(super) fn spoil_snapshot(&mut self, how: Mishap, old: &Disk, rng: &mut Rng) -> String {
         let newest = self.snapshots.keys().next_back().copied();
-        format!("snapshot {}", how.befall((&mut self.snapshots, &old.snapshots), newest, dice))
+        format!("snapshot {}", how.befall((&mut self.snapshots, &old.snapshots), newest, rng))
     }
 
     pub(super) fn take_snapshots_of(&mut self, old: Disk) {
@@ -290,27 +290,27 @@ impl Disk {
     }
 
     /// Cuts the power. Returns a text about the operations that were interrupted.
-    pub fn cut(&mut self, dice: &mut Rng) -> String {
+    pub fn cut(&mut self, rng: &mut Rng) -> String {
         let mut story = Vec::new();
         // Here the lie shows: the batches survive only up to the point where the cache was written back. (There is no
         // hole in the middle. `flip` tests whether the server notices one.)
         let cached: Vec<Batch> = self.cached.drain(..).collect();
-        let written_back = dice.index(cached.len() + 1);
+        let written_back = rng.index(cached.len() + 1);
         for batch in &cached[..written_back] {
             self.keep(batch, |_| true);
         }
         while let Some(batch) = self.in_flight.pop_front() {
-            let kept = tear(batch.bytes.len() / SECTOR_BYTES, dice);
+            let kept = tear(batch.bytes.len() / SECTOR_BYTES, rng);
             self.keep(&batch, |sector| kept[sector]);
             let count = kept.iter().filter(|kept| **kept).count();
             story.push(format!("batch {} keeps {count} of {} sectors", batch.id.0, kept.len()));
         }
         for preparing in std::mem::take(&mut self.preparing) {
-            match dice.below(3) {
+            match rng.below(3) {
                 0 => self.make(&preparing),
                 1 if preparing.recycle.is_none() => {
                     // The file exists, but is not complete.
-                    let bytes = dice.below(preparing.bytes / 4096).max(1) * 4096;
+                    let bytes = rng.below(preparing.bytes / 4096).max(1) * 4096;
                     self.make(&Preparing { bytes, ..preparing.clone() });
                 }
                 _ => {}
@@ -318,7 +318,7 @@ impl Disk {
             story.push(format!("{:?} was being prepared", preparing.segment));
         }
         if let Some(draft) = self.draft.take() {
-            let named = draft.closing && dice.chance(500);
+            let named = draft.closing && rng.chance(500);
             story.push(format!("snapshot of {} {}", draft.zxid, if named { "has its name" } else { "is lost" }));
             if named {
                 self.returned.remove(&draft.zxid.0);
@@ -327,7 +327,7 @@ impl Disk {
         }
         for file in std::mem::take(&mut self.unlinked) {
             match file {
-                _ if dice.chance(500) => {}
+                _ if rng.chance(500) => {}
                 Unlinked::Segment(id, bytes) => {
                     story.push(format!("segment {id} is back"));
                     self.segments.entry(id).or_insert(bytes);
@@ -345,30 +345,30 @@ impl Disk {
     }
 
     /// Damages one stored byte, but not in the last batch, where damage looks like a torn write.
-    pub fn flip(&mut self, dice: &mut Rng) -> Option<Flip> {
-        let mask = 1 << dice.below(8);
+    pub fn flip(&mut self, rng: &mut Rng) -> Option<Flip> {
+        let mask = 1 << rng.below(8);
         let snapshots: Vec<i64> = self.snapshots.keys().copied().collect();
-        if dice.chance(400) && !snapshots.is_empty() {
-            return Some(self.flip_snapshot(*dice.pick(&snapshots), dice));
+        if rng.chance(400) && !snapshots.is_empty() {
+            return Some(self.flip_snapshot(*rng.pick(&snapshots), rng));
         }
         let (last_segment, last_offset) = self.last_batch?;
         let candidates: Vec<u64> = self.segments.range(..=last_segment).map(|(id, _)| *id).collect();
         // A start does not read old segments, so damage in them is seldom noticed.
-        let segment = if dice.chance(700) { last_segment } else { *dice.pick(&candidates) };
+        let segment = if rng.chance(700) { last_segment } else { *rng.pick(&candidates) };
         let length = self.segments.get(&segment).map_or(0, Vec::len);
         let end = if segment == last_segment { last_offset as usize } else { length };
         if end == 0 {
             return None;
         }
-        let flip = Flip::Segment { segment, offset: dice.index(end), mask };
+        let flip = Flip::Segment { segment, offset: rng.index(end), mask };
         self.toggle(flip);
         Some(flip)
     }
 
     /// Damages one byte of this snapshot.
-    pub fn flip_snapshot(&mut self, zxid: i64, dice: &mut Rng) -> Flip {
+    pub fn flip_snapshot(&mut self, zxid: i64, rng: &mut Rng) -> Flip {
         let length = self.snapshots.get(&zxid).map_or(0, |bytes| bytes.len());
-        let flip = Flip::Snapshot { zxid, offset: dice.index(length), mask: 1 << dice.below(8) };
+        let flip = Flip::Snapshot { zxid, offset: rng.index(length), mask: 1 << rng.below(8) };
         self.toggle(flip);
         flip
     }
@@ -404,13 +404,13 @@ impl Disk {
 }
 
 /// Which sectors of a write survive: all, none, the first ones, or any subset.
-fn tear(sectors: usize, dice: &mut Rng) -> Vec<bool> {
-    let front = dice.index(sectors + 1);
-    match dice.below(5) {
+fn tear(sectors: usize, rng: &mut Rng) -> Vec<bool> {
+    let front = rng.index(sectors + 1);
+    match rng.below(5) {
         0 => vec![true; sectors],
         1 => vec![false; sectors],
         2 => (0..sectors).map(|sector| sector < front).collect(),
-        _ => (0..sectors).map(|_| dice.chance(500)).collect(),
+        _ => (0..sectors).map(|_| rng.chance(500)).collect(),
     }
 }
 

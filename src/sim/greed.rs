@@ -65,7 +65,7 @@ struct Client {
 struct Night {
     shard: Shard,
     out: Effects,
-    dice: Rng,
+    rng: Rng,
     clients: Vec<Client>,
     turn_nanos: u64,
     memory_bytes: u64,
@@ -114,11 +114,11 @@ fn tree() -> (Tree, Zxid) {
 
 impl Night {
     fn new(seed: u64, bug: Option<Bug>) -> Night {
-        let mut dice = Rng::new(seed);
+        let mut rng = Rng::new(seed);
         let mut settings = Settings::defaults(ShardId(0), 1, 2000);
-        settings.visit_nanos = *dice.pick(&[100_000, limits::VISIT_NANOS]);
+        settings.visit_nanos = *rng.pick(&[100_000, limits::VISIT_NANOS]);
         settings.turn_nanos = 4 * settings.visit_nanos;
-        settings.allowance.memory_bytes = dice.between(4 << 20, 32 << 20) as usize;
+        settings.allowance.memory_bytes = rng.between(4 << 20, 32 << 20) as usize;
         let (turn_nanos, memory_bytes) = (settings.turn_nanos, settings.allowance.memory_bytes as u64);
         match bug {
             Some(Bug::EndlessVisits) => (settings.visit_nanos, settings.turn_nanos) = (1 << 40, 1 << 42),
@@ -134,10 +134,10 @@ impl Night {
             turn_nanos,
             memory_bytes,
             answered: 0,
-            dice,
+            rng,
         };
-        for number in 0..night.dice.between(10, 60) {
-            let greed = (number >= 5).then(|| *night.dice.pick(&GREEDS));
+        for number in 0..night.rng.between(10, 60) {
+            let greed = (number >= 5).then(|| *night.rng.pick(&GREEDS));
             night.connect(greed, zxid);
         }
         night
@@ -167,10 +167,10 @@ impl Night {
     /// One turn of a driver: reads a chunk from each socket, serves connections that were left with requests, and sends
     /// the answers.
     fn turn(&mut self) -> Result<(), String> {
-        let first = self.dice.index(self.clients.len());
+        let first = self.rng.index(self.clients.len());
         self.clients.rotate_left(first);
         for client in &mut self.clients {
-            client.ask(&mut self.dice);
+            client.ask(&mut self.rng);
             let chunk = client.socket.len().min(limits::READ_CHUNK_BYTES);
             if chunk > 0 && self.shard.wants_input(client.conn) {
                 let bytes: Vec<u8> = client.socket.drain(..chunk).collect();
@@ -234,12 +234,12 @@ impl Night {
 
 impl Client {
     /// Puts requests into the socket, unless it has enough.
-    fn ask(&mut self, dice: &mut Rng) {
+    fn ask(&mut self, rng: &mut Rng) {
         if self.greed.is_none() {
-            if !self.waits && dice.chance(500) {
+            if !self.waits && rng.chance(500) {
                 self.asks += 1;
                 self.waits = true;
-                self.socket = path_and_flag(self.asks, OpCode::GetData, "/small", dice.chance(100));
+                self.socket = path_and_flag(self.asks, OpCode::GetData, "/small", rng.chance(100));
             }
             return;
         }

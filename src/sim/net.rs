@@ -66,26 +66,26 @@ impl Link {
     }
 
     /// When bytes that are sent now arrive, in microseconds.
-    pub fn arrive_at_server(&mut self, now: u64, dice: &mut Rng, typical: u64) -> u64 {
-        self.arrives_at_server = (now + dice.latency(typical)).max(self.arrives_at_server);
+    pub fn arrive_at_server(&mut self, now: u64, rng: &mut Rng, typical: u64) -> u64 {
+        self.arrives_at_server = (now + rng.latency(typical)).max(self.arrives_at_server);
         self.arrives_at_server
     }
 
-    pub fn arrive_at_client(&mut self, now: u64, dice: &mut Rng, typical: u64) -> u64 {
-        self.arrives_at_client = (now + dice.latency(typical)).max(self.arrives_at_client);
+    pub fn arrive_at_client(&mut self, now: u64, rng: &mut Rng, typical: u64) -> u64 {
+        self.arrives_at_client = (now + rng.latency(typical)).max(self.arrives_at_client);
         self.arrives_at_client
     }
 }
 
 /// Cuts a stream of bytes at random places: mostly not at all, sometimes into many pieces.
-pub fn pieces(bytes: &[u8], dice: &mut Rng) -> Vec<Vec<u8>> {
-    if bytes.len() < 2 || dice.chance(800) {
+pub fn pieces(bytes: &[u8], rng: &mut Rng) -> Vec<Vec<u8>> {
+    if bytes.len() < 2 || rng.chance(800) {
         return vec![bytes.to_vec()];
     }
     let mut rest = bytes;
     let mut pieces = Vec::new();
     while !rest.is_empty() && pieces.len() < 5 {
-        let (head, tail) = rest.split_at(dice.between(1, rest.len() as u64) as usize);
+        let (head, tail) = rest.split_at(rng.between(1, rest.len() as u64) as usize);
         pieces.push(head.to_vec());
         rest = tail;
     }

@@ -107,8 +107,8 @@ const ODD: &str = "x=1;yy=;x=-7;";
 const NONSENSE: &str = "count=many";
 
 /// A client's request about quotas.
-pub fn ask(dice: &mut Rng) -> Op {
-    let quota = dice.pick(&QUOTAS);
+pub fn ask(rng: &mut Rng) -> Op {
+    let quota = rng.pick(&QUOTAS);
     let create = |path: &str, data: Vec<u8>| Op::Create {
         code: 1,
         path: path.into(),
@@ -118,23 +118,23 @@ pub fn ask(dice: &mut Rng) -> Op {
         ttl: 0,
     };
     let delete = |path: &str| Op::Delete { path: path.into(), version: -1 };
-    match dice.below(8) {
+    match rng.below(8) {
         0..4 => Op::Multi(vec![
             create(quota.folder, Vec::new()),
-            create(quota.limits, text(dice)),
+            create(quota.limits, text(rng)),
             create(quota.usage, Vec::new()),
         ]),
-        4..7 => Op::SetData { path: quota.limits.into(), data: Some(text(dice)), version: -1 },
+        4..7 => Op::SetData { path: quota.limits.into(), data: Some(text(rng)), version: -1 },
         _ => Op::Multi(vec![delete(quota.limits), delete(quota.usage), delete(quota.folder)]),
     }
 }
 
-fn text(dice: &mut Rng) -> Vec<u8> {
-    let (count, bytes) = (dice.between(1, 8), dice.between(0, 300));
-    match dice.below(10) {
+fn text(rng: &mut Rng) -> Vec<u8> {
+    let (count, bytes) = (rng.between(1, 8), rng.between(0, 300));
+    match rng.below(10) {
         0 => NONSENSE.into(),
         8 | 9 => {
-            format!("{}countHardLimit={count}", ODD.repeat(dice.index(2 * limits::QUOTA_TEXT_BYTES_MAX / ODD.len())))
+            format!("{}countHardLimit={count}", ODD.repeat(rng.index(2 * limits::QUOTA_TEXT_BYTES_MAX / ODD.len())))
         }
         1 => format!("count={count},bytes={bytes}"),
         2 => format!("count=-1,bytes=-1=;countHardLimit={count}"),

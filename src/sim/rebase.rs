@@ -49,7 +49,7 @@ struct Rig {
     /// Steps until the power is cut.
     fuse: Option<u32>,
     steps: u32,
-    dice: Rng,
+    rng: Rng,
     session: SessionId,
     ms: u64,
     name: &'static str,
@@ -66,7 +66,7 @@ impl Rig {
             chores: VecDeque::new(),
             fuse: None,
             steps: 0,
-            dice: Rng::new(1),
+            rng: Rng::new(1),
             session: SessionId::NONE,
             ms: 0,
             name,
@@ -140,7 +140,7 @@ impl Rig {
 
     /// Passes on the next answer of the disk. Chance decides which of its two queues is faster. False if there is none.
     fn answer(&mut self) -> bool {
-        let batch_first = self.dice.chance(500);
+        let batch_first = self.rng.chance(500);
         let (first, second) = match batch_first {
             true => (&mut self.batches, &mut self.chores),
             false => (&mut self.chores, &mut self.batches),
@@ -270,7 +270,7 @@ fn cut_everywhere(before: &Rig, what: &str, state: impl Fn() -> State, appended:
         let mut whole = true;
         for seed in 0..3 {
             let mut rig = Rig::on(before.disk.clone(), "behind");
-            rig.dice = Rng::new(u64::from(fuse) << 8 | seed);
+            rig.rng = Rng::new(u64::from(fuse) << 8 | seed);
             rig.settle();
             rig.session = before.session;
             rig.steps = 0;
@@ -288,7 +288,7 @@ fn cut_everywhere(before: &Rig, what: &str, state: impl Fn() -> State, appended:
                 let (zxid, _, _) = allowed[0];
                 allowed.push((zxid + 1 + number as i64, rig.replica.tree().digest(), sessions.clone()));
                 // Some of the work is done while the snapshot is written, and some after it.
-                for _ in 0..rig.dice.below(4) {
+                for _ in 0..rig.rng.below(4) {
                     rig.answer();
                 }
             }
@@ -296,7 +296,7 @@ fn cut_everywhere(before: &Rig, what: &str, state: impl Fn() -> State, appended:
             let done = rig.is_alive();
             whole &= done;
             let must_be_new = rig.replica.rebase_is_durable() && rig.steps > 0;
-            let story = rig.disk.cut(&mut rig.dice);
+            let story = rig.disk.cut(&mut rig.rng);
             let found =
                 seen_on(&rig.disk).unwrap_or_else(|why| panic!("{what}, cut at {fuse}/{seed} ({story}): {why}"));
             let is_new = allowed.contains(&found);
@@ -315,7 +315,7 @@ fn cut_everywhere(before: &Rig, what: &str, state: impl Fn() -> State, appended:
             again.settle();
             let (zxid, digest) = (again.on_disk().0, again.replica.tree().digest());
             assert!(zxid > found.0);
-            again.disk.cut(&mut rig.dice);
+            again.disk.cut(&mut rig.rng);
             let last = again.on_disk();
             assert_eq!((last.0, last.1), (zxid, digest), "{what}, cut at {fuse}/{seed}: the second boot");
         }

@@ -2,7 +2,7 @@
 //!
 //! This is our own code, not a crate, because a seed must give the same night also after an update of dependencies.
 
-use ringkeeper_wire::base::Dice;
+use ringkeeper_wire::base::SplitMix64;
 
 /// A stream of pseudo-random numbers. Not for secrets.
 #[derive(Clone, Debug)]
@@ -12,8 +12,8 @@ pub struct Rng {
 
 impl Rng {
     pub fn new(seed: u64) -> Rng {
-        let mut dice = Dice(seed);
-        Rng { state: std::array::from_fn(|_| dice.throw()) }
+        let mut rng = SplitMix64(seed);
+        Rng { state: std::array::from_fn(|_| rng.next_u64()) }
     }
 
     /// A separate stream for one part of the simulator, so that a change in one part does not affect the others.

@@ -36,69 +36,69 @@ const BREAKABLE: [i32; 20] = [1, 2, 3, 4, 5, 6, 7, 8, 9, 12, 14, 15, 17, 18, 19,
 const UNKNOWN: [i32; 6] = [0, 10, 13, 23, 99, 1000];
 
 /// The next request of a client.
-pub fn next(dice: &mut Rng, model: &Model) -> Op {
-    if model.quotas && dice.chance(40) {
-        return quotas::ask(dice);
+pub fn next(rng: &mut Rng, model: &Model) -> Op {
+    if model.quotas && rng.chance(40) {
+        return quotas::ask(rng);
     }
-    match dice.weighted(&[24, 10, 14, 3, 10, 6, 8, 14, 8, 4, 3, 2, 2, 2, 6, 3, 3, 2, 1]) {
-        0 => create(dice, model),
-        1 => Op::Delete { path: target(dice, model), version: version(dice) },
-        2 => Op::SetData { path: target(dice, model), data: data(dice), version: version(dice) },
-        3 => Op::SetAcl { path: target(dice, model), acl: acl(dice), version: version(dice) },
-        4 => Op::Multi((0..dice.between(0, 5)).map(|_| multi_op(dice, model)).collect()),
-        5 => Op::Sync { path: path(dice, model) },
-        6 => Op::Exists { path: path(dice, model), watch: dice.chance(400) },
-        7 => Op::GetData { path: path(dice, model), watch: dice.chance(400) },
-        8 => Op::GetChildren { path: path(dice, model), watch: dice.chance(400), with_stat: dice.chance(500) },
+    match rng.weighted(&[24, 10, 14, 3, 10, 6, 8, 14, 8, 4, 3, 2, 2, 2, 6, 3, 3, 2, 1]) {
+        0 => create(rng, model),
+        1 => Op::Delete { path: target(rng, model), version: version(rng) },
+        2 => Op::SetData { path: target(rng, model), data: data(rng), version: version(rng) },
+        3 => Op::SetAcl { path: target(rng, model), acl: acl(rng), version: version(rng) },
+        4 => Op::Multi((0..rng.between(0, 5)).map(|_| multi_op(rng, model)).collect()),
+        5 => Op::Sync { path: path(rng, model) },
+        6 => Op::Exists { path: path(rng, model), watch: rng.chance(400) },
+        7 => Op::GetData { path: path(rng, model), watch: rng.chance(400) },
+        8 => Op::GetChildren { path: path(rng, model), watch: rng.chance(400), with_stat: rng.chance(500) },
         9 => Op::MultiRead(
-            (0..dice.between(0, 4))
-                .map(|_| match dice.chance(500) {
-                    true => Op::GetData { path: path(dice, model), watch: dice.chance(200) },
-                    false => Op::GetChildren { path: path(dice, model), watch: dice.chance(200), with_stat: false },
+            (0..rng.between(0, 4))
+                .map(|_| match rng.chance(500) {
+                    true => Op::GetData { path: path(rng, model), watch: rng.chance(200) },
+                    false => Op::GetChildren { path: path(rng, model), watch: rng.chance(200), with_stat: false },
                 })
                 .collect(),
         ),
-        10 => Op::GetAcl { path: path(dice, model) },
+        10 => Op::GetAcl { path: path(rng, model) },
         11 => Op::GetEphemerals {
-            prefix: match dice.below(4) {
+            prefix: match rng.below(4) {
                 0 => None,
                 1 => Some(String::new()),
                 2 => Some("/".into()),
-                _ => Some(dice.pick(&PATHS)[..2].into()),
+                _ => Some(rng.pick(&PATHS)[..2].into()),
             },
         },
-        12 => Op::GetAllChildrenNumber { path: path(dice, model) },
+        12 => Op::GetAllChildrenNumber { path: path(rng, model) },
         13 => Op::WhoAmI,
-        14 => Op::AddWatch { path: path(dice, model), mode: if dice.chance(30) { 7 } else { dice.below(2) as i32 } },
-        15 => Op::CheckWatches { path: path(dice, model), kind: dice.below(7) as i32 },
-        16 => Op::RemoveWatches { path: path(dice, model), kind: dice.below(7) as i32 },
+        14 => Op::AddWatch { path: path(rng, model), mode: if rng.chance(30) { 7 } else { rng.below(2) as i32 } },
+        15 => Op::CheckWatches { path: path(rng, model), kind: rng.below(7) as i32 },
+        16 => Op::RemoveWatches { path: path(rng, model), kind: rng.below(7) as i32 },
         17 => Op::Ping,
-        _ => match dice.below(10) {
-            0 => Op::Unknown { code: *dice.pick(&UNKNOWN) },
-            _ => Op::Broken { code: *dice.pick(&BREAKABLE), body: vec![0; dice.index(4)] },
+        _ => match rng.below(10) {
+            0 => Op::Unknown { code: *rng.pick(&UNKNOWN) },
+            _ => Op::Broken { code: *rng.pick(&BREAKABLE), body: vec![0; rng.index(4)] },
         },
     }
 }
 
 /// An auth with one of the known identities, or with an unknown scheme.
-pub fn auth(dice: &mut Rng) -> Op {
-    match dice.below(20) {
+pub fn auth(rng: &mut Rng) -> Op {
+    match rng.below(20) {
         0 => Op::Auth { scheme: "nonesuch", credential: b"x" },
         1 => Op::Auth { scheme: "ip", credential: b"" },
-        _ => Op::Auth { scheme: "digest", credential: dice.pick(&KNOWN_DIGESTS).0.as_bytes() },
+        _ => Op::Auth { scheme: "digest", credential: rng.pick(&KNOWN_DIGESTS).0.as_bytes() },
     }
 }
 
-fn create(dice: &mut Rng, model: &Model) -> Op {
-    let (code, flags, ttl) = match dice.weighted(&[30, 12, 16, 8, 4, 4, 4, 1]) {
+fn create(rng: &mut Rng, model: &Model) -> Op {
+    let (code, flags, ttl) = match rng.weighted(&[30, 12, 16, 8, 4, 4, 4, 1]) {
         0 => (1, 0, 0),
         1 => (15, 0, 0),
-        2 => (*dice.pick(&[1, 15]), 1, 0),
-        3 => (*dice.pick(&[1, 15]), *dice.pick(&[2, 2, 3]), 0),
+        2 => (*rng.pick(&[1, 15]), 1, 0),
+        3 => (*rng.pick(&[1, 15]), *rng.pick(&[2, 2, 3]), 0),
         4 => (19, 4, 0),
-        5 => (21, 5, dice.between(1, 60_000) as i64),
-        6 => (21, 6, dice.between(1, 60_000) as i64),
-        _ => match dice.below(4) {
+        5 => (21, 5, rng.between(1, 60_000) as i64),
+        6 => (21, 6, rng.between(1, 60_000) as i64),
+        _ => match rng.below(4) {
             0 => (21, 5, 0),
             1 => (1, 7, 0),
             2 => (21, 5, 1 << 40),
@@ -107,19 +107,19 @@ fn create(dice: &mut Rng, model: &Model) -> Op {
     };
     Op::Create {
         code,
-        path: new_path(dice, model, matches!(flags, 2 | 3 | 6)),
-        data: data(dice),
-        acl: acl(dice),
+        path: new_path(rng, model, matches!(flags, 2 | 3 | 6)),
+        data: data(rng),
+        acl: acl(rng),
         flags,
         ttl,
     }
 }
 
 /// An operation for a multi. Creates of containers and TTL znodes have only their own flags.
-fn multi_op(dice: &mut Rng, model: &Model) -> Op {
-    match dice.below(10) {
+fn multi_op(rng: &mut Rng, model: &Model) -> Op {
+    match rng.below(10) {
         0..4 => loop {
-            let op = create(dice, model);
+            let op = create(rng, model);
             // Flags that do not fit the operation make the whole multi malformed (parity MU-17), and so does a null
             // list.
             if let Op::Create { code, flags, ttl, acl: Some(_), .. } = &op
@@ -130,32 +130,32 @@ fn multi_op(dice: &mut Rng, model: &Model) -> Op {
                 return op;
             }
         },
-        4..7 => Op::SetData { path: target(dice, model), data: data(dice), version: version(dice) },
-        7 => Op::Delete { path: target(dice, model), version: version(dice) },
-        _ => Op::Check { path: path(dice, model), version: version(dice) },
+        4..7 => Op::SetData { path: target(rng, model), data: data(rng), version: version(rng) },
+        7 => Op::Delete { path: target(rng, model), version: version(rng) },
+        _ => Op::Check { path: path(rng, model), version: version(rng) },
     }
 }
 
-fn new_path(dice: &mut Rng, model: &Model, sequential: bool) -> String {
-    if dice.chance(15) {
-        return (*dice.pick(&BAD_PATHS)).into();
+fn new_path(rng: &mut Rng, model: &Model, sequential: bool) -> String {
+    if rng.chance(15) {
+        return (*rng.pick(&BAD_PATHS)).into();
     }
-    let below_something = dice.chance(if sequential { 600 } else { 150 });
+    let below_something = rng.chance(if sequential { 600 } else { 150 });
     if !below_something {
-        return (*dice.pick(&PATHS)).into();
+        return (*rng.pick(&PATHS)).into();
     }
-    let parent = target(dice, model);
+    let parent = target(rng, model);
     let parent = parent.trim_end_matches('/');
-    match sequential && dice.chance(300) {
+    match sequential && rng.chance(300) {
         true => format!("{parent}/"),
-        false => format!("{parent}/{}", dice.pick(&["n", "m", "seq-"])),
+        false => format!("{parent}/{}", rng.pick(&["n", "m", "seq-"])),
     }
 }
 
 /// The path for a write. Only [`quotas::ask`] writes the znodes of quotas.
-fn target(dice: &mut Rng, model: &Model) -> String {
+fn target(rng: &mut Rng, model: &Model) -> String {
     loop {
-        let path = path(dice, model);
+        let path = path(rng, model);
         if !path.starts_with("/zookeeper/quota/") {
             return path;
         }
@@ -163,47 +163,47 @@ fn target(dice: &mut Rng, model: &Model) -> String {
 }
 
 /// A path: mostly of a znode that exists, or could exist.
-pub fn path(dice: &mut Rng, model: &Model) -> String {
-    let path = any_path(dice, model);
+pub fn path(rng: &mut Rng, model: &Model) -> String {
+    let path = any_path(rng, model);
     if model.numbers_list && path == super::model::CONFIG { "/".into() } else { path }
 }
 
-fn any_path(dice: &mut Rng, model: &Model) -> String {
-    match dice.below(100) {
-        0 => (*dice.pick(&BAD_PATHS)).into(),
-        1..4 => (*dice.pick(&SYSTEM_PATHS)).into(),
-        4..50 => (*dice.pick(&PATHS)).into(),
+fn any_path(rng: &mut Rng, model: &Model) -> String {
+    match rng.below(100) {
+        0 => (*rng.pick(&BAD_PATHS)).into(),
+        1..4 => (*rng.pick(&SYSTEM_PATHS)).into(),
+        4..50 => (*rng.pick(&PATHS)).into(),
         _ => {
             let count = model.tree_at(i64::MAX).count();
-            let nth = dice.index(count);
+            let nth = rng.index(count);
             model.tree_at(i64::MAX).nth(nth).map_or("/", |(path, _)| path).into()
         }
     }
 }
 
-fn version(dice: &mut Rng) -> i32 {
-    match dice.below(10) {
+fn version(rng: &mut Rng) -> i32 {
+    match rng.below(10) {
         0..6 => -1,
-        6..9 => dice.below(3) as i32,
+        6..9 => rng.below(3) as i32,
         _ => 77,
     }
 }
 
-fn data(dice: &mut Rng) -> Option<Vec<u8>> {
-    let length = match dice.below(100) {
+fn data(rng: &mut Rng) -> Option<Vec<u8>> {
+    let length = match rng.below(100) {
         0..6 => return None,
         6..12 => 0,
-        12..96 => dice.between(1, 40),
-        _ => dice.between(500, 12_000),
+        12..96 => rng.between(1, 40),
+        _ => rng.between(500, 12_000),
     };
-    let byte = dice.next() as u8;
+    let byte = rng.next() as u8;
     Some((0..length).map(|at| byte.wrapping_add(at as u8)).collect())
 }
 
-fn acl(dice: &mut Rng) -> Option<Vec<Acl>> {
+fn acl(rng: &mut Rng) -> Option<Vec<Acl>> {
     let entry = |perms: i32, scheme: &str, id: &str| Acl { perms, id: Id::new(scheme, id) };
     let open = entry(Perms::ALL, "world", "anyone");
-    Some(match dice.below(40) {
+    Some(match rng.below(40) {
         0 => return None,
         1 => vec![],
         2 => vec![entry(Perms::ALL, "nonesuch", "x")],
@@ -213,8 +213,8 @@ fn acl(dice: &mut Rng) -> Option<Vec<Acl>> {
         8 => vec![entry(Perms::ALL, "digest", KNOWN_DIGESTS[1].1)],
         9 => vec![entry(Perms::ALL, "ip", "127.0.0.1"), entry(Perms::READ | Perms::CREATE, "world", "anyone")],
         10 => vec![open.clone(), open, entry(Perms::ADMIN | 64, "world", "anyone")],
-        11 if dice.chance(100) => {
-            let count = limits::ACL_ENTRIES_MAX as i32 + dice.below(3) as i32 - 1;
+        11 if rng.chance(100) => {
+            let count = limits::ACL_ENTRIES_MAX as i32 + rng.below(3) as i32 - 1;
             (1..=count).map(|bits| entry(bits << 5 | Perms::ALL, "ip", "127.0.0.1")).collect()
         }
         _ => vec![open],

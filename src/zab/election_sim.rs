@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use ringkeeper_state::journal::Durable;
-use ringkeeper_wire::base::{Dice, Instant, LinkId, ServerId, Zxid};
+use ringkeeper_wire::base::{Instant, LinkId, ServerId, SplitMix64, Zxid};
 use ringkeeper_wire::codec::vote::PeerState;
 
 use super::election::{Election, ElectionEffect, ElectionSettings};
@@ -64,7 +64,7 @@ struct Node {
 
 struct World {
     seed: u64,
-    dice: Dice,
+    rng: SplitMix64,
     now: Instant,
     view: Arc<View>,
     nodes: BTreeMap<ServerId, Node>,
@@ -77,9 +77,9 @@ struct World {
 
 impl World {
     fn new(seed: u64, view: View, latency_us: u64) -> World {
-        let mut dice = Dice(seed);
+        let mut rng = SplitMix64(seed);
         let node = |id: &ServerId| {
-            let (epoch, zxid) = (dice.below(3) as i64, dice.below(4) as i64);
+            let (epoch, zxid) = (rng.below(3) as i64, rng.below(4) as i64);
             let node = Node {
                 machines: None,
                 ids: LinkIds::default(),
@@ -96,7 +96,7 @@ impl World {
         let nodes = view.members.keys().map(node).collect();
         World {
             seed,
-            dice: Dice(seed ^ 0x5eed),
+            rng: SplitMix64(seed ^ 0x5eed),
             now: Instant(0),
             view: Arc::new(view),
             nodes,
@@ -118,7 +118,7 @@ impl World {
     }
 
     fn soon(&mut self) -> Instant {
-        Instant(self.now.0 + 50 + self.dice.below(self.latency_us))
+        Instant(self.now.0 + 50 + self.rng.below(self.latency_us))
     }
 
     fn node(&mut self, id: ServerId) -> &mut Node {
@@ -246,7 +246,7 @@ impl World {
                 let all: Vec<(ServerId, LinkId)> =
                     self.nodes.iter().flat_map(|(id, node)| node.links.keys().map(|link| (*id, *link))).collect();
                 if !all.is_empty() {
-                    let (id, link) = all[self.dice.below(all.len() as u64) as usize];
+                    let (id, link) = all[self.rng.below(all.len() as u64) as usize];
                     self.cut(id, link);
                 }
             }
@@ -344,7 +344,7 @@ impl World {
         if self.is_parted(id, other) {
             return;
         }
-        let middle = self.dice.below(bytes.len() as u64) as usize;
+        let middle = self.rng.below(bytes.len() as u64) as usize;
         let mut last = last;
         for piece in [&bytes[..middle], &bytes[middle..]].into_iter().filter(|piece| !piece.is_empty()) {
             last = self.soon().max(last);
@@ -384,7 +384,7 @@ impl World {
                 let leads = !self.is_parted(id, leader)
                     && self.election(leader).is_some_and(|election| election.state() == PeerState::Leading);
                 let of_leader = &self.nodes[&leader];
-                if leads && of_leader.established && !established && self.dice.chance(500) {
+                if leads && of_leader.established && !established && self.rng.chance(500) {
                     let of_leader = &self.nodes[&leader];
                     self.establish(id, of_leader.epoch, Some(of_leader.zxid));
                 }
@@ -394,7 +394,7 @@ impl World {
         if holds {
             self.in_ms(20, Event::CheckRole(id));
         } else {
-            let ms = self.dice.below(30);
+            let ms = self.rng.below(30);
             self.in_ms(ms, Event::Look(id, self.nodes[&id].role_since));
         }
     }

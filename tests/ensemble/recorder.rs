@@ -41,9 +41,9 @@ fn now() -> f64 {
 }
 
 /// SplitMix64: this needs no better dice.
-struct Dice(u64);
+struct SplitMix64(u64);
 
-impl Dice {
+impl SplitMix64 {
     fn below(&mut self, bound: u64) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut mixed = self.0;
@@ -142,7 +142,7 @@ struct Recorder {
     name: String,
     hosts: Rc<str>,
     timeout: Duration,
-    dice: Dice,
+    rng: SplitMix64,
     values: u64,
     /// Requests sent in this session; their answers come in this order.
     number: u64,
@@ -172,7 +172,7 @@ impl Recorder {
             self.mine.clear();
             while !client.state().is_terminated() && phase() == LOAD {
                 self.burst(&client, session).await;
-                let pause = PAUSE_MS.0 + self.dice.below(PAUSE_MS.1 - PAUSE_MS.0);
+                let pause = PAUSE_MS.0 + self.rng.below(PAUSE_MS.1 - PAUSE_MS.0);
                 tokio::time::sleep(Duration::from_millis(pause)).await;
             }
             if phase() > LOAD && self.rest(&client, session).await {
@@ -184,8 +184,8 @@ impl Recorder {
 
     fn plan(&mut self) -> Step {
         self.values += 1;
-        let path = format!("/load/registers/{}", self.dice.below(REGISTERS));
-        match self.dice.below(17) {
+        let path = format!("/load/registers/{}", self.rng.below(REGISTERS));
+        match self.rng.below(17) {
             0..5 => Step::Set { path, value: format!("{}:{}", self.name, self.values) },
             5..9 => Step::Get { path },
             9 => Step::SyncAndGet { path },
@@ -193,7 +193,7 @@ impl Recorder {
             10..13 => Step::Draw,
             13 => Step::Hold { path: format!("/load/ephemerals/{}-{}", self.name, self.values) },
             _ if self.mine.len() > KEPT => {
-                let place = self.dice.below(self.mine.len() as u64) as usize;
+                let place = self.rng.below(self.mine.len() as u64) as usize;
                 Step::Drop { path: self.mine.swap_remove(place) }
             }
             _ => Step::Get { path },
@@ -202,7 +202,7 @@ impl Recorder {
 
     /// Several requests at once, then their answers.
     async fn burst(&mut self, client: &zk::Client, session: i64) {
-        let mut steps: Vec<Step> = (0..=self.dice.below(BURST_MAX)).map(|_| self.plan()).collect();
+        let mut steps: Vec<Step> = (0..=self.rng.below(BURST_MAX)).map(|_| self.plan()).collect();
         let mut watches = 0;
         steps.retain(|step| {
             watches += usize::from(matches!(step, Step::GetAndWatch { .. }));
@@ -345,7 +345,7 @@ async fn main() {
         name: format!("c{number}"),
         hosts: Rc::clone(&hosts),
         timeout: Duration::from_millis(timeout_ms),
-        dice: Dice(seed.wrapping_mul(1000) + number),
+        rng: SplitMix64(seed.wrapping_mul(1000) + number),
         values: 0,
         number: 0,
         armed: None,

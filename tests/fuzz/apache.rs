@@ -3,7 +3,7 @@
 //! The damage is done before the checksums as often as after them, so that it reaches what they protect.
 
 use super::Target;
-use super::dice::{Dice, join, split};
+use super::rng::{SplitMix64, join, split};
 use super::{txns, wire};
 use ringkeeper::codec::Writer;
 use ringkeeper::convert::{ImportOptions, import};
@@ -15,77 +15,77 @@ use std::path::PathBuf;
 pub const IMPORTS: Target = Target { name: "imports", make, run };
 
 /// Input: two bytes of options, then pairs of a file's name and its bytes.
-fn make(dice: &mut Dice) -> Vec<u8> {
-    let mut parts = vec![vec![dice.next() as u8, dice.next() as u8]];
-    let damage = dice.below(4);
-    if !dice.one_in(8) {
-        let plain = snapshot_file(dice, damage == 1);
-        let (name, mut bytes) = match dice.below(6) {
+fn make(rng: &mut SplitMix64) -> Vec<u8> {
+    let mut parts = vec![vec![rng.next() as u8, rng.next() as u8]];
+    let damage = rng.below(4);
+    if !rng.one_in(8) {
+        let plain = snapshot_file(rng, damage == 1);
+        let (name, mut bytes) = match rng.below(6) {
             0 => ("snapshot.5.gz", gzip(&plain)),
             1 => ("snapshot.5.snappy", snappy(&plain)),
             _ => ("snapshot.5", plain),
         };
         if damage == 2 {
-            dice.mutate(&mut bytes, 3);
+            rng.mutate(&mut bytes, 3);
         }
         parts.extend([name.into(), bytes]);
     }
-    let mut log = log_file(dice, 6, damage == 1);
+    let mut log = log_file(rng, 6, damage == 1);
     if damage == 3 {
-        dice.mutate(&mut log, 3);
+        rng.mutate(&mut log, 3);
     }
     parts.extend([b"log.6".to_vec(), log]);
-    if dice.one_in(4) {
-        let first = if dice.one_in(2) { 9 } else { dice.number() };
-        let more = log_file(dice, first, false);
+    if rng.one_in(4) {
+        let first = if rng.one_in(2) { 9 } else { rng.number() };
+        let more = log_file(rng, first, false);
         parts.extend([b"log.9".to_vec(), more]);
     }
     join(&parts)
 }
 
-fn snapshot_file(dice: &mut Dice, is_damaged: bool) -> Vec<u8> {
+fn snapshot_file(rng: &mut SplitMix64, is_damaged: bool) -> Vec<u8> {
     let mut bytes = Vec::new();
     let w = &mut Writer(&mut bytes);
     w.i32(0x5a4b_534e);
     w.i32(2);
     w.i64(-1);
-    let sessions = dice.below(3);
+    let sessions = rng.below(3);
     w.i32(sessions as i32);
     for id in 0..sessions {
         w.i64(7 + id as i64);
         w.i32(4000);
     }
-    let lists = dice.below(3);
+    let lists = rng.below(3);
     w.i32(lists as i32);
     for id in 1..=lists {
         w.i64(id as i64);
-        w.acl(&wire::acl(dice));
+        w.acl(&wire::acl(rng));
     }
     let mut paths = vec!["", "/zookeeper", "/zookeeper/config", "/zookeeper/quota", "/a", "/a/b", "/b"];
-    if dice.one_in(4) {
-        paths.push(dice.path());
+    if rng.one_in(4) {
+        paths.push(rng.path());
     }
     for path in paths.into_iter().filter(|path| *path != "/") {
         w.string(path);
-        w.buffer(Some(&dice.bytes(30)));
-        w.i64(if dice.one_in(4) { dice.below(4) as i64 } else { -1 });
+        w.buffer(Some(&rng.bytes(30)));
+        w.i64(if rng.one_in(4) { rng.below(4) as i64 } else { -1 });
         for _ in 0..4 {
-            w.i64(if dice.one_in(20) { dice.number() } else { 1 });
+            w.i64(if rng.one_in(20) { rng.number() } else { 1 });
         }
         for _ in 0..3 {
-            w.i32(if dice.one_in(20) { dice.number() as i32 } else { 0 });
+            w.i32(if rng.one_in(20) { rng.number() as i32 } else { 0 });
         }
-        w.i64(if dice.one_in(8) { dice.pick(&[7, i64::MIN, -1, 0xff00_0000_0000_0005_u64 as i64]) } else { 0 });
+        w.i64(if rng.one_in(8) { rng.pick(&[7, i64::MIN, -1, 0xff00_0000_0000_0005_u64 as i64]) } else { 0 });
         w.i64(1);
     }
     w.string("/");
     if is_damaged {
-        dice.mutate(&mut bytes, 3);
+        rng.mutate(&mut bytes, 3);
     }
     seal(&mut bytes);
-    if dice.one_in(3) {
+    if rng.one_in(3) {
         let w = &mut Writer(&mut bytes);
-        w.i64(if dice.one_in(2) { 5 } else { dice.number() });
+        w.i64(if rng.one_in(2) { 5 } else { rng.number() });
         w.i32(2);
         w.i64(1_371_985_504);
         seal(&mut bytes);
@@ -100,22 +100,22 @@ fn seal(bytes: &mut Vec<u8>) {
     w.string("/");
 }
 
-fn log_file(dice: &mut Dice, first: i64, is_damaged: bool) -> Vec<u8> {
+fn log_file(rng: &mut SplitMix64, first: i64, is_damaged: bool) -> Vec<u8> {
     let mut bytes = Vec::new();
     let w = &mut Writer(&mut bytes);
     w.i32(0x5a4b_4c47);
     w.i32(2);
     w.i64(0);
-    for zxid in 0..dice.below(5) as i64 {
-        let mut payload = txns::payload(dice, first.saturating_add(zxid));
-        if is_damaged && dice.one_in(3) {
-            dice.mutate(&mut payload, 3);
+    for zxid in 0..rng.below(5) as i64 {
+        let mut payload = txns::payload(rng, first.saturating_add(zxid));
+        if is_damaged && rng.one_in(3) {
+            rng.mutate(&mut payload, 3);
         }
         w.i64(i64::from(adler2::adler32_slice(&payload)));
         w.buffer(Some(&payload));
         w.0.push(b'B');
     }
-    if dice.one_in(2) {
+    if rng.one_in(2) {
         w.0.resize(w.0.len() + 50, 0);
     }
     bytes

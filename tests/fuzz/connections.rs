@@ -4,7 +4,7 @@
 //! when the noise is over, nothing of it may be left.
 
 use super::Target;
-use super::dice::{Dice, join, split};
+use super::rng::{SplitMix64, join, split};
 use super::txns::RULES;
 use super::wire;
 use ringkeeper::admin::Whitelist;
@@ -34,7 +34,7 @@ const READ: u8 = 242;
 const HOLD_DISK: u8 = 243;
 const FREE_DISK: u8 = 244;
 
-fn make_words(dice: &mut Dice) -> Vec<u8> {
+fn make_words(rng: &mut SplitMix64) -> Vec<u8> {
     const WORDS: [&str; 22] = [
         "conf",
         "cons",
@@ -60,68 +60,68 @@ fn make_words(dice: &mut Dice) -> Vec<u8> {
         "ruo",
     ];
     let mut actions = Vec::new();
-    for _ in 0..1 + dice.below(8) {
-        let conn = dice.below(NOISY) as u8;
-        let mut stream = dice.pick(&WORDS).as_bytes().to_vec();
-        match dice.below(4) {
-            0 => stream.extend(dice.number().to_be_bytes()),
+    for _ in 0..1 + rng.below(8) {
+        let conn = rng.below(NOISY) as u8;
+        let mut stream = rng.pick(&WORDS).as_bytes().to_vec();
+        match rng.below(4) {
+            0 => stream.extend(rng.number().to_be_bytes()),
             1 => stream.extend(b"\r\n"),
-            2 => dice.mutate(&mut stream, 2),
+            2 => rng.mutate(&mut stream, 2),
             _ => {}
         }
-        push_chunks(dice, &mut actions, conn, &stream);
-        push_chance(dice, &mut actions, conn);
+        push_chunks(rng, &mut actions, conn, &stream);
+        push_chance(rng, &mut actions, conn);
     }
     join(&actions)
 }
 
-fn make_streams(dice: &mut Dice) -> Vec<u8> {
+fn make_streams(rng: &mut SplitMix64) -> Vec<u8> {
     let mut actions = Vec::new();
-    for _ in 0..1 + dice.below(8) {
-        let conn = dice.below(NOISY) as u8;
+    for _ in 0..1 + rng.below(8) {
+        let conn = rng.below(NOISY) as u8;
         let mut stream = Vec::new();
-        if !dice.one_in(6) {
-            let greeting = wire::handshake(dice);
+        if !rng.one_in(6) {
+            let greeting = wire::handshake(rng);
             framed(&mut stream, |w| w.0.extend_from_slice(&greeting));
         }
-        let is_bad = dice.one_in(3);
-        for _ in 0..dice.below(16) {
-            let mut request = wire::request(dice);
-            if is_bad && dice.one_in(4) {
+        let is_bad = rng.one_in(3);
+        for _ in 0..rng.below(16) {
+            let mut request = wire::request(rng);
+            if is_bad && rng.one_in(4) {
                 // Behind the length word as often as in it.
                 let mut body = request.split_off(4);
-                dice.mutate(&mut body, 2);
+                rng.mutate(&mut body, 2);
                 request = Vec::new();
                 framed(&mut request, |w| w.0.extend_from_slice(&body));
             }
             stream.extend(request);
         }
-        if is_bad && dice.one_in(3) {
-            dice.mutate(&mut stream, 3);
+        if is_bad && rng.one_in(3) {
+            rng.mutate(&mut stream, 3);
         }
-        push_chunks(dice, &mut actions, conn, &stream);
-        push_chance(dice, &mut actions, conn);
+        push_chunks(rng, &mut actions, conn, &stream);
+        push_chance(rng, &mut actions, conn);
     }
     join(&actions)
 }
 
-fn push_chunks(dice: &mut Dice, actions: &mut Vec<Vec<u8>>, conn: u8, stream: &[u8]) {
+fn push_chunks(rng: &mut SplitMix64, actions: &mut Vec<Vec<u8>>, conn: u8, stream: &[u8]) {
     let mut rest = stream;
     while !rest.is_empty() {
-        let size = if dice.one_in(3) { 1 + dice.below(9) } else { 1 + dice.below(400) };
+        let size = if rng.one_in(3) { 1 + rng.below(9) } else { 1 + rng.below(400) };
         let (chunk, tail) = rest.split_at(size.min(rest.len()));
         actions.push([&[conn], chunk].concat());
         rest = tail;
-        if dice.one_in(12) {
-            push_chance(dice, actions, conn);
+        if rng.one_in(12) {
+            push_chance(rng, actions, conn);
         }
     }
 }
 
-fn push_chance(dice: &mut Dice, actions: &mut Vec<Vec<u8>>, conn: u8) {
-    match dice.below(8) {
+fn push_chance(rng: &mut SplitMix64, actions: &mut Vec<Vec<u8>>, conn: u8) {
+    match rng.below(8) {
         0 => actions.push(vec![HANG_UP, conn]),
-        1 => actions.push(vec![TICK, dice.next() as u8]),
+        1 => actions.push(vec![TICK, rng.next() as u8]),
         2 | 3 => actions.push(vec![READ, conn]),
         4 => actions.push(vec![HOLD_DISK]),
         5 => actions.push(vec![FREE_DISK]),

@@ -5,7 +5,7 @@
 //! last kind of edit the checksums are made right again, as no disk but an enemy does: then only panics count.
 
 use super::Target;
-use super::dice::Dice;
+use super::rng::SplitMix64;
 use super::txns::{self, RULES};
 use ringkeeper::base::{SessionId, WallMs, Zxid, limits};
 use ringkeeper::journal::{BatchId, DiskEffect, Journal, JournalPosition, Recovery, SegmentId};
@@ -23,20 +23,20 @@ const EDIT_BYTES: usize = 16;
 const KINDS: u8 = 8;
 
 /// Input: one byte of choice, then edits of `EDIT_BYTES`: kind, file, place 4, length 2, bytes 8.
-fn make_edits(dice: &mut Dice) -> Vec<u8> {
-    let mut input = vec![dice.next() as u8];
-    for _ in 0..dice.below(5) {
-        let kind = if dice.one_in(2) { dice.below(3) } else { dice.below(usize::from(KINDS)) } as u8;
+fn make_edits(rng: &mut SplitMix64) -> Vec<u8> {
+    let mut input = vec![rng.next() as u8];
+    for _ in 0..rng.below(5) {
+        let kind = if rng.one_in(2) { rng.below(3) } else { rng.below(usize::from(KINDS)) } as u8;
         // Mostly near the front of a block, where the headers are.
-        let place = match dice.below(3) {
-            0 => dice.next() as u32,
-            1 => (dice.below(16) * BLOCK + dice.below(40) * 4) as u32,
-            _ => (dice.below(40) * 4) as u32,
+        let place = match rng.below(3) {
+            0 => rng.next() as u32,
+            1 => (rng.below(16) * BLOCK + rng.below(40) * 4) as u32,
+            _ => (rng.below(40) * 4) as u32,
         };
-        input.extend([kind, dice.next() as u8]);
+        input.extend([kind, rng.next() as u8]);
         input.extend(place.to_be_bytes());
-        input.extend((dice.below(300) as u16).to_be_bytes());
-        input.extend(dice.number().to_le_bytes());
+        input.extend((rng.below(300) as u16).to_be_bytes());
+        input.extend(rng.number().to_le_bytes());
     }
     input
 }
@@ -106,7 +106,7 @@ fn good_journal() -> &'static GoodJournal {
         const SEGMENT_BYTES: u64 = 16 * BLOCK as u64;
         let mut journal = Journal::new(JournalPosition::fresh(77, Zxid::ZERO), SEGMENT_BYTES);
         let (mut files, mut landed, mut records) = (BTreeMap::new(), Vec::new(), Vec::new());
-        let mut dice = Dice::new(1, 1, 1);
+        let mut rng = SplitMix64::new(1, 1, 1);
         let mut now = ringkeeper::base::Instant(0);
         for round in 0..40 {
             let mut effects = Vec::new();
@@ -116,10 +116,10 @@ fn good_journal() -> &'static GoodJournal {
                     now = now.plus_ms(100);
                 }
             } else {
-                for _ in 0..1 + dice.below(5) {
+                for _ in 0..1 + rng.below(5) {
                     let zxid = Zxid(records.len() as i64 + 1);
-                    let mut record = txns::payload(&mut dice, zxid.0);
-                    record.resize(record.len() + dice.below(2000), 0);
+                    let mut record = txns::payload(&mut rng, zxid.0);
+                    record.resize(record.len() + rng.below(2000), 0);
                     journal.append(zxid, |out| out.extend_from_slice(&record));
                     records.push((zxid, record));
                 }
@@ -241,9 +241,9 @@ fn good_snapshot() -> &'static (Vec<u8>, i64) {
     static GOOD: OnceLock<(Vec<u8>, i64)> = OnceLock::new();
     GOOD.get_or_init(|| {
         let mut tree = Tree::new(RULES);
-        let mut dice = Dice::new(2, 2, 2);
+        let mut rng = SplitMix64::new(2, 2, 2);
         for zxid in 1..400 {
-            let payload = txns::payload(&mut dice, zxid);
+            let payload = txns::payload(&mut rng, zxid);
             let entry = ringkeeper::codec::txn::decode(&payload).expect("as encoded");
             let _ = tree.apply(&entry.header, &entry.txn, &mut Changes::new());
         }

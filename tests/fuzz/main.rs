@@ -15,16 +15,16 @@
 
 mod apache;
 mod connections;
-mod dice;
 mod disk;
 mod login;
 mod peers;
+mod rng;
 mod secure;
 mod settings;
 mod txns;
 mod wire;
 
-use dice::Dice;
+use rng::SplitMix64;
 use std::cell::RefCell;
 use std::io::Write;
 use std::rc::Rc;
@@ -33,7 +33,7 @@ use std::time::{Duration, Instant, SystemTime};
 /// One reader of bytes. `make` invents an input, `run` judges one, with nothing kept from the one before.
 pub struct Target {
     pub name: &'static str,
-    pub make: fn(&mut Dice) -> Vec<u8>,
+    pub make: fn(&mut SplitMix64) -> Vec<u8>,
     pub run: fn(&[u8]),
 }
 
@@ -132,7 +132,7 @@ fn fuzz(target: &Target, seed: u64, stream: u64, budget: Budget, only_case: Opti
         inputs += 1;
         look(inputs);
     }
-    let make = |case| (target.make)(&mut Dice::new(seed, stream, case));
+    let make = |case| (target.make)(&mut SplitMix64::new(seed, stream, case));
     if let Some(case) = only_case {
         try_one(Some(case), make(case));
         look(inputs + 1);

@@ -1,7 +1,7 @@
 //! What other members send: packets, preambles, notifications, and a whole state behind SNAP.
 
 use super::Target;
-use super::dice::{Dice, join, split};
+use super::rng::{SplitMix64, join, split};
 use super::txns::{self, RULES};
 use super::wire;
 use bytes::Bytes;
@@ -22,49 +22,49 @@ pub const STREAMS: Target = Target { name: "streams", make: make_stream, run: ru
 /// Small, so that lengths beyond it come up.
 const FIELD_BYTES_MAX: usize = 300;
 
-fn packet(dice: &mut Dice) -> Packet {
-    let session = SessionId(dice.number());
-    let kind = PacketKind::from_code(if dice.one_in(9) { dice.number() as i32 } else { 1 + dice.below(19) as i32 });
+fn packet(rng: &mut SplitMix64) -> Packet {
+    let session = SessionId(rng.number());
+    let kind = PacketKind::from_code(if rng.one_in(9) { rng.number() as i32 } else { 1 + rng.below(19) as i32 });
     let data = match kind {
         PacketKind::Request => {
-            let op = dice.pick(&wire::OPERATIONS);
-            let body: Bytes = wire::record(op, dice).into();
+            let op = rng.pick(&wire::OPERATIONS);
+            let body: Bytes = wire::record(op, rng).into();
             let body = if body.len() + 16 > FIELD_BYTES_MAX { Bytes::new() } else { body };
-            Some(Forwarded { session, cxid: Xid(dice.number() as i32), op: op.code(), body }.encode())
+            Some(Forwarded { session, cxid: Xid(rng.number() as i32), op: op.code(), body }.encode())
         }
         PacketKind::FollowerInfo | PacketKind::ObserverInfo => {
-            let server = ServerId(dice.number());
-            let info = LearnerInfo { server, protocol_version: PROTOCOL_VERSION, config_version: dice.number() };
-            let length = dice.pick(&[20, 20, 12, 8]);
+            let server = ServerId(rng.number());
+            let info = LearnerInfo { server, protocol_version: PROTOCOL_VERSION, config_version: rng.number() };
+            let length = rng.pick(&[20, 20, 12, 8]);
             Some(info.encode().slice(..length))
         }
-        PacketKind::Ping => Some(encode_touches(&vec![(session, dice.number() as i32); dice.below(5)])),
-        PacketKind::Revalidate => Some(Revalidated { session, valid: dice.one_in(2) }.encode()),
+        PacketKind::Ping => Some(encode_touches(&vec![(session, rng.number() as i32); rng.below(5)])),
+        PacketKind::Revalidate => Some(Revalidated { session, valid: rng.one_in(2) }.encode()),
         PacketKind::InformAndActivate | PacketKind::CommitAndActivate => {
-            Some(Activate { designated: ServerId(dice.number()), payload: dice.bytes(30).into() }.encode())
+            Some(Activate { designated: ServerId(rng.number()), payload: rng.bytes(30).into() }.encode())
         }
-        _ if dice.one_in(3) => None,
-        _ => Some(dice.bytes(60).into()),
+        _ if rng.one_in(3) => None,
+        _ => Some(rng.bytes(60).into()),
     };
-    let mut packet = Packet::bare(kind, Zxid(dice.number()));
+    let mut packet = Packet::bare(kind, Zxid(rng.number()));
     packet.data = data;
-    if dice.one_in(3) {
-        packet.auth = Some(wire::acl(dice).into_iter().map(|acl| acl.id).collect());
+    if rng.one_in(3) {
+        packet.auth = Some(wire::acl(rng).into_iter().map(|acl| acl.id).collect());
     }
     packet
 }
 
 /// Input: sizes of the pieces in which they come, then the packets, damaged half of the time.
-fn make_packets(dice: &mut Dice) -> Vec<u8> {
-    let packets: Vec<Packet> = (0..1 + dice.below(4)).map(|_| packet(dice)).collect();
+fn make_packets(rng: &mut SplitMix64) -> Vec<u8> {
+    let packets: Vec<Packet> = (0..1 + rng.below(4)).map(|_| packet(rng)).collect();
     let mut bytes = Vec::new();
     packets.iter().for_each(|packet| packet.encode(&mut bytes));
     let (found, used, _) = cut_all(&bytes);
     assert!((found, used) == (packets, bytes.len()), "{bytes:02x?}");
-    if dice.one_in(2) {
-        dice.mutate(&mut bytes, 4);
+    if rng.one_in(2) {
+        rng.mutate(&mut bytes, 4);
     }
-    join(&[dice.bytes(20), bytes])
+    join(&[rng.bytes(20), bytes])
 }
 
 fn cut_all(bytes: &[u8]) -> (Vec<Packet>, usize, bool) {
@@ -145,33 +145,33 @@ fn judge_data(packet: &Packet) {
     }
 }
 
-fn make_votes(dice: &mut Dice) -> Vec<u8> {
+fn make_votes(rng: &mut SplitMix64) -> Vec<u8> {
     const HOSTS: [&str; 6] = ["127.0.0.1", "::1", "zk-1.example", "0.0.0.0", "::", "h"];
-    let addresses: Vec<PeerAddress> = (0..1 + dice.below(3))
-        .map(|_| PeerAddress { host: dice.pick(&HOSTS).into(), port: dice.number() as u16 })
+    let addresses: Vec<PeerAddress> = (0..1 + rng.below(3))
+        .map(|_| PeerAddress { host: rng.pick(&HOSTS).into(), port: rng.number() as u16 })
         .collect();
-    let version = dice.pick(&[PreambleVersion::V1, PreambleVersion::V2, PreambleVersion::Legacy]);
-    let server = ServerId(if version == PreambleVersion::Legacy { dice.below(9) as i64 } else { dice.number() });
+    let version = rng.pick(&[PreambleVersion::V1, PreambleVersion::V2, PreambleVersion::Legacy]);
+    let server = ServerId(if version == PreambleVersion::Legacy { rng.below(9) as i64 } else { rng.number() });
     let mut bytes = Preamble { version, server, addresses }.encode().to_vec();
-    for _ in 0..dice.below(3) {
+    for _ in 0..rng.below(3) {
         let states = [PeerState::Looking, PeerState::Following, PeerState::Leading, PeerState::Observing];
         let notification = Notification {
-            state: dice.pick(&states),
-            leader: ServerId(dice.number()),
-            zxid: Zxid(dice.number()),
-            election_epoch: dice.number(),
-            peer_epoch: dice.number(),
+            state: rng.pick(&states),
+            leader: ServerId(rng.number()),
+            zxid: Zxid(rng.number()),
+            election_epoch: rng.number(),
+            peer_epoch: rng.number(),
             version: 2,
-            config: dice.one_in(2).then(|| "server.1=h:1:2:participant\nversion=0".into()),
+            config: rng.one_in(2).then(|| "server.1=h:1:2:participant\nversion=0".into()),
         };
         let whole = notification.encode();
         assert_eq!(Notification::decode(&whole[4..]).as_ref(), Ok(&notification));
         // The old forms are fronts of the new one.
-        let length = dice.pick(&[whole.len() - 4, whole.len() - 4, 28, 40]);
+        let length = rng.pick(&[whole.len() - 4, whole.len() - 4, 28, 40]);
         Writer(&mut bytes).buffer(Some(&whole[4..4 + length]));
     }
-    if dice.one_in(2) {
-        dice.mutate(&mut bytes, 4);
+    if rng.one_in(2) {
+        rng.mutate(&mut bytes, 4);
     }
     bytes
 }
@@ -212,9 +212,9 @@ fn good_stream() -> &'static (Vec<u8>, i64) {
     static GOOD: OnceLock<(Vec<u8>, i64)> = OnceLock::new();
     GOOD.get_or_init(|| {
         let mut tree = Tree::new(RULES);
-        let mut dice = Dice::new(3, 3, 3);
+        let mut rng = SplitMix64::new(3, 3, 3);
         for zxid in 1..300 {
-            let payload = txns::payload(&mut dice, zxid);
+            let payload = txns::payload(&mut rng, zxid);
             let entry = ringkeeper::codec::txn::decode(&payload).expect("as encoded");
             let _ = tree.apply(&entry.header, &entry.txn, &mut Changes::new());
         }
@@ -224,12 +224,12 @@ fn good_stream() -> &'static (Vec<u8>, i64) {
 }
 
 /// Input: sizes of the pieces, then the stream.
-fn make_stream(dice: &mut Dice) -> Vec<u8> {
+fn make_stream(rng: &mut SplitMix64) -> Vec<u8> {
     let mut bytes = good_stream().0.clone();
-    if !dice.one_in(4) {
-        dice.mutate(&mut bytes, 3);
+    if !rng.one_in(4) {
+        rng.mutate(&mut bytes, 3);
     }
-    join(&[dice.bytes(30), bytes])
+    join(&[rng.bytes(30), bytes])
 }
 
 fn run_stream(input: &[u8]) {

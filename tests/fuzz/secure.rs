@@ -9,7 +9,7 @@ use rustls::{ClientConfig, ClientConnection, RootCertStore};
 use sha1::{Digest, Sha1};
 
 use super::Target;
-use super::dice::Dice;
+use super::rng::SplitMix64;
 
 pub const STORES: Target = Target { name: "stores", make: make_store, run: read_store };
 pub const RECORDS: Target = Target { name: "records", make: make_records, run: take_records };
@@ -25,11 +25,11 @@ const FILES: [(Kind, &[u8]); 7] = [
 ];
 
 /// The first byte says which kind it is meant to be.
-fn make_store(dice: &mut Dice) -> Vec<u8> {
-    let number = dice.below(FILES.len());
+fn make_store(rng: &mut SplitMix64) -> Vec<u8> {
+    let number = rng.below(FILES.len());
     let mut bytes = FILES[number].1.to_vec();
-    dice.mutate(&mut bytes, 6);
-    if FILES[number].0 == Kind::Jks && bytes.len() > 20 && !dice.one_in(8) {
+    rng.mutate(&mut bytes, 6);
+    if FILES[number].0 == Kind::Jks && bytes.len() > 20 && !rng.one_in(8) {
         // Or nothing behind the check sum would ever be read.
         bytes.truncate(bytes.len() - 20);
         let password: Vec<u8> = "secret".encode_utf16().flat_map(u16::to_be_bytes).collect();
@@ -85,16 +85,16 @@ static HELLO: LazyLock<Vec<u8>> = LazyLock::new(|| {
     bytes
 });
 
-fn make_records(dice: &mut Dice) -> Vec<u8> {
+fn make_records(rng: &mut SplitMix64) -> Vec<u8> {
     let mut bytes = HELLO.clone();
-    if !dice.one_in(8) {
-        dice.mutate(&mut bytes, 4);
+    if !rng.one_in(8) {
+        rng.mutate(&mut bytes, 4);
     }
-    for _ in 0..dice.below(4) {
-        let kind = dice.pick(&[20_u8, 21, 22, 23, 24]);
-        let length = dice.below(80);
+    for _ in 0..rng.below(4) {
+        let kind = rng.pick(&[20_u8, 21, 22, 23, 24]);
+        let length = rng.below(80);
         bytes.extend_from_slice(&[kind, 3, 3, 0, length as u8]);
-        bytes.extend((0..length).map(|_| dice.below(256) as u8));
+        bytes.extend((0..length).map(|_| rng.below(256) as u8));
     }
     bytes
 }

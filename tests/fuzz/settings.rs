@@ -1,7 +1,7 @@
 //! Configurations: any text is a configuration or an error that says where, never a panic.
 
 use super::Target;
-use super::dice::{Dice, join, split};
+use super::rng::{SplitMix64, join, split};
 use ringkeeper::config::keys::KEYS;
 use ringkeeper::config::{Outside, Request, assemble, placement};
 use std::net::IpAddr;
@@ -52,43 +52,43 @@ const VALUES: [&str; 40] = [
     "1,2,3;4",
 ];
 
-fn key(dice: &mut Dice) -> String {
-    match dice.below(12) {
-        0 => format!("server.{}", dice.number()),
-        1 => format!("group.{}", dice.below(4)),
-        2 => format!("weight.{}", dice.number()),
+fn key(rng: &mut SplitMix64) -> String {
+    match rng.below(12) {
+        0 => format!("server.{}", rng.number()),
+        1 => format!("group.{}", rng.below(4)),
+        2 => format!("weight.{}", rng.number()),
         3 => "clientPort".into(),
         4 => "dataDir".into(),
-        _ => KEYS[dice.below(KEYS.len())].name.replace('*', dice.pick(&["", "1", "x.y"])),
+        _ => KEYS[rng.below(KEYS.len())].name.replace('*', rng.pick(&["", "1", "x.y"])),
     }
 }
 
-fn value(dice: &mut Dice) -> String {
-    match dice.below(6) {
-        0 => dice.number().to_string(),
-        1 => format!("{},{}", dice.pick(&VALUES), dice.pick(&VALUES)),
-        _ => dice.pick(&VALUES).into(),
+fn value(rng: &mut SplitMix64) -> String {
+    match rng.below(6) {
+        0 => rng.number().to_string(),
+        1 => format!("{},{}", rng.pick(&VALUES), rng.pick(&VALUES)),
+        _ => rng.pick(&VALUES).into(),
     }
 }
 
-fn make(dice: &mut Dice) -> Vec<u8> {
+fn make(rng: &mut SplitMix64) -> Vec<u8> {
     let mut file = String::new();
-    if dice.one_in(2) {
+    if rng.one_in(2) {
         file.push_str("dataDir=/d\nclientPort=2181\n");
     }
-    for _ in 0..dice.below(14) {
-        let separator = dice.pick(&["=", "=", "=", ":", " ", "==", "\\\n=", "\\u003d"]);
-        file.push_str(&format!("{}{separator}{}\n", key(dice), value(dice)));
+    for _ in 0..rng.below(14) {
+        let separator = rng.pick(&["=", "=", "=", ":", " ", "==", "\\\n=", "\\u003d"]);
+        file.push_str(&format!("{}{separator}{}\n", key(rng), value(rng)));
     }
     let mut file = file.into_bytes();
-    if dice.one_in(3) {
-        dice.mutate(&mut file, 4);
+    if rng.one_in(3) {
+        rng.mutate(&mut file, 4);
     }
     let mut shell = String::from("SERVER_JVMFLAGS=\"-Xmx1g");
-    for _ in 0..dice.below(5) {
-        shell.push_str(&format!(" -D{}{}={}", dice.pick(&["zookeeper.", ""]), key(dice), value(dice)));
+    for _ in 0..rng.below(5) {
+        shell.push_str(&format!(" -D{}{}={}", rng.pick(&["zookeeper.", ""]), key(rng), value(rng)));
     }
-    shell.push_str(dice.pick(&[
+    shell.push_str(rng.pick(&[
         "\"\n",
         " $JVMFLAGS\"\nexport JVMFLAGS='-Da=b'\n",
         "",
@@ -97,11 +97,11 @@ fn make(dice: &mut Dice) -> Vec<u8> {
         "${X:-y}\"",
     ]));
     let mut shell = shell.into_bytes();
-    if dice.one_in(3) {
-        dice.mutate(&mut shell, 4);
+    if rng.one_in(3) {
+        rng.mutate(&mut shell, 4);
     }
-    let variable = value(dice).into_bytes();
-    let id = if dice.one_in(2) { b"1\n".to_vec() } else { value(dice).into_bytes() };
+    let variable = value(rng).into_bytes();
+    let id = if rng.one_in(2) { b"1\n".to_vec() } else { value(rng).into_bytes() };
     join(&[file, shell, variable, id])
 }
 

@@ -1,7 +1,7 @@
 //! Transactions: whatever decodes encodes to the same again, and whatever applies leaves a tree that is true to itself.
 
 use super::Target;
-use super::dice::{Dice, join, split};
+use super::rng::{SplitMix64, join, split};
 use super::wire;
 use ringkeeper::base::{HashSecret, SessionId, WallMs, Xid, Zxid};
 use ringkeeper::codec::txn::{self, CreateKind, Entry, Txn, TxnDigest, TxnHeader};
@@ -17,31 +17,31 @@ const RESERVED: [&str; 2] = ["/zookeeper/quota", "/zookeeper/config"];
 pub const RULES: TreeRules = TreeRules { extended_types: true, emulate_353: false, secret: HashSecret(7) };
 
 /// A transaction that a log could hold, though it may not fit the tree.
-pub fn transaction(dice: &mut Dice, may_nest: bool) -> Txn<'static> {
+pub fn transaction(rng: &mut SplitMix64, may_nest: bool) -> Txn<'static> {
     let path = || -> Cow<'static, str> { Cow::Borrowed("") };
-    let version = |dice: &mut Dice| if dice.one_in(4) { dice.number() as i32 } else { dice.below(3) as i32 };
-    let mut txn = match dice.below(if may_nest { 14 } else { 9 }) {
+    let version = |rng: &mut SplitMix64| if rng.one_in(4) { rng.number() as i32 } else { rng.below(3) as i32 };
+    let mut txn = match rng.below(if may_nest { 14 } else { 9 }) {
         0..=3 => Txn::Create {
-            kind: match dice.below(6) {
+            kind: match rng.below(6) {
                 0 => CreateKind::Container,
-                1 => CreateKind::Ttl { ttl_ms: if dice.one_in(2) { dice.number() } else { 1000 } },
-                _ => CreateKind::Plain { two: dice.one_in(2), ephemeral: dice.one_in(3) },
+                1 => CreateKind::Ttl { ttl_ms: if rng.one_in(2) { rng.number() } else { 1000 } },
+                _ => CreateKind::Plain { two: rng.one_in(2), ephemeral: rng.one_in(3) },
             },
             path: path(),
-            data: if dice.one_in(5) { None } else { Some(Cow::Owned(data(dice))) },
-            acl: Cow::Owned(wire::acl(dice)),
-            parent_cversion: version(dice),
+            data: if rng.one_in(5) { None } else { Some(Cow::Owned(data(rng))) },
+            acl: Cow::Owned(wire::acl(rng)),
+            parent_cversion: version(rng),
         },
-        4 => Txn::Delete { path: path(), container: dice.one_in(5) },
-        5 => Txn::SetData { path: path(), data: Some(Cow::Owned(data(dice))), version: version(dice) },
-        6 => Txn::SetAcl { path: path(), acl: Cow::Owned(wire::acl(dice)), version: version(dice) },
-        7 if !may_nest => Txn::Check { path: path(), version: version(dice) },
-        7 => Txn::Reconfig { path: path(), data: Some(Cow::Owned(data(dice))), version: version(dice) },
-        8 => Txn::Error { code: dice.number() as i32 },
-        9 | 10 => Txn::Multi((0..dice.below(5)).map(|_| transaction(dice, false)).collect()),
-        11 => Txn::CreateSession { timeout_ms: dice.number() as i32 },
+        4 => Txn::Delete { path: path(), container: rng.one_in(5) },
+        5 => Txn::SetData { path: path(), data: Some(Cow::Owned(data(rng))), version: version(rng) },
+        6 => Txn::SetAcl { path: path(), acl: Cow::Owned(wire::acl(rng)), version: version(rng) },
+        7 if !may_nest => Txn::Check { path: path(), version: version(rng) },
+        7 => Txn::Reconfig { path: path(), data: Some(Cow::Owned(data(rng))), version: version(rng) },
+        8 => Txn::Error { code: rng.number() as i32 },
+        9 | 10 => Txn::Multi((0..rng.below(5)).map(|_| transaction(rng, false)).collect()),
+        11 => Txn::CreateSession { timeout_ms: rng.number() as i32 },
         12 => Txn::CloseSession { ephemerals: None },
-        _ => Txn::CloseSession { ephemerals: Some((0..dice.below(4)).map(|_| Cow::Borrowed(dice.path())).collect()) },
+        _ => Txn::CloseSession { ephemerals: Some((0..rng.below(4)).map(|_| Cow::Borrowed(rng.path())).collect()) },
     };
     if let Txn::Create { path, .. }
     | Txn::Delete { path, .. }
@@ -50,44 +50,44 @@ pub fn transaction(dice: &mut Dice, may_nest: bool) -> Txn<'static> {
     | Txn::Check { path, .. }
     | Txn::Reconfig { path, .. } = &mut txn
     {
-        *path = Cow::Borrowed(dice.path());
+        *path = Cow::Borrowed(rng.path());
     }
     txn
 }
 
 /// Sometimes a quota.
-fn data(dice: &mut Dice) -> Vec<u8> {
-    match dice.below(6) {
+fn data(rng: &mut SplitMix64) -> Vec<u8> {
+    match rng.below(6) {
         0 => b"count=1,bytes=5".to_vec(),
         1 => b"count=-1,bytes=9223372036854775807;byteHardLimit=3;countHardLimit=-9".to_vec(),
-        _ => dice.bytes(40),
+        _ => rng.bytes(40),
     }
 }
 
 /// A log record's payload, with its zxid.
-pub fn payload(dice: &mut Dice, zxid: i64) -> Vec<u8> {
-    let session = SessionId(if dice.one_in(8) { dice.number() } else { 7 + dice.below(2) as i64 });
+pub fn payload(rng: &mut SplitMix64, zxid: i64) -> Vec<u8> {
+    let session = SessionId(if rng.one_in(8) { rng.number() } else { 7 + rng.below(2) as i64 });
     let header = TxnHeader {
         session,
         cxid: Xid(3),
         zxid: Zxid(zxid),
-        time: WallMs(if dice.one_in(9) { dice.number() } else { 1 }),
+        time: WallMs(if rng.one_in(9) { rng.number() } else { 1 }),
     };
-    let digest = dice.one_in(3).then_some(TxnDigest { version: 2, tree: 5 });
+    let digest = rng.one_in(3).then_some(TxnDigest { version: 2, tree: 5 });
     let mut bytes = Vec::new();
-    txn::encode(&mut bytes, &header, &transaction(dice, true), digest);
+    txn::encode(&mut bytes, &header, &transaction(rng, true), digest);
     bytes
 }
 
-fn make(dice: &mut Dice) -> Vec<u8> {
-    let mut payloads: Vec<Vec<u8>> = (1..2 + dice.below(12) as i64).map(|zxid| payload(dice, zxid)).collect();
+fn make(rng: &mut SplitMix64) -> Vec<u8> {
+    let mut payloads: Vec<Vec<u8>> = (1..2 + rng.below(12) as i64).map(|zxid| payload(rng, zxid)).collect();
     for payload in &mut payloads {
         match txn::decode(payload) {
             Ok(_) => {}
             Err(what) => panic!("{what}: {payload:02x?}"),
         }
-        if dice.one_in(3) {
-            dice.mutate(payload, 3);
+        if rng.one_in(3) {
+            rng.mutate(payload, 3);
         }
     }
     join(&payloads)

@@ -1,7 +1,7 @@
 //! What clients send: frames, handshakes, and the record of every operation.
 
 use super::Target;
-use super::dice::{Dice, join, split};
+use super::rng::{SplitMix64, join, split};
 use ringkeeper::base::{Acl, Id, SessionId};
 use ringkeeper::codec::opcode::OpCode;
 use ringkeeper::codec::reply::framed;
@@ -44,7 +44,7 @@ pub const OPERATIONS: [OpCode; 28] = [
     OpCode::CloseSession,
 ];
 
-pub fn acl(dice: &mut Dice) -> Vec<Acl> {
+pub fn acl(rng: &mut SplitMix64) -> Vec<Acl> {
     const WHO: [(&str, &str); 7] = [
         ("world", "anyone"),
         ("auth", ""),
@@ -54,53 +54,53 @@ pub fn acl(dice: &mut Dice) -> Vec<Acl> {
         ("ip", "::1/200"),
         ("x509", "CN=a"),
     ];
-    let count = if dice.one_in(4) { dice.below(5) } else { 1 };
-    let entry = |dice: &mut Dice| {
-        let (scheme, id) = if dice.one_in(2) { WHO[0] } else { dice.pick(&WHO) };
-        Acl { perms: if dice.one_in(3) { dice.number() as i32 } else { 31 }, id: Id::new(scheme, id) }
+    let count = if rng.one_in(4) { rng.below(5) } else { 1 };
+    let entry = |rng: &mut SplitMix64| {
+        let (scheme, id) = if rng.one_in(2) { WHO[0] } else { rng.pick(&WHO) };
+        Acl { perms: if rng.one_in(3) { rng.number() as i32 } else { 31 }, id: Id::new(scheme, id) }
     };
-    (0..count).map(|_| entry(dice)).collect()
+    (0..count).map(|_| entry(rng)).collect()
 }
 
 /// A well-formed record of `op`.
-pub fn record(op: OpCode, dice: &mut Dice) -> Vec<u8> {
+pub fn record(op: OpCode, rng: &mut SplitMix64) -> Vec<u8> {
     let mut bytes = Vec::new();
-    put_record(op, dice, &mut Writer(&mut bytes));
+    put_record(op, rng, &mut Writer(&mut bytes));
     bytes
 }
 
-fn put_record(op: OpCode, dice: &mut Dice, w: &mut Writer<'_>) {
-    let version = |dice: &mut Dice| if dice.one_in(2) { -1 } else { dice.number() as i32 };
-    let data = |dice: &mut Dice| if dice.one_in(6) { None } else { Some(dice.bytes(60)) };
+fn put_record(op: OpCode, rng: &mut SplitMix64, w: &mut Writer<'_>) {
+    let version = |rng: &mut SplitMix64| if rng.one_in(2) { -1 } else { rng.number() as i32 };
+    let data = |rng: &mut SplitMix64| if rng.one_in(6) { None } else { Some(rng.bytes(60)) };
     match op {
         OpCode::Create | OpCode::Create2 | OpCode::CreateContainer | OpCode::CreateTtl => {
-            w.string(dice.path());
-            w.buffer(data(dice).as_deref());
-            w.acl(&acl(dice));
-            w.i32(if dice.one_in(8) { dice.number() as i32 } else { dice.below(7) as i32 });
+            w.string(rng.path());
+            w.buffer(data(rng).as_deref());
+            w.acl(&acl(rng));
+            w.i32(if rng.one_in(8) { rng.number() as i32 } else { rng.below(7) as i32 });
             if op == OpCode::CreateTtl {
-                w.i64(if dice.one_in(2) { dice.number() } else { 1000 });
+                w.i64(if rng.one_in(2) { rng.number() } else { 1000 });
             }
         }
         OpCode::Delete | OpCode::Check => {
-            w.string(dice.path());
-            w.i32(version(dice));
+            w.string(rng.path());
+            w.i32(version(rng));
         }
         OpCode::Exists | OpCode::GetData | OpCode::GetChildren | OpCode::GetChildren2 => {
-            w.string(dice.path());
-            w.bool(dice.one_in(2));
+            w.string(rng.path());
+            w.bool(rng.one_in(2));
         }
         OpCode::SetData => {
-            w.string(dice.path());
-            w.buffer(data(dice).as_deref());
-            w.i32(version(dice));
+            w.string(rng.path());
+            w.buffer(data(rng).as_deref());
+            w.i32(version(rng));
         }
         OpCode::SetAcl => {
-            w.string(dice.path());
-            w.acl(&acl(dice));
-            w.i32(version(dice));
+            w.string(rng.path());
+            w.acl(&acl(rng));
+            w.i32(version(rng));
         }
-        OpCode::GetAcl | OpCode::Sync | OpCode::GetAllChildrenNumber | OpCode::GetEphemerals => w.string(dice.path()),
+        OpCode::GetAcl | OpCode::Sync | OpCode::GetAllChildrenNumber | OpCode::GetEphemerals => w.string(rng.path()),
         OpCode::Multi | OpCode::MultiRead => {
             const WRITES: [OpCode; 7] = [
                 OpCode::Create,
@@ -112,23 +112,23 @@ fn put_record(op: OpCode, dice: &mut Dice, w: &mut Writer<'_>) {
                 OpCode::Check,
             ];
             const READS: [OpCode; 2] = [OpCode::GetData, OpCode::GetChildren];
-            for _ in 0..dice.below(6) {
-                let op = if op == OpCode::Multi { dice.pick(&WRITES) } else { dice.pick(&READS) };
+            for _ in 0..rng.below(6) {
+                let op = if op == OpCode::Multi { rng.pick(&WRITES) } else { rng.pick(&READS) };
                 w.i32(op.code());
                 w.bool(false);
                 w.i32(-1);
                 match op {
                     // Other flags than these spoil the frame.
                     OpCode::Create | OpCode::Create2 | OpCode::CreateContainer | OpCode::CreateTtl => {
-                        w.string(dice.path());
-                        w.buffer(data(dice).as_deref());
-                        w.acl(&acl(dice));
-                        w.i32(if op == OpCode::CreateTtl { 5 } else { dice.below(5) as i32 });
+                        w.string(rng.path());
+                        w.buffer(data(rng).as_deref());
+                        w.acl(&acl(rng));
+                        w.i32(if op == OpCode::CreateTtl { 5 } else { rng.below(5) as i32 });
                         if op == OpCode::CreateTtl {
-                            w.i64(dice.number());
+                            w.i64(rng.number());
                         }
                     }
-                    _ => put_record(op, dice, w),
+                    _ => put_record(op, rng, w),
                 }
             }
             w.i32(-1);
@@ -137,27 +137,27 @@ fn put_record(op: OpCode, dice: &mut Dice, w: &mut Writer<'_>) {
         }
         OpCode::Reconfig => {
             for _ in 0..3 {
-                w.buffer(data(dice).as_deref());
+                w.buffer(data(rng).as_deref());
             }
-            w.i64(dice.number());
+            w.i64(rng.number());
         }
         OpCode::CheckWatches | OpCode::RemoveWatches | OpCode::AddWatch => {
-            w.string(dice.path());
-            w.i32(dice.below(7) as i32 - 1);
+            w.string(rng.path());
+            w.i32(rng.below(7) as i32 - 1);
         }
         OpCode::Auth => {
             w.i32(0);
-            w.string(dice.pick(&["digest", "digest", "digest", "ip", "sasl", ""]));
-            w.buffer(Some(dice.pick(&[&b"u:p"[..], b"super:x", b"", b":", b"\xff\0"])));
+            w.string(rng.pick(&["digest", "digest", "digest", "ip", "sasl", ""]));
+            w.buffer(Some(rng.pick(&[&b"u:p"[..], b"super:x", b"", b":", b"\xff\0"])));
         }
-        OpCode::Sasl => w.buffer(data(dice).as_deref()),
+        OpCode::Sasl => w.buffer(data(rng).as_deref()),
         OpCode::SetWatches | OpCode::SetWatches2 => {
-            w.i64(if dice.one_in(2) { 0 } else { dice.number() });
+            w.i64(if rng.one_in(2) { 0 } else { rng.number() });
             for _ in 0..if op == OpCode::SetWatches { 3 } else { 5 } {
-                let count = dice.below(4);
+                let count = rng.below(4);
                 w.i32(count as i32);
                 for _ in 0..count {
-                    w.string(dice.path());
+                    w.string(rng.path());
                 }
             }
         }
@@ -167,15 +167,15 @@ fn put_record(op: OpCode, dice: &mut Dice, w: &mut Writer<'_>) {
 }
 
 /// A framed request of any operation, now and then of one there is not.
-pub fn request(dice: &mut Dice) -> Vec<u8> {
-    let op = dice.pick(&OPERATIONS);
-    let op = if op == OpCode::CloseSession && !dice.one_in(4) { OpCode::Create } else { op };
-    let body = record(op, dice);
-    let code = if dice.one_in(40) { dice.number() as i32 } else { op.code() };
+pub fn request(rng: &mut SplitMix64) -> Vec<u8> {
+    let op = rng.pick(&OPERATIONS);
+    let op = if op == OpCode::CloseSession && !rng.one_in(4) { OpCode::Create } else { op };
+    let body = record(op, rng);
+    let code = if rng.one_in(40) { rng.number() as i32 } else { op.code() };
     let xid = match op {
         OpCode::Ping => -2,
-        _ if dice.one_in(10) => dice.number() as i32,
-        _ => dice.below(1000) as i32,
+        _ if rng.one_in(10) => rng.number() as i32,
+        _ => rng.below(1000) as i32,
     };
     let mut bytes = Vec::new();
     framed(&mut bytes, |w| {
@@ -186,34 +186,34 @@ pub fn request(dice: &mut Dice) -> Vec<u8> {
     bytes
 }
 
-pub fn handshake(dice: &mut Dice) -> Vec<u8> {
-    let is_plain = dice.one_in(2);
+pub fn handshake(rng: &mut SplitMix64) -> Vec<u8> {
+    let is_plain = rng.one_in(2);
     let mut bytes = Vec::new();
     let w = &mut Writer(&mut bytes);
     w.i32(0);
-    w.i64(if is_plain { 0 } else { dice.number() });
-    w.i32(if is_plain { 10_000 } else { dice.number() as i32 });
-    let session = if is_plain { 0 } else { dice.number() };
+    w.i64(if is_plain { 0 } else { rng.number() });
+    w.i32(if is_plain { 10_000 } else { rng.number() as i32 });
+    let session = if is_plain { 0 } else { rng.number() };
     w.i64(session);
     let password = ringkeeper::session::Passwords::default().of(SessionId(session));
-    w.buffer(Some(if dice.one_in(3) { &password } else { &[0; 16] }));
-    if !dice.one_in(4) {
-        w.bool(dice.one_in(2));
+    w.buffer(Some(if rng.one_in(3) { &password } else { &[0; 16] }));
+    if !rng.one_in(4) {
+        w.bool(rng.one_in(2));
     }
     bytes
 }
 
-fn make_frames(dice: &mut Dice) -> Vec<u8> {
-    let limit = [0usize, 4, 40, 60, 0xfffff][dice.below(5)];
+fn make_frames(rng: &mut SplitMix64) -> Vec<u8> {
+    let limit = [0usize, 4, 40, 60, 0xfffff][rng.below(5)];
     let mut stream = Vec::new();
-    for _ in 0..dice.below(6) {
-        let payload = dice.bytes(70);
+    for _ in 0..rng.below(6) {
+        let payload = rng.bytes(70);
         framed(&mut stream, |w| w.0.extend_from_slice(&payload));
     }
-    if dice.one_in(2) {
-        dice.mutate(&mut stream, 3);
+    if rng.one_in(2) {
+        rng.mutate(&mut stream, 3);
     }
-    join(&[(limit as u32).to_be_bytes().to_vec(), dice.bytes(40), stream])
+    join(&[(limit as u32).to_be_bytes().to_vec(), rng.bytes(40), stream])
 }
 
 /// Cutting what has arrived so far must come to the same frames as cutting all of it at once, and to those that
@@ -253,13 +253,13 @@ fn run_frames(input: &[u8]) {
     assert_eq!(found, expected);
 }
 
-fn make_request(dice: &mut Dice) -> Vec<u8> {
-    let op = dice.pick(&OPERATIONS);
-    let good = record(op, dice);
+fn make_request(rng: &mut SplitMix64) -> Vec<u8> {
+    let op = rng.pick(&OPERATIONS);
+    let good = record(op, rng);
     assert!(Request::decode(op, Reader::new(&good)).is_ok(), "{op:?} {good:02x?}");
     let mut bytes = good;
-    dice.mutate(&mut bytes, 4);
-    let op = if dice.one_in(20) { dice.pick(&OPERATIONS).code() } else { op.code() };
+    rng.mutate(&mut bytes, 4);
+    let op = if rng.one_in(20) { rng.pick(&OPERATIONS).code() } else { op.code() };
     [&op.to_be_bytes()[..], &bytes].concat()
 }
 
@@ -280,10 +280,10 @@ fn run_request(input: &[u8]) {
     }
 }
 
-fn make_handshake(dice: &mut Dice) -> Vec<u8> {
-    let mut bytes = handshake(dice);
+fn make_handshake(rng: &mut SplitMix64) -> Vec<u8> {
+    let mut bytes = handshake(rng);
     assert!(ConnectRequest::decode(&bytes).is_ok());
-    dice.mutate(&mut bytes, 3);
+    rng.mutate(&mut bytes, 3);
     bytes
 }
 

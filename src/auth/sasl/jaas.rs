@@ -262,7 +262,7 @@ mod tests {
 
     #[test]
     fn what_is_written_is_read_again_however_it_is_saved() {
-        let mut dice = ringkeeper_wire::base::Dice(31);
+        let mut rng = ringkeeper_wire::base::SplitMix64(31);
         let pieces = [
             ("a", "a"),
             ("\\\"", "\""),
@@ -275,7 +275,7 @@ mod tests {
         ];
         let gaps = [" ", "\n", "\t/* \" */ ", " // it's\n"];
         for _ in 0..100 {
-            let (written, meant): (String, String) = (0..dice.below(6)).map(|_| *dice.pick(&pieces)).unzip();
+            let (written, meant): (String, String) = (0..rng.below(6)).map(|_| *rng.pick(&pieces)).unzip();
             let words = [
                 "S",
                 "{",
@@ -289,7 +289,7 @@ mod tests {
                 ";",
                 "U{m required b=\"${q}\";};",
             ];
-            let text: String = words.into_iter().flat_map(|word| [word, *dice.pick(&gaps)]).collect();
+            let text: String = words.into_iter().flat_map(|word| [word, *rng.pick(&gaps)]).collect();
             for bytes in ringkeeper_wire::base::saved::ways(&text) {
                 let property = |name: &str| (name == "p").then(|| "P".to_owned());
                 let sections =

@@ -77,7 +77,7 @@ fn unlock(sealed: &[u8], password: &str) -> Result<PrivateKeyDer<'static>, Strin
 
 #[cfg(test)]
 mod tests {
-    use ringkeeper_wire::base::Dice;
+    use ringkeeper_wire::base::SplitMix64;
 
     use super::*;
 
@@ -96,13 +96,13 @@ mod tests {
 
     #[test]
     fn no_damage_shows_the_text() {
-        let mut dice = Dice(31);
+        let mut rng = SplitMix64(31);
         let mut said = std::collections::BTreeSet::new();
         for _ in 0..3000 {
             let mut bytes = TEXT.as_bytes().to_vec();
-            let at = dice.below(bytes.len() as u64) as usize;
-            let end = (at + dice.below(80) as usize).min(bytes.len());
-            bytes.splice(at..end, dice.pick(&["", "*", "\n", "-----", "\0"]).bytes());
+            let at = rng.below(bytes.len() as u64) as usize;
+            let end = (at + rng.below(80) as usize).min(bytes.len());
+            bytes.splice(at..end, rng.pick(&["", "*", "\n", "-----", "\0"]).bytes());
             said.extend(read(&bytes, "").err().map(|error| error.replace(|c: char| c.is_ascii_digit(), "")));
         }
         assert!((3..=5).contains(&said.len()), "each error is one of a few fixed texts: {said:?}");

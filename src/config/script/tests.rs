@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::path::Path;
 use std::process::Command;
 
-use ringkeeper_wire::base::Dice;
+use ringkeeper_wire::base::SplitMix64;
 
 use super::*;
 
@@ -69,7 +69,7 @@ fn what_people_write_is_followed_as_by_bash() {
     assert_eq!(ours("A=(-Da\n # b\n \"-Dc\")\nA+=(-Dd); B=\"${A[@]}\"; unset A").unwrap(), "|-Da -Dc -Dd |");
 }
 
-fn any_word(dice: &mut Dice) -> String {
+fn any_word(rng: &mut SplitMix64) -> String {
     let pieces = [
         "x",
         "-Dy=1",
@@ -89,16 +89,16 @@ fn any_word(dice: &mut Dice) -> String {
         "${A%x}",
         "\"${B#*x}\"",
     ];
-    (0..=dice.below(3)).map(|_| *dice.pick(&pieces)).collect()
+    (0..=rng.below(3)).map(|_| *rng.pick(&pieces)).collect()
 }
 
-fn any_script(dice: &mut Dice, depth: u32) -> String {
-    let statement = |dice: &mut Dice| {
-        let (name, word) = (*dice.pick(&["A", "B", "C"]), any_word(dice));
-        let condition = *dice.pick(&["true", "false", "[ -z \"$A\" ]", "[[ $B == *x* ]]", "! test \"$A\" = \"$C\""]);
-        let mut inner = || any_script(dice, depth + 1);
+fn any_script(rng: &mut SplitMix64, depth: u32) -> String {
+    let statement = |rng: &mut SplitMix64| {
+        let (name, word) = (*rng.pick(&["A", "B", "C"]), any_word(rng));
+        let condition = *rng.pick(&["true", "false", "[ -z \"$A\" ]", "[[ $B == *x* ]]", "! test \"$A\" = \"$C\""]);
+        let mut inner = || any_script(rng, depth + 1);
         let (one, other) = if depth < 2 { (inner(), inner()) } else { (":\n".to_owned(), ":\n".to_owned()) };
-        let statement = match dice.below(12) {
+        let statement = match rng.below(12) {
             0 => format!("{name}+={word}"),
             1 => format!("export {name}={word}"),
             2 => format!("unset {name}"),
@@ -109,15 +109,15 @@ fn any_script(dice: &mut Dice, depth: u32) -> String {
             7 => format!("( {one})"),
             _ => format!("{name}={word}"),
         };
-        statement + *dice.pick(&["\n", "; ", " # it's \"so\n", "\n\n"])
+        statement + *rng.pick(&["\n", "; ", " # it's \"so\n", "\n\n"])
     };
-    (0..=dice.below(3)).map(|_| statement(dice)).collect()
+    (0..=rng.below(3)).map(|_| statement(rng)).collect()
 }
 
 #[test]
 fn random_scripts_are_followed_as_by_bash() {
-    let mut dice = Dice(31);
-    let scripts: Vec<String> = (0..400).map(|_| any_script(&mut dice, 0)).filter(|it| ours(it).is_some()).collect();
+    let mut rng = SplitMix64(31);
+    let scripts: Vec<String> = (0..400).map(|_| any_script(&mut rng, 0)).filter(|it| ours(it).is_some()).collect();
     assert!(scripts.len() > 380, "only {} were followed", scripts.len());
     assert_as_bash(&scripts);
 }
@@ -149,9 +149,9 @@ fn no_text_panics_or_goes_on_for_ever() {
         "A = \" ' \\ $ ` { } ( ) :- # % é ; | & < > [[ ]] [ if then fi for in do done case esac ! * ~/"
             .split(' ')
             .collect();
-    let mut dice = Dice(7);
+    let mut rng = SplitMix64(7);
     for _ in 0..20_000 {
-        let text: String = (0..12).flat_map(|_| [*dice.pick(&pieces), *dice.pick(&["", "", " ", "\n"])]).collect();
+        let text: String = (0..12).flat_map(|_| [*rng.pick(&pieces), *rng.pick(&["", "", " ", "\n"])]).collect();
         assert!(!followed(&text).courses.is_empty(), "{text}");
     }
 }

@@ -38,7 +38,7 @@ pub enum Purpose {
 }
 
 /// A port that is bound already.
-pub struct Door {
+pub struct HttpListener {
     /// It must not block.
     pub listener: std::net::TcpListener,
     pub purpose: Purpose,
@@ -73,8 +73,8 @@ struct Port {
 }
 
 /// Starts the task that accepts at `door`.
-pub(super) fn open(door: Door, pages: Router, control: &Control) -> io::Result<()> {
-    let Door { listener, purpose, speaks_plain, keys } = door;
+pub(super) fn open(door: HttpListener, pages: Router, control: &Control) -> io::Result<()> {
+    let HttpListener { listener, purpose, speaks_plain, keys } = door;
     let idle = control.idle_timeout();
     let mut router = routes::router(purpose, control);
     if listener.local_addr()?.ip().to_canonical().is_loopback() {

@@ -14,10 +14,10 @@ use tokio::sync::{Semaphore, oneshot};
 use tokio::time::{Instant, sleep_until, timeout};
 
 /// Work for the machine `M`, whose effects are `E`. Clients of that executor wait while it runs.
-pub type Errand<M, E> = Box<dyn FnOnce(&mut M, Now, &mut E) + Send>;
+pub type MachineCall<M, E> = Box<dyn FnOnce(&mut M, Now, &mut E) + Send>;
 
 /// Brings an errand to the executor of its machine.
-pub type Courier<M, E> = Box<dyn Fn(Errand<M, E>) + Send + Sync>;
+pub type CallSender<M, E> = Box<dyn Fn(MachineCall<M, E>) + Send + Sync>;
 
 /// Why the machines gave no answer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -49,13 +49,13 @@ struct Reach {
 type Asker = oneshot::Sender<Result<Arc<Report>, Unanswered>>;
 
 struct Way<M, E> {
-    courier: Courier<M, E>,
+    courier: CallSender<M, E>,
     /// Bounds the errands that wait for an executor.
     room: Arc<Semaphore>,
 }
 
 impl<M, E> Way<M, E> {
-    fn new(courier: Courier<M, E>) -> Way<M, E> {
+    fn new(courier: CallSender<M, E>) -> Way<M, E> {
         Way { courier, room: Arc::new(Semaphore::new(limits::ERRANDS_MAX)) }
     }
 
@@ -81,7 +81,11 @@ impl<M, E> Way<M, E> {
 
 impl Machines {
     /// The machines exist from now on. The driver calls this once.
-    pub fn connect(&self, replica: Courier<Replica, replica::Effects>, shards: Vec<Courier<Shard, shard::Effects>>) {
+    pub fn connect(
+        &self,
+        replica: CallSender<Replica, replica::Effects>,
+        shards: Vec<CallSender<Shard, shard::Effects>>,
+    ) {
         let shards = shards.into_iter().map(Way::new).collect();
         self.0.get_or_init(|| Reach { replica: Way::new(replica), shards, waiting: Mutex::default() });
     }

@@ -32,8 +32,8 @@ use std::time::Duration;
 pub use authority::Authorised;
 use axum::Router;
 pub use commands::{COMMANDS, Command};
-pub use edge::{Caller, Door, Keys, Purpose, oldest_of_the_greediest};
-pub use machines::{Courier, Errand, Machines, Unanswered};
+pub use edge::{Caller, HttpListener, Keys, Purpose, oldest_of_the_greediest};
+pub use machines::{CallSender, MachineCall, Machines, Unanswered};
 pub use probes::readiness;
 pub use reply::Failure;
 use ringkeeper_config::Config;
@@ -75,7 +75,7 @@ pub async fn aside<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static)
 ///
 /// Errors: the thread or its poller cannot be made.
 pub fn start(
-    doors: Vec<Door>,
+    doors: Vec<HttpListener>,
     machines: Machines,
     config: &Config,
     auth: AuthRules,

@@ -61,11 +61,11 @@ use ringkeeper_state::mail::metrics::{Counter, Metrics, Summary};
 use ringkeeper_state::mail::{Service, Sizes, ToReplica, ToShard};
 use ringkeeper_state::tree::Tree;
 use ringkeeper_state::watch::{WatchTable, Watcher};
-use ringkeeper_wire::base::{ConnId, Dice, Instant, Now, Origin, Throttle, Xid, Zxid, limits};
+use ringkeeper_wire::base::{ConnId, Instant, Now, Origin, SplitMix64, Throttle, Xid, Zxid, limits};
 pub use sasl::{Judge, Login};
 pub use secure::SecureNews;
 pub use settings::Settings;
-pub use showing::{ChangeSight, ClientSight, Samples, WatchSight};
+pub use showing::{ChangeInfo, ClientInfo, Samples, WatchInfo};
 pub use throttle::{ConnectionThrottle, TokenBucket};
 pub use watch_list::WatchList;
 
@@ -127,7 +127,7 @@ struct ShardStats {
     auth_failed: u64,
     stragglers: slow::Stragglers,
     /// Samples for the console.
-    changes: Vec<ChangeSight>,
+    changes: Vec<ChangeInfo>,
 }
 
 impl Shard {
@@ -244,8 +244,8 @@ impl Shard {
 
     /// Closes each connection of a session with a chance of `percentage`, and returns how many. The sessions go on.
     pub fn shed(&mut self, percentage: u64, now: Now, out: &mut Effects) -> usize {
-        let mut dice = Dice(now.mono.0);
-        let drawn = self.conns.iter().filter(|c| c.phase == Phase::Live && dice.below(100) < percentage);
+        let mut rng = SplitMix64(now.mono.0);
+        let drawn = self.conns.iter().filter(|c| c.phase == Phase::Live && rng.below(100) < percentage);
         let drawn: Vec<ConnId> = drawn.map(|c| c.id).collect();
         drawn.iter().for_each(|conn| self.close(*conn, false, out));
         drawn.len()

@@ -15,7 +15,7 @@ use super::{Settings, Shard};
 
 /// A connection with a session.
 #[derive(Clone, Debug)]
-pub struct ClientSight {
+pub struct ClientInfo {
     pub conn: ConnReport,
     pub ids: AuthIds,
     pub watched_paths: usize,
@@ -24,7 +24,7 @@ pub struct ClientSight {
 
 /// One watch, and the client that has set it.
 #[derive(Clone, Copy, Debug)]
-pub struct WatchSight {
+pub struct WatchInfo {
     pub session: SessionId,
     pub peer: SocketAddr,
     pub mode: Mode,
@@ -32,7 +32,7 @@ pub struct WatchSight {
 
 /// A committed creation, deletion or change of a value.
 #[derive(Clone, Debug)]
-pub struct ChangeSight {
+pub struct ChangeInfo {
     pub operation: &'static str,
     pub path: Box<str>,
     pub zxid: Zxid,
@@ -43,7 +43,7 @@ pub struct ChangeSight {
 #[derive(Debug)]
 pub struct Samples {
     pub reads: Vec<(Box<str>, Guards)>,
-    pub changes: Vec<ChangeSight>,
+    pub changes: Vec<ChangeInfo>,
     /// All reads and changes that this shard has counted since the last `srst`.
     pub read_count: u64,
     pub change_count: u64,
@@ -60,9 +60,9 @@ impl Shard {
     }
 
     /// The clients in a slice of the slots, and where the next slice begins.
-    pub fn show_clients(&self, from: u32) -> (Vec<ClientSight>, Option<u32>) {
+    pub fn show_clients(&self, from: u32) -> (Vec<ClientInfo>, Option<u32>) {
         let end = from.saturating_add(limits::CONSOLE_SLICE);
-        let clients = (from..end).filter_map(|slot| self.client_in(slot)).map(|c| ClientSight {
+        let clients = (from..end).filter_map(|slot| self.client_in(slot)).map(|c| ClientInfo {
             conn: self.conn_report(c),
             ids: c.ids.clone(),
             watched_paths: self.watches.path_count_of(c.id.slot),
@@ -72,11 +72,11 @@ impl Shard {
     }
 
     /// Those of a slice of the watches whose path and mode are wanted, and where the next slice begins.
-    pub fn show_watches(&self, from: u32, is_wanted: impl Fn(&str, Mode) -> bool) -> (Vec<WatchSight>, Option<u32>) {
+    pub fn show_watches(&self, from: u32, is_wanted: impl Fn(&str, Mode) -> bool) -> (Vec<WatchInfo>, Option<u32>) {
         let mut found = Vec::new();
         let next = self.watches.scan(from, limits::CONSOLE_SLICE, |watcher, path, mode| {
             if is_wanted(path, mode) {
-                found.extend(self.client_in(watcher).map(|c| WatchSight { session: c.session, peer: c.peer, mode }));
+                found.extend(self.client_in(watcher).map(|c| WatchInfo { session: c.session, peer: c.peer, mode }));
             }
         });
         (found, next)
@@ -103,7 +103,7 @@ impl Shard {
             _ => return,
         };
         if let Some(guards) = self.tree.guards(node.path()) {
-            self.stats.changes.push(ChangeSight { operation, path: node.path().into(), zxid, guards });
+            self.stats.changes.push(ChangeInfo { operation, path: node.path().into(), zxid, guards });
         }
     }
 

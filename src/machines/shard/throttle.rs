@@ -49,7 +49,7 @@ pub struct TokenBucket {
     filled: Instant,
     drop_probability: f64,
     updated: Instant,
-    dice: u64,
+    rng: u64,
 }
 
 impl TokenBucket {
@@ -71,7 +71,7 @@ impl TokenBucket {
             filled: now,
             drop_probability: 0.0,
             updated: now,
-            dice: 0x9e37_79b9_7f4a_7c15,
+            rng: 0x9e37_79b9_7f4a_7c15,
         }
     }
 
@@ -123,10 +123,10 @@ impl TokenBucket {
 
     /// A random number in 0..1, by xorshift. It need not be secret, only evenly distributed.
     fn roll(&mut self) -> f64 {
-        self.dice ^= self.dice << 13;
-        self.dice ^= self.dice >> 7;
-        self.dice ^= self.dice << 17;
-        (self.dice >> 11) as f64 / (1u64 << 53) as f64
+        self.rng ^= self.rng << 13;
+        self.rng ^= self.rng >> 7;
+        self.rng ^= self.rng << 17;
+        (self.rng >> 11) as f64 / (1u64 << 53) as f64
     }
 }
 

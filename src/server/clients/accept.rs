@@ -44,7 +44,7 @@ impl Admission for NoLimits {
 
 /// The protocol of clients at a port.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Speech {
+pub enum TlsMode {
     Plain,
     Tls,
     /// Plain or TLS: the first byte tells which (parity TL-06).
@@ -52,14 +52,14 @@ pub enum Speech {
 }
 
 /// A listening socket for clients, and their protocol.
-pub type Door = (TcpListener, Speech);
+pub type ClientListener = (TcpListener, TlsMode);
 
 /// An admitted connection on its way to its shard.
 #[derive(Debug)]
 pub struct Arrival {
     pub stream: TcpStream,
     pub peer: SocketAddr,
-    pub speech: Speech,
+    pub tls_mode: TlsMode,
 }
 
 /// The way of new connections to a shard.
@@ -71,9 +71,9 @@ pub enum Way {
 
 /// Accepts connections for all shards. Lives on: the core of the first shard.
 pub struct Acceptor {
-    doors: Vec<Door>,
+    listeners: Vec<ClientListener>,
     /// A new list of servers may give the port that is not for TLS alone another address.
-    moved: Moved<Door>,
+    moved: Moved<ClientListener>,
     ways: Vec<Way>,
     loads: Vec<Arc<AtomicUsize>>,
     admission: Arc<dyn Admission>,
@@ -128,7 +128,7 @@ pub fn ipv6_exists() -> bool {
 impl Acceptor {
     /// `descriptors`: how many file descriptors this process may have.
     pub fn new(
-        (doors, moved): (Vec<Door>, Moved<Door>),
+        (listeners, moved): (Vec<ClientListener>, Moved<ClientListener>),
         ways: Vec<Way>,
         loads: Vec<Arc<AtomicUsize>>,
         admission: Arc<dyn Admission>,
@@ -137,7 +137,7 @@ impl Acceptor {
         assert_eq!(ways.len(), loads.len());
         let retry = Timer::new()?;
         Ok(Acceptor {
-            doors,
+            listeners,
             moved,
             ways,
             loads,
@@ -158,7 +158,7 @@ impl Acceptor {
 
     /// Registers the listeners, and the timer that ends a pause, under one token.
     pub fn watch(&self, poller: &Poller, token: u64) -> io::Result<()> {
-        for (listener, _) in &self.doors {
+        for (listener, _) in &self.listeners {
             poller.watch(listener, token, false)?;
         }
         poller.watch(&self.retry, token, false)
@@ -168,12 +168,12 @@ impl Acceptor {
     pub fn take_moved(&mut self, poller: &Poller, token: u64) {
         let mut moved = Vec::new();
         self.moved.take(&mut moved);
-        let Some(doors) = moved.pop() else { return };
-        if let Err(error) = doors.iter().try_for_each(|(listener, _)| poller.watch(listener, token, false)) {
+        let Some(listeners) = moved.pop() else { return };
+        if let Err(error) = listeners.iter().try_for_each(|(listener, _)| poller.watch(listener, token, false)) {
             tracing::error!(code = "RK7001", %error, "cannot watch the new port for clients; restart this server");
         }
-        self.doors.retain(|(_, speech)| *speech == Speech::Tls);
-        self.doors.extend(doors);
+        self.listeners.retain(|(_, tls_mode)| *tls_mode == TlsMode::Tls);
+        self.listeners.extend(listeners);
         self.pending = true;
     }
 
@@ -193,18 +193,18 @@ impl Acceptor {
             return false;
         }
         let mut accepted = 0;
-        for index in 0..self.doors.len() {
+        for index in 0..self.listeners.len() {
             while accepted < ACCEPTS_PER_TURN {
                 if self.loads.iter().map(|load| load.load(Relaxed)).sum::<usize>() >= self.room {
                     self.on_accept_error(&Errno::MFILE.into(), now);
                     break;
                 }
-                match self.doors[index].0.accept() {
+                match self.listeners[index].0.accept() {
                     Ok((stream, mut peer)) => {
                         peer.set_ip(peer.ip().to_canonical());
                         accepted += 1;
-                        let speech = self.doors[index].1;
-                        self.deal(Arrival { stream, peer, speech }, now, here);
+                        let tls_mode = self.listeners[index].1;
+                        self.deal(Arrival { stream, peer, tls_mode }, now, here);
                     }
                     Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
                     Err(error) => {

@@ -27,7 +27,7 @@ use rustix::net::{RecvFlags, recv};
 use secure::{Greetings, Line, Secure};
 use socket2::SockRef;
 
-use super::accept::{Admission, Arrival, Speech};
+use super::accept::{Admission, Arrival, TlsMode};
 use crate::executor::engine::{Engine, Parcel, Ready, Sent, Took, send_from};
 use crate::executor::machines::ShardMachine;
 use crate::start::keyring::Keyring;
@@ -135,7 +135,7 @@ impl Net {
         now: Now,
         out: &mut Effects,
     ) {
-        let Arrival { stream, peer, speech } = arrival;
+        let Arrival { stream, peer, tls_mode } = arrival;
         let id = machine.on_accept(peer, now, out);
         let slot = id.slot as usize;
         if self.conns.len() <= slot {
@@ -146,7 +146,7 @@ impl Net {
             stream,
             generation: id.generation,
             peer: peer.ip(),
-            secure: Secure::of(speech),
+            secure: Secure::of(tls_mode),
             sent: 0,
             readable: false,
             queued: false,
@@ -158,7 +158,7 @@ impl Net {
             under_way: false,
         };
         assert!(self.conns[slot].replace(conn).is_none(), "slot {slot} still has a socket");
-        if speech == Speech::Tls {
+        if tls_mode == TlsMode::Tls {
             machine.on_secure(id, SecureNews::Arrived, now, out);
         }
         if let Err(error) = watched {

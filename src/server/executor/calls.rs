@@ -2,14 +2,14 @@
 
 use std::sync::Arc;
 
-use ringkeeper_console::control::{Courier, Errand};
+use ringkeeper_console::control::{CallSender, MachineCall};
 use ringkeeper_wire::base::Now;
 
 use super::news::News;
 use super::wake::Wake;
 
 /// The executor's end. A turn without errands pays one load of a flag.
-pub struct Errands<M, E>(Arc<News<Errand<M, E>>>);
+pub struct Errands<M, E>(Arc<News<MachineCall<M, E>>>);
 
 impl<M: 'static, E: 'static> Errands<M, E> {
     pub fn new(executor: &Arc<Wake>) -> Errands<M, E> {
@@ -17,7 +17,7 @@ impl<M: 'static, E: 'static> Errands<M, E> {
     }
 
     /// The other end.
-    pub fn courier(&self) -> Courier<M, E> {
+    pub fn courier(&self) -> CallSender<M, E> {
         let news = self.0.clone();
         Box::new(move |errand| news.tell([errand]))
     }

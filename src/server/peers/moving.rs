@@ -20,7 +20,7 @@ use super::keys::Keys;
 use super::listen::{BACKLOG, PeerPorts};
 use super::resolve::Lookup;
 use super::{Listener, Owner, Peers};
-use crate::clients::accept::{Door, Speech, ipv6_exists, listen};
+use crate::clients::accept::{ClientListener, TlsMode, ipv6_exists, listen};
 use crate::disk::epochs::Kept;
 use crate::disk::lists::ZooCfg;
 use crate::executor::engine::Poller;
@@ -49,7 +49,7 @@ pub struct MovingSetup {
     pub hosts: Vec<String>,
     pub ports: PeerPorts,
     /// The port for clients now, and what is spoken there.
-    pub client: (Option<SocketAddr>, Speech),
+    pub client: (Option<SocketAddr>, TlsMode),
     /// `secureClientPort`, which no line moves.
     pub(crate) tls_port: Option<u16>,
 }
@@ -82,11 +82,12 @@ impl Moving {
         setup: MovingSetup,
         bound: &[(PeerPort, TcpListener)],
         options: (i32, bool),
-        doors: Moved<Door>,
+        doors: Moved<ClientListener>,
         executor: Arc<Wake>,
         lookup: Lookup,
     ) -> io::Result<Moving> {
-        let MovingSetup { zoo_cfg: path, had_wildcard, own, hosts, ports, client: (client, speech), tls_port } = setup;
+        let MovingSetup { zoo_cfg: path, had_wildcard, own, hosts, ports, client: (client, tls_mode), tls_port } =
+            setup;
         let zoo_cfg = (!path.as_os_str().is_empty()).then_some(ZooCfg { path, had_wildcard });
         let bound = bound.iter().map(|(port, it)| Ok((*port, it.local_addr()?))).collect::<io::Result<Vec<_>>>()?;
         let at_first = |host: &str| host.parse().map_or(bound.iter().map(|(_, at)| at.ip()).collect(), |ip| vec![ip]);
@@ -94,7 +95,7 @@ impl Moving {
         let changes = Arc::new(News::new(executor));
         let (found, told) = (BTreeMap::new(), changes.clone());
         let mut members = MemberPorts { ports, hosts, bound, found, lookup, changes: told, looks_out_of_reach: 0 };
-        let mut clients = ClientPort { bound: client, tls_port, speech, options, lookup, doors };
+        let mut clients = ClientPort { bound: client, tls_port, tls_mode, options, lookup, doors };
         let for_members = keep_following(own.clone(), move |own, is_new| members.follow(own, is_new))?;
         let for_clients = keep_following(own.clone(), move |own, is_new| clients.follow(own, is_new))?;
         Ok(Moving { zoo_cfg, own, addresses, for_members, for_clients, changes })
@@ -185,10 +186,10 @@ impl MemberPorts {
 struct ClientPort {
     bound: Option<SocketAddr>,
     tls_port: Option<u16>,
-    speech: Speech,
+    tls_mode: TlsMode,
     options: (i32, bool),
     lookup: Lookup,
-    doors: Moved<Door>,
+    doors: Moved<ClientListener>,
 }
 
 impl ClientPort {
@@ -217,7 +218,7 @@ impl ClientPort {
         }
         let wide = if ip.is_unspecified() && ipv6_exists() { Ipv6Addr::UNSPECIFIED.into() } else { ip };
         let listener = listen(SocketAddr::new(wide, port), self.options.0, self.options.1)?;
-        self.doors.tell([vec![(listener, self.speech)]]);
+        self.doors.tell([vec![(listener, self.tls_mode)]]);
         self.bound = Some(SocketAddr::new(ip, port));
         tracing::info!("listening for clients on {}", SocketAddr::new(ip, port));
         Ok(())

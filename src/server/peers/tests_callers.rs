@@ -14,7 +14,7 @@ use ringkeeper_zab::card;
 use super::tests::{Member, PATIENCE_MS, Told, call_from, callers, for_a_while, until};
 use super::tests_secure::{member, settings};
 use super::*;
-use crate::clients::accept::Speech;
+use crate::clients::accept::TlsMode;
 use crate::disk::lists::{ZooCfg, write_key};
 use crate::executor::news::News;
 use crate::executor::wake::Wake;
@@ -47,7 +47,7 @@ fn listed_as(host: &str, zoo_cfg: Option<ZooCfg>, member: Member) -> Member {
             own,
             hosts: Vec::new(),
             ports,
-            client: (None, Speech::Plain),
+            client: (None, TlsMode::Plain),
             tls_port: None,
         };
         let wake = Wake::new().unwrap();

@@ -28,7 +28,7 @@ use super::log::Log;
 use super::reload::{Reloader, Source};
 use super::serve::{Booted, ServeError, Setup, serve_packing};
 use super::{heap, http};
-use crate::clients::accept::{Admission, Refusal, Speech, ipv6_exists};
+use crate::clients::accept::{Admission, Refusal, TlsMode, ipv6_exists};
 use crate::clients::audit::Trail;
 use crate::disk::files::DataDirs;
 use crate::disk::room::Meter;
@@ -115,8 +115,8 @@ fn run(
         |addresses, ways| {
             trail.into_iter().for_each(|trail| trail.on_started());
             host.set_ways(ways);
-            for (address, speech) in addresses {
-                host.set_port(*speech, address.port());
+            for (address, tls_mode) in addresses {
+                host.set_port(*tls_mode, address.port());
             }
             if let Err(error) = host.watch(&board) {
                 tracing::warn!(code = "RK1302", %error, "no thread for it: sizes and descriptor counts will stay as they were at the start");
@@ -189,16 +189,16 @@ fn find_directories(config: &Config) -> Result<(), ServeError> {
 const DEFAULT_BACKLOG: i32 = 1024;
 
 /// "Any address" means IPv6 too, where there is a port number to share: Java binds dual-stack.
-fn addresses(config: &Config) -> Vec<(SocketAddr, Speech)> {
+fn addresses(config: &Config) -> Vec<(SocketAddr, TlsMode)> {
     let (client, secure) = (&config.client, &config.client.secure);
-    let plain = if secure.unified { Speech::Either } else { Speech::Plain };
+    let plain = if secure.unified { TlsMode::Either } else { TlsMode::Plain };
     let ports =
-        [(client.client_addr, client.client_addr_is_any, plain), (secure.addr, secure.addr_is_any, Speech::Tls)];
+        [(client.client_addr, client.client_addr_is_any, plain), (secure.addr, secure.addr_is_any, TlsMode::Tls)];
     let everywhere = IpAddr::V6(std::net::Ipv6Addr::UNSPECIFIED);
-    let bound = |(address, is_any, speech): (Option<SocketAddr>, bool, Speech)| {
+    let bound = |(address, is_any, tls_mode): (Option<SocketAddr>, bool, TlsMode)| {
         let address = address?;
         let ip = if is_any && ipv6_exists() { everywhere } else { address.ip() };
-        Some((SocketAddr::new(ip, address.port()), speech))
+        Some((SocketAddr::new(ip, address.port()), tls_mode))
     };
     ports.into_iter().filter_map(bound).collect()
 }

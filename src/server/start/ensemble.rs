@@ -10,7 +10,7 @@ use ringkeeper_zab::{ElectionSettings, Member, MemberAddress, View};
 
 use super::keyring::Keyring;
 use super::serve::PeerSetup;
-use crate::clients::accept::Speech;
+use crate::clients::accept::TlsMode;
 use crate::peers::{Allowed, Manners, MovingSetup, PeerPorts};
 
 /// What the replica of a member must be told; `None` for a standalone server.
@@ -86,7 +86,8 @@ pub fn peer_setup(config: &Config, keyring: Option<Arc<Keyring>>) -> Option<Peer
         everywhere: config.quorum.quorum_listen_on_all_ips || had_wildcard,
         for_observers: config.quorum.observer_master_port.filter(|_| !own.observer || may_change),
     };
-    let client = (config.client.client_addr, if config.client.secure.unified { Speech::Either } else { Speech::Plain });
+    let client =
+        (config.client.client_addr, if config.client.secure.unified { TlsMode::Either } else { TlsMode::Plain });
     let tls_port = config.client.secure.addr.map(|at| at.port());
     let all = ensemble.members.values().chain([&ensemble.own]);
     let hosts: Vec<String> = all.flat_map(|member| member.addresses.iter().map(|at| at.host.clone())).collect();

@@ -1,10 +1,17 @@
-//! Names of 0.1.0 that lead to today's items, so that its programs compile.
+//! Former names of public methods, so that programs written for a release compile.
 
-use crate::{Host, Speech};
+use crate::{Host, TlsMode};
 
 #[doc(hidden)]
 impl Host {
     pub fn set_client_port(&mut self, port: u16) {
-        self.set_port(Speech::Plain, port);
+        self.set_port(TlsMode::Plain, port);
+    }
+}
+
+#[doc(hidden)]
+impl crate::IoBackend {
+    pub fn rehearse(wish: ringkeeper_config::EngineWish) -> Result<Self, String> {
+        Self::probe(wish)
     }
 }

@@ -18,9 +18,9 @@ use ringkeeper_state::mail::HostFacts;
 use rustix::process::{Resource, getrlimit, getuid};
 
 use super::ensemble::ensemble_settings;
-use crate::clients::accept::Speech;
+use crate::clients::accept::TlsMode;
 use crate::disk::files::DataDirs;
-use crate::executor::backend::Ways;
+use crate::executor::backend::IoBackend;
 
 /// The highest age of sizes and counts.
 const REFRESH: Duration = Duration::from_secs(3);
@@ -92,14 +92,14 @@ impl Host {
     }
 
     /// Sets the port that the kernel has chosen, if the configured one is 0.
-    pub fn set_port(&mut self, speech: Speech, port: u16) {
-        let name = if speech == Speech::Tls { "secureClientPort" } else { "clientPort" };
+    pub fn set_port(&mut self, tls_mode: TlsMode, port: u16) {
+        let name = if tls_mode == TlsMode::Tls { "secureClientPort" } else { "clientPort" };
         let line = self.configuration.iter_mut().find(|(key, _)| *key == name);
         line.expect("conf has it").1 = port.to_string();
     }
 
     /// Adds the executors' engine and host, behind Java's lines.
-    pub fn set_ways(&mut self, ways: &Ways) {
+    pub fn set_ways(&mut self, ways: &IoBackend) {
         self.environment.extend(
             [("ringkeeper.engine", ways.engine), ("ringkeeper.host", ways.host)]
                 .map(|(key, value)| (key, value.to_owned())),

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use ringkeeper_config::{Config, ConsoleMode, HttpPort};
 use ringkeeper_console::Effective;
-use ringkeeper_console::control::{self, Door, Keys, Machines, Purpose};
+use ringkeeper_console::control::{self, HttpListener, Keys, Machines, Purpose};
 use ringkeeper_state::tree::auth::AuthRules;
 use ringkeeper_wire::base::limits;
 
@@ -46,7 +46,7 @@ pub fn start(config: &Config, auth: AuthRules, machines: &Machines, effective: &
 }
 
 /// `None`: the port cannot be had, and the server goes on without it.
-fn bind(port: &HttpPort, purpose: Purpose) -> Result<Option<Door>, ServeError> {
+fn bind(port: &HttpPort, purpose: Purpose) -> Result<Option<HttpListener>, ServeError> {
     let what = if purpose == Purpose::Admin { "the AdminServer" } else { "the Prometheus provider" };
     let mut address = port.address;
     if address.ip() == Ipv4Addr::UNSPECIFIED && ipv6_exists() {
@@ -84,5 +84,5 @@ fn bind(port: &HttpPort, purpose: Purpose) -> Result<Option<Door>, ServeError> {
         (false, _) => "HTTPS",
     };
     tracing::info!("{what} speaks {speaks} on {}", listener.local_addr().unwrap_or(address));
-    Ok(Some(Door { listener, purpose, speaks_plain: port.speaks_plain, keys }))
+    Ok(Some(HttpListener { listener, purpose, speaks_plain: port.speaks_plain, keys }))
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use std::{fmt, io};
 
 use ringkeeper_config::EngineWish;
-use ringkeeper_console::control::Courier;
+use ringkeeper_console::control::CallSender;
 use ringkeeper_machines::replica::{self, GuardSettings, PeerPort};
 use ringkeeper_machines::shard;
 use ringkeeper_sys::clock;
@@ -21,7 +21,7 @@ use super::descriptors;
 use super::host::Board;
 use super::keyring::Keyring;
 use super::signals::{StopSignals, Woken};
-use crate::clients::accept::{Acceptor, Admission, Arrival, Door, Speech, Way, listen};
+use crate::clients::accept::{Acceptor, Admission, Arrival, ClientListener, TlsMode, Way, listen};
 use crate::clients::audit::Trail;
 use crate::clients::sockets::Net;
 use crate::disk::effects::{DiskPort, DiskSettings};
@@ -30,7 +30,7 @@ use crate::disk::files::{DataDirs, Lock, LockError};
 use crate::disk::lost::Watch;
 use crate::disk::room::{RETRY_PAUSE, is_lack};
 use crate::disk::stretches::{self, Stretches};
-use crate::executor::backend::Ways;
+use crate::executor::backend::IoBackend;
 use crate::executor::calls::Errands;
 use crate::executor::driver::{Driver, ReplicaSide, ShardSide};
 use crate::executor::logins;
@@ -49,7 +49,7 @@ pub struct Setup {
     /// Exactly one hosts the replica; shards are numbered from 0 without gaps, each on one place.
     pub places: Vec<Place>,
     /// Client addresses, and what is spoken there; port 0 takes a free one.
-    pub listen: Vec<(SocketAddr, Speech)>,
+    pub listen: Vec<(SocketAddr, TlsMode)>,
     /// What TLS needs; `None` where nobody speaks it.
     pub keyring: Option<Arc<Keyring>>,
     /// Who judges clients that come with Kerberos; `None` where none do.
@@ -215,8 +215,8 @@ const ABANDON_MS: u64 = 1_000;
 pub fn serve<S: ShardMachine, R: ReplicaMachine>(
     setup: Setup,
     boot: impl FnOnce(&DataDirs, Now) -> Result<Booted<S, R>, ServeError>,
-    connect: impl FnOnce(Courier<R, replica::Effects>, Vec<Courier<S, shard::Effects>>),
-    ready: impl FnOnce(&[(SocketAddr, Speech)], &Ways),
+    connect: impl FnOnce(CallSender<R, replica::Effects>, Vec<CallSender<S, shard::Effects>>),
+    ready: impl FnOnce(&[(SocketAddr, TlsMode)], &IoBackend),
 ) -> Result<(), ServeError> {
     serve_packing(setup, false, boot, connect, ready)
 }
@@ -226,8 +226,8 @@ pub(super) fn serve_packing<S: ShardMachine, R: ReplicaMachine>(
     setup: Setup,
     packs: bool,
     boot: impl FnOnce(&DataDirs, Now) -> Result<Booted<S, R>, ServeError>,
-    connect: impl FnOnce(Courier<R, replica::Effects>, Vec<Courier<S, shard::Effects>>),
-    ready: impl FnOnce(&[(SocketAddr, Speech)], &Ways),
+    connect: impl FnOnce(CallSender<R, replica::Effects>, Vec<CallSender<S, shard::Effects>>),
+    ready: impl FnOnce(&[(SocketAddr, TlsMode)], &IoBackend),
 ) -> Result<(), ServeError> {
     let signals = StopSignals::take().map_err(|error| ServeError::Start(format!("cannot take signals: {error}")))?;
     let descriptors = descriptors::make_room();
@@ -236,12 +236,12 @@ pub(super) fn serve_packing<S: ShardMachine, R: ReplicaMachine>(
     let cannot_start = |error: io::Error| ServeError::Start(error.to_string());
     let watch = Watch::new(&dirs).map_err(cannot_start)?;
     let mut listeners = Vec::new();
-    for &(address, speech) in &setup.listen {
+    for &(address, tls_mode) in &setup.listen {
         let listener = listen(address, setup.backlog, setup.keepalive);
-        listeners.push((listener.map_err(|error| ServeError::Listen { address, error })?, speech));
+        listeners.push((listener.map_err(|error| ServeError::Listen { address, error })?, tls_mode));
     }
-    let addresses: Vec<(SocketAddr, Speech)> =
-        listeners.iter().filter_map(|(listener, speech)| Some((listener.local_addr().ok()?, *speech))).collect();
+    let addresses: Vec<(SocketAddr, TlsMode)> =
+        listeners.iter().filter_map(|(listener, tls_mode)| Some((listener.local_addr().ok()?, *tls_mode))).collect();
     let peer_listeners = match bind_for_peers(&setup, &signals)? {
         Some(peer_listeners) => peer_listeners,
         None => return Ok(()), // Told to stop while it waited for a port.
@@ -368,11 +368,11 @@ fn wait_for_rest(signals: &StopSignals, stop: &Stop) -> Result<(), ServeError> {
     Ok(())
 }
 
-fn banner(setup: &Setup, addresses: &[(SocketAddr, Speech)], ways: &Ways) {
-    let shown = |(address, speech): &(SocketAddr, Speech)| match speech {
-        Speech::Plain => address.to_string(),
-        Speech::Tls => format!("{address} (TLS)"),
-        Speech::Either => format!("{address} (plain and TLS)"),
+fn banner(setup: &Setup, addresses: &[(SocketAddr, TlsMode)], ways: &IoBackend) {
+    let shown = |(address, tls_mode): &(SocketAddr, TlsMode)| match tls_mode {
+        TlsMode::Plain => address.to_string(),
+        TlsMode::Tls => format!("{address} (TLS)"),
+        TlsMode::Either => format!("{address} (plain and TLS)"),
     };
     let addresses = addresses.iter().map(shown).collect::<Vec<_>>().join(", ");
     let places = setup.places.iter().map(Place::name).collect::<Vec<_>>().join(" ");
@@ -403,7 +403,7 @@ type PeerListeners = Vec<(PeerPort, TcpListener)>;
 /// What a member of an ensemble has beside a lone server: connections to the others, and a reader of the journal for them.
 fn join_ensemble(
     setup: &Setup,
-    (peer_listeners, doors): (PeerListeners, peers::Moved<Door>),
+    (peer_listeners, doors): (PeerListeners, peers::Moved<ClientListener>),
     wake: &Arc<Wake>,
     dirs: &DataDirs,
 ) -> io::Result<Option<(Peers, Stretches)>> {
@@ -441,7 +441,7 @@ impl<S: ShardMachine, R: ReplicaMachine> Plan<S, R> {
     fn draw(
         setup: &Setup,
         booted: Booted<S, R>,
-        listeners: Vec<Door>,
+        listeners: Vec<ClientListener>,
         peer_listeners: PeerListeners,
         disk: DiskSettings,
         descriptors: u64,
@@ -520,7 +520,7 @@ impl<S: ShardMachine, R: ReplicaMachine> Plan<S, R> {
     }
 
     /// Starts every executor and waits until each runs. Returns the threads, and what the one with the least got.
-    fn start(mut self) -> Result<(Vec<JoinHandle<()>>, Ways), ServeError> {
+    fn start(mut self) -> Result<(Vec<JoinHandle<()>>, IoBackend), ServeError> {
         let (told, hear) = mpsc::channel();
         let count = self.seats.len();
         let mut threads = Vec::new();
@@ -534,7 +534,7 @@ impl<S: ShardMachine, R: ReplicaMachine> Plan<S, R> {
         }
         drop(told);
         // Each executor says so when it runs; one that fails drops its end of the channel instead.
-        let all: Vec<Ways> = hear.iter().take(count).collect();
+        let all: Vec<IoBackend> = hear.iter().take(count).collect();
         if all.len() < count {
             return Err(ServeError::Start(self.stop.why().unwrap_or_default()));
         }
@@ -549,9 +549,9 @@ fn run<S: ShardMachine, R: ReplicaMachine>(
     boot: replica::Effects,
     stop: &Arc<Stop>,
     host: &'static str,
-    told: mpsc::Sender<Ways>,
+    told: mpsc::Sender<IoBackend>,
 ) {
-    let driver = Ways::open(seat.engine, host).and_then(|(engine, ways)| {
+    let driver = IoBackend::open(seat.engine, host).and_then(|(engine, ways)| {
         let driver = Driver::new(seat.shard, seat.replica, seat.wake, stop.clone(), seat.spin_micros, engine);
         Ok((driver.map_err(|error| error.to_string())?, ways))
     });

@@ -36,9 +36,9 @@ impl<M: Machine> Cluster<M> {
         let is_taken = self.calm.is_on() || self.members[member].fate.aim.is_some();
         // Few members lose their history, so each one's healing is disturbed.
         let is_healed = self.members[member].lost;
-        if !is_taken && (is_healed || self.plan.aimed && self.dice.chance(300)) {
-            let harm = *self.dice.pick(&[Harm::Power, Harm::Links, Harm::Links, Harm::Disk]);
-            let effects = self.dice.between(1, if is_healed { HEALING_EFFECTS_MAX } else { EFFECTS_MAX });
+        if !is_taken && (is_healed || self.plan.aimed && self.rng.chance(300)) {
+            let harm = *self.rng.pick(&[Harm::Power, Harm::Links, Harm::Links, Harm::Disk]);
+            let effects = self.rng.between(1, if is_healed { HEALING_EFFECTS_MAX } else { EFFECTS_MAX });
             self.members[member].fate.aim = Some(Aim { effects, harm });
         }
     }

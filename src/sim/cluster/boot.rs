@@ -18,7 +18,7 @@ impl<M: Machine> Cluster<M> {
         if self.members[member].server.is_some() || self.calm.away.contains(&member) {
             return Ok(());
         }
-        let seed = self.dice.next();
+        let seed = self.rng.next();
         let this = &self.members[member];
         let now = this.clock.now(self.now);
         let booted = M::boot(&self.start(member, &this.disk, seed), now);
@@ -162,7 +162,7 @@ impl<M: Machine> Cluster<M> {
     /// Cuts the power of a member. Chance decides which unsynced writes survive. The other members get no notice.
     pub(super) fn cut_power(&mut self, member: usize) -> Result<(), String> {
         self.end_life(member, false);
-        let down = self.dice.between(1_000, 2 * self.plan.peace_us);
+        let down = self.rng.between(1_000, 2 * self.plan.peace_us);
         self.plan_in(down, Happening::Boot { member });
         Ok(())
     }
@@ -173,7 +173,7 @@ impl<M: Machine> Cluster<M> {
             return;
         }
         self.end_life(member, true);
-        let down = self.dice.between(1_000, self.plan.peace_us);
+        let down = self.rng.between(1_000, self.plan.peace_us);
         self.plan_in(down, Happening::Boot { member });
     }
 

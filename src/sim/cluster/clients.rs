@@ -21,10 +21,10 @@ impl<M: Machine> Cluster<M> {
             return Ok(());
         }
         let think = self.plan.think_us;
-        let mut pause = 1 + self.clients[number].dice.below(2 * think);
+        let mut pause = 1 + self.clients[number].rng.below(2 * think);
         match self.clients[number].state {
             State::Down => {
-                if !self.calm.is_on() && self.clients[number].dice.chance(20) {
+                if !self.calm.is_on() && self.clients[number].rng.chance(20) {
                     self.clients[number].forget();
                 }
                 self.connect(number)?;
@@ -34,7 +34,7 @@ impl<M: Machine> Cluster<M> {
             }
             State::Greeting => {
                 // No client waits for ever. Without a leader it may wait long.
-                if self.clients[number].dice.chance(30) {
+                if self.clients[number].rng.chance(30) {
                     self.leave(number);
                 }
             }
@@ -76,31 +76,30 @@ impl<M: Machine> Cluster<M> {
             }
             return Ok(timeout_us / 4);
         }
-        match client.dice.below(1000) {
+        match client.rng.below(1000) {
             0..15 => self.leave(number),
             15..20 => self.ask(number, vec![Op::CloseSession]),
             20..30 => {
                 // Silent for long, perhaps too long.
-                return Ok(client.dice.below(timeout_us * 2));
+                return Ok(client.rng.below(timeout_us * 2));
             }
             30..60 if client.asked.is_empty() => {
-                let op = workload::auth(&mut client.dice);
+                let op = workload::auth(&mut client.rng);
                 self.ask(number, vec![op]);
             }
-            _ if severed && client.dice.chance(100) => self.leave(number),
+            _ if severed && client.rng.chance(100) => self.leave(number),
             // There may be no leader for a long time.
             _ if client.asked.len() > 50 => {
-                if client.dice.chance(50) {
+                if client.rng.chance(50) {
                     self.leave(number);
                 }
             }
             // New identities change the answers to later requests. So the client waits until the auth is answered.
             _ if client.asked.iter().any(|(_, op)| matches!(op, Op::Auth { .. })) => {}
             _ => {
-                let count =
-                    if client.dice.chance(100) { client.dice.between(5, 30) } else { client.dice.between(1, 3) };
+                let count = if client.rng.chance(100) { client.rng.between(5, 30) } else { client.rng.between(1, 3) };
                 let model = &self.history.commits.model;
-                let ops = (0..count).map(|_| workload::next(&mut client.dice, model)).collect();
+                let ops = (0..count).map(|_| workload::next(&mut client.rng, model)).collect();
                 self.ask(number, ops);
             }
         }
@@ -113,8 +112,8 @@ impl<M: Machine> Cluster<M> {
         if up.is_empty() {
             return Ok(());
         }
-        let member = *self.clients[number].dice.pick(&up);
-        let ticks = self.clients[number].dice.between(0, 25) as i32;
+        let member = *self.clients[number].rng.pick(&up);
+        let ticks = self.clients[number].rng.between(0, 25) as i32;
         let hello = self.clients[number].hello(ticks * self.plan.tick_ms / 2);
         let address = self.clients[number].address.clone();
         let link = self.open_visit(Some(number), &address, member, hello.clone())?;
@@ -131,13 +130,13 @@ impl<M: Machine> Cluster<M> {
         self.send(link, hello.frame());
         // A client library sends identities, watches and earlier requests before it gets an answer.
         let mut ops = Vec::new();
-        if self.clients[number].dice.chance(300) {
-            ops.push(workload::auth(&mut self.clients[number].dice));
+        if self.clients[number].rng.chance(300) {
+            ops.push(workload::auth(&mut self.clients[number].rng));
         }
         if hello.session != 0 {
             ops.extend(self.clients[number].set_watches());
-            for _ in 0..self.clients[number].dice.below(3) {
-                ops.push(workload::next(&mut self.clients[number].dice, &self.history.commits.model));
+            for _ in 0..self.clients[number].rng.below(3) {
+                ops.push(workload::next(&mut self.clients[number].rng, &self.history.commits.model));
             }
             self.ask(number, ops);
         }
@@ -157,7 +156,7 @@ impl<M: Machine> Cluster<M> {
         member: usize,
         hello: Hello,
     ) -> Result<u64, String> {
-        let shard = self.dice.index(usize::from(self.plan.shard_count));
+        let shard = self.rng.index(usize::from(self.plan.shard_count));
         // Every turn of a shard goes through all connections, so old ones are removed.
         self.visits.retain(|_, visit| visit.link.at_client || visit.link.at_server);
         let id = self.next_link;
@@ -172,7 +171,7 @@ impl<M: Machine> Cluster<M> {
         self.next_link += 1;
         let mut line = Line::new(shard as u16, conn, hello, address, client.is_none());
         line.committed_at_hello = self.history.committed();
-        let is_secure = client.is_some() && self.plan.secure && self.dice.chance(500);
+        let is_secure = client.is_some() && self.plan.secure && self.rng.chance(500);
         let records = is_secure.then(Box::default);
         let (link, belief) = (Link::new(client, line), Belief::new(self.now));
         self.visits.insert(id, Visit { member, link, belief, heard: Vec::new(), touches: false, records });
@@ -194,7 +193,7 @@ impl<M: Machine> Cluster<M> {
                     Sent { op: op.clone(), ids: client.ids.clone(), link: id, early: client.state == State::Greeting },
                 );
             }
-            let alone = client.dice.chance(300);
+            let alone = client.rng.chance(300);
             if let Some(visit) = self.visits.get_mut(&id) {
                 let floor_here = self.members[visit.member].server.as_ref().map_or(0, |server| server.shown);
                 visit.link.line.asked.push_back(Asked { xid, op, floor: self.shown, floor_here, at: self.now });

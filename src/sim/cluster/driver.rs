@@ -38,7 +38,7 @@ impl<M: Machine> Cluster<M> {
             }
             News::MailAtReplica { shard } => self.mail_at_replica(member, shard),
             News::ReplicaTick => {
-                let late = self.dice.below(2_000);
+                let late = self.rng.below(2_000);
                 self.plan_member(member, replica::Replica::TICK_MS * 1000 + late, News::ReplicaTick);
                 self.replica_turn(member, |machine, now, out| machine.on_tick(now, out))?;
                 self.look_at_queue(member)?;
@@ -362,7 +362,7 @@ impl<M: Machine> Cluster<M> {
         if matches!(mail, ToShard::Lease(_)) && self.is_sabotaged(Sabotage::NoLeases) {
             return;
         }
-        let lag = self.dice.latency(self.plan.mail_lag_us);
+        let lag = self.rng.latency(self.plan.mail_lag_us);
         let now = self.now;
         let swap = self.is_sabotaged(Sabotage::CommitsOutOfOrder) && self.is_learner(member);
         let Some(server) = &mut self.members[member].server else { return };
@@ -384,7 +384,7 @@ impl<M: Machine> Cluster<M> {
 
     fn mail_at_replica(&mut self, member: usize, shard: usize) -> Result<(), String> {
         // Takes one message or all that are due, because turns differ in this.
-        let all = self.dice.chance(500);
+        let all = self.rng.chance(500);
         let Some(server) = &mut self.members[member].server else { return Ok(()) };
         let queue = &mut server.to_replica[shard].queue;
         let take = if all { queue.len() } else { queue.len().min(1) };

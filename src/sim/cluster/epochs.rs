@@ -97,10 +97,10 @@ impl EpochFiles {
     }
 
     /// Cuts the power: the oldest write is there, or not there, or only in its temporary file.
-    pub fn cut(&mut self, dice: &mut Rng) {
+    pub fn cut(&mut self, rng: &mut Rng) {
         let Some(write) = self.under_way.pop_front() else { return };
         self.under_way.clear();
-        match (dice.below(3), write) {
+        match (rng.below(3), write) {
             (0, Write::Lists(_, lists)) => self.lists = lists,
             (0, Write::Epoch(file, epoch)) => self.put(file, epoch),
             (1, Write::Epoch(EpochFile::Current, epoch)) => self.current_tmp = Some(epoch),

@@ -9,19 +9,19 @@ impl<M: Machine> Cluster<M> {
         if self.calm.is_on() {
             return Ok(());
         }
-        let next = self.dice.between(self.plan.peace_us / 40, self.plan.peace_us);
+        let next = self.rng.between(self.plan.peace_us / 40, self.plan.peace_us);
         self.plan_in(next, Happening::Chaos);
-        let member = self.dice.index(self.members.len());
+        let member = self.rng.index(self.members.len());
         if self.plan.lost_disks && self.disk_dice.chance(400) {
             self.back_up(member);
         } else if self.plan.lost_disks && self.disk_dice.chance(250) {
             self.aim_at_disk(member);
         }
         let plan = &self.plan;
-        match self.dice.below(14) {
+        match self.rng.below(14) {
             0 | 1 if plan.power_cuts && self.members[member].server.is_some() => {
                 // In the middle of something, not between two things.
-                self.members[member].fate.fuse = Some(self.dice.between(1, 60));
+                self.members[member].fate.fuse = Some(self.rng.between(1, 60));
                 self.note(|| format!("the fuse of member {member} is lit"));
             }
             2 | 3 if plan.imports => return self.import_disks(member),
@@ -29,7 +29,7 @@ impl<M: Machine> Cluster<M> {
             // There are few leaders, and their loss is the most interesting one.
             4 if plan.kills || plan.power_cuts => {
                 if let Some(reign) = self.history.reigns.values().next_back() {
-                    self.members[reign.member].fate.fuse = Some(self.dice.between(1, 30));
+                    self.members[reign.member].fate.fuse = Some(self.rng.between(1, 30));
                 }
             }
             5 | 6 if plan.partitions => self.partition(),
@@ -37,16 +37,16 @@ impl<M: Machine> Cluster<M> {
             8 if plan.bad_network => self.hurt_visit(),
             9 if plan.pauses => self.pause(member),
             10 => self.trouble_machine(member),
-            11 if plan.blackouts && self.dice.chance(300) => {
+            11 if plan.blackouts && self.rng.chance(300) => {
                 for member in 0..self.members.len() {
-                    self.members[member].fate.fuse = Some(self.dice.between(1, 40));
+                    self.members[member].fate.fuse = Some(self.rng.between(1, 40));
                 }
                 self.note(|| "the lights go out".into());
             }
             11 if plan.filled_disks => self.fill_disk(member),
             12 if plan.nonsense => return self.intrude(member),
             13 if plan.bad_network => {
-                let client = self.dice.index(self.clients.len());
+                let client = self.rng.index(self.clients.len());
                 self.clients[client].stuck = !self.clients[client].stuck;
             }
             _ => {}
@@ -56,9 +56,9 @@ impl<M: Machine> Cluster<M> {
 
     /// Faults of a machine: its clocks, a slow disk, a lost disk.
     fn trouble_machine(&mut self, member: usize) {
-        match self.dice.below(3) {
+        match self.rng.below(3) {
             0 if self.plan.clock_jumps => {
-                let jump = self.dice.below(20_000) as i64 - 10_000;
+                let jump = self.rng.below(20_000) as i64 - 10_000;
                 self.members[member].clock.wall_offset_ms += jump;
                 self.note(|| format!("the wall clock of member {member} jumps by {jump} ms"));
             }
@@ -75,11 +75,11 @@ impl<M: Machine> Cluster<M> {
 
     fn aim_at_disk(&mut self, member: usize) {
         // A voter that is stopped just before lacks the transactions that are only on this disk and on the leader's.
-        let behind = self.dice.index(self.members.len());
-        if behind != member && self.dice.chance(500) {
+        let behind = self.rng.index(self.members.len());
+        if behind != member && self.rng.chance(500) {
             self.kill(behind);
         }
-        let soon = self.dice.between(1_000, 200_000);
+        let soon = self.rng.between(1_000, 200_000);
         self.plan_in(soon, Happening::DiskHurt { member });
     }
 
@@ -107,11 +107,11 @@ impl<M: Machine> Cluster<M> {
         self.kill(member);
         // The leader may have transactions that were only on this disk besides its own.
         let leader = self.history.reigns.values().next_back().map(|reign| reign.member);
-        if let Some(leader) = leader.filter(|_| self.dice.chance(500)) {
+        if let Some(leader) = leader.filter(|_| self.rng.chance(500)) {
             self.kill(leader);
         }
         let is_hurt = !self.members[member].lost
-            && match self.dice.below(10) {
+            && match self.rng.below(10) {
                 0 | 1 => false,
                 2 => self.damage_disk(member),
                 3 => self.mount_foreign_disk(member),
@@ -208,8 +208,8 @@ impl<M: Machine> Cluster<M> {
 
     /// Stops a whole member, a shard or its replica for a while.
     fn pause(&mut self, member: usize) {
-        let micros = self.dice.between(1_000, 3_000_000);
-        let whom = self.dice.index(usize::from(self.plan.shard_count) + 2);
+        let micros = self.rng.between(1_000, 3_000_000);
+        let whom = self.rng.index(usize::from(self.plan.shard_count) + 2);
         let until = self.now + micros;
         let Some(server) = &mut self.members[member].server else { return };
         if self.plan.is_alone() {

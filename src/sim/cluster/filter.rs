@@ -103,7 +103,7 @@ impl<M: Machine> Cluster<M> {
         let later: Vec<_> = self.history.lists_from(list.version).cloned().collect();
         let mut missed = self.without_history();
         let [electorate] = &later[..] else { return false };
-        if !stale.contains(&true) || !list.is_voter(id(witness)) || missed & 1 << witness != 0 || !self.dice.chance(600)
+        if !stale.contains(&true) || !list.is_voter(id(witness)) || missed & 1 << witness != 0 || !self.rng.chance(600)
         {
             return false;
         }
@@ -130,13 +130,13 @@ impl<M: Machine> Cluster<M> {
     pub(super) fn must_outlive_an_old_list(&mut self) -> Result<(), String> {
         let is_whole = self.calm.away.is_empty() && self.members.iter().all(|member| !member.lost);
         let is_fit = M::SPEAKS_ZAB && self.plan.reconfigs && !self.plan.strangers && self.members.len() > 3;
-        if !is_whole || !is_fit || !self.dice.chance(500) {
+        if !is_whole || !is_fit || !self.rng.chance(500) {
             return Ok(());
         }
         self.must_follow(0, self.plan.election_us())?;
         let voters = self.listed_voters();
         let mut order: Vec<usize> = (0..self.members.len()).collect();
-        order.rotate_left(self.dice.index(self.members.len()));
+        order.rotate_left(self.rng.index(self.members.len()));
         order.sort_by_key(|member| voters & 1 << member == 0);
         let (stays, leaves, stale, joins) = (order[0], order[1], order[2], order[3]);
         self.calm.counts_on = None;
@@ -176,7 +176,7 @@ impl<M: Machine> Cluster<M> {
             }
             let client = self.clients.iter().position(|client| client.state == State::Up && !client.closing);
             let is_late = self.now + self.plan.election_us() > end;
-            if let Some(client) = client.filter(|_| self.listed_voters() != bits || self.dice.chance(200) || is_late) {
+            if let Some(client) = client.filter(|_| self.listed_voters() != bits || self.rng.chance(200) || is_late) {
                 let (joining, leaving, members) = (String::new(), String::new(), members.clone());
                 self.ask(client, vec![Op::Reconfig { joining, leaving, members, version: -1 }]);
             }

@@ -15,7 +15,7 @@ impl<M: Machine> Cluster<M> {
         if self.has_foreign_disk() {
             return Ok(());
         }
-        let members = if self.dice.chance(300) { 0..self.members.len() } else { member..member + 1 };
+        let members = if self.rng.chance(300) { 0..self.members.len() } else { member..member + 1 };
         for member in members {
             self.kill(member);
             self.import_disk(member)?;

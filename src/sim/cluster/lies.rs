@@ -68,7 +68,7 @@ impl<M: Machine> Cluster<M> {
         self.ended(expired)?;
         let model = &self.history.commits.model;
         model.describes(tree, zxid).map_err(|why| format!("back at {zxid:#x}: {why} (invariants 2, 34)"))?;
-        if self.members[member].lies.is_empty() && self.dice.chance(200) {
+        if self.members[member].lies.is_empty() && self.rng.chance(200) {
             self.boot_from_older(member, zxid)?;
         }
         // Noticed or not: it was survived, and is put right.

@@ -87,10 +87,10 @@ pub struct Clock {
 }
 
 impl Clock {
-    fn draw(skewed: bool, dice: &mut Rng) -> Clock {
-        let (drift, wall) = (dice.below(21), dice.below(20_000) as i64);
+    fn draw(skewed: bool, rng: &mut Rng) -> Clock {
+        let (drift, wall) = (rng.below(21), rng.below(20_000) as i64);
         Clock {
-            offset_us: dice.below(1_000_000_000),
+            offset_us: rng.below(1_000_000_000),
             drift_per_mille: if skewed { 990 + drift } else { 1000 },
             wall_offset_ms: if skewed { wall - 10_000 } else { 0 },
         }
@@ -171,7 +171,7 @@ pub struct Member<M> {
 }
 
 impl<M> Member<M> {
-    pub fn new(id: usize, votes: bool, plan: &Plan, dice: &mut Rng) -> Member<M> {
+    pub fn new(id: usize, votes: bool, plan: &Plan, rng: &mut Rng) -> Member<M> {
         Member {
             id,
             votes,
@@ -184,7 +184,7 @@ impl<M> Member<M> {
             stretches: BTreeMap::new(),
             early: BTreeSet::new(),
             stale: false,
-            clock: Clock::draw(plan.clock_skew, dice),
+            clock: Clock::draw(plan.clock_skew, rng),
             filled_until: 0,
             fate: Fate::default(),
             logged: 0,

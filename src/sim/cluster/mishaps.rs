@@ -88,7 +88,7 @@ impl<M: Machine> Cluster<M> {
     /// Returns whether a file has changed.
     pub(super) fn befall(&mut self, member: usize) -> bool {
         let has_notes = !self.is_sabotaged(Sabotage::NoNotes);
-        let (this, dice) = (&mut self.members[member], &mut self.disk_dice);
+        let (this, rng) = (&mut self.members[member], &mut self.disk_dice);
         let Some(note) = this.mishaps.note else { return false };
         // What was written in the last moment before a crash is in no note, and nothing can show its loss.
         if this.epochs.vouched > this.mishaps.epochs.1 {
@@ -97,7 +97,7 @@ impl<M: Machine> Cluster<M> {
         this.epochs.notes = [Some(note).filter(|_| has_notes); 2];
         let before = this.mishaps.epochs;
         let (old_disk, old) = this.mishaps.backup.as_deref().cloned().unwrap_or_default();
-        let how = *dice.pick(&[Mishap::Emptied, Mishap::Cut, Mishap::Missing, Mishap::Older]);
+        let how = *rng.pick(&[Mishap::Emptied, Mishap::Cut, Mishap::Missing, Mishap::Older]);
         let spoil = |epoch: Option<i64>, old| match how {
             Mishap::Emptied => Some(-1),
             Mishap::Cut => epoch.map(|epoch| epoch / 10),
@@ -105,9 +105,9 @@ impl<M: Machine> Cluster<M> {
             Mishap::Older => old,
         };
         let files = &mut this.epochs;
-        let what = match dice.below(10) {
-            0..=2 => this.disk.spoil_segment(how, &old_disk, dice),
-            3 | 4 => this.disk.spoil_snapshot(how, &old_disk, dice),
+        let what = match rng.below(10) {
+            0..=2 => this.disk.spoil_segment(how, &old_disk, rng),
+            3 | 4 => this.disk.spoil_snapshot(how, &old_disk, rng),
             5 => {
                 files.accepted = spoil(files.accepted, old.accepted);
                 "acceptedEpoch".to_owned()
@@ -117,7 +117,7 @@ impl<M: Machine> Cluster<M> {
                 "currentEpoch".to_owned()
             }
             7 => {
-                let directory = dice.index(2);
+                let directory = rng.index(2);
                 files.notes[directory] = old.notes[directory].filter(|_| how == Mishap::Older);
                 "has-journal".to_owned()
             }

@@ -135,25 +135,17 @@ impl Network {
     }
 
     /// Sends bytes to the other end.
-    pub fn send(&mut self, wire: u64, from: usize, bytes: &[u8], now: u64, delay: u64, dice: &mut Rng) -> Vec<Planned> {
+    pub fn send(&mut self, wire: u64, from: usize, bytes: &[u8], now: u64, delay: u64, rng: &mut Rng) -> Vec<Planned> {
         let Some(end) = self.wires.get_mut(&wire).map(|wire| &mut wire.ends[1 - from]) else { return Vec::new() };
         end.under_way += bytes.len();
-        let parts = pieces(bytes, dice);
-        parts.into_iter().map(|part| (end.arrival(now, delay, dice), wire, 1 - from, OnWire::Bytes(part))).collect()
+        let parts = pieces(bytes, rng);
+        parts.into_iter().map(|part| (end.arrival(now, delay, rng), wire, 1 - from, OnWire::Bytes(part))).collect()
     }
 
     /// Sends another message to an end, behind all earlier ones.
-    pub fn tell(
-        &mut self,
-        wire: u64,
-        to: usize,
-        what: OnWire,
-        now: u64,
-        delay: u64,
-        dice: &mut Rng,
-    ) -> Option<Planned> {
+    pub fn tell(&mut self, wire: u64, to: usize, what: OnWire, now: u64, delay: u64, rng: &mut Rng) -> Option<Planned> {
         let end = self.wires.get_mut(&wire).map(|wire| &mut wire.ends[to])?;
-        Some((end.arrival(now, delay, dice), wire, to, what))
+        Some((end.arrival(now, delay, rng), wire, to, what))
     }
 
     /// Closes an end. A wire whose two ends are closed is removed.
@@ -180,8 +172,8 @@ impl Network {
 }
 
 impl End {
-    fn arrival(&mut self, now: u64, delay: u64, dice: &mut Rng) -> u64 {
-        self.arrives = (now + dice.latency(delay)).max(self.arrives);
+    fn arrival(&mut self, now: u64, delay: u64, rng: &mut Rng) -> u64 {
+        self.arrives = (now + rng.latency(delay)).max(self.arrives);
         self.arrives
     }
 }

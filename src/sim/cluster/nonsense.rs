@@ -46,33 +46,33 @@ impl<M: Machine> Cluster<M> {
     }
 }
 
-fn nonsense(dice: &mut Rng) -> (Vec<u8>, Option<&'static str>) {
-    let random = |dice: &mut Rng, count: u64| (0..count).map(|_| dice.next() as u8).collect::<Vec<u8>>();
+fn nonsense(rng: &mut Rng) -> (Vec<u8>, Option<&'static str>) {
+    let random = |rng: &mut Rng, count: u64| (0..count).map(|_| rng.next() as u8).collect::<Vec<u8>>();
     let hello = NOBODY.frame();
-    match dice.below(7) {
+    match rng.below(7) {
         0 | 1 => {
-            let word = *dice.pick(&WORDS);
+            let word = *rng.pick(&WORDS);
             (word.as_bytes().to_vec(), Some(word))
         }
         2 => {
-            let count = dice.between(1, 200);
-            (random(dice, count), None)
+            let count = rng.between(1, 200);
+            (random(rng, count), None)
         }
         // A length that no frame may have.
         3 => (vec![0x7f, 0xff, 0xff, 0xff, 0, 0], None),
         4 => {
-            let count = dice.between(0, 44);
-            (framed(&random(dice, count)), None)
+            let count = rng.between(0, 44);
+            (framed(&random(rng, count)), None)
         }
         // A handshake that breaks off.
         5 => {
-            let end = dice.index(hello.len());
+            let end = rng.index(hello.len());
             (hello[..end].to_vec(), None)
         }
         // A session, and then frames too short for any request.
         _ => {
-            let count = dice.between(0, 7);
-            ([hello, framed(&random(dice, count))].concat(), None)
+            let count = rng.between(0, 7);
+            ([hello, framed(&random(rng, count))].concat(), None)
         }
     }
 }

@@ -21,21 +21,21 @@ impl<M: Machine> Cluster<M> {
             return Ok(());
         }
         // At times right behind the last deed, as if there were two operators.
-        let next = if self.dice.chance(200) { self.dice.below(5_000) } else { self.dice.below(self.plan.peace_us) };
+        let next = if self.rng.chance(200) { self.rng.below(5_000) } else { self.rng.below(self.plan.peace_us) };
         self.plan_in(next, Happening::Operator);
-        let anybody = self.dice.index(self.members.len());
+        let anybody = self.rng.index(self.members.len());
         let leader = self.history.reigns.values().next_back().map_or(anybody, |reign| reign.member);
-        match self.dice.below(10) {
+        match self.rng.below(10) {
             0..6 if self.plan.reconfigs => self.ask_for_reconfig(),
             6..9 if self.plan.hand_overs => {
-                let wanted = self.dice.chance(300).then_some(ServerId(anybody as i64 + 1));
+                let wanted = self.rng.chance(300).then_some(ServerId(anybody as i64 + 1));
                 if let Ok(successor) = self.hand_over(leader, wanted)? {
                     self.take_aim(leader);
                     self.take_aim(successor.0 as usize - 1);
                 }
             }
             9 if self.plan.hand_overs => {
-                let member = *self.dice.pick(&[leader, anybody]);
+                let member = *self.rng.pick(&[leader, anybody]);
                 self.note(|| format!("member {member} is told to stop"));
                 self.members[member].server.iter_mut().for_each(|server| server.leaves = true);
             }
@@ -73,18 +73,18 @@ impl<M: Machine> Cluster<M> {
 
     /// Any client asks for any list: one server more or less, or all anew.
     pub(super) fn ask_for_reconfig(&mut self) {
-        let (client, count) = (self.dice.index(self.clients.len()), self.members.len());
+        let (client, count) = (self.rng.index(self.clients.len()), self.members.len());
         if self.clients[client].state != State::Up || self.clients[client].closing {
             return;
         }
         let (mut joining, mut leaving, mut members) = (String::new(), String::new(), None);
-        let somebody = self.dice.index(count);
+        let somebody = self.rng.index(count);
         let mut voters = self.history.lists_in(self.history.committed()).next().map_or(0, |(_, list)| list.voters());
-        match self.dice.below(3) {
+        match self.rng.below(3) {
             0 => joining = self.any_line(somebody, &mut voters),
             1 => (leaving, voters) = ((somebody + 1).to_string(), voters & !(1 << somebody)),
             _ => {
-                let listed: Vec<usize> = (0..count).filter(|_| self.dice.chance(650)).collect();
+                let listed: Vec<usize> = (0..count).filter(|_| self.rng.chance(650)).collect();
                 voters = 0;
                 let lines = listed.into_iter().map(|member| self.any_line(member, &mut voters));
                 members = Some(lines.collect::<Vec<_>>().join(","));
@@ -96,14 +96,14 @@ impl<M: Machine> Cluster<M> {
             return;
         }
         let known = self.history.commits.model.node(CONFIG).map_or(0, |node| node.mzxid);
-        let version = if known > 0 && self.dice.chance(300) { known } else { -1 };
+        let version = if known > 0 && self.rng.chance(300) { known } else { -1 };
         self.ask(client, vec![Op::Reconfig { joining, leaving, members, version }]);
     }
 
     /// Notes in `voters` whether the line gives the member a vote.
     fn any_line(&mut self, member: usize, voters: &mut u64) -> String {
-        let port = if self.dice.chance(150) { MOVED_QUORUM_PORT } else { QUORUM_PORT };
-        let role = if self.dice.chance(200) { "observer" } else { "participant" };
+        let port = if self.rng.chance(150) { MOVED_QUORUM_PORT } else { QUORUM_PORT };
+        let role = if self.rng.chance(200) { "observer" } else { "participant" };
         *voters = *voters & !(1 << member) | u64::from(role == "participant") << member;
         format!("server.{}={}:{port}:{ELECTION_PORT}:{role};0.0.0.0:2181", member + 1, host(member))
     }

@@ -145,116 +145,116 @@ const ZNODES: u64 = 300;
 const GROUPS: usize = 3;
 
 /// From less than an empty tree takes to more than most nights need.
-fn draw_tree_limit(mut dice: Rng) -> Option<u64> {
-    dice.chance(150).then(|| dice.between(1_000, 30_000))
+fn draw_tree_limit(mut rng: Rng) -> Option<u64> {
+    rng.chance(150).then(|| rng.between(1_000, 30_000))
 }
 
 impl Plan {
-    pub fn draw(dice: &mut Rng) -> Plan {
-        let plan = Plan::draw_brisk(dice);
+    pub fn draw(rng: &mut Rng) -> Plan {
+        let plan = Plan::draw_brisk(rng);
         // ZooKeeper's usual limits are far longer than the times in which a member of ours acts by itself.
         let usual = Plan { tick_ms: 2_000, init_limit: 10, sync_limit: 5, ends_sick: true, ..plan.clone() };
-        let plan = if dice.chance(80) { usual } else { plan };
-        let disk_bytes = dice.chance(150).then(|| dice.between(DISK_BYTES_MIN, 3 * DISK_BYTES_MIN));
-        Plan { disk_bytes, filled_disks: dice.chance(150), ..plan }
+        let plan = if rng.chance(80) { usual } else { plan };
+        let disk_bytes = rng.chance(150).then(|| rng.between(DISK_BYTES_MIN, 3 * DISK_BYTES_MIN));
+        Plan { disk_bytes, filled_disks: rng.chance(150), ..plan }
     }
 
     /// A night with the smallest disks that [`Plan::draw`] gives.
-    pub(super) fn draw_cramped(dice: &mut Rng) -> Plan {
-        Plan { disk_bytes: Some(DISK_BYTES_MIN), ..Plan::draw(dice) }
+    pub(super) fn draw_cramped(rng: &mut Rng) -> Plan {
+        Plan { disk_bytes: Some(DISK_BYTES_MIN), ..Plan::draw(rng) }
     }
 
     /// A night with short ticks and large disks.
-    fn draw_brisk(dice: &mut Rng) -> Plan {
-        let voters = *dice.pick(&[3, 3, 3, 4, 5, 5]);
-        let observers = dice.below(3).min(7 - voters) as usize;
+    fn draw_brisk(rng: &mut Rng) -> Plan {
+        let voters = *rng.pick(&[3, 3, 3, 4, 5, 5]);
+        let observers = rng.below(3).min(7 - voters) as usize;
         let mut votes = vec![true; voters as usize];
         votes.resize(voters as usize + observers, false);
         Plan {
             votes,
-            shard_count: dice.between(1, 3) as u16,
-            client_count: dice.between(2, 6) as usize,
-            tick_ms: *dice.pick(&[100, 200, 400]),
+            shard_count: rng.between(1, 3) as u16,
+            client_count: rng.between(2, 6) as usize,
+            tick_ms: *rng.pick(&[100, 200, 400]),
             // Sometimes far longer than an election may take.
-            init_limit: *dice.pick(&[5, 7, 10, 50]),
-            sync_limit: dice.between(2, 5) as u32,
-            night_ms: dice.between(3_000, 12_000),
-            extended_types: dice.chance(700),
-            never_used_ms: dice.chance(500).then(|| dice.between(100, 3_000) as i64),
-            reap_interval_ms: dice.between(200, 2_000),
-            snap_count: dice.between(10, 300),
-            retain_count: dice.between(1, 4) as usize,
-            mail_lag_us: *dice.pick(&[1, 20, 500]),
-            net_delay_us: *dice.pick(&[20, 200, 2_000]),
-            peer_delay_us: *dice.pick(&[20, 200, 2_000]),
-            disk_delay_us: *dice.pick(&[20, 300, 3_000]),
-            think_us: *dice.pick(&[5_000, 15_000, 40_000]),
+            init_limit: *rng.pick(&[5, 7, 10, 50]),
+            sync_limit: rng.between(2, 5) as u32,
+            night_ms: rng.between(3_000, 12_000),
+            extended_types: rng.chance(700),
+            never_used_ms: rng.chance(500).then(|| rng.between(100, 3_000) as i64),
+            reap_interval_ms: rng.between(200, 2_000),
+            snap_count: rng.between(10, 300),
+            retain_count: rng.between(1, 4) as usize,
+            mail_lag_us: *rng.pick(&[1, 20, 500]),
+            net_delay_us: *rng.pick(&[20, 200, 2_000]),
+            peer_delay_us: *rng.pick(&[20, 200, 2_000]),
+            disk_delay_us: *rng.pick(&[20, 300, 3_000]),
+            think_us: *rng.pick(&[5_000, 15_000, 40_000]),
             // Never less than one synchronization needs. Otherwise a learner could never be synchronized.
-            wire_bytes_max: *dice.pick(&[1 << 20, 4 << 20, 16 << 20]),
-            leader_serves: dice.chance(800),
-            commit_log_count: *dice.pick(&[5, 50, 500]),
-            log_sync: dice.chance(700),
-            kills: dice.chance(600),
-            power_cuts: dice.chance(600),
-            partitions: dice.chance(600),
-            one_way: dice.chance(400),
-            bad_wires: dice.chance(500),
-            bad_network: dice.chance(400),
-            pauses: dice.chance(400),
-            clock_skew: dice.chance(400),
-            clock_jumps: dice.chance(300),
-            lost_disks: dice.chance(300),
-            stalls: dice.chance(300),
-            failing_writes: dice.chance(150),
-            blackouts: dice.chance(150),
-            observer_masters: dice.chance(500),
-            strangers: dice.chance(300),
-            stranger_is_near: dice.chance(500),
-            has_groups: dice.chance(150),
-            snapshots_only: dice.chance(100),
-            read_only_mode: dice.chance(200),
-            observers_log: dice.chance(700),
-            aimed: dice.chance(400),
-            busy: dice.chance(300),
-            epoch_txns_max: if dice.chance(300) { dice.between(20, 150) as u32 } else { u32::MAX },
-            foreign_count: if dice.chance(300) { 1 } else { 0 },
-            epoch_file_us: *dice.pick(&[0, 0, 60_000]),
-            segment_bytes: *dice.pick(&SEGMENT_BYTES),
-            doubts_empty_disks: dice.chance(500),
-            nonsense: dice.chance(300),
-            secure: dice.chance(300),
-            quotas: dice.chance(300),
-            tree_bytes_max: draw_tree_limit(dice.clone().fork()),
-            full_disk: dice.chance(100),
+            wire_bytes_max: *rng.pick(&[1 << 20, 4 << 20, 16 << 20]),
+            leader_serves: rng.chance(800),
+            commit_log_count: *rng.pick(&[5, 50, 500]),
+            log_sync: rng.chance(700),
+            kills: rng.chance(600),
+            power_cuts: rng.chance(600),
+            partitions: rng.chance(600),
+            one_way: rng.chance(400),
+            bad_wires: rng.chance(500),
+            bad_network: rng.chance(400),
+            pauses: rng.chance(400),
+            clock_skew: rng.chance(400),
+            clock_jumps: rng.chance(300),
+            lost_disks: rng.chance(300),
+            stalls: rng.chance(300),
+            failing_writes: rng.chance(150),
+            blackouts: rng.chance(150),
+            observer_masters: rng.chance(500),
+            strangers: rng.chance(300),
+            stranger_is_near: rng.chance(500),
+            has_groups: rng.chance(150),
+            snapshots_only: rng.chance(100),
+            read_only_mode: rng.chance(200),
+            observers_log: rng.chance(700),
+            aimed: rng.chance(400),
+            busy: rng.chance(300),
+            epoch_txns_max: if rng.chance(300) { rng.between(20, 150) as u32 } else { u32::MAX },
+            foreign_count: if rng.chance(300) { 1 } else { 0 },
+            epoch_file_us: *rng.pick(&[0, 0, 60_000]),
+            segment_bytes: *rng.pick(&SEGMENT_BYTES),
+            doubts_empty_disks: rng.chance(500),
+            nonsense: rng.chance(300),
+            secure: rng.chance(300),
+            quotas: rng.chance(300),
+            tree_bytes_max: draw_tree_limit(rng.clone().fork()),
+            full_disk: rng.chance(100),
             disk_bytes: None,
             filled_disks: false,
-            failing_snapshots: dice.chance(150),
+            failing_snapshots: rng.chance(150),
             lies: false,
             peace_us: 800_000,
             first_slice: 0,
-            record_bytes_max: if dice.chance(150) { dice.between(4_000, 8_000) as usize } else { 2 << 20 },
-            local_sessions: dice.chance(150),
-            reconfigs: dice.chance(400),
-            is_numbered: dice.chance(700),
-            hand_overs: dice.chance(400),
-            imports: dice.chance(200),
-            ends_sick: dice.chance(500),
-            backs_off: dice.chance(500),
-            vote_again_ms: *dice.pick(&[2_000, 60_000]),
-            shares_byte: dice.chance(200),
+            record_bytes_max: if rng.chance(150) { rng.between(4_000, 8_000) as usize } else { 2 << 20 },
+            local_sessions: rng.chance(150),
+            reconfigs: rng.chance(400),
+            is_numbered: rng.chance(700),
+            hand_overs: rng.chance(400),
+            imports: rng.chance(200),
+            ends_sick: rng.chance(500),
+            backs_off: rng.chance(500),
+            vote_again_ms: *rng.pick(&[2_000, 60_000]),
+            shares_byte: rng.chance(200),
         }
     }
 
     /// One server and nobody else. More befalls it in less time.
-    pub fn draw_alone(dice: &mut Rng) -> Plan {
-        let plan = Plan::draw(dice);
+    pub fn draw_alone(rng: &mut Rng) -> Plan {
+        let plan = Plan::draw(rng);
         Plan {
             votes: vec![true],
-            shard_count: dice.between(1, 4) as u16,
-            client_count: dice.between(2, 5) as usize,
-            night_ms: dice.between(2_000, 6_000),
-            think_us: *dice.pick(&[3_000, 10_000, 30_000]),
-            power_cuts: dice.chance(800),
+            shard_count: rng.between(1, 4) as u16,
+            client_count: rng.between(2, 5) as usize,
+            night_ms: rng.between(2_000, 6_000),
+            think_us: *rng.pick(&[3_000, 10_000, 30_000]),
+            power_cuts: rng.chance(800),
             // Silence is judged to the microsecond.
             clock_skew: false,
             lost_disks: false,
@@ -264,11 +264,11 @@ impl Plan {
             hand_overs: false,
             imports: false,
             tick_ms: plan.tick_ms.min(400),
-            nonsense: dice.chance(500),
-            failing_snapshots: dice.chance(300),
-            lies: dice.chance(300),
+            nonsense: rng.chance(500),
+            failing_snapshots: rng.chance(300),
+            lies: rng.chance(300),
             peace_us: 150_000,
-            first_slice: dice.index(SLICES.len()),
+            first_slice: rng.index(SLICES.len()),
             ..plan
         }
     }

@@ -34,15 +34,15 @@ struct Remains {
 const TICKS_MAX: usize = 100;
 
 impl<M: Machine> Cluster<M> {
-    pub(super) fn rehearse_recovery(&mut self, dice: &mut Rng) -> Result<(), String> {
+    pub(super) fn rehearse_recovery(&mut self, rng: &mut Rng) -> Result<(), String> {
         let count = self.members.len();
-        let drawn: BTreeSet<usize> = (0..count.div_ceil(2)).map(|_| dice.index(count)).collect();
+        let drawn: BTreeSet<usize> = (0..count.div_ceil(2)).map(|_| rng.index(count)).collect();
         let whole = drawn.into_iter().filter(|member| !self.members[*member].lost);
-        let mut remains = whole.map(|member| self.remains(member, dice)).collect::<Result<Vec<_>, _>>()?;
+        let mut remains = whole.map(|member| self.remains(member, rng)).collect::<Result<Vec<_>, _>>()?;
         let plan = loop {
             match decide(&remains)? {
                 Ok(plan) => break plan,
-                Err(NoRecovery::HasQuorum) => drop(remains.swap_remove(dice.index(remains.len()))),
+                Err(NoRecovery::HasQuorum) => drop(remains.swap_remove(rng.index(remains.len()))),
                 Err(NoRecovery::NoData) => return Ok(()),
                 Err(why) => return Err(format!("members of one ensemble cannot be recovered: {why:?}")),
             }
@@ -51,15 +51,15 @@ impl<M: Machine> Cluster<M> {
         self.note(|| format!("a recovery is rehearsed with {ends:?}: {plan:?}"));
         let founder = remains.into_iter().find(|it| it.facts.id == plan.founder).ok_or("the founder is no survivor")?;
         self.judge_choice(&plan, &founder.state, &ends)?;
-        self.start_founder(&plan, founder, dice.next())?;
+        self.start_founder(&plan, founder, rng.next())?;
         self.summary.recoveries += 1;
         Ok(())
     }
 
-    fn remains(&self, member: usize, dice: &mut Rng) -> Result<Remains, String> {
+    fn remains(&self, member: usize, rng: &mut Rng) -> Result<Remains, String> {
         let (mut disk, mut epochs) = (self.members[member].disk.clone(), self.members[member].epochs.clone());
-        disk.cut(dice);
-        epochs.cut(dice);
+        disk.cut(rng);
+        epochs.cut(rng);
         let settings = self.plan.replica_settings(member);
         let ensemble = settings.ensemble.as_ref().ok_or("a lone server has no quorum to lose")?;
         let unreadable = |error| format!("the disk of member {member} is whole, but cannot be read: {error}");

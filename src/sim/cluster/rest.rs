@@ -62,7 +62,7 @@ impl<M: Machine> Cluster<M> {
             let fate = &mut self.members[member].fate;
             *fate = Fate { must_halt: fate.must_halt, impersonated_at: fate.impersonated_at, ..Fate::default() };
             if !self.calm.away.contains(&member) {
-                let soon = self.dice.below(100_000);
+                let soon = self.rng.below(100_000);
                 self.plan_in(soon, Happening::Boot { member });
             }
         }
@@ -133,7 +133,7 @@ impl<M: Machine> Cluster<M> {
         let mut missed = self.without_history();
         for member in 0..self.members.len() {
             let may = self.can_spare(member, missed);
-            if may && !self.members[member].lost && self.dice.chance(150) {
+            if may && !self.members[member].lost && self.rng.chance(150) {
                 self.calm.away.push(member);
                 missed |= 1 << member;
                 if self.members[member].server.is_some() {
@@ -199,7 +199,7 @@ impl<M: Machine> Cluster<M> {
         let pause = self.plan.disk_delay_us / 8;
         let begun = self.now;
         // Whoever votes while epochs last for some milliseconds does not hear a quorum that names the same one.
-        let mut is_away = self.dice.chance(500) || self.plan.epoch_txns_max != u32::MAX;
+        let mut is_away = self.rng.chance(500) || self.plan.epoch_txns_max != u32::MAX;
         if is_away {
             self.kill(member);
         } else {
@@ -241,7 +241,7 @@ impl<M: Machine> Cluster<M> {
     fn pick_learner(&mut self) -> Option<usize> {
         let leader = self.history.reigns.values().next_back()?.member;
         let learners: Vec<usize> = self.present().into_iter().filter(|member| *member != leader).collect();
-        (!learners.is_empty()).then(|| *self.dice.pick(&learners))
+        (!learners.is_empty()).then(|| *self.rng.pick(&learners))
     }
 
     /// A client of any other member writes.
@@ -295,7 +295,7 @@ impl<M: Machine> Cluster<M> {
             return Ok(());
         };
         self.end_life(reign.member, true);
-        let down = self.dice.between(1_000, 250_000);
+        let down = self.rng.between(1_000, 250_000);
         self.plan_in(down, Happening::Boot { member: reign.member });
         self.must_follow(epoch, self.plan.fail_over_us())
             .map_err(|why| format!("the leader was away for a moment: {why} (invariant 39)"))?;

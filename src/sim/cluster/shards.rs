@@ -61,7 +61,7 @@ impl<M: Machine> Cluster<M> {
         for link in self.visits_of(member, shard) {
             self.read_socket(link)?;
         }
-        let late = self.dice.below(2_000);
+        let late = self.rng.below(2_000);
         self.plan_member(member, Shard::TICK_MS * 1000 + late, News::ShardTick { shard });
         self.shard_turn(member, shard, |machine, now, out| machine.on_tick(now, out))
     }
@@ -96,7 +96,7 @@ impl<M: Machine> Cluster<M> {
         let mut out = shard::Effects::default();
         call(&mut server.shards[shard], now, &mut out);
         if server.shards[shard].has_left() && server.goes_on.insert(shard) {
-            let pause = self.dice.below(20);
+            let pause = self.rng.below(20);
             self.plan_member(member, pause, News::ShardGoesOn { shard });
         }
         self.judge_outputs(member, shard, before, &out)?;
@@ -209,7 +209,7 @@ impl<M: Machine> Cluster<M> {
     }
 
     fn mail_replica(&mut self, member: usize, shard: usize, mail: ToReplica) {
-        let lag = self.dice.latency(self.plan.mail_lag_us);
+        let lag = self.rng.latency(self.plan.mail_lag_us);
         let now = self.now;
         let Some(server) = &mut self.members[member].server else { return };
         let mailbox = &mut server.to_replica[shard];

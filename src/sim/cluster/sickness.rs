@@ -82,7 +82,7 @@ impl<M: Machine> Cluster<M> {
     fn stir(&mut self) -> Result<Option<usize>, String> {
         let Some(leader) = self.history.reigns.values().next_back().map(|reign| reign.member) else { return Ok(None) };
         let mut stirred = None;
-        match self.dice.below(5) {
+        match self.rng.below(5) {
             0 => stirred = self.hand_over(leader, None)?.ok().map(|successor| successor.0 as usize - 1),
             1 if self.plan.reconfigs => {
                 self.calm.reconfigures = true;
@@ -95,7 +95,7 @@ impl<M: Machine> Cluster<M> {
             _ => return Ok(None),
         }
         let lasts_us = 4 * (self.plan.epoch_file_us + self.plan.disk_delay_us + 4 * self.plan.peer_delay_us);
-        let so_far = self.dice.below(lasts_us);
+        let so_far = self.rng.below(lasts_us);
         self.run_until(self.now + so_far)?;
         Ok(stirred)
     }
@@ -112,16 +112,16 @@ impl<M: Machine> Cluster<M> {
         let mut sick = Vec::new();
         for likely in [stirred, leader, None, None] {
             let member = match likely {
-                Some(member) if self.dice.chance(600) => member,
-                _ if sick.is_empty() || self.dice.chance(300) => self.dice.index(self.members.len()),
+                Some(member) if self.rng.chance(600) => member,
+                _ if sick.is_empty() || self.rng.chance(300) => self.rng.index(self.members.len()),
                 _ => continue,
             };
             let all = self.calm.sick | 1 << member;
-            let is_skipped = likely.is_none() && leader.is_some() && sick.is_empty() && self.dice.chance(600);
+            let is_skipped = likely.is_none() && leader.is_some() && sick.is_empty() && self.rng.chance(600);
             if is_skipped || all == self.calm.sick || self.members[member].server.is_none() || !self.is_minority(all) {
                 continue;
             }
-            let sickness = *self.dice.pick(&SICKNESSES);
+            let sickness = *self.rng.pick(&SICKNESSES);
             self.note(|| format!("member {member} falls sick for good: {sickness:?}"));
             self.calm.sick = all;
             self.summary.lasting_faults += 1;
@@ -138,7 +138,7 @@ impl<M: Machine> Cluster<M> {
         let stops = this.server.iter_mut().flat_map(|server| server.stopped_until.iter_mut().rev());
         match sickness {
             Sickness::DiskHangs => this.fate.stalled_until = never,
-            Sickness::DiskIsSlow => this.fate.slow_us = self.dice.between(100_000, 3_000_000),
+            Sickness::DiskIsSlow => this.fate.slow_us = self.rng.between(100_000, 3_000_000),
             Sickness::DiskIsFull => this.filled_until = never,
             Sickness::ReplicaStops => stops.take(1).for_each(|until| *until = never),
             Sickness::Paused => stops.for_each(|until| *until = never),

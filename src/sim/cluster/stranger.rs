@@ -161,17 +161,17 @@ impl<M: Machine> Cluster<M> {
     }
 
     fn preamble_of_a_stranger(&mut self) -> Vec<u8> {
-        let dice = &mut self.stranger_dice;
+        let rng = &mut self.stranger_dice;
         let smaller = ServerId(1);
-        let server = *dice.pick(&[smaller, smaller, NOBODY, ServerId(i64::MAX), ServerId(-3), ServerId(0)]);
-        let version = *dice.pick(&[PreambleVersion::V1, PreambleVersion::V2]);
+        let server = *rng.pick(&[smaller, smaller, NOBODY, ServerId(i64::MAX), ServerId(-3), ServerId(0)]);
+        let version = *rng.pick(&[PreambleVersion::V1, PreambleVersion::V2]);
         let addresses = vec![PeerAddress { host: "victim.example".to_owned(), port: 25 }];
         let mut bytes = Preamble { version, server, addresses }.encode().to_vec();
-        for _ in 0..if server == smaller { 0 } else { dice.below(4) } {
-            let (leader, zxid) = (ServerId(dice.below(9) as i64), Zxid(dice.next() as i64));
-            let (election_epoch, peer_epoch) = (dice.next() as i64, dice.next() as i64);
-            let state = *dice.pick(&[PeerState::Looking, PeerState::Leading, PeerState::Following]);
-            let config = dice.chance(500).then(|| "server.1=elsewhere:1:2:participant\nversion=f".to_owned());
+        for _ in 0..if server == smaller { 0 } else { rng.below(4) } {
+            let (leader, zxid) = (ServerId(rng.below(9) as i64), Zxid(rng.next() as i64));
+            let (election_epoch, peer_epoch) = (rng.next() as i64, rng.next() as i64);
+            let state = *rng.pick(&[PeerState::Looking, PeerState::Leading, PeerState::Following]);
+            let config = rng.chance(500).then(|| "server.1=elsewhere:1:2:participant\nversion=f".to_owned());
             let said = Notification { state, leader, zxid, election_epoch, peer_epoch, version: 2, config };
             bytes.extend_from_slice(&said.encode());
         }
@@ -179,14 +179,14 @@ impl<M: Machine> Cluster<M> {
     }
 
     fn greeting_of_a_stranger(&mut self) -> (Vec<u8>, bool) {
-        let dice = &mut self.stranger_dice;
-        let server = match dice.chance(600) {
-            true => ServerId(dice.index(self.members.len()) as i64 + 1),
-            false => *dice.pick(&[NOBODY, ServerId(-5), ServerId(i64::MAX)]),
+        let rng = &mut self.stranger_dice;
+        let server = match rng.chance(600) {
+            true => ServerId(rng.index(self.members.len()) as i64 + 1),
+            false => *rng.pick(&[NOBODY, ServerId(-5), ServerId(i64::MAX)]),
         };
         let info = LearnerInfo { server, protocol_version: PROTOCOL_VERSION, config_version: 0 };
-        let kind = *dice.pick(&[PacketKind::FollowerInfo, PacketKind::ObserverInfo]);
-        let epoch = *dice.pick(&[0, 3, 1 << 19, i64::from(i32::MAX) - 1, i64::from(i32::MAX)]);
+        let kind = *rng.pick(&[PacketKind::FollowerInfo, PacketKind::ObserverInfo]);
+        let epoch = *rng.pick(&[0, 3, 1 << 19, i64::from(i32::MAX) - 1, i64::from(i32::MAX)]);
         let as_voter = usize::try_from(server.0 - 1)
             .is_ok_and(|index| self.plan.votes.get(index).is_some_and(|votes| *votes || self.plan.reconfigs));
         if let Some(member) = usize::try_from(server.0 - 1).ok().and_then(|index| self.members.get_mut(index)) {

@@ -9,8 +9,8 @@ use super::world::Cluster;
 /// Three to seven members that only talk to each other.
 fn flooded(seed: u64) -> Result<Summary, Violation> {
     let options = Options { seed, sabotage: None, trace: false };
-    let world = Cluster::<Flood>::new(options, |dice| {
-        let plan = Plan::draw(dice);
+    let world = Cluster::<Flood>::new(options, |rng| {
+        let plan = Plan::draw(rng);
         Plan {
             client_count: 0,
             night_ms: plan.night_ms.min(4_000),

@@ -162,7 +162,7 @@ pub struct Visit {
 pub struct Cluster<M: Machine> {
     pub(super) options: Options,
     pub(super) plan: Plan,
-    pub(super) dice: Rng,
+    pub(super) rng: Rng,
     pub(super) net_dice: Rng,
     pub(super) peer_dice: Rng,
     pub(super) disk_dice: Rng,
@@ -203,7 +203,7 @@ impl<M: Machine> Cluster<M> {
     pub fn new(options: Options, draw: impl FnOnce(&mut Rng) -> Plan) -> Cluster<M> {
         let mut root = Rng::new(options.seed);
         let plan = draw(&mut root.fork());
-        let (mut crowd_dice, net_dice, disk_dice, dice, peer_dice, mut clock_dice) =
+        let (mut crowd_dice, net_dice, disk_dice, rng, peer_dice, mut clock_dice) =
             (root.fork(), root.fork(), root.fork(), root.fork(), root.fork(), root.fork());
         let clients: Vec<Client> = (0..plan.client_count)
             .map(|number| Client::new(crowd_dice.fork(), format!("127.0.0.{}", 1 + number % 2)))
@@ -223,7 +223,7 @@ impl<M: Machine> Cluster<M> {
             options,
             history: History::new(commits, plan.electorate(), M::SPEAKS_ZAB && !plan.is_alone()),
             plan,
-            dice,
+            rng,
             net_dice,
             peer_dice,
             disk_dice,
@@ -275,11 +275,11 @@ impl<M: Machine> Cluster<M> {
     fn live(&mut self) -> Result<(), String> {
         for member in 0..self.members.len() {
             // Sometimes members start late, as if an operator started them one after the other.
-            let late = if self.dice.chance(300) { self.dice.below(2_000_000) } else { self.dice.below(20_000) };
+            let late = if self.rng.chance(300) { self.rng.below(2_000_000) } else { self.rng.below(20_000) };
             self.plan_in(late, Happening::Boot { member });
         }
         for client in 0..self.clients.len() {
-            let at = self.dice.below(500_000);
+            let at = self.rng.below(500_000);
             self.plan_in(at, Happening::Act { client });
         }
         self.plan_in(200_000, Happening::Chaos);
@@ -291,9 +291,9 @@ impl<M: Machine> Cluster<M> {
         }
         let end = self.now + self.plan.night_ms * 1000;
         if self.history.has_leaders && self.options.sabotage.is_none() {
-            let mut dice = Rng::new(!self.options.seed);
-            self.run_until(dice.between(self.now, end))?;
-            self.rehearse_recovery(&mut dice)?;
+            let mut rng = Rng::new(!self.options.seed);
+            self.run_until(rng.between(self.now, end))?;
+            self.rehearse_recovery(&mut rng)?;
         }
         self.run_until(end)?;
         self.come_to_rest()

@@ -264,7 +264,7 @@ pub struct Sampled {
     next: u64,
     /// The logarithm of the largest of the random numbers that the kept values would have drawn.
     largest: f64,
-    dice: u64,
+    rng: u64,
 }
 
 impl Sampled {
@@ -300,10 +300,10 @@ impl Sampled {
     /// Between 0 and 1, never either. A fixed xorshift: a percentile does not need better, and the machine it lives in must
     /// not depend on anything outside.
     fn roll(&mut self) -> f64 {
-        self.dice ^= (self.dice << 13) | 1;
-        self.dice ^= self.dice >> 7;
-        self.dice ^= self.dice << 17;
-        ((self.dice >> 12) as f64 + 0.5) / (1u64 << 52) as f64
+        self.rng ^= (self.rng << 13) | 1;
+        self.rng ^= self.rng >> 7;
+        self.rng ^= self.rng << 17;
+        ((self.rng >> 12) as f64 + 0.5) / (1u64 << 52) as f64
     }
 
     /// The estimated quantiles `at` (each in 0..=1) over several cores' samples; 0 when there are none.

@@ -17,7 +17,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use ringkeeper_wire::base::{Dice, SessionId};
+use ringkeeper_wire::base::{SessionId, SplitMix64};
 
 const COUNT_MASK: u64 = (1 << 56) - 1;
 
@@ -72,14 +72,14 @@ pub struct SessionIds {
     scatters: bool,
 }
 
-fn draw_place(dice: &mut Dice) -> u64 {
-    SCATTERED.start + dice.below(SCATTERED.end - SCATTERED.start - RUN_MAX)
+fn draw_place(rng: &mut SplitMix64) -> u64 {
+    SCATTERED.start + rng.below(SCATTERED.end - SCATTERED.start - RUN_MAX)
 }
 
 impl SessionIds {
     /// `server_id` is 1 on a standalone server (parity SE-02). `seen`: as [`SessionIds::note_all`].
     pub fn new(wall_ms: i64, server_id: u8, seen: &HighestIds) -> SessionIds {
-        let (last, place) = (SessionId::NONE, draw_place(&mut Dice(wall_ms as u64)));
+        let (last, place) = (SessionId::NONE, draw_place(&mut SplitMix64(wall_ms as u64)));
         let mut ids = SessionIds { server: server_id, next: 0, first: 0, last, gap: 0, place, scatters: false };
         ids.count_from(((wall_ms as u64) << 24) >> 8);
         ids.note_all(seen);
@@ -88,9 +88,9 @@ impl SessionIds {
 
     /// Not every id is in this server's log: those of local sessions, and those from before its disk was lost. If the clock has
     /// gone back, a run that continued right behind the last logged id would give them again, and their old clients could take
-    /// the new sessions. So each run leaves out a random number of ids. `dice` must be different for each run of each server.
-    pub fn leave_gap(&mut self, dice: &mut Dice) {
-        (self.gap, self.place) = (dice.below(1 << 36), draw_place(dice));
+    /// the new sessions. So each run leaves out a random number of ids. `rng` must be different for each run of each server.
+    pub fn leave_gap(&mut self, rng: &mut SplitMix64) {
+        (self.gap, self.place) = (rng.below(1 << 36), draw_place(rng));
         self.count_from(self.next);
     }
 
@@ -207,7 +207,7 @@ mod tests {
     /// A run that begins at the same time as all others.
     fn run(byte: u8, seed: u64, scatters: bool) -> SessionIds {
         let mut ids = new(1_800_000_000_000, byte);
-        ids.leave_gap(&mut Dice(seed));
+        ids.leave_gap(&mut SplitMix64(seed));
         if scatters {
             ids.scatter();
         }

@@ -13,7 +13,7 @@ use ringkeeper_wire::base::{AclList, SessionId, Zxid};
 use ringkeeper_wire::codec::Writer;
 
 use super::format::CHUNK_BYTES;
-use crate::tree::{AclId, Picture, SnapshotNode, Tree};
+use crate::tree::{AclId, SnapshotNode, Tree, TreeImage};
 
 /// `OPEN_UNSAFE_ACL_ID`: everybody has all permissions. The ACL table never contains this list.
 pub(super) const OPEN_ACL_ID: i64 = -1;
@@ -94,7 +94,7 @@ pub struct Frozen {
     pub digest: i64,
     /// Sessions and ACL lists, encoded.
     pub tables: Vec<u8>,
-    pub znodes: Picture,
+    pub znodes: TreeImage,
 }
 
 impl Frozen {
@@ -109,7 +109,7 @@ impl Frozen {
 /// encoded only when the learner can take it.
 pub struct StreamChunks {
     out: Vec<u8>,
-    znodes: Picture,
+    znodes: TreeImage,
     is_ended: bool,
 }
 

@@ -12,3 +12,10 @@ impl Tree {
         node.descendant_count()
     }
 }
+
+#[doc(hidden)]
+impl super::Tree {
+    pub fn sight(&self, path: &str) -> Option<super::ZnodeInfo> {
+        self.info(path)
+    }
+}

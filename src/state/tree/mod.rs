@@ -15,8 +15,8 @@
 //! | `weight` | the memory that it takes |
 //! | `ephemerals` | what a session owns, all of it or in slices |
 //! | `listing` | a znode's children of one moment, in slices |
-//! | `picture` | the znodes of one moment, to be sent to somebody |
-//! | `sight` | znodes for an operator's eyes, in slices |
+//! | `image` | the znodes of one moment, to be sent to somebody |
+//! | `info` | znodes for an operator's eyes, in slices |
 //! | `walk`, `loader` | an exact snapshot in slices, and the way back |
 //! | `acl`, `auth`, `ip` | who may do what |
 //!
@@ -33,16 +33,16 @@ mod digest;
 mod edit;
 mod ephemerals;
 mod former;
+mod image;
+mod info;
 mod ip;
 mod listing;
 mod loader;
 #[cfg(test)]
 mod model;
 mod names;
-mod picture;
 mod prefetch;
 mod quota;
-mod sight;
 mod slab;
 mod store;
 mod walk;
@@ -52,12 +52,12 @@ mod znode;
 pub use change::Change;
 pub use digest::of as digest_of;
 pub use ephemerals::EphemeralWalk;
+pub use image::TreeImage;
+pub use info::{Guards, ZnodeInfo};
 pub use listing::Listing;
 pub use loader::TreeLoader;
-pub use picture::Picture;
 pub use prefetch::PREFETCHED;
 pub use quota::{Limits, QuotaView, Usage, is_dead_limit_path};
-pub use sight::{Guards, Sight};
 pub use store::{Node, Tree};
 pub use walk::SnapshotNode;
 pub use weight::{SLOT_BYTES, ZNODE_BYTES};

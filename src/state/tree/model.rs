@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use ringkeeper_wire::base::{Acl, Dice, HashSecret, Id, SessionId, Stat, WallMs, Xid, Zxid, open_acl, path};
+use ringkeeper_wire::base::{Acl, HashSecret, Id, SessionId, SplitMix64, Stat, WallMs, Xid, Zxid, open_acl, path};
 use ringkeeper_wire::codec::txn::{CreateKind, Txn, TxnHeader};
 use smallvec::SmallVec;
 
@@ -211,7 +211,7 @@ impl Model {
 
 /// Makes legal transactions for the state of a model.
 struct Writer {
-    dice: Dice,
+    rng: SplitMix64,
     zxid: i64,
 }
 
@@ -221,19 +221,19 @@ const LISTS: [(i32, &str, &str); 4] =
 
 impl Writer {
     fn acl(&mut self) -> Vec<Acl> {
-        let (perms, scheme, id) = *self.dice.pick(&LISTS);
+        let (perms, scheme, id) = *self.rng.pick(&LISTS);
         vec![Acl { perms, id: Id::new(scheme, id) }]
     }
 
     fn data(&mut self) -> Option<Vec<u8>> {
-        let length = if self.dice.below(10) == 0 { 400 } else { self.dice.below(40) as usize };
+        let length = if self.rng.below(10) == 0 { 400 } else { self.rng.below(40) as usize };
         (length > 0).then(|| vec![b'x'; length - 1])
     }
 
     fn header(&mut self) -> TxnHeader {
         self.zxid += 1;
-        let time = WallMs(1_700_000_000_000 + self.zxid - self.dice.below(5) as i64);
-        TxnHeader { session: SessionId(*self.dice.pick(&SESSIONS)), cxid: Xid(1), zxid: Zxid(self.zxid), time }
+        let time = WallMs(1_700_000_000_000 + self.zxid - self.rng.below(5) as i64);
+        TxnHeader { session: SessionId(*self.rng.pick(&SESSIONS)), cxid: Xid(1), zxid: Zxid(self.zxid), time }
     }
 
     fn create(&mut self, model: &Model) -> Option<Txn<'static>> {
@@ -245,12 +245,12 @@ impl Writer {
             })
             .map(|(path, _)| path)
             .collect();
-        let parent = (*self.dice.pick(&parents)).clone();
-        let path = format!("{}/{}", parent.trim_end_matches('/'), self.dice.below(12));
+        let parent = (*self.rng.pick(&parents)).clone();
+        let path = format!("{}/{}", parent.trim_end_matches('/'), self.rng.below(12));
         if model.nodes.contains_key(&path) {
             return None;
         }
-        let kind = match self.dice.below(8) {
+        let kind = match self.rng.below(8) {
             0 | 1 => CreateKind::Plain { two: false, ephemeral: true },
             2 => CreateKind::Container,
             3 => CreateKind::Ttl { ttl_ms: 1000 },
@@ -267,7 +267,7 @@ impl Writer {
 
     /// One step of setting up or taking down a quota over some path.
     fn quota(&mut self, model: &Model) -> Option<Txn<'static>> {
-        let top = ["/0", "/1", "/1/2", "/3"][self.dice.below(4) as usize];
+        let top = ["/0", "/1", "/1/2", "/3"][self.rng.below(4) as usize];
         let mut path = "/zookeeper/quota".to_string();
         for name in top[1..].split('/').chain(["zookeeper_stats"]) {
             path = format!("{path}/{name}");
@@ -289,8 +289,8 @@ impl Writer {
 
     fn single(&mut self, model: &Model) -> Option<Txn<'static>> {
         let ours: Vec<&String> = model.nodes.keys().filter(|path| !path.starts_with("/zookeeper")).collect();
-        let path = (*self.dice.pick(&ours)).clone();
-        match self.dice.below(10) {
+        let path = (*self.rng.pick(&ours)).clone();
+        match self.rng.below(10) {
             0..4 => self.create(model),
             4..6 if path != "/" && model.children(&path).is_empty() => {
                 Some(Txn::Delete { path: path.into(), container: false })
@@ -311,12 +311,12 @@ impl Writer {
     /// A transaction that is legal now, applied to the model.
     fn write(&mut self, model: &mut Model) -> (TxnHeader, Txn<'static>) {
         let header = self.header();
-        let txn = match self.dice.below(40) {
+        let txn = match self.rng.below(40) {
             0 => Txn::CloseSession { ephemerals: None },
             1..4 => {
                 let mut draft = model.clone();
                 let mut ops = Vec::new();
-                for _ in 0..self.dice.below(6) {
+                for _ in 0..self.rng.below(6) {
                     if let Some(op) = self.single(&draft) {
                         draft.apply(&header, &op);
                         ops.push(op);
@@ -342,7 +342,7 @@ fn apply(tree: &mut Tree, (header, txn): &(TxnHeader, Txn<'_>)) -> SmallVec<[Cha
 #[test]
 fn the_tree_a_copy_of_it_and_the_stupid_one_agree() {
     for seed in 0..6 {
-        let mut writer = Writer { dice: Dice(seed), zxid: 0 };
+        let mut writer = Writer { rng: SplitMix64(seed), zxid: 0 };
         let (mut model, mut tree) = (Model::new(), Tree::new(RULES));
         let mut copy = tree.replicate();
         for step in 0..1500 {
@@ -379,7 +379,7 @@ fn same(one: &Tree, other: &Tree) {
 #[test]
 fn a_rollback_leaves_nothing_behind() {
     for seed in 100..104 {
-        let mut writer = Writer { dice: Dice(seed), zxid: 0 };
+        let mut writer = Writer { rng: SplitMix64(seed), zxid: 0 };
         let (mut model, mut tree) = (Model::new(), Tree::new(RULES));
         for _ in 0..250 {
             let before = tree.replicate();
@@ -387,10 +387,10 @@ fn a_rollback_leaves_nothing_behind() {
             let users: Vec<u64> = tree.acls().map(|(id, _)| tree.acls.entry(id).unwrap().users).collect();
             let mut draft = model.clone();
             tree.savepoint();
-            for _ in 0..writer.dice.below(12) {
+            for _ in 0..writer.rng.below(12) {
                 apply(&mut tree, &writer.write(&mut draft));
             }
-            if writer.dice.below(3) == 0 {
+            if writer.rng.below(3) == 0 {
                 tree.release();
                 model = draft;
                 model.must_equal(&tree);
@@ -409,7 +409,7 @@ fn a_rollback_leaves_nothing_behind() {
 #[test]
 fn a_snapshot_is_the_moment_it_began_and_loads_as_such() {
     for seed in 200..206 {
-        let mut writer = Writer { dice: Dice(seed), zxid: 0 };
+        let mut writer = Writer { rng: SplitMix64(seed), zxid: 0 };
         let (mut model, mut tree) = (Model::new(), Tree::new(RULES));
         for round in 0..12 {
             for _ in 0..100 {
@@ -420,20 +420,20 @@ fn a_snapshot_is_the_moment_it_began_and_loads_as_such() {
             let mut loader = Tree::loader(RULES);
             tree.acls().for_each(|(id, list)| loader.acl(id, list.clone()));
             loop {
-                let slice = 1 + writer.dice.below(12) as usize;
+                let slice = 1 + writer.rng.below(12) as usize;
                 let more = tree.snapshot_next(slice, &mut |node| {
                     loader.node(node.znode.clone(), node.pzxid, node.cversion);
                 });
                 if !more {
                     break;
                 }
-                for _ in 0..writer.dice.below(4) {
+                for _ in 0..writer.rng.below(4) {
                     apply(&mut tree, &writer.write(&mut model));
                 }
-                if writer.dice.below(4) == 0 {
+                if writer.rng.below(4) == 0 {
                     tree.savepoint();
                     let mut draft = model.clone();
-                    for _ in 0..writer.dice.below(8) {
+                    for _ in 0..writer.rng.below(8) {
                         apply(&mut tree, &writer.write(&mut draft));
                     }
                     tree.rollback();

@@ -1,7 +1,7 @@
 //! Compares the watch table with a simple model: a list that is searched from start to end, by the rules of parity
 //! section 4.
 
-use ringkeeper_wire::base::{Dice, HashSecret, path};
+use ringkeeper_wire::base::{HashSecret, SplitMix64, path};
 use ringkeeper_wire::codec::reply::EventKind;
 
 use super::*;
@@ -84,26 +84,26 @@ fn agrees_with_a_list_scanned_end_to_end() {
     const EVENTS: [EventKind; 4] =
         [EventKind::NodeCreated, EventKind::NodeDeleted, EventKind::NodeDataChanged, EventKind::NodeChildrenChanged];
     for seed in 1..40u64 {
-        let mut dice = Dice(seed);
+        let mut rng = SplitMix64(seed);
         let (mut table, mut list) = (WatchTable::new(HashSecret(3)), StupidList::default());
         for step in 0..600 {
-            let path = PATHS[dice.below(PATHS.len() as u64) as usize];
-            let watcher = dice.below(6) as Watcher;
-            match dice.below(10) {
+            let path = PATHS[rng.below(PATHS.len() as u64) as usize];
+            let watcher = rng.below(6) as Watcher;
+            match rng.below(10) {
                 0..=4 => {
-                    let mode = MODES[dice.below(4) as usize];
+                    let mode = MODES[rng.below(4) as usize];
                     table.arm(watcher, path, mode);
                     list.arm(watcher, path, mode);
                 }
                 5..=7 => {
-                    let kind = EVENTS[dice.below(4) as usize];
+                    let kind = EVENTS[rng.below(4) as usize];
                     let mut hit = Vec::new();
                     table.fire(kind, path, &mut hit);
                     hit.sort_unstable();
                     assert_eq!(hit, list.fire(kind, path), "seed {seed} step {step}: {kind:?} {path}");
                 }
                 8 => {
-                    let kind = KINDS[dice.below(5) as usize];
+                    let kind = KINDS[rng.below(5) as usize];
                     assert_eq!(table.is_armed(watcher, path, kind), list.has(watcher, path, kind));
                     assert_eq!(table.disarm(watcher, path, kind), list.disarm(watcher, path, kind));
                 }

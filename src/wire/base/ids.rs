@@ -2,6 +2,42 @@
 
 use std::fmt;
 
+/// The number of a leader's term: the high 32 bits of the zxids that it proposes. 0 on a standalone server. It is not the round of
+/// an election, which ZooKeeper calls `electionEpoch`.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
+pub struct Epoch(pub i64);
+
+impl Epoch {
+    pub const ZERO: Epoch = Epoch(0);
+
+    #[inline]
+    pub fn of(zxid: Zxid) -> Epoch {
+        Epoch(zxid.epoch())
+    }
+
+    #[must_use]
+    pub fn next(self) -> Epoch {
+        Epoch(self.0 + 1)
+    }
+
+    /// See [`Zxid::begin_of`].
+    pub fn begin(self) -> Zxid {
+        Zxid::begin_of(self.0)
+    }
+}
+
+impl fmt::Display for Epoch {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
+impl fmt::Debug for Epoch {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
 /// A transaction id: high 32 bits the leader's epoch, low 32 bits a counter within it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Zxid(pub i64);

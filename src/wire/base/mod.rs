@@ -3,14 +3,15 @@
 //! Does not know: wire formats, trees, or whether a session exists.
 
 mod acl;
-mod dice;
 mod error;
+mod former;
 #[cfg(any(test, feature = "testing"))]
 mod grid;
 mod hash;
 mod ids;
 pub mod limits;
 pub mod path;
+mod rng;
 // Public only for the binary.
 #[doc(hidden)]
 pub mod saved;
@@ -19,12 +20,12 @@ mod throttle;
 mod time;
 
 pub use acl::{Acl, AclList, AuthIds, Id, OPEN_ACL, Perms, open_acl};
-pub use dice::Dice;
 pub use error::ErrorCode;
 #[cfg(any(test, feature = "testing"))]
 pub use grid::assert_grid;
 pub use hash::{HashSecret, KeyedHash};
-pub use ids::{ConnId, LinkId, Origin, PeerAddress, ServerId, SessionId, ShardId, Xid, Zxid};
+pub use ids::{ConnId, Epoch, LinkId, Origin, PeerAddress, ServerId, SessionId, ShardId, Xid, Zxid};
+pub use rng::SplitMix64;
 pub use stat::Stat;
 pub use throttle::Throttle;
 pub use time::{Instant, Now, WallMs};

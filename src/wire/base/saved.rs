@@ -175,15 +175,15 @@ pub fn ways(text: &str) -> Vec<Vec<u8>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::Dice;
+    use crate::base::SplitMix64;
 
     #[test]
     fn a_text_is_the_same_however_it_is_saved() {
-        let mut dice = Dice(31);
+        let mut rng = SplitMix64(31);
         let letters: Vec<char> = "ab =#\"\\\té中\u{a0a}😀".chars().collect();
         for _ in 0..300 {
             let mut line =
-                || (0..dice.below(9)).map(|_| *dice.pick(&letters)).fold("x".to_owned(), |all, c| format!("{all}{c}"));
+                || (0..rng.below(9)).map(|_| *rng.pick(&letters)).fold("x".to_owned(), |all, c| format!("{all}{c}"));
             let written = [line(), String::new(), line()];
             let whole = written.join("\n");
             for bytes in ways(&format!("{whole}\n")) {

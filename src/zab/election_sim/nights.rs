@@ -26,7 +26,7 @@ fn who_starts_together_elects_the_best_without_waiting() {
         // In some worlds a minority is dead and its ports refuse, or has nothing to vote with.
         let mut dead = BTreeSet::new();
         if voters.len() % 2 == 1 && seed % 2 == 0 {
-            let one = voters[world.dice.below(voters.len() as u64) as usize];
+            let one = voters[world.rng.below(voters.len() as u64) as usize];
             if seed % 4 == 0 {
                 dead.insert(one);
             } else {
@@ -64,7 +64,7 @@ fn a_dead_leaders_followers_have_a_new_one_at_once() {
         world.elected.clear();
         for id in ids.into_iter().filter(|id| *id != leader) {
             // Each notices by itself that its leader's connection is closed.
-            let noticed = died.0 + world.dice.below(5_000);
+            let noticed = died.0 + world.rng.below(5_000);
             world.at(Instant(noticed), Event::Look(id, world.nodes[&id].role_since));
         }
         world.run_until(died.plus_ms(5_000));
@@ -83,23 +83,23 @@ fn after_any_storm_there_is_one_leader_and_one_link_a_pair() {
         let ids: Vec<ServerId> = world.nodes.keys().copied().collect();
         let count = ids.len() as u64;
         for id in &ids {
-            let ms = world.dice.below(500);
+            let ms = world.rng.below(500);
             world.in_ms(ms, Event::Start(*id));
         }
         if seed % 3 == 0 && world.view.voters().count() > 2 {
             world.node(ids[0]).zxid = Zxid::NONE;
         }
-        for _ in 0..world.dice.below(12) {
-            let ms = 500 + world.dice.below(5_000);
-            match world.dice.below(4) {
+        for _ in 0..world.rng.below(12) {
+            let ms = 500 + world.rng.below(5_000);
+            match world.rng.below(4) {
                 0 => {
-                    let id = ids[world.dice.below(count) as usize];
+                    let id = ids[world.rng.below(count) as usize];
                     world.in_ms(ms, Event::Kill(id));
-                    let back = ms + world.dice.below(1_500);
+                    let back = ms + world.rng.below(1_500);
                     world.in_ms(back, Event::Start(id));
                 }
                 1 => {
-                    let (a, b) = (ids[world.dice.below(count) as usize], ids[world.dice.below(count) as usize]);
+                    let (a, b) = (ids[world.rng.below(count) as usize], ids[world.rng.below(count) as usize]);
                     if a != b {
                         world.in_ms(ms, Event::Part(a, b));
                         world.in_ms(ms + 2_000, Event::Heal);
@@ -110,7 +110,7 @@ fn after_any_storm_there_is_one_leader_and_one_link_a_pair() {
         }
         // One stays dead, where the others are a quorum without it.
         if seed % 2 == 0 && world.view.voters().count() % 2 == 1 && seed % 3 != 0 {
-            let id = ids[world.dice.below(count) as usize];
+            let id = ids[world.rng.below(count) as usize];
             world.in_ms(9_000, Event::Kill(id));
         }
         world.run_until(Instant(12_000_000));

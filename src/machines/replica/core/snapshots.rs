@@ -6,7 +6,7 @@
 use ringkeeper_state::journal::DiskEffect;
 use ringkeeper_state::mail::metrics::Counter;
 use ringkeeper_state::snapshot::{SnapshotHead, SnapshotWriter};
-use ringkeeper_wire::base::{Dice, Instant, Now, Zxid};
+use ringkeeper_wire::base::{Instant, Now, SplitMix64, Zxid};
 
 use super::Core;
 use super::space::Space;
@@ -24,7 +24,7 @@ pub struct Snapshots {
     bytes_due: Option<u64>,
     /// An operator wants one, whether it is due or not.
     pub is_asked_for: bool,
-    dice: Dice,
+    rng: SplitMix64,
     open: Option<Open>,
     /// One that was given up while the disk was busy with it: its answer comes before that of any other.
     given_up: Option<Zxid>,
@@ -105,7 +105,7 @@ impl Snapshots {
             records_due: 0,
             bytes_due: None,
             is_asked_for: false,
-            dice: Dice(seed),
+            rng: SplitMix64(seed),
             open: None,
             given_up: None,
             kept,
@@ -223,8 +223,8 @@ impl Snapshots {
     /// Half the configured distance, plus anything up to the other half.
     fn draw(&mut self) {
         let half = self.settings.snap_count.max(2) / 2;
-        self.records_due = half + self.dice.below(half);
-        self.bytes_due = self.settings.snap_bytes.map(|bytes| bytes / 2 + self.dice.below(bytes / 2));
+        self.records_due = half + self.rng.below(half);
+        self.bytes_due = self.settings.snap_bytes.map(|bytes| bytes / 2 + self.rng.below(bytes / 2));
     }
 }
 

@@ -9,7 +9,7 @@
 //!
 //! Source: ZK: Learner.connectToLeader, QuorumPeer.findLearnerMaster, Observer.
 
-use ringkeeper_wire::base::{Dice, Instant, PeerAddress, ServerId, Zxid};
+use ringkeeper_wire::base::{Instant, PeerAddress, ServerId, SplitMix64, Zxid};
 use ringkeeper_wire::codec::stamp::Stamp;
 use ringkeeper_wire::codec::vote::PeerState;
 use ringkeeper_zab::{Learner, Summary};
@@ -97,15 +97,15 @@ pub struct Masters {
 }
 
 impl Masters {
-    pub fn new(settings: &EnsembleSettings, dice: &mut Dice) -> Masters {
+    pub fn new(settings: &EnsembleSettings, rng: &mut SplitMix64) -> Masters {
         let mut voters: Vec<ServerId> = settings.view.voters().collect();
-        dice.shuffle(&mut voters);
+        rng.shuffle(&mut voters);
         Masters { voters, next: 0, last: None, vain: 0 }
     }
 
     /// The voters have changed.
-    pub fn regroup(&mut self, settings: &EnsembleSettings, dice: &mut Dice) {
-        *self = Masters { last: self.last, ..Masters::new(settings, dice) };
+    pub fn regroup(&mut self, settings: &EnsembleSettings, rng: &mut SplitMix64) {
+        *self = Masters { last: self.last, ..Masters::new(settings, rng) };
     }
 
     /// The next pick is the last one again.
@@ -170,7 +170,7 @@ impl Member {
         to.iter_mut().for_each(|at| at.port = port.unwrap_or(at.port));
         // Observers wait a random time, so that they do not all come at once (`observer.reconnectDelayMs`).
         let delay_ms = if waits { settings.observer_reconnect_delay_ms } else { 0 };
-        let first = now.plus_ms(self.dice.below(delay_ms));
+        let first = now.plus_ms(self.rng.below(delay_ms));
         let dialling = Dialling::new(to, first, budget_ms);
         let limits = (settings.init_ms(), settings.sync_ms());
         let mut learner = Learner::new(settings.me, master, observes, summary, limits, settings.field_bytes_max, now);

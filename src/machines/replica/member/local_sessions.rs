@@ -14,7 +14,7 @@
 use ringkeeper_state::mail::metrics::Counter;
 use ringkeeper_state::mail::{AnswerKind, Body, Connect, Entry, Service, Submit};
 use ringkeeper_state::session::Owner;
-use ringkeeper_wire::base::{AuthIds, Dice, ErrorCode, Now, SessionId, Xid};
+use ringkeeper_wire::base::{AuthIds, ErrorCode, Now, SessionId, SplitMix64, Xid};
 use ringkeeper_wire::codec::opcode::OpCode;
 use ringkeeper_wire::codec::peer::Forwarded;
 use ringkeeper_wire::codec::request::{CreateRequest, MultiOp, Request};
@@ -27,8 +27,8 @@ use crate::replica::core::{Admitted, Core};
 impl Member {
     /// Chooses where the session ids of this run come from; see `session/ids.rs`.
     pub fn begin_session_ids(&self, core: &mut Core, now: Now) {
-        let seed = self.dice.clone().throw() ^ now.wall.0 as u64 ^ now.mono.0;
-        core.session_ids.leave_gap(&mut Dice(seed));
+        let seed = self.rng.clone().next_u64() ^ now.wall.0 as u64 ^ now.mono.0;
+        core.session_ids.leave_gap(&mut SplitMix64(seed));
         // Voters have different ids. Observers need not, and a wider id has its lowest byte in common with others.
         if self.settings.observer || self.settings.me.0 != i64::from(core.settings.server_id) {
             core.session_ids.scatter();

@@ -218,7 +218,7 @@ impl Member {
             }
         }
         (settings.view, settings.observer) = (view, observer);
-        self.masters.regroup(settings, &mut self.dice);
+        self.masters.regroup(settings, &mut self.rng);
         self.write_lists(turn);
         self.spread_views(turn);
     }

@@ -61,7 +61,7 @@ use leaving::Leaving;
 use links::Links;
 use ringkeeper_state::mail::Service;
 use ringkeeper_state::session::{Ended, LocalSessions};
-use ringkeeper_wire::base::{Dice, Instant, LinkId, Now, ServerId, Zxid};
+use ringkeeper_wire::base::{Instant, LinkId, Now, ServerId, SplitMix64, Zxid};
 use ringkeeper_zab::{History, Leader, Learner, Learners};
 use stalls::Stalls;
 use steps::{Step, Steps};
@@ -167,7 +167,7 @@ pub struct Member {
     /// The server is about to stop.
     leaving: Option<Leaving>,
     masters: Masters,
-    dice: Dice,
+    rng: SplitMix64,
     /// When this server last had a role, or began.
     idle_since: Instant,
     /// This server does not look for a leader before this.
@@ -191,9 +191,9 @@ impl Member {
             history.push(zxid, record);
         }
         history.restart_if_not_at(last);
-        let mut dice = Dice(seed.wrapping_add(settings.me.0 as u64)); // Members may begin in the same millisecond.
+        let mut rng = SplitMix64(seed.wrapping_add(settings.me.0 as u64)); // Members may begin in the same millisecond.
         Member {
-            masters: Masters::new(&settings, &mut dice),
+            masters: Masters::new(&settings, &mut rng),
             voting: Voting::new(&settings, now.mono),
             role: Role::Resting,
             steps: Steps::default(),
@@ -214,7 +214,7 @@ impl Member {
             stalls: Stalls::default(),
             vain_terms: 0,
             leaving: None,
-            dice,
+            rng,
             idle_since: now.mono,
             rests_until: now.mono,
             settings,

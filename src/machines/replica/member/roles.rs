@@ -35,7 +35,7 @@ impl Member {
         tracing::warn!(code = "RK3101", why, state = self.state_name(), "role ended; looking for a leader");
         if self.settings.observer {
             // Observers wait a random time, so that they do not disturb the voters' election all at once.
-            let delay_ms = self.dice.below(self.settings.observer_election_delay_ms);
+            let delay_ms = self.rng.below(self.settings.observer_election_delay_ms);
             self.rests_until = turn.now.mono.plus_ms(delay_ms);
         }
         self.rests_until = self.rests_until.max(turn.now.mono.plus_ms(self.voting.disputes.pause_ms()));

@@ -1,19 +1,19 @@
 //! Random bytes, and random pieces of valid requests: only their sender is affected.
 
-use ringkeeper_wire::base::{Dice, limits};
+use ringkeeper_wire::base::{SplitMix64, limits};
 use ringkeeper_wire::codec::opcode::OpCode;
 
 use super::rig::*;
 
-fn noise(dice: &mut Dice) -> Vec<u8> {
-    let path = ["/", "/a", "", "/a/b", "x", "/\0"][dice.below(6) as usize];
-    let mut bytes = match dice.below(8) {
-        0 => (0..dice.below(200)).map(|_| dice.below(256) as u8).collect(),
-        1 => get_data(dice.below(9) as i32, path, dice.below(2) == 0),
+fn noise(rng: &mut SplitMix64) -> Vec<u8> {
+    let path = ["/", "/a", "", "/a/b", "x", "/\0"][rng.below(6) as usize];
+    let mut bytes = match rng.below(8) {
+        0 => (0..rng.below(200)).map(|_| rng.below(256) as u8).collect(),
+        1 => get_data(rng.below(9) as i32, path, rng.below(2) == 0),
         2 => exists(1, path, true),
         3 => children(1, path, true),
-        4 => auth(["digest", "ip", "bad"][dice.below(3) as usize], "a:b"),
-        5 => raw_request(dice.below(5) as i32 - 2, dice.below(120) as i32 - 12, |w| w.string(path)),
+        4 => auth(["digest", "ip", "bad"][rng.below(3) as usize], "a:b"),
+        5 => raw_request(rng.below(5) as i32 - 2, rng.below(120) as i32 - 12, |w| w.string(path)),
         6 => request(1, OpCode::SetWatches2, |w| {
             w.i64(0);
             for _ in 0..5 {
@@ -23,12 +23,12 @@ fn noise(dice: &mut Dice) -> Vec<u8> {
         }),
         _ => ping(),
     };
-    if dice.below(4) == 0 && !bytes.is_empty() {
-        let at = dice.below(bytes.len() as u64) as usize;
-        bytes[at] ^= 1 << dice.below(8);
+    if rng.below(4) == 0 && !bytes.is_empty() {
+        let at = rng.below(bytes.len() as u64) as usize;
+        bytes[at] ^= 1 << rng.below(8);
     }
-    if dice.below(6) == 0 {
-        bytes.truncate(dice.below(bytes.len() as u64 + 1) as usize);
+    if rng.below(6) == 0 {
+        bytes.truncate(rng.below(bytes.len() as u64 + 1) as usize);
     }
     bytes
 }
@@ -36,12 +36,12 @@ fn noise(dice: &mut Dice) -> Vec<u8> {
 #[test]
 fn noise_closes_only_its_own_connection_and_keeps_no_memory() {
     for seed in 1..60u64 {
-        let mut dice = Dice(seed);
+        let mut rng = SplitMix64(seed);
         let mut rig = Rig::new();
         let witness = rig.connect();
         let mut noisy = rig.connect();
         for step in 0..300 {
-            let bytes = noise(&mut dice);
+            let bytes = noise(&mut rng);
             rig.send(noisy, &bytes);
             rig.mail();
             if step % 5 == 0 {
@@ -53,8 +53,8 @@ fn noise_closes_only_its_own_connection_and_keeps_no_memory() {
                 rig.shard.on_hangup(noisy, &mut rig.out);
                 assert!(rig.out.close.iter().all(|close| close.conn == noisy));
                 rig.out.close.clear();
-                noisy = if dice.below(3) == 0 { rig.accept() } else { rig.connect() };
-            } else if dice.below(10) == 0 {
+                noisy = if rng.below(3) == 0 { rig.accept() } else { rig.connect() };
+            } else if rng.below(10) == 0 {
                 rig.output(noisy);
                 rig.shard.on_flushed(noisy, rig.now, &mut rig.out);
             }
@@ -83,12 +83,12 @@ fn a_stream_means_the_same_however_it_is_cut() {
     whole.send(conn, &stream);
     let expected = whole.output(conn);
     for seed in 1..30u64 {
-        let mut dice = Dice(seed);
+        let mut rng = SplitMix64(seed);
         let mut rig = Rig::new();
         let conn = rig.connect();
         let mut rest = &stream[..];
         while !rest.is_empty() {
-            let (piece, tail) = rest.split_at((1 + dice.below(30) as usize).min(rest.len()));
+            let (piece, tail) = rest.split_at((1 + rng.below(30) as usize).min(rest.len()));
             rig.send(conn, piece);
             rest = tail;
         }

@@ -94,7 +94,7 @@ mod tests {
     use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
     use super::*;
-    use crate::clients::accept::{Arrival, NoLimits, Speech};
+    use crate::clients::accept::{Arrival, NoLimits, TlsMode};
     use crate::executor::engine::Engine;
 
     /// The bytes of a reply without a record.
@@ -138,7 +138,7 @@ mod tests {
                 let client = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
                 let (stream, peer) = listener.accept().unwrap();
                 stream.set_nodelay(true).unwrap();
-                let arrival = Arrival { stream, peer, speech: Speech::Plain };
+                let arrival = Arrival { stream, peer, tls_mode: TlsMode::Plain };
                 rig.net.open(arrival, &mut rig.engine, &mut rig.shard, now, &mut rig.out);
                 rig.clients.push((ConnId { slot, generation: 1 }, client));
             }

@@ -15,14 +15,14 @@ use ringkeeper_wire::base::{ConnId, Now, limits};
 use ringkeeper_wire::codec::frame::FrameEnds;
 
 use super::{Net, get};
-use crate::clients::accept::Speech;
+use crate::clients::accept::TlsMode;
 use crate::executor::engine::{Engine, Parcel, Sent};
 use crate::executor::machines::ShardMachine;
 use crate::start::keyring::Keyring;
 
 /// The records of one client.
 pub struct Secure {
-    speech: Speech,
+    tls_mode: TlsMode,
     /// `None` until the client has said something.
     session: Option<Box<Session>>,
     /// What it sent of its handshake, and nobody has had time for.
@@ -79,10 +79,10 @@ const KEPT_BYTES: usize = 1024;
 const LITTLE_BYTES: usize = 4096;
 
 impl Secure {
-    pub fn of(speech: Speech) -> Option<Box<Secure>> {
-        (speech != Speech::Plain).then(|| {
+    pub fn of(tls_mode: TlsMode) -> Option<Box<Secure>> {
+        (tls_mode != TlsMode::Plain).then(|| {
             Box::new(Secure {
-                speech,
+                tls_mode,
                 session: None,
                 unread: Vec::new(),
                 is_waiting: false,
@@ -186,7 +186,7 @@ impl Net {
             return self.hear(id, bytes, machine, now, out);
         }
         if secure.session.is_none() && secure.unread.is_empty() {
-            if bytes[0] != HANDSHAKE && secure.speech == Speech::Either {
+            if bytes[0] != HANDSHAKE && secure.tls_mode == TlsMode::Either {
                 conn.secure = None;
                 machine.on_bytes(id, bytes, now, out);
                 return Line::Open;

@@ -171,14 +171,14 @@ impl Ring {
             ticks: 0,
             busy: 0,
         };
-        match ring.rehearse(poller)? {
+        match ring.probe(poller)? {
             true => Ok(ring),
             false => Err(io::Error::other("io_uring does not receive here as it should")),
         }
     }
 
     /// The test: receives some bytes and the end of a stream, before clients depend on the ring.
-    fn rehearse(&mut self, poller: &Poller) -> io::Result<bool> {
+    fn probe(&mut self, poller: &Poller) -> io::Result<bool> {
         const TOKEN: u64 = 1;
         let (ours, theirs) = UnixStream::pair()?;
         self.lines.push(Line { generation: TOKEN as u32, socket: ours.as_raw_fd(), ..NOBODY });

@@ -13,9 +13,9 @@ use super::ring::{Enter, Ring};
 use super::*;
 
 /// Random numbers that are the same in each run.
-struct Dice(u64);
+struct SplitMix64(u64);
 
-impl Dice {
+impl SplitMix64 {
     fn below(&mut self, end: usize) -> usize {
         self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
         (self.0 >> 33) as usize % end
@@ -180,9 +180,9 @@ struct Client {
 }
 
 impl Client {
-    fn work(&mut self, dice: &mut Dice) {
+    fn work(&mut self, rng: &mut SplitMix64) {
         if self.said < self.says.len() {
-            let most = [1, 60, 700, 5_000, 100_000][dice.below(5)];
+            let most = [1, 60, 700, 5_000, 100_000][rng.below(5)];
             let end = self.says.len().min(self.said + most);
             match self.stream.write(&self.says[self.said..end]) {
                 Ok(count) => self.said += count,
@@ -192,7 +192,7 @@ impl Client {
                 self.stream.shutdown(Shutdown::Write).unwrap();
             }
         }
-        if dice.below(3) > 0 {
+        if rng.below(3) > 0 {
             self.read();
         }
     }
@@ -213,25 +213,25 @@ impl Client {
 fn everybody_gets_back_what_they_said_whatever_the_kernel_does() {
     for (name, engine) in engines() {
         let mut echo = Echo::new(engine);
-        let mut dice = Dice(7);
+        let mut rng = SplitMix64(7);
         let mut clients: Vec<Client> = Vec::new();
         let mut ended = 0;
         while ended < 60 {
             if clients.len() < 12 {
                 let (stream, token) = echo.connect();
-                let length = [40, 3_000, 60_000, 900_000][dice.below(4)];
+                let length = [40, 3_000, 60_000, 900_000][rng.below(4)];
                 let says = (0..length).map(|at| (at * 31 % 251) as u8 ^ token as u8).collect();
                 clients.push(Client { stream, token, says, said: 0, got: Vec::new() });
             }
             for client in &mut clients {
-                if dice.below(2) == 0 {
-                    client.work(&mut dice);
+                if rng.below(2) == 0 {
+                    client.work(&mut rng);
                 }
                 if let Some(conn) = echo.conns.get_mut(&client.token) {
-                    conn.is_paused = dice.below(8) == 0;
+                    conn.is_paused = rng.below(8) == 0;
                 }
             }
-            for _ in 0..[0, 0, 1, 25][dice.below(4)] {
+            for _ in 0..[0, 0, 1, 25][rng.below(4)] {
                 echo.engine.tick();
             }
             echo.turn();

@@ -2,11 +2,11 @@
 
 /// The generator splitmix64, with its state.
 #[derive(Clone, Debug)]
-pub struct Dice(pub u64);
+pub struct SplitMix64(pub u64);
 
-impl Dice {
+impl SplitMix64 {
     /// The next number of the sequence.
-    pub fn throw(&mut self) -> u64 {
+    pub fn next_u64(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut mixed = self.0;
         mixed = (mixed ^ mixed >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -16,7 +16,7 @@ impl Dice {
 
     /// A number from 0 up to, but not including, `end`; 0 if `end` is 0.
     pub fn below(&mut self, end: u64) -> u64 {
-        self.throw() % end.max(1)
+        self.next_u64() % end.max(1)
     }
 
     /// True with a probability of `per_mille` / 1000.
@@ -43,12 +43,12 @@ mod tests {
 
     #[test]
     fn a_seed_decides_everything_and_every_order_comes_up() {
-        assert_eq!(Dice(7).throw(), Dice(7).throw());
-        assert_eq!(Dice(7).below(0), 0);
+        assert_eq!(SplitMix64(7).next_u64(), SplitMix64(7).next_u64());
+        assert_eq!(SplitMix64(7).below(0), 0);
         let mut seen = std::collections::BTreeSet::new();
         for seed in 0..100 {
             let mut items = [1, 2, 3];
-            Dice(seed).shuffle(&mut items);
+            SplitMix64(seed).shuffle(&mut items);
             seen.insert(items);
         }
         assert_eq!(seen.len(), 6);

@@ -6,7 +6,7 @@ use super::walk::SnapshotNode;
 
 /// The slots at that moment. Those that have not changed since are shared with the tree.
 #[derive(Clone)]
-pub struct Picture {
+pub struct TreeImage {
     slab: Slab,
     next: u32,
 }
@@ -16,13 +16,13 @@ impl Tree {
     ///
     /// # Panics
     /// While a savepoint is open: what may yet be undone must not be shown.
-    pub fn picture(&self) -> Picture {
+    pub fn picture(&self) -> TreeImage {
         assert!(!self.undo.is_open(), "a picture inside a savepoint");
-        Picture { slab: self.slab.clone(), next: ROOT }
+        TreeImage { slab: self.slab.clone(), next: ROOT }
     }
 }
 
-impl Picture {
+impl TreeImage {
     /// The next znode, if there is one. Its parent came before it.
     pub fn next_znode(&mut self) -> Option<SnapshotNode<'_>> {
         if self.next == NIL {

@@ -1,7 +1,7 @@
 //! Chance from a seed, and the ways in which a good input goes bad.
 
 /// splitmix64: small, and every seed is a good one.
-pub struct Dice(u64);
+pub struct SplitMix64(u64);
 
 /// Numbers at which length checks and sums break.
 const EDGES: [i64; 22] = [
@@ -29,12 +29,12 @@ const EDGES: [i64; 22] = [
     i64::MAX - 1,
 ];
 
-impl Dice {
-    pub fn new(seed: u64, stream: u64, case: u64) -> Dice {
-        let mut dice = Dice(seed ^ stream.wrapping_mul(0x9e37_79b9_7f4a_7c15));
-        dice.0 = dice.next() ^ case;
-        dice.next();
-        dice
+impl SplitMix64 {
+    pub fn new(seed: u64, stream: u64, case: u64) -> SplitMix64 {
+        let mut rng = SplitMix64(seed ^ stream.wrapping_mul(0x9e37_79b9_7f4a_7c15));
+        rng.0 = rng.next() ^ case;
+        rng.next();
+        rng
     }
 
     pub fn next(&mut self) -> u64 {

@@ -1,4 +1,4 @@
-//! Znodes for an operator's eyes. A [`Sight`] borrows nothing, so another thread can judge its ACLs and search its value.
+//! Znodes for an operator's eyes. A [`ZnodeInfo`] borrows nothing, so another thread can judge its ACLs and search its value.
 //!
 //! Scans come in slices, and the tree may move on between two of them. A znode that is there all the time is shown once. One
 //! that comes or goes meanwhile may be shown or not.
@@ -13,7 +13,7 @@ const DEPTH_MAX: usize = 64;
 
 /// A znode with all that the tree knows about it.
 #[derive(Clone, Debug)]
-pub struct Sight {
+pub struct ZnodeInfo {
     pub znode: Znode,
     pub stat: Stat,
     pub kind: ZnodeKind,
@@ -36,7 +36,7 @@ impl Guards {
 }
 
 impl Tree {
-    pub fn sight(&self, path: &str) -> Option<Sight> {
+    pub fn info(&self, path: &str) -> Option<ZnodeInfo> {
         self.slot_of(path).map(|slot| self.sight_at(slot))
     }
 
@@ -47,7 +47,7 @@ impl Tree {
 
     /// The descendants of `top` among `max` places of the tree, beginning at the place `from` (0 is the first). Also returns
     /// where to go on.
-    pub fn scan(&self, top: &str, from: u32, max: u32) -> (Vec<Sight>, Option<u32>) {
+    pub fn scan(&self, top: &str, from: u32, max: u32) -> (Vec<ZnodeInfo>, Option<u32>) {
         let Some(top_slot) = self.slot_of(top) else { return (Vec::new(), None) };
         if from == 0 && self.slab.family(self.slab.at(top_slot)).below <= max {
             return (self.below(top_slot).map(|slot| self.sight_at(slot)).collect(), None);
@@ -65,7 +65,7 @@ impl Tree {
         &self,
         from: Option<(SessionId, u32)>,
         max: usize,
-    ) -> (Vec<Sight>, Option<(SessionId, u32)>) {
+    ) -> (Vec<ZnodeInfo>, Option<(SessionId, u32)>) {
         let (first, first_slot) = from.unwrap_or((SessionId(i64::MIN), 0));
         let mut places = self.ephemerals.range(first..).flat_map(|(session, slots)| {
             let start = if *session == first { first_slot } else { 0 };
@@ -74,10 +74,10 @@ impl Tree {
         (places.by_ref().take(max).map(|(_, slot)| self.sight_at(slot)).collect(), places.next())
     }
 
-    fn sight_at(&self, slot: u32) -> Sight {
+    fn sight_at(&self, slot: u32) -> ZnodeInfo {
         let (node, slot) = (self.node_at(slot), self.slab.at(slot));
         let family = self.slab.family(slot);
-        Sight {
+        ZnodeInfo {
             znode: node.znode().clone(),
             stat: node.stat(),
             kind: node.kind(),
