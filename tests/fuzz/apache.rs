@@ -3,7 +3,7 @@
 //! The damage is done before the checksums as often as after them, so that it reaches what they protect.
 
 use super::Target;
-use super::rng::{SplitMix64, join, split};
+use super::generator::{Generator, join, split};
 use super::{txns, wire};
 use ringkeeper::codec::Writer;
 use ringkeeper::convert::{ImportOptions, import};
@@ -15,7 +15,7 @@ use std::path::PathBuf;
 pub const IMPORTS: Target = Target { name: "imports", make, run };
 
 /// Input: two bytes of options, then pairs of a file's name and its bytes.
-fn make(rng: &mut SplitMix64) -> Vec<u8> {
+fn make(rng: &mut Generator) -> Vec<u8> {
     let mut parts = vec![vec![rng.next() as u8, rng.next() as u8]];
     let damage = rng.below(4);
     if !rng.one_in(8) {
@@ -43,7 +43,7 @@ fn make(rng: &mut SplitMix64) -> Vec<u8> {
     join(&parts)
 }
 
-fn snapshot_file(rng: &mut SplitMix64, is_damaged: bool) -> Vec<u8> {
+fn snapshot_file(rng: &mut Generator, is_damaged: bool) -> Vec<u8> {
     let mut bytes = Vec::new();
     let w = &mut Writer(&mut bytes);
     w.i32(0x5a4b_534e);
@@ -100,7 +100,7 @@ fn seal(bytes: &mut Vec<u8>) {
     w.string("/");
 }
 
-fn log_file(rng: &mut SplitMix64, first: i64, is_damaged: bool) -> Vec<u8> {
+fn log_file(rng: &mut Generator, first: i64, is_damaged: bool) -> Vec<u8> {
     let mut bytes = Vec::new();
     let w = &mut Writer(&mut bytes);
     w.i32(0x5a4b_4c47);

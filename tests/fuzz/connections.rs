@@ -4,7 +4,7 @@
 //! when the noise is over, nothing of it may be left.
 
 use super::Target;
-use super::rng::{SplitMix64, join, split};
+use super::generator::{Generator, join, split};
 use super::txns::RULES;
 use super::wire;
 use ringkeeper::admin::Whitelist;
@@ -34,7 +34,7 @@ const READ: u8 = 242;
 const HOLD_DISK: u8 = 243;
 const FREE_DISK: u8 = 244;
 
-fn make_words(rng: &mut SplitMix64) -> Vec<u8> {
+fn make_words(rng: &mut Generator) -> Vec<u8> {
     const WORDS: [&str; 22] = [
         "conf",
         "cons",
@@ -75,7 +75,7 @@ fn make_words(rng: &mut SplitMix64) -> Vec<u8> {
     join(&actions)
 }
 
-fn make_streams(rng: &mut SplitMix64) -> Vec<u8> {
+fn make_streams(rng: &mut Generator) -> Vec<u8> {
     let mut actions = Vec::new();
     for _ in 0..1 + rng.below(8) {
         let conn = rng.below(NOISY) as u8;
@@ -105,7 +105,7 @@ fn make_streams(rng: &mut SplitMix64) -> Vec<u8> {
     join(&actions)
 }
 
-fn push_chunks(rng: &mut SplitMix64, actions: &mut Vec<Vec<u8>>, conn: u8, stream: &[u8]) {
+fn push_chunks(rng: &mut Generator, actions: &mut Vec<Vec<u8>>, conn: u8, stream: &[u8]) {
     let mut rest = stream;
     while !rest.is_empty() {
         let size = if rng.one_in(3) { 1 + rng.below(9) } else { 1 + rng.below(400) };
@@ -118,7 +118,7 @@ fn push_chunks(rng: &mut SplitMix64, actions: &mut Vec<Vec<u8>>, conn: u8, strea
     }
 }
 
-fn push_chance(rng: &mut SplitMix64, actions: &mut Vec<Vec<u8>>, conn: u8) {
+fn push_chance(rng: &mut Generator, actions: &mut Vec<Vec<u8>>, conn: u8) {
     match rng.below(8) {
         0 => actions.push(vec![HANG_UP, conn]),
         1 => actions.push(vec![TICK, rng.next() as u8]),

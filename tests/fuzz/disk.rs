@@ -5,7 +5,7 @@
 //! last kind of edit the checksums are made right again, as no disk but an enemy does: then only panics count.
 
 use super::Target;
-use super::rng::SplitMix64;
+use super::generator::Generator;
 use super::txns::{self, RULES};
 use ringkeeper::base::{SessionId, WallMs, Zxid, limits};
 use ringkeeper::journal::{BatchId, DiskEffect, Journal, JournalPosition, Recovery, SegmentId};
@@ -23,7 +23,7 @@ const EDIT_BYTES: usize = 16;
 const KINDS: u8 = 8;
 
 /// Input: one byte of choice, then edits of `EDIT_BYTES`: kind, file, place 4, length 2, bytes 8.
-fn make_edits(rng: &mut SplitMix64) -> Vec<u8> {
+fn make_edits(rng: &mut Generator) -> Vec<u8> {
     let mut input = vec![rng.next() as u8];
     for _ in 0..rng.below(5) {
         let kind = if rng.one_in(2) { rng.below(3) } else { rng.below(usize::from(KINDS)) } as u8;
@@ -106,7 +106,7 @@ fn good_journal() -> &'static GoodJournal {
         const SEGMENT_BYTES: u64 = 16 * BLOCK as u64;
         let mut journal = Journal::new(JournalPosition::fresh(77, Zxid::ZERO), SEGMENT_BYTES);
         let (mut files, mut landed, mut records) = (BTreeMap::new(), Vec::new(), Vec::new());
-        let mut rng = SplitMix64::new(1, 1, 1);
+        let mut rng = Generator::new(1, 1, 1);
         let mut now = ringkeeper::base::Instant(0);
         for round in 0..40 {
             let mut effects = Vec::new();
@@ -241,7 +241,7 @@ fn good_snapshot() -> &'static (Vec<u8>, i64) {
     static GOOD: OnceLock<(Vec<u8>, i64)> = OnceLock::new();
     GOOD.get_or_init(|| {
         let mut tree = Tree::new(RULES);
-        let mut rng = SplitMix64::new(2, 2, 2);
+        let mut rng = Generator::new(2, 2, 2);
         for zxid in 1..400 {
             let payload = txns::payload(&mut rng, zxid);
             let entry = ringkeeper::codec::txn::decode(&payload).expect("as encoded");

@@ -1,7 +1,8 @@
-//! Chance from a seed, and the ways in which a good input goes bad.
+//! Random values from a seed, and the ways in which a good input goes bad.
 
-/// splitmix64: small, and every seed is a good one.
-pub struct SplitMix64(u64);
+use ringkeeper::base::SplitMix64;
+
+pub struct Generator(SplitMix64);
 
 /// Numbers at which length checks and sums break.
 const EDGES: [i64; 22] = [
@@ -29,25 +30,21 @@ const EDGES: [i64; 22] = [
     i64::MAX - 1,
 ];
 
-impl SplitMix64 {
-    pub fn new(seed: u64, stream: u64, case: u64) -> SplitMix64 {
-        let mut rng = SplitMix64(seed ^ stream.wrapping_mul(0x9e37_79b9_7f4a_7c15));
-        rng.0 = rng.next() ^ case;
-        rng.next();
-        rng
+impl Generator {
+    pub fn new(seed: u64, stream: u64, case: u64) -> Generator {
+        let first = SplitMix64(seed ^ stream.wrapping_mul(0x9e37_79b9_7f4a_7c15)).next_u64();
+        let mut rng = SplitMix64(first ^ case);
+        rng.next_u64();
+        Generator(rng)
     }
 
     pub fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut mixed = self.0;
-        mixed = (mixed ^ mixed >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        mixed = (mixed ^ mixed >> 27).wrapping_mul(0x94d0_49bb_1331_11eb);
-        mixed ^ mixed >> 31
+        self.0.next_u64()
     }
 
     /// 0 up to `end`, which is not reached; 0 if there is nothing below it.
     pub fn below(&mut self, end: usize) -> usize {
-        (self.next() % end.max(1) as u64) as usize
+        self.0.below(end as u64) as usize
     }
 
     pub fn one_in(&mut self, count: usize) -> bool {

@@ -3,7 +3,7 @@
 use ringkeeper::sasl::{Progress, Response, Service, Users, answer, jaas};
 
 use super::Target;
-use super::rng::SplitMix64;
+use super::generator::Generator;
 
 pub const LOGINS: Target = Target { name: "logins", make: make_login, run: read_login };
 pub const TOKENS: Target = Target { name: "tokens", make: make_token, run: take_token };
@@ -11,7 +11,7 @@ pub const TOKENS: Target = Target { name: "tokens", make: make_token, run: take_
 const FILE: &str = "// who may log in\nServer {\n  org.apache.zookeeper.server.auth.DigestLoginModule required\n  user_super=\"s\\\"\\101\" \
                     user_a=\"b\";\n};\n/* members */ QuorumServer { org.apache.zookeeper.server.auth.DigestLoginModule required user_b=c; };\n";
 
-fn make_login(rng: &mut SplitMix64) -> Vec<u8> {
+fn make_login(rng: &mut Generator) -> Vec<u8> {
     let mut bytes = FILE.as_bytes().to_vec();
     rng.mutate(&mut bytes, 6);
     bytes
@@ -35,7 +35,7 @@ fn step(progress: &mut Progress, token: &[u8]) -> Option<(Vec<u8>, Option<String
     answer(progress, Service::CLIENTS, &users, "nonce", token).ok().map(|reply| (reply.token, reply.user))
 }
 
-fn make_token(rng: &mut SplitMix64) -> Vec<u8> {
+fn make_token(rng: &mut Generator) -> Vec<u8> {
     let (challenge, _) = step(&mut Progress::Nothing, b"").expect("a challenge");
     let password = rng.pick(&["b", "b", "c"]);
     let mut bytes = Response::new(Service::CLIENTS, ("a", password), "x", &challenge).expect("a response").token;

@@ -5,35 +5,39 @@
 //!
 //! | variable | meaning |
 //! |---|---|
-//! | `RINGKEEPER_FUZZ_SEED` | where chance starts; a fixed one, but with a budget in seconds the clock decides |
+//! | `RINGKEEPER_FUZZ_SEED` | where the generator starts; a fixed one, but with a budget in seconds the clock decides |
 //! | `RINGKEEPER_FUZZ_TIMES` | so many times the fixed number of inputs |
 //! | `RINGKEEPER_FUZZ_SECONDS` | how long each target runs, in place of its fixed number of inputs |
 //! | `RINGKEEPER_FUZZ_CASE` | only the input of that number, of that seed |
 //!
 //! A failure prints the seed, the number and the input. As `tests/fuzz/kept/<target>-<what>.hex` it is tried first
-//! by every later run. The last line of a good run is for machines: `fuzz: T targets, N inputs, no failure`.
+//! by every later run. `tests/soak/fuzz.sh` runs the same targets guided by coverage.
+
+#![cfg_attr(fuzzing, no_main, allow(dead_code))]
 
 mod apache;
 mod connections;
 mod disk;
+#[cfg(fuzzing)]
+mod guided;
 mod login;
 mod peers;
-mod rng;
+mod generator;
 mod secure;
 mod settings;
 mod txns;
 mod wire;
 
-use rng::SplitMix64;
+use generator::Generator;
 use std::cell::RefCell;
 use std::io::Write;
 use std::rc::Rc;
 use std::time::{Duration, Instant, SystemTime};
 
-/// One reader of bytes. `make` invents an input, `run` judges one, with nothing kept from the one before.
+/// One reader of bytes. `make` invents an input, `run` checks one, with nothing kept from the one before.
 pub struct Target {
     pub name: &'static str,
-    pub make: fn(&mut SplitMix64) -> Vec<u8>,
+    pub make: fn(&mut Generator) -> Vec<u8>,
     pub run: fn(&[u8]),
 }
 
@@ -132,7 +136,7 @@ fn fuzz(target: &Target, seed: u64, stream: u64, budget: Budget, only_case: Opti
         inputs += 1;
         look(inputs);
     }
-    let make = |case| (target.make)(&mut SplitMix64::new(seed, stream, case));
+    let make = |case| (target.make)(&mut Generator::new(seed, stream, case));
     if let Some(case) = only_case {
         try_one(Some(case), make(case));
         look(inputs + 1);

@@ -1,7 +1,7 @@
 //! What other members send: packets, preambles, notifications, and a whole state behind SNAP.
 
 use super::Target;
-use super::rng::{SplitMix64, join, split};
+use super::generator::{Generator, join, split};
 use super::txns::{self, RULES};
 use super::wire;
 use bytes::Bytes;
@@ -22,7 +22,7 @@ pub const STREAMS: Target = Target { name: "streams", make: make_stream, run: ru
 /// Small, so that lengths beyond it come up.
 const FIELD_BYTES_MAX: usize = 300;
 
-fn packet(rng: &mut SplitMix64) -> Packet {
+fn packet(rng: &mut Generator) -> Packet {
     let session = SessionId(rng.number());
     let kind = PacketKind::from_code(if rng.one_in(9) { rng.number() as i32 } else { 1 + rng.below(19) as i32 });
     let data = match kind {
@@ -55,7 +55,7 @@ fn packet(rng: &mut SplitMix64) -> Packet {
 }
 
 /// Input: sizes of the pieces in which they come, then the packets, damaged half of the time.
-fn make_packets(rng: &mut SplitMix64) -> Vec<u8> {
+fn make_packets(rng: &mut Generator) -> Vec<u8> {
     let packets: Vec<Packet> = (0..1 + rng.below(4)).map(|_| packet(rng)).collect();
     let mut bytes = Vec::new();
     packets.iter().for_each(|packet| packet.encode(&mut bytes));
@@ -145,7 +145,7 @@ fn judge_data(packet: &Packet) {
     }
 }
 
-fn make_votes(rng: &mut SplitMix64) -> Vec<u8> {
+fn make_votes(rng: &mut Generator) -> Vec<u8> {
     const HOSTS: [&str; 6] = ["127.0.0.1", "::1", "zk-1.example", "0.0.0.0", "::", "h"];
     let addresses: Vec<PeerAddress> = (0..1 + rng.below(3))
         .map(|_| PeerAddress { host: rng.pick(&HOSTS).into(), port: rng.number() as u16 })
@@ -212,7 +212,7 @@ fn good_stream() -> &'static (Vec<u8>, i64) {
     static GOOD: OnceLock<(Vec<u8>, i64)> = OnceLock::new();
     GOOD.get_or_init(|| {
         let mut tree = Tree::new(RULES);
-        let mut rng = SplitMix64::new(3, 3, 3);
+        let mut rng = Generator::new(3, 3, 3);
         for zxid in 1..300 {
             let payload = txns::payload(&mut rng, zxid);
             let entry = ringkeeper::codec::txn::decode(&payload).expect("as encoded");
@@ -224,7 +224,7 @@ fn good_stream() -> &'static (Vec<u8>, i64) {
 }
 
 /// Input: sizes of the pieces, then the stream.
-fn make_stream(rng: &mut SplitMix64) -> Vec<u8> {
+fn make_stream(rng: &mut Generator) -> Vec<u8> {
     let mut bytes = good_stream().0.clone();
     if !rng.one_in(4) {
         rng.mutate(&mut bytes, 3);

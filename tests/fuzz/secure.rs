@@ -9,7 +9,7 @@ use rustls::{ClientConfig, ClientConnection, RootCertStore};
 use sha1::{Digest, Sha1};
 
 use super::Target;
-use super::rng::SplitMix64;
+use super::generator::Generator;
 
 pub const STORES: Target = Target { name: "stores", make: make_store, run: read_store };
 pub const RECORDS: Target = Target { name: "records", make: make_records, run: take_records };
@@ -25,7 +25,7 @@ const FILES: [(Kind, &[u8]); 7] = [
 ];
 
 /// The first byte says which kind it is meant to be.
-fn make_store(rng: &mut SplitMix64) -> Vec<u8> {
+fn make_store(rng: &mut Generator) -> Vec<u8> {
     let number = rng.below(FILES.len());
     let mut bytes = FILES[number].1.to_vec();
     rng.mutate(&mut bytes, 6);
@@ -85,7 +85,7 @@ static HELLO: LazyLock<Vec<u8>> = LazyLock::new(|| {
     bytes
 });
 
-fn make_records(rng: &mut SplitMix64) -> Vec<u8> {
+fn make_records(rng: &mut Generator) -> Vec<u8> {
     let mut bytes = HELLO.clone();
     if !rng.one_in(8) {
         rng.mutate(&mut bytes, 4);

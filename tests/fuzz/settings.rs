@@ -1,7 +1,7 @@
 //! Configurations: any text is a configuration or an error that says where, never a panic.
 
 use super::Target;
-use super::rng::{SplitMix64, join, split};
+use super::generator::{Generator, join, split};
 use ringkeeper::config::keys::KEYS;
 use ringkeeper::config::{Outside, Request, assemble, placement};
 use std::net::IpAddr;
@@ -52,7 +52,7 @@ const VALUES: [&str; 40] = [
     "1,2,3;4",
 ];
 
-fn key(rng: &mut SplitMix64) -> String {
+fn key(rng: &mut Generator) -> String {
     match rng.below(12) {
         0 => format!("server.{}", rng.number()),
         1 => format!("group.{}", rng.below(4)),
@@ -63,7 +63,7 @@ fn key(rng: &mut SplitMix64) -> String {
     }
 }
 
-fn value(rng: &mut SplitMix64) -> String {
+fn value(rng: &mut Generator) -> String {
     match rng.below(6) {
         0 => rng.number().to_string(),
         1 => format!("{},{}", rng.pick(&VALUES), rng.pick(&VALUES)),
@@ -71,7 +71,7 @@ fn value(rng: &mut SplitMix64) -> String {
     }
 }
 
-fn make(rng: &mut SplitMix64) -> Vec<u8> {
+fn make(rng: &mut Generator) -> Vec<u8> {
     let mut file = String::new();
     if rng.one_in(2) {
         file.push_str("dataDir=/d\nclientPort=2181\n");

@@ -1,7 +1,7 @@
 //! Transactions: whatever decodes encodes to the same again, and whatever applies leaves a tree that is true to itself.
 
 use super::Target;
-use super::rng::{SplitMix64, join, split};
+use super::generator::{Generator, join, split};
 use super::wire;
 use ringkeeper::base::{HashSecret, SessionId, WallMs, Xid, Zxid};
 use ringkeeper::codec::txn::{self, CreateKind, Entry, Txn, TxnDigest, TxnHeader};
@@ -17,9 +17,9 @@ const RESERVED: [&str; 2] = ["/zookeeper/quota", "/zookeeper/config"];
 pub const RULES: TreeRules = TreeRules { extended_types: true, emulate_353: false, secret: HashSecret(7) };
 
 /// A transaction that a log could hold, though it may not fit the tree.
-pub fn transaction(rng: &mut SplitMix64, may_nest: bool) -> Txn<'static> {
+pub fn transaction(rng: &mut Generator, may_nest: bool) -> Txn<'static> {
     let path = || -> Cow<'static, str> { Cow::Borrowed("") };
-    let version = |rng: &mut SplitMix64| if rng.one_in(4) { rng.number() as i32 } else { rng.below(3) as i32 };
+    let version = |rng: &mut Generator| if rng.one_in(4) { rng.number() as i32 } else { rng.below(3) as i32 };
     let mut txn = match rng.below(if may_nest { 14 } else { 9 }) {
         0..=3 => Txn::Create {
             kind: match rng.below(6) {
@@ -56,7 +56,7 @@ pub fn transaction(rng: &mut SplitMix64, may_nest: bool) -> Txn<'static> {
 }
 
 /// Sometimes a quota.
-fn data(rng: &mut SplitMix64) -> Vec<u8> {
+fn data(rng: &mut Generator) -> Vec<u8> {
     match rng.below(6) {
         0 => b"count=1,bytes=5".to_vec(),
         1 => b"count=-1,bytes=9223372036854775807;byteHardLimit=3;countHardLimit=-9".to_vec(),
@@ -65,7 +65,7 @@ fn data(rng: &mut SplitMix64) -> Vec<u8> {
 }
 
 /// A log record's payload, with its zxid.
-pub fn payload(rng: &mut SplitMix64, zxid: i64) -> Vec<u8> {
+pub fn payload(rng: &mut Generator, zxid: i64) -> Vec<u8> {
     let session = SessionId(if rng.one_in(8) { rng.number() } else { 7 + rng.below(2) as i64 });
     let header = TxnHeader {
         session,
@@ -79,7 +79,7 @@ pub fn payload(rng: &mut SplitMix64, zxid: i64) -> Vec<u8> {
     bytes
 }
 
-fn make(rng: &mut SplitMix64) -> Vec<u8> {
+fn make(rng: &mut Generator) -> Vec<u8> {
     let mut payloads: Vec<Vec<u8>> = (1..2 + rng.below(12) as i64).map(|zxid| payload(rng, zxid)).collect();
     for payload in &mut payloads {
         match txn::decode(payload) {

@@ -1,7 +1,7 @@
 //! What clients send: frames, handshakes, and the record of every operation.
 
 use super::Target;
-use super::rng::{SplitMix64, join, split};
+use super::generator::{Generator, join, split};
 use ringkeeper::base::{Acl, Id, SessionId};
 use ringkeeper::codec::opcode::OpCode;
 use ringkeeper::codec::reply::framed;
@@ -44,7 +44,7 @@ pub const OPERATIONS: [OpCode; 28] = [
     OpCode::CloseSession,
 ];
 
-pub fn acl(rng: &mut SplitMix64) -> Vec<Acl> {
+pub fn acl(rng: &mut Generator) -> Vec<Acl> {
     const WHO: [(&str, &str); 7] = [
         ("world", "anyone"),
         ("auth", ""),
@@ -55,7 +55,7 @@ pub fn acl(rng: &mut SplitMix64) -> Vec<Acl> {
         ("x509", "CN=a"),
     ];
     let count = if rng.one_in(4) { rng.below(5) } else { 1 };
-    let entry = |rng: &mut SplitMix64| {
+    let entry = |rng: &mut Generator| {
         let (scheme, id) = if rng.one_in(2) { WHO[0] } else { rng.pick(&WHO) };
         Acl { perms: if rng.one_in(3) { rng.number() as i32 } else { 31 }, id: Id::new(scheme, id) }
     };
@@ -63,15 +63,15 @@ pub fn acl(rng: &mut SplitMix64) -> Vec<Acl> {
 }
 
 /// A well-formed record of `op`.
-pub fn record(op: OpCode, rng: &mut SplitMix64) -> Vec<u8> {
+pub fn record(op: OpCode, rng: &mut Generator) -> Vec<u8> {
     let mut bytes = Vec::new();
     put_record(op, rng, &mut Writer(&mut bytes));
     bytes
 }
 
-fn put_record(op: OpCode, rng: &mut SplitMix64, w: &mut Writer<'_>) {
-    let version = |rng: &mut SplitMix64| if rng.one_in(2) { -1 } else { rng.number() as i32 };
-    let data = |rng: &mut SplitMix64| if rng.one_in(6) { None } else { Some(rng.bytes(60)) };
+fn put_record(op: OpCode, rng: &mut Generator, w: &mut Writer<'_>) {
+    let version = |rng: &mut Generator| if rng.one_in(2) { -1 } else { rng.number() as i32 };
+    let data = |rng: &mut Generator| if rng.one_in(6) { None } else { Some(rng.bytes(60)) };
     match op {
         OpCode::Create | OpCode::Create2 | OpCode::CreateContainer | OpCode::CreateTtl => {
             w.string(rng.path());
@@ -167,7 +167,7 @@ fn put_record(op: OpCode, rng: &mut SplitMix64, w: &mut Writer<'_>) {
 }
 
 /// A framed request of any operation, now and then of one there is not.
-pub fn request(rng: &mut SplitMix64) -> Vec<u8> {
+pub fn request(rng: &mut Generator) -> Vec<u8> {
     let op = rng.pick(&OPERATIONS);
     let op = if op == OpCode::CloseSession && !rng.one_in(4) { OpCode::Create } else { op };
     let body = record(op, rng);
@@ -186,7 +186,7 @@ pub fn request(rng: &mut SplitMix64) -> Vec<u8> {
     bytes
 }
 
-pub fn handshake(rng: &mut SplitMix64) -> Vec<u8> {
+pub fn handshake(rng: &mut Generator) -> Vec<u8> {
     let is_plain = rng.one_in(2);
     let mut bytes = Vec::new();
     let w = &mut Writer(&mut bytes);
@@ -203,7 +203,7 @@ pub fn handshake(rng: &mut SplitMix64) -> Vec<u8> {
     bytes
 }
 
-fn make_frames(rng: &mut SplitMix64) -> Vec<u8> {
+fn make_frames(rng: &mut Generator) -> Vec<u8> {
     let limit = [0usize, 4, 40, 60, 0xfffff][rng.below(5)];
     let mut stream = Vec::new();
     for _ in 0..rng.below(6) {
@@ -253,7 +253,7 @@ fn run_frames(input: &[u8]) {
     assert_eq!(found, expected);
 }
 
-fn make_request(rng: &mut SplitMix64) -> Vec<u8> {
+fn make_request(rng: &mut Generator) -> Vec<u8> {
     let op = rng.pick(&OPERATIONS);
     let good = record(op, rng);
     assert!(Request::decode(op, Reader::new(&good)).is_ok(), "{op:?} {good:02x?}");
@@ -280,7 +280,7 @@ fn run_request(input: &[u8]) {
     }
 }
 
-fn make_handshake(rng: &mut SplitMix64) -> Vec<u8> {
+fn make_handshake(rng: &mut Generator) -> Vec<u8> {
     let mut bytes = handshake(rng);
     assert!(ConnectRequest::decode(&bytes).is_ok());
     rng.mutate(&mut bytes, 3);
