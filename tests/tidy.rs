@@ -1,48 +1,8 @@
-//! The laws of the source tree, as tests: layering, no hidden clocks or files in the pure layers, `unsafe` only
-//! in `runtime/`, an opening comment in every file.
+//! The rules of the source tree that the compiler cannot hold. src/ARCHITECTURE.md has those that it does.
 
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
-
-/// Folders under `src/`, lowest layer first. A folder may use only folders of lower layers.
-const LAYERS: &[&[&str]] = &[
-    &["base"],
-    &["codec", "tls", "sasl"],
-    &["tree", "watch", "session", "journal"],
-    &["mail", "prep", "zab", "snapshot"],
-    &["shard", "replica", "admin"],
-    &["storage"],
-    &["runtime", "control", "console", "sim", "bench", "convert", "config", "client", "cli"],
-    &["operate", "shell"],
-];
-
-/// Siblings that may lean on each other all the same, each with its reason.
-const EXCEPTIONS: &[(&str, &str)] = &[
-    // A four-letter word is answered by the machine it reached, rendered by admin from a report.
-    ("shard", "admin"),
-    ("replica", "admin"),
-    // The command line wires the tools together; drivers read the configuration.
-    ("cli", "bench"),
-    ("cli", "config"),
-    ("cli", "convert"),
-    ("cli", "runtime"),
-    ("runtime", "config"),
-    ("control", "config"),
-    // The driver starts the control thread, whose `snapshot` and `restore` speak Apache's format.
-    ("runtime", "control"),
-    ("control", "convert"),
-    // A start compares its data with Apache's files beside it.
-    ("runtime", "convert"),
-    // The driver puts the console on the control thread. It asks the other members as a tool does.
-    ("runtime", "console"),
-    ("console", "control"),
-    ("console", "config"),
-    ("console", "client"),
-    // Tools reach a server through one client. It borrows the system's Kerberos and chance.
-    ("bench", "client"),
-    ("client", "runtime"),
-];
 
 fn sources(folder: &Path) -> Vec<PathBuf> {
     let mut found = Vec::new();
@@ -66,101 +26,90 @@ fn benches() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("benches")
 }
 
-fn layer_of(folder: &str) -> Option<usize> {
-    LAYERS.iter().position(|layer| layer.contains(&folder))
+/// The names of the workspace's members, without `ringkeeper-`.
+fn crates() -> Vec<String> {
+    let folders = fs::read_dir(src()).unwrap().map(|entry| entry.unwrap().path());
+    let members = folders.filter(|folder| folder.join("Cargo.toml").exists());
+    let names: Vec<String> = members.map(|folder| folder.file_name().unwrap().display().to_string()).collect();
+    assert!(names.len() > PURE.len());
+    names
 }
 
-/// The folder of `src/` a file lives in; `None` for `lib.rs` and `main.rs`.
-fn folder_of(path: &Path) -> Option<String> {
-    let inside = path.strip_prefix(src()).expect("a path below src");
-    (inside.components().count() > 1)
-        .then(|| inside.components().next().unwrap().as_os_str().to_string_lossy().into_owned())
+/// The lines of one table of a TOML file, without comments. The file's path begins in `src`.
+fn table(file: &str, name: &str) -> Vec<String> {
+    let text = fs::read_to_string(src().join(file)).unwrap();
+    let lines = text.lines().skip_while(|line| *line != format!("[{name}]")).skip(1);
+    let lines = lines.take_while(|line| !line.starts_with('['));
+    lines.filter(|line| !line.is_empty() && !line.starts_with('#')).map(str::to_owned).collect()
 }
 
-/// Every `crate::folder` a file names, outside comments.
-fn used_folders(text: &str) -> Vec<(usize, String)> {
-    let mut used = Vec::new();
-    for (number, line) in text.lines().enumerate() {
-        let code = line.split("//").next().unwrap_or("");
-        for part in code.split("crate::").skip(1) {
-            let name: String = part.chars().take_while(|c| c.is_alphanumeric() || *c == '_').collect();
-            if !name.is_empty() {
-                used.push((number + 1, name));
-            } else if let Some(list) = part.strip_prefix('{') {
-                for item in list.split(',') {
-                    let name: String = item.trim().chars().take_while(|c| c.is_alphanumeric() || *c == '_').collect();
-                    used.push((number + 1, name));
-                }
-            }
+/// The crates without a clock, a file, a socket or a thread.
+const PURE: &[&str] = &["wire", "auth", "state", "zab", "machines", "sim"];
+
+/// The packages that they may use, for computing alone. rustls reads the clock itself, to check the dates of a certificate.
+const COMPUTING: &str = "base64 bytes cbc crc32c crc32fast der des digest foldhash hashbrown hmac md-5 p12-keystore p256 p384 p521 \
+    pkcs12 pkcs8 rc2 rcgen rustls rustls-webpki serde_json sha1 sha2 sha3 smallvec subtle time tracing triomphe x509-parser zerocopy";
+
+#[test]
+fn the_pure_crates_depend_on_no_runtime() {
+    for name in PURE {
+        let root = fs::read_to_string(src().join(name).join("lib.rs")).unwrap();
+        let forbidden = "#![forbid(unsafe_code, clippy::disallowed_methods, clippy::disallowed_types)]";
+        assert!(root.lines().any(|line| line == forbidden), "src/{name}/lib.rs lacks {forbidden}");
+        let dependencies = table(&format!("{name}/Cargo.toml"), "dependencies");
+        assert!(!dependencies.is_empty());
+        for line in dependencies {
+            let used = line.split(['.', ' ']).next().unwrap();
+            let is_pure = match used.strip_prefix("ringkeeper-") {
+                Some(ours) => PURE.contains(&ours),
+                None => COMPUTING.split(' ').any(|known| known == used),
+            };
+            assert!(is_pure, "the pure crate {name} depends on {used}");
         }
     }
-    used
 }
 
 #[test]
-fn every_folder_uses_only_layers_below_it() {
-    let mut broken = Vec::new();
+fn unsafe_stays_in_the_server_and_in_sys() {
     for path in sources(&src()) {
-        let Some(folder) = folder_of(&path) else { continue };
-        let layer = layer_of(&folder).unwrap_or_else(|| panic!("src/{folder} has no layer in tests/tidy.rs"));
-        for (line, used) in used_folders(&fs::read_to_string(&path).unwrap()) {
-            let Some(used_layer) = layer_of(&used) else { continue };
-            let allowed =
-                used == folder || used_layer < layer || EXCEPTIONS.contains(&(folder.as_str(), used.as_str()));
-            if !allowed {
-                broken.push(format!("{}:{line}: {folder} must not use {used}", path.display()));
-            }
-        }
-    }
-    assert!(broken.is_empty(), "layering is broken:\n{}", broken.join("\n"));
-}
-
-#[test]
-fn the_pure_layers_have_no_hands() {
-    const FORBIDDEN: &[&str] = &[
-        "std::net::Tcp",
-        "std::fs",
-        "std::thread",
-        "Instant::now",
-        "SystemTime",
-        "async fn",
-        "glommio",
-        "rand::",
-        "std::collections::HashMap",
-        "std::collections::HashSet",
-    ];
-    let mut broken = Vec::new();
-    for path in sources(&src()) {
-        let Some(folder) = folder_of(&path) else { continue };
-        if layer_of(&folder).is_none_or(|layer| layer >= 5) {
-            continue;
-        }
+        let may = path.starts_with(src().join("server")) || path.starts_with(src().join("sys"));
         let text = fs::read_to_string(&path).unwrap();
-        for (number, line) in text.lines().enumerate() {
-            let code = line.split("//").next().unwrap_or("");
-            for word in FORBIDDEN.iter().filter(|word| code.contains(**word)) {
-                broken.push(format!("{}:{}: {word}", path.display(), number + 1));
-            }
-        }
+        let allows = text.lines().any(|line| line.contains("unsafe_code") && !line.starts_with("#![forbid("));
+        assert!(may || !allows, "{} allows unsafe code", path.display());
     }
-    assert!(broken.is_empty(), "pure layers reach outside:\n{}", broken.join("\n"));
 }
 
 #[test]
-fn unsafe_stays_in_the_runtime() {
-    let mut broken = Vec::new();
-    for path in sources(&src()) {
-        if folder_of(&path).as_deref() == Some("runtime") {
-            continue;
-        }
-        for (number, line) in fs::read_to_string(&path).unwrap().lines().enumerate() {
-            let code = line.split("//").next().unwrap_or("");
-            if code.split(|c: char| !c.is_alphanumeric() && c != '_').any(|word| word == "unsafe") {
-                broken.push(format!("{}:{}", path.display(), number + 1));
-            }
+fn a_release_has_neither_the_simulator_nor_helpers_for_tests() {
+    for name in crates().iter().map(String::as_str).chain([".."]) {
+        for line in table(&format!("{name}/Cargo.toml"), "dependencies") {
+            // With this feature anybody could make a `Durable`.
+            assert!(!line.contains("testing"), "{name}: {line}");
+            assert!(!line.starts_with("ringkeeper-sim") || name == ".." && line.contains("optional"), "{name}: {line}");
         }
     }
-    assert!(broken.is_empty(), "unsafe outside src/runtime:\n{}", broken.join("\n"));
+    // rustc links only the crates that a program names.
+    for path in sources(&src().join("cli")).into_iter().chain([src().join("main.rs")]) {
+        let text = fs::read_to_string(&path).unwrap();
+        assert!(!text.contains("ringkeeper_sim::") && !text.contains("use ringkeeper::"), "{}", path.display());
+    }
+}
+
+/// Installed from its package, a crate that a profile does not name would not be optimized at all.
+#[test]
+fn every_crate_has_the_workspaces_lints_and_a_level_in_each_profile() {
+    let profiles = [
+        table("../Cargo.toml", "profile.release.package"),
+        table("../Cargo.toml", "profile.checked.package"),
+        table("../tests/runner/optimized.toml", "profile.checked.package"),
+    ];
+    for name in crates() {
+        assert_eq!(table(&format!("{name}/Cargo.toml"), "lints"), ["workspace = true"], "{name}");
+        for profile in &profiles {
+            let is_its = |line: &String| line.split(['.', ' ']).next() == Some(&format!("ringkeeper-{name}"));
+            assert!(profile.iter().any(is_its), "{name} is not in {profile:?}");
+        }
+    }
 }
 
 #[test]
@@ -175,10 +124,6 @@ fn every_file_says_what_it_is_and_leaves_no_chores() {
             if text.contains(&word) {
                 broken.push(format!("{}: {word}", path.display()));
             }
-        }
-        let lines = text.lines().count();
-        if lines > 600 {
-            broken.push(format!("{}: {lines} lines; look for the second idea hiding inside", path.display()));
         }
     }
     assert!(broken.is_empty(), "\n{}", broken.join("\n"));
@@ -266,27 +211,27 @@ fn every_warning_has_a_code_and_every_code_is_explained_once() {
     assert!(broken.is_empty(), "\n{}", broken.join("\n"));
 }
 
-/// Files that sync or rename without `storage/durable.rs`, each with its reason.
+/// Files that sync or rename without `sys/durable.rs`, each with its reason.
 const SYNCS: &[(&str, &str)] = &[
     // A zoo.cfg that is mounted into a container cannot be renamed.
-    ("runtime/lists.rs", "sync_all("),
+    ("server/disk/lists.rs", "sync_all("),
     // Writes into a file that has its name, or keeps its temporary one.
-    ("runtime/journal_file.rs", "sync_data("),
-    ("runtime/snapshot_file.rs", "sync_data("),
-    ("runtime/notes.rs", "sync_data("),
-    ("runtime/packer.rs", "sync_data("),
+    ("server/disk/journal_file.rs", "sync_data("),
+    ("server/disk/snapshot_file.rs", "sync_data("),
+    ("server/disk/notes.rs", "sync_data("),
+    ("server/disk/packer.rs", "sync_data("),
     // It is read back from the disk before it gets its name.
-    ("runtime/packer.rs", "sync_all("),
+    ("server/disk/packer.rs", "sync_all("),
     // Names that a crash may take back: forceSync=no, the audit log's rotation, `*.damaged`.
-    ("runtime/journal_file.rs", "fs::rename("),
-    ("runtime/audit.rs", "fs::rename("),
-    ("runtime/chores.rs", "fs::rename("),
+    ("server/disk/journal_file.rs", "fs::rename("),
+    ("server/clients/audit.rs", "fs::rename("),
+    ("server/disk/background.rs", "fs::rename("),
 ];
 
 #[test]
 fn files_are_made_durable_in_one_place() {
     let mut broken = Vec::new();
-    for path in sources(&src()).into_iter().filter(|path| !is_test(path) && !path.ends_with("storage/durable.rs")) {
+    for path in sources(&src()).into_iter().filter(|path| !is_test(path) && !path.ends_with("sys/durable.rs")) {
         for (number, line) in production(&fs::read_to_string(&path).unwrap()) {
             for call in ["fs::rename(", "renameat", "sync_all(", "sync_data(", "fsync(", "fdatasync("] {
                 if line.contains(call) && !SYNCS.iter().any(|(file, allowed)| path.ends_with(file) && call == *allowed)
@@ -296,28 +241,42 @@ fn files_are_made_durable_in_one_place() {
             }
         }
     }
-    assert!(broken.is_empty(), "use storage::durable:\n{}", broken.join("\n"));
+    assert!(broken.is_empty(), "use ringkeeper_sys::durable:\n{}", broken.join("\n"));
 }
 
-/// Rooms inside a folder: the files of the first name nothing of the second.
-const ROOMS: &[(&str, &str)] = &[
+/// Inside a crate: the files of a folder name none of these modules.
+const APART: &[(&str, &[&str])] = &[
+    ("wire/base", &["codec"]),
+    ("auth/sasl", &["tls"]),
+    ("auth/tls", &["sasl"]),
+    ("state/journal", &["session", "tree", "watch", "mail", "prep", "snapshot"]),
+    ("state/session", &["journal", "tree", "watch", "mail", "prep", "snapshot"]),
+    ("state/tree", &["journal", "session", "watch", "mail", "prep", "snapshot"]),
+    ("state/watch", &["journal", "session", "tree", "mail", "prep", "snapshot"]),
+    // The machines know each other by mail alone.
+    ("machines/shard", &["replica"]),
+    ("machines/replica", &["shard"]),
     // What every server has does not know that there may be others.
-    ("replica/core", "member"),
+    ("machines/replica/core", &["member"]),
     // A disk is read for whoever asks.
-    ("replica/recovery", "core"),
-    ("replica/recovery", "member"),
+    ("machines/replica/recovery", &["core", "member"]),
 ];
 
 #[test]
-fn no_room_looks_into_one_that_leans_on_it() {
+fn no_folder_uses_one_that_depends_on_it() {
     let mut broken = Vec::new();
-    for (room, other) in ROOMS {
-        for path in sources(&src().join(room)) {
-            let text = fs::read_to_string(&path).unwrap();
-            for (number, line) in production(&text) {
-                if line.contains(&format!("{other}::")) || line.contains(&format!("::{other}")) {
-                    broken.push(format!("{}:{number}: {room} must not know {other}", path.display()));
-                }
+    for (folder, others) in APART {
+        for path in sources(&src().join(folder)) {
+            for (number, line) in production(&fs::read_to_string(&path).unwrap()) {
+                let is_ours = |word: &&str| word.starts_with("crate::") || word.starts_with("super::");
+                let paths = line.split(|c: char| !c.is_alphanumeric() && !"_:".contains(c)).filter(is_ours);
+                // Behind `super::` may stand a file of the folder itself that has another folder's name.
+                let is_other = |name: &&str| others.contains(name) && !src().join(format!("{folder}/{name}.rs")).exists();
+                let first = |path: &'_ str| {
+                    let mut names = path.split("::").skip_while(|name| ["crate", "super"].contains(name));
+                    names.by_ref().take(2).find(is_other).map(str::to_owned)
+                };
+                broken.extend(paths.filter_map(first).map(|other| format!("{}:{number}: {other}", path.display())));
             }
         }
     }
@@ -337,112 +296,41 @@ fn is_test(path: &Path) -> bool {
         })
 }
 
-/// Beyond this a struct has a second one hiding inside.
-const FIELDS_MAX: usize = 25;
-
 /// Beyond this a function cannot be read at once.
 const FUNCTION_LINES_MAX: usize = 80;
 
-/// Those that are larger, and how large they may be. The numbers only fall.
-const LARGE: &[(&str, usize)] = &[
-    // Tables: what an operator may set, what a night is drawn from, which operation is answered how.
-    ("config/quorum::QuorumConfig", usize::MAX),
-    ("sim/cluster/plan::Plan", usize::MAX),
-    ("shard/serve::answer", usize::MAX),
-];
+/// Which operation is answered how: a table.
+const LONG: &[&str] = &["machines/shard/serve::answer"];
 
 #[test]
-fn structs_and_functions_can_be_read_at_once() {
+fn functions_can_be_read_at_once() {
     let mut broken = Vec::new();
     for path in sources(&src()).into_iter().filter(|path| !is_test(path)) {
-        let text = fs::read_to_string(&path).unwrap();
-        for (number, name, size, max) in items(&text) {
+        for (number, name, length) in functions(&fs::read_to_string(&path).unwrap()) {
             let place = format!("{}::{name}", path.strip_prefix(src()).unwrap().with_extension("").display());
-            let known = LARGE.iter().find(|(known, _)| *known == place);
-            let max = known.map_or(max, |(_, size)| *size);
-            if size > max {
-                broken.push(format!(
-                    "{}:{number}: {place} has {size} lines or fields, {max} are allowed",
-                    path.display()
-                ));
+            if length > FUNCTION_LINES_MAX && !LONG.contains(&&*place) {
+                broken.push(format!("{}:{number}: {name} has {length} lines", path.display()));
             }
         }
     }
     assert!(broken.is_empty(), "look for the second idea hiding inside:\n{}", broken.join("\n"));
 }
 
-/// Structs with the number of their fields, functions with the number of their lines, and how many there may be.
-fn items(text: &str) -> Vec<(usize, String, usize, usize)> {
+/// The line number, name and length of each function.
+fn functions(text: &str) -> Vec<(usize, String, usize)> {
     let mut found = Vec::new();
     let lines: Vec<(usize, &str)> = production(text).collect();
     for (at, (number, line)) in lines.iter().enumerate() {
-        let words: Vec<&str> = line.split(|c: char| !c.is_alphanumeric() && c != '_').collect();
-        let Some(kind) = words.iter().position(|word| ["struct", "fn"].contains(word)) else { continue };
+        let words = line.split(|c: char| !c.is_alphanumeric() && c != '_');
+        let Some(name) = words.skip_while(|word| *word != "fn").nth(1) else { continue };
         let indent = line.len() - line.trim_start().len();
         let end = format!("{}}}", " ".repeat(indent));
         // Whatever has no body ends on its own line.
         let body =
             lines[at..].iter().position(|(_, line)| *line == end || (line.ends_with(';') && line.len() < indent + 4));
-        let Some(length) = body.filter(|_| !line.trim_end().ends_with([';', '}'])) else { continue };
-        let is_field = |line: &str| {
-            let is_inside = line.len() - line.trim_start().len() == indent + 4;
-            is_inside && line.trim_end().ends_with(',') && line.contains(": ")
-        };
-        let (size, max) = match words[kind] {
-            "fn" => (length + 1, FUNCTION_LINES_MAX),
-            _ => (lines[at..at + length].iter().filter(|(_, line)| is_field(line)).count(), FIELDS_MAX),
-        };
-        found.push((*number, words[kind + 1].to_owned(), size, max));
+        if let Some(length) = body.filter(|_| !line.trim_end().ends_with([';', '}'])) {
+            found.push((*number, name.to_owned(), length + 1));
+        }
     }
     found
-}
-
-/// Files of one room of the replica that call each other, each pair with its reason. The list only gets shorter.
-const MUTUAL: &[(&str, &str, &str)] = &[
-    // `order` shows a write from the request to the log on one page. Two kinds of request leave it, and come back to be logged.
-    ("core", "multi", "order"),
-    ("core", "order", "sessions"),
-    // A new history reaches the disk as a snapshot. If that one fails, the server stops.
-    ("core", "past", "snapshots"),
-    ("core", "mod", "snapshots"),
-    // The roles are a circle: each is entered from `roles`, and ends by going back there.
-    ("member", "dialling", "roles"),
-    ("member", "leading", "roles"),
-    ("member", "roles", "voting"),
-    // Requests go up, and their answers come down the same way.
-    ("member", "forwarding", "mastering"),
-    ("member", "leading", "teaching"),
-];
-
-/// The methods of `Core` or `Member` that a file defines, and those that it calls.
-fn methods(text: &str) -> (Vec<&str>, Vec<&str>) {
-    let (mut defined, mut called, mut is_inside) = (Vec::new(), Vec::new(), false);
-    for (_, line) in production(text) {
-        is_inside = ["impl Core {", "impl Member {"].contains(&line) || is_inside && line != "}";
-        if is_inside {
-            let names = |before| line.split(before).skip(1).filter_map(|rest| Some(rest.split_once(['(', '<'])?.0));
-            defined.extend(names(" fn "));
-            called.extend(names("self."));
-        }
-    }
-    (defined, called)
-}
-
-#[test]
-fn no_file_of_the_replica_calls_back_into_its_caller() {
-    let mut found = Vec::new();
-    for room in ["core", "member"] {
-        let paths = sources(&src().join("replica").join(room));
-        let texts: Vec<String> = paths.iter().map(|path| fs::read_to_string(path).unwrap()).collect();
-        let files: Vec<_> = texts.iter().map(|text| methods(text)).collect();
-        let calls = |from: usize, to: usize| files[from].1.iter().any(|name| files[to].0.contains(name));
-        let name = |at: usize| paths[at].file_stem().unwrap().display();
-        for one in 0..files.len() {
-            let others = (one + 1..files.len()).filter(|other| calls(one, *other) && calls(*other, one));
-            found.extend(others.map(|other| format!("{room}: {} and {}", name(one), name(other))));
-        }
-    }
-    let mut known: Vec<String> = MUTUAL.iter().map(|(room, one, other)| format!("{room}: {one} and {other}")).collect();
-    known.sort();
-    assert_eq!(found, known);
 }

@@ -90,7 +90,7 @@ impl Disk {
         let (durable, from_thread) = channel();
         let (theirs, ring) = (file.clone(), bell.clone());
         std::thread::Builder::new().name("disk".into()).spawn(move || {
-            // For the same reason as the server's journal (src/runtime/journal_thread.rs).
+            // For the same reason as the server's journal (src/server/disk/journal_thread.rs).
             ringkeeper::runtime::ask_for_short_slices();
             for (batch, at) in batches {
                 let written = write(&theirs, batch, at);

@@ -13,7 +13,8 @@ from pathlib import Path
 
 DEPLOY = Path(__file__).resolve().parent.parent
 ROOT = DEPLOY.parent
-PACKAGE = tomllib.loads((ROOT / "Cargo.toml").read_text())["package"]
+MANIFEST = tomllib.loads((ROOT / "Cargo.toml").read_text())
+PACKAGE = MANIFEST["package"] | MANIFEST["workspace"]["package"]
 VERSION = PACKAGE["version"]
 # The kernel's names, and those of Debian and OCI.
 ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64"}

@@ -20,7 +20,7 @@ import skips  # noqa: E402
 
 REPOSITORY = servers.REPOSITORY
 MANUAL = REPOSITORY / "deploy/manual"
-VERSION = tomllib.loads((REPOSITORY / "Cargo.toml").read_text())["package"]["version"]
+VERSION = tomllib.loads((REPOSITORY / "Cargo.toml").read_text())["workspace"]["package"]["version"]
 BINARY = Path(servers.ringkeeper_binary()).resolve()
 
 

@@ -72,7 +72,7 @@ def ask(port: int, method: str, path: str) -> tuple[int, str]:
 def routes(page: str, source: Path, port: int) -> Iterator[str]:
     """With the status that a standalone server gives to a request without arguments, body or login."""
     found = [(method.split(",")[0], path) for paths, _, method in rows(page) for path in paths.split(", ")]
-    console = re.findall(r'\.route\("([^"]+)", (get|post)\(', (source / "src/console/mod.rs").read_text())
+    console = re.findall(r'\.route\("([^"]+)", (get|post)\(', (source / "src/console/lib.rs").read_text())
     found += [("GET", "/commands"), *((method.upper(), path.replace("{*name}", "app.js")) for path, method in console)]
     yield from (f"{method}\t{path}\t{ask(port, method, path)[0]}" for method, path in found)
 
@@ -104,12 +104,9 @@ def roles(name: str, told: dict[str, set[str]]) -> str:
 
 def scripts(source: Path) -> Iterator[str]:
     """The commands that the binary has under the names of Apache's scripts."""
-    yield from (
-        f"zkCli.sh\t{name}" for name in re.findall(r'^    row\("(\w+)"', (source / "src/shell/zkcli/commands.rs").read_text(), re.M)
-    )
-    yield from (
-        f"zkServer.sh\t{name}" for name in re.findall(r'^        "([\w-]+)" =>', (source / "src/shell/zkserver.rs").read_text(), re.M)
-    )
+    shell = source / "src/tools/shell"
+    yield from (f"zkCli.sh\t{name}" for name in re.findall(r'^    row\("(\w+)"', (shell / "zkcli/commands.rs").read_text(), re.M))
+    yield from (f"zkServer.sh\t{name}" for name in re.findall(r'^        "([\w-]+)" =>', (shell / "zkserver.rs").read_text(), re.M))
 
 
 def main(source: Path, folder: Path) -> None:
@@ -126,7 +123,7 @@ def main(source: Path, folder: Path) -> None:
             "scripts": list(scripts(source)),
             "settings": list(settings(pages["settings"])),
             "variables": [f"{name}\t{setting}" for names, setting, _ in rows(pages["variables"]) for name in names.split(", ")],
-            "words": re.findall(r'Word::\w+ => "(\w{4})"', (source / "src/admin/words.rs").read_text()),
+            "words": re.findall(r'Word::\w+ => "(\w{4})"', (source / "src/machines/admin/words.rs").read_text()),
             "metrics": [f"{name}\t{kind}\t{roles(name, told)}" for name, _, kind in rows(pages["metrics"])],
             "mntr": [f"{name}\t{roles(name, told)}" for name in sorted(set().union(*told.values())) if name.startswith("zk_")],
             "routes": list(routes(pages["paths"], source, port)),

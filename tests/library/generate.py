@@ -3,7 +3,7 @@
 
 In a checkout of the release, and then here:
 
-    RUSTC_BOOTSTRAP=1 cargo rustdoc --lib -- -Z unstable-options --output-format json --document-hidden-items
+    RUSTC_BOOTSTRAP=1 RUSTDOCFLAGS='-Z unstable-options --output-format json' cargo doc --workspace --lib --no-deps
     tests/library/generate.py CHECKOUT/target/doc/ringkeeper.json tests/library/v0_2_0
 
 Then name the new folder in main.rs. A folder that exists is never written again: it is the promise.
@@ -19,7 +19,6 @@ from rustdoc import Crate, Json, Unnamed, Writer, angled, inner, kind, names
 
 # The compiler's own, which a stable program cannot name.
 UNSTABLE = {"Freeze", "StructuralPartialEq", "TrivialClone", "UnsafeUnpin"}
-LINES_MAX = 590
 
 
 def function(parameters: list[str], inputs: list[str], output: str, conditions: list[str], body: str, lead: str = "") -> str:
@@ -211,15 +210,11 @@ def main(source: Path, folder: Path) -> None:
     for path, number in sorted((path, number) for number, paths in crate.paths.items() for path in paths):
         parts[path.split("::")[1]] |= dict.fromkeys(checks(crate, number, path))
     folder.mkdir()
-    modules = []
     for part, found in parts.items():
-        lines = list(found)
-        for at in range(0, len(lines), LINES_MAX):
-            modules.append(f"{part}_{at // LINES_MAX + 1}" if len(lines) > LINES_MAX else part)
-            head = f"//! Of `ringkeeper::{part}`. Written by generate.py; never edit it.\n\nuse crate::exact::*;\n\n"
-            (folder / f"{modules[-1]}.rs").write_text(head + "\n".join(lines[at : at + LINES_MAX]) + "\n")
+        head = f"//! Of `ringkeeper::{part}`. Written by generate.py; never edit it.\n\nuse crate::exact::*;\n\n"
+        (folder / f"{part}.rs").write_text(head + "\n".join(found) + "\n")
     head = f"//! The public library of {crate.json['crate_version']}. Written by generate.py; never edit it.\n\n"
-    (folder / "mod.rs").write_text(head + "".join(f"#[rustfmt::skip]\nmod {module};\n" for module in modules))
+    (folder / "mod.rs").write_text(head + "".join(f"#[rustfmt::skip]\nmod {module};\n" for module in parts))
     print(f"{sum(map(len, crate.paths.values()))} paths, {sum(map(len, parts.values()))} checks")
 
 

@@ -1,8 +1,8 @@
-"""A crate as rustdoc's JSON describes it: its public paths, and its types as the Rust of an outside program."""
+"""The library as rustdoc's JSON describes it: its public paths, and its types as the Rust of an outside program."""
 
 import json
 from collections import defaultdict
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
@@ -21,6 +21,8 @@ PRELUDE = {
     "Iterator", "Option", "Ord", "PartialEq", "PartialOrd", "Send", "Sized", "String", "Sync", "TryFrom", "Unpin", "Vec",
 }  # fmt: skip
 CRATES = {"clap_builder": "clap", "rustls_pki_types": "rustls::pki_types", "serde_core": "serde", "tracing_core": "tracing"}
+# Under these keys stand the numbers of items.
+ITEM_KEYS = {"fields", "id", "implementations", "impls", "items", "tuple", "variants"}
 
 
 class Unnamed(Exception):
@@ -46,11 +48,39 @@ def foreign(path: list[str]) -> str:
     return "::".join(["std", *modules, path[-1]])
 
 
+def renumbered(it: Json, number: Callable[[int], int], key: str = "") -> Json:
+    if isinstance(it, dict):
+        return {name: renumbered(part, number, name) for name, part in it.items()}
+    if isinstance(it, list):
+        return [renumbered(part, number, key) for part in it]
+    return number(it) if key in ITEM_KEYS and isinstance(it, int) else it
+
+
+def joined(file: Path) -> Json:
+    """The facade and the crates behind it as one crate. rustdoc numbers the items of each anew, so their paths say which are the same."""
+    crates = [json.loads(one.read_text()) for one in [file, *sorted(file.parent.glob(f"{file.stem}_*.json"))]]
+    numbers: dict[tuple[object, ...], int] = {}
+    whole: Json = {"crate_version": crates[0]["crate_version"], "index": {}, "paths": {}}
+    for at, crate in enumerate(crates):
+        if crate["format_version"] != FORMAT:
+            raise SystemExit(f"{file.parent} has format {crate['format_version']}, and this program reads {FORMAT}")
+
+        def number(own: int, at: int = at) -> int:
+            known = crates[at]["paths"].get(str(own))
+            return numbers.setdefault((known["kind"], *known["path"]) if known else (at, own), len(numbers))
+
+        whole.setdefault("root", number(crate["root"]))
+        for own, item in crate["index"].items():
+            if item["crate_id"] == 0:
+                whole["index"][str(number(int(own)))] = renumbered(item, number)
+        for own, known in crate["paths"].items():
+            whole["paths"][str(number(int(own)))] = known | {"crate_id": int(not known["path"][0].startswith(file.stem))}
+    return whole
+
+
 class Crate:
     def __init__(self, file: Path) -> None:
-        self.json = json.loads(file.read_text())
-        if self.json["format_version"] != FORMAT:
-            raise SystemExit(f"{file} has format {self.json['format_version']}, and this program reads {FORMAT}")
+        self.json = joined(file)
         self.items: dict[int, Json] = {int(number): item for number, item in self.json["index"].items()}
         # Every public path of each item, the shortest first.
         self.paths: dict[int, list[str]] = defaultdict(list)

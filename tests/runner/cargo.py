@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 PROFILE = os.environ.get("RINGKEEPER_PROFILE", "checked")
-# The tests inside the library and the binary.
+# The tests inside the crates and the binary.
 UNIT = "unit"
 
 

@@ -182,12 +182,12 @@ fn claim(port: u16) -> bool {
     UnixDatagram::bind_addr(&name).map(std::mem::forget).is_ok()
 }
 
-/// A new directory of this process.
+/// A new directory. It outlives a test that fails, to be looked at.
 pub fn scratch(name: &str) -> PathBuf {
-    let directory = std::env::temp_dir().join(format!("ringkeeper-test-{name}-{}", std::process::id()));
-    let _ = std::fs::remove_dir_all(&directory);
-    std::fs::create_dir_all(&directory).unwrap();
-    directory
+    let mut folder = tempfile::Builder::new();
+    // Some servers run as another user.
+    folder.permissions(std::os::unix::fs::PermissionsExt::from_mode(0o755));
+    folder.prefix(&format!("ringkeeper-test-{name}-")).tempdir().unwrap().keep()
 }
 
 fn launch(directory: &Path, spawn: impl FnOnce(&mut Command) -> io::Result<Child>) -> Child {
