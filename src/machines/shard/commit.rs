@@ -11,10 +11,10 @@ use ringkeeper_wire::codec::reply::{self, ConnectResponse, EventKind};
 use ringkeeper_wire::codec::request::RequestHeader;
 
 use super::conn::{Phase, Replies};
-use super::lease::is_due;
-use super::line::Waiting;
+use super::liveness::is_due;
+use super::queue::Waiting;
 use super::serve::Asked;
-use super::{Effects, Shard, effort, mark_dirty};
+use super::{Effects, Shard, budget, mark_dirty};
 
 impl Shard {
     /// Entries of the committed stream, in order. For each, the events come first, then the answer, then the reads that waited
@@ -249,7 +249,7 @@ impl Shard {
         self.load.give_back(waiting.bytes());
         match waiting {
             Waiting::Frame { bytes, arrived, .. } => {
-                self.effort.pay(effort::REQUEST);
+                self.effort.pay(budget::REQUEST);
                 self.metrics.sample(Advanced::ReadCommitprocTimeMs, now.mono.millis_since(arrived));
                 let mut record = Reader::with_limit(&bytes, self.settings.field_bytes_max);
                 let header = RequestHeader::decode(&mut record).expect("decoded when it arrived");

@@ -11,8 +11,8 @@ use ringkeeper_state::mail::metrics::Summary;
 use ringkeeper_wire::base::{AuthIds, ConnId, Id, Instant, Now, SessionId, WallMs};
 use ringkeeper_wire::codec::opcode::OpCode;
 
-use super::lease::Signs;
-use super::line::{Line, Waiting};
+use super::liveness::Signs;
+use super::queue::{Line, Waiting};
 use super::slices::Sliced;
 use crate::admin::Word;
 

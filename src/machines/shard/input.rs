@@ -10,9 +10,9 @@ use ringkeeper_wire::codec::request::{ConnectRequest, Request, RequestHeader, fi
 use ringkeeper_wire::codec::{Malformed, Reader, frame};
 
 use super::conn::Phase;
-use super::lease::{Signs, is_due};
-use super::line::Waiting;
-use super::{Effects, Shard, effort, mark_dirty};
+use super::liveness::{Signs, is_due};
+use super::queue::Waiting;
+use super::{Effects, Shard, budget, mark_dirty};
 use crate::admin::{self, Word};
 
 /// Bodies of requests are cut from pieces of memory of this size.
@@ -56,7 +56,7 @@ impl Shard {
         }
         match frame::cut(bytes, self.settings.frame_bytes_max.min(limits::HANDSHAKE_BYTES_MAX)) {
             Ok(Some((payload, used))) => {
-                self.effort.pay(effort::REQUEST + effort::bytes(payload.len()));
+                self.effort.pay(budget::REQUEST + budget::bytes(payload.len()));
                 self.stats.received += 1;
                 let Some(c) = self.conns.get_mut(conn) else { return used };
                 c.stats.received += 1;
@@ -260,7 +260,7 @@ impl Shard {
 
     /// One request of a live session, in the order of checks of parity OPE-01..OPE-03.
     fn on_request(&mut self, conn: ConnId, payload: &[u8], is_late: bool, now: Now, out: &mut Effects) {
-        self.effort.pay(effort::REQUEST + effort::bytes(payload.len()));
+        self.effort.pay(budget::REQUEST + budget::bytes(payload.len()));
         self.stats.received += 1;
         let Some(c) = self.conns.get_mut(conn) else { return };
         c.line.end_hold();

@@ -15,28 +15,28 @@
 
 mod admission;
 mod allowance;
-mod answers;
+mod budget;
 mod commit;
 mod conn;
+mod console;
 mod effects;
-mod effort;
 mod guest;
 mod input;
-mod inquiries;
-mod lease;
-mod line;
-mod load;
+mod liveness;
+mod outstanding;
+mod queue;
 mod report;
 mod sasl;
-mod secure;
 mod serve;
 mod settings;
-mod showing;
 mod slices;
 mod slow;
 mod throttle;
+mod tls;
 mod watch_list;
-mod watching;
+mod watches;
+mod word_replies;
+mod words;
 
 #[cfg(test)]
 mod grid;
@@ -49,25 +49,25 @@ use std::net::SocketAddr;
 pub use admission::{Admission, Refusal};
 use allowance::Share;
 pub use allowance::{Allowance, Pool};
+use budget::Effort;
 use bytes::BytesMut;
 pub use conn::java_address;
 use conn::{Conn, Heard, Phase, Replies, Slots};
+pub use console::{ChangeInfo, ClientInfo, Samples, WatchInfo};
 pub use effects::{Close, Effects};
-use effort::Effort;
-use inquiries::Inquiries;
-use line::Waiting;
-use load::Load;
+use outstanding::Load;
+use queue::Waiting;
 use ringkeeper_state::mail::metrics::{Counter, Metrics, Summary};
 use ringkeeper_state::mail::{Service, Sizes, ToReplica, ToShard};
 use ringkeeper_state::tree::Tree;
 use ringkeeper_state::watch::{WatchTable, Watcher};
 use ringkeeper_wire::base::{ConnId, Instant, Now, Origin, SplitMix64, Throttle, Xid, Zxid, limits};
 pub use sasl::{Judge, Login};
-pub use secure::SecureNews;
 pub use settings::Settings;
-pub use showing::{ChangeInfo, ClientInfo, Samples, WatchInfo};
 pub use throttle::{ConnectionThrottle, TokenBucket};
+pub use tls::SecureNews;
 pub use watch_list::WatchList;
+use words::Inquiries;
 
 use crate::admin::Word;
 
@@ -516,7 +516,7 @@ fn expires_ms(c: &Conn, granularity_ms: u64) -> u64 {
     let granularity_ms = granularity_ms.max(1);
     let timeout_ms = match c.phase {
         Phase::Live => c.timeout_ms.max(0) as u64,
-        Phase::Asking(Word::Wchs | Word::Wchc | Word::Wchp) => granularity_ms.max(inquiries::LIST_MS_MAX),
+        Phase::Asking(Word::Wchs | Word::Wchc | Word::Wchp) => granularity_ms.max(words::LIST_MS_MAX),
         _ => granularity_ms,
     };
     ((c.active.millis() + timeout_ms) / granularity_ms + 1) * granularity_ms

@@ -12,10 +12,10 @@ use ringkeeper_wire::codec::opcode::OpCode;
 use ringkeeper_wire::codec::request::{ReadOp, Request, RequestHeader};
 use ringkeeper_wire::codec::{Malformed, Reader, Writer, reply};
 
+use super::budget::{self, ENTRY, Price};
 use super::conn::Replies;
-use super::effort::{self, ENTRY, Price};
 use super::slices::{List, Sliced, Written};
-use super::watching::Rewatch;
+use super::watches::Rewatch;
 use super::{Effects, Shard, mark_dirty};
 
 /// A `Stat` on the wire, as read_per_namespace counts it (parity ME-61).
@@ -191,8 +191,8 @@ impl Shard {
                 w.i32(0);
                 Ok(())
             }
-            Request::CheckWatches { ref path, kind } => super::watching::check(watches, c.id.slot, key(path), kind),
-            Request::RemoveWatches { ref path, kind } => super::watching::remove(watches, c.id.slot, key(path), kind),
+            Request::CheckWatches { ref path, kind } => super::watches::check(watches, c.id.slot, key(path), kind),
+            Request::RemoveWatches { ref path, kind } => super::watches::remove(watches, c.id.slot, key(path), kind),
             // Cannot come here: writes that can be decoded went to the replica, auth and sasl were answered when
             // they were read, and setWatches above.
             Request::Create(_)
@@ -239,7 +239,7 @@ impl Shard {
         self.stats.latency_ms.add(latency_ms);
         self.stats.response_sizes.add(bytes);
         self.metrics.count_by(Counter::ResponseBytes, bytes as u64);
-        self.effort.pay(effort::bytes(bytes));
+        self.effort.pay(budget::bytes(bytes));
         let latency =
             if op.goes_to_replica() && op != OpCode::Sync { Advanced::Updatelatency } else { Advanced::Readlatency };
         self.metrics.sample(latency, latency_ms);

@@ -48,7 +48,7 @@ pub struct Settings {
     pub slow_ms: u64,
     pub words: Whitelist,
     pub allowance: Allowance,
-    /// The work in a turn, for all connections and for one; see `effort.rs`.
+    /// The work in a turn, for all connections and for one; see `budget.rs`.
     pub turn_nanos: u64,
     pub visit_nanos: u64,
     /// How many names a reply lists in one piece. A longer reply is written in slices.

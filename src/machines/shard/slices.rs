@@ -8,9 +8,9 @@ use ringkeeper_state::tree::Listing;
 use ringkeeper_wire::base::{ConnId, Now, Stat, Zxid};
 use ringkeeper_wire::codec::{Writer, reply};
 
-use super::effort::{ENTRY, Price};
+use super::budget::{ENTRY, Price};
 use super::serve::{Asked, count_read};
-use super::watching::Rewatch;
+use super::watches::Rewatch;
 use super::{Effects, Shard};
 
 /// A request that takes several turns. The connection's next requests wait for it.

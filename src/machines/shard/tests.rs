@@ -2,7 +2,7 @@
 //! replica.
 
 mod allowance;
-mod effort;
+mod budget;
 mod fuzz;
 mod leases;
 mod limits;

@@ -11,9 +11,9 @@
 mod admitted;
 mod audit;
 mod capacity;
+mod expiry_clock;
 #[cfg(test)]
 mod grid;
-mod hearing;
 mod multi;
 mod order;
 mod past;
@@ -24,14 +24,14 @@ mod sessions;
 mod slow;
 mod snapshots;
 mod space;
-mod stopwatch;
 mod survey;
+mod telemetry;
 mod waiting;
 
 pub use admitted::Admitted;
 use bytes::Bytes;
 pub use capacity::TreeLimit;
-use hearing::Hearing;
+use expiry_clock::Hearing;
 pub use past::{Past, Unreadable};
 use reaper::Reaper;
 pub use reply::sync_echo;

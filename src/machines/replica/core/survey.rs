@@ -13,7 +13,7 @@ use ringkeeper_wire::base::{Instant, Now, Origin, SessionId, ShardId, Throttle, 
 use super::Core;
 use super::capacity::Capacity;
 use super::slow::SlowLog;
-use super::stopwatch::Stopwatch;
+use super::telemetry::Stopwatch;
 use crate::admin::{Gathered, Survey};
 use crate::replica::Effects;
 

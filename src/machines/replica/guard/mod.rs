@@ -11,16 +11,16 @@
 //!
 //! Does not know: sockets, or the protocols that members speak after the proof.
 
-mod called;
-mod calling;
+mod inbound;
+mod outbound;
 mod settings;
 #[cfg(test)]
 mod tests;
 
 use std::collections::BTreeMap;
 
-use called::Called;
-use calling::Calling;
+use inbound::Called;
+use outbound::Calling;
 use ringkeeper_auth::sasl::{Nonces, TicketNews, TicketOrder};
 use ringkeeper_wire::base::{Instant, LinkId, Throttle};
 use ringkeeper_wire::codec::proof::{self, Status};

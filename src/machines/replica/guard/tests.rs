@@ -7,8 +7,8 @@ use ringkeeper_auth::sasl::{Account, Keytab, Mechanism, Ticket, User, Users};
 use ringkeeper_wire::base::{PeerAddress, ServerId};
 use ringkeeper_wire::codec::vote::{Preamble, PreambleVersion};
 
-use super::called::PROOF_MS;
-use super::calling::{PATIENCE_MS, PAUSE_MS};
+use super::inbound::PROOF_MS;
+use super::outbound::{PATIENCE_MS, PAUSE_MS};
 use super::*;
 use crate::replica::PeerPort;
 

@@ -16,7 +16,7 @@ use ringkeeper_state::tree::{Tree, TreeRules};
 use ringkeeper_wire::base::{SessionId, Zxid, limits};
 use ringkeeper_wire::codec::txn::{self, DIGEST_VERSION, Txn};
 
-use super::ahead::Ahead;
+use super::prefetch::Ahead;
 use super::{BootError, BootMedia};
 use crate::replica::Settings;
 
@@ -317,7 +317,7 @@ mod tests {
     use ringkeeper_state::session::SessionIds;
     use ringkeeper_wire::base::WallMs;
 
-    use super::super::stretch_tests::Disk;
+    use super::super::stretch::tests::Disk;
     use super::*;
 
     /// What a start makes of a journal behind a snapshot: the zxids replayed, and how many files were not read.

@@ -2,16 +2,14 @@
 //!
 //! All of it is read, at a start or beside a running server; nothing here is kept.
 
-mod ahead;
 mod epochs;
 mod history;
 mod lost_quorum;
 mod media;
+mod prefetch;
 mod proof;
 mod rereading;
 mod stretch;
-#[cfg(test)]
-mod stretch_tests;
 
 pub use epochs::{EpochError, Epochs, JudgedEpochs, REPAIR, judge_epochs};
 pub use history::{Inventory, Rebuilt, State, rebuild, reload, reload_below, tree_rules};

@@ -15,6 +15,9 @@
 //!
 //! ZK: LearnerHandler.syncFollower, ZKDatabase.getProposalsFromTxnLog.
 
+#[cfg(test)]
+pub(super) mod tests;
+
 use bytes::Bytes;
 use ringkeeper_state::journal::{SegmentId, Walk};
 use ringkeeper_wire::base::{LinkId, Zxid};

@@ -8,8 +8,8 @@ use ringkeeper_wire::base::{LinkId, Zxid};
 use ringkeeper_wire::codec::peer::PacketKind;
 use ringkeeper_wire::codec::peer_stream::cut;
 
-use super::stretch::{Stretch, StretchNews, StretchOrder};
-use super::{BootMedia, NoMedia};
+use super::{Stretch, StretchNews, StretchOrder};
+use crate::replica::{BootMedia, NoMedia};
 
 /// A disk with nothing but a journal on it, written by the real writer.
 pub struct Disk(pub Written);

@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 use ringkeeper_wire::base::{ErrorCode, Instant, Xid};
 use ringkeeper_wire::codec::opcode::OpCode;
 
-use super::effort::Price;
+use super::budget::Price;
 
 /// An empty line keeps room for up to so many requests, so that a busy client causes no allocation for each round of them.
 const KEPT_MAX: usize = 32;

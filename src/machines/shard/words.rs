@@ -9,9 +9,9 @@ use ringkeeper_state::mail::metrics::Limit;
 use ringkeeper_state::mail::{Report, ShardReport, SurveyKind, ToReplica};
 use ringkeeper_wire::base::{ConnId, Instant, Now, Origin, Throttle, limits};
 
-use super::answers::Answers;
 use super::conn::Phase;
 use super::watch_list::{PATH_BYTES, WatchList};
+use super::word_replies::Answers;
 use super::{Effects, Shard};
 use crate::admin::{self, WatchText, Word};
 

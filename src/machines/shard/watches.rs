@@ -10,7 +10,7 @@ use ringkeeper_wire::base::{ConnId, ErrorCode, Now, Perms, Zxid, limits, path};
 use ringkeeper_wire::codec::reply::{self, EventKind};
 use ringkeeper_wire::codec::request::{SetWatches, WatchList};
 
-use super::effort::{Price, WATCH};
+use super::budget::{Price, WATCH};
 use super::serve::Asked;
 use super::{Effects, Shard, mark_dirty};
 
