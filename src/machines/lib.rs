@@ -1,5 +1,5 @@
-//! The two state machines of a server: one [`replica::Replica`] orders and logs the writes, and each [`shard::Shard`] serves its share of
-//! the clients. [`admin`] renders their reports.
+//! The two state machines of a server: one [`replica::Replica`] orders and logs the writes, and each [`shard::Shard`]
+//! serves its share of the clients. [`admin`] renders their reports.
 
 #![forbid(unsafe_code, clippy::disallowed_methods, clippy::disallowed_types)]
 

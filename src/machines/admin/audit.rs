@@ -13,7 +13,7 @@ pub struct AuditLine {
     pub text: String,
 }
 
-/// The fields that an operation may have. Those that it has not are left out of the line.
+/// The fields that an operation may have. Absent ones are left out of the line.
 #[derive(Clone, Copy, Default)]
 struct Fields<'a> {
     operation: &'static str,
@@ -35,7 +35,7 @@ impl<'a> Fields<'a> {
 /// `server`: the user that the server runs as.
 pub fn audit_lines(audited: &Audited, server: &str) -> Vec<AuditLine> {
     match audited {
-        Audited::Deed(deed) => deed_lines(deed),
+        Audited::Deed(record) => request_lines(record),
         Audited::Ended { session, ephemerals } => {
             let operation = "ephemeralZNodeDeletionOnSessionCloseOrExpire";
             let ended = |path| line(Some(*session), Some(server), None, Fields::on(operation, path), Outcome::Success);
@@ -51,22 +51,22 @@ pub fn audit_lines(audited: &Audited, server: &str) -> Vec<AuditLine> {
     }
 }
 
-fn deed_lines(deed: &Deed) -> Vec<AuditLine> {
-    let (users, ip) = (users(&deed.ids), deed.ids.iter().find(|id| id.scheme == "ip").map(|id| &*id.id));
-    let outcome = if deed.error.is_none() { Outcome::Success } else { Outcome::Failure };
-    let say = |fields: Fields<'_>, outcome| line(Some(deed.session), users.as_deref(), ip, fields, outcome);
+fn request_lines(record: &Deed) -> Vec<AuditLine> {
+    let (users, ip) = (users(&record.ids), record.ids.iter().find(|id| id.scheme == "ip").map(|id| &*id.id));
+    let outcome = if record.error.is_none() { Outcome::Success } else { Outcome::Failure };
+    let say = |fields: Fields<'_>, outcome| line(Some(record.session), users.as_deref(), ip, fields, outcome);
     let one = |fields: Fields<'_>| vec![say(fields, outcome)];
-    let request = Request::decode(deed.op, Reader::new(&deed.request));
+    let request = Request::decode(record.op, Reader::new(&record.request));
     match &request {
         Ok(Request::Create(create)) => {
-            let made: &str = match &deed.body {
+            let created: &str = match &record.body {
                 Body::Path(node) | Body::PathStat(node) => node.path(),
                 _ => &create.path,
             };
-            one(Fields { operation: "create", znode: Some(made), znode_type: mode(create.flags), acl: None })
+            one(Fields { operation: "create", znode: Some(created), znode_type: mode(create.flags), acl: None })
         }
         Ok(Request::Delete { path, .. }) => one(Fields::on("delete", path)),
-        Ok(Request::Reconfig(_)) if deed.error.is_none() => {
+        Ok(Request::Reconfig(_)) if record.error.is_none() => {
             one(Fields::on("reconfig", ringkeeper_wire::base::path::CONFIG))
         }
         Ok(Request::SetData { path, .. }) => one(Fields::on("setData", path)),
@@ -74,17 +74,17 @@ fn deed_lines(deed: &Deed) -> Vec<AuditLine> {
             let acl = acl_text(acl);
             one(Fields { operation: "setAcl", znode: Some(path), acl: acl.as_deref(), znode_type: None })
         }
-        Ok(Request::Multi(ops)) if deed.error.is_none() => match made_paths(&deed.body) {
-            Some(made) => ops
+        Ok(Request::Multi(ops)) if record.error.is_none() => match created_paths(&record.body) {
+            Some(created) => ops
                 .iter()
-                .zip(&made)
-                .filter_map(|(op, made)| slot_fields(op, made.as_deref()))
+                .zip(&created)
+                .filter_map(|(op, created)| slot_fields(op, created.as_deref()))
                 .map(|fields| say(fields, Outcome::Success))
                 .collect(),
             None => vec![say(Fields::of("multiOperation"), Outcome::Failure)],
         },
-        // It failed, or its record is not whole: that it was tried is all there is to tell.
-        _ => one(Fields::of(operation(deed.op))),
+        // The request failed or is malformed, so the line says only that it was tried.
+        _ => one(Fields::of(operation(record.op))),
     }
 }
 
@@ -136,7 +136,7 @@ fn users(ids: &AuthIds) -> Option<String> {
     (!names.is_empty()).then(|| names.join(","))
 }
 
-/// What Apache calls the kind of znode that these flags ask for (parity AU-05).
+/// Apache's name for the kind of znode that these flags ask for (parity AU-05).
 fn mode(flags: i32) -> Option<&'static str> {
     Some(match flags {
         0 => "persistent",
@@ -168,14 +168,14 @@ fn acl_text(acl: &RawAcl) -> Option<String> {
     }
 }
 
-/// What a multi's reply says for each operation: the path, if it made a znode. `None`: the multi has failed.
-fn made_paths(body: &Body) -> Option<Vec<Option<String>>> {
+/// For each operation in a multi's reply: the path, if it created a znode. `None`: the multi has failed.
+fn created_paths(body: &Body) -> Option<Vec<Option<String>>> {
     let Body::Encoded(slots) = body else { return None };
-    let (r, mut made) = (&mut Reader::new(slots), Vec::new());
+    let (r, mut created) = (&mut Reader::new(slots), Vec::new());
     loop {
         let (op, is_end, _) = (r.i32().ok()?, r.bool().ok()?, r.i32().ok()?);
         if is_end {
-            return Some(made);
+            return Some(created);
         }
         let op = OpCode::from_i32(op).filter(|op| *op != OpCode::Error)?;
         let path = match op {
@@ -185,18 +185,18 @@ fn made_paths(body: &Body) -> Option<Vec<Option<String>>> {
         if matches!(op, OpCode::Create2 | OpCode::SetData) {
             r.stat().ok()?;
         }
-        made.push(path);
+        created.push(path);
     }
 }
 
 /// `None` for a check, which changes nothing.
-fn slot_fields<'a>(op: &'a MultiOp<'_>, made: Option<&'a str>) -> Option<Fields<'a>> {
+fn slot_fields<'a>(op: &'a MultiOp<'_>, created: Option<&'a str>) -> Option<Fields<'a>> {
     Some(match op {
         MultiOp::Create(CreateRequest { path, flags, ttl, .. }) => {
             // Apache looks the type up by the path that was asked for, and knows no TTL there.
-            let is_known = made == Some(&**path) && ttl.is_none();
+            let is_known = created == Some(&**path) && ttl.is_none();
             let znode_type = mode(*flags).filter(|_| is_known);
-            Fields { operation: "create", znode: made, znode_type, acl: None }
+            Fields { operation: "create", znode: created, znode_type, acl: None }
         }
         MultiOp::Delete { path, .. } => Fields::on("delete", path),
         MultiOp::SetData { path, .. } => Fields::on("setData", path),
@@ -216,9 +216,9 @@ mod tests {
         let mut request = Vec::new();
         write(&mut Writer(&mut request));
         let ids = [Id::new("ip", "10.0.0.1"), Id::new("super", ""), Id::new("digest", "ann:hash=")];
-        let deed = Deed { session: SessionId(0x1a), op, request: request.into(), ids: ids.into(), error, body };
+        let record = Deed { session: SessionId(0x1a), op, request: request.into(), ids: ids.into(), error, body };
         let head = "session=0x1a\tuser=10.0.0.1,ann\tip=10.0.0.1\toperation=";
-        let lines = audit_lines(&Audited::Deed(deed), "root");
+        let lines = audit_lines(&Audited::Deed(record), "root");
         lines.iter().map(|line| line.text.strip_prefix(head).expect(&line.text).to_owned()).collect()
     }
 
@@ -230,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failed_write_is_told_with_what_was_asked() {
+    fn a_failed_write_is_logged_with_its_request() {
         let failed = Some(ErrorCode::NoAuth);
         let tell = |op, write: &dyn Fn(&mut Writer<'_>)| lines(op, failed, Body::None, write);
         assert_eq!(
@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn a_multi_is_told_as_its_parts_or_as_one_failure() {
+    fn a_multi_is_logged_as_its_parts_or_as_one_failure() {
         let ask = |w: &mut Writer<'_>| {
             for (path, flags) in [("/a", 0), ("/s", 2)] {
                 multi_header(w, OpCode::Create.code(), -1);
@@ -287,7 +287,7 @@ mod tests {
     }
 
     #[test]
-    fn the_server_speaks_for_itself() {
+    fn events_of_the_server_have_its_user() {
         let stop = Audited::Server { operation: "serverStop", outcome: Outcome::Invoked };
         assert_eq!(audit_lines(&stop, "root")[0].text, "user=root\toperation=serverStop\tresult=invoked");
     }

@@ -8,7 +8,7 @@ use ringkeeper_wire::codec::txn::DIGEST_VERSION;
 use ringkeeper_zab::View;
 use serde_json::{Map, Value, json};
 
-use super::lists::java_socket;
+use super::lists::{Detail, java_socket};
 use super::render::{Totals, or_minus_one};
 use super::{gauges, monitor};
 
@@ -33,23 +33,23 @@ pub fn configuration(report: &Report) -> Value {
 }
 
 pub fn connections(report: &Report) -> Value {
-    with_connections(json!({}), report, false)
+    with_connections(json!({}), report, Detail::Full)
 }
 
 pub fn stats(report: &Report) -> Value {
-    with_connections(server_stats(report), report, true)
+    with_connections(server_stats(report), report, Detail::Brief)
 }
 
-fn with_connections(mut fields: Value, report: &Report, is_brief: bool) -> Value {
+fn with_connections(mut fields: Value, report: &Report, detail: Detail) -> Value {
     for (name, is_secure) in [("connections", false), ("secure_connections", true)] {
         let conns =
             report.shards.iter().flat_map(|shard| &shard.connections).filter(|conn| conn.is_secure == is_secure);
-        fields[name] = conns.map(|conn| connection(conn, is_brief)).collect();
+        fields[name] = conns.map(|conn| connection(conn, detail)).collect();
     }
     fields
 }
 
-fn connection(conn: &ConnReport, is_brief: bool) -> Value {
+fn connection(conn: &ConnReport, detail: Detail) -> Value {
     let mut fields = json!({
         "remote_socket_address": java_socket(conn.peer),
         "interest_ops": conn.interest_ops,
@@ -57,7 +57,7 @@ fn connection(conn: &ConnReport, is_brief: bool) -> Value {
         "packets_received": conn.received_count,
         "packets_sent": conn.sent_count,
     });
-    if !is_brief {
+    if detail == Detail::Full {
         let latency = &conn.latency_ms;
         fields["session_id"] = conn.session.map_or(0, |session| session.0).into();
         fields["last_operation"] = conn.last_op.into();
@@ -156,7 +156,7 @@ pub fn is_read_only(report: &Report) -> Value {
 
 pub fn monitor(report: &Report) -> Value {
     let mut fields = Map::with_capacity(1024);
-    monitor::monitored(report, &mut |key, value| {
+    monitor::for_each_metric(report, &mut |key, value| {
         let value = match value {
             gauges::Value::Whole(number) => number.into(),
             gauges::Value::Real(number) => number.into(),
@@ -239,7 +239,8 @@ fn texts(addresses: &[PeerAddress]) -> Vec<String> {
     addresses.iter().map(PeerAddress::to_string).collect()
 }
 
-/// Apache prints every getter of its class MultipleAddresses. These are the server's own addresses, so all count as reachable.
+/// Apache prints every getter of its class MultipleAddresses. These are the server's own addresses, so all count as
+/// reachable.
 fn addresses(own: &[PeerAddress]) -> Value {
     let (all, ports) = (texts(own), own.iter().map(|at| at.port).collect::<BTreeSet<_>>());
     json!({

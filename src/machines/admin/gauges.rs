@@ -42,11 +42,11 @@ type Reading = Option<Value<'static>>;
 /// A row of a table.
 pub(super) struct Gauge {
     pub name: &'static str,
-    pub read: fn(&Seen<'_>) -> Reading,
+    pub read: fn(&GaugeInputs<'_>) -> Reading,
     pub help: &'static str,
 }
 
-const fn gauge(name: &'static str, read: fn(&Seen<'_>) -> Reading, help: &'static str) -> Gauge {
+const fn gauge(name: &'static str, read: fn(&GaugeInputs<'_>) -> Reading, help: &'static str) -> Gauge {
     Gauge { name, read, help }
 }
 
@@ -58,8 +58,8 @@ fn real(number: f64) -> Reading {
     Some(Value::Real(number))
 }
 
-/// A report, with what several gauges need of it.
-pub(super) struct Seen<'a> {
+/// A report, with the parts and sums that several gauges need.
+pub(super) struct GaugeInputs<'a> {
     shards: &'a [ShardReport],
     replica: &'a ReplicaReport,
     pub totals: Totals<'a>,
@@ -68,12 +68,12 @@ pub(super) struct Seen<'a> {
     leading: Option<&'a LeadingReport>,
 }
 
-impl<'a> Seen<'a> {
-    pub fn of(report: &'a Report) -> Seen<'a> {
+impl<'a> GaugeInputs<'a> {
+    pub fn of(report: &'a Report) -> GaugeInputs<'a> {
         let replica = &report.replica;
         let member = replica.member.as_ref().filter(|_| replica.service != Service::ReadOnly);
         let leading = member.and_then(|member| member.leading.as_ref());
-        Seen { shards: &report.shards, replica, totals: Totals::of(report), member, leading }
+        GaugeInputs { shards: &report.shards, replica, totals: Totals::of(report), member, leading }
     }
 
     fn sum(&self, part: fn(&ShardReport) -> u64) -> Reading {

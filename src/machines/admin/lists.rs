@@ -6,13 +6,23 @@ use std::net::SocketAddr;
 
 use ringkeeper_state::mail::{ConnReport, Report};
 use ringkeeper_wire::base::SessionId;
+use time::{Duration, OffsetDateTime};
 
 use super::render::Totals;
 
 const FITS: &str = "a String takes everything";
 
+/// How much is shown of a connection.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Detail {
+    /// Its address and its packet counts, as in `stat`.
+    Brief,
+    /// Also its session and its latencies, as in `cons`.
+    Full,
+}
+
 /// One line of cons or stat. ZK: ServerCnxn.dumpConnectionInfo.
-pub(super) fn connection(text: &mut String, conn: &ConnReport, brief: bool) {
+pub(super) fn connection(text: &mut String, conn: &ConnReport, detail: Detail) {
     write!(
         text,
         " /{}[{:x}](queued={},recved={},sent={}",
@@ -23,7 +33,7 @@ pub(super) fn connection(text: &mut String, conn: &ConnReport, brief: bool) {
         conn.sent_count,
     )
     .expect(FITS);
-    if let (false, Some(session)) = (brief, conn.session) {
+    if let (Detail::Full, Some(session)) = (detail, conn.session) {
         write!(text, ",sid={session},lop={},est={},to={}", conn.last_op, conn.established.0, conn.timeout_ms,)
             .expect(FITS);
         if conn.last_cxid >= 0 {
@@ -49,7 +59,7 @@ pub(super) fn connection(text: &mut String, conn: &ConnReport, brief: bool) {
 pub(super) fn connections(report: &Report) -> String {
     let mut text = String::new();
     for conn in report.shards.iter().flat_map(|shard| &shard.connections) {
-        connection(&mut text, conn, false);
+        connection(&mut text, conn, Detail::Full);
     }
     text.push('\n');
     text
@@ -118,27 +128,15 @@ pub(super) fn java_socket(peer: SocketAddr) -> String {
 
 /// `java.util.Date.toString` in UTC: "Thu Jan 01 00:00:00 UTC 1970".
 fn java_date(wall_ms: i64) -> String {
-    const DAYS: [&str; 7] = ["Thu", "Fri", "Sat", "Sun", "Mon", "Tue", "Wed"];
-    const MONTHS: [&str; 12] = ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"];
+    // The calendar repeats every 400 years, weekdays included. Whole cycles are taken out, because `time` ends at the
+    // year 9999.
+    const CYCLE_SECONDS: i64 = 146_097 * 86_400;
     let seconds = wall_ms.div_euclid(1000);
-    let (day, second) = (seconds.div_euclid(86_400), seconds.rem_euclid(86_400));
-    // From days to a date, by Howard Hinnant's algorithm: a year starts in March, and an era has 400 years.
-    let shifted = day + 719_468;
-    let (era, of_era) = (shifted.div_euclid(146_097), shifted.rem_euclid(146_097));
-    let year_of_era = (of_era - of_era / 1460 + of_era / 36_524 - of_era / 146_096) / 365;
-    let of_year = of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-    let march_month = (5 * of_year + 2) / 153;
-    let date = of_year - (153 * march_month + 2) / 5 + 1;
-    let month = (march_month + 2) % 12;
-    let year = year_of_era + era * 400 + i64::from(month < 2);
-    format!(
-        "{} {} {date:02} {:02}:{:02}:{:02} UTC {year}",
-        DAYS[day.rem_euclid(7) as usize],
-        MONTHS[month as usize],
-        second / 3600,
-        second / 60 % 60,
-        second % 60,
-    )
+    let date = OffsetDateTime::UNIX_EPOCH + Duration::seconds(seconds.rem_euclid(CYCLE_SECONDS));
+    let year = i64::from(date.year()) + 400 * seconds.div_euclid(CYCLE_SECONDS);
+    let (weekday, month, (hour, minute, second)) =
+        (date.weekday().to_string(), date.month().to_string(), date.to_hms());
+    format!("{weekday:.3} {month:.3} {:02} {hour:02}:{minute:02}:{second:02} UTC {year}", date.day())
 }
 
 #[cfg(test)]
@@ -153,6 +151,12 @@ mod tests {
         assert_eq!(java_date(951_782_399_999), "Mon Feb 28 23:59:59 UTC 2000");
         assert_eq!(java_date(951_782_400_000), "Tue Feb 29 00:00:00 UTC 2000");
         assert_eq!(java_date(1_735_689_599_000), "Tue Dec 31 23:59:59 UTC 2024");
+        assert_eq!(java_date(-1), "Wed Dec 31 23:59:59 UTC 1969");
+        assert_eq!(java_date(-2_203_891_200_000), "Thu Mar 01 00:00:00 UTC 1900");
+        assert_eq!(java_date(-62_167_219_200_001), "Fri Dec 31 23:59:59 UTC -1");
+        assert_eq!(java_date(253_402_300_800_000), "Sat Jan 01 00:00:00 UTC 10000");
+        assert_eq!(java_date(i64::MIN), "Sun May 16 16:47:04 UTC -292275055");
+        assert_eq!(java_date(i64::MAX), "Sun Aug 17 07:12:55 UTC 292278994");
     }
 
     /// ZK: LeaderSessionTracker.dumpSessions, LearnerSessionTracker.dumpSessions.

@@ -1,4 +1,5 @@
-//! The operator's questions: which words there are, how their numbers are gathered, and the text they get. And the text of the audit log.
+//! Text for operators: the four-letter words, the surveys that gather their numbers, their answers, and the lines of
+//! the audit log.
 //!
 //! ```text
 //!   shard (word) --Survey--> replica: Survey::on_ask --Survey to every shard--> shards: their parts
@@ -6,7 +7,8 @@
 //! ```
 //!
 //! Shard and replica both use this folder, but it depends on neither. The text of an answer depends only on a
-//! [`ringkeeper_state::mail::Report`]. So do the AdminServer's JSON (`fields.rs`) and the page for Prometheus (`prometheus.rs`).
+//! [`ringkeeper_state::mail::Report`]. So do the AdminServer's JSON (`fields.rs`) and the page for Prometheus
+//! (`prometheus.rs`).
 //!
 //! Does not know: sockets, or how the numbers are counted.
 

@@ -6,35 +6,35 @@ use std::fmt::{Arguments, Write};
 use ringkeeper_state::mail::Report;
 use ringkeeper_state::mail::metrics::{Advanced, Basic, Counter, Limit, Metrics, Namespaces, Sampled, Summary};
 
-use super::gauges::{GAUGES, QUOTA_GAUGES, Seen, Value, by_namespace};
+use super::gauges::{GAUGES, GaugeInputs, QUOTA_GAUGES, Value, by_namespace};
 
 /// Takes a key without `zk_`, and its value.
 type Put<'a> = &'a mut dyn FnMut(Arguments<'_>, Value<'_>);
 
 pub(super) fn monitor(report: &Report) -> String {
     let mut text = String::new();
-    monitored(report, &mut |key, value| writeln!(text, "zk_{key}\t{value}").expect("a String takes everything"));
+    for_each_metric(report, &mut |key, value| writeln!(text, "zk_{key}\t{value}").expect("a String takes everything"));
     text
 }
 
 /// Everything that the word and the AdminServer's command show.
-pub(super) fn monitored(report: &Report, put: Put<'_>) {
-    let (seen, cores) = (Seen::of(report), Cores::of(report));
+pub(super) fn for_each_metric(report: &Report, put: Put<'_>) {
+    let (inputs, cores) = (GaugeInputs::of(report), CoreMetrics::of(report));
     put(format_args!("version"), Value::Text(&report.replica.host.version));
     put(format_args!("server_state"), Value::Text(report.replica.server_state));
-    if let Some(member) = seen.member {
+    if let Some(member) = inputs.member {
         put(format_args!("peer_state"), Value::Text(member.peer_state));
         if let Some(leader) = member.leader.filter(|_| member.observes) {
             put(format_args!("observer_master_id"), Value::Whole(leader.0));
         }
     }
     for gauge in GAUGES {
-        if let Some(value) = (gauge.read)(&seen) {
+        if let Some(value) = (gauge.read)(&inputs) {
             put(format_args!("{}", gauge.name), value);
         }
     }
     for (name, field, _) in QUOTA_GAUGES {
-        for (namespace, sum) in by_namespace(&seen.totals.tree.quotas, field) {
+        for (namespace, sum) in by_namespace(&inputs.totals.tree.quotas, field) {
             put(format_args!("{namespace}_{name}"), Value::Whole(sum));
         }
     }
@@ -78,12 +78,12 @@ pub(super) static PER_NAMESPACE: [(&str, NamespaceField, &str); 2] = [
 ];
 
 /// The metrics of all cores, to be added up.
-pub(super) struct Cores<'a>(pub Vec<&'a Metrics>);
+pub(super) struct CoreMetrics<'a>(pub Vec<&'a Metrics>);
 
-impl<'a> Cores<'a> {
-    pub fn of(report: &'a Report) -> Cores<'a> {
+impl<'a> CoreMetrics<'a> {
+    pub fn of(report: &'a Report) -> CoreMetrics<'a> {
         let shards = report.shards.iter().filter_map(|shard| shard.metrics.as_deref());
-        Cores(shards.chain(report.replica.metrics.as_deref()).collect())
+        CoreMetrics(shards.chain(report.replica.metrics.as_deref()).collect())
     }
 
     /// Name, count and help of every counter.

@@ -10,8 +10,8 @@ use ringkeeper_state::mail::metrics::{Advanced, Basic, Metrics, Summary};
 use ringkeeper_state::mail::{Report, Spread};
 use ringkeeper_wire::base::{Instant, ServerId};
 
-use super::gauges::{GAUGES, OWN_GAUGES, QUOTA_GAUGES, Seen, by_namespace};
-use super::monitor::{Cores, PER_NAMESPACE};
+use super::gauges::{GAUGES, GaugeInputs, OWN_GAUGES, QUOTA_GAUGES, by_namespace};
+use super::monitor::{CoreMetrics, PER_NAMESPACE};
 
 /// Quantiles describe at least the last minute. They go back to a scrape, of which one is remembered every 15 s.
 const WINDOW_MS: u64 = 60_000;
@@ -35,7 +35,7 @@ pub fn catalogue() -> Vec<Metric> {
     Exporter::new(false).page(&Report::default(), Some(&Process::default()), Instant(0)).families
 }
 
-/// What the operating system says of the process.
+/// The operating system's numbers for the process.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Process {
     pub cpu_seconds: f64,
@@ -68,7 +68,7 @@ impl Exporter {
     }
 
     fn page(&mut self, report: &Report, process: Option<&Process>, now: Instant) -> Page {
-        let (mut page, cores) = (Page::default(), Cores::of(report));
+        let (mut page, cores) = (Page::default(), CoreMetrics::of(report));
         gauges(&mut page, report);
         for (name, count, help) in cores.counters() {
             page.counter(name, self.counters_end_with_total, help).sample("", &[], count);
@@ -83,7 +83,7 @@ impl Exporter {
         }
         if let Some(process) = process {
             let host = &report.replica.host;
-            page.counter("process_cpu_seconds_total", false, "processor time of all threads").sample(
+            page.family("process_cpu_seconds_total", "counter", "processor time of all threads").sample(
                 "",
                 &[],
                 process.cpu_seconds,
@@ -98,7 +98,7 @@ impl Exporter {
         page
     }
 
-    fn summaries(&mut self, page: &mut Page, cores: &Cores<'_>, now: Instant) {
+    fn summaries(&mut self, page: &mut Page, cores: &CoreMetrics<'_>, now: Instant) {
         let resets = cores.0.iter().map(|core| core.resets).sum();
         if std::mem::replace(&mut self.resets, resets) != resets {
             self.earlier.clear();
@@ -144,20 +144,20 @@ impl Exporter {
 }
 
 fn gauges(page: &mut Page, report: &Report) {
-    let (seen, replica) = (Seen::of(report), &report.replica);
+    let (inputs, replica) = (GaugeInputs::of(report), &report.replica);
     let id = replica.member.as_ref().map_or(0, |member| member.me.0).to_string();
     let version = replica.host.version.split(',').next().unwrap_or_default();
     page.family("ringkeeper_info", "gauge", "always 1; the labels tell the server's id, role and version");
     page.sample("", &[("id", &id), ("role", replica.server_state), ("version", version)], 1);
     for gauge in OWN_GAUGES.iter().chain(GAUGES) {
         page.family(gauge.name, "gauge", gauge.help);
-        if let Some(value) = (gauge.read)(&seen) {
+        if let Some(value) = (gauge.read)(&inputs) {
             page.sample("", &[], value);
         }
     }
     for (name, field, help) in QUOTA_GAUGES {
         page.family(name, "gauge", help);
-        by_namespace(&seen.totals.tree.quotas, field)
+        by_namespace(&inputs.totals.tree.quotas, field)
             .into_iter()
             .for_each(|(key, sum)| page.sample("", &[("key", key)], sum));
     }
@@ -168,9 +168,9 @@ fn gauges(page: &mut Page, report: &Report) {
 struct Page {
     text: String,
     families: Vec<Metric>,
-    /// What the name of the last family ends with here.
-    ending: &'static str,
-    is_introduced: bool,
+    /// The suffix of the last family's name: `_total`, or nothing.
+    name_suffix: &'static str,
+    has_header: bool,
 }
 
 type Labels<'a> = &'a [(&'a str, &'a str)];
@@ -178,14 +178,14 @@ type Labels<'a> = &'a [(&'a str, &'a str)];
 impl Page {
     fn family(&mut self, name: &'static str, kind: &'static str, help: &'static str) -> &mut Page {
         self.families.push(Metric { name, kind, help });
-        (self.ending, self.is_introduced) = ("", false);
+        (self.name_suffix, self.has_header) = ("", false);
         self
     }
 
     fn counter(&mut self, name: &'static str, ends_with_total: bool, help: &'static str) -> &mut Page {
         self.family(name, "counter", help);
         if ends_with_total && !name.ends_with("_total") {
-            self.ending = "_total";
+            self.name_suffix = "_total";
         }
         self
     }
@@ -193,11 +193,11 @@ impl Page {
     /// One line of the last family.
     fn sample(&mut self, suffix: &str, labels: Labels<'_>, value: impl Display) {
         let &Metric { name, kind, help } = self.families.last().expect("a sample follows its family");
-        let (text, ending) = (&mut self.text, self.ending);
-        if !std::mem::replace(&mut self.is_introduced, true) {
-            text.extend(["# HELP ", name, ending, " ", help, "\n# TYPE ", name, ending, " ", kind, "\n"]);
+        let (text, name_suffix) = (&mut self.text, self.name_suffix);
+        if !std::mem::replace(&mut self.has_header, true) {
+            text.extend(["# HELP ", name, name_suffix, " ", help, "\n# TYPE ", name, name_suffix, " ", kind, "\n"]);
         }
-        text.extend([name, ending, suffix]);
+        text.extend([name, name_suffix, suffix]);
         for (at, &(label, value)) in labels.iter().enumerate() {
             text.extend([if at == 0 { "{" } else { "," }, label, "=\""]);
             // Clients choose the names of namespaces.

@@ -1,4 +1,5 @@
-//! Locks, elections and groups, recognised by the names of their ephemeral znodes; and sessions that wait for each other.
+//! Locks, elections and groups, recognised by the names of their ephemeral znodes; and sessions that wait for each
+//! other.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -57,8 +58,8 @@ const STEMS: &[(&str, &str, Kind)] = &[
     ("member_", "", Kind::Party),
 ];
 
-/// How the path of a znode ends whose owner leads.
-const SEATS: &[(&str, &str)] = &[
+/// Path suffixes of znodes whose owner is the leader, each with its system.
+const LEADER_ZNODES: &[(&str, &str)] = &[
     ("/controller", "Kafka"),
     ("/hbase/master", "HBase"),
     ("/ActiveStandbyElectorLock", "Hadoop"),
@@ -91,7 +92,7 @@ pub fn recognise(names: &[&str]) -> Option<Recipe> {
 
 /// The election that is won by creating the ephemeral of this path.
 pub fn recognise_seat(path: &str) -> Option<Recipe> {
-    let (_, library) = SEATS.iter().find(|(end, _)| path.ends_with(end))?;
+    let (_, library) = LEADER_ZNODES.iter().find(|(end, _)| path.ends_with(end))?;
     let contenders = vec![Contender { index: 0, holds: true, is_reader: false }];
     Some(Recipe { library, kind: Kind::Election, contenders })
 }
@@ -108,8 +109,8 @@ enum Vertex {
     Lock(usize),
 }
 
-/// At most `max` cycles among claims: the number of a lock, a session, and whether it holds. In each step of a cycle a session
-/// waits for a lock that the session of the next step holds.
+/// At most `max` cycles among claims: the number of a lock, a session, and whether it holds. In each step of a cycle a
+/// session waits for a lock that the session of the next step holds.
 pub fn cycles(claims: &BTreeSet<(usize, SessionId, bool)>, max: usize) -> Vec<Vec<(SessionId, usize)>> {
     let mut edges: BTreeMap<Vertex, Vec<Vertex>> = BTreeMap::new();
     for &(lock, session, holds) in claims {
@@ -121,28 +122,28 @@ pub fn cycles(claims: &BTreeSet<(usize, SessionId, bool)>, max: usize) -> Vec<Ve
         }
     }
     // A depth-first search that uses each edge up.
-    let (mut found, mut trail, mut places) = (Vec::new(), Vec::new(), BTreeMap::new());
+    let (mut found, mut stack, mut places) = (Vec::new(), Vec::new(), BTreeMap::new());
     while found.len() < max {
-        let next = match trail.last() {
+        let next = match stack.last() {
             Some(last) => edges.get_mut(last).and_then(Vec::pop),
             None => edges.keys().next().copied(),
         };
         let Some(next) = next else {
-            let Some(done) = trail.pop() else { break };
+            let Some(done) = stack.pop() else { break };
             edges.remove(&done);
             places.remove(&done);
             continue;
         };
         if let Some(&place) = places.get(&next) {
-            let round = [&trail[place..], &[next]].concat();
+            let round = [&stack[place..], &[next]].concat();
             let step = |pair: &[Vertex]| match *pair {
                 [Vertex::Session(session), Vertex::Lock(lock)] => Some((session, lock)),
                 _ => None,
             };
             found.push(round.windows(2).filter_map(step).collect());
         } else {
-            places.insert(next, trail.len());
-            trail.push(next);
+            places.insert(next, stack.len());
+            stack.push(next);
         }
     }
     found

@@ -5,6 +5,7 @@ use std::fmt::Write;
 use ringkeeper_state::mail::metrics::Summary;
 use ringkeeper_state::mail::{Report, Service, Sizes, TreeReport};
 
+use super::lists::Detail;
 use super::words::Word;
 use super::{WatchText, lists, monitor};
 
@@ -39,8 +40,7 @@ pub fn render(word: Word, report: &Report) -> String {
         Word::Crst => "Connection stats reset.\n".to_owned(),
         Word::Srst => "Server stats reset.\n".to_owned(),
         Word::Conf => configuration(report),
-        Word::Srvr => server(report, false),
-        Word::Stat => server(report, true),
+        Word::Srvr | Word::Stat => server(word, report),
         Word::Cons => lists::connections(report),
         Word::Dump => lists::dump(report),
         Word::Mntr => monitor::monitor(report),
@@ -88,8 +88,8 @@ fn configuration(report: &Report) -> String {
     text
 }
 
-/// The answer to srvr; with the clients, the answer to stat (parity FL-41).
-fn server(report: &Report, with_clients: bool) -> String {
+/// The answer to srvr, or to stat, which also lists the clients (parity FL-41).
+fn server(word: Word, report: &Report) -> String {
     // Nobody may count on a member that is about to stop.
     if report.replica.member.as_ref().is_some_and(|member| member.is_leaving) {
         return format!("{NOT_SERVING}\n");
@@ -100,10 +100,10 @@ fn server(report: &Report, with_clients: bool) -> String {
     if replica.service == Service::ReadOnly {
         text.push_str("READ-ONLY mode; serving only read-only clients\n");
     }
-    if with_clients {
+    if word == Word::Stat {
         text.push_str("Clients:\n");
         for conn in report.shards.iter().flat_map(|shard| &shard.connections) {
-            lists::connection(&mut text, conn, true);
+            lists::connection(&mut text, conn, Detail::Brief);
         }
         text.push('\n');
     }

@@ -16,13 +16,13 @@ const TRACE_MASK: i64 = 306;
 pub struct Survey {
     shard_count: u16,
     next_ticket: u64,
-    open: BTreeMap<u64, Open>,
+    open: BTreeMap<u64, OpenSurvey>,
     host: Arc<HostFacts>,
     trace_mask: i64,
 }
 
 #[derive(Debug)]
-struct Open {
+struct OpenSurvey {
     to: Origin,
     kind: SurveyKind,
     parts: BTreeMap<ShardId, ShardReport>,
@@ -78,7 +78,7 @@ impl Survey {
         }
         let ticket = self.next_ticket;
         self.next_ticket += 1;
-        self.open.insert(ticket, Open { to, kind, parts: BTreeMap::new() });
+        self.open.insert(ticket, OpenSurvey { to, kind, parts: BTreeMap::new() });
         mail.extend((0..self.shard_count).map(|shard| (ShardId(shard), ToShard::Survey { ticket, kind })));
         None
     }
@@ -90,7 +90,7 @@ impl Survey {
         if open.parts.len() < usize::from(self.shard_count) {
             return None;
         }
-        let Open { to, kind, parts } = self.open.remove(&ticket)?;
+        let OpenSurvey { to, kind, parts } = self.open.remove(&ticket)?;
         Some(Gathered { to, kind, shards: parts.into_values().collect() })
     }
 }

@@ -3,16 +3,16 @@
 use ringkeeper_state::mail::Changes;
 use ringkeeper_state::snapshot::Frozen;
 use ringkeeper_state::tree::{Tree, looks_like_ttl};
-use ringkeeper_wire::base::{SessionId, WallMs, Xid, Zxid};
+use ringkeeper_wire::base::{Epoch, SessionId, WallMs, Xid, Zxid};
 use ringkeeper_wire::codec::txn::{Txn, TxnHeader};
 
 use super::core::Restore;
 use super::{Effects, Replica, State};
 
 /// Zxids never go back, so a backup with a later epoch would leave an ensemble too few of them.
-const EPOCH_MAX: i64 = 1 << 30;
+const EPOCH_MAX: Epoch = Epoch(1 << 30);
 
-/// What [`Replica::snapshot_outcome`] waits for.
+/// Identifies the snapshot that [`Replica::snapshot_outcome`] waits for.
 #[derive(Clone, Copy, Debug)]
 pub struct SnapshotTicket {
     zxid: Zxid,
@@ -26,8 +26,8 @@ impl Replica {
     pub fn take_snapshot(&mut self) -> (Frozen, SnapshotTicket) {
         let core = &mut self.core;
         let zxid = core.last_proposed;
-        // A snapshot gets its name when its zxid is in the journal. That of an epoch without a transaction never is, and an
-        // observer may not log at all.
+        // A snapshot gets its name when its zxid is in the journal. That of an epoch without a transaction never is,
+        // and an observer may not log at all.
         let is_for_disk = zxid == core.journal.last_appended() && core.snapshots.newest() < Some(zxid);
         core.snapshots.is_asked_for |= is_for_disk;
         (
@@ -99,7 +99,7 @@ impl State {
             zxid = zxid.max(node.pzxid).max(meta.mzxid).max(meta.czxid);
         }
         drop(znodes);
-        if zxid.epoch() > EPOCH_MAX {
+        if Epoch::of(zxid) > EPOCH_MAX {
             return Err(format!("the snapshot has the zxid {zxid}, which no number of elections explains"));
         }
         for session in tree.sessions_with_ephemerals().collect::<Vec<SessionId>>() {

@@ -5,17 +5,17 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use ringkeeper_state::journal::{DiskEffect, JournalPosition, SegmentId};
 use ringkeeper_state::tree::looks_like_ttl;
-use ringkeeper_wire::base::{Now, Zxid};
+use ringkeeper_wire::base::{Epoch, Now, Zxid};
 
-use super::core::{Core, Unreadable};
+use super::core::{Core, SnapshotsOnDisk, Unreadable};
 use super::member::{Member, Turn};
 use super::recovery::{
-    BootError, BootMedia, Epochs, Inventory, JudgedEpochs, Note, Rebuilt, State, doubtful_epochs, judge_epochs,
-    prove_epochs, prove_journal, rebuild, tree_rules,
+    BootError, BootMedia, EpochDamage, Epochs, Inventory, JudgedEpochs, Note, Rebuilt, State, doubtful_epochs,
+    judge_epochs, prove_journal, rebuild, tree_rules, verify_epochs,
 };
 use super::{Effects, EmptyDisk, EnsembleSettings, PeerEffect, Replica, Settings};
 
-/// A replica that has read its data, and what its driver must know to go on.
+/// A replica that has read its data, and the facts that its driver needs to go on.
 pub struct Booted {
     pub replica: Replica,
     /// To be carried out before anything else.
@@ -24,8 +24,9 @@ pub struct Booted {
     pub replayed: u64,
     /// Where a write that was never acknowledged was cut off.
     pub torn: Option<(SegmentId, u64)>,
-    /// With [`Settings::heal_from_peers`]: why the data cannot be read, or believed. The replica is empty, writes nothing,
-    /// and does not vote with this "history" until a leader has given it one; then the unreadable files are set aside.
+    /// With [`Settings::heal_from_peers`]: why the data cannot be read, or trusted. The replica is empty, writes
+    /// nothing, and does not vote with this "history" until a leader has given it one; then the unreadable files are
+    /// set aside.
     pub damaged: Option<String>,
 }
 
@@ -36,8 +37,8 @@ pub struct Booted {
 pub fn boot(media: &dyn BootMedia, mut settings: Settings, seed: u64, now: Now) -> Result<Booted, BootError> {
     let notes = media.notes().map_err(BootError::io)?;
     let inventory = Inventory::take(media)?;
-    let Found { rebuilt: Rebuilt { state, snapshot, position }, recent, epochs, damaged } =
-        find(media, &notes, &inventory, &settings, now.wall.0 as u64)?;
+    let StartState { rebuilt: Rebuilt { state, snapshot, position }, recent, epochs, damaged } =
+        read_start_state(media, &notes, &inventory, &settings, now.wall.0 as u64)?;
     if !settings.rules.extended_types && state.tree.sessions_with_ephemerals().any(|owner| looks_like_ttl(owner.0)) {
         return Err(BootError::TtlNodesWithoutFeature);
     }
@@ -59,7 +60,8 @@ pub fn boot(media: &dyn BootMedia, mut settings: Settings, seed: u64, now: Now) 
         effects.disk.extend(inventory.superfluous.into_iter().map(DiskEffect::DeleteSnapshot));
     }
     let ensemble = settings.ensemble.take();
-    let mut core = Core::new(state, position, settings, (kept, snapshot), unreadable, seed, now);
+    let mut core =
+        Core::new(state, position, settings, SnapshotsOnDisk { kept, loaded: snapshot }, unreadable, seed, now);
     let member = ensemble.zip(epochs).map(|(settings, epochs)| {
         let turn = &mut Turn { core: &mut core, now, out: &mut effects };
         join(settings, epochs, recent.records.into(), first_start, seed, turn)
@@ -69,51 +71,49 @@ pub fn boot(media: &dyn BootMedia, mut settings: Settings, seed: u64, now: Now) 
     } else if first_start && member.as_ref().is_none_or(|member| member.may_vote && !member.is_newcomer) {
         // Not needed to start again (a journal from the first transaction on is the whole state), but by tools that
         // read a snapshot first. Nor may a disk that lost its data look, at the next start, as if it never had any.
-        core.start_snapshot(member.as_ref().map_or(0, |member| member.current_epoch()), now, &mut effects);
+        core.start_snapshot(Epoch(member.as_ref().map_or(0, |member| member.current_epoch())), now, &mut effects);
     }
     core.write_next(now, &mut effects);
     Ok(Booted { replica: Replica { core, member }, effects, replayed, torn, damaged })
 }
 
-/// What a server goes on from.
-struct Found {
+/// The state and the epochs that a server starts with.
+struct StartState {
     rebuilt: Rebuilt,
-    recent: Recent,
-    /// A member's.
+    recent: RecentRecords,
+    /// `None` on a standalone server.
     epochs: Option<JudgedEpochs>,
     damaged: Option<String>,
 }
 
-/// The disk's data, if it proves all that the server has promised. Otherwise nothing, where others can heal this server.
-fn find(
+/// Reads the disk's data, and checks it against the notes. If it is damaged and other members can heal this server,
+/// returns an empty state.
+fn read_start_state(
     media: &dyn BootMedia,
     notes: &[Note],
     inventory: &Inventory,
     settings: &Settings,
     fresh_journal: u64,
-) -> Result<Found, BootError> {
+) -> Result<StartState, BootError> {
     let (rules, noted) = (tree_rules(settings), Note::of_all(notes));
     let files = settings.ensemble.as_ref().map(|_| media.epochs()).transpose().map_err(BootError::io)?;
-    let mut recent = Recent::new(settings.commit_log_count);
+    let mut recent = RecentRecords::new(settings.commit_log_count);
     let read = rebuild(media, inventory, rules, None, fresh_journal, |zxid, record| recent.push(zxid, record))
         .and_then(|rebuilt| prove_journal(media, notes, inventory, &rebuilt.position).map(|()| rebuilt));
     let (why, last) = match read {
         Ok(rebuilt) => {
             let last = rebuilt.position.last_zxid;
-            // No member adopts an epoch before its journal has a batch.
             let is_bare = rebuilt.snapshot.is_none() && rebuilt.position.segments.is_empty();
-            let prove = |files: Epochs| match prove_epochs(&files, &noted, inventory.epoch, last)? {
-                epochs if is_bare && epochs.current > 0 => {
-                    Err("there is an epoch, but no snapshot and no journal".into())
-                }
+            let verify = |files: Epochs| match verify_epochs(&files, &noted, Epoch(inventory.epoch), last)? {
+                epochs if is_bare && epochs.current > 0 => Err(EpochDamage::NoData),
                 epochs => Ok(epochs),
             };
-            match files.map(prove).transpose() {
-                Ok(epochs) => return Ok(Found { rebuilt, recent, epochs, damaged: None }),
-                Err(why) if settings.heal_from_peers => (why, last),
-                Err(why) => {
-                    let judged = judge_epochs(&files.unwrap_or_default(), inventory.epoch, last);
-                    return Err(judged.map_or_else(BootError::Epochs, |_| BootError::Io(why)));
+            match files.map(verify).transpose() {
+                Ok(epochs) => return Ok(StartState { rebuilt, recent, epochs, damaged: None }),
+                Err(damage) if settings.heal_from_peers => (damage.to_string(), last),
+                Err(damage) => {
+                    let checked = judge_epochs(&files.unwrap_or_default(), inventory.epoch, last);
+                    return Err(checked.map_or_else(BootError::Epochs, |_| BootError::Io(damage.to_string())));
                 }
             }
         }
@@ -122,19 +122,19 @@ fn find(
         }
         Err(error) => return Err(error),
     };
-    let position = beyond(inventory, &noted, fresh_journal);
-    Ok(Found {
+    let position = position_beyond(inventory, &noted, fresh_journal);
+    Ok(StartState {
         rebuilt: Rebuilt { state: State::empty(rules), snapshot: None, position },
-        recent: Recent::new(0),
-        epochs: files.map(|files| doubtful_epochs(&files, &noted, inventory.epoch, last)),
+        recent: RecentRecords::new(0),
+        epochs: files.map(|files| doubtful_epochs(&files, &noted, Epoch(inventory.epoch), last)),
         damaged: Some(why),
     })
 }
 
-/// A member votes with its epochs, and remembers the end of its journal for learners that lack it.
+/// Creates the member, with its epochs and with the end of its journal for learners that lack it.
 fn join(
     settings: EnsembleSettings,
-    judged: JudgedEpochs,
+    epochs: JudgedEpochs,
     recent: Vec<(Zxid, Bytes)>,
     has_no_snapshot: bool,
     seed: u64,
@@ -145,19 +145,19 @@ fn join(
     let may_vote = !is_damaged && (!is_empty || settings.empty_disk != EmptyDisk::IsNotNew);
     // With an epoch beside it, the history is known to be empty.
     let is_newcomer = is_empty
-        && judged.current == 0
+        && epochs.current == 0
         && settings.empty_disk == EmptyDisk::MayBeNew
         && (settings.view.is_voter(settings.me) || settings.reconfig.is_some());
-    let mut member = Box::new(Member::new(settings, &judged, last, recent, may_vote, seed, turn.now));
+    let mut member = Box::new(Member::new(settings, &epochs, last, recent, may_vote, seed, turn.now));
     (member.is_newcomer, member.epochs.is_doubtful) = (is_newcomer, is_damaged);
-    turn.out.peer.extend(judged.write.into_iter().map(|(file, epoch)| PeerEffect::WriteEpoch { file, epoch }));
+    turn.out.peer.extend(epochs.write.into_iter().map(|(file, epoch)| PeerEffect::WriteEpoch { file, epoch }));
     member.begin_session_ids(turn.core, turn.now);
     member.join(turn);
     member
 }
 
 /// A journal whose first segment is none of those that are or were on disk, and above every floor there.
-fn beyond(inventory: &Inventory, noted: &Note, journal: u64) -> JournalPosition {
+fn position_beyond(inventory: &Inventory, noted: &Note, journal: u64) -> JournalPosition {
     let last = inventory.segments.last().copied().unwrap_or_default().max(inventory.floor).max(noted.segment);
     JournalPosition {
         next_segment: SegmentId(last.0 + 1),
@@ -167,18 +167,18 @@ fn beyond(inventory: &Inventory, noted: &Note, journal: u64) -> JournalPosition 
 }
 
 /// The end of the journal, as much of it as may be kept in memory.
-struct Recent {
+struct RecentRecords {
     count_max: usize,
     bytes: usize,
     records: VecDeque<(Zxid, Bytes)>,
 }
 
-/// Java bounds only the count, and that by default at 500.
+/// Apache bounds only the count, and that by default at 500.
 const RECENT_BYTES_MAX: usize = 32 << 20;
 
-impl Recent {
-    fn new(count_max: usize) -> Recent {
-        Recent { count_max, bytes: 0, records: VecDeque::new() }
+impl RecentRecords {
+    fn new(count_max: usize) -> RecentRecords {
+        RecentRecords { count_max, bytes: 0, records: VecDeque::new() }
     }
 
     fn push(&mut self, zxid: Zxid, record: &[u8]) {

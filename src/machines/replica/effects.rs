@@ -1,4 +1,4 @@
-//! What the replica asks of its driver. The caller owns the buffer and drains it after each piece of news.
+//! The effects that the replica asks of its driver. The caller owns the buffer and drains it after each event.
 
 use ringkeeper_state::journal::DiskEffect;
 use ringkeeper_state::mail::{Audited, ToShard};
@@ -10,7 +10,7 @@ use super::{PeerEffect, StretchEffect};
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Halt(pub String);
 
-/// What is to be read from disk again.
+/// The state to read from disk again.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Reload {
     /// Everything there is.

@@ -1,7 +1,7 @@
-//! Room on the disk: what the driver tells of it, and how much of it a server needs.
+//! Room on the disk: the driver's measurements, and how much of it a server needs.
 //!
-//! All shares are of the room that this server can have: what is free, and what its own files take. So a large disk that is
-//! mostly other programs' is not short, and a small one that is all ours is.
+//! All shares are of the room that this server can have: what is free, and what its own files take. So a large disk
+//! that is mostly other programs' is not short, and a small one that is all ours is.
 
 use ringkeeper_wire::base::{Zxid, limits};
 
@@ -35,7 +35,8 @@ pub struct RoomOrder {
     pub bounds_replaced: bool,
 }
 
-/// Unlike every other failure of a disk, a lack of room is not final: nothing of the file counts, and it can be made anew.
+/// Unlike every other failure of a disk, a lack of room is not final: nothing of the file counts, and it can be made
+/// anew.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum RoomNews {
     Measured(Room),
@@ -76,7 +77,7 @@ impl Room {
         if fits >= configured { configured } else { 1 << fits.ilog2() }
     }
 
-    /// How it stands with each volume. There should be room for two segments, and for a snapshot that grows meanwhile.
+    /// The level of each volume. There should be room for two segments, and for a snapshot that grows meanwhile.
     pub fn levels(&self, segment_bytes: u64, snapshot_bytes: u64) -> [Level; 2] {
         let segment_bytes = segment_bytes.min(self.volumes[JOURNAL].share().max(SEGMENT_BYTES_MIN));
         let needs = [snapshot_bytes + snapshot_bytes / 2, 2 * segment_bytes];
@@ -91,7 +92,8 @@ impl Room {
         })
     }
 
-    /// How many batches may wait for the journal. A snapshot frees nothing before all that it shows has found room there.
+    /// How many batches may wait for the journal. A snapshot frees nothing before all that it shows has found room
+    /// there.
     pub fn batches_max(&self) -> usize {
         let fit = self.volumes[JOURNAL].free / 2 / limits::BATCH_BYTES_MAX as u64;
         fit.clamp(1, limits::JOURNAL_BATCHES_MAX as u64) as usize
@@ -102,8 +104,8 @@ impl Room {
         self.volumes[DATA].free > snapshot_bytes / 2
     }
 
-    /// Whether another segment would take the room that is needed to get rid of the older ones: for a snapshot, and for the
-    /// records that have to be on disk before it gets its name.
+    /// Whether another segment would take the room that is needed to get rid of the older ones: for a snapshot, and for
+    /// the records that have to be on disk before it gets its name.
     pub fn is_down_to_reserve(&self, segment_bytes: u64, snapshot_bytes: u64) -> bool {
         let volume = &self.volumes[JOURNAL];
         volume.free < segment_bytes + volume.share() / 2 + if self.is_shared { snapshot_bytes } else { 0 }

@@ -1,4 +1,4 @@
-//! What an operator may set about the replication core.
+//! The settings of the replication core.
 
 use ringkeeper_state::prep::Rules;
 use ringkeeper_state::tree::auth::AuthRules;
@@ -18,7 +18,7 @@ pub struct Settings {
     /// High byte of the session ids this server issues; 1 when standalone.
     pub server_id: u8,
     pub shard_count: u16,
-    /// `reconfigEnabled`. A lone server refuses the operation all the same, but with another error.
+    /// `reconfigEnabled`. A standalone server refuses the operation all the same, but with another error.
     pub reconfig_enabled: bool,
     /// Size of new journal segments, in bytes (`preAllocSize`).
     pub segment_bytes: u64,
@@ -35,10 +35,10 @@ pub struct Settings {
     pub digest: bool,
     /// Write closeSession transactions with the list of what they delete (`closeSessionTxn.enabled`).
     pub close_session_lists_ephemerals: bool,
-    /// Data that cannot be read does not keep the server from starting: other members have it. False when alone.
+    /// Data that cannot be read does not keep the server from starting: other members have it. False when standalone.
     pub heal_from_peers: bool,
-    /// Records of the journal's end that a boot hands over, at most (`Booted::recent`,
-    /// `commitLogCount`); 0 when alone.
+    /// How many records from the journal's end a start keeps in memory for learners (`commitLogCount`); 0 when
+    /// standalone.
     pub commit_log_count: usize,
     pub snapshots: SnapshotSettings,
     pub reaper: ReaperSettings,
@@ -48,7 +48,7 @@ pub struct Settings {
 }
 
 impl Settings {
-    /// What a lone server has with ZooKeeper's defaults, but for snapshots, which nobody purges.
+    /// ZooKeeper's defaults for a standalone server, except that snapshots are never purged.
     pub fn defaults(tick_ms: u64, shard_count: u16) -> Settings {
         Settings {
             ensemble: None,

@@ -29,7 +29,7 @@ impl Admission {
         Admission { per_address_max, total_max, total: 0, by_address: BTreeMap::new() }
     }
 
-    /// New limits count for the next connection. Those that are open stay.
+    /// Applies new limits to later connections. Open ones stay.
     pub fn retune(&mut self, per_address_max: u32, total_max: u32) {
         (self.per_address_max, self.total_max) = (per_address_max, total_max);
     }

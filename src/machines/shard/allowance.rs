@@ -1,9 +1,11 @@
 //! The limits for clients: their memory in total, and the watches and identities of each connection.
 //!
-//! Memory is one budget for all clients: a limit for each connection, times the number of connections, would be more than any
-//! machine has. When the budget is used up, the connections that take most are closed, and modest clients do not notice.
+//! Memory is one budget for all clients: a limit for each connection, times the number of connections, would be more
+//! than any machine has. When the budget is used up, the connections that take most are closed, and modest clients do
+//! not notice.
 //!
-//! Each shard is sure of an even share of it, and may borrow what the others leave: one client may hold most of the watches.
+//! Each shard is guaranteed an even share, and may borrow what the others leave: one client may hold most of the
+//! watches.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
@@ -40,36 +42,43 @@ impl Default for Allowance {
     }
 }
 
-/// The memory that the clients of all shards take, as each has told at its last tick.
+/// The memory that the clients of all shards take, as each shard reported it in its last `on_tick`.
 #[derive(Clone, Debug, Default)]
 pub struct Pool(Arc<AtomicUsize>);
 
 /// One shard's part of the [`Allowance`].
 #[derive(Debug, Default)]
-pub(super) struct Share {
-    /// Until the next tick.
+pub(super) struct AllowanceShare {
+    /// The limit until the next `on_tick`, with what is borrowed.
     pub memory_bytes: usize,
     watches: usize,
     client_watches: usize,
     identities: usize,
-    /// With what this shard has told it. Without one it borrows nothing.
+    /// The pool, and the bytes that this shard last reported to it. Without a pool the shard borrows nothing.
     pool: Option<(Pool, usize)>,
 }
 
-impl Share {
-    pub(super) fn new(settings: &Settings) -> Share {
+impl AllowanceShare {
+    pub(super) fn new(settings: &Settings) -> AllowanceShare {
         let Allowance { memory_bytes, watches, client_watches, identities } = settings.allowance;
         let share = |total: usize| total.div_ceil(usize::from(settings.shard_count.max(1)));
-        Share { memory_bytes: share(memory_bytes), watches: share(watches), client_watches, identities, pool: None }
+        AllowanceShare {
+            memory_bytes: share(memory_bytes),
+            watches: share(watches),
+            client_watches,
+            identities,
+            pool: None,
+        }
     }
 
     /// Takes new limits. `used`: the memory of this shard's clients.
     pub(super) fn retune(&mut self, settings: &Settings, used: usize) {
-        *self = Share { pool: self.pool.take(), ..Share::new(settings) };
+        *self = AllowanceShare { pool: self.pool.take(), ..AllowanceShare::new(settings) };
         self.borrow(settings, used);
     }
 
-    /// Tells the pool of `used`. Until the next tick this shard may grow by its part of what is free, so that all can do so at once.
+    /// Reports `used` to the pool. Until the next tick this shard may grow by its part of what is free, so that all can
+    /// do so at once.
     pub(super) fn borrow(&mut self, settings: &Settings, used: usize) {
         let Some((Pool(all), told)) = &mut self.pool else { return };
         let more = used.wrapping_sub(std::mem::replace(told, used));
@@ -85,8 +94,8 @@ impl Share {
         has_room(self.client_watches, table.path_count_of(conn.slot)) && has_room(self.watches, table.watch_count())
     }
 
-    /// Sets a watch of this connection. If it is one too many, the whole read fails with QuotaExceeded: after a normal answer
-    /// the client would wait for the event for ever.
+    /// Sets a watch of this connection. If it is one too many, the whole read fails with QuotaExceeded: after a normal
+    /// answer the client would wait for the event for ever.
     pub(super) fn arm(
         &self,
         table: &mut WatchTable,
@@ -120,8 +129,8 @@ impl Shard {
         self
     }
 
-    /// Whether the watches that a client brings from another server fit in here. All or none: a client would not know which of
-    /// them are lost.
+    /// Whether the watches that a client brings from another server fit in here. All or none: a client would not know
+    /// which of them are lost.
     pub(super) fn permits_set_watches(&mut self, conn: ConnId, count: usize) -> bool {
         let permits = self.allowance.permits_watches(&self.watches, conn, count);
         if !permits {
@@ -130,34 +139,34 @@ impl Shard {
         permits
     }
 
-    /// Bytes that clients take of this shard.
+    /// The memory that this shard's clients take, in bytes.
     pub(super) fn client_memory(&self) -> usize {
-        self.conns.memory() + self.load.bytes + self.watches.bytes() + self.inquiries.bytes
+        self.conns.memory() + self.outstanding.bytes + self.watches.bytes() + self.word_requests.bytes
     }
 
-    /// While all clients together take too much memory, closes the callers of words, then the connection that takes most.
+    /// While all clients together take too much memory, closes the callers of four-letter words first, then the largest
+    /// connections.
     #[inline]
-    pub(super) fn relieve(&mut self, now: Now, out: &mut Effects) {
+    pub(super) fn enforce_memory_limit(&mut self, now: Now, out: &mut Effects) {
         if self.client_memory() > self.allowance.memory_bytes {
-            self.close_greediest(now, out);
+            self.close_largest(now, out);
         }
     }
 
     #[cold]
-    fn close_greediest(&mut self, now: Now, out: &mut Effects) {
+    fn close_largest(&mut self, now: Now, out: &mut Effects) {
         self.conns.trim();
-        while self.client_memory() > self.allowance.memory_bytes && self.drop_inquiry(now, out) {}
-        let taken = |c: &Conn| (c.memory() + c.line.bytes() + self.watches.bytes_of(c.id.slot), c.id);
-        let mut greediest: Vec<_> = self.conns.iter().filter(|c| c.phase != Phase::Closing).map(taken).collect();
-        greediest.sort_unstable_by_key(|(bytes, _)| *bytes);
+        while self.client_memory() > self.allowance.memory_bytes && self.drop_word_request(now, out) {}
+        let taken = |c: &Conn| (c.memory() + c.queue.bytes() + self.watches.bytes_of(c.id.slot), c.id);
+        let mut by_size: Vec<_> = self.conns.iter().filter(|c| c.phase != Phase::Closing).map(taken).collect();
+        by_size.sort_unstable_by_key(|(bytes, _)| *bytes);
         while self.client_memory() > self.allowance.memory_bytes
-            && let Some((_, conn)) = greediest.pop()
+            && let Some((_, conn)) = by_size.pop()
         {
             self.metrics.meet(Limit::ClientMemory);
-            self.fault(
+            self.abort_for_fault(
                 conn,
                 "the memory for clients is used up, and it takes the most (ringkeeper.clientMemoryMb)",
-                true,
                 now,
                 out,
             );

@@ -1,9 +1,9 @@
 //! How much work one client may cause in a turn, so that none keeps the core from the others.
 //!
-//! Work is priced, not measured: a shard has no clock. A visit to a connection serves its requests until its allowance is used
-//! up. The others wait for the next turn, behind connections that were left before. A visit serves at least one request,
-//! however expensive. If that costs several allowances, the connection sits out as many turns. When a turn's time is used up,
-//! only cheap requests are served for the rest of it.
+//! A shard has no clock, so costs are estimates. A *visit* serves the requests of one connection until its budget is
+//! used up. The rest is deferred to the next turn, behind connections that were deferred before. A visit serves at
+//! least one request, however expensive. If that costs several budgets, the connection skips as many turns. When the
+//! budget of the whole turn is used up, only cheap requests are served for the rest of it.
 
 use std::collections::VecDeque;
 
@@ -15,67 +15,68 @@ use ringkeeper_wire::codec::request::RequestHeader;
 
 use super::{Effects, Shard};
 
-/// About a nanosecond of a core. Guessed generously, and never measured.
-pub type Price = u64;
+/// An estimate of work, in nanoseconds of a core, on the generous side. The gauge `max_client_turn_us` exports the
+/// costliest turn, so it shows this estimate and not a measured time.
+pub type Cost = u64;
 
-/// The basic price of a request.
-pub const REQUEST: Price = 500;
+/// The base cost of a request.
+pub const REQUEST: Cost = 500;
 
-/// The price of reading a znode or listing a name: a place in memory that is probably not in a cache.
-pub const ENTRY: Price = 100;
+/// The cost of reading a znode or listing a name: probably one cache miss.
+pub const ENTRY: Cost = 100;
 
-/// The price of setting a watch again: a lookup of a znode, and a few such places.
-pub const WATCH: Price = 500;
+/// The cost of setting a watch again: a lookup of a znode, and a few cache misses.
+pub const WATCH: Cost = 500;
 
-/// The price of `count` bytes that a client sends or is sent.
-pub fn bytes(count: usize) -> Price {
-    count as Price
+/// The cost of `count` bytes that a client sends or is sent.
+pub fn bytes(count: usize) -> Cost {
+    count as Cost
 }
 
-/// The cost of the present turn and visit, and the connections that were left with requests.
+/// The cost of the present turn and visit, and the connections whose requests are deferred.
 #[derive(Debug)]
-pub struct Effort {
-    visit_max: Price,
-    /// The least allowance of a visit, however much the others have had.
-    visit_min: Price,
-    turn_max: Price,
-    spent: Price,
+pub struct TurnBudget {
+    visit_max: Cost,
+    /// The smallest budget of a visit, however much the others have used.
+    visit_min: Cost,
+    turn_max: Cost,
+    spent: Cost,
     /// The visit is over when `spent` gets here.
-    visit_end: Price,
-    dearest: Price,
-    /// Connections with requests that no visit had time for, first come first served.
-    left: VecDeque<ConnId>,
+    visit_end: Cost,
+    turn_cost_max: Cost,
+    /// Connections with requests that no visit had budget for, oldest first.
+    deferred: VecDeque<ConnId>,
 }
 
-impl Effort {
-    pub fn new(visit_max: Price, turn_max: Price) -> Effort {
-        Effort {
+impl TurnBudget {
+    pub fn new(visit_max: Cost, turn_max: Cost) -> TurnBudget {
+        TurnBudget {
             visit_max,
             visit_min: visit_max / 10,
             turn_max,
             spent: 0,
             visit_end: visit_max,
-            dearest: 0,
-            left: VecDeque::new(),
+            turn_cost_max: 0,
+            deferred: VecDeque::new(),
         }
     }
 
-    /// A connection's turn to be served. The more the others have used of this turn, the smaller its allowance. It is always
-    /// enough for the requests of an ordinary client.
+    /// Begins a visit. The more the others have used of this turn, the smaller its budget. It is always enough for the
+    /// requests of an ordinary client.
     #[inline]
     pub fn begin_visit(&mut self) {
         let rest = self.turn_max.saturating_sub(self.spent);
         self.visit_end = self.spent + rest.clamp(self.visit_min, self.visit_max);
     }
 
-    /// How many further allowances the present visit has cost.
-    fn overdrawn(&self) -> u32 {
+    /// How many further budgets the present visit has cost.
+    fn turns_overdrawn(&self) -> u32 {
         u32::try_from(self.spent.saturating_sub(self.visit_end) / self.visit_max).unwrap_or(u32::MAX)
     }
 
     #[inline]
-    pub fn pay(&mut self, price: Price) {
-        self.spent += price;
+    pub fn charge(&mut self, cost: Cost) {
+        self.spent += cost;
     }
 
     #[inline]
@@ -83,9 +84,9 @@ impl Effort {
         self.spent >= self.visit_end
     }
 
-    /// The highest price of all requests in one connection's line: they may have to be served at once, when the client's next
-    /// write is committed.
-    pub fn line_max(&self) -> Price {
+    /// The limit for the total cost of one connection's queue: all of it may have to be served at once, when the
+    /// client's next write is committed.
+    pub fn queue_cost_max(&self) -> Cost {
         self.visit_max
     }
 
@@ -94,100 +95,107 @@ impl Effort {
     }
 
     fn begin_turn(&mut self) {
-        self.dearest = self.dearest.max(self.spent);
+        self.turn_cost_max = self.turn_cost_max.max(self.spent);
         self.spent = 0;
     }
 
-    /// The longest time that clients have kept this shard busy without a break, in nanoseconds as priced.
-    pub fn dearest(&self) -> Price {
-        self.dearest
+    /// The estimated cost of the most expensive turn so far.
+    pub fn turn_cost_max(&self) -> Cost {
+        self.turn_cost_max
     }
 }
 
 impl Shard {
-    /// The driver's turn ends: connections that were left go on, as far as the turn's time allows.
+    /// Ends the driver's turn, and serves deferred connections as far as the budget allows.
     ///
     /// Not to be called while the mailbox to the replica is full, or the server stops.
     pub fn on_turn_end(&mut self, now: Now, out: &mut Effects) {
-        self.effort.begin_turn();
+        self.budget.begin_turn();
         self.watches.sweep(limits::WATCHES_AT_ONCE);
-        if self.has_left() {
-            self.serve_those_left(now, out);
-            if self.inquiries.has_work() {
+        if self.has_deferred_work() {
+            self.serve_deferred(now, out);
+            if self.word_requests.has_work() {
                 self.work_on_lists(now, out);
             }
-            self.effort.begin_turn();
+            self.budget.begin_turn();
         }
-        self.relieve(now, out);
+        self.enforce_memory_limit(now, out);
     }
 
-    fn serve_those_left(&mut self, now: Now, out: &mut Effects) {
-        for _ in 0..self.effort.left.len() {
-            let Some(conn) = self.effort.left.pop_front() else { break };
-            let Some(c) = self.conns.get_mut(conn).filter(|c| c.is_left) else { continue };
-            if c.sits_out > 0 {
-                c.sits_out -= 1;
-                self.effort.left.push_back(conn);
+    fn serve_deferred(&mut self, now: Now, out: &mut Effects) {
+        for _ in 0..self.budget.deferred.len() {
+            let Some(conn) = self.budget.deferred.pop_front() else { break };
+            let Some(c) = self.conns.get_mut(conn).filter(|c| c.is_deferred) else { continue };
+            if c.turns_to_skip > 0 {
+                c.turns_to_skip -= 1;
+                self.budget.deferred.push_back(conn);
                 continue;
             }
-            c.is_left = false;
-            self.effort.begin_visit();
-            self.serve_line(conn, now, out);
+            c.is_deferred = false;
+            self.budget.begin_visit();
+            self.serve_queue(conn, now, out);
             self.resume_input(conn, now, out);
             self.end_visit(conn);
-            if self.effort.is_turn_over() {
+            if self.budget.is_turn_over() {
                 break;
             }
         }
     }
 
-    /// Makes a connection whose visit was much too expensive sit out some turns.
+    /// Makes a connection skip some turns if its visit has cost several budgets.
     #[inline]
     pub(super) fn end_visit(&mut self, conn: ConnId) {
-        if !self.effort.is_visit_over() {
+        if !self.budget.is_visit_over() {
             return;
         }
         if let Some(c) = self.conns.get_mut(conn) {
-            c.sits_out = self.effort.overdrawn();
+            c.turns_to_skip = self.budget.turns_overdrawn();
         }
     }
 
-    /// Whether this request has to wait for the next turn, because there is no time left in this one.
-    pub(super) fn is_too_dear(&self, payload: &[u8]) -> bool {
-        self.effort.is_turn_over()
+    /// Whether this request has to wait for the next turn, because the budget of this one is used up.
+    pub(super) fn exceeds_turn_budget(&self, payload: &[u8]) -> bool {
+        self.budget.is_turn_over()
             && RequestHeader::decode(&mut Reader::new(payload))
-                .is_ok_and(|header| self.price(OpCode::from_i32(header.op), payload) > self.effort.visit_min)
+                .is_ok_and(|header| self.cost(OpCode::from_i32(header.op), payload) > self.budget.visit_min)
     }
 
-    /// Whether work is left: requests that have come already, or many watches of closed connections. The driver gets no other
-    /// notice of it, so its next turn must follow at once.
+    /// Whether work is deferred: requests that have come already, many watches of closed connections, or lists for
+    /// four-letter words. The driver gets no other notice of it, so its next turn must follow at once.
+    #[inline]
     pub fn has_left(&self) -> bool {
-        !self.effort.left.is_empty()
-            || self.watches.forgotten_count() > limits::WATCHES_AT_ONCE
-            || self.inquiries.has_work()
+        self.has_deferred_work()
     }
 
-    /// The visit is over, and this connection has more requests.
-    pub(super) fn leave(&mut self, conn: ConnId) {
-        if let Some(c) = self.conns.get_mut(conn).filter(|c| !c.is_left) {
-            c.is_left = true;
+    /// As [`Shard::has_left`], which is the name in the library's interface.
+    #[doc(hidden)]
+    pub fn has_deferred_work(&self) -> bool {
+        !self.budget.deferred.is_empty()
+            || self.watches.forgotten_count() > limits::WATCHES_AT_ONCE
+            || self.word_requests.has_work()
+    }
+
+    /// Defers the remaining requests of this connection to a later turn.
+    pub(super) fn defer(&mut self, conn: ConnId) {
+        if let Some(c) = self.conns.get_mut(conn).filter(|c| !c.is_deferred) {
+            c.is_deferred = true;
             self.metrics.meet(Limit::Turn);
-            self.effort.left.push_back(conn);
+            self.budget.deferred.push_back(conn);
         }
     }
 
-    /// The price of a request that has to wait, as the tree is now.
-    pub(super) fn price(&self, op: Option<OpCode>, payload: &[u8]) -> Price {
+    /// The cost of a request that has to be queued, as the tree is now.
+    pub(super) fn cost(&self, op: Option<OpCode>, payload: &[u8]) -> Cost {
         let node = |reader: &mut Reader<'_>| reader.string().ok().and_then(|path| self.tree.get(&path));
         let reader = &mut Reader::new(payload.get(RequestHeader::BYTES..).unwrap_or_default());
         let answer = match op {
             Some(OpCode::GetData) => node(reader).map_or(0, |node| bytes(node.data().map_or(0, <[u8]>::len))),
             Some(OpCode::GetChildren | OpCode::GetChildren2) => {
-                node(reader).map_or(0, |node| node.num_children() as Price * ENTRY)
+                node(reader).map_or(0, |node| node.num_children() as Cost * ENTRY)
             }
-            // The real price is not known, so no other request may wait with this one.
+            // The real cost is not known, so no other request may be queued with this one.
             Some(OpCode::GetEphemerals | OpCode::MultiRead | OpCode::SetWatches | OpCode::SetWatches2) => {
-                self.effort.line_max()
+                self.budget.queue_cost_max()
             }
             _ => 0,
         };

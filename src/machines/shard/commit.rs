@@ -1,5 +1,5 @@
-//! The committed stream: for each entry apply the changes, send watch events, send the answer, and serve the requests that
-//! waited behind it.
+//! The committed stream: for each entry apply the changes, send watch events, send the answer, and serve the requests
+//! that waited behind it.
 
 use ringkeeper_state::mail::metrics::{Advanced, Counter};
 use ringkeeper_state::mail::{Answer, AnswerKind, Body, Entry, written};
@@ -11,21 +11,21 @@ use ringkeeper_wire::codec::reply::{self, ConnectResponse, EventKind};
 use ringkeeper_wire::codec::request::RequestHeader;
 
 use super::conn::{Phase, Replies};
-use super::liveness::is_due;
-use super::queue::Waiting;
-use super::serve::Asked;
+use super::liveness::needs_lease_check;
+use super::queue::Pending;
+use super::serve::RequestMeta;
 use super::{Effects, Shard, budget, mark_dirty};
 
 impl Shard {
-    /// Entries of the committed stream, in order. For each, the events come first, then the answer, then the reads that waited
-    /// for it: so they see exactly the state after their client's write (parity WA-40, W-14).
+    /// Entries of the committed stream, in order. For each, the events come first, then the answer, then the reads that
+    /// waited for it: so they see exactly the state after their client's write (parity WA-40, W-14).
     pub(super) fn on_batch(&mut self, entries: &[Entry], now: Now, out: &mut Effects) {
         for (at, entry) in entries.iter().enumerate() {
             if at % PREFETCHED == 0 && entries.len() > 1 {
                 self.tree.prefetch_changes(entries[at..].iter().take(PREFETCHED).filter_map(|it| it.changes.first()));
             }
-            // A read that is late, because its client does not read or had its share of a turn, must still not see a later
-            // write of that client.
+            // A read may be late because its client does not read, or has used up its budget. It must still not see a
+            // later write of that client, so it is served now.
             if let Some(Answer { to, kind: AnswerKind::Reply { .. } }) = &entry.answer
                 && to.shard == self.settings.shard
             {
@@ -36,7 +36,7 @@ impl Shard {
                 if changes.len() == PREFETCHED {
                     self.tree.prefetch_changes(changes.iter());
                 }
-                changes.iter().for_each(|change| self.absorb(change, entry.zxid, now, out));
+                changes.iter().for_each(|change| self.apply_change(change, entry.zxid, now, out));
             }
             self.applied = entry.zxid;
             if let Some(answer) = &entry.answer
@@ -47,10 +47,10 @@ impl Shard {
             }
         }
         self.release_stalled(now, out);
-        self.relieve(now, out);
+        self.enforce_memory_limit(now, out);
     }
 
-    fn absorb(&mut self, change: &Change, zxid: Zxid, now: Now, out: &mut Effects) {
+    fn apply_change(&mut self, change: &Change, zxid: Zxid, now: Now, out: &mut Effects) {
         match change {
             Change::Insert { node, .. } => {
                 self.tree.absorb(change);
@@ -111,16 +111,16 @@ impl Shard {
 
     fn on_answer(&mut self, answer: &Answer, entry: &Entry, now: Now, out: &mut Effects) {
         let conn = answer.to.conn;
-        self.effort.begin_visit();
+        self.budget.begin_visit();
         let open = self.conns.get(conn).filter(|c| c.phase != Phase::Closing);
-        let Some((phase, is_due)) = open.map(|c| (c.phase, is_due(c, now.mono))) else {
+        let Some((phase, is_check_due)) = open.map(|c| (c.phase, needs_lease_check(c, now.mono))) else {
             if matches!(answer.kind, AnswerKind::Reply { .. }) {
                 self.metrics.count(Counter::StaleReplies);
             }
             return;
         };
         match (&answer.kind, phase) {
-            (AnswerKind::Reply { .. }, Phase::Live) if is_due && self.judge_lease(conn, now, out) => {}
+            (AnswerKind::Reply { .. }, Phase::Live) if is_check_due && self.close_if_lease_expired(conn, now, out) => {}
             (AnswerKind::Granted { timeout_ms, .. }, Phase::Connecting { .. })
                 if self.is_granted_late(conn, *timeout_ms, now, out) => {}
             (AnswerKind::Reply { xid, error, body }, Phase::Live) => {
@@ -131,9 +131,9 @@ impl Shard {
             }
             (AnswerKind::Refused, Phase::Connecting { old_client }) => self.refuse_handshake(conn, old_client, out),
             (AnswerKind::Behind, Phase::Connecting { .. }) => {
-                self.fault(conn, "client has seen a later zxid than this server", false, now, out);
+                self.close_for_fault(conn, "client has seen a later zxid than this server", now, out);
             }
-            (AnswerKind::Hangup, _) => self.close(conn, false, out),
+            (AnswerKind::Hangup, _) => self.close(conn, out),
             // No connection can be waiting for this answer. It comes from our own replica, so this is a bug.
             (kind, phase) => panic!("answer {kind:?} to a connection that is {phase:?}"),
         }
@@ -149,16 +149,16 @@ impl Shard {
         out: &mut Effects,
     ) {
         let applied = self.applied;
-        let read_only = self.says_read_only(old_client);
+        let read_only = self.read_only_field(old_client);
         let Some(c) = self.conns.get_mut(conn) else { return };
         let is_new = c.session == SessionId::NONE;
         c.phase = Phase::Live;
         (c.session, c.timeout_ms) = (session, timeout_ms);
         let password = self.settings.passwords.of(session);
         ConnectResponse { timeout_ms, session, password, read_only }.encode(&mut c.output);
-        c.replies = Replies::OfTheReplica;
-        let latency_ms = now.mono.millis_since(c.active);
-        c.active = now.mono;
+        c.replies = Replies::Replicated;
+        let latency_ms = now.mono.millis_since(c.last_active);
+        c.last_active = now.mono;
         self.stats.sent += 1;
         c.stats.sent += 1;
         if is_new {
@@ -187,10 +187,10 @@ impl Shard {
     ) {
         let applied = self.applied;
         let Some(c) = self.conns.get_mut(conn) else { return };
-        let Some(Waiting::Submitted { xid: asked, op, bytes, arrived }) = c.line.pop() else {
+        let Some(Pending::Submitted { xid: expected, op, bytes, arrived }) = c.queue.pop() else {
             panic!("a reply to {xid:?} for {conn:?}, a connection that waits for none: {body:?}");
         };
-        assert_eq!(xid, asked, "replies come in the order of the requests");
+        assert_eq!(xid, expected, "replies come in the order of the requests");
         let start = c.output.len();
         reply::reply(&mut c.output, xid, applied, error, |w| match body {
             Body::None | Body::Refused(_) => {}
@@ -203,60 +203,60 @@ impl Shard {
             Body::Encoded(bytes) => w.0.extend_from_slice(bytes),
         });
         let reply_bytes = c.output.len() - start;
-        c.replies = Replies::OfTheReplica;
-        self.load.give_back(bytes as usize);
+        c.replies = Replies::Replicated;
+        self.outstanding.remove(bytes as usize);
         let waited_ms = now.mono.millis_since(arrived);
         self.metrics.sample(Advanced::LocalWriteCommittedTimeMs, waited_ms);
         self.metrics.sample(Advanced::WriteCommitprocTimeMs, waited_ms);
-        let asked = Asked { xid, op, arrived };
+        let meta = RequestMeta { xid, op, arrived };
         if waited_ms >= self.settings.slow_ms || start >= super::slow::BACKLOG_BYTES {
-            self.follow_reply(conn, &asked, entry, now);
+            self.track_reply(conn, &meta, entry, now);
         }
-        self.finish(conn, &asked, reply_bytes, error, now, out);
+        self.finish_request(conn, &meta, reply_bytes, error, now, out);
         if op == OpCode::CloseSession {
-            return self.close(conn, false, out);
+            return self.close(conn, out);
         }
-        self.serve_line(conn, now, out);
+        self.serve_queue(conn, now, out);
         self.resume_input(conn, now, out);
     }
 
-    /// Serves the first requests in a connection's line. Stops at one that waits for the replica, when the visit is over, or
-    /// when the client has to read first.
-    pub(super) fn serve_line(&mut self, conn: ConnId, now: Now, out: &mut Effects) {
+    /// Serves the first requests in a connection's queue. Stops at one that waits for the replica, when the visit's
+    /// budget is used up, or when the client has to read first.
+    pub(super) fn serve_queue(&mut self, conn: ConnId, now: Now, out: &mut Effects) {
         while let Some(c) = self.conns.get(conn) {
-            if c.is_up_to_date() {
+            if c.has_nothing_to_serve() {
                 return;
             }
             if c.output.len() >= limits::CONN_OUTPUT_PAUSE_BYTES {
                 self.blocked.insert(conn);
                 return;
             }
-            if self.effort.is_visit_over() || c.sits_out > 0 {
-                return self.leave(conn);
+            if self.budget.is_visit_over() || c.turns_to_skip > 0 {
+                return self.defer(conn);
             }
             self.serve_front(conn, now, out);
         }
     }
 
-    /// Serves the first request in a connection's line. False if there is none, or the replica has it.
+    /// Serves the first request in a connection's queue. False if there is none, or the replica has it.
     fn serve_front(&mut self, conn: ConnId, now: Now, out: &mut Effects) -> bool {
-        let Some(c) = self.conns.get_mut(conn).filter(|c| !c.is_up_to_date()) else { return false };
+        let Some(c) = self.conns.get_mut(conn).filter(|c| !c.has_nothing_to_serve()) else { return false };
         if c.sliced.is_some() {
             self.serve_slice(conn, now, out);
             return true;
         }
-        let Some(waiting) = c.line.pop() else { return false };
-        self.load.give_back(waiting.bytes());
-        match waiting {
-            Waiting::Frame { bytes, arrived, .. } => {
-                self.effort.pay(budget::REQUEST);
+        let Some(pending) = c.queue.pop() else { return false };
+        self.outstanding.remove(pending.bytes());
+        match pending {
+            Pending::Local { bytes, arrived, .. } => {
+                self.budget.charge(budget::REQUEST);
                 self.metrics.sample(Advanced::ReadCommitprocTimeMs, now.mono.millis_since(arrived));
                 let mut record = Reader::with_limit(&bytes, self.settings.field_bytes_max);
                 let header = RequestHeader::decode(&mut record).expect("decoded when it arrived");
                 self.serve(conn, header, record, arrived, now, out);
             }
-            Waiting::Refused { xid, error } => self.answer_error(conn, xid, error, out),
-            Waiting::Submitted { .. } => unreachable!("it would be up to date"),
+            Pending::Refused { xid, error } => self.answer_error(conn, xid, error, out),
+            Pending::Submitted { .. } => unreachable!("it would be up to date"),
         }
         true
     }

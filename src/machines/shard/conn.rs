@@ -6,13 +6,12 @@
 use std::net::{IpAddr, SocketAddr};
 
 use ringkeeper_auth::sasl::Progress;
-use ringkeeper_state::mail::Lease;
 use ringkeeper_state::mail::metrics::Summary;
 use ringkeeper_wire::base::{AuthIds, ConnId, Id, Instant, Now, SessionId, WallMs};
 use ringkeeper_wire::codec::opcode::OpCode;
 
-use super::liveness::Signs;
-use super::queue::{Line, Waiting};
+use super::liveness::{ConnLease, TouchSlot};
+use super::queue::{Pending, RequestQueue};
 use super::slices::Sliced;
 use crate::admin::Word;
 
@@ -20,12 +19,12 @@ use crate::admin::Word;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Phase {
     /// Neither a handshake nor a four-letter word has come yet.
-    Greeting,
+    Accepted,
     /// The replica has the handshake. Until it answers, nothing more is read (parity H-10).
     Connecting { old_client: bool },
     /// The connection has a session.
     Live,
-    /// A four-letter word waits for the survey.
+    /// A four-letter word waits for its survey, or for its reply to be sent.
     Asking(Word),
     /// The connection is closed. Only its output is left.
     Closing,
@@ -34,66 +33,59 @@ pub enum Phase {
 /// The shard's data about a connection's TLS.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Tls {
-    /// It came to the port for TLS, whose clients are listed separately (parity FL-31).
-    pub by_its_port: bool,
-    /// Its handshake is not over.
-    pub is_greeting: bool,
-}
-
-/// A connection's place in the shard's next `Heard` report, valid if the report has this number.
-#[derive(Clone, Copy, Debug, Default)]
-struct HeardPlace {
-    report: u32,
-    at: u32,
+    /// The connection came to `secureClientPort`, whose clients are listed separately (parity FL-31).
+    pub on_secure_port: bool,
+    /// The TLS handshake is under way.
+    pub in_handshake: bool,
 }
 
 /// Which replies are in a connection's output.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Replies {
     None,
-    /// Only those that the shard has made by itself.
-    OfTheShard,
-    /// At least one has waited for the replica.
-    OfTheReplica,
+    /// Only replies that the shard has made by itself.
+    Local,
+    /// At least one reply that has waited for the replica.
+    Replicated,
 }
 
 #[derive(Debug)]
 pub struct Conn {
     pub id: ConnId,
     pub phase: Phase,
-    /// `Effects::dirty` names it already, and the driver has not looked yet.
+    /// The connection is in `Effects::dirty`, and the driver has not taken its output yet.
     pub is_dirty: bool,
-    /// Whether the driver reads from it: the last answer of `Shard::wants_input`.
-    pub is_read: bool,
-    /// A limit of the whole shard holds it back: it is in `Shard::stalled`.
+    /// Whether the driver reads from the socket: the last answer of `Shard::wants_input`.
+    pub is_reading: bool,
+    /// The connection waits for room in the whole shard (it is in `Shard::stalled`), or for the Kerberos library.
     pub is_stalled: bool,
-    /// Its last visit ended before all its requests were served.
-    pub is_left: bool,
-    /// How many turns it has to sit out, because a visit was much too expensive.
-    pub sits_out: u32,
+    /// The last visit ended before all requests were served.
+    pub is_deferred: bool,
+    /// How many turns the connection must skip, because a visit cost several budgets.
+    pub turns_to_skip: u32,
     pub peer: SocketAddr,
     pub session: SessionId,
     pub timeout_ms: i32,
     pub ids: AuthIds,
-    /// The memory of its identities and its TLS, in bytes.
-    lasting_bytes: usize,
+    /// The memory of the identities and of TLS, in bytes.
+    identity_and_tls_bytes: usize,
     pub tls: Tls,
-    /// How far it has come with logging in by SASL.
+    /// The state of the SASL exchange.
     pub sasl: Progress,
     /// The result of [`Conn::memory`] when the shard last counted it.
-    weight: usize,
+    counted_bytes: usize,
     /// Received bytes that could not be served yet.
     pub input: Vec<u8>,
     pub output: Vec<u8>,
     pub replies: Replies,
     /// The request that is being answered in slices. The others wait behind it.
     pub sliced: Option<Box<Sliced>>,
-    pub line: Line,
+    pub queue: RequestQueue,
     /// When bytes last moved in either direction.
-    pub active: Instant,
-    heard: HeardPlace,
-    /// `None`: it is served without a lease.
-    pub signs: Option<Box<Signs>>,
+    pub last_active: Instant,
+    pub touch_slot: TouchSlot,
+    /// `None`: the connection is served without a lease.
+    pub lease: Option<Box<ConnLease>>,
     pub stats: ConnStats,
 }
 
@@ -135,31 +127,31 @@ impl ConnStats {
 impl Conn {
     fn new(id: ConnId, peer: SocketAddr, now: Now) -> Conn {
         let ip = Id::new("ip", &java_address(peer.ip()));
-        let lasting_bytes = id_bytes(&ip);
+        let identity_and_tls_bytes = id_bytes(&ip);
         Conn {
             id,
-            phase: Phase::Greeting,
+            phase: Phase::Accepted,
             is_dirty: false,
-            is_read: true,
+            is_reading: true,
             is_stalled: false,
-            is_left: false,
-            sits_out: 0,
+            is_deferred: false,
+            turns_to_skip: 0,
             peer,
             session: SessionId::NONE,
             timeout_ms: 0,
             ids: AuthIds::from([ip]),
-            lasting_bytes,
+            identity_and_tls_bytes,
             tls: Tls::default(),
             sasl: Progress::default(),
-            weight: 0,
+            counted_bytes: 0,
             input: Vec::new(),
             output: Vec::new(),
             replies: Replies::None,
             sliced: None,
-            line: Line::default(),
-            active: now.mono,
-            heard: HeardPlace::default(),
-            signs: None,
+            queue: RequestQueue::default(),
+            last_active: now.mono,
+            touch_slot: TouchSlot::default(),
+            lease: None,
             stats: ConnStats::new(now.wall),
         }
     }
@@ -167,35 +159,37 @@ impl Conn {
     /// Adds an identity unless it is there already (parity A-48).
     pub fn add_id(&mut self, id: Id) {
         if !self.ids.contains(&id) {
-            self.lasting_bytes += id_bytes(&id);
+            self.identity_and_tls_bytes += id_bytes(&id);
             self.ids = self.ids.iter().cloned().chain([id]).collect();
         }
     }
 
     /// Changes the counted memory of its TLS by `change` bytes.
-    pub fn weigh_tls(&mut self, change: isize) {
-        self.lasting_bytes = self.lasting_bytes.saturating_add_signed(change);
+    pub fn add_tls_bytes(&mut self, change: isize) {
+        self.identity_and_tls_bytes = self.identity_and_tls_bytes.saturating_add_signed(change);
     }
 
-    /// The memory of its buffers, identities and TLS, in bytes. Its watches and its waiting requests are counted elsewhere.
+    /// The memory of its buffers, identities and TLS, in bytes. Its watches and its waiting requests are counted
+    /// elsewhere.
     pub fn memory(&self) -> usize {
         let sliced = self.sliced.as_ref().map_or(0, |sliced| sliced.memory());
-        self.input.capacity() + self.output.capacity() + self.lasting_bytes + sliced
+        self.input.capacity() + self.output.capacity() + self.identity_and_tls_bytes + sliced
     }
 
     /// Whether its memory has changed since it was last counted.
-    pub fn has_another_weight(&self) -> bool {
-        self.memory() != self.weight
+    pub fn needs_recount(&self) -> bool {
+        self.memory() != self.counted_bytes
     }
 
-    /// Whether no request in its line waits for this shard.
-    pub fn is_up_to_date(&self) -> bool {
-        self.sliced.is_none() && matches!(self.line.front(), None | Some(Waiting::Submitted { .. }))
+    /// Whether the shard can do nothing for this connection now: its queue is empty, or the replica has the first
+    /// request.
+    pub fn has_nothing_to_serve(&self) -> bool {
+        self.sliced.is_none() && matches!(self.queue.front(), None | Some(Pending::Submitted { .. }))
     }
 
     /// Frees the empty buffers that are kept for the next request. Its memory must be counted again.
     pub fn trim(&mut self) {
-        self.line.trim();
+        self.queue.trim();
         if self.output.is_empty() {
             self.output = Vec::new();
         }
@@ -215,53 +209,13 @@ pub fn java_address(ip: IpAddr) -> String {
     }
 }
 
-/// The sessions whose clients were heard since the last report, and when.
-#[derive(Debug)]
-pub struct Heard {
-    sessions: Vec<(SessionId, Instant)>,
-    /// The number of the report. No report has the number 0.
-    report: u32,
-    /// How far the reports have come; `None`: nobody else can end a session.
-    pub lease: Option<Lease>,
-    /// Clients that could not be taken since the last report.
-    pub turned_away: u64,
-}
-
-impl Default for Heard {
-    fn default() -> Heard {
-        Heard { sessions: Vec::new(), report: 1, lease: None, turned_away: 0 }
-    }
-}
-
-impl Heard {
-    /// The client of this connection was heard (parity SE-11).
-    #[inline]
-    pub fn note(&mut self, c: &mut Conn, now: Instant) {
-        if c.heard.report == self.report {
-            self.sessions[c.heard.at as usize].1 = now;
-        } else {
-            c.heard = HeardPlace { report: self.report, at: self.sessions.len() as u32 };
-            self.sessions.push((c.session, now));
-            if let (Some(signs), Some(lease)) = (&mut c.signs, &self.lease) {
-                signs.note(lease, now);
-            }
-        }
-    }
-
-    /// Returns the report, and begins the next one.
-    pub fn take(&mut self) -> Vec<(SessionId, Instant)> {
-        self.report = self.report.wrapping_add(1);
-        std::mem::take(&mut self.sessions)
-    }
-}
-
 /// The connections of one shard. A slot is used again, under a new generation.
 #[derive(Debug, Default)]
 pub struct Slots {
     slots: Vec<Slot>,
     free: Vec<u32>,
     live: usize,
-    /// The sum of all weights.
+    /// The sum of all connections' `counted_bytes`.
     memory: usize,
 }
 
@@ -314,17 +268,17 @@ impl Slots {
         if slot.generation == id.generation
             && let Some(c) = slot.conn.take()
         {
-            self.memory -= c.weight;
+            self.memory -= c.counted_bytes;
             self.free.push(id.slot);
             self.live -= 1;
         }
     }
 
     /// Counts a connection's memory again.
-    pub fn weigh(&mut self, id: ConnId) {
+    pub fn recount(&mut self, id: ConnId) {
         let Some(c) = self.get_mut(id) else { return };
-        let (before, now) = (c.weight, c.memory());
-        c.weight = now;
+        let (before, now) = (c.counted_bytes, c.memory());
+        c.counted_bytes = now;
         self.memory = self.memory - before + now;
     }
 
@@ -337,8 +291,8 @@ impl Slots {
     pub fn trim(&mut self) {
         for c in self.slots.iter_mut().filter_map(|slot| slot.conn.as_deref_mut()) {
             c.trim();
-            let (before, now) = (c.weight, c.memory());
-            c.weight = now;
+            let (before, now) = (c.counted_bytes, c.memory());
+            c.counted_bytes = now;
             self.memory = self.memory - before + now;
         }
     }
@@ -374,7 +328,7 @@ mod tests {
     }
 
     #[test]
-    fn a_slot_tells_its_tenants_apart() {
+    fn a_reused_slot_has_a_new_generation() {
         let peer: SocketAddr = "127.0.0.1:1".parse().unwrap();
         let mut slots = Slots::default();
         let first = slots.open(peer, Now::default());

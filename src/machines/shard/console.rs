@@ -1,14 +1,19 @@
-//! What a shard shows the console: its tree, its clients, their watches, and samples of their requests.
+//! The shard's interface for the console: its tree, its clients, their watches, samples of their requests, and guests.
 //!
-//! Each call does a bounded piece of work, and tells where the next one goes on. While nobody takes samples, a request runs no
-//! instruction for them: see [`Namespaces::add`](ringkeeper_state::mail::metrics::Namespaces::add).
+//! Each call does a bounded piece of work, and returns where the next one goes on. While nobody takes samples, a
+//! request runs no instruction for them: see [`Namespaces::add`](ringkeeper_state::mail::metrics::Namespaces::add).
+//!
+//! A guest is a connection without a socket. The console writes through one, with the address and the identities of its
+//! visitor, so its writes are validated, limited and audited by the same code as any client's. The console feeds it
+//! with [`Shard::on_bytes`], and the driver ignores its effects. A guest that the console forgets is closed like any
+//! silent connection.
 
 use std::net::SocketAddr;
 
 use ringkeeper_state::mail::ConnReport;
 use ringkeeper_state::tree::{Change, Guards};
 use ringkeeper_state::watch::Mode;
-use ringkeeper_wire::base::{AuthIds, SessionId, Zxid, limits};
+use ringkeeper_wire::base::{AuthIds, ConnId, Id, Now, SessionId, Zxid, limits};
 
 use super::conn::{Conn, Phase};
 use super::{Settings, Shard};
@@ -71,7 +76,7 @@ impl Shard {
         (clients.collect(), ((end as usize) < self.conns.end()).then_some(end))
     }
 
-    /// Those of a slice of the watches whose path and mode are wanted, and where the next slice begins.
+    /// The wanted watches in a slice of the table, and where the next slice begins.
     pub fn show_watches(&self, from: u32, is_wanted: impl Fn(&str, Mode) -> bool) -> (Vec<WatchInfo>, Option<u32>) {
         let mut found = Vec::new();
         let next = self.watches.scan(from, limits::CONSOLE_SLICE, |watcher, path, mode| {
@@ -91,6 +96,19 @@ impl Shard {
             read_count: self.metrics.read_per_namespace.sample(limits::CONSOLE_SAMPLES),
             change_count: self.metrics.write_per_namespace.sample(limits::CONSOLE_SAMPLES),
         }
+    }
+
+    /// Opens a connection for a visitor who has authenticated with these identities.
+    pub fn on_guest(&mut self, peer: SocketAddr, ids: &[Id], now: Now) -> ConnId {
+        let conn = self.conns.open(peer, now);
+        let c = self.conns.get_mut(conn).expect("just opened");
+        ids.iter().for_each(|id| c.add_id(id.clone()));
+        conn
+    }
+
+    /// Takes the replies that a guest has got so far. `None` if its connection is gone.
+    pub fn take_guest_output(&mut self, conn: ConnId) -> Option<Vec<u8>> {
+        self.conns.get_mut(conn).map(|c| std::mem::take(&mut c.output))
     }
 
     /// Keeps a change that the tree has just absorbed.

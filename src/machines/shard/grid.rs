@@ -11,7 +11,7 @@ use super::tests::rig::*;
 use crate::admin::Survey;
 
 const GRID: &str = "            word        handshake   request     reply       granted     refused     hangup      report      service     peer_gone
-Greeting    Asking      Connecting  x           !           !           !           x           =           =           Gone
+Accepted    Asking      Connecting  x           !           !           !           x           =           =           Gone
 Connecting  =           =           =           !           Live        x           x           =           x           Gone
 Live        x           x           =           !           !           !           x           =           x           Gone
 Asking      =           =           =           !           !           !           x           x           =           Gone
@@ -85,7 +85,7 @@ fn happen(rig: &mut Rig, conn: ConnId, event: &str) {
 fn name(rig: &Rig, conn: ConnId) -> &'static str {
     match rig.shard.conns.get(conn).map(|c| c.phase) {
         None => "Gone",
-        Some(Phase::Greeting) => "Greeting",
+        Some(Phase::Accepted) => "Accepted",
         Some(Phase::Connecting { .. }) => "Connecting",
         Some(Phase::Live) => "Live",
         Some(Phase::Asking(_)) => "Asking",

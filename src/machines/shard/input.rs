@@ -10,8 +10,8 @@ use ringkeeper_wire::codec::request::{ConnectRequest, Request, RequestHeader, fi
 use ringkeeper_wire::codec::{Malformed, Reader, frame};
 
 use super::conn::Phase;
-use super::liveness::{Signs, is_due};
-use super::queue::Waiting;
+use super::liveness::{ConnLease, needs_lease_check};
+use super::queue::Pending;
 use super::{Effects, Shard, budget, mark_dirty};
 use crate::admin::{self, Word};
 
@@ -22,12 +22,12 @@ const ARENA_BYTES: usize = 64 * 1024;
 const PIPELINE_BYTES: usize = 256;
 
 impl Shard {
-    /// Serves what can be served of `bytes` in one pass; returns how many were used.
+    /// Serves as much of `bytes` as possible in one pass. Returns how many bytes were used.
     pub(super) fn consume(&mut self, conn: ConnId, bytes: &[u8], now: Now, out: &mut Effects) -> usize {
-        match self.conns.get(conn).map(|c| (c.phase, is_due(c, now.mono))) {
-            Some((Phase::Live, true)) if self.judge_lease(conn, now, out) => 0,
+        match self.conns.get(conn).map(|c| (c.phase, needs_lease_check(c, now.mono))) {
+            Some((Phase::Live, true)) if self.close_if_lease_expired(conn, now, out) => 0,
             Some((Phase::Live, _)) => self.take_requests(conn, bytes, now, out),
-            Some((Phase::Greeting, _)) if !bytes.is_empty() => self.greet(conn, bytes, now, out),
+            Some((Phase::Accepted, _)) if !bytes.is_empty() => self.on_first_bytes(conn, bytes, now, out),
             _ => 0,
         }
     }
@@ -50,13 +50,13 @@ impl Shard {
     }
 
     /// The first bytes of a connection: a four-letter word, or the handshake. The bytes behind it wait for the answer.
-    fn greet(&mut self, conn: ConnId, bytes: &[u8], now: Now, out: &mut Effects) -> usize {
+    fn on_first_bytes(&mut self, conn: ConnId, bytes: &[u8], now: Now, out: &mut Effects) -> usize {
         if let Some(used) = self.maybe_word(conn, bytes, now, out) {
             return used;
         }
         match frame::cut(bytes, self.settings.frame_bytes_max.min(limits::HANDSHAKE_BYTES_MAX)) {
             Ok(Some((payload, used))) => {
-                self.effort.pay(budget::REQUEST + budget::bytes(payload.len()));
+                self.budget.charge(budget::REQUEST + budget::bytes(payload.len()));
                 self.stats.received += 1;
                 let Some(c) = self.conns.get_mut(conn) else { return used };
                 c.stats.received += 1;
@@ -71,7 +71,7 @@ impl Shard {
                     }
                     _ => "not a handshake",
                 };
-                self.fault(conn, reason, false, now, out);
+                self.close_for_fault(conn, reason, now, out);
                 0
             }
         }
@@ -80,38 +80,38 @@ impl Shard {
     /// Takes the requests of a live session, until one of them has to wait.
     fn take_requests(&mut self, conn: ConnId, bytes: &[u8], now: Now, out: &mut Effects) -> usize {
         let mut at = 0;
-        let held = self.conns.get(conn).and_then(|c| c.line.held());
-        let is_late = self.is_late(held, now.mono);
+        let throttled_since = self.conns.get(conn).and_then(|c| c.queue.throttled_since());
+        let is_late = self.is_late(throttled_since, now.mono);
         while at < bytes.len()
             && let Some(c) = self.conns.get(conn)
             && self.may_take(c)
         {
-            if self.effort.is_visit_over() || c.sits_out > 0 {
-                self.leave(conn);
+            if self.budget.is_visit_over() || c.turns_to_skip > 0 {
+                self.defer(conn);
                 break;
             }
             let (payload, used) = match frame::cut(&bytes[at..], self.settings.frame_bytes_max) {
                 Ok(Some(cut)) => cut,
                 Ok(None) => {
-                    self.judge_length(conn, &bytes[at..], now, out);
+                    self.check_announced_length(conn, &bytes[at..], now, out);
                     break;
                 }
                 Err(Malformed(reason)) => {
-                    self.fault(conn, reason, false, now, out);
+                    self.close_for_fault(conn, reason, now, out);
                     break;
                 }
             };
-            if self.load.refuses_large(payload.len()) {
+            if self.outstanding.refuses_large(payload.len()) {
                 self.metrics.count(Counter::LargeRequestsRejected);
-                self.fault(conn, "too many bytes of large requests in flight", false, now, out);
+                self.close_for_fault(conn, "too many bytes of large requests in flight", now, out);
                 break;
             }
-            if self.is_too_dear(payload) {
-                self.leave(conn);
+            if self.exceeds_turn_budget(payload) {
+                self.defer(conn);
                 break;
             }
             if self.is_full_for(payload) {
-                self.stall(conn, held.unwrap_or(now.mono));
+                self.stall(conn, throttled_since.unwrap_or(now.mono));
                 break;
             }
             at += used;
@@ -120,7 +120,7 @@ impl Shard {
         at
     }
 
-    /// Answers a four-letter word; `None` if the bytes are none, `Some(0)` if more are needed to know.
+    /// Answers a four-letter word, and returns how many bytes were used. `None` if the bytes do not begin with a word.
     fn maybe_word(&mut self, conn: ConnId, rest: &[u8], now: Now, out: &mut Effects) -> Option<usize> {
         let head = rest.first_chunk::<4>()?;
         let word = Word::from_bytes(*head)?;
@@ -132,36 +132,36 @@ impl Shard {
         self.stats.received += 1;
         let c = self.conns.get_mut(conn)?;
         c.stats.received += 1;
-        c.active = now.mono;
+        c.last_active = now.mono;
         if is_allowed && word != Word::Ruok {
             c.phase = Phase::Asking(word);
-            let kind = word.survey(argument.unwrap_or(0), c.tls.by_its_port);
-            self.inquire(conn, kind, now, out);
+            let kind = word.survey(argument.unwrap_or(0), c.tls.on_secure_port);
+            self.ask_for_survey(conn, kind, now, out);
         } else {
             let text = if is_allowed { "imok".to_owned() } else { admin::not_whitelisted(word) };
             c.output.extend_from_slice(text.as_bytes());
             mark_dirty(c, out);
-            self.close(conn, false, out);
+            self.close(conn, out);
         }
         Some(rest.len())
     }
 
-    /// A request whose length alone says that it will not be served need not be waited for (parity W-07).
-    fn judge_length(&mut self, conn: ConnId, rest: &[u8], now: Now, out: &mut Effects) {
+    /// Closes the connection at once if the length of an incomplete frame shows that it will be refused (parity W-07).
+    fn check_announced_length(&mut self, conn: ConnId, rest: &[u8], now: Now, out: &mut Effects) {
         let Some(word) = rest.first_chunk::<4>() else { return };
-        if self.load.refuses_large(u32::from_be_bytes(*word) as usize) {
+        if self.outstanding.refuses_large(u32::from_be_bytes(*word) as usize) {
             self.metrics.count(Counter::LargeRequestsRejected);
-            self.fault(conn, "too many bytes of large requests in flight", false, now, out);
+            self.close_for_fault(conn, "too many bytes of large requests in flight", now, out);
         }
     }
 
     /// Whether this request must wait for room in the whole shard: any request when the throttle is on
     /// (parity RT-50), otherwise only one that would travel to the replica.
     fn is_full_for(&self, payload: &[u8]) -> bool {
-        if self.load.is_throttled() {
+        if self.outstanding.is_throttled() {
             return true;
         }
-        self.load.requests >= limits::MAILBOX_MESSAGES
+        self.outstanding.requests >= limits::MAILBOX_MESSAGES
             && RequestHeader::decode(&mut Reader::new(payload))
                 .is_ok_and(|header| OpCode::from_i32(header.op).is_some_and(OpCode::goes_to_replica))
     }
@@ -169,7 +169,7 @@ impl Shard {
     fn stall(&mut self, conn: ConnId, since: Instant) {
         let Some(c) = self.conns.get_mut(conn) else { return };
         c.is_stalled = true;
-        c.line.hold(since);
+        c.queue.start_throttling(since);
         self.stalled.push_back(conn);
         self.metrics.count(Counter::RequestThrottleWaitCount);
     }
@@ -177,30 +177,30 @@ impl Shard {
     /// If there is room again, connections that were held back go on, in the order in which they came.
     pub(super) fn release_stalled(&mut self, now: Now, out: &mut Effects) {
         for _ in 0..self.stalled.len() {
-            if !self.load.has_room() {
+            if !self.outstanding.has_room() {
                 return;
             }
             let Some(conn) = self.stalled.pop_front() else { return };
             if let Some(c) = self.conns.get_mut(conn) {
                 c.is_stalled = false;
-                self.effort.begin_visit();
-                let waited_ms = c.line.held().map_or(0, |since| now.mono.millis_since(since));
+                self.budget.begin_visit();
+                let waited_ms = c.queue.throttled_since().map_or(0, |since| now.mono.millis_since(since));
                 self.metrics.sample(Advanced::RequestThrottleQueueTimeMs, waited_ms);
                 self.resume_input(conn, now, out);
             }
         }
     }
 
-    fn is_late(&self, held: Option<Instant>, now: Instant) -> bool {
+    fn is_late(&self, throttled_since: Option<Instant>, now: Instant) -> bool {
         let limit_ms = self.settings.throttled_op_wait_ms;
-        limit_ms > 0 && held.is_some_and(|since| now.millis_since(since) > limit_ms)
+        limit_ms > 0 && throttled_since.is_some_and(|since| now.millis_since(since) > limit_ms)
     }
 
     /// The first frame. A password is checked before anything else learns of the claim (parity UB-09).
     fn on_handshake(&mut self, conn: ConnId, payload: &[u8], now: Now, out: &mut Effects) {
         let Ok(request) = ConnectRequest::decode(payload) else {
             self.metrics.count(Counter::UnsuccessfulHandshake);
-            return self.fault(conn, "not a handshake", false, now, out);
+            return self.close_for_fault(conn, "not a handshake", now, out);
         };
         if self.service == Service::Nobody {
             return self.turn_away(conn, out);
@@ -210,7 +210,7 @@ impl Shard {
         self.metrics.add(Basic::ConnectionTokenDeficit, deficit);
         if !is_admitted {
             self.metrics.count(Counter::ConnectionRejected);
-            return self.fault(conn, "connection throttle", false, now, out);
+            return self.close_for_fault(conn, "connection throttle", now, out);
         }
         self.metrics.count(Counter::ConnectionRequestCount);
         if self.service == Service::ReadOnly && request.read_only != Some(true) {
@@ -226,9 +226,9 @@ impl Shard {
             }
         }
         c.phase = Phase::Connecting { old_client };
-        c.signs = self.heard.lease.map(|_| Signs::new(now.mono));
-        // The session is not used before it is granted. But if the connection ends, the replica must hear which session it
-        // wanted.
+        c.lease = self.lease.map(|_| ConnLease::new(now.mono));
+        // The session is not used before it is granted. But if the connection ends, the replica must learn which
+        // session it wanted.
         c.session = request.session;
         out.mail.push(ToReplica::Connect(Connect {
             origin,
@@ -241,38 +241,39 @@ impl Shard {
         }));
     }
 
-    /// The field of the handshake's answer that says whether this server is read-only, for clients that know it (parity H-03,
-    /// H-15).
-    pub(super) fn says_read_only(&self, old_client: bool) -> Option<bool> {
+    /// The field of the handshake's answer that says whether this server is read-only, for clients that know it
+    /// (parity H-03, H-15).
+    pub(super) fn read_only_field(&self, old_client: bool) -> Option<bool> {
         (!old_client).then_some(self.service == Service::ReadOnly)
     }
 
     /// "Your session has expired": zeros everywhere, then the end (parity H-14).
     pub(super) fn refuse_handshake(&mut self, conn: ConnId, old_client: bool, out: &mut Effects) {
-        let read_only = self.says_read_only(old_client);
+        let read_only = self.read_only_field(old_client);
         let Some(c) = self.conns.get_mut(conn) else { return };
         ConnectResponse { timeout_ms: 0, session: SessionId::NONE, password: [0; 16], read_only }.encode(&mut c.output);
         c.stats.sent += 1;
         self.stats.sent += 1;
         mark_dirty(c, out);
-        self.close(conn, false, out);
+        self.close(conn, out);
     }
 
     /// One request of a live session, in the order of checks of parity OPE-01..OPE-03.
     fn on_request(&mut self, conn: ConnId, payload: &[u8], is_late: bool, now: Now, out: &mut Effects) {
-        self.effort.pay(budget::REQUEST + budget::bytes(payload.len()));
+        self.budget.charge(budget::REQUEST + budget::bytes(payload.len()));
         self.stats.received += 1;
         let Some(c) = self.conns.get_mut(conn) else { return };
-        c.line.end_hold();
+        c.queue.stop_throttling();
         c.stats.received += 1;
         let mut record = Reader::with_limit(payload, self.settings.field_bytes_max);
         let Ok(header) = RequestHeader::decode(&mut record) else {
-            return self.fault(conn, "frame shorter than a request header", false, now, out);
+            return self.close_for_fault(conn, "frame shorter than a request header", now, out);
         };
         let op = OpCode::from_i32(header.op);
-        // ZooKeeper does not count a login as a sign of life. But a client that has an answer believes in its session.
-        if matches!(op, Some(OpCode::Auth | OpCode::Sasl)) && c.signs.is_some() && self.settings.admits(&c.ids) {
-            self.heard.note(c, now.mono);
+        // ZooKeeper does not count a login as a sign of life. But a client that gets an answer takes its session for
+        // alive, so with a lease it counts.
+        if matches!(op, Some(OpCode::Auth | OpCode::Sasl)) && c.lease.is_some() && self.settings.admits(&c.ids) {
+            self.touches.touch(c, &self.lease, now.mono);
         }
         match op {
             Some(OpCode::Auth) => return self.on_auth(conn, header.xid, record, now, out),
@@ -281,33 +282,33 @@ impl Shard {
         }
         if !self.settings.admits(&c.ids) {
             self.answer_now(conn, header.xid, Some(ErrorCode::SessionClosedRequireAuth), out);
-            return self.fault(conn, "authentication is enforced", false, now, out);
+            return self.close_for_fault(conn, "authentication is enforced", now, out);
         }
-        self.heard.note(c, now.mono);
-        let is_first = c.line.is_empty();
+        self.touches.touch(c, &self.lease, now.mono);
+        let is_first = c.queue.is_empty();
         if is_late && !matches!(op, Some(OpCode::Ping | OpCode::CloseSession)) {
             self.metrics.count(Counter::ThrottledOps);
             return self.refuse(conn, header.xid, ErrorCode::ThrottledOp, out);
         }
         let goes = op.filter(|op| op.goes_to_replica());
         if self.service == Service::ReadOnly && goes.is_some_and(|op| op != OpCode::CloseSession) {
-            // Before anything of it is looked at (ZK: ReadOnlyRequestProcessor).
+            // The request is refused before it is decoded (ZK: ReadOnlyRequestProcessor).
             return self.refuse(conn, header.xid, ErrorCode::NotReadOnly, out);
         }
         match goes {
             Some(op) if is_ordered(op, record.clone()) => self.submit(conn, header.xid, op, payload, now, out),
             _ if is_first => self.serve(conn, header, record, now.mono, now, out),
-            _ => self.put_off(conn, op, payload, now),
+            _ => self.enqueue_local(conn, op, payload, now),
         }
     }
 
-    /// A request that this shard answers waits for those before it.
-    fn put_off(&mut self, conn: ConnId, op: Option<OpCode>, payload: &[u8], now: Now) {
-        let price = self.price(op, payload);
-        self.load.take(payload.len());
+    /// Queues a request that this shard answers itself, behind those before it.
+    fn enqueue_local(&mut self, conn: ConnId, op: Option<OpCode>, payload: &[u8], now: Now) {
+        let cost = self.cost(op, payload);
+        self.outstanding.add(payload.len());
         let Some(c) = self.conns.get_mut(conn) else { return };
-        self.metrics.add(Basic::ReadsAfterWriteInSessionQueue, c.line.len() as u64);
-        c.line.push(Waiting::Frame { bytes: payload.into(), price, arrived: now.mono });
+        self.metrics.add(Basic::ReadsAfterWriteInSessionQueue, c.queue.len() as u64);
+        c.queue.push(Pending::Local { bytes: payload.into(), cost, arrived: now.mono });
     }
 
     fn submit(&mut self, conn: ConnId, xid: Xid, op: OpCode, payload: &[u8], now: Now, out: &mut Effects) {
@@ -324,19 +325,19 @@ impl Shard {
         self.arena.extend_from_slice(&payload[RequestHeader::BYTES..]);
         let body = self.arena.split().freeze();
         self.metrics.count(Counter::RequestCommitQueued);
-        c.line.push(Waiting::Submitted { xid, op, bytes: payload.len() as u32, arrived: now.mono });
+        c.queue.push(Pending::Submitted { xid, op, bytes: payload.len() as u32, arrived: now.mono });
         out.mail.push(ToReplica::Submit(Submit { origin, session: c.session, xid, op, body, ids: c.ids.clone() }));
-        self.load.take(payload.len());
+        self.outstanding.add(payload.len());
     }
 
     /// Answers with an error, behind all earlier answers.
     fn refuse(&mut self, conn: ConnId, xid: Xid, error: ErrorCode, out: &mut Effects) {
         let Some(c) = self.conns.get_mut(conn) else { return };
-        if c.line.is_empty() {
+        if c.queue.is_empty() {
             self.answer_error(conn, xid, error, out);
         } else {
-            c.line.push(Waiting::Refused { xid, error });
-            self.load.take(0);
+            c.queue.push(Pending::Refused { xid, error });
+            self.outstanding.add(0);
         }
     }
 
@@ -349,7 +350,7 @@ impl Shard {
         mark_dirty(c, out);
     }
 
-    /// A reply that does not wait in the line. Its zxid is 0, which clients ignore (parity X-05).
+    /// A reply that does not wait in the queue. Its zxid is 0, which clients ignore (parity X-05).
     fn answer_now(&mut self, conn: ConnId, xid: Xid, error: Option<ErrorCode>, out: &mut Effects) {
         let Some(c) = self.conns.get_mut(conn) else { return };
         reply::reply(&mut c.output, xid, Zxid::ZERO, error, |_| {});
@@ -358,23 +359,22 @@ impl Shard {
         mark_dirty(c, out);
     }
 
-    /// Answered when it is read, ahead of whatever waits: later requests already have the new ids (W-15).
+    /// An auth packet is answered when it is read, ahead of the queue: later requests already have the new ids (W-15).
     fn on_auth(&mut self, conn: ConnId, xid: Xid, reader: Reader<'_>, now: Now, out: &mut Effects) {
         let Ok(Request::Auth { scheme, auth: proof }) = Request::decode(OpCode::Auth, reader) else {
-            return self.fault(conn, "undecodable auth packet", false, now, out);
+            return self.close_for_fault(conn, "undecodable auth packet", now, out);
         };
         let ids = match (scheme.as_deref(), proof) {
             (Some("digest"), Some(proof)) => auth::digest_ids(&self.settings.auth, proof),
             // The address is an identity from the start; claiming it again proves nothing new.
             (Some("ip"), _) => Some(Vec::new()),
-            // So is what its certificate says.
+            // So is the name in the client's certificate.
             (Some("x509"), _) if self.has_certificate(conn) => Some(Vec::new()),
             (Some("ensemble"), name) if self.settings.ensemble_names.is_some() => {
                 if !self.is_ensemble(name.unwrap_or_default()) {
-                    return self.fault(
+                    return self.close_for_fault(
                         conn,
                         "the client asks for another ensemble (ensembleAuthName)",
-                        false,
                         now,
                         out,
                     );
@@ -396,7 +396,7 @@ impl Shard {
             None => "authentication failed",
         };
         self.answer_now(conn, xid, Some(ErrorCode::AuthFailed), out);
-        self.fault(conn, fault, false, now, out);
+        self.close_for_fault(conn, fault, now, out);
     }
 
     /// Whether a client that asks for the ensemble of this name is right here (parity A-46).

@@ -1,121 +1,194 @@
-//! A member's shard ends each connection before its session can expire anywhere, by its own clock: the replica may be the one
-//! that stands still. `mail::Lease` has the rule. And it counts the clients that it cannot take.
+//! Signs of life of clients: the touches that a shard reports to the replica, and the lease that depends on them.
+//!
+//! A member's shard closes each connection before its session can expire anywhere. It goes by its own clock, because
+//! the replica may be the one that stands still. [`Lease`] has the rule. The shard also counts the clients that it
+//! turns away.
 
 use ringkeeper_state::mail::{Lease, ToReplica};
-use ringkeeper_wire::base::{ConnId, Instant, Now};
+use ringkeeper_wire::base::{ConnId, Instant, Now, SessionId, limits};
 
 use super::conn::{Conn, Phase};
-use super::{Effects, Shard};
+use super::{Close, Effects, Shard};
 
-/// A lease is renewed more often. While it is, a silent client's connection ends with its session, as in ZooKeeper.
+/// A lease that was not renewed for so long is stale. While it is fresh, a silent client's connection ends with its
+/// session, as in ZooKeeper.
 const STALE_MS: u64 = 400;
+
+/// The sessions that were touched since the last report to the replica, and when.
+#[derive(Debug)]
+pub struct Touches {
+    sessions: Vec<(SessionId, Instant)>,
+    /// The number of the report. No report has the number 0.
+    report: u32,
+}
+
+/// A connection's index in [`Touches`], valid while the report has this number.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct TouchSlot {
+    report: u32,
+    index: u32,
+}
+
+impl Default for Touches {
+    fn default() -> Touches {
+        Touches { sessions: Vec::new(), report: 1 }
+    }
+}
+
+impl Touches {
+    /// Records a sign of life of this connection's client (parity SE-11).
+    #[inline]
+    pub fn touch(&mut self, c: &mut Conn, lease: &Option<Lease>, now: Instant) {
+        if c.touch_slot.report == self.report {
+            self.sessions[c.touch_slot.index as usize].1 = now;
+        } else {
+            c.touch_slot = TouchSlot { report: self.report, index: self.sessions.len() as u32 };
+            self.sessions.push((c.session, now));
+            if let (Some(conn_lease), Some(lease)) = (&mut c.lease, lease) {
+                conn_lease.touch(lease, now);
+            }
+        }
+    }
+
+    /// Returns the report, and begins the next one.
+    fn take(&mut self) -> Vec<(SessionId, Instant)> {
+        self.report = self.report.wrapping_add(1);
+        std::mem::take(&mut self.sessions)
+    }
+}
 
 /// A connection's signs of life, as far as its lease depends on them.
 #[derive(Debug)]
-pub struct Signs {
-    /// It may be served before this without another look.
-    until: Instant,
-    /// Oldest first. The leader knows of the first one.
-    times: [Instant; 3],
-    /// A later leader takes this for the session's timeout, if it is shorter than the connection's.
+pub struct ConnLease {
+    /// Until then the connection may be served without another check.
+    valid_until: Instant,
+    /// Three touches, oldest first. The leader knows of the first one.
+    touches: [Instant; 3],
+    /// The timeout that the session was opened with. A later leader uses it, so it counts if it is shorter than the
+    /// connection's.
     opened_ms: i32,
 }
 
-impl Signs {
-    /// The first one is the handshake: whoever grants it has heard it.
-    pub fn new(now: Instant) -> Box<Signs> {
-        Box::new(Signs { until: now, times: [now; 3], opened_ms: i32::MAX })
+impl ConnLease {
+    /// The first touch is the handshake: the server that grants it has seen it.
+    pub fn new(now: Instant) -> Box<ConnLease> {
+        Box::new(ConnLease { valid_until: now, touches: [now; 3], opened_ms: i32::MAX })
     }
 
-    /// A sign that the replica has not been told of yet.
-    pub fn note(&mut self, lease: &Lease, now: Instant) {
-        let [_, waiting, last] = self.times;
-        self.times = match self.known(lease) {
-            known if known == last => [known, now, now],
-            known if known == waiting => [known, last, now],
-            known => [known, waiting, now],
+    /// Records a touch that the replica has not been told of yet.
+    fn touch(&mut self, lease: &Lease, now: Instant) {
+        let [_, unreported, last] = self.touches;
+        self.touches = match self.last_reported(lease) {
+            reported if reported == last => [reported, now, now],
+            reported if reported == unreported => [reported, last, now],
+            reported => [reported, unreported, now],
         };
     }
 
-    fn known(&self, lease: &Lease) -> Instant {
-        self.times.into_iter().rfind(|at| *at <= lease.reported).unwrap_or(self.times[0])
+    fn last_reported(&self, lease: &Lease) -> Instant {
+        self.touches.into_iter().rfind(|at| *at <= lease.reported).unwrap_or(self.touches[0])
     }
 
-    fn is_over(&mut self, lease: &Lease, timeout_ms: i32, now: Instant) -> bool {
+    fn is_expired(&mut self, lease: &Lease, timeout_ms: i32, now: Instant) -> bool {
         let by_quorum = Lease::window(lease.led, timeout_ms.min(self.opened_ms));
-        self.until = Lease::life(self.known(lease), timeout_ms).min(by_quorum);
-        now >= self.until
+        self.valid_until = Lease::life(self.last_reported(lease), timeout_ms).min(by_quorum);
+        now >= self.valid_until
     }
 }
 
-/// Whether the connection needs [`Shard::judge_lease`] before it is served.
+/// Whether the connection needs [`Shard::close_if_lease_expired`] before it is served.
 #[inline]
-pub fn is_due(c: &Conn, now: Instant) -> bool {
-    c.signs.as_ref().is_some_and(|signs| now >= signs.until)
+pub fn needs_lease_check(c: &Conn, now: Instant) -> bool {
+    c.lease.as_ref().is_some_and(|conn_lease| now >= conn_lease.valid_until)
 }
 
 impl Shard {
-    /// Closes the connection if it may not be served any more. Returns whether it has.
+    /// Tells the replica which sessions were touched since the last tick.
+    pub(super) fn report_touches(&mut self, now: Instant, out: &mut Effects) {
+        self.touch_paused(now);
+        let sessions = self.touches.take();
+        out.mail.push(ToReplica::Heard { shard: self.settings.shard, sessions, through: now });
+    }
+
+    /// Touches the sessions of paused connections, because the shard does not read their pings. The exception is a
+    /// client that does not read its replies: its session is touched only when some of its output was sent.
+    fn touch_paused(&mut self, now: Instant) {
+        for slot in self.paused.clone() {
+            let Some(c) = self.conns.in_slot(slot) else { continue };
+            let is_stuck = c.output.len() >= limits::CONN_OUTPUT_PAUSE_BYTES;
+            if c.phase != Phase::Live || (is_stuck && c.last_active.plus_ms(Self::TICK_MS) < now) {
+                continue;
+            }
+            if !is_stuck {
+                c.last_active = now;
+            }
+            self.touches.touch(c, &self.lease, now);
+        }
+    }
+
+    /// Closes the connection if its lease has expired. Returns whether it has.
     #[cold]
-    pub(super) fn judge_lease(&mut self, conn: ConnId, now: Now, out: &mut Effects) -> bool {
-        let (Some(lease), Some(c)) = (&self.heard.lease, self.conns.get_mut(conn)) else { return false };
-        let Some(signs) = &mut c.signs else { return false };
-        if !signs.is_over(lease, c.timeout_ms, now.mono) {
+    pub(super) fn close_if_lease_expired(&mut self, conn: ConnId, now: Now, out: &mut Effects) -> bool {
+        let (Some(lease), Some(c)) = (&self.lease, self.conns.get_mut(conn)) else { return false };
+        let Some(conn_lease) = &mut c.lease else { return false };
+        if !conn_lease.is_expired(lease, c.timeout_ms, now.mono) {
             return false;
         }
-        if let Some(left_out) = self.faults.allow(now.mono) {
-            let (silent_ms, no_quorum_ms) = (now.mono.millis_since(signs.times[2]), now.mono.millis_since(lease.led));
+        if let Some(left_out) = self.fault_log.allow(now.mono) {
+            let (silent_ms, no_quorum_ms) =
+                (now.mono.millis_since(conn_lease.touches[2]), now.mono.millis_since(lease.led));
             tracing::warn!(
                 code = "RK4021", peer = %c.peer, session = %c.session, silent_ms, no_quorum_ms, left_out,
                 "closing a client's connection: its session may expire without this server's knowing"
             );
         }
         let has_output = !c.output.is_empty();
-        self.close(conn, has_output, out);
+        self.disconnect(Close { conn, abort: has_output }, out);
         true
     }
 
-    /// The leader has heard the handshake, and the session has this timeout from then on. Returns whether that is too long ago.
+    /// The leader has seen the handshake, and the session has this timeout from then on. Closes the connection and
+    /// returns true if the lease has expired since.
     pub(super) fn is_granted_late(&mut self, conn: ConnId, timeout_ms: i32, now: Now, out: &mut Effects) -> bool {
-        let Some(c) = self.conns.get_mut(conn).filter(|c| c.signs.is_some()) else { return false };
+        let Some(c) = self.conns.get_mut(conn).filter(|c| c.lease.is_some()) else { return false };
         c.timeout_ms = timeout_ms;
-        self.judge_lease(conn, now, out)
+        self.close_if_lease_expired(conn, now, out)
     }
 
-    /// What was known under the last leader still holds.
+    /// A lease never goes back: what was known under the last leader still holds.
     pub(super) fn on_lease(&mut self, lease: Lease) {
-        let before = self.heard.lease.unwrap_or_default();
-        self.heard.lease =
-            Some(Lease { reported: lease.reported.max(before.reported), led: lease.led.max(before.led) });
+        let before = self.lease.unwrap_or_default();
+        self.lease = Some(Lease { reported: lease.reported.max(before.reported), led: lease.led.max(before.led) });
     }
 
     pub(super) fn on_opened(&mut self, conn: ConnId, timeout_ms: i32) {
-        if let Some(signs) = self.conns.get_mut(conn).and_then(|c| c.signs.as_mut()) {
-            signs.opened_ms = timeout_ms;
+        if let Some(conn_lease) = self.conns.get_mut(conn).and_then(|c| c.lease.as_mut()) {
+            conn_lease.opened_ms = timeout_ms;
         }
     }
 
-    /// Without news of the leader, clients must not wait here until they speak again.
+    /// Reports the clients that were turned away. While the lease is stale, also closes connections whose lease has
+    /// expired, so that silent clients move to another member.
     pub(super) fn tick_lease(&mut self, now: Now, out: &mut Effects) {
-        if self.heard.turned_away > 0 {
-            out.mail.push(ToReplica::TurnedAway(std::mem::take(&mut self.heard.turned_away)));
+        if self.turned_away > 0 {
+            out.mail.push(ToReplica::TurnedAway(std::mem::take(&mut self.turned_away)));
         }
         let shortest_ms = self.settings.session_timeout_min_ms;
         let stale_ms = STALE_MS.min(u64::try_from(shortest_ms / 2).unwrap_or(0));
-        let Some(lease) = self.heard.lease.filter(|it| now.mono.millis_since(it.led.min(it.reported)) > stale_ms)
-        else {
+        let Some(lease) = self.lease.filter(|it| now.mono.millis_since(it.led.min(it.reported)) > stale_ms) else {
             return;
         };
-        let waits_in_vain = |signs: &Signs| now.mono >= Lease::window(lease.led.max(signs.times[2]), shortest_ms);
+        let waits_in_vain =
+            |conn_lease: &ConnLease| now.mono >= Lease::window(lease.led.max(conn_lease.touches[2]), shortest_ms);
         let has_waited = |c: &&Conn| match c.phase {
-            Phase::Live => is_due(c, now.mono),
-            Phase::Connecting { .. } => c.signs.as_deref().is_some_and(waits_in_vain),
-            Phase::Greeting | Phase::Asking(_) | Phase::Closing => false,
+            Phase::Live => needs_lease_check(c, now.mono),
+            Phase::Connecting { .. } => c.lease.as_deref().is_some_and(waits_in_vain),
+            Phase::Accepted | Phase::Asking(_) | Phase::Closing => false,
         };
         let due: Vec<_> = self.conns.iter().filter(has_waited).map(|c| (c.id, c.phase == Phase::Live)).collect();
         for (conn, is_live) in due {
             if is_live {
-                self.judge_lease(conn, now, out);
+                self.close_if_lease_expired(conn, now, out);
             } else {
                 self.turn_away(conn, out);
             }
@@ -124,7 +197,7 @@ impl Shard {
 
     /// This client has to try another member. It is not its fault, so the log has one line for all of them.
     pub(super) fn turn_away(&mut self, conn: ConnId, out: &mut Effects) {
-        self.heard.turned_away += 1;
-        self.close(conn, false, out);
+        self.turned_away += 1;
+        self.close(conn, out);
     }
 }

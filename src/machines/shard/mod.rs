@@ -7,7 +7,7 @@
 //!   mail  -> commit.rs (absorb, fire watches, answer, then the requests that waited behind the answer)
 //! ```
 //!
-//! A connection's requests are answered in their order. A read behind a write waits in the connection's line, still
+//! A connection's requests are answered in their order. A read behind a write waits in the connection's queue, still
 //! encoded. It is served when the answer to the write has been written. A write behind a write is submitted at once,
 //! because the mailbox to the replica keeps the order.
 //!
@@ -19,8 +19,6 @@ mod budget;
 mod commit;
 mod conn;
 mod console;
-mod effects;
-mod guest;
 mod input;
 mod liveness;
 mod outstanding;
@@ -47,18 +45,19 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::SocketAddr;
 
 pub use admission::{Admission, Refusal};
-use allowance::Share;
+use allowance::AllowanceShare;
 pub use allowance::{Allowance, Pool};
-use budget::Effort;
+use budget::TurnBudget;
 use bytes::BytesMut;
 pub use conn::java_address;
-use conn::{Conn, Heard, Phase, Replies, Slots};
+use conn::{Conn, Phase, Replies, Slots};
 pub use console::{ChangeInfo, ClientInfo, Samples, WatchInfo};
-pub use effects::{Close, Effects};
-use outstanding::Load;
-use queue::Waiting;
+use liveness::Touches;
+use outstanding::Outstanding;
+use queue::Pending;
+use ringkeeper_auth::sasl::TicketOrder;
 use ringkeeper_state::mail::metrics::{Counter, Metrics, Summary};
-use ringkeeper_state::mail::{Service, Sizes, ToReplica, ToShard};
+use ringkeeper_state::mail::{Lease, Service, Sizes, ToReplica, ToShard};
 use ringkeeper_state::tree::Tree;
 use ringkeeper_state::watch::{WatchTable, Watcher};
 use ringkeeper_wire::base::{ConnId, Instant, Now, Origin, SplitMix64, Throttle, Xid, Zxid, limits};
@@ -67,7 +66,7 @@ pub use settings::Settings;
 pub use throttle::{ConnectionThrottle, TokenBucket};
 pub use tls::SecureNews;
 pub use watch_list::WatchList;
-use words::Inquiries;
+use words::WordRequests;
 
 use crate::admin::Word;
 
@@ -85,35 +84,64 @@ pub struct Shard {
     /// The clients that are accepted. A standalone server accepts all from the start, a member of an ensemble none
     /// until its replica says so.
     service: Service,
-    /// The audit log cannot take more, and nothing may happen that is not in it.
+    /// The audit log is full, and no write may happen without its line.
     refuses_writes: bool,
-    load: Load,
+    outstanding: Outstanding,
     /// This shard's share of the limits for clients.
-    allowance: Share,
-    inquiries: Inquiries,
-    /// The requests whose tokens the Kerberos library judges.
-    judged: BTreeMap<ConnId, Xid>,
-    /// Connections whose line is ready to be served but whose output is too full, or whose reply `slow.rs` follows.
+    allowance: AllowanceShare,
+    word_requests: WordRequests,
+    /// The xids of the SASL requests whose tokens the Kerberos library is checking.
+    pending_logins: BTreeMap<ConnId, Xid>,
+    /// Connections to look at when their output is flushed: their queue waits for room in the output, or `slow.rs`
+    /// tracks one of their replies.
     blocked: BTreeSet<ConnId>,
-    effort: Effort,
+    budget: TurnBudget,
     bucket: TokenBucket,
-    /// Connections that a limit of the whole shard holds back, in the order in which they came.
+    /// Connections that wait for room in the whole shard, oldest first.
     stalled: VecDeque<ConnId>,
     /// The slots of all connections that are not read at the moment.
     paused: BTreeSet<u32>,
-    heard: Heard,
+    touches: Touches,
+    /// How much of this shard's reports the leader is known to have. `None`: no other server can end a session.
+    lease: Option<Lease>,
+    /// How many clients were turned away since the last tick.
+    turned_away: u64,
     /// The slot at which the next part of the idle check starts.
     sweep_at: u32,
     /// Memory for the bodies of submitted requests.
     arena: BytesMut,
-    hit: Vec<Watcher>,
-    event: Vec<u8>,
+    /// Buffers for firing watches, kept so that an event allocates nothing.
+    watcher_scratch: Vec<Watcher>,
+    event_scratch: Vec<u8>,
     stats: ShardStats,
     metrics: Metrics,
     /// Limits the log lines about connections that are closed because of a fault.
-    faults: Throttle,
+    fault_log: Throttle,
     /// The empty output that [`Shard::output`] returns if the connection is gone.
-    nobody: Vec<u8>,
+    no_output: Vec<u8>,
+}
+
+/// Close this connection after its output has been sent. The driver may take the whole output now, or send it as usual.
+/// The driver need not call `Shard::on_hangup` afterwards.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Close {
+    pub conn: ConnId,
+    /// Reset the connection without sending its output: a limit was exceeded, or the client does not read.
+    pub abort: bool,
+}
+
+/// The work that a shard asks of its driver. The driver owns the buffer, and empties it after each turn.
+#[derive(Default, Debug)]
+pub struct Effects {
+    /// Connections that have output to send. Each is named once in a turn.
+    pub dirty: Vec<ConnId>,
+    /// Connections to close, after `dirty` is done. The shard keeps only their output.
+    pub close: Vec<Close>,
+    /// Connections that may be read again.
+    pub resume: Vec<ConnId>,
+    pub mail: Vec<ToReplica>,
+    /// Orders for the Kerberos library, which checks the tokens of clients.
+    pub logins: Vec<(ConnId, TicketOrder)>,
 }
 
 /// The counters that `srst` clears beside the metrics.
@@ -125,7 +153,7 @@ struct ShardStats {
     response_sizes: Sizes,
     /// How many certificates were refused and TLS handshakes failed.
     auth_failed: u64,
-    stragglers: slow::Stragglers,
+    slow_replies: slow::SlowReplies,
     /// Samples for the console.
     changes: Vec<ChangeInfo>,
 }
@@ -135,12 +163,12 @@ impl Shard {
     pub fn new(settings: Settings, tree: Tree, applied: Zxid, now: Instant) -> Shard {
         let bucket = TokenBucket::new(settings.connection_throttle, settings.shard_count, now);
         Shard {
-            load: Load::new(&settings),
-            allowance: Share::new(&settings),
-            inquiries: Inquiries::default(),
-            judged: BTreeMap::new(),
+            outstanding: Outstanding::new(&settings),
+            allowance: AllowanceShare::new(&settings),
+            word_requests: WordRequests::default(),
+            pending_logins: BTreeMap::new(),
             blocked: BTreeSet::new(),
-            effort: Effort::new(settings.visit_nanos, settings.turn_nanos),
+            budget: TurnBudget::new(settings.visit_nanos, settings.turn_nanos),
             conns: Slots::default(),
             watches: WatchTable::new(tree.rules().secret),
             tree,
@@ -151,30 +179,32 @@ impl Shard {
             bucket,
             stalled: VecDeque::new(),
             paused: BTreeSet::new(),
-            heard: Heard::default(),
+            touches: Touches::default(),
+            lease: None,
+            turned_away: 0,
             sweep_at: 0,
             arena: BytesMut::new(),
-            hit: Vec::new(),
-            event: Vec::new(),
+            watcher_scratch: Vec::new(),
+            event_scratch: Vec::new(),
             stats: ShardStats::default(),
             metrics: Metrics::default(),
-            faults: Throttle::default(),
-            nobody: Vec::new(),
+            fault_log: Throttle::default(),
+            no_output: Vec::new(),
         }
     }
 
-    /// A client has connected. The limits for its address and for all connections have been checked
-    /// (`shard::Admission`).
+    /// A client has connected. The limits for its address and for all connections have been checked ([`Admission`]). An
+    /// accept has no effects yet; `_out` is a part of the released signature.
     pub fn on_accept(&mut self, peer: SocketAddr, now: Now, _out: &mut Effects) -> ConnId {
         self.conns.open(peer, now)
     }
 
-    /// Bytes have arrived, in pieces of any size. Those that cannot be served yet are kept; see [`Shard::wants_input`].
+    /// Bytes have arrived, in pieces of any size. Bytes that cannot be served yet are kept; see [`Shard::wants_input`].
     pub fn on_bytes(&mut self, conn: ConnId, bytes: &[u8], now: Now, out: &mut Effects) {
         let Some(c) = self.conns.get_mut(conn).filter(|c| c.phase != Phase::Closing) else { return };
-        c.active = now.mono;
+        c.last_active = now.mono;
         self.metrics.count_by(Counter::BytesReceivedCount, bytes.len() as u64);
-        self.effort.begin_visit();
+        self.budget.begin_visit();
         if c.input.is_empty() {
             self.prefetch(bytes);
             let used = self.consume(conn, bytes, now, out);
@@ -189,7 +219,7 @@ impl Shard {
             self.resume_input(conn, now, out);
         }
         self.end_visit(conn);
-        self.relieve(now, out);
+        self.enforce_memory_limit(now, out);
     }
 
     /// The client has closed the connection, the socket has failed, or the close of this shard is done. The session
@@ -215,11 +245,11 @@ impl Shard {
         }
     }
 
-    /// From now on the shard accepts the clients of `service`. It closes the connections of all present ones: their
-    /// next answers must come from a server that has a leader, or tells them that it is read-only (ZK: a server that
-    /// loses its leader is shut down, though not its process). Four-letter words are always answered.
+    /// From now on the shard accepts the clients of `service`. It closes all present sessions' connections: their next
+    /// answers must come from a server that has a leader, or tells them that it is read-only (ZK: a server that loses
+    /// its leader is shut down, though not its process). Four-letter words are always answered.
     fn on_serve(&mut self, service: Service, out: &mut Effects) {
-        (self.service, self.heard.lease) = (service, None);
+        (self.service, self.lease) = (service, None);
         let clients: Vec<ConnId> = self
             .conns
             .iter()
@@ -227,16 +257,16 @@ impl Shard {
             .map(|c| c.id)
             .collect();
         for conn in clients {
-            self.close(conn, false, out);
+            self.close(conn, out);
         }
     }
 
-    /// New limits count from now on. The shard keeps its number, its sessions' passwords and its way of logging clients in.
+    /// Applies new limits. The shard keeps its id, its sessions' passwords and its SASL settings.
     pub fn retune(&mut self, settings: Settings, now: Instant) {
         if settings.connection_throttle != self.settings.connection_throttle {
             self.bucket = TokenBucket::new(settings.connection_throttle, settings.shard_count, now);
         }
-        self.load.retune(&settings);
+        self.outstanding.retune(&settings);
         self.allowance.retune(&settings, self.client_memory());
         let (login, passwords) = (self.settings.login.take(), self.settings.passwords.clone());
         self.settings = Settings { shard: self.settings.shard, login, passwords, ..settings };
@@ -247,7 +277,7 @@ impl Shard {
         let mut rng = SplitMix64(now.mono.0);
         let drawn = self.conns.iter().filter(|c| c.phase == Phase::Live && rng.below(100) < percentage);
         let drawn: Vec<ConnId> = drawn.map(|c| c.id).collect();
-        drawn.iter().for_each(|conn| self.close(*conn, false, out));
+        drawn.iter().for_each(|conn| self.close(*conn, out));
         drawn.len()
     }
 
@@ -259,12 +289,10 @@ impl Shard {
     /// Time passes; called every [`Shard::TICK_MS`] or so, after every readable socket was read.
     pub fn on_tick(&mut self, now: Now, out: &mut Effects) {
         self.tick_lease(now, out);
-        self.hear_for_the_paused(now.mono);
-        let sessions = self.heard.take();
-        out.mail.push(ToReplica::Heard { shard: self.settings.shard, sessions, through: now.mono });
+        self.report_touches(now.mono, out);
         self.sweep(now, out);
-        self.inquire_for_all(now, out);
-        self.tick_answers(now, out);
+        self.ask_for_waiting_surveys(now, out);
+        self.tick_word_replies(now, out);
         self.allowance.borrow(&self.settings, self.client_memory());
         self.report_slow(now.mono, out);
         self.release_stalled(now, out);
@@ -278,46 +306,46 @@ impl Shard {
                 &mut c.output
             }
             None => {
-                self.nobody.clear();
-                &mut self.nobody
+                self.no_output.clear();
+                &mut self.no_output
             }
         }
     }
 
-    /// Whether this shard has made all replies in the connection's output by itself, and the replica has the next request.
+    /// Whether the output holds only replies that the shard made itself, while the next request waits for the replica.
     pub fn is_half_answered(&self, conn: ConnId) -> bool {
         let Some(c) = self.conns.get(conn) else { return false };
-        c.replies == Replies::OfTheShard && matches!(c.line.front(), Some(Waiting::Submitted { .. }))
+        c.replies == Replies::Local && matches!(c.queue.front(), Some(Pending::Submitted { .. }))
     }
 
     /// The driver has sent some output. If the connection was paused because of it, it may be read again
     /// (`Effects::resume`).
     pub fn on_flushed(&mut self, conn: ConnId, now: Now, out: &mut Effects) {
         let Some(c) = self.conns.get_mut(conn) else { return };
-        c.active = now.mono;
+        c.last_active = now.mono;
         if !c.output.is_empty() {
             mark_dirty(c, out);
         } else if c.phase == Phase::Closing {
             return self.conns.free(conn);
         } else if matches!(c.phase, Phase::Asking(_)) {
-            return self.give_next_piece(conn, now, out);
+            return self.send_next_piece(conn, now, out);
         } else {
             c.replies = Replies::None;
         }
-        let (is_paused, has_another_weight) = (!c.is_read, c.has_another_weight());
-        if has_another_weight {
-            self.conns.weigh(conn);
+        let (is_paused, needs_recount) = (!c.is_reading, c.needs_recount());
+        if needs_recount {
+            self.conns.recount(conn);
         }
         let is_blocked = !self.blocked.is_empty() && self.blocked.remove(&conn);
         if !(is_blocked || is_paused) {
             return;
         }
-        self.effort.begin_visit();
+        self.budget.begin_visit();
         if is_blocked {
-            self.look_at_unsent(conn, now.mono);
-            self.serve_line(conn, now, out);
+            self.check_unsent(conn, now.mono);
+            self.serve_queue(conn, now, out);
         }
-        if self.conns.get(conn).is_some_and(|c| !c.is_read) {
+        if self.conns.get(conn).is_some_and(|c| !c.is_reading) {
             self.resume_input(conn, now, out);
         }
         self.end_visit(conn);
@@ -329,8 +357,8 @@ impl Shard {
     /// again later.
     pub fn wants_input(&mut self, conn: ConnId) -> bool {
         let wants = self.conns.get(conn).is_some_and(|c| self.may_read(c));
-        if !wants && let Some(c) = self.conns.get_mut(conn).filter(|c| c.is_read && c.phase != Phase::Closing) {
-            c.is_read = false;
+        if !wants && let Some(c) = self.conns.get_mut(conn).filter(|c| c.is_reading && c.phase != Phase::Closing) {
+            c.is_reading = false;
             self.paused.insert(conn.slot);
         }
         wants
@@ -339,7 +367,7 @@ impl Shard {
     /// How often the driver should call [`Shard::on_tick`], in milliseconds.
     pub const TICK_MS: u64 = 50;
 
-    /// Tries to serve the kept bytes, and tells the driver if it may read more.
+    /// Serves the buffered input as far as possible, and tells the driver if it may read more.
     fn resume_input(&mut self, conn: ConnId, now: Now, out: &mut Effects) {
         let Some(c) = self.conns.get_mut(conn) else { return };
         if !c.input.is_empty() {
@@ -360,19 +388,19 @@ impl Shard {
     /// that have some of them are not read (parity W-16). Requests that have been read already are still served.
     /// Otherwise the replies to requests that came together would leave in several pieces.
     fn may_read(&self, c: &Conn) -> bool {
-        self.may_take(c) && (c.line.is_empty() || !self.load.is_full())
+        self.may_take(c) && (c.queue.is_empty() || !self.outstanding.is_full())
     }
 
     /// Whether the next request may be taken from the bytes that have been read.
     fn may_take(&self, c: &Conn) -> bool {
         match c.phase {
-            Phase::Greeting => true,
+            Phase::Accepted => true,
             Phase::Live => {
                 c.output.len() < limits::CONN_OUTPUT_PAUSE_BYTES
-                    && c.line.len() < limits::CONN_PENDING_MAX
-                    && c.line.bytes() < limits::CONN_PENDING_BYTES_MAX
-                    && c.line.price() < self.effort.line_max()
-                    && !(c.is_stalled || c.is_left || c.sliced.is_some())
+                    && c.queue.len() < limits::CONN_PENDING_MAX
+                    && c.queue.bytes() < limits::CONN_PENDING_BYTES_MAX
+                    && c.queue.cost() < self.budget.queue_cost_max()
+                    && !(c.is_stalled || c.is_deferred || c.sliced.is_some())
             }
             Phase::Connecting { .. } | Phase::Asking(_) | Phase::Closing => false,
         }
@@ -382,40 +410,24 @@ impl Shard {
     /// again.
     fn update_reading(&mut self, conn: ConnId, out: &mut Effects) {
         let Some(c) = self.conns.get(conn) else { return };
-        let (may_read, is_read) = (self.may_read(c), c.is_read);
-        if c.has_another_weight() {
-            self.conns.weigh(conn);
+        let (may_read, is_reading) = (self.may_read(c), c.is_reading);
+        if c.needs_recount() {
+            self.conns.recount(conn);
         }
-        if may_read == is_read {
+        if may_read == is_reading {
             return;
         }
         if self.wants_input(conn)
             && let Some(c) = self.conns.get_mut(conn)
         {
-            c.is_read = true;
+            c.is_reading = true;
             self.paused.remove(&conn.slot);
             out.resume.push(conn);
         }
     }
 
-    /// The shard cannot hear the clients of paused connections, so their sessions count as heard. The exception is a
-    /// client that does not read its replies: it counts as heard only when some of its output was sent.
-    fn hear_for_the_paused(&mut self, now: Instant) {
-        for slot in self.paused.clone() {
-            let Some(c) = self.conns.in_slot(slot) else { continue };
-            let is_stuck = c.output.len() >= limits::CONN_OUTPUT_PAUSE_BYTES;
-            if c.phase != Phase::Live || (is_stuck && c.active.plus_ms(Self::TICK_MS) < now) {
-                continue;
-            }
-            if !is_stuck {
-                c.active = now;
-            }
-            self.heard.note(c, now);
-        }
-    }
-
-    /// Takes back the buffers of idle connections, and closes those that are silent for too long (parity W-10, W-11). Each tick
-    /// checks a part of the slots, so each slot is checked about once a second.
+    /// Frees the buffers of idle connections, and closes those that are silent for too long (parity W-10, W-11). Each
+    /// tick checks a part of the slots, so each slot is checked about once a second.
     fn sweep(&mut self, now: Now, out: &mut Effects) {
         const TICKS_A_ROUND: usize = 20;
         const IDLE_MS: u64 = 500;
@@ -433,9 +445,9 @@ impl Shard {
             match c.phase {
                 Phase::Closing if c.output.is_empty() => self.conns.free(conn),
                 _ if now.mono.millis() < expires_ms(c, granularity) => {
-                    if now.mono.millis_since(c.active) >= IDLE_MS {
+                    if now.mono.millis_since(c.last_active) >= IDLE_MS {
                         c.trim();
-                        self.conns.weigh(conn);
+                        self.conns.recount(conn);
                     }
                 }
                 // The client does not read its last replies.
@@ -443,36 +455,51 @@ impl Shard {
                     out.close.push(Close { conn, abort: true });
                     self.conns.free(conn);
                 }
-                Phase::Live => self.fault(conn, "no byte was sent or received for its timeout", false, now, out),
-                Phase::Greeting | Phase::Connecting { .. } | Phase::Asking(_) => {
+                Phase::Live => self.close_for_fault(conn, "no byte was sent or received for its timeout", now, out),
+                Phase::Accepted | Phase::Connecting { .. } | Phase::Asking(_) => {
                     self.metrics.count(Counter::SessionlessConnectionsExpired);
-                    self.fault(conn, "it has not opened a session in time", false, now, out);
+                    self.close_for_fault(conn, "it has not opened a session in time", now, out);
                 }
             }
         }
     }
 
-    /// Closes a connection because the client broke a rule, or a limit was reached. The log tells the reason. With
-    /// `abort`, or if its output is long, the output is not sent.
-    fn fault(&mut self, conn: ConnId, reason: &str, abort: bool, now: Now, out: &mut Effects) {
+    /// Closes a connection because the client broke a rule or a limit was reached, and logs the reason. Its output is
+    /// sent first, unless it is long.
+    fn close_for_fault(&mut self, conn: ConnId, reason: &str, now: Now, out: &mut Effects) {
+        self.log_fault(conn, reason, now);
+        let owes_much = self.conns.get(conn).is_some_and(|c| c.output.len() > limits::LAST_OUTPUT_BYTES_MAX);
+        self.disconnect(Close { conn, abort: owes_much }, out);
+    }
+
+    /// As [`Shard::close_for_fault`], but resets the connection and never sends its output.
+    fn abort_for_fault(&mut self, conn: ConnId, reason: &str, now: Now, out: &mut Effects) {
+        self.log_fault(conn, reason, now);
+        self.disconnect(Close { conn, abort: true }, out);
+    }
+
+    fn log_fault(&mut self, conn: ConnId, reason: &str, now: Now) {
         if let Some(c) = self.conns.get(conn)
             && c.phase != Phase::Closing
-            && let Some(left_out) = self.faults.allow(now.mono)
+            && let Some(left_out) = self.fault_log.allow(now.mono)
         {
             tracing::warn!(code = "RK4003", peer = %c.peer, session = %c.session, reason, left_out, "closing a client's connection");
         }
-        let owes_much = self.conns.get(conn).is_some_and(|c| c.output.len() > limits::LAST_OUTPUT_BYTES_MAX);
-        self.close(conn, abort || owes_much, out);
     }
 
-    /// Closes a connection: with `abort` at once, otherwise when its output has been sent.
-    fn close(&mut self, conn: ConnId, abort: bool, out: &mut Effects) {
+    /// Closes a connection when its output has been sent.
+    fn close(&mut self, conn: ConnId, out: &mut Effects) {
+        self.disconnect(Close { conn, abort: false }, out);
+    }
+
+    fn disconnect(&mut self, close: Close, out: &mut Effects) {
+        let Close { conn, abort } = close;
         let Some(c) = self.conns.get(conn) else { return };
         if c.phase == Phase::Closing {
             return;
         }
         self.forget(conn, out);
-        out.close.push(Close { conn, abort });
+        out.close.push(close);
         if abort || self.conns.get(conn).is_some_and(|c| c.output.is_empty()) {
             self.conns.free(conn);
         }
@@ -489,13 +516,13 @@ impl Shard {
         c.phase = Phase::Closing;
         c.input = Vec::new();
         c.sliced = None;
-        while let Some(waiting) = self.conns.get_mut(conn).and_then(|c| c.line.pop()) {
-            self.load.give_back(waiting.bytes());
+        while let Some(pending) = self.conns.get_mut(conn).and_then(|c| c.queue.pop()) {
+            self.outstanding.remove(pending.bytes());
         }
         self.watches.forget(conn.slot);
         self.paused.remove(&conn.slot);
         self.blocked.remove(&conn);
-        self.inquiries.answers.forget(conn);
+        self.word_requests.replies.forget(conn);
     }
 
     fn origin(&self, conn: ConnId) -> Origin {
@@ -519,5 +546,5 @@ fn expires_ms(c: &Conn, granularity_ms: u64) -> u64 {
         Phase::Asking(Word::Wchs | Word::Wchc | Word::Wchp) => granularity_ms.max(words::LIST_MS_MAX),
         _ => granularity_ms,
     };
-    ((c.active.millis() + timeout_ms) / granularity_ms + 1) * granularity_ms
+    ((c.last_active.millis() + timeout_ms) / granularity_ms + 1) * granularity_ms
 }

@@ -1,12 +1,12 @@
-//! The waiting requests of one shard, and its share of the server's limits for them.
+//! The outstanding requests of one shard, and its share of the server's limits for them.
 
 use ringkeeper_wire::base::limits;
 
 use super::Settings;
 
 #[derive(Debug)]
-pub struct Load {
-    /// Requests in all connections' lines, and their bytes.
+pub struct Outstanding {
+    /// Requests in all connections' queues, and their bytes.
     pub requests: usize,
     pub bytes: usize,
     /// The bytes of the large requests among them (parity W-07). A request is large if it is longer than
@@ -21,9 +21,9 @@ pub struct Load {
     throttle: Option<usize>,
 }
 
-impl Load {
-    pub fn new(settings: &Settings) -> Load {
-        Load {
+impl Outstanding {
+    pub fn new(settings: &Settings) -> Outstanding {
+        Outstanding {
             requests: 0,
             bytes: 0,
             large_bytes: 0,
@@ -36,21 +36,21 @@ impl Load {
         }
     }
 
-    /// Takes new limits. What counts as large stays, because waiting requests were counted by it.
+    /// Applies new limits. The threshold for large requests stays, because the outstanding ones were counted by it.
     pub fn retune(&mut self, settings: &Settings) {
-        let Load { requests, bytes, large_bytes, large_request_bytes, .. } = *self;
-        *self = Load { requests, bytes, large_bytes, large_request_bytes, ..Load::new(settings) };
+        let Outstanding { requests, bytes, large_bytes, large_request_bytes, .. } = *self;
+        *self = Outstanding { requests, bytes, large_bytes, large_request_bytes, ..Outstanding::new(settings) };
     }
 
-    /// A request joins a connection's line.
-    pub fn take(&mut self, bytes: usize) {
+    /// A request joins a connection's queue.
+    pub fn add(&mut self, bytes: usize) {
         self.requests += 1;
         self.bytes += bytes;
         self.large_bytes += self.large(bytes);
     }
 
-    /// A request leaves a connection's line.
-    pub fn give_back(&mut self, bytes: usize) {
+    /// A request leaves a connection's queue.
+    pub fn remove(&mut self, bytes: usize) {
         self.requests -= 1;
         self.bytes -= bytes;
         self.large_bytes -= self.large(bytes);

@@ -1,69 +1,71 @@
 //! The requests of one connection that wait for their turn, oldest first.
 //!
-//! Most connections have none most of the time, so a line takes memory only from its first request until the connection is idle.
+//! Most connections have none most of the time, so a queue takes memory only from its first request until the
+//! connection is idle.
 
 use std::collections::VecDeque;
 
 use ringkeeper_wire::base::{ErrorCode, Instant, Xid};
 use ringkeeper_wire::codec::opcode::OpCode;
 
-use super::budget::Price;
+use super::budget::Cost;
 
-/// An empty line keeps room for up to so many requests, so that a busy client causes no allocation for each round of them.
+/// An empty queue keeps room for up to so many requests, so that a busy client causes no allocation for each round of
+/// them.
 const KEPT_MAX: usize = 32;
 
-/// A request in a connection's line. If the first one is not `Submitted`, it waits for the client to read, or for the next
-/// turn.
+/// A request in a connection's queue. If the first one is not `Submitted`, it waits for the client to read, or for the
+/// next turn.
 #[derive(Debug)]
-pub enum Waiting {
-    /// The replica has it.
+pub enum Pending {
+    /// The replica has the request.
     Submitted { xid: Xid, op: OpCode, bytes: u32, arrived: Instant },
     /// A request this shard answers itself, once those before it are answered: the whole frame.
-    Frame { bytes: Box<[u8]>, price: Price, arrived: Instant },
-    /// An error whose turn has not come yet.
+    Local { bytes: Box<[u8]>, cost: Cost, arrived: Instant },
+    /// An error that waits for the replies before it.
     Refused { xid: Xid, error: ErrorCode },
 }
 
-impl Waiting {
+impl Pending {
     pub fn bytes(&self) -> usize {
         match self {
-            Waiting::Submitted { bytes, .. } => *bytes as usize,
-            Waiting::Frame { bytes, .. } => bytes.len(),
-            Waiting::Refused { .. } => 0,
+            Pending::Submitted { bytes, .. } => *bytes as usize,
+            Pending::Local { bytes, .. } => bytes.len(),
+            Pending::Refused { .. } => 0,
         }
     }
 
-    fn price(&self) -> Price {
-        if let Waiting::Frame { price, .. } = self { *price } else { 0 }
+    fn cost(&self) -> Cost {
+        if let Pending::Local { cost, .. } = self { *cost } else { 0 }
     }
 }
 
 #[derive(Debug, Default)]
-pub struct Line(Option<Box<Requests>>);
+pub struct RequestQueue(Option<Box<Requests>>);
 
 #[derive(Debug, Default)]
 struct Requests {
-    queue: VecDeque<Waiting>,
+    queue: VecDeque<Pending>,
     bytes: usize,
-    price: Price,
-    held: Option<Instant>,
+    cost: Cost,
+    throttled_since: Option<Instant>,
 }
 
-impl Line {
+impl RequestQueue {
     #[inline]
-    pub fn push(&mut self, waiting: Waiting) {
+    pub fn push(&mut self, pending: Pending) {
         let requests = self.0.get_or_insert_default();
-        requests.bytes += waiting.bytes();
-        requests.price += waiting.price();
-        requests.queue.push_back(waiting);
+        requests.bytes += pending.bytes();
+        requests.cost += pending.cost();
+        requests.queue.push_back(pending);
     }
 
     #[inline]
-    pub fn pop(&mut self) -> Option<Waiting> {
+    pub fn pop(&mut self) -> Option<Pending> {
         let requests = self.0.as_mut()?;
         let front = requests.queue.pop_front()?;
         requests.bytes -= front.bytes();
-        requests.price -= front.price();
+        requests.cost -= front.cost();
         if requests.queue.is_empty() && requests.queue.capacity() > KEPT_MAX {
             requests.queue = VecDeque::new();
         }
@@ -71,7 +73,7 @@ impl Line {
     }
 
     #[inline]
-    pub fn front(&self) -> Option<&Waiting> {
+    pub fn front(&self) -> Option<&Pending> {
         self.0.as_ref()?.queue.front()
     }
 
@@ -91,31 +93,31 @@ impl Line {
         self.0.as_ref().map_or(0, |requests| requests.bytes)
     }
 
-    /// The price of the requests that this shard will serve itself.
+    /// The cost of the requests that this shard will serve itself.
     #[inline]
-    pub fn price(&self) -> Price {
-        self.0.as_ref().map_or(0, |requests| requests.price)
+    pub fn cost(&self) -> Cost {
+        self.0.as_ref().map_or(0, |requests| requests.cost)
     }
 
     /// Since when the request throttle keeps the next request out.
     #[inline]
-    pub fn held(&self) -> Option<Instant> {
-        self.0.as_ref()?.held
+    pub fn throttled_since(&self) -> Option<Instant> {
+        self.0.as_ref()?.throttled_since
     }
 
-    pub fn hold(&mut self, since: Instant) {
-        self.0.get_or_insert_default().held = Some(since);
+    pub fn start_throttling(&mut self, since: Instant) {
+        self.0.get_or_insert_default().throttled_since = Some(since);
     }
 
     #[inline]
-    pub fn end_hold(&mut self) {
+    pub fn stop_throttling(&mut self) {
         if let Some(requests) = &mut self.0 {
-            requests.held = None;
+            requests.throttled_since = None;
         }
     }
 
     /// Frees its memory if no request waits.
     pub fn trim(&mut self) {
-        self.0.take_if(|requests| requests.queue.is_empty() && requests.held.is_none());
+        self.0.take_if(|requests| requests.queue.is_empty() && requests.throttled_since.is_none());
     }
 }

@@ -33,7 +33,7 @@ impl Shard {
     pub fn report_without_watches(&mut self, kind: SurveyKind) -> ShardReport {
         match kind {
             SurveyKind::ResetConnections { secure } => {
-                self.conns.iter_mut().filter(|c| c.tls.by_its_port == secure).for_each(|c| c.stats.reset());
+                self.conns.iter_mut().filter(|c| c.tls.on_secure_port == secure).for_each(|c| c.stats.reset());
             }
             SurveyKind::ResetServer => {
                 self.stats = Default::default();
@@ -47,21 +47,21 @@ impl Shard {
             packets_sent: self.stats.sent,
             response_sizes: self.stats.response_sizes,
             connection_count: self.conns.live() as u64,
-            outstanding_count: self.load.requests as u64,
+            outstanding_count: self.outstanding.requests as u64,
             connection_drop_probability: self.bucket.drop_probability(),
             auth_failed: self.stats.auth_failed,
             watch_count: self.watches.watch_count() as u64,
             client_memory_bytes: self.client_memory() as u64,
-            client_turn_nanos_max: self.effort.dearest(),
+            client_turn_nanos_max: self.budget.turn_cost_max(),
             tree: (self.settings.shard == ShardId(0)).then(|| self.tree_report(kind)),
             metrics: (kind == SurveyKind::Metrics).then(|| Box::new(self.metrics.clone())),
             ..ShardReport::default()
         };
         if kind == SurveyKind::Metrics {
-            report.tls_handshakes = self.conns.iter().filter(|c| c.tls.is_greeting).count() as u64;
+            report.tls_handshakes = self.conns.iter().filter(|c| c.tls.in_handshake).count() as u64;
         }
         let is_listed = |c: &&Conn| match kind {
-            SurveyKind::Connections { secure } => c.tls.by_its_port == secure,
+            SurveyKind::Connections { secure } => c.tls.on_secure_port == secure,
             _ => true,
         };
         if matches!(kind, SurveyKind::Connections { .. } | SurveyKind::AllConnections | SurveyKind::Dump) {
@@ -107,9 +107,9 @@ impl Shard {
         const WRITE: u8 = 4;
         ConnReport {
             peer: c.peer,
-            is_secure: c.tls.by_its_port,
+            is_secure: c.tls.on_secure_port,
             interest_ops: if self.may_read(c) { READ } else { 0 } | if c.output.is_empty() { 0 } else { WRITE },
-            queued_count: c.line.len() as u64,
+            queued_count: c.queue.len() as u64,
             received_count: c.stats.received,
             sent_count: c.stats.sent,
             session: (c.phase == Phase::Live).then_some(c.session),

@@ -10,20 +10,20 @@ use ringkeeper_wire::codec::{Reader, reply};
 
 use super::{Effects, Shard, mark_dirty};
 
-/// What a shard needs to let clients log in.
+/// The SASL settings of a shard.
 #[derive(Clone, Debug)]
 pub struct Login {
     pub judge: Judge,
-    /// `allowSaslFailedClients`: whoever is not believed stays, as nobody (parity A-53).
+    /// `allowSaslFailedClients`: a client whose login fails stays connected, without an identity (parity A-53).
     pub keeps_failed: bool,
 }
 
-/// Who looks at the tokens.
+/// The mechanism, and with it the place where tokens are checked.
 #[derive(Clone, Debug)]
 pub enum Judge {
-    /// The shard itself.
+    /// The shard checks the tokens itself.
     DigestMd5 { users: Users, nonces: Nonces },
-    /// The driver, by [`TicketOrder`]s. The client waits, and nobody else.
+    /// The driver checks them, by [`TicketOrder`]s. Only this client waits meanwhile.
     Kerberos(Principals),
 }
 
@@ -31,7 +31,7 @@ impl Shard {
     /// Without a login file a token is answered with a null one, and nobody gains an id (parity A-33).
     pub(super) fn on_sasl(&mut self, conn: ConnId, xid: Xid, reader: Reader<'_>, now: Now, out: &mut Effects) {
         let Ok(Request::Sasl { token: Some(token) }) = Request::decode(OpCode::Sasl, reader) else {
-            return self.fault(conn, "undecodable sasl packet", false, now, out);
+            return self.close_for_fault(conn, "undecodable sasl packet", now, out);
         };
         let Some(login) = &self.settings.login else { return self.answer_sasl(conn, xid, None, None, out) };
         let Some(c) = self.conns.get_mut(conn) else { return };
@@ -40,61 +40,61 @@ impl Shard {
                 let exchange = [u32::from(self.settings.shard.0), conn.generation, conn.slot];
                 let nonce = nonces.of(exchange.into_iter().fold(0, |number, part| number << 32 | u128::from(part)));
                 match answer(&mut c.sasl, Service::CLIENTS, users, &nonce, token) {
-                    Ok(reply) => self.believe(conn, xid, Some(&reply.token), reply.user.as_deref(), now, out),
-                    Err(why) => self.disbelieve(conn, xid, why, now, out),
+                    Ok(reply) => self.accept_token(conn, xid, Some(&reply.token), reply.user.as_deref(), now, out),
+                    Err(reason) => self.reject_token(conn, xid, reason, now, out),
                 }
             }
             Judge::Kerberos(_) if c.sasl == Progress::Over => {
-                self.disbelieve(conn, xid, "it sends SASL tokens after the last one", now, out);
+                self.reject_token(conn, xid, "it sends SASL tokens after the last one", now, out);
             }
             Judge::Kerberos(_) if token.len() > limits::KERBEROS_TOKEN_BYTES_MAX => {
-                self.disbelieve(conn, xid, "its SASL token is too long", now, out);
+                self.reject_token(conn, xid, "its SASL token is too long", now, out);
             }
             Judge::Kerberos(_) => {
                 c.sasl = Progress::Challenged;
                 c.is_stalled = true;
-                self.judged.insert(conn, xid);
+                self.pending_logins.insert(conn, xid);
                 out.logins.push((conn, TicketOrder::Judge { token: token.into() }));
             }
         }
     }
 
-    /// A client's token has been judged elsewhere, and its next requests may be taken.
-    pub fn on_login(&mut self, conn: ConnId, judged: TicketNews, now: Now, out: &mut Effects) {
-        let Some(xid) = self.judged.remove(&conn) else { return };
+    /// The Kerberos library has checked a client's token, and its next requests may be taken.
+    pub fn on_login(&mut self, conn: ConnId, news: TicketNews, now: Now, out: &mut Effects) {
+        let Some(xid) = self.pending_logins.remove(&conn) else { return };
         let Some(c) = self.conns.get_mut(conn).filter(|c| c.is_stalled) else { return };
         let Some(Login { judge: Judge::Kerberos(principals), .. }) = &self.settings.login else { return };
         c.is_stalled = false;
-        match judged {
-            Ok(Ticket { token, client: None }) => self.believe(conn, xid, token.as_deref(), None, now, out),
+        match news {
+            Ok(Ticket { token, client: None }) => self.accept_token(conn, xid, token.as_deref(), None, now, out),
             Ok(Ticket { token, client: Some((principal, wanted)) }) => {
                 c.sasl = Progress::Over;
                 match principals.name(&principal, &wanted) {
-                    Some(name) => self.believe(conn, xid, token.as_deref(), Some(&name), now, out),
-                    None => self.disbelieve(conn, xid, "it wants to act as somebody else", now, out),
+                    Some(name) => self.accept_token(conn, xid, token.as_deref(), Some(&name), now, out),
+                    None => self.reject_token(conn, xid, "it wants to act as somebody else", now, out),
                 }
             }
-            Err(why) => {
+            Err(reason) => {
                 c.sasl = Progress::Over;
-                self.disbelieve(conn, xid, &why, now, out);
+                self.reject_token(conn, xid, &reason, now, out);
             }
         }
-        self.effort.begin_visit();
+        self.budget.begin_visit();
         self.resume_input(conn, now, out);
         self.end_visit(conn);
     }
 
-    /// Whoever judges a client's tokens need not remember it.
+    /// Tells the driver to drop the Kerberos context of an unfinished login.
     pub(super) fn forget_login(&mut self, conn: ConnId, out: &mut Effects) {
         let is_under_way = self.conns.get(conn).is_some_and(|c| c.sasl == Progress::Challenged);
         if is_under_way && matches!(self.settings.login, Some(Login { judge: Judge::Kerberos(_), .. })) {
-            self.judged.remove(&conn);
+            self.pending_logins.remove(&conn);
             out.logins.push((conn, TicketOrder::Forget));
         }
     }
 
-    /// A token was good; after the last one it is known who the client is.
-    fn believe(
+    /// Answers a good token. With the last one, `user` names the client.
+    fn accept_token(
         &mut self,
         conn: ConnId,
         xid: Xid,
@@ -110,27 +110,27 @@ impl Shard {
             return self.answer_sasl(conn, xid, None, token, out);
         }
         self.metrics.meet(Limit::Identities);
-        let why = "more or longer identities than one connection may have (ringkeeper.maxClientIdentities)";
-        self.disbelieve(conn, xid, why, now, out);
+        let reason = "more or longer identities than one connection may have (ringkeeper.maxClientIdentities)";
+        self.reject_token(conn, xid, reason, now, out);
     }
 
-    fn disbelieve(&mut self, conn: ConnId, xid: Xid, why: &str, now: Now, out: &mut Effects) {
+    fn reject_token(&mut self, conn: ConnId, xid: Xid, reason: &str, now: Now, out: &mut Effects) {
         let Some(c) = self.conns.get(conn) else { return };
         let is_required = self.settings.enforced_schemes.iter().any(|scheme| scheme == "sasl");
         let keeps_failed = self.settings.login.as_ref().is_some_and(|login| login.keeps_failed);
         if keeps_failed && !is_required {
-            if let Some(left_out) = self.faults.allow(now.mono) {
+            if let Some(left_out) = self.fault_log.allow(now.mono) {
                 let (peer, session) = (c.peer, c.session);
-                tracing::warn!(code = "RK4004", %peer, %session, reason = why, left_out, "a client cannot log in, and stays without rights");
+                tracing::warn!(code = "RK4004", %peer, %session, reason, left_out, "a client cannot log in, and stays without rights");
             }
             return self.answer_sasl(conn, xid, None, None, out);
         }
         let error = if is_required { ErrorCode::SessionClosedRequireAuth } else { ErrorCode::AuthFailed };
         self.answer_sasl(conn, xid, Some(error), None, out);
-        self.fault(conn, why, false, now, out);
+        self.close_for_fault(conn, reason, now, out);
     }
 
-    /// It has a record even where it tells of an error (parity A-32).
+    /// The reply has a body even if it carries an error (parity A-32).
     fn answer_sasl(
         &mut self,
         conn: ConnId,

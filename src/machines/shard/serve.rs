@@ -12,35 +12,35 @@ use ringkeeper_wire::codec::opcode::OpCode;
 use ringkeeper_wire::codec::request::{ReadOp, Request, RequestHeader};
 use ringkeeper_wire::codec::{Malformed, Reader, Writer, reply};
 
-use super::budget::{self, ENTRY, Price};
+use super::budget::{self, Cost, ENTRY};
 use super::conn::Replies;
-use super::slices::{List, Sliced, Written};
-use super::watches::Rewatch;
+use super::slices::{ListReply, PartialReply, Sliced};
+use super::watches::PendingWatches;
 use super::{Effects, Shard, mark_dirty};
 
 /// A `Stat` on the wire, as read_per_namespace counts it (parity ME-61).
 const STAT_BYTES: usize = 68;
 
-/// The connection and request that a reply is for.
+/// The request that a reply is for.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Asked {
+pub(super) struct RequestMeta {
     pub xid: Xid,
     pub op: OpCode,
     pub arrived: Instant,
 }
 
 /// The result of a request.
-enum Answered {
+enum Served {
     /// The reply is in the output. `bytes` is its size.
     Now { bytes: usize, error: Option<ErrorCode> },
     /// The reply is being written in slices.
     InSlices,
     /// The connection is gone.
-    Nobody,
+    ConnGone,
 }
 
 impl Shard {
-    /// Answers a request of this connection whose turn has come. `record` is what follows the header.
+    /// Answers the request that is next for this connection. `record` is the part behind the header.
     pub(super) fn serve(
         &mut self,
         conn: ConnId,
@@ -54,33 +54,33 @@ impl Shard {
             let Some(c) = self.conns.get_mut(conn) else { return };
             reply::reply(&mut c.output, header.xid, Zxid::NONE, Some(ErrorCode::Unimplemented), |_| {});
             mark_dirty(c, out);
-            return self.fault(conn, "unsupported operation", false, now, out);
+            return self.close_for_fault(conn, "unsupported operation", now, out);
         };
-        let asked = Asked { xid: header.xid, op, arrived };
-        match self.answer(conn, &asked, &Request::decode(op, record)) {
-            Answered::Now { bytes, error } => self.finish(conn, &asked, bytes, error, now, out),
-            Answered::InSlices => {
+        let meta = RequestMeta { xid: header.xid, op, arrived };
+        match self.answer(conn, &meta, &Request::decode(op, record)) {
+            Served::Now { bytes, error } => self.finish_request(conn, &meta, bytes, error, now, out),
+            Served::InSlices => {
                 self.serve_slice(conn, now, out);
                 if self.conns.get(conn).is_some_and(|c| c.sliced.is_some()) {
-                    self.leave(conn);
+                    self.defer(conn);
                 }
             }
-            Answered::Nobody => {}
+            Served::ConnGone => {}
         }
     }
 
     /// Writes the reply, or begins to.
-    fn answer(&mut self, conn: ConnId, asked: &Asked, request: &Result<Request<'_>, Malformed>) -> Answered {
+    fn answer(&mut self, conn: ConnId, meta: &RequestMeta, request: &Result<Request<'_>, Malformed>) -> Served {
         let zxid = self.applied;
-        let Shard { conns, tree, watches, settings, metrics, effort, allowance, .. } = self;
-        let Some(c) = conns.get_mut(conn) else { return Answered::Nobody };
+        let Shard { conns, tree, watches, settings, metrics, budget, allowance, .. } = self;
+        let Some(c) = conns.get_mut(conn) else { return Served::ConnGone };
         if let Ok(Request::SetWatches(lists)) = request {
-            c.sliced = Some(Box::new(Sliced::Watches(Rewatch::new(*asked, lists))));
-            return Answered::InSlices;
+            c.sliced = Some(Box::new(Sliced::Watches(PendingWatches::new(*meta, lists))));
+            return Served::InSlices;
         }
         let view = View { tree, rules: &settings.auth, ids: &c.ids };
         let start = c.output.len();
-        let xid = if matches!(request, Ok(Request::Ping)) { Xid::PING } else { asked.xid };
+        let xid = if matches!(request, Ok(Request::Ping)) { Xid::PING } else { meta.xid };
         let mut sliced = None;
         // A malformed request gets an error, and the connection lives on (parity X-14).
         let answer = |w: &mut Writer<'_>| match *request.as_ref().map_err(|_| ErrorCode::MarshallingError)? {
@@ -118,7 +118,7 @@ impl Shard {
                     sliced = Some((tree.list_children(&node), "".into(), stat, Some(path.as_ref().into())));
                     return Ok(());
                 }
-                effort.pay(node.num_children() as Price * ENTRY);
+                budget.charge(node.num_children() as Cost * ENTRY);
                 let bytes = children(w, tree, &node);
                 if with_stat {
                     w.stat(&node.stat());
@@ -147,7 +147,7 @@ impl Shard {
             Request::GetEphemerals { ref prefix } => {
                 let prefix = prefix.as_deref().unwrap_or_default().trim_matches(|c: char| c <= ' ');
                 let prefix = if prefix == "/" { "" } else { prefix };
-                effort.pay(tree.ephemeral_count_of(c.session) as Price);
+                budget.charge(tree.ephemeral_count_of(c.session) as Cost);
                 sliced = Some((tree.list_ephemerals(c.session), prefix.into(), None, None));
                 Ok(())
             }
@@ -165,16 +165,16 @@ impl Shard {
             }
             Request::MultiRead(ref ops) => {
                 let end = w.0.len() + limits::MULTI_READ_FRAMES * settings.frame_bytes_max;
-                let mut price = 0;
+                let mut cost = 0;
                 for op in ops {
-                    if w.0.len() > end || price > limits::MULTI_READ_NANOS {
-                        effort.pay(price);
+                    if w.0.len() > end || cost > limits::MULTI_READ_NANOS {
+                        budget.charge(cost);
                         metrics.meet(Limit::MultiRead);
                         return Err(ErrorCode::MarshallingError);
                     }
-                    price += ENTRY + view.multi_read(w, op);
+                    cost += ENTRY + view.multi_read(w, op);
                 }
-                effort.pay(price);
+                budget.charge(cost);
                 reply::multi_end(w);
                 Ok(())
             }
@@ -210,28 +210,28 @@ impl Shard {
         let outcome = reply::reply_or_error(&mut c.output, xid, zxid, answer);
         if let Some((listing, prefix, stat, parent)) = sliced {
             c.output.truncate(start);
-            // The price of sharing the tree's slots with the listing.
-            effort.pay(tree.znode_count() as Price / 8);
-            let written = Written::default();
-            let list = List { asked: *asked, zxid, listing, prefix, stat, parent, written };
+            // The cost of sharing the tree's slots with the listing.
+            budget.charge(tree.znode_count() as Cost / 8);
+            let written = PartialReply::default();
+            let list = ListReply { meta: *meta, zxid, listing, prefix, stat, parent, written };
             c.sliced = Some(Box::new(Sliced::List(list)));
-            return Answered::InSlices;
+            return Served::InSlices;
         }
-        Answered::Now { bytes: c.output.len() - start, error: outcome.err() }
+        Served::Now { bytes: c.output.len() - start, error: outcome.err() }
     }
 
     /// Updates the metrics after a request was answered. `bytes` is the size of the reply.
-    pub(super) fn finish(
+    pub(super) fn finish_request(
         &mut self,
         conn: ConnId,
-        asked: &Asked,
+        meta: &RequestMeta,
         bytes: usize,
         error: Option<ErrorCode>,
         now: Now,
         out: &mut Effects,
     ) {
         let Some(c) = self.conns.get_mut(conn) else { return };
-        let Asked { xid, op, arrived } = *asked;
+        let RequestMeta { xid, op, arrived } = *meta;
         let latency_ms = now.mono.millis_since(arrived);
         // ZooKeeper does not count the four bytes of the length.
         let bytes = bytes.saturating_sub(LENGTH_BYTES);
@@ -239,14 +239,14 @@ impl Shard {
         self.stats.latency_ms.add(latency_ms);
         self.stats.response_sizes.add(bytes);
         self.metrics.count_by(Counter::ResponseBytes, bytes as u64);
-        self.effort.pay(budget::bytes(bytes));
+        self.budget.charge(budget::bytes(bytes));
         let latency =
             if op.goes_to_replica() && op != OpCode::Sync { Advanced::Updatelatency } else { Advanced::Readlatency };
         self.metrics.sample(latency, latency_ms);
         if error.is_none() {
             count_op(&mut self.metrics, op);
         }
-        c.replies = c.replies.max(Replies::OfTheShard);
+        c.replies = c.replies.max(Replies::Local);
         let stats = &mut c.stats;
         stats.sent += 1;
         stats.last_op = Some(op);
@@ -259,7 +259,7 @@ impl Shard {
         stats.latency_ms.add(latency_ms);
         mark_dirty(c, out);
         if c.output.len() > limits::CONN_OUTPUT_MAX_BYTES {
-            self.fault(conn, "client does not read its replies", true, now, out);
+            self.abort_for_fault(conn, "client does not read its replies", now, out);
         }
     }
 }
@@ -268,7 +268,7 @@ impl Shard {
 struct View<'a> {
     tree: &'a Tree,
     rules: &'a AuthRules,
-    /// The client's.
+    /// The client's identities.
     ids: &'a [Id],
 }
 
@@ -284,9 +284,9 @@ impl<'a> View<'a> {
         node.acl_id() == AclId::OPEN || acl::permits(node.acl(), self.ids, wanted, self.rules)
     }
 
-    /// Writes one result of a multiRead (parity MU-08, MU-11). Returns the price of a list of children without its
+    /// Writes one result of a multiRead (parity MU-08, MU-11). Returns the cost of a list of children without its
     /// bytes.
-    fn multi_read(&self, w: &mut Writer<'_>, op: &ReadOp<'_>) -> Price {
+    fn multi_read(&self, w: &mut Writer<'_>, op: &ReadOp<'_>) -> Cost {
         let (ReadOp::GetData { path } | ReadOp::GetChildren { path }) = op;
         match (self.readable(path), op) {
             (Ok(node), ReadOp::GetData { .. }) => {
@@ -296,7 +296,7 @@ impl<'a> View<'a> {
             (Ok(node), ReadOp::GetChildren { .. }) => {
                 reply::multi_header(w, OpCode::GetChildren.code(), 0);
                 children(w, self.tree, &node);
-                return node.num_children() as Price * ENTRY;
+                return node.num_children() as Cost * ENTRY;
             }
             (Err(error), _) => {
                 reply::multi_header(w, -1, error.code());

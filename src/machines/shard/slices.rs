@@ -1,43 +1,43 @@
-//! Very long replies: the names of a million children or ephemerals. They are written in slices, and other clients are served
-//! in between.
+//! Very long replies: the names of a million children or ephemerals. They are written in slices, and other clients are
+//! served in between.
 //!
-//! The client sees no difference. The list shows one moment. The answers to its next requests, and the events of later changes,
-//! come behind the list.
+//! The client sees no difference. The list shows one moment. The answers to its next requests, and the events of later
+//! changes, come behind the list.
 
 use ringkeeper_state::tree::Listing;
 use ringkeeper_wire::base::{ConnId, Now, Stat, Zxid};
 use ringkeeper_wire::codec::{Writer, reply};
 
-use super::budget::{ENTRY, Price};
-use super::serve::{Asked, count_read};
-use super::watches::Rewatch;
+use super::budget::{Cost, ENTRY};
+use super::serve::{RequestMeta, count_read};
+use super::watches::PendingWatches;
 use super::{Effects, Shard};
 
 /// A request that takes several turns. The connection's next requests wait for it.
 #[derive(Debug)]
 pub(super) enum Sliced {
-    List(List),
-    Watches(Rewatch),
+    List(ListReply),
+    Watches(PendingWatches),
 }
 
 /// A list that is being written.
 #[derive(Debug)]
-pub(super) struct List {
-    pub asked: Asked,
-    /// The last committed zxid when it began, which the reply tells.
+pub(super) struct ListReply {
+    pub meta: RequestMeta,
+    /// The last committed zxid when the listing began, for the reply's header.
     pub zxid: Zxid,
     pub listing: Listing,
     /// Only paths with this prefix are listed.
     pub prefix: Box<str>,
-    /// The znode's stat, which getChildren2 tells behind the names.
+    /// The znode's stat, which getChildren2 sends behind the names.
     pub stat: Option<Stat>,
     /// The path whose children are listed, for the metrics.
     pub parent: Option<Box<str>>,
-    pub written: Written,
+    pub written: PartialReply,
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Written {
+pub(super) struct PartialReply {
     /// The names so far, with room in front for the header and the count.
     reply: Vec<u8>,
     count: i32,
@@ -55,7 +55,7 @@ impl Sliced {
         }
     }
 
-    /// Bytes it takes.
+    /// Its memory, in bytes.
     pub fn memory(&self) -> usize {
         match self {
             Sliced::List(list) => list.written.reply.capacity() + list.written.events.capacity(),
@@ -80,10 +80,10 @@ impl Shard {
     }
 
     /// Returns the list if it has more names.
-    fn list_slice(&mut self, conn: ConnId, mut list: List, now: Now, out: &mut Effects) -> Option<List> {
+    fn list_slice(&mut self, conn: ConnId, mut list: ListReply, now: Now, out: &mut Effects) -> Option<ListReply> {
         let c = self.conns.get_mut(conn)?;
-        let List { listing, prefix, written, .. } = &mut list;
-        let Written { reply, count, name_bytes, .. } = written;
+        let ListReply { listing, prefix, written, .. } = &mut list;
+        let PartialReply { reply, count, name_bytes, .. } = written;
         if reply.is_empty() {
             reply.resize(COUNT_END, 0);
         }
@@ -96,17 +96,17 @@ impl Shard {
                 Writer(reply).string(name);
             }
         });
-        self.effort.pay(seen as Price * ENTRY);
+        self.budget.charge(seen as Cost * ENTRY);
         if has_more {
             return Some(list);
         }
-        let List { asked, zxid, stat, parent, written, .. } = list;
-        let Written { mut reply, count, name_bytes, events } = written;
+        let ListReply { meta, zxid, stat, parent, written, .. } = list;
+        let PartialReply { mut reply, count, name_bytes, events } = written;
         reply[reply::HEAD_BYTES..COUNT_END].copy_from_slice(&count.to_be_bytes());
         if let Some(stat) = stat {
             Writer(&mut reply).stat(&stat);
         }
-        reply::end(&mut reply, 0, asked.xid, zxid, Ok(()));
+        reply::end(&mut reply, 0, meta.xid, zxid, Ok(()));
         let bytes = reply.len();
         if c.output.is_empty() {
             c.output = reply;
@@ -117,7 +117,7 @@ impl Shard {
         if let Some(parent) = parent {
             count_read(&mut self.metrics, &parent, name_bytes);
         }
-        self.finish(conn, &asked, bytes, None, now, out);
+        self.finish_request(conn, &meta, bytes, None, now, out);
         None
     }
 }

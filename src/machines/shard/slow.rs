@@ -1,7 +1,7 @@
 //! Finds the slow writes. A write pays two comparisons for it, and a read runs none of this code.
 //!
-//! A reply that is late, or stands behind much unsent output, is followed until the socket has taken it. The slow ones go to the
-//! replica at the next tick, which knows where their time went.
+//! A reply that is late, or stands behind much unsent output, is tracked until the socket has taken it. At the next
+//! tick the slow ones go to the replica, which knows where their time went.
 
 use std::collections::BTreeMap;
 
@@ -12,82 +12,82 @@ use ringkeeper_wire::codec::opcode::OpCode;
 use ringkeeper_wire::codec::request::first_path;
 
 use super::conn::Phase;
-use super::serve::Asked;
+use super::serve::RequestMeta;
 use super::{Effects, Shard};
 
 /// A reply behind so much output may have to wait for its client.
 pub(super) const BACKLOG_BYTES: usize = 256 << 10;
 
 #[derive(Debug, Default)]
-pub(super) struct Stragglers {
+pub(super) struct SlowReplies {
     unsent: BTreeMap<ConnId, Unsent>,
     unsent_count: usize,
-    /// For the next tick.
+    /// The slow requests to report at the next tick.
     slow: Vec<Late>,
 }
 
 #[derive(Debug, Default)]
 struct Unsent {
-    /// The length of the connection's output at the last look.
+    /// The length of the connection's output at the last check.
     output_bytes: usize,
-    /// Each with the bytes that must leave before it has left, at most.
+    /// The tracked replies, each with an upper bound of the bytes that must be sent until it is out.
     replies: Vec<(usize, Late)>,
 }
 
 impl Shard {
-    /// The answer in `entry` has just been written to the connection's output.
+    /// Begins to track the answer in `entry`, which has just been written to the connection's output.
     #[cold]
-    pub(super) fn follow_reply(&mut self, conn: ConnId, asked: &Asked, entry: &Entry, now: Now) {
+    pub(super) fn track_reply(&mut self, conn: ConnId, meta: &RequestMeta, entry: &Entry, now: Now) {
         let Some(Answer { kind: AnswerKind::Reply { error, body, .. }, .. }) = &entry.answer else { return };
         let Some(c) = self.conns.get(conn) else { return };
-        let stragglers = &mut self.stats.stragglers;
-        let is_late = now.mono.millis_since(asked.arrived) >= self.settings.slow_ms;
-        // Of the replies that only wait for their client, one at a time tells the story.
-        let is_wanted = is_late || self.settings.slow_ms != u64::MAX && !stragglers.unsent.contains_key(&conn);
+        let slow_replies = &mut self.stats.slow_replies;
+        let is_late = now.mono.millis_since(meta.arrived) >= self.settings.slow_ms;
+        // Of the replies that only wait for their client, one at a time is enough to show that.
+        let is_wanted = is_late || self.settings.slow_ms != u64::MAX && !slow_replies.unsent.contains_key(&conn);
         if !is_wanted {
             return;
         }
         let late = Late {
-            op: asked.op,
-            path: path_of(asked.op, body, entry),
+            op: meta.op,
+            path: path_of(meta.op, body, entry),
             error: *error,
             session: c.session,
             peer: c.peer,
             zxid: entry.zxid,
             wall: now.wall,
-            arrived: asked.arrived,
+            arrived: meta.arrived,
             answered: now.mono,
             sent: now.mono,
         };
-        if stragglers.unsent_count >= limits::SLOW_REQUESTS {
-            return stragglers.keep(late, self.settings.slow_ms);
+        if slow_replies.unsent_count >= limits::SLOW_REQUESTS {
+            return slow_replies.keep(late, self.settings.slow_ms);
         }
-        let unsent = stragglers.unsent.entry(conn).or_default();
+        let unsent = slow_replies.unsent.entry(conn).or_default();
         unsent.output_bytes = c.output.len();
         unsent.replies.push((c.output.len(), late));
-        stragglers.unsent_count += 1;
+        slow_replies.unsent_count += 1;
         self.blocked.insert(conn);
     }
 
-    /// Looks at which of a connection's followed replies have left.
+    /// Checks which of a connection's tracked replies have been sent.
     #[cold]
-    pub(super) fn look_at_unsent(&mut self, conn: ConnId, now: Instant) {
-        let stragglers = &mut self.stats.stragglers;
-        let Some(mut unsent) = stragglers.unsent.remove(&conn) else { return };
+    pub(super) fn check_unsent(&mut self, conn: ConnId, now: Instant) {
+        let slow_replies = &mut self.stats.slow_replies;
+        let Some(mut unsent) = slow_replies.unsent.remove(&conn) else { return };
         let output = self.conns.get(conn).map(|c| c.output.len());
         let left = unsent.output_bytes.saturating_sub(output.unwrap_or(0));
         unsent.output_bytes = output.unwrap_or(0);
         for (ahead, late) in &mut unsent.replies {
             *ahead = ahead.saturating_sub(left);
-            // A connection that is gone was last seen waiting at the look before.
+            // A connection that is gone was last seen waiting at the previous check.
             late.sent = if output.is_some() { now } else { late.sent };
         }
         for (_, late) in unsent.replies.extract_if(.., |(ahead, _)| *ahead == 0) {
-            stragglers.unsent_count -= 1;
-            stragglers.keep(late, self.settings.slow_ms);
+            slow_replies.unsent_count -= 1;
+            slow_replies.keep(late, self.settings.slow_ms);
         }
         if !unsent.replies.is_empty() {
-            stragglers.unsent.insert(conn, unsent);
+            slow_replies.unsent.insert(conn, unsent);
             if self.conns.get(conn).is_some_and(|c| c.phase == Phase::Live) {
                 self.blocked.insert(conn);
             }
@@ -95,16 +95,16 @@ impl Shard {
     }
 
     pub(super) fn report_slow(&mut self, now: Instant, out: &mut Effects) {
-        for conn in self.stats.stragglers.unsent.keys().copied().collect::<Vec<_>>() {
-            self.look_at_unsent(conn, now);
+        for conn in self.stats.slow_replies.unsent.keys().copied().collect::<Vec<_>>() {
+            self.check_unsent(conn, now);
         }
-        if !self.stats.stragglers.slow.is_empty() {
-            out.mail.push(ToReplica::Slow(std::mem::take(&mut self.stats.stragglers.slow)));
+        if !self.stats.slow_replies.slow.is_empty() {
+            out.mail.push(ToReplica::Slow(std::mem::take(&mut self.stats.slow_replies.slow)));
         }
     }
 }
 
-impl Stragglers {
+impl SlowReplies {
     fn keep(&mut self, late: Late, slow_ms: u64) {
         if late.sent.millis_since(late.arrived) >= slow_ms && self.slow.len() < limits::SLOW_REQUESTS {
             self.slow.push(late);
@@ -112,7 +112,7 @@ impl Stragglers {
     }
 }
 
-/// The shard has not kept the request, so its path is taken from what came of it.
+/// The shard has not kept the request, so its path is taken from the reply or the changes.
 fn path_of(op: OpCode, body: &Body, entry: &Entry) -> Option<Box<str>> {
     let path = match (op, body) {
         (OpCode::Multi | OpCode::Reconfig | OpCode::CloseSession, Body::Refused(_)) => None,

@@ -2,7 +2,7 @@
 //!
 //! Each shard has its share of the tokens, so no core asks another before it lets a client in.
 
-use ringkeeper_wire::base::Instant;
+use ringkeeper_wire::base::{Instant, SplitMix64};
 
 /// The settings of the whole server; [`TokenBucket::new`] divides them.
 #[derive(Clone, Copy, PartialEq, Debug)]
@@ -49,7 +49,7 @@ pub struct TokenBucket {
     filled: Instant,
     drop_probability: f64,
     updated: Instant,
-    rng: u64,
+    rng: SplitMix64,
 }
 
 impl TokenBucket {
@@ -71,7 +71,7 @@ impl TokenBucket {
             filled: now,
             drop_probability: 0.0,
             updated: now,
-            rng: 0x9e37_79b9_7f4a_7c15,
+            rng: SplitMix64(0),
         }
     }
 
@@ -121,12 +121,9 @@ impl TokenBucket {
         }
     }
 
-    /// A random number in 0..1, by xorshift. It need not be secret, only evenly distributed.
+    /// A random number in 0..1, evenly distributed.
     fn roll(&mut self) -> f64 {
-        self.rng ^= self.rng << 13;
-        self.rng ^= self.rng >> 7;
-        self.rng ^= self.rng << 17;
-        (self.rng >> 11) as f64 / (1u64 << 53) as f64
+        (self.rng.next_u64() >> 11) as f64 / (1u64 << 53) as f64
     }
 }
 

@@ -12,7 +12,7 @@ use super::conn::Phase;
 
 /// The memory of a copied path beside its bytes.
 pub(super) const PATH_BYTES: usize = 56;
-/// A list is there so many times before it is sent: as a report, and as text or JSON in the making.
+/// So many copies of a list exist before it is sent: the report, and the text or JSON in the making.
 const COPIES: usize = 3;
 
 type Paths = BTreeSet<Box<str>>;
@@ -27,11 +27,12 @@ pub struct WatchList {
     by_conn: BTreeMap<ConnId, (SessionId, Paths)>,
     /// Filled for `WatchSummary`. At the end, the paths of each connection pass through here.
     paths: Paths,
-    /// Both as a report has them.
+    /// The finished lists, in the form of a report.
     watches: Vec<(SessionId, Vec<Box<str>>)>,
     watched_paths: Vec<Box<str>>,
     bytes: usize,
-    /// It has no paths, and gets none: see [`Report::is_too_long`](ringkeeper_state::mail::Report::is_too_long).
+    /// The list was too long, and stays empty: see
+    /// [`Report::is_too_long`](ringkeeper_state::mail::Report::is_too_long).
     is_given_up: bool,
 }
 
@@ -52,7 +53,7 @@ impl WatchList {
         })
     }
 
-    /// With what it will take when it is printed.
+    /// The memory in bytes, including the copies that rendering will make.
     pub(super) fn memory(&self) -> usize {
         if self.kind == SurveyKind::Watches { self.bytes * COPIES } else { self.bytes }
     }
@@ -72,7 +73,7 @@ impl WatchList {
     }
 
     /// Moves a slice from the sets to the lists, and returns whether there is more.
-    fn line_up(&mut self) -> bool {
+    fn move_to_lists(&mut self) -> bool {
         for _ in 0..4 * limits::WATCHES_AT_ONCE {
             if let Some(path) = self.paths.pop_first() {
                 self.watches.last_mut().map_or(&mut self.watched_paths, |(_, own)| own).push(path);
@@ -98,11 +99,11 @@ impl WatchList {
 }
 
 impl Shard {
-    /// Copies the next slice, and returns whether there is more. A list that outgrows what is left of the memory for clients is
-    /// given up.
+    /// Copies the next slice, and returns whether there is more. A list that outgrows what is left of the memory for
+    /// clients is given up.
     #[doc(hidden)]
     pub fn list_watches(&self, list: &mut WatchList) -> bool {
-        let Some(from) = list.next else { return list.line_up() };
+        let Some(from) = list.next else { return list.move_to_lists() };
         let room = self.allowance.memory_bytes.saturating_sub(self.client_memory());
         let next = self.watches.scan_data(from, limits::WATCHES_AT_ONCE as u32, |watcher, path| {
             if let Some(c) = self.conns.at(watcher).filter(|c| c.phase == Phase::Live && !list.is_given_up) {
@@ -113,6 +114,6 @@ impl Shard {
             }
         });
         list.next = next;
-        !list.is_given_up && (next.is_some() || list.line_up())
+        !list.is_given_up && (next.is_some() || list.move_to_lists())
     }
 }

@@ -10,8 +10,8 @@ use ringkeeper_wire::base::{ConnId, ErrorCode, Now, Perms, Zxid, limits, path};
 use ringkeeper_wire::codec::reply::{self, EventKind};
 use ringkeeper_wire::codec::request::{SetWatches, WatchList};
 
-use super::budget::{Price, WATCH};
-use super::serve::Asked;
+use super::budget::{Cost, WATCH};
+use super::serve::RequestMeta;
 use super::{Effects, Shard, mark_dirty};
 
 pub(super) fn check(table: &WatchTable, watcher: Watcher, path: &str, kind: i32) -> Result<(), ErrorCode> {
@@ -26,8 +26,8 @@ pub(super) fn remove(table: &mut WatchTable, watcher: Watcher, path: &str, kind:
 
 /// The watches that a client has brought from its last connection, and that are not set yet.
 #[derive(Debug)]
-pub(super) struct Rewatch {
-    asked: Asked,
+pub(super) struct PendingWatches {
+    meta: RequestMeta,
     /// The last zxid that the client has seen.
     since: Zxid,
     /// All paths, one behind the other.
@@ -35,41 +35,41 @@ pub(super) struct Rewatch {
     watches: VecDeque<(WatchList, Range<u32>)>,
 }
 
-impl Rewatch {
-    pub fn new(asked: Asked, lists: &SetWatches<'_>) -> Rewatch {
+impl PendingWatches {
+    pub fn new(meta: RequestMeta, lists: &SetWatches<'_>) -> PendingWatches {
         let (mut paths, mut watches) = (String::new(), VecDeque::with_capacity(lists.path_count));
         lists.for_each(|list, path| {
             let start = paths.len() as u32;
             paths.push_str(path);
             watches.push_back((list, start..paths.len() as u32));
         });
-        Rewatch { asked, since: lists.relative_zxid, paths, watches }
+        PendingWatches { meta, since: lists.relative_zxid, paths, watches }
     }
 
-    /// Bytes it takes.
+    /// Its memory, in bytes.
     pub fn memory(&self) -> usize {
         self.paths.capacity() + self.watches.capacity() * size_of::<(WatchList, Range<u32>)>()
     }
 }
 
 impl Shard {
-    /// A client has reconnected and brings its watches. It gets the events that it missed, and its other watches are set again
-    /// (parity WA-50..WA-56). The events come before the reply. Returns the watches that are left for the next slice: to the client
-    /// that is as if it had sent several requests, which Java's does.
+    /// A client has reconnected and brings its watches. It gets the events that it missed, and its other watches are
+    /// set again (parity WA-50..WA-56). The events come before the reply. Returns the watches that are left for the
+    /// next slice: to the client that is as if it had sent several requests, as ZooKeeper's Java client does.
     pub(super) fn watch_slice(
         &mut self,
         conn: ConnId,
-        mut rest: Rewatch,
+        mut rest: PendingWatches,
         now: Now,
         out: &mut Effects,
-    ) -> Option<Rewatch> {
+    ) -> Option<PendingWatches> {
         if !self.permits_set_watches(conn, rest.watches.len()) {
             let reason = "it brings more watches than ringkeeper.maxWatches or ringkeeper.maxClientWatches allows";
-            self.fault(conn, reason, false, now, out);
+            self.close_for_fault(conn, reason, now, out);
             return None;
         }
         let count = rest.watches.len().min(limits::WATCHES_AT_ONCE);
-        self.effort.pay(count as Price * WATCH);
+        self.budget.charge(count as Cost * WATCH);
         for (list, at) in rest.watches.drain(..count) {
             self.watch_since(conn, list, &rest.paths[at.start as usize..at.end as usize], rest.since);
         }
@@ -78,13 +78,13 @@ impl Shard {
             mark_dirty(c, out);
             return Some(rest);
         }
-        reply::reply(&mut c.output, rest.asked.xid, self.applied, None, |_| {});
-        self.finish(conn, &rest.asked, reply::HEAD_BYTES, None, now, out);
+        reply::reply(&mut c.output, rest.meta.xid, self.applied, None, |_| {});
+        self.finish_request(conn, &rest.meta, reply::HEAD_BYTES, None, now, out);
         None
     }
 
-    /// Sets a watch that a client has had since that zxid, or sends the event that it missed. A path that can never exist is
-    /// passed over (UB-08), and news of a znode that the client may not read is kept from it (UB-07).
+    /// Sets a watch that a client has had since that zxid, or sends the event that it missed. A path that can never
+    /// exist is passed over (UB-08), and news of a znode that the client may not read is kept from it (UB-07).
     fn watch_since(&mut self, conn: ConnId, list: WatchList, path: &str, since: Zxid) {
         if !path::is_valid(path) {
             return;
@@ -125,7 +125,7 @@ impl Shard {
     /// watcher needs the READ permission of the znode's ACL, so this is called before a deletion is applied (parity
     /// WA-34).
     pub(super) fn fire(&mut self, kind: EventKind, path: &str, zxid: Zxid, now: Now, out: &mut Effects) {
-        let mut hit = std::mem::take(&mut self.hit);
+        let mut hit = std::mem::take(&mut self.watcher_scratch);
         hit.clear();
         let (data_matches, child_matches) = self.watches.fire(kind, path, &mut hit);
         let counted = match kind {
@@ -140,14 +140,14 @@ impl Shard {
             }
         }
         if !hit.is_empty() {
-            self.tell(&hit, kind, path, zxid, now, out);
+            self.send_event(&hit, kind, path, zxid, now, out);
         }
-        self.hit = hit;
+        self.watcher_scratch = hit;
     }
 
-    fn tell(&mut self, hit: &[Watcher], kind: EventKind, path: &str, zxid: Zxid, now: Now, out: &mut Effects) {
-        self.event.clear();
-        reply::event(&mut self.event, zxid, kind, path);
+    fn send_event(&mut self, hit: &[Watcher], kind: EventKind, path: &str, zxid: Zxid, now: Now, out: &mut Effects) {
+        self.event_scratch.clear();
+        reply::event(&mut self.event_scratch, zxid, kind, path);
         let list = self.tree.get(path).filter(|node| node.acl_id() != AclId::OPEN).map(|node| node.acl());
         let mut full = Vec::new();
         for watcher in hit {
@@ -158,11 +158,11 @@ impl Shard {
             // Events of changes after the list began come behind the list.
             let output = c.sliced.as_mut().and_then(|sliced| sliced.events()).unwrap_or(&mut c.output);
             let room = output.capacity();
-            output.extend_from_slice(&self.event);
+            output.extend_from_slice(&self.event_scratch);
             let (has_grown, is_full) = (output.capacity() > room, output.len() > limits::CONN_OUTPUT_MAX_BYTES);
             c.stats.sent += 1;
             self.stats.sent += 1;
-            let bytes = self.event.len() - 4; // the length itself is not counted
+            let bytes = self.event_scratch.len() - 4; // the length itself is not counted
             self.stats.response_sizes.add(bytes);
             self.metrics.count_by(Counter::WatchBytes, bytes as u64);
             mark_dirty(c, out);
@@ -171,11 +171,11 @@ impl Shard {
                 full.push(conn);
             }
             if has_grown {
-                self.conns.weigh(conn);
+                self.conns.recount(conn);
             }
         }
         for conn in full {
-            self.fault(conn, "client does not read its events", true, now, out);
+            self.abort_for_fault(conn, "client does not read its events", now, out);
         }
     }
 }

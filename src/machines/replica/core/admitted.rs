@@ -1,9 +1,9 @@
 //! Which transactions may enter the log. One rule holds for all of them, however they come about.
 //!
 //! A transaction may be much longer than the request it comes from: bytes that are no UTF-8 become three each, the ACL
-//! scheme `auth` becomes all identities of the client, a session that ends lists its ephemerals. Followers refuse what is
-//! longer than `jute.maxbuffer` and its extra size allow, and leave; the next leader would send it to them again. So the
-//! transaction is judged, not the request, and nothing is logged that was not (ZOOKEEPER-4306).
+//! scheme `auth` becomes all identities of the client, a session that ends lists its ephemerals. Followers refuse what
+//! is longer than `jute.maxbuffer` and its extra size allow, and leave; the next leader would send it to them again. So
+//! the limit is checked on the transaction, not on the request, and nothing is logged unchecked (ZOOKEEPER-4306).
 
 use ringkeeper_state::mail::metrics::{Counter, Limit};
 use ringkeeper_wire::base::{ErrorCode, Now, SessionId};
@@ -11,13 +11,13 @@ use ringkeeper_wire::codec::txn::Txn;
 
 use super::Core;
 
-/// A transaction that every member can log. Whatever the server orders passes through one.
+/// A transaction that every member can log. Only these can be proposed.
 #[derive(Debug)]
 pub struct Admitted<'a>(Txn<'a>);
 
 impl<'a> Admitted<'a> {
     /// `None` if its log entry would be longer than `bytes_max`.
-    pub fn judge(txn: Txn<'a>, bytes_max: usize) -> Option<Admitted<'a>> {
+    fn new(txn: Txn<'a>, bytes_max: usize) -> Option<Admitted<'a>> {
         (txn.entry_bytes() <= bytes_max).then_some(Admitted(txn))
     }
 
@@ -43,13 +43,13 @@ impl<'a> Admitted<'a> {
 
 impl Core {
     pub fn admit<'a>(&self, txn: Txn<'a>) -> Option<Admitted<'a>> {
-        Admitted::judge(txn, self.settings.record_bytes_max)
+        Admitted::new(txn, self.settings.record_bytes_max)
     }
 
     /// A client's request makes a transaction that is too long for the log. Returns the error for the client.
-    pub fn too_long(&mut self, session: SessionId, now: Now) -> ErrorCode {
+    pub fn on_txn_too_long(&mut self, session: SessionId, now: Now) -> ErrorCode {
         self.watch.metrics.count(Counter::LargeRequestsRejected);
-        if let Some(left_out) = self.complaints.allow(now.mono) {
+        if let Some(left_out) = self.refusal_log.allow(now.mono) {
             tracing::warn!(
                 code = "RK4006",
                 %session,
@@ -63,9 +63,9 @@ impl Core {
     }
 
     /// A client's multi would keep all other clients waiting for too long. Returns the error for the client.
-    pub fn too_many(&mut self, session: SessionId, operations: usize, now: Now) -> ErrorCode {
+    pub fn on_multi_too_long(&mut self, session: SessionId, operations: usize, now: Now) -> ErrorCode {
         self.watch.metrics.meet(Limit::Multi);
-        if let Some(left_out) = self.complaints.allow(now.mono) {
+        if let Some(left_out) = self.refusal_log.allow(now.mono) {
             tracing::warn!(code = "RK4007", %session, operations, left_out, "a client's multi is refused: see ringkeeper.maxMultiOperations");
         }
         ErrorCode::MarshallingError

@@ -1,4 +1,5 @@
-//! For the audit log: what clients of this server did, once it is committed, and what ended with sessions (parity AU-01, AU-08).
+//! Records for the audit log: the committed requests of this server's clients, and the ephemerals of ended sessions
+//! (parity AU-01, AU-08).
 
 use ringkeeper_state::mail::{Answer, AnswerKind, Audited, Deed, Entry, Submit};
 use ringkeeper_state::tree::Change;
@@ -8,13 +9,13 @@ use super::Core;
 use crate::replica::Effects;
 
 impl Core {
-    /// A client asked this and will be answered that. Those of other servers are in their own server's log.
+    /// Keeps a request and its answer for the audit log. Requests of other servers' clients are in those servers' logs.
     pub fn note(&mut self, submit: &Submit, zxid: Zxid, answer: &Answer) {
         let AnswerKind::Reply { error, body, .. } = &answer.kind else { return };
         if submit.origin == Origin::ELSEWHERE || !submit.op.is_audited() {
             return;
         }
-        let deed = Deed {
+        let record = Deed {
             session: submit.session,
             op: submit.op,
             request: submit.body.clone(),
@@ -22,14 +23,14 @@ impl Core {
             error: *error,
             body: body.clone(),
         };
-        self.waiting.note(zxid, deed);
+        self.waiting.push_audit_record(zxid, record);
     }
 
-    /// These entries are committed.
-    pub fn tell_audit(&mut self, entries: &[Entry], out: &mut Effects) {
+    /// Hands the audit records of these committed entries to the driver.
+    pub fn release_audit(&mut self, entries: &[Entry], out: &mut Effects) {
         for entry in entries {
-            while let Some(deed) = self.waiting.take_deed(entry.zxid) {
-                out.audit.push(Audited::Deed(deed));
+            while let Some(record) = self.waiting.take_audit_record(entry.zxid) {
+                out.audit.push(Audited::Deed(record));
             }
             let Some(Change::SessionClosed { session }) = entry.changes.last() else { continue };
             let removed = |change: &Change| match change {

@@ -1,6 +1,7 @@
-//! The limit for the tree's memory. Whoever orders a write refuses it if it makes the tree heavier and leaves it above the limit.
+//! The limit for the tree's memory (its *weight*). The server that orders a write refuses it if it makes the tree
+//! heavier and leaves it above the limit.
 //!
-//! Nothing else is ever refused for it: not what a leader has ordered, and not what a start finds on the disk.
+//! The limit never refuses a transaction that a leader has ordered, or that a start finds on the disk.
 
 use ringkeeper_state::mail::Changes;
 use ringkeeper_state::tree::Tree;
@@ -15,7 +16,7 @@ const WARN_PERCENT: u64 = 80;
 const WARN_AGAIN_MS: u64 = 600_000;
 const REFUSED_AGAIN_MS: u64 = 10_000;
 
-/// What the tree may weigh.
+/// The limit for the tree's memory.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct TreeLimit {
     /// `ringkeeper.treeMemoryMb`; `u64::MAX`: there is no limit.
@@ -30,14 +31,14 @@ impl TreeLimit {
 
 pub struct Capacity {
     limit: TreeLimit,
-    /// The replica's and those of the shards.
+    /// The number of indexes of the tree: the replica's, and one for each shard.
     indexes: u64,
     /// Up to this weight, every single operation fits.
-    roomy_bytes: u64,
+    always_fits_bytes: u64,
     refused: u64,
-    near_lines: Throttle,
-    over_lines: Throttle,
-    refused_lines: Throttle,
+    near_log: Throttle,
+    over_log: Throttle,
+    refused_log: Throttle,
 }
 
 impl Capacity {
@@ -45,48 +46,48 @@ impl Capacity {
         Capacity {
             limit: TreeLimit::NONE,
             indexes: 1 + u64::from(shard_count),
-            roomy_bytes: u64::MAX,
+            always_fits_bytes: u64::MAX,
             refused: 0,
-            near_lines: Throttle::new(1, WARN_AGAIN_MS),
-            over_lines: Throttle::new(1, WARN_AGAIN_MS),
-            refused_lines: Throttle::new(1, REFUSED_AGAIN_MS),
+            near_log: Throttle::new(1, WARN_AGAIN_MS),
+            over_log: Throttle::new(1, WARN_AGAIN_MS),
+            refused_log: Throttle::new(1, REFUSED_AGAIN_MS),
         }
     }
 }
 
 impl Core {
     pub fn limit_tree(&mut self, limit: TreeLimit) {
-        let capacity = &mut self.watch.capacity;
+        let capacity = &mut self.capacity;
         let growth_max = Tree::growth_max(self.settings.record_bytes_max, capacity.indexes);
-        (capacity.limit, capacity.roomy_bytes) = (limit, limit.bytes.saturating_sub(growth_max));
+        (capacity.limit, capacity.always_fits_bytes) = (limit, limit.bytes.saturating_sub(growth_max));
     }
 
     #[inline]
     pub(super) fn weight(&self) -> u64 {
-        self.tree.weight(self.watch.capacity.indexes)
+        self.tree.weight(self.capacity.indexes)
     }
 
-    /// What the tree may weigh after the next write: one that is too heavy already may stay so.
+    /// The limit for the weight after the next write. A tree that is too heavy already may stay so.
     #[inline]
     pub(super) fn weight_max(&self) -> u64 {
-        self.weight().max(self.watch.capacity.limit.bytes)
+        self.weight().max(self.capacity.limit.bytes)
     }
 
-    /// Whether the tree has room for a single operation that was judged legal.
+    /// Whether the tree has room for a single operation that has passed validation.
     #[inline]
     pub(super) fn has_room_for(&mut self, txn: &Txn<'_>, session: SessionId, now: Now) -> bool {
-        self.weight() <= self.watch.capacity.roomy_bytes || self.try_out(txn, session, now)
+        self.weight() <= self.capacity.always_fits_bytes || self.fits_on_trial(txn, session, now)
     }
 
     #[cold]
-    fn try_out(&mut self, txn: &Txn<'_>, session: SessionId, now: Now) -> bool {
+    fn fits_on_trial(&mut self, txn: &Txn<'_>, session: SessionId, now: Now) -> bool {
         if matches!(txn, Txn::Delete { .. }) {
             return true;
         }
         let weight_max = self.weight_max();
         let header = TxnHeader { session, cxid: Xid::default(), zxid: self.last_proposed.next(), time: now.wall };
         self.tree.savepoint();
-        // One that does not apply is found out when it is proposed.
+        // A transaction that does not apply is caught when it is proposed.
         let _ = self.tree.apply(&header, txn, &mut Changes::new());
         let fits = self.weight() <= weight_max;
         self.tree.rollback();
@@ -95,10 +96,10 @@ impl Core {
 
     /// A client's write does not fit. Returns the error for the client.
     #[cold]
-    pub(super) fn tree_is_full(&mut self, session: SessionId, now: Now) -> ErrorCode {
-        let capacity = &mut self.watch.capacity;
+    pub(super) fn on_tree_full(&mut self, session: SessionId, now: Now) -> ErrorCode {
+        let capacity = &mut self.capacity;
         capacity.refused += 1;
-        if let Some(left_out) = capacity.refused_lines.allow(now.mono) {
+        if let Some(left_out) = capacity.refused_log.allow(now.mono) {
             tracing::warn!(
                 code = "RK2402",
                 %session,
@@ -115,10 +116,10 @@ impl Core {
     /// Warns of a tree that is near its limit, or beyond it.
     pub fn look_at_weight(&mut self, now: Now) {
         let (bytes, znodes) = (self.weight(), self.tree.znode_count());
-        let Capacity { limit, near_lines, over_lines, .. } = &mut self.watch.capacity;
+        let Capacity { limit, near_log, over_log, .. } = &mut self.capacity;
         let (tree_mib, limit_mib) = (bytes >> 20, limit.bytes >> 20);
         if bytes > limit.bytes {
-            if over_lines.allow(now.mono).is_some() {
+            if over_log.allow(now.mono).is_some() {
                 tracing::warn!(
                     code = "RK2403",
                     tree_mib,
@@ -128,7 +129,7 @@ impl Core {
                      Delete znodes, or give it more memory (ringkeeper.treeMemoryMb)"
                 );
             }
-        } else if bytes >= limit.bytes / 100 * WARN_PERCENT && near_lines.allow(now.mono).is_some() {
+        } else if bytes >= limit.bytes / 100 * WARN_PERCENT && near_log.allow(now.mono).is_some() {
             tracing::warn!(
                 code = "RK2401",
                 tree_mib,
@@ -140,9 +141,9 @@ impl Core {
         }
     }
 
-    /// By the names that `mntr` shows. Without a limit, it is shown as 0.
+    /// The gauges, by their names in `mntr`. No limit is shown as 0.
     pub(super) fn capacity_gauges(&self) -> [(&'static str, i64); 3] {
-        let Capacity { limit, refused, .. } = &self.watch.capacity;
+        let Capacity { limit, refused, .. } = &self.capacity;
         [
             ("tree_memory", self.weight() as i64),
             ("tree_memory_limit", i64::try_from(limit.bytes).unwrap_or(0)),

@@ -1,4 +1,4 @@
-//! Every way in which memory and disk may relate against everything that can happen to it, printed and compared.
+//! The grid of [`Past`]: each of its states against each event, printed and compared.
 //!
 //! `=` nothing changes, `!` must not be asked for, `stop` the server ends.
 
@@ -25,7 +25,7 @@ fn the_grid_is_as_printed() {
     assert_grid(GRID, outcome);
 }
 
-/// A server whose memory and disk relate like that, and what it wants of the disk next.
+/// A server in that state, and its pending disk effects.
 fn reach(past: &str) -> (Core, Effects) {
     let booted = booted(None, 0);
     let (mut core, mut out) = (booted.replica.core, booted.effects);
@@ -48,7 +48,7 @@ fn reach(past: &str) -> (Core, Effects) {
     (core, out)
 }
 
-/// The disk does what it is asked for, as long as that is wanted.
+/// Carries out the disk effects that `is_wanted` accepts, until there are none.
 fn answer(core: &mut Core, out: &mut Effects, is_wanted: fn(&DiskEffect) -> bool) {
     while !out.disk.is_empty() {
         for effect in std::mem::take(&mut out.disk).into_iter().filter(is_wanted) {
@@ -63,7 +63,7 @@ fn state(core: &Core) -> State {
 
 fn outcome(past: &str, news: &str) -> String {
     let (mut core, mut out) = reach(past);
-    // What must not be asked for is a panic.
+    // A forbidden event is a panic.
     let happened = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| happen(&mut core, news, &mut out)));
     match name(&core) {
         _ if happened.is_err() => "!",
@@ -88,7 +88,7 @@ fn happen(core: &mut Core, news: &str, out: &mut Effects) {
     }
 }
 
-/// The name it has in the grid.
+/// The state's name in the grid.
 fn name(core: &Core) -> &'static str {
     match &core.past {
         Past::Same => "Same",

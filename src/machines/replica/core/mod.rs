@@ -1,12 +1,13 @@
-//! What every server has: it judges, orders, logs, applies and answers. A lone server is this and nothing else.
+//! The part that every server has: it validates, orders, logs, applies and answers. A standalone server is this and
+//! nothing else.
 //!
-//! The tree here runs ahead: a transaction is applied the moment it is proposed, so the next request is judged
-//! against it without an overlay of pending changes. What shards and clients see is the committed stream alone:
-//! every proposal waits in [`Waiting`] until the journal hands out the [`Durable`] that covers
-//! it, or, in an ensemble, until a quorum of members has it. Should the disk fail, the tree that ran ahead dies with
-//! the server and is rebuilt from what is durable.
+//! The tree here runs ahead: a transaction is applied the moment it is proposed, so the next request is validated
+//! against it without an overlay of pending changes. Shards and clients see only the committed stream: every proposal
+//! waits in [`ReleaseQueue`] until the journal hands out the [`Durable`] that covers it, or, in an ensemble, until a
+//! quorum of members has it. Should the disk fail, the tree that ran ahead dies with the server and is rebuilt from
+//! what is durable.
 //!
-//! Does not know: that there may be other servers. What a member of an ensemble adds is in `member/`, and calls this.
+//! Does not know: that there may be other servers. `member/` adds that, and calls this.
 
 mod admitted;
 mod audit;
@@ -18,7 +19,6 @@ mod multi;
 mod order;
 mod past;
 mod reaper;
-mod reply;
 mod restoring;
 mod sessions;
 mod slow;
@@ -30,11 +30,12 @@ mod waiting;
 
 pub use admitted::Admitted;
 use bytes::Bytes;
+use capacity::Capacity;
 pub use capacity::TreeLimit;
-use expiry_clock::Hearing;
+use expiry_clock::ExpiryClock;
+pub use order::sync_echo;
 pub use past::{Past, Unreadable};
 use reaper::Reaper;
-pub use reply::sync_echo;
 pub use restoring::Restore;
 use ringkeeper_state::journal::{BatchId, DiskNews, Durable, Journal, JournalPosition};
 use ringkeeper_state::mail::metrics::Counter;
@@ -43,48 +44,52 @@ use ringkeeper_state::session::{Ended, SessionIds, SessionTable};
 use ringkeeper_state::tree::Tree;
 use ringkeeper_wire::base::{Now, Throttle, Zxid};
 use ringkeeper_wire::codec::Chunks;
+use slow::OrderedBy;
 use snapshots::Snapshots;
+pub use snapshots::SnapshotsOnDisk;
 pub use space::Leeway;
-use survey::Watch;
-pub use survey::{StartTimes, owned};
-use waiting::Waiting;
+pub use survey::owned;
+pub use telemetry::StartTimes;
+use telemetry::Telemetry;
+use waiting::ReleaseQueue;
 
 use super::recovery::State;
 use super::{Effects, Halt, Settings};
 
-/// How often time passes for the replication core, in milliseconds.
+/// How often the driver calls `on_tick`, in milliseconds.
 pub const TICK_MS: u64 = 50;
 
 /// Lives on: the replication core.
 pub struct Core {
     pub settings: Settings,
-    /// Holds every proposal, durable or not.
+    /// The tree with every proposal applied, durable or not.
     pub tree: Tree,
     /// Sessions that every server of the ensemble knows.
     pub sessions: SessionTable,
-    /// `None` where there are no local sessions.
+    /// The sessions that have ended lately. `None` where there are no local sessions.
     pub ended: Option<Ended>,
     pub session_ids: SessionIds,
     pub journal: Journal,
     /// How the history in memory and the one on disk relate.
     pub past: Past,
-    /// How often memory was given another history.
+    /// How often the history in memory was replaced. A change invalidates snapshot tickets.
     pub histories: u64,
     pub restore: Restore,
     /// Files that a start could not read, until there is a history to take their place.
     unreadable: Option<Unreadable>,
     pub last_proposed: Zxid,
     pub last_committed: Zxid,
-    /// The zxid the shards were told last.
+    /// The last zxid that was sent to the shards.
     pub last_released: Zxid,
-    pub waiting: Waiting,
+    pub waiting: ReleaseQueue,
     pub proposals: Proposals,
-    pub hearing: Hearing,
+    pub hearing: ExpiryClock,
     pub snapshots: Snapshots,
     reaper: Reaper,
-    pub watch: Watch,
+    capacity: Capacity,
+    pub watch: Telemetry,
     /// Limits the log lines about refused requests.
-    complaints: Throttle,
+    refusal_log: Throttle,
     /// The first batch of this start is on disk.
     pub has_landed: bool,
     /// The disk failed: nothing is proposed or acknowledged any more.
@@ -93,29 +98,28 @@ pub struct Core {
     pub files_first: usize,
 }
 
-/// What is ordered here, for others to log as well: records as they travel and as they are logged, one encoding for both.
+/// The records that this server has ordered, for the learners. The journal and the wire share one encoding.
 #[derive(Default)]
 pub struct Proposals {
     /// Whether others log them as well: this server is a member of an ensemble.
     pub are_wanted: bool,
     records: Chunks,
-    /// Ordered in this turn.
+    /// The proposals of this turn.
     pub unsent: Vec<(Zxid, Bytes)>,
 }
 
 impl Core {
-    /// A server that goes on from `state`, with its journal at `position`. `kept`, `loaded`: the snapshots on disk, and the one
-    /// that `state` was made from.
+    /// A server that goes on from `state`, with its journal at `position`.
     pub fn new(
         state: State,
         position: JournalPosition,
         settings: Settings,
-        (kept, loaded): (Vec<Zxid>, Option<Zxid>),
+        snapshots: SnapshotsOnDisk,
         unreadable: Option<Unreadable>,
         seed: u64,
         now: Now,
     ) -> Core {
-        let hearing = Hearing::new(2 * TICK_MS, settings.shard_count, now.mono);
+        let hearing = ExpiryClock::new(2 * TICK_MS, settings.shard_count, now.mono);
         // Every session that was alive gets its whole timeout from now (parity SE-15).
         let mut sessions = SessionTable::new(settings.tick_ms);
         for (session, timeout_ms) in &state.sessions {
@@ -133,13 +137,14 @@ impl Core {
             histories: 0,
             restore: Restore::Over(None),
             unreadable,
-            waiting: Waiting::default(),
+            waiting: ReleaseQueue::default(),
             proposals: Proposals::default(),
             hearing,
-            snapshots: Snapshots::new(settings.snapshots.clone(), kept, loaded, seed, now.mono),
+            snapshots: Snapshots::new(settings.snapshots.clone(), snapshots, seed, now.mono),
             reaper: Reaper::new(settings.reaper.clone(), now.mono),
-            watch: Watch::new(settings.shard_count, now),
-            complaints: Throttle::new(1, 10_000),
+            capacity: Capacity::new(settings.shard_count),
+            watch: Telemetry::new(settings.shard_count, now),
+            refusal_log: Throttle::new(1, 10_000),
             has_landed: false,
             failed: false,
             files_first: 0,
@@ -148,9 +153,10 @@ impl Core {
         }
     }
 
-    /// News from a shard of a lone server. Batches are formed in [`Core::on_turn_end`].
+    /// News from a shard of a standalone server. Batches are formed in [`Core::on_turn_end`].
     pub fn on_mail(&mut self, mail: ToReplica, now: Now, out: &mut Effects) {
-        // A client's sign of life counts from now, not from the last tick: after a stall of this server the two are far apart.
+        // A client's sign of life counts from now, not from the last tick: after a stall of this server the two are far
+        // apart.
         self.hearing.advance(now.mono);
         match mail {
             ToReplica::Submit(Submit { origin, .. }) | ToReplica::Connect(Connect { origin, .. })
@@ -163,7 +169,7 @@ impl Core {
             ToReplica::Gone { origin, session } => self.on_gone(session, origin),
             ToReplica::Heard { shard, sessions, through } => self.on_heard(shard, &sessions, through),
             ToReplica::TurnedAway(_) => {} // Only during a restore, which the log tells of.
-            ToReplica::Slow(requests) => self.watch.slow.take(requests, true, now.mono),
+            ToReplica::Slow(requests) => self.watch.slow.record(requests, OrderedBy::ThisServer, now.mono),
             ToReplica::Survey { origin, kind } => {
                 let gathered = self.on_survey(origin, kind, out);
                 self.answer_survey(gathered, now, out);
@@ -183,7 +189,7 @@ impl Core {
         self.settings.snapshots = settings.snapshots;
     }
 
-    /// Time passes on a lone server.
+    /// Time passes on a standalone server.
     pub fn on_tick(&mut self, now: Now, out: &mut Effects) {
         self.hearing.advance(now.mono);
         self.expire_sessions(self.hearing.confirmed(), now);
@@ -196,7 +202,7 @@ impl Core {
         self.on_turn_end(now, out);
     }
 
-    /// A lone server's driver has delivered all the news it had: whatever queued becomes the next write.
+    /// A standalone server's driver has delivered all the news it had: the queued records become the next write.
     pub fn on_turn_end(&mut self, now: Now, out: &mut Effects) {
         self.start_due_snapshot(0, now, out);
         self.open_waiting_snapshot(now, out);
@@ -224,7 +230,7 @@ impl Core {
         }
     }
 
-    /// A lone server's batch is on disk: everything in it is committed, and the next one leaves.
+    /// A standalone server's batch is on disk: everything in it is committed, and the next one leaves.
     fn on_batch_landed(&mut self, batch: BatchId, now: Now, out: &mut Effects) {
         let durable = self.land(batch, now);
         self.last_committed = self.last_committed.max(durable.through());
@@ -234,7 +240,8 @@ impl Core {
         self.release(out);
     }
 
-    /// What this server may acknowledge and vote with; `None` while memory is another history than the one on disk.
+    /// The proof that this server may acknowledge and vote with. `None` while the history in memory is not the one on
+    /// disk.
     pub fn durable(&self) -> Option<Durable> {
         self.journal.durable().filter(|_| self.past.is_same())
     }
@@ -242,7 +249,7 @@ impl Core {
     /// A batch is written and synced.
     pub fn land(&mut self, batch: BatchId, now: Now) -> Durable {
         let durable = self.journal.landed(batch);
-        // A marker behind a history that memory has just left for another may still have been on its way.
+        // After memory has switched to another history, a marker of the old one may still land.
         assert!(durable.through() <= self.last_proposed || !self.past.is_same(), "only proposals are ever written");
         self.has_landed = true;
         self.watch.slow.durable.reach(durable.through(), now.mono);
@@ -250,8 +257,8 @@ impl Core {
         durable
     }
 
-    /// A write or sync of the journal failed. It is final: a failed sync says nothing about what is on disk, so
-    /// nothing more is acknowledged and the server stops. A new file that finds no room is no such failure (`space.rs`).
+    /// A write or sync of the journal failed. It is final: a failed sync says nothing about what is on disk, so nothing
+    /// more is acknowledged and the server stops. A new file that finds no room is no such failure (`space.rs`).
     pub fn on_disk_failed(&mut self, what: &str, out: &mut Effects) {
         self.failed = true;
         self.watch.metrics.count(Counter::UnrecoverableErrorCount);
@@ -262,7 +269,7 @@ impl Core {
         )));
     }
 
-    /// Checks what always holds between two pieces of news, in every role.
+    /// Checks the invariants that hold between two events, in every role.
     ///
     /// ```text
     ///   released <= committed <= proposed        durable <= logged <= proposed, while memory and disk are one history

@@ -1,6 +1,6 @@
 //! multi: many operations, one zxid, all or nothing (parity 1.7).
 //!
-//! Each operation is judged and applied in turn, so the next sees its effect; a savepoint in the tree takes
+//! Each operation is validated and applied in turn, so the next sees its effect; a savepoint in the tree takes
 //! everything back when one fails. ZK: PrepRequestProcessor.pRequestHelper, case multi.
 
 use ringkeeper_state::mail::{Body, Changes, Submit};
@@ -21,14 +21,14 @@ impl Core {
         let mut changes = Changes::new();
         let mut slots = Vec::with_capacity(64 * ops.len());
         let mut txns = Vec::with_capacity(ops.len());
-        // Looked at as it grows: each operation may be worth many times its bytes.
+        // The size is checked after each operation: its transaction may be many times longer than its request.
         let (mut bytes, bytes_max) = (0, self.settings.record_bytes_max);
         let mut failed = None;
         // Only the weight at the end counts. `outgrown`: the operation since which the tree is too heavy.
         let (weight_max, mut outgrown) = (self.weight_max(), None);
         for op in ops {
-            let judge = Judge { tree: &self.tree, rules: &self.settings.rules, ids: &submit.ids, ephemerals };
-            match judge.judge_op(op) {
+            let validator = Judge { tree: &self.tree, rules: &self.settings.rules, ids: &submit.ids, ephemerals };
+            match validator.judge_op(op) {
                 Ok(txn) => {
                     bytes += txn.slot_bytes();
                     if bytes > bytes_max {
@@ -48,12 +48,12 @@ impl Core {
         }
         if let Some(at) = outgrown.filter(|_| failed.is_none() && bytes <= bytes_max) {
             txns.truncate(at);
-            failed = Some(self.tree_is_full(submit.session, now));
+            failed = Some(self.on_tree_full(submit.session, now));
         }
         if let Some(code) = failed {
             changes.clear();
             slots.clear();
-            // The slots before the one that failed keep their operation in the log, as the reference has it.
+            // The slots before the one that failed keep their operation in the log, as Apache has it.
             encode_failed_slots(&mut slots, txns.len(), code, ops.len());
             txns.push(Txn::Error { code: code.code() });
             txns.resize_with(ops.len(), || Txn::Error { code: ErrorCode::RuntimeInconsistency.code() });
@@ -65,16 +65,16 @@ impl Core {
             self.tree.rollback()
         }
         let Some(txn) = txn else {
-            let code = self.too_long(submit.session, now);
+            let code = self.on_txn_too_long(submit.session, now);
             return self.refuse_at(&header, submit, code, now);
         };
         multi_end(&mut Writer(&mut slots));
         self.log(&header, &txn, self.digest(), now);
-        self.conclude(submit, header.zxid, changes, None, Body::Encoded(slots.into()));
+        self.queue_reply(submit, header.zxid, changes, None, Body::Encoded(slots.into()));
     }
 
-    /// Applies a multi that the leader has judged; its reply. `refusal`: what is known here of a session that the leader
-    /// does not know.
+    /// Applies a multi that the leader has validated, and returns its reply. `refusal`: this server's error for a
+    /// session that the leader does not know; it replaces the leader's SessionExpired.
     pub fn apply_multi(
         &mut self,
         header: &TxnHeader,

@@ -1,26 +1,26 @@
-//! A write, from the request to the shards: judged, applied to the tree that runs ahead, logged, released.
+//! A write, from the request to the shards: validated, applied to the tree that runs ahead, logged, released.
 //!
 //! ```text
-//!   Submit -> prep::judge -> Txn -> tree.apply -> journal.append -> waiting
+//!   Submit ->   validate  -> Txn -> tree.apply -> journal.append -> waiting
 //!                                                 journal batch -> disk -> Durable -> waiting -> shards
 //! ```
 
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use ringkeeper_state::mail::{Answer, AnswerKind, Body, Changes, Entry, Submit, ToShard};
+use ringkeeper_state::mail::{Answer, AnswerKind, Body, Changes, Entry, Submit, ToShard, written};
 use ringkeeper_state::prep::Judge;
 use ringkeeper_wire::base::{ErrorCode, Now, Origin, SessionId, ShardId, WallMs, Xid, Zxid};
-use ringkeeper_wire::codec::Reader;
+use ringkeeper_wire::codec::opcode::OpCode;
 use ringkeeper_wire::codec::request::Request;
 use ringkeeper_wire::codec::txn::{self, DIGEST_VERSION, Txn, TxnDigest, TxnHeader};
+use ringkeeper_wire::codec::{Malformed, Reader, Writer};
 
-use super::reply::{code_of, sync_echo};
 use super::{Admitted, Core};
 use crate::replica::Effects;
 
 impl Core {
-    /// A request of a lone server's client.
+    /// A request of a standalone server's client.
     pub fn on_submit(&mut self, submit: &Submit, now: Now) {
         if self.failed {
             return; // The server stops; an unanswered request is an honest "maybe".
@@ -33,37 +33,37 @@ impl Core {
         self.order(submit, Ok(()), now);
     }
 
-    /// Judges a request and proposes the transaction it makes. `ephemerals`: whether its session may own ephemeral znodes; if
-    /// not, the error for its client.
+    /// Validates a request and proposes the transaction it makes. `ephemerals`: whether its session may own ephemeral
+    /// znodes; if not, the error for its client.
     pub fn order(&mut self, submit: &Submit, ephemerals: Result<(), ErrorCode>, now: Now) {
         let request = match Request::decode(submit.op, Reader::new(&submit.body)) {
             Ok(request) => request,
-            Err(malformed) => return self.refuse(submit, code_of(submit.op, malformed), now),
+            Err(malformed) => return self.refuse(submit, malformed_error(submit.op, malformed), now),
         };
         match request {
-            // A `sync` makes no transaction. Its answer comes behind those of all earlier requests, and that is all it promises
-            // here.
+            // A `sync` makes no transaction. Its answer comes behind those of all earlier requests, and that is all it
+            // promises here.
             Request::Sync { .. } => {
                 let body = sync_echo(&submit.body);
                 self.answer(submit.origin, AnswerKind::Reply { xid: submit.xid, error: None, body });
             }
             Request::CloseSession => self.close_session(submit.session, submit.xid, now),
             Request::Multi(ops) if ops.len() > self.settings.multi_ops_max => {
-                let code = self.too_many(submit.session, ops.len(), now);
+                let code = self.on_multi_too_long(submit.session, ops.len(), now);
                 self.refuse(submit, code, now);
             }
             Request::Multi(ops) => self.propose_multi(submit, &ops, ephemerals, now),
-            // A lone server has nobody to reconfigure with, even where the operation is enabled (parity OPE-18).
+            // A standalone server has nobody to reconfigure with, even where the operation is enabled (parity OPE-18).
             Request::Reconfig(_) if self.settings.reconfig_enabled => {
                 self.refuse(submit, ErrorCode::Unimplemented, now)
             }
             Request::Reconfig(_) => self.refuse(submit, ErrorCode::ReconfigDisabled, now),
             request => {
-                let judge = Judge { tree: &self.tree, rules: &self.settings.rules, ids: &submit.ids, ephemerals };
-                match judge.judge(&request) {
+                let validator = Judge { tree: &self.tree, rules: &self.settings.rules, ids: &submit.ids, ephemerals };
+                match validator.judge(&request) {
                     Some(Ok(txn)) if self.has_room_for(&txn, submit.session, now) => self.propose_one(submit, txn, now),
                     Some(Ok(_)) => {
-                        let code = self.tree_is_full(submit.session, now);
+                        let code = self.on_tree_full(submit.session, now);
                         self.refuse(submit, code, now);
                     }
                     Some(Err(code)) => self.refuse(submit, code, now),
@@ -73,19 +73,19 @@ impl Core {
         }
     }
 
-    /// A single operation that passed its judgement.
+    /// Proposes a single operation that has passed validation.
     pub fn propose_one(&mut self, submit: &Submit, txn: Txn<'_>, now: Now) {
         let Some(txn) = self.admit(txn) else {
-            let code = self.too_long(submit.session, now);
+            let code = self.on_txn_too_long(submit.session, now);
             return self.refuse(submit, code, now);
         };
         let (zxid, changes) = self.propose(submit.session, submit.xid, &txn, now);
         let body = self.reply_body(submit.op, &changes);
-        self.conclude(submit, zxid, changes, None, body);
+        self.queue_reply(submit, zxid, changes, None, body);
     }
 
-    /// Queues what a request has changed, and its answer, until that is committed.
-    pub fn conclude(&mut self, submit: &Submit, zxid: Zxid, changes: Changes, error: Option<ErrorCode>, body: Body) {
+    /// Queues the changes of a request and its answer until they are committed.
+    pub fn queue_reply(&mut self, submit: &Submit, zxid: Zxid, changes: Changes, error: Option<ErrorCode>, body: Body) {
         let answer = Answer { to: submit.origin, kind: AnswerKind::Reply { xid: submit.xid, error, body } };
         if self.settings.audits {
             self.note(submit, zxid, &answer);
@@ -98,7 +98,7 @@ impl Core {
         let header = self.next_header(session, cxid, now.wall);
         let mut changes = Changes::new();
         if let Err(code) = self.tree.apply(&header, txn.txn(), &mut changes) {
-            // The judgement said it would apply; a tree that disagrees with it must not be served any longer.
+            // Validation said that it would apply. A tree that disagrees must not be served any longer.
             panic!("{} was judged legal but does not apply: {code:?}", header.zxid);
         }
         self.log(&header, txn, self.digest(), now);
@@ -142,15 +142,15 @@ impl Core {
         }
         if let Some(entries) = self.waiting.take(self.last_committed) {
             if self.settings.audits {
-                self.tell_audit(&entries, out);
+                self.release_audit(&entries, out);
             }
-            self.tell_shards(entries, out);
+            self.send_to_shards(entries, out);
         }
     }
 
-    fn tell_shards(&mut self, entries: Arc<[Entry]>, out: &mut Effects) {
+    fn send_to_shards(&mut self, entries: Arc<[Entry]>, out: &mut Effects) {
         self.last_released = entries.last().map_or(self.last_released, |entry| entry.zxid);
-        self.watch.slow.on_released(self.last_released, self.hearing.last_news());
+        self.watch.slow.on_released(self.last_released, self.hearing.last_advanced());
         for shard in 0..self.settings.shard_count {
             out.mail.push((ShardId(shard), ToShard::Batch(Arc::clone(&entries))));
         }
@@ -165,7 +165,7 @@ impl Core {
     /// As [`Core::refuse`], for a request that has its zxid already.
     pub fn refuse_at(&mut self, header: &TxnHeader, submit: &Submit, code: ErrorCode, now: Now) {
         self.log(header, &Admitted::error(code), None, now);
-        self.conclude(submit, header.zxid, Changes::new(), Some(code), Body::Refused(submit.body.clone()));
+        self.queue_reply(submit, header.zxid, Changes::new(), Some(code), Body::Refused(submit.body.clone()));
     }
 
     /// Queues an answer behind everything proposed so far, so that answers keep the order of their questions.
@@ -187,15 +187,15 @@ impl Core {
     pub fn answer_now(&mut self, to: Origin, kind: AnswerKind, out: &mut Effects) {
         self.release(out);
         let entry = Entry { zxid: self.last_released, changes: Changes::new(), answer: Some(Answer { to, kind }) };
-        self.tell_shards(std::iter::once(entry).collect(), out);
+        self.send_to_shards(std::iter::once(entry).collect(), out);
     }
 
     /// Deletes containers and TTL nodes that nobody uses, a few at a time.
     pub fn reap(&mut self, now: Now) {
         for path in self.reaper.due(&self.tree, self.settings.znodes_at_once, now) {
-            let judge = Judge { tree: &self.tree, rules: &self.settings.rules, ids: &[], ephemerals: Ok(()) };
-            // Judged again: between the scan and now it may have got a child.
-            if let Ok(Txn::Delete { .. }) = judge.delete_container(&path) {
+            let validator = Judge { tree: &self.tree, rules: &self.settings.rules, ids: &[], ephemerals: Ok(()) };
+            // The znode is checked again: it may have got a child since the scan.
+            if let Ok(Txn::Delete { .. }) = validator.delete_container(&path) {
                 // A name from a time with longer records stays until they are allowed again.
                 let txn = Txn::Delete { path: Cow::Owned(path.into_string()), container: true };
                 let Some(txn) = self.admit(txn) else { continue };
@@ -204,4 +204,41 @@ impl Core {
             }
         }
     }
+
+    /// The reply's body for a successful `op`.
+    pub fn reply_body(&self, op: OpCode, changes: &Changes) -> Body {
+        let Some(node) = written(changes) else { return Body::None };
+        match op {
+            OpCode::Create => Body::Path(node.clone()),
+            OpCode::Create2 | OpCode::CreateContainer | OpCode::CreateTtl => Body::PathStat(node.clone()),
+            OpCode::SetData | OpCode::SetAcl => Body::Stat,
+            OpCode::Reconfig => {
+                let mut body = Vec::new();
+                Writer(&mut body).buffer(node.data());
+                Writer(&mut body).stat(&self.tree.stat_of(node));
+                Body::Encoded(body.into())
+            }
+            _ => Body::None,
+        }
+    }
+}
+
+/// The error that ZooKeeper answers when a request fails in its code after it got a zxid. A null path is a bad argument
+/// where paths are validated first.
+fn malformed_error(op: OpCode, malformed: Malformed) -> ErrorCode {
+    match op {
+        OpCode::SetData | OpCode::SetAcl if malformed == Malformed::NULL_STRING => ErrorCode::BadArguments,
+        _ => ErrorCode::MarshallingError,
+    }
+}
+
+/// `sync` answers with the path it was asked for, even a null one.
+pub fn sync_echo(body: &[u8]) -> Body {
+    let path = Reader::new(body).string_or_null().ok().flatten();
+    let mut echo = Vec::new();
+    match path {
+        Some(path) => Writer(&mut echo).string(&path),
+        None => Writer(&mut echo).buffer(None),
+    }
+    Body::Encoded(echo.into())
 }

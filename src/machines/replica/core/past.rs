@@ -1,4 +1,4 @@
-//! How the history in memory and the one on disk relate, and how another one takes its place: after TRUNC, SNAP, or
+//! How the history in memory and the one on disk relate, and how a new history replaces the old after TRUNC, SNAP, or
 //! damage (ZK: Learner.syncWithLeader).
 //!
 //! ```text
@@ -8,17 +8,18 @@
 //! ```
 //!
 //! - *Apart*: memory is the new state, the disk knows nothing of it, and nothing is logged.
-//! - *Writing*: a snapshot of that state goes to disk piece by piece, with the new journal's first segment as its floor. The
-//!   journal begins anew behind it, but writes nothing yet.
-//! - *Named*: from its rename on a boot finds the new history, before it the old one, and nothing in between. The files of the
-//!   old one go, in any order, once the first batch behind the snapshot has landed: a marker, or what was logged meanwhile.
+//! - *Writing*: a snapshot of that state goes to disk piece by piece, with the new journal's first segment as its
+//!   floor. The journal begins anew behind it, but writes nothing yet.
+//! - *Named*: the snapshot is renamed. Before the rename a boot finds the old history, after it the new one, and never
+//!   a mixture. The old files are removed, in any order, once the first batch behind the snapshot has landed: a marker,
+//!   or the records that were logged meanwhile.
 //!
 //! `grid.rs` has all of it on a page. Only in *Same* does this server acknowledge, vote, begin a snapshot, or purge.
 
 use ringkeeper_state::journal::{DiskEffect, SegmentId};
 use ringkeeper_state::mail::{self, ToShard};
 use ringkeeper_state::session::SessionTable;
-use ringkeeper_wire::base::{Now, ShardId, Zxid};
+use ringkeeper_wire::base::{Epoch, Now, ShardId, Zxid};
 
 use super::Core;
 use crate::replica::recovery::{Note, Rereading, State};
@@ -41,19 +42,19 @@ pub enum Past {
 /// The history on disk that another one replaces.
 #[derive(Debug)]
 pub struct Replaced {
-    /// Where its successor begins.
+    /// The zxid at which the new history begins.
     by: Zxid,
-    /// The epoch that the successor's first snapshot vouches for.
-    epoch: i64,
+    /// The epoch that the new history's first snapshot vouches for.
+    epoch: Epoch,
     snapshots: Vec<Zxid>,
     segments: Vec<SegmentId>,
 }
 
-/// Files of a history that could not be read. Never deleted: set aside once there is another.
+/// Files of a history that could not be read. They are never deleted, only set aside once there is a new history.
 pub struct Unreadable {
     pub segments: Vec<SegmentId>,
     pub snapshots: Vec<Zxid>,
-    /// What the disk must have for the next start to believe it.
+    /// The note to keep on disk meanwhile, so that the next start finds the same damage.
     pub due: Note,
 }
 
@@ -76,7 +77,7 @@ impl Core {
         out.reload = Some(what);
     }
 
-    /// The order for whoever reads it.
+    /// The order for the thread that reads the disk.
     pub fn rereading(&self, what: Reload) -> Rereading {
         let last = (!self.is_damaged()).then(|| self.journal.last_durable());
         Rereading { what, last, settings: self.settings.clone() }
@@ -89,25 +90,25 @@ impl Core {
         }
     }
 
-    /// Memory becomes what the disk holds.
+    /// Replaces the state in memory with one that was read from the disk.
     pub fn restore(&mut self, state: State, out: &mut Effects) {
         assert!(
             !self.past.is_publishing() && self.journal.is_idle(),
             "a state is restored while records are on their way"
         );
-        self.take_over(state, out);
+        self.adopt_state(state, out);
         self.past = Past::Same;
     }
 
-    /// Memory becomes `state`, which the disk does not have. What waited for a commit is forgotten; shards have to be given the
-    /// new tree by the caller.
+    /// Replaces the state in memory with one that the disk does not have. Entries that waited for a commit are dropped.
+    /// The caller must give the shards the new tree.
     pub fn replace(&mut self, state: State, out: &mut Effects) {
         assert!(!self.past.is_publishing(), "a history is replaced while another is on its way");
-        self.take_over(state, out);
+        self.adopt_state(state, out);
         self.past = Past::Apart;
     }
 
-    fn take_over(&mut self, state: State, out: &mut Effects) {
+    fn adopt_state(&mut self, state: State, out: &mut Effects) {
         self.give_up_snapshot(out);
         // Every session gets its whole timeout from now (parity SE-15).
         self.sessions = SessionTable::new(self.settings.tick_ms);
@@ -130,7 +131,7 @@ impl Core {
             let past = mail::Past { tree: self.tree.replicate(), zxid: self.last_proposed };
             out.mail.push((ShardId(shard), ToShard::Reset(Box::new(past))));
         }
-        // An epoch's beginning below it, for one, is nothing to tell them any more.
+        // The shards need not be told of anything below it any more, such as the beginning of an epoch.
         self.last_released = self.last_proposed;
     }
 
@@ -141,15 +142,15 @@ impl Core {
         }
     }
 
-    /// Brings the history in memory to disk. `epoch`: the newest one whose initial history it has. What waits for a commit goes on
-    /// waiting.
+    /// Writes the history in memory to disk. `epoch`: the newest one whose initial history it has. Entries that wait
+    /// for a commit go on waiting.
     ///
     /// # Panics
     /// Unless the disk knows nothing of that history, and nothing is on its way to it.
     pub fn publish(&mut self, epoch: i64, now: Now, out: &mut Effects) {
         assert!(matches!(self.past, Past::Apart), "a history is published that is {:?}", self.past);
         self.give_up_snapshot(out);
-        let by = self.last_proposed;
+        let (by, epoch) = (self.last_proposed, Epoch(epoch));
         if let Some(unreadable) = &mut self.unreadable {
             // The new snapshot would take its name.
             out.disk.extend(unreadable.snapshots.extract_if(.., |old| *old == by).map(DiskEffect::SetAsideSnapshot));
@@ -161,8 +162,9 @@ impl Core {
         self.write_next(now, out);
     }
 
-    /// The leader whose history this is has gone. Before the new snapshot has its name, the disk keeps the old history and
-    /// memory has to be read again. Afterwards the new history counts, and the server waits until it is complete.
+    /// Called when the leader whose history is being written has gone. Before the new snapshot is renamed, the disk
+    /// keeps the old history, and memory has to be read again. After the rename the new history counts, and the server
+    /// waits until it is complete.
     pub fn give_up_publishing(&mut self, out: &mut Effects) {
         if self.snapshots.is_closing() {
             return;
@@ -178,8 +180,8 @@ impl Core {
         };
     }
 
-    /// The snapshot of `zxid` has its name.
-    pub fn on_named(&mut self, zxid: Zxid) {
+    /// The snapshot of `zxid` has been renamed to its final name.
+    pub(super) fn on_named(&mut self, zxid: Zxid) {
         self.past = match std::mem::take(&mut self.past) {
             Past::Writing(mut replaced) => {
                 assert_eq!(replaced.by, zxid, "the only snapshot under way while a history is replaced");
@@ -191,16 +193,16 @@ impl Core {
         };
     }
 
-    /// Drops the snapshot of `zxid`, which belongs to the replaced history and got its name too late. False if no history is
-    /// being replaced.
-    pub fn supersede(&mut self, zxid: Zxid) -> bool {
+    /// Drops the snapshot of `zxid`, which belongs to the replaced history and got its name too late. False if no
+    /// history is being replaced.
+    pub(super) fn supersede(&mut self, zxid: Zxid) -> bool {
         let (Past::Writing(replaced) | Past::Named(replaced)) = &mut self.past else { return false };
         replaced.snapshots.push(zxid);
         true
     }
 
-    /// A batch has landed. The first behind a snapshot with a new history settles that this history counts: the files of the old one
-    /// go, and the epoch that is current with it is returned.
+    /// Call when a batch has landed. The first batch behind the snapshot of a new history completes the replacement:
+    /// the files of the old history are removed, and the new currentEpoch is returned.
     pub fn settle_past(&mut self, out: &mut Effects) -> Option<i64> {
         let replaced = match std::mem::take(&mut self.past) {
             Past::Named(replaced) => replaced,
@@ -218,7 +220,7 @@ impl Core {
             out.disk.extend(unreadable.snapshots.into_iter().map(DiskEffect::SetAsideSnapshot));
             out.disk.extend(unreadable.segments.into_iter().map(DiskEffect::SetAsideSegment));
         }
-        Some(replaced.epoch)
+        Some(replaced.epoch.0)
     }
 
     /// How far the journal is known to have come, without epochs; `None` while there is nothing new to say.

@@ -7,15 +7,15 @@ use ringkeeper_wire::base::{Instant, Now, WallMs};
 
 use crate::replica::ReaperSettings;
 
-/// Scans all containers and TTL nodes once per interval, a part in each call. Znodes that may go are handed out at the allowed
-/// pace.
+/// Scans all containers and TTL nodes once per interval, a part in each call. Znodes that may go are handed out at the
+/// allowed pace.
 pub struct Reaper {
     settings: ReaperSettings,
     next_scan: Instant,
     /// Where the running scan goes on.
     scan: Option<u32>,
     found: VecDeque<Box<str>>,
-    /// Deletions allowed so far in the running minute are spread evenly: one every this many microseconds.
+    /// The time between two deletions, so that a minute's allowance is spread evenly.
     gap_micros: u64,
     next_delete: Instant,
 }
@@ -28,16 +28,16 @@ impl Reaper {
         Reaper { settings, next_scan, scan: None, found: VecDeque::new(), gap_micros, next_delete: now }
     }
 
-    /// What may be deleted now; at most `max` znodes are looked at for it. A find may wait for its turn while a client writes to
-    /// it, or deletes and makes it anew, or the wall clock is set back: only what is still due is handed out, at no cost to the
-    /// pace.
+    /// The paths to delete now; at most `max` znodes are scanned in a call. While a candidate waits, a client may write
+    /// to it or create it anew, or the wall clock may be set back. So each is checked again, and one that is no longer
+    /// due does not count for the pace.
     pub fn due(&mut self, tree: &Tree, max: usize, now: Now) -> Vec<Box<str>> {
         let never_used_ms = self.settings.max_never_used_ms.map(|ms| ms as i64);
         if now.mono >= self.next_scan && self.scan.is_none() {
             self.next_scan = now.mono.plus_ms(self.settings.check_interval_ms);
             self.scan = Some(0);
         }
-        // The next scan waits until the finds of the last are used up: there may be millions.
+        // The next scan waits until the candidates of the last are used up: there may be millions.
         if let Some(from) = self.scan.filter(|_| self.found.is_empty()) {
             let (mut removables, mut next) = (tree.removables(from), from);
             for (behind, node) in removables.by_ref().take(max) {
@@ -63,8 +63,8 @@ impl Reaper {
     }
 }
 
-/// Whether this znode may be deleted now (parity ZN-45, ZN-46). `never_used_ms`: the age at which a container that never had a
-/// child may go; `None` = never.
+/// Whether this znode may be deleted now (parity ZN-45, ZN-46). `never_used_ms`: the age at which a container that
+/// never had a child may go; `None` = never.
 fn is_due(node: &Node<'_>, wall: WallMs, never_used_ms: Option<i64>) -> bool {
     let age_ms = wall.0.saturating_sub(node.znode().mtime().0);
     node.num_children() == 0
@@ -88,7 +88,7 @@ mod tests {
         Now { mono: Instant(ms * 1000), wall: WallMs(wall) }
     }
 
-    /// A tree with `/0`, `/1`, `/2`, each to live for 100 ms, and one that has changed them at `time`.
+    /// Applies a transaction at `time`.
     fn apply(tree: &mut Tree, zxid: i64, time: i64, txn: Txn<'_>) {
         let header = TxnHeader { session: SessionId(1), cxid: Xid(0), zxid: Zxid(zxid), time: WallMs(time) };
         tree.apply(&header, &txn, &mut Default::default()).unwrap();
@@ -109,9 +109,9 @@ mod tests {
         tree
     }
 
-    /// Simulated nights 540 and 568: a find that waits for its turn, written to meanwhile, was deleted.
+    /// Simulation runs 540 and 568: a candidate that is written to while it waits must not be deleted.
     #[test]
-    fn a_find_that_is_not_due_any_more_when_its_turn_comes_stays() {
+    fn a_candidate_that_is_no_longer_due_stays() {
         let settings = ReaperSettings { check_interval_ms: 1000, max_per_minute: 600, max_never_used_ms: None };
         let mut tree = tree();
         let mut reaper = Reaper::new(settings, Instant(0));
@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn those_whose_time_has_come_are_found_however_few_are_looked_at_in_a_call() {
+    fn due_znodes_are_found_however_small_the_slices_are() {
         let mut tree = Tree::new(TreeRules { extended_types: true, ..TreeRules::default() });
         let plain = CreateKind::Plain { two: false, ephemeral: false };
         let ttl = |ttl_ms| CreateKind::Ttl { ttl_ms };

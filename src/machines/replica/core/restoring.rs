@@ -4,8 +4,8 @@
 //!   Over --> Waiting --all that was ordered is committed--> Writing --on disk--> (a member: Spreading) --> Over
 //! ```
 //!
-//! It goes to disk as any other history does (`past.rs`): a start finds all of the old data or all of the new. Its zxid is
-//! above every one that a client has seen, here or where the backup was made.
+//! It goes to disk as any other history does (`past.rs`): a start finds all of the old data or all of the new. Its zxid
+//! is above every one that a client has seen, here or where the backup was made.
 
 use ringkeeper_state::mail::{Changes, Service, ToShard};
 use ringkeeper_wire::base::{Now, SessionId, ShardId, Xid, Zxid, path};
@@ -36,7 +36,7 @@ impl Restore {
 }
 
 impl Core {
-    /// Whom a lone server serves.
+    /// The clients that a standalone server serves.
     pub fn service(&self) -> Service {
         if self.has_landed && !self.restore.is_under_way() { Service::Everybody } else { Service::Nobody }
     }
@@ -45,7 +45,7 @@ impl Core {
         out.mail.extend((0..self.settings.shard_count).map(|shard| (ShardId(shard), ToShard::Serve(self.service()))));
     }
 
-    /// A lone server begins to write a backup once its journal is at rest.
+    /// A standalone server begins to write a backup once its journal is at rest.
     #[inline]
     pub(super) fn write_waiting_backup(&mut self, now: Now, out: &mut Effects) {
         if matches!(self.restore, Restore::Waiting(_)) && self.journal.is_idle() && !self.failed {
@@ -56,7 +56,7 @@ impl Core {
         }
     }
 
-    /// A batch of a lone server has landed. The first one behind a backup ends the restore.
+    /// A batch of a standalone server has landed. The first one behind a backup ends the restore.
     #[inline]
     pub(super) fn finish_restore(&mut self, out: &mut Effects) {
         if self.restore.is_writing() && self.settle_past(out).is_some() {
@@ -65,7 +65,8 @@ impl Core {
         }
     }
 
-    /// Memory becomes the state that waits. The list of members stays: the backup may be another ensemble's.
+    /// Replaces the state in memory with the waiting backup. The list of members stays: the backup may be another
+    /// ensemble's.
     ///
     /// # Panics
     /// If none waits.
@@ -81,7 +82,7 @@ impl Core {
                 data: members.data().map(Into::into),
                 version: meta.version,
             };
-            // It fails only on a tree from before ZooKeeper 3.5, which names no members.
+            // This fails only on a tree from before ZooKeeper 3.5, which names no members.
             let _ = state.tree.apply(&header, &set, &mut Changes::new());
         }
         state.zxid = state.zxid.max(self.last_proposed.next());

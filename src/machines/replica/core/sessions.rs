@@ -13,7 +13,7 @@ use super::{Admitted, Core};
 use crate::replica::Effects;
 
 impl Core {
-    /// A handshake with a lone server. The shard has checked the password of a session that claims to exist.
+    /// A handshake with a standalone server. The shard has checked the password of a session that claims to exist.
     pub fn on_connect(&mut self, connect: &Connect, now: Now, out: &mut Effects) {
         if self.failed {
             return;
@@ -41,15 +41,15 @@ impl Core {
         self.grant(connect);
     }
 
-    /// The session lives, and is this connection's from now on.
+    /// Gives a live session to this connection, and answers the handshake.
     pub fn grant(&mut self, connect: &Connect) {
         let Connect { origin, session, timeout_ms, .. } = *connect;
         self.give_session(session, Owner::Conn(origin));
         self.answer(origin, AnswerKind::Granted { session, timeout_ms });
     }
 
-    /// Too much waits for the disk. The client of this request is hung up on and may come back later: a disk that hangs must
-    /// not fill the memory.
+    /// Closes the connection of a request because too much waits for the disk: a disk that hangs must not fill the
+    /// memory. The client may come back later.
     pub fn turn_away(&mut self, origin: Origin, now: Now, out: &mut Effects) {
         if let Some(left_out) = self.watch.session_lines.allow(now.mono) {
             tracing::warn!(
@@ -80,8 +80,8 @@ impl Core {
         self.waiting.push(Entry { zxid, changes, answer });
     }
 
-    /// The session's client is on this connection now. If it was on another one of this server, that one is closed (parity
-    /// SE-23).
+    /// The session's client is on this connection now. If it was on another one of this server, that one is closed
+    /// (parity SE-23).
     pub fn give_session(&mut self, session: SessionId, owner: Owner) {
         if let Some(Owner::Conn(before)) = self.sessions.owner(session)
             && owner != Owner::Conn(before)
@@ -96,7 +96,8 @@ impl Core {
         self.sessions.owner(session).and_then(Owner::conn)
     }
 
-    /// The client ended its session: its request is answered once the end is durable, then it is hung up on.
+    /// Ends a session at its client's request. The answer leaves once that is durable, and then the connection is
+    /// closed.
     pub fn close_session(&mut self, session: SessionId, xid: Xid, now: Now) {
         self.end_session(session, xid, AnswerKind::Reply { xid, error: None, body: Body::None }, now);
     }
@@ -130,12 +131,12 @@ impl Core {
         self.admit(Txn::CloseSession { ephemerals: Some(list) })
     }
 
-    /// A shard has read all that had come by `through`, and heard these sessions' clients.
+    /// Touches these sessions. Their shard has read all that had arrived by `through`.
     pub fn on_heard(&mut self, shard: ShardId, sessions: &[(SessionId, Instant)], through: Instant) {
-        for (session, heard) in sessions {
-            self.sessions.hear(*session, self.hearing.at(*heard));
+        for (session, last_seen) in sessions {
+            self.sessions.hear(*session, self.hearing.at(*last_seen));
         }
-        self.hearing.shard_heard(shard, through);
+        self.hearing.confirm(shard, through);
     }
 
     /// The connection is gone; its session waits, ownerless, for the next one or its expiry.
@@ -145,12 +146,13 @@ impl Core {
         }
     }
 
-    /// Ends the sessions whose silence is over by `through`, in hearing time. Every shard has confirmed that much.
+    /// Ends the sessions whose timeout has passed by `through`, in expiry time. Every shard has confirmed that much.
     pub fn expire_sessions(&mut self, through: Instant, now: Now) {
         if self.failed {
             return;
         }
-        // Thousands may fall silent together, and each may own thousands of znodes: some end in this tick, others in the next.
+        // Thousands may fall silent together, and each may own thousands of znodes: some end in this tick, others in
+        // the next.
         let mut left = self.settings.znodes_at_once;
         while left > 0
             && let Some(session) = self.sessions.next_expired(through)

@@ -1,7 +1,7 @@
 //! Where the time of a slow write went, and the list of the last ones.
 //!
-//! No request carries a clock. Zxids pass each stage in order, so it is enough to note how far each stage had come, at most once
-//! a millisecond. The times of one request are looked up only after a shard has found it slow.
+//! No request carries a clock. Zxids pass each stage in order, so it is enough to note how far each stage had come, at
+//! most once a millisecond. The times of one request are looked up only after a shard has found it slow.
 
 use std::collections::VecDeque;
 
@@ -10,18 +10,18 @@ use ringkeeper_wire::base::{Instant, Throttle, Zxid, limits};
 use ringkeeper_wire::codec::opcode::OpCode;
 
 /// So many milliseconds in which a stage has moved are remembered.
-const MARKS: usize = 8192;
+const PROGRESS_MARKS_MAX: usize = 8192;
 
 /// When a stage had reached which zxid.
-pub struct Marks(VecDeque<(Zxid, Instant)>);
+pub struct Progress(VecDeque<(Zxid, Instant)>);
 
-impl Default for Marks {
-    fn default() -> Marks {
-        Marks(VecDeque::with_capacity(MARKS))
+impl Default for Progress {
+    fn default() -> Progress {
+        Progress(VecDeque::with_capacity(PROGRESS_MARKS_MAX))
     }
 }
 
-impl Marks {
+impl Progress {
     #[inline]
     pub fn reach(&mut self, zxid: Zxid, now: Instant) {
         match self.0.back_mut() {
@@ -35,7 +35,7 @@ impl Marks {
         match self.0.back() {
             Some((last, _)) if *last == zxid => return,
             Some((last, _)) if *last > zxid => self.0.clear(), // The history was cut.
-            _ if self.0.len() == MARKS => drop(self.0.pop_front()),
+            _ if self.0.len() == PROGRESS_MARKS_MAX => drop(self.0.pop_front()),
             _ => {}
         }
         self.0.push_back((zxid, now));
@@ -46,13 +46,21 @@ impl Marks {
     }
 }
 
+/// The server that validates and orders the writes of this server's clients.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum OrderedBy {
+    ThisServer,
+    Leader,
+}
+
 /// Lives on: the replication core.
 pub struct SlowLog {
-    /// The turn began in which this server ordered the transaction, or got it from its leader.
-    pub begun: Marks,
-    pub judged: Marks,
-    pub durable: Marks,
-    released: Marks,
+    /// The start of the turn in which this server ordered the transaction, or got it from its leader.
+    pub begun: Progress,
+    /// The driver has seen the end of its validation.
+    pub judged: Progress,
+    pub durable: Progress,
+    released: Progress,
     /// Oldest first.
     pub last: VecDeque<Slow>,
     lines: Throttle,
@@ -66,15 +74,20 @@ impl Default for SlowLog {
 }
 
 impl SlowLog {
-    /// Shards are told because of the last news: that of `heard`, or a later one from the disk.
-    pub fn on_released(&mut self, zxid: Zxid, heard: Instant) {
-        self.released.reach(zxid, self.durable.0.back().map_or(heard, |(_, at)| heard.max(*at)));
+    /// The shards are sent everything up to `zxid`. The time of that is `last_event`, or that of a later landed batch.
+    pub fn on_released(&mut self, zxid: Zxid, last_event: Instant) {
+        self.released.reach(zxid, self.durable.0.back().map_or(last_event, |(_, at)| last_event.max(*at)));
     }
 
-    /// `orders`: this server judges its clients' writes itself.
-    pub fn take(&mut self, requests: Vec<Late>, orders: bool, now: Instant) {
+    /// As [`SlowLog::record`], for a member.
+    pub fn take(&mut self, requests: Vec<Late>, is_leader: bool, now: Instant) {
+        self.record(requests, if is_leader { OrderedBy::ThisServer } else { OrderedBy::Leader }, now);
+    }
+
+    /// Logs these requests with the time of each stage, and keeps the last ones.
+    pub fn record(&mut self, requests: Vec<Late>, ordered_by: OrderedBy, now: Instant) {
         for request in requests {
-            let slow = Slow { stages_ms: self.stages(&request, orders), request };
+            let slow = Slow { stages_ms: self.stages(&request, ordered_by), request };
             if let Some(left_out) = self.lines.allow(now) {
                 let Late { op, path, session, peer, .. } = &slow.request;
                 let [queue, judge, disk, quorum, apply, send] = slow.stages_ms;
@@ -91,22 +104,24 @@ impl SlowLog {
         }
     }
 
-    fn stages(&self, request: &Late, orders: bool) -> [u64; 6] {
+    fn stages(&self, request: &Late, ordered_by: OrderedBy) -> [u64; 6] {
+        let orders = ordered_by == OrderedBy::ThisServer;
         let &Late { op, zxid, arrived, answered, sent, .. } = request;
         let since_arrival = |at: Instant| at.millis_since(arrived);
-        // A stage that has not reached the zxid took until the next one did: a quorum may be faster than this server's disk.
-        let reached = |marks: &Marks, latest: u64| marks.when(zxid).map_or(latest, since_arrival).min(latest);
+        // A stage that has not reached the zxid took until the next one did: a quorum may be faster than this server's
+        // disk.
+        let reached = |progress: &Progress, latest: u64| progress.when(zxid).map_or(latest, since_arrival).min(latest);
         let answered = since_arrival(answered);
         // A `sync` has the zxid of the write before it, and then waits for the other members.
         let released = if op == OpCode::Sync { answered } else { reached(&self.released, answered) };
         let durable = reached(&self.durable, released);
         let begun = reached(&self.begun, durable);
-        let judged = self.judged.when(zxid).map(since_arrival).filter(|at| orders && (begun..=durable).contains(at));
-        let judged = judged.unwrap_or(begun);
+        let validated = self.judged.when(zxid).map(since_arrival).filter(|at| orders && (begun..=durable).contains(at));
+        let validated = validated.unwrap_or(begun);
         // A learner cannot see what its leader spends the time on.
         let (queue, at_leader) = if orders { (begun, 0) } else { (0, begun) };
         let send = since_arrival(sent).saturating_sub(answered);
-        [queue, judged - begun, durable - judged, at_leader + released - durable, answered - released, send]
+        [queue, validated - begun, durable - validated, at_leader + released - durable, answered - released, send]
     }
 }
 
@@ -139,22 +154,31 @@ mod tests {
     fn each_stage_gets_its_own_time() {
         let mut log = SlowLog::default();
         let SlowLog { begun, judged, durable, released, .. } = &mut log;
-        for (marks, at) in [(begun, 101), (judged, 103), (durable, 107), (released, 115)] {
-            [(4, 50), (6, at), (6, 120), (9, 500)].into_iter().for_each(|(zxid, at)| marks.reach(Zxid(zxid), ms(at)));
+        for (progress, at) in [(begun, 101), (judged, 103), (durable, 107), (released, 115)] {
+            [(4, 50), (6, at), (6, 120), (9, 500)]
+                .into_iter()
+                .for_each(|(zxid, at)| progress.reach(Zxid(zxid), ms(at)));
         }
-        assert_eq!(log.stages(&late(5), true), [1, 2, 4, 8, 16, 32]);
-        assert_eq!(log.stages(&late(6), false), [0, 0, 6, 9, 16, 32]);
-        assert_eq!(log.stages(&Late { op: OpCode::Sync, ..late(4) }, true), [0, 0, 0, 31, 0, 32]);
+        assert_eq!(log.stages(&late(5), OrderedBy::ThisServer), [1, 2, 4, 8, 16, 32]);
+        assert_eq!(log.stages(&late(6), OrderedBy::Leader), [0, 0, 6, 9, 16, 32]);
+        assert_eq!(log.stages(&Late { op: OpCode::Sync, ..late(4) }, OrderedBy::ThisServer), [0, 0, 0, 31, 0, 32]);
         log.durable.reach(Zxid(2), ms(600));
-        assert_eq!(log.stages(&late(5), true), [1, 2, 12, 0, 16, 32], "others had it before this disk");
+        assert_eq!(
+            log.stages(&late(5), OrderedBy::ThisServer),
+            [1, 2, 12, 0, 16, 32],
+            "others had it before this disk"
+        );
     }
 
     #[test]
     fn memory_is_bounded() {
         let mut log = SlowLog::default();
         (1..20_000).for_each(|zxid| log.begun.reach(Zxid(zxid), ms(zxid as u64)));
-        log.take((1..=1500).map(late).collect(), true, ms(0));
-        assert_eq!((log.begun.0.len(), log.last.len(), log.last[0].request.zxid), (MARKS, 1000, Zxid(501)));
+        log.record((1..=1500).map(late).collect(), OrderedBy::ThisServer, ms(0));
+        assert_eq!(
+            (log.begun.0.len(), log.last.len(), log.last[0].request.zxid),
+            (PROGRESS_MARKS_MAX, 1000, Zxid(501))
+        );
         assert!(log.last.iter().all(|slow| slow.total_ms() == 63));
     }
 }

@@ -6,13 +6,13 @@
 use ringkeeper_state::journal::DiskEffect;
 use ringkeeper_state::mail::metrics::Counter;
 use ringkeeper_state::snapshot::{SnapshotHead, SnapshotWriter};
-use ringkeeper_wire::base::{Instant, Now, SplitMix64, Zxid};
+use ringkeeper_wire::base::{Epoch, Instant, Now, SplitMix64, Zxid};
 
 use super::Core;
 use super::space::Space;
 use crate::replica::{Effects, SnapshotSettings};
 
-/// Znodes between two looks at whether the chunk is full.
+/// The number of znodes between two checks whether the chunk is full.
 const NODES_PER_SLICE: usize = 512;
 
 pub struct Snapshots {
@@ -25,25 +25,41 @@ pub struct Snapshots {
     /// An operator wants one, whether it is due or not.
     pub is_asked_for: bool,
     rng: SplitMix64,
-    open: Option<Open>,
-    /// One that was given up while the disk was busy with it: its answer comes before that of any other.
+    open: Option<OpenSnapshot>,
+    /// A snapshot that was given up while the disk was busy with it. The disk's next answer is about this one.
     given_up: Option<Zxid>,
-    /// Newest last.
-    kept: Vec<Kept>,
-    /// One that the disk was asked to read back. `false`: its name was given to another since.
-    checking: Option<(Zxid, bool)>,
+    /// The snapshots on disk, newest last.
+    kept: Vec<SnapshotFile>,
+    checking: Option<ReadBack>,
     next_purge: Option<Instant>,
-    /// A purge for room has none read back before this: the last could not be read.
+    /// A purge for room reads no snapshot back before this, because the last one could not be read.
     next_check: Instant,
     pub space: Space,
+}
+
+/// The snapshots that a start has found.
+#[derive(Default)]
+pub struct SnapshotsOnDisk {
+    /// In any order.
+    pub kept: Vec<Zxid>,
+    /// The one that the state was loaded from.
+    pub loaded: Option<Zxid>,
+}
+
+/// A snapshot that the disk is reading back.
+#[derive(Clone, Copy)]
+enum ReadBack {
+    Wanted,
+    /// Its name may belong to a snapshot of another history by now, so the result is ignored.
+    Outdated,
 }
 
 /// How long a purge for room waits after a snapshot could not be read, in milliseconds.
 const CHECK_AGAIN_MS: u64 = 5_000;
 
-/// What has come of a step of a purge for room.
+/// The result of one step of a purge for room.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Thinned {
+pub(super) enum PurgeStep {
     Nothing,
     /// A snapshot has to be read first.
     NotYet,
@@ -55,47 +71,46 @@ pub(super) enum Thinned {
 
 /// Which snapshots must stay.
 enum Needed {
-    /// None may go: there is none that is whole and shows nothing but what is committed.
+    /// No snapshot may be deleted: none is known to be whole and to hold only committed transactions.
     Nothing,
     /// This one has to be read first.
     Unknown(Zxid),
     From(Zxid),
 }
 
-/// A snapshot on disk. Only those that are known to be whole are worth anything when older ones are to go.
+/// A snapshot on disk. Only one that is known to be whole allows older ones to be deleted.
 #[derive(Clone, Copy, Debug)]
-struct Kept {
+struct SnapshotFile {
     zxid: Zxid,
-    /// Since it was loaded or read back.
+    /// Known once the snapshot was loaded or read back.
     is_whole: Option<bool>,
 }
 
-struct Open {
+struct OpenSnapshot {
     zxid: Zxid,
     /// `None` once everything is handed over: the name waits for the zxid to be durable.
     writer: Option<SnapshotWriter>,
     /// The last chunk is written.
     complete: bool,
-    /// The disk was told; it is not while an answer about another is to come.
+    /// The disk was asked to open the file. That waits while the answer about a given-up snapshot is outstanding.
     opened: bool,
     /// The disk was asked for something and has not answered yet.
     awaited: bool,
-    /// It was asked for the name.
+    /// The disk was asked to rename the file.
     closing: bool,
 }
 
 impl Snapshots {
-    /// `kept`: those on disk, in any order; `loaded`: the one this start was made from. A purge is due at once, then every
-    /// interval.
+    /// A purge is due at once, then at every interval.
     pub fn new(
         settings: SnapshotSettings,
-        kept: Vec<Zxid>,
-        loaded: Option<Zxid>,
+        SnapshotsOnDisk { kept, loaded }: SnapshotsOnDisk,
         seed: u64,
         now: Instant,
     ) -> Snapshots {
         let is_whole = |zxid| (loaded == Some(zxid)).then_some(true);
-        let mut kept: Vec<Kept> = kept.into_iter().map(|zxid| Kept { zxid, is_whole: is_whole(zxid) }).collect();
+        let mut kept: Vec<SnapshotFile> =
+            kept.into_iter().map(|zxid| SnapshotFile { zxid, is_whole: is_whole(zxid) }).collect();
         kept.sort_by_key(|kept| kept.zxid);
         let next_purge = settings.purge_interval_ms.map(|_| now);
         let mut snapshots = Snapshots {
@@ -114,7 +129,7 @@ impl Snapshots {
             next_check: now,
             space: Space::default(),
         };
-        snapshots.draw();
+        snapshots.draw_thresholds();
         snapshots
     }
 
@@ -123,7 +138,7 @@ impl Snapshots {
         if *settings != self.settings {
             self.settings = settings.clone();
             self.next_purge = settings.purge_interval_ms.map(|_| now);
-            self.draw();
+            self.draw_thresholds();
         }
     }
 
@@ -131,11 +146,12 @@ impl Snapshots {
         self.records_since += 1;
     }
 
-    /// The kept snapshots are another history's from now on; the caller deletes them in time.
+    /// Returns the snapshots on disk and forgets them, because they belong to a replaced history. The caller deletes
+    /// them in time.
     pub fn forget_kept(&mut self) -> Vec<Zxid> {
         self.records_since = 0;
-        if let Some((_, is_same)) = &mut self.checking {
-            *is_same = false;
+        if let Some(checking) = &mut self.checking {
+            *checking = ReadBack::Outdated;
         }
         std::mem::take(&mut self.kept).into_iter().map(|kept| kept.zxid).collect()
     }
@@ -143,7 +159,7 @@ impl Snapshots {
     /// Takes back what [`Snapshots::forget_kept`] gave.
     pub fn keep(&mut self, snapshots: Vec<Zxid>) {
         self.kept.retain(|kept| !snapshots.contains(&kept.zxid));
-        self.kept.extend(snapshots.into_iter().map(|zxid| Kept { zxid, is_whole: None }));
+        self.kept.extend(snapshots.into_iter().map(|zxid| SnapshotFile { zxid, is_whole: None }));
         self.kept.sort_by_key(|kept| kept.zxid);
     }
 
@@ -190,13 +206,13 @@ impl Snapshots {
     }
 
     /// The next purge is due an interval after this one was.
-    fn put_purge_off(&mut self) {
+    fn postpone_purge(&mut self) {
         let interval_ms = self.settings.purge_interval_ms.unwrap_or(u64::MAX);
         self.next_purge = self.next_purge.map(|due| due.plus_ms(interval_ms));
     }
 
-    /// The oldest of the newest `retain_count` that are whole, or of all if they are fewer. The next leader may cut the
-    /// history back to `committed`: one of them has to lead there.
+    /// The oldest snapshot that must stay. The newest `retain_count` whole ones stay, or all if there are fewer. One at
+    /// or below `committed` stays, too, because the next leader may truncate the history to there.
     fn oldest_needed(&self, committed: Zxid) -> Needed {
         self.oldest_of(self.settings.retain_count, committed)
     }
@@ -213,15 +229,15 @@ impl Snapshots {
                 return Needed::From(kept.zxid);
             }
         }
-        let is_whole = |kept: &&Kept| kept.is_whole == Some(true);
+        let is_whole = |kept: &&SnapshotFile| kept.is_whole == Some(true);
         match self.kept.iter().find(is_whole).filter(|oldest| oldest.zxid <= committed) {
             Some(oldest) => Needed::From(oldest.zxid),
             None => Needed::Nothing,
         }
     }
 
-    /// Half the configured distance, plus anything up to the other half.
-    fn draw(&mut self) {
+    /// Draws when the next snapshot is due: after half the configured distance, plus anything up to the other half.
+    fn draw_thresholds(&mut self) {
         let half = self.settings.snap_count.max(2) / 2;
         self.records_due = half + self.rng.below(half);
         self.bytes_due = self.settings.snap_bytes.map(|bytes| bytes / 2 + self.rng.below(bytes / 2));
@@ -229,33 +245,34 @@ impl Snapshots {
 }
 
 impl Core {
-    /// Begins a snapshot if enough was logged since the last. `epoch`: the newest one whose initial history is logged here.
+    /// Begins a snapshot if enough was logged since the last. `epoch`: the newest one whose initial history is logged
+    /// here.
     pub fn start_due_snapshot(&mut self, epoch: i64, now: Now, out: &mut Effects) {
         let written = self.journal.stats().bytes;
         let due = self.snapshots.is_asked_for
             || self.snapshots.records_since > self.snapshots.records_due
             || self.snapshots.bytes_due.is_some_and(|bytes| written - self.snapshots.bytes_before > bytes);
-        // One that comes due while the last is still being written follows it: what a start has to replay stays short.
-        // The empty tree of a damaged server is no history, and must not take the place of its files.
+        // A snapshot that comes due while the last is still being written follows it, so that the replay at a start
+        // stays short. The empty tree of a damaged server is no history, and must not take the place of its files.
         if !due || self.snapshots.open.is_some() || self.failed || !self.past.is_same() || self.is_damaged() {
             return;
         }
         self.snapshots.is_asked_for = false;
         self.snapshots.records_since = 0;
         self.snapshots.bytes_before = written;
-        self.snapshots.draw();
-        self.start_snapshot(epoch, now, out);
+        self.snapshots.draw_thresholds();
+        self.start_snapshot(Epoch(epoch), now, out);
     }
 
     /// Begins a snapshot if there is none yet.
     pub fn start_first_snapshot(&mut self, epoch: i64, now: Now, out: &mut Effects) {
         if self.snapshots.kept.is_empty() && self.snapshots.open.is_none() && self.past.is_same() {
-            self.start_snapshot(epoch, now, out);
+            self.start_snapshot(Epoch(epoch), now, out);
         }
     }
 
     /// Begins a snapshot of everything proposed so far.
-    pub fn start_snapshot(&mut self, epoch: i64, now: Now, out: &mut Effects) {
+    pub fn start_snapshot(&mut self, epoch: Epoch, now: Now, out: &mut Effects) {
         let zxid = self.last_proposed;
         self.tree.snapshot_begin();
         let head = SnapshotHead {
@@ -265,15 +282,21 @@ impl Core {
             max_session: self.session_ids.last(),
             floor: self.journal.floor(),
             journal: self.journal.identity(),
-            epoch,
+            epoch: epoch.0,
         };
         let writer = SnapshotWriter::begin(&head, self.sessions.iter(), self.tree.acls());
-        self.snapshots.open =
-            Some(Open { zxid, writer: Some(writer), complete: false, opened: false, awaited: false, closing: false });
+        self.snapshots.open = Some(OpenSnapshot {
+            zxid,
+            writer: Some(writer),
+            complete: false,
+            opened: false,
+            awaited: false,
+            closing: false,
+        });
         self.open_waiting_snapshot(now, out);
     }
 
-    /// Tells the disk of a snapshot that was begun, once nothing it says can be about the one before.
+    /// Asks the disk to open the snapshot that was begun, once no answer about the previous one is outstanding.
     pub fn open_waiting_snapshot(&mut self, now: Now, out: &mut Effects) {
         if self.snapshots.given_up.is_none()
             && let Some(open) = &mut self.snapshots.open
@@ -293,7 +316,7 @@ impl Core {
         if open.awaited {
             self.snapshots.given_up = Some(open.zxid);
         }
-        // One that is getting its name gets it; its answer says so.
+        // A rename that was asked for cannot be taken back; its answer will come.
         if open.opened && !open.closing {
             out.disk.push(DiskEffect::SnapshotAbort { zxid: open.zxid });
         }
@@ -326,7 +349,8 @@ impl Core {
 
     /// Gives the finished snapshot its name once nothing in it can be lost any more.
     ///
-    /// Like the journal, it may hold what is not committed yet; one that starts a history is all the journal there is.
+    /// Like the journal, a snapshot may hold uncommitted transactions. One that starts a history counts as durable,
+    /// because the journal begins behind it.
     pub fn close_durable_snapshot(&mut self, out: &mut Effects) {
         if let Some(open) = &mut self.snapshots.open
             && open.complete
@@ -342,7 +366,7 @@ impl Core {
         self.watch.on_snapshot_done(now);
         self.snapshots.space.on_snapshot_written();
         if self.snapshots.given_up.take().is_some() {
-            // Of a history that is being replaced, or has just been read back; it has its name all the same.
+            // The history is being replaced, or has just been read again. The snapshot's file exists all the same.
             if !self.supersede(zxid) {
                 self.snapshots.keep(vec![zxid]);
             }
@@ -356,14 +380,14 @@ impl Core {
 
     /// A snapshot was read back: is it whole? `None` if the disk would not say.
     pub(super) fn on_snapshot_checked(&mut self, zxid: Zxid, is_whole: Option<bool>, now: Now) {
-        let Some((_, true)) = self.snapshots.checking.take() else { return };
+        let Some(ReadBack::Wanted) = self.snapshots.checking.take() else { return };
         for kept in self.snapshots.kept.iter_mut().filter(|kept| kept.zxid == zxid) {
             kept.is_whole = is_whole;
         }
         if is_whole.is_none() {
             self.snapshots.next_check = now.mono.plus_ms(CHECK_AGAIN_MS);
             if self.snapshots.next_purge.is_some_and(|due| due <= now.mono) {
-                self.snapshots.put_purge_off();
+                self.snapshots.postpone_purge();
             }
         } else if is_whole == Some(false) {
             self.watch.metrics.count(Counter::SnapshotErrorCount);
@@ -383,7 +407,7 @@ impl Core {
         }
         self.watch.metrics.count(Counter::SnapshotErrorCount);
         if self.past.is_publishing() {
-            // It may have got its name and not be durable: only a boot finds out which history counts.
+            // The rename may have happened without being durable: only a boot finds out which history counts.
             return self.on_disk_failed(&format!("the snapshot that starts a new history: {what}"), out);
         }
         tracing::error!(
@@ -405,59 +429,59 @@ impl Core {
         self.snapshots.open.take().is_some()
     }
 
-    /// Deletes some of the oldest snapshots, and the journal before those that stay. The newest `count` stay, and the newest that
-    /// is whole and shows nothing after `committed`.
-    pub(super) fn thin_out(&mut self, count: usize, committed: Zxid, now: Now, out: &mut Effects) -> Thinned {
+    /// Deletes some of the oldest snapshots, and the journal before those that stay. The newest `count` stay, and the
+    /// newest that is whole and shows nothing after `committed`.
+    pub(super) fn purge_step(&mut self, count: usize, committed: Zxid, now: Now, out: &mut Effects) -> PurgeStep {
         let snapshots = &mut self.snapshots;
         let needed = match snapshots.oldest_of(1, committed) {
-            _ if snapshots.checking.is_some() => return Thinned::NotYet,
-            Needed::Unknown(_) if now.mono < snapshots.next_check => return Thinned::Nothing,
+            _ if snapshots.checking.is_some() => return PurgeStep::NotYet,
+            Needed::Unknown(_) if now.mono < snapshots.next_check => return PurgeStep::Nothing,
             Needed::Unknown(zxid) => {
-                snapshots.checking = Some((zxid, true));
+                snapshots.checking = Some(ReadBack::Wanted);
                 out.disk.push(DiskEffect::CheckSnapshot(zxid));
-                return Thinned::NotYet;
+                return PurgeStep::NotYet;
             }
-            Needed::Nothing => return Thinned::Nothing,
+            Needed::Nothing => return PurgeStep::Nothing,
             Needed::From(zxid) => zxid,
         };
         let good: Vec<Zxid> = snapshots.good().collect();
-        // Of thousands, many go at a time.
+        // Where there are thousands, a step deletes a sixteenth of them.
         let surplus = good.len().saturating_sub(count.max(1)).min(good.len().div_ceil(16));
         let (oldest, before) = (good[surplus].min(needed), out.disk.len());
         self.purge_before(oldest, out);
         match out.disk.len() > before {
-            true => Thinned::Before { oldest, snapshots_left: self.snapshots.kept.len() },
-            false => Thinned::Nothing,
+            true => PurgeStep::Before { oldest, snapshots_left: self.snapshots.kept.len() },
+            false => PurgeStep::Nothing,
         }
     }
 
     fn purge_before(&mut self, oldest: Zxid, out: &mut Effects) {
-        let is_needed = |kept: &Kept| kept.zxid >= oldest && kept.is_whole != Some(false);
+        let is_needed = |kept: &SnapshotFile| kept.zxid >= oldest && kept.is_whole != Some(false);
         let superfluous = self.snapshots.kept.iter().filter(|kept| !is_needed(kept));
         out.disk.extend(superfluous.map(|kept| DiskEffect::DeleteSnapshot(kept.zxid)));
         self.snapshots.kept.retain(is_needed);
         self.journal.retire_before(oldest, &mut out.disk);
     }
 
-    /// Deletes what the newest `retain_count` whole snapshots do not need, snapshots before journal segments. Up to
-    /// `committed` no leader will ever cut the history.
+    /// Deletes the files that the newest `retain_count` whole snapshots do not need, snapshots before journal segments.
+    /// Up to `committed` no leader will ever cut the history.
     pub fn purge_when_due(&mut self, committed: Zxid, now: Now, out: &mut Effects) {
         if !self.past.is_same() {
-            return; // What is kept is another history's; when memory's is on disk, the files of that one go.
+            return; // The files are the old history's. They are deleted when the new one is on disk.
         }
         if self.snapshots.checking.is_some() || self.snapshots.next_purge.is_none_or(|due| now.mono < due) {
             return;
         }
         match self.snapshots.oldest_needed(committed) {
             Needed::Unknown(zxid) => {
-                self.snapshots.checking = Some((zxid, true));
+                self.snapshots.checking = Some(ReadBack::Wanted);
                 out.disk.push(DiskEffect::CheckSnapshot(zxid));
             }
-            Needed::Nothing => self.snapshots.put_purge_off(),
+            Needed::Nothing => self.snapshots.postpone_purge(),
             Needed::From(oldest) => {
                 self.purge_before(oldest, out);
                 self.snapshots.space.measure().bounds_replaced = true;
-                self.snapshots.put_purge_off();
+                self.snapshots.postpone_purge();
             }
         }
     }
@@ -468,11 +492,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_the_next_leader_may_cut_is_not_the_only_snapshot() {
+    fn a_purge_keeps_a_snapshot_that_no_leader_can_truncate() {
         let oldest = |retain_count, whole: &[(i64, bool)], committed| {
             let settings = SnapshotSettings { snap_count: 10, snap_bytes: None, retain_count, purge_interval_ms: None };
-            let mut snapshots = Snapshots::new(settings, Vec::new(), None, 1, Instant(0));
-            let kept = |(zxid, is_whole): &(i64, bool)| Kept { zxid: Zxid(*zxid), is_whole: Some(*is_whole) };
+            let mut snapshots = Snapshots::new(settings, SnapshotsOnDisk::default(), 1, Instant(0));
+            let kept = |(zxid, is_whole): &(i64, bool)| SnapshotFile { zxid: Zxid(*zxid), is_whole: Some(*is_whole) };
             snapshots.kept = whole.iter().map(kept).collect();
             match snapshots.oldest_needed(Zxid(committed)) {
                 Needed::From(zxid) => Some(zxid.0),

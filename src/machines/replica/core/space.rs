@@ -9,25 +9,26 @@
 //!
 //! If only a new snapshot would free more, one is taken. The journal leaves room for it.
 //!
-//! A file that finds no room is made again later. To all else here, the disk hangs meanwhile.
+//! A file that finds no room is made again later. For the rest of the server it looks as if the disk hangs meanwhile.
 
 use std::sync::Arc;
 
 use ringkeeper_state::mail::HostFacts;
 use ringkeeper_state::mail::metrics::Counter;
-use ringkeeper_wire::base::{Instant, Now, Throttle, Zxid, limits};
+use ringkeeper_wire::base::{Epoch, Instant, Now, Throttle, Zxid, limits};
 
-use super::snapshots::Thinned;
+use super::snapshots::PurgeStep;
 use super::{Core, Past};
 use crate::replica::Effects;
 use crate::replica::room::{DATA, JOURNAL, Level, Room, RoomNews, RoomOrder};
 
-/// The time between two measurements, while there is ample room and while there is not. Each new segment brings one, too.
+/// The time between two measurements, while there is ample room and while there is not. Each new segment brings one,
+/// too.
 const MEASURE_MS: u64 = 1_000;
 const MEASURE_SOON_MS: u64 = 200;
 
 /// A server that has waited for room so long says so, and a member steps aside. Its own purge is usually faster.
-const PATIENCE_MS: u64 = 1_000;
+const FULL_AFTER_MS: u64 = 1_000;
 
 /// The time between two attempts at a snapshot.
 const RETRY_MS: u64 = 2_000;
@@ -35,15 +36,15 @@ const RETRY_MS: u64 = 2_000;
 /// A new history that has found no room is tried again after so long, whatever is measured.
 const HISTORY_RETRY_MS: u64 = 60_000;
 
-/// How long a limit is believed that only failures have shown. It may have been raised.
+/// How long a quota is assumed that only failures have shown. It may have been raised since.
 const QUOTA_MS: u64 = 600_000;
 
-/// About what a znode or a session takes in a snapshot, beside path and data.
+/// The approximate bytes of a znode or a session in a snapshot, beside path and data.
 const ENTRY_BYTES: u64 = 80;
 
 const DIRECTORIES: [&str; 2] = ["dataDir", "dataLogDir"];
 
-/// What the server's role allows at this moment.
+/// The measures for making room that the server's role allows at this moment.
 #[derive(Clone, Copy)]
 pub struct Leeway {
     /// Up to here no leader will cut the history. `None`: no file may go.
@@ -56,35 +57,36 @@ pub struct Leeway {
 pub struct Space {
     /// `ringkeeper.purgeWhenFull=false`.
     pub keeps_files: bool,
-    /// Beyond so many batches that wait for the disk, a lone server turns clients away.
+    /// Beyond so many batches that wait for the disk, a standalone server turns clients away.
     pub batches_max: usize,
-    /// `None` with a driver that measures nothing.
+    /// The last measurement. `None` with a driver that measures nothing.
     room: Option<Room>,
     quotas: [Quota; 2],
-    /// For the driver to take.
+    /// The next order, for the driver to take.
     pub order: Option<RoomOrder>,
     is_measuring: bool,
     measured: Instant,
     level: Level,
-    pub lack: Lack,
+    pub lack: Shortage,
     /// The journal gets no new segment: the rest of the room is for a snapshot.
     reserves: bool,
-    /// Nor before the room is measured again: near the reserve, a burst would take it between two measurements.
+    /// The journal gets no new segment until the room is measured again: near the reserve, a burst would use it up
+    /// between two measurements.
     is_outdated: bool,
     /// Since when the server cannot go on for lack of room.
     blocked: Option<Instant>,
-    /// It has said so.
+    /// The server has been blocked for `FULL_AFTER_MS`, and reports a full disk.
     is_full: bool,
     /// No snapshot is asked for before this.
     next_snapshot: Instant,
     purges: i64,
-    low_lines: Throttle,
-    full_lines: Throttle,
+    low_log: Throttle,
+    full_log: Throttle,
 }
 
-/// What has found no room, and is not on disk yet.
+/// The files that have found no room, and are not on disk yet.
 #[derive(Default)]
-pub struct Lack {
+pub struct Shortage {
     segment: bool,
     snapshot: bool,
     /// An epoch, or the lists of servers.
@@ -98,9 +100,10 @@ pub struct Lack {
 struct Quota {
     /// The length of a file that has failed since the last measurement.
     failed: Option<u64>,
-    /// The last such failure had no visible cause. One alone proves nothing: another program may just have freed its room.
+    /// The last such failure had no visible cause. One alone proves nothing: another program may just have freed its
+    /// room.
     suspected: Option<Instant>,
-    /// What this server's files cannot exceed, and since when that is known.
+    /// The bytes that this server's files cannot exceed, and since when that is known.
     limit: Option<(u64, Instant)>,
 }
 
@@ -115,15 +118,15 @@ impl Default for Space {
             is_measuring: false,
             measured: Instant(0),
             level: Level::Ample,
-            lack: Lack::default(),
+            lack: Shortage::default(),
             reserves: false,
             is_outdated: false,
             blocked: None,
             is_full: false,
             next_snapshot: Instant(0),
             purges: 0,
-            low_lines: Throttle::new(1, 600_000),
-            full_lines: Throttle::new(1, 10_000),
+            low_log: Throttle::new(1, 600_000),
+            full_log: Throttle::new(1, 10_000),
         }
     }
 }
@@ -209,7 +212,8 @@ impl Space {
 }
 
 impl Core {
-    /// The room at the start. `boot`: the first effects, whose segment is taken back, to be asked for with a length that fits.
+    /// The room at the start. `boot`: the first effects, whose segment is taken back, to be asked for with a length
+    /// that fits.
     pub fn begin_with_room(&mut self, room: Room, now: Now, boot: &mut Effects) {
         self.snapshots.space.on_measured(room, now.mono);
         self.journal.recall_segment(&mut boot.disk);
@@ -228,7 +232,8 @@ impl Core {
         self.journal.supply.is_paused |= space.is_outdated;
     }
 
-    /// News of the room. A member gives a new history up when its snapshot has failed; a lone server writes it again.
+    /// News of the room. A member gives a new history up when its snapshot has failed; a standalone server writes it
+    /// again.
     pub fn on_room(&mut self, news: RoomNews, now: Now) {
         let snapshot_bytes = self.snapshot_bytes();
         match news {
@@ -265,9 +270,9 @@ impl Core {
         matches!(self.past, Past::Writing(_)) && !self.snapshots.is_open()
     }
 
-    /// A member without a role goes back to what its disk has, if the records that wait for room stand in the way of making some:
-    /// a snapshot cannot get its name before them, or they are the rest of a synchronization that does not fit. It has acknowledged
-    /// none of them. Returns whether it has gone back.
+    /// Makes a member without a role go back to the state on its disk, if its queued records prevent making room. They
+    /// do so when a snapshot cannot be renamed before they are written, or when they are the rest of a synchronization
+    /// that does not fit. The member has acknowledged none of them. Returns whether it has gone back.
     pub fn fall_back_to_disk(&mut self, is_unadopted: bool, out: &mut Effects) -> bool {
         let space = &self.snapshots.space;
         let lacks_name = self.snapshots.is_complete() && !space.keeps_files;
@@ -281,7 +286,7 @@ impl Core {
         true
     }
 
-    /// As [`Core::tend_space`], on a lone server.
+    /// As [`Core::tend_space`], on a standalone server.
     pub fn tend_own_space(&mut self, now: Now, out: &mut Effects) {
         self.tend_space(
             Leeway { committed: Some(self.last_committed), may_snapshot: true, is_unadopted: false },
@@ -289,7 +294,7 @@ impl Core {
             out,
         );
         if self.has_lost_its_snapshot() && self.snapshots.space.lack.history.is_none() && !self.failed {
-            self.start_snapshot(0, now, out);
+            self.start_snapshot(Epoch::ZERO, now, out);
         }
     }
 
@@ -332,7 +337,8 @@ impl Core {
         if asks {
             space.next_snapshot = now.mono.plus_ms(RETRY_MS);
         }
-        // Room that a snapshot cannot use is better spent on the journal. One that has failed gets it when room has come back.
+        // Room that a snapshot cannot use is better spent on the journal. A snapshot that has failed gets the reserve
+        // again when room has come back.
         let would_fail =
             space.lack.snapshot && may_snapshot && !is_busy && measured.volumes[DATA].free < snapshot_bytes;
         let is_in_vain = room.is_shared && (would_fail || !(fits || is_busy));
@@ -357,7 +363,7 @@ impl Core {
         self.snapshots.is_asked_for |= asks;
     }
 
-    /// Takes the next step of those at the top of this file. False if none is left.
+    /// Takes the next of the steps that the head of this file lists. False if none is left.
     fn make_room(&mut self, is_short: [bool; 2], leeway: Leeway, now: Now, out: &mut Effects) -> bool {
         let Some(committed) = leeway.committed.filter(|_| self.past.is_same() && !self.is_damaged()) else {
             return false;
@@ -376,16 +382,16 @@ impl Core {
         }
         let volumes = self.snapshots.space.room.map(|room| room.volumes).unwrap_or_default();
         let discards_on = [DATA, JOURNAL].map(|at| is_short[at] && volumes[at].has_set_aside);
-        let mut thinned = self.thin_out(self.settings.snapshots.retain_count, committed, now, out);
-        if thinned == Thinned::Nothing && discards_on.contains(&true) && self.snapshots.has_whole() {
+        let mut step = self.purge_step(self.settings.snapshots.retain_count, committed, now, out);
+        if step == PurgeStep::Nothing && discards_on.contains(&true) && self.snapshots.has_whole() {
             self.snapshots.space.measure().discards_on = discards_on;
             self.snapshots.space.purges += 1;
             return true;
         }
-        if thinned == Thinned::Nothing {
-            thinned = self.thin_out(1, committed, now, out);
+        if step == PurgeStep::Nothing {
+            step = self.purge_step(1, committed, now, out);
         }
-        if let Thinned::Before { oldest, snapshots_left } = thinned {
+        if let PurgeStep::Before { oldest, snapshots_left } = step {
             self.journal.give_up_recyclable(&mut out.disk);
             let disk = DIRECTORIES[usize::from(!is_short[DATA])];
             let files = out.disk.len() - before;
@@ -397,7 +403,7 @@ impl Core {
             self.snapshots.space.purges += 1;
             self.snapshots.space.measure();
         }
-        thinned != Thinned::Nothing
+        step != PurgeStep::Nothing
     }
 
     /// About how long a snapshot would be now.
@@ -406,12 +412,12 @@ impl Core {
     }
 }
 
-/// What the operator is told.
+/// Log lines for the operator.
 impl Space {
     fn note_levels(&mut self, levels: [Level; 2], room: &Room, now: Instant) {
         let at = if levels[DATA] >= levels[JOURNAL] { DATA } else { JOURNAL };
         self.level = levels[at];
-        if self.level > Level::Ample && self.low_lines.allow(now).is_some() {
+        if self.level > Level::Ample && self.low_log.allow(now).is_some() {
             let (disk, free_bytes, own_bytes) = (DIRECTORIES[at], room.volumes[at].free, room.volumes[at].own);
             let next = match self.keeps_files {
                 true => "ringkeeper.purgeWhenFull=false, so the server will wait when it is full",
@@ -423,8 +429,8 @@ impl Space {
 
     fn note_wait(&mut self, journal_waits: bool, room: &Room, now: Instant) {
         let (what, at) = match self.lack {
-            Lack { file: true, .. } => ("an epoch or the list of servers", DATA),
-            Lack { history: Some(_), .. } => ("the snapshot of a new history", DATA),
+            Shortage { file: true, .. } => ("an epoch or the list of servers", DATA),
+            Shortage { history: Some(_), .. } => ("the snapshot of a new history", DATA),
             _ if journal_waits => ("the journal", JOURNAL),
             _ => {
                 self.blocked = None;
@@ -435,8 +441,8 @@ impl Space {
             }
         };
         let waited_ms = now.millis_since(*self.blocked.get_or_insert(now));
-        self.is_full = waited_ms >= PATIENCE_MS;
-        if self.is_full && self.full_lines.allow(now).is_some() {
+        self.is_full = waited_ms >= FULL_AFTER_MS;
+        if self.is_full && self.full_log.allow(now).is_some() {
             let (disk, free_bytes, own_bytes) = (DIRECTORIES[at], room.volumes[at].free, room.volumes[at].own);
             tracing::error!(
                 code = "RK2112",

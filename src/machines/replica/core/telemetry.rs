@@ -1,27 +1,178 @@
-//! How long followers take to acknowledge. One proposal is timed for each follower now and then, so a write pays nothing.
+//! The replica's metrics, and the timers behind them.
+//!
+//! Nearly everything is counted per batch, not per record, so that a write pays next to nothing for it.
 
-use ringkeeper_state::mail::metrics::{Advanced, Metrics};
-use ringkeeper_wire::base::{Instant, ServerId, Zxid};
+use std::collections::VecDeque;
+
+use ringkeeper_state::journal::DiskEffect;
+use ringkeeper_state::mail::Sizes;
+use ringkeeper_state::mail::metrics::{Advanced, Basic, Counter, Metrics};
+use ringkeeper_wire::base::{Instant, Now, ServerId, Throttle, Zxid};
 use ringkeeper_zab::Leader;
 
-/// The least time between two proposals that are timed.
-const EVERY_MS: u64 = 50;
+use super::Core;
+use super::slow::SlowLog;
+use crate::admin::Survey;
 
-/// Lives on: the replication core of a leader.
+/// The digest is remembered at every zxid that is a multiple of this, for the last `DIGESTS_MAX` of them
+/// (parity FL-37).
+const DIGEST_EVERY: i64 = 128;
+const DIGESTS_MAX: usize = 1024;
+
+/// The numbers that the replica keeps about itself. Lives on: the replication core.
+pub struct Telemetry {
+    pub(super) survey: Survey,
+    pub metrics: Metrics,
+    pub stopwatch: AckTimer,
+    pub(super) started: Instant,
+    /// When the oldest record in the journal's queue arrived. Queue times are those of a batch's oldest record, so they
+    /// are the longest that a client waited.
+    queue_began: Option<Instant>,
+    /// The batch in flight: when its oldest record came, and when it left.
+    batch_began: Option<Instant>,
+    batch_left: Option<Instant>,
+    snapshot_opened: Option<Instant>,
+    pub(super) slow_sync_count: u64,
+    pub slow: SlowLog,
+    /// Limits the log lines about sessions that end or are refused without their client's doing.
+    pub session_lines: Throttle,
+    pub(super) digests: VecDeque<(Zxid, i64)>,
+    /// The sizes of proposals in this term as leader.
+    pub proposal_sizes: Sizes,
+}
+
+impl Telemetry {
+    pub fn new(shard_count: u16, now: Now) -> Telemetry {
+        Telemetry {
+            survey: Survey::new(shard_count),
+            metrics: Metrics::default(),
+            stopwatch: AckTimer::default(),
+            started: now.mono,
+            queue_began: None,
+            batch_began: None,
+            batch_left: None,
+            snapshot_opened: None,
+            slow_sync_count: 0,
+            slow: SlowLog::default(),
+            session_lines: Throttle::default(),
+            digests: VecDeque::new(),
+            proposal_sizes: Sizes::default(),
+        }
+    }
+
+    /// Counts a client's request that may change something.
+    pub fn on_request(&mut self) {
+        self.metrics.count(Counter::PrepProcessorRequestQueued);
+    }
+
+    /// A record was appended to the journal's queue.
+    pub fn on_record(&mut self, zxid: Zxid, now: Now) {
+        self.slow.begun.reach(zxid, now.mono);
+        self.queue_began.get_or_insert(now.mono);
+    }
+
+    /// Counts the batch that is about to leave for the disk.
+    pub fn on_disk_effects(&mut self, effects: &[DiskEffect], now: Now) {
+        for effect in effects {
+            match effect {
+                DiskEffect::WriteBatch(batch) => {
+                    self.batch_left = Some(now.mono);
+                    if batch.record_count > 0 {
+                        let began = self.queue_began.take().unwrap_or(now.mono);
+                        self.batch_began = Some(began);
+                        self.metrics.sample(Advanced::SyncProcessorQueueTimeMs, now.mono.millis_since(began));
+                        self.metrics.add(Basic::SyncProcessorQueueSize, u64::from(batch.record_count));
+                        self.metrics.add(Basic::SyncProcessorBatchSize, u64::from(batch.record_count));
+                        self.metrics.count_by(Counter::SyncProcessorRequestQueued, u64::from(batch.record_count));
+                    }
+                }
+                DiskEffect::SnapshotOpen { .. } => self.snapshot_opened = Some(now.mono),
+                _ => {}
+            }
+        }
+    }
+
+    /// The batch in flight is durable. `slow_ms`: a sync that takes longer counts as slow.
+    pub fn on_landed(&mut self, now: Now, slow_ms: u64) {
+        if let Some(left) = self.batch_left.take() {
+            let took_ms = now.mono.millis_since(left);
+            self.metrics.add(Basic::Fsynctime, took_ms);
+            self.metrics.add(Basic::SyncProcessTime, took_ms);
+            self.metrics.sample(Advanced::SyncProcessorQueueFlushTimeMs, took_ms);
+            self.slow_sync_count += u64::from(took_ms > slow_ms);
+        }
+        if let Some(began) = self.batch_began.take() {
+            let took_ms = now.mono.millis_since(began);
+            self.metrics.sample(Advanced::SyncProcessorQueueAndFlushTimeMs, took_ms);
+            // Shards are told in this same turn.
+            self.metrics.sample(Advanced::PropagationLatency, took_ms);
+        }
+    }
+
+    pub fn on_snapshot_done(&mut self, now: Now) {
+        if let Some(opened) = self.snapshot_opened.take() {
+            self.metrics.add(Basic::Snapshottime, now.mono.millis_since(opened));
+        }
+    }
+
+    /// Forgets the digests: their zxids belong to another history.
+    pub fn forget_digests(&mut self) {
+        self.digests.clear();
+    }
+
+    pub fn note_digest(&mut self, zxid: Zxid, digest: i64) {
+        if zxid.0 % DIGEST_EVERY == 0 {
+            if self.digests.len() == DIGESTS_MAX {
+                self.digests.pop_front();
+            }
+            self.digests.push_back((zxid, digest));
+        }
+    }
+}
+
+/// How long the start of a server took, in milliseconds.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct StartTimes {
+    /// From the first look at the disk to a state to serve.
+    pub all_ms: u64,
+    /// Of that, until the snapshot was loaded.
+    pub snapshot_ms: u64,
+    /// Transactions behind the snapshot, and what they took; `None` on an empty data directory.
+    pub replayed: Option<(u64, u64)>,
+}
+
+impl Core {
+    /// How long the start took; its driver measured it.
+    pub fn on_started(&mut self, times: &StartTimes) {
+        let metrics = &mut self.watch.metrics;
+        metrics.add(Basic::Dbinittime, times.all_ms);
+        metrics.add(Basic::StartupSnapLoadTime, times.snapshot_ms);
+        if let Some((replayed, took_ms)) = times.replayed {
+            metrics.add(Basic::StartupTxnsLoaded, replayed);
+            metrics.add(Basic::StartupTxnsLoadTime, took_ms);
+        }
+    }
+}
+
+/// The least time between two proposals that are timed.
+const ACK_SAMPLE_EVERY_MS: u64 = 50;
+
+/// Measures how long followers take to acknowledge. One proposal is timed for each follower now and then, so a write
+/// pays nothing. Lives on: the replication core of a leader.
 #[derive(Default)]
-pub struct Stopwatch {
+pub struct AckTimer {
     /// The last proposal of the turn before.
     seen: Zxid,
     next: Instant,
-    /// Who owes which acknowledgement since when. `None`: the quorum.
-    owed: Vec<(Option<ServerId>, Zxid, Instant)>,
+    /// The awaited acknowledgements: from which follower, for which zxid, since when. `None` stands for the quorum.
+    awaited: Vec<(Option<ServerId>, Zxid, Instant)>,
 }
 
-impl Stopwatch {
+impl AckTimer {
     /// A turn ends, and everything up to `proposed` is sent.
     pub fn on_turn_end(&mut self, leader: &Leader, proposed: Zxid, now: Instant, metrics: &mut Metrics) {
         let followers = || leader.learners().acknowledged();
-        self.owed.retain(|&(who, zxid, since)| {
+        self.awaited.retain(|&(who, zxid, since)| {
             let acked = match who {
                 None => Some(leader.last_committed()),
                 Some(server) => followers().find(|(id, _)| *id == server).map(|(_, acked)| acked),
@@ -38,10 +189,10 @@ impl Stopwatch {
         });
         if std::mem::replace(&mut self.seen, proposed) != proposed && now >= self.next && leader.outstanding_count() > 0
         {
-            self.next = now.plus_ms(EVERY_MS);
+            self.next = now.plus_ms(ACK_SAMPLE_EVERY_MS);
             for who in followers().map(|(id, _)| Some(id)).chain([None]) {
-                if self.owed.iter().all(|(other, ..)| *other != who) {
-                    self.owed.push((who, proposed, now));
+                if self.awaited.iter().all(|(other, ..)| *other != who) {
+                    self.awaited.push((who, proposed, now));
                 }
             }
         }

@@ -8,21 +8,21 @@ use ringkeeper_wire::base::Zxid;
 
 /// Lives on: the replication core.
 #[derive(Default)]
-pub struct Waiting {
+pub struct ReleaseQueue {
     /// Oldest first. An entry leaves when its zxid is committed.
     entries: VecDeque<Entry>,
     /// Places of answers to `sync`, which also wait until a quorum confirms that this server still leads.
     unconfirmed: VecDeque<usize>,
-    /// For the audit log, each with the zxid of its entry.
-    deeds: VecDeque<(Zxid, Deed)>,
+    /// Records for the audit log, each with the zxid of its entry.
+    audit_records: VecDeque<(Zxid, Deed)>,
 }
 
-impl Waiting {
+impl ReleaseQueue {
     pub fn push(&mut self, entry: Entry) {
         self.entries.push_back(entry);
     }
 
-    /// Queues an answer that also waits for [`Waiting::confirm`]. Everything behind it waits with it.
+    /// Queues an answer that also waits for [`ReleaseQueue::confirm`]. Everything behind it waits with it.
     pub fn push_unconfirmed(&mut self, entry: Entry) {
         self.unconfirmed.push_back(self.entries.len());
         self.push(entry);
@@ -45,14 +45,14 @@ impl Waiting {
         Some((0..ready).map(|_| self.entries.pop_front().expect("counted above")).collect())
     }
 
-    /// The audit log hears of this when the entry of `zxid` leaves.
-    pub fn note(&mut self, zxid: Zxid, deed: Deed) {
-        self.deeds.push_back((zxid, deed));
+    /// Keeps a record for the audit log until the entry of `zxid` leaves.
+    pub fn push_audit_record(&mut self, zxid: Zxid, record: Deed) {
+        self.audit_records.push_back((zxid, record));
     }
 
-    /// The oldest deed up to there.
-    pub fn take_deed(&mut self, through: Zxid) -> Option<Deed> {
-        self.deeds.pop_front_if(|(zxid, _)| *zxid <= through).map(|(_, deed)| deed)
+    /// Takes the oldest audit record, if its zxid is at most `through`.
+    pub fn take_audit_record(&mut self, through: Zxid) -> Option<Deed> {
+        self.audit_records.pop_front_if(|(zxid, _)| *zxid <= through).map(|(_, record)| record)
     }
 
     /// An epoch begins with `begin`, behind what was committed before it.
@@ -71,7 +71,7 @@ impl Waiting {
     }
 
     pub fn clear(&mut self) {
-        *self = Waiting::default();
+        *self = ReleaseQueue::default();
     }
 
     /// Whether the newest entry is not older than the oldest.
@@ -80,7 +80,7 @@ impl Waiting {
     }
 
     /// How many entries carry no answer.
-    pub fn unasked_count(&self) -> usize {
+    pub fn answerless_count(&self) -> usize {
         self.entries.iter().filter(|entry| entry.answer.is_none()).count()
     }
 }
@@ -98,13 +98,13 @@ mod tests {
         Entry { zxid: Zxid(zxid), changes: Changes::new(), answer }
     }
 
-    fn taken(waiting: &mut Waiting, committed: i64) -> Vec<i64> {
+    fn taken(waiting: &mut ReleaseQueue, committed: i64) -> Vec<i64> {
         waiting.take(Zxid(committed)).iter().flat_map(|entries| entries.iter()).map(|entry| entry.zxid.0).collect()
     }
 
     #[test]
-    fn what_is_not_confirmed_holds_up_what_is_behind_it() {
-        let mut waiting = Waiting::default();
+    fn an_unconfirmed_answer_holds_up_the_entries_behind_it() {
+        let mut waiting = ReleaseQueue::default();
         waiting.push(entry(1));
         waiting.push_unconfirmed(entry(1));
         waiting.push(entry(2));
@@ -120,6 +120,6 @@ mod tests {
         assert_eq!(taken(&mut waiting, 3), [3]);
         waiting.push_unconfirmed(entry(4));
         waiting.forget_answers();
-        assert_eq!((waiting.unasked_count(), taken(&mut waiting, 4)), (1, vec![4]));
+        assert_eq!((waiting.answerless_count(), taken(&mut waiting, 4)), (1, vec![4]));
     }
 }

@@ -1,4 +1,4 @@
-//! A stranger calls this member, and proves that it is a member too.
+//! The server side of SASL: an unauthenticated peer calls this member, and proves that it is a member too.
 
 use std::net::IpAddr;
 
@@ -7,124 +7,136 @@ use ringkeeper_wire::base::Instant;
 use ringkeeper_wire::codec::proof::{self, Status};
 use ringkeeper_wire::codec::vote::Preamble;
 
-use super::{Judged, Turn, Verdict, WAIT};
+use super::{AuthError, AuthResult, AuthState, LinkContext, WAIT};
 use crate::replica::{PeerEffect, PeerPort};
 
-/// How long a caller that has said its name may take to begin its proof. Both come together.
-pub const PROOF_MS: u64 = 250;
+/// How long a caller may take from its preamble to its first token. It normally sends both together.
+pub const FIRST_TOKEN_TIMEOUT_MS: u64 = 250;
 
-pub struct Called {
+pub struct Inbound {
     pub from: IpAddr,
-    /// The caller still has to say its name, which comes before the proof.
-    is_nameless: bool,
+    /// The caller still has to send its preamble, which comes before the proof.
+    awaits_preamble: bool,
     progress: Progress,
-    pub is_proven: bool,
+    pub is_authenticated: bool,
     /// The Kerberos library has a token of the caller.
-    is_being_judged: bool,
-    heard: Vec<u8>,
+    awaits_kerberos: bool,
+    received: Vec<u8>,
     /// The caller's bytes before its proof.
-    name: Vec<u8>,
-    /// The replica's effects for this link. Where no proof is required, the replica hears the name at once and may answer; a caller
-    /// that proves who it is wants the answers to its proof first.
+    preamble: Vec<u8>,
+    /// The replica's effects for this link. Where no proof is required, the replica gets the preamble at once and may
+    /// answer it. But a caller that authenticates expects the replies to its tokens first.
     pub held: Vec<PeerEffect>,
-    /// When the caller last spoke.
-    since: Instant,
+    /// When the caller last sent bytes.
+    last_received: Instant,
 }
 
-/// The answer to a good token, and whether the proof is complete. Errors: why the caller is not believed.
-type Answer = Result<(Vec<u8>, bool), String>;
+/// The reply to a good token.
+struct TokenReply {
+    token: Vec<u8>,
+    /// The peer has authenticated.
+    is_last: bool,
+}
 
-impl Called {
-    pub fn new(from: IpAddr, port: PeerPort, now: Instant) -> Called {
-        Called {
+impl Inbound {
+    pub fn new(from: IpAddr, port: PeerPort, now: Instant) -> Inbound {
+        Inbound {
             from: from.to_canonical(),
-            is_nameless: port == PeerPort::Election,
+            awaits_preamble: port == PeerPort::Election,
             progress: Progress::default(),
-            is_proven: false,
-            is_being_judged: false,
-            heard: Vec::new(),
-            name: Vec::new(),
+            is_authenticated: false,
+            awaits_kerberos: false,
+            received: Vec::new(),
+            preamble: Vec::new(),
             held: Vec::new(),
-            since: now,
+            last_received: now,
         }
     }
 
     /// Whether the replica has waited long enough for a proof that has not begun.
-    pub fn proves_nothing(&self, now: Instant) -> bool {
-        self.progress == Progress::default() && !self.held.is_empty() && now.millis_since(self.since) >= PROOF_MS
+    pub fn is_silent_too_long(&self, now: Instant) -> bool {
+        self.progress == Progress::default()
+            && !self.held.is_empty()
+            && now.millis_since(self.last_received) >= FIRST_TOKEN_TIMEOUT_MS
     }
 
-    pub fn on_bytes(&mut self, bytes: &[u8], now: Instant, turn: &mut Turn<'_>) -> Judged {
-        self.heard.extend_from_slice(bytes);
-        self.since = now;
-        if self.is_nameless {
-            let Some((_, length)) = Preamble::cut(&self.heard).map_err(|fault| fault.0)? else { return WAIT };
-            self.name = self.heard.drain(..length).collect();
-            self.is_nameless = false;
+    pub fn on_bytes(&mut self, bytes: &[u8], now: Instant, context: &mut LinkContext<'_>) -> AuthResult {
+        self.received.extend_from_slice(bytes);
+        self.last_received = now;
+        if self.awaits_preamble {
+            let Some((_, length)) = Preamble::cut(&self.received).map_err(AuthError::Malformed)? else { return WAIT };
+            self.preamble = self.received.drain(..length).collect();
+            self.awaits_preamble = false;
         }
-        while !self.heard.is_empty() {
-            if self.is_being_judged {
-                return Err("the caller does not wait for the answer to its token".into());
+        while !self.received.is_empty() {
+            if self.awaits_kerberos {
+                return Err(AuthError::TokenTooEarly);
             }
-            if !proof::may_begin(&self.heard) {
-                return self.fail("the caller does not prove who it is (quorum.auth.serverRequireSasl)".into(), turn);
+            if !proof::may_begin(&self.received) {
+                return self.fail(AuthError::NoProof, context);
             }
-            let record = proof::cut(&self.heard, turn.settings.token_bytes_max()).map_err(|fault| fault.0)?;
+            let record =
+                proof::cut(&self.received, context.settings.token_bytes_max()).map_err(AuthError::Malformed)?;
             let Some((_, token, length)) = record else { break };
             let token: Box<[u8]> = token.into();
-            self.heard.drain(..length);
-            if let believed @ Verdict::Believed(_) = self.on_token(token, turn)? {
-                return Ok(believed);
+            self.received.drain(..length);
+            if let admitted @ AuthState::Admitted(_) = self.on_token(token, context)? {
+                return Ok(admitted);
             }
         }
-        // Where no proof is required, a name may be all that comes for a while.
-        if turn.settings.is_required { WAIT } else { Ok(Verdict::Wait(std::mem::take(&mut self.name))) }
+        // Where no proof is required, the preamble may be all that comes for a while.
+        if context.settings.is_required { WAIT } else { Ok(AuthState::Wait(std::mem::take(&mut self.preamble))) }
     }
 
-    fn on_token(&mut self, token: Box<[u8]>, turn: &mut Turn<'_>) -> Judged {
-        let Mechanism::DigestMd5(users) = &turn.settings.callers else {
-            (self.progress, self.is_being_judged) = (Progress::Challenged, true);
-            turn.order(TicketOrder::Judge { token });
+    fn on_token(&mut self, token: Box<[u8]>, context: &mut LinkContext<'_>) -> AuthResult {
+        let Mechanism::DigestMd5(users) = &context.settings.callers else {
+            (self.progress, self.awaits_kerberos) = (Progress::Challenged, true);
+            context.order(TicketOrder::Judge { token });
             return WAIT;
         };
-        let reply = answer(&mut self.progress, Service::MEMBERS, users, &turn.nonce(), &token);
-        self.reply(reply.map(|reply| (reply.token, reply.user.is_some())).map_err(String::from), turn)
+        let reply = answer(&mut self.progress, Service::MEMBERS, users, &context.nonce(), &token);
+        self.reply(
+            reply
+                .map(|reply| TokenReply { token: reply.token, is_last: reply.user.is_some() })
+                .map_err(AuthError::Digest),
+            context,
+        )
     }
 
-    pub fn on_ticket(&mut self, news: TicketNews, turn: &mut Turn<'_>) -> Judged {
-        self.is_being_judged = false;
-        let answer = news.and_then(|Ticket { token, client }| {
-            client.iter().try_for_each(|(principal, wanted)| turn.settings.admit(principal, wanted))?;
-            Ok((token.unwrap_or_default(), client.is_some()))
+    pub fn on_ticket(&mut self, news: TicketNews, context: &mut LinkContext<'_>) -> AuthResult {
+        self.awaits_kerberos = false;
+        let answer = news.map_err(AuthError::Kerberos).and_then(|Ticket { token, client }| {
+            client.iter().try_for_each(|(principal, wanted)| context.settings.admit(principal, wanted))?;
+            Ok(TokenReply { token: token.unwrap_or_default(), is_last: client.is_some() })
         });
-        self.reply(answer, turn)
+        self.reply(answer, context)
     }
 
-    fn reply(&mut self, answer: Answer, turn: &mut Turn<'_>) -> Judged {
+    fn reply(&mut self, answer: Result<TokenReply, AuthError>, context: &mut LinkContext<'_>) -> AuthResult {
         match answer {
-            Ok((token, false)) => {
-                turn.say(Status::InProgress, &token);
+            Ok(TokenReply { token, is_last: false }) => {
+                context.send(Status::InProgress, &token);
                 WAIT
             }
-            Ok((token, true)) => {
-                turn.say(Status::Success, &token);
-                self.is_proven = true;
+            Ok(TokenReply { token, is_last: true }) => {
+                context.send(Status::Success, &token);
+                self.is_authenticated = true;
                 Ok(self.let_in())
             }
-            Err(why) => {
-                turn.say(Status::Error, b"");
-                self.fail(why, turn)
+            Err(error) => {
+                context.send(Status::Error, b"");
+                self.fail(error, context)
             }
         }
     }
 
     /// The caller has no good proof. It is let in unless a proof is required.
-    fn fail(&mut self, why: String, turn: &Turn<'_>) -> Judged {
-        if turn.settings.is_required { Err(why) } else { Ok(self.let_in()) }
+    fn fail(&mut self, error: AuthError, context: &LinkContext<'_>) -> AuthResult {
+        if context.settings.is_required { Err(error) } else { Ok(self.let_in()) }
     }
 
-    /// The replica hears all bytes of the caller but its proof.
-    fn let_in(&mut self) -> Verdict {
-        Verdict::Believed([std::mem::take(&mut self.name), std::mem::take(&mut self.heard)].concat())
+    /// Passes all bytes of the caller but its tokens on to the replica.
+    fn let_in(&mut self) -> AuthState {
+        AuthState::Admitted([std::mem::take(&mut self.preamble), std::mem::take(&mut self.received)].concat())
     }
 }

@@ -1,13 +1,14 @@
-//! SASL on the links between members: a caller proves who it is before the replica hears it (quorum 17).
+//! SASL on the links between members: a peer authenticates before its bytes reach the replica (quorum 17).
 //!
 //! ```text
-//!   replica --effects--> Guard --effects--> sockets      a caller's bytes wait until the other member believes it
-//!   replica <---news---- Guard <---news---- sockets      a stranger's bytes reach the replica only after its proof
+//!   replica --effects--> Guard --effects--> sockets    outbound bytes wait until the other member accepts us
+//!   replica <---news---- Guard <---news---- sockets    inbound bytes wait until the peer has authenticated
 //!                         | ^
-//!            TicketOrder  v |  TicketNews                 Kerberos may block, so the driver asks its library
+//!            TicketOrder  v |  TicketNews               Kerberos may block, so the driver asks its library
 //! ```
 //!
-//! On the election port a caller first says its name, and then proves it. After the proof the guard forgets the link.
+//! On the election port a caller first sends its preamble, and then authenticates. After this exchange (the *proof*)
+//! the guard forgets the link.
 //!
 //! Does not know: sockets, or the protocols that members speak after the proof.
 
@@ -18,11 +19,13 @@ mod settings;
 mod tests;
 
 use std::collections::BTreeMap;
+use std::fmt;
 
-use inbound::Called;
-use outbound::Calling;
+use inbound::Inbound;
+use outbound::Outbound;
 use ringkeeper_auth::sasl::{Nonces, TicketNews, TicketOrder};
 use ringkeeper_wire::base::{Instant, LinkId, Throttle};
+use ringkeeper_wire::codec::Malformed;
 use ringkeeper_wire::codec::proof::{self, Status};
 pub use settings::GuardSettings;
 
@@ -33,16 +36,16 @@ pub struct Guard {
     settings: GuardSettings,
     nonces: Nonces,
     /// The links whose proof is not complete.
-    links: BTreeMap<LinkId, Gate>,
+    links: BTreeMap<LinkId, Handshake>,
     orders: Vec<(LinkId, TicketOrder)>,
     /// The caller whose proof was completed last.
     proven: Option<LinkId>,
-    complaints: Throttle,
+    failure_log: Throttle,
 }
 
-enum Gate {
-    Calling(Calling),
-    Called(Called),
+enum Handshake {
+    Outbound(Outbound),
+    Inbound(Inbound),
 }
 
 /// The news that the replica gets in place of the guard's.
@@ -57,18 +60,65 @@ pub enum Heard {
 }
 
 /// How far a proof has come, with bytes for the replica.
-enum Verdict {
+enum AuthState {
     Wait(Vec<u8>),
-    Believed(Vec<u8>),
+    Admitted(Vec<u8>),
 }
 
-/// Errors: the reason why the link ends.
-type Judged = Result<Verdict, String>;
+/// Why the authentication of a link has failed.
+#[derive(Debug)]
+enum AuthError {
+    Malformed(Malformed),
+    /// DIGEST-MD5 has rejected a token.
+    Digest(&'static str),
+    /// With the message of the Kerberos library.
+    Kerberos(String),
+    // Of a peer that calls.
+    TokenTooEarly,
+    NoProof,
+    Impersonation {
+        principal: String,
+    },
+    UnlistedHost {
+        principal: String,
+    },
+    // Of a peer that is called.
+    NoMutualProof,
+    Refused,
+    UnexpectedToken,
+    HungUp,
+    TimedOut,
+}
 
-const WAIT: Judged = Ok(Verdict::Wait(Vec::new()));
+impl fmt::Display for AuthError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            AuthError::Malformed(malformed) => malformed.fmt(f),
+            AuthError::Digest(message) => f.write_str(message),
+            AuthError::Kerberos(message) => f.write_str(message),
+            AuthError::TokenTooEarly => f.write_str("the caller does not wait for the answer to its token"),
+            AuthError::NoProof => f.write_str("the caller does not prove who it is (quorum.auth.serverRequireSasl)"),
+            AuthError::Impersonation { principal } => write!(f, "{principal} wants to act under another name"),
+            AuthError::UnlistedHost { principal } => {
+                write!(f, "the principal {principal} names no host in the list of servers")
+            }
+            AuthError::NoMutualProof => f.write_str("the member does not prove who it is itself"),
+            AuthError::Refused => {
+                f.write_str("the member refuses this one: compare its section QuorumServer with QuorumLearner here")
+            }
+            AuthError::UnexpectedToken => f.write_str("the member sends a token where none is due"),
+            AuthError::HungUp => f.write_str("the member hangs up during the proof"),
+            AuthError::TimedOut => f.write_str("the member, or the KDC, does not answer"),
+        }
+    }
+}
 
-/// The surroundings of one link while the guard handles one piece of news.
-struct Turn<'a> {
+type AuthResult = Result<AuthState, AuthError>;
+
+const WAIT: AuthResult = Ok(AuthState::Wait(Vec::new()));
+
+/// The parts of the guard that one link needs while it handles one event.
+struct LinkContext<'a> {
     link: LinkId,
     settings: &'a GuardSettings,
     nonces: &'a Nonces,
@@ -76,8 +126,8 @@ struct Turn<'a> {
     out: &'a mut Vec<PeerEffect>,
 }
 
-impl Turn<'_> {
-    fn say(&mut self, status: Status, token: &[u8]) {
+impl LinkContext<'_> {
+    fn send(&mut self, status: Status, token: &[u8]) {
         self.out.push(PeerEffect::Send { link: self.link, bytes: proof::encode(status, token) });
     }
 
@@ -99,7 +149,7 @@ impl Guard {
             links: BTreeMap::new(),
             orders: Vec::new(),
             proven: None,
-            complaints: Throttle::new(5, 10_000),
+            failure_log: Throttle::new(5, 10_000),
         }
     }
 
@@ -118,7 +168,7 @@ impl Guard {
         let link = match &effect {
             PeerEffect::Dial { link, to, .. } => {
                 if self.settings.account.is_some() {
-                    self.links.insert(*link, Gate::Calling(Calling::new(to, now)));
+                    self.links.insert(*link, Handshake::Outbound(Outbound::new(to, now)));
                 }
                 return out.push(effect);
             }
@@ -133,20 +183,20 @@ impl Guard {
                 return out.push(effect);
             }
         };
-        let Some((gate, mut turn)) = self.gate(link, out) else { return out.push(effect) };
-        match (gate, effect) {
-            (Gate::Calling(calling), effect) if calling.is_proving() => calling.hold(effect),
+        let Some((handshake, mut context)) = self.handshake(link, out) else { return out.push(effect) };
+        match (handshake, effect) {
+            (Handshake::Outbound(outbound), effect) if outbound.is_authenticating() => outbound.hold(effect),
             (_, effect @ PeerEffect::Close { .. }) => {
-                if let Some(Gate::Called(called)) = self.forget(link) {
-                    out.extend(called.held);
+                if let Some(Handshake::Inbound(inbound)) = self.forget(link) {
+                    out.extend(inbound.held);
                 }
                 out.push(effect);
             }
-            (Gate::Called(called), effect) => called.held.push(effect),
-            (Gate::Calling(calling), PeerEffect::Send { bytes, .. }) if calling.is_silent() => {
-                calling.begin(bytes, now, &mut turn);
+            (Handshake::Inbound(inbound), effect) => inbound.held.push(effect),
+            (Handshake::Outbound(outbound), PeerEffect::Send { bytes, .. }) if outbound.is_idle() => {
+                outbound.begin(bytes, now, &mut context);
             }
-            (Gate::Calling(_), effect) => out.push(effect),
+            (Handshake::Outbound(_), effect) => out.push(effect),
         }
     }
 
@@ -154,13 +204,13 @@ impl Guard {
     pub fn on_news(&mut self, news: &PeerNews<'_>, now: Instant, out: &mut Vec<PeerEffect>) -> Heard {
         match *news {
             PeerNews::Accepted { link, port, from } => {
-                self.links.insert(link, Gate::Called(Called::new(from.ip(), port, now)));
+                self.links.insert(link, Handshake::Inbound(Inbound::new(from.ip(), port, now)));
                 Heard::Same
             }
             PeerNews::Closed { link } => match self.links.get(&link) {
-                Some(Gate::Calling(calling)) if !calling.is_silent() => {
-                    if calling.is_proving() && !calling.is_left {
-                        self.complain(link, "the member hangs up during the proof", now);
+                Some(Handshake::Outbound(outbound)) if !outbound.is_idle() => {
+                    if outbound.is_authenticating() && !outbound.is_abandoned {
+                        self.log_failure(link, &AuthError::HungUp, now);
                     }
                     self.refuse(link, now)
                 }
@@ -170,12 +220,12 @@ impl Guard {
                 }
             },
             PeerNews::Bytes { link, bytes } => {
-                let judged = match self.gate(link, out) {
+                let result = match self.handshake(link, out) {
                     None => return Heard::Same,
-                    Some((Gate::Calling(calling), mut turn)) => calling.on_bytes(bytes, &mut turn),
-                    Some((Gate::Called(called), mut turn)) => called.on_bytes(bytes, now, &mut turn),
+                    Some((Handshake::Outbound(outbound), mut context)) => outbound.on_bytes(bytes, &mut context),
+                    Some((Handshake::Inbound(inbound), mut context)) => inbound.on_bytes(bytes, now, &mut context),
                 };
-                self.conclude(link, judged, now, out)
+                self.conclude(link, result, now, out)
             }
             _ => Heard::Same,
         }
@@ -186,7 +236,7 @@ impl Guard {
         std::mem::take(&mut self.orders)
     }
 
-    /// The caller whose proof the last call has completed. Where none is required, others are believed, too.
+    /// The caller whose proof the last call has completed. Where none is required, other callers are admitted, too.
     #[doc(hidden)]
     pub fn take_proven(&mut self) -> Option<LinkId> {
         self.proven.take()
@@ -195,60 +245,68 @@ impl Guard {
     /// The host that this member calls on a link whose proof is not complete.
     pub fn host_of(&self, link: LinkId) -> Option<&str> {
         match self.links.get(&link)? {
-            Gate::Calling(calling) => Some(&calling.host),
-            Gate::Called(_) => None,
+            Handshake::Outbound(outbound) => Some(&outbound.host),
+            Handshake::Inbound(_) => None,
         }
     }
 
     /// As [`Guard::on_news`], for the answer to an order.
     pub fn on_ticket(&mut self, link: LinkId, news: TicketNews, now: Instant, out: &mut Vec<PeerEffect>) -> Heard {
-        let judged = match self.gate(link, out) {
+        let result = match self.handshake(link, out) {
             None => return Heard::Nothing,
-            Some((Gate::Calling(calling), mut turn)) => calling.on_ticket(news, &mut turn),
-            Some((Gate::Called(called), mut turn)) => called.on_ticket(news, &mut turn),
+            Some((Handshake::Outbound(outbound), mut context)) => outbound.on_ticket(news, &mut context),
+            Some((Handshake::Inbound(inbound), mut context)) => inbound.on_ticket(news, &mut context),
         };
-        self.conclude(link, judged, now, out)
+        self.conclude(link, result, now, out)
     }
 
-    fn gate<'a>(&'a mut self, link: LinkId, out: &'a mut Vec<PeerEffect>) -> Option<(&'a mut Gate, Turn<'a>)> {
+    fn handshake<'a>(
+        &'a mut self,
+        link: LinkId,
+        out: &'a mut Vec<PeerEffect>,
+    ) -> Option<(&'a mut Handshake, LinkContext<'a>)> {
         let Guard { settings, nonces, links, orders, .. } = self;
-        Some((links.get_mut(&link)?, Turn { link, settings, nonces, orders, out }))
+        Some((links.get_mut(&link)?, LinkContext { link, settings, nonces, orders, out }))
     }
 
-    fn conclude(&mut self, link: LinkId, judged: Judged, now: Instant, out: &mut Vec<PeerEffect>) -> Heard {
-        let said = match judged {
-            Ok(Verdict::Wait(said)) => said,
-            Ok(Verdict::Believed(said)) => {
-                if !self.open(link, out) {
+    fn conclude(&mut self, link: LinkId, result: AuthResult, now: Instant, out: &mut Vec<PeerEffect>) -> Heard {
+        let bytes = match result {
+            Ok(AuthState::Wait(bytes)) => bytes,
+            Ok(AuthState::Admitted(bytes)) => {
+                if !self.release(link, out) {
                     return Heard::Nothing;
                 }
-                said
+                bytes
             }
-            Err(why) => {
-                self.complain(link, &why, now);
+            Err(error) => {
+                self.log_failure(link, &error, now);
                 out.push(PeerEffect::Close { link });
                 return self.refuse(link, now);
             }
         };
-        if said.is_empty() { Heard::Nothing } else { Heard::Bytes(link, said) }
+        if bytes.is_empty() { Heard::Nothing } else { Heard::Bytes(link, bytes) }
     }
 
-    fn complain(&mut self, link: LinkId, why: &str, now: Instant) {
-        let (Some(gate), Some(left_out)) = (self.links.get(&link), self.complaints.allow(now)) else { return };
-        let peer = match gate {
-            Gate::Calling(calling) => calling.host.clone(),
-            Gate::Called(called) => called.from.to_string(),
+    fn log_failure(&mut self, link: LinkId, error: &AuthError, now: Instant) {
+        let (Some(handshake), Some(left_out)) = (self.links.get(&link), self.failure_log.allow(now)) else { return };
+        let peer = match handshake {
+            Handshake::Outbound(outbound) => outbound.host.clone(),
+            Handshake::Inbound(inbound) => inbound.from.to_string(),
         };
-        tracing::warn!(code = "RK3007", left_out, "no SASL with {peer}, so the connection between members ends: {why}");
+        tracing::warn!(
+            code = "RK3007",
+            left_out,
+            "no SASL with {peer}, so the connection between members ends: {error}"
+        );
     }
 
-    /// Lets the effects go that have waited for the proof. Returns whether the replica still wants news of the link.
-    fn open(&mut self, link: LinkId, out: &mut Vec<PeerEffect>) -> bool {
+    /// Releases the effects that have waited for the proof. Returns whether the replica still wants news of the link.
+    fn release(&mut self, link: LinkId, out: &mut Vec<PeerEffect>) -> bool {
         let (held, is_wanted) = match self.forget(link) {
-            Some(Gate::Calling(calling)) => (calling.held, !calling.is_left),
-            Some(Gate::Called(called)) => {
-                self.proven = called.is_proven.then_some(link);
-                (called.held, true)
+            Some(Handshake::Outbound(outbound)) => (outbound.held, !outbound.is_abandoned),
+            Some(Handshake::Inbound(inbound)) => {
+                self.proven = inbound.is_authenticated.then_some(link);
+                (inbound.held, true)
             }
             None => return false,
         };
@@ -258,42 +316,44 @@ impl Guard {
 
     /// The proof has failed, and the connection is gone.
     fn refuse(&mut self, link: LinkId, now: Instant) -> Heard {
-        if let Some(Gate::Calling(calling)) = self.links.get_mut(&link)
-            && !calling.is_left
+        if let Some(Handshake::Outbound(outbound)) = self.links.get_mut(&link)
+            && !outbound.is_abandoned
         {
-            calling.on_refused(now);
+            outbound.on_refused(now);
             return Heard::Nothing;
         }
         match self.forget(link) {
-            Some(Gate::Called(_)) => Heard::Closed(link),
+            Some(Handshake::Inbound(_)) => Heard::Closed(link),
             _ => Heard::Nothing,
         }
     }
 
-    fn forget(&mut self, link: LinkId) -> Option<Gate> {
-        let gate = self.links.remove(&link)?;
+    fn forget(&mut self, link: LinkId) -> Option<Handshake> {
+        let handshake = self.links.remove(&link)?;
         if self.settings.keytabs().next().is_some() {
             self.orders.push((link, TicketOrder::Forget));
         }
-        Some(gate)
+        Some(handshake)
     }
 
-    /// Returns the calls that are over: refused a while ago, or never answered. The driver closes each, and tells the replica where
-    /// the flag says so. Before that it carries out `out`: the effects that waited for callers which prove nothing.
+    /// Returns the calls that are over: refused a while ago, or never answered. The driver closes each, and tells the
+    /// replica where the flag says so. Before that it carries out `out`: the effects that waited for callers which
+    /// prove nothing.
     pub fn take_over(&mut self, now: Instant, out: &mut Vec<PeerEffect>) -> Vec<(LinkId, bool)> {
-        let is_due = |gate: &Gate| match gate {
-            Gate::Called(called) => !self.settings.is_required && called.proves_nothing(now),
-            Gate::Calling(calling) => calling.is_over(now),
+        let is_due = |handshake: &Handshake| match handshake {
+            Handshake::Inbound(inbound) => !self.settings.is_required && inbound.is_silent_too_long(now),
+            Handshake::Outbound(outbound) => outbound.is_over(now),
         };
-        let due: Vec<LinkId> = self.links.iter().filter(|(_, gate)| is_due(gate)).map(|(link, _)| *link).collect();
+        let due: Vec<LinkId> =
+            self.links.iter().filter(|(_, handshake)| is_due(handshake)).map(|(link, _)| *link).collect();
         let mut over = Vec::new();
         for link in due {
-            if matches!(&self.links[&link], Gate::Calling(calling) if calling.is_proving()) {
-                self.complain(link, "the member, or the KDC, does not answer", now);
+            if matches!(&self.links[&link], Handshake::Outbound(outbound) if outbound.is_authenticating()) {
+                self.log_failure(link, &AuthError::TimedOut, now);
             }
             match self.forget(link) {
-                Some(Gate::Calling(calling)) => over.push((link, !calling.is_left)),
-                Some(Gate::Called(called)) => out.extend(called.held),
+                Some(Handshake::Outbound(outbound)) => over.push((link, !outbound.is_abandoned)),
+                Some(Handshake::Inbound(inbound)) => out.extend(inbound.held),
                 None => {}
             }
         }

@@ -1,8 +1,9 @@
-//! This member calls another one, and proves who it is.
+//! The client side of SASL: this member calls another one, and authenticates.
 //!
 //! ```text
-//!   DIGEST-MD5   Silent -> Asked -challenge-> Answered -success, with the other's proof-> believed
-//!   Kerberos     Silent -> Fetching -ticket-> Shown -offer-> Reading -acceptance-> Accepted -success-> believed
+//!   DIGEST-MD5   Idle -> AwaitingChallenge -challenge-> Responded -success, with the other's proof-> admitted
+//!   Kerberos     Idle -> FetchingTicket -ticket-> SentTicket -offer-> CheckingOffer
+//!                     -acceptance-> AcceptedOffer -success-> admitted
 //! ```
 
 use bytes::Bytes;
@@ -11,131 +12,140 @@ use ringkeeper_wire::base::{Instant, PeerAddress};
 use ringkeeper_wire::codec::proof::{self, Status};
 use ringkeeper_wire::codec::vote::{Preamble, PreambleVersion};
 
-use super::{Judged, Turn, Verdict, WAIT};
+use super::{AuthError, AuthResult, AuthState, LinkContext, WAIT};
 use crate::replica::PeerEffect;
 
 /// How long a whole proof may take.
-pub const PATIENCE_MS: u64 = 10_000;
+pub const AUTH_TIMEOUT_MS: u64 = 10_000;
 
-/// How long after a refusal the replica hears of it. It would call again at once.
-pub const PAUSE_MS: u64 = 1_000;
+/// How long a refusal is kept from the replica, which would dial again at once.
+pub const RETRY_DELAY_MS: u64 = 1_000;
 
-pub struct Calling {
+pub struct Outbound {
     /// The host of the other member.
     pub host: String,
-    step: Step,
+    stage: OutboundStage,
     /// When the proof began, or was refused.
     since: Instant,
-    heard: Vec<u8>,
+    received: Vec<u8>,
     /// The replica's effects for this link, which wait for the end of the proof.
     pub held: Vec<PeerEffect>,
     /// The replica has closed the link, and wants no news.
-    pub is_left: bool,
+    pub is_abandoned: bool,
 }
 
-enum Step {
+enum OutboundStage {
     /// There is no connection, or nothing to say.
-    Silent,
-    Asked,
-    Answered(Response),
-    /// This member's name waits with the ticket: a caller that is silent after its name is taken for one without a proof.
-    Fetching {
-        name: Bytes,
+    Idle,
+    AwaitingChallenge,
+    Responded(Response),
+    /// The preamble waits for the ticket: a caller that is silent after its preamble is taken for one without SASL.
+    FetchingTicket {
+        preamble_bytes: Bytes,
     },
-    Shown,
-    Reading,
-    Accepted,
+    SentTicket,
+    CheckingOffer,
+    AcceptedOffer,
     Refused,
 }
 
-impl Calling {
+impl Outbound {
     /// Of several addresses the last one names the host, as in ZooKeeper.
-    pub fn new(to: &[PeerAddress], now: Instant) -> Calling {
+    pub fn new(to: &[PeerAddress], now: Instant) -> Outbound {
         let host = to.last().map(|address| address.host.clone()).unwrap_or_default();
-        Calling { host, step: Step::Silent, since: now, heard: Vec::new(), held: Vec::new(), is_left: false }
+        Outbound {
+            host,
+            stage: OutboundStage::Idle,
+            since: now,
+            received: Vec::new(),
+            held: Vec::new(),
+            is_abandoned: false,
+        }
     }
 
-    pub fn is_silent(&self) -> bool {
-        matches!(self.step, Step::Silent)
+    pub fn is_idle(&self) -> bool {
+        matches!(self.stage, OutboundStage::Idle)
     }
 
-    pub fn is_proving(&self) -> bool {
-        !matches!(self.step, Step::Silent | Step::Refused)
+    pub fn is_authenticating(&self) -> bool {
+        !matches!(self.stage, OutboundStage::Idle | OutboundStage::Refused)
     }
 
     pub fn is_over(&self, now: Instant) -> bool {
-        !self.is_silent() && now.millis_since(self.since) >= if self.is_proving() { PATIENCE_MS } else { PAUSE_MS }
+        !self.is_idle()
+            && now.millis_since(self.since) >= if self.is_authenticating() { AUTH_TIMEOUT_MS } else { RETRY_DELAY_MS }
     }
 
     pub fn hold(&mut self, effect: PeerEffect) {
-        self.is_left |= matches!(effect, PeerEffect::Close { .. });
+        self.is_abandoned |= matches!(effect, PeerEffect::Close { .. });
         self.held.push(effect);
     }
 
     pub fn on_refused(&mut self, now: Instant) {
-        (self.step, self.since) = (Step::Refused, now);
+        (self.stage, self.since) = (OutboundStage::Refused, now);
     }
 
-    /// The replica's first bytes. This member's name, if they begin with it, goes before the proof; the rest waits.
-    pub fn begin(&mut self, mut bytes: Bytes, now: Instant, turn: &mut Turn<'_>) {
-        let name = match Preamble::cut(&bytes) {
+    /// Takes the replica's first bytes. The preamble, if they begin with one, goes before the proof; the rest waits.
+    pub fn begin(&mut self, mut bytes: Bytes, now: Instant, context: &mut LinkContext<'_>) {
+        let preamble_bytes = match Preamble::cut(&bytes) {
             Ok(Some((preamble, length))) if preamble.version != PreambleVersion::Legacy => bytes.split_to(length),
             _ => Bytes::new(),
         };
         if !bytes.is_empty() {
-            self.held.push(PeerEffect::Send { link: turn.link, bytes });
+            self.held.push(PeerEffect::Send { link: context.link, bytes });
         }
         self.since = now;
-        if let Some(Account::Kerberos(keytab)) = &turn.settings.account {
-            turn.order(TicketOrder::Call { service: turn.settings.service_at(&self.host, keytab) });
-            self.step = Step::Fetching { name };
+        if let Some(Account::Kerberos(keytab)) = &context.settings.account {
+            context.order(TicketOrder::Call { service: context.settings.service_at(&self.host, keytab) });
+            self.stage = OutboundStage::FetchingTicket { preamble_bytes };
         } else {
-            greet(name, b"", turn);
-            self.step = Step::Asked;
+            send_first_token(preamble_bytes, b"", context);
+            self.stage = OutboundStage::AwaitingChallenge;
         }
     }
 
-    pub fn on_bytes(&mut self, bytes: &[u8], turn: &mut Turn<'_>) -> Judged {
-        self.heard.extend_from_slice(bytes);
-        let record = proof::cut(&self.heard, turn.settings.token_bytes_max()).map_err(|fault| fault.0)?;
+    pub fn on_bytes(&mut self, bytes: &[u8], context: &mut LinkContext<'_>) -> AuthResult {
+        self.received.extend_from_slice(bytes);
+        let record = proof::cut(&self.received, context.settings.token_bytes_max()).map_err(AuthError::Malformed)?;
         let Some((status, token, length)) = record else { return WAIT };
-        self.step = match (&self.step, status, &turn.settings.account) {
-            (Step::Asked, Status::InProgress, Some(Account::DigestMd5(user))) => {
-                let response = Response::new(Service::MEMBERS, user.pair(), &turn.nonce(), token)?;
-                turn.say(Status::InProgress, &response.token);
-                Step::Answered(response)
+        self.stage = match (&self.stage, status, &context.settings.account) {
+            (OutboundStage::AwaitingChallenge, Status::InProgress, Some(Account::DigestMd5(user))) => {
+                let response =
+                    Response::new(Service::MEMBERS, user.pair(), &context.nonce(), token).map_err(AuthError::Digest)?;
+                context.send(Status::InProgress, &response.token);
+                OutboundStage::Responded(response)
             }
-            (Step::Shown, Status::InProgress, _) => {
-                turn.order(TicketOrder::Answer { offer: token.into() });
-                Step::Reading
+            (OutboundStage::SentTicket, Status::InProgress, _) => {
+                context.order(TicketOrder::Answer { offer: token.into() });
+                OutboundStage::CheckingOffer
             }
-            (Step::Answered(response), Status::Success, _) if response.is_answered_by(token) => {
-                return Ok(Verdict::Believed(self.heard.split_off(length)));
+            (OutboundStage::Responded(response), Status::Success, _) if response.is_answered_by(token) => {
+                return Ok(AuthState::Admitted(self.received.split_off(length)));
             }
             // The offer was signed with the ticket's key: that was the other member's proof.
-            (Step::Accepted, Status::Success, _) => return Ok(Verdict::Believed(self.heard.split_off(length))),
-            (_, Status::Success, _) => return Err("the member does not prove who it is itself".into()),
-            (_, Status::Error, _) => {
-                return Err(
-                    "the member refuses this one: compare its section QuorumServer with QuorumLearner here".into()
-                );
+            (OutboundStage::AcceptedOffer, Status::Success, _) => {
+                return Ok(AuthState::Admitted(self.received.split_off(length)));
             }
-            (_, Status::InProgress, _) => return Err("the member sends a token where none is due".into()),
+            (_, Status::Success, _) => return Err(AuthError::NoMutualProof),
+            (_, Status::Error, _) => {
+                return Err(AuthError::Refused);
+            }
+            (_, Status::InProgress, _) => return Err(AuthError::UnexpectedToken),
         };
-        self.heard.drain(..length);
+        self.received.drain(..length);
         WAIT
     }
 
-    pub fn on_ticket(&mut self, news: TicketNews, turn: &mut Turn<'_>) -> Judged {
-        let token = news.map(|ticket| ticket.token.unwrap_or_default());
-        match &self.step {
-            Step::Fetching { name } => {
-                greet(name.clone(), &token?, turn);
-                self.step = Step::Shown;
+    pub fn on_ticket(&mut self, news: TicketNews, context: &mut LinkContext<'_>) -> AuthResult {
+        let token = news.map(|ticket| ticket.token.unwrap_or_default()).map_err(AuthError::Kerberos);
+        match &self.stage {
+            OutboundStage::FetchingTicket { preamble_bytes } => {
+                send_first_token(preamble_bytes.clone(), &token?, context);
+                self.stage = OutboundStage::SentTicket;
             }
-            Step::Reading => {
-                turn.say(Status::InProgress, &token?);
-                self.step = Step::Accepted;
+            OutboundStage::CheckingOffer => {
+                context.send(Status::InProgress, &token?);
+                self.stage = OutboundStage::AcceptedOffer;
             }
             _ => {} // The connection has ended meanwhile.
         }
@@ -143,10 +153,10 @@ impl Calling {
     }
 }
 
-/// Sends this member's name, where the port wants one, and the first token.
-fn greet(name: Bytes, token: &[u8], turn: &mut Turn<'_>) {
-    if !name.is_empty() {
-        turn.out.push(PeerEffect::Send { link: turn.link, bytes: name });
+/// Sends the preamble, where the port wants one, and the first token.
+fn send_first_token(preamble_bytes: Bytes, token: &[u8], context: &mut LinkContext<'_>) {
+    if !preamble_bytes.is_empty() {
+        context.out.push(PeerEffect::Send { link: context.link, bytes: preamble_bytes });
     }
-    turn.say(Status::InProgress, token);
+    context.send(Status::InProgress, token);
 }

@@ -3,6 +3,8 @@
 use ringkeeper_auth::sasl::{Account, Keytab, Mechanism};
 use ringkeeper_wire::base::limits;
 
+use super::AuthError;
+
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct GuardSettings {
     /// How callers log in.
@@ -11,7 +13,8 @@ pub struct GuardSettings {
     pub is_required: bool,
     /// `None`: this member proves nothing (`quorum.auth.learnerRequireSasl=false`).
     pub account: Option<Account>,
-    /// Kerberos: the principal of a member that is called, with `_HOST` for its host (`quorum.auth.kerberos.servicePrincipal`).
+    /// Kerberos: the principal of a member that is called, with `_HOST` for its host
+    /// (`quorum.auth.kerberos.servicePrincipal`).
     pub service: String,
     /// Kerberos: the hosts in the list of servers. A caller's principal must name one of them.
     pub hosts: Vec<String>,
@@ -48,15 +51,15 @@ impl GuardSettings {
     }
 
     /// A member is `service/host@REALM` with a host from the list of servers, and acts under its own name.
-    pub(super) fn admit(&self, principal: &str, wanted: &str) -> Result<(), String> {
+    pub(super) fn admit(&self, principal: &str, wanted: &str) -> Result<(), AuthError> {
         if principal != wanted {
-            return Err(format!("{principal} wants to act under another name"));
+            return Err(AuthError::Impersonation { principal: principal.to_owned() });
         }
         // Behind a backslash, a separator is a part of a name.
         let is_plain = !principal.contains('\\');
         match principal.split(['/', '@']).collect::<Vec<_>>()[..] {
             [_, host, _] if is_plain && self.hosts.iter().any(|listed| listed.eq_ignore_ascii_case(host)) => Ok(()),
-            _ => Err(format!("the principal {principal} names no host in the list of servers")),
+            _ => Err(AuthError::UnlistedHost { principal: principal.to_owned() }),
         }
     }
 }

@@ -7,19 +7,19 @@ use ringkeeper_auth::sasl::{Account, Keytab, Mechanism, Ticket, User, Users};
 use ringkeeper_wire::base::{PeerAddress, ServerId};
 use ringkeeper_wire::codec::vote::{Preamble, PreambleVersion};
 
-use super::inbound::PROOF_MS;
-use super::outbound::{PATIENCE_MS, PAUSE_MS};
+use super::inbound::FIRST_TOKEN_TIMEOUT_MS;
+use super::outbound::{AUTH_TIMEOUT_MS, RETRY_DELAY_MS};
 use super::*;
 use crate::replica::PeerPort;
 
-/// A member that calls, and one that is called. What one says the other hears in pieces of this length.
+/// A member that calls, and one that is called. Each receives the other's bytes in pieces of this length.
 struct Pair {
     guards: [Guard; 2],
     piece: usize,
-    /// What the guards let through, on its way.
+    /// The effects that the guards have let through, not yet delivered.
     under_way: VecDeque<(usize, PeerEffect)>,
-    /// What the replica behind each has heard.
-    heard: [Vec<u8>; 2],
+    /// The bytes that the replica behind each guard has received.
+    received: [Vec<u8>; 2],
     closed: [bool; 2],
 }
 
@@ -43,11 +43,11 @@ fn guard_with(callers: Mechanism, account: Option<Account>, is_required: bool) -
 
 /// The library of the member `me`. A ticket is its service's name, and the acceptance of an offer is the caller's.
 fn library(me: &str, order: TicketOrder) -> Option<TicketNews> {
-    let says = |token: &str| Ok(Ticket { token: Some(token.into()), client: None });
+    let sends = |token: &str| Ok(Ticket { token: Some(token.into()), client: None });
     Some(match order {
-        TicketOrder::Call { service } => says(&service),
-        TicketOrder::Judge { token } if *token == *me.as_bytes() => says("offer"),
-        TicketOrder::Answer { .. } => says(&format!("I am {me}")),
+        TicketOrder::Call { service } => sends(&service),
+        TicketOrder::Judge { token } if *token == *me.as_bytes() => sends("offer"),
+        TicketOrder::Answer { .. } => sends(&format!("I am {me}")),
         TicketOrder::Judge { token } => match str::from_utf8(&token).unwrap().strip_prefix("I am ") {
             Some(name) => Ok(Ticket { token: None, client: Some((name.into(), name.into())) }),
             None => Err("a ticket for another service".into()),
@@ -66,9 +66,9 @@ fn dial(link: LinkId) -> PeerEffect {
 }
 
 impl Pair {
-    fn new(calling: Guard, called: Guard, port: PeerPort, piece: usize) -> Pair {
-        let (under_way, heard) = (VecDeque::new(), [Vec::new(), Vec::new()]);
-        let mut pair = Pair { guards: [calling, called], piece, under_way, heard, closed: [false; 2] };
+    fn new(outbound: Guard, inbound: Guard, port: PeerPort, piece: usize) -> Pair {
+        let (under_way, received) = (VecDeque::new(), [Vec::new(), Vec::new()]);
+        let mut pair = Pair { guards: [outbound, inbound], piece, under_way, received, closed: [false; 2] };
         pair.wants(0, vec![dial(LINK[0])]);
         pair.tell(1, &PeerNews::Accepted { link: LINK[1], port, from: "127.0.0.1:1".parse().unwrap() });
         pair.tell(0, &PeerNews::Connected { link: LINK[0] });
@@ -77,19 +77,19 @@ impl Pair {
 
     fn tell(&mut self, side: usize, news: &PeerNews<'_>) {
         let mut out = Vec::new();
-        let heard = self.guards[side].on_news(news, NOW, &mut out);
-        let heard = match (heard, *news) {
+        let received = self.guards[side].on_news(news, NOW, &mut out);
+        let received = match (received, *news) {
             (Heard::Same, PeerNews::Bytes { link, bytes }) => Heard::Bytes(link, bytes.into()),
             (Heard::Same, PeerNews::Closed { link }) => Heard::Closed(link),
-            (heard, _) => heard,
+            (received, _) => received,
         };
-        self.carry_out(side, heard, out);
+        self.carry_out(side, received, out);
     }
 
-    fn carry_out(&mut self, side: usize, heard: Heard, out: Vec<PeerEffect>) {
+    fn carry_out(&mut self, side: usize, received: Heard, out: Vec<PeerEffect>) {
         self.under_way.extend(out.into_iter().map(|effect| (side, effect)));
-        match heard {
-            Heard::Bytes(_, bytes) => self.heard[side].extend(bytes),
+        match received {
+            Heard::Bytes(_, bytes) => self.received[side].extend(bytes),
             Heard::Closed(_) => self.closed[side] = true,
             Heard::Same | Heard::Nothing => {}
         }
@@ -97,8 +97,8 @@ impl Pair {
             let me = self.guards[side].settings.callers.keytab().unwrap().principal.clone().unwrap();
             if let Some(news) = library(&me, order) {
                 let mut out = Vec::new();
-                let heard = self.guards[side].on_ticket(link, news, NOW, &mut out);
-                self.carry_out(side, heard, out);
+                let received = self.guards[side].on_ticket(link, news, NOW, &mut out);
+                self.carry_out(side, received, out);
             }
         }
     }
@@ -122,85 +122,85 @@ impl Pair {
         }
     }
 
-    fn says(&mut self, side: usize, bytes: impl Into<Bytes>) {
+    fn sends(&mut self, side: usize, bytes: impl Into<Bytes>) {
         self.wants(side, vec![PeerEffect::Send { link: LINK[side], bytes: bytes.into() }]);
     }
 }
 
 #[test]
-fn members_that_know_the_password_hear_each_other_and_no_token() {
+fn members_that_know_the_password_receive_each_others_bytes_and_no_token() {
     let info = Bytes::from_static(&[0, 0, 0, 11, 0, 0, 0, 0, 0]);
     for (port, first) in [(PeerPort::Election, preamble()), (PeerPort::Quorum, info)] {
         for (piece, is_required) in [(1, true), (1, false), (13, true), (13, false), (9999, true), (9999, false)] {
             let (one, other) = (guard(Some("secret"), true), guard(Some("secret"), is_required));
             let mut pair = Pair::new(one, other, port, piece);
-            pair.says(0, first.clone());
-            pair.says(0, "more");
-            pair.says(1, "yes");
-            assert_eq!(pair.heard, [b"yes".to_vec(), [&first[..], b"more"].concat()], "{port} {piece}");
+            pair.sends(0, first.clone());
+            pair.sends(0, "more");
+            pair.sends(1, "yes");
+            assert_eq!(pair.received, [b"yes".to_vec(), [&first[..], b"more"].concat()], "{port} {piece}");
             assert!(pair.guards.iter().all(|guard| guard.links.is_empty()) && pair.closed == [false; 2]);
         }
     }
 }
 
 #[test]
-fn strangers_are_not_heard_where_a_proof_is_required() {
+fn unauthenticated_peers_do_not_reach_the_replica_where_sasl_is_required() {
     for port in [PeerPort::Election, PeerPort::Quorum] {
         for password in [Some("wrong"), None] {
             let mut pair = Pair::new(guard(password, true), guard(None, true), port, 100);
-            pair.says(0, preamble());
-            pair.says(0, "more");
-            assert_eq!(pair.heard, [b"", b""]);
+            pair.sends(0, preamble());
+            pair.sends(0, "more");
+            assert_eq!(pair.received, [b"", b""]);
             assert_eq!(pair.closed, [password.is_none(), true], "{port} {password:?}");
-            // Who was refused hears of it when it may call again.
-            let late = pair.guards[0].take_over(NOW.plus_ms(PAUSE_MS), &mut Vec::new());
+            // A refused member learns of it only when it may dial again.
+            let late = pair.guards[0].take_over(NOW.plus_ms(RETRY_DELAY_MS), &mut Vec::new());
             assert_eq!(late, if password.is_some() { vec![(LINK[0], true)] } else { vec![] });
         }
     }
 }
 
 #[test]
-fn what_the_replica_says_first_lets_nobody_in_without_a_proof() {
+fn an_early_send_of_the_replica_admits_no_unauthenticated_peer() {
     let mut guard = guard(None, true);
     let link = LINK[1];
     let accepted = PeerNews::Accepted { link, port: PeerPort::Quorum, from: "127.0.0.1:1".parse().unwrap() };
     guard.on_news(&accepted, NOW, &mut Vec::new());
     let mut effects = vec![PeerEffect::Send { link, bytes: "early".into() }];
     guard.on_effects(&mut effects, NOW);
-    guard.take_over(NOW.plus_ms(PROOF_MS), &mut effects);
+    guard.take_over(NOW.plus_ms(FIRST_TOKEN_TIMEOUT_MS), &mut effects);
     assert_eq!(effects, []);
     assert_eq!(guard.on_news(&PeerNews::Bytes { link, bytes: b"more" }, NOW, &mut Vec::new()), Heard::Closed(link));
 }
 
 #[test]
-fn where_no_proof_is_required_whoever_speaks_is_heard() {
+fn every_peer_reaches_the_replica_where_sasl_is_optional() {
     let mut pair = Pair::new(guard(None, false), guard(Some("secret"), false), PeerPort::Election, 5);
-    pair.says(0, preamble());
-    assert_eq!(pair.heard[1], preamble(), "at once: it may say nothing else");
-    pair.says(0, "more");
-    assert_eq!(pair.heard[1], [&preamble()[..], b"more"].concat());
+    pair.sends(0, preamble());
+    assert_eq!(pair.received[1], preamble(), "at once: it may say nothing else");
+    pair.sends(0, "more");
+    assert_eq!(pair.received[1], [&preamble()[..], b"more"].concat());
 
-    // Who proves it all the same hears of that before anything else.
+    // A caller that authenticates all the same gets the replies to its tokens before anything else.
     let mut pair = Pair::new(guard(None, false), guard(None, false), PeerPort::Election, 99);
-    pair.says(0, preamble());
-    pair.says(1, "an answer");
-    assert_eq!(pair.heard, [b"".to_vec(), preamble().to_vec()]);
+    pair.sends(0, preamble());
+    pair.sends(1, "an answer");
+    assert_eq!(pair.received, [b"".to_vec(), preamble().to_vec()]);
     let mut held = Vec::new();
-    assert!(pair.guards[1].take_over(NOW.plus_ms(PROOF_MS - 1), &mut held).is_empty() && held.is_empty());
-    assert!(pair.guards[1].take_over(NOW.plus_ms(PROOF_MS), &mut held).is_empty() && held.len() == 1);
+    assert!(pair.guards[1].take_over(NOW.plus_ms(FIRST_TOKEN_TIMEOUT_MS - 1), &mut held).is_empty() && held.is_empty());
+    assert!(pair.guards[1].take_over(NOW.plus_ms(FIRST_TOKEN_TIMEOUT_MS), &mut held).is_empty() && held.len() == 1);
 }
 
 #[test]
-fn who_says_its_name_and_leaves_is_believed_first() {
+fn a_dialler_that_closes_after_its_preamble_authenticates_first() {
     let mut pair = Pair::new(guard(Some("secret"), true), guard(None, true), PeerPort::Election, 100);
     let link = LINK[0];
     pair.wants(0, vec![PeerEffect::Send { link, bytes: preamble() }, PeerEffect::Close { link }]);
-    assert_eq!((&pair.heard[1][..], pair.closed), (&preamble()[..], [false, true]));
+    assert_eq!((&pair.received[1][..], pair.closed), (&preamble()[..], [false, true]));
     assert!(pair.guards[0].links.is_empty());
 }
 
 #[test]
-fn who_is_not_answered_is_given_up_and_a_dial_that_is_taken_back_leaves_nothing() {
+fn an_unanswered_handshake_times_out_and_a_cancelled_dial_leaves_nothing() {
     let mut guard = guard(Some("secret"), true);
     let link = LinkId(4);
     let mut effects = vec![dial(link), PeerEffect::Close { link }];
@@ -209,14 +209,14 @@ fn who_is_not_answered_is_given_up_and_a_dial_that_is_taken_back_leaves_nothing(
     let mut effects = vec![dial(link), PeerEffect::Send { link, bytes: preamble() }, PeerEffect::Close { link }];
     guard.on_effects(&mut effects, NOW);
     assert!(matches!(effects[..], [PeerEffect::Dial { .. }, PeerEffect::Send { .. }, PeerEffect::Send { .. }]));
-    assert_eq!(guard.take_over(NOW.plus_ms(PATIENCE_MS - 1), &mut Vec::new()), []);
-    assert_eq!(guard.take_over(NOW.plus_ms(PATIENCE_MS), &mut Vec::new()), [(link, false)]);
+    assert_eq!(guard.take_over(NOW.plus_ms(AUTH_TIMEOUT_MS - 1), &mut Vec::new()), []);
+    assert_eq!(guard.take_over(NOW.plus_ms(AUTH_TIMEOUT_MS), &mut Vec::new()), [(link, false)]);
     assert!(guard.links.is_empty());
 }
 
 #[test]
 fn kerberos_lets_in_principals_of_listed_hosts_only() {
-    for (caller, called, is_heard) in [
+    for (caller, inbound, is_admitted) in [
         ("zk/one@R", "zk/two@R", true),
         ("zk/two@R", "zk/two@R", true),
         ("zk/three@R", "zk/two@R", false),
@@ -225,24 +225,24 @@ fn kerberos_lets_in_principals_of_listed_hosts_only() {
         ("zk/one@R", "zk/one@R", false),
     ] {
         for piece in [1, 13, 9999] {
-            let mut pair = Pair::new(kerberos(caller), kerberos(called), PeerPort::Election, piece);
-            pair.says(0, [&preamble()[..], b"vote"].concat());
-            let due = if is_heard { [&preamble()[..], b"vote"].concat() } else { Vec::new() };
-            assert_eq!((&pair.heard[1], pair.closed[1]), (&due, !is_heard), "{caller} at {called}");
+            let mut pair = Pair::new(kerberos(caller), kerberos(inbound), PeerPort::Election, piece);
+            pair.sends(0, [&preamble()[..], b"vote"].concat());
+            let due = if is_admitted { [&preamble()[..], b"vote"].concat() } else { Vec::new() };
+            assert_eq!((&pair.received[1], pair.closed[1]), (&due, !is_admitted), "{caller} at {inbound}");
         }
     }
     assert!(kerberos("zk/two@R").settings.admit("zk/one@R", "zk/two@R").is_err());
 }
 
 #[test]
-fn a_caller_has_one_token_judged_at_a_time() {
+fn a_caller_has_one_token_checked_at_a_time() {
     let mut pair = Pair::new(guard(None, true), kerberos("zk/two@R"), PeerPort::Quorum, 9999);
-    pair.says(0, proof::encode(Status::InProgress, b"zk/two@R").repeat(2));
-    assert_eq!((&pair.heard[1][..], pair.closed[1]), (&b""[..], true));
+    pair.sends(0, proof::encode(Status::InProgress, b"zk/two@R").repeat(2));
+    assert_eq!((&pair.received[1][..], pair.closed[1]), (&b""[..], true));
 }
 
 #[test]
-fn a_success_without_an_offer_is_not_believed() {
+fn a_success_without_an_offer_is_rejected() {
     let (mut guard, link, mut out) = (kerberos("zk/one@R"), LINK[0], Vec::new());
     guard.on_effects(&mut vec![dial(link), PeerEffect::Send { link, bytes: "secrets".into() }], NOW);
     guard.on_ticket(link, Ok(Ticket { token: Some("ticket".into()), client: None }), NOW, &mut Vec::new());

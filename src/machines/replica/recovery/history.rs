@@ -1,31 +1,32 @@
-//! What the disk holds: which history counts, and its state at some zxid.
+//! The histories on a disk: which one counts, and its state at some zxid.
 //!
-//! A disk may hold files of more than one history: a member's history is replaced by publishing a snapshot whose
-//! floor hides the journal before it (`core/past.rs`), and the files of the one before are deleted
-//! later, in any order. So the first question is always the [`Inventory`]: the highest floor of any snapshot
-//! decides; what has a lower one is superfluous, never damage.
+//! A disk may hold files of more than one history: a member's history is replaced by publishing a snapshot whose floor
+//! hides the journal before it (`core/past.rs`), and the files of the one before are deleted later, in any order. So
+//! the first question is always the [`Inventory`]: the highest floor of any snapshot decides; a file with a lower one
+//! is superfluous, never damage.
 
 use std::collections::BTreeMap;
-use std::io;
+use std::{fmt, io};
 
 use ringkeeper_state::journal::{self, JournalPosition, Recovery, SegmentId, Walk};
 use ringkeeper_state::mail::Changes;
 use ringkeeper_state::session::HighestIds;
 use ringkeeper_state::snapshot::{self, Loaded, SnapshotError};
 use ringkeeper_state::tree::{Tree, TreeRules};
-use ringkeeper_wire::base::{SessionId, Zxid, limits};
+use ringkeeper_wire::base::{ErrorCode, SessionId, Zxid, limits};
+use ringkeeper_wire::codec::Malformed;
 use ringkeeper_wire::codec::txn::{self, DIGEST_VERSION, Txn};
 
-use super::prefetch::Ahead;
+use super::prefetch::Prefetcher;
 use super::{BootError, BootMedia};
-use crate::replica::Settings;
+use crate::replica::{Reload, Settings};
 
 /// A server's state at one zxid.
 pub struct State {
     pub tree: Tree,
-    /// With their timeouts in milliseconds.
+    /// The live sessions, with their timeouts in milliseconds.
     pub sessions: BTreeMap<SessionId, i32>,
-    /// Also of sessions that have ended since.
+    /// The highest session ids, including those of sessions that have ended.
     pub highest_ids: HighestIds,
     pub zxid: Zxid,
 }
@@ -40,7 +41,7 @@ impl From<Loaded> for State {
 }
 
 impl State {
-    /// That of a server that has never heard of anything.
+    /// The state of a new server.
     pub fn empty(rules: TreeRules) -> State {
         State {
             tree: Tree::new(rules),
@@ -50,13 +51,11 @@ impl State {
         }
     }
 
-    /// One journal record. What it says is checked against what it does: the digest it carries.
-    fn replay(&mut self, zxid: Zxid, record: &[u8]) -> Result<(), String> {
-        let entry = txn::decode(record).map_err(|what| what.to_string())?;
+    /// Applies one journal record, and checks the result against the digest that the record carries.
+    fn replay(&mut self, zxid: Zxid, record: &[u8]) -> Result<(), ReplayError> {
+        let entry = txn::decode(record).map_err(ReplayError::Malformed)?;
         let mut changes = Changes::new();
-        self.tree
-            .apply(&entry.header, &entry.txn, &mut changes)
-            .map_err(|code| format!("it does not apply to the state before it ({code:?})"))?;
+        self.tree.apply(&entry.header, &entry.txn, &mut changes).map_err(ReplayError::DoesNotApply)?;
         match entry.txn {
             Txn::CreateSession { timeout_ms } => {
                 self.highest_ids.note(entry.header.session);
@@ -69,7 +68,7 @@ impl State {
         }
         match entry.digest {
             Some(digest) if digest.version == DIGEST_VERSION && digest.tree != self.tree.digest() => {
-                Err(format!("the tree's digest is {}, the transaction promised {}", self.tree.digest(), digest.tree))
+                Err(ReplayError::DigestMismatch { found: self.tree.digest(), promised: digest.tree })
             }
             _ => {
                 self.zxid = zxid;
@@ -79,7 +78,27 @@ impl State {
     }
 }
 
-/// What the settings say of a tree.
+/// Why a journal record cannot be replayed.
+#[derive(Debug)]
+enum ReplayError {
+    Malformed(Malformed),
+    DoesNotApply(ErrorCode),
+    DigestMismatch { found: i64, promised: i64 },
+}
+
+impl fmt::Display for ReplayError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            ReplayError::Malformed(malformed) => malformed.fmt(f),
+            ReplayError::DoesNotApply(code) => write!(f, "it does not apply to the state before it ({code:?})"),
+            ReplayError::DigestMismatch { found, promised } => {
+                write!(f, "the tree's digest is {found}, the transaction promised {promised}")
+            }
+        }
+    }
+}
+
+/// The rules for a tree under these settings.
 pub fn tree_rules(settings: &Settings) -> TreeRules {
     TreeRules { extended_types: settings.rules.extended_types, emulate_353: false, secret: settings.hash_secret }
 }
@@ -91,7 +110,7 @@ pub struct Inventory {
     pub snapshots: Vec<Zxid>,
     /// Snapshots of histories that have been replaced.
     pub superfluous: Vec<Zxid>,
-    /// All of them, oldest first.
+    /// All segments, oldest first.
     pub segments: Vec<SegmentId>,
     /// The highest epoch that a snapshot of this history vouches for.
     pub epoch: i64,
@@ -109,9 +128,9 @@ impl Inventory {
             match read {
                 Ok(head) => heads.push((zxid, Some(head))),
                 Err(SnapshotError::Bad { .. }) => heads.push((zxid, None)),
-                // Of a running server: deleted since.
+                // A running server has deleted it since the listing.
                 Err(SnapshotError::Io(error)) if error.kind() == io::ErrorKind::NotFound => {}
-                // It may be readable again tomorrow, and say that it is all that counts.
+                // The error may pass, and this snapshot may have the highest floor, so it must not be skipped.
                 Err(error) => return Err(BootError::Io(format!("{}: {error}", snapshot::file_name(zxid)))),
             }
         }
@@ -170,19 +189,19 @@ pub fn rebuild(
             Ok(()) => {}
             // Nobody needs what a packed segment of another history holds.
             Err(error) if *segment < inventory.floor && error.kind() == io::ErrorKind::InvalidData => {}
-            // Of a running server: deleted or made into another since. It had nothing of this history.
+            // A running server has deleted or recycled it since the listing. It had nothing of this history.
             Err(error) if through.is_some() && error.kind() == io::ErrorKind::NotFound => continue,
             Err(error) => return Err(BootError::io(error)),
         }
         // The next ones are likely to be like this one.
-        state.tree.expect(births_in(*segment, &bytes) * (read.len() - number));
-        let mut ahead = Ahead::new(&bytes, journal::glance(*segment, &bytes));
+        state.tree.expect(estimate_creates_in(*segment, &bytes) * (read.len() - number));
+        let mut prefetcher = Prefetcher::new(&bytes, journal::glance(*segment, &bytes));
         let replay = |zxid, record: &[u8]| {
             if zxid > last {
                 return Ok(());
             }
-            ahead.at(record, &state.tree);
-            state.replay(zxid, record)?;
+            prefetcher.advance_to(record, &state.tree);
+            state.replay(zxid, record).map_err(|error| error.to_string())?;
             on_record(zxid, record);
             Ok(())
         };
@@ -193,12 +212,12 @@ pub fn rebuild(
     Ok(Rebuilt { state, snapshot, position })
 }
 
-/// The segments, oldest first, that need not be read because a later one begins with something the snapshot has: with
-/// many of them kept, a start would take as long as it takes to read them all. Each with a zxid that it holds nothing
-/// newer than. None if a file of another journal is among them: the reading that follows names it.
+/// The segments that need not be read, oldest first, because a later one begins at or before the snapshot. Skipping
+/// them keeps a start short when many are kept. Each comes with an upper bound of its zxids. The list is empty if a
+/// file of another journal is among them, so that the replay reports that file.
 fn covered(media: &dyn BootMedia, inventory: &Inventory, snapshot: Zxid, journal: u64) -> Vec<(SegmentId, Zxid)> {
     let mut read = |segment, offset, bytes, into: &mut Vec<u8>| media.read_segment_at(segment, offset, bytes, into);
-    // The names of the newest may have been given to files that are still empty, or full of another segment's past.
+    // The newest files may be prepared or recycled ones: still empty, or full of another segment's old records.
     let mut through = None;
     let mut covered = Vec::new();
     for segment in inventory.segments.iter().rev() {
@@ -220,8 +239,8 @@ fn is_foreign(media: &dyn BootMedia, segment: SegmentId, journal: u64) -> bool {
         && journal::identity_in(segment, &front).is_some_and(|identity| identity != journal)
 }
 
-/// A packed segment that is empty or has lost its front must not pass for a prepared one. None of those is followed by
-/// a written one.
+/// Refuses a packed segment that is empty or has lost its front. It looks like a prepared one, but a prepared segment
+/// is never followed by a written one.
 fn refuse_mangled(media: &dyn BootMedia, segment: SegmentId, bytes: &[u8]) -> Result<(), BootError> {
     let Some(damage) = journal::packed::mangled(segment, bytes) else { return Ok(()) };
     let (next, mut front) = (SegmentId(segment.0.saturating_add(1)), Vec::new());
@@ -230,15 +249,15 @@ fn refuse_mangled(media: &dyn BootMedia, segment: SegmentId, bytes: &[u8]) -> Re
     if is_followed { Err(BootError::Damage(damage)) } else { Ok(()) }
 }
 
-/// About how many znodes a segment makes if it goes on as it begins.
-fn births_in(segment: SegmentId, bytes: &[u8]) -> usize {
+/// About how many znodes a segment creates if it goes on as it begins.
+fn estimate_creates_in(segment: SegmentId, bytes: &[u8]) -> usize {
     let front = &bytes[..bytes.len().min(limits::BATCH_BYTES_MAX)];
     let births: i64 = journal::glance(segment, front).map(txn::births).sum();
     usize::try_from(births).unwrap_or(0) * (bytes.len() / front.len().max(1))
 }
 
-/// About how many znodes the journal makes behind a snapshot, by a look at its newest segment that holds anything.
-fn births_behind(media: &dyn BootMedia, segments: &[SegmentId], snapshot: Zxid) -> usize {
+/// About how many znodes the journal creates behind a snapshot, by a look at its newest segment that holds anything.
+fn estimate_creates_after(media: &dyn BootMedia, segments: &[SegmentId], snapshot: Zxid) -> usize {
     let mut bytes = Vec::new();
     for segment in segments.iter().rev() {
         if media.read_segment_at(*segment, 0, limits::BATCH_BYTES_MAX, &mut bytes).is_err() {
@@ -266,7 +285,7 @@ fn newest_snapshot(
     let mut unusable = Vec::new();
     for zxid in usable.iter().rev() {
         let loaded = media.read_snapshot(*zxid).map_err(|what| what.to_string()).and_then(|file| {
-            let births = births_behind(media, segments, *zxid);
+            let births = estimate_creates_after(media, segments, *zxid);
             snapshot::load(file, rules, births).map_err(|what| what.to_string())
         });
         match loaded {
@@ -291,7 +310,7 @@ fn newest_snapshot(
     if unusable.is_empty() { Ok(None) } else { Err(BootError::NoUsableSnapshot(unusable)) }
 }
 
-/// The state at exactly `through`, from a disk nothing is on its way to (the server's own, its journal idle).
+/// The state at exactly `through`. No write to the disk may be in flight: the server's journal must be idle.
 ///
 /// Errors: [`BootError`]; [`BootError::NotInHistory`] if no transaction or snapshot here has that zxid.
 pub fn reload(media: &dyn BootMedia, settings: &Settings, through: Zxid) -> Result<State, BootError> {
@@ -303,12 +322,42 @@ pub fn reload(media: &dyn BootMedia, settings: &Settings, through: Zxid) -> Resu
     }
 }
 
-/// The last state at or below `bound`, from a disk nothing is on its way to.
+/// The last state at or below `bound`. No write to the disk may be in flight.
 ///
 /// Errors: [`BootError`], also if what is left of the disk's history begins above `bound`.
-pub fn reload_below(media: &dyn BootMedia, settings: &Settings, bound: Zxid) -> Result<State, BootError> {
+fn reload_below(media: &dyn BootMedia, settings: &Settings, bound: Zxid) -> Result<State, BootError> {
     let inventory = Inventory::take(media)?;
     Ok(rebuild(media, &inventory, tree_rules(settings), Some(bound), 1, |_, _| {})?.state)
+}
+
+/// An order to read the state that [`Effects::reload`](crate::replica::Effects::reload) asks for. The order and its
+/// result are plain values, so that another thread can do the reading while the member goes on.
+#[derive(Clone, Debug)]
+pub struct Rereading {
+    pub(in crate::replica) what: Reload,
+    /// Where the disk's history ends; `None` if the start could not read it.
+    pub(in crate::replica) last: Option<Zxid>,
+    pub(in crate::replica) settings: Settings,
+}
+
+/// The result of a [`Rereading`].
+pub struct Reread {
+    pub(in crate::replica) what: Reload,
+    pub(in crate::replica) state: Result<State, BootError>,
+}
+
+impl Rereading {
+    /// Takes as long as a start.
+    pub fn read(&self, media: &dyn BootMedia) -> Reread {
+        let settings = &self.settings;
+        let state = match (self.what, self.last) {
+            // Until there is another history, this server has none.
+            (Reload::All, None) => Ok(State::empty(tree_rules(settings))),
+            (Reload::All, Some(to)) | (Reload::Through(to), _) => reload(media, settings, to),
+            (Reload::Below(bound), _) => reload_below(media, settings, bound),
+        };
+        Reread { what: self.what, state }
+    }
 }
 
 #[cfg(test)]
@@ -320,7 +369,8 @@ mod tests {
     use super::super::stretch::tests::Disk;
     use super::*;
 
-    /// What a start makes of a journal behind a snapshot: the zxids replayed, and how many files were not read.
+    /// Replays a journal behind a snapshot as a start does. Returns the zxids replayed, and how many files were not
+    /// read.
     fn start(disk: &Disk, snapshot: Zxid) -> (Vec<i64>, usize) {
         let inventory = Inventory::take(disk).unwrap();
         let segments = &inventory.segments;

@@ -1,34 +1,37 @@
 //! The quorum is lost for good: which survivor becomes the new ensemble, in which epoch, with which members.
 //!
-//! The answer depends on the survivors alone, not on their order or on who asks. So every survivor that is shown the same
-//! disks names the same one. The new ensemble has that one member. It needs nobody's vote, and all others join it by snapshot.
+//! The answer depends on the survivors alone, not on their order or on who asks. So every survivor that is shown the
+//! same disks names the same one. The new ensemble has that one member. It needs nobody's vote, and all others join it
+//! by snapshot.
 //!
 //! The new history begins in an epoch far above every old one. That keeps both apart:
 //!
-//! - A client that has seen lost transactions is not "ahead" of the new ensemble. It is let in, and hears that its session has ended.
+//! - A client that has seen lost transactions is not "ahead" of the new ensemble. It is let in, and learns that its
+//!   session has ended.
 //! - A client that has seen the new ensemble is ahead of every old member, which refuses it.
 //! - No zxid is given twice, so zxids stay good as fencing tokens.
-//! - An old member that comes back loses every election against a new one, and no old leader takes a new member as its follower.
+//! - An old member that comes back loses every election against a new one, and no old leader takes a new member as
+//!   its follower.
 //!
-//! Nothing here can stop old members that come back *as a quorum* from electing a leader among themselves. So the operator has to
-//! name each voter that is not shown as lost.
+//! Nothing here can stop old members that come back *as a quorum* from electing a leader among themselves. So the
+//! operator has to name each voter that is not shown as lost.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use ringkeeper_state::journal::SegmentId;
 use ringkeeper_state::mail::Changes;
 use ringkeeper_state::snapshot::SnapshotHead;
-use ringkeeper_wire::base::{ServerId, SessionId, WallMs, Xid, Zxid, path};
+use ringkeeper_wire::base::{Epoch, ServerId, SessionId, WallMs, Xid, Zxid, path};
 use ringkeeper_wire::codec::txn::{Txn, TxnHeader};
 use ringkeeper_zab::{EPOCH_JUMP_MAX, Member, View};
 
 use super::{Inventory, State};
 
-/// Room for the epochs that lost members have begun without a survivor's knowledge. Each server id adds as much again: should two
-/// survivors ever be recovered apart, they do not give the same zxids to different transactions.
+/// Room for the epochs that lost members have begun without a survivor's knowledge. Each server id adds as much again:
+/// should two survivors ever be recovered apart, they do not give the same zxids to different transactions.
 const EPOCHS_UNSEEN: i64 = 2048;
 
-/// What the disk of a stopped member says.
+/// The facts on the disk of a stopped member.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Survivor {
     pub id: ServerId,
@@ -38,7 +41,7 @@ pub struct Survivor {
     pub last_zxid: Zxid,
     /// The tree's digest after some of the last transactions.
     pub digests: BTreeMap<Zxid, i64>,
-    /// Its own line, which `view` may not have any more.
+    /// Its own `server.N` line, which `view` may not have any more.
     pub own: Member,
     /// The members, as this server would start with them.
     pub view: View,
@@ -50,9 +53,9 @@ pub struct Survivor {
 
 impl Survivor {
     /// Zab's order of histories. A damaged one may lack a part of what its epoch began with.
-    fn rank(&self) -> (i64, Zxid, ServerId) {
-        let vouched = if self.is_damaged { 0 } else { self.current_epoch };
-        (vouched.max(self.last_zxid.epoch()), self.last_zxid, self.id)
+    fn rank(&self) -> (Epoch, Zxid, ServerId) {
+        let vouched = if self.is_damaged { Epoch::ZERO } else { Epoch(self.current_epoch) };
+        (vouched.max(Epoch::of(self.last_zxid)), self.last_zxid, self.id)
     }
 
     fn views(&self) -> impl Iterator<Item = &View> {
@@ -85,9 +88,9 @@ pub enum NoRecovery {
     NoData,
     /// Two different disks have this id.
     Twice(ServerId),
-    /// It is shown as a survivor, and named as lost.
+    /// This server is shown as a survivor, and named as lost.
     NotLost(ServerId),
-    /// It is named as lost, and is in no list of members.
+    /// This server is named as lost, and is in no list of members.
     Stranger(ServerId),
     /// These voters are neither shown nor named as lost.
     Unaccounted(Vec<ServerId>),
@@ -100,7 +103,7 @@ pub enum NoRecovery {
     NoEpochLeft,
 }
 
-/// Decides. `lost`: the voters that the operator has declared to be gone for good.
+/// Plans the new ensemble. `lost`: the voters that the operator has declared to be gone for good.
 pub fn plan_recovery(survivors: &[Survivor], lost: &BTreeSet<ServerId>) -> Result<NewEnsemble, NoRecovery> {
     for (at, one) in survivors.iter().enumerate() {
         survivors[at + 1..].iter().try_for_each(|other| agree(one, other))?;
@@ -129,8 +132,8 @@ pub fn plan_recovery(survivors: &[Survivor], lost: &BTreeSet<ServerId>) -> Resul
     if !unaccounted.is_empty() {
         return Err(NoRecovery::Unaccounted(unaccounted));
     }
-    let highest = survivors.iter().map(|it| it.accepted_epoch.max(it.rank().0)).max().unwrap_or(0);
-    let epoch = highest.saturating_add(EPOCH_JUMP_MAX + EPOCHS_UNSEEN * (1 + i64::from(best.id.0 as u8)));
+    let highest = survivors.iter().map(|it| Epoch(it.accepted_epoch).max(it.rank().0)).max().unwrap_or(Epoch::ZERO);
+    let epoch = highest.0.saturating_add(EPOCH_JUMP_MAX + EPOCHS_UNSEEN * (1 + i64::from(best.id.0 as u8)));
     if epoch > i64::from(i32::MAX) - EPOCH_JUMP_MAX {
         return Err(NoRecovery::NoEpochLeft);
     }
@@ -163,10 +166,11 @@ fn agree(one: &Survivor, other: &Survivor) -> Result<(), NoRecovery> {
 }
 
 impl NewEnsemble {
-    /// Makes the founder's last state the first of the new ensemble. Returns the head of its snapshot, which hides all files
-    /// of `old`.
+    /// Makes the founder's last state the first of the new ensemble. Returns the head of its snapshot, which hides all
+    /// files of `old`.
     ///
-    /// All sessions end. A session that went on might see its own writes undone, or hold a lock that a lost transaction gave away.
+    /// All sessions end. A session that went on might see its own writes undone, or hold a lock that a lost transaction
+    /// gave away.
     pub fn found(&self, state: &mut State, old: &Inventory, time: WallMs) -> SnapshotHead {
         state.zxid = Zxid::begin_of(self.epoch);
         state.sessions.clear();

@@ -1,4 +1,4 @@
-//! What a disk can be asked for while it is read, and why it may be of no use.
+//! The interface for reading a disk, and the errors that stop a start.
 
 use std::io::{self, Read};
 
@@ -7,8 +7,8 @@ use ringkeeper_wire::base::Zxid;
 
 use super::{EpochError, Epochs, Note};
 
-/// Where the driver keeps snapshots and segments; read before anything runs, and again when the disk must say
-/// what a history was ([`reload`](super::reload), [`Stretch`](super::Stretch)).
+/// Where the driver keeps snapshots and segments; read before anything runs, and again when an earlier state or a range
+/// of the journal is needed ([`reload`](super::reload), [`Stretch`](super::Stretch)).
 pub trait BootMedia {
     /// Complete snapshots, in any order.
     fn snapshots(&self) -> io::Result<Vec<Zxid>>;
@@ -25,11 +25,11 @@ pub trait BootMedia {
         bytes.truncate(length);
         Ok(())
     }
-    /// The epoch files of a member; a lone server has none.
+    /// The epoch files of a member; a standalone server has none.
     fn epochs(&self) -> io::Result<Epochs> {
         Ok(Epochs::default())
     }
-    /// Those that can be read, of both directories.
+    /// The readable notes of both directories.
     #[doc(hidden)]
     fn notes(&self) -> io::Result<Vec<Note>> {
         Ok(Vec::new())

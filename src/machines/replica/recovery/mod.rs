@@ -1,4 +1,4 @@
-//! What is on a disk, and what it comes to: a state, the epochs, the records that a learner lacks.
+//! Reading a disk: its state, its epochs, and the records that a learner lacks.
 //!
 //! All of it is read, at a start or beside a running server; nothing here is kept.
 
@@ -8,13 +8,11 @@ mod lost_quorum;
 mod media;
 mod prefetch;
 mod proof;
-mod rereading;
 mod stretch;
 
 pub use epochs::{EpochError, Epochs, JudgedEpochs, REPAIR, judge_epochs};
-pub use history::{Inventory, Rebuilt, State, rebuild, reload, reload_below, tree_rules};
+pub use history::{Inventory, Rebuilt, Reread, Rereading, State, rebuild, reload, tree_rules};
 pub use lost_quorum::{NewEnsemble, NoRecovery, Survivor, plan_recovery};
 pub use media::{BootError, BootMedia, NoMedia};
-pub use proof::{Note, doubtful_epochs, prove_epochs, prove_journal};
-pub use rereading::{Reread, Rereading};
+pub use proof::{EpochDamage, Note, doubtful_epochs, prove_epochs, prove_journal, verify_epochs};
 pub use stretch::{Stretch, StretchEffect, StretchNews, StretchOrder, put_committed};

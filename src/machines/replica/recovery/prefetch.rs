@@ -1,7 +1,8 @@
-//! A replay that looks ahead: what the next records need comes from memory together, not one after the other.
+//! Prefetching for a replay: the cache misses of the next records overlap, and do not come one after the other.
 //!
-//! A long journal is replayed from a buffer that no cache holds into tables that no cache holds. A record alone waits for memory
-//! three or four times, a tenth of a microsecond each; a hundred records that are looked at in one go wait little longer than one.
+//! A long journal is replayed from a buffer that no cache holds into tables that no cache holds. A record alone waits
+//! for memory three or four times, a tenth of a microsecond each; a hundred records that are looked at in one go wait
+//! little longer than one.
 
 use std::hint::black_box;
 use std::iter::Peekable;
@@ -9,26 +10,26 @@ use std::iter::Peekable;
 use ringkeeper_state::tree::Tree;
 use ringkeeper_wire::codec::txn;
 
-/// How far: small enough that all of it is still in the nearest cache but one when its turn comes.
+/// How far to look ahead: little enough that all of it is still in the L2 cache when it is replayed.
 const WINDOW_BYTES: usize = 32 << 10;
 const CACHE_LINE_BYTES: usize = 64;
 
-/// One segment's records, some of which have been looked at before their turn.
-pub struct Ahead<'a, I: Iterator<Item = &'a [u8]>> {
+/// One segment's records, some of which have been prefetched.
+pub struct Prefetcher<'a, I: Iterator<Item = &'a [u8]>> {
     bytes: &'a [u8],
     records: Peekable<I>,
-    /// Where in `bytes` begins what nobody has looked at.
+    /// The offset in `bytes` at which the part begins that is not prefetched.
     end: usize,
 }
 
-impl<'a, I: Iterator<Item = &'a [u8]>> Ahead<'a, I> {
+impl<'a, I: Iterator<Item = &'a [u8]>> Prefetcher<'a, I> {
     /// `records`: those in `bytes`, in their order.
     pub fn new(bytes: &'a [u8], records: I) -> Self {
-        Ahead { bytes, records: records.peekable(), end: 0 }
+        Prefetcher { bytes, records: records.peekable(), end: 0 }
     }
 
-    /// `record`, one of those in `bytes`, is replayed into `tree` next.
-    pub fn at(&mut self, record: &[u8], tree: &Tree) {
+    /// Call before `record`, a slice of `bytes`, is replayed into `tree`. Prefetches the next window if needed.
+    pub fn advance_to(&mut self, record: &[u8], tree: &Tree) {
         let start = self.bytes.as_ptr().addr();
         let offset = |record: &[u8]| record.as_ptr().addr() - start;
         let here = offset(record);

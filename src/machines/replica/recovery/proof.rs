@@ -1,15 +1,19 @@
 //! Whether a disk still has all that it once promised.
 //!
-//! A journal cannot tell that its end is gone, nor an epoch file that it is an old one. So a running server keeps a [`Note`] of both
-//! in each of its directories. A note lags behind, and is never ahead: files that have less than a note says are damaged.
+//! A journal cannot tell that its end is gone, nor an epoch file that it is an old one. So a running server keeps a
+//! [`Note`] of both in each of its directories. A note lags behind, and is never ahead: files that have less than a
+//! note says are damaged.
+
+use std::fmt;
 
 use ringkeeper_state::journal::{Damage, JournalPosition, NOTE, SegmentId};
-use ringkeeper_wire::base::{Zxid, limits};
+use ringkeeper_wire::base::{Epoch, Zxid, limits};
 
-use super::{BootError, BootMedia, Epochs, Inventory, JudgedEpochs, REPAIR, judge_epochs};
+use super::epochs::{file_name, is_epoch};
+use super::{BootError, BootMedia, EpochError, Epochs, Inventory, JudgedEpochs, REPAIR, judge_epochs};
 use crate::replica::EpochFile;
 
-/// What a server has had on its disk, at least.
+/// A lower bound of the data and the epochs that a server has had on its disk.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Note {
     pub segment: SegmentId,
@@ -21,7 +25,7 @@ pub struct Note {
 }
 
 impl Note {
-    /// All that these notes say together.
+    /// The maximum of these notes.
     pub fn of_all(notes: &[Note]) -> Note {
         let (segment, through) = notes.iter().map(|note| (note.segment, note.through)).max().unwrap_or_default();
         let highest = |epoch: fn(&Note) -> i64| notes.iter().map(epoch).max().unwrap_or(0);
@@ -29,7 +33,8 @@ impl Note {
     }
 }
 
-/// Errors: the journal that was read, and ends at `position`, was longer once. `notes` must have been read before `inventory`.
+/// Errors: the journal that was read, and ends at `position`, was longer once. `notes` must have been read before
+/// `inventory`.
 pub fn prove_journal(
     media: &dyn BootMedia,
     notes: &[Note],
@@ -78,42 +83,73 @@ fn missing_end(note: &Note, position: &JournalPosition) -> Damage {
     }
 }
 
-/// The epochs of a member whose data ends at `last`. Errors: why its epoch files are not those of this data.
-pub fn prove_epochs(files: &Epochs, noted: &Note, vouched: i64, last: Zxid) -> Result<JudgedEpochs, String> {
-    for (name, epoch) in [("acceptedEpoch", files.accepted), ("currentEpoch", files.current)] {
-        if epoch.is_some_and(|epoch| !is_epoch(epoch)) {
-            return Err(format!("{name} holds no epoch; if no leader mends that, {REPAIR}"));
+/// Why a member's epoch files do not belong to its data.
+#[derive(Debug)]
+pub enum EpochDamage {
+    NoEpoch(EpochFile),
+    Inconsistent(EpochError),
+    /// The file is behind a note, or behind the journal.
+    Outdated {
+        file: EpochFile,
+        found: Epoch,
+        reached: Epoch,
+    },
+    /// No member adopts an epoch before its journal has a batch.
+    NoData,
+}
+
+impl fmt::Display for EpochDamage {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            EpochDamage::NoEpoch(file) => {
+                write!(f, "{} holds no epoch; if no leader mends that, {REPAIR}", file_name(*file))
+            }
+            EpochDamage::Inconsistent(error) => error.fmt(f),
+            EpochDamage::Outdated { file, found, reached } => write!(
+                f,
+                "{} is missing or old: it comes to {found}, and had reached {reached}. dataDir may be of another time than dataLogDir",
+                file_name(*file)
+            ),
+            EpochDamage::NoData => f.write_str("there is an epoch, but no snapshot and no journal"),
         }
     }
-    let judged = judge_epochs(files, vouched, last).map_err(|error| error.to_string())?;
-    // A synchronization that broke off leaves transactions beyond currentEpoch, but never beyond the promise.
-    let due = [
-        ("acceptedEpoch", judged.accepted, noted.accepted.max(last.epoch())),
-        ("currentEpoch", judged.current, noted.current),
+}
+
+/// The epochs of a member whose data ends at `last`. `vouched`: the epoch that its snapshots name.
+pub fn verify_epochs(files: &Epochs, noted: &Note, vouched: Epoch, last: Zxid) -> Result<JudgedEpochs, EpochDamage> {
+    for (file, number) in [(EpochFile::Accepted, files.accepted), (EpochFile::Current, files.current)] {
+        if number.is_some_and(|number| !is_epoch(number)) {
+            return Err(EpochDamage::NoEpoch(file));
+        }
+    }
+    let epochs = judge_epochs(files, vouched.0, last).map_err(EpochDamage::Inconsistent)?;
+    // A synchronization that broke off leaves transactions beyond currentEpoch, but never beyond acceptedEpoch.
+    let checks = [
+        (EpochFile::Accepted, Epoch(epochs.accepted), Epoch(noted.accepted).max(Epoch::of(last))),
+        (EpochFile::Current, Epoch(epochs.current), Epoch(noted.current)),
     ];
-    match due.into_iter().find(|(_, found, due)| found < due) {
-        Some((name, found, due)) => Err(format!(
-            "{name} is missing or old: it comes to {found}, and had reached {due}. dataDir may be of another time than dataLogDir"
-        )),
-        None => Ok(judged),
+    match checks.into_iter().find(|(_, found, reached)| found < reached) {
+        Some((file, found, reached)) => Err(EpochDamage::Outdated { file, found, reached }),
+        None => Ok(epochs),
     }
 }
 
-/// The epochs of a member whose disk is damaged: the highest that anything there tells of. Only its promise is written. currentEpoch
-/// stays as it is until there is a history for it, so that the next start finds the damage, too.
-pub fn doubtful_epochs(files: &Epochs, noted: &Note, vouched: i64, last: Zxid) -> JudgedEpochs {
-    let read = |epoch: Option<i64>| epoch.filter(|epoch| is_epoch(*epoch));
-    let (accepted, current) = (read(files.accepted), read(files.current));
-    let is_ahead_of_promise = accepted.is_none_or(|accepted| accepted < last.epoch());
-    let of_history = if is_ahead_of_promise { last.epoch() } else { 0 };
-    let current = current.unwrap_or(0).max(noted.current).max(vouched).max(of_history);
-    let promised = accepted.unwrap_or(0).max(noted.accepted).max(current);
-    let write = (accepted != Some(promised)).then_some((EpochFile::Accepted, promised));
-    JudgedEpochs { accepted: promised, current, is_ahead: false, write: write.into_iter().collect() }
+/// The check of a member's epoch files that a start makes, for tools that only print the error.
+pub fn prove_epochs(files: &Epochs, noted: &Note, vouched: i64, last: Zxid) -> Result<JudgedEpochs, String> {
+    verify_epochs(files, noted, Epoch(vouched), last).map_err(|damage| damage.to_string())
 }
 
-fn is_epoch(epoch: i64) -> bool {
-    (0..=i64::from(i32::MAX)).contains(&epoch)
+/// The epochs of a member whose disk is damaged: the highest that any file there names. Only acceptedEpoch is written.
+/// currentEpoch stays as it is until there is a history for it, so that the next start finds the damage, too.
+pub fn doubtful_epochs(files: &Epochs, noted: &Note, vouched: Epoch, last: Zxid) -> JudgedEpochs {
+    let read = |number: Option<i64>| number.filter(|number| is_epoch(*number)).map(Epoch);
+    let (accepted, current) = (read(files.accepted), read(files.current));
+    let is_ahead_of_promise = accepted.is_none_or(|accepted| accepted < Epoch::of(last));
+    let of_history = if is_ahead_of_promise { Epoch::of(last) } else { Epoch::ZERO };
+    let current = current.unwrap_or(Epoch::ZERO).max(Epoch(noted.current)).max(vouched).max(of_history);
+    let promised = accepted.unwrap_or(Epoch::ZERO).max(Epoch(noted.accepted)).max(current);
+    let write = (accepted != Some(promised)).then_some((EpochFile::Accepted, promised.0));
+    JudgedEpochs { accepted: promised.0, current: current.0, is_ahead: false, write: write.into_iter().collect() }
 }
 
 #[cfg(test)]
@@ -138,7 +174,7 @@ mod tests {
         for current in [None, Some(3), Some(-1)] {
             for accepted in [None, Some(3), Some(5), Some(-1)] {
                 assert!(prove_epochs(&files(accepted, current), &noted, 0, last).is_err());
-                let doubtful = doubtful_epochs(&files(accepted, current), &noted, 0, last);
+                let doubtful = doubtful_epochs(&files(accepted, current), &noted, Epoch::ZERO, last);
                 assert_eq!((doubtful.accepted, doubtful.current), (5, 4));
                 assert!(doubtful.write.iter().all(|write| *write == (EpochFile::Accepted, 5)));
             }

@@ -6,10 +6,10 @@
 //!   ReadOn -> waiting -> a chunk of packets -> waiting -> ... the last chunk
 //! ```
 //!
-//! Nothing is sent before it is known that all of it can be: that the learner's last transaction is in this history,
-//! exactly, that what follows it leads without a gap to the oldest transaction kept in memory, and that it is less than a
-//! snapshot would be worth (ZOOKEEPER-1154, 2418, 2846, 4352). Walking it twice costs the disk little, because the second
-//! time it is in the page cache, and costs no memory.
+//! Nothing is sent until a first pass has shown three things: the learner's last transaction is in this history, the
+//! records behind it lead without a gap to the oldest transaction kept in memory, and they are not so many that a
+//! snapshot would be cheaper (ZOOKEEPER-1154, 2418, 2846, 4352). The second pass costs the disk little, because it
+//! reads from the page cache, and two passes cost no memory.
 //!
 //! All of it happens away from the replication core: a [`Stretch`] lives where the driver lets it block.
 //!
@@ -18,6 +18,8 @@
 #[cfg(test)]
 pub(super) mod tests;
 
+use std::fmt;
+
 use bytes::Bytes;
 use ringkeeper_state::journal::{SegmentId, Walk};
 use ringkeeper_wire::base::{LinkId, Zxid};
@@ -25,7 +27,7 @@ use ringkeeper_wire::codec::peer::{Packet, PacketKind};
 
 use super::BootMedia;
 
-/// What a learner lacks, and where it stands.
+/// The range of the journal that a learner lacks.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct StretchOrder {
     /// The learner's link; names the stretch.
@@ -38,18 +40,18 @@ pub struct StretchOrder {
     pub after: Zxid,
     /// The last one to send.
     pub through: Zxid,
-    /// Records with more bytes than this are not worth it.
+    /// The stretch is refused if its records have more bytes than this.
     pub bytes_max: u64,
 }
 
-/// What the replica wants of the reader.
+/// The replica's orders to the reader.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum StretchEffect {
-    /// See whether it can be read; answered by [`StretchNews::Proven`] or [`StretchNews::Refused`].
+    /// Check whether the stretch can be read; answered by [`StretchNews::Proven`] or [`StretchNews::Refused`].
     Read(StretchOrder),
     /// The next chunk; answered by [`StretchNews::Chunk`] or [`StretchNews::Broken`].
     ReadOn { link: LinkId },
-    /// Nobody wants it any more. What is still said about it is ignored.
+    /// The stretch is not wanted any more. Later news of it is ignored.
     Forget { link: LinkId },
 }
 
@@ -57,11 +59,11 @@ pub enum StretchEffect {
 pub enum StretchNews {
     /// All of it is there.
     Proven { link: LinkId },
-    /// It is not, or too much, and nothing was sent of it.
+    /// The stretch is incomplete or too long. Nothing of it was sent.
     Refused { link: LinkId, why: String },
     /// Whole packets, PROPOSAL and COMMIT for each record.
     Chunk { link: LinkId, bytes: Bytes, is_last: bool },
-    /// What was proven cannot be read any more.
+    /// Records that the first pass found cannot be read any more.
     Broken { link: LinkId, why: String },
 }
 
@@ -71,7 +73,7 @@ const STEP_BYTES: usize = 4 << 20;
 /// How large a chunk of packets is; one batch of the journal may take it well beyond.
 const CHUNK_BYTES: usize = 256 << 10;
 
-/// A transaction of the past, as every learner gets it, an observer too.
+/// Encodes a committed transaction as every learner gets it, an observer too.
 pub fn put_committed(out: &mut Vec<u8>, zxid: Zxid, record: Bytes) {
     Packet::with(PacketKind::Proposal, zxid, record).encode(out);
     Packet::bare(PacketKind::Commit, zxid).encode(out);
@@ -91,7 +93,7 @@ enum Stage {
     Searching {
         reaches_back: bool,
     },
-    /// It has been; this many bytes of records follow it so far.
+    /// The learner's last transaction has been met; this many bytes of records follow it so far.
     Measuring {
         bytes: u64,
     },
@@ -99,6 +101,35 @@ enum Stage {
     Waiting,
     Reading,
     Ended,
+}
+
+/// Why a stretch cannot be sent.
+#[derive(Debug)]
+enum StretchError {
+    /// With the message of [`Walk::next`].
+    Unreadable(String),
+    EndsBefore(Zxid),
+    NotInJournal(Zxid),
+    TooLong {
+        after: Zxid,
+        bytes_max: u64,
+    },
+    /// Records that were there in the first pass are gone.
+    Shortened,
+}
+
+impl fmt::Display for StretchError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            StretchError::Unreadable(message) => f.write_str(message),
+            StretchError::EndsBefore(through) => write!(f, "the journal on disk does not lead to {through}"),
+            StretchError::NotInJournal(zxid) => write!(f, "{zxid} is not in the journal on disk"),
+            StretchError::TooLong { after, bytes_max } => {
+                write!(f, "the records behind {after} take more than {bytes_max} bytes")
+            }
+            StretchError::Shortened => f.write_str("the journal on disk has become shorter"),
+        }
+    }
 }
 
 impl Stretch {
@@ -123,20 +154,20 @@ impl Stretch {
         matches!(self.stage, Stage::Ended)
     }
 
-    /// Some milliseconds of work. Returns what there is to tell.
+    /// Does some milliseconds of work. Returns news for the replica, if there is any.
     pub fn step(&mut self, media: &dyn BootMedia) -> Option<StretchNews> {
         let link = self.order.link;
         match self.stage {
-            Stage::Searching { .. } | Stage::Measuring { .. } => match self.prove(media) {
+            Stage::Searching { .. } | Stage::Measuring { .. } => match self.verify(media) {
                 Ok(false) => None,
                 Ok(true) => {
                     self.walk = Walk::new(self.order.journal, std::mem::take(&mut self.order.segments));
                     self.stage = Stage::Waiting;
                     Some(StretchNews::Proven { link })
                 }
-                Err(why) => {
+                Err(error) => {
                     self.stage = Stage::Ended;
-                    Some(StretchNews::Refused { link, why })
+                    Some(StretchNews::Refused { link, why: error.to_string() })
                 }
             },
             Stage::Reading => match self.read(media) {
@@ -145,25 +176,25 @@ impl Stretch {
                     self.stage = if is_last { Stage::Ended } else { Stage::Waiting };
                     Some(StretchNews::Chunk { link, bytes: std::mem::take(&mut self.chunk).into(), is_last })
                 }
-                Err(why) => {
+                Err(error) => {
                     self.stage = Stage::Ended;
-                    Some(StretchNews::Broken { link, why })
+                    Some(StretchNews::Broken { link, why: error.to_string() })
                 }
             },
             Stage::Waiting | Stage::Ended => None,
         }
     }
 
-    /// Goes on looking. True when all is there.
-    fn prove(&mut self, media: &dyn BootMedia) -> Result<bool, String> {
+    /// Goes on with the first pass. True when the whole stretch is there.
+    fn verify(&mut self, media: &dyn BootMedia) -> Result<bool, StretchError> {
         let StretchOrder { after, through, bytes_max, .. } = self.order;
-        // An epoch that was begun and not written in: whoever stands there has all that was before.
+        // A learner at the beginning of an epoch has all transactions of the epochs before it.
         let bare_epoch = after.counter() == 0 && after > Zxid::ZERO;
         let mut read = |segment, offset, bytes, into: &mut Vec<u8>| media.read_segment_at(segment, offset, bytes, into);
         let mut looked_at = 0;
         while looked_at < STEP_BYTES {
-            let Some(batch) = self.walk.next(&mut read)? else {
-                return Err(format!("the journal on disk does not lead to {through}"));
+            let Some(batch) = self.walk.next(&mut read).map_err(StretchError::Unreadable)? else {
+                return Err(StretchError::EndsBefore(through));
             };
             looked_at += batch.disk_bytes();
             for (zxid, record) in batch.records() {
@@ -173,18 +204,18 @@ impl Stretch {
                     Stage::Searching { reaches_back: true } if bare_epoch => {
                         self.stage = Stage::Measuring { bytes: record.len() as u64 };
                     }
-                    Stage::Searching { .. } => return Err(format!("{after} is not in the journal on disk")),
+                    Stage::Searching { .. } => return Err(StretchError::NotInJournal(after)),
                     Stage::Measuring { bytes } if zxid <= through => *bytes += record.len() as u64,
                     _ => {}
                 }
                 if let Stage::Measuring { bytes } = self.stage {
                     if bytes > bytes_max {
-                        return Err(format!("the records behind {after} take more than {bytes_max} bytes"));
+                        return Err(StretchError::TooLong { after, bytes_max });
                     }
                     if zxid >= through {
                         return match zxid == through {
                             true => Ok(true),
-                            false => Err(format!("{through} is not in the journal on disk")),
+                            false => Err(StretchError::NotInJournal(through)),
                         };
                     }
                 }
@@ -204,12 +235,12 @@ impl Stretch {
     }
 
     /// Goes on filling the chunk. `Some` when it is full, and whether it is the last.
-    fn read(&mut self, media: &dyn BootMedia) -> Result<Option<bool>, String> {
+    fn read(&mut self, media: &dyn BootMedia) -> Result<Option<bool>, StretchError> {
         let StretchOrder { after, through, .. } = self.order;
         let mut read = |segment, offset, bytes, into: &mut Vec<u8>| media.read_segment_at(segment, offset, bytes, into);
         let mut looked_at = 0;
         while looked_at < STEP_BYTES {
-            let batch = self.walk.next(&mut read)?.ok_or("the journal on disk has become shorter")?;
+            let batch = self.walk.next(&mut read).map_err(StretchError::Unreadable)?.ok_or(StretchError::Shortened)?;
             looked_at += batch.disk_bytes();
             for (zxid, record) in batch.records().filter(|(zxid, _)| *zxid > after && *zxid <= through) {
                 put_committed(&mut self.chunk, zxid, Bytes::copy_from_slice(record));

@@ -18,7 +18,7 @@ fn set_watches(paths: &[String]) -> Vec<u8> {
 }
 
 #[test]
-fn the_greediest_pays_for_the_memory_of_all() {
+fn the_largest_client_is_closed_when_memory_is_used_up() {
     let mut rig = Rig::with(|settings| settings.allowance.memory_bytes = 600_000);
     let modest: Vec<ConnId> = (0..20).map(|_| rig.connect()).collect();
     rig.commit(&create("/data", &[7; 20_000]));

@@ -6,7 +6,7 @@ use ringkeeper_wire::codec::opcode::OpCode;
 
 use super::rig::*;
 
-/// A request for a list of a hundred names. Its price is about 11 us.
+/// A request for a list of a hundred names. Its cost is about 11 us.
 fn list(xid: i32) -> Vec<u8> {
     children(xid, "/a", false)
 }
@@ -16,7 +16,7 @@ fn ephemerals(xid: i32) -> Vec<u8> {
 }
 
 /// A rig with a hundred znodes below /a.
-fn with_family() -> Rig {
+fn with_children() -> Rig {
     let mut rig = Rig::new();
     rig.commit(&create("/a", b""));
     (0..100).for_each(|number| rig.commit(&create(&format!("/a/{number}"), b"")));
@@ -24,16 +24,16 @@ fn with_family() -> Rig {
 }
 
 #[test]
-fn whoever_asks_for_much_waits_for_those_who_ask_for_little() {
-    let mut rig = with_family();
+fn expensive_requests_wait_for_cheap_ones_of_other_clients() {
+    let mut rig = with_children();
     let (greedy, modest) = (rig.connect(), rig.connect());
     let lists: Vec<u8> = (1..=910).flat_map(list).collect();
     rig.shard.on_bytes(greedy, &lists, rig.now, &mut rig.out);
     let mut answered = heads(&rig.output(greedy)).len();
     assert!((50..150).contains(&answered), "{answered} lists in one visit");
-    assert!(rig.shard.has_left() && !rig.shard.wants_input(greedy));
+    assert!(rig.shard.has_deferred_work() && !rig.shard.wants_input(greedy));
     let mut turns = 0;
-    while rig.shard.has_left() {
+    while rig.shard.has_deferred_work() {
         rig.shard.on_bytes(modest, &get_data(1, "/a", false), rig.now, &mut rig.out);
         assert_eq!(heads(&rig.output(modest)), [(1, 0)], "served in the same turn");
         rig.shard.on_turn_end(rig.now, &mut rig.out);
@@ -48,8 +48,8 @@ fn whoever_asks_for_much_waits_for_those_who_ask_for_little() {
 }
 
 #[test]
-fn many_greedy_ones_together_get_no_more_than_a_turn_has() {
-    let mut rig = with_family();
+fn many_expensive_clients_share_one_turn_budget() {
+    let mut rig = with_children();
     let conns: Vec<_> = (0..50).map(|_| rig.connect()).collect();
     let lists: Vec<u8> = (1..=500).flat_map(list).collect();
     let mut answered = 0;
@@ -62,8 +62,8 @@ fn many_greedy_ones_together_get_no_more_than_a_turn_has() {
 }
 
 #[test]
-fn a_write_waits_for_dear_reads_before_it_and_not_for_cheap_ones() {
-    let mut rig = with_family();
+fn a_write_waits_for_expensive_reads_before_it_and_not_for_cheap_ones() {
+    let mut rig = with_children();
     let conn = rig.connect();
     rig.send(conn, &[delete_request(1, "/none"), get_data(2, "/a", false), delete_request(3, "/none")].concat());
     assert_eq!(rig.mail().len(), 2);
@@ -79,8 +79,8 @@ fn a_write_waits_for_dear_reads_before_it_and_not_for_cheap_ones() {
 }
 
 #[test]
-fn a_client_that_was_left_counts_as_heard() {
-    let mut rig = with_family();
+fn a_deferred_client_touches_its_session() {
+    let mut rig = with_children();
     let conn = rig.connect();
     let session = rig.shard.conns.get(conn).unwrap().session;
     let lists: Vec<u8> = (1..=910).flat_map(list).collect();

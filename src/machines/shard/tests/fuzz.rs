@@ -47,7 +47,7 @@ fn noise_closes_only_its_own_connection_and_keeps_no_memory() {
             if step % 5 == 0 {
                 rig.commit(&create(&format!("/n{step}"), b"x"));
             }
-            let kept = rig.shard.conns.get(noisy).map_or(0, |c| c.input.len() + c.output.len() + c.line.bytes());
+            let kept = rig.shard.conns.get(noisy).map_or(0, |c| c.input.len() + c.output.len() + c.queue.bytes());
             assert!(kept <= 2 * limits::CONN_OUTPUT_PAUSE_BYTES, "seed {seed} step {step}: {kept}");
             if rig.is_closed(noisy) {
                 rig.shard.on_hangup(noisy, &mut rig.out);
@@ -63,7 +63,7 @@ fn noise_closes_only_its_own_connection_and_keeps_no_memory() {
         }
         rig.shard.on_hangup(noisy, &mut rig.out);
         assert!(rig.shard.watches.is_empty());
-        assert_eq!((rig.shard.conns.live(), rig.shard.load.requests), (1, 0));
+        assert_eq!((rig.shard.conns.live(), rig.shard.outstanding.requests), (1, 0));
     }
 }
 

@@ -118,7 +118,7 @@ fn a_login_that_is_answered_is_a_sign_of_life() {
         rig.send(conn, &auth("digest", "user:pass"));
         assert!(!rig.output(conn).is_empty());
         rig.tick();
-        let is_heard = |mail: &ToReplica| matches!(mail, ToReplica::Heard { sessions, .. } if sessions.len() == 1);
-        assert!(rig.mail().iter().any(is_heard));
+        let has_touch = |mail: &ToReplica| matches!(mail, ToReplica::Heard { sessions, .. } if sessions.len() == 1);
+        assert!(rig.mail().iter().any(has_touch));
     }
 }

@@ -90,13 +90,13 @@ fn too_many_writes_under_way_pause_those_who_have_some() {
 }
 
 #[test]
-fn a_line_behind_a_write_is_bounded() {
+fn the_queue_behind_a_write_is_bounded() {
     let mut rig = Rig::with(|settings| settings.visit_nanos = settings.turn_nanos);
     let conn = rig.connect();
-    rig.shard.load.requests_max = usize::MAX;
+    rig.shard.outstanding.requests_max = usize::MAX;
     let reads: Vec<u8> = (2..6000).flat_map(|xid| get_data(xid, "/", false)).collect();
     rig.send(conn, &[delete_request(1, "/a"), reads].concat());
-    assert_eq!(rig.shard.conns.get(conn).unwrap().line.len(), limits::CONN_PENDING_MAX);
+    assert_eq!(rig.shard.conns.get(conn).unwrap().queue.len(), limits::CONN_PENDING_MAX);
     assert!(!rig.shard.wants_input(conn));
     rig.answer(conn, ok(1));
     let output = rig.output(conn);
@@ -106,7 +106,7 @@ fn a_line_behind_a_write_is_bounded() {
 }
 
 #[test]
-fn a_paused_connection_counts_as_heard() {
+fn a_paused_connection_touches_its_session() {
     let mut rig = Rig::with(|settings| settings.outstanding_max = 1);
     let conn = rig.connect();
     let session = rig.shard.conns.get(conn).unwrap().session;
@@ -194,7 +194,7 @@ fn the_connection_throttle_refuses_handshakes() {
 }
 
 #[test]
-fn a_full_line_waits_for_its_client_but_never_reads_the_future() {
+fn a_blocked_queue_waits_for_its_client_but_never_sees_a_later_write() {
     let mut rig = Rig::with(|settings| (settings.visit_nanos, settings.turn_nanos) = (1 << 40, 1 << 40));
     let conn = rig.connect();
     rig.commit(&create("/big", &vec![b'x'; 1_000_000]));

@@ -34,7 +34,7 @@ fn connect(rig: &mut Rig) -> ringkeeper_wire::base::ConnId {
 }
 
 #[test]
-fn only_clients_that_put_up_with_it_are_let_in() {
+fn only_clients_that_accept_read_only_mode_are_let_in() {
     let mut rig = reader();
     for read_only in [Some(false), None] {
         let conn = let_in(&mut rig, read_only);
@@ -55,7 +55,7 @@ fn only_clients_that_put_up_with_it_are_let_in() {
 fn reads_watches_and_pings_are_served_and_writes_and_sync_are_refused_in_their_turn() {
     let mut rig = reader();
     let conn = connect(&mut rig);
-    let line = [
+    let queue = [
         get_data(1, "/a", true),
         delete_request(2, "/a"),
         exists(3, "/none", true),
@@ -78,8 +78,8 @@ fn reads_watches_and_pings_are_served_and_writes_and_sync_are_refused_in_their_t
         }),
     ]
     .concat();
-    rig.send(conn, &line);
-    assert!(rig.mail().is_empty(), "the replica hears of none");
+    rig.send(conn, &queue);
+    assert!(rig.mail().is_empty(), "the replica gets none");
     let refused = |xid| (xid, NOT_READ_ONLY);
     let mut expected = vec![(1, 0), refused(2), (3, -101), refused(4), (5, 0), (-2, 0)];
     expected.extend((6..=13).map(refused));

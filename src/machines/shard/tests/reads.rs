@@ -47,7 +47,7 @@ fn a_wrong_password_looks_like_an_expired_session() {
     let zeros = [&[0, 0, 0, 37][..], &[0; 19], &[16], &[0; 17]].concat();
     let wrong = rig.accept();
     rig.send(wrong, &handshake(SessionId(5), &[1; 16], 10_000));
-    assert!(rig.mail().is_empty(), "the replica never hears of a false claim");
+    assert!(rig.mail().is_empty(), "the replica never learns of a false claim");
     assert_eq!(rig.output(wrong), zeros);
     assert!(rig.is_closed(wrong));
     let unknown = rig.accept();
@@ -258,7 +258,7 @@ fn a_multi_read_answers_each_part() {
 }
 
 #[test]
-fn operations_nobody_offers_end_the_connection_with_an_answer() {
+fn unsupported_operations_end_the_connection_with_an_answer() {
     for op in [0, 10, 13, -1, -10, 20, 23, 99, 108, i32::MAX] {
         let mut rig = Rig::new();
         let conn = rig.connect();
@@ -292,7 +292,7 @@ fn authentication_fails_loudly_and_is_enforced_when_told() {
 }
 
 #[test]
-fn frames_that_are_none_end_the_connection_without_a_word() {
+fn malformed_frames_end_the_connection_without_a_reply() {
     for bytes in [&[0xff, 0xff, 0xff, 0xff][..], &[0, 0x10, 0, 0], &[0, 0, 0, 7, 1, 2, 3, 4, 5, 6, 7], &[0, 0, 0, 0]] {
         let mut rig = Rig::new();
         let conn = rig.connect();

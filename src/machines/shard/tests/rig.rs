@@ -58,10 +58,10 @@ impl Rig {
         self.end_turn();
     }
 
-    /// Ends the turn, and further turns while connections are left with requests, as the driver does.
+    /// Ends the turn, and further turns while work is deferred, as the driver does.
     pub fn end_turn(&mut self) {
         self.shard.on_turn_end(self.now, &mut self.out);
-        while self.shard.has_left() {
+        while self.shard.has_deferred_work() {
             self.shard.on_turn_end(self.now, &mut self.out);
         }
     }

@@ -48,7 +48,7 @@ fn identities(rig: &mut Rig, conn: ConnId) -> Vec<String> {
 }
 
 #[test]
-fn whoever_knows_a_password_gets_its_users_identity() {
+fn the_right_password_gives_the_users_identity() {
     let mut rig = rig(|settings| settings.enforced_schemes = vec!["sasl".to_owned()]);
     for (user, password, more) in [("me", "secret", None), ("root", "hidden", Some("super="))] {
         let conn = rig.connect();
@@ -63,7 +63,7 @@ fn whoever_knows_a_password_gets_its_users_identity() {
 }
 
 #[test]
-fn what_one_client_said_is_worth_nothing_from_another() {
+fn a_response_cannot_be_replayed_by_another_client() {
     let mut rig = rig(|_| {});
     let conn = rig.connect();
     let (_, response) = log_in(&mut rig, conn, ("me", "secret"));
@@ -74,7 +74,7 @@ fn what_one_client_said_is_worth_nothing_from_another() {
 }
 
 #[test]
-fn whoever_fails_is_closed_with_the_error_that_its_clients_know() {
+fn a_failed_login_is_closed_with_the_error_that_clients_know() {
     for (enforced, error) in [("digest", ErrorCode::AuthFailed), ("sasl", ErrorCode::SessionClosedRequireAuth)] {
         let mut rig = rig(|settings| settings.enforced_schemes = vec![enforced.to_owned()]);
         let conn = rig.connect();
@@ -84,7 +84,7 @@ fn whoever_fails_is_closed_with_the_error_that_its_clients_know() {
 }
 
 #[test]
-fn whoever_fails_may_stay_without_rights() {
+fn a_failed_login_may_stay_without_rights() {
     let mut rig = rig(|settings| settings.login.as_mut().unwrap().keeps_failed = true);
     let conn = rig.connect();
     assert_eq!(log_in(&mut rig, conn, ("me", "wrong")).0, (0, NULL.to_vec()));
@@ -92,23 +92,24 @@ fn whoever_fails_may_stay_without_rights() {
     assert_eq!(identities(&mut rig, conn), ["ip=127.0.0.1"]);
 }
 
-/// A rig whose clients come with Kerberos, one of them, and how it is told of a judged token.
+/// A rig whose clients come with Kerberos, one of them, and a function that delivers the library's verdict on its
+/// token.
 fn kerberos() -> (Rig, ConnId, impl Fn(&mut Rig, Result<Ticket, String>)) {
     let mut rig = rig(|settings| {
         let principals = Principals { default_realm: "R".to_owned(), drop_host: false, drop_realm: true };
         settings.login.as_mut().unwrap().judge = Judge::Kerberos(principals);
     });
     let conn = rig.connect();
-    let tell = move |rig: &mut Rig, judged| {
+    let tell = move |rig: &mut Rig, verdict| {
         let now = rig.now;
-        rig.shard.on_login(conn, judged, now, &mut rig.out);
+        rig.shard.on_login(conn, verdict, now, &mut rig.out);
         rig.end_turn();
     };
     (rig, conn, tell)
 }
 
 #[test]
-fn whoever_waits_for_kerberos_is_served_behind_the_answer() {
+fn requests_behind_a_kerberos_token_wait_for_its_answer() {
     let (mut rig, conn, tell) = kerberos();
     let token = request(9, OpCode::Sasl, |w| w.buffer(Some(b"ticket")));
     rig.send(conn, &[token, request(10, OpCode::WhoAmI, |_| {})].concat());
@@ -121,7 +122,7 @@ fn whoever_waits_for_kerberos_is_served_behind_the_answer() {
 }
 
 #[test]
-fn whoever_kerberos_does_not_know_is_closed_and_whoever_leaves_is_forgotten() {
+fn a_client_that_kerberos_rejects_is_closed_and_one_that_leaves_is_forgotten() {
     let (mut rig, conn, tell) = kerberos();
     rig.send(conn, &request(9, OpCode::Sasl, |w| w.buffer(Some(b"ticket"))));
     tell(&mut rig, Err("no such key".to_owned()));

@@ -7,7 +7,7 @@ use ringkeeper_wire::codec::opcode::OpCode;
 use super::rig::*;
 
 /// A rig with slices of four names, and ten znodes below /a.
-fn with_family() -> Rig {
+fn with_children() -> Rig {
     let mut rig = Rig::with(|settings| settings.entries_at_once = 4);
     rig.commit(&create("/a", b""));
     (0..10).for_each(|number| rig.commit(&create(&format!("/a/{number}"), b"")));
@@ -24,12 +24,12 @@ fn names(body: &[u8]) -> Vec<String> {
 #[test]
 fn a_long_list_is_of_one_moment_and_what_happened_since_is_told_behind_it() {
     for (change, told) in [(create("/a/new", b""), 4), (delete("/a/3"), 4), (set_data("/a", b"x", 1), 0)] {
-        let mut rig = with_family();
+        let mut rig = with_children();
         let (greedy, modest) = (rig.connect(), rig.connect());
         let zxid = rig.zxid;
         let asked = [children(1, "/a", true), get_data(2, "/a", false)].concat();
         rig.shard.on_bytes(greedy, &asked, rig.now, &mut rig.out);
-        assert!(rig.output(greedy).is_empty() && rig.shard.has_left() && !rig.shard.wants_input(greedy));
+        assert!(rig.output(greedy).is_empty() && rig.shard.has_deferred_work() && !rig.shard.wants_input(greedy));
         let entry = rig.entry(SessionId(0x77), &change, None);
         let batch = ringkeeper_state::mail::ToShard::Batch([entry].into());
         rig.shard.on_mail(batch, rig.now, &mut rig.out);
@@ -49,7 +49,7 @@ fn a_long_list_is_of_one_moment_and_what_happened_since_is_told_behind_it() {
 }
 
 #[test]
-fn a_client_with_many_ephemerals_hears_of_those_it_asked_for() {
+fn a_sliced_list_of_ephemerals_has_only_the_requested_prefix() {
     let mut rig = Rig::with(|settings| settings.entries_at_once = 4);
     let conn = rig.connect();
     let session = rig.shard.conns.get(conn).unwrap().session;
@@ -65,17 +65,17 @@ fn a_client_with_many_ephemerals_hears_of_those_it_asked_for() {
 
 #[test]
 fn a_connection_that_ends_takes_its_half_written_reply_along() {
-    let mut rig = with_family();
+    let mut rig = with_children();
     let conn = rig.connect();
     rig.shard.on_bytes(conn, &children(1, "/a", false), rig.now, &mut rig.out);
     rig.shard.on_hangup(conn, &mut rig.out);
     rig.end_turn();
-    assert!(!rig.shard.has_left() && rig.output(conn).is_empty());
+    assert!(!rig.shard.has_deferred_work() && rig.output(conn).is_empty());
 }
 
 #[test]
 fn many_watches_are_set_again_in_slices_and_no_change_between_them_is_missed() {
-    let mut rig = with_family();
+    let mut rig = with_children();
     let (greedy, modest, seen) = (rig.connect(), rig.connect(), rig.zxid);
     let count = 3 * limits::WATCHES_AT_ONCE;
     let asked = request(-8, OpCode::SetWatches, |w| {

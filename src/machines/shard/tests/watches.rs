@@ -35,7 +35,7 @@ fn an_event_is_byte_for_byte_zookeepers() {
 }
 
 #[test]
-fn each_mode_hears_what_is_its_own() {
+fn each_watch_mode_gets_its_own_events() {
     let mut rig = Rig::new();
     let (child, persistent, recursive) = (rig.connect(), rig.connect(), rig.connect());
     rig.commit(&create("/p", b""));
@@ -56,26 +56,26 @@ fn each_mode_hears_what_is_its_own() {
 }
 
 #[test]
-fn who_may_not_read_hears_nothing_and_still_spends_the_watch() {
+fn a_watcher_without_read_permission_gets_no_event_and_loses_its_watch() {
     let mut rig = Rig::new();
-    let (stranger, friend) = (rig.connect(), rig.connect());
-    rig.send(friend, &auth("digest", "user:pass"));
-    for conn in [stranger, friend] {
+    let (unauthorized, authorized) = (rig.connect(), rig.connect());
+    rig.send(authorized, &auth("digest", "user:pass"));
+    for conn in [unauthorized, authorized] {
         rig.send(conn, &exists(1, "/s", true));
         rig.output(conn);
     }
     let secret = [Acl { perms: Perms::READ, id: Id::new("digest", "user:smGaoVKd/cQkjm7b88GyorAUz20=") }];
     rig.commit(&create_with("/s", b"", &secret, false));
-    assert_eq!(events(&mut rig, stranger), []);
-    assert_eq!(events(&mut rig, friend), [(1, "/s".to_owned())]);
+    assert_eq!(events(&mut rig, unauthorized), []);
+    assert_eq!(events(&mut rig, authorized), [(1, "/s".to_owned())]);
     assert!(rig.shard.watches.is_empty());
-    rig.send(friend, &exists(2, "/s", true));
-    rig.send(stranger, &add_watch(2, "/s", 0));
-    rig.output(friend);
-    rig.output(stranger);
+    rig.send(authorized, &exists(2, "/s", true));
+    rig.send(unauthorized, &add_watch(2, "/s", 0));
+    rig.output(authorized);
+    rig.output(unauthorized);
     rig.commit(&delete("/s"));
-    assert_eq!(events(&mut rig, stranger), [], "a deletion is judged by the ACL the znode had");
-    assert_eq!(events(&mut rig, friend), [(2, "/s".to_owned())]);
+    assert_eq!(events(&mut rig, unauthorized), [], "a deletion is checked against the ACL the znode had");
+    assert_eq!(events(&mut rig, authorized), [(2, "/s".to_owned())]);
 }
 
 #[test]

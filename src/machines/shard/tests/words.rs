@@ -138,7 +138,7 @@ fn ask_in_turns(rig: &mut Rig, conn: ConnId, word: &[u8]) -> usize {
     rig.pass_ms(1000);
     rig.send(conn, word);
     play(rig, &mut survey);
-    while rig.shard.has_left() {
+    while rig.shard.has_deferred_work() {
         rig.shard.on_turn_end(rig.now, &mut rig.out);
         play(rig, &mut survey);
         turns += 1;

@@ -23,7 +23,7 @@ fn requests_are_answered_in_the_order_they_came() {
     let mut rig = Rig::new();
     let conn = rig.connect();
     rig.commit(&create("/a", b"0"));
-    let line = [
+    let queue = [
         get_data(1, "/a", false),
         delete_request(2, "/none"),
         get_data(3, "/a", false),
@@ -35,7 +35,7 @@ fn requests_are_answered_in_the_order_they_came() {
         exists(8, "/a", false),
     ]
     .concat();
-    rig.send(conn, &line);
+    rig.send(conn, &queue);
     let xids: Vec<i32> = rig
         .mail()
         .iter()
@@ -63,7 +63,7 @@ fn requests_are_answered_in_the_order_they_came() {
     let output = rig.output(conn);
     assert_eq!(heads(&output), [(7, 0), (8, -101)]);
     assert_eq!(frames(&output)[0].body, b"\0\0\0\x02/a");
-    assert_eq!(rig.shard.load.requests, 0);
+    assert_eq!(rig.shard.outstanding.requests, 0);
 }
 
 #[test]
@@ -112,13 +112,13 @@ fn closing_a_session_is_answered_and_then_the_connection_ends() {
     rig.answer(conn, ok(1));
     assert_eq!(heads(&rig.output(conn)), [(1, 0)], "nothing after the last answer");
     assert!(rig.is_closed(conn));
-    assert_eq!(rig.shard.load.requests, 0);
+    assert_eq!(rig.shard.outstanding.requests, 0);
     rig.shard.on_flushed(conn, rig.now, &mut rig.out);
     assert_eq!(rig.shard.conns.live(), 0);
 }
 
 #[test]
-fn answers_to_those_who_left_are_dropped() {
+fn answers_for_closed_connections_are_dropped() {
     let mut rig = Rig::new();
     let conn = rig.connect();
     rig.send(conn, &delete_request(1, "/a"));
@@ -142,18 +142,18 @@ fn every_request_but_authentication_is_a_sign_of_life() {
     let session = rig.shard.conns.get(conn).unwrap().session;
     rig.send(conn, &auth("ip", ""));
     rig.tick();
-    let heard = |rig: &mut Rig| match rig.mail().pop() {
+    let touched = |rig: &mut Rig| match rig.mail().pop() {
         Some(ToReplica::Heard { sessions, through, .. }) => (sessions, through),
         other => panic!("{other:?}"),
     };
-    assert_eq!(heard(&mut rig), (vec![], rig.now.mono));
+    assert_eq!(touched(&mut rig), (vec![], rig.now.mono));
     rig.send(conn, &ping());
     rig.pass_ms(10);
     rig.send(conn, &ping());
     let last = rig.now.mono;
     rig.pass_ms(10);
     rig.tick();
-    assert_eq!(heard(&mut rig), (vec![(session, last)], rig.now.mono));
+    assert_eq!(touched(&mut rig), (vec![(session, last)], rig.now.mono));
     rig.tick();
-    assert_eq!(heard(&mut rig).0, []);
+    assert_eq!(touched(&mut rig).0, []);
 }

@@ -30,7 +30,7 @@ impl BootMedia for Disk {
     }
 }
 
-/// Of a record.
+/// The length of each record.
 const RECORD_BYTES: usize = 700;
 
 impl Disk {
@@ -134,7 +134,7 @@ fn a_transaction_of_another_history_is_not_in_this_one() {
     }
 }
 
-/// As the reference: its log must reach back before the learner's zxid, which belongs to no transaction.
+/// As in Apache: its log must reach back before the learner's zxid, which belongs to no transaction.
 #[test]
 fn an_epoch_that_was_begun_and_not_written_in_counts_as_all_before_it() {
     let disk = epochs();
