@@ -1,0 +1,142 @@
+//! The server side of SASL: an unauthenticated peer calls this member, and proves that it is a member too.
+
+use std::net::IpAddr;
+
+use ringkeeper_auth::sasl::{Mechanism, Progress, Service, Ticket, TicketNews, TicketOrder, answer};
+use ringkeeper_wire::base::Instant;
+use ringkeeper_wire::codec::proof::{self, Status};
+use ringkeeper_wire::codec::vote::Preamble;
+
+use super::{AuthError, AuthResult, AuthState, LinkContext, WAIT};
+use crate::replica::{PeerEffect, PeerPort};
+
+/// How long a caller may take from its preamble to its first token. It normally sends both together.
+pub const FIRST_TOKEN_TIMEOUT_MS: u64 = 250;
+
+pub struct Inbound {
+    pub from: IpAddr,
+    /// The caller still has to send its preamble, which comes before the proof.
+    awaits_preamble: bool,
+    progress: Progress,
+    pub is_authenticated: bool,
+    /// The Kerberos library has a token of the caller.
+    awaits_kerberos: bool,
+    received: Vec<u8>,
+    /// The caller's bytes before its proof.
+    preamble: Vec<u8>,
+    /// The replica's effects for this link. Where no proof is required, the replica gets the preamble at once and may
+    /// answer it. But a caller that authenticates expects the replies to its tokens first.
+    pub held: Vec<PeerEffect>,
+    /// When the caller last sent bytes.
+    last_received: Instant,
+}
+
+/// The reply to a good token.
+struct TokenReply {
+    token: Vec<u8>,
+    /// The peer has authenticated.
+    is_last: bool,
+}
+
+impl Inbound {
+    pub fn new(from: IpAddr, port: PeerPort, now: Instant) -> Inbound {
+        Inbound {
+            from: from.to_canonical(),
+            awaits_preamble: port == PeerPort::Election,
+            progress: Progress::default(),
+            is_authenticated: false,
+            awaits_kerberos: false,
+            received: Vec::new(),
+            preamble: Vec::new(),
+            held: Vec::new(),
+            last_received: now,
+        }
+    }
+
+    /// Whether the replica has waited long enough for a proof that has not begun.
+    pub fn is_silent_too_long(&self, now: Instant) -> bool {
+        self.progress == Progress::default()
+            && !self.held.is_empty()
+            && now.millis_since(self.last_received) >= FIRST_TOKEN_TIMEOUT_MS
+    }
+
+    pub fn on_bytes(&mut self, bytes: &[u8], now: Instant, context: &mut LinkContext<'_>) -> AuthResult {
+        self.received.extend_from_slice(bytes);
+        self.last_received = now;
+        if self.awaits_preamble {
+            let Some((_, length)) = Preamble::cut(&self.received).map_err(AuthError::Malformed)? else { return WAIT };
+            self.preamble = self.received.drain(..length).collect();
+            self.awaits_preamble = false;
+        }
+        while !self.received.is_empty() {
+            if self.awaits_kerberos {
+                return Err(AuthError::TokenTooEarly);
+            }
+            if !proof::may_begin(&self.received) {
+                return self.fail(AuthError::NoProof, context);
+            }
+            let record =
+                proof::cut(&self.received, context.settings.token_bytes_max()).map_err(AuthError::Malformed)?;
+            let Some((_, token, length)) = record else { break };
+            let token: Box<[u8]> = token.into();
+            self.received.drain(..length);
+            if let admitted @ AuthState::Admitted(_) = self.on_token(token, context)? {
+                return Ok(admitted);
+            }
+        }
+        // Where no proof is required, the preamble may be all that comes for a while.
+        if context.settings.is_required { WAIT } else { Ok(AuthState::Wait(std::mem::take(&mut self.preamble))) }
+    }
+
+    fn on_token(&mut self, token: Box<[u8]>, context: &mut LinkContext<'_>) -> AuthResult {
+        let Mechanism::DigestMd5(users) = &context.settings.callers else {
+            (self.progress, self.awaits_kerberos) = (Progress::Challenged, true);
+            context.order(TicketOrder::Judge { token });
+            return WAIT;
+        };
+        let reply = answer(&mut self.progress, Service::MEMBERS, users, &context.nonce(), &token);
+        self.reply(
+            reply
+                .map(|reply| TokenReply { token: reply.token, is_last: reply.user.is_some() })
+                .map_err(AuthError::Digest),
+            context,
+        )
+    }
+
+    pub fn on_ticket(&mut self, news: TicketNews, context: &mut LinkContext<'_>) -> AuthResult {
+        self.awaits_kerberos = false;
+        let answer = news.map_err(AuthError::Kerberos).and_then(|Ticket { token, client }| {
+            client.iter().try_for_each(|(principal, wanted)| context.settings.admit(principal, wanted))?;
+            Ok(TokenReply { token: token.unwrap_or_default(), is_last: client.is_some() })
+        });
+        self.reply(answer, context)
+    }
+
+    fn reply(&mut self, answer: Result<TokenReply, AuthError>, context: &mut LinkContext<'_>) -> AuthResult {
+        match answer {
+            Ok(TokenReply { token, is_last: false }) => {
+                context.send(Status::InProgress, &token);
+                WAIT
+            }
+            Ok(TokenReply { token, is_last: true }) => {
+                context.send(Status::Success, &token);
+                self.is_authenticated = true;
+                Ok(self.let_in())
+            }
+            Err(error) => {
+                context.send(Status::Error, b"");
+                self.fail(error, context)
+            }
+        }
+    }
+
+    /// The caller has no good proof. It is let in unless a proof is required.
+    fn fail(&mut self, error: AuthError, context: &LinkContext<'_>) -> AuthResult {
+        if context.settings.is_required { Err(error) } else { Ok(self.let_in()) }
+    }
+
+    /// Passes all bytes of the caller but its tokens on to the replica.
+    fn let_in(&mut self) -> AuthState {
+        AuthState::Admitted([std::mem::take(&mut self.preamble), std::mem::take(&mut self.received)].concat())
+    }
+}

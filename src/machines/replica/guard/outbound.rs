@@ -1,0 +1,162 @@
+//! The client side of SASL: this member calls another one, and authenticates.
+//!
+//! ```text
+//!   DIGEST-MD5   Idle -> AwaitingChallenge -challenge-> Responded -success, with the other's proof-> admitted
+//!   Kerberos     Idle -> FetchingTicket -ticket-> SentTicket -offer-> CheckingOffer
+//!                     -acceptance-> AcceptedOffer -success-> admitted
+//! ```
+
+use bytes::Bytes;
+use ringkeeper_auth::sasl::{Account, Response, Service, TicketNews, TicketOrder};
+use ringkeeper_wire::base::{Instant, PeerAddress};
+use ringkeeper_wire::codec::proof::{self, Status};
+use ringkeeper_wire::codec::vote::{Preamble, PreambleVersion};
+
+use super::{AuthError, AuthResult, AuthState, LinkContext, WAIT};
+use crate::replica::PeerEffect;
+
+/// How long a whole proof may take.
+pub const AUTH_TIMEOUT_MS: u64 = 10_000;
+
+/// How long a refusal is kept from the replica, which would dial again at once.
+pub const RETRY_DELAY_MS: u64 = 1_000;
+
+pub struct Outbound {
+    /// The host of the other member.
+    pub host: String,
+    stage: OutboundStage,
+    /// When the proof began, or was refused.
+    since: Instant,
+    received: Vec<u8>,
+    /// The replica's effects for this link, which wait for the end of the proof.
+    pub held: Vec<PeerEffect>,
+    /// The replica has closed the link, and wants no news.
+    pub is_abandoned: bool,
+}
+
+enum OutboundStage {
+    /// There is no connection, or nothing to say.
+    Idle,
+    AwaitingChallenge,
+    Responded(Response),
+    /// The preamble waits for the ticket: a caller that is silent after its preamble is taken for one without SASL.
+    FetchingTicket {
+        preamble_bytes: Bytes,
+    },
+    SentTicket,
+    CheckingOffer,
+    AcceptedOffer,
+    Refused,
+}
+
+impl Outbound {
+    /// Of several addresses the last one names the host, as in ZooKeeper.
+    pub fn new(to: &[PeerAddress], now: Instant) -> Outbound {
+        let host = to.last().map(|address| address.host.clone()).unwrap_or_default();
+        Outbound {
+            host,
+            stage: OutboundStage::Idle,
+            since: now,
+            received: Vec::new(),
+            held: Vec::new(),
+            is_abandoned: false,
+        }
+    }
+
+    pub fn is_idle(&self) -> bool {
+        matches!(self.stage, OutboundStage::Idle)
+    }
+
+    pub fn is_authenticating(&self) -> bool {
+        !matches!(self.stage, OutboundStage::Idle | OutboundStage::Refused)
+    }
+
+    pub fn is_over(&self, now: Instant) -> bool {
+        !self.is_idle()
+            && now.millis_since(self.since) >= if self.is_authenticating() { AUTH_TIMEOUT_MS } else { RETRY_DELAY_MS }
+    }
+
+    pub fn hold(&mut self, effect: PeerEffect) {
+        self.is_abandoned |= matches!(effect, PeerEffect::Close { .. });
+        self.held.push(effect);
+    }
+
+    pub fn on_refused(&mut self, now: Instant) {
+        (self.stage, self.since) = (OutboundStage::Refused, now);
+    }
+
+    /// Takes the replica's first bytes. The preamble, if they begin with one, goes before the proof; the rest waits.
+    pub fn begin(&mut self, mut bytes: Bytes, now: Instant, context: &mut LinkContext<'_>) {
+        let preamble_bytes = match Preamble::cut(&bytes) {
+            Ok(Some((preamble, length))) if preamble.version != PreambleVersion::Legacy => bytes.split_to(length),
+            _ => Bytes::new(),
+        };
+        if !bytes.is_empty() {
+            self.held.push(PeerEffect::Send { link: context.link, bytes });
+        }
+        self.since = now;
+        if let Some(Account::Kerberos(keytab)) = &context.settings.account {
+            context.order(TicketOrder::Call { service: context.settings.service_at(&self.host, keytab) });
+            self.stage = OutboundStage::FetchingTicket { preamble_bytes };
+        } else {
+            send_first_token(preamble_bytes, b"", context);
+            self.stage = OutboundStage::AwaitingChallenge;
+        }
+    }
+
+    pub fn on_bytes(&mut self, bytes: &[u8], context: &mut LinkContext<'_>) -> AuthResult {
+        self.received.extend_from_slice(bytes);
+        let record = proof::cut(&self.received, context.settings.token_bytes_max()).map_err(AuthError::Malformed)?;
+        let Some((status, token, length)) = record else { return WAIT };
+        self.stage = match (&self.stage, status, &context.settings.account) {
+            (OutboundStage::AwaitingChallenge, Status::InProgress, Some(Account::DigestMd5(user))) => {
+                let response =
+                    Response::new(Service::MEMBERS, user.pair(), &context.nonce(), token).map_err(AuthError::Digest)?;
+                context.send(Status::InProgress, &response.token);
+                OutboundStage::Responded(response)
+            }
+            (OutboundStage::SentTicket, Status::InProgress, _) => {
+                context.order(TicketOrder::Answer { offer: token.into() });
+                OutboundStage::CheckingOffer
+            }
+            (OutboundStage::Responded(response), Status::Success, _) if response.is_answered_by(token) => {
+                return Ok(AuthState::Admitted(self.received.split_off(length)));
+            }
+            // The offer was signed with the ticket's key: that was the other member's proof.
+            (OutboundStage::AcceptedOffer, Status::Success, _) => {
+                return Ok(AuthState::Admitted(self.received.split_off(length)));
+            }
+            (_, Status::Success, _) => return Err(AuthError::NoMutualProof),
+            (_, Status::Error, _) => {
+                return Err(AuthError::Refused);
+            }
+            (_, Status::InProgress, _) => return Err(AuthError::UnexpectedToken),
+        };
+        self.received.drain(..length);
+        WAIT
+    }
+
+    pub fn on_ticket(&mut self, news: TicketNews, context: &mut LinkContext<'_>) -> AuthResult {
+        let token = news.map(|ticket| ticket.token.unwrap_or_default()).map_err(AuthError::Kerberos);
+        match &self.stage {
+            OutboundStage::FetchingTicket { preamble_bytes } => {
+                send_first_token(preamble_bytes.clone(), &token?, context);
+                self.stage = OutboundStage::SentTicket;
+            }
+            OutboundStage::CheckingOffer => {
+                context.send(Status::InProgress, &token?);
+                self.stage = OutboundStage::AcceptedOffer;
+            }
+            _ => {} // The connection has ended meanwhile.
+        }
+        WAIT
+    }
+}
+
+/// Sends the preamble, where the port wants one, and the first token.
+fn send_first_token(preamble_bytes: Bytes, token: &[u8], context: &mut LinkContext<'_>) {
+    if !preamble_bytes.is_empty() {
+        context.out.push(PeerEffect::Send { link: context.link, bytes: preamble_bytes });
+    }
+    context.send(Status::InProgress, token);
+}

@@ -1,0 +1,123 @@
+//! The requests of one connection that wait for their turn, oldest first.
+//!
+//! Most connections have none most of the time, so a queue takes memory only from its first request until the
+//! connection is idle.
+
+use std::collections::VecDeque;
+
+use ringkeeper_wire::base::{ErrorCode, Instant, Xid};
+use ringkeeper_wire::codec::opcode::OpCode;
+
+use super::budget::Cost;
+
+/// An empty queue keeps room for up to so many requests, so that a busy client causes no allocation for each round of
+/// them.
+const KEPT_MAX: usize = 32;
+
+/// A request in a connection's queue. If the first one is not `Submitted`, it waits for the client to read, or for the
+/// next turn.
+#[derive(Debug)]
+pub enum Pending {
+    /// The replica has the request.
+    Submitted { xid: Xid, op: OpCode, bytes: u32, arrived: Instant },
+    /// A request this shard answers itself, once those before it are answered: the whole frame.
+    Local { bytes: Box<[u8]>, cost: Cost, arrived: Instant },
+    /// An error that waits for the replies before it.
+    Refused { xid: Xid, error: ErrorCode },
+}
+
+impl Pending {
+    pub fn bytes(&self) -> usize {
+        match self {
+            Pending::Submitted { bytes, .. } => *bytes as usize,
+            Pending::Local { bytes, .. } => bytes.len(),
+            Pending::Refused { .. } => 0,
+        }
+    }
+
+    fn cost(&self) -> Cost {
+        if let Pending::Local { cost, .. } = self { *cost } else { 0 }
+    }
+}
+
+#[derive(Debug, Default)]
+pub struct RequestQueue(Option<Box<Requests>>);
+
+#[derive(Debug, Default)]
+struct Requests {
+    queue: VecDeque<Pending>,
+    bytes: usize,
+    cost: Cost,
+    throttled_since: Option<Instant>,
+}
+
+impl RequestQueue {
+    #[inline]
+    pub fn push(&mut self, pending: Pending) {
+        let requests = self.0.get_or_insert_default();
+        requests.bytes += pending.bytes();
+        requests.cost += pending.cost();
+        requests.queue.push_back(pending);
+    }
+
+    #[inline]
+    pub fn pop(&mut self) -> Option<Pending> {
+        let requests = self.0.as_mut()?;
+        let front = requests.queue.pop_front()?;
+        requests.bytes -= front.bytes();
+        requests.cost -= front.cost();
+        if requests.queue.is_empty() && requests.queue.capacity() > KEPT_MAX {
+            requests.queue = VecDeque::new();
+        }
+        Some(front)
+    }
+
+    #[inline]
+    pub fn front(&self) -> Option<&Pending> {
+        self.0.as_ref()?.queue.front()
+    }
+
+    #[inline]
+    pub fn len(&self) -> usize {
+        self.0.as_ref().map_or(0, |requests| requests.queue.len())
+    }
+
+    #[inline]
+    pub fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
+    /// The length of all its requests.
+    #[inline]
+    pub fn bytes(&self) -> usize {
+        self.0.as_ref().map_or(0, |requests| requests.bytes)
+    }
+
+    /// The cost of the requests that this shard will serve itself.
+    #[inline]
+    pub fn cost(&self) -> Cost {
+        self.0.as_ref().map_or(0, |requests| requests.cost)
+    }
+
+    /// Since when the request throttle keeps the next request out.
+    #[inline]
+    pub fn throttled_since(&self) -> Option<Instant> {
+        self.0.as_ref()?.throttled_since
+    }
+
+    pub fn start_throttling(&mut self, since: Instant) {
+        self.0.get_or_insert_default().throttled_since = Some(since);
+    }
+
+    #[inline]
+    pub fn stop_throttling(&mut self) {
+        if let Some(requests) = &mut self.0 {
+            requests.throttled_since = None;
+        }
+    }
+
+    /// Frees its memory if no request waits.
+    pub fn trim(&mut self) {
+        self.0.take_if(|requests| requests.queue.is_empty() && requests.throttled_since.is_none());
+    }
+}

@@ -1,0 +1,170 @@
+//! Replies to four-letter words, on their way to callers who may never read them.
+//!
+//! A text is in memory once, however many have asked for it. A long one is handed out piece by piece, to a few readers
+//! at a time. All of it counts as memory of clients, and is the first to go when that is used up.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use ringkeeper_state::mail::metrics::Limit;
+use ringkeeper_wire::base::{ConnId, Now, limits};
+
+use super::{Effects, Shard, mark_dirty};
+
+/// A reply up to this size is never queued.
+const SMALL_REPLY_BYTES: usize = 4096;
+/// The kernel's memory for a reader's socket: twice what the driver asks for.
+const SOCKET_BYTES: usize = 2 * limits::ANSWER_PIECE_BYTES;
+const READERS_MAX: usize = 256;
+/// How long a reader may take nothing while others wait for its place, in milliseconds.
+const CONTENDED_TIMEOUT_MS: u64 = 500;
+
+type Text = Arc<String>;
+
+#[derive(Debug, Default)]
+pub(super) struct WordReplies {
+    /// The texts that a caller waits for or reads, the newest last.
+    texts: Vec<Text>,
+    /// Callers who wait for a reply of one piece (`short`) or of several (`long`). The newest go first, so that a new
+    /// caller does not wait behind a flood.
+    short: Vec<(ConnId, Text)>,
+    long: Vec<(ConnId, Text)>,
+    /// Callers in the middle of a long reply, with the number of bytes that each has been given.
+    readers: BTreeMap<ConnId, (Text, usize)>,
+    /// Bytes of first pieces since the last tick.
+    begun_bytes: usize,
+}
+
+impl WordReplies {
+    /// The memory in bytes, without the pieces: those count as their connections' output.
+    pub fn memory(&self) -> usize {
+        self.lengths().sum::<usize>() + self.readers.len() * SOCKET_BYTES
+    }
+
+    fn lengths(&self) -> impl Iterator<Item = usize> {
+        self.texts.iter().map(|text| text.len())
+    }
+
+    fn bytes_beside_longest(&self) -> usize {
+        self.lengths().sum::<usize>() - self.lengths().max().unwrap_or(0)
+    }
+
+    pub fn forget(&mut self, conn: ConnId) {
+        self.readers.remove(&conn);
+    }
+
+    fn drop_unwanted(&mut self) {
+        self.texts.retain(|text| Arc::strong_count(text) > 1);
+    }
+}
+
+impl Shard {
+    /// Sends `text` to these connections, and closes them.
+    pub(super) fn reply_to_words(&mut self, callers: &[ConnId], text: String, now: Now, out: &mut Effects) {
+        let text = Arc::new(text);
+        if text.len() <= SMALL_REPLY_BYTES {
+            return callers.iter().for_each(|conn| self.send_piece(*conn, &text, 0, now, out));
+        }
+        self.word_requests.replies.drop_unwanted();
+        while self.word_requests.replies.bytes_beside_longest() + text.len() > self.word_reply_bytes_max() {
+            if !self.drop_longest_word_reply(now, out) {
+                break;
+            }
+        }
+        let replies = &mut self.word_requests.replies;
+        let queue = if text.len() <= limits::ANSWER_PIECE_BYTES { &mut replies.short } else { &mut replies.long };
+        queue.extend(callers.iter().map(|conn| (*conn, text.clone())));
+        replies.texts.push(text);
+        self.begin_word_replies(now, out);
+    }
+
+    /// The memory limit for all texts but the longest, and separately for all readers.
+    fn word_reply_bytes_max(&self) -> usize {
+        self.allowance.memory_bytes / 8
+    }
+
+    fn begin_word_replies(&mut self, now: Now, out: &mut Effects) {
+        let readers_max =
+            (self.word_reply_bytes_max() / (SOCKET_BYTES + limits::ANSWER_PIECE_BYTES)).clamp(1, READERS_MAX);
+        while self.word_requests.replies.begun_bytes < limits::TURN_SENT_BYTES {
+            let WordReplies { short, long, readers, begun_bytes, .. } = &mut self.word_requests.replies;
+            let Some((conn, text)) = short.pop().or_else(|| long.pop_if(|_| readers.len() < readers_max)) else {
+                break;
+            };
+            *begun_bytes += text.len().min(limits::ANSWER_PIECE_BYTES);
+            self.send_piece(conn, &text, 0, now, out);
+        }
+        self.word_requests.replies.drop_unwanted();
+        self.word_requests.recount();
+    }
+
+    /// Gives a caller its next piece, now that its output has been sent.
+    pub(super) fn send_next_piece(&mut self, conn: ConnId, now: Now, out: &mut Effects) {
+        if let Some((text, given)) = self.word_requests.replies.readers.remove(&conn) {
+            self.send_piece(conn, &text, given, now, out);
+        }
+    }
+
+    fn send_piece(&mut self, conn: ConnId, text: &Text, from: usize, now: Now, out: &mut Effects) {
+        let Some(c) = self.conns.get_mut(conn) else { return };
+        let to = text.len().min(from + limits::ANSWER_PIECE_BYTES);
+        c.output.extend_from_slice(&text.as_bytes()[from..to]);
+        c.last_active = now.mono;
+        mark_dirty(c, out);
+        if to == text.len() {
+            return self.close(conn, out);
+        }
+        self.conns.recount(conn);
+        self.word_requests.replies.readers.insert(conn, (text.clone(), to));
+    }
+
+    /// Whether more of an answer follows this connection's output. The kernel should not take much of it either.
+    #[doc(hidden)]
+    pub fn reads_long_answer(&self, conn: ConnId) -> bool {
+        self.word_requests.replies.readers.contains_key(&conn)
+    }
+
+    /// Resets callers that do not read, and gives their places to others.
+    pub(super) fn tick_word_replies(&mut self, now: Now, out: &mut Effects) {
+        let WordReplies { short, long, readers, begun_bytes, .. } = &mut self.word_requests.replies;
+        *begun_bytes = 0;
+        for queue in [short, &mut *long] {
+            queue.retain(|(conn, _)| self.conns.get(*conn).is_some());
+        }
+        let timeout_ms = if long.is_empty() { limits::LINGER_MS } else { CONTENDED_TIMEOUT_MS };
+        let is_stuck =
+            |conn: &ConnId| self.conns.get(*conn).is_some_and(|c| now.mono.millis_since(c.last_active) >= timeout_ms);
+        let stuck: Vec<ConnId> = readers.keys().copied().filter(is_stuck).collect();
+        for conn in stuck {
+            self.abort_for_fault(conn, "it does not read the answer to its four-letter word", now, out);
+        }
+        self.begin_word_replies(now, out);
+    }
+
+    /// Resets all callers that wait for the longest text or read it. False if there is no text.
+    pub(super) fn drop_longest_word_reply(&mut self, now: Now, out: &mut Effects) -> bool {
+        let WordReplies { texts, short, long, readers, .. } = &mut self.word_requests.replies;
+        let Some(longest) = (0..texts.len()).rev().max_by_key(|at| texts[*at].len()) else { return false };
+        let text = texts.remove(longest);
+        let is_its = |other: &Text| Arc::ptr_eq(other, &text);
+        let mut callers: Vec<ConnId> = readers.iter().filter(|(_, it)| is_its(&it.0)).map(|(conn, _)| *conn).collect();
+        for queue in [short, long] {
+            callers.extend(queue.extract_if(.., |(_, other)| is_its(other)).map(|(conn, _)| conn));
+        }
+        self.reset_callers(&callers, now, out);
+        true
+    }
+
+    pub(super) fn reset_callers(&mut self, callers: &[ConnId], now: Now, out: &mut Effects) {
+        for conn in callers {
+            self.metrics.meet(Limit::ClientMemory);
+            self.abort_for_fault(
+                *conn,
+                "the answer to its word takes too much memory (ringkeeper.clientMemoryMb)",
+                now,
+                out,
+            );
+        }
+        self.word_requests.recount();
+    }
+}
