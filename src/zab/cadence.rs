@@ -1,97 +1,103 @@
-//! How long a leader may be silent before it is left.
+//! How long a leader may be silent before a learner leaves it.
 //!
-//! A leader of ours speaks often, and its clients are served on a lease, so it is left after a third of a second. One that knows no
-//! leases serves on until `syncLimit`, and is waited for as long. The limit follows the stalls, too: where the machines are so busy that a leader is silent for a moment now and then,
-//! followers have the patience for it. Only time in which we could hear counts: after a pause of our own the bytes are
-//! waiting to be read.
+//! A ringkeeper leader pings often and serves its clients on a lease, so it is left after a third of a second. A leader
+//! without leases serves until `syncLimit`, and is waited for as long.
+//!
+//! The limit adapts: on machines so busy that the leader stalls now and then, it grows with the stalls. Only time in
+//! which this server was running counts as silence, because after a pause of our own the leader's bytes are waiting to
+//! be read.
 
 use std::collections::VecDeque;
 
 use ringkeeper_wire::base::Instant;
 
-/// A silence this many times as long as usual is no accident, unless there were long silences of late.
-const TIMES: u64 = 7;
-const TIMES_WORST: u64 = 3;
+/// The limit is the larger of these multiples of the median gap between pings and of the worst recent gap.
+const MEDIAN_GAP_FACTOR: u64 = 7;
+const WORST_GAP_FACTOR: u64 = 3;
 
-/// With each ping this part of the worst silence is forgotten: half of it within twenty seconds.
-const FORGOTTEN_PART: u64 = 512;
+/// Each ping takes this fraction off the worst gap, which halves it within twenty seconds.
+const DECAY_DIVISOR: u64 = 512;
 
-/// How many distances between pings are remembered, and how many are needed to know the cadence.
+/// How many gaps between pings are kept, and how many are needed for a median.
 const GAPS_MAX: usize = 9;
-const GAPS_MIN: usize = 2; // The longer of the two counts: after a stall the first pings may come at once.
+const GAPS_MIN: usize = 2; // Of two, the longer counts: after a stall the first pings may come at once.
 
-/// Never hasty: on a quiet machine this is long, and stalls make it longer, up to a second.
+/// The bounds of the limit. The lower one is long for a quiet machine.
 const LIMIT_MIN_MS: u64 = 350;
-const LIMIT_OF_STALLS_MS: u64 = 1_000;
+const LIMIT_MAX_MS: u64 = 1_000;
 
-/// A step of the clock counts for no more than this: longer ones are our own pauses.
+/// One step of the clock counts for at most this. A longer step is a pause of our own.
 const STEP_MAX_MS: u64 = 150;
 
+#[derive(Clone, Copy, Debug)]
+pub enum LeaderKind {
+    /// Grants leases, or has not shown otherwise yet.
+    Ringkeeper,
+    /// Has shown that it knows no leases, as Apache's.
+    Foreign,
+}
+
 #[derive(Debug)]
-pub struct Cadence {
+pub struct LeaderTimeout {
     sync_ms: u64,
-    /// The latest distances of pings, in microseconds. Their median is the cadence: a stall, and the burst of late
-    /// pings behind it, are neither.
+    /// The latest gaps between pings. Their median ignores both a stall and the burst of late pings behind it.
     gaps_us: VecDeque<u64>,
-    /// The longest distance of late, in microseconds; it fades.
+    /// The longest recent gap. It decays with each ping.
     worst_us: u64,
     last_ping: Option<Instant>,
-    last_look: Instant,
+    last_check: Instant,
     silent_ms: u64,
 }
 
-impl Cadence {
-    pub fn new(sync_ms: u64, now: Instant) -> Cadence {
-        Cadence { sync_ms, gaps_us: VecDeque::new(), worst_us: 0, last_ping: None, last_look: now, silent_ms: 0 }
+impl LeaderTimeout {
+    pub fn new(sync_ms: u64, now: Instant) -> LeaderTimeout {
+        LeaderTimeout { sync_ms, gaps_us: VecDeque::new(), worst_us: 0, last_ping: None, last_check: now, silent_ms: 0 }
     }
 
-    /// Synchronized: pings come from now on.
+    /// Synchronization is over: pings come from now on.
     pub fn begin(&mut self, now: Instant) {
         self.last_ping = None;
-        self.heard(now);
+        self.on_received(now);
     }
 
-    /// Bytes of the leader came.
-    pub fn heard(&mut self, now: Instant) {
+    pub fn on_received(&mut self, now: Instant) {
         self.silent_ms = 0;
-        self.last_look = now;
+        self.last_check = now;
     }
 
-    /// A ping came.
-    pub fn spoke(&mut self, now: Instant) {
+    pub fn on_ping(&mut self, now: Instant) {
         if let Some(last) = self.last_ping.replace(now) {
             let gap = now.micros_since(last);
             if self.gaps_us.len() == GAPS_MAX {
                 self.gaps_us.pop_front();
             }
             self.gaps_us.push_back(gap);
-            self.worst_us = gap.max(self.worst_us - self.worst_us / FORGOTTEN_PART);
+            self.worst_us = gap.max(self.worst_us - self.worst_us / DECAY_DIVISOR);
         }
     }
 
-    /// Milliseconds of silence, as far as we were awake for it. Call it every 100 ms or so.
+    /// How long the leader has been silent while this server was running. Call it about every 100 ms.
     pub fn silent_ms(&mut self, now: Instant) -> u64 {
-        self.silent_ms += now.millis_since(self.last_look).min(STEP_MAX_MS);
-        if now.millis_since(self.last_look) > 0 {
-            self.last_look = now;
+        self.silent_ms += now.millis_since(self.last_check).min(STEP_MAX_MS);
+        if now.millis_since(self.last_check) > 0 {
+            self.last_check = now;
         }
         self.silent_ms
     }
 
-    /// `is_foreign`: the leader has shown that it knows no leases.
-    pub fn limit_ms(&self, is_foreign: bool) -> u64 {
-        if is_foreign {
+    pub fn limit_ms(&self, leader: LeaderKind) -> u64 {
+        if let LeaderKind::Foreign = leader {
             return self.sync_ms;
         }
         if self.gaps_us.len() < GAPS_MIN {
-            return LIMIT_OF_STALLS_MS.min(self.sync_ms);
+            return LIMIT_MAX_MS.min(self.sync_ms);
         }
         let mut gaps: Vec<u64> = self.gaps_us.iter().copied().collect();
         gaps.sort_unstable();
-        let usual_ms = gaps[gaps.len() / 2] / 1000;
-        (TIMES * usual_ms)
-            .max(TIMES_WORST * self.worst_us / 1000)
-            .clamp(LIMIT_MIN_MS, LIMIT_OF_STALLS_MS)
+        let median_ms = gaps[gaps.len() / 2] / 1000;
+        (MEDIAN_GAP_FACTOR * median_ms)
+            .max(WORST_GAP_FACTOR * self.worst_us / 1000)
+            .clamp(LIMIT_MIN_MS, LIMIT_MAX_MS)
             .min(self.sync_ms)
     }
 }
@@ -104,45 +110,45 @@ mod tests {
         Instant(ms * 1000)
     }
 
-    fn after_pings(every_ms: u64) -> Cadence {
-        let mut cadence = Cadence::new(10_000, at(0));
+    fn after_pings(every_ms: u64) -> LeaderTimeout {
+        let mut timeout = LeaderTimeout::new(10_000, at(0));
         for n in 1..=20 {
-            cadence.heard(at(n * every_ms));
-            cadence.spoke(at(n * every_ms));
+            timeout.on_received(at(n * every_ms));
+            timeout.on_ping(at(n * every_ms));
         }
-        cadence
+        timeout
     }
 
     #[test]
-    fn a_talkative_leader_is_missed_soon_and_one_of_the_reference_only_at_its_limit() {
-        assert_eq!(after_pings(50).limit_ms(false), 350);
-        assert_eq!([50, 1_000].map(|every_ms| after_pings(every_ms).limit_ms(true)), [10_000; 2]);
-        assert_eq!(Cadence::new(10_000, at(0)).limit_ms(false), 1_000);
+    fn a_ringkeeper_leader_times_out_soon_and_a_foreign_one_only_at_sync_limit() {
+        assert_eq!(after_pings(50).limit_ms(LeaderKind::Ringkeeper), 350);
+        assert_eq!([50, 1_000].map(|every_ms| after_pings(every_ms).limit_ms(LeaderKind::Foreign)), [10_000; 2]);
+        assert_eq!(LeaderTimeout::new(10_000, at(0)).limit_ms(LeaderKind::Ringkeeper), 1_000);
     }
 
     #[test]
-    fn a_stall_gives_patience_for_a_while_and_the_burst_behind_it_none() {
-        let mut cadence = after_pings(50);
+    fn a_stall_raises_the_limit_for_a_while_and_the_burst_behind_it_does_not() {
+        let mut timeout = after_pings(50);
         for late in [200, 201, 202] {
-            cadence.spoke(at(20 * 50 + late));
+            timeout.on_ping(at(20 * 50 + late));
         }
-        assert!((590..=600).contains(&cadence.limit_ms(false)));
+        assert!((590..=600).contains(&timeout.limit_ms(LeaderKind::Ringkeeper)));
         for n in 1..=600 {
-            cadence.spoke(at(20 * 50 + 202 + n * 50));
+            timeout.on_ping(at(20 * 50 + 202 + n * 50));
         }
-        assert_eq!(cadence.limit_ms(false), 350);
-        cadence.spoke(at(200_000));
-        assert_eq!(cadence.limit_ms(false), 1_000);
+        assert_eq!(timeout.limit_ms(LeaderKind::Ringkeeper), 350);
+        timeout.on_ping(at(200_000));
+        assert_eq!(timeout.limit_ms(LeaderKind::Ringkeeper), 1_000);
     }
 
     #[test]
     fn our_own_pause_is_not_the_leaders_silence() {
-        let mut cadence = after_pings(100);
-        assert_eq!(cadence.silent_ms(at(62_000)), STEP_MAX_MS);
+        let mut timeout = after_pings(100);
+        assert_eq!(timeout.silent_ms(at(62_000)), STEP_MAX_MS);
         for n in 1..=5 {
-            assert_eq!(cadence.silent_ms(at(62_000 + n * 100)), STEP_MAX_MS + n * 100);
+            assert_eq!(timeout.silent_ms(at(62_000 + n * 100)), STEP_MAX_MS + n * 100);
         }
-        cadence.heard(at(62_600));
-        assert_eq!(cadence.silent_ms(at(62_700)), 100);
+        timeout.on_received(at(62_600));
+        assert_eq!(timeout.silent_ms(at(62_700)), 100);
     }
 }

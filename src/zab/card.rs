@@ -1,10 +1,10 @@
-//! How a server that is in nobody's list, or in a newer one only, proves that it belongs to the ensemble.
+//! How a server proves that it belongs to the ensemble, to a member whose view does not list it.
 //!
-//! Where the list of servers may change, members share a random *key*. A leader hands it to its learners, as a comment in the list
-//! of NEWLEADER. Whoever has it puts a *card* behind each notification: its own hosts, signed with the key. The reference, and
-//! earlier releases, read neither comments nor what follows a notification's list.
+//! With reconfiguration enabled, members share a random *key*. A leader sends it to its learners as a comment in the
+//! view of NEWLEADER. A server that has the key appends a *card* to each notification: its own hosts, signed with the
+//! key (HMAC-SHA256). Apache and earlier releases ignore both the comment and the bytes behind a notification's view.
 //!
-//! A card lets in the hosts that it names, not whoever shows it. So a copy is of no use elsewhere.
+//! A card admits the hosts that it names, not the caller that shows it. So a copy is useless on any other host.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -20,12 +20,12 @@ use super::Member;
 
 pub type Key = [u8; 32];
 
-/// In front of the key, in the list of NEWLEADER and in its file.
+/// Precedes the key, in the view of NEWLEADER and in the key's file.
 const KEY_LINE: &str = "#key ";
 
 const SIGNATURE_BYTES: usize = 32;
 
-/// So much an unknown caller may say: a preamble, and a notification with the longest list and a card.
+/// The most that an unknown caller may send: a preamble, and a notification with the longest view and a card.
 pub const SAID_BYTES_MAX: usize = 3 * limits::VIEW_BYTES_MAX;
 
 /// What an unknown caller at the election port has shown.
@@ -57,7 +57,7 @@ pub fn attach(notification: &[u8], own: &Member, key: &Key) -> Bytes {
     [&(payload.len() as u32).to_be_bytes()[..], &payload].concat().into()
 }
 
-/// Signature and hosts behind the list and the stamp of a notification.
+/// The signature and the hosts, which follow the view and the stamp of a notification.
 fn card_in(payload: &[u8]) -> Option<(&[u8], &[u8])> {
     Stamp::of_notification(payload).1.split_at_checked(SIGNATURE_BYTES)
 }
@@ -67,11 +67,12 @@ pub fn is_on(notification: &[u8]) -> bool {
     notification.get(LENGTH_BYTES..).and_then(card_in).is_some()
 }
 
-/// Judges all that a caller has said. Only its first notification counts.
-pub fn shown(said: &[u8], key: &Key) -> Shown {
-    let first = Preamble::cut(said).and_then(|preamble| preamble.map_or(Ok(None), |(_, at)| vote::cut(&said[at..])));
+/// Verifies the card in all that a caller has sent so far. Only its first notification counts.
+pub fn shown(received: &[u8], key: &Key) -> Shown {
+    let first =
+        Preamble::cut(received).and_then(|preamble| preamble.map_or(Ok(None), |(_, at)| vote::cut(&received[at..])));
     match first {
-        Ok(None) if said.len() < SAID_BYTES_MAX => Shown::NotYet,
+        Ok(None) if received.len() < SAID_BYTES_MAX => Shown::NotYet,
         Ok(Some((payload, _))) => match card_in(payload) {
             Some((signed, hosts)) if signature(key, hosts).verify_slice(signed).is_ok() => {
                 Shown::Hosts(String::from_utf8_lossy(hosts).split(' ').map(str::to_owned).collect())
@@ -94,7 +95,7 @@ pub mod testing {
         Notification { state, leader, zxid: Zxid(9), election_epoch: 1, peer_epoch: 1, version: 2, config }
     }
 
-    /// All that the server of this line says when it calls.
+    /// The bytes that the server with this `server.N` line sends when it dials.
     pub fn call(line: &str, key: Option<&Key>) -> Vec<u8> {
         let (own, plain) = (Member::parse(line).unwrap(), notification().encode());
         let preamble = Preamble { version: PreambleVersion::V1, server: own.id, addresses: own.election_addresses() };
@@ -114,9 +115,9 @@ mod tests {
 
     #[test]
     fn a_card_names_its_hosts_once_it_is_whole() {
-        let said = call("server.4=d:1:2|[::4]:1:2", Some(&KEY));
-        assert_eq!(shown(&said, &KEY), Shown::Hosts(vec!["d".into(), "::4".into()]));
-        assert!((0..said.len()).all(|length| shown(&said[..length], &KEY) == Shown::NotYet));
+        let received = call("server.4=d:1:2|[::4]:1:2", Some(&KEY));
+        assert_eq!(shown(&received, &KEY), Shown::Hosts(vec!["d".into(), "::4".into()]));
+        assert!((0..received.len()).all(|length| shown(&received[..length], &KEY) == Shown::NotYet));
     }
 
     #[test]
@@ -135,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn those_who_know_nothing_of_keys_read_what_they_always_did() {
+    fn a_reader_without_keys_sees_the_plain_notification_and_view() {
         let plain = notification().encode();
         let signed = attach(&plain, &Member::parse("server.4=d:1:2").unwrap(), &KEY);
         assert!(is_on(&signed) && !is_on(&plain));

@@ -1,22 +1,25 @@
-//! Fast leader election: everybody says whom they would follow, takes over every better proposal, and is done when a
-//! quorum says the same. Message for message as Apache's servers do it, so both may vote in one election.
+//! Fast leader election. Each server broadcasts the leader it proposes, adopts any better proposal, and decides when a
+//! quorum agrees. The messages are Apache's, so both kinds of server can vote in one election.
 //!
 //! ```text
-//!            look                          quorum for my proposal        nothing better for finalizeWait,
-//!   any --------------> LOOKING: proposing ----------------------> settling ------------------------> decided:
-//!   role                     ^   |  quorum follows a leader           |      or nobody is left to say it    LEADING,
-//!                            |   |  who says that it leads            |                                  FOLLOWING or
-//!                            |   +------------------------------------+--------------------------------> OBSERVING
+//!            look                       quorum for our proposal          no better vote for finalizeWait,
+//!   any --------------> LOOKING: proposing -------------------> finalizing -----------------------> decided:
+//!   role                     ^   |  a quorum follows a leader         |     or none can still come   LEADING,
+//!                            |   |  that reports LEADING              |                              FOLLOWING or
+//!                            |   +------------------------------------+----------------------------> OBSERVING
 //!                            +-- a better vote, a later round --------+
 //! ```
 //!
-//! Two things are ours. The reference always settles for 200 ms; here a server decides at once when no vote can come that would
-//! change its mind: every voter has voted in this round, or has no history to vote with, or cannot be reached (its election port
-//! refuses), or is the leader that was left because it was silent. A quorum is needed all the same, so this costs no safety; and a
-//! voter that is merely slow is waited for as ever. And a server with an empty disk votes in a new ensemble only ([`Newcomer`]).
+//! Two things differ from Apache:
 //!
-//! The machine lives as long as the server. While not LOOKING it answers those who are: so a late joiner finds the leader.
-//! `lists.rs` tells what happens while the list of servers changes. ZK: FastLeaderElection.
+//! - Apache always waits 200 ms for a better vote. Here a server decides at once when no such vote can come: every
+//!   voter has voted in this round, has no data, refuses connections on its election port, or is the leader that was
+//!   just left for its silence. A quorum is still required, so this costs no safety, and a voter that is merely slow
+//!   gets the full wait.
+//! - A server with an empty disk votes only in a new ensemble ([`Newcomer`]).
+//!
+//! The machine lives as long as the server. Outside LOOKING it answers the servers that are LOOKING, which is how a
+//! late one finds the leader. `lists.rs` covers elections during a reconfiguration. ZK: FastLeaderElection.
 
 mod absence;
 #[cfg(test)]
@@ -31,7 +34,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use newcomer::Newcomer;
 use ringkeeper_state::journal::Durable;
-use ringkeeper_wire::base::{Instant, ServerId, Zxid};
+use ringkeeper_wire::base::{Epoch, Instant, ServerId, Zxid};
 use ringkeeper_wire::codec::vote::{Notification, PeerState};
 
 use super::view::View;
@@ -41,13 +44,13 @@ use super::vote::{Ballot, Vote};
 pub struct ElectionSettings {
     /// How long a quorum must stand without a better vote (ZK: FastLeaderElection.finalizeWait).
     pub finalize_wait_ms: u64,
-    /// The first pause before everything is said again (`fastleader.minNotificationInterval`); doubled each time.
+    /// The first pause before the vote is sent again (`fastleader.minNotificationInterval`). It doubles each time.
     pub notification_interval_min_ms: u64,
-    /// The longest (`fastleader.maxNotificationInterval`).
+    /// The longest such pause (`fastleader.maxNotificationInterval`).
     pub notification_interval_max_ms: u64,
-    /// There is an oracle, which counts while there are two voters (`oraclePath`).
+    /// An oracle is configured (`oraclePath`). It counts only while there are exactly two voters.
     pub has_oracle: bool,
-    /// Wait even when no vote can come that would change anything, as the reference does: for foreign members in the simulator.
+    /// Always wait for `finalize_wait_ms`, as Apache does. The simulator sets this for members that play Apache's.
     pub waits_always: bool,
 }
 
@@ -68,87 +71,94 @@ impl Default for ElectionSettings {
 pub enum ElectionEffect {
     /// A framed notification. It supersedes any earlier one for `to` that is still waiting.
     Send { to: ServerId, bytes: Bytes },
-    /// Nothing was heard for a while: whoever is not connected should be tried again.
+    /// The election has stalled: dial every voter that is not connected.
     ConnectAll,
-    /// The role is now [`Election::state`]. `epoch` is the vote's, not yet the one agreed upon with the leader.
+    /// The role is now [`Election::state`]. `epoch` is that of the vote; the new epoch is agreed with the leader later.
     Decided { leader: ServerId, epoch: i64 },
-    /// The other one of two voters cannot be heard, or leads alone: ask the oracle, then [`Election::on_oracle`].
+    /// The other of two voters is silent, or leads alone: ask the oracle, then call [`Election::on_oracle`].
     AskOracle,
-    /// While this server leads or follows, a voter says that it looks for a leader (ZK: Leader.reportLookingSid; the
-    /// "disloyal voter" of `leader.maxTimeToWaitForEpoch`). `has_better`: it votes for one that would have won here, too, or it
-    /// is the elected leader itself, in a later round.
+    /// A voter is LOOKING while this server leads or follows (ZK: Leader.reportLookingSid; the "disloyal voter" of
+    /// `leader.maxTimeToWaitForEpoch`). `has_better`: its vote beats our result, or it is the elected leader itself and
+    /// has begun a later round.
     VoterLooks { voter: ServerId, has_better: bool },
 }
 
-/// Lives on: the replication core.
+/// One server's side of leader election. Lives on: the replication core.
 #[derive(Debug)]
 pub struct Election {
     me: ServerId,
     view: Arc<View>,
     /// `view`, with the joiners as voters.
     candidates: Arc<View>,
-    /// The list of servers may change at run time.
+    /// Reconfiguration is enabled, so the view may change at run time.
     is_dynamic: bool,
-    own: lists::OwnHistory,
+    own: lists::OwnState,
     settings: ElectionSettings,
-    /// What goes with every notification.
+    /// The text of the view, which is sent with every notification.
     config: String,
     state: PeerState,
     /// ZK: logicalclock. In memory only.
     round: i64,
-    /// What this server would vote for if it were alone.
+    /// The vote with which this server begins each round.
     initial: Vote,
-    /// While LOOKING: the best heard so far.
+    /// While LOOKING: the best vote received so far.
     proposal: Vote,
     /// The result of the last election.
     elected: Vote,
-    /// Votes of this round, the own one included.
+    /// The votes of this round, ours included (ZK: recvset).
     votes: BTreeMap<ServerId, Ballot>,
-    /// What servers that follow or lead say, whatever their round.
-    established: BTreeMap<ServerId, Ballot>,
-    /// Voters that have nothing to vote with, as they say.
-    data_less: BTreeSet<ServerId>,
-    /// This server has no role and does not vote yet.
-    is_absent: bool,
-    /// Voters whose election port is known to refuse.
-    gone: BTreeSet<ServerId>,
-    /// The leader before this election, if it fell silent and has said nothing since.
-    silent: Option<ServerId>,
-    /// This server's disk is empty and may have been full: it has no vote yet.
+    /// The votes of servers that are FOLLOWING or LEADING, of any round (ZK: outofelection).
+    out_of_election: BTreeMap<ServerId, Ballot>,
+    /// Voters that report having no data, and so cannot vote.
+    without_data: BTreeSet<ServerId>,
+    /// This server has left its role and is not LOOKING yet. It ignores all notifications.
+    has_resigned: bool,
+    /// Voters whose election port refuses connections.
+    unreachable: BTreeSet<ServerId>,
+    /// The previous leader, if it was left for its silence and has sent nothing since.
+    silent_leader: Option<ServerId>,
+    /// Set while this server withholds its vote because its disk is empty.
     newcomer: Option<Newcomer>,
-    /// Voters behind: the worse vote each was last told ours for.
-    told: BTreeMap<ServerId, Vote>,
-    again: Again,
-    /// While settling.
+    /// For each voter with a worse vote than ours: the vote we last answered, so that we answer it once.
+    answered_worse: BTreeMap<ServerId, Vote>,
+    resend: ResendTimer,
+    /// While a quorum agrees: when the wait for a better vote ends.
     decide_at: Option<Instant>,
-    /// A quorum for a leader that is gone was refused once since [`Election::look`].
-    refused_the_gone: bool,
-    /// The last answer to each server that has no vote. See [`ANSWER_AGAIN_MS`].
-    answered: BTreeMap<ServerId, (Instant, Bytes)>,
-    /// When a voter's list of servers, which differs from ours, was looked at.
-    compared: BTreeMap<ServerId, Instant>,
+    /// Since [`Election::look`], a round was repeated because it elected an unreachable server.
+    has_repeated_round: bool,
+    /// The last answer to each server that has no vote, and its time. See [`ANSWER_INTERVAL_MS`].
+    last_answers: BTreeMap<ServerId, (Instant, Bytes)>,
+    /// For each voter whose view differs from ours: when the two were last compared.
+    views_compared_at: BTreeMap<ServerId, Instant>,
 }
 
-/// When everything is said again.
+/// When our vote is broadcast again, with exponential backoff.
 #[derive(Debug)]
-struct Again {
+struct ResendTimer {
     interval_ms: u64,
     at: Instant,
 }
 
-/// The same answer to the same server is not repeated sooner, if that has no vote: two servers that are not in each other's
-/// view, or both new, would answer each other's answers for ever.
-const ANSWER_AGAIN_MS: u64 = 50;
+/// Whether an event has changed a vote of this round. After a change, other voters may be about to change theirs.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Tally {
+    Changed,
+    Unchanged,
+}
 
-/// Nobody tells a server without a vote that an election is over. So it asks at least so often.
-const ASK_AGAIN_MS: u64 = 1_000;
+/// A server without a vote gets the same answer at most this often. Otherwise two servers that are not in each other's
+/// view, or that are both new, would answer each other's answers for ever.
+const ANSWER_INTERVAL_MS: u64 = 50;
 
-/// Non-voters whose last answer is remembered.
+/// A non-voter is not told when an election ends, so it asks at least this often.
+const NON_VOTER_INTERVAL_MAX_MS: u64 = 1_000;
+
+/// How many non-voters have their last answer remembered.
 const ANSWERED_MAX: usize = 256;
 
 impl Election {
     pub fn new(me: ServerId, view: Arc<View>, settings: ElectionSettings, now: Instant) -> Election {
-        // A higher version with other members would keep disturbing Apache's elections where reconfiguration is off.
+        // With reconfiguration off, a higher version with other members would keep disturbing Apache's elections.
         let config = View { version: 0, ..(*view).clone() }.to_text();
         let nobody = Vote::nobody(0);
         Election {
@@ -156,7 +166,7 @@ impl Election {
             candidates: view.clone(),
             view,
             is_dynamic: false,
-            own: lists::OwnHistory::default(),
+            own: lists::OwnState::default(),
             settings,
             config,
             state: PeerState::Looking,
@@ -165,18 +175,18 @@ impl Election {
             proposal: nobody,
             elected: nobody,
             votes: BTreeMap::new(),
-            established: BTreeMap::new(),
-            data_less: BTreeSet::new(),
-            is_absent: false,
-            gone: BTreeSet::new(),
-            silent: None,
+            out_of_election: BTreeMap::new(),
+            without_data: BTreeSet::new(),
+            has_resigned: false,
+            unreachable: BTreeSet::new(),
+            silent_leader: None,
             newcomer: None,
-            told: BTreeMap::new(),
-            again: Again { interval_ms: settings.notification_interval_min_ms, at: now },
+            answered_worse: BTreeMap::new(),
+            resend: ResendTimer { interval_ms: settings.notification_interval_min_ms, at: now },
             decide_at: None,
-            refused_the_gone: false,
-            answered: BTreeMap::new(),
-            compared: BTreeMap::new(),
+            has_repeated_round: false,
+            last_answers: BTreeMap::new(),
+            views_compared_at: BTreeMap::new(),
         }
     }
 
@@ -189,7 +199,7 @@ impl Election {
         self.state
     }
 
-    /// The voters that agreed to the last result, as far as they said so in its round.
+    /// The voters whose vote in the deciding round was for the last result.
     pub fn electors(&self) -> BTreeSet<ServerId> {
         let result = Ballot { vote: self.elected, state: PeerState::Looking, version: 0 };
         self.votes.iter().filter(|(_, ballot)| ballot.agrees_with(&result)).map(|(voter, _)| *voter).collect()
@@ -202,61 +212,61 @@ impl Election {
 
     /// When [`Election::on_tick`] has something to do; `None` while not LOOKING.
     pub fn next_deadline(&self) -> Option<Instant> {
-        (self.state == PeerState::Looking && self.round > 0).then(|| self.decide_at.unwrap_or(self.again.at))
+        (self.state == PeerState::Looking && self.round > 0).then(|| self.decide_at.unwrap_or(self.resend.at))
     }
 
-    /// Enters LOOKING with what the disk holds. `None`: without data. Such a server never counts and never elects by
-    /// itself; it finds a leader that others elected (ZOOKEEPER-261, 2325).
+    /// Enters LOOKING with the last zxid and the `currentEpoch` on disk. `last` is `None` for a server without data: it
+    /// neither votes nor counts, and can only join a leader that others have elected (ZOOKEEPER-261, 2325).
     pub fn look(&mut self, last: Option<&Durable>, current_epoch: i64, now: Instant, out: &mut Vec<ElectionEffect>) {
-        self.enter(last.map_or(Zxid::NONE, Durable::through), current_epoch, None, now, out);
+        self.enter(last.map_or(Zxid::NONE, Durable::through), Epoch(current_epoch), None, now, out);
     }
 
     fn enter(
         &mut self,
         last_zxid: Zxid,
-        current_epoch: i64,
+        current_epoch: Epoch,
         newcomer: Option<Newcomer>,
         now: Instant,
         out: &mut Vec<ElectionEffect>,
     ) {
-        (self.newcomer, self.is_absent) = (newcomer, false);
-        self.refused_the_gone = false;
-        // Who was gone in the last election may be back; the connections say anew who is.
-        self.gone.clear();
-        self.again.interval_ms = self.settings.notification_interval_min_ms;
+        (self.newcomer, self.has_resigned) = (newcomer, false);
+        self.has_repeated_round = false;
+        // A voter that was unreachable in the last election may be back. The mesh reports again.
+        self.unreachable.clear();
+        self.resend.interval_ms = self.settings.notification_interval_min_ms;
         self.own.last = (current_epoch, last_zxid);
-        self.initial = if self.stands() {
-            Vote { leader: self.me, zxid: last_zxid, election_epoch: 0, peer_epoch: current_epoch }
+        self.initial = if self.is_candidate() {
+            Vote { leader: self.me, zxid: last_zxid, election_epoch: 0, peer_epoch: current_epoch.0 }
         } else {
             Vote::nobody(0)
         };
         self.begin_round(now, out);
     }
 
-    /// The leader of the last election was left because it was silent: its vote is not waited for until it speaks. To be
-    /// called before [`Election::look`].
+    /// Notes that the last leader was left for its silence: the next election does not wait for its vote until it sends
+    /// one. Call this before [`Election::look`].
     pub fn miss_leader(&mut self) {
-        self.silent = Some(self.elected.leader);
+        self.silent_leader = Some(self.elected.leader);
     }
 
-    /// As [`Election::look`], for a server whose disk is empty and may have been full.
+    /// As [`Election::look`], for a server whose disk is empty but may once have held data.
     pub fn look_as_newcomer(&mut self, now: Instant, out: &mut Vec<ElectionEffect>) {
         if self.initial.zxid == Zxid::ZERO {
-            // It has found the ensemble new before, and has forgotten nothing since. Without a round in its votes, those who had
-            // elected it would wait for it until initLimit.
-            return self.enter(Zxid::ZERO, 0, None, now, out);
+            // This server has found the ensemble new before, and has lost nothing since. As a newcomer it would send
+            // round 0, and the voters that had elected it would wait for it until initLimit.
+            return self.enter(Zxid::ZERO, Epoch::ZERO, None, now, out);
         }
         let best = Vote { leader: self.me, zxid: Zxid::ZERO, election_epoch: 0, peer_epoch: 0 };
-        self.enter(Zxid::NONE, 0, Some(Newcomer { empty: BTreeSet::new(), best }), now, out);
+        self.enter(Zxid::NONE, Epoch::ZERO, Some(Newcomer { empty: BTreeSet::new(), best }), now, out);
         self.vote_if_new(now, out);
     }
 
-    /// Whether this server votes in this election, or has nothing to vote with.
+    /// Whether this server has data to vote with in this election.
     pub fn has_vote(&self) -> bool {
-        !self.is_data_less()
+        !self.lacks_data()
     }
 
-    /// In a new ensemble this server votes like all others.
+    /// Lets a newcomer vote once all other voters have shown that they are empty too.
     fn vote_if_new(&mut self, now: Instant, out: &mut Vec<ElectionEffect>) {
         if let Some(newcomer) = self.newcomer.take_if(|newcomer| newcomer.may_vote(self.me, &self.view)) {
             self.initial = newcomer.best;
@@ -266,26 +276,26 @@ impl Election {
 
     fn begin_round(&mut self, now: Instant, out: &mut Vec<ElectionEffect>) {
         self.state = PeerState::Looking;
-        // A round at the end of the numbers can only be a lie of the network; it must not end the server.
+        // Only a hostile peer can drive the round to the maximum, and that must not crash the server.
         self.round = self.round.saturating_add(1);
         self.votes.clear();
-        self.established.clear();
-        self.data_less.clear();
+        self.out_of_election.clear();
+        self.without_data.clear();
         self.propose(self.initial, now, out);
-        self.weigh(true, now, out);
+        self.check_quorum(Tally::Changed, now, out);
     }
 
-    fn is_data_less(&self) -> bool {
+    fn lacks_data(&self) -> bool {
         self.initial.zxid == Zxid::NONE
     }
 
-    /// Takes over a proposal and says so to every voter.
+    /// Adopts `vote` as our proposal and broadcasts it.
     fn propose(&mut self, vote: Vote, now: Instant, out: &mut Vec<ElectionEffect>) {
         self.proposal = Vote { election_epoch: self.round, ..vote };
         self.decide_at = None;
-        self.again.at = now.plus_ms(self.again.interval_ms);
-        self.told.clear();
-        if self.candidates.is_voter(self.me) && !self.is_data_less() {
+        self.resend.at = now.plus_ms(self.resend.interval_ms);
+        self.answered_worse.clear();
+        if self.candidates.is_voter(self.me) && !self.lacks_data() {
             self.votes.insert(self.me, Ballot { vote: self.proposal, state: PeerState::Looking, version: 0 });
         }
         self.broadcast(out);
@@ -302,16 +312,18 @@ impl Election {
             state: self.state,
             leader: vote.leader,
             zxid: vote.zxid,
-            // Whoever looks for a leader answers a server that is behind, and a newcomer has to hear everybody.
+            // A newcomer needs every voter's vote. It claims round 0, because a LOOKING server answers one that is
+            // behind.
             election_epoch: if self.newcomer.is_some() { 0 } else { vote.election_epoch },
             peer_epoch: vote.peer_epoch,
             version: Notification::VERSION,
-            config: Some(self.config_said()),
+            config: Some(self.config_to_send()),
         }
         .encode()
     }
 
-    /// A notification came from `from`, who said its id when it connected. Source: spec quorum 3, receipt order; 4.2.
+    /// Handles a notification. `from` is the id in the connection's preamble. Source: spec quorum 3, receipt order;
+    /// 4.2.
     pub fn on_notification(
         &mut self,
         from: ServerId,
@@ -319,41 +331,40 @@ impl Election {
         now: Instant,
         out: &mut Vec<ElectionEffect>,
     ) {
-        if from == self.me || self.round == 0 || self.is_absent {
+        if from == self.me || self.round == 0 || self.has_resigned {
             return;
         }
-        self.hear_joiner(from, &notification);
+        self.note_joiner(from, &notification);
         if !self.candidates.is_voter(from) || absence::is_question(&notification) {
             self.answer_once(from, now, out);
             return;
         }
-        self.silent = self.silent.filter(|leader| *leader != from);
+        self.silent_leader = self.silent_leader.filter(|leader| *leader != from);
         self.compare_config(from, &notification, now);
-        let they_look = notification.state == PeerState::Looking;
+        let is_sender_looking = notification.state == PeerState::Looking;
         if self.state != PeerState::Looking {
-            if they_look {
+            if is_sender_looking {
                 out.push(ElectionEffect::Send { to: from, bytes: self.notification(self.elected) });
-            }
-            if they_look {
                 let vote = Vote::of(&notification);
                 let has_better = vote.election_epoch >= self.round && vote.beats(&self.elected, &self.candidates);
-                // It has given up, and would wait for our vote while we wait for it to lead.
+                // The elected leader has given up. It would wait for our vote while we wait for it to lead.
                 let looks_again =
                     from == self.elected.leader && vote.election_epoch > self.elected.election_epoch.max(self.round);
                 out.push(ElectionEffect::VoterLooks { voter: from, has_better: has_better || looks_again });
             }
             return;
         }
-        if they_look && notification.election_epoch < self.round {
+        if is_sender_looking && notification.election_epoch < self.round {
             if notification.zxid == Zxid::NONE {
                 self.answer_once(from, now, out);
             } else {
                 out.push(ElectionEffect::Send { to: from, bytes: self.notification(self.proposal) });
             }
         }
-        // Those with a leader must be asked together: answers that come one by one may each name another epoch.
-        if they_look && !self.is_repeated(from, &notification) {
-            self.again.at = now.plus_ms(self.again.interval_ms);
+        // Only a new LOOKING vote postpones our next broadcast. Servers that have a leader must be asked all at once:
+        // answers that come one by one may each name another epoch.
+        if is_sender_looking && !self.is_repeated(from, &notification) {
+            self.resend.at = now.plus_ms(self.resend.interval_ms);
         }
         if !self.candidates.is_voter(notification.leader) {
             return;
@@ -361,7 +372,7 @@ impl Election {
         match notification.state {
             PeerState::Looking => {
                 if let Some(newcomer) = &mut self.newcomer {
-                    newcomer.hear(from, Vote::of(&notification), &self.view);
+                    newcomer.on_vote(from, Vote::of(&notification), &self.view);
                     self.vote_if_new(now, out);
                 }
                 self.on_looking(from, &notification, now, out);
@@ -371,30 +382,30 @@ impl Election {
         }
     }
 
-    /// Who has no vote is told what this server votes for: observers, strangers, and voters without a history.
+    /// Sends our vote to a server that has none: an observer, an unknown peer, or a voter without data.
     fn answer_once(&mut self, to: ServerId, now: Instant, out: &mut Vec<ElectionEffect>) {
         let bytes = self.notification(Vote { election_epoch: self.round, ..self.vote() });
-        let same = |(at, last): &(Instant, Bytes)| now < at.plus_ms(ANSWER_AGAIN_MS) && *last == bytes;
-        if self.answered.get(&to).is_some_and(same) {
+        let same = |(at, last): &(Instant, Bytes)| now < at.plus_ms(ANSWER_INTERVAL_MS) && *last == bytes;
+        if self.last_answers.get(&to).is_some_and(same) {
             return;
         }
-        if self.answered.len() >= ANSWERED_MAX && !self.answered.contains_key(&to) {
-            self.answered.clear();
+        if self.last_answers.len() >= ANSWERED_MAX && !self.last_answers.contains_key(&to) {
+            self.last_answers.clear();
         }
-        self.answered.insert(to, (now, bytes.clone()));
+        self.last_answers.insert(to, (now, bytes.clone()));
         out.push(ElectionEffect::Send { to, bytes });
     }
 
-    fn on_looking(&mut self, from: ServerId, said: &Notification, now: Instant, out: &mut Vec<ElectionEffect>) {
-        if self.is_data_less() {
+    fn on_looking(&mut self, from: ServerId, notification: &Notification, now: Instant, out: &mut Vec<ElectionEffect>) {
+        if self.lacks_data() {
             return;
         }
-        if said.zxid == Zxid::NONE {
-            self.data_less.insert(from);
-            self.weigh(false, now, out);
+        if notification.zxid == Zxid::NONE {
+            self.without_data.insert(from);
+            self.check_quorum(Tally::Unchanged, now, out);
             return;
         }
-        let vote = Vote::of(said);
+        let vote = Vote::of(notification);
         if vote.election_epoch < self.round {
             return;
         }
@@ -405,54 +416,58 @@ impl Election {
             self.propose(better, now, out);
         } else if vote.beats(&self.proposal, &self.candidates) {
             self.propose(vote, now, out);
-        } else if self.proposal.beats(&vote, &self.candidates) && self.told.insert(from, vote) != Some(vote) {
-            // It may have been no part of the election yet when we spoke. The reference lets it wait until it says
-            // everything again; a failover is quicker if it hears it now.
+        } else if self.proposal.beats(&vote, &self.candidates) && self.answered_worse.insert(from, vote) != Some(vote) {
+            // The sender may have missed our broadcast because it was not LOOKING yet. Apache lets it wait for the next
+            // one; answering now makes a failover quicker.
             out.push(ElectionEffect::Send { to: from, bytes: self.notification(self.proposal) });
         }
-        self.data_less.remove(&from);
+        self.without_data.remove(&from);
         let ballot = Ballot { vote, state: PeerState::Looking, version: 0 };
-        let news = self.votes.insert(from, ballot) != Some(ballot);
-        self.weigh(news, now, out);
+        let tally = if self.votes.insert(from, ballot) == Some(ballot) { Tally::Unchanged } else { Tally::Changed };
+        self.check_quorum(tally, now, out);
     }
 
-    /// Is there a quorum for my proposal, and is anybody left whose vote could change it? `news`: a vote has changed,
-    /// so others may be about to.
-    fn weigh(&mut self, news: bool, now: Instant, out: &mut Vec<ElectionEffect>) {
+    /// With a quorum for our proposal, decides at once if no voter can still change the result, and otherwise starts
+    /// the finalize wait. A changed vote restarts that wait.
+    fn check_quorum(&mut self, tally: Tally, now: Instant, out: &mut Vec<ElectionEffect>) {
         let mine = Ballot { vote: self.proposal, state: PeerState::Looking, version: 0 };
-        if !self.agrees_a_quorum(&self.votes, &mine) {
+        if !self.has_quorum_for(&self.votes, &mine) {
             self.decide_at = None;
-        } else if !self.settings.waits_always && self.candidates.voters().all(|voter| self.has_said_all(voter)) {
+        } else if !self.settings.waits_always && self.candidates.voters().all(|voter| self.is_vote_final(voter)) {
             self.conclude(now, out);
-        } else if news || self.decide_at.is_none() {
+        } else if tally == Tally::Changed || self.decide_at.is_none() {
             self.decide_at = Some(now.plus_ms(self.settings.finalize_wait_ms));
         }
     }
 
-    /// Whether nothing can come from this voter that would beat the proposal. Whatever it voted in this round was not
-    /// better, and it was the best it had heard.
-    fn has_said_all(&self, voter: ServerId) -> bool {
+    /// Whether this voter can no longer beat our proposal. If it has voted in this round, that vote was the best it
+    /// knew, and was not better than ours.
+    fn is_vote_final(&self, voter: ServerId) -> bool {
         match self.votes.get(&voter) {
             Some(ballot) => ballot.state == PeerState::Looking || ballot.vote.leader == self.proposal.leader,
-            // A leader that cannot be reached is not waited for, but not elected in haste either.
+            // An absent voter is not waited for, unless it is the proposed leader.
             None => {
-                let is_away = self.gone.contains(&voter) || self.silent == Some(voter);
-                self.data_less.contains(&voter) || is_away && voter != self.proposal.leader
+                let is_absent = self.unreachable.contains(&voter) || self.silent_leader == Some(voter);
+                self.without_data.contains(&voter) || is_absent && voter != self.proposal.leader
             }
         }
     }
 
-    fn agrees_a_quorum(&self, votes: &BTreeMap<ServerId, Ballot>, with: &Ballot) -> bool {
+    fn has_quorum_for(&self, votes: &BTreeMap<ServerId, Ballot>, with: &Ballot) -> bool {
         self.view.has_quorum_of(|voter| votes.get(&voter).is_some_and(|ballot| ballot.agrees_with(with)))
     }
 
-    /// The quorum has stood. If it is for a server that meanwhile refuses connections, it died during the election
-    /// and its vote is all that is left: one more round, in which it cannot propose itself, is faster than waiting for
-    /// a dead leader. Only once, because it may be just us who cannot reach it.
+    /// Ends the round with our proposal. If the proposed leader refuses connections by now, it has died during the
+    /// election and only its vote lives on. One more round, in which it cannot propose itself, is faster than waiting
+    /// for a dead leader. That is tried only once, because we may be the only ones who cannot reach it.
     fn conclude(&mut self, now: Instant, out: &mut Vec<ElectionEffect>) {
         let leader = self.proposal.leader;
-        if leader != self.me && self.gone.contains(&leader) && !self.refused_the_gone && self.view.is_voter(self.me) {
-            self.refused_the_gone = true;
+        if leader != self.me
+            && self.unreachable.contains(&leader)
+            && !self.has_repeated_round
+            && self.view.is_voter(self.me)
+        {
+            self.has_repeated_round = true;
             tracing::info!(leader = leader.0, round = self.round, "the elected server is gone: another round");
             self.begin_round(now, out);
         } else {
@@ -460,51 +475,53 @@ impl Election {
         }
     }
 
-    /// A server that follows or leads: the way into an ensemble that has its leader.
+    /// Handles a vote from a FOLLOWING or LEADING server. This is how a server joins an ensemble that has a leader.
     fn on_established_vote(
         &mut self,
         from: ServerId,
-        said: &Notification,
+        notification: &Notification,
         now: Instant,
         out: &mut Vec<ElectionEffect>,
     ) {
-        let vote = Vote::of(said);
-        let ballot = Ballot { vote, state: said.state, version: said.version };
-        self.data_less.remove(&from);
+        let vote = Vote::of(notification);
+        let ballot = Ballot { vote, state: notification.state, version: notification.version };
+        self.without_data.remove(&from);
         if vote.election_epoch == self.round {
-            // Kept without its version, as the reference does: within one round the leader is enough.
+            // Stored without its version, as Apache does: within one round, agreeing on the leader is enough.
             self.votes.insert(from, Ballot { version: 0, ..ballot });
-            if self.agrees_a_quorum(&self.votes, &ballot) && self.is_leader_of(&self.votes, &vote) {
+            if self.has_quorum_for(&self.votes, &ballot) && self.is_leader_confirmed(&self.votes, &vote) {
                 self.decide(vote, out);
                 return;
             }
         }
-        self.established.insert(from, ballot);
-        if self.agrees_a_quorum(&self.established, &ballot) && self.is_leader_of(&self.established, &vote) {
+        self.out_of_election.insert(from, ballot);
+        if self.has_quorum_for(&self.out_of_election, &ballot) && self.is_leader_confirmed(&self.out_of_election, &vote)
+        {
             self.join(vote, out);
         } else {
             if self.decide_at.is_some() {
-                // A vote of this round may have been the last one waited for, or have left the quorum.
-                self.weigh(false, now, out);
+                // This vote may have been the last one missing, or may have broken the quorum.
+                self.check_quorum(Tally::Unchanged, now, out);
             }
-            if said.state == PeerState::Leading {
+            if notification.state == PeerState::Leading {
                 self.ask_oracle(out);
             }
         }
     }
 
-    /// Nobody is followed who does not say that it leads: its followers may not have noticed yet that it is dead.
-    /// Source: FastLeaderElection.checkLeader.
-    fn is_leader_of(&self, votes: &BTreeMap<ServerId, Ballot>, vote: &Vote) -> bool {
+    /// Whether the leader in `vote` itself reports LEADING. Its followers' votes are not enough: they may not have
+    /// noticed yet that it is dead. Source: FastLeaderElection.checkLeader.
+    fn is_leader_confirmed(&self, votes: &BTreeMap<ServerId, Ballot>, vote: &Vote) -> bool {
         if vote.leader == self.me {
-            // They may follow this server's last life, whose disk was whole.
-            vote.election_epoch == self.round && !self.is_data_less()
+            // The others may still follow this server as it was before a restart, when it had its data.
+            vote.election_epoch == self.round && !self.lacks_data()
         } else {
             votes.get(&vote.leader).is_some_and(|ballot| ballot.state == PeerState::Leading)
         }
     }
 
-    /// Follows a leader that others have. After a reconfiguration the reference says round 0 or -1, but here 0 means "not begun".
+    /// Follows a leader that others have elected. After a reconfiguration Apache sends round 0 or -1, but here round 0
+    /// means "no election yet".
     fn join(&mut self, vote: Vote, out: &mut Vec<ElectionEffect>) {
         self.round = vote.election_epoch.max(1);
         self.decide(vote, out);
@@ -512,25 +529,25 @@ impl Election {
 
     fn decide(&mut self, vote: Vote, out: &mut Vec<ElectionEffect>) {
         self.state = self.state_under(vote.leader);
-        self.own.has_outrun |= self.own.last > (vote.peer_epoch, vote.zxid);
+        self.own.is_ahead_of_elected |= self.own.last > (Epoch(vote.peer_epoch), vote.zxid);
         self.elected = vote;
         self.newcomer = None;
-        self.silent = None;
+        self.silent_leader = None;
         self.decide_at = None;
         out.push(ElectionEffect::Decided { leader: vote.leader, epoch: vote.peer_epoch });
     }
 
-    /// Somebody was elected, however that came.
+    /// Ends the election with `leader`, whatever the votes say.
     #[cfg(any(test, feature = "testing"))]
     pub fn elect(&mut self, leader: ServerId, out: &mut Vec<ElectionEffect>) {
         self.decide(Vote { leader, ..self.proposal }, out);
     }
 
-    /// Which voters are known to refuse connections now; a voter that is connected is never among them.
-    pub fn on_reach(&mut self, gone: BTreeSet<ServerId>, now: Instant, out: &mut Vec<ElectionEffect>) {
-        self.gone = gone;
+    /// Sets the voters that refuse connections now. A connected voter is never among them.
+    pub fn on_reach(&mut self, unreachable: BTreeSet<ServerId>, now: Instant, out: &mut Vec<ElectionEffect>) {
+        self.unreachable = unreachable;
         if self.state == PeerState::Looking && self.decide_at.is_some() {
-            self.weigh(false, now, out);
+            self.check_quorum(Tally::Unchanged, now, out);
         }
     }
 
@@ -542,22 +559,22 @@ impl Election {
             self.conclude(now, out);
             return;
         }
-        self.again.interval_ms = (self.again.interval_ms * 2).min(self.settings.notification_interval_max_ms);
+        self.resend.interval_ms = (self.resend.interval_ms * 2).min(self.settings.notification_interval_max_ms);
         if !self.view.is_voter(self.me) {
-            self.again.interval_ms =
-                self.again.interval_ms.min(ASK_AGAIN_MS.max(self.settings.notification_interval_min_ms));
+            self.resend.interval_ms =
+                self.resend.interval_ms.min(NON_VOTER_INTERVAL_MAX_MS.max(self.settings.notification_interval_min_ms));
         }
-        self.again.at = now.plus_ms(self.again.interval_ms);
+        self.resend.at = now.plus_ms(self.resend.interval_ms);
         self.broadcast(out);
         out.push(ElectionEffect::ConnectAll);
         self.ask_oracle(out);
     }
 
-    /// Leader and followers are in step: from now on the vote tells the epoch they are in, so that a joiner sees the
-    /// same of all of them (ZK: QuorumPeer.updateElectionVote).
+    /// Synchronization is complete. From now on our vote carries the new epoch, so that a joining server gets the same
+    /// vote from the leader and all followers (ZK: QuorumPeer.updateElectionVote).
     pub fn on_established(&mut self, epoch: i64) {
         self.elected.peer_epoch = epoch;
-        self.own.has_outrun = false;
+        self.own.is_ahead_of_elected = false;
     }
 }
 
@@ -575,10 +592,11 @@ mod tests {
             let mut out = Vec::new();
             election.on_tick(Instant(0).plus_ms(second * 1000), &mut out);
             assert!(out.contains(&ElectionEffect::ConnectAll), "after {second} s");
-            // News of one voter, which is no quorum, does not put the next question off.
+            // One voter's vote is no quorum, and does not postpone the next broadcast.
             let (state, leader, zxid, peer_epoch) = (PeerState::Leading, ServerId(3), Zxid::ZERO, second as i64);
-            let said = Notification { state, leader, zxid, election_epoch: 1, peer_epoch, version: 2, config: None };
-            election.on_notification(leader, said, Instant(0).plus_ms(second * 1000 + 900), &mut out);
+            let notification =
+                Notification { state, leader, zxid, election_epoch: 1, peer_epoch, version: 2, config: None };
+            election.on_notification(leader, notification, Instant(0).plus_ms(second * 1000 + 900), &mut out);
         }
     }
 }

@@ -1,5 +1,6 @@
-//! Elections among many: meshes and elections over an invented network, from a seed. Connections come and go, bytes
-//! come late and in pieces, servers die and come back, the network falls apart; then it must end well.
+//! A small simulator of elections: meshes and elections over a simulated network, from a seed. Connections come and go,
+//! bytes arrive late and in pieces, servers crash and restart, and the network partitions. In the end there must be one
+//! leader.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
@@ -7,7 +8,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use ringkeeper_state::journal::Durable;
-use ringkeeper_wire::base::{Instant, LinkId, ServerId, SplitMix64, Zxid};
+use ringkeeper_wire::base::{Epoch, Instant, LinkId, ServerId, SplitMix64, Zxid};
 use ringkeeper_wire::codec::vote::PeerState;
 
 use super::election::{Election, ElectionEffect, ElectionSettings};
@@ -21,7 +22,7 @@ mod nights;
 enum Event {
     Start(ServerId),
     Kill(ServerId),
-    /// It has noticed that the role it has since then is over.
+    /// The server notices that the role which it took at that time is over.
     Look(ServerId, Instant),
     DialArrives {
         from: ServerId,
@@ -42,10 +43,10 @@ enum Event {
         link: LinkId,
     },
     CutSomeLink,
-    /// Two servers do not hear each other, or do again.
-    Part(ServerId, ServerId),
+    /// Partitions two servers from each other.
+    Partition(ServerId, ServerId),
     Heal,
-    /// Do leader and followers find each other?
+    /// Checks whether leader and followers find each other.
     CheckRole(ServerId),
 }
 
@@ -57,7 +58,7 @@ struct Node {
     links: BTreeMap<LinkId, (ServerId, LinkId, Instant)>,
     dialled: BTreeSet<LinkId>,
     zxid: Zxid,
-    epoch: i64,
+    epoch: Epoch,
     role_since: Instant,
     established: bool,
 }
@@ -70,7 +71,7 @@ struct World {
     nodes: BTreeMap<ServerId, Node>,
     events: BinaryHeap<Reverse<(Instant, u64, Event)>>,
     event_count: u64,
-    parted: BTreeSet<(ServerId, ServerId)>,
+    partitioned: BTreeSet<(ServerId, ServerId)>,
     latency_us: u64,
     elected: Vec<(Instant, ServerId)>,
 }
@@ -87,7 +88,7 @@ impl World {
                 links: BTreeMap::new(),
                 dialled: BTreeSet::new(),
                 zxid: Zxid(epoch << 32 | zxid),
-                epoch,
+                epoch: Epoch(epoch),
                 role_since: Instant(0),
                 established: false,
             };
@@ -102,7 +103,7 @@ impl World {
             nodes,
             events: BinaryHeap::new(),
             event_count: 0,
-            parted: BTreeSet::new(),
+            partitioned: BTreeSet::new(),
             latency_us,
             elected: Vec::new(),
         }
@@ -129,8 +130,8 @@ impl World {
         self.nodes[&id].machines.as_ref().map(|(_, election)| election)
     }
 
-    fn is_parted(&self, a: ServerId, b: ServerId) -> bool {
-        self.parted.contains(&(a.min(b), a.max(b)))
+    fn is_partitioned(&self, a: ServerId, b: ServerId) -> bool {
+        self.partitioned.contains(&(a.min(b), a.max(b)))
     }
 
     /// Runs until `end`; deadlines of the machines count as events.
@@ -146,7 +147,7 @@ impl World {
             self.now = next;
             if event == Some(next) {
                 let Reverse((_, _, event)) = self.events.pop().expect("just peeked");
-                self.happen(event);
+                self.handle(event);
             } else {
                 let ids: Vec<ServerId> = self.nodes.keys().copied().collect();
                 ids.into_iter().for_each(|id| self.tick(id));
@@ -165,7 +166,7 @@ impl World {
         self.carry_out(id, by_mesh, by_election);
     }
 
-    fn happen(&mut self, event: Event) {
+    fn handle(&mut self, event: Event) {
         let now = self.now;
         let mut effects = Vec::new();
         match event {
@@ -195,7 +196,7 @@ impl World {
                 links.into_iter().for_each(|link| self.close(id, link));
             }
             Event::DialArrives { from, link, to } => {
-                if self.is_parted(from, to) {
+                if self.is_partitioned(from, to) {
                     return self.in_ms(5_000, Event::Closed { at: from, link });
                 }
                 let at = self.soon();
@@ -250,13 +251,13 @@ impl World {
                     self.cut(id, link);
                 }
             }
-            Event::Part(a, b) => {
-                self.parted.insert((a.min(b), a.max(b)));
+            Event::Partition(a, b) => {
+                self.partitioned.insert((a.min(b), a.max(b)));
                 let between = self.nodes[&a].links.iter().filter(|(_, (other, ..))| *other == b);
                 let between: Vec<LinkId> = between.map(|(link, _)| *link).collect();
                 between.into_iter().for_each(|link| self.cut(a, link));
             }
-            Event::Heal => self.parted.clear(),
+            Event::Heal => self.partitioned.clear(),
             Event::CheckRole(id) => self.check_role(id),
         }
     }
@@ -270,7 +271,7 @@ impl World {
         let mut effects = Vec::new();
         mesh.set_looking(true);
         let last = (zxid != Zxid::NONE).then(|| Durable::of(zxid));
-        election.look(last.as_ref(), epoch, now, &mut effects);
+        election.look(last.as_ref(), epoch.0, now, &mut effects);
         self.carry_out(id, Vec::new(), effects);
     }
 
@@ -341,7 +342,7 @@ impl World {
 
     fn send(&mut self, id: ServerId, link: LinkId, bytes: &[u8]) {
         let Some((other, their_link, last)) = self.nodes[&id].links.get(&link).copied() else { return };
-        if self.is_parted(id, other) {
+        if self.is_partitioned(id, other) {
             return;
         }
         let middle = self.rng.below(bytes.len() as u64) as usize;
@@ -356,7 +357,7 @@ impl World {
     fn followers(&self, leader: ServerId) -> BTreeSet<ServerId> {
         let follows = |id: &ServerId| {
             *id == leader
-                || (!self.is_parted(*id, leader)
+                || (!self.is_partitioned(*id, leader)
                     && self.election(*id).is_some_and(|election| {
                         election.state() == PeerState::Following && election.vote().leader == leader
                     }))
@@ -375,13 +376,13 @@ impl World {
             PeerState::Leading => {
                 let holds = self.view.has_quorum(&self.followers(id));
                 if holds && !established {
-                    let epoch = 1 + self.nodes.values().map(|node| node.epoch).max().unwrap_or(0);
+                    let epoch = self.nodes.values().map(|node| node.epoch).max().unwrap_or_default().next();
                     self.establish(id, epoch, None);
                 }
                 holds || (since_ms < 1_000 && !established)
             }
             PeerState::Following | PeerState::Observing => {
-                let leads = !self.is_parted(id, leader)
+                let leads = !self.is_partitioned(id, leader)
                     && self.election(leader).is_some_and(|election| election.state() == PeerState::Leading);
                 let of_leader = &self.nodes[&leader];
                 if leads && of_leader.established && !established && self.rng.chance(500) {
@@ -399,17 +400,17 @@ impl World {
         }
     }
 
-    fn establish(&mut self, id: ServerId, epoch: i64, zxid: Option<Zxid>) {
+    fn establish(&mut self, id: ServerId, epoch: Epoch, zxid: Option<Zxid>) {
         let node = self.node(id);
         node.established = true;
         node.epoch = epoch;
         node.zxid = zxid.unwrap_or(node.zxid);
         if let Some((_, election)) = &mut node.machines {
-            election.on_established(epoch);
+            election.on_established(epoch.0);
         }
     }
 
-    /// Whom all that live have as leader, if they agree and it leads.
+    /// The leader of all running servers, if they agree and it leads.
     fn common_leader(&self) -> Option<ServerId> {
         let mut living = self.nodes.values().filter_map(|node| node.machines.as_ref());
         let leader = living.next()?.1.vote().leader;

@@ -3,7 +3,7 @@
 use ringkeeper_wire::base::{LinkId, ServerId, Zxid};
 use ringkeeper_wire::codec::peer::{AckEpoch, LearnerInfo, PROTOCOL_VERSION, Packet, PacketKind};
 
-use super::leader_tests::{FROM, TIMING, at, elected, five, hello, is_closed, limits, say};
+use super::leader_tests::{FROM, TIMING, at, elected, five, is_closed, limits, receive, send_follower_info};
 use super::view::tests::view_of;
 use super::{Elected, Leader, LeaderEffect};
 
@@ -34,7 +34,7 @@ fn a_leader_nobody_comes_to_gives_up_when_its_voter_looks_again() {
     assert!(!gives_up(&mut waiting_leader(None), 3, 900), "off");
 }
 
-/// A member of the reference votes for 200 ms longer, and may find the old leader again meanwhile.
+/// An Apache member votes for 200 ms longer, and may find the old leader again meanwhile.
 #[test]
 fn a_leader_whose_voters_have_found_a_better_one_gives_up() {
     let gives_up = |leader: &mut Leader, voter| {
@@ -63,7 +63,7 @@ fn a_leader_nobody_comes_to_does_not_wait_for_init_limit() {
 fn a_leader_whose_voter_came_and_left_does_not_wait_for_init_limit() {
     let elected = Elected { gather_ms_max: 50, ..elected(1, &[2, 3]) };
     let mut leader = Leader::new(elected, view_of(&[1, 2, 3], &[]).into(), limits(TIMING), at(0), &mut Vec::new());
-    hello(&mut leader, 2, 2, 0, 0);
+    send_follower_info(&mut leader, 2, 2, 0, 0);
     let mut out = Vec::new();
     leader.on_tick(at(51), &mut out);
     assert!(out.is_empty(), "a slow voter is waited for: {out:?}");
@@ -79,36 +79,39 @@ fn a_leader_whose_epoch_is_decided_does_not_care_who_looks() {
         let info = LearnerInfo { server: ServerId(server), protocol_version: PROTOCOL_VERSION, config_version: 0 };
         leader.on_link(LinkId(server as u64), FROM, at(0), &mut Vec::new());
         let packet = Packet::with(PacketKind::FollowerInfo, Zxid::ZERO, info.encode());
-        say(&mut leader, server as u64, &packet, at(0));
+        receive(&mut leader, server as u64, &packet, at(0));
     }
     assert!(!gives_up(&mut leader, 2, 500));
 }
 
-/// One that was believed would leave an ensemble none of whose members can ever start again.
+/// A single jump that is believed would leave an ensemble in which no member can ever start again.
 #[test]
 fn nobody_makes_the_epoch_jump() {
     let mut leader = waiting_leader(None);
-    assert!(is_closed(&hello(&mut leader, 2, 2, i64::from(i32::MAX) - 1, 0), 2));
+    assert!(is_closed(&send_follower_info(&mut leader, 2, 2, i64::from(i32::MAX) - 1, 0), 2));
     for step in 1..100 {
-        hello(&mut leader, 2 + step, 2, step as i64 * (1 << 19), 0);
+        send_follower_info(&mut leader, 2 + step, 2, step as i64 * (1 << 19), 0);
     }
-    assert!(!is_closed(&hello(&mut leader, 500, 9, 700, 0), 500), "what somebody without a vote has promised");
+    assert!(
+        !is_closed(&send_follower_info(&mut leader, 500, 9, 700, 0), 500),
+        "what somebody without a vote has promised"
+    );
     assert!(leader.epoch() <= (1 << 20) + 1, "{}", leader.epoch());
-    // And one that has come to the end says so, instead of writing down what it could not read.
+    // A leader at the last epoch abdicates, instead of writing an epoch that it could not read back.
     let mut out = Vec::new();
     let last = Elected { accepted: i64::from(i32::MAX), ..elected(1, &[]) };
     Leader::new(last, view_of(&[1], &[]).into(), limits(TIMING), at(0), &mut out);
     assert!(matches!(out[..], [LeaderEffect::Abdicate { .. }]), "{out:?}");
 }
 
-/// It has promised 7 to a server that never came to lead: nobody of an earlier epoch can be followed any more.
+/// The voter has promised epoch 7 to a server that never came to lead, so it cannot follow an earlier one.
 #[test]
 fn a_voter_ahead_is_a_reason_for_the_next_epoch() {
     let mut leader = five();
-    hello(&mut leader, 20, 9, 30, 0);
+    send_follower_info(&mut leader, 20, 9, 30, 0);
     assert!(!leader.is_outgrown(), "who has no vote follows all the same");
     leader.learners_mut().on_gone(LinkId(5));
-    hello(&mut leader, 21, 5, 7, 0);
+    send_follower_info(&mut leader, 21, 5, 7, 0);
     assert!(leader.is_outgrown());
     assert_eq!(leader.next_epoch(), 8);
 }
@@ -117,24 +120,27 @@ fn a_voter_ahead_is_a_reason_for_the_next_epoch() {
 fn a_leader_whose_voters_know_more_gives_up() {
     let mut leader = waiting_leader(None);
     let mut out = Vec::new();
-    (2..=4).for_each(|server| _ = hello(&mut leader, server, server as i64, 0, 0));
+    (2..=4).for_each(|server| _ = send_follower_info(&mut leader, server, server as i64, 0, 0));
     leader.on_promised(at(0), &mut out);
     let ahead = Packet::with(PacketKind::AckEpoch, Zxid(7), AckEpoch { current_epoch: 0 }.encode());
     let gives_up = |leader: &mut Leader, link| {
-        say(leader, link, &ahead, at(0)).iter().any(|effect| matches!(effect, LeaderEffect::Abdicate { .. }))
+        receive(leader, link, &ahead, at(0)).iter().any(|effect| matches!(effect, LeaderEffect::Abdicate { .. }))
     };
     assert!(!gives_up(&mut leader, 2) && !gives_up(&mut leader, 3), "with two others it has a quorum");
     assert!(gives_up(&mut leader, 4));
 }
 
-/// Clients wait for the epoch that was announced, and would be hung up on for another.
+/// Clients wait for the announced epoch, and would be disconnected for any other.
 #[test]
 fn an_announced_epoch_is_the_one_that_begins() {
     let elected = Elected { accepted: 4, announced: Some(9), ..elected(1, &[]) };
     let mut out = Vec::new();
     let mut leader = Leader::new(elected, view_of(&[1, 2, 3], &[]).into(), limits(TIMING), at(0), &mut out);
     let promises = |out: &[LeaderEffect]| out.iter().any(|it| matches!(it, LeaderEffect::Promise { epoch: 9 }));
-    assert!(!promises(&hello(&mut leader, 20, 2, 700, 0)), "who has promised more cannot promise this one");
-    assert!(promises(&hello(&mut leader, 21, 3, 8, 0)));
+    assert!(
+        !promises(&send_follower_info(&mut leader, 20, 2, 700, 0)),
+        "who has promised more cannot promise this one"
+    );
+    assert!(promises(&send_follower_info(&mut leader, 21, 3, 8, 0)));
     assert!(leader.is_outgrown(), "its turn comes with the next");
 }

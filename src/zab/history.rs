@@ -1,4 +1,4 @@
-//! The last committed transactions, and how a learner that knows some history is brought to ours.
+//! The latest committed transactions, and the choice between DIFF, TRUNC and SNAP for a learner.
 //!
 //! ZK: ZKDatabase.committedLog and LearnerHandler.syncFollower. The records are kept as they travel and as they are
 //! logged: one encoding for disk, followers and this cache.
@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use ringkeeper_wire::base::Zxid;
 
-/// A contiguous stretch of committed transactions, the last one the newest there is.
+/// The latest committed transactions, without a gap.
 #[derive(Debug)]
 pub struct History {
     records: VecDeque<(Zxid, Bytes)>,
@@ -101,7 +101,7 @@ impl History {
         self.records.range(from..)
     }
 
-    /// What to do for a learner whose last logged transaction is `peer`. First match wins, as in the reference.
+    /// How to synchronize a learner whose last logged zxid is `peer`. The first match wins, as in Apache.
     pub fn plan(&self, peer: Zxid, force_snap: bool) -> Plan {
         // A zxid with counter 0 belongs to no transaction: an epoch was begun, and nothing written in it.
         let bare_epoch = peer.counter() == 0;
@@ -137,8 +137,8 @@ impl History {
         }
     }
 
-    /// TRUNC never crosses an epoch: a learner of the reference ends itself on such a one. Nor does it name the beginning of
-    /// an epoch, which is in no journal: no learner could cut there.
+    /// TRUNC never crosses an epoch, because an Apache learner exits on such a TRUNC. Nor does it name the start of an
+    /// epoch: that zxid is in no journal, so no learner could truncate there.
     fn trunc_to(&self, peer: Zxid, to: Zxid) -> Plan {
         if peer.epoch() == to.epoch() && to.counter() != 0 { Plan::Trunc { to } } else { Plan::Snap }
     }
@@ -158,9 +158,9 @@ mod tests {
         history
     }
 
-    /// The answers of a server of the reference with the same history (spec: quorum 8.1, observed).
+    /// The answers of an Apache server with the same history (spec: quorum 8.1, observed).
     #[test]
-    fn plans_are_the_references() {
+    fn plans_are_apaches() {
         let history = two_epochs();
         let diff = |after| Plan::Diff { zxid: Zxid(0x2_0000_0004), after: Zxid(after) };
         let cases = [
@@ -172,7 +172,7 @@ mod tests {
             (0x1_0000_0009, Plan::Snap),
             (0x2_0000_0099, Plan::Trunc { to: Zxid(0x2_0000_0004) }),
             (0x5_0000_0000, Plan::Snap),
-            // Below the cache; the reference looks at its log on disk and comes to SNAP for these.
+            // Below the cache; Apache looks at its log on disk and comes to SNAP for these.
             (0x1_0000_0000, Plan::Older),
             (0, Plan::Older),
             (-1, Plan::Snap),

@@ -1,4 +1,4 @@
-//! The leader and its links, asked about what only several of them together show.
+//! Tests of the leader together with its learners' links, and the helpers that they share.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr};
@@ -46,7 +46,7 @@ pub fn at(ms: u64) -> Instant {
     Instant(ms * 1000)
 }
 
-pub fn say(leader: &mut Leader, link: u64, packet: &Packet, now: Instant) -> Vec<LeaderEffect> {
+pub fn receive(leader: &mut Leader, link: u64, packet: &Packet, now: Instant) -> Vec<LeaderEffect> {
     let mut out = Vec::new();
     leader.on_bytes(LinkId(link), &packet.to_bytes(), now, &mut out);
     out
@@ -56,15 +56,15 @@ pub fn say(leader: &mut Leader, link: u64, packet: &Packet, now: Instant) -> Vec
 fn join(leader: &mut Leader, server: i64, kind: PacketKind) {
     let info = LearnerInfo { server: ServerId(server), protocol_version: PROTOCOL_VERSION, config_version: 0 };
     leader.on_link(LinkId(server as u64), FROM, at(0), &mut Vec::new());
-    say(leader, server as u64, &Packet::with(kind, Zxid::ZERO, info.encode()), at(0));
+    receive(leader, server as u64, &Packet::with(kind, Zxid::ZERO, info.encode()), at(0));
     let promise = AckEpoch { current_epoch: 0 }.encode();
-    let effects = say(leader, server as u64, &Packet::with(PacketKind::AckEpoch, Zxid::ZERO, promise), at(0));
+    let effects = receive(leader, server as u64, &Packet::with(PacketKind::AckEpoch, Zxid::ZERO, promise), at(0));
     let asked = |effect: &LeaderEffect| matches!(effect, LeaderEffect::Learner(MasterEffect::Sync { .. }));
     assert!(effects.iter().any(asked), "{effects:?}");
 }
 
-/// Alone among voters and established, with limits of two.
-fn lone_leader(observers: &[i64]) -> Leader {
+/// An established leader that is the only voter, and allows two synchronizations of each kind.
+fn only_voter(observers: &[i64]) -> Leader {
     let limits = LearnerLimits { snap_syncs_max: 2, diff_syncs_max: 2, ..limits(TIMING) };
     let mut out = Vec::new();
     let mut leader = Leader::new(elected(1, &[]), view_of(&[1], observers).into(), limits, at(0), &mut out);
@@ -86,7 +86,7 @@ fn begin(leader: &mut Leader, link: u64, kind: SyncKind) -> Option<usize> {
 
 #[test]
 fn observers_beyond_the_limit_are_turned_away_until_one_is_done() {
-    let mut leader = lone_leader(&[2, 3, 4, 5, 6, 7]);
+    let mut leader = only_voter(&[2, 3, 4, 5, 6, 7]);
     for server in 2..=5 {
         join(&mut leader, server, PacketKind::ObserverInfo);
     }
@@ -95,11 +95,11 @@ fn observers_beyond_the_limit_are_turned_away_until_one_is_done() {
     assert_eq!(begin(&mut leader, 4, SyncKind::Diff), Some(1), "each kind has its own limit");
     assert_eq!(begin(&mut leader, 5, SyncKind::Snap), None);
     assert!(!leader.learners().has(LinkId(5)));
-    // Done is who has acknowledged NEWLEADER.
-    say(&mut leader, 2, &Packet::bare(PacketKind::Ack, Zxid(1 << 32)), at(0));
+    // A synchronization ends with the ACK of NEWLEADER.
+    receive(&mut leader, 2, &Packet::bare(PacketKind::Ack, Zxid(1 << 32)), at(0));
     join(&mut leader, 6, PacketKind::ObserverInfo);
     assert_eq!(begin(&mut leader, 6, SyncKind::Snap), Some(2));
-    // And who is gone.
+    // Or with the end of its link.
     leader.learners_mut().on_gone(LinkId(3));
     join(&mut leader, 7, PacketKind::ObserverInfo);
     assert_eq!(begin(&mut leader, 7, SyncKind::Snap), Some(2));
@@ -115,12 +115,12 @@ fn one_of_five() -> Leader {
         let info = LearnerInfo { server: ServerId(server), protocol_version: PROTOCOL_VERSION, config_version: 0 };
         leader.on_link(LinkId(server as u64), FROM, at(0), &mut Vec::new());
         let packet = Packet::with(PacketKind::FollowerInfo, Zxid::ZERO, info.encode());
-        say(&mut leader, server as u64, &packet, at(0));
+        receive(&mut leader, server as u64, &packet, at(0));
     }
     leader.on_promised(at(0), &mut out);
     for server in 2..=5 {
         let promise = AckEpoch { current_epoch: 0 }.encode();
-        say(&mut leader, server, &Packet::with(PacketKind::AckEpoch, Zxid::ZERO, promise), at(0));
+        receive(&mut leader, server, &Packet::with(PacketKind::AckEpoch, Zxid::ZERO, promise), at(0));
     }
     leader.on_adopted(at(0), &mut out);
     leader
@@ -138,7 +138,7 @@ fn voters_are_never_turned_away_but_counted() {
 
 #[test]
 fn a_learner_that_gets_a_snapshot_after_all_is_counted_once() {
-    let mut leader = lone_leader(&[2, 3]);
+    let mut leader = only_voter(&[2, 3]);
     join(&mut leader, 2, PacketKind::ObserverInfo);
     assert_eq!(begin(&mut leader, 2, SyncKind::Diff), Some(1));
     assert_eq!(begin(&mut leader, 2, SyncKind::Snap), Some(1));
@@ -146,8 +146,12 @@ fn a_learner_that_gets_a_snapshot_after_all_is_counted_once() {
     assert_eq!(begin(&mut leader, 3, SyncKind::Diff), Some(1));
 }
 
+// The oracle's answers.
+const YES: bool = true;
+const NO: bool = false;
+
 /// One of two voters, which has an oracle.
-fn lone_voter() -> Leader {
+fn one_of_two() -> Leader {
     let elected = Elected { has_oracle: true, ..elected(1, &[]) };
     Leader::new(elected, view_of(&[1, 2], &[3]).into(), limits(TIMING), at(0), &mut Vec::new())
 }
@@ -172,14 +176,14 @@ fn oracle(leader: &mut Leader, ms: u64, yes: bool) -> Vec<LeaderEffect> {
     out
 }
 
-/// Leads alone, by the oracle's grace.
+/// An established leader that the oracle lets lead alone.
 fn established_alone() -> Leader {
-    let mut leader = lone_voter();
-    assert!(matches!(oracle(&mut leader, 0, true)[..], [LeaderEffect::Promise { epoch: 1 }]));
+    let mut leader = one_of_two();
+    assert!(matches!(oracle(&mut leader, 0, YES)[..], [LeaderEffect::Promise { epoch: 1 }]));
     leader.on_promised(at(100), &mut Vec::new());
-    assert!(matches!(oracle(&mut leader, 100, true)[..], [LeaderEffect::Adopt { epoch: 1 }]));
+    assert!(matches!(oracle(&mut leader, 100, YES)[..], [LeaderEffect::Adopt { epoch: 1 }]));
     leader.on_adopted(at(200), &mut Vec::new());
-    assert!(matches!(oracle(&mut leader, 200, true)[..], [LeaderEffect::Established { epoch: 1 }]));
+    assert!(matches!(oracle(&mut leader, 200, YES)[..], [LeaderEffect::Established { epoch: 1 }]));
     leader
 }
 
@@ -196,7 +200,7 @@ fn one_of_two_voters_leads_alone_as_long_as_the_oracle_says_so() {
     leader.propose([(Zxid(1 << 32 | 2), record("two"))], &mut out);
     leader.on_own_durable(&Durable::of(Zxid(1 << 32 | 2)), &mut out);
     out.clear();
-    leader.on_oracle(true, at(300), &mut out);
+    leader.on_oracle(YES, at(300), &mut out);
     let committed = |out: &[LeaderEffect]| -> Vec<i64> {
         let zxids = out.iter().filter_map(|effect| match effect {
             LeaderEffect::Commit { zxid, .. } => Some(zxid.0 & 0xff),
@@ -205,24 +209,24 @@ fn one_of_two_voters_leads_alone_as_long_as_the_oracle_says_so() {
         zxids.collect()
     };
     assert_eq!(committed(&out), [1]);
-    assert_eq!(committed(&oracle(&mut leader, 400, true)), [2]);
+    assert_eq!(committed(&oracle(&mut leader, 400, YES)), [2]);
     // An observer changes nothing.
     join(&mut leader, 3, PacketKind::ObserverInfo);
     begin(&mut leader, 3, SyncKind::Diff);
     // It has to be asked even if nothing is written.
-    let said = oracle(&mut leader, 1_400, false);
-    assert!(matches!(said[..], [LeaderEffect::Abdicate { .. }]), "{said:?}");
+    let effects = oracle(&mut leader, 1_400, NO);
+    assert!(matches!(effects[..], [LeaderEffect::Abdicate { .. }]), "{effects:?}");
     out.clear();
-    leader.on_oracle(true, at(1_500), &mut out);
+    leader.on_oracle(YES, at(1_500), &mut out);
     leader.on_tick(at(2_000), &mut out);
     assert!(out.is_empty(), "it is over: {out:?}");
 }
 
 #[test]
 fn a_no_before_the_epoch_is_established_only_keeps_it_waiting() {
-    let mut leader = lone_voter();
-    assert!(oracle(&mut leader, 0, false).is_empty());
-    assert!(matches!(oracle(&mut leader, 200, true)[..], [LeaderEffect::Promise { .. }]));
+    let mut leader = one_of_two();
+    assert!(oracle(&mut leader, 0, NO).is_empty());
+    assert!(matches!(oracle(&mut leader, 200, YES)[..], [LeaderEffect::Promise { .. }]));
 }
 
 #[test]
@@ -235,11 +239,11 @@ fn with_the_other_voter_back_the_two_decide_again() {
     leader.propose([(zxid, bytes::Bytes::from_static(b"one"))], &mut out);
     leader.on_own_durable(&Durable::of(zxid), &mut out);
     leader.on_tick(at(450), &mut out);
-    leader.on_oracle(true, at(450), &mut out);
+    leader.on_oracle(YES, at(450), &mut out);
     assert_eq!(leader.outstanding_count(), 1, "it is on its way in");
     assert_eq!(leader.led(), at(450), "until then clients are served on the oracle's word");
-    say(&mut leader, 2, &Packet::bare(PacketKind::Ack, Zxid(1 << 32)), at(450));
-    let effects = say(&mut leader, 2, &Packet::bare(PacketKind::Ack, zxid), at(450));
+    receive(&mut leader, 2, &Packet::bare(PacketKind::Ack, Zxid(1 << 32)), at(450));
+    let effects = receive(&mut leader, 2, &Packet::bare(PacketKind::Ack, zxid), at(450));
     leader.commit(&mut out);
     assert_eq!(leader.outstanding_count(), 0, "{effects:?}");
     // And is gone again.
@@ -258,7 +262,7 @@ fn an_oracle_counts_for_two_voters_only_and_none_for_nobody() {
         for ms in (0..900).step_by(50) {
             leader.on_tick(at(ms), &mut out);
         }
-        leader.on_oracle(true, at(950), &mut out);
+        leader.on_oracle(YES, at(950), &mut out);
         assert!(out.is_empty(), "{out:?}");
     }
 }
@@ -279,20 +283,20 @@ pub fn five() -> Leader {
     let mut leader = one_of_five();
     for server in 2..=5 {
         begin(&mut leader, server, SyncKind::Diff);
-        say(&mut leader, server, &Packet::bare(PacketKind::Ack, Zxid(1 << 32)), at(0));
+        receive(&mut leader, server, &Packet::bare(PacketKind::Ack, Zxid(1 << 32)), at(0));
     }
     assert!(leader.is_established());
     leader
 }
 
-fn hear(leader: &mut Leader, link: u64, packet: &Packet) -> Vec<LeaderEffect> {
-    let mut out = say(leader, link, packet, at(0));
+fn receive_and_commit(leader: &mut Leader, link: u64, packet: &Packet) -> Vec<LeaderEffect> {
+    let mut out = receive(leader, link, packet, at(0));
     leader.commit(&mut out);
     out
 }
 
 fn answer_ping(leader: &mut Leader, link: u64) -> Vec<LeaderEffect> {
-    hear(leader, link, &Packet::bare(PacketKind::Ping, Zxid(1 << 32)))
+    receive_and_commit(leader, link, &Packet::bare(PacketKind::Ping, Zxid(1 << 32)))
 }
 
 fn confirmed(out: &[LeaderEffect]) -> usize {
@@ -336,7 +340,7 @@ fn what_is_asked_while_a_ping_is_under_way_waits_for_the_next() {
     assert_eq!((confirmed(&out), sent(&out, PacketKind::Ping)), (1, vec![]));
 }
 
-/// Its followers are gone and others have come between two looks at whether a quorum is there: it leads on, and its clients
+/// Between two checks of the quorum, the leader's followers leave and others come. It keeps leading, and its clients
 /// wait.
 #[test]
 fn a_sync_is_answered_by_those_who_came_after_it() {
@@ -349,7 +353,7 @@ fn a_sync_is_answered_by_those_who_came_after_it() {
             (2..=3).for_each(|gone| leader.learners_mut().on_gone(LinkId(gone)));
         }
         begin(&mut leader, server, SyncKind::Diff);
-        out.extend(hear(&mut leader, server, &Packet::bare(PacketKind::Ack, Zxid(1 << 32))));
+        out.extend(receive_and_commit(&mut leader, server, &Packet::bare(PacketKind::Ack, Zxid(1 << 32))));
     }
     leader.on_tick(at(50), &mut out);
     out.extend(answer_ping(&mut leader, 4));
@@ -367,8 +371,8 @@ fn a_sync_holds_up_its_own_learner_and_nobody_else() {
     leader.sync(LinkId(2), &mut out);
     leader.propose([(two, "two".into())], &mut out);
     leader.on_own_durable(&Durable::of(two), &mut out);
-    hear(&mut leader, 3, &Packet::bare(PacketKind::Ack, two));
-    let out = hear(&mut leader, 4, &Packet::bare(PacketKind::Ack, two));
+    receive_and_commit(&mut leader, 3, &Packet::bare(PacketKind::Ack, two));
+    let out = receive_and_commit(&mut leader, 4, &Packet::bare(PacketKind::Ack, two));
     assert_eq!((leader.last_committed(), sent(&out, PacketKind::Sync)), (two, vec![]));
     assert_eq!(sent(&out, PacketKind::Commit), [2, 3, 4, 5, 3, 4, 5]);
     let out = answer_ping(&mut leader, 4);
@@ -381,7 +385,7 @@ fn a_sync_holds_up_its_own_learner_and_nobody_else() {
     assert_eq!((leader.pending_sync_count(), out.is_empty()), (0, true));
 }
 
-/// The reference's learners leave pings unanswered until they are told that they are up to date.
+/// Apache's learners leave pings unanswered until UPTODATE.
 #[test]
 fn pings_from_before_a_learner_serves_are_not_counted() {
     let mut leader = one_of_five();
@@ -389,36 +393,36 @@ fn pings_from_before_a_learner_serves_are_not_counted() {
     for server in 2..=3 {
         begin(&mut leader, server, SyncKind::Diff);
     }
-    say(&mut leader, 2, &Packet::bare(PacketKind::Ack, Zxid(1 << 32)), at(0));
+    receive(&mut leader, 2, &Packet::bare(PacketKind::Ack, Zxid(1 << 32)), at(0));
     for ms in [50, 100] {
         leader.on_tick(at(ms), &mut out);
     }
     assert_eq!(sent(&out, PacketKind::Ping), [2, 2]);
-    say(&mut leader, 3, &Packet::bare(PacketKind::Ack, Zxid(1 << 32)), at(100));
+    receive(&mut leader, 3, &Packet::bare(PacketKind::Ack, Zxid(1 << 32)), at(100));
     assert!(leader.is_established());
     out.clear();
     leader.sync_own(&mut out);
     assert_eq!(sent(&out, PacketKind::Ping), [2, 3]);
-    // One of ours answers those, too, with what they said.
+    // A ringkeeper answers those pings too, each with its own zxid.
     for _ in 0..2 {
-        assert_eq!(confirmed(&hear(&mut leader, 2, &Packet::bare(PacketKind::Ping, Zxid::ZERO))), 0);
+        assert_eq!(confirmed(&receive_and_commit(&mut leader, 2, &Packet::bare(PacketKind::Ping, Zxid::ZERO))), 0);
     }
     assert_eq!(confirmed(&answer_ping(&mut leader, 3)), 0);
     assert_eq!(confirmed(&answer_ping(&mut leader, 2)), 1);
 }
 
-/// What a stranger could say to a new leader to end it: a client's request, before anybody follows.
+/// A hostile peer must not end a new leader by sending a client's request before the epoch is established.
 #[test]
 fn requests_of_a_learner_that_does_not_serve_cost_its_link() {
     for kind in [PacketKind::Request, PacketKind::Revalidate, PacketKind::Ping] {
         let mut leader = one_of_five();
         begin(&mut leader, 2, SyncKind::Diff);
-        let said = say(&mut leader, 2, &Packet::with(kind, Zxid::NONE, vec![0; 20].into()), at(0));
-        assert!(matches!(said[..], [LeaderEffect::Learner(MasterEffect::Close { link: LinkId(2) })]), "{said:?}");
+        let effects = receive(&mut leader, 2, &Packet::with(kind, Zxid::NONE, vec![0; 20].into()), at(0));
+        assert!(matches!(effects[..], [LeaderEffect::Learner(MasterEffect::Close { link: LinkId(2) })]), "{effects:?}");
     }
 }
 
-pub fn hello(leader: &mut Leader, link: u64, server: i64, accepted: i64, ms: u64) -> Vec<LeaderEffect> {
+pub fn send_follower_info(leader: &mut Leader, link: u64, server: i64, accepted: i64, ms: u64) -> Vec<LeaderEffect> {
     let info = LearnerInfo { server: ServerId(server), protocol_version: PROTOCOL_VERSION, config_version: 0 };
     let mut out = Vec::new();
     leader.on_link(LinkId(link), FROM, at(ms), &mut out);
@@ -432,19 +436,19 @@ pub fn is_closed(out: &[LeaderEffect], link: u64) -> bool {
 }
 
 #[test]
-fn a_member_that_answers_keeps_its_name() {
+fn a_member_that_answers_keeps_its_id() {
     let mut leader = five();
     let mut out = Vec::new();
-    assert!(hello(&mut leader, 20, 2, 0, 0).is_empty(), "it waits");
+    assert!(send_follower_info(&mut leader, 20, 2, 0, 0).is_empty(), "it waits");
     for ms in (50..=250).step_by(50) {
         leader.on_tick(at(ms), &mut out);
         assert!(leader.learners().has(LinkId(20)) == (ms <= 200));
-        say(&mut leader, 2, &Packet::bare(PacketKind::Ping, Zxid(1 << 32)), at(ms));
+        receive(&mut leader, 2, &Packet::bare(PacketKind::Ping, Zxid(1 << 32)), at(ms));
     }
     assert!(is_closed(&out, 20) && leader.learners().has(LinkId(2)));
     // One that is silent loses it, and one that is gone has none.
-    hello(&mut leader, 21, 2, 0, 300);
-    hello(&mut leader, 22, 3, 0, 300);
+    send_follower_info(&mut leader, 21, 2, 0, 300);
+    send_follower_info(&mut leader, 22, 3, 0, 300);
     assert!(!leader.learners().has(LinkId(3)), "nothing was heard of it for long");
     leader.learners_mut().on_gone(LinkId(2));
     out.clear();
@@ -453,8 +457,8 @@ fn a_member_that_answers_keeps_its_name() {
 }
 
 #[test]
-fn whoever_comes_again_and_again_is_synchronized_now_and_then() {
-    let mut leader = lone_leader(&[2]);
+fn a_learner_that_keeps_reconnecting_is_synchronized_only_after_a_pause() {
+    let mut leader = only_voter(&[2]);
     join(&mut leader, 2, PacketKind::ObserverInfo);
     let asks = |out: &[LeaderEffect]| {
         out.iter().filter(|it| matches!(it, LeaderEffect::Learner(MasterEffect::Sync { .. }))).count()
@@ -463,18 +467,18 @@ fn whoever_comes_again_and_again_is_synchronized_now_and_then() {
     for attempt in 1..=299 {
         let (link, ms) = (attempt + 2, attempt * 10);
         leader.learners_mut().on_gone(LinkId(link - 1));
-        hello(&mut leader, link, 2, 0, ms);
+        send_follower_info(&mut leader, link, 2, 0, ms);
         let promise = AckEpoch { current_epoch: 0 }.encode();
-        count += asks(&say(&mut leader, link, &Packet::with(PacketKind::AckEpoch, Zxid::ZERO, promise), at(ms)));
+        count += asks(&receive(&mut leader, link, &Packet::with(PacketKind::AckEpoch, Zxid::ZERO, promise), at(ms)));
     }
     assert!((2..=3).contains(&count), "{count} times in three seconds");
     let mut out = Vec::new();
     leader.on_tick(at(4_100), &mut out);
     assert_eq!(asks(&out), 1, "but in the end it is");
     leader.learners_mut().on_gone(LinkId(301));
-    hello(&mut leader, 302, 2, 0, 4_101);
+    send_follower_info(&mut leader, 302, 2, 0, 4_101);
     let no_history = Packet::with(PacketKind::AckEpoch, Zxid::NONE, AckEpoch { current_epoch: -1 }.encode());
-    assert_eq!(asks(&say(&mut leader, 302, &no_history, at(4_101))), 1, "and a snapshot may follow at once");
+    assert_eq!(asks(&receive(&mut leader, 302, &no_history, at(4_101))), 1, "and a snapshot may follow at once");
 }
 
 /// Its followers would go on without it, and all they commit would wait in its memory.
@@ -484,7 +488,7 @@ fn a_leader_whose_disk_hangs_gives_up() {
     let is_over = |leader: &mut Leader, ms: u64| {
         let mut out = Vec::new();
         for link in 2..=5 {
-            say(leader, link, &Packet::bare(PacketKind::Ack, Zxid((1 << 32) + i64::from(ms > 5_000))), at(ms));
+            receive(leader, link, &Packet::bare(PacketKind::Ack, Zxid((1 << 32) + i64::from(ms > 5_000))), at(ms));
         }
         leader.on_tick(at(ms), &mut out);
         out.iter().any(|effect| matches!(effect, LeaderEffect::Abdicate { .. }))
@@ -496,18 +500,18 @@ fn a_leader_whose_disk_hangs_gives_up() {
 }
 
 #[test]
-fn whoever_leads_alone_syncs_alone() {
+fn a_leader_without_followers_confirms_syncs_alone() {
     let mut out = Vec::new();
-    lone_leader(&[]).sync_own(&mut out);
+    only_voter(&[]).sync_own(&mut out);
     assert_eq!(confirmed(&out), 1);
-    // By its oracle, if it has one: what was asked before that was.
+    // With an oracle, a yes confirms the syncs that arrived before the question.
     let mut leader = established_alone();
     out.clear();
     leader.sync_own(&mut out);
     assert_eq!((confirmed(&out), asks(&out)), (0, true));
     leader.sync_own(&mut out);
     out.clear();
-    leader.on_oracle(true, at(300), &mut out);
+    leader.on_oracle(YES, at(300), &mut out);
     assert_eq!(confirmed(&out), 1);
-    assert_eq!(confirmed(&oracle(&mut leader, 300, true)), 1);
+    assert_eq!(confirmed(&oracle(&mut leader, 300, YES)), 1);
 }

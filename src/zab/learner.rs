@@ -6,11 +6,12 @@
 //!     -NEWLEADER-> Settling -all durable-> Adopting -currentEpoch durable, ACK-> Ready -UPTODATE-> Live
 //! ```
 //!
-//! Nothing but REQUESTs of a live learner is sent before the acknowledgement of NEWLEADER, and that leaves only
-//! after the synchronized history and then the epoch are on disk (ZOOKEEPER-3911, 4643, 4646, 4685).
+//! Nothing but REQUESTs of a live learner is sent before the acknowledgement of NEWLEADER. That ACK leaves only after
+//! first the synchronized history and then the epoch are on disk (ZOOKEEPER-3911, 4643, 4646, 4685).
 //!
 //! Source: Zab (DSN 2011), phases 1 to 3; ZK: Learner, Follower, Observer (spec: quorum 6 to 10, 25 D).
 
+mod fault;
 #[cfg(test)]
 mod grid;
 
@@ -18,7 +19,7 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 use ringkeeper_state::journal::Durable;
-use ringkeeper_wire::base::{Id, Instant, ServerId, SessionId, Zxid};
+use ringkeeper_wire::base::{Epoch, Id, Instant, ServerId, SessionId, Zxid};
 use ringkeeper_wire::codec::Chunks;
 use ringkeeper_wire::codec::lease::Terms;
 use ringkeeper_wire::codec::peer::{
@@ -29,7 +30,8 @@ use ringkeeper_wire::codec::peer_stream::PacketStream;
 use ringkeeper_wire::codec::stamp::Stamp;
 use ringkeeper_wire::codec::succession::{self, Home};
 
-use super::cadence::Cadence;
+use self::fault::LeaderFault;
+use super::cadence::{LeaderKind, LeaderTimeout};
 
 /// What the learner asks of its owner.
 #[derive(Debug)]
@@ -71,16 +73,17 @@ pub enum LearnerEffect {
     },
     /// Make everything so far durable (a snapshot under its final name, the log synced), then [`Learner::on_settled`].
     Settle {
-        /// The leader's newest list of servers.
+        /// The text of the leader's newest view.
         config: Bytes,
     },
-    /// The commit that follows is that of a list of servers, in which this one leads.
+    /// The next commit is a reconfiguration, and `leader` leads in the new view.
     Designated {
         leader: ServerId,
     },
-    /// This server is to lead next. Forward nothing new; when all is answered, call [`Learner::say_prepared`].
+    /// This server is to lead next. Stop forwarding; when all forwarded requests are answered, call
+    /// [`Learner::say_prepared`].
     Prepare,
-    /// Where the clients of these sessions are.
+    /// The member that each session's client is connected to, for this server as the successor.
     Homes(Vec<Home>),
     /// Make `currentEpoch` durable, then [`Learner::on_adopted`].
     Adopt {
@@ -94,10 +97,10 @@ pub enum LearnerEffect {
     Ping {
         zxid: Zxid,
     },
-    /// The leader ends its epoch, in which all it has ordered is committed, and begins this one: follow it there.
+    /// The leader has committed all its proposals and ends its epoch. Follow into this one without an election.
     Announced {
         epoch: i64,
-        /// Who leads it, if that is another server.
+        /// The leader of the new epoch, if that is another server.
         successor: Option<ServerId>,
     },
     Revalidated {
@@ -114,18 +117,29 @@ pub enum LearnerEffect {
     },
 }
 
+/// How far the learner is. The names appear in the log, through [`LeaderFault::InitTimeout`].
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-enum Stage {
+enum LearnerStage {
     Dialling,
+    /// FOLLOWERINFO or OBSERVERINFO is sent; waits for LEADERINFO.
     Registering,
+    /// Waits for `acceptedEpoch` to be durable.
     Promising,
+    /// ACKEPOCH is sent; waits for DIFF, TRUNC or SNAP.
     Summarized,
+    /// Waits for the owner to truncate the history.
     Truncating,
+    /// The link carries a snapshot, not packets.
     Streaming,
+    /// Receives transactions until NEWLEADER.
     Syncing,
+    /// Waits for everything before NEWLEADER to be durable.
     Settling,
+    /// Waits for `currentEpoch` to be durable.
     Adopting,
+    /// NEWLEADER is acknowledged; waits for UPTODATE.
     Ready,
+    /// Serves clients.
     Live,
     Over,
 }
@@ -133,13 +147,16 @@ enum Stage {
 /// The state with which a learner comes to its leader.
 #[derive(Clone, Copy, Debug)]
 pub struct Summary {
+    /// `acceptedEpoch` on its disk.
     pub accepted: i64,
+    /// `currentEpoch` on its disk.
     pub current: i64,
     /// The last logged transaction; -1 without usable data.
     pub last: Zxid,
-    /// It could not cut its history where the leader said. It asks for a snapshot, if that does not cost the leader a promise.
+    /// The last TRUNC could not be carried out. The learner then reports no history, to get a snapshot, unless that
+    /// would cost the leader its promise.
     pub cannot_cut: bool,
-    /// Version of its list of servers.
+    /// The version of its view.
     pub config_version: i64,
 }
 
@@ -151,11 +168,11 @@ pub struct Learner {
     leader: ServerId,
     observes: bool,
     summary: Summary,
-    stage: Stage,
-    /// The leader's epoch, once LEADERINFO has told it.
-    epoch: i64,
+    stage: LearnerStage,
+    /// The leader's epoch from LEADERINFO; -1 before that.
+    epoch: Epoch,
     init_ms: u64,
-    cadence: Cadence,
+    timeout: LeaderTimeout,
     stage_since: Instant,
     input: PacketStream,
     requests: Chunks,
@@ -165,7 +182,7 @@ pub struct Learner {
     unacked: VecDeque<Zxid>,
     durable: Zxid,
     field_bytes_max: usize,
-    /// The last answer to a question for a lease, with its terms if the leader knows leases.
+    /// `None` until a request for a lease is answered. Then the terms of the last answer, if the leader knows leases.
     granted: Option<Option<Terms>>,
     #[doc(hidden)]
     pub stamp: Stamp,
@@ -188,10 +205,10 @@ impl Learner {
             leader,
             observes,
             summary,
-            stage: Stage::Dialling,
-            epoch: -1,
+            stage: LearnerStage::Dialling,
+            epoch: Epoch(-1),
             init_ms,
-            cadence: Cadence::new(sync_ms, now),
+            timeout: LeaderTimeout::new(sync_ms, now),
             stage_since: now,
             input: PacketStream::default(),
             requests: Chunks::default(),
@@ -209,25 +226,25 @@ impl Learner {
     }
 
     pub fn epoch(&self) -> i64 {
-        self.epoch
+        self.epoch.0
     }
 
     /// Whether there is no connection yet.
     pub fn is_dialling(&self) -> bool {
-        self.stage == Stage::Dialling
+        self.stage == LearnerStage::Dialling
     }
 
     /// Whether [`LearnerEffect::Settle`] was asked for and not answered.
     pub fn is_settling(&self) -> bool {
-        self.stage == Stage::Settling
+        self.stage == LearnerStage::Settling
     }
 
     #[doc(hidden)]
     pub fn awaits_up_to_date(&self) -> bool {
-        self.stage == Stage::Ready
+        self.stage == LearnerStage::Ready
     }
 
-    fn enter(&mut self, stage: Stage, now: Instant) {
+    fn enter(&mut self, stage: LearnerStage, now: Instant) {
         self.stage = stage;
         self.stage_since = now;
     }
@@ -236,22 +253,18 @@ impl Learner {
         out.push(LearnerEffect::Send { bytes: packet.to_bytes() });
     }
 
-    fn leave(&mut self, why: impl Into<String>, out: &mut Vec<LearnerEffect>) {
-        if self.stage != Stage::Over {
-            self.stage = Stage::Over;
-            out.push(LearnerEffect::Leave { why: why.into(), is_silent: false });
+    fn leave(&mut self, fault: LeaderFault, out: &mut Vec<LearnerEffect>) {
+        if self.stage != LearnerStage::Over {
+            self.stage = LearnerStage::Over;
+            let is_silent = matches!(fault, LeaderFault::Silent { .. });
+            out.push(LearnerEffect::Leave { why: fault.to_string(), is_silent });
         }
     }
 
-    fn leave_silent(&mut self, why: String, out: &mut Vec<LearnerEffect>) {
-        self.stage = Stage::Over;
-        out.push(LearnerEffect::Leave { why, is_silent: true });
-    }
-
-    /// The link stands: say who we are and what we have promised.
+    /// The link is connected: sends FOLLOWERINFO or OBSERVERINFO with our id and `acceptedEpoch`.
     pub fn on_connected(&mut self, now: Instant, out: &mut Vec<LearnerEffect>) {
-        self.enter(Stage::Registering, now);
-        self.cadence.heard(now);
+        self.enter(LearnerStage::Registering, now);
+        self.timeout.on_received(now);
         let info = LearnerInfo {
             server: self.me,
             protocol_version: PROTOCOL_VERSION,
@@ -265,16 +278,16 @@ impl Learner {
 
     /// Bytes from the leader.
     pub fn on_bytes(&mut self, bytes: &[u8], now: Instant, out: &mut Vec<LearnerEffect>) {
-        self.cadence.heard(now);
-        if self.stage == Stage::Streaming {
+        self.timeout.on_received(now);
+        if self.stage == LearnerStage::Streaming {
             return out.push(LearnerEffect::Stream { bytes: Bytes::copy_from_slice(bytes) });
         }
         self.input.push(bytes);
-        self.read_on(now, out);
+        self.read_packets(now, out);
     }
 
-    fn read_on(&mut self, now: Instant, out: &mut Vec<LearnerEffect>) {
-        while !matches!(self.stage, Stage::Truncating | Stage::Streaming | Stage::Over) {
+    fn read_packets(&mut self, now: Instant, out: &mut Vec<LearnerEffect>) {
+        while !matches!(self.stage, LearnerStage::Truncating | LearnerStage::Streaming | LearnerStage::Over) {
             match self.input.next(self.field_bytes_max) {
                 Ok(Some(packet)) => {
                     if let Err(fault) = self.on_packet(packet, now, out) {
@@ -282,54 +295,53 @@ impl Learner {
                     }
                 }
                 Ok(None) => break,
-                Err(malformed) => self.leave(malformed.0, out),
+                Err(malformed) => self.leave(malformed.into(), out),
             }
         }
-        if self.stage == Stage::Streaming && !self.input.is_empty() {
+        if self.stage == LearnerStage::Streaming && !self.input.is_empty() {
             out.push(LearnerEffect::Stream { bytes: self.input.take_rest() });
         }
     }
 
-    fn on_packet(&mut self, packet: Packet, now: Instant, out: &mut Vec<LearnerEffect>) -> Result<(), String> {
+    fn on_packet(&mut self, packet: Packet, now: Instant, out: &mut Vec<LearnerEffect>) -> Result<(), LeaderFault> {
         match (self.stage, packet.kind) {
-            (Stage::Registering, PacketKind::LeaderInfo) => self.on_leader_info(&packet, now, out),
-            (Stage::Registering, PacketKind::NewLeader) => Err("the leader is older than ZooKeeper 3.4".into()),
-            (Stage::Registering, other) => Err(format!("the leader greeted with {other:?}")),
-            (Stage::Summarized, PacketKind::Diff) => {
+            (LearnerStage::Registering, PacketKind::LeaderInfo) => self.on_leader_info(&packet, now, out),
+            (LearnerStage::Registering, PacketKind::NewLeader) => Err(LeaderFault::TooOld),
+            (LearnerStage::Registering, other) => Err(LeaderFault::NoLeaderInfo(other)),
+            (LearnerStage::Summarized, PacketKind::Diff) => {
                 if self.summary.last.0 < 0 {
-                    return Err("the leader sent DIFF, but there is nothing here it could continue".into());
+                    return Err(LeaderFault::DiffWithoutHistory);
                 }
-                self.enter(Stage::Syncing, now);
+                self.enter(LearnerStage::Syncing, now);
                 out.push(LearnerEffect::Diff);
                 Ok(())
             }
-            (Stage::Summarized, PacketKind::Trunc) => {
-                self.enter(Stage::Truncating, now);
+            (LearnerStage::Summarized, PacketKind::Trunc) => {
+                self.enter(LearnerStage::Truncating, now);
                 self.rewind(packet.zxid);
                 out.push(LearnerEffect::Truncate { to: packet.zxid });
                 Ok(())
             }
-            (Stage::Summarized, PacketKind::Snap) => {
-                self.enter(Stage::Streaming, now);
+            (LearnerStage::Summarized, PacketKind::Snap) => {
+                self.enter(LearnerStage::Streaming, now);
                 self.rewind(packet.zxid);
                 out.push(LearnerEffect::Snapshot { zxid: packet.zxid });
                 Ok(())
             }
-            (Stage::Summarized, other) => Err(format!("the leader sent {other:?} before DIFF, TRUNC or SNAP")),
-            (Stage::Syncing, PacketKind::NewLeader) => {
-                self.enter(Stage::Settling, now);
+            (LearnerStage::Summarized, other) => Err(LeaderFault::NoSyncMode(other)),
+            (LearnerStage::Syncing, PacketKind::NewLeader) => {
+                self.enter(LearnerStage::Settling, now);
                 out.push(LearnerEffect::Settle { config: packet.data.unwrap_or_default() });
                 Ok(())
             }
-            (Stage::Ready, PacketKind::UpToDate) => {
-                self.enter(Stage::Live, now);
-                self.cadence.begin(now);
-                self.send(&Packet::with(PacketKind::Ack, Zxid::begin_of(self.epoch), succession::MARK.into()), out);
-                out.push(LearnerEffect::Live { epoch: self.epoch });
+            (LearnerStage::Ready, PacketKind::UpToDate) => {
+                self.enter(LearnerStage::Live, now);
+                self.timeout.begin(now);
+                self.send(&Packet::with(PacketKind::Ack, self.epoch.begin(), succession::MARK.into()), out);
+                out.push(LearnerEffect::Live { epoch: self.epoch.0 });
                 Ok(())
             }
-            (_, PacketKind::Proposal) => self.on_record(packet, false, now, out),
-            (_, PacketKind::Inform) => self.on_record(packet, true, now, out),
+            (_, PacketKind::Proposal | PacketKind::Inform) => self.on_record(packet, out),
             (_, PacketKind::Commit) => {
                 out.push(LearnerEffect::Commit { zxid: packet.zxid });
                 Ok(())
@@ -339,10 +351,9 @@ impl Learner {
         }
     }
 
-    /// The commit of a list of servers.
-    fn on_activate(&mut self, packet: &Packet, now: Instant, out: &mut Vec<LearnerEffect>) -> Result<(), String> {
-        let Activate { designated, payload } =
-            packet.require_data().and_then(Activate::decode).map_err(|malformed| malformed.0)?;
+    /// COMMITANDACTIVATE or INFORMANDACTIVATE: the commit of a reconfiguration.
+    fn on_activate(&mut self, packet: &Packet, now: Instant, out: &mut Vec<LearnerEffect>) -> Result<(), LeaderFault> {
+        let Activate { designated, payload } = packet.require_data().and_then(Activate::decode)?;
         out.push(LearnerEffect::Designated { leader: designated });
         let plain = match packet.kind {
             PacketKind::InformAndActivate => Packet::with(PacketKind::Inform, packet.zxid, payload),
@@ -352,47 +363,52 @@ impl Learner {
     }
 
     /// A packet that is no part of the history.
-    fn on_service_packet(&mut self, packet: &Packet, now: Instant, out: &mut Vec<LearnerEffect>) -> Result<(), String> {
+    fn on_service_packet(
+        &mut self,
+        packet: &Packet,
+        now: Instant,
+        out: &mut Vec<LearnerEffect>,
+    ) -> Result<(), LeaderFault> {
         let data = packet.data.as_deref().unwrap_or_default();
         match (self.stage, packet.kind) {
-            (Stage::Live, succession::PREPARE) => {
+            (LearnerStage::Live, succession::PREPARE) => {
                 out.push(LearnerEffect::Prepare);
                 Ok(())
             }
-            (Stage::Live, succession::HOMES) => {
-                out.push(LearnerEffect::Homes(Home::decode_all(data).map_err(|malformed| malformed.0)?));
+            (LearnerStage::Live, succession::HOMES) => {
+                out.push(LearnerEffect::Homes(Home::decode_all(data)?));
                 Ok(())
             }
-            // A leader of the reference never names another epoch than its own.
-            (Stage::Ready | Stage::Live, PacketKind::Ping) if packet.zxid.epoch() > self.epoch => {
-                self.enter(Stage::Over, now);
+            // A ping with a later epoch announces that epoch. An Apache leader never sends one.
+            (LearnerStage::Ready | LearnerStage::Live, PacketKind::Ping) if Epoch::of(packet.zxid) > self.epoch => {
+                self.enter(LearnerStage::Over, now);
                 let successor = data.first_chunk().map(|id| ServerId(i64::from_be_bytes(*id)));
                 out.push(LearnerEffect::Announced { epoch: packet.zxid.epoch(), successor });
                 Ok(())
             }
-            (Stage::Live, PacketKind::Ping) => {
-                self.cadence.spoke(now);
+            (LearnerStage::Live, PacketKind::Ping) => {
+                self.timeout.on_ping(now);
                 out.push(LearnerEffect::Ping { zxid: packet.zxid });
                 Ok(())
             }
             // ZK: a learner that synchronizes ignores pings; one that acknowledged NEWLEADER answers them.
-            (Stage::Ready, PacketKind::Ping) => {
+            (LearnerStage::Ready, PacketKind::Ping) => {
                 out.push(LearnerEffect::Ping { zxid: packet.zxid });
                 Ok(())
             }
-            (Stage::Live, PacketKind::Revalidate) => {
-                let Revalidated { session, valid } = Revalidated::decode(data).map_err(|malformed| malformed.0)?;
+            (LearnerStage::Live, PacketKind::Revalidate) => {
+                let Revalidated { session, valid } = Revalidated::decode(data)?;
                 if session == SessionId::NONE {
                     self.granted = Some(Terms::of_answer(data));
                 }
                 out.push(LearnerEffect::Revalidated { session, valid });
                 Ok(())
             }
-            (Stage::Live, PacketKind::Sync) => {
+            (LearnerStage::Live, PacketKind::Sync) => {
                 out.push(LearnerEffect::Synced);
                 Ok(())
             }
-            _ => Ok(()), // As the reference: what means nothing here is ignored.
+            _ => Ok(()), // Apache ignores unexpected packets too.
         }
     }
 
@@ -402,84 +418,83 @@ impl Learner {
         self.unacked.clear();
     }
 
-    fn on_leader_info(&mut self, packet: &Packet, now: Instant, out: &mut Vec<LearnerEffect>) -> Result<(), String> {
+    fn on_leader_info(
+        &mut self,
+        packet: &Packet,
+        now: Instant,
+        out: &mut Vec<LearnerEffect>,
+    ) -> Result<(), LeaderFault> {
         let data = packet.data.as_deref().unwrap_or_default();
-        let version = LeaderInfo::decode(data).map_err(|malformed| malformed.0)?.protocol_version;
+        let version = LeaderInfo::decode(data)?.protocol_version;
         if version != PROTOCOL_VERSION {
-            return Err(format!("the leader speaks protocol {version:#x}, this server {PROTOCOL_VERSION:#x}"));
+            return Err(LeaderFault::ProtocolVersion(version));
         }
-        self.epoch = packet.zxid.epoch();
-        // An observer's promise counts for nobody: the leader that got a higher one may never have led. But no learner goes back
-        // behind an epoch whose history it has.
-        let Summary { accepted, current, last, .. } = self.summary;
-        let least = if self.observes { current.max(last.epoch()) } else { accepted };
+        self.epoch = Epoch::of(packet.zxid);
+        let (accepted, current) = (Epoch(self.summary.accepted), Epoch(self.summary.current));
+        // An observer's promise counts in no quorum, and the leader that got a higher one may never have led. So an
+        // observer may go below its acceptedEpoch, but never below an epoch whose history it has.
+        let least = if self.observes { current.max(Epoch::of(self.summary.last)) } else { accepted };
         if self.epoch < least {
-            return Err(format!(
-                "the leader's epoch {} is older than {least}, which this server has promised",
-                self.epoch
-            ));
+            return Err(LeaderFault::EpochTooOld { epoch: self.epoch, least });
         }
-        if self.epoch <= self.summary.accepted {
-            // Promised before, perhaps to another leader: the answer is not to be counted. So it may hide the history.
+        if self.epoch <= accepted {
+            // This epoch was promised before, perhaps to another leader. The leader does not count such an ACKEPOCH, so
+            // it is safe to hide our history in it, which gets us a snapshot.
             if self.summary.cannot_cut {
                 self.summary.last = Zxid::NONE;
             }
-            self.summarize(AckEpoch::PROMISED_BEFORE, now, out);
+            self.send_ack_epoch(AckEpoch::PROMISED_BEFORE, now, out);
         } else {
-            self.enter(Stage::Promising, now);
-            out.push(LearnerEffect::Promise { epoch: self.epoch });
+            self.enter(LearnerStage::Promising, now);
+            out.push(LearnerEffect::Promise { epoch: self.epoch.0 });
         }
         Ok(())
     }
 
     /// The promise is durable.
     pub fn on_promised(&mut self, now: Instant, out: &mut Vec<LearnerEffect>) {
-        if self.stage == Stage::Promising {
-            self.summarize(self.summary.current as i32, now, out);
-            self.read_on(now, out);
+        if self.stage == LearnerStage::Promising {
+            self.send_ack_epoch(self.summary.current as i32, now, out);
+            self.read_packets(now, out);
         }
     }
 
-    fn summarize(&mut self, current_epoch: i32, now: Instant, out: &mut Vec<LearnerEffect>) {
-        self.enter(Stage::Summarized, now);
+    fn send_ack_epoch(&mut self, current_epoch: i32, now: Instant, out: &mut Vec<LearnerEffect>) {
+        self.enter(LearnerStage::Summarized, now);
         self.send(&Packet::with(PacketKind::AckEpoch, self.summary.last, AckEpoch { current_epoch }.encode()), out);
     }
 
     /// Everything above the TRUNC point is gone, here and on disk.
     pub fn on_truncated(&mut self, now: Instant, out: &mut Vec<LearnerEffect>) {
-        if self.stage == Stage::Truncating {
-            self.enter(Stage::Syncing, now);
-            self.read_on(now, out);
+        if self.stage == LearnerStage::Truncating {
+            self.enter(LearnerStage::Syncing, now);
+            self.read_packets(now, out);
         }
     }
 
     /// The snapshot is complete; `rest` came behind it.
     pub fn on_streamed(&mut self, rest: &[u8], now: Instant, out: &mut Vec<LearnerEffect>) {
-        if self.stage == Stage::Streaming {
-            self.enter(Stage::Syncing, now);
+        if self.stage == LearnerStage::Streaming {
+            self.enter(LearnerStage::Syncing, now);
             self.input.push(rest);
-            self.read_on(now, out);
+            self.read_packets(now, out);
         }
     }
 
-    fn on_record(
-        &mut self,
-        packet: Packet,
-        committed: bool,
-        _now: Instant,
-        out: &mut Vec<LearnerEffect>,
-    ) -> Result<(), String> {
-        if self.stage < Stage::Syncing {
-            return Err(format!("{:?} before the leader said how to synchronize", packet.kind));
+    /// PROPOSAL or INFORM.
+    fn on_record(&mut self, packet: Packet, out: &mut Vec<LearnerEffect>) -> Result<(), LeaderFault> {
+        if self.stage < LearnerStage::Syncing {
+            return Err(LeaderFault::EarlyRecord(packet.kind));
         }
-        let zxid = packet.zxid;
-        if zxid <= self.last && (committed || self.stage < Stage::Live) {
-            return Ok(()); // A leader of the reference may repeat what its snapshot shows, an observer master what it sent.
+        let (zxid, committed) = (packet.zxid, packet.kind == PacketKind::Inform);
+        if zxid <= self.last && (committed || self.stage < LearnerStage::Live) {
+            // An Apache leader may repeat what its snapshot contains, and an observer master what it has sent.
+            return Ok(());
         }
         if !self.last.is_proposed_before(zxid) {
-            return Err(format!("the leader proposed {zxid}, which does not follow {}", self.last));
+            return Err(LeaderFault::OutOfOrder { zxid, last: self.last });
         }
-        let record = packet.data.ok_or("a proposal without a transaction")?;
+        let record = packet.data.ok_or(LeaderFault::EmptyProposal)?;
         self.last = zxid;
         out.push(if committed {
             LearnerEffect::Inform { zxid, record }
@@ -495,38 +510,38 @@ impl Learner {
     /// Everything received before NEWLEADER is on disk.
     pub fn on_settled(&mut self, durable: &Durable, now: Instant, out: &mut Vec<LearnerEffect>) {
         self.durable = self.durable.max(durable.through());
-        if self.stage == Stage::Settling {
-            self.enter(Stage::Adopting, now);
-            out.push(LearnerEffect::Adopt { epoch: self.epoch });
+        if self.stage == LearnerStage::Settling {
+            self.enter(LearnerStage::Adopting, now);
+            out.push(LearnerEffect::Adopt { epoch: self.epoch.0 });
         }
     }
 
     /// `currentEpoch` is on disk: NEWLEADER is acknowledged.
     pub fn on_adopted(&mut self, now: Instant, out: &mut Vec<LearnerEffect>) {
-        if self.stage == Stage::Adopting {
-            self.enter(Stage::Ready, now);
-            self.send(&Packet::bare(PacketKind::Ack, Zxid::begin_of(self.epoch)), out);
+        if self.stage == LearnerStage::Adopting {
+            self.enter(LearnerStage::Ready, now);
+            self.send(&Packet::bare(PacketKind::Ack, self.epoch.begin()), out);
             self.acknowledge(out);
-            self.read_on(now, out);
+            self.read_packets(now, out);
         }
     }
 
-    /// More is on disk. One ACK for each proposal, because a leader of the reference waits for
-    /// each (spec: quorum 26, 5).
+    /// More of the log is durable. Sends one ACK for each proposal, because an Apache leader waits for each (spec:
+    /// quorum 26, 5).
     pub fn on_durable(&mut self, durable: &Durable, out: &mut Vec<LearnerEffect>) {
         self.durable = self.durable.max(durable.through());
         self.acknowledge(out);
     }
 
     fn acknowledge(&mut self, out: &mut Vec<LearnerEffect>) {
-        if self.stage < Stage::Ready {
+        if self.stage < LearnerStage::Ready {
             return;
         }
         let mut bytes = Vec::new();
         while self.unacked.front().is_some_and(|zxid| *zxid <= self.durable) {
             let zxid = self.unacked.pop_front().expect("seen above");
             // Proposals of an earlier epoch came with the synchronization. The leader expects no ACK for them.
-            if zxid.epoch() == self.epoch {
+            if Epoch::of(zxid) == self.epoch {
                 Packet::bare(PacketKind::Ack, zxid).encode(&mut bytes);
             }
         }
@@ -535,7 +550,7 @@ impl Learner {
         }
     }
 
-    /// The answer to a ping: which sessions were heard since the last one.
+    /// Answers a ping, with the sessions that were touched since the last one.
     pub fn pong(&self, zxid: Zxid, sessions: &[(SessionId, i32)], out: &mut Vec<LearnerEffect>) {
         self.send(&Packet::with(PacketKind::Ping, zxid, encode_touches(sessions)), out);
     }
@@ -545,12 +560,12 @@ impl Learner {
         self.send(&Packet::bare(succession::PREPARE, Zxid::NONE), out);
     }
 
-    /// A client's request that only the leader can order.
+    /// Forwards a client's request that only the leader can order.
     pub fn forward(&mut self, request: &Forwarded, ids: &[Id], out: &mut Vec<LearnerEffect>) {
         out.push(LearnerEffect::Send { bytes: self.requests.bytes(|out| request.write_packet(out, ids)) });
     }
 
-    /// A client claims this session: is it alive?
+    /// Asks the leader whether the session that a client wants to resume is alive.
     pub fn revalidate(&self, session: SessionId, timeout_ms: i32, out: &mut Vec<LearnerEffect>) {
         let question = Revalidate { session, timeout_ms };
         self.send(&Packet::with(PacketKind::Revalidate, Zxid(-1), question.encode()), out);
@@ -562,7 +577,7 @@ impl Learner {
         self.send(&terms.question(), out);
     }
 
-    /// Of the last answer.
+    /// The terms of the last lease that was granted.
     #[doc(hidden)]
     pub fn terms(&self) -> Option<Terms> {
         self.granted.flatten()
@@ -574,24 +589,24 @@ impl Learner {
         self.granted == Some(None)
     }
 
-    /// For how long the leader has said nothing, as far as this server was awake.
+    /// How long the leader has been silent while this server was running.
     #[doc(hidden)]
     pub fn silent_ms(&mut self, now: Instant) -> u64 {
-        self.cadence.silent_ms(now)
+        self.timeout.silent_ms(now)
     }
 
-    /// Time passes: a leader that is silent is left.
+    /// Leaves a leader that has been silent for too long.
     pub fn on_tick(&mut self, now: Instant, out: &mut Vec<LearnerEffect>) {
-        let silent_ms = self.cadence.silent_ms(now);
-        if self.stage == Stage::Over {
-        } else if self.stage == Stage::Live {
-            let limit_ms = self.cadence.limit_ms(self.is_led_by_foreigner());
+        let silent_ms = self.timeout.silent_ms(now);
+        if self.stage == LearnerStage::Over {
+        } else if self.stage == LearnerStage::Live {
+            let kind = if self.is_led_by_foreigner() { LeaderKind::Foreign } else { LeaderKind::Ringkeeper };
+            let limit_ms = self.timeout.limit_ms(kind);
             if silent_ms > limit_ms {
-                self.leave_silent(format!("the leader was silent for {silent_ms} ms (limit {limit_ms} ms)"), out);
+                self.leave(LeaderFault::Silent { silent_ms, limit_ms }, out);
             }
         } else if self.waits_for_leader() && silent_ms > self.init_ms {
-            let why = format!("the leader said nothing for {silent_ms} ms while {:?} (initLimit)", self.stage);
-            self.leave(why, out);
+            self.leave(LeaderFault::InitTimeout { silent_ms, stage: self.stage }, out);
         }
     }
 
@@ -600,7 +615,11 @@ impl Learner {
         // Before there is a connection, the owner decides how long to wait.
         !matches!(
             self.stage,
-            Stage::Dialling | Stage::Promising | Stage::Truncating | Stage::Settling | Stage::Adopting
+            LearnerStage::Dialling
+                | LearnerStage::Promising
+                | LearnerStage::Truncating
+                | LearnerStage::Settling
+                | LearnerStage::Adopting
         )
     }
 }

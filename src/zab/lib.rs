@@ -1,9 +1,23 @@
-//! Zab: who leads, what the members agree on, and how a learner catches up (quorum of Apache's peers, byte for byte).
+//! Zab, ZooKeeper's replication protocol: who leads, how a learner catches up, and when a proposal is committed. The
+//! packets are Apache's, byte for byte, so both kinds of server can form one ensemble. `quorum.md` has the protocol.
 //!
-//! Protocol machines without hands: they know packets, zxids, epochs and links, and answer news with effects. The
-//! tree, the journal and the sockets belong to those who drive them.
+//! **Invariant:** an epoch has at most one established leader, and a committed transaction is in the history of every
+//! later one. It holds because any two quorums share a server, and because no machine here promises an epoch or
+//! acknowledges a proposal before it has been told that the disk has it.
 //!
-//! Does not know: what a transaction means, when something is durable (it is told), or what a socket is.
+//! | machine | job | ZooKeeper's class |
+//! |---|---|---|
+//! | [`Mesh`] | one election connection for each pair of members | QuorumCnxManager |
+//! | [`Election`] | votes, until a quorum agrees on a leader | FastLeaderElection |
+//! | [`Leader`] | discovery, synchronization and broadcast | Leader |
+//! | [`Learner`] | the same from the side of a follower or observer | Learner |
+//! | [`ObserverMaster`] | feeds observers in the leader's place | ObserverMaster |
+//! | [`Learners`] | the links of a leader or observer master | LearnerHandler |
+//!
+//! The machines do no I/O and read no clock. Their *owner*, the replica, calls `on_*` with each event and carries out
+//! the effects that they push. A [`View`] is the ensemble's configuration (ZK: QuorumVerifier).
+//!
+//! Does not know: what a transaction means, the tree, the journal's files, or sockets.
 
 #![forbid(unsafe_code, clippy::disallowed_methods, clippy::disallowed_types)]
 

@@ -1,40 +1,40 @@
 //! The connections between election ports: one per pair of members, whoever dialled first.
 //!
-//! The rule both sides follow without asking: **the connection opened by the larger id survives**. Who dials a larger
-//! member only says who it is (the preamble), hangs up, and is dialled back. Nothing answers a preamble.
+//! Both sides follow one rule: **the connection opened by the larger id survives**. A member that dials a larger one
+//! sends only its id and addresses (the preamble), hangs up, and is dialled back. A preamble has no answer.
 //!
 //! ```text
 //!   me > peer   dial -> preamble -> keep                 accepted -> preamble -> hang up, dial back
 //!   me < peer   dial -> preamble -> hang up, be dialled  accepted -> preamble -> keep, drop an older one
 //! ```
 //!
-//! A smaller member that redials breaks a healthy link on Apache's side, so a connected peer is dialled only if it is silent
-//! (`silence.rs`), and
-//! after a larger one has closed we leave it a moment to come back by itself; until then a dial is only a probe that
-//! tells whether anybody is there.
+//! On Apache's side a dial from a smaller member breaks a healthy link. So a connected peer is redialled only if it is
+//! silent (`silence.rs`), and a larger peer that has closed gets a moment to come back by itself. During that moment a
+//! dial only probes whether the peer is alive.
 //!
-//! For each peer only the newest message is kept: it waits for the connection, and is said again on the next one,
-//! because nobody knows what the old one still carried. Receivers know repetition.
+//! Only the newest message for each peer is kept. It waits for a connection, and is sent again on the next one, because
+//! the old one may have lost it. Receivers tolerate duplicates.
 //!
-//! Whatever a link says is judged for that link alone; what it gets wrong closes it and nothing else.
-//! ZK: QuorumCnxManager.
+//! Bad input costs at most the link that it came on. ZK: QuorumCnxManager.
 
 mod foreign;
 mod silence;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use bytes::Bytes;
-pub(super) use foreign::Foreign;
 use ringkeeper_wire::base::{Instant, LinkId, PeerAddress, ServerId, Throttle};
+use ringkeeper_wire::codec::Malformed;
 use ringkeeper_wire::codec::stamp::{Identity, Stamp};
 use ringkeeper_wire::codec::vote::{self, Notification, Preamble, PreambleVersion};
-pub(super) use silence::Silence;
 
+pub(super) use self::foreign::Foreign;
+pub(super) use self::silence::Silence;
 use super::card;
-use super::mesh_peer::{Link, Peer};
+use super::mesh_peer::{ElectionLink, Peer};
 use super::unidentified::superfluous;
 use super::view::{Member, View};
 
@@ -42,12 +42,12 @@ use super::view::{Member, View};
 pub struct MeshSettings {
     /// How long a dial may take (`zookeeper.cnxTimeout`).
     pub connect_timeout_ms: u64,
-    /// How long an accepted link may be silent about who it is (tickTime * syncLimit, or
+    /// How long an accepted link may take to send its preamble (tickTime * syncLimit, or
     /// `zookeeper.quorumCnxnTimeoutMs`).
     pub identify_timeout_ms: u64,
     /// `multiAddress.enabled`: all own addresses in the preamble. Servers before 3.6 do not understand that form.
     pub multi_address: bool,
-    /// Servers that are in no list are dialled back, too.
+    /// Also dial back servers that are not in the view.
     pub dials_unlisted: bool,
 }
 
@@ -64,7 +64,7 @@ pub enum MeshEffect {
         link: LinkId,
         bytes: Bytes,
     },
-    /// Send what is queued, then close. No news of it follows.
+    /// Send what is queued, then close. [`Mesh::on_closed`] is not called for it.
     Close {
         link: LinkId,
     },
@@ -79,17 +79,39 @@ pub enum MeshEffect {
     },
 }
 
-/// What an observer without an id calls itself (ZK: QuorumPeer.OBSERVER_ID).
+/// What a peer has done wrong on the election port.
+#[derive(Debug)]
+enum MeshFault {
+    BadPreamble(IpAddr, Malformed),
+    /// The preamble names this server's own id.
+    OwnId(IpAddr, ServerId),
+    /// The only fault that leaves the link open.
+    BadNotification(ServerId, Malformed),
+    BadFrame(ServerId, Malformed),
+}
+
+impl fmt::Display for MeshFault {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::BadPreamble(from, why) => write!(f, "{from} does not say who it is on the election port: {why}"),
+            Self::OwnId(from, id) => write!(f, "{from} connects as server {id}, which is this one: check every myid"),
+            Self::BadNotification(id, why) => write!(f, "a notification of server {id} is dropped: {why}"),
+            Self::BadFrame(id, why) => write!(f, "the election connection of server {id} is closed: {why}"),
+        }
+    }
+}
+
+/// The id that an observer without one sends (ZK: QuorumPeer.OBSERVER_ID).
 pub(super) const OBSERVER_ID: ServerId = ServerId(i64::MAX);
 
 /// How many peers outside the view are remembered: observers without an id, members of another configuration.
-const STRANGERS_MAX: usize = 64;
+const UNLISTED_PEERS_MAX: usize = 64;
 
 /// How long a larger peer may take to dial back before it is asked again.
 const DIAL_BACK_MS: u64 = 1_000;
 
-/// How long a larger peer that closed may take to come back by itself; and how young a link is not broken for a
-/// dial that crossed it on the way.
+/// How long a larger peer that has closed may take to come back by itself. Also the age up to which a link survives a
+/// dial from the other side, because the two dials may have crossed.
 pub(super) const CROSSING_MS: u64 = 250;
 
 const REDIAL_MIN_MS: u64 = 50;
@@ -110,7 +132,7 @@ impl LinkIds {
     }
 }
 
-/// Lives on: the replication core.
+/// One server's election connections. Lives on: the replication core.
 #[derive(Debug)]
 pub struct Mesh {
     me: ServerId,
@@ -118,13 +140,14 @@ pub struct Mesh {
     settings: MeshSettings,
     looking: bool,
     peers: BTreeMap<ServerId, Peer>,
-    links: BTreeMap<LinkId, Link>,
-    /// The id of the last observer without one.
-    anonymous: i64,
+    links: BTreeMap<LinkId, ElectionLink>,
+    /// The last id given to an observer without one.
+    last_anonymous_id: i64,
     /// The voters that were last reported as unreachable.
-    gone: BTreeSet<ServerId>,
-    /// Limits log lines about wrong messages of others.
-    complaints: Throttle,
+    unreachable: BTreeSet<ServerId>,
+    /// Limits log lines about faults of peers.
+    log_throttle: Throttle,
+    /// The identity of our ensemble, and the notification that a peer of another ensemble is sent.
     identity: Option<(Identity, Bytes)>,
 }
 
@@ -138,14 +161,14 @@ impl Mesh {
             looking: false,
             peers,
             links: BTreeMap::new(),
-            anonymous: 0,
-            gone: BTreeSet::new(),
-            complaints: Throttle::new(5, 10_000),
+            last_anonymous_id: 0,
+            unreachable: BTreeSet::new(),
+            log_throttle: Throttle::new(5, 10_000),
             identity: None,
         }
     }
 
-    /// The servers to speak to have changed. `own`: this server's line, which need not be among them.
+    /// Sets the servers to connect to. `own` is this server's line, which need not be in `view`.
     pub fn set_view(&mut self, view: &View, own: &Member) {
         let mut view = view.clone();
         view.members.insert(self.me, own.clone());
@@ -155,20 +178,21 @@ impl Mesh {
         self.view = Arc::new(view);
     }
 
-    /// Peers with a connection that says who they are.
+    /// The peers that have an identified connection.
     pub fn connected(&self) -> impl Iterator<Item = ServerId> + '_ {
         self.peers.iter().filter(|(_, peer)| peer.link.is_some()).map(|(id, _)| *id)
     }
 
-    /// An election begins or ends; to be called before `Election::look`, and when it has decided. During one, every
-    /// voter is dialled until it is there; otherwise only who must be told something. What was said before is not said again:
-    /// whoever asks later hears what is true then.
+    /// An election begins or ends. Call this before `Election::look`, and when the election has decided.
+    ///
+    /// During an election every voter is dialled until it connects; otherwise only peers with a waiting message are.
+    /// Old messages are discarded, so that a peer that connects later gets no stale vote.
     pub fn set_looking(&mut self, looking: bool) {
         self.looking = looking;
-        self.gone.clear();
+        self.unreachable.clear();
         for peer in self.peers.values_mut() {
             peer.forget_failures();
-            peer.take_back();
+            peer.discard_message();
             peer.silence = Silence::default();
         }
     }
@@ -176,8 +200,8 @@ impl Mesh {
     /// Sends a peer a message, on its connection or on the next one. It replaces an older message that still waits.
     pub fn send(&mut self, to: ServerId, bytes: Bytes, now: Instant, ids: &mut LinkIds, out: &mut Vec<MeshEffect>) {
         let Some(peer) = self.peers.get_mut(&to) else { return };
-        peer.newest = Some(bytes.clone());
-        peer.waiting = peer.link.is_none();
+        peer.last_message = Some(bytes.clone());
+        peer.has_unsent = peer.link.is_none();
         match peer.link {
             Some(link) => out.push(MeshEffect::Send { link, bytes }),
             None => self.maybe_dial(to, now, ids, out),
@@ -195,22 +219,23 @@ impl Mesh {
         }
     }
 
-    /// Somebody connected to the election port.
+    /// A peer has connected to the election port.
     pub fn on_accepted(&mut self, link: LinkId, from: SocketAddr, now: Instant, out: &mut Vec<MeshEffect>) {
         tracing::debug!(link = link.0, %from, "election connection accepted");
         let unidentified = self.links.iter().filter_map(|(link, state)| match state {
-            Link::Unidentified { from, .. } => Some((*link, *from)),
-            Link::Dialling { .. } | Link::Of { .. } => None,
+            ElectionLink::Unidentified { from, .. } => Some((*link, *from)),
+            ElectionLink::Dialling { .. } | ElectionLink::Identified { .. } => None,
         });
-        let gone = superfluous(unidentified, from.ip());
-        gone.into_iter().for_each(|gone| self.close(gone, out));
+        if let Some(evicted) = superfluous(unidentified, from.ip()) {
+            self.close(evicted, out);
+        }
         let until = now.plus_ms(self.settings.identify_timeout_ms);
-        self.links.insert(link, Link::Unidentified { until, from: from.ip(), bytes: Vec::new() });
+        self.links.insert(link, ElectionLink::Unidentified { until, from: from.ip(), bytes: Vec::new() });
     }
 
-    /// A dial came through.
+    /// A dial has succeeded.
     pub fn on_connected(&mut self, link: LinkId, now: Instant, out: &mut Vec<MeshEffect>) {
-        let Some(Link::Dialling { to }) = self.links.get(&link) else { return };
+        let Some(ElectionLink::Dialling { to }) = self.links.get(&link) else { return };
         let to = *to;
         let Some(peer) = self.peers.get_mut(&to) else { return };
         peer.dialling = None;
@@ -228,16 +253,16 @@ impl Mesh {
             let bytes = self.preamble().encode();
             out.push(MeshEffect::Send { link, bytes });
             if to > self.me {
-                // It may not know this server, and dials back only after a proof.
-                let proof = self.peers[&to].newest.clone().filter(|newest| card::is_on(newest));
-                out.extend(proof.map(|bytes| MeshEffect::Send { link, bytes }));
+                // The peer may not know this server, and then dials back only after it has seen our card.
+                let with_card = self.peers[&to].last_message.clone().filter(|last_message| card::is_on(last_message));
+                out.extend(with_card.map(|bytes| MeshEffect::Send { link, bytes }));
                 self.close(link, out);
                 self.peers.get_mut(&to).expect("just found").dial_back_until = Some(now.plus_ms(DIAL_BACK_MS));
             } else {
                 self.adopt(to, link, now, out);
             }
         }
-        self.tell_gone(out);
+        self.report_unreachable(out);
     }
 
     fn preamble(&self) -> Preamble {
@@ -252,12 +277,12 @@ impl Mesh {
         Preamble { version, server: self.me, addresses }
     }
 
-    /// This link is the connection to `of` from now on. The last message is sent again.
+    /// Makes `link` the connection to `of`, and sends the last message again.
     fn adopt(&mut self, of: ServerId, link: LinkId, now: Instant, out: &mut Vec<MeshEffect>) {
-        self.links.insert(link, Link::Of { peer: of, bytes: Vec::new() });
+        self.links.insert(link, ElectionLink::Identified { peer: of, bytes: Vec::new() });
         let Some(peer) = self.peers.get_mut(&of) else { return };
         let older = peer.adopt(link, now);
-        if let Some(bytes) = peer.newest.clone() {
+        if let Some(bytes) = peer.last_message.clone() {
             out.push(MeshEffect::Send { link, bytes });
         }
         older.into_iter().for_each(|older| self.close(older, out));
@@ -270,36 +295,36 @@ impl Mesh {
 
     pub fn on_bytes(&mut self, link: LinkId, bytes: &[u8], now: Instant, ids: &mut LinkIds, out: &mut Vec<MeshEffect>) {
         match self.links.get_mut(&link) {
-            Some(Link::Unidentified { from, bytes: before, .. }) => {
+            Some(ElectionLink::Unidentified { from, bytes: buffer, .. }) => {
                 let from = *from;
-                before.extend_from_slice(bytes);
-                match Preamble::cut(before) {
+                buffer.extend_from_slice(bytes);
+                match Preamble::cut(buffer) {
                     Ok(None) => {}
                     Ok(Some((preamble, taken))) => {
-                        let rest = before.split_off(taken);
+                        let rest = buffer.split_off(taken);
                         self.on_preamble(link, from, preamble, now, ids, out);
                         if !rest.is_empty() {
                             self.on_bytes(link, &rest, now, ids, out);
                         }
                     }
                     Err(fault) => {
-                        self.complain(now, || format!("{from} does not say who it is on the election port: {fault}"));
+                        self.log_fault(MeshFault::BadPreamble(from, fault), now);
                         self.close(link, out);
                     }
                 }
             }
-            Some(Link::Of { bytes: before, .. }) => {
-                before.extend_from_slice(bytes);
+            Some(ElectionLink::Identified { bytes: buffer, .. }) => {
+                buffer.extend_from_slice(bytes);
                 self.take_notifications(link, now, ids, out);
             }
-            Some(Link::Dialling { .. }) | None => {}
+            Some(ElectionLink::Dialling { .. }) | None => {}
         }
     }
 
     fn take_notifications(&mut self, link: LinkId, now: Instant, ids: &mut LinkIds, out: &mut Vec<MeshEffect>) {
-        let Some(Link::Of { peer, bytes }) = self.links.get_mut(&link) else { return };
+        let Some(ElectionLink::Identified { peer, bytes }) = self.links.get_mut(&link) else { return };
         let from = *peer;
-        self.peers.get_mut(&from).into_iter().for_each(|peer| peer.silence.on_heard(now));
+        self.peers.get_mut(&from).into_iter().for_each(|peer| peer.silence.on_received(now));
         let (mut at, mut bad) = (0, None);
         let fault = loop {
             match vote::cut(&bytes[at..]) {
@@ -308,7 +333,7 @@ impl Mesh {
                     at += taken;
                     let own = self.identity.as_ref().map(|(own, _)| *own);
                     if let Some(theirs) = Stamp::of_notification(payload).0.foreign_to(own) {
-                        return self.turn_away((from, link), theirs, now, ids, out);
+                        return self.reject_foreign(from, link, theirs, now, ids, out);
                     }
                     self.peers.get_mut(&from).into_iter().for_each(|peer| peer.foreign = None);
                     match Notification::decode(payload) {
@@ -321,10 +346,10 @@ impl Mesh {
         };
         bytes.drain(..at);
         if let Some(bad) = bad {
-            self.complain(now, || format!("a notification of server {from} is dropped: {bad}"));
+            self.log_fault(MeshFault::BadNotification(from, bad), now);
         }
         if let Some(fault) = fault {
-            self.complain(now, || format!("the election connection of server {from} is closed: {fault}"));
+            self.log_fault(MeshFault::BadFrame(from, fault), now);
             out.push(MeshEffect::Close { link });
             self.on_closed(link, now, ids, out);
         }
@@ -341,22 +366,22 @@ impl Mesh {
         out: &mut Vec<MeshEffect>,
     ) {
         let mut from = preamble.server;
-        // The caller goes by the id that it has said: if that is the larger one, it keeps this link and closes ours.
+        // Compare the id that the caller has sent, not one that we give it: by that id it decides which link it keeps.
         let is_larger = from > self.me;
         if from == OBSERVER_ID || from.0 < 0 && !self.view.members.contains_key(&from) {
-            from = ServerId(self.anonymous - 1);
+            from = ServerId(self.last_anonymous_id - 1);
             while self.view.members.contains_key(&from) {
                 from.0 -= 1;
             }
-            self.anonymous = from.0;
+            self.last_anonymous_id = from.0;
         }
         if from == self.me {
-            self.complain(now, || format!("{address} connects as server {from}, which is this one: check every myid"));
+            self.log_fault(MeshFault::OwnId(address, from), now);
             self.close(link, out);
             return;
         }
-        let way_back = self.way_back(from, address, &preamble);
-        if !self.peers.contains_key(&from) && !self.admit_stranger(from) {
+        let dial_back_addresses = self.dial_back_addresses(from, address, &preamble);
+        if !self.peers.contains_key(&from) && !self.admit_unlisted(from) {
             self.close(link, out);
             return;
         }
@@ -364,21 +389,24 @@ impl Mesh {
         peer.forget_failures();
         if is_larger {
             self.adopt(from, link, now, out);
-        } else {
-            let (young, older) = peer.challenged(way_back, now);
+        } else if peer.has_young_link(now) {
+            // The peer's dial may have crossed ours, so our link stands.
             self.close(link, out);
-            if !young {
-                older.into_iter().for_each(|older| self.close(older, out));
-                self.maybe_dial(from, now, ids, out);
-            }
+        } else {
+            peer.dial_back = Some(dial_back_addresses);
+            let older = peer.link.take();
+            self.close(link, out);
+            older.into_iter().for_each(|older| self.close(older, out));
+            self.maybe_dial(from, now, ids, out);
         }
-        self.tell_gone(out);
+        self.report_unreachable(out);
     }
 
-    /// Where a caller is dialled back; empty for the addresses in the list. A member is dialled at its listed host, anybody else at
-    /// home if at all, whatever it says: nobody makes this server connect to a third.
-    fn way_back(&self, from: ServerId, address: IpAddr, preamble: &Preamble) -> Vec<PeerAddress> {
-        let Some(port) = preamble.addresses.iter().map(|said| said.port).find(|port| *port != 0) else {
+    /// Where a caller is dialled back; empty means the addresses in the view. Only the port is taken from the preamble.
+    /// A member is dialled at its listed host, and any other caller, if at all, at the address that it came from. So no
+    /// caller can make this server connect to a third host.
+    fn dial_back_addresses(&self, from: ServerId, address: IpAddr, preamble: &Preamble) -> Vec<PeerAddress> {
+        let Some(port) = preamble.addresses.iter().map(|at| at.port).find(|port| *port != 0) else {
             return Vec::new();
         };
         match self.view.members.get(&from).map(|member| member.election_addresses()) {
@@ -393,17 +421,17 @@ impl Mesh {
         }
     }
 
-    fn complain(&mut self, now: Instant, what: impl FnOnce() -> String) {
-        if let Some(left_out) = self.complaints.allow(now) {
-            tracing::warn!(code = "RK3006", left_out, "{}", what());
+    fn log_fault(&mut self, fault: MeshFault, now: Instant) {
+        if let Some(left_out) = self.log_throttle.allow(now) {
+            tracing::warn!(code = "RK3006", left_out, "{fault}");
         }
     }
 
-    /// Makes room for a peer outside the view, if necessary in place of one that has no connection.
-    fn admit_stranger(&mut self, id: ServerId) -> bool {
-        let is_stranger = |id: &ServerId| !self.view.members.contains_key(id);
-        if self.peers.keys().filter(|id| is_stranger(id)).count() >= STRANGERS_MAX {
-            let idle = |(id, peer): &(&ServerId, &Peer)| is_stranger(id) && peer.is_idle();
+    /// Adds a peer outside the view, if necessary in place of an idle one. Returns whether there was room.
+    fn admit_unlisted(&mut self, id: ServerId) -> bool {
+        let is_unlisted = |id: &ServerId| !self.view.members.contains_key(id);
+        if self.peers.keys().filter(|id| is_unlisted(id)).count() >= UNLISTED_PEERS_MAX {
+            let idle = |(id, peer): &(&ServerId, &Peer)| is_unlisted(id) && peer.is_idle();
             let Some(idle) = self.peers.iter().find(idle).map(|(id, _)| *id) else { return false };
             self.peers.remove(&idle);
         }
@@ -414,9 +442,9 @@ impl Mesh {
     /// The peer closed, or the dial failed.
     pub fn on_closed(&mut self, link: LinkId, now: Instant, ids: &mut LinkIds, out: &mut Vec<MeshEffect>) {
         let (id, connected) = match self.links.remove(&link) {
-            Some(Link::Of { peer, .. }) => (peer, true),
-            Some(Link::Dialling { to }) => (to, false),
-            Some(Link::Unidentified { .. }) | None => return,
+            Some(ElectionLink::Identified { peer, .. }) => (peer, true),
+            Some(ElectionLink::Dialling { to }) => (to, false),
+            Some(ElectionLink::Unidentified { .. }) | None => return,
         };
         let Some(peer) = self.peers.get_mut(&id) else { return };
         if connected {
@@ -428,18 +456,18 @@ impl Mesh {
             peer.refused = true;
             peer.redial_at = Some(now.plus_ms(peer.back_off(REDIAL_MIN_MS, REDIAL_MAX_MS)));
             // Outside an election an old message is of no use later.
-            peer.waiting &= self.looking;
-            self.tell_gone(out);
+            peer.has_unsent &= self.looking;
+            self.report_unreachable(out);
         }
-        let is_stranger = !self.view.members.contains_key(&id);
-        if is_stranger && self.peers.get(&id).is_some_and(|peer| peer.is_idle() && !peer.waiting) {
+        let is_unlisted = !self.view.members.contains_key(&id);
+        if is_unlisted && self.peers.get(&id).is_some_and(|peer| peer.is_idle() && !peer.has_unsent) {
             self.peers.remove(&id);
         }
     }
 
     /// Whether a connection to this peer is wanted: a message waits for it, it asks to be dialled, or its vote is needed.
     fn wants(&self, id: ServerId, peer: &Peer) -> bool {
-        peer.waiting || peer.dial_back.is_some() || (self.looking && self.view.is_voter(id))
+        peer.has_unsent || peer.dial_back.is_some() || (self.looking && self.view.is_voter(id))
     }
 
     /// Dials if the peer is wanted and nothing is under way already.
@@ -457,25 +485,25 @@ impl Mesh {
         let abandoned = peer.dialling.replace((link, now));
         peer.redial_at = None;
         abandoned.into_iter().for_each(|(abandoned, _)| self.close(abandoned, out));
-        self.links.insert(link, Link::Dialling { to });
+        self.links.insert(link, ElectionLink::Dialling { to });
         out.push(MeshEffect::Dial { link, to: addresses, timeout_ms: self.settings.connect_timeout_ms });
     }
 
-    /// Tells which voters cannot be reached, if that has changed.
-    fn tell_gone(&mut self, out: &mut Vec<MeshEffect>) {
+    /// Reports the unreachable voters, if they have changed.
+    fn report_unreachable(&mut self, out: &mut Vec<MeshEffect>) {
         let refuses = |id: &ServerId| self.peers.get(id).is_some_and(|peer| peer.refused && peer.link.is_none());
-        let gone: BTreeSet<ServerId> = self.view.voters().filter(refuses).collect();
-        if self.looking && gone != self.gone {
-            self.gone = gone.clone();
-            out.push(MeshEffect::Gone { voters: gone });
+        let unreachable: BTreeSet<ServerId> = self.view.voters().filter(refuses).collect();
+        if self.looking && unreachable != self.unreachable {
+            self.unreachable = unreachable.clone();
+            out.push(MeshEffect::Gone { voters: unreachable });
         }
     }
 
     /// When [`Mesh::on_tick`] has something to do.
     pub fn next_deadline(&self) -> Option<Instant> {
         let links = self.links.values().filter_map(|link| match link {
-            Link::Unidentified { until, .. } => Some(*until),
-            Link::Dialling { .. } | Link::Of { .. } => None,
+            ElectionLink::Unidentified { until, .. } => Some(*until),
+            ElectionLink::Dialling { .. } | ElectionLink::Identified { .. } => None,
         });
         let dials =
             self.peers.iter().filter(|(id, peer)| self.wants(**id, peer)).filter_map(|(_, peer)| peer.next_dial_at());
@@ -483,8 +511,8 @@ impl Mesh {
     }
 
     pub fn on_tick(&mut self, now: Instant, ids: &mut LinkIds, out: &mut Vec<MeshEffect>) {
-        let silent = |(link, state): (&LinkId, &Link)| match state {
-            Link::Unidentified { until, .. } if *until <= now => Some(*link),
+        let silent = |(link, state): (&LinkId, &ElectionLink)| match state {
+            ElectionLink::Unidentified { until, .. } if *until <= now => Some(*link),
             _ => None,
         };
         let silent: Vec<LinkId> = self.links.iter().filter_map(silent).collect();

@@ -5,16 +5,16 @@ use std::net::IpAddr;
 use bytes::Bytes;
 use ringkeeper_wire::base::{Instant, LinkId, PeerAddress, ServerId};
 
-use super::mesh::{CROSSING_MS, Foreign, Silence};
+use crate::mesh::{CROSSING_MS, Foreign, Silence};
 
 #[derive(Debug)]
-pub(super) enum Link {
+pub(super) enum ElectionLink {
     /// Accepted; the preamble is not complete.
     Unidentified { until: Instant, from: IpAddr, bytes: Vec<u8> },
     /// Not connected yet.
     Dialling { to: ServerId },
     /// The connection to a peer, with the bytes of a message that is not complete.
-    Of { peer: ServerId, bytes: Vec<u8> },
+    Identified { peer: ServerId, bytes: Vec<u8> },
 }
 
 #[derive(Debug, Default)]
@@ -30,10 +30,10 @@ pub(super) struct Peer {
     /// A peer with a smaller id asks to be dialled: at these addresses, or at those of the view if there are none.
     pub dial_back: Option<Vec<PeerAddress>>,
     /// The last message, sent or not.
-    pub newest: Option<Bytes>,
+    pub last_message: Option<Bytes>,
     /// Whether the last message still has to be sent.
-    pub waiting: bool,
-    /// The last dial failed, and the peer has said nothing since.
+    pub has_unsent: bool,
+    /// The last dial failed, and the peer has not connected since.
     pub refused: bool,
     pub redial_at: Option<Instant>,
     backoff_ms: u64,
@@ -42,17 +42,17 @@ pub(super) struct Peer {
 }
 
 impl Peer {
-    /// Forgets earlier failures: the peer was heard, or a new election begins.
+    /// Resets the backoff: the peer has connected, or a new election begins.
     pub fn forget_failures(&mut self) {
         self.refused = false;
         self.redial_at = None;
         self.backoff_ms = 0;
     }
 
-    /// What was said last is no longer true.
-    pub fn take_back(&mut self) {
-        self.newest = None;
-        self.waiting = false;
+    /// Drops the last message, which is out of date.
+    pub fn discard_message(&mut self) {
+        self.last_message = None;
+        self.has_unsent = false;
     }
 
     /// How long to wait after another failure.
@@ -68,23 +68,18 @@ impl Peer {
         self.lost_at = None;
         self.dial_back_until = None;
         self.dial_back = None;
-        self.waiting = false;
+        self.has_unsent = false;
         self.link.replace(link)
     }
 
-    /// A smaller peer dialled. If its dial may have crossed ours on the way, our young link stands (`true`);
-    /// otherwise it has none and is to be dialled, and the link to close, if any, is returned.
-    pub fn challenged(&mut self, addresses: Vec<PeerAddress>, now: Instant) -> (bool, Option<LinkId>) {
-        if self.link.is_some() && now < self.linked_at.plus_ms(CROSSING_MS) {
-            return (true, None);
-        }
-        self.dial_back = Some(addresses);
-        (false, self.link.take())
+    /// Whether the link is so young that a dial from the peer may have crossed ours.
+    pub fn has_young_link(&self, now: Instant) -> bool {
+        self.link.is_some() && now < self.linked_at.plus_ms(CROSSING_MS)
     }
 
     pub fn may_be_dialled(&self, now: Instant) -> bool {
         let dialling = match self.dialling {
-            // A dial that hangs is given up for one to the address that the peer has told.
+            // A dial that hangs is abandoned when the peer asks to be dialled back.
             Some((_, since)) => self.dial_back.is_none() || now < since.plus_ms(CROSSING_MS),
             None => false,
         };

@@ -1,16 +1,17 @@
 //! The observer master: a follower that feeds observers in the leader's place, so that the leader need not feed them all.
 //!
-//! It has nothing to decide: the epoch is the one it follows in, and what it passes on is committed. An observer greets,
-//! is told the epoch, is brought up to date from this follower's history, and gets INFORMs from there on. What may wait
-//! for one that is being brought up to date is bounded (`observerMaster.sizeLimit`); it comes again if that is not enough.
+//! It decides nothing: the epoch is that of its own leader, and it passes on only what is committed. An observer sends
+//! OBSERVERINFO, is told the epoch, is synchronized from this follower's history, and then gets INFORMs. The backlog
+//! behind a synchronization is bounded (`observerMaster.sizeLimit`); an observer that exceeds it is dropped and
+//! reconnects.
 //!
 //! ```text
 //!   leader --PROPOSAL, COMMIT--> follower --INFORM--> observers
 //!          <--REQUEST, REVALIDATE, pings' sessions--
 //! ```
 //!
-//! An observer may have come from another follower that is a little ahead of this one. The reference cuts its history
-//! back; here it waits until this follower is as far, because its clients have seen what would be cut.
+//! An observer may come from another follower that is a little ahead of this one. Apache truncates the observer's
+//! history. Here it waits until this follower has caught up, because its clients have seen what would be truncated.
 //!
 //! Source: ZK: ObserverMaster (spec: quorum 13).
 
@@ -18,25 +19,25 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ringkeeper_wire::base::{Instant, LinkId, ServerId, Zxid};
+use ringkeeper_wire::base::{Epoch, Instant, LinkId, ServerId, Zxid};
 use ringkeeper_wire::codec::lease::Terms;
 use ringkeeper_wire::codec::peer::{AckEpoch, Activate, LearnerInfo, PROTOCOL_VERSION, Packet, PacketKind};
 
-use super::learners::{LearnerLimits, Learners, LinkStage, MasterEffect};
+use super::learners::{LearnerFault, LearnerLimits, LearnerRole, Learners, LinkStage, MasterEffect};
 use super::view::View;
 
-/// While one leader is followed. Lives on: the replication core.
+/// Exists for as long as this server follows one leader. Lives on: the replication core.
 #[derive(Debug)]
 pub struct ObserverMaster {
     view: Arc<View>,
-    epoch: i64,
+    epoch: Epoch,
     learners: Learners,
     last_committed: Zxid,
     next_ping: Instant,
 }
 
 impl ObserverMaster {
-    /// A follower in `epoch` that is up to date. `last_committed`: what it has told its own clients.
+    /// For a synchronized follower in `epoch`. `last_committed` is the last commit that its own clients can see.
     pub fn new(
         view: Arc<View>,
         limits: LearnerLimits,
@@ -44,7 +45,13 @@ impl ObserverMaster {
         last_committed: Zxid,
         now: Instant,
     ) -> ObserverMaster {
-        ObserverMaster { view, epoch, learners: Learners::new(limits, now), last_committed, next_ping: now }
+        ObserverMaster {
+            view,
+            epoch: Epoch(epoch),
+            learners: Learners::new(limits, now),
+            last_committed,
+            next_ping: now,
+        }
     }
 
     pub fn learners(&self) -> &Learners {
@@ -64,43 +71,43 @@ impl ObserverMaster {
         self.learners.add(link, from, now, out);
     }
 
-    /// Bytes of an observer. Whatever is wrong with them costs its own link only.
+    /// Handles bytes from an observer. Bad input costs only its own link.
     pub fn on_bytes(&mut self, link: LinkId, bytes: &[u8], now: Instant, out: &mut Vec<MasterEffect>) {
         self.learners.receive(link, bytes, now);
         while let Some(packet) = self.learners.next_packet(link, out) {
             if let Err(fault) = self.on_packet(link, packet, out) {
-                self.learners.drop_link(link, fault, out);
+                self.learners.drop_for(link, fault, out);
             }
         }
     }
 
-    fn on_packet(&mut self, link: LinkId, packet: Packet, out: &mut Vec<MasterEffect>) -> Result<(), &'static str> {
-        let begin = Zxid::begin_of(self.epoch);
-        let Some(state) = self.learners.get_mut(link) else { return Ok(()) };
-        state.stage.admits(packet.kind)?;
+    fn on_packet(&mut self, link: LinkId, packet: Packet, out: &mut Vec<MasterEffect>) -> Result<(), LearnerFault> {
+        let begin = self.epoch.begin();
+        let Some(learner) = self.learners.get_mut(link) else { return Ok(()) };
+        learner.stage.admits(packet.kind)?;
         match packet.kind {
-            PacketKind::FollowerInfo => return Err("only observers are served here"),
+            PacketKind::FollowerInfo => return Err(LearnerFault::NotAnObserver),
             PacketKind::ObserverInfo => return self.on_info(link, &packet, out),
             PacketKind::AckEpoch => {
-                AckEpoch::decode(packet.data.as_deref().unwrap_or_default()).map_err(|malformed| malformed.0)?;
-                state.peer = packet.zxid;
-                state.stage = LinkStage::Promised;
+                AckEpoch::decode(packet.data.as_deref().unwrap_or_default())?;
+                learner.last_zxid = packet.zxid;
+                learner.stage = LinkStage::Promised;
                 self.synchronize(link, out);
                 return Ok(());
             }
-            PacketKind::Ack if packet.zxid.counter() != 0 => return Err("an observer acknowledges a proposal"),
-            PacketKind::Ack if state.stage == LinkStage::Syncing && packet.zxid == begin => {
-                if state.is_held() {
-                    return Err("it acknowledges NEWLEADER, which it has not been sent");
+            PacketKind::Ack if packet.zxid.counter() != 0 => return Err(LearnerFault::ObserverAck),
+            PacketKind::Ack if learner.stage == LinkStage::Syncing && packet.zxid == begin => {
+                if learner.has_backlog() {
+                    return Err(LearnerFault::EarlyNewLeaderAck);
                 }
                 // A quorum follows the leader that this server follows: there is nothing to wait for.
-                state.stage = LinkStage::Acked;
-                self.learners.say_up_to_date(link, out);
+                learner.stage = LinkStage::Acked;
+                self.learners.send_up_to_date(link, out);
             }
-            // Passed on like a question about a session.
+            // A request for a lease is noted, and then forwarded like any other REVALIDATE.
             PacketKind::Revalidate => {
                 if let Some(terms) = packet.data.as_deref().and_then(Terms::of_question) {
-                    self.learners.on_question(link, terms);
+                    self.learners.on_lease_request(link, terms);
                 }
             }
             _ => {}
@@ -108,51 +115,50 @@ impl ObserverMaster {
         self.learners.on_packet(link, packet, out)
     }
 
-    fn on_info(&mut self, link: LinkId, packet: &Packet, out: &mut Vec<MasterEffect>) -> Result<(), &'static str> {
-        let info = LearnerInfo::decode(packet.data.as_deref()).map_err(|malformed| malformed.0)?;
-        let info = info.ok_or("it does not say who it is")?;
-        self.learners.vet(packet, Some(self.last_committed))?;
+    fn on_info(&mut self, link: LinkId, packet: &Packet, out: &mut Vec<MasterEffect>) -> Result<(), LearnerFault> {
+        let info = LearnerInfo::decode(packet.data.as_deref())?.ok_or(LearnerFault::NoServerId)?;
+        self.learners.check_identity(packet, Some(self.last_committed))?;
         if info.config_version > self.view.version {
-            return Err("it has a newer list of servers than this server");
+            return Err(LearnerFault::ViewNewerThanMaster);
         }
         if info.protocol_version < PROTOCOL_VERSION {
-            return Err("it speaks a protocol older than ZooKeeper 3.4");
+            return Err(LearnerFault::ProtocolTooOld);
         }
         let is_listed = self.view.members.contains_key(&info.server);
         if !self.learners.claim(link, info.server, packet, out)? {
             return Ok(());
         }
-        self.learners.identify(link, info.server, is_listed, false, true)?;
-        self.learners.inform(link, self.epoch, out);
+        self.learners.identify(link, info.server, LearnerRole { is_listed, votes: false, observes: true })?;
+        self.learners.send_leader_info(link, self.epoch, out);
         Ok(())
     }
 
     /// Synchronizes the observer as soon as this server has everything that the observer has.
     fn synchronize(&mut self, link: LinkId, out: &mut Vec<MasterEffect>) {
-        let Some(state) = self.learners.get(link) else { return };
-        let (server, peer) = (state.server, state.peer);
-        let is_ahead = peer > self.last_committed && peer.epoch() == self.epoch;
-        if !is_ahead && self.learners.begins(link) {
+        let Some(learner) = self.learners.get(link) else { return };
+        let (server, peer) = (learner.server, learner.last_zxid);
+        let is_ahead = peer > self.last_committed && Epoch::of(peer) == self.epoch;
+        if !is_ahead && self.learners.may_begin_sync(link) {
             out.push(MasterEffect::Sync { link, server, peer });
         }
     }
 
-    /// The observer has been sent everything up to `committed`. From here on it gets an INFORM for each later commit, behind
-    /// NEWLEADER with our list of servers.
+    /// Adds an observer to the broadcast. The owner has queued everything up to `committed` for it. This queues
+    /// NEWLEADER with the view's text `config`; an INFORM follows for each later commit.
     pub fn follow(&mut self, link: LinkId, committed: Zxid, config: &str, out: &mut Vec<MasterEffect>) {
-        let Some(state) = self.learners.get_mut(link) else { return };
-        state.after = committed;
-        state.stage = LinkStage::Syncing;
+        let Some(learner) = self.learners.get_mut(link) else { return };
+        learner.synced_through = committed;
+        learner.stage = LinkStage::Syncing;
         let config = Bytes::copy_from_slice(config.as_bytes());
-        self.learners.send(link, &Packet::with(PacketKind::NewLeader, Zxid::begin_of(self.epoch), config), out);
+        self.learners.send(link, &Packet::with(PacketKind::NewLeader, self.epoch.begin(), config), out);
     }
 
-    /// Another list of servers is active.
+    /// Sets the active view.
     pub fn set_view(&mut self, view: Arc<View>) {
         self.view = view;
     }
 
-    /// The leader committed one more. `designated`: it is a list of servers, in which this one leads.
+    /// Passes on a commit of the leader. For a reconfiguration, `designated` is the leader of the new view.
     pub fn on_commit(&mut self, zxid: Zxid, record: &Bytes, designated: Option<ServerId>, out: &mut Vec<MasterEffect>) {
         self.last_committed = zxid;
         let mut inform: Option<Bytes> = None;
@@ -161,7 +167,7 @@ impl ObserverMaster {
                 Some(designated) => Activate::packet(zxid, designated, Some(record)).to_bytes(),
                 None => Packet::with(PacketKind::Inform, zxid, record.clone()).to_bytes(),
             };
-            (zxid > link.after).then(|| inform.get_or_insert_with(packet).clone())
+            (zxid > link.synced_through).then(|| inform.get_or_insert_with(packet).clone())
         });
         self.learners.start_streams(zxid, out);
         for link in self.learners.at(LinkStage::Promised) {
@@ -174,15 +180,15 @@ impl ObserverMaster {
         self.learners.send(link, &Packet::bare(PacketKind::Sync, Zxid::ZERO), out);
     }
 
-    /// Time passes: observers are spoken to, and silent ones dropped.
+    /// Sends pings, and drops silent observers.
     pub fn on_tick(&mut self, now: Instant, out: &mut Vec<MasterEffect>) {
         self.learners.drop_silent(now, out);
         for (link, packet) in self.learners.claims() {
             if let Err(fault) = self.on_info(link, &packet, out) {
-                self.learners.drop_link(link, fault, out);
+                self.learners.drop_for(link, fault, out);
             }
         }
-        for link in self.learners.rested() {
+        for link in self.learners.take_due_syncs() {
             self.synchronize(link, out);
         }
         if now >= self.next_ping {

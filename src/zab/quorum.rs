@@ -1,8 +1,7 @@
-//! How many are enough: a strict majority of voters, or of groups by weight.
+//! The quorum rule: a strict majority of voters, or of groups by weight.
 //!
-//! One predicate decides elections, epochs, NEWLEADER and every commit, so it exists once. Any two quorums of a view
-//! share a server; that is the whole point, and the test at the end tries every pair.
-//! ZK: QuorumMaj, QuorumHierarchical.
+//! One predicate decides elections, epochs, NEWLEADER and every commit. Safety rests on any two quorums of a view
+//! sharing a server; the last test here tries every pair. ZK: QuorumMaj, QuorumHierarchical.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,12 +10,12 @@ use ringkeeper_wire::base::ServerId;
 use super::view::View;
 
 impl View {
-    /// Whether these servers decide for all. Who is not a voter does not count, whoever put it in.
+    /// Whether these servers are a quorum. Non-voters among them do not count.
     pub fn has_quorum(&self, servers: &BTreeSet<ServerId>) -> bool {
         self.has_quorum_of(|id| servers.contains(&id))
     }
 
-    /// As [`View::has_quorum`], asking for each voter instead of wanting a set.
+    /// As [`View::has_quorum`], with a predicate in place of the set.
     pub fn has_quorum_of(&self, mut counts: impl FnMut(ServerId) -> bool) -> bool {
         if self.is_hierarchical() {
             return self.has_group_quorum(counts);
@@ -78,7 +77,7 @@ mod tests {
     }
 
     #[test]
-    fn observers_and_strangers_add_nothing() {
+    fn observers_and_unknown_servers_add_nothing() {
         let view = view_of(&[1, 2, 3], &[4, 5]);
         assert!(!view.has_quorum(&set(&[1, 4, 5, 99])));
         assert!(view.has_quorum(&set(&[1, 2, 99])));

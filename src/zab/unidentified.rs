@@ -1,14 +1,14 @@
-//! Connections that have not said which member they are.
+//! Limits the connections that have not identified themselves as a member yet.
 //!
-//! Anybody who is let in may open as many as it likes, and a member needs one only for a moment. So there are few, and
-//! when there is one too many, whoever holds most of them loses its oldest: a flood from one address is its own problem.
+//! Any admitted host may open as many as it likes, while a member needs one only for a moment. So few are allowed, and
+//! at the limit the address with the most loses its oldest: a flood from one address hurts only that address.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use ringkeeper_wire::base::{LinkId, limits};
 
-/// The link that must be closed before one more from `newcomer` is accepted, if there are too many.
+/// The link that must be closed before one more from `newcomer` is accepted; `None` below the limit.
 pub fn superfluous(links: impl Iterator<Item = (LinkId, IpAddr)>, newcomer: IpAddr) -> Option<LinkId> {
     let mut by_address: BTreeMap<IpAddr, (usize, LinkId)> = BTreeMap::new();
     let mut count = 0;
@@ -37,16 +37,16 @@ mod tests {
     fn a_flood_from_one_address_pays_for_itself() {
         let mut links: BTreeMap<LinkId, IpAddr> = BTreeMap::from([(LinkId(1), address(1)), (LinkId(3), address(2))]);
         for link in (5..1000).step_by(2) {
-            let gone = superfluous(links.iter().map(|(link, from)| (*link, *from)), address(9));
-            if let Some(gone) = gone {
-                assert_eq!(links.remove(&gone), Some(address(9)));
+            let evicted = superfluous(links.iter().map(|(link, from)| (*link, *from)), address(9));
+            if let Some(evicted) = evicted {
+                assert_eq!(links.remove(&evicted), Some(address(9)));
             }
             links.insert(LinkId(link), address(9));
             assert!(links.len() <= limits::UNIDENTIFIED_LINKS_MAX);
         }
         assert_eq!(links.len(), limits::UNIDENTIFIED_LINKS_MAX);
         assert!(links.contains_key(&LinkId(1)) && links.contains_key(&LinkId(3)) && !links.contains_key(&LinkId(5)));
-        let gone = superfluous(links.iter().map(|(link, from)| (*link, *from)), address(3));
-        assert_eq!(links[&gone.unwrap()], address(9), "and makes room for others");
+        let evicted = superfluous(links.iter().map(|(link, from)| (*link, *from)), address(3));
+        assert_eq!(links[&evicted.unwrap()], address(9), "and makes room for others");
     }
 }

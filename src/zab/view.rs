@@ -1,4 +1,5 @@
-//! Who is in the ensemble: members, roles, groups and weights, as the configuration has them.
+//! The view: the ensemble's members, roles, groups and weights, as the configuration has them. Messages for the
+//! operator call it the "list of servers".
 //!
 //! A view is also a text (`view_text.rs`): it travels in every notification of an election and is the data of
 //! `/zookeeper/config`. ZK: QuorumVerifier, QuorumPeer.QuorumServer.
@@ -8,7 +9,7 @@ use std::net::IpAddr;
 
 use ringkeeper_wire::base::{PeerAddress, ServerId};
 
-/// One address of a member: where it speaks Zab and where it elects.
+/// One address of a member, with its quorum port and its election port.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct MemberAddress {
     /// Name, IPv4, or IPv6 without its brackets.
@@ -39,8 +40,8 @@ impl Member {
         self.addresses.iter().map(|at| PeerAddress { host: at.host.clone(), port: at.quorum_port }).collect()
     }
 
-    /// Id, role and addresses, whatever their order and however an IP address is written. The client listener is
-    /// left out: two Java servers print it differently for the same member, depending on where it was configured.
+    /// Compares id, role and addresses, whatever their order and however an IP address is written. The client listener
+    /// is left out: two Apache servers print it differently for the same member, depending on where it was configured.
     fn same_as(&self, other: &Member) -> bool {
         self.id == other.id
             && self.observer == other.observer
@@ -95,8 +96,8 @@ impl View {
         self.members.values().filter(|member| member.observer).map(|member| member.id)
     }
 
-    /// What a server's vote weighs: 1 in a majority system, the written weight or 1 in a hierarchical one; 0 for
-    /// whoever does not vote. A server of weight 0 is never elected.
+    /// The weight of a server's vote: 1 in a majority system, the configured weight or 1 in a hierarchical one, and 0
+    /// for a non-voter. A server of weight 0 is never elected.
     pub fn weight(&self, id: ServerId) -> i64 {
         match self.weights.get(&id) {
             Some(weight) if self.is_hierarchical() => *weight,
@@ -104,8 +105,8 @@ impl View {
         }
     }
 
-    /// Whether both describe the same ensemble. As the reference has it: an equal version is enough.
-    /// Source: QuorumMaj.equals, QuorumHierarchical.equals.
+    /// Whether both describe the same ensemble. As in Apache, an equal version is enough. Source: QuorumMaj.equals,
+    /// QuorumHierarchical.equals.
     pub fn same_as(&self, other: &View) -> bool {
         self.version == other.version || self.same_members(other)
     }

@@ -1,6 +1,6 @@
-//! From a client's `reconfig` to the next list of servers (parity CF-94, CF-95).
+//! From a client's `reconfig` to the next view (parity CF-94, CF-95).
 //!
-//! Every member will write that list into its configuration. So a list is refused if a server could not start with it.
+//! Every member will write that view into its configuration. So a view is refused if a server could not start with it.
 
 use std::net::IpAddr;
 
@@ -12,7 +12,7 @@ use super::view_text::split_host;
 use super::view_wildcards::is_local;
 
 impl View {
-    /// The list that the request makes of this one, with the old version.
+    /// The view that results from the request, still with the old version.
     ///
     /// Errors: what is wrong with the request, for the log. The client is told "bad arguments".
     pub fn changed_by(&self, request: &ReconfigRequest<'_>) -> Result<View, String> {
@@ -23,7 +23,7 @@ impl View {
         }
         let next = match &request.members {
             Some(members) => View { version: self.version, ..View::parse(&members.replace(',', "\n"))? },
-            None => self.with(request.joining.as_deref(), request.leaving.as_deref())?,
+            None => self.with_changes(request.joining.as_deref(), request.leaving.as_deref())?,
         };
         if next.to_text().len() > limits::VIEW_BYTES_MAX {
             return Err(too_long());
@@ -35,7 +35,7 @@ impl View {
         next.check().map(|()| next)
     }
 
-    /// Errors: the line is new, and its client port is 0 or one of its other ports. The reference takes such lines.
+    /// Errors: the line is new, and its client port is 0 or one of its other ports. Apache accepts such lines.
     fn check_client_port(&self, member: &Member) -> Result<(), String> {
         let has_port = |at: &MemberAddress, host: &str, port| {
             [at.quorum_port, at.election_port].contains(&port)
@@ -50,7 +50,7 @@ impl View {
         }
     }
 
-    fn with(&self, joining: Option<&str>, leaving: Option<&str>) -> Result<View, String> {
+    fn with_changes(&self, joining: Option<&str>, leaving: Option<&str>) -> Result<View, String> {
         if self.is_hierarchical() {
             return Err("an ensemble with groups takes only a whole new list".to_owned());
         }
@@ -68,7 +68,7 @@ impl View {
         Ok(next)
     }
 
-    /// Errors: why this list must not be written into a configuration.
+    /// Errors: why this view must not be written into a configuration.
     pub fn check(&self) -> Result<(), String> {
         if let Some(id) = self.groups.keys().find(|id| !self.members.contains_key(id)) {
             return Err(format!("a group names server {id}, which is not listed"));

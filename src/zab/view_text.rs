@@ -1,8 +1,8 @@
 //! A view as text, both ways: `server.1=host:2888:3888:participant;0.0.0.0:2181` and so on, one key a line.
 //!
-//! Read as Java's `Properties` read it (any order of keys, comments, escapes, continued lines), because a peer's
-//! text was made by whatever release it runs; written with sorted keys. A text comes from the network: every fault
-//! is an `Err` that says where. ZK: QuorumMaj.toString, QuorumPeer.QuorumServer, QuorumPeerConfig.parseDynamicConfig.
+//! It is read as Java's `Properties` reads it (any order of keys, comments, escapes, continued lines), because a peer
+//! may run any release. It is written with sorted keys. A text comes from the network, so every fault is an `Err` that
+//! says where. ZK: QuorumMaj.toString, QuorumPeer.QuorumServer, QuorumPeerConfig.parseDynamicConfig.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -36,8 +36,8 @@ impl View {
         text
     }
 
-    /// Errors: a key that is none of ours, a value that is not of its form, a voter without a group where there are
-    /// groups, no voter at all. The reference ignores such a text, and so should the caller.
+    /// Errors: an unknown key, a malformed value, a voter without a group where there are groups, or no voter at all.
+    /// Apache ignores such a text, and so should the caller.
     pub fn parse(text: &str) -> Result<View, String> {
         let mut view = View::default();
         let mut weighed = false;
@@ -84,7 +84,7 @@ impl Member {
         format!("server.{}={}", self.id, member_text(self))
     }
 
-    /// Reads such a line. As in the reference, the id is what follows the last dot of the key.
+    /// Reads such a line. As in Apache, the id is what follows the last dot of the key.
     pub fn parse(line: &str) -> Result<Member, String> {
         let (key, value) = line.split_once('=').ok_or_else(|| format!("{line:?} is not server.N=..."))?;
         let id = key.rsplit_once('.').map_or(key, |(_, id)| id);
@@ -110,7 +110,7 @@ fn parse_member(id: ServerId, text: &str) -> Result<Member, String> {
     // Java's split drops what is empty at the end: "a;2181;" is "a;2181".
     let mut parts = text.trim_end_matches(';').split(';');
     let (servers, client) = (parts.next().unwrap_or_default(), parts.next());
-    // A third part is a TLS client port, which newer releases write; it says nothing about agreement.
+    // A third part is a TLS client port, which newer releases write. It plays no part in agreement.
     if parts.nth(1).is_some() {
         return Err(format!("server.{id}={text}: more than three parts"));
     }
@@ -145,7 +145,7 @@ fn parse_member(id: ServerId, text: &str) -> Result<Member, String> {
     Ok(Member { id, addresses, observer: observer.unwrap_or(false), client })
 }
 
-/// `port` or `host:port`; a port alone is one of every address.
+/// `port` or `host:port`. A port alone listens on every address.
 fn parse_client(id: ServerId, text: &str) -> Result<String, String> {
     let (host, port) = split_host(text).unwrap_or(("0.0.0.0", text));
     match port.parse::<u16>() {
@@ -244,15 +244,15 @@ mod tests {
     use super::super::view::tests::view_of;
     use super::*;
 
-    /// The keys of a Java server's text, in its hash order.
-    const JAVA: &str = "server.2=10.0.0.2:2888:3888:participant;0.0.0.0:2181\n\
+    /// An Apache server's text, with the keys in its hash order.
+    const APACHE: &str = "server.2=10.0.0.2:2888:3888:participant;0.0.0.0:2181\n\
                         server.1=zk1:2888:3888:participant\n\
                         server.3=[2001:db8:0:0:0:0:0:3]:2888:3888:observer;[0:0:0:0:0:0:0:0]:2181\n\
                         version=100000000";
 
     #[test]
-    fn a_java_servers_text_is_read() {
-        let view = View::parse(JAVA).unwrap();
+    fn an_apache_servers_text_is_read() {
+        let view = View::parse(APACHE).unwrap();
         assert_eq!(view.version, 0x1_0000_0000);
         assert_eq!(view.voters().collect::<Vec<_>>(), [ServerId(1), ServerId(2)]);
         assert_eq!(view.members[&ServerId(2)].client.as_deref(), Some("0.0.0.0:2181"));
@@ -263,8 +263,8 @@ mod tests {
     }
 
     #[test]
-    fn a_text_is_written_as_the_reference_writes_it_but_sorted() {
-        let view = View::parse(JAVA).unwrap();
+    fn a_text_is_written_as_apache_writes_it_but_sorted() {
+        let view = View::parse(APACHE).unwrap();
         assert_eq!(
             view.to_text(),
             "server.1=zk1:2888:3888:participant\n\
@@ -289,7 +289,7 @@ mod tests {
         assert!(text.contains("group.1=1:2\ngroup.2=3:4\nweight.1=1\nweight.2=3\nweight.3=0\nweight.4=1\n"), "{text}");
         assert!(text.contains("server.2=[::2]:5:6|zk2:2002:3002:participant\n"), "{text}");
         assert!(text.ends_with("version=ffffffffffffffff"));
-        // Java reads its version signed and would refuse this one, too; every real version is positive.
+        // Apache reads the version as signed and would refuse this one too. Every real version is positive.
         assert!(View::parse(&text).is_err());
         let view = View { version: 0x7, ..view };
         let read = View::parse(&view.to_text()).unwrap();

@@ -1,6 +1,8 @@
-//! `0.0.0.0` and `::` in a server's line. They tell that server where to listen, and tell nobody else where it is.
+//! Wildcard addresses (`0.0.0.0`, `::`) in a server's line. They tell that server where to listen, but do not tell the
+//! others where it is.
 //!
-//! So a wildcard never replaces a host that is known, and a list with one gets no version: without a version nobody takes it over.
+//! So a wildcard never replaces a known host, and a view with a wildcard gets no version, which keeps other servers
+//! from adopting it.
 
 use std::net::IpAddr;
 
@@ -10,7 +12,7 @@ fn is_wildcard(at: &MemberAddress) -> bool {
     at.host.parse().is_ok_and(|ip: IpAddr| ip.is_unspecified())
 }
 
-/// Whether the host is another one on every machine.
+/// Whether the host means a different machine on each machine.
 pub(super) fn is_local(host: &str) -> bool {
     host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback() || ip.is_unspecified())
 }
@@ -28,14 +30,15 @@ impl Member {
 }
 
 impl View {
-    /// A server that the others could not find by this list. Where all are on one machine, a wildcard means the same to them all.
+    /// A server that the others could not find with this view. If all servers are on one machine, a wildcard is good
+    /// enough.
     #[doc(hidden)]
     pub fn nameless(&self) -> Option<&Member> {
         let is_one_machine = self.members.len() > 1 && self.members.values().flat_map(Member::hosts).all(is_local);
         self.members.values().find(|member| member.has_wildcard() && !is_one_machine)
     }
 
-    /// This list, with the hosts that `known` has for the same servers in the place of wildcards.
+    /// This view, with each wildcard replaced by the host that `known` has for the same server.
     #[doc(hidden)]
     pub fn with_hosts_of(&self, known: &View) -> View {
         let mut named = self.clone();

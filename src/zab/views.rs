@@ -1,4 +1,4 @@
-//! The lists of servers that decide: the active one, and the next one while a reconfiguration is under way.
+//! The view that decide: the active one, and the next one while a reconfiguration is under way.
 //!
 //! From the proposal of a new list until its commit, every decision needs a quorum in both. So the old members cannot go on
 //! without the new ones, and the new ones have the whole history before they go on alone.
@@ -11,9 +11,15 @@ use ringkeeper_wire::base::ServerId;
 
 use super::view::View;
 
+/// The views that decide: the active one, and the next one while a reconfiguration is under way.
+///
+/// From the proposal of a new view until its commit, every decision needs a quorum in both. So the old members cannot
+/// go on without the new ones, and the new ones have the whole history before they go on alone.
+///
+/// Source: Shraer et al., "Dynamic Reconfiguration of Primary/Backup Clusters" (ATC 2012); spec: quorum 14.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Views {
-    /// The newest list that is known to be committed.
+    /// The newest view that is known to be committed.
     pub active: Arc<View>,
     /// A newer one that was proposed.
     pub next: Option<Arc<View>>,
@@ -30,7 +36,7 @@ impl Views {
         std::iter::once(&self.active).chain(&self.next)
     }
 
-    /// The list that goes with NEWLEADER.
+    /// The view that goes with NEWLEADER.
     pub fn newest(&self) -> &Arc<View> {
         self.next.as_ref().unwrap_or(&self.active)
     }
@@ -43,7 +49,7 @@ impl Views {
         self.iter().any(|view| view.members.contains_key(&id))
     }
 
-    /// Whether the servers that count are a quorum in each list.
+    /// Whether the servers that count are a quorum in each view.
     pub fn has_quorum_of(&self, counts: impl Fn(ServerId) -> bool) -> bool {
         self.active.has_quorum_of(&counts) && self.next.as_ref().is_none_or(|next| next.has_quorum_of(&counts))
     }

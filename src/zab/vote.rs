@@ -1,25 +1,26 @@
 //! Votes: which is better, and which two are the same.
 //!
-//! "Better" decides who is elected: the longest history of the latest epoch, ids break ties. "The same" decides who
-//! agrees, and has two meanings. During an election a vote is all its numbers. Outside, between servers that follow
-//! or lead, zxid and round may differ for one and the same leader (each took them from the election it saw), so only
-//! leader and epoch count, and between servers of before and after 3.4.6 not even the epoch.
+//! "Better" decides who is elected: the longest history of the latest epoch wins, and ids break ties.
+//!
+//! "The same" decides who agrees, and has two meanings. During an election all fields of a vote must match. Between
+//! servers that follow or lead, zxid and round may differ for the same leader, because each took them from the election
+//! that it saw. Then only leader and epoch count, and between servers from before and after 3.4.6 only the leader.
 //! ZK: Vote.equals, FastLeaderElection.totalOrderPredicate.
 
-use ringkeeper_wire::base::{ServerId, Zxid};
+use ringkeeper_wire::base::{Epoch, ServerId, Zxid};
 use ringkeeper_wire::codec::vote::{Notification, PeerState};
 
 use super::view::View;
 
-/// The leader that a server votes for, or has.
+/// The leader that a server proposes or follows.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Vote {
     pub leader: ServerId,
-    /// The last zxid in that server's log when it was proposed.
+    /// The last zxid in the leader's log when it was proposed.
     pub zxid: Zxid,
-    /// The round of the election it belongs to.
+    /// The election round of this vote.
     pub election_epoch: i64,
-    /// That server's `currentEpoch`; after synchronization the epoch it leads.
+    /// The leader's `currentEpoch`; after synchronization, the epoch that it leads.
     pub peer_epoch: i64,
 }
 
@@ -43,8 +44,8 @@ impl Vote {
         view.weight(self.leader) != 0 && self.rank() > other.rank()
     }
 
-    fn rank(&self) -> (i64, Zxid, ServerId) {
-        (self.peer_epoch, self.zxid, self.leader)
+    fn rank(&self) -> (Epoch, Zxid, ServerId) {
+        (Epoch(self.peer_epoch), self.zxid, self.leader)
     }
 }
 

@@ -21,6 +21,7 @@ impl Epoch {
     }
 
     /// See [`Zxid::begin_of`].
+    #[inline]
     pub fn begin(self) -> Zxid {
         Zxid::begin_of(self.0)
     }

@@ -1,6 +1,8 @@
-//! Every bound of the server in one place, with the relations between them checked when it compiles.
+//! The server's main limits, and what happens at each. Relations between them are checked at compile time, at the foot
+//! of this file.
 //!
-//! A queue without a bound is a promise to fall over later. What happens at each bound is said beside it.
+//! The list is not complete: many limits that concern one module are constants of that module, and those that an
+//! operator can set are in the configuration.
 
 /// The journal's unit of alignment: O_DIRECT on every common disk accepts it.
 pub const BLOCK_BYTES: usize = 4096;
@@ -11,14 +13,14 @@ pub const BATCH_BYTES_MAX: usize = 4 << 20;
 /// The longest request (`jute.maxbuffer`) that an operator may allow; a configuration with more is refused at the start.
 pub const FRAME_BYTES_MAX: usize = 60 << 20;
 
-/// The most one transaction may take, whatever the configuration allows. What a server orders is refused above
+/// The most one transaction may take, whatever the configuration allows. A server refuses writes above
 /// `replica::Settings::record_bytes_max`, which is lower.
 pub const RECORD_BYTES_MAX: usize = 128 << 20;
 
 /// A journal segment's size unless `preAllocSize` says otherwise.
 pub const SEGMENT_BYTES: u64 = 64 << 20;
 
-/// The least that `preAllocSize` may make of it. A transaction that does not fit gets a longer segment.
+/// The smallest segment that `preAllocSize` may ask for. A transaction that does not fit gets a longer segment.
 pub const SEGMENT_BYTES_MIN: u64 = 2 * BATCH_BYTES_MAX as u64;
 
 /// Requests a connection may have waiting behind its own writes before the shard stops reading from it.
@@ -36,19 +38,19 @@ pub const CONN_OUTPUT_MAX_BYTES: usize = 64 << 20;
 /// File descriptors that clients never get: the journal must be able to open its next segment.
 pub const DESCRIPTORS_KEPT: u64 = 64;
 
-/// Reply bytes that are still sent when the server closes a connection for a cause; one that owes more is reset.
+/// Reply bytes that are still sent when the server closes a connection for a cause; one with more unsent is reset.
 pub const LAST_OUTPUT_BYTES_MAX: usize = 1 << 20;
 
 /// How long a closed connection's last replies may wait for its client to read them. It counts in `maxClientCnxns` meanwhile.
 pub const LINGER_MS: u64 = 5_000;
 
-/// Bytes that closed connections may still owe to clients, for each shard; beyond it the one that owes most is reset.
+/// Unsent bytes of one shard's closed connections; beyond it the connection with the most is reset.
 pub const LINGERING_BYTES_MAX: usize = 64 << 20;
 
 /// The first frame of a connection. Clients send 45 bytes.
 pub const HANDSHAKE_BYTES_MAX: usize = 4096;
 
-/// A client's token of SASL; a longer one counts as a wrong password. Java's server has the same limit.
+/// A client's SASL token; a longer one counts as a wrong password. Apache has the same limit.
 pub const SASL_TOKEN_BYTES_MAX: usize = 4096;
 
 /// The same for Kerberos: a ticket with a user's groups in it may take so much.
@@ -57,14 +59,14 @@ pub const KERBEROS_TOKEN_BYTES_MAX: usize = 64 * 1024;
 /// The keys and buffers of a client that speaks TLS, as they count in [`CLIENT_MEMORY_BYTES`].
 pub const TLS_SESSION_BYTES: usize = 12 * 1024;
 
-/// What a client may send of its TLS handshake before anybody has had time for it; certificates are most of it.
+/// Bytes of a client's TLS handshake that may wait to be processed. Most of them are certificates.
 pub const TLS_GREETING_BYTES_MAX: usize = 64 * 1024;
 
-/// How long a turn goes on with TLS handshakes, in microseconds; the one that is under way then is not cut short. With a key of 2048
-/// bits a handshake takes about a millisecond.
+/// The time that one turn spends on TLS handshakes, in microseconds; a handshake under way is not cut short. With a key
+/// of 2048 bits one takes about a millisecond.
 pub const TURN_GREETING_MICROS: u64 = 500;
 
-/// What all clients' buffers, waiting requests, watches and identities may take together, if neither the machine's memory nor
+/// The memory for all clients' buffers, waiting requests, watches and identities, if neither the machine's memory nor
 /// `ringkeeper.clientMemoryMb` is known. Beyond it the connection that takes most is closed.
 pub const CLIENT_MEMORY_BYTES: usize = 512 << 20;
 
@@ -74,7 +76,7 @@ pub const IDENTITIES_MAX: usize = 64;
 /// Bytes of one connection's identities, which travel with each of its writes; more fail with AuthFailed.
 pub const IDENTITY_BYTES_MAX: usize = 16 * 1024;
 
-/// Lines of one kind that clients and strangers can put into the log in a second; the next one says how many were left out.
+/// Lines of one kind that clients and unknown peers can cause in the log in a second. The next line counts those left out.
 pub const LOG_LINES_PER_SECOND: u32 = 10;
 
 /// Four-letter words that a shard has answered at once in a second, if their answer takes all shards. More wait for the next
@@ -95,7 +97,7 @@ pub const HTTP_BODY_BYTES_MAX: usize = 64 << 10;
 pub const HTTP_LISTS_MAX: usize = 4;
 /// A list no longer than this does not count once it is written.
 pub const HTTP_SHORT_LIST_BYTES: usize = 1 << 20;
-/// Errands of the control thread that may wait for one machine.
+/// Machine calls of the control thread that may wait for one machine.
 pub const ERRANDS_MAX: usize = 8;
 /// How long the control thread waits for a machine's answer, in milliseconds.
 pub const ERRAND_MS: u64 = 10_000;
@@ -113,15 +115,15 @@ pub const SLOW_REQUESTS: usize = 1000;
 /// How much of the path of a slow request is kept.
 pub const SLOW_PATH_BYTES: usize = 256;
 
-/// What serving one connection may cost a turn of its shard, in nanoseconds as `shard/effort.rs` prices them. Its other
+/// One connection's budget in a turn of its shard, in nanoseconds as `shard/effort.rs` estimates them. Its other
 /// requests wait for the next turn.
 pub const VISIT_NANOS: u64 = 1_000_000;
 
-/// What serving all connections may cost a turn. Beyond it each gets a tenth of a visit, which ordinary clients do not need.
+/// All connections' budget in a turn. Beyond it each gets a tenth of [`VISIT_NANOS`], more than ordinary clients need.
 pub const TURN_NANOS: u64 = 4_000_000;
 
-/// Names that a reply lists in one piece, and what takes as long; one with more is written in slices, and others are served in
-/// between. A slice is well below [`VISIT_NANOS`].
+/// Names that a reply lists in one piece, or work that takes as long. A longer reply is written in slices, and other
+/// clients are served in between. A slice is well below [`VISIT_NANOS`].
 pub const ENTRIES_AT_ONCE: usize = 4096;
 
 /// A multiRead's reply may be as long as this many of the longest frames (`jute.maxbuffer`); beyond it the request fails with
@@ -131,17 +133,19 @@ pub const MULTI_READ_FRAMES: usize = 16;
 /// Bytes written to sockets in a turn. Beyond it those with little to send are still served, the others in the next turn.
 pub const TURN_SENT_BYTES: usize = 4 << 20;
 
-/// Replies wait for the commit of their client's next write only in a turn with so many clients in this state, and only so long.
+/// Replies are held for the commit of their client's next write only in a turn with at least this many such clients,
+/// and only for [`HELD_MS_MAX`].
 pub const HELD_CLIENTS_MIN: usize = 8;
 pub const HELD_MS_MAX: u64 = 2;
 
 /// Written to one socket at a time.
 pub const SEND_CHUNK_BYTES: usize = 1 << 20;
 
-/// Bytes of all clients' requests that wait for the log; beyond it no connection is read that has some among them.
+/// Bytes of all clients' requests that wait for the log; beyond it the connections that have such requests are not read.
 pub const OUTSTANDING_BYTES_MAX: usize = 16 << 20;
 
-/// What a multiRead may cost beside the bytes of its reply, with the same end: some hundred thousand names of children.
+/// A multiRead's budget beside the bytes of its reply: some hundred thousand names of children. Beyond it the request
+/// fails with MarshallingError.
 pub const MULTI_READ_NANOS: u64 = 20_000_000;
 
 /// Messages one shard may have under way to the replica; beyond it the shard stops reading from clients.
@@ -170,7 +174,7 @@ pub const MULTI_OPS_MAX: usize = 20_000;
 pub const WATCHES_AT_ONCE: usize = 2048;
 
 /// Znodes that one piece of background work of the replication core (a snapshot, the reaper, the end of silent sessions) looks at
-/// before everybody else has his turn: about a millisecond when none of them is in a cache.
+/// before it yields: about a millisecond when none of them is in a cache.
 pub const ZNODES_AT_ONCE: usize = 4096;
 
 /// The longest text of a quota that is read; a longer one limits nothing and counts nothing, as one that makes no sense. All
@@ -184,26 +188,26 @@ pub const PEER_IDENTITIES_MAX: usize = 256;
 /// has most of them. A member says it at once.
 pub const UNIDENTIFIED_LINKS_MAX: usize = 32;
 
-/// How long a member that connects may take for its TLS handshake. As many take part in one at a time as may be without a name.
+/// How long a connecting member may take for its TLS handshake. At most [`UNIDENTIFIED_LINKS_MAX`] handshakes run at once.
 pub const PEER_GREETING_MS: u64 = 10_000;
 
 /// Ended sessions that a leader with local sessions remembers; beyond it the oldest is forgotten. Each is needed only until the
-/// learners have heard of its end.
+/// learners know of its end.
 pub const ENDED_SESSIONS_MAX: usize = 1 << 17;
 
-/// Learners that are in nobody's list of servers; beyond it they are refused.
+/// Learners that are not in the list of servers; beyond it they are refused.
 pub const UNLISTED_LEARNERS_MAX: usize = 128;
 
-/// However short its session, a client is served so long without news of a quorum, if the session lasts (`mail::Lease`). Leaders of
-/// ours make up for it.
+/// The shortest lease: however short its session timeout, a client is served for this long without confirmation by a
+/// quorum, if the session lasts (`mail::Lease`). A ringkeeper leader allows for that before it expires a session.
 #[doc(hidden)]
 pub const LEASE_FLOOR_MS: u64 = 1_000;
 
 /// The longest list of servers that a `reconfig` may make, in bytes: room for more than a hundred members with long names.
 pub const VIEW_BYTES_MAX: usize = 16 << 10;
 
-/// Journal batches that may wait for the disk; beyond it clients that want something of it are hung up on. A member of an
-/// ensemble gives up its role besides, and votes again when the disk has caught up: others go on without it.
+/// Journal batches that may wait for the disk; beyond it clients that need the disk are disconnected. A member of an
+/// ensemble also gives up its role, and votes again when the disk has caught up: others go on without it.
 pub const JOURNAL_BATCHES_MAX: usize = 64;
 
 /// How many znodes, watches or connections a shard shows the console at a time.
@@ -236,10 +240,10 @@ pub const READ_CHUNK_BYTES: usize = 16 * 1024;
 const _: () = assert!(BATCH_BYTES_MAX.is_multiple_of(BLOCK_BYTES));
 const _: () = assert!(SEGMENT_BYTES.is_multiple_of(BLOCK_BYTES as u64));
 const _: () = assert!(SEGMENT_BYTES_MIN <= SEGMENT_BYTES);
-// What one request asks for must fit into the log, with what it grows by, and into the reply of who reads it.
+// What one request asks for must fit into the log, with what it grows by, and into the reply to a read of it.
 const _: () = assert!(2 * FRAME_BYTES_MAX <= RECORD_BYTES_MAX);
 const _: () = assert!(FRAME_BYTES_MAX + CONN_OUTPUT_PAUSE_BYTES <= CONN_OUTPUT_MAX_BYTES);
-// Or a learner that lacks the largest transaction could never be brought up.
+// Or a learner that lacks the largest transaction could never be synchronized.
 const _: () = assert!(RECORD_BYTES_MAX <= BACKLOG_BYTES_MAX);
 const _: () = assert!(BACKLOG_BYTES_MAX < PEER_OUTPUT_MAX_BYTES);
 const _: () = assert!(CONN_OUTPUT_PAUSE_BYTES < CONN_OUTPUT_MAX_BYTES);

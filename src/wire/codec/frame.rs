@@ -50,7 +50,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_frame_is_judged_by_its_length_word_alone() {
+    fn a_frame_is_checked_by_its_length_word_alone() {
         assert_eq!(cut(&[0, 0], 10), Ok(None));
         assert_eq!(cut(&[0, 0, 0, 2, 7], 10), Ok(None));
         assert_eq!(cut(&[0, 0, 0, 2, 7, 8, 9], 10), Ok(Some((&[7, 8][..], 6))));

@@ -1,5 +1,5 @@
 //! How a learner renews its lease (spec: quorum 11). The question is a REVALIDATE of the session 0, which every leader answers,
-//! in order with the PINGs before it. Members of ours say more behind the usual fields, where others do not look.
+//! in order with the PINGs before it. ringkeeper appends its terms behind the usual fields, which Apache ignores.
 
 use super::peer::{Packet, PacketKind, Revalidate, Revalidated};
 use super::stamp::{Identity, Stamp};

@@ -253,7 +253,7 @@ impl Revalidated {
     }
 }
 
-/// The data of a learner's PING: the sessions whose clients were heard since the last PING, with their timeouts in
+/// The data of a learner's PING: the sessions whose clients were active since the last PING, with their timeouts in
 /// milliseconds.
 pub fn encode_touches(touches: &[(SessionId, i32)]) -> Bytes {
     let mut out = Vec::with_capacity(TOUCH_BYTES * touches.len());

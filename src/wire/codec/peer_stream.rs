@@ -244,8 +244,8 @@ mod tests {
         let many: Vec<Id> = few.iter().cloned().chain((0..5000).map(|id| Id::new("x", &id.to_string()))).collect();
         let long: Vec<Id> = (0..5).map(|id| Id::new("digest", &format!("{id}{}", "x".repeat(MAX / 3)))).collect();
         let next = Packet::bare(PacketKind::Ack, Zxid(7));
-        for (said, heard) in [(&many, &few[..]), (&long, &long[..2])] {
-            let packet = Packet { auth: Some(said[..].into()), ..request("", b"data") };
+        for (sent, received) in [(&many, &few[..]), (&long, &long[..2])] {
+            let packet = Packet { auth: Some(sent[..].into()), ..request("", b"data") };
             for step in [7, 1000, usize::MAX] {
                 let mut stream = PacketStream::default();
                 let mut found = Vec::new();
@@ -255,14 +255,14 @@ mod tests {
                         found.push(packet);
                     }
                 }
-                assert_eq!(found, [Packet { auth: Some(heard.into()), ..packet.clone() }, next.clone()]);
+                assert_eq!(found, [Packet { auth: Some(received.into()), ..packet.clone() }, next.clone()]);
                 assert!(stream.is_empty());
             }
         }
     }
 
     #[test]
-    fn the_same_identities_are_in_memory_once_and_strangers_do_not_fill_it() {
+    fn the_same_identities_are_in_memory_once_and_a_hostile_peer_cannot_fill_it() {
         let mut identities = Identities::default();
         let vector = |id: usize| request(&id.to_string(), b"").to_bytes().slice(16..);
         let [one, again] = [1, 1].map(|id| identities.of(&vector(id)));

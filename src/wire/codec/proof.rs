@@ -1,14 +1,14 @@
-//! How a member proves who it is when it calls another (spec: quorum 17): each token of SASL in a record of its own.
+//! SASL authentication between members (spec: quorum 17): each token travels in a record of its own.
 
 use bytes::Bytes;
 
 use super::partial::{Lack, Partial};
 use super::{Malformed, Writer};
 
-/// What each record begins with. Nothing else on these links does (ZK: QuorumAuth.QUORUM_AUTH_MAGIC_NUMBER).
+/// The start of each record, and of nothing else on these links (ZK: QuorumAuth.QUORUM_AUTH_MAGIC_NUMBER).
 const MAGIC: i64 = 0x5f24_3501_3501_edcc;
 
-/// How far the two have come (ZK: QuorumAuth.Status).
+/// The state of the exchange (ZK: QuorumAuth.Status).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(i32)]
 pub enum Status {

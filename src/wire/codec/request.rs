@@ -483,21 +483,21 @@ mod tests {
     #[test]
     fn what_is_ordered_is_known_without_decoding() {
         let (mut ordered, mut refused) = (0, 0);
-        let mut judge = |op, record: &[u8]| {
+        let mut check = |op, record: &[u8]| {
             let verdict = is_ordered(op, Reader::new(record));
             assert_eq!(verdict, is_ordered_by_decoding(op, record), "{op:?} {record:?}");
             *if verdict { &mut ordered } else { &mut refused } += 1;
         };
         for (op, whole) in writes() {
             for end in 0..=whole.len() {
-                judge(op, &whole[..end]);
+                check(op, &whole[..end]);
             }
             // Each number in the record is replaced: by null, a negative one, one that is too large.
             for at in 0..whole.len().saturating_sub(3) {
                 for word in [-1, -2, 0, 1, 3, i32::MAX] {
                     let mut bent = whole.clone();
                     bent[at..at + 4].copy_from_slice(&i32::to_be_bytes(word));
-                    judge(op, &bent);
+                    check(op, &bent);
                 }
             }
         }

@@ -1,4 +1,5 @@
-//! What a member of ours says about its data, behind a notification, FOLLOWERINFO or the terms of a lease. Others do not look there.
+//! The stamp: the identity of a ringkeeper member's data, appended to a notification, to FOLLOWERINFO or to the terms of
+//! a lease. Apache ignores bytes in those places.
 
 use std::fmt;
 use std::num::NonZeroU64;
@@ -6,7 +7,7 @@ use std::num::NonZeroU64;
 use super::{Reader, Writer};
 use crate::base::Zxid;
 
-/// Tells the data of one ensemble from that of all others. Drawn by chance; no secret.
+/// Tells the data of one ensemble from that of all others. Random, but not secret.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct EnsembleId(pub NonZeroU64);
 
@@ -22,10 +23,10 @@ impl fmt::Display for EnsembleId {
     }
 }
 
-/// Whose data a member has.
+/// The ensemble that a member's data belongs to.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Identity {
-    /// All voters have had it. Only then does it keep anybody out; before, a leader may give another one.
+    /// All voters have had this id. Only then does it keep other servers out; until then a leader may assign another.
     pub is_agreed: bool,
     pub id: EnsembleId,
 }
@@ -39,7 +40,7 @@ impl Identity {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Stamp {
     pub identity: Option<Identity>,
-    /// A transaction of this leader gave another digest here than it promised.
+    /// A transaction of this leader after which our tree's digest differed from the one in the transaction.
     pub disputed: Option<Zxid>,
 }
 
@@ -56,7 +57,7 @@ impl Stamp {
         Stamp { identity, disputed: None }
     }
 
-    /// Writes nothing if there is nothing to say.
+    /// Writes nothing for an empty stamp.
     pub fn put(self, out: &mut Vec<u8>) {
         if self == Stamp::default() {
             return;
@@ -115,13 +116,13 @@ mod tests {
     use crate::codec::peer::LearnerInfo;
     use crate::codec::vote::{self, Notification, PeerState};
 
-    fn identity(id: u64, is_agreed: bool) -> Option<Identity> {
-        Some(Identity { id: EnsembleId::of_chance(id), is_agreed })
+    fn agreed(id: u64) -> Option<Identity> {
+        Some(Identity { id: EnsembleId::of_chance(id), is_agreed: true })
     }
 
     #[test]
-    fn those_who_know_no_stamps_read_what_they_always_did() {
-        let stamp = Stamp { identity: identity(u64::MAX, true), disputed: Some(Zxid(9)) };
+    fn a_reader_without_stamps_sees_the_plain_message() {
+        let stamp = Stamp { identity: agreed(u64::MAX), disputed: Some(Zxid(9)) };
         let (state, leader, config) = (PeerState::Looking, ServerId(4), Some("server.4=d:1:2".to_owned()));
         let plain = Notification { state, leader, zxid: Zxid(9), election_epoch: 1, peer_epoch: 1, version: 2, config };
         let stamped = stamp.on_notification(&plain.encode());
@@ -139,9 +140,9 @@ mod tests {
     #[test]
     fn only_two_agreed_identities_can_differ() {
         let is_foreign = |theirs, own| Stamp::of(theirs).foreign_to(own).is_some();
-        assert!(is_foreign(identity(3, true), identity(5, true)));
-        for other in [None, identity(5, false), identity(3, true)] {
-            assert!(!is_foreign(identity(3, true), other) && !is_foreign(other, identity(3, true)));
+        assert!(is_foreign(agreed(3), agreed(5)));
+        for other in [None, agreed(5).map(|it| Identity { is_agreed: false, ..it }), agreed(3)] {
+            assert!(!is_foreign(agreed(3), other) && !is_foreign(other, agreed(3)));
         }
     }
 }

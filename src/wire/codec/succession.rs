@@ -1,7 +1,7 @@
-//! What members of ours say to each other when leadership moves. Apache's members never get a packet that they do not know.
+//! The packets of a hand-over of leadership between ringkeeper members. Apache's members get only packets they know.
 //!
 //! ```text
-//!   follower  -> leader      ACK of UPTODATE, data MARK        "I know these words"
+//!   follower  -> leader      ACK of UPTODATE, data MARK        "I know these packets"
 //!   leader    -> successor   PREPARE                           "forward nothing new"
 //!   successor -> leader      PREPARE                           "all that I have forwarded is answered"
 //!   leader    -> successor   HOMES, any number                 where the client of each session is

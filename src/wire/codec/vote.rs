@@ -250,14 +250,14 @@ mod tests {
 
     #[test]
     fn wildcards_are_no_addresses() {
-        let heard = |version, list: &[(&str, u16)]| {
+        let received = |version, list: &[(&str, u16)]| {
             let addresses = list.iter().map(|(host, port)| address(host, *port)).collect();
             let preamble = Preamble { version, server: ServerId(1), addresses };
             Preamble::cut(&preamble.encode()).unwrap().unwrap().0.addresses
         };
-        assert_eq!(heard(PreambleVersion::V1, &[("0.0.0.0", 3888)]), []);
-        assert_eq!(heard(PreambleVersion::V1, &[("::", 3888)]), []);
-        assert_eq!(heard(PreambleVersion::V2, &[("0.0.0.0", 1), ("h", 2)]), [address("h", 2)]);
+        assert_eq!(received(PreambleVersion::V1, &[("0.0.0.0", 3888)]), []);
+        assert_eq!(received(PreambleVersion::V1, &[("::", 3888)]), []);
+        assert_eq!(received(PreambleVersion::V2, &[("0.0.0.0", 1), ("h", 2)]), [address("h", 2)]);
     }
 
     #[test]

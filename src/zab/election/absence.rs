@@ -1,35 +1,39 @@
-//! A server says that it leads or follows only while it does, and can be asked whether it still does.
+//! Finds out who is absent from an election. A server reports LEADING or FOLLOWING only while it has that role, and any
+//! server can be asked for its current vote.
 
 use bytes::Bytes;
-use ringkeeper_wire::base::{Instant, ServerId, Zxid};
+use ringkeeper_wire::base::{Epoch, Instant, ServerId, Zxid};
 use ringkeeper_wire::codec::vote::{Notification, PeerState};
 
-use super::{Election, ElectionEffect};
+use super::{Election, ElectionEffect, Tally};
 use crate::vote::{Ballot, Vote};
 
 impl Election {
-    /// The role is over, and the disk is not ready for a vote yet. Nobody is answered until this server looks or is appointed.
+    /// Leaves the role before the disk is ready for a vote. No notification is answered until this server is LOOKING or
+    /// is given a leader by [`Election::appoint`].
     #[doc(hidden)]
     pub fn resign(&mut self) {
-        self.is_absent = true;
+        self.has_resigned = true;
     }
 
-    /// The last leader, during the election after it.
+    /// The previous leader, during the election that follows it.
     #[doc(hidden)]
     pub fn former_leader(&self) -> Option<ServerId> {
         Some(self.elected.leader).filter(|_| self.state == PeerState::Looking)
     }
 
-    /// Its process ends. Its port may take calls for a moment yet, so that it does not count as gone.
+    /// The previous leader's process is ending. Its port may accept connections for a moment longer, so the mesh does
+    /// not report it as unreachable yet.
     #[doc(hidden)]
     pub fn on_leader_lost(&mut self, now: Instant, out: &mut Vec<ElectionEffect>) {
         self.miss_leader();
         if self.decide_at.is_some() {
-            self.weigh(false, now, out);
+            self.check_quorum(Tally::Unchanged, now, out);
         }
     }
 
-    /// Asks a server for its vote. Every server answers one that is rounds behind, and none counts a vote without a history.
+    /// A notification that asks for the receiver's vote and changes nothing. Every server answers a sender that is
+    /// rounds behind, and none counts a vote without data.
     #[doc(hidden)]
     pub fn question(&self) -> Bytes {
         Notification {
@@ -37,32 +41,34 @@ impl Election {
             leader: self.me,
             zxid: Zxid::NONE,
             election_epoch: 0,
-            peer_epoch: QUESTION_EPOCH,
+            peer_epoch: QUESTION_EPOCH.0,
             version: Notification::VERSION,
-            config: Some(self.config_said()),
+            config: Some(self.config_to_send()),
         }
         .encode()
     }
 
-    /// Whether this server has heard the same before. Answers to questions must not put off its own next word for ever.
-    pub(super) fn is_repeated(&self, from: ServerId, said: &Notification) -> bool {
-        let is_same = |ballot: &Ballot| (ballot.vote, ballot.state) == (Vote::of(said), said.state);
-        let is_unheeded = self.is_data_less() || said.zxid == Zxid::NONE;
-        is_unheeded || [&self.votes, &self.established].iter().any(|votes| votes.get(&from).is_some_and(is_same))
+    /// Whether this notification tells us nothing new. Answers to questions must not postpone our broadcast for ever.
+    pub(super) fn is_repeated(&self, from: ServerId, notification: &Notification) -> bool {
+        let is_same = |ballot: &Ballot| (ballot.vote, ballot.state) == (Vote::of(notification), notification.state);
+        let is_ignored = self.lacks_data() || notification.zxid == Zxid::NONE;
+        is_ignored || [&self.votes, &self.out_of_election].iter().any(|votes| votes.get(&from).is_some_and(is_same))
     }
 
-    /// Whether this voter says that it has no history to vote with.
+    /// Whether this voter reports that it has no data to vote with.
     #[doc(hidden)]
     pub fn is_without_history(&self, voter: ServerId) -> bool {
-        if voter == self.me { self.is_data_less() } else { self.data_less.contains(&voter) }
+        if voter == self.me { self.lacks_data() } else { self.without_data.contains(&voter) }
     }
 }
 
-/// With 0 a newcomer would take this server for an empty one. With more, Apache's members would put off their decision for it.
-const QUESTION_EPOCH: i64 = 1;
+/// The epoch that marks a question. With 0 a newcomer would take this server for an empty one. With more than 1,
+/// Apache's members would postpone their decision for it.
+const QUESTION_EPOCH: Epoch = Epoch(1);
 
-pub(super) fn is_question(said: &Notification) -> bool {
-    (said.state, said.zxid, said.election_epoch, said.peer_epoch) == (PeerState::Looking, Zxid::NONE, 0, QUESTION_EPOCH)
+pub(super) fn is_question(notification: &Notification) -> bool {
+    (notification.state, notification.zxid, notification.election_epoch) == (PeerState::Looking, Zxid::NONE, 0)
+        && Epoch(notification.peer_epoch) == QUESTION_EPOCH
 }
 
 #[cfg(test)]
@@ -79,9 +85,10 @@ mod tests {
         let mut election = Election::new(me, Arc::new(view_of(&[1, 2, 3], &[])), ElectionSettings::default(), now);
         election.look(None, 1, now, &mut out);
         let (state, zxid) = (PeerState::Following, Zxid::ZERO);
-        let said = Notification { state, leader: me, zxid, election_epoch: 1, peer_epoch: 1, version: 2, config: None };
+        let notification =
+            Notification { state, leader: me, zxid, election_epoch: 1, peer_epoch: 1, version: 2, config: None };
         for follower in [1, 2] {
-            election.on_notification(ServerId(follower), said.clone(), now, &mut out);
+            election.on_notification(ServerId(follower), notification.clone(), now, &mut out);
         }
         assert_eq!(election.state(), PeerState::Looking);
     }

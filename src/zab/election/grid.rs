@@ -1,7 +1,7 @@
-//! Every stage of an election against everything that a server can hear, one of three voters, printed and compared.
+//! Every stage of an election against everything that one of three voters can receive, printed and compared.
 //!
-//! `=` nothing happens, `+` it stays and asks its owner for something. The server is number 2; `Settling` waits whether a better
-//! vote comes than the one that a quorum agrees on.
+//! `=` nothing happens, `+` it stays and asks its owner for something. The server is number 2. In `Finalizing` a quorum
+//! agrees, and the server waits for a better vote.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -13,11 +13,11 @@ use ringkeeper_wire::codec::vote::{Notification, PeerState};
 use super::{Election, ElectionSettings};
 use crate::view::tests::view_of;
 
-const GRID: &str = "           worse      agrees     better     earlier    later      follows    leads      no_data    refuses    time       look
-Proposing  +          Settling   Settling   +          +          =          =          =          =          +          +
-Settling   Proposing  =          Following  +          Proposing  Proposing  =          Leading    Leading    Leading    Proposing
-Following  +          +          +          +          +          =          =          +          =          =          Proposing
-Leading    +          +          +          +          +          =          =          +          =          =          Proposing
+const GRID: &str = "            worse      agrees      better      earlier  later      follows    leads  no_data  refuses  time     look
+Proposing   +          Finalizing  Finalizing  +        +          =          =      =        =        +        +
+Finalizing  Proposing  =           Following   +        Proposing  Proposing  =      Leading  Leading  Leading  Proposing
+Following   +          +           +           +        +          =          =      +        =        =        Proposing
+Leading     +          +           +           +        +          =          =      +        =        =        Proposing
 ";
 
 const NOW: Instant = Instant(0);
@@ -30,21 +30,21 @@ fn the_grid_is_as_printed() {
 fn reach(stage: &str) -> Election {
     let view = Arc::new(view_of(&[1, 2, 3], &[]));
     let mut election = Election::new(ServerId(2), view, ElectionSettings::default(), NOW);
-    let way: &[&str] = match stage {
+    let path: &[&str] = match stage {
         "Proposing" => &["look"],
-        "Settling" => &["look", "agrees"],
+        "Finalizing" => &["look", "agrees"],
         "Following" => &["look", "follows", "leads"],
         "Leading" => &["look", "agrees", "time"],
         other => panic!("no such stage: {other}"),
     };
-    way.iter().for_each(|news| _ = happen(&mut election, news));
+    path.iter().for_each(|event| _ = handle(&mut election, event));
     assert_eq!(name(&election), stage);
     election
 }
 
-fn outcome(stage: &str, news: &str) -> String {
+fn outcome(stage: &str, event: &str) -> String {
     let mut election = reach(stage);
-    let asks = happen(&mut election, news);
+    let asks = handle(&mut election, event);
     match name(&election) {
         after if after == stage => if asks { "+" } else { "=" }.to_owned(),
         after => after.to_owned(),
@@ -53,7 +53,7 @@ fn outcome(stage: &str, news: &str) -> String {
 
 fn name(election: &Election) -> &'static str {
     match election.state {
-        PeerState::Looking if election.decide_at.is_some() => "Settling",
+        PeerState::Looking if election.decide_at.is_some() => "Finalizing",
         PeerState::Looking => "Proposing",
         PeerState::Following => "Following",
         PeerState::Leading => "Leading",
@@ -62,10 +62,10 @@ fn name(election: &Election) -> &'static str {
 }
 
 /// Whether the server asks its owner for anything then.
-fn happen(election: &mut Election, news: &str) -> bool {
+fn handle(election: &mut Election, event: &str) -> bool {
     let mut out = Vec::new();
     let round = election.round;
-    let (from, state, leader, zxid, round) = match news {
+    let (from, state, leader, zxid, round) = match event {
         "worse" => (1, PeerState::Looking, 1, 0, round),
         "agrees" => (1, PeerState::Looking, 2, 0, round),
         "better" => (3, PeerState::Looking, 3, 0, round),
@@ -86,9 +86,9 @@ fn happen(election: &mut Election, news: &str) -> bool {
             election.look(Some(&Durable::of(Zxid::ZERO)), 0, NOW, &mut out);
             return !out.is_empty();
         }
-        other => panic!("no such news: {other}"),
+        other => panic!("no such event: {other}"),
     };
-    let said = Notification {
+    let notification = Notification {
         state,
         leader: ServerId(leader),
         zxid: Zxid(zxid),
@@ -97,6 +97,6 @@ fn happen(election: &mut Election, news: &str) -> bool {
         version: Notification::VERSION,
         config: None,
     };
-    election.on_notification(ServerId(from), said, NOW, &mut out);
+    election.on_notification(ServerId(from), notification, NOW, &mut out);
     !out.is_empty()
 }

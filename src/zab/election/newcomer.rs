@@ -1,6 +1,7 @@
-//! A server with an empty disk, which may have replaced a full one: then this server has promised epochs and acknowledged
-//! transactions that it knows nothing of any more, and its vote could elect a leader without them. So it has none, unless all
-//! voters look for a leader and say that they have nothing, either.
+//! A server with an empty disk does not vote, unless all voters are LOOKING and empty too.
+//!
+//! The disk may have replaced a full one. Then this server has promised epochs and acknowledged transactions that it no
+//! longer knows, and its vote could elect a leader that lacks them.
 
 use std::collections::BTreeSet;
 
@@ -10,15 +11,15 @@ use crate::{View, Vote};
 
 #[derive(Debug)]
 pub struct Newcomer {
-    /// Other voters without a transaction.
+    /// The other voters that have no transaction.
     pub empty: BTreeSet<ServerId>,
     /// The best of their votes: one of them may have begun an epoch already.
     pub best: Vote,
 }
 
 impl Newcomer {
-    pub fn hear(&mut self, from: ServerId, vote: Vote, view: &View) {
-        // Who has adopted an epoch and votes with nothing at all cannot read its data.
+    pub fn on_vote(&mut self, from: ServerId, vote: Vote, view: &View) {
+        // A server that has adopted an epoch but votes without a zxid is not empty: it cannot read its data.
         let is_damaged = vote.zxid == Zxid::NONE && vote.peer_epoch > 0;
         if vote.zxid > Zxid::ZERO || is_damaged {
             self.empty.remove(&from);

@@ -7,20 +7,21 @@ use super::{Election, ElectionEffect};
 use crate::vote::Ballot;
 
 impl Election {
+    /// With two voters of which one is gone, an oracle says whether the other may lead alone (`oraclePath`).
     pub(super) fn ask_oracle(&self, out: &mut Vec<ElectionEffect>) {
         if self.settings.has_oracle && self.view.is_voter(self.me) && self.view.voters().count() == 2 {
             out.push(ElectionEffect::AskOracle);
         }
     }
 
-    /// What the oracle says while there is no quorum: yes, this one of two voters leads, without the other; no, it does
-    /// not, and the other does if it says so. ZK: FastLeaderElection.receivedLeadingNotification, QuorumOracleMaj.
+    /// The oracle's answer while there is no quorum. On yes, this one of the two voters leads alone. On no, it follows
+    /// the other, if that one reports LEADING. ZK: FastLeaderElection.receivedLeadingNotification, QuorumOracleMaj.
     pub fn on_oracle(&mut self, yes: bool, out: &mut Vec<ElectionEffect>) {
         if self.state != PeerState::Looking || self.round == 0 {
             return;
         }
         if yes {
-            if self.proposal.leader == self.me && !self.is_data_less() {
+            if self.proposal.leader == self.me && !self.lacks_data() {
                 self.decide(self.proposal, out);
             }
             return;
@@ -28,7 +29,7 @@ impl Election {
         let leads = |(voter, ballot): (&ServerId, &Ballot)| {
             (ballot.state == PeerState::Leading && ballot.vote.leader == *voter).then_some(ballot.vote)
         };
-        if let Some(vote) = self.established.iter().find_map(leads) {
+        if let Some(vote) = self.out_of_election.iter().find_map(leads) {
             self.join(vote, out);
         }
     }

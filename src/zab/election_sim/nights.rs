@@ -1,4 +1,4 @@
-//! What is asked of elections among many, hundreds of seeds each.
+//! Properties of elections in the simulated network, with hundreds of seeds each.
 
 use super::*;
 
@@ -17,7 +17,7 @@ fn grouped_view() -> View {
 }
 
 #[test]
-fn who_starts_together_elects_the_best_without_waiting() {
+fn servers_that_start_together_elect_the_best_without_waiting() {
     for seed in 0..300 {
         let view = if seed % 7 == 6 { grouped_view() } else { some_view(seed) };
         let mut world = World::new(seed, view, 3_000);
@@ -60,7 +60,7 @@ fn a_dead_leaders_followers_have_a_new_one_at_once() {
         assert!(ids.iter().all(|id| world.nodes[id].established), "seed {seed}");
         // Others lead each time, not always the largest id.
         let died = world.now;
-        world.happen(Event::Kill(leader));
+        world.handle(Event::Kill(leader));
         world.elected.clear();
         for id in ids.into_iter().filter(|id| *id != leader) {
             // Each notices by itself that its leader's connection is closed.
@@ -101,7 +101,7 @@ fn after_any_storm_there_is_one_leader_and_one_link_a_pair() {
                 1 => {
                     let (a, b) = (ids[world.rng.below(count) as usize], ids[world.rng.below(count) as usize]);
                     if a != b {
-                        world.in_ms(ms, Event::Part(a, b));
+                        world.in_ms(ms, Event::Partition(a, b));
                         world.in_ms(ms + 2_000, Event::Heal);
                     }
                 }
@@ -130,8 +130,8 @@ fn after_any_storm_there_is_one_leader_and_one_link_a_pair() {
 }
 
 #[test]
-fn the_same_seed_is_the_same_night() {
-    let night = |seed| {
+fn the_same_seed_gives_the_same_run() {
+    let run = |seed| {
         let mut world = World::new(seed, some_view(seed), 20_000);
         let ids: Vec<ServerId> = world.nodes.keys().copied().collect();
         ids.into_iter().for_each(|id| world.at(Instant(0), Event::Start(id)));
@@ -139,5 +139,5 @@ fn the_same_seed_is_the_same_night() {
         world.run_until(Instant(5_000_000));
         (world.event_count, world.elected)
     };
-    assert_eq!(night(5), night(5));
+    assert_eq!(run(5), run(5));
 }

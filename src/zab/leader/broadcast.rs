@@ -1,4 +1,4 @@
-//! Phase 3: proposals go out, acknowledgements come in, commits follow in order.
+//! Broadcast (Zab phase 3): proposals go out, acknowledgements come in, and commits follow in order.
 
 use bytes::Bytes;
 use ringkeeper_state::journal::Durable;
@@ -28,16 +28,17 @@ impl Leader {
     pub fn on_own_durable(&mut self, durable: &Durable, out: &mut Vec<LeaderEffect>) {
         self.own_durable = self.own_durable.max(durable.through());
         self.commit(out);
-        self.ask_if_waiting(out);
+        self.ask_oracle_if_waiting(out);
     }
 
-    /// The learner has been sent all commits up to `committed` and all proposals up to `proposed`. From here on it gets
-    /// everything: first the later outstanding proposals, then NEWLEADER with our list of servers.
+    /// Adds a learner to the broadcast. The owner has queued all commits up to `committed` and all proposals up to
+    /// `proposed` for it. This queues the later outstanding proposals, then NEWLEADER with the view's text `config`
+    /// (ZK: Leader.startForwarding).
     pub fn follow(&mut self, link: LinkId, committed: Zxid, proposed: Zxid, config: &str, out: &mut Vec<LeaderEffect>) {
-        let Some(state) = self.learners.get_mut(link) else { return };
-        state.after = committed;
-        state.stage = LinkStage::Syncing;
-        if !state.observes {
+        let Some(learner) = self.learners.get_mut(link) else { return };
+        learner.synced_through = committed;
+        learner.stage = LinkStage::Syncing;
+        if !learner.observes {
             let missing: Vec<Bytes> = self
                 .outstanding
                 .iter()
@@ -62,11 +63,12 @@ impl Leader {
             if self.outstanding.is_empty() || self.awaits_activation() { Zxid::ZERO } else { self.quorum_point() };
         let view = self.views.next.as_ref().map(|next| Zxid(next.version));
         let count = self.outstanding.iter().take_while(|next| next.zxid <= point && Some(next.zxid) != view).count();
-        self.announce(count, out);
+        self.send_commits(count, out);
         for Outstanding { zxid, record } in self.outstanding.drain(..count) {
             self.last_committed = zxid;
             out.push(LeaderEffect::Commit { zxid, record });
         }
+        // A due proposal that is still here is the reconfiguration, which ends the run of ordinary commits.
         if let Some(proposal) = self.outstanding.pop_front_if(|next| next.zxid <= point) {
             self.last_committed = proposal.zxid;
             return self.commit_view(proposal, out);
@@ -77,8 +79,8 @@ impl Leader {
         self.answer_syncs(out);
     }
 
-    /// The highest zxid that a quorum has on disk. An acknowledgement covers everything before it: links keep their
-    /// order, and a learner acknowledges only behind its disk.
+    /// The highest zxid that a quorum has on disk. An ACK covers all earlier proposals, because links keep their order
+    /// and a learner acknowledges only what is durable.
     fn quorum_point(&self) -> Zxid {
         if let Some(through) = self.oracle.grants_through() {
             return through;
@@ -87,15 +89,15 @@ impl Leader {
         let mut acks: Vec<(Zxid, _)> = followers.map(|(_, link)| (link.acked, link.server)).collect();
         acks.push((self.own_durable, self.me));
         acks.sort_unstable();
-        // Sorted by zxid, all servers from one place on have at least the zxid at that place. The last place where they are a
-        // quorum gives the result.
+        // In zxid order, all servers from index `from` on have at least the zxid at `from`. The highest index at which
+        // they are still a quorum gives the result.
         let decides =
             |from: &usize| self.views.has_quorum_of(|id| acks[*from..].iter().any(|(_, server)| *server == id));
         (0..acks.len()).rev().find(decides).map_or(Zxid::ZERO, |from| acks[from].0)
     }
 
-    /// Tells the learners that the first `count` outstanding proposals are committed: in one piece, if all of them allow it.
-    fn announce(&mut self, count: usize, out: &mut Vec<LeaderEffect>) {
+    /// Sends COMMIT or INFORM for the first `count` outstanding proposals: in one buffer, if every learner allows that.
+    fn send_commits(&mut self, count: usize, out: &mut Vec<LeaderEffect>) {
         let mut from = 0;
         while from < count {
             let zxid = self.outstanding[from].zxid;
@@ -105,7 +107,7 @@ impl Leader {
             let mut packets = |kind| encode(&mut self.packets, kind, self.outstanding.range(from..to));
             self.learners.feed_all(out, |link| {
                 let packets = match link.observes {
-                    _ if zxid <= link.after => return None,
+                    _ if zxid <= link.synced_through => return None,
                     true => inform.get_or_insert_with(|| packets(PacketKind::Inform)),
                     false => commit.get_or_insert_with(|| packets(PacketKind::Commit)),
                 };
@@ -156,19 +158,19 @@ mod tests {
         let mut leader = Leader::new(elected(1, &[2]), view.into(), limits(timing), now, &mut out);
         let info = LearnerInfo { server: ServerId(2), protocol_version: PROTOCOL_VERSION, config_version: 0 };
         leader.on_link(LINK, FROM, now, &mut out);
-        say(&mut leader, &Packet::with(PacketKind::FollowerInfo, Zxid::ZERO, info.encode()));
+        receive(&mut leader, &Packet::with(PacketKind::FollowerInfo, Zxid::ZERO, info.encode()));
         leader.on_promised(now, &mut out);
         let promise = AckEpoch { current_epoch: 0 };
-        say(&mut leader, &Packet::with(PacketKind::AckEpoch, Zxid::ZERO, promise.encode()));
+        receive(&mut leader, &Packet::with(PacketKind::AckEpoch, Zxid::ZERO, promise.encode()));
         leader.on_adopted(now, &mut out);
         leader.follow(LINK, Zxid::ZERO, Zxid::ZERO, "", &mut out);
-        say(&mut leader, &Packet::bare(PacketKind::Ack, Zxid(EPOCH)));
+        receive(&mut leader, &Packet::bare(PacketKind::Ack, Zxid(EPOCH)));
         assert!(leader.is_established());
         leader
     }
 
-    /// The kinds and zxids of what the learner is sent when the leader hears `packet`.
-    fn say(leader: &mut Leader, packet: &Packet) -> Vec<(PacketKind, i64)> {
+    /// The kinds and zxids of what the learner is sent when the leader receives `packet`.
+    fn receive(leader: &mut Leader, packet: &Packet) -> Vec<(PacketKind, i64)> {
         let mut out = Vec::new();
         leader.on_bytes(LINK, &packet.to_bytes(), Instant(0), &mut out);
         leader.commit(&mut out);
@@ -185,11 +187,11 @@ mod tests {
     fn of_a_run_of_commits_a_learner_gets_those_that_it_lacks() {
         for had in 0..=3 {
             let (mut leader, mut out) = (established(), Vec::new());
-            leader.learners.get_mut(LINK).unwrap().after = Zxid(EPOCH + had);
+            leader.learners.get_mut(LINK).unwrap().synced_through = Zxid(EPOCH + had);
             leader.propose((1..=3).map(|count| (Zxid(EPOCH + count), Bytes::from_static(b"record"))), &mut out);
             leader.on_own_durable(&Durable::of(Zxid(EPOCH + 3)), &mut out);
             let due: Vec<_> = (had + 1..=3).map(|count| (PacketKind::Commit, EPOCH + count)).collect();
-            assert_eq!(say(&mut leader, &Packet::bare(PacketKind::Ack, Zxid(EPOCH + 3))), due);
+            assert_eq!(receive(&mut leader, &Packet::bare(PacketKind::Ack, Zxid(EPOCH + 3))), due);
         }
     }
 
@@ -202,7 +204,7 @@ mod tests {
         leader.sync(LINK, &mut out);
         leader.propose([(Zxid(EPOCH + 2), Bytes::from_static(b"two"))], &mut out);
         leader.on_own_durable(&Durable::of(Zxid(EPOCH + 2)), &mut out);
-        let sent = say(&mut leader, &Packet::bare(PacketKind::Ack, Zxid(EPOCH + 2)));
+        let sent = receive(&mut leader, &Packet::bare(PacketKind::Ack, Zxid(EPOCH + 2)));
         let due = [(PacketKind::Commit, EPOCH + 1), (PacketKind::Sync, 0), (PacketKind::Commit, EPOCH + 2)];
         assert_eq!(sent, due);
     }

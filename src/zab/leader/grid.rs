@@ -33,23 +33,23 @@ fn the_grid_is_as_printed() {
 fn reach(stage: &str) -> Leader {
     let mut leader =
         Leader::new(elected(1, &[2]), view_of(&[1, 2, 3], &[]).into(), limits(TIMING), NOW, &mut Vec::new());
-    let way: &[&str] = match stage {
+    let path: &[&str] = match stage {
         "Over" => &["initLimit"],
         _ => &["joins", "promised", "ACKEPOCH", "adopted", "ACK"],
     };
-    for news in way {
+    for event in path {
         if name(&leader) == stage {
             break;
         }
-        happen(&mut leader, news);
+        handle(&mut leader, event);
     }
     assert_eq!(name(&leader), stage);
     leader
 }
 
-fn outcome(stage: &str, news: &str) -> String {
+fn outcome(stage: &str, event: &str) -> String {
     let mut leader = reach(stage);
-    let asks = happen(&mut leader, news);
+    let asks = handle(&mut leader, event);
     match name(&leader) {
         after if after == stage => if asks { "+" } else { "=" }.to_owned(),
         after if after == "Over" => "x".to_owned(),
@@ -62,9 +62,9 @@ fn name(leader: &Leader) -> String {
 }
 
 /// Whether the leader asks its owner for anything then.
-fn happen(leader: &mut Leader, news: &str) -> bool {
+fn handle(leader: &mut Leader, event: &str) -> bool {
     let mut out = Vec::new();
-    match news {
+    match event {
         "joins" => {
             // Server 3, if server 2 is there already.
             let server = if leader.learners().has(LINK) { 3 } else { 2 };
@@ -93,7 +93,7 @@ fn happen(leader: &mut Leader, news: &str) -> bool {
         "initLimit" => {
             (0..=TIMING.init_ms / 100 + 1).for_each(|tick| leader.on_tick(NOW.plus_ms(100 * tick), &mut out))
         }
-        other => panic!("no such news: {other}"),
+        other => panic!("no such event: {other}"),
     }
     !out.is_empty()
 }

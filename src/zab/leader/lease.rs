@@ -1,5 +1,6 @@
-//! When a quorum last followed this leader: its own clients are served on that, and its learners' (`mail::Lease`). A leader that
-//! hears no quorum gives up, so that those who still hear it are free to vote.
+//! The leader's lease: the last time at which a quorum is known to have followed it. Its own clients and those of its
+//! learners are served on that (`mail::Lease`). A leader that loses its quorum abdicates, so that the learners that
+//! still reach it are free to vote.
 
 use std::collections::VecDeque;
 
@@ -7,135 +8,138 @@ use ringkeeper_wire::base::{Instant, LinkId, Zxid};
 use ringkeeper_wire::codec::lease::Terms;
 use ringkeeper_wire::codec::peer::Packet;
 
-use super::{Leader, LeaderEffect};
-use crate::learners::{Link, LinkStage};
+use super::{Abdication, Leader, LeaderEffect};
+use crate::learners::{LearnerFault, LearnerLink, LinkStage};
 
-/// A follower of ours speaks several times as often.
-const HEARD_MS: u64 = 250;
+/// A ringkeeper follower that is silent for longer does not count for the quorum. It sends several times as often.
+const SILENCE_MS_MAX: u64 = 250;
 
-/// For so long a leader waits for a quorum to be heard again.
+/// How long a leader waits for a lost quorum to come back.
 const QUORUM_WAIT_MS: u64 = 1_000;
 
-const NO_QUORUM: &str = "fewer than a quorum of voters are heard";
-
-/// Unanswered rounds whose times are kept.
+/// How many unanswered rounds of pings have their start time kept.
 const ROUNDS_MAX: usize = 64;
 
 #[derive(Debug, Default)]
-pub(super) struct Tenure {
-    /// By the driver's clock, which also runs while this server stands still.
-    led: Instant,
+pub(super) struct QuorumLease {
+    /// When a quorum last followed. By the driver's clock, which also runs while this server is paused.
+    led_at: Instant,
     /// Rounds of pings that no quorum has answered yet, and when they began.
     rounds: VecDeque<(u64, Instant)>,
-    /// When a quorum was heard last, in hearing time.
-    heard: Instant,
+    /// When a quorum was last active. By the clock of [`Learners::now`](crate::Learners::now), which skips our pauses.
+    quorum_seen_at: Instant,
     /// When the links are counted next.
     next_check: Instant,
-    /// The last proposal that lets a session expire.
+    /// The last proposal that expires a session.
     last_expiry: Zxid,
     /// A member of an earlier epoch that knows no leases may be serving clients.
     is_after_mixed: bool,
 }
 
 impl Leader {
-    /// A quorum followed this leader then, or later.
+    /// The last time at which a quorum is known to have followed this leader.
     #[doc(hidden)]
     pub fn led(&self) -> Instant {
-        self.tenure.led
+        self.lease.led_at
     }
 
     #[doc(hidden)]
     pub fn note_expiry(&mut self, zxid: Zxid) {
-        self.tenure.last_expiry = zxid;
+        self.lease.last_expiry = zxid;
     }
 
     #[doc(hidden)]
     pub fn is_after_mixed(&self) -> bool {
-        self.tenure.is_after_mixed
+        self.lease.is_after_mixed
     }
 
     #[doc(hidden)]
     pub fn set_after_mixed(&mut self, is_after_mixed: bool) {
-        self.tenure.is_after_mixed = is_after_mixed;
+        self.lease.is_after_mixed = is_after_mixed;
     }
 
     /// Whether a member that knows no leases may be serving clients anywhere.
     #[doc(hidden)]
     pub fn is_mixed(&self) -> bool {
-        self.tenure.is_after_mixed || self.learners.are_mixed()
+        self.lease.is_after_mixed || self.learners.are_mixed()
     }
 
     /// A quorum has acknowledged NEWLEADER, which was sent at `since` or later.
-    pub(super) fn begin_tenure(&mut self, since: Instant, now: Instant) {
-        self.tenure.next_check = now.plus_ms(self.learners.timing().tick_ms);
-        (self.tenure.led, self.tenure.heard) = (since, self.learners.now());
+    pub(super) fn begin_lease(&mut self, since: Instant, now: Instant) {
+        self.lease.next_check = now.plus_ms(self.learners.timing().tick_ms);
+        (self.lease.led_at, self.lease.quorum_seen_at) = (since, self.learners.now());
     }
 
-    /// Pings the learners, or asks the oracle in their place.
+    /// Starts a round of pings. Without the other of two voters, asks the oracle as well.
     #[doc(hidden)]
     pub fn ask_who_follows(&mut self, now: Instant, out: &mut Vec<LeaderEffect>) {
         self.learners.ping(self.last_proposed, out);
         if self.is_established() {
-            self.tenure.rounds.truncate(ROUNDS_MAX - 1);
-            self.tenure.rounds.push_back((self.learners.round(), now));
-            self.renew();
+            self.lease.rounds.truncate(ROUNDS_MAX - 1);
+            self.lease.rounds.push_back((self.learners.round(), now));
+            self.renew_lease();
         }
         if self.is_alone() || self.serves_alone() {
-            self.put_to_oracle(out);
+            self.ask_oracle(out);
         }
     }
 
-    pub(super) fn renew(&mut self) {
-        while let Some(&(_, at)) = self.tenure.rounds.front().filter(|(round, _)| self.led_in(*round, None)) {
-            self.tenure.led = at;
-            self.tenure.rounds.pop_front();
+    /// Moves the lease up to the start of the latest round of pings that a quorum has answered.
+    pub(super) fn renew_lease(&mut self) {
+        while let Some(&(_, at)) = self.lease.rounds.front().filter(|(round, _)| self.has_quorum_answered(*round, None))
+        {
+            self.lease.led_at = at;
+            self.lease.rounds.pop_front();
         }
     }
 
-    /// A learner asks for a lease. The answer waits for nothing.
-    pub(super) fn grant(&mut self, link: LinkId, asked: Terms, now: Instant, out: &mut Vec<LeaderEffect>) {
-        self.learners.on_question(link, asked);
-        let Some(state) = self.learners.get(link) else { return };
-        // It has followed when it asked, which is what its lease counts from.
-        let is_enough = self.is_quorum(state.votes.then_some(state.server), |_| false);
-        let age_ms = if is_enough { 0 } else { now.micros_since(self.tenure.led).div_ceil(1000) };
-        let last = self.tenure.last_expiry;
-        let is_behind_expiry = last > self.last_committed || state.syncs.holds_up(last);
+    /// Answers a learner's request for a lease at once.
+    pub(super) fn grant_lease(&mut self, link: LinkId, asked: Terms, now: Instant, out: &mut Vec<LeaderEffect>) {
+        self.learners.on_lease_request(link, asked);
+        let Some(learner) = self.learners.get(link) else { return };
+        // The learner's lease counts from its request, and it followed then. So it counts for the quorum.
+        let is_enough = self.is_quorum(learner.votes.then_some(learner.server), |_| false);
+        let age_ms = if is_enough { 0 } else { now.micros_since(self.lease.led_at).div_ceil(1000) };
+        let last = self.lease.last_expiry;
+        let is_behind_expiry = last > self.last_committed || learner.syncs.is_holding(last);
         let (is_mixed, identity) = (self.is_mixed(), self.learners.identity());
         self.learners.grant(link, Terms { age_ms, is_mixed, is_behind_expiry, identity }, out);
     }
 
-    /// Apache's observer masters need the answers about sessions in the order of their questions.
+    /// Sends an answer about a session. An Apache learner gets it behind the answers that still wait, because an Apache
+    /// observer master needs them in the order of its questions.
     #[doc(hidden)]
     pub fn answer_in_turn(&mut self, link: LinkId, answer: &Packet, out: &mut Vec<LeaderEffect>) {
         match self.learners.get_mut(link) {
-            Some(state) if !state.is_ours && !state.syncs.is_empty() => {
-                state.syncs.answer(Zxid::ZERO, None, answer.to_bytes())
+            Some(learner) if !learner.is_ringkeeper && !learner.syncs.is_empty() => {
+                learner.syncs.answer(Zxid::ZERO, None, answer.to_bytes())
             }
             _ => self.learners.send(link, answer, out),
         }
     }
 
-    /// Apache's followers may stand still for a collection of garbage, so they have until syncLimit, when their links end.
-    pub(super) fn judge_quorum(&mut self, now: Instant, out: &mut Vec<LeaderEffect>) {
-        if now >= self.tenure.next_check {
-            self.tenure.next_check = now.plus_ms(self.learners.timing().tick_ms);
-            if !self.hears_quorum() && !self.may_go_on(out) {
-                return self.abdicate(NO_QUORUM.into(), out);
+    /// Abdicates if the quorum is lost. A ringkeeper follower stops counting after a short silence. An Apache follower
+    /// may pause for garbage collection, so it counts until syncLimit ends its link.
+    pub(super) fn check_quorum(&mut self, now: Instant, out: &mut Vec<LeaderEffect>) {
+        if now >= self.lease.next_check {
+            self.lease.next_check = now.plus_ms(self.learners.timing().tick_ms);
+            if !self.has_synced_quorum() && !self.defer_to_oracle(out) {
+                return self.abdicate(Abdication::QuorumLost, out);
             }
         }
         let now = self.learners.now();
-        let is_heard = |link: &Link| link.reports.is_foreign() || now.millis_since(link.heard) <= HEARD_MS;
-        if self.serves_alone() || self.has_quorum_with(|link| link.stage == LinkStage::Live && is_heard(link)) {
-            self.tenure.heard = now;
-        } else if now.millis_since(self.tenure.heard) <= QUORUM_WAIT_MS {
+        let is_active =
+            |link: &LearnerLink| link.reports.is_foreign() || now.millis_since(link.last_seen) <= SILENCE_MS_MAX;
+        if self.serves_alone() || self.has_quorum_with(|link| link.stage == LinkStage::Live && is_active(link)) {
+            self.lease.quorum_seen_at = now;
+        } else if now.millis_since(self.lease.quorum_seen_at) <= QUORUM_WAIT_MS {
         } else if self.has_oracle() {
             let silent = self.learners.iter().find(|(_, link)| link.votes && link.stage == LinkStage::Live);
             if let Some((link, _)) = silent {
-                self.learners.drop_link(link, "it is silent: the oracle decides", out);
+                self.learners.drop_for(link, LearnerFault::SilentWithOracle, out);
             }
         } else {
-            self.abdicate(NO_QUORUM.into(), out);
+            self.abdicate(Abdication::QuorumLost, out);
         }
     }
 }

@@ -1,33 +1,33 @@
 //! Leading alone: of two voters one is gone, and an oracle outside the ensemble says which of them may go on without the
 //! other (`oraclePath`).
 //!
-//! Whoever sets it up promises that never more than one of the two is told yes; nothing here could notice otherwise. So
-//! every decision that a quorum should take is put to the oracle anew, and its answer is good for what was ready when it was
-//! asked. As soon as the other voter is back, the two of them decide again.
+//! The operator guarantees that the oracle never says yes to both; nothing here could detect that. So the oracle is
+//! asked again for every decision that needs a quorum, and an answer covers only what was ready when it was asked. As
+//! soon as the other voter is back, the two decide together again.
 //!
 //! Source: ZK: QuorumOracleMaj, Leader.lead (spec: quorum 15).
 
 use ringkeeper_wire::base::{Instant, Zxid};
 
-use super::{Leader, LeaderEffect, Stage};
-use crate::learners::{Link, LinkStage};
+use super::{Abdication, Leader, LeaderEffect, LeaderStage};
+use crate::learners::{LearnerLink, LinkStage};
 
-/// What is known of the oracle.
+/// The leader's exchange with the oracle.
 #[derive(Debug)]
 pub(super) struct Oracle {
     exists: bool,
-    /// It was asked and has not answered.
-    asked: Option<Asked>,
-    /// It has just said yes to that.
-    granted: Option<Asked>,
+    /// The question that is not answered yet.
+    asked: Option<OracleQuestion>,
+    /// The question that got a yes. Set only while [`Leader::on_oracle`] acts on it.
+    granted: Option<OracleQuestion>,
 }
 
 /// What one answer of the oracle decides.
 #[derive(Clone, Copy, Debug)]
-struct Asked {
-    /// Our history so far.
+struct OracleQuestion {
+    /// The end of our durable history when the oracle was asked.
     through: Zxid,
-    /// The syncs that were asked for so far: the last round of pings that they wait for.
+    /// The round of pings that the question stands for. A yes confirms the syncs that wait for it or an earlier one.
     rounds: u64,
 }
 
@@ -48,7 +48,7 @@ impl Oracle {
 }
 
 impl Leader {
-    /// Whether there is an oracle, and there are two voters who stay the same.
+    /// Whether an oracle is configured and there are exactly two voters, the same in the next view if there is one.
     pub(super) fn has_oracle(&self) -> bool {
         let active = &self.views.active;
         self.oracle.exists && active.voters().count() == 2 && active.voters().eq(self.views.newest().voters())
@@ -59,30 +59,30 @@ impl Leader {
         self.has_oracle() && !self.learners.iter().any(|(_, link)| link.votes && link.stage >= LinkStage::Syncing)
     }
 
-    /// Asks the oracle: something waits for a quorum, and there can be none.
-    pub(super) fn ask_oracle(&mut self, out: &mut Vec<LeaderEffect>) {
+    /// Asks the oracle if there can be no quorum.
+    pub(super) fn ask_oracle_if_alone(&mut self, out: &mut Vec<LeaderEffect>) {
         if self.is_alone() {
-            self.put_to_oracle(out);
+            self.ask_oracle(out);
         }
     }
 
-    /// Whether clients are served on the oracle's word. That is also so while the other voter is synchronized.
+    /// Whether clients are served on the oracle's answers. That lasts until the other voter is fully synchronized.
     pub(super) fn serves_alone(&self) -> bool {
-        let follows = |(_, link): (_, &Link)| link.votes && link.stage == LinkStage::Live;
+        let follows = |(_, link): (_, &LearnerLink)| link.votes && link.stage == LinkStage::Live;
         self.is_established() && self.has_oracle() && !self.learners.iter().any(follows)
     }
 
-    pub(super) fn put_to_oracle(&mut self, out: &mut Vec<LeaderEffect>) {
-        if self.oracle.asked.is_none() && self.stage != Stage::Over {
-            self.oracle.asked = Some(Asked { through: self.own_durable, rounds: self.learners.next_round() });
+    pub(super) fn ask_oracle(&mut self, out: &mut Vec<LeaderEffect>) {
+        if self.oracle.asked.is_none() && self.stage != LeaderStage::Over {
+            self.oracle.asked = Some(OracleQuestion { through: self.own_durable, rounds: self.learners.next_round() });
             out.push(LeaderEffect::AskOracle);
         }
     }
 
-    /// As [`Leader::ask_oracle`], if anything waits at all.
-    pub(super) fn ask_if_waiting(&mut self, out: &mut Vec<LeaderEffect>) {
-        if self.stage < Stage::Established || !self.outstanding.is_empty() || self.has_syncs() {
-            self.ask_oracle(out);
+    /// As [`Leader::ask_oracle_if_alone`], but only if the epoch, a proposal or a sync waits for a quorum.
+    pub(super) fn ask_oracle_if_waiting(&mut self, out: &mut Vec<LeaderEffect>) {
+        if self.stage < LeaderStage::Established || !self.outstanding.is_empty() || self.has_syncs() {
+            self.ask_oracle_if_alone(out);
         }
     }
 
@@ -91,27 +91,27 @@ impl Leader {
         let Some(asked) = self.oracle.asked.take() else { return };
         if yes && self.serves_alone() {
             self.oracle.granted = Some(asked);
-            self.renew();
+            self.renew_lease();
             self.oracle.granted = None;
         }
-        if !self.is_alone() || self.stage == Stage::Over {
+        if !self.is_alone() || self.stage == LeaderStage::Over {
             return; // The other voter came meanwhile.
         }
         if yes {
             self.oracle.granted = Some(asked);
-            self.gather(now, out);
+            self.maybe_fix_epoch(now, out);
             self.count_promises(now, out);
             self.on_new_leader_ack(now, out);
             self.commit(out);
             self.oracle.granted = None;
-        } else if self.stage == Stage::Established {
-            self.abdicate("the other voter is gone, and the oracle does not let this one lead alone".into(), out);
+        } else if self.stage == LeaderStage::Established {
+            self.abdicate(Abdication::OracleRefused, out);
         }
     }
 
     /// There is no quorum. Returns whether the oracle may still decide in its place.
-    pub(super) fn may_go_on(&mut self, out: &mut Vec<LeaderEffect>) -> bool {
-        self.ask_oracle(out);
+    pub(super) fn defer_to_oracle(&mut self, out: &mut Vec<LeaderEffect>) -> bool {
+        self.ask_oracle_if_alone(out);
         self.has_oracle()
     }
 }

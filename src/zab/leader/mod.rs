@@ -1,12 +1,12 @@
-//! The leader: an epoch is agreed on, learners are brought up to date, and then proposals become commits.
+//! The leader: it agrees on an epoch with a quorum, synchronizes its learners, and then turns proposals into commits.
 //!
 //! ```text
 //!   Gathering --quorum of FOLLOWERINFO--> Promising --own acceptedEpoch durable--> Acking
 //!     --quorum of ACKEPOCH--> Adopting --own currentEpoch durable--> Synchronizing --quorum of NEWLEADER acks--> Established
 //! ```
 //!
-//! Every learner passes through the same steps on its own link, early or late. What a learner must be sent to know
-//! our history is the owner's affair ([`MasterEffect::Sync`]); everything afterwards is here.
+//! Every learner passes through the same steps on its own link, early or late. The owner chooses and sends the DIFF,
+//! TRUNC or SNAP ([`MasterEffect::Sync`]); everything from NEWLEADER on is here.
 //!
 //! Source: Zab (DSN 2011), phases 1 to 3; ZK: Leader, LearnerHandler (spec: quorum 7 to 10).
 
@@ -22,14 +22,15 @@ mod succession;
 mod syncs;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::fmt;
 
 use bytes::Bytes;
 pub use discovery::EPOCH_JUMP_MAX;
 use ringkeeper_state::journal::Durable;
-use ringkeeper_wire::base::{Instant, ServerId, Zxid};
+use ringkeeper_wire::base::{Epoch, Instant, ServerId, Zxid};
 use ringkeeper_wire::codec::Chunks;
 
-use super::learners::{LearnerLimits, Learners, Link, LinkStage, MasterEffect};
+use super::learners::{LearnerLimits, LearnerLink, Learners, LinkStage, MasterEffect};
 use super::views::Views;
 
 /// What the leader asks of its owner.
@@ -43,9 +44,9 @@ pub enum LeaderEffect {
     Adopt { epoch: i64 },
     /// A quorum has our history: serve clients.
     Established { epoch: i64 },
-    /// Everything up to here has a quorum; its record, oldest first, one effect each.
+    /// This proposal has a quorum. There is one effect for each, oldest first.
     Commit { zxid: Zxid, record: Bytes },
-    /// The next list of servers is committed, and `designated` leads in it. If that is another server, [`LeaderEffect::Abdicate`]
+    /// The next view is committed, and `designated` leads in it. If that is another server, [`LeaderEffect::Abdicate`]
     /// follows. `None`: an election must decide.
     Activated { designated: Option<ServerId> },
     /// The answer to [`Leader::prepare`].
@@ -54,7 +55,7 @@ pub enum LeaderEffect {
     Confirmed,
     /// Ask the oracle, then [`Leader::on_oracle`].
     AskOracle,
-    /// A voter has changed its mind, and leadership ends for that. The metrics count this.
+    /// Leadership ends because a voter is LOOKING again. For the metrics; [`LeaderEffect::Abdicate`] follows.
     Disloyal,
     /// Leadership is over.
     Abdicate { why: String },
@@ -66,16 +67,70 @@ impl From<MasterEffect> for LeaderEffect {
     }
 }
 
+/// Why leadership ends.
+#[derive(Clone, Copy, Debug)]
+enum Abdication {
+    EpochsExhausted,
+    /// A stage before [`LeaderStage::Established`] has lasted longer than `initLimit`.
+    InitTimeout {
+        init_ms: u64,
+    },
+    /// Too few voters are connected, and [`Elected::gather_ms_max`] has passed.
+    GatherTimeout {
+        gather_ms: u64,
+    },
+    BetterLeaderFound,
+    VotersSilent,
+    DisloyalVoter(ServerId),
+    VotersAhead,
+    OwnDiskStalled {
+        sync_ms: u64,
+    },
+    QuorumLost,
+    OracleRefused,
+    /// The new view designates another leader.
+    Reconfigured,
+}
+
+impl fmt::Display for Abdication {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::EpochsExhausted => write!(f, "its acceptedEpoch is the last there can be"),
+            Self::InitTimeout { init_ms } => write!(f, "no quorum came together within initLimit ({init_ms} ms)"),
+            Self::GatherTimeout { gather_ms } => write!(f, "no quorum came within {gather_ms} ms"),
+            Self::BetterLeaderFound => write!(f, "the voters it needs have found a better leader"),
+            Self::VotersSilent => write!(f, "the voters it waits for are silent, and others look for a leader"),
+            Self::DisloyalVoter(voter) => {
+                write!(f, "server {voter}, which had voted for this one, looks for a leader again")
+            }
+            Self::VotersAhead => write!(f, "the voters it needs have a newer history"),
+            Self::OwnDiskStalled { sync_ms } => {
+                write!(f, "this server's own disk took nothing for syncLimit ({sync_ms} ms)")
+            }
+            Self::QuorumLost => write!(f, "fewer than a quorum of voters are heard"),
+            Self::OracleRefused => {
+                write!(f, "the other voter is gone, and the oracle does not let this one lead alone")
+            }
+            Self::Reconfigured => write!(f, "in the new list of servers this one has no vote, or another address"),
+        }
+    }
+}
+
 /// The last epoch: a zxid has 31 bits for it.
-const EPOCH_MAX: i64 = i32::MAX as i64;
+const EPOCH_MAX: Epoch = Epoch(i32::MAX as i64);
 
 /// How far an epoch has come.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-enum Stage {
+enum LeaderStage {
+    /// Waits for FOLLOWERINFO from a quorum (ZK: Leader.getEpochToPropose).
     Gathering,
+    /// Waits for our own `acceptedEpoch` to be durable.
     Promising,
+    /// Waits for ACKEPOCH from a quorum (ZK: Leader.waitForEpochAck).
     Acking,
+    /// Waits for our own `currentEpoch` to be durable.
     Adopting,
+    /// Waits for a quorum to acknowledge NEWLEADER (ZK: Leader.waitForNewLeaderAck).
     Synchronizing,
     Established,
     /// Leadership is over; nothing happens any more.
@@ -93,32 +148,34 @@ struct Outstanding {
 #[derive(Debug)]
 pub struct Elected {
     pub me: ServerId,
-    /// Who voted for it, as far as is known.
+    /// The voters known to have voted for it.
     pub by: BTreeSet<ServerId>,
-    /// If the server has waited longer than this for its epoch, and one of its voters looks for a leader again, it gives up.
-    /// `None`: it waits on (`leader.maxTimeToWaitForEpoch`, ZOOKEEPER-3109).
+    /// After waiting this long for its epoch, the leader gives up as soon as a voter in `by` is LOOKING again. `None`:
+    /// it keeps waiting (`leader.maxTimeToWaitForEpoch`, ZOOKEEPER-3109).
     pub epoch_wait_ms_max: Option<u64>,
-    /// It always gives up when no quorum has come for this long.
+    /// The leader gives up in any case when too few voters have connected after this long.
     pub gather_ms_max: u64,
-    /// `acceptedEpoch` and `currentEpoch` on its disk.
+    /// `acceptedEpoch` on its disk.
     pub accepted: i64,
-    /// The epoch that everybody has been told comes next: this one begins, or none. `None`: the first that the voters can promise.
+    /// The epoch that the learners were told comes next: the term gets this epoch or does not begin. `None`: the term
+    /// gets the first epoch that the voters can promise.
     pub announced: Option<i64>,
+    /// `currentEpoch` on its disk.
     pub current: i64,
-    /// Its history, all of which is on its disk.
+    /// The end of its history, all of which is on its disk.
     pub last: Durable,
-    /// There is an oracle for the case that the other one of two voters is gone (`oraclePath`).
+    /// An oracle is configured, for the case that the other of two voters is gone (`oraclePath`).
     pub has_oracle: bool,
 }
 
-/// How the term began: who voted for this server, and both epochs and the last transaction on its disk.
+/// How the term began: the election's result, and both epochs and the last zxid on this server's disk.
 #[derive(Debug)]
-struct Before {
+struct TermStart {
     electors: BTreeSet<ServerId>,
-    /// Since when voters look for a leader and have not come here.
-    sought: BTreeMap<ServerId, Instant>,
-    accepted: i64,
-    current: i64,
+    /// For each voter that is LOOKING and has not connected: since when.
+    looking_since: BTreeMap<ServerId, Instant>,
+    accepted: Epoch,
+    current: Epoch,
     last: Zxid,
 }
 
@@ -129,23 +186,23 @@ pub struct Leader {
     epoch_wait_ms_max: Option<u64>,
     gather_ms_max: u64,
     views: Views,
-    /// After a new list has become active, nothing is committed until a quorum has answered this round of pings.
+    /// After a new view has become active, nothing is committed until a quorum has answered this round of pings.
     activation_round: Option<u64>,
-    stage: Stage,
+    stage: LeaderStage,
     stage_since: Instant,
-    /// The new epoch: above everything that its voters have promised so far; fixed from [`Stage::Promising`] on.
-    epoch: i64,
-    /// It has been announced, so it is fixed from the beginning.
+    /// The new epoch: above the `acceptedEpoch` of each voter in `joined`. Fixed from [`LeaderStage::Promising`] on.
+    epoch: Epoch,
+    /// The epoch was announced in advance, so it is fixed from the start.
     is_announced: bool,
-    before: Before,
-    /// The highest epoch promised by a voter that came when ours was fixed.
-    promised_elsewhere: i64,
+    start: TermStart,
+    /// The highest `acceptedEpoch` among the voters that connected after our epoch was fixed.
+    highest_late_promise: Epoch,
     learners: Learners,
-    /// Voters that want to join the epoch, this server included.
+    /// Voters whose FOLLOWERINFO counts for the epoch, this server included.
     joined: BTreeSet<ServerId>,
     /// Voters that have found a better leader since they voted, or have a newer history.
     lost: BTreeSet<ServerId>,
-    /// Voters that have promised the epoch, this server included.
+    /// Voters whose ACKEPOCH counts, this server included.
     promised: BTreeSet<ServerId>,
     outstanding: VecDeque<Outstanding>,
     /// Buffer for packets that go to all learners.
@@ -153,16 +210,18 @@ pub struct Leader {
     last_proposed: Zxid,
     last_committed: Zxid,
     own_durable: Zxid,
-    /// A proposal that our own disk did not have at the last check, and since when it is missing.
-    own_debt: Option<(Zxid, Instant)>,
-    own_syncs: syncs::Own,
+    /// A proposal that our own disk lacked at the last check, and since when.
+    awaited_own_ack: Option<(Zxid, Instant)>,
+    /// For each `sync` of this server's own clients: the round of pings that it waits for. The owner sees to it that
+    /// those clients get their commits first.
+    own_syncs: VecDeque<u64>,
     next_ping: Instant,
-    tenure: lease::Tenure,
+    lease: lease::QuorumLease,
     oracle: lone::Oracle,
 }
 
 impl Leader {
-    /// A term that begins: elected, but nobody follows yet.
+    /// Begins a term: this server is elected, but has no learner yet.
     pub fn new(
         elected: Elected,
         views: Views,
@@ -170,7 +229,8 @@ impl Leader {
         now: Instant,
         out: &mut Vec<LeaderEffect>,
     ) -> Leader {
-        let Elected { me, accepted, announced, current, .. } = elected;
+        let Elected { me, announced, .. } = elected;
+        let (accepted, current) = (Epoch(elected.accepted), Epoch(elected.current));
         let last = elected.last.through();
         let mut leader = Leader {
             me,
@@ -178,12 +238,12 @@ impl Leader {
             gather_ms_max: elected.gather_ms_max,
             views,
             activation_round: None,
-            stage: Stage::Gathering,
+            stage: LeaderStage::Gathering,
             stage_since: now,
-            epoch: announced.unwrap_or(accepted + 1),
+            epoch: announced.map_or(accepted.next(), Epoch),
             is_announced: announced.is_some(),
-            before: Before { electors: elected.by, sought: BTreeMap::new(), accepted, current, last },
-            promised_elsewhere: 0,
+            start: TermStart { electors: elected.by, looking_since: BTreeMap::new(), accepted, current, last },
+            highest_late_promise: Epoch::ZERO,
             learners: Learners::new(limits, now),
             joined: BTreeSet::from([me]),
             lost: BTreeSet::new(),
@@ -193,35 +253,36 @@ impl Leader {
             last_proposed: last,
             last_committed: last,
             own_durable: last,
-            own_debt: None,
-            own_syncs: syncs::Own::new(),
+            awaited_own_ack: None,
+            own_syncs: VecDeque::new(),
             next_ping: now,
-            tenure: lease::Tenure::default(),
+            lease: lease::QuorumLease::default(),
             oracle: lone::Oracle::new(elected.has_oracle),
         };
         if accepted >= EPOCH_MAX {
-            leader.abdicate("its acceptedEpoch is the last there can be".into(), out);
+            leader.abdicate(Abdication::EpochsExhausted, out);
         }
-        leader.gather(now, out); // Alone it may be a quorum.
+        leader.maybe_fix_epoch(now, out); // This server alone may be a quorum.
         leader
     }
 
     pub fn epoch(&self) -> i64 {
-        self.epoch
+        self.epoch.0
     }
 
-    /// A voter cannot follow, because it has promised a later epoch to somebody who never came to lead it.
+    /// Whether a voter cannot follow this epoch, because it has promised a later one to a leader that never established
+    /// it.
     pub fn is_outgrown(&self) -> bool {
-        self.promised_elsewhere > self.epoch
+        self.highest_late_promise > self.epoch
     }
 
-    /// One that every voter can promise, as far as is known.
+    /// The first later epoch that every known voter can promise.
     pub fn next_epoch(&self) -> i64 {
-        self.epoch.max(self.promised_elsewhere) + 1
+        self.epoch.max(self.highest_late_promise).next().0
     }
 
     pub fn is_established(&self) -> bool {
-        self.stage == Stage::Established
+        self.stage == LeaderStage::Established
     }
 
     pub fn learners(&self) -> &Learners {
@@ -241,7 +302,7 @@ impl Leader {
         self.outstanding.into_iter().map(|proposal| (proposal.zxid, proposal.record)).collect()
     }
 
-    /// How long a quorum has had our history; 0 before it has.
+    /// How long the epoch has been established; 0 before that.
     pub fn established_ms(&self, now: Instant) -> u64 {
         if self.is_established() { now.millis_since(self.stage_since) } else { 0 }
     }
@@ -251,16 +312,17 @@ impl Leader {
         self.learners.iter().any(|(_, link)| (LinkStage::Waiting..LinkStage::Live).contains(&link.stage))
     }
 
-    /// Whether each of these servers follows, synchronized.
+    /// Whether each of these servers is a synchronized learner.
     pub fn has_back(&self, servers: &BTreeSet<ServerId>) -> bool {
         let is_live =
             |server| self.learners.iter().any(|(_, link)| link.server == server && link.stage == LinkStage::Live);
         servers.iter().all(|server| is_live(*server))
     }
 
-    /// Whether everything proposed is committed and every sync answered; `by_all`: and every follower has it.
+    /// Whether every proposal is committed and every sync answered. With `by_all`, every voting follower must also have
+    /// acknowledged every proposal.
     pub fn is_done(&self, by_all: bool) -> bool {
-        let has_all = |link: &Link| {
+        let has_all = |link: &LearnerLink| {
             link.stage != LinkStage::Live || !link.votes || link.observes || link.acked >= self.last_proposed
         };
         self.outstanding.is_empty()
@@ -272,37 +334,35 @@ impl Leader {
         self.outstanding.len()
     }
 
-    fn enter(&mut self, stage: Stage, now: Instant) {
+    fn enter(&mut self, stage: LeaderStage, now: Instant) {
         self.stage = stage;
         self.stage_since = now;
     }
 
-    fn abdicate(&mut self, why: String, out: &mut Vec<LeaderEffect>) {
-        if self.stage != Stage::Over {
-            self.stage = Stage::Over;
-            out.push(LeaderEffect::Abdicate { why });
+    fn abdicate(&mut self, reason: Abdication, out: &mut Vec<LeaderEffect>) {
+        if self.stage != LeaderStage::Over {
+            self.stage = LeaderStage::Over;
+            out.push(LeaderEffect::Abdicate { why: reason.to_string() });
         }
     }
 
-    /// Time passes: pings, silent learners, and whether a quorum still listens.
+    /// Sends pings, drops silent and lagging learners, and checks that a quorum still follows.
     pub fn on_tick(&mut self, now: Instant, out: &mut Vec<LeaderEffect>) {
-        if self.stage == Stage::Over {
+        if self.stage == LeaderStage::Over {
             return;
         }
         let timing = self.learners.timing();
-        if self.stage < Stage::Established && now.millis_since(self.stage_since) > timing.init_ms {
-            let why = format!("no quorum came together within initLimit ({} ms)", timing.init_ms);
-            return self.abdicate(why, out);
+        if self.stage < LeaderStage::Established && now.millis_since(self.stage_since) > timing.init_ms {
+            return self.abdicate(Abdication::InitTimeout { init_ms: timing.init_ms }, out);
         }
         if self.lacks_voters() && now.millis_since(self.stage_since) > self.gather_ms_max {
-            return self.abdicate(format!("no quorum came within {} ms", self.gather_ms_max), out);
+            return self.abdicate(Abdication::GatherTimeout { gather_ms: self.gather_ms_max }, out);
         }
         self.learners.drop_silent(now, out);
-        self.drop_debtors(out);
-        self.hear_claims(now, out);
-        if self.is_in_debt() {
-            let why = format!("this server's own disk took nothing for syncLimit ({} ms)", timing.sync_ms);
-            return self.abdicate(why, out);
+        self.drop_lagging_followers(out);
+        self.retry_waiting_learners(now, out);
+        if self.is_own_disk_stalled() {
+            return self.abdicate(Abdication::OwnDiskStalled { sync_ms: timing.sync_ms }, out);
         }
         if now >= self.next_ping {
             // Counted from the time at which this round was due, so that late ticks do not add up.
@@ -310,7 +370,7 @@ impl Leader {
             self.ask_who_follows(now, out);
         }
         if self.is_established() {
-            self.judge_quorum(now, out);
+            self.check_quorum(now, out);
         }
     }
 
@@ -319,19 +379,19 @@ impl Leader {
         self.views.has_quorum_of(|id| servers.contains(&id)) || self.oracle.grants_through().is_some()
     }
 
-    /// Whether the epoch cannot begin with the voters that are connected. A voter that came and left does not come back by
-    /// itself: it follows only a leader that has a quorum.
+    /// Whether too few voters are connected to establish the epoch. A voter that came and left does not come back by
+    /// itself: it joins only a leader that has a quorum.
     fn lacks_voters(&self) -> bool {
         match self.stage {
-            Stage::Gathering => true,
-            Stage::Established | Stage::Over => false,
+            LeaderStage::Gathering => true,
+            LeaderStage::Established | LeaderStage::Over => false,
             _ => !self.is_alone() && !self.has_quorum_with(|_| true),
         }
     }
 
-    /// Whether a quorum of voters, ourselves included, is connected and past its handshake.
-    fn hears_quorum(&self) -> bool {
-        // A learner of the reference acknowledges nothing while it waits for UPTODATE.
+    /// Whether a quorum, this server included, is connected and has acknowledged NEWLEADER.
+    fn has_synced_quorum(&self) -> bool {
+        // An Apache learner acknowledges no proposal while it waits for UPTODATE.
         let least = if self.is_established() { LinkStage::Live } else { LinkStage::Acked };
         self.has_quorum_with(|link| link.stage >= least)
     }
@@ -341,8 +401,8 @@ impl Leader {
         self.is_established() && (self.is_alone() || self.has_quorum_with(|link| self.learners.answers(link)))
     }
 
-    /// Whether this server and the voters with such a link are a quorum.
-    fn has_quorum_with(&self, counts: impl Fn(&Link) -> bool) -> bool {
+    /// Whether this server and the voters whose link `counts` are a quorum.
+    fn has_quorum_with(&self, counts: impl Fn(&LearnerLink) -> bool) -> bool {
         let voters = self.learners.iter().filter(|(_, link)| link.votes && counts(link));
         self.has_quorum(&voters.map(|(_, link)| link.server).chain([self.me]).collect())
     }

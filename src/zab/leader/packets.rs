@@ -1,4 +1,4 @@
-//! Packets of learners, and acknowledgements that are overdue.
+//! Dispatches the packets of learners, and detects overdue acknowledgements.
 
 use std::net::IpAddr;
 
@@ -7,8 +7,8 @@ use ringkeeper_wire::codec::lease::Terms;
 use ringkeeper_wire::codec::peer::{Packet, PacketKind};
 use ringkeeper_wire::codec::succession;
 
-use super::{Leader, LeaderEffect, Stage};
-use crate::learners::LinkStage;
+use super::{Leader, LeaderEffect};
+use crate::learners::{LearnerFault, LinkStage};
 
 impl Leader {
     /// A learner connected.
@@ -16,15 +16,16 @@ impl Leader {
         self.learners.add(link, from, now, out);
     }
 
-    /// Bytes of a learner. Whatever is wrong with them costs its own link only.
+    /// Handles bytes from a learner. Bad input costs only its own link.
     ///
-    /// What it acknowledges counts with [`Leader::commit`], to be called once everything else it said is carried out: a
-    /// sync that came in the same piece would otherwise find nothing to wait for, and be answered in front of the commit.
+    /// ACKs take effect in [`Leader::commit`], which the owner calls after it has carried out all effects of these
+    /// bytes. Otherwise a sync that came in the same read would find nothing to wait for, and be answered before the
+    /// commit.
     pub fn on_bytes(&mut self, link: LinkId, bytes: &[u8], now: Instant, out: &mut Vec<LeaderEffect>) {
         self.learners.receive(link, bytes, now);
         while let Some(packet) = self.learners.next_packet(link, out) {
             if let Err(fault) = self.on_packet(link, packet, now, out) {
-                self.learners.drop_link(link, fault, out);
+                self.learners.drop_for(link, fault, out);
             }
         }
     }
@@ -35,41 +36,43 @@ impl Leader {
         packet: Packet,
         now: Instant,
         out: &mut Vec<LeaderEffect>,
-    ) -> Result<(), &'static str> {
+    ) -> Result<(), LearnerFault> {
         let epoch_zxid = self.epoch_zxid();
-        let Some(state) = self.learners.get_mut(link) else { return Ok(()) };
-        state.stage.admits(packet.kind)?;
+        let Some(learner) = self.learners.get_mut(link) else { return Ok(()) };
+        learner.stage.admits(packet.kind)?;
         match packet.kind {
             PacketKind::FollowerInfo | PacketKind::ObserverInfo => return self.on_info(link, &packet, now, out),
             PacketKind::AckEpoch => return self.on_ack_epoch(link, &packet, now, out),
             PacketKind::Ack if packet.zxid > self.last_proposed.max(epoch_zxid) => {
-                return Err("it acknowledges what was never proposed");
+                return Err(LearnerFault::AckAhead);
             }
-            PacketKind::Ack if state.stage == LinkStage::Syncing && packet.zxid == epoch_zxid => {
-                if state.is_held() {
-                    return Err("it acknowledges NEWLEADER, which it has not been sent");
+            PacketKind::Ack if learner.stage == LinkStage::Syncing && packet.zxid == epoch_zxid => {
+                if learner.has_backlog() {
+                    return Err(LearnerFault::EarlyNewLeaderAck);
                 }
-                state.stage = LinkStage::Acked;
+                learner.stage = LinkStage::Acked;
                 self.on_new_leader_ack(now, out);
                 return Ok(());
             }
             // The ACK of a proposal (some versions of ZooKeeper send it before that of NEWLEADER), or of UPTODATE.
             PacketKind::Ack => {
-                state.acked = state.acked.max(packet.zxid);
-                state.is_ours |= packet.data.as_deref() == Some(succession::MARK);
+                learner.acked = learner.acked.max(packet.zxid);
+                learner.is_ringkeeper |= packet.data.as_deref() == Some(succession::MARK);
             }
-            succession::PREPARE if state.stage == LinkStage::Live => {
-                out.push(LeaderEffect::Prepared { successor: state.server });
+            succession::PREPARE if learner.stage == LinkStage::Live => {
+                out.push(LeaderEffect::Prepared { successor: learner.server });
             }
-            // Pings from before the epoch was established name a zxid of an earlier one, and are not answered by everybody.
-            PacketKind::Ping if packet.zxid >= epoch_zxid && state.stage == LinkStage::Live => {
-                state.rounds_answered += 1;
-                self.renew();
+            // Pings from before the epoch was established carry a zxid of an earlier one. They are not counted, because
+            // not every learner answers them.
+            PacketKind::Ping if packet.zxid >= epoch_zxid && learner.stage == LinkStage::Live => {
+                learner.rounds_answered += 1;
+                self.renew_lease();
             }
-            // Apache's observer masters pass such a question on as it is.
-            PacketKind::Revalidate if state.is_ours => {
+            // Only a ringkeeper learner asks for a lease itself. An Apache observer master passes on its observers'
+            // requests unchanged.
+            PacketKind::Revalidate if learner.is_ringkeeper => {
                 if let Some(terms) = packet.data.as_deref().and_then(Terms::of_question) {
-                    self.grant(link, terms, now, out);
+                    self.grant_lease(link, terms, now, out);
                     return Ok(());
                 }
             }
@@ -78,56 +81,52 @@ impl Leader {
         self.learners.on_packet(link, packet, out)
     }
 
-    /// Decides about links that claim the id of another link, if that is possible by now.
-    pub(super) fn hear_claims(&mut self, now: Instant, out: &mut Vec<LeaderEffect>) {
+    /// Retries the learners that wait for another link with their id to end, or for the pause between synchronizations.
+    pub(super) fn retry_waiting_learners(&mut self, now: Instant, out: &mut Vec<LeaderEffect>) {
         for (link, packet) in self.learners.claims() {
             if let Err(fault) = self.on_info(link, &packet, now, out) {
-                self.learners.drop_link(link, fault, out);
+                self.learners.drop_for(link, fault, out);
             }
         }
-        for link in self.learners.rested() {
+        for link in self.learners.take_due_syncs() {
             self.synchronize(link, out);
         }
     }
 
-    /// Whether this server's own disk has written nothing for syncLimit, though proposals wait for it. The followers would go
-    /// on without it, and everything they commit would wait here in memory.
-    pub(super) fn is_in_debt(&mut self) -> bool {
+    /// Whether a proposal has waited for this server's own disk for syncLimit. The followers would commit without it,
+    /// and all that they commit would pile up here in memory.
+    pub(super) fn is_own_disk_stalled(&mut self) -> bool {
         let now = self.learners.now();
-        let owes = self.last_proposed > self.own_durable && self.last_proposed != self.epoch_zxid();
-        self.own_debt = match self.own_debt {
-            Some(debt) if debt.0 > self.own_durable => Some(debt),
-            _ => owes.then_some((self.last_proposed, now)),
+        let is_behind = self.last_proposed > self.own_durable && self.last_proposed != self.epoch_zxid();
+        self.awaited_own_ack = match self.awaited_own_ack {
+            Some((zxid, since)) if zxid > self.own_durable => Some((zxid, since)),
+            _ => is_behind.then_some((self.last_proposed, now)),
         };
-        self.own_debt.is_some_and(|(_, since)| now.millis_since(since) > self.learners.timing().sync_ms)
+        self.awaited_own_ack.is_some_and(|(_, since)| now.millis_since(since) > self.learners.timing().sync_ms)
     }
 
-    /// Closes the links of followers that have not acknowledged a proposal for syncLimit, be it committed by others or not.
-    pub(super) fn drop_debtors(&mut self, out: &mut Vec<LeaderEffect>) {
+    /// Drops the followers that have left a proposal unacknowledged for syncLimit, even if others have committed it.
+    pub(super) fn drop_lagging_followers(&mut self, out: &mut Vec<LeaderEffect>) {
         let (now, sync_ms) = (self.learners.now(), self.learners.timing().sync_ms);
-        let mut debtors = Vec::new();
-        for (link, state) in self.learners.iter_mut() {
-            if state.stage != LinkStage::Live || state.observes {
+        let mut lagging = Vec::new();
+        for (link, learner) in self.learners.iter_mut() {
+            if learner.stage != LinkStage::Live || learner.observes {
                 continue;
             }
-            let owes =
-                Some(self.last_proposed).filter(|last| *last > state.acked.max(state.after) && last.counter() > 0);
-            state.owes = match (state.owes, owes) {
-                (Some((zxid, since)), Some(_)) if zxid > state.acked => {
+            let unacked = Some(self.last_proposed)
+                .filter(|last| *last > learner.acked.max(learner.synced_through) && last.counter() > 0);
+            learner.awaited_ack = match (learner.awaited_ack, unacked) {
+                (Some((zxid, since)), Some(_)) if zxid > learner.acked => {
                     if now.millis_since(since) > sync_ms {
-                        debtors.push(link);
+                        lagging.push(link);
                     }
                     Some((zxid, since))
                 }
-                (_, owes) => owes.map(|zxid| (zxid, now)),
+                (_, unacked) => unacked.map(|zxid| (zxid, now)),
             };
         }
-        for link in debtors {
-            self.learners.drop_link(link, "it acknowledged nothing for syncLimit", out);
+        for link in lagging {
+            self.learners.drop_for(link, LearnerFault::AckTimeout, out);
         }
-    }
-
-    pub(super) fn has_decided(&self) -> bool {
-        self.stage > Stage::Promising
     }
 }

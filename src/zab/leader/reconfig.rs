@@ -1,4 +1,5 @@
-//! The list of servers changes: the leader proposes the next one, commits it with a quorum of both, and says who leads then.
+//! Reconfiguration: the leader proposes the next view, commits it with a quorum of both views, and designates its
+//! leader.
 //!
 //! Source: ZK: Leader.tryToCommit, Leader.getDesignatedLeader (spec: quorum 14).
 
@@ -7,11 +8,9 @@ use std::sync::Arc;
 use ringkeeper_wire::base::ServerId;
 use ringkeeper_wire::codec::peer::Activate;
 
-use super::{Leader, LeaderEffect, Outstanding};
-use crate::learners::{Link, LinkStage};
+use super::{Abdication, Leader, LeaderEffect, Outstanding};
+use crate::learners::{LearnerLink, LinkStage};
 use crate::view::View;
-
-const RESIGNS: &str = "in the new list of servers this one has no vote, or another address";
 
 impl Leader {
     /// Whether a quorum of `view` follows this leader now. Observers do not count: they acknowledge nothing.
@@ -19,8 +18,8 @@ impl Leader {
         view.has_quorum_of(|id| id == self.me || self.followers().any(|link| link.server == id))
     }
 
-    /// Whether the next list of servers waits for this server's disk, and would not with another leader. Then the observers that it
-    /// makes voters would come as followers, and acknowledge it.
+    /// Whether the next view waits only because of this server's disk. Under another leader it would not: the observers
+    /// that it makes voters would reconnect as followers, and acknowledge it.
     #[doc(hidden)]
     pub fn holds_up_next_view(&self) -> bool {
         self.views.next.as_ref().is_some_and(|next| {
@@ -32,7 +31,7 @@ impl Leader {
     }
 
     /// The followers that are in step and answer, with or without a vote.
-    pub(super) fn followers(&self) -> impl Iterator<Item = &Link> {
+    pub(super) fn followers(&self) -> impl Iterator<Item = &LearnerLink> {
         self.learners
             .iter()
             .map(|(_, link)| link)
@@ -43,23 +42,23 @@ impl Leader {
     pub fn propose_view(&mut self, next: Arc<View>) {
         assert!(self.views.next.is_none(), "one reconfiguration at a time");
         self.views.next = Some(next);
-        self.learners.regroup(&self.views);
+        self.learners.update_roles(&self.views);
     }
 
-    /// A quorum of both lists has the proposal of the next one.
+    /// Commits the reconfiguration, which a quorum of both views has acknowledged.
     pub(super) fn commit_view(&mut self, proposal: Outstanding, out: &mut Vec<LeaderEffect>) {
         let Outstanding { zxid, record } = proposal;
         let designated = self.designate();
         self.learners.feed_all(out, |link| {
             let packet = Activate::packet(zxid, designated, link.observes.then_some(&record));
-            if zxid > link.after { link.syncs.pass(zxid, packet.to_bytes()) } else { None }
+            if zxid > link.synced_through { link.syncs.pass(zxid, packet.to_bytes()) } else { None }
         });
         out.push(LeaderEffect::Commit { zxid, record });
         self.activate(Some(designated), out);
         if designated != self.me {
-            return self.abdicate(RESIGNS.into(), out);
+            return self.abdicate(Abdication::Reconfigured, out);
         }
-        self.let_serve(out);
+        self.release_acked_learners(out);
         self.learners.start_streams(zxid, out);
         self.answer_syncs(out);
         self.learners.ping(self.last_proposed, out);
@@ -67,14 +66,16 @@ impl Leader {
         self.commit(out);
     }
 
-    /// Whether a quorum has still to hear of the new list. A leader of the reference that finds a reconfiguration unfinished
-    /// compares histories in the old list only. It would cut what the new voters alone have committed, unless they refuse it.
+    /// Whether commits wait until a quorum has activated the new view. An Apache leader that finds a reconfiguration
+    /// unfinished compares histories in the old view only. It would truncate what the new voters alone have committed,
+    /// unless they know the new view and refuse it.
     pub(super) fn awaits_activation(&mut self) -> bool {
-        self.activation_round = self.activation_round.filter(|round| !self.led_in(*round, None));
+        self.activation_round = self.activation_round.filter(|round| !self.has_quorum_answered(*round, None));
         self.activation_round.is_some()
     }
 
-    /// The epoch is established, and so is a list that was proposed before it. Returns whether this server leads on.
+    /// Activates a view that was proposed in an earlier epoch, now that this one is established. Returns whether this
+    /// server stays the leader.
     pub(super) fn activate_inherited(&mut self, out: &mut Vec<LeaderEffect>) -> bool {
         if self.views.next.is_none() {
             return true;
@@ -82,19 +83,20 @@ impl Leader {
         let stays = self.designate() == self.me;
         self.activate(stays.then_some(self.me), out);
         if !stays {
-            self.let_serve(out);
-            self.abdicate(RESIGNS.into(), out);
+            self.release_acked_learners(out);
+            self.abdicate(Abdication::Reconfigured, out);
         }
         stays
     }
 
     fn activate(&mut self, designated: Option<ServerId>, out: &mut Vec<LeaderEffect>) {
         self.views.active = self.views.next.take().expect("a list was proposed");
-        self.learners.regroup(&self.views);
+        self.learners.update_roles(&self.views);
         out.push(LeaderEffect::Activated { designated });
     }
 
-    /// Who leads in the next list: this server if it votes there at its old address, else the voter with the longest history.
+    /// The leader of the next view: this server if it votes there at its old address, else the voter with the longest
+    /// history.
     fn designate(&self) -> ServerId {
         let next = self.views.newest();
         let address = |view: &View| view.members.get(&self.me).map(|own| own.quorum_addresses());

@@ -1,26 +1,20 @@
-//! `sync`: whoever asks sees everything that was committed anywhere before it asked.
+//! `sync`: the client then sees everything that was committed anywhere before it asked.
 //!
-//! What this server has proposed has to be committed first. And it must still lead: others may have replaced it without
-//! its knowing, and have committed what it knows nothing of. So after each sync a quorum has to say that it still follows.
-//! A learner that asks for a sync says so with that; all others are asked by a ping, which they answer each for itself and
-//! in order. One ping is under way at a time; what is asked meanwhile waits for the next.
+//! Two things must hold before the answer. All earlier proposals of this leader are committed. And it still leads:
+//! unknown to it, others may have elected a new leader and committed more. So after each sync a quorum must show that
+//! it still follows. The learner that forwards the sync shows it by that; the others answer a ping, each for itself and
+//! in order. One round of pings is under way at a time, and syncs that arrive meanwhile wait for the next.
 //!
-//! Only the learner that asked waits for that, with the commits behind its sync (`learners/sync_line.rs`): a client that
-//! syncs all the time holds up nobody else's writes.
+//! Only the learner that asked waits, with the commits behind its sync (`learners/sync_line.rs`). So a client that
+//! syncs all the time delays no writes on other members.
 //!
-//! The reference's leader answers without asking anybody (ZK: Leader.processSync).
-
-use std::collections::VecDeque;
+//! Apache's leader answers without asking a quorum (ZK: Leader.processSync).
 
 use ringkeeper_wire::base::{LinkId, ServerId, Zxid};
 use ringkeeper_wire::codec::peer::{Packet, PacketKind};
 
 use super::{Leader, LeaderEffect};
-use crate::learners::{Link, LinkStage};
-
-/// The rounds of pings that syncs of this server's own clients wait for. That these clients get their commits first is the
-/// owner's task.
-pub(super) type Own = VecDeque<u64>;
+use crate::learners::{LearnerLink, LinkStage};
 
 impl Leader {
     pub fn pending_sync_count(&self) -> usize {
@@ -36,22 +30,24 @@ impl Leader {
         self.confirm(link, &Packet::bare(PacketKind::Sync, Zxid::ZERO), out);
     }
 
-    /// Sends `answer` when it is true for the whole ensemble: all proposals so far are committed, and this server has led since.
+    /// Sends `answer` once it holds for the whole ensemble: all proposals so far are committed, and a quorum has
+    /// followed this server since.
     #[doc(hidden)]
     pub fn confirm(&mut self, link: LinkId, answer: &Packet, out: &mut Vec<LeaderEffect>) {
         let (through, round) = (self.last_proposed, self.learners.round() + 1);
-        if let Some(state) = self.learners.get_mut(link) {
-            state.syncs.answer(through, Some(round), answer.to_bytes());
+        if let Some(learner) = self.learners.get_mut(link) {
+            learner.syncs.answer(through, Some(round), answer.to_bytes());
         }
         self.commit(out);
-        self.ask_if_waiting(out);
+        self.ask_oracle_if_waiting(out);
     }
 
-    /// A `sync` of this server's own client: [`LeaderEffect::Confirmed`] says when this server has led meanwhile.
+    /// A `sync` of this server's own client. [`LeaderEffect::Confirmed`] follows once a quorum has shown that it still
+    /// follows.
     pub fn sync_own(&mut self, out: &mut Vec<LeaderEffect>) {
         self.own_syncs.push_back(self.learners.round() + 1);
         self.commit(out);
-        self.ask_if_waiting(out);
+        self.ask_oracle_if_waiting(out);
     }
 
     /// Answers the syncs that can be answered, in their order for each learner, and begins a round of pings for the others.
@@ -63,18 +59,18 @@ impl Leader {
             self.learners.iter().filter(|(_, link)| !link.syncs.is_empty()).map(|(link, _)| link).collect();
         let mut last_round = None;
         for asker in askers {
-            let Some(state) = self.learners.get_mut(asker) else { continue };
-            let mut line = std::mem::take(&mut state.syncs);
-            let voter = state.votes.then_some(state.server);
-            while let Some(bytes) = line.next(self.last_committed, |round| self.led_in(round, voter)) {
+            let Some(learner) = self.learners.get_mut(asker) else { continue };
+            let mut queue = std::mem::take(&mut learner.syncs);
+            let voter = learner.votes.then_some(learner.server);
+            while let Some(bytes) = queue.next(self.last_committed, |round| self.has_quorum_answered(round, voter)) {
                 self.learners.feed(asker, bytes, out);
             }
-            last_round = last_round.max(line.last_round());
-            if let Some(state) = self.learners.get_mut(asker) {
-                state.syncs = line;
+            last_round = last_round.max(queue.last_round());
+            if let Some(learner) = self.learners.get_mut(asker) {
+                learner.syncs = queue;
             }
         }
-        while self.own_syncs.front().is_some_and(|round| self.led_in(*round, None)) {
+        while self.own_syncs.front().is_some_and(|round| self.has_quorum_answered(*round, None)) {
             self.own_syncs.pop_front();
             out.push(LeaderEffect::Confirmed);
         }
@@ -84,8 +80,8 @@ impl Leader {
         }
     }
 
-    /// Whether a quorum, with `asker` if it votes, has followed this server in a round of pings.
-    pub(super) fn led_in(&self, round: u64, asker: Option<ServerId>) -> bool {
+    /// Whether a quorum has shown in `round` or later that it follows. `asker` counts without a ping.
+    pub(super) fn has_quorum_answered(&self, round: u64, asker: Option<ServerId>) -> bool {
         self.oracle.grants(round) || self.is_quorum(asker, |link| link.has_followed_in(round))
     }
 
@@ -96,7 +92,7 @@ impl Leader {
             || self.is_quorum(None, |link| link.stage == LinkStage::Live && link.rounds_answered >= latest)
     }
 
-    pub(super) fn is_quorum(&self, asker: Option<ServerId>, counts: impl Fn(&Link) -> bool) -> bool {
+    pub(super) fn is_quorum(&self, asker: Option<ServerId>, counts: impl Fn(&LearnerLink) -> bool) -> bool {
         let is_counted =
             |id: ServerId| self.learners.iter().any(|(_, link)| link.server == id && link.votes && counts(link));
         self.views.has_quorum_of(|id| id == self.me || asker == Some(id) || is_counted(id))

@@ -35,7 +35,7 @@ fn the_grid_is_as_printed() {
 fn reach(stage: &str) -> Learner {
     let summary = Summary { accepted: 0, current: 0, last: Zxid::ZERO, cannot_cut: false, config_version: 0 };
     let mut learner = Learner::new(ServerId(1), ServerId(2), false, summary, (1000, 500), 1 << 20, NOW);
-    let way: &[&str] = match stage {
+    let path: &[&str] = match stage {
         "Dialling" => &[],
         "Registering" => &["connected"],
         "Promising" => &["connected", "LEADERINFO"],
@@ -45,19 +45,19 @@ fn reach(stage: &str) -> Learner {
         "Over" => &["connected", "DIFF"],
         _ => &["connected", "LEADERINFO", "promised", "DIFF", "NEWLEADER", "settled", "adopted", "UPTODATE"],
     };
-    for news in way {
+    for event in path {
         if name(&learner) == stage {
             break;
         }
-        happen(&mut learner, news);
+        handle(&mut learner, event);
     }
     assert_eq!(name(&learner), stage);
     learner
 }
 
-fn outcome(stage: &str, news: &str) -> String {
+fn outcome(stage: &str, event: &str) -> String {
     let mut learner = reach(stage);
-    let asks = happen(&mut learner, news);
+    let asks = handle(&mut learner, event);
     match name(&learner) {
         after if after == stage => if asks { "+" } else { "=" }.to_owned(),
         after if after == "Over" => "x".to_owned(),
@@ -70,9 +70,9 @@ fn name(learner: &Learner) -> String {
 }
 
 /// Whether the learner asks its owner for anything then.
-fn happen(learner: &mut Learner, news: &str) -> bool {
+fn handle(learner: &mut Learner, event: &str) -> bool {
     let mut out = Vec::new();
-    let kind = match news {
+    let kind = match event {
         "LEADERINFO" => Some(PacketKind::LeaderInfo),
         "DIFF" => Some(PacketKind::Diff),
         "TRUNC" => Some(PacketKind::Trunc),
@@ -84,7 +84,7 @@ fn happen(learner: &mut Learner, news: &str) -> bool {
         "PING" => Some(PacketKind::Ping),
         _ => None,
     };
-    match (kind, news) {
+    match (kind, event) {
         (Some(PacketKind::LeaderInfo), _) => {
             let info = LeaderInfo { protocol_version: PROTOCOL_VERSION }.encode();
             learner.on_bytes(&Packet::with(PacketKind::LeaderInfo, EPOCH, info).to_bytes(), NOW, &mut out);
@@ -99,7 +99,7 @@ fn happen(learner: &mut Learner, news: &str) -> bool {
         (None, "truncated") => learner.on_truncated(NOW, &mut out),
         (None, "settled") => learner.on_settled(&Durable::of(Zxid::ZERO), NOW, &mut out),
         (None, "adopted") => learner.on_adopted(NOW, &mut out),
-        (None, other) => panic!("no such news: {other}"),
+        (None, other) => panic!("no such event: {other}"),
     }
     !out.is_empty()
 }

@@ -1,12 +1,12 @@
 //! A synchronization on its way to a learner, and what must not overtake it.
 //!
-//! A million znodes are more bytes than may wait on a link, and a learner may be slow: a snapshot is a stream that
-//! becomes bytes only as fast as they leave, and a stretch of the journal is read only as fast. Proposals, commits and
-//! NEWLEADER queue behind it. Of a learner that takes its time nothing is heard meanwhile; that it takes bytes is its
-//! sign of life.
+//! A snapshot of a million znodes is more than may wait on a link, and a learner may be slow. So a snapshot is encoded,
+//! and a stretch of the journal is read, only as fast as the socket drains. Proposals, commits and NEWLEADER queue
+//! behind it. The learner sends nothing meanwhile, so a draining socket counts as its sign of life.
 //!
-//! A snapshot is of memory, which runs ahead: nothing of it leaves before all it shows is committed. Of a stretch nothing
-//! leaves before it is proven to be there; until then a snapshot may still take its place.
+//! A snapshot is taken from memory, which runs ahead of the commits: it starts to leave only when all that it contains
+//! is committed. A stretch starts to leave only when it is proven to be complete on disk; until then a snapshot can
+//! still replace it.
 
 use std::fmt;
 
@@ -16,40 +16,41 @@ use ringkeeper_wire::base::{Instant, LinkId, Zxid};
 use super::link::LinkStage;
 use super::{Learners, MasterEffect};
 
-/// Chunks of a snapshot made at a time: enough to keep a link busy through a turn, and a short turn.
+/// How many chunks of a snapshot are encoded at a time: enough to keep a link busy for a turn, and few enough for a
+/// short turn.
 const CHUNKS_AT_ONCE: usize = 2;
 
-/// What a packet costs beside its bytes.
+/// The memory that a packet costs beside its bytes.
 const PACKET_COST: usize = 64;
 
 /// What still has to be sent on one link.
 pub(super) struct Backlog {
-    source: Source,
-    /// Behind it, in order.
+    source: SyncSource,
+    /// The packets that wait behind the source, in order.
     packets: Vec<Bytes>,
     cost: usize,
     cost_max: usize,
 }
 
-enum Source {
-    /// Nothing leaves before `waits_for` is committed; `None` = it is leaving.
+enum SyncSource {
+    /// Nothing leaves before `waits_for` is committed; `None` once it is leaving.
     Snapshot { waits_for: Option<Zxid>, stream: Box<dyn Iterator<Item = Bytes> + Send> },
-    /// Nothing leaves before it is proven: then `first`, and what the owner reads.
+    /// Nothing leaves before the stretch is proven. Then `first` leaves, followed by what the owner reads.
     Stretch { first: Option<Bytes>, is_over: bool },
 }
 
 impl fmt::Debug for Backlog {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let source = match &self.source {
-            Source::Snapshot { waits_for, .. } => format!("snapshot, waits for {waits_for:?}"),
-            Source::Stretch { first, is_over } => format!("stretch, waits {}, over {is_over}", first.is_some()),
+            SyncSource::Snapshot { waits_for, .. } => format!("snapshot, waits for {waits_for:?}"),
+            SyncSource::Stretch { first, is_over } => format!("stretch, waits {}, over {is_over}", first.is_some()),
         };
         f.debug_struct("Backlog").field("source", &source).field("cost", &self.cost).finish_non_exhaustive()
     }
 }
 
 impl Backlog {
-    fn new(source: Source, cost_max: usize) -> Backlog {
+    fn new(source: SyncSource, cost_max: usize) -> Backlog {
         Backlog { source, packets: Vec::new(), cost: 0, cost_max }
     }
 
@@ -67,8 +68,8 @@ impl Backlog {
 }
 
 impl Learners {
-    /// Queues a snapshot that shows everything up to `through`: packet `first`, then `stream`, made into bytes as fast
-    /// as the learner takes them. What is queued from now on waits behind it. `committed`: the last commit.
+    /// Queues a snapshot that contains everything up to `through`: the packet `first`, then `stream`, which is encoded
+    /// as fast as the learner reads. Later packets wait behind it. `committed` is the last commit.
     pub fn feed_snapshot<E: From<MasterEffect>>(
         &mut self,
         link: LinkId,
@@ -78,48 +79,49 @@ impl Learners {
         out: &mut Vec<E>,
     ) {
         let stream = Box::new(std::iter::once(first).chain(stream));
-        self.hold(link, Source::Snapshot { waits_for: Some(through), stream });
+        self.start_backlog(link, SyncSource::Snapshot { waits_for: Some(through), stream });
         if through <= committed {
-            self.stream_on(link, out);
+            self.send_next_chunks(link, out);
         }
     }
 
-    /// Queues a stretch of the journal, to be proven and read by the owner: packet `first`, then what it reads. What is
-    /// queued from now on waits behind it.
+    /// Queues a stretch of the journal, which the owner proves and reads: the packet `first`, then what the owner
+    /// reads. Later packets wait behind it.
     pub fn await_stretch(&mut self, link: LinkId, first: Bytes) {
-        self.hold(link, Source::Stretch { first: Some(first), is_over: false });
+        self.start_backlog(link, SyncSource::Stretch { first: Some(first), is_over: false });
     }
 
-    fn hold(&mut self, link: LinkId, source: Source) {
-        let Some(state) = self.links.get_mut(&link) else { return };
-        assert!(state.held.is_none(), "a learner is synchronized once");
-        state.held = Some(Backlog::new(source, self.limits.backlog_bytes_max));
+    fn start_backlog(&mut self, link: LinkId, source: SyncSource) {
+        let Some(learner) = self.links.get_mut(&link) else { return };
+        assert!(learner.backlog.is_none(), "a learner is synchronized once");
+        learner.backlog = Some(Backlog::new(source, self.limits.backlog_bytes_max));
     }
 
     /// The stretch can be sent as a whole.
     pub fn on_stretch_proven<E: From<MasterEffect>>(&mut self, link: LinkId, now: Instant, out: &mut Vec<E>) {
         let now = self.clock.advance(now);
-        let Some(state) = self.links.get_mut(&link) else { return };
-        if let Some(Backlog { source: Source::Stretch { first, .. }, .. }) = &mut state.held
+        let Some(learner) = self.links.get_mut(&link) else { return };
+        if let Some(Backlog { source: SyncSource::Stretch { first, .. }, .. }) = &mut learner.backlog
             && let Some(first) = first.take()
         {
-            state.heard = now; // The learner had nothing to answer until now.
+            learner.last_seen = now; // The learner had nothing to answer until now.
             out.push(MasterEffect::Send { link, bytes: first }.into());
             out.push(MasterEffect::ReadOn { link }.into());
         }
     }
 
-    /// The stretch cannot be sent, and nothing of it was: what waits is forgotten, the learner is where it was before.
+    /// The stretch cannot be sent, and none of it has left. Drops the backlog, so that the synchronization can start
+    /// again.
     pub fn on_stretch_refused(&mut self, link: LinkId, now: Instant) {
         let now = self.clock.advance(now);
-        if let Some(state) = self.links.get_mut(&link) {
-            state.held = None;
-            state.stage = LinkStage::Promised;
-            state.heard = now;
+        if let Some(learner) = self.links.get_mut(&link) {
+            learner.backlog = None;
+            learner.stage = LinkStage::Promised;
+            learner.last_seen = now;
         }
     }
 
-    /// More of the stretch.
+    /// Sends the next piece of the stretch.
     pub fn feed_stretch<E: From<MasterEffect>>(
         &mut self,
         link: LinkId,
@@ -129,45 +131,48 @@ impl Learners {
         out: &mut Vec<E>,
     ) {
         let now = self.clock.advance(now);
-        let Some(state) = self.links.get_mut(&link) else { return };
-        if let Some(Backlog { source: Source::Stretch { is_over, .. }, .. }) = &mut state.held {
+        let Some(learner) = self.links.get_mut(&link) else { return };
+        if let Some(Backlog { source: SyncSource::Stretch { is_over, .. }, .. }) = &mut learner.backlog {
             *is_over = is_last;
-            state.heard = now;
+            learner.last_seen = now;
             out.push(MasterEffect::Send { link, bytes }.into());
             out.push(MasterEffect::TellDrained { link }.into());
         }
     }
 
-    /// More is committed: snapshots that waited for it may leave.
+    /// Starts the snapshots whose contents are now committed.
     pub(crate) fn start_streams<E: From<MasterEffect>>(&mut self, committed: Zxid, out: &mut Vec<E>) {
-        let is_due = |held: &Backlog| match &held.source {
-            Source::Snapshot { waits_for, .. } => waits_for.is_some_and(|through| through <= committed),
-            Source::Stretch { .. } => false,
+        let is_due = |backlog: &Backlog| match &backlog.source {
+            SyncSource::Snapshot { waits_for, .. } => waits_for.is_some_and(|through| through <= committed),
+            SyncSource::Stretch { .. } => false,
         };
-        let ready: Vec<LinkId> =
-            self.iter().filter(|(_, state)| state.held.as_ref().is_some_and(is_due)).map(|(link, _)| link).collect();
+        let ready: Vec<LinkId> = self
+            .iter()
+            .filter(|(_, learner)| learner.backlog.as_ref().is_some_and(is_due))
+            .map(|(link, _)| link)
+            .collect();
         for link in ready {
-            self.stream_on(link, out);
+            self.send_next_chunks(link, out);
         }
     }
 
     /// The operating system has taken everything that was queued for this learner.
     pub fn on_drained<E: From<MasterEffect>>(&mut self, link: LinkId, now: Instant, out: &mut Vec<E>) {
         let now = self.clock.advance(now);
-        if let Some(state) = self.links.get_mut(&link)
-            && state.held.is_some()
+        if let Some(learner) = self.links.get_mut(&link)
+            && learner.backlog.is_some()
         {
-            state.heard = now;
-            self.stream_on(link, out);
+            learner.last_seen = now;
+            self.send_next_chunks(link, out);
         }
     }
 
-    /// The next chunks; behind the last, all that waited.
-    fn stream_on<E: From<MasterEffect>>(&mut self, link: LinkId, out: &mut Vec<E>) {
-        let Some(state) = self.links.get_mut(&link) else { return };
-        let Some(held) = &mut state.held else { return };
-        let is_over = match &mut held.source {
-            Source::Snapshot { waits_for, stream } => {
+    /// Sends the next chunks, and after the last one all packets that waited.
+    fn send_next_chunks<E: From<MasterEffect>>(&mut self, link: LinkId, out: &mut Vec<E>) {
+        let Some(learner) = self.links.get_mut(&link) else { return };
+        let Some(backlog) = &mut learner.backlog else { return };
+        let is_over = match &mut backlog.source {
+            SyncSource::Snapshot { waits_for, stream } => {
                 *waits_for = None;
                 let before = out.len();
                 let chunks = stream.by_ref().take(CHUNKS_AT_ONCE);
@@ -177,16 +182,16 @@ impl Learners {
                 }
                 out.len() == before
             }
-            Source::Stretch { is_over: true, .. } => true,
-            Source::Stretch { first, .. } => {
+            SyncSource::Stretch { is_over: true, .. } => true,
+            SyncSource::Stretch { first, .. } => {
                 if first.is_none() {
                     out.push(MasterEffect::ReadOn { link }.into());
                 }
                 false
             }
         };
-        if is_over && let Some(held) = state.held.take() {
-            out.extend(held.packets.into_iter().map(|bytes| E::from(MasterEffect::Send { link, bytes })));
+        if is_over && let Some(backlog) = learner.backlog.take() {
+            out.extend(backlog.packets.into_iter().map(|bytes| E::from(MasterEffect::Send { link, bytes })));
         }
     }
 }
@@ -207,7 +212,7 @@ mod tests {
         Packet::with(kind, zxid, data).to_bytes().to_vec()
     }
 
-    /// Alone among voters and established, with an observer that is to be synchronized.
+    /// An established leader that is the only voter, with an observer that is to be synchronized.
     fn leader(out: &mut Vec<LeaderEffect>) -> Leader {
         let view = "server.1=a:1:2:participant;0.0.0.0:3\nserver.2=b:1:2:observer;0.0.0.0:3\nversion=0";
         let view = View::parse(view).unwrap().into();
@@ -247,7 +252,7 @@ mod tests {
         (0..count).map(|number| Bytes::from(vec![number]))
     }
 
-    /// Time passes, in milliseconds, without a pause of the leader's own.
+    /// Lets time pass, in milliseconds, without a pause of the leader's own.
     fn pass(leader: &mut Leader, from: u64, to: u64, out: &mut Vec<LeaderEffect>) {
         (from..=to).step_by(100).for_each(|ms| leader.on_tick(Instant(ms * 1_000), out));
     }
@@ -264,7 +269,7 @@ mod tests {
         leader.learners_mut().on_drained(LinkId(9), Instant(0), &mut out);
         leader.on_own_durable(&Durable::of(zxid), &mut out);
         assert_eq!(sent(&mut out), [b"snap".to_vec(), vec![0]]);
-        // It is slow, but it takes what it is sent: neither silence nor a ping comes between.
+        // The observer is slow but keeps reading: it is not dropped as silent, and no ping comes between the chunks.
         let second = Zxid(1 << 32 | 2);
         leader.propose([(second, Bytes::from_static(b"another"))], &mut out);
         leader.on_own_durable(&Durable::of(second), &mut out);
@@ -303,7 +308,7 @@ mod tests {
         let mut out = Vec::new();
         let mut leader = leader(&mut out);
         feed(&mut leader, Zxid::ZERO, &mut out);
-        leader.learners_mut().links.get_mut(&OBSERVER).unwrap().held.as_mut().unwrap().cost_max = 1000;
+        leader.learners_mut().links.get_mut(&OBSERVER).unwrap().backlog.as_mut().unwrap().cost_max = 1000;
         leader.learners_mut().feed(OBSERVER, Bytes::from(vec![0; 800]), &mut out);
         assert!(leader.learners().has(OBSERVER));
         leader.learners_mut().feed(OBSERVER, Bytes::from(vec![0; 100]), &mut out);

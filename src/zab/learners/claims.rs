@@ -1,14 +1,15 @@
-//! Two links that say they are the same member.
+//! Two links that claim the same server id, and learners that reconnect too often.
 //!
-//! A member that comes back faster than its old connection dies has two for a moment; so has one whose name somebody else
-//! takes. The old one tells which it is: it stays as long as it answers, and the newcomer has to wait until that is known.
+//! A member that reconnects before its old connection has died has two links for a moment. So has a member whose id an
+//! impostor uses. The old link tells the cases apart: it stays as long as it answers, and the new one waits until that
+//! is known.
 //!
-//! And a member that comes again and again is brought up to date only now and then, because that is dear.
+//! A synchronization is expensive, so a learner that keeps reconnecting gets one only after a pause.
 
 use ringkeeper_wire::base::{Instant, LinkId, ServerId, Zxid};
 use ringkeeper_wire::codec::peer::Packet;
 
-use super::{Learners, LinkStage, MasterEffect};
+use super::{LearnerFault, Learners, LinkStage, MasterEffect};
 use crate::mesh::OBSERVER_ID;
 
 /// The FOLLOWERINFO of a link that claims the id of another one.
@@ -19,50 +20,53 @@ pub(super) struct Claim {
 }
 
 /// A link that left so many pings unanswered is dead.
-const PINGS: u64 = 4;
+const MISSED_PINGS_MAX: u64 = 4;
 
 /// The pause between two synchronizations of one learner.
-const PAUSE_MS: u64 = 1_000;
+const SYNC_PAUSE_MS: u64 = 1_000;
 
 impl Learners {
-    /// Whether `link` may go on as `server`, as it says in `packet`. If not yet, it is among [`Learners::claims`] later.
+    /// Whether `link` may go on as `server`, the id in its FOLLOWERINFO `packet`. If that cannot be decided yet, the
+    /// link is listed in [`Learners::claims`] for a retry.
     pub(crate) fn claim<E: From<MasterEffect>>(
         &mut self,
         link: LinkId,
         server: ServerId,
         packet: &Packet,
         out: &mut Vec<E>,
-    ) -> Result<bool, &'static str> {
+    ) -> Result<bool, LearnerFault> {
         let now = self.clock.now();
         let other = self.iter().find(|(id, other)| {
             let is_anonymous = server == OBSERVER_ID || server.0 < 0 && other.is_unlisted;
-            *id != link && other.server == server && !is_anonymous && other.stage > LinkStage::Greeting
+            *id != link && other.server == server && !is_anonymous && other.stage > LinkStage::Unidentified
         });
         let timing = self.limits.timing;
-        let answer_ms = PINGS * timing.ping_ms;
+        let answer_ms = MISSED_PINGS_MAX * timing.ping_ms;
         let other = other.map(|(id, other)| {
             // A learner that waits for others, or for its disk, is silent for a while.
             let owes_an_answer = matches!(other.stage, LinkStage::Informed | LinkStage::Live);
-            let heard = if other.rests_until.is_some() { now } else { other.heard };
-            (id, heard, if owes_an_answer { answer_ms } else { timing.sync_ms })
+            let last_seen = if other.sync_not_before.is_some() { now } else { other.last_seen };
+            (id, last_seen, if owes_an_answer { answer_ms } else { timing.sync_ms })
         });
-        let Some(state) = self.links.get_mut(&link) else { return Ok(false) };
-        match (other, &state.claim) {
-            (Some((old, heard, patience_ms)), _) if now.millis_since(heard) > patience_ms => {
-                (state.claim, state.heard) = (None, now);
-                self.drop_link(old, "it connected anew", out);
+        let Some(learner) = self.links.get_mut(&link) else { return Ok(false) };
+        match (other, &learner.claim) {
+            (Some((old, last_seen, timeout_ms)), _) if now.millis_since(last_seen) > timeout_ms => {
+                (learner.claim, learner.last_seen) = (None, now);
+                self.drop_for(old, LearnerFault::Reconnected, out);
                 Ok(true)
             }
-            (Some((_, heard, _)), Some(claim)) if heard > claim.since && now.millis_since(claim.since) > answer_ms => {
-                Err("the member that it says it is answers on another link")
+            (Some((_, last_seen, _)), Some(claim))
+                if last_seen > claim.since && now.millis_since(claim.since) > answer_ms =>
+            {
+                Err(LearnerFault::IdInUse)
             }
             (Some(_), Some(_)) => Ok(false),
             (Some(_), None) => {
-                state.claim = Some(Claim { packet: packet.clone(), since: now });
+                learner.claim = Some(Claim { packet: packet.clone(), since: now });
                 Ok(false)
             }
             (None, _) => {
-                (state.claim, state.heard) = (None, now);
+                (learner.claim, learner.last_seen) = (None, now);
                 Ok(true)
             }
         }
@@ -70,31 +74,31 @@ impl Learners {
 
     /// The links that wait for such a decision, with their FOLLOWERINFO.
     pub(crate) fn claims(&self) -> Vec<(LinkId, Packet)> {
-        self.iter().filter_map(|(link, state)| Some((link, state.claim.as_ref()?.packet.clone()))).collect()
+        self.iter().filter_map(|(link, learner)| Some((link, learner.claim.as_ref()?.packet.clone()))).collect()
     }
 
-    /// Whether it is this learner's turn to be synchronized. If not, it is among [`Learners::rested`] later.
-    pub(crate) fn begins(&mut self, link: LinkId) -> bool {
+    /// Whether this learner's synchronization may begin now. If not, [`Learners::take_due_syncs`] returns it after the pause.
+    pub(crate) fn may_begin_sync(&mut self, link: LinkId) -> bool {
         let now = self.clock.now();
-        let Some(state) = self.links.get_mut(&link) else { return false };
-        self.begun.retain(|_, at| now.millis_since(*at) < PAUSE_MS);
-        // Each address is counted by itself: a stranger with the same id costs the member nothing.
-        // So are requests for a snapshot: one follows a failed TRUNC at once, and initLimit may be shorter than the pause.
-        let who = (state.server, state.from, state.peer == Zxid::NONE);
-        if let Some(at) = self.begun.get(&who) {
-            state.rests_until = Some(at.plus_ms(PAUSE_MS));
+        let Some(learner) = self.links.get_mut(&link) else { return false };
+        self.recent_syncs.retain(|_, at| now.millis_since(*at) < SYNC_PAUSE_MS);
+        // Each address counts separately, so an impostor with a member's id does not delay the member. So does a
+        // request for a snapshot: it follows a failed TRUNC at once, and initLimit may be shorter than the pause.
+        let key = (learner.server, learner.from, learner.last_zxid == Zxid::NONE);
+        if let Some(at) = self.recent_syncs.get(&key) {
+            learner.sync_not_before = Some(at.plus_ms(SYNC_PAUSE_MS));
             return false;
         }
-        self.begun.insert(who, now);
+        self.recent_syncs.insert(key, now);
         true
     }
 
     /// Learners whose pause is over.
-    pub(crate) fn rested(&mut self) -> Vec<LinkId> {
+    pub(crate) fn take_due_syncs(&mut self) -> Vec<LinkId> {
         let now = self.clock.now();
-        let due = self.iter_mut().filter_map(|(link, state)| {
-            state.rests_until.take_if(|until| *until <= now)?;
-            state.heard = now; // The learner had nothing to answer until now.
+        let due = self.iter_mut().filter_map(|(link, learner)| {
+            learner.sync_not_before.take_if(|until| *until <= now)?;
+            learner.last_seen = now; // The learner had nothing to answer until now.
             Some(link)
         });
         due.collect()

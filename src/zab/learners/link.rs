@@ -1,4 +1,4 @@
-//! One learner's link: its id, how far its synchronization is, and the bytes of packets that are not complete.
+//! One learner's link: its id, the stage of its synchronization, and the packets that it may send in each stage.
 
 #[cfg(test)]
 mod grid;
@@ -12,7 +12,7 @@ use ringkeeper_wire::codec::peer_stream::PacketStream;
 use super::backlog::Backlog;
 use super::claims::Claim;
 use super::standing::Reports;
-use super::sync_line::SyncLine;
+use super::sync_line::SyncQueue;
 use super::traffic::Traffic;
 use super::{MasterEffect, SyncKind};
 
@@ -20,8 +20,8 @@ use super::{MasterEffect, SyncKind};
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) enum LinkStage {
     /// Connected, its FOLLOWERINFO has not come.
-    Greeting,
-    /// Waits for the epoch: its own acceptedEpoch is counted.
+    Unidentified,
+    /// Identified; waits for the leader to fix the epoch.
     Waiting,
     /// LEADERINFO sent.
     Informed,
@@ -35,86 +35,85 @@ pub(crate) enum LinkStage {
     Live,
 }
 
+/// The state of one learner's connection (ZK: LearnerHandler).
 #[derive(Debug)]
-pub(crate) struct Link {
+pub(crate) struct LearnerLink {
     pub server: ServerId,
-    /// The learner is not in the list of servers.
+    /// The learner is in no view.
     pub(super) is_unlisted: bool,
-    /// A voter of the view; others are observers to every count.
+    /// The learner is a voter. No other learner counts in any quorum.
     pub votes: bool,
-    /// Came with OBSERVERINFO: gets INFORM instead of PROPOSAL and COMMIT.
+    /// The learner sent OBSERVERINFO, so it gets INFORM instead of PROPOSAL and COMMIT.
     pub observes: bool,
-    /// It knows how leadership moves without an election (`codec::succession`).
-    pub is_ours: bool,
+    /// The learner is a ringkeeper, and understands a hand-over without an election (`codec::succession`).
+    pub is_ringkeeper: bool,
     pub stage: LinkStage,
-    /// Its address.
     pub(super) from: IpAddr,
-    /// When it connected.
-    pub(super) since: Instant,
-    /// Its last sign of life (a whole packet, or enough bytes of a long one), or the time at which it was sent something that
-    /// it has to answer.
-    pub heard: Instant,
-    /// When its last bytes came, and how many have come since the last sign of life.
-    pub(super) received: Instant,
-    pub(super) drops: usize,
-    /// Another link has the same name: which of them stays is not decided yet.
+    pub(super) connected_at: Instant,
+    /// The start of the learner's silence: its last sign of life (a whole packet, or enough bytes of a long one), or
+    /// the time at which it was sent something that it must answer.
+    pub last_seen: Instant,
+    pub(super) last_bytes_at: Instant,
+    /// Bytes received since the last sign of life.
+    pub(super) partial_bytes: usize,
+    /// Set while another link has the same server id, and it is not decided which of them stays.
     pub(super) claim: Option<Claim>,
-    /// Its synchronization may not begin before this.
-    pub(super) rests_until: Option<Instant>,
-    /// Its last transaction, as ACKEPOCH said.
-    pub peer: Zxid,
+    /// The end of the pause before its synchronization.
+    pub(super) sync_not_before: Option<Instant>,
+    /// Its last logged zxid, from ACKEPOCH.
+    pub last_zxid: Zxid,
     /// A synchronization that is not sent yet, and the packets that wait behind it.
-    pub(super) held: Option<Backlog>,
-    /// How it is synchronized, once that is decided.
+    pub(super) backlog: Option<Backlog>,
+    /// The kind of its synchronization, once that is decided.
     pub(super) sync: Option<SyncKind>,
-    /// It is told of commits above this.
-    pub after: Zxid,
+    /// Its synchronization contains the commits up to this one. The broadcast sends it only later ones.
+    pub synced_through: Zxid,
     pub acked: Zxid,
     /// The round of pings in which it began to serve. Before that, a learner may leave pings unanswered.
     pub(super) first_round: u64,
     /// The last round of pings that this learner has answered.
     pub rounds_answered: u64,
     /// Its clients' syncs, and what waits behind them.
-    pub syncs: SyncLine,
-    /// A proposal that it had not acknowledged at the last check, and since when it owes this ACK.
-    pub owes: Option<(Zxid, Instant)>,
+    pub syncs: SyncQueue,
+    /// A proposal that it had not acknowledged at the last check, and since when.
+    pub awaited_ack: Option<(Zxid, Instant)>,
     pub reports: Reports,
     pub(super) input: PacketStream,
     pub(super) traffic: Traffic,
 }
 
-impl Link {
-    pub(super) fn new(from: IpAddr, now: Instant) -> Link {
-        Link {
+impl LearnerLink {
+    pub(super) fn new(from: IpAddr, now: Instant) -> LearnerLink {
+        LearnerLink {
             server: ServerId(-1),
             is_unlisted: false,
             votes: false,
             observes: false,
-            is_ours: false,
-            stage: LinkStage::Greeting,
+            is_ringkeeper: false,
+            stage: LinkStage::Unidentified,
             from,
-            since: now,
-            heard: now,
-            received: now,
-            drops: 0,
+            connected_at: now,
+            last_seen: now,
+            last_bytes_at: now,
+            partial_bytes: 0,
             claim: None,
-            rests_until: None,
-            peer: Zxid::ZERO,
-            held: None,
+            sync_not_before: None,
+            last_zxid: Zxid::ZERO,
+            backlog: None,
             sync: None,
-            after: Zxid::ZERO,
+            synced_through: Zxid::ZERO,
             acked: Zxid::ZERO,
             first_round: 0,
             rounds_answered: 0,
-            syncs: SyncLine::default(),
-            owes: None,
+            syncs: SyncQueue::default(),
+            awaited_ack: None,
             reports: Reports::default(),
             input: PacketStream::default(),
             traffic: Traffic::default(),
         }
     }
 
-    /// Whether it is sent the live stream: its synchronization has at least been decided.
+    /// Whether the learner gets the broadcast, which it does once its synchronization is queued.
     pub(super) fn is_fed(&self) -> bool {
         self.stage >= LinkStage::Syncing
     }
@@ -124,27 +123,27 @@ impl Link {
     }
 
     /// Whether a part of its synchronization, or NEWLEADER, still has to leave.
-    pub fn is_held(&self) -> bool {
-        self.held.is_some()
+    pub fn has_backlog(&self) -> bool {
+        self.backlog.is_some()
     }
 
-    /// Whether it has said that it follows, when it was asked in `round` or later: one that began to serve after that round,
-    /// with its first answer.
+    /// Whether the learner has answered a ping of `round` or later. If it began to serve after that round, its first
+    /// answer counts.
     pub fn has_followed_in(&self, round: u64) -> bool {
         self.stage == LinkStage::Live && self.rounds_answered >= round.max(self.first_round + 1)
     }
 
-    /// Whether the commits from `first` on may come to it in one piece: it needs all of them, and no answer belongs between them.
-    /// An observer's packets are counted one by one.
+    /// Whether the commits from `first` on may be sent to this learner in one buffer: it needs all of them, and no sync
+    /// answer belongs between them. An observer's packets are counted one by one, so they are never joined.
     pub fn takes_commits_together(&self, first: Zxid) -> bool {
-        !self.is_fed() || (!self.observes && self.after < first && self.syncs.is_empty())
+        !self.is_fed() || (!self.observes && self.synced_through < first && self.syncs.is_empty())
     }
 
-    /// Behind everything queued so far. Returns whether there is room for it.
+    /// Queues `bytes` behind everything queued so far. Returns whether there is room for them.
     pub(super) fn queue<E: From<MasterEffect>>(&mut self, link: LinkId, bytes: Bytes, out: &mut Vec<E>) -> bool {
         self.traffic.sent += 1;
-        match &mut self.held {
-            Some(held) => held.push(bytes),
+        match &mut self.backlog {
+            Some(backlog) => backlog.push(bytes),
             None => {
                 out.push(MasterEffect::Send { link, bytes }.into());
                 true

@@ -1,14 +1,14 @@
-//! Those who learn from this server, each on a link of its own: what they are sent, in which order, and how long they
-//! may be silent.
+//! The links to this server's learners: what each is sent, in which order, and how long it may be silent.
 //!
-//! A leader has followers and observers, a follower may have observers; what their links need is the same. Bytes become
-//! packets; a synchronization leaves as fast as it is taken, and the live stream waits behind it (`backlog.rs`); silence
-//! ends a link. Who may follow, what is proposed and what is committed is the affair of whoever masters them.
+//! A leader has followers and observers, and an observer master has observers; their links work alike. This module cuts
+//! bytes into packets, sends a synchronization as fast as the learner reads with the broadcast queued behind it
+//! (`backlog.rs`), and drops silent links. It does not know who may follow, or what is proposed and committed.
 //!
 //! Source: ZK: LearnerMaster, LearnerHandler (spec: quorum 8 to 10).
 
 mod backlog;
 mod claims;
+mod fault;
 mod link;
 mod standing;
 mod sync_line;
@@ -20,9 +20,10 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use bytes::Bytes;
-pub(super) use link::{Link, LinkStage};
+pub(super) use fault::LearnerFault;
+pub(super) use link::{LearnerLink, LinkStage};
 use ringkeeper_state::session::HearingClock;
-use ringkeeper_wire::base::{AuthIds, Instant, LinkId, ServerId, SessionId, Throttle, Zxid, limits};
+use ringkeeper_wire::base::{AuthIds, Epoch, Instant, LinkId, ServerId, SessionId, Throttle, Zxid, limits};
 use ringkeeper_wire::codec::peer::{
     Forwarded, LeaderInfo, PROTOCOL_VERSION, Packet, PacketKind, Revalidate, Revalidated, decode_touches,
 };
@@ -32,10 +33,10 @@ pub use vetting::Carries;
 use super::unidentified::superfluous;
 use super::views::Views;
 
-/// How often this server hears its learners, at the slowest.
-const HEARING_MS: u64 = 75;
+/// A running server reads its learners' links at least this often.
+const READ_INTERVAL_MS_MAX: u64 = 75;
 
-/// Limits of time, in milliseconds (spec: quorum 16).
+/// The timeouts of replication, in milliseconds (spec: quorum 16).
 #[derive(Clone, Copy, Debug)]
 pub struct Timing {
     pub tick_ms: u64,
@@ -43,7 +44,7 @@ pub struct Timing {
     pub init_ms: u64,
     /// `syncLimit`: to be silent, or to leave a proposal unacknowledged.
     pub sync_ms: u64,
-    /// How often learners are spoken to; at most half a tick.
+    /// The interval of pings; at most half a tick.
     pub ping_ms: u64,
 }
 
@@ -55,18 +56,27 @@ pub struct LearnerLimits {
     pub field_bytes_max: usize,
     /// Snapshots under way beyond which no observer is sent one (`leader.maxConcurrentSnapSyncs`).
     pub snap_syncs_max: usize,
-    /// The same for what a learner lacks without a snapshot (`leader.maxConcurrentDiffSyncs`).
+    /// The same for DIFF and TRUNC (`leader.maxConcurrentDiffSyncs`).
     pub diff_syncs_max: usize,
     /// How much may wait behind one learner's synchronization, in bytes of memory.
     pub backlog_bytes_max: usize,
 }
 
-/// How a learner is synchronized, as far as it is counted.
+/// The kinds of synchronization that are limited separately.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum SyncKind {
     /// DIFF, or TRUNC.
     Diff,
     Snap,
+}
+
+/// The role in which a learner has connected.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct LearnerRole {
+    /// Its id is in a view.
+    pub is_listed: bool,
+    pub votes: bool,
+    pub observes: bool,
 }
 
 /// What a leader or observer master asks of its owner for its learners.
@@ -83,14 +93,14 @@ pub enum MasterEffect {
     Close {
         link: LinkId,
     },
-    /// This learner's last transaction is `peer` (-1: it has nothing): send it what it lacks with [`Learners::feed`],
-    /// [`Learners::feed_snapshot`] or [`Learners::await_stretch`], then let it follow.
+    /// Synchronize this learner, whose last zxid is `peer` (-1: it has no data). Queue what it lacks with
+    /// [`Learners::feed`], [`Learners::feed_snapshot`] or [`Learners::await_stretch`], then call `follow`.
     Sync {
         link: LinkId,
         server: ServerId,
         peer: Zxid,
     },
-    /// Read on in this learner's stretch of the journal, for [`Learners::feed_stretch`].
+    /// Read the next piece of this learner's stretch of the journal, for [`Learners::feed_stretch`].
     ReadOn {
         link: LinkId,
     },
@@ -105,7 +115,7 @@ pub enum MasterEffect {
         session: SessionId,
         timeout_ms: i32,
     },
-    /// A learner has heard these sessions since its last report.
+    /// Touch these sessions: their clients were active on a learner since its last report.
     Heard {
         sessions: Vec<(SessionId, i32)>,
     },
@@ -114,28 +124,25 @@ pub enum MasterEffect {
 /// The longest field of a packet before a learner serves clients.
 const HANDSHAKE_BYTES_MAX: usize = 4096;
 
-/// Why a learner is dropped that is too slow for its synchronization.
-const OVERFLOWS: &str = "more was written than may wait behind its synchronization";
-
 /// The learners of one leader or observer master.
 #[derive(Debug)]
 pub struct Learners {
-    links: BTreeMap<LinkId, Link>,
+    links: BTreeMap<LinkId, LearnerLink>,
     limits: LearnerLimits,
     /// Rounds of pings so far.
     round: u64,
-    /// All times here are this clock's: a pause of this server is no learner's silence.
+    /// The clock of all times here. It skips this server's own pauses, which are no learner's silence.
     clock: HearingClock,
-    /// Servers whose synchronization began a short time ago.
-    begun: BTreeMap<(ServerId, IpAddr, bool), Instant>,
-    gone: Vec<standing::Gone>,
+    /// When each recent synchronization began, by server, address, and whether the learner asked for a snapshot.
+    recent_syncs: BTreeMap<(ServerId, IpAddr, bool), Instant>,
+    ended: Vec<standing::EndedLink>,
     /// Limits log lines about links that end.
-    complaints: Throttle,
+    log_throttle: Throttle,
     identity: Option<Identity>,
 }
 
-/// Bytes of a packet that are a sign of life, though it is not whole: long ones take their time, but a drop now and then is
-/// nobody who has something to say.
+/// This many bytes of an incomplete packet count as a sign of life. A long packet takes its time, but a trickle of
+/// bytes must not keep a link alive.
 const SIGN_OF_LIFE_BYTES: usize = 16 << 10;
 
 impl Learners {
@@ -144,10 +151,10 @@ impl Learners {
             links: BTreeMap::new(),
             limits,
             round: 0,
-            clock: HearingClock::new(HEARING_MS, now),
-            begun: BTreeMap::new(),
-            gone: Vec::new(),
-            complaints: Throttle::new(20, 10_000),
+            clock: HearingClock::new(READ_INTERVAL_MS_MAX, now),
+            recent_syncs: BTreeMap::new(),
+            ended: Vec::new(),
+            log_throttle: Throttle::new(20, 10_000),
             identity: None,
         }
     }
@@ -156,18 +163,18 @@ impl Learners {
         self.limits.timing
     }
 
-    /// The time in which this server could hear its learners: what their silence and their debts are judged by.
+    /// The time without this server's own pauses. Silence and overdue ACKs are measured by it.
     pub(super) fn now(&self) -> Instant {
         self.clock.now()
     }
 
-    /// How many rounds there were in which learners, or others in their place, were asked whom they follow; see
-    /// [`Link::has_followed_in`].
+    /// The number of the latest round of pings. A question to the oracle counts as a round too. See
+    /// [`LearnerLink::has_followed_in`].
     pub(super) fn round(&self) -> u64 {
         self.round
     }
 
-    /// Begins the next round. [`Learners::ping`] asks the learners.
+    /// Begins the next round without sending anything. [`Learners::ping`] also sends the pings.
     pub(super) fn next_round(&mut self) -> u64 {
         self.round += 1;
         self.round
@@ -176,119 +183,124 @@ impl Learners {
     /// A learner connected.
     pub(super) fn add<E: From<MasterEffect>>(&mut self, link: LinkId, from: IpAddr, now: Instant, out: &mut Vec<E>) {
         let now = self.clock.advance(now);
-        let unidentified = self.iter().filter(|(_, state)| state.stage == LinkStage::Greeting);
-        if let Some(gone) = superfluous(unidentified.map(|(link, state)| (link, state.from)), from) {
-            self.drop_link(gone, "too many connect and do not say who they are", out);
+        let unidentified = self.iter().filter(|(_, learner)| learner.stage == LinkStage::Unidentified);
+        if let Some(evicted) = superfluous(unidentified.map(|(link, learner)| (link, learner.from)), from) {
+            self.drop_for(evicted, LearnerFault::TooManyUnidentified, out);
         }
-        self.links.insert(link, Link::new(from, now));
+        self.links.insert(link, LearnerLink::new(from, now));
     }
 
     pub fn has(&self, link: LinkId) -> bool {
         self.links.contains_key(&link)
     }
 
-    pub(super) fn get(&self, link: LinkId) -> Option<&Link> {
+    pub(super) fn get(&self, link: LinkId) -> Option<&LearnerLink> {
         self.links.get(&link)
     }
 
-    pub(super) fn get_mut(&mut self, link: LinkId) -> Option<&mut Link> {
+    pub(super) fn get_mut(&mut self, link: LinkId) -> Option<&mut LearnerLink> {
         self.links.get_mut(&link)
     }
 
-    pub(super) fn iter(&self) -> impl Iterator<Item = (LinkId, &Link)> {
-        self.links.iter().map(|(link, state)| (*link, state))
+    pub(super) fn iter(&self) -> impl Iterator<Item = (LinkId, &LearnerLink)> {
+        self.links.iter().map(|(link, learner)| (*link, learner))
     }
 
-    pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = (LinkId, &mut Link)> {
-        self.links.iter_mut().map(|(link, state)| (*link, state))
+    pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = (LinkId, &mut LearnerLink)> {
+        self.links.iter_mut().map(|(link, learner)| (*link, learner))
     }
 
     pub(super) fn at(&self, stage: LinkStage) -> Vec<LinkId> {
-        self.iter().filter(|(_, state)| state.stage == stage).map(|(link, _)| link).collect()
+        self.iter().filter(|(_, learner)| learner.stage == stage).map(|(link, _)| link).collect()
     }
 
-    fn remove(&mut self, link: LinkId) -> Option<Link> {
-        self.links.remove(&link).inspect(|state| self.note_gone(link, state))
+    fn remove(&mut self, link: LinkId) -> Option<LearnerLink> {
+        self.links.remove(&link).inspect(|learner| self.note_ended(link, learner))
     }
 
     /// The connection ended on the learner's side.
     pub fn on_gone(&mut self, link: LinkId) {
-        if let Some(gone) = self.remove(link)
-            && gone.stage >= LinkStage::Waiting
-            && let Some(left_out) = self.complaints.allow(self.clock.now())
+        if let Some(ended) = self.remove(link)
+            && ended.stage >= LinkStage::Waiting
+            && let Some(left_out) = self.log_throttle.allow(self.clock.now())
         {
-            tracing::info!(server = %gone.server, left_out, "learner gone");
+            tracing::info!(server = %ended.server, left_out, "learner gone");
         }
     }
 
+    /// Closes a learner's link, and logs `why`.
     pub fn drop_link<E: From<MasterEffect>>(&mut self, link: LinkId, why: &str, out: &mut Vec<E>) {
         if let Some(dropped) = self.remove(link) {
-            if let Some(left_out) = self.complaints.allow(self.clock.now()) {
+            if let Some(left_out) = self.log_throttle.allow(self.clock.now()) {
                 tracing::warn!(code = "RK3102", server = %dropped.server, from = %dropped.from, why, left_out, "learner dropped");
             }
             out.push(MasterEffect::Close { link }.into());
         }
     }
 
-    /// Bytes of a learner: its packets can be taken with [`Learners::next_packet`].
+    pub(super) fn drop_for<E: From<MasterEffect>>(&mut self, link: LinkId, fault: LearnerFault, out: &mut Vec<E>) {
+        self.drop_link(link, &fault.to_string(), out);
+    }
+
+    /// Buffers bytes from a learner, for [`Learners::next_packet`].
     pub(super) fn receive(&mut self, link: LinkId, bytes: &[u8], now: Instant) {
         let now = self.clock.advance(now);
-        if let Some(state) = self.links.get_mut(&link) {
-            state.received = now;
-            state.drops += bytes.len();
-            if state.drops >= SIGN_OF_LIFE_BYTES && state.stage >= LinkStage::Syncing {
-                (state.heard, state.drops) = (now, 0);
+        if let Some(learner) = self.links.get_mut(&link) {
+            learner.last_bytes_at = now;
+            learner.partial_bytes += bytes.len();
+            if learner.partial_bytes >= SIGN_OF_LIFE_BYTES && learner.stage >= LinkStage::Syncing {
+                (learner.last_seen, learner.partial_bytes) = (now, 0);
             }
-            state.input.push(bytes);
+            learner.input.push(bytes);
         }
     }
 
-    /// The next packet that is there as a whole. An error costs the link.
+    /// The next complete packet. A malformed one costs the link.
     pub(super) fn next_packet<E: From<MasterEffect>>(&mut self, link: LinkId, out: &mut Vec<E>) -> Option<Packet> {
-        let state = self.links.get_mut(&link)?;
-        // A learner that has only told its id needs no longer fields.
-        let field_bytes_max = match state.stage {
+        let learner = self.links.get_mut(&link)?;
+        // Until a learner has acknowledged NEWLEADER, it needs only short fields.
+        let field_bytes_max = match learner.stage {
             LinkStage::Acked | LinkStage::Live => self.limits.field_bytes_max,
             _ => HANDSHAKE_BYTES_MAX,
         };
-        match state.input.next(field_bytes_max) {
+        match learner.input.next(field_bytes_max) {
             Ok(Some(packet)) => {
-                (state.heard, state.drops) = (state.received, 0);
-                state.traffic.received += 1;
-                state.traffic.requests += u64::from(packet.kind == PacketKind::Request);
+                (learner.last_seen, learner.partial_bytes) = (learner.last_bytes_at, 0);
+                learner.traffic.received += 1;
+                learner.traffic.requests += u64::from(packet.kind == PacketKind::Request);
                 Some(packet)
             }
             Ok(None) => None,
             Err(malformed) => {
-                self.drop_link(link, malformed.0, out);
+                self.drop_for(link, malformed.into(), out);
                 None
             }
         }
     }
 
-    /// A packet that means the same to every master. An error costs the link.
+    /// Handles the packets that a leader and an observer master treat alike. An error costs the link.
     pub(super) fn on_packet<E: From<MasterEffect>>(
         &mut self,
         link: LinkId,
         packet: Packet,
         out: &mut Vec<E>,
-    ) -> Result<(), &'static str> {
+    ) -> Result<(), LearnerFault> {
         let data = packet.data.as_deref().unwrap_or_default();
         match packet.kind {
             PacketKind::Ping => {
                 self.on_pong(link, packet.zxid);
-                let sessions = decode_touches(data).map_err(|malformed| malformed.0)?;
+                let sessions = decode_touches(data)?;
                 if !sessions.is_empty() {
                     out.push(MasterEffect::Heard { sessions }.into());
                 }
             }
             PacketKind::Revalidate => {
-                let Revalidate { session, timeout_ms } = Revalidate::decode(data).map_err(|malformed| malformed.0)?;
+                let Revalidate { session, timeout_ms } = Revalidate::decode(data)?;
                 out.push(MasterEffect::Revalidate { link, session, timeout_ms }.into());
             }
             PacketKind::Request => {
-                let data = packet.data.ok_or("a request without data")?;
-                let request = Forwarded::decode(&data).map_err(|malformed| malformed.0)?;
+                let data = packet.data.ok_or(LearnerFault::EmptyRequest)?;
+                let request = Forwarded::decode(&data)?;
                 out.push(MasterEffect::Request { link, request, ids: packet.auth.unwrap_or_default() }.into());
             }
             _ => {} // Unknown packets are ignored, as by ZooKeeper.
@@ -296,57 +308,52 @@ impl Learners {
         Ok(())
     }
 
-    /// A link has said who it is. `is_listed`: a member of the list of servers.
-    pub(super) fn identify(
-        &mut self,
-        link: LinkId,
-        server: ServerId,
-        is_listed: bool,
-        votes: bool,
-        observes: bool,
-    ) -> Result<(), &'static str> {
-        if !is_listed && self.iter().filter(|(_, state)| state.is_unlisted).count() >= limits::UNLISTED_LEARNERS_MAX {
-            return Err("too many learners that are not in the list of servers");
+    /// Records the id and the role from a learner's first packet.
+    pub(super) fn identify(&mut self, link: LinkId, server: ServerId, role: LearnerRole) -> Result<(), LearnerFault> {
+        let LearnerRole { is_listed, votes, observes } = role;
+        if !is_listed && self.iter().filter(|(_, learner)| learner.is_unlisted).count() >= limits::UNLISTED_LEARNERS_MAX
+        {
+            return Err(LearnerFault::TooManyUnlisted);
         }
-        if let Some(state) = self.links.get_mut(&link) {
-            (state.server, state.is_unlisted) = (server, !is_listed);
-            (state.votes, state.observes) = (votes, observes);
-            state.stage = LinkStage::Waiting;
+        if let Some(learner) = self.links.get_mut(&link) {
+            (learner.server, learner.is_unlisted) = (server, !is_listed);
+            (learner.votes, learner.observes) = (votes, observes);
+            learner.stage = LinkStage::Waiting;
         }
         Ok(())
     }
 
-    /// The lists of servers have changed. A learner whose role is another one now comes again, and need not rest before that.
-    pub(super) fn regroup(&mut self, views: &Views) {
-        self.begun.clear();
-        for state in self.links.values_mut().filter(|state| state.stage > LinkStage::Greeting) {
-            state.votes = views.is_voter(state.server) && !state.observes;
-            state.is_unlisted = !views.lists(state.server);
+    /// The views have changed. A learner whose role has changed reconnects, and must not wait for the pause between
+    /// synchronizations.
+    pub(super) fn update_roles(&mut self, views: &Views) {
+        self.recent_syncs.clear();
+        for learner in self.links.values_mut().filter(|learner| learner.stage > LinkStage::Unidentified) {
+            learner.votes = views.is_voter(learner.server) && !learner.observes;
+            learner.is_unlisted = !views.lists(learner.server);
         }
     }
 
-    /// The epoch is known: LEADERINFO.
-    pub(super) fn inform<E: From<MasterEffect>>(&mut self, link: LinkId, epoch: i64, out: &mut Vec<E>) {
+    pub(super) fn send_leader_info<E: From<MasterEffect>>(&mut self, link: LinkId, epoch: Epoch, out: &mut Vec<E>) {
         let info = LeaderInfo { protocol_version: PROTOCOL_VERSION };
-        self.send(link, &Packet::with(PacketKind::LeaderInfo, Zxid::begin_of(epoch), info.encode()), out);
-        if let Some(state) = self.links.get_mut(&link) {
-            (state.stage, state.heard) = (LinkStage::Informed, self.clock.now());
+        self.send(link, &Packet::with(PacketKind::LeaderInfo, epoch.begin(), info.encode()), out);
+        if let Some(learner) = self.links.get_mut(&link) {
+            (learner.stage, learner.last_seen) = (LinkStage::Informed, self.clock.now());
         }
     }
 
-    /// UPTODATE: the learner has our history, and a quorum has it too.
-    pub(super) fn say_up_to_date<E: From<MasterEffect>>(&mut self, link: LinkId, out: &mut Vec<E>) {
+    /// Sends UPTODATE: the learner has our history, and so has a quorum.
+    pub(super) fn send_up_to_date<E: From<MasterEffect>>(&mut self, link: LinkId, out: &mut Vec<E>) {
         self.send(link, &Packet::bare(PacketKind::UpToDate, Zxid(-1)), out);
-        if let Some(state) = self.links.get_mut(&link) {
-            (state.stage, state.heard) = (LinkStage::Live, self.clock.now());
-            (state.first_round, state.rounds_answered) = (self.round, self.round);
-            tracing::info!(server = %state.server, votes = state.votes, "learner is up to date");
+        if let Some(learner) = self.links.get_mut(&link) {
+            (learner.stage, learner.last_seen) = (LinkStage::Live, self.clock.now());
+            (learner.first_round, learner.rounds_answered) = (self.round, self.round);
+            tracing::info!(server = %learner.server, votes = learner.votes, "learner is up to date");
         }
         self.begin_reports(link);
     }
 
-    /// A learner's synchronization begins; it lasts until NEWLEADER is acknowledged. Returns how many of its kind are under
-    /// way, or `None` if it has no vote and is one too many: then its link is closed, and it may try again.
+    /// Begins a learner's synchronization, which lasts until it acknowledges NEWLEADER. Returns how many of this kind
+    /// are under way. Returns `None` for a non-voter beyond the limit: its link is closed, and it may try again.
     ///
     /// Voters are never kept waiting, but counted (ZK: LearnerSyncThrottler, which spares followers that are no voters too).
     pub fn begin_sync<E: From<MasterEffect>>(
@@ -355,17 +362,17 @@ impl Learners {
         kind: SyncKind,
         out: &mut Vec<E>,
     ) -> Option<usize> {
-        let under_way = 1 + self.iter().filter(|(id, state)| *id != link && state.is_syncing(kind)).count();
+        let under_way = 1 + self.iter().filter(|(id, learner)| *id != link && learner.is_syncing(kind)).count();
         let max = match kind {
             SyncKind::Diff => self.limits.diff_syncs_max,
             SyncKind::Snap => self.limits.snap_syncs_max,
         };
-        let state = self.links.get_mut(&link)?;
-        if !state.votes && under_way > max {
-            self.drop_link(link, "too many learners are being synchronized", out);
+        let learner = self.links.get_mut(&link)?;
+        if !learner.votes && under_way > max {
+            self.drop_for(link, LearnerFault::TooManySynchronizing, out);
             return None;
         }
-        state.sync = Some(kind);
+        learner.sync = Some(kind);
         Some(under_way)
     }
 
@@ -380,32 +387,32 @@ impl Learners {
 
     /// Queues whole packets for a learner, behind everything queued so far.
     pub fn feed<E: From<MasterEffect>>(&mut self, link: LinkId, bytes: Bytes, out: &mut Vec<E>) {
-        let Some(state) = self.links.get_mut(&link) else { return };
-        if !state.queue(link, bytes, out) {
-            self.drop_link(link, OVERFLOWS, out);
+        let Some(learner) = self.links.get_mut(&link) else { return };
+        if !learner.queue(link, bytes, out) {
+            self.drop_for(link, LearnerFault::BacklogFull, out);
         }
     }
 
-    /// As [`Learners::feed`], for every learner that gets the live stream: what `packet` says is its part of it.
+    /// As [`Learners::feed`], for every learner that gets the broadcast. `packet` returns the bytes for each, if any.
     pub(super) fn feed_all<E: From<MasterEffect>>(
         &mut self,
         out: &mut Vec<E>,
-        mut packet: impl FnMut(&mut Link) -> Option<Bytes>,
+        mut packet: impl FnMut(&mut LearnerLink) -> Option<Bytes>,
     ) {
         let mut overflowing = Vec::new();
-        for (link, state) in self.links.iter_mut().filter(|(_, state)| state.is_fed()) {
-            let Some(bytes) = packet(state) else { continue };
-            if !state.queue(*link, bytes, out) {
+        for (link, learner) in self.links.iter_mut().filter(|(_, learner)| learner.is_fed()) {
+            let Some(bytes) = packet(learner) else { continue };
+            if !learner.queue(*link, bytes, out) {
                 overflowing.push(*link);
             }
         }
         for link in overflowing {
-            self.drop_link(link, OVERFLOWS, out);
+            self.drop_for(link, LearnerFault::BacklogFull, out);
         }
     }
 
-    /// Speaks to everybody who is synchronized: it is how they know that this server lives, and by their answers this
-    /// server knows who learnt from it in this round.
+    /// Starts a round of pings to all synchronized learners. A ping tells them that this server is alive, and their
+    /// answers tell this server who followed it in this round.
     pub(super) fn ping<E: From<MasterEffect>>(&mut self, last: Zxid, out: &mut Vec<E>) {
         self.ping_with(&Packet::bare(PacketKind::Ping, last), out);
     }
@@ -413,26 +420,28 @@ impl Learners {
     fn ping_with<E: From<MasterEffect>>(&mut self, packet: &Packet, out: &mut Vec<E>) {
         self.next_round();
         let bytes = packet.to_bytes();
-        for (link, state) in &mut self.links {
-            if state.stage >= LinkStage::Acked {
-                state.traffic.sent += 1;
+        for (link, learner) in &mut self.links {
+            if learner.stage >= LinkStage::Acked {
+                learner.traffic.sent += 1;
                 out.push(MasterEffect::Send { link: *link, bytes: bytes.clone() }.into());
             }
         }
     }
 
-    /// Whether the learner is synchronized, and was heard within the last tick.
-    pub(super) fn answers(&self, link: &Link) -> bool {
-        link.stage == LinkStage::Live && self.clock.now().millis_since(link.heard) <= self.limits.timing.tick_ms
+    /// Whether the learner is synchronized, and has shown a sign of life within the last tickTime.
+    pub(super) fn answers(&self, link: &LearnerLink) -> bool {
+        link.stage == LinkStage::Live && self.clock.now().millis_since(link.last_seen) <= self.limits.timing.tick_ms
     }
 
-    /// The server at each link that has told its id.
+    /// The server id of each identified link.
     pub fn servers(&self) -> impl Iterator<Item = (LinkId, ServerId)> {
-        self.iter().filter(|(_, state)| state.stage > LinkStage::Greeting).map(|(link, state)| (link, state.server))
+        self.iter()
+            .filter(|(_, learner)| learner.stage > LinkStage::Unidentified)
+            .map(|(link, learner)| (link, learner.server))
     }
 
-    /// Says that `epoch` begins, and that nothing more comes in this one: as a ping, which every learner understands.
-    /// `successor`: who leads it, if that is another server.
+    /// Announces that the current epoch is over and `epoch` begins. The packet is a ping, which every learner
+    /// understands. `successor` leads the new epoch, if that is another server.
     pub fn announce<E: From<MasterEffect>>(&mut self, epoch: i64, successor: Option<ServerId>, out: &mut Vec<E>) {
         let data = successor.map(|id| Bytes::copy_from_slice(&id.0.to_be_bytes()));
         self.ping_with(&Packet { data, ..Packet::bare(PacketKind::Ping, Zxid::begin_of(epoch)) }, out);
@@ -442,21 +451,23 @@ impl Learners {
     pub(super) fn drop_silent<E: From<MasterEffect>>(&mut self, now: Instant, out: &mut Vec<E>) {
         let now = self.clock.advance(now);
         let timing = self.limits.timing;
-        let is_silent = |state: &Link| match state.stage {
-            LinkStage::Greeting if state.claim.is_some() => now.millis_since(state.since) > 2 * timing.sync_ms,
-            LinkStage::Greeting => now.millis_since(state.since) > timing.sync_ms,
-            LinkStage::Live => now.millis_since(state.heard) > timing.sync_ms,
-            _ => now.millis_since(state.heard) > timing.init_ms + timing.sync_ms,
+        let is_silent = |learner: &LearnerLink| match learner.stage {
+            LinkStage::Unidentified if learner.claim.is_some() => {
+                now.millis_since(learner.connected_at) > 2 * timing.sync_ms
+            }
+            LinkStage::Unidentified => now.millis_since(learner.connected_at) > timing.sync_ms,
+            LinkStage::Live => now.millis_since(learner.last_seen) > timing.sync_ms,
+            _ => now.millis_since(learner.last_seen) > timing.init_ms + timing.sync_ms,
         };
-        let silent: Vec<LinkId> = self.iter().filter(|(_, state)| is_silent(state)).map(|(link, _)| link).collect();
+        let silent: Vec<LinkId> = self.iter().filter(|(_, learner)| is_silent(learner)).map(|(link, _)| link).collect();
         for link in silent {
-            self.drop_link(link, "nothing was heard of it for syncLimit", out);
+            self.drop_for(link, LearnerFault::Silent, out);
         }
         let bytes_max = self.limits.backlog_bytes_max;
-        let greedy: Vec<LinkId> =
-            self.iter().filter(|(_, state)| state.syncs.cost() > bytes_max).map(|(link, _)| link).collect();
-        for link in greedy {
-            self.drop_link(link, "more waits behind its clients' syncs than may", out);
+        let overflowing: Vec<LinkId> =
+            self.iter().filter(|(_, learner)| learner.syncs.cost() > bytes_max).map(|(link, _)| link).collect();
+        for link in overflowing {
+            self.drop_for(link, LearnerFault::SyncQueueFull, out);
         }
     }
 

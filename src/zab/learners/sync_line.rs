@@ -1,27 +1,27 @@
 //! The order of syncs and commits on one learner's link. A sync that waits holds up commits on this link only.
 //!
-//! A client that writes, asks for a sync and writes again is answered in that order. So the answer to a sync has its place
-//! among the commits that its learner is told of: behind everything proposed when it was asked, before anything later.
-//! Answers about sessions wait here, too, when they must not overtake a commit.
+//! A client that writes, syncs and writes again is answered in that order. So the answer to a sync has a place among
+//! the commits on its link: behind everything that was proposed when it arrived, and before anything later. Answers
+//! about sessions wait here too, when they must not overtake a commit.
 
 use std::collections::VecDeque;
 
 use bytes::Bytes;
 use ringkeeper_wire::base::Zxid;
 
-/// The line of one link. It is empty while its clients ask for no syncs.
+/// The queue of one link. It is empty while the learner's clients do not sync.
 #[derive(Debug, Default)]
-pub(crate) struct SyncLine {
-    /// Answers whose place is not reached, each with the last commit before it.
-    asked: VecDeque<(Zxid, Waiting)>,
-    /// What is to leave, in this order; the first is an answer.
-    waiting: VecDeque<Waiting>,
+pub(crate) struct SyncQueue {
+    /// Answers whose place is not reached yet, each with the last commit that precedes it.
+    asked: VecDeque<(Zxid, Queued)>,
+    /// The packets to send, in order. The first is an answer.
+    waiting: VecDeque<Queued>,
     cost: usize,
 }
 
 #[derive(Debug)]
-enum Waiting {
-    /// With the round of pings in which a quorum must have followed, if there is one.
+enum Queued {
+    /// An answer, with the round of pings that a quorum must have answered first, if any.
     Answer(Option<u64>, Bytes),
     Commit(Zxid, Bytes),
 }
@@ -29,32 +29,32 @@ enum Waiting {
 /// Memory that each entry costs beside its bytes.
 const WAITING_COST: usize = 64;
 
-impl SyncLine {
-    /// Everything up to `through` comes before this answer.
+impl SyncQueue {
+    /// Queues an answer behind all commits up to `through`.
     pub fn answer(&mut self, through: Zxid, round: Option<u64>, packet: Bytes) {
         self.cost += WAITING_COST + packet.len();
-        self.asked.push_back((through, Waiting::Answer(round, packet)));
+        self.asked.push_back((through, Queued::Answer(round, packet)));
     }
 
-    /// Something is committed. The learner is to be told at once if it is handed back; otherwise it waits.
+    /// Passes a commit through the queue. Returns it if it can be sent at once; otherwise it waits here.
     pub fn pass(&mut self, zxid: Zxid, commit: Bytes) -> Option<Bytes> {
         self.reach(|through| through < zxid);
         if self.waiting.is_empty() {
             return Some(commit);
         }
         self.cost += WAITING_COST + commit.len();
-        self.waiting.push_back(Waiting::Commit(zxid, commit));
+        self.waiting.push_back(Queued::Commit(zxid, commit));
         None
     }
 
-    /// The next packet that may leave when everything up to `committed` has passed. `followed`: whether this server still
-    /// led in a round.
+    /// The next packet that may leave, now that everything up to `committed` has passed. `followed` tells whether a
+    /// quorum has answered a round of pings.
     pub fn next(&mut self, committed: Zxid, followed: impl Fn(u64) -> bool) -> Option<Bytes> {
         self.reach(|through| through <= committed);
-        if matches!(self.waiting.front()?, Waiting::Answer(Some(round), _) if !followed(*round)) {
+        if matches!(self.waiting.front()?, Queued::Answer(Some(round), _) if !followed(*round)) {
             return None;
         }
-        let (Waiting::Answer(_, bytes) | Waiting::Commit(_, bytes)) = self.waiting.pop_front()?;
+        let (Queued::Answer(_, bytes) | Queued::Commit(_, bytes)) = self.waiting.pop_front()?;
         self.cost -= WAITING_COST + bytes.len();
         Some(bytes)
     }
@@ -70,9 +70,9 @@ impl SyncLine {
     }
 
     /// Whether the commit of `zxid`, or an earlier one, waits here.
-    pub fn holds_up(&self, zxid: Zxid) -> bool {
+    pub fn is_holding(&self, zxid: Zxid) -> bool {
         let first =
-            self.waiting.iter().find_map(|it| if let Waiting::Commit(held, _) = it { Some(*held) } else { None });
+            self.waiting.iter().find_map(|it| if let Queued::Commit(held, _) = it { Some(*held) } else { None });
         first.is_some_and(|first| first <= zxid)
     }
 
@@ -88,8 +88,8 @@ impl SyncLine {
 
     fn rounds(&self) -> impl DoubleEndedIterator<Item = u64> {
         self.waiting.iter().chain(self.asked.iter().map(|(_, answer)| answer)).filter_map(|it| match it {
-            Waiting::Answer(round, _) => *round,
-            Waiting::Commit(..) => None,
+            Queued::Answer(round, _) => *round,
+            Queued::Commit(..) => None,
         })
     }
 
@@ -109,21 +109,21 @@ mod tests {
     fn a_sync_keeps_its_place_among_the_commits() {
         let commit = |zxid| Bytes::from(vec![zxid]);
         let sync = Packet::bare(PacketKind::Sync, Zxid::ZERO).to_bytes();
-        let mut line = SyncLine::default();
-        assert_eq!(line.pass(Zxid(1), commit(1)), Some(commit(1)), "nobody asked");
-        line.answer(Zxid(2), Some(7), sync.clone());
-        assert_eq!(line.pass(Zxid(2), commit(2)), Some(commit(2)), "it comes before the answer");
-        assert_eq!(line.pass(Zxid(3), commit(3)), None);
-        line.answer(Zxid(3), Some(8), sync.clone());
-        assert_eq!((line.sync_count(), line.last_round()), (2, Some(8)));
-        assert_eq!(line.pass(Zxid(4), commit(4)), None);
-        assert_eq!(line.next(Zxid(4), |round| round < 7), None);
+        let mut queue = SyncQueue::default();
+        assert_eq!(queue.pass(Zxid(1), commit(1)), Some(commit(1)), "nobody asked");
+        queue.answer(Zxid(2), Some(7), sync.clone());
+        assert_eq!(queue.pass(Zxid(2), commit(2)), Some(commit(2)), "it comes before the answer");
+        assert_eq!(queue.pass(Zxid(3), commit(3)), None);
+        queue.answer(Zxid(3), Some(8), sync.clone());
+        assert_eq!((queue.sync_count(), queue.last_round()), (2, Some(8)));
+        assert_eq!(queue.pass(Zxid(4), commit(4)), None);
+        assert_eq!(queue.next(Zxid(4), |round| round < 7), None);
         let mut left = Vec::new();
-        while let Some(bytes) = line.next(Zxid(4), |round| round < 8) {
+        while let Some(bytes) = queue.next(Zxid(4), |round| round < 8) {
             left.push(bytes);
         }
         assert_eq!(left, [sync.clone(), commit(3)]);
-        assert_eq!((line.next(Zxid(4), |_| true), line.next(Zxid(4), |_| true)), (Some(sync), Some(commit(4))));
-        assert_eq!((line.is_empty(), line.cost(), line.next(Zxid(9), |_| true)), (true, 0, None));
+        assert_eq!((queue.next(Zxid(4), |_| true), queue.next(Zxid(4), |_| true)), (Some(sync), Some(commit(4))));
+        assert_eq!((queue.is_empty(), queue.cost(), queue.next(Zxid(9), |_| true)), (true, 0, None));
     }
 }

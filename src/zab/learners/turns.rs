@@ -10,23 +10,35 @@
 //! | has acknowledged NEWLEADER | ACK, PING |
 //! | UPTODATE sent | ACK, PING, REQUEST, REVALIDATE |
 //!
-//! From the synchronization on, kinds that nobody knows yet are ignored, as the reference does. Anything else costs the link.
+//! From the synchronization on, kinds that nobody knows yet are ignored, as Apache does. Anything else costs the link.
 
 use ringkeeper_wire::codec::peer::PacketKind;
 
-use super::LinkStage;
+use super::{LearnerFault, LinkStage};
 
 impl LinkStage {
-    /// Whether it is this packet's turn. An error says what is wrong with it.
-    pub fn admits(self, kind: PacketKind) -> Result<(), &'static str> {
+    /// Checks that a learner may send this kind of packet now. Leader and observer master both ask here.
+    ///
+    /// | stage | may send |
+    /// |---|---|
+    /// | `Unidentified` | FOLLOWERINFO or OBSERVERINFO, once |
+    /// | `Waiting` | nothing |
+    /// | `Informed` | ACKEPOCH |
+    /// | `Promised` | nothing |
+    /// | `Syncing` | ACK |
+    /// | `Acked` | ACK, PING |
+    /// | `Live` | ACK, PING, REQUEST, REVALIDATE |
+    ///
+    /// From `Syncing` on, unknown kinds are ignored, as Apache does. Anything else costs the link.
+    pub fn admits(self, kind: PacketKind) -> Result<(), LearnerFault> {
         match (self, kind) {
-            (LinkStage::Greeting, PacketKind::FollowerInfo | PacketKind::ObserverInfo)
+            (LinkStage::Unidentified, PacketKind::FollowerInfo | PacketKind::ObserverInfo)
             | (LinkStage::Informed, PacketKind::AckEpoch)
             | (LinkStage::Syncing | LinkStage::Acked | LinkStage::Live, PacketKind::Ack | PacketKind::Unknown(_))
             | (LinkStage::Acked | LinkStage::Live, PacketKind::Ping)
             | (LinkStage::Live, PacketKind::Request | PacketKind::Revalidate) => Ok(()),
-            (LinkStage::Greeting, _) => Err("its first packet is no FOLLOWERINFO or OBSERVERINFO"),
-            _ => Err("it spoke before its turn"),
+            (LinkStage::Unidentified, _) => Err(LearnerFault::NoLearnerInfo),
+            _ => Err(LearnerFault::OutOfTurn),
         }
     }
 }
@@ -35,12 +47,12 @@ impl LinkStage {
 mod tests {
     use super::*;
 
-    /// Row by row what the table says, of all that is known.
+    /// The table of [`LinkStage::admits`] row by row, for all known kinds.
     #[test]
     fn each_packet_has_its_turn() {
         use PacketKind::{Ack, AckEpoch, FollowerInfo, ObserverInfo, Ping, Request, Revalidate};
         let table: [(LinkStage, &[PacketKind]); 7] = [
-            (LinkStage::Greeting, &[FollowerInfo, ObserverInfo]),
+            (LinkStage::Unidentified, &[FollowerInfo, ObserverInfo]),
             (LinkStage::Waiting, &[]),
             (LinkStage::Informed, &[AckEpoch]),
             (LinkStage::Promised, &[]),

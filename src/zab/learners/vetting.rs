@@ -1,15 +1,16 @@
-//! Whether a learner may be given this server's history, and what the voters say of the ensemble's identity.
+//! Checks that a learner belongs to this ensemble before it gets our history, and tells which ensemble identity each
+//! learner has.
 
 use ringkeeper_wire::base::{ServerId, Zxid};
 use ringkeeper_wire::codec::peer::Packet;
 use ringkeeper_wire::codec::stamp::{Identity, Stamp};
 
-use super::{Learners, LinkStage};
+use super::{LearnerFault, Learners, LinkStage};
 
-/// What a synchronized learner has shown.
+/// The ensemble identity that a synchronized learner reports.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Carries {
-    /// It is Apache's, or of a release without identities.
+    /// The learner is Apache, or a release without identities.
     Never,
     Now(Option<Identity>),
 }
@@ -24,20 +25,21 @@ impl Learners {
         self.identity
     }
 
-    /// Judges FOLLOWERINFO. `committed`: `None` before the epoch is established.
-    pub(crate) fn vet(&self, info: &Packet, committed: Option<Zxid>) -> Result<(), &'static str> {
+    /// Checks the stamp of a FOLLOWERINFO. `committed` is `None` before the epoch is established.
+    pub(crate) fn check_identity(&self, info: &Packet, committed: Option<Zxid>) -> Result<(), LearnerFault> {
         let stamp = Stamp::of_info(info.data.as_deref().unwrap_or_default());
         if stamp.foreign_to(self.identity).is_some() {
-            return Err("it has the data of another ensemble");
+            return Err(LearnerFault::ForeignEnsemble);
         }
-        // With a snapshot it would agree to anything, and make a quorum for the tree that is wrong.
+        // The learner's digest has differed from ours. After a snapshot it would agree with any tree, and could
+        // complete a quorum for the wrong one.
         if stamp.disputed > committed {
-            return Err("its tree differs from this server's, and no quorum has sided with this one yet");
+            return Err(LearnerFault::DisputedTree);
         }
         Ok(())
     }
 
-    /// `None`: it is not synchronized, or has said nothing since.
+    /// The identity that `server` reports; `None` if it is not synchronized, or has reported nothing since.
     #[doc(hidden)]
     pub fn carried_by(&self, server: ServerId) -> Option<Carries> {
         let link = self.links.values().find(|link| link.server == server && link.stage == LinkStage::Live)?;

@@ -1,5 +1,6 @@
-//! A server with the data of another ensemble takes no part here. Its link ends, because it may stand in for the member whose id it
-//! says; and both sides pause, because it may be at that member's address.
+//! Keeps a server with the data of another ensemble out of the election. Its link is closed, because it may be taking
+//! the place of the real member with that id. Both sides then pause before they dial again, because it may be running
+//! at that member's address.
 
 use bytes::Bytes;
 use ringkeeper_wire::base::{Instant, LinkId, ServerId};
@@ -8,20 +9,20 @@ use ringkeeper_wire::codec::stamp::{EnsembleId, Identity};
 use super::{LinkIds, Mesh, MeshEffect};
 
 const PAUSE_MS: u64 = 1_000;
-const SAY_EVERY_MS: u64 = 5_000;
+const LOG_INTERVAL_MS: u64 = 5_000;
 
-/// What is known of a peer whose last word came from another ensemble.
+/// A peer whose last notification came from another ensemble.
 #[derive(Debug, Default)]
 pub(crate) struct Foreign {
     pauses_until: Instant,
-    says_at: Instant,
+    next_log_at: Instant,
 }
 
 impl Mesh {
-    /// `word`: a stamped notification that counts for nothing, and tells the other side why its link ends.
+    /// `rejection` is a stamped notification that counts as no vote, and tells a foreign peer why its link ends.
     #[doc(hidden)]
-    pub fn set_identity(&mut self, identity: Identity, word: Bytes) {
-        self.identity = Some((identity, word));
+    pub fn set_identity(&mut self, identity: Identity, rejection: Bytes) {
+        self.identity = Some((identity, rejection));
     }
 
     #[doc(hidden)]
@@ -29,18 +30,19 @@ impl Mesh {
         self.peers.get(&id).is_some_and(|peer| peer.foreign.is_some())
     }
 
-    pub(super) fn turn_away(
+    pub(super) fn reject_foreign(
         &mut self,
-        (from, link): (ServerId, LinkId),
+        from: ServerId,
+        link: LinkId,
         theirs: EnsembleId,
         now: Instant,
         ids: &mut LinkIds,
         out: &mut Vec<MeshEffect>,
     ) {
-        let (Some((own, word)), Some(peer)) = (&self.identity, self.peers.get_mut(&from)) else { return };
+        let (Some((own, rejection)), Some(peer)) = (&self.identity, self.peers.get_mut(&from)) else { return };
         let foreign = peer.foreign.get_or_insert_default();
-        if now >= foreign.says_at && self.complaints.allow(now).is_some() {
-            foreign.says_at = now.plus_ms(SAY_EVERY_MS);
+        if now >= foreign.next_log_at && self.log_throttle.allow(now).is_some() {
+            foreign.next_log_at = now.plus_ms(LOG_INTERVAL_MS);
             tracing::error!(
                 code = "RK3207",
                 server = %from, %theirs, here = %own.id,
@@ -52,7 +54,7 @@ impl Mesh {
             false => foreign.pauses_until = now.plus_ms(PAUSE_MS),
         }
         peer.link = None;
-        out.push(MeshEffect::Send { link, bytes: word.clone() });
+        out.push(MeshEffect::Send { link, bytes: rejection.clone() });
         self.close(link, out);
         self.maybe_dial(from, now, ids, out);
     }

@@ -1,59 +1,60 @@
-//! A connection between election ports may be idle for months, and die without a word: a firewall forgets it, or TCP waits long
-//! before it tries again. So during an election a silent voter is asked something that it must answer, and is dialled anew if it
+//! Detects dead election connections. One may be idle for months and die unnoticed: a firewall forgets it, or TCP backs
+//! off for long. So during an election a silent voter is sent a question that it must answer, and is redialled if it
 //! does not.
 
 use bytes::Bytes;
 use ringkeeper_wire::base::{Instant, LinkId, ServerId};
 
 use super::{LinkIds, Mesh, MeshEffect};
-use crate::mesh_peer::Link;
+use crate::mesh_peer::ElectionLink;
 
-/// After so long a silence a voter is asked; later if it has been heard in this election.
+/// How long a voter may be silent before it is asked: at first, and once it has sent something in this election.
 const ASK_AFTER_MS: u64 = 250;
 const ASK_AGAIN_MS: u64 = 1_000;
 
-/// How long it has for the answer: twice as long each time that it was dialled anew in this election.
+/// How long a voter has for the answer. The time doubles with each redial in this election.
 const ANSWER_MS_MIN: u64 = 500;
 const ANSWER_MS_MAX: u64 = 2_000;
 
-/// What is known of a peer's silence.
+/// How long a peer has been silent, and what was done about it.
 #[derive(Debug, Default)]
 pub(crate) struct Silence {
-    /// It has said something in this election.
-    heard: Option<Instant>,
-    /// Since when it is silent on its present link; `None` until the next tick.
+    /// When the peer last sent something in this election.
+    last_seen: Option<Instant>,
+    /// Since when the peer is silent on its present link; `None` until the next tick.
     since: Option<Instant>,
-    asked: Option<Instant>,
+    asked_at: Option<Instant>,
     redials: u32,
-    /// Why the last dial has failed, as the driver says.
+    /// The driver's reason for the last failed dial.
     failure: Option<String>,
 }
 
 impl Silence {
-    pub fn on_heard(&mut self, now: Instant) {
-        (self.heard, self.since, self.asked) = (Some(now), Some(now), None);
+    pub fn on_received(&mut self, now: Instant) {
+        (self.last_seen, self.since, self.asked_at) = (Some(now), Some(now), None);
     }
 
     pub fn on_connected(&mut self) {
-        (self.since, self.asked, self.failure) = (None, None, None);
+        (self.since, self.asked_at, self.failure) = (None, None, None);
     }
 }
 
 impl Mesh {
-    /// Time passes in an election. `question`: a notification that every server answers.
+    /// Asks silent voters, and redials those that have not answered. Call it on each tick during an election.
+    /// `question` is a notification that every server answers.
     #[doc(hidden)]
     pub fn ask_the_silent(&mut self, question: &Bytes, now: Instant, ids: &mut LinkIds, out: &mut Vec<MeshEffect>) {
         let mut dead = Vec::new();
         for (id, peer) in self.peers.iter_mut().filter(|(id, _)| self.view.is_voter(**id)) {
             let (Some(link), silence) = (peer.link, &mut peer.silence) else { continue };
             let answer_ms = (ANSWER_MS_MIN << silence.redials.min(8)).min(ANSWER_MS_MAX);
-            let silent_ms = if silence.heard.is_some() { ASK_AGAIN_MS } else { ASK_AFTER_MS };
-            match silence.asked {
+            let silent_ms = if silence.last_seen.is_some() { ASK_AGAIN_MS } else { ASK_AFTER_MS };
+            match silence.asked_at {
                 None if now.millis_since(*silence.since.get_or_insert(now)) >= silent_ms => {
-                    silence.asked = Some(now);
+                    silence.asked_at = Some(now);
                     out.push(MeshEffect::Send { link, bytes: question.clone() });
                 }
-                Some(asked) if now.millis_since(asked) >= answer_ms => {
+                Some(asked_at) if now.millis_since(asked_at) >= answer_ms => {
                     silence.redials += 1;
                     dead.push(*id);
                 }
@@ -65,7 +66,8 @@ impl Mesh {
         }
     }
 
-    /// Gives up the connection to a server. A new one proves both directions, so one that sends and hears nothing is heard no more.
+    /// Closes the connection to a server and dials again. A new connection proves both directions, so a server that can
+    /// send but not receive drops out.
     #[doc(hidden)]
     pub fn dial_anew(&mut self, id: ServerId, now: Instant, ids: &mut LinkIds, out: &mut Vec<MeshEffect>) {
         if let Some(link) = self.peers.get_mut(&id).and_then(|peer| peer.link.take()) {
@@ -74,7 +76,7 @@ impl Mesh {
         }
     }
 
-    /// Whether this server has closed its connection, and has not come back.
+    /// Whether server `id` has closed its connection and has not come back.
     #[doc(hidden)]
     pub fn has_lost(&self, id: ServerId) -> bool {
         self.peers.get(&id).is_some_and(|peer| peer.link.is_none() && peer.lost_at.is_some())
@@ -82,21 +84,21 @@ impl Mesh {
 
     #[doc(hidden)]
     pub fn on_dial_failed(&mut self, link: LinkId, why: &str) {
-        if let Some(Link::Dialling { to }) = self.links.get(&link)
+        if let Some(ElectionLink::Dialling { to }) = self.links.get(&link)
             && let Some(peer) = self.peers.get_mut(to)
         {
             peer.silence.failure = Some(why.to_owned());
         }
     }
 
-    /// Why this server takes no part in the election, for the operator; `None` if it answers.
+    /// Why server `id` takes no part in the election, for the operator; `None` if it answers.
     #[doc(hidden)]
     pub fn absence(&self, id: ServerId, now: Instant) -> Option<&str> {
         let peer = self.peers.get(&id)?;
-        let is_heard = peer.silence.heard.is_some_and(|at| now.millis_since(at) <= ASK_AGAIN_MS + ANSWER_MS_MAX);
+        let is_active = peer.silence.last_seen.is_some_and(|at| now.millis_since(at) <= ASK_AGAIN_MS + ANSWER_MS_MAX);
         Some(match (peer.link, &peer.silence.failure) {
             _ if peer.foreign.is_some() => "it has the data of another ensemble",
-            (Some(_), _) if is_heard => return None,
+            (Some(_), _) if is_active => return None,
             (Some(_), _) => "it is connected and says nothing: its process or its disk may stand still",
             (None, Some(failure)) => failure,
             (None, None) if peer.dial_back_until.is_some() || peer.lost_at.is_some() => {

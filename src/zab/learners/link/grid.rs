@@ -10,15 +10,14 @@ use crate::Leader;
 use crate::leader_tests::{FROM, TIMING, elected, limits};
 use crate::view::tests::view_of;
 
-const GRID: &str =
-    "              FOLLOWERINFO  ACKEPOCH      ACK           PING          REQUEST       unknown       silence
-Greeting      Waiting       x             x             x             x             x             x
-Waiting       x             x             x             x             x             x             +
-Informed      x             Promised      x             x             x             x             +
-Promised      x             x             x             x             x             x             +
-Syncing       x             x             Acked         x             x             =             +
-Acked         x             x             =             =             x             =             +
-Live          x             x             =             =             +             =             x
+const GRID: &str = "              FOLLOWERINFO  ACKEPOCH  ACK    PING  REQUEST  unknown  silence
+Unidentified  Waiting       x         x      x     x        x        x
+Waiting       x             x         x      x     x        x        +
+Informed      x             Promised  x      x     x        x        +
+Promised      x             x         x      x     x        x        +
+Syncing       x             x         Acked  x     x        =        +
+Acked         x             x         =      =     x        =        +
+Live          x             x         =      =     +        =        x
 ";
 
 const NOW: Instant = Instant(0);
@@ -36,7 +35,7 @@ fn reach(stage: &str) -> Leader {
     for link in [LINK, BESIDE] {
         leader.on_link(link, FROM, NOW, &mut Vec::new());
     }
-    let way = [
+    let path = [
         (LINK, "FOLLOWERINFO"),
         (BESIDE, "FOLLOWERINFO"),
         (LINK, "promised"),
@@ -46,19 +45,19 @@ fn reach(stage: &str) -> Leader {
         (LINK, "ACK"),
         (BESIDE, "ACK"),
     ];
-    for (link, news) in way {
+    for (link, event) in path {
         if name(&leader) == stage {
             break;
         }
-        happen(&mut leader, link, news);
+        handle(&mut leader, link, event);
     }
     assert_eq!(name(&leader), stage);
     leader
 }
 
-fn outcome(stage: &str, news: &str) -> String {
+fn outcome(stage: &str, event: &str) -> String {
     let mut leader = reach(stage);
-    let does = happen(&mut leader, LINK, news);
+    let does = handle(&mut leader, LINK, event);
     match name(&leader) {
         after if after == stage => if does { "+" } else { "=" }.to_owned(),
         after => after,
@@ -70,9 +69,9 @@ fn name(leader: &Leader) -> String {
 }
 
 /// Whether the leader asks its owner for anything then.
-fn happen(leader: &mut Leader, link: LinkId, news: &str) -> bool {
+fn handle(leader: &mut Leader, link: LinkId, event: &str) -> bool {
     let (mut out, epoch) = (Vec::new(), Zxid::begin_of(1));
-    let packet = match news {
+    let packet = match event {
         "FOLLOWERINFO" => {
             let server = ServerId(link.0 as i64);
             let info = LearnerInfo { server, protocol_version: PROTOCOL_VERSION, config_version: 0 };
@@ -102,7 +101,7 @@ fn happen(leader: &mut Leader, link: LinkId, news: &str) -> bool {
             (0..ticks).for_each(|tick| leader.on_tick(NOW.plus_ms(100 * tick), &mut out));
             return !out.is_empty();
         }
-        other => panic!("no such news: {other}"),
+        other => panic!("no such event: {other}"),
     };
     leader.on_bytes(link, &packet.to_bytes(), NOW, &mut out);
     !out.is_empty()
