@@ -16,7 +16,7 @@ use ringkeeper_wire::codec::stamp::Stamp;
 use ringkeeper_wire::codec::vote::{self, Preamble};
 use sha2::Sha256;
 
-use super::Member;
+use crate::Member;
 
 pub type Key = [u8; 32];
 

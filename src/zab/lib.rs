@@ -21,7 +21,6 @@
 
 #![forbid(unsafe_code, clippy::disallowed_methods, clippy::disallowed_types)]
 
-mod cadence;
 pub mod card;
 mod election;
 mod history;
@@ -29,18 +28,12 @@ mod leader;
 mod learner;
 mod learners;
 mod mesh;
-mod mesh_peer;
 mod observer_master;
-mod quorum;
 mod unidentified;
 mod view;
-mod view_change;
-mod view_text;
-mod view_wildcards;
 mod views;
-mod vote;
 
-pub use election::{Election, ElectionEffect, ElectionSettings};
+pub use election::{Election, ElectionEffect, ElectionSettings, Vote};
 pub use history::{History, Plan};
 pub use leader::{EPOCH_JUMP_MAX, Elected, Leader, LeaderEffect};
 pub use learner::{Learner, LearnerEffect, Summary};
@@ -50,15 +43,3 @@ pub use observer_master::ObserverMaster;
 pub use unidentified::superfluous;
 pub use view::{Member, MemberAddress, View};
 pub use views::Views;
-pub use vote::Vote;
-
-#[cfg(test)]
-mod election_sim;
-#[cfg(test)]
-mod election_tests;
-#[cfg(test)]
-mod epoch_tests;
-#[cfg(test)]
-mod leader_tests;
-#[cfg(test)]
-mod mesh_tests;

@@ -23,8 +23,8 @@ use ringkeeper_wire::base::{Epoch, Instant, LinkId, ServerId, Zxid};
 use ringkeeper_wire::codec::lease::Terms;
 use ringkeeper_wire::codec::peer::{AckEpoch, Activate, LearnerInfo, PROTOCOL_VERSION, Packet, PacketKind};
 
-use super::learners::{LearnerFault, LearnerLimits, LearnerRole, Learners, LinkStage, MasterEffect};
-use super::view::View;
+use crate::learners::{LearnerFault, LearnerLimits, LearnerRole, Learners, LinkStage, MasterEffect};
+use crate::view::View;
 
 /// Exists for as long as this server follows one leader. Lives on: the replication core.
 #[derive(Debug)]

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use ringkeeper_wire::base::ServerId;
 
-use super::view::View;
+use crate::view::View;
 
 /// The views that decide: the active one, and the next one while a reconfiguration is under way.
 ///

@@ -5,8 +5,8 @@ use bytes::Bytes;
 use ringkeeper_wire::base::{Epoch, Instant, ServerId, Zxid};
 use ringkeeper_wire::codec::vote::{Notification, PeerState};
 
+use super::vote::{Ballot, Vote};
 use super::{Election, ElectionEffect, Tally};
-use crate::vote::{Ballot, Vote};
 
 impl Election {
     /// Leaves the role before the disk is ready for a vote. No notification is answered until this server is LOOKING or

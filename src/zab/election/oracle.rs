@@ -3,8 +3,8 @@
 use ringkeeper_wire::base::ServerId;
 use ringkeeper_wire::codec::vote::PeerState;
 
+use super::vote::Ballot;
 use super::{Election, ElectionEffect};
-use crate::vote::Ballot;
 
 impl Election {
     /// With two voters of which one is gone, an oracle says whether the other may lead alone (`oraclePath`).

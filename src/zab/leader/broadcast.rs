@@ -142,7 +142,7 @@ mod tests {
     use ringkeeper_wire::codec::peer_stream::PacketStream;
 
     use super::*;
-    use crate::leader_tests::{FROM, elected, limits};
+    use crate::leader::tests::{FROM, elected, limits};
     use crate::{MasterEffect, Member, Timing, View};
 
     const LINK: LinkId = LinkId(1);

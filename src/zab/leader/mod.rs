@@ -12,14 +12,14 @@
 
 mod broadcast;
 mod discovery;
-#[cfg(test)]
-mod grid;
 mod lease;
-mod lone;
+mod oracle;
 mod packets;
 mod reconfig;
 mod succession;
 mod syncs;
+#[cfg(test)]
+pub(crate) mod tests;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
@@ -217,7 +217,7 @@ pub struct Leader {
     own_syncs: VecDeque<u64>,
     next_ping: Instant,
     lease: lease::QuorumLease,
-    oracle: lone::Oracle,
+    oracle: oracle::Oracle,
 }
 
 impl Leader {
@@ -257,7 +257,7 @@ impl Leader {
             own_syncs: VecDeque::new(),
             next_ping: now,
             lease: lease::QuorumLease::default(),
-            oracle: lone::Oracle::new(elected.has_oracle),
+            oracle: oracle::Oracle::new(elected.has_oracle),
         };
         if accepted >= EPOCH_MAX {
             leader.abdicate(Abdication::EpochsExhausted, out);

@@ -5,7 +5,7 @@
 //! it still follows. The learner that forwards the sync shows it by that; the others answer a ping, each for itself and
 //! in order. One round of pings is under way at a time, and syncs that arrive meanwhile wait for the next.
 //!
-//! Only the learner that asked waits, with the commits behind its sync (`learners/sync_line.rs`). So a client that
+//! Only the learner that asked waits, with the commits behind its sync (`learners/sync_queue.rs`). So a client that
 //! syncs all the time delays no writes on other members.
 //!
 //! Apache's leader answers without asking a quorum (ZK: Leader.processSync).

@@ -203,7 +203,7 @@ mod tests {
     use ringkeeper_wire::codec::peer::{AckEpoch, LearnerInfo, PROTOCOL_VERSION, Packet, PacketKind};
 
     use super::*;
-    use crate::leader_tests::{FROM, TIMING, elected, limits};
+    use crate::leader::tests::{FROM, TIMING, elected, limits};
     use crate::{Leader, LeaderEffect, View};
 
     const OBSERVER: LinkId = LinkId(1);

@@ -1,8 +1,5 @@
 //! One learner's link: its id, the stage of its synchronization, and the packets that it may send in each stage.
 
-#[cfg(test)]
-mod grid;
-
 use std::net::IpAddr;
 
 use bytes::Bytes;
@@ -11,8 +8,8 @@ use ringkeeper_wire::codec::peer_stream::PacketStream;
 
 use super::backlog::Backlog;
 use super::claims::Claim;
-use super::standing::Reports;
-use super::sync_line::SyncQueue;
+use super::liveness::Reports;
+use super::sync_queue::SyncQueue;
 use super::traffic::Traffic;
 use super::{MasterEffect, SyncKind};
 

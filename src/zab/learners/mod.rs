@@ -9,18 +9,21 @@
 mod backlog;
 mod claims;
 mod fault;
+mod identity;
 mod link;
-mod standing;
-mod sync_line;
+mod liveness;
+mod sync_queue;
+#[cfg(test)]
+mod tests;
 mod traffic;
 mod turns;
-mod vetting;
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use bytes::Bytes;
 pub(super) use fault::LearnerFault;
+pub use identity::Carries;
 pub(super) use link::{LearnerLink, LinkStage};
 use ringkeeper_state::session::HearingClock;
 use ringkeeper_wire::base::{AuthIds, Epoch, Instant, LinkId, ServerId, SessionId, Throttle, Zxid, limits};
@@ -28,7 +31,6 @@ use ringkeeper_wire::codec::peer::{
     Forwarded, LeaderInfo, PROTOCOL_VERSION, Packet, PacketKind, Revalidate, Revalidated, decode_touches,
 };
 use ringkeeper_wire::codec::stamp::Identity;
-pub use vetting::Carries;
 
 use super::unidentified::superfluous;
 use super::views::Views;
@@ -135,7 +137,7 @@ pub struct Learners {
     clock: HearingClock,
     /// When each recent synchronization began, by server, address, and whether the learner asked for a snapshot.
     recent_syncs: BTreeMap<(ServerId, IpAddr, bool), Instant>,
-    ended: Vec<standing::EndedLink>,
+    ended: Vec<liveness::EndedLink>,
     /// Limits log lines about links that end.
     log_throttle: Throttle,
     identity: Option<Identity>,

@@ -13,7 +13,7 @@ const LOG_INTERVAL_MS: u64 = 5_000;
 
 /// A peer whose last notification came from another ensemble.
 #[derive(Debug, Default)]
-pub(crate) struct Foreign {
+pub(super) struct Foreign {
     pauses_until: Instant,
     next_log_at: Instant,
 }

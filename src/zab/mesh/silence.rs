@@ -5,8 +5,8 @@
 use bytes::Bytes;
 use ringkeeper_wire::base::{Instant, LinkId, ServerId};
 
+use super::peer::ElectionLink;
 use super::{LinkIds, Mesh, MeshEffect};
-use crate::mesh_peer::ElectionLink;
 
 /// How long a voter may be silent before it is asked: at first, and once it has sent something in this election.
 const ASK_AFTER_MS: u64 = 250;
@@ -18,7 +18,7 @@ const ANSWER_MS_MAX: u64 = 2_000;
 
 /// How long a peer has been silent, and what was done about it.
 #[derive(Debug, Default)]
-pub(crate) struct Silence {
+pub(super) struct Silence {
     /// When the peer last sent something in this election.
     last_seen: Option<Instant>,
     /// Since when the peer is silent on its present link; `None` until the next tick.

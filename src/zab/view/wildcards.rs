@@ -6,7 +6,7 @@
 
 use std::net::IpAddr;
 
-use super::view::{Member, MemberAddress, View};
+use super::{Member, MemberAddress, View};
 
 fn is_wildcard(at: &MemberAddress) -> bool {
     at.host.parse().is_ok_and(|ip: IpAddr| ip.is_unspecified())

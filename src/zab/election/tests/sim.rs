@@ -11,12 +11,12 @@ use ringkeeper_state::journal::Durable;
 use ringkeeper_wire::base::{Epoch, Instant, LinkId, ServerId, SplitMix64, Zxid};
 use ringkeeper_wire::codec::vote::PeerState;
 
-use super::election::{Election, ElectionEffect, ElectionSettings};
-use super::mesh::{LinkIds, Mesh, MeshEffect, MeshSettings};
-use super::view::View;
-use super::view::tests::view_of;
+use crate::election::{Election, ElectionEffect, ElectionSettings};
+use crate::mesh::{LinkIds, Mesh, MeshEffect, MeshSettings};
+use crate::view::View;
+use crate::view::tests::view_of;
 
-mod nights;
+mod runs;
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 enum Event {

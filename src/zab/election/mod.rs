@@ -19,26 +19,28 @@
 //! - A server with an empty disk votes only in a new ensemble ([`Newcomer`]).
 //!
 //! The machine lives as long as the server. Outside LOOKING it answers the servers that are LOOKING, which is how a
-//! late one finds the leader. `lists.rs` covers elections during a reconfiguration. ZK: FastLeaderElection.
+//! late one finds the leader. `reconfig.rs` covers elections during a reconfiguration. ZK: FastLeaderElection.
 
 mod absence;
-#[cfg(test)]
-mod grid;
-mod lists;
 mod newcomer;
 mod oracle;
+mod reconfig;
+#[cfg(test)]
+mod tests;
+mod vote;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use newcomer::Newcomer;
 use ringkeeper_state::journal::Durable;
 use ringkeeper_wire::base::{Epoch, Instant, ServerId, Zxid};
 use ringkeeper_wire::codec::vote::{Notification, PeerState};
 
-use super::view::View;
-use super::vote::{Ballot, Vote};
+use self::newcomer::Newcomer;
+use self::vote::Ballot;
+pub use self::vote::Vote;
+use crate::view::View;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ElectionSettings {
@@ -92,7 +94,7 @@ pub struct Election {
     candidates: Arc<View>,
     /// Reconfiguration is enabled, so the view may change at run time.
     is_dynamic: bool,
-    own: lists::OwnState,
+    own: reconfig::OwnState,
     settings: ElectionSettings,
     /// The text of the view, which is sent with every notification.
     config: String,
@@ -166,7 +168,7 @@ impl Election {
             candidates: view.clone(),
             view,
             is_dynamic: false,
-            own: lists::OwnState::default(),
+            own: reconfig::OwnState::default(),
             settings,
             config,
             state: PeerState::Looking,
@@ -575,28 +577,5 @@ impl Election {
     pub fn on_established(&mut self, epoch: i64) {
         self.elected.peer_epoch = epoch;
         self.own.is_ahead_of_elected = false;
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::view::tests::view_of;
-
-    #[test]
-    fn an_observer_asks_each_second_however_long_nobody_leads() {
-        let view = Arc::new(view_of(&[1, 2, 3], &[7]));
-        let mut election = Election::new(ServerId(7), view, ElectionSettings::default(), Instant(0));
-        election.look(None, 0, Instant(0), &mut Vec::new());
-        for second in 1..=12 {
-            let mut out = Vec::new();
-            election.on_tick(Instant(0).plus_ms(second * 1000), &mut out);
-            assert!(out.contains(&ElectionEffect::ConnectAll), "after {second} s");
-            // One voter's vote is no quorum, and does not postpone the next broadcast.
-            let (state, leader, zxid, peer_epoch) = (PeerState::Leading, ServerId(3), Zxid::ZERO, second as i64);
-            let notification =
-                Notification { state, leader, zxid, election_epoch: 1, peer_epoch, version: 2, config: None };
-            election.on_notification(leader, notification, Instant(0).plus_ms(second * 1000 + 900), &mut out);
-        }
     }
 }

@@ -9,7 +9,7 @@ use std::fmt::Write;
 
 use ringkeeper_wire::base::ServerId;
 
-use super::view::{Member, MemberAddress, View};
+use super::{Member, MemberAddress, View};
 
 impl View {
     /// The text, without a newline at its end. The third `;` field (TLS client port) is never written: releases up to
@@ -241,8 +241,8 @@ fn unescape(chars: &mut std::str::Chars<'_>) -> Result<char, String> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::view::tests::view_of;
     use super::*;
+    use crate::view::tests::view_of;
 
     /// An Apache server's text, with the keys in its hash order.
     const APACHE: &str = "server.2=10.0.0.2:2888:3888:participant;0.0.0.0:2181\n\

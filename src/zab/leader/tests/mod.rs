@@ -1,5 +1,8 @@
 //! Tests of the leader together with its learners' links, and the helpers that they share.
 
+mod epochs;
+mod grid;
+
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr};
 
@@ -8,8 +11,8 @@ use ringkeeper_wire::base::{Instant, LinkId, ServerId, Zxid};
 use ringkeeper_wire::codec::peer::{AckEpoch, LearnerInfo, PROTOCOL_VERSION, Packet, PacketKind};
 use ringkeeper_wire::codec::peer_stream::cut;
 
-use super::view::tests::view_of;
-use super::{Elected, Leader, LeaderEffect, LearnerLimits, MasterEffect, SyncKind, Timing};
+use crate::view::tests::view_of;
+use crate::{Elected, Leader, LeaderEffect, LearnerLimits, MasterEffect, SyncKind, Timing};
 
 /// Where learners connect from.
 pub const FROM: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
@@ -42,11 +45,11 @@ pub fn elected(me: i64, by: &[i64]) -> Elected {
     }
 }
 
-pub fn at(ms: u64) -> Instant {
+fn at(ms: u64) -> Instant {
     Instant(ms * 1000)
 }
 
-pub fn receive(leader: &mut Leader, link: u64, packet: &Packet, now: Instant) -> Vec<LeaderEffect> {
+fn receive(leader: &mut Leader, link: u64, packet: &Packet, now: Instant) -> Vec<LeaderEffect> {
     let mut out = Vec::new();
     leader.on_bytes(LinkId(link), &packet.to_bytes(), now, &mut out);
     out
@@ -279,7 +282,7 @@ fn sent(out: &[LeaderEffect], kind: PacketKind) -> Vec<u64> {
 }
 
 /// Five voters, all of which follow the first.
-pub fn five() -> Leader {
+fn five() -> Leader {
     let mut leader = one_of_five();
     for server in 2..=5 {
         begin(&mut leader, server, SyncKind::Diff);
@@ -422,7 +425,7 @@ fn requests_of_a_learner_that_does_not_serve_cost_its_link() {
     }
 }
 
-pub fn send_follower_info(leader: &mut Leader, link: u64, server: i64, accepted: i64, ms: u64) -> Vec<LeaderEffect> {
+fn send_follower_info(leader: &mut Leader, link: u64, server: i64, accepted: i64, ms: u64) -> Vec<LeaderEffect> {
     let info = LearnerInfo { server: ServerId(server), protocol_version: PROTOCOL_VERSION, config_version: 0 };
     let mut out = Vec::new();
     leader.on_link(LinkId(link), FROM, at(ms), &mut out);
@@ -431,7 +434,7 @@ pub fn send_follower_info(leader: &mut Leader, link: u64, server: i64, accepted:
     out
 }
 
-pub fn is_closed(out: &[LeaderEffect], link: u64) -> bool {
+fn is_closed(out: &[LeaderEffect], link: u64) -> bool {
     out.iter().any(|it| matches!(it, LeaderEffect::Learner(MasterEffect::Close { link: it }) if it.0 == link))
 }
 

@@ -3,9 +3,9 @@
 use ringkeeper_wire::base::{LinkId, ServerId, Zxid};
 use ringkeeper_wire::codec::peer::{AckEpoch, LearnerInfo, PROTOCOL_VERSION, Packet, PacketKind};
 
-use super::leader_tests::{FROM, TIMING, at, elected, five, is_closed, limits, receive, send_follower_info};
-use super::view::tests::view_of;
-use super::{Elected, Leader, LeaderEffect};
+use super::{FROM, TIMING, at, elected, five, is_closed, limits, receive, send_follower_info};
+use crate::view::tests::view_of;
+use crate::{Elected, Leader, LeaderEffect};
 
 fn waiting_leader(epoch_wait_ms_max: Option<u64>) -> Leader {
     let elected = Elected { epoch_wait_ms_max, ..elected(1, &[2, 3]) };

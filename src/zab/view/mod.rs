@@ -1,8 +1,13 @@
 //! The view: the ensemble's members, roles, groups and weights, as the configuration has them. Messages for the
 //! operator call it the "list of servers".
 //!
-//! A view is also a text (`view_text.rs`): it travels in every notification of an election and is the data of
+//! A view is also a text (`text.rs`): it travels in every notification of an election and is the data of
 //! `/zookeeper/config`. ZK: QuorumVerifier, QuorumPeer.QuorumServer.
+
+mod change;
+mod quorum;
+mod text;
+mod wildcards;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;

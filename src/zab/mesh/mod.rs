@@ -18,7 +18,10 @@
 //! Bad input costs at most the link that it came on. ZK: QuorumCnxManager.
 
 mod foreign;
+mod peer;
 mod silence;
+#[cfg(test)]
+mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -31,12 +34,11 @@ use ringkeeper_wire::codec::Malformed;
 use ringkeeper_wire::codec::stamp::{Identity, Stamp};
 use ringkeeper_wire::codec::vote::{self, Notification, Preamble, PreambleVersion};
 
-pub(super) use self::foreign::Foreign;
-pub(super) use self::silence::Silence;
-use super::card;
-use super::mesh_peer::{ElectionLink, Peer};
-use super::unidentified::superfluous;
-use super::view::{Member, View};
+use self::peer::{ElectionLink, Peer};
+use self::silence::Silence;
+use crate::card;
+use crate::unidentified::superfluous;
+use crate::view::{Member, View};
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct MeshSettings {
@@ -112,7 +114,7 @@ const DIAL_BACK_MS: u64 = 1_000;
 
 /// How long a larger peer that has closed may take to come back by itself. Also the age up to which a link survives a
 /// dial from the other side, because the two dials may have crossed.
-pub(super) const CROSSING_MS: u64 = 250;
+const CROSSING_MS: u64 = 250;
 
 const REDIAL_MIN_MS: u64 = 50;
 const REDIAL_MAX_MS: u64 = 1_000;

@@ -5,7 +5,9 @@ use std::net::IpAddr;
 use bytes::Bytes;
 use ringkeeper_wire::base::{Instant, LinkId, PeerAddress, ServerId};
 
-use crate::mesh::{CROSSING_MS, Foreign, Silence};
+use super::CROSSING_MS;
+use super::foreign::Foreign;
+use super::silence::Silence;
 
 #[derive(Debug)]
 pub(super) enum ElectionLink {

@@ -7,9 +7,9 @@ use std::net::IpAddr;
 use ringkeeper_wire::base::{ServerId, limits};
 use ringkeeper_wire::codec::request::ReconfigRequest;
 
-use super::view::{Member, MemberAddress, View};
-use super::view_text::split_host;
-use super::view_wildcards::is_local;
+use super::text::split_host;
+use super::wildcards::is_local;
+use super::{Member, MemberAddress, View};
 
 impl View {
     /// The view that results from the request, still with the old version.

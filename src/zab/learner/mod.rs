@@ -13,7 +13,8 @@
 
 mod fault;
 #[cfg(test)]
-mod grid;
+mod tests;
+mod timeout;
 
 use std::collections::VecDeque;
 
@@ -31,7 +32,7 @@ use ringkeeper_wire::codec::stamp::Stamp;
 use ringkeeper_wire::codec::succession::{self, Home};
 
 use self::fault::LeaderFault;
-use super::cadence::{LeaderKind, LeaderTimeout};
+use self::timeout::{LeaderKind, LeaderTimeout};
 
 /// What the learner asks of its owner.
 #[derive(Debug)]

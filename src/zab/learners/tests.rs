@@ -7,7 +7,7 @@ use ringkeeper_wire::base::{Instant, LinkId, ServerId, SessionId, Xid, Zxid, ass
 use ringkeeper_wire::codec::peer::{AckEpoch, Forwarded, LearnerInfo, PROTOCOL_VERSION, Packet, PacketKind};
 
 use crate::Leader;
-use crate::leader_tests::{FROM, TIMING, elected, limits};
+use crate::leader::tests::{FROM, TIMING, elected, limits};
 use crate::view::tests::view_of;
 
 const GRID: &str = "              FOLLOWERINFO  ACKEPOCH  ACK    PING  REQUEST  unknown  silence

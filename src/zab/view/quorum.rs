@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ringkeeper_wire::base::ServerId;
 
-use super::view::View;
+use super::View;
 
 impl View {
     /// Whether these servers are a quorum. Non-voters among them do not count.
@@ -47,8 +47,8 @@ impl View {
 
 #[cfg(test)]
 mod tests {
-    use super::super::view::tests::view_of;
     use super::*;
+    use crate::view::tests::view_of;
 
     fn set(ids: &[i64]) -> BTreeSet<ServerId> {
         ids.iter().map(|id| ServerId(*id)).collect()

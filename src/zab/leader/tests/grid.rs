@@ -6,8 +6,8 @@ use ringkeeper_state::journal::Durable;
 use ringkeeper_wire::base::{Instant, LinkId, ServerId, Zxid, assert_grid};
 use ringkeeper_wire::codec::peer::{AckEpoch, LearnerInfo, PROTOCOL_VERSION, Packet, PacketKind};
 
-use super::Leader;
-use crate::leader_tests::{FROM, TIMING, elected, limits};
+use super::{FROM, TIMING, elected, limits};
+use crate::Leader;
 use crate::view::tests::view_of;
 
 const GRID: &str = "              joins         promised      ACKEPOCH      adopted       ACK           own_disk      voter_gone    disloyal      initLimit

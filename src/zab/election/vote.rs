@@ -10,7 +10,7 @@
 use ringkeeper_wire::base::{Epoch, ServerId, Zxid};
 use ringkeeper_wire::codec::vote::{Notification, PeerState};
 
-use super::view::View;
+use crate::view::View;
 
 /// The leader that a server proposes or follows.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -72,8 +72,8 @@ impl Ballot {
 
 #[cfg(test)]
 mod tests {
-    use super::super::view::tests::view_of;
     use super::*;
+    use crate::view::tests::view_of;
 
     fn vote(peer_epoch: i64, zxid: i64, leader: i64) -> Vote {
         Vote { leader: ServerId(leader), zxid: Zxid(zxid), election_epoch: 1, peer_epoch }

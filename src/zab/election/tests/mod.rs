@@ -1,5 +1,8 @@
 //! Elections as stories, one server at a time, against Apache's rules.
 
+mod grid;
+mod sim;
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -8,10 +11,9 @@ use ringkeeper_state::journal::Durable;
 use ringkeeper_wire::base::{Instant, ServerId, Zxid};
 use ringkeeper_wire::codec::vote::{self, Notification, PeerState};
 
-use super::election::{Election, ElectionEffect, ElectionSettings};
-use super::view::View;
-use super::view::tests::view_of;
-use super::vote::Vote;
+use super::{Election, ElectionEffect, ElectionSettings, Vote};
+use crate::view::View;
+use crate::view::tests::view_of;
 
 /// One server under test, its clock and what it asked for.
 struct Harness {
@@ -600,5 +602,22 @@ fn a_server_that_joins_in_a_round_below_one_still_answers() {
         server.sent();
         server.receive(2, notification_of(Looking, 2, 7, 1, 1));
         assert_eq!(server.sent_to(), [2]);
+    }
+}
+
+#[test]
+fn an_observer_asks_each_second_however_long_nobody_leads() {
+    let view = Arc::new(view_of(&[1, 2, 3], &[7]));
+    let mut election = Election::new(ServerId(7), view, ElectionSettings::default(), Instant(0));
+    election.look(None, 0, Instant(0), &mut Vec::new());
+    for second in 1..=12 {
+        let mut out = Vec::new();
+        election.on_tick(Instant(0).plus_ms(second * 1000), &mut out);
+        assert!(out.contains(&ElectionEffect::ConnectAll), "after {second} s");
+        // One voter's vote is no quorum, and does not postpone the next broadcast.
+        let (state, leader, zxid, peer_epoch) = (PeerState::Leading, ServerId(3), Zxid::ZERO, second as i64);
+        let notification =
+            Notification { state, leader, zxid, election_epoch: 1, peer_epoch, version: 2, config: None };
+        election.on_notification(leader, notification, Instant(0).plus_ms(second * 1000 + 900), &mut out);
     }
 }

@@ -8,9 +8,9 @@ use bytes::Bytes;
 use ringkeeper_wire::base::{Instant, LinkId, PeerAddress, ServerId, Zxid};
 use ringkeeper_wire::codec::vote::{Notification, PeerState, Preamble, PreambleVersion};
 
-use super::mesh::{LinkIds, Mesh, MeshEffect, MeshSettings};
-use super::view::View;
-use super::view::tests::view_of;
+use super::{LinkIds, Mesh, MeshEffect, MeshSettings};
+use crate::view::View;
+use crate::view::tests::view_of;
 
 struct Harness {
     mesh: Mesh,
