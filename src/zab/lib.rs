@@ -31,7 +31,6 @@ mod mesh;
 mod observer_master;
 mod unidentified;
 mod view;
-mod views;
 
 pub use election::{Election, ElectionEffect, ElectionSettings, Vote};
 pub use history::{History, Plan};
@@ -41,5 +40,4 @@ pub use learners::{Carries, LearnerLimits, LearnerReport, Learners, MasterEffect
 pub use mesh::{LinkIds, Mesh, MeshEffect, MeshSettings};
 pub use observer_master::ObserverMaster;
 pub use unidentified::superfluous;
-pub use view::{Member, MemberAddress, View};
-pub use views::Views;
+pub use view::{Member, MemberAddress, View, Views};

@@ -23,7 +23,6 @@
 
 mod absence;
 mod newcomer;
-mod oracle;
 mod reconfig;
 #[cfg(test)]
 mod tests;
@@ -570,6 +569,33 @@ impl Election {
         self.broadcast(out);
         out.push(ElectionEffect::ConnectAll);
         self.ask_oracle(out);
+    }
+
+    /// With two voters of which one is gone, an oracle says whether the other may lead alone (`oraclePath`).
+    fn ask_oracle(&self, out: &mut Vec<ElectionEffect>) {
+        if self.settings.has_oracle && self.view.is_voter(self.me) && self.view.voters().count() == 2 {
+            out.push(ElectionEffect::AskOracle);
+        }
+    }
+
+    /// The oracle's answer while there is no quorum. On yes, this one of the two voters leads alone. On no, it follows
+    /// the other, if that one reports LEADING. ZK: FastLeaderElection.receivedLeadingNotification, QuorumOracleMaj.
+    pub fn on_oracle(&mut self, yes: bool, out: &mut Vec<ElectionEffect>) {
+        if self.state != PeerState::Looking || self.round == 0 {
+            return;
+        }
+        if yes {
+            if self.proposal.leader == self.me && !self.lacks_data() {
+                self.decide(self.proposal, out);
+            }
+            return;
+        }
+        let leads = |(voter, ballot): (&ServerId, &Ballot)| {
+            (ballot.state == PeerState::Leading && ballot.vote.leader == *voter).then_some(ballot.vote)
+        };
+        if let Some(vote) = self.out_of_election.iter().find_map(leads) {
+            self.join(vote, out);
+        }
     }
 
     /// Synchronization is complete. From now on our vote carries the new epoch, so that a joining server gets the same

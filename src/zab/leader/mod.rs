@@ -31,7 +31,7 @@ use ringkeeper_wire::base::{Epoch, Instant, ServerId, Zxid};
 use ringkeeper_wire::codec::Chunks;
 
 use super::learners::{LearnerLimits, LearnerLink, Learners, LinkStage, MasterEffect};
-use super::views::Views;
+use super::view::Views;
 
 /// What the leader asks of its owner.
 #[derive(Debug)]

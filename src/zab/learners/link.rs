@@ -4,14 +4,14 @@ use std::net::IpAddr;
 
 use bytes::Bytes;
 use ringkeeper_wire::base::{Instant, LinkId, ServerId, Zxid};
+use ringkeeper_wire::codec::peer::PacketKind;
 use ringkeeper_wire::codec::peer_stream::PacketStream;
 
 use super::backlog::Backlog;
 use super::claims::Claim;
 use super::liveness::Reports;
 use super::sync_queue::SyncQueue;
-use super::traffic::Traffic;
-use super::{MasterEffect, SyncKind};
+use super::{LearnerFault, MasterEffect, SyncKind};
 
 /// How far a learner is.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -30,6 +30,43 @@ pub(crate) enum LinkStage {
     Acked,
     /// UPTODATE sent: it serves.
     Live,
+}
+
+impl LinkStage {
+    /// Checks that a learner may send this kind of packet now. Leader and observer master both ask here.
+    ///
+    /// | stage | may send |
+    /// |---|---|
+    /// | `Unidentified` | FOLLOWERINFO or OBSERVERINFO, once |
+    /// | `Waiting` | nothing |
+    /// | `Informed` | ACKEPOCH |
+    /// | `Promised` | nothing |
+    /// | `Syncing` | ACK |
+    /// | `Acked` | ACK, PING |
+    /// | `Live` | ACK, PING, REQUEST, REVALIDATE |
+    ///
+    /// From `Syncing` on, unknown kinds are ignored, as Apache does. Anything else costs the link.
+    pub fn admits(self, kind: PacketKind) -> Result<(), LearnerFault> {
+        match (self, kind) {
+            (LinkStage::Unidentified, PacketKind::FollowerInfo | PacketKind::ObserverInfo)
+            | (LinkStage::Informed, PacketKind::AckEpoch)
+            | (LinkStage::Syncing | LinkStage::Acked | LinkStage::Live, PacketKind::Ack | PacketKind::Unknown(_))
+            | (LinkStage::Acked | LinkStage::Live, PacketKind::Ping)
+            | (LinkStage::Live, PacketKind::Request | PacketKind::Revalidate) => Ok(()),
+            (LinkStage::Unidentified, _) => Err(LearnerFault::NoLearnerInfo),
+            _ => Err(LearnerFault::OutOfTurn),
+        }
+    }
+}
+
+/// Packet counts of one link, for the operator. A synchronization counts as one packet, and so does a buffer with
+/// several for a follower.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Traffic {
+    pub received: u64,
+    pub sent: u64,
+    /// How many of the received packets were REQUESTs.
+    pub requests: u64,
 }
 
 /// The state of one learner's connection (ZK: LearnerHandler).
@@ -145,6 +182,32 @@ impl LearnerLink {
                 out.push(MasterEffect::Send { link, bytes }.into());
                 true
             }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The table of [`LinkStage::admits`] row by row, for all known kinds.
+    #[test]
+    fn each_packet_has_its_turn() {
+        use PacketKind::{Ack, AckEpoch, FollowerInfo, ObserverInfo, Ping, Request, Revalidate};
+        let table: [(LinkStage, &[PacketKind]); 7] = [
+            (LinkStage::Unidentified, &[FollowerInfo, ObserverInfo]),
+            (LinkStage::Waiting, &[]),
+            (LinkStage::Informed, &[AckEpoch]),
+            (LinkStage::Promised, &[]),
+            (LinkStage::Syncing, &[Ack]),
+            (LinkStage::Acked, &[Ack, Ping]),
+            (LinkStage::Live, &[Ack, Ping, Request, Revalidate]),
+        ];
+        for (stage, may_say) in table {
+            for kind in (1..=19).map(PacketKind::from_code) {
+                assert_eq!(stage.admits(kind).is_ok(), may_say.contains(&kind), "{kind:?} while {stage:?}");
+            }
+            assert_eq!(stage.admits(PacketKind::Unknown(99)).is_ok(), stage >= LinkStage::Syncing);
         }
     }
 }

@@ -15,8 +15,6 @@ mod liveness;
 mod sync_queue;
 #[cfg(test)]
 mod tests;
-mod traffic;
-mod turns;
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -24,6 +22,7 @@ use std::net::IpAddr;
 use bytes::Bytes;
 pub(super) use fault::LearnerFault;
 pub use identity::Carries;
+use link::Traffic;
 pub(super) use link::{LearnerLink, LinkStage};
 use ringkeeper_state::session::HearingClock;
 use ringkeeper_wire::base::{AuthIds, Epoch, Instant, LinkId, ServerId, SessionId, Throttle, Zxid, limits};
@@ -33,7 +32,7 @@ use ringkeeper_wire::codec::peer::{
 use ringkeeper_wire::codec::stamp::Identity;
 
 use super::unidentified::superfluous;
-use super::views::Views;
+use super::view::Views;
 
 /// A running server reads its learners' links at least this often.
 const READ_INTERVAL_MS_MAX: u64 = 75;
@@ -471,6 +470,18 @@ impl Learners {
         for link in overflowing {
             self.drop_for(link, LearnerFault::SyncQueueFull, out);
         }
+    }
+
+    /// Each observer that gets the broadcast, with the packets and bytes that wait behind its synchronization.
+    pub fn observers(&self) -> impl Iterator<Item = (LinkId, ServerId, Traffic, (usize, usize))> {
+        let observers = self.iter().filter(|(_, learner)| learner.observes && learner.is_fed());
+        observers.map(|(link, learner)| {
+            (link, learner.server, learner.traffic, learner.backlog.as_ref().map_or((0, 0), |backlog| backlog.size()))
+        })
+    }
+
+    pub fn reset_traffic(&mut self) {
+        self.iter_mut().for_each(|(_, learner)| learner.traffic = Traffic::default());
     }
 
     /// The learners, for the operator.
