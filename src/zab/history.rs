@@ -62,8 +62,8 @@ impl History {
         self.records.front().map(|(zxid, _)| *zxid)
     }
 
-    /// A transaction was committed. If it does not directly follow the last one, the cache begins anew: a DIFF is made only of
-    /// transactions without a gap (ZOOKEEPER-4925).
+    /// A transaction was committed. If it does not directly follow the last one, the cache begins anew: a DIFF is made
+    /// only of transactions without a gap (ZOOKEEPER-4925).
     pub fn push(&mut self, zxid: Zxid, record: Bytes) {
         if !self.last.is_proposed_before(zxid) {
             self.restart(Zxid(zxid.0 - 1));

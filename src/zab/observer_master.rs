@@ -1,4 +1,5 @@
-//! The observer master: a follower that feeds observers in the leader's place, so that the leader need not feed them all.
+//! The observer master: a follower that feeds observers in the leader's place, so that the leader need not feed them
+//! all.
 //!
 //! It decides nothing: the epoch is that of its own leader, and it passes on only what is committed. An observer sends
 //! OBSERVERINFO, is told the epoch, is synchronized from this follower's history, and then gets INFORMs. The backlog

@@ -2,8 +2,8 @@
 
 use std::fmt;
 
-/// The number of a leader's term: the high 32 bits of the zxids that it proposes. 0 on a standalone server. It is not the round of
-/// an election, which ZooKeeper calls `electionEpoch`.
+/// The number of a leader's term: the high 32 bits of the zxids that it proposes. 0 on a standalone server. It is not
+/// the round of an election, which ZooKeeper calls `electionEpoch`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Epoch(pub i64);
 

@@ -7,10 +7,12 @@
 /// The journal's unit of alignment: O_DIRECT on every common disk accepts it.
 pub const BLOCK_BYTES: usize = 4096;
 
-/// The most a single journal batch carries, unless it is one transaction. What queues beyond it waits for the next write.
+/// The most a single journal batch carries, unless it is one transaction. What queues beyond it waits for the next
+/// write.
 pub const BATCH_BYTES_MAX: usize = 4 << 20;
 
-/// The longest request (`jute.maxbuffer`) that an operator may allow; a configuration with more is refused at the start.
+/// The longest request (`jute.maxbuffer`) that an operator may allow; a configuration with more is refused at the
+/// start.
 pub const FRAME_BYTES_MAX: usize = 60 << 20;
 
 /// The most one transaction may take, whatever the configuration allows. A server refuses writes above
@@ -41,7 +43,8 @@ pub const DESCRIPTORS_KEPT: u64 = 64;
 /// Reply bytes that are still sent when the server closes a connection for a cause; one with more unsent is reset.
 pub const LAST_OUTPUT_BYTES_MAX: usize = 1 << 20;
 
-/// How long a closed connection's last replies may wait for its client to read them. It counts in `maxClientCnxns` meanwhile.
+/// How long a closed connection's last replies may wait for its client to read them. It counts in `maxClientCnxns`
+/// meanwhile.
 pub const LINGER_MS: u64 = 5_000;
 
 /// Unsent bytes of one shard's closed connections; beyond it the connection with the most is reset.
@@ -70,17 +73,19 @@ pub const TURN_GREETING_MICROS: u64 = 500;
 /// `ringkeeper.clientMemoryMb` is known. Beyond it the connection that takes most is closed.
 pub const CLIENT_MEMORY_BYTES: usize = 512 << 20;
 
-/// Identities of one connection, unless `ringkeeper.maxClientIdentities` says otherwise; one more fails with AuthFailed.
+/// Identities of one connection, unless `ringkeeper.maxClientIdentities` says otherwise; one more fails with
+/// AuthFailed.
 pub const IDENTITIES_MAX: usize = 64;
 
 /// Bytes of one connection's identities, which travel with each of its writes; more fail with AuthFailed.
 pub const IDENTITY_BYTES_MAX: usize = 16 * 1024;
 
-/// Lines of one kind that clients and unknown peers can cause in the log in a second. The next line counts those left out.
+/// Lines of one kind that clients and unknown peers can cause in the log in a second. The next line counts those left
+/// out.
 pub const LOG_LINES_PER_SECOND: u32 = 10;
 
-/// Four-letter words that a shard has answered at once in a second, if their answer takes all shards. More wait for the next
-/// tick, and are answered together.
+/// Four-letter words that a shard has answered at once in a second, if their answer takes all shards. More wait for the
+/// next tick, and are answered together.
 pub const SURVEYS_PER_SECOND: u32 = 10;
 
 /// How much of the answer to a four-letter word its caller is given at a time.
@@ -126,11 +131,12 @@ pub const TURN_NANOS: u64 = 4_000_000;
 /// clients are served in between. A slice is well below [`VISIT_NANOS`].
 pub const ENTRIES_AT_ONCE: usize = 4096;
 
-/// A multiRead's reply may be as long as this many of the longest frames (`jute.maxbuffer`); beyond it the request fails with
-/// MarshallingError. Clients refuse replies longer than one frame.
+/// A multiRead's reply may be as long as this many of the longest frames (`jute.maxbuffer`); beyond it the request
+/// fails with MarshallingError. Clients refuse replies longer than one frame.
 pub const MULTI_READ_FRAMES: usize = 16;
 
-/// Bytes written to sockets in a turn. Beyond it those with little to send are still served, the others in the next turn.
+/// Bytes written to sockets in a turn. Beyond it those with little to send are still served, the others in the next
+/// turn.
 pub const TURN_SENT_BYTES: usize = 4 << 20;
 
 /// Replies are held for the commit of their client's next write only in a turn with at least this many such clients,
@@ -141,7 +147,8 @@ pub const HELD_MS_MAX: u64 = 2;
 /// Written to one socket at a time.
 pub const SEND_CHUNK_BYTES: usize = 1 << 20;
 
-/// Bytes of all clients' requests that wait for the log; beyond it the connections that have such requests are not read.
+/// Bytes of all clients' requests that wait for the log; beyond it the connections that have such requests are not
+/// read.
 pub const OUTSTANDING_BYTES_MAX: usize = 16 << 20;
 
 /// A multiRead's budget beside the bytes of its reply: some hundred thousand names of children. Beyond it the request
@@ -151,8 +158,8 @@ pub const MULTI_READ_NANOS: u64 = 20_000_000;
 /// Messages one shard may have under way to the replica; beyond it the shard stops reading from clients.
 pub const MAILBOX_MESSAGES: usize = 16 * 1024;
 
-/// Messages that may wait for room in the mailbox of one shard. Meanwhile no client is answered, so this many come together only when
-/// the shard's core stands still: the server stops and says so.
+/// Messages that may wait for room in the mailbox of one shard. Meanwhile no client is answered, so this many come
+/// together only when the shard's core stands still: the server stops and says so.
 pub const SHARD_BACKLOG_MAX: usize = 4 * MAILBOX_MESSAGES;
 
 /// Bytes that may wait to be sent to another member; beyond it the link is cut, and the learner synchronizes anew.
@@ -162,37 +169,40 @@ pub const PEER_OUTPUT_MAX_BYTES: usize = 256 << 20;
 /// goes to the link at once in the end, so it is well below what may wait there.
 pub const BACKLOG_BYTES_MAX: usize = PEER_OUTPUT_MAX_BYTES / 2;
 
-/// Entries of an ACL list, what `auth` stands for included; a request with more is refused as an invalid list. Every read of the
-/// znode may have to look at all of them.
+/// Entries of an ACL list, what `auth` stands for included; a request with more is refused as an invalid list. Every
+/// read of the znode may have to look at all of them.
 pub const ACL_ENTRIES_MAX: usize = 1000;
 
-/// Operations in one multi, unless `ringkeeper.maxMultiOperations` says otherwise; a longer one fails with MarshallingError. A multi
-/// is applied in one piece. With paths of 36 bytes, no request of the usual megabyte has so many.
+/// Operations in one multi, unless `ringkeeper.maxMultiOperations` says otherwise; a longer one fails with
+/// MarshallingError. A multi is applied in one piece. With paths of 36 bytes, no request of the usual megabyte has so
+/// many.
 pub const MULTI_OPS_MAX: usize = 20_000;
 
-/// Watches that are set again for a reconnecting client, or removed for a closed one, in one piece; others are served between the pieces.
+/// Watches that are set again for a reconnecting client, or removed for a closed one, in one piece; others are served
+/// between the pieces.
 pub const WATCHES_AT_ONCE: usize = 2048;
 
-/// Znodes that one piece of background work of the replication core (a snapshot, the reaper, the end of silent sessions) looks at
-/// before it yields: about a millisecond when none of them is in a cache.
+/// Znodes that one piece of background work of the replication core (a snapshot, the reaper, the end of silent
+/// sessions) looks at before it yields: about a millisecond when none of them is in a cache.
 pub const ZNODES_AT_ONCE: usize = 4096;
 
-/// The longest text of a quota that is read; a longer one limits nothing and counts nothing, as one that makes no sense. All
-/// that ZooKeeper writes takes 125 bytes at most.
+/// The longest text of a quota that is read; a longer one limits nothing and counts nothing, as one that makes no
+/// sense. All that ZooKeeper writes takes 125 bytes at most.
 pub const QUOTA_TEXT_BYTES_MAX: usize = 512;
 
 /// Identities of the client of one forwarded request; those beyond are left out, which can only lessen its rights.
 pub const PEER_IDENTITIES_MAX: usize = 256;
 
-/// Connections to one member port that have not said which member they are; one more closes the oldest of the address that
-/// has most of them. A member says it at once.
+/// Connections to one member port that have not said which member they are; one more closes the oldest of the address
+/// that has most of them. A member says it at once.
 pub const UNIDENTIFIED_LINKS_MAX: usize = 32;
 
-/// How long a connecting member may take for its TLS handshake. At most [`UNIDENTIFIED_LINKS_MAX`] handshakes run at once.
+/// How long a connecting member may take for its TLS handshake. At most [`UNIDENTIFIED_LINKS_MAX`] handshakes run at
+/// once.
 pub const PEER_GREETING_MS: u64 = 10_000;
 
-/// Ended sessions that a leader with local sessions remembers; beyond it the oldest is forgotten. Each is needed only until the
-/// learners know of its end.
+/// Ended sessions that a leader with local sessions remembers; beyond it the oldest is forgotten. Each is needed only
+/// until the learners know of its end.
 pub const ENDED_SESSIONS_MAX: usize = 1 << 17;
 
 /// Learners that are not in the list of servers; beyond it they are refused.
@@ -203,7 +213,8 @@ pub const UNLISTED_LEARNERS_MAX: usize = 128;
 #[doc(hidden)]
 pub const LEASE_FLOOR_MS: u64 = 1_000;
 
-/// The longest list of servers that a `reconfig` may make, in bytes: room for more than a hundred members with long names.
+/// The longest list of servers that a `reconfig` may make, in bytes: room for more than a hundred members with long
+/// names.
 pub const VIEW_BYTES_MAX: usize = 16 << 10;
 
 /// Journal batches that may wait for the disk; beyond it clients that need the disk are disconnected. A member of an
@@ -231,7 +242,8 @@ pub const CONSOLE_REQUEST_MS: u64 = 25_000;
 /// The longest path that the console samples, finds, or can be asked for.
 pub const CONSOLE_PATH_BYTES_MAX: usize = 2048;
 
-/// Memory of what waits to be written into the audit log. Beyond it lines are lost, or writes refused, as `ringkeeper.auditWhenFull` says.
+/// Memory of what waits to be written into the audit log. Beyond it lines are lost, or writes refused, as
+/// `ringkeeper.auditWhenFull` says.
 pub const AUDIT_BYTES_MAX: usize = 64 << 20;
 
 /// Read from a socket at a time: some hundreds of small requests.

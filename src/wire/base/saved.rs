@@ -1,4 +1,5 @@
-//! Text as people save it: with a byte order mark, with CRLF, in UTF-16, with comments in an old encoding, without a last line end.
+//! Text as people save it: with a byte order mark, with CRLF, in UTF-16, with comments in an old encoding, without a
+//! last line end.
 //!
 //! Every file that a person writes is read through here. No error repeats what the file says, which may be a secret.
 
@@ -52,8 +53,8 @@ impl fmt::Display for NotText {
 
 impl std::error::Error for NotText {}
 
-/// The lines of a script or a list, without their ends, each as soon as it has come. A line that is not text is an error, unless
-/// it begins with `#`.
+/// The lines of a script or a list, without their ends, each as soon as it has come. A line that is not text is an
+/// error, unless it begins with `#`.
 pub fn lines<R: BufRead>(source: R) -> Lines<R> {
     Lines { source, ahead: Vec::new().into_iter(), is_spoilt: false, number: 0 }
 }
@@ -96,7 +97,8 @@ impl<R: BufRead> Iterator for Lines<R> {
         }
         let line = self.ahead.next()?;
         self.number += 1;
-        // Several zeros are UTF-16 that was appended. The other character is text, and a value that was copied out may have it.
+        // Several zeros are UTF-16 that was appended. The other character is text, and a value that was copied out may
+        // have it.
         let is_text = line.matches('\0').count() < 2 && (!self.is_spoilt || !line.contains(NO_TEXT));
         Some(match is_text || line.trim_start().starts_with('#') {
             true => Ok(line),

@@ -18,8 +18,8 @@ pub fn cut(bytes: &[u8], payload_bytes_max: usize) -> Result<Option<(&[u8], usiz
     Ok(rest.get(..length).map(|payload| (payload, LENGTH_BYTES + length)))
 }
 
-/// Finds the ends of frames in a stream that passes in pieces of any size. A text, such as the answer to a four-letter word,
-/// looks like one very long frame.
+/// Finds the ends of frames in a stream that passes in pieces of any size. A text, such as the answer to a four-letter
+/// word, looks like one very long frame.
 #[derive(Default)]
 pub struct FrameEnds {
     /// How many bytes of the present frame's length have passed.

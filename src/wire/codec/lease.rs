@@ -1,5 +1,6 @@
-//! How a learner renews its lease (spec: quorum 11). The question is a REVALIDATE of the session 0, which every leader answers,
-//! in order with the PINGs before it. ringkeeper appends its terms behind the usual fields, which Apache ignores.
+//! How a learner renews its lease (spec: quorum 11). The question is a REVALIDATE of the session 0, which every leader
+//! answers, in order with the PINGs before it. ringkeeper appends its terms behind the usual fields, which Apache
+//! ignores.
 
 use super::peer::{Packet, PacketKind, Revalidate, Revalidated};
 use super::stamp::{Identity, Stamp};
@@ -9,12 +10,13 @@ use crate::base::{SessionId, Zxid};
 /// Each side tells the other how old its knowledge is.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Terms {
-    /// In a question: the learner has reported all that its clients had sent so long ago. In an answer: a quorum followed the
-    /// leader so long ago.
+    /// In a question: the learner has reported all that its clients had sent so long ago. In an answer: a quorum
+    /// followed the leader so long ago.
     pub age_ms: u64,
     /// A member that knows no leases may be serving clients: behind the learner, or anywhere in the ensemble.
     pub is_mixed: bool,
-    /// In an answer: a session has expired that the learner does not know of yet, so its reports may have come too late.
+    /// In an answer: a session has expired that the learner does not know of yet, so its reports may have come too
+    /// late.
     pub is_behind_expiry: bool,
     /// The learner's, or the leader's.
     pub identity: Option<Identity>,

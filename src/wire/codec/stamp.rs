@@ -1,5 +1,5 @@
-//! The stamp: the identity of a ringkeeper member's data, appended to a notification, to FOLLOWERINFO or to the terms of
-//! a lease. Apache ignores bytes in those places.
+//! The stamp: the identity of a ringkeeper member's data, appended to a notification, to FOLLOWERINFO or to the terms
+//! of a lease. Apache ignores bytes in those places.
 
 use std::fmt;
 use std::num::NonZeroU64;

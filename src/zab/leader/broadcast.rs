@@ -10,8 +10,8 @@ use super::{Leader, LeaderEffect, Outstanding};
 use crate::learners::LinkStage;
 
 impl Leader {
-    /// Sends the records to all learners, in one piece. Their zxids must be the next ones of the epoch. The owner logs the records
-    /// on this server, and reports that with [`Leader::on_own_durable`].
+    /// Sends the records to all learners, in one piece. Their zxids must be the next ones of the epoch. The owner logs
+    /// the records on this server, and reports that with [`Leader::on_own_durable`].
     pub fn propose(&mut self, records: impl IntoIterator<Item = (Zxid, Bytes)>, out: &mut Vec<LeaderEffect>) {
         assert!(self.is_established(), "nothing is proposed before the epoch is established");
         let first = self.outstanding.len();

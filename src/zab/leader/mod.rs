@@ -2,7 +2,8 @@
 //!
 //! ```text
 //!   Gathering --quorum of FOLLOWERINFO--> Promising --own acceptedEpoch durable--> Acking
-//!     --quorum of ACKEPOCH--> Adopting --own currentEpoch durable--> Synchronizing --quorum of NEWLEADER acks--> Established
+//!     --quorum of ACKEPOCH--> Adopting --own currentEpoch durable--> Synchronizing
+//!     --quorum of NEWLEADER acks--> Established
 //! ```
 //!
 //! Every learner passes through the same steps on its own link, early or late. The owner chooses and sends the DIFF,

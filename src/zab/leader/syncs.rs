@@ -2,7 +2,7 @@
 //!
 //! Two things must hold before the answer. All earlier proposals of this leader are committed. And it still leads:
 //! unknown to it, others may have elected a new leader and committed more. So after each sync a quorum must show that
-//! it still follows. The learner that forwards the sync shows it by that; the others answer a ping, each for itself and
+//! it still follows. Forwarding the sync shows that for one learner; the others answer a ping, each for itself and
 //! in order. One round of pings is under way at a time, and syncs that arrive meanwhile wait for the next.
 //!
 //! Only the learner that asked waits, with the commits behind its sync (`learners/sync_queue.rs`). So a client that
@@ -50,7 +50,8 @@ impl Leader {
         self.ask_oracle_if_waiting(out);
     }
 
-    /// Answers the syncs that can be answered, in their order for each learner, and begins a round of pings for the others.
+    /// Answers the syncs that can be answered, in their order for each learner, and begins a round of pings for the
+    /// others.
     pub(super) fn answer_syncs(&mut self, out: &mut Vec<LeaderEffect>) {
         if !self.has_syncs() {
             return;

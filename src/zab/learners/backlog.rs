@@ -23,7 +23,7 @@ const CHUNKS_AT_ONCE: usize = 2;
 /// The memory that a packet costs beside its bytes.
 const PACKET_COST: usize = 64;
 
-/// What still has to be sent on one link.
+/// The unsent part of one synchronization, and the packets behind it.
 pub(super) struct Backlog {
     source: SyncSource,
     /// The packets that wait behind the source, in order.
@@ -339,7 +339,7 @@ mod tests {
         leader.learners_mut().on_stretch_proven(OBSERVER, Instant(0), &mut out);
         assert!(matches!(out.last(), Some(LeaderEffect::Learner(MasterEffect::ReadOn { link: OBSERVER }))));
         assert_eq!(kinds(&sent(&mut out)), [PacketKind::Diff.code()]);
-        // It is read as fast as it is taken; all that is said meanwhile waits.
+        // The stretch is read as fast as the socket drains; all other packets wait.
         for turn in 1..=3 {
             let now = Instant(turn * 1_400_000);
             leader.on_tick(now, &mut out);

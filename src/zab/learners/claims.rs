@@ -44,9 +44,9 @@ impl Learners {
         let answer_ms = MISSED_PINGS_MAX * timing.ping_ms;
         let other = other.map(|(id, other)| {
             // A learner that waits for others, or for its disk, is silent for a while.
-            let owes_an_answer = matches!(other.stage, LinkStage::Informed | LinkStage::Live);
+            let is_answer_due = matches!(other.stage, LinkStage::Informed | LinkStage::Live);
             let last_seen = if other.sync_not_before.is_some() { now } else { other.last_seen };
-            (id, last_seen, if owes_an_answer { answer_ms } else { timing.sync_ms })
+            (id, last_seen, if is_answer_due { answer_ms } else { timing.sync_ms })
         });
         let Some(learner) = self.links.get_mut(&link) else { return Ok(false) };
         match (other, &learner.claim) {
@@ -77,13 +77,15 @@ impl Learners {
         self.iter().filter_map(|(link, learner)| Some((link, learner.claim.as_ref()?.packet.clone()))).collect()
     }
 
-    /// Whether this learner's synchronization may begin now. If not, [`Learners::take_due_syncs`] returns it after the pause.
+    /// Whether this learner's synchronization may begin now. If not, [`Learners::take_due_syncs`] returns it after the
+    /// pause.
     pub(crate) fn may_begin_sync(&mut self, link: LinkId) -> bool {
         let now = self.clock.now();
         let Some(learner) = self.links.get_mut(&link) else { return false };
         self.recent_syncs.retain(|_, at| now.millis_since(*at) < SYNC_PAUSE_MS);
-        // Each address counts separately, so an impostor with a member's id does not delay the member. So does a
-        // request for a snapshot: it follows a failed TRUNC at once, and initLimit may be shorter than the pause.
+        // Each address counts separately, so an impostor with a member's id does not delay the member. Requests for a
+        // snapshot count separately too: one follows a failed TRUNC at once, and initLimit may be shorter than the
+        // pause.
         let key = (learner.server, learner.from, learner.last_zxid == Zxid::NONE);
         if let Some(at) = self.recent_syncs.get(&key) {
             learner.sync_not_before = Some(at.plus_ms(SYNC_PAUSE_MS));

@@ -26,7 +26,7 @@ pub(crate) enum LinkStage {
     Promised,
     /// The transactions or the snapshot that it lacks are being sent; NEWLEADER is queued behind them.
     Syncing,
-    /// It acknowledged NEWLEADER.
+    /// NEWLEADER is acknowledged.
     Acked,
     /// UPTODATE sent: it serves.
     Live,

@@ -142,13 +142,14 @@ impl Learners {
         self.lingering().map(|ended| (ended.link, ended.server)).collect()
     }
 
-    /// For how long the learners that `selects` selects have certainly answered no client without reporting it. `None` if
+    /// For how long the selected learners have certainly answered no client without reporting it. `None` if
     /// they all still report.
     #[doc(hidden)]
-    pub fn stopped_ms(&self, selects: impl Fn(LinkId, ServerId) -> bool) -> Option<u64> {
+    pub fn stopped_ms(&self, is_selected: impl Fn(LinkId, ServerId) -> bool) -> Option<u64> {
         let silent =
-            self.live().filter(|(id, link)| selects(*id, link.server) && self.age_ms(link) > REPORT_AGE_MS_MAX);
-        let ended = self.ended.iter().filter(|ended| selects(ended.link, ended.server)).map(|ended| ended.serves_until);
+            self.live().filter(|(id, link)| is_selected(*id, link.server) && self.age_ms(link) > REPORT_AGE_MS_MAX);
+        let ended =
+            self.ended.iter().filter(|ended| is_selected(ended.link, ended.server)).map(|ended| ended.serves_until);
         let until = silent.map(|(_, link)| self.serves_until(&link.reports)).chain(ended).max()?;
         Some(self.now().millis_since(until))
     }

@@ -356,7 +356,8 @@ impl Learners {
     /// Begins a learner's synchronization, which lasts until it acknowledges NEWLEADER. Returns how many of this kind
     /// are under way. Returns `None` for a non-voter beyond the limit: its link is closed, and it may try again.
     ///
-    /// Voters are never kept waiting, but counted (ZK: LearnerSyncThrottler, which spares followers that are no voters too).
+    /// Voters are never kept waiting, but counted (ZK: LearnerSyncThrottler, which spares followers that are no voters
+    /// too).
     pub fn begin_sync<E: From<MasterEffect>>(
         &mut self,
         link: LinkId,

@@ -1,5 +1,5 @@
-//! Every stage of a learner's link against everything that can come of it, printed and compared. The learner is one of five
-//! voters, and another one goes the same way beside it.
+//! Every stage of a learner's link against everything that can come of it, printed and compared. The learner is one of
+//! five voters, and another one goes the same way beside it.
 //!
 //! `=` nothing happens, `+` the link stays as it is and its leader does something, `x` the link is closed.
 

@@ -467,7 +467,8 @@ impl Mesh {
         }
     }
 
-    /// Whether a connection to this peer is wanted: a message waits for it, it asks to be dialled, or its vote is needed.
+    /// Whether a connection to this peer is wanted: a message waits for it, it asks to be dialled, or its vote is
+    /// needed.
     fn wants(&self, id: ServerId, peer: &Peer) -> bool {
         peer.has_unsent || peer.dial_back.is_some() || (self.looking && self.view.is_voter(id))
     }

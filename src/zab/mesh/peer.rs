@@ -1,4 +1,4 @@
-//! What the mesh knows of one peer and of one link.
+//! The mesh's state for one link, and for one peer with its rules for dialling.
 
 use std::net::IpAddr;
 

@@ -283,18 +283,18 @@ fn outside_an_election_nobody_is_dialled_without_need() {
 fn an_unfinished_message_waits_for_its_rest_and_many_come_at_once() {
     let mut member = harness();
     member.accepted(1);
-    let news = MeshEffect::Notification { from: ServerId(3), notification: notification() };
+    let delivered = MeshEffect::Notification { from: ServerId(3), notification: notification() };
     let mut all = preamble(3, Some(("zk3", 3003))).to_vec();
     all.extend_from_slice(&notification().encode());
     all.extend_from_slice(&notification().encode());
-    let mut heard = Vec::new();
+    let mut effects = Vec::new();
     for byte in &all {
-        heard.extend(member.bytes(1, &[*byte]));
+        effects.extend(member.bytes(1, &[*byte]));
     }
-    assert_eq!(heard, [news.clone(), news.clone()]);
+    assert_eq!(effects, [delivered.clone(), delivered.clone()]);
     member.accepted(3);
-    let heard = member.bytes(3, &all);
-    assert_eq!(heard, [close(1), news.clone(), news]);
+    let effects = member.bytes(3, &all);
+    assert_eq!(effects, [close(1), delivered.clone(), delivered]);
 }
 
 #[test]
@@ -311,7 +311,7 @@ fn nonsense_closes_its_own_link_and_no_other() {
     assert_eq!(member.bytes(1, &[0, 0, 0, 3, 1, 2, 3]), []);
     assert_eq!(member.bytes(1, &[0x7f, 0, 0, 0]), [close(1)]);
     assert!(!member.is_connected(3));
-    assert_eq!(member.bytes(1, &notification().encode()), [], "what a closed link still says is not heard");
+    assert_eq!(member.bytes(1, &notification().encode()), [], "bytes of a closed link are ignored");
 }
 
 #[test]
@@ -333,8 +333,8 @@ fn an_unknown_peer_with_a_negative_id_gets_another_and_is_dialled_back_at_its_ow
         };
         assert_eq!(member.bytes(accepted, &preamble(-7, Some(("h", 5)))), [close(accepted), back]);
         member.connected(dialled);
-        let news = MeshEffect::Notification { from: ServerId(id), notification: notification() };
-        assert_eq!(member.bytes(dialled, &notification().encode()), [news]);
+        let delivered = MeshEffect::Notification { from: ServerId(id), notification: notification() };
+        assert_eq!(member.bytes(dialled, &notification().encode()), [delivered]);
         assert_eq!(member.send(id, "a"), [send(dialled, "a")]);
     }
     member.closed(2);
@@ -367,11 +367,11 @@ fn silent_and_superfluous_links_are_closed() {
 #[test]
 fn only_a_limited_number_of_unknown_peers_is_answered() {
     let mut member = harness_of(2, view_of(&[1, 2, 3], &[]), PreambleVersion::V1);
-    for stranger in 0..64 {
-        let link = 2 * stranger as u64 + 1;
+    for unknown in 0..64 {
+        let link = 2 * unknown as u64 + 1;
         member.accepted(link);
-        member.bytes(link, &preamble(100 + stranger, None));
-        assert!(member.is_connected(100 + stranger));
+        member.bytes(link, &preamble(100 + unknown, None));
+        assert!(member.is_connected(100 + unknown));
     }
     member.accepted(1_001);
     assert_eq!(member.bytes(1_001, &preamble(500, None)), [close(1_001)]);

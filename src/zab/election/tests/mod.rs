@@ -433,7 +433,7 @@ fn a_non_voter_is_answered_but_never_counted() {
     server.receive(7, nobody.clone());
     assert_eq!(server.sent(), [(7, Looking, vote(2, 0, 1, 0))]);
     server.receive(7, nobody.clone());
-    assert_eq!(server.sent(), [], "not the same within 50 ms: strangers could answer each other for ever");
+    assert_eq!(server.sent(), [], "not the same within 50 ms: unknown peers could answer each other for ever");
     server.wait(50);
     server.receive(7, nobody);
     assert_eq!(server.sent_to(), [7]);

@@ -193,7 +193,7 @@ fn established_alone() -> Leader {
 #[test]
 fn one_of_two_voters_leads_alone_as_long_as_the_oracle_says_so() {
     let mut leader = established_alone();
-    // What was durable when the oracle was asked is committed by its yes, and nothing more.
+    // A yes commits what was durable when the oracle was asked, and nothing more.
     let mut out = Vec::new();
     let record = |text: &'static str| bytes::Bytes::from_static(text.as_bytes());
     leader.propose([(Zxid(1 << 32 | 1), record("one"))], &mut out);
@@ -216,7 +216,7 @@ fn one_of_two_voters_leads_alone_as_long_as_the_oracle_says_so() {
     // An observer changes nothing.
     join(&mut leader, 3, PacketKind::ObserverInfo);
     begin(&mut leader, 3, SyncKind::Diff);
-    // It has to be asked even if nothing is written.
+    // The oracle is asked even if nothing is written.
     let effects = oracle(&mut leader, 1_400, NO);
     assert!(matches!(effects[..], [LeaderEffect::Abdicate { .. }]), "{effects:?}");
     out.clear();
@@ -452,7 +452,7 @@ fn a_member_that_answers_keeps_its_id() {
     // One that is silent loses it, and one that is gone has none.
     send_follower_info(&mut leader, 21, 2, 0, 300);
     send_follower_info(&mut leader, 22, 3, 0, 300);
-    assert!(!leader.learners().has(LinkId(3)), "nothing was heard of it for long");
+    assert!(!leader.learners().has(LinkId(3)), "it was silent for long");
     leader.learners_mut().on_gone(LinkId(2));
     out.clear();
     leader.on_tick(at(350), &mut out);
