@@ -1,13 +1,26 @@
-//! Zab: who leads, what the members agree on, and how a learner catches up (quorum of Apache's peers, byte for byte).
+//! Zab, ZooKeeper's replication protocol: who leads, how a learner catches up, and when a proposal is committed. The
+//! packets are Apache's, byte for byte, so both kinds of server can form one ensemble. `quorum.md` has the protocol.
 //!
-//! Protocol machines without hands: they know packets, zxids, epochs and links, and answer news with effects. The
-//! tree, the journal and the sockets belong to those who drive them.
+//! **Invariant:** an epoch has at most one established leader, and a committed transaction is in the history of every
+//! later one. It holds because any two quorums share a server, and because no machine here promises an epoch or
+//! acknowledges a proposal before it has been told that the disk has it.
 //!
-//! Does not know: what a transaction means, when something is durable (it is told), or what a socket is.
+//! | machine | job | ZooKeeper's class |
+//! |---|---|---|
+//! | [`Mesh`] | one election connection for each pair of members | QuorumCnxManager |
+//! | [`Election`] | votes, until a quorum agrees on a leader | FastLeaderElection |
+//! | [`Leader`] | discovery, synchronization and broadcast | Leader |
+//! | [`Learner`] | the same from the side of a follower or observer | Learner |
+//! | [`ObserverMaster`] | feeds observers in the leader's place | ObserverMaster |
+//! | [`Learners`] | the links of a leader or observer master | LearnerHandler |
+//!
+//! The machines do no I/O and read no clock. Their *owner*, the replica, calls `on_*` with each event and carries out
+//! the effects that they push. A [`View`] is the ensemble's configuration (ZK: QuorumVerifier).
+//!
+//! Does not know: what a transaction means, the tree, the journal's files, or sockets.
 
 #![forbid(unsafe_code, clippy::disallowed_methods, clippy::disallowed_types)]
 
-mod cadence;
 pub mod card;
 mod election;
 mod history;
@@ -15,18 +28,11 @@ mod leader;
 mod learner;
 mod learners;
 mod mesh;
-mod mesh_peer;
 mod observer_master;
-mod quorum;
 mod unidentified;
 mod view;
-mod view_change;
-mod view_text;
-mod view_wildcards;
-mod views;
-mod vote;
 
-pub use election::{Election, ElectionEffect, ElectionSettings};
+pub use election::{Election, ElectionEffect, ElectionSettings, Vote};
 pub use history::{History, Plan};
 pub use leader::{EPOCH_JUMP_MAX, Elected, Leader, LeaderEffect};
 pub use learner::{Learner, LearnerEffect, Summary};
@@ -34,17 +40,4 @@ pub use learners::{Carries, LearnerLimits, LearnerReport, Learners, MasterEffect
 pub use mesh::{LinkIds, Mesh, MeshEffect, MeshSettings};
 pub use observer_master::ObserverMaster;
 pub use unidentified::superfluous;
-pub use view::{Member, MemberAddress, View};
-pub use views::Views;
-pub use vote::Vote;
-
-#[cfg(test)]
-mod election_sim;
-#[cfg(test)]
-mod election_tests;
-#[cfg(test)]
-mod epoch_tests;
-#[cfg(test)]
-mod leader_tests;
-#[cfg(test)]
-mod mesh_tests;
+pub use view::{Member, MemberAddress, View, Views};

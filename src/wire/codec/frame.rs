@@ -18,8 +18,8 @@ pub fn cut(bytes: &[u8], payload_bytes_max: usize) -> Result<Option<(&[u8], usiz
     Ok(rest.get(..length).map(|payload| (payload, LENGTH_BYTES + length)))
 }
 
-/// Finds the ends of frames in a stream that passes in pieces of any size. A text, such as the answer to a four-letter word,
-/// looks like one very long frame.
+/// Finds the ends of frames in a stream that passes in pieces of any size. A text, such as the answer to a four-letter
+/// word, looks like one very long frame.
 #[derive(Default)]
 pub struct FrameEnds {
     /// How many bytes of the present frame's length have passed.
@@ -50,7 +50,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_frame_is_judged_by_its_length_word_alone() {
+    fn a_frame_is_checked_by_its_length_word_alone() {
         assert_eq!(cut(&[0, 0], 10), Ok(None));
         assert_eq!(cut(&[0, 0, 0, 2, 7], 10), Ok(None));
         assert_eq!(cut(&[0, 0, 0, 2, 7, 8, 9], 10), Ok(Some((&[7, 8][..], 6))));

@@ -1,27 +1,24 @@
-//! One learner's link: its id, how far its synchronization is, and the bytes of packets that are not complete.
-
-#[cfg(test)]
-mod grid;
+//! One learner's link: its id, the stage of its synchronization, and the packets that it may send in each stage.
 
 use std::net::IpAddr;
 
 use bytes::Bytes;
 use ringkeeper_wire::base::{Instant, LinkId, ServerId, Zxid};
+use ringkeeper_wire::codec::peer::PacketKind;
 use ringkeeper_wire::codec::peer_stream::PacketStream;
 
 use super::backlog::Backlog;
 use super::claims::Claim;
-use super::standing::Reports;
-use super::sync_line::SyncLine;
-use super::traffic::Traffic;
-use super::{MasterEffect, SyncKind};
+use super::liveness::Reports;
+use super::sync_queue::SyncQueue;
+use super::{LearnerFault, MasterEffect, SyncKind};
 
 /// How far a learner is.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) enum LinkStage {
     /// Connected, its FOLLOWERINFO has not come.
-    Greeting,
-    /// Waits for the epoch: its own acceptedEpoch is counted.
+    Unidentified,
+    /// Identified; waits for the leader to fix the epoch.
     Waiting,
     /// LEADERINFO sent.
     Informed,
@@ -29,92 +26,128 @@ pub(crate) enum LinkStage {
     Promised,
     /// The transactions or the snapshot that it lacks are being sent; NEWLEADER is queued behind them.
     Syncing,
-    /// It acknowledged NEWLEADER.
+    /// NEWLEADER is acknowledged.
     Acked,
     /// UPTODATE sent: it serves.
     Live,
 }
 
+impl LinkStage {
+    /// Checks that a learner may send this kind of packet now. Leader and observer master both ask here.
+    ///
+    /// | stage | may send |
+    /// |---|---|
+    /// | `Unidentified` | FOLLOWERINFO or OBSERVERINFO, once |
+    /// | `Waiting` | nothing |
+    /// | `Informed` | ACKEPOCH |
+    /// | `Promised` | nothing |
+    /// | `Syncing` | ACK |
+    /// | `Acked` | ACK, PING |
+    /// | `Live` | ACK, PING, REQUEST, REVALIDATE |
+    ///
+    /// From `Syncing` on, unknown kinds are ignored, as Apache does. Anything else costs the link.
+    pub fn admits(self, kind: PacketKind) -> Result<(), LearnerFault> {
+        match (self, kind) {
+            (LinkStage::Unidentified, PacketKind::FollowerInfo | PacketKind::ObserverInfo)
+            | (LinkStage::Informed, PacketKind::AckEpoch)
+            | (LinkStage::Syncing | LinkStage::Acked | LinkStage::Live, PacketKind::Ack | PacketKind::Unknown(_))
+            | (LinkStage::Acked | LinkStage::Live, PacketKind::Ping)
+            | (LinkStage::Live, PacketKind::Request | PacketKind::Revalidate) => Ok(()),
+            (LinkStage::Unidentified, _) => Err(LearnerFault::NoLearnerInfo),
+            _ => Err(LearnerFault::OutOfTurn),
+        }
+    }
+}
+
+/// Packet counts of one link, for the operator. A synchronization counts as one packet, and so does a buffer with
+/// several for a follower.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Traffic {
+    pub received: u64,
+    pub sent: u64,
+    /// How many of the received packets were REQUESTs.
+    pub requests: u64,
+}
+
+/// The state of one learner's connection (ZK: LearnerHandler).
 #[derive(Debug)]
-pub(crate) struct Link {
+pub(crate) struct LearnerLink {
     pub server: ServerId,
-    /// The learner is not in the list of servers.
+    /// The learner is in no view.
     pub(super) is_unlisted: bool,
-    /// A voter of the view; others are observers to every count.
+    /// The learner is a voter. No other learner counts in any quorum.
     pub votes: bool,
-    /// Came with OBSERVERINFO: gets INFORM instead of PROPOSAL and COMMIT.
+    /// The learner sent OBSERVERINFO, so it gets INFORM instead of PROPOSAL and COMMIT.
     pub observes: bool,
-    /// It knows how leadership moves without an election (`codec::succession`).
-    pub is_ours: bool,
+    /// The learner is a ringkeeper, and understands a hand-over without an election (`codec::succession`).
+    pub is_ringkeeper: bool,
     pub stage: LinkStage,
-    /// Its address.
     pub(super) from: IpAddr,
-    /// When it connected.
-    pub(super) since: Instant,
-    /// Its last sign of life (a whole packet, or enough bytes of a long one), or the time at which it was sent something that
-    /// it has to answer.
-    pub heard: Instant,
-    /// When its last bytes came, and how many have come since the last sign of life.
-    pub(super) received: Instant,
-    pub(super) drops: usize,
-    /// Another link has the same name: which of them stays is not decided yet.
+    pub(super) connected_at: Instant,
+    /// The start of the learner's silence: its last sign of life (a whole packet, or enough bytes of a long one), or
+    /// the time at which it was sent something that it must answer.
+    pub last_seen: Instant,
+    pub(super) last_bytes_at: Instant,
+    /// Bytes received since the last sign of life.
+    pub(super) partial_bytes: usize,
+    /// Set while another link has the same server id, and it is not decided which of them stays.
     pub(super) claim: Option<Claim>,
-    /// Its synchronization may not begin before this.
-    pub(super) rests_until: Option<Instant>,
-    /// Its last transaction, as ACKEPOCH said.
-    pub peer: Zxid,
+    /// The end of the pause before its synchronization.
+    pub(super) sync_not_before: Option<Instant>,
+    /// Its last logged zxid, from ACKEPOCH.
+    pub last_zxid: Zxid,
     /// A synchronization that is not sent yet, and the packets that wait behind it.
-    pub(super) held: Option<Backlog>,
-    /// How it is synchronized, once that is decided.
+    pub(super) backlog: Option<Backlog>,
+    /// The kind of its synchronization, once that is decided.
     pub(super) sync: Option<SyncKind>,
-    /// It is told of commits above this.
-    pub after: Zxid,
+    /// Its synchronization contains the commits up to this one. The broadcast sends it only later ones.
+    pub synced_through: Zxid,
     pub acked: Zxid,
     /// The round of pings in which it began to serve. Before that, a learner may leave pings unanswered.
     pub(super) first_round: u64,
     /// The last round of pings that this learner has answered.
     pub rounds_answered: u64,
     /// Its clients' syncs, and what waits behind them.
-    pub syncs: SyncLine,
-    /// A proposal that it had not acknowledged at the last check, and since when it owes this ACK.
-    pub owes: Option<(Zxid, Instant)>,
+    pub syncs: SyncQueue,
+    /// A proposal that it had not acknowledged at the last check, and since when.
+    pub awaited_ack: Option<(Zxid, Instant)>,
     pub reports: Reports,
     pub(super) input: PacketStream,
     pub(super) traffic: Traffic,
 }
 
-impl Link {
-    pub(super) fn new(from: IpAddr, now: Instant) -> Link {
-        Link {
+impl LearnerLink {
+    pub(super) fn new(from: IpAddr, now: Instant) -> LearnerLink {
+        LearnerLink {
             server: ServerId(-1),
             is_unlisted: false,
             votes: false,
             observes: false,
-            is_ours: false,
-            stage: LinkStage::Greeting,
+            is_ringkeeper: false,
+            stage: LinkStage::Unidentified,
             from,
-            since: now,
-            heard: now,
-            received: now,
-            drops: 0,
+            connected_at: now,
+            last_seen: now,
+            last_bytes_at: now,
+            partial_bytes: 0,
             claim: None,
-            rests_until: None,
-            peer: Zxid::ZERO,
-            held: None,
+            sync_not_before: None,
+            last_zxid: Zxid::ZERO,
+            backlog: None,
             sync: None,
-            after: Zxid::ZERO,
+            synced_through: Zxid::ZERO,
             acked: Zxid::ZERO,
             first_round: 0,
             rounds_answered: 0,
-            syncs: SyncLine::default(),
-            owes: None,
+            syncs: SyncQueue::default(),
+            awaited_ack: None,
             reports: Reports::default(),
             input: PacketStream::default(),
             traffic: Traffic::default(),
         }
     }
 
-    /// Whether it is sent the live stream: its synchronization has at least been decided.
+    /// Whether the learner gets the broadcast, which it does once its synchronization is queued.
     pub(super) fn is_fed(&self) -> bool {
         self.stage >= LinkStage::Syncing
     }
@@ -124,31 +157,57 @@ impl Link {
     }
 
     /// Whether a part of its synchronization, or NEWLEADER, still has to leave.
-    pub fn is_held(&self) -> bool {
-        self.held.is_some()
+    pub fn has_backlog(&self) -> bool {
+        self.backlog.is_some()
     }
 
-    /// Whether it has said that it follows, when it was asked in `round` or later: one that began to serve after that round,
-    /// with its first answer.
+    /// Whether the learner has answered a ping of `round` or later. If it began to serve after that round, its first
+    /// answer counts.
     pub fn has_followed_in(&self, round: u64) -> bool {
         self.stage == LinkStage::Live && self.rounds_answered >= round.max(self.first_round + 1)
     }
 
-    /// Whether the commits from `first` on may come to it in one piece: it needs all of them, and no answer belongs between them.
-    /// An observer's packets are counted one by one.
+    /// Whether the commits from `first` on may be sent to this learner in one buffer: it needs all of them, and no sync
+    /// answer belongs between them. An observer's packets are counted one by one, so they are never joined.
     pub fn takes_commits_together(&self, first: Zxid) -> bool {
-        !self.is_fed() || (!self.observes && self.after < first && self.syncs.is_empty())
+        !self.is_fed() || (!self.observes && self.synced_through < first && self.syncs.is_empty())
     }
 
-    /// Behind everything queued so far. Returns whether there is room for it.
+    /// Queues `bytes` behind everything queued so far. Returns whether there is room for them.
     pub(super) fn queue<E: From<MasterEffect>>(&mut self, link: LinkId, bytes: Bytes, out: &mut Vec<E>) -> bool {
         self.traffic.sent += 1;
-        match &mut self.held {
-            Some(held) => held.push(bytes),
+        match &mut self.backlog {
+            Some(backlog) => backlog.push(bytes),
             None => {
                 out.push(MasterEffect::Send { link, bytes }.into());
                 true
             }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The table of [`LinkStage::admits`] row by row, for all known kinds.
+    #[test]
+    fn each_packet_has_its_turn() {
+        use PacketKind::{Ack, AckEpoch, FollowerInfo, ObserverInfo, Ping, Request, Revalidate};
+        let table: [(LinkStage, &[PacketKind]); 7] = [
+            (LinkStage::Unidentified, &[FollowerInfo, ObserverInfo]),
+            (LinkStage::Waiting, &[]),
+            (LinkStage::Informed, &[AckEpoch]),
+            (LinkStage::Promised, &[]),
+            (LinkStage::Syncing, &[Ack]),
+            (LinkStage::Acked, &[Ack, Ping]),
+            (LinkStage::Live, &[Ack, Ping, Request, Revalidate]),
+        ];
+        for (stage, may_say) in table {
+            for kind in (1..=19).map(PacketKind::from_code) {
+                assert_eq!(stage.admits(kind).is_ok(), may_say.contains(&kind), "{kind:?} while {stage:?}");
+            }
+            assert_eq!(stage.admits(PacketKind::Unknown(99)).is_ok(), stage >= LinkStage::Syncing);
         }
     }
 }

@@ -1,14 +1,21 @@
-//! Who is in the ensemble: members, roles, groups and weights, as the configuration has them.
+//! The view: the ensemble's members, roles, groups and weights, as the configuration has them. Messages for the
+//! operator call it the "list of servers".
 //!
-//! A view is also a text (`view_text.rs`): it travels in every notification of an election and is the data of
+//! A view is also a text (`text.rs`): it travels in every notification of an election and is the data of
 //! `/zookeeper/config`. ZK: QuorumVerifier, QuorumPeer.QuorumServer.
+
+mod change;
+mod quorum;
+mod text;
+mod wildcards;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
+use std::sync::Arc;
 
 use ringkeeper_wire::base::{PeerAddress, ServerId};
 
-/// One address of a member: where it speaks Zab and where it elects.
+/// One address of a member, with its quorum port and its election port.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct MemberAddress {
     /// Name, IPv4, or IPv6 without its brackets.
@@ -39,8 +46,8 @@ impl Member {
         self.addresses.iter().map(|at| PeerAddress { host: at.host.clone(), port: at.quorum_port }).collect()
     }
 
-    /// Id, role and addresses, whatever their order and however an IP address is written. The client listener is
-    /// left out: two Java servers print it differently for the same member, depending on where it was configured.
+    /// Compares id, role and addresses, whatever their order and however an IP address is written. The client listener
+    /// is left out: two Apache servers print it differently for the same member, depending on where it was configured.
     fn same_as(&self, other: &Member) -> bool {
         self.id == other.id
             && self.observer == other.observer
@@ -95,8 +102,8 @@ impl View {
         self.members.values().filter(|member| member.observer).map(|member| member.id)
     }
 
-    /// What a server's vote weighs: 1 in a majority system, the written weight or 1 in a hierarchical one; 0 for
-    /// whoever does not vote. A server of weight 0 is never elected.
+    /// The weight of a server's vote: 1 in a majority system, the configured weight or 1 in a hierarchical one, and 0
+    /// for a non-voter. A server of weight 0 is never elected.
     pub fn weight(&self, id: ServerId) -> i64 {
         match self.weights.get(&id) {
             Some(weight) if self.is_hierarchical() => *weight,
@@ -104,8 +111,8 @@ impl View {
         }
     }
 
-    /// Whether both describe the same ensemble. As the reference has it: an equal version is enough.
-    /// Source: QuorumMaj.equals, QuorumHierarchical.equals.
+    /// Whether both describe the same ensemble. As in Apache, an equal version is enough. Source: QuorumMaj.equals,
+    /// QuorumHierarchical.equals.
     pub fn same_as(&self, other: &View) -> bool {
         self.version == other.version || self.same_members(other)
     }
@@ -119,8 +126,52 @@ impl View {
     }
 }
 
+/// The views that decide: the active one, and the next one while a reconfiguration is under way.
+///
+/// From the proposal of a new view until its commit, every decision needs a quorum in both. So the old members cannot
+/// go on without the new ones, and the new ones have the whole history before they go on alone.
+///
+/// Source: Shraer et al., "Dynamic Reconfiguration of Primary/Backup Clusters" (ATC 2012); spec: quorum 14.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Views {
+    /// The newest view that is known to be committed.
+    pub active: Arc<View>,
+    /// A newer one that was proposed.
+    pub next: Option<Arc<View>>,
+}
+
+impl From<View> for Views {
+    fn from(view: View) -> Views {
+        Views { active: Arc::new(view), next: None }
+    }
+}
+
+impl Views {
+    pub fn iter(&self) -> impl Iterator<Item = &Arc<View>> {
+        std::iter::once(&self.active).chain(&self.next)
+    }
+
+    /// The view that goes with NEWLEADER.
+    pub fn newest(&self) -> &Arc<View> {
+        self.next.as_ref().unwrap_or(&self.active)
+    }
+
+    pub fn is_voter(&self, id: ServerId) -> bool {
+        self.iter().any(|view| view.is_voter(id))
+    }
+
+    pub fn lists(&self, id: ServerId) -> bool {
+        self.iter().any(|view| view.members.contains_key(&id))
+    }
+
+    /// Whether the servers that count are a quorum in each view.
+    pub fn has_quorum_of(&self, counts: impl Fn(ServerId) -> bool) -> bool {
+        self.active.has_quorum_of(&counts) && self.next.as_ref().is_none_or(|next| next.has_quorum_of(&counts))
+    }
+}
+
 #[cfg(test)]
-pub mod tests {
+pub(crate) mod tests {
     use super::*;
 
     /// A view from `server.N` roles alone: `voters` and `observers` at invented addresses.

@@ -1,5 +1,6 @@
-//! Elections among many: meshes and elections over an invented network, from a seed. Connections come and go, bytes
-//! come late and in pieces, servers die and come back, the network falls apart; then it must end well.
+//! A small simulator of elections: meshes and elections over a simulated network, from a seed. Connections come and go,
+//! bytes arrive late and in pieces, servers crash and restart, and the network partitions. In the end there must be one
+//! leader.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
@@ -7,21 +8,19 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use ringkeeper_state::journal::Durable;
-use ringkeeper_wire::base::{Instant, LinkId, ServerId, SplitMix64, Zxid};
+use ringkeeper_wire::base::{Epoch, Instant, LinkId, ServerId, SplitMix64, Zxid};
 use ringkeeper_wire::codec::vote::PeerState;
 
-use super::election::{Election, ElectionEffect, ElectionSettings};
-use super::mesh::{LinkIds, Mesh, MeshEffect, MeshSettings};
-use super::view::View;
-use super::view::tests::view_of;
-
-mod nights;
+use crate::election::{Election, ElectionEffect, ElectionSettings};
+use crate::mesh::{LinkIds, Mesh, MeshEffect, MeshSettings};
+use crate::view::View;
+use crate::view::tests::view_of;
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 enum Event {
     Start(ServerId),
     Kill(ServerId),
-    /// It has noticed that the role it has since then is over.
+    /// The server notices that the role which it took at that time is over.
     Look(ServerId, Instant),
     DialArrives {
         from: ServerId,
@@ -42,10 +41,10 @@ enum Event {
         link: LinkId,
     },
     CutSomeLink,
-    /// Two servers do not hear each other, or do again.
-    Part(ServerId, ServerId),
+    /// Partitions two servers from each other.
+    Partition(ServerId, ServerId),
     Heal,
-    /// Do leader and followers find each other?
+    /// Checks whether leader and followers find each other.
     CheckRole(ServerId),
 }
 
@@ -57,7 +56,7 @@ struct Node {
     links: BTreeMap<LinkId, (ServerId, LinkId, Instant)>,
     dialled: BTreeSet<LinkId>,
     zxid: Zxid,
-    epoch: i64,
+    epoch: Epoch,
     role_since: Instant,
     established: bool,
 }
@@ -70,7 +69,7 @@ struct World {
     nodes: BTreeMap<ServerId, Node>,
     events: BinaryHeap<Reverse<(Instant, u64, Event)>>,
     event_count: u64,
-    parted: BTreeSet<(ServerId, ServerId)>,
+    partitioned: BTreeSet<(ServerId, ServerId)>,
     latency_us: u64,
     elected: Vec<(Instant, ServerId)>,
 }
@@ -87,7 +86,7 @@ impl World {
                 links: BTreeMap::new(),
                 dialled: BTreeSet::new(),
                 zxid: Zxid(epoch << 32 | zxid),
-                epoch,
+                epoch: Epoch(epoch),
                 role_since: Instant(0),
                 established: false,
             };
@@ -102,7 +101,7 @@ impl World {
             nodes,
             events: BinaryHeap::new(),
             event_count: 0,
-            parted: BTreeSet::new(),
+            partitioned: BTreeSet::new(),
             latency_us,
             elected: Vec::new(),
         }
@@ -129,8 +128,8 @@ impl World {
         self.nodes[&id].machines.as_ref().map(|(_, election)| election)
     }
 
-    fn is_parted(&self, a: ServerId, b: ServerId) -> bool {
-        self.parted.contains(&(a.min(b), a.max(b)))
+    fn is_partitioned(&self, a: ServerId, b: ServerId) -> bool {
+        self.partitioned.contains(&(a.min(b), a.max(b)))
     }
 
     /// Runs until `end`; deadlines of the machines count as events.
@@ -146,7 +145,7 @@ impl World {
             self.now = next;
             if event == Some(next) {
                 let Reverse((_, _, event)) = self.events.pop().expect("just peeked");
-                self.happen(event);
+                self.handle(event);
             } else {
                 let ids: Vec<ServerId> = self.nodes.keys().copied().collect();
                 ids.into_iter().for_each(|id| self.tick(id));
@@ -165,7 +164,7 @@ impl World {
         self.carry_out(id, by_mesh, by_election);
     }
 
-    fn happen(&mut self, event: Event) {
+    fn handle(&mut self, event: Event) {
         let now = self.now;
         let mut effects = Vec::new();
         match event {
@@ -195,7 +194,7 @@ impl World {
                 links.into_iter().for_each(|link| self.close(id, link));
             }
             Event::DialArrives { from, link, to } => {
-                if self.is_parted(from, to) {
+                if self.is_partitioned(from, to) {
                     return self.in_ms(5_000, Event::Closed { at: from, link });
                 }
                 let at = self.soon();
@@ -250,13 +249,13 @@ impl World {
                     self.cut(id, link);
                 }
             }
-            Event::Part(a, b) => {
-                self.parted.insert((a.min(b), a.max(b)));
+            Event::Partition(a, b) => {
+                self.partitioned.insert((a.min(b), a.max(b)));
                 let between = self.nodes[&a].links.iter().filter(|(_, (other, ..))| *other == b);
                 let between: Vec<LinkId> = between.map(|(link, _)| *link).collect();
                 between.into_iter().for_each(|link| self.cut(a, link));
             }
-            Event::Heal => self.parted.clear(),
+            Event::Heal => self.partitioned.clear(),
             Event::CheckRole(id) => self.check_role(id),
         }
     }
@@ -270,7 +269,7 @@ impl World {
         let mut effects = Vec::new();
         mesh.set_looking(true);
         let last = (zxid != Zxid::NONE).then(|| Durable::of(zxid));
-        election.look(last.as_ref(), epoch, now, &mut effects);
+        election.look(last.as_ref(), epoch.0, now, &mut effects);
         self.carry_out(id, Vec::new(), effects);
     }
 
@@ -341,7 +340,7 @@ impl World {
 
     fn send(&mut self, id: ServerId, link: LinkId, bytes: &[u8]) {
         let Some((other, their_link, last)) = self.nodes[&id].links.get(&link).copied() else { return };
-        if self.is_parted(id, other) {
+        if self.is_partitioned(id, other) {
             return;
         }
         let middle = self.rng.below(bytes.len() as u64) as usize;
@@ -356,7 +355,7 @@ impl World {
     fn followers(&self, leader: ServerId) -> BTreeSet<ServerId> {
         let follows = |id: &ServerId| {
             *id == leader
-                || (!self.is_parted(*id, leader)
+                || (!self.is_partitioned(*id, leader)
                     && self.election(*id).is_some_and(|election| {
                         election.state() == PeerState::Following && election.vote().leader == leader
                     }))
@@ -375,13 +374,13 @@ impl World {
             PeerState::Leading => {
                 let holds = self.view.has_quorum(&self.followers(id));
                 if holds && !established {
-                    let epoch = 1 + self.nodes.values().map(|node| node.epoch).max().unwrap_or(0);
+                    let epoch = self.nodes.values().map(|node| node.epoch).max().unwrap_or_default().next();
                     self.establish(id, epoch, None);
                 }
                 holds || (since_ms < 1_000 && !established)
             }
             PeerState::Following | PeerState::Observing => {
-                let leads = !self.is_parted(id, leader)
+                let leads = !self.is_partitioned(id, leader)
                     && self.election(leader).is_some_and(|election| election.state() == PeerState::Leading);
                 let of_leader = &self.nodes[&leader];
                 if leads && of_leader.established && !established && self.rng.chance(500) {
@@ -399,17 +398,17 @@ impl World {
         }
     }
 
-    fn establish(&mut self, id: ServerId, epoch: i64, zxid: Option<Zxid>) {
+    fn establish(&mut self, id: ServerId, epoch: Epoch, zxid: Option<Zxid>) {
         let node = self.node(id);
         node.established = true;
         node.epoch = epoch;
         node.zxid = zxid.unwrap_or(node.zxid);
         if let Some((_, election)) = &mut node.machines {
-            election.on_established(epoch);
+            election.on_established(epoch.0);
         }
     }
 
-    /// Whom all that live have as leader, if they agree and it leads.
+    /// The leader of all running servers, if they agree and it leads.
     fn common_leader(&self) -> Option<ServerId> {
         let mut living = self.nodes.values().filter_map(|node| node.machines.as_ref());
         let leader = living.next()?.1.vote().leader;
@@ -450,4 +449,144 @@ impl World {
         let eligible = among.filter(|id| self.view.weight(*id) > 0 && self.nodes[id].zxid != Zxid::NONE);
         eligible.max_by_key(|id| (self.nodes[id].epoch, self.nodes[id].zxid, *id)).expect("somebody can lead")
     }
+}
+
+fn some_view(seed: u64) -> View {
+    let voters: Vec<i64> = (1..=[3, 5, 4, 7, 2][seed as usize % 5]).collect();
+    let observers: &[i64] = if seed.is_multiple_of(3) { &[8] } else { &[] };
+    view_of(&voters, observers)
+}
+
+/// Three groups of two, the last server without weight.
+fn grouped_view() -> View {
+    let mut view = view_of(&[1, 2, 3, 4, 5, 6], &[]);
+    view.groups = (1..=6).map(|id| (ServerId(id), (id + 1) / 2)).collect();
+    view.weights.insert(ServerId(6), 0);
+    view
+}
+
+#[test]
+fn servers_that_start_together_elect_the_best_without_waiting() {
+    for seed in 0..300 {
+        let view = if seed % 7 == 6 { grouped_view() } else { some_view(seed) };
+        let mut world = World::new(seed, view, 3_000);
+        let all: Vec<ServerId> = world.nodes.keys().copied().collect();
+        let voters: Vec<ServerId> = world.view.voters().collect();
+        // In some worlds a minority is dead and its ports refuse, or has nothing to vote with.
+        let mut dead = BTreeSet::new();
+        if voters.len() % 2 == 1 && seed % 2 == 0 {
+            let one = voters[world.rng.below(voters.len() as u64) as usize];
+            if seed % 4 == 0 {
+                dead.insert(one);
+            } else {
+                world.node(one).zxid = Zxid::NONE;
+            }
+        }
+        let best = world.best(voters.iter().copied().filter(|id| !dead.contains(id)));
+        for id in all.into_iter().filter(|id| !dead.contains(id)) {
+            world.at(Instant(0), Event::Start(id));
+        }
+        world.run_until(Instant(1_000_000));
+        let (first, _) = world.elected[0];
+        assert!(first.millis() < 100, "seed {seed}: {} ms to elect", first.millis());
+        assert!(world.elected.iter().all(|(_, leader)| *leader == best), "seed {seed}: {best} in {:?}", world.elected);
+        // Observers and members without data ask until enough followers are in step.
+        world.run_until(Instant(30_000_000));
+        assert_eq!(world.common_leader(), Some(best), "seed {seed}");
+        world.assert_mesh();
+    }
+}
+
+#[test]
+fn a_dead_leaders_followers_have_a_new_one_at_once() {
+    let mut slowest = 0;
+    for seed in 0..200 {
+        let mut world = World::new(seed, view_of(&[1, 2, 3, 4, 5][..3 + 2 * (seed as usize % 2)], &[]), 1_000);
+        let ids: Vec<ServerId> = world.nodes.keys().copied().collect();
+        ids.iter().for_each(|id| world.at(Instant(0), Event::Start(*id)));
+        world.run_until(Instant(20_000_000));
+        let leader = world.common_leader().unwrap_or_else(|| panic!("seed {seed}: no leader to kill"));
+        assert!(ids.iter().all(|id| world.nodes[id].established), "seed {seed}");
+        // Others lead each time, not always the largest id.
+        let died = world.now;
+        world.handle(Event::Kill(leader));
+        world.elected.clear();
+        for id in ids.into_iter().filter(|id| *id != leader) {
+            // Each notices by itself that its leader's connection is closed.
+            let noticed = died.0 + world.rng.below(5_000);
+            world.at(Instant(noticed), Event::Look(id, world.nodes[&id].role_since));
+        }
+        world.run_until(died.plus_ms(5_000));
+        let (last, _) = *world.elected.last().expect("somebody elected");
+        slowest = slowest.max(last.millis_since(died));
+        assert!(world.common_leader().is_some_and(|new| new != leader), "seed {seed}");
+        world.assert_mesh();
+    }
+    assert!(slowest < 60, "an election took {slowest} ms although nobody could still vote");
+}
+
+#[test]
+fn after_any_storm_there_is_one_leader_and_one_link_a_pair() {
+    for seed in 0..250 {
+        let mut world = World::new(seed, if seed % 7 == 6 { grouped_view() } else { some_view(seed) }, 30_000);
+        let ids: Vec<ServerId> = world.nodes.keys().copied().collect();
+        let count = ids.len() as u64;
+        for id in &ids {
+            let ms = world.rng.below(500);
+            world.in_ms(ms, Event::Start(*id));
+        }
+        if seed % 3 == 0 && world.view.voters().count() > 2 {
+            world.node(ids[0]).zxid = Zxid::NONE;
+        }
+        for _ in 0..world.rng.below(12) {
+            let ms = 500 + world.rng.below(5_000);
+            match world.rng.below(4) {
+                0 => {
+                    let id = ids[world.rng.below(count) as usize];
+                    world.in_ms(ms, Event::Kill(id));
+                    let back = ms + world.rng.below(1_500);
+                    world.in_ms(back, Event::Start(id));
+                }
+                1 => {
+                    let (a, b) = (ids[world.rng.below(count) as usize], ids[world.rng.below(count) as usize]);
+                    if a != b {
+                        world.in_ms(ms, Event::Partition(a, b));
+                        world.in_ms(ms + 2_000, Event::Heal);
+                    }
+                }
+                _ => world.in_ms(ms, Event::CutSomeLink),
+            }
+        }
+        // One stays dead, where the others are a quorum without it.
+        if seed % 2 == 0 && world.view.voters().count() % 2 == 1 && seed % 3 != 0 {
+            let id = ids[world.rng.below(count) as usize];
+            world.in_ms(9_000, Event::Kill(id));
+        }
+        world.run_until(Instant(12_000_000));
+        // A pause between two attempts may have grown to a minute by now.
+        let mut waited = 0;
+        while world.common_leader().is_none() {
+            waited += 1;
+            assert!(waited < 200, "seed {seed}: no leader at {:?}", world.now);
+            let then = world.now.plus_ms(1_000);
+            world.run_until(then);
+        }
+        let then = world.now.plus_ms(20_000);
+        world.run_until(then);
+        assert!(world.common_leader().is_some(), "seed {seed}: the leader was not one to stay");
+        world.assert_mesh();
+    }
+}
+
+#[test]
+fn the_same_seed_gives_the_same_run() {
+    let run = |seed| {
+        let mut world = World::new(seed, some_view(seed), 20_000);
+        let ids: Vec<ServerId> = world.nodes.keys().copied().collect();
+        ids.into_iter().for_each(|id| world.at(Instant(0), Event::Start(id)));
+        world.in_ms(300, Event::CutSomeLink);
+        world.run_until(Instant(5_000_000));
+        (world.event_count, world.elected)
+    };
+    assert_eq!(run(5), run(5));
 }

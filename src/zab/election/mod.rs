@@ -1,0 +1,607 @@
+//! Fast leader election. Each server broadcasts the leader it proposes, adopts any better proposal, and decides when a
+//! quorum agrees. The messages are Apache's, so both kinds of server can vote in one election.
+//!
+//! ```text
+//!            look                       quorum for our proposal          no better vote for finalizeWait,
+//!   any --------------> LOOKING: proposing -------------------> finalizing -----------------------> decided:
+//!   role                     ^   |  a quorum follows a leader         |     or none can still come   LEADING,
+//!                            |   |  that reports LEADING              |                              FOLLOWING or
+//!                            |   +------------------------------------+----------------------------> OBSERVING
+//!                            +-- a better vote, a later round --------+
+//! ```
+//!
+//! Two things differ from Apache:
+//!
+//! - Apache always waits 200 ms for a better vote. Here a server decides at once when no such vote can come: every
+//!   voter has voted in this round, has no data, refuses connections on its election port, or is the leader that was
+//!   just left for its silence. A quorum is still required, so this costs no safety, and a voter that is merely slow
+//!   gets the full wait.
+//! - A server with an empty disk votes only in a new ensemble ([`Newcomer`]).
+//!
+//! The machine lives as long as the server. Outside LOOKING it answers the servers that are LOOKING, which is how a
+//! late one finds the leader. `reconfig.rs` covers elections during a reconfiguration. ZK: FastLeaderElection.
+
+mod absence;
+mod newcomer;
+mod reconfig;
+#[cfg(test)]
+mod tests;
+mod vote;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use ringkeeper_state::journal::Durable;
+use ringkeeper_wire::base::{Epoch, Instant, ServerId, Zxid};
+use ringkeeper_wire::codec::vote::{Notification, PeerState};
+
+use self::newcomer::Newcomer;
+use self::vote::Ballot;
+pub use self::vote::Vote;
+use crate::view::View;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct ElectionSettings {
+    /// How long a quorum must stand without a better vote (ZK: FastLeaderElection.finalizeWait).
+    pub finalize_wait_ms: u64,
+    /// The first pause before the vote is sent again (`fastleader.minNotificationInterval`). It doubles each time.
+    pub notification_interval_min_ms: u64,
+    /// The longest such pause (`fastleader.maxNotificationInterval`).
+    pub notification_interval_max_ms: u64,
+    /// An oracle is configured (`oraclePath`). It counts only while there are exactly two voters.
+    pub has_oracle: bool,
+    /// Always wait for `finalize_wait_ms`, as Apache does. The simulator sets this for members that play Apache's.
+    pub waits_always: bool,
+}
+
+impl Default for ElectionSettings {
+    fn default() -> ElectionSettings {
+        ElectionSettings {
+            finalize_wait_ms: 200,
+            notification_interval_min_ms: 200,
+            notification_interval_max_ms: 60_000,
+            has_oracle: false,
+            waits_always: false,
+        }
+    }
+}
+
+/// To be carried out in order.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum ElectionEffect {
+    /// A framed notification. It supersedes any earlier one for `to` that is still waiting.
+    Send { to: ServerId, bytes: Bytes },
+    /// The election has stalled: dial every voter that is not connected.
+    ConnectAll,
+    /// The role is now [`Election::state`]. `epoch` is that of the vote; the new epoch is agreed with the leader later.
+    Decided { leader: ServerId, epoch: i64 },
+    /// The other of two voters is silent, or leads alone: ask the oracle, then call [`Election::on_oracle`].
+    AskOracle,
+    /// A voter is LOOKING while this server leads or follows (ZK: Leader.reportLookingSid; the "disloyal voter" of
+    /// `leader.maxTimeToWaitForEpoch`). `has_better`: its vote beats our result, or it is the elected leader itself and
+    /// has begun a later round.
+    VoterLooks { voter: ServerId, has_better: bool },
+}
+
+/// One server's side of leader election. Lives on: the replication core.
+#[derive(Debug)]
+pub struct Election {
+    me: ServerId,
+    view: Arc<View>,
+    /// `view`, with the joiners as voters.
+    candidates: Arc<View>,
+    /// Reconfiguration is enabled, so the view may change at run time.
+    is_dynamic: bool,
+    own: reconfig::OwnState,
+    settings: ElectionSettings,
+    /// The text of the view, which is sent with every notification.
+    config: String,
+    state: PeerState,
+    /// ZK: logicalclock. In memory only.
+    round: i64,
+    /// The vote with which this server begins each round.
+    initial: Vote,
+    /// While LOOKING: the best vote received so far.
+    proposal: Vote,
+    /// The result of the last election.
+    elected: Vote,
+    /// The votes of this round, ours included (ZK: recvset).
+    votes: BTreeMap<ServerId, Ballot>,
+    /// The votes of servers that are FOLLOWING or LEADING, of any round (ZK: outofelection).
+    out_of_election: BTreeMap<ServerId, Ballot>,
+    /// Voters that report having no data, and so cannot vote.
+    without_data: BTreeSet<ServerId>,
+    /// This server has left its role and is not LOOKING yet. It ignores all notifications.
+    has_resigned: bool,
+    /// Voters whose election port refuses connections.
+    unreachable: BTreeSet<ServerId>,
+    /// The previous leader, if it was left for its silence and has sent nothing since.
+    silent_leader: Option<ServerId>,
+    /// Set while this server withholds its vote because its disk is empty.
+    newcomer: Option<Newcomer>,
+    /// For each voter with a worse vote than ours: the vote we last answered, so that we answer it once.
+    answered_worse: BTreeMap<ServerId, Vote>,
+    resend: ResendTimer,
+    /// While a quorum agrees: when the wait for a better vote ends.
+    decide_at: Option<Instant>,
+    /// Since [`Election::look`], a round was repeated because it elected an unreachable server.
+    has_repeated_round: bool,
+    /// The last answer to each server that has no vote, and its time. See [`ANSWER_INTERVAL_MS`].
+    last_answers: BTreeMap<ServerId, (Instant, Bytes)>,
+    /// For each voter whose view differs from ours: when the two were last compared.
+    views_compared_at: BTreeMap<ServerId, Instant>,
+}
+
+/// When our vote is broadcast again, with exponential backoff.
+#[derive(Debug)]
+struct ResendTimer {
+    interval_ms: u64,
+    at: Instant,
+}
+
+/// Whether an event has changed a vote of this round. After a change, other voters may be about to change theirs.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Tally {
+    Changed,
+    Unchanged,
+}
+
+/// A server without a vote gets the same answer at most this often. Otherwise two servers that are not in each other's
+/// view, or that are both new, would answer each other's answers for ever.
+const ANSWER_INTERVAL_MS: u64 = 50;
+
+/// A non-voter is not told when an election ends, so it asks at least this often.
+const NON_VOTER_INTERVAL_MAX_MS: u64 = 1_000;
+
+/// How many non-voters have their last answer remembered.
+const ANSWERED_MAX: usize = 256;
+
+impl Election {
+    pub fn new(me: ServerId, view: Arc<View>, settings: ElectionSettings, now: Instant) -> Election {
+        // With reconfiguration off, a higher version with other members would keep disturbing Apache's elections.
+        let config = View { version: 0, ..(*view).clone() }.to_text();
+        let nobody = Vote::nobody(0);
+        Election {
+            me,
+            candidates: view.clone(),
+            view,
+            is_dynamic: false,
+            own: reconfig::OwnState::default(),
+            settings,
+            config,
+            state: PeerState::Looking,
+            round: 0,
+            initial: nobody,
+            proposal: nobody,
+            elected: nobody,
+            votes: BTreeMap::new(),
+            out_of_election: BTreeMap::new(),
+            without_data: BTreeSet::new(),
+            has_resigned: false,
+            unreachable: BTreeSet::new(),
+            silent_leader: None,
+            newcomer: None,
+            answered_worse: BTreeMap::new(),
+            resend: ResendTimer { interval_ms: settings.notification_interval_min_ms, at: now },
+            decide_at: None,
+            has_repeated_round: false,
+            last_answers: BTreeMap::new(),
+            views_compared_at: BTreeMap::new(),
+        }
+    }
+
+    /// The current vote: the proposal while LOOKING, else the result.
+    pub fn vote(&self) -> Vote {
+        if self.state == PeerState::Looking { self.proposal } else { self.elected }
+    }
+
+    pub fn state(&self) -> PeerState {
+        self.state
+    }
+
+    /// The voters whose vote in the deciding round was for the last result.
+    pub fn electors(&self) -> BTreeSet<ServerId> {
+        let result = Ballot { vote: self.elected, state: PeerState::Looking, version: 0 };
+        self.votes.iter().filter(|(_, ballot)| ballot.agrees_with(&result)).map(|(voter, _)| *voter).collect()
+    }
+
+    /// ZK: logicalclock.
+    pub fn round(&self) -> i64 {
+        self.round
+    }
+
+    /// When [`Election::on_tick`] has something to do; `None` while not LOOKING.
+    pub fn next_deadline(&self) -> Option<Instant> {
+        (self.state == PeerState::Looking && self.round > 0).then(|| self.decide_at.unwrap_or(self.resend.at))
+    }
+
+    /// Enters LOOKING with the last zxid and the `currentEpoch` on disk. `last` is `None` for a server without data: it
+    /// neither votes nor counts, and can only join a leader that others have elected (ZOOKEEPER-261, 2325).
+    pub fn look(&mut self, last: Option<&Durable>, current_epoch: i64, now: Instant, out: &mut Vec<ElectionEffect>) {
+        self.enter(last.map_or(Zxid::NONE, Durable::through), Epoch(current_epoch), None, now, out);
+    }
+
+    fn enter(
+        &mut self,
+        last_zxid: Zxid,
+        current_epoch: Epoch,
+        newcomer: Option<Newcomer>,
+        now: Instant,
+        out: &mut Vec<ElectionEffect>,
+    ) {
+        (self.newcomer, self.has_resigned) = (newcomer, false);
+        self.has_repeated_round = false;
+        // A voter that was unreachable in the last election may be back. The mesh reports again.
+        self.unreachable.clear();
+        self.resend.interval_ms = self.settings.notification_interval_min_ms;
+        self.own.last = (current_epoch, last_zxid);
+        self.initial = if self.is_candidate() {
+            Vote { leader: self.me, zxid: last_zxid, election_epoch: 0, peer_epoch: current_epoch.0 }
+        } else {
+            Vote::nobody(0)
+        };
+        self.begin_round(now, out);
+    }
+
+    /// Notes that the last leader was left for its silence: the next election does not wait for its vote until it sends
+    /// one. Call this before [`Election::look`].
+    pub fn miss_leader(&mut self) {
+        self.silent_leader = Some(self.elected.leader);
+    }
+
+    /// As [`Election::look`], for a server whose disk is empty but may once have held data.
+    pub fn look_as_newcomer(&mut self, now: Instant, out: &mut Vec<ElectionEffect>) {
+        if self.initial.zxid == Zxid::ZERO {
+            // This server has found the ensemble new before, and has lost nothing since. As a newcomer it would send
+            // round 0, and the voters that had elected it would wait for it until initLimit.
+            return self.enter(Zxid::ZERO, Epoch::ZERO, None, now, out);
+        }
+        let best = Vote { leader: self.me, zxid: Zxid::ZERO, election_epoch: 0, peer_epoch: 0 };
+        self.enter(Zxid::NONE, Epoch::ZERO, Some(Newcomer { empty: BTreeSet::new(), best }), now, out);
+        self.vote_if_new(now, out);
+    }
+
+    /// Whether this server has data to vote with in this election.
+    pub fn has_vote(&self) -> bool {
+        !self.lacks_data()
+    }
+
+    /// Lets a newcomer vote once all other voters have shown that they are empty too.
+    fn vote_if_new(&mut self, now: Instant, out: &mut Vec<ElectionEffect>) {
+        if let Some(newcomer) = self.newcomer.take_if(|newcomer| newcomer.may_vote(self.me, &self.view)) {
+            self.initial = newcomer.best;
+            self.begin_round(now, out);
+        }
+    }
+
+    fn begin_round(&mut self, now: Instant, out: &mut Vec<ElectionEffect>) {
+        self.state = PeerState::Looking;
+        // Only a hostile peer can drive the round to the maximum, and that must not crash the server.
+        self.round = self.round.saturating_add(1);
+        self.votes.clear();
+        self.out_of_election.clear();
+        self.without_data.clear();
+        self.propose(self.initial, now, out);
+        self.check_quorum(Tally::Changed, now, out);
+    }
+
+    fn lacks_data(&self) -> bool {
+        self.initial.zxid == Zxid::NONE
+    }
+
+    /// Adopts `vote` as our proposal and broadcasts it.
+    fn propose(&mut self, vote: Vote, now: Instant, out: &mut Vec<ElectionEffect>) {
+        self.proposal = Vote { election_epoch: self.round, ..vote };
+        self.decide_at = None;
+        self.resend.at = now.plus_ms(self.resend.interval_ms);
+        self.answered_worse.clear();
+        if self.candidates.is_voter(self.me) && !self.lacks_data() {
+            self.votes.insert(self.me, Ballot { vote: self.proposal, state: PeerState::Looking, version: 0 });
+        }
+        self.broadcast(out);
+    }
+
+    fn broadcast(&self, out: &mut Vec<ElectionEffect>) {
+        let bytes = self.notification(self.proposal);
+        let voters = self.candidates.voters().filter(|voter| *voter != self.me);
+        out.extend(voters.map(|to| ElectionEffect::Send { to, bytes: bytes.clone() }));
+    }
+
+    fn notification(&self, vote: Vote) -> Bytes {
+        Notification {
+            state: self.state,
+            leader: vote.leader,
+            zxid: vote.zxid,
+            // A newcomer needs every voter's vote. It claims round 0, because a LOOKING server answers one that is
+            // behind.
+            election_epoch: if self.newcomer.is_some() { 0 } else { vote.election_epoch },
+            peer_epoch: vote.peer_epoch,
+            version: Notification::VERSION,
+            config: Some(self.config_to_send()),
+        }
+        .encode()
+    }
+
+    /// Handles a notification. `from` is the id in the connection's preamble. Source: spec quorum 3, receipt order;
+    /// 4.2.
+    pub fn on_notification(
+        &mut self,
+        from: ServerId,
+        notification: Notification,
+        now: Instant,
+        out: &mut Vec<ElectionEffect>,
+    ) {
+        if from == self.me || self.round == 0 || self.has_resigned {
+            return;
+        }
+        self.note_joiner(from, &notification);
+        if !self.candidates.is_voter(from) || absence::is_question(&notification) {
+            self.answer_once(from, now, out);
+            return;
+        }
+        self.silent_leader = self.silent_leader.filter(|leader| *leader != from);
+        self.compare_config(from, &notification, now);
+        let is_sender_looking = notification.state == PeerState::Looking;
+        if self.state != PeerState::Looking {
+            if is_sender_looking {
+                out.push(ElectionEffect::Send { to: from, bytes: self.notification(self.elected) });
+                let vote = Vote::of(&notification);
+                let has_better = vote.election_epoch >= self.round && vote.beats(&self.elected, &self.candidates);
+                // The elected leader has given up. It would wait for our vote while we wait for it to lead.
+                let looks_again =
+                    from == self.elected.leader && vote.election_epoch > self.elected.election_epoch.max(self.round);
+                out.push(ElectionEffect::VoterLooks { voter: from, has_better: has_better || looks_again });
+            }
+            return;
+        }
+        if is_sender_looking && notification.election_epoch < self.round {
+            if notification.zxid == Zxid::NONE {
+                self.answer_once(from, now, out);
+            } else {
+                out.push(ElectionEffect::Send { to: from, bytes: self.notification(self.proposal) });
+            }
+        }
+        // Only a new LOOKING vote postpones our next broadcast. Servers that have a leader must be asked all at once:
+        // answers that come one by one may each name another epoch.
+        if is_sender_looking && !self.is_repeated(from, &notification) {
+            self.resend.at = now.plus_ms(self.resend.interval_ms);
+        }
+        if !self.candidates.is_voter(notification.leader) {
+            return;
+        }
+        match notification.state {
+            PeerState::Looking => {
+                if let Some(newcomer) = &mut self.newcomer {
+                    newcomer.on_vote(from, Vote::of(&notification), &self.view);
+                    self.vote_if_new(now, out);
+                }
+                self.on_looking(from, &notification, now, out);
+            }
+            PeerState::Following | PeerState::Leading => self.on_established_vote(from, &notification, now, out),
+            PeerState::Observing => {}
+        }
+    }
+
+    /// Sends our vote to a server that has none: an observer, an unknown peer, or a voter without data.
+    fn answer_once(&mut self, to: ServerId, now: Instant, out: &mut Vec<ElectionEffect>) {
+        let bytes = self.notification(Vote { election_epoch: self.round, ..self.vote() });
+        let same = |(at, last): &(Instant, Bytes)| now < at.plus_ms(ANSWER_INTERVAL_MS) && *last == bytes;
+        if self.last_answers.get(&to).is_some_and(same) {
+            return;
+        }
+        if self.last_answers.len() >= ANSWERED_MAX && !self.last_answers.contains_key(&to) {
+            self.last_answers.clear();
+        }
+        self.last_answers.insert(to, (now, bytes.clone()));
+        out.push(ElectionEffect::Send { to, bytes });
+    }
+
+    fn on_looking(&mut self, from: ServerId, notification: &Notification, now: Instant, out: &mut Vec<ElectionEffect>) {
+        if self.lacks_data() {
+            return;
+        }
+        if notification.zxid == Zxid::NONE {
+            self.without_data.insert(from);
+            self.check_quorum(Tally::Unchanged, now, out);
+            return;
+        }
+        let vote = Vote::of(notification);
+        if vote.election_epoch < self.round {
+            return;
+        }
+        if vote.election_epoch > self.round {
+            self.round = vote.election_epoch;
+            self.votes.clear();
+            let better = if vote.beats(&self.initial, &self.candidates) { vote } else { self.initial };
+            self.propose(better, now, out);
+        } else if vote.beats(&self.proposal, &self.candidates) {
+            self.propose(vote, now, out);
+        } else if self.proposal.beats(&vote, &self.candidates) && self.answered_worse.insert(from, vote) != Some(vote) {
+            // The sender may have missed our broadcast because it was not LOOKING yet. Apache lets it wait for the next
+            // one; answering now makes a failover quicker.
+            out.push(ElectionEffect::Send { to: from, bytes: self.notification(self.proposal) });
+        }
+        self.without_data.remove(&from);
+        let ballot = Ballot { vote, state: PeerState::Looking, version: 0 };
+        let tally = if self.votes.insert(from, ballot) == Some(ballot) { Tally::Unchanged } else { Tally::Changed };
+        self.check_quorum(tally, now, out);
+    }
+
+    /// With a quorum for our proposal, decides at once if no voter can still change the result, and otherwise starts
+    /// the finalize wait. A changed vote restarts that wait.
+    fn check_quorum(&mut self, tally: Tally, now: Instant, out: &mut Vec<ElectionEffect>) {
+        let mine = Ballot { vote: self.proposal, state: PeerState::Looking, version: 0 };
+        if !self.has_quorum_for(&self.votes, &mine) {
+            self.decide_at = None;
+        } else if !self.settings.waits_always && self.candidates.voters().all(|voter| self.is_vote_final(voter)) {
+            self.conclude(now, out);
+        } else if tally == Tally::Changed || self.decide_at.is_none() {
+            self.decide_at = Some(now.plus_ms(self.settings.finalize_wait_ms));
+        }
+    }
+
+    /// Whether this voter can no longer beat our proposal. If it has voted in this round, that vote was the best it
+    /// knew, and was not better than ours.
+    fn is_vote_final(&self, voter: ServerId) -> bool {
+        match self.votes.get(&voter) {
+            Some(ballot) => ballot.state == PeerState::Looking || ballot.vote.leader == self.proposal.leader,
+            // An absent voter is not waited for, unless it is the proposed leader.
+            None => {
+                let is_absent = self.unreachable.contains(&voter) || self.silent_leader == Some(voter);
+                self.without_data.contains(&voter) || is_absent && voter != self.proposal.leader
+            }
+        }
+    }
+
+    fn has_quorum_for(&self, votes: &BTreeMap<ServerId, Ballot>, with: &Ballot) -> bool {
+        self.view.has_quorum_of(|voter| votes.get(&voter).is_some_and(|ballot| ballot.agrees_with(with)))
+    }
+
+    /// Ends the round with our proposal. If the proposed leader refuses connections by now, it has died during the
+    /// election and only its vote lives on. One more round, in which it cannot propose itself, is faster than waiting
+    /// for a dead leader. That is tried only once, because we may be the only ones who cannot reach it.
+    fn conclude(&mut self, now: Instant, out: &mut Vec<ElectionEffect>) {
+        let leader = self.proposal.leader;
+        if leader != self.me
+            && self.unreachable.contains(&leader)
+            && !self.has_repeated_round
+            && self.view.is_voter(self.me)
+        {
+            self.has_repeated_round = true;
+            tracing::info!(leader = leader.0, round = self.round, "the elected server is gone: another round");
+            self.begin_round(now, out);
+        } else {
+            self.decide(self.proposal, out);
+        }
+    }
+
+    /// Handles a vote from a FOLLOWING or LEADING server. This is how a server joins an ensemble that has a leader.
+    fn on_established_vote(
+        &mut self,
+        from: ServerId,
+        notification: &Notification,
+        now: Instant,
+        out: &mut Vec<ElectionEffect>,
+    ) {
+        let vote = Vote::of(notification);
+        let ballot = Ballot { vote, state: notification.state, version: notification.version };
+        self.without_data.remove(&from);
+        if vote.election_epoch == self.round {
+            // Stored without its version, as Apache does: within one round, agreeing on the leader is enough.
+            self.votes.insert(from, Ballot { version: 0, ..ballot });
+            if self.has_quorum_for(&self.votes, &ballot) && self.is_leader_confirmed(&self.votes, &vote) {
+                self.decide(vote, out);
+                return;
+            }
+        }
+        self.out_of_election.insert(from, ballot);
+        if self.has_quorum_for(&self.out_of_election, &ballot) && self.is_leader_confirmed(&self.out_of_election, &vote)
+        {
+            self.join(vote, out);
+        } else {
+            if self.decide_at.is_some() {
+                // This vote may have been the last one missing, or may have broken the quorum.
+                self.check_quorum(Tally::Unchanged, now, out);
+            }
+            if notification.state == PeerState::Leading {
+                self.ask_oracle(out);
+            }
+        }
+    }
+
+    /// Whether the leader in `vote` itself reports LEADING. Its followers' votes are not enough: they may not have
+    /// noticed yet that it is dead. Source: FastLeaderElection.checkLeader.
+    fn is_leader_confirmed(&self, votes: &BTreeMap<ServerId, Ballot>, vote: &Vote) -> bool {
+        if vote.leader == self.me {
+            // The others may still follow this server as it was before a restart, when it had its data.
+            vote.election_epoch == self.round && !self.lacks_data()
+        } else {
+            votes.get(&vote.leader).is_some_and(|ballot| ballot.state == PeerState::Leading)
+        }
+    }
+
+    /// Follows a leader that others have elected. After a reconfiguration Apache sends round 0 or -1, but here round 0
+    /// means "no election yet".
+    fn join(&mut self, vote: Vote, out: &mut Vec<ElectionEffect>) {
+        self.round = vote.election_epoch.max(1);
+        self.decide(vote, out);
+    }
+
+    fn decide(&mut self, vote: Vote, out: &mut Vec<ElectionEffect>) {
+        self.state = self.state_under(vote.leader);
+        self.own.is_ahead_of_elected |= self.own.last > (Epoch(vote.peer_epoch), vote.zxid);
+        self.elected = vote;
+        self.newcomer = None;
+        self.silent_leader = None;
+        self.decide_at = None;
+        out.push(ElectionEffect::Decided { leader: vote.leader, epoch: vote.peer_epoch });
+    }
+
+    /// Ends the election with `leader`, whatever the votes say.
+    #[cfg(any(test, feature = "testing"))]
+    pub fn elect(&mut self, leader: ServerId, out: &mut Vec<ElectionEffect>) {
+        self.decide(Vote { leader, ..self.proposal }, out);
+    }
+
+    /// Sets the voters that refuse connections now. A connected voter is never among them.
+    pub fn on_reach(&mut self, unreachable: BTreeSet<ServerId>, now: Instant, out: &mut Vec<ElectionEffect>) {
+        self.unreachable = unreachable;
+        if self.state == PeerState::Looking && self.decide_at.is_some() {
+            self.check_quorum(Tally::Unchanged, now, out);
+        }
+    }
+
+    pub fn on_tick(&mut self, now: Instant, out: &mut Vec<ElectionEffect>) {
+        if self.next_deadline().is_none_or(|deadline| now < deadline) {
+            return;
+        }
+        if self.decide_at.is_some() {
+            self.conclude(now, out);
+            return;
+        }
+        self.resend.interval_ms = (self.resend.interval_ms * 2).min(self.settings.notification_interval_max_ms);
+        if !self.view.is_voter(self.me) {
+            self.resend.interval_ms =
+                self.resend.interval_ms.min(NON_VOTER_INTERVAL_MAX_MS.max(self.settings.notification_interval_min_ms));
+        }
+        self.resend.at = now.plus_ms(self.resend.interval_ms);
+        self.broadcast(out);
+        out.push(ElectionEffect::ConnectAll);
+        self.ask_oracle(out);
+    }
+
+    /// With two voters of which one is gone, an oracle says whether the other may lead alone (`oraclePath`).
+    fn ask_oracle(&self, out: &mut Vec<ElectionEffect>) {
+        if self.settings.has_oracle && self.view.is_voter(self.me) && self.view.voters().count() == 2 {
+            out.push(ElectionEffect::AskOracle);
+        }
+    }
+
+    /// The oracle's answer while there is no quorum. On yes, this one of the two voters leads alone. On no, it follows
+    /// the other, if that one reports LEADING. ZK: FastLeaderElection.receivedLeadingNotification, QuorumOracleMaj.
+    pub fn on_oracle(&mut self, yes: bool, out: &mut Vec<ElectionEffect>) {
+        if self.state != PeerState::Looking || self.round == 0 {
+            return;
+        }
+        if yes {
+            if self.proposal.leader == self.me && !self.lacks_data() {
+                self.decide(self.proposal, out);
+            }
+            return;
+        }
+        let leads = |(voter, ballot): (&ServerId, &Ballot)| {
+            (ballot.state == PeerState::Leading && ballot.vote.leader == *voter).then_some(ballot.vote)
+        };
+        if let Some(vote) = self.out_of_election.iter().find_map(leads) {
+            self.join(vote, out);
+        }
+    }
+
+    /// Synchronization is complete. From now on our vote carries the new epoch, so that a joining server gets the same
+    /// vote from the leader and all followers (ZK: QuorumPeer.updateElectionVote).
+    pub fn on_established(&mut self, epoch: i64) {
+        self.elected.peer_epoch = epoch;
+        self.own.is_ahead_of_elected = false;
+    }
+}

@@ -1,0 +1,117 @@
+//! Leading alone: of two voters one is gone, and an oracle outside the ensemble says which of them may go on without
+//! the other (`oraclePath`).
+//!
+//! The operator guarantees that the oracle never says yes to both; nothing here could detect that. So the oracle is
+//! asked again for every decision that needs a quorum, and an answer covers only what was ready when it was asked. As
+//! soon as the other voter is back, the two decide together again.
+//!
+//! Source: ZK: QuorumOracleMaj, Leader.lead (spec: quorum 15).
+
+use ringkeeper_wire::base::{Instant, Zxid};
+
+use super::{Abdication, Leader, LeaderEffect, LeaderStage};
+use crate::learners::{LearnerLink, LinkStage};
+
+/// The leader's exchange with the oracle.
+#[derive(Debug)]
+pub(super) struct Oracle {
+    exists: bool,
+    /// The question that is not answered yet.
+    asked: Option<OracleQuestion>,
+    /// The question that got a yes. Set only while [`Leader::on_oracle`] acts on it.
+    granted: Option<OracleQuestion>,
+}
+
+/// What one answer of the oracle decides.
+#[derive(Clone, Copy, Debug)]
+struct OracleQuestion {
+    /// The end of our durable history when the oracle was asked.
+    through: Zxid,
+    /// The round of pings that the question stands for. A yes confirms the syncs that wait for it or an earlier one.
+    rounds: u64,
+}
+
+impl Oracle {
+    pub fn new(exists: bool) -> Oracle {
+        Oracle { exists, asked: None, granted: None }
+    }
+
+    /// While an answer is carried out: the zxid up to which this server may commit alone.
+    pub fn grants_through(&self) -> Option<Zxid> {
+        self.granted.map(|granted| granted.through)
+    }
+
+    /// Whether the oracle has just confirmed that this server led during that round of pings.
+    pub fn grants(&self, round: u64) -> bool {
+        self.granted.is_some_and(|granted| round <= granted.rounds)
+    }
+}
+
+impl Leader {
+    /// Whether an oracle is configured and there are exactly two voters, the same in the next view if there is one.
+    pub(super) fn has_oracle(&self) -> bool {
+        let active = &self.views.active;
+        self.oracle.exists && active.voters().count() == 2 && active.voters().eq(self.views.newest().voters())
+    }
+
+    /// Whether the other voter is not connected, so that the oracle decides.
+    pub(super) fn is_alone(&self) -> bool {
+        self.has_oracle() && !self.learners.iter().any(|(_, link)| link.votes && link.stage >= LinkStage::Syncing)
+    }
+
+    /// Asks the oracle if there can be no quorum.
+    pub(super) fn ask_oracle_if_alone(&mut self, out: &mut Vec<LeaderEffect>) {
+        if self.is_alone() {
+            self.ask_oracle(out);
+        }
+    }
+
+    /// Whether clients are served on the oracle's answers. That lasts until the other voter is fully synchronized.
+    pub(super) fn serves_alone(&self) -> bool {
+        let follows = |(_, link): (_, &LearnerLink)| link.votes && link.stage == LinkStage::Live;
+        self.is_established() && self.has_oracle() && !self.learners.iter().any(follows)
+    }
+
+    pub(super) fn ask_oracle(&mut self, out: &mut Vec<LeaderEffect>) {
+        if self.oracle.asked.is_none() && self.stage != LeaderStage::Over {
+            self.oracle.asked = Some(OracleQuestion { through: self.own_durable, rounds: self.learners.next_round() });
+            out.push(LeaderEffect::AskOracle);
+        }
+    }
+
+    /// As [`Leader::ask_oracle_if_alone`], but only if the epoch, a proposal or a sync waits for a quorum.
+    pub(super) fn ask_oracle_if_waiting(&mut self, out: &mut Vec<LeaderEffect>) {
+        if self.stage < LeaderStage::Established || !self.outstanding.is_empty() || self.has_syncs() {
+            self.ask_oracle_if_alone(out);
+        }
+    }
+
+    /// The oracle's answer.
+    pub fn on_oracle(&mut self, yes: bool, now: Instant, out: &mut Vec<LeaderEffect>) {
+        let Some(asked) = self.oracle.asked.take() else { return };
+        if yes && self.serves_alone() {
+            self.oracle.granted = Some(asked);
+            self.renew_lease();
+            self.oracle.granted = None;
+        }
+        if !self.is_alone() || self.stage == LeaderStage::Over {
+            return; // The other voter came meanwhile.
+        }
+        if yes {
+            self.oracle.granted = Some(asked);
+            self.maybe_fix_epoch(now, out);
+            self.count_promises(now, out);
+            self.on_new_leader_ack(now, out);
+            self.commit(out);
+            self.oracle.granted = None;
+        } else if self.stage == LeaderStage::Established {
+            self.abdicate(Abdication::OracleRefused, out);
+        }
+    }
+
+    /// There is no quorum. Returns whether the oracle may still decide in its place.
+    pub(super) fn defer_to_oracle(&mut self, out: &mut Vec<LeaderEffect>) -> bool {
+        self.ask_oracle_if_alone(out);
+        self.has_oracle()
+    }
+}
