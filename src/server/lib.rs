@@ -30,12 +30,14 @@
 mod clients;
 mod disk;
 mod executor;
+mod former;
 mod peers;
 #[cfg(test)]
 mod skip;
 mod start;
 
 pub use clients::accept::{Admission, NoLimits, Refusal, TlsMode};
+pub use clients::keyring::Keyring;
 pub use disk::epochs::{read as read_epochs, write as write_epoch};
 pub use disk::files::{DataDirs, Lock, LockError, create_durably, sync_directory};
 pub use disk::identity::Label;
@@ -54,7 +56,6 @@ pub use start::descriptors::make_room;
 pub use start::directories::check_directories;
 pub use start::ensemble::{ensemble_settings, peer_setup};
 pub use start::host::{Board, Host, VERSION};
-pub use start::keyring::Keyring;
 pub use start::log::Log;
 pub use start::reload::Source;
 pub use start::serve::{Booted, PeerSetup, ServeError, Setup, serve};

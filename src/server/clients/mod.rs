@@ -1,5 +1,5 @@
 //! The sockets of clients.
 
 pub mod accept;
-pub mod audit;
+pub mod keyring;
 pub mod sockets;

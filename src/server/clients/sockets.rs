@@ -8,7 +8,7 @@
 //! For a TLS client, `secure.rs` stands between the socket and the shard. `held.rs` joins the sends of a busy turn with later ones.
 
 mod held;
-mod secure;
+mod tls;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -24,13 +24,13 @@ use held::Held;
 use ringkeeper_machines::shard::{Close, Effects, SecureNews};
 use ringkeeper_wire::base::{ConnId, Instant, Now, limits};
 use rustix::net::{RecvFlags, recv};
-use secure::{Greetings, Line, Secure};
 use socket2::SockRef;
+use tls::{Greetings, Line, Secure};
 
 use super::accept::{Admission, Arrival, TlsMode};
+use crate::clients::keyring::Keyring;
 use crate::executor::engine::{Engine, Parcel, Ready, Sent, Took, send_from};
 use crate::executor::machines::ShardMachine;
-use crate::start::keyring::Keyring;
 
 /// The sockets behind a shard's connections. Lives on: every shard core.
 pub struct Net {

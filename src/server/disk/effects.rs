@@ -15,7 +15,7 @@ use ringkeeper_wire::base::Zxid;
 use super::background::{self, Chore, Chores};
 use super::files::DataDirs;
 use super::journal_thread::JournalThread;
-use super::lost::Writing;
+use super::loss_monitor::Writing;
 use super::scribe::Scribe;
 use super::snapshot_check;
 use crate::executor::helper::Helper;

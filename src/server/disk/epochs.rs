@@ -17,8 +17,8 @@ use ringkeeper_machines::replica::{EpochFile, Epochs, Lists, PeerNews, REPAIR};
 use ringkeeper_sys::durable::Draft;
 use ringkeeper_zab::card::Key;
 
+use super::dynamic_config::ZooCfg;
 use super::files::plain_words;
-use super::lists::ZooCfg;
 use super::room::{RETRY_PAUSE, is_lack};
 use crate::executor::helper::Helper;
 use crate::executor::wake::Wake;
@@ -113,12 +113,12 @@ pub fn start(folder: PathBuf, executor: Arc<Wake>) -> io::Result<EpochWriter> {
                         format!("cannot write {}: {}", path(&folder, file).display(), plain_words(&error))
                     }),
                 Kept::Lists(zoo_cfg, lists) => {
-                    when_room(RoomNews::NoneForLists, &|| super::lists::write(&zoo_cfg, &lists))
+                    when_room(RoomNews::NoneForLists, &|| super::dynamic_config::write(&zoo_cfg, &lists))
                         .map(|()| PeerNews::ListsWritten)
                         .map_err(|error| error.to_string())
                 }
                 Kept::Key(zoo_cfg, key) => {
-                    super::lists::write_key(&zoo_cfg, &key);
+                    super::dynamic_config::write_key(&zoo_cfg, &key);
                     continue;
                 }
             };

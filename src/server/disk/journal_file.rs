@@ -18,7 +18,7 @@ use ringkeeper_sys::durable::{self, Draft};
 use ringkeeper_wire::base::limits;
 use zerocopy::{FromBytes, FromZeros, Immutable, IntoBytes};
 
-use super::pace::{Filling, Pace};
+use super::write_throttle::{Filling, Pace};
 
 /// A segment open for writing.
 pub struct JournalFile {

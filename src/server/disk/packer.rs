@@ -20,8 +20,8 @@ use ringkeeper_sys::durable::Draft;
 use ringkeeper_wire::base::limits;
 
 use super::files::{DataDirs, private, sync_directory};
-use super::pace::{Filling, Pace};
 use super::segment_file::{Cached, Uncached};
+use super::write_throttle::{Filling, Pace};
 
 /// The nice value of the thread: other threads get more of a shared CPU.
 const NICE: i32 = 10;

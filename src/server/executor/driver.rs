@@ -29,7 +29,7 @@ use ringkeeper_wire::base::{ConnId, Instant, Now, Zxid, limits};
 
 use super::calls::Errands;
 use super::engine::{Engine, Ready};
-use super::logins::Logins;
+use super::kerberos::Logins;
 use super::machines::{ReplicaMachine, ShardMachine};
 use super::mailbox::Inbox;
 use super::post::{Post, Shards};
@@ -37,8 +37,8 @@ use super::stop::{Phase, Stop};
 use super::timer::Timer;
 use super::wake::Wake;
 use crate::clients::accept::{Acceptor, Arrival};
-use crate::clients::audit::Trail;
 use crate::clients::sockets::Net;
+use crate::disk::audit_log::Trail;
 use crate::disk::effects::DiskPort;
 use crate::disk::files::DataDirs;
 use crate::disk::stretches::Stretches;

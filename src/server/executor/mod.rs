@@ -6,7 +6,7 @@ pub mod calls;
 pub mod driver;
 pub mod engine;
 pub mod helper;
-pub mod logins;
+pub mod kerberos;
 pub mod machines;
 pub mod mailbox;
 pub mod news;

@@ -14,9 +14,9 @@ use ringkeeper_wire::base::{Instant, LinkId, Now, PeerAddress};
 use rustix::io::Errno;
 use socket2::{Domain, Protocol, SockRef, Socket, Type};
 
-use super::line::Line;
 use super::link::Conn;
 use super::resolve::Asker;
+use super::transport::Line;
 use super::{Link, Outcome, Owner, Peers, State, complain, dialling, routes, token};
 use crate::executor::engine::Poller;
 

@@ -4,8 +4,8 @@ use ringkeeper_sys::random;
 use ringkeeper_zab::card::Key;
 
 use super::Peers;
+use crate::disk::dynamic_config::{ZooCfg, read_key};
 use crate::disk::epochs::Kept;
-use crate::disk::lists::{ZooCfg, read_key};
 use crate::executor::machines::ReplicaMachine;
 
 pub struct Keys {

@@ -9,7 +9,7 @@ use ringkeeper_wire::base::Instant;
 use rustix::io::Errno;
 use rustix::net::{RecvFlags, SendAncillaryBuffer, SendFlags, recv, sendmsg};
 
-use super::line::Line;
+use super::transport::Line;
 
 /// Bytes on their way out. Small ones are put together, because the kernel takes one piece sooner than a hundred; large
 /// ones are never copied: a large proposal that goes to four members is in memory once.

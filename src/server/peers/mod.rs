@@ -13,45 +13,40 @@
 //!
 //! Does not know: what a byte means, who is a member, or which of two links to a member is the better one.
 
-mod callers;
+mod allowlist;
 mod dial;
-mod guarded;
-mod hearing;
 mod keys;
-mod line;
 mod link;
 mod listen;
-mod moving;
 pub mod oracle;
+mod rebind;
 pub mod resolve;
 mod routes;
-mod secure;
+mod sasl;
 #[cfg(test)]
 mod tests;
-#[cfg(test)]
-mod tests_callers;
-#[cfg(test)]
-mod tests_driver;
-#[cfg(test)]
-mod tests_secure;
+mod tls;
+mod transport;
+mod unauthenticated;
+
 mod traffic;
 
 use std::collections::BTreeMap;
 use std::io;
 use std::net::TcpListener;
 
-pub use callers::{Allowed, Callers};
+pub use allowlist::{Allowed, Callers};
 use dial::Dial;
-pub use guarded::Guarded;
 use link::{Conn, Lingering, Output, Sent};
 pub use listen::{BindError, PeerListen, PeerPorts, RETRY_PAUSE_MS, Unbound, bind_all};
-pub use moving::{Moved, Moving, MovingSetup};
 use oracle::Oracle;
+pub use rebind::{Moved, Moving, MovingSetup};
 use resolve::Resolver;
 use ringkeeper_machines::replica::{Effects, PeerEffect, PeerNews, PeerPort};
 use ringkeeper_state::journal::DiskNews;
 use ringkeeper_wire::base::{LinkId, Now, Throttle};
-pub use secure::{Greeter, Manners};
+pub use sasl::Guarded;
+pub use tls::{Greeter, Manners};
 
 use crate::clients::sockets::abort;
 use crate::disk::epochs::{EpochWriter, Kept, NotKept};
@@ -86,7 +81,7 @@ pub struct Peers {
     /// `None`: whoever may call is believed.
     guard: Option<Guarded>,
     /// Accepted links that the replica does not know of.
-    hearings: BTreeMap<LinkId, hearing::Hearing>,
+    hearings: BTreeMap<LinkId, unauthenticated::Hearing>,
     /// `None`: the listeners never change.
     moving: Option<Moving>,
     /// `None`: the list of servers never changes.
@@ -171,7 +166,7 @@ const LINGER_MS: u64 = 5_000;
 /// Descriptors that links may take, which clients then do not get: those others open, those that are closing, and about as
 /// many as there are members for those we dial.
 pub const DESCRIPTORS_MAX: usize =
-    traffic::ACCEPTED_MAX + traffic::LINGERING_MAX + callers::WAITING_MAX + secure::DESCRIPTORS_MAX + 64;
+    traffic::ACCEPTED_MAX + traffic::LINGERING_MAX + allowlist::WAITING_MAX + tls::DESCRIPTORS_MAX + 64;
 
 /// Whether the poller saw something of ours.
 pub fn is_ours(token: u64) -> bool {

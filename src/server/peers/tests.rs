@@ -1,5 +1,9 @@
 //! Two members on loopback, each with a poller of its own, turned by hand.
 
+mod allowlist;
+mod driver;
+mod tls;
+
 use std::io::Read;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpStream};
 use std::sync::{Arc, Mutex};

@@ -9,10 +9,10 @@ use ringkeeper_wire::base::{LinkId, Now, limits};
 use rustix::io::Errno;
 use rustix::net::{RecvFlags, recv};
 
-use super::callers::{Caller, Verdict};
+use super::allowlist::{Caller, Verdict};
 use super::dial::prepare;
-use super::line::Line;
 use super::link::{Conn, Lingering, Sent};
+use super::transport::Line;
 use super::{Link, Listener, Outcome, Owner, Peers, State, complain, conn, token};
 use crate::clients::sockets::abort;
 use crate::executor::engine::Poller;

@@ -8,7 +8,7 @@ use ringkeeper_sys::layout::{self, Contents};
 use ringkeeper_wire::base::Zxid;
 
 use crate::disk::files::{DataDirs, plain_words};
-use crate::disk::lost;
+use crate::disk::loss_monitor;
 
 /// What was found in the directories of a server that may start.
 pub(super) struct Found {
@@ -48,7 +48,7 @@ impl Found {
             apache: beside::judge(data_dir, log_dir, Some(&dirs)),
             has_data: Contents::of(dirs.snapshot_folder()).snapshots
                 && (Contents::of(dirs.journal_folder()).journal || matches!(dirs.noted_segment(), Ok(None))),
-            marks: lost::marks(&dirs),
+            marks: loss_monitor::marks(&dirs),
         };
         let is_alone = config.ensemble.is_none();
         match (found.apache, found.marks.first()) {
@@ -98,7 +98,7 @@ impl Found {
             };
             tracing::warn!(code = "RK2013", mark = %mark.display(), "data vanished under an earlier run; {what}");
             if self.has_data {
-                lost::remove_mark(mark);
+                loss_monitor::remove_mark(mark);
             }
         }
     }

@@ -8,9 +8,9 @@ use ringkeeper_machines::replica::{CatchUp, EmptyDisk, EnsembleSettings, Reconfi
 use ringkeeper_wire::base::{PeerAddress, ServerId};
 use ringkeeper_zab::{ElectionSettings, Member, MemberAddress, View};
 
-use super::keyring::Keyring;
 use super::serve::PeerSetup;
 use crate::clients::accept::TlsMode;
+use crate::clients::keyring::Keyring;
 use crate::peers::{Allowed, Manners, MovingSetup, PeerPorts};
 
 /// What the replica of a member must be told; `None` for a standalone server.

@@ -9,9 +9,9 @@ use ringkeeper_console::control::{self, HttpListener, Keys, Machines, Purpose};
 use ringkeeper_state::tree::auth::AuthRules;
 use ringkeeper_wire::base::limits;
 
-use super::keyring::Keyring;
 use super::serve::ServeError;
 use crate::clients::accept::{ipv6_exists, listen};
+use crate::clients::keyring::Keyring;
 
 fn ports(config: &Config) -> impl Iterator<Item = (&HttpPort, Purpose)> {
     let admin = config.http.admin.iter().map(|port| (port, Purpose::Admin));

@@ -4,11 +4,11 @@ pub mod configure;
 pub mod descriptors;
 pub mod directories;
 pub mod ensemble;
-mod former;
+
 pub mod heap;
 pub mod host;
 pub mod http;
-pub mod keyring;
+
 pub mod log;
 pub mod reload;
 pub mod serve;

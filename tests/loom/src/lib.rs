@@ -4,15 +4,15 @@
 //! nothing is concluded from (`Pace`, the acceptor's loads).
 
 pub mod bell;
-#[path = "../../../src/runtime/mailbox.rs"]
+#[path = "../../../src/server/executor/mailbox.rs"]
 pub mod mailbox;
-#[path = "../../../src/runtime/news.rs"]
+#[path = "../../../src/server/executor/news.rs"]
 pub mod news;
-#[path = "../../../src/runtime/queue.rs"]
+#[path = "../../../src/server/executor/queue.rs"]
 pub mod queue;
-#[path = "../../../src/runtime/stop.rs"]
+#[path = "../../../src/server/executor/stop.rs"]
 pub mod stop;
-#[path = "../../../src/runtime/wake.rs"]
+#[path = "../../../src/server/executor/wake.rs"]
 pub mod wake;
 
 /// In the place of `src/runtime/sync.rs`.

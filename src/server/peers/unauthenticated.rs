@@ -14,7 +14,7 @@ use ringkeeper_wire::base::{Instant, LinkId, Now, limits};
 use ringkeeper_zab::card::{self, Shown};
 use ringkeeper_zab::superfluous;
 
-use super::line::Line;
+use super::transport::Line;
 use super::{Peers, complain, conn};
 use crate::clients::sockets::abort;
 use crate::executor::engine::Poller;

@@ -19,16 +19,16 @@ use ringkeeper_machines::replica::{Effects, PeerNews, PeerPort};
 use ringkeeper_sys::clock;
 use ringkeeper_wire::base::{self, LinkId, Now, limits};
 
-use super::callers::Caller;
+use super::allowlist::Caller;
 use super::dial::prepare;
-use super::line::Line;
+use super::transport::Line;
 use super::{Outcome, Peers, State, complain, conn, resolve};
+use crate::clients::keyring::Keyring;
 use crate::clients::sockets::abort;
 use crate::executor::engine::Poller;
 use crate::executor::helper::Helper;
 use crate::executor::machines::ReplicaMachine;
 use crate::executor::wake::Wake;
-use crate::start::keyring::Keyring;
 
 /// What members speak to each other where some of them speak TLS.
 #[derive(Clone)]

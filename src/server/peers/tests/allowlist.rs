@@ -11,11 +11,10 @@ use ringkeeper_auth::tls::{ClientAuth, Settings};
 use ringkeeper_wire::base::limits;
 use ringkeeper_zab::card;
 
-use super::tests::{Member, PATIENCE_MS, Told, call_from, callers, for_a_while, until};
-use super::tests_secure::{member, settings};
+use super::tls::{member, settings};
 use super::*;
 use crate::clients::accept::TlsMode;
-use crate::disk::lists::{ZooCfg, write_key};
+use crate::disk::dynamic_config::{ZooCfg, write_key};
 use crate::executor::news::News;
 use crate::executor::wake::Wake;
 

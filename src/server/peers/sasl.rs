@@ -13,7 +13,7 @@ use ringkeeper_wire::base::{LinkId, Now};
 
 use super::Peers;
 use crate::executor::engine::Poller;
-use crate::executor::logins::{self, Logins, Side};
+use crate::executor::kerberos::{self, Logins, Side};
 use crate::executor::machines::ReplicaMachine;
 use crate::executor::wake::Wake;
 
@@ -29,7 +29,7 @@ impl Guarded {
     /// Errors: a key or a thread cannot be had.
     pub fn start(settings: &GuardSettings, executor: &Arc<Wake>) -> io::Result<Guarded> {
         let acceptor = settings.callers.keytab().map(Acceptor::open).transpose().map_err(io::Error::other)?;
-        let start = |side| logins::start(side, executor.clone());
+        let start = |side| kerberos::start(side, executor.clone());
         let accepts = acceptor.map(|acceptor| start(Side::Accepts(Arc::new(acceptor)))).transpose()?;
         let mut calls = BTreeMap::new();
         if let Some(Account::Kerberos(keytab)) = &settings.account {

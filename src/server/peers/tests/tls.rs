@@ -10,10 +10,9 @@ use bytes::Bytes;
 use ringkeeper_auth::tls::{Others, Secret, Settings, StoreFile};
 use ringkeeper_wire::base::limits;
 
-use super::tests::{Member, PATIENCE_MS, Told, callers, for_a_while, pattern, until};
 use super::*;
+use crate::clients::keyring::Keyring;
 use crate::executor::wake::Wake;
-use crate::start::keyring::Keyring;
 
 pub fn settings(key: &str) -> Settings {
     let file = |name: &str| StoreFile {

@@ -16,9 +16,9 @@ use ringkeeper_wire::codec::frame::FrameEnds;
 
 use super::{Net, get};
 use crate::clients::accept::TlsMode;
+use crate::clients::keyring::Keyring;
 use crate::executor::engine::{Engine, Parcel, Sent};
 use crate::executor::machines::ShardMachine;
-use crate::start::keyring::Keyring;
 
 /// The records of one client.
 pub struct Secure {
