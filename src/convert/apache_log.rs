@@ -5,7 +5,7 @@
 
 use std::path::{Path, PathBuf};
 
-use ringkeeper_wire::base::Zxid;
+use ringkeeper_wire::base::{Epoch, Zxid};
 use ringkeeper_wire::codec::txn::{self, Entry};
 
 use super::{ConvertError, io_error};
@@ -27,10 +27,10 @@ pub(super) struct Replayed {
 
 /// Calls `apply` for every record newer than `snapshot`, in order. `files` have the zxids of their names, and the
 /// oldest is first.
-pub(super) fn replay(
+pub(super) fn replay<E: std::fmt::Display>(
     files: &[(i64, PathBuf)],
     snapshot: Zxid,
-    mut apply: impl FnMut(&Entry<'_>) -> Result<(), String>,
+    mut apply: impl FnMut(&Entry<'_>) -> Result<(), E>,
 ) -> Result<Replayed, ConvertError> {
     // Of the files that begin at or before the snapshot, only the newest can contain transactions behind it.
     let first = files.iter().rposition(|(zxid, _)| *zxid <= snapshot.0.saturating_add(1)).unwrap_or(0);
@@ -141,7 +141,7 @@ fn check_end(path: &Path, bytes: &[u8], at: usize) -> Result<Option<String>, Con
 }
 
 fn starts_after(snapshot: Zxid, first: Zxid) -> bool {
-    snapshot.is_right_before(first) || first.epoch() > snapshot.epoch() && first.counter() <= 1
+    snapshot.is_right_before(first) || Epoch::of(first) > Epoch::of(snapshot) && first.counter() <= 1
 }
 
 #[cfg(test)]
@@ -163,12 +163,11 @@ mod tests {
 
     /// Replays files with these contents. Returns the zxids and the number of notes, or the error.
     fn replayed(contents: &[Vec<u8>], snapshot: Zxid) -> Result<(Vec<i64>, usize), String> {
-        let dir = std::env::temp_dir().join(format!("ringkeeper-log-{}-{:p}", std::process::id(), contents));
-        std::fs::create_dir_all(&dir).unwrap();
+        let dir = tempfile::tempdir().unwrap();
         let files: Vec<(i64, PathBuf)> = (1..)
             .zip(contents)
             .map(|(n, bytes)| {
-                let path = dir.join(format!("log.{n}"));
+                let path = dir.path().join(format!("log.{n}"));
                 std::fs::write(&path, bytes).unwrap();
                 (n, path)
             })
@@ -176,9 +175,9 @@ mod tests {
         let mut zxids = Vec::new();
         let result = replay(&files, snapshot, |entry| {
             zxids.push(entry.header.zxid.0);
-            Ok(())
+            Ok::<(), std::convert::Infallible>(())
         });
-        std::fs::remove_dir_all(&dir).unwrap();
+
         result.map(|replayed| (zxids, replayed.notes.len())).map_err(|error| error.to_string())
     }
 

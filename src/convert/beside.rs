@@ -10,7 +10,7 @@ use std::{fs, io};
 use ringkeeper_machines::replica::{BootMedia, Inventory, rebuild};
 use ringkeeper_sys::durable;
 use ringkeeper_sys::layout::{APACHE, Contents, OURS};
-use ringkeeper_wire::base::Zxid;
+use ringkeeper_wire::base::{Epoch, Zxid};
 
 use super::{ConvertError, each_apache_transaction, files, tree_rules};
 
@@ -67,7 +67,7 @@ pub fn judge(data_dir: &Path, data_log_dir: &Path, media: Option<&dyn BootMedia>
     let epoch = fs::read_to_string(folders[0].join("currentEpoch")).ok().and_then(|text| text.trim().parse().ok());
     if let Some(noted) = noted.filter(|noted| *noted > end.zxid) {
         return Beside::Older(noted);
-    } else if newest >= end.zxid || epoch > Some(end.zxid.epoch()) {
+    } else if newest >= end.zxid || epoch.map(Epoch) > Some(Epoch::of(end.zxid)) {
         return Beside::Older(end.zxid);
     }
     match if has_journal { replayed() } else { Some(newest) } {

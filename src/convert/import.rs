@@ -9,11 +9,11 @@ use ringkeeper_state::session::HighestIds;
 use ringkeeper_state::snapshot::{self, SnapshotHead, SnapshotWriter};
 use ringkeeper_state::tree::{Change, Tree, TreeRules};
 use ringkeeper_sys::layout::{self, is_same_directory};
-use ringkeeper_wire::base::{SessionId, WallMs, Zxid};
+use ringkeeper_wire::base::{Epoch, SessionId, WallMs, Zxid};
 use ringkeeper_wire::codec::txn::{DIGEST_VERSION, Entry, Txn};
 
 use super::apache_snapshot::{self, ApacheSnapshot};
-use super::{ConvertError, Progress, Report, apache_log, beside, files, io_error, tree_rules};
+use super::{ConvertError, Progress, Report, apache_log, beside, files, io_error, refused, tree_rules};
 
 /// For a session whose timeout is lost: the longest that ZooKeeper grants by default.
 const UNKNOWN_TIMEOUT_MS: i32 = 40_000;
@@ -50,9 +50,9 @@ pub fn import(
 ) -> Result<Report, ConvertError> {
     let ours = data_dir.join(files::OURS);
     let data_log_dir = data_log_dir.unwrap_or(data_dir);
-    layout::check_roles(data_dir, data_log_dir).map_err(ConvertError::Refused)?;
+    layout::validate_roles(data_dir, data_log_dir).map_err(refused)?;
     if !is_same_directory(apache_dir, data_dir) {
-        layout::refuse_inner_folder(data_dir, "--data-dir").map_err(ConvertError::Refused)?;
+        layout::refuse_inner_folder(data_dir, "--data-dir").map_err(refused)?;
     }
     refuse_if_used(&ours, &data_log_dir.join(files::OURS))?;
     refuse_without_logs(apache_dir, apache_log_dir)?;
@@ -93,7 +93,7 @@ pub fn read_apache(dir: &Path, log_dir: &Path) -> Result<(replica::State, Vec<St
 
 /// Of a standalone server, or of an ensemble.
 fn is_first_ever(zxid: Zxid) -> bool {
-    zxid.counter() == 1 && zxid.epoch() <= 1
+    zxid.counter() == 1 && Epoch::of(zxid) <= Epoch(1)
 }
 
 /// The tree in one of Apache's snapshots. It may be fuzzy.
@@ -129,7 +129,7 @@ fn read(
     let mut state = State::new(snapshot_zxid, snapshot, options.ignore_digest);
     // Only the digests can show that logs between two epochs are missing.
     state.is_comparable |= begins_empty;
-    state.compare_if_exact(snapshot_zxid).map_err(ConvertError::Refused)?;
+    state.compare_if_exact(snapshot_zxid).map_err(refused)?;
     let replayed = apache_log::replay(&logs, snapshot_zxid, |entry| {
         progress.step(|| format!("replayed up to zxid {}", entry.header.zxid));
         state.apply(entry)
@@ -271,6 +271,25 @@ fn newest(
     None
 }
 
+/// The replayed tree is not the one that Apache had.
+struct DigestMismatch {
+    digest: i64,
+    expected: i64,
+}
+
+impl DigestMismatch {
+    fn digests(&self) -> String {
+        format!("the tree's digest is {:x}, Apache's was {:x}", self.digest, self.expected)
+    }
+}
+
+impl std::fmt::Display for DigestMismatch {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{}; `ringkeeper import --ignore-digest` takes the tree as it is", self.digests())
+    }
+}
+
+/// A snapshot with the transactions that have been replayed on it so far.
 struct State {
     tree: Tree,
     sessions: std::collections::BTreeMap<SessionId, i32>,
@@ -304,7 +323,7 @@ impl State {
         }
     }
 
-    fn apply(&mut self, entry: &Entry<'_>) -> Result<(), String> {
+    fn apply(&mut self, entry: &Entry<'_>) -> Result<(), DigestMismatch> {
         let mut changes = Default::default();
         // Errors are expected here: a fuzzy snapshot already contains some changes of its logs (NoNode, NodeExists).
         let _ = self.tree.apply(&entry.header, &entry.txn, &mut changes);
@@ -333,7 +352,7 @@ impl State {
     }
 
     /// If `zxid` is that of the snapshot's digest, compares the tree with this digest.
-    fn compare_if_exact(&mut self, zxid: Zxid) -> Result<(), String> {
+    fn compare_if_exact(&mut self, zxid: Zxid) -> Result<(), DigestMismatch> {
         match self.awaited {
             Some((at, digest)) if at == zxid => {
                 self.awaited = None;
@@ -343,17 +362,17 @@ impl State {
         }
     }
 
-    fn compare(&mut self, expected: i64) -> Result<(), String> {
+    fn compare(&mut self, expected: i64) -> Result<(), DigestMismatch> {
         let digest = self.tree.digest();
         if digest == expected {
             return Ok(());
         }
-        let what = format!("the tree's digest is {digest:x}, Apache's was {expected:x}");
+        let what = DigestMismatch { digest, expected };
         if !self.ignore_digest {
-            return Err(format!("{what}; `ringkeeper import --ignore-digest` takes the tree as it is"));
+            return Err(what);
         }
         if self.is_comparable {
-            self.notes.push(format!("{what}; digests are not compared any further"));
+            self.notes.push(format!("{}; digests are not compared any further", what.digests()));
             self.is_comparable = false;
         }
         Ok(())

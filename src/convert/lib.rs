@@ -127,6 +127,10 @@ impl<'a> Progress<'a> {
     }
 }
 
+fn refused(why: impl std::fmt::Display) -> ConvertError {
+    ConvertError::Refused(why.to_string())
+}
+
 fn io_error(path: &Path) -> impl FnOnce(std::io::Error) -> ConvertError + '_ {
     |error| ConvertError::Io { path: path.into(), error }
 }

@@ -10,7 +10,7 @@ use ringkeeper_wire::base::Zxid;
 
 use super::beside::{self, Beside};
 use super::import::refuse_if_used;
-use super::{ConvertError, ImportOptions, Report, files, import, io_error};
+use super::{ConvertError, ImportOptions, Report, files, import, io_error, refused};
 
 /// Whose data a server's directories hold.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -53,7 +53,7 @@ pub fn take_over_with(
     options: &ImportOptions,
     say: &mut dyn FnMut(&str),
 ) -> Result<Option<Report>, ConvertError> {
-    layout::check_roles(data_dir, data_log_dir).map_err(ConvertError::Refused)?;
+    layout::validate_roles(data_dir, data_log_dir).map_err(refused)?;
     match beside::judge(data_dir, data_log_dir, None) {
         Beside::Alone(_) if Holdings::of(data_dir, data_log_dir)?.apache => {
             let mut report = import(data_dir, Some(data_log_dir), data_dir, Some(data_log_dir), options, say)?;

@@ -1,31 +1,33 @@
-//! The real driver of the two state machines: cores, sockets, files and clocks. Only this folder knows glommio, and
-//! only this one has `unsafe`.
+//! The real driver of the two state machines: threads, sockets, files and clocks. Each folder has one job.
+//!
+//! | folder | job |
+//! |---|---|
+//! | `start/` | turns a configuration into a running server, and stops it |
+//! | `executor/` | the event loop of one core, and the mail between cores |
+//! | `clients/` | listeners and sockets of clients |
+//! | `peers/` | links to the other members |
+//! | `disk/` | the data directories, and the threads that write and read them |
 //!
 //! ```text
-//!   executor = one pinned thread, hosted by glommio where that can start, with one driver (driver.rs)
+//!   executor = one pinned thread with one driver
 //!
-//!     engine (engine/) <- client sockets, listeners, the mailbox' eventfd, the tick's timerfd
+//!     engine <- client sockets, links, listeners, the mailboxes' eventfd, the tick's timerfd
 //!        |
 //!     turn: mail -> readable sockets -> machines -> dirty sockets -> mail out, one wake for each other executor
 //!        |
 //!     nothing left: sleep in the engine
-//!
-//!   disk = threads beside the replica's executor: one writes the journal, one synced write at a time (journal_thread.rs
-//!          says why), one does work that is not urgent (chores.rs), one writes the epochs of a member (epochs.rs),
-//!          one packs closed segments (packer.rs)
 //! ```
 //!
-//! An executor waits for nothing but its engine: it touches no file and looks up no name. Other threads do that for it,
-//! and hold no lock meanwhile that it takes.
+//! Where glommio can start, it pins the thread and hosts one task, the driver, which never awaits. The driver does not
+//! use glommio's reactor: its epoll instance and its io_uring are our own (`executor/engine/`).
 //!
-//! All these threads but the journal's and the packer are a `Helper` (helper.rs). The types that threads share (wake.rs, mailbox.rs,
-//! news.rs, queue.rs, stop.rs) take their locks and atomics from sync.rs, so that `tests/loom` can replace them.
+//! An executor waits for nothing but its engine: it touches no file and looks up no name. Helper threads do that for
+//! it, and meanwhile hold no lock that the executor takes.
 //!
-//! directories.rs decides whether a server may start on its directories, and lost.rs notices when they vanish under it.
+//! The workspace has `unsafe` only here and in `ringkeeper-sys`. Each module that needs it is marked where it is
+//! declared.
 //!
 //! Does not know: what a request, a znode or a session is.
-
-#![allow(unsafe_code)]
 
 mod clients;
 mod disk;
@@ -39,8 +41,8 @@ mod start;
 pub use clients::accept::{Admission, NoLimits, Refusal, TlsMode};
 pub use clients::keyring::Keyring;
 pub use disk::epochs::{read as read_epochs, write as write_epoch};
-pub use disk::files::{DataDirs, Lock, LockError, create_durably, sync_directory};
-pub use disk::identity::Label;
+pub use disk::files::{DataDirs, Lock, LockError};
+pub use disk::identity::{IdentityError, Label};
 pub use disk::journal_thread::ask_for_short_slices;
 pub use disk::segment_file::Cached;
 pub use disk::set_aside::{REPLACED_KEPT, SetAside};
@@ -51,6 +53,7 @@ pub use executor::mailbox::{Inbox, Outbox, mailbox};
 pub use executor::placement::Place;
 pub use executor::wake::Wake;
 pub use peers::PeerListen;
+pub use ringkeeper_sys::durable::{create_durably, sync_directory};
 pub use start::configure::standalone;
 pub use start::descriptors::make_room;
 pub use start::directories::check_directories;

@@ -74,35 +74,107 @@ pub fn lock_folder(folder: &Path) -> io::Result<Option<File>> {
     Ok((!matches!(opened.try_lock(), Err(TryLockError::WouldBlock))).then_some(opened))
 }
 
-/// Errors: a directory has files of ours that belong into the other one. The text says what to do, and ends with its code.
+/// Why a server must not use these directories. The text says what to do, and ends with its code.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum LayoutError {
+    Swapped {
+        snapshots: PathBuf,
+        journal: PathBuf,
+    },
+    JournalInDataDir {
+        snapshots: PathBuf,
+        journal: PathBuf,
+    },
+    /// Snapshots or epochs.
+    SnapshotsInLogDir {
+        snapshots: PathBuf,
+        journal: PathBuf,
+    },
+    /// The setting `key` names `dir`, but the data is one level below, in `inner`.
+    DataBelow {
+        key: &'static str,
+        dir: PathBuf,
+        inner: PathBuf,
+    },
+    /// The setting `key` names a folder like `ringkeeper` or `version-2`, and not the directory above it.
+    InnerFolder {
+        key: &'static str,
+        dir: PathBuf,
+    },
+}
+
+impl std::fmt::Display for LayoutError {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            LayoutError::Swapped { snapshots, journal } => write!(
+                f,
+                "dataDir and dataLogDir are swapped: {0} has a journal, and {1} has snapshots or epochs. \
+                 Exchange the two settings, or their mounts [RK2010]",
+                snapshots.display(),
+                journal.display()
+            ),
+            LayoutError::JournalInDataDir { snapshots, journal } => write!(
+                f,
+                "dataDir has a journal, which belongs into dataLogDir. If that setting is new, move the files \
+                 {0}/journal.* to {1}/ (create it). If the two directories are swapped, exchange them [RK2010]",
+                snapshots.display(),
+                journal.display()
+            ),
+            LayoutError::SnapshotsInLogDir { snapshots, journal } => write!(
+                f,
+                "dataLogDir has snapshots or epochs, which belong into dataDir. If that setting is new, move all files but \
+                 journal.* from {1} to {0}/ (create it). If the two directories are swapped, exchange them [RK2010]",
+                snapshots.display(),
+                journal.display()
+            ),
+            LayoutError::DataBelow { key, dir, inner } => write!(
+                f,
+                "{key} {0} has no data, but {1} has: name that directory. If this server is to start without \
+                 that data, move it out of {0} [RK2011]",
+                dir.display(),
+                inner.display()
+            ),
+            LayoutError::InnerFolder { key, dir } => write!(
+                f,
+                "{key} {} has data files directly in it, and not in a folder {OURS} or {APACHE}: name the directory above it, \
+                 or move the files into such a folder [RK2011]",
+                dir.display()
+            ),
+        }
+    }
+}
+
+impl std::error::Error for LayoutError {}
+
+impl From<LayoutError> for String {
+    fn from(error: LayoutError) -> String {
+        error.to_string()
+    }
+}
+
+/// [`validate_roles`] with the error as text.
 pub fn check_roles(data_dir: &Path, data_log_dir: &Path) -> Result<(), String> {
+    Ok(validate_roles(data_dir, data_log_dir)?)
+}
+
+/// Errors: a directory has files of ours that belong into the other one.
+pub fn validate_roles(data_dir: &Path, data_log_dir: &Path) -> Result<(), LayoutError> {
     let (snapshots, journal) = (data_dir.join(OURS), data_log_dir.join(OURS));
     if is_same_directory(&snapshots, &journal) {
         return Ok(());
     }
     let in_log_dir = Contents::of(&journal);
     let strays = (Contents::of(&snapshots).journal, in_log_dir.snapshots || in_log_dir.epochs);
-    let (snapshots, journal) = (snapshots.display(), journal.display());
-    let what = match strays {
-        (false, false) => return Ok(()),
-        (true, true) => format!(
-            "dataDir and dataLogDir are swapped: {snapshots} has a journal, and {journal} has snapshots or epochs. \
-             Exchange the two settings, or their mounts"
-        ),
-        (true, false) => format!(
-            "dataDir has a journal, which belongs into dataLogDir. If that setting is new, move the files \
-             {snapshots}/journal.* to {journal}/ (create it). If the two directories are swapped, exchange them"
-        ),
-        (false, true) => format!(
-            "dataLogDir has snapshots or epochs, which belong into dataDir. If that setting is new, move all files but \
-             journal.* from {journal} to {snapshots}/ (create it). If the two directories are swapped, exchange them"
-        ),
-    };
-    Err(format!("{what} [RK2010]"))
+    match strays {
+        (false, false) => Ok(()),
+        (true, true) => Err(LayoutError::Swapped { snapshots, journal }),
+        (true, false) => Err(LayoutError::JournalInDataDir { snapshots, journal }),
+        (false, true) => Err(LayoutError::SnapshotsInLogDir { snapshots, journal }),
+    }
 }
 
 /// Errors: a directory only looks empty, because it is one level below or above the one with the data.
-pub fn check_depth(data_dir: &Path, data_log_dir: &Path) -> Result<(), String> {
+pub fn check_depth(data_dir: &Path, data_log_dir: &Path) -> Result<(), LayoutError> {
     let has_data = |dir: &Path| [OURS, APACHE].iter().any(|name| !Contents::of(&dir.join(name)).is_empty());
     for (dir, key) in [(data_dir, "dataDir"), (data_log_dir, "dataLogDir")] {
         if has_data(dir) {
@@ -114,24 +186,16 @@ pub fn check_depth(data_dir: &Path, data_log_dir: &Path) -> Result<(), String> {
             !is_old && has_data(inner) && ![data_dir, data_log_dir].iter().any(|own| is_same_directory(own, inner))
         };
         if let Some(inner) = entries(dir).find(is_stranger) {
-            let (dir, inner) = (dir.display(), inner.display());
-            return Err(format!(
-                "{key} {dir} has no data, but {inner} has: name that directory. If this server is to start without \
-                 that data, move it out of {dir} [RK2011]"
-            ));
+            return Err(LayoutError::DataBelow { key, dir: dir.into(), inner });
         }
     }
     Ok(())
 }
 
 /// Errors: `dir` is itself a folder like `ringkeeper` or `version-2`.
-pub fn refuse_inner_folder(dir: &Path, key: &str) -> Result<(), String> {
+pub fn refuse_inner_folder(dir: &Path, key: &'static str) -> Result<(), LayoutError> {
     if Contents::of(dir).is_empty() {
         return Ok(());
     }
-    Err(format!(
-        "{key} {} has data files directly in it, and not in a folder {OURS} or {APACHE}: name the directory above it, \
-         or move the files into such a folder [RK2011]",
-        dir.display()
-    ))
+    Err(LayoutError::InnerFolder { key, dir: dir.into() })
 }

@@ -2,11 +2,11 @@
 //!
 //! Does not know: what is in a snapshot or a segment.
 
-#![allow(unsafe_code)]
-
 pub mod clock;
 pub mod durable;
+#[allow(unsafe_code)]
 pub mod gssapi;
 pub mod layout;
+#[allow(unsafe_code)]
 pub mod process;
 pub mod random;

@@ -6,19 +6,20 @@
 
 use std::io;
 use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream};
-use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use ringkeeper_config::Config;
+use ringkeeper_machines::shard;
 use ringkeeper_wire::base::{Instant, Now, limits};
 use rustix::io::Errno;
 use socket2::{Domain, Protocol, Socket, Type};
 
 use super::sockets;
-use crate::executor::engine::Poller;
-use crate::executor::mailbox::Outbox;
-use crate::executor::timer::Timer;
+use crate::executor::engine::{Interest, Poller, Timer};
+use crate::executor::mailbox::Post;
 use crate::peers::Moved;
 
 /// The limits for connections: of the whole server, and of one address.
@@ -42,6 +43,34 @@ impl Admission for NoLimits {
     fn release(&self, _peer: IpAddr) {}
 }
 
+/// The acceptor's limits, shared with the shards that give places back.
+pub struct Limits(Mutex<shard::Admission>);
+
+impl Limits {
+    pub fn new(config: &Config) -> Limits {
+        Limits(Mutex::new(shard::Admission::new(config.client.max_client_cnxns, config.client.max_cnxns)))
+    }
+
+    pub fn retune(&self, config: &Config) {
+        self.0.lock().expect("no holder panics").retune(config.client.max_client_cnxns, config.client.max_cnxns);
+    }
+}
+
+impl Admission for Limits {
+    fn admit(&self, peer: IpAddr) -> Result<(), Refusal> {
+        let why = match self.0.lock().expect("no holder panics").admit(peer) {
+            Ok(()) => return Ok(()),
+            Err(shard::Refusal::TooMany) => "maxCnxns connections are open",
+            Err(shard::Refusal::TooManyFromAddress) => "maxClientCnxns connections from this address are open",
+        };
+        Err(Refusal(why.to_owned()))
+    }
+
+    fn release(&self, peer: IpAddr) {
+        self.0.lock().expect("no holder panics").release(peer);
+    }
+}
+
 /// The protocol of clients at a port.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum TlsMode {
@@ -49,6 +78,19 @@ pub enum TlsMode {
     Tls,
     /// Plain or TLS: the first byte tells which (parity TL-06).
     Either,
+}
+
+/// SO_KEEPALIVE.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum KeepAlive {
+    On,
+    Off,
+}
+
+impl From<bool> for KeepAlive {
+    fn from(is_on: bool) -> KeepAlive {
+        if is_on { KeepAlive::On } else { KeepAlive::Off }
+    }
 }
 
 /// A listening socket for clients, and their protocol.
@@ -62,19 +104,15 @@ pub struct Arrival {
     pub tls_mode: TlsMode,
 }
 
-/// The way of new connections to a shard.
-pub enum Way {
-    /// The shard on the acceptor's own executor.
-    Here,
-    There(Outbox<Arrival>),
-}
+/// How a new connection reaches its shard.
+pub type ShardRoute = Post<Arrival>;
 
 /// Accepts connections for all shards. Lives on: the core of the first shard.
 pub struct Acceptor {
     listeners: Vec<ClientListener>,
     /// A new list of servers may give the port that is not for TLS alone another address.
     moved: Moved<ClientListener>,
-    ways: Vec<Way>,
+    ways: Vec<ShardRoute>,
     loads: Vec<Arc<AtomicUsize>>,
     admission: Arc<dyn Admission>,
     /// The shard that gets the next connection if several have the fewest.
@@ -104,7 +142,7 @@ const COMPLAINT_MS: u64 = 1_000;
 /// Accepted connections inherit the options of the listening socket (tcp(7), socket(7)) at the moment of the TCP
 /// handshake. The kernel shakes hands as soon as the socket listens, long before the server has read its data. So all
 /// options are set before that.
-pub fn listen(address: SocketAddr, backlog: i32, keepalive: bool) -> io::Result<TcpListener> {
+pub fn listen(address: SocketAddr, backlog: i32, keepalive: KeepAlive) -> io::Result<TcpListener> {
     let socket = Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))?;
     socket.set_reuse_address(true)?;
     if address.is_ipv6() {
@@ -113,7 +151,7 @@ pub fn listen(address: SocketAddr, backlog: i32, keepalive: bool) -> io::Result<
     }
     // Each reply is written at once. To wait for more bytes for the same segment would only delay the client.
     socket.set_tcp_nodelay(true)?;
-    socket.set_keepalive(keepalive)?;
+    socket.set_keepalive(keepalive == KeepAlive::On)?;
     socket.bind(&address.into())?;
     socket.listen(backlog)?;
     socket.set_nonblocking(true)?;
@@ -129,7 +167,7 @@ impl Acceptor {
     /// `descriptors`: how many file descriptors this process may have.
     pub fn new(
         (listeners, moved): (Vec<ClientListener>, Moved<ClientListener>),
-        ways: Vec<Way>,
+        ways: Vec<ShardRoute>,
         loads: Vec<Arc<AtomicUsize>>,
         admission: Arc<dyn Admission>,
         descriptors: u64,
@@ -159,9 +197,9 @@ impl Acceptor {
     /// Registers the listeners, and the timer that ends a pause, under one token.
     pub fn watch(&self, poller: &Poller, token: u64) -> io::Result<()> {
         for (listener, _) in &self.listeners {
-            poller.watch(listener, token, false)?;
+            poller.register(listener, token, Interest::Read)?;
         }
-        poller.watch(&self.retry, token, false)
+        poller.register(&self.retry, token, Interest::Read)
     }
 
     /// Takes a listener that was bound in place of the old one.
@@ -169,7 +207,9 @@ impl Acceptor {
         let mut moved = Vec::new();
         self.moved.take(&mut moved);
         let Some(listeners) = moved.pop() else { return };
-        if let Err(error) = listeners.iter().try_for_each(|(listener, _)| poller.watch(listener, token, false)) {
+        if let Err(error) =
+            listeners.iter().try_for_each(|(listener, _)| poller.register(listener, token, Interest::Read))
+        {
             tracing::error!(code = "RK7001", %error, "cannot watch the new port for clients; restart this server");
         }
         self.listeners.retain(|(_, tls_mode)| *tls_mode == TlsMode::Tls);
@@ -220,7 +260,7 @@ impl Acceptor {
 
     /// Sends the other executors their new connections. Returns how many.
     pub fn pass_on(&mut self) -> usize {
-        self.ways.iter_mut().map(|way| if let Way::There(outbox) = way { outbox.send() } else { 0 }).sum()
+        self.ways.iter_mut().map(|way| if let Post::There(outbox) = way { outbox.send() } else { 0 }).sum()
     }
 
     fn deal(&mut self, arrival: Arrival, now: Now, here: &mut Vec<Arrival>) {
@@ -233,8 +273,8 @@ impl Acceptor {
         self.loads[shard].fetch_add(1, Relaxed);
         self.next = (shard + 1) % self.ways.len();
         match &mut self.ways[shard] {
-            Way::Here => here.push(arrival),
-            Way::There(outbox) => outbox.push(arrival),
+            Post::Here => here.push(arrival),
+            Post::There(outbox) => outbox.push(arrival),
         }
     }
 

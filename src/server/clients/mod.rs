@@ -1,4 +1,14 @@
-//! The sockets of clients.
+//! The listeners and sockets of clients.
+//!
+//! | file | job |
+//! |---|---|
+//! | `accept.rs` | binds the ports, enforces the connection limits, chooses each connection's shard |
+//! | `sockets.rs` | reads, sends and closes for one shard; below it `tls.rs`, and `held.rs`, which joins sends |
+//! | `keyring.rs` | keys and certificates, reloaded when their files change |
+//!
+//! The ports for members and for HTTP are also bound by `accept::listen`, and also use a `Keyring`.
+//!
+//! Does not know: requests or sessions. The shard parses the bytes, and decides when to close.
 
 pub mod accept;
 pub mod keyring;

@@ -54,16 +54,31 @@ struct State {
     has_ended: bool,
 }
 
-impl Trail {
-    /// Opens the file. Errors: what to change.
-    pub fn open(config: &AuditConfig, default: &Path, user: String) -> Result<Arc<Trail>, String> {
-        let path = config.file.as_deref().unwrap_or(default);
-        let log = Log::open(path, config).map_err(|error| {
-            format!(
+/// Why there can be no audit log.
+#[derive(Debug)]
+pub enum AuditError {
+    Open { path: PathBuf, error: io::Error },
+    NoThread(io::Error),
+}
+
+impl std::fmt::Display for AuditError {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            AuditError::Open { path, error } => write!(
+                f,
                 "the audit log {} cannot be written: {error}; make it writable, or name another file in ringkeeper.auditFile",
                 path.display()
-            )
-        })?;
+            ),
+            AuditError::NoThread(error) => write!(f, "no thread for the audit log: {error}"),
+        }
+    }
+}
+
+impl Trail {
+    /// Opens the file.
+    pub fn open(config: &AuditConfig, default: &Path, user: String) -> Result<Arc<Trail>, AuditError> {
+        let path = config.file.as_deref().unwrap_or(default);
+        let log = Log::open(path, config).map_err(|error| AuditError::Open { path: path.into(), error })?;
         Ok(Arc::new(Trail {
             log: Mutex::new(Some(log)),
             state: Mutex::default(),
@@ -77,13 +92,10 @@ impl Trail {
     }
 
     /// From now on a thread writes what there is. Errors: the thread cannot be made.
-    pub fn start(self: &Arc<Trail>) -> Result<(), String> {
+    pub fn start(self: &Arc<Trail>) -> Result<(), AuditError> {
         let own = self.clone();
         let write = move || own.write_all();
-        match thread::Builder::new().name("audit".to_owned()).spawn(write) {
-            Ok(_) => Ok(()),
-            Err(error) => Err(format!("no thread for the audit log: {error}")),
-        }
+        thread::Builder::new().name("audit".to_owned()).spawn(write).map(drop).map_err(AuditError::NoThread)
     }
 
     /// Takes over what there is to write.
@@ -285,12 +297,6 @@ mod tests {
 
     use super::*;
 
-    fn folder(name: &str) -> PathBuf {
-        let folder = std::env::temp_dir().join(format!("ringkeeper-audit-{name}-{}", std::process::id()));
-        let _ = fs::remove_dir_all(&folder);
-        folder
-    }
-
     fn deeds(count: usize) -> Vec<Audited> {
         vec![Audited::Server { operation: "create", outcome: Outcome::Failure }; count]
     }
@@ -299,9 +305,9 @@ mod tests {
 
     #[test]
     fn old_files_make_room_and_no_line_is_lost_on_the_way() {
-        let folder = folder("rolls");
+        let folder = tempfile::tempdir().unwrap();
         let config = AuditConfig { is_on: true, file_bytes: 200_000, old_files: 3, ..AuditConfig::default() };
-        let path = folder.join("deeper/audit.log");
+        let path = folder.path().join("deeper/audit.log");
         let trail = Trail::open(&config, &path, "me".to_owned()).unwrap();
         trail.on_started();
         trail.start().unwrap();
@@ -318,14 +324,12 @@ mod tests {
             "2024-12-31 23:59:59,007 ERROR o.a.z.a.Slf4jAuditLogger: user=me\toperation=create\tresult=failure\n";
         assert_eq!(text.matches(line).count(), 4000);
         assert!(text.ends_with("user=me\toperation=serverStop\tresult=invoked\n"));
-        fs::remove_dir_all(folder).unwrap();
     }
 
     /// What a full disk does. /dev/full says so for every write.
     #[test]
     fn on_a_full_disk_lines_are_lost_or_writes_refused() {
-        let start = |refuses_writes| {
-            let config = AuditConfig { refuses_writes, ..AuditConfig::default() };
+        let start = |config: AuditConfig| {
             let trail = Trail::open(&config, Path::new("/dev/full"), "me".to_owned()).unwrap();
             trail.start().unwrap();
             trail
@@ -336,10 +340,10 @@ mod tests {
                 done()
             })
         };
-        let loses = start(false);
+        let loses = start(AuditConfig { refuses_writes: false, ..AuditConfig::default() });
         loses.take(&mut deeds(7), NOW);
         assert!(until(&|| loses.lost() == 7) && !loses.is_full());
-        let refuses = start(true);
+        let refuses = start(AuditConfig { refuses_writes: true, ..AuditConfig::default() });
         refuses.take(&mut deeds(7), NOW);
         assert!(until(&|| refuses.is_full()) && refuses.lost() == 0);
         refuses.on_stopped();

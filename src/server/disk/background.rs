@@ -12,13 +12,12 @@ use ringkeeper_wire::base::Zxid;
 
 use super::effects::DiskSettings;
 use super::files::{DataDirs, plain_words};
-use super::journal_file::prepare_segment;
+use super::journal_file::{ForceSync, prepare_segment};
 use super::room::{Meter, is_lack};
 use super::set_aside::set_history_aside;
 use super::snapshot_file::SnapshotFile;
 use super::write_throttle::Pace;
-use crate::executor::helper::Helper;
-use crate::executor::news::News;
+use crate::executor::helper::{Helper, News};
 use crate::executor::wake::Wake;
 
 pub enum Chore {
@@ -69,7 +68,8 @@ impl Worker {
                 let path = dirs.segment_path(segment);
                 let old = recycle.map(|old| dirs.segment_path(old));
                 let before = inode(&path);
-                let done = prepare_segment(&path, bytes, old.as_deref(), self.settings.force_sync, &self.pace);
+                let force_sync = if self.settings.force_sync { ForceSync::Yes } else { ForceSync::No };
+                let done = prepare_segment(&path, bytes, old.as_deref(), force_sync, &self.pace);
                 if done.as_ref().is_err_and(is_lack) && inode(&path) == before {
                     // Neither holds anything that counts, and the next attempt may need their room.
                     // A note of 0.1 names the segment that is prepared.

@@ -16,10 +16,9 @@ use super::background::{self, Chore, Chores};
 use super::files::DataDirs;
 use super::journal_thread::JournalThread;
 use super::loss_monitor::Writing;
-use super::scribe::Scribe;
+use super::notes::Scribe;
 use super::snapshot_check;
-use crate::executor::helper::Helper;
-use crate::executor::news::News;
+use crate::executor::helper::{Helper, News};
 use crate::executor::wake::Wake;
 
 /// Settings for the data directories' disk.
@@ -168,10 +167,8 @@ mod tests {
     const SEGMENT: SegmentId = SegmentId(1);
 
     /// A port with a prepared segment of `blocks` blocks, and the segment's file.
-    fn port(name: &str, blocks: usize) -> (DiskPort, std::path::PathBuf) {
-        let folder = std::env::temp_dir().join(format!("ringkeeper-disk-{}-{name}", std::process::id()));
-        let _ = std::fs::remove_dir_all(&folder);
-        let dirs = DataDirs::new(&folder, &folder);
+    fn port(folder: &tempfile::TempDir, blocks: usize) -> (DiskPort, std::path::PathBuf) {
+        let dirs = DataDirs::new(folder.path(), folder.path());
         let file = dirs.segment_path(SEGMENT);
         std::fs::create_dir_all(file.parent().unwrap()).unwrap();
         std::fs::write(&file, vec![0; blocks * limits::BLOCK_BYTES]).unwrap();
@@ -208,7 +205,8 @@ mod tests {
 
     #[test]
     fn no_batch_overtakes_another() {
-        let (mut port, file) = port("order", 8);
+        let folder = tempfile::tempdir().unwrap();
+        let (mut port, file) = port(&folder, 8);
         let batches = [(0, 1), (1, 1), (2, 3), (5, 1)];
         batches.into_iter().for_each(|(id, blocks)| port.submit(batch(id, blocks)));
         for (news, (id, _)) in wait(&mut port, batches.len()).iter().zip(batches) {
@@ -220,7 +218,8 @@ mod tests {
 
     #[test]
     fn a_write_that_fails_is_told() {
-        let (mut port, file) = port("fails", 2);
+        let folder = tempfile::tempdir().unwrap();
+        let (mut port, file) = port(&folder, 2);
         std::fs::remove_file(&file).unwrap();
         port.submit(batch(1, 1));
         let news = wait(&mut port, 1);
@@ -231,7 +230,8 @@ mod tests {
     /// To open a named pipe for writing takes until somebody reads it.
     #[test]
     fn the_caller_does_not_wait_for_a_segment_that_hangs() {
-        let (mut port, file) = port("hangs", 2);
+        let folder = tempfile::tempdir().unwrap();
+        let (mut port, file) = port(&folder, 2);
         std::fs::remove_file(&file).unwrap();
         rustix::fs::mkfifoat(rustix::fs::CWD, &file, rustix::fs::Mode::RWXU).unwrap();
         port.submit(batch(1, 1));

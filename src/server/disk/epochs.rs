@@ -15,6 +15,7 @@ use std::sync::Arc;
 use ringkeeper_machines::replica::room::RoomNews;
 use ringkeeper_machines::replica::{EpochFile, Epochs, Lists, PeerNews, REPAIR};
 use ringkeeper_sys::durable::Draft;
+use ringkeeper_wire::base::Epoch;
 use ringkeeper_zab::card::Key;
 
 use super::dynamic_config::ZooCfg;
@@ -77,7 +78,7 @@ fn unfinished(path: &Path) -> PathBuf {
 
 /// What a member keeps beside its data.
 pub enum Kept {
-    Epoch(EpochFile, i64),
+    Epoch(EpochFile, Epoch),
     Lists(ZooCfg, Box<Lists>),
     /// Nobody waits for it.
     Key(ZooCfg, Key),
@@ -87,8 +88,26 @@ pub enum Kept {
 pub enum NotKept {
     /// It is written again, from its beginning, until there is room.
     Yet(RoomNews),
-    /// In words for the operator.
-    Failed(String),
+    Failed(PersistError),
+}
+
+/// A write has failed for good.
+pub enum PersistError {
+    Epoch {
+        path: PathBuf,
+        error: io::Error,
+    },
+    /// The error names the file.
+    Lists(io::Error),
+}
+
+impl std::fmt::Display for PersistError {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            PersistError::Epoch { path, error } => write!(f, "cannot write {}: {}", path.display(), plain_words(error)),
+            PersistError::Lists(error) => write!(f, "{error}"),
+        }
+    }
 }
 
 /// Writes in the order of the requests. Tells what is on disk now.
@@ -107,15 +126,13 @@ pub fn start(folder: PathBuf, executor: Arc<Wake>) -> io::Result<EpochWriter> {
         };
         for kept in wanted {
             let news = match kept {
-                Kept::Epoch(file, epoch) => when_room(RoomNews::NoneForEpoch, &|| write(&folder, file, epoch))
+                Kept::Epoch(file, Epoch(epoch)) => when_room(RoomNews::NoneForEpoch, &|| write(&folder, file, epoch))
                     .map(|()| PeerNews::EpochWritten { file, epoch })
-                    .map_err(|error| {
-                        format!("cannot write {}: {}", path(&folder, file).display(), plain_words(&error))
-                    }),
+                    .map_err(|error| PersistError::Epoch { path: path(&folder, file), error }),
                 Kept::Lists(zoo_cfg, lists) => {
                     when_room(RoomNews::NoneForLists, &|| super::dynamic_config::write(&zoo_cfg, &lists))
                         .map(|()| PeerNews::ListsWritten)
-                        .map_err(|error| error.to_string())
+                        .map_err(PersistError::Lists)
                 }
                 Kept::Key(zoo_cfg, key) => {
                     super::dynamic_config::write_key(&zoo_cfg, &key);
@@ -135,49 +152,42 @@ pub fn start(folder: PathBuf, executor: Arc<Wake>) -> io::Result<EpochWriter> {
 mod tests {
     use super::*;
 
-    fn scratch(name: &str) -> PathBuf {
-        let path = std::env::temp_dir().join(format!("ringkeeper-epochs-{}-{name}", std::process::id()));
-        let _ = fs::remove_dir_all(&path);
-        fs::create_dir_all(&path).unwrap();
-        path
-    }
-
     #[test]
     fn epochs_are_read_back_as_apache_writes_them() {
-        let root = scratch("read");
-        assert_eq!(read(&root).unwrap(), Epochs::default());
-        write(&root, EpochFile::Accepted, 12).unwrap();
-        write(&root, EpochFile::Current, 11).unwrap();
-        write(&root, EpochFile::Current, 9).unwrap();
+        let temp = tempfile::tempdir().unwrap();
+        let root = temp.path();
+        assert_eq!(read(root).unwrap(), Epochs::default());
+        write(root, EpochFile::Accepted, 12).unwrap();
+        write(root, EpochFile::Current, 11).unwrap();
+        write(root, EpochFile::Current, 9).unwrap();
         assert_eq!(fs::read(root.join("acceptedEpoch")).unwrap(), b"12");
         assert_eq!(fs::read(root.join("currentEpoch")).unwrap(), b"9");
-        assert_eq!(fs::read_dir(&root).unwrap().count(), 2, "nothing is left aside");
+        assert_eq!(fs::read_dir(root).unwrap().count(), 2, "nothing is left aside");
 
         fs::write(root.join("currentEpoch"), "7\nrest").unwrap();
         fs::write(root.join("currentEpoch.tmp"), "8").unwrap();
         let expected = Epochs { accepted: Some(12), current: Some(7), current_tmp: Some(8) };
-        assert_eq!(read(&root).unwrap(), expected);
-        fs::remove_dir_all(&root).unwrap();
+        assert_eq!(read(root).unwrap(), expected);
     }
 
     #[test]
     fn a_torn_file_is_an_error_unless_it_was_never_renamed() {
-        let root = scratch("torn");
+        let temp = tempfile::tempdir().unwrap();
+        let root = temp.path();
         fs::write(root.join("currentEpoch.tmp"), "").unwrap();
-        assert_eq!(read(&root).unwrap().current_tmp, None);
+        assert_eq!(read(root).unwrap().current_tmp, None);
         fs::write(root.join("acceptedEpoch"), "x1").unwrap();
-        let text = read(&root).unwrap_err().to_string();
+        let text = read(root).unwrap_err().to_string();
         assert!(text.contains("acceptedEpoch") && text.contains("x1"), "{text}");
-        fs::remove_dir_all(&root).unwrap();
     }
 
     #[test]
     fn a_write_that_fails_leaves_the_old_number() {
-        let root = scratch("fail");
-        write(&root, EpochFile::Current, 3).unwrap();
+        let temp = tempfile::tempdir().unwrap();
+        let root = temp.path();
+        write(root, EpochFile::Current, 3).unwrap();
         fs::create_dir(root.join("currentEpoch.tmp")).unwrap();
-        write(&root, EpochFile::Current, 4).unwrap_err();
-        assert_eq!(read(&root).unwrap().current, Some(3));
-        fs::remove_dir_all(&root).unwrap();
+        write(root, EpochFile::Current, 4).unwrap_err();
+        assert_eq!(read(root).unwrap().current, Some(3));
     }
 }

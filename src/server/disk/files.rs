@@ -17,15 +17,15 @@ use std::fs::{self, File};
 use std::io::{self, Read, Seek, Write};
 use std::path::{Path, PathBuf};
 
+use ringkeeper_machines::replica::{BootMedia, Epochs, Note};
 use ringkeeper_state::journal::{SegmentId, packed};
-pub(super) use ringkeeper_sys::durable::private;
-
-use super::segment_file::Cached;
-use ringkeeper_sys::durable::{self, TEMPORARY_PREFIX};
-pub use ringkeeper_sys::durable::{create_durably, sync_directory};
+use ringkeeper_sys::durable::{self, TEMPORARY_PREFIX, create_durably, private, sync_directory};
 use ringkeeper_sys::layout::{OURS, is_same_directory, lock_folder};
 use ringkeeper_wire::base::Zxid;
 use rustix::fs::{FlockOperation, flock};
+
+use super::epochs;
+use super::segment_file::Cached;
 
 /// The two directories of a server.
 #[derive(Clone, Debug)]
@@ -194,6 +194,30 @@ impl DataDirs {
     }
 }
 
+impl BootMedia for DataDirs {
+    fn snapshots(&self) -> io::Result<Vec<Zxid>> {
+        self.snapshots()
+    }
+    fn read_snapshot(&self, zxid: Zxid) -> io::Result<Box<dyn Read>> {
+        self.read_snapshot(zxid)
+    }
+    fn segments(&self) -> io::Result<Vec<SegmentId>> {
+        self.segments()
+    }
+    fn read_segment(&self, segment: SegmentId, bytes: &mut Vec<u8>) -> io::Result<()> {
+        self.read_segment(segment, bytes)
+    }
+    fn read_segment_at(&self, segment: SegmentId, offset: u64, length: usize, bytes: &mut Vec<u8>) -> io::Result<()> {
+        self.read_segment_at(segment, offset, length, bytes)
+    }
+    fn epochs(&self) -> io::Result<Epochs> {
+        epochs::read(self.snapshot_folder())
+    }
+    fn notes(&self) -> io::Result<Vec<Note>> {
+        self.notes()
+    }
+}
+
 /// Locks the folder, and its file `lock`: release 0.1 knows only that, and it works also where folders cannot be locked.
 fn take_lock(folder: &Path) -> Result<[File; 2], LockError> {
     let path = folder.join("lock");
@@ -263,52 +287,47 @@ mod tests {
 
     use super::*;
 
-    fn scratch(name: &str) -> PathBuf {
-        let path = std::env::temp_dir().join(format!("ringkeeper-files-{}-{name}", std::process::id()));
-        let _ = fs::remove_dir_all(&path);
-        path
-    }
-
     #[test]
     fn a_second_server_is_refused_and_told_who_holds_the_directory() {
-        let root = scratch("lock");
-        let dirs = DataDirs::new(&root, &root);
+        let temp = tempfile::tempdir().unwrap();
+        let root = temp.path();
+        let dirs = DataDirs::new(root, root);
         let held = dirs.lock().unwrap();
         let text = dirs.lock().unwrap_err().to_string();
         assert!(text.contains(&format!("pid {}", std::process::id())), "{text}");
         assert!(text.contains(root.to_str().unwrap()), "{text}");
         drop(held);
         dirs.lock().unwrap();
-        fs::remove_dir_all(&root).unwrap();
     }
 
     #[test]
     fn the_word_that_a_member_is_new_counts_once() {
-        let root = scratch("initialize");
+        let temp = tempfile::tempdir().unwrap();
+        let root = temp.path();
         let dirs = DataDirs::new(&root.join("data"), &root.join("log"));
         let _held = dirs.lock().unwrap();
         for folder in ["data", "log"] {
             fs::write(root.join(folder).join("initialize"), b"").unwrap();
             assert_eq!([(); 2].map(|()| dirs.take_initialize()), [Ok(true), Ok(false)]);
         }
-        fs::remove_dir_all(&root).unwrap();
     }
 
     #[test]
     fn nobody_else_can_read_the_data() {
-        let root = scratch("private");
-        let dirs = DataDirs::new(&root, &root);
+        let temp = tempfile::tempdir().unwrap();
+        let root = temp.path();
+        let dirs = DataDirs::new(root, root);
         let _held = dirs.lock().unwrap();
         private().open(dirs.snapshot_path(Zxid(1))).unwrap();
         for path in [dirs.snapshot_folder(), &dirs.snapshot_path(Zxid(1)), &dirs.snapshot_folder().join("lock")] {
             assert_eq!(fs::metadata(path).unwrap().permissions().mode() & 0o077, 0, "{}", path.display());
         }
-        fs::remove_dir_all(&root).unwrap();
     }
 
     #[test]
     fn files_are_listed_in_order_and_strangers_are_left_alone() {
-        let root = scratch("list");
+        let temp = tempfile::tempdir().unwrap();
+        let root = temp.path();
         let dirs = DataDirs::new(&root.join("data"), &root.join("log"));
         let _held = dirs.lock().unwrap();
         for number in [5, 0x1_0000_0002, 1] {
@@ -326,6 +345,5 @@ mod tests {
         let mut bytes = b"of before".to_vec();
         dirs.read_segment(SegmentId(5), &mut bytes).unwrap();
         assert_eq!(bytes, b"j");
-        fs::remove_dir_all(&root).unwrap();
     }
 }

@@ -5,6 +5,7 @@
 //! ```
 
 use std::num::NonZeroU64;
+use std::path::PathBuf;
 use std::{fs, io};
 
 use ringkeeper_machines::replica::{Booted, Note, Replica};
@@ -21,6 +22,69 @@ pub struct Label {
     pub is_member: bool,
     /// The version of a list of servers in the data that the operator has given up; 0 if there is none.
     pub disowned: i64,
+}
+
+/// Why a server must not start on this data. Some texts end with their code.
+#[derive(Debug)]
+pub enum IdentityError {
+    Unreadable {
+        path: PathBuf,
+        error: io::Error,
+    },
+    /// The error names the file.
+    NotesUnreadable(io::Error),
+    /// The two folders have different identities.
+    TwoEnsembles {
+        snapshots: PathBuf,
+        one: EnsembleId,
+        journal: PathBuf,
+        other: EnsembleId,
+    },
+    /// A standalone server has found a member's data.
+    MembersData {
+        folder: PathBuf,
+    },
+    /// The data's list of servers, of this version, has no server in common with the configuration.
+    DisownedList {
+        disowned: i64,
+    },
+}
+
+impl std::fmt::Display for IdentityError {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            IdentityError::Unreadable { path, error } => write!(f, "{}: {}", path.display(), plain_words(error)),
+            IdentityError::NotesUnreadable(error) => write!(f, "{error}"),
+            IdentityError::TwoEnsembles { snapshots, one, journal, other } => write!(
+                f,
+                "{} has the identity {one}, but {} has {other}: one of them belongs to another server. Mount the right \
+                 volume; nothing was changed [RK2005]",
+                snapshots.display(),
+                journal.display()
+            ),
+            IdentityError::MembersData { folder } => write!(
+                f,
+                "{} has the data of a member of an ensemble, but the configuration lists no other servers. Alone it would take writes \
+                 that the ensemble does not know. Put the server.N lines back, or run `ringkeeper detach` if it is to be a \
+                 standalone server for good [RK2006]",
+                folder.display()
+            ),
+            IdentityError::DisownedList { disowned } => write!(
+                f,
+                "the data has a list of servers (version {disowned:x}) that shares none with the configuration. With both, two \
+                 ensembles might take writes. Start with the ensemble's present list (`ringkeeper inspect` shows it), or run \
+                 `ringkeeper detach` if these servers are to be an ensemble of their own [RK2007]"
+            ),
+        }
+    }
+}
+
+impl std::error::Error for IdentityError {}
+
+impl From<IdentityError> for String {
+    fn from(error: IdentityError) -> String {
+        error.to_string()
+    }
 }
 
 impl Label {
@@ -53,19 +117,14 @@ impl Label {
 impl DataDirs {
     /// Either folder's label speaks for both. Errors: they are of two ensembles, or cannot be read.
     #[doc(hidden)]
-    pub fn label(&self) -> Result<Option<Label>, String> {
-        let labels = self
-            .read_each(FILE, Label::parse)
-            .map_err(|(path, error)| format!("{}: {}", path.display(), plain_words(&error)))?;
+    pub fn label(&self) -> Result<Option<Label>, IdentityError> {
+        let labels =
+            self.read_each(FILE, Label::parse).map_err(|(path, error)| IdentityError::Unreadable { path, error })?;
         if let [Some(one), Some(other)] = labels.iter().map(Label::agreed).collect::<Vec<_>>()[..]
             && one != other
         {
-            return Err(format!(
-                "{} has the identity {one}, but {} has {other}: one of them belongs to another server. Mount the right \
-                 volume; nothing was changed [RK2005]",
-                self.snapshot_folder().display(),
-                self.journal_folder().display()
-            ));
+            let (snapshots, journal) = (self.snapshot_folder().into(), self.journal_folder().into());
+            return Err(IdentityError::TwoEnsembles { snapshots, one, journal, other });
         }
         Ok(labels.into_iter().rev().max_by_key(|label| (label.agreed().is_some(), label.is_member)))
     }
@@ -85,17 +144,15 @@ impl DataDirs {
     }
 }
 
-/// Before a server reads its data. Errors: this data is not for this server.
-pub fn read_at_start(dirs: &DataDirs, is_member: bool) -> Result<Option<Label>, String> {
+/// Reads the label before a standalone server reads its data. Errors: the data is not for such a server.
+pub fn read_for_standalone(dirs: &DataDirs) -> Result<Option<Label>, IdentityError> {
     let label = dirs.label()?;
-    if !is_member {
-        refuse_a_members_data(dirs, label.as_ref())?;
-    }
+    refuse_a_members_data(dirs, label.as_ref())?;
     Ok(label)
 }
 
 /// After it has read them. Errors: the configuration disowns the data's list of servers.
-pub fn go_on(dirs: &DataDirs, before: Option<Label>, booted: &mut Booted) -> Result<(), String> {
+pub fn go_on(dirs: &DataDirs, before: Option<Label>, booted: &mut Booted) -> Result<(), IdentityError> {
     let mut label = label_for(&booted.replica, before)?;
     let mut written = Ok(());
     if let Some(why) = &booted.damaged {
@@ -120,16 +177,11 @@ pub fn go_on(dirs: &DataDirs, before: Option<Label>, booted: &mut Booted) -> Res
     Ok(())
 }
 
-fn refuse_a_members_data(dirs: &DataDirs, label: Option<&Label>) -> Result<(), String> {
-    let noted = Note::of_all(&dirs.notes().map_err(|error| error.to_string())?).current;
+fn refuse_a_members_data(dirs: &DataDirs, label: Option<&Label>) -> Result<(), IdentityError> {
+    let noted = Note::of_all(&dirs.notes().map_err(IdentityError::NotesUnreadable)?).current;
     let has_epoch = super::epochs::read_leniently(dirs.snapshot_folder()).is_ok_and(|it| it.current > Some(0));
     if noted > 0 || has_epoch && label.is_some_and(|label| label.is_member) {
-        return Err(format!(
-            "{} has the data of a member of an ensemble, but the configuration lists no other servers. Alone it would take writes \
-             that the ensemble does not know. Put the server.N lines back, or run `ringkeeper detach` if it is to be a \
-             standalone server for good [RK2006]",
-            dirs.snapshot_folder().display()
-        ));
+        return Err(IdentityError::MembersData { folder: dirs.snapshot_folder().into() });
     }
     if has_epoch && label.is_none() {
         tracing::warn!(code = "RK2006", "this data was once a member's: it is a standalone server's from now on");
@@ -137,18 +189,14 @@ fn refuse_a_members_data(dirs: &DataDirs, label: Option<&Label>) -> Result<(), S
     Ok(())
 }
 
-fn label_for(replica: &Replica, before: Option<Label>) -> Result<Label, String> {
+fn label_for(replica: &Replica, before: Option<Label>) -> Result<Label, IdentityError> {
     let before = before.unwrap_or_default();
     if replica.list_version().is_none() {
         return Ok(if before.agreed().is_some() { Label { is_member: false, ..before } } else { Label::standalone() });
     }
     let disowned = replica.disowned_list().unwrap_or(before.disowned);
     if disowned != before.disowned && before.is_member && before.agreed().is_some() {
-        return Err(format!(
-            "the data has a list of servers (version {disowned:x}) that shares none with the configuration. With both, two \
-             ensembles might take writes. Start with the ensemble's present list (`ringkeeper inspect` shows it), or run \
-             `ringkeeper detach` if these servers are to be an ensemble of their own [RK2007]"
-        ));
+        return Err(IdentityError::DisownedList { disowned });
     }
     // A server that was started alone by mistake, and never used, may join any ensemble.
     let is_unused = !before.is_member && !replica.tree().has_users_znodes();

@@ -148,12 +148,26 @@ pub fn is_refusal(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::InvalidInput | io::ErrorKind::Unsupported)
 }
 
+/// `forceSync`: whether names are synced, or the kernel decides when they are durable.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum ForceSync {
+    Yes,
+    No,
+}
+
 /// Makes a segment of `bytes` bytes, with a durable name. Every block of it has been written once. Blocks until it is
 /// done.
 ///
 /// A recycled file keeps its old bytes, because the journal recognises old batches. A new file is filled at a speed
 /// that depends on the journal's `pace`.
-pub fn prepare_segment(path: &Path, bytes: u64, recycle: Option<&Path>, sync: bool, pace: &Pace) -> io::Result<()> {
+pub fn prepare_segment(
+    path: &Path,
+    bytes: u64,
+    recycle: Option<&Path>,
+    force_sync: ForceSync,
+    pace: &Pace,
+) -> io::Result<()> {
+    let sync = force_sync == ForceSync::Yes;
     if let Some(old) = recycle
         && fs::metadata(old).is_ok_and(|old| old.len() == bytes && old.nlink() == 1)
     {
@@ -215,7 +229,8 @@ mod tests {
     #[test]
     fn what_a_start_has_read_is_written_again_where_it_may_be_in_memory_only() {
         const BLOCK: usize = limits::BLOCK_BYTES;
-        let path = std::env::temp_dir().join(format!("ringkeeper-renewed-{}", std::process::id()));
+        let temp = tempfile::tempdir().unwrap();
+        let path = temp.path().join("segment");
         let bytes: Vec<u8> = (0..3 * BLOCK).map(|at| (at / 7) as u8).collect();
         fs::write(&path, &bytes).unwrap();
         let before = fs::metadata(&path).unwrap().modified().unwrap();
@@ -235,6 +250,5 @@ mod tests {
         file.renew_before(2 * BLOCK as u64).unwrap();
         assert!(is_renewed());
         assert_eq!(fs::read(&path).unwrap(), bytes);
-        fs::remove_file(path).unwrap();
     }
 }

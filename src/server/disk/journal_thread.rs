@@ -15,6 +15,7 @@
 //! write, so that no client ever waits for the disk with a read or a ping.
 
 use std::io;
+use std::path::PathBuf;
 use std::sync::{Arc, mpsc};
 use std::time::Instant;
 
@@ -25,8 +26,7 @@ use super::files::plain_words;
 use super::journal_file::JournalFile;
 use super::packer;
 use super::write_throttle::Pace;
-use crate::executor::news::News;
-use crate::executor::queue::Queue;
+use crate::executor::helper::{News, Queue};
 use crate::executor::wake::Wake;
 
 /// The executor's handle of the thread. When it is dropped, the thread ends after all queued batches.
@@ -46,6 +46,21 @@ struct Writer {
     open: Option<JournalFile>,
     /// Is told each segment in which a first batch has landed.
     packer: Option<mpsc::Sender<SegmentId>>,
+}
+
+/// Why a batch is not on disk.
+enum JournalError {
+    Open { path: PathBuf, error: io::Error },
+    Write { path: PathBuf, error: io::Error },
+}
+
+impl std::fmt::Display for JournalError {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            JournalError::Open { path, error } => write!(f, "cannot open {}: {}", path.display(), plain_words(error)),
+            JournalError::Write { path, error } => write!(f, "cannot write {}: {}", path.display(), plain_words(error)),
+        }
+    }
 }
 
 impl JournalThread {
@@ -107,10 +122,10 @@ impl Writer {
                 "a journal write took long; clients wait for it, so give the journal a disk of its own (dataLogDir)"
             );
         }
-        written.map_or_else(DiskNews::Failed, |()| DiskNews::Landed(batch.id))
+        written.map_or_else(|error| DiskNews::Failed(error.to_string()), |()| DiskNews::Landed(batch.id))
     }
 
-    fn write(&mut self, batch: &Batch) -> Result<(), String> {
+    fn write(&mut self, batch: &Batch) -> Result<(), JournalError> {
         let is_first = self.open.as_ref().is_none_or(|file| file.segment() != batch.segment);
         let written = self.file(batch.segment)?.write(batch.offset, &batch.bytes);
         if is_first
@@ -120,24 +135,27 @@ impl Writer {
             // The thread lives as long as this sender.
             let _ = packer.send(batch.segment);
         }
-        written.map_err(|error| self.say("write", batch.segment, &error))
+        written.map_err(|error| JournalError::Write { path: self.path(batch.segment), error })
     }
 
-    fn file(&mut self, segment: SegmentId) -> Result<&mut JournalFile, String> {
+    fn file(&mut self, segment: SegmentId) -> Result<&mut JournalFile, JournalError> {
         if self.open.as_ref().is_none_or(|file| file.segment() != segment) {
             // The journal ends in a packed segment if it has lost what was behind that.
-            self.settings.dirs.unpack_segment(segment).map_err(|error| self.say("open", segment, &error))?;
-            let path = self.settings.dirs.segment_path(segment);
+            self.settings
+                .dirs
+                .unpack_segment(segment)
+                .map_err(|error| JournalError::Open { path: self.path(segment), error })?;
+            let path = self.path(segment);
             let file = JournalFile::open(segment, &path, self.settings.force_sync, self.open.is_none());
-            let file = file.map_err(|error| self.say("open", segment, &error))?;
+            let file = file.map_err(|error| JournalError::Open { path: self.path(segment), error })?;
             self.settings.writing.on_opened(segment, file.file());
             self.open = Some(file);
         }
         Ok(self.open.as_mut().expect("opened above"))
     }
 
-    fn say(&self, doing: &str, segment: SegmentId, error: &io::Error) -> String {
-        format!("cannot {doing} {}: {}", self.settings.dirs.segment_path(segment).display(), plain_words(error))
+    fn path(&self, segment: SegmentId) -> PathBuf {
+        self.settings.dirs.segment_path(segment)
     }
 }
 

@@ -16,10 +16,10 @@ use std::time::Duration;
 use ringkeeper_state::journal::SegmentId;
 use ringkeeper_state::journal::packed::{FRONT_BYTES, Packed, Stored};
 use ringkeeper_state::journal::packing::Packing;
-use ringkeeper_sys::durable::Draft;
+use ringkeeper_sys::durable::{Draft, private, sync_directory};
 use ringkeeper_wire::base::limits;
 
-use super::files::{DataDirs, private, sync_directory};
+use super::files::DataDirs;
 use super::segment_file::{Cached, Uncached};
 use super::write_throttle::{Filling, Pace};
 
@@ -223,7 +223,7 @@ mod tests {
     use ringkeeper_state::journal::written::Written;
     use ringkeeper_wire::base::Zxid;
 
-    use super::super::journal_file::prepare_segment;
+    use super::super::journal_file::{ForceSync, prepare_segment};
     use super::*;
 
     const SEGMENT_BYTES: u64 = 64 << 10;
@@ -234,12 +234,13 @@ mod tests {
         packer: Packer,
         written: Written,
         tell: Option<mpsc::Sender<SegmentId>>,
+        _root: tempfile::TempDir,
     }
 
     impl Rig {
-        fn new(name: &str) -> Rig {
-            let root = std::env::temp_dir().join(format!("ringkeeper-packer-{}-{name}", std::process::id()));
-            let dirs = DataDirs::new(&root, &root);
+        fn new() -> Rig {
+            let root = tempfile::tempdir().unwrap();
+            let dirs = DataDirs::new(root.path(), root.path());
             fs::create_dir_all(dirs.journal_folder()).unwrap();
             let mut written = Written::behind(Zxid::ZERO, SEGMENT_BYTES);
             for zxid in 1..=56 {
@@ -250,7 +251,7 @@ mod tests {
             let (tell, hear) = mpsc::channel();
             let (pace, waiting) = (Arc::default(), BTreeSet::new());
             let packer = Packer { dirs, pace, written: hear, open: None, waiting, later: Vec::new() };
-            Rig { packer, written, tell: Some(tell) }
+            Rig { packer, written, tell: Some(tell), _root: root }
         }
 
         fn path(&self) -> std::path::PathBuf {
@@ -266,15 +267,9 @@ mod tests {
         }
     }
 
-    impl Drop for Rig {
-        fn drop(&mut self) {
-            let _ = fs::remove_dir_all(self.packer.dirs.journal_folder().parent().unwrap());
-        }
-    }
-
     #[test]
     fn only_segments_before_the_one_being_written_are_taken() {
-        let mut rig = Rig::new("closed");
+        let mut rig = Rig::new();
         assert_eq!(rig.written.files.len(), 5, "the last is prepared");
         rig.packer.close_before(SegmentId(3));
         rig.packer.close_before(SegmentId(4));
@@ -292,7 +287,7 @@ mod tests {
 
     #[test]
     fn a_full_disk_leaves_nothing_behind() {
-        let mut rig = Rig::new("full");
+        let mut rig = Rig::new();
         std::os::unix::fs::symlink("/dev/full", DataDirs::temporary(&rig.path())).unwrap();
         assert_eq!(rig.packer.pack(FIRST).unwrap_err().kind(), io::ErrorKind::StorageFull);
         assert!(rig.is_untouched());
@@ -301,7 +296,7 @@ mod tests {
 
     #[test]
     fn nothing_is_renamed_after_the_journal_has_ended() {
-        let mut rig = Rig::new("ended");
+        let mut rig = Rig::new();
         rig.tell = None;
         assert_eq!(rig.packer.pack(FIRST).unwrap(), Outcome::Left);
         assert!(rig.is_untouched());
@@ -309,7 +304,7 @@ mod tests {
 
     #[test]
     fn a_segment_that_is_deleted_meanwhile_does_not_come_back() {
-        let mut rig = Rig::new("deleted");
+        let mut rig = Rig::new();
         let (path, names) = (rig.path(), hold_names());
         std::thread::scope(|scope| {
             let packing = scope.spawn(|| rig.packer.pack(FIRST).unwrap());
@@ -325,21 +320,21 @@ mod tests {
 
     #[test]
     fn a_file_with_another_name_is_neither_packed_nor_recycled() {
-        let mut rig = Rig::new("linked");
+        let mut rig = Rig::new();
         let (link, next) = (rig.path().with_file_name("kept"), rig.packer.dirs.segment_path(SegmentId(9)));
         fs::hard_link(rig.path(), &link).unwrap();
         assert_eq!(rig.packer.pack(FIRST).unwrap(), Outcome::Linked);
-        prepare_segment(&next, SEGMENT_BYTES, Some(&rig.path()), false, &Pace::default()).unwrap();
+        prepare_segment(&next, SEGMENT_BYTES, Some(&rig.path()), ForceSync::No, &Pace::default()).unwrap();
         assert_eq!(fs::read(next).unwrap(), [0; SEGMENT_BYTES as usize]);
         assert!(fs::read(link).unwrap() == rig.written.files[&FIRST] && !rig.path().exists());
     }
 
     #[test]
     fn a_packed_file_is_not_recycled() {
-        let mut rig = Rig::new("recycled");
+        let mut rig = Rig::new();
         let next = rig.packer.dirs.segment_path(SegmentId(9));
         assert_eq!(rig.packer.pack(FIRST).unwrap(), Outcome::Packed);
-        prepare_segment(&next, SEGMENT_BYTES, Some(&rig.path()), false, &Pace::default()).unwrap();
+        prepare_segment(&next, SEGMENT_BYTES, Some(&rig.path()), ForceSync::No, &Pace::default()).unwrap();
         assert_eq!(fs::read(next).unwrap(), [0; SEGMENT_BYTES as usize]);
         assert!(!rig.path().exists());
     }

@@ -144,14 +144,14 @@ mod tests {
 
     #[test]
     fn names_that_a_listing_has_missed_are_found() {
-        let root = std::env::temp_dir().join(format!("ringkeeper-listing-{}", std::process::id()));
-        let dirs = DataDirs::new(&root, &root);
+        let temp = tempfile::tempdir().unwrap();
+        let root = temp.path();
+        let dirs = DataDirs::new(root, root);
         fs::create_dir_all(dirs.journal_folder()).unwrap();
         let all = [2, 3, 4, 5, 6, 9, 10].map(SegmentId);
         all.iter().for_each(|segment| fs::write(dirs.segment_path(*segment), b"").unwrap());
         let mut listed = [3, 6, 10].map(SegmentId).to_vec();
         dirs.add_just_packed(&mut listed);
         assert_eq!(listed, all);
-        fs::remove_dir_all(root).unwrap();
     }
 }

@@ -8,9 +8,10 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use ringkeeper_state::journal::SegmentId;
+use ringkeeper_sys::durable::{create_durably, sync_directory};
 use ringkeeper_sys::layout::{OURS, is_same_directory};
 
-use super::files::{DataDirs, create_durably, plain_words, sync_directory};
+use super::files::{DataDirs, plain_words};
 
 /// How many replaced histories a regular purge leaves.
 pub const REPLACED_KEPT: usize = 2;

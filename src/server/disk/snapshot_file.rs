@@ -56,8 +56,8 @@ mod tests {
 
     #[test]
     fn a_snapshot_has_its_name_only_when_it_is_whole() {
-        let root = std::env::temp_dir().join(format!("ringkeeper-snapshot-{}", std::process::id()));
-        fs::create_dir_all(&root).unwrap();
+        let temp = tempfile::tempdir().unwrap();
+        let root = temp.path();
         let path = root.join("snapshot.0000000000000007");
         let file = SnapshotFile::create(Zxid(7), path.clone()).unwrap();
         let file = file.append(b"state").unwrap();
@@ -66,7 +66,6 @@ mod tests {
         assert_eq!(fs::read(&path).unwrap(), b"state of all");
 
         SnapshotFile::create(Zxid(8), root.join("snapshot.8")).unwrap().append(b"x").unwrap().discard();
-        assert_eq!(fs::read_dir(&root).unwrap().count(), 1);
-        fs::remove_dir_all(&root).unwrap();
+        assert_eq!(fs::read_dir(root).unwrap().count(), 1);
     }
 }

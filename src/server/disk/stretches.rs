@@ -12,8 +12,7 @@ use ringkeeper_machines::replica::{Stretch, StretchEffect, StretchNews};
 use ringkeeper_wire::base::LinkId;
 
 use super::files::DataDirs;
-use crate::executor::helper::Helper;
-use crate::executor::news::News;
+use crate::executor::helper::{Helper, News};
 use crate::executor::wake::Wake;
 
 /// The nice value of the thread: other threads get more of a shared CPU.

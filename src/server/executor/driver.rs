@@ -25,16 +25,13 @@ use ringkeeper_state::journal::DiskNews;
 use ringkeeper_state::mail::{ToReplica, ToShard};
 use ringkeeper_state::tree::PREFETCHED;
 use ringkeeper_sys::clock;
-use ringkeeper_wire::base::{ConnId, Instant, Now, Zxid, limits};
+use ringkeeper_wire::base::{ConnId, Instant, Now, ShardId, Zxid, limits};
 
-use super::calls::Errands;
-use super::engine::{Engine, Ready};
+use super::engine::{Engine, Interest, Ready, Timer};
 use super::kerberos::Logins;
-use super::machines::{ReplicaMachine, ShardMachine};
-use super::mailbox::Inbox;
-use super::post::{Post, Shards};
+use super::machines::{Errands, ReplicaMachine, ShardMachine};
+use super::mailbox::{Inbox, Post, send_together};
 use super::stop::{Phase, Stop};
-use super::timer::Timer;
 use super::wake::Wake;
 use crate::clients::accept::{Acceptor, Arrival};
 use crate::clients::sockets::Net;
@@ -155,9 +152,9 @@ impl<S: ShardMachine, R: ReplicaMachine> Driver<S, R> {
         let poller = &engine.poller;
         let ticker = Timer::new()?;
         ticker.ring_every(Duration::from_millis(TICK_MS));
-        poller.watch(wake.bell(), WAKE, false)?;
-        poller.watch(&ticker, TICK, false)?;
-        shard.iter().try_for_each(|shard| poller.watch(shard.net.alarm(), ALARM, false))?;
+        poller.register(wake.bell(), WAKE, Interest::Read)?;
+        poller.register(&ticker, TICK, Interest::Read)?;
+        shard.iter().try_for_each(|shard| poller.register(shard.net.alarm(), ALARM, Interest::Read))?;
         if let Some(acceptor) = shard.as_ref().and_then(|shard| shard.acceptor.as_ref()) {
             acceptor.watch(poller, ACCEPT)?;
         }
@@ -548,6 +545,47 @@ impl<S: ShardMachine, R: ReplicaMachine> Driver<S, R> {
             || self.peers().is_some_and(Peers::has_news)
             || self.stop.phase() != phase
             || (phase == Phase::Quieting && self.stop.all_quiet() && !self.saw_all_quiet)
+    }
+}
+
+/// The mail from the replica to all shards. It reaches all of them at the same moment.
+pub struct Shards {
+    /// By the number of the shard.
+    posts: Vec<Post<ToShard>>,
+    /// Mail for the shard on this executor. It waits until the others can get theirs.
+    here: Vec<ToShard>,
+}
+
+impl Shards {
+    pub fn new(posts: Vec<Post<ToShard>>) -> Shards {
+        Shards { posts, here: Vec::new() }
+    }
+
+    /// Adds mail that [`Shards::tell`] will deliver.
+    pub fn push(&mut self, to: ShardId, mail: ToShard) {
+        match &mut self.posts[usize::from(to.0)] {
+            Post::Here => self.here.push(mail),
+            Post::There(outbox) => outbox.push(mail),
+        }
+    }
+
+    /// Delivers all mail, or none while the mailbox of one shard has no room. Mail for the shard on this executor goes
+    /// to `here`. Returns the number of messages to the others.
+    pub fn tell(&mut self, here: &mut Vec<ToShard>) -> usize {
+        let sent = send_together(self.posts.iter_mut().filter_map(|post| match post {
+            Post::Here => None,
+            Post::There(outbox) => Some(outbox),
+        }));
+        if self.backlog() == 0 {
+            here.append(&mut self.here);
+        }
+        sent
+    }
+
+    /// The highest number of messages that wait for room in a shard's mailbox. While it is not 0, no shard gets mail.
+    pub fn backlog(&self) -> usize {
+        let waiting = |post: &Post<ToShard>| if let Post::There(outbox) = post { outbox.backlog() } else { 0 };
+        self.posts.iter().map(waiting).max().unwrap_or(0)
     }
 }
 

@@ -1,10 +1,13 @@
-//! A thread that works for an executor. It gets orders one after the other, and wakes the executor when there is news.
-//! A function of the caller carries out the orders.
+//! Threads that do blocking work for an executor. A [`Helper`] takes requests in order, and wakes the executor when it
+//! has [`News`]. The journal's thread has no `Helper`: it takes its batches from a [`Queue`].
 
+use std::collections::VecDeque;
 use std::io;
-use std::sync::{Arc, mpsc};
+use std::sync::{PoisonError, mpsc};
 
-use super::news::News;
+use super::sync::atomic::AtomicBool;
+use super::sync::atomic::Ordering::{Acquire, Release};
+use super::sync::{Arc, Condvar, Mutex, MutexGuard};
 use super::wake::Wake;
 
 /// The executor's handle of the thread. When it is dropped, the thread ends after the orders that it has got.
@@ -45,5 +48,92 @@ impl<Order: Send + 'static, Told: Send + 'static> Helper<Order, Told> {
         let mut news = Vec::new();
         self.told.take(&mut news);
         news
+    }
+}
+
+/// Results for an executor: a list behind a lock, and a flag that shows without the lock whether the list is empty.
+pub struct News<T> {
+    list: Mutex<Vec<T>>,
+    waiting: AtomicBool,
+    executor: Arc<Wake>,
+}
+
+impl<T> News<T> {
+    /// `executor` is woken when there is news.
+    pub fn new(executor: Arc<Wake>) -> News<T> {
+        News { list: Mutex::new(Vec::new()), waiting: AtomicBool::new(false), executor }
+    }
+
+    pub fn tell(&self, news: impl IntoIterator<Item = T>) {
+        // A poisoned lock means a thread died while it appended; the process is aborting anyway.
+        let mut list = self.list.lock().unwrap_or_else(PoisonError::into_inner);
+        list.extend(news);
+        self.waiting.store(true, Release);
+        drop(list);
+        self.executor.wake();
+    }
+
+    /// Whether there is news.
+    pub fn are_there(&self) -> bool {
+        self.waiting.load(Acquire)
+    }
+
+    /// Moves all news to the end of `out`, oldest first.
+    pub fn take(&self, out: &mut Vec<T>) {
+        if self.are_there() {
+            let mut list = self.list.lock().unwrap_or_else(PoisonError::into_inner);
+            self.waiting.store(false, Release);
+            out.append(&mut list);
+        }
+    }
+}
+
+/// Work for a thread, which blocks until there is some.
+pub struct Queue<T> {
+    state: Mutex<QueueState<T>>,
+    /// Notified when `state` has changed.
+    changed: Condvar,
+}
+
+struct QueueState<T> {
+    items: VecDeque<T>,
+    ended: bool,
+}
+
+impl<T> Default for Queue<T> {
+    fn default() -> Queue<T> {
+        Queue { state: Mutex::new(QueueState { items: VecDeque::new(), ended: false }), changed: Condvar::new() }
+    }
+}
+
+impl<T> Queue<T> {
+    pub fn push(&self, item: T) {
+        self.lock().items.push_back(item);
+        self.changed.notify_one();
+    }
+
+    /// Ends the queue: no items will follow. The thread still gets those that are in it.
+    pub fn end(&self) {
+        self.lock().ended = true;
+        self.changed.notify_one();
+    }
+
+    /// Waits for the oldest item and returns it; `None` after the end.
+    pub fn next(&self) -> Option<T> {
+        let mut state = self.lock();
+        loop {
+            if let Some(item) = state.items.pop_front() {
+                return Some(item);
+            }
+            if state.ended {
+                return None;
+            }
+            state = self.changed.wait(state).unwrap_or_else(PoisonError::into_inner);
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, QueueState<T>> {
+        // A poisoned lock means a thread died while appending; the process is aborting anyway.
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -10,8 +10,7 @@ use std::sync::{Arc, mpsc};
 use ringkeeper_auth::sasl::{Keytab, Ticket, TicketNews, TicketOrder};
 use ringkeeper_sys::gssapi::{Accepted, Acceptor, Context, KerberosCall, PLAIN};
 
-use super::helper::Helper;
-use super::news::News;
+use super::helper::{Helper, News};
 use super::wake::Wake;
 
 /// The thread for one side of logins. `Key` names a connection.

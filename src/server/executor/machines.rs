@@ -1,8 +1,11 @@
-//! Traits of the two state machines, so that the driver can be tested without them.
+//! The two state machines as the driver sees them: traits, so that it can be tested without them, and the queue of the
+//! control thread's calls to them.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 
 use ringkeeper_auth::sasl::TicketNews;
+use ringkeeper_console::control::{CallSender, MachineCall};
 use ringkeeper_machines::replica::room::{RoomNews, RoomOrder};
 use ringkeeper_machines::replica::{BootMedia, PeerNews, Reload, Reread, Rereading, StretchNews};
 use ringkeeper_machines::shard::SecureNews;
@@ -11,7 +14,9 @@ use ringkeeper_state::journal::{BatchId, DiskNews, SegmentId};
 use ringkeeper_state::mail::{HostFacts, ToReplica, ToShard};
 use ringkeeper_wire::base::{ConnId, Instant, LinkId, Now, Zxid};
 
-use crate::disk::scribe::Ledger;
+use super::helper::News;
+use super::wake::Wake;
+use crate::disk::notes::Ledger;
 
 /// The methods of a shard that the driver calls; see [`shard::Shard`].
 pub trait ShardMachine: Send + 'static {
@@ -221,5 +226,33 @@ impl ReplicaMachine for replica::Replica {
     }
     fn leave(&mut self, now: Now, out: &mut replica::Effects) -> bool {
         self.leave(now, out)
+    }
+}
+
+/// The executor's end. A turn without errands pays one load of a flag.
+pub struct Errands<M, E>(Arc<News<MachineCall<M, E>>>);
+
+impl<M: 'static, E: 'static> Errands<M, E> {
+    pub fn new(executor: &Arc<Wake>) -> Errands<M, E> {
+        Errands(Arc::new(News::new(executor.clone())))
+    }
+
+    /// The other end.
+    pub fn courier(&self) -> CallSender<M, E> {
+        let news = self.0.clone();
+        Box::new(move |errand| news.tell([errand]))
+    }
+
+    pub fn are_there(&self) -> bool {
+        self.0.are_there()
+    }
+
+    #[inline]
+    pub fn run(&self, machine: &mut M, now: Now, out: &mut E) {
+        if self.are_there() {
+            let mut errands = Vec::new();
+            self.0.take(&mut errands);
+            errands.into_iter().for_each(|errand| errand(machine, now, out));
+        }
     }
 }

@@ -164,6 +164,28 @@ impl<T> Inbox<T> {
     }
 }
 
+/// The way of mail to another state machine.
+pub enum Post<T> {
+    /// The receiver is on this executor.
+    Here,
+    There(Outbox<T>),
+}
+
+impl<T> Post<T> {
+    /// Whether all mail has been delivered. If not, tries once more.
+    pub fn has_room(&mut self) -> bool {
+        match self {
+            Post::Here => true,
+            Post::There(outbox) => {
+                if outbox.is_blocked() {
+                    outbox.send();
+                }
+                !outbox.is_blocked()
+            }
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -1,20 +1,31 @@
-//! One pinned thread with its loop, and what connects it to the other threads.
+//! One pinned thread with its event loop, and what connects it to the other threads.
+//!
+//! | file | job |
+//! |---|---|
+//! | `driver.rs` | the loop: each turn feeds the machines and carries out their effects |
+//! | `machines.rs` | what the driver calls on a machine, and the control thread's calls |
+//! | `engine/` | epoll, io_uring and timers |
+//! | `placement.rs`, `backend.rs` | starts the thread on its CPU; says which engine it got, and why |
+//! | `mailbox.rs` | mail between executors |
+//! | `helper.rs` | threads that do blocking work for an executor, and their queues |
+//! | `kerberos.rs` | the helper thread for Kerberos, for clients and for members |
+//! | `wake.rs`, `stop.rs` | waking a sleeping executor; the phases of start and stop |
+//! | `sync.rs` | locks, atomics and the eventfd |
+//!
+//! `tests/loom` builds `mailbox.rs`, `helper.rs`, `wake.rs` and `stop.rs` over a `sync` of its own. So these four may
+//! import only each other, `sync.rs` and the standard library.
+//!
+//! Does not know: what the mail says, or what the bytes on a socket or in a file mean.
 
 pub mod backend;
-pub mod bell;
-pub mod calls;
 pub mod driver;
+#[allow(unsafe_code)]
 pub mod engine;
 pub mod helper;
 pub mod kerberos;
 pub mod machines;
 pub mod mailbox;
-pub mod news;
 pub mod placement;
-pub mod post;
-pub mod queue;
-pub mod refusal;
 pub mod stop;
-pub mod sync;
-pub mod timer;
+mod sync;
 pub mod wake;

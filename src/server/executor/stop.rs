@@ -11,10 +11,9 @@
 use std::io;
 use std::sync::PoisonError;
 
-use super::bell::Bell;
 use super::sync::atomic::Ordering::SeqCst;
 use super::sync::atomic::{AtomicU8, AtomicUsize};
-use super::sync::{Arc, Mutex};
+use super::sync::{Arc, Bell, Mutex};
 use super::wake::Wake;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]

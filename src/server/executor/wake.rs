@@ -14,10 +14,9 @@
 
 use std::io;
 
-use super::bell::Bell;
-use super::sync::Arc;
 use super::sync::atomic::Ordering::{Relaxed, SeqCst};
 use super::sync::atomic::{AtomicBool, fence};
+use super::sync::{Arc, Bell};
 
 pub struct Wake {
     asleep: AtomicBool,

@@ -18,7 +18,8 @@ use super::link::Conn;
 use super::resolve::Asker;
 use super::transport::Line;
 use super::{Link, Outcome, Owner, Peers, State, complain, dialling, routes, token};
-use crate::executor::engine::Poller;
+use crate::clients::accept::KeepAlive;
+use crate::executor::engine::{Interest, Poller};
 
 /// One dial.
 pub struct Dial {
@@ -103,10 +104,10 @@ fn in_words(error: &io::Error) -> String {
 }
 
 /// The options of every connection between members.
-pub fn prepare(stream: &TcpStream, keepalive: bool) {
+pub fn prepare(stream: &TcpStream, keepalive: KeepAlive) {
     // Packets are written whole; waiting for more of them to share a segment only delays the peer.
     let _ = stream.set_nodelay(true);
-    if keepalive {
+    if keepalive == KeepAlive::On {
         let _ = SockRef::from(stream).set_keepalive(true);
     }
 }
@@ -170,7 +171,7 @@ impl Peers {
         };
         dial.later.extend(from.map(|_| Way::Usual(to)));
         let serial = self.claim(Owner::Attempt(id));
-        if let Err(error) = poller.watch(&stream, token(serial), true) {
+        if let Err(error) = poller.register(&stream, token(serial), Interest::ReadWrite) {
             self.owners.remove(&serial);
             self.note_failure(id, in_words(&error));
             return tracing::warn!(code = "RK3004", %to, %error, "cannot watch a connection to a member");

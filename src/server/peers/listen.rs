@@ -7,7 +7,7 @@ use ringkeeper_machines::replica::PeerPort;
 use ringkeeper_zab::Member;
 
 use super::resolve;
-use crate::clients::accept::{ipv6_exists, listen};
+use crate::clients::accept::{KeepAlive, ipv6_exists, listen};
 
 /// One address of this member.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -126,7 +126,7 @@ fn bind(wanted: &PeerListen) -> io::Result<Vec<TcpListener>> {
         {
             address.set_port(first.local_addr()?.port());
         }
-        match listen(address, BACKLOG, false) {
+        match listen(address, BACKLOG, KeepAlive::Off) {
             Ok(listener) => bound.push(listener),
             Err(error) if error.kind() == io::ErrorKind::AddrNotAvailable => strange = Some(error),
             Err(error) => return Err(error),

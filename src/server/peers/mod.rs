@@ -1,21 +1,24 @@
-//! Connections to the other members, on the replication core: carries out [`PeerEffect`]s and tells [`PeerNews`].
+//! Connections to the other members, on the replication core: carries out [`PeerEffect`]s and reports [`PeerNews`].
 //!
 //! ```text
-//!   Dial --> names (resolve.rs) --> attempts (dial.rs) --first that answers--+
-//!                                                                            v
-//!   listeners (listen.rs) --> callers (callers.rs) --> TLS (secure.rs) --> a link (link.rs) --Close--> lingering
-//!         ^ the own line and its names (moving.rs)             '--unknown--> a hearing (hearing.rs)
+//!   Dial --> DNS (resolve.rs) --> attempts (dial.rs) --+
+//!                                                      v
+//!   listeners (listen.rs) --> allowlist.rs ------> tls.rs --> open link (traffic.rs) --Close--> lingering
+//!       ^                                                         |
+//!   rebind.rs                                                     +--> sasl.rs --> unauthenticated.rs --> replica
 //! ```
 //!
-//! The same poller as the clients', edge triggered. A turn reads one chunk of every ready link and sends what is
-//! queued on every link with one call each, so no member holds up another. News is never told from within an effect:
-//! what an effect brings about at once waits for the turn that follows.
+//! `link.rs` has a link's output queue and `transport.rs` its TLS records. `routes.rs` chooses the source address of a
+//! dial, and `oracle.rs` reads the oracle of two voters.
+//!
+//! Links share the clients' poller, which is edge triggered. A turn reads one chunk from every ready link, and sends
+//! each link's output with one call, so no member holds up another. News is never reported from within an effect: an
+//! immediate result waits for the next turn.
 //!
 //! Does not know: what a byte means, who is a member, or which of two links to a member is the better one.
 
 mod allowlist;
 mod dial;
-mod keys;
 mod link;
 mod listen;
 pub mod oracle;
@@ -26,10 +29,9 @@ mod sasl;
 #[cfg(test)]
 mod tests;
 mod tls;
+mod traffic;
 mod transport;
 mod unauthenticated;
-
-mod traffic;
 
 use std::collections::BTreeMap;
 use std::io;
@@ -44,13 +46,14 @@ pub use rebind::{Moved, Moving, MovingSetup};
 use resolve::Resolver;
 use ringkeeper_machines::replica::{Effects, PeerEffect, PeerNews, PeerPort};
 use ringkeeper_state::journal::DiskNews;
-use ringkeeper_wire::base::{LinkId, Now, Throttle};
+use ringkeeper_wire::base::{Epoch, LinkId, Now, Throttle};
 pub use sasl::Guarded;
 pub use tls::{Greeter, Manners};
 
+use crate::clients::accept::KeepAlive;
 use crate::clients::sockets::abort;
 use crate::disk::epochs::{EpochWriter, Kept, NotKept};
-use crate::executor::engine::{Poller, Ready};
+use crate::executor::engine::{Interest, Poller, Ready};
 use crate::executor::machines::ReplicaMachine;
 
 /// The sockets of this member's links. Lives on: the replication core.
@@ -85,8 +88,8 @@ pub struct Peers {
     /// `None`: the listeners never change.
     moving: Option<Moving>,
     /// `None`: the list of servers never changes.
-    keys: Option<keys::Keys>,
-    keepalive: bool,
+    keys: Option<unauthenticated::Keys>,
+    keepalive: KeepAlive,
     complaints: Throttle,
     /// Limits log lines about strangers, so that other lines are not lost.
     refusals: Throttle,
@@ -182,7 +185,7 @@ impl Peers {
         greeter: Option<Greeter>,
         epochs: EpochWriter,
         oracle: Option<Oracle>,
-        keepalive: bool,
+        keepalive: KeepAlive,
     ) -> Peers {
         Peers {
             listeners: listeners.into_iter().map(Listener::new).collect(),
@@ -218,7 +221,7 @@ impl Peers {
         for index in 0..self.listeners.len() {
             if self.listeners[index].serial.is_none() {
                 let serial = self.claim(Owner::Listener(index));
-                poller.watch(&self.listeners[index].listener, token(serial), false)?;
+                poller.register(&self.listeners[index].listener, token(serial), Interest::Read)?;
                 self.listeners[index].serial = Some(serial);
             }
         }
@@ -263,7 +266,7 @@ impl Peers {
             match news {
                 Ok(news) => self.tell(machine, news, poller, now, out),
                 Err(NotKept::Yet(lack)) => machine.on_room(lack, now, out),
-                Err(NotKept::Failed(what)) => machine.on_disk(DiskNews::Failed(what), now, out),
+                Err(NotKept::Failed(error)) => machine.on_disk(DiskNews::Failed(error.to_string()), now, out),
             }
         }
         for yes in self.oracle.as_ref().map(Oracle::take_news).unwrap_or_default() {
@@ -298,7 +301,7 @@ impl Peers {
             PeerEffect::Send { link, bytes } => self.queue(link, bytes),
             PeerEffect::TellDrained { link } => self.tell_drained(link),
             PeerEffect::Close { link } => self.close(link, now),
-            PeerEffect::WriteEpoch { file, epoch } => self.epochs.submit(Kept::Epoch(file, epoch)),
+            PeerEffect::WriteEpoch { file, epoch } => self.epochs.submit(Kept::Epoch(file, Epoch(epoch))),
             PeerEffect::WriteLists(lists) => self.write_lists(lists),
             PeerEffect::Admit { hosts } => self.callers.admit(hosts),
             PeerEffect::AskOracle => {

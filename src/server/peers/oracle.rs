@@ -43,7 +43,8 @@ mod tests {
 
     #[test]
     fn only_a_file_that_begins_with_a_one_says_yes() {
-        let path = std::env::temp_dir().join(format!("ringkeeper-oracle-{}", std::process::id()));
+        let temp = tempfile::tempdir().unwrap();
+        let path = temp.path().join("oracle");
         for (text, yes) in [("1", true), ("1\n", true), ("0", false), ("", false), (" 1", false)] {
             fs::write(&path, text).unwrap();
             assert_eq!(says_yes(&path), yes, "{text:?}");

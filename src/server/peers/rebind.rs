@@ -16,15 +16,15 @@ use ringkeeper_config::ensemble::out_of_reach;
 use ringkeeper_machines::replica::{Lists, PeerPort};
 use ringkeeper_zab::Member;
 
-use super::keys::Keys;
 use super::listen::{BACKLOG, PeerPorts};
 use super::resolve::Lookup;
+use super::unauthenticated::Keys;
 use super::{Listener, Owner, Peers};
-use crate::clients::accept::{ClientListener, TlsMode, ipv6_exists, listen};
+use crate::clients::accept::{ClientListener, KeepAlive, TlsMode, ipv6_exists, listen};
 use crate::disk::dynamic_config::ZooCfg;
 use crate::disk::epochs::Kept;
 use crate::executor::engine::Poller;
-use crate::executor::news::News;
+use crate::executor::helper::News;
 use crate::executor::wake::Wake;
 
 /// The pause between two attempts to bind the ports of a new line.
@@ -81,7 +81,7 @@ impl Moving {
     pub fn start(
         setup: MovingSetup,
         bound: &[(PeerPort, TcpListener)],
-        options: (i32, bool),
+        options: (i32, KeepAlive),
         doors: Moved<ClientListener>,
         executor: Arc<Wake>,
         lookup: Lookup,
@@ -158,7 +158,7 @@ impl MemberPorts {
         let mut outcome = Err(io::ErrorKind::AddrNotAvailable.into());
         for at in addresses {
             if !self.bound.contains(&(port, *at)) {
-                match listen(*at, BACKLOG, false) {
+                match listen(*at, BACKLOG, KeepAlive::Off) {
                     Ok(listener) => self.changes.tell([Change::Opened(port, listener)]),
                     Err(error) if error.kind() == io::ErrorKind::AddrNotAvailable => continue,
                     Err(error) => return Err(error),
@@ -187,7 +187,7 @@ struct ClientPort {
     bound: Option<SocketAddr>,
     tls_port: Option<u16>,
     tls_mode: TlsMode,
-    options: (i32, bool),
+    options: (i32, KeepAlive),
     lookup: Lookup,
     doors: Moved<ClientListener>,
 }

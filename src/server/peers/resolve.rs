@@ -12,8 +12,7 @@ use std::{io, thread};
 
 use ringkeeper_wire::base::{LinkId, PeerAddress};
 
-use crate::executor::helper::Helper;
-use crate::executor::news::News;
+use crate::executor::helper::{Helper, News};
 use crate::executor::wake::Wake;
 
 /// For what a name is looked up.

@@ -105,6 +105,7 @@ pub struct Member {
     pub machine: Machine,
     out: Effects,
     pub election: SocketAddr,
+    _folder: tempfile::TempDir,
 }
 
 fn names(host: &str) -> io::Result<Vec<IpAddr>> {
@@ -150,11 +151,12 @@ impl Member {
         let listeners = bind_all(&[listener(PeerPort::Election), listener(PeerPort::Quorum)], 1, || false).unwrap();
         let election = listeners[0].1.local_addr().unwrap();
         let resolver = resolve::start(Wake::new().unwrap(), names).unwrap();
-        let epochs = epochs::start(std::env::temp_dir(), Wake::new().unwrap()).unwrap();
-        let mut peers = Peers::new(listeners, resolver, callers, greeter, epochs, None, true);
+        let folder = tempfile::tempdir().unwrap();
+        let epochs = epochs::start(folder.path().to_owned(), Wake::new().unwrap()).unwrap();
+        let mut peers = Peers::new(listeners, resolver, callers, greeter, epochs, None, KeepAlive::On);
         let poller = Poller::new().unwrap();
         peers.watch(&poller).unwrap();
-        Member { peers, poller, machine: Machine::default(), out: Effects::default(), election }
+        Member { peers, poller, machine: Machine::default(), out: Effects::default(), election, _folder: folder }
     }
 
     pub fn with_peers(mut self, change: impl FnOnce(Peers) -> Peers) -> Member {

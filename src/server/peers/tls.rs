@@ -118,7 +118,8 @@ fn greet(newcomer: Newcomer, manners: &Manners) -> Came {
     stream.set_nonblocking(false).map_err(|error| error.to_string())?;
     if port.is_some() {
         let Some(first) = first_byte(&stream, manners.detection_ms)? else { return Ok(None) };
-        if !speaks_tls(first, manners.accepts_plain)? {
+        let plain = if manners.accepts_plain { Plaintext::Accepted } else { Plaintext::Refused };
+        if !speaks_tls(first, plain)? {
             return Ok(Some((Line::plain(stream), false)));
         }
     }
@@ -156,12 +157,19 @@ fn first_byte(stream: &TcpStream, timeout_ms: u64) -> Result<Option<u8>, String>
     }
 }
 
+/// `portUnification`.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Plaintext {
+    Accepted,
+    Refused,
+}
+
 /// Whether a caller speaks TLS that begins with this byte; nothing between members that is not TLS begins so.
 ///
 /// Errors: it must speak TLS, and does not.
-fn speaks_tls(first: u8, may_be_plain: bool) -> Result<bool, String> {
+fn speaks_tls(first: u8, plain: Plaintext) -> Result<bool, String> {
     match first == HANDSHAKE {
-        false if !may_be_plain => {
+        false if plain == Plaintext::Refused => {
             Err("it does not speak TLS, which sslQuorum=true asks for (portUnification=true lets in both)".to_owned())
         }
         is_tls => Ok(is_tls),
@@ -413,10 +421,10 @@ mod tests {
     fn the_first_byte_tells_who_speaks_tls() {
         // An election's preamble, a legacy one, a follower's first packet.
         for first in [0xff, 0x00] {
-            assert_eq!(speaks_tls(first, true), Ok(false));
-            assert!(speaks_tls(first, false).unwrap_err().contains("portUnification"));
+            assert_eq!(speaks_tls(first, Plaintext::Accepted), Ok(false));
+            assert!(speaks_tls(first, Plaintext::Refused).unwrap_err().contains("portUnification"));
         }
-        assert_eq!((speaks_tls(0x16, true), speaks_tls(0x16, false)), (Ok(true), Ok(true)));
+        assert_eq!((speaks_tls(0x16, Plaintext::Accepted), speaks_tls(0x16, Plaintext::Refused)), (Ok(true), Ok(true)));
     }
 
     #[test]

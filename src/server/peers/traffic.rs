@@ -15,7 +15,7 @@ use super::link::{Conn, Lingering, Sent};
 use super::transport::Line;
 use super::{Link, Listener, Outcome, Owner, Peers, State, complain, conn, token};
 use crate::clients::sockets::abort;
-use crate::executor::engine::Poller;
+use crate::executor::engine::{Interest, Poller};
 use crate::executor::machines::ReplicaMachine;
 
 /// Links others opened to us, at most: a stranger must not take the descriptors the journal needs.
@@ -121,7 +121,7 @@ impl Peers {
             return false;
         }
         let serial = self.claim(Owner::Link(id));
-        if let Err(error) = poller.watch(&line.stream, token(serial), true) {
+        if let Err(error) = poller.register(&line.stream, token(serial), Interest::ReadWrite) {
             self.owners.remove(&serial);
             let say = || format!("cannot watch a connection from {from}, which may be a member: {error}");
             complain(&mut self.complaints, now, "RK3004", say);
@@ -231,34 +231,20 @@ impl Peers {
 
     pub(super) fn close(&mut self, id: LinkId, now: Now) {
         let Some(mut link) = self.links.remove(&id) else { return };
-        match link.state {
-            State::Lost => {}
-            State::Dialling(dial) => {
-                dial.attempts.iter().for_each(|(serial, _)| {
-                    self.owners.remove(serial);
-                });
-            }
-            State::Greeting { serial } => {
-                self.owners.remove(&serial);
-            }
-            State::Open(conn) => {
-                self.uncount(id);
-                self.owners.insert(conn.serial, Owner::Lingering);
-                if conn.mute {
-                    link.output.clear();
-                }
-                if self.lingering.len() >= LINGERING_MAX
-                    && let Some(oldest) =
-                        self.lingering.iter().min_by_key(|(_, it)| it.since).map(|(serial, _)| *serial)
-                {
-                    self.forget_lingering(oldest);
-                }
-                let (serial, output) = (conn.serial, link.output);
-                let lingering = Lingering { line: conn.line, output, since: now.mono, shut: false };
-                self.lingering.insert(serial, lingering);
-                self.work_lingering(serial);
-            }
+        let Some(conn) = self.release(id, link.state) else { return };
+        self.owners.insert(conn.serial, Owner::Lingering);
+        if conn.mute {
+            link.output.clear();
         }
+        if self.lingering.len() >= LINGERING_MAX
+            && let Some(oldest) = self.lingering.iter().min_by_key(|(_, it)| it.since).map(|(serial, _)| *serial)
+        {
+            self.forget_lingering(oldest);
+        }
+        let (serial, output) = (conn.serial, link.output);
+        let lingering = Lingering { line: conn.line, output, since: now.mono, shut: false };
+        self.lingering.insert(serial, lingering);
+        self.work_lingering(serial);
     }
 
     pub(super) fn work_lingering(&mut self, serial: u32) {
@@ -282,26 +268,26 @@ impl Peers {
     pub(super) fn drop_socket(&mut self, id: LinkId) {
         let Some(link) = self.links.get_mut(&id) else { return };
         link.output.clear();
-        match std::mem::replace(&mut link.state, State::Lost) {
-            State::Lost => {}
-            State::Dialling(dial) => {
-                dial.attempts.iter().for_each(|(serial, _)| {
-                    self.owners.remove(serial);
-                });
-            }
-            State::Greeting { serial } => {
-                self.owners.remove(&serial);
-            }
-            State::Open(conn) => {
-                self.owners.remove(&conn.serial);
-                self.uncount(id);
-            }
+        let state = std::mem::replace(&mut link.state, State::Lost);
+        if let Some(conn) = self.release(id, state) {
+            self.owners.remove(&conn.serial);
         }
     }
 
-    fn uncount(&mut self, id: LinkId) {
-        if !id.0.is_multiple_of(2) {
-            self.accepted -= 1;
+    /// Releases what a link held in `state`. An open connection is returned, and keeps its serial.
+    fn release(&mut self, id: LinkId, state: State) -> Option<Conn> {
+        match state {
+            State::Lost => {}
+            State::Dialling(dial) => dial.attempts.iter().for_each(|(serial, _)| _ = self.owners.remove(serial)),
+            State::Greeting { serial } => _ = self.owners.remove(&serial),
+            State::Open(conn) => {
+                // Accepted links have odd ids.
+                if !id.0.is_multiple_of(2) {
+                    self.accepted -= 1;
+                }
+                return Some(conn);
+            }
         }
+        None
     }
 }

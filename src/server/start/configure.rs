@@ -4,7 +4,7 @@ use std::cell::Cell;
 use std::hash::RandomState;
 use std::io::{self, Read};
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use ringkeeper_auth::sasl::{Mechanism, Principals};
 use ringkeeper_auth::tls;
@@ -25,9 +25,9 @@ use super::ensemble::{ensemble_settings, peer_setup};
 use super::host::{Gauge, Host, user_name};
 use super::log::Log;
 use super::reload::{Reloader, Source};
-use super::serve::{Booted, ServeError, Setup, serve_packing};
+use super::serve::{Booted, ClosedSegments, ServeError, Setup, serve_packing};
 use super::{heap, http};
-use crate::clients::accept::{Admission, Refusal, TlsMode, ipv6_exists};
+use crate::clients::accept::{TlsMode, ipv6_exists};
 use crate::clients::keyring::Keyring;
 use crate::disk::audit_log::Trail;
 use crate::disk::files::DataDirs;
@@ -47,7 +47,7 @@ pub fn standalone(config: &Config, placement: &Placement, source: Source) -> Res
         return run(config, placement, reloader, &found, None);
     }
     let file = config.journal.data_dir.join("zookeeper_audit.log");
-    let trail = Trail::open(&config.audit, &file, user_name()).map_err(ServeError::Start)?;
+    let trail = Trail::open(&config.audit, &file, user_name()).map_err(|error| ServeError::Start(error.to_string()))?;
     let ended = run(config, placement, reloader, &found, Some(&trail));
     trail.on_stopped();
     ended
@@ -90,10 +90,10 @@ fn run(
     let (first, machines, effective) = (host.clone(), reloader.machines.clone(), reloader.effective.clone());
     serve_packing(
         setup,
-        config.journal.pack_journal,
+        if config.journal.pack_journal { ClosedSegments::Pack } else { ClosedSegments::Leave },
         |dirs, now| {
             // Not before the server has taken the signals, which the thread would get otherwise.
-            trail.map_or(Ok(()), Trail::start).map_err(ServeError::Boot)?;
+            trail.map_or(Ok(()), Trail::start).map_err(|error| ServeError::Boot(error.to_string()))?;
             http::start(config, auth_rules(&config.auth), &machines, &effective)?;
             // A member may need new certificates to serve anybody at all.
             for (keyring, tls) in [(clients_keys, &config.client.secure.tls), (members_keys, &config.quorum.secure.tls)]
@@ -217,7 +217,7 @@ fn boot(
     {
         ensemble.empty_disk = EmptyDisk::IsNew;
     }
-    let label = identity::read_at_start(dirs, config.ensemble.is_some())?;
+    let label = if config.ensemble.is_some() { dirs.label()? } else { identity::read_for_standalone(dirs)? };
     if let Some(ensemble) = settings.ensemble.as_mut().filter(|_| found.is_not_new()) {
         ensemble.empty_disk = EmptyDisk::IsNotNew;
     }
@@ -307,30 +307,6 @@ impl BootMedia for Timed<'_> {
     }
     fn notes(&self) -> io::Result<Vec<Note>> {
         self.dirs.notes()
-    }
-}
-
-impl BootMedia for DataDirs {
-    fn snapshots(&self) -> io::Result<Vec<Zxid>> {
-        self.snapshots()
-    }
-    fn read_snapshot(&self, zxid: Zxid) -> io::Result<Box<dyn Read>> {
-        self.read_snapshot(zxid)
-    }
-    fn segments(&self) -> io::Result<Vec<SegmentId>> {
-        self.segments()
-    }
-    fn read_segment(&self, segment: SegmentId, bytes: &mut Vec<u8>) -> io::Result<()> {
-        self.read_segment(segment, bytes)
-    }
-    fn read_segment_at(&self, segment: SegmentId, offset: u64, length: usize, bytes: &mut Vec<u8>) -> io::Result<()> {
-        self.read_segment_at(segment, offset, length, bytes)
-    }
-    fn epochs(&self) -> io::Result<Epochs> {
-        epochs::read(self.snapshot_folder())
-    }
-    fn notes(&self) -> io::Result<Vec<Note>> {
-        self.notes()
     }
 }
 
@@ -452,33 +428,5 @@ pub(super) fn shard_settings(
         turn_nanos: limits::TURN_NANOS,
         visit_nanos: limits::VISIT_NANOS,
         entries_at_once: limits::ENTRIES_AT_ONCE,
-    }
-}
-
-/// The acceptor's limits, shared with the shards that give places back.
-pub struct Limits(Mutex<shard::Admission>);
-
-impl Limits {
-    pub fn new(config: &Config) -> Limits {
-        Limits(Mutex::new(shard::Admission::new(config.client.max_client_cnxns, config.client.max_cnxns)))
-    }
-
-    pub fn retune(&self, config: &Config) {
-        self.0.lock().expect("no holder panics").retune(config.client.max_client_cnxns, config.client.max_cnxns);
-    }
-}
-
-impl Admission for Limits {
-    fn admit(&self, peer: IpAddr) -> Result<(), Refusal> {
-        let why = match self.0.lock().expect("no holder panics").admit(peer) {
-            Ok(()) => return Ok(()),
-            Err(shard::Refusal::TooMany) => "maxCnxns connections are open",
-            Err(shard::Refusal::TooManyFromAddress) => "maxClientCnxns connections from this address are open",
-        };
-        Err(Refusal(why.to_owned()))
-    }
-
-    fn release(&self, peer: IpAddr) {
-        self.0.lock().expect("no holder panics").release(peer);
     }
 }

@@ -8,7 +8,7 @@ use ringkeeper_sys::layout::{self, Contents};
 use ringkeeper_wire::base::Zxid;
 
 use crate::disk::files::{DataDirs, plain_words};
-use crate::disk::loss_monitor;
+use crate::disk::{identity, loss_monitor};
 
 /// What was found in the directories of a server that may start.
 pub(super) struct Found {
@@ -32,7 +32,7 @@ pub fn check_directories(config: &Config) -> Result<(), String> {
             dirs.journal_folder().display(),
             note.segment.file_name()
         )),
-        None => crate::disk::identity::read_at_start(&dirs, false).map(drop),
+        None => identity::read_for_standalone(&dirs).map(drop).map_err(String::from),
     }
 }
 
@@ -40,7 +40,7 @@ impl Found {
     pub fn in_directories(config: &Config) -> Result<Found, String> {
         let (data_dir, log_dir) = (&config.journal.data_dir, &config.journal.data_log_dir);
         let dirs = DataDirs::new(data_dir, log_dir);
-        layout::check_roles(data_dir, log_dir)?;
+        layout::validate_roles(data_dir, log_dir)?;
         layout::check_depth(data_dir, log_dir)?;
         refuse_journal_left_behind(&dirs)?;
         let found = Found {

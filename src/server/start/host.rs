@@ -285,12 +285,13 @@ mod tests {
 
     #[test]
     fn sizes_are_added_up_through_folders() {
-        let root = std::env::temp_dir().join(format!("ringkeeper-host-{}", std::process::id()));
+        let temp = tempfile::tempdir().unwrap();
+        let root = temp.path().to_owned();
         fs::create_dir_all(root.join("deeper")).unwrap();
         fs::write(root.join("a"), [0; 10]).unwrap();
         fs::write(root.join("deeper/b"), [0; 300]).unwrap();
         assert_eq!(size_of(&root), 310);
-        fs::remove_dir_all(&root).unwrap();
+        temp.close().unwrap();
         assert_eq!(size_of(&root), 0);
     }
 

@@ -10,7 +10,7 @@ use ringkeeper_state::tree::auth::AuthRules;
 use ringkeeper_wire::base::limits;
 
 use super::serve::ServeError;
-use crate::clients::accept::{ipv6_exists, listen};
+use crate::clients::accept::{KeepAlive, ipv6_exists, listen};
 use crate::clients::keyring::Keyring;
 
 fn ports(config: &Config) -> impl Iterator<Item = (&HttpPort, Purpose)> {
@@ -52,7 +52,7 @@ fn bind(port: &HttpPort, purpose: Purpose) -> Result<Option<HttpListener>, Serve
     if address.ip() == Ipv4Addr::UNSPECIFIED && ipv6_exists() {
         address.set_ip(Ipv6Addr::UNSPECIFIED.into());
     }
-    let listener = match listen(address, 128, true) {
+    let listener = match listen(address, 128, KeepAlive::On) {
         Ok(listener) => listener,
         Err(error) => {
             // A port that is named is opened on all addresses, as Apache's is.

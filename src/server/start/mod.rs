@@ -1,16 +1,30 @@
-//! From a configuration to a running server, and to its end.
+//! From a configuration to a running server, and to its end. All of it runs outside the executors, and may block.
+//!
+//! | file | job |
+//! |---|---|
+//! | `configure.rs` | the entry point: derives the settings, reads the data, makes the machines |
+//! | `ensemble.rs` | the same translation for what only a member has |
+//! | `directories.rs` | decides whether the server may start on its directories |
+//! | `serve.rs` | takes the lock, binds the ports, starts the executors, waits for the end |
+//! | `signals.rs`, `reload.rs` | SIGINT and SIGTERM; SIGHUP and the settings that it changes |
+//! | `session_secret.rs` | the secret behind a standalone server's session passwords |
+//! | `http.rs` | the ports of the control thread |
+//! | `host.rs` | facts about the host, for `envi`, `conf` and `dirs` |
+//! | `log.rs`, `heap.rs`, `descriptors.rs` | the process' standard error, free memory and descriptor table |
+//!
+//! Does not know: how zoo.cfg is parsed, or what happens within a turn.
 
 pub mod configure;
 pub mod descriptors;
 pub mod directories;
 pub mod ensemble;
-
-pub mod heap;
+#[allow(unsafe_code)]
+mod heap;
 pub mod host;
-pub mod http;
-
+mod http;
 pub mod log;
 pub mod reload;
 pub mod serve;
-pub mod session_secret;
+mod session_secret;
+#[allow(unsafe_code)]
 pub mod signals;

@@ -7,9 +7,10 @@ use ringkeeper_config::{Config, NoticeLevel, Reloaded, Request};
 use ringkeeper_console::Effective;
 use ringkeeper_console::control::{Machines, Unanswered};
 
-use super::configure::{Limits, replica_settings, shard_settings, tree_limit};
+use super::configure::{replica_settings, shard_settings, tree_limit};
 use super::host::Board;
 use super::signals::Hangups;
+use crate::clients::accept::Limits;
 
 /// How a server comes by new settings.
 pub struct Source {

@@ -20,7 +20,7 @@ use rustix::event::{EventfdFlags, eventfd};
 use super::descriptors;
 use super::host::Board;
 use super::signals::{StopSignals, Woken};
-use crate::clients::accept::{Acceptor, Admission, Arrival, ClientListener, TlsMode, Way, listen};
+use crate::clients::accept::{Acceptor, Admission, Arrival, ClientListener, TlsMode, listen};
 use crate::clients::keyring::Keyring;
 use crate::clients::sockets::Net;
 use crate::disk::audit_log::Trail;
@@ -31,13 +31,12 @@ use crate::disk::loss_monitor::Watch;
 use crate::disk::room::{RETRY_PAUSE, is_lack};
 use crate::disk::stretches::{self, Stretches};
 use crate::executor::backend::IoBackend;
-use crate::executor::calls::Errands;
-use crate::executor::driver::{Driver, ReplicaSide, ShardSide};
+use crate::executor::driver::{Driver, ReplicaSide, ShardSide, Shards};
+use crate::executor::helper::News;
 use crate::executor::kerberos;
-use crate::executor::machines::{ReplicaMachine, ShardMachine};
-use crate::executor::mailbox::mailbox;
+use crate::executor::machines::{Errands, ReplicaMachine, ShardMachine};
+use crate::executor::mailbox::{Post, mailbox};
 use crate::executor::placement::{self, Place};
-use crate::executor::post::{Post, Shards};
 use crate::executor::stop::{Phase, Stop};
 use crate::executor::wake::Wake;
 use crate::peers::{
@@ -218,13 +217,20 @@ pub fn serve<S: ShardMachine, R: ReplicaMachine>(
     connect: impl FnOnce(CallSender<R, replica::Effects>, Vec<CallSender<S, shard::Effects>>),
     ready: impl FnOnce(&[(SocketAddr, TlsMode)], &IoBackend),
 ) -> Result<(), ServeError> {
-    serve_packing(setup, false, boot, connect, ready)
+    serve_packing(setup, ClosedSegments::Leave, boot, connect, ready)
 }
 
-/// As [`serve`]. `packs`: whether closed segments of the journal are packed.
+/// What becomes of the journal's closed segments (`ringkeeper.packJournal`).
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum ClosedSegments {
+    Pack,
+    Leave,
+}
+
+/// As [`serve`], with a choice about packing.
 pub(super) fn serve_packing<S: ShardMachine, R: ReplicaMachine>(
     setup: Setup,
-    packs: bool,
+    closed_segments: ClosedSegments,
     boot: impl FnOnce(&DataDirs, Now) -> Result<Booted<S, R>, ServeError>,
     connect: impl FnOnce(CallSender<R, replica::Effects>, Vec<CallSender<S, shard::Effects>>),
     ready: impl FnOnce(&[(SocketAddr, TlsMode)], &IoBackend),
@@ -237,7 +243,7 @@ pub(super) fn serve_packing<S: ShardMachine, R: ReplicaMachine>(
     let watch = Watch::new(&dirs).map_err(cannot_start)?;
     let mut listeners = Vec::new();
     for &(address, tls_mode) in &setup.listen {
-        let listener = listen(address, setup.backlog, setup.keepalive);
+        let listener = listen(address, setup.backlog, setup.keepalive.into());
         listeners.push((listener.map_err(|error| ServeError::Listen { address, error })?, tls_mode));
     }
     let addresses: Vec<(SocketAddr, TlsMode)> =
@@ -257,6 +263,7 @@ pub(super) fn serve_packing<S: ShardMachine, R: ReplicaMachine>(
     // this process is gone.
     std::mem::forget(lock);
     let slow_write = Duration::from_millis(setup.slow_write_ms);
+    let packs = closed_segments == ClosedSegments::Pack;
     let disk = DiskSettings { dirs, force_sync: setup.force_sync, slow_write, writing: watch.writing(), packs };
     let plan = Plan::draw(&setup, booted, listeners, peer_listeners, disk, descriptors).map_err(cannot_start)?;
     let stop = plan.stop.clone();
@@ -407,7 +414,7 @@ fn join_ensemble(
     wake: &Arc<Wake>,
     dirs: &DataDirs,
 ) -> io::Result<Option<(Peers, Stretches)>> {
-    let options = (setup.backlog, setup.keepalive);
+    let options = (setup.backlog, setup.keepalive.into());
     let Some(setup) = &setup.peers else { return Ok(None) };
     let start = |it| peers::Moving::start(it, &peer_listeners, options, doors, wake.clone(), peers::resolve::system);
     let moving = setup.moving.clone().map(start).transpose()?;
@@ -420,7 +427,7 @@ fn join_ensemble(
         greeter,
         epochs::start(dirs.snapshot_folder().to_path_buf(), wake.clone())?,
         oracle,
-        setup.keepalive,
+        setup.keepalive.into(),
     )
     .moved_by(moving)
     .guarded_by(setup.guard.as_ref().map(|settings| peers::Guarded::start(settings, wake)).transpose()?);
@@ -480,11 +487,11 @@ impl<S: ShardMachine, R: ReplicaMachine> Plan<S, R> {
                 (Post::There(up), Some(down_end))
             };
             let arrivals = if seat == at[0] {
-                ways.push(Way::Here);
+                ways.push(Post::Here);
                 None
             } else {
                 let (out, end) = mailbox::<Arrival>(limits::MAILBOX_MESSAGES, &wakes[at[0]], &wakes[seat]);
-                ways.push(Way::There(out));
+                ways.push(Post::There(out));
                 Some(end)
             };
             let net = Net::new(setup.admission.clone(), loads[shard].clone(), setup.keyring.clone())?;
@@ -495,7 +502,7 @@ impl<S: ShardMachine, R: ReplicaMachine> Plan<S, R> {
             let side = ShardSide { machine, errands, net, arrivals, acceptor, to_replica, from_replica, logins, trail };
             seats[seat].shard = Some(side);
         }
-        let doors = Arc::new(crate::executor::news::News::new(wakes[at[0]].clone()));
+        let doors = Arc::new(News::new(wakes[at[0]].clone()));
         let mut acceptor =
             Acceptor::new((listeners, doors.clone()), ways, loads, setup.admission.clone(), descriptors)?;
         acceptor.keep_back(setup.http_descriptors + if setup.peers.is_some() { peers::DESCRIPTORS_MAX } else { 0 });

@@ -1,13 +1,12 @@
 //! Every order in which two or three threads may run through what they share, as far as loom's bound goes.
 //!
-//! An executor here does what `src/runtime/driver.rs` does: it takes what there is, sets its bell, looks once more and
+//! An executor here does what `src/server/executor/driver.rs` does: it takes what there is, sets its bell, looks once more and
 //! sleeps. A wake that is lost is a deadlock, a message that is lost or comes twice fails an assertion.
 
 use loom::model::Builder;
 use loom::thread;
+use ringkeeper_loom::helper::{News, Queue};
 use ringkeeper_loom::mailbox::{Inbox, mailbox, send_together};
-use ringkeeper_loom::news::News;
-use ringkeeper_loom::queue::Queue;
 use ringkeeper_loom::stop::{Phase, Stop};
 use ringkeeper_loom::sync::Arc;
 use ringkeeper_loom::sync::atomic::{AtomicBool, Ordering::Acquire, Ordering::Release};

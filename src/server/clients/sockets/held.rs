@@ -11,8 +11,8 @@ use std::time::Duration;
 use ringkeeper_wire::base::{ConnId, Instant, limits};
 
 use super::{Conn, LITTLE_BYTES, Net, get};
+use crate::executor::engine::Timer;
 use crate::executor::machines::ShardMachine;
-use crate::executor::timer::Timer;
 
 /// The connections whose replies wait.
 pub struct Held {

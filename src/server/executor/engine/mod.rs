@@ -22,7 +22,7 @@ use std::io;
 use std::net::TcpStream;
 
 pub use buffers::Buffers;
-pub use poller::{Poller, Ready};
+pub use poller::{Interest, Poller, Ready, Timer};
 use ring::Ring;
 use ringkeeper_config::EngineWish;
 use ringkeeper_wire::base::{ConnId, limits};
@@ -91,7 +91,7 @@ impl Engine {
 
     /// Adds a client. Its events have this `token`, and its bytes are read with [`Engine::take`].
     pub fn join(&self, stream: &TcpStream, token: u64) -> io::Result<()> {
-        self.poller.watch(stream, token, true)
+        self.poller.register(stream, token, Interest::ReadWrite)
     }
 
     /// The next bytes of a readable client. It is one chunk, so that no client delays the others by more.

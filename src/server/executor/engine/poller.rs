@@ -1,11 +1,13 @@
-//! An epoll instance: reports which descriptors are ready.
+//! An epoll instance, which reports the descriptors that are ready, and a timer that it can report.
 
 use std::io;
-use std::os::fd::{AsFd, AsRawFd, OwnedFd, RawFd};
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd, RawFd};
+use std::time::Duration;
 
 use rustix::buffer::spare_capacity;
 use rustix::event::{Timespec, epoll};
 use rustix::io::Errno;
+use rustix::time::{Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, timerfd_create, timerfd_settime};
 
 /// Reports the ready descriptors of one executor. It is edge triggered: it reports a descriptor once, and again only
 /// after something new.
@@ -13,6 +15,13 @@ pub struct Poller {
     epoll: OwnedFd,
     /// Events of the last wait that have not been taken yet. The empty vector is kept for its capacity.
     events: Vec<epoll::Event>,
+}
+
+/// The events for which a descriptor is registered.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Interest {
+    Read,
+    ReadWrite,
 }
 
 /// One ready descriptor.
@@ -43,8 +52,8 @@ impl Poller {
     }
 
     /// Watches `source` until it is closed. Its events have this `token`.
-    pub fn watch(&self, source: impl AsFd, token: u64, also_writes: bool) -> io::Result<()> {
-        let flags = if also_writes { READS | WRITES } else { READS };
+    pub fn register(&self, source: impl AsFd, token: u64, interest: Interest) -> io::Result<()> {
+        let flags = if interest == Interest::ReadWrite { READS | WRITES } else { READS };
         Ok(epoll::add(&self.epoll, source, epoll::EventData::new_u64(token), flags)?)
     }
 
@@ -106,5 +115,40 @@ fn ready(event: epoll::Event) -> Ready {
         writable: flags.contains(epoll::EventFlags::OUT),
         ended,
         broken,
+    }
+}
+
+/// Becomes readable when its time has come.
+pub struct Timer(OwnedFd);
+
+impl Timer {
+    pub fn new() -> io::Result<Timer> {
+        Ok(Timer(timerfd_create(TimerfdClockId::Monotonic, TimerfdFlags::CLOEXEC | TimerfdFlags::NONBLOCK)?))
+    }
+
+    /// It rings once, after `delay`, which must not be zero.
+    pub fn ring_after(&self, delay: Duration) {
+        self.set(delay, Duration::ZERO);
+    }
+
+    /// It rings again and again, as long as [`Timer::hear`] follows each time.
+    pub fn ring_every(&self, period: Duration) {
+        self.set(period, period);
+    }
+
+    pub fn hear(&self) {
+        let _ = rustix::io::read(&self.0, &mut [0; 8]);
+    }
+
+    fn set(&self, first: Duration, period: Duration) {
+        let [it_value, it_interval] = [first, period].map(|time| time.try_into().expect("not centuries"));
+        let times = Itimerspec { it_interval, it_value };
+        timerfd_settime(&self.0, TimerfdTimerFlags::empty(), &times).expect("a valid timer can be set");
+    }
+}
+
+impl AsFd for Timer {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.0.as_fd()
     }
 }

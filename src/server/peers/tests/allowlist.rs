@@ -11,11 +11,11 @@ use ringkeeper_auth::tls::{ClientAuth, Settings};
 use ringkeeper_wire::base::limits;
 use ringkeeper_zab::card;
 
-use super::tls::{member, settings};
+use super::tls::{Stage, member, settings};
 use super::*;
 use crate::clients::accept::TlsMode;
 use crate::disk::dynamic_config::{ZooCfg, write_key};
-use crate::executor::news::News;
+use crate::executor::helper::News;
 use crate::executor::wake::Wake;
 
 const UNKNOWN: &str = "127.66.0.1";
@@ -51,7 +51,7 @@ fn listed_as(host: &str, zoo_cfg: Option<ZooCfg>, member: Member) -> Member {
         };
         let wake = Wake::new().unwrap();
         let doors = Arc::new(News::new(wake.clone()));
-        peers.moved_by(Some(Moving::start(setup, &bound, (1, false), doors, wake, names).unwrap()))
+        peers.moved_by(Some(Moving::start(setup, &bound, (1, KeepAlive::Off), doors, wake, names).unwrap()))
     })
 }
 
@@ -59,13 +59,11 @@ fn plain() -> Member {
     Member::speaking(callers("127.0.0.1"), None)
 }
 
-fn with_key(name: &str) -> Member {
-    let path = std::env::temp_dir().join(format!("ringkeeper-{}-{name}.cfg", std::process::id()));
-    let zoo_cfg = ZooCfg { path: path.clone(), had_wildcard: false };
+fn with_key() -> Member {
+    let temp = tempfile::tempdir().unwrap();
+    let zoo_cfg = ZooCfg { path: temp.path().join("zoo.cfg"), had_wildcard: false };
     write_key(&zoo_cfg, &KEY);
-    let member = listed_as("127.0.0.1", Some(zoo_cfg), plain());
-    std::fs::remove_file(path.with_added_extension("key")).unwrap();
-    member
+    listed_as("127.0.0.1", Some(zoo_cfg), plain())
 }
 
 fn is_accepted(member: &Member) -> bool {
@@ -87,7 +85,7 @@ fn is_turned_away(member: &mut Member, from: &str, bytes: &[u8]) {
 
 #[test]
 fn a_card_lets_in_the_host_on_it_and_nothing_else_does() {
-    let (mut member, line) = (with_key("card"), format!("server.4={UNKNOWN}:1:2"));
+    let (mut member, line) = (with_key(), format!("server.4={UNKNOWN}:1:2"));
     let good = card::testing::call(&line, Some(&KEY));
     let endless = [&4i64.to_be_bytes()[..], &500_000u32.to_be_bytes(), &[0; card::SAID_BYTES_MAX]].concat();
     for said in
@@ -103,7 +101,7 @@ fn a_card_lets_in_the_host_on_it_and_nothing_else_does() {
 
 #[test]
 fn few_are_heard_at_once() {
-    let mut member = with_key("flood");
+    let mut member = with_key();
     let mut flood = Vec::new();
     for _ in 0..3 * limits::UNIDENTIFIED_LINKS_MAX {
         flood.push(call_from(UNKNOWN, member.election));
@@ -116,9 +114,9 @@ fn few_are_heard_at_once() {
 #[test]
 fn a_certificate_lets_in_from_anywhere_and_tls_without_one_does_not() {
     for client_auth in [ClientAuth::Need, ClientAuth::None] {
-        let mut called = member(&Settings { client_auth, ..settings("server.p12") }, true, true);
+        let mut called = member(&Settings { client_auth, ..settings("server.p12") }, Stage::DialsTls);
         is_turned_away(&mut called, UNKNOWN, b"plain");
-        let mut caller = listed_as(UNKNOWN, None, member(&settings("server.p12"), true, false));
+        let mut caller = listed_as(UNKNOWN, None, member(&settings("server.p12"), Stage::TlsOnly));
         caller.dial(2, &[("127.0.0.1", called.election.port())], PATIENCE_MS);
         caller.wants(PeerEffect::Send { link: LinkId(2), bytes: Bytes::from_static(b"hello") });
         until(&mut [&mut caller, &mut called], |both| both[0].has(2, Told::Closed) || is_accepted(both[1]));

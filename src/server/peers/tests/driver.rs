@@ -1,6 +1,5 @@
 //! Two whole drivers on executors of their own: links between them, and epoch files written in order.
 
-use std::path::PathBuf;
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
@@ -16,11 +15,10 @@ use super::*;
 use crate::disk::effects::{DiskPort, DiskSettings};
 use crate::disk::epochs;
 use crate::disk::files::DataDirs;
-use crate::executor::driver::{Driver, ReplicaSide};
+use crate::executor::driver::{Driver, ReplicaSide, Shards};
 use crate::executor::engine::Engine;
-use crate::executor::machines::ReplicaMachine;
+use crate::executor::machines::{Errands, ReplicaMachine};
 use crate::executor::placement::{self, Place};
-use crate::executor::post::Shards;
 use crate::executor::stop::Stop;
 use crate::executor::wake::Wake;
 use crate::start::host::Board;
@@ -117,13 +115,11 @@ impl ReplicaMachine for Player {
 }
 
 /// Its port, its folder, the epochs it saw written, its thread.
-type Running = (u16, PathBuf, mpsc::Receiver<Vec<(EpochFile, i64)>>, std::thread::JoinHandle<()>);
+type Running = (u16, tempfile::TempDir, mpsc::Receiver<Vec<(EpochFile, i64)>>, std::thread::JoinHandle<()>);
 
 /// Starts a driver; returns its election port, and what its machine wrote when the game is over.
-fn start(name: &str, serves: Option<u16>) -> Running {
-    let folder = std::env::temp_dir().join(format!("ringkeeper-peers-{}-{name}", std::process::id()));
-    let _ = std::fs::remove_dir_all(&folder);
-    std::fs::create_dir_all(&folder).unwrap();
+fn start(serves: Option<u16>) -> Running {
+    let folder = tempfile::tempdir().unwrap();
     let listener = PeerListen { port: PeerPort::Election, host: Some("127.0.0.1".to_owned()), number: 0 };
     let listeners = bind_all(&[listener], 1, || false).unwrap();
     let port = listeners[0].1.local_addr().unwrap().port();
@@ -132,7 +128,7 @@ fn start(name: &str, serves: Option<u16>) -> Running {
     let resolver = resolve::start(wake.clone(), resolve::system).unwrap();
     let callers = Allowed { hosts: vec!["localhost".to_owned()], networks: Some(Vec::new()) };
     let stop = Stop::new(vec![wake.clone()], 0).unwrap();
-    let dirs = DataDirs::new(&folder, &folder);
+    let dirs = DataDirs::new(folder.path(), folder.path());
     let settings = DiskSettings {
         dirs: dirs.clone(),
         force_sync: true,
@@ -141,18 +137,18 @@ fn start(name: &str, serves: Option<u16>) -> Running {
         packs: false,
     };
     let disk = DiskPort::start(settings, &wake).unwrap();
-    let epochs = epochs::start(folder.clone(), wake.clone()).unwrap();
+    let epochs = epochs::start(folder.path().to_owned(), wake.clone()).unwrap();
     let place = Place { cpu: None, replica: true, shard: None, may_spin: false };
     let main = move |_| {
         let replica = ReplicaSide {
-            errands: crate::executor::calls::Errands::new(&wake),
+            errands: Errands::new(&wake),
             machine: Player { serves, link: None, buffer: Vec::new(), written: Vec::new(), ended },
             from_shards: Vec::new(),
             to_shards: Shards::new(Vec::new()),
             disk,
             dirs,
             host: Arc::new(Board::default()),
-            peers: Some(Peers::new(listeners, resolver, Callers::new(callers), None, epochs, None, false)),
+            peers: Some(Peers::new(listeners, resolver, Callers::new(callers), None, epochs, None, KeepAlive::Off)),
             stretches: None,
             trail: None,
         };
@@ -166,8 +162,8 @@ fn start(name: &str, serves: Option<u16>) -> Running {
 
 #[test]
 fn two_drivers_talk_and_write_their_epochs_in_order() {
-    let (port, folder_b, hear_b, thread_b) = start("b", None);
-    let (_, folder_a, hear_a, thread_a) = start("a", Some(port));
+    let (port, folder_b, hear_b, thread_b) = start(None);
+    let (_, folder_a, hear_a, thread_a) = start(Some(port));
     for (hear, folder, first) in [(hear_a, folder_a, 1), (hear_b, folder_b, 2)] {
         let written = hear.recv_timeout(Duration::from_secs(120)).expect("the game ends");
         let expected: Vec<(EpochFile, i64)> = (first..=FLIGHTS)
@@ -176,9 +172,8 @@ fn two_drivers_talk_and_write_their_epochs_in_order() {
             .collect();
         assert_eq!(written, expected);
         let last = expected.last().unwrap().1;
-        let on_disk = epochs::read(&folder).unwrap();
+        let on_disk = epochs::read(folder.path()).unwrap();
         assert_eq!((on_disk.accepted, on_disk.current, on_disk.current_tmp), (Some(last), Some(last), None));
-        std::fs::remove_dir_all(&folder).unwrap();
     }
     thread_a.join().unwrap();
     thread_b.join().unwrap();

@@ -23,19 +23,28 @@ pub fn settings(key: &str) -> Settings {
     Settings { others: Others::Members, key_store: file(key), trust_store: file("trust.p12"), ..Settings::default() }
 }
 
-pub fn member(settings: &Settings, dials_tls: bool, accepts_plain: bool) -> Member {
-    detecting(settings, dials_tls, accepts_plain, PATIENCE_MS)
+/// The steps of a rolling change from plaintext to TLS.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Stage {
+    AcceptsTls,
+    DialsTls,
+    TlsOnly,
+}
+
+pub fn member(settings: &Settings, stage: Stage) -> Member {
+    detecting(settings, stage, PATIENCE_MS)
 }
 
 /// A member that hangs up on a caller who says nothing for so long.
-fn detecting(settings: &Settings, dials_tls: bool, accepts_plain: bool, detection_ms: u64) -> Member {
+fn detecting(settings: &Settings, stage: Stage, detection_ms: u64) -> Member {
     let keyring = Arc::new(Keyring::open(settings).unwrap_or_else(|why| panic!("{why}")));
+    let (dials_tls, accepts_plain) = (stage != Stage::AcceptsTls, stage != Stage::TlsOnly);
     let manners = Manners { keyring, dials_tls, accepts_plain, detection_ms };
     Member::speaking(callers("127.0.0.1"), Some(Greeter::start(manners, Wake::new().unwrap()).unwrap()))
 }
 
 fn secure(key: &str) -> Member {
-    member(&settings(key), true, false)
+    member(&settings(key), Stage::TlsOnly)
 }
 
 const ACCEPTED: Told = Told::Accepted(PeerPort::Election);
@@ -80,9 +89,9 @@ fn members_talk_at_every_step_from_plain_to_tls() {
     let settings = settings("server.p12");
     let steps: [&dyn Fn() -> Member; 4] = [
         &|| Member::speaking(callers("127.0.0.1"), None),
-        &|| member(&settings, false, true),
-        &|| member(&settings, true, true),
-        &|| member(&settings, true, false),
+        &|| member(&settings, Stage::AcceptsTls),
+        &|| member(&settings, Stage::DialsTls),
+        &|| member(&settings, Stage::TlsOnly),
     ];
     for (caller, called, are_heard) in [
         (0, 0, true),
@@ -120,7 +129,7 @@ fn whoever_cannot_show_a_good_certificate_is_not_heard() {
         (settings("rsa.pem"), true),
         (named.clone(), true),
     ] {
-        let (mut a, mut b) = (member(&settings, true, false), secure("server.p12"));
+        let (mut a, mut b) = (member(&settings, Stage::TlsOnly), secure("server.p12"));
         dial(&mut a, &b);
         a.wants(send(b"hello"));
         if is_trusted {
@@ -130,7 +139,7 @@ fn whoever_cannot_show_a_good_certificate_is_not_heard() {
             assert!(b.machine.told.is_empty());
         }
     }
-    let (mut a, mut b) = (secure("rsa.pem"), member(&named, true, false));
+    let (mut a, mut b) = (secure("rsa.pem"), member(&named, Stage::TlsOnly));
     dial(&mut a, &b);
     until(&mut [&mut a, &mut b], |both| both[0].has(2, Told::Closed));
     assert!(b.machine.told.is_empty());
@@ -139,7 +148,7 @@ fn whoever_cannot_show_a_good_certificate_is_not_heard() {
 /// Silence, half a handshake and garbage cost whoever sends them a connection, and a member beside them none.
 #[test]
 fn strangers_that_never_end_their_handshake_keep_nobody_out() {
-    let (mut a, mut b) = (secure("server.p12"), detecting(&settings("server.p12"), true, false, 3_000));
+    let (mut a, mut b) = (secure("server.p12"), detecting(&settings("server.p12"), Stage::TlsOnly, 3_000));
     let mut strangers = Vec::new();
     for number in 0..3 * limits::UNIDENTIFIED_LINKS_MAX {
         let mut stranger = TcpStream::connect(b.election).unwrap();

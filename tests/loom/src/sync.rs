@@ -1,9 +1,9 @@
-//! In the place of `src/runtime/bell.rs`: the eventfd as a model of it. Who waits for a bell that nobody rings waits for
-//! ever, which loom reports as a deadlock.
+//! Stands in for `src/server/executor/sync.rs`: loom's types, and a model of the eventfd. A thread that waits for a
+//! signal that never comes waits for ever, which loom reports as a deadlock.
 
 use std::io;
 
-use crate::sync::{Condvar, Mutex};
+pub use loom::sync::{Arc, Condvar, Mutex, MutexGuard, atomic};
 
 pub struct Bell {
     rung: Mutex<bool>,
