@@ -59,30 +59,30 @@ fn read_from(
 ) -> Result<ApacheSnapshot, ConvertError> {
     let mut input = Input { source: BufReader::with_capacity(1 << 16, source), adler: Adler32::new(), offset: 0 };
     read_all(&mut input, rules, progress).map_err(|fault| match fault {
-        Fault::Io(error) if error.kind() == ErrorKind::UnexpectedEof => {
+        ReadError::Io(error) if error.kind() == ErrorKind::UnexpectedEof => {
             ConvertError::Bad { path: path.into(), offset: input.offset, what: "the file ends early".into() }
         }
-        Fault::Io(error) => ConvertError::Io { path: path.into(), error },
-        Fault::Bad(what) => ConvertError::Bad { path: path.into(), offset: input.offset, what },
+        ReadError::Io(error) => ConvertError::Io { path: path.into(), error },
+        ReadError::Bad(what) => ConvertError::Bad { path: path.into(), offset: input.offset, what },
     })
 }
 
-enum Fault {
+enum ReadError {
     Io(std::io::Error),
     Bad(String),
 }
 
-impl From<std::io::Error> for Fault {
-    fn from(error: std::io::Error) -> Fault {
-        Fault::Io(error)
+impl From<std::io::Error> for ReadError {
+    fn from(error: std::io::Error) -> ReadError {
+        ReadError::Io(error)
     }
 }
 
-fn bad<T>(what: impl Into<String>) -> Result<T, Fault> {
-    Err(Fault::Bad(what.into()))
+fn bad<T>(what: impl Into<String>) -> Result<T, ReadError> {
+    Err(ReadError::Bad(what.into()))
 }
 
-fn read_all<R: Read>(input: &mut Input<R>, rules: Rules, progress: &mut Progress) -> Result<ApacheSnapshot, Fault> {
+fn read_all<R: Read>(input: &mut Input<R>, rules: Rules, progress: &mut Progress) -> Result<ApacheSnapshot, ReadError> {
     if input.i32()? != MAGIC {
         return bad("this is not a snapshot of Apache ZooKeeper's");
     }
@@ -99,11 +99,11 @@ fn read_all<R: Read>(input: &mut Input<R>, rules: Rules, progress: &mut Progress
 }
 
 /// Reads everything between the header and the first seal.
-fn read_state<R: Read>(input: &mut Input<R>, rules: Rules, progress: &mut Progress) -> Result<StreamReader, Fault> {
+fn read_state<R: Read>(input: &mut Input<R>, rules: Rules, progress: &mut Progress) -> Result<StreamReader, ReadError> {
     let (mut state, start) = (StreamReader::within_file(rules.0, rules.1), input.offset);
     loop {
         let bytes = match input.source.fill_buf() {
-            Ok([]) => return Err(Fault::Io(ErrorKind::UnexpectedEof.into())),
+            Ok([]) => return Err(ReadError::Io(ErrorKind::UnexpectedEof.into())),
             Err(error) if error.kind() == ErrorKind::Interrupted => continue,
             bytes => bytes?,
         };
@@ -130,10 +130,10 @@ fn read_state<R: Read>(input: &mut Input<R>, rules: Rules, progress: &mut Progre
     }
 }
 
-fn fault(error: SnapshotError) -> Fault {
+fn fault(error: SnapshotError) -> ReadError {
     match error {
-        SnapshotError::Io(error) => Fault::Io(error),
-        SnapshotError::Bad { what, .. } => Fault::Bad(what),
+        SnapshotError::Io(error) => ReadError::Io(error),
+        SnapshotError::Bad { what, .. } => ReadError::Bad(what),
     }
 }
 
@@ -141,7 +141,7 @@ fn fault(error: SnapshotError) -> Fault {
 type Trailers = (Option<(Zxid, i64)>, Option<Zxid>);
 
 /// Reads the trailers behind the first seal. Their length tells their form (spec: disk formats 3.6).
-fn read_trailers<R: Read>(input: &mut Input<R>) -> Result<Trailers, Fault> {
+fn read_trailers<R: Read>(input: &mut Input<R>) -> Result<Trailers, ReadError> {
     const SEAL: usize = 13;
     let mut rest = Vec::new();
     (&mut input.source).take(4096).read_to_end(&mut rest)?;
@@ -184,27 +184,27 @@ struct Input<R: Read> {
 }
 
 impl<R: Read> Input<R> {
-    fn fill(&mut self, buffer: &mut [u8]) -> Result<(), Fault> {
+    fn fill(&mut self, buffer: &mut [u8]) -> Result<(), ReadError> {
         self.source.read_exact(buffer)?;
         self.adler.write_slice(buffer);
         self.offset += buffer.len() as u64;
         Ok(())
     }
 
-    fn i32(&mut self) -> Result<i32, Fault> {
+    fn i32(&mut self) -> Result<i32, ReadError> {
         let mut bytes = [0; 4];
         self.fill(&mut bytes)?;
         Ok(i32::from_be_bytes(bytes))
     }
 
-    fn i64(&mut self) -> Result<i64, Fault> {
+    fn i64(&mut self) -> Result<i64, ReadError> {
         let mut bytes = [0; 8];
         self.fill(&mut bytes)?;
         Ok(i64::from_be_bytes(bytes))
     }
 
     /// Reads a buffer or string; false if it is null.
-    fn buffer(&mut self, into: &mut Vec<u8>) -> Result<bool, Fault> {
+    fn buffer(&mut self, into: &mut Vec<u8>) -> Result<bool, ReadError> {
         into.clear();
         let length = match self.i32()? {
             -1 => return Ok(false),
@@ -222,14 +222,14 @@ impl<R: Read> Input<R> {
         Ok(true)
     }
 
-    fn string(&mut self) -> Result<String, Fault> {
+    fn string(&mut self) -> Result<String, ReadError> {
         let mut bytes = Vec::new();
         self.buffer(&mut bytes)?;
         Ok(String::from_utf8_lossy(&bytes).into_owned())
     }
 
     /// Reads a seal: the checksum of all bytes before it, and "/".
-    fn seal(&mut self) -> Result<(), Fault> {
+    fn seal(&mut self) -> Result<(), ReadError> {
         let computed = i64::from(self.adler.checksum());
         let stored = self.i64()?;
         if stored != computed {
@@ -365,7 +365,7 @@ mod tests {
         file
     }
 
-    fn read_bytes(bytes: &[u8]) -> Result<ApacheSnapshot, Fault> {
+    fn read_bytes(bytes: &[u8]) -> Result<ApacheSnapshot, ReadError> {
         let mut input = Input { source: BufReader::new(bytes), adler: Adler32::new(), offset: 0 };
         read_all(&mut input, (TreeRules::default(), FIELD_BYTES_MAX), &mut Progress::new(&mut |_| {}))
     }

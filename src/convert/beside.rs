@@ -37,7 +37,7 @@ struct End {
 }
 
 /// `media` reads our files. It is used only if their names do not decide.
-pub fn judge(data_dir: &Path, data_log_dir: &Path, media: Option<&dyn BootMedia>) -> Beside {
+pub fn compare_histories(data_dir: &Path, data_log_dir: &Path, media: Option<&dyn BootMedia>) -> Beside {
     let Some(end) = End::find(data_dir, data_log_dir) else { return Beside::Nothing };
     let folders = [data_dir.join(OURS), data_log_dir.join(OURS)];
     let Ok(snapshots) = files::numbered(&folders[0], "snapshot") else { return Beside::Unknown };
@@ -76,6 +76,8 @@ pub fn judge(data_dir: &Path, data_log_dir: &Path, media: Option<&dyn BootMedia>
         None => Beside::Unknown,
     }
 }
+
+pub use compare_histories as judge;
 
 /// What to tell the operator about [`Beside::Newer`].
 pub fn newer_text(data_dir: &Path, zxid: Zxid) -> String {

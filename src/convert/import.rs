@@ -108,7 +108,7 @@ fn read(
     apache_log_dir: Option<&Path>,
     options: &ImportOptions,
     progress: &mut Progress,
-) -> Result<(State, Report), ConvertError> {
+) -> Result<(Replay, Report), ConvertError> {
     let mut snapshots = files::numbered(&files::apache_dir(apache_dir), "snapshot")?;
     // A copy is tried after its original.
     snapshots.sort_by(|one, other| one.0.cmp(&other.0).then(other.1.cmp(&one.1)));
@@ -126,7 +126,7 @@ fn read(
             (Zxid::ZERO, log_dir, ApacheSnapshot { tree, sessions: Default::default(), digest: None, last_zxid: None })
         }
     };
-    let mut state = State::new(snapshot_zxid, snapshot, options.ignore_digest);
+    let mut state = Replay::new(snapshot_zxid, snapshot, options.ignore_digest);
     // Only the digests can show that logs between two epochs are missing.
     state.is_comparable |= begins_empty;
     state.compare_if_exact(snapshot_zxid).map_err(refused)?;
@@ -290,7 +290,7 @@ impl std::fmt::Display for DigestMismatch {
 }
 
 /// A snapshot with the transactions that have been replayed on it so far.
-struct State {
+struct Replay {
     tree: Tree,
     sessions: std::collections::BTreeMap<SessionId, i32>,
     max_session: SessionId,
@@ -306,11 +306,11 @@ struct State {
     notes: Vec<String>,
 }
 
-impl State {
-    fn new(zxid: Zxid, snapshot: ApacheSnapshot, ignore_digest: bool) -> State {
+impl Replay {
+    fn new(zxid: Zxid, snapshot: ApacheSnapshot, ignore_digest: bool) -> Replay {
         // A digest is useless if its zxid is before the one in the file's name. ZooKeeper ignores it, too.
         let awaited = snapshot.digest.filter(|(at, _)| at.0 > 0 && *at >= zxid);
-        State {
+        Replay {
             max_session: snapshot.sessions.keys().copied().max().unwrap_or(SessionId::NONE),
             tree: snapshot.tree,
             sessions: snapshot.sessions,

@@ -1,6 +1,14 @@
 //! Former names of public methods, so that programs written for a release compile.
 
+use crate::executor::sync::Bell;
 use crate::{Host, TlsMode};
+
+#[doc(hidden)]
+impl Bell {
+    pub fn hear(&self) {
+        self.clear();
+    }
+}
 
 #[doc(hidden)]
 impl Host {

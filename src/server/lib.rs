@@ -54,7 +54,7 @@ pub use executor::placement::Place;
 pub use executor::wake::Wake;
 pub use peers::PeerListen;
 pub use ringkeeper_sys::durable::{create_durably, sync_directory};
-pub use start::configure::standalone;
+pub use start::configure::{run_server, run_server as standalone};
 pub use start::descriptors::make_room;
 pub use start::directories::check_directories;
 pub use start::ensemble::{ensemble_settings, peer_setup};

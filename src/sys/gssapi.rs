@@ -212,20 +212,20 @@ impl Calls {
     }
 
     /// The library's words for a status. Errors: those words, if it is one.
-    fn judge(&self, status: u32, minor: u32) -> Result<(), String> {
+    fn check(&self, status: u32, minor: u32) -> Result<(), String> {
         const ERRORS: u32 = 0xffff_0000;
         const OF_ALL: c_int = 1;
         const OF_KERBEROS: c_int = 2;
         if status & ERRORS == 0 {
             return Ok(());
         }
-        let say = |status: u32, kind: c_int| {
+        let describe = |status: u32, kind: c_int| {
             let (mut more, mut text) = (0, Buffer::EMPTY);
             // SAFETY: all that is pointed to lives here.
             unsafe { (self.display_status)(&mut 0, status, kind, null(), &mut more, &mut text) };
             String::from_utf8_lossy(&self.take(text)).into_owned()
         };
-        Err(format!("{} ({})", say(status, OF_ALL), say(minor, OF_KERBEROS)))
+        Err(format!("{} ({})", describe(status, OF_ALL), describe(minor, OF_KERBEROS)))
     }
 
     /// A principal as the library has it.
@@ -233,7 +233,7 @@ impl Calls {
         let (mut minor, mut name, text) = (0, Owned::none(self.release_name), Buffer::lend(principal.as_bytes()));
         // SAFETY: all that is pointed to lives here; the library copies what it keeps.
         let status = unsafe { (self.import_name)(&mut minor, &text, &Oid::PRINCIPAL, &mut name.handle) };
-        self.judge(status, minor)?;
+        self.check(status, minor)?;
         Ok(name)
     }
 
@@ -263,7 +263,7 @@ impl Calls {
             let (usage, made) = (usage as c_int, &mut credential.handle);
             (self.acquire_from)(&mut minor, name.handle, 0, &only, usage, &store, made, null_mut(), null_mut())
         };
-        self.judge(status, minor)?;
+        self.check(status, minor)?;
         Ok(credential)
     }
 
@@ -347,7 +347,7 @@ impl Acceptor {
             )
         };
         let token = self.calls.take(answer);
-        self.calls.judge(status, minor)?;
+        self.calls.check(status, minor)?;
         Ok(Accepted { token, client: (status & CONTINUES == 0).then(|| self.calls.text(&name)) })
     }
 }
@@ -389,7 +389,7 @@ impl Context {
             )
         };
         let token = calls.take(token);
-        calls.judge(status, minor)?;
+        calls.check(status, minor)?;
         Ok((context, token))
     }
 
@@ -398,7 +398,7 @@ impl Context {
         let (mut minor, message, mut wrapped) = (0, Buffer::lend(message), Buffer::EMPTY);
         // SAFETY: all that is pointed to lives here, and the context is the library's own.
         let status = unsafe { (self.calls.wrap)(&mut minor, self.handle, 0, 0, &message, null_mut(), &mut wrapped) };
-        self.calls.judge(status, minor)?;
+        self.calls.check(status, minor)?;
         Ok(self.calls.take(wrapped))
     }
 
@@ -408,7 +408,7 @@ impl Context {
         // SAFETY: all that is pointed to lives here, and the context is the library's own.
         let status =
             unsafe { (self.calls.unwrap)(&mut minor, self.handle, &message, &mut plain, null_mut(), null_mut()) };
-        self.calls.judge(status, minor)?;
+        self.calls.check(status, minor)?;
         Ok(self.calls.take(plain))
     }
 }

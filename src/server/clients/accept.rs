@@ -19,8 +19,8 @@ use socket2::{Domain, Protocol, Socket, Type};
 
 use super::sockets;
 use crate::executor::engine::{Interest, Poller, Timer};
-use crate::executor::mailbox::Post;
-use crate::peers::Moved;
+use crate::executor::mailbox::Route;
+use crate::peers::Rebound;
 
 /// The limits for connections: of the whole server, and of one address.
 pub trait Admission: Send + Sync {
@@ -44,11 +44,11 @@ impl Admission for NoLimits {
 }
 
 /// The acceptor's limits, shared with the shards that give places back.
-pub struct Limits(Mutex<shard::Admission>);
+pub struct ConnectionLimits(Mutex<shard::Admission>);
 
-impl Limits {
-    pub fn new(config: &Config) -> Limits {
-        Limits(Mutex::new(shard::Admission::new(config.client.max_client_cnxns, config.client.max_cnxns)))
+impl ConnectionLimits {
+    pub fn new(config: &Config) -> ConnectionLimits {
+        ConnectionLimits(Mutex::new(shard::Admission::new(config.client.max_client_cnxns, config.client.max_cnxns)))
     }
 
     pub fn retune(&self, config: &Config) {
@@ -56,7 +56,7 @@ impl Limits {
     }
 }
 
-impl Admission for Limits {
+impl Admission for ConnectionLimits {
     fn admit(&self, peer: IpAddr) -> Result<(), Refusal> {
         let why = match self.0.lock().expect("no holder panics").admit(peer) {
             Ok(()) => return Ok(()),
@@ -105,24 +105,24 @@ pub struct Arrival {
 }
 
 /// How a new connection reaches its shard.
-pub type ShardRoute = Post<Arrival>;
+pub type ShardRoute = Route<Arrival>;
 
 /// Accepts connections for all shards. Lives on: the core of the first shard.
 pub struct Acceptor {
     listeners: Vec<ClientListener>,
     /// A new list of servers may give the port that is not for TLS alone another address.
-    moved: Moved<ClientListener>,
-    ways: Vec<ShardRoute>,
+    rebound: Rebound<ClientListener>,
+    routes: Vec<ShardRoute>,
     loads: Vec<Arc<AtomicUsize>>,
     admission: Arc<dyn Admission>,
     /// The shard that gets the next connection if several have the fewest.
     next: usize,
     retry: Timer,
     /// For how many connections there are file descriptors, besides those that the server needs itself.
-    room: usize,
+    capacity: usize,
     /// Connections may wait to be accepted.
     pending: bool,
-    last_complaint: Option<Instant>,
+    last_warning: Option<Instant>,
     left_out: u64,
 }
 
@@ -135,7 +135,7 @@ const ACCEPTS_PER_TURN: usize = 8;
 const EXHAUSTED_PAUSE_MS: u64 = 10;
 
 /// The least time between two log lines about refused connections, in milliseconds.
-const COMPLAINT_MS: u64 = 1_000;
+const WARNING_INTERVAL_MS: u64 = 1_000;
 
 /// Binds a port. `backlog` is as in `listen(2)`; the kernel limits it to net.core.somaxconn.
 ///
@@ -166,36 +166,36 @@ pub fn ipv6_exists() -> bool {
 impl Acceptor {
     /// `descriptors`: how many file descriptors this process may have.
     pub fn new(
-        (listeners, moved): (Vec<ClientListener>, Moved<ClientListener>),
-        ways: Vec<ShardRoute>,
+        (listeners, rebound): (Vec<ClientListener>, Rebound<ClientListener>),
+        routes: Vec<ShardRoute>,
         loads: Vec<Arc<AtomicUsize>>,
         admission: Arc<dyn Admission>,
         descriptors: u64,
     ) -> io::Result<Acceptor> {
-        assert_eq!(ways.len(), loads.len());
+        assert_eq!(routes.len(), loads.len());
         let retry = Timer::new()?;
         Ok(Acceptor {
             listeners,
-            moved,
-            ways,
+            rebound,
+            routes,
             loads,
             admission,
             next: 0,
-            room: descriptors.saturating_sub(limits::DESCRIPTORS_KEPT).max(1) as usize,
+            capacity: descriptors.saturating_sub(limits::DESCRIPTORS_KEPT).max(1) as usize,
             retry,
             pending: true,
-            last_complaint: None,
+            last_warning: None,
             left_out: 0,
         })
     }
 
     /// Reserves descriptors for connections that are not those of clients.
-    pub fn keep_back(&mut self, descriptors: usize) {
-        self.room = self.room.saturating_sub(descriptors).max(1);
+    pub fn reserve_descriptors(&mut self, descriptors: usize) {
+        self.capacity = self.capacity.saturating_sub(descriptors).max(1);
     }
 
     /// Registers the listeners, and the timer that ends a pause, under one token.
-    pub fn watch(&self, poller: &Poller, token: u64) -> io::Result<()> {
+    pub fn register(&self, poller: &Poller, token: u64) -> io::Result<()> {
         for (listener, _) in &self.listeners {
             poller.register(listener, token, Interest::Read)?;
         }
@@ -203,10 +203,10 @@ impl Acceptor {
     }
 
     /// Takes a listener that was bound in place of the old one.
-    pub fn take_moved(&mut self, poller: &Poller, token: u64) {
-        let mut moved = Vec::new();
-        self.moved.take(&mut moved);
-        let Some(listeners) = moved.pop() else { return };
+    pub fn take_rebound(&mut self, poller: &Poller, token: u64) {
+        let mut rebound = Vec::new();
+        self.rebound.take(&mut rebound);
+        let Some(listeners) = rebound.pop() else { return };
         if let Err(error) =
             listeners.iter().try_for_each(|(listener, _)| poller.register(listener, token, Interest::Read))
         {
@@ -218,7 +218,7 @@ impl Acceptor {
     }
 
     /// The poller has reported the token.
-    pub fn note(&mut self) {
+    pub fn on_ready(&mut self) {
         self.pending = true;
     }
 
@@ -226,16 +226,16 @@ impl Acceptor {
         self.pending
     }
 
-    /// Accepts waiting connections. Those for this executor's shard go to `here`; [`Acceptor::pass_on`] sends the
+    /// Accepts waiting connections. Those for this executor's shard go to `local`; [`Acceptor::send_to_shards`] sends the
     /// others. Returns whether there were any.
-    pub fn turn(&mut self, now: Now, here: &mut Vec<Arrival>) -> bool {
+    pub fn turn(&mut self, now: Now, local: &mut Vec<Arrival>) -> bool {
         if !std::mem::take(&mut self.pending) {
             return false;
         }
         let mut accepted = 0;
         for index in 0..self.listeners.len() {
             while accepted < ACCEPTS_PER_TURN {
-                if self.loads.iter().map(|load| load.load(Relaxed)).sum::<usize>() >= self.room {
+                if self.loads.iter().map(|load| load.load(Relaxed)).sum::<usize>() >= self.capacity {
                     self.on_accept_error(&Errno::MFILE.into(), now);
                     break;
                 }
@@ -244,7 +244,7 @@ impl Acceptor {
                         peer.set_ip(peer.ip().to_canonical());
                         accepted += 1;
                         let tls_mode = self.listeners[index].1;
-                        self.deal(Arrival { stream, peer, tls_mode }, now, here);
+                        self.assign(Arrival { stream, peer, tls_mode }, now, local);
                     }
                     Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
                     Err(error) => {
@@ -259,28 +259,28 @@ impl Acceptor {
     }
 
     /// Sends the other executors their new connections. Returns how many.
-    pub fn pass_on(&mut self) -> usize {
-        self.ways.iter_mut().map(|way| if let Post::There(outbox) = way { outbox.send() } else { 0 }).sum()
+    pub fn send_to_shards(&mut self) -> usize {
+        self.routes.iter_mut().map(|route| if let Route::Remote(outbox) = route { outbox.send() } else { 0 }).sum()
     }
 
-    fn deal(&mut self, arrival: Arrival, now: Now, here: &mut Vec<Arrival>) {
+    fn assign(&mut self, arrival: Arrival, now: Now, local: &mut Vec<Arrival>) {
         let peer = arrival.peer;
         if let Err(Refusal(reason)) = self.admission.admit(peer.ip()) {
             sockets::abort(&arrival.stream);
-            return self.complain(now, "RK4001", || format!("refused a connection from {peer}: {reason}"));
+            return self.warn_throttled(now, "RK4001", || format!("refused a connection from {peer}: {reason}"));
         }
-        let shard = self.emptiest();
+        let shard = self.least_loaded();
         self.loads[shard].fetch_add(1, Relaxed);
-        self.next = (shard + 1) % self.ways.len();
-        match &mut self.ways[shard] {
-            Post::Here => here.push(arrival),
-            Post::There(outbox) => outbox.push(arrival),
+        self.next = (shard + 1) % self.routes.len();
+        match &mut self.routes[shard] {
+            Route::Local => local.push(arrival),
+            Route::Remote(outbox) => outbox.push(arrival),
         }
     }
 
     /// The shard with the fewest connections. If several have the fewest, they get new ones in turn.
-    fn emptiest(&self) -> usize {
-        let count = self.ways.len();
+    fn least_loaded(&self) -> usize {
+        let count = self.routes.len();
         let turn = (0..count).map(|step| (self.next + step) % count);
         turn.min_by_key(|&shard| self.loads[shard].load(Relaxed)).expect("a server has a shard")
     }
@@ -289,7 +289,7 @@ impl Acceptor {
         let exhausted = [Errno::MFILE, Errno::NFILE, Errno::NOBUFS, Errno::NOMEM];
         if exhausted.iter().any(|errno| error.raw_os_error() == Some(errno.raw_os_error())) {
             self.pause();
-            self.complain(now, "RK4002", || {
+            self.warn_throttled(now, "RK4002", || {
                 format!("cannot accept connections: {error}; raise the limit of open files (ulimit -n, LimitNOFILE=)")
             });
         } else {
@@ -299,15 +299,15 @@ impl Acceptor {
     }
 
     fn pause(&self) {
-        self.retry.ring_after(Duration::from_millis(EXHAUSTED_PAUSE_MS));
+        self.retry.fire_after(Duration::from_millis(EXHAUSTED_PAUSE_MS));
     }
 
-    fn complain(&mut self, now: Now, code: &str, what: impl FnOnce() -> String) {
-        if self.last_complaint.is_some_and(|last| now.mono.millis_since(last) < COMPLAINT_MS) {
+    fn warn_throttled(&mut self, now: Now, code: &str, what: impl FnOnce() -> String) {
+        if self.last_warning.is_some_and(|last| now.mono.millis_since(last) < WARNING_INTERVAL_MS) {
             self.left_out += 1;
             return;
         }
-        self.last_complaint = Some(now.mono);
+        self.last_warning = Some(now.mono);
         tracing::warn!(code, left_out = std::mem::take(&mut self.left_out), "{}", what());
     }
 }

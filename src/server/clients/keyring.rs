@@ -12,21 +12,21 @@ use std::{fs, io, thread};
 use ringkeeper_auth::tls::{Context, Settings};
 use ringkeeper_sys::clock;
 
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 pub struct Keyring {
     context: Mutex<Arc<Context>>,
     /// The files as they were before they were read.
-    known: Vec<Trace>,
+    known: Vec<FileStamp>,
 }
 
 /// What tells one state of a file from another; `None` while it is not there.
-type Trace = Option<(u64, u64, i64, i64)>;
+type FileStamp = Option<(u64, u64, i64, i64)>;
 
 impl Keyring {
     /// Opens the stores. Errors: which setting or file is wrong, and what to do.
     pub fn open(settings: &Settings) -> Result<Keyring, String> {
-        let known = traces(&Context::files(settings));
+        let known = stamps(&Context::files(settings));
         Ok(Keyring { context: Mutex::new(Arc::new(open(settings)?)), known })
     }
 
@@ -47,15 +47,15 @@ impl Keyring {
         let mut known = self.known.clone();
         thread::Builder::new().name("certificates".to_owned()).spawn(move || {
             loop {
-                thread::sleep(LOOK_EVERY);
+                thread::sleep(CHECK_INTERVAL);
                 let Some(keyring) = keyring.upgrade() else { return };
-                let now = traces(&files);
+                let now = stamps(&files);
                 if now == known {
                     continue;
                 }
                 // Whoever replaces several files may be in the middle of it.
-                thread::sleep(LOOK_EVERY);
-                known = traces(&files);
+                thread::sleep(CHECK_INTERVAL);
+                known = stamps(&files);
                 if known != now {
                     known = now;
                     continue;
@@ -86,10 +86,10 @@ fn open(settings: &Settings) -> Result<Context, String> {
     Ok(context)
 }
 
-fn traces(files: &[PathBuf]) -> Vec<Trace> {
-    let trace = |path: &PathBuf| {
+fn stamps(files: &[PathBuf]) -> Vec<FileStamp> {
+    let stamp = |path: &PathBuf| {
         let facts = fs::metadata(path).ok()?;
         Some((facts.ino(), facts.len(), facts.ctime(), facts.ctime_nsec()))
     };
-    files.iter().map(trace).collect()
+    files.iter().map(stamp).collect()
 }

@@ -25,15 +25,15 @@ use ringkeeper_machines::shard::{Close, Effects, SecureNews};
 use ringkeeper_wire::base::{ConnId, Instant, Now, limits};
 use rustix::net::{RecvFlags, recv};
 use socket2::SockRef;
-use tls::{Greetings, Line, Secure};
+use tls::{Handshakes, StreamState, TlsState};
 
 use super::accept::{Admission, Arrival, TlsMode};
 use crate::clients::keyring::Keyring;
-use crate::executor::engine::{Engine, Parcel, Ready, Sent, Took, send_from};
+use crate::executor::engine::{Engine, Outgoing, Ready, Received, Sent, send_from};
 use crate::executor::machines::ShardMachine;
 
 /// The sockets behind a shard's connections. Lives on: every shard core.
-pub struct Net {
+pub struct ClientSockets {
     conns: Vec<Option<Conn>>,
     /// Connections whose socket may have bytes. Each is here at most once (`Conn::queued`).
     ready: Vec<ConnId>,
@@ -41,19 +41,19 @@ pub struct Net {
     unsent: Vec<ConnId>,
     held: Held,
     /// Connections that the shard has closed, and whose sockets are still open; by token.
-    leaving: VecDeque<(u64, Leaving)>,
+    closing: VecDeque<(u64, Closing)>,
     /// Closed connections whose client must still read its last replies.
-    lingering: BTreeMap<u64, Leaving>,
+    lingering: BTreeMap<u64, Closing>,
     /// The output of all lingering connections, in bytes.
     lingering_bytes: usize,
     admission: Arc<dyn Admission>,
     /// The number of this shard's connections. The acceptor reads it to distribute new ones.
     load: Arc<AtomicUsize>,
-    /// Empty between two calls of `settle`; kept for its capacity.
+    /// Empty between two calls of `flush`; kept for its capacity.
     spare: Effects,
-    /// Filled only while `settle` sends; kept for its capacity.
-    parcels: Vec<Parcel>,
-    greetings: Greetings,
+    /// Filled only while `flush` sends; kept for its capacity.
+    outgoing: Vec<Outgoing>,
+    handshakes: Handshakes,
 }
 
 struct Conn {
@@ -61,12 +61,12 @@ struct Conn {
     generation: u32,
     peer: IpAddr,
     /// `None` for plain clients.
-    secure: Option<Box<Secure>>,
+    secure: Option<Box<TlsState>>,
     /// Bytes at the front of the shard's output that have been sent already.
     sent: usize,
     /// The socket may have bytes, or the end of the stream.
     readable: bool,
-    /// It is in `Net::ready`.
+    /// It is in `ClientSockets::ready`.
     queued: bool,
     /// The client has closed its side: the socket is read until the end of the stream.
     ended: bool,
@@ -74,15 +74,15 @@ struct Conn {
     broken: bool,
     /// The socket had no room for the last send. The poller reports when it has.
     full: bool,
-    /// It is in `Net::unsent`.
+    /// It is in `ClientSockets::unsent`.
     unsent: bool,
-    /// Its output waits in `Net::held`.
+    /// Its output waits in `ClientSockets::held`.
     held: bool,
-    /// Its output is in `Net::parcels`.
-    under_way: bool,
+    /// Its output is in `ClientSockets::outgoing`.
+    in_flight: bool,
 }
 
-struct Leaving {
+struct Closing {
     stream: TcpStream,
     peer: IpAddr,
     output: Vec<u8>,
@@ -92,11 +92,11 @@ struct Leaving {
 
 /// How many sockets are closed in one turn. The system calls for each take about 15 us. So if a thousand clients leave
 /// at once, the others do not wait for all of them.
-const LEAVES_PER_TURN: usize = 16;
+const CLOSES_PER_TURN: usize = 16;
 
 /// Output up to this size is always sent, however much other clients get. It is enough for the replies to an ordinary
 /// client.
-const LITTLE_BYTES: usize = 16 * 1024;
+const SMALL_BYTES: usize = 16 * 1024;
 
 /// Sent bytes are removed from the front of an output when they are at least this many, and half of the output.
 const CUT_BYTES: usize = 64 * 1024;
@@ -104,25 +104,25 @@ const CUT_BYTES: usize = 64 * 1024;
 // Ten thousand idle sessions must stay cheap.
 const _: () = assert!(size_of::<Option<Conn>>() <= 64);
 
-impl Net {
+impl ClientSockets {
     pub fn new(
         admission: Arc<dyn Admission>,
         load: Arc<AtomicUsize>,
         keyring: Option<Arc<Keyring>>,
-    ) -> io::Result<Net> {
-        Ok(Net {
+    ) -> io::Result<ClientSockets> {
+        Ok(ClientSockets {
             conns: Vec::new(),
             ready: Vec::new(),
             unsent: Vec::new(),
             held: Held::new()?,
-            leaving: VecDeque::new(),
+            closing: VecDeque::new(),
             lingering: BTreeMap::new(),
             lingering_bytes: 0,
             admission,
             load,
             spare: Effects::default(),
-            parcels: Vec::new(),
-            greetings: Greetings::new(keyring),
+            outgoing: Vec::new(),
+            handshakes: Handshakes::new(keyring),
         })
     }
 
@@ -141,12 +141,12 @@ impl Net {
         if self.conns.len() <= slot {
             self.conns.resize_with(slot + 1, || None);
         }
-        let watched = engine.join(&stream, token(id));
+        let registered = engine.add_client(&stream, token(id));
         let conn = Conn {
             stream,
             generation: id.generation,
             peer: peer.ip(),
-            secure: Secure::of(tls_mode),
+            secure: TlsState::of(tls_mode),
             sent: 0,
             readable: false,
             queued: false,
@@ -155,20 +155,20 @@ impl Net {
             full: false,
             unsent: false,
             held: false,
-            under_way: false,
+            in_flight: false,
         };
         assert!(self.conns[slot].replace(conn).is_none(), "slot {slot} still has a socket");
         if tls_mode == TlsMode::Tls {
             machine.on_secure(id, SecureNews::Arrived, now, out);
         }
-        if let Err(error) = watched {
+        if let Err(error) = registered {
             tracing::warn!(code = "RK4002", %peer, %error, "cannot watch a new connection; closing it");
             self.hang_up(id, engine, machine, out);
         }
     }
 
-    /// Notes an event of the poller. `read` and `settle` do the work.
-    pub fn note(&mut self, ready: Ready, out: &mut Effects) {
+    /// Notes an event of the poller. `read` and `flush` do the work.
+    pub fn on_ready(&mut self, ready: Ready, out: &mut Effects) {
         let id = conn_id(ready.token);
         if let Some(conn) = self.get(id) {
             conn.ended |= ready.ended;
@@ -188,7 +188,7 @@ impl Net {
 
     /// Reads from every ready connection once. Returns whether there were any.
     ///
-    /// It reads one chunk from each, so a client that sends very much delays the others by one chunk only. `hear` gives
+    /// It reads one chunk from each, so a client that sends very much delays the others by one chunk only. `take_mail` gives
     /// the shard all committed transactions, after a request was received and before it is served. The client may have
     /// heard about these transactions from other clients, and must see them.
     pub fn read<M: ShardMachine>(
@@ -197,7 +197,7 @@ impl Net {
         engine: &mut Engine,
         now: Now,
         out: &mut Effects,
-        mut hear: impl FnMut(&mut M, &mut Effects) -> bool,
+        mut take_mail: impl FnMut(&mut M, &mut Effects) -> bool,
     ) -> bool {
         if self.ready.is_empty() {
             return false;
@@ -212,15 +212,15 @@ impl Net {
                 continue;
             }
             if !machine.wants_input(id) || conn.secure.as_ref().is_some_and(|secure| secure.is_waiting()) {
-                continue; // `Effects::resume` or `Net::greet` will bring it back; `readable` stays.
+                continue; // `Effects::resume` or `ClientSockets::run_handshakes` will bring it back; `readable` stays.
             }
-            match engine.take(&conn.stream, token(id)) {
-                Took::Bytes { bytes, more } => {
+            match engine.receive(&conn.stream, token(id)) {
+                Received::Bytes { bytes, more } => {
                     // The end of the stream may be there already, and is not reported again.
                     conn.readable = more || conn.ended;
-                    hear(machine, out);
+                    take_mail(machine, out);
                     if conn.secure.is_some() {
-                        if self.take_records(id, bytes, machine, now, out) == Line::Over {
+                        if self.take_records(id, bytes, machine, now, out) == StreamState::Ended {
                             self.hang_up(id, engine, machine, out);
                         }
                     } else {
@@ -230,11 +230,11 @@ impl Net {
                         self.enqueue(id);
                     }
                 }
-                Took::Nothing if conn.secure.as_ref().is_some_and(|secure| secure.has_ended()) => {
+                Received::Nothing if conn.secure.as_ref().is_some_and(|secure| secure.has_ended()) => {
                     self.hang_up(id, engine, machine, out);
                 }
-                Took::Nothing => conn.readable = false,
-                Took::End | Took::Failed => self.hang_up(id, engine, machine, out),
+                Received::Nothing => conn.readable = false,
+                Received::End | Received::Failed => self.hang_up(id, engine, machine, out),
             }
         }
         if self.ready.is_empty() {
@@ -250,7 +250,7 @@ impl Net {
     }
 
     /// Carries out all effects in `out` except the mail.
-    pub fn settle(&mut self, machine: &mut impl ShardMachine, engine: &mut Engine, now: Now, out: &mut Effects) {
+    pub fn flush(&mut self, machine: &mut impl ShardMachine, engine: &mut Engine, now: Now, out: &mut Effects) {
         for id in self.unsent.drain(..) {
             if let Some(conn) = get(&mut self.conns, id) {
                 conn.unsent = false;
@@ -266,7 +266,7 @@ impl Net {
             std::mem::swap(&mut work.dirty, &mut out.dirty);
             std::mem::swap(&mut work.close, &mut out.close);
             std::mem::swap(&mut work.resume, &mut out.resume);
-            // Closed connections come first: `show_out` sends their last replies.
+            // Closed connections come first: `finish_closing` sends their last replies.
             for close in work.close.drain(..) {
                 let conn = close.conn;
                 self.close(close, engine, machine, now);
@@ -274,7 +274,7 @@ impl Net {
             }
             self.hold(&mut work.dirty, machine, now.mono);
             for id in work.dirty.drain(..) {
-                sent += self.pack(id, sent < limits::TURN_SENT_BYTES, machine);
+                sent += self.prepare_send(id, sent < limits::TURN_SENT_BYTES, machine);
             }
             self.send(engine, machine, now, out);
             for id in work.resume.drain(..) {
@@ -286,36 +286,36 @@ impl Net {
         }
     }
 
-    /// Whether there is more work to do at once: output to send, sockets to close, and, if `heard` allows to read from
+    /// Whether there is more work to do at once: output to send, sockets to close, and, if `may_read` allows to read from
     /// clients, requests.
-    pub fn has_work(&self, machine: &impl ShardMachine, heard: bool) -> bool {
+    pub fn has_work(&self, machine: &impl ShardMachine, may_read: bool) -> bool {
         !self.unsent.is_empty()
-            || self.has_leaving()
-            || heard && (self.has_ready() || self.greetings.has_any() || machine.has_left())
+            || self.has_closing()
+            || may_read && (self.has_ready() || self.handshakes.has_any() || machine.has_left())
     }
 
     /// Prepares a connection's output for sending: all of it, or as much as is sent at a time. Returns the number of
     /// bytes.
-    fn pack(&mut self, id: ConnId, has_time: bool, machine: &mut impl ShardMachine) -> usize {
+    fn prepare_send(&mut self, id: ConnId, has_time: bool, machine: &mut impl ShardMachine) -> usize {
         let Some(conn) = get(&mut self.conns, id) else { return 0 };
         conn.held = false;
-        if conn.full || conn.under_way {
+        if conn.full || conn.in_flight {
             return 0;
         }
         let output = machine.output(id);
         let from = conn.sent;
-        if !has_time && output.len() - from > LITTLE_BYTES {
+        if !has_time && output.len() - from > SMALL_BYTES {
             if !std::mem::replace(&mut conn.unsent, true) {
                 self.unsent.push(id);
             }
             return 0;
         }
         let to = output.len().min(from + limits::SEND_CHUNK_BYTES);
-        conn.under_way = true;
+        conn.in_flight = true;
         let socket = conn.stream.as_raw_fd();
-        self.parcels.push(match &mut conn.secure {
-            None => Parcel { conn: id, socket, bytes: std::mem::take(output), from, to, sent: Sent::Bytes(0) },
-            Some(secure) => secure.pack(id, socket, &output[from..to]),
+        self.outgoing.push(match &mut conn.secure {
+            None => Outgoing { conn: id, socket, bytes: std::mem::take(output), from, to, sent: Sent::Bytes(0) },
+            Some(secure) => secure.prepare_send(id, socket, &output[from..to]),
         });
         if to - from == limits::ANSWER_PIECE_BYTES && machine.reads_long_answer(id) {
             // The kernel would take megabytes for a caller who does not read, and charge them to this server's control group.
@@ -326,19 +326,19 @@ impl Net {
 
     /// Sends the prepared output. The shard gets back all its unsent output before it hears about any of the sends.
     fn send(&mut self, engine: &mut Engine, machine: &mut impl ShardMachine, now: Now, out: &mut Effects) {
-        let mut parcels = std::mem::take(&mut self.parcels);
-        engine.send(&mut parcels);
+        let mut outgoing = std::mem::take(&mut self.outgoing);
+        engine.send(&mut outgoing);
         let mut secured = Vec::new();
-        for Parcel { conn: id, bytes, from, to, sent, .. } in &mut parcels {
+        for Outgoing { conn: id, bytes, from, to, sent, .. } in &mut outgoing {
             let (Some(conn), Sent::Bytes(count)) = (get(&mut self.conns, *id), *sent) else { continue };
-            conn.under_way = false;
+            conn.in_flight = false;
             conn.full = *from + count < *to;
             match &mut conn.secure {
                 None => conn.sent = *from + count,
                 Some(secure) => {
-                    conn.sent += secure.unpack(bytes, *from + count);
+                    conn.sent += secure.finish_send(bytes, *from + count);
                     std::mem::swap(bytes, machine.output(*id));
-                    secured.push((*id, secure.weigh(), secure.is_over()));
+                    secured.push((*id, secure.take_memory_change(), secure.is_over()));
                 }
             }
             if conn.sent == bytes.len() {
@@ -351,13 +351,13 @@ impl Net {
             }
             *machine.output(*id) = std::mem::take(bytes);
         }
-        for parcel in parcels.drain(..) {
-            match parcel.sent {
-                Sent::Bytes(_) => machine.on_flushed(parcel.conn, now, out),
-                Sent::Failed => self.hang_up(parcel.conn, engine, machine, out),
+        for job in outgoing.drain(..) {
+            match job.sent {
+                Sent::Bytes(_) => machine.on_flushed(job.conn, now, out),
+                Sent::Failed => self.hang_up(job.conn, engine, machine, out),
             }
         }
-        self.parcels = parcels;
+        self.outgoing = outgoing;
         for (id, change, is_over) in secured {
             if let Some(change) = change {
                 machine.on_secure(id, SecureNews::Weighs(change), now, out);
@@ -374,42 +374,42 @@ impl Net {
         // The shard may have dropped the connection and its output in the same turn.
         let gone = sent + conn.secure.as_ref().map_or(0, |secure| secure.carried());
         if close.abort || output.len() < gone {
-            return self.cut(conn.stream, conn.peer);
+            return self.reset(conn.stream, conn.peer);
         }
         if let Some(secure) = conn.secure {
             (output, sent) = (secure.last_records(&output[sent..]), 0);
         }
-        let leaving = Leaving { stream: conn.stream, peer: conn.peer, output, sent, since: now.mono };
+        let closing = Closing { stream: conn.stream, peer: conn.peer, output, sent, since: now.mono };
         match conn.full {
-            true => self.linger(token(close.conn), leaving),
-            false => self.leaving.push_back((token(close.conn), leaving)),
+            true => self.linger(token(close.conn), closing),
+            false => self.closing.push_back((token(close.conn), closing)),
         }
     }
 
     /// Sends the last replies of a few connections that the shard has closed, and closes their sockets.
-    pub fn show_out(&mut self) {
-        for _ in 0..LEAVES_PER_TURN {
-            let Some((token, mut conn)) = self.leaving.pop_front() else { return };
+    pub fn finish_closing(&mut self) {
+        for _ in 0..CLOSES_PER_TURN {
+            let Some((token, mut conn)) = self.closing.pop_front() else { return };
             match conn.send() {
-                true => self.let_go(conn.stream, conn.peer),
+                true => self.release(conn.stream, conn.peer),
                 false => self.linger(token, conn),
             }
         }
     }
 
-    /// Whether there are sockets for [`Net::show_out`].
-    fn has_leaving(&self) -> bool {
-        !self.leaving.is_empty()
+    /// Whether there are sockets for [`ClientSockets::finish_closing`].
+    fn has_closing(&self) -> bool {
+        !self.closing.is_empty()
     }
 
-    fn linger(&mut self, token: u64, mut conn: Leaving) {
+    fn linger(&mut self, token: u64, mut conn: Closing) {
         conn.output.shrink_to_fit();
         self.lingering_bytes += conn.output.len();
         self.lingering.insert(token, conn);
         while self.lingering_bytes > limits::LINGERING_BYTES_MAX {
             let owes_most = self.lingering.iter().max_by_key(|(_, conn)| conn.output.len()).map(|(token, _)| *token);
             let Some(conn) = owes_most.and_then(|token| self.stop_lingering(token)) else { return };
-            self.cut(conn.stream, conn.peer);
+            self.reset(conn.stream, conn.peer);
         }
     }
 
@@ -418,24 +418,23 @@ impl Net {
         if conn.send()
             && let Some(conn) = self.stop_lingering(token)
         {
-            self.let_go(conn.stream, conn.peer);
+            self.release(conn.stream, conn.peer);
         }
     }
 
-    fn stop_lingering(&mut self, token: u64) -> Option<Leaving> {
+    fn stop_lingering(&mut self, token: u64) -> Option<Closing> {
         let conn = self.lingering.remove(&token)?;
         self.lingering_bytes -= conn.output.len();
         Some(conn)
     }
 
     /// Resets closed connections whose clients have not read their last replies in time.
-    pub fn tick(&mut self, now: Now) {
-        let has_waited = |conn: &Leaving| now.mono.millis_since(conn.since) >= limits::LINGER_MS;
-        let late: Vec<u64> =
-            self.lingering.iter().filter(|(_, conn)| has_waited(conn)).map(|(token, _)| *token).collect();
+    pub fn on_tick(&mut self, now: Now) {
+        let is_late = |conn: &Closing| now.mono.millis_since(conn.since) >= limits::LINGER_MS;
+        let late: Vec<u64> = self.lingering.iter().filter(|(_, conn)| is_late(conn)).map(|(token, _)| *token).collect();
         for token in late {
             if let Some(conn) = self.stop_lingering(token) {
-                self.cut(conn.stream, conn.peer);
+                self.reset(conn.stream, conn.peer);
             }
         }
     }
@@ -449,34 +448,34 @@ impl Net {
             let conn = ConnId { slot: slot as u32, generation: conn.generation };
             self.close(Close { conn, abort: false }, engine, machine, now);
         }
-        while self.has_leaving() {
-            self.show_out();
+        while self.has_closing() {
+            self.finish_closing();
         }
         self.lingering.is_empty()
     }
 
     fn hang_up(&mut self, id: ConnId, engine: &mut Engine, machine: &mut impl ShardMachine, out: &mut Effects) {
         if let Some(conn) = self.remove(id, engine) {
-            self.let_go(conn.stream, conn.peer);
+            self.release(conn.stream, conn.peer);
             machine.on_hangup(id, out);
         }
     }
 
-    /// Takes the connection out of the table. It still counts for the limits, until [`Net::let_go`].
+    /// Takes the connection out of the table. It still counts for the limits, until [`ClientSockets::release`].
     fn remove(&mut self, id: ConnId, engine: &mut Engine) -> Option<Conn> {
         get(&mut self.conns, id)?;
-        engine.leave(token(id));
+        engine.remove_client(token(id));
         self.conns[id.slot as usize].take()
     }
 
-    fn cut(&self, stream: TcpStream, peer: IpAddr) {
+    fn reset(&self, stream: TcpStream, peer: IpAddr) {
         abort(&stream);
-        self.let_go(stream, peer);
+        self.release(stream, peer);
     }
 
     /// Closes the socket, which also removes it from the poller. Only now another client may come. Otherwise a client
     /// could cause any number of closed connections with output.
-    fn let_go(&self, stream: TcpStream, peer: IpAddr) {
+    fn release(&self, stream: TcpStream, peer: IpAddr) {
         drop(stream);
         self.admission.release(peer);
         self.load.fetch_sub(1, Relaxed);
@@ -507,7 +506,7 @@ fn conn_id(token: u64) -> ConnId {
     ConnId { slot: (token >> 32) as u32, generation: token as u32 }
 }
 
-impl Leaving {
+impl Closing {
     /// Sends as much output as the socket has room for. If that was all, ends the stream and returns true.
     fn send(&mut self) -> bool {
         if let Sent::Bytes(count) = send_from(&self.stream, &self.output[self.sent..]) {

@@ -22,20 +22,20 @@ use ringkeeper_wire::base::{Now, Throttle, WallMs, limits};
 use time::OffsetDateTime;
 
 /// What is written with one call: its lines are there together, or none of them is.
-const AT_ONCE: usize = 1024;
+const LINES_PER_WRITE: usize = 1024;
 
 /// Between two attempts to write what may not be lost.
 const RETRY: Duration = Duration::from_millis(500);
 
 /// How long the server's end waits for the last lines.
-const LAST_LINES: Duration = Duration::from_secs(2);
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 
-pub struct Trail {
+pub struct AuditLog {
     /// Until its thread has it.
-    log: Mutex<Option<Log>>,
-    state: Mutex<State>,
+    log: Mutex<Option<AuditFile>>,
+    state: Mutex<AuditQueue>,
     /// There is something to write, or all is written.
-    bell: Condvar,
+    changed: Condvar,
     refuses_writes: bool,
     is_full: AtomicBool,
     lost: AtomicU64,
@@ -45,7 +45,7 @@ pub struct Trail {
 }
 
 #[derive(Default)]
-struct State {
+struct AuditQueue {
     waiting: Vec<(WallMs, Audited)>,
     weight: usize,
     /// The thread sleeps until the bell rings.
@@ -74,15 +74,15 @@ impl std::fmt::Display for AuditError {
     }
 }
 
-impl Trail {
+impl AuditLog {
     /// Opens the file.
-    pub fn open(config: &AuditConfig, default: &Path, user: String) -> Result<Arc<Trail>, AuditError> {
+    pub fn open(config: &AuditConfig, default: &Path, user: String) -> Result<Arc<AuditLog>, AuditError> {
         let path = config.file.as_deref().unwrap_or(default);
-        let log = Log::open(path, config).map_err(|error| AuditError::Open { path: path.into(), error })?;
-        Ok(Arc::new(Trail {
+        let log = AuditFile::open(path, config).map_err(|error| AuditError::Open { path: path.into(), error })?;
+        Ok(Arc::new(AuditLog {
             log: Mutex::new(Some(log)),
             state: Mutex::default(),
-            bell: Condvar::new(),
+            changed: Condvar::new(),
             refuses_writes: config.refuses_writes,
             is_full: AtomicBool::new(false),
             lost: AtomicU64::new(0),
@@ -92,7 +92,7 @@ impl Trail {
     }
 
     /// From now on a thread writes what there is. Errors: the thread cannot be made.
-    pub fn start(self: &Arc<Trail>) -> Result<(), AuditError> {
+    pub fn start(self: &Arc<AuditLog>) -> Result<(), AuditError> {
         let own = self.clone();
         let write = move || own.write_all();
         thread::Builder::new().name("audit".to_owned()).spawn(write).map(drop).map_err(AuditError::NoThread)
@@ -114,7 +114,7 @@ impl Trail {
             state.waiting.push((now.wall, audited));
         }
         if std::mem::take(&mut state.sleeps) {
-            self.bell.notify_all();
+            self.changed.notify_all();
         }
     }
 
@@ -135,37 +135,37 @@ impl Trail {
     /// The server serves its first client.
     pub fn on_started(&self) {
         self.has_started.store(true, Relaxed);
-        self.say("serverStart", Outcome::Success);
+        self.record_server_event("serverStart", Outcome::Success);
     }
 
     /// The server ends, or could not start. Returns when the last lines are written, if that does not take long.
     pub fn on_stopped(&self) {
         match self.has_started.load(Relaxed) {
-            true => self.say("serverStop", Outcome::Invoked),
-            false => self.say("serverStart", Outcome::Failure),
+            true => self.record_server_event("serverStop", Outcome::Invoked),
+            false => self.record_server_event("serverStart", Outcome::Failure),
         }
         self.lock().is_ending = true;
-        self.bell.notify_all();
+        self.changed.notify_all();
         // Without a thread it is done here.
         self.write_all();
         let state = self.lock();
-        let _ = self.bell.wait_timeout_while(state, LAST_LINES, |state| !state.has_ended);
+        let _ = self.changed.wait_timeout_while(state, FLUSH_TIMEOUT, |state| !state.has_ended);
     }
 
-    fn say(&self, operation: &'static str, outcome: Outcome) {
+    fn record_server_event(&self, operation: &'static str, outcome: Outcome) {
         self.take(&mut vec![Audited::Server { operation, outcome }], clock::now());
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
+    fn lock(&self) -> MutexGuard<'_, AuditQueue> {
         self.state.lock().expect("no holder panics")
     }
 
     /// Writes until the end, unless somebody else does.
     fn write_all(&self) {
         let Some(mut log) = self.log.lock().expect("no holder panics").take() else { return };
-        let (mut errors, mut said_lost) = (Throttle::new(1, 10_000), 0);
+        let (mut errors, mut reported_lost) = (Throttle::new(1, 10_000), 0);
         while let Some(batch) = self.next() {
-            for part in batch.chunks(AT_ONCE) {
+            for part in batch.chunks(LINES_PER_WRITE) {
                 let text = self.text(part);
                 while let Err(error) = log.append(text.as_bytes()) {
                     if errors.allow(clock::now().mono).is_some() {
@@ -181,9 +181,9 @@ impl Trail {
                 }
             }
             self.is_full.store(false, Relaxed);
-            if self.lost() > said_lost && errors.allow(clock::now().mono).is_some() {
-                said_lost = self.lost();
-                tracing::error!(code = "RK2201", lost = said_lost, "clients did what the audit log does not tell");
+            if self.lost() > reported_lost && errors.allow(clock::now().mono).is_some() {
+                reported_lost = self.lost();
+                tracing::error!(code = "RK2201", lost = reported_lost, "clients did what the audit log does not tell");
             }
         }
     }
@@ -198,11 +198,11 @@ impl Trail {
             }
             if state.is_ending {
                 state.has_ended = true;
-                self.bell.notify_all();
+                self.changed.notify_all();
                 return None;
             }
             state.sleeps = true;
-            state = self.bell.wait(state).expect("no holder panics");
+            state = self.changed.wait(state).expect("no holder panics");
         }
     }
 
@@ -230,7 +230,7 @@ fn date(wall: WallMs) -> String {
 }
 
 /// The newest file, and those that were set aside: NAME.1 is the youngest of them.
-struct Log {
+struct AuditFile {
     path: PathBuf,
     file: File,
     bytes: u64,
@@ -238,20 +238,20 @@ struct Log {
     old_files: u32,
 }
 
-impl Log {
-    fn open(path: &Path, config: &AuditConfig) -> io::Result<Log> {
+impl AuditFile {
+    fn open(path: &Path, config: &AuditConfig) -> io::Result<AuditFile> {
         if let Some(folder) = path.parent() {
             create_durably(folder)?;
         }
         let file = open(path)?;
         let bytes = file.metadata()?.len();
-        Ok(Log { path: path.to_owned(), file, bytes, bytes_max: config.file_bytes, old_files: config.old_files })
+        Ok(AuditFile { path: path.to_owned(), file, bytes, bytes_max: config.file_bytes, old_files: config.old_files })
     }
 
     /// Errors: nothing of it is in the file.
     fn append(&mut self, text: &[u8]) -> io::Result<()> {
         if self.bytes > 0 && self.bytes + text.len() as u64 > self.bytes_max {
-            self.set_aside()?;
+            self.rotate()?;
         }
         if let Err(error) = self.file.write_all(text) {
             // Or the next line would go on where this one broke off.
@@ -262,7 +262,7 @@ impl Log {
         Ok(())
     }
 
-    fn set_aside(&mut self) -> io::Result<()> {
+    fn rotate(&mut self) -> io::Result<()> {
         // Made first: on a full disk it fails, and everything stays as it is.
         let next = self.named("next");
         let file = open(&next)?;
@@ -297,7 +297,7 @@ mod tests {
 
     use super::*;
 
-    fn deeds(count: usize) -> Vec<Audited> {
+    fn events(count: usize) -> Vec<Audited> {
         vec![Audited::Server { operation: "create", outcome: Outcome::Failure }; count]
     }
 
@@ -308,18 +308,18 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let config = AuditConfig { is_on: true, file_bytes: 200_000, old_files: 3, ..AuditConfig::default() };
         let path = folder.path().join("deeper/audit.log");
-        let trail = Trail::open(&config, &path, "me".to_owned()).unwrap();
-        trail.on_started();
-        trail.start().unwrap();
+        let audit_log = AuditLog::open(&config, &path, "me".to_owned()).unwrap();
+        audit_log.on_started();
+        audit_log.start().unwrap();
         for _ in 0..4 {
-            trail.take(&mut deeds(1000), NOW);
+            audit_log.take(&mut events(1000), NOW);
         }
-        trail.on_stopped();
+        audit_log.on_stopped();
         let mut files: Vec<_> = fs::read_dir(path.parent().unwrap()).unwrap().flatten().map(|it| it.path()).collect();
         files.sort();
         let text: String = files.iter().rev().map(|file| fs::read_to_string(file).unwrap()).collect();
         assert!(files.len() > 1 && files.iter().all(|file| fs::metadata(file).unwrap().len() <= 200_000), "{files:?}");
-        assert_eq!((text.lines().count(), trail.lost()), (4002, 0));
+        assert_eq!((text.lines().count(), audit_log.lost()), (4002, 0));
         let line =
             "2024-12-31 23:59:59,007 ERROR o.a.z.a.Slf4jAuditLogger: user=me\toperation=create\tresult=failure\n";
         assert_eq!(text.matches(line).count(), 4000);
@@ -330,9 +330,9 @@ mod tests {
     #[test]
     fn on_a_full_disk_lines_are_lost_or_writes_refused() {
         let start = |config: AuditConfig| {
-            let trail = Trail::open(&config, Path::new("/dev/full"), "me".to_owned()).unwrap();
-            trail.start().unwrap();
-            trail
+            let audit_log = AuditLog::open(&config, Path::new("/dev/full"), "me".to_owned()).unwrap();
+            audit_log.start().unwrap();
+            audit_log
         };
         let until = |done: &dyn Fn() -> bool| {
             (0..24_000).any(|_| {
@@ -341,10 +341,10 @@ mod tests {
             })
         };
         let loses = start(AuditConfig { refuses_writes: false, ..AuditConfig::default() });
-        loses.take(&mut deeds(7), NOW);
+        loses.take(&mut events(7), NOW);
         assert!(until(&|| loses.lost() == 7) && !loses.is_full());
         let refuses = start(AuditConfig { refuses_writes: true, ..AuditConfig::default() });
-        refuses.take(&mut deeds(7), NOW);
+        refuses.take(&mut events(7), NOW);
         assert!(until(&|| refuses.is_full()) && refuses.lost() == 0);
         refuses.on_stopped();
     }

@@ -11,36 +11,36 @@ use ringkeeper_state::journal::{DiskEffect, DiskNews};
 use ringkeeper_wire::base::Zxid;
 
 use super::effects::DiskSettings;
-use super::files::{DataDirs, plain_words};
+use super::files::{DataDirs, error_with_advice};
 use super::journal_file::{ForceSync, prepare_segment};
-use super::room::{Meter, is_lack};
+use super::room::{SpaceMeter, is_out_of_space};
 use super::set_aside::set_history_aside;
 use super::snapshot_file::SnapshotFile;
-use super::write_throttle::Pace;
+use super::write_throttle::JournalActivity;
 use crate::executor::helper::{Helper, News};
 use crate::executor::wake::Wake;
 
-pub enum Chore {
+pub enum BackgroundTask {
     Effect(DiskEffect),
     Measure(RoomOrder),
 }
 
-pub type Chores = Helper<Chore, DiskNews>;
+pub type BackgroundDisk = Helper<BackgroundTask, DiskNews>;
 
-/// Starts the thread; see [`Helper::start`]. It reads the `pace` of the journal, and gives way to it.
+/// Starts the thread; see [`Helper::start`]. It reads the `activity` of the journal, and gives way to it.
 pub fn start(
     settings: DiskSettings,
-    pace: Arc<Pace>,
+    activity: Arc<JournalActivity>,
     room: Arc<News<RoomNews>>,
     executor: Arc<Wake>,
-) -> io::Result<Chores> {
-    Helper::start("disk-chores", executor, move |wanted, news| {
-        let mut meter = Meter::new(settings.dirs.clone());
-        let mut worker = Worker { settings, pace, news, room, snapshot: None };
-        for chore in wanted {
-            match chore {
-                Chore::Measure(order) => worker.room.tell([RoomNews::Measured(meter.carry_out(order))]),
-                Chore::Effect(effect) => {
+) -> io::Result<BackgroundDisk> {
+    Helper::start("disk-chores", executor, move |tasks, news| {
+        let mut meter = SpaceMeter::new(settings.dirs.clone());
+        let mut worker = Worker { settings, activity, news, room, snapshot: None };
+        for task in tasks {
+            match task {
+                BackgroundTask::Measure(order) => worker.room.send([RoomNews::Measured(meter.carry_out(order))]),
+                BackgroundTask::Effect(effect) => {
                     meter.on_files_changed();
                     worker.carry_out(effect);
                 }
@@ -51,7 +51,7 @@ pub fn start(
 
 struct Worker {
     settings: DiskSettings,
-    pace: Arc<Pace>,
+    activity: Arc<JournalActivity>,
     news: Arc<News<DiskNews>>,
     room: Arc<News<RoomNews>>,
     /// The snapshot that is being written. `None` after a failure, which the replica has been told.
@@ -59,30 +59,30 @@ struct Worker {
 }
 
 impl Worker {
-    fn carry_out(&mut self, chore: DiskEffect) {
-        let _names = super::packer::hold_names();
+    fn carry_out(&mut self, task: DiskEffect) {
+        let _names = super::packer::lock_segment_names();
         let dirs = &self.settings.dirs;
-        match chore {
+        match task {
             DiskEffect::WriteBatch(_) | DiskEffect::CheckSnapshot(_) => unreachable!("a thread of its own does it"),
             DiskEffect::PrepareSegment { segment, bytes, recycle } => {
                 let path = dirs.segment_path(segment);
                 let old = recycle.map(|old| dirs.segment_path(old));
                 let before = inode(&path);
                 let force_sync = if self.settings.force_sync { ForceSync::Yes } else { ForceSync::No };
-                let done = prepare_segment(&path, bytes, old.as_deref(), force_sync, &self.pace);
-                if done.as_ref().is_err_and(is_lack) && inode(&path) == before {
+                let done = prepare_segment(&path, bytes, old.as_deref(), force_sync, &self.activity);
+                if done.as_ref().is_err_and(is_out_of_space) && inode(&path) == before {
                     // Neither holds anything that counts, and the next attempt may need their room.
                     // A note of 0.1 names the segment that is prepared.
                     let is_noted =
                         dirs.noted_segment().ok().flatten().is_some_and(|noted| noted.file_name() == path.file_name());
                     let prepared = Some(path).filter(|_| !is_noted || dirs.forget_journal().is_ok());
                     old.into_iter().chain(prepared).filter(|file| file.exists()).for_each(delete);
-                    return self.room.tell([RoomNews::NoneForSegment]);
+                    return self.room.send([RoomNews::NoneForSegment]);
                 }
-                self.news.tell([match done {
+                self.news.send([match done {
                     Ok(()) => DiskNews::SegmentReady(segment),
                     Err(error) => {
-                        DiskNews::Failed(format!("cannot prepare {}: {}", path.display(), plain_words(&error)))
+                        DiskNews::Failed(format!("cannot prepare {}: {}", path.display(), error_with_advice(&error)))
                     }
                 }]);
             }
@@ -93,12 +93,12 @@ impl Worker {
             DiskEffect::SetAsideSnapshot(zxid) => set_aside(dirs.snapshot_path(zxid)),
             DiskEffect::SnapshotOpen { zxid } => {
                 let opened = SnapshotFile::create(zxid, dirs.snapshot_path(zxid));
-                self.snapshot = self.tell(zxid, opened, DiskNews::SnapshotReady);
+                self.snapshot = self.report(zxid, opened, DiskNews::SnapshotReady);
             }
             DiskEffect::SnapshotChunk { bytes } => {
                 let Some(file) = self.snapshot.take() else { return };
                 let zxid = file.zxid();
-                self.snapshot = self.tell(zxid, file.append(&bytes), DiskNews::SnapshotReady);
+                self.snapshot = self.report(zxid, file.append(&bytes), DiskNews::SnapshotReady);
             }
             DiskEffect::SnapshotClose { zxid } => {
                 let Some(file) = self.snapshot.take() else { return };
@@ -107,7 +107,7 @@ impl Worker {
                 // With its name it may count, so it cannot be given up for lack of room any more.
                 let finished =
                     file.finish().map_err(|it| if inode(&path) == before { it } else { io::Error::other(it) });
-                self.tell(zxid, finished, DiskNews::SnapshotWritten(zxid));
+                self.report(zxid, finished, DiskNews::SnapshotWritten(zxid));
             }
             DiskEffect::SnapshotAbort { .. } => {
                 if let Some(file) = self.snapshot.take() {
@@ -117,16 +117,16 @@ impl Worker {
         }
     }
 
-    fn tell<T>(&self, zxid: Zxid, result: io::Result<T>, done: DiskNews) -> Option<T> {
+    fn report<T>(&self, zxid: Zxid, result: io::Result<T>, done: DiskNews) -> Option<T> {
         let (value, news) = match result {
             Ok(value) => (Some(value), done),
-            Err(error) if is_lack(&error) => {
-                self.room.tell([RoomNews::NoneForSnapshot(zxid)]);
+            Err(error) if is_out_of_space(&error) => {
+                self.room.send([RoomNews::NoneForSnapshot(zxid)]);
                 return None;
             }
-            Err(error) => (None, DiskNews::SnapshotFailed(zxid, plain_words(&error))),
+            Err(error) => (None, DiskNews::SnapshotFailed(zxid, error_with_advice(&error))),
         };
-        self.news.tell([news]);
+        self.news.send([news]);
         value
     }
 }

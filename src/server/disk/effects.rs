@@ -1,6 +1,6 @@
 //! Carries out the replica's disk effects, and tells it the results.
 //!
-//! Batches go to the journal's thread (`journal_thread.rs`), all other work to another thread (`chores.rs`). So the
+//! Batches go to the journal's thread (`journal_thread.rs`), all other work to another thread (`background.rs`). So the
 //! journal never waits for slow work.
 
 use std::io;
@@ -12,11 +12,11 @@ use ringkeeper_machines::replica::{Reread, Rereading};
 use ringkeeper_state::journal::{DiskEffect, DiskNews};
 use ringkeeper_wire::base::Zxid;
 
-use super::background::{self, Chore, Chores};
+use super::background::{self, BackgroundDisk, BackgroundTask};
 use super::files::DataDirs;
 use super::journal_thread::JournalThread;
-use super::loss_monitor::Writing;
-use super::notes::Scribe;
+use super::loss_monitor::OpenSegment;
+use super::notes::NoteWriter;
 use super::snapshot_check;
 use crate::executor::helper::{Helper, News};
 use crate::executor::wake::Wake;
@@ -29,26 +29,26 @@ pub struct DiskSettings {
     pub force_sync: bool,
     /// A journal write that takes longer causes a warning (`fsync.warningthresholdms`).
     pub slow_write: Duration,
-    pub writing: Arc<Writing>,
+    pub open_segment: Arc<OpenSegment>,
     /// `ringkeeper.packJournal`.
     pub packs: bool,
 }
 
 /// The longest time of a write on a good disk.
-const PATIENCE: Duration = Duration::from_micros(250);
+const YIELD_AFTER: Duration = Duration::from_micros(250);
 
 /// The driver's access to the disk. Lives on: the replication core.
 pub struct DiskPort {
     journal: JournalThread,
-    chores: Chores,
-    writing: Arc<Writing>,
+    background: BackgroundDisk,
+    open_segment: Arc<OpenSegment>,
     /// What the thread of the chores says of the room.
     room: Arc<News<RoomNews>>,
     /// Reads snapshots back.
     checks: Helper<Zxid, DiskNews>,
     /// Reads the whole state again, when a member needs another one than it has in memory.
     pub rereads: Helper<Rereading, Reread>,
-    pub scribe: Scribe,
+    pub note_writer: NoteWriter,
     /// How many batches the journal's thread has.
     handed_over: usize,
     /// How many segments are being prepared.
@@ -67,15 +67,15 @@ impl DiskPort {
         let dirs = settings.dirs.clone();
         let room = Arc::new(News::new(executor.clone()));
         Ok(DiskPort {
-            rereads: Helper::start("state-reader", executor.clone(), move |wanted, told| {
-                wanted.iter().for_each(|order: Rereading| told.tell([order.read(&dirs)]));
+            rereads: Helper::start("state-reader", executor.clone(), move |requests, replies| {
+                requests.iter().for_each(|order: Rereading| replies.send([order.read(&dirs)]));
             })?,
-            scribe: Scribe::start(settings.clone())?,
-            chores: background::start(settings.clone(), journal.pace(), room.clone(), executor.clone())?,
+            note_writer: NoteWriter::start(settings.clone())?,
+            background: background::start(settings.clone(), journal.activity(), room.clone(), executor.clone())?,
             room,
             checks: snapshot_check::start(settings.dirs, executor.clone())?,
             journal,
-            writing: settings.writing,
+            open_segment: settings.open_segment,
             handed_over: 0,
             preparing: 0,
             writing_since: None,
@@ -84,7 +84,7 @@ impl DiskPort {
 
     /// Hands an effect to the thread that carries it out.
     pub fn submit(&mut self, effect: DiskEffect) {
-        self.writing.on_effect(&effect);
+        self.open_segment.on_effect(&effect);
         match effect {
             DiskEffect::WriteBatch(batch) => {
                 self.writing_since = Some(Instant::now());
@@ -92,15 +92,15 @@ impl DiskPort {
                 self.journal.write(batch);
             }
             DiskEffect::CheckSnapshot(zxid) => self.checks.submit(zxid),
-            chore => {
-                self.preparing += usize::from(matches!(chore, DiskEffect::PrepareSegment { .. }));
-                self.chores.submit(Chore::Effect(chore));
+            task => {
+                self.preparing += usize::from(matches!(task, DiskEffect::PrepareSegment { .. }));
+                self.background.submit(BackgroundTask::Effect(task));
             }
         }
     }
 
     pub fn measure(&self, order: RoomOrder) {
-        self.chores.submit(Chore::Measure(order));
+        self.background.submit(BackgroundTask::Measure(order));
     }
 
     pub fn take_room_news(&mut self) -> Vec<RoomNews> {
@@ -126,7 +126,7 @@ impl DiskPort {
             self.writing_since = None;
         }
         let before = out.len();
-        out.extend(self.chores.take_news());
+        out.extend(self.background.take_news());
         self.preparing -= answers(&out[before..]);
         out.extend(self.checks.take_news());
     }
@@ -137,7 +137,7 @@ impl DiskPort {
     /// disk: if it has used up its share when the disk answers, the scheduler lets it run only at the next tick,
     /// milliseconds later.
     pub fn end_turn(&self) {
-        if self.writing_since.is_some_and(|since| since.elapsed() > PATIENCE) {
+        if self.writing_since.is_some_and(|since| since.elapsed() > YIELD_AFTER) {
             std::thread::yield_now();
         }
     }
@@ -145,10 +145,10 @@ impl DiskPort {
     /// Whether there is news. Other threads also wake the executor for theirs.
     pub fn has_news(&self) -> bool {
         self.journal.has_news()
-            || self.chores.has_news()
+            || self.background.has_news()
             || self.checks.has_news()
             || self.rereads.has_news()
-            || self.room.are_there()
+            || self.room.has_pending()
     }
 
     /// Whether no batch is being written, no segment is being prepared, and the driver has taken all news about them.
@@ -176,7 +176,7 @@ mod tests {
             dirs,
             force_sync: true,
             slow_write: Duration::from_secs(60),
-            writing: Arc::default(),
+            open_segment: Arc::default(),
             packs: false,
         };
         (DiskPort::start(settings, &Wake::new().unwrap()).unwrap(), file)
@@ -217,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn a_write_that_fails_is_told() {
+    fn a_failed_write_is_reported() {
         let folder = tempfile::tempdir().unwrap();
         let (mut port, file) = port(&folder, 2);
         std::fs::remove_file(&file).unwrap();

@@ -19,8 +19,8 @@ use ringkeeper_wire::base::Epoch;
 use ringkeeper_zab::card::Key;
 
 use super::dynamic_config::ZooCfg;
-use super::files::plain_words;
-use super::room::{RETRY_PAUSE, is_lack};
+use super::files::error_with_advice;
+use super::room::{RETRY_PAUSE, is_out_of_space};
 use crate::executor::helper::Helper;
 use crate::executor::wake::Wake;
 
@@ -36,18 +36,18 @@ pub fn read_leniently(folder: &Path) -> io::Result<Epochs> {
     read_or(folder, |_| Ok(-1))
 }
 
-fn read_or(folder: &Path, nonsense: fn(io::Error) -> io::Result<i64>) -> io::Result<Epochs> {
+fn read_or(folder: &Path, on_invalid: fn(io::Error) -> io::Result<i64>) -> io::Result<Epochs> {
     let number = |path: &Path| -> io::Result<Option<i64>> {
-        let say = |kind, what: String| io::Error::new(kind, format!("{}: {what}", path.display()));
+        let named = |kind, what: String| io::Error::new(kind, format!("{}: {what}", path.display()));
         match fs::read(path) {
             Ok(text) => {
                 let text = String::from_utf8_lossy(&text);
                 let line = text.lines().next().unwrap_or("").trim();
-                let bad = || say(io::ErrorKind::InvalidData, format!("{line:?} is not an epoch; {REPAIR}"));
-                line.parse().or_else(|_| nonsense(bad())).map(Some)
+                let bad = || named(io::ErrorKind::InvalidData, format!("{line:?} is not an epoch; {REPAIR}"));
+                line.parse().or_else(|_| on_invalid(bad())).map(Some)
             }
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(say(error.kind(), plain_words(&error))),
+            Err(error) => Err(named(error.kind(), error_with_advice(&error))),
         }
     };
     let current = path(folder, EpochFile::Current);
@@ -77,7 +77,7 @@ fn unfinished(path: &Path) -> PathBuf {
 }
 
 /// What a member keeps beside its data.
-pub enum Kept {
+pub enum Persist {
     Epoch(EpochFile, Epoch),
     Lists(ZooCfg, Box<Lists>),
     /// Nobody waits for it.
@@ -85,7 +85,7 @@ pub enum Kept {
 }
 
 /// Why something is not on disk.
-pub enum NotKept {
+pub enum NotPersisted {
     /// It is written again, from its beginning, until there is room.
     Yet(RoomNews),
     Failed(PersistError),
@@ -104,43 +104,49 @@ pub enum PersistError {
 impl std::fmt::Display for PersistError {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            PersistError::Epoch { path, error } => write!(f, "cannot write {}: {}", path.display(), plain_words(error)),
+            PersistError::Epoch { path, error } => {
+                write!(f, "cannot write {}: {}", path.display(), error_with_advice(error))
+            }
             PersistError::Lists(error) => write!(f, "{error}"),
         }
     }
 }
 
 /// Writes in the order of the requests. Tells what is on disk now.
-pub type EpochWriter = Helper<Kept, Result<PeerNews<'static>, NotKept>>;
+pub type EpochWriter = Helper<Persist, Result<PeerNews<'static>, NotPersisted>>;
 
 /// Starts the thread; see [`Helper::start`]. `folder`: the folder of the snapshots.
 pub fn start(folder: PathBuf, executor: Arc<Wake>) -> io::Result<EpochWriter> {
-    Helper::start("epochs", executor, move |wanted, told| {
-        let when_room = |lack: RoomNews, write: &dyn Fn() -> io::Result<()>| loop {
+    Helper::start("epochs", executor, move |requests, replies| {
+        let retry_until_room = |lack: RoomNews, write: &dyn Fn() -> io::Result<()>| loop {
             match write() {
                 // Unless the server has ended.
-                Err(error) if is_lack(&error) && Arc::strong_count(&told) > 1 => told.tell([Err(NotKept::Yet(lack))]),
+                Err(error) if is_out_of_space(&error) && Arc::strong_count(&replies) > 1 => {
+                    replies.send([Err(NotPersisted::Yet(lack))])
+                }
                 done => return done,
             }
             std::thread::sleep(RETRY_PAUSE);
         };
-        for kept in wanted {
-            let news = match kept {
-                Kept::Epoch(file, Epoch(epoch)) => when_room(RoomNews::NoneForEpoch, &|| write(&folder, file, epoch))
-                    .map(|()| PeerNews::EpochWritten { file, epoch })
-                    .map_err(|error| PersistError::Epoch { path: path(&folder, file), error }),
-                Kept::Lists(zoo_cfg, lists) => {
-                    when_room(RoomNews::NoneForLists, &|| super::dynamic_config::write(&zoo_cfg, &lists))
+        for request in requests {
+            let news = match request {
+                Persist::Epoch(file, Epoch(epoch)) => {
+                    retry_until_room(RoomNews::NoneForEpoch, &|| write(&folder, file, epoch))
+                        .map(|()| PeerNews::EpochWritten { file, epoch })
+                        .map_err(|error| PersistError::Epoch { path: path(&folder, file), error })
+                }
+                Persist::Lists(zoo_cfg, lists) => {
+                    retry_until_room(RoomNews::NoneForLists, &|| super::dynamic_config::write(&zoo_cfg, &lists))
                         .map(|()| PeerNews::ListsWritten)
                         .map_err(PersistError::Lists)
                 }
-                Kept::Key(zoo_cfg, key) => {
+                Persist::Key(zoo_cfg, key) => {
                     super::dynamic_config::write_key(&zoo_cfg, &key);
                     continue;
                 }
             };
             let has_failed = news.is_err();
-            told.tell([news.map_err(NotKept::Failed)]);
+            replies.send([news.map_err(NotPersisted::Failed)]);
             if has_failed {
                 return; // Nothing may overtake it. The server stops.
             }

@@ -63,7 +63,7 @@ impl std::fmt::Display for LockError {
             LockError::Taken { directory, pid: None } => {
                 write!(f, "another server is running on the data directory {}", directory.display())
             }
-            LockError::Io { path, error } => write!(f, "cannot use {}: {}", path.display(), plain_words(error)),
+            LockError::Io { path, error } => write!(f, "cannot use {}: {}", path.display(), error_with_advice(error)),
         }
     }
 }
@@ -221,22 +221,22 @@ impl BootMedia for DataDirs {
 /// Locks the folder, and its file `lock`: release 0.1 knows only that, and it works also where folders cannot be locked.
 fn take_lock(folder: &Path) -> Result<[File; 2], LockError> {
     let path = folder.join("lock");
-    let say = |error| LockError::Io { path: path.clone(), error };
+    let io_error = |error| LockError::Io { path: path.clone(), error };
     let taken = || LockError::Taken {
         directory: folder.parent().unwrap_or(folder).to_path_buf(),
         pid: fs::read_to_string(&path).ok().and_then(|holder| holder.trim().parse().ok()),
     };
     let locked =
         lock_folder(folder).map_err(|error| LockError::Io { path: folder.into(), error })?.ok_or_else(taken)?;
-    let mut file = private().read(true).truncate(false).open(&path).map_err(say)?;
+    let mut file = private().read(true).truncate(false).open(&path).map_err(io_error)?;
     match flock(&file, FlockOperation::NonBlockingLockExclusive) {
         Ok(()) => {}
         Err(rustix::io::Errno::WOULDBLOCK) => return Err(taken()),
-        Err(error) => return Err(say(error.into())),
+        Err(error) => return Err(io_error(error.into())),
     }
-    let told = file.set_len(0).and_then(|()| file.rewind()).and_then(|()| writeln!(file, "{}", std::process::id()));
+    let written = file.set_len(0).and_then(|()| file.rewind()).and_then(|()| writeln!(file, "{}", std::process::id()));
     // A server must be able to start on a full disk. The lock works also without the pid.
-    if let Err(error) = told {
+    if let Err(error) = written {
         tracing::warn!(code = "RK2106", %error, "cannot write the pid into the lock file");
     }
     Ok([locked, file])
@@ -267,7 +267,7 @@ fn numbered(folder: &Path, prefix: &str) -> io::Result<Vec<u64>> {
 }
 
 /// An error of the operating system as text, with advice for the operator if there is any.
-pub fn plain_words(error: &io::Error) -> String {
+pub fn error_with_advice(error: &io::Error) -> String {
     match error.kind() {
         io::ErrorKind::StorageFull => format!("the disk is full ({error}): free some space and start the server again"),
         io::ErrorKind::QuotaExceeded => {
@@ -301,7 +301,7 @@ mod tests {
     }
 
     #[test]
-    fn the_word_that_a_member_is_new_counts_once() {
+    fn the_initialize_file_counts_once() {
         let temp = tempfile::tempdir().unwrap();
         let root = temp.path();
         let dirs = DataDirs::new(&root.join("data"), &root.join("log"));
@@ -325,7 +325,7 @@ mod tests {
     }
 
     #[test]
-    fn files_are_listed_in_order_and_strangers_are_left_alone() {
+    fn files_are_listed_in_order_and_unknown_ones_are_left_alone() {
         let temp = tempfile::tempdir().unwrap();
         let root = temp.path();
         let dirs = DataDirs::new(&root.join("data"), &root.join("log"));

@@ -12,7 +12,7 @@ use ringkeeper_machines::replica::{Booted, Note, Replica};
 use ringkeeper_sys::{durable, random};
 use ringkeeper_wire::codec::stamp::{EnsembleId, Identity};
 
-use super::files::{DataDirs, plain_words};
+use super::files::{DataDirs, error_with_advice};
 
 pub const FILE: &str = "identity";
 
@@ -53,7 +53,7 @@ pub enum IdentityError {
 impl std::fmt::Display for IdentityError {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            IdentityError::Unreadable { path, error } => write!(f, "{}: {}", path.display(), plain_words(error)),
+            IdentityError::Unreadable { path, error } => write!(f, "{}: {}", path.display(), error_with_advice(error)),
             IdentityError::NotesUnreadable(error) => write!(f, "{error}"),
             IdentityError::TwoEnsembles { snapshots, one, journal, other } => write!(
                 f,
@@ -152,7 +152,7 @@ pub fn read_for_standalone(dirs: &DataDirs) -> Result<Option<Label>, IdentityErr
 }
 
 /// After it has read them. Errors: the configuration disowns the data's list of servers.
-pub fn go_on(dirs: &DataDirs, before: Option<Label>, booted: &mut Booted) -> Result<(), IdentityError> {
+pub fn adopt(dirs: &DataDirs, before: Option<Label>, booted: &mut Booted) -> Result<(), IdentityError> {
     let mut label = label_for(&booted.replica, before)?;
     let mut written = Ok(());
     if let Some(why) = &booted.damaged {
@@ -167,7 +167,7 @@ pub fn go_on(dirs: &DataDirs, before: Option<Label>, booted: &mut Booted) -> Res
         written = booted.replica.note().map_or(Ok(()), |note| dirs.write_note(&note));
     }
     if let Err(error) = written.and_then(|()| dirs.write_label(&label)) {
-        let error = plain_words(&error);
+        let error = error_with_advice(&error);
         tracing::warn!(code = "RK2106", error, "cannot write has-journal or identity: damage may not be noticed");
     }
     if let Some(identity) = label.agreed() {

@@ -18,7 +18,7 @@ use ringkeeper_sys::durable::{self, Draft};
 use ringkeeper_wire::base::limits;
 use zerocopy::{FromBytes, FromZeros, Immutable, IntoBytes};
 
-use super::write_throttle::{Filling, Pace};
+use super::write_throttle::{JournalActivity, WriteThrottle};
 
 /// A segment open for writing.
 pub struct JournalFile {
@@ -38,7 +38,7 @@ pub struct JournalFile {
 pub struct Block([u8; limits::BLOCK_BYTES]);
 
 /// Whether the warning about the page cache has been logged.
-static SAID_BUFFERED: AtomicBool = AtomicBool::new(false);
+static WARNED_BUFFERED: AtomicBool = AtomicBool::new(false);
 
 impl JournalFile {
     /// Opens a prepared segment. With `sync` = false the kernel decides when writes are durable (`forceSync=no`).
@@ -66,12 +66,12 @@ impl JournalFile {
         if self.is_direct {
             match self.write_direct(offset, bytes) {
                 // Some file systems accept O_DIRECT when the file is opened, and refuse the write.
-                Err(error) if is_refusal(&error) => self.fall_back(error)?,
+                Err(error) if refuses_direct_io(&error) => self.fall_back(error)?,
                 other => return other,
             }
         }
         if std::mem::take(&mut self.is_first) {
-            self.renew_before(offset)?;
+            self.rewrite_before(offset)?;
         }
         self.file.write_all_at(bytes, offset)?;
         if self.sync { self.file.sync_data() } else { Ok(()) }
@@ -80,7 +80,7 @@ impl JournalFile {
     /// Writes the bytes before `offset` again, because they may be in memory only. When the sync of a buffered write
     /// fails, Linux marks its pages as written, though they are not on the disk. The next start reads them from memory
     /// as if they were. After this, the next sync writes them to the disk.
-    fn renew_before(&self, offset: u64) -> io::Result<()> {
+    fn rewrite_before(&self, offset: u64) -> io::Result<()> {
         // There was only one write at a time, so at most one batch can have failed. Only a batch of a single, very long
         // record is longer than this.
         let length = offset.min(limits::BATCH_BYTES_MAX as u64);
@@ -131,10 +131,10 @@ impl JournalFile {
 }
 
 fn open_buffered(path: &Path, why: io::Error) -> io::Result<File> {
-    if !is_refusal(&why) {
+    if !refuses_direct_io(&why) {
         return Err(why);
     }
-    if !SAID_BUFFERED.swap(true, Relaxed) {
+    if !WARNED_BUFFERED.swap(true, Relaxed) {
         tracing::warn!(
             code = "RK2102",
             "the file system of the journal refuses direct writes (O_DIRECT): they go through the page cache \
@@ -144,7 +144,7 @@ fn open_buffered(path: &Path, why: io::Error) -> io::Result<File> {
     OpenOptions::new().read(true).write(true).open(path)
 }
 
-pub fn is_refusal(error: &io::Error) -> bool {
+pub fn refuses_direct_io(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::InvalidInput | io::ErrorKind::Unsupported)
 }
 
@@ -159,13 +159,13 @@ pub enum ForceSync {
 /// done.
 ///
 /// A recycled file keeps its old bytes, because the journal recognises old batches. A new file is filled at a speed
-/// that depends on the journal's `pace`.
+/// that depends on the journal's `activity`.
 pub fn prepare_segment(
     path: &Path,
     bytes: u64,
     recycle: Option<&Path>,
     force_sync: ForceSync,
-    pace: &Pace,
+    activity: &JournalActivity,
 ) -> io::Result<()> {
     let sync = force_sync == ForceSync::Yes;
     if let Some(old) = recycle
@@ -173,8 +173,8 @@ pub fn prepare_segment(
     {
         return if sync { durable::rename(old, path) } else { fs::rename(old, path) };
     }
-    let draft = match fill(path, libc::O_DIRECT, bytes, pace) {
-        Err(error) if is_refusal(&error) => fill(path, 0, bytes, pace)?,
+    let draft = match fill(path, libc::O_DIRECT, bytes, activity) {
+        Err(error) if refuses_direct_io(&error) => fill(path, 0, bytes, activity)?,
         filled => filled?,
     };
     if sync { draft.finish() } else { draft.finish_unsynced() }?;
@@ -191,22 +191,22 @@ const SLICE_BYTES: usize = 256 << 10;
 #[repr(align(4096))]
 struct Slice([u8; SLICE_BYTES]);
 
-fn fill(path: &Path, flags: i32, bytes: u64, pace: &Pace) -> io::Result<Draft> {
+fn fill(path: &Path, flags: i32, bytes: u64, activity: &JournalActivity) -> io::Result<Draft> {
     let draft = Draft::open(path, durable::temporary(path), durable::private().custom_flags(flags))?;
-    write_zeros(draft.file(), &zeroed().0, bytes, pace)?;
+    write_zeros(draft.file(), &zeroed().0, bytes, activity)?;
     Ok(draft)
 }
 
-fn write_zeros(file: &File, zeros: &[u8], bytes: u64, pace: &Pace) -> io::Result<()> {
+fn write_zeros(file: &File, zeros: &[u8], bytes: u64, activity: &JournalActivity) -> io::Result<()> {
     // Reserves all blocks at once, if the file system can, so that they are contiguous.
     match rustix::fs::fallocate(file, rustix::fs::FallocateFlags::empty(), 0, bytes).map_err(io::Error::from) {
-        Err(error) if super::room::is_lack(&error) => return Err(error),
+        Err(error) if super::room::is_out_of_space(&error) => return Err(error),
         _ => {}
     }
-    let mut filling = Filling::begin(pace);
+    let mut throttle = WriteThrottle::begin(activity);
     let mut at = 0;
     while at < bytes {
-        filling.give_way(at);
+        throttle.give_way(at);
         let count = (bytes - at).min(zeros.len() as u64);
         file.write_all_at(&zeros[..count as usize], at)?;
         at += count;
@@ -245,9 +245,9 @@ mod tests {
             is_first: true,
             aligned: Vec::new(),
         };
-        file.renew_before(0).unwrap();
+        file.rewrite_before(0).unwrap();
         assert!(!is_renewed());
-        file.renew_before(2 * BLOCK as u64).unwrap();
+        file.rewrite_before(2 * BLOCK as u64).unwrap();
         assert!(is_renewed());
         assert_eq!(fs::read(&path).unwrap(), bytes);
     }

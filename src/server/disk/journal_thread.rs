@@ -22,10 +22,10 @@ use std::time::Instant;
 use ringkeeper_state::journal::{Batch, DiskNews, SegmentId};
 
 use super::effects::DiskSettings;
-use super::files::plain_words;
+use super::files::error_with_advice;
 use super::journal_file::JournalFile;
 use super::packer;
-use super::write_throttle::Pace;
+use super::write_throttle::JournalActivity;
 use crate::executor::helper::{News, Queue};
 use crate::executor::wake::Wake;
 
@@ -37,7 +37,7 @@ pub struct JournalThread {
 struct Shared {
     batches: Queue<Batch>,
     news: News<DiskNews>,
-    pace: Arc<Pace>,
+    activity: Arc<JournalActivity>,
 }
 
 /// What only the thread has.
@@ -57,8 +57,12 @@ enum JournalError {
 impl std::fmt::Display for JournalError {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            JournalError::Open { path, error } => write!(f, "cannot open {}: {}", path.display(), plain_words(error)),
-            JournalError::Write { path, error } => write!(f, "cannot write {}: {}", path.display(), plain_words(error)),
+            JournalError::Open { path, error } => {
+                write!(f, "cannot open {}: {}", path.display(), error_with_advice(error))
+            }
+            JournalError::Write { path, error } => {
+                write!(f, "cannot write {}: {}", path.display(), error_with_advice(error))
+            }
         }
     }
 }
@@ -69,14 +73,16 @@ impl JournalThread {
     ///
     /// Errors: the thread could not be started.
     pub fn start(settings: DiskSettings, executor: Arc<Wake>) -> io::Result<JournalThread> {
-        let shared = Arc::new(Shared { batches: Queue::default(), news: News::new(executor), pace: Arc::default() });
+        let shared =
+            Arc::new(Shared { batches: Queue::default(), news: News::new(executor), activity: Arc::default() });
         let theirs = shared.clone();
-        let packer = settings.packs.then(|| packer::start(settings.dirs.clone(), shared.pace.clone())).transpose()?;
+        let packer =
+            settings.packs.then(|| packer::start(settings.dirs.clone(), shared.activity.clone())).transpose()?;
         std::thread::Builder::new().name("journal".into()).spawn(move || {
             ask_for_short_slices();
             let mut writer = Writer { settings, open: None, packer };
             while let Some(batch) = theirs.batches.next() {
-                theirs.news.tell([writer.land(&batch, &theirs.pace)]);
+                theirs.news.send([writer.land(&batch, &theirs.activity)]);
             }
         })?;
         Ok(JournalThread { shared })
@@ -87,12 +93,12 @@ impl JournalThread {
         self.shared.batches.push(batch);
     }
 
-    pub fn pace(&self) -> Arc<Pace> {
-        self.shared.pace.clone()
+    pub fn activity(&self) -> Arc<JournalActivity> {
+        self.shared.activity.clone()
     }
 
     pub fn has_news(&self) -> bool {
-        self.shared.news.are_there()
+        self.shared.news.has_pending()
     }
 
     /// Moves all news to the end of `out`.
@@ -108,12 +114,12 @@ impl Drop for JournalThread {
 }
 
 impl Writer {
-    fn land(&mut self, batch: &Batch, pace: &Pace) -> DiskNews {
+    fn land(&mut self, batch: &Batch, activity: &JournalActivity) -> DiskNews {
         let started = Instant::now();
-        pace.on_write();
+        activity.on_write();
         let written = self.write(batch);
         let (took, bytes) = (started.elapsed(), batch.bytes.len());
-        pace.on_written(bytes);
+        activity.on_written(bytes);
         if took > self.settings.slow_write {
             tracing::warn!(
                 code = "RK2101",
@@ -148,7 +154,7 @@ impl Writer {
             let path = self.path(segment);
             let file = JournalFile::open(segment, &path, self.settings.force_sync, self.open.is_none());
             let file = file.map_err(|error| JournalError::Open { path: self.path(segment), error })?;
-            self.settings.writing.on_opened(segment, file.file());
+            self.settings.open_segment.on_opened(segment, file.file());
             self.open = Some(file);
         }
         Ok(self.open.as_mut().expect("opened above"))

@@ -17,22 +17,22 @@ use ringkeeper_state::journal::{DiskEffect, SegmentId};
 use ringkeeper_sys::durable::{self, Draft};
 use ringkeeper_sys::layout::{Contents, is_same_file};
 
-use super::files::{DataDirs, plain_words};
+use super::files::{DataDirs, error_with_advice};
 use crate::executor::stop::Stop;
 
 const INTERVAL: Duration = Duration::from_millis(250);
 
 /// How long the end of a server waits for the last look, and for the mark.
-const PATIENCE: Duration = Duration::from_secs(5);
+const FINISH_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// No segment has this number.
 const NO_SEGMENT: u64 = u64::MAX;
 
 /// The segment that is being written.
 #[derive(Debug, Default)]
-pub struct Writing {
+pub struct OpenSegment {
     /// Where the last batch went, unless the replica has given that segment up since. An executor sets it, so it has no lock.
-    wanted: AtomicU64,
+    current: AtomicU64,
     opened: Mutex<Option<Arc<Opened>>>,
 }
 
@@ -43,15 +43,15 @@ struct Opened {
     bytes: u64,
 }
 
-impl Writing {
+impl OpenSegment {
     /// To be called before the effect is carried out.
     pub fn on_effect(&self, effect: &DiskEffect) {
         match effect {
-            DiskEffect::WriteBatch(batch) => self.wanted.store(batch.segment.0, SeqCst),
+            DiskEffect::WriteBatch(batch) => self.current.store(batch.segment.0, SeqCst),
             DiskEffect::DeleteSegment(old)
             | DiskEffect::SetAsideSegment(old)
             | DiskEffect::PrepareSegment { recycle: Some(old), .. } => {
-                let _ = self.wanted.compare_exchange(old.0, NO_SEGMENT, SeqCst, SeqCst);
+                let _ = self.current.compare_exchange(old.0, NO_SEGMENT, SeqCst, SeqCst);
             }
             _ => {}
         }
@@ -67,14 +67,15 @@ impl Writing {
         let opened = self.opened.lock().unwrap_or_else(PoisonError::into_inner).clone()?;
         let path = dirs.segment_path(opened.segment);
         let is_cut = || opened.file.metadata().is_ok_and(|now| now.len() < opened.bytes);
-        let loss = fate(&opened.file, &path).or_else(|| is_cut().then(|| format!("{} was cut short", path.display())));
+        let loss =
+            name_change(&opened.file, &path).or_else(|| is_cut().then(|| format!("{} was cut short", path.display())));
         // Asked last: the server gives a segment up before it touches the file.
-        loss.filter(|_| self.wanted.load(SeqCst) == opened.segment.0)
+        loss.filter(|_| self.current.load(SeqCst) == opened.segment.0)
     }
 }
 
 /// What has become of the name of an open file or folder; `None` if nothing, or if that cannot be told.
-fn fate(opened: &File, path: &Path) -> Option<String> {
+fn name_change(opened: &File, path: &Path) -> Option<String> {
     let what = match path.metadata() {
         Ok(named) if is_same_file(&opened.metadata().ok()?, &named) => return None,
         Ok(_) => "was replaced",
@@ -87,29 +88,29 @@ fn fate(opened: &File, path: &Path) -> Option<String> {
 }
 
 /// The folders as they were when the server locked them.
-pub struct Watch {
+pub struct LossMonitor {
     dirs: DataDirs,
     folders: [File; 2],
-    writing: Arc<Writing>,
+    open_segment: Arc<OpenSegment>,
 }
 
 /// The handle of the thread.
-pub struct Watching {
+pub struct MonitorHandle {
     ending: mpsc::Sender<()>,
     ended: mpsc::Receiver<()>,
 }
 
-impl Watch {
-    pub fn new(dirs: &DataDirs) -> io::Result<Watch> {
+impl LossMonitor {
+    pub fn new(dirs: &DataDirs) -> io::Result<LossMonitor> {
         let folders = [File::open(dirs.snapshot_folder())?, File::open(dirs.journal_folder())?];
-        Ok(Watch { dirs: dirs.clone(), folders, writing: Arc::default() })
+        Ok(LossMonitor { dirs: dirs.clone(), folders, open_segment: Arc::default() })
     }
 
-    pub fn writing(&self) -> Arc<Writing> {
-        self.writing.clone()
+    pub fn open_segment(&self) -> Arc<OpenSegment> {
+        self.open_segment.clone()
     }
 
-    pub fn start(self, stop: Arc<Stop>) -> io::Result<Watching> {
+    pub fn start(self, stop: Arc<Stop>) -> io::Result<MonitorHandle> {
         let ((ending, is_ending), (has_ended, ended)) = (mpsc::channel(), mpsc::channel());
         std::thread::Builder::new().name("data-watch".into()).spawn(move || {
             let _until_the_end = has_ended;
@@ -125,7 +126,7 @@ impl Watch {
                 }
             }
         })?;
-        Ok(Watching { ending, ended })
+        Ok(MonitorHandle { ending, ended })
     }
 
     /// The folder that has lost something, and what.
@@ -137,18 +138,18 @@ impl Watch {
                 && snapshots.read_dir().is_ok()
                 && !found().snapshots
         };
-        let of_snapshots = fate(&self.folders[0], snapshots)
+        let of_snapshots = name_change(&self.folders[0], snapshots)
             .or_else(|| is_emptied().then(|| format!("{} was emptied", snapshots.display())));
-        let of_journal = || fate(&self.folders[1], journal).or_else(|| self.writing.loss(&self.dirs));
+        let of_journal = || name_change(&self.folders[1], journal).or_else(|| self.open_segment.loss(&self.dirs));
         of_snapshots.map(|what| (snapshots, what)).or_else(|| Some((journal, of_journal()?)))
     }
 }
 
-impl Watching {
+impl MonitorHandle {
     /// Looks once more: the server may have ended because of the loss, or right after it.
     pub fn finish(self) {
         drop(self.ending);
-        let _ = self.ended.recv_timeout(PATIENCE);
+        let _ = self.ended.recv_timeout(FINISH_TIMEOUT);
     }
 }
 
@@ -170,7 +171,7 @@ fn leave_mark(folder: &Path, why: &str) {
     let draft = Draft::open(&mark, durable::temporary(&mark), &new);
     let left = draft.and_then(|draft| draft.finish_with(format!("{why}\n").as_bytes()));
     if let Err(error) = left.or_else(|error| new.open(&mark).map(drop).map_err(|_| error)) {
-        let (mark, error) = (mark.display(), plain_words(&error));
+        let (mark, error) = (mark.display(), error_with_advice(&error));
         tracing::error!(code = "RK2012", "cannot write {mark}, so the next start may serve an empty tree: {error}");
     }
 }

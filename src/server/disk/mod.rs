@@ -4,14 +4,14 @@
 //! |---|---|---|
 //! | `files.rs` | | names, the lock, reading at the start |
 //! | `journal_thread.rs`, `journal_file.rs` | `journal` | one synced write at a time |
-//! | `background.rs`, `snapshot_file.rs` | `disk-chores` | new segments, snapshots, deletions |
-//! | `room.rs`, `set_aside.rs` | `disk-chores` | free space, and the data that is kept while there is some |
+//! | `background.rs`, `snapshot_file.rs` | `disk-background` | new segments, snapshots, deletions |
+//! | `room.rs`, `set_aside.rs` | `disk-background` | free space, and the data that is kept while there is some |
 //! | `snapshot_check.rs` | `snapshot-check` | reads a new snapshot back |
 //! | `packer.rs`, `segment_file.rs` | `journal-packer` | packs closed segments; reads and unpacks them |
 //! | `write_throttle.rs` | | makes bulk writes give way to the journal |
 //! | `stretches.rs` | `journal-reader` | reads the journal for learners |
 //! | `epochs.rs`, `dynamic_config.rs` | `epochs` | a member's epochs, lists of servers and key |
-//! | `notes.rs`, `identity.rs` | `scribe` | the files `has-journal` and `identity` |
+//! | `notes.rs`, `identity.rs` | `note_writer` | the files `has-journal` and `identity` |
 //! | `loss_monitor.rs` | `data-watch` | stops the server when its files vanish |
 //! | `audit_log.rs` | `audit` | the audit log |
 //!

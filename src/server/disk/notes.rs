@@ -29,7 +29,7 @@ use ringkeeper_wire::base::Zxid;
 use ringkeeper_wire::codec::stamp::Identity;
 
 use super::effects::DiskSettings;
-use super::files::{DataDirs, plain_words};
+use super::files::{DataDirs, error_with_advice};
 use super::identity::Label;
 
 impl DataDirs {
@@ -146,7 +146,7 @@ const PAUSE: Duration = Duration::from_millis(10);
 const SYNC_EVERY: Duration = Duration::from_secs(1);
 
 /// How long a server that stops waits for its last note.
-const LAST_NOTE: Duration = Duration::from_secs(1);
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// What is to be on disk.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -156,43 +156,43 @@ pub struct Ledger {
 }
 
 /// Lives on: the replication core.
-pub struct Scribe {
-    told: Ledger,
-    wanted: Arc<Mutex<Ledger>>,
+pub struct NoteWriter {
+    submitted: Ledger,
+    latest: Arc<Mutex<Ledger>>,
     bell: Option<SyncSender<()>>,
     ended: Receiver<()>,
 }
 
-impl Scribe {
+impl NoteWriter {
     /// Errors: the thread could not be started.
-    pub fn start(settings: DiskSettings) -> io::Result<Scribe> {
-        let wanted = Arc::new(Mutex::new(Ledger::default()));
+    pub fn start(settings: DiskSettings) -> io::Result<NoteWriter> {
+        let latest = Arc::new(Mutex::new(Ledger::default()));
         let ((bell, rung), (ends, ended)) = (mpsc::sync_channel(1), mpsc::channel());
-        let theirs = wanted.clone();
+        let theirs = latest.clone();
         std::thread::Builder::new().name("scribe".to_owned()).spawn(move || {
             let files = settings.dirs.folders().map(NoteFile::new).collect();
             NoteThread { settings, files, written: Ledger::default(), has_warned: false }.run(&theirs, &rung);
             drop(ends);
         })?;
-        Ok(Scribe { told: Ledger::default(), wanted, bell: Some(bell), ended })
+        Ok(NoteWriter { submitted: Ledger::default(), latest, bell: Some(bell), ended })
     }
 
     #[inline]
-    pub fn keep(&mut self, ledger: Ledger) {
-        let ledger = Ledger { note: ledger.note.or(self.told.note), ..ledger };
-        if ledger != self.told {
-            self.told = ledger;
-            *self.wanted.lock().unwrap_or_else(PoisonError::into_inner) = ledger;
+    pub fn update(&mut self, ledger: Ledger) {
+        let ledger = Ledger { note: ledger.note.or(self.submitted.note), ..ledger };
+        if ledger != self.submitted {
+            self.submitted = ledger;
+            *self.latest.lock().unwrap_or_else(PoisonError::into_inner) = ledger;
             // If it has rung already, the thread will look.
             self.bell.iter().for_each(|bell| _ = bell.try_send(()));
         }
     }
 }
 
-impl Drop for Scribe {
+impl Drop for NoteWriter {
     fn drop(&mut self) {
         self.bell = None;
-        let _ = self.ended.recv_timeout(LAST_NOTE);
+        let _ = self.ended.recv_timeout(FLUSH_TIMEOUT);
     }
 }
 
@@ -204,15 +204,15 @@ struct NoteThread {
 }
 
 impl NoteThread {
-    fn run(&mut self, wanted: &Mutex<Ledger>, rung: &Receiver<()>) {
+    fn run(&mut self, latest: &Mutex<Ledger>, rung: &Receiver<()>) {
         let mut sync_at: Option<Instant> = None;
         loop {
-            let heard = match sync_at {
+            let signal = match sync_at {
                 Some(at) => rung.recv_timeout(at.saturating_duration_since(Instant::now())),
                 None => rung.recv().map_err(RecvTimeoutError::from),
             };
-            let is_last = heard == Err(RecvTimeoutError::Disconnected);
-            let ledger = *wanted.lock().unwrap_or_else(PoisonError::into_inner);
+            let is_last = signal == Err(RecvTimeoutError::Disconnected);
+            let ledger = *latest.lock().unwrap_or_else(PoisonError::into_inner);
             let mut done = self.write(ledger);
             let is_due = sync_at.take_if(|at| *at <= Instant::now()).is_some() || is_last;
             if is_due {
@@ -256,7 +256,7 @@ impl NoteThread {
     fn warn_once(&mut self, done: io::Result<()>) {
         let has_warned = std::mem::replace(&mut self.has_warned, done.is_err());
         if let (Err(error), false) = (done, has_warned) {
-            let error = plain_words(&error);
+            let error = error_with_advice(&error);
             tracing::warn!(code = "RK2106", error, "cannot write has-journal or identity: damage may not be noticed");
         }
     }

@@ -21,13 +21,13 @@ use ringkeeper_wire::base::limits;
 
 use super::files::DataDirs;
 use super::segment_file::{Cached, Uncached};
-use super::write_throttle::{Filling, Pace};
+use super::write_throttle::{JournalActivity, WriteThrottle};
 
 /// The nice value of the thread: other threads get more of a shared CPU.
 const NICE: i32 = 10;
 
 /// The time between two looks at a busy journal. Nobody waits for a packed file.
-const LOOK: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// What could not be packed is tried again after so long.
 const RETRY: Duration = Duration::from_secs(60);
@@ -37,26 +37,26 @@ const SYNC_BYTES: usize = 4 << 20;
 
 /// Whoever deletes, renames or recycles a segment of a running server holds this meanwhile. Otherwise the packed file
 /// could bring a deleted name back, or be recycled in place of the file that was looked at.
-pub fn hold_names() -> MutexGuard<'static, ()> {
+pub fn lock_segment_names() -> MutexGuard<'static, ()> {
     static NAMES: Mutex<()> = Mutex::new(());
     NAMES.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Starts the thread. Send it each segment in which a first batch has landed: those before it are closed. It gives up
 /// its work when the sender is dropped.
-pub fn start(dirs: DataDirs, pace: Arc<Pace>) -> io::Result<mpsc::Sender<SegmentId>> {
-    let (tell, written) = mpsc::channel();
+pub fn start(dirs: DataDirs, activity: Arc<JournalActivity>) -> io::Result<mpsc::Sender<SegmentId>> {
+    let (sender, written) = mpsc::channel();
     std::thread::Builder::new().name("journal-packer".into()).spawn(move || {
         // On Linux this changes only the calling thread.
         let _ = rustix::process::setpriority_process(None, NICE);
-        Packer { dirs, pace, written, open: None, waiting: BTreeSet::new(), later: Vec::new() }.run();
+        Packer { dirs, activity, written, open: None, waiting: BTreeSet::new(), later: Vec::new() }.run();
     })?;
-    Ok(tell)
+    Ok(sender)
 }
 
 struct Packer {
     dirs: DataDirs,
-    pace: Arc<Pace>,
+    activity: Arc<JournalActivity>,
     written: mpsc::Receiver<SegmentId>,
     /// The segment being written.
     open: Option<SegmentId>,
@@ -66,10 +66,10 @@ struct Packer {
 }
 
 #[derive(PartialEq, Eq, Debug)]
-enum Outcome {
+enum PackOutcome {
     Packed,
     /// It is gone, packed already, or not worth it.
-    Left,
+    Skipped,
     /// It has another name, which would keep its blocks.
     Linked,
     Damaged(String),
@@ -84,10 +84,10 @@ impl Packer {
             let file = self.dirs.segment_path(segment);
             let file = file.display();
             match self.pack(segment) {
-                Ok(Outcome::Packed) => has_failed = false,
-                Ok(Outcome::Left) => {}
-                Ok(Outcome::Linked) => self.later.push(segment),
-                Ok(Outcome::Damaged(what)) => {
+                Ok(PackOutcome::Packed) => has_failed = false,
+                Ok(PackOutcome::Skipped) => {}
+                Ok(PackOutcome::Linked) => self.later.push(segment),
+                Ok(PackOutcome::Damaged(what)) => {
                     tracing::warn!(code = "RK2121", %file, what, "a closed segment is damaged, and is left as it is");
                 }
                 Err(error) => {
@@ -110,11 +110,11 @@ impl Packer {
             }
             self.waiting.extend(self.later.drain(..));
         }
-        self.listen()
+        self.take_closed()
     }
 
     /// False when the journal has ended.
-    fn listen(&mut self) -> bool {
+    fn take_closed(&mut self) -> bool {
         loop {
             match self.written.try_recv() {
                 Ok(segment) => self.close_before(segment),
@@ -134,38 +134,38 @@ impl Packer {
         self.open = Some(open);
     }
 
-    fn pack(&mut self, segment: SegmentId) -> io::Result<Outcome> {
+    fn pack(&mut self, segment: SegmentId) -> io::Result<PackOutcome> {
         let path = self.dirs.segment_path(segment);
         let outcome = self.replace(segment, &path);
         // What was read of a file that has been recycled meanwhile means nothing.
-        if path.try_exists().is_ok_and(|exists| !exists) { Ok(Outcome::Left) } else { outcome }
+        if path.try_exists().is_ok_and(|exists| !exists) { Ok(PackOutcome::Skipped) } else { outcome }
     }
 
-    fn replace(&mut self, segment: SegmentId, path: &Path) -> io::Result<Outcome> {
+    fn replace(&mut self, segment: SegmentId, path: &Path) -> io::Result<PackOutcome> {
         let before = fs::metadata(path)?;
         if !before.len().is_multiple_of(limits::BLOCK_BYTES as u64) {
-            return Ok(Outcome::Left);
+            return Ok(PackOutcome::Skipped);
         }
         let original = Uncached::open(path)?;
         let (mut front, mut next_front) = (Vec::new(), Vec::new());
         original.read_at(0, limits::BLOCK_BYTES, &mut front)?;
         match self.dirs.read_segment_at(SegmentId(segment.0 + 1), 0, limits::BLOCK_BYTES, &mut next_front) {
             Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::InvalidData) => {
-                return Ok(Outcome::Left);
+                return Ok(PackOutcome::Skipped);
             }
             read => read?,
         }
         let Some(packing) = Packing::begin(segment, before.len(), &front, &next_front).filter(Packing::is_worth_it)
         else {
-            return Ok(Outcome::Left);
+            return Ok(PackOutcome::Skipped);
         };
         if before.nlink() > 1 {
-            return Ok(Outcome::Linked);
+            return Ok(PackOutcome::Linked);
         }
         let draft = Draft::open(path, DataDirs::temporary(path), private().read(true))?;
         let packed = draft.file();
         match self.write(packing, &original, packed)? {
-            Outcome::Packed => {}
+            PackOutcome::Packed => {}
             other => return Ok(other),
         }
         // It tells an operator when the segment was written.
@@ -177,30 +177,30 @@ impl Packer {
         let _ = rustix::fs::fadvise(packed, 0, None, rustix::fs::Advice::DontNeed);
         let after = packed.metadata()?.len();
         {
-            let _names = hold_names();
-            if !self.listen() || fs::metadata(path)?.ino() != before.ino() {
-                return Ok(Outcome::Left);
+            let _names = lock_segment_names();
+            if !self.take_closed() || fs::metadata(path)?.ino() != before.ino() {
+                return Ok(PackOutcome::Skipped);
             }
             draft.finish_unsynced()?;
         }
         sync_directory(self.dirs.journal_folder())?;
         tracing::debug!(file = %path.display(), before = before.len(), after, "segment packed");
-        Ok(Outcome::Packed)
+        Ok(PackOutcome::Packed)
     }
 
-    fn write(&mut self, mut packing: Packing, original: &Uncached, mut packed: &File) -> io::Result<Outcome> {
-        let pace = self.pace.clone();
-        let (mut filling, mut frame, mut unsynced) = (Filling::begin(&pace), Vec::new(), 0);
+    fn write(&mut self, mut packing: Packing, original: &Uncached, mut packed: &File) -> io::Result<PackOutcome> {
+        let activity = self.activity.clone();
+        let (mut throttle, mut frame, mut unsynced) = (WriteThrottle::begin(&activity), Vec::new(), 0);
         packed.write_all(&[0; FRONT_BYTES])?;
         loop {
-            filling.give_way_looking(packing.offset(), LOOK);
-            if !self.listen() {
-                return Ok(Outcome::Left);
+            throttle.give_way_polling(packing.offset(), POLL_INTERVAL);
+            if !self.take_closed() {
+                return Ok(PackOutcome::Skipped);
             }
             match packing.next_frame(original, &mut frame) {
                 Ok(true) => packed.write_all(&frame)?,
                 Ok(false) => break,
-                Err(what) => return Ok(Outcome::Damaged(what)),
+                Err(what) => return Ok(PackOutcome::Damaged(what)),
             }
             unsynced += frame.len();
             if unsynced >= SYNC_BYTES {
@@ -210,11 +210,11 @@ impl Packer {
         }
         let ends = match packing.finish() {
             Ok(ends) => ends,
-            Err(what) => return Ok(Outcome::Damaged(what)),
+            Err(what) => return Ok(PackOutcome::Damaged(what)),
         };
         packed.write_all(&ends.back)?;
         packed.write_all_at(&ends.front, 0)?;
-        Ok(Outcome::Packed)
+        Ok(PackOutcome::Packed)
     }
 }
 
@@ -233,7 +233,7 @@ mod tests {
     struct Rig {
         packer: Packer,
         written: Written,
-        tell: Option<mpsc::Sender<SegmentId>>,
+        sender: Option<mpsc::Sender<SegmentId>>,
         _root: tempfile::TempDir,
     }
 
@@ -248,10 +248,10 @@ mod tests {
                 written.flush();
             }
             written.files.iter().for_each(|(segment, bytes)| fs::write(dirs.segment_path(*segment), bytes).unwrap());
-            let (tell, hear) = mpsc::channel();
-            let (pace, waiting) = (Arc::default(), BTreeSet::new());
-            let packer = Packer { dirs, pace, written: hear, open: None, waiting, later: Vec::new() };
-            Rig { packer, written, tell: Some(tell), _root: root }
+            let (sender, receiver) = mpsc::channel();
+            let (activity, waiting) = (Arc::default(), BTreeSet::new());
+            let packer = Packer { dirs, activity, written: receiver, open: None, waiting, later: Vec::new() };
+            Rig { packer, written, sender: Some(sender), _root: root }
         }
 
         fn path(&self) -> std::path::PathBuf {
@@ -274,7 +274,8 @@ mod tests {
         rig.packer.close_before(SegmentId(3));
         rig.packer.close_before(SegmentId(4));
         assert_eq!(rig.packer.waiting, [1, 2, 3].map(SegmentId).into());
-        let outcomes = [3, 2, 1, 1, 4, 5].map(|number| rig.packer.pack(SegmentId(number)).unwrap() == Outcome::Packed);
+        let outcomes =
+            [3, 2, 1, 1, 4, 5].map(|number| rig.packer.pack(SegmentId(number)).unwrap() == PackOutcome::Packed);
         assert_eq!(outcomes, [true, true, true, false, false, false]);
         let mut bytes = Vec::new();
         for (segment, file) in &rig.written.files {
@@ -291,21 +292,21 @@ mod tests {
         std::os::unix::fs::symlink("/dev/full", DataDirs::temporary(&rig.path())).unwrap();
         assert_eq!(rig.packer.pack(FIRST).unwrap_err().kind(), io::ErrorKind::StorageFull);
         assert!(rig.is_untouched());
-        assert_eq!(rig.packer.pack(FIRST).unwrap(), Outcome::Packed);
+        assert_eq!(rig.packer.pack(FIRST).unwrap(), PackOutcome::Packed);
     }
 
     #[test]
     fn nothing_is_renamed_after_the_journal_has_ended() {
         let mut rig = Rig::new();
-        rig.tell = None;
-        assert_eq!(rig.packer.pack(FIRST).unwrap(), Outcome::Left);
+        rig.sender = None;
+        assert_eq!(rig.packer.pack(FIRST).unwrap(), PackOutcome::Skipped);
         assert!(rig.is_untouched());
     }
 
     #[test]
     fn a_segment_that_is_deleted_meanwhile_does_not_come_back() {
         let mut rig = Rig::new();
-        let (path, names) = (rig.path(), hold_names());
+        let (path, names) = (rig.path(), lock_segment_names());
         std::thread::scope(|scope| {
             let packing = scope.spawn(|| rig.packer.pack(FIRST).unwrap());
             while !DataDirs::temporary(&path).exists() && !packing.is_finished() {
@@ -313,7 +314,7 @@ mod tests {
             }
             fs::remove_file(&path).unwrap();
             drop(names);
-            assert_eq!(packing.join().unwrap(), Outcome::Left);
+            assert_eq!(packing.join().unwrap(), PackOutcome::Skipped);
         });
         assert!(!path.exists() && !rig.has_temporary());
     }
@@ -323,8 +324,8 @@ mod tests {
         let mut rig = Rig::new();
         let (link, next) = (rig.path().with_file_name("kept"), rig.packer.dirs.segment_path(SegmentId(9)));
         fs::hard_link(rig.path(), &link).unwrap();
-        assert_eq!(rig.packer.pack(FIRST).unwrap(), Outcome::Linked);
-        prepare_segment(&next, SEGMENT_BYTES, Some(&rig.path()), ForceSync::No, &Pace::default()).unwrap();
+        assert_eq!(rig.packer.pack(FIRST).unwrap(), PackOutcome::Linked);
+        prepare_segment(&next, SEGMENT_BYTES, Some(&rig.path()), ForceSync::No, &JournalActivity::default()).unwrap();
         assert_eq!(fs::read(next).unwrap(), [0; SEGMENT_BYTES as usize]);
         assert!(fs::read(link).unwrap() == rig.written.files[&FIRST] && !rig.path().exists());
     }
@@ -333,8 +334,8 @@ mod tests {
     fn a_packed_file_is_not_recycled() {
         let mut rig = Rig::new();
         let next = rig.packer.dirs.segment_path(SegmentId(9));
-        assert_eq!(rig.packer.pack(FIRST).unwrap(), Outcome::Packed);
-        prepare_segment(&next, SEGMENT_BYTES, Some(&rig.path()), ForceSync::No, &Pace::default()).unwrap();
+        assert_eq!(rig.packer.pack(FIRST).unwrap(), PackOutcome::Packed);
+        prepare_segment(&next, SEGMENT_BYTES, Some(&rig.path()), ForceSync::No, &JournalActivity::default()).unwrap();
         assert_eq!(fs::read(next).unwrap(), [0; SEGMENT_BYTES as usize]);
         assert!(!rig.path().exists());
     }

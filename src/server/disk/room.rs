@@ -21,11 +21,11 @@ const LISTING_AGE_MAX: Duration = Duration::from_secs(5);
 const UNLIMITED: u64 = 1 << 60;
 
 /// Whether the same may succeed when files have gone.
-pub fn is_lack(error: &io::Error) -> bool {
+pub fn is_out_of_space(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 
-pub struct Meter {
+pub struct SpaceMeter {
     dirs: DataDirs,
     /// The volumes without what is free, and when they were listed.
     listed: Option<(Room, Instant)>,
@@ -33,9 +33,9 @@ pub struct Meter {
     stuck: BTreeSet<PathBuf>,
 }
 
-impl Meter {
-    pub fn new(dirs: DataDirs) -> Meter {
-        Meter { dirs, listed: None, stuck: BTreeSet::new() }
+impl SpaceMeter {
+    pub fn new(dirs: DataDirs) -> SpaceMeter {
+        SpaceMeter { dirs, listed: None, stuck: BTreeSet::new() }
     }
 
     pub fn on_files_changed(&mut self) {

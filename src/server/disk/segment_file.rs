@@ -14,7 +14,7 @@ use ringkeeper_wire::base::{Zxid, limits};
 use zerocopy::{FromZeros, IntoBytes};
 
 use super::files::DataDirs;
-use super::journal_file::{Block, is_refusal};
+use super::journal_file::{Block, refuses_direct_io};
 
 /// Going back unpacks the journal behind so many snapshots: the newest may turn out to be damaged.
 const SNAPSHOTS_UNPACKED: usize = 2;
@@ -65,7 +65,7 @@ impl Stored for Uncached {
             aligned.resize_with(length.div_ceil(limits::BLOCK_BYTES), Block::new_zeroed);
             let bytes = &mut aligned.as_mut_bytes()[..length];
             match direct.read_exact_at(bytes, offset) {
-                Err(error) if is_refusal(&error) => {}
+                Err(error) if refuses_direct_io(&error) => {}
                 read => return read.map(|()| (*bytes).clone_into(into)),
             }
         }
@@ -101,7 +101,7 @@ impl DataDirs {
 
     /// Unpacks the segments that a start may read, so that ringkeeper 0.1 starts on this directory. To unpack the older
     /// ones, too, could take fifty times their room. Call it before the journal is written.
-    pub(crate) fn unpack_for_going_back(&self) {
+    pub(crate) fn unpack_for_downgrade(&self) {
         if let Err(error) = self.unpack_behind_snapshots() {
             tracing::warn!(code = "RK2122", %error, "cannot unpack the journal: ringkeeper 0.1 may refuse it");
         }

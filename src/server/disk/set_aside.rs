@@ -11,7 +11,7 @@ use ringkeeper_state::journal::SegmentId;
 use ringkeeper_sys::durable::{create_durably, sync_directory};
 use ringkeeper_sys::layout::{OURS, is_same_directory};
 
-use super::files::{DataDirs, plain_words};
+use super::files::{DataDirs, error_with_advice};
 
 /// How many replaced histories a regular purge leaves.
 pub const REPLACED_KEPT: usize = 2;
@@ -63,7 +63,7 @@ pub fn set_history_aside(dirs: &DataDirs, below: SegmentId) {
             "the data is replaced by another history: the old one is kept while there is room"
         ),
         Err(error) => {
-            let error = plain_words(&error);
+            let error = error_with_advice(&error);
             tracing::warn!(code = "RK2106", folder = %folder.display(), error, "cannot set the replaced data aside");
         }
     }

@@ -28,12 +28,12 @@ const WORK_MIN: Duration = Duration::from_millis(1);
 
 /// Starts the thread; see [`Helper::start`].
 pub fn start(dirs: DataDirs, executor: Arc<Wake>) -> io::Result<Helper<Zxid, DiskNews>> {
-    Helper::start("snapshot-check", executor, move |wanted, news| {
+    Helper::start("snapshot-check", executor, move |requests, news| {
         // On Linux this changes only the calling thread.
         let _ = rustix::process::setpriority_process(None, NICE);
-        for zxid in wanted {
+        for zxid in requests {
             let read = open(&dirs.snapshot_path(zxid)).map_err(SnapshotError::Io);
-            let check = |file| snapshot::check_named(Unhurried { file, since: Instant::now() }, zxid);
+            let check = |file| snapshot::check_named(ThrottledReader { file, since: Instant::now() }, zxid);
             let outcome = match read.and_then(check) {
                 Ok(()) => Ok(true),
                 Err(SnapshotError::Bad { offset, what }) => {
@@ -45,7 +45,7 @@ pub fn start(dirs: DataDirs, executor: Arc<Wake>) -> io::Result<Helper<Zxid, Dis
             if let Err(error) = &outcome {
                 tracing::warn!(code = "RK2104", %zxid, %error, "a snapshot cannot be read now; older ones are kept until it can");
             }
-            news.tell([DiskNews::SnapshotChecked(zxid, outcome.ok())]);
+            news.send([DiskNews::SnapshotChecked(zxid, outcome.ok())]);
         }
     })
 }
@@ -60,13 +60,13 @@ fn open(path: &Path) -> io::Result<File> {
 }
 
 /// A reader that rests between its reads.
-struct Unhurried {
+struct ThrottledReader {
     file: File,
     /// The end of the last rest.
     since: Instant,
 }
 
-impl Read for Unhurried {
+impl Read for ThrottledReader {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let count = self.file.read(buffer)?;
         // Short reads need no rest after each of them.

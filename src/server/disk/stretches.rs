@@ -22,18 +22,18 @@ pub type Stretches = Helper<StretchEffect, StretchNews>;
 
 /// Starts the thread; see [`Helper::start`].
 pub fn start(dirs: DataDirs, executor: Arc<Wake>) -> io::Result<Stretches> {
-    Helper::start("journal-reader", executor, move |wanted, told| {
+    Helper::start("journal-reader", executor, move |requests, replies| {
         // On Linux this changes only the calling thread. If it fails, the thread only takes more of a shared CPU.
         let _ = rustix::process::setpriority_process(None, NICE);
-        read(&dirs, &wanted, &told);
+        read(&dirs, &requests, &replies);
     })
 }
 
-fn read(dirs: &DataDirs, wanted: &mpsc::Receiver<StretchEffect>, told: &News<StretchNews>) {
+fn read(dirs: &DataDirs, requests: &mpsc::Receiver<StretchEffect>, replies: &News<StretchNews>) {
     let mut stretches: BTreeMap<LinkId, Stretch> = BTreeMap::new();
     loop {
         let is_busy = stretches.values().any(Stretch::is_busy);
-        let next = if is_busy { wanted.try_recv() } else { wanted.recv().map_err(Into::into) };
+        let next = if is_busy { requests.try_recv() } else { requests.recv().map_err(Into::into) };
         match next {
             Ok(StretchEffect::Read(order)) => {
                 stretches.insert(order.link, Stretch::new(order));
@@ -51,7 +51,7 @@ fn read(dirs: &DataDirs, wanted: &mpsc::Receiver<StretchEffect>, told: &News<Str
                 let news = stretches.values_mut().filter_map(|stretch| stretch.step(dirs)).collect::<Vec<_>>();
                 stretches.retain(|_, stretch| !stretch.is_over());
                 if !news.is_empty() {
-                    told.tell(news);
+                    replies.send(news);
                 }
             }
         }

@@ -12,22 +12,22 @@ use std::time::{Duration, Instant};
 const LEAD: u64 = 4;
 
 /// A journal that has not written for so long has no clients, or waits for this segment.
-const SILENCE: Duration = Duration::from_millis(25);
+const IDLE_AFTER: Duration = Duration::from_millis(25);
 
 /// After so long a slice may follow the next batch. Snapshots wait for the same thread.
 const REST: Duration = Duration::from_millis(10);
 
 /// The time between two looks at the journal.
-const LOOK: Duration = Duration::from_micros(500);
+const POLL_INTERVAL: Duration = Duration::from_micros(500);
 
 /// The activity of the journal.
 #[derive(Default)]
-pub struct Pace {
+pub struct JournalActivity {
     in_flight: AtomicBool,
     written_bytes: AtomicU64,
 }
 
-impl Pace {
+impl JournalActivity {
     /// A batch is on its way to the disk.
     pub fn on_write(&self) {
         self.in_flight.store(true, Relaxed);
@@ -40,8 +40,8 @@ impl Pace {
 }
 
 /// The filling of one segment, or its packing.
-pub struct Filling<'a> {
-    pace: &'a Pace,
+pub struct WriteThrottle<'a> {
+    activity: &'a JournalActivity,
     /// The journal's bytes at the beginning, and at the last look.
     before: u64,
     seen: u64,
@@ -49,33 +49,33 @@ pub struct Filling<'a> {
     grown: Option<Instant>,
 }
 
-impl Filling<'_> {
-    pub fn begin(pace: &Pace) -> Filling<'_> {
-        let before = pace.written_bytes.load(Relaxed);
-        Filling { pace, before, seen: before, grown: None }
+impl WriteThrottle<'_> {
+    pub fn begin(activity: &JournalActivity) -> WriteThrottle<'_> {
+        let before = activity.written_bytes.load(Relaxed);
+        WriteThrottle { activity, before, seen: before, grown: None }
     }
 
     /// Waits until the slice behind the first `filled` bytes may be written.
     pub fn give_way(&mut self, filled: u64) {
-        self.give_way_looking(filled, LOOK);
+        self.give_way_polling(filled, POLL_INTERVAL);
     }
 
-    /// With `look` between two looks at the journal. Each costs a thread switch.
-    pub fn give_way_looking(&mut self, filled: u64, look: Duration) {
+    /// With `interval` between two looks at the journal. Each costs a thread switch.
+    pub fn give_way_polling(&mut self, filled: u64, interval: Duration) {
         let since = Instant::now();
         while self.must_wait(filled, since, Instant::now()) {
-            std::thread::sleep(look);
+            std::thread::sleep(interval);
         }
     }
 
     fn must_wait(&mut self, filled: u64, since: Instant, now: Instant) -> bool {
-        let written = self.pace.written_bytes.load(Relaxed);
+        let written = self.activity.written_bytes.load(Relaxed);
         if written != self.seen {
             (self.seen, self.grown) = (written, Some(now));
         }
         let is_ahead = filled > LEAD * (written - self.before);
-        let rests = self.grown.is_some_and(|at| at < since + REST && now < at + SILENCE);
-        is_ahead && (rests || self.pace.in_flight.load(Relaxed))
+        let rests = self.grown.is_some_and(|at| at < since + REST && now < at + IDLE_AFTER);
+        is_ahead && (rests || self.activity.in_flight.load(Relaxed))
     }
 }
 
@@ -84,20 +84,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_filling_waits_only_while_it_is_ahead_of_a_journal_in_use() {
-        let (pace, start) = (Pace::default(), Instant::now());
-        let mut filling = Filling::begin(&pace);
-        assert!(!filling.must_wait(1000, start, start), "the first segment of all");
-        pace.on_write();
-        assert!(filling.must_wait(1000, start, start));
-        pace.on_written(100);
-        assert!(filling.must_wait(1000, start, start), "a short pause");
-        assert!(!filling.must_wait(100 * LEAD, start, start), "the journal has caught up");
+    fn a_bulk_write_waits_only_while_it_is_ahead_of_a_journal_in_use() {
+        let (activity, start) = (JournalActivity::default(), Instant::now());
+        let mut throttle = WriteThrottle::begin(&activity);
+        assert!(!throttle.must_wait(1000, start, start), "the first segment of all");
+        activity.on_write();
+        assert!(throttle.must_wait(1000, start, start));
+        activity.on_written(100);
+        assert!(throttle.must_wait(1000, start, start), "a short pause");
+        assert!(!throttle.must_wait(100 * LEAD, start, start), "the journal has caught up");
         let later = start + REST;
-        assert!(filling.must_wait(1000, start, later), "the pause goes on");
-        pace.on_written(100);
-        assert!(!filling.must_wait(1000, start, later));
-        assert!(filling.must_wait(1000, later, later), "the next slice");
-        assert!(!filling.must_wait(1000, later, later + SILENCE), "the journal may wait for it");
+        assert!(throttle.must_wait(1000, start, later), "the pause goes on");
+        activity.on_written(100);
+        assert!(!throttle.must_wait(1000, start, later));
+        assert!(throttle.must_wait(1000, later, later), "the next slice");
+        assert!(!throttle.must_wait(1000, later, later + IDLE_AFTER), "the journal may wait for it");
     }
 }

@@ -30,19 +30,19 @@ impl IoBackend {
             EngineWish::Ring => format!("ringkeeper.engine=ring, but {}", no_ring_reason(&error)),
             _ => format!("cannot open epoll: {error}"),
         })?;
-        let ways = IoBackend { engine: engine.name(), host, missing: missing.as_ref().map(no_ring_reason) };
-        Ok((engine, ways))
+        let backend = IoBackend { engine: engine.name(), host, missing: missing.as_ref().map(no_ring_reason) };
+        Ok((engine, backend))
     }
 
     /// The engine and host that a server would get. A thread tries it, and ends at once.
     pub fn probe(wish: EngineWish) -> Result<IoBackend, String> {
-        let (told, hear) = mpsc::channel();
+        let (sender, receiver) = mpsc::channel();
         let place = Place { cpu: None, replica: false, shard: None, may_spin: false };
         let thread = placement::start(&place, move |host| {
-            let _ = told.send(IoBackend::open(wish, host).map(|(_, ways)| ways));
+            let _ = sender.send(IoBackend::open(wish, host).map(|(_, backend)| backend));
         });
         thread.map_err(|error| format!("no thread for an executor: {error}"))?;
-        hear.recv().map_err(|_| "an executor ended before it ran".to_owned())?
+        receiver.recv().map_err(|_| "an executor ended before it ran".to_owned())?
     }
 
     /// One line of advice if there is no ring.
@@ -93,11 +93,11 @@ mod tests {
 
     #[test]
     fn each_refusal_names_what_refuses() {
-        let say = |errno, disabled, locked| explain(&io::Error::from_raw_os_error(errno), disabled, locked);
-        assert_eq!(say(libc::EPERM, "2", None), "kernel.io_uring_disabled=2");
-        assert!(say(libc::EPERM, "0", None).contains("seccomp"));
-        assert!(say(libc::ENOSYS, "", None).contains("kernel"));
-        assert!(say(libc::ENOMEM, "0", Some(65_536)).contains("64 KiB"));
-        assert!(say(libc::EINVAL, "0", None).contains("Linux 6.1"));
+        let reason = |errno, disabled, locked| explain(&io::Error::from_raw_os_error(errno), disabled, locked);
+        assert_eq!(reason(libc::EPERM, "2", None), "kernel.io_uring_disabled=2");
+        assert!(reason(libc::EPERM, "0", None).contains("seccomp"));
+        assert!(reason(libc::ENOSYS, "", None).contains("kernel"));
+        assert!(reason(libc::ENOMEM, "0", Some(65_536)).contains("64 KiB"));
+        assert!(reason(libc::EINVAL, "0", None).contains("Linux 6.1"));
     }
 }

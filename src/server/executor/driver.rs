@@ -29,13 +29,13 @@ use ringkeeper_wire::base::{ConnId, Instant, Now, ShardId, Zxid, limits};
 
 use super::engine::{Engine, Interest, Ready, Timer};
 use super::kerberos::Logins;
-use super::machines::{Errands, ReplicaMachine, ShardMachine};
-use super::mailbox::{Inbox, Post, send_together};
+use super::machines::{MachineCalls, ReplicaMachine, ShardMachine};
+use super::mailbox::{Inbox, Route, send_together};
 use super::stop::{Phase, Stop};
 use super::wake::Wake;
 use crate::clients::accept::{Acceptor, Arrival};
-use crate::clients::sockets::Net;
-use crate::disk::audit_log::Trail;
+use crate::clients::sockets::ClientSockets;
+use crate::disk::audit_log::AuditLog;
 use crate::disk::effects::DiskPort;
 use crate::disk::files::DataDirs;
 use crate::disk::stretches::Stretches;
@@ -45,16 +45,16 @@ use crate::start::host::Board;
 /// A shard, with its sockets and its mail.
 pub struct ShardSide<S> {
     pub machine: S,
-    pub errands: Errands<S, shard::Effects>,
-    pub net: Net,
+    pub calls: MachineCalls<S, shard::Effects>,
+    pub sockets: ClientSockets,
     /// New connections from an acceptor on another executor.
     pub arrivals: Option<Inbox<Arrival>>,
     pub acceptor: Option<Acceptor>,
-    pub to_replica: Post<ToReplica>,
+    pub to_replica: Route<ToReplica>,
     /// `None` when the replica is here.
     pub from_replica: Option<Inbox<ToShard>>,
     /// Without room in it no client may write. `None`: nothing depends on that.
-    pub trail: Option<Arc<Trail>>,
+    pub audit_log: Option<Arc<AuditLog>>,
     /// Judges clients that come with Kerberos; `None` when there are none.
     pub logins: Option<Logins<ConnId>>,
 }
@@ -62,10 +62,10 @@ pub struct ShardSide<S> {
 /// The replica, with its mail, its disk and its connections to other members.
 pub struct ReplicaSide<R> {
     pub machine: R,
-    pub errands: Errands<R, replica::Effects>,
+    pub calls: MachineCalls<R, replica::Effects>,
     /// One mailbox for each shard on another executor.
     pub from_shards: Vec<Inbox<ToReplica>>,
-    pub to_shards: Shards,
+    pub to_shards: ShardMail,
     pub disk: DiskPort,
     /// The data directories, for a machine that has no [`ReplicaMachine::rereading`].
     pub dirs: DataDirs,
@@ -75,7 +75,7 @@ pub struct ReplicaSide<R> {
     /// Reads the journal for learners; `None` on a standalone server.
     pub stretches: Option<Stretches>,
     /// `None`: there is no audit log.
-    pub trail: Option<Arc<Trail>>,
+    pub audit_log: Option<Arc<AuditLog>>,
 }
 
 pub struct Driver<S, R> {
@@ -89,19 +89,19 @@ pub struct Driver<S, R> {
     spin_micros: u64,
     events: Vec<Ready>,
     arrived: Vec<Arrival>,
-    shard_says: shard::Effects,
-    replica_says: replica::Effects,
+    shard_out: shard::Effects,
+    replica_out: replica::Effects,
     /// Mail from shards that the replica has not had time for. While there is any, the shard here takes in no new
     /// requests.
-    unheard: VecDeque<ToReplica>,
+    replica_backlog: VecDeque<ToReplica>,
     /// Mail for the shard of this executor.
-    down: Vec<ToShard>,
+    shard_mail: Vec<ToShard>,
     news: Vec<DiskNews>,
     shard_tick_due: bool,
     /// The last turn left work for the next one.
     work_left: bool,
-    said_serving: bool,
-    said_quiet: bool,
+    announced_serving: bool,
+    announced_quiet: bool,
     /// When this turn began, every shard had sent its last mail.
     saw_all_quiet: bool,
     /// The last zxid that was logged when all shards had sent their last mail. It covers the last requests of clients.
@@ -111,7 +111,7 @@ pub struct Driver<S, R> {
 
 /// How much of the poller's news this turn has taken in.
 #[derive(PartialEq)]
-enum Heard {
+enum Polled {
     All,
     /// The events that ended the last wait. The next wait returns at once if there are later ones.
     Enough,
@@ -120,7 +120,7 @@ enum Heard {
 }
 
 /// Polling fails only for a bad descriptor or buffer. That would be a bug.
-const OUR_OWN: &str = "epoll_wait on our own descriptor";
+const POLL_FAILED: &str = "epoll_wait on our own descriptor";
 
 const WAKE: u64 = u64::MAX;
 const TICK: u64 = u64::MAX - 1;
@@ -151,15 +151,15 @@ impl<S: ShardMachine, R: ReplicaMachine> Driver<S, R> {
     ) -> io::Result<Self> {
         let poller = &engine.poller;
         let ticker = Timer::new()?;
-        ticker.ring_every(Duration::from_millis(TICK_MS));
+        ticker.fire_every(Duration::from_millis(TICK_MS));
         poller.register(wake.bell(), WAKE, Interest::Read)?;
         poller.register(&ticker, TICK, Interest::Read)?;
-        shard.iter().try_for_each(|shard| poller.register(shard.net.alarm(), ALARM, Interest::Read))?;
+        shard.iter().try_for_each(|shard| poller.register(shard.sockets.alarm(), ALARM, Interest::Read))?;
         if let Some(acceptor) = shard.as_ref().and_then(|shard| shard.acceptor.as_ref()) {
-            acceptor.watch(poller, ACCEPT)?;
+            acceptor.register(poller, ACCEPT)?;
         }
         if let Some(peers) = replica.as_mut().and_then(|replica| replica.peers.as_mut()) {
-            peers.watch(poller)?;
+            peers.register(poller)?;
         }
         Ok(Driver {
             shard,
@@ -172,15 +172,15 @@ impl<S: ShardMachine, R: ReplicaMachine> Driver<S, R> {
             spin_micros,
             events: Vec::new(),
             arrived: Vec::new(),
-            shard_says: shard::Effects::default(),
-            replica_says: replica::Effects::default(),
-            unheard: VecDeque::new(),
-            down: Vec::new(),
+            shard_out: shard::Effects::default(),
+            replica_out: replica::Effects::default(),
+            replica_backlog: VecDeque::new(),
+            shard_mail: Vec::new(),
             news: Vec::new(),
             shard_tick_due: false,
             work_left: false,
-            said_serving: false,
-            said_quiet: false,
+            announced_serving: false,
+            announced_quiet: false,
             saw_all_quiet: false,
             last_taken_in: None,
             closing_since: None,
@@ -189,14 +189,14 @@ impl<S: ShardMachine, R: ReplicaMachine> Driver<S, R> {
 
     /// Runs turns until the server stops. `boot`: the replica's first effects.
     pub fn run(mut self, boot: replica::Effects) {
-        self.replica_says = boot;
+        self.replica_out = boot;
         self.carry_out_replica(clock::now());
         let mut busy_at = clock::now().mono;
         loop {
             let now = clock::now();
             let phase = self.stop.phase();
             let busy = self.turn(now, phase);
-            self.replica.iter_mut().for_each(|replica| replica.disk.scribe.keep(replica.machine.ledger()));
+            self.replica.iter_mut().for_each(|replica| replica.disk.note_writer.update(replica.machine.ledger()));
             if self.has_ended(now, phase) {
                 return;
             }
@@ -215,15 +215,15 @@ impl<S: ShardMachine, R: ReplicaMachine> Driver<S, R> {
 
     /// Does all work that is there now. Returns whether there was any.
     fn turn(&mut self, now: Now, phase: Phase) -> bool {
-        let heard = self.look();
-        let quieting = phase >= Phase::Quieting;
-        self.saw_all_quiet = quieting && self.stop.all_quiet();
+        let polled = self.poll();
+        let quiescing = phase >= Phase::Quiescing;
+        self.saw_all_quiet = quiescing && self.stop.all_quiet();
         let mut busy = false;
         let mut read_all = true;
 
         if let Some(shard) = &mut self.shard {
-            let says = &mut self.shard_says;
-            if quieting {
+            let out = &mut self.shard_out;
+            if quiescing {
                 shard.acceptor = None;
             }
             if phase > Phase::Starting
@@ -236,170 +236,170 @@ impl<S: ShardMachine, R: ReplicaMachine> Driver<S, R> {
             }
             for arrival in self.arrived.drain(..) {
                 busy = true;
-                shard.net.open(arrival, &mut self.engine, &mut shard.machine, now, says);
+                shard.sockets.open(arrival, &mut self.engine, &mut shard.machine, now, out);
             }
-            for (conn, judged) in shard.logins.iter().flat_map(Logins::take_news) {
+            for (conn, ticket) in shard.logins.iter().flat_map(Logins::take_news) {
                 busy = true;
-                shard.machine.on_login(conn, judged, now, says);
+                shard.machine.on_login(conn, ticket, now, out);
             }
-            let ShardSide { machine, errands, net, from_replica, to_replica, trail, .. } = shard;
-            if let Some(trail) = trail {
-                machine.refuse_writes(trail.is_full());
+            let ShardSide { machine, calls, sockets, from_replica, to_replica, audit_log, .. } = shard;
+            if let Some(audit_log) = audit_log {
+                machine.refuse_writes(audit_log.is_full());
             }
-            let mut hear = |machine: &mut S, says: &mut shard::Effects| {
-                let away = from_replica.iter_mut().flat_map(Inbox::drain);
-                self.down.drain(..).chain(away).map(|mail| machine.on_mail(mail, now, says)).count() > 0
+            let mut take_mail = |machine: &mut S, out: &mut shard::Effects| {
+                let remote = from_replica.iter_mut().flat_map(Inbox::drain);
+                self.shard_mail.drain(..).chain(remote).map(|mail| machine.on_mail(mail, now, out)).count() > 0
             };
-            busy |= hear(machine, says);
-            errands.run(machine, now, says);
-            read_all = !quieting && to_replica.has_room() && self.unheard.is_empty();
+            busy |= take_mail(machine, out);
+            calls.run(machine, now, out);
+            read_all = !quiescing && to_replica.has_room() && self.replica_backlog.is_empty();
             if read_all {
-                busy |= net.read(machine, &mut self.engine, now, says, hear);
-                net.greet(machine, &mut self.engine, now, says);
-                machine.on_turn_end(now, says);
+                busy |= sockets.read(machine, &mut self.engine, now, out, take_mail);
+                sockets.run_handshakes(machine, &mut self.engine, now, out);
+                machine.on_turn_end(now, out);
             }
         }
-        self.tick(now, heard == Heard::All && read_all);
+        self.on_tick(now, polled == Polled::All && read_all);
         if phase == Phase::Leaving
-            && self.replica.as_mut().is_some_and(|it| it.machine.leave(now, &mut self.replica_says))
+            && self.replica.as_mut().is_some_and(|it| it.machine.leave(now, &mut self.replica_out))
         {
-            self.stop.enter(Phase::Quieting);
+            self.stop.enter(Phase::Quiescing);
         }
         busy |= self.exchange(now);
         if let Some(shard) = &mut self.shard {
             if let Some(logins) = &shard.logins {
-                self.shard_says.logins.drain(..).for_each(|order| logins.submit(order));
+                self.shard_out.logins.drain(..).for_each(|order| logins.submit(order));
             }
-            shard.net.settle(&mut shard.machine, &mut self.engine, now, &mut self.shard_says);
-            shard.net.show_out();
+            shard.sockets.flush(&mut shard.machine, &mut self.engine, now, &mut self.shard_out);
+            shard.sockets.finish_closing();
         }
-        self.post();
-        self.keep_stopping(phase);
+        self.send_mail();
+        self.advance_stop(phase);
         // The poller does not report this work again: mail for the replica here, sockets that are not read to the end,
         // events that did not fit.
-        self.work_left = heard == Heard::Part
-            || !self.shard_says.mail.is_empty()
-            || !self.down.is_empty()
-            || !self.unheard.is_empty()
-            || self.shard.as_ref().is_some_and(|shard| shard.net.has_work(&shard.machine, read_all))
+        self.work_left = polled == Polled::Part
+            || !self.shard_out.mail.is_empty()
+            || !self.shard_mail.is_empty()
+            || !self.replica_backlog.is_empty()
+            || self.shard.as_ref().is_some_and(|shard| shard.sockets.has_work(&shard.machine, read_all))
             || self.peers().is_some_and(Peers::has_work);
         busy || self.work_left
     }
 
     /// Asks the poller which descriptors are ready.
-    fn look(&mut self) -> Heard {
-        if self.engine.has_waited() {
-            self.engine.tell_waited(&mut self.events).expect(OUR_OWN);
-            self.note_events();
+    fn poll(&mut self) -> Polled {
+        if self.engine.has_events() {
+            self.engine.take_events(&mut self.events).expect(POLL_FAILED);
+            self.dispatch_events();
             if !self.tick_due && !self.shard_tick_due {
-                return Heard::Enough;
+                return Polled::Enough;
             }
         }
-        let all = self.engine.poll(&mut self.events).expect(OUR_OWN);
-        self.note_events();
-        if all { Heard::All } else { Heard::Part }
+        let all = self.engine.poll(&mut self.events).expect(POLL_FAILED);
+        self.dispatch_events();
+        if all { Polled::All } else { Polled::Part }
     }
 
-    fn note_events(&mut self) {
+    fn dispatch_events(&mut self) {
         for ready in self.events.drain(..) {
             match ready.token {
                 WAKE => {}
-                ALARM => self.shard.iter_mut().for_each(|shard| shard.net.hear_alarm()),
+                ALARM => self.shard.iter_mut().for_each(|shard| shard.sockets.on_alarm()),
                 TICK => {
-                    self.ticker.hear();
+                    self.ticker.clear();
                     self.tick_due = true;
                 }
                 ACCEPT => {
                     if let Some(acceptor) = self.shard.as_mut().and_then(|shard| shard.acceptor.as_mut()) {
-                        acceptor.note();
+                        acceptor.on_ready();
                     }
                 }
                 token if peers::is_ours(token) => {
                     if let Some(peers) = self.replica.as_mut().and_then(|replica| replica.peers.as_mut()) {
-                        peers.note(ready);
+                        peers.on_ready(ready);
                     }
                 }
                 _ => {
                     if let Some(shard) = &mut self.shard {
-                        shard.net.note(ready, &mut self.shard_says);
+                        shard.sockets.on_ready(ready, &mut self.shard_out);
                     }
                 }
             }
         }
     }
 
-    fn tick(&mut self, now: Now, heard_all: bool) {
+    fn on_tick(&mut self, now: Now, read_all: bool) {
         let due = std::mem::take(&mut self.tick_due);
         if due && let Some(replica) = &mut self.replica {
             if let Some(facts) = replica.host.take() {
                 replica.machine.on_host(facts);
             }
             if let Some(peers) = &mut replica.peers {
-                peers.tick(&self.engine.poller, now);
+                peers.on_tick(&self.engine.poller, now);
             }
-            replica.machine.on_tick(now, &mut self.replica_says);
+            replica.machine.on_tick(now, &mut self.replica_out);
         }
         self.shard_tick_due |= due;
         if self.shard_tick_due
-            && heard_all
+            && read_all
             && let Some(shard) = &mut self.shard
         {
             self.shard_tick_due = false;
-            self.engine.tick();
-            shard.net.tick(now);
-            shard.acceptor.iter_mut().for_each(|acceptor| acceptor.take_moved(&self.engine.poller, ACCEPT));
-            shard.machine.on_tick(now, &mut self.shard_says);
+            self.engine.on_tick();
+            shard.sockets.on_tick(now);
+            shard.acceptor.iter_mut().for_each(|acceptor| acceptor.take_rebound(&self.engine.poller, ACCEPT));
+            shard.machine.on_tick(now, &mut self.shard_out);
         }
     }
 
     /// Lets the replica hear the shards and the disk, and a shard here hear the replica.
     fn exchange(&mut self, now: Now) -> bool {
         let Some(replica) = &mut self.replica else { return false };
-        let says = &mut self.replica_says;
+        let out = &mut self.replica_out;
         let mut busy = false;
         if let Some(peers) = &mut replica.peers {
-            busy |= peers.hear(&mut replica.machine, &self.engine.poller, now, says);
+            busy |= peers.receive(&mut replica.machine, &self.engine.poller, now, out);
         }
-        if self.unheard.is_empty() {
-            self.unheard.extend(replica.from_shards.iter_mut().flat_map(Inbox::drain));
+        if self.replica_backlog.is_empty() {
+            self.replica_backlog.extend(replica.from_shards.iter_mut().flat_map(Inbox::drain));
         }
-        if let Some(ShardSide { to_replica: Post::Here, .. }) = &self.shard {
-            self.unheard.extend(self.shard_says.mail.drain(..));
+        if let Some(ShardSide { to_replica: Route::Local, .. }) = &self.shard {
+            self.replica_backlog.extend(self.shard_out.mail.drain(..));
         }
-        if !self.unheard.is_empty() {
+        if !self.replica_backlog.is_empty() {
             busy = true;
-            order(&mut replica.machine, &mut self.unheard, now, says);
+            feed_replica(&mut replica.machine, &mut self.replica_backlog, now, out);
             replica.machine.on_ordered(clock::now().mono);
         }
         replica.disk.take_news(&mut self.news);
         for news in self.news.drain(..) {
             busy = true;
-            replica.machine.on_disk(news, now, says);
+            replica.machine.on_disk(news, now, out);
         }
         for news in replica.disk.take_room_news() {
             busy = true;
-            replica.machine.on_room(news, now, says);
+            replica.machine.on_room(news, now, out);
         }
         for news in replica.stretches.iter().flat_map(Stretches::take_news) {
             busy = true;
-            replica.machine.on_stretch(news, now, says);
+            replica.machine.on_stretch(news, now, out);
         }
         if replica.disk.rereads.has_news() {
             busy = true;
-            replica.disk.rereads.take_news().into_iter().for_each(|state| replica.machine.on_reread(state, now, says));
+            replica.disk.rereads.take_news().into_iter().for_each(|state| replica.machine.on_reread(state, now, out));
         }
-        replica.errands.run(&mut replica.machine, now, says);
-        if !self.said_serving && replica.machine.may_serve() {
-            self.said_serving = true;
+        replica.calls.run(&mut replica.machine, now, out);
+        if !self.announced_serving && replica.machine.may_serve() {
+            self.announced_serving = true;
             self.stop.serve();
         }
-        replica.machine.on_turn_end(now, says);
+        replica.machine.on_turn_end(now, out);
         self.carry_out_replica(now);
-        self.tell_shards();
+        self.deliver_to_shards();
         if let Some(shard) = &mut self.shard {
-            for mail in self.down.drain(..) {
+            for mail in self.shard_mail.drain(..) {
                 busy = true;
-                shard.machine.on_mail(mail, now, &mut self.shard_says);
+                shard.machine.on_mail(mail, now, &mut self.shard_out);
             }
         }
         busy
@@ -408,42 +408,42 @@ impl<S: ShardMachine, R: ReplicaMachine> Driver<S, R> {
     fn carry_out_replica(&mut self, now: Now) {
         let Some(replica) = &mut self.replica else { return };
         if let Some(peers) = &mut replica.peers {
-            peers.carry_out(&mut self.replica_says.peer, &self.engine.poller, now);
-            peers.settle();
+            peers.carry_out(&mut self.replica_out.peer, &self.engine.poller, now);
+            peers.flush();
         }
-        for effect in self.replica_says.disk.drain(..) {
+        for effect in self.replica_out.disk.drain(..) {
             replica.disk.submit(effect);
         }
         if let Some(order) = replica.machine.take_room_order() {
             replica.disk.measure(order);
         }
-        for effect in self.replica_says.stretches.drain(..) {
+        for effect in self.replica_out.stretches.drain(..) {
             replica.stretches.as_ref().expect("only members of an ensemble have learners").submit(effect);
         }
-        for (to, mail) in self.replica_says.mail.drain(..) {
+        for (to, mail) in self.replica_out.mail.drain(..) {
             replica.to_shards.push(to, mail);
         }
-        if !self.replica_says.audit.is_empty()
-            && let Some(trail) = &replica.trail
+        if !self.replica_out.audit.is_empty()
+            && let Some(audit_log) = &replica.audit_log
         {
-            trail.take(&mut self.replica_says.audit, now);
+            audit_log.take(&mut self.replica_out.audit, now);
         }
-        if let Some(halt) = self.replica_says.halt.take() {
+        if let Some(halt) = self.replica_out.halt.take() {
             self.stop.halt(halt.0);
         }
-        if let Some(what) = self.replica_says.reload.take() {
+        if let Some(what) = self.replica_out.reload.take() {
             if let Some(order) = replica.machine.rereading(what) {
                 return replica.disk.rereads.submit(order);
             }
-            replica.machine.on_reload(what, &replica.dirs, now, &mut self.replica_says);
+            replica.machine.on_reload(what, &replica.dirs, now, &mut self.replica_out);
             self.carry_out_replica(now);
         }
     }
 
     /// Sends the replica's mail to all shards. Returns how many messages went to other executors.
-    fn tell_shards(&mut self) -> usize {
+    fn deliver_to_shards(&mut self) -> usize {
         let Some(replica) = &mut self.replica else { return 0 };
-        let sent = replica.to_shards.tell(&mut self.down);
+        let sent = replica.to_shards.deliver(&mut self.shard_mail);
         if replica.to_shards.backlog() > limits::SHARD_BACKLOG_MAX {
             let why = "a core that serves clients has not worked for too long: is its processor shared or stopped?";
             self.stop.halt(why.to_owned());
@@ -454,35 +454,35 @@ impl<S: ShardMachine, R: ReplicaMachine> Driver<S, R> {
     /// Sends the turn's mail to other executors: one batch and at most one wake for each. Returns whether any was sent.
     /// It is called again before the executor sleeps: a full mailbox may have got room before the executor was marked
     /// as asleep, and then it is not woken.
-    fn post(&mut self) -> bool {
+    fn send_mail(&mut self) -> bool {
         let mut sent = 0;
-        if let Some(ShardSide { to_replica: Post::There(outbox), .. }) = &mut self.shard {
-            self.shard_says.mail.drain(..).for_each(|mail| outbox.push(mail));
+        if let Some(ShardSide { to_replica: Route::Remote(outbox), .. }) = &mut self.shard {
+            self.shard_out.mail.drain(..).for_each(|mail| outbox.push(mail));
             sent += outbox.send();
         }
-        sent += self.tell_shards();
+        sent += self.deliver_to_shards();
         if let Some(acceptor) = self.shard.as_mut().and_then(|shard| shard.acceptor.as_mut()) {
-            sent += acceptor.pass_on();
+            sent += acceptor.send_to_shards();
         }
         sent > 0
     }
 
-    fn keep_stopping(&mut self, phase: Phase) {
-        if phase != Phase::Quieting {
+    fn advance_stop(&mut self, phase: Phase) {
+        if phase != Phase::Quiescing {
             return;
         }
         if let Some(shard) = &mut self.shard
-            && !self.said_quiet
-            && self.shard_says.mail.is_empty()
+            && !self.announced_quiet
+            && self.shard_out.mail.is_empty()
             && shard.to_replica.has_room()
         {
-            self.said_quiet = true;
+            self.announced_quiet = true;
             self.stop.shard_is_quiet();
         }
         // All shards were quiet before this turn took in their mail, so no mail can follow.
         if let Some(replica) = &self.replica
             && self.saw_all_quiet
-            && self.unheard.is_empty()
+            && self.replica_backlog.is_empty()
             && !replica.from_shards.iter().any(Inbox::has_mail)
             && replica.to_shards.backlog() == 0
         {
@@ -496,7 +496,7 @@ impl<S: ShardMachine, R: ReplicaMachine> Driver<S, R> {
 
     fn has_ended(&mut self, now: Now, phase: Phase) -> bool {
         match phase {
-            Phase::Starting | Phase::Running | Phase::Leaving | Phase::Quieting => false,
+            Phase::Starting | Phase::Running | Phase::Leaving | Phase::Quiescing => false,
             Phase::Halted => true,
             Phase::Flushed => {
                 if let Some(peers) = self.replica.as_mut().and_then(|replica| replica.peers.as_mut()) {
@@ -504,7 +504,7 @@ impl<S: ShardMachine, R: ReplicaMachine> Driver<S, R> {
                 }
                 let Some(shard) = &mut self.shard else { return true };
                 let since = *self.closing_since.get_or_insert(now.mono);
-                let done = shard.net.close_all(&mut self.engine, &mut shard.machine, now);
+                let done = shard.sockets.close_all(&mut self.engine, &mut shard.machine, now);
                 done || now.mono.millis_since(since) >= LAST_REPLIES_MS
             }
         }
@@ -514,9 +514,9 @@ impl<S: ShardMachine, R: ReplicaMachine> Driver<S, R> {
     fn wait(&mut self, phase: Phase) {
         self.wake.prepare_to_sleep();
         // This check comes after the executor was marked as asleep, so any later news wakes it.
-        if !(self.has_news(phase) || self.post()) {
-            self.shard.iter_mut().for_each(|shard| shard.net.set_alarm(|| clock::now().mono));
-            self.engine.wait().expect(OUR_OWN);
+        if !(self.has_news(phase) || self.send_mail()) {
+            self.shard.iter_mut().for_each(|shard| shard.sockets.set_alarm(|| clock::now().mono));
+            self.engine.wait().expect(POLL_FAILED);
         }
         self.wake.awake();
     }
@@ -529,13 +529,13 @@ impl<S: ShardMachine, R: ReplicaMachine> Driver<S, R> {
         let shard_has = self.shard.as_ref().is_some_and(|shard| {
             shard.from_replica.as_ref().is_some_and(Inbox::has_mail)
                 || shard.arrivals.as_ref().is_some_and(Inbox::has_mail)
-                || shard.errands.are_there()
+                || shard.calls.has_pending()
                 || shard.logins.as_ref().is_some_and(Logins::has_news)
                 || (phase > Phase::Starting && shard.acceptor.as_ref().is_some_and(Acceptor::has_pending))
         });
         let replica_has = self.replica.as_ref().is_some_and(|replica| {
             replica.disk.has_news()
-                || replica.errands.are_there()
+                || replica.calls.has_pending()
                 || replica.from_shards.iter().any(Inbox::has_mail)
                 || replica.stretches.as_ref().is_some_and(Stretches::has_news)
         });
@@ -544,65 +544,70 @@ impl<S: ShardMachine, R: ReplicaMachine> Driver<S, R> {
             || replica_has
             || self.peers().is_some_and(Peers::has_news)
             || self.stop.phase() != phase
-            || (phase == Phase::Quieting && self.stop.all_quiet() && !self.saw_all_quiet)
+            || (phase == Phase::Quiescing && self.stop.all_quiet() && !self.saw_all_quiet)
     }
 }
 
 /// The mail from the replica to all shards. It reaches all of them at the same moment.
-pub struct Shards {
+pub struct ShardMail {
     /// By the number of the shard.
-    posts: Vec<Post<ToShard>>,
+    routes: Vec<Route<ToShard>>,
     /// Mail for the shard on this executor. It waits until the others can get theirs.
-    here: Vec<ToShard>,
+    local: Vec<ToShard>,
 }
 
-impl Shards {
-    pub fn new(posts: Vec<Post<ToShard>>) -> Shards {
-        Shards { posts, here: Vec::new() }
+impl ShardMail {
+    pub fn new(routes: Vec<Route<ToShard>>) -> ShardMail {
+        ShardMail { routes, local: Vec::new() }
     }
 
-    /// Adds mail that [`Shards::tell`] will deliver.
+    /// Adds mail that [`ShardMail::deliver`] will deliver.
     pub fn push(&mut self, to: ShardId, mail: ToShard) {
-        match &mut self.posts[usize::from(to.0)] {
-            Post::Here => self.here.push(mail),
-            Post::There(outbox) => outbox.push(mail),
+        match &mut self.routes[usize::from(to.0)] {
+            Route::Local => self.local.push(mail),
+            Route::Remote(outbox) => outbox.push(mail),
         }
     }
 
     /// Delivers all mail, or none while the mailbox of one shard has no room. Mail for the shard on this executor goes
-    /// to `here`. Returns the number of messages to the others.
-    pub fn tell(&mut self, here: &mut Vec<ToShard>) -> usize {
-        let sent = send_together(self.posts.iter_mut().filter_map(|post| match post {
-            Post::Here => None,
-            Post::There(outbox) => Some(outbox),
+    /// to `local`. Returns the number of messages to the others.
+    pub fn deliver(&mut self, local: &mut Vec<ToShard>) -> usize {
+        let sent = send_together(self.routes.iter_mut().filter_map(|route| match route {
+            Route::Local => None,
+            Route::Remote(outbox) => Some(outbox),
         }));
         if self.backlog() == 0 {
-            here.append(&mut self.here);
+            local.append(&mut self.local);
         }
         sent
     }
 
     /// The highest number of messages that wait for room in a shard's mailbox. While it is not 0, no shard gets mail.
     pub fn backlog(&self) -> usize {
-        let waiting = |post: &Post<ToShard>| if let Post::There(outbox) = post { outbox.backlog() } else { 0 };
-        self.posts.iter().map(waiting).max().unwrap_or(0)
+        let waiting = |route: &Route<ToShard>| if let Route::Remote(outbox) = route { outbox.backlog() } else { 0 };
+        self.routes.iter().map(waiting).max().unwrap_or(0)
     }
 }
 
 /// Lets the replica hear the mail of shards, for [`ORDERING_MAX`] at most.
-fn order(machine: &mut impl ReplicaMachine, unheard: &mut VecDeque<ToReplica>, now: Now, says: &mut replica::Effects) {
+fn feed_replica(
+    machine: &mut impl ReplicaMachine,
+    replica_backlog: &mut VecDeque<ToReplica>,
+    now: Now,
+    out: &mut replica::Effects,
+) {
     let mut since = None;
     for count in 0.. {
-        if count % PREFETCHED == 0 && unheard.len() > 1 {
-            let (next, _) = unheard.as_slices();
+        if count % PREFETCHED == 0 && replica_backlog.len() > 1 {
+            let (next, _) = replica_backlog.as_slices();
             machine.prefetch(&next[..next.len().min(PREFETCHED)]);
             since.get_or_insert_with(std::time::Instant::now);
         }
         // Once empty, the queue begins at its front again, which is in the cache.
-        let Some(mail) = unheard.pop_front() else { return unheard.clear() };
-        let looks_at_clock = !mail.is_small_write() || count % UNTIMED_WRITES == 0;
-        machine.on_mail(mail, now, says);
-        if looks_at_clock && since.is_some_and(|since| since.elapsed() >= ORDERING_MAX) {
+        let Some(mail) = replica_backlog.pop_front() else { return replica_backlog.clear() };
+        let reads_clock = !mail.is_small_write() || count % UNTIMED_WRITES == 0;
+        machine.on_mail(mail, now, out);
+        if reads_clock && since.is_some_and(|since| since.elapsed() >= ORDERING_MAX) {
             return;
         }
     }

@@ -11,12 +11,12 @@ use super::sync::{Arc, Condvar, Mutex, MutexGuard};
 use super::wake::Wake;
 
 /// The executor's handle of the thread. When it is dropped, the thread ends after the orders that it has got.
-pub struct Helper<Order, Told> {
-    orders: mpsc::Sender<Order>,
-    told: Arc<News<Told>>,
+pub struct Helper<Request, Reply> {
+    requests: mpsc::Sender<Request>,
+    replies: Arc<News<Reply>>,
 }
 
-impl<Order: Send + 'static, Told: Send + 'static> Helper<Order, Told> {
+impl<Request: Send + 'static, Reply: Send + 'static> Helper<Request, Reply> {
     /// Starts the thread. `work` must return when the channel of orders is closed. Call this from a thread that may run
     /// on every CPU of the process, because the new thread inherits its CPUs. Blocking work must not have to wait for
     /// the executor's CPU.
@@ -25,28 +25,28 @@ impl<Order: Send + 'static, Told: Send + 'static> Helper<Order, Told> {
     pub fn start(
         name: &str,
         executor: Arc<Wake>,
-        work: impl FnOnce(mpsc::Receiver<Order>, Arc<News<Told>>) + Send + 'static,
-    ) -> io::Result<Helper<Order, Told>> {
-        let told = Arc::new(News::new(executor));
-        let (orders, hear) = mpsc::channel();
-        let theirs = told.clone();
-        std::thread::Builder::new().name(name.to_owned()).spawn(move || work(hear, theirs))?;
-        Ok(Helper { orders, told })
+        work: impl FnOnce(mpsc::Receiver<Request>, Arc<News<Reply>>) + Send + 'static,
+    ) -> io::Result<Helper<Request, Reply>> {
+        let replies = Arc::new(News::new(executor));
+        let (requests, received) = mpsc::channel();
+        let theirs = replies.clone();
+        std::thread::Builder::new().name(name.to_owned()).spawn(move || work(received, theirs))?;
+        Ok(Helper { requests, replies })
     }
 
-    pub fn submit(&self, order: Order) {
+    pub fn submit(&self, request: Request) {
         // The thread lives as long as this sender.
-        let _ = self.orders.send(order);
+        let _ = self.requests.send(request);
     }
 
     pub fn has_news(&self) -> bool {
-        self.told.are_there()
+        self.replies.has_pending()
     }
 
     /// All news, oldest first.
-    pub fn take_news(&self) -> Vec<Told> {
+    pub fn take_news(&self) -> Vec<Reply> {
         let mut news = Vec::new();
-        self.told.take(&mut news);
+        self.replies.take(&mut news);
         news
     }
 }
@@ -64,7 +64,7 @@ impl<T> News<T> {
         News { list: Mutex::new(Vec::new()), waiting: AtomicBool::new(false), executor }
     }
 
-    pub fn tell(&self, news: impl IntoIterator<Item = T>) {
+    pub fn send(&self, news: impl IntoIterator<Item = T>) {
         // A poisoned lock means a thread died while it appended; the process is aborting anyway.
         let mut list = self.list.lock().unwrap_or_else(PoisonError::into_inner);
         list.extend(news);
@@ -74,13 +74,13 @@ impl<T> News<T> {
     }
 
     /// Whether there is news.
-    pub fn are_there(&self) -> bool {
+    pub fn has_pending(&self) -> bool {
         self.waiting.load(Acquire)
     }
 
     /// Moves all news to the end of `out`, oldest first.
     pub fn take(&self, out: &mut Vec<T>) {
-        if self.are_there() {
+        if self.has_pending() {
             let mut list = self.list.lock().unwrap_or_else(PoisonError::into_inner);
             self.waiting.store(false, Release);
             out.append(&mut list);

@@ -45,7 +45,7 @@ fn work<Key: Ord + Copy>(side: &Side, orders: &mpsc::Receiver<(Key, TicketOrder)
                 logins.extend(next.map(|login| (key, login)));
                 ticket
             });
-            news.tell([(key, ticket)]);
+            news.send([(key, ticket)]);
         }
     }
 }
@@ -54,22 +54,22 @@ fn work<Key: Ord + Copy>(side: &Side, orders: &mpsc::Receiver<(Key, TicketOrder)
 enum Login {
     Accepting(Context),
     /// The caller is this principal, and has been sent this server's proof.
-    Known(Context, String),
+    Authenticated(Context, String),
     Offered(Context, String),
     /// This server has sent its ticket.
     Calling(KerberosCall),
 }
 
 /// The result of a step, and the login if another step follows.
-type Step = Result<(Ticket, Option<Login>), String>;
+type StepResult = Result<(Ticket, Option<Login>), String>;
 
-fn step(side: &Side, login: Option<Login>, order: TicketOrder) -> Step {
+fn step(side: &Side, login: Option<Login>, order: TicketOrder) -> StepResult {
     match (side, order, login) {
         (Side::Accepts(acceptor), TicketOrder::Judge { token }, None) => accept(acceptor, acceptor.context(), &token),
         (Side::Accepts(acceptor), TicketOrder::Judge { token }, Some(Login::Accepting(context))) => {
             accept(acceptor, context, &token)
         }
-        (_, TicketOrder::Judge { token }, Some(Login::Known(context, principal))) if token.is_empty() => {
+        (_, TicketOrder::Judge { token }, Some(Login::Authenticated(context, principal))) if token.is_empty() => {
             offer(context, principal)
         }
         (_, TicketOrder::Judge { token }, Some(Login::Offered(context, principal))) => {
@@ -82,29 +82,29 @@ fn step(side: &Side, login: Option<Login>, order: TicketOrder) -> Step {
         }
         (Side::Calls(keytab), TicketOrder::Call { service }, None) => {
             let (call, token) = KerberosCall::begin(Some(keytab), &service)?;
-            say(token, Some(Login::Calling(call)))
+            send_token(token, Some(Login::Calling(call)))
         }
-        (_, TicketOrder::Answer { offer }, Some(Login::Calling(call))) => say(call.answer(&offer)?, None),
+        (_, TicketOrder::Answer { offer }, Some(Login::Calling(call))) => send_token(call.answer(&offer)?, None),
         _ => Err("a token comes where none is due".to_owned()),
     }
 }
 
-fn accept(acceptor: &Acceptor, mut context: Context, token: &[u8]) -> Step {
+fn accept(acceptor: &Acceptor, mut context: Context, token: &[u8]) -> StepResult {
     if token.is_empty() {
         return Err("the token is empty".to_owned());
     }
     let Accepted { token, client } = acceptor.accept(&mut context, token)?;
     match client {
-        None => say(token, Some(Login::Accepting(context))),
+        None => send_token(token, Some(Login::Accepting(context))),
         Some(principal) if token.is_empty() => offer(context, principal),
-        Some(principal) => say(token, Some(Login::Known(context, principal))),
+        Some(principal) => send_token(token, Some(Login::Authenticated(context, principal))),
     }
 }
 
-fn offer(context: Context, principal: String) -> Step {
-    say(context.wrap(&PLAIN)?, Some(Login::Offered(context, principal)))
+fn offer(context: Context, principal: String) -> StepResult {
+    send_token(context.wrap(&PLAIN)?, Some(Login::Offered(context, principal)))
 }
 
-fn say(token: Vec<u8>, next: Option<Login>) -> Step {
+fn send_token(token: Vec<u8>, next: Option<Login>) -> StepResult {
     Ok((Ticket { token: Some(token), client: None }, next))
 }

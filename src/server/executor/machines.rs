@@ -230,29 +230,29 @@ impl ReplicaMachine for replica::Replica {
 }
 
 /// The executor's end. A turn without errands pays one load of a flag.
-pub struct Errands<M, E>(Arc<News<MachineCall<M, E>>>);
+pub struct MachineCalls<M, E>(Arc<News<MachineCall<M, E>>>);
 
-impl<M: 'static, E: 'static> Errands<M, E> {
-    pub fn new(executor: &Arc<Wake>) -> Errands<M, E> {
-        Errands(Arc::new(News::new(executor.clone())))
+impl<M: 'static, E: 'static> MachineCalls<M, E> {
+    pub fn new(executor: &Arc<Wake>) -> MachineCalls<M, E> {
+        MachineCalls(Arc::new(News::new(executor.clone())))
     }
 
     /// The other end.
-    pub fn courier(&self) -> CallSender<M, E> {
+    pub fn sender(&self) -> CallSender<M, E> {
         let news = self.0.clone();
-        Box::new(move |errand| news.tell([errand]))
+        Box::new(move |call| news.send([call]))
     }
 
-    pub fn are_there(&self) -> bool {
-        self.0.are_there()
+    pub fn has_pending(&self) -> bool {
+        self.0.has_pending()
     }
 
     #[inline]
     pub fn run(&self, machine: &mut M, now: Now, out: &mut E) {
-        if self.are_there() {
-            let mut errands = Vec::new();
-            self.0.take(&mut errands);
-            errands.into_iter().for_each(|errand| errand(machine, now, out));
+        if self.has_pending() {
+            let mut calls = Vec::new();
+            self.0.take(&mut calls);
+            calls.into_iter().for_each(|call| call(machine, now, out));
         }
     }
 }

@@ -23,7 +23,7 @@ use super::sync::{Arc, Mutex, MutexGuard};
 use super::wake::Wake;
 
 struct Shared<T> {
-    state: Mutex<State<T>>,
+    state: Mutex<Mail<T>>,
     /// The length of `state.queue`. With it the receiver can see an empty mailbox without the lock.
     waiting: AtomicUsize,
     capacity: usize,
@@ -31,14 +31,14 @@ struct Shared<T> {
     sender: Arc<Wake>,
 }
 
-struct State<T> {
+struct Mail<T> {
     queue: Vec<T>,
     /// The sender has more messages, and must be woken when there is room.
     starved: bool,
 }
 
 impl<T> Shared<T> {
-    fn lock(&self) -> MutexGuard<'_, State<T>> {
+    fn lock(&self) -> MutexGuard<'_, Mail<T>> {
         // A poisoned lock means a thread died while appending; the process is aborting anyway.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -61,7 +61,7 @@ pub struct Inbox<T> {
 pub fn mailbox<T>(capacity: usize, sender: &Arc<Wake>, receiver: &Arc<Wake>) -> (Outbox<T>, Inbox<T>) {
     assert!(capacity > 0);
     let shared = Arc::new(Shared {
-        state: Mutex::new(State { queue: Vec::new(), starved: false }),
+        state: Mutex::new(Mail { queue: Vec::new(), starved: false }),
         waiting: AtomicUsize::new(0),
         capacity,
         receiver: receiver.clone(),
@@ -165,18 +165,18 @@ impl<T> Inbox<T> {
 }
 
 /// The way of mail to another state machine.
-pub enum Post<T> {
+pub enum Route<T> {
     /// The receiver is on this executor.
-    Here,
-    There(Outbox<T>),
+    Local,
+    Remote(Outbox<T>),
 }
 
-impl<T> Post<T> {
+impl<T> Route<T> {
     /// Whether all mail has been delivered. If not, tries once more.
     pub fn has_room(&mut self) -> bool {
         match self {
-            Post::Here => true,
-            Post::There(outbox) => {
+            Route::Local => true,
+            Route::Remote(outbox) => {
                 if outbox.is_blocked() {
                     outbox.send();
                 }
@@ -278,9 +278,9 @@ mod tests {
 
     fn wait(wake: &Wake) {
         use rustix::event::{PollFd, PollFlags, Timespec, poll};
-        let patience = Timespec { tv_sec: 20, tv_nsec: 0 };
+        let timeout = Timespec { tv_sec: 20, tv_nsec: 0 };
         let mut fds = [PollFd::new(wake.bell(), PollFlags::IN)];
-        assert_eq!(poll(&mut fds, Some(&patience)).unwrap(), 1, "a wake was lost");
-        wake.bell().hear();
+        assert_eq!(poll(&mut fds, Some(&timeout)).unwrap(), 1, "a wake was lost");
+        wake.bell().clear();
     }
 }

@@ -27,5 +27,5 @@ pub mod machines;
 pub mod mailbox;
 pub mod placement;
 pub mod stop;
-mod sync;
+pub mod sync;
 pub mod wake;

@@ -25,7 +25,7 @@ pub enum Phase {
     /// A member hands its leadership over, and sends its clients to the others.
     Leaving,
     /// Shards take in no new requests. Those that they have are ordered and logged.
-    Quieting,
+    Quiescing,
     /// All requests are on disk and answered. The answers are sent, and the connections are closed.
     Flushed,
     /// The server cannot go on.
@@ -35,7 +35,7 @@ pub enum Phase {
 /// Shared by all executors and the thread that waits for signals.
 pub struct Stop {
     phase: AtomicU8,
-    loud_shards: AtomicUsize,
+    active_shards: AtomicUsize,
     running: AtomicUsize,
     wakes: Vec<Arc<Wake>>,
     why: Mutex<Option<String>>,
@@ -47,7 +47,7 @@ impl Stop {
     pub fn new(wakes: Vec<Arc<Wake>>, shards: usize) -> io::Result<Arc<Stop>> {
         Ok(Arc::new(Stop {
             phase: AtomicU8::new(Phase::Starting as u8),
-            loud_shards: AtomicUsize::new(shards),
+            active_shards: AtomicUsize::new(shards),
             running: AtomicUsize::new(wakes.len()),
             wakes,
             why: Mutex::new(None),
@@ -60,7 +60,7 @@ impl Stop {
             0 => Phase::Starting,
             1 => Phase::Running,
             2 => Phase::Leaving,
-            3 => Phase::Quieting,
+            3 => Phase::Quiescing,
             4 => Phase::Flushed,
             _ => Phase::Halted,
         }
@@ -98,12 +98,12 @@ impl Stop {
 
     /// A shard has read its last byte and sent its last mail.
     pub fn shard_is_quiet(&self) {
-        self.loud_shards.fetch_sub(1, SeqCst);
+        self.active_shards.fetch_sub(1, SeqCst);
         self.wakes.iter().for_each(|wake| wake.wake());
     }
 
     pub fn all_quiet(&self) -> bool {
-        self.loud_shards.load(SeqCst) == 0
+        self.active_shards.load(SeqCst) == 0
     }
 
     /// An executor's loop has ended.
@@ -119,7 +119,7 @@ impl Stop {
     }
 
     /// Silences the bell until the next ring.
-    pub fn hear(&self) {
-        self.bell.hear();
+    pub fn clear_bell(&self) {
+        self.bell.clear();
     }
 }

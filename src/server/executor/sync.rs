@@ -22,7 +22,7 @@ impl Bell {
     }
 
     /// Silences the bell until the next ring.
-    pub fn hear(&self) {
+    pub fn clear(&self) {
         let _ = rustix::io::read(&self.0, &mut [0; 8]);
     }
 }

@@ -22,7 +22,7 @@ use ipnet::IpNet;
 use ringkeeper_machines::replica::PeerPort;
 use ringkeeper_wire::base::{Instant, PeerAddress};
 
-use super::resolve::{Asker, Resolver};
+use super::resolve::{LookupFor, Resolver};
 use super::routes;
 
 /// From where connections are taken, as the configuration has it.
@@ -35,7 +35,7 @@ pub struct Allowed {
 }
 
 /// Which callers are let in, and those that wait until their names are looked up.
-pub struct Callers {
+pub struct Allowlist {
     /// `None`: from everywhere.
     members: Option<BTreeMap<String, Host>>,
     networks: Vec<IpNet>,
@@ -47,8 +47,8 @@ pub struct Callers {
 struct Host {
     addresses: Vec<IpAddr>,
     /// When its name was looked up last; `None` also if it is no name.
-    asked: Option<Instant>,
-    is_being_asked: bool,
+    looked_up: Option<Instant>,
+    is_resolving: bool,
 }
 
 /// A caller that waits until names have been looked up.
@@ -66,13 +66,13 @@ pub enum Verdict {
 }
 
 /// A name is not looked up again sooner.
-const ASK_AGAIN_MS: u64 = 1_000;
+const LOOKUP_INTERVAL_MS: u64 = 1_000;
 
 /// How many callers may wait, and for how long.
 pub const WAITING_MAX: usize = 32;
 const WAIT_MS: u64 = 5_000;
 
-fn is_here(address: &IpAddr) -> bool {
+fn is_local(address: &IpAddr) -> bool {
     address.is_loopback() || address.is_unspecified()
 }
 
@@ -80,10 +80,11 @@ fn is_usual_loopback(address: IpAddr) -> bool {
     address == Ipv4Addr::LOCALHOST || address == Ipv6Addr::LOCALHOST
 }
 
-impl Callers {
-    pub fn new(allowed: Allowed) -> Callers {
+impl Allowlist {
+    pub fn new(allowed: Allowed) -> Allowlist {
         let members = allowed.networks.is_some().then(BTreeMap::new);
-        let mut callers = Callers { members, networks: allowed.networks.unwrap_or_default(), waiting: VecDeque::new() };
+        let mut callers =
+            Allowlist { members, networks: allowed.networks.unwrap_or_default(), waiting: VecDeque::new() };
         callers.admit(allowed.hosts);
         callers
     }
@@ -98,7 +99,7 @@ impl Callers {
         }
     }
 
-    /// Whether [`Callers::admit`] would change nothing.
+    /// Whether [`Allowlist::admit`] would change nothing.
     pub fn knows_all(&self, hosts: &[String]) -> bool {
         self.members.as_ref().is_none_or(|members| hosts.iter().all(|host| members.contains_key(host)))
     }
@@ -113,13 +114,13 @@ impl Callers {
 
     fn is_own_loopback(&self, from: IpAddr) -> bool {
         let mut listed = self.members.iter().flatten().flat_map(|(_, host)| &host.addresses);
-        from.is_loopback() && (is_usual_loopback(from) || listed.any(|address| !is_here(address)))
+        from.is_loopback() && (is_usual_loopback(from) || listed.any(|address| !is_local(address)))
     }
 
     /// The hosts in the list of servers that may call from there.
     fn hosts_at(&self, from: IpAddr) -> impl Iterator<Item = &String> {
         let from = from.to_canonical();
-        let is_its = move |address: &IpAddr| *address == from || is_usual_loopback(from) && is_here(address);
+        let is_its = move |address: &IpAddr| *address == from || is_usual_loopback(from) && is_local(address);
         let members = self.members.iter().flatten();
         members.filter(move |(_, host)| host.addresses.iter().any(is_its)).map(|(name, _)| name)
     }
@@ -130,7 +131,7 @@ impl Callers {
         if names.is_empty() { self.members.iter().flat_map(BTreeMap::keys).cloned().collect() } else { names }
     }
 
-    /// Somebody calls. `None`: it is known only when names have been looked up; see [`Callers::judge`].
+    /// Somebody calls. `None`: it is known only when names have been looked up; see [`Allowlist::next_verdict`].
     pub fn on_call(
         &mut self,
         stream: TcpStream,
@@ -145,7 +146,7 @@ impl Callers {
             return Some(Verdict::Admitted(caller));
         }
         self.look_up(now, names);
-        if !self.is_asking() || self.waiting.len() >= WAITING_MAX {
+        if !self.any_resolving() || self.waiting.len() >= WAITING_MAX {
             return Some(Verdict::Unknown(caller));
         }
         self.waiting.push_back(caller);
@@ -154,32 +155,32 @@ impl Callers {
 
     fn look_up(&mut self, now: Instant, names: &Resolver) {
         for (name, host) in self.members.iter_mut().flatten() {
-            let is_fresh = host.asked.is_some_and(|asked| now.millis_since(asked) < ASK_AGAIN_MS);
-            if !host.is_being_asked && !is_fresh && name.parse::<IpAddr>().is_err() {
-                (host.asked, host.is_being_asked) = (Some(now), true);
-                names.submit((Asker::Caller, PeerAddress { host: name.clone(), port: 0 }));
+            let is_fresh = host.looked_up.is_some_and(|looked_up| now.millis_since(looked_up) < LOOKUP_INTERVAL_MS);
+            if !host.is_resolving && !is_fresh && name.parse::<IpAddr>().is_err() {
+                (host.looked_up, host.is_resolving) = (Some(now), true);
+                names.submit((LookupFor::Caller, PeerAddress { host: name.clone(), port: 0 }));
             }
         }
     }
 
-    fn is_asking(&self) -> bool {
-        self.members.iter().flatten().any(|(_, host)| host.is_being_asked)
+    fn any_resolving(&self) -> bool {
+        self.members.iter().flatten().any(|(_, host)| host.is_resolving)
     }
 
     /// A name was looked up, for whatever reason.
-    pub fn on_answer(&mut self, asker: Asker, name: &str, found: &Result<Vec<SocketAddr>, String>) {
+    pub fn on_answer(&mut self, asker: LookupFor, name: &str, found: &Result<Vec<SocketAddr>, String>) {
         let Some(host) = self.members.as_mut().and_then(|members| members.get_mut(name)) else { return };
-        host.is_being_asked &= asker != Asker::Caller;
+        host.is_resolving &= asker != LookupFor::Caller;
         if let Ok(found) = found {
             host.addresses = found.iter().map(|address| address.ip().to_canonical()).collect();
         }
     }
 
     /// The next caller of whom it is known by now whether it may be let in.
-    pub fn judge(&mut self, now: Instant) -> Option<Verdict> {
-        let is_asking = self.is_asking();
+    pub fn next_verdict(&mut self, now: Instant) -> Option<Verdict> {
+        let any_resolving = self.any_resolving();
         let at = self.waiting.iter().position(|caller| {
-            !is_asking || now.millis_since(caller.since) >= WAIT_MS || self.admits(caller.from.ip())
+            !any_resolving || now.millis_since(caller.since) >= WAIT_MS || self.admits(caller.from.ip())
         })?;
         let caller = self.waiting.remove(at)?;
         Some(if self.admits(caller.from.ip()) { Verdict::Admitted(caller) } else { Verdict::Unknown(caller) })
@@ -190,13 +191,16 @@ impl Callers {
 mod tests {
     use super::*;
 
-    fn admits(callers: &Callers, from: &str) -> bool {
+    fn admits(callers: &Allowlist, from: &str) -> bool {
         callers.admits(from.parse().unwrap())
     }
 
-    fn callers(hosts: &[&str], networks: &[&str]) -> Callers {
+    fn callers(hosts: &[&str], networks: &[&str]) -> Allowlist {
         let networks = networks.iter().map(|network| network.parse().unwrap()).collect();
-        Callers::new(Allowed { hosts: hosts.iter().map(|host| (*host).to_owned()).collect(), networks: Some(networks) })
+        Allowlist::new(Allowed {
+            hosts: hosts.iter().map(|host| (*host).to_owned()).collect(),
+            networks: Some(networks),
+        })
     }
 
     #[test]
@@ -208,7 +212,7 @@ mod tests {
         for from in ["10.0.0.3", "2001:db8::4", "::ffff:10.0.0.3"] {
             assert!(!admits(&some, from), "{from}");
         }
-        assert!(admits(&Callers::new(Allowed { hosts: Vec::new(), networks: None }), "10.0.0.3"));
+        assert!(admits(&Allowlist::new(Allowed { hosts: Vec::new(), networks: None }), "10.0.0.3"));
     }
 
     #[test]
@@ -232,11 +236,11 @@ mod tests {
         let mut names = callers(&["zk2"], &[]);
         assert!(!admits(&names, "10.0.0.2"));
         let found = |ip: &str| Ok(vec![SocketAddr::new(ip.parse().unwrap(), 0)]);
-        names.on_answer(Asker::Caller, "zk2", &found("10.0.0.2"));
-        names.on_answer(Asker::Caller, "zk2", &Err("no answer".to_owned()));
-        names.on_answer(Asker::Caller, "other", &found("10.0.0.4"));
+        names.on_answer(LookupFor::Caller, "zk2", &found("10.0.0.2"));
+        names.on_answer(LookupFor::Caller, "zk2", &Err("no answer".to_owned()));
+        names.on_answer(LookupFor::Caller, "other", &found("10.0.0.4"));
         assert!(admits(&names, "10.0.0.2") && !admits(&names, "10.0.0.4"));
-        names.on_answer(Asker::Caller, "zk2", &found("10.0.0.3"));
+        names.on_answer(LookupFor::Caller, "zk2", &found("10.0.0.3"));
         assert!(admits(&names, "10.0.0.3") && !admits(&names, "10.0.0.2"));
         assert_eq!(names.names_of("::ffff:10.0.0.3".parse().unwrap()), ["zk2"]);
     }

@@ -15,9 +15,9 @@ use rustix::io::Errno;
 use socket2::{Domain, Protocol, SockRef, Socket, Type};
 
 use super::link::Conn;
-use super::resolve::Asker;
-use super::transport::Line;
-use super::{Link, Outcome, Owner, Peers, State, complain, dialling, routes, token};
+use super::resolve::LookupFor;
+use super::transport::Transport;
+use super::{Link, LinkEvent, LinkState, Peers, TokenOwner, dialling, routes, token, warn_throttled};
 use crate::clients::accept::KeepAlive;
 use crate::executor::engine::{Interest, Poller};
 
@@ -32,13 +32,13 @@ pub struct Dial {
     /// Connections under way: their number at the poller, and the socket.
     pub attempts: Vec<(u32, TcpStream)>,
     /// Further ways, for when the first do not answer.
-    pub later: VecDeque<Way>,
+    pub later: VecDeque<Candidate>,
     pub last_start: Instant,
 }
 
 /// An address to dial.
 #[derive(Clone, Copy)]
-pub enum Way {
+pub enum Candidate {
     /// From this member's listed address, if it has one that fits.
     Listed(SocketAddr),
     Usual(SocketAddr),
@@ -61,7 +61,7 @@ impl Dial {
     }
 
     /// Nothing can come of it any more.
-    pub fn is_hopeless(&self) -> bool {
+    pub fn is_exhausted(&self) -> bool {
         self.names == 0 && self.attempts.is_empty() && self.later.is_empty()
     }
 }
@@ -98,7 +98,7 @@ pub fn outcome(stream: &TcpStream) -> Option<io::Result<()>> {
 }
 
 /// "connection refused", without the error's number.
-fn in_words(error: &io::Error) -> String {
+fn error_text(error: &io::Error) -> String {
     let text = error.to_string().to_lowercase();
     text.split(" (os error").next().unwrap_or_default().to_owned()
 }
@@ -115,30 +115,30 @@ pub fn prepare(stream: &TcpStream, keepalive: KeepAlive) {
 impl Peers {
     pub(super) fn dial(&mut self, id: LinkId, to: Vec<PeerAddress>, timeout_ms: u64, poller: &Poller, now: Now) {
         assert!(id.0.is_multiple_of(2), "{id:?} is not a number for a link that is dialled");
-        let link = Link::new(State::Dialling(Dial::new(&to, now.mono, timeout_ms)));
+        let link = Link::new(LinkState::Dialling(Dial::new(&to, now.mono, timeout_ms)));
         assert!(self.links.insert(id, link).is_none(), "{id:?} is in use");
         for address in to {
             if let Ok(ip) = address.host.parse() {
-                self.attempt(id, Way::Listed(SocketAddr::new(ip, address.port)), poller, now.mono);
+                self.attempt(id, Candidate::Listed(SocketAddr::new(ip, address.port)), poller, now.mono);
             } else {
                 let Some(dial) = dialling(&mut self.links, id) else { return };
                 dial.names += 1;
-                self.resolver.submit((Asker::Dial(id), address));
+                self.resolver.submit((LookupFor::Dial(id), address));
             }
         }
-        self.lose_if_hopeless(id);
+        self.fail_if_exhausted(id);
     }
 
     pub(super) fn take_addresses(&mut self, poller: &Poller, now: Now) {
         for answer in self.resolver.take_news() {
-            self.callers.on_answer(answer.asker, &answer.asked.host, &answer.found);
-            let Asker::Dial(link) = answer.asker else { continue };
+            self.allowlist.on_answer(answer.asker, &answer.asked.host, &answer.found);
+            let LookupFor::Dial(link) = answer.asker else { continue };
             // Nobody waits for it once the dial has ended some other way.
             let Some(dial) = dialling(&mut self.links, link) else { continue };
             dial.names -= 1;
             match answer.found {
                 Ok(found) => {
-                    let mut found = found.into_iter().map(Way::Listed);
+                    let mut found = found.into_iter().map(Candidate::Listed);
                     let first = found.next();
                     dial.later.extend(found);
                     if let Some(first) = first {
@@ -147,33 +147,35 @@ impl Peers {
                 }
                 Err(why) => {
                     let host = &answer.asked.host;
-                    complain(&mut self.complaints, now, "RK3002", || {
+                    warn_throttled(&mut self.warnings, now, "RK3002", || {
                         format!("the host of a member, {host}, has no address: {why}; correct the server line or DNS")
                     });
                     self.note_failure(link, format!("the name cannot be looked up: {why}"));
                 }
             }
-            self.lose_if_hopeless(link);
+            self.fail_if_exhausted(link);
         }
     }
 
-    fn attempt(&mut self, id: LinkId, way: Way, poller: &Poller, now: Instant) {
+    fn attempt(&mut self, id: LinkId, candidate: Candidate, poller: &Poller, now: Instant) {
         let Some(dial) = dialling(&mut self.links, id) else { return };
         dial.last_start = now;
-        let (from, to) = match way {
-            Way::Listed(to) => (self.moving.as_ref().and_then(|moving| routes::source(&moving.addresses, to)), to),
-            Way::Usual(to) => (None, to),
+        let (from, to) = match candidate {
+            Candidate::Listed(to) => {
+                (self.rebinder.as_ref().and_then(|rebinder| routes::source(&rebinder.addresses, to)), to)
+            }
+            Candidate::Usual(to) => (None, to),
         };
         let stream = match connect(from, to) {
             Ok(stream) => stream,
-            Err(_) if from.is_some() => return self.attempt(id, Way::Usual(to), poller, now),
-            Err(error) => return self.note_failure(id, in_words(&error)),
+            Err(_) if from.is_some() => return self.attempt(id, Candidate::Usual(to), poller, now),
+            Err(error) => return self.note_failure(id, error_text(&error)),
         };
-        dial.later.extend(from.map(|_| Way::Usual(to)));
-        let serial = self.claim(Owner::Attempt(id));
+        dial.later.extend(from.map(|_| Candidate::Usual(to)));
+        let serial = self.claim(TokenOwner::Attempt(id));
         if let Err(error) = poller.register(&stream, token(serial), Interest::ReadWrite) {
             self.owners.remove(&serial);
-            self.note_failure(id, in_words(&error));
+            self.note_failure(id, error_text(&error));
             return tracing::warn!(code = "RK3004", %to, %error, "cannot watch a connection to a member");
         }
         let dial = dialling(&mut self.links, id).expect("looked up above");
@@ -190,10 +192,10 @@ impl Peers {
                 return;
             }
         }
-        self.lose_if_hopeless(id);
+        self.fail_if_exhausted(id);
     }
 
-    pub(super) fn judge_attempts(&mut self, poller: &Poller, now: Now) {
+    pub(super) fn check_attempts(&mut self, poller: &Poller, now: Now) {
         for id in std::mem::take(&mut self.woken) {
             // It may have been decided since, by another attempt's event.
             let Some(dial) = dialling(&mut self.links, id) else { continue };
@@ -213,7 +215,7 @@ impl Peers {
             });
             for (serial, error) in &failed {
                 self.owners.remove(serial);
-                self.note_failure(id, in_words(error));
+                self.note_failure(id, error_text(error));
             }
             match won {
                 Some(serial) => self.connected(id, serial, now.mono),
@@ -225,7 +227,7 @@ impl Peers {
 
     fn connected(&mut self, id: LinkId, serial: u32, now: Instant) {
         let Some(link) = self.links.get_mut(&id) else { return };
-        let State::Dialling(dial) = std::mem::replace(&mut link.state, State::Lost) else {
+        let LinkState::Dialling(dial) = std::mem::replace(&mut link.state, LinkState::Lost) else {
             unreachable!("only a dial has attempts")
         };
         for (other, stream) in dial.attempts {
@@ -234,21 +236,21 @@ impl Peers {
                 continue;
             }
             prepare(&stream, self.keepalive);
-            self.owners.insert(serial, Owner::Link(id));
-            if self.greeter.as_ref().is_some_and(|greeter| greeter.dials_tls) {
+            self.owners.insert(serial, TokenOwner::Link(id));
+            if self.handshaker.as_ref().is_some_and(|handshaker| handshaker.dials_tls) {
                 let timeout_ms = dial.deadline.millis_since(now).max(1);
-                self.greet_dialled(id, serial, stream, dial.hosts.clone(), timeout_ms);
+                self.handshake_dialled(id, serial, stream, dial.hosts.clone(), timeout_ms);
             } else {
-                self.stands(id, serial, Line::plain(stream));
+                self.establish(id, serial, Transport::plain(stream));
             }
         }
     }
 
     /// The link stands, and the replica will be told.
-    pub(super) fn stands(&mut self, id: LinkId, serial: u32, line: Line) {
+    pub(super) fn establish(&mut self, id: LinkId, serial: u32, transport: Transport) {
         let Some(link) = self.links.get_mut(&id) else { return };
-        (link.state, link.failure) = (State::Open(Conn::new(line, serial)), None);
-        self.outcomes.push((id, Outcome::Connected));
+        (link.state, link.failure) = (LinkState::Open(Conn::new(transport, serial)), None);
+        self.events.push((id, LinkEvent::Connected));
         self.mark_ready(id);
         self.mark_dirty(id);
     }
@@ -261,17 +263,17 @@ impl Peers {
     }
 
     /// The time of a dial is over.
-    pub(super) fn give_up(&mut self, id: LinkId) {
+    pub(super) fn time_out(&mut self, id: LinkId) {
         let Some(dial) = dialling(&mut self.links, id) else { return };
         let what = if dial.attempts.is_empty() { "the name cannot be looked up: no answer" } else { "no answer" };
         let why = format!("{what} within {} ms", dial.timeout_ms);
         self.note_failure(id, why);
-        self.lose(id);
+        self.fail_link(id);
     }
 
-    fn lose_if_hopeless(&mut self, id: LinkId) {
-        if dialling(&mut self.links, id).is_some_and(|dial| dial.is_hopeless()) {
-            self.lose(id);
+    fn fail_if_exhausted(&mut self, id: LinkId) {
+        if dialling(&mut self.links, id).is_some_and(|dial| dial.is_exhausted()) {
+            self.fail_link(id);
         }
     }
 }

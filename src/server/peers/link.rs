@@ -9,7 +9,7 @@ use ringkeeper_wire::base::Instant;
 use rustix::io::Errno;
 use rustix::net::{RecvFlags, SendAncillaryBuffer, SendFlags, recv, sendmsg};
 
-use super::transport::Line;
+use super::transport::Transport;
 
 /// Bytes on their way out. Small ones are put together, because the kernel takes one piece sooner than a hundred; large
 /// ones are never copied: a large proposal that goes to four members is in memory once.
@@ -119,7 +119,7 @@ impl Output {
 
 /// A link that stands.
 pub struct Conn {
-    pub line: Line,
+    pub transport: Transport,
     /// Its number at the poller.
     pub serial: u32,
     /// Bytes, or the end, may be waiting in the socket.
@@ -133,13 +133,22 @@ pub struct Conn {
     /// The last send found no room.
     pub full: bool,
     /// Nothing can be sent any more; what the peer sent before is still worth reading.
-    pub mute: bool,
+    pub write_failed: bool,
 }
 
 impl Conn {
     /// Whatever may be there already is looked at first, the end included: the poller may have told of it before there was a link.
-    pub fn new(line: Line, serial: u32) -> Conn {
-        Conn { line, serial, readable: true, queued: false, dirty: false, ended: true, full: false, mute: false }
+    pub fn new(transport: Transport, serial: u32) -> Conn {
+        Conn {
+            transport,
+            serial,
+            readable: true,
+            queued: false,
+            dirty: false,
+            ended: true,
+            full: false,
+            write_failed: false,
+        }
     }
 }
 
@@ -147,7 +156,7 @@ impl Conn {
 ///
 /// Closing at once, with bytes of the peer unread, would be a reset, which can overtake our own last bytes.
 pub struct Lingering {
-    pub line: Line,
+    pub transport: Transport,
     pub output: Output,
     pub since: Instant,
     /// Our direction is closed.
@@ -155,7 +164,7 @@ pub struct Lingering {
 }
 
 /// How much of what a peer sends after our close is thrown away at a time.
-const DISCARDS_PER_LOOK: usize = 16;
+const DISCARDS_PER_CALL: usize = 16;
 const DISCARD_BYTES: usize = 16 << 10;
 
 impl Lingering {
@@ -163,10 +172,10 @@ impl Lingering {
     pub fn work(&mut self) -> bool {
         let mut scratch = [0; DISCARD_BYTES];
         while !self.shut {
-            match self.line.send(&mut self.output) {
-                Sent::All if self.line.end() => {}
+            match self.transport.send(&mut self.output) {
+                Sent::All if self.transport.end() => {}
                 Sent::All => {
-                    if self.line.stream.shutdown(Shutdown::Write).is_err() {
+                    if self.transport.stream.shutdown(Shutdown::Write).is_err() {
                         return true;
                     }
                     self.shut = true;
@@ -176,8 +185,8 @@ impl Lingering {
                 Sent::Failed => return true,
             }
         }
-        for _ in 0..DISCARDS_PER_LOOK {
-            match recv(&self.line.stream, &mut scratch[..], RecvFlags::DONTWAIT) {
+        for _ in 0..DISCARDS_PER_CALL {
+            match recv(&self.transport.stream, &mut scratch[..], RecvFlags::DONTWAIT) {
                 // A peer that has closed its own direction may still be reading ours.
                 Ok((0, _)) => return self.shut,
                 Ok(_) | Err(Errno::INTR) => {}

@@ -119,7 +119,7 @@ impl PeerListen {
 fn bind(wanted: &PeerListen) -> io::Result<Vec<TcpListener>> {
     let addresses = wanted.addresses(resolve::system)?;
     let mut bound: Vec<TcpListener> = Vec::new();
-    let mut strange = None;
+    let mut not_local = None;
     for mut address in addresses {
         if wanted.number == 0
             && let Some(first) = bound.first()
@@ -128,11 +128,11 @@ fn bind(wanted: &PeerListen) -> io::Result<Vec<TcpListener>> {
         }
         match listen(address, BACKLOG, KeepAlive::Off) {
             Ok(listener) => bound.push(listener),
-            Err(error) if error.kind() == io::ErrorKind::AddrNotAvailable => strange = Some(error),
+            Err(error) if error.kind() == io::ErrorKind::AddrNotAvailable => not_local = Some(error),
             Err(error) => return Err(error),
         }
     }
-    match strange {
+    match not_local {
         Some(error) if bound.is_empty() => Err(error),
         _ => Ok(bound),
     }

@@ -37,22 +37,22 @@ use std::collections::BTreeMap;
 use std::io;
 use std::net::TcpListener;
 
-pub use allowlist::{Allowed, Callers};
+pub use allowlist::{Allowed, Allowlist};
 use dial::Dial;
 use link::{Conn, Lingering, Output, Sent};
 pub use listen::{BindError, PeerListen, PeerPorts, RETRY_PAUSE_MS, Unbound, bind_all};
 use oracle::Oracle;
-pub use rebind::{Moved, Moving, MovingSetup};
+pub use rebind::{RebindSetup, Rebinder, Rebound};
 use resolve::Resolver;
 use ringkeeper_machines::replica::{Effects, PeerEffect, PeerNews, PeerPort};
 use ringkeeper_state::journal::DiskNews;
 use ringkeeper_wire::base::{Epoch, LinkId, Now, Throttle};
-pub use sasl::Guarded;
-pub use tls::{Greeter, Manners};
+pub use sasl::SaslGuard;
+pub use tls::{PeerTlsSettings, TlsHandshaker};
 
 use crate::clients::accept::KeepAlive;
 use crate::clients::sockets::abort;
-use crate::disk::epochs::{EpochWriter, Kept, NotKept};
+use crate::disk::epochs::{EpochWriter, NotPersisted, Persist};
 use crate::executor::engine::{Interest, Poller, Ready};
 use crate::executor::machines::ReplicaMachine;
 
@@ -61,7 +61,7 @@ pub struct Peers {
     listeners: Vec<Listener>,
     links: BTreeMap<LinkId, Link>,
     /// The owner of each number at the poller.
-    owners: BTreeMap<u32, Owner>,
+    owners: BTreeMap<u32, TokenOwner>,
     last_serial: u32,
     next_accepted: u64,
     accepted: usize,
@@ -72,25 +72,25 @@ pub struct Peers {
     /// Dials of which an attempt was woken.
     woken: Vec<LinkId>,
     /// Results that the replica still has to be told.
-    outcomes: Vec<(LinkId, Outcome)>,
+    events: Vec<(LinkId, LinkEvent)>,
     lingering: BTreeMap<u32, Lingering>,
     scratch: Box<[u8]>,
     resolver: Resolver,
-    callers: Callers,
+    allowlist: Allowlist,
     /// `None`: no member speaks TLS here.
-    greeter: Option<Greeter>,
+    handshaker: Option<TlsHandshaker>,
     epochs: EpochWriter,
     oracle: Option<Oracle>,
     /// `None`: whoever may call is believed.
-    guard: Option<Guarded>,
+    guard: Option<SaslGuard>,
     /// Accepted links that the replica does not know of.
-    hearings: BTreeMap<LinkId, unauthenticated::Hearing>,
+    unauthenticated: BTreeMap<LinkId, unauthenticated::Unauthenticated>,
     /// `None`: the listeners never change.
-    moving: Option<Moving>,
+    rebinder: Option<Rebinder>,
     /// `None`: the list of servers never changes.
     keys: Option<unauthenticated::Keys>,
     keepalive: KeepAlive,
-    complaints: Throttle,
+    warnings: Throttle,
     /// Limits log lines about strangers, so that other lines are not lost.
     refusals: Throttle,
     /// Emptied by `carry_out`; kept for its capacity.
@@ -105,35 +105,35 @@ struct Listener {
     /// More may wait to be accepted.
     pending: bool,
     /// The last accept failed because something was missing, perhaps a descriptor. The tick tries again.
-    stumbled: bool,
+    retry_accept: bool,
 }
 
 impl Listener {
     fn new((port, listener): (PeerPort, TcpListener)) -> Listener {
-        Listener { port, listener, serial: None, pending: true, stumbled: false }
+        Listener { port, listener, serial: None, pending: true, retry_accept: false }
     }
 }
 
 /// A link the replica has not closed.
 struct Link {
-    state: State,
+    state: LinkState,
     output: Output,
     /// The replica waits for the output to be empty.
-    tells_drained: bool,
+    reports_drained: bool,
     /// Of a dial that has not come through: the last thing that went wrong.
     failure: Option<String>,
 }
 
 impl Link {
-    fn new(state: State) -> Link {
-        Link { state, output: Output::default(), tells_drained: false, failure: None }
+    fn new(state: LinkState) -> Link {
+        Link { state, output: Output::default(), reports_drained: false, failure: None }
     }
 }
 
-enum State {
+enum LinkState {
     Dialling(Dial),
     /// A dial that came through, with this number at the poller, until the members have greeted.
-    Greeting {
+    Handshaking {
         serial: u32,
     },
     Open(Conn),
@@ -142,14 +142,14 @@ enum State {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Outcome {
+enum LinkEvent {
     Connected,
     Drained,
     Closed,
 }
 
 #[derive(Clone, Copy, Debug)]
-enum Owner {
+enum TokenOwner {
     Listener(usize),
     Attempt(LinkId),
     Link(LinkId),
@@ -181,8 +181,8 @@ impl Peers {
     pub fn new(
         listeners: Vec<(PeerPort, TcpListener)>,
         resolver: Resolver,
-        callers: Callers,
-        greeter: Option<Greeter>,
+        allowlist: Allowlist,
+        handshaker: Option<TlsHandshaker>,
         epochs: EpochWriter,
         oracle: Option<Oracle>,
         keepalive: KeepAlive,
@@ -197,30 +197,30 @@ impl Peers {
             ready: Vec::new(),
             dirty: Vec::new(),
             woken: Vec::new(),
-            outcomes: Vec::new(),
+            events: Vec::new(),
             lingering: BTreeMap::new(),
             scratch: vec![0; READ_BYTES].into_boxed_slice(),
             resolver,
-            callers,
-            greeter,
+            allowlist,
+            handshaker,
             epochs,
             oracle,
             guard: None,
-            hearings: BTreeMap::new(),
-            moving: None,
+            unauthenticated: BTreeMap::new(),
+            rebinder: None,
             keys: None,
             keepalive,
-            complaints: Throttle::new(1, COMPLAINT_MS),
-            refusals: Throttle::new(3, COMPLAINT_MS),
+            warnings: Throttle::new(1, WARNING_INTERVAL_MS),
+            refusals: Throttle::new(3, WARNING_INTERVAL_MS),
             spare: Vec::new(),
         }
     }
 
     /// Watches the listeners that are new. Call it before anything else.
-    pub fn watch(&mut self, poller: &Poller) -> io::Result<()> {
+    pub fn register(&mut self, poller: &Poller) -> io::Result<()> {
         for index in 0..self.listeners.len() {
             if self.listeners[index].serial.is_none() {
-                let serial = self.claim(Owner::Listener(index));
+                let serial = self.claim(TokenOwner::Listener(index));
                 poller.register(&self.listeners[index].listener, token(serial), Interest::Read)?;
                 self.listeners[index].serial = Some(serial);
             }
@@ -228,15 +228,15 @@ impl Peers {
         Ok(())
     }
 
-    /// Notes what the poller saw; the work is done by `hear` and `settle`.
-    pub fn note(&mut self, ready: Ready) {
+    /// Notes what the poller saw; the work is done by `receive` and `flush`.
+    pub fn on_ready(&mut self, ready: Ready) {
         let serial = ready.token as u32;
         match self.owners.get(&serial) {
             // Closed since.
             None => {}
-            Some(Owner::Listener(index)) => self.listeners[*index].pending = true,
-            Some(Owner::Attempt(link)) => self.woken.push(*link),
-            Some(Owner::Link(link)) => {
+            Some(TokenOwner::Listener(index)) => self.listeners[*index].pending = true,
+            Some(TokenOwner::Attempt(link)) => self.woken.push(*link),
+            Some(TokenOwner::Link(link)) => {
                 let link = *link;
                 let Some(conn) = conn(&mut self.links, link) else { return };
                 conn.ended |= ready.ended;
@@ -247,42 +247,42 @@ impl Peers {
                     self.mark_ready(link);
                 }
             }
-            Some(Owner::Lingering) => self.work_lingering(serial),
+            Some(TokenOwner::Lingering) => self.work_lingering(serial),
         }
     }
 
     /// Takes in everything there is to hear, tells it to the machine, and carries out what it wants of us in between.
     /// Returns whether there was anything.
-    pub fn hear(&mut self, machine: &mut impl ReplicaMachine, poller: &Poller, now: Now, out: &mut Effects) -> bool {
+    pub fn receive(&mut self, machine: &mut impl ReplicaMachine, poller: &Poller, now: Now, out: &mut Effects) -> bool {
         self.carry_out(&mut out.peer, poller, now);
-        self.keep_key(machine);
-        self.take_moved(poller);
+        self.persist_key(machine);
+        self.take_rebound(poller);
         self.take_addresses(poller, now);
-        self.judge_attempts(poller, now);
-        self.hear_guard(machine, poller, now, out);
+        self.check_attempts(poller, now);
+        self.poll_guard(machine, poller, now, out);
         let mut busy = false;
         for news in self.epochs.take_news() {
             busy = true;
             match news {
-                Ok(news) => self.tell(machine, news, poller, now, out),
-                Err(NotKept::Yet(lack)) => machine.on_room(lack, now, out),
-                Err(NotKept::Failed(error)) => machine.on_disk(DiskNews::Failed(error.to_string()), now, out),
+                Ok(news) => self.report(machine, news, poller, now, out),
+                Err(NotPersisted::Yet(lack)) => machine.on_room(lack, now, out),
+                Err(NotPersisted::Failed(error)) => machine.on_disk(DiskNews::Failed(error.to_string()), now, out),
             }
         }
         for yes in self.oracle.as_ref().map(Oracle::take_news).unwrap_or_default() {
             busy = true;
-            self.tell(machine, PeerNews::OracleSays { yes }, poller, now, out);
+            self.report(machine, PeerNews::OracleSays { yes }, poller, now, out);
         }
         busy |= self.accept(machine, poller, now, out);
-        busy |= self.take_greeted(machine, poller, now, out);
-        for (link, outcome) in std::mem::take(&mut self.outcomes) {
+        busy |= self.take_handshakes(machine, poller, now, out);
+        for (link, event) in std::mem::take(&mut self.events) {
             busy = true;
-            self.tell_outcome(link, outcome, machine, poller, now, out);
+            self.report_event(link, event, machine, poller, now, out);
         }
         busy | self.read(machine, poller, now, out)
     }
 
-    /// Carries out effects, in order; nothing is sent before [`Peers::settle`].
+    /// Carries out effects, in order; nothing is sent before [`Peers::flush`].
     pub fn carry_out(&mut self, effects: &mut Vec<PeerEffect>, poller: &Poller, now: Now) {
         if effects.is_empty() {
             return;
@@ -299,11 +299,11 @@ impl Peers {
         match effect {
             PeerEffect::Dial { link, to, timeout_ms } => self.dial(link, to, timeout_ms, poller, now),
             PeerEffect::Send { link, bytes } => self.queue(link, bytes),
-            PeerEffect::TellDrained { link } => self.tell_drained(link),
+            PeerEffect::TellDrained { link } => self.request_drained(link),
             PeerEffect::Close { link } => self.close(link, now),
-            PeerEffect::WriteEpoch { file, epoch } => self.epochs.submit(Kept::Epoch(file, Epoch(epoch))),
+            PeerEffect::WriteEpoch { file, epoch } => self.epochs.submit(Persist::Epoch(file, Epoch(epoch))),
             PeerEffect::WriteLists(lists) => self.write_lists(lists),
-            PeerEffect::Admit { hosts } => self.callers.admit(hosts),
+            PeerEffect::Admit { hosts } => self.allowlist.admit(hosts),
             PeerEffect::AskOracle => {
                 if let Some(oracle) = &self.oracle {
                     oracle.submit(());
@@ -313,27 +313,28 @@ impl Peers {
     }
 
     /// Sends what is queued, with one call a link; what is left follows in the next turn.
-    pub fn settle(&mut self) {
+    pub fn flush(&mut self) {
         let mut turn = std::mem::take(&mut self.dirty);
         for id in turn.drain(..) {
-            let Some(Link { state: State::Open(conn), output, tells_drained, .. }) = self.links.get_mut(&id) else {
+            let Some(Link { state: LinkState::Open(conn), output, reports_drained, .. }) = self.links.get_mut(&id)
+            else {
                 continue;
             };
             conn.dirty = false;
-            if conn.full || conn.mute {
+            if conn.full || conn.write_failed {
                 continue;
             }
-            match conn.line.send(output) {
+            match conn.transport.send(output) {
                 Sent::All => {
-                    if std::mem::take(tells_drained) {
-                        self.outcomes.push((id, Outcome::Drained));
+                    if std::mem::take(reports_drained) {
+                        self.events.push((id, LinkEvent::Drained));
                     }
                 }
                 Sent::Some => self.mark_dirty(id),
                 Sent::Full => conn.full = true,
                 Sent::Failed => {
                     // What the peer said last is read before its end is told.
-                    conn.mute = true;
+                    conn.write_failed = true;
                     output.clear();
                     self.mark_ready(id);
                 }
@@ -346,7 +347,7 @@ impl Peers {
 
     /// Whether the next turn has something to do that nobody rings for.
     pub fn has_work(&self) -> bool {
-        let idle = self.ready.is_empty() && self.dirty.is_empty() && self.woken.is_empty() && self.outcomes.is_empty();
+        let idle = self.ready.is_empty() && self.dirty.is_empty() && self.woken.is_empty() && self.events.is_empty();
         !idle || self.listeners.iter().any(|listener| listener.pending)
     }
 
@@ -354,27 +355,27 @@ impl Peers {
     pub fn has_news(&self) -> bool {
         self.resolver.has_news()
             || self.epochs.has_news()
-            || self.moving.as_ref().is_some_and(Moving::has_news)
+            || self.rebinder.as_ref().is_some_and(Rebinder::has_news)
             || self.oracle.as_ref().is_some_and(Oracle::has_news)
-            || self.greeter.as_ref().is_some_and(Greeter::has_news)
-            || self.guard.as_ref().is_some_and(Guarded::has_news)
+            || self.handshaker.as_ref().is_some_and(TlsHandshaker::has_news)
+            || self.guard.as_ref().is_some_and(SaslGuard::has_news)
     }
 
     /// Time passes: dials end, closed links are given up, and what had no descriptor is accepted.
-    pub fn tick(&mut self, poller: &Poller, now: Now) {
+    pub fn on_tick(&mut self, poller: &Poller, now: Now) {
         let mut late = Vec::new();
         let mut next = Vec::new();
         for (&id, link) in &self.links {
-            let State::Dialling(dial) = &link.state else { continue };
+            let LinkState::Dialling(dial) = &link.state else { continue };
             if now.mono >= dial.deadline {
                 late.push(id);
             } else if !dial.later.is_empty() && now.mono.millis_since(dial.last_start) >= dial::STAGGER_MS {
                 next.push(id);
             }
         }
-        late.into_iter().for_each(|id| self.give_up(id));
-        self.tell_refused(now.mono);
-        self.end_late_hearings(now);
+        late.into_iter().for_each(|id| self.time_out(id));
+        self.report_refused(now.mono);
+        self.expire_unauthenticated(now);
         next.into_iter().for_each(|id| self.start_next(id, poller, now.mono));
         let lingering: Vec<u32> = self.lingering.keys().copied().collect();
         for serial in lingering {
@@ -382,25 +383,25 @@ impl Peers {
             if let Some(link) = self.lingering.get(&serial)
                 && now.mono.millis_since(link.since) >= LINGER_MS
             {
-                abort(&link.line.stream);
+                abort(&link.transport.stream);
                 self.forget_lingering(serial);
             }
         }
         for listener in &mut self.listeners {
-            listener.pending |= std::mem::take(&mut listener.stumbled);
+            listener.pending |= std::mem::take(&mut listener.retry_accept);
         }
     }
 
     /// The server stops: sends what goes out without waiting, and closes everything.
     pub fn close_all(&mut self) {
         for link in std::mem::take(&mut self.links).into_values() {
-            if let Link { state: State::Open(mut conn), mut output, .. } = link
-                && !conn.mute
+            if let Link { state: LinkState::Open(mut conn), mut output, .. } = link
+                && !conn.write_failed
             {
                 loop {
-                    match conn.line.send(&mut output) {
+                    match conn.transport.send(&mut output) {
                         Sent::Some => {}
-                        Sent::All if conn.line.end() => {}
+                        Sent::All if conn.transport.end() => {}
                         _ => break,
                     }
                 }
@@ -413,35 +414,35 @@ impl Peers {
 
     // Telling.
 
-    fn tell_outcome(
+    fn report_event(
         &mut self,
         id: LinkId,
-        outcome: Outcome,
+        event: LinkEvent,
         machine: &mut impl ReplicaMachine,
         poller: &Poller,
         now: Now,
         out: &mut Effects,
     ) {
         let Some(link) = self.links.get(&id) else { return }; // Closed by the replica, which wants no news of it.
-        match (outcome, &link.state) {
-            (Outcome::Connected, State::Open(_)) => {
-                self.tell(machine, PeerNews::Connected { link: id }, poller, now, out);
+        match (event, &link.state) {
+            (LinkEvent::Connected, LinkState::Open(_)) => {
+                self.report(machine, PeerNews::Connected { link: id }, poller, now, out);
             }
-            (Outcome::Drained, State::Open(_)) => {
-                self.tell(machine, PeerNews::Drained { link: id }, poller, now, out);
+            (LinkEvent::Drained, LinkState::Open(_)) => {
+                self.report(machine, PeerNews::Drained { link: id }, poller, now, out);
             }
-            (Outcome::Closed, State::Lost) => {
+            (LinkEvent::Closed, LinkState::Lost) => {
                 if let Some(why) = self.links.remove(&id).and_then(|link| link.failure) {
                     machine.on_dial_failed(id, &why);
                 }
-                self.tell(machine, PeerNews::Closed { link: id }, poller, now, out);
+                self.report(machine, PeerNews::Closed { link: id }, poller, now, out);
             }
             // It connected and was lost before that could be told; the loss is told next.
             _ => {}
         }
     }
 
-    fn tell(
+    fn report(
         &mut self,
         machine: &mut impl ReplicaMachine,
         news: PeerNews<'_>,
@@ -449,7 +450,7 @@ impl Peers {
         now: Now,
         out: &mut Effects,
     ) {
-        self.tell_guarded(machine, news, poller, now, out);
+        self.report_through_guard(machine, news, poller, now, out);
         // At once, because no news may follow a close.
         self.carry_out(&mut out.peer, poller, now);
     }
@@ -473,7 +474,7 @@ impl Peers {
     }
 
     /// A number nobody has.
-    fn claim(&mut self, owner: Owner) -> u32 {
+    fn claim(&mut self, owner: TokenOwner) -> u32 {
         loop {
             self.last_serial = (self.last_serial + 1) % SERIALS;
             if let std::collections::btree_map::Entry::Vacant(free) = self.owners.entry(self.last_serial) {
@@ -490,22 +491,22 @@ fn token(serial: u32) -> u64 {
 
 fn conn(links: &mut BTreeMap<LinkId, Link>, id: LinkId) -> Option<&mut Conn> {
     match &mut links.get_mut(&id)?.state {
-        State::Open(conn) => Some(conn),
+        LinkState::Open(conn) => Some(conn),
         _ => None,
     }
 }
 
 fn dialling(links: &mut BTreeMap<LinkId, Link>, id: LinkId) -> Option<&mut Dial> {
     match &mut links.get_mut(&id)?.state {
-        State::Dialling(dial) => Some(dial),
+        LinkState::Dialling(dial) => Some(dial),
         _ => None,
     }
 }
 
 /// The same problem is logged at most once in this time.
-const COMPLAINT_MS: u64 = 10_000;
+const WARNING_INTERVAL_MS: u64 = 10_000;
 
-fn complain(throttle: &mut Throttle, now: Now, code: &str, what: impl FnOnce() -> String) {
+fn warn_throttled(throttle: &mut Throttle, now: Now, code: &str, what: impl FnOnce() -> String) {
     if let Some(left_out) = throttle.allow(now.mono) {
         tracing::warn!(code, left_out, "{}", what());
     }

@@ -18,7 +18,7 @@ pub type Oracle = Helper<(), bool>;
 pub fn start(path: PathBuf, asker: Arc<Wake>) -> io::Result<Oracle> {
     Helper::start("oracle", asker, move |questions, answers| {
         for () in questions {
-            answers.tell([says_yes(&path)]);
+            answers.send([says_yes(&path)]);
         }
     })
 }

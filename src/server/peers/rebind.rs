@@ -19,10 +19,10 @@ use ringkeeper_zab::Member;
 use super::listen::{BACKLOG, PeerPorts};
 use super::resolve::Lookup;
 use super::unauthenticated::Keys;
-use super::{Listener, Owner, Peers};
+use super::{Listener, Peers, TokenOwner};
 use crate::clients::accept::{ClientListener, KeepAlive, TlsMode, ipv6_exists, listen};
 use crate::disk::dynamic_config::ZooCfg;
-use crate::disk::epochs::Kept;
+use crate::disk::epochs::Persist;
 use crate::executor::engine::Poller;
 use crate::executor::helper::News;
 use crate::executor::wake::Wake;
@@ -31,16 +31,16 @@ use crate::executor::wake::Wake;
 const RETRY: Duration = Duration::from_millis(20);
 
 /// The pause between two looks at the own names.
-const LOOK_AGAIN: Duration = Duration::from_secs(2);
+const LOOKUP_INTERVAL: Duration = Duration::from_secs(2);
 
 /// A trouble that lasts is logged after so many attempts, and again after ten times as many.
 const ATTEMPTS_UNLOGGED: u32 = 50;
 
 /// Of so many looks that find the same trouble one is logged.
-const LOOKS_LOGGED_EVERY: u32 = 15;
+const LOOKUPS_LOGGED_EVERY: u32 = 15;
 
 #[derive(Clone)]
-pub struct MovingSetup {
+pub struct RebindSetup {
     /// Empty if the list of servers never changes.
     pub zoo_cfg: PathBuf,
     pub(crate) had_wildcard: bool,
@@ -55,7 +55,7 @@ pub struct MovingSetup {
 }
 
 /// Listeners in place of the old ones; none while the new ones are being bound.
-pub type Moved<T> = Arc<News<Vec<T>>>;
+pub type Rebound<T> = Arc<News<Vec<T>>>;
 
 enum Change {
     Opened(PeerPort, TcpListener),
@@ -64,7 +64,7 @@ enum Change {
     Addresses(Vec<IpAddr>),
 }
 
-pub struct Moving {
+pub struct Rebinder {
     zoo_cfg: Option<ZooCfg>,
     own: Member,
     /// What the own line stands for, as far as is known.
@@ -74,35 +74,35 @@ pub struct Moving {
     changes: Arc<News<Change>>,
 }
 
-impl Moving {
-    /// `bound`: the listeners for members now. `doors`: the way to the acceptor. `options`: backlog and keepalive, as in [`listen`].
+impl Rebinder {
+    /// `bound`: the listeners for members now. `client_listeners`: the way to the acceptor. `options`: backlog and keepalive, as in [`listen`].
     ///
     /// Errors: a thread cannot be started.
     pub fn start(
-        setup: MovingSetup,
+        setup: RebindSetup,
         bound: &[(PeerPort, TcpListener)],
         options: (i32, KeepAlive),
-        doors: Moved<ClientListener>,
+        client_listeners: Rebound<ClientListener>,
         executor: Arc<Wake>,
         lookup: Lookup,
-    ) -> io::Result<Moving> {
-        let MovingSetup { zoo_cfg: path, had_wildcard, own, hosts, ports, client: (client, tls_mode), tls_port } =
+    ) -> io::Result<Rebinder> {
+        let RebindSetup { zoo_cfg: path, had_wildcard, own, hosts, ports, client: (client, tls_mode), tls_port } =
             setup;
         let zoo_cfg = (!path.as_os_str().is_empty()).then_some(ZooCfg { path, had_wildcard });
         let bound = bound.iter().map(|(port, it)| Ok((*port, it.local_addr()?))).collect::<io::Result<Vec<_>>>()?;
         let at_first = |host: &str| host.parse().map_or(bound.iter().map(|(_, at)| at.ip()).collect(), |ip| vec![ip]);
         let addresses = own.hosts().flat_map(at_first).collect();
         let changes = Arc::new(News::new(executor));
-        let (found, told) = (BTreeMap::new(), changes.clone());
-        let mut members = MemberPorts { ports, hosts, bound, found, lookup, changes: told, looks_out_of_reach: 0 };
-        let mut clients = ClientPort { bound: client, tls_port, tls_mode, options, lookup, doors };
+        let (found, sender) = (BTreeMap::new(), changes.clone());
+        let mut members = MemberPorts { ports, hosts, bound, found, lookup, changes: sender, lookups_out_of_reach: 0 };
+        let mut clients = ClientPort { bound: client, tls_port, tls_mode, options, lookup, client_listeners };
         let for_members = keep_following(own.clone(), move |own, is_new| members.follow(own, is_new))?;
         let for_clients = keep_following(own.clone(), move |own, is_new| clients.follow(own, is_new))?;
-        Ok(Moving { zoo_cfg, own, addresses, for_members, for_clients, changes })
+        Ok(Rebinder { zoo_cfg, own, addresses, for_members, for_clients, changes })
     }
 
     pub fn has_news(&self) -> bool {
-        self.changes.are_there()
+        self.changes.has_pending()
     }
 }
 
@@ -115,7 +115,7 @@ struct MemberPorts {
     found: BTreeMap<String, Vec<IpAddr>>,
     lookup: Lookup,
     changes: Arc<News<Change>>,
-    looks_out_of_reach: u32,
+    lookups_out_of_reach: u32,
 }
 
 impl MemberPorts {
@@ -135,7 +135,7 @@ impl MemberPorts {
         let last = |host: &str| (self.lookup)(host).ok().or_else(|| self.found.get(host).cloned());
         let found: BTreeMap<_, _> = own.hosts().filter_map(|host| Some((host.to_owned(), last(host)?))).collect();
         if found != self.found {
-            self.changes.tell([Change::Addresses(found.values().flatten().copied().collect())]);
+            self.changes.send([Change::Addresses(found.values().flatten().copied().collect())]);
             self.found = found;
         }
         if self.ports.everywhere {
@@ -147,8 +147,8 @@ impl MemberPorts {
         };
         let own: Vec<&str> = own.hosts().filter(|host| self.found.contains_key(*host)).collect();
         let warning = out_of_reach(&own, &self.hosts.iter().map(String::as_str).collect::<Vec<_>>(), farthest);
-        self.looks_out_of_reach = if warning.is_some() { self.looks_out_of_reach.wrapping_add(1) } else { 0 };
-        if let Some(warning) = warning.filter(|_| self.looks_out_of_reach % LOOKS_LOGGED_EVERY == 1) {
+        self.lookups_out_of_reach = if warning.is_some() { self.lookups_out_of_reach.wrapping_add(1) } else { 0 };
+        if let Some(warning) = warning.filter(|_| self.lookups_out_of_reach % LOOKUPS_LOGGED_EVERY == 1) {
             tracing::warn!(code = "RK3008", "{warning}");
         }
     }
@@ -159,7 +159,7 @@ impl MemberPorts {
         for at in addresses {
             if !self.bound.contains(&(port, *at)) {
                 match listen(*at, BACKLOG, KeepAlive::Off) {
-                    Ok(listener) => self.changes.tell([Change::Opened(port, listener)]),
+                    Ok(listener) => self.changes.send([Change::Opened(port, listener)]),
                     Err(error) if error.kind() == io::ErrorKind::AddrNotAvailable => continue,
                     Err(error) => return Err(error),
                 }
@@ -177,7 +177,7 @@ impl MemberPorts {
             wanted.contains(&(port, at)) || wanted.contains(&(port, SocketAddr::new(at.ip(), 0)))
         };
         for (port, at) in self.bound.extract_if(.., |it| !is_wanted(*it)) {
-            self.changes.tell([Change::Closed(port, at)]);
+            self.changes.send([Change::Closed(port, at)]);
         }
     }
 }
@@ -189,7 +189,7 @@ struct ClientPort {
     tls_mode: TlsMode,
     options: (i32, KeepAlive),
     lookup: Lookup,
-    doors: Moved<ClientListener>,
+    client_listeners: Rebound<ClientListener>,
 }
 
 impl ClientPort {
@@ -197,7 +197,7 @@ impl ClientPort {
         let Some((host, port)) = own.client_socket().filter(|(_, port)| Some(*port) != self.tls_port) else {
             // The line has lost its plain port. Without another one the old stays, as in ZooKeeper.
             if let Some(at) = self.bound.take_if(|_| is_new && self.tls_port.is_some()) {
-                self.doors.tell([Vec::new()]);
+                self.client_listeners.send([Vec::new()]);
                 tracing::info!("no longer listening for clients on {at}");
             }
             return Ok(());
@@ -214,11 +214,11 @@ impl ClientPort {
         let Some(ip) = addresses.into_iter().min_by_key(|ip| ip.is_ipv6()) else { return Ok(()) };
         if is_new {
             self.bound = None;
-            self.doors.tell([Vec::new()]);
+            self.client_listeners.send([Vec::new()]);
         }
         let wide = if ip.is_unspecified() && ipv6_exists() { Ipv6Addr::UNSPECIFIED.into() } else { ip };
         let listener = listen(SocketAddr::new(wide, port), self.options.0, self.options.1)?;
-        self.doors.tell([vec![(listener, self.tls_mode)]]);
+        self.client_listeners.send([vec![(listener, self.tls_mode)]]);
         self.bound = Some(SocketAddr::new(ip, port));
         tracing::info!("listening for clients on {}", SocketAddr::new(ip, port));
         Ok(())
@@ -230,7 +230,7 @@ fn keep_following(
     mut own: Member,
     mut follow: impl FnMut(&Member, bool) -> io::Result<()> + Send + 'static,
 ) -> io::Result<Sender<Member>> {
-    let (lines, hear) = mpsc::channel::<Member>();
+    let (lines, receiver) = mpsc::channel::<Member>();
     std::thread::Builder::new().name("ports".to_owned()).spawn(move || {
         let (mut is_new, mut failures) = (false, 0u32);
         loop {
@@ -245,12 +245,12 @@ fn keep_following(
                     failures = failures.wrapping_add(1);
                     if is_new && failures % (10 * ATTEMPTS_UNLOGGED) == ATTEMPTS_UNLOGGED {
                         tracing::error!(code = "RK7001", %error, line = own.to_text(), "cannot listen where the new list of servers says; trying on");
-                    } else if !is_new && failures % LOOKS_LOGGED_EVERY == 2 {
+                    } else if !is_new && failures % LOOKUPS_LOGGED_EVERY == 2 {
                         tracing::warn!(code = "RK3010", %error, line = own.to_text(), "cannot listen where this server's own name points now; staying where it was");
                     }
                 }
             }
-            match hear.recv_timeout(if is_new { RETRY } else { LOOK_AGAIN }) {
+            match receiver.recv_timeout(if is_new { RETRY } else { LOOKUP_INTERVAL }) {
                 Ok(newer) => (own, is_new, failures) = (newer, true, 0),
                 Err(RecvTimeoutError::Timeout) => {}
                 Err(RecvTimeoutError::Disconnected) => return,
@@ -262,13 +262,13 @@ fn keep_following(
 
 impl Peers {
     /// Reads the members' key, so not for an executor.
-    pub fn moved_by(self, moving: Option<Moving>) -> Peers {
-        let keys = moving.as_ref().and_then(|moving| moving.zoo_cfg.clone()).map(Keys::read);
-        Peers { moving, keys, ..self }
+    pub fn with_rebinder(self, rebinder: Option<Rebinder>) -> Peers {
+        let keys = rebinder.as_ref().and_then(|rebinder| rebinder.zoo_cfg.clone()).map(Keys::read);
+        Peers { rebinder, keys, ..self }
     }
 
     pub(super) fn write_lists(&mut self, lists: Box<Lists>) {
-        let Some(Moving { zoo_cfg: Some(zoo_cfg), own, for_members, for_clients, .. }) = &mut self.moving else {
+        let Some(Rebinder { zoo_cfg: Some(zoo_cfg), own, for_members, for_clients, .. }) = &mut self.rebinder else {
             panic!("lists are written only where they may change")
         };
         let before = std::mem::replace(own, lists.own.clone());
@@ -279,28 +279,28 @@ impl Peers {
         if before.client != own.client {
             let _ = for_clients.send(own.clone());
         }
-        self.epochs.submit(Kept::Lists(zoo_cfg.clone(), lists));
+        self.epochs.submit(Persist::Lists(zoo_cfg.clone(), lists));
     }
 
     /// Takes the listeners that were bound meanwhile.
-    pub(super) fn take_moved(&mut self, poller: &Poller) {
-        let Some(moving) = self.moving.as_mut().filter(|moving| moving.has_news()) else { return };
+    pub(super) fn take_rebound(&mut self, poller: &Poller) {
+        let Some(rebinder) = self.rebinder.as_mut().filter(|rebinder| rebinder.has_news()) else { return };
         let mut changes = Vec::new();
-        moving.changes.take(&mut changes);
+        rebinder.changes.take(&mut changes);
         for change in changes {
             match change {
-                Change::Addresses(addresses) => moving.addresses = addresses,
+                Change::Addresses(addresses) => rebinder.addresses = addresses,
                 Change::Opened(port, listener) => self.listeners.push(Listener::new((port, listener))),
                 Change::Closed(port, at) => {
                     self.listeners.retain(|it| it.port != port || it.listener.local_addr().is_ok_and(|own| own != at));
                 }
             }
         }
-        self.owners.retain(|_, owner| !matches!(owner, Owner::Listener(_)));
+        self.owners.retain(|_, owner| !matches!(owner, TokenOwner::Listener(_)));
         for (index, listener) in self.listeners.iter().enumerate() {
-            self.owners.extend(listener.serial.map(|serial| (serial, Owner::Listener(index))));
+            self.owners.extend(listener.serial.map(|serial| (serial, TokenOwner::Listener(index))));
         }
-        if let Err(error) = self.watch(poller) {
+        if let Err(error) = self.register(poller) {
             tracing::error!(code = "RK7001", %error, "cannot watch the new ports for members; restart this server");
         }
     }

@@ -17,7 +17,7 @@ use crate::executor::wake::Wake;
 
 /// For what a name is looked up.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Asker {
+pub enum LookupFor {
     /// A member is dialled.
     Dial(LinkId),
     /// Somebody calls, and may be a member.
@@ -27,7 +27,7 @@ pub enum Asker {
 /// What became of one question.
 #[derive(Debug)]
 pub struct Answer {
-    pub asker: Asker,
+    pub asker: LookupFor,
     pub asked: PeerAddress,
     /// The addresses (IPv4 first), or why there are none.
     pub found: Result<Vec<SocketAddr>, String>,
@@ -37,12 +37,12 @@ pub struct Answer {
 pub type Lookup = fn(&str) -> io::Result<Vec<IpAddr>>;
 
 /// The threads that look names up.
-pub type Resolver = Helper<(Asker, PeerAddress), Answer>;
+pub type Resolver = Helper<(LookupFor, PeerAddress), Answer>;
 
 struct Lookups {
     answers: Arc<News<Answer>>,
     /// Who asked for each name that is being looked up.
-    under_way: Mutex<BTreeMap<String, Vec<(Asker, PeerAddress)>>>,
+    in_flight: Mutex<BTreeMap<String, Vec<(LookupFor, PeerAddress)>>>,
     lookup: Lookup,
 }
 
@@ -55,7 +55,7 @@ const ADDRESSES_MAX: usize = 8;
 /// Starts the first of them; see [`Helper::start`].
 pub fn start(asker: Arc<Wake>, lookup: Lookup) -> io::Result<Resolver> {
     Helper::start("peer-names", asker, move |questions, answers| {
-        let lookups = Arc::new(Lookups { answers, under_way: Mutex::default(), lookup });
+        let lookups = Arc::new(Lookups { answers, in_flight: Mutex::default(), lookup });
         for (asker, asked) in questions {
             lookups.begin(asker, asked);
         }
@@ -63,18 +63,18 @@ pub fn start(asker: Arc<Wake>, lookup: Lookup) -> io::Result<Resolver> {
 }
 
 impl Lookups {
-    fn begin(self: &Arc<Self>, asker: Asker, asked: PeerAddress) {
+    fn begin(self: &Arc<Self>, asker: LookupFor, asked: PeerAddress) {
         let host = asked.host.clone();
         {
-            let mut under_way = self.under_way.lock().unwrap_or_else(PoisonError::into_inner);
-            if let Some(askers) = under_way.get_mut(&host) {
+            let mut in_flight = self.in_flight.lock().unwrap_or_else(PoisonError::into_inner);
+            if let Some(askers) = in_flight.get_mut(&host) {
                 return askers.push((asker, asked));
             }
-            if under_way.len() >= LOOKUPS_MAX {
-                drop(under_way);
+            if in_flight.len() >= LOOKUPS_MAX {
+                drop(in_flight);
                 return self.answer(asker, asked, Err("too many names are being looked up".to_owned()));
             }
-            under_way.insert(host.clone(), vec![(asker, asked)]);
+            in_flight.insert(host.clone(), vec![(asker, asked)]);
         }
         let lookups = self.clone();
         let name = host.clone();
@@ -88,7 +88,7 @@ impl Lookups {
     }
 
     fn end(&self, host: &str, found: Result<Vec<IpAddr>, String>) {
-        let askers = self.under_way.lock().unwrap_or_else(PoisonError::into_inner).remove(host);
+        let askers = self.in_flight.lock().unwrap_or_else(PoisonError::into_inner).remove(host);
         for (asker, asked) in askers.unwrap_or_default() {
             let port = asked.port;
             let found = found.clone().map(|ips| ips.into_iter().map(|ip| SocketAddr::new(ip, port)).collect());
@@ -96,8 +96,8 @@ impl Lookups {
         }
     }
 
-    fn answer(&self, asker: Asker, asked: PeerAddress, found: Result<Vec<SocketAddr>, String>) {
-        self.answers.tell([Answer { asker, asked, found }]);
+    fn answer(&self, asker: LookupFor, asked: PeerAddress, found: Result<Vec<SocketAddr>, String>) {
+        self.answers.send([Answer { asker, asked, found }]);
     }
 }
 

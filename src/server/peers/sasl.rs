@@ -19,15 +19,15 @@ use crate::executor::wake::Wake;
 
 /// The guard, and its threads for Kerberos: one for callers, and one for each host that is called. So a call that waits for a silent
 /// KDC holds up neither callers nor calls that have their ticket.
-pub struct Guarded {
+pub struct SaslGuard {
     guard: Guard,
     accepts: Option<Logins<LinkId>>,
     calls: BTreeMap<String, Logins<LinkId>>,
 }
 
-impl Guarded {
+impl SaslGuard {
     /// Errors: a key or a thread cannot be had.
-    pub fn start(settings: &GuardSettings, executor: &Arc<Wake>) -> io::Result<Guarded> {
+    pub fn start(settings: &GuardSettings, executor: &Arc<Wake>) -> io::Result<SaslGuard> {
         let acceptor = settings.callers.keytab().map(Acceptor::open).transpose().map_err(io::Error::other)?;
         let start = |side| kerberos::start(side, executor.clone());
         let accepts = acceptor.map(|acceptor| start(Side::Accepts(Arc::new(acceptor)))).transpose()?;
@@ -37,7 +37,7 @@ impl Guarded {
                 calls.insert(host.clone(), start(Side::Calls(keytab.clone()))?);
             }
         }
-        Ok(Guarded { guard: Guard::new(settings.clone(), random::nonces()), accepts, calls })
+        Ok(SaslGuard { guard: Guard::new(settings.clone(), random::nonces()), accepts, calls })
     }
 
     /// Calls the guard, and hands its orders to the threads.
@@ -68,12 +68,12 @@ impl Guarded {
 }
 
 impl Peers {
-    pub fn guarded_by(self, guard: Option<Guarded>) -> Peers {
+    pub fn with_sasl(self, guard: Option<SaslGuard>) -> Peers {
         Peers { guard, ..self }
     }
 
     /// Tells the replica the news that the guard lets through.
-    pub(super) fn tell_guarded(
+    pub(super) fn report_through_guard(
         &mut self,
         machine: &mut impl ReplicaMachine,
         news: PeerNews<'_>,
@@ -83,13 +83,13 @@ impl Peers {
     ) {
         match self.ask_guard(poller, now, |guard, first| guard.on_news(&news, now.mono, first)) {
             None | Some(Heard::Same) => self.deliver(machine, news, now, out),
-            Some(heard) => self.tell_instead(machine, heard, now, out),
+            Some(heard) => self.report_filtered(machine, heard, now, out),
         }
     }
 
-    fn tell_instead(&mut self, machine: &mut impl ReplicaMachine, heard: Heard, now: Now, out: &mut Effects) {
+    fn report_filtered(&mut self, machine: &mut impl ReplicaMachine, heard: Heard, now: Now, out: &mut Effects) {
         if let Some(link) = self.guard.as_mut().and_then(|guarded| guarded.guard.take_proven()) {
-            self.believe(link, machine, now, out);
+            self.on_authenticated(link, machine, now, out);
         }
         match heard {
             Heard::Bytes(link, bytes) => self.deliver(machine, PeerNews::Bytes { link, bytes: &bytes }, now, out),
@@ -99,7 +99,7 @@ impl Peers {
     }
 
     /// Gives the guard the answers of Kerberos, and ends the calls that are not believed.
-    pub(super) fn hear_guard(
+    pub(super) fn poll_guard(
         &mut self,
         machine: &mut impl ReplicaMachine,
         poller: &Poller,
@@ -112,7 +112,7 @@ impl Peers {
             if let Some(heard) =
                 self.ask_guard(poller, now, |guard, first| guard.on_ticket(link, news, now.mono, first))
             {
-                self.tell_instead(machine, heard, now, out);
+                self.report_filtered(machine, heard, now, out);
                 self.carry_out(&mut out.peer, poller, now);
             }
         }
@@ -121,7 +121,7 @@ impl Peers {
             self.close(link, now);
             if is_told {
                 machine.on_dial_failed(link, "the proof by SASL is refused, or not answered");
-                self.tell(machine, PeerNews::Closed { link }, poller, now, out);
+                self.report(machine, PeerNews::Closed { link }, poller, now, out);
             }
         }
     }

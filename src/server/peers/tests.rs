@@ -22,14 +22,14 @@ use crate::executor::machines::ReplicaMachine;
 use crate::executor::wake::Wake;
 
 /// The bound of every wait. It only tells a hang from a busy machine.
-pub const PATIENCE_MS: u64 = 120_000;
+pub const TIMEOUT_MS: u64 = 120_000;
 
 /// The name "held" is not found while this is locked.
 static HOLD: Mutex<()> = Mutex::new(());
 
 /// What a machine was told.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Told {
+pub enum Event {
     Accepted(PeerPort),
     Connected,
     Drained,
@@ -40,7 +40,7 @@ pub enum Told {
 /// Notes everything; sends back what it gets if told to.
 #[derive(Default)]
 pub struct Machine {
-    pub told: Vec<(u64, Told)>,
+    pub events: Vec<(u64, Event)>,
     pub bytes: BTreeMap<u64, Vec<u8>>,
     /// Why dials have failed.
     pub failures: BTreeMap<u64, String>,
@@ -74,16 +74,16 @@ impl ReplicaMachine for Machine {
         false
     }
     fn on_dial_failed(&mut self, link: LinkId, why: &str) {
-        assert!(!self.told.contains(&(link.0, Told::Closed)), "the reason comes first");
+        assert!(!self.events.contains(&(link.0, Event::Closed)), "the reason comes first");
         self.failures.insert(link.0, why.to_owned());
     }
     fn on_peer(&mut self, news: PeerNews<'_>, _: Now, out: &mut Effects) {
         match news {
-            PeerNews::Accepted { link, port, .. } => self.told.push((link.0, Told::Accepted(port))),
-            PeerNews::Connected { link } => self.told.push((link.0, Told::Connected)),
-            PeerNews::Drained { link } => self.told.push((link.0, Told::Drained)),
-            PeerNews::Closed { link } => self.told.push((link.0, Told::Closed)),
-            PeerNews::EpochWritten { file, epoch } => self.told.push((0, Told::Epoch(file, epoch))),
+            PeerNews::Accepted { link, port, .. } => self.events.push((link.0, Event::Accepted(port))),
+            PeerNews::Connected { link } => self.events.push((link.0, Event::Connected)),
+            PeerNews::Drained { link } => self.events.push((link.0, Event::Drained)),
+            PeerNews::Closed { link } => self.events.push((link.0, Event::Closed)),
+            PeerNews::EpochWritten { file, epoch } => self.events.push((0, Event::Epoch(file, epoch))),
             PeerNews::OracleSays { .. } | PeerNews::ListsWritten => panic!("nobody has asked for it"),
             PeerNews::Bytes { link, bytes } => {
                 assert!(!bytes.is_empty());
@@ -126,8 +126,8 @@ fn names(host: &str) -> io::Result<Vec<IpAddr>> {
     }
 }
 
-pub fn callers(host: &str) -> Callers {
-    Callers::new(Allowed { hosts: vec![host.to_owned()], networks: Some(Vec::new()) })
+pub fn callers(host: &str) -> Allowlist {
+    Allowlist::new(Allowed { hosts: vec![host.to_owned()], networks: Some(Vec::new()) })
 }
 
 pub fn call_from(from: &str, to: SocketAddr) -> TcpStream {
@@ -142,20 +142,20 @@ impl Member {
         Member::with(callers("member"))
     }
 
-    fn with(callers: Callers) -> Member {
-        Member::speaking(callers, None)
+    fn with(callers: Allowlist) -> Member {
+        Member::with_tls(callers, None)
     }
 
-    pub fn speaking(callers: Callers, greeter: Option<Greeter>) -> Member {
+    pub fn with_tls(callers: Allowlist, handshaker: Option<TlsHandshaker>) -> Member {
         let listener = |port| PeerListen { port, host: Some("127.0.0.1".to_owned()), number: 0 };
         let listeners = bind_all(&[listener(PeerPort::Election), listener(PeerPort::Quorum)], 1, || false).unwrap();
         let election = listeners[0].1.local_addr().unwrap();
         let resolver = resolve::start(Wake::new().unwrap(), names).unwrap();
         let folder = tempfile::tempdir().unwrap();
         let epochs = epochs::start(folder.path().to_owned(), Wake::new().unwrap()).unwrap();
-        let mut peers = Peers::new(listeners, resolver, callers, greeter, epochs, None, KeepAlive::On);
+        let mut peers = Peers::new(listeners, resolver, callers, handshaker, epochs, None, KeepAlive::On);
         let poller = Poller::new().unwrap();
-        peers.watch(&poller).unwrap();
+        peers.register(&poller).unwrap();
         Member { peers, poller, machine: Machine::default(), out: Effects::default(), election, _folder: folder }
     }
 
@@ -179,32 +179,36 @@ impl Member {
         self.poller.poll(&mut events).unwrap();
         for event in events {
             assert!(is_ours(event.token));
-            self.peers.note(event);
+            self.peers.on_ready(event);
         }
-        self.peers.tick(&self.poller, now);
-        self.peers.hear(&mut self.machine, &self.poller, now, &mut self.out);
+        self.peers.on_tick(&self.poller, now);
+        self.peers.receive(&mut self.machine, &self.poller, now, &mut self.out);
         self.peers.carry_out(&mut self.out.peer, &self.poller, now);
-        self.peers.settle();
+        self.peers.flush();
     }
 
-    pub fn has(&self, link: u64, told: Told) -> bool {
-        self.machine.told.contains(&(link, told))
+    pub fn has(&self, link: u64, events: Event) -> bool {
+        self.machine.events.contains(&(link, events))
     }
 
-    pub fn heard(&self, link: u64) -> usize {
+    pub fn received(&self, link: u64) -> usize {
         self.machine.bytes.get(&link).map_or(0, Vec::len)
     }
 }
 
 /// Turns all of them until it is so.
 pub fn until(members: &mut [&mut Member], mut so: impl FnMut(&[&mut Member]) -> bool) {
-    let deadline = Clock::now() + Duration::from_millis(PATIENCE_MS);
+    let deadline = Clock::now() + Duration::from_millis(TIMEOUT_MS);
     loop {
         members.iter_mut().for_each(|member| member.turn());
         if so(members) {
             return;
         }
-        assert!(Clock::now() < deadline, "{:?}", members.iter().map(|member| &member.machine.told).collect::<Vec<_>>());
+        assert!(
+            Clock::now() < deadline,
+            "{:?}",
+            members.iter().map(|member| &member.machine.events).collect::<Vec<_>>()
+        );
         std::thread::sleep(Duration::from_micros(200));
     }
 }
@@ -220,9 +224,9 @@ pub fn for_a_while(members: &mut [&mut Member]) {
 
 fn connected() -> (Member, Member) {
     let (mut a, mut b) = (Member::new(), Member::new());
-    a.dial(2, &[("127.0.0.1", b.election.port())], PATIENCE_MS);
+    a.dial(2, &[("127.0.0.1", b.election.port())], TIMEOUT_MS);
     until(&mut [&mut a, &mut b], |both| {
-        both[0].has(2, Told::Connected) && both[1].has(1, Told::Accepted(PeerPort::Election))
+        both[0].has(2, Event::Connected) && both[1].has(1, Event::Accepted(PeerPort::Election))
     });
     (a, b)
 }
@@ -247,15 +251,15 @@ fn bytes_arrive_whole_and_in_order_however_they_are_cut() {
         a.wants(PeerEffect::Send { link: LinkId(2), bytes: Bytes::copy_from_slice(piece) });
     }
     a.wants(PeerEffect::Send { link: LinkId(2), bytes: Bytes::new() });
-    until(&mut [&mut a, &mut b], |both| both[0].heard(2) >= text.len());
+    until(&mut [&mut a, &mut b], |both| both[0].received(2) >= text.len());
     assert_eq!(a.machine.bytes[&2], text);
-    assert_eq!(a.machine.told, [(2, Told::Connected)]);
+    assert_eq!(a.machine.events, [(2, Event::Connected)]);
 
     a.wants(PeerEffect::Close { link: LinkId(2) });
-    until(&mut [&mut a, &mut b], |both| both[1].has(1, Told::Closed));
+    until(&mut [&mut a, &mut b], |both| both[1].has(1, Event::Closed));
     for_a_while(&mut [&mut a, &mut b]);
-    assert_eq!(a.machine.told, [(2, Told::Connected)], "no news follows a close");
-    assert_eq!(b.machine.told, [(1, Told::Accepted(PeerPort::Election)), (1, Told::Closed)]);
+    assert_eq!(a.machine.events, [(2, Event::Connected)], "no news follows a close");
+    assert_eq!(b.machine.events, [(1, Event::Accepted(PeerPort::Election)), (1, Event::Closed)]);
     for member in [&a, &b] {
         assert_eq!((member.peers.links.len(), member.peers.lingering.len(), member.peers.accepted), (0, 0, 0));
         assert_eq!(member.peers.owners.len(), 2, "only the listeners are watched");
@@ -273,10 +277,10 @@ fn what_was_queued_before_a_close_is_delivered() {
     a.wants(PeerEffect::Close { link: LinkId(2) });
     a.turn();
     assert_eq!(a.peers.lingering.len(), 1, "so much does not fit a socket");
-    until(&mut [&mut a, &mut b], |both| both[1].has(1, Told::Closed));
+    until(&mut [&mut a, &mut b], |both| both[1].has(1, Event::Closed));
     assert!(b.machine.bytes[&1] == text);
     for_a_while(&mut [&mut a, &mut b]);
-    assert_eq!(a.machine.told, [(2, Told::Connected)]);
+    assert_eq!(a.machine.events, [(2, Event::Connected)]);
     assert!(a.peers.lingering.is_empty() && a.peers.links.is_empty());
 }
 
@@ -288,7 +292,7 @@ fn a_peer_that_takes_nothing_does_not_keep_a_closed_link_for_ever() {
     a.turn();
     assert_eq!(a.peers.lingering.len(), 1);
     let later = Now { mono: clock::now().mono.plus_ms(LINGER_MS), ..clock::now() };
-    a.peers.tick(&a.poller, later);
+    a.peers.on_tick(&a.poller, later);
     assert!(a.peers.lingering.is_empty() && a.peers.owners.len() == 2);
     drop(b);
 }
@@ -298,24 +302,24 @@ fn no_news_of_a_link_follows_its_close() {
     let (mut a, mut b) = connected();
     b.machine.closes = true;
     a.wants(PeerEffect::Send { link: LinkId(2), bytes: Bytes::from(pattern(2_000_000)) });
-    until(&mut [&mut a, &mut b], |both| both[0].has(2, Told::Closed));
+    until(&mut [&mut a, &mut b], |both| both[0].has(2, Event::Closed));
     for_a_while(&mut [&mut a, &mut b]);
-    assert!(b.heard(1) <= READ_BYTES, "one chunk, and then the close");
-    assert_eq!(b.machine.told, [(1, Told::Accepted(PeerPort::Election))]);
+    assert!(b.received(1) <= READ_BYTES, "one chunk, and then the close");
+    assert_eq!(b.machine.events, [(1, Event::Accepted(PeerPort::Election))]);
 }
 
 #[test]
 fn a_dial_that_is_refused_is_closed_once() {
     let mut a = Member::new();
     let free = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
-    a.dial(2, &[("127.0.0.1", free)], PATIENCE_MS);
+    a.dial(2, &[("127.0.0.1", free)], TIMEOUT_MS);
     // What was queued for it goes with it.
     a.wants(PeerEffect::Send { link: LinkId(2), bytes: Bytes::from_static(b"lost") });
-    a.dial(4, &[], PATIENCE_MS);
-    until(&mut [&mut a], |one| one[0].machine.told.len() == 2);
+    a.dial(4, &[], TIMEOUT_MS);
+    until(&mut [&mut a], |one| one[0].machine.events.len() == 2);
     for_a_while(&mut [&mut a]);
-    a.machine.told.sort_by_key(|(link, _)| *link);
-    assert_eq!(a.machine.told, [(2, Told::Closed), (4, Told::Closed)]);
+    a.machine.events.sort_by_key(|(link, _)| *link);
+    assert_eq!(a.machine.events, [(2, Event::Closed), (4, Event::Closed)]);
     assert_eq!((a.peers.links.len(), a.peers.owners.len()), (0, 2));
 }
 
@@ -325,9 +329,9 @@ fn a_dial_that_fails_says_why() {
     let taken = socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::STREAM, None).unwrap();
     taken.bind(&SocketAddr::from((Ipv4Addr::LOCALHOST, 0)).into()).unwrap();
     let port = taken.local_addr().unwrap().as_socket().unwrap().port();
-    a.dial(2, &[("127.0.0.1", port)], PATIENCE_MS);
-    a.dial(4, &[("nowhere", port)], PATIENCE_MS);
-    until(&mut [&mut a], |it| it[0].has(2, Told::Closed) && it[0].has(4, Told::Closed));
+    a.dial(2, &[("127.0.0.1", port)], TIMEOUT_MS);
+    a.dial(4, &[("nowhere", port)], TIMEOUT_MS);
+    until(&mut [&mut a], |it| it[0].has(2, Event::Closed) && it[0].has(4, Event::Closed));
     assert_eq!(a.machine.failures[&2], "connection refused");
     assert_eq!(a.machine.failures[&4], "the name cannot be looked up: no such name");
 }
@@ -337,18 +341,18 @@ fn the_first_address_that_answers_wins() {
     let (mut a, mut b) = (Member::new(), Member::new());
     let free = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
     let good = b.election.port();
-    a.dial(2, &[("127.0.0.1", free), ("nobody", 1), ("127.0.0.1", good)], PATIENCE_MS);
+    a.dial(2, &[("127.0.0.1", free), ("nobody", 1), ("127.0.0.1", good)], TIMEOUT_MS);
     // Sent before it stands: it waits.
     a.wants(PeerEffect::Send { link: LinkId(2), bytes: Bytes::from_static(b"hello") });
-    until(&mut [&mut a, &mut b], |both| both[1].heard(1) == 5);
+    until(&mut [&mut a, &mut b], |both| both[1].received(1) == 5);
     // A name whose first address is dead.
-    a.dial(4, &[("moved", good)], PATIENCE_MS);
-    until(&mut [&mut a, &mut b], |both| both[0].has(4, Told::Connected));
+    a.dial(4, &[("moved", good)], TIMEOUT_MS);
+    until(&mut [&mut a, &mut b], |both| both[0].has(4, Event::Connected));
     // Both of these connect; one is kept.
-    a.dial(6, &[("member", good), ("127.0.0.1", good)], PATIENCE_MS);
-    until(&mut [&mut a, &mut b], |both| both[0].has(6, Told::Connected));
+    a.dial(6, &[("member", good), ("127.0.0.1", good)], TIMEOUT_MS);
+    until(&mut [&mut a, &mut b], |both| both[0].has(6, Event::Connected));
     for_a_while(&mut [&mut a, &mut b]);
-    assert_eq!(a.machine.told, [(2, Told::Connected), (4, Told::Connected), (6, Told::Connected)]);
+    assert_eq!(a.machine.events, [(2, Event::Connected), (4, Event::Connected), (6, Event::Connected)]);
     assert_eq!(a.peers.owners.len(), 2 + 3);
 }
 
@@ -356,12 +360,12 @@ fn the_first_address_that_answers_wins() {
 fn a_name_without_an_address_closes_the_link_and_names_are_asked_anew() {
     let mut a = Member::new();
     for link in [2, 4] {
-        a.dial(link, &[("nobody", 1), ("noone", 2)], PATIENCE_MS);
-        until(&mut [&mut a], |one| one[0].has(link, Told::Closed));
+        a.dial(link, &[("nobody", 1), ("noone", 2)], TIMEOUT_MS);
+        until(&mut [&mut a], |one| one[0].has(link, Event::Closed));
     }
-    assert_eq!(a.machine.told, [(2, Told::Closed), (4, Told::Closed)]);
-    let later = clock::now().mono.plus_ms(2 * COMPLAINT_MS);
-    assert_eq!(a.peers.complaints.allow(later), Some(3), "said once");
+    assert_eq!(a.machine.events, [(2, Event::Closed), (4, Event::Closed)]);
+    let later = clock::now().mono.plus_ms(2 * WARNING_INTERVAL_MS);
+    assert_eq!(a.peers.warnings.allow(later), Some(3), "said once");
 }
 
 #[test]
@@ -370,21 +374,21 @@ fn a_dial_ends_at_its_timeout_and_a_slow_name_holds_up_no_other() {
     let port = b.election.port();
     let hold = HOLD.lock().unwrap();
     a.dial(2, &[("held", port)], 100);
-    a.dial(4, &[("held", port)], PATIENCE_MS);
-    a.dial(6, &[("member", port)], PATIENCE_MS);
-    until(&mut [&mut a, &mut b], |both| both[0].has(6, Told::Connected) && both[0].has(2, Told::Closed));
-    assert!(!a.has(4, Told::Connected));
+    a.dial(4, &[("held", port)], TIMEOUT_MS);
+    a.dial(6, &[("member", port)], TIMEOUT_MS);
+    until(&mut [&mut a, &mut b], |both| both[0].has(6, Event::Connected) && both[0].has(2, Event::Closed));
+    assert!(!a.has(4, Event::Connected));
     drop(hold);
-    until(&mut [&mut a, &mut b], |both| both[0].has(4, Told::Connected));
+    until(&mut [&mut a, &mut b], |both| both[0].has(4, Event::Connected));
     // Given up before its name is known.
     let hold = HOLD.lock().unwrap();
-    a.dial(8, &[("held", port)], PATIENCE_MS);
+    a.dial(8, &[("held", port)], TIMEOUT_MS);
     a.turn();
     a.wants(PeerEffect::Close { link: LinkId(8) });
     a.turn();
     drop(hold);
     for_a_while(&mut [&mut a, &mut b]);
-    assert_eq!(a.machine.told.len(), 3);
+    assert_eq!(a.machine.events.len(), 3);
     assert_eq!(a.peers.links.len(), 2);
 }
 
@@ -399,35 +403,35 @@ fn a_peer_that_does_not_read_is_cut_off_at_the_bound() {
     for _ in 0..20 {
         a.turn();
     }
-    assert_eq!(a.machine.told, [(2, Told::Connected)], "under the bound nothing happens");
+    assert_eq!(a.machine.events, [(2, Event::Connected)], "under the bound nothing happens");
     // The sockets hold some of it.
     for _ in 0..40 {
         a.wants(PeerEffect::Send { link: LinkId(2), bytes: megabyte.clone() });
     }
-    until(&mut [&mut a], |one| one[0].has(2, Told::Closed));
+    until(&mut [&mut a], |one| one[0].has(2, Event::Closed));
     a.wants(PeerEffect::Send { link: LinkId(2), bytes: megabyte });
     for_a_while(&mut [&mut a]);
-    assert_eq!(a.machine.told, [(2, Told::Connected), (2, Told::Closed)]);
-    until(&mut [&mut b], |one| one[0].has(1, Told::Closed));
+    assert_eq!(a.machine.events, [(2, Event::Connected), (2, Event::Closed)]);
+    until(&mut [&mut b], |one| one[0].has(1, Event::Closed));
 }
 
 #[test]
-fn the_end_of_what_waits_is_told_once_and_when_asked() {
+fn drained_is_reported_once_and_only_on_request() {
     let (mut a, mut b) = connected();
-    let drained = |told: &[(u64, Told)]| told.iter().filter(|it| **it == (2, Told::Drained)).count();
+    let drained = |events: &[(u64, Event)]| events.iter().filter(|it| **it == (2, Event::Drained)).count();
     a.wants(PeerEffect::TellDrained { link: LinkId(2) });
-    until(&mut [&mut a], |one| one[0].has(2, Told::Drained));
+    until(&mut [&mut a], |one| one[0].has(2, Event::Drained));
     // More than the sockets hold: not before the other has read most of it.
     let bytes = Bytes::from(vec![7; 64 << 20]);
     a.wants(PeerEffect::Send { link: LinkId(2), bytes: bytes.clone() });
     a.wants(PeerEffect::TellDrained { link: LinkId(2) });
     for_a_while(&mut [&mut a]);
-    assert_eq!(drained(&a.machine.told), 1);
-    until(&mut [&mut a, &mut b], |both| drained(&both[0].machine.told) == 2);
+    assert_eq!(drained(&a.machine.events), 1);
+    until(&mut [&mut a, &mut b], |both| drained(&both[0].machine.events) == 2);
     assert_eq!(a.peers.links[&LinkId(2)].output.cost(), 0);
     a.wants(PeerEffect::Send { link: LinkId(2), bytes: Bytes::from_static(b"x") });
     until(&mut [&mut a, &mut b], |both| both[1].machine.bytes[&1].len() > bytes.len());
-    assert_eq!(drained(&a.machine.told), 2, "nobody asked");
+    assert_eq!(drained(&a.machine.events), 2, "nobody asked");
 }
 
 #[test]
@@ -455,7 +459,7 @@ fn small_and_large_pieces_leave_in_the_order_in_which_they_came() {
 }
 
 #[test]
-fn what_a_peer_said_last_is_heard_although_nothing_can_be_sent_to_it() {
+fn a_peers_last_bytes_arrive_although_nothing_can_be_sent_to_it() {
     let (mut a, mut b) = connected();
     b.wants(PeerEffect::Send { link: LinkId(1), bytes: Bytes::from_static(b"last words") });
     b.wants(PeerEffect::Close { link: LinkId(1) });
@@ -466,28 +470,28 @@ fn what_a_peer_said_last_is_heard_although_nothing_can_be_sent_to_it() {
     for _ in 0..20 {
         a.wants(PeerEffect::Send { link: LinkId(2), bytes: Bytes::from_static(b"too late") });
         a.peers.carry_out(&mut a.out.peer, &a.poller, clock::now());
-        a.peers.settle();
+        a.peers.flush();
         std::thread::sleep(Duration::from_millis(1));
     }
-    until(&mut [&mut a], |one| one[0].has(2, Told::Closed));
-    assert_eq!(a.machine.told, [(2, Told::Connected), (2, Told::Closed)]);
+    until(&mut [&mut a], |one| one[0].has(2, Event::Closed));
+    assert_eq!(a.machine.events, [(2, Event::Connected), (2, Event::Closed)]);
     assert_eq!(a.machine.bytes[&2], b"last words");
 }
 
 #[test]
-fn strangers_do_not_get_every_descriptor() {
+fn accepted_links_do_not_get_every_descriptor() {
     let mut a = Member::new();
     a.peers.accepted = traffic::ACCEPTED_MAX - 1;
     let first = std::net::TcpStream::connect(a.election).unwrap();
     let second = std::net::TcpStream::connect(a.election).unwrap();
-    until(&mut [&mut a], |one| !one[0].machine.told.is_empty());
+    until(&mut [&mut a], |one| !one[0].machine.events.is_empty());
     for_a_while(&mut [&mut a]);
-    assert_eq!(a.machine.told, [(1, Told::Accepted(PeerPort::Election))]);
-    second.set_read_timeout(Some(Duration::from_millis(PATIENCE_MS))).unwrap();
+    assert_eq!(a.machine.events, [(1, Event::Accepted(PeerPort::Election))]);
+    second.set_read_timeout(Some(Duration::from_millis(TIMEOUT_MS))).unwrap();
     let end = std::io::Read::read(&mut &second, &mut [0; 8]);
     assert!(!matches!(&end, Ok(1..)) && end.as_ref().err().map(io::Error::kind) != Some(io::ErrorKind::WouldBlock));
     drop(first);
-    until(&mut [&mut a], |one| one[0].has(1, Told::Closed));
+    until(&mut [&mut a], |one| one[0].has(1, Event::Closed));
     assert_eq!(a.peers.accepted, traffic::ACCEPTED_MAX - 1);
 }
 
@@ -504,7 +508,7 @@ fn the_system_is_asked_for_names() {
     let wake: Arc<Wake> = Wake::new().unwrap();
     let resolver = resolve::start(wake, resolve::system).unwrap();
     let ask = |host: &str| {
-        resolver.submit((resolve::Asker::Dial(LinkId(2)), PeerAddress { host: host.to_owned(), port: 99 }));
+        resolver.submit((resolve::LookupFor::Dial(LinkId(2)), PeerAddress { host: host.to_owned(), port: 99 }));
         while !resolver.has_news() {
             std::thread::sleep(Duration::from_millis(1));
         }
@@ -522,8 +526,8 @@ fn only_members_may_call() {
     let (mut known, mut unknown) = (call_from("127.0.0.5", a.election), call_from("127.0.0.5", b.election));
     unknown.set_read_timeout(Some(Duration::from_secs(30))).unwrap();
     let begun = Clock::now();
-    while !a.has(1, Told::Accepted(PeerPort::Election)) {
-        assert!(begun.elapsed() < Duration::from_millis(PATIENCE_MS));
+    while !a.has(1, Event::Accepted(PeerPort::Election)) {
+        assert!(begun.elapsed() < Duration::from_millis(TIMEOUT_MS));
         a.turn();
         b.turn();
         std::thread::yield_now();
@@ -532,6 +536,6 @@ fn only_members_may_call() {
     while a.machine.bytes.get(&1).map(|bytes| &bytes[..]) != Some(b"hello") {
         a.turn();
     }
-    assert!(b.machine.told.is_empty());
+    assert!(b.machine.events.is_empty());
     assert!(matches!(unknown.read(&mut [0; 9]), Ok(0) | Err(_)), "it is hung up on");
 }

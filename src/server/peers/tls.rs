@@ -1,10 +1,10 @@
 //! Where a connection between members becomes secure, before anybody else hears it.
 //!
-//! A socket that just stands comes in, whoever dialled; a [`Line`] comes out, or the reason why there is none. Each is greeted by a thread
+//! A socket that just stands comes in, whoever dialled; a [`Transport`] comes out, or the reason why there is none. Each is greeted by a thread
 //! of its own, because a handshake takes a millisecond of a processor and as long as the other side likes. The replication core goes on
 //! meanwhile: it only enciphers what it sends and reads.
 //!
-//! [`greet`] is all that two members say before the protocol between them begins. Whatever else they prove to each other, they say on the
+//! [`handshake`] is all that two members say before the protocol between them begins. Whatever else they prove to each other, they say on the
 //! line that comes out.
 
 use std::collections::BTreeMap;
@@ -21,8 +21,8 @@ use ringkeeper_wire::base::{self, LinkId, Now, limits};
 
 use super::allowlist::Caller;
 use super::dial::prepare;
-use super::transport::Line;
-use super::{Outcome, Peers, State, complain, conn, resolve};
+use super::transport::Transport;
+use super::{LinkEvent, LinkState, Peers, conn, resolve, warn_throttled};
 use crate::clients::keyring::Keyring;
 use crate::clients::sockets::abort;
 use crate::executor::engine::Poller;
@@ -32,7 +32,7 @@ use crate::executor::wake::Wake;
 
 /// What members speak to each other where some of them speak TLS.
 #[derive(Clone)]
-pub struct Manners {
+pub struct PeerTlsSettings {
     pub keyring: Arc<Keyring>,
     /// This server speaks TLS to those that it dials (`sslQuorum`).
     pub dials_tls: bool,
@@ -43,9 +43,9 @@ pub struct Manners {
 }
 
 /// The threads that greet. Lives on: the replication core.
-pub struct Greeter {
+pub struct TlsHandshaker {
     pub dials_tls: bool,
-    threads: Helper<Newcomer, Greeted>,
+    threads: Helper<HandshakeJob, HandshakeDone>,
     /// Those who call: from where, whether members call from there, and another handle of the socket to hang up with.
     callers: BTreeMap<LinkId, (IpAddr, bool, TcpStream)>,
     /// Links that ended before the other member had said a word, and when the replica is told.
@@ -59,7 +59,7 @@ pub struct Greeter {
 const REFUSED_PAUSE_MS: u64 = 200;
 
 /// A socket that just stands.
-struct Newcomer {
+struct HandshakeJob {
     link: LinkId,
     stream: TcpStream,
     at: SocketAddr,
@@ -70,41 +70,41 @@ struct Newcomer {
     timeout_ms: u64,
 }
 
-struct Greeted {
+struct HandshakeDone {
     link: LinkId,
     at: SocketAddr,
     port: Option<PeerPort>,
-    came: Came,
+    result: HandshakeResult,
 }
 
 /// The line, and whether a certificate has come with it. `None`: it hung up before it said a word. Errors: why nobody listens to it.
-type Came = Result<Option<(Line, bool)>, String>;
+type HandshakeResult = Result<Option<(Transport, bool)>, String>;
 
 /// Names of one certificate that are looked up.
 const NAMES_MAX: usize = 8;
 
-impl Greeter {
+impl TlsHandshaker {
     /// See [`Helper::start`].
-    pub fn start(manners: Manners, core: Arc<Wake>) -> io::Result<Greeter> {
-        let dials_tls = manners.dials_tls;
-        let threads = Helper::start("peer-greetings", core, move |newcomers, greeted| {
-            for newcomer in newcomers {
-                let Newcomer { link, at, port, .. } = newcomer;
-                let (manners, told) = (manners.clone(), greeted.clone());
+    pub fn start(settings: PeerTlsSettings, core: Arc<Wake>) -> io::Result<TlsHandshaker> {
+        let dials_tls = settings.dials_tls;
+        let threads = Helper::start("peer-greetings", core, move |jobs, results| {
+            for job in jobs {
+                let HandshakeJob { link, at, port, .. } = job;
+                let (settings, sender) = (settings.clone(), results.clone());
                 let begun = thread::Builder::new().name("peer-greeting".to_owned()).spawn(move || {
-                    told.tell([Greeted { link, at, port, came: greet(newcomer, &manners) }]);
+                    sender.send([HandshakeDone { link, at, port, result: handshake(job, &settings) }]);
                 });
                 if let Err(error) = begun {
-                    greeted.tell([Greeted { link, at, port, came: Err(format!("no thread for it: {error}")) }]);
+                    results.send([HandshakeDone { link, at, port, result: Err(format!("no thread for it: {error}")) }]);
                 }
             }
         })?;
-        Ok(Greeter { dials_tls, threads, callers: BTreeMap::new(), refused: Vec::new(), plain: Vec::new() })
+        Ok(TlsHandshaker { dials_tls, threads, callers: BTreeMap::new(), refused: Vec::new(), plain: Vec::new() })
     }
 
     /// The answer comes within the newcomer's time.
-    fn greet(&self, newcomer: Newcomer) {
-        self.threads.submit(newcomer);
+    fn handshake(&self, job: HandshakeJob) {
+        self.threads.submit(job);
     }
 
     pub fn has_news(&self) -> bool {
@@ -113,23 +113,23 @@ impl Greeter {
 }
 
 /// All that two members say before the protocol between them begins.
-fn greet(newcomer: Newcomer, manners: &Manners) -> Came {
-    let Newcomer { stream, at, port, hosts, timeout_ms, .. } = newcomer;
+fn handshake(job: HandshakeJob, settings: &PeerTlsSettings) -> HandshakeResult {
+    let HandshakeJob { stream, at, port, hosts, timeout_ms, .. } = job;
     stream.set_nonblocking(false).map_err(|error| error.to_string())?;
     if port.is_some() {
-        let Some(first) = first_byte(&stream, manners.detection_ms)? else { return Ok(None) };
-        let plain = if manners.accepts_plain { Plaintext::Accepted } else { Plaintext::Refused };
+        let Some(first) = first_byte(&stream, settings.detection_ms)? else { return Ok(None) };
+        let plain = if settings.accepts_plain { Plaintext::Accepted } else { Plaintext::Refused };
         if !speaks_tls(first, plain)? {
-            return Ok(Some((Line::plain(stream), false)));
+            return Ok(Some((Transport::plain(stream), false)));
         }
     }
-    let context = manners.keyring.context();
+    let context = settings.keyring.context();
     let mut session = match port {
         Some(_) => Session::new(&context),
         None => Session::dial(&context, at.ip()),
     }?;
     let until = Instant::now() + Duration::from_millis(timeout_ms);
-    shake_hands(&mut session, Patient { stream: &stream, until })?;
+    exchange_records(&mut session, DeadlineStream { stream: &stream, until })?;
     let mut subject = session.other(at.ip(), &hosts, clock::now().wall);
     if subject.is_err() && port.is_some() {
         // A server that no list names yet is known by a name that stands for its address.
@@ -140,7 +140,7 @@ fn greet(newcomer: Newcomer, manners: &Manners) -> Came {
         }
     }
     let is_proven = subject?.is_some();
-    Ok(Some((Line::secure(stream, session), is_proven)))
+    Ok(Some((Transport::secure(stream, session), is_proven)))
 }
 
 /// What a caller says first, which stays in the socket; `None` if it hangs up instead.
@@ -177,12 +177,12 @@ fn speaks_tls(first: u8, plain: Plaintext) -> Result<bool, String> {
 }
 
 /// A socket whose other side has some time left for all it says.
-struct Patient<'a> {
+struct DeadlineStream<'a> {
     stream: &'a TcpStream,
     until: Instant,
 }
 
-impl Patient<'_> {
+impl DeadlineStream<'_> {
     fn time_left(&self) -> io::Result<Option<Duration>> {
         match self.until.saturating_duration_since(Instant::now()) {
             Duration::ZERO => Err(ErrorKind::TimedOut.into()),
@@ -191,14 +191,14 @@ impl Patient<'_> {
     }
 }
 
-impl Read for Patient<'_> {
+impl Read for DeadlineStream<'_> {
     fn read(&mut self, bytes: &mut [u8]) -> io::Result<usize> {
         self.stream.set_read_timeout(self.time_left()?)?;
         self.stream.read(bytes)
     }
 }
 
-impl Write for Patient<'_> {
+impl Write for DeadlineStream<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.stream.set_write_timeout(self.time_left()?)?;
         self.stream.write(bytes)
@@ -210,7 +210,7 @@ impl Write for Patient<'_> {
 }
 
 /// Errors: why it failed; the other side has been told if TLS has a word for it.
-fn shake_hands(session: &mut Session, mut socket: impl Read + Write) -> Result<(), String> {
+fn exchange_records(session: &mut Session, mut socket: impl Read + Write) -> Result<(), String> {
     let mut records = Vec::new();
     loop {
         session.flush(&mut records);
@@ -259,7 +259,7 @@ pub const DESCRIPTORS_MAX: usize = 4 * limits::UNIDENTIFIED_LINKS_MAX;
 
 impl Peers {
     /// A dial came through. The replica hears of it when the other member has been greeted.
-    pub(super) fn greet_dialled(
+    pub(super) fn handshake_dialled(
         &mut self,
         id: LinkId,
         serial: u32,
@@ -268,65 +268,69 @@ impl Peers {
         timeout_ms: u64,
     ) {
         let Some(link) = self.links.get_mut(&id) else { return };
-        link.state = State::Greeting { serial };
-        match (&self.greeter, stream.peer_addr()) {
-            (Some(greeter), Ok(at)) => greeter.greet(Newcomer { link: id, stream, at, port: None, hosts, timeout_ms }),
+        link.state = LinkState::Handshaking { serial };
+        match (&self.handshaker, stream.peer_addr()) {
+            (Some(handshaker), Ok(at)) => {
+                handshaker.handshake(HandshakeJob { link: id, stream, at, port: None, hosts, timeout_ms })
+            }
             // It is gone already.
-            _ => self.lose(id),
+            _ => self.fail_link(id),
         }
     }
 
     /// Somebody calls; `is_known`: from where members do. The replica hears of it when it has been greeted.
-    pub(super) fn greet_caller(&mut self, caller: Caller, is_known: bool, now: Now) {
+    pub(super) fn handshake_accepted(&mut self, caller: Caller, is_known: bool, now: Now) {
         let Caller { stream, from, port, .. } = caller;
         prepare(&stream, self.keepalive);
-        let (link, hosts) = (self.next_link(), self.callers.names_of(from.ip()));
-        let Some(greeter) = &mut self.greeter else { return };
+        let (link, hosts) = (self.next_link(), self.allowlist.names_of(from.ip()));
+        let Some(handshaker) = &mut self.handshaker else { return };
         let handle = match stream.try_clone() {
             Ok(handle) => handle,
             Err(error) => {
-                return complain(&mut self.complaints, now, "RK3003", || {
+                return warn_throttled(&mut self.warnings, now, "RK3003", || {
                     format!("cannot greet a member at {from}: {error}")
                 });
             }
         };
-        let others = greeter.callers.iter().filter(|(_, it)| it.1 == is_known).map(|(link, it)| (*link, it.0));
+        let others = handshaker.callers.iter().filter(|(_, it)| it.1 == is_known).map(|(link, it)| (*link, it.0));
         if let Some((.., stream)) =
-            ringkeeper_zab::superfluous(others, from.ip()).and_then(|gone| greeter.callers.remove(&gone))
+            ringkeeper_zab::superfluous(others, from.ip()).and_then(|gone| handshaker.callers.remove(&gone))
         {
             abort(&stream);
             let _ = stream.shutdown(Shutdown::Both);
         }
-        greeter.callers.insert(link, (from.ip(), is_known, handle));
+        handshaker.callers.insert(link, (from.ip(), is_known, handle));
         let timeout_ms = limits::PEER_GREETING_MS;
-        greeter.greet(Newcomer { link, stream, at: from, port: Some(port), hosts, timeout_ms });
+        handshaker.handshake(HandshakeJob { link, stream, at: from, port: Some(port), hosts, timeout_ms });
     }
 
     /// Takes in those who have been greeted. Returns whether there was any.
-    pub(super) fn take_greeted(
+    pub(super) fn take_handshakes(
         &mut self,
         machine: &mut impl ReplicaMachine,
         poller: &Poller,
         now: Now,
         out: &mut Effects,
     ) -> bool {
-        let news = self.greeter.as_ref().map(|greeter| greeter.threads.take_news()).unwrap_or_default();
+        let news = self.handshaker.as_ref().map(|handshaker| handshaker.threads.take_news()).unwrap_or_default();
         let is_busy = !news.is_empty();
-        for Greeted { link, at, port, came } in news {
+        for HandshakeDone { link, at, port, result } in news {
             let Some(port) = port else {
-                self.on_dialled_greeted(link, at, came, now);
+                self.on_dial_handshake(link, at, result, now);
                 continue;
             };
             // Otherwise it had to make room for somebody else.
-            if let Some((_, is_known, _)) = self.greeter.as_mut().and_then(|greeter| greeter.callers.remove(&link)) {
-                match came {
-                    Ok(Some((line, is_proven))) => {
-                        if self.let_in(link, line, (at, port), is_known || is_proven, poller, now) {
-                            self.tell(machine, PeerNews::Accepted { link, port, from: at }, poller, now, out);
+            if let Some((_, is_known, _)) =
+                self.handshaker.as_mut().and_then(|handshaker| handshaker.callers.remove(&link))
+            {
+                match result {
+                    Ok(Some((transport, is_proven))) => {
+                        if self.let_in(link, transport, (at, port), is_known || is_proven, poller, now) {
+                            self.report(machine, PeerNews::Accepted { link, port, from: at }, poller, now, out);
                         }
                     }
                     Ok(None) => {}
-                    Err(why) => complain(&mut self.refusals, now, "RK3003", || {
+                    Err(why) => warn_throttled(&mut self.refusals, now, "RK3003", || {
                         format!("refused a connection from {} to the port for {port}: {why}", at.ip().to_canonical())
                     }),
                 }
@@ -335,28 +339,28 @@ impl Peers {
         is_busy
     }
 
-    fn on_dialled_greeted(&mut self, id: LinkId, at: SocketAddr, came: Came, now: Now) {
+    fn on_dial_handshake(&mut self, id: LinkId, at: SocketAddr, result: HandshakeResult, now: Now) {
         // The replica may have closed the link in the meantime.
-        let Some(State::Greeting { serial }) = self.links.get(&id).map(|link| &link.state) else { return };
+        let Some(LinkState::Handshaking { serial }) = self.links.get(&id).map(|link| &link.state) else { return };
         let serial = *serial;
-        match came {
-            Ok(Some((line, _))) => self.stands(id, serial, line),
-            Ok(None) => self.lose(id),
+        match result {
+            Ok(Some((transport, _))) => self.establish(id, serial, transport),
+            Ok(None) => self.fail_link(id),
             Err(why) => {
-                complain(&mut self.refusals, now, "RK3003", || {
+                warn_throttled(&mut self.refusals, now, "RK3003", || {
                     format!(
                         "no TLS with the member at {at}: {why}. It needs sslQuorum=true or portUnification=true, and must \
                          trust this server's certificate"
                     )
                 });
                 self.note_failure(id, format!("no TLS: {why}"));
-                self.lose(id);
+                self.fail_link(id);
             }
         }
     }
 
     /// Tells what a link's records hold.
-    pub(super) fn hear_records(
+    pub(super) fn on_records(
         &mut self,
         id: LinkId,
         records: &[u8],
@@ -365,50 +369,51 @@ impl Peers {
         now: Now,
         out: &mut Effects,
     ) {
-        let (Some(conn), Some(greeter)) = (conn(&mut self.links, id), &mut self.greeter) else { return };
-        let mut plain = std::mem::take(&mut greeter.plain);
+        let (Some(conn), Some(handshaker)) = (conn(&mut self.links, id), &mut self.handshaker) else { return };
+        let mut plain = std::mem::take(&mut handshaker.plain);
         plain.clear();
-        let took = conn.line.open(records, &mut plain);
-        let at = conn.line.stream.peer_addr();
-        if conn.line.has_records() {
+        let took = conn.transport.decrypt(records, &mut plain);
+        let at = conn.transport.stream.peer_addr();
+        if conn.transport.has_records() {
             self.mark_dirty(id);
         }
         if !plain.is_empty() {
-            self.tell(machine, PeerNews::Bytes { link: id, bytes: &plain }, poller, now, out);
+            self.report(machine, PeerNews::Bytes { link: id, bytes: &plain }, poller, now, out);
         }
-        if let Some(greeter) = &mut self.greeter {
-            greeter.plain = plain;
+        if let Some(handshaker) = &mut self.handshaker {
+            handshaker.plain = plain;
         }
         match took {
             Ok(Took::More) => {}
-            Ok(Took::End) => self.lose_refused(id, now),
+            Ok(Took::End) => self.fail_tls_link(id, now),
             Err(why) => {
-                complain(&mut self.refusals, now, "RK3003", || {
+                warn_throttled(&mut self.refusals, now, "RK3003", || {
                     let at = at.map_or("an address that is gone".to_owned(), |at| at.to_string());
                     format!("the TLS connection with the member at {at} is over: {why}")
                 });
-                self.lose_refused(id, now);
+                self.fail_tls_link(id, now);
             }
         }
     }
 
     /// A connection with TLS has ended. If this member dialled and was not told a word, the replica hears of it after a pause.
-    pub(super) fn lose_refused(&mut self, id: LinkId, now: Now) {
-        let is_refused = id.0.is_multiple_of(2) && conn(&mut self.links, id).is_some_and(|it| it.line.may_be_refused());
-        match &mut self.greeter {
-            Some(greeter) if is_refused => {
-                greeter.refused.push((id, now.mono.plus_ms(REFUSED_PAUSE_MS)));
+    pub(super) fn fail_tls_link(&mut self, id: LinkId, now: Now) {
+        let is_refused =
+            id.0.is_multiple_of(2) && conn(&mut self.links, id).is_some_and(|it| it.transport.may_be_refused());
+        match &mut self.handshaker {
+            Some(handshaker) if is_refused => {
+                handshaker.refused.push((id, now.mono.plus_ms(REFUSED_PAUSE_MS)));
                 self.note_failure(id, "it hangs up after the TLS handshake; it may not trust this server".to_owned());
                 self.drop_socket(id);
             }
-            _ => self.lose(id),
+            _ => self.fail_link(id),
         }
     }
 
-    pub(super) fn tell_refused(&mut self, now: base::Instant) {
-        let Some(greeter) = &mut self.greeter else { return };
-        for (id, _) in greeter.refused.extract_if(.., |(_, at)| *at <= now) {
-            self.outcomes.push((id, Outcome::Closed));
+    pub(super) fn report_refused(&mut self, now: base::Instant) {
+        let Some(handshaker) = &mut self.handshaker else { return };
+        for (id, _) in handshaker.refused.extract_if(.., |(_, at)| *at <= now) {
+            self.events.push((id, LinkEvent::Closed));
         }
     }
 }

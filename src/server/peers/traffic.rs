@@ -12,8 +12,8 @@ use rustix::net::{RecvFlags, recv};
 use super::allowlist::{Caller, Verdict};
 use super::dial::prepare;
 use super::link::{Conn, Lingering, Sent};
-use super::transport::Line;
-use super::{Link, Listener, Outcome, Owner, Peers, State, complain, conn, token};
+use super::transport::Transport;
+use super::{Link, LinkEvent, LinkState, Listener, Peers, TokenOwner, conn, token, warn_throttled};
 use crate::clients::sockets::abort;
 use crate::executor::engine::{Interest, Poller};
 use crate::executor::machines::ReplicaMachine;
@@ -42,30 +42,30 @@ impl Peers {
                 match listener.accept() {
                     Ok((stream, from)) => {
                         count += 1;
-                        let verdict = self.callers.on_call(stream, from, *port, now.mono, &self.resolver);
-                        verdict.into_iter().for_each(|verdict| self.receive(verdict, machine, poller, now, out));
+                        let verdict = self.allowlist.on_call(stream, from, *port, now.mono, &self.resolver);
+                        verdict.into_iter().for_each(|verdict| self.on_verdict(verdict, machine, poller, now, out));
                     }
                     Err(error) => {
                         // The tick comes back to what is not just an empty queue or a dead caller in it.
                         let dead = matches!(Errno::from_io_error(&error), Some(Errno::CONNABORTED | Errno::INTR));
                         self.listeners[index].pending = dead;
                         if !dead && error.kind() != io::ErrorKind::WouldBlock {
-                            self.listeners[index].stumbled = true;
-                            let say = || format!("cannot accept a connection of a member: {error}");
-                            complain(&mut self.complaints, now, "RK3004", say);
+                            self.listeners[index].retry_accept = true;
+                            let text = || format!("cannot accept a connection of a member: {error}");
+                            warn_throttled(&mut self.warnings, now, "RK3004", text);
                         }
                     }
                 }
             }
         }
-        while let Some(verdict) = self.callers.judge(now.mono) {
+        while let Some(verdict) = self.allowlist.next_verdict(now.mono) {
             count += 1;
-            self.receive(verdict, machine, poller, now, out);
+            self.on_verdict(verdict, machine, poller, now, out);
         }
         count > 0
     }
 
-    fn receive(
+    fn on_verdict(
         &mut self,
         verdict: Verdict,
         machine: &mut impl ReplicaMachine,
@@ -77,14 +77,14 @@ impl Peers {
             Verdict::Admitted(caller) => (true, caller),
             Verdict::Unknown(caller) => (false, caller),
         };
-        if self.greeter.is_some() {
-            return self.greet_caller(caller, is_known, now);
+        if self.handshaker.is_some() {
+            return self.handshake_accepted(caller, is_known, now);
         }
         let Caller { stream, from, port, .. } = caller;
         prepare(&stream, self.keepalive);
-        let (link, line) = (self.next_link(), Line::plain(stream));
-        if self.let_in(link, line, (from, port), is_known, poller, now) {
-            self.tell(machine, PeerNews::Accepted { link, port, from }, poller, now, out);
+        let (link, transport) = (self.next_link(), Transport::plain(stream));
+        if self.let_in(link, transport, (from, port), is_known, poller, now) {
+            self.report(machine, PeerNews::Accepted { link, port, from }, poller, now, out);
         }
     }
 
@@ -92,16 +92,16 @@ impl Peers {
     pub(super) fn let_in(
         &mut self,
         link: LinkId,
-        line: Line,
+        transport: Transport,
         call: (SocketAddr, PeerPort),
         is_known: bool,
         poller: &Poller,
         now: Now,
     ) -> bool {
         if is_known {
-            self.admit(link, line, call.0, poller, now)
+            self.admit(link, transport, call.0, poller, now)
         } else {
-            self.begin_hearing(link, line, call, poller, now)
+            self.begin_authentication(link, transport, call, poller, now)
         }
     }
 
@@ -112,23 +112,30 @@ impl Peers {
     }
 
     /// Whether there is room for the link.
-    pub(super) fn admit(&mut self, id: LinkId, line: Line, from: SocketAddr, poller: &Poller, now: Now) -> bool {
+    pub(super) fn admit(
+        &mut self,
+        id: LinkId,
+        transport: Transport,
+        from: SocketAddr,
+        poller: &Poller,
+        now: Now,
+    ) -> bool {
         if self.accepted >= ACCEPTED_MAX {
-            abort(&line.stream);
-            let say =
+            abort(&transport.stream);
+            let text =
                 || format!("refused a connection from {from}: {ACCEPTED_MAX} others have come to the member ports");
-            complain(&mut self.refusals, now, "RK3004", say);
+            warn_throttled(&mut self.refusals, now, "RK3004", text);
             return false;
         }
-        let serial = self.claim(Owner::Link(id));
-        if let Err(error) = poller.register(&line.stream, token(serial), Interest::ReadWrite) {
+        let serial = self.claim(TokenOwner::Link(id));
+        if let Err(error) = poller.register(&transport.stream, token(serial), Interest::ReadWrite) {
             self.owners.remove(&serial);
-            let say = || format!("cannot watch a connection from {from}, which may be a member: {error}");
-            complain(&mut self.complaints, now, "RK3004", say);
+            let text = || format!("cannot watch a connection from {from}, which may be a member: {error}");
+            warn_throttled(&mut self.warnings, now, "RK3004", text);
             return false;
         }
         self.accepted += 1;
-        self.links.insert(id, Link::new(State::Open(Conn::new(line, serial))));
+        self.links.insert(id, Link::new(LinkState::Open(Conn::new(transport, serial))));
         self.mark_ready(id);
         true
     }
@@ -149,28 +156,28 @@ impl Peers {
             if !conn.readable {
                 continue;
             }
-            match recv(&conn.line.stream, &mut scratch[..], RecvFlags::DONTWAIT) {
+            match recv(&conn.transport.stream, &mut scratch[..], RecvFlags::DONTWAIT) {
                 Ok((count, _)) if count > 0 => {
                     busy = true;
                     // A short read emptied the socket; what comes next is a new edge. Unless its end is in already.
-                    conn.readable = count == scratch.len() || conn.ended || conn.mute;
-                    let (on, is_secure) = (conn.readable, conn.line.is_secure());
+                    conn.readable = count == scratch.len() || conn.ended || conn.write_failed;
+                    let (on, is_secure) = (conn.readable, conn.transport.is_secure());
                     let bytes = &scratch[..count];
                     match is_secure {
-                        false => self.tell(machine, PeerNews::Bytes { link: id, bytes }, poller, now, out),
-                        true => self.hear_records(id, bytes, machine, poller, now, out),
+                        false => self.report(machine, PeerNews::Bytes { link: id, bytes }, poller, now, out),
+                        true => self.on_records(id, bytes, machine, poller, now, out),
                     }
                     if on {
                         self.mark_ready(id);
                     }
                 }
-                Err(Errno::AGAIN) if !conn.mute => (conn.readable, conn.ended) = (false, false),
+                Err(Errno::AGAIN) if !conn.write_failed => (conn.readable, conn.ended) = (false, false),
                 Err(Errno::INTR) => self.mark_ready(id),
-                Ok(_) | Err(_) if conn.line.may_be_refused() => self.lose_refused(id, now),
+                Ok(_) | Err(_) if conn.transport.may_be_refused() => self.fail_tls_link(id, now),
                 Ok(_) | Err(_) => {
                     busy = true;
                     self.drop_socket(id);
-                    self.tell(machine, PeerNews::Closed { link: id }, poller, now, out);
+                    self.report(machine, PeerNews::Closed { link: id }, poller, now, out);
                     self.links.remove(&id);
                 }
             }
@@ -186,30 +193,30 @@ impl Peers {
         // A link that is gone, with the news under way.
         let Some(link) = self.links.get_mut(&id) else { return };
         match &mut link.state {
-            State::Lost => return,
-            State::Open(conn) if conn.mute => return,
-            State::Open(_) | State::Dialling(_) | State::Greeting { .. } => {}
+            LinkState::Lost => return,
+            LinkState::Open(conn) if conn.write_failed => return,
+            LinkState::Open(_) | LinkState::Dialling(_) | LinkState::Handshaking { .. } => {}
         }
         link.output.push(bytes);
         if link.output.cost() > limits::PEER_OUTPUT_MAX_BYTES {
-            self.relieve(id);
+            self.enforce_output_limit(id);
         }
         self.mark_dirty(id);
     }
 
-    pub(super) fn tell_drained(&mut self, id: LinkId) {
+    pub(super) fn request_drained(&mut self, id: LinkId) {
         if let Some(link) = self.links.get_mut(&id) {
-            link.tells_drained = true;
+            link.reports_drained = true;
         }
         self.mark_dirty(id); // It may have been empty all along.
     }
 
     /// More waits than may: sends what goes, and cuts the link off if that is not enough.
-    fn relieve(&mut self, id: LinkId) {
+    fn enforce_output_limit(&mut self, id: LinkId) {
         let Some(link) = self.links.get_mut(&id) else { return };
-        if let State::Open(conn) = &mut link.state {
+        if let LinkState::Open(conn) = &mut link.state {
             while !conn.full && link.output.cost() > limits::PEER_OUTPUT_MAX_BYTES {
-                match conn.line.send(&mut link.output) {
+                match conn.transport.send(&mut link.output) {
                     Sent::Some => {}
                     Sent::Full => conn.full = true,
                     Sent::All | Sent::Failed => break,
@@ -222,18 +229,18 @@ impl Peers {
                 bytes = link.output.cost(),
                 "a member does not read what it is sent; cutting it off"
             );
-            if let State::Open(conn) = &link.state {
-                abort(&conn.line.stream);
+            if let LinkState::Open(conn) = &link.state {
+                abort(&conn.transport.stream);
             }
-            self.lose(id);
+            self.fail_link(id);
         }
     }
 
     pub(super) fn close(&mut self, id: LinkId, now: Now) {
         let Some(mut link) = self.links.remove(&id) else { return };
         let Some(conn) = self.release(id, link.state) else { return };
-        self.owners.insert(conn.serial, Owner::Lingering);
-        if conn.mute {
+        self.owners.insert(conn.serial, TokenOwner::Lingering);
+        if conn.write_failed {
             link.output.clear();
         }
         if self.lingering.len() >= LINGERING_MAX
@@ -242,7 +249,7 @@ impl Peers {
             self.forget_lingering(oldest);
         }
         let (serial, output) = (conn.serial, link.output);
-        let lingering = Lingering { line: conn.line, output, since: now.mono, shut: false };
+        let lingering = Lingering { transport: conn.transport, output, since: now.mono, shut: false };
         self.lingering.insert(serial, lingering);
         self.work_lingering(serial);
     }
@@ -259,28 +266,28 @@ impl Peers {
     }
 
     /// Gives up a link; the replica will be told.
-    pub(super) fn lose(&mut self, id: LinkId) {
+    pub(super) fn fail_link(&mut self, id: LinkId) {
         self.drop_socket(id);
-        self.outcomes.push((id, Outcome::Closed));
+        self.events.push((id, LinkEvent::Closed));
     }
 
     /// Closes the link's sockets. Its row stays until the replica has been told.
     pub(super) fn drop_socket(&mut self, id: LinkId) {
         let Some(link) = self.links.get_mut(&id) else { return };
         link.output.clear();
-        let state = std::mem::replace(&mut link.state, State::Lost);
+        let state = std::mem::replace(&mut link.state, LinkState::Lost);
         if let Some(conn) = self.release(id, state) {
             self.owners.remove(&conn.serial);
         }
     }
 
     /// Releases what a link held in `state`. An open connection is returned, and keeps its serial.
-    fn release(&mut self, id: LinkId, state: State) -> Option<Conn> {
+    fn release(&mut self, id: LinkId, state: LinkState) -> Option<Conn> {
         match state {
-            State::Lost => {}
-            State::Dialling(dial) => dial.attempts.iter().for_each(|(serial, _)| _ = self.owners.remove(serial)),
-            State::Greeting { serial } => _ = self.owners.remove(&serial),
-            State::Open(conn) => {
+            LinkState::Lost => {}
+            LinkState::Dialling(dial) => dial.attempts.iter().for_each(|(serial, _)| _ = self.owners.remove(serial)),
+            LinkState::Handshaking { serial } => _ = self.owners.remove(&serial),
+            LinkState::Open(conn) => {
                 // Accepted links have odd ids.
                 if !id.0.is_multiple_of(2) {
                     self.accepted -= 1;

@@ -10,7 +10,7 @@ use rustix::net::{SendFlags, send};
 
 use super::link::{Output, Sent};
 
-pub struct Line {
+pub struct Transport {
     pub stream: TcpStream,
     /// `None`: bytes go as they are.
     records: Option<Box<Records>>,
@@ -20,7 +20,7 @@ pub struct Line {
 struct Records {
     session: Session,
     /// The other member has said something since the handshake.
-    is_heard: bool,
+    has_received: bool,
     waiting: Vec<u8>,
     /// How many bytes of them the socket has taken.
     sent: usize,
@@ -34,15 +34,15 @@ const PACKED_BYTES: usize = 256 << 10;
 /// What is kept of a buffer for the next records.
 const KEPT_BYTES: usize = 16 << 10;
 
-impl Line {
-    pub fn plain(stream: TcpStream) -> Line {
-        Line { stream, records: None }
+impl Transport {
+    pub fn plain(stream: TcpStream) -> Transport {
+        Transport { stream, records: None }
     }
 
     /// `session`: its handshake is over.
-    pub fn secure(stream: TcpStream, session: Session) -> Line {
-        let records = Records { session, is_heard: false, waiting: Vec::new(), sent: 0, is_over: false };
-        Line { stream, records: Some(Box::new(records)) }
+    pub fn secure(stream: TcpStream, session: Session) -> Transport {
+        let records = Records { session, has_received: false, waiting: Vec::new(), sent: 0, is_over: false };
+        Transport { stream, records: Some(Box::new(records)) }
     }
 
     pub fn is_secure(&self) -> bool {
@@ -60,7 +60,7 @@ impl Line {
     /// What the other member said in these bytes goes to the end of `plain`.
     ///
     /// Errors: it broke a rule of TLS, or says that this member did.
-    pub fn open(&mut self, bytes: &[u8], plain: &mut Vec<u8>) -> Result<Took, String> {
+    pub fn decrypt(&mut self, bytes: &[u8], plain: &mut Vec<u8>) -> Result<Took, String> {
         match &mut self.records {
             None => {
                 plain.extend_from_slice(bytes);
@@ -68,7 +68,7 @@ impl Line {
             }
             Some(records) => {
                 let took = records.session.take(bytes, plain);
-                records.is_heard |= !plain.is_empty();
+                records.has_received |= !plain.is_empty();
                 took
             }
         }
@@ -77,7 +77,7 @@ impl Line {
     /// Whether the other member has not said a word since the handshake. With TLS 1.3 whoever dials learns only then that its certificate
     /// is refused.
     pub fn may_be_refused(&self) -> bool {
-        self.records.as_ref().is_some_and(|records| !records.is_heard)
+        self.records.as_ref().is_some_and(|records| !records.has_received)
     }
 
     /// Whether TLS itself has something to say.

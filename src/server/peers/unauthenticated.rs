@@ -15,11 +15,11 @@ use ringkeeper_wire::base::{Instant, LinkId, Now, limits};
 use ringkeeper_zab::card::{self, Key, Shown};
 use ringkeeper_zab::superfluous;
 
-use super::transport::Line;
-use super::{Peers, complain, conn};
+use super::transport::Transport;
+use super::{Peers, conn, warn_throttled};
 use crate::clients::sockets::abort;
 use crate::disk::dynamic_config::{ZooCfg, read_key};
-use crate::disk::epochs::Kept;
+use crate::disk::epochs::Persist;
 use crate::executor::engine::Poller;
 use crate::executor::machines::ReplicaMachine;
 
@@ -29,38 +29,39 @@ const CARD_MS: u64 = 1_000;
 /// A server without a card dials again as soon as it is hung up on.
 const PAUSE_MS: u64 = 100;
 
-pub struct Hearing {
+pub struct Unauthenticated {
     from: SocketAddr,
     port: PeerPort,
     until: Instant,
-    said: Vec<u8>,
+    received: Vec<u8>,
     /// It has shown nothing, and is hung up on in a moment.
     is_over: bool,
 }
 
 impl Peers {
     /// Takes a caller that has proven nothing so far. Returns whether it is heard, or was refused.
-    pub(super) fn begin_hearing(
+    pub(super) fn begin_authentication(
         &mut self,
         link: LinkId,
-        line: Line,
+        transport: Transport,
         (from, port): (SocketAddr, PeerPort),
         poller: &Poller,
         now: Now,
     ) -> bool {
         if self.guard.is_none() && self.key_for(port).is_none() {
-            abort(&line.stream);
-            self.say_refused(from, port, now);
+            abort(&transport.stream);
+            self.log_refused(from, port, now);
             return false;
         }
-        let others = self.hearings.iter().map(|(link, hearing)| (*link, hearing.from.ip()));
+        let others = self.unauthenticated.iter().map(|(link, caller)| (*link, caller.from.ip()));
         superfluous(others, from.ip()).into_iter().for_each(|gone| self.refuse(gone, now));
-        let is_heard = self.admit(link, line, from, poller, now);
-        if is_heard {
+        let is_admitted = self.admit(link, transport, from, poller, now);
+        if is_admitted {
             let until = now.mono.plus_ms(if self.guard.is_some() { limits::PEER_GREETING_MS } else { CARD_MS });
-            self.hearings.insert(link, Hearing { from, port, until, said: Vec::new(), is_over: false });
+            self.unauthenticated
+                .insert(link, Unauthenticated { from, port, until, received: Vec::new(), is_over: false });
         }
-        is_heard
+        is_admitted
     }
 
     fn key_for(&self, port: PeerPort) -> Option<card::Key> {
@@ -76,75 +77,83 @@ impl Peers {
         out: &mut Effects,
     ) {
         match news {
-            _ if self.hearings.is_empty() => machine.on_peer(news, now, out),
-            PeerNews::Accepted { link, .. } if self.hearings.contains_key(&link) => {}
-            PeerNews::Bytes { link, bytes } if self.hearings.contains_key(&link) => self.listen_to(link, bytes, now),
-            PeerNews::Closed { link } if self.hearings.contains_key(&link) => self.refuse(link, now),
+            _ if self.unauthenticated.is_empty() => machine.on_peer(news, now, out),
+            PeerNews::Accepted { link, .. } if self.unauthenticated.contains_key(&link) => {}
+            PeerNews::Bytes { link, bytes } if self.unauthenticated.contains_key(&link) => {
+                self.on_unauthenticated_bytes(link, bytes, now)
+            }
+            PeerNews::Closed { link } if self.unauthenticated.contains_key(&link) => self.refuse(link, now),
             _ => machine.on_peer(news, now, out),
         }
     }
 
-    fn listen_to(&mut self, link: LinkId, bytes: &[u8], now: Now) {
-        let Some(hearing) = self.hearings.get_mut(&link) else { return };
-        hearing.said.extend_from_slice(&bytes[..bytes.len().min(card::SAID_BYTES_MAX - hearing.said.len())]);
-        let Hearing { from, port, said, is_over, .. } = &self.hearings[&link];
-        let is_full = said.len() == card::SAID_BYTES_MAX;
+    fn on_unauthenticated_bytes(&mut self, link: LinkId, bytes: &[u8], now: Now) {
+        let Some(caller) = self.unauthenticated.get_mut(&link) else { return };
+        caller.received.extend_from_slice(&bytes[..bytes.len().min(card::SAID_BYTES_MAX - caller.received.len())]);
+        let Unauthenticated { from, port, received, is_over, .. } = &self.unauthenticated[&link];
+        let is_full = received.len() == card::SAID_BYTES_MAX;
         let shown = match self.key_for(*port) {
             _ if *is_over => Shown::Nothing,
-            Some(key) => card::shown(said, &key),
+            Some(key) => card::shown(received, &key),
             // The guard passes on a caller's name before its proof.
             None if *port == PeerPort::Election && !is_full => Shown::NotYet,
             None => Shown::Nothing,
         };
         match shown {
             Shown::NotYet => {}
-            Shown::Hosts(hosts) if !self.callers.knows_all(&hosts) => {
+            Shown::Hosts(hosts) if !self.allowlist.knows_all(&hosts) => {
                 tracing::info!(%from, hosts = hosts.join(","), "a server that is not in this one's list has the members' key: it is let in");
-                self.callers.admit(hosts);
-                self.end_hearing(link, now);
+                self.allowlist.admit(hosts);
+                self.drop_unauthenticated(link, now);
             }
             _ if is_full => self.refuse(link, now),
             Shown::Hosts(_) | Shown::Nothing => {
-                let hearing = self.hearings.get_mut(&link).expect("found above");
-                (hearing.is_over, hearing.until) = (true, hearing.until.min(now.mono.plus_ms(PAUSE_MS)));
+                let caller = self.unauthenticated.get_mut(&link).expect("found above");
+                (caller.is_over, caller.until) = (true, caller.until.min(now.mono.plus_ms(PAUSE_MS)));
             }
         }
     }
 
     /// The caller has proven that it is a member.
-    pub(super) fn believe(&mut self, link: LinkId, machine: &mut impl ReplicaMachine, now: Now, out: &mut Effects) {
-        let Some(Hearing { from, port, said, .. }) = self.hearings.remove(&link) else { return };
+    pub(super) fn on_authenticated(
+        &mut self,
+        link: LinkId,
+        machine: &mut impl ReplicaMachine,
+        now: Now,
+        out: &mut Effects,
+    ) {
+        let Some(Unauthenticated { from, port, received, .. }) = self.unauthenticated.remove(&link) else { return };
         machine.on_peer(PeerNews::Accepted { link, port, from }, now, out);
-        if !said.is_empty() {
-            machine.on_peer(PeerNews::Bytes { link, bytes: &said }, now, out);
+        if !received.is_empty() {
+            machine.on_peer(PeerNews::Bytes { link, bytes: &received }, now, out);
         }
     }
 
-    pub(super) fn end_late_hearings(&mut self, now: Now) {
+    pub(super) fn expire_unauthenticated(&mut self, now: Now) {
         let late: Vec<LinkId> =
-            self.hearings.iter().filter(|(_, it)| now.mono >= it.until).map(|(id, _)| *id).collect();
+            self.unauthenticated.iter().filter(|(_, it)| now.mono >= it.until).map(|(id, _)| *id).collect();
         late.into_iter().for_each(|link| self.refuse(link, now));
     }
 
     fn refuse(&mut self, link: LinkId, now: Now) {
-        if let Some(Hearing { from, port, .. }) = self.end_hearing(link, now) {
-            self.say_refused(from, port, now);
+        if let Some(Unauthenticated { from, port, .. }) = self.drop_unauthenticated(link, now) {
+            self.log_refused(from, port, now);
         }
     }
 
     /// Nothing of the link lingers.
-    fn end_hearing(&mut self, link: LinkId, now: Now) -> Option<Hearing> {
-        conn(&mut self.links, link).into_iter().for_each(|conn| abort(&conn.line.stream));
+    fn drop_unauthenticated(&mut self, link: LinkId, now: Now) -> Option<Unauthenticated> {
+        conn(&mut self.links, link).into_iter().for_each(|conn| abort(&conn.transport.stream));
         self.drop_socket(link);
         self.links.remove(&link);
         if let Some(guard) = &mut self.guard {
             guard.ask(|guard| guard.on_effects(&mut vec![PeerEffect::Close { link }], now.mono));
         }
-        self.hearings.remove(&link)
+        self.unauthenticated.remove(&link)
     }
 
-    fn say_refused(&mut self, from: SocketAddr, port: PeerPort, now: Now) {
-        complain(&mut self.refusals, now, "RK3001", || {
+    fn log_refused(&mut self, from: SocketAddr, port: PeerPort, now: Now) {
+        warn_throttled(&mut self.refusals, now, "RK3001", || {
             let from = from.ip().to_canonical();
             format!(
                 "refused a connection from {from} to the port for {port}: no member in this server's list has this address, and \
@@ -171,14 +180,14 @@ impl Keys {
 
 impl Peers {
     /// Gives the replica the key at first, and keeps every other one that it has later.
-    pub(super) fn keep_key(&mut self, machine: &mut impl ReplicaMachine) {
+    pub(super) fn persist_key(&mut self, machine: &mut impl ReplicaMachine) {
         let Some(keys) = &mut self.keys else { return };
         if let Some(fresh) = keys.fresh.take() {
             machine.on_keys(keys.kept, fresh);
         }
         if let Some(key) = machine.members_key().filter(|key| keys.kept.as_ref() != Some(key)) {
             keys.kept = Some(*key);
-            self.epochs.submit(Kept::Key(keys.zoo_cfg.clone(), *key));
+            self.epochs.submit(Persist::Key(keys.zoo_cfg.clone(), *key));
         }
     }
 }

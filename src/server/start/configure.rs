@@ -20,7 +20,7 @@ use ringkeeper_sys::gssapi::Acceptor as KerberosAcceptor;
 use ringkeeper_sys::{clock, random};
 use ringkeeper_wire::base::{HashSecret, Instant, Now, ShardId, Zxid, limits};
 
-use super::directories::Found;
+use super::directories::DirectoryState;
 use super::ensemble::{ensemble_settings, peer_setup};
 use super::host::{Gauge, Host, user_name};
 use super::log::Log;
@@ -29,36 +29,37 @@ use super::serve::{Booted, ClosedSegments, ServeError, Setup, serve_packing};
 use super::{heap, http};
 use crate::clients::accept::{TlsMode, ipv6_exists};
 use crate::clients::keyring::Keyring;
-use crate::disk::audit_log::Trail;
+use crate::disk::audit_log::AuditLog;
 use crate::disk::files::DataDirs;
-use crate::disk::room::Meter;
+use crate::disk::room::SpaceMeter;
 use crate::disk::{epochs, identity};
 use crate::executor::placement::Place;
 
 /// Serves clients until it is told to stop. The configuration was judged startable, the placement fits this machine.
 ///
 /// Errors: [`ServeError`], each saying what to change.
-pub fn standalone(config: &Config, placement: &Placement, source: Source) -> Result<(), ServeError> {
+pub fn run_server(config: &Config, placement: &Placement, source: Source) -> Result<(), ServeError> {
     let reloader = Reloader::new(source, config, placement.shard_count() as u16)
         .map_err(|error| ServeError::Start(format!("cannot take signals: {error}")))?;
     find_directories(config)?;
-    let found = Found::in_directories(config).map_err(ServeError::Boot)?;
+    let found = DirectoryState::in_directories(config).map_err(ServeError::Boot)?;
     if !config.audit.is_on {
-        return run(config, placement, reloader, &found, None);
+        return boot_and_serve(config, placement, reloader, &found, None);
     }
     let file = config.journal.data_dir.join("zookeeper_audit.log");
-    let trail = Trail::open(&config.audit, &file, user_name()).map_err(|error| ServeError::Start(error.to_string()))?;
-    let ended = run(config, placement, reloader, &found, Some(&trail));
-    trail.on_stopped();
+    let audit_log =
+        AuditLog::open(&config.audit, &file, user_name()).map_err(|error| ServeError::Start(error.to_string()))?;
+    let ended = boot_and_serve(config, placement, reloader, &found, Some(&audit_log));
+    audit_log.on_stopped();
     ended
 }
 
-fn run(
+fn boot_and_serve(
     config: &Config,
     placement: &Placement,
     reloader: Reloader,
-    found: &Found,
-    trail: Option<&Arc<Trail>>,
+    found: &DirectoryState,
+    audit_log: Option<&Arc<AuditLog>>,
 ) -> Result<(), ServeError> {
     let shard_count = placement.shard_count() as u16;
     let board = reloader.board.clone();
@@ -82,18 +83,18 @@ fn run(
         spin_micros: u64::from(config.cores.spin_before_park_us),
         engine: config.cores.engine,
         host: board.clone(),
-        trail: trail.cloned(),
+        trail: audit_log.cloned(),
         peers: peer_setup(config, members_keys.clone()),
     };
     let dirs = DataDirs::new(&config.journal.data_dir, &config.journal.data_log_dir);
-    let mut host = Host::new(config, &dirs, gauges([clients_keys.clone(), members_keys.clone()], trail.cloned()));
+    let mut host = Host::new(config, &dirs, gauges([clients_keys.clone(), members_keys.clone()], audit_log.cloned()));
     let (first, machines, effective) = (host.clone(), reloader.machines.clone(), reloader.effective.clone());
     serve_packing(
         setup,
         if config.journal.pack_journal { ClosedSegments::Pack } else { ClosedSegments::Leave },
         |dirs, now| {
             // Not before the server has taken the signals, which the thread would get otherwise.
-            trail.map_or(Ok(()), Trail::start).map_err(|error| ServeError::Boot(error.to_string()))?;
+            audit_log.map_or(Ok(()), AuditLog::start).map_err(|error| ServeError::Boot(error.to_string()))?;
             http::start(config, auth_rules(&config.auth), &machines, &effective)?;
             // A member may need new certificates to serve anybody at all.
             for (keyring, tls) in [(clients_keys, &config.client.secure.tls), (members_keys, &config.quorum.secure.tls)]
@@ -112,9 +113,9 @@ fn run(
             machines.connect(replica, shards);
             reloader.start();
         },
-        |addresses, ways| {
-            trail.into_iter().for_each(|trail| trail.on_started());
-            host.set_ways(ways);
+        |addresses, backend| {
+            audit_log.into_iter().for_each(|audit_log| audit_log.on_started());
+            host.set_ways(backend);
             for (address, tls_mode) in addresses {
                 host.set_port(*tls_mode, address.port());
             }
@@ -155,13 +156,13 @@ fn places(placement: &Placement) -> Vec<Place> {
 }
 
 /// The metrics that only the driver knows. `keyrings`: for clients, and for members.
-fn gauges(keyrings: [Option<Arc<Keyring>>; 2], trail: Option<Arc<Trail>>) -> Vec<Gauge> {
+fn gauges(keyrings: [Option<Arc<Keyring>>; 2], audit_log: Option<Arc<AuditLog>>) -> Vec<Gauge> {
     let names = ["certificate_expires_in_s", "quorum_certificate_expires_in_s"];
     let expiry = names.into_iter().zip(keyrings).filter_map(|(name, keyring)| -> Option<Gauge> {
         let keyring = keyring?;
         Some(Arc::new(move || (name, keyring.expires() - clock::now().wall.0 / 1000)))
     });
-    let lost = trail.map(|trail| -> Gauge { Arc::new(move || ("audit_lost", trail.lost() as i64)) });
+    let lost = audit_log.map(|audit_log| -> Gauge { Arc::new(move || ("audit_lost", audit_log.lost() as i64)) });
     let dropped: Gauge = Arc::new(|| ("log_lines_dropped", Log::dropped() as i64));
     expiry.chain(lost).chain([dropped]).collect()
 }
@@ -205,7 +206,7 @@ fn addresses(config: &Config) -> Vec<(SocketAddr, TlsMode)> {
 
 fn boot(
     dirs: &DataDirs,
-    found: &Found,
+    found: &DirectoryState,
     config: &Config,
     kerberos: Option<&KerberosAcceptor>,
     shard_count: u16,
@@ -221,20 +222,24 @@ fn boot(
     if let Some(ensemble) = settings.ensemble.as_mut().filter(|_| found.is_not_new()) {
         ensemble.empty_disk = EmptyDisk::IsNotNew;
     }
-    found.settle();
+    found.record();
     if !config.journal.pack_journal {
-        dirs.unpack_for_going_back();
+        dirs.unpack_for_downgrade();
     }
-    let media = Timed { dirs, snapshot_read: Cell::new(false), snapshot_done: Cell::new(None) };
+    let media = TimedMedia { dirs, snapshot_read: Cell::new(false), snapshot_done: Cell::new(None) };
     let mut booted = replica::boot(&media, settings, random::seed(), now).map_err(|error| error.to_string())?;
-    identity::go_on(dirs, label, &mut booted)?;
+    identity::adopt(dirs, label, &mut booted)?;
     if let Err(error) = heap::start() {
         tracing::warn!(code = "RK1302", %error, "no thread for it: memory that is freed may stay with this process");
     }
     booted.replica.limit_tree(tree_limit(config));
     booted.replica.on_started(&media.times(now.mono, booted.replayed));
     booted.replica.purge_when_full(config.journal.purge_when_full);
-    booted.replica.begin_with_room(Meter::new(dirs.clone()).carry_out(Default::default()), now, &mut booted.effects);
+    booted.replica.begin_with_room(
+        SpaceMeter::new(dirs.clone()).carry_out(Default::default()),
+        now,
+        &mut booted.effects,
+    );
     if booted.replayed > 0 {
         tracing::info!(transactions = booted.replayed, "journal replayed");
     }
@@ -262,14 +267,14 @@ fn boot(
 }
 
 /// The data directories with a watch in hand: what is read when tells how long the parts of a boot took.
-struct Timed<'a> {
+struct TimedMedia<'a> {
     dirs: &'a DataDirs,
     snapshot_read: Cell<bool>,
     /// When the first journal segment was wanted, which is when the snapshot was loaded.
     snapshot_done: Cell<Option<Instant>>,
 }
 
-impl Timed<'_> {
+impl TimedMedia<'_> {
     /// To be called when the boot is over.
     fn times(&self, began: Instant, replayed: u64) -> StartTimes {
         let ended = clock::now().mono;
@@ -282,7 +287,7 @@ impl Timed<'_> {
     }
 }
 
-impl BootMedia for Timed<'_> {
+impl BootMedia for TimedMedia<'_> {
     fn snapshots(&self) -> io::Result<Vec<Zxid>> {
         self.dirs.snapshots()
     }

@@ -7,11 +7,11 @@ use ringkeeper_convert::beside::{self, Beside};
 use ringkeeper_sys::layout::{self, Contents};
 use ringkeeper_wire::base::Zxid;
 
-use crate::disk::files::{DataDirs, plain_words};
+use crate::disk::files::{DataDirs, error_with_advice};
 use crate::disk::{identity, loss_monitor};
 
 /// What was found in the directories of a server that may start.
-pub(super) struct Found {
+pub(super) struct DirectoryState {
     data_dir: PathBuf,
     apache: Beside,
     /// There is a snapshot, and the journal if there was one.
@@ -22,7 +22,7 @@ pub(super) struct Found {
 
 /// Errors: why a server would not start on its directories, and what to do. The text ends with its code.
 pub fn check_directories(config: &Config) -> Result<(), String> {
-    Found::in_directories(config)?;
+    DirectoryState::in_directories(config)?;
     // The start finds more, by reading the data. Whoever checks a configuration need not be allowed to.
     let dirs = DataDirs::new(&config.journal.data_dir, &config.journal.data_log_dir);
     let (Ok(notes), Ok(segments), None) = (dirs.notes(), dirs.segments(), &config.ensemble) else { return Ok(()) };
@@ -36,31 +36,31 @@ pub fn check_directories(config: &Config) -> Result<(), String> {
     }
 }
 
-impl Found {
-    pub fn in_directories(config: &Config) -> Result<Found, String> {
+impl DirectoryState {
+    pub fn in_directories(config: &Config) -> Result<DirectoryState, String> {
         let (data_dir, log_dir) = (&config.journal.data_dir, &config.journal.data_log_dir);
         let dirs = DataDirs::new(data_dir, log_dir);
         layout::validate_roles(data_dir, log_dir)?;
         layout::check_depth(data_dir, log_dir)?;
         refuse_journal_left_behind(&dirs)?;
-        let found = Found {
+        let found = DirectoryState {
             data_dir: data_dir.clone(),
-            apache: beside::judge(data_dir, log_dir, Some(&dirs)),
+            apache: beside::compare_histories(data_dir, log_dir, Some(&dirs)),
             has_data: Contents::of(dirs.snapshot_folder()).snapshots
                 && (Contents::of(dirs.journal_folder()).journal || matches!(dirs.noted_segment(), Ok(None))),
             marks: loss_monitor::marks(&dirs),
         };
-        let is_alone = config.ensemble.is_none();
+        let is_standalone = config.ensemble.is_none();
         match (found.apache, found.marks.first()) {
             (Beside::Newer(zxid), _) => Err(beside::newer_text(data_dir, zxid)),
-            (Beside::Alone(_), _) if is_alone => Err(format!(
+            (Beside::Alone(_), _) if is_standalone => Err(format!(
                 "the data in {0} is Apache ZooKeeper's, and must be converted first: run `ringkeeper import {0} \
                  --apache-log-dir {1} --data-dir {0} --data-log-dir {1}` [RK1603]",
                 data_dir.display(),
                 log_dir.display()
             )),
             // Whoever checks a configuration need not be allowed to read the data.
-            (_, Some(mark)) if is_alone && !found.has_data && !is_closed(&dirs) => Err(format!(
+            (_, Some(mark)) if is_standalone && !found.has_data && !is_unreadable(&dirs) => Err(format!(
                 "data vanished under a running server, and is still missing. Put it back, or import a backup. \
                  To go on without it, delete {} [RK2013]",
                 mark.display()
@@ -75,7 +75,7 @@ impl Found {
     }
 
     /// Tells the operator, and notes what the next start has to know. The directories are locked.
-    pub fn settle(&self) {
+    pub fn record(&self) {
         match self.apache {
             Beside::Alone(zxid) => {
                 tracing::warn!(
@@ -105,12 +105,12 @@ impl Found {
 
     fn note_as_old(&self, zxid: Zxid) {
         if let Err(error) = beside::note_as_old(&self.data_dir, zxid) {
-            tracing::warn!(code = "RK2106", "cannot write the file apache-zxid: {}", plain_words(&error));
+            tracing::warn!(code = "RK2106", "cannot write the file apache-zxid: {}", error_with_advice(&error));
         }
     }
 }
 
-fn is_closed(dirs: &DataDirs) -> bool {
+fn is_unreadable(dirs: &DataDirs) -> bool {
     dirs.snapshot_folder().read_dir().is_err_and(|error| error.kind() == std::io::ErrorKind::PermissionDenied)
 }
 

@@ -11,7 +11,7 @@ use ringkeeper_zab::{ElectionSettings, Member, MemberAddress, View};
 use super::serve::PeerSetup;
 use crate::clients::accept::TlsMode;
 use crate::clients::keyring::Keyring;
-use crate::peers::{Allowed, Manners, MovingSetup, PeerPorts};
+use crate::peers::{Allowed, PeerPorts, PeerTlsSettings, RebindSetup};
 
 /// What the replica of a member must be told; `None` for a standalone server.
 pub fn ensemble_settings(config: &Config) -> Option<EnsembleSettings> {
@@ -94,13 +94,13 @@ pub fn peer_setup(config: &Config, keyring: Option<Arc<Keyring>>) -> Option<Peer
     let zoo_cfg = config.config_file.clone().filter(|_| may_change).unwrap_or_default();
     Some(PeerSetup {
         listen: ports.of(&own),
-        moving: Some(MovingSetup { zoo_cfg, had_wildcard, own, hosts: hosts.clone(), ports, client, tls_port }),
+        moving: Some(RebindSetup { zoo_cfg, had_wildcard, own, hosts: hosts.clone(), ports, client, tls_port }),
         callers: Allowed { hosts, networks: config.quorum.peer_networks.clone() },
         bind_attempts: config.quorum.election_port_bind_retry,
         keepalive: config.quorum.tcp_keep_alive,
         oracle: config.quorum.oracle_path.clone(),
         guard: config.quorum.guard.clone(),
-        manners: keyring.map(|keyring| Manners {
+        manners: keyring.map(|keyring| PeerTlsSettings {
             keyring,
             dials_tls: config.quorum.secure.is_on,
             accepts_plain: config.quorum.secure.unified,

@@ -20,10 +20,10 @@ const PAUSE_MS_MAX: u64 = 3000;
 
 /// Starts the thread, which lives as long as the process.
 pub fn start() -> io::Result<()> {
-    thread::Builder::new().name("heap".to_owned()).spawn(watch).map(drop)
+    thread::Builder::new().name("heap".to_owned()).spawn(trim_as_needed).map(drop)
 }
 
-fn watch() {
+fn trim_as_needed() {
     let Some(mut memory) = available(&Machine) else { return };
     // The least resident memory since the last trim.
     let mut least = 0;

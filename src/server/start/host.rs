@@ -99,9 +99,9 @@ impl Host {
     }
 
     /// Adds the executors' engine and host, behind Java's lines.
-    pub fn set_ways(&mut self, ways: &IoBackend) {
+    pub fn set_ways(&mut self, backend: &IoBackend) {
         self.environment.extend(
-            [("ringkeeper.engine", ways.engine), ("ringkeeper.host", ways.host)]
+            [("ringkeeper.engine", backend.engine), ("ringkeeper.host", backend.host)]
                 .map(|(key, value)| (key, value.to_owned())),
         );
     }
@@ -320,7 +320,7 @@ mod tests {
     }
 
     #[test]
-    fn a_board_gives_its_facts_once_and_the_watch_ends_with_it() {
+    fn a_board_gives_its_facts_once() {
         let board = Arc::new(Board::default());
         assert_eq!(board.take(), None);
         let host = Host {

@@ -25,21 +25,21 @@ pub fn descriptors(config: &Config) -> usize {
 
 /// Starts the control thread, if it has a port. Call it after the signals are taken.
 pub fn start(config: &Config, auth: AuthRules, machines: &Machines, effective: &Effective) -> Result<(), ServeError> {
-    let mut doors = Vec::new();
+    let mut listeners = Vec::new();
     for (port, purpose) in ports(config) {
-        let Some(door) = bind(port, purpose)? else { continue };
+        let Some(bound) = bind(port, purpose)? else { continue };
         if let (Purpose::Admin, Ok(at), true) =
-            (purpose, door.listener.local_addr(), config.console.mode != ConsoleMode::Off)
+            (purpose, bound.listener.local_addr(), config.console.mode != ConsoleMode::Off)
         {
             let at = if at.ip().is_unspecified() { (Ipv4Addr::LOCALHOST, at.port()).into() } else { at };
-            tracing::info!("the console is at {}://{at}/", if door.speaks_plain { "http" } else { "https" });
+            tracing::info!("the console is at {}://{at}/", if bound.speaks_plain { "http" } else { "https" });
         }
-        doors.push(door);
+        listeners.push(bound);
     }
-    if doors.is_empty() {
+    if listeners.is_empty() {
         return Ok(());
     }
-    control::start(doors, machines.clone(), config, auth, |control| {
+    control::start(listeners, machines.clone(), config, auth, |control| {
         ringkeeper_console::router(control, effective.clone())
     })
     .map_err(|error| ServeError::Start(format!("no control thread: {error}")))

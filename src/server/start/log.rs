@@ -16,7 +16,7 @@ use crate::disk::journal_thread::ask_for_short_slices;
 const WAITING_BYTES_MAX: usize = 1 << 20;
 
 /// How long the end of the process waits for the reader.
-const LAST_LINES: Duration = Duration::from_secs(2);
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Between two attempts at a full stream that does not block.
 const RETRY: Duration = Duration::from_millis(10);
@@ -50,7 +50,7 @@ impl Log {
             return io::stderr().write_all(last_words.as_bytes()).is_ok();
         }
         LINES.push(last_words.as_bytes(), usize::MAX);
-        LINES.drain(LAST_LINES)
+        LINES.drain(FLUSH_TIMEOUT)
     }
 
     /// How many lines were never written.
@@ -75,13 +75,13 @@ impl Write for Log {
 
 struct Lines {
     /// Never held during a write.
-    state: Mutex<State>,
+    state: Mutex<LineQueue>,
     /// There is something to write, or all is written.
-    bell: Condvar,
+    changed: Condvar,
     dropped: AtomicU64,
 }
 
-struct State {
+struct LineQueue {
     waiting: VecDeque<Vec<u8>>,
     bytes: usize,
     /// All is written, and the thread sleeps.
@@ -90,8 +90,8 @@ struct State {
 
 impl Lines {
     const fn new() -> Lines {
-        let state = State { waiting: VecDeque::new(), bytes: 0, is_idle: true };
-        Lines { state: Mutex::new(state), bell: Condvar::new(), dropped: AtomicU64::new(0) }
+        let state = LineQueue { waiting: VecDeque::new(), bytes: 0, is_idle: true };
+        Lines { state: Mutex::new(state), changed: Condvar::new(), dropped: AtomicU64::new(0) }
     }
 
     fn push(&self, line: &[u8], bytes_max: usize) {
@@ -104,21 +104,21 @@ impl Lines {
         state.waiting.push_back(line.to_vec());
         if std::mem::take(&mut state.is_idle) {
             drop(state);
-            self.bell.notify_all();
+            self.changed.notify_all();
         }
     }
 
-    /// Writes for ever. When the reader has caught up, `tell` hears how many lines it has missed.
-    fn write_on(&self, out: &mut impl Write, tell: impl Fn(u64)) {
-        let mut told = 0;
+    /// Writes for ever. When the reader has caught up, `report` hears how many lines it has missed.
+    fn write_on(&self, out: &mut impl Write, report: impl Fn(u64)) {
+        let mut reported = 0;
         loop {
             if write_whole(out, &self.next()).is_err() {
                 self.dropped.fetch_add(1, Relaxed);
                 continue;
             }
             let dropped = self.dropped.load(Relaxed);
-            if dropped > told && self.lock().waiting.is_empty() {
-                tell(dropped - std::mem::replace(&mut told, dropped));
+            if dropped > reported && self.lock().waiting.is_empty() {
+                report(dropped - std::mem::replace(&mut reported, dropped));
             }
         }
     }
@@ -131,17 +131,17 @@ impl Lines {
                 return line;
             }
             state.is_idle = true;
-            self.bell.notify_all();
-            state = self.bell.wait(state).unwrap_or_else(PoisonError::into_inner);
+            self.changed.notify_all();
+            state = self.changed.wait(state).unwrap_or_else(PoisonError::into_inner);
         }
     }
 
-    fn drain(&self, patience: Duration) -> bool {
-        let waited = self.bell.wait_timeout_while(self.lock(), patience, |state| !state.is_idle);
+    fn drain(&self, timeout: Duration) -> bool {
+        let waited = self.changed.wait_timeout_while(self.lock(), timeout, |state| !state.is_idle);
         waited.is_ok_and(|(state, _)| state.is_idle)
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
+    fn lock(&self) -> MutexGuard<'_, LineQueue> {
         // The lines before a panic matter most.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -169,13 +169,13 @@ mod tests {
 
     use super::*;
 
-    const PATIENCE: Duration = Duration::from_secs(120);
+    const TIMEOUT: Duration = Duration::from_secs(120);
 
     fn start(mut out: UnixStream) -> Arc<Lines> {
         let lines = Arc::new(Lines::new());
         let own = lines.clone();
-        let tell = |own: &Lines, count| own.push(format!("dropped {count}\n").as_bytes(), WAITING_BYTES_MAX);
-        std::thread::spawn(move || own.write_on(&mut out, |count| tell(&own, count)));
+        let report = |own: &Lines, count| own.push(format!("dropped {count}\n").as_bytes(), WAITING_BYTES_MAX);
+        std::thread::spawn(move || own.write_on(&mut out, |count| report(&own, count)));
         lines
     }
 
@@ -189,12 +189,12 @@ mod tests {
             (0..COUNT).for_each(|number| lines.push(format!("{number:099}\n").as_bytes(), WAITING_BYTES_MAX));
             assert!(lines.lock().bytes <= WAITING_BYTES_MAX && !lines.drain(Duration::from_millis(20)));
             let mut numbers = Vec::new();
-            let told = BufReader::new(reader).lines().map(Result::unwrap).find(|line| {
+            let reported = BufReader::new(reader).lines().map(Result::unwrap).find(|line| {
                 numbers.extend(line.parse::<u64>().ok().filter(|_| line.len() == 99));
                 line.starts_with("dropped")
             });
-            assert_eq!(told, Some(format!("dropped {}", COUNT - numbers.len() as u64)));
-            assert!(numbers.is_sorted() && lines.drain(PATIENCE));
+            assert_eq!(reported, Some(format!("dropped {}", COUNT - numbers.len() as u64)));
+            assert!(numbers.is_sorted() && lines.drain(TIMEOUT));
         }
     }
 
@@ -202,7 +202,7 @@ mod tests {
     fn lines_for_a_reader_that_is_gone_are_counted() {
         let lines = start(UnixStream::pair().unwrap().0);
         (0..3).for_each(|_| lines.push(b"line\n", WAITING_BYTES_MAX));
-        assert!(lines.drain(PATIENCE));
+        assert!(lines.drain(TIMEOUT));
         assert_eq!(lines.dropped.load(Relaxed), 3);
     }
 }

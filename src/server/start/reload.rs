@@ -10,7 +10,7 @@ use ringkeeper_console::control::{Machines, Unanswered};
 use super::configure::{replica_settings, shard_settings, tree_limit};
 use super::host::Board;
 use super::signals::Hangups;
-use crate::clients::accept::Limits;
+use crate::clients::accept::ConnectionLimits;
 
 /// How a server comes by new settings.
 pub struct Source {
@@ -26,7 +26,7 @@ pub struct Reloader {
     running: Config,
     shard_count: u16,
     pub machines: Machines,
-    pub admission: Arc<Limits>,
+    pub admission: Arc<ConnectionLimits>,
     pub effective: Effective,
     pub board: Arc<Board>,
 }
@@ -40,7 +40,7 @@ impl Reloader {
             running: config.clone(),
             shard_count,
             machines: Machines::default(),
-            admission: Arc::new(Limits::new(config)),
+            admission: Arc::new(ConnectionLimits::new(config)),
             effective: Arc::new(config.effective.clone().into()),
             board: Arc::default(),
         })

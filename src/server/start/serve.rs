@@ -22,25 +22,26 @@ use super::host::Board;
 use super::signals::{StopSignals, Woken};
 use crate::clients::accept::{Acceptor, Admission, Arrival, ClientListener, TlsMode, listen};
 use crate::clients::keyring::Keyring;
-use crate::clients::sockets::Net;
-use crate::disk::audit_log::Trail;
+use crate::clients::sockets::ClientSockets;
+use crate::disk::audit_log::AuditLog;
 use crate::disk::effects::{DiskPort, DiskSettings};
 use crate::disk::epochs;
 use crate::disk::files::{DataDirs, Lock, LockError};
-use crate::disk::loss_monitor::Watch;
-use crate::disk::room::{RETRY_PAUSE, is_lack};
+use crate::disk::loss_monitor::LossMonitor;
+use crate::disk::room::{RETRY_PAUSE, is_out_of_space};
 use crate::disk::stretches::{self, Stretches};
 use crate::executor::backend::IoBackend;
-use crate::executor::driver::{Driver, ReplicaSide, ShardSide, Shards};
+use crate::executor::driver::{Driver, ReplicaSide, ShardMail, ShardSide};
 use crate::executor::helper::News;
 use crate::executor::kerberos;
-use crate::executor::machines::{Errands, ReplicaMachine, ShardMachine};
-use crate::executor::mailbox::{Post, mailbox};
+use crate::executor::machines::{MachineCalls, ReplicaMachine, ShardMachine};
+use crate::executor::mailbox::{Route, mailbox};
 use crate::executor::placement::{self, Place};
 use crate::executor::stop::{Phase, Stop};
 use crate::executor::wake::Wake;
 use crate::peers::{
-    self, Allowed, BindError, Callers, Greeter, Manners, PeerListen, Peers, RETRY_PAUSE_MS, Unbound, bind_all,
+    self, Allowed, Allowlist, BindError, PeerListen, PeerTlsSettings, Peers, RETRY_PAUSE_MS, TlsHandshaker, Unbound,
+    bind_all,
 };
 
 /// Everything the driver must be told.
@@ -69,7 +70,7 @@ pub struct Setup {
     /// Where the replica looks for news of the machine.
     pub host: Arc<Board>,
     /// `None`: there is no audit log.
-    pub trail: Option<Arc<Trail>>,
+    pub trail: Option<Arc<AuditLog>>,
     /// `None`: there are no other members.
     pub peers: Option<PeerSetup>,
 }
@@ -78,7 +79,7 @@ pub struct Setup {
 pub struct PeerSetup {
     pub listen: Vec<PeerListen>,
     /// `None`: the listeners never change, nor does the list of servers.
-    pub moving: Option<peers::MovingSetup>,
+    pub moving: Option<peers::RebindSetup>,
     /// Attempts to bind each; 0 = for ever (`electionPortBindRetry`).
     pub bind_attempts: u32,
     /// SO_KEEPALIVE on connections between members (`tcpKeepAlive`).
@@ -90,7 +91,7 @@ pub struct PeerSetup {
     /// How members prove to each other who they are.
     pub guard: Option<GuardSettings>,
     /// `None`: no member speaks TLS here.
-    pub manners: Option<Manners>,
+    pub manners: Option<PeerTlsSettings>,
 }
 
 /// The machines as the boot made them.
@@ -240,7 +241,7 @@ pub(super) fn serve_packing<S: ShardMachine, R: ReplicaMachine>(
     let dirs = DataDirs::new(&setup.data_dir, &setup.data_log_dir);
     let Some(lock) = lock_when_room(&dirs, &signals)? else { return Ok(()) };
     let cannot_start = |error: io::Error| ServeError::Start(error.to_string());
-    let watch = Watch::new(&dirs).map_err(cannot_start)?;
+    let monitor = LossMonitor::new(&dirs).map_err(cannot_start)?;
     let mut listeners = Vec::new();
     for &(address, tls_mode) in &setup.listen {
         let listener = listen(address, setup.backlog, setup.keepalive.into());
@@ -264,17 +265,22 @@ pub(super) fn serve_packing<S: ShardMachine, R: ReplicaMachine>(
     std::mem::forget(lock);
     let slow_write = Duration::from_millis(setup.slow_write_ms);
     let packs = closed_segments == ClosedSegments::Pack;
-    let disk = DiskSettings { dirs, force_sync: setup.force_sync, slow_write, writing: watch.writing(), packs };
-    let plan = Plan::draw(&setup, booted, listeners, peer_listeners, disk, descriptors).map_err(cannot_start)?;
+    let disk =
+        DiskSettings { dirs, force_sync: setup.force_sync, slow_write, open_segment: monitor.open_segment(), packs };
+    let plan = Plan::build(&setup, booted, listeners, peer_listeners, disk, descriptors).map_err(cannot_start)?;
     let stop = plan.stop.clone();
-    let watching = watch.start(stop.clone()).map_err(cannot_start)?;
-    let replica = plan.seats.iter().find_map(|seat| seat.replica.as_ref()).expect("one place hosts the replica");
-    let shards = plan.seats.iter().filter_map(|seat| seat.shard.as_ref());
-    connect(replica.errands.courier(), shards.map(|shard| shard.errands.courier()).collect());
-    let (threads, ways) = plan.start()?;
+    let monitor_handle = monitor.start(stop.clone()).map_err(cannot_start)?;
+    let replica = plan
+        .assignments
+        .iter()
+        .find_map(|assignment| assignment.replica.as_ref())
+        .expect("one place hosts the replica");
+    let shards = plan.assignments.iter().filter_map(|assignment| assignment.shard.as_ref());
+    connect(replica.calls.sender(), shards.map(|shard| shard.calls.sender()).collect());
+    let (threads, backend) = plan.start()?;
     let ended = wait_for_end(&signals, &stop, || {
-        banner(&setup, &addresses, &ways);
-        ready(&addresses, &ways);
+        banner(&setup, &addresses, &backend);
+        ready(&addresses, &backend);
     });
     if matches!(ended, Err(ServeError::StopTimedOut | ServeError::StopInterrupted)) {
         abandon(&stop, &threads);
@@ -283,7 +289,7 @@ pub(super) fn serve_packing<S: ShardMachine, R: ReplicaMachine>(
     for thread in threads {
         let _ = thread.join();
     }
-    watching.finish();
+    monitor_handle.finish();
     // The last look may have found the cause of a halt.
     stop.why().map_or(ended, |why| Err(ServeError::Halted(why)))
 }
@@ -294,7 +300,7 @@ fn lock_when_room(dirs: &DataDirs, signals: &StopSignals) -> Result<Option<Lock>
     let mut lines = Throttle::new(1, 10_000);
     loop {
         let path = match dirs.lock() {
-            Err(LockError::Io { path, error }) if is_lack(&error) => path,
+            Err(LockError::Io { path, error }) if is_out_of_space(&error) => path,
             taken => return taken.map(Some).map_err(ServeError::Lock),
         };
         if lines.allow(clock::now().mono).is_some() {
@@ -343,11 +349,11 @@ fn wait_for_end(signals: &StopSignals, stop: &Stop, serving: impl FnOnce()) -> R
     while !stop.has_ended() {
         if signals.wait(&stop.bell, None).map_err(failed)? == Woken::Signal {
             tracing::info!("stopping: no new connections, what was taken in is being written");
-            stop.enter(if stop.phase() == Phase::Running { Phase::Leaving } else { Phase::Quieting });
+            stop.enter(if stop.phase() == Phase::Running { Phase::Leaving } else { Phase::Quiescing });
             wait_for_rest(signals, stop)?;
             break;
         }
-        stop.hear();
+        stop.clear_bell();
         if stop.phase() == Phase::Running
             && let Some(serving) = serving.take()
         {
@@ -367,7 +373,7 @@ fn wait_for_rest(signals: &StopSignals, stop: &Stop) -> Result<(), ServeError> {
     while !stop.has_ended() {
         let left_ms = STOP_MS.saturating_sub(clock::now().mono.millis_since(since));
         match signals.wait(&stop.bell, Some(left_ms as i64)).map_err(failed)? {
-            Woken::Other => stop.hear(),
+            Woken::Other => stop.clear_bell(),
             Woken::Signal => return Err(ServeError::StopInterrupted),
             Woken::TimedOut => return Err(ServeError::StopTimedOut),
         }
@@ -375,7 +381,7 @@ fn wait_for_rest(signals: &StopSignals, stop: &Stop) -> Result<(), ServeError> {
     Ok(())
 }
 
-fn banner(setup: &Setup, addresses: &[(SocketAddr, TlsMode)], ways: &IoBackend) {
+fn banner(setup: &Setup, addresses: &[(SocketAddr, TlsMode)], backend: &IoBackend) {
     let shown = |(address, tls_mode): &(SocketAddr, TlsMode)| match tls_mode {
         TlsMode::Plain => address.to_string(),
         TlsMode::Tls => format!("{address} (TLS)"),
@@ -387,11 +393,11 @@ fn banner(setup: &Setup, addresses: &[(SocketAddr, TlsMode)], ways: &IoBackend) 
         version = env!("CARGO_PKG_VERSION"),
         data = %setup.data_dir.display(),
         cores = %places,
-        engine = ways.engine,
-        host = ways.host,
+        engine = backend.engine,
+        host = backend.host,
         "serving clients on {addresses}"
     );
-    if let Some(advice) = ways.advice() {
+    if let Some(advice) = backend.advice() {
         tracing::info!("{advice}");
     }
 }
@@ -399,7 +405,7 @@ fn banner(setup: &Setup, addresses: &[(SocketAddr, TlsMode)], ways: &IoBackend) 
 /// Machines and mailboxes, dealt to the places before any thread starts.
 struct Plan<S, R> {
     stop: Arc<Stop>,
-    seats: Vec<Seat<S, R>>,
+    assignments: Vec<Assignment<S, R>>,
     /// What the replica wants first.
     says: replica::Effects,
 }
@@ -410,32 +416,34 @@ type PeerListeners = Vec<(PeerPort, TcpListener)>;
 /// What a member of an ensemble has beside a lone server: connections to the others, and a reader of the journal for them.
 fn join_ensemble(
     setup: &Setup,
-    (peer_listeners, doors): (PeerListeners, peers::Moved<ClientListener>),
+    (peer_listeners, client_listeners): (PeerListeners, peers::Rebound<ClientListener>),
     wake: &Arc<Wake>,
     dirs: &DataDirs,
 ) -> io::Result<Option<(Peers, Stretches)>> {
     let options = (setup.backlog, setup.keepalive.into());
     let Some(setup) = &setup.peers else { return Ok(None) };
-    let start = |it| peers::Moving::start(it, &peer_listeners, options, doors, wake.clone(), peers::resolve::system);
+    let start = |it| {
+        peers::Rebinder::start(it, &peer_listeners, options, client_listeners, wake.clone(), peers::resolve::system)
+    };
     let moving = setup.moving.clone().map(start).transpose()?;
     let oracle = setup.oracle.clone().map(|path| peers::oracle::start(path, wake.clone())).transpose()?;
-    let greeter = setup.manners.clone().map(|manners| Greeter::start(manners, wake.clone())).transpose()?;
+    let handshaker = setup.manners.clone().map(|manners| TlsHandshaker::start(manners, wake.clone())).transpose()?;
     let peers = Peers::new(
         peer_listeners,
         peers::resolve::start(wake.clone(), peers::resolve::system)?,
-        Callers::new(setup.callers.clone()),
-        greeter,
+        Allowlist::new(setup.callers.clone()),
+        handshaker,
         epochs::start(dirs.snapshot_folder().to_path_buf(), wake.clone())?,
         oracle,
         setup.keepalive.into(),
     )
-    .moved_by(moving)
-    .guarded_by(setup.guard.as_ref().map(|settings| peers::Guarded::start(settings, wake)).transpose()?);
+    .with_rebinder(moving)
+    .with_sasl(setup.guard.as_ref().map(|settings| peers::SaslGuard::start(settings, wake)).transpose()?);
     Ok(Some((peers, stretches::start(dirs.clone(), wake.clone())?)))
 }
 
 /// What one executor's thread takes with it.
-struct Seat<S, R> {
+struct Assignment<S, R> {
     place: Place,
     shard: Option<ShardSide<S>>,
     replica: Option<ReplicaSide<R>>,
@@ -445,7 +453,7 @@ struct Seat<S, R> {
 }
 
 impl<S: ShardMachine, R: ReplicaMachine> Plan<S, R> {
-    fn draw(
+    fn build(
         setup: &Setup,
         booted: Booted<S, R>,
         listeners: Vec<ClientListener>,
@@ -466,106 +474,116 @@ impl<S: ShardMachine, R: ReplicaMachine> Plan<S, R> {
         let stop = Stop::new(wakes.clone(), shard_count)?;
         let loads: Vec<Arc<AtomicUsize>> = at.iter().map(|_| Arc::default()).collect();
 
-        let mut seats: Vec<Seat<S, R>> = Vec::new();
+        let mut assignments: Vec<Assignment<S, R>> = Vec::new();
         for (place, wake) in places.iter().zip(&wakes) {
             let spin_micros = if place.may_spin { setup.spin_micros } else { 0 };
             let (wake, engine) = (wake.clone(), setup.engine);
-            seats.push(Seat { place: *place, shard: None, replica: None, wake, spin_micros, engine });
+            assignments.push(Assignment { place: *place, shard: None, replica: None, wake, spin_micros, engine });
         }
         let (mut from_shards, mut to_shards) = (Vec::new(), Vec::new());
-        let mut ways = Vec::new();
+        let mut routes = Vec::new();
         for (shard, machine) in booted.shards.into_iter().enumerate() {
-            let seat = at[shard];
-            let (to_replica, from_replica) = if seat == replica_at {
-                to_shards.push(Post::Here);
-                (Post::Here, None)
+            let index = at[shard];
+            let (to_replica, from_replica) = if index == replica_at {
+                to_shards.push(Route::Local);
+                (Route::Local, None)
             } else {
-                let (up, up_end) = mailbox(limits::MAILBOX_MESSAGES, &wakes[seat], &wakes[replica_at]);
-                let (down, down_end) = mailbox(limits::MAILBOX_MESSAGES, &wakes[replica_at], &wakes[seat]);
+                let (up, up_end) = mailbox(limits::MAILBOX_MESSAGES, &wakes[index], &wakes[replica_at]);
+                let (down, down_end) = mailbox(limits::MAILBOX_MESSAGES, &wakes[replica_at], &wakes[index]);
                 from_shards.push(up_end);
-                to_shards.push(Post::There(down));
-                (Post::There(up), Some(down_end))
+                to_shards.push(Route::Remote(down));
+                (Route::Remote(up), Some(down_end))
             };
-            let arrivals = if seat == at[0] {
-                ways.push(Post::Here);
+            let arrivals = if index == at[0] {
+                routes.push(Route::Local);
                 None
             } else {
-                let (out, end) = mailbox::<Arrival>(limits::MAILBOX_MESSAGES, &wakes[at[0]], &wakes[seat]);
-                ways.push(Post::There(out));
+                let (out, end) = mailbox::<Arrival>(limits::MAILBOX_MESSAGES, &wakes[at[0]], &wakes[index]);
+                routes.push(Route::Remote(out));
                 Some(end)
             };
-            let net = Net::new(setup.admission.clone(), loads[shard].clone(), setup.keyring.clone())?;
-            let trail = setup.trail.clone().filter(|trail| trail.refuses_writes());
-            let judge = setup.kerberos.clone().map(kerberos::Side::Accepts);
-            let logins = judge.map(|side| kerberos::start(side, wakes[seat].clone())).transpose()?;
-            let (errands, acceptor) = (Errands::new(&wakes[seat]), None);
-            let side = ShardSide { machine, errands, net, arrivals, acceptor, to_replica, from_replica, logins, trail };
-            seats[seat].shard = Some(side);
+            let sockets = ClientSockets::new(setup.admission.clone(), loads[shard].clone(), setup.keyring.clone())?;
+            let audit_log = setup.trail.clone().filter(|audit_log| audit_log.refuses_writes());
+            let acceptor_side = setup.kerberos.clone().map(kerberos::Side::Accepts);
+            let logins = acceptor_side.map(|side| kerberos::start(side, wakes[index].clone())).transpose()?;
+            let (calls, acceptor) = (MachineCalls::new(&wakes[index]), None);
+            let side =
+                ShardSide { machine, calls, sockets, arrivals, acceptor, to_replica, from_replica, logins, audit_log };
+            assignments[index].shard = Some(side);
         }
-        let doors = Arc::new(News::new(wakes[at[0]].clone()));
+        let client_listeners = Arc::new(News::new(wakes[at[0]].clone()));
         let mut acceptor =
-            Acceptor::new((listeners, doors.clone()), ways, loads, setup.admission.clone(), descriptors)?;
-        acceptor.keep_back(setup.http_descriptors + if setup.peers.is_some() { peers::DESCRIPTORS_MAX } else { 0 });
-        seats[at[0]].shard.as_mut().expect("placed above").acceptor = Some(acceptor);
+            Acceptor::new((listeners, client_listeners.clone()), routes, loads, setup.admission.clone(), descriptors)?;
+        acceptor.reserve_descriptors(
+            setup.http_descriptors + if setup.peers.is_some() { peers::DESCRIPTORS_MAX } else { 0 },
+        );
+        assignments[at[0]].shard.as_mut().expect("placed above").acceptor = Some(acceptor);
         let wake = &wakes[replica_at];
         let dirs = disk.dirs.clone();
-        let ensemble = join_ensemble(setup, (peer_listeners, doors), wake, &dirs)?;
+        let ensemble = join_ensemble(setup, (peer_listeners, client_listeners), wake, &dirs)?;
         let (peers, stretches) = ensemble.unzip();
-        seats[replica_at].replica = Some(ReplicaSide {
+        assignments[replica_at].replica = Some(ReplicaSide {
             machine: booted.replica,
-            errands: Errands::new(wake),
+            calls: MachineCalls::new(wake),
             from_shards,
-            to_shards: Shards::new(to_shards),
+            to_shards: ShardMail::new(to_shards),
             disk: DiskPort::start(disk, wake)?,
             dirs,
             host: setup.host.clone(),
             peers,
             stretches,
-            trail: setup.trail.clone(),
+            audit_log: setup.trail.clone(),
         });
-        Ok(Plan { stop, seats, says: booted.says })
+        Ok(Plan { stop, assignments, says: booted.says })
     }
 
     /// Starts every executor and waits until each runs. Returns the threads, and what the one with the least got.
     fn start(mut self) -> Result<(Vec<JoinHandle<()>>, IoBackend), ServeError> {
-        let (told, hear) = mpsc::channel();
-        let count = self.seats.len();
+        let (started, backends) = mpsc::channel();
+        let count = self.assignments.len();
         let mut threads = Vec::new();
-        for seat in self.seats {
+        for assignment in self.assignments {
             let boot =
-                if seat.replica.is_some() { std::mem::take(&mut self.says) } else { replica::Effects::default() };
-            let (stop, told, place) = (self.stop.clone(), told.clone(), seat.place);
-            let thread = placement::start(&place, move |host| run(seat, boot, &stop, host, told));
+                if assignment.replica.is_some() { std::mem::take(&mut self.says) } else { replica::Effects::default() };
+            let (stop, started, place) = (self.stop.clone(), started.clone(), assignment.place);
+            let thread = placement::start(&place, move |host| run(assignment, boot, &stop, host, started));
             threads
                 .push(thread.map_err(|error| ServeError::Start(format!("no thread for {}: {error}", place.name())))?);
         }
-        drop(told);
+        drop(started);
         // Each executor says so when it runs; one that fails drops its end of the channel instead.
-        let all: Vec<IoBackend> = hear.iter().take(count).collect();
+        let all: Vec<IoBackend> = backends.iter().take(count).collect();
         if all.len() < count {
             return Err(ServeError::Start(self.stop.why().unwrap_or_default()));
         }
-        let least = all.into_iter().max_by_key(|ways| ways.missing.is_some()).expect("a server has an executor");
+        let least = all.into_iter().max_by_key(|backend| backend.missing.is_some()).expect("a server has an executor");
         Ok((threads, least))
     }
 }
 
 /// An executor's whole life.
 fn run<S: ShardMachine, R: ReplicaMachine>(
-    seat: Seat<S, R>,
+    assignment: Assignment<S, R>,
     boot: replica::Effects,
     stop: &Arc<Stop>,
     host: &'static str,
-    told: mpsc::Sender<IoBackend>,
+    started: mpsc::Sender<IoBackend>,
 ) {
-    let driver = IoBackend::open(seat.engine, host).and_then(|(engine, ways)| {
-        let driver = Driver::new(seat.shard, seat.replica, seat.wake, stop.clone(), seat.spin_micros, engine);
-        Ok((driver.map_err(|error| error.to_string())?, ways))
+    let driver = IoBackend::open(assignment.engine, host).and_then(|(engine, backend)| {
+        let driver = Driver::new(
+            assignment.shard,
+            assignment.replica,
+            assignment.wake,
+            stop.clone(),
+            assignment.spin_micros,
+            engine,
+        );
+        Ok((driver.map_err(|error| error.to_string())?, backend))
     });
     match driver {
-        Ok((driver, ways)) => {
-            let _ = told.send(ways);
-            drop(told);
+        Ok((driver, backend)) => {
+            let _ = started.send(backend);
+            drop(started);
             driver.run(boot);
         }
         Err(why) => stop.halt(format!("an executor did not start: {why}")),

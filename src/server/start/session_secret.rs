@@ -13,7 +13,7 @@ use ringkeeper_sys::durable;
 use ringkeeper_sys::layout::SESSION_SECRET;
 use ringkeeper_wire::base::SessionId;
 
-use crate::disk::files::{DataDirs, plain_words};
+use crate::disk::files::{DataDirs, error_with_advice};
 
 const SECRET_BYTES: usize = 24;
 
@@ -47,7 +47,7 @@ pub fn passwords(config: &Config, dirs: &DataDirs, sessions: impl Iterator<Item 
 }
 
 fn warn(path: &Path, error: &io::Error, result: &str) {
-    tracing::warn!(code = "RK2014", "{}: {}; {result}", path.display(), plain_words(error));
+    tracing::warn!(code = "RK2014", "{}: {}; {result}", path.display(), error_with_advice(error));
 }
 
 fn read(path: &Path) -> io::Result<(String, BTreeSet<SessionId>)> {

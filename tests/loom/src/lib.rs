@@ -1,7 +1,7 @@
 //! The server's own sources for what threads share, built over loom's atomics, locks and threads.
 //!
 //! Whatever else threads share is somebody else's (`Arc`, `mpsc`, `bytes`), a plain lock (`Board`), or a number that
-//! nothing is concluded from (`Pace`, the acceptor's loads).
+//! nothing is concluded from (`JournalActivity`, the acceptor's loads).
 
 #[path = "../../../src/server/executor/helper.rs"]
 pub mod helper;

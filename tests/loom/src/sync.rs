@@ -21,7 +21,7 @@ impl Bell {
     }
 
     /// Takes note of it.
-    pub fn hear(&self) {
+    pub fn clear(&self) {
         *self.rung.lock().unwrap() = false;
     }
 

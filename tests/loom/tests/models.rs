@@ -101,9 +101,9 @@ fn what_one_shard_has_answered_every_other_shard_can_see() {
             }
         });
         let readers = thread::spawn(move || {
-            let has_heard = answered.load(Acquire);
+            let was_answered = answered.load(Acquire);
             let knows = second.has_mail() && second.drain().count() > 0;
-            assert!(knows || !has_heard, "an old answer");
+            assert!(knows || !was_answered, "an old answer");
         });
         to_first.push(1);
         to_second.push(1);
@@ -145,7 +145,7 @@ fn two_senders_wake_one_sleeper() {
 
 /// The journal's thread: batches down a queue, news of them back, the end behind the last.
 #[test]
-fn every_batch_is_written_and_told_of() {
+fn every_batch_is_written_and_reported() {
     model(|| {
         let wake = Wake::new().unwrap();
         let shared = Arc::new((Queue::default(), News::new(wake.clone())));
@@ -153,7 +153,7 @@ fn every_batch_is_written_and_told_of() {
         let writer = thread::spawn(move || {
             let (batches, news) = &*theirs;
             while let Some(batch) = batches.next() {
-                news.tell([batch]);
+                news.send([batch]);
             }
         });
         let (batches, news) = &*shared;
@@ -163,7 +163,7 @@ fn every_batch_is_written_and_told_of() {
         while landed.len() < 2 {
             news.take(&mut landed);
             if landed.len() < 2 {
-                sleep(&wake, || news.are_there());
+                sleep(&wake, || news.has_pending());
             }
         }
         batches.end();
@@ -175,24 +175,24 @@ fn every_batch_is_written_and_told_of() {
 
 /// Several look-ups of names end at once, and their asker may be asleep.
 #[test]
-fn answers_of_two_threads_are_all_told() {
+fn answers_of_two_threads_all_arrive() {
     model(|| {
         let wake = Wake::new().unwrap();
         let answers = Arc::new(News::new(wake.clone()));
         let threads = [1, 2].map(|number| {
             let theirs = answers.clone();
-            thread::spawn(move || theirs.tell([number]))
+            thread::spawn(move || theirs.send([number]))
         });
-        let mut told = Vec::new();
-        while told.len() < 2 {
-            answers.take(&mut told);
-            if told.len() < 2 {
-                sleep(&wake, || answers.are_there());
+        let mut received = Vec::new();
+        while received.len() < 2 {
+            answers.take(&mut received);
+            if received.len() < 2 {
+                sleep(&wake, || answers.has_pending());
             }
         }
         threads.into_iter().for_each(|thread| thread.join().unwrap());
-        told.sort_unstable();
-        assert_eq!(told, [1, 2]);
+        received.sort_unstable();
+        assert_eq!(received, [1, 2]);
     });
 }
 
@@ -205,8 +205,8 @@ fn a_stop_reaches_sleepers_and_comes_to_an_end() {
         let (shards, replicas) = (stop.clone(), stop.clone());
         let [shard_wake, replica_wake] = wakes;
         let shard = thread::spawn(move || {
-            while shards.phase() < Phase::Quieting {
-                sleep(&shard_wake, || shards.phase() >= Phase::Quieting);
+            while shards.phase() < Phase::Quiescing {
+                sleep(&shard_wake, || shards.phase() >= Phase::Quiescing);
             }
             shards.shard_is_quiet();
             while shards.phase() < Phase::Flushed {
@@ -221,7 +221,7 @@ fn a_stop_reaches_sleepers_and_comes_to_an_end() {
             replicas.enter(Phase::Flushed);
             replicas.executor_ended();
         });
-        stop.enter(Phase::Quieting);
+        stop.enter(Phase::Quiescing);
         while !stop.has_ended() {
             stop.bell.wait();
         }
@@ -239,7 +239,7 @@ fn a_halt_outranks_a_stop() {
         let stop = Stop::new(vec![wake.clone()], 1).unwrap();
         let theirs = stop.clone();
         let disk = thread::spawn(move || theirs.halt("the disk is full".to_owned()));
-        stop.enter(Phase::Quieting);
+        stop.enter(Phase::Quiescing);
         while stop.phase() != Phase::Halted {
             sleep(&wake, || stop.phase() == Phase::Halted);
         }

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use ringkeeper_wire::base::{ConnId, Instant, limits};
 
-use super::{Conn, LITTLE_BYTES, Net, get};
+use super::{ClientSockets, Conn, SMALL_BYTES, get};
 use crate::executor::engine::Timer;
 use crate::executor::machines::ShardMachine;
 
@@ -29,7 +29,7 @@ impl Held {
     }
 }
 
-impl Net {
+impl ClientSockets {
     /// Takes those connections out of `dirty` whose replies shall wait. One that is dirty again while it waits is sent.
     pub(super) fn hold(&mut self, dirty: &mut Vec<ConnId>, machine: &mut impl ShardMachine, now: Instant) {
         let is_crowded = dirty.len() >= limits::HELD_CLIENTS_MIN
@@ -39,7 +39,7 @@ impl Net {
         }
         dirty.retain(|&id| {
             let Some(conn) = get(&mut self.conns, id).filter(|conn| !conn.held) else { return true };
-            conn.held = machine.is_half_answered(id) && machine.output(id).len() <= LITTLE_BYTES;
+            conn.held = machine.is_half_answered(id) && machine.output(id).len() <= SMALL_BYTES;
             self.held.conns.extend(conn.held.then(|| (id, now.plus_ms(limits::HELD_MS_MAX))));
             !conn.held
         });
@@ -54,13 +54,13 @@ impl Net {
         });
     }
 
-    /// Becomes readable when a wait is over. Then call [`Net::hear_alarm`].
+    /// Becomes readable when a wait is over. Then call [`ClientSockets::on_alarm`].
     pub fn alarm(&self) -> &Timer {
         &self.held.alarm
     }
 
-    pub fn hear_alarm(&mut self) {
-        self.held.alarm.hear();
+    pub fn on_alarm(&mut self) {
+        self.held.alarm.clear();
         self.held.is_alarm_set = false;
     }
 
@@ -69,7 +69,7 @@ impl Net {
         let Held { conns, alarm, is_alarm_set } = &mut self.held;
         if !*is_alarm_set && let Some((_, until)) = conns.iter().find(|(id, _)| is_held(&mut self.conns, *id)) {
             *is_alarm_set = true;
-            alarm.ring_after(Duration::from_micros(until.micros_since(clock()).max(1)));
+            alarm.fire_after(Duration::from_micros(until.micros_since(clock()).max(1)));
         }
     }
 }
@@ -112,7 +112,7 @@ mod tests {
 
     /// A shard with real sockets and no replica.
     struct Rig {
-        net: Net,
+        sockets: ClientSockets,
         engine: Engine,
         shard: Shard,
         now: Now,
@@ -126,7 +126,7 @@ mod tests {
             let now = Now::default();
             let settings = Settings::defaults(ShardId(0), 1, 2000);
             let mut rig = Rig {
-                net: Net::new(Arc::new(NoLimits), Arc::default(), None).unwrap(),
+                sockets: ClientSockets::new(Arc::new(NoLimits), Arc::default(), None).unwrap(),
                 engine: Engine::open(EngineWish::Epoll).unwrap().0,
                 shard: Shard::new(settings, Tree::new(TreeRules::default()), Zxid::ZERO, now.mono),
                 now,
@@ -139,25 +139,25 @@ mod tests {
                 let (stream, peer) = listener.accept().unwrap();
                 stream.set_nodelay(true).unwrap();
                 let arrival = Arrival { stream, peer, tls_mode: TlsMode::Plain };
-                rig.net.open(arrival, &mut rig.engine, &mut rig.shard, now, &mut rig.out);
+                rig.sockets.open(arrival, &mut rig.engine, &mut rig.shard, now, &mut rig.out);
                 rig.clients.push((ConnId { slot, generation: 1 }, client));
             }
             // A handshake of zeros asks for a new session.
-            rig.all_say(|bytes| framed(bytes, |w| w.0.extend([0; 28])));
+            rig.all_send(|bytes| framed(bytes, |w| w.0.extend([0; 28])));
             rig.all_are_answered(&AnswerKind::Granted { session: SessionId(1), timeout_ms: 10_000 });
             rig.received();
-            rig.all_say(|bytes| {
+            rig.all_send(|bytes| {
                 request(bytes, -2, OpCode::Ping);
                 request(bytes, 1, OpCode::Sync);
             });
             rig
         }
 
-        fn all_say(&mut self, write: impl Fn(&mut Vec<u8>)) {
+        fn all_send(&mut self, write: impl Fn(&mut Vec<u8>)) {
             let mut bytes = Vec::new();
             write(&mut bytes);
             self.clients.iter().for_each(|(conn, _)| self.shard.on_bytes(*conn, &bytes, self.now, &mut self.out));
-            self.settle();
+            self.end_turn();
         }
 
         fn all_are_answered(&mut self, kind: &AnswerKind) {
@@ -166,17 +166,17 @@ mod tests {
                 Entry { zxid: Zxid::ZERO, changes: Changes::new(), answer: Some(answer) }
             });
             self.shard.on_mail(ToShard::Batch(entries.collect()), self.now, &mut self.out);
-            self.settle();
+            self.end_turn();
         }
 
-        fn settle(&mut self) {
-            self.net.settle(&mut self.shard, &mut self.engine, self.now, &mut self.out);
+        fn end_turn(&mut self) {
+            self.sockets.flush(&mut self.shard, &mut self.engine, self.now, &mut self.out);
         }
 
         /// How many bytes the last client has been sent since the last call. A mark is sent behind them.
         fn received(&mut self) -> usize {
             let (conn, client) = self.clients.last().unwrap();
-            get(&mut self.net.conns, *conn).unwrap().stream.write_all(b"MARK").unwrap();
+            get(&mut self.sockets.conns, *conn).unwrap().stream.write_all(b"MARK").unwrap();
             let mut bytes = Vec::new();
             while !bytes.ends_with(b"MARK") {
                 assert_eq!(client.take(1).read_to_end(&mut bytes).unwrap(), 1);
@@ -193,7 +193,7 @@ mod tests {
     #[test]
     fn among_many_the_first_reply_leaves_with_the_commit() {
         let mut rig = Rig::with_half_answered(limits::HELD_CLIENTS_MIN);
-        rig.settle();
+        rig.end_turn();
         assert_eq!(rig.received(), 0);
         rig.all_are_answered(&AnswerKind::Reply { xid: Xid(1), error: None, body: Body::None });
         assert_eq!(rig.received(), 2 * REPLY);
@@ -203,7 +203,7 @@ mod tests {
     fn the_reply_to_a_write_does_not_wait_for_the_next_write() {
         let mut rig = Rig::with_half_answered(limits::HELD_CLIENTS_MIN);
         let more = [(2, OpCode::Sync), (3, OpCode::Sync), (4, OpCode::Exists), (5, OpCode::Sync)];
-        rig.all_say(|bytes| more.into_iter().for_each(|(xid, op)| request(bytes, xid, op)));
+        rig.all_send(|bytes| more.into_iter().for_each(|(xid, op)| request(bytes, xid, op)));
         for (xid, replies) in [(1, 2), (2, 1), (3, 2)] {
             rig.all_are_answered(&AnswerKind::Reply { xid: Xid(xid), error: None, body: Body::None });
             assert_eq!(rig.received(), replies * REPLY);
@@ -215,15 +215,15 @@ mod tests {
         let mut rig = Rig::with_half_answered(limits::HELD_CLIENTS_MIN);
         // A turn that has read its clock before the alarm may still hear it.
         for _ in 0..2 {
-            rig.net.set_alarm(|| rig.now.mono);
-            let patience = Timespec { tv_sec: 60, tv_nsec: 0 };
-            assert_eq!(poll(&mut [PollFd::new(rig.net.alarm(), PollFlags::IN)], Some(&patience)), Ok(1));
-            rig.net.hear_alarm();
-            rig.settle();
+            rig.sockets.set_alarm(|| rig.now.mono);
+            let timeout = Timespec { tv_sec: 60, tv_nsec: 0 };
+            assert_eq!(poll(&mut [PollFd::new(rig.sockets.alarm(), PollFlags::IN)], Some(&timeout)), Ok(1));
+            rig.sockets.on_alarm();
+            rig.end_turn();
             assert_eq!(rig.received(), 0);
         }
         rig.now.mono = rig.now.mono.plus_ms(limits::HELD_MS_MAX);
-        rig.settle();
+        rig.end_turn();
         assert_eq!(rig.received(), REPLY);
     }
 }

@@ -14,20 +14,20 @@ use ringkeeper_machines::shard::{Effects, SecureNews};
 use ringkeeper_wire::base::{ConnId, Now, limits};
 use ringkeeper_wire::codec::frame::FrameEnds;
 
-use super::{Net, get};
+use super::{ClientSockets, get};
 use crate::clients::accept::TlsMode;
 use crate::clients::keyring::Keyring;
-use crate::executor::engine::{Engine, Parcel, Sent};
+use crate::executor::engine::{Engine, Outgoing, Sent};
 use crate::executor::machines::ShardMachine;
 
 /// The records of one client.
-pub struct Secure {
+pub struct TlsState {
     tls_mode: TlsMode,
     /// `None` until the client has said something.
     session: Option<Box<Session>>,
     /// What it sent of its handshake, and nobody has had time for.
     unread: Vec<u8>,
-    /// It is in `Greetings::line`.
+    /// It is in `Handshakes::queue`.
     is_waiting: bool,
     /// Records to be sent, and how many bytes of them are.
     records: Vec<u8>,
@@ -38,7 +38,7 @@ pub struct Secure {
     /// second frame that OpenSSL has already taken from there.
     frames: FrameEnds,
     /// Nothing can be put into records any more.
-    is_spent: bool,
+    cannot_send: bool,
     /// The client has said that it will say no more.
     has_ended: bool,
     /// Bytes that rustls has of records or messages whose ends are to come.
@@ -48,27 +48,27 @@ pub struct Secure {
 }
 
 /// Handshakes that wait for their turn.
-pub struct Greetings {
+pub struct Handshakes {
     keyring: Option<Arc<Keyring>>,
-    line: VecDeque<ConnId>,
+    queue: VecDeque<ConnId>,
     /// Where bytes are put that were records; kept for its capacity.
     plain: Vec<u8>,
 }
 
 /// Whether a client is still there.
 #[derive(PartialEq, Eq)]
-pub enum Line {
+pub enum StreamState {
     Open,
-    Over,
+    Ended,
 }
 
-impl Greetings {
-    pub fn new(keyring: Option<Arc<Keyring>>) -> Greetings {
-        Greetings { keyring, line: VecDeque::new(), plain: Vec::new() }
+impl Handshakes {
+    pub fn new(keyring: Option<Arc<Keyring>>) -> Handshakes {
+        Handshakes { keyring, queue: VecDeque::new(), plain: Vec::new() }
     }
 
     pub fn has_any(&self) -> bool {
-        !self.line.is_empty()
+        !self.queue.is_empty()
     }
 }
 
@@ -76,12 +76,12 @@ impl Greetings {
 const KEPT_BYTES: usize = 1024;
 
 /// Changes that the shard is not told of.
-const LITTLE_BYTES: usize = 4096;
+const SMALL_BYTES: usize = 4096;
 
-impl Secure {
-    pub fn of(tls_mode: TlsMode) -> Option<Box<Secure>> {
+impl TlsState {
+    pub fn of(tls_mode: TlsMode) -> Option<Box<TlsState>> {
         (tls_mode != TlsMode::Plain).then(|| {
-            Box::new(Secure {
+            Box::new(TlsState {
                 tls_mode,
                 session: None,
                 unread: Vec::new(),
@@ -90,7 +90,7 @@ impl Secure {
                 sent: 0,
                 carried: 0,
                 frames: FrameEnds::default(),
-                is_spent: false,
+                cannot_send: false,
                 has_ended: false,
                 unfinished: 0,
                 weight: 0,
@@ -99,22 +99,22 @@ impl Secure {
     }
 
     /// What is to be sent next: records left from the last time, or new ones with all of `plain`.
-    pub fn pack(&mut self, conn: ConnId, socket: RawFd, plain: &[u8]) -> Parcel {
+    pub fn prepare_send(&mut self, conn: ConnId, socket: RawFd, plain: &[u8]) -> Outgoing {
         if self.records.is_empty()
             && let Some(session) = &mut self.session
         {
             match plain {
                 [] => session.flush(&mut self.records),
-                _ => self.is_spent |= !self.frames.split(plain).all(|frame| session.put(frame, &mut self.records)),
+                _ => self.cannot_send |= !self.frames.split(plain).all(|frame| session.put(frame, &mut self.records)),
             }
             self.carried = plain.len();
         }
         let (from, bytes) = (self.sent, std::mem::take(&mut self.records));
-        Parcel { conn, socket, from, to: bytes.len(), bytes, sent: Sent::Bytes(0) }
+        Outgoing { conn, socket, from, to: bytes.len(), bytes, sent: Sent::Bytes(0) }
     }
 
     /// Takes the records back, of which so many bytes are sent. Returns how much of the shard's output has gone with them.
-    pub fn unpack(&mut self, records: &mut Vec<u8>, sent: usize) -> usize {
+    pub fn finish_send(&mut self, records: &mut Vec<u8>, sent: usize) -> usize {
         self.records = std::mem::take(records);
         if sent < self.records.len() {
             self.sent = sent;
@@ -142,7 +142,7 @@ impl Secure {
 
     /// The client has been told all that it can be: it has to come again.
     pub fn is_over(&self) -> bool {
-        self.is_spent && self.records.is_empty()
+        self.cannot_send && self.records.is_empty()
     }
 
     /// All that is left to say, and the end; `plain` is what the shard has in its output.
@@ -159,18 +159,18 @@ impl Secure {
     }
 
     /// How much more or less all this takes than the shard was told, if that is worth telling.
-    pub fn weigh(&mut self) -> Option<isize> {
+    pub fn take_memory_change(&mut self) -> Option<isize> {
         let session = if self.session.is_some() { limits::TLS_SESSION_BYTES } else { 0 };
         let weight = session + self.unread.capacity() + self.unfinished + self.records.capacity();
         let change = weight as isize - self.weight as isize;
-        (change.unsigned_abs() >= LITTLE_BYTES).then(|| {
+        (change.unsigned_abs() >= SMALL_BYTES).then(|| {
             self.weight = weight;
             change
         })
     }
 }
 
-impl Net {
+impl ClientSockets {
     /// Bytes of a client that speaks TLS, or may.
     pub(super) fn take_records(
         &mut self,
@@ -179,53 +179,59 @@ impl Net {
         machine: &mut impl ShardMachine,
         now: Now,
         out: &mut Effects,
-    ) -> Line {
-        let Some(conn) = get(&mut self.conns, id) else { return Line::Open };
-        let Some(secure) = &mut conn.secure else { return Line::Open };
+    ) -> StreamState {
+        let Some(conn) = get(&mut self.conns, id) else { return StreamState::Open };
+        let Some(secure) = &mut conn.secure else { return StreamState::Open };
         if secure.session.as_ref().is_some_and(|session| session.is_open()) {
-            return self.hear(id, bytes, machine, now, out);
+            return self.decrypt(id, bytes, machine, now, out);
         }
         if secure.session.is_none() && secure.unread.is_empty() {
             if bytes[0] != HANDSHAKE && secure.tls_mode == TlsMode::Either {
                 conn.secure = None;
                 machine.on_bytes(id, bytes, now, out);
-                return Line::Open;
+                return StreamState::Open;
             }
             if bytes[0] != HANDSHAKE {
                 let reason = "it does not speak TLS, which the port secureClientPort is for";
                 machine.on_secure(id, SecureNews::Failed(reason), now, out);
-                return Line::Open;
+                return StreamState::Open;
             }
             machine.on_secure(id, SecureNews::Greeted, now, out);
         }
         secure.unread.extend_from_slice(bytes);
         if secure.unread.len() > limits::TLS_GREETING_BYTES_MAX {
             machine.on_secure(id, SecureNews::Failed("its TLS handshake is too long"), now, out);
-            return Line::Open;
+            return StreamState::Open;
         }
         if !std::mem::replace(&mut secure.is_waiting, true) {
-            self.greetings.line.push_back(id);
+            self.handshakes.queue.push_back(id);
         }
-        if let Some(change) = secure.weigh() {
+        if let Some(change) = secure.take_memory_change() {
             machine.on_secure(id, SecureNews::Weighs(change), now, out);
         }
-        Line::Open
+        StreamState::Open
     }
 
     /// Goes on with handshakes, as long as it may take of a turn.
-    pub fn greet(&mut self, machine: &mut impl ShardMachine, engine: &mut Engine, now: Now, out: &mut Effects) {
-        if !self.greetings.has_any() {
+    pub fn run_handshakes(
+        &mut self,
+        machine: &mut impl ShardMachine,
+        engine: &mut Engine,
+        now: Now,
+        out: &mut Effects,
+    ) {
+        if !self.handshakes.has_any() {
             return;
         }
         let began = Instant::now();
         while began.elapsed() < Duration::from_micros(limits::TURN_GREETING_MICROS)
-            && let Some(id) = self.greetings.line.pop_front()
+            && let Some(id) = self.handshakes.queue.pop_front()
         {
             let Some(secure) = get(&mut self.conns, id).and_then(|conn| conn.secure.as_mut()) else { continue };
             secure.is_waiting = false;
             let unread = std::mem::take(&mut secure.unread);
             if secure.session.is_none() {
-                let keyring = self.greetings.keyring.as_ref().expect("a port for TLS has its keys");
+                let keyring = self.handshakes.keyring.as_ref().expect("a port for TLS has its keys");
                 match Session::new(&keyring.context()) {
                     Ok(session) => secure.session = Some(Box::new(session)),
                     Err(why) => {
@@ -234,7 +240,7 @@ impl Net {
                     }
                 }
             }
-            if self.hear(id, &unread, machine, now, out) == Line::Over {
+            if self.decrypt(id, &unread, machine, now, out) == StreamState::Ended {
                 self.hang_up(id, engine, machine, out);
             } else if get(&mut self.conns, id).is_some_and(|conn| conn.readable) {
                 self.enqueue(id);
@@ -243,18 +249,18 @@ impl Net {
     }
 
     /// Lets the shard hear what is in a client's records.
-    fn hear(
+    fn decrypt(
         &mut self,
         id: ConnId,
         records: &[u8],
         machine: &mut impl ShardMachine,
         now: Now,
         out: &mut Effects,
-    ) -> Line {
-        let Some(conn) = get(&mut self.conns, id) else { return Line::Open };
-        let Some(secure) = &mut conn.secure else { return Line::Open };
-        let Some(session) = &mut secure.session else { return Line::Open };
-        let mut plain = std::mem::take(&mut self.greetings.plain);
+    ) -> StreamState {
+        let Some(conn) = get(&mut self.conns, id) else { return StreamState::Open };
+        let Some(secure) = &mut conn.secure else { return StreamState::Open };
+        let Some(session) = &mut secure.session else { return StreamState::Open };
+        let mut plain = std::mem::take(&mut self.handshakes.plain);
         plain.clear();
         let was_open = session.is_open();
         let took = session.take(records, &mut plain);
@@ -266,7 +272,7 @@ impl Net {
         }
         let opened = (session.is_open() && !was_open).then(|| session.other(conn.peer, &[], now.wall));
         secure.unfinished = if plain.is_empty() && opened.is_none() { secure.unfinished + records.len() } else { 0 };
-        let change = secure.weigh();
+        let change = secure.take_memory_change();
         let failed = match (&took, &opened) {
             (Err(why), _) | (_, Some(Err(why))) => Some(format!("TLS: {why}")),
             _ => None,
@@ -286,7 +292,7 @@ impl Net {
         }
         // Who said something before the end is served first.
         let is_over = took == Ok(Took::End) && plain.is_empty();
-        self.greetings.plain = plain;
-        if is_over { Line::Over } else { Line::Open }
+        self.handshakes.plain = plain;
+        if is_over { StreamState::Ended } else { StreamState::Open }
     }
 }

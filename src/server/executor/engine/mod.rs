@@ -39,7 +39,7 @@ pub struct Engine {
 
 /// The result of reading from a client's socket.
 #[derive(PartialEq, Eq, Debug)]
-pub enum Took<'a> {
+pub enum Received<'a> {
     /// `more`: the socket may have further bytes.
     Bytes {
         bytes: &'a [u8],
@@ -52,7 +52,7 @@ pub enum Took<'a> {
 }
 
 /// Replies to one client, as many bytes as are sent at a time.
-pub struct Parcel {
+pub struct Outgoing {
     pub conn: ConnId,
     /// The client's socket, which stays open until [`Engine::send`] returns.
     pub socket: std::os::fd::RawFd,
@@ -89,44 +89,44 @@ impl Engine {
         Ok((Engine { poller, ring, scratch: vec![0; limits::READ_CHUNK_BYTES].into_boxed_slice() }, missing))
     }
 
-    /// Adds a client. Its events have this `token`, and its bytes are read with [`Engine::take`].
-    pub fn join(&self, stream: &TcpStream, token: u64) -> io::Result<()> {
+    /// Adds a client. Its events have this `token`, and its bytes are read with [`Engine::receive`].
+    pub fn add_client(&self, stream: &TcpStream, token: u64) -> io::Result<()> {
         self.poller.register(stream, token, Interest::ReadWrite)
     }
 
     /// The next bytes of a readable client. It is one chunk, so that no client delays the others by more.
-    pub fn take(&mut self, stream: &TcpStream, token: u64) -> Took<'_> {
+    pub fn receive(&mut self, stream: &TcpStream, token: u64) -> Received<'_> {
         let Some(ring) = &mut self.ring else { return read(stream, &mut self.scratch) };
         if ring.has(token) {
             return ring.take(token);
         }
-        let took = read(stream, &mut self.scratch);
-        if let Took::Bytes { bytes, more: false } = &took {
-            ring.hear(stream, token, bytes.len(), &self.poller);
+        let received = read(stream, &mut self.scratch);
+        if let Received::Bytes { bytes, more: false } = &received {
+            ring.on_epoll_read(stream, token, bytes.len(), &self.poller);
         }
-        took
+        received
     }
 
     /// Sends all parcels. When it returns, each of them has its result.
-    pub fn send(&mut self, parcels: &mut [Parcel]) {
+    pub fn send(&mut self, outgoing: &mut [Outgoing]) {
         match &mut self.ring {
             // The ring sends all of them with one system call. For a single one, `send` is faster.
-            Some(ring) if parcels.len() > 1 => ring.send(parcels, &self.poller),
-            _ => parcels.iter_mut().for_each(send_one),
+            Some(ring) if outgoing.len() > 1 => ring.send(outgoing, &self.poller),
+            _ => outgoing.iter_mut().for_each(send_one),
         }
     }
 
     /// Forgets a client. Must be called before its socket is closed.
-    pub fn leave(&mut self, token: u64) {
+    pub fn remove_client(&mut self, token: u64) {
         if let Some(ring) = &mut self.ring {
-            ring.leave(token, &self.poller);
+            ring.remove_client(token, &self.poller);
         }
     }
 
     /// The ring stops receiving for clients that have become idle. The driver calls this with each tick.
-    pub fn tick(&mut self) {
+    pub fn on_tick(&mut self) {
         if let Some(ring) = &mut self.ring {
-            ring.tick();
+            ring.on_tick();
         }
     }
 
@@ -138,7 +138,7 @@ impl Engine {
         }
     }
 
-    /// Blocks the thread until a descriptor is ready. [`Engine::tell_waited`] returns the events.
+    /// Blocks the thread until a descriptor is ready. [`Engine::take_events`] returns the events.
     pub fn wait(&mut self) -> io::Result<()> {
         match &mut self.ring {
             Some(ring) if ring.is_used() => {
@@ -150,15 +150,15 @@ impl Engine {
     }
 
     /// Whether the last wait has found events that have not been taken yet.
-    pub fn has_waited(&self) -> bool {
-        self.poller.has_waited() || self.ring.as_ref().is_some_and(Ring::has_waited)
+    pub fn has_events(&self) -> bool {
+        self.poller.has_events() || self.ring.as_ref().is_some_and(Ring::has_events)
     }
 
     /// Appends the events that the last wait has found.
-    pub fn tell_waited(&mut self, out: &mut Vec<Ready>) -> io::Result<()> {
-        self.poller.tell_waited(out);
+    pub fn take_events(&mut self, out: &mut Vec<Ready>) -> io::Result<()> {
+        self.poller.take_events(out);
         match &mut self.ring {
-            Some(ring) => ring.tell_waited(&mut self.poller, out),
+            Some(ring) => ring.take_events(&mut self.poller, out),
             None => Ok(()),
         }
     }
@@ -169,23 +169,23 @@ impl Engine {
     }
 }
 
-fn read<'a>(stream: &TcpStream, scratch: &'a mut [u8]) -> Took<'a> {
+fn read<'a>(stream: &TcpStream, scratch: &'a mut [u8]) -> Received<'a> {
     loop {
         match recv(stream, &mut *scratch, RecvFlags::DONTWAIT) {
-            Ok((0, _)) => return Took::End,
+            Ok((0, _)) => return Received::End,
             // A read that does not fill the buffer has emptied the socket. Epoll reports the next bytes.
-            Ok((count, _)) => return Took::Bytes { more: count == scratch.len(), bytes: &scratch[..count] },
-            Err(Errno::AGAIN) => return Took::Nothing,
+            Ok((count, _)) => return Received::Bytes { more: count == scratch.len(), bytes: &scratch[..count] },
+            Err(Errno::AGAIN) => return Received::Nothing,
             Err(Errno::INTR) => {}
-            Err(_) => return Took::Failed,
+            Err(_) => return Received::Failed,
         }
     }
 }
 
-fn send_one(parcel: &mut Parcel) {
+fn send_one(job: &mut Outgoing) {
     // SAFETY: the caller of `Engine::send` keeps the socket open until it returns.
-    let socket = unsafe { std::os::fd::BorrowedFd::borrow_raw(parcel.socket) };
-    parcel.sent = send_from(socket, &parcel.bytes[parcel.from..parcel.to]);
+    let socket = unsafe { std::os::fd::BorrowedFd::borrow_raw(job.socket) };
+    job.sent = send_from(socket, &job.bytes[job.from..job.to]);
 }
 
 /// Sends as many bytes as the socket has room for.

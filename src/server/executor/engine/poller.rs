@@ -58,12 +58,12 @@ impl Poller {
     }
 
     /// Stops reporting that a socket is readable. It is still reported when it has room, and when it is gone.
-    pub fn hush(&self, socket: impl AsFd, token: u64) -> io::Result<()> {
+    pub fn pause_reads(&self, socket: impl AsFd, token: u64) -> io::Result<()> {
         Ok(epoll::modify(&self.epoll, socket, epoll::EventData::new_u64(token), WRITES)?)
     }
 
     /// Reports all events of a socket again, also if they are there already.
-    pub fn listen(&self, socket: impl AsFd, token: u64) -> io::Result<()> {
+    pub fn resume_reads(&self, socket: impl AsFd, token: u64) -> io::Result<()> {
         Ok(epoll::modify(&self.epoll, socket, epoll::EventData::new_u64(token), READS | WRITES)?)
     }
 
@@ -75,30 +75,30 @@ impl Poller {
     /// Appends the ready descriptors, without waiting. Returns whether these were all.
     pub fn poll(&mut self, out: &mut Vec<Ready>) -> io::Result<bool> {
         let zero = Timespec { tv_sec: 0, tv_nsec: 0 };
-        self.ask(Some(&zero))?;
+        self.fetch(Some(&zero))?;
         let all = self.events.len() < self.events.capacity();
-        self.tell_waited(out);
+        self.take_events(out);
         Ok(all)
     }
 
     /// Blocks the thread until a watched descriptor is ready, and keeps the events.
     pub fn wait(&mut self) -> io::Result<()> {
-        self.ask(None)
+        self.fetch(None)
     }
 
     /// Whether the last wait has found events that have not been taken yet.
-    pub fn has_waited(&self) -> bool {
+    pub fn has_events(&self) -> bool {
         !self.events.is_empty()
     }
 
     /// Appends the events that the last wait has found.
-    pub fn tell_waited(&mut self, out: &mut Vec<Ready>) {
+    pub fn take_events(&mut self, out: &mut Vec<Ready>) {
         out.extend(self.events.drain(..).map(ready));
     }
 
-    fn ask(&mut self, patience: Option<&Timespec>) -> io::Result<()> {
+    fn fetch(&mut self, timeout: Option<&Timespec>) -> io::Result<()> {
         debug_assert!(self.events.is_empty(), "what a wait found is told before more is asked for");
-        match epoll::wait(&self.epoll, spare_capacity(&mut self.events), patience) {
+        match epoll::wait(&self.epoll, spare_capacity(&mut self.events), timeout) {
             Ok(_) | Err(Errno::INTR) => Ok(()),
             Err(error) => Err(error.into()),
         }
@@ -127,16 +127,16 @@ impl Timer {
     }
 
     /// It rings once, after `delay`, which must not be zero.
-    pub fn ring_after(&self, delay: Duration) {
+    pub fn fire_after(&self, delay: Duration) {
         self.set(delay, Duration::ZERO);
     }
 
-    /// It rings again and again, as long as [`Timer::hear`] follows each time.
-    pub fn ring_every(&self, period: Duration) {
+    /// It rings again and again, as long as [`Timer::clear`] follows each time.
+    pub fn fire_every(&self, period: Duration) {
         self.set(period, period);
     }
 
-    pub fn hear(&self) {
+    pub fn clear(&self) {
         let _ = rustix::io::read(&self.0, &mut [0; 8]);
     }
 

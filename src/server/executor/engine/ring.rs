@@ -24,7 +24,7 @@ use io_uring::{IoUring, Submitter, cqueue, opcode, squeue};
 
 use super::buffers::Buffers;
 use super::poller::{Poller, Ready};
-use super::{Parcel, Sent, Took, send_one};
+use super::{Outgoing, Received, Sent, send_one};
 
 pub struct Ring {
     ring: IoUring,
@@ -37,19 +37,19 @@ pub struct Ring {
     /// The length and the successor of each filled buffer.
     chunks: Box<[Chunk]>,
     /// The buffer whose bytes [`Ring::take`] has returned last.
-    shown: Option<u16>,
+    lent: Option<u16>,
     /// The clients, by the slot in their token.
-    lines: Vec<Line>,
+    clients: Vec<Client>,
     /// Slots of clients that the ring receives for. Some may have stopped since.
-    received_for: Vec<u32>,
+    receiving: Vec<u32>,
     /// How many receives are in the kernel. It reports the end of each.
-    under_way: usize,
+    in_flight: usize,
     /// Events that have not been taken yet.
     ready: Vec<Ready>,
     /// Epoll may have events.
     poller_is_ready: bool,
     /// The ring watches epoll.
-    watches_poller: bool,
+    polls_epoll: bool,
     ticks: u32,
     /// How many busy clients have sent bytes by epoll since the last tick.
     busy: usize,
@@ -68,16 +68,16 @@ struct Chunk {
 
 /// The ring's data about a client.
 #[derive(Clone, Copy)]
-struct Line {
+struct Client {
     generation: u32,
     socket: RawFd,
     /// The tick of the last bytes by epoll, or the tick until which the client stays with epoll.
     tick: u32,
-    state: State,
+    state: ReceiveState,
     /// How many pieces have come by epoll, each within a tick of the last one.
     in_a_row: u8,
     /// The client has sent bytes since the last sweep.
-    spoke: bool,
+    is_active: bool,
     /// The filled buffers that have not been taken yet: their number, the oldest and the newest.
     held: u16,
     first: u16,
@@ -85,9 +85,9 @@ struct Line {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum State {
+enum ReceiveState {
     /// Epoll reports the client's bytes.
-    Watched,
+    OnEpoll,
     Receiving,
     /// The receive has been cancelled. It may bring more bytes until it ends.
     Stopping,
@@ -96,20 +96,20 @@ enum State {
     Failed,
 }
 
-const NOBODY: Line = Line {
+const VACANT: Client = Client {
     generation: 0,
     socket: -1,
     tick: 0,
-    state: State::Watched,
+    state: ReceiveState::OnEpoll,
     in_a_row: 0,
-    spoke: false,
+    is_active: false,
     held: 0,
     first: 0,
     last: 0,
 };
 
 // Ten thousand idle sessions must stay cheap.
-const _: () = assert!(size_of::<Line>() <= 24);
+const _: () = assert!(size_of::<Client>() <= 24);
 
 const SUBMISSIONS: u32 = 1024;
 const COMPLETIONS: u32 = 4096;
@@ -161,13 +161,13 @@ impl Ring {
             flags: if knows_no_iowait { GETEVENTS | NO_IOWAIT } else { GETEVENTS },
             free: Buffers::COUNT,
             chunks: vec![Chunk { length: 0, next: 0 }; usize::from(Buffers::COUNT)].into_boxed_slice(),
-            shown: None,
-            lines: Vec::new(),
-            received_for: Vec::new(),
-            under_way: 0,
+            lent: None,
+            clients: Vec::new(),
+            receiving: Vec::new(),
+            in_flight: 0,
             ready: Vec::new(),
             poller_is_ready: false,
-            watches_poller: false,
+            polls_epoll: false,
             ticks: 0,
             busy: 0,
         };
@@ -181,87 +181,87 @@ impl Ring {
     fn probe(&mut self, poller: &Poller) -> io::Result<bool> {
         const TOKEN: u64 = 1;
         let (ours, theirs) = UnixStream::pair()?;
-        self.lines.push(Line { generation: TOKEN as u32, socket: ours.as_raw_fd(), ..NOBODY });
-        self.receive(0);
+        self.clients.push(Client { generation: TOKEN as u32, socket: ours.as_raw_fd(), ..VACANT });
+        self.start_receive(0);
         rustix::io::write(&theirs, b"ring")?;
         drop(theirs);
-        let heard = self.poll_ring(poller)
-            && self.take(TOKEN) == (Took::Bytes { bytes: b"ring", more: true })
-            && self.take(TOKEN) == Took::End;
-        self.leave(TOKEN, poller);
-        self.lines.clear();
-        self.received_for.clear();
+        let works = self.poll_ring(poller)
+            && self.take(TOKEN) == (Received::Bytes { bytes: b"ring", more: true })
+            && self.take(TOKEN) == Received::End;
+        self.remove_client(TOKEN, poller);
+        self.clients.clear();
+        self.receiving.clear();
         self.ready.clear();
-        Ok(heard && self.under_way == 0)
+        Ok(works && self.in_flight == 0)
     }
 
     /// Whether the ring has requests in the kernel, or events.
     pub fn is_used(&self) -> bool {
-        self.under_way > 0 || self.has_waited()
+        self.in_flight > 0 || self.has_events()
     }
 
     /// Whether the client's next bytes come from the ring.
     pub fn has(&mut self, token: u64) -> bool {
-        line(&mut self.lines, token).is_some_and(|line| line.state != State::Watched || line.held > 0)
+        client(&mut self.clients, token).is_some_and(|client| client.state != ReceiveState::OnEpoll || client.held > 0)
     }
 
     /// The next bytes of a client that the ring [`has`](Ring::has).
-    pub fn take(&mut self, token: u64) -> Took<'_> {
-        self.take_back();
-        let Some(line) = line(&mut self.lines, token) else { return Took::Nothing };
-        if line.held == 0 {
-            return match line.state {
-                State::Ended => Took::End,
-                State::Failed => Took::Failed,
-                State::Watched | State::Receiving | State::Stopping => Took::Nothing,
+    pub fn take(&mut self, token: u64) -> Received<'_> {
+        self.reclaim();
+        let Some(client) = client(&mut self.clients, token) else { return Received::Nothing };
+        if client.held == 0 {
+            return match client.state {
+                ReceiveState::Ended => Received::End,
+                ReceiveState::Failed => Received::Failed,
+                ReceiveState::OnEpoll | ReceiveState::Receiving | ReceiveState::Stopping => Received::Nothing,
             };
         }
-        let number = line.first;
+        let number = client.first;
         let chunk = self.chunks[usize::from(number)];
-        (line.first, line.held) = (chunk.next, line.held - 1);
+        (client.first, client.held) = (chunk.next, client.held - 1);
         // Only while the receive goes on, the bytes behind the last piece are reported as a new event.
-        let more = line.held > 0 || !matches!(line.state, State::Receiving | State::Stopping);
-        self.shown = Some(number);
-        Took::Bytes { bytes: self.buffers.filled(number, usize::from(chunk.length)), more }
+        let more = client.held > 0 || !matches!(client.state, ReceiveState::Receiving | ReceiveState::Stopping);
+        self.lent = Some(number);
+        Received::Bytes { bytes: self.buffers.filled(number, usize::from(chunk.length)), more }
     }
 
     /// A client has sent `count` bytes by epoll, and its socket is empty. If the client is busy, the ring receives for
     /// it from now on.
-    pub fn hear(&mut self, stream: &TcpStream, token: u64, count: usize, poller: &Poller) {
+    pub fn on_epoll_read(&mut self, stream: &TcpStream, token: u64, count: usize, poller: &Poller) {
         let slot = (token >> 32) as usize;
-        if self.lines.len() <= slot {
-            self.lines.resize(slot + 1, NOBODY);
+        if self.clients.len() <= slot {
+            self.clients.resize(slot + 1, VACANT);
         }
         let now = self.ticks;
-        let line = &mut self.lines[slot];
-        if line.generation != token as u32 {
-            *line = Line { generation: token as u32, socket: stream.as_raw_fd(), tick: now, ..NOBODY };
+        let client = &mut self.clients[slot];
+        if client.generation != token as u32 {
+            *client = Client { generation: token as u32, socket: stream.as_raw_fd(), tick: now, ..VACANT };
         }
         if count >= Buffers::BYTES {
-            line.tick = now.wrapping_add(SWEEP_TICKS);
+            client.tick = now.wrapping_add(SWEEP_TICKS);
         }
-        let silent_for = now.wrapping_sub(line.tick) as i32;
+        let silent_for = now.wrapping_sub(client.tick) as i32;
         if silent_for < 0 {
             return;
         }
-        line.in_a_row = if silent_for <= 1 { line.in_a_row.saturating_add(1) } else { 1 };
-        line.tick = now;
-        let is_busy = line.in_a_row >= BUSY;
-        self.busy += usize::from(line.in_a_row == BUSY || is_busy && silent_for > 0);
-        let are_enough = self.busy + self.received_for.len() >= BUSY_MIN;
-        if is_busy && are_enough && self.free >= FREE_MIN && poller.hush(stream, token).is_ok() {
-            self.receive(slot);
+        client.in_a_row = if silent_for <= 1 { client.in_a_row.saturating_add(1) } else { 1 };
+        client.tick = now;
+        let is_busy = client.in_a_row >= BUSY;
+        self.busy += usize::from(client.in_a_row == BUSY || is_busy && silent_for > 0);
+        let are_enough = self.busy + self.receiving.len() >= BUSY_MIN;
+        if is_busy && are_enough && self.free >= FREE_MIN && poller.pause_reads(stream, token).is_ok() {
+            self.start_receive(slot);
         }
     }
 
     /// Sends all parcels with one call. When it returns, each of them has its result.
-    pub fn send(&mut self, parcels: &mut [Parcel], poller: &Poller) {
+    pub fn send(&mut self, outgoing: &mut [Outgoing], poller: &Poller) {
         let mut open = 0;
-        for (number, parcel) in parcels.iter_mut().enumerate() {
-            parcel.sent = Sent::Bytes(0);
-            let bytes = &parcel.bytes[parcel.from..parcel.to];
+        for (number, job) in outgoing.iter_mut().enumerate() {
+            job.sent = Sent::Bytes(0);
+            let bytes = &job.bytes[job.from..job.to];
             if !bytes.is_empty() {
-                let entry = opcode::Send::new(Fd(parcel.socket), bytes.as_ptr(), bytes.len() as u32);
+                let entry = opcode::Send::new(Fd(job.socket), bytes.as_ptr(), bytes.len() as u32);
                 let entry = entry.flags(libc::MSG_DONTWAIT | libc::MSG_NOSIGNAL).build();
                 self.push(&entry.user_data(OURS | number as u64));
                 open += 1;
@@ -276,7 +276,7 @@ impl Ring {
                 match completion.user_data() {
                     about if about & OURS == OURS && about < CANCEL => {
                         open -= 1;
-                        finish(&mut parcels[about as u32 as usize], completion.result());
+                        finish(&mut outgoing[about as u32 as usize], completion.result());
                     }
                     _ => self.complete(&completion, poller),
                 }
@@ -286,16 +286,16 @@ impl Ring {
 
     /// Forgets a client. Must be called before its socket is closed, because requests in the kernel refer to the
     /// descriptor.
-    pub fn leave(&mut self, token: u64, poller: &Poller) {
-        self.take_back();
-        let Some(line) = line(&mut self.lines, token) else { return };
-        let line = std::mem::replace(line, NOBODY);
-        let mut number = line.first;
-        for _ in 0..line.held {
+    pub fn remove_client(&mut self, token: u64, poller: &Poller) {
+        self.reclaim();
+        let Some(client) = client(&mut self.clients, token) else { return };
+        let client = std::mem::replace(client, VACANT);
+        let mut number = client.first;
+        for _ in 0..client.held {
             self.give(number);
             number = self.chunks[usize::from(number)].next;
         }
-        if line.state == State::Receiving {
+        if client.state == ReceiveState::Receiving {
             self.cancel(token);
         }
         while !self.ring.submission().is_empty() {
@@ -304,57 +304,57 @@ impl Ring {
     }
 
     /// From time to time gives idle clients back to epoll, and all clients if only a few are left.
-    pub fn tick(&mut self) {
+    pub fn on_tick(&mut self) {
         self.ticks = self.ticks.wrapping_add(1);
         self.busy = 0;
         if !self.ticks.is_multiple_of(SWEEP_TICKS) {
             return;
         }
-        let mut slots = std::mem::take(&mut self.received_for);
+        let mut slots = std::mem::take(&mut self.receiving);
         slots.sort_unstable();
         slots.dedup();
         let are_enough = slots.len() >= BUSY_MIN;
         slots.retain(|&slot| {
-            let line = &mut self.lines[slot as usize];
-            let stays = line.state == State::Receiving && std::mem::take(&mut line.spoke) && are_enough;
+            let client = &mut self.clients[slot as usize];
+            let stays = client.state == ReceiveState::Receiving && std::mem::take(&mut client.is_active) && are_enough;
             if !stays {
-                self.stop(slot as usize);
+                self.stop_receive(slot as usize);
             }
             stays
         });
-        self.received_for = slots;
+        self.receiving = slots;
     }
 
     /// Appends the ready descriptors, without waiting. Returns whether these were all.
     pub fn poll(&mut self, poller: &mut Poller, out: &mut Vec<Ready>) -> io::Result<bool> {
         let all = self.poll_ring(poller);
         // While the ring watches epoll, it reports when epoll has events. Otherwise epoll must be asked.
-        self.poller_is_ready |= !self.watches_poller;
-        self.tell_waited(poller, out)?;
+        self.poller_is_ready |= !self.polls_epoll;
+        self.take_events(poller, out)?;
         Ok(all && !self.poller_is_ready)
     }
 
     /// Blocks the thread until there are events.
     pub fn wait(&mut self, poller: &Poller) {
-        if self.has_waited() {
+        if self.has_events() {
             return;
         }
-        if !std::mem::replace(&mut self.watches_poller, true) {
+        if !std::mem::replace(&mut self.polls_epoll, true) {
             let entry = opcode::PollAdd::new(Fd(poller.descriptor()), libc::POLLIN as u32).build();
             self.push(&entry.user_data(POLLER));
         }
-        self.take_back();
+        self.reclaim();
         self.submit(1);
         self.poll_ring(poller);
     }
 
     /// Whether there are events that have not been taken yet.
-    pub fn has_waited(&self) -> bool {
+    pub fn has_events(&self) -> bool {
         self.poller_is_ready || !self.ready.is_empty()
     }
 
     /// Appends all events that have not been taken yet, epoll's included.
-    pub fn tell_waited(&mut self, poller: &mut Poller, out: &mut Vec<Ready>) -> io::Result<()> {
+    pub fn take_events(&mut self, poller: &mut Poller, out: &mut Vec<Ready>) -> io::Result<()> {
         out.append(&mut self.ready);
         if self.poller_is_ready {
             self.poller_is_ready = !poller.poll(out)?;
@@ -364,12 +364,12 @@ impl Ring {
 
     /// Takes the completions from the kernel, without waiting. Returns whether these were all.
     fn poll_ring(&mut self, poller: &Poller) -> bool {
-        self.take_back();
+        self.reclaim();
         for _ in 0..ROUNDS {
             while let Some(completion) = self.next() {
                 self.complete(&completion, poller);
             }
-            if !self.has_left() {
+            if !self.needs_enter() {
                 return true;
             }
             // The kernel reports about twenty completions in one call, or as many as it shall wait for. If that number
@@ -378,7 +378,7 @@ impl Ring {
                 let there = self.ring.completion().len() as u32;
                 self.submit(there);
                 let more = self.ring.completion().len() as u32 > there;
-                if !(more && self.has_left() && there < COMPLETIONS / 2) {
+                if !(more && self.needs_enter() && there < COMPLETIONS / 2) {
                     break;
                 }
             }
@@ -387,7 +387,7 @@ impl Ring {
     }
 
     /// Whether the kernel must be called: it has completions, or there are entries to submit.
-    fn has_left(&mut self) -> bool {
+    fn needs_enter(&mut self) -> bool {
         let queue = self.ring.submission();
         !queue.is_empty() || queue.taskrun() || queue.cq_overflow()
     }
@@ -399,77 +399,77 @@ impl Ring {
     fn complete(&mut self, completion: &cqueue::Entry, poller: &Poller) {
         match completion.user_data() {
             POLLER => {
-                self.watches_poller = false;
+                self.polls_epoll = false;
                 self.poller_is_ready = true;
             }
             // The result shows when the receive ends.
             CANCEL => {}
-            token => self.received(token, completion, poller),
+            token => self.on_received(token, completion, poller),
         }
     }
 
-    fn received(&mut self, token: u64, completion: &cqueue::Entry, poller: &Poller) {
+    fn on_received(&mut self, token: u64, completion: &cqueue::Entry, poller: &Poller) {
         let (result, goes_on) = (completion.result(), cqueue::more(completion.flags()));
-        self.under_way -= usize::from(!goes_on);
+        self.in_flight -= usize::from(!goes_on);
         let filled = cqueue::buffer_select(completion.flags());
         self.free -= u16::from(filled.is_some());
-        let Some(line) = line(&mut self.lines, token) else {
+        let Some(client) = client(&mut self.clients, token) else {
             // The client has left.
             return filled.into_iter().for_each(|number| self.give(number));
         };
         if let Some(number) = filled {
-            match line.held {
-                0 => line.first = number,
-                _ => self.chunks[usize::from(line.last)].next = number,
+            match client.held {
+                0 => client.first = number,
+                _ => self.chunks[usize::from(client.last)].next = number,
             }
             self.chunks[usize::from(number)] = Chunk { length: result.max(0) as u16, next: 0 };
-            (line.last, line.held, line.spoke) = (number, line.held + 1, true);
+            (client.last, client.held, client.is_active) = (number, client.held + 1, true);
         }
         self.ready.push(Ready { token, readable: true, writable: false, ended: false, broken: false });
         let is_much = result == Buffers::BYTES as i32;
         if is_much {
-            line.tick = self.ticks.wrapping_add(SWEEP_TICKS);
+            client.tick = self.ticks.wrapping_add(SWEEP_TICKS);
         }
         if goes_on {
-            if is_much || line.held >= HELD_MAX {
-                self.stop((token >> 32) as usize);
+            if is_much || client.held >= HELD_MAX {
+                self.stop_receive((token >> 32) as usize);
             }
             return;
         }
         // A receive also ends by itself from time to time, and when no buffer is left.
-        line.state = match result {
-            0 => State::Ended,
-            1.. => State::Watched,
-            _ if [libc::ECANCELED, libc::ENOBUFS].contains(&-result) => State::Watched,
-            _ => State::Failed,
+        client.state = match result {
+            0 => ReceiveState::Ended,
+            1.. => ReceiveState::OnEpoll,
+            _ if [libc::ECANCELED, libc::ENOBUFS].contains(&-result) => ReceiveState::OnEpoll,
+            _ => ReceiveState::Failed,
         };
-        line.in_a_row = 0;
-        if line.state == State::Watched {
-            // SAFETY: `leave` is called before the socket is closed.
-            let socket = unsafe { BorrowedFd::borrow_raw(line.socket) };
-            if poller.listen(socket, token).is_err() {
-                line.state = State::Failed;
+        client.in_a_row = 0;
+        if client.state == ReceiveState::OnEpoll {
+            // SAFETY: `remove_client` is called before the socket is closed.
+            let socket = unsafe { BorrowedFd::borrow_raw(client.socket) };
+            if poller.resume_reads(socket, token).is_err() {
+                client.state = ReceiveState::Failed;
             }
         }
     }
 
-    fn receive(&mut self, slot: usize) {
-        let line = &mut self.lines[slot];
-        line.state = State::Receiving;
-        line.spoke = true;
-        let token = (slot as u64) << 32 | u64::from(line.generation);
-        let entry = opcode::RecvMulti::new(Fd(line.socket), Buffers::GROUP).build();
+    fn start_receive(&mut self, slot: usize) {
+        let client = &mut self.clients[slot];
+        client.state = ReceiveState::Receiving;
+        client.is_active = true;
+        let token = (slot as u64) << 32 | u64::from(client.generation);
+        let entry = opcode::RecvMulti::new(Fd(client.socket), Buffers::GROUP).build();
         self.push(&entry.user_data(token));
-        self.received_for.push(slot as u32);
-        self.under_way += 1;
+        self.receiving.push(slot as u32);
+        self.in_flight += 1;
     }
 
     /// Cancels a client's receive, if there is one.
-    fn stop(&mut self, slot: usize) {
-        let line = &mut self.lines[slot];
-        if line.state == State::Receiving {
-            line.state = State::Stopping;
-            let token = (slot as u64) << 32 | u64::from(line.generation);
+    fn stop_receive(&mut self, slot: usize) {
+        let client = &mut self.clients[slot];
+        if client.state == ReceiveState::Receiving {
+            client.state = ReceiveState::Stopping;
+            let token = (slot as u64) << 32 | u64::from(client.generation);
             self.cancel(token);
         }
     }
@@ -479,8 +479,8 @@ impl Ring {
     }
 
     /// Takes back the buffer whose bytes [`Ring::take`] has returned last.
-    fn take_back(&mut self) {
-        if let Some(number) = self.shown.take() {
+    fn reclaim(&mut self) {
+        if let Some(number) = self.lent.take() {
             self.give(number);
         }
     }
@@ -493,7 +493,7 @@ impl Ring {
     fn push(&mut self, entry: &squeue::Entry) {
         // SAFETY: all memory that an entry points to outlives its request. The bytes of parcels do not move until
         // `send` returns, and then the kernel has completed each of them. Receives fill buffers that are never freed.
-        // The kernel looks up a descriptor when its entry is submitted, and `leave` submits all entries before the
+        // The kernel looks up a descriptor when its entry is submitted, and `remove_client` submits all entries before the
         // socket is closed.
         while unsafe { self.ring.submission().push(entry) }.is_err() {
             self.submit(0);
@@ -514,23 +514,23 @@ impl Ring {
     }
 }
 
-fn line(lines: &mut [Line], token: u64) -> Option<&mut Line> {
-    lines.get_mut((token >> 32) as usize).filter(|line| line.generation == token as u32 && line.socket >= 0)
+fn client(clients: &mut [Client], token: u64) -> Option<&mut Client> {
+    clients.get_mut((token >> 32) as usize).filter(|client| client.generation == token as u32 && client.socket >= 0)
 }
 
-fn finish(parcel: &mut Parcel, result: i32) {
+fn finish(job: &mut Outgoing, result: i32) {
     match usize::try_from(result) {
-        Ok(count) if count == parcel.to - parcel.from => parcel.sent = Sent::Bytes(count),
+        Ok(count) if count == job.to - job.from => job.sent = Sent::Bytes(count),
         Ok(count) => {
             // Epoll reports room only after a send that has found none.
-            parcel.from += count;
-            send_one(parcel);
-            parcel.from -= count;
-            if let Sent::Bytes(more) = &mut parcel.sent {
+            job.from += count;
+            send_one(job);
+            job.from -= count;
+            if let Sent::Bytes(more) = &mut job.sent {
                 *more += count;
             }
         }
-        Err(_) if [libc::EAGAIN, libc::EINTR, libc::ENOMEM].contains(&-result) => send_one(parcel),
-        Err(_) => parcel.sent = Sent::Failed,
+        Err(_) if [libc::EAGAIN, libc::EINTR, libc::ENOMEM].contains(&-result) => send_one(job),
+        Err(_) => job.sent = Sent::Failed,
     }
 }

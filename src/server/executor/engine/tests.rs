@@ -110,7 +110,7 @@ impl Echo {
         self.generation += 1;
         let slot = (0..).find(|slot| !self.conns.keys().any(|token| token >> 32 == *slot)).unwrap();
         let token = slot << 32 | self.generation;
-        self.engine.join(&stream, token).unwrap();
+        self.engine.add_client(&stream, token).unwrap();
         let conn = Conn { stream, output: Vec::new(), readable: false, ended: false, full: false, is_paused: false };
         self.conns.insert(token, conn);
         (client, token)
@@ -118,10 +118,10 @@ impl Echo {
 
     /// Returns the tokens of the clients whose bytes were taken, and whether the poll has reported all events.
     fn turn(&mut self) -> (Vec<u64>, bool) {
-        let (mut told, mut heard) = (Vec::new(), Vec::new());
-        self.engine.tell_waited(&mut told).unwrap();
-        let all = self.engine.poll(&mut told).unwrap();
-        for ready in told {
+        let (mut events, mut received) = (Vec::new(), Vec::new());
+        self.engine.take_events(&mut events).unwrap();
+        let all = self.engine.poll(&mut events).unwrap();
+        for ready in events {
             let Some(conn) = self.conns.get_mut(&ready.token) else { continue };
             conn.readable |= ready.readable;
             conn.ended |= ready.ended;
@@ -132,25 +132,25 @@ impl Echo {
             if !conn.readable || conn.is_paused {
                 continue;
             }
-            match self.engine.take(&conn.stream, token) {
-                Took::Bytes { bytes, more } => {
+            match self.engine.receive(&conn.stream, token) {
+                Received::Bytes { bytes, more } => {
                     conn.output.extend(bytes);
                     conn.readable = more || conn.ended;
-                    heard.push(token);
+                    received.push(token);
                 }
-                Took::Nothing => conn.readable = false,
-                Took::End | Took::Failed => over.push(token),
+                Received::Nothing => conn.readable = false,
+                Received::End | Received::Failed => over.push(token),
             }
         }
-        let mut parcels = Vec::new();
+        let mut outgoing = Vec::new();
         for (token, conn) in self.conns.iter_mut().filter(|(_, conn)| !conn.full) {
             let bytes = std::mem::take(&mut conn.output);
             let (conn, socket) =
                 (ConnId { slot: (token >> 32) as u32, generation: *token as u32 }, conn.stream.as_raw_fd());
-            parcels.push(Parcel { conn, socket, from: 0, to: bytes.len(), bytes, sent: Sent::Failed });
+            outgoing.push(Outgoing { conn, socket, from: 0, to: bytes.len(), bytes, sent: Sent::Failed });
         }
-        self.engine.send(&mut parcels);
-        for Parcel { conn, mut bytes, to, sent, .. } in parcels {
+        self.engine.send(&mut outgoing);
+        for Outgoing { conn, mut bytes, to, sent, .. } in outgoing {
             let conn = self.conns.get_mut(&(u64::from(conn.slot) << 32 | u64::from(conn.generation))).unwrap();
             if let Sent::Bytes(count) = sent {
                 conn.full = count < to;
@@ -160,35 +160,35 @@ impl Echo {
         }
         for token in over {
             let conn = self.conns.remove(&token).unwrap();
-            self.engine.leave(token);
+            self.engine.remove_client(token);
             if !conn.output.is_empty() {
                 // The rest of the output is sent while the client reads. This test is not about it.
                 conn.stream.set_nonblocking(false).unwrap();
                 std::thread::spawn(move || (&conn.stream).write_all(&conn.output));
             }
         }
-        (heard, all)
+        (received, all)
     }
 }
 
 struct Client {
     stream: TcpStream,
     token: u64,
-    says: Vec<u8>,
-    said: usize,
+    input: Vec<u8>,
+    sent: usize,
     got: Vec<u8>,
 }
 
 impl Client {
     fn work(&mut self, rng: &mut SplitMix64) {
-        if self.said < self.says.len() {
+        if self.sent < self.input.len() {
             let most = [1, 60, 700, 5_000, 100_000][rng.below(5)];
-            let end = self.says.len().min(self.said + most);
-            match self.stream.write(&self.says[self.said..end]) {
-                Ok(count) => self.said += count,
+            let end = self.input.len().min(self.sent + most);
+            match self.stream.write(&self.input[self.sent..end]) {
+                Ok(count) => self.sent += count,
                 Err(error) => assert_eq!(error.kind(), ErrorKind::WouldBlock),
             }
-            if self.said == self.says.len() {
+            if self.sent == self.input.len() {
                 self.stream.shutdown(Shutdown::Write).unwrap();
             }
         }
@@ -210,7 +210,7 @@ impl Client {
 }
 
 #[test]
-fn everybody_gets_back_what_they_said_whatever_the_kernel_does() {
+fn every_client_gets_its_bytes_back_whatever_the_kernel_does() {
     for (name, engine) in engines() {
         let mut echo = Echo::new(engine);
         let mut rng = SplitMix64(7);
@@ -220,8 +220,8 @@ fn everybody_gets_back_what_they_said_whatever_the_kernel_does() {
             if clients.len() < 12 {
                 let (stream, token) = echo.connect();
                 let length = [40, 3_000, 60_000, 900_000][rng.below(4)];
-                let says = (0..length).map(|at| (at * 31 % 251) as u8 ^ token as u8).collect();
-                clients.push(Client { stream, token, says, said: 0, got: Vec::new() });
+                let input = (0..length).map(|at| (at * 31 % 251) as u8 ^ token as u8).collect();
+                clients.push(Client { stream, token, input, sent: 0, got: Vec::new() });
             }
             for client in &mut clients {
                 if rng.below(2) == 0 {
@@ -232,13 +232,13 @@ fn everybody_gets_back_what_they_said_whatever_the_kernel_does() {
                 }
             }
             for _ in 0..[0, 0, 1, 25][rng.below(4)] {
-                echo.engine.tick();
+                echo.engine.on_tick();
             }
             echo.turn();
             clients.retain_mut(|client| {
-                let is_over = client.said == client.says.len() && client.read();
+                let is_over = client.sent == client.input.len() && client.read();
                 if is_over {
-                    assert!(client.got == client.says, "{name}: {} of {} bytes", client.got.len(), client.says.len());
+                    assert!(client.got == client.input, "{name}: {} of {} bytes", client.got.len(), client.input.len());
                     ended += 1;
                 }
                 !is_over
@@ -248,7 +248,7 @@ fn everybody_gets_back_what_they_said_whatever_the_kernel_does() {
 }
 
 #[test]
-fn a_look_that_was_whole_has_told_of_everybody_who_spoke_before() {
+fn a_complete_poll_reports_every_client_that_sent_before_it() {
     for (name, engine) in engines() {
         let mut echo = Echo::new(engine);
         let mut clients: Vec<_> = (0..400).map(|_| echo.connect()).collect();
@@ -259,10 +259,10 @@ fn a_look_that_was_whole_has_told_of_everybody_who_spoke_before() {
                 client.write_all(b"x").unwrap();
             }
             // On the loopback interface the bytes have arrived when `write` returns.
-            let (mut heard, mut turns) = (Vec::new(), 0);
+            let (mut received, mut turns) = (Vec::new(), 0);
             loop {
                 let (tokens, all) = echo.turn();
-                heard.extend(tokens);
+                received.extend(tokens);
                 turns += 1;
                 if all {
                     break;
@@ -270,27 +270,27 @@ fn a_look_that_was_whole_has_told_of_everybody_who_spoke_before() {
             }
             // The poll must be able to report all events, even if clients never stop sending.
             assert!(turns <= 2 || !["epoll", "ring"].contains(&name), "{name}: {turns} turns");
-            heard.sort_unstable();
-            heard.dedup();
-            assert_eq!(heard.len(), busy, "{name}, round {round}");
+            received.sort_unstable();
+            received.dedup();
+            assert_eq!(received.len(), busy, "{name}, round {round}");
         }
     }
 }
 
 #[test]
-fn a_client_that_is_gone_is_told_in_every_state() {
+fn a_closed_client_is_reported_in_every_state() {
     for (name, engine) in engines() {
         let mut echo = Echo::new(engine);
         let mut others: Vec<_> = (0..4).map(|_| echo.connect()).collect();
-        for (spoken, resets) in [(0, false), (0, true), (10, false), (10, true)] {
+        for (rounds, resets) in [(0, false), (0, true), (10, false), (10, true)] {
             let (mut client, token) = echo.connect();
-            for _ in 0..spoken {
+            for _ in 0..rounds {
                 client.write_all(b"hello").unwrap();
                 others.iter_mut().for_each(|(other, _)| other.write_all(b"hello").unwrap());
                 (0..4).for_each(|_| drop(echo.turn()));
             }
             let is_received_for = echo.engine.ring.as_mut().is_some_and(|ring| ring.has(token));
-            assert_eq!(is_received_for, spoken > 0 && name != "epoll", "{name}");
+            assert_eq!(is_received_for, rounds > 0 && name != "epoll", "{name}");
             if resets {
                 SockRef::from(&client).set_linger(Some(std::time::Duration::ZERO)).unwrap();
             }
@@ -299,13 +299,13 @@ fn a_client_that_is_gone_is_told_in_every_state() {
                 echo.turn();
                 echo.conns.contains_key(&token)
             });
-            assert!(turns.count() < 100, "{name}: spoken {spoken}, resets {resets}");
+            assert!(turns.count() < 100, "{name}: spoken {rounds}, resets {resets}");
         }
     }
 }
 
 #[test]
-fn those_whom_nobody_hears_leave_buffers_for_the_others() {
+fn paused_clients_leave_buffers_for_the_others() {
     for (name, engine) in engines() {
         let mut echo = Echo::new(engine);
         let talk = |echo: &mut Echo, client: &mut TcpStream| {

@@ -40,7 +40,7 @@ fn listed_as(host: &str, zoo_cfg: Option<ZooCfg>, member: Member) -> Member {
         let own = ringkeeper_zab::Member::parse(&format!("server.1={host}:{quorum}:{election}")).unwrap();
         let ports = PeerPorts { everywhere: false, for_observers: None };
         let (zoo_cfg, had_wildcard) = zoo_cfg.map(|it| (it.path, it.had_wildcard)).unwrap_or_default();
-        let setup = MovingSetup {
+        let setup = RebindSetup {
             zoo_cfg,
             had_wildcard,
             own,
@@ -50,13 +50,15 @@ fn listed_as(host: &str, zoo_cfg: Option<ZooCfg>, member: Member) -> Member {
             tls_port: None,
         };
         let wake = Wake::new().unwrap();
-        let doors = Arc::new(News::new(wake.clone()));
-        peers.moved_by(Some(Moving::start(setup, &bound, (1, KeepAlive::Off), doors, wake, names).unwrap()))
+        let client_listeners = Arc::new(News::new(wake.clone()));
+        peers.with_rebinder(Some(
+            Rebinder::start(setup, &bound, (1, KeepAlive::Off), client_listeners, wake, names).unwrap(),
+        ))
     })
 }
 
 fn plain() -> Member {
-    Member::speaking(callers("127.0.0.1"), None)
+    Member::with_tls(callers("127.0.0.1"), None)
 }
 
 fn with_key() -> Member {
@@ -67,7 +69,7 @@ fn with_key() -> Member {
 }
 
 fn is_accepted(member: &Member) -> bool {
-    member.machine.told.iter().any(|(_, told)| matches!(told, Told::Accepted(_)))
+    member.machine.events.iter().any(|(_, events)| matches!(events, Event::Accepted(_)))
 }
 
 /// Says this, and waits until it is hung up on without a word.
@@ -79,8 +81,8 @@ fn is_turned_away(member: &mut Member, from: &str, bytes: &[u8]) {
         Ok(count) => count == 0 || panic!("it is answered"),
         Err(error) => error.kind() != io::ErrorKind::WouldBlock,
     });
-    assert!(member.machine.told.is_empty() && member.machine.bytes.is_empty());
-    assert_eq!((member.peers.hearings.len(), member.peers.links.len(), member.peers.accepted), (0, 0, 0));
+    assert!(member.machine.events.is_empty() && member.machine.bytes.is_empty());
+    assert_eq!((member.peers.unauthenticated.len(), member.peers.links.len(), member.peers.accepted), (0, 0, 0));
 }
 
 #[test]
@@ -88,10 +90,10 @@ fn a_card_lets_in_the_host_on_it_and_nothing_else_does() {
     let (mut member, line) = (with_key(), format!("server.4={UNKNOWN}:1:2"));
     let good = card::testing::call(&line, Some(&KEY));
     let endless = [&4i64.to_be_bytes()[..], &500_000u32.to_be_bytes(), &[0; card::SAID_BYTES_MAX]].concat();
-    for said in
+    for bytes in
         [card::testing::call(&line, None), card::testing::call(&line, Some(&[8; 32])), endless, good[..30].to_vec()]
     {
-        is_turned_away(&mut member, UNKNOWN, &said);
+        is_turned_away(&mut member, UNKNOWN, &bytes);
     }
     // A copy does nothing for the one who shows it.
     (0..2).for_each(|_| is_turned_away(&mut member, "127.66.0.2", &good));
@@ -100,7 +102,7 @@ fn a_card_lets_in_the_host_on_it_and_nothing_else_does() {
 }
 
 #[test]
-fn few_are_heard_at_once() {
+fn few_callers_are_unauthenticated_at_once() {
     let mut member = with_key();
     let mut flood = Vec::new();
     for _ in 0..3 * limits::UNIDENTIFIED_LINKS_MAX {
@@ -108,7 +110,7 @@ fn few_are_heard_at_once() {
         member.turn();
         assert!(member.peers.links.len() <= limits::UNIDENTIFIED_LINKS_MAX);
     }
-    assert!(member.machine.told.is_empty());
+    assert!(member.machine.events.is_empty());
 }
 
 #[test]
@@ -117,9 +119,9 @@ fn a_certificate_lets_in_from_anywhere_and_tls_without_one_does_not() {
         let mut called = member(&Settings { client_auth, ..settings("server.p12") }, Stage::DialsTls);
         is_turned_away(&mut called, UNKNOWN, b"plain");
         let mut caller = listed_as(UNKNOWN, None, member(&settings("server.p12"), Stage::TlsOnly));
-        caller.dial(2, &[("127.0.0.1", called.election.port())], PATIENCE_MS);
+        caller.dial(2, &[("127.0.0.1", called.election.port())], TIMEOUT_MS);
         caller.wants(PeerEffect::Send { link: LinkId(2), bytes: Bytes::from_static(b"hello") });
-        until(&mut [&mut caller, &mut called], |both| both[0].has(2, Told::Closed) || is_accepted(both[1]));
+        until(&mut [&mut caller, &mut called], |both| both[0].has(2, Event::Closed) || is_accepted(both[1]));
         assert_eq!(is_accepted(&called), client_auth == ClientAuth::Need);
     }
 }
@@ -129,8 +131,8 @@ fn a_member_dials_from_its_listed_address() {
     let goal = TcpListener::bind("127.0.0.1:0").unwrap();
     for (listed, from) in [("127.0.0.9", "127.0.0.9"), ("0.0.0.0", "127.0.0.1")] {
         let mut member = listed_as(listed, None, plain());
-        member.dial(2, &[("127.0.0.1", goal.local_addr().unwrap().port())], PATIENCE_MS);
-        until(&mut [&mut member], |it| it[0].has(2, Told::Connected));
+        member.dial(2, &[("127.0.0.1", goal.local_addr().unwrap().port())], TIMEOUT_MS);
+        until(&mut [&mut member], |it| it[0].has(2, Event::Connected));
         assert_eq!(goal.accept().unwrap().1.ip().to_string(), from);
     }
 }

@@ -15,9 +15,9 @@ use super::*;
 use crate::disk::effects::{DiskPort, DiskSettings};
 use crate::disk::epochs;
 use crate::disk::files::DataDirs;
-use crate::executor::driver::{Driver, ReplicaSide, Shards};
+use crate::executor::driver::{Driver, ReplicaSide, ShardMail};
 use crate::executor::engine::Engine;
-use crate::executor::machines::{Errands, ReplicaMachine};
+use crate::executor::machines::{MachineCalls, ReplicaMachine};
 use crate::executor::placement::{self, Place};
 use crate::executor::stop::Stop;
 use crate::executor::wake::Wake;
@@ -123,7 +123,7 @@ fn start(serves: Option<u16>) -> Running {
     let listener = PeerListen { port: PeerPort::Election, host: Some("127.0.0.1".to_owned()), number: 0 };
     let listeners = bind_all(&[listener], 1, || false).unwrap();
     let port = listeners[0].1.local_addr().unwrap().port();
-    let (ended, hear) = mpsc::channel();
+    let (ended, receiver) = mpsc::channel();
     let wake = Wake::new().unwrap();
     let resolver = resolve::start(wake.clone(), resolve::system).unwrap();
     let callers = Allowed { hosts: vec!["localhost".to_owned()], networks: Some(Vec::new()) };
@@ -133,7 +133,7 @@ fn start(serves: Option<u16>) -> Running {
         dirs: dirs.clone(),
         force_sync: true,
         slow_write: Duration::from_secs(60),
-        writing: Default::default(),
+        open_segment: Default::default(),
         packs: false,
     };
     let disk = DiskPort::start(settings, &wake).unwrap();
@@ -141,31 +141,31 @@ fn start(serves: Option<u16>) -> Running {
     let place = Place { cpu: None, replica: true, shard: None, may_spin: false };
     let main = move |_| {
         let replica = ReplicaSide {
-            errands: Errands::new(&wake),
+            calls: MachineCalls::new(&wake),
             machine: Player { serves, link: None, buffer: Vec::new(), written: Vec::new(), ended },
             from_shards: Vec::new(),
-            to_shards: Shards::new(Vec::new()),
+            to_shards: ShardMail::new(Vec::new()),
             disk,
             dirs,
             host: Arc::new(Board::default()),
-            peers: Some(Peers::new(listeners, resolver, Callers::new(callers), None, epochs, None, KeepAlive::Off)),
+            peers: Some(Peers::new(listeners, resolver, Allowlist::new(callers), None, epochs, None, KeepAlive::Off)),
             stretches: None,
-            trail: None,
+            audit_log: None,
         };
         let driver =
             Driver::<Shard, Player>::new(None, Some(replica), wake, stop, 0, Engine::open(EngineWish::Auto).unwrap().0)
                 .unwrap();
         driver.run(Effects::default());
     };
-    (port, folder, hear, placement::start(&place, main).unwrap())
+    (port, folder, receiver, placement::start(&place, main).unwrap())
 }
 
 #[test]
 fn two_drivers_talk_and_write_their_epochs_in_order() {
-    let (port, folder_b, hear_b, thread_b) = start(None);
-    let (_, folder_a, hear_a, thread_a) = start(Some(port));
-    for (hear, folder, first) in [(hear_a, folder_a, 1), (hear_b, folder_b, 2)] {
-        let written = hear.recv_timeout(Duration::from_secs(120)).expect("the game ends");
+    let (port, folder_b, receiver_b, thread_b) = start(None);
+    let (_, folder_a, receiver_a, thread_a) = start(Some(port));
+    for (receiver, folder, first) in [(receiver_a, folder_a, 1), (receiver_b, folder_b, 2)] {
+        let written = receiver.recv_timeout(Duration::from_secs(120)).expect("the game ends");
         let expected: Vec<(EpochFile, i64)> = (first..=FLIGHTS)
             .step_by(2)
             .flat_map(|epoch| [(EpochFile::Accepted, epoch), (EpochFile::Current, epoch)])

@@ -32,29 +32,29 @@ pub enum Stage {
 }
 
 pub fn member(settings: &Settings, stage: Stage) -> Member {
-    detecting(settings, stage, PATIENCE_MS)
+    detecting(settings, stage, TIMEOUT_MS)
 }
 
 /// A member that hangs up on a caller who says nothing for so long.
 fn detecting(settings: &Settings, stage: Stage, detection_ms: u64) -> Member {
     let keyring = Arc::new(Keyring::open(settings).unwrap_or_else(|why| panic!("{why}")));
     let (dials_tls, accepts_plain) = (stage != Stage::AcceptsTls, stage != Stage::TlsOnly);
-    let manners = Manners { keyring, dials_tls, accepts_plain, detection_ms };
-    Member::speaking(callers("127.0.0.1"), Some(Greeter::start(manners, Wake::new().unwrap()).unwrap()))
+    let tls_settings = PeerTlsSettings { keyring, dials_tls, accepts_plain, detection_ms };
+    Member::with_tls(callers("127.0.0.1"), Some(TlsHandshaker::start(tls_settings, Wake::new().unwrap()).unwrap()))
 }
 
 fn secure(key: &str) -> Member {
     member(&settings(key), Stage::TlsOnly)
 }
 
-const ACCEPTED: Told = Told::Accepted(PeerPort::Election);
+const ACCEPTED: Event = Event::Accepted(PeerPort::Election);
 
 fn dial(a: &mut Member, b: &Member) {
-    a.dial(2, &[("127.0.0.1", b.election.port())], PATIENCE_MS);
+    a.dial(2, &[("127.0.0.1", b.election.port())], TIMEOUT_MS);
 }
 
 #[test]
-fn what_is_said_by_tls_arrives_whole_and_so_does_the_end() {
+fn bytes_sent_by_tls_arrive_whole_and_so_does_the_end() {
     let (mut a, mut b) = (secure("server.jks"), secure("server.p12"));
     b.machine.echoes = true;
     dial(&mut a, &b);
@@ -63,17 +63,17 @@ fn what_is_said_by_tls_arrives_whole_and_so_does_the_end() {
     let (small, large) = text.split_at(10_000);
     small.chunks(100).for_each(|piece| a.wants(send(piece)));
     large.chunks(1_700_000).for_each(|piece| a.wants(send(piece)));
-    until(&mut [&mut a, &mut b], |both| both[0].heard(2) >= text.len());
+    until(&mut [&mut a, &mut b], |both| both[0].received(2) >= text.len());
     assert!(a.machine.bytes[&2] == text);
 
     b.machine.echoes = false;
     a.wants(send(&text));
     a.wants(PeerEffect::Close { link: LinkId(2) });
-    until(&mut [&mut a, &mut b], |both| both[1].has(1, Told::Closed));
+    until(&mut [&mut a, &mut b], |both| both[1].has(1, Event::Closed));
     assert!(b.machine.bytes[&1][text.len()..] == text);
     for_a_while(&mut [&mut a, &mut b]);
-    assert_eq!(a.machine.told, [(2, Told::Connected)]);
-    assert_eq!(b.machine.told, [(1, ACCEPTED), (1, Told::Closed)]);
+    assert_eq!(a.machine.events, [(2, Event::Connected)]);
+    assert_eq!(b.machine.events, [(1, ACCEPTED), (1, Event::Closed)]);
     for member in [&a, &b] {
         assert_eq!((member.peers.links.len(), member.peers.lingering.len(), member.peers.owners.len()), (0, 0, 2));
     }
@@ -88,12 +88,12 @@ fn send(bytes: &[u8]) -> PeerEffect {
 fn members_talk_at_every_step_from_plain_to_tls() {
     let settings = settings("server.p12");
     let steps: [&dyn Fn() -> Member; 4] = [
-        &|| Member::speaking(callers("127.0.0.1"), None),
+        &|| Member::with_tls(callers("127.0.0.1"), None),
         &|| member(&settings, Stage::AcceptsTls),
         &|| member(&settings, Stage::DialsTls),
         &|| member(&settings, Stage::TlsOnly),
     ];
-    for (caller, called, are_heard) in [
+    for (caller, called, can_talk) in [
         (0, 0, true),
         (0, 1, true),
         (1, 0, true),
@@ -110,17 +110,17 @@ fn members_talk_at_every_step_from_plain_to_tls() {
         let (mut a, mut b) = (steps[caller](), steps[called]());
         dial(&mut a, &b);
         a.wants(send(b"hello"));
-        if are_heard {
-            until(&mut [&mut a, &mut b], |both| both[1].heard(1) == 5);
+        if can_talk {
+            until(&mut [&mut a, &mut b], |both| both[1].received(1) == 5);
         } else {
-            until(&mut [&mut a, &mut b], |both| both[0].has(2, Told::Closed));
-            assert!(b.machine.told.is_empty(), "{caller} to {called}");
+            until(&mut [&mut a, &mut b], |both| both[0].has(2, Event::Closed));
+            assert!(b.machine.events.is_empty(), "{caller} to {called}");
         }
     }
 }
 
 #[test]
-fn whoever_cannot_show_a_good_certificate_is_not_heard() {
+fn a_peer_without_a_good_certificate_is_refused() {
     let named = Settings { dialled_are_named: true, callers_are_named: true, ..settings("server.p12") };
     for (settings, is_trusted) in [
         (settings("stranger.pem"), false),
@@ -133,40 +133,40 @@ fn whoever_cannot_show_a_good_certificate_is_not_heard() {
         dial(&mut a, &b);
         a.wants(send(b"hello"));
         if is_trusted {
-            until(&mut [&mut a, &mut b], |both| both[1].heard(1) == 5);
+            until(&mut [&mut a, &mut b], |both| both[1].received(1) == 5);
         } else {
-            until(&mut [&mut a, &mut b], |both| both[0].has(2, Told::Closed));
-            assert!(b.machine.told.is_empty());
+            until(&mut [&mut a, &mut b], |both| both[0].has(2, Event::Closed));
+            assert!(b.machine.events.is_empty());
         }
     }
     let (mut a, mut b) = (secure("rsa.pem"), member(&named, Stage::TlsOnly));
     dial(&mut a, &b);
-    until(&mut [&mut a, &mut b], |both| both[0].has(2, Told::Closed));
-    assert!(b.machine.told.is_empty());
+    until(&mut [&mut a, &mut b], |both| both[0].has(2, Event::Closed));
+    assert!(b.machine.events.is_empty());
 }
 
 /// Silence, half a handshake and garbage cost whoever sends them a connection, and a member beside them none.
 #[test]
-fn strangers_that_never_end_their_handshake_keep_nobody_out() {
+fn peers_that_never_end_their_handshake_keep_nobody_out() {
     let (mut a, mut b) = (secure("server.p12"), detecting(&settings("server.p12"), Stage::TlsOnly, 3_000));
-    let mut strangers = Vec::new();
+    let mut hostiles = Vec::new();
     for number in 0..3 * limits::UNIDENTIFIED_LINKS_MAX {
-        let mut stranger = TcpStream::connect(b.election).unwrap();
-        let said: &[u8] = [&b""[..], b"\x16\x03\x01\x00\x50half", b"\xff\xff\xff\xff\xff\xff\x00\x00"][number % 3];
-        stranger.write_all(said).unwrap();
-        stranger.set_read_timeout(Some(Duration::from_millis(PATIENCE_MS))).unwrap();
-        strangers.push(stranger);
+        let mut hostile = TcpStream::connect(b.election).unwrap();
+        let bytes: &[u8] = [&b""[..], b"\x16\x03\x01\x00\x50half", b"\xff\xff\xff\xff\xff\xff\x00\x00"][number % 3];
+        hostile.write_all(bytes).unwrap();
+        hostile.set_read_timeout(Some(Duration::from_millis(TIMEOUT_MS))).unwrap();
+        hostiles.push(hostile);
         b.turn();
     }
     dial(&mut a, &b);
-    until(&mut [&mut a, &mut b], |both| both[0].has(2, Told::Connected) && both[1].machine.told.len() == 1);
+    until(&mut [&mut a, &mut b], |both| both[0].has(2, Event::Connected) && both[1].machine.events.len() == 1);
     // All but those with half a handshake have been hung up on by then, or are soon.
-    for stranger in strangers.iter_mut().step_by(3) {
+    for hostile in hostiles.iter_mut().step_by(3) {
         until(&mut [&mut a, &mut b], |_| {
-            stranger.set_nonblocking(true).unwrap();
-            let end = stranger.read(&mut [0; 9]);
+            hostile.set_nonblocking(true).unwrap();
+            let end = hostile.read(&mut [0; 9]);
             !matches!(end, Err(error) if error.kind() == io::ErrorKind::WouldBlock)
         });
     }
-    assert_eq!(b.machine.told.len(), 1);
+    assert_eq!(b.machine.events.len(), 1);
 }
