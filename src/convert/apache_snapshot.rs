@@ -36,8 +36,8 @@ pub(super) fn read(path: &Path, rules: TreeRules, progress: &mut Progress) -> Re
     read_from(source, path, (rules, FIELD_BYTES_MAX), progress)
 }
 
-/// Reads the tree of a snapshot that is not compressed, and the last zxid that the snapshot names ([`Zxid::ZERO`]: none).
-/// Paths and data longer than `field_bytes_max` are refused. `say` gets a line of progress every two seconds.
+/// Reads the tree of a snapshot that is not compressed, and the last zxid that the snapshot names ([`Zxid::ZERO`]:
+/// none). Paths and data longer than `field_bytes_max` are refused. `say` gets a line of progress every two seconds.
 pub fn read_backup(
     source: impl Read,
     rules: TreeRules,

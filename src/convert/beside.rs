@@ -1,7 +1,8 @@
-//! Judges Apache's files in the directories of a server of ours: are they left over, or do they have writes that ours lack?
+//! Compares Apache's files in a server's directories with ours: are they left over, or do they have writes that ours
+//! lack?
 //!
-//! Files that were once found to be left over are noted by their last zxid, in `ringkeeper/apache-zxid`. They stay old whatever
-//! becomes of our history, until Apache writes again. Without the note, the two histories are compared.
+//! Files that were once found to be left over are noted by their last zxid, in `ringkeeper/apache-zxid`. They stay old
+//! whatever becomes of our history, until Apache writes again. Without the note, the two histories are compared.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -16,7 +17,7 @@ use super::{ConvertError, each_apache_transaction, files, tree_rules};
 
 const NOTE: &str = "apache-zxid";
 
-/// What Apache's files are to ours. A zxid is their last.
+/// How Apache's files relate to ours. The zxid is their last one.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Beside {
     Nothing,
@@ -31,8 +32,8 @@ pub enum Beside {
 /// Where Apache's history ends.
 struct End {
     zxid: Zxid,
-    /// When Apache logged its last transaction, in milliseconds. Copying changes the file's time, and a leader's clock may be
-    /// wrong, so this is the earlier of the two.
+    /// When Apache logged its last transaction, in milliseconds. Copying changes the file's time, and a leader's clock
+    /// may be wrong, so this is the earlier of the two.
     logged_at: Option<i64>,
 }
 
@@ -63,7 +64,7 @@ pub fn compare_histories(data_dir: &Path, data_log_dir: &Path, media: Option<&dy
     if end.logged_at.is_some_and(|at| noted.is_some_and(|noted| noted < end.zxid) || at > last_written(&folders)) {
         return Beside::Newer(end.zxid);
     }
-    // A leader of a later epoch has judged what Apache had logged, and may have cut it.
+    // A leader of a later epoch has decided about the transactions that Apache had logged, and may have truncated them.
     let epoch = fs::read_to_string(folders[0].join("currentEpoch")).ok().and_then(|text| text.trim().parse().ok());
     if let Some(noted) = noted.filter(|noted| *noted > end.zxid) {
         return Beside::Older(noted);
@@ -79,7 +80,7 @@ pub fn compare_histories(data_dir: &Path, data_log_dir: &Path, media: Option<&dy
 
 pub use compare_histories as judge;
 
-/// What to tell the operator about [`Beside::Newer`].
+/// The operator's text for [`Beside::Newer`].
 pub fn newer_text(data_dir: &Path, zxid: Zxid) -> String {
     format!(
         "Apache ZooKeeper's data in {} goes up to zxid {zxid}, and has writes that this server's data lacks. To keep \

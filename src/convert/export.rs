@@ -8,8 +8,8 @@ use ringkeeper_state::snapshot;
 
 use super::{ConvertError, Progress, Report, apache_snapshot, files, tree_rules};
 
-/// Exports `data_dir` to `apache_dir/version-2`, which must not contain data yet. `media` reads its snapshots and its journal,
-/// as for a start. The server must be stopped. `say` gets a line of progress every two seconds.
+/// Exports `data_dir` to `apache_dir/version-2`, which must not contain data yet. `media` reads its snapshots and its
+/// journal, as for a start. The server must be stopped. `say` gets a line of progress every two seconds.
 ///
 /// Errors: [`ConvertError`]. Then nothing was written.
 pub fn export(

@@ -26,7 +26,8 @@ pub fn names(dir: &Path) -> Result<Vec<String>, ConvertError> {
     Ok(names)
 }
 
-/// The files of one kind (`log`, `journal`, `snapshot`) with their numbers, oldest first. Files with other names are ignored.
+/// The files of one kind (`log`, `journal`, `snapshot`) with their numbers, oldest first. Files with other names are
+/// ignored.
 pub fn numbered(dir: &Path, kind: &str) -> Result<Vec<(i64, PathBuf)>, ConvertError> {
     let mut files: Vec<(i64, PathBuf)> = names(dir)?
         .into_iter()

@@ -91,7 +91,7 @@ pub fn read_apache(dir: &Path, log_dir: &Path) -> Result<(replica::State, Vec<St
     Ok((state.at(report.last_zxid), report.notes))
 }
 
-/// Of a standalone server, or of an ensemble.
+/// Whether this is the first zxid of a standalone server, or of an ensemble.
 fn is_first_ever(zxid: Zxid) -> bool {
     zxid.counter() == 1 && Epoch::of(zxid) <= Epoch(1)
 }
@@ -207,7 +207,7 @@ fn refuse_empty_tree(
 /// The note for a copy of a log. Errors: it has transactions behind `last`, which would be lost.
 fn leave_out(copy: &Path, last: Zxid) -> Result<String, ConvertError> {
     let mut newest = Zxid::ZERO;
-    // It need not be whole, nor a log at all.
+    // The copy need not be whole, nor a log at all.
     let _ = apache_log::each_apache_transaction(copy, |entry| newest = newest.max(entry.header.zxid));
     if newest > last {
         return Err(ConvertError::Refused(format!(
@@ -218,8 +218,8 @@ fn leave_out(copy: &Path, last: Zxid) -> Result<String, ConvertError> {
     Ok(format!("{} is a copy with nothing new in it, left out", copy.display()))
 }
 
-/// Without its logs, a server's newest snapshot is a whole state, but an old one. An export or a backup has no logs, and is one
-/// snapshot. A server has several, or only the empty one of its first start.
+/// Without its logs, a server's newest snapshot is a whole state, but an old one. An export or a backup has no logs,
+/// and is one snapshot. A server has several, or only the empty one of its first start.
 fn refuse_without_logs(apache_dir: &Path, log_dir: Option<&Path>) -> Result<(), ConvertError> {
     if let Some(named) = log_dir {
         return named.read_dir().map(drop).map_err(io_error(named));

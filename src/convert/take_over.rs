@@ -32,7 +32,8 @@ impl Holdings {
     }
 }
 
-/// Imports Apache's data and epochs, if there are any. Its folders are then renamed, so that no server ever starts on this old state.
+/// Imports Apache's data and epochs, if there are any. Its folders are then renamed, so that no server ever starts on
+/// this old state.
 ///
 /// After a crash at any point, the next call does the rest.
 ///
@@ -65,7 +66,7 @@ pub fn take_over_with(
             finish(data_dir, data_log_dir, zxid, say).map(|()| None)
         }
         Beside::Newer(zxid) => Err(ConvertError::Refused(beside::newer_text(data_dir, zxid))),
-        // The server judges the rest when it starts.
+        // The server checks the rest when it starts.
         _ => Ok(None),
     }
 }

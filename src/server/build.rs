@@ -34,7 +34,7 @@ fn main() {
     fact("RINGKEEPER_DATE", "--format=%cd");
 }
 
-/// What git prints, if it is there and this is a repository.
+/// The output of git, if it is installed and this is a repository.
 fn git(arguments: &[&str]) -> Option<String> {
     let output = Command::new("git").args(arguments).env("TZ", "UTC").output().ok()?;
     let text = String::from_utf8(output.stdout).ok()?.trim().to_owned();

@@ -5,8 +5,8 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use ringkeeper_wire::base::{Instant, Now, WallMs};
 use rustix::time::{ClockId, clock_gettime};
 
-/// Reads both clocks. CLOCK_BOOTTIME counts from the machine's start, so it is the same for all executors. It also counts while the
-/// machine is suspended, as a lease must.
+/// Reads both clocks. CLOCK_BOOTTIME counts from the machine's start, so it is the same for all executors. It also
+/// counts while the machine is suspended, as a lease must.
 pub fn now() -> Now {
     let mono = clock_gettime(ClockId::Boottime);
     let micros = mono.tv_sec as u64 * 1_000_000 + mono.tv_nsec as u64 / 1000;

@@ -111,7 +111,8 @@ pub fn remove(path: &Path) -> io::Result<()> {
 /// Makes all created, renamed and removed names in a folder durable.
 pub fn sync_directory(folder: &Path) -> io::Result<()> {
     match File::open(folder)?.sync_all() {
-        // Some file systems (SMB, FUSE, shared folders of virtual machines) have no such call. Nothing more can be done there.
+        // Some file systems (SMB, FUSE, shared folders of virtual machines) have no such call. Nothing more can be done
+        // there.
         Err(error) if matches!(Errno::from_io_error(&error), Some(Errno::INVAL | Errno::NOTSUP | Errno::NOSYS)) => {
             Ok(())
         }

@@ -1,7 +1,8 @@
-//! Kerberos, by the system's own library: it is loaded when a login file asks for it, so that the server starts without it everywhere else.
+//! Kerberos, by the system's own library: it is loaded when a login file asks for it, so that the server starts without
+//! it everywhere else.
 //!
-//! Only the functions that accept a caller or call a server are declared here, as RFC 2744 and MIT's `gssapi_ext.h` have them. An object
-//! of the library is given back when its owner here is dropped.
+//! Only the functions that accept a caller or call a server are declared here, as RFC 2744 and MIT's `gssapi_ext.h`
+//! have them. An object of the library is given back when its owner here is dropped.
 
 use std::ffi::{CStr, CString, c_char, c_int, c_void};
 use std::path::Path;
@@ -129,7 +130,7 @@ impl Calls {
         };
         // SAFETY: the library is the system's own; loading it runs nothing but its constructors.
         let library = unsafe { Library::new(FILE) }.map_err(missing)?;
-        // It stays for as long as the process.
+        // The library stays loaded as long as the process lives.
         let library: &'static Library = Box::leak(Box::new(library));
         macro_rules! call {
             ($name:literal, $kind:ty) => {{
@@ -211,7 +212,7 @@ impl Calls {
         bytes
     }
 
-    /// The library's words for a status. Errors: those words, if it is one.
+    /// Errors: `status` is a failure; the text is the library's.
     fn check(&self, status: u32, minor: u32) -> Result<(), String> {
         const ERRORS: u32 = 0xffff_0000;
         const OF_ALL: c_int = 1;
@@ -244,8 +245,8 @@ impl Calls {
         String::from_utf8_lossy(&self.take(text)).into_owned()
     }
 
-    /// The credential of a keytab's principal. A caller's tickets stay in the memory of this process, and the library gets new
-    /// ones from the KDC before they expire.
+    /// The credential of a keytab's principal. A caller's tickets stay in the memory of this process, and the library
+    /// gets new ones from the KDC before they expire.
     fn credential(&self, keytab: &Keytab, usage: Usage) -> Result<Owned, String> {
         let name = keytab.principal.as_deref().map_or(Ok(Owned::none(self.release_name)), |name| self.name(name))?;
         let file = CString::new(&*keytab.file.to_string_lossy()).map_err(|_| "the keytab's name has a zero byte")?;
@@ -270,7 +271,8 @@ impl Calls {
     /// The realm that names without one are in, by `krb5.conf`.
     fn default_realm(&self) -> Option<String> {
         let (mut context, mut realm) = (null_mut(), null_mut());
-        // SAFETY: both pointers are written only on success, which 0 is. What they point to is asked for once, and kept.
+        // SAFETY: both pointers are written only on success, which 0 is. What they point to is asked for once, and
+        // kept.
         unsafe {
             if (self.init_kerberos)(&mut context) != 0 || (self.default_realm)(context, &mut realm) != 0 {
                 return None;
@@ -422,10 +424,10 @@ impl Drop for Context {
     }
 }
 
-/// What accepting a token gave.
+/// The result of accepting a token.
 pub struct Accepted {
     pub token: Vec<u8>,
-    /// Who the client is, when no more tokens are needed.
+    /// The client's principal, once no more tokens are needed.
     pub client: Option<String>,
 }
 

@@ -1,4 +1,4 @@
-//! Chance, from the kernel.
+//! Random bytes from the kernel.
 
 use ringkeeper_auth::sasl::Nonces;
 

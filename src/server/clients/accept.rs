@@ -226,8 +226,8 @@ impl Acceptor {
         self.pending
     }
 
-    /// Accepts waiting connections. Those for this executor's shard go to `local`; [`Acceptor::send_to_shards`] sends the
-    /// others. Returns whether there were any.
+    /// Accepts waiting connections. Those for this executor's shard go to `local`; [`Acceptor::send_to_shards`] sends
+    /// the others. Returns whether there were any.
     pub fn turn(&mut self, now: Now, local: &mut Vec<Arrival>) -> bool {
         if !std::mem::take(&mut self.pending) {
             return false;

@@ -1,7 +1,7 @@
 //! This server's keys and the certificates that it trusts, kept as new as their files.
 //!
-//! An ordinary thread looks at the files every second, because certificates live for days and a server for months. New ones are for
-//! those who connect from then on. If they cannot be used the old ones stay, and the log says so.
+//! An ordinary thread looks at the files every second, because certificates live for days and a server for months. New
+//! ones are for those who connect from then on. If they cannot be used the old ones stay, and the log says so.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -20,7 +20,7 @@ pub struct Keyring {
     known: Vec<FileStamp>,
 }
 
-/// What tells one state of a file from another; `None` while it is not there.
+/// Inode, length and ctime, which change with a file; `None` while the file is missing.
 type FileStamp = Option<(u64, u64, i64, i64)>;
 
 impl Keyring {
@@ -30,7 +30,7 @@ impl Keyring {
         Ok(Keyring { context: Mutex::new(Arc::new(open(settings)?)), known })
     }
 
-    /// What a handshake that begins now needs.
+    /// The TLS context for a handshake that begins now.
     pub fn context(&self) -> Arc<Context> {
         self.context.lock().expect("no holder panics").clone()
     }
@@ -53,7 +53,7 @@ impl Keyring {
                 if now == known {
                     continue;
                 }
-                // Whoever replaces several files may be in the middle of it.
+                // The operator may be in the middle of replacing several files.
                 thread::sleep(CHECK_INTERVAL);
                 known = stamps(&files);
                 if known != now {
@@ -73,7 +73,7 @@ impl Keyring {
     }
 }
 
-/// Opens the stores, and tells the log what clients will meet.
+/// Opens the stores, and logs the certificate that clients will see.
 fn open(settings: &Settings) -> Result<Context, String> {
     let context = Context::open(settings, &|path: &Path| fs::read(path))?;
     for (is_well, line) in context.served.lines(clock::now().wall.0 / 1000) {

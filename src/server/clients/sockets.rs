@@ -5,7 +5,8 @@
 //! sent from the shard's own buffer, with one `send` for each connection and turn. A client that does not read fills
 //! only its own buffer. It is served again when the kernel reports room.
 //!
-//! For a TLS client, `secure.rs` stands between the socket and the shard. `held.rs` joins the sends of a busy turn with later ones.
+//! For a TLS client, `tls.rs` stands between the socket and the shard. `held.rs` joins the sends of a busy turn with
+//! later ones.
 
 mod held;
 mod tls;
@@ -66,7 +67,7 @@ struct Conn {
     sent: usize,
     /// The socket may have bytes, or the end of the stream.
     readable: bool,
-    /// It is in `ClientSockets::ready`.
+    /// The connection is in `ClientSockets::ready`.
     queued: bool,
     /// The client has closed its side: the socket is read until the end of the stream.
     ended: bool,
@@ -74,7 +75,7 @@ struct Conn {
     broken: bool,
     /// The socket had no room for the last send. The poller reports when it has.
     full: bool,
-    /// It is in `ClientSockets::unsent`.
+    /// The connection is in `ClientSockets::unsent`.
     unsent: bool,
     /// Its output waits in `ClientSockets::held`.
     held: bool,
@@ -188,9 +189,9 @@ impl ClientSockets {
 
     /// Reads from every ready connection once. Returns whether there were any.
     ///
-    /// It reads one chunk from each, so a client that sends very much delays the others by one chunk only. `take_mail` gives
-    /// the shard all committed transactions, after a request was received and before it is served. The client may have
-    /// heard about these transactions from other clients, and must see them.
+    /// It reads one chunk from each, so a client that sends very much delays the others by one chunk only. `take_mail`
+    /// gives the shard all committed transactions, after a request was received and before it is served. The client may
+    /// have learnt of these transactions from other clients, and must see them.
     pub fn read<M: ShardMachine>(
         &mut self,
         machine: &mut M,
@@ -286,8 +287,8 @@ impl ClientSockets {
         }
     }
 
-    /// Whether there is more work to do at once: output to send, sockets to close, and, if `may_read` allows to read from
-    /// clients, requests.
+    /// Whether there is more work to do at once: output to send, sockets to close, and, if `may_read` allows to read
+    /// from clients, requests.
     pub fn has_work(&self, machine: &impl ShardMachine, may_read: bool) -> bool {
         !self.unsent.is_empty()
             || self.has_closing()
@@ -318,13 +319,14 @@ impl ClientSockets {
             Some(secure) => secure.prepare_send(id, socket, &output[from..to]),
         });
         if to - from == limits::ANSWER_PIECE_BYTES && machine.reads_long_answer(id) {
-            // The kernel would take megabytes for a caller who does not read, and charge them to this server's control group.
+            // The kernel would take megabytes for a caller who does not read, and charge them to this server's control
+            // group.
             let _ = SockRef::from(&conn.stream).set_send_buffer_size(limits::ANSWER_PIECE_BYTES);
         }
         to - from
     }
 
-    /// Sends the prepared output. The shard gets back all its unsent output before it hears about any of the sends.
+    /// Sends the prepared output. The shard gets back all its unsent output before any of the sends is reported to it.
     fn send(&mut self, engine: &mut Engine, machine: &mut impl ShardMachine, now: Now, out: &mut Effects) {
         let mut outgoing = std::mem::take(&mut self.outgoing);
         engine.send(&mut outgoing);

@@ -21,17 +21,17 @@ use ringkeeper_sys::durable::{create_durably, private};
 use ringkeeper_wire::base::{Now, Throttle, WallMs, limits};
 use time::OffsetDateTime;
 
-/// What is written with one call: its lines are there together, or none of them is.
+/// The number of events in one write. Their lines reach the file together, or not at all.
 const LINES_PER_WRITE: usize = 1024;
 
-/// Between two attempts to write what may not be lost.
+/// The pause between two attempts to write lines that must not be lost.
 const RETRY: Duration = Duration::from_millis(500);
 
 /// How long the server's end waits for the last lines.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub struct AuditLog {
-    /// Until its thread has it.
+    /// `None` once the writing thread has taken the file.
     log: Mutex<Option<AuditFile>>,
     state: Mutex<AuditQueue>,
     /// There is something to write, or all is written.
@@ -40,7 +40,7 @@ pub struct AuditLog {
     is_full: AtomicBool,
     lost: AtomicU64,
     has_started: AtomicBool,
-    /// Who runs the server.
+    /// The user that runs the server.
     user: String,
 }
 
@@ -48,7 +48,7 @@ pub struct AuditLog {
 struct AuditQueue {
     waiting: Vec<(WallMs, Audited)>,
     weight: usize,
-    /// The thread sleeps until the bell rings.
+    /// The thread waits for `changed`.
     sleeps: bool,
     is_ending: bool,
     has_ended: bool,
@@ -146,7 +146,7 @@ impl AuditLog {
         }
         self.lock().is_ending = true;
         self.changed.notify_all();
-        // Without a thread it is done here.
+        // If no thread has taken the file, this call writes the lines.
         self.write_all();
         let state = self.lock();
         let _ = self.changed.wait_timeout_while(state, FLUSH_TIMEOUT, |state| !state.has_ended);
@@ -160,7 +160,7 @@ impl AuditLog {
         self.state.lock().expect("no holder panics")
     }
 
-    /// Writes until the end, unless somebody else does.
+    /// Writes until the end. Returns at once if another thread has taken the file.
     fn write_all(&self) {
         let Some(mut log) = self.log.lock().expect("no holder panics").take() else { return };
         let (mut errors, mut reported_lost) = (Throttle::new(1, 10_000), 0);
@@ -206,7 +206,7 @@ impl AuditLog {
         }
     }
 
-    /// As the configuration that comes with Apache has its audit log, in UTC.
+    /// Formats the events as Apache's default logging configuration does, in UTC.
     fn text(&self, part: &[(WallMs, Audited)]) -> String {
         let mut text = String::new();
         for (wall, audited) in part {
@@ -254,7 +254,7 @@ impl AuditFile {
             self.rotate()?;
         }
         if let Err(error) = self.file.write_all(text) {
-            // Or the next line would go on where this one broke off.
+            // Otherwise the next line would continue the broken one.
             self.file.set_len(self.bytes)?;
             return Err(error);
         }
@@ -326,7 +326,7 @@ mod tests {
         assert!(text.ends_with("user=me\toperation=serverStop\tresult=invoked\n"));
     }
 
-    /// What a full disk does. /dev/full says so for every write.
+    /// /dev/full fails every write as a full disk does.
     #[test]
     fn on_a_full_disk_lines_are_lost_or_writes_refused() {
         let start = |config: AuditConfig| {

@@ -104,7 +104,7 @@ impl Worker {
                 let Some(file) = self.snapshot.take() else { return };
                 let path = dirs.snapshot_path(zxid);
                 let before = inode(&path);
-                // With its name it may count, so it cannot be given up for lack of room any more.
+                // Once the snapshot has its name a start may use it, so it can no longer be given up for lack of room.
                 let finished =
                     file.finish().map_err(|it| if inode(&path) == before { it } else { io::Error::other(it) });
                 self.report(zxid, finished, DiskNews::SnapshotWritten(zxid));
@@ -131,7 +131,7 @@ impl Worker {
     }
 }
 
-/// Which file has this name. If that has changed in a chore that failed, the sync of the folder has failed, which is final.
+/// The inode behind a name. If a failed task has changed it, the failure was the sync of the folder, which is final.
 fn inode(path: &Path) -> Option<u64> {
     std::fs::metadata(path).ok().map(|facts| facts.ino())
 }

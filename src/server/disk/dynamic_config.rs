@@ -1,7 +1,7 @@
 //! Writes a member's lists of servers into its configuration (disk formats 6), and the members' key beside them.
 //!
-//! The dynamic file comes first, then zoo.cfg points to it, and the file of the next list is last. So a power cut between two of
-//! them leaves a server that asks for one quorum too many, never for one too few.
+//! The dynamic file comes first, then zoo.cfg points to it, and the file of the next list is last. So a power cut
+//! between two of them leaves a server that asks for one quorum too many, never for one too few.
 
 use std::fs::{self, File};
 use std::io::{self, Write};

@@ -42,7 +42,7 @@ pub struct DiskPort {
     journal: JournalThread,
     background: BackgroundDisk,
     open_segment: Arc<OpenSegment>,
-    /// What the thread of the chores says of the room.
+    /// The background thread's news of free space.
     room: Arc<News<RoomNews>>,
     /// Reads snapshots back.
     checks: Helper<Zxid, DiskNews>,

@@ -76,7 +76,7 @@ fn unfinished(path: &Path) -> PathBuf {
     path.with_extension("tmp")
 }
 
-/// What a member keeps beside its data.
+/// A write of something that a member keeps beside its data.
 pub enum Persist {
     Epoch(EpochFile, Epoch),
     Lists(ZooCfg, Box<Lists>),
@@ -86,7 +86,7 @@ pub enum Persist {
 
 /// Why something is not on disk.
 pub enum NotPersisted {
-    /// It is written again, from its beginning, until there is room.
+    /// The disk is full. The write is repeated from its beginning until there is room.
     Yet(RoomNews),
     Failed(PersistError),
 }
@@ -112,7 +112,7 @@ impl std::fmt::Display for PersistError {
     }
 }
 
-/// Writes in the order of the requests. Tells what is on disk now.
+/// Writes in the order of the requests, and reports each write that is on disk.
 pub type EpochWriter = Helper<Persist, Result<PeerNews<'static>, NotPersisted>>;
 
 /// Starts the thread; see [`Helper::start`]. `folder`: the folder of the snapshots.

@@ -218,7 +218,8 @@ impl BootMedia for DataDirs {
     }
 }
 
-/// Locks the folder, and its file `lock`: release 0.1 knows only that, and it works also where folders cannot be locked.
+/// Locks the folder, and its file `lock`: release 0.1 knows only that, and it works also where folders cannot be
+/// locked.
 fn take_lock(folder: &Path) -> Result<[File; 2], LockError> {
     let path = folder.join("lock");
     let io_error = |error| LockError::Io { path: path.clone(), error };

@@ -151,7 +151,8 @@ pub fn read_for_standalone(dirs: &DataDirs) -> Result<Option<Label>, IdentityErr
     Ok(label)
 }
 
-/// After it has read them. Errors: the configuration disowns the data's list of servers.
+/// Writes the label after the server has read its data, and gives the replica its identity. Errors: the configuration
+/// disowns the data's list of servers.
 pub fn adopt(dirs: &DataDirs, before: Option<Label>, booted: &mut Booted) -> Result<(), IdentityError> {
     let mut label = label_for(&booted.replica, before)?;
     let mut written = Ok(());
@@ -163,7 +164,7 @@ pub fn adopt(dirs: &DataDirs, before: Option<Label>, booted: &mut Booted) -> Res
         );
         // The tree is empty, and tells nothing of the data.
         label.identity = before.and_then(|before| before.identity);
-        // Before an epoch is promised, which would cover the traces.
+        // The note must be written before an epoch is promised, which would hide the traces of the damage.
         written = booted.replica.note().map_or(Ok(()), |note| dirs.write_note(&note));
     }
     if let Err(error) = written.and_then(|()| dirs.write_label(&label)) {

@@ -179,7 +179,7 @@ pub fn prepare_segment(
     };
     if sync { draft.finish() } else { draft.finish_unsynced() }?;
     if let Some(old) = recycle {
-        // It has another size, as every packed file has, or another name under which its bytes are kept.
+        // The old file has another size, as every packed file has, or another name under which its bytes are kept.
         let _ = if sync { durable::remove(old) } else { fs::remove_file(old) };
     }
     Ok(())

@@ -1,17 +1,17 @@
 //! The thread that writes the journal, with one blocking, synced write at a time.
 //!
-//! Not the ring, on purpose. On a disk with a volatile cache and no FUA (most virtual disks) a synced write is a
-//! write and a flush of the cache. Of an asynchronous write the kernel starts that flush from a worker thread of its
-//! own (`kworker/...-dio`), on the CPU the disk's interrupt came to; beside a busy thread that worker waits for the
-//! next scheduler tick, 4 ms at 250 Hz, and every client with it. A blocking write flushes from its own thread, and
-//! that thread may ask for the shortest time slice there is: the scheduler (EEVDF, Linux 6.12) then lets it run the
-//! moment the disk answers. It needs no privilege, and where it is not understood nothing is lost but latency.
+//! The journal does not use io_uring, on purpose. On a disk with a volatile cache and no FUA (most virtual disks), a
+//! synced write is a write and a flush of the cache. For an asynchronous write the kernel starts that flush from a
+//! worker thread of its own (`kworker/...-dio`), on the CPU that got the disk's interrupt. Beside a busy thread that
+//! worker waits for the next scheduler tick, 4 ms at 250 Hz, and so does every client. A blocking write flushes from
+//! its own thread, which may ask for the shortest time slice. The scheduler (EEVDF, Linux 6.12) then runs it the moment
+//! the disk answers. This needs no privilege, and an older kernel costs only latency.
 //!
-//! Nor the ring on a disk that needs no flush. The kernel begins a ring's write on the thread that submits it, and may
-//! wait there for the file system: for its log, to change the file's time, or for a thaw. Forced onto a worker of the
-//! kernel, the write pays for the same thread switch as here, without the short slices.
+//! io_uring is no better on a disk that needs no flush. The kernel begins a ring's write on the thread that submits it,
+//! and may wait there for the file system: for its log, to change the file's time, or for a thaw. Forced onto a worker
+//! of the kernel, the write pays for the same thread switch as here, without the short slices.
 //!
-//! It takes two thread switches to pass on a batch and to hear of its end. A single client pays for them with every
+//! It takes two thread switches to pass on a batch and to learn of its end. A single client pays for them with every
 //! write, so that no client ever waits for the disk with a read or a ping.
 
 use std::io;
@@ -40,11 +40,11 @@ struct Shared {
     activity: Arc<JournalActivity>,
 }
 
-/// What only the thread has.
+/// The state of the journal's thread.
 struct Writer {
     settings: DiskSettings,
     open: Option<JournalFile>,
-    /// Is told each segment in which a first batch has landed.
+    /// The packer is sent each segment in which a first batch has landed.
     packer: Option<mpsc::Sender<SegmentId>>,
 }
 

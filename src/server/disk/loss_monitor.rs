@@ -1,8 +1,9 @@
 //! Notices when the files of a running server are deleted, moved or replaced.
 //!
-//! Writes to an open file succeed even when it has no name any more, so the journal cannot tell. A thread compares what is open
-//! with what the names lead to. If they differ it stops the server, and leaves a mark for the next start: `ringkeeper.lost` beside
-//! the folder. If the directory is gone as well, the mark lies higher up, so that the directory can be moved back.
+//! Writes to an open file succeed even when it has no name any more, so the journal cannot tell. A thread compares what
+//! is open with what the names lead to. If they differ it stops the server, and leaves a mark for the next start:
+//! `ringkeeper.lost` beside the folder. If the directory is gone as well, the mark lies higher up, so that the
+//! directory can be moved back.
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
@@ -22,7 +23,7 @@ use crate::executor::stop::Stop;
 
 const INTERVAL: Duration = Duration::from_millis(250);
 
-/// How long the end of a server waits for the last look, and for the mark.
+/// How long the end of a server waits for the last check, and for the mark.
 const FINISH_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// No segment has this number.
@@ -31,7 +32,8 @@ const NO_SEGMENT: u64 = u64::MAX;
 /// The segment that is being written.
 #[derive(Debug, Default)]
 pub struct OpenSegment {
-    /// Where the last batch went, unless the replica has given that segment up since. An executor sets it, so it has no lock.
+    /// Where the last batch went, unless the replica has given that segment up since. An executor sets it, so it has no
+    /// lock.
     current: AtomicU64,
     opened: Mutex<Option<Arc<Opened>>>,
 }
@@ -57,7 +59,7 @@ impl OpenSegment {
         }
     }
 
-    /// The journal's thread has opened a segment. Without a descriptor to spare, only the folders are watched.
+    /// The journal's thread has opened a segment. Without a descriptor to spare, only the folders are monitored.
     pub fn on_opened(&self, segment: SegmentId, file: &File) {
         let opened = file.try_clone().and_then(|file| Ok(Opened { segment, bytes: file.metadata()?.len(), file }));
         *self.opened.lock().unwrap_or_else(PoisonError::into_inner) = opened.ok().map(Arc::new);
@@ -74,7 +76,8 @@ impl OpenSegment {
     }
 }
 
-/// What has become of the name of an open file or folder; `None` if nothing, or if that cannot be told.
+/// Whether the name of an open file or folder is gone or replaced, as text. `None`: it is unchanged, or that is
+/// unknown.
 fn name_change(opened: &File, path: &Path) -> Option<String> {
     let what = match path.metadata() {
         Ok(named) if is_same_file(&opened.metadata().ok()?, &named) => return None,
@@ -146,14 +149,15 @@ impl LossMonitor {
 }
 
 impl MonitorHandle {
-    /// Looks once more: the server may have ended because of the loss, or right after it.
+    /// Checks once more: the server may have ended because of the loss, or right after it.
     pub fn finish(self) {
         drop(self.ending);
         let _ = self.ended.recv_timeout(FINISH_TIMEOUT);
     }
 }
 
-/// Where the mark of a folder may lie, the nearest place first: `/a/b/ringkeeper.lost`, `/a/b.ringkeeper.lost`, and so on.
+/// Where the mark of a folder may lie, the nearest place first: `/a/b/ringkeeper.lost`, `/a/b.ringkeeper.lost`, and so
+/// on.
 fn places(folder: &Path) -> Vec<PathBuf> {
     let folder = std::path::absolute(folder).unwrap_or_default();
     let place = |above: &Path| {

@@ -1,12 +1,13 @@
-//! The file `has-journal` in each data folder: how far the journal and the epochs have come (`replica/recovery/proof.rs`).
+//! The file `has-journal` in each data folder: how far the journal and the epochs have come
+//! (`replica/recovery/proof.rs`).
 //!
 //! ```text
 //!   reached=0000000300000007 accepted=00000003 current=00000003 crc=5f0c11aa
 //!   /var/lib/zookeeper/log/ringkeeper/journal.0000000000000002
 //! ```
 //!
-//! ringkeeper 0.1 writes the path alone, and reads nothing but its last part. The length never changes while a server runs, and is
-//! within one sector, so the file is overwritten in place.
+//! ringkeeper 0.1 writes the path alone, and reads nothing but its last part. The length never changes while a server
+//! runs, and is within one sector, so the file is overwritten in place.
 //!
 //! A thread keeps this file and `identity` up to date. Nobody waits for it, so a slow `dataDir` never holds up the
 //! journal.
@@ -148,7 +149,7 @@ const SYNC_EVERY: Duration = Duration::from_secs(1);
 /// How long a server that stops waits for its last note.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// What is to be on disk.
+/// The contents that the two files should have.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Ledger {
     pub note: Option<Note>,
@@ -183,7 +184,7 @@ impl NoteWriter {
         if ledger != self.submitted {
             self.submitted = ledger;
             *self.latest.lock().unwrap_or_else(PoisonError::into_inner) = ledger;
-            // If it has rung already, the thread will look.
+            // If the channel is full, the thread is about to read the latest ledger anyway.
             self.bell.iter().for_each(|bell| _ = bell.try_send(()));
         }
     }

@@ -26,17 +26,17 @@ use super::write_throttle::{JournalActivity, WriteThrottle};
 /// The nice value of the thread: other threads get more of a shared CPU.
 const NICE: i32 = 10;
 
-/// The time between two looks at a busy journal. Nobody waits for a packed file.
+/// The time between two checks of a busy journal. Nobody waits for a packed file.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// What could not be packed is tried again after so long.
+/// The time after which a segment that could not be packed is tried again.
 const RETRY: Duration = Duration::from_secs(60);
 
 /// The file is synced each time after this many bytes. One large sync at the end would delay the journal's writes.
 const SYNC_BYTES: usize = 4 << 20;
 
-/// Whoever deletes, renames or recycles a segment of a running server holds this meanwhile. Otherwise the packed file
-/// could bring a deleted name back, or be recycled in place of the file that was looked at.
+/// A thread holds this lock while it deletes, renames or recycles a segment of a running server. Otherwise the packed
+/// file could bring a deleted name back, or be recycled in place of the file that was checked.
 pub fn lock_segment_names() -> MutexGuard<'static, ()> {
     static NAMES: Mutex<()> = Mutex::new(());
     NAMES.lock().unwrap_or_else(PoisonError::into_inner)
@@ -68,16 +68,16 @@ struct Packer {
 #[derive(PartialEq, Eq, Debug)]
 enum PackOutcome {
     Packed,
-    /// It is gone, packed already, or not worth it.
+    /// The segment is gone, packed already, or not worth packing.
     Skipped,
-    /// It has another name, which would keep its blocks.
+    /// The segment has another hard link, which would keep its blocks.
     Linked,
     Damaged(String),
 }
 
 impl Packer {
     fn run(&mut self) {
-        // A full disk is told once, not for each segment.
+        // A full disk is logged once, not for each segment.
         let mut has_failed = false;
         while self.wait() {
             let Some(segment) = self.waiting.pop_last() else { continue };
@@ -127,7 +127,7 @@ impl Packer {
         if let Some(before) = self.open {
             self.waiting.insert(before);
         } else {
-            // Those of earlier runs. Without a list it is tried again with the next segment.
+            // The first call adds the segments of earlier runs. If they cannot be listed, the next call tries again.
             let Ok(all) = self.dirs.segments() else { return };
             self.waiting.extend(all.into_iter().filter(|segment| *segment < open));
         }
@@ -137,7 +137,7 @@ impl Packer {
     fn pack(&mut self, segment: SegmentId) -> io::Result<PackOutcome> {
         let path = self.dirs.segment_path(segment);
         let outcome = self.replace(segment, &path);
-        // What was read of a file that has been recycled meanwhile means nothing.
+        // If the file has been recycled meanwhile, the bytes that were read mean nothing.
         if path.try_exists().is_ok_and(|exists| !exists) { Ok(PackOutcome::Skipped) } else { outcome }
     }
 
@@ -168,7 +168,7 @@ impl Packer {
             PackOutcome::Packed => {}
             other => return Ok(other),
         }
-        // It tells an operator when the segment was written.
+        // The time shows an operator when the segment was written.
         let _ = packed.set_modified(before.modified()?);
         packed.sync_all()?;
         // To read it from the page cache would prove nothing.
@@ -229,7 +229,7 @@ mod tests {
     const SEGMENT_BYTES: u64 = 64 << 10;
     const FIRST: SegmentId = SegmentId(1);
 
-    /// A packer on a journal of lone writes, and the sender that keeps it at work.
+    /// A packer on a journal of one write in each batch, and the sender that keeps it at work.
     struct Rig {
         packer: Packer,
         written: Written,

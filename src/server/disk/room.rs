@@ -1,4 +1,5 @@
-//! Measures the room on the disk, and tells a lack of it from other failures. `replica/core/space.rs` decides what to do.
+//! Measures the room on the disk, and tells a lack of it from other failures. `replica/core/space.rs` decides what to
+//! do.
 
 use std::collections::BTreeSet;
 use std::os::unix::fs::MetadataExt;
@@ -14,10 +15,10 @@ use super::set_aside::{REPLACED_KEPT, SetAside};
 /// The time between two attempts at a file that has found no room.
 pub const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
-/// The folders are listed again after so long, even if this thread has changed nothing in them.
+/// The folders are listed again after this time, even if this thread has changed nothing in them.
 const LISTING_AGE_MAX: Duration = Duration::from_secs(5);
 
-/// What is free on a file system that does not say.
+/// The free space assumed for a file system that reports none of its sizes.
 const UNLIMITED: u64 = 1 << 60;
 
 /// Whether the same may succeed when files have gone.
@@ -29,7 +30,7 @@ pub struct SpaceMeter {
     dirs: DataDirs,
     /// The volumes without what is free, and when they were listed.
     listed: Option<(Room, Instant)>,
-    /// What is set aside and cannot be deleted.
+    /// Paths that are set aside and cannot be deleted.
     stuck: BTreeSet<PathBuf>,
 }
 
@@ -108,7 +109,7 @@ fn device(folder: &Path) -> Option<u64> {
     fs::metadata(folder).ok().map(|facts| facts.dev())
 }
 
-/// What the files below a folder take. `counted`: those with several names that have been seen.
+/// The size of the files below a folder. `counted`: the files with several hard links that have been seen.
 fn bytes_below(folder: &Path, counted: &mut BTreeSet<(u64, u64)>) -> u64 {
     let Ok(entries) = fs::read_dir(folder) else { return 0 };
     let bytes = |entry: fs::DirEntry| match entry.metadata() {

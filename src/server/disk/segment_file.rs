@@ -16,10 +16,10 @@ use zerocopy::{FromZeros, IntoBytes};
 use super::files::DataDirs;
 use super::journal_file::{Block, refuses_direct_io};
 
-/// Going back unpacks the journal behind so many snapshots: the newest may turn out to be damaged.
+/// A downgrade unpacks the journal behind this many snapshots, because the newest may turn out to be damaged.
 const SNAPSHOTS_UNPACKED: usize = 2;
 
-/// It leaves room for so many segments, so that the server can still work.
+/// A downgrade leaves room for this many segments, so that the server can still work.
 const SEGMENTS_OF_ROOM: u64 = 2;
 
 /// A file that is read through the page cache.

@@ -1,7 +1,8 @@
 //! Data that no start reads, kept for the operator while there is room: replaced histories and damaged files.
 //!
-//! A history that is replaced as a whole keeps its files under second names, in `ringkeeper/replaced.<16 hex>` of each directory.
-//! Such a folder reads like a data directory. The files take room of their own only once the server has given them up.
+//! A history that is replaced as a whole keeps its files under second names, in `ringkeeper/replaced.<16 hex>` of each
+//! directory. Such a folder reads like a data directory. The files take room of their own only once the server has
+//! given them up.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -16,7 +17,7 @@ use super::files::{DataDirs, error_with_advice};
 /// How many replaced histories a regular purge leaves.
 pub const REPLACED_KEPT: usize = 2;
 
-/// What goes together: a damaged file, or the folders of one replaced history.
+/// Files that are deleted together: a damaged file, or the folders of one replaced history.
 pub struct SetAside {
     pub paths: Vec<PathBuf>,
     pub is_replaced: bool,
@@ -83,7 +84,7 @@ fn link_all(dirs: &DataDirs, name: &str, below: SegmentId) -> io::Result<()> {
 }
 
 fn link(file: &Path, to: &Path) -> io::Result<()> {
-    // Of an attempt that was given up.
+    // An abandoned attempt may have left this name.
     let _ = fs::remove_file(to);
     // Some file systems have no hard links.
     fs::hard_link(file, to).or_else(|_| fs::copy(file, to).map(drop))

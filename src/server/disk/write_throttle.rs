@@ -1,7 +1,8 @@
-//! How fast a new segment is filled with zeros. Whoever syncs on the same disk waits for the zeros that were written before.
+//! Limits how fast a new segment is filled with zeros, or an old one packed. A sync on the same disk waits for all
+//! bytes that were written before it.
 //!
-//! So the filling only keeps ahead of the journal. It does not hurry in a short pause of the journal either: between two epochs the
-//! journal rests while the epoch files are synced, and every client waits for them.
+//! So the filling only keeps ahead of the journal. It does not hurry in a short pause of the journal either: between
+//! two epochs the journal rests while the epoch files are synced, and every client waits for them.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
@@ -11,13 +12,13 @@ use std::time::{Duration, Instant};
 /// the moment when the old one, which was half full at the start, is full.
 const LEAD: u64 = 4;
 
-/// A journal that has not written for so long has no clients, or waits for this segment.
+/// A journal that has not written for this time has no clients, or waits for this segment.
 const IDLE_AFTER: Duration = Duration::from_millis(25);
 
-/// After so long a slice may follow the next batch. Snapshots wait for the same thread.
+/// After this time a slice may follow the next batch, because snapshots wait for the same thread.
 const REST: Duration = Duration::from_millis(10);
 
-/// The time between two looks at the journal.
+/// The time between two checks of the journal.
 const POLL_INTERVAL: Duration = Duration::from_micros(500);
 
 /// The activity of the journal.
@@ -39,10 +40,10 @@ impl JournalActivity {
     }
 }
 
-/// The filling of one segment, or its packing.
+/// Throttles the filling or the packing of one segment.
 pub struct WriteThrottle<'a> {
     activity: &'a JournalActivity,
-    /// The journal's bytes at the beginning, and at the last look.
+    /// The journal's bytes at the beginning, and at the last check.
     before: u64,
     seen: u64,
     /// When they were last seen to grow.
@@ -60,7 +61,7 @@ impl WriteThrottle<'_> {
         self.give_way_polling(filled, POLL_INTERVAL);
     }
 
-    /// With `interval` between two looks at the journal. Each costs a thread switch.
+    /// As [`WriteThrottle::give_way`], with `interval` between two checks of the journal. Each costs a thread switch.
     pub fn give_way_polling(&mut self, filled: u64, interval: Duration) {
         let since = Instant::now();
         while self.must_wait(filled, since, Instant::now()) {

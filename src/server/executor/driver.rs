@@ -53,9 +53,9 @@ pub struct ShardSide<S> {
     pub to_replica: Route<ToReplica>,
     /// `None` when the replica is here.
     pub from_replica: Option<Inbox<ToShard>>,
-    /// Without room in it no client may write. `None`: nothing depends on that.
+    /// While the audit log is full, no client may write. `None`: writes do not depend on it.
     pub audit_log: Option<Arc<AuditLog>>,
-    /// Judges clients that come with Kerberos; `None` when there are none.
+    /// Authenticates clients that come with Kerberos; `None` when there are none.
     pub logins: Option<Logins<ConnId>>,
 }
 
@@ -127,10 +127,10 @@ const TICK: u64 = u64::MAX - 1;
 const ACCEPT: u64 = u64::MAX - 2;
 const ALARM: u64 = u64::MAX - 3;
 
-/// How long the replica handles mail from shards before it hears other members and the disk again.
+/// How long the replica handles mail from shards before it turns to other members and the disk again.
 const ORDERING_MAX: Duration = Duration::from_millis(2);
 
-/// The clock is read once for so many small writes.
+/// The clock is read once for this many small writes.
 const UNTIMED_WRITES: usize = 16;
 
 /// How long a stopping server waits for clients to read their last replies, in milliseconds.
@@ -352,7 +352,8 @@ impl<S: ShardMachine, R: ReplicaMachine> Driver<S, R> {
         }
     }
 
-    /// Lets the replica hear the shards and the disk, and a shard here hear the replica.
+    /// Gives the replica the news from shards, members and the disk. Then gives a shard on this executor the replica's
+    /// mail.
     fn exchange(&mut self, now: Now) -> bool {
         let Some(replica) = &mut self.replica else { return false };
         let out = &mut self.replica_out;
@@ -589,7 +590,7 @@ impl ShardMail {
     }
 }
 
-/// Lets the replica hear the mail of shards, for [`ORDERING_MAX`] at most.
+/// Gives the replica the mail of shards, for [`ORDERING_MAX`] at most.
 fn feed_replica(
     machine: &mut impl ReplicaMachine,
     replica_backlog: &mut VecDeque<ToReplica>,

@@ -10,14 +10,14 @@ use super::sync::atomic::Ordering::{Acquire, Release};
 use super::sync::{Arc, Condvar, Mutex, MutexGuard};
 use super::wake::Wake;
 
-/// The executor's handle of the thread. When it is dropped, the thread ends after the orders that it has got.
+/// The executor's handle of the thread. When it is dropped, the thread ends after the requests that it has got.
 pub struct Helper<Request, Reply> {
     requests: mpsc::Sender<Request>,
     replies: Arc<News<Reply>>,
 }
 
 impl<Request: Send + 'static, Reply: Send + 'static> Helper<Request, Reply> {
-    /// Starts the thread. `work` must return when the channel of orders is closed. Call this from a thread that may run
+    /// Starts the thread. `work` must return when the channel of requests is closed. Call this from a thread that may run
     /// on every CPU of the process, because the new thread inherits its CPUs. Blocking work must not have to wait for
     /// the executor's CPU.
     ///

@@ -1,7 +1,8 @@
-//! Logins by Kerberos. The system's library reads files and asks the KDC, so a thread beside the executor calls it. Only the
-//! connection whose token it is waits.
+//! Logins by Kerberos. The system's library reads files and asks the KDC, so a thread beside the executor calls it.
+//! Only the connection whose token it is waits.
 //!
-//! The exchange is RFC 4752's: tokens until both know each other, then an offer of protection, which here is none, and its acceptance.
+//! The exchange is RFC 4752's: tokens until both know each other, then an offer of protection, which here is none, and
+//! its acceptance.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;

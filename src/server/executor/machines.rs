@@ -49,8 +49,8 @@ pub trait ReplicaMachine: Send + 'static {
     fn on_disk(&mut self, news: DiskNews, now: Now, out: &mut replica::Effects);
     fn on_peer(&mut self, news: PeerNews<'_>, now: Now, out: &mut replica::Effects);
     fn on_reload(&mut self, what: Reload, media: &dyn BootMedia, now: Now, out: &mut replica::Effects);
-    /// `on_reload` in two halves, with the reading on another thread. `None`: the machine knows only `on_reload`, and its
-    /// executor waits for the disk.
+    /// `on_reload` in two halves, with the reading on another thread. `None`: the machine knows only `on_reload`, and
+    /// its executor waits for the disk.
     #[doc(hidden)]
     fn rereading(&self, _what: Reload) -> Option<Rereading> {
         None
@@ -73,17 +73,18 @@ pub trait ReplicaMachine: Send + 'static {
     /// Once, where the list of servers may change: the members' key as it was kept, and random bytes for a new one.
     #[doc(hidden)]
     fn on_keys(&mut self, _kept: Option<[u8; 32]>, _fresh: [u8; 32]) {}
-    /// The members' key, for the driver to keep, and to judge callers by.
+    /// The members' key, for the driver to keep, and to authenticate callers by.
     #[doc(hidden)]
     fn members_key(&self) -> Option<&[u8; 32]> {
         None
     }
-    /// What the driver keeps beside the data.
+    /// The note and the identity, which the driver keeps beside the data.
     #[doc(hidden)]
     fn ledger(&self) -> Ledger {
         Ledger::default()
     }
-    /// News of the room on the disk. For a machine that does not know this method, a lack of room is a failure like any other.
+    /// News of the room on the disk. For a machine that does not know this method, a lack of room is a failure like any
+    /// other.
     #[doc(hidden)]
     fn on_room(&mut self, news: RoomNews, now: Now, out: &mut replica::Effects) {
         let what = "the disk is full".to_owned();
@@ -229,7 +230,7 @@ impl ReplicaMachine for replica::Replica {
     }
 }
 
-/// The executor's end. A turn without errands pays one load of a flag.
+/// The executor's end of the control thread's calls. A turn without calls pays one load of a flag.
 pub struct MachineCalls<M, E>(Arc<News<MachineCall<M, E>>>);
 
 impl<M: 'static, E: 'static> MachineCalls<M, E> {

@@ -164,7 +164,7 @@ impl<T> Inbox<T> {
     }
 }
 
-/// The way of mail to another state machine.
+/// How messages reach another state machine.
 pub enum Route<T> {
     /// The receiver is on this executor.
     Local,

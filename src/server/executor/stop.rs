@@ -3,7 +3,7 @@
 //! ```text
 //!   Starting --the journal's first batch is on disk--> Running --signal--> Leaving
 //!
-//!   Leaving ---left---> Quieting --every shard read its last--> (replica drains, its log lands) --> Flushed
+//!   Leaving ---left--> Quiescing --every shard read its last--> (replica drains, its log lands) --> Flushed
 //!      \                                                                                              |
 //!       +--------------- halt: a disk failed ----------------> Halted                  last replies, close
 //! ```

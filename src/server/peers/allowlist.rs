@@ -1,8 +1,9 @@
-//! Who may call without a proof: the ports for members take connections from members' hosts.
+//! The allowlist of the ports for members: connections from members' hosts are accepted without a proof.
 //!
-//! Without TLS whoever speaks on these ports is believed. So a caller's address has to be one of a member's, as the list of servers
-//! has it; anybody else must prove something (`hearing.rs`). What is behind a name changes: when somebody unknown calls, the names
-//! are looked up anew, away from the executor, and the caller waits for that: at most one question a second for each name.
+//! Without TLS these ports trust every connection. So a caller's address must be that of a member in the list of
+//! servers; any other caller must authenticate (`unauthenticated.rs`). The addresses of a name change, so a call from
+//! an unknown address causes a new lookup of all names, away from the executor, and the caller waits for it. Each name
+//! is looked up at most once a second.
 //!
 //! | the list of servers says | who may call |
 //! |---|---|
@@ -12,8 +13,8 @@
 //! | anything | this machine: a joiner beside this member, or a sidecar that passes calls on |
 //! | nothing but loopback addresses | they stand for hosts; of the others only `127.0.0.1` and `::1`, from where the kernel calls |
 //!
-//! `ringkeeper.peerAddresses` names networks besides, for members whose addresses are translated on the way and observers
-//! that are in no list; or `any`.
+//! `ringkeeper.peerAddresses` names networks besides, for members whose addresses are translated on the way and
+//! observers that are in no list; or `any`.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream};
@@ -25,16 +26,16 @@ use ringkeeper_wire::base::{Instant, PeerAddress};
 use super::resolve::{LookupFor, Resolver};
 use super::routes;
 
-/// From where connections are taken, as the configuration has it.
+/// The configured sources of connections.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Allowed {
-    /// Of the members.
+    /// The hosts of the members.
     pub hosts: Vec<String>,
-    /// Besides them; `None` = from everywhere.
+    /// Further networks; `None` allows every address.
     pub networks: Option<Vec<IpNet>>,
 }
 
-/// Which callers are let in, and those that wait until their names are looked up.
+/// The allowed addresses, and the callers that wait for a lookup of names.
 pub struct Allowlist {
     /// `None`: from everywhere.
     members: Option<BTreeMap<String, Host>>,
@@ -89,8 +90,8 @@ impl Allowlist {
         callers
     }
 
-    /// These hosts may call from now on. A host that leaves the list stays here until the server restarts: it must be able to
-    /// hear that it was removed.
+    /// These hosts may call from now on. A host that leaves the list stays here until the server restarts: it must be
+    /// able to learn that it was removed.
     pub fn admit(&mut self, hosts: Vec<String>) {
         let Some(members) = &mut self.members else { return };
         for host in hosts {
@@ -125,13 +126,14 @@ impl Allowlist {
         members.filter(move |(_, host)| host.addresses.iter().any(is_its)).map(|(name, _)| name)
     }
 
-    /// What the list of servers calls whoever calls from there. From another address it may be any member.
+    /// The listed host names for a caller's address. A caller from another address may be any member, and gets all
+    /// names.
     pub fn names_of(&self, from: IpAddr) -> Vec<String> {
         let names: Vec<String> = self.hosts_at(from).cloned().collect();
         if names.is_empty() { self.members.iter().flat_map(BTreeMap::keys).cloned().collect() } else { names }
     }
 
-    /// Somebody calls. `None`: it is known only when names have been looked up; see [`Allowlist::next_verdict`].
+    /// Checks a new caller. `None`: the verdict must wait for a lookup of names; see [`Allowlist::next_verdict`].
     pub fn on_call(
         &mut self,
         stream: TcpStream,
@@ -176,7 +178,7 @@ impl Allowlist {
         }
     }
 
-    /// The next caller of whom it is known by now whether it may be let in.
+    /// The next waiting caller that can be decided now.
     pub fn next_verdict(&mut self, now: Instant) -> Option<Verdict> {
         let any_resolving = self.any_resolving();
         let at = self.waiting.iter().position(|caller| {

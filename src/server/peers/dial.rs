@@ -1,10 +1,10 @@
 //! A link that does not stand yet: all addresses of a member are tried, the first that answers wins.
 //!
-//! Several addresses of one *name* may lead to the same member, so they are tried a little apart; what a losing
-//! attempt leaves at the other end is a connection that says nothing.
+//! Several addresses of one *name* may lead to the same member, so they are tried a little apart; what a losing attempt
+//! leaves at the other end is a connection that sends nothing.
 //!
-//! Members know each other by their listed addresses, so a dial begins at this member's. Where that cannot be bound, or leads nowhere,
-//! the kernel's choice is tried next.
+//! Members know each other by their listed addresses, so a dial begins at this member's. Where that cannot be bound, or
+//! leads nowhere, the kernel's choice is tried next.
 
 use std::collections::VecDeque;
 use std::io;
@@ -25,13 +25,13 @@ use crate::executor::engine::{Interest, Poller};
 pub struct Dial {
     pub deadline: Instant,
     timeout_ms: u64,
-    /// What the member is called, by all its addresses.
+    /// The host of each of the member's addresses.
     pub hosts: Vec<String>,
     /// Names not yet answered.
     pub names: usize,
     /// Connections under way: their number at the poller, and the socket.
     pub attempts: Vec<(u32, TcpStream)>,
-    /// Further ways, for when the first do not answer.
+    /// Further candidates, in case the first do not answer.
     pub later: VecDeque<Candidate>,
     pub last_start: Instant,
 }
@@ -83,7 +83,7 @@ pub fn connect(from: Option<IpAddr>, to: SocketAddr) -> io::Result<TcpStream> {
     Ok(socket.into())
 }
 
-/// What became of an attempt the poller woke us for: `None` while it is still under way.
+/// The result of an attempt that the poller has reported; `None` while it is still connecting.
 pub fn outcome(stream: &TcpStream) -> Option<io::Result<()>> {
     if let Err(error) = stream.take_error().and_then(|error| error.map_or(Ok(()), Err)) {
         return Some(Err(error));
@@ -197,7 +197,7 @@ impl Peers {
 
     pub(super) fn check_attempts(&mut self, poller: &Poller, now: Now) {
         for id in std::mem::take(&mut self.woken) {
-            // It may have been decided since, by another attempt's event.
+            // Another attempt's event may have decided the dial since.
             let Some(dial) = dialling(&mut self.links, id) else { continue };
             let mut won = None;
             let mut failed = Vec::new();
@@ -246,7 +246,7 @@ impl Peers {
         }
     }
 
-    /// The link stands, and the replica will be told.
+    /// Opens the link. The replica will get `Connected`.
     pub(super) fn establish(&mut self, id: LinkId, serial: u32, transport: Transport) {
         let Some(link) = self.links.get_mut(&id) else { return };
         (link.state, link.failure) = (LinkState::Open(Conn::new(transport, serial)), None);

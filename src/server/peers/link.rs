@@ -1,4 +1,4 @@
-//! One connection to another member, from the moment it stands: what waits to be sent, and what is left after a close.
+//! An established connection to another member: its output queue, and what is left of it after a close.
 
 use std::collections::VecDeque;
 use std::io::IoSlice;
@@ -33,7 +33,7 @@ pub enum Sent {
 /// Pieces handed to the kernel with one call (IOV_MAX is 1024).
 const PIECES_MAX: usize = 128;
 
-/// From how many bytes on a piece is not copied.
+/// A piece of at least this size is not copied.
 const LARGE_BYTES: usize = 4096;
 
 impl Output {
@@ -117,16 +117,16 @@ impl Output {
     }
 }
 
-/// A link that stands.
+/// An established link.
 pub struct Conn {
     pub transport: Transport,
     /// Its number at the poller.
     pub serial: u32,
     /// Bytes, or the end, may be waiting in the socket.
     pub readable: bool,
-    /// It is in the list of those to be read.
+    /// The link is in `Peers::ready`.
     pub queued: bool,
-    /// It is in the list of those with something to send.
+    /// The link is in `Peers::dirty`.
     pub dirty: bool,
     /// The peer has sent its last byte: read on until the end shows.
     pub ended: bool,
@@ -137,7 +137,8 @@ pub struct Conn {
 }
 
 impl Conn {
-    /// Whatever may be there already is looked at first, the end included: the poller may have told of it before there was a link.
+    /// A new link counts as readable and ended, so that the first turn reads it: the poller may have reported bytes or
+    /// the end before the link existed.
     pub fn new(transport: Transport, serial: u32) -> Conn {
         Conn {
             transport,

@@ -47,7 +47,7 @@ impl PeerPorts {
     }
 }
 
-/// What could not be bound.
+/// An address that could not be bound, and why.
 #[derive(Debug)]
 pub struct Unbound {
     pub listen: PeerListen,
@@ -58,17 +58,17 @@ pub struct Unbound {
 #[derive(Debug)]
 pub enum BindError {
     Failed(Unbound),
-    /// The pause between two attempts said so.
+    /// The pause between two attempts was interrupted.
     Interrupted,
 }
 
-/// As Java's sockets have it; members are few.
+/// The default of Java's sockets; members are few.
 pub(super) const BACKLOG: i32 = 50;
 
-/// Between two attempts. ZK: QuorumCnxManager.Listener.
+/// The pause between two attempts. ZK: QuorumCnxManager.Listener.
 pub const RETRY_PAUSE_MS: i64 = 1_000;
 
-/// Of so many failed attempts one is logged.
+/// One of this many failed attempts is logged.
 const LOGGED_EVERY: u32 = 10;
 
 /// Binds all of them. `attempts` each (`electionPortBindRetry`; 0 = for ever); `pause` waits [`RETRY_PAUSE_MS`] and

@@ -81,7 +81,7 @@ pub struct Peers {
     handshaker: Option<TlsHandshaker>,
     epochs: EpochWriter,
     oracle: Option<Oracle>,
-    /// `None`: whoever may call is believed.
+    /// `None`: members do not authenticate by SASL.
     guard: Option<SaslGuard>,
     /// Accepted links that the replica does not know of.
     unauthenticated: BTreeMap<LinkId, unauthenticated::Unauthenticated>,
@@ -91,7 +91,7 @@ pub struct Peers {
     keys: Option<unauthenticated::Keys>,
     keepalive: KeepAlive,
     warnings: Throttle,
-    /// Limits log lines about strangers, so that other lines are not lost.
+    /// Limits log lines about unknown peers, so that other lines are not lost.
     refusals: Throttle,
     /// Emptied by `carry_out`; kept for its capacity.
     spare: Vec<PeerEffect>,
@@ -100,7 +100,7 @@ pub struct Peers {
 struct Listener {
     port: PeerPort,
     listener: TcpListener,
-    /// Its number at the poller, once it is watched.
+    /// Its number at the poller, once it is registered.
     serial: Option<u32>,
     /// More may wait to be accepted.
     pending: bool,
@@ -120,7 +120,7 @@ struct Link {
     output: Output,
     /// The replica waits for the output to be empty.
     reports_drained: bool,
-    /// Of a dial that has not come through: the last thing that went wrong.
+    /// The last failure of a dial that has not connected.
     failure: Option<String>,
 }
 
@@ -132,7 +132,7 @@ impl Link {
 
 enum LinkState {
     Dialling(Dial),
-    /// A dial that came through, with this number at the poller, until the members have greeted.
+    /// The dial has connected, with this number at the poller, and the TLS handshake is running.
     Handshaking {
         serial: u32,
     },
@@ -166,8 +166,8 @@ const READ_BYTES: usize = 256 << 10;
 /// How long a closed link's last bytes may wait for the peer to take them.
 const LINGER_MS: u64 = 5_000;
 
-/// Descriptors that links may take, which clients then do not get: those others open, those that are closing, and about as
-/// many as there are members for those we dial.
+/// The descriptors that links may take, which clients then do not get: accepted links, closing links, callers that
+/// wait, and about one for each member that is dialled.
 pub const DESCRIPTORS_MAX: usize =
     traffic::ACCEPTED_MAX + traffic::LINGERING_MAX + allowlist::WAITING_MAX + tls::DESCRIPTORS_MAX + 64;
 
@@ -216,7 +216,7 @@ impl Peers {
         }
     }
 
-    /// Watches the listeners that are new. Call it before anything else.
+    /// Registers the listeners that are new. Call it before anything else.
     pub fn register(&mut self, poller: &Poller) -> io::Result<()> {
         for index in 0..self.listeners.len() {
             if self.listeners[index].serial.is_none() {
@@ -228,7 +228,7 @@ impl Peers {
         Ok(())
     }
 
-    /// Notes what the poller saw; the work is done by `receive` and `flush`.
+    /// Notes an event of the poller. `receive` and `flush` do the work.
     pub fn on_ready(&mut self, ready: Ready) {
         let serial = ready.token as u32;
         match self.owners.get(&serial) {
@@ -251,8 +251,8 @@ impl Peers {
         }
     }
 
-    /// Takes in everything there is to hear, tells it to the machine, and carries out what it wants of us in between.
-    /// Returns whether there was anything.
+    /// Reports all news to the machine, and carries out its effects on links in between. Returns whether there was any
+    /// news.
     pub fn receive(&mut self, machine: &mut impl ReplicaMachine, poller: &Poller, now: Now, out: &mut Effects) -> bool {
         self.carry_out(&mut out.peer, poller, now);
         self.persist_key(machine);
@@ -333,7 +333,7 @@ impl Peers {
                 Sent::Some => self.mark_dirty(id),
                 Sent::Full => conn.full = true,
                 Sent::Failed => {
-                    // What the peer said last is read before its end is told.
+                    // The peer's last bytes are read before its end is reported.
                     conn.write_failed = true;
                     output.clear();
                     self.mark_ready(id);
@@ -345,13 +345,14 @@ impl Peers {
         }
     }
 
-    /// Whether the next turn has something to do that nobody rings for.
+    /// Whether the next turn has work that the poller will not report.
     pub fn has_work(&self) -> bool {
         let idle = self.ready.is_empty() && self.dirty.is_empty() && self.woken.is_empty() && self.events.is_empty();
         !idle || self.listeners.iter().any(|listener| listener.pending)
     }
 
-    /// News from other threads, which ring once. Look after the bell was set.
+    /// Whether a helper thread has news. These threads wake the executor only once, so call this after
+    /// `Wake::prepare_to_sleep`.
     pub fn has_news(&self) -> bool {
         self.resolver.has_news()
             || self.epochs.has_news()
@@ -412,8 +413,6 @@ impl Peers {
         self.listeners.clear();
     }
 
-    // Telling.
-
     fn report_event(
         &mut self,
         id: LinkId,
@@ -437,7 +436,7 @@ impl Peers {
                 }
                 self.report(machine, PeerNews::Closed { link: id }, poller, now, out);
             }
-            // It connected and was lost before that could be told; the loss is told next.
+            // The link was lost before `Connected` could be reported. The loss is reported next.
             _ => {}
         }
     }

@@ -1,5 +1,6 @@
-//! The oracle of two voters: a file, kept by somebody outside the ensemble, whose first character says whether this server
-//! may go on without the other one. Read away from the executors, because it may lie on a file system that hangs.
+//! The oracle of two voters: a file, kept by somebody outside the ensemble, whose first character says whether this
+//! server may go on without the other one. Read away from the executors, because it may lie on a file system that
+//! hangs.
 //!
 //! ZK: QuorumOracleMaj.askOracle.
 

@@ -1,8 +1,8 @@
-//! Where this member listens follows its line, which a new list of servers may change, and the names in that line, which are looked
-//! up anew every few seconds. Connections that stand are kept.
+//! Rebinds this member's listeners. They follow its server line, which a new list of servers may change, and the names
+//! in that line, which are looked up anew every few seconds. Established connections are kept.
 //!
-//! Ports that the line no longer has close at once, because another member on this host may want them. An address that a name no
-//! longer has is left only for another one. Two threads do this, one for members and one for clients.
+//! Ports that the line no longer has close at once, because another member on this host may want them. An address that
+//! a name no longer has is left only for another one. Two threads do this, one for members and one for clients.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -30,13 +30,13 @@ use crate::executor::wake::Wake;
 /// The pause between two attempts to bind the ports of a new line.
 const RETRY: Duration = Duration::from_millis(20);
 
-/// The pause between two looks at the own names.
+/// The pause between two lookups of this member's names.
 const LOOKUP_INTERVAL: Duration = Duration::from_secs(2);
 
-/// A trouble that lasts is logged after so many attempts, and again after ten times as many.
+/// A lasting failure is logged after this many attempts, and again after ten times as many.
 const ATTEMPTS_UNLOGGED: u32 = 50;
 
-/// Of so many looks that find the same trouble one is logged.
+/// One of this many lookups with the same failure is logged.
 const LOOKUPS_LOGGED_EVERY: u32 = 15;
 
 #[derive(Clone)]
@@ -45,10 +45,10 @@ pub struct RebindSetup {
     pub zoo_cfg: PathBuf,
     pub(crate) had_wildcard: bool,
     pub own: Member,
-    /// Of all members.
+    /// The hosts of all members.
     pub hosts: Vec<String>,
     pub ports: PeerPorts,
-    /// The port for clients now, and what is spoken there.
+    /// The current port for clients, and its TLS mode.
     pub client: (Option<SocketAddr>, TlsMode),
     /// `secureClientPort`, which no line moves.
     pub(crate) tls_port: Option<u16>,
@@ -60,14 +60,14 @@ pub type Rebound<T> = Arc<News<Vec<T>>>;
 enum Change {
     Opened(PeerPort, TcpListener),
     Closed(PeerPort, SocketAddr),
-    /// What the own line stands for.
+    /// The addresses of this member's line.
     Addresses(Vec<IpAddr>),
 }
 
 pub struct Rebinder {
     zoo_cfg: Option<ZooCfg>,
     own: Member,
-    /// What the own line stands for, as far as is known.
+    /// The addresses of this member's line, as far as they are known.
     pub(super) addresses: Vec<IpAddr>,
     for_members: Sender<Member>,
     for_clients: Sender<Member>,
@@ -75,7 +75,8 @@ pub struct Rebinder {
 }
 
 impl Rebinder {
-    /// `bound`: the listeners for members now. `client_listeners`: the way to the acceptor. `options`: backlog and keepalive, as in [`listen`].
+    /// `bound`: the listeners for members now. `client_listeners`: the acceptor's queue. `options`: backlog and
+    /// keepalive, as in [`listen`].
     ///
     /// Errors: a thread cannot be started.
     pub fn start(
@@ -225,7 +226,8 @@ impl ClientPort {
     }
 }
 
-/// A thread that calls `follow` with the newest line, again and again. Its flag says that the line is new, until it has succeeded.
+/// A thread that calls `follow` with the newest line, again and again. Its flag says that the line is new, until it has
+/// succeeded.
 fn keep_following(
     mut own: Member,
     mut follow: impl FnMut(&Member, bool) -> io::Result<()> + Send + 'static,

@@ -15,16 +15,16 @@ use ringkeeper_wire::base::{LinkId, PeerAddress};
 use crate::executor::helper::{Helper, News};
 use crate::executor::wake::Wake;
 
-/// For what a name is looked up.
+/// The reason for a lookup.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum LookupFor {
     /// A member is dialled.
     Dial(LinkId),
-    /// Somebody calls, and may be a member.
+    /// An unknown address calls, and may be a member's.
     Caller,
 }
 
-/// What became of one question.
+/// The result of one lookup.
 #[derive(Debug)]
 pub struct Answer {
     pub asker: LookupFor,
@@ -41,12 +41,13 @@ pub type Resolver = Helper<(LookupFor, PeerAddress), Answer>;
 
 struct Lookups {
     answers: Arc<News<Answer>>,
-    /// Who asked for each name that is being looked up.
+    /// The requests that wait for each running lookup, by name.
     in_flight: Mutex<BTreeMap<String, Vec<(LookupFor, PeerAddress)>>>,
     lookup: Lookup,
 }
 
-/// Names looked up at the same time. Members are few; what a stranger sends as its address must not cost a thread each.
+/// The limit of concurrent lookups. Members are few, and the names that a hostile peer sends must not cost a thread
+/// each.
 const LOOKUPS_MAX: usize = 64;
 
 /// Addresses of one name that are of use.
@@ -101,7 +102,7 @@ impl Lookups {
     }
 }
 
-/// Asks the system. IPv4 comes first, as in Java, whose members may listen on nothing else.
+/// Asks the system. IPv4 comes first, as in ZooKeeper, whose members may listen on nothing else.
 ///
 /// Errors: the name is unknown, or has no address.
 pub fn system(host: &str) -> io::Result<Vec<IpAddr>> {

@@ -1,4 +1,5 @@
-//! Which addresses this machine has, and from which one it calls. The kernel's routes say so to a UDP socket; nothing is sent.
+//! Which addresses this machine has, and from which one it calls. The kernel's routes say so to a UDP socket; nothing
+//! is sent.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 
@@ -19,7 +20,8 @@ pub fn is_own(address: IpAddr) -> bool {
     (if address.is_ipv4() { sender(address, to) } else { usual_sender(to) }) == Some(address)
 }
 
-/// The one of this member's `listed` addresses to dial `to` from. `None`: the kernel takes one of them anyway, or none fits.
+/// The one of this member's `listed` addresses to dial `to` from. `None`: the kernel takes one of them anyway, or none
+/// fits.
 pub fn source(listed: &[IpAddr], to: SocketAddr) -> Option<IpAddr> {
     nearest(listed, to.ip()).filter(|_| usual_sender(to).is_none_or(|usual| !listed.contains(&usual)))
 }

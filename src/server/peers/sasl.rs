@@ -1,5 +1,5 @@
-//! Links whose members prove to each other who they are: the guard sees all news before the replica, and all its effects before the
-//! sockets.
+//! Links whose members prove to each other who they are: the guard sees all news before the replica, and all its
+//! effects before the sockets.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -17,8 +17,8 @@ use crate::executor::kerberos::{self, Logins, Side};
 use crate::executor::machines::ReplicaMachine;
 use crate::executor::wake::Wake;
 
-/// The guard, and its threads for Kerberos: one for callers, and one for each host that is called. So a call that waits for a silent
-/// KDC holds up neither callers nor calls that have their ticket.
+/// The guard, and its threads for Kerberos: one for callers, and one for each host that is called. So a call that waits
+/// for a silent KDC holds up neither callers nor calls that have their ticket.
 pub struct SaslGuard {
     guard: Guard,
     accepts: Option<Logins<LinkId>>,
@@ -83,22 +83,22 @@ impl Peers {
     ) {
         match self.ask_guard(poller, now, |guard, first| guard.on_news(&news, now.mono, first)) {
             None | Some(Heard::Same) => self.deliver(machine, news, now, out),
-            Some(heard) => self.report_filtered(machine, heard, now, out),
+            Some(filtered) => self.report_filtered(machine, filtered, now, out),
         }
     }
 
-    fn report_filtered(&mut self, machine: &mut impl ReplicaMachine, heard: Heard, now: Now, out: &mut Effects) {
+    fn report_filtered(&mut self, machine: &mut impl ReplicaMachine, filtered: Heard, now: Now, out: &mut Effects) {
         if let Some(link) = self.guard.as_mut().and_then(|guarded| guarded.guard.take_proven()) {
             self.on_authenticated(link, machine, now, out);
         }
-        match heard {
+        match filtered {
             Heard::Bytes(link, bytes) => self.deliver(machine, PeerNews::Bytes { link, bytes: &bytes }, now, out),
             Heard::Closed(link) => self.deliver(machine, PeerNews::Closed { link }, now, out),
             Heard::Same | Heard::Nothing => {}
         }
     }
 
-    /// Gives the guard the answers of Kerberos, and ends the calls that are not believed.
+    /// Gives the guard the answers of Kerberos, and ends the calls that failed to authenticate.
     pub(super) fn poll_guard(
         &mut self,
         machine: &mut impl ReplicaMachine,
@@ -109,17 +109,17 @@ impl Peers {
         let Some(guarded) = &self.guard else { return };
         let tickets: Vec<_> = guarded.threads().flat_map(Logins::take_news).collect();
         for (link, news) in tickets {
-            if let Some(heard) =
+            if let Some(filtered) =
                 self.ask_guard(poller, now, |guard, first| guard.on_ticket(link, news, now.mono, first))
             {
-                self.report_filtered(machine, heard, now, out);
+                self.report_filtered(machine, filtered, now, out);
                 self.carry_out(&mut out.peer, poller, now);
             }
         }
         let over = self.ask_guard(poller, now, |guard, first| guard.take_over(now.mono, first));
-        for (link, is_told) in over.unwrap_or_default() {
+        for (link, must_report) in over.unwrap_or_default() {
             self.close(link, now);
-            if is_told {
+            if must_report {
                 machine.on_dial_failed(link, "the proof by SASL is refused, or not answered");
                 self.report(machine, PeerNews::Closed { link }, poller, now, out);
             }

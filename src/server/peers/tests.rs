@@ -27,7 +27,7 @@ pub const TIMEOUT_MS: u64 = 120_000;
 /// The name "held" is not found while this is locked.
 static HOLD: Mutex<()> = Mutex::new(());
 
-/// What a machine was told.
+/// The news that a machine has got.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Event {
     Accepted(PeerPort),
@@ -45,7 +45,7 @@ pub struct Machine {
     /// Why dials have failed.
     pub failures: BTreeMap<u64, String>,
     pub echoes: bool,
-    /// Closes a link when it says something.
+    /// Closes a link when it brings bytes.
     pub closes: bool,
 }
 
@@ -313,7 +313,7 @@ fn a_dial_that_is_refused_is_closed_once() {
     let mut a = Member::new();
     let free = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
     a.dial(2, &[("127.0.0.1", free)], TIMEOUT_MS);
-    // What was queued for it goes with it.
+    // The link's queued bytes are dropped with it.
     a.wants(PeerEffect::Send { link: LinkId(2), bytes: Bytes::from_static(b"lost") });
     a.dial(4, &[], TIMEOUT_MS);
     until(&mut [&mut a], |one| one[0].machine.events.len() == 2);
@@ -342,7 +342,7 @@ fn the_first_address_that_answers_wins() {
     let free = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
     let good = b.election.port();
     a.dial(2, &[("127.0.0.1", free), ("nobody", 1), ("127.0.0.1", good)], TIMEOUT_MS);
-    // Sent before it stands: it waits.
+    // Bytes that are sent before the link is established wait for it.
     a.wants(PeerEffect::Send { link: LinkId(2), bytes: Bytes::from_static(b"hello") });
     until(&mut [&mut a, &mut b], |both| both[1].received(1) == 5);
     // A name whose first address is dead.
@@ -519,7 +519,7 @@ fn the_system_is_asked_for_names() {
     assert!(ask("no-such-name.invalid").found.is_err());
 }
 
-/// Names are looked up when somebody calls who is not known, and whoever it is waits for that.
+/// A call from an unknown address causes a lookup of names, and waits for it.
 #[test]
 fn only_members_may_call() {
     let [mut a, mut b] = [Member::with(callers("slow-elsewhere")), Member::with(callers("nowhere"))];

@@ -1,11 +1,11 @@
-//! Where a connection between members becomes secure, before anybody else hears it.
+//! The TLS handshake between members, before the replica learns of the connection.
 //!
-//! A socket that just stands comes in, whoever dialled; a [`Transport`] comes out, or the reason why there is none. Each is greeted by a thread
-//! of its own, because a handshake takes a millisecond of a processor and as long as the other side likes. The replication core goes on
-//! meanwhile: it only enciphers what it sends and reads.
+//! A newly connected socket comes in, dialled or accepted. A [`Transport`] comes out, or the reason why there is none.
+//! Each handshake has a thread of its own, because it takes a millisecond of a processor, and lasts as long as the
+//! other side likes. The replication core goes on meanwhile: it only encrypts and decrypts.
 //!
-//! [`handshake`] is all that two members say before the protocol between them begins. Whatever else they prove to each other, they say on the
-//! line that comes out.
+//! [`handshake`] is all that two members exchange before their protocol begins. Any further authentication runs over
+//! the resulting transport.
 
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind, Read, Write};
@@ -30,42 +30,43 @@ use crate::executor::helper::Helper;
 use crate::executor::machines::ReplicaMachine;
 use crate::executor::wake::Wake;
 
-/// What members speak to each other where some of them speak TLS.
+/// The TLS settings of the ports for members.
 #[derive(Clone)]
 pub struct PeerTlsSettings {
     pub keyring: Arc<Keyring>,
     /// This server speaks TLS to those that it dials (`sslQuorum`).
     pub dials_tls: bool,
-    /// Those who call need not speak TLS (`portUnification`).
+    /// Callers need not speak TLS (`portUnification`).
     pub accepts_plain: bool,
-    /// How long a caller may take to say its first byte (`ssl.quorum.handshakeDetectionTimeoutMillis`).
+    /// How long a caller may take to send its first byte (`ssl.quorum.handshakeDetectionTimeoutMillis`).
     pub detection_ms: u64,
 }
 
-/// The threads that greet. Lives on: the replication core.
+/// The threads that run handshakes. Lives on: the replication core.
 pub struct TlsHandshaker {
     pub dials_tls: bool,
     threads: Helper<HandshakeJob, HandshakeDone>,
-    /// Those who call: from where, whether members call from there, and another handle of the socket to hang up with.
+    /// Callers in a handshake: the address, whether it is in the allowlist, and a second handle of the socket for
+    /// aborting it.
     callers: BTreeMap<LinkId, (IpAddr, bool, TcpStream)>,
-    /// Links that ended before the other member had said a word, and when the replica is told.
+    /// Links that ended before the other member had sent any data, and when to report that to the replica.
     refused: Vec<(LinkId, base::Instant)>,
-    /// Where bytes are put that were records; kept for its capacity.
+    /// The buffer for decrypted bytes; kept for its capacity.
     plain: Vec<u8>,
 }
 
-/// The replica dials again as soon as it hears that a connection has ended. A member that refuses this one's certificate would be
-/// called hundreds of times in a second.
+/// The replica dials again as soon as it learns that a connection has ended. A member that refuses this one's
+/// certificate would be called hundreds of times in a second.
 const REFUSED_PAUSE_MS: u64 = 200;
 
-/// A socket that just stands.
+/// A newly connected socket.
 struct HandshakeJob {
     link: LinkId,
     stream: TcpStream,
     at: SocketAddr,
-    /// Where it came in; `None`: it was dialled.
+    /// The port that accepted the socket; `None` if it was dialled.
     port: Option<PeerPort>,
-    /// What the list of servers calls it.
+    /// The peer's host names in the list of servers.
     hosts: Vec<String>,
     timeout_ms: u64,
 }
@@ -77,7 +78,8 @@ struct HandshakeDone {
     result: HandshakeResult,
 }
 
-/// The line, and whether a certificate has come with it. `None`: it hung up before it said a word. Errors: why nobody listens to it.
+/// The transport, and whether the peer has shown a certificate. `None`: the peer hung up before its first byte. Errors:
+/// why the peer is refused.
 type HandshakeResult = Result<Option<(Transport, bool)>, String>;
 
 /// Names of one certificate that are looked up.
@@ -112,7 +114,7 @@ impl TlsHandshaker {
     }
 }
 
-/// All that two members say before the protocol between them begins.
+/// Detects TLS, runs the handshake, and checks the peer's certificate. Blocks.
 fn handshake(job: HandshakeJob, settings: &PeerTlsSettings) -> HandshakeResult {
     let HandshakeJob { stream, at, port, hosts, timeout_ms, .. } = job;
     stream.set_nonblocking(false).map_err(|error| error.to_string())?;
@@ -143,7 +145,7 @@ fn handshake(job: HandshakeJob, settings: &PeerTlsSettings) -> HandshakeResult {
     Ok(Some((Transport::secure(stream, session), is_proven)))
 }
 
-/// What a caller says first, which stays in the socket; `None` if it hangs up instead.
+/// Peeks at a caller's first byte; `None` if it hangs up instead.
 fn first_byte(stream: &TcpStream, timeout_ms: u64) -> Result<Option<u8>, String> {
     let mut first = [0];
     let peeked =
@@ -164,7 +166,8 @@ enum Plaintext {
     Refused,
 }
 
-/// Whether a caller speaks TLS that begins with this byte; nothing between members that is not TLS begins so.
+/// Whether a connection that begins with this byte is TLS. No plaintext protocol between members begins like a
+/// ClientHello.
 ///
 /// Errors: it must speak TLS, and does not.
 fn speaks_tls(first: u8, plain: Plaintext) -> Result<bool, String> {
@@ -176,7 +179,7 @@ fn speaks_tls(first: u8, plain: Plaintext) -> Result<bool, String> {
     }
 }
 
-/// A socket whose other side has some time left for all it says.
+/// A socket with one deadline for all its reads and writes.
 struct DeadlineStream<'a> {
     stream: &'a TcpStream,
     until: Instant,
@@ -209,7 +212,7 @@ impl Write for DeadlineStream<'_> {
     }
 }
 
-/// Errors: why it failed; the other side has been told if TLS has a word for it.
+/// Runs the handshake. Errors: why it failed; the other side has been sent an alert, if TLS has one for the cause.
 fn exchange_records(session: &mut Session, mut socket: impl Read + Write) -> Result<(), String> {
     let mut records = Vec::new();
     loop {
@@ -220,7 +223,7 @@ fn exchange_records(session: &mut Session, mut socket: impl Read + Write) -> Res
             return Ok(());
         }
         let record = next_record(&mut socket)?;
-        // Nothing is said in records that belong to the handshake.
+        // Handshake records carry no application data.
         if let Err(why) = session.take(&record, &mut Vec::new()) {
             session.flush(&mut records);
             let _ = socket.write_all(&records);
@@ -229,7 +232,7 @@ fn exchange_records(session: &mut Session, mut socket: impl Read + Write) -> Res
     }
 }
 
-/// One record and no more: what follows the handshake is for somebody else.
+/// Reads one record and no more: the bytes behind the handshake belong to the link.
 fn next_record(socket: &mut impl Read) -> Result<Vec<u8>, String> {
     const HEAD_BYTES: usize = 5;
     let mut record = vec![0; HEAD_BYTES];
@@ -254,11 +257,12 @@ fn explain(error: io::Error) -> String {
     }
 }
 
-/// Callers that are being greeted have two each. Known and unknown ones are counted apart, so that a flood keeps no member out.
+/// A caller in a handshake takes two descriptors. Known and unknown ones are counted apart, so that a flood keeps no
+/// member out.
 pub const DESCRIPTORS_MAX: usize = 4 * limits::UNIDENTIFIED_LINKS_MAX;
 
 impl Peers {
-    /// A dial came through. The replica hears of it when the other member has been greeted.
+    /// A dial has connected. The replica learns of it after the handshake.
     pub(super) fn handshake_dialled(
         &mut self,
         id: LinkId,
@@ -273,12 +277,12 @@ impl Peers {
             (Some(handshaker), Ok(at)) => {
                 handshaker.handshake(HandshakeJob { link: id, stream, at, port: None, hosts, timeout_ms })
             }
-            // It is gone already.
+            // The socket is closed already.
             _ => self.fail_link(id),
         }
     }
 
-    /// Somebody calls; `is_known`: from where members do. The replica hears of it when it has been greeted.
+    /// Starts a caller's handshake, after which the replica learns of it. `is_known`: its address is in the allowlist.
     pub(super) fn handshake_accepted(&mut self, caller: Caller, is_known: bool, now: Now) {
         let Caller { stream, from, port, .. } = caller;
         prepare(&stream, self.keepalive);
@@ -304,7 +308,7 @@ impl Peers {
         handshaker.handshake(HandshakeJob { link, stream, at: from, port: Some(port), hosts, timeout_ms });
     }
 
-    /// Takes in those who have been greeted. Returns whether there was any.
+    /// Handles finished handshakes. Returns whether there were any.
     pub(super) fn take_handshakes(
         &mut self,
         machine: &mut impl ReplicaMachine,
@@ -319,7 +323,7 @@ impl Peers {
                 self.on_dial_handshake(link, at, result, now);
                 continue;
             };
-            // Otherwise it had to make room for somebody else.
+            // A caller that is missing here was evicted to make room for another.
             if let Some((_, is_known, _)) =
                 self.handshaker.as_mut().and_then(|handshaker| handshaker.callers.remove(&link))
             {
@@ -359,7 +363,7 @@ impl Peers {
         }
     }
 
-    /// Tells what a link's records hold.
+    /// Decrypts a link's records, and reports the plaintext.
     pub(super) fn on_records(
         &mut self,
         id: LinkId,
@@ -396,7 +400,7 @@ impl Peers {
         }
     }
 
-    /// A connection with TLS has ended. If this member dialled and was not told a word, the replica hears of it after a pause.
+    /// A TLS connection has ended. If this member dialled and received no data, the replica learns of it after a pause.
     pub(super) fn fail_tls_link(&mut self, id: LinkId, now: Now) {
         let is_refused =
             id.0.is_multiple_of(2) && conn(&mut self.links, id).is_some_and(|it| it.transport.may_be_refused());

@@ -1,4 +1,4 @@
-//! Links that stand: accepted, read, filled, closed.
+//! Established links: accepting, reading, queueing and closing.
 
 use std::io;
 use std::net::SocketAddr;
@@ -18,10 +18,11 @@ use crate::clients::sockets::abort;
 use crate::executor::engine::{Interest, Poller};
 use crate::executor::machines::ReplicaMachine;
 
-/// Links others opened to us, at most: a stranger must not take the descriptors the journal needs.
+/// The limit of accepted links: a hostile peer must not take the descriptors that the journal needs.
 pub(super) const ACCEPTED_MAX: usize = 512;
 
-/// Accepted in one turn: fewer than may be without a name, so that each has been heard before a flood takes its place.
+/// The limit of accepts in one turn. It is below `UNIDENTIFIED_LINKS_MAX`, so that each link is read before a flood can
+/// evict it.
 const ACCEPTS_PER_TURN: usize = limits::UNIDENTIFIED_LINKS_MAX / 2;
 
 /// Links closed here that wait for the other side; one more ends the oldest.
@@ -88,7 +89,8 @@ impl Peers {
         }
     }
 
-    /// Whether the caller has a link now: as a member if it `is_known`, or else for a hearing.
+    /// Gives the caller a link: a member's if it `is_known`, or else an unauthenticated one. Returns whether it got
+    /// one.
     pub(super) fn let_in(
         &mut self,
         link: LinkId,
@@ -105,7 +107,7 @@ impl Peers {
         }
     }
 
-    /// A number for a link that somebody else opened.
+    /// The next id for an accepted link. These are odd; the replica gives even ones to its dials.
     pub(super) fn next_link(&mut self) -> LinkId {
         self.next_accepted += 2;
         LinkId(self.next_accepted - 2)
@@ -190,7 +192,7 @@ impl Peers {
     }
 
     pub(super) fn queue(&mut self, id: LinkId, bytes: Bytes) {
-        // A link that is gone, with the news under way.
+        // The link may be gone, and the replica does not know yet.
         let Some(link) = self.links.get_mut(&id) else { return };
         match &mut link.state {
             LinkState::Lost => return,

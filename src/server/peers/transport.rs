@@ -1,6 +1,6 @@
 //! A connection as a link uses it: the socket, and TLS on it if the members speak that.
 //!
-//! What a link has to say stays in its output, where it is counted, until there is room for the records that carry it.
+//! A link's bytes stay in its output, where it is counted, until there is room for the records that carry it.
 
 use std::net::TcpStream;
 
@@ -19,19 +19,19 @@ pub struct Transport {
 /// The records on their way to the other member.
 struct Records {
     session: Session,
-    /// The other member has said something since the handshake.
+    /// The other member has sent data since the handshake.
     has_received: bool,
     waiting: Vec<u8>,
     /// How many bytes of them the socket has taken.
     sent: usize,
-    /// The last one says that nothing follows.
+    /// The last record is close_notify.
     is_over: bool,
 }
 
 /// Bytes put into records at a time: encrypting them takes a tenth of a millisecond.
 const PACKED_BYTES: usize = 256 << 10;
 
-/// What is kept of a buffer for the next records.
+/// The capacity that a buffer keeps for the next records.
 const KEPT_BYTES: usize = 16 << 10;
 
 impl Transport {
@@ -57,9 +57,9 @@ impl Transport {
         }
     }
 
-    /// What the other member said in these bytes goes to the end of `plain`.
+    /// Appends the plaintext of `bytes` to `plain`.
     ///
-    /// Errors: it broke a rule of TLS, or says that this member did.
+    /// Errors: the other member broke a rule of TLS, or sent an alert.
     pub fn decrypt(&mut self, bytes: &[u8], plain: &mut Vec<u8>) -> Result<Took, String> {
         match &mut self.records {
             None => {
@@ -74,18 +74,18 @@ impl Transport {
         }
     }
 
-    /// Whether the other member has not said a word since the handshake. With TLS 1.3 whoever dials learns only then that its certificate
-    /// is refused.
+    /// Whether the other member has sent no data since the handshake. With TLS 1.3 the dialling side learns only after
+    /// the handshake that its certificate is refused.
     pub fn may_be_refused(&self) -> bool {
         self.records.as_ref().is_some_and(|records| !records.has_received)
     }
 
-    /// Whether TLS itself has something to say.
+    /// Whether TLS has records of its own to send.
     pub fn has_records(&self) -> bool {
         self.records.as_ref().is_some_and(|records| records.session.has_records())
     }
 
-    /// After the last byte of the output: makes the record that says so. `false`: there is none to be sent.
+    /// Queues close_notify, after the last byte of the output. `false`: there is none to send.
     pub fn end(&mut self) -> bool {
         let Some(records) = &mut self.records else { return false };
         if std::mem::replace(&mut records.is_over, true) {

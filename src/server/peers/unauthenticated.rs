@@ -1,11 +1,11 @@
-//! Callers from unknown addresses get a short hearing, if there is a way for them to prove something.
+//! Callers from unknown addresses get a short time to authenticate, if this member has a way to check them.
 //!
 //! | proof | then |
 //! |---|---|
-//! | a certificate (`secure.rs`), or SASL (`guarded.rs`) | the replica hears the link from its beginning |
+//! | a certificate (`tls.rs`), or SASL (`sasl.rs`) | the replica gets the link from its beginning |
 //! | a card at the election port (`zab/card.rs`) | the hosts on it are admitted; the link ends, and its caller dials again |
 //!
-//! Until then the replica knows nothing of the link. A hearing is bounded in time and bytes, and there are few at once.
+//! Until then the replica knows nothing of the link. Such links are bounded in time, in bytes and in number.
 
 use std::net::SocketAddr;
 
@@ -29,17 +29,18 @@ const CARD_MS: u64 = 1_000;
 /// A server without a card dials again as soon as it is hung up on.
 const PAUSE_MS: u64 = 100;
 
+/// An accepted link that the replica does not know of yet.
 pub struct Unauthenticated {
     from: SocketAddr,
     port: PeerPort,
     until: Instant,
     received: Vec<u8>,
-    /// It has shown nothing, and is hung up on in a moment.
+    /// The caller has shown no valid card, and is hung up on in a moment.
     is_over: bool,
 }
 
 impl Peers {
-    /// Takes a caller that has proven nothing so far. Returns whether it is heard, or was refused.
+    /// Takes a caller that has proven nothing so far. Returns false if it is refused at once.
     pub(super) fn begin_authentication(
         &mut self,
         link: LinkId,
@@ -68,7 +69,7 @@ impl Peers {
         self.keys.as_ref().filter(|_| port == PeerPort::Election)?.kept
     }
 
-    /// Tells the replica the news, unless it is of a hearing.
+    /// Gives the replica the news, unless it concerns an unauthenticated link.
     pub(super) fn deliver(
         &mut self,
         machine: &mut impl ReplicaMachine,
@@ -164,6 +165,7 @@ impl Peers {
     }
 }
 
+/// The members' key (`zab/card.rs`), which signs cards, on its way between the replica and its file.
 pub struct Keys {
     zoo_cfg: ZooCfg,
     pub kept: Option<Key>,

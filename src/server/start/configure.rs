@@ -1,4 +1,4 @@
-//! From a configuration to a running standalone server: settings for the machines, the boot, the driver.
+//! From a configuration to a running server, standalone or member: settings for the machines, the boot, the driver.
 
 use std::cell::Cell;
 use std::hash::RandomState;
@@ -35,7 +35,8 @@ use crate::disk::room::SpaceMeter;
 use crate::disk::{epochs, identity};
 use crate::executor::placement::Place;
 
-/// Serves clients until it is told to stop. The configuration was judged startable, the placement fits this machine.
+/// Runs a standalone server or a member until it is told to stop. The configuration must have been validated, and the
+/// placement must fit this machine.
 ///
 /// Errors: [`ServeError`], each saying what to change.
 pub fn run_server(config: &Config, placement: &Placement, source: Source) -> Result<(), ServeError> {
@@ -189,7 +190,7 @@ fn find_directories(config: &Config) -> Result<(), ServeError> {
 /// Enough for a burst of clients that reconnect at once; Java's own default of 50 makes them time out.
 const DEFAULT_BACKLOG: i32 = 1024;
 
-/// "Any address" means IPv6 too, where there is a port number to share: Java binds dual-stack.
+/// "Any address" means IPv6 too, where there is a port number to share: Apache binds dual-stack.
 fn addresses(config: &Config) -> Vec<(SocketAddr, TlsMode)> {
     let (client, secure) = (&config.client, &config.client.secure);
     let plain = if secure.unified { TlsMode::Either } else { TlsMode::Plain };
@@ -266,7 +267,7 @@ fn boot(
     Ok(Booted { replica: booted.replica, shards, says: booted.effects })
 }
 
-/// The data directories with a watch in hand: what is read when tells how long the parts of a boot took.
+/// The data directories, timed: the moments of the reads show how long the parts of a boot took.
 struct TimedMedia<'a> {
     dirs: &'a DataDirs,
     snapshot_read: Cell<bool>,

@@ -10,7 +10,7 @@ use ringkeeper_wire::base::Zxid;
 use crate::disk::files::{DataDirs, error_with_advice};
 use crate::disk::{identity, loss_monitor};
 
-/// What was found in the directories of a server that may start.
+/// The state of the directories of a server that may start.
 pub(super) struct DirectoryState {
     data_dir: PathBuf,
     apache: Beside,
@@ -23,7 +23,7 @@ pub(super) struct DirectoryState {
 /// Errors: why a server would not start on its directories, and what to do. The text ends with its code.
 pub fn check_directories(config: &Config) -> Result<(), String> {
     DirectoryState::in_directories(config)?;
-    // The start finds more, by reading the data. Whoever checks a configuration need not be allowed to.
+    // The start finds more, by reading the data. The user who checks a configuration may have no right to read it.
     let dirs = DataDirs::new(&config.journal.data_dir, &config.journal.data_log_dir);
     let (Ok(notes), Ok(segments), None) = (dirs.notes(), dirs.segments(), &config.ensemble) else { return Ok(()) };
     match notes.iter().find(|note| Some(&note.segment) > segments.last()) {
@@ -59,7 +59,7 @@ impl DirectoryState {
                 data_dir.display(),
                 log_dir.display()
             )),
-            // Whoever checks a configuration need not be allowed to read the data.
+            // The user who checks a configuration may have no right to read the data.
             (_, Some(mark)) if is_standalone && !found.has_data && !is_unreadable(&dirs) => Err(format!(
                 "data vanished under a running server, and is still missing. Put it back, or import a backup. \
                  To go on without it, delete {} [RK2013]",

@@ -13,7 +13,7 @@ use crate::clients::accept::TlsMode;
 use crate::clients::keyring::Keyring;
 use crate::peers::{Allowed, PeerPorts, PeerTlsSettings, RebindSetup};
 
-/// What the replica of a member must be told; `None` for a standalone server.
+/// The settings of a member's replica; `None` for a standalone server.
 pub fn ensemble_settings(config: &Config) -> Option<EnsembleSettings> {
     let ensemble = config.ensemble.as_ref()?;
     let quorum = &config.quorum;

@@ -1,7 +1,7 @@
 //! The thread that gives the allocator's free memory back to the kernel when the process comes near its limit.
 //!
-//! glibc keeps what is freed for the thread that had allocated it. A tree is read by one thread and replaced by another, so the
-//! process would keep room for several trees.
+//! glibc keeps what is freed for the thread that had allocated it. A tree is read by one thread and replaced by
+//! another, so the process would keep room for several trees.
 
 use std::time::Duration;
 use std::{fs, io, thread};
@@ -11,7 +11,7 @@ use ringkeeper_config::memory::{available, meminfo};
 
 /// Below this part of the memory nothing is done: threads that allocate wait while their heap is trimmed.
 const TRIM_PERCENT: u64 = 50;
-/// It is done again when the process has grown by this part.
+/// The heap is trimmed again when the process has grown by this part.
 const GROWTH_PERCENT: u64 = 5;
 /// The process grows no faster. So the less is left, the sooner the thread looks again.
 const GROWTH_BYTES_PER_MS: u64 = 1 << 20;

@@ -67,7 +67,7 @@ impl Board {
 /// A number that only the driver knows, with its name.
 pub type Gauge = Arc<dyn Fn() -> (&'static str, i64) + Send + Sync>;
 
-/// What does not change while the server runs.
+/// The facts that do not change while the server runs.
 #[derive(Clone)]
 pub struct Host {
     environment: Vec<(&'static str, String)>,
@@ -98,7 +98,7 @@ impl Host {
         line.expect("conf has it").1 = port.to_string();
     }
 
-    /// Adds the executors' engine and host, behind Java's lines.
+    /// Adds the executors' engine and host, behind Apache's lines.
     pub fn set_ways(&mut self, backend: &IoBackend) {
         self.environment.extend(
             [("ringkeeper.engine", backend.engine), ("ringkeeper.host", backend.host)]

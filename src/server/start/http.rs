@@ -18,7 +18,8 @@ fn ports(config: &Config) -> impl Iterator<Item = (&HttpPort, Purpose)> {
     admin.chain(config.http.metrics.iter().map(|port| (port, Purpose::Metrics)))
 }
 
-/// How many descriptors the control thread may need: for each port its connections, and a few for listening and polling.
+/// How many descriptors the control thread may need: for each port its connections, and a few for listening and
+/// polling.
 pub fn descriptors(config: &Config) -> usize {
     ports(config).count() * (limits::HTTP_CONNECTIONS_MAX + 8)
 }

@@ -1,5 +1,5 @@
-//! A server's log lines on their way to standard error. A thread of its own writes them, so nobody else waits for
-//! whoever reads there. What does not fit into the queue is dropped and counted.
+//! A server's log lines on their way to standard error. A thread of its own writes them, so nobody else waits for the
+//! reader. Lines that do not fit into the queue are dropped and counted.
 
 use std::collections::VecDeque;
 use std::io::{self, Write};
@@ -18,7 +18,7 @@ const WAITING_BYTES_MAX: usize = 1 << 20;
 /// How long the end of the process waits for the reader.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Between two attempts at a full stream that does not block.
+/// The pause between two attempts at a full stream that does not block.
 const RETRY: Duration = Duration::from_millis(10);
 
 static LINES: Lines = Lines::new();
@@ -108,7 +108,7 @@ impl Lines {
         }
     }
 
-    /// Writes for ever. When the reader has caught up, `report` hears how many lines it has missed.
+    /// Writes for ever. When the reader has caught up, `report` gets the number of lines that it has missed.
     fn write_on(&self, out: &mut impl Write, report: impl Fn(u64)) {
         let mut reported = 0;
         loop {

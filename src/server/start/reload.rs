@@ -1,4 +1,5 @@
-//! SIGHUP: a thread reads the configuration again, and hands its live settings to the machines. No executor waits for a file.
+//! SIGHUP: a thread reads the configuration again, and hands its live settings to the machines. No executor waits for a
+//! file.
 
 use std::io;
 use std::sync::Arc;
@@ -14,9 +15,9 @@ use crate::clients::accept::ConnectionLimits;
 
 /// How a server comes by new settings.
 pub struct Source {
-    /// What the configuration was made from at the start.
+    /// The sources of the configuration at the start.
     pub request: Request,
-    /// Told of each new configuration, for what is not the server's own: the level of the log.
+    /// Called with each new configuration, for settings that are not the server's own: the level of the log.
     pub on_taken: fn(&Config),
 }
 

@@ -48,11 +48,11 @@ use crate::peers::{
 pub struct Setup {
     /// Exactly one hosts the replica; shards are numbered from 0 without gaps, each on one place.
     pub places: Vec<Place>,
-    /// Client addresses, and what is spoken there; port 0 takes a free one.
+    /// Client addresses, and the TLS mode of each; port 0 takes a free one.
     pub listen: Vec<(SocketAddr, TlsMode)>,
-    /// What TLS needs; `None` where nobody speaks it.
+    /// The keys for clients' TLS; `None` if no port has TLS.
     pub keyring: Option<Arc<Keyring>>,
-    /// Who judges clients that come with Kerberos; `None` where none do.
+    /// Authenticates clients that come with Kerberos; `None` where none do.
     pub kerberos: Option<Arc<KerberosAcceptor>>,
     pub backlog: i32,
     pub keepalive: bool,
@@ -99,7 +99,7 @@ pub struct Booted<S, R> {
     pub replica: R,
     /// In the order of their numbers.
     pub shards: Vec<S>,
-    /// What the replica wants first.
+    /// The replica's first effects.
     pub says: replica::Effects,
 }
 
@@ -115,7 +115,7 @@ pub enum ServeError {
     /// An HTTP port that the operator has asked for cannot be bound.
     Http(String),
     Lock(LockError),
-    /// What TLS needs cannot be had; the text names the file and the setting.
+    /// A key or a certificate cannot be loaded; the text names the file and the setting.
     Tls(String),
     /// Clients could not log in; the text names what is missing.
     Login(String),
@@ -148,8 +148,8 @@ impl ServeError {
         }
     }
 
-    /// As Apache's (parity PX-01): 3 for a data directory that cannot be used, 4 for an HTTP port, 14 for a port for members
-    /// (CF-52), 1 for the rest; never 0 (UB-19).
+    /// As Apache's (parity PX-01): 3 for a data directory that cannot be used, 4 for an HTTP port, 14 for a port for
+    /// members (CF-52), 1 for the rest; never 0 (UB-19).
     pub fn exit_code(&self) -> u8 {
         match self {
             ServeError::Lock(_) | ServeError::Boot(_) => 3,
@@ -210,8 +210,8 @@ const ABANDON_MS: u64 = 1_000;
 /// Runs a server until SIGINT, SIGTERM or a fault. Call it from the first thread, before any other exists. The
 /// directories stay locked until the process ends.
 ///
-/// `boot` reads the data and makes the machines; `connect` is given the ways to them; `ready` is told the addresses,
-/// and what the executors got, once clients are served.
+/// `boot` reads the data and makes the machines; `connect` is given the senders of calls to them; `ready` is told the
+/// addresses, and what the executors got, once clients are served.
 pub fn serve<S: ShardMachine, R: ReplicaMachine>(
     setup: Setup,
     boot: impl FnOnce(&DataDirs, Now) -> Result<Booted<S, R>, ServeError>,
@@ -260,8 +260,8 @@ pub(super) fn serve_packing<S: ShardMachine, R: ReplicaMachine>(
         );
     }
     let booted = boot(&dirs, clock::now())?;
-    // A write may be under way however this function ends. No other server may have the directories until the last thread of
-    // this process is gone.
+    // A write may be under way however this function ends. No other server may have the directories until the last
+    // thread of this process is gone.
     std::mem::forget(lock);
     let slow_write = Duration::from_millis(setup.slow_write_ms);
     let packs = closed_segments == ClosedSegments::Pack;
@@ -290,7 +290,7 @@ pub(super) fn serve_packing<S: ShardMachine, R: ReplicaMachine>(
         let _ = thread.join();
     }
     monitor_handle.finish();
-    // The last look may have found the cause of a halt.
+    // The monitor's last check may have found the cause of a halt.
     stop.why().map_or(ended, |why| Err(ServeError::Halted(why)))
 }
 
@@ -406,14 +406,14 @@ fn banner(setup: &Setup, addresses: &[(SocketAddr, TlsMode)], backend: &IoBacken
 struct Plan<S, R> {
     stop: Arc<Stop>,
     assignments: Vec<Assignment<S, R>>,
-    /// What the replica wants first.
+    /// The replica's first effects.
     says: replica::Effects,
 }
 
 /// The listeners for other members.
 type PeerListeners = Vec<(PeerPort, TcpListener)>;
 
-/// What a member of an ensemble has beside a lone server: connections to the others, and a reader of the journal for them.
+/// Starts what only a member has: connections to the others, and a reader of the journal for them.
 fn join_ensemble(
     setup: &Setup,
     (peer_listeners, client_listeners): (PeerListeners, peers::Rebound<ClientListener>),
@@ -427,7 +427,7 @@ fn join_ensemble(
     };
     let moving = setup.moving.clone().map(start).transpose()?;
     let oracle = setup.oracle.clone().map(|path| peers::oracle::start(path, wake.clone())).transpose()?;
-    let handshaker = setup.manners.clone().map(|manners| TlsHandshaker::start(manners, wake.clone())).transpose()?;
+    let handshaker = setup.manners.clone().map(|tls| TlsHandshaker::start(tls, wake.clone())).transpose()?;
     let peers = Peers::new(
         peer_listeners,
         peers::resolve::start(wake.clone(), peers::resolve::system)?,
@@ -442,7 +442,7 @@ fn join_ensemble(
     Ok(Some((peers, stretches::start(dirs.clone(), wake.clone())?)))
 }
 
-/// What one executor's thread takes with it.
+/// The parts that move to one executor's thread.
 struct Assignment<S, R> {
     place: Place,
     shard: Option<ShardSide<S>>,
@@ -551,7 +551,7 @@ impl<S: ShardMachine, R: ReplicaMachine> Plan<S, R> {
                 .push(thread.map_err(|error| ServeError::Start(format!("no thread for {}: {error}", place.name())))?);
         }
         drop(started);
-        // Each executor says so when it runs; one that fails drops its end of the channel instead.
+        // Each executor sends its backend when it runs; one that fails drops its end of the channel instead.
         let all: Vec<IoBackend> = backends.iter().take(count).collect();
         if all.len() < count {
             return Err(ServeError::Start(self.stop.why().unwrap_or_default()));

@@ -1,4 +1,5 @@
-//! The secret behind the session passwords of a standalone server that was given none: `session-secret` beside the snapshots.
+//! The secret behind the session passwords of a standalone server that was given none: `session-secret` beside the
+//! snapshots.
 //!
 //! Its first line is the secret. The other lines are the sessions that are older than it, in hexadecimal.
 
@@ -26,7 +27,8 @@ pub fn passwords(config: &Config, dirs: &DataDirs, sessions: impl Iterator<Item 
         }
     });
     if given.is_chosen() || config.ensemble.is_some() {
-        // Clients get their new passwords as they come back. If the file stays, a later start would take their sessions for its own.
+        // Clients get their new passwords as they come back. If the file stays, a later start would take their sessions
+        // for its own.
         let _ = durable::remove(&path);
         return kept.map_or(given.clone(), |(secret, older)| given.after(&secret).but_for(older));
     }

@@ -20,12 +20,12 @@ impl Bell {
         self.changed.notify_all();
     }
 
-    /// Takes note of it.
+    /// Clears the signal.
     pub fn clear(&self) {
         *self.rung.lock().unwrap() = false;
     }
 
-    /// What `epoll_wait` and `poll` do: blocks until it is rung.
+    /// Blocks until the bell is rung, as `epoll_wait` and `poll` do.
     pub fn wait(&self) {
         let mut rung = self.rung.lock().unwrap();
         while !*rung {

@@ -1,7 +1,7 @@
 //! Every order in which two or three threads may run through what they share, as far as loom's bound goes.
 //!
-//! An executor here does what `src/server/executor/driver.rs` does: it takes what there is, sets its bell, looks once more and
-//! sleeps. A wake that is lost is a deadlock, a message that is lost or comes twice fails an assertion.
+//! An executor here does what `src/server/executor/driver.rs` does: it takes what there is, sets its bell, looks once
+//! more and sleeps. A wake that is lost is a deadlock, a message that is lost or comes twice fails an assertion.
 
 use loom::model::Builder;
 use loom::thread;
@@ -71,7 +71,8 @@ fn room_in_a_full_mailbox_wakes_the_sender() {
         outbox.push(1);
         outbox.send();
         while outbox.is_blocked() {
-            // The driver's turn: try again, and sleep if it was in vain. The wake it waits for was asked for by the try.
+            // The driver's turn: try again, and sleep if it was in vain. The wake it waits for was asked for by the
+            // try.
             here.prepare_to_sleep();
             outbox.send();
             if outbox.is_blocked() {
@@ -84,15 +85,15 @@ fn room_in_a_full_mailbox_wakes_the_sender() {
     });
 }
 
-/// One server shows one truth: a shard that has a commit answers its writer, who tells somebody else, who asks another shard.
-/// That one looks into its mailbox after the question came, and must find the commit there.
+/// One server shows one truth: a shard that has a commit answers its writer, who tells somebody else, who asks another
+/// shard. That one looks into its mailbox after the question came, and must find the commit there.
 #[test]
 fn what_one_shard_has_answered_every_other_shard_can_see() {
     model(|| {
         let (replica, first_wake) = (Wake::new().unwrap(), Wake::new().unwrap());
         let (mut to_first, mut first) = mailbox(8, &replica, &first_wake);
         let (mut to_second, mut second) = mailbox(8, &replica, &Wake::new().unwrap());
-        // What the kernel does for two connections: bytes that were sent before others were received.
+        // The flag models two connections: the answer was sent before the question was received.
         let answered = Arc::new(AtomicBool::new(false));
         let theirs = answered.clone();
         let writers = thread::spawn(move || {
@@ -196,7 +197,7 @@ fn answers_of_two_threads_all_arrive() {
     });
 }
 
-/// A stop: both executors hear of the phase, the replica's of the other shard's last mail, the main thread of the end.
+/// A stop: both executors learn of the phase, the replica's of the other shard's last mail, the main thread of the end.
 #[test]
 fn a_stop_reaches_sleepers_and_comes_to_an_end() {
     model(|| {

@@ -1,9 +1,9 @@
 //! Replies that wait a moment for the rest of their burst.
 //!
-//! A client may send reads and writes together. The reads before its first write are answered at once, and the other requests
-//! after the commit. That takes two sends, and a send costs as much as twenty reads. So in a turn with many such clients, the first
-//! replies wait for the others, and so does an event that joins them. This gains nothing where a commit takes longer than
-//! the wait.
+//! A client may send reads and writes together. The reads before its first write are answered at once, and the other
+//! requests after the commit. That takes two sends, and a send costs as much as twenty reads. So in a turn with many
+//! such clients, the first replies wait for the others, and so does an event that joins them. This gains nothing where
+//! a commit takes longer than the wait.
 
 use std::io;
 use std::time::Duration;
@@ -16,7 +16,7 @@ use crate::executor::machines::ShardMachine;
 
 /// The connections whose replies wait.
 pub struct Held {
-    /// Each with the end of its wait, the earliest first. Some may have been sent since.
+    /// Each connection with the end of its wait, the earliest first. Some may have been sent since.
     conns: Vec<(ConnId, Instant)>,
     /// Wakes the executor, if the commit does not.
     alarm: Timer,
@@ -121,7 +121,7 @@ mod tests {
     }
 
     impl Rig {
-        /// Each of so many clients has sent a ping and a sync, and the turn has ended.
+        /// Each of `count` clients has sent a ping and a sync, and the turn has ended.
         fn with_half_answered(count: usize) -> Rig {
             let now = Now::default();
             let settings = Settings::defaults(ShardId(0), 1, 2000);
@@ -213,7 +213,7 @@ mod tests {
     #[test]
     fn without_a_commit_the_alarm_ends_the_wait() {
         let mut rig = Rig::with_half_answered(limits::HELD_CLIENTS_MIN);
-        // A turn that has read its clock before the alarm may still hear it.
+        // A turn that has read its clock before the alarm may still receive it.
         for _ in 0..2 {
             rig.sockets.set_alarm(|| rig.now.mono);
             let timeout = Timespec { tv_sec: 60, tv_nsec: 0 };

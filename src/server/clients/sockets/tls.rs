@@ -1,8 +1,9 @@
 //! Clients that speak TLS: their records between the socket and the shard.
 //!
-//! What a shard has to say stays in its output, where it is counted, until the records that carry it are sent. A handshake costs as
-//! much as thousands of reads, so handshakes wait in a line of their own, of which each turn takes as many as there is time for.
-//! A client that never ends its handshake has no session, and is closed as all such are.
+//! A shard's output stays in its buffer, where it is counted, until the records that carry it are sent. A handshake
+//! costs as much as thousands of reads, so handshakes wait in a queue, from which each turn takes as many as it has
+//! time for. A client that never ends its handshake has no session, and is closed like any other connection without
+//! one.
 
 use std::collections::VecDeque;
 use std::os::fd::RawFd;
@@ -23,27 +24,27 @@ use crate::executor::machines::ShardMachine;
 /// The records of one client.
 pub struct TlsState {
     tls_mode: TlsMode,
-    /// `None` until the client has said something.
+    /// `None` until the client has sent its first bytes.
     session: Option<Box<Session>>,
-    /// What it sent of its handshake, and nobody has had time for.
+    /// Handshake bytes that no turn has had time for yet.
     unread: Vec<u8>,
-    /// It is in `Handshakes::queue`.
+    /// The client is in `Handshakes::queue`.
     is_waiting: bool,
     /// Records to be sent, and how many bytes of them are.
     records: Vec<u8>,
     sent: usize,
     /// Bytes of the shard's output that they carry.
     carried: usize,
-    /// No record has bytes of two frames. ZooKeeper's C client reads one frame, and then waits for its socket: it would not see a
-    /// second frame that OpenSSL has already taken from there.
+    /// No record has bytes of two frames. ZooKeeper's C client reads one frame, and then waits for its socket: it would
+    /// not see a second frame that OpenSSL has already taken from there.
     frames: FrameEnds,
     /// Nothing can be put into records any more.
     cannot_send: bool,
-    /// The client has said that it will say no more.
+    /// The client has sent close_notify.
     has_ended: bool,
     /// Bytes that rustls has of records or messages whose ends are to come.
     unfinished: usize,
-    /// What the shard was told that all this takes.
+    /// The memory of this state, as last reported to the shard.
     weight: usize,
 }
 
@@ -51,7 +52,7 @@ pub struct TlsState {
 pub struct Handshakes {
     keyring: Option<Arc<Keyring>>,
     queue: VecDeque<ConnId>,
-    /// Where bytes are put that were records; kept for its capacity.
+    /// The buffer for decrypted bytes; kept for its capacity.
     plain: Vec<u8>,
 }
 
@@ -72,10 +73,10 @@ impl Handshakes {
     }
 }
 
-/// What is kept of a buffer for the next reply.
+/// The capacity that a buffer keeps for the next reply.
 const KEPT_BYTES: usize = 1024;
 
-/// Changes that the shard is not told of.
+/// Smaller changes of memory are not reported to the shard.
 const SMALL_BYTES: usize = 4096;
 
 impl TlsState {
@@ -98,7 +99,7 @@ impl TlsState {
         })
     }
 
-    /// What is to be sent next: records left from the last time, or new ones with all of `plain`.
+    /// The next bytes to send: records left from the last send, or new ones with all of `plain`.
     pub fn prepare_send(&mut self, conn: ConnId, socket: RawFd, plain: &[u8]) -> Outgoing {
         if self.records.is_empty()
             && let Some(session) = &mut self.session
@@ -113,7 +114,8 @@ impl TlsState {
         Outgoing { conn, socket, from, to: bytes.len(), bytes, sent: Sent::Bytes(0) }
     }
 
-    /// Takes the records back, of which so many bytes are sent. Returns how much of the shard's output has gone with them.
+    /// Takes the records back, of which `sent` bytes are sent. Returns how much of the shard's output has gone with
+    /// them.
     pub fn finish_send(&mut self, records: &mut Vec<u8>, sent: usize) -> usize {
         self.records = std::mem::take(records);
         if sent < self.records.len() {
@@ -131,7 +133,7 @@ impl TlsState {
         self.carried
     }
 
-    /// It is in line for a handshake, and not read meanwhile.
+    /// Whether the client is queued for a handshake. Its socket is not read meanwhile.
     pub fn is_waiting(&self) -> bool {
         self.is_waiting
     }
@@ -140,12 +142,12 @@ impl TlsState {
         self.has_ended
     }
 
-    /// The client has been told all that it can be: it has to come again.
+    /// Whether all records are sent and no more can be made. The client has to reconnect.
     pub fn is_over(&self) -> bool {
         self.cannot_send && self.records.is_empty()
     }
 
-    /// All that is left to say, and the end; `plain` is what the shard has in its output.
+    /// The remaining records, and close_notify. `plain` is the shard's output.
     pub fn last_records(mut self, plain: &[u8]) -> Vec<u8> {
         let mut records = self.records.split_off(self.sent);
         if let Some(session) = &mut self.session {
@@ -158,7 +160,7 @@ impl TlsState {
         records
     }
 
-    /// How much more or less all this takes than the shard was told, if that is worth telling.
+    /// The change in memory since the last report to the shard, if it is large enough to report.
     pub fn take_memory_change(&mut self) -> Option<isize> {
         let session = if self.session.is_some() { limits::TLS_SESSION_BYTES } else { 0 };
         let weight = session + self.unread.capacity() + self.unfinished + self.records.capacity();
@@ -171,7 +173,7 @@ impl TlsState {
 }
 
 impl ClientSockets {
-    /// Bytes of a client that speaks TLS, or may.
+    /// Handles bytes from a client on a port that allows TLS.
     pub(super) fn take_records(
         &mut self,
         id: ConnId,
@@ -248,7 +250,7 @@ impl ClientSockets {
         }
     }
 
-    /// Lets the shard hear what is in a client's records.
+    /// Decrypts a client's records, and gives the plaintext to the shard.
     fn decrypt(
         &mut self,
         id: ConnId,
@@ -290,7 +292,7 @@ impl ClientSockets {
                 machine.on_bytes(id, &plain, now, out);
             }
         }
-        // Who said something before the end is served first.
+        // Requests that came before close_notify are served first.
         let is_over = took == Ok(Took::End) && plain.is_empty();
         self.handshakes.plain = plain;
         if is_over { StreamState::Ended } else { StreamState::Open }

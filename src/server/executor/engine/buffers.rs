@@ -62,8 +62,8 @@ impl Buffers {
     /// Gives a buffer back after its bytes were read. The kernel sees it after `publish`.
     pub fn give(&mut self, number: u16) {
         assert!(number < Self::COUNT);
-        // SAFETY: both are within their allocations. The kernel does not look at an entry behind the published tail, and
-        // no more than Self::COUNT are ever given, so this one is behind it.
+        // SAFETY: both are within their allocations. The kernel does not look at an entry behind the published tail,
+        // and no more than Self::COUNT are ever given, so this one is behind it.
         unsafe {
             let entry = &mut *self.entries.add(usize::from(self.tail % Self::COUNT));
             entry.set_addr(self.bytes.add(usize::from(number) * Self::BYTES) as u64);
@@ -74,8 +74,8 @@ impl Buffers {
     }
 
     pub fn publish(&mut self) {
-        // SAFETY: the tail is an aligned u16 inside the first entry, which nobody accesses meanwhile: the kernel reads it,
-        // and `give` writes the entry's other fields only.
+        // SAFETY: the tail is an aligned u16 inside the first entry, which nobody accesses meanwhile: the kernel reads
+        // it, and `give` writes the entry's other fields only.
         let tail = unsafe { AtomicU16::from_ptr(BufRingEntry::tail(self.entries).cast_mut()) };
         tail.store(self.tail, Ordering::Release);
     }

@@ -1,14 +1,14 @@
 //! The engine of an executor: asks the kernel which descriptors are ready, and receives and sends clients' bytes.
 //!
 //! ```text
-//!   epoll (poller.rs)    hears of every descriptor: listeners, bells, members, clients that seldom speak
-//!   the ring (ring.rs)   receives for clients that speak again and again, and sends the replies of a turn at once
+//!   epoll (poller.rs)    reports every descriptor: listeners, bells, members, clients that seldom send
+//!   the ring (ring.rs)   receives for clients that send often, and sends the replies of a turn at once
 //! ```
 //!
-//! The ring is an addition; it does not replace epoll. Epoll watches every client: it reports when a client is gone,
-//! and when its socket has room again. While the ring receives for a client, epoll does not report its bytes. So an
-//! idle client costs the kernel no more than without a ring. Where io_uring is refused, the server only needs more
-//! system calls.
+//! The ring is an addition; it does not replace epoll. Every client is registered with epoll: it reports when a client
+//! is gone, and when its socket has room again. While the ring receives for a client, epoll does not report its bytes.
+//! So an idle client costs the kernel no more than without a ring. Where io_uring is refused, the server only needs
+//! more system calls.
 //!
 //! Does not know: the shard, or the meaning of the bytes.
 
@@ -63,7 +63,7 @@ pub struct Outgoing {
     pub sent: Sent,
 }
 
-/// The result of sending a parcel.
+/// The result of sending an [`Outgoing`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Sent {
     /// How many bytes were sent: all, or as many as the socket had room for.
@@ -107,7 +107,7 @@ impl Engine {
         received
     }
 
-    /// Sends all parcels. When it returns, each of them has its result.
+    /// Sends to all clients in `outgoing`. On return each entry has its result.
     pub fn send(&mut self, outgoing: &mut [Outgoing]) {
         match &mut self.ring {
             // The ring sends all of them with one system call. For a single one, `send` is faster.

@@ -51,7 +51,7 @@ impl Poller {
         Ok(Poller { epoll, events: Vec::with_capacity(EVENTS_MAX) })
     }
 
-    /// Watches `source` until it is closed. Its events have this `token`.
+    /// Registers `source` until it is closed. Its events have this `token`.
     pub fn register(&self, source: impl AsFd, token: u64, interest: Interest) -> io::Result<()> {
         let flags = if interest == Interest::ReadWrite { READS | WRITES } else { READS };
         Ok(epoll::add(&self.epoll, source, epoll::EventData::new_u64(token), flags)?)
@@ -81,7 +81,7 @@ impl Poller {
         Ok(all)
     }
 
-    /// Blocks the thread until a watched descriptor is ready, and keeps the events.
+    /// Blocks the thread until a registered descriptor is ready, and keeps the events.
     pub fn wait(&mut self) -> io::Result<()> {
         self.fetch(None)
     }
@@ -126,12 +126,12 @@ impl Timer {
         Ok(Timer(timerfd_create(TimerfdClockId::Monotonic, TimerfdFlags::CLOEXEC | TimerfdFlags::NONBLOCK)?))
     }
 
-    /// It rings once, after `delay`, which must not be zero.
+    /// Fires once, after `delay`, which must not be zero.
     pub fn fire_after(&self, delay: Duration) {
         self.set(delay, Duration::ZERO);
     }
 
-    /// It rings again and again, as long as [`Timer::clear`] follows each time.
+    /// Fires periodically, as long as [`Timer::clear`] follows each time.
     pub fn fire_every(&self, period: Duration) {
         self.set(period, period);
     }

@@ -1,7 +1,7 @@
-//! Receives for clients that speak again and again, and sends the replies of a turn with one call.
+//! Receives for clients that send often, and sends the replies of a turn with one call.
 //!
 //! ```text
-//!   with epoll  --speaks a few times within a moment-->  received for  --silent for a second, or much at once-->  with epoll
+//!   with epoll  --sends a few times within a moment-->  received for  --silent for a second, or much at once-->  with epoll
 //! ```
 //!
 //! A receive is started once, and completes again for each piece that arrives, in a buffer that the kernel chooses. It
@@ -12,7 +12,7 @@
 //!
 //! The kernel does its part of the work only when it is asked for events (DEFER_TASKRUN). After a sleep it reports one
 //! event, and then about twenty with each call (since Linux 6.13). So it is asked again until nothing is left.
-//! Otherwise a server with many busy clients would never have heard all of them, and no session would ever expire.
+//! Otherwise a server with many busy clients would never have read all of them, and no session would ever expire.
 
 use std::io;
 use std::net::TcpStream;
@@ -48,7 +48,7 @@ pub struct Ring {
     ready: Vec<Ready>,
     /// Epoll may have events.
     poller_is_ready: bool,
-    /// The ring watches epoll.
+    /// The ring has a poll request for epoll's descriptor.
     polls_epoll: bool,
     ticks: u32,
     /// How many busy clients have sent bytes by epoll since the last tick.
@@ -129,7 +129,7 @@ const FREE_MIN: u16 = Buffers::COUNT / 4;
 const ROUNDS: usize = 8;
 
 /// The user data of entries that are not about a client: a slot that no client has. The lower half is one of the
-/// following numbers, or the number of a parcel.
+/// following numbers, or an index into the sends of a turn.
 const OURS: u64 = (u32::MAX as u64) << 32;
 const POLLER: u64 = OURS | u32::MAX as u64;
 const CANCEL: u64 = POLLER - 1;
@@ -254,7 +254,7 @@ impl Ring {
         }
     }
 
-    /// Sends all parcels with one call. When it returns, each of them has its result.
+    /// Sends to all clients in `outgoing` with one call. On return each entry has its result.
     pub fn send(&mut self, outgoing: &mut [Outgoing], poller: &Poller) {
         let mut open = 0;
         for (number, job) in outgoing.iter_mut().enumerate() {
@@ -328,7 +328,7 @@ impl Ring {
     /// Appends the ready descriptors, without waiting. Returns whether these were all.
     pub fn poll(&mut self, poller: &mut Poller, out: &mut Vec<Ready>) -> io::Result<bool> {
         let all = self.poll_ring(poller);
-        // While the ring watches epoll, it reports when epoll has events. Otherwise epoll must be asked.
+        // While the ring polls epoll, it reports when epoll has events. Otherwise epoll must be asked.
         self.poller_is_ready |= !self.polls_epoll;
         self.take_events(poller, out)?;
         Ok(all && !self.poller_is_ready)
@@ -491,10 +491,10 @@ impl Ring {
     }
 
     fn push(&mut self, entry: &squeue::Entry) {
-        // SAFETY: all memory that an entry points to outlives its request. The bytes of parcels do not move until
+        // SAFETY: all memory that an entry points to outlives its request. The bytes of an `Outgoing` do not move until
         // `send` returns, and then the kernel has completed each of them. Receives fill buffers that are never freed.
-        // The kernel looks up a descriptor when its entry is submitted, and `remove_client` submits all entries before the
-        // socket is closed.
+        // The kernel looks up a descriptor when its entry is submitted, and `remove_client` submits all entries before
+        // the socket is closed.
         while unsafe { self.ring.submission().push(entry) }.is_err() {
             self.submit(0);
         }

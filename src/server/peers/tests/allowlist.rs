@@ -1,4 +1,4 @@
-//! Who gets in, and from where a member dials: on loopback, where 127.0.0.1 is known and 127.66.0.1 is not.
+//! Which callers get in, and from where a member dials: on loopback, where 127.0.0.1 is known and 127.66.0.1 is not.
 
 use std::io::{Read, Write};
 use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream};
@@ -72,7 +72,7 @@ fn is_accepted(member: &Member) -> bool {
     member.machine.events.iter().any(|(_, events)| matches!(events, Event::Accepted(_)))
 }
 
-/// Says this, and waits until it is hung up on without a word.
+/// Sends `bytes`, and waits until the member hangs up without an answer.
 fn is_turned_away(member: &mut Member, from: &str, bytes: &[u8]) {
     let mut caller = call_from(from, member.election);
     caller.write_all(bytes).unwrap();

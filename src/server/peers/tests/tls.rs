@@ -35,7 +35,7 @@ pub fn member(settings: &Settings, stage: Stage) -> Member {
     detecting(settings, stage, TIMEOUT_MS)
 }
 
-/// A member that hangs up on a caller who says nothing for so long.
+/// A member that hangs up on a caller that is silent for `detection_ms`.
 fn detecting(settings: &Settings, stage: Stage, detection_ms: u64) -> Member {
     let keyring = Arc::new(Keyring::open(settings).unwrap_or_else(|why| panic!("{why}")));
     let (dials_tls, accepts_plain) = (stage != Stage::AcceptsTls, stage != Stage::TlsOnly);
