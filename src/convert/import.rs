@@ -9,11 +9,11 @@ use ringkeeper_state::session::HighestIds;
 use ringkeeper_state::snapshot::{self, SnapshotHead, SnapshotWriter};
 use ringkeeper_state::tree::{Change, Tree, TreeRules};
 use ringkeeper_sys::layout::{self, is_same_directory};
-use ringkeeper_wire::base::{SessionId, WallMs, Zxid};
+use ringkeeper_wire::base::{Epoch, SessionId, WallMs, Zxid};
 use ringkeeper_wire::codec::txn::{DIGEST_VERSION, Entry, Txn};
 
 use super::apache_snapshot::{self, ApacheSnapshot};
-use super::{ConvertError, Progress, Report, apache_log, beside, files, io_error, tree_rules};
+use super::{ConvertError, Progress, Report, apache_log, beside, files, io_error, refused, tree_rules};
 
 /// For a session whose timeout is lost: the longest that ZooKeeper grants by default.
 const UNKNOWN_TIMEOUT_MS: i32 = 40_000;
@@ -50,9 +50,9 @@ pub fn import(
 ) -> Result<Report, ConvertError> {
     let ours = data_dir.join(files::OURS);
     let data_log_dir = data_log_dir.unwrap_or(data_dir);
-    layout::check_roles(data_dir, data_log_dir).map_err(ConvertError::Refused)?;
+    layout::validate_roles(data_dir, data_log_dir).map_err(refused)?;
     if !is_same_directory(apache_dir, data_dir) {
-        layout::refuse_inner_folder(data_dir, "--data-dir").map_err(ConvertError::Refused)?;
+        layout::refuse_inner_folder(data_dir, "--data-dir").map_err(refused)?;
     }
     refuse_if_used(&ours, &data_log_dir.join(files::OURS))?;
     refuse_without_logs(apache_dir, apache_log_dir)?;
@@ -91,9 +91,9 @@ pub fn read_apache(dir: &Path, log_dir: &Path) -> Result<(replica::State, Vec<St
     Ok((state.at(report.last_zxid), report.notes))
 }
 
-/// Of a standalone server, or of an ensemble.
+/// Whether this is the first zxid of a standalone server, or of an ensemble.
 fn is_first_ever(zxid: Zxid) -> bool {
-    zxid.counter() == 1 && zxid.epoch() <= 1
+    zxid.counter() == 1 && Epoch::of(zxid) <= Epoch(1)
 }
 
 /// The tree in one of Apache's snapshots. It may be fuzzy.
@@ -108,7 +108,7 @@ fn read(
     apache_log_dir: Option<&Path>,
     options: &ImportOptions,
     progress: &mut Progress,
-) -> Result<(State, Report), ConvertError> {
+) -> Result<(Replay, Report), ConvertError> {
     let mut snapshots = files::numbered(&files::apache_dir(apache_dir), "snapshot")?;
     // A copy is tried after its original.
     snapshots.sort_by(|one, other| one.0.cmp(&other.0).then(other.1.cmp(&one.1)));
@@ -126,10 +126,10 @@ fn read(
             (Zxid::ZERO, log_dir, ApacheSnapshot { tree, sessions: Default::default(), digest: None, last_zxid: None })
         }
     };
-    let mut state = State::new(snapshot_zxid, snapshot, options.ignore_digest);
+    let mut state = Replay::new(snapshot_zxid, snapshot, options.ignore_digest);
     // Only the digests can show that logs between two epochs are missing.
     state.is_comparable |= begins_empty;
-    state.compare_if_exact(snapshot_zxid).map_err(ConvertError::Refused)?;
+    state.compare_if_exact(snapshot_zxid).map_err(refused)?;
     let replayed = apache_log::replay(&logs, snapshot_zxid, |entry| {
         progress.step(|| format!("replayed up to zxid {}", entry.header.zxid));
         state.apply(entry)
@@ -207,7 +207,7 @@ fn refuse_empty_tree(
 /// The note for a copy of a log. Errors: it has transactions behind `last`, which would be lost.
 fn leave_out(copy: &Path, last: Zxid) -> Result<String, ConvertError> {
     let mut newest = Zxid::ZERO;
-    // It need not be whole, nor a log at all.
+    // The copy need not be whole, nor a log at all.
     let _ = apache_log::each_apache_transaction(copy, |entry| newest = newest.max(entry.header.zxid));
     if newest > last {
         return Err(ConvertError::Refused(format!(
@@ -218,8 +218,8 @@ fn leave_out(copy: &Path, last: Zxid) -> Result<String, ConvertError> {
     Ok(format!("{} is a copy with nothing new in it, left out", copy.display()))
 }
 
-/// Without its logs, a server's newest snapshot is a whole state, but an old one. An export or a backup has no logs, and is one
-/// snapshot. A server has several, or only the empty one of its first start.
+/// Without its logs, a server's newest snapshot is a whole state, but an old one. An export or a backup has no logs,
+/// and is one snapshot. A server has several, or only the empty one of its first start.
 fn refuse_without_logs(apache_dir: &Path, log_dir: Option<&Path>) -> Result<(), ConvertError> {
     if let Some(named) = log_dir {
         return named.read_dir().map(drop).map_err(io_error(named));
@@ -271,7 +271,26 @@ fn newest(
     None
 }
 
-struct State {
+/// The replayed tree is not the one that Apache had.
+struct DigestMismatch {
+    digest: i64,
+    expected: i64,
+}
+
+impl DigestMismatch {
+    fn digests(&self) -> String {
+        format!("the tree's digest is {:x}, Apache's was {:x}", self.digest, self.expected)
+    }
+}
+
+impl std::fmt::Display for DigestMismatch {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{}; `ringkeeper import --ignore-digest` takes the tree as it is", self.digests())
+    }
+}
+
+/// A snapshot with the transactions that have been replayed on it so far.
+struct Replay {
     tree: Tree,
     sessions: std::collections::BTreeMap<SessionId, i32>,
     max_session: SessionId,
@@ -287,11 +306,11 @@ struct State {
     notes: Vec<String>,
 }
 
-impl State {
-    fn new(zxid: Zxid, snapshot: ApacheSnapshot, ignore_digest: bool) -> State {
+impl Replay {
+    fn new(zxid: Zxid, snapshot: ApacheSnapshot, ignore_digest: bool) -> Replay {
         // A digest is useless if its zxid is before the one in the file's name. ZooKeeper ignores it, too.
         let awaited = snapshot.digest.filter(|(at, _)| at.0 > 0 && *at >= zxid);
-        State {
+        Replay {
             max_session: snapshot.sessions.keys().copied().max().unwrap_or(SessionId::NONE),
             tree: snapshot.tree,
             sessions: snapshot.sessions,
@@ -304,7 +323,7 @@ impl State {
         }
     }
 
-    fn apply(&mut self, entry: &Entry<'_>) -> Result<(), String> {
+    fn apply(&mut self, entry: &Entry<'_>) -> Result<(), DigestMismatch> {
         let mut changes = Default::default();
         // Errors are expected here: a fuzzy snapshot already contains some changes of its logs (NoNode, NodeExists).
         let _ = self.tree.apply(&entry.header, &entry.txn, &mut changes);
@@ -333,7 +352,7 @@ impl State {
     }
 
     /// If `zxid` is that of the snapshot's digest, compares the tree with this digest.
-    fn compare_if_exact(&mut self, zxid: Zxid) -> Result<(), String> {
+    fn compare_if_exact(&mut self, zxid: Zxid) -> Result<(), DigestMismatch> {
         match self.awaited {
             Some((at, digest)) if at == zxid => {
                 self.awaited = None;
@@ -343,17 +362,17 @@ impl State {
         }
     }
 
-    fn compare(&mut self, expected: i64) -> Result<(), String> {
+    fn compare(&mut self, expected: i64) -> Result<(), DigestMismatch> {
         let digest = self.tree.digest();
         if digest == expected {
             return Ok(());
         }
-        let what = format!("the tree's digest is {digest:x}, Apache's was {expected:x}");
+        let what = DigestMismatch { digest, expected };
         if !self.ignore_digest {
-            return Err(format!("{what}; `ringkeeper import --ignore-digest` takes the tree as it is"));
+            return Err(what);
         }
         if self.is_comparable {
-            self.notes.push(format!("{what}; digests are not compared any further"));
+            self.notes.push(format!("{}; digests are not compared any further", what.digests()));
             self.is_comparable = false;
         }
         Ok(())

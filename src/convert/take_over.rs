@@ -10,7 +10,7 @@ use ringkeeper_wire::base::Zxid;
 
 use super::beside::{self, Beside};
 use super::import::refuse_if_used;
-use super::{ConvertError, ImportOptions, Report, files, import, io_error};
+use super::{ConvertError, ImportOptions, Report, files, import, io_error, refused};
 
 /// Whose data a server's directories hold.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -32,7 +32,8 @@ impl Holdings {
     }
 }
 
-/// Imports Apache's data and epochs, if there are any. Its folders are then renamed, so that no server ever starts on this old state.
+/// Imports Apache's data and epochs, if there are any. Its folders are then renamed, so that no server ever starts on
+/// this old state.
 ///
 /// After a crash at any point, the next call does the rest.
 ///
@@ -53,8 +54,8 @@ pub fn take_over_with(
     options: &ImportOptions,
     say: &mut dyn FnMut(&str),
 ) -> Result<Option<Report>, ConvertError> {
-    layout::check_roles(data_dir, data_log_dir).map_err(ConvertError::Refused)?;
-    match beside::judge(data_dir, data_log_dir, None) {
+    layout::validate_roles(data_dir, data_log_dir).map_err(refused)?;
+    match beside::compare_histories(data_dir, data_log_dir, None) {
         Beside::Alone(_) if Holdings::of(data_dir, data_log_dir)?.apache => {
             let mut report = import(data_dir, Some(data_log_dir), data_dir, Some(data_log_dir), options, say)?;
             finish(data_dir, data_log_dir, report.last_zxid, &mut |note| report.notes.push(note.into()))?;
@@ -65,7 +66,7 @@ pub fn take_over_with(
             finish(data_dir, data_log_dir, zxid, say).map(|()| None)
         }
         Beside::Newer(zxid) => Err(ConvertError::Refused(beside::newer_text(data_dir, zxid))),
-        // The server judges the rest when it starts.
+        // The server checks the rest when it starts.
         _ => Ok(None),
     }
 }

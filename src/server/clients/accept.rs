@@ -6,20 +6,21 @@
 
 use std::io;
 use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream};
-use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use ringkeeper_config::Config;
+use ringkeeper_machines::shard;
 use ringkeeper_wire::base::{Instant, Now, limits};
 use rustix::io::Errno;
 use socket2::{Domain, Protocol, Socket, Type};
 
 use super::sockets;
-use crate::executor::engine::Poller;
-use crate::executor::mailbox::Outbox;
-use crate::executor::timer::Timer;
-use crate::peers::Moved;
+use crate::executor::engine::{Interest, Poller, Timer};
+use crate::executor::mailbox::Route;
+use crate::peers::Rebound;
 
 /// The limits for connections: of the whole server, and of one address.
 pub trait Admission: Send + Sync {
@@ -42,6 +43,34 @@ impl Admission for NoLimits {
     fn release(&self, _peer: IpAddr) {}
 }
 
+/// The acceptor's limits, shared with the shards that give places back.
+pub struct ConnectionLimits(Mutex<shard::Admission>);
+
+impl ConnectionLimits {
+    pub fn new(config: &Config) -> ConnectionLimits {
+        ConnectionLimits(Mutex::new(shard::Admission::new(config.client.max_client_cnxns, config.client.max_cnxns)))
+    }
+
+    pub fn retune(&self, config: &Config) {
+        self.0.lock().expect("no holder panics").retune(config.client.max_client_cnxns, config.client.max_cnxns);
+    }
+}
+
+impl Admission for ConnectionLimits {
+    fn admit(&self, peer: IpAddr) -> Result<(), Refusal> {
+        let why = match self.0.lock().expect("no holder panics").admit(peer) {
+            Ok(()) => return Ok(()),
+            Err(shard::Refusal::TooMany) => "maxCnxns connections are open",
+            Err(shard::Refusal::TooManyFromAddress) => "maxClientCnxns connections from this address are open",
+        };
+        Err(Refusal(why.to_owned()))
+    }
+
+    fn release(&self, peer: IpAddr) {
+        self.0.lock().expect("no holder panics").release(peer);
+    }
+}
+
 /// The protocol of clients at a port.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum TlsMode {
@@ -49,6 +78,19 @@ pub enum TlsMode {
     Tls,
     /// Plain or TLS: the first byte tells which (parity TL-06).
     Either,
+}
+
+/// SO_KEEPALIVE.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum KeepAlive {
+    On,
+    Off,
+}
+
+impl From<bool> for KeepAlive {
+    fn from(is_on: bool) -> KeepAlive {
+        if is_on { KeepAlive::On } else { KeepAlive::Off }
+    }
 }
 
 /// A listening socket for clients, and their protocol.
@@ -62,29 +104,25 @@ pub struct Arrival {
     pub tls_mode: TlsMode,
 }
 
-/// The way of new connections to a shard.
-pub enum Way {
-    /// The shard on the acceptor's own executor.
-    Here,
-    There(Outbox<Arrival>),
-}
+/// How a new connection reaches its shard.
+pub type ShardRoute = Route<Arrival>;
 
 /// Accepts connections for all shards. Lives on: the core of the first shard.
 pub struct Acceptor {
     listeners: Vec<ClientListener>,
     /// A new list of servers may give the port that is not for TLS alone another address.
-    moved: Moved<ClientListener>,
-    ways: Vec<Way>,
+    rebound: Rebound<ClientListener>,
+    routes: Vec<ShardRoute>,
     loads: Vec<Arc<AtomicUsize>>,
     admission: Arc<dyn Admission>,
     /// The shard that gets the next connection if several have the fewest.
     next: usize,
     retry: Timer,
     /// For how many connections there are file descriptors, besides those that the server needs itself.
-    room: usize,
+    capacity: usize,
     /// Connections may wait to be accepted.
     pending: bool,
-    last_complaint: Option<Instant>,
+    last_warning: Option<Instant>,
     left_out: u64,
 }
 
@@ -97,14 +135,14 @@ const ACCEPTS_PER_TURN: usize = 8;
 const EXHAUSTED_PAUSE_MS: u64 = 10;
 
 /// The least time between two log lines about refused connections, in milliseconds.
-const COMPLAINT_MS: u64 = 1_000;
+const WARNING_INTERVAL_MS: u64 = 1_000;
 
 /// Binds a port. `backlog` is as in `listen(2)`; the kernel limits it to net.core.somaxconn.
 ///
 /// Accepted connections inherit the options of the listening socket (tcp(7), socket(7)) at the moment of the TCP
 /// handshake. The kernel shakes hands as soon as the socket listens, long before the server has read its data. So all
 /// options are set before that.
-pub fn listen(address: SocketAddr, backlog: i32, keepalive: bool) -> io::Result<TcpListener> {
+pub fn listen(address: SocketAddr, backlog: i32, keepalive: KeepAlive) -> io::Result<TcpListener> {
     let socket = Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))?;
     socket.set_reuse_address(true)?;
     if address.is_ipv6() {
@@ -113,7 +151,7 @@ pub fn listen(address: SocketAddr, backlog: i32, keepalive: bool) -> io::Result<
     }
     // Each reply is written at once. To wait for more bytes for the same segment would only delay the client.
     socket.set_tcp_nodelay(true)?;
-    socket.set_keepalive(keepalive)?;
+    socket.set_keepalive(keepalive == KeepAlive::On)?;
     socket.bind(&address.into())?;
     socket.listen(backlog)?;
     socket.set_nonblocking(true)?;
@@ -128,48 +166,50 @@ pub fn ipv6_exists() -> bool {
 impl Acceptor {
     /// `descriptors`: how many file descriptors this process may have.
     pub fn new(
-        (listeners, moved): (Vec<ClientListener>, Moved<ClientListener>),
-        ways: Vec<Way>,
+        (listeners, rebound): (Vec<ClientListener>, Rebound<ClientListener>),
+        routes: Vec<ShardRoute>,
         loads: Vec<Arc<AtomicUsize>>,
         admission: Arc<dyn Admission>,
         descriptors: u64,
     ) -> io::Result<Acceptor> {
-        assert_eq!(ways.len(), loads.len());
+        assert_eq!(routes.len(), loads.len());
         let retry = Timer::new()?;
         Ok(Acceptor {
             listeners,
-            moved,
-            ways,
+            rebound,
+            routes,
             loads,
             admission,
             next: 0,
-            room: descriptors.saturating_sub(limits::DESCRIPTORS_KEPT).max(1) as usize,
+            capacity: descriptors.saturating_sub(limits::DESCRIPTORS_KEPT).max(1) as usize,
             retry,
             pending: true,
-            last_complaint: None,
+            last_warning: None,
             left_out: 0,
         })
     }
 
     /// Reserves descriptors for connections that are not those of clients.
-    pub fn keep_back(&mut self, descriptors: usize) {
-        self.room = self.room.saturating_sub(descriptors).max(1);
+    pub fn reserve_descriptors(&mut self, descriptors: usize) {
+        self.capacity = self.capacity.saturating_sub(descriptors).max(1);
     }
 
     /// Registers the listeners, and the timer that ends a pause, under one token.
-    pub fn watch(&self, poller: &Poller, token: u64) -> io::Result<()> {
+    pub fn register(&self, poller: &Poller, token: u64) -> io::Result<()> {
         for (listener, _) in &self.listeners {
-            poller.watch(listener, token, false)?;
+            poller.register(listener, token, Interest::Read)?;
         }
-        poller.watch(&self.retry, token, false)
+        poller.register(&self.retry, token, Interest::Read)
     }
 
     /// Takes a listener that was bound in place of the old one.
-    pub fn take_moved(&mut self, poller: &Poller, token: u64) {
-        let mut moved = Vec::new();
-        self.moved.take(&mut moved);
-        let Some(listeners) = moved.pop() else { return };
-        if let Err(error) = listeners.iter().try_for_each(|(listener, _)| poller.watch(listener, token, false)) {
+    pub fn take_rebound(&mut self, poller: &Poller, token: u64) {
+        let mut rebound = Vec::new();
+        self.rebound.take(&mut rebound);
+        let Some(listeners) = rebound.pop() else { return };
+        if let Err(error) =
+            listeners.iter().try_for_each(|(listener, _)| poller.register(listener, token, Interest::Read))
+        {
             tracing::error!(code = "RK7001", %error, "cannot watch the new port for clients; restart this server");
         }
         self.listeners.retain(|(_, tls_mode)| *tls_mode == TlsMode::Tls);
@@ -178,7 +218,7 @@ impl Acceptor {
     }
 
     /// The poller has reported the token.
-    pub fn note(&mut self) {
+    pub fn on_ready(&mut self) {
         self.pending = true;
     }
 
@@ -186,16 +226,16 @@ impl Acceptor {
         self.pending
     }
 
-    /// Accepts waiting connections. Those for this executor's shard go to `here`; [`Acceptor::pass_on`] sends the
-    /// others. Returns whether there were any.
-    pub fn turn(&mut self, now: Now, here: &mut Vec<Arrival>) -> bool {
+    /// Accepts waiting connections. Those for this executor's shard go to `local`; [`Acceptor::send_to_shards`] sends
+    /// the others. Returns whether there were any.
+    pub fn turn(&mut self, now: Now, local: &mut Vec<Arrival>) -> bool {
         if !std::mem::take(&mut self.pending) {
             return false;
         }
         let mut accepted = 0;
         for index in 0..self.listeners.len() {
             while accepted < ACCEPTS_PER_TURN {
-                if self.loads.iter().map(|load| load.load(Relaxed)).sum::<usize>() >= self.room {
+                if self.loads.iter().map(|load| load.load(Relaxed)).sum::<usize>() >= self.capacity {
                     self.on_accept_error(&Errno::MFILE.into(), now);
                     break;
                 }
@@ -204,7 +244,7 @@ impl Acceptor {
                         peer.set_ip(peer.ip().to_canonical());
                         accepted += 1;
                         let tls_mode = self.listeners[index].1;
-                        self.deal(Arrival { stream, peer, tls_mode }, now, here);
+                        self.assign(Arrival { stream, peer, tls_mode }, now, local);
                     }
                     Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
                     Err(error) => {
@@ -219,28 +259,28 @@ impl Acceptor {
     }
 
     /// Sends the other executors their new connections. Returns how many.
-    pub fn pass_on(&mut self) -> usize {
-        self.ways.iter_mut().map(|way| if let Way::There(outbox) = way { outbox.send() } else { 0 }).sum()
+    pub fn send_to_shards(&mut self) -> usize {
+        self.routes.iter_mut().map(|route| if let Route::Remote(outbox) = route { outbox.send() } else { 0 }).sum()
     }
 
-    fn deal(&mut self, arrival: Arrival, now: Now, here: &mut Vec<Arrival>) {
+    fn assign(&mut self, arrival: Arrival, now: Now, local: &mut Vec<Arrival>) {
         let peer = arrival.peer;
         if let Err(Refusal(reason)) = self.admission.admit(peer.ip()) {
             sockets::abort(&arrival.stream);
-            return self.complain(now, "RK4001", || format!("refused a connection from {peer}: {reason}"));
+            return self.warn_throttled(now, "RK4001", || format!("refused a connection from {peer}: {reason}"));
         }
-        let shard = self.emptiest();
+        let shard = self.least_loaded();
         self.loads[shard].fetch_add(1, Relaxed);
-        self.next = (shard + 1) % self.ways.len();
-        match &mut self.ways[shard] {
-            Way::Here => here.push(arrival),
-            Way::There(outbox) => outbox.push(arrival),
+        self.next = (shard + 1) % self.routes.len();
+        match &mut self.routes[shard] {
+            Route::Local => local.push(arrival),
+            Route::Remote(outbox) => outbox.push(arrival),
         }
     }
 
     /// The shard with the fewest connections. If several have the fewest, they get new ones in turn.
-    fn emptiest(&self) -> usize {
-        let count = self.ways.len();
+    fn least_loaded(&self) -> usize {
+        let count = self.routes.len();
         let turn = (0..count).map(|step| (self.next + step) % count);
         turn.min_by_key(|&shard| self.loads[shard].load(Relaxed)).expect("a server has a shard")
     }
@@ -249,7 +289,7 @@ impl Acceptor {
         let exhausted = [Errno::MFILE, Errno::NFILE, Errno::NOBUFS, Errno::NOMEM];
         if exhausted.iter().any(|errno| error.raw_os_error() == Some(errno.raw_os_error())) {
             self.pause();
-            self.complain(now, "RK4002", || {
+            self.warn_throttled(now, "RK4002", || {
                 format!("cannot accept connections: {error}; raise the limit of open files (ulimit -n, LimitNOFILE=)")
             });
         } else {
@@ -259,15 +299,15 @@ impl Acceptor {
     }
 
     fn pause(&self) {
-        self.retry.ring_after(Duration::from_millis(EXHAUSTED_PAUSE_MS));
+        self.retry.fire_after(Duration::from_millis(EXHAUSTED_PAUSE_MS));
     }
 
-    fn complain(&mut self, now: Now, code: &str, what: impl FnOnce() -> String) {
-        if self.last_complaint.is_some_and(|last| now.mono.millis_since(last) < COMPLAINT_MS) {
+    fn warn_throttled(&mut self, now: Now, code: &str, what: impl FnOnce() -> String) {
+        if self.last_warning.is_some_and(|last| now.mono.millis_since(last) < WARNING_INTERVAL_MS) {
             self.left_out += 1;
             return;
         }
-        self.last_complaint = Some(now.mono);
+        self.last_warning = Some(now.mono);
         tracing::warn!(code, left_out = std::mem::take(&mut self.left_out), "{}", what());
     }
 }

@@ -1,6 +1,6 @@
 //! Carries out the replica's disk effects, and tells it the results.
 //!
-//! Batches go to the journal's thread (`journal_thread.rs`), all other work to another thread (`chores.rs`). So the
+//! Batches go to the journal's thread (`journal_thread.rs`), all other work to another thread (`background.rs`). So the
 //! journal never waits for slow work.
 
 use std::io;
@@ -12,14 +12,13 @@ use ringkeeper_machines::replica::{Reread, Rereading};
 use ringkeeper_state::journal::{DiskEffect, DiskNews};
 use ringkeeper_wire::base::Zxid;
 
-use super::background::{self, Chore, Chores};
+use super::background::{self, BackgroundDisk, BackgroundTask};
 use super::files::DataDirs;
 use super::journal_thread::JournalThread;
-use super::lost::Writing;
-use super::scribe::Scribe;
+use super::loss_monitor::OpenSegment;
+use super::notes::NoteWriter;
 use super::snapshot_check;
-use crate::executor::helper::Helper;
-use crate::executor::news::News;
+use crate::executor::helper::{Helper, News};
 use crate::executor::wake::Wake;
 
 /// Settings for the data directories' disk.
@@ -30,26 +29,26 @@ pub struct DiskSettings {
     pub force_sync: bool,
     /// A journal write that takes longer causes a warning (`fsync.warningthresholdms`).
     pub slow_write: Duration,
-    pub writing: Arc<Writing>,
+    pub open_segment: Arc<OpenSegment>,
     /// `ringkeeper.packJournal`.
     pub packs: bool,
 }
 
 /// The longest time of a write on a good disk.
-const PATIENCE: Duration = Duration::from_micros(250);
+const YIELD_AFTER: Duration = Duration::from_micros(250);
 
 /// The driver's access to the disk. Lives on: the replication core.
 pub struct DiskPort {
     journal: JournalThread,
-    chores: Chores,
-    writing: Arc<Writing>,
-    /// What the thread of the chores says of the room.
+    background: BackgroundDisk,
+    open_segment: Arc<OpenSegment>,
+    /// The background thread's news of free space.
     room: Arc<News<RoomNews>>,
     /// Reads snapshots back.
     checks: Helper<Zxid, DiskNews>,
     /// Reads the whole state again, when a member needs another one than it has in memory.
     pub rereads: Helper<Rereading, Reread>,
-    pub scribe: Scribe,
+    pub note_writer: NoteWriter,
     /// How many batches the journal's thread has.
     handed_over: usize,
     /// How many segments are being prepared.
@@ -68,15 +67,15 @@ impl DiskPort {
         let dirs = settings.dirs.clone();
         let room = Arc::new(News::new(executor.clone()));
         Ok(DiskPort {
-            rereads: Helper::start("state-reader", executor.clone(), move |wanted, told| {
-                wanted.iter().for_each(|order: Rereading| told.tell([order.read(&dirs)]));
+            rereads: Helper::start("state-reader", executor.clone(), move |requests, replies| {
+                requests.iter().for_each(|order: Rereading| replies.send([order.read(&dirs)]));
             })?,
-            scribe: Scribe::start(settings.clone())?,
-            chores: background::start(settings.clone(), journal.pace(), room.clone(), executor.clone())?,
+            note_writer: NoteWriter::start(settings.clone())?,
+            background: background::start(settings.clone(), journal.activity(), room.clone(), executor.clone())?,
             room,
             checks: snapshot_check::start(settings.dirs, executor.clone())?,
             journal,
-            writing: settings.writing,
+            open_segment: settings.open_segment,
             handed_over: 0,
             preparing: 0,
             writing_since: None,
@@ -85,7 +84,7 @@ impl DiskPort {
 
     /// Hands an effect to the thread that carries it out.
     pub fn submit(&mut self, effect: DiskEffect) {
-        self.writing.on_effect(&effect);
+        self.open_segment.on_effect(&effect);
         match effect {
             DiskEffect::WriteBatch(batch) => {
                 self.writing_since = Some(Instant::now());
@@ -93,15 +92,15 @@ impl DiskPort {
                 self.journal.write(batch);
             }
             DiskEffect::CheckSnapshot(zxid) => self.checks.submit(zxid),
-            chore => {
-                self.preparing += usize::from(matches!(chore, DiskEffect::PrepareSegment { .. }));
-                self.chores.submit(Chore::Effect(chore));
+            task => {
+                self.preparing += usize::from(matches!(task, DiskEffect::PrepareSegment { .. }));
+                self.background.submit(BackgroundTask::Effect(task));
             }
         }
     }
 
     pub fn measure(&self, order: RoomOrder) {
-        self.chores.submit(Chore::Measure(order));
+        self.background.submit(BackgroundTask::Measure(order));
     }
 
     pub fn take_room_news(&mut self) -> Vec<RoomNews> {
@@ -127,7 +126,7 @@ impl DiskPort {
             self.writing_since = None;
         }
         let before = out.len();
-        out.extend(self.chores.take_news());
+        out.extend(self.background.take_news());
         self.preparing -= answers(&out[before..]);
         out.extend(self.checks.take_news());
     }
@@ -138,7 +137,7 @@ impl DiskPort {
     /// disk: if it has used up its share when the disk answers, the scheduler lets it run only at the next tick,
     /// milliseconds later.
     pub fn end_turn(&self) {
-        if self.writing_since.is_some_and(|since| since.elapsed() > PATIENCE) {
+        if self.writing_since.is_some_and(|since| since.elapsed() > YIELD_AFTER) {
             std::thread::yield_now();
         }
     }
@@ -146,10 +145,10 @@ impl DiskPort {
     /// Whether there is news. Other threads also wake the executor for theirs.
     pub fn has_news(&self) -> bool {
         self.journal.has_news()
-            || self.chores.has_news()
+            || self.background.has_news()
             || self.checks.has_news()
             || self.rereads.has_news()
-            || self.room.are_there()
+            || self.room.has_pending()
     }
 
     /// Whether no batch is being written, no segment is being prepared, and the driver has taken all news about them.
@@ -168,10 +167,8 @@ mod tests {
     const SEGMENT: SegmentId = SegmentId(1);
 
     /// A port with a prepared segment of `blocks` blocks, and the segment's file.
-    fn port(name: &str, blocks: usize) -> (DiskPort, std::path::PathBuf) {
-        let folder = std::env::temp_dir().join(format!("ringkeeper-disk-{}-{name}", std::process::id()));
-        let _ = std::fs::remove_dir_all(&folder);
-        let dirs = DataDirs::new(&folder, &folder);
+    fn port(folder: &tempfile::TempDir, blocks: usize) -> (DiskPort, std::path::PathBuf) {
+        let dirs = DataDirs::new(folder.path(), folder.path());
         let file = dirs.segment_path(SEGMENT);
         std::fs::create_dir_all(file.parent().unwrap()).unwrap();
         std::fs::write(&file, vec![0; blocks * limits::BLOCK_BYTES]).unwrap();
@@ -179,7 +176,7 @@ mod tests {
             dirs,
             force_sync: true,
             slow_write: Duration::from_secs(60),
-            writing: Arc::default(),
+            open_segment: Arc::default(),
             packs: false,
         };
         (DiskPort::start(settings, &Wake::new().unwrap()).unwrap(), file)
@@ -208,7 +205,8 @@ mod tests {
 
     #[test]
     fn no_batch_overtakes_another() {
-        let (mut port, file) = port("order", 8);
+        let folder = tempfile::tempdir().unwrap();
+        let (mut port, file) = port(&folder, 8);
         let batches = [(0, 1), (1, 1), (2, 3), (5, 1)];
         batches.into_iter().for_each(|(id, blocks)| port.submit(batch(id, blocks)));
         for (news, (id, _)) in wait(&mut port, batches.len()).iter().zip(batches) {
@@ -219,8 +217,9 @@ mod tests {
     }
 
     #[test]
-    fn a_write_that_fails_is_told() {
-        let (mut port, file) = port("fails", 2);
+    fn a_failed_write_is_reported() {
+        let folder = tempfile::tempdir().unwrap();
+        let (mut port, file) = port(&folder, 2);
         std::fs::remove_file(&file).unwrap();
         port.submit(batch(1, 1));
         let news = wait(&mut port, 1);
@@ -231,7 +230,8 @@ mod tests {
     /// To open a named pipe for writing takes until somebody reads it.
     #[test]
     fn the_caller_does_not_wait_for_a_segment_that_hangs() {
-        let (mut port, file) = port("hangs", 2);
+        let folder = tempfile::tempdir().unwrap();
+        let (mut port, file) = port(&folder, 2);
         std::fs::remove_file(&file).unwrap();
         rustix::fs::mkfifoat(rustix::fs::CWD, &file, rustix::fs::Mode::RWXU).unwrap();
         port.submit(batch(1, 1));

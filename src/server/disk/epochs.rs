@@ -15,11 +15,12 @@ use std::sync::Arc;
 use ringkeeper_machines::replica::room::RoomNews;
 use ringkeeper_machines::replica::{EpochFile, Epochs, Lists, PeerNews, REPAIR};
 use ringkeeper_sys::durable::Draft;
+use ringkeeper_wire::base::Epoch;
 use ringkeeper_zab::card::Key;
 
-use super::files::plain_words;
-use super::lists::ZooCfg;
-use super::room::{RETRY_PAUSE, is_lack};
+use super::dynamic_config::ZooCfg;
+use super::files::error_with_advice;
+use super::room::{RETRY_PAUSE, is_out_of_space};
 use crate::executor::helper::Helper;
 use crate::executor::wake::Wake;
 
@@ -35,18 +36,18 @@ pub fn read_leniently(folder: &Path) -> io::Result<Epochs> {
     read_or(folder, |_| Ok(-1))
 }
 
-fn read_or(folder: &Path, nonsense: fn(io::Error) -> io::Result<i64>) -> io::Result<Epochs> {
+fn read_or(folder: &Path, on_invalid: fn(io::Error) -> io::Result<i64>) -> io::Result<Epochs> {
     let number = |path: &Path| -> io::Result<Option<i64>> {
-        let say = |kind, what: String| io::Error::new(kind, format!("{}: {what}", path.display()));
+        let named = |kind, what: String| io::Error::new(kind, format!("{}: {what}", path.display()));
         match fs::read(path) {
             Ok(text) => {
                 let text = String::from_utf8_lossy(&text);
                 let line = text.lines().next().unwrap_or("").trim();
-                let bad = || say(io::ErrorKind::InvalidData, format!("{line:?} is not an epoch; {REPAIR}"));
-                line.parse().or_else(|_| nonsense(bad())).map(Some)
+                let bad = || named(io::ErrorKind::InvalidData, format!("{line:?} is not an epoch; {REPAIR}"));
+                line.parse().or_else(|_| on_invalid(bad())).map(Some)
             }
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(say(error.kind(), plain_words(&error))),
+            Err(error) => Err(named(error.kind(), error_with_advice(&error))),
         }
     };
     let current = path(folder, EpochFile::Current);
@@ -75,55 +76,77 @@ fn unfinished(path: &Path) -> PathBuf {
     path.with_extension("tmp")
 }
 
-/// What a member keeps beside its data.
-pub enum Kept {
-    Epoch(EpochFile, i64),
+/// A write of something that a member keeps beside its data.
+pub enum Persist {
+    Epoch(EpochFile, Epoch),
     Lists(ZooCfg, Box<Lists>),
     /// Nobody waits for it.
     Key(ZooCfg, Key),
 }
 
 /// Why something is not on disk.
-pub enum NotKept {
-    /// It is written again, from its beginning, until there is room.
+pub enum NotPersisted {
+    /// The disk is full. The write is repeated from its beginning until there is room.
     Yet(RoomNews),
-    /// In words for the operator.
-    Failed(String),
+    Failed(PersistError),
 }
 
-/// Writes in the order of the requests. Tells what is on disk now.
-pub type EpochWriter = Helper<Kept, Result<PeerNews<'static>, NotKept>>;
+/// A write has failed for good.
+pub enum PersistError {
+    Epoch {
+        path: PathBuf,
+        error: io::Error,
+    },
+    /// The error names the file.
+    Lists(io::Error),
+}
+
+impl std::fmt::Display for PersistError {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            PersistError::Epoch { path, error } => {
+                write!(f, "cannot write {}: {}", path.display(), error_with_advice(error))
+            }
+            PersistError::Lists(error) => write!(f, "{error}"),
+        }
+    }
+}
+
+/// Writes in the order of the requests, and reports each write that is on disk.
+pub type EpochWriter = Helper<Persist, Result<PeerNews<'static>, NotPersisted>>;
 
 /// Starts the thread; see [`Helper::start`]. `folder`: the folder of the snapshots.
 pub fn start(folder: PathBuf, executor: Arc<Wake>) -> io::Result<EpochWriter> {
-    Helper::start("epochs", executor, move |wanted, told| {
-        let when_room = |lack: RoomNews, write: &dyn Fn() -> io::Result<()>| loop {
+    Helper::start("epochs", executor, move |requests, replies| {
+        let retry_until_room = |lack: RoomNews, write: &dyn Fn() -> io::Result<()>| loop {
             match write() {
                 // Unless the server has ended.
-                Err(error) if is_lack(&error) && Arc::strong_count(&told) > 1 => told.tell([Err(NotKept::Yet(lack))]),
+                Err(error) if is_out_of_space(&error) && Arc::strong_count(&replies) > 1 => {
+                    replies.send([Err(NotPersisted::Yet(lack))])
+                }
                 done => return done,
             }
             std::thread::sleep(RETRY_PAUSE);
         };
-        for kept in wanted {
-            let news = match kept {
-                Kept::Epoch(file, epoch) => when_room(RoomNews::NoneForEpoch, &|| write(&folder, file, epoch))
-                    .map(|()| PeerNews::EpochWritten { file, epoch })
-                    .map_err(|error| {
-                        format!("cannot write {}: {}", path(&folder, file).display(), plain_words(&error))
-                    }),
-                Kept::Lists(zoo_cfg, lists) => {
-                    when_room(RoomNews::NoneForLists, &|| super::lists::write(&zoo_cfg, &lists))
-                        .map(|()| PeerNews::ListsWritten)
-                        .map_err(|error| error.to_string())
+        for request in requests {
+            let news = match request {
+                Persist::Epoch(file, Epoch(epoch)) => {
+                    retry_until_room(RoomNews::NoneForEpoch, &|| write(&folder, file, epoch))
+                        .map(|()| PeerNews::EpochWritten { file, epoch })
+                        .map_err(|error| PersistError::Epoch { path: path(&folder, file), error })
                 }
-                Kept::Key(zoo_cfg, key) => {
-                    super::lists::write_key(&zoo_cfg, &key);
+                Persist::Lists(zoo_cfg, lists) => {
+                    retry_until_room(RoomNews::NoneForLists, &|| super::dynamic_config::write(&zoo_cfg, &lists))
+                        .map(|()| PeerNews::ListsWritten)
+                        .map_err(PersistError::Lists)
+                }
+                Persist::Key(zoo_cfg, key) => {
+                    super::dynamic_config::write_key(&zoo_cfg, &key);
                     continue;
                 }
             };
             let has_failed = news.is_err();
-            told.tell([news.map_err(NotKept::Failed)]);
+            replies.send([news.map_err(NotPersisted::Failed)]);
             if has_failed {
                 return; // Nothing may overtake it. The server stops.
             }
@@ -135,49 +158,42 @@ pub fn start(folder: PathBuf, executor: Arc<Wake>) -> io::Result<EpochWriter> {
 mod tests {
     use super::*;
 
-    fn scratch(name: &str) -> PathBuf {
-        let path = std::env::temp_dir().join(format!("ringkeeper-epochs-{}-{name}", std::process::id()));
-        let _ = fs::remove_dir_all(&path);
-        fs::create_dir_all(&path).unwrap();
-        path
-    }
-
     #[test]
     fn epochs_are_read_back_as_apache_writes_them() {
-        let root = scratch("read");
-        assert_eq!(read(&root).unwrap(), Epochs::default());
-        write(&root, EpochFile::Accepted, 12).unwrap();
-        write(&root, EpochFile::Current, 11).unwrap();
-        write(&root, EpochFile::Current, 9).unwrap();
+        let temp = tempfile::tempdir().unwrap();
+        let root = temp.path();
+        assert_eq!(read(root).unwrap(), Epochs::default());
+        write(root, EpochFile::Accepted, 12).unwrap();
+        write(root, EpochFile::Current, 11).unwrap();
+        write(root, EpochFile::Current, 9).unwrap();
         assert_eq!(fs::read(root.join("acceptedEpoch")).unwrap(), b"12");
         assert_eq!(fs::read(root.join("currentEpoch")).unwrap(), b"9");
-        assert_eq!(fs::read_dir(&root).unwrap().count(), 2, "nothing is left aside");
+        assert_eq!(fs::read_dir(root).unwrap().count(), 2, "nothing is left aside");
 
         fs::write(root.join("currentEpoch"), "7\nrest").unwrap();
         fs::write(root.join("currentEpoch.tmp"), "8").unwrap();
         let expected = Epochs { accepted: Some(12), current: Some(7), current_tmp: Some(8) };
-        assert_eq!(read(&root).unwrap(), expected);
-        fs::remove_dir_all(&root).unwrap();
+        assert_eq!(read(root).unwrap(), expected);
     }
 
     #[test]
     fn a_torn_file_is_an_error_unless_it_was_never_renamed() {
-        let root = scratch("torn");
+        let temp = tempfile::tempdir().unwrap();
+        let root = temp.path();
         fs::write(root.join("currentEpoch.tmp"), "").unwrap();
-        assert_eq!(read(&root).unwrap().current_tmp, None);
+        assert_eq!(read(root).unwrap().current_tmp, None);
         fs::write(root.join("acceptedEpoch"), "x1").unwrap();
-        let text = read(&root).unwrap_err().to_string();
+        let text = read(root).unwrap_err().to_string();
         assert!(text.contains("acceptedEpoch") && text.contains("x1"), "{text}");
-        fs::remove_dir_all(&root).unwrap();
     }
 
     #[test]
     fn a_write_that_fails_leaves_the_old_number() {
-        let root = scratch("fail");
-        write(&root, EpochFile::Current, 3).unwrap();
+        let temp = tempfile::tempdir().unwrap();
+        let root = temp.path();
+        write(root, EpochFile::Current, 3).unwrap();
         fs::create_dir(root.join("currentEpoch.tmp")).unwrap();
-        write(&root, EpochFile::Current, 4).unwrap_err();
-        assert_eq!(read(&root).unwrap().current, Some(3));
-        fs::remove_dir_all(&root).unwrap();
+        write(root, EpochFile::Current, 4).unwrap_err();
+        assert_eq!(read(root).unwrap().current, Some(3));
     }
 }

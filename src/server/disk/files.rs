@@ -17,15 +17,15 @@ use std::fs::{self, File};
 use std::io::{self, Read, Seek, Write};
 use std::path::{Path, PathBuf};
 
+use ringkeeper_machines::replica::{BootMedia, Epochs, Note};
 use ringkeeper_state::journal::{SegmentId, packed};
-pub(super) use ringkeeper_sys::durable::private;
-
-use super::segment_file::Cached;
-use ringkeeper_sys::durable::{self, TEMPORARY_PREFIX};
-pub use ringkeeper_sys::durable::{create_durably, sync_directory};
+use ringkeeper_sys::durable::{self, TEMPORARY_PREFIX, create_durably, private, sync_directory};
 use ringkeeper_sys::layout::{OURS, is_same_directory, lock_folder};
 use ringkeeper_wire::base::Zxid;
 use rustix::fs::{FlockOperation, flock};
+
+use super::epochs;
+use super::segment_file::Cached;
 
 /// The two directories of a server.
 #[derive(Clone, Debug)]
@@ -63,7 +63,7 @@ impl std::fmt::Display for LockError {
             LockError::Taken { directory, pid: None } => {
                 write!(f, "another server is running on the data directory {}", directory.display())
             }
-            LockError::Io { path, error } => write!(f, "cannot use {}: {}", path.display(), plain_words(error)),
+            LockError::Io { path, error } => write!(f, "cannot use {}: {}", path.display(), error_with_advice(error)),
         }
     }
 }
@@ -194,25 +194,50 @@ impl DataDirs {
     }
 }
 
-/// Locks the folder, and its file `lock`: release 0.1 knows only that, and it works also where folders cannot be locked.
+impl BootMedia for DataDirs {
+    fn snapshots(&self) -> io::Result<Vec<Zxid>> {
+        self.snapshots()
+    }
+    fn read_snapshot(&self, zxid: Zxid) -> io::Result<Box<dyn Read>> {
+        self.read_snapshot(zxid)
+    }
+    fn segments(&self) -> io::Result<Vec<SegmentId>> {
+        self.segments()
+    }
+    fn read_segment(&self, segment: SegmentId, bytes: &mut Vec<u8>) -> io::Result<()> {
+        self.read_segment(segment, bytes)
+    }
+    fn read_segment_at(&self, segment: SegmentId, offset: u64, length: usize, bytes: &mut Vec<u8>) -> io::Result<()> {
+        self.read_segment_at(segment, offset, length, bytes)
+    }
+    fn epochs(&self) -> io::Result<Epochs> {
+        epochs::read(self.snapshot_folder())
+    }
+    fn notes(&self) -> io::Result<Vec<Note>> {
+        self.notes()
+    }
+}
+
+/// Locks the folder, and its file `lock`: release 0.1 knows only that, and it works also where folders cannot be
+/// locked.
 fn take_lock(folder: &Path) -> Result<[File; 2], LockError> {
     let path = folder.join("lock");
-    let say = |error| LockError::Io { path: path.clone(), error };
+    let io_error = |error| LockError::Io { path: path.clone(), error };
     let taken = || LockError::Taken {
         directory: folder.parent().unwrap_or(folder).to_path_buf(),
         pid: fs::read_to_string(&path).ok().and_then(|holder| holder.trim().parse().ok()),
     };
     let locked =
         lock_folder(folder).map_err(|error| LockError::Io { path: folder.into(), error })?.ok_or_else(taken)?;
-    let mut file = private().read(true).truncate(false).open(&path).map_err(say)?;
+    let mut file = private().read(true).truncate(false).open(&path).map_err(io_error)?;
     match flock(&file, FlockOperation::NonBlockingLockExclusive) {
         Ok(()) => {}
         Err(rustix::io::Errno::WOULDBLOCK) => return Err(taken()),
-        Err(error) => return Err(say(error.into())),
+        Err(error) => return Err(io_error(error.into())),
     }
-    let told = file.set_len(0).and_then(|()| file.rewind()).and_then(|()| writeln!(file, "{}", std::process::id()));
+    let written = file.set_len(0).and_then(|()| file.rewind()).and_then(|()| writeln!(file, "{}", std::process::id()));
     // A server must be able to start on a full disk. The lock works also without the pid.
-    if let Err(error) = told {
+    if let Err(error) = written {
         tracing::warn!(code = "RK2106", %error, "cannot write the pid into the lock file");
     }
     Ok([locked, file])
@@ -243,7 +268,7 @@ fn numbered(folder: &Path, prefix: &str) -> io::Result<Vec<u64>> {
 }
 
 /// An error of the operating system as text, with advice for the operator if there is any.
-pub fn plain_words(error: &io::Error) -> String {
+pub fn error_with_advice(error: &io::Error) -> String {
     match error.kind() {
         io::ErrorKind::StorageFull => format!("the disk is full ({error}): free some space and start the server again"),
         io::ErrorKind::QuotaExceeded => {
@@ -263,52 +288,47 @@ mod tests {
 
     use super::*;
 
-    fn scratch(name: &str) -> PathBuf {
-        let path = std::env::temp_dir().join(format!("ringkeeper-files-{}-{name}", std::process::id()));
-        let _ = fs::remove_dir_all(&path);
-        path
-    }
-
     #[test]
     fn a_second_server_is_refused_and_told_who_holds_the_directory() {
-        let root = scratch("lock");
-        let dirs = DataDirs::new(&root, &root);
+        let temp = tempfile::tempdir().unwrap();
+        let root = temp.path();
+        let dirs = DataDirs::new(root, root);
         let held = dirs.lock().unwrap();
         let text = dirs.lock().unwrap_err().to_string();
         assert!(text.contains(&format!("pid {}", std::process::id())), "{text}");
         assert!(text.contains(root.to_str().unwrap()), "{text}");
         drop(held);
         dirs.lock().unwrap();
-        fs::remove_dir_all(&root).unwrap();
     }
 
     #[test]
-    fn the_word_that_a_member_is_new_counts_once() {
-        let root = scratch("initialize");
+    fn the_initialize_file_counts_once() {
+        let temp = tempfile::tempdir().unwrap();
+        let root = temp.path();
         let dirs = DataDirs::new(&root.join("data"), &root.join("log"));
         let _held = dirs.lock().unwrap();
         for folder in ["data", "log"] {
             fs::write(root.join(folder).join("initialize"), b"").unwrap();
             assert_eq!([(); 2].map(|()| dirs.take_initialize()), [Ok(true), Ok(false)]);
         }
-        fs::remove_dir_all(&root).unwrap();
     }
 
     #[test]
     fn nobody_else_can_read_the_data() {
-        let root = scratch("private");
-        let dirs = DataDirs::new(&root, &root);
+        let temp = tempfile::tempdir().unwrap();
+        let root = temp.path();
+        let dirs = DataDirs::new(root, root);
         let _held = dirs.lock().unwrap();
         private().open(dirs.snapshot_path(Zxid(1))).unwrap();
         for path in [dirs.snapshot_folder(), &dirs.snapshot_path(Zxid(1)), &dirs.snapshot_folder().join("lock")] {
             assert_eq!(fs::metadata(path).unwrap().permissions().mode() & 0o077, 0, "{}", path.display());
         }
-        fs::remove_dir_all(&root).unwrap();
     }
 
     #[test]
-    fn files_are_listed_in_order_and_strangers_are_left_alone() {
-        let root = scratch("list");
+    fn files_are_listed_in_order_and_unknown_ones_are_left_alone() {
+        let temp = tempfile::tempdir().unwrap();
+        let root = temp.path();
         let dirs = DataDirs::new(&root.join("data"), &root.join("log"));
         let _held = dirs.lock().unwrap();
         for number in [5, 0x1_0000_0002, 1] {
@@ -326,6 +346,5 @@ mod tests {
         let mut bytes = b"of before".to_vec();
         dirs.read_segment(SegmentId(5), &mut bytes).unwrap();
         assert_eq!(bytes, b"j");
-        fs::remove_dir_all(&root).unwrap();
     }
 }

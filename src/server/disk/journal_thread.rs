@@ -1,32 +1,32 @@
 //! The thread that writes the journal, with one blocking, synced write at a time.
 //!
-//! Not the ring, on purpose. On a disk with a volatile cache and no FUA (most virtual disks) a synced write is a
-//! write and a flush of the cache. Of an asynchronous write the kernel starts that flush from a worker thread of its
-//! own (`kworker/...-dio`), on the CPU the disk's interrupt came to; beside a busy thread that worker waits for the
-//! next scheduler tick, 4 ms at 250 Hz, and every client with it. A blocking write flushes from its own thread, and
-//! that thread may ask for the shortest time slice there is: the scheduler (EEVDF, Linux 6.12) then lets it run the
-//! moment the disk answers. It needs no privilege, and where it is not understood nothing is lost but latency.
+//! The journal does not use io_uring, on purpose. On a disk with a volatile cache and no FUA (most virtual disks), a
+//! synced write is a write and a flush of the cache. For an asynchronous write the kernel starts that flush from a
+//! worker thread of its own (`kworker/...-dio`), on the CPU that got the disk's interrupt. Beside a busy thread that
+//! worker waits for the next scheduler tick, 4 ms at 250 Hz, and so does every client. A blocking write flushes from
+//! its own thread, which may ask for the shortest time slice. The scheduler (EEVDF, Linux 6.12) then runs it the moment
+//! the disk answers. This needs no privilege, and an older kernel costs only latency.
 //!
-//! Nor the ring on a disk that needs no flush. The kernel begins a ring's write on the thread that submits it, and may
-//! wait there for the file system: for its log, to change the file's time, or for a thaw. Forced onto a worker of the
-//! kernel, the write pays for the same thread switch as here, without the short slices.
+//! io_uring is no better on a disk that needs no flush. The kernel begins a ring's write on the thread that submits it,
+//! and may wait there for the file system: for its log, to change the file's time, or for a thaw. Forced onto a worker
+//! of the kernel, the write pays for the same thread switch as here, without the short slices.
 //!
-//! It takes two thread switches to pass on a batch and to hear of its end. A single client pays for them with every
+//! It takes two thread switches to pass on a batch and to learn of its end. A single client pays for them with every
 //! write, so that no client ever waits for the disk with a read or a ping.
 
 use std::io;
+use std::path::PathBuf;
 use std::sync::{Arc, mpsc};
 use std::time::Instant;
 
 use ringkeeper_state::journal::{Batch, DiskNews, SegmentId};
 
 use super::effects::DiskSettings;
-use super::files::plain_words;
+use super::files::error_with_advice;
 use super::journal_file::JournalFile;
-use super::pace::Pace;
 use super::packer;
-use crate::executor::news::News;
-use crate::executor::queue::Queue;
+use super::write_throttle::JournalActivity;
+use crate::executor::helper::{News, Queue};
 use crate::executor::wake::Wake;
 
 /// The executor's handle of the thread. When it is dropped, the thread ends after all queued batches.
@@ -37,15 +37,34 @@ pub struct JournalThread {
 struct Shared {
     batches: Queue<Batch>,
     news: News<DiskNews>,
-    pace: Arc<Pace>,
+    activity: Arc<JournalActivity>,
 }
 
-/// What only the thread has.
+/// The state of the journal's thread.
 struct Writer {
     settings: DiskSettings,
     open: Option<JournalFile>,
-    /// Is told each segment in which a first batch has landed.
+    /// The packer is sent each segment in which a first batch has landed.
     packer: Option<mpsc::Sender<SegmentId>>,
+}
+
+/// Why a batch is not on disk.
+enum JournalError {
+    Open { path: PathBuf, error: io::Error },
+    Write { path: PathBuf, error: io::Error },
+}
+
+impl std::fmt::Display for JournalError {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            JournalError::Open { path, error } => {
+                write!(f, "cannot open {}: {}", path.display(), error_with_advice(error))
+            }
+            JournalError::Write { path, error } => {
+                write!(f, "cannot write {}: {}", path.display(), error_with_advice(error))
+            }
+        }
+    }
 }
 
 impl JournalThread {
@@ -54,14 +73,16 @@ impl JournalThread {
     ///
     /// Errors: the thread could not be started.
     pub fn start(settings: DiskSettings, executor: Arc<Wake>) -> io::Result<JournalThread> {
-        let shared = Arc::new(Shared { batches: Queue::default(), news: News::new(executor), pace: Arc::default() });
+        let shared =
+            Arc::new(Shared { batches: Queue::default(), news: News::new(executor), activity: Arc::default() });
         let theirs = shared.clone();
-        let packer = settings.packs.then(|| packer::start(settings.dirs.clone(), shared.pace.clone())).transpose()?;
+        let packer =
+            settings.packs.then(|| packer::start(settings.dirs.clone(), shared.activity.clone())).transpose()?;
         std::thread::Builder::new().name("journal".into()).spawn(move || {
             ask_for_short_slices();
             let mut writer = Writer { settings, open: None, packer };
             while let Some(batch) = theirs.batches.next() {
-                theirs.news.tell([writer.land(&batch, &theirs.pace)]);
+                theirs.news.send([writer.land(&batch, &theirs.activity)]);
             }
         })?;
         Ok(JournalThread { shared })
@@ -72,12 +93,12 @@ impl JournalThread {
         self.shared.batches.push(batch);
     }
 
-    pub fn pace(&self) -> Arc<Pace> {
-        self.shared.pace.clone()
+    pub fn activity(&self) -> Arc<JournalActivity> {
+        self.shared.activity.clone()
     }
 
     pub fn has_news(&self) -> bool {
-        self.shared.news.are_there()
+        self.shared.news.has_pending()
     }
 
     /// Moves all news to the end of `out`.
@@ -93,12 +114,12 @@ impl Drop for JournalThread {
 }
 
 impl Writer {
-    fn land(&mut self, batch: &Batch, pace: &Pace) -> DiskNews {
+    fn land(&mut self, batch: &Batch, activity: &JournalActivity) -> DiskNews {
         let started = Instant::now();
-        pace.on_write();
+        activity.on_write();
         let written = self.write(batch);
         let (took, bytes) = (started.elapsed(), batch.bytes.len());
-        pace.on_written(bytes);
+        activity.on_written(bytes);
         if took > self.settings.slow_write {
             tracing::warn!(
                 code = "RK2101",
@@ -107,10 +128,10 @@ impl Writer {
                 "a journal write took long; clients wait for it, so give the journal a disk of its own (dataLogDir)"
             );
         }
-        written.map_or_else(DiskNews::Failed, |()| DiskNews::Landed(batch.id))
+        written.map_or_else(|error| DiskNews::Failed(error.to_string()), |()| DiskNews::Landed(batch.id))
     }
 
-    fn write(&mut self, batch: &Batch) -> Result<(), String> {
+    fn write(&mut self, batch: &Batch) -> Result<(), JournalError> {
         let is_first = self.open.as_ref().is_none_or(|file| file.segment() != batch.segment);
         let written = self.file(batch.segment)?.write(batch.offset, &batch.bytes);
         if is_first
@@ -120,24 +141,27 @@ impl Writer {
             // The thread lives as long as this sender.
             let _ = packer.send(batch.segment);
         }
-        written.map_err(|error| self.say("write", batch.segment, &error))
+        written.map_err(|error| JournalError::Write { path: self.path(batch.segment), error })
     }
 
-    fn file(&mut self, segment: SegmentId) -> Result<&mut JournalFile, String> {
+    fn file(&mut self, segment: SegmentId) -> Result<&mut JournalFile, JournalError> {
         if self.open.as_ref().is_none_or(|file| file.segment() != segment) {
             // The journal ends in a packed segment if it has lost what was behind that.
-            self.settings.dirs.unpack_segment(segment).map_err(|error| self.say("open", segment, &error))?;
-            let path = self.settings.dirs.segment_path(segment);
+            self.settings
+                .dirs
+                .unpack_segment(segment)
+                .map_err(|error| JournalError::Open { path: self.path(segment), error })?;
+            let path = self.path(segment);
             let file = JournalFile::open(segment, &path, self.settings.force_sync, self.open.is_none());
-            let file = file.map_err(|error| self.say("open", segment, &error))?;
-            self.settings.writing.on_opened(segment, file.file());
+            let file = file.map_err(|error| JournalError::Open { path: self.path(segment), error })?;
+            self.settings.open_segment.on_opened(segment, file.file());
             self.open = Some(file);
         }
         Ok(self.open.as_mut().expect("opened above"))
     }
 
-    fn say(&self, doing: &str, segment: SegmentId, error: &io::Error) -> String {
-        format!("cannot {doing} {}: {}", self.settings.dirs.segment_path(segment).display(), plain_words(error))
+    fn path(&self, segment: SegmentId) -> PathBuf {
+        self.settings.dirs.segment_path(segment)
     }
 }
 

@@ -14,12 +14,12 @@ use ringkeeper_wire::base::{Zxid, limits};
 use zerocopy::{FromZeros, IntoBytes};
 
 use super::files::DataDirs;
-use super::journal_file::{Block, is_refusal};
+use super::journal_file::{Block, refuses_direct_io};
 
-/// Going back unpacks the journal behind so many snapshots: the newest may turn out to be damaged.
+/// A downgrade unpacks the journal behind this many snapshots, because the newest may turn out to be damaged.
 const SNAPSHOTS_UNPACKED: usize = 2;
 
-/// It leaves room for so many segments, so that the server can still work.
+/// A downgrade leaves room for this many segments, so that the server can still work.
 const SEGMENTS_OF_ROOM: u64 = 2;
 
 /// A file that is read through the page cache.
@@ -65,7 +65,7 @@ impl Stored for Uncached {
             aligned.resize_with(length.div_ceil(limits::BLOCK_BYTES), Block::new_zeroed);
             let bytes = &mut aligned.as_mut_bytes()[..length];
             match direct.read_exact_at(bytes, offset) {
-                Err(error) if is_refusal(&error) => {}
+                Err(error) if refuses_direct_io(&error) => {}
                 read => return read.map(|()| (*bytes).clone_into(into)),
             }
         }
@@ -101,7 +101,7 @@ impl DataDirs {
 
     /// Unpacks the segments that a start may read, so that ringkeeper 0.1 starts on this directory. To unpack the older
     /// ones, too, could take fifty times their room. Call it before the journal is written.
-    pub(crate) fn unpack_for_going_back(&self) {
+    pub(crate) fn unpack_for_downgrade(&self) {
         if let Err(error) = self.unpack_behind_snapshots() {
             tracing::warn!(code = "RK2122", %error, "cannot unpack the journal: ringkeeper 0.1 may refuse it");
         }
@@ -144,14 +144,14 @@ mod tests {
 
     #[test]
     fn names_that_a_listing_has_missed_are_found() {
-        let root = std::env::temp_dir().join(format!("ringkeeper-listing-{}", std::process::id()));
-        let dirs = DataDirs::new(&root, &root);
+        let temp = tempfile::tempdir().unwrap();
+        let root = temp.path();
+        let dirs = DataDirs::new(root, root);
         fs::create_dir_all(dirs.journal_folder()).unwrap();
         let all = [2, 3, 4, 5, 6, 9, 10].map(SegmentId);
         all.iter().for_each(|segment| fs::write(dirs.segment_path(*segment), b"").unwrap());
         let mut listed = [3, 6, 10].map(SegmentId).to_vec();
         dirs.add_just_packed(&mut listed);
         assert_eq!(listed, all);
-        fs::remove_dir_all(root).unwrap();
     }
 }

@@ -1,13 +1,14 @@
-//! The engine and the host that an executor could get on this machine.
+//! The engine and the host that an executor gets on this machine. If io_uring cannot be used, which is common because
+//! containers forbid it, the operator is told why.
 
-use std::fmt;
 use std::sync::mpsc;
+use std::{fmt, io};
 
 use ringkeeper_config::EngineWish;
+use rustix::process::{Resource, getrlimit};
 
 use super::engine::Engine;
 use super::placement::{self, Place};
-use super::refusal;
 
 /// The log, `envi` and `check-config` show them.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -26,22 +27,22 @@ impl IoBackend {
     /// Errors: there is no engine; a text for the operator.
     pub fn open(wish: EngineWish, host: &'static str) -> Result<(Engine, IoBackend), String> {
         let (engine, missing) = Engine::open(wish).map_err(|error| match wish {
-            EngineWish::Ring => format!("ringkeeper.engine=ring, but {}", refusal::reason(&error)),
+            EngineWish::Ring => format!("ringkeeper.engine=ring, but {}", no_ring_reason(&error)),
             _ => format!("cannot open epoll: {error}"),
         })?;
-        let ways = IoBackend { engine: engine.name(), host, missing: missing.as_ref().map(refusal::reason) };
-        Ok((engine, ways))
+        let backend = IoBackend { engine: engine.name(), host, missing: missing.as_ref().map(no_ring_reason) };
+        Ok((engine, backend))
     }
 
     /// The engine and host that a server would get. A thread tries it, and ends at once.
     pub fn probe(wish: EngineWish) -> Result<IoBackend, String> {
-        let (told, hear) = mpsc::channel();
+        let (sender, receiver) = mpsc::channel();
         let place = Place { cpu: None, replica: false, shard: None, may_spin: false };
         let thread = placement::start(&place, move |host| {
-            let _ = told.send(IoBackend::open(wish, host).map(|(_, ways)| ways));
+            let _ = sender.send(IoBackend::open(wish, host).map(|(_, backend)| backend));
         });
         thread.map_err(|error| format!("no thread for an executor: {error}"))?;
-        hear.recv().map_err(|_| "an executor ended before it ran".to_owned())?
+        receiver.recv().map_err(|_| "an executor ended before it ran".to_owned())?
     }
 
     /// One line of advice if there is no ring.
@@ -56,5 +57,47 @@ impl IoBackend {
 impl fmt::Display for IoBackend {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "engine={} host={}", self.engine, self.host)
+    }
+}
+
+/// The reason why a ring could not be opened.
+fn no_ring_reason(error: &io::Error) -> String {
+    let disabled = std::fs::read_to_string("/proc/sys/kernel/io_uring_disabled").unwrap_or_default();
+    let locked = getrlimit(Resource::Memlock).current;
+    explain(error, disabled.trim(), locked)
+}
+
+/// `disabled`: the value of kernel.io_uring_disabled. `locked_bytes`: how much memory this process may lock.
+fn explain(error: &io::Error, disabled: &str, locked_bytes: Option<u64>) -> String {
+    match (error.raw_os_error(), disabled) {
+        (Some(libc::EPERM), "1" | "2") => format!("kernel.io_uring_disabled={disabled}"),
+        (Some(libc::EPERM | libc::EACCES), _) => {
+            "a seccomp profile forbids io_uring, as those of containers do".to_owned()
+        }
+        (Some(libc::ENOSYS), _) => "this kernel has no io_uring, or a seccomp profile hides it".to_owned(),
+        (Some(libc::EMFILE | libc::ENFILE), _) => format!("there is no free file descriptor for io_uring ({error})"),
+        (Some(libc::EINVAL), _) => "this kernel's io_uring is too old: it takes Linux 6.1".to_owned(),
+        (Some(libc::ENOMEM), _) => match locked_bytes {
+            Some(bytes) => {
+                format!("io_uring needs more locked memory than {} KiB (LimitMEMLOCK=, ulimit -l)", bytes >> 10)
+            }
+            None => error.to_string(),
+        },
+        _ => error.to_string(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_refusal_names_what_refuses() {
+        let reason = |errno, disabled, locked| explain(&io::Error::from_raw_os_error(errno), disabled, locked);
+        assert_eq!(reason(libc::EPERM, "2", None), "kernel.io_uring_disabled=2");
+        assert!(reason(libc::EPERM, "0", None).contains("seccomp"));
+        assert!(reason(libc::ENOSYS, "", None).contains("kernel"));
+        assert!(reason(libc::ENOMEM, "0", Some(65_536)).contains("64 KiB"));
+        assert!(reason(libc::EINVAL, "0", None).contains("Linux 6.1"));
     }
 }

@@ -1,8 +1,11 @@
-//! Traits of the two state machines, so that the driver can be tested without them.
+//! The two state machines as the driver sees them: traits, so that it can be tested without them, and the queue of the
+//! control thread's calls to them.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 
 use ringkeeper_auth::sasl::TicketNews;
+use ringkeeper_console::control::{CallSender, MachineCall};
 use ringkeeper_machines::replica::room::{RoomNews, RoomOrder};
 use ringkeeper_machines::replica::{BootMedia, PeerNews, Reload, Reread, Rereading, StretchNews};
 use ringkeeper_machines::shard::SecureNews;
@@ -11,7 +14,9 @@ use ringkeeper_state::journal::{BatchId, DiskNews, SegmentId};
 use ringkeeper_state::mail::{HostFacts, ToReplica, ToShard};
 use ringkeeper_wire::base::{ConnId, Instant, LinkId, Now, Zxid};
 
-use crate::disk::scribe::Ledger;
+use super::helper::News;
+use super::wake::Wake;
+use crate::disk::notes::Ledger;
 
 /// The methods of a shard that the driver calls; see [`shard::Shard`].
 pub trait ShardMachine: Send + 'static {
@@ -44,8 +49,8 @@ pub trait ReplicaMachine: Send + 'static {
     fn on_disk(&mut self, news: DiskNews, now: Now, out: &mut replica::Effects);
     fn on_peer(&mut self, news: PeerNews<'_>, now: Now, out: &mut replica::Effects);
     fn on_reload(&mut self, what: Reload, media: &dyn BootMedia, now: Now, out: &mut replica::Effects);
-    /// `on_reload` in two halves, with the reading on another thread. `None`: the machine knows only `on_reload`, and its
-    /// executor waits for the disk.
+    /// `on_reload` in two halves, with the reading on another thread. `None`: the machine knows only `on_reload`, and
+    /// its executor waits for the disk.
     #[doc(hidden)]
     fn rereading(&self, _what: Reload) -> Option<Rereading> {
         None
@@ -68,17 +73,18 @@ pub trait ReplicaMachine: Send + 'static {
     /// Once, where the list of servers may change: the members' key as it was kept, and random bytes for a new one.
     #[doc(hidden)]
     fn on_keys(&mut self, _kept: Option<[u8; 32]>, _fresh: [u8; 32]) {}
-    /// The members' key, for the driver to keep, and to judge callers by.
+    /// The members' key, for the driver to keep, and to authenticate callers by.
     #[doc(hidden)]
     fn members_key(&self) -> Option<&[u8; 32]> {
         None
     }
-    /// What the driver keeps beside the data.
+    /// The note and the identity, which the driver keeps beside the data.
     #[doc(hidden)]
     fn ledger(&self) -> Ledger {
         Ledger::default()
     }
-    /// News of the room on the disk. For a machine that does not know this method, a lack of room is a failure like any other.
+    /// News of the room on the disk. For a machine that does not know this method, a lack of room is a failure like any
+    /// other.
     #[doc(hidden)]
     fn on_room(&mut self, news: RoomNews, now: Now, out: &mut replica::Effects) {
         let what = "the disk is full".to_owned();
@@ -221,5 +227,33 @@ impl ReplicaMachine for replica::Replica {
     }
     fn leave(&mut self, now: Now, out: &mut replica::Effects) -> bool {
         self.leave(now, out)
+    }
+}
+
+/// The executor's end of the control thread's calls. A turn without calls pays one load of a flag.
+pub struct MachineCalls<M, E>(Arc<News<MachineCall<M, E>>>);
+
+impl<M: 'static, E: 'static> MachineCalls<M, E> {
+    pub fn new(executor: &Arc<Wake>) -> MachineCalls<M, E> {
+        MachineCalls(Arc::new(News::new(executor.clone())))
+    }
+
+    /// The other end.
+    pub fn sender(&self) -> CallSender<M, E> {
+        let news = self.0.clone();
+        Box::new(move |call| news.send([call]))
+    }
+
+    pub fn has_pending(&self) -> bool {
+        self.0.has_pending()
+    }
+
+    #[inline]
+    pub fn run(&self, machine: &mut M, now: Now, out: &mut E) {
+        if self.has_pending() {
+            let mut calls = Vec::new();
+            self.0.take(&mut calls);
+            calls.into_iter().for_each(|call| call(machine, now, out));
+        }
     }
 }

@@ -1,10 +1,10 @@
 //! A link that does not stand yet: all addresses of a member are tried, the first that answers wins.
 //!
-//! Several addresses of one *name* may lead to the same member, so they are tried a little apart; what a losing
-//! attempt leaves at the other end is a connection that says nothing.
+//! Several addresses of one *name* may lead to the same member, so they are tried a little apart; what a losing attempt
+//! leaves at the other end is a connection that sends nothing.
 //!
-//! Members know each other by their listed addresses, so a dial begins at this member's. Where that cannot be bound, or leads nowhere,
-//! the kernel's choice is tried next.
+//! Members know each other by their listed addresses, so a dial begins at this member's. Where that cannot be bound, or
+//! leads nowhere, the kernel's choice is tried next.
 
 use std::collections::VecDeque;
 use std::io;
@@ -14,30 +14,31 @@ use ringkeeper_wire::base::{Instant, LinkId, Now, PeerAddress};
 use rustix::io::Errno;
 use socket2::{Domain, Protocol, SockRef, Socket, Type};
 
-use super::line::Line;
 use super::link::Conn;
-use super::resolve::Asker;
-use super::{Link, Outcome, Owner, Peers, State, complain, dialling, routes, token};
-use crate::executor::engine::Poller;
+use super::resolve::LookupFor;
+use super::transport::Transport;
+use super::{Link, LinkEvent, LinkState, Peers, TokenOwner, dialling, routes, token, warn_throttled};
+use crate::clients::accept::KeepAlive;
+use crate::executor::engine::{Interest, Poller};
 
 /// One dial.
 pub struct Dial {
     pub deadline: Instant,
     timeout_ms: u64,
-    /// What the member is called, by all its addresses.
+    /// The host of each of the member's addresses.
     pub hosts: Vec<String>,
     /// Names not yet answered.
     pub names: usize,
     /// Connections under way: their number at the poller, and the socket.
     pub attempts: Vec<(u32, TcpStream)>,
-    /// Further ways, for when the first do not answer.
-    pub later: VecDeque<Way>,
+    /// Further candidates, in case the first do not answer.
+    pub later: VecDeque<Candidate>,
     pub last_start: Instant,
 }
 
 /// An address to dial.
 #[derive(Clone, Copy)]
-pub enum Way {
+pub enum Candidate {
     /// From this member's listed address, if it has one that fits.
     Listed(SocketAddr),
     Usual(SocketAddr),
@@ -60,7 +61,7 @@ impl Dial {
     }
 
     /// Nothing can come of it any more.
-    pub fn is_hopeless(&self) -> bool {
+    pub fn is_exhausted(&self) -> bool {
         self.names == 0 && self.attempts.is_empty() && self.later.is_empty()
     }
 }
@@ -82,7 +83,7 @@ pub fn connect(from: Option<IpAddr>, to: SocketAddr) -> io::Result<TcpStream> {
     Ok(socket.into())
 }
 
-/// What became of an attempt the poller woke us for: `None` while it is still under way.
+/// The result of an attempt that the poller has reported; `None` while it is still connecting.
 pub fn outcome(stream: &TcpStream) -> Option<io::Result<()>> {
     if let Err(error) = stream.take_error().and_then(|error| error.map_or(Ok(()), Err)) {
         return Some(Err(error));
@@ -97,16 +98,16 @@ pub fn outcome(stream: &TcpStream) -> Option<io::Result<()>> {
 }
 
 /// "connection refused", without the error's number.
-fn in_words(error: &io::Error) -> String {
+fn error_text(error: &io::Error) -> String {
     let text = error.to_string().to_lowercase();
     text.split(" (os error").next().unwrap_or_default().to_owned()
 }
 
 /// The options of every connection between members.
-pub fn prepare(stream: &TcpStream, keepalive: bool) {
+pub fn prepare(stream: &TcpStream, keepalive: KeepAlive) {
     // Packets are written whole; waiting for more of them to share a segment only delays the peer.
     let _ = stream.set_nodelay(true);
-    if keepalive {
+    if keepalive == KeepAlive::On {
         let _ = SockRef::from(stream).set_keepalive(true);
     }
 }
@@ -114,30 +115,30 @@ pub fn prepare(stream: &TcpStream, keepalive: bool) {
 impl Peers {
     pub(super) fn dial(&mut self, id: LinkId, to: Vec<PeerAddress>, timeout_ms: u64, poller: &Poller, now: Now) {
         assert!(id.0.is_multiple_of(2), "{id:?} is not a number for a link that is dialled");
-        let link = Link::new(State::Dialling(Dial::new(&to, now.mono, timeout_ms)));
+        let link = Link::new(LinkState::Dialling(Dial::new(&to, now.mono, timeout_ms)));
         assert!(self.links.insert(id, link).is_none(), "{id:?} is in use");
         for address in to {
             if let Ok(ip) = address.host.parse() {
-                self.attempt(id, Way::Listed(SocketAddr::new(ip, address.port)), poller, now.mono);
+                self.attempt(id, Candidate::Listed(SocketAddr::new(ip, address.port)), poller, now.mono);
             } else {
                 let Some(dial) = dialling(&mut self.links, id) else { return };
                 dial.names += 1;
-                self.resolver.submit((Asker::Dial(id), address));
+                self.resolver.submit((LookupFor::Dial(id), address));
             }
         }
-        self.lose_if_hopeless(id);
+        self.fail_if_exhausted(id);
     }
 
     pub(super) fn take_addresses(&mut self, poller: &Poller, now: Now) {
         for answer in self.resolver.take_news() {
-            self.callers.on_answer(answer.asker, &answer.asked.host, &answer.found);
-            let Asker::Dial(link) = answer.asker else { continue };
+            self.allowlist.on_answer(answer.asker, &answer.asked.host, &answer.found);
+            let LookupFor::Dial(link) = answer.asker else { continue };
             // Nobody waits for it once the dial has ended some other way.
             let Some(dial) = dialling(&mut self.links, link) else { continue };
             dial.names -= 1;
             match answer.found {
                 Ok(found) => {
-                    let mut found = found.into_iter().map(Way::Listed);
+                    let mut found = found.into_iter().map(Candidate::Listed);
                     let first = found.next();
                     dial.later.extend(found);
                     if let Some(first) = first {
@@ -146,33 +147,35 @@ impl Peers {
                 }
                 Err(why) => {
                     let host = &answer.asked.host;
-                    complain(&mut self.complaints, now, "RK3002", || {
+                    warn_throttled(&mut self.warnings, now, "RK3002", || {
                         format!("the host of a member, {host}, has no address: {why}; correct the server line or DNS")
                     });
                     self.note_failure(link, format!("the name cannot be looked up: {why}"));
                 }
             }
-            self.lose_if_hopeless(link);
+            self.fail_if_exhausted(link);
         }
     }
 
-    fn attempt(&mut self, id: LinkId, way: Way, poller: &Poller, now: Instant) {
+    fn attempt(&mut self, id: LinkId, candidate: Candidate, poller: &Poller, now: Instant) {
         let Some(dial) = dialling(&mut self.links, id) else { return };
         dial.last_start = now;
-        let (from, to) = match way {
-            Way::Listed(to) => (self.moving.as_ref().and_then(|moving| routes::source(&moving.addresses, to)), to),
-            Way::Usual(to) => (None, to),
+        let (from, to) = match candidate {
+            Candidate::Listed(to) => {
+                (self.rebinder.as_ref().and_then(|rebinder| routes::source(&rebinder.addresses, to)), to)
+            }
+            Candidate::Usual(to) => (None, to),
         };
         let stream = match connect(from, to) {
             Ok(stream) => stream,
-            Err(_) if from.is_some() => return self.attempt(id, Way::Usual(to), poller, now),
-            Err(error) => return self.note_failure(id, in_words(&error)),
+            Err(_) if from.is_some() => return self.attempt(id, Candidate::Usual(to), poller, now),
+            Err(error) => return self.note_failure(id, error_text(&error)),
         };
-        dial.later.extend(from.map(|_| Way::Usual(to)));
-        let serial = self.claim(Owner::Attempt(id));
-        if let Err(error) = poller.watch(&stream, token(serial), true) {
+        dial.later.extend(from.map(|_| Candidate::Usual(to)));
+        let serial = self.claim(TokenOwner::Attempt(id));
+        if let Err(error) = poller.register(&stream, token(serial), Interest::ReadWrite) {
             self.owners.remove(&serial);
-            self.note_failure(id, in_words(&error));
+            self.note_failure(id, error_text(&error));
             return tracing::warn!(code = "RK3004", %to, %error, "cannot watch a connection to a member");
         }
         let dial = dialling(&mut self.links, id).expect("looked up above");
@@ -189,12 +192,12 @@ impl Peers {
                 return;
             }
         }
-        self.lose_if_hopeless(id);
+        self.fail_if_exhausted(id);
     }
 
-    pub(super) fn judge_attempts(&mut self, poller: &Poller, now: Now) {
+    pub(super) fn check_attempts(&mut self, poller: &Poller, now: Now) {
         for id in std::mem::take(&mut self.woken) {
-            // It may have been decided since, by another attempt's event.
+            // Another attempt's event may have decided the dial since.
             let Some(dial) = dialling(&mut self.links, id) else { continue };
             let mut won = None;
             let mut failed = Vec::new();
@@ -212,7 +215,7 @@ impl Peers {
             });
             for (serial, error) in &failed {
                 self.owners.remove(serial);
-                self.note_failure(id, in_words(error));
+                self.note_failure(id, error_text(error));
             }
             match won {
                 Some(serial) => self.connected(id, serial, now.mono),
@@ -224,7 +227,7 @@ impl Peers {
 
     fn connected(&mut self, id: LinkId, serial: u32, now: Instant) {
         let Some(link) = self.links.get_mut(&id) else { return };
-        let State::Dialling(dial) = std::mem::replace(&mut link.state, State::Lost) else {
+        let LinkState::Dialling(dial) = std::mem::replace(&mut link.state, LinkState::Lost) else {
             unreachable!("only a dial has attempts")
         };
         for (other, stream) in dial.attempts {
@@ -233,21 +236,21 @@ impl Peers {
                 continue;
             }
             prepare(&stream, self.keepalive);
-            self.owners.insert(serial, Owner::Link(id));
-            if self.greeter.as_ref().is_some_and(|greeter| greeter.dials_tls) {
+            self.owners.insert(serial, TokenOwner::Link(id));
+            if self.handshaker.as_ref().is_some_and(|handshaker| handshaker.dials_tls) {
                 let timeout_ms = dial.deadline.millis_since(now).max(1);
-                self.greet_dialled(id, serial, stream, dial.hosts.clone(), timeout_ms);
+                self.handshake_dialled(id, serial, stream, dial.hosts.clone(), timeout_ms);
             } else {
-                self.stands(id, serial, Line::plain(stream));
+                self.establish(id, serial, Transport::plain(stream));
             }
         }
     }
 
-    /// The link stands, and the replica will be told.
-    pub(super) fn stands(&mut self, id: LinkId, serial: u32, line: Line) {
+    /// Opens the link. The replica will get `Connected`.
+    pub(super) fn establish(&mut self, id: LinkId, serial: u32, transport: Transport) {
         let Some(link) = self.links.get_mut(&id) else { return };
-        (link.state, link.failure) = (State::Open(Conn::new(line, serial)), None);
-        self.outcomes.push((id, Outcome::Connected));
+        (link.state, link.failure) = (LinkState::Open(Conn::new(transport, serial)), None);
+        self.events.push((id, LinkEvent::Connected));
         self.mark_ready(id);
         self.mark_dirty(id);
     }
@@ -260,17 +263,17 @@ impl Peers {
     }
 
     /// The time of a dial is over.
-    pub(super) fn give_up(&mut self, id: LinkId) {
+    pub(super) fn time_out(&mut self, id: LinkId) {
         let Some(dial) = dialling(&mut self.links, id) else { return };
         let what = if dial.attempts.is_empty() { "the name cannot be looked up: no answer" } else { "no answer" };
         let why = format!("{what} within {} ms", dial.timeout_ms);
         self.note_failure(id, why);
-        self.lose(id);
+        self.fail_link(id);
     }
 
-    fn lose_if_hopeless(&mut self, id: LinkId) {
-        if dialling(&mut self.links, id).is_some_and(|dial| dial.is_hopeless()) {
-            self.lose(id);
+    fn fail_if_exhausted(&mut self, id: LinkId) {
+        if dialling(&mut self.links, id).is_some_and(|dial| dial.is_exhausted()) {
+            self.fail_link(id);
         }
     }
 }

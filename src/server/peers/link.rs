@@ -1,4 +1,4 @@
-//! One connection to another member, from the moment it stands: what waits to be sent, and what is left after a close.
+//! An established connection to another member: its output queue, and what is left of it after a close.
 
 use std::collections::VecDeque;
 use std::io::IoSlice;
@@ -9,7 +9,7 @@ use ringkeeper_wire::base::Instant;
 use rustix::io::Errno;
 use rustix::net::{RecvFlags, SendAncillaryBuffer, SendFlags, recv, sendmsg};
 
-use super::line::Line;
+use super::transport::Transport;
 
 /// Bytes on their way out. Small ones are put together, because the kernel takes one piece sooner than a hundred; large
 /// ones are never copied: a large proposal that goes to four members is in memory once.
@@ -33,7 +33,7 @@ pub enum Sent {
 /// Pieces handed to the kernel with one call (IOV_MAX is 1024).
 const PIECES_MAX: usize = 128;
 
-/// From how many bytes on a piece is not copied.
+/// A piece of at least this size is not copied.
 const LARGE_BYTES: usize = 4096;
 
 impl Output {
@@ -117,29 +117,39 @@ impl Output {
     }
 }
 
-/// A link that stands.
+/// An established link.
 pub struct Conn {
-    pub line: Line,
+    pub transport: Transport,
     /// Its number at the poller.
     pub serial: u32,
     /// Bytes, or the end, may be waiting in the socket.
     pub readable: bool,
-    /// It is in the list of those to be read.
+    /// The link is in `Peers::ready`.
     pub queued: bool,
-    /// It is in the list of those with something to send.
+    /// The link is in `Peers::dirty`.
     pub dirty: bool,
     /// The peer has sent its last byte: read on until the end shows.
     pub ended: bool,
     /// The last send found no room.
     pub full: bool,
     /// Nothing can be sent any more; what the peer sent before is still worth reading.
-    pub mute: bool,
+    pub write_failed: bool,
 }
 
 impl Conn {
-    /// Whatever may be there already is looked at first, the end included: the poller may have told of it before there was a link.
-    pub fn new(line: Line, serial: u32) -> Conn {
-        Conn { line, serial, readable: true, queued: false, dirty: false, ended: true, full: false, mute: false }
+    /// A new link counts as readable and ended, so that the first turn reads it: the poller may have reported bytes or
+    /// the end before the link existed.
+    pub fn new(transport: Transport, serial: u32) -> Conn {
+        Conn {
+            transport,
+            serial,
+            readable: true,
+            queued: false,
+            dirty: false,
+            ended: true,
+            full: false,
+            write_failed: false,
+        }
     }
 }
 
@@ -147,7 +157,7 @@ impl Conn {
 ///
 /// Closing at once, with bytes of the peer unread, would be a reset, which can overtake our own last bytes.
 pub struct Lingering {
-    pub line: Line,
+    pub transport: Transport,
     pub output: Output,
     pub since: Instant,
     /// Our direction is closed.
@@ -155,7 +165,7 @@ pub struct Lingering {
 }
 
 /// How much of what a peer sends after our close is thrown away at a time.
-const DISCARDS_PER_LOOK: usize = 16;
+const DISCARDS_PER_CALL: usize = 16;
 const DISCARD_BYTES: usize = 16 << 10;
 
 impl Lingering {
@@ -163,10 +173,10 @@ impl Lingering {
     pub fn work(&mut self) -> bool {
         let mut scratch = [0; DISCARD_BYTES];
         while !self.shut {
-            match self.line.send(&mut self.output) {
-                Sent::All if self.line.end() => {}
+            match self.transport.send(&mut self.output) {
+                Sent::All if self.transport.end() => {}
                 Sent::All => {
-                    if self.line.stream.shutdown(Shutdown::Write).is_err() {
+                    if self.transport.stream.shutdown(Shutdown::Write).is_err() {
                         return true;
                     }
                     self.shut = true;
@@ -176,8 +186,8 @@ impl Lingering {
                 Sent::Failed => return true,
             }
         }
-        for _ in 0..DISCARDS_PER_LOOK {
-            match recv(&self.line.stream, &mut scratch[..], RecvFlags::DONTWAIT) {
+        for _ in 0..DISCARDS_PER_CALL {
+            match recv(&self.transport.stream, &mut scratch[..], RecvFlags::DONTWAIT) {
                 // A peer that has closed its own direction may still be reading ours.
                 Ok((0, _)) => return self.shut,
                 Ok(_) | Err(Errno::INTR) => {}

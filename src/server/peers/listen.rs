@@ -7,7 +7,7 @@ use ringkeeper_machines::replica::PeerPort;
 use ringkeeper_zab::Member;
 
 use super::resolve;
-use crate::clients::accept::{ipv6_exists, listen};
+use crate::clients::accept::{KeepAlive, ipv6_exists, listen};
 
 /// One address of this member.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -47,7 +47,7 @@ impl PeerPorts {
     }
 }
 
-/// What could not be bound.
+/// An address that could not be bound, and why.
 #[derive(Debug)]
 pub struct Unbound {
     pub listen: PeerListen,
@@ -58,17 +58,17 @@ pub struct Unbound {
 #[derive(Debug)]
 pub enum BindError {
     Failed(Unbound),
-    /// The pause between two attempts said so.
+    /// The pause between two attempts was interrupted.
     Interrupted,
 }
 
-/// As Java's sockets have it; members are few.
+/// The default of Java's sockets; members are few.
 pub(super) const BACKLOG: i32 = 50;
 
-/// Between two attempts. ZK: QuorumCnxManager.Listener.
+/// The pause between two attempts. ZK: QuorumCnxManager.Listener.
 pub const RETRY_PAUSE_MS: i64 = 1_000;
 
-/// Of so many failed attempts one is logged.
+/// One of this many failed attempts is logged.
 const LOGGED_EVERY: u32 = 10;
 
 /// Binds all of them. `attempts` each (`electionPortBindRetry`; 0 = for ever); `pause` waits [`RETRY_PAUSE_MS`] and
@@ -119,20 +119,20 @@ impl PeerListen {
 fn bind(wanted: &PeerListen) -> io::Result<Vec<TcpListener>> {
     let addresses = wanted.addresses(resolve::system)?;
     let mut bound: Vec<TcpListener> = Vec::new();
-    let mut strange = None;
+    let mut not_local = None;
     for mut address in addresses {
         if wanted.number == 0
             && let Some(first) = bound.first()
         {
             address.set_port(first.local_addr()?.port());
         }
-        match listen(address, BACKLOG, false) {
+        match listen(address, BACKLOG, KeepAlive::Off) {
             Ok(listener) => bound.push(listener),
-            Err(error) if error.kind() == io::ErrorKind::AddrNotAvailable => strange = Some(error),
+            Err(error) if error.kind() == io::ErrorKind::AddrNotAvailable => not_local = Some(error),
             Err(error) => return Err(error),
         }
     }
-    match strange {
+    match not_local {
         Some(error) if bound.is_empty() => Err(error),
         _ => Ok(bound),
     }

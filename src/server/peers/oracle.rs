@@ -1,5 +1,6 @@
-//! The oracle of two voters: a file, kept by somebody outside the ensemble, whose first character says whether this server
-//! may go on without the other one. Read away from the executors, because it may lie on a file system that hangs.
+//! The oracle of two voters: a file, kept by somebody outside the ensemble, whose first character says whether this
+//! server may go on without the other one. Read away from the executors, because it may lie on a file system that
+//! hangs.
 //!
 //! ZK: QuorumOracleMaj.askOracle.
 
@@ -18,7 +19,7 @@ pub type Oracle = Helper<(), bool>;
 pub fn start(path: PathBuf, asker: Arc<Wake>) -> io::Result<Oracle> {
     Helper::start("oracle", asker, move |questions, answers| {
         for () in questions {
-            answers.tell([says_yes(&path)]);
+            answers.send([says_yes(&path)]);
         }
     })
 }
@@ -43,7 +44,8 @@ mod tests {
 
     #[test]
     fn only_a_file_that_begins_with_a_one_says_yes() {
-        let path = std::env::temp_dir().join(format!("ringkeeper-oracle-{}", std::process::id()));
+        let temp = tempfile::tempdir().unwrap();
+        let path = temp.path().join("oracle");
         for (text, yes) in [("1", true), ("1\n", true), ("0", false), ("", false), (" 1", false)] {
             fs::write(&path, text).unwrap();
             assert_eq!(says_yes(&path), yes, "{text:?}");

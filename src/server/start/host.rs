@@ -67,7 +67,7 @@ impl Board {
 /// A number that only the driver knows, with its name.
 pub type Gauge = Arc<dyn Fn() -> (&'static str, i64) + Send + Sync>;
 
-/// What does not change while the server runs.
+/// The facts that do not change while the server runs.
 #[derive(Clone)]
 pub struct Host {
     environment: Vec<(&'static str, String)>,
@@ -98,10 +98,10 @@ impl Host {
         line.expect("conf has it").1 = port.to_string();
     }
 
-    /// Adds the executors' engine and host, behind Java's lines.
-    pub fn set_ways(&mut self, ways: &IoBackend) {
+    /// Adds the executors' engine and host, behind Apache's lines.
+    pub fn set_ways(&mut self, backend: &IoBackend) {
         self.environment.extend(
-            [("ringkeeper.engine", ways.engine), ("ringkeeper.host", ways.host)]
+            [("ringkeeper.engine", backend.engine), ("ringkeeper.host", backend.host)]
                 .map(|(key, value)| (key, value.to_owned())),
         );
     }
@@ -285,12 +285,13 @@ mod tests {
 
     #[test]
     fn sizes_are_added_up_through_folders() {
-        let root = std::env::temp_dir().join(format!("ringkeeper-host-{}", std::process::id()));
+        let temp = tempfile::tempdir().unwrap();
+        let root = temp.path().to_owned();
         fs::create_dir_all(root.join("deeper")).unwrap();
         fs::write(root.join("a"), [0; 10]).unwrap();
         fs::write(root.join("deeper/b"), [0; 300]).unwrap();
         assert_eq!(size_of(&root), 310);
-        fs::remove_dir_all(&root).unwrap();
+        temp.close().unwrap();
         assert_eq!(size_of(&root), 0);
     }
 
@@ -319,7 +320,7 @@ mod tests {
     }
 
     #[test]
-    fn a_board_gives_its_facts_once_and_the_watch_ends_with_it() {
+    fn a_board_gives_its_facts_once() {
         let board = Arc::new(Board::default());
         assert_eq!(board.take(), None);
         let host = Host {

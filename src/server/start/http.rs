@@ -9,37 +9,38 @@ use ringkeeper_console::control::{self, HttpListener, Keys, Machines, Purpose};
 use ringkeeper_state::tree::auth::AuthRules;
 use ringkeeper_wire::base::limits;
 
-use super::keyring::Keyring;
 use super::serve::ServeError;
-use crate::clients::accept::{ipv6_exists, listen};
+use crate::clients::accept::{KeepAlive, ipv6_exists, listen};
+use crate::clients::keyring::Keyring;
 
 fn ports(config: &Config) -> impl Iterator<Item = (&HttpPort, Purpose)> {
     let admin = config.http.admin.iter().map(|port| (port, Purpose::Admin));
     admin.chain(config.http.metrics.iter().map(|port| (port, Purpose::Metrics)))
 }
 
-/// How many descriptors the control thread may need: for each port its connections, and a few for listening and polling.
+/// How many descriptors the control thread may need: for each port its connections, and a few for listening and
+/// polling.
 pub fn descriptors(config: &Config) -> usize {
     ports(config).count() * (limits::HTTP_CONNECTIONS_MAX + 8)
 }
 
 /// Starts the control thread, if it has a port. Call it after the signals are taken.
 pub fn start(config: &Config, auth: AuthRules, machines: &Machines, effective: &Effective) -> Result<(), ServeError> {
-    let mut doors = Vec::new();
+    let mut listeners = Vec::new();
     for (port, purpose) in ports(config) {
-        let Some(door) = bind(port, purpose)? else { continue };
+        let Some(bound) = bind(port, purpose)? else { continue };
         if let (Purpose::Admin, Ok(at), true) =
-            (purpose, door.listener.local_addr(), config.console.mode != ConsoleMode::Off)
+            (purpose, bound.listener.local_addr(), config.console.mode != ConsoleMode::Off)
         {
             let at = if at.ip().is_unspecified() { (Ipv4Addr::LOCALHOST, at.port()).into() } else { at };
-            tracing::info!("the console is at {}://{at}/", if door.speaks_plain { "http" } else { "https" });
+            tracing::info!("the console is at {}://{at}/", if bound.speaks_plain { "http" } else { "https" });
         }
-        doors.push(door);
+        listeners.push(bound);
     }
-    if doors.is_empty() {
+    if listeners.is_empty() {
         return Ok(());
     }
-    control::start(doors, machines.clone(), config, auth, |control| {
+    control::start(listeners, machines.clone(), config, auth, |control| {
         ringkeeper_console::router(control, effective.clone())
     })
     .map_err(|error| ServeError::Start(format!("no control thread: {error}")))
@@ -52,7 +53,7 @@ fn bind(port: &HttpPort, purpose: Purpose) -> Result<Option<HttpListener>, Serve
     if address.ip() == Ipv4Addr::UNSPECIFIED && ipv6_exists() {
         address.set_ip(Ipv6Addr::UNSPECIFIED.into());
     }
-    let listener = match listen(address, 128, true) {
+    let listener = match listen(address, 128, KeepAlive::On) {
         Ok(listener) => listener,
         Err(error) => {
             // A port that is named is opened on all addresses, as Apache's is.

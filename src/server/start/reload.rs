@@ -1,4 +1,5 @@
-//! SIGHUP: a thread reads the configuration again, and hands its live settings to the machines. No executor waits for a file.
+//! SIGHUP: a thread reads the configuration again, and hands its live settings to the machines. No executor waits for a
+//! file.
 
 use std::io;
 use std::sync::Arc;
@@ -7,15 +8,16 @@ use ringkeeper_config::{Config, NoticeLevel, Reloaded, Request};
 use ringkeeper_console::Effective;
 use ringkeeper_console::control::{Machines, Unanswered};
 
-use super::configure::{Limits, replica_settings, shard_settings, tree_limit};
+use super::configure::{replica_settings, shard_settings, tree_limit};
 use super::host::Board;
 use super::signals::Hangups;
+use crate::clients::accept::ConnectionLimits;
 
 /// How a server comes by new settings.
 pub struct Source {
-    /// What the configuration was made from at the start.
+    /// The sources of the configuration at the start.
     pub request: Request,
-    /// Told of each new configuration, for what is not the server's own: the level of the log.
+    /// Called with each new configuration, for settings that are not the server's own: the level of the log.
     pub on_taken: fn(&Config),
 }
 
@@ -25,7 +27,7 @@ pub struct Reloader {
     running: Config,
     shard_count: u16,
     pub machines: Machines,
-    pub admission: Arc<Limits>,
+    pub admission: Arc<ConnectionLimits>,
     pub effective: Effective,
     pub board: Arc<Board>,
 }
@@ -39,7 +41,7 @@ impl Reloader {
             running: config.clone(),
             shard_count,
             machines: Machines::default(),
-            admission: Arc::new(Limits::new(config)),
+            admission: Arc::new(ConnectionLimits::new(config)),
             effective: Arc::new(config.effective.clone().into()),
             board: Arc::default(),
         })

@@ -1,4 +1,5 @@
-//! The secret behind the session passwords of a standalone server that was given none: `session-secret` beside the snapshots.
+//! The secret behind the session passwords of a standalone server that was given none: `session-secret` beside the
+//! snapshots.
 //!
 //! Its first line is the secret. The other lines are the sessions that are older than it, in hexadecimal.
 
@@ -13,7 +14,7 @@ use ringkeeper_sys::durable;
 use ringkeeper_sys::layout::SESSION_SECRET;
 use ringkeeper_wire::base::SessionId;
 
-use crate::disk::files::{DataDirs, plain_words};
+use crate::disk::files::{DataDirs, error_with_advice};
 
 const SECRET_BYTES: usize = 24;
 
@@ -26,7 +27,8 @@ pub fn passwords(config: &Config, dirs: &DataDirs, sessions: impl Iterator<Item 
         }
     });
     if given.is_chosen() || config.ensemble.is_some() {
-        // Clients get their new passwords as they come back. If the file stays, a later start would take their sessions for its own.
+        // Clients get their new passwords as they come back. If the file stays, a later start would take their sessions
+        // for its own.
         let _ = durable::remove(&path);
         return kept.map_or(given.clone(), |(secret, older)| given.after(&secret).but_for(older));
     }
@@ -47,7 +49,7 @@ pub fn passwords(config: &Config, dirs: &DataDirs, sessions: impl Iterator<Item 
 }
 
 fn warn(path: &Path, error: &io::Error, result: &str) {
-    tracing::warn!(code = "RK2014", "{}: {}; {result}", path.display(), plain_words(error));
+    tracing::warn!(code = "RK2014", "{}: {}; {result}", path.display(), error_with_advice(error));
 }
 
 fn read(path: &Path) -> io::Result<(String, BTreeSet<SessionId>)> {

@@ -1,13 +1,12 @@
 //! Every order in which two or three threads may run through what they share, as far as loom's bound goes.
 //!
-//! An executor here does what `src/runtime/driver.rs` does: it takes what there is, sets its bell, looks once more and
-//! sleeps. A wake that is lost is a deadlock, a message that is lost or comes twice fails an assertion.
+//! An executor here does what `src/server/executor/driver.rs` does: it takes what there is, sets its bell, looks once
+//! more and sleeps. A wake that is lost is a deadlock, a message that is lost or comes twice fails an assertion.
 
 use loom::model::Builder;
 use loom::thread;
+use ringkeeper_loom::helper::{News, Queue};
 use ringkeeper_loom::mailbox::{Inbox, mailbox, send_together};
-use ringkeeper_loom::news::News;
-use ringkeeper_loom::queue::Queue;
 use ringkeeper_loom::stop::{Phase, Stop};
 use ringkeeper_loom::sync::Arc;
 use ringkeeper_loom::sync::atomic::{AtomicBool, Ordering::Acquire, Ordering::Release};
@@ -72,7 +71,8 @@ fn room_in_a_full_mailbox_wakes_the_sender() {
         outbox.push(1);
         outbox.send();
         while outbox.is_blocked() {
-            // The driver's turn: try again, and sleep if it was in vain. The wake it waits for was asked for by the try.
+            // The driver's turn: try again, and sleep if it was in vain. The wake it waits for was asked for by the
+            // try.
             here.prepare_to_sleep();
             outbox.send();
             if outbox.is_blocked() {
@@ -85,15 +85,15 @@ fn room_in_a_full_mailbox_wakes_the_sender() {
     });
 }
 
-/// One server shows one truth: a shard that has a commit answers its writer, who tells somebody else, who asks another shard.
-/// That one looks into its mailbox after the question came, and must find the commit there.
+/// One server shows one truth: a shard that has a commit answers its writer, who tells somebody else, who asks another
+/// shard. That one looks into its mailbox after the question came, and must find the commit there.
 #[test]
 fn what_one_shard_has_answered_every_other_shard_can_see() {
     model(|| {
         let (replica, first_wake) = (Wake::new().unwrap(), Wake::new().unwrap());
         let (mut to_first, mut first) = mailbox(8, &replica, &first_wake);
         let (mut to_second, mut second) = mailbox(8, &replica, &Wake::new().unwrap());
-        // What the kernel does for two connections: bytes that were sent before others were received.
+        // The flag models two connections: the answer was sent before the question was received.
         let answered = Arc::new(AtomicBool::new(false));
         let theirs = answered.clone();
         let writers = thread::spawn(move || {
@@ -102,9 +102,9 @@ fn what_one_shard_has_answered_every_other_shard_can_see() {
             }
         });
         let readers = thread::spawn(move || {
-            let has_heard = answered.load(Acquire);
+            let was_answered = answered.load(Acquire);
             let knows = second.has_mail() && second.drain().count() > 0;
-            assert!(knows || !has_heard, "an old answer");
+            assert!(knows || !was_answered, "an old answer");
         });
         to_first.push(1);
         to_second.push(1);
@@ -146,7 +146,7 @@ fn two_senders_wake_one_sleeper() {
 
 /// The journal's thread: batches down a queue, news of them back, the end behind the last.
 #[test]
-fn every_batch_is_written_and_told_of() {
+fn every_batch_is_written_and_reported() {
     model(|| {
         let wake = Wake::new().unwrap();
         let shared = Arc::new((Queue::default(), News::new(wake.clone())));
@@ -154,7 +154,7 @@ fn every_batch_is_written_and_told_of() {
         let writer = thread::spawn(move || {
             let (batches, news) = &*theirs;
             while let Some(batch) = batches.next() {
-                news.tell([batch]);
+                news.send([batch]);
             }
         });
         let (batches, news) = &*shared;
@@ -164,7 +164,7 @@ fn every_batch_is_written_and_told_of() {
         while landed.len() < 2 {
             news.take(&mut landed);
             if landed.len() < 2 {
-                sleep(&wake, || news.are_there());
+                sleep(&wake, || news.has_pending());
             }
         }
         batches.end();
@@ -176,28 +176,28 @@ fn every_batch_is_written_and_told_of() {
 
 /// Several look-ups of names end at once, and their asker may be asleep.
 #[test]
-fn answers_of_two_threads_are_all_told() {
+fn answers_of_two_threads_all_arrive() {
     model(|| {
         let wake = Wake::new().unwrap();
         let answers = Arc::new(News::new(wake.clone()));
         let threads = [1, 2].map(|number| {
             let theirs = answers.clone();
-            thread::spawn(move || theirs.tell([number]))
+            thread::spawn(move || theirs.send([number]))
         });
-        let mut told = Vec::new();
-        while told.len() < 2 {
-            answers.take(&mut told);
-            if told.len() < 2 {
-                sleep(&wake, || answers.are_there());
+        let mut received = Vec::new();
+        while received.len() < 2 {
+            answers.take(&mut received);
+            if received.len() < 2 {
+                sleep(&wake, || answers.has_pending());
             }
         }
         threads.into_iter().for_each(|thread| thread.join().unwrap());
-        told.sort_unstable();
-        assert_eq!(told, [1, 2]);
+        received.sort_unstable();
+        assert_eq!(received, [1, 2]);
     });
 }
 
-/// A stop: both executors hear of the phase, the replica's of the other shard's last mail, the main thread of the end.
+/// A stop: both executors learn of the phase, the replica's of the other shard's last mail, the main thread of the end.
 #[test]
 fn a_stop_reaches_sleepers_and_comes_to_an_end() {
     model(|| {
@@ -206,8 +206,8 @@ fn a_stop_reaches_sleepers_and_comes_to_an_end() {
         let (shards, replicas) = (stop.clone(), stop.clone());
         let [shard_wake, replica_wake] = wakes;
         let shard = thread::spawn(move || {
-            while shards.phase() < Phase::Quieting {
-                sleep(&shard_wake, || shards.phase() >= Phase::Quieting);
+            while shards.phase() < Phase::Quiescing {
+                sleep(&shard_wake, || shards.phase() >= Phase::Quiescing);
             }
             shards.shard_is_quiet();
             while shards.phase() < Phase::Flushed {
@@ -222,7 +222,7 @@ fn a_stop_reaches_sleepers_and_comes_to_an_end() {
             replicas.enter(Phase::Flushed);
             replicas.executor_ended();
         });
-        stop.enter(Phase::Quieting);
+        stop.enter(Phase::Quiescing);
         while !stop.has_ended() {
             stop.bell.wait();
         }
@@ -240,7 +240,7 @@ fn a_halt_outranks_a_stop() {
         let stop = Stop::new(vec![wake.clone()], 1).unwrap();
         let theirs = stop.clone();
         let disk = thread::spawn(move || theirs.halt("the disk is full".to_owned()));
-        stop.enter(Phase::Quieting);
+        stop.enter(Phase::Quiescing);
         while stop.phase() != Phase::Halted {
             sleep(&wake, || stop.phase() == Phase::Halted);
         }

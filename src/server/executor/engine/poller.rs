@@ -1,11 +1,13 @@
-//! An epoll instance: reports which descriptors are ready.
+//! An epoll instance, which reports the descriptors that are ready, and a timer that it can report.
 
 use std::io;
-use std::os::fd::{AsFd, AsRawFd, OwnedFd, RawFd};
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd, RawFd};
+use std::time::Duration;
 
 use rustix::buffer::spare_capacity;
 use rustix::event::{Timespec, epoll};
 use rustix::io::Errno;
+use rustix::time::{Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, timerfd_create, timerfd_settime};
 
 /// Reports the ready descriptors of one executor. It is edge triggered: it reports a descriptor once, and again only
 /// after something new.
@@ -13,6 +15,13 @@ pub struct Poller {
     epoll: OwnedFd,
     /// Events of the last wait that have not been taken yet. The empty vector is kept for its capacity.
     events: Vec<epoll::Event>,
+}
+
+/// The events for which a descriptor is registered.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Interest {
+    Read,
+    ReadWrite,
 }
 
 /// One ready descriptor.
@@ -42,19 +51,19 @@ impl Poller {
         Ok(Poller { epoll, events: Vec::with_capacity(EVENTS_MAX) })
     }
 
-    /// Watches `source` until it is closed. Its events have this `token`.
-    pub fn watch(&self, source: impl AsFd, token: u64, also_writes: bool) -> io::Result<()> {
-        let flags = if also_writes { READS | WRITES } else { READS };
+    /// Registers `source` until it is closed. Its events have this `token`.
+    pub fn register(&self, source: impl AsFd, token: u64, interest: Interest) -> io::Result<()> {
+        let flags = if interest == Interest::ReadWrite { READS | WRITES } else { READS };
         Ok(epoll::add(&self.epoll, source, epoll::EventData::new_u64(token), flags)?)
     }
 
     /// Stops reporting that a socket is readable. It is still reported when it has room, and when it is gone.
-    pub fn hush(&self, socket: impl AsFd, token: u64) -> io::Result<()> {
+    pub fn pause_reads(&self, socket: impl AsFd, token: u64) -> io::Result<()> {
         Ok(epoll::modify(&self.epoll, socket, epoll::EventData::new_u64(token), WRITES)?)
     }
 
     /// Reports all events of a socket again, also if they are there already.
-    pub fn listen(&self, socket: impl AsFd, token: u64) -> io::Result<()> {
+    pub fn resume_reads(&self, socket: impl AsFd, token: u64) -> io::Result<()> {
         Ok(epoll::modify(&self.epoll, socket, epoll::EventData::new_u64(token), READS | WRITES)?)
     }
 
@@ -66,30 +75,30 @@ impl Poller {
     /// Appends the ready descriptors, without waiting. Returns whether these were all.
     pub fn poll(&mut self, out: &mut Vec<Ready>) -> io::Result<bool> {
         let zero = Timespec { tv_sec: 0, tv_nsec: 0 };
-        self.ask(Some(&zero))?;
+        self.fetch(Some(&zero))?;
         let all = self.events.len() < self.events.capacity();
-        self.tell_waited(out);
+        self.take_events(out);
         Ok(all)
     }
 
-    /// Blocks the thread until a watched descriptor is ready, and keeps the events.
+    /// Blocks the thread until a registered descriptor is ready, and keeps the events.
     pub fn wait(&mut self) -> io::Result<()> {
-        self.ask(None)
+        self.fetch(None)
     }
 
     /// Whether the last wait has found events that have not been taken yet.
-    pub fn has_waited(&self) -> bool {
+    pub fn has_events(&self) -> bool {
         !self.events.is_empty()
     }
 
     /// Appends the events that the last wait has found.
-    pub fn tell_waited(&mut self, out: &mut Vec<Ready>) {
+    pub fn take_events(&mut self, out: &mut Vec<Ready>) {
         out.extend(self.events.drain(..).map(ready));
     }
 
-    fn ask(&mut self, patience: Option<&Timespec>) -> io::Result<()> {
+    fn fetch(&mut self, timeout: Option<&Timespec>) -> io::Result<()> {
         debug_assert!(self.events.is_empty(), "what a wait found is told before more is asked for");
-        match epoll::wait(&self.epoll, spare_capacity(&mut self.events), patience) {
+        match epoll::wait(&self.epoll, spare_capacity(&mut self.events), timeout) {
             Ok(_) | Err(Errno::INTR) => Ok(()),
             Err(error) => Err(error.into()),
         }
@@ -106,5 +115,40 @@ fn ready(event: epoll::Event) -> Ready {
         writable: flags.contains(epoll::EventFlags::OUT),
         ended,
         broken,
+    }
+}
+
+/// Becomes readable when its time has come.
+pub struct Timer(OwnedFd);
+
+impl Timer {
+    pub fn new() -> io::Result<Timer> {
+        Ok(Timer(timerfd_create(TimerfdClockId::Monotonic, TimerfdFlags::CLOEXEC | TimerfdFlags::NONBLOCK)?))
+    }
+
+    /// Fires once, after `delay`, which must not be zero.
+    pub fn fire_after(&self, delay: Duration) {
+        self.set(delay, Duration::ZERO);
+    }
+
+    /// Fires periodically, as long as [`Timer::clear`] follows each time.
+    pub fn fire_every(&self, period: Duration) {
+        self.set(period, period);
+    }
+
+    pub fn clear(&self) {
+        let _ = rustix::io::read(&self.0, &mut [0; 8]);
+    }
+
+    fn set(&self, first: Duration, period: Duration) {
+        let [it_value, it_interval] = [first, period].map(|time| time.try_into().expect("not centuries"));
+        let times = Itimerspec { it_interval, it_value };
+        timerfd_settime(&self.0, TimerfdTimerFlags::empty(), &times).expect("a valid timer can be set");
+    }
+}
+
+impl AsFd for Timer {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.0.as_fd()
     }
 }

@@ -1,6 +1,6 @@
 //! A connection as a link uses it: the socket, and TLS on it if the members speak that.
 //!
-//! What a link has to say stays in its output, where it is counted, until there is room for the records that carry it.
+//! A link's bytes stay in its output, where it is counted, until there is room for the records that carry it.
 
 use std::net::TcpStream;
 
@@ -10,7 +10,7 @@ use rustix::net::{SendFlags, send};
 
 use super::link::{Output, Sent};
 
-pub struct Line {
+pub struct Transport {
     pub stream: TcpStream,
     /// `None`: bytes go as they are.
     records: Option<Box<Records>>,
@@ -19,30 +19,30 @@ pub struct Line {
 /// The records on their way to the other member.
 struct Records {
     session: Session,
-    /// The other member has said something since the handshake.
-    is_heard: bool,
+    /// The other member has sent data since the handshake.
+    has_received: bool,
     waiting: Vec<u8>,
     /// How many bytes of them the socket has taken.
     sent: usize,
-    /// The last one says that nothing follows.
+    /// The last record is close_notify.
     is_over: bool,
 }
 
 /// Bytes put into records at a time: encrypting them takes a tenth of a millisecond.
 const PACKED_BYTES: usize = 256 << 10;
 
-/// What is kept of a buffer for the next records.
+/// The capacity that a buffer keeps for the next records.
 const KEPT_BYTES: usize = 16 << 10;
 
-impl Line {
-    pub fn plain(stream: TcpStream) -> Line {
-        Line { stream, records: None }
+impl Transport {
+    pub fn plain(stream: TcpStream) -> Transport {
+        Transport { stream, records: None }
     }
 
     /// `session`: its handshake is over.
-    pub fn secure(stream: TcpStream, session: Session) -> Line {
-        let records = Records { session, is_heard: false, waiting: Vec::new(), sent: 0, is_over: false };
-        Line { stream, records: Some(Box::new(records)) }
+    pub fn secure(stream: TcpStream, session: Session) -> Transport {
+        let records = Records { session, has_received: false, waiting: Vec::new(), sent: 0, is_over: false };
+        Transport { stream, records: Some(Box::new(records)) }
     }
 
     pub fn is_secure(&self) -> bool {
@@ -57,10 +57,10 @@ impl Line {
         }
     }
 
-    /// What the other member said in these bytes goes to the end of `plain`.
+    /// Appends the plaintext of `bytes` to `plain`.
     ///
-    /// Errors: it broke a rule of TLS, or says that this member did.
-    pub fn open(&mut self, bytes: &[u8], plain: &mut Vec<u8>) -> Result<Took, String> {
+    /// Errors: the other member broke a rule of TLS, or sent an alert.
+    pub fn decrypt(&mut self, bytes: &[u8], plain: &mut Vec<u8>) -> Result<Took, String> {
         match &mut self.records {
             None => {
                 plain.extend_from_slice(bytes);
@@ -68,24 +68,24 @@ impl Line {
             }
             Some(records) => {
                 let took = records.session.take(bytes, plain);
-                records.is_heard |= !plain.is_empty();
+                records.has_received |= !plain.is_empty();
                 took
             }
         }
     }
 
-    /// Whether the other member has not said a word since the handshake. With TLS 1.3 whoever dials learns only then that its certificate
-    /// is refused.
+    /// Whether the other member has sent no data since the handshake. With TLS 1.3 the dialling side learns only after
+    /// the handshake that its certificate is refused.
     pub fn may_be_refused(&self) -> bool {
-        self.records.as_ref().is_some_and(|records| !records.is_heard)
+        self.records.as_ref().is_some_and(|records| !records.has_received)
     }
 
-    /// Whether TLS itself has something to say.
+    /// Whether TLS has records of its own to send.
     pub fn has_records(&self) -> bool {
         self.records.as_ref().is_some_and(|records| records.session.has_records())
     }
 
-    /// After the last byte of the output: makes the record that says so. `false`: there is none to be sent.
+    /// Queues close_notify, after the last byte of the output. `false`: there is none to send.
     pub fn end(&mut self) -> bool {
         let Some(records) = &mut self.records else { return false };
         if std::mem::replace(&mut records.is_over, true) {

@@ -1,8 +1,9 @@
 //! Clients that speak TLS: their records between the socket and the shard.
 //!
-//! What a shard has to say stays in its output, where it is counted, until the records that carry it are sent. A handshake costs as
-//! much as thousands of reads, so handshakes wait in a line of their own, of which each turn takes as many as there is time for.
-//! A client that never ends its handshake has no session, and is closed as all such are.
+//! A shard's output stays in its buffer, where it is counted, until the records that carry it are sent. A handshake
+//! costs as much as thousands of reads, so handshakes wait in a queue, from which each turn takes as many as it has
+//! time for. A client that never ends its handshake has no session, and is closed like any other connection without
+//! one.
 
 use std::collections::VecDeque;
 use std::os::fd::RawFd;
@@ -14,74 +15,74 @@ use ringkeeper_machines::shard::{Effects, SecureNews};
 use ringkeeper_wire::base::{ConnId, Now, limits};
 use ringkeeper_wire::codec::frame::FrameEnds;
 
-use super::{Net, get};
+use super::{ClientSockets, get};
 use crate::clients::accept::TlsMode;
-use crate::executor::engine::{Engine, Parcel, Sent};
+use crate::clients::keyring::Keyring;
+use crate::executor::engine::{Engine, Outgoing, Sent};
 use crate::executor::machines::ShardMachine;
-use crate::start::keyring::Keyring;
 
 /// The records of one client.
-pub struct Secure {
+pub struct TlsState {
     tls_mode: TlsMode,
-    /// `None` until the client has said something.
+    /// `None` until the client has sent its first bytes.
     session: Option<Box<Session>>,
-    /// What it sent of its handshake, and nobody has had time for.
+    /// Handshake bytes that no turn has had time for yet.
     unread: Vec<u8>,
-    /// It is in `Greetings::line`.
+    /// The client is in `Handshakes::queue`.
     is_waiting: bool,
     /// Records to be sent, and how many bytes of them are.
     records: Vec<u8>,
     sent: usize,
     /// Bytes of the shard's output that they carry.
     carried: usize,
-    /// No record has bytes of two frames. ZooKeeper's C client reads one frame, and then waits for its socket: it would not see a
-    /// second frame that OpenSSL has already taken from there.
+    /// No record has bytes of two frames. ZooKeeper's C client reads one frame, and then waits for its socket: it would
+    /// not see a second frame that OpenSSL has already taken from there.
     frames: FrameEnds,
     /// Nothing can be put into records any more.
-    is_spent: bool,
-    /// The client has said that it will say no more.
+    cannot_send: bool,
+    /// The client has sent close_notify.
     has_ended: bool,
     /// Bytes that rustls has of records or messages whose ends are to come.
     unfinished: usize,
-    /// What the shard was told that all this takes.
+    /// The memory of this state, as last reported to the shard.
     weight: usize,
 }
 
 /// Handshakes that wait for their turn.
-pub struct Greetings {
+pub struct Handshakes {
     keyring: Option<Arc<Keyring>>,
-    line: VecDeque<ConnId>,
-    /// Where bytes are put that were records; kept for its capacity.
+    queue: VecDeque<ConnId>,
+    /// The buffer for decrypted bytes; kept for its capacity.
     plain: Vec<u8>,
 }
 
 /// Whether a client is still there.
 #[derive(PartialEq, Eq)]
-pub enum Line {
+pub enum StreamState {
     Open,
-    Over,
+    Ended,
 }
 
-impl Greetings {
-    pub fn new(keyring: Option<Arc<Keyring>>) -> Greetings {
-        Greetings { keyring, line: VecDeque::new(), plain: Vec::new() }
+impl Handshakes {
+    pub fn new(keyring: Option<Arc<Keyring>>) -> Handshakes {
+        Handshakes { keyring, queue: VecDeque::new(), plain: Vec::new() }
     }
 
     pub fn has_any(&self) -> bool {
-        !self.line.is_empty()
+        !self.queue.is_empty()
     }
 }
 
-/// What is kept of a buffer for the next reply.
+/// The capacity that a buffer keeps for the next reply.
 const KEPT_BYTES: usize = 1024;
 
-/// Changes that the shard is not told of.
-const LITTLE_BYTES: usize = 4096;
+/// Smaller changes of memory are not reported to the shard.
+const SMALL_BYTES: usize = 4096;
 
-impl Secure {
-    pub fn of(tls_mode: TlsMode) -> Option<Box<Secure>> {
+impl TlsState {
+    pub fn of(tls_mode: TlsMode) -> Option<Box<TlsState>> {
         (tls_mode != TlsMode::Plain).then(|| {
-            Box::new(Secure {
+            Box::new(TlsState {
                 tls_mode,
                 session: None,
                 unread: Vec::new(),
@@ -90,7 +91,7 @@ impl Secure {
                 sent: 0,
                 carried: 0,
                 frames: FrameEnds::default(),
-                is_spent: false,
+                cannot_send: false,
                 has_ended: false,
                 unfinished: 0,
                 weight: 0,
@@ -98,23 +99,24 @@ impl Secure {
         })
     }
 
-    /// What is to be sent next: records left from the last time, or new ones with all of `plain`.
-    pub fn pack(&mut self, conn: ConnId, socket: RawFd, plain: &[u8]) -> Parcel {
+    /// The next bytes to send: records left from the last send, or new ones with all of `plain`.
+    pub fn prepare_send(&mut self, conn: ConnId, socket: RawFd, plain: &[u8]) -> Outgoing {
         if self.records.is_empty()
             && let Some(session) = &mut self.session
         {
             match plain {
                 [] => session.flush(&mut self.records),
-                _ => self.is_spent |= !self.frames.split(plain).all(|frame| session.put(frame, &mut self.records)),
+                _ => self.cannot_send |= !self.frames.split(plain).all(|frame| session.put(frame, &mut self.records)),
             }
             self.carried = plain.len();
         }
         let (from, bytes) = (self.sent, std::mem::take(&mut self.records));
-        Parcel { conn, socket, from, to: bytes.len(), bytes, sent: Sent::Bytes(0) }
+        Outgoing { conn, socket, from, to: bytes.len(), bytes, sent: Sent::Bytes(0) }
     }
 
-    /// Takes the records back, of which so many bytes are sent. Returns how much of the shard's output has gone with them.
-    pub fn unpack(&mut self, records: &mut Vec<u8>, sent: usize) -> usize {
+    /// Takes the records back, of which `sent` bytes are sent. Returns how much of the shard's output has gone with
+    /// them.
+    pub fn finish_send(&mut self, records: &mut Vec<u8>, sent: usize) -> usize {
         self.records = std::mem::take(records);
         if sent < self.records.len() {
             self.sent = sent;
@@ -131,7 +133,7 @@ impl Secure {
         self.carried
     }
 
-    /// It is in line for a handshake, and not read meanwhile.
+    /// Whether the client is queued for a handshake. Its socket is not read meanwhile.
     pub fn is_waiting(&self) -> bool {
         self.is_waiting
     }
@@ -140,12 +142,12 @@ impl Secure {
         self.has_ended
     }
 
-    /// The client has been told all that it can be: it has to come again.
+    /// Whether all records are sent and no more can be made. The client has to reconnect.
     pub fn is_over(&self) -> bool {
-        self.is_spent && self.records.is_empty()
+        self.cannot_send && self.records.is_empty()
     }
 
-    /// All that is left to say, and the end; `plain` is what the shard has in its output.
+    /// The remaining records, and close_notify. `plain` is the shard's output.
     pub fn last_records(mut self, plain: &[u8]) -> Vec<u8> {
         let mut records = self.records.split_off(self.sent);
         if let Some(session) = &mut self.session {
@@ -158,20 +160,20 @@ impl Secure {
         records
     }
 
-    /// How much more or less all this takes than the shard was told, if that is worth telling.
-    pub fn weigh(&mut self) -> Option<isize> {
+    /// The change in memory since the last report to the shard, if it is large enough to report.
+    pub fn take_memory_change(&mut self) -> Option<isize> {
         let session = if self.session.is_some() { limits::TLS_SESSION_BYTES } else { 0 };
         let weight = session + self.unread.capacity() + self.unfinished + self.records.capacity();
         let change = weight as isize - self.weight as isize;
-        (change.unsigned_abs() >= LITTLE_BYTES).then(|| {
+        (change.unsigned_abs() >= SMALL_BYTES).then(|| {
             self.weight = weight;
             change
         })
     }
 }
 
-impl Net {
-    /// Bytes of a client that speaks TLS, or may.
+impl ClientSockets {
+    /// Handles bytes from a client on a port that allows TLS.
     pub(super) fn take_records(
         &mut self,
         id: ConnId,
@@ -179,53 +181,59 @@ impl Net {
         machine: &mut impl ShardMachine,
         now: Now,
         out: &mut Effects,
-    ) -> Line {
-        let Some(conn) = get(&mut self.conns, id) else { return Line::Open };
-        let Some(secure) = &mut conn.secure else { return Line::Open };
+    ) -> StreamState {
+        let Some(conn) = get(&mut self.conns, id) else { return StreamState::Open };
+        let Some(secure) = &mut conn.secure else { return StreamState::Open };
         if secure.session.as_ref().is_some_and(|session| session.is_open()) {
-            return self.hear(id, bytes, machine, now, out);
+            return self.decrypt(id, bytes, machine, now, out);
         }
         if secure.session.is_none() && secure.unread.is_empty() {
             if bytes[0] != HANDSHAKE && secure.tls_mode == TlsMode::Either {
                 conn.secure = None;
                 machine.on_bytes(id, bytes, now, out);
-                return Line::Open;
+                return StreamState::Open;
             }
             if bytes[0] != HANDSHAKE {
                 let reason = "it does not speak TLS, which the port secureClientPort is for";
                 machine.on_secure(id, SecureNews::Failed(reason), now, out);
-                return Line::Open;
+                return StreamState::Open;
             }
             machine.on_secure(id, SecureNews::Greeted, now, out);
         }
         secure.unread.extend_from_slice(bytes);
         if secure.unread.len() > limits::TLS_GREETING_BYTES_MAX {
             machine.on_secure(id, SecureNews::Failed("its TLS handshake is too long"), now, out);
-            return Line::Open;
+            return StreamState::Open;
         }
         if !std::mem::replace(&mut secure.is_waiting, true) {
-            self.greetings.line.push_back(id);
+            self.handshakes.queue.push_back(id);
         }
-        if let Some(change) = secure.weigh() {
+        if let Some(change) = secure.take_memory_change() {
             machine.on_secure(id, SecureNews::Weighs(change), now, out);
         }
-        Line::Open
+        StreamState::Open
     }
 
     /// Goes on with handshakes, as long as it may take of a turn.
-    pub fn greet(&mut self, machine: &mut impl ShardMachine, engine: &mut Engine, now: Now, out: &mut Effects) {
-        if !self.greetings.has_any() {
+    pub fn run_handshakes(
+        &mut self,
+        machine: &mut impl ShardMachine,
+        engine: &mut Engine,
+        now: Now,
+        out: &mut Effects,
+    ) {
+        if !self.handshakes.has_any() {
             return;
         }
         let began = Instant::now();
         while began.elapsed() < Duration::from_micros(limits::TURN_GREETING_MICROS)
-            && let Some(id) = self.greetings.line.pop_front()
+            && let Some(id) = self.handshakes.queue.pop_front()
         {
             let Some(secure) = get(&mut self.conns, id).and_then(|conn| conn.secure.as_mut()) else { continue };
             secure.is_waiting = false;
             let unread = std::mem::take(&mut secure.unread);
             if secure.session.is_none() {
-                let keyring = self.greetings.keyring.as_ref().expect("a port for TLS has its keys");
+                let keyring = self.handshakes.keyring.as_ref().expect("a port for TLS has its keys");
                 match Session::new(&keyring.context()) {
                     Ok(session) => secure.session = Some(Box::new(session)),
                     Err(why) => {
@@ -234,7 +242,7 @@ impl Net {
                     }
                 }
             }
-            if self.hear(id, &unread, machine, now, out) == Line::Over {
+            if self.decrypt(id, &unread, machine, now, out) == StreamState::Ended {
                 self.hang_up(id, engine, machine, out);
             } else if get(&mut self.conns, id).is_some_and(|conn| conn.readable) {
                 self.enqueue(id);
@@ -242,19 +250,19 @@ impl Net {
         }
     }
 
-    /// Lets the shard hear what is in a client's records.
-    fn hear(
+    /// Decrypts a client's records, and gives the plaintext to the shard.
+    fn decrypt(
         &mut self,
         id: ConnId,
         records: &[u8],
         machine: &mut impl ShardMachine,
         now: Now,
         out: &mut Effects,
-    ) -> Line {
-        let Some(conn) = get(&mut self.conns, id) else { return Line::Open };
-        let Some(secure) = &mut conn.secure else { return Line::Open };
-        let Some(session) = &mut secure.session else { return Line::Open };
-        let mut plain = std::mem::take(&mut self.greetings.plain);
+    ) -> StreamState {
+        let Some(conn) = get(&mut self.conns, id) else { return StreamState::Open };
+        let Some(secure) = &mut conn.secure else { return StreamState::Open };
+        let Some(session) = &mut secure.session else { return StreamState::Open };
+        let mut plain = std::mem::take(&mut self.handshakes.plain);
         plain.clear();
         let was_open = session.is_open();
         let took = session.take(records, &mut plain);
@@ -266,7 +274,7 @@ impl Net {
         }
         let opened = (session.is_open() && !was_open).then(|| session.other(conn.peer, &[], now.wall));
         secure.unfinished = if plain.is_empty() && opened.is_none() { secure.unfinished + records.len() } else { 0 };
-        let change = secure.weigh();
+        let change = secure.take_memory_change();
         let failed = match (&took, &opened) {
             (Err(why), _) | (_, Some(Err(why))) => Some(format!("TLS: {why}")),
             _ => None,
@@ -284,9 +292,9 @@ impl Net {
                 machine.on_bytes(id, &plain, now, out);
             }
         }
-        // Who said something before the end is served first.
+        // Requests that came before close_notify are served first.
         let is_over = took == Ok(Took::End) && plain.is_empty();
-        self.greetings.plain = plain;
-        if is_over { Line::Over } else { Line::Open }
+        self.handshakes.plain = plain;
+        if is_over { StreamState::Ended } else { StreamState::Open }
     }
 }

@@ -1,7 +1,7 @@
 //! This server's keys and the certificates that it trusts, kept as new as their files.
 //!
-//! An ordinary thread looks at the files every second, because certificates live for days and a server for months. New ones are for
-//! those who connect from then on. If they cannot be used the old ones stay, and the log says so.
+//! An ordinary thread looks at the files every second, because certificates live for days and a server for months. New
+//! ones are for those who connect from then on. If they cannot be used the old ones stay, and the log says so.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -12,25 +12,25 @@ use std::{fs, io, thread};
 use ringkeeper_auth::tls::{Context, Settings};
 use ringkeeper_sys::clock;
 
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 pub struct Keyring {
     context: Mutex<Arc<Context>>,
     /// The files as they were before they were read.
-    known: Vec<Trace>,
+    known: Vec<FileStamp>,
 }
 
-/// What tells one state of a file from another; `None` while it is not there.
-type Trace = Option<(u64, u64, i64, i64)>;
+/// Inode, length and ctime, which change with a file; `None` while the file is missing.
+type FileStamp = Option<(u64, u64, i64, i64)>;
 
 impl Keyring {
     /// Opens the stores. Errors: which setting or file is wrong, and what to do.
     pub fn open(settings: &Settings) -> Result<Keyring, String> {
-        let known = traces(&Context::files(settings));
+        let known = stamps(&Context::files(settings));
         Ok(Keyring { context: Mutex::new(Arc::new(open(settings)?)), known })
     }
 
-    /// What a handshake that begins now needs.
+    /// The TLS context for a handshake that begins now.
     pub fn context(&self) -> Arc<Context> {
         self.context.lock().expect("no holder panics").clone()
     }
@@ -47,15 +47,15 @@ impl Keyring {
         let mut known = self.known.clone();
         thread::Builder::new().name("certificates".to_owned()).spawn(move || {
             loop {
-                thread::sleep(LOOK_EVERY);
+                thread::sleep(CHECK_INTERVAL);
                 let Some(keyring) = keyring.upgrade() else { return };
-                let now = traces(&files);
+                let now = stamps(&files);
                 if now == known {
                     continue;
                 }
-                // Whoever replaces several files may be in the middle of it.
-                thread::sleep(LOOK_EVERY);
-                known = traces(&files);
+                // The operator may be in the middle of replacing several files.
+                thread::sleep(CHECK_INTERVAL);
+                known = stamps(&files);
                 if known != now {
                     known = now;
                     continue;
@@ -73,7 +73,7 @@ impl Keyring {
     }
 }
 
-/// Opens the stores, and tells the log what clients will meet.
+/// Opens the stores, and logs the certificate that clients will see.
 fn open(settings: &Settings) -> Result<Context, String> {
     let context = Context::open(settings, &|path: &Path| fs::read(path))?;
     for (is_well, line) in context.served.lines(clock::now().wall.0 / 1000) {
@@ -86,10 +86,10 @@ fn open(settings: &Settings) -> Result<Context, String> {
     Ok(context)
 }
 
-fn traces(files: &[PathBuf]) -> Vec<Trace> {
-    let trace = |path: &PathBuf| {
+fn stamps(files: &[PathBuf]) -> Vec<FileStamp> {
+    let stamp = |path: &PathBuf| {
         let facts = fs::metadata(path).ok()?;
         Some((facts.ino(), facts.len(), facts.ctime(), facts.ctime_nsec()))
     };
-    files.iter().map(trace).collect()
+    files.iter().map(stamp).collect()
 }

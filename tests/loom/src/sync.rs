@@ -1,9 +1,9 @@
-//! In the place of `src/runtime/bell.rs`: the eventfd as a model of it. Who waits for a bell that nobody rings waits for
-//! ever, which loom reports as a deadlock.
+//! Stands in for `src/server/executor/sync.rs`: loom's types, and a model of the eventfd. A thread that waits for a
+//! signal that never comes waits for ever, which loom reports as a deadlock.
 
 use std::io;
 
-use crate::sync::{Condvar, Mutex};
+pub use loom::sync::{Arc, Condvar, Mutex, MutexGuard, atomic};
 
 pub struct Bell {
     rung: Mutex<bool>,
@@ -20,12 +20,12 @@ impl Bell {
         self.changed.notify_all();
     }
 
-    /// Takes note of it.
-    pub fn hear(&self) {
+    /// Clears the signal.
+    pub fn clear(&self) {
         *self.rung.lock().unwrap() = false;
     }
 
-    /// What `epoll_wait` and `poll` do: blocks until it is rung.
+    /// Blocks until the bell is rung, as `epoll_wait` and `poll` do.
     pub fn wait(&self) {
         let mut rung = self.rung.lock().unwrap();
         while !*rung {

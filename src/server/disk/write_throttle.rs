@@ -1,0 +1,104 @@
+//! Limits how fast a new segment is filled with zeros, or an old one packed. A sync on the same disk waits for all
+//! bytes that were written before it.
+//!
+//! So the filling only keeps ahead of the journal. It does not hurry in a short pause of the journal either: between
+//! two epochs the journal rests while the epoch files are synced, and every client waits for them.
+
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::time::{Duration, Instant};
+
+/// How many bytes are filled for each byte that the journal writes meanwhile. With 2, the new segment would be ready at
+/// the moment when the old one, which was half full at the start, is full.
+const LEAD: u64 = 4;
+
+/// A journal that has not written for this time has no clients, or waits for this segment.
+const IDLE_AFTER: Duration = Duration::from_millis(25);
+
+/// After this time a slice may follow the next batch, because snapshots wait for the same thread.
+const REST: Duration = Duration::from_millis(10);
+
+/// The time between two checks of the journal.
+const POLL_INTERVAL: Duration = Duration::from_micros(500);
+
+/// The activity of the journal.
+#[derive(Default)]
+pub struct JournalActivity {
+    in_flight: AtomicBool,
+    written_bytes: AtomicU64,
+}
+
+impl JournalActivity {
+    /// A batch is on its way to the disk.
+    pub fn on_write(&self) {
+        self.in_flight.store(true, Relaxed);
+    }
+
+    pub fn on_written(&self, bytes: usize) {
+        self.written_bytes.fetch_add(bytes as u64, Relaxed);
+        self.in_flight.store(false, Relaxed);
+    }
+}
+
+/// Throttles the filling or the packing of one segment.
+pub struct WriteThrottle<'a> {
+    activity: &'a JournalActivity,
+    /// The journal's bytes at the beginning, and at the last check.
+    before: u64,
+    seen: u64,
+    /// When they were last seen to grow.
+    grown: Option<Instant>,
+}
+
+impl WriteThrottle<'_> {
+    pub fn begin(activity: &JournalActivity) -> WriteThrottle<'_> {
+        let before = activity.written_bytes.load(Relaxed);
+        WriteThrottle { activity, before, seen: before, grown: None }
+    }
+
+    /// Waits until the slice behind the first `filled` bytes may be written.
+    pub fn give_way(&mut self, filled: u64) {
+        self.give_way_polling(filled, POLL_INTERVAL);
+    }
+
+    /// As [`WriteThrottle::give_way`], with `interval` between two checks of the journal. Each costs a thread switch.
+    pub fn give_way_polling(&mut self, filled: u64, interval: Duration) {
+        let since = Instant::now();
+        while self.must_wait(filled, since, Instant::now()) {
+            std::thread::sleep(interval);
+        }
+    }
+
+    fn must_wait(&mut self, filled: u64, since: Instant, now: Instant) -> bool {
+        let written = self.activity.written_bytes.load(Relaxed);
+        if written != self.seen {
+            (self.seen, self.grown) = (written, Some(now));
+        }
+        let is_ahead = filled > LEAD * (written - self.before);
+        let rests = self.grown.is_some_and(|at| at < since + REST && now < at + IDLE_AFTER);
+        is_ahead && (rests || self.activity.in_flight.load(Relaxed))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_bulk_write_waits_only_while_it_is_ahead_of_a_journal_in_use() {
+        let (activity, start) = (JournalActivity::default(), Instant::now());
+        let mut throttle = WriteThrottle::begin(&activity);
+        assert!(!throttle.must_wait(1000, start, start), "the first segment of all");
+        activity.on_write();
+        assert!(throttle.must_wait(1000, start, start));
+        activity.on_written(100);
+        assert!(throttle.must_wait(1000, start, start), "a short pause");
+        assert!(!throttle.must_wait(100 * LEAD, start, start), "the journal has caught up");
+        let later = start + REST;
+        assert!(throttle.must_wait(1000, start, later), "the pause goes on");
+        activity.on_written(100);
+        assert!(!throttle.must_wait(1000, start, later));
+        assert!(throttle.must_wait(1000, later, later), "the next slice");
+        assert!(!throttle.must_wait(1000, later, later + IDLE_AFTER), "the journal may wait for it");
+    }
+}
