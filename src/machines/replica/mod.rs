@@ -107,7 +107,7 @@ impl Replica {
     pub fn limit_tree(&mut self, limit: TreeLimit) {
         self.core.limit_tree(limit);
         if let Some(member) = &mut self.member {
-            member.history.limit_bytes(limit.bytes / 4);
+            member.limit_history(limit.bytes / 4);
         }
     }
 
@@ -199,13 +199,13 @@ impl Replica {
         let note = self.core.journal_note()?;
         let Some(member) = self.member.as_ref().filter(|_| !self.core.is_damaged()) else { return Some(note) };
         let (accepted, current) = member.epochs.on_disk()?;
-        Some(Note { accepted, current, ..note })
+        Some(Note { accepted: accepted.0, current: current.0, ..note })
     }
 
     /// A member's accepted and current epoch.
     #[doc(hidden)]
     pub fn epochs(&self) -> Option<(i64, i64)> {
-        self.member.as_ref().map(|member| (member.epochs.accepted, member.epochs.current))
+        self.member.as_ref().map(|member| (member.epochs.accepted().0, member.epochs.current().0))
     }
 
     /// The version of a list of servers in the data that the configuration has nothing in common with.
@@ -255,7 +255,7 @@ impl Replica {
     /// Errors: why leadership cannot move now, for the operator.
     pub fn hand_over(&mut self, wanted: Option<ServerId>, now: Now, out: &mut Effects) -> Result<ServerId, String> {
         let member = self.member.as_mut().ok_or(LONE)?;
-        member.on_hand_over(wanted, &mut Turn { core: &mut self.core, now, out })
+        member.on_hand_over(wanted, &mut Turn { core: &mut self.core, now, out }).map_err(|why| why.to_string())
     }
 
     /// The server is about to stop: a member hands its leadership over, and sends its clients to the others. Call this until it

@@ -1,4 +1,4 @@
-//! One member among others: which role it has, and how it comes from one role to the next.
+//! A member of an ensemble: its role, and the parts that keep its state from one role to the next.
 //!
 //! ```text
 //!            +--------------------- link lost, quorum lost, silence ----------------------+
@@ -6,172 +6,84 @@
 //!   Resting (journal at rest, memory equals disk) -> Looking -elected-> Leading, Following
 //! ```
 //!
-//! A role ends by closing every client and every link of it, unless the next epoch is a planned one (`handing_over.rs`).
-//! What was logged stays logged: whether it was committed is the next leader's word. Only when nothing is on its way to
-//! the disk any more does the server vote, because its vote says what the disk holds (spec: quorum 5, 22;
-//! ZOOKEEPER-2845, 4712).
+//! A role ends by closing all its links and clients, unless the next epoch is a planned one. What was logged stays
+//! logged, and the next leader decides whether it was committed. The server votes only when nothing is on its way to
+//! the disk, because its vote says what the disk holds (spec: quorum 5, 22; ZOOKEEPER-2845, 4712).
 //!
-//! Begin to read at `news.rs`: all news comes in there.
+//! | where | job |
+//! |---|---|
+//! | `events.rs` | every event enters here, and the steps that it causes are carried out here |
+//! | `write_path.rs` | a client's write, from a follower to the leader and back |
+//! | `election/` | votes, epoch files, and the change from one role to the next |
+//! | `leader/` | leading, and bringing learners up to date (which an observer master does, too) |
+//! | `learner/` | following and observing: dialling, synchronization, forwarded requests |
+//! | `clients/` | handshakes, local sessions, leases, read-only mode, shutdown |
+//! | `reconfig/` | the list of servers |
+//! | `epoch_change/` | planned epochs: zxid rollover, leadership transfer, restore of a backup |
+//!
+//! In each folder, `mod.rs` has the methods of [`Member`], which coordinate. The other files each have a part: a struct
+//! with private state that does not know `Member`, and is given only what it needs.
 //!
 //! Source: ZK: QuorumPeer.run.
 
-mod absences;
-mod admission;
 mod clients;
-mod dialling;
-mod disputes;
-mod doubts;
-mod epochs;
-mod following;
-mod forwarding;
-mod handing_over;
-mod identity;
-mod leading;
-mod leases;
-mod leaving;
+mod election;
+mod epoch_change;
+mod events;
+mod leader;
+mod learner;
 mod links;
-mod local_sessions;
-mod mastering;
-mod membership;
-mod news;
-mod read_only;
-mod replacing;
+mod reconfig;
 mod report;
-mod restoring;
-mod roles;
-mod service;
-mod space;
-mod stalls;
-mod steps;
-mod succession;
-mod teaching;
-mod timeline;
-mod voting;
-
-use std::collections::{BTreeSet, VecDeque};
+mod role;
+mod write_path;
 
 use bytes::Bytes;
-use dialling::Masters;
-use epochs::OwnEpochs;
-use following::Following;
-use forwarding::Forwarding;
-use handing_over::{HandOver, Rollover};
-use leases::Leases;
-use leaving::Leaving;
+use clients::leases::Leases;
+use clients::sessions::Clients;
+use election::diagnostics::Diagnostics;
+use election::epochs::EpochFiles;
+use election::stalls::DiskStalls;
+use election::voting::Voting;
+use epoch_change::plan::EpochChange;
+use events::IdleSteps;
+use leader::learner_sync::LearnerSync;
+use learner::dialling::Dialler;
+use learner::forwarding::Forwarding;
 use links::Links;
+use reconfig::membership::Membership;
 use ringkeeper_state::mail::Service;
-use ringkeeper_state::session::{Ended, LocalSessions};
-use ringkeeper_wire::base::{Instant, LinkId, Now, ServerId, SplitMix64, Zxid};
-use ringkeeper_zab::{History, Leader, Learner, Learners};
-use stalls::Stalls;
-use steps::{Step, Steps};
-use voting::Voting;
+use ringkeeper_state::session::Ended;
+use ringkeeper_wire::base::{Now, ServerId, SplitMix64, Zxid};
+use role::Role;
 
-use super::core::Core;
-use super::recovery::JudgedEpochs;
-use super::{Effects, EnsembleSettings};
-
-/// What a member needs while it handles one piece of news: the core, the time, and the effects.
-pub struct Turn<'a> {
-    pub core: &'a mut Core,
-    pub now: Now,
-    pub out: &'a mut Effects,
-}
-
-/// What a member is doing.
-pub enum Role {
-    /// The last role is over. The server waits until everything it logged is on disk.
-    Resting,
-    Looking,
-    Leading(Box<Leader>),
-    Following(Box<Following>),
-}
-
-impl Role {
-    /// # Panics
-    /// If this server does not lead. Nothing that concerns a leader outlives its role.
-    fn leader(&mut self) -> &mut Leader {
-        match self {
-            Role::Leading(leader) => leader,
-            _ => panic!("this server does not lead"),
-        }
-    }
-
-    /// # Panics
-    /// If this server does not follow; see [`Role::leader`].
-    fn following(&mut self) -> &mut Following {
-        match self {
-            Role::Following(following) => following,
-            _ => panic!("this server does not follow"),
-        }
-    }
-
-    /// # Panics
-    /// As [`Role::following`].
-    fn learner(&mut self) -> &mut Learner {
-        &mut self.following().learner
-    }
-
-    /// The learners of this server.
-    ///
-    /// # Panics
-    /// If this server can have none: links of learners end together with its role.
-    fn learners(&mut self) -> &mut Learners {
-        match self {
-            Role::Leading(leader) => leader.learners_mut(),
-            Role::Following(following) => following.master().learners_mut(),
-            Role::Resting | Role::Looking => panic!("nobody learns from a server without a leader"),
-        }
-    }
-
-    /// The last committed zxid that learners of this server may hear of.
-    fn last_committed(&mut self) -> Zxid {
-        match self {
-            Role::Leading(leader) => leader.last_committed(),
-            role => role.following().master().last_committed(),
-        }
-    }
-}
+use crate::replica::EnsembleSettings;
+use crate::replica::core::Core;
+use crate::replica::recovery::JudgedEpochs;
+pub use events::Turn;
 
 /// Lives on: the replication core of a member of an ensemble.
 pub struct Member {
-    pub settings: EnsembleSettings,
-    pub role: Role,
-    steps: Steps,
-    voting: Voting,
+    settings: EnsembleSettings,
+    role: Role,
+    steps: IdleSteps,
     links: Links,
-    pub epochs: OwnEpochs,
-    /// The latest committed transactions, for learners that lack them.
-    pub history: History,
-    /// Logged, but not known to be committed.
-    uncommitted: VecDeque<(Zxid, Bytes)>,
-    /// Learners for whom a stretch of the journal is read; its files are kept meanwhile.
-    stretches: BTreeSet<LinkId>,
-    /// Sessions that only this member knows.
-    pub local: LocalSessions,
+    voting: Voting,
+    membership: Membership,
+    learner_sync: LearnerSync,
+    dialler: Dialler,
+    clients: Clients,
     forwarding: Forwarding,
-    /// What is on the disk may be voted with: it is not damaged, nor cut or lost in a way that only a leader can mend.
-    pub may_vote: bool,
-    /// The last TRUNC failed. The next link to the leader asks for a snapshot.
-    cannot_cut: bool,
-    /// The disk was empty when this server started, and no epoch has been adopted since. See [`EmptyDisk::MayBeNew`](crate::replica::EmptyDisk::MayBeNew).
-    pub is_newcomer: bool,
-    service: Service,
-    /// The hand-over to a planned epoch, while clients wait for it.
-    hand_over: Option<Box<HandOver>>,
-    rollover: Rollover,
     leases: Leases,
-    stalls: Stalls,
-    /// How often this server was elected since it last led or followed with success.
-    vain_terms: u32,
-    /// The server is about to stop.
-    leaving: Option<Leaving>,
-    masters: Masters,
-    rng: SplitMix64,
-    /// When this server last had a role, or began.
-    idle_since: Instant,
-    /// This server does not look for a leader before this.
-    rests_until: Instant,
+    epoch_change: EpochChange,
+    stalls: DiskStalls,
+    diagnostics: Diagnostics,
+    pub(super) epochs: EpochFiles,
+    /// The disk may be voted with: it is not damaged, nor cut or lost in a way that only a leader can mend.
+    pub(super) may_vote: bool,
+    /// The disk was empty at the start, and no epoch has been adopted since. See
+    /// [`EmptyDisk::MayBeNew`](crate::replica::EmptyDisk::MayBeNew).
+    pub(super) is_newcomer: bool,
 }
 
 impl Member {
@@ -185,85 +97,80 @@ impl Member {
         seed: u64,
         now: Now,
     ) -> Member {
-        let first = recent.first().map_or(last, |(zxid, _)| Zxid(zxid.0 - 1));
-        let mut history = History::new(first, settings.catch_up.commit_log_count);
-        for (zxid, record) in recent {
-            history.push(zxid, record);
-        }
-        history.restart_if_not_at(last);
-        let mut rng = SplitMix64(seed.wrapping_add(settings.me.0 as u64)); // Members may begin in the same millisecond.
         Member {
-            masters: Masters::new(&settings, &mut rng),
-            voting: Voting::new(&settings, now.mono),
             role: Role::Resting,
-            steps: Steps::default(),
+            steps: IdleSteps::default(),
             links: Links::default(),
-            epochs: OwnEpochs::new(epochs),
-            history,
-            uncommitted: VecDeque::new(),
-            stretches: BTreeSet::new(),
-            local: LocalSessions::new(settings.tick_ms),
+            voting: Voting::new(&settings, now.mono),
+            membership: Membership::default(),
+            learner_sync: LearnerSync::new(last, recent, settings.catch_up.commit_log_count),
+            dialler: Dialler::new(&settings, seed),
+            clients: Clients::new(settings.tick_ms),
             forwarding: Forwarding::default(),
-            may_vote,
-            cannot_cut: false,
-            is_newcomer: false,
-            service: Service::Nobody,
-            hand_over: None,
-            rollover: Rollover::default(),
             leases: Leases::default(),
-            stalls: Stalls::default(),
-            vain_terms: 0,
-            leaving: None,
-            rng,
-            idle_since: now.mono,
-            rests_until: now.mono,
+            epoch_change: EpochChange::default(),
+            stalls: DiskStalls::default(),
+            diagnostics: Diagnostics::new(now.mono),
+            epochs: EpochFiles::new(epochs),
+            may_vote,
+            is_newcomer: false,
             settings,
+        }
+    }
+
+    /// Chooses where the session ids of this run come from; see `session/ids.rs`.
+    pub fn begin_session_ids(&self, core: &mut Core, now: Now) {
+        let seed = self.dialler.peek_random() ^ now.wall.0 as u64 ^ now.mono.0;
+        core.session_ids.leave_gap(&mut SplitMix64(seed));
+        // Voters have different ids. Observers need not, and a wider id has its lowest byte in common with others.
+        if self.settings.observer || self.settings.me.0 != i64::from(core.settings.server_id) {
+            core.session_ids.scatter();
         }
     }
 
     /// Called once at the start, before shards copy the tree.
     pub fn join(&mut self, turn: &mut Turn<'_>) {
-        let core = &mut turn.core;
+        let core = &mut *turn.core;
         core.proposals.are_wanted = true;
         self.leases = Leases::new(core.settings.shard_count, turn.now.mono);
         if self.settings.local_sessions {
             core.ended = Some(Ended::default());
         }
-        self.note_disowned_list(turn.core);
-        self.read_view(turn);
+        self.membership.note_disowned(&self.settings, core);
+        self.read_view(core, turn.now, turn.out);
     }
 
-    /// Whether this server leads, or is about to. Then the followers' acknowledgements may commit a transaction before its own
-    /// disk has it.
+    /// Limits the committed transactions that are kept in memory for learners.
+    pub fn limit_history(&mut self, bytes: u64) {
+        self.learner_sync.limit_bytes(bytes);
+    }
+
+    /// See [`Role::leads`].
     pub fn leads(&self) -> bool {
-        matches!(self.role, Role::Leading(_))
+        self.role.leads()
     }
 
-    /// Whether this server leads or follows in an epoch that has begun: all of its history up to there is committed.
-    pub fn is_in_epoch(&self) -> bool {
-        match &self.role {
-            Role::Leading(leader) => leader.is_established(),
-            Role::Following(following) => following.is_live(),
-            Role::Resting | Role::Looking => false,
-        }
-    }
-
-    /// Who leads the epoch that this server is in.
-    pub fn leader(&self) -> Option<ServerId> {
-        self.is_in_epoch().then(|| self.voting.election.vote().leader)
-    }
-
-    pub fn is_observer_master(&self) -> bool {
-        matches!(&self.role, Role::Following(following) if following.master.is_some())
-    }
-
-    /// Whether this server orders requests itself.
+    /// See [`Role::orders`].
     pub fn orders(&self) -> bool {
-        matches!(&self.role, Role::Leading(leader) if leader.is_established())
+        self.role.orders()
     }
 
-    /// The last epoch whose history this server has.
+    /// See [`Role::is_in_epoch`].
+    pub fn is_in_epoch(&self) -> bool {
+        self.role.is_in_epoch()
+    }
+
+    /// The leader of the epoch that this server is in.
+    pub fn leader(&self) -> Option<ServerId> {
+        self.is_in_epoch().then(|| self.voting.leader())
+    }
+
+    pub fn service(&self) -> Service {
+        self.clients.service()
+    }
+
+    /// The number of the last epoch whose history this server has.
     pub fn current_epoch(&self) -> i64 {
-        self.epochs.current
+        self.epochs.current().0
     }
 }

@@ -5,20 +5,25 @@ use std::sync::Arc;
 use ringkeeper_state::mail::{
     HostFacts, LeadingReport, LearnerState, MemberReport, ObserverLink, ReplicaReport, Service, Sizes, SurveyKind,
 };
-use ringkeeper_wire::base::Now;
+use ringkeeper_wire::base::{Epoch, Now};
 use ringkeeper_wire::codec::vote::PeerState;
 use ringkeeper_zab::{Leader, LearnerReport};
 
-use super::{Member, Role, Turn};
+use super::Member;
+use super::election::DISK_FULL;
+use super::events::Context;
+use super::links::Links;
+use super::role::Role;
 use crate::admin::Gathered;
+use crate::replica::EnsembleSettings;
 use crate::replica::core::{Core, owned};
 
 impl Member {
     /// Answers the operator, if the survey is complete.
-    pub fn answer_survey(&self, gathered: Option<Gathered>, turn: &mut Turn<'_>) {
+    pub(super) fn answer_survey(&self, gathered: Option<Gathered>, cx: &mut Context<'_>) {
         if let Some(gathered) = gathered {
-            let report = self.report(gathered.kind, turn.core, turn.now);
-            turn.out.mail.push(gathered.into_mail(report));
+            let report = self.report(gathered.kind, cx.core, cx.now);
+            cx.out.mail.push(gathered.into_mail(report));
         }
     }
 
@@ -27,38 +32,27 @@ impl Member {
         let report = core.report(kind, now);
         ReplicaReport {
             service: self.service(),
-            host: self.host_facts(&report.host),
+            host: host_facts(&report.host, &self.settings),
             server_state: self.state_name(),
             member: Some(self.member_report(kind, core, now)),
-            local_session_count: self.local.len() as u64,
-            local_session_buckets: lists_local.then(|| self.local.buckets().map(owned).collect()),
+            local_session_count: self.clients.local().len() as u64,
+            local_session_buckets: lists_local.then(|| self.clients.local().buckets().map(owned).collect()),
             ..report
         }
     }
 
-    /// The driver knows the list of servers as it was at the start.
-    fn host_facts(&self, facts: &Arc<HostFacts>) -> Arc<HostFacts> {
-        let Some(reconfig) = &self.settings.reconfig else { return facts.clone() };
-        let mut facts = HostFacts { membership: Some(self.settings.view.to_text()), ..HostFacts::clone(facts) };
-        let client = reconfig.own.client_socket().map(|(_, port)| ("clientPort", port.to_string()));
-        for (key, now) in self.settings.conf_lines().into_iter().chain(client) {
-            facts.configuration.iter_mut().filter(|line| line.0 == key).for_each(|line| line.1.clone_from(&now));
-        }
-        Arc::new(facts)
-    }
-
     fn member_report(&self, kind: SurveyKind, core: &Core, now: Now) -> MemberReport {
         let is_serving = self.service() == Service::Everybody;
-        let (peer_state, epoch) = match (&self.role, self.voting.election.state()) {
-            (Role::Leading(leader), _) if leader.is_established() => ("leading - broadcast", leader.epoch()),
-            (Role::Leading(leader), _) => ("leading - discovery", leader.epoch()),
+        let (peer_state, epoch) = match (&self.role, self.voting.election().state()) {
+            (Role::Leading(leader), _) if leader.is_established() => ("leading - broadcast", Epoch(leader.epoch())),
+            (Role::Leading(leader), _) => ("leading - discovery", Epoch(leader.epoch())),
             (Role::Following(following), PeerState::Observing) => {
                 (if is_serving { "observing - broadcast" } else { "observing - synchronization" }, following.epoch())
             }
             (Role::Following(following), _) => {
                 (if is_serving { "following - broadcast" } else { "following - synchronization" }, following.epoch())
             }
-            _ => ("looking", self.epochs.current),
+            _ => ("looking", self.epochs.current()),
         };
         let (leading, pending_proposals) = match &self.role {
             Role::Leading(leader) => {
@@ -77,15 +71,15 @@ impl Member {
             me: self.settings.me,
             view: self.settings.view.to_text(),
             peer_state,
-            is_leaving: self.leaving.is_some(),
-            epoch,
+            is_leaving: self.clients.is_shutting_down(),
+            epoch: epoch.0,
             quorum_size: self.settings.view.voters().count() as u64,
-            election_ms: self.voting.took_ms,
-            elections: self.voting.timeline.0.clone(),
+            election_ms: self.voting.last_election_ms(),
+            elections: self.diagnostics.elections(),
             leader,
             observers,
             observer_links: if matches!(kind, SurveyKind::Observers { .. }) {
-                self.observer_links()
+                observer_links(&self.role, &self.links)
             } else {
                 Vec::new()
             },
@@ -94,47 +88,25 @@ impl Member {
             pending_proposals,
             leading,
             disk_lags_at: Some(core.journal.last_durable()).filter(|_| disk_lags),
-            trouble: match self.stalls.stands_still() {
-                _ if core.snapshots.space.is_full() => Some(super::space::FULL),
+            trouble: match self.stalls.is_stalled() {
+                _ if core.snapshots.space.is_full() => Some(DISK_FULL),
                 true => Some("the server's disk does not answer"),
-                false => self.is_out_of_touch(now.mono).then_some("the server has lost touch with the quorum"),
+                false => (is_serving && self.leases.is_out_of_touch(now.mono))
+                    .then_some("the server has lost touch with the quorum"),
             },
         }
     }
 
-    fn observer_links(&self) -> Vec<ObserverLink> {
-        let learners = match &self.role {
-            Role::Leading(leader) => Some(leader.learners()),
-            Role::Following(following) => following.master.as_ref().map(|master| master.learners()),
-            _ => None,
-        };
-        let observers = learners.into_iter().flat_map(|learners| learners.observers());
-        let links = observers.filter_map(|(link, server, traffic, (queued_count, queued_bytes))| {
-            let (peer, established) = *self.links.callers.get(&link)?;
-            Some(ObserverLink {
-                server,
-                peer,
-                established,
-                queued_count,
-                queued_bytes,
-                received_count: traffic.received,
-                sent_count: traffic.sent,
-                request_count: traffic.requests,
-            })
-        });
-        links.collect()
-    }
-
-    /// Clears what a survey of this kind asks to.
+    /// Resets the counters that a survey of this kind asks to.
     pub fn obey_survey(&mut self, kind: SurveyKind) {
-        if kind == (SurveyKind::Observers { reset: true }) && (self.leads() || self.is_observer_master()) {
+        if kind == (SurveyKind::Observers { reset: true }) && self.role.has_learners() {
             self.role.learners().reset_traffic();
         }
     }
 
     /// The role's name in ZooKeeper's four-letter words.
-    pub fn state_name(&self) -> &'static str {
-        match (&self.role, self.voting.election.state()) {
+    pub(super) fn state_name(&self) -> &'static str {
+        match (&self.role, self.voting.election().state()) {
             (Role::Leading(_), _) => "leader",
             (Role::Following(_), PeerState::Observing) => "observer",
             (Role::Following(_), _) => "follower",
@@ -142,6 +114,40 @@ impl Member {
             _ => "leaderelection",
         }
     }
+}
+
+/// The driver knows the list of servers as it was at the start.
+fn host_facts(facts: &Arc<HostFacts>, settings: &EnsembleSettings) -> Arc<HostFacts> {
+    let Some(reconfig) = &settings.reconfig else { return facts.clone() };
+    let mut facts = HostFacts { membership: Some(settings.view.to_text()), ..HostFacts::clone(facts) };
+    let client = reconfig.own.client_socket().map(|(_, port)| ("clientPort", port.to_string()));
+    for (key, now) in settings.conf_lines().into_iter().chain(client) {
+        facts.configuration.iter_mut().filter(|line| line.0 == key).for_each(|line| line.1.clone_from(&now));
+    }
+    Arc::new(facts)
+}
+
+fn observer_links(role: &Role, links: &Links) -> Vec<ObserverLink> {
+    let learners = match role {
+        Role::Leading(leader) => Some(leader.learners()),
+        Role::Following(following) => following.observers(),
+        _ => None,
+    };
+    let observers = learners.into_iter().flat_map(|learners| learners.observers());
+    let reports = observers.filter_map(|(link, server, traffic, (queued_count, queued_bytes))| {
+        let (peer, established) = links.caller(link)?;
+        Some(ObserverLink {
+            server,
+            peer,
+            established,
+            queued_count,
+            queued_bytes,
+            received_count: traffic.received,
+            sent_count: traffic.sent,
+            request_count: traffic.requests,
+        })
+    });
+    reports.collect()
 }
 
 fn leading(leader: &Leader, proposal_sizes: Sizes, now: Now) -> LeadingReport {

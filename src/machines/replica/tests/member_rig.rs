@@ -288,7 +288,7 @@ impl Rig {
     /// A transaction of the leader, proposed and committed at once, or an observer's INFORM.
     pub fn commit(&mut self, link: LinkId, zxid: i64) {
         let zxid = Zxid(zxid);
-        if self.replica.member().settings.observer {
+        if self.replica.member().settings().observer {
             return self.say(link, &Packet::with(PacketKind::Inform, zxid, record(zxid)));
         }
         self.say(link, &Packet::with(PacketKind::Proposal, zxid, record(zxid)));

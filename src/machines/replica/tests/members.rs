@@ -158,7 +158,7 @@ impl Members {
         true
     }
 
-    fn turn(&mut self, at: usize, call: impl FnOnce(&mut Replica, Now, &mut Effects)) {
+    pub fn turn(&mut self, at: usize, call: impl FnOnce(&mut Replica, Now, &mut Effects)) {
         let (now, mut out) = (self.now(), Effects::default());
         call(&mut self.replicas[at], now, &mut out);
         self.replicas[at].on_turn_end(now, &mut out);
@@ -275,7 +275,7 @@ impl Members {
     /// What the leader has proposed, as type code and session.
     pub fn logged(&self) -> Vec<(i32, SessionId)> {
         let ensemble = self.replicas[LEADER].member();
-        let all = ensemble.history.above(Zxid::ZERO);
+        let all = ensemble.history().above(Zxid::ZERO);
         all.map(|(_, record)| txn::decode(record).unwrap()).map(|it| (it.txn.type_code(), it.header.session)).collect()
     }
 

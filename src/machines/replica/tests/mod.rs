@@ -200,7 +200,6 @@ impl Replica {
     /// The election is over.
     fn on_decided(&mut self, leader: ServerId, now: Now, out: &mut Effects) {
         let member = self.member.as_mut().expect("a member");
-        member.elect(leader);
-        member.carry_out(&mut Turn { core: &mut self.core, now, out });
+        member.elect(leader, &mut Turn { core: &mut self.core, now, out });
     }
 }

@@ -16,7 +16,7 @@ fn observer() -> EnsembleSettings {
 }
 
 fn looks(rig: &Rig) -> bool {
-    matches!(rig.replica.member().role, member::Role::Looking)
+    rig.replica.member().is_looking()
 }
 
 #[test]

@@ -47,8 +47,9 @@ fn the_leader_makes_no_session_whose_id_is_alive() {
         let holder = members.client(at, 1, 1000);
         let before = members.replicas[LEADER].live_sessions();
         let twin = member_rig::origin(2);
-        let follower = members.replicas[FOLLOWER].member.as_mut().unwrap();
-        follower.forward_create_session(holder.1, 400, Some(twin));
+        members.turn(FOLLOWER, |Replica { core, member }, now, out| {
+            member.as_mut().unwrap().request_session(holder.1, 400, twin, &mut Turn { core, now, out });
+        });
         members.run(100);
         assert_eq!(members.texts(FOLLOWER, twin), ["hangup"]);
         assert!(members.replicas.iter().all(|replica| replica.live_sessions() == before));

@@ -1,0 +1,289 @@
+//! Which clients a member serves, and its local sessions (`localSessionsEnabled`, `localSessionsUpgradingEnabled`;
+//! parity section 5.5).
+//!
+//! A local session is opened, renewed, closed and expired here, without a transaction, until it asks for an ephemeral.
+//! An ephemeral belongs to a session that every member knows, so the session is upgraded first: its createSession goes
+//! into the log right before the request that needs it. On the leader that is one step. A learner forwards both, in
+//! that order, and until the createSession is back the session is neither local nor global: what its client sends is
+//! forwarded too, and a client that reconnects meanwhile waits.
+//!
+//! Local sessions end with the server's role, as in Apache: another member would not know them, and this one may be
+//! read-only next.
+//!
+//! Source: ZK: QuorumZooKeeperServer.checkUpgradeSession, LearnerSessionTracker, LeaderSessionTracker.
+
+use ringkeeper_state::mail::metrics::Counter;
+use ringkeeper_state::mail::{AnswerKind, Body, Connect, Entry, Service, Submit, ToShard};
+use ringkeeper_state::session::{LocalSessions, Owner};
+use ringkeeper_wire::base::{AuthIds, ErrorCode, Instant, Origin, SessionId, ShardId, Xid};
+use ringkeeper_wire::codec::opcode::OpCode;
+use ringkeeper_wire::codec::peer::Forwarded;
+use ringkeeper_wire::codec::request::{CreateRequest, MultiOp, Request};
+use ringkeeper_wire::codec::{Reader, Writer};
+
+use super::shutdown::Shutdown;
+use crate::replica::EnsembleSettings;
+use crate::replica::core::{Admitted, Core};
+use crate::replica::member::events::Context;
+use crate::replica::member::learner::forwarding::{Forwarding, PendingSync};
+use crate::replica::member::role::Role;
+
+pub struct Clients {
+    service: Service,
+    /// Sessions that only this member knows.
+    local: LocalSessions,
+    /// The server is about to stop.
+    shutdown: Option<Shutdown>,
+}
+
+impl Clients {
+    pub fn new(tick_ms: u64) -> Clients {
+        Clients { service: Service::Nobody, local: LocalSessions::new(tick_ms), shutdown: None }
+    }
+
+    pub fn service(&self) -> Service {
+        self.service
+    }
+
+    pub fn local(&self) -> &LocalSessions {
+        &self.local
+    }
+
+    /// Tells the shards, which close their connections. Local sessions end.
+    pub(super) fn change_service(&mut self, service: Service, cx: &mut Context<'_>) {
+        self.service = service;
+        self.local.clear();
+        if service == Service::Everybody {
+            cx.core.release(cx.out);
+        }
+        for shard in 0..cx.core.settings.shard_count {
+            cx.out.mail.push((ShardId(shard), ToShard::Serve(service)));
+        }
+    }
+
+    pub fn is_shutting_down(&self) -> bool {
+        self.shutdown.is_some()
+    }
+
+    /// The orderly stop, which the first call begins.
+    pub(super) fn shutdown(&mut self, now: Instant) -> &mut Shutdown {
+        self.shutdown.get_or_insert(Shutdown::Transferring { since: now })
+    }
+
+    /// Tells the shard if a client asks for a longer timeout than its session was opened with.
+    pub fn tell_opening_timeout(&self, connect: &Connect, cx: &mut Context<'_>) {
+        let Connect { origin, session, .. } = *connect;
+        let opened_ms = cx.core.sessions.timeout_ms(session).or_else(|| self.local.opened_ms(session));
+        if let Some(timeout_ms) = opened_ms.filter(|opened_ms| *opened_ms < connect.timeout_ms) {
+            cx.out.mail.push((origin.shard, ToShard::Opened { conn: origin.conn, timeout_ms }));
+        }
+    }
+
+    /// Answers a handshake for a local session. `false`: the session is a global one, or is to become one.
+    pub fn connect_locally(
+        &mut self,
+        connect: &Connect,
+        role: &Role,
+        forwarding: &mut Forwarding,
+        settings: &EnsembleSettings,
+        cx: &mut Context<'_>,
+    ) -> bool {
+        let core = &mut cx.core;
+        let Connect { origin, session, timeout_ms, .. } = *connect;
+        if session == SessionId::NONE && settings.local_sessions {
+            let session = core.new_session_id();
+            self.local.open(session, timeout_ms, origin, core.hearing.now());
+            core.answer_now(origin, AnswerKind::Granted { session, timeout_ms }, cx.out);
+            return true;
+        }
+        if self.local.is_local(session) {
+            if let Some(before) = self.local.renew(session, timeout_ms, origin, core.hearing.now()) {
+                disconnect(before, role, cx);
+            }
+            cx.core.answer_now(origin, AnswerKind::Granted { session, timeout_ms }, cx.out);
+            return true;
+        }
+        if self.local.is_upgrading(session) {
+            // The leader may not have ordered its createSession yet, and would say that there is no such session.
+            forwarding.hold(connect.clone());
+            return true;
+        }
+        false
+    }
+
+    /// A handshake of a client that accepts a read-only server.
+    pub fn connect_read_only(
+        &mut self,
+        connect: &Connect,
+        role: &Role,
+        forwarding: &mut Forwarding,
+        settings: &EnsembleSettings,
+        cx: &mut Context<'_>,
+    ) {
+        let Connect { origin, session, .. } = *connect;
+        if !settings.local_sessions {
+            // Any other session takes a transaction. (Apache answers a new one with a bare reply header: UB-15.)
+            return disconnect(origin, role, cx);
+        }
+        if session != SessionId::NONE && cx.core.sessions.contains(session) {
+            if let Some(left_out) = cx.core.watch.session_lines.allow(cx.now.mono) {
+                tracing::info!(%session, left_out, "a session of the ensemble is not renewed by a read-only server");
+            }
+            return disconnect(origin, role, cx);
+        }
+        if !self.connect_locally(connect, role, forwarding, settings, cx) {
+            // Another member's session may just not have reached this one.
+            let is_own = cx.core.session_ids.has_given(session);
+            cx.core.answer_now(origin, if is_own { AnswerKind::Refused } else { AnswerKind::Hangup }, cx.out);
+        }
+    }
+
+    /// A connection is gone. Its session waits without an owner for the next one, or for its expiry.
+    pub fn on_gone(&mut self, session: SessionId, origin: Origin, role: &Role, core: &mut Core) {
+        self.local.release(session, origin);
+        // A server that also knows other members' clients keeps the owner until the session is renewed: a request may
+        // still be on its way from the member where the client was before, and must be seen to come too late.
+        if !role.orders() && !role.is_observer_master() {
+            core.on_gone(session, origin);
+        }
+    }
+
+    /// Touches the local ones among these sessions, and leaves the others in the list.
+    pub fn take_local_touches(&mut self, sessions: &mut Vec<(SessionId, Instant)>, core: &Core) {
+        sessions.retain(|(session, seen)| !self.local.hear(*session, core.hearing.at(*seen)));
+    }
+
+    /// Makes a local session a global one if this request creates an ephemeral znode. Returns the client's error where
+    /// that is not allowed; the request is ordered all the same, so that its answer keeps its place.
+    pub fn upgrade_for(
+        &mut self,
+        submit: &Submit,
+        role: &mut Role,
+        forwarding: &mut Forwarding,
+        settings: &EnsembleSettings,
+        cx: &mut Context<'_>,
+    ) -> Option<ErrorCode> {
+        if !self.local.is_local(submit.session) || !asks_for_ephemeral(submit) {
+            return None;
+        }
+        if !settings.local_sessions_upgrading {
+            return Some(ErrorCode::EphemeralOnLocalSession);
+        }
+        self.upgrade(submit.session, role, forwarding, cx);
+        None
+    }
+
+    fn upgrade(&mut self, session: SessionId, role: &mut Role, forwarding: &mut Forwarding, cx: &mut Context<'_>) {
+        let (core, now) = (&mut cx.core, cx.now);
+        let timeout_ms = self.local.upgrade(session).expect("a local session");
+        if let Some(left_out) = core.watch.session_lines.allow(now.mono) {
+            tracing::info!(%session, left_out, "a local session becomes global");
+        }
+        if role.orders() {
+            core.sessions.open(session, timeout_ms, core.hearing.now());
+            self.finish_upgrade(session, core);
+            let (zxid, changes) = core.propose(session, Xid(0), &Admitted::create_session(timeout_ms), now);
+            return core.waiting.push(Entry { zxid, changes, answer: None });
+        }
+        forwarding.create_session(session, timeout_ms, None, role.learner(), cx);
+    }
+
+    /// The session is a global one now: it is in the log. Returns whether it was a local session of this server.
+    pub fn finish_upgrade(&mut self, session: SessionId, core: &mut Core) -> bool {
+        let Some(upgraded) = self.local.upgraded(session) else { return false };
+        core.sessions.touch(session, core.hearing.now(), upgraded.live_timeout_ms);
+        core.sessions.set_owner(session, upgraded.owner.map(Owner::Conn));
+        true
+    }
+
+    /// The client of a local session ends it: no transaction, but its answer comes in line.
+    pub fn close_local(&mut self, submit: &Submit, role: &mut Role, forwarding: &mut Forwarding, cx: &mut Context<'_>) {
+        let Submit { origin, session, xid, .. } = *submit;
+        self.local.close(session);
+        let kind = AnswerKind::Reply { xid, error: None, body: Body::None };
+        if self.service() == Service::ReadOnly {
+            // No earlier answer is on its way, and nothing will be committed.
+            return cx.core.answer_now(origin, kind, cx.out);
+        }
+        if !forwarding.is_waiting(session) {
+            return cx.core.answer(origin, kind);
+        }
+        // The leader answers a sync behind all that was asked before it.
+        let mut body = Vec::new();
+        Writer(&mut body).string("/");
+        let request = Forwarded { session, cxid: xid, op: OpCode::Sync.code(), body: body.into() };
+        let pending = PendingSync::Client { session, origin, xid, body: Body::None };
+        forwarding.sync(request, AuthIds::default(), pending, role.learner(), cx);
+    }
+
+    /// Ends the local sessions whose silence every shard has confirmed.
+    pub fn expire_local_sessions(&mut self, role: &Role, cx: &mut Context<'_>) {
+        for (session, owner) in self.local.expired(cx.core.hearing.confirmed()) {
+            let watch = &mut cx.core.watch;
+            watch.metrics.count(Counter::StaleSessionsExpired);
+            if let Some(left_out) = watch.session_lines.allow(cx.now.mono) {
+                tracing::info!(%session, left_out, "local session expired: nothing was heard of its client for its timeout");
+            }
+            if let Some(origin) = owner {
+                disconnect(origin, role, cx);
+            }
+        }
+    }
+
+    /// Whether a session has this id, or has had it a moment ago. A learner's own local session does not count.
+    pub fn is_id_taken(&self, session: SessionId, core: &Core) -> bool {
+        let has_ended = core.ended.as_ref().is_some_and(|ended| ended.contains(session));
+        has_ended || core.sessions.contains(session) || self.local.is_local(session)
+    }
+
+    /// Whether the session may own ephemeral znodes; if not, the error for its client.
+    pub fn may_own_ephemerals(
+        &self,
+        session: SessionId,
+        settings: &EnsembleSettings,
+        core: &Core,
+    ) -> Result<(), ErrorCode> {
+        if !settings.local_sessions || core.sessions.contains(session) {
+            Ok(())
+        } else if self.local.is_local(session) {
+            Err(ErrorCode::EphemeralOnLocalSession)
+        } else {
+            // Local at a learner, which has not upgraded it (ZK: LeaderSessionTracker.checkGlobalSession).
+            Err(ErrorCode::SessionExpired)
+        }
+    }
+
+    /// Whether a learner's client may write under a session that is not known here: it may be local there. Not one of
+    /// this server's own making: those it would know. Nor one that has ended. (ZK: LeaderSessionTracker.checkSession
+    /// tells its own by the top byte, which a learner may share.)
+    pub fn may_be_local_elsewhere(&self, session: SessionId, core: &Core) -> bool {
+        let may_live = core.ended.as_ref().is_some_and(|ended| !ended.contains(session));
+        let is_own = core.session_ids.has_given(session) || self.local.is_local(session);
+        may_live && !is_own && !core.sessions.contains(session)
+    }
+}
+
+/// Closes a client's connection without an answer: on the leader behind its earlier answers, elsewhere at once.
+pub fn disconnect(origin: Origin, role: &Role, cx: &mut Context<'_>) {
+    if role.orders() {
+        cx.core.answer(origin, AnswerKind::Hangup);
+    } else {
+        cx.core.answer_now(origin, AnswerKind::Hangup, cx.out);
+    }
+}
+
+/// create, create2, or a multi with one of them, that makes an ephemeral. Apache looks at no other operation
+/// (parity SE-43, SE-45).
+fn asks_for_ephemeral(submit: &Submit) -> bool {
+    match Request::decode(submit.op, Reader::new(&submit.body)) {
+        Ok(Request::Create(create)) => makes_ephemeral(&create),
+        Ok(Request::Multi(ops)) => {
+            ops.iter().any(|op| matches!(op, MultiOp::Create(create) if makes_ephemeral(create)))
+        }
+        _ => false,
+    }
+}
+
+fn makes_ephemeral(create: &CreateRequest<'_>) -> bool {
+    matches!(create.op, OpCode::Create | OpCode::Create2) && create.is_ephemeral()
+}

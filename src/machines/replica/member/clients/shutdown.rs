@@ -1,0 +1,62 @@
+//! The orderly stop of a member. It takes no new clients, transfers its leadership, and sends its clients to the other
+//! members a few at a time, so that they do not all come there at once. The last few stay until the server stops.
+
+use ringkeeper_wire::base::{Instant, Origin};
+
+use super::sessions::disconnect;
+use crate::replica::member::epoch_change::plan::{HOLD_MS_MAX, PREPARE_MS_MAX};
+use crate::replica::member::events::Context;
+use crate::replica::member::role::Role;
+use crate::replica::{EnsembleSettings, Replica};
+
+/// Clients leave faster than the operator has said if they would take longer. Containers are killed after ten seconds.
+const DRAIN_MS_MAX: u64 = 5_000;
+
+/// How long a leader waits for its successor.
+const TRANSFER_MS_MAX: u64 = PREPARE_MS_MAX + HOLD_MS_MAX;
+
+pub enum Shutdown {
+    Transferring { since: Instant },
+    Draining { clients: Vec<Origin>, per_tick: usize, next: Instant },
+}
+
+impl Shutdown {
+    /// Takes the next step. Returns whether the server may stop now.
+    pub fn advance(
+        &mut self,
+        is_transferring: bool,
+        role: &Role,
+        settings: &EnsembleSettings,
+        cx: &mut Context<'_>,
+    ) -> bool {
+        let now = cx.now.mono;
+        match self {
+            Shutdown::Transferring { since } if is_transferring && now.millis_since(*since) <= TRANSFER_MS_MAX => false,
+            Shutdown::Transferring { .. } => {
+                *self = Shutdown::draining(role, settings, cx);
+                self.advance(is_transferring, role, settings, cx)
+            }
+            Shutdown::Draining { next, .. } if now < *next => false,
+            Shutdown::Draining { clients, per_tick, .. } if clients.len() <= *per_tick => true,
+            Shutdown::Draining { clients, per_tick, next } => {
+                *next = next.plus_ms(Replica::TICK_MS);
+                for client in clients.split_off(clients.len() - *per_tick) {
+                    disconnect(client, role, cx);
+                }
+                false
+            }
+        }
+    }
+
+    /// A member that still leads keeps its clients: the others will disconnect theirs when it stops.
+    fn draining(role: &Role, settings: &EnsembleSettings, cx: &Context<'_>) -> Shutdown {
+        let sessions = cx.core.sessions.iter().filter(|_| !role.leads());
+        let clients: Vec<Origin> = sessions.filter_map(|(session, _)| cx.core.client_of(session)).collect();
+        let per_second = settings.drain_per_second.max(clients.len() as u64 * 1000 / DRAIN_MS_MAX);
+        let per_tick = (per_second * Replica::TICK_MS).div_ceil(1000).max(1) as usize;
+        if clients.len() > per_tick {
+            tracing::info!(clients = clients.len(), per_second, "sending clients to the other members");
+        }
+        Shutdown::Draining { clients, per_tick, next: cx.now.mono }
+    }
+}

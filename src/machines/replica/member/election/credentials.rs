@@ -1,0 +1,141 @@
+//! What a member shows to prove that it belongs here: the ensemble's identity, and a card that is signed with the
+//! members' key (`zab/card.rs`).
+//!
+//! Members with different identities refuse each other, so one ensemble must never agree on two.
+//!
+//! ```text
+//!   none --all voters follow, a quorum can carry one--> proposed --all that can carry it have it--> agreed
+//! ```
+//!
+//! The leader decides, and tells its learners with each lease. It waits for every voter first, so it learns of any
+//! identity that was agreed before.
+
+use bytes::Bytes;
+use ringkeeper_wire::base::ServerId;
+use ringkeeper_wire::codec::stamp::{EnsembleId, Identity, Stamp};
+use ringkeeper_zab::card::Key;
+use ringkeeper_zab::{Carries, Leader, View, Views, card};
+
+use crate::replica::EnsembleSettings;
+
+#[derive(Default)]
+pub struct Credentials {
+    identity: Option<Identity>,
+    /// For the case that this server founds the ensemble. `None`: its driver keeps no identity.
+    fresh_id: Option<EnsembleId>,
+    key: Option<Key>,
+    /// Random bytes, for the case that this server has to make the key.
+    fresh_key: Option<Key>,
+}
+
+impl Credentials {
+    pub fn identity(&self) -> Option<Identity> {
+        self.identity
+    }
+
+    pub(super) fn set_identity(&mut self, identity: Identity) {
+        self.identity = Some(identity);
+    }
+
+    pub fn set_fresh_id(&mut self, fresh: EnsembleId) {
+        self.fresh_id = Some(fresh);
+    }
+
+    pub fn keeps_identity(&self) -> bool {
+        self.fresh_id.is_some()
+    }
+
+    pub fn is_agreed(&self) -> bool {
+        self.identity.is_some_and(|own| own.is_agreed)
+    }
+
+    /// The identity that a leader goes on to; `None` while it cannot say, and once one is agreed.
+    pub fn next_identity(&self, leader: &Leader, me: ServerId, views: impl FnOnce() -> Views) -> Option<Identity> {
+        let fresh = self.fresh_id.filter(|_| leader.is_established() && !self.is_agreed())?;
+        let carried = |id: ServerId| match id == me {
+            true => Some(Carries::Now(self.identity)),
+            false => leader.learners().carried_by(id),
+        };
+        let views = views();
+        let all = views.iter().flat_map(|view| view.voters()).map(carried).collect::<Option<Vec<_>>>()?;
+        let has_quorum = views.has_quorum_of(|id| matches!(carried(id), Some(Carries::Now(_))));
+        next(self.identity, &all, has_quorum, fresh)
+    }
+
+    pub fn key(&self) -> Option<&Key> {
+        self.key.as_ref()
+    }
+
+    pub fn set_keys(&mut self, kept: Option<Key>, fresh: Key) {
+        (self.key, self.fresh_key) = (kept, Some(fresh));
+    }
+
+    /// This server is about to lead. A list that the operator has written anew may be that of a copy, and gets a key of
+    /// its own.
+    pub fn make_key(&mut self, is_new_list: bool) {
+        if is_new_list || self.key.is_none() {
+            self.key = self.fresh_key;
+        }
+    }
+
+    /// The text of the list for NEWLEADER.
+    pub fn list_with_key(&self, list: &View) -> String {
+        self.key.as_ref().map(card::key_line).unwrap_or_default() + &list.to_text()
+    }
+
+    /// Takes the leader's key, if the list that has come with NEWLEADER has one.
+    pub fn take_key_from(&mut self, list: &str) {
+        self.key = card::key_in(list).or(self.key);
+    }
+
+    pub fn stamp(&self, notification: &[u8]) -> Bytes {
+        Stamp::of(self.identity).on_notification(notification).into()
+    }
+
+    pub fn stamp_and_sign(&self, notification: &[u8], settings: &EnsembleSettings) -> Bytes {
+        let stamped = self.stamp(notification);
+        self.key.map(|key| card::attach(&stamped, settings.own(), &key)).unwrap_or(stamped)
+    }
+}
+
+/// The leader's next identity, given what `all` voters carry. `has_quorum`: those that can carry one are a quorum.
+fn next(own: Option<Identity>, all: &[Carries], has_quorum: bool, fresh: EnsembleId) -> Option<Identity> {
+    let carried = || all.iter().filter_map(|it| if let Carries::Now(identity) = it { Some(*identity) } else { None });
+    let commonest = |identity: &Identity| (identity.is_agreed, carried().filter(|it| *it == Some(*identity)).count());
+    let best = carried().flatten().max_by_key(commonest);
+    if best.is_some_and(|best| best.is_agreed) {
+        return best;
+    }
+    let id = own.or(best).map_or(fresh, |it| it.id);
+    has_quorum.then(|| Identity { id, is_agreed: carried().all(|it| it.is_some_and(|it| it.id == id)) })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn has(id: u64, is_agreed: bool) -> Option<Identity> {
+        Some(Identity { id: EnsembleId::of_chance(id), is_agreed })
+    }
+
+    fn after(own: Option<Identity>, others: &[Carries], has_quorum: bool) -> Option<Identity> {
+        next(own, &[&[Carries::Now(own)], others].concat(), has_quorum, EnsembleId::of_chance(99))
+    }
+
+    #[test]
+    fn an_identity_is_agreed_when_all_that_can_carry_it_have_it() {
+        let (none, proposed) = (Carries::Now(None), Carries::Now(has(99, false)));
+        assert_eq!(after(None, &[none, none], true), has(99, false));
+        assert_eq!(after(has(99, false), &[proposed, none], true), has(99, false));
+        assert_eq!(after(has(99, false), &[proposed, Carries::Never], true), has(99, true));
+        assert_eq!(after(None, &[Carries::Never, Carries::Never], false), None);
+    }
+
+    #[test]
+    fn a_leader_without_one_takes_what_the_others_have() {
+        let [three, five] = [3, 5].map(|id| Carries::Now(has(id, true)));
+        assert_eq!(after(None, &[Carries::Now(has(3, false)), Carries::Now(None)], true), has(3, false));
+        assert_eq!(after(has(7, false), &[Carries::Now(has(7, false)), three], true), has(3, true));
+        assert_eq!(after(None, &[five, three, three, Carries::Never], true), has(3, true));
+    }
+}

@@ -1,0 +1,234 @@
+//! What operators are told about elections: the last ones with their causes, and, while a member has no leader, who is
+//! missing and how many clients it could not take. Nothing here decides anything.
+
+use std::sync::Arc;
+
+use ringkeeper_state::mail::metrics::Basic;
+use ringkeeper_state::mail::{Elected, ElectionReport};
+use ringkeeper_wire::base::{Epoch, Instant, Now, PeerAddress, ServerId, WallMs};
+use ringkeeper_zab::View;
+
+use super::stalls::DiskStalls;
+use super::voting::Voting;
+use crate::replica::EnsembleSettings;
+use crate::replica::member::events::Context;
+use crate::replica::member::role::Role;
+
+const WARN_EVERY_MS: u64 = 5_000;
+
+/// Every healthy voter answers within this time of an election.
+const ANSWER_MS: u64 = 1_000;
+
+/// How many elections are remembered.
+const KEPT: usize = 64;
+
+const RESTORED: &str = "a backup was restored";
+
+#[derive(Default)]
+pub struct Diagnostics {
+    timeline: Timeline,
+    /// When this server last had a role, or started.
+    idle_since: Instant,
+    /// The first tick since which this member is in no epoch.
+    no_quorum_since: Option<Instant>,
+    warned_at: Instant,
+    /// Why the last role has ended.
+    last_end: String,
+    /// Why the last dial to a leader has failed.
+    last_dial: Option<String>,
+    /// Clients that were turned away since the last line about them.
+    turned_away: u64,
+    counted_since: Option<Instant>,
+}
+
+impl Diagnostics {
+    pub fn new(now: Instant) -> Diagnostics {
+        Diagnostics { idle_since: now, ..Diagnostics::default() }
+    }
+
+    pub fn elections(&self) -> Arc<Vec<ElectionReport>> {
+        self.timeline.0.clone()
+    }
+
+    /// The role ends, and not by plan.
+    pub fn on_role_lost(&mut self, why: &str, now: Now) {
+        self.timeline.on_lost(why, now);
+        why.clone_into(&mut self.last_end);
+    }
+
+    pub fn on_role_ended(&mut self, now: Instant) {
+        self.idle_since = now;
+    }
+
+    pub fn on_restored(&mut self, now: Now) {
+        self.timeline.on_lost(RESTORED, now);
+    }
+
+    /// A snapshot has come. A leader that stays in office, and sends one to a follower that had not lost it, has new
+    /// data.
+    pub fn on_snapshot(&mut self, leader: ServerId, now: Now) {
+        if self.timeline.0.last().and_then(|last| last.elected).is_some_and(|elected| elected.leader == leader) {
+            tracing::info!(%leader, "{RESTORED} at the leader: its data replace this server's");
+            self.on_restored(now);
+        }
+    }
+
+    pub fn on_epoch_begun(&mut self, epoch: Epoch, leader: ServerId, role: &Role, cx: &mut Context<'_>) {
+        let idle_ms = cx.now.mono.millis_since(self.idle_since);
+        self.timeline.on_epoch(epoch, leader, idle_ms, cx.now);
+        let metrics = &mut cx.core.watch.metrics;
+        metrics.add(Basic::UnavailableTime, idle_ms);
+        if role.leads() {
+            metrics.add(Basic::LeaderUnavailableTime, idle_ms);
+        }
+    }
+
+    pub fn on_dial_failed(&mut self, why: &str) {
+        self.last_dial = Some(why.to_owned());
+    }
+
+    pub fn on_turned_away(&mut self, clients: u64) {
+        self.turned_away += clients;
+    }
+
+    pub fn tick(
+        &mut self,
+        role: &Role,
+        voting: &Voting,
+        stalls: &DiskStalls,
+        settings: &EnsembleSettings,
+        now: Instant,
+    ) {
+        if self.turned_away > 0 && now.millis_since(*self.counted_since.get_or_insert(now)) >= WARN_EVERY_MS {
+            let clients = std::mem::take(&mut self.turned_away);
+            self.counted_since = None;
+            tracing::warn!(
+                code = "RK4020",
+                clients,
+                "clients were turned away in the last 5 s: this server could not serve them"
+            );
+        }
+        if role.is_in_epoch() {
+            (self.no_quorum_since, self.last_dial) = (None, None);
+            return;
+        }
+        let since = *self.no_quorum_since.get_or_insert(now);
+        if now.millis_since(self.warned_at.max(since)) >= WARN_EVERY_MS
+            && let Some(why) = self.why_no_quorum(role, voting, stalls, settings, now)
+        {
+            self.warned_at = now;
+            tracing::warn!(code = "RK3110", "no quorum for {} s: {why}", now.millis_since(since) / 1000);
+        }
+    }
+
+    /// `None`: it is too early to say, or this server catches up.
+    fn why_no_quorum(
+        &self,
+        role: &Role,
+        voting: &Voting,
+        stalls: &DiskStalls,
+        settings: &EnsembleSettings,
+        now: Instant,
+    ) -> Option<String> {
+        let view = &settings.view;
+        let before = Some(&self.last_end).filter(|it| !it.is_empty());
+        let before = before.map(|why| format!("; the last role has ended because {why}")).unwrap_or_default();
+        match role {
+            Role::Looking if voting.looking_ms(now) >= ANSWER_MS => Some(describe_voters(voting, view, now)),
+            Role::Resting if stalls.is_stalled() => Some("this server waits for its own disk".to_owned()),
+            Role::Following(following) if !following.knows_epoch() => {
+                let why = self.last_dial.as_deref().unwrap_or("no answer");
+                let (leader, at) = (following.leader(), listed(following.connection.addresses()));
+                Some(format!(
+                    "an election has succeeded, but server {leader} ({at}) does not take this one: {why}{before}"
+                ))
+            }
+            Role::Leading(leader) if !leader.is_synchronizing() => {
+                let at = listed(&settings.own().quorum_addresses());
+                let others: Vec<String> =
+                    view.voters().filter(|id| *id != settings.me).map(|id| id.to_string()).collect();
+                Some(format!(
+                    "this server is elected, but of the servers {} none comes to {at}{before}",
+                    others.join(", ")
+                ))
+            }
+            Role::Leading(leader) => {
+                let come: Vec<String> = leader.learners().servers().map(|(_, id)| id.to_string()).collect();
+                Some(format!(
+                    "this server is elected, and waits for the servers {} to take over its history",
+                    come.join(", ")
+                ))
+            }
+            _ => None,
+        }
+    }
+}
+
+fn describe_voters(voting: &Voting, view: &View, now: Instant) -> String {
+    let (mut answering, mut notes) = (0, String::new());
+    for member in view.members.values().filter(|member| view.is_voter(member.id)) {
+        let absence = voting.mesh().absence(member.id, now);
+        answering += usize::from(absence.is_none());
+        let has_no_vote = voting.election().is_without_history(member.id);
+        if let Some(why) = absence.or(has_no_vote.then_some("it has no history to vote with")) {
+            notes += &format!("; server {} ({}): {why}", member.id, listed(&member.election_addresses()));
+        }
+    }
+    format!("{answering} of {} voters answer{notes}", view.voters().count())
+}
+
+fn listed(addresses: &[PeerAddress]) -> String {
+    addresses.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
+}
+
+/// The last elections, oldest first. Reports share the list, so a survey does not copy it.
+#[derive(Default)]
+struct Timeline(Arc<Vec<ElectionReport>>);
+
+impl Timeline {
+    /// The role has ended. If no epoch has begun since the last such end, this is still the same election.
+    fn on_lost(&mut self, cause: &str, now: Now) {
+        self.open(cause, now.wall);
+    }
+
+    /// An epoch has begun for this member, which was without a role for `idle_ms`.
+    fn on_epoch(&mut self, epoch: Epoch, leader: ServerId, idle_ms: u64, now: Now) {
+        let cause = if self.0.is_empty() { "this server started" } else { "a planned hand-over" };
+        let election = self.open(cause, WallMs(now.wall.0.saturating_sub_unsigned(idle_ms)));
+        let took_ms = now.wall.0.saturating_sub(election.began.0).max(0) as u64;
+        election.elected = Some(Elected { epoch: epoch.0, leader, took_ms });
+    }
+
+    /// The election that is going on. If there is none, one begins.
+    fn open(&mut self, cause: &str, began: WallMs) -> &mut ElectionReport {
+        let elections = Arc::make_mut(&mut self.0);
+        if elections.last().is_none_or(|last| last.elected.is_some()) {
+            let former = elections.last().and_then(|last| last.elected).map(|elected| elected.leader);
+            if elections.len() == KEPT {
+                elections.remove(0);
+            }
+            elections.push(ElectionReport { began, cause: cause.into(), former, elected: None });
+        }
+        elections.last_mut().expect("one is open")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_election_keeps_its_first_cause_and_old_ones_are_forgotten() {
+        let at = |ms| Now { wall: WallMs(ms), ..Now::default() };
+        let mut timeline = Timeline::default();
+        timeline.on_epoch(Epoch(1), ServerId(3), 10, at(10));
+        timeline.on_lost("the leader is gone", at(100));
+        timeline.on_lost("the next one does not answer", at(150));
+        timeline.on_epoch(Epoch(2), ServerId(2), 30, at(180));
+        let elected = Some(Elected { epoch: 2, leader: ServerId(2), took_ms: 80 });
+        let cause = "the leader is gone".into();
+        assert_eq!(timeline.0[1..], [ElectionReport { began: WallMs(100), cause, former: Some(ServerId(3)), elected }]);
+        (3..200).for_each(|epoch| timeline.on_epoch(Epoch(epoch), ServerId(2), 1, at(200)));
+        assert_eq!((timeline.0.len(), &*timeline.0[0].cause), (KEPT, "a planned hand-over"));
+    }
+}

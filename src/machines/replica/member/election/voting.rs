@@ -1,0 +1,327 @@
+//! The election machine, the connections that carry its votes, and what decides when and for whom a member votes.
+//!
+//! A *dispute*: a transaction gives another digest here than its leader has promised. Either tree may be the wrong one,
+//! so the majority decides. This member reads its disk again, keeps its vote, and votes for anybody but that leader. If
+//! a quorum follows that leader all the same, and has committed the transaction, this member was wrong: it takes a
+//! snapshot, and sets its own history aside.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+
+use ringkeeper_state::journal::Durable;
+use ringkeeper_state::mail::metrics::Basic;
+use ringkeeper_wire::base::{Epoch, Instant, LinkId, ServerId, Zxid};
+use ringkeeper_wire::codec::stamp::Identity;
+use ringkeeper_wire::codec::vote::{Notification, PeerState};
+use ringkeeper_zab::{Election, LinkIds, Mesh, View, Views};
+
+use super::credentials::Credentials;
+use crate::replica::member::events::Context;
+use crate::replica::member::role::Role;
+use crate::replica::{EmptyDisk, EnsembleSettings};
+
+/// The pause before the next election after a dispute. The leader refuses this member until it has a quorum, and one of
+/// Apache's does not: it must have lost the others by then, if they disagree, too.
+const DISPUTE_PAUSE_MS: u64 = 250;
+
+/// How long an elected server waits for a quorum to come: its voters may have found a better one since. The time
+/// doubles with each term that fails, for members that are slow.
+const GATHER_MS_MAX: u64 = 1_000;
+
+pub struct Voting {
+    pub credentials: Credentials,
+    election: Election,
+    mesh: Mesh,
+    /// Numbers for all links that this server dials. The mesh takes most of them.
+    link_ids: LinkIds,
+    /// A new list of servers or a failed TRUNC ends the present role. The next one is taken under this leader, without
+    /// an election.
+    appointed: Option<ServerId>,
+    /// When this server last began to vote.
+    since: Instant,
+    /// How long the last election took.
+    took_ms: u64,
+    /// How often this server was elected since an epoch last began for it.
+    failed_terms: u32,
+    /// This server does not look for a leader before this.
+    paused_until: Instant,
+    /// For each disputed leader: the transaction. Forgotten when an epoch begins for this member.
+    disputes: BTreeMap<ServerId, Zxid>,
+    /// The tree in memory has a disputed transaction, which the disk has not.
+    is_tree_tainted: bool,
+}
+
+// The election.
+impl Voting {
+    pub fn new(settings: &EnsembleSettings, now: Instant) -> Voting {
+        Voting {
+            credentials: Credentials::default(),
+            election: Election::new(settings.me, settings.view.clone(), settings.election, now),
+            mesh: Mesh::new(settings.me, settings.view.clone(), settings.mesh()),
+            link_ids: LinkIds::default(),
+            appointed: None,
+            since: now,
+            took_ms: 0,
+            failed_terms: 0,
+            paused_until: now,
+            disputes: BTreeMap::new(),
+            is_tree_tainted: false,
+        }
+    }
+
+    pub fn election(&self) -> &Election {
+        &self.election
+    }
+
+    pub(super) fn election_mut(&mut self) -> &mut Election {
+        &mut self.election
+    }
+
+    /// The server that this one votes for, or has elected.
+    pub fn leader(&self) -> ServerId {
+        self.election.vote().leader
+    }
+
+    /// The time since this server last began to vote.
+    pub fn looking_ms(&self, now: Instant) -> u64 {
+        now.millis_since(self.since)
+    }
+
+    pub fn last_election_ms(&self) -> u64 {
+        self.took_ms
+    }
+
+    /// Begins to vote. `last`: proof of what is on disk; `None` if this server has no history to vote with.
+    pub fn look(
+        &mut self,
+        last: Option<&Durable>,
+        current: Epoch,
+        is_newcomer: bool,
+        settings: &EnsembleSettings,
+        cx: &mut Context<'_>,
+    ) {
+        let now = cx.now.mono;
+        self.since = now;
+        self.mesh.set_looking(true);
+        // A new server says that it has nothing in epoch 0, and empty voters would found an ensemble on that word.
+        let is_not_new = last.is_none() && settings.empty_disk == EmptyDisk::IsNotNew;
+        let current = current.max(Epoch(is_not_new.into()));
+        if last.is_some() && is_newcomer && settings.view.is_voter(settings.me) {
+            tracing::info!(
+                "the disk is empty: in case it replaces another one, this server votes only if all voters say that they have nothing. \
+                 If this ensemble is to begin without all of them, or from a standalone server, create the file `initialize` in dataDir \
+                 and start again"
+            );
+            cx.steps.election(|out| self.election.look_as_newcomer(now, out));
+        } else {
+            cx.steps.election(|out| self.election.look(last.filter(|_| !is_newcomer), current.0, now, out));
+        }
+        self.check_former_leader(cx);
+    }
+
+    /// An election does not wait for a leader that has closed its connections.
+    fn check_former_leader(&mut self, cx: &mut Context<'_>) {
+        if self.election.former_leader().is_some_and(|leader| self.mesh.has_lost(leader)) {
+            cx.steps.election(|out| self.election.on_leader_lost(cx.now.mono, out));
+        }
+    }
+
+    pub fn tick_election(&mut self, cx: &mut Context<'_>) {
+        cx.steps.election(|out| self.election.on_tick(cx.now.mono, out));
+    }
+
+    pub fn on_oracle(&mut self, yes: bool, cx: &mut Context<'_>) {
+        cx.steps.election(|out| self.election.on_oracle(yes, out));
+    }
+
+    #[cfg(test)]
+    pub fn elect(&mut self, leader: ServerId, cx: &mut Context<'_>) {
+        cx.steps.election(|out| self.election.elect(leader, out));
+    }
+
+    pub fn on_decided(&mut self, leader: ServerId, cx: &mut Context<'_>) {
+        self.took_ms = self.looking_ms(cx.now.mono);
+        cx.core.watch.metrics.add(Basic::ElectionTime, self.took_ms);
+        self.mesh.set_looking(false);
+        tracing::info!(leader = %leader, took_ms = self.took_ms, "elected");
+    }
+
+    /// This server begins to lead. Returns how long it waits for a quorum, in milliseconds.
+    pub fn begin_term(&mut self) -> u64 {
+        let gather_ms = GATHER_MS_MAX.saturating_mul(1 << self.failed_terms.min(16));
+        self.failed_terms += 1;
+        gather_ms
+    }
+
+    pub fn on_epoch_begun(&mut self, epoch: Epoch) {
+        self.election.on_established(epoch.0);
+        self.failed_terms = 0;
+        self.disputes.clear();
+    }
+
+    /// The leader is left because it is silent. It has the best vote, and would be elected again if it can send but not
+    /// receive.
+    pub fn on_leader_silent(&mut self, cx: &mut Context<'_>) {
+        let leader = self.leader();
+        cx.steps.mesh(|out| self.mesh.dial_anew(leader, cx.now.mono, &mut self.link_ids, out));
+        self.election.miss_leader();
+    }
+
+    /// The role has ended.
+    pub fn resign(&mut self) {
+        self.election.resign();
+        self.mesh.set_looking(false);
+    }
+
+    pub fn pause_until(&mut self, until: Instant) {
+        self.paused_until = until;
+    }
+
+    pub fn is_paused(&self, now: Instant) -> bool {
+        now < self.paused_until
+    }
+
+    /// The next role is taken under `leader` without an election; with `None`, there is one.
+    pub fn appoint(&mut self, leader: Option<ServerId>) {
+        self.appointed = leader;
+    }
+
+    /// The next role is taken under the present leader.
+    pub fn reappoint_leader(&mut self) {
+        self.appointed = Some(self.leader());
+    }
+
+    pub fn has_appointment(&self) -> bool {
+        self.appointed.is_some()
+    }
+
+    pub fn take_appointment(&mut self) -> Option<ServerId> {
+        self.appointed.take()
+    }
+
+    /// Takes `leader` as the result of an election that is not held.
+    pub fn skip_election(&mut self, leader: ServerId) {
+        self.election.appoint(leader);
+    }
+
+    /// Tells the election who the members are, and the mesh whom it may connect to.
+    pub fn set_views(&mut self, views: &Views, guests: &[ringkeeper_zab::Member], settings: &EnsembleSettings) {
+        self.election.set_views(views);
+        let mut reached = View::clone(self.election.candidates());
+        for guest in guests {
+            reached
+                .members
+                .entry(guest.id)
+                .or_insert_with(|| ringkeeper_zab::Member { observer: true, ..guest.clone() });
+        }
+        self.mesh.set_view(&reached, settings.own());
+    }
+}
+
+// The connections between election ports.
+impl Voting {
+    pub fn mesh(&self) -> &Mesh {
+        &self.mesh
+    }
+
+    pub fn link_ids(&mut self) -> &mut LinkIds {
+        &mut self.link_ids
+    }
+
+    pub fn on_accepted(&mut self, link: LinkId, from: SocketAddr, cx: &mut Context<'_>) {
+        cx.steps.mesh(|out| self.mesh.on_accepted(link, from, cx.now.mono, out));
+    }
+
+    pub fn on_connected(&mut self, link: LinkId, cx: &mut Context<'_>) {
+        cx.steps.mesh(|out| self.mesh.on_connected(link, cx.now.mono, out));
+    }
+
+    pub fn on_bytes(&mut self, link: LinkId, bytes: &[u8], cx: &mut Context<'_>) {
+        cx.steps.mesh(|out| self.mesh.on_bytes(link, bytes, cx.now.mono, &mut self.link_ids, out));
+    }
+
+    pub fn on_closed(&mut self, link: LinkId, cx: &mut Context<'_>) {
+        cx.steps.mesh(|out| self.mesh.on_closed(link, cx.now.mono, &mut self.link_ids, out));
+        self.check_former_leader(cx);
+    }
+
+    pub fn on_dial_failed(&mut self, link: LinkId, why: &str) {
+        self.mesh.on_dial_failed(link, why);
+    }
+
+    pub fn tick_mesh(&mut self, cx: &mut Context<'_>) {
+        cx.steps.mesh(|out| self.mesh.on_tick(cx.now.mono, &mut self.link_ids, out));
+    }
+
+    pub fn connect_all(&mut self, cx: &mut Context<'_>) {
+        cx.steps.mesh(|out| self.mesh.connect_all(cx.now.mono, &mut self.link_ids, out));
+    }
+
+    pub fn ask_silent_voters(&mut self, cx: &mut Context<'_>) {
+        let question = self.credentials.stamp(&self.election.question());
+        cx.steps.mesh(|out| self.mesh.ask_the_silent(&question, cx.now.mono, &mut self.link_ids, out));
+    }
+
+    /// Sends a notification, with this server's stamp and card.
+    pub fn notify(&mut self, to: ServerId, notification: &[u8], settings: &EnsembleSettings, cx: &mut Context<'_>) {
+        let signed = self.credentials.stamp_and_sign(notification, settings);
+        cx.steps.mesh(|out| self.mesh.send(to, signed, cx.now.mono, &mut self.link_ids, out));
+    }
+
+    /// Tells these servers who leads.
+    pub fn announce_leader(&mut self, to: Vec<ServerId>, settings: &EnsembleSettings, cx: &mut Context<'_>) {
+        to.into_iter().for_each(|id| self.notify(id, &self.election.word(&[]), settings, cx));
+    }
+
+    /// Shows this identity from now on, to voters and to learners.
+    pub fn set_identity(&mut self, identity: Identity, role: &mut Role) {
+        self.credentials.set_identity(identity);
+        self.mesh.set_identity(identity, self.credentials.stamp(&self.election.question()));
+        if role.has_learners() {
+            role.learners().set_identity(Some(identity));
+        }
+    }
+
+    /// As [`Voting::set_identity`], if the identity is another one and the driver can keep it.
+    pub fn change_identity(&mut self, identity: Identity, role: &mut Role) {
+        if !self.credentials.keeps_identity() || self.credentials.identity() == Some(identity) {
+            return;
+        }
+        if identity.is_agreed {
+            tracing::info!(identity = %identity.id, "the data has the ensemble's identity from now on");
+        }
+        self.set_identity(identity, role);
+    }
+}
+
+// Disputes.
+impl Voting {
+    /// This transaction of the leader gives another digest here.
+    pub fn dispute(&mut self, zxid: Zxid) {
+        self.disputes.insert(self.leader(), zxid);
+        self.is_tree_tainted = true;
+    }
+
+    pub fn dispute_with(&self, leader: ServerId) -> Option<Zxid> {
+        self.disputes.get(&leader).copied()
+    }
+
+    pub fn pause_after_dispute(&mut self, now: Instant) {
+        let pause_ms = if self.disputes.is_empty() { 0 } else { DISPUTE_PAUSE_MS };
+        self.paused_until = self.paused_until.max(now.plus_ms(pause_ms));
+    }
+
+    /// Whether this is a vote for a server that this one will not elect.
+    pub fn is_for_an_opponent(&self, vote: &Notification) -> bool {
+        let is_opponent = self.disputes.contains_key(&vote.leader) || self.mesh.is_foreign(vote.leader);
+        vote.state == PeerState::Looking && vote.zxid != Zxid::NONE && is_opponent
+    }
+
+    pub fn is_tree_tainted(&self) -> bool {
+        self.is_tree_tainted
+    }
+
+    pub fn on_tree_replaced(&mut self) {
+        self.is_tree_tainted = false;
+    }
+}

@@ -1,0 +1,55 @@
+//! A session's *home* is the member that its client is connected to. It outlives the links of an epoch, and goes to the
+//! successor of a leader. Otherwise a late request through a member that the client has left could overtake newer ones.
+
+use std::collections::BTreeMap;
+
+use ringkeeper_state::session::Owner;
+use ringkeeper_wire::base::{LinkId, ServerId, SessionId};
+use ringkeeper_wire::codec::succession::Home;
+use ringkeeper_zab::{Leader, Learners};
+
+use crate::replica::EnsembleSettings;
+use crate::replica::core::Core;
+use crate::replica::member::events::Context;
+
+/// Tells the successor where the client of each session is.
+pub fn send_session_homes(successor: ServerId, leader: &mut Leader, settings: &EnsembleSettings, cx: &mut Context<'_>) {
+    let core = &*cx.core;
+    let servers: BTreeMap<LinkId, ServerId> = leader.learners().servers().collect();
+    let home = |(session, _)| {
+        let server = match core.sessions.owner(session)? {
+            Owner::Conn(_) => settings.me,
+            // Its link is gone, and so is the client's connection: no member may speak for it before it comes back.
+            Owner::Learner(link) => servers.get(&link).copied().unwrap_or(ServerId(-1)),
+            Owner::Member(server) => server,
+        };
+        Some(Home { session, server, timeout_ms: core.sessions.longest_timeout_ms(session)? })
+    };
+    let homes: Vec<Home> = core.sessions.iter().filter_map(home).collect();
+    for part in homes.chunks(settings.field_bytes_max / Home::BYTES) {
+        cx.steps.leader(|out| leader.bequeath(successor, part, out));
+    }
+}
+
+/// On the successor, `me`: takes over what the leader knows of these sessions.
+pub fn take_session_homes(homes: &[Home], me: ServerId, core: &mut Core) {
+    for &Home { session, server, timeout_ms } in homes {
+        let is_here = server == me && core.sessions.owner(session).is_some();
+        // The leader may not know yet what a connection of this server has negotiated.
+        let own_ms = core.sessions.live_timeout_ms(session).filter(|_| is_here);
+        let lives = core.sessions.touch(session, core.hearing.now(), timeout_ms.max(own_ms.unwrap_or(0)));
+        if lives && !is_here {
+            core.give_session(session, Owner::Member(server));
+        }
+    }
+}
+
+/// Gives the session to `link` if that is the new link of its home. Returns whether it is.
+pub fn reclaim_session(session: SessionId, link: LinkId, learners: &Learners, core: &mut Core) -> bool {
+    let Some(Owner::Member(home)) = core.sessions.owner(session) else { return false };
+    let is_home = learners.servers().any(|server| server == (link, home));
+    if is_home {
+        core.sessions.set_owner(session, Some(Owner::Learner(link)));
+    }
+    is_home
+}

@@ -1,0 +1,258 @@
+//! When a planned epoch is due, how far it has come, and the clients' mail that is held for it.
+//!
+//! - *Rollover.* An epoch has room for 2^32 - 1 transactions, and long before that its leader begins another one.
+//! - *A later promise.* A voter has promised a later epoch to a server that never came to lead it, and cannot follow
+//!   before the ensemble has caught up with that number.
+//! - *Leadership transfer.* This has two steps in front. The successor stops forwarding and waits for its answers,
+//!   because it cannot send requests to itself again later; its word that it is prepared also shows that it is alive.
+//!   And the leader tells it where each session's client is (`homes.rs`). The safety of the history depends on neither:
+//!   the successor gathers promises and compares histories like every leader. `codec::succession` has the packets.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+use ringkeeper_state::mail::ToReplica;
+use ringkeeper_wire::base::{Epoch, Instant, LinkId, ServerId, Zxid};
+use ringkeeper_zab::{Leader, Learner};
+
+use crate::replica::EnsembleSettings;
+use crate::replica::member::events::Context;
+use crate::replica::member::role::Role;
+
+/// How long clients wait for the new epoch, unless `syncLimit` is shorter: nobody is served without a leader for longer
+/// than that. It takes some ten round trips and synced writes.
+pub const HOLD_MS_MAX: u64 = 1_000;
+
+/// A successor that answers later than this is not believed: it does not hold its clients much longer.
+pub const PREPARE_MS_MAX: u64 = HOLD_MS_MAX / 2;
+
+/// At this counter the new epoch begins whether learners are ready or not.
+const COUNTER_URGENT: u32 = 0xf800_0000;
+
+/// How long the end of an epoch waits for followers that are a little behind: a follower that has everything needs no
+/// synchronization afterwards.
+const LAG_MS_MAX: u64 = 10;
+
+/// The epoch is not ended for the sake of a voter more often: whoever speaks in a voter's name could use the epochs up.
+const OUTGROWN_EVERY_MS: u64 = 20 * 60_000;
+
+#[derive(Default)]
+pub struct EpochChange {
+    /// While clients wait for a new epoch.
+    hold: Option<Box<Hold>>,
+    /// Learners that were sent this epoch in advance. The next planned epoch waits for them, because a learner that
+    /// misses one must disconnect its clients.
+    told: BTreeSet<ServerId>,
+    /// Since when the leader's epoch is used up and could end.
+    used_up_since: Option<Instant>,
+    /// When an epoch was last ended for a voter's later promise.
+    outgrown_at: Option<Instant>,
+    /// The follower that this leader has asked to lead next, and when.
+    asked: Option<(ServerId, Instant)>,
+}
+
+struct Hold {
+    began: Instant,
+    /// The epoch that comes next, once the old one has ended for this server.
+    next: Option<Epoch>,
+    /// Its leader, if that is not the present one.
+    successor: Option<ServerId>,
+    /// Bounded, because shards limit what each connection, and all together, may have under way.
+    mail: Vec<ToReplica>,
+}
+
+/// What clients have waited for too long.
+pub enum Overdue {
+    /// Its end.
+    OldEpoch,
+    /// Its beginning.
+    NewEpoch,
+}
+
+impl EpochChange {
+    pub fn holds_clients(&self) -> bool {
+        self.hold.is_some()
+    }
+
+    /// Whether clients are held, and no next epoch is announced yet. A leader orders nothing new meanwhile.
+    pub fn is_old_epoch_ending(&self) -> bool {
+        self.hold.as_ref().is_some_and(|hold| hold.next.is_none())
+    }
+
+    /// Whether clients are held, or a successor has been asked and may still answer.
+    pub fn is_under_way(&self, now: Instant) -> bool {
+        self.holds_clients() || self.asked.is_some_and(|(_, at)| now.millis_since(at) <= PREPARE_MS_MAX)
+    }
+
+    pub fn announced(&self) -> Option<Epoch> {
+        self.hold.as_ref()?.next
+    }
+
+    pub fn successor(&self) -> Option<ServerId> {
+        self.hold.as_ref()?.successor
+    }
+
+    /// The leader of the planned epoch; `None` if none is planned.
+    pub fn next_leader(&self, present: ServerId) -> Option<ServerId> {
+        self.hold.as_ref().map(|hold| hold.successor.unwrap_or(present))
+    }
+
+    /// Clients wait from now on, if they do not already.
+    pub fn hold_clients(&mut self, now: Instant) {
+        self.hold.get_or_insert_with(|| Box::new(Hold { began: now, next: None, successor: None, mail: Vec::new() }));
+    }
+
+    /// # Panics
+    /// Unless [`EpochChange::holds_clients`]; so does [`EpochChange::finish`].
+    pub fn hold(&mut self, mail: ToReplica) {
+        self.hold.as_mut().expect("clients are held").mail.push(mail);
+    }
+
+    /// Begins a planned epoch if one is due, or says that the one under way takes too long.
+    pub fn tick(&mut self, role: &Role, settings: &EnsembleSettings, cx: &Context<'_>) -> Option<Overdue> {
+        let now = cx.now.mono;
+        let Some(hold) = &mut self.hold else {
+            if matches!(role, Role::Leading(leader) if self.is_due(leader, cx.core.last_proposed, settings, now)) {
+                self.hold_clients(now);
+            }
+            return None;
+        };
+        if cx.core.restore.is_writing() {
+            hold.began = Instant(now.0.saturating_sub(LAG_MS_MAX * 1000)); // A restore takes as long as the disk needs.
+        }
+        let overdue = if hold.next.is_some() { Overdue::NewEpoch } else { Overdue::OldEpoch };
+        (now.millis_since(hold.began) > HOLD_MS_MAX.min(settings.sync_ms())).then_some(overdue)
+    }
+
+    fn is_due(&mut self, leader: &Leader, last: Zxid, settings: &EnsembleSettings, now: Instant) -> bool {
+        // Before it is established, a leader has the last epoch's zxid. And a leader that is losing its quorum must not
+        // hold its clients on top of syncLimit (invariant 37).
+        if !leader.is_answered() {
+            return false;
+        }
+        if leader.is_outgrown() && self.outgrown_at.is_none_or(|at| now.millis_since(at) > OUTGROWN_EVERY_MS) {
+            tracing::info!(
+                epoch = leader.next_epoch(),
+                "a voter has promised a later epoch than this one: a new one begins"
+            );
+            self.outgrown_at = Some(now);
+            return true;
+        }
+        if last.counter() < settings.epoch_txns_max {
+            return false;
+        }
+        // A learner that is being synchronized would have to begin anew, so it gets the time that it may take. No more:
+        // others may follow it without an end, hostile peers among them.
+        let has_waited = now.millis_since(*self.used_up_since.get_or_insert(now)) > settings.init_ms();
+        let are_back = !leader.is_synchronizing() && leader.has_back(&self.told);
+        let is_due = has_waited || last.counter() >= COUNTER_URGENT || are_back;
+        if is_due {
+            tracing::info!(%last, "the epoch is used up: a new one begins");
+        }
+        is_due
+    }
+
+    /// Whether the leader's epoch is to end, and everything in it is committed and on disk.
+    pub fn may_end_epoch(&self, leader: &Leader, cx: &Context<'_>) -> bool {
+        let Some(hold) = self.hold.as_ref().filter(|hold| hold.next.is_none()) else { return false };
+        let waits_for_all = cx.now.mono.millis_since(hold.began) < LAG_MS_MAX;
+        cx.core.journal.is_idle() && cx.core.proposals.unsent.is_empty() && leader.is_done(waits_for_all)
+    }
+
+    /// The old epoch has ended for this server. Tells its learners, if it has any.
+    pub fn announce(&mut self, next: Epoch, successor: Option<ServerId>, role: &mut Role, cx: &mut Context<'_>) {
+        if role.has_learners() {
+            let learners = role.learners();
+            cx.steps.master(|out| learners.announce(next.0, successor, out));
+            // Sessions stay with the member that their clients are connected to, though its next link has another
+            // number.
+            let servers: BTreeMap<LinkId, ServerId> = learners.servers().collect();
+            cx.core.sessions.unlink(|link| servers.get(&link).copied());
+            self.told = servers.into_values().collect();
+        }
+        if let Some(hold) = &mut self.hold {
+            (hold.next, hold.successor) = (Some(next), successor);
+        }
+    }
+
+    /// Clients wait no longer. Returns their mail.
+    pub fn finish(&mut self, now: Instant) -> Vec<ToReplica> {
+        let hold = self.hold.take().expect("clients are held");
+        let waited_ms = now.millis_since(hold.began);
+        tracing::info!(waited_ms, held = hold.mail.len(), "clients go on in the new epoch");
+        hold.mail
+    }
+
+    /// All clients are disconnected.
+    pub fn abandon(&mut self) {
+        self.hold = None;
+        self.told.clear();
+    }
+
+    pub fn on_term_begun(&mut self) {
+        self.used_up_since = None;
+    }
+
+    pub fn on_role_ended(&mut self) {
+        self.asked = None;
+    }
+}
+
+// Leadership transfer.
+impl EpochChange {
+    /// On the leader: asks `wanted`, or the follower that is furthest, to lead next.
+    pub fn ask_successor(
+        &mut self,
+        wanted: Option<ServerId>,
+        role: &mut Role,
+        cx: &mut Context<'_>,
+    ) -> Result<ServerId, TransferError> {
+        if self.is_under_way(cx.now.mono) {
+            return Err(TransferError::UnderWay);
+        }
+        if !role.orders() {
+            return Err(TransferError::NotLeader);
+        }
+        let leader = role.leader();
+        let successor = leader.successor(wanted).map_err(TransferError::NoSuccessor)?;
+        tracing::info!(%successor, "handing leadership over");
+        cx.steps.leader(|out| leader.prepare(successor, out));
+        self.asked = Some((successor, cx.now.mono));
+        Ok(successor)
+    }
+
+    /// On the successor: tells the leader, once, that all its earlier requests are answered.
+    pub fn say_prepared(&mut self, me: ServerId, learner: &Learner, cx: &mut Context<'_>) {
+        if let Some(hold) = self.hold.as_mut().filter(|hold| hold.successor.is_none()) {
+            hold.successor = Some(me);
+            cx.steps.learner(|out| learner.say_prepared(out));
+        }
+    }
+
+    /// On the leader: the epoch ends, if this is the follower that was asked, and it has answered in time.
+    pub fn on_successor_prepared(&mut self, successor: ServerId, now: Instant) {
+        if self.asked.take_if(|(id, at)| *id == successor && now.millis_since(*at) <= PREPARE_MS_MAX).is_some() {
+            self.hold_clients(now);
+            self.hold.iter_mut().for_each(|hold| hold.successor = Some(successor));
+        }
+    }
+}
+
+/// Why leadership cannot move now.
+#[derive(Debug)]
+pub enum TransferError {
+    UnderWay,
+    NotLeader,
+    /// As [`Leader::successor`] says.
+    NoSuccessor(String),
+}
+
+impl fmt::Display for TransferError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            TransferError::UnderWay => "a hand-over is under way",
+            TransferError::NotLeader => "this server does not lead",
+            TransferError::NoSuccessor(why) => why,
+        })
+    }
+}

@@ -1,0 +1,304 @@
+//! How this server brings its learners up to date: DIFF, TRUNC or SNAP, then the live stream.
+//!
+//! A DIFF comes from the latest transactions in memory, or begins with a *stretch*: a range of the journal that the
+//! driver reads from disk. Every role keeps the transactions in memory up to date, because any member may lead next.
+//!
+//! Source: ZK: LearnerHandler.syncFollower.
+
+use std::collections::{BTreeSet, VecDeque};
+
+use bytes::Bytes;
+use ringkeeper_state::mail::metrics::{Basic, Counter};
+use ringkeeper_state::snapshot::{StreamChunks, stream};
+use ringkeeper_wire::base::{Epoch, LinkId, Zxid};
+use ringkeeper_wire::codec::peer::{Packet, PacketKind};
+use ringkeeper_zab::{History, Learners, Plan, SyncKind};
+
+use crate::replica::core::Core;
+use crate::replica::member::election::stalls::{DiskStalls, STALL_MS};
+use crate::replica::member::events::Context;
+use crate::replica::member::role::Role;
+use crate::replica::recovery::put_committed;
+use crate::replica::{CatchUp, Effects, StretchEffect, StretchNews, StretchOrder};
+
+pub struct LearnerSync {
+    /// The latest committed transactions.
+    history: History,
+    /// Logged, but not known to be committed. While this server leads, its leader's machine has these.
+    uncommitted: VecDeque<(Zxid, Bytes)>,
+    /// Learners for whom a stretch is read. The journal's files are kept meanwhile.
+    stretches: BTreeSet<LinkId>,
+    /// Those of them for whom nothing has been read yet.
+    unread: BTreeSet<LinkId>,
+    /// How long the disk has owed a part of a stretch; `None` while none is asked for.
+    reading_ms: Option<u64>,
+    /// Learners get snapshots, which need no disk, until the next epoch has begun.
+    avoids_reading: bool,
+}
+
+// The transactions in memory.
+impl LearnerSync {
+    /// `recent`: the last logged transactions, which end at `last`.
+    pub fn new(last: Zxid, recent: Vec<(Zxid, Bytes)>, count_max: usize) -> LearnerSync {
+        let first = recent.first().map_or(last, |(zxid, _)| Zxid(zxid.0 - 1));
+        let mut history = History::new(first, count_max);
+        for (zxid, record) in recent {
+            history.push(zxid, record);
+        }
+        history.restart_if_not_at(last);
+        LearnerSync {
+            history,
+            uncommitted: VecDeque::new(),
+            stretches: BTreeSet::new(),
+            unread: BTreeSet::new(),
+            reading_ms: None,
+            avoids_reading: false,
+        }
+    }
+
+    #[cfg(test)]
+    pub fn history(&self) -> &History {
+        &self.history
+    }
+
+    pub fn limit_bytes(&mut self, bytes: u64) {
+        self.history.limit_bytes(bytes);
+    }
+
+    pub fn on_logged(&mut self, zxid: Zxid, record: Bytes) {
+        self.uncommitted.push_back((zxid, record));
+    }
+
+    /// Takes over the proposals that a leader leaves without a quorum.
+    pub fn set_uncommitted(&mut self, outstanding: VecDeque<(Zxid, Bytes)>) {
+        self.uncommitted = outstanding;
+    }
+
+    /// The oldest uncommitted transaction, if it has this zxid.
+    pub fn take_uncommitted(&mut self, zxid: Zxid) -> Option<Bytes> {
+        self.uncommitted.pop_front_if(|(first, _)| *first == zxid).map(|(_, record)| record)
+    }
+
+    pub fn push_committed(&mut self, zxid: Zxid, record: Bytes) {
+        self.history.push(zxid, record);
+    }
+
+    /// `epoch` has begun. That commits everything of earlier epochs, and its own transactions up to `committed`.
+    pub fn commit_through(&mut self, epoch: Epoch, committed: Zxid) {
+        while let Some((zxid, record)) =
+            self.uncommitted.pop_front_if(|(zxid, _)| Epoch::of(*zxid) < epoch || *zxid <= committed)
+        {
+            self.history.push(zxid, record);
+        }
+    }
+
+    /// Between two roles, all that is logged counts as history. The next leader decides whether it is committed or cut.
+    pub fn keep_uncommitted(&mut self) {
+        for (zxid, record) in std::mem::take(&mut self.uncommitted) {
+            self.history.push(zxid, record);
+        }
+    }
+
+    /// The state was replaced by one that ends at `last`.
+    pub fn restart(&mut self, last: Zxid) {
+        self.uncommitted.clear();
+        self.history.restart(last);
+    }
+}
+
+// Synchronizing one learner.
+impl LearnerSync {
+    /// Queues what a learner lacks behind `learner_last`. Returns the last zxid of that; `None` if there is no room for
+    /// another synchronization, and the link is closed.
+    pub fn begin(
+        &mut self,
+        link: LinkId,
+        learner_last: Zxid,
+        settings: &CatchUp,
+        stalls: &DiskStalls,
+        role: &mut Role,
+        cx: &mut Context<'_>,
+    ) -> Option<Zxid> {
+        match self.history.plan(learner_last, settings.force_snapshot) {
+            Plan::Diff { zxid, after } => {
+                self.send_history(link, Packet::bare(PacketKind::Diff, zxid), after, role.learners(), cx)
+            }
+            Plan::Trunc { to } => self.send_history(link, Packet::bare(PacketKind::Trunc, to), to, role.learners(), cx),
+            Plan::Older => {
+                let factor = settings.snapshot_size_factor.filter(|_| !self.avoids_reading && !stalls.is_stalled());
+                match factor.and_then(|factor| self.plan_stretch(link, learner_last, factor, cx.core)) {
+                    Some(order) => self.read_stretch(order, role.learners(), cx),
+                    None => send_snapshot(link, role, cx),
+                }
+            }
+            Plan::Snap => send_snapshot(link, role, cx),
+        }
+    }
+
+    fn send_history(
+        &self,
+        link: LinkId,
+        first: Packet,
+        after: Zxid,
+        learners: &mut Learners,
+        cx: &mut Context<'_>,
+    ) -> Option<Zxid> {
+        admit_sync(link, SyncKind::Diff, learners, cx)?;
+        cx.core.watch.metrics.count(Counter::DiffCount);
+        tracing::info!(mode = ?first.kind, zxid = %first.zxid, after = %after, "synchronizing a learner");
+        let mut bytes = Vec::new();
+        first.encode(&mut bytes);
+        for (zxid, record) in self.history.above(after) {
+            put_committed(&mut bytes, *zxid, record.clone());
+        }
+        cx.steps.master(|out| learners.feed(link, Bytes::from(bytes), out));
+        Some(self.history.last())
+    }
+
+    /// The stretch from `after` to the transactions in memory, if the journal may have it. It is sent only if it is
+    /// smaller than `factor` times a snapshot.
+    fn plan_stretch(&self, link: LinkId, after: Zxid, factor: f64, core: &Core) -> Option<StretchOrder> {
+        let through = self.history.oldest().unwrap_or(self.history.last());
+        let segments = core.journal.segments_from(after);
+        if segments.is_empty() || through > core.journal.last_durable() {
+            return None;
+        }
+        // ZK: ZKDatabase.calculateTxnLogSizeLimit, where 0 is no limit.
+        let snapshot_bytes = stream::bytes(&core.tree, core.sessions.iter().count());
+        let bytes_max = if factor == 0.0 { u64::MAX } else { (snapshot_bytes as f64 * factor) as u64 };
+        Some(StretchOrder { link, journal: core.journal.identity(), segments, after, through, bytes_max })
+    }
+
+    /// Nothing is sent until the stretch is known to be there. But all that is committed from here on is queued for the
+    /// learner, so no gap can open between the stretch and what follows it.
+    fn read_stretch(&mut self, order: StretchOrder, learners: &mut Learners, cx: &mut Context<'_>) -> Option<Zxid> {
+        let StretchOrder { link, after, through, bytes_max, .. } = order;
+        admit_sync(link, SyncKind::Diff, learners, cx)?;
+        self.stretches.insert(link);
+        self.unread.insert(link);
+        self.reading_ms.get_or_insert(0);
+        tracing::info!(mode = "Diff", %after, %through, bytes_max, "looking for what a learner lacks on disk");
+        cx.out.stretches.push(StretchEffect::Read(order));
+        cx.steps.master(|out| {
+            learners.await_stretch(link, Packet::bare(PacketKind::Diff, self.history.last()).to_bytes());
+            for (zxid, record) in self.history.above(through) {
+                let mut bytes = Vec::new();
+                put_committed(&mut bytes, *zxid, record.clone());
+                learners.feed(link, bytes.into(), out);
+            }
+        });
+        Some(self.history.last())
+    }
+
+    /// The learner has taken the last chunk of its stretch: asks for the next one.
+    pub fn read_on(&mut self, link: LinkId, out: &mut Effects) {
+        self.reading_ms.get_or_insert(0);
+        out.stretches.push(StretchEffect::ReadOn { link });
+    }
+
+    /// Passes news of a stretch on. Returns the learner's link if it needs a snapshot instead.
+    #[must_use]
+    pub fn on_stretch(&mut self, news: StretchNews, role: &mut Role, cx: &mut Context<'_>) -> Option<LinkId> {
+        let now = cx.now.mono;
+        let (StretchNews::Proven { link }
+        | StretchNews::Refused { link, .. }
+        | StretchNews::Chunk { link, .. }
+        | StretchNews::Broken { link, .. }) = news;
+        if !self.stretches.contains(&link) {
+            return None; // The learner has gone meanwhile.
+        }
+        self.reading_ms = None;
+        self.unread.remove(&link);
+        if !matches!(news, StretchNews::Proven { .. } | StretchNews::Chunk { is_last: false, .. }) {
+            self.stretches.remove(&link);
+        }
+        let learners = role.learners();
+        match news {
+            StretchNews::Proven { .. } => {
+                cx.core.watch.metrics.count(Counter::DiffCount);
+                tracing::info!(mode = "Diff", "synchronizing a learner from the journal on disk");
+                cx.steps.master(|out| learners.on_stretch_proven(link, now, out));
+            }
+            StretchNews::Refused { why, .. } => {
+                tracing::info!(why, "a learner gets a snapshot");
+                learners.on_stretch_refused(link, now);
+                return Some(link);
+            }
+            StretchNews::Chunk { bytes, is_last, .. } => {
+                cx.steps.master(|out| learners.feed_stretch(link, bytes, is_last, now, out));
+            }
+            StretchNews::Broken { why, .. } => {
+                let why = format!("the journal on disk cannot be read on: {why}");
+                cx.steps.master(|out| learners.drop_link(link, &why, out));
+            }
+        }
+        None
+    }
+
+    /// Returns the link if the learner can get a snapshot instead. One that has been sent a part has to connect again.
+    #[must_use]
+    pub fn give_up_stretch(&mut self, link: LinkId, role: &mut Role, cx: &mut Context<'_>) -> Option<LinkId> {
+        if self.unread.contains(&link) {
+            cx.out.stretches.push(StretchEffect::Forget { link });
+            return self.on_stretch(StretchNews::Refused { link, why: "the journal is slow to read".into() }, role, cx);
+        }
+        cx.steps.master(|out| role.learners().drop_link(link, "this server's disk does not answer", out));
+        None
+    }
+
+    /// This link needs nothing more from the journal.
+    pub fn forget_stretch(&mut self, link: LinkId, out: &mut Effects) {
+        if self.stretches.remove(&link) {
+            out.stretches.push(StretchEffect::Forget { link });
+        }
+    }
+
+    pub fn reads_journal(&self) -> bool {
+        !self.stretches.is_empty()
+    }
+
+    pub fn tick(&mut self, elapsed_ms: u64) {
+        self.reading_ms = self.reading_ms.filter(|_| self.reads_journal()).map(|ms| ms + elapsed_ms);
+        self.unread.retain(|link| self.stretches.contains(link));
+    }
+
+    /// If reading is stalled, begins no more stretches, and returns the links of those under way.
+    pub fn stop_slow_reads(&mut self) -> Vec<LinkId> {
+        if self.reading_ms.is_none_or(|ms| ms <= STALL_MS) {
+            return Vec::new();
+        }
+        self.avoids_reading = true;
+        self.stretches.iter().copied().collect()
+    }
+
+    pub fn on_epoch_begun(&mut self) {
+        self.avoids_reading = false;
+    }
+}
+
+/// Queues the state as it is in memory. That includes proposals without a quorum, so nothing of it leaves before they
+/// have one. Returns as [`LearnerSync::begin`].
+pub fn send_snapshot(link: LinkId, role: &mut Role, cx: &mut Context<'_>) -> Option<Zxid> {
+    admit_sync(link, SyncKind::Snap, role.learners(), cx)?;
+    let core = &mut *cx.core;
+    let zxid = core.last_proposed;
+    core.watch.metrics.count(Counter::SnapCount);
+    tracing::info!(mode = "Snap", %zxid, znodes = core.tree.znode_count(), "synchronizing a learner");
+    // The state is only frozen now. It is encoded as fast as the learner takes the bytes.
+    let state = StreamChunks::new(&core.tree, core.sessions.iter());
+    let snap = Packet::bare(PacketKind::Snap, zxid).to_bytes();
+    let committed = role.last_committed();
+    cx.steps.master(|out| role.learners().feed_snapshot(link, (zxid, committed), snap, state, out));
+    Some(zxid)
+}
+
+/// `None` if there is no room for one more synchronization of this kind. Then the link is closed.
+fn admit_sync(link: LinkId, kind: SyncKind, learners: &mut Learners, cx: &mut Context<'_>) -> Option<()> {
+    let metric = match kind {
+        SyncKind::Diff => Basic::InflightDiffCount,
+        SyncKind::Snap => Basic::InflightSnapCount,
+    };
+    let under_way = cx.steps.master(|out| learners.begin_sync(link, kind, out))?;
+    cx.core.watch.metrics.add(metric, under_way as u64);
+    Some(())
+}

@@ -1,0 +1,239 @@
+//! The member as leader, and what it shares with an observer master: having learners. `write_path.rs` has the way of
+//! their writes.
+//!
+//! Source: ZK: Leader, LearnerHandler, LeaderZooKeeperServer.
+
+pub mod learner_sync;
+
+use std::net::IpAddr;
+
+use learner_sync::send_snapshot;
+use ringkeeper_state::mail::metrics::Counter;
+use ringkeeper_state::mail::{AnswerKind, Service, Sizes};
+use ringkeeper_state::session::Owner;
+use ringkeeper_wire::base::{Epoch, LinkId, Origin, SessionId, Xid, Zxid};
+use ringkeeper_wire::codec::peer::Revalidated;
+use ringkeeper_zab::{Elected, Leader, LeaderEffect, MasterEffect};
+
+use super::Member;
+use super::events::Context;
+use super::learner::forwarding::Requester;
+use super::links::LinkKind;
+use super::role::Role;
+use crate::replica::{EpochFile, PeerEffect};
+
+impl Member {
+    /// This server was elected or appointed.
+    pub(super) fn lead(&mut self, cx: &mut Context<'_>) {
+        let settings = &self.settings;
+        let elected = Elected {
+            me: settings.me,
+            by: self.voting.election().electors(),
+            epoch_wait_ms_max: settings.epoch_wait_ms_max,
+            gather_ms_max: self.voting.begin_term(),
+            accepted: self.epochs.accepted().0,
+            announced: self.epoch_change.announced().map(|epoch| epoch.0),
+            current: self.epochs.current().0,
+            last: cx.core.durable().expect("nobody votes for a server that has not said what is on its disk"),
+            has_oracle: settings.election.has_oracle,
+        };
+        let (views, limits) = (self.views(), settings.learner_limits());
+        let mut leader = cx.steps.leader(|out| Leader::new(elected, views, limits, cx.now.mono, out));
+        leader.set_after_mixed(!self.leases.are_known_to_all());
+        leader.learners_mut().set_identity(self.identity());
+        self.role = Role::Leading(Box::new(leader));
+        self.epoch_change.on_term_begun();
+        cx.core.watch.proposal_sizes = Sizes::default();
+    }
+
+    pub(super) fn on_leader_effect(&mut self, effect: LeaderEffect, cx: &mut Context<'_>) {
+        match effect {
+            LeaderEffect::Learner(effect) => self.on_master_effect(effect, cx),
+            LeaderEffect::Promise { epoch } => self.epochs.write(EpochFile::Accepted, Epoch(epoch), cx.out),
+            LeaderEffect::Adopt { epoch } => {
+                let is_new_list = self.number_view(Epoch(epoch), cx);
+                self.voting.credentials.make_key(is_new_list);
+                self.epochs.write(EpochFile::Current, Epoch(epoch), cx.out);
+            }
+            LeaderEffect::Activated { designated } => {
+                self.activate_through(Zxid(i64::MAX), designated, cx);
+                cx.core.release(cx.out); // The answer leaves before the role may end.
+            }
+            LeaderEffect::Prepared { successor } => self.epoch_change.on_successor_prepared(successor, cx.now.mono),
+            LeaderEffect::Established { epoch } => self.on_established(Epoch(epoch), cx),
+            LeaderEffect::Commit { zxid, record } => self.on_quorum(zxid, record, cx.core),
+            LeaderEffect::Confirmed => cx.core.waiting.confirm(),
+            LeaderEffect::AskOracle => cx.out.peer.push(PeerEffect::AskOracle),
+            LeaderEffect::Disloyal => cx.core.watch.metrics.count(Counter::QuitLeadingDueToDisloyalVoter),
+            LeaderEffect::Abdicate { why } => self.leave_role(&why, cx),
+        }
+    }
+
+    /// A quorum has our history: the epoch is ours, and everything logged so far is committed.
+    fn on_established(&mut self, epoch: Epoch, cx: &mut Context<'_>) {
+        tracing::info!(epoch = epoch.0, "leading: a quorum has this server's history");
+        self.on_epoch_begun(epoch, cx);
+        let core = &mut cx.core;
+        // Parity SE-15.
+        core.sessions.restart(core.hearing.now());
+        core.last_proposed = epoch.begin();
+        self.release_epoch(epoch, cx);
+        // An ephemeral without a session would stay for ever. ZooKeeper drops it silently on the leader; a transaction
+        // keeps the replicas alike (spec: quorum 11).
+        let core = &mut cx.core;
+        let orphans: Vec<SessionId> =
+            core.tree.sessions_with_ephemerals().filter(|owner| !core.sessions.contains(*owner)).collect();
+        for session in orphans {
+            tracing::warn!(code = "RK3204", %session, "ephemerals of a session that does not exist: closing it");
+            core.end_session(session, Xid::default(), AnswerKind::Hangup, cx.now);
+        }
+        self.check_announced(epoch, cx);
+        // The first lease should not be as old as the synchronization was long.
+        let leader = self.role.leader();
+        cx.steps.leader(|out| leader.ask_who_follows(cx.now.mono, out));
+        self.leases.renew_as_leader(&self.role, self.service(), cx);
+        let serves = self.settings.leader_serves || self.settings.view.voters().count() == 1;
+        self.serve_clients(if serves { Service::Everybody } else { Service::Nobody }, cx);
+    }
+
+    /// Answers a client of this leader behind its earlier requests, once a quorum confirms that this server still
+    /// leads.
+    pub(super) fn answer_when_confirmed(&mut self, origin: Origin, kind: AnswerKind, cx: &mut Context<'_>) {
+        let entry = cx.core.answer_entry(origin, kind);
+        cx.core.waiting.push_unconfirmed(entry);
+        let leader = self.role.leader();
+        cx.steps.leader(|out| leader.sync_own(out));
+    }
+
+    /// A learner asks whether the session that its client claims is alive.
+    fn on_revalidate(&mut self, link: LinkId, session: SessionId, timeout_ms: i32, cx: &mut Context<'_>) {
+        self.resume_reconfig_of(session, cx);
+        let core = &mut *cx.core;
+        core.watch.metrics.count(Counter::RevalidateCount);
+        let valid = core.sessions.renew(session, core.hearing.now(), timeout_ms);
+        if valid {
+            core.give_session(session, Owner::Learner(link));
+        }
+        // Requests that the session sent through its former member are ordered before the move is confirmed.
+        self.send_proposals(cx);
+        let (leader, answer) = (self.role.leader(), Revalidated { session, valid }.packet());
+        // An end may not be committed yet, and a leader that has been replaced does not know the newest sessions.
+        cx.steps.leader(|out| match valid {
+            true => leader.answer_in_turn(link, &answer, out),
+            false => leader.confirm(link, &answer, out),
+        });
+    }
+
+    /// Somebody connected to the quorum port.
+    pub(super) fn accept_learner(&mut self, link: LinkId, from: IpAddr, cx: &mut Context<'_>) {
+        match &mut self.role {
+            Role::Leading(leader) => {
+                self.links.set(link, LinkKind::Learner);
+                cx.steps.leader(|out| leader.on_link(link, from, cx.now.mono, out));
+            }
+            // Learners may learn before this server does that it leads next.
+            Role::Following(_) if !self.epoch_change.is_old_epoch_ending() => {
+                cx.out.peer.push(PeerEffect::Close { link });
+            }
+            // Nobody may wait here for a disk that may never come to rest.
+            Role::Resting if !self.epoch_change.holds_clients() && !self.voting.has_appointment() => {
+                cx.out.peer.push(PeerEffect::Close { link });
+            }
+            _ => {
+                if let Some(gone) = self.links.add_early(link, from, cx.now.mono) {
+                    self.close_link(gone, cx.out);
+                }
+            }
+        }
+    }
+}
+
+// For the leader and for an observer master.
+impl Member {
+    pub(super) fn on_learner_bytes(&mut self, link: LinkId, bytes: &[u8], cx: &mut Context<'_>) {
+        let now = cx.now.mono;
+        match &mut self.role {
+            Role::Leading(leader) => {
+                cx.steps.leader(|out| leader.on_bytes(link, bytes, now, out));
+                cx.steps.count_acks();
+            }
+            role => {
+                let master = role.following().master();
+                cx.steps.master(|out| master.on_bytes(link, bytes, now, out));
+            }
+        }
+    }
+
+    pub(super) fn on_master_effect(&mut self, effect: MasterEffect, cx: &mut Context<'_>) {
+        let leads = self.leads();
+        match effect {
+            MasterEffect::Send { link, bytes } => cx.out.peer.push(PeerEffect::Send { link, bytes }),
+            MasterEffect::TellDrained { link } => cx.out.peer.push(PeerEffect::TellDrained { link }),
+            MasterEffect::Close { link } => self.close_link(link, cx.out),
+            MasterEffect::Sync { link, .. } if cx.core.restore.is_writing() => {
+                cx.steps.master(|out| self.role.learners().drop_link(link, "a backup is being restored", out));
+            }
+            MasterEffect::Sync { link, server, peer: learner_last } => {
+                tracing::info!(%server, zxid = %learner_last, "learner synchronizes");
+                self.synchronize(link, learner_last, cx);
+            }
+            MasterEffect::ReadOn { link } => self.learner_sync.read_on(link, cx.out),
+            MasterEffect::Revalidate { link, session: SessionId::NONE, .. } if !leads => {
+                self.request_lease(Some(link), cx);
+            }
+            // The epoch ends, and the learner asks again in the next one. Or this leader has just resigned.
+            MasterEffect::Request { .. } | MasterEffect::Revalidate { .. }
+                if leads && (self.epoch_change.is_old_epoch_ending() || !self.orders()) => {}
+            MasterEffect::Request { link, request, ids } if leads => self.on_forwarded(link, request, ids, cx),
+            MasterEffect::Request { link, request, ids } => {
+                self.forwarding.relay(link, request, ids, self.role.following(), cx);
+            }
+            MasterEffect::Revalidate { link, session, timeout_ms } if leads => {
+                self.on_revalidate(link, session, timeout_ms, cx);
+            }
+            MasterEffect::Revalidate { link, session, timeout_ms } => {
+                self.forwarding.revalidate(session, timeout_ms, Requester::Observer(link), self.role.learner(), cx);
+            }
+            MasterEffect::Heard { sessions } if leads => {
+                let seen = cx.core.hearing.now();
+                for (session, timeout_ms) in sessions {
+                    cx.core.sessions.vouch(session, seen, Some(timeout_ms));
+                }
+            }
+            MasterEffect::Heard { sessions } => self.role.following().touch(sessions),
+        }
+    }
+
+    /// Sends a learner everything behind `learner_last`, its last transaction.
+    fn synchronize(&mut self, link: LinkId, learner_last: Zxid, cx: &mut Context<'_>) {
+        assert!(!cx.steps.has_commits(), "what is committed by now must be in the history that is sent");
+        self.send_proposals(cx);
+        let catch_up = &self.settings.catch_up;
+        if let Some(through) = self.learner_sync.begin(link, learner_last, catch_up, &self.stalls, &mut self.role, cx) {
+            self.start_live_stream(link, through, cx);
+        }
+    }
+
+    /// The journal on disk does not give this learner what it lacks.
+    pub(super) fn fall_back_to_snapshot(&mut self, link: LinkId, cx: &mut Context<'_>) {
+        self.send_proposals(cx);
+        if let Some(through) = send_snapshot(link, &mut self.role, cx) {
+            self.start_live_stream(link, through, cx);
+        }
+    }
+
+    /// Everything up to `through` is queued for the learner. From here on it gets the live stream.
+    fn start_live_stream(&mut self, link: LinkId, through: Zxid, cx: &mut Context<'_>) {
+        // An observer master passes on only what is committed.
+        let views = self.views();
+        let is_sent = self.leads() || views.newest().version <= through.0;
+        let config = self.voting.credentials.list_with_key(if is_sent { views.newest() } else { &views.active });
+        match &mut self.role {
+            Role::Leading(leader) => cx.steps.leader(|out| leader.follow(link, through, through, &config, out)),
+            role => {
+                let master = role.following().master();
+                cx.steps.master(|out| master.follow(link, through, &config, out));
+            }
+        }
+    }
+}

@@ -1,0 +1,281 @@
+//! How a learner connects to its leader or observer master: which server it dials, how often, and after which pause.
+//!
+//! A follower dials the leader. So does an observer, unless the voters serve observers on a port of their own: then it
+//! tries one of them after the other, to take load off the leader. A leader that was only just elected may not listen
+//! yet, so it is dialled a few times; after that the server looks for a leader anew.
+//!
+//! Until a learner is up to date, its leader may be silent for long: it waits for its disk, or for other learners. So
+//! the learner *probes* it: it asks on the election port whether the leader still leads.
+//!
+//! Source: ZK: Learner.connectToLeader, QuorumPeer.findLearnerMaster, Observer.
+
+use bytes::Bytes;
+use ringkeeper_wire::base::{Instant, LinkId, PeerAddress, ServerId, SplitMix64};
+use ringkeeper_zab::{LinkIds, View};
+
+use crate::replica::member::election::LeaderChoice;
+use crate::replica::member::events::Context;
+use crate::replica::member::links::{LinkKind, Links};
+use crate::replica::{Effects, EnsembleSettings, PeerEffect};
+
+/// Attempts before the server looks for a leader anew.
+pub const TRIES_MAX: u32 = 5;
+
+/// All attempts at one observer master take no longer: there are others, and a host without power does not even refuse.
+/// Long enough for the second SYN.
+const MASTER_WAIT_MS: u64 = 1_200;
+
+/// A leader that has been silent for so long is probed.
+pub const PROBE_EVERY_MS: u64 = 200;
+
+/// The leader is left after so many probes, and one more for each failed attempt to follow.
+const PROBES: usize = 4;
+
+/// What a learner keeps from one link to the next.
+pub struct Dialler {
+    rng: SplitMix64,
+    /// The observer masters to try. Shuffled, so that not all observers begin with the same one.
+    voters: Vec<ServerId>,
+    /// The index of the next one.
+    next: usize,
+    last_master: Option<ServerId>,
+    /// Attempts to follow since this server was last up to date.
+    failed_attempts: usize,
+    /// The last TRUNC has failed, or the leader's transactions did not fit the disk.
+    wants_snapshot: bool,
+}
+
+/// The server that a learner connects to next.
+pub struct Route {
+    /// The leader, or an observer master.
+    pub server: ServerId,
+    pub dialling: Dialling,
+    /// The last link went through another observer master, or only one of the two links goes through any.
+    pub is_new_master: bool,
+}
+
+impl Dialler {
+    pub fn new(settings: &EnsembleSettings, seed: u64) -> Dialler {
+        let rng = SplitMix64(seed.wrapping_add(settings.me.0 as u64)); // Members may begin in the same millisecond.
+        let mut dialler =
+            Dialler { rng, voters: Vec::new(), next: 0, last_master: None, failed_attempts: 0, wants_snapshot: false };
+        dialler.set_voters(&settings.view);
+        dialler
+    }
+
+    pub fn set_voters(&mut self, view: &View) {
+        self.voters = view.voters().collect();
+        self.rng.shuffle(&mut self.voters);
+        (self.next, self.failed_attempts) = (0, 0);
+    }
+
+    /// Chooses whom to dial, and when. `candidates` has the addresses.
+    pub fn route(&mut self, leader: ServerId, candidates: &View, settings: &EnsembleSettings, now: Instant) -> Route {
+        self.failed_attempts += 1;
+        // A leader that finishes a reconfiguration may need this observer before it has any follower that serves.
+        let may_be_needed = settings.reconfig.is_some() && self.failed_attempts > self.voters.len();
+        let port = settings.observer_master_port.filter(|_| settings.observer && !may_be_needed);
+        let picked = port.and_then(|port| Some((port, self.pick_master(leader)?)));
+        let master = picked.map(|(_, (voter, _))| voter);
+        let is_new_master = std::mem::replace(&mut self.last_master, master) != master;
+        let (server, port, waits, budget_ms) = match picked {
+            Some((port, (voter, has_wrapped))) => {
+                (voter, Some(port), has_wrapped, settings.dial_ms().min(MASTER_WAIT_MS))
+            }
+            None => (leader, None, settings.observer, settings.dial_ms()),
+        };
+        let mut to = candidates.members.get(&server).map(|member| member.quorum_addresses()).unwrap_or_default();
+        to.iter_mut().for_each(|at| at.port = port.unwrap_or(at.port));
+        // Observers wait a random time, so that they do not all come at once (`observer.reconnectDelayMs`).
+        let delay_ms = self.random_delay_ms(if waits { settings.observer_reconnect_delay_ms } else { 0 });
+        Route { server, dialling: Dialling::new(to, now.plus_ms(delay_ms), budget_ms), is_new_master }
+    }
+
+    /// The next voter that is not the leader, which serves no observers on that port, and whether all have been tried
+    /// before. `None` if there is nobody but the leader.
+    fn pick_master(&mut self, leader: ServerId) -> Option<(ServerId, bool)> {
+        let mut has_wrapped = false;
+        for _ in 0..=self.voters.len() {
+            if self.next >= self.voters.len() {
+                (self.next, has_wrapped) = (0, true);
+            }
+            self.next += 1;
+            match self.voters.get(self.next - 1) {
+                Some(voter) if *voter == leader => {}
+                voter => return voter.map(|voter| (*voter, has_wrapped)),
+            }
+        }
+        None
+    }
+
+    /// The next observer master is the last one again.
+    pub fn keep_master(&mut self) {
+        self.next = self.voters.iter().position(|voter| Some(*voter) == self.last_master).unwrap_or(0);
+    }
+
+    pub fn failed_attempts(&self) -> usize {
+        self.failed_attempts
+    }
+
+    pub fn on_epoch_begun(&mut self) {
+        self.failed_attempts = 0;
+    }
+
+    /// The next link to the leader asks for a snapshot.
+    pub fn ask_for_snapshot(&mut self) {
+        self.wants_snapshot = true;
+    }
+
+    pub fn take_snapshot_wish(&mut self) -> bool {
+        std::mem::take(&mut self.wants_snapshot)
+    }
+
+    pub fn random_delay_ms(&mut self, below_ms: u64) -> u64 {
+        self.rng.below(below_ms)
+    }
+
+    /// A random number that leaves the later draws as they are.
+    pub fn peek_random(&self) -> u64 {
+        self.rng.clone().next_u64()
+    }
+}
+
+/// A learner's link to its leader or observer master.
+pub struct LeaderConnection {
+    link: LinkId,
+    dialling: Dialling,
+    choice: LeaderChoice,
+    unanswered_probes: usize,
+    next_probe: Instant,
+}
+
+/// What a learner does about its leader's silence.
+pub enum Probe {
+    Wait,
+    Ask,
+    GiveUp,
+}
+
+impl LeaderConnection {
+    pub fn new(dialling: Dialling, choice: LeaderChoice) -> LeaderConnection {
+        // The link gets its number with the first attempt.
+        LeaderConnection { link: LinkId(0), dialling, choice, unanswered_probes: 0, next_probe: Instant::default() }
+    }
+
+    pub fn is_appointed(&self) -> bool {
+        self.choice == LeaderChoice::Appointed
+    }
+
+    pub fn addresses(&self) -> &[PeerAddress] {
+        &self.dialling.to
+    }
+
+    pub fn dial_when_due(&mut self, links: &mut Links, ids: &mut LinkIds, cx: &mut Context<'_>) {
+        if let Some((to, timeout_ms)) = self.dialling.take_due(cx.now.mono) {
+            self.link = ids.next();
+            links.set(self.link, LinkKind::Leader);
+            cx.out.peer.push(PeerEffect::Dial { link: self.link, to, timeout_ms });
+        }
+    }
+
+    /// Returns whether there will be another attempt.
+    pub fn on_dial_failed(&mut self, now: Instant, delay_ms: u64) -> bool {
+        self.dialling.on_failed(now, delay_ms)
+    }
+
+    pub fn send(&self, bytes: Bytes, out: &mut Effects) {
+        out.peer.push(PeerEffect::Send { link: self.link, bytes });
+    }
+
+    pub fn on_leader_alive(&mut self) {
+        self.unanswered_probes = 0;
+    }
+
+    pub fn on_leader_silent(&mut self, failed_attempts: usize, now: Instant) -> Probe {
+        if now < self.next_probe {
+            return Probe::Wait;
+        }
+        if self.unanswered_probes + 1 >= PROBES + failed_attempts {
+            return Probe::GiveUp;
+        }
+        self.unanswered_probes += 1;
+        self.next_probe = now.plus_ms(PROBE_EVERY_MS);
+        Probe::Ask
+    }
+
+    /// Whether the leader has had time for a probe, and has not answered it.
+    pub fn has_missed_a_probe(&self) -> bool {
+        self.unanswered_probes > 1
+    }
+}
+
+/// Attempts to connect to one server.
+#[derive(Debug)]
+pub struct Dialling {
+    to: Vec<PeerAddress>,
+    tries: u32,
+    /// When the next attempt is due; `None` while one is under way.
+    next: Option<Instant>,
+    /// When the last attempt must be over.
+    deadline: Instant,
+}
+
+impl Dialling {
+    /// The first attempt at `first`; all of them within `budget_ms` from then on (`connectToLearnerMasterLimit`).
+    fn new(to: Vec<PeerAddress>, first: Instant, budget_ms: u64) -> Dialling {
+        Dialling { to, tries: 0, next: Some(first), deadline: first.plus_ms(budget_ms) }
+    }
+
+    /// The server to dial now, and the attempt's timeout in milliseconds.
+    fn take_due(&mut self, now: Instant) -> Option<(Vec<PeerAddress>, u64)> {
+        self.next.take_if(|at| *at <= now)?;
+        self.tries += 1;
+        // An attempt that this server begins too late still gets a moment.
+        Some((self.to.clone(), self.deadline.max(now).millis_since(now).max(1)))
+    }
+
+    /// An attempt failed. Returns whether there will be another, `delay_ms` later (`leaderConnectDelayDuringRetryMs`).
+    fn on_failed(&mut self, now: Instant, delay_ms: u64) -> bool {
+        let next = now.plus_ms(delay_ms);
+        if self.tries >= TRIES_MAX || next >= self.deadline {
+            return false;
+        }
+        self.next = Some(next);
+        true
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn at(ms: u64) -> Instant {
+        Instant(ms * 1000)
+    }
+
+    fn leader() -> Vec<PeerAddress> {
+        vec![PeerAddress { host: "a".into(), port: 1 }]
+    }
+
+    #[test]
+    fn a_leader_is_dialled_five_times_with_pauses() {
+        let mut dialling = Dialling::new(leader(), at(0), 10_000);
+        for attempt in 0..5 {
+            let (to, timeout_ms) = dialling.take_due(at(attempt * 100)).unwrap();
+            assert_eq!((to, timeout_ms), (leader(), 10_000 - attempt * 100));
+            assert!(dialling.take_due(at(attempt * 100)).is_none(), "one at a time");
+            assert_eq!(dialling.on_failed(at(attempt * 100), 100), attempt < 4);
+            assert!(dialling.take_due(at(attempt * 100 + 99)).is_none());
+        }
+    }
+
+    #[test]
+    fn the_budget_ends_them_too() {
+        let mut dialling = Dialling::new(leader(), at(500), 1_000);
+        assert!(dialling.take_due(at(499)).is_none());
+        assert_eq!(dialling.take_due(at(500)).unwrap().1, 1_000);
+        assert!(dialling.on_failed(at(1_200), 100));
+        assert_eq!(dialling.take_due(at(1_300)).unwrap().1, 200);
+        assert!(!dialling.on_failed(at(1_400), 100), "nothing is left for another");
+    }
+}

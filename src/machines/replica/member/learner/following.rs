@@ -1,0 +1,235 @@
+//! The state of a follower or observer for one link to its leader.
+//!
+//! A follower that is up to date may also be an *observer master*, which observers learn from. Their clients' requests
+//! go on to the leader as if this server's own clients had sent them, in the order in which they came, and come back to
+//! the observer as an INFORM like everybody's. Their sessions' touches go with this server's own pings.
+//!
+//! Source: ZK: Follower, Observer, ObserverMaster, FollowerZooKeeperServer.processObserverRequest (spec: quorum 13).
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use ringkeeper_state::mail::metrics::Basic;
+use ringkeeper_wire::base::{Epoch, Instant, LinkId, ServerId, SessionId, Zxid};
+use ringkeeper_wire::codec::peer::TOUCH_BYTES;
+use ringkeeper_wire::codec::stamp::Identity;
+use ringkeeper_zab::{Learner, Learners, ObserverMaster, View};
+
+use super::dialling::{LeaderConnection, PROBE_EVERY_MS, Probe};
+use super::sync::Synchronization;
+use crate::replica::member::clients::leases::LeaseRequests;
+use crate::replica::member::events::Context;
+use crate::replica::{EnsembleSettings, Reload};
+
+/// Lives on: the replication core of a learner.
+pub struct Following {
+    pub learner: Learner,
+    pub connection: LeaderConnection,
+    pub sync: Synchronization,
+    pub lease_requests: LeaseRequests,
+    /// `None` until this server is up to date, and if it serves no observers.
+    master: Option<Box<ObserverMaster>>,
+    /// The last zxid that the leader has said is committed.
+    committed: Zxid,
+    /// UPTODATE has been read and carried out.
+    is_live: bool,
+    /// Sessions that were touched since the last ping, with their timeouts.
+    touched: BTreeMap<SessionId, i32>,
+    /// The leader under the list of servers whose commit comes next.
+    designated: Option<ServerId>,
+    /// Pings that are not answered yet. An answer tells the leader that its list of servers is on this disk.
+    pings: Vec<Zxid>,
+    began: Instant,
+    /// Sessions that observers have asked this server to open, until their transactions come.
+    opening: BTreeMap<SessionId, LinkId>,
+}
+
+impl Following {
+    pub fn new(learner: Learner, connection: LeaderConnection, now: Instant) -> Following {
+        Following {
+            learner,
+            connection,
+            sync: Synchronization::default(),
+            lease_requests: LeaseRequests::default(),
+            master: None,
+            committed: Zxid::ZERO,
+            is_live: false,
+            touched: BTreeMap::new(),
+            designated: None,
+            pings: Vec::new(),
+            began: now,
+            opening: BTreeMap::new(),
+        }
+    }
+
+    /// The leader's epoch; negative until [`Following::knows_epoch`].
+    pub fn epoch(&self) -> Epoch {
+        Epoch(self.learner.epoch())
+    }
+
+    pub fn knows_epoch(&self) -> bool {
+        self.epoch() >= Epoch::ZERO
+    }
+
+    /// The leader, or an observer's master.
+    pub fn leader(&self) -> ServerId {
+        self.learner.leader()
+    }
+
+    /// Whether UPTODATE has come.
+    pub fn is_live(&self) -> bool {
+        self.is_live
+    }
+
+    pub fn tick(&mut self, cx: &mut Context<'_>) {
+        cx.steps.learner(|out| self.learner.on_tick(cx.now.mono, out));
+        if let Some(master) = &mut self.master {
+            cx.steps.master(|out| master.on_tick(cx.now.mono, out));
+        }
+    }
+
+    /// Decides what to do about a leader that has not made this learner up to date yet; see `dialling.rs`.
+    pub fn probe(
+        &mut self,
+        has_met_apache: bool,
+        failed_attempts: usize,
+        settings: &EnsembleSettings,
+        now: Instant,
+    ) -> Probe {
+        // Apache's leaders may pause to collect garbage, and would wait for this server until initLimit. Their kernel
+        // accepts a connection all the same.
+        let is_mixed = has_met_apache && !self.learner.is_dialling();
+        let timeout_ms = if is_mixed { settings.sync_ms() } else { PROBE_EVERY_MS };
+        // A leader that receives nothing still pings those who wait for UPTODATE, so its pings prove nothing.
+        let is_pinged = !is_mixed && self.learner.awaits_up_to_date();
+        if self.is_live || self.learner.silent_ms(now) < timeout_ms && !is_pinged {
+            self.connection.on_leader_alive();
+            return Probe::Wait;
+        }
+        self.connection.on_leader_silent(failed_attempts, now)
+    }
+
+    /// DIFF: the leader's history continues this one, so everything up to `last` is committed. A COMMIT that was lost
+    /// with the last link does not come again.
+    pub fn keep_history(&mut self, last: Zxid) {
+        self.committed = last;
+    }
+
+    /// TRUNC: everything above `to` has to go. Memory is read again from disk up to there.
+    pub fn truncate(&mut self, to: Zxid, cx: &mut Context<'_>) {
+        let core = &mut cx.core;
+        tracing::warn!(code = "RK3202", mode = "Trunc", to = %to, from = %core.last_proposed, "synchronizing: cutting what was never committed");
+        if to != core.journal.last_durable() || to != core.last_proposed {
+            return core.read_again(Reload::Through(to), cx.out);
+        }
+        self.keep_history(to);
+        cx.steps.learner(|out| self.learner.on_truncated(cx.now.mono, out));
+    }
+
+    /// Returns the last zxid that the leader has called committed.
+    pub fn on_up_to_date(&mut self, epoch: Epoch, settings: &EnsembleSettings, cx: &mut Context<'_>) -> Zxid {
+        self.is_live = true;
+        let took_ms = cx.now.mono.millis_since(self.began);
+        tracing::info!(leader = %self.leader(), epoch = epoch.0, took_ms, "following");
+        let metric = if settings.observer { Basic::ObserverSyncTime } else { Basic::FollowerSyncTime };
+        cx.core.watch.metrics.add(metric, took_ms);
+        self.committed
+    }
+
+    /// Returns whether `zxid` was not known to be committed.
+    pub fn advance_committed(&mut self, zxid: Zxid) -> bool {
+        let is_new = zxid > self.committed;
+        self.committed = self.committed.max(zxid);
+        is_new
+    }
+
+    /// The next commit is that of a list of servers under which `leader` leads.
+    pub fn designate(&mut self, leader: ServerId) {
+        self.designated = Some(leader);
+    }
+
+    pub fn take_designated(&mut self) -> Option<ServerId> {
+        self.designated.take()
+    }
+
+    /// Notes live sessions, each with its timeout. The leader is told with the next ping.
+    pub fn touch(&mut self, sessions: impl IntoIterator<Item = (SessionId, i32)>) {
+        self.touched.extend(sessions);
+    }
+
+    pub fn on_ping(&mut self, zxid: Zxid, settings: &EnsembleSettings, cx: &mut Context<'_>) {
+        self.pings.push(zxid);
+        self.answer_pings(settings, cx);
+    }
+
+    /// Does nothing while a list of servers is being written.
+    pub fn answer_pings(&mut self, settings: &EnsembleSettings, cx: &mut Context<'_>) {
+        if cx.core.files_first == 0 {
+            std::mem::take(&mut self.pings).into_iter().for_each(|zxid| self.pong(zxid, settings, cx));
+        }
+    }
+
+    /// Reports all touched sessions without waiting for a ping.
+    pub fn flush_touches(&mut self, settings: &EnsembleSettings, cx: &mut Context<'_>) {
+        while !self.touched.is_empty() {
+            self.pong(Zxid::NONE, settings, cx);
+        }
+    }
+
+    /// Sends as many touched sessions as fit a packet. The others go with the next one.
+    fn pong(&mut self, zxid: Zxid, settings: &EnsembleSettings, cx: &mut Context<'_>) {
+        let next = self.touched.keys().nth(settings.field_bytes_max / TOUCH_BYTES).copied();
+        let later = next.map(|next| self.touched.split_off(&next)).unwrap_or_default();
+        let touched: Vec<_> = std::mem::replace(&mut self.touched, later).into_iter().collect();
+        cx.steps.learner(|out| self.learner.pong(zxid, &touched, out));
+    }
+}
+
+// As observer master.
+impl Following {
+    /// This server is up to date. From now on observers may learn from it, if `observerMasterPort` is set.
+    pub fn serve_observers(&mut self, identity: Option<Identity>, settings: &EnsembleSettings, cx: &Context<'_>) {
+        if settings.observer_master_port.is_some() && !settings.observer {
+            let (view, limits) = (settings.view.clone(), settings.observer_limits());
+            let mut master = ObserverMaster::new(view, limits, self.epoch().0, cx.core.last_committed, cx.now.mono);
+            master.learners_mut().set_identity(identity);
+            self.master = Some(Box::new(master));
+        }
+    }
+
+    /// # Panics
+    /// If this server is no observer master: links of observers end together with that role.
+    pub fn master(&mut self) -> &mut ObserverMaster {
+        self.master.as_mut().expect("this server serves observers")
+    }
+
+    /// `None` if this server is no observer master.
+    pub fn observers(&self) -> Option<&Learners> {
+        self.master.as_ref().map(|master| master.learners())
+    }
+
+    /// How many observers learn from this server and are up to date.
+    pub fn observer_count(&self) -> Option<u64> {
+        Some(self.observers()?.reports().filter(|learner| learner.synced).count() as u64)
+    }
+
+    pub fn set_view(&mut self, view: &Arc<View>) {
+        self.master.iter_mut().for_each(|master| master.set_view(view.clone()));
+    }
+
+    pub fn inform_observers(&mut self, zxid: Zxid, record: &Bytes, designated: Option<ServerId>, cx: &mut Context<'_>) {
+        if let Some(master) = &mut self.master {
+            cx.steps.master(|out| master.on_commit(zxid, record, designated, out));
+        }
+    }
+
+    pub fn note_opening(&mut self, session: SessionId, observer: LinkId) {
+        self.opening.insert(session, observer);
+    }
+
+    /// The observer that has asked for this session, whose transaction has come.
+    pub fn take_opening(&mut self, session: SessionId) -> Option<LinkId> {
+        self.opening.remove(&session)
+    }
+}

@@ -1,0 +1,380 @@
+//! Requests of a learner's clients, and of its observers' clients, that are on their way to the leader and back.
+//!
+//! A write comes back as a transaction with the same session and cxid; a `sync` as the oldest unanswered SYNC; a
+//! session's revalidation by its id. A transaction that matches nothing is somebody else's, and never an error
+//! (ZOOKEEPER-2684).
+//!
+//! Some clients count their xids anew on each connection, so a session that comes back may use a cxid twice. The
+//! requests of its old connection therefore stay in line: every forwarded request becomes exactly one transaction, in
+//! order, and those of another member's connection come before the leader confirms the session's move to this one.
+//!
+//! Each request is kept until it is answered, so that it can be sent again in a planned epoch (`epoch_change/`).
+
+use std::collections::{BTreeMap, VecDeque};
+
+use bytes::Bytes;
+use ringkeeper_state::mail::{Answer, AnswerKind, Body, Changes, Connect, Submit};
+use ringkeeper_state::session::Owner;
+use ringkeeper_wire::base::{AuthIds, ErrorCode, LinkId, Origin, SessionId, Xid};
+use ringkeeper_wire::codec::opcode::OpCode;
+use ringkeeper_wire::codec::peer::{Forwarded, Revalidated};
+use ringkeeper_wire::codec::txn::{Txn, TxnHeader};
+use ringkeeper_zab::{Learner, LearnerEffect};
+
+use super::following::Following;
+use crate::replica::core::Core;
+use crate::replica::member::epoch_change::homes::reclaim_session;
+use crate::replica::member::events::Context;
+
+/// Lives on: the replication core of a learner.
+#[derive(Default)]
+pub struct Forwarding {
+    writes: BTreeMap<SessionId, VecDeque<InFlight<PendingWrite>>>,
+    syncs: VecDeque<InFlight<PendingSync>>,
+    revalidations: BTreeMap<SessionId, VecDeque<InFlight<PendingRevalidation>>>,
+    sent_count: u64,
+    /// Handshakes for sessions that are on their way into the log.
+    held: BTreeMap<SessionId, Vec<Connect>>,
+}
+
+/// An unanswered request, and what to do with its answer.
+#[derive(Debug)]
+struct InFlight<T> {
+    /// Counts all requests, in the order in which they left.
+    place: u64,
+    request: LeaderRequest,
+    pending: T,
+}
+
+#[derive(Debug)]
+enum LeaderRequest {
+    Forwarded(Forwarded, AuthIds),
+    /// Asks whether a session lives; with its timeout in milliseconds.
+    Revalidate(SessionId, i32),
+}
+
+impl LeaderRequest {
+    fn send(&self, learner: &mut Learner, out: &mut Vec<LearnerEffect>) {
+        match self {
+            LeaderRequest::Forwarded(request, ids) => learner.forward(request, ids, out),
+            LeaderRequest::Revalidate(session, timeout_ms) => learner.revalidate(*session, *timeout_ms, out),
+        }
+    }
+}
+
+#[derive(Debug)]
+pub struct PendingWrite {
+    /// The connection that waits for it; `None` if this server asked on its own account.
+    pub client: Option<Origin>,
+    pub xid: Xid,
+    pub op: OpCode,
+    /// The negotiated timeout of a new session.
+    pub timeout_ms: i32,
+    /// The error for the client if the leader refuses the request. This server knows the reason better than the leader.
+    pub refusal: Option<ErrorCode>,
+}
+
+#[derive(Debug)]
+pub enum PendingSync {
+    /// The request to answer with `body` once the leader has answered.
+    Client {
+        session: SessionId,
+        origin: Origin,
+        xid: Xid,
+        body: Body,
+    },
+    Observer(LinkId),
+}
+
+#[derive(Debug)]
+struct PendingRevalidation {
+    requester: Requester,
+    timeout_ms: i32,
+}
+
+/// The one who waits for an answer of the leader.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Requester {
+    Client(Origin),
+    /// An observer that learns from this server, for a client of its own.
+    Observer(LinkId),
+}
+
+// To the leader.
+impl Forwarding {
+    pub fn write(
+        &mut self,
+        request: Forwarded,
+        ids: AuthIds,
+        pending: PendingWrite,
+        learner: &mut Learner,
+        cx: &mut Context<'_>,
+    ) {
+        let session = request.session;
+        let sent = self.send(LeaderRequest::Forwarded(request, ids), pending, learner, cx);
+        self.writes.entry(session).or_default().push_back(sent);
+    }
+
+    /// The leader answers a `sync` behind everything that was sent before.
+    pub fn sync(
+        &mut self,
+        request: Forwarded,
+        ids: AuthIds,
+        pending: PendingSync,
+        learner: &mut Learner,
+        cx: &mut Context<'_>,
+    ) {
+        let sent = self.send(LeaderRequest::Forwarded(request, ids), pending, learner, cx);
+        self.syncs.push_back(sent);
+    }
+
+    /// A client has come with its session: asks the leader whether that session is alive.
+    pub fn revalidate(
+        &mut self,
+        session: SessionId,
+        timeout_ms: i32,
+        requester: Requester,
+        learner: &mut Learner,
+        cx: &mut Context<'_>,
+    ) {
+        let pending = PendingRevalidation { requester, timeout_ms };
+        let sent = self.send(LeaderRequest::Revalidate(session, timeout_ms), pending, learner, cx);
+        self.revalidations.entry(session).or_default().push_back(sent);
+    }
+
+    /// Asks the leader to open a global session. `client` is told when that is done.
+    pub fn create_session(
+        &mut self,
+        session: SessionId,
+        timeout_ms: i32,
+        client: Option<Origin>,
+        learner: &mut Learner,
+        cx: &mut Context<'_>,
+    ) {
+        let op = OpCode::CreateSession;
+        let body = Bytes::copy_from_slice(&timeout_ms.to_be_bytes());
+        let request = Forwarded { session, cxid: Xid(0), op: op.code(), body };
+        let pending = PendingWrite { client, xid: Xid(0), op, timeout_ms, refusal: None };
+        self.write(request, AuthIds::default(), pending, learner, cx);
+    }
+
+    fn send<T>(
+        &mut self,
+        request: LeaderRequest,
+        pending: T,
+        learner: &mut Learner,
+        cx: &mut Context<'_>,
+    ) -> InFlight<T> {
+        cx.steps.learner(|out| request.send(learner, out));
+        self.sent_count += 1;
+        InFlight { place: self.sent_count, request, pending }
+    }
+
+    /// As observer master: passes on a request of an observer's client. The observer keeps track of its writes itself.
+    pub fn relay(
+        &mut self,
+        link: LinkId,
+        mut request: Forwarded,
+        ids: AuthIds,
+        following: &mut Following,
+        cx: &mut Context<'_>,
+    ) {
+        if OpCode::from_i32(request.op) == Some(OpCode::Sync) {
+            return self.sync(request, ids, PendingSync::Observer(link), &mut following.learner, cx);
+        }
+        let session = request.session;
+        let moved = cx.core.sessions.owner(session).is_some_and(|owner| owner != Owner::Learner(link))
+            && !reclaim_session(session, link, following.master().learners(), cx.core);
+        // The upgrade of a local session is the observer's own request, not its client's.
+        let is_upgrade = request.op == OpCode::CreateSession.code();
+        if !is_upgrade && (moved || self.is_superseded(session, Requester::Observer(link))) {
+            // The session's client has left this observer. The leader cannot tell the clients of our observers from
+            // ours, so it would order this late request behind newer ones. As an unknown operation it is refused, and
+            // the observer gets that answer in the right order.
+            request.op = OpCode::Error.code();
+        }
+        if is_upgrade {
+            following.note_opening(session, link);
+        }
+        cx.steps.learner(|out| following.learner.forward(&request, &ids, out));
+    }
+
+    /// A new epoch has begun: all that the last one has left unanswered is sent again, in its old order.
+    pub fn resend(&self, learner: &mut Learner, cx: &mut Context<'_>) {
+        let writes = self.writes.values().flatten().map(|sent| (sent.place, &sent.request));
+        let syncs = self.syncs.iter().map(|sent| (sent.place, &sent.request));
+        let revalidations = self.revalidations.values().flatten().map(|sent| (sent.place, &sent.request));
+        let all: BTreeMap<u64, &LeaderRequest> = writes.chain(syncs).chain(revalidations).collect();
+        cx.steps.learner(|out| all.into_values().for_each(|request| request.send(learner, out)));
+    }
+}
+
+// From the leader.
+impl Forwarding {
+    /// Applies a transaction of the leader to the tree. Returns the answer for its client, if that is connected here.
+    pub fn apply(
+        &mut self,
+        header: &TxnHeader,
+        txn: &Txn<'_>,
+        changes: &mut Changes,
+        core: &mut Core,
+    ) -> Option<Answer> {
+        let sent = self.take_write(header.session, header.cxid).map(|sent| (sent.request, sent.pending));
+        let Some((asked, PendingWrite { client: Some(origin), xid, op, timeout_ms, refusal })) = sent else {
+            // Apache's snapshot may show what follows it: the digest tells whether all is well.
+            let _ = core.tree.apply(header, txn, changes);
+            return None;
+        };
+        let reply = |error, body| AnswerKind::Reply { xid, error, body };
+        let refused = || match &asked {
+            LeaderRequest::Forwarded(request, _) => Body::Refused(request.body.clone()),
+            LeaderRequest::Revalidate(..) => Body::None,
+        };
+        let kind = match txn {
+            Txn::Error { .. } if refusal.is_some() => reply(refusal, refused()),
+            Txn::Error { code } => match ErrorCode::from_code(*code) {
+                // Not an answer but the end of this connection (parity SE-21).
+                Some(ErrorCode::SessionExpired | ErrorCode::SessionMoved) => AnswerKind::Hangup,
+                error => reply(Some(error.unwrap_or(ErrorCode::RuntimeInconsistency)), refused()),
+            },
+            Txn::CreateSession { .. } => {
+                let _ = core.tree.apply(header, txn, changes);
+                AnswerKind::Granted { session: header.session, timeout_ms }
+            }
+            Txn::Multi(ops) => reply(None, core.apply_multi(header, ops, refusal, changes)),
+            txn => {
+                let _ = core.tree.apply(header, txn, changes);
+                reply(None, core.reply_body(op, changes))
+            }
+        };
+        let answer = Answer { to: origin, kind };
+        if core.settings.audits
+            && let LeaderRequest::Forwarded(Forwarded { session, body, .. }, ids) = asked
+        {
+            core.note(&Submit { origin, session, xid, op, body, ids }, header.zxid, &answer);
+        }
+        Some(answer)
+    }
+
+    /// The request that this transaction comes from, if this server has forwarded it.
+    fn take_write(&mut self, session: SessionId, cxid: Xid) -> Option<InFlight<PendingWrite>> {
+        let waiting = self.writes.get_mut(&session)?;
+        let sent = waiting.pop_front_if(|sent| sent.pending.xid == cxid)?;
+        if waiting.is_empty() {
+            self.writes.remove(&session);
+        }
+        Some(sent)
+    }
+
+    /// The leader has answered the oldest `sync`.
+    pub fn on_synced(&mut self, following: &mut Following, cx: &mut Context<'_>) {
+        match self.syncs.pop_front().map(|sent| sent.pending) {
+            Some(PendingSync::Client { origin, xid, body, .. }) => {
+                cx.core.answer_now(origin, AnswerKind::Reply { xid, error: None, body }, cx.out);
+            }
+            Some(PendingSync::Observer(link)) => cx.steps.master(|out| following.master().synced(link, out)),
+            None => {} // The observer that asked in an earlier epoch is gone.
+        }
+    }
+
+    /// The leader has said whether a session is alive.
+    pub fn on_revalidated(&mut self, answer: Revalidated, following: &mut Following, cx: &mut Context<'_>) {
+        let Revalidated { session, valid } = answer;
+        let Some(PendingRevalidation { requester, timeout_ms }) = self.take_revalidation(session) else {
+            return; // The observer that asked is gone.
+        };
+        let core = &mut *cx.core;
+        match (requester, valid, core.sessions.contains(session)) {
+            (Requester::Client(origin), true, true) => {
+                core.give_session(session, Owner::Conn(origin));
+                core.sessions.touch(session, core.hearing.now(), timeout_ms);
+                core.answer_now(origin, AnswerKind::Granted { session, timeout_ms }, cx.out);
+            }
+            // The answer comes behind the commit of the session's end, which Apache's leader does not wait for.
+            (Requester::Client(origin), false, false) => core.answer(origin, AnswerKind::Refused),
+            // The session's beginning or end has not reached this server yet. The client asks again.
+            (Requester::Client(origin), ..) => core.answer_now(origin, AnswerKind::Hangup, cx.out),
+            (Requester::Observer(link), ..) => {
+                if valid {
+                    // If the session was on a connection of this server before, that connection ends: the leader cannot
+                    // tell this server's clients from its observers' clients.
+                    core.give_session(session, Owner::Learner(link));
+                    following.touch([(session, timeout_ms)]);
+                }
+                cx.steps.master(|out| following.master().learners_mut().revalidated(link, &answer, out));
+            }
+        }
+    }
+
+    fn take_revalidation(&mut self, session: SessionId) -> Option<PendingRevalidation> {
+        let waiting = self.revalidations.get_mut(&session)?;
+        let sent = waiting.pop_front();
+        if waiting.is_empty() {
+            self.revalidations.remove(&session);
+        }
+        sent.map(|sent| sent.pending)
+    }
+}
+
+// What is under way.
+impl Forwarding {
+    /// Whether the leader still owes this session an answer.
+    pub fn is_waiting(&self, session: SessionId) -> bool {
+        let is_its =
+            |sent: &InFlight<_>| matches!(sent.pending, PendingSync::Client { session: of, .. } if of == session);
+        self.writes.contains_key(&session) || self.syncs.iter().any(is_its)
+    }
+
+    /// Whether the leader owes this server's own clients nothing.
+    pub fn is_idle(&self) -> bool {
+        self.writes.is_empty()
+            && self.syncs.iter().all(|sent| matches!(sent.pending, PendingSync::Observer(_)))
+            && self
+                .revalidations
+                .values()
+                .flatten()
+                .all(|sent| matches!(sent.pending.requester, Requester::Observer(_)))
+    }
+
+    /// Whether the session has a newer connection than `by`. Then requests of `by` come too late: its client may have
+    /// sent newer ones through another member since.
+    pub fn is_superseded(&self, session: SessionId, by: Requester) -> bool {
+        let sent = self.revalidations.get(&session).and_then(VecDeque::back).map(|sent| sent.pending.requester);
+        let held =
+            self.held.get(&session).and_then(|held| held.last()).map(|connect| Requester::Client(connect.origin));
+        held.or(sent).is_some_and(|latest| latest != by)
+    }
+
+    /// How many forwarded requests are unanswered, for the operator.
+    pub fn outstanding_count(&self) -> usize {
+        self.writes.values().map(VecDeque::len).sum::<usize>() + self.syncs.len()
+    }
+
+    /// A handshake that has to wait until its session is in the log.
+    pub fn hold(&mut self, connect: Connect) {
+        self.held.entry(connect.session).or_default().push(connect);
+    }
+
+    pub fn take_held(&mut self, session: SessionId) -> Vec<Connect> {
+        self.held.remove(&session).unwrap_or_default()
+    }
+
+    /// The session is closed: no more transactions of it will come.
+    pub fn forget(&mut self, session: SessionId) {
+        self.writes.remove(&session);
+    }
+
+    /// The links of this server's observers end: nobody waits for those answers any more.
+    pub fn forget_observers(&mut self) {
+        self.syncs.retain(|sent| !matches!(sent.pending, PendingSync::Observer(_)));
+        for waiting in self.revalidations.values_mut() {
+            waiting.retain(|sent| !matches!(sent.pending.requester, Requester::Observer(_)));
+        }
+        self.revalidations.retain(|_, waiting| !waiting.is_empty());
+    }
+
+    /// Forgets all requests: their clients are disconnected.
+    pub fn clear(&mut self) {
+        *self = Forwarding::default();
+    }
+}

@@ -1,0 +1,301 @@
+//! The member as follower or observer: it connects to its leader, takes over the leader's history, and serves.
+//! `write_path.rs` has the way of proposals and commits.
+//!
+//! Until UPTODATE clients are shown nothing: what a leader calls committed is so only once a quorum follows it.
+//!
+//! TRUNC and SNAP change the past. The new state is kept in memory alone until NEWLEADER; then it becomes a snapshot
+//! with a journal of its own, published by one rename (`core/past.rs`). A link that breaks before that leaves the disk
+//! as it was, and memory is read again from it (ZOOKEEPER-2872, 3642, 5094).
+//!
+//! Source: ZK: Learner.syncWithLeader, Follower, Observer, FollowerZooKeeperServer.
+
+pub mod dialling;
+pub mod following;
+pub mod forwarding;
+pub mod sync;
+
+use std::net::IpAddr;
+
+use dialling::{LeaderConnection, Probe, Route};
+use following::Following;
+use ringkeeper_state::mail::Service;
+use ringkeeper_state::mail::metrics::Counter;
+use ringkeeper_wire::base::{Epoch, LinkId, ServerId, SessionId, Zxid};
+use ringkeeper_wire::codec::peer::Revalidated;
+use ringkeeper_wire::codec::stamp::Stamp;
+use ringkeeper_zab::{Learner, LearnerEffect, Summary};
+
+use super::Member;
+use super::election::LeaderChoice;
+use super::epoch_change::homes::take_session_homes;
+use super::events::Context;
+use super::links::LinkKind;
+use super::role::Role;
+use crate::replica::core::{Core, Past};
+use crate::replica::{EpochFile, PeerEffect, Reload, Reread};
+
+// Following.
+impl Member {
+    /// Another server leads.
+    pub(super) fn follow(&mut self, leader: ServerId, choice: LeaderChoice, cx: &mut Context<'_>) {
+        let (settings, now) = (&self.settings, cx.now.mono);
+        let disputed = self.voting.dispute_with(leader);
+        let has_history = self.may_vote
+            && disputed.is_none()
+            && (!self.is_newcomer || self.voting.election().has_vote() && settings.view.is_voter(settings.me));
+        let summary = Summary {
+            accepted: self.epochs.accepted().0,
+            current: self.epochs.current().0,
+            last: if has_history { cx.core.last_proposed } else { Zxid::NONE },
+            cannot_cut: self.dialler.take_snapshot_wish(),
+            config_version: settings.view.version,
+        };
+        let Route { server, dialling, is_new_master } =
+            self.dialler.route(leader, self.voting.election().candidates(), settings, now);
+        let limits = (settings.init_ms(), settings.sync_ms());
+        let mut learner =
+            Learner::new(settings.me, server, settings.observer, summary, limits, settings.field_bytes_max, now);
+        learner.stamp = Stamp { identity: self.identity(), disputed };
+        let connection = LeaderConnection::new(dialling, choice);
+        self.role = Role::Following(Box::new(Following::new(learner, connection, now)));
+        if is_new_master && self.epoch_change.holds_clients() {
+            self.disconnect_all(cx); // The leader expects these clients' requests through the old master.
+        }
+        self.role.following().connection.dial_when_due(&mut self.links, self.voting.link_ids(), cx);
+    }
+
+    pub(super) fn on_learner_effect(&mut self, effect: LearnerEffect, cx: &mut Context<'_>) {
+        match effect {
+            LearnerEffect::Send { bytes } => self.role.following().connection.send(bytes, cx.out),
+            LearnerEffect::Promise { epoch } => self.epochs.write(EpochFile::Accepted, Epoch(epoch), cx.out),
+            LearnerEffect::Adopt { epoch } => self.adopt_epoch(Epoch(epoch), cx),
+            LearnerEffect::Diff => {
+                tracing::info!(mode = "Diff", after = %cx.core.last_proposed, "synchronizing");
+                self.role.following().keep_history(cx.core.last_proposed);
+            }
+            LearnerEffect::Truncate { to } => self.role.following().truncate(to, cx),
+            LearnerEffect::Snapshot { zxid } => {
+                self.role.following().sync.await_snapshot(zxid, &self.settings, cx.core)
+            }
+            LearnerEffect::Stream { bytes } => self.on_snapshot_bytes(&bytes, cx),
+            LearnerEffect::Proposal { zxid, record } => {
+                cx.core.watch.metrics.count(Counter::LearnerProposalReceivedCount);
+                self.on_proposal(zxid, record, cx);
+            }
+            LearnerEffect::Inform { zxid, record } => {
+                self.on_proposal(zxid, record, cx);
+                if let Role::Following(_) = self.role {
+                    self.on_commit(zxid, cx);
+                }
+            }
+            LearnerEffect::Commit { zxid } => {
+                cx.core.watch.metrics.count(Counter::LearnerCommitReceivedCount);
+                self.on_commit(zxid, cx);
+            }
+            LearnerEffect::Designated { leader } => self.role.following().designate(leader),
+            LearnerEffect::Prepare if self.clients.is_shutting_down() => {}
+            // The leader asks this follower to lead next. From now on its clients' requests wait.
+            LearnerEffect::Prepare => self.epoch_change.hold_clients(cx.now.mono),
+            LearnerEffect::Homes(homes) => take_session_homes(&homes, self.settings.me, cx.core),
+            LearnerEffect::Settle { config } => {
+                self.take_leaders_list(&String::from_utf8_lossy(&config), cx);
+                let following = self.role.following();
+                following.sync.on_new_leader(&mut following.learner, cx);
+            }
+            LearnerEffect::Live { epoch } => self.on_up_to_date(Epoch(epoch), cx),
+            LearnerEffect::Ping { zxid } => self.role.following().on_ping(zxid, &self.settings, cx),
+            LearnerEffect::Announced { epoch, successor } => self.on_announced(Epoch(epoch), successor, cx),
+            LearnerEffect::Revalidated { session: SessionId::NONE, .. } => self.on_lease_granted(cx),
+            LearnerEffect::Revalidated { session, valid } => {
+                self.forwarding.on_revalidated(Revalidated { session, valid }, self.role.following(), cx);
+            }
+            LearnerEffect::Synced => self.forwarding.on_synced(self.role.following(), cx),
+            LearnerEffect::Leave { why, is_silent } => {
+                if is_silent {
+                    self.voting.on_leader_silent(cx);
+                }
+                self.leave_role(&why, cx);
+            }
+        }
+    }
+
+    /// The synchronized history is durable, so its epoch may be written. An observer that does not log leaves the file
+    /// as it is: should it become a voter one day, the epoch would claim a history that was in its memory only.
+    fn adopt_epoch(&mut self, epoch: Epoch, cx: &mut Context<'_>) {
+        let following = self.role.following();
+        if self.settings.logs() || following.sync.is_published() {
+            self.epochs.write(EpochFile::Current, epoch, cx.out);
+        } else {
+            cx.steps.learner(|out| following.learner.on_adopted(cx.now.mono, out));
+        }
+    }
+
+    /// UPTODATE: a quorum follows this leader, so the leader's whole history is committed.
+    fn on_up_to_date(&mut self, epoch: Epoch, cx: &mut Context<'_>) {
+        let committed = self.role.following().on_up_to_date(epoch, &self.settings, cx);
+        self.on_epoch_begun(epoch, cx);
+        self.learner_sync.commit_through(epoch, committed);
+        cx.core.last_committed = cx.core.last_committed.max(committed);
+        self.release_epoch(epoch, cx);
+        self.check_announced(epoch, cx);
+        self.serve_clients(Service::Everybody, cx);
+        self.role.following().serve_observers(self.voting.credentials.identity(), &self.settings, cx);
+        self.request_lease(None, cx);
+    }
+
+    /// Somebody connected to the port for observers.
+    pub(super) fn accept_observer(&mut self, link: LinkId, from: IpAddr, cx: &mut Context<'_>) {
+        if !self.role.is_observer_master() {
+            return cx.out.peer.push(PeerEffect::Close { link });
+        }
+        self.links.set(link, LinkKind::Learner);
+        let master = self.role.following().master();
+        cx.steps.master(|out| master.on_link(link, from, cx.now.mono, out));
+    }
+
+    pub(super) fn tick_following(&mut self, cx: &mut Context<'_>) {
+        let following = self.role.following();
+        following.connection.dial_when_due(&mut self.links, self.voting.link_ids(), cx);
+        following.tick(cx);
+        self.request_lease_when_due(cx);
+        let following = self.role.following();
+        let server = following.leader();
+        match following.probe(self.leases.has_met_apache(), self.dialler.failed_attempts(), &self.settings, cx.now.mono)
+        {
+            Probe::Wait => {}
+            Probe::Ask => self.voting.notify(server, &self.voting.election().question(), &self.settings, cx),
+            Probe::GiveUp => {
+                if server == self.voting.leader() {
+                    self.voting.on_leader_silent(cx);
+                }
+                self.leave_role("the leader does not answer", cx);
+            }
+        }
+    }
+
+    /// The leader's process has ended, or never listened. That shows at once, without a timeout.
+    pub(super) fn on_leader_closed(&mut self, cx: &mut Context<'_>) {
+        let following = self.role.following();
+        // A server closes without a word while it has not taken its own new role.
+        let was_early = following.connection.is_appointed() && !following.knows_epoch();
+        if !following.learner.is_dialling() && !was_early {
+            self.leave_role("the connection to the leader is gone", cx);
+        } else if !following.connection.on_dial_failed(cx.now.mono, self.settings.timeouts.leader_connect_delay_ms) {
+            self.leave_role("the leader cannot be connected to", cx);
+        }
+    }
+}
+
+// Replacing the history.
+impl Member {
+    fn on_snapshot_bytes(&mut self, bytes: &[u8], cx: &mut Context<'_>) {
+        let sync = &mut self.role.following().sync;
+        let (loaded, used) = match sync.read_snapshot(bytes, cx.now.wall) {
+            Ok(Some(read)) => read,
+            Ok(None) => return,
+            Err(what) => return self.leave_role(&format!("the leader's snapshot is bad: {what}"), cx),
+        };
+        tracing::info!(zxid = %loaded.zxid, znodes = loaded.tree.znode_count(), "snapshot received");
+        let leader = self.voting.leader();
+        self.diagnostics.on_snapshot(leader, cx.now);
+        sync.compare(&loaded, self.voting.dispute_with(leader), cx.core);
+        cx.core.replace(loaded.into(), cx.out);
+        self.on_history_replaced(cx);
+        cx.steps.learner(|out| self.role.learner().on_streamed(&bytes[used..], cx.now.mono, out));
+    }
+
+    /// Goes on with a state that was read from the disk. The role that has asked for it may be over, but no other has
+    /// begun.
+    pub(super) fn reload(&mut self, Reread { what, state }: Reread, cx: &mut Context<'_>) {
+        match what {
+            Reload::All => match state {
+                Ok(state) => {
+                    cx.core.restore(state, cx.out);
+                    self.on_history_replaced(cx);
+                }
+                // The disk was readable at the start, and only this process writes to it.
+                Err(what) => cx.core.on_disk_failed(&format!("it cannot be read again: {what}"), cx.out),
+            },
+            // A marker is on its way to disk. The disk is read again when it has landed.
+            Reload::Below(_) if !cx.core.journal.is_idle() => cx.core.past = Past::Same,
+            Reload::Below(_) => match state {
+                Ok(state) => {
+                    cx.core.replace(state, cx.out);
+                    self.on_history_replaced(cx);
+                    cx.core.publish(self.snapshot_epoch().0, cx.now, cx.out);
+                }
+                Err(what) => {
+                    tracing::error!(code = "RK3203", %what, "no history of an epoch this server has adopted; a snapshot is asked for");
+                    cx.core.past = Past::Same;
+                    self.may_vote = false;
+                }
+            },
+            Reload::Through(_) => match state {
+                Ok(state) => {
+                    cx.core.replace(state, cx.out);
+                    self.on_history_replaced(cx);
+                    if let Role::Following(following) = &mut self.role {
+                        cx.steps.learner(|out| following.learner.on_truncated(cx.now.mono, out));
+                    }
+                }
+                Err(why) => {
+                    // Not a zxid of ours: only a snapshot can bring the histories together (spec: quorum 25, T-9,
+                    // D-11).
+                    tracing::error!(code = "RK3203", %why, "cannot cut the history where the leader says; a snapshot is asked for");
+                    cx.core.past = Past::Apart;
+                    // The disk is as it was, so this server keeps its vote. It goes back to the same leader without an
+                    // election: that one may have no quorum without it.
+                    if let Role::Following(_) = self.role {
+                        self.dialler.ask_for_snapshot();
+                        self.voting.reappoint_leader();
+                    }
+                    self.leave_role("TRUNC to a zxid that is not in the history here", cx);
+                }
+            },
+        }
+    }
+
+    fn on_history_replaced(&mut self, cx: &mut Context<'_>) {
+        if self.epoch_change.holds_clients() {
+            self.disconnect_all(cx); // The new epoch comes with another history: clients must not see that.
+        }
+        self.forget_history(cx);
+    }
+
+    /// The core has another state: the member and the shards go on from it.
+    pub(super) fn forget_history(&mut self, cx: &mut Context<'_>) {
+        self.voting.on_tree_replaced();
+        self.read_view(cx.core, cx.now, cx.out);
+        self.learner_sync.restart(cx.core.last_proposed);
+        cx.core.show_shards(cx.out);
+    }
+
+    /// The new history is on disk under its final name. With it, `epoch` is the current one.
+    pub(super) fn on_published(&mut self, epoch: Epoch, cx: &mut Context<'_>) {
+        self.may_vote = true;
+        let Role::Following(following) = &mut self.role else {
+            if epoch > self.epochs.current() || self.epochs.is_doubtful {
+                // The leader is gone, but the epoch is current with the snapshot: the epoch file has to follow.
+                self.epochs.write(EpochFile::Current, epoch, cx.out);
+            }
+            return self.look_when_at_rest(cx); // The leader is gone meanwhile.
+        };
+        following.sync.on_published();
+        let durable = cx.core.durable().expect("a batch of it has just landed");
+        cx.steps.learner(|out| following.learner.on_settled(&durable, cx.now.mono, out));
+    }
+
+    /// The log ends in an epoch that is not current yet, so it may have to be cut again. A snapshot of it would sooner
+    /// or later take the place of those before the cut.
+    pub(super) fn is_unadopted(&self, core: &Core) -> bool {
+        self.settings.logs() && Epoch::of(core.last_proposed) > self.epochs.current()
+    }
+
+    /// The epoch that a snapshot may name: the newest one whose whole initial history this server has logged.
+    pub(super) fn snapshot_epoch(&self) -> Epoch {
+        match &self.role {
+            Role::Following(following) if following.learner.is_settling() => following.epoch(),
+            _ => self.epochs.current(),
+        }
+    }
+}

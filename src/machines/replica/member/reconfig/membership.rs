@@ -1,0 +1,329 @@
+//! The lists of servers that a member knows, and its guests. The active list and the offered one are in the settings.
+//!
+//! A *logged* list is a transaction on `/zookeeper/config`. So it is on disk exactly when its history is, and goes when
+//! that history is cut. An *offered* list stands in no transaction: the first leader gives the operator's list its
+//! first version this way, and Apache's leader may bring a proposal that never reached its log. It is kept in
+//! `zoo.cfg.dynamic.next`.
+//!
+//! The journal waits while these files are written. Otherwise a start could find the list after the next one, and skip
+//! a quorum.
+//!
+//! A list of version 0 was written by the operator. If it has no server in common with the data's, the data is a copy
+//! from another ensemble, and the data's list is *disowned*. Otherwise zoo.cfg may come from an old template, and the
+//! data's list counts as logged.
+
+use std::fmt;
+use std::sync::Arc;
+
+use ringkeeper_state::mail::{Changes, Entry, Submit};
+use ringkeeper_wire::base::{Epoch, ErrorCode, Instant, Now, ServerId, SessionId, Xid, Zxid, path};
+use ringkeeper_wire::codec::request::ReconfigRequest;
+use ringkeeper_wire::codec::txn::{Txn, TxnHeader};
+use ringkeeper_zab::{Mesh, View, Views};
+
+use crate::replica::core::Core;
+use crate::replica::member::election::voting::Voting;
+use crate::replica::member::events::Context;
+use crate::replica::member::role::Role;
+use crate::replica::{Effects, EnsembleSettings, Lists, PeerEffect};
+
+/// Between two calls of a leader to a member that is away.
+const CALL_EVERY_MS: u64 = 1_000;
+
+/// A `reconfig` waits no longer for its guests, nor longer than a third of its session's timeout.
+const WAIT_MS_MAX: u64 = 3_000;
+
+/// So long a guest is dialled at the address that it was invited at, which may be a wrong one.
+const GUEST_MS: u64 = 60_000;
+
+#[derive(Default)]
+pub struct Membership {
+    /// The next list, if the history has one.
+    logged: Option<Arc<View>>,
+    /// The version of a newer list that the start has found in the data, and that does not count.
+    disowned: Option<i64>,
+    /// The guests of the last invitation.
+    guests: Vec<ringkeeper_zab::Member>,
+    invited_at: Instant,
+    parked: Option<Box<ParkedReconfig>>,
+    /// When absent members were last called.
+    called_at: Instant,
+}
+
+/// A `reconfig` that waits for its guests.
+pub struct ParkedReconfig {
+    pub submit: Submit,
+    pub next: View,
+    pub epoch: Epoch,
+    pub until: Instant,
+}
+
+// The lists.
+impl Membership {
+    pub fn views(&self, settings: &EnsembleSettings) -> Views {
+        let next = self.logged.iter().chain(offered(settings)).max_by_key(|view| view.version);
+        Views { active: settings.view.clone(), next: next.cloned() }
+    }
+
+    /// The newest list that is not active yet, and that a commit of `committed` activates.
+    pub fn newest_through(&self, committed: Zxid, settings: &EnsembleSettings) -> Option<Arc<View>> {
+        let due = self.logged.iter().chain(offered(settings)).filter(|view| view.version <= committed.0);
+        due.max_by_key(|view| view.version).cloned()
+    }
+
+    /// At the start, before the active list takes the place of that in the tree.
+    pub fn note_disowned(&mut self, settings: &EnsembleSettings, core: &Core) {
+        self.disowned = newer_view_in_tree(settings, core).and_then(|(view, counts)| (!counts).then_some(view.version));
+    }
+
+    pub fn disowned(&self) -> Option<i64> {
+        self.disowned
+    }
+
+    pub fn read_logged(&mut self, settings: &EnsembleSettings, core: &Core) {
+        self.logged = logged_view(settings, core);
+        if let Some(next) = &self.logged {
+            tracing::info!(
+                servers = next.to_text(),
+                "the data has a newer list of servers: a leader needs a quorum of it, too"
+            );
+        }
+    }
+
+    pub fn take_logged_before(&mut self, next: &View) -> Option<Arc<View>> {
+        self.logged.take_if(|before| before.version < next.version)
+    }
+
+    pub fn on_proposed(&mut self, next: Arc<View>) {
+        tracing::info!(servers = next.to_text(), "a new list of servers is proposed");
+        self.logged = Some(next);
+    }
+
+    /// Takes the newest list of this epoch's leader.
+    pub fn offer(&mut self, view: &View, voting: &mut Voting, settings: &mut EnsembleSettings, cx: &mut Context<'_>) {
+        let Some(reconfig) = &mut settings.reconfig else { return };
+        self.logged.take_if(|logged| logged.version > view.version);
+        let known = self.logged.as_ref().unwrap_or(&settings.view).version;
+        let offered = Some(Arc::new(view.with_hosts_of(&settings.view))).filter(|view| view.version > known);
+        if reconfig.offered != offered {
+            reconfig.offered = offered;
+            write_lists(settings, cx);
+        }
+        self.announce(voting, settings, cx.out);
+    }
+
+    /// Makes `view` the active list, in the settings and on disk.
+    pub fn activate(&mut self, view: &View, settings: &mut EnsembleSettings, cx: &mut Context<'_>) {
+        let view = Arc::new(view.with_hosts_of(&settings.view));
+        let reconfig = settings.reconfig.as_mut().expect("other lists are heard of only where the list may change");
+        tracing::info!(servers = view.to_text(), "a new list of servers is active");
+        match view.members.get(&settings.me) {
+            Some(own) => reconfig.own = own.clone(),
+            None => {
+                tracing::info!("this server is not in the list: it follows without a vote until it is added or stopped")
+            }
+        }
+        reconfig.offered.take_if(|offered| offered.version <= view.version);
+        self.logged.take_if(|logged| logged.version <= view.version);
+        settings.observer = view.is_observer(settings.me);
+        settings.view = view;
+        write_lists(settings, cx);
+    }
+
+    /// Tells the election and the driver who the members are.
+    pub fn announce(&self, voting: &mut Voting, settings: &EnsembleSettings, out: &mut Effects) {
+        if settings.reconfig.is_none() {
+            return;
+        }
+        let views = self.views(settings);
+        voting.set_views(&views, &self.guests, settings);
+        let all = views.iter().flat_map(|view| view.members.values()).chain(&self.guests);
+        let hosts = all.flat_map(ringkeeper_zab::Member::hosts).map(str::to_owned).collect();
+        out.peer.push(PeerEffect::Admit { hosts });
+    }
+
+    /// Clients are shown a list that has become active without a transaction.
+    pub fn release_view(&self, settings: &EnsembleSettings, cx: &mut Context<'_>) {
+        if settings.reconfig.is_some() {
+            let changes = self.show_view(settings, cx.core, cx.now);
+            let zxid = cx.core.last_proposed.max(cx.core.last_committed);
+            cx.core.waiting.push(Entry { zxid, changes, answer: None });
+        }
+    }
+
+    /// Writes the active list into `/zookeeper/config`, unless that has it or the next one. This is no transaction:
+    /// nothing below `/zookeeper/` is in the digest.
+    pub fn show_view(&self, settings: &EnsembleSettings, core: &mut Core, now: Now) -> Changes {
+        let (active, mut changes) = (&settings.view, Changes::new());
+        let text = active.to_text();
+        if self.logged.is_some() || view_in_tree(core).is_some_and(|view| view.to_text() == text) {
+            return changes;
+        }
+        let header = TxnHeader { session: SessionId::NONE, cxid: Xid(0), zxid: Zxid(active.version), time: now.wall };
+        let set = Txn::Reconfig { path: path::CONFIG.into(), data: Some(text.as_bytes().into()), version: -1 };
+        if let Err(error) = core.tree.apply(&header, &set, &mut changes) {
+            tracing::warn!(code = "RK3205", error = error.code(), "there is no znode for the list of members");
+        }
+        changes
+    }
+
+    /// The list that a client's `reconfig` asks for.
+    pub fn requested_view(
+        &self,
+        submit: &Submit,
+        request: &ReconfigRequest<'_>,
+        voting: &Voting,
+        settings: &EnsembleSettings,
+        cx: &mut Context<'_>,
+    ) -> Result<View, ErrorCode> {
+        let voters_min = settings.reconfig.as_ref().ok_or(ErrorCode::ReconfigDisabled)?.voters_min;
+        let (core, active) = (&mut *cx.core, &settings.view);
+        if self.views(settings).next.is_some() {
+            return Err(ErrorCode::ReconfigInProgress);
+        }
+        if request.version != -1 && request.version != active.version {
+            return Err(ErrorCode::BadVersion);
+        }
+        let next = voting.election().named_view().changed_by(request).map_err(BadReconfig::Request).and_then(|next| {
+            if next.voters().count() < voters_min {
+                return Err(BadReconfig::TooFewVoters);
+            }
+            if !settings.multi_address && next.members.values().any(|member| member.addresses.len() > 1) {
+                return Err(BadReconfig::SeveralAddresses);
+            }
+            if core.last_proposed.0 < active.version {
+                return Err(BadReconfig::ListAheadOfData);
+            }
+            Ok(View { version: core.last_proposed.next().0, ..next })
+        });
+        next.map_err(|why| {
+            if let Some(left_out) = core.watch.session_lines.allow(cx.now.mono) {
+                tracing::info!(session = %submit.session, why = format!("{why:.200}"), left_out, "a reconfig is refused");
+            }
+            ErrorCode::BadArguments
+        })
+    }
+}
+
+// Guests and absent members.
+impl Membership {
+    pub fn set_guests(&mut self, guests: Vec<ringkeeper_zab::Member>, now: Instant) {
+        (self.guests, self.invited_at) = (guests, now);
+    }
+
+    /// Returns whether an invitation has ended just now.
+    pub fn expire_guests(&mut self, now: Instant) -> bool {
+        let is_over = !self.guests.is_empty() && now.millis_since(self.invited_at) > GUEST_MS;
+        if is_over {
+            self.guests.clear();
+        }
+        is_over
+    }
+
+    /// Lets a `reconfig` wait until `next` has a quorum. Returns false if it cannot wait.
+    pub fn park(&mut self, submit: &Submit, next: View, epoch: Epoch, cx: &Context<'_>) -> bool {
+        // The leader does not see when a local session moves on.
+        let Some(timeout_ms) = cx.core.sessions.live_timeout_ms(submit.session) else { return false };
+        if self.parked.is_some() {
+            return false;
+        }
+        let until = cx.now.mono.plus_ms((timeout_ms as u64 / 3).min(WAIT_MS_MAX));
+        self.parked = Some(Box::new(ParkedReconfig { submit: submit.clone(), next, epoch, until }));
+        true
+    }
+
+    pub fn parked(&self) -> Option<&ParkedReconfig> {
+        self.parked.as_deref()
+    }
+
+    pub fn take_parked(&mut self) -> Option<ParkedReconfig> {
+        self.parked.take().map(|parked| *parked)
+    }
+
+    /// The servers to call now. A leader tells the members that are away who leads, and so what the list is. A follower
+    /// that is in no list keeps itself known to all voters, because any of them may be appointed to lead.
+    pub fn due_calls(&mut self, role: &Role, mesh: &Mesh, settings: &EnsembleSettings, now: Instant) -> Vec<ServerId> {
+        let is_unlisted = || !settings.view.members.contains_key(&settings.me);
+        if settings.reconfig.is_none() || !role.is_in_epoch() || !role.leads() && !is_unlisted() {
+            self.called_at = now;
+        }
+        if now.millis_since(self.called_at) < CALL_EVERY_MS {
+            return Vec::new();
+        }
+        self.called_at = now;
+        let view = &settings.view;
+        let here: Vec<ServerId> = match role {
+            Role::Leading(leader) => {
+                // Such observers learn from followers.
+                let connected = mesh.connected();
+                let elsewhere = connected.filter(|id| view.is_observer(*id) && settings.observer_master_port.is_some());
+                leader.learners().servers().map(|(_, id)| id).chain(elsewhere).chain([settings.me]).collect()
+            }
+            // Also on a connection that stands: its other end may have lost power, and has forgotten this server.
+            _ => view.observers().collect(),
+        };
+        view.members.keys().copied().filter(|id| !here.contains(id)).collect()
+    }
+}
+
+/// The voters of `next` that have a host which is not in the `active` list.
+pub fn guests_of(next: &View, active: &View) -> Vec<ringkeeper_zab::Member> {
+    let is_listed = |host: &str| active.members.values().flat_map(ringkeeper_zab::Member::hosts).any(|it| it == host);
+    next.members.values().filter(|member| !member.observer && !member.hosts().all(is_listed)).cloned().collect()
+}
+
+fn offered(settings: &EnsembleSettings) -> Option<&Arc<View>> {
+    settings.reconfig.as_ref()?.offered.as_ref()
+}
+
+fn write_lists(settings: &EnsembleSettings, cx: &mut Context<'_>) {
+    let views = Views { active: settings.view.clone(), next: offered(settings).cloned() };
+    cx.core.files_first += 1;
+    cx.out.peer.push(PeerEffect::WriteLists(Box::new(Lists { views, own: settings.own().clone() })));
+}
+
+/// The list in the tree, if it counts and is newer than the active one.
+pub fn logged_view(settings: &EnsembleSettings, core: &Core) -> Option<Arc<View>> {
+    let (view, counts) = newer_view_in_tree(settings, core)?;
+    counts.then(|| Arc::new(view.with_hosts_of(&settings.view)))
+}
+
+/// The list in the tree if it is newer than the active one, and whether it counts. It does not if the active list
+/// was written by hand and names other servers only.
+fn newer_view_in_tree(settings: &EnsembleSettings, core: &Core) -> Option<(View, bool)> {
+    let active = settings.reconfig.as_ref().map(|_| &settings.view)?;
+    let view = view_in_tree(core).filter(|view| view.version > active.version)?;
+    let is_shared =
+        |(id, old): (_, &ringkeeper_zab::Member)| view.members.get(id).is_some_and(|it| it.addresses == old.addresses);
+    let counts = active.version > 0 || offered(settings).is_some() || active.members.iter().any(is_shared);
+    Some((view, counts))
+}
+
+/// The list in `/zookeeper/config`. Data that a client has written there with `setData` is none: its version is never
+/// -1.
+fn view_in_tree(core: &Core) -> Option<View> {
+    let node = core.tree.get(path::CONFIG).filter(|node| node.znode().version() == -1)?;
+    View::parse(str::from_utf8(node.data()?).ok()?).ok()
+}
+
+/// Why a `reconfig` is answered with BadArguments.
+enum BadReconfig {
+    /// As [`View::changed_by`] says.
+    Request(String),
+    TooFewVoters,
+    SeveralAddresses,
+    ListAheadOfData,
+}
+
+impl fmt::Display for BadReconfig {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(match self {
+            BadReconfig::Request(why) => why,
+            BadReconfig::TooFewVoters => "too few participants are left; one is enough with standaloneEnabled=false",
+            BadReconfig::SeveralAddresses => "several addresses for one server need multiAddress.enabled=true",
+            BadReconfig::ListAheadOfData => {
+                "the list of servers is newer than the data; write it as server.N lines into every zoo.cfg"
+            }
+        })
+    }
+}

@@ -1,0 +1,313 @@
+//! The way of a write, such as a `setData` that a client sends to a follower. The methods stand in this order.
+//!
+//! 1. Follower: a shard submits the request, and its session is checked.
+//! 2. Follower: the request goes to the leader as REQUEST, and is remembered until its transaction comes.
+//! 3. Leader: checks that this follower may speak for the session.
+//! 4. Leader: makes a transaction of the request, applies it to its tree, and logs it.
+//! 5. Leader: at the end of the turn, sends it to all followers as PROPOSAL.
+//! 6. Follower: applies and logs it. The changes and the client's answer are held back.
+//! 7. Both: the batch is on disk. The follower sends ACK, and the leader counts its own.
+//! 8. Leader: a quorum has acknowledged, so it commits and sends COMMIT.
+//! 9. Follower: commits. `Core::release`, which ends every event, gives the shards the changes and the answer.
+//!
+//! A client of the leader goes from 1 to 4, and is answered after 8. An observer gets 6 and 9 in one INFORM. Packets
+//! are read and written by the machines of `ringkeeper_zab`, whose effects lead here.
+//!
+//! Source: ZK: FollowerRequestProcessor, LearnerHandler, Leader.propose, FollowerZooKeeperServer.
+
+use std::fmt;
+
+use bytes::Bytes;
+use ringkeeper_state::mail::metrics::Counter;
+use ringkeeper_state::mail::{Answer, AnswerKind, Changes, Entry, Service, Submit, ToReplica};
+use ringkeeper_state::session::Owner;
+use ringkeeper_wire::base::{AuthIds, ErrorCode, LinkId, Origin, SessionId, Xid, Zxid};
+use ringkeeper_wire::codec::opcode::OpCode;
+use ringkeeper_wire::codec::peer::{Forwarded, ids_bytes};
+use ringkeeper_wire::codec::request::Request;
+use ringkeeper_wire::codec::txn::Txn;
+use ringkeeper_wire::codec::{Reader, txn};
+
+use super::Member;
+use super::clients::sessions::disconnect;
+use super::epoch_change::homes::reclaim_session;
+use super::events::Context;
+use super::learner::forwarding::{PendingSync, PendingWrite, Requester};
+use super::role::Role;
+use crate::replica::core::{Admitted, Core, Past, sync_echo};
+
+impl Member {
+    /// (1) A request of a client of this server.
+    pub(super) fn on_submit(&mut self, submit: Submit, cx: &mut Context<'_>) {
+        if cx.core.failed || self.service() == Service::Nobody {
+            return; // The connection is being closed; an unanswered request is an honest "maybe".
+        }
+        cx.core.watch.on_request();
+        let session = submit.session;
+        self.resume_reconfig_of(session, cx);
+        let client = cx.core.client_of(session).or_else(|| self.clients.local().owner(session));
+        if self.forwarding.is_superseded(session, Requester::Client(submit.origin)) || client != Some(submit.origin) {
+            // The session has expired, is closed, or has moved to another connection (parity SE-21).
+            return disconnect(submit.origin, &self.role, cx);
+        }
+        if submit.op == OpCode::CloseSession && self.clients.local().is_local(session) {
+            return self.clients.close_local(&submit, &mut self.role, &mut self.forwarding, cx);
+        }
+        if self.service() == Service::ReadOnly {
+            // A shard that knows of the read-only mode submits nothing else. One that does not know yet is about to
+            // disconnect this client.
+            return disconnect(submit.origin, &self.role, cx);
+        }
+        let refusal = self.clients.upgrade_for(&submit, &mut self.role, &mut self.forwarding, &self.settings, cx);
+        if self.orders() { self.order(&submit, cx) } else { self.forward(submit, refusal, cx) }
+    }
+
+    /// (2) Sends a request to the leader. `refusal`: what the client is told if the leader refuses it.
+    fn forward(&mut self, submit: Submit, refusal: Option<ErrorCode>, cx: &mut Context<'_>) {
+        let Submit { origin, session, xid, op, body, ids } = submit;
+        if ids_bytes(&ids) > self.settings.field_bytes_max {
+            // The leader would close its link to this server for such a long list. Leaving identities out could change
+            // what the request may do.
+            tracing::debug!(%session, "a client's identities are too long for the leader: its connection is closed");
+            return disconnect(origin, &self.role, cx);
+        }
+        let body = if op == OpCode::CloseSession { Bytes::new() } else { body };
+        let request = Forwarded { session, cxid: xid, op: op.code(), body };
+        if op == OpCode::Sync {
+            let body = sync_echo(&request.body);
+            return self.forwarding.sync(
+                request,
+                ids,
+                PendingSync::Client { session, origin, xid, body },
+                self.role.learner(),
+                cx,
+            );
+        }
+        let pending = PendingWrite { client: Some(origin), xid, op, timeout_ms: 0, refusal };
+        self.forwarding.write(request, ids, pending, self.role.learner(), cx);
+    }
+
+    /// (3) A request of a learner's client, in the order in which the learner has sent it.
+    pub(super) fn on_forwarded(&mut self, link: LinkId, request: Forwarded, ids: AuthIds, cx: &mut Context<'_>) {
+        self.resume_reconfig_of(request.session, cx);
+        let (core, now) = (&mut *cx.core, cx.now);
+        let Forwarded { session, cxid, op, body } = request;
+        let Some(op) = OpCode::from_i32(op) else {
+            tracing::warn!(code = "RK3106", %session, op, "a learner forwarded an unknown operation: refused");
+            let submit = remote_submit(session, cxid, OpCode::Error, body, ids);
+            return core.refuse(&submit, ErrorCode::Unimplemented, now);
+        };
+        let lives = core.sessions.contains(session) && !core.sessions.is_closing(session);
+        if op == OpCode::Error {
+            // A follower says this of a client of one of its observers. It may not know yet that the session has ended.
+            let code = if lives { ErrorCode::SessionMoved } else { ErrorCode::SessionExpired };
+            return core.refuse(&remote_submit(session, cxid, op, body, ids), code, now);
+        }
+        if op == OpCode::CreateSession && self.clients.is_id_taken(session, core) {
+            // No learner asks twice: what it asks again in a new epoch was never ordered. Its client is disconnected.
+            if let Some(left_out) = core.watch.session_lines.allow(now.mono) {
+                tracing::warn!(code = "RK3206", %session, left_out, "a member has given a session id that is taken: refused");
+            }
+            return core.refuse(&remote_submit(session, cxid, op, body, ids), ErrorCode::SessionMoved, now);
+        }
+        // Apache waits for the learner's next ping to know that the session lives, and may be too late.
+        core.sessions.vouch(session, core.hearing.now(), None);
+        if op == OpCode::Sync {
+            self.send_proposals(cx); // The answer must come behind the proposals before it.
+            let leader = self.role.leader();
+            return cx.steps.leader(|out| leader.sync(link, out));
+        }
+        if op == OpCode::CreateSession {
+            let timeout_ms = Reader::new(&body).i32().unwrap_or(core.settings.tick_ms as i32 * 2);
+            core.session_ids.note_new(session);
+            core.sessions.open(session, timeout_ms, core.hearing.now());
+            core.sessions.set_owner(session, Some(Owner::Learner(link)));
+            let (zxid, changes) = core.propose(session, cxid, &Admitted::create_session(timeout_ms), now);
+            return core.waiting.push(Entry { zxid, changes, answer: None });
+        }
+        if op == OpCode::CloseSession && lives {
+            // The end may be a client's wish or an expiry at the learner: both look the same. If a connection of this
+            // server has the session by now, it did not ask for the end.
+            return core.end_session(session, cxid, AnswerKind::Hangup, now);
+        }
+        let submit = remote_submit(session, cxid, op, body, ids);
+        let owner = core.sessions.owner(session);
+        if owner.is_none() && op != OpCode::CloseSession && self.clients.may_be_local_elsewhere(session, core) {
+            return self.order(&submit, cx);
+        }
+        if !lives {
+            return core.refuse(&submit, ErrorCode::SessionExpired, now);
+        }
+        match owner {
+            None => core.sessions.set_owner(session, Some(Owner::Learner(link))),
+            Some(owner) if owner == Owner::Learner(link) => {}
+            Some(_) if reclaim_session(session, link, self.role.learners(), core) => {}
+            Some(_) => return core.refuse(&submit, ErrorCode::SessionMoved, now),
+        }
+        self.order(&submit, cx);
+    }
+
+    /// (4) Validates a request and proposes its transaction. The client may be connected to any member.
+    fn order(&mut self, submit: &Submit, cx: &mut Context<'_>) {
+        let request = Request::decode(submit.op, Reader::new(&submit.body));
+        if let Ok(Request::Reconfig(request)) = &request {
+            return self.reconfigure(submit, request, cx);
+        }
+        if submit.op != OpCode::Sync || request.is_err() {
+            let ephemerals = self.clients.may_own_ephemerals(submit.session, &self.settings, cx.core);
+            return cx.core.order(submit, ephemerals, cx.now);
+        }
+        let kind = AnswerKind::Reply { xid: submit.xid, error: None, body: sync_echo(&submit.body) };
+        self.answer_when_confirmed(submit.origin, kind, cx);
+    }
+
+    /// (5) Sends the followers everything that was ordered in this turn.
+    pub(super) fn send_proposals(&mut self, cx: &mut Context<'_>) {
+        let Core { proposals, watch, .. } = &mut *cx.core;
+        if proposals.unsent.is_empty() {
+            return;
+        }
+        watch.metrics.count_by(Counter::ProposalCount, proposals.unsent.len() as u64);
+        let leader = self.role.leader();
+        proposals.unsent.iter().for_each(|(_, record)| watch.proposal_sizes.add(record.len()));
+        cx.steps.leader(|out| leader.propose(proposals.unsent.drain(..), out));
+    }
+
+    /// (6) A transaction of the leader is applied to the tree, which runs ahead of the shards' trees, and is logged.
+    pub(super) fn on_proposal(&mut self, zxid: Zxid, record: Bytes, cx: &mut Context<'_>) {
+        let upgraded = match self.apply_proposal(zxid, &record, cx) {
+            Ok(upgraded) => upgraded,
+            Err(fault) => return self.leave_role(&format!("transaction {zxid}: {fault}"), cx),
+        };
+        cx.core.last_proposed = zxid;
+        if self.settings.logs() && !matches!(cx.core.past, Past::Apart) {
+            cx.core.log_record(zxid, &record, cx.now);
+        }
+        self.learner_sync.on_logged(zxid, record);
+        for connect in upgraded.map(|session| self.forwarding.take_held(session)).unwrap_or_default() {
+            self.route_mail(ToReplica::Connect(connect), cx);
+        }
+    }
+
+    /// Returns a local session of this server, if the transaction makes it a global one.
+    fn apply_proposal(
+        &mut self,
+        zxid: Zxid,
+        record: &[u8],
+        cx: &mut Context<'_>,
+    ) -> Result<Option<SessionId>, BadProposal> {
+        let core = &mut cx.core;
+        let txn::Entry { header, txn, digest } =
+            txn::decode(record).map_err(|malformed| BadProposal::Malformed(malformed.0))?;
+        if header.zxid != zxid {
+            return Err(BadProposal::OtherZxid(header.zxid));
+        }
+        let mut changes = Changes::new();
+        let mut answer = self.forwarding.apply(&header, &txn, &mut changes, core);
+        if !self.role.following().sync.check_digest(zxid, digest, core) {
+            self.voting.dispute(zxid);
+            return Err(BadProposal::DigestMismatch);
+        }
+        core.watch.note_digest(zxid, core.tree.digest());
+        let mut upgraded = None;
+        match txn {
+            Txn::CreateSession { timeout_ms } => {
+                // The id may also be one that this server gave before its disk was lost.
+                match self.is_in_epoch() {
+                    true => core.session_ids.note_new(header.session),
+                    false => core.session_ids.note(header.session),
+                }
+                core.sessions.open(header.session, timeout_ms, core.hearing.at(cx.now.mono));
+                if let Some(Answer { to, .. }) = &answer {
+                    core.sessions.set_owner(header.session, Some(Owner::Conn(*to)));
+                }
+                if let Some(link) = self.role.following().take_opening(header.session) {
+                    core.sessions.set_owner(header.session, Some(Owner::Learner(link)));
+                }
+                upgraded = self.clients.finish_upgrade(header.session, core).then_some(header.session);
+            }
+            Txn::CloseSession { .. } => {
+                let owner = core.sessions.close(header.session).and_then(Owner::conn);
+                self.forwarding.forget(header.session);
+                core.ended.iter_mut().for_each(|ended| ended.note(header.session));
+                // A client that has closed its session is answered. One whose session has expired is disconnected.
+                answer = answer.or(owner.map(|to| Answer { to, kind: AnswerKind::Hangup }));
+            }
+            Txn::Reconfig { .. } => self.on_view_logged(cx),
+            Txn::Error { .. } if header.cxid.0 == 0 => _ = self.role.following().take_opening(header.session),
+            _ => {}
+        }
+        cx.core.waiting.push(Entry { zxid, changes, answer });
+        Ok(upgraded)
+    }
+
+    /// (7) Everything durable may be acknowledged, unless memory holds another history than the disk.
+    pub(super) fn on_durable(&mut self, cx: &mut Context<'_>) {
+        if let Some(durable) = cx.core.durable() {
+            match &mut self.role {
+                Role::Leading(leader) => cx.steps.leader(|out| leader.on_own_durable(&durable, out)),
+                Role::Following(following) => cx.steps.learner(|out| following.learner.on_durable(&durable, out)),
+                Role::Resting | Role::Looking => {} // The next vote will tell it.
+            }
+        }
+        if let Role::Following(following) = &mut self.role {
+            following.sync.ack_when_durable(&mut following.learner, cx);
+        }
+    }
+
+    /// (8) The leader has read packets of a learner, which may have been ACKs.
+    pub(super) fn count_acks(&mut self, cx: &mut Context<'_>) {
+        self.leases.renew_as_leader(&self.role, self.service(), cx);
+        cx.steps.leader(|out| self.role.leader().commit(out));
+    }
+
+    /// A quorum has everything up to `zxid` on disk: it is committed.
+    pub(super) fn on_quorum(&mut self, zxid: Zxid, record: Bytes, core: &mut Core) {
+        core.watch.metrics.count(Counter::CommitCount);
+        core.last_committed = zxid;
+        self.learner_sync.push_committed(zxid, record);
+    }
+
+    /// (9) The leader has committed `zxid`.
+    pub(super) fn on_commit(&mut self, zxid: Zxid, cx: &mut Context<'_>) {
+        let following = self.role.following();
+        let designated = following.take_designated();
+        if !following.advance_committed(zxid) {
+            return; // It was committed when this server was synchronized.
+        }
+        if !following.is_live() {
+            return; // UPTODATE commits it.
+        }
+        let Some(record) = self.learner_sync.take_uncommitted(zxid) else {
+            return self.leave_role("the leader commits out of order", cx);
+        };
+        cx.core.last_committed = zxid;
+        following.inform_observers(zxid, &record, designated, cx);
+        self.learner_sync.push_committed(zxid, record);
+        if self.settings.reconfig.is_some() {
+            self.activate_through(zxid, designated, cx);
+        }
+    }
+}
+
+/// A request that no connection of this server waits for.
+fn remote_submit(session: SessionId, xid: Xid, op: OpCode, body: Bytes, ids: AuthIds) -> Submit {
+    Submit { origin: Origin::ELSEWHERE, session, xid, op, body, ids }
+}
+
+/// Why a learner cannot take a transaction of its leader.
+enum BadProposal {
+    Malformed(&'static str),
+    OtherZxid(Zxid),
+    DigestMismatch,
+}
+
+impl fmt::Display for BadProposal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            BadProposal::Malformed(what) => f.write_str(what),
+            BadProposal::OtherZxid(zxid) => write!(f, "it carries zxid {zxid}"),
+            BadProposal::DigestMismatch => f.write_str("the tree's digest is not the one the leader has"),
+        }
+    }
+}
