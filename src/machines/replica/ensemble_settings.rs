@@ -8,7 +8,7 @@ use ringkeeper_zab::{ElectionSettings, LearnerLimits, Member, MeshSettings, Timi
 
 use super::Replica;
 
-/// The settings of a member. Who listens where, and how often binding is tried, is the driver's.
+/// The settings of a member. The listeners, and how often binding is tried, are the driver's business.
 #[derive(Clone, Debug)]
 pub struct EnsembleSettings {
     /// From `myid`.
@@ -24,26 +24,28 @@ pub struct EnsembleSettings {
     pub tick_ms: u64,
     pub timeouts: Timeouts,
     pub election: ElectionSettings,
-    /// A leader that has waited longer than this for its epoch gives up when one of its voters looks for a leader again;
-    /// `None` = it waits for `initLimit` all the same (`leader.maxTimeToWaitForEpoch`).
+    /// A leader that has waited longer than this for its epoch gives up when one of its voters looks for a leader
+    /// again; `None` = it waits for `initLimit` all the same (`leader.maxTimeToWaitForEpoch`).
     pub epoch_wait_ms_max: Option<u64>,
-    /// A leader whose epoch has come to this many transactions begins a new one: see [`EnsembleSettings::EPOCH_TXNS_MAX`].
+    /// A leader whose epoch has come to this many transactions begins a new one: see
+    /// [`EnsembleSettings::EPOCH_TXNS_MAX`].
     pub epoch_txns_max: u32,
     /// A leader serves clients too (`leaderServes`).
     pub leader_serves: bool,
     /// New sessions are known to their server alone (`localSessionsEnabled`).
     pub local_sessions: bool,
-    /// And become everybody's when they ask for an ephemeral (`localSessionsUpgradingEnabled`).
+    /// Local sessions become global ones when they ask for an ephemeral (`localSessionsUpgradingEnabled`).
     pub local_sessions_upgrading: bool,
-    /// Without a leader, clients that put up with it are served reads (`readonlymode.enabled`).
+    /// Without a leader, clients that accept it are served reads (`readonlymode.enabled`).
     pub read_only_mode: bool,
     pub catch_up: CatchUp,
-    /// Observers log and snapshot (`syncEnabled`). Without it, one has on disk what it began with, or was last sent as a
-    /// whole, and gets what followed from its leader when it starts again.
+    /// Observers log and snapshot (`syncEnabled`). Without it, an observer's disk has only its first state or the last
+    /// snapshot that it was sent, and it gets the rest from its leader when it starts again.
     pub observers_sync: bool,
     /// An observer that knows its leader waits this long at most before it dials it (`observer.reconnectDelayMs`).
     pub observer_reconnect_delay_ms: u64,
-    /// One that lost its leader waits this long at most before it looks for one (`observer.election.DelayMs`).
+    /// An observer that has lost its leader waits this long at most before it looks for one
+    /// (`observer.election.DelayMs`).
     pub observer_election_delay_ms: u64,
     /// Voters serve observers on this port, and observers learn from voters there; `None` = from the leader
     /// (`observerMasterPort`).
@@ -51,8 +53,8 @@ pub struct EnsembleSettings {
     /// Bytes of transactions that may wait behind the synchronization of an observer, as observer master
     /// (`observerMaster.sizeLimit`).
     pub observer_master_bytes_max: usize,
-    /// Whoever asks for it on the election port is dialled back, at home, though it is in no list of servers: observers that
-    /// are not (`ringkeeper.peerAddresses` lets in others than members).
+    /// A server that asks for it on the election port is dialled back at its own address, even if it is in no list of
+    /// servers. This is for unlisted observers (`ringkeeper.peerAddresses` lets in others than members).
     pub dials_unlisted: bool,
     /// Members may have several addresses; decides which preamble is sent (`multiAddress.enabled`).
     pub multi_address: bool,
@@ -72,7 +74,7 @@ pub struct ReconfigSettings {
     pub offered: Option<Arc<View>>,
 }
 
-/// What the vote of a member is worth whose disk is empty. It may be a new member; or its disk was replaced, and it has promised
+/// Whether a member with an empty disk votes. It may be a new member; or its disk was replaced, and it has promised
 /// and acknowledged things that it knows nothing of any more (ZOOKEEPER-261, 2325).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum EmptyDisk {
@@ -98,7 +100,7 @@ pub struct Timeouts {
     pub leader_connect_delay_ms: u64,
     /// To connect to another election port (`cnxTimeout`).
     pub cnx_ms: u64,
-    /// For the first words on an election port (`quorumCnxnTimeoutMs`; `syncLimit` ticks where that is not set).
+    /// For the preamble on an election port (`quorumCnxnTimeoutMs`; `syncLimit` ticks where that is not set).
     pub preamble_ms: u64,
 }
 
@@ -107,8 +109,8 @@ pub struct Timeouts {
 pub struct CatchUp {
     /// Committed transactions kept in memory for them (`commitLogCount`).
     pub commit_log_count: usize,
-    /// The journal is read for them while what they lack is smaller than this share of a snapshot; 0 = always, `None` = never
-    /// (`snapshotSizeFactor`).
+    /// The journal is read for them while what they lack is smaller than this share of a snapshot; 0 = always, `None` =
+    /// never (`snapshotSizeFactor`).
     pub snapshot_size_factor: Option<f64>,
     /// Every learner gets a snapshot (`forceSnapshotSync`).
     pub force_snapshot: bool,
@@ -122,7 +124,7 @@ impl EnsembleSettings {
     /// A new epoch is begun long before the counter of the last one runs out (ZOOKEEPER-1277).
     pub const EPOCH_TXNS_MAX: u32 = 0xf000_0000;
 
-    /// What `me` has with ZooKeeper's defaults and the usual limits of 10 and 5 ticks.
+    /// The settings of `me` with ZooKeeper's defaults and the usual limits of 10 and 5 ticks.
     pub fn defaults(me: ServerId, view: Arc<View>, tick_ms: u64) -> EnsembleSettings {
         EnsembleSettings {
             me,
@@ -187,13 +189,11 @@ impl EnsembleSettings {
         ]
     }
 
-    /// What this server calls itself on election ports.
+    /// The addresses that this server names in its preamble on election ports.
     pub fn own_election_addresses(&self) -> Vec<PeerAddress> {
         self.own().election_addresses()
     }
-}
 
-impl EnsembleSettings {
     /// An observer that may become a voter at any time always logs.
     pub(super) fn logs(&self) -> bool {
         self.observers_sync || !self.observer || self.reconfig.is_some()

@@ -7,8 +7,8 @@
 //!                              recovery/   what a disk holds, for both
 //! ```
 //!
-//! A lone server is a [`Core`] and nothing else: `core/order.rs` tells the way of its writes. A [`Member`] hears all news
-//! first and uses the core that it is given; the core knows nothing of it.
+//! A standalone server is a [`Core`] and nothing else: `core/order.rs` shows the way of its writes. A [`Member`]
+//! receives every event first and uses the core that it is given; the core knows nothing of it.
 //!
 //! Does not know: sockets, files, the time of day (it is told), or how shards are scheduled.
 
@@ -55,13 +55,13 @@ use ringkeeper_zab::card::Key;
 use room::{Room, RoomNews, RoomOrder};
 pub use settings::{ReaperSettings, Settings, SnapshotSettings};
 
-/// Only members have anything to do with others.
-const LONE: &str = "a lone server has no peers";
+/// The error when a standalone server is asked for something that only members do.
+const STANDALONE: &str = "a lone server has no peers";
 
 /// The ordering core of one server.
 pub struct Replica {
     core: Core,
-    /// `None` on a lone server.
+    /// `None` on a standalone server.
     member: Option<Box<Member>>,
 }
 
@@ -69,7 +69,7 @@ impl Replica {
     /// How often the driver should call [`Replica::on_tick`], in milliseconds.
     pub const TICK_MS: u64 = core::TICK_MS;
 
-    /// This mail comes next: fetches the znodes that it names. A driver need not call it.
+    /// Prefetches the znodes that this mail names, which comes next. A driver need not call it.
     pub fn prefetch(&self, mail: &[ToReplica]) {
         if self.member.as_ref().is_none_or(|member| member.orders()) {
             self.core.tree.prefetch(mail.iter().filter_map(|mail| match mail {
@@ -87,7 +87,8 @@ impl Replica {
         }
     }
 
-    /// A turn has one time, so only the driver can say how long the mail took: until `now`. A driver need not call it.
+    /// The mail of this turn has been ordered by `now`. A turn has only one time, so the replica cannot measure that
+    /// itself. A driver need not call it.
     pub fn on_ordered(&mut self, now: Instant) {
         self.core.watch.slow.judged.reach(self.core.last_proposed, now);
     }
@@ -102,7 +103,8 @@ impl Replica {
         self.core.retune(settings, now);
     }
 
-    /// From now on the writes that this server orders keep the tree within `limit`. What it remembers for learners follows it.
+    /// From now on the writes that this server orders keep the tree within `limit`. The transactions kept for learners
+    /// get a quarter of that.
     #[doc(hidden)]
     pub fn limit_tree(&mut self, limit: TreeLimit) {
         self.core.limit_tree(limit);
@@ -138,21 +140,21 @@ impl Replica {
         }
     }
 
-    /// The room on the disk at the start. `boot`: the first effects, before they are carried out. Without this call the server
-    /// knows nothing of room.
+    /// The free space on the disk at the start. `boot`: the first effects, before they are carried out. Without this
+    /// call the server knows nothing of free space.
     #[doc(hidden)]
     pub fn begin_with_room(&mut self, room: Room, now: Now, boot: &mut Effects) {
         self.core.begin_with_room(room, now, boot);
         self.core.write_next(now, boot);
     }
 
-    /// Whether files go when the disk is short of room (`ringkeeper.purgeWhenFull`).
+    /// Whether files are deleted when the disk is short of space (`ringkeeper.purgeWhenFull`).
     #[doc(hidden)]
     pub fn purge_when_full(&mut self, is_allowed: bool) {
         self.core.snapshots.space.keeps_files = !is_allowed;
     }
 
-    /// To be carried out behind the disk effects so far.
+    /// The next order about free space, to be carried out behind the disk effects so far.
     #[doc(hidden)]
     pub fn take_room_order(&mut self) -> Option<RoomOrder> {
         self.core.snapshots.space.take_order()
@@ -175,7 +177,7 @@ impl Replica {
         self.member.iter_mut().for_each(|member| member.on_keys(kept, fresh));
     }
 
-    /// The members' key, for the driver to keep, and to judge callers by.
+    /// The members' key, for the driver to keep, and to authenticate callers with.
     #[doc(hidden)]
     pub fn members_key(&self) -> Option<&Key> {
         self.member.as_ref()?.key()
@@ -193,7 +195,7 @@ impl Replica {
         self.member.as_ref()?.identity()
     }
 
-    /// What the disk has now, for the driver to note beside the data. `None`: the last note stands.
+    /// The progress that is on disk now, for the driver to note beside the data. `None`: the last note stands.
     #[doc(hidden)]
     pub fn note(&self) -> Option<Note> {
         let note = self.core.journal_note()?;
@@ -217,9 +219,9 @@ impl Replica {
     /// News of the connections to other members.
     ///
     /// # Panics
-    /// On a lone server, which has none; so do [`Replica::on_stretch`] and [`Replica::on_reload`].
+    /// On a standalone server, which has none; so do [`Replica::on_stretch`] and [`Replica::on_reload`].
     pub fn on_peer(&mut self, news: PeerNews<'_>, now: Now, out: &mut Effects) {
-        self.member.as_mut().expect(LONE).on_peer(news, &mut Turn { core: &mut self.core, now, out });
+        self.member.as_mut().expect(STANDALONE).on_peer(news, &mut Turn { core: &mut self.core, now, out });
     }
 
     /// Why a dial has come to nothing, for the log.
@@ -230,10 +232,10 @@ impl Replica {
 
     /// News of a stretch of the journal that is read for a learner.
     pub fn on_stretch(&mut self, news: StretchNews, now: Now, out: &mut Effects) {
-        self.member.as_mut().expect(LONE).on_stretch(news, &mut Turn { core: &mut self.core, now, out });
+        self.member.as_mut().expect(STANDALONE).on_stretch(news, &mut Turn { core: &mut self.core, now, out });
     }
 
-    /// What [`Effects::reload`] asked for: `media` is the disk as it is now.
+    /// Does the reload that [`Effects::reload`] asked for. `media` is the disk as it is now.
     pub fn on_reload(&mut self, what: Reload, media: &dyn BootMedia, now: Now, out: &mut Effects) {
         self.on_reread(self.rereading(what).read(media), now, out);
     }
@@ -247,24 +249,24 @@ impl Replica {
 
     #[doc(hidden)]
     pub fn on_reread(&mut self, reread: Reread, now: Now, out: &mut Effects) {
-        self.member.as_mut().expect(LONE).on_reread(reread, &mut Turn { core: &mut self.core, now, out });
+        self.member.as_mut().expect(STANDALONE).on_reread(reread, &mut Turn { core: &mut self.core, now, out });
     }
 
     /// Begins to move leadership to `wanted`, or to the follower that is furthest. Returns the successor.
     ///
     /// Errors: why leadership cannot move now, for the operator.
     pub fn hand_over(&mut self, wanted: Option<ServerId>, now: Now, out: &mut Effects) -> Result<ServerId, String> {
-        let member = self.member.as_mut().ok_or(LONE)?;
+        let member = self.member.as_mut().ok_or(STANDALONE)?;
         member.on_hand_over(wanted, &mut Turn { core: &mut self.core, now, out }).map_err(|why| why.to_string())
     }
 
-    /// The server is about to stop: a member hands its leadership over, and sends its clients to the others. Call this until it
-    /// returns true, which takes some seconds at most.
+    /// The server is about to stop: a member hands its leadership over, and sends its clients to the others. Call this
+    /// until it returns true, which takes some seconds at most.
     pub fn leave(&mut self, now: Now, out: &mut Effects) -> bool {
         self.member.as_mut().is_none_or(|member| member.on_leave(&mut Turn { core: &mut self.core, now, out }))
     }
 
-    /// What the driver knows of the machine; every later report shows it.
+    /// The driver's facts about the host; every later report shows them.
     pub fn on_host(&mut self, facts: HostFacts) {
         self.core.on_host(facts);
     }
@@ -279,7 +281,7 @@ impl Replica {
         }
     }
 
-    /// For what the driver counts.
+    /// The metrics, so that the driver can add its own counts.
     pub fn metrics(&mut self) -> &mut Metrics {
         &mut self.core.watch.metrics
     }
@@ -298,18 +300,19 @@ impl Replica {
     }
 
     /// May clients be let in? Not before the first batch of this start has landed: what recovery read may come from a
-    /// page cache that was never synced, and a server whose disk cannot be written must not answer at all. A member says
-    /// itself whom it serves.
+    /// page cache that was never synced, and a server whose disk cannot be written must not answer at all. A member
+    /// decides itself whom it serves.
     pub fn may_serve(&self) -> bool {
         (self.core.has_landed || self.member.is_some()) && !self.core.failed
     }
 
-    /// Whether others follow this server, or are about to: what they say decides before its own disk does.
+    /// Whether others follow this server, or are about to: their acknowledgements may commit before its own disk has
+    /// written.
     pub fn leads(&self) -> bool {
         self.member.as_ref().is_some_and(|member| member.leads())
     }
 
-    /// Who leads the epoch that this server is in.
+    /// The leader of the epoch that this server is in.
     pub fn leader(&self) -> Option<ServerId> {
         self.member.as_ref()?.leader()
     }
@@ -319,7 +322,7 @@ impl Replica {
         &self.core.tree
     }
 
-    /// The version of the active list of servers; `None` for a lone server.
+    /// The version of the active list of servers; `None` for a standalone server.
     pub fn list_version(&self) -> Option<i64> {
         self.member.as_ref().map(|member| member.views().active.version)
     }
@@ -333,7 +336,7 @@ impl Replica {
         self.core.last_proposed
     }
 
-    /// Ends what was handed to the journal.
+    /// The last zxid that was handed to the journal.
     pub fn last_logged(&self) -> Zxid {
         self.core.journal.last_appended()
     }

@@ -1,6 +1,6 @@
-//! What the replica asks of the connections to other members, and what it is told of them.
+//! The replica's effects on its connections to other members, and its news of them.
 //!
-//! One vocabulary for both ports. Bytes of a link keep their order; nothing is promised across links. The driver
+//! All ports share these types. Bytes of a link keep their order; nothing is promised across links. The driver
 //! knows no protocol: what a byte means is decided by the machines behind [`Replica`](super::Replica).
 
 use std::fmt;
@@ -15,7 +15,7 @@ use ringkeeper_zab::{Member, Views};
 pub enum PeerPort {
     Election,
     Quorum,
-    /// Of a voter, for observers to learn from it while it follows.
+    /// Observers learn from a voter here while it follows.
     Observers,
 }
 
@@ -29,7 +29,7 @@ impl fmt::Display for PeerPort {
     }
 }
 
-/// The two numbers a member keeps beside its data (ZK: `acceptedEpoch`, `currentEpoch`).
+/// The two epochs that a member keeps beside its data (ZK: `acceptedEpoch`, `currentEpoch`).
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum EpochFile {
     /// The last epoch promised to a leader.
@@ -78,7 +78,7 @@ pub enum PeerNews<'a> {
         port: PeerPort,
         from: SocketAddr,
     },
-    /// The dialled link stands.
+    /// The dialled link is connected.
     Connected {
         link: LinkId,
     },

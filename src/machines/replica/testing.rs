@@ -5,7 +5,7 @@ use ringkeeper_wire::base::Now;
 use super::{Effects, Replica, State, core};
 
 impl Replica {
-    /// Nothing appended is still on its way to disk.
+    /// Whether everything that was appended is on disk.
     pub fn is_drained(&self) -> bool {
         self.core.journal.is_idle()
     }
@@ -17,17 +17,17 @@ impl Replica {
         self.core.publish(0, now, out);
     }
 
-    /// A batch has landed: it may be the one that what was begun with [`Replica::rebase`] waits for.
+    /// A batch has landed: finishes the [`Replica::rebase`] if it has waited for that one.
     pub fn settle_rebase(&mut self, out: &mut Effects) {
         self.core.settle_past(out);
     }
 
-    /// What was begun with [`Replica::rebase`] is on disk for good.
+    /// Whether the history of [`Replica::rebase`] is on disk for good.
     pub fn rebase_is_durable(&self) -> bool {
         self.core.past.is_same() && !self.core.is_damaged()
     }
 
-    /// Gives that up. False: too late, the new history is getting its name, or has it.
+    /// Gives the rebase up. Returns false if it is too late: the new history is getting its name, or has it.
     pub fn abort_rebase(&mut self, out: &mut Effects) -> bool {
         self.core.give_up_publishing(out);
         matches!(self.core.past, core::Past::Apart)

@@ -9,10 +9,11 @@
 
 use std::collections::VecDeque;
 
+use bytes::Bytes;
 use ringkeeper_state::journal::BatchId;
 use ringkeeper_state::mail::{Service, ToReplica};
 use ringkeeper_state::tree::{PREFETCHED, Tree};
-use ringkeeper_wire::base::{Epoch, Now, ServerId};
+use ringkeeper_wire::base::{Epoch, LinkId, Now, ServerId, Zxid};
 use ringkeeper_wire::codec::{request, txn};
 use ringkeeper_zab::{ElectionEffect, LeaderEffect, LearnerEffect, MasterEffect, MeshEffect};
 
@@ -266,14 +267,14 @@ impl Member {
 
 /// An effect of a protocol machine that has not been carried out yet.
 #[derive(Debug)]
-pub enum Step {
+enum Step {
     Mesh(MeshEffect),
     Election(ElectionEffect),
     Leader(LeaderEffect),
     Learner(LearnerEffect),
     /// From the machine that has the learners: the leader, or the observer master.
     Master(MasterEffect),
-    /// Count the learners' acknowledgements; see [`Leader::commit`].
+    /// Count the learners' acknowledgements; see [`Leader::commit`](ringkeeper_zab::Leader::commit).
     CountAcks,
 }
 
@@ -295,6 +296,13 @@ impl Step {
     fn is_of_role(&self) -> bool {
         !matches!(self, Step::Mesh(_) | Step::Election(_))
     }
+}
+
+/// A step of a role that is carried out even though the role has ended.
+pub enum LastStep {
+    SendToLearner { link: LinkId, bytes: Bytes },
+    SendToLeader { bytes: Bytes },
+    Commit { zxid: Zxid, record: Bytes },
 }
 
 /// The step queue between two events, when it is empty and out of reach.
@@ -358,11 +366,18 @@ impl Steps {
         self.queue.push_back(Step::CountAcks);
     }
 
-    /// Takes out the steps of the role that ends, oldest first.
-    pub fn end_role(&mut self) -> VecDeque<Step> {
-        let (of_role, others) = self.queue.drain(..).partition(Step::is_of_role);
+    /// Takes out the steps of the role that ends. Bytes for its links still leave, and commits are still carried out:
+    /// returns those, oldest first. Its other steps are dropped.
+    pub fn end_role(&mut self) -> impl Iterator<Item = LastStep> + use<> {
+        let (of_role, others): (VecDeque<Step>, _) = self.queue.drain(..).partition(Step::is_of_role);
         self.queue = others;
-        of_role
+        of_role.into_iter().filter_map(|step| match step {
+            Step::Leader(LeaderEffect::Learner(MasterEffect::Send { link, bytes }))
+            | Step::Master(MasterEffect::Send { link, bytes }) => Some(LastStep::SendToLearner { link, bytes }),
+            Step::Learner(LearnerEffect::Send { bytes }) => Some(LastStep::SendToLeader { bytes }),
+            Step::Leader(LeaderEffect::Commit { zxid, record }) => Some(LastStep::Commit { zxid, record }),
+            _ => None,
+        })
     }
 
     /// Whether a commit is among the steps.

@@ -75,13 +75,8 @@ impl Member {
         let request = Forwarded { session, cxid: xid, op: op.code(), body };
         if op == OpCode::Sync {
             let body = sync_echo(&request.body);
-            return self.forwarding.sync(
-                request,
-                ids,
-                PendingSync::Client { session, origin, xid, body },
-                self.role.learner(),
-                cx,
-            );
+            let pending = PendingSync::Client { session, origin, xid, body };
+            return self.forwarding.sync(request, ids, pending, self.role.learner(), cx);
         }
         let pending = PendingWrite { client: Some(origin), xid, op, timeout_ms: 0, refusal };
         self.forwarding.write(request, ids, pending, self.role.learner(), cx);

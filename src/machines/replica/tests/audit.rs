@@ -1,4 +1,4 @@
-//! What members tell their audit logs.
+//! The entries that members write to their audit logs.
 
 use ringkeeper_state::mail::Audited;
 use ringkeeper_wire::codec::opcode::OpCode;
@@ -18,7 +18,7 @@ fn each_server_tells_of_its_own_clients_and_both_of_a_sessions_end() {
         members.submit(at, client, 3, OpCode::Sync, encoded(|w| w.string("/")));
         members.submit(at, client, 4, OpCode::Multi, creates(&[("/m", 0), ("/m", 0)]));
         members.submit(at, client, 5, OpCode::CloseSession, Bytes::new());
-        members.settle();
+        members.run_until_idle();
     }
     members.run(1000);
     let text = |audited: &Audited| match audited {

@@ -52,7 +52,7 @@ fn multi(ops: &[(OpCode, Bytes)]) -> (OpCode, Bytes) {
 /// The answer that a client of the follower gets.
 fn ask(members: &mut Members, client: (Origin, SessionId), (op, body): (OpCode, Bytes)) -> String {
     members.submit(FOLLOWER, client, 1, op, body);
-    members.settle();
+    members.run_until_idle();
     assert_eq!(members.replicas[FOLLOWER].tree().digest(), members.replicas[LEADER].tree().digest());
     members.texts(FOLLOWER, client.0).remove(0)
 }

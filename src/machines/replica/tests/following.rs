@@ -4,7 +4,7 @@ use ringkeeper_state::mail::{Connect, Service, ToShard};
 use ringkeeper_wire::base::SessionId;
 use ringkeeper_wire::codec::peer::{AckEpoch, Forwarded, Packet, PacketKind};
 
-use super::member_rig::{Rig, kinds, opening, origin, promise, record};
+use super::member_rig::{Rig, ack_epoch, kinds, opening, origin, record};
 use super::*;
 
 const ONE: i64 = 1 << 32;
@@ -15,14 +15,14 @@ fn a_marker_may_land_after_its_history_was_cut() {
     let link = rig.follow(2, 1, 3);
     rig.lost(link);
     rig.elect(2);
-    let (link, _) = rig.greet(2);
+    let (link, _) = rig.handshake(2);
     // Nothing to write for a while: the journal's end is marked, and the mark takes its time.
     rig.landing = Some(Vec::new());
     rig.wait(100);
     rig.wait(100);
     assert_eq!(rig.landing.as_ref().map(Vec::len), Some(1));
-    rig.say(link, &Packet::bare(PacketKind::Trunc, Zxid(ONE + 2)));
-    rig.say(link, &Packet::with(PacketKind::NewLeader, Zxid(2 * ONE), Bytes::from_static(b"version=0")));
+    rig.receive(link, &Packet::bare(PacketKind::Trunc, Zxid(ONE + 2)));
+    rig.receive(link, &Packet::with(PacketKind::NewLeader, Zxid(2 * ONE), Bytes::from_static(b"version=0")));
     assert_eq!(rig.sent(link), [], "the disk still has what was cut");
     rig.land();
     assert_eq!(kinds(&rig.sent(link)), [(PacketKind::Ack, 2 * ONE)]);
@@ -30,10 +30,10 @@ fn a_marker_may_land_after_its_history_was_cut() {
     // And so says the disk.
     let state = reload(&rig.disk, &rig.replica.core.settings, Zxid(ONE + 2)).unwrap();
     assert_eq!(state.sessions.len(), 2);
-    rig.say(link, &Packet::bare(PacketKind::UpToDate, Zxid::NONE));
+    rig.receive(link, &Packet::bare(PacketKind::UpToDate, Zxid::NONE));
     rig.sent(link);
     let next = Zxid(2 * ONE + 1);
-    rig.say(link, &Packet::with(PacketKind::Proposal, next, record(next)));
+    rig.receive(link, &Packet::with(PacketKind::Proposal, next, record(next)));
     assert_eq!(kinds(&rig.sent(link)), [(PacketKind::Ack, next.0)]);
 }
 
@@ -43,24 +43,24 @@ fn unable_to_cut() -> Rig {
     let link = rig.follow(2, 2, 3);
     rig.lost(link);
     rig.elect(2);
-    let (link, said) = rig.greet(3);
-    assert_eq!(said, promise(2 * ONE + 3, 2));
-    rig.say(link, &Packet::bare(PacketKind::Trunc, Zxid(ONE + 7)));
+    let (link, reported) = rig.handshake(3);
+    assert_eq!(reported, ack_epoch(2 * ONE + 3, 2));
+    rig.receive(link, &Packet::bare(PacketKind::Trunc, Zxid(ONE + 7)));
     rig
 }
 
 /// With a bare quorum there would be no other leader.
 #[test]
-fn who_cannot_cut_asks_the_same_leader_for_a_snapshot() {
-    assert_eq!(unable_to_cut().greet(3).1, promise(-1, AckEpoch::PROMISED_BEFORE));
+fn a_member_that_cannot_truncate_asks_the_same_leader_for_a_snapshot() {
+    assert_eq!(unable_to_cut().handshake(3).1, ack_epoch(-1, AckEpoch::PROMISED_BEFORE));
 }
 
 /// A leader must know the true history of each voter whose promise it counts.
 #[test]
-fn who_cannot_cut_keeps_its_vote_and_tells_its_history_in_the_next_epoch() {
+fn a_member_that_cannot_truncate_keeps_its_vote_and_tells_its_history_in_the_next_epoch() {
     let mut rig = unable_to_cut();
     assert!(rig.replica.member().may_vote);
-    assert_eq!(rig.greet(4).1, promise(2 * ONE + 3, 2));
+    assert_eq!(rig.handshake(4).1, ack_epoch(2 * ONE + 3, 2));
 }
 
 /// Snapshots take the place of older ones, and a boot without this epoch needs one from before it.
@@ -68,14 +68,14 @@ fn who_cannot_cut_keeps_its_vote_and_tells_its_history_in_the_next_epoch() {
 fn what_may_have_to_be_cut_is_in_no_snapshot() {
     let mut rig = Rig::new(member());
     rig.elect(2);
-    let (link, _) = rig.greet(1);
-    rig.say(link, &Packet::bare(PacketKind::Diff, Zxid::ZERO));
+    let (link, _) = rig.handshake(1);
+    rig.receive(link, &Packet::bare(PacketKind::Diff, Zxid::ZERO));
     for counter in 1..=1_100 {
         rig.commit(link, ONE + counter);
     }
     assert_eq!((rig.logged, rig.current_epoch()), (1_100, 0));
     assert!(rig.disk.snapshots.keys().all(|zxid| *zxid == Zxid::ZERO), "{:?}", rig.disk.snapshots.keys());
-    rig.say(link, &Packet::with(PacketKind::NewLeader, Zxid(ONE), Bytes::from_static(b"version=0")));
+    rig.receive(link, &Packet::with(PacketKind::NewLeader, Zxid(ONE), Bytes::from_static(b"version=0")));
     assert_eq!(rig.current_epoch(), 1);
     rig.wait(10);
     assert_eq!(rig.disk.snapshots.keys().last(), Some(&Zxid(ONE + 1_100)));
@@ -86,11 +86,11 @@ fn what_may_have_to_be_cut_is_in_no_snapshot() {
 fn no_session_id_is_given_again_that_a_leader_tells_of() {
     let mut rig = Rig::new(member());
     rig.elect(2);
-    let (link, _) = rig.greet(2);
+    let (link, _) = rig.handshake(2);
     let (given, zxid) = (SessionId(0x01ff_0000_0000_0007), Zxid(ONE + 1));
-    rig.say(link, &Packet::bare(PacketKind::Diff, zxid));
-    rig.say(link, &Packet::with(PacketKind::Proposal, zxid, opening(zxid, given)));
-    rig.say(link, &Packet::bare(PacketKind::Commit, zxid));
+    rig.receive(link, &Packet::bare(PacketKind::Diff, zxid));
+    rig.receive(link, &Packet::with(PacketKind::Proposal, zxid, opening(zxid, given)));
+    rig.receive(link, &Packet::bare(PacketKind::Commit, zxid));
     rig.finish(link, 2);
     let next = asked_session(&mut rig, link);
     assert!(next > given && next.server() == 1, "{next}");
@@ -102,7 +102,7 @@ fn a_member_does_not_fall_into_step_with_another_that_counts_with_its_byte() {
     let mut rig = Rig::new(member());
     let link = rig.follow(2, 1, 1);
     let (given, zxid) = (SessionId(0x01ff_0000_0000_0007), Zxid(ONE + 2));
-    rig.say(link, &Packet::with(PacketKind::Proposal, zxid, opening(zxid, given)));
+    rig.receive(link, &Packet::with(PacketKind::Proposal, zxid, opening(zxid, given)));
     let next = asked_session(&mut rig, link);
     assert!(next.0 < 0x0180_0000_0000_0000 && next.server() == 1, "{next}");
 }
@@ -126,11 +126,11 @@ fn what_a_leader_keeps_by_diff_is_shown_without_another_write() {
         let mut rig = Rig::new(member());
         let link = rig.follow(2, 1, 3);
         let last = Zxid(ONE + 4);
-        rig.say(link, &Packet::with(PacketKind::Proposal, last, record(last)));
+        rig.receive(link, &Packet::with(PacketKind::Proposal, last, record(last)));
         rig.lost(link);
         rig.elect(2);
-        let (link, _) = rig.greet(1);
-        rig.say(link, &Packet::bare(if truncates { PacketKind::Trunc } else { PacketKind::Diff }, last));
+        let (link, _) = rig.handshake(1);
+        rig.receive(link, &Packet::bare(if truncates { PacketKind::Trunc } else { PacketKind::Diff }, last));
         assert_eq!(rig.replica.last_committed(), Zxid(ONE + 3), "not before a quorum follows that leader");
         rig.finish(link, 1);
         assert_eq!((rig.replica.last_committed(), rig.replica.core.last_released), (last, last));
@@ -144,12 +144,12 @@ fn what_follows_a_new_leader_is_not_waited_for() {
     let link = rig.follow(2, 1, 3);
     rig.lost(link);
     rig.elect(2);
-    let (link, _) = rig.greet(1);
+    let (link, _) = rig.handshake(1);
     rig.landing = Some(Vec::new());
-    let propose = |rig: &mut Rig, zxid| rig.say(link, &Packet::with(PacketKind::Proposal, zxid, record(zxid)));
-    rig.say(link, &Packet::bare(PacketKind::Diff, Zxid(ONE + 4)));
+    let propose = |rig: &mut Rig, zxid| rig.receive(link, &Packet::with(PacketKind::Proposal, zxid, record(zxid)));
+    rig.receive(link, &Packet::bare(PacketKind::Diff, Zxid(ONE + 4)));
     propose(&mut rig, Zxid(ONE + 4));
-    rig.say(link, &Packet::with(PacketKind::NewLeader, Zxid(ONE), Bytes::from_static(b"version=0")));
+    rig.receive(link, &Packet::with(PacketKind::NewLeader, Zxid(ONE), Bytes::from_static(b"version=0")));
     propose(&mut rig, Zxid(ONE + 5));
     assert_eq!(rig.sent(link), [], "the history is not on disk");
     let first = rig.landing.as_mut().unwrap().remove(0);
@@ -158,16 +158,17 @@ fn what_follows_a_new_leader_is_not_waited_for() {
     assert_eq!(rig.landing.as_ref().map(Vec::len), Some(1), "and the next is on its way");
 }
 
-/// It was asleep while another epoch than the announced one began, and its clients may have gone on elsewhere.
+/// The follower was paused while another epoch than the announced one began, and its clients may have gone on
+/// elsewhere.
 #[test]
 fn clients_wait_for_the_epoch_that_was_announced_and_no_other() {
     for (begins, served) in [(2, vec![]), (3, vec![Service::Nobody, Service::Everybody])] {
         let mut rig = Rig::new(member());
         let link = rig.follow(2, 1, 3);
         rig.mail.clear();
-        rig.say(link, &Packet::bare(PacketKind::Ping, Zxid(2 * ONE)));
-        let (link, _) = rig.greet(begins);
-        rig.say(link, &Packet::bare(PacketKind::Diff, Zxid(ONE + 3)));
+        rig.receive(link, &Packet::bare(PacketKind::Ping, Zxid(2 * ONE)));
+        let (link, _) = rig.handshake(begins);
+        rig.receive(link, &Packet::bare(PacketKind::Diff, Zxid(ONE + 3)));
         rig.finish(link, begins);
         let told = rig.mail.iter().filter_map(|mail| match mail {
             ToShard::Serve(service) => Some(*service),

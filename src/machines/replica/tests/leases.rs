@@ -1,11 +1,11 @@
-//! A member beside one that knows no leases, which the simulator does not have; and one whose own disk stands still.
+//! A member beside one that knows no leases, which the simulator does not have; and one whose own disk stalls.
 
 use ringkeeper_state::mail::{Connect, Lease, Service, SurveyKind, ToShard};
 use ringkeeper_wire::base::{Instant, LinkId, SessionId};
 use ringkeeper_wire::codec::lease::Terms;
 use ringkeeper_wire::codec::peer::{Forwarded, Packet, PacketKind, Revalidate, Revalidated};
 
-use super::member_rig::{Rig, hello, kinds, origin, promise, record};
+use super::member_rig::{Rig, ack_epoch, kinds, learner_info, origin, record};
 use super::*;
 
 const ONE: i64 = 1 << 32;
@@ -15,8 +15,8 @@ fn pass(rig: &mut Rig, ms: u64) {
     for _ in 0..ms / 50 {
         rig.wait(50);
         let through = at(rig.ms).mono;
-        let heard = ToReplica::Heard { shard: SHARD, sessions: Vec::new(), through };
-        rig.turn(|replica, now, out| replica.on_mail(heard, now, out));
+        let touches = ToReplica::Heard { shard: SHARD, sessions: Vec::new(), through };
+        rig.turn(|replica, now, out| replica.on_mail(touches, now, out));
     }
 }
 
@@ -35,15 +35,15 @@ fn apaches_answer(session: SessionId) -> Packet {
 }
 
 #[test]
-fn a_lease_counts_from_the_question_whoever_answers() {
+fn a_lease_counts_from_the_request_whoever_answers() {
     let ours = Terms { age_ms: 30, ..Terms::default() }.answer();
     for (answer, age_ms) in [(apaches_answer(SessionId::NONE), 0), (ours, 30)] {
         let mut rig = Rig::new(member());
         rig.ms = 1_000;
         let link = rig.follow(2, 1, 0);
-        assert_eq!((rig.questions, last_lease(&rig).led), (1, Instant(0)), "nothing is known yet");
+        assert_eq!((rig.lease_requests, last_lease(&rig).led), (1, Instant(0)), "nothing is known yet");
         rig.ms += 200;
-        rig.say(link, &answer);
+        rig.receive(link, &answer);
         assert_eq!(last_lease(&rig).led, at(1_000 - age_ms).mono);
     }
 }
@@ -55,17 +55,17 @@ fn expired_is_not_passed_on_before_the_commit() {
     let ask = |rig: &mut Rig, session| {
         let connect = Connect { origin: origin(1), session, timeout_ms: 1_000, last_zxid_seen: Zxid::ZERO };
         rig.turn(|replica, now, out| replica.on_mail(ToReplica::Connect(connect), now, out));
-        rig.say(link, &apaches_answer(session));
+        rig.receive(link, &apaches_answer(session));
         answers(rig)
     };
     assert!(matches!(ask(&mut rig, SessionId(ONE + 1))[..], [AnswerKind::Hangup]), "its end is not even proposed");
-    rig.say(link, &Packet::with(PacketKind::Proposal, Zxid(ONE + 2), record(Zxid(ONE + 2))));
+    rig.receive(link, &Packet::with(PacketKind::Proposal, Zxid(ONE + 2), record(Zxid(ONE + 2))));
     assert!(ask(&mut rig, SessionId(77)).is_empty(), "that proposal may be its end");
-    rig.say(link, &Packet::bare(PacketKind::Commit, Zxid(ONE + 2)));
+    rig.receive(link, &Packet::bare(PacketKind::Commit, Zxid(ONE + 2)));
     assert!(matches!(answers(&mut rig)[..], [AnswerKind::Refused]));
 }
 
-/// The only voter, with an observer that has a client of 200 ms, and has said `word` once.
+/// The only voter, with an observer that has a client of 200 ms, and has sent `word` once.
 fn lead_an_observer(word: &Packet) -> (Rig, LinkId) {
     let view = View::parse("server.1=a:1:2:participant\nserver.2=b:1:2:observer\nversion=0").unwrap().into();
     let mut rig = Rig::new(EnsembleSettings {
@@ -76,14 +76,17 @@ fn lead_an_observer(word: &Packet) -> (Rig, LinkId) {
     pass(&mut rig, 500);
     let link = rig.accepted(PeerPort::Quorum);
     let marked = Packet::with(PacketKind::Ack, Zxid(ONE), ringkeeper_wire::codec::succession::MARK.into());
-    for packet in
-        [hello(PacketKind::ObserverInfo, 2, 0), promise(0, 0), Packet::bare(PacketKind::Ack, Zxid(ONE)), marked]
-    {
-        rig.say(link, &packet);
+    for packet in [
+        learner_info(PacketKind::ObserverInfo, 2, 0),
+        ack_epoch(0, 0),
+        Packet::bare(PacketKind::Ack, Zxid(ONE)),
+        marked,
+    ] {
+        rig.receive(link, &packet);
     }
     let open = Forwarded { session: SessionId(77), cxid: Xid(0), op: -10, body: vec![0, 0, 0, 200].into() };
-    rig.say(link, &Packet::with(PacketKind::Request, Zxid::NONE, open.encode()));
-    rig.say(link, word);
+    rig.receive(link, &Packet::with(PacketKind::Request, Zxid::NONE, open.encode()));
+    rig.receive(link, word);
     assert_eq!(rig.replica.live_sessions(), [(SessionId(77), 200)]);
     (rig, link)
 }
@@ -107,10 +110,10 @@ fn a_leader_says_not_valid_behind_the_commit() {
     let (mut rig, link) = lead_an_observer(&Terms::default().question());
     rig.landing = Some(Vec::new());
     let close = Forwarded { session: SessionId(77), cxid: Xid(1), op: -11, body: Bytes::new() };
-    rig.say(link, &Packet::with(PacketKind::Request, Zxid::NONE, close.encode()));
+    rig.receive(link, &Packet::with(PacketKind::Request, Zxid::NONE, close.encode()));
     rig.sent_raw(link);
     let question = Revalidate { session: SessionId(77), timeout_ms: 200 };
-    rig.say(link, &Packet::with(PacketKind::Revalidate, Zxid::NONE, question.encode()));
+    rig.receive(link, &Packet::with(PacketKind::Revalidate, Zxid::NONE, question.encode()));
     let told = |rig: &mut Rig| {
         kinds(&rig.sent(link)).into_iter().map(|it| it.0).filter(|it| *it != PacketKind::Ping).collect::<Vec<_>>()
     };
@@ -120,7 +123,7 @@ fn a_leader_says_not_valid_behind_the_commit() {
 }
 
 #[test]
-fn a_follower_shows_only_what_is_on_its_disk_and_says_when_that_stands_still() {
+fn a_follower_shows_only_what_is_on_its_disk_and_says_when_that_stalls() {
     let mut rig = Rig::new(member());
     let link = rig.follow(2, 1, 1);
     rig.landing = Some(Vec::new());
@@ -132,7 +135,7 @@ fn a_follower_shows_only_what_is_on_its_disk_and_says_when_that_stands_still() {
     assert_eq!(shown(&mut rig), (Some(Zxid(ONE + 1)), None));
     for _ in 0..25 {
         pass(&mut rig, 50);
-        rig.say(link, &Terms::default().answer());
+        rig.receive(link, &Terms::default().answer());
     }
     assert_eq!(
         (rig.replica.service(), shown(&mut rig).1),
@@ -148,10 +151,10 @@ fn a_member_that_is_silent_now_and_then_does_not_keep_a_dead_session_alive() {
     pass(&mut rig, 1_500);
     let open =
         Forwarded { session: SessionId(78), cxid: Xid(0), op: -10, body: 2_000i32.to_be_bytes().to_vec().into() };
-    rig.say(link, &Packet::with(PacketKind::Request, Zxid::NONE, open.encode()));
+    rig.receive(link, &Packet::with(PacketKind::Request, Zxid::NONE, open.encode()));
     for _ in 0..5 {
         pass(&mut rig, 500);
-        rig.say(link, &Terms::default().question());
+        rig.receive(link, &Terms::default().question());
     }
     pass(&mut rig, 100);
     assert_eq!(rig.replica.live_sessions(), []);
@@ -164,9 +167,9 @@ fn a_lease_is_renewed_while_a_sync_waits_for_the_disk() {
     rig.landing = Some(Vec::new());
     for (op, body) in [(-11, Vec::new()), (9, b"\0\0\0\x01/".to_vec())] {
         let request = Forwarded { session: SessionId(77), cxid: Xid(1), op, body: body.into() };
-        rig.say(link, &Packet::with(PacketKind::Request, Zxid::NONE, request.encode()));
+        rig.receive(link, &Packet::with(PacketKind::Request, Zxid::NONE, request.encode()));
     }
     rig.sent_raw(link);
-    rig.say(link, &Terms::default().question());
+    rig.receive(link, &Terms::default().question());
     assert_eq!(rig.sent(link), [Terms::default().answer()]);
 }

@@ -23,7 +23,7 @@ fn create_with(path: &str, acl: &[Acl]) -> Bytes {
 
 /// The follower has what the leader has, over the link it had before.
 fn are_together(members: &mut Members) {
-    members.settle();
+    members.run_until_idle();
     assert_eq!(members.services(), [ringkeeper_state::mail::Service::Everybody; 2]);
     let [follower, leader] = [FOLLOWER, LEADER].map(|at| &members.replicas[at]);
     assert_eq!((follower.tree().digest(), follower.last_proposed()), (leader.tree().digest(), leader.last_proposed()));
@@ -41,13 +41,13 @@ fn what_grows_beyond_the_limit_is_refused_in_its_place() {
         let client = members.client(at, 1, 10_000);
         for (xid, body) in [(1, create_with("/x", &identities)), (2, not_utf8.clone().into())] {
             members.submit_as(at, client, xid, OpCode::Create, body, ids.clone());
-            members.settle();
+            members.run_until_idle();
             assert_eq!(members.texts(at, client.0), [format!("{xid} MarshallingError")]);
             assert_eq!(last_type(&members), -1);
         }
-        // What fits still does.
+        // A write that fits is still ordered.
         members.submit_as(at, client, 3, OpCode::Create, create_with(&format!("/{at}"), &identities[..3]), ids.clone());
-        members.settle();
+        members.run_until_idle();
         assert_eq!(members.texts(at, client.0), ["3 ok"]);
     }
     are_together(&mut members);
@@ -62,7 +62,7 @@ fn a_multi_that_is_too_long_leaves_nothing_behind() {
     let names: Vec<String> = (0..4).map(|n| format!("/{n}{}", "x".repeat(300_000))).collect();
     let with_flags = |flags| names.iter().map(|name| (name.as_str(), flags)).collect::<Vec<_>>();
     members.submit(LEADER, client, 1, OpCode::Multi, creates(&with_flags(0)));
-    members.settle();
+    members.run_until_idle();
     assert_eq!(members.texts(LEADER, client.0), ["1 MarshallingError"]);
     assert_eq!((last_type(&members), members.replicas[LEADER].tree().digest()), (-1, digest));
     are_together(&mut members);
@@ -77,14 +77,14 @@ fn a_session_ends_however_much_it_owns() {
         for xid in 1..=4 {
             let name = format!("/{xid}{}", "x".repeat(300_000));
             members.submit(FOLLOWER, client, xid, OpCode::Create, create(&name, 1));
-            members.settle();
+            members.run_until_idle();
         }
         assert_eq!(members.texts(FOLLOWER, client.0).len(), 4);
     };
     let client = members.client(FOLLOWER, 1, 10_000);
     own(&mut members, client);
     members.submit(FOLLOWER, client, 5, OpCode::CloseSession, Bytes::new());
-    members.settle();
+    members.run_until_idle();
     assert_eq!(members.texts(FOLLOWER, client.0), ["5 ok"]);
     assert_eq!((last_type(&members), members.replicas[FOLLOWER].tree().znode_count()), (-11, nodes));
     let client = members.client(FOLLOWER, 2, 1000);
@@ -102,7 +102,7 @@ fn identities_that_no_leader_takes_cost_their_client_its_connection() {
     let client = members.client(FOLLOWER, 1, 10_000);
     let ids: AuthIds = [Id::new("digest", &"x".repeat(600_000)), Id::new("digest", &"y".repeat(600_000))].into();
     members.submit_as(FOLLOWER, client, 1, OpCode::Create, create("/x", 0), ids);
-    members.settle();
+    members.run_until_idle();
     assert_eq!(members.texts(FOLLOWER, client.0), ["hangup"]);
     are_together(&mut members);
 }
@@ -124,7 +124,7 @@ fn a_multi_with_too_many_operations_is_refused_at_every_member() {
         let client = members.client(at, 1, 10_000);
         members.submit(at, client, 1, OpCode::Multi, checks(limits::MULTI_OPS_MAX + 1));
         members.submit(at, client, 2, OpCode::Multi, checks(limits::MULTI_OPS_MAX));
-        members.settle();
+        members.run_until_idle();
         assert_eq!(members.texts(at, client.0)[0], "1 MarshallingError");
         assert_eq!(last_type(&members), OpCode::Multi.code());
     }

@@ -1,4 +1,4 @@
-//! Sessions of one member alone, on the leader and on a learner, and their way to becoming everybody's.
+//! Local sessions, on the leader and on a learner, and their upgrade to global ones.
 
 use ringkeeper_state::mail::SurveyKind;
 use ringkeeper_wire::base::{ErrorCode, SessionId};
@@ -20,7 +20,7 @@ fn locals_that_stay(settings: &mut EnsembleSettings) {
     settings.local_sessions = true;
 }
 
-/// Everything the ensemble says of sessions, both members agreeing: those everybody knows.
+/// The global sessions, on which both members must agree.
 fn global(members: &Members) -> Vec<SessionId> {
     let of = |at: usize| members.replicas[at].live_sessions().into_iter().map(|(session, _)| session).collect();
     let [follower, leader]: [Vec<SessionId>; 2] = [of(FOLLOWER), of(LEADER)];
@@ -43,12 +43,12 @@ fn a_local_session_begins_works_and_ends_without_a_trace_in_the_log() {
         members.submit(at, client, 1, OpCode::Create, create("/a", 0));
         members.submit(at, client, 2, OpCode::CreateContainer, create("/c", 4));
         members.submit(at, client, 3, OpCode::Sync, encoded(|w| w.string("/a")));
-        members.settle();
+        members.run_until_idle();
         let told = members.texts(at, client.0);
         assert_eq!((&told[..2], told.len()), (&["1 ok".to_owned(), "2 ok".to_owned()][..], 3));
         members.run(2000);
         members.submit(at, client, 4, OpCode::CloseSession, Bytes::new());
-        members.settle();
+        members.run_until_idle();
         assert_eq!(members.texts(at, client.0), ["4 ok"]);
         assert_eq!(global(&members), []);
         // Writes carry the session, but nothing opens or closes it.
@@ -64,7 +64,7 @@ fn a_local_session_begins_works_and_ends_without_a_trace_in_the_log() {
 }
 
 #[test]
-fn without_the_setting_and_on_a_lone_server_every_session_is_global() {
+fn without_the_setting_and_on_a_standalone_server_every_session_is_global() {
     let mut members = Members::serving(|_| {});
     let (_, session) = members.client(FOLLOWER, 1, 1000);
     assert_eq!(global(&members), [session]);
@@ -74,7 +74,7 @@ fn without_the_setting_and_on_a_lone_server_every_session_is_global() {
 }
 
 #[test]
-fn silence_ends_a_local_session_and_hangs_up_on_its_connection() {
+fn silence_ends_a_local_session_and_closes_its_connection() {
     for at in [FOLLOWER, LEADER] {
         let mut members = Members::serving(locals);
         let client = members.client(at, 1, 300);
@@ -87,7 +87,7 @@ fn silence_ends_a_local_session_and_hangs_up_on_its_connection() {
         assert_eq!(members.texts(at, client.0), ["hangup"]);
         assert!(members.replicas[at].member().clients().local().is_empty());
         let again = members.connect(at, 2, client.1, 300);
-        members.settle();
+        members.run_until_idle();
         assert_eq!(members.texts(at, again), ["refused"]);
     }
 }
@@ -98,27 +98,27 @@ fn a_local_session_is_renewed_where_it_lives_and_nowhere_else() {
         let mut members = Members::serving(locals);
         let client = members.client(at, 1, 1000);
         let elsewhere = members.connect(1 - at, 1, client.1, 1000);
-        members.settle();
+        members.run_until_idle();
         assert_eq!(members.texts(1 - at, elsewhere), ["refused"], "its end there is no end here");
         let again = members.connect(at, 2, client.1, 2000);
-        members.settle();
+        members.run_until_idle();
         assert_eq!(members.texts(at, again), ["granted"]);
         assert_eq!(members.texts(at, client.0), ["hangup"], "the client is on the new connection now");
         members.submit(at, client, 1, OpCode::Create, create("/old", 0));
         assert_eq!(members.texts(at, client.0), ["hangup"]);
         members.submit(at, (again, client.1), 1, OpCode::Create, create("/new", 0));
-        members.settle();
+        members.run_until_idle();
         assert_eq!(members.texts(at, again), ["1 ok"]);
         // A connection that goes takes nothing with it.
         members.gone(at, (again, client.1));
         let third = members.connect(at, 3, client.1, 2000);
-        members.settle();
+        members.run_until_idle();
         assert_eq!(members.texts(at, third), ["granted"]);
     }
 }
 
 #[test]
-fn an_ephemeral_makes_its_session_everybodys_right_before_it() {
+fn an_ephemeral_makes_its_session_global_right_before_it() {
     let bodies = [
         (OpCode::Create, create("/e", 1), CREATE),
         (OpCode::Create, create("/e", 3), CREATE),
@@ -133,7 +133,7 @@ fn an_ephemeral_makes_its_session_everybodys_right_before_it() {
             members.submit(at, client, 2, op, body.clone());
             members.submit(at, client, 3, OpCode::Create, create("/after", 0));
             members.submit(at, client, 4, OpCode::Create, create("/e2", 1));
-            members.settle();
+            members.run_until_idle();
             let told = members.texts(at, client.0);
             assert_eq!(told.len(), 4, "{told:?}");
             assert!(told.iter().enumerate().all(|(at, text)| text.starts_with(&format!("{} ", at + 1))), "{told:?}");
@@ -141,7 +141,7 @@ fn an_ephemeral_makes_its_session_everybodys_right_before_it() {
             let session = client.1;
             let expected = [CREATE, CREATE_SESSION, logged, CREATE, CREATE].map(|kind| (kind, session));
             assert_eq!(members.logged(), expected, "one createSession, right before what needs it");
-            members.run(100); // The follower hears of the last commit with what comes next.
+            members.run(100); // The follower learns of the last commit with what comes next.
             assert_eq!(global(&members), [session]);
             assert_eq!(ephemerals(&members, at, session).len(), 2);
             assert!(members.replicas[at].member().clients().local().is_empty(), "at one place only");
@@ -158,7 +158,7 @@ fn an_upgraded_session_lives_as_long_as_its_client_moves_and_ends_with_its_ephem
         members.run(2000);
         assert_eq!(global(&members), [client.1], "its signs of life reach the leader");
         let moved = members.connect(1 - at, 1, client.1, 300);
-        members.settle();
+        members.run_until_idle();
         assert_eq!(members.texts(1 - at, moved), ["granted"]);
         members.alive[at].clear();
         members.alive[1 - at].insert(client.1);
@@ -221,7 +221,7 @@ fn where_upgrading_is_off_an_ephemeral_is_refused_in_its_place_in_line() {
         members.submit(at, client, 4, OpCode::Multi, creates(&[("/p", 0), ("/e", 1), ("/q", 0)]));
         members.submit(at, client, 5, OpCode::Multi, creates(&[("/a", 0), ("/e", 1)]));
         members.submit(at, client, 6, OpCode::Create, create("/b", 0));
-        members.settle();
+        members.run_until_idle();
         let expected = [
             "1 ok".to_owned(),
             "2 EphemeralOnLocalSession".to_owned(),
@@ -243,7 +243,7 @@ fn a_leader_without_local_sessions_refuses_those_of_a_learner() {
     let mut members = Members::serving(|settings| settings.local_sessions = settings.me == ServerId(1));
     let client = members.client(FOLLOWER, 1, 1000);
     members.submit(FOLLOWER, client, 1, OpCode::Create, create("/a", 0));
-    members.settle();
+    members.run_until_idle();
     assert_eq!(members.texts(FOLLOWER, client.0), ["hangup"]);
 }
 
@@ -263,7 +263,7 @@ fn a_leader_lets_no_learner_write_under_a_session_of_its_own_making() {
     assert_eq!(member.clients().may_own_ephemerals(theirs, member.settings(), core), Err(ErrorCode::SessionExpired));
 }
 
-/// The close comes while the upgrade is on its way: there is a global trace of the session, so its end is everybody's
+/// The close comes while the upgrade is on its way: there is a global trace of the session, so its end is global,
 /// too, and no ephemeral stays behind (ZOOKEEPER-2926, 3471).
 #[test]
 fn a_session_closed_in_the_middle_of_its_upgrade_leaves_nothing_behind() {
@@ -273,8 +273,8 @@ fn a_session_closed_in_the_middle_of_its_upgrade_leaves_nothing_behind() {
         members.hold(LEADER);
         members.submit(at, client, 1, OpCode::Create, create("/e", 1));
         members.submit(at, client, 2, OpCode::CloseSession, Bytes::new());
-        members.settle();
-        members.let_speak(LEADER);
+        members.run_until_idle();
+        members.release(LEADER);
         members.run(100);
         assert_eq!(members.texts(at, client.0), ["1 ok", "2 ok"]);
         assert_eq!(members.logged(), [CREATE_SESSION, CREATE, -11].map(|kind| (kind, client.1)));
@@ -292,10 +292,10 @@ fn a_local_close_is_answered_behind_what_the_leader_has_not_answered_yet() {
     members.submit(FOLLOWER, client, 1, OpCode::Create, create("/a", 0));
     members.submit(FOLLOWER, client, 2, OpCode::Sync, encoded(|w| w.string("/a")));
     members.submit(FOLLOWER, client, 3, OpCode::CloseSession, Bytes::new());
-    members.settle();
+    members.run_until_idle();
     assert!(!members.replicas[FOLLOWER].member().clients().local().is_local(client.1), "it is over at once");
     assert_eq!(members.texts(FOLLOWER, client.0), [] as [&str; 0]);
-    members.let_speak(LEADER);
+    members.release(LEADER);
     let told = members.texts(FOLLOWER, client.0);
     assert_eq!((told.len(), &*told[0], &*told[2]), (3, "1 ok", "3 ok"), "{told:?}");
     assert_eq!(members.logged(), [(CREATE, client.1)]);
@@ -303,7 +303,7 @@ fn a_local_close_is_answered_behind_what_the_leader_has_not_answered_yet() {
     let client = members.client(FOLLOWER, 2, 1000);
     members.submit(FOLLOWER, client, 1, OpCode::Create, create("/b", 0));
     members.submit(FOLLOWER, client, 2, OpCode::CloseSession, Bytes::new());
-    members.settle();
+    members.run_until_idle();
     assert_eq!(members.texts(FOLLOWER, client.0), ["1 ok", "2 ok"]);
 }
 
@@ -314,19 +314,19 @@ fn a_client_that_reconnects_in_the_middle_of_its_upgrade_waits_for_it() {
     let client = members.client(FOLLOWER, 1, 1000);
     members.hold(LEADER);
     members.submit(FOLLOWER, client, 1, OpCode::Create, create("/e", 1));
-    members.settle();
+    members.run_until_idle();
     members.gone(FOLLOWER, client);
     let again = members.connect(FOLLOWER, 2, client.1, 1000);
-    members.settle();
+    members.run_until_idle();
     assert_eq!(members.texts(FOLLOWER, again), [] as [&str; 0]);
     let revalidates =
         members.packets().into_iter().filter(|it| it.kind == ringkeeper_wire::codec::peer::PacketKind::Revalidate);
-    let asked = revalidates.filter(|it| !super::member_rig::is_lease_question(it)).count() > 0;
+    let asked = revalidates.filter(|it| !super::member_rig::is_lease_request(it)).count() > 0;
     assert!(!asked, "the leader is not asked yet");
-    members.let_speak(LEADER);
+    members.release(LEADER);
     assert_eq!(members.texts(FOLLOWER, again), ["granted"]);
     members.submit(FOLLOWER, (again, client.1), 2, OpCode::Create, create("/e2", 1));
-    members.settle();
+    members.run_until_idle();
     assert_eq!(members.texts(FOLLOWER, again), ["2 ok"]);
     assert_eq!(ephemerals(&members, FOLLOWER, client.1), ["/e", "/e2"]);
 }
@@ -339,7 +339,7 @@ fn an_upgrade_is_told_from_a_request_with_xid_0() {
     members.submit(FOLLOWER, client, 0, OpCode::Create, create("/a", 0));
     members.submit(FOLLOWER, client, 0, OpCode::Create, create("/e", 1));
     members.submit(FOLLOWER, client, 0, OpCode::Create, create("/b", 0));
-    members.settle();
+    members.run_until_idle();
     assert_eq!(members.texts(FOLLOWER, client.0), ["0 ok", "0 ok", "0 ok"]);
     assert_eq!(
         members.forwarded(),
@@ -361,7 +361,7 @@ fn local_sessions_end_with_the_role_and_upgraded_ones_do_not() {
     assert_eq!(members.services(), [ringkeeper_state::mail::Service::Everybody; 2]);
     let [one, other] = [(3, local.1), (4, upgraded.1)].map(|(slot, session)| {
         let again = members.connect(FOLLOWER, slot, session, 10_000);
-        members.settle();
+        members.run_until_idle();
         members.texts(FOLLOWER, again)
     });
     assert_eq!((one, other), (vec!["refused".to_owned()], vec!["granted".to_owned()]));
@@ -386,7 +386,7 @@ fn words_tell_local_and_global_sessions_apart() {
     assert!(members.survey(LEADER, SurveyKind::Dump).local_session_buckets.is_none());
 }
 
-/// What the log says of a session this member takes for local counts, wherever it came from.
+/// A createSession in the log counts also for a session that this member takes for local, wherever it came from.
 #[test]
 fn a_create_session_in_the_log_ends_the_local_life_of_its_session() {
     let mut members = Members::serving(locals);
@@ -399,6 +399,6 @@ fn a_create_session_in_the_log_ends_the_local_life_of_its_session() {
     members.run(100);
     assert!(members.replicas[FOLLOWER].member().clients().local().is_empty());
     members.submit(FOLLOWER, client, 1, OpCode::Create, create("/e", 1));
-    members.settle();
+    members.run_until_idle();
     assert_eq!(members.texts(FOLLOWER, client.0), ["1 ok"]);
 }

@@ -9,7 +9,7 @@ use ringkeeper_wire::codec::peer::{
 };
 use ringkeeper_zab::View;
 
-use super::member_rig::{Rig, hello, kinds, origin, promise, record};
+use super::member_rig::{Rig, ack_epoch, kinds, learner_info, origin, record};
 use super::*;
 
 const VIEW: &str = "server.1=a:1:2:participant;0.0.0.0:3\nserver.2=b:1:2:participant\nserver.3=c:1:2:participant\n\
@@ -32,9 +32,9 @@ fn following() -> (Rig, LinkId) {
 /// An observer that says its last transaction is `last`; returns its link and what it is sent for that.
 fn joins(rig: &mut Rig, server: i64, last: i64) -> (LinkId, Vec<Packet>) {
     let link = rig.accepted(PeerPort::Observers);
-    rig.say(link, &hello(PacketKind::ObserverInfo, server, 1));
+    rig.receive(link, &learner_info(PacketKind::ObserverInfo, server, 1));
     assert_eq!(kinds(&rig.sent(link)), [(PacketKind::LeaderInfo, ONE)]);
-    rig.say(link, &promise(last, 1));
+    rig.receive(link, &ack_epoch(last, 1));
     let sent = rig.sent(link);
     (link, sent)
 }
@@ -42,9 +42,9 @@ fn joins(rig: &mut Rig, server: i64, last: i64) -> (LinkId, Vec<Packet>) {
 /// An observer that is up to date and has nothing unread.
 fn observes(rig: &mut Rig, server: i64) -> LinkId {
     let (link, _) = joins(rig, server, rig.replica.last_committed().0);
-    rig.say(link, &Packet::bare(PacketKind::Ack, Zxid(ONE)));
+    rig.receive(link, &Packet::bare(PacketKind::Ack, Zxid(ONE)));
     assert_eq!(kinds(&rig.sent(link)), [(PacketKind::UpToDate, -1)]);
-    rig.say(link, &Packet::bare(PacketKind::Ack, Zxid(ONE)));
+    rig.receive(link, &Packet::bare(PacketKind::Ack, Zxid(ONE)));
     link
 }
 
@@ -69,13 +69,13 @@ fn an_observer_is_brought_up_to_date_and_informed_of_what_follows() {
         (PacketKind::NewLeader, ONE),
     ];
     assert_eq!(kinds(&sent), due);
-    // A proposal is nothing an observer hears of; its commit is.
-    rig.say(leader, &Packet::with(PacketKind::Proposal, Zxid(ONE + 6), record(Zxid(ONE + 6))));
+    // An observer is not sent a proposal, only its commit.
+    rig.receive(leader, &Packet::with(PacketKind::Proposal, Zxid(ONE + 6), record(Zxid(ONE + 6))));
     assert_eq!(rig.sent(link), []);
-    rig.say(leader, &Packet::bare(PacketKind::Commit, Zxid(ONE + 6)));
+    rig.receive(leader, &Packet::bare(PacketKind::Commit, Zxid(ONE + 6)));
     let informed = rig.sent(link);
     assert_eq!(informed, [Packet::with(PacketKind::Inform, Zxid(ONE + 6), record(Zxid(ONE + 6)))]);
-    rig.say(link, &Packet::bare(PacketKind::Ack, Zxid(ONE)));
+    rig.receive(link, &Packet::bare(PacketKind::Ack, Zxid(ONE)));
     assert_eq!(kinds(&rig.sent(link)), [(PacketKind::UpToDate, -1)]);
     rig.commit(leader, ONE + 7);
     assert_eq!(kinds(&rig.sent(link)), [(PacketKind::Inform, ONE + 7)]);
@@ -83,7 +83,7 @@ fn an_observer_is_brought_up_to_date_and_informed_of_what_follows() {
     assert_eq!(kinds(&rig.sent(link)), [(PacketKind::Ping, ONE + 7)], "it is spoken to");
 }
 
-/// As the reference's: it cannot cut what other followers have committed.
+/// As in Apache, an observer master cannot cut what other followers have committed.
 #[test]
 fn an_observer_that_is_ahead_is_waited_for() {
     let (mut rig, leader) = following();
@@ -100,12 +100,12 @@ fn an_observer_that_is_ahead_is_waited_for() {
 #[test]
 fn a_snapshot_shows_nothing_that_is_not_committed() {
     let (mut rig, leader) = following();
-    rig.say(leader, &Packet::with(PacketKind::Proposal, Zxid(ONE + 6), record(Zxid(ONE + 6))));
+    rig.receive(leader, &Packet::with(PacketKind::Proposal, Zxid(ONE + 6), record(Zxid(ONE + 6))));
     let link = rig.accepted(PeerPort::Observers);
-    rig.say(link, &hello(PacketKind::ObserverInfo, 8, 1));
-    rig.say(link, &promise(-1, -1));
+    rig.receive(link, &learner_info(PacketKind::ObserverInfo, 8, 1));
+    rig.receive(link, &ack_epoch(-1, -1));
     assert_eq!(kinds(&rig.sent(link)), [(PacketKind::LeaderInfo, ONE)]);
-    rig.say(leader, &Packet::bare(PacketKind::Commit, Zxid(ONE + 6)));
+    rig.receive(leader, &Packet::bare(PacketKind::Commit, Zxid(ONE + 6)));
     let snapshot = Packet::bare(PacketKind::Snap, Zxid(ONE + 6)).to_bytes();
     assert!(rig.sent_raw(link).starts_with(&snapshot));
 }
@@ -117,17 +117,17 @@ fn only_observers_are_served_and_only_while_it_follows() {
     assert_eq!(rig.closed, [early]);
     let leader = rig.follow(2, 1, 1);
     let link = rig.accepted(PeerPort::Observers);
-    rig.say(link, &hello(PacketKind::FollowerInfo, 3, 0));
+    rig.receive(link, &learner_info(PacketKind::FollowerInfo, 3, 0));
     assert_eq!(rig.closed.last(), Some(&link));
     let observer = observes(&mut rig, 8);
-    rig.say(observer, &Packet::bare(PacketKind::Ack, Zxid(ONE + 1)));
+    rig.receive(observer, &Packet::bare(PacketKind::Ack, Zxid(ONE + 1)));
     assert_eq!(rig.closed.last(), Some(&observer), "observers acknowledge nothing");
     let observer = observes(&mut rig, 9);
     rig.lost(leader);
     assert_eq!(rig.closed.last(), Some(&observer));
     let late = rig.accepted(PeerPort::Observers);
     assert_eq!(rig.closed.last(), Some(&late));
-    // Without the port nobody is.
+    // Without the port nobody is served.
     let mut rig = Rig::new(EnsembleSettings { observer_master_port: None, ..follower() });
     rig.follow(2, 1, 1);
     let link = rig.accepted(PeerPort::Observers);
@@ -139,23 +139,23 @@ fn requests_go_to_the_leader_as_they_came_and_syncs_come_back_in_order() {
     let (mut rig, leader) = following();
     let (one, other) = (observes(&mut rig, 8), observes(&mut rig, 9));
     let asked = [request(77, 1, OpCode::Create), request(77, 2, OpCode::Sync), request(78, 1, OpCode::Sync)];
-    rig.say(one, &asked[0]);
-    rig.say(one, &asked[1]);
-    rig.say(other, &asked[2]);
+    rig.receive(one, &asked[0]);
+    rig.receive(one, &asked[1]);
+    rig.receive(other, &asked[2]);
     assert_eq!(rig.sent(leader), asked);
     rig.commit(leader, ONE + 6);
-    rig.say(leader, &Packet::bare(PacketKind::Sync, Zxid::ZERO));
+    rig.receive(leader, &Packet::bare(PacketKind::Sync, Zxid::ZERO));
     assert_eq!(kinds(&rig.sent(one)), [(PacketKind::Inform, ONE + 6), (PacketKind::Sync, 0)]);
     assert_eq!(kinds(&rig.sent(other)), [(PacketKind::Inform, ONE + 6)]);
     // One whose observer is gone still takes its turn.
-    rig.say(one, &request(77, 3, OpCode::Sync));
+    rig.receive(one, &request(77, 3, OpCode::Sync));
     rig.lost(one);
-    rig.say(other, &request(78, 2, OpCode::Sync));
+    rig.receive(other, &request(78, 2, OpCode::Sync));
     for _ in 0..2 {
-        rig.say(leader, &Packet::bare(PacketKind::Sync, Zxid::ZERO));
+        rig.receive(leader, &Packet::bare(PacketKind::Sync, Zxid::ZERO));
     }
     assert_eq!(kinds(&rig.sent(other)), [(PacketKind::Sync, 0)]);
-    rig.say(leader, &Packet::bare(PacketKind::Sync, Zxid::ZERO));
+    rig.receive(leader, &Packet::bare(PacketKind::Sync, Zxid::ZERO));
     assert_eq!(kinds(&rig.sent(other)), [(PacketKind::Sync, 0)]);
 }
 
@@ -171,17 +171,17 @@ fn own_clients_and_observers_wait_in_one_line() {
         |timeout_ms| Packet::with(PacketKind::Revalidate, Zxid::NONE, Revalidate { session, timeout_ms }.encode());
     assert_eq!(rig.sent(leader), [renewal(900)]);
     // The same session, taken up at the observer before the leader has answered.
-    rig.say(observer, &renewal(700));
+    rig.receive(observer, &renewal(700));
     assert_eq!(rig.sent(leader), [renewal(700)]);
     let valid = Packet::with(PacketKind::Revalidate, Zxid::NONE, Revalidated { session, valid: true }.encode());
-    rig.say(leader, &valid);
+    rig.receive(leader, &valid);
     assert!(granted(&mut rig) && rig.sent(observer).is_empty());
-    rig.say(leader, &valid);
+    rig.receive(leader, &valid);
     assert_eq!(rig.sent(observer), std::slice::from_ref(&valid));
-    assert!(hung_up(&mut rig), "it is at the observer now");
+    assert!(disconnected(&mut rig), "it is at the observer now");
     let refused = Packet::with(PacketKind::Revalidate, Zxid::NONE, Revalidated { session, valid: false }.encode());
-    rig.say(observer, &renewal(700));
-    rig.say(leader, &refused);
+    rig.receive(observer, &renewal(700));
+    rig.receive(leader, &refused);
     assert_eq!(rig.sent(observer), [refused]);
 }
 
@@ -197,25 +197,25 @@ fn what_a_client_asked_where_it_was_does_not_come_behind_what_it_asks_where_it_i
     let refused = request(session.0, 7, OpCode::Error);
     let passes_on = |rig: &mut Rig| {
         rig.sent(leader);
-        rig.say(observer, &asked);
+        rig.receive(observer, &asked);
         let sent = rig.sent(leader);
         assert!(sent == std::slice::from_ref(&asked) || sent == std::slice::from_ref(&refused), "{sent:?}");
         sent[0] == asked
     };
-    rig.say(observer, &renewal);
-    rig.say(leader, &valid);
+    rig.receive(observer, &renewal);
+    rig.receive(leader, &valid);
     assert!(passes_on(&mut rig));
-    // It comes here: from then on, not only once it is let in.
+    // The client comes here. That counts from its handshake on, not only once it is let in.
     let connect = Connect { origin: origin(1), session, timeout_ms: 900, last_zxid_seen: Zxid::ZERO };
     rig.turn(|replica, now, out| replica.on_mail(ToReplica::Connect(connect), now, out));
     assert!(!passes_on(&mut rig));
-    rig.say(leader, &valid);
+    rig.receive(leader, &valid);
     assert!(!passes_on(&mut rig));
     rig.turn(|replica, now, out| replica.on_mail(ToReplica::Gone { origin: origin(1), session }, now, out));
     assert!(!passes_on(&mut rig));
     // And back.
-    rig.say(observer, &renewal);
-    rig.say(leader, &valid);
+    rig.receive(observer, &renewal);
+    rig.receive(leader, &valid);
     assert!(passes_on(&mut rig));
 }
 
@@ -233,31 +233,31 @@ fn granted(rig: &mut Rig) -> bool {
     matches!(answers(rig)[..], [AnswerKind::Granted { .. }])
 }
 
-fn hung_up(rig: &mut Rig) -> bool {
+fn disconnected(rig: &mut Rig) -> bool {
     matches!(answers(rig)[..], [AnswerKind::Hangup])
 }
 
 #[test]
-fn sessions_of_observers_are_heard_with_the_own_ones() {
+fn touches_of_observers_sessions_go_with_the_own_ones() {
     let (mut rig, leader) = following();
     let (one, other) = (observes(&mut rig, 8), observes(&mut rig, 9));
-    rig.say(
+    rig.receive(
         one,
         &Packet::with(PacketKind::Ping, Zxid(ONE + 5), encode_touches(&[(SessionId(5), 100), (SessionId(6), 200)])),
     );
-    rig.say(other, &Packet::with(PacketKind::Ping, Zxid(ONE + 5), encode_touches(&[(SessionId(7), 300)])));
+    rig.receive(other, &Packet::with(PacketKind::Ping, Zxid(ONE + 5), encode_touches(&[(SessionId(7), 300)])));
     let ping = Packet::bare(PacketKind::Ping, Zxid(ONE + 5));
-    rig.say(leader, &ping);
+    rig.receive(leader, &ping);
     let pong = rig.sent(leader).remove(0);
-    let heard = decode_touches(pong.data.as_deref().unwrap()).unwrap();
-    assert_eq!(heard, [(SessionId(5), 100), (SessionId(6), 200), (SessionId(7), 300)]);
+    let touches = decode_touches(pong.data.as_deref().unwrap()).unwrap();
+    assert_eq!(touches, [(SessionId(5), 100), (SessionId(6), 200), (SessionId(7), 300)]);
     // A renewal that the leader confirms is a sign of life, too.
     let renewal = Revalidate { session: SessionId(5), timeout_ms: 400 }.encode();
-    rig.say(one, &Packet::with(PacketKind::Revalidate, Zxid::NONE, renewal));
+    rig.receive(one, &Packet::with(PacketKind::Revalidate, Zxid::NONE, renewal));
     let confirmed = Revalidated { session: SessionId(5), valid: true }.encode();
-    rig.say(leader, &Packet::with(PacketKind::Revalidate, Zxid::NONE, confirmed));
+    rig.receive(leader, &Packet::with(PacketKind::Revalidate, Zxid::NONE, confirmed));
     rig.sent(leader);
-    rig.say(leader, &ping);
+    rig.receive(leader, &ping);
     let pong = rig.sent(leader).remove(0);
     assert_eq!(decode_touches(pong.data.as_deref().unwrap()).unwrap(), [(SessionId(5), 400)]);
 }
@@ -268,11 +268,11 @@ fn a_silent_observer_is_dropped_and_one_that_cannot_keep_up_begins_anew() {
     let mut rig = Rig::new(settings);
     let leader = rig.follow(2, 1, 5);
     let silent = observes(&mut rig, 8);
-    // It takes nothing of its snapshot, and behind that only so much may wait.
+    // The observer takes nothing of its snapshot, and behind that only so much may wait.
     rig.drains = false;
     let link = rig.accepted(PeerPort::Observers);
-    rig.say(link, &hello(PacketKind::ObserverInfo, 9, 1));
-    rig.say(link, &promise(-1, -1));
+    rig.receive(link, &learner_info(PacketKind::ObserverInfo, 9, 1));
+    rig.receive(link, &ack_epoch(-1, -1));
     let mut counter = 5;
     while !rig.closed.contains(&link) {
         counter += 1;
@@ -282,7 +282,7 @@ fn a_silent_observer_is_dropped_and_one_that_cannot_keep_up_begins_anew() {
     assert!(counter > 7, "after {counter}");
     for _ in 0..20 {
         rig.wait(50);
-        rig.say(leader, &Packet::bare(PacketKind::Ping, Zxid(ONE + counter)));
+        rig.receive(leader, &Packet::bare(PacketKind::Ping, Zxid(ONE + counter)));
     }
     assert_eq!(rig.closed, [link, silent]);
 }
@@ -297,7 +297,7 @@ fn an_observer_takes_one_voter_after_the_other_but_never_the_leader() {
         for attempt in 0..2 {
             let before = rig.dials.len();
             rig.elect(1);
-            // It waits only when it has tried all.
+            // The observer waits only when it has tried all voters.
             assert!(round > 0 && attempt == 0 || rig.dials.len() > before, "{round} {attempt}");
             while rig.dials.len() == before {
                 rig.wait(20);
@@ -332,13 +332,13 @@ fn an_observer_of_ours_is_fed_by_a_follower_of_ours() {
     let here = follower.accepted(PeerPort::Observers);
     let relay = |follower: &mut Rig, observer: &mut Rig| {
         loop {
-            // A snapshot is no packets.
+            // A snapshot does not consist of packets.
             let (up, down) = (observer.sent_raw(there), follower.sent_raw(here));
             if up.is_empty() && down.is_empty() {
                 return;
             }
-            follower.hear(here, &up);
-            observer.hear(there, &down);
+            follower.receive_bytes(here, &up);
+            observer.receive_bytes(there, &down);
         }
     };
     relay(&mut follower, &mut observer);

@@ -1,4 +1,4 @@
-//! A member of an ensemble as its leader and its learners see it: packets in, packets out, a disk that is at once.
+//! A member of an ensemble as its leader and its learners see it: packets in, packets out, a disk that answers at once.
 
 use std::collections::BTreeMap;
 use std::io::{self, Read};
@@ -16,7 +16,7 @@ use super::*;
 pub struct Rig {
     pub replica: Replica,
     pub ms: u64,
-    /// What was sent on each link and not looked at yet.
+    /// The bytes that were sent on each link and not looked at yet.
     sent: BTreeMap<LinkId, Vec<u8>>,
     pub dials: Vec<(LinkId, Vec<PeerAddress>)>,
     pub closed: Vec<LinkId>,
@@ -28,14 +28,14 @@ pub struct Rig {
     pub mail: Vec<ToShard>,
     /// Batches on their way to the disk, if it takes its time.
     pub landing: Option<Vec<BatchId>>,
-    /// Whoever is sent something takes it at once.
+    /// Peers take at once what they are sent.
     pub drains: bool,
-    /// Questions for a lease that were seen in what it has sent.
-    pub questions: usize,
+    /// How many requests for a lease were seen among the member's packets.
+    pub lease_requests: usize,
     accepted: u64,
 }
 
-/// Of every member in these tests.
+/// The election port of every member in these tests.
 const ELECTION_PORT: u16 = 2;
 
 #[derive(Clone, Default)]
@@ -75,7 +75,7 @@ pub fn opening(zxid: Zxid, session: SessionId) -> Bytes {
     bytes.into()
 }
 
-pub fn is_lease_question(packet: &Packet) -> bool {
+pub fn is_lease_request(packet: &Packet) -> bool {
     packet.kind == PacketKind::Revalidate && packet.data.as_deref().and_then(Terms::of_question).is_some()
 }
 
@@ -99,7 +99,7 @@ impl Rig {
             mail: Vec::new(),
             landing: None,
             drains: true,
-            questions: 0,
+            lease_requests: 0,
             accepted: 1001,
         };
         rig.turn(|_, _, out| *out = effects);
@@ -200,11 +200,11 @@ impl Rig {
         self.turn(|replica, now, out| replica.on_decided(ServerId(leader), now, out));
     }
 
-    pub fn say(&mut self, link: LinkId, packet: &Packet) {
-        self.hear(link, &packet.to_bytes());
+    pub fn receive(&mut self, link: LinkId, packet: &Packet) {
+        self.receive_bytes(link, &packet.to_bytes());
     }
 
-    pub fn hear(&mut self, link: LinkId, bytes: &[u8]) {
+    pub fn receive_bytes(&mut self, link: LinkId, bytes: &[u8]) {
         self.turn(|replica, now, out| replica.on_peer(PeerNews::Bytes { link, bytes }, now, out));
     }
 
@@ -213,14 +213,14 @@ impl Rig {
         self.sent.remove(&link).unwrap_or_default()
     }
 
-    /// What was sent on a link since the last look. Questions for a lease are only counted.
+    /// The packets that were sent on a link since the last call. Requests for a lease are only counted.
     pub fn sent(&mut self, link: LinkId) -> Vec<Packet> {
         let bytes = self.sent.remove(&link).unwrap_or_default();
         let (mut packets, mut rest) = (Vec::new(), &bytes[..]);
         while !rest.is_empty() {
             let (packet, length) = cut(rest, 1 << 20).unwrap().expect("a whole packet");
-            if is_lease_question(&packet) {
-                self.questions += 1;
+            if is_lease_request(&packet) {
+                self.lease_requests += 1;
             } else {
                 packets.push(packet);
             }
@@ -229,7 +229,7 @@ impl Rig {
         packets
     }
 
-    /// The link that was dialled last stands.
+    /// Connects the link that was dialled last.
     pub fn connected(&mut self) -> LinkId {
         let link = self.dials.last().expect("a dial").0;
         self.turn(|replica, now, out| replica.on_peer(PeerNews::Connected { link }, now, out));
@@ -249,25 +249,25 @@ impl Rig {
         link
     }
 
-    /// Leads the member, which has just dialled, up to where it is told how to synchronize. Returns its link and what it
-    /// said in ACKEPOCH.
-    pub fn greet(&mut self, epoch: i64) -> (LinkId, Packet) {
+    /// Leads the member, which has just dialled, up to where it is told how to synchronize. Returns its link and what
+    /// it said in ACKEPOCH.
+    pub fn handshake(&mut self, epoch: i64) -> (LinkId, Packet) {
         let link = self.connected();
         let info = self.sent(link);
         assert!(matches!(info[0].kind, PacketKind::FollowerInfo | PacketKind::ObserverInfo), "{info:?}");
-        let hello = LeaderInfo { protocol_version: PROTOCOL_VERSION }.encode();
-        self.say(link, &Packet::with(PacketKind::LeaderInfo, Zxid::begin_of(epoch), hello));
-        let mut promise = self.sent(link);
-        assert_eq!((promise.len(), promise[0].kind), (1, PacketKind::AckEpoch), "{promise:?}");
-        (link, promise.remove(0))
+        let learner_info = LeaderInfo { protocol_version: PROTOCOL_VERSION }.encode();
+        self.receive(link, &Packet::with(PacketKind::LeaderInfo, Zxid::begin_of(epoch), learner_info));
+        let mut ack_epoch = self.sent(link);
+        assert_eq!((ack_epoch.len(), ack_epoch[0].kind), (1, PacketKind::AckEpoch), "{ack_epoch:?}");
+        (link, ack_epoch.remove(0))
     }
 
     /// Ends its synchronization: it serves.
     pub fn finish(&mut self, link: LinkId, epoch: i64) {
         let begin = Zxid::begin_of(epoch);
-        self.say(link, &Packet::with(PacketKind::NewLeader, begin, Bytes::from_static(b"version=0")));
+        self.receive(link, &Packet::with(PacketKind::NewLeader, begin, Bytes::from_static(b"version=0")));
         assert_eq!(kinds(&self.sent(link)), [(PacketKind::Ack, begin.0)]);
-        self.say(link, &Packet::bare(PacketKind::UpToDate, Zxid::NONE));
+        self.receive(link, &Packet::bare(PacketKind::UpToDate, Zxid::NONE));
         assert_eq!(kinds(&self.sent(link)), [(PacketKind::Ack, begin.0)]);
         assert!(self.replica.service() == ringkeeper_state::mail::Service::Everybody);
     }
@@ -275,8 +275,8 @@ impl Rig {
     /// Makes the member follow `leader` in `epoch` with transactions up to `through` of it, all by DIFF.
     pub fn follow(&mut self, leader: i64, epoch: i64, through: i64) -> LinkId {
         self.elect(leader);
-        let (link, _) = self.greet(epoch);
-        self.say(link, &Packet::bare(PacketKind::Diff, Zxid::ZERO));
+        let (link, _) = self.handshake(epoch);
+        self.receive(link, &Packet::bare(PacketKind::Diff, Zxid::ZERO));
         self.finish(link, epoch);
         for counter in 1..=through {
             self.commit(link, Zxid::begin_of(epoch).0 + counter);
@@ -289,10 +289,10 @@ impl Rig {
     pub fn commit(&mut self, link: LinkId, zxid: i64) {
         let zxid = Zxid(zxid);
         if self.replica.member().settings().observer {
-            return self.say(link, &Packet::with(PacketKind::Inform, zxid, record(zxid)));
+            return self.receive(link, &Packet::with(PacketKind::Inform, zxid, record(zxid)));
         }
-        self.say(link, &Packet::with(PacketKind::Proposal, zxid, record(zxid)));
-        self.say(link, &Packet::bare(PacketKind::Commit, zxid));
+        self.receive(link, &Packet::with(PacketKind::Proposal, zxid, record(zxid)));
+        self.receive(link, &Packet::bare(PacketKind::Commit, zxid));
     }
 
     pub fn current_epoch(&self) -> i64 {
@@ -300,14 +300,14 @@ impl Rig {
     }
 }
 
-/// What a learner says first, with the epoch it has promised.
-pub fn hello(kind: PacketKind, server: i64, accepted: i64) -> Packet {
+/// A learner's first packet, with the epoch it has promised.
+pub fn learner_info(kind: PacketKind, server: i64, accepted: i64) -> Packet {
     let info = LearnerInfo { server: ServerId(server), protocol_version: PROTOCOL_VERSION, config_version: 0 };
     Packet::with(kind, Zxid::begin_of(accepted), info.encode())
 }
 
-/// And second.
-pub fn promise(last: i64, current: i32) -> Packet {
+/// A learner's second packet.
+pub fn ack_epoch(last: i64, current: i32) -> Packet {
     Packet::with(PacketKind::AckEpoch, Zxid(last), AckEpoch { current_epoch: current }.encode())
 }
 

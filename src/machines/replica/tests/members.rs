@@ -13,7 +13,7 @@ use ringkeeper_wire::codec::{Writer, txn};
 
 use super::*;
 
-/// What a member hears next.
+/// The next event for a member.
 enum News {
     Disk(DiskNews),
     Epoch(EpochFile, i64),
@@ -30,24 +30,24 @@ type Held = (usize, LinkId, Vec<u8>);
 struct Wire {
     port: PeerPort,
     ends: [(usize, LinkId); 2],
-    /// What either end has sent.
+    /// The bytes that either end has sent.
     sent: [Vec<u8>; 2],
 }
 
 pub struct Members {
     pub replicas: Vec<Replica>,
     pub now_ms: u64,
-    /// What the shard of each was told.
+    /// The mail for each member's shard.
     told: Vec<Vec<ToShard>>,
-    /// What the audit log of each was told.
+    /// The entries for each member's audit log.
     pub audited: [Vec<Audited>; 2],
-    /// Sessions whose clients are heard at each.
+    /// The sessions that are touched at each member.
     pub alive: Vec<BTreeSet<SessionId>>,
     news: VecDeque<(usize, News)>,
     wires: Vec<Wire>,
     accepted: u64,
     parted: bool,
-    /// What either sends over the quorum port waits, if it is held.
+    /// For each member that is held: the bytes that it has sent over the quorum port.
     held: [Option<Vec<Held>>; 2],
 }
 
@@ -106,7 +106,7 @@ impl Members {
         let end = self.now_ms + ms;
         while self.now_ms < end {
             self.tick();
-            self.settle();
+            self.run_until_idle();
         }
     }
 
@@ -136,7 +136,7 @@ impl Members {
     }
 
     /// Everything under way arrives; no time passes.
-    pub fn settle(&mut self) {
+    pub fn run_until_idle(&mut self) {
         while self.step() {}
     }
 
@@ -233,26 +233,26 @@ impl Members {
         for wire in std::mem::take(&mut self.wires) {
             wire.ends.into_iter().for_each(|(at, link)| self.news.push_back((at, News::Closed(link))));
         }
-        self.settle();
+        self.run_until_idle();
     }
 
     pub fn join(&mut self) {
         self.parted = false;
     }
 
-    /// What this one sends the other over the quorum port waits from now on.
+    /// From now on this member's bytes on the quorum port are held back.
     pub fn hold(&mut self, at: usize) {
         self.held[at] = Some(Vec::new());
     }
 
-    /// All of it arrives, in one piece.
-    pub fn let_speak(&mut self, at: usize) {
+    /// The bytes that were held back arrive, in one piece.
+    pub fn release(&mut self, at: usize) {
         let held = self.held[at].take().unwrap_or_default();
         self.news.extend(held.into_iter().map(|(other, link, chunk)| (other, News::Bytes(link, chunk.into()))));
-        self.settle();
+        self.run_until_idle();
     }
 
-    /// Everything the follower has sent its leader over the link that stands.
+    /// Everything the follower has sent its leader over the present link.
     pub fn packets(&self) -> Vec<Packet> {
         let wire = self.wires.iter().rfind(|wire| wire.port == PeerPort::Quorum);
         let (mut rest, mut packets) = (wire.map_or(&[][..], |wire| &wire.sent[0]), Vec::new());
@@ -272,7 +272,7 @@ impl Members {
             .collect()
     }
 
-    /// What the leader has proposed, as type code and session.
+    /// The leader's proposals, as type code and session.
     pub fn logged(&self) -> Vec<(i32, SessionId)> {
         let ensemble = self.replicas[LEADER].member();
         let all = ensemble.history().above(Zxid::ZERO);
@@ -292,7 +292,7 @@ impl Members {
     /// A client with a new session, which it keeps alive.
     pub fn client(&mut self, at: usize, slot: u32, timeout_ms: i32) -> (Origin, SessionId) {
         let origin = self.connect(at, slot, SessionId::NONE, timeout_ms);
-        self.settle();
+        self.run_until_idle();
         match self.answers(at, origin)[..] {
             [AnswerKind::Granted { session, .. }] => {
                 self.alive[at].insert(session);
@@ -323,7 +323,7 @@ impl Members {
         self.mail(at, ToReplica::Gone { origin, session });
     }
 
-    /// What a connection was answered since it was last asked about.
+    /// The answers for a connection since the last call.
     pub fn answers(&mut self, at: usize, to: Origin) -> Vec<AnswerKind> {
         let mut found = Vec::new();
         for mail in &mut self.told[at] {
@@ -336,7 +336,7 @@ impl Members {
         found
     }
 
-    /// Those, as texts: `3 ok`, `4 EphemeralOnLocalSession`, `granted`, `hangup`.
+    /// [`Members::answers`] as texts: `3 ok`, `4 EphemeralOnLocalSession`, `granted`, `hangup`.
     pub fn texts(&mut self, at: usize, to: Origin) -> Vec<String> {
         let text = |kind: AnswerKind| match kind {
             AnswerKind::Reply { xid, error: None, body: Body::Encoded(bytes) } => format!("{} {bytes:?}", xid.0),
@@ -348,7 +348,7 @@ impl Members {
         self.answers(at, to).into_iter().map(text).collect()
     }
 
-    /// What the shard was told of whom to serve since it was last asked about.
+    /// The changes of service that the shard was told since the last call.
     pub fn served(&mut self, at: usize) -> Vec<Service> {
         let mut found = Vec::new();
         self.told[at].retain(|mail| match mail {

@@ -1,4 +1,4 @@
-//! The whole replica on an empty disk: what no part of it can be asked alone.
+//! The whole replica on an empty disk: behaviour that no part of it shows alone.
 
 mod audit;
 mod capacity;
@@ -63,7 +63,7 @@ fn connect(replica: &mut Replica, slot: u32, session: SessionId, timeout_ms: i32
 }
 
 /// Everything has been read up to `now`, and time passes.
-fn heard_nothing(replica: &mut Replica, now: Now) {
+fn tick_without_touches(replica: &mut Replica, now: Now) {
     replica.on_mail(
         ToReplica::Heard { shard: SHARD, sessions: Vec::new(), through: now.mono },
         now,
@@ -88,38 +88,45 @@ fn a_session_has_its_whole_timeout_from_the_mail_that_brought_it() {
     connect(&mut replica, 0, SessionId::NONE, 200, at(5099));
     let session = only_session(&replica);
     for ms in (5099..5299).step_by(25) {
-        heard_nothing(&mut replica, at(ms));
+        tick_without_touches(&mut replica, at(ms));
         assert!(
             !replica.core.sessions.is_closing(session) && replica.core.sessions.contains(session),
             "expired at {ms}"
         );
     }
-    // The same for a renewal, and for what a shard has heard.
+    // The same for a renewal, and for a shard's touches.
     connect(&mut replica, 1, session, 200, at(9299));
     for ms in (9299..9499).step_by(25) {
-        heard_nothing(&mut replica, at(ms));
+        tick_without_touches(&mut replica, at(ms));
         assert!(replica.core.sessions.contains(session), "expired at {ms}");
     }
-    let heard = ToReplica::Heard { shard: SHARD, sessions: vec![(session, at(14_499).mono)], through: at(14_499).mono };
-    replica.on_mail(heard, at(14_499), &mut Effects::default());
+    let touches =
+        ToReplica::Heard { shard: SHARD, sessions: vec![(session, at(14_499).mono)], through: at(14_499).mono };
+    replica.on_mail(touches, at(14_499), &mut Effects::default());
     for ms in (14_499..14_699).step_by(25) {
-        heard_nothing(&mut replica, at(ms));
+        tick_without_touches(&mut replica, at(ms));
         assert!(replica.core.sessions.contains(session), "expired at {ms}");
     }
     for ms in (14_699..15_000).step_by(25) {
-        heard_nothing(&mut replica, at(ms));
+        tick_without_touches(&mut replica, at(ms));
     }
     assert!(!replica.core.sessions.contains(session), "and no more than that");
 }
 
-/// What waits for a disk that does not answer does not grow for ever, and the server goes on when it does.
+#[derive(PartialEq)]
+enum DiskMode {
+    Answers,
+    Stalls,
+}
+
+/// The queue for a disk that does not answer is bounded, and the server goes on when it does.
 #[test]
-fn a_lone_server_turns_clients_away_when_too_much_waits_for_its_disk() {
+fn a_standalone_server_turns_clients_away_when_too_much_waits_for_its_disk() {
     let settings = Settings { segment_bytes: 16 << 10, ..settings_of(None) };
     let Booted { mut replica, effects: mut out, .. } = boot(&NoMedia, settings, 1, at(0)).unwrap();
-    let turn = |replica: &mut Replica, out: &mut Effects, disk_answers: bool| {
+    let turn = |replica: &mut Replica, out: &mut Effects, disk: DiskMode| {
         replica.on_turn_end(at(1), out);
-        while disk_answers && !out.disk.is_empty() {
+        while disk == DiskMode::Answers && !out.disk.is_empty() {
             for effect in std::mem::take(&mut out.disk) {
                 if let Some(news) = effect.done() {
                     replica.on_disk(news, at(1), out);
@@ -133,7 +140,7 @@ fn a_lone_server_turns_clients_away_when_too_much_waits_for_its_disk() {
         entries.filter_map(|entry| entry.answer).map(|answer| answer.kind).collect::<Vec<_>>()
     };
     let origin = connect(&mut replica, 0, SessionId::NONE, 40_000, at(1));
-    assert!(matches!(turn(&mut replica, &mut out, true)[..], [AnswerKind::Granted { .. }]));
+    assert!(matches!(turn(&mut replica, &mut out, DiskMode::Answers)[..], [AnswerKind::Granted { .. }]));
     let session = only_session(&replica);
     let write = |replica: &mut Replica, out: &mut Effects, xid: i32| {
         let mut body = Vec::new();
@@ -148,14 +155,14 @@ fn a_lone_server_turns_clients_away_when_too_much_waits_for_its_disk() {
     let mut turned_away = 0;
     for xid in 0..200 {
         write(&mut replica, &mut out, xid);
-        let told = turn(&mut replica, &mut out, false);
+        let told = turn(&mut replica, &mut out, DiskMode::Stalls);
         turned_away += told.iter().filter(|kind| matches!(kind, AnswerKind::Hangup)).count();
     }
     assert!(turned_away > 100 && replica.core.journal.queued_batches() <= limits::JOURNAL_BATCHES_MAX + 1);
-    let answered = turn(&mut replica, &mut out, true).len();
+    let answered = turn(&mut replica, &mut out, DiskMode::Answers).len();
     assert_eq!(answered + turned_away, 200);
     write(&mut replica, &mut out, 200);
-    assert!(matches!(turn(&mut replica, &mut out, true)[..], [AnswerKind::Reply { error: None, .. }]));
+    assert!(matches!(turn(&mut replica, &mut out, DiskMode::Answers)[..], [AnswerKind::Reply { error: None, .. }]));
 }
 
 const VIEW: &str = "server.1=a:1:2:participant;0.0.0.0:3\nserver.2=b:1:2:participant\nversion=0";
@@ -183,7 +190,7 @@ fn a_member_shows_the_members_outside_the_digest() {
     assert_eq!(alone.tree().get(path::CONFIG).unwrap().data(), Some(&b""[..]));
 }
 
-/// What tests do to a replica behind its driver's back.
+/// Access to a replica behind its driver's back.
 impl Replica {
     fn member(&self) -> &Member {
         self.member.as_ref().expect("a member")

@@ -1,10 +1,10 @@
-//! What is special about a member without a vote: when it looks for a leader, and that it may do without a journal.
+//! An observer: when it looks for a leader, and that it may do without a journal.
 
 use ringkeeper_wire::base::ServerId;
 use ringkeeper_wire::codec::peer::{AckEpoch, Packet, PacketKind};
 use ringkeeper_zab::View;
 
-use super::member_rig::{Rig, kinds, promise, record};
+use super::member_rig::{Rig, ack_epoch, kinds, record};
 use super::*;
 
 const VIEW: &str = "server.1=a:1:2:participant;0.0.0.0:3\nserver.2=b:1:2:participant\nserver.3=c:1:2:participant\n\
@@ -15,7 +15,7 @@ fn observer() -> EnsembleSettings {
     EnsembleSettings { me: ServerId(9), view: View::parse(VIEW).unwrap().into(), observer: true, ..member() }
 }
 
-fn looks(rig: &Rig) -> bool {
+fn is_looking(rig: &Rig) -> bool {
     rig.replica.member().is_looking()
 }
 
@@ -33,12 +33,12 @@ fn an_observer_waits_before_it_looks_for_a_leader_again_and_before_it_dials() {
             rig.wait(10);
         }
         dialled_after.push(rig.ms);
-        let (link, _) = rig.greet(1);
-        rig.say(link, &Packet::bare(PacketKind::Diff, Zxid::ZERO));
+        let (link, _) = rig.handshake(1);
+        rig.receive(link, &Packet::bare(PacketKind::Diff, Zxid::ZERO));
         rig.finish(link, 1);
         rig.lost(link);
         let lost_at = rig.ms;
-        while !looks(&rig) {
+        while !is_looking(&rig) {
             rig.wait(10);
         }
         looked_after.push(rig.ms - lost_at);
@@ -55,7 +55,7 @@ fn a_voter_does_not_wait() {
     let mut rig = Rig::new(settings);
     let link = rig.follow(2, 1, 3);
     rig.lost(link);
-    assert!(looks(&rig));
+    assert!(is_looking(&rig));
 }
 
 #[test]
@@ -68,7 +68,7 @@ fn a_leader_that_does_not_listen_yet_is_dialled_a_few_times() {
     for attempt in 1..=5 {
         assert_eq!(rig.dials.len(), attempt);
         rig.lost(rig.dials[attempt - 1].0);
-        assert_eq!(looks(&rig), attempt == 5);
+        assert_eq!(is_looking(&rig), attempt == 5);
         rig.wait(150);
         assert!(attempt == 5 || rig.dials.len() == attempt);
         rig.wait(50);
@@ -82,13 +82,13 @@ fn an_observer_that_does_not_log_goes_on_from_memory() {
     assert_eq!((rig.logged, rig.replica.last_committed()), (0, Zxid(ONE + 5)));
     assert_eq!(rig.current_epoch(), 0, "the disk has no history that the epoch could vouch for");
     rig.lost(link);
-    // The next leader hears how far it is, not how far its disk is.
+    // The next leader is told how far its memory is, not how far its disk is.
     rig.elect(2);
-    let (link, said) = rig.greet(2);
-    assert_eq!(said, promise(ONE + 5, 0));
-    rig.say(link, &Packet::bare(PacketKind::Diff, Zxid(ONE + 6)));
-    rig.say(link, &Packet::with(PacketKind::Proposal, Zxid(ONE + 6), record(Zxid(ONE + 6))));
-    rig.say(link, &Packet::bare(PacketKind::Commit, Zxid(ONE + 6)));
+    let (link, reported) = rig.handshake(2);
+    assert_eq!(reported, ack_epoch(ONE + 5, 0));
+    rig.receive(link, &Packet::bare(PacketKind::Diff, Zxid(ONE + 6)));
+    rig.receive(link, &Packet::with(PacketKind::Proposal, Zxid(ONE + 6), record(Zxid(ONE + 6))));
+    rig.receive(link, &Packet::bare(PacketKind::Commit, Zxid(ONE + 6)));
     rig.finish(link, 2);
     rig.commit(link, 2 * ONE + 1);
     assert_eq!((rig.logged, rig.replica.last_committed()), (0, Zxid(2 * ONE + 1)));
@@ -102,27 +102,28 @@ fn what_an_observer_that_does_not_log_is_sent_as_a_whole_is_on_disk() {
     let from = leader.follow(2, 1, 4);
     leader.sent(from);
     rig.elect(1);
-    let (link, _) = rig.greet(1);
+    let (link, _) = rig.handshake(1);
     // The state of another member at its fourth transaction.
     let state =
         ringkeeper_state::snapshot::StreamChunks::new(&leader.replica.core.tree, leader.replica.core.sessions.iter());
-    rig.say(link, &Packet::bare(PacketKind::Snap, Zxid(ONE + 4)));
+    rig.receive(link, &Packet::bare(PacketKind::Snap, Zxid(ONE + 4)));
     for bytes in state {
-        rig.hear(link, &bytes);
+        rig.receive_bytes(link, &bytes);
     }
     rig.finish(link, 1);
     assert_eq!(rig.disk.snapshots.keys().last(), Some(&Zxid(ONE + 4)));
     assert_eq!(rig.current_epoch(), 1, "now it can");
     rig.commit(link, ONE + 5);
     assert_eq!((rig.logged, rig.replica.last_durable()), (0, Zxid(ONE + 4)));
-    // A leader that wants to cut what only memory has: there is no such point on the disk, and it comes as a whole again.
+    // A leader that wants to cut what only memory has: there is no such point on the disk, and it comes as a whole
+    // again.
     rig.lost(link);
     rig.elect(1);
-    let (link, said) = rig.greet(2);
-    assert_eq!(said, promise(ONE + 5, 1));
-    rig.say(link, &Packet::bare(PacketKind::Trunc, Zxid(ONE + 2)));
-    let (_, said) = rig.greet(2);
-    assert_eq!(kinds(&[said]), [(PacketKind::AckEpoch, -1)]);
+    let (link, reported) = rig.handshake(2);
+    assert_eq!(reported, ack_epoch(ONE + 5, 1));
+    rig.receive(link, &Packet::bare(PacketKind::Trunc, Zxid(ONE + 2)));
+    let (_, reported) = rig.handshake(2);
+    assert_eq!(kinds(&[reported]), [(PacketKind::AckEpoch, -1)]);
 }
 
 #[test]
@@ -132,20 +133,21 @@ fn an_observer_that_logs_has_on_disk_what_it_has_in_memory() {
     assert_eq!((rig.logged, rig.replica.last_durable(), rig.current_epoch()), (5, Zxid(ONE + 5), 1));
     rig.lost(link);
     rig.elect(2);
-    assert_eq!(rig.greet(2).1, promise(ONE + 5, 1));
+    assert_eq!(rig.handshake(2).1, ack_epoch(ONE + 5, 1));
 }
 
-/// A leader that never came to lead, or a stranger in a voter's name, had it promise a later epoch than the voters have.
+/// A leader that never came to lead, or a hostile peer in a voter's name, had it promise a later epoch than the voters
+/// have.
 #[test]
 fn an_observer_follows_whoever_leads_whatever_it_has_promised() {
     let mut rig = Rig::new(observer());
     rig.elect(1);
-    let (link, _) = rig.greet(9);
+    let (link, _) = rig.handshake(9);
     rig.lost(link);
     rig.elect(2);
-    let (link, said) = rig.greet(3);
-    assert_eq!(said, promise(0, AckEpoch::PROMISED_BEFORE));
-    rig.say(link, &Packet::bare(PacketKind::Diff, Zxid::ZERO));
+    let (link, reported) = rig.handshake(3);
+    assert_eq!(reported, ack_epoch(0, AckEpoch::PROMISED_BEFORE));
+    rig.receive(link, &Packet::bare(PacketKind::Diff, Zxid::ZERO));
     rig.finish(link, 3);
     assert_eq!((rig.epochs.last(), rig.current_epoch()), (Some(&(EpochFile::Current, 3)), 3));
 }

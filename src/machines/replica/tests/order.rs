@@ -1,4 +1,4 @@
-//! What members promise about the order of what they tell each other, in whatever pieces it is read.
+//! The order of the packets between members, in whatever pieces they are read.
 
 use ringkeeper_state::mail::Service;
 use ringkeeper_wire::codec::opcode::OpCode;
@@ -8,7 +8,7 @@ use super::members::*;
 use super::*;
 
 /// An acknowledgement that completes a quorum and a sync beside it, read at once: the commit goes first. A client here
-/// would get its answers in the wrong order, and a learner of the reference, which pairs commits with its queue by
+/// would get its answers in the wrong order, and Apache's learner, which pairs commits with its queue by
 /// position, would never answer anybody again.
 #[test]
 fn a_sync_is_answered_behind_the_commit_that_came_with_it() {
@@ -24,11 +24,11 @@ fn a_sync_is_answered_behind_the_commit_that_came_with_it() {
         if !is_behind {
             sync(&mut members);
         }
-        members.settle();
+        members.run_until_idle();
         if is_behind {
             sync(&mut members);
         }
-        members.let_speak(FOLLOWER);
+        members.release(FOLLOWER);
         let told = members.texts(FOLLOWER, client.0);
         assert!(told.len() == 2 && told[0] == format!("{first} ok"), "{told:?}");
     }
@@ -46,18 +46,18 @@ fn a_commit_in_front_of_uptodate_belongs_to_the_synchronization() {
     members.part();
     let write = |members: &mut Members, xid: i32| {
         members.submit(LEADER, client, xid, OpCode::Create, create(&format!("/{xid}"), 0));
-        members.settle();
+        members.run_until_idle();
     };
     write(&mut members, 1);
     members.join();
     members.run_until(|members| members.packets().iter().any(|packet| packet.kind == PacketKind::AckEpoch));
     members.hold(FOLLOWER); // Its ACK of NEWLEADER.
-    members.settle();
+    members.run_until_idle();
     members.hold(LEADER);
     write(&mut members, 2);
-    members.let_speak(FOLLOWER);
+    members.release(FOLLOWER);
     members.served(FOLLOWER);
-    members.let_speak(LEADER);
+    members.release(LEADER);
     assert_eq!(members.served(FOLLOWER), [Service::Everybody]);
     write(&mut members, 3);
     let follower = &members.replicas[FOLLOWER];

@@ -153,21 +153,21 @@ fn a_client_that_has_seen_more_is_not_let_in() {
 }
 
 #[test]
-fn clients_of_the_read_only_mode_are_hung_up_on_when_a_leader_is_found() {
+fn clients_of_the_read_only_mode_are_disconnected_when_a_leader_is_found() {
     let mut members = parted(|_| {});
     let client = members.client(FOLLOWER, 1, 60_000);
     members.served(FOLLOWER);
     members.join();
     members.run(10_000);
     assert_eq!(members.services(), [Service::Everybody; 2]);
-    // The shard closes every connection at the first of them, and before it hears of the second.
+    // The shard closes every connection at the first of them, and before it receives the second.
     assert_eq!(members.served(FOLLOWER), [Service::Nobody, Service::Everybody]);
     let again = members.connect(FOLLOWER, 2, client.1, 60_000);
-    members.settle();
+    members.run_until_idle();
     assert_eq!(members.texts(FOLLOWER, again), ["refused"], "its session was the read-only server's");
 }
 
-/// The leader logs what its follower never hears of; alone, it shows what is committed and not its own tail.
+/// The leader logs what its follower never receives; alone, it shows what is committed and not its own tail.
 #[test]
 fn what_was_never_committed_is_not_shown() {
     let mut members = Members::serving(read_only);
@@ -177,7 +177,7 @@ fn what_was_never_committed_is_not_shown() {
     let committed = members.replicas[LEADER].last_committed();
     members.hold(LEADER);
     members.submit(LEADER, client, 2, OpCode::Create, create("/lost", 0));
-    members.settle();
+    members.run_until_idle();
     members.part();
     members.run(6000);
     assert_eq!(members.services()[LEADER], Service::ReadOnly);

@@ -25,14 +25,14 @@ fn clients_that_come_to_both_at_once_get_sessions_of_their_own() {
         let mut given = BTreeSet::new();
         for slot in 0..20 {
             let origins = [FOLLOWER, LEADER].map(|at| (at, members.connect(at, slot, SessionId::NONE, 1000)));
-            members.settle();
+            members.run_until_idle();
             for (at, origin) in origins {
                 let [AnswerKind::Granted { session, .. }] = members.answers(at, origin)[..] else { panic!("{ids:?}") };
                 assert!(given.insert(session) && session.server() == ids[at] as u8, "{session} of {ids:?}");
                 // The first is the write of a local session, if there are any; the second upgrades it.
                 members.submit(at, (origin, session), 1, OpCode::Create, create(&format!("/p{session}"), 0));
                 members.submit(at, (origin, session), 2, OpCode::Create, create(&format!("/e{session}"), 1));
-                members.settle();
+                members.run_until_idle();
                 assert_eq!(members.texts(at, origin), ["1 ok", "2 ok"], "{ids:?}");
                 assert_eq!(members.replicas[LEADER].tree().ephemeral_count_of(session), 1);
             }
@@ -54,7 +54,7 @@ fn the_leader_makes_no_session_whose_id_is_alive() {
         assert_eq!(members.texts(FOLLOWER, twin), ["hangup"]);
         assert!(members.replicas.iter().all(|replica| replica.live_sessions() == before));
         members.submit(at, holder, 1, OpCode::Create, create("/lock", 1));
-        members.settle();
+        members.run_until_idle();
         assert_eq!(members.texts(at, holder.0), ["1 ok"]);
     }
 }

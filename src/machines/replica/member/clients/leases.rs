@@ -200,7 +200,7 @@ impl Leases {
         }
     }
 
-    /// Whether this member has had no news of a quorum for longer than any client would put up with for sure.
+    /// Whether this member has had no news of a quorum for longer than the shortest lease.
     pub fn is_out_of_touch(&self, now: Instant) -> bool {
         now.millis_since(self.led) > limits::LEASE_FLOOR_MS
     }

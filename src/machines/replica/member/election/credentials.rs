@@ -114,28 +114,34 @@ fn next(own: Option<Identity>, all: &[Carries], has_quorum: bool, fresh: Ensembl
 mod tests {
     use super::*;
 
-    fn has(id: u64, is_agreed: bool) -> Option<Identity> {
-        Some(Identity { id: EnsembleId::of_chance(id), is_agreed })
+    fn proposed(id: u64) -> Option<Identity> {
+        Some(Identity { id: EnsembleId::of_chance(id), is_agreed: false })
     }
 
-    fn after(own: Option<Identity>, others: &[Carries], has_quorum: bool) -> Option<Identity> {
-        next(own, &[&[Carries::Now(own)], others].concat(), has_quorum, EnsembleId::of_chance(99))
+    fn agreed(id: u64) -> Option<Identity> {
+        Some(Identity { id: EnsembleId::of_chance(id), is_agreed: true })
+    }
+
+    fn after(own: Option<Identity>, others: &[Carries]) -> Option<Identity> {
+        let all = [&[Carries::Now(own)], others].concat();
+        let has_quorum = all.iter().filter(|it| matches!(it, Carries::Now(_))).count() * 2 > all.len();
+        next(own, &all, has_quorum, EnsembleId::of_chance(99))
     }
 
     #[test]
     fn an_identity_is_agreed_when_all_that_can_carry_it_have_it() {
-        let (none, proposed) = (Carries::Now(None), Carries::Now(has(99, false)));
-        assert_eq!(after(None, &[none, none], true), has(99, false));
-        assert_eq!(after(has(99, false), &[proposed, none], true), has(99, false));
-        assert_eq!(after(has(99, false), &[proposed, Carries::Never], true), has(99, true));
-        assert_eq!(after(None, &[Carries::Never, Carries::Never], false), None);
+        let (none, carries) = (Carries::Now(None), Carries::Now(proposed(99)));
+        assert_eq!(after(None, &[none, none]), proposed(99));
+        assert_eq!(after(proposed(99), &[carries, none]), proposed(99));
+        assert_eq!(after(proposed(99), &[carries, Carries::Never]), agreed(99));
+        assert_eq!(after(None, &[Carries::Never, Carries::Never]), None);
     }
 
     #[test]
     fn a_leader_without_one_takes_what_the_others_have() {
-        let [three, five] = [3, 5].map(|id| Carries::Now(has(id, true)));
-        assert_eq!(after(None, &[Carries::Now(has(3, false)), Carries::Now(None)], true), has(3, false));
-        assert_eq!(after(has(7, false), &[Carries::Now(has(7, false)), three], true), has(3, true));
-        assert_eq!(after(None, &[five, three, three, Carries::Never], true), has(3, true));
+        let [three, five] = [3, 5].map(|id| Carries::Now(agreed(id)));
+        assert_eq!(after(None, &[Carries::Now(proposed(3)), Carries::Now(None)]), proposed(3));
+        assert_eq!(after(proposed(7), &[Carries::Now(proposed(7)), three]), agreed(3));
+        assert_eq!(after(None, &[five, three, three, Carries::Never]), agreed(3));
     }
 }

@@ -12,10 +12,10 @@ use ringkeeper_wire::base::{Epoch, LinkId, ServerId, Zxid, limits};
 use ringkeeper_wire::codec::stamp::{EnsembleId, Identity};
 use ringkeeper_wire::codec::vote::{Notification, PeerState};
 use ringkeeper_zab::card::Key;
-use ringkeeper_zab::{ElectionEffect, LeaderEffect, LearnerEffect, MasterEffect, MeshEffect};
+use ringkeeper_zab::{ElectionEffect, MeshEffect};
 
 use super::Member;
-use super::events::{Context, Step};
+use super::events::{Context, LastStep};
 use super::links::LinkKind;
 use super::role::Role;
 use crate::replica::core::Leeway;
@@ -259,17 +259,11 @@ impl Member {
 
     /// Ends the role and closes its links. Clients stay.
     pub(super) fn end_role(&mut self, cx: &mut Context<'_>) {
-        // Bytes that are queued for these links still leave, and commits are still carried out. Other steps are
-        // dropped.
         for step in cx.steps.end_role() {
             match step {
-                Step::Leader(LeaderEffect::Learner(MasterEffect::Send { link, bytes }))
-                | Step::Master(MasterEffect::Send { link, bytes }) => {
-                    cx.out.peer.push(PeerEffect::Send { link, bytes })
-                }
-                Step::Learner(LearnerEffect::Send { bytes }) => self.role.following().connection.send(bytes, cx.out),
-                Step::Leader(LeaderEffect::Commit { zxid, record }) => self.on_quorum(zxid, record, cx.core),
-                _ => {}
+                LastStep::SendToLearner { link, bytes } => cx.out.peer.push(PeerEffect::Send { link, bytes }),
+                LastStep::SendToLeader { bytes } => self.role.following().connection.send(bytes, cx.out),
+                LastStep::Commit { zxid, record } => self.on_quorum(zxid, record, cx.core),
             }
         }
         if let Role::Leading(leader) = std::mem::replace(&mut self.role, Role::Resting) {

@@ -275,7 +275,7 @@ impl Member {
         self.may_vote = true;
         let Role::Following(following) = &mut self.role else {
             if epoch > self.epochs.current() || self.epochs.is_doubtful {
-                // The leader is gone, but the epoch is current with the snapshot: the epoch file has to follow.
+                // The snapshot has made the epoch current, so the epoch file has to follow.
                 self.epochs.write(EpochFile::Current, epoch, cx.out);
             }
             return self.look_when_at_rest(cx); // The leader is gone meanwhile.

@@ -115,7 +115,7 @@ impl Membership {
     /// Makes `view` the active list, in the settings and on disk.
     pub fn activate(&mut self, view: &View, settings: &mut EnsembleSettings, cx: &mut Context<'_>) {
         let view = Arc::new(view.with_hosts_of(&settings.view));
-        let reconfig = settings.reconfig.as_mut().expect("other lists are heard of only where the list may change");
+        let reconfig = settings.reconfig.as_mut().expect("other lists are accepted only where the list may change");
         tracing::info!(servers = view.to_text(), "a new list of servers is active");
         match view.members.get(&settings.me) {
             Some(own) => reconfig.own = own.clone(),
