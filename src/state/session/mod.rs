@@ -4,20 +4,20 @@
 //!
 //! Does not know: connections, znodes, or how a closeSession gets committed; it only says who must go.
 
+mod clock;
 mod ended;
 mod former;
-mod hearing;
 mod ids;
 mod local;
 mod password;
 mod table;
 
+pub use clock::HearingClock;
 pub use ended::Ended;
 #[doc(hidden)]
 pub use former::password;
 #[doc(hidden)]
 pub use former::password_is;
-pub use hearing::HearingClock;
 pub use ids::{HighestIds, SessionIds};
 pub use local::{LocalSessions, Upgrading};
 pub use password::Passwords;
