@@ -18,7 +18,6 @@ mod packed_tests;
 pub mod packing;
 mod recover;
 mod restart;
-mod supply;
 mod walk;
 mod writer;
 #[cfg(any(test, feature = "testing"))]

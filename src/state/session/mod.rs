@@ -5,7 +5,6 @@
 //! Does not know: connections, znodes, or how a closeSession gets committed; it only says who must go.
 
 mod clock;
-mod ended;
 mod former;
 mod ids;
 mod local;
@@ -13,12 +12,11 @@ mod password;
 mod table;
 
 pub use clock::HearingClock;
-pub use ended::Ended;
 #[doc(hidden)]
 pub use former::password;
 #[doc(hidden)]
 pub use former::password_is;
 pub use ids::{HighestIds, SessionIds};
-pub use local::{LocalSessions, Upgrading};
+pub use local::{Ended, LocalSessions, Upgrading};
 pub use password::Passwords;
 pub use table::{Owner, SessionTable};

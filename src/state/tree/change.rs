@@ -1,8 +1,11 @@
-//! One change of a tree. The replica's tree makes them from transactions, and the shards' trees follow.
+//! One change of a tree. The replica's tree makes them from transactions, and the shards' trees follow them
+//! ([`Tree::absorb`]).
 
-use ringkeeper_wire::base::{AclList, SessionId, Zxid};
+use ringkeeper_wire::base::{AclList, SessionId, Zxid, path};
 
-use super::slab::Offer;
+use super::acl_table::Entry;
+use super::slab::{NIL, Offer};
+use super::store::Tree;
 use super::znode::{AclId, Znode};
 
 #[derive(Clone, Debug)]
@@ -50,4 +53,50 @@ pub enum Change {
     SessionClosed {
         session: SessionId,
     },
+}
+
+impl Tree {
+    /// Makes one change that the replica's tree has made.
+    ///
+    /// # Panics
+    /// If the change does not fit this tree: from then on this copy would be wrong.
+    pub fn absorb(&mut self, change: &Change) {
+        match change {
+            Change::Insert { node, parent_cversion, parent_pzxid } => {
+                let parent = path::parent_of_bytes(node.path_bytes()).and_then(|parent| self.slot_of_parent(parent));
+                let parent = parent.expect("a parent is inserted before its child");
+                self.set_stat(parent, *parent_pzxid, *parent_cversion);
+                let hash = self.names.hash(node.path_bytes());
+                self.link(hash, node.clone(), node.czxid(), 0, parent);
+            }
+            Change::Remove { node, parent_pzxid } => {
+                let slot = self.followed(node);
+                let parent = self.slab.at(slot).parent;
+                assert!(parent != NIL, "the root is never removed");
+                self.unlink(slot);
+                self.raise_to(parent, *parent_pzxid);
+            }
+            Change::SetData { node, slot } => {
+                self.expect_in(*slot);
+                self.replace(self.followed(node), node.clone());
+            }
+            Change::SetAcl { node } | Change::Usage { node } => {
+                let slot = self.followed(node);
+                self.replace(slot, node.clone());
+            }
+            Change::DefineAcl { id, list } => self.acls.set(*id, Some(Entry { list: list.clone(), users: 0 })),
+            Change::ForgetAcl { id } => self.acls.set(*id, None),
+            Change::Share(offer) => self.slab.accept(offer),
+            Change::SessionOpened { .. } | Change::SessionClosed { .. } => {}
+        }
+    }
+
+    fn followed(&self, node: &Znode) -> u32 {
+        self.slot_of_bytes(node.path_bytes()).expect("a znode is inserted before it changes")
+    }
+
+    fn raise_to(&mut self, slot: u32, pzxid: Zxid) {
+        let cversion = self.slab.family(self.slab.at(slot)).cversion;
+        self.set_stat(slot, pzxid, cversion);
+    }
 }

@@ -10,30 +10,26 @@
 //! | `slab`, `names` | the index: slots threaded into lists of children, and paths to slots |
 //! | `store` | [`Tree`] and its reads |
 //! | `edit` | the few ways the index changes, each undoable and seen by an open snapshot |
-//! | `apply`, `absorb` | a transaction, planned; its changes, followed |
-//! | `quota`, `digest`, `acl_table` | what `apply` keeps true beside the znodes |
-//! | `weight` | the memory that it takes |
+//! | `apply`, `change` | from a transaction to its changes; how a shard's tree follows them |
+//! | `quota`, `digest`, `acl_table` | what `apply` maintains beside the znodes |
+//! | `weight` | the memory that a tree takes |
 //! | `ephemerals` | what a session owns, all of it or in slices |
 //! | `listing` | a znode's children of one moment, in slices |
-//! | `image` | the znodes of one moment, to be sent to somebody |
-//! | `info` | znodes for an operator's eyes, in slices |
-//! | `walk`, `loader` | an exact snapshot in slices, and the way back |
-//! | `acl`, `auth`, `ip` | who may do what |
+//! | `info` | znodes for the console, in slices |
+//! | `snapshot`, `loader` | the znodes of one moment, for a file or a learner; a tree built from them |
+//! | `acl`, `auth`, `ip` | permissions and identities |
 //!
 //! Does not know: who is asking, what a session is doing, or what is durable.
 
-mod absorb;
 pub mod acl;
 mod acl_table;
 mod apply;
 pub mod auth;
 mod change;
-mod descent;
 mod digest;
 mod edit;
 mod ephemerals;
 mod former;
-mod image;
 mod info;
 mod ip;
 mod listing;
@@ -52,14 +48,13 @@ mod znode;
 pub use change::Change;
 pub use digest::of as digest_of;
 pub use ephemerals::EphemeralWalk;
-pub use image::TreeImage;
 pub use info::{Guards, ZnodeInfo};
 pub use listing::Listing;
 pub use loader::TreeLoader;
 pub use prefetch::PREFETCHED;
 pub use quota::{Limits, QuotaView, Usage, is_dead_limit_path};
 pub use store::{Node, Tree};
-pub use walk::SnapshotNode;
+pub use walk::{SnapshotNode, TreeImage};
 pub use weight::{SLOT_BYTES, ZNODE_BYTES};
 #[doc(hidden)]
 pub use znode::TreeRules as OwnerRules;

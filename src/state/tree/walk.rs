@@ -1,11 +1,12 @@
-//! An exact snapshot, taken in slices while the tree moves on: whatever is about to change and was not
-//! visited yet is put aside first.
+//! The znodes of one moment, read in slices while the tree goes on changing.
+//!
+//! For a snapshot file, a znode that is about to change and has not been visited yet is saved first. For a learner, a [`TreeImage`] shares the unchanged slots with the tree, and gives parents before their children.
 
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 use ringkeeper_wire::base::Zxid;
 
-use super::slab::Slab;
+use super::slab::{NIL, ROOT, Slab};
 use super::store::Tree;
 use super::znode::Znode;
 
@@ -91,6 +92,37 @@ impl Tree {
     /// Gives the snapshot up, if one is open.
     pub fn snapshot_cancel(&mut self) {
         self.walk = None;
+    }
+}
+
+/// The slots at that moment. Those that have not changed since are shared with the tree.
+#[derive(Clone)]
+pub struct TreeImage {
+    slab: Slab,
+    next: u32,
+}
+
+impl Tree {
+    /// As the tree is now. Takes some microseconds for a thousand znodes, and more only of those that have children.
+    ///
+    /// # Panics
+    /// While a savepoint is open: what may yet be undone must not be shown.
+    pub fn picture(&self) -> TreeImage {
+        assert!(!self.undo.is_open(), "a picture inside a savepoint");
+        TreeImage { slab: self.slab.clone(), next: ROOT }
+    }
+}
+
+impl TreeImage {
+    /// The next znode, if there is one. Its parent came before it.
+    pub fn next_znode(&mut self) -> Option<SnapshotNode<'_>> {
+        if self.next == NIL {
+            return None;
+        }
+        let slot = self.slab.at(self.next);
+        self.next = self.slab.following(ROOT, self.next).unwrap_or(NIL);
+        let family = self.slab.family(slot);
+        Some(SnapshotNode { znode: slot.znode(), pzxid: family.pzxid, cversion: family.cversion })
     }
 }
 

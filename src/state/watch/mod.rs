@@ -4,7 +4,6 @@
 //! Does not know: sessions, ACLs or bytes. A watcher is a number. The shard knows its connection, checks the READ
 //! permission, and encodes an event once for all watchers.
 
-mod index;
 mod table;
 
 pub use table::{Mode, WatchTable, Watcher, WatcherKind};

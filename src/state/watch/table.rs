@@ -12,10 +12,9 @@
 //!
 //! A closed connection may have millions of edges. They lose their effect at once, and are removed a few at a time.
 
+use hashbrown::HashTable;
 use ringkeeper_wire::base::{HashSecret, KeyedHash, path};
 use ringkeeper_wire::codec::reply::EventKind;
-
-use super::index::Index;
 
 /// A connection that watches paths: its slot in the shard.
 pub type Watcher = u32;
@@ -491,6 +490,41 @@ impl WatchTable {
             self.path_index.remove(self.hash.of_bytes(gone.path.as_bytes()), path);
             self.bytes -= path_bytes(&gone.path);
             self.free_paths.push(path);
+        }
+    }
+}
+
+const PARTS: usize = 256;
+
+/// A hash table of places in a vector, made of many small ones. A table that is full visits all its entries: one table of two
+/// million watches would stop its core for half a second.
+///
+/// It is never iterated, so its order has no effect.
+#[derive(Debug)]
+struct Index(Box<[HashTable<u32>; PARTS]>);
+
+/// From bits that the table itself does not use first.
+fn part(hash: u64) -> usize {
+    (hash >> 40) as usize % PARTS
+}
+
+impl Index {
+    fn new() -> Index {
+        Index(Box::new([const { HashTable::new() }; PARTS]))
+    }
+
+    fn find(&self, hash: u64, is_it: impl Fn(&u32) -> bool) -> Option<u32> {
+        self.0[part(hash)].find(hash, is_it).copied()
+    }
+
+    fn insert(&mut self, place: u32, hash_of: impl Fn(&u32) -> u64) {
+        let hash = hash_of(&place);
+        self.0[part(hash)].insert_unique(hash, place, hash_of);
+    }
+
+    fn remove(&mut self, hash: u64, place: u32) {
+        if let Ok(entry) = self.0[part(hash)].find_entry(hash, |other| *other == place) {
+            entry.remove();
         }
     }
 }
