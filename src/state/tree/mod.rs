@@ -40,8 +40,8 @@ mod names;
 mod prefetch;
 mod quota;
 mod slab;
+mod snapshot;
 mod store;
-mod walk;
 mod weight;
 mod znode;
 
@@ -53,8 +53,8 @@ pub use listing::Listing;
 pub use loader::TreeLoader;
 pub use prefetch::PREFETCHED;
 pub use quota::{Limits, QuotaView, Usage, is_dead_limit_path};
+pub use snapshot::{SnapshotNode, TreeImage};
 pub use store::{Node, Tree};
-pub use walk::{SnapshotNode, TreeImage};
 pub use weight::{SLOT_BYTES, ZNODE_BYTES};
 #[doc(hidden)]
 pub use znode::TreeRules as OwnerRules;

@@ -11,7 +11,7 @@ use super::edit::Undo;
 use super::names::{Names, PathHash};
 use super::prefetch::Foreseen;
 use super::slab::{Family, NIL, ROOT, Slab, Slot};
-use super::walk::Walk;
+use super::snapshot::Walk;
 use super::znode::{AclId, Meta, TreeRules, Znode, ZnodeKind, text};
 
 /// One core's index over the shared znodes. ZK: DataTree.
