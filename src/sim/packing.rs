@@ -22,7 +22,7 @@ pub fn pack_closed(files: &mut BTreeMap<u64, Vec<u8>>, open: u64, is_hasty: bool
         let packing = read.ok().and_then(|()| Packing::begin(SegmentId(id), file.len() as u64, file, &next_front));
         let packed = packing.and_then(|packing| match is_hasty {
             true => packing.run(&file[..file.len() / 2].to_vec(), |packing| Ok(packing.ends())).ok(),
-            false => packing.run(file, Packing::finish).ok(),
+            false => packing.run(file, Packing::complete).ok(),
         });
         files.extend(packed.map(|packed| (id, packed)));
     }

@@ -1,5 +1,5 @@
-//! What a server holds, each part by itself: znodes, watches, sessions, the journal and snapshots. [`prep`] makes a transaction of
-//! a request, and [`mail`] is what the state machines send to each other.
+//! The parts of a server's state: znodes, watches, sessions, the journal and snapshots. [`prep`] turns a request into a
+//! transaction, and [`mail`] has the messages between the state machines.
 
 #![forbid(unsafe_code, clippy::disallowed_methods, clippy::disallowed_types)]
 

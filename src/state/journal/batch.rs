@@ -1,15 +1,15 @@
-//! A batch as bytes: what one write of the journal looks like, and how it is told from anything else.
+//! The layout of a batch, which is one write of the journal, and its checksums.
 //!
 //! ```text
 //!   | header 80 | record | record | ... | zeros to the next block |
 //!   record = length u32, crc32c u32 of the body, body (codec::txn::encode)
 //! ```
 //!
-//! Numbers are little-endian. A record's checksum covers its body, the batch's `payload_crc` the record headers,
-//! the header's own checksum everything before it: every byte that matters is summed once. `previous_crc` is the
-//! header checksum of the batch before, so the headers are a chain: a batch that is lost, doubled or put in the
-//! place of another is seen. Whoever reads must compare `journal`, `segment` and `batch` with what belongs there:
-//! a recycled file is full of perfectly good batches of another time.
+//! Numbers are little-endian. A record's checksum covers its body, the batch's `payload_crc` the record headers, the
+//! header's own checksum everything before it: every byte that matters is summed once. `previous_crc` is the header
+//! checksum of the batch before, so the headers are a chain: a batch that is lost, doubled or put in the place of
+//! another is seen. A reader must compare `journal`, `segment` and `batch` with the expected values: a recycled file is
+//! full of valid batches from its earlier use.
 
 use ringkeeper_wire::base::{Zxid, limits};
 use smallvec::SmallVec;
@@ -21,13 +21,13 @@ use super::{BatchId, SegmentId};
 pub(super) const MAGIC: [u8; 8] = *b"rkjournl";
 /// The number of this layout. A reader of batches refuses every other one; 2 is that of `packed.rs`.
 pub(super) const FORMAT: u32 = 1;
-pub(super) const HEADER_BYTES: usize = size_of::<Header>();
+pub(super) const HEADER_BYTES: usize = size_of::<BatchHeader>();
 pub(super) const RECORD_HEADER_BYTES: usize = size_of::<RecordHeader>();
 
 /// The header of every batch.
 #[derive(FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned, Clone, Copy, Debug)]
 #[repr(C)]
-pub(super) struct Header {
+pub(super) struct BatchHeader {
     pub magic: [u8; 8],
     pub format: U32,
     /// 0 in the marker that seals an idle journal.
@@ -62,7 +62,7 @@ const _: () = assert!(RECORD_HEADER_BYTES == 8);
 
 /// A batch being filled. Records are encoded straight into the buffer that is going to be written.
 #[derive(Debug)]
-pub(super) struct Pending {
+pub(super) struct OpenBatch {
     bytes: Vec<u8>,
     first_zxid: Zxid,
     last_zxid: Zxid,
@@ -71,7 +71,7 @@ pub(super) struct Pending {
 }
 
 /// The place of a batch: journal, file, and position in the chain.
-pub(super) struct Place {
+pub(super) struct BatchPlace {
     pub journal: u64,
     pub segment: SegmentId,
     pub segment_bytes: u64,
@@ -80,22 +80,22 @@ pub(super) struct Place {
 }
 
 /// A batch that is ready to be written, and its checksum for the next header.
-pub(super) struct Sealed {
+pub(super) struct SealedBatch {
     pub bytes: Vec<u8>,
     pub header_crc: u32,
     pub through: Zxid,
     pub record_count: u32,
 }
 
-impl Pending {
-    /// An empty batch; as it stands, the marker behind `last_zxid`.
-    pub fn new(mut buffer: Vec<u8>, last_zxid: Zxid) -> Pending {
+impl OpenBatch {
+    /// An empty batch. Sealed without records, it is the marker behind `last_zxid`.
+    pub fn new(mut buffer: Vec<u8>, last_zxid: Zxid) -> OpenBatch {
         buffer.clear();
         buffer.resize(HEADER_BYTES, 0);
-        Pending { bytes: buffer, first_zxid: last_zxid, last_zxid, heads: SmallVec::new() }
+        OpenBatch { bytes: buffer, first_zxid: last_zxid, last_zxid, heads: SmallVec::new() }
     }
 
-    /// Its length on disk, in bytes.
+    /// The batch's length on disk, in bytes.
     pub fn disk_bytes(&self) -> usize {
         self.bytes.len().next_multiple_of(limits::BLOCK_BYTES)
     }
@@ -103,7 +103,7 @@ impl Pending {
     /// Adds a record. If that makes the batch longer than `bytes_max` on disk and it is not the only one, the
     /// record is taken out again and handed back as the first of the next batch.
     #[must_use]
-    pub fn push(&mut self, zxid: Zxid, bytes_max: usize, encode: impl FnOnce(&mut Vec<u8>)) -> Option<Pending> {
+    pub fn push(&mut self, zxid: Zxid, bytes_max: usize, encode: impl FnOnce(&mut Vec<u8>)) -> Option<OpenBatch> {
         let start = self.bytes.len();
         self.bytes.extend_from_slice(&[0; RECORD_HEADER_BYTES]);
         encode(&mut self.bytes);
@@ -111,7 +111,7 @@ impl Pending {
         let head = RecordHeader { length: U32::new(body.len() as u32), crc: U32::new(crc32c::crc32c(body)) };
         self.bytes[start..start + RECORD_HEADER_BYTES].copy_from_slice(head.as_bytes());
         if self.disk_bytes() > bytes_max && !self.heads.is_empty() {
-            let mut next = Pending::new(Vec::with_capacity(self.bytes.len()), self.last_zxid);
+            let mut next = OpenBatch::new(Vec::with_capacity(self.bytes.len()), self.last_zxid);
             next.bytes.extend_from_slice(&self.bytes[start..]);
             next.count(zxid, &head);
             self.bytes.truncate(start);
@@ -129,14 +129,14 @@ impl Pending {
         self.heads.push(*head);
     }
 
-    /// Gives it its place in the chain and fills it up to whole blocks.
-    pub fn seal(self, place: &Place) -> Sealed {
+    /// Writes the header for this place in the chain, and pads the batch to whole blocks.
+    pub fn seal(self, place: &BatchPlace) -> SealedBatch {
         self.seal_as(FORMAT, place)
     }
 
-    /// With another format's number it is the front of a file that has that format.
-    pub fn seal_as(mut self, format: u32, place: &Place) -> Sealed {
-        let mut header = Header {
+    /// As [`OpenBatch::seal`], with another format number: for the front of a packed file.
+    pub fn seal_as(mut self, format: u32, place: &BatchPlace) -> SealedBatch {
+        let mut header = BatchHeader {
             magic: MAGIC,
             format: U32::new(format),
             record_count: U32::new(self.heads.len() as u32),
@@ -156,12 +156,13 @@ impl Pending {
         self.bytes[..HEADER_BYTES].copy_from_slice(header.as_bytes());
         let length = self.disk_bytes();
         self.bytes.resize(length, 0);
-        Sealed { bytes: self.bytes, header_crc, through: self.last_zxid, record_count: header.record_count.get() }
+        SealedBatch { bytes: self.bytes, header_crc, through: self.last_zxid, record_count: header.record_count.get() }
     }
 }
 
-impl Header {
-    /// Everything in the journal from this batch on is newer than this zxid. A marker does not tell what stood in front of it.
+impl BatchHeader {
+    /// Everything in the journal from this batch on is newer than this zxid. A marker does not tell what stood in front
+    /// of it.
     pub fn starts_after(&self) -> Zxid {
         let first = self.first_zxid.get();
         Zxid(if self.record_count.get() == 0 { first } else { first.saturating_sub(1) })
@@ -172,8 +173,8 @@ impl Header {
     }
 
     /// The header at the front of `bytes`, if there is one with a correct checksum.
-    pub fn read(bytes: &[u8]) -> Option<Header> {
-        let (header, _) = Header::read_from_prefix(bytes).ok()?;
+    pub fn read(bytes: &[u8]) -> Option<BatchHeader> {
+        let (header, _) = BatchHeader::read_from_prefix(bytes).ok()?;
         (header.magic == MAGIC && header.compute_crc() == header.header_crc.get()).then_some(header)
     }
 
@@ -190,33 +191,45 @@ impl Header {
         (HEADER_BYTES + self.payload_bytes.get() as usize).next_multiple_of(limits::BLOCK_BYTES)
     }
 
-    /// Checks every byte of the payload; `bytes` starts with this header. The error says what is wrong.
-    pub fn check_payload(&self, bytes: &[u8]) -> Result<(), &'static str> {
+    /// Checks every byte of the payload; `bytes` starts with this header.
+    pub fn check_payload(&self, bytes: &[u8]) -> Result<(), PayloadError> {
         let mut crc = 0;
         let mut count = 0u32;
         for record in self.records(bytes)? {
             let (head, body) = record?;
             if crc32c::crc32c(body) != head.crc.get() {
-                return Err("a record fails its checksum");
+                return Err(PayloadError::RecordChecksum);
             }
             crc = crc32c::crc32c_append(crc, head.as_bytes());
             count += 1;
         }
         if crc != self.payload_crc.get() || count != self.record_count.get() {
-            return Err("the record headers fail their checksum");
+            return Err(PayloadError::HeadersChecksum);
         }
         Ok(())
     }
 
-    /// The record bodies of a payload that [`Header::check_payload`] has passed.
+    /// The record bodies of a payload that [`BatchHeader::check_payload`] has passed.
     pub fn bodies<'a>(&self, bytes: &'a [u8]) -> impl Iterator<Item = &'a [u8]> + use<'a> {
         self.records(bytes).into_iter().flatten().filter_map(Result::ok).map(|(_, body)| body)
     }
 
-    fn records<'a>(&self, bytes: &'a [u8]) -> Result<Records<'a>, &'static str> {
+    fn records<'a>(&self, bytes: &'a [u8]) -> Result<Records<'a>, PayloadError> {
         let end = HEADER_BYTES + self.payload_bytes.get() as usize;
-        bytes.get(HEADER_BYTES..end).map(|rest| Records { rest }).ok_or("the file ends inside the batch")
+        bytes.get(HEADER_BYTES..end).map(|rest| Records { rest }).ok_or(PayloadError::Truncated)
     }
+}
+
+/// Why the payload of a batch is invalid.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum PayloadError {
+    /// The file ends inside the batch.
+    Truncated,
+    /// A record ends outside the batch.
+    RecordTooLong,
+    RecordChecksum,
+    /// The record headers fail their checksum, or their number is wrong.
+    HeadersChecksum,
 }
 
 struct Records<'a> {
@@ -224,7 +237,7 @@ struct Records<'a> {
 }
 
 impl<'a> Iterator for Records<'a> {
-    type Item = Result<(RecordHeader, &'a [u8]), &'static str>;
+    type Item = Result<(RecordHeader, &'a [u8]), PayloadError>;
 
     fn next(&mut self) -> Option<Self::Item> {
         if self.rest.is_empty() {
@@ -235,7 +248,7 @@ impl<'a> Iterator for Records<'a> {
             .and_then(|(head, rest)| Some((head, rest.split_at_checked(head.length.get() as usize)?)));
         let Some((head, (body, rest))) = parts else {
             self.rest = &[];
-            return Some(Err("a record ends outside the batch"));
+            return Some(Err(PayloadError::RecordTooLong));
         };
         self.rest = rest;
         Some(Ok((head, body)))
@@ -246,13 +259,18 @@ impl<'a> Iterator for Records<'a> {
 mod tests {
     use super::*;
 
-    const PLACE: Place =
-        Place { journal: 7, segment: SegmentId(3), segment_bytes: 16384, batch: BatchId(9), previous_crc: 0x0102_0304 };
+    const PLACE: BatchPlace = BatchPlace {
+        journal: 7,
+        segment: SegmentId(3),
+        segment_bytes: 16384,
+        batch: BatchId(9),
+        previous_crc: 0x0102_0304,
+    };
 
-    /// What is on disks already must stay readable: a change here is a change of `FORMAT`.
+    /// Journals on disk must stay readable: a change here is a change of `FORMAT`.
     #[test]
     fn golden_bytes() {
-        let mut pending = Pending::new(Vec::new(), Zxid(0x10));
+        let mut pending = OpenBatch::new(Vec::new(), Zxid(0x10));
         assert!(pending.push(Zxid(0x11), 8192, |out| out.extend_from_slice(b"one")).is_none());
         assert!(pending.push(Zxid(0x12), 8192, |out| out.extend_from_slice(b"three")).is_none());
         let sealed = pending.seal(&PLACE);
@@ -260,7 +278,7 @@ mod tests {
         let hex: String = sealed.bytes[..104].iter().map(|byte| format!("{byte:02x}")).collect();
         assert_eq!(hex, GOLDEN);
         assert!(sealed.bytes[104..].iter().all(|byte| *byte == 0));
-        let header = Header::read(&sealed.bytes).unwrap();
+        let header = BatchHeader::read(&sealed.bytes).unwrap();
         assert_eq!(header.check_payload(&sealed.bytes), Ok(()));
         assert_eq!(header.bodies(&sealed.bytes).collect::<Vec<_>>(), [&b"one"[..], b"three"]);
     }
@@ -271,26 +289,26 @@ mod tests {
 
     #[test]
     fn every_flipped_bit_of_header_and_payload_is_seen() {
-        let mut pending = Pending::new(Vec::new(), Zxid(0x10));
+        let mut pending = OpenBatch::new(Vec::new(), Zxid(0x10));
         assert!(pending.push(Zxid(0x11), 8192, |out| out.extend_from_slice(b"one")).is_none());
         let good = pending.seal(&PLACE).bytes;
         for bit in 0..(HEADER_BYTES + RECORD_HEADER_BYTES + 3) * 8 {
             let mut bad = good.clone();
             bad[bit / 8] ^= 1 << (bit % 8);
-            let passes = Header::read(&bad).is_some_and(|header| header.check_payload(&bad).is_ok());
+            let passes = BatchHeader::read(&bad).is_some_and(|header| header.check_payload(&bad).is_ok());
             assert!(!passes, "bit {bit}");
         }
     }
 
     #[test]
     fn a_record_that_makes_the_batch_too_long_starts_the_next() {
-        let mut pending = Pending::new(Vec::new(), Zxid(0));
+        let mut pending = OpenBatch::new(Vec::new(), Zxid(0));
         assert!(pending.push(Zxid(1), 4096, |out| out.resize(out.len() + 3000, 1)).is_none());
         let next = pending.push(Zxid(2), 4096, |out| out.resize(out.len() + 3000, 2)).expect("no room");
         let (first, second) = (pending.seal(&PLACE), next.seal(&PLACE));
         assert_eq!((first.record_count, first.through), (1, Zxid(1)));
         assert_eq!((second.record_count, second.through), (1, Zxid(2)));
-        let header = Header::read(&second.bytes).unwrap();
+        let header = BatchHeader::read(&second.bytes).unwrap();
         assert_eq!((header.first_zxid.get(), header.check_payload(&second.bytes)), (2, Ok(())));
     }
 }

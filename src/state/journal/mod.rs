@@ -1,4 +1,4 @@
-//! The journal: what is durable, in which order, and how it is found again. All layout and policy; no file handles.
+//! The journal (ZooKeeper's transaction log): its layout, group commit and recovery. There are no file handles here.
 //!
 //! [`Journal`] packs records into batches and says when they are durable; [`Recovery`] finds them again. A batch
 //! carries everything that tells it from a torn, stale or misplaced one (`batch.rs`), so a prepared segment needs
@@ -25,7 +25,7 @@ pub mod written;
 
 pub use recover::{Damage, JournalPosition, Recovery, SegmentSpan, glance, identity_in, record_zxid};
 use ringkeeper_wire::base::Zxid;
-pub use walk::{ReadSegment, Walk, Walked, starts_after};
+pub use walk::{ChainFault, ReadSegment, Walk, WalkError, Walked, starts_after};
 pub use writer::{Journal, JournalStats};
 
 /// One aligned write, the unit of group commit.
@@ -37,7 +37,7 @@ pub struct Batch {
     pub offset: u64,
     /// A multiple of `limits::BLOCK_BYTES` long.
     pub bytes: Vec<u8>,
-    /// The last zxid in it.
+    /// The last zxid in the batch.
     pub through: Zxid,
     pub record_count: u32,
 }
@@ -66,8 +66,8 @@ impl SegmentId {
 /// The name of a file in each data directory, which says how far the journal has come.
 pub const NOTE: &str = "has-journal";
 
-/// Proof that every record up to `through` is on disk: what is acknowledged, voted with or committed needs one. Only the
-/// [`Journal`] makes it, once the disk has answered, and nobody keeps it.
+/// Proof that every record up to `through` is on disk. An ack, a vote and a commit each need one. Only the [`Journal`]
+/// makes it, once the disk has answered, and nobody stores it.
 #[derive(Debug)]
 pub struct Durable {
     through: Zxid,
@@ -85,7 +85,7 @@ impl Durable {
     }
 }
 
-/// What the replica wants of its disk; [`DiskEffect::done`] says how each is answered.
+/// A request of the replica to its disk; [`DiskEffect::done`] says how each is answered.
 #[derive(Clone, Debug)]
 pub enum DiskEffect {
     /// Write and sync (as one or two operations); at most one is under way at a time.
@@ -121,8 +121,8 @@ pub enum DiskEffect {
     /// deletion not answered, and not fatal if it fails.
     SetAsideSegment(SegmentId),
     SetAsideSnapshot(Zxid),
-    /// Keep the snapshots and the segments `below` this one under second names: another history is about to replace them. Not
-    /// answered, and not fatal if it fails.
+    /// Keep the snapshots and the segments `below` this one under second names: another history is about to replace
+    /// them. Not answered, and not fatal if it fails.
     SetAsideHistory {
         below: SegmentId,
     },
@@ -147,7 +147,7 @@ impl DiskEffect {
     }
 }
 
-/// What became of a [`DiskEffect`].
+/// The result of a [`DiskEffect`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum DiskNews {
     /// The batch is written and synced.

@@ -21,7 +21,7 @@ use ringkeeper_wire::base::{Zxid, limits};
 use zerocopy::little_endian::{I64, U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
-use super::batch::{HEADER_BYTES, Header, Pending, Place, RECORD_HEADER_BYTES};
+use super::batch::{BatchHeader, BatchPlace, HEADER_BYTES, OpenBatch, RECORD_HEADER_BYTES};
 use super::{BatchId, Damage, SegmentId, identity_in, record_zxid};
 
 /// The number of this layout, in the place of `batch::FORMAT`.
@@ -67,7 +67,7 @@ pub(super) fn padded(index_end: u64) -> u64 {
 /// A segment's file, packed or not. It stays the same file while it is read.
 pub trait Stored {
     fn length(&self) -> io::Result<u64>;
-    /// Replaces what is in `into` by at most `length` bytes from `offset` on; fewer at the file's end.
+    /// Replaces the content of `into` by at most `length` bytes from `offset` on; fewer at the file's end.
     fn read_at(&self, offset: u64, length: usize, into: &mut Vec<u8>) -> io::Result<()>;
 }
 
@@ -83,7 +83,8 @@ impl Stored for Vec<u8> {
     }
 }
 
-/// As [`Stored::read_at`], of the segment as it was written. Behind the last batch of a packed one there are zeros.
+/// As [`Stored::read_at`], but returns the bytes of the segment as it was written. Behind the last batch of a packed
+/// segment there are zeros.
 ///
 /// Errors: also [`Damage`], inside the `io::Error`. Then `into` has the batches in front of it.
 pub fn read(segment: SegmentId, file: &dyn Stored, offset: u64, length: usize, into: &mut Vec<u8>) -> io::Result<()> {
@@ -93,8 +94,8 @@ pub fn read(segment: SegmentId, file: &dyn Stored, offset: u64, length: usize, i
     }
 }
 
-/// The damage of a file that [`read`] gave as it is, though no segment is prepared with such a length: that is how a
-/// packed one looks without its front.
+/// Detects a packed file that has lost its front. [`read`] returns such a file as it is, but no segment is prepared
+/// with such a length.
 pub fn mangled(segment: SegmentId, bytes: &[u8]) -> Option<Damage> {
     let is_odd = bytes.is_empty() || !bytes.len().is_multiple_of(limits::BLOCK_BYTES);
     (is_odd && identity_in(segment, bytes).is_none())
@@ -112,7 +113,7 @@ fn damaged(segment: SegmentId, offset: u64, what: &str) -> io::Error {
 /// A packed file whose front and index are whole.
 pub struct Packed<'a> {
     file: &'a dyn Stored,
-    front: Header,
+    front: BatchHeader,
     index: Vec<IndexEntry>,
 }
 
@@ -121,8 +122,8 @@ impl<'a> Packed<'a> {
     pub fn open(segment: SegmentId, file: &'a dyn Stored) -> io::Result<Option<Packed<'a>>> {
         let mut bytes = Vec::new();
         file.read_at(0, FRONT_BYTES, &mut bytes)?;
-        let is_packed = |header: &Header| header.segment() == segment && header.format.get() == FORMAT;
-        let Some(front) = Header::read(&bytes).filter(is_packed) else { return Ok(None) };
+        let is_packed = |header: &BatchHeader| header.segment() == segment && header.format.get() == FORMAT;
+        let Some(front) = BatchHeader::read(&bytes).filter(is_packed) else { return Ok(None) };
         let record = front.check_payload(&bytes).ok().and_then(|()| front.bodies(&bytes).next());
         let Some(contents) = record.and_then(|record| Contents::read_from_bytes(record).ok()) else {
             return Err(damaged(segment, 0, "has a front that fails its checksum"));
@@ -169,9 +170,9 @@ impl<'a> Packed<'a> {
         self.batches(0, u64::MAX, |_, _| {}).map_err(|(_, error)| error)
     }
 
-    /// Shows the batches of every frame between `from` and `to`, each with its offset.
+    /// Calls `show` with the batches of every frame between `from` and `to`, each with its offset.
     ///
-    /// Errors: with the offset from which on nothing counts that was shown.
+    /// Errors: come with an offset. The caller must discard what it was shown from there on.
     fn batches(&self, from: u64, to: u64, mut show: impl FnMut(u64, &[u8])) -> Result<(), (u64, io::Error)> {
         let (mut start, mut stored_at, mut frame) = (0, FRONT_BYTES as u64, Vec::new());
         for entry in &self.index {
@@ -192,7 +193,7 @@ impl<'a> Packed<'a> {
     /// Returns where the frame's batches end; `None` if they are not those that were packed.
     fn unpack(&self, frame: &[u8], mut at: u64, show: &mut impl FnMut(u64, &[u8])) -> Option<u64> {
         let (head, mut rest) = FrameHead::read_from_prefix(frame).ok()?;
-        let mut place = Place {
+        let mut place = BatchPlace {
             journal: self.front.journal.get(),
             segment: self.front.segment(),
             segment_bytes: self.segment_bytes(),
@@ -201,7 +202,7 @@ impl<'a> Packed<'a> {
         };
         let (mut after, mut buffer) = (Zxid(head.after.get()), Vec::new());
         while !rest.is_empty() {
-            let mut pending = Pending::new(buffer, after);
+            let mut pending = OpenBatch::new(buffer, after);
             for _ in 0..take_number(&mut rest)? {
                 let length = take_number(&mut rest)?;
                 let body = rest.split_off(..length)?;

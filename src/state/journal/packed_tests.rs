@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use ringkeeper_wire::base::{Instant, Zxid, limits};
 
+use self::Load::{Busy, Idle};
 use super::packed::{self, Stored};
 use super::packing::Packing;
 use super::written::Written;
@@ -13,8 +14,15 @@ const FIRST: SegmentId = SegmentId(1);
 const SECOND: SegmentId = SegmentId(2);
 const BLOCK: usize = limits::BLOCK_BYTES;
 
-/// Three segments and more, of batches with these records in turn. `is_idle`: a marker follows each batch.
-fn written(segment_bytes: u64, batches: &[&[usize]], is_idle: bool) -> Written {
+#[derive(Clone, Copy, PartialEq)]
+enum Load {
+    /// A marker follows each batch.
+    Idle,
+    Busy,
+}
+
+/// Three segments and more, of batches with these records in turn.
+fn written(segment_bytes: u64, batches: &[&[usize]], load: Load) -> Written {
     let mut written = Written::behind(Zxid::ZERO, segment_bytes);
     let (mut zxid, mut now) = (0, Instant::default());
     for batch in batches.iter().cycle() {
@@ -26,7 +34,7 @@ fn written(segment_bytes: u64, batches: &[&[usize]], is_idle: bool) -> Written {
             written.append(zxid, *bytes);
         }
         written.flush();
-        for _ in 0..2 * usize::from(is_idle) {
+        for _ in 0..2 * usize::from(load == Idle) {
             now = now.plus_ms(100);
             let mut effects = Vec::new();
             written.journal.seal_when_idle(now, &mut effects);
@@ -42,7 +50,7 @@ fn begin(files: &BTreeMap<SegmentId, Vec<u8>>, segment: SegmentId) -> Option<Pac
 }
 
 fn pack(files: &BTreeMap<SegmentId, Vec<u8>>, segment: SegmentId) -> Option<Vec<u8>> {
-    begin(files, segment)?.run(&files[&segment], Packing::finish).ok()
+    begin(files, segment)?.run(&files[&segment], Packing::complete).ok()
 }
 
 /// The damage that a reader finds in the first segment.
@@ -58,8 +66,8 @@ fn damage_in(file: &Vec<u8>) -> Option<Damage> {
 fn any_part_of_a_packed_segment_is_what_was_written() {
     let shapes: [&[&[usize]]; 4] =
         [&[&[100]], &[&[20, 4000, 21], &[4008], &[4009]], &[&[300_000], &[20]], &[&[170; 500], &[33]]];
-    for (batches, is_idle) in shapes.into_iter().flat_map(|shape| [(shape, false), (shape, true)]) {
-        let files = written(1 << 20, batches, is_idle).files;
+    for (batches, load) in shapes.into_iter().flat_map(|shape| [(shape, Busy), (shape, Idle)]) {
+        let files = written(1 << 20, batches, load).files;
         for segment in [FIRST, SECOND] {
             let (file, packed) = (&files[&segment], pack(&files, segment).unwrap());
             assert!(packed.len() > BLOCK && !packed.len().is_multiple_of(BLOCK));
@@ -80,13 +88,11 @@ fn any_part_of_a_packed_segment_is_what_was_written() {
 fn what_is_kept_has_at_most_twice_the_bytes_of_apaches_log() {
     let mut left = 0;
     for bytes in [32, 158, 2000, 4009, 8105, 100_000, 600_000] {
-        for (count, is_idle) in
-            [(1, true), (1, false), (8, false), (52, false), (101, true), (101, false), (900, false)]
-        {
+        for (count, load) in [(1, Idle), (1, Busy), (8, Busy), (52, Busy), (101, Idle), (101, Busy), (900, Busy)] {
             if bytes * count > 600_000 {
                 continue;
             }
-            let files = written(1 << 20, &[&vec![bytes; count]], is_idle).files;
+            let files = written(1 << 20, &[&vec![bytes; count]], load).files;
             let is_packed = begin(&files, SECOND).unwrap().is_worth_it();
             let kept = if is_packed { pack(&files, SECOND).unwrap().len() } else { files[&SECOND].len() };
             let apache = super::glance(SECOND, &files[&SECOND]).count() * (bytes + 13);
@@ -100,7 +106,7 @@ fn what_is_kept_has_at_most_twice_the_bytes_of_apaches_log() {
 
 #[test]
 fn every_flipped_byte_and_every_cut_is_damage() {
-    let good = pack(&written(300 << 10, &[&[40], &[20, 30]], true).files, FIRST).unwrap();
+    let good = pack(&written(300 << 10, &[&[40], &[20, 30]], Idle).files, FIRST).unwrap();
     assert_eq!(damage_in(&good), None);
     for at in 0..good.len() {
         let mut bad = good.clone();
@@ -113,7 +119,7 @@ fn every_flipped_byte_and_every_cut_is_damage() {
 
 #[test]
 fn the_batches_in_front_of_the_damage_are_given() {
-    let files = written(1 << 20, &[&[1000]], false).files;
+    let files = written(1 << 20, &[&[1000]], Busy).files;
     let mut bad = pack(&files, FIRST).unwrap();
     let middle = bad.len() * 5 / 8;
     bad[middle] ^= 1;
@@ -125,7 +131,7 @@ fn the_batches_in_front_of_the_damage_are_given() {
 
 #[test]
 fn a_segment_with_damage_is_not_packed() {
-    let good = written(32 << 10, &[&[40]], true).files;
+    let good = written(32 << 10, &[&[40]], Idle).files;
     let blocks = good[&FIRST].chunks(BLOCK).enumerate().filter(|(_, block)| block[0] != 0);
     for (block, bytes) in blocks {
         let used = if bytes[12] == 0 { 80 } else { 80 + 8 + 40 };
@@ -146,7 +152,7 @@ fn a_segment_with_damage_is_not_packed() {
 
 #[test]
 fn what_a_recycled_file_has_left_is_dropped() {
-    let mut files = written(32 << 10, &[&[9000]], false).files;
+    let mut files = written(32 << 10, &[&[9000]], Busy).files;
     let (clean, former) = (pack(&files, SECOND).unwrap(), files[&FIRST][..BLOCK].to_vec());
     let end = &mut files.get_mut(&SECOND).unwrap()[24 << 10..28 << 10];
     assert!(end.iter().all(|byte| *byte == 0));
@@ -156,7 +162,7 @@ fn what_a_recycled_file_has_left_is_dropped() {
 
 #[test]
 fn a_walk_goes_on_when_its_file_is_packed_between_two_reads() {
-    let written = written(1 << 20, &[&[100], &[5000, 20]], true);
+    let written = written(1 << 20, &[&[100], &[5000, 20]], Idle);
     let (mut files, mut reads) = (written.files.clone(), 0);
     let mut read = |segment, offset, length, into: &mut Vec<u8>| {
         reads += 1;
@@ -175,7 +181,7 @@ fn a_walk_goes_on_when_its_file_is_packed_between_two_reads() {
 /// ringkeeper 0.1 has these two readers, and gives them the file as it is.
 #[test]
 fn a_reader_that_cannot_unpack_refuses() {
-    let packed = pack(&written(16 << 10, &[&[40]], false).files, FIRST).unwrap();
+    let packed = pack(&written(16 << 10, &[&[40]], Busy).files, FIRST).unwrap();
     let damage = Recovery::new(Zxid::ZERO, 7).segment(FIRST, &packed, |_, _| Ok(())).unwrap_err();
     assert_eq!(damage.what, "journal format 2");
     let mut read = |_, offset, length, into: &mut Vec<u8>| packed.read_at(offset, length, into);

@@ -3,23 +3,25 @@
 //! A segment is closed when a batch has landed in a later one. That batch is also the proof that all of the segment was
 //! found: damage to the last batch would otherwise look like its end, and be packed away.
 
+use std::fmt;
+
 use ringkeeper_wire::base::{Zxid, limits};
 use zerocopy::IntoBytes;
 use zerocopy::little_endian::{I64, U32, U64};
 
-use super::batch::{self, HEADER_BYTES, Header, Pending, Place};
+use super::batch::{self, BatchHeader, BatchPlace, HEADER_BYTES, OpenBatch};
 use super::packed::{self, Contents, FRONT_BYTES, FrameHead, IndexEntry, Stored};
-use super::{SegmentId, Walk};
+use super::{SegmentId, Walk, WalkError};
 
 /// A frame ends with the batch that takes it to so many bytes of the segment. A reader unpacks whole frames.
 const FRAME_SPAN_BYTES: u64 = 256 << 10;
 
 /// One segment being packed. The file is [`FRONT_BYTES`] of room, all frames, and the [`Ends`].
 pub struct Packing {
-    first: Header,
+    first: BatchHeader,
     /// The first header of the next segment.
-    next: Header,
-    last: Header,
+    next: BatchHeader,
+    last: BatchHeader,
     walk: Walk,
     index: Vec<IndexEntry>,
     /// How far the segment is read, and how long the packed file is so far.
@@ -27,10 +29,45 @@ pub struct Packing {
     stored: u64,
 }
 
-/// What a packed file has around its frames.
+/// The parts of a packed file around its frames.
 pub struct Ends {
     pub front: Vec<u8>,
     pub back: Vec<u8>,
+}
+
+/// Why a segment cannot be packed.
+#[derive(Debug)]
+pub enum PackError {
+    Walk(WalkError),
+    /// The batches end at `offset`, and the next segment does not continue them.
+    NotContinued {
+        offset: u64,
+    },
+}
+
+impl fmt::Display for PackError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            PackError::Walk(error) => error.fmt(f),
+            PackError::NotContinued { offset } => {
+                write!(f, "its batches end at offset {offset}, and the next segment does not continue them")
+            }
+        }
+    }
+}
+
+impl std::error::Error for PackError {}
+
+impl From<WalkError> for PackError {
+    fn from(error: WalkError) -> PackError {
+        PackError::Walk(error)
+    }
+}
+
+impl From<PackError> for String {
+    fn from(error: PackError) -> String {
+        error.to_string()
+    }
 }
 
 impl Packing {
@@ -38,7 +75,8 @@ impl Packing {
     /// is not a segment as it was written, or the same journal does not go on in the next.
     pub fn begin(segment: SegmentId, file_bytes: u64, front: &[u8], next_front: &[u8]) -> Option<Packing> {
         let header = |segment, bytes| {
-            Header::read(bytes).filter(|header| header.segment() == segment && header.format.get() == batch::FORMAT)
+            BatchHeader::read(bytes)
+                .filter(|header| header.segment() == segment && header.format.get() == batch::FORMAT)
         };
         let (first, next) = (header(segment, front)?, header(SegmentId(segment.0 + 1), next_front)?);
         let fits = first.segment_bytes.get() == file_bytes && next.journal == first.journal;
@@ -68,15 +106,16 @@ impl Packing {
         self.offset
     }
 
-    /// Replaces what is in `frame` by the next one. False if there is none.
+    /// Replaces the content of `frame` by the next frame. False if there is none.
     ///
     /// Errors: the file cannot be read, or its batches do not follow each other.
-    pub fn next_frame(&mut self, file: &dyn Stored, frame: &mut Vec<u8>) -> Result<bool, String> {
+    pub fn pack_frame(&mut self, file: &dyn Stored, frame: &mut Vec<u8>) -> Result<bool, PackError> {
         frame.clear();
         frame.resize(size_of::<FrameHead>(), 0);
         let (start, mut first) = (self.offset, None);
         while self.offset < start + FRAME_SPAN_BYTES
-            && let Some(batch) = self.walk.next(&mut |_, offset, length, into| file.read_at(offset, length, into))?
+            && let Some(batch) =
+                self.walk.next_batch(&mut |_, offset, length, into| file.read_at(offset, length, into))?
         {
             frame.extend_from_slice(batch.header.record_count.as_bytes());
             for (_, body) in batch.records() {
@@ -104,15 +143,15 @@ impl Packing {
     /// After the last frame.
     ///
     /// Errors: the next segment does not continue what was found.
-    pub fn finish(self) -> Result<Ends, String> {
+    pub fn complete(self) -> Result<Ends, PackError> {
         let Packing { next, last, offset, .. } = self;
         if self.index.is_empty() || next.batch().0 - 1 != last.batch().0 || next.previous_crc != last.header_crc {
-            return Err(format!("its batches end at offset {offset}, and the next segment does not continue them"));
+            return Err(PackError::NotContinued { offset });
         }
         Ok(self.ends())
     }
 
-    /// [`Packing::finish`] without its check, which only the simulator's sabotage may leave out.
+    /// [`Packing::complete`] without its check, which only the simulator's sabotage may leave out.
     pub fn ends(self) -> Ends {
         let mut back = self.index.as_bytes().to_vec();
         back.resize((packed::padded(self.stored + back.len() as u64) - self.stored) as usize, 0);
@@ -121,14 +160,14 @@ impl Packing {
             frames: U32::new(self.index.len() as u32),
             index_crc: U32::new(crc32c::crc32c(&back)),
         };
-        let place = Place {
+        let place = BatchPlace {
             journal: self.first.journal.get(),
             segment: self.first.segment(),
             segment_bytes: self.first.segment_bytes.get(),
             batch: self.first.batch(),
             previous_crc: self.first.previous_crc.get(),
         };
-        let mut pending = Pending::new(Vec::new(), Zxid::ZERO);
+        let mut pending = OpenBatch::new(Vec::new(), Zxid::ZERO);
         // The only record is never handed back.
         let _ = pending.push(self.first.starts_after(), usize::MAX, |out| out.extend_from_slice(contents.as_bytes()));
         let mut front = pending.seal_as(packed::FORMAT, &place).bytes;
@@ -136,10 +175,20 @@ impl Packing {
         Ends { front, back }
     }
 
-    /// The whole packed file, in memory. `end`: [`Packing::finish`].
-    pub fn run(mut self, file: &dyn Stored, end: fn(Packing) -> Result<Ends, String>) -> Result<Vec<u8>, String> {
+    /// [`Packing::pack_frame`] with the error as text.
+    pub fn next_frame(&mut self, file: &dyn Stored, frame: &mut Vec<u8>) -> Result<bool, String> {
+        Ok(self.pack_frame(file, frame)?)
+    }
+
+    /// [`Packing::complete`] with the error as text.
+    pub fn finish(self) -> Result<Ends, String> {
+        Ok(self.complete()?)
+    }
+
+    /// The whole packed file, in memory. `end`: [`Packing::complete`].
+    pub fn run(mut self, file: &dyn Stored, end: fn(Packing) -> Result<Ends, PackError>) -> Result<Vec<u8>, PackError> {
         let (mut frames, mut frame) = (Vec::new(), Vec::new());
-        while self.next_frame(file, &mut frame)? {
+        while self.pack_frame(file, &mut frame)? {
             frames.extend_from_slice(&frame);
         }
         let Ends { front, back } = end(self)?;

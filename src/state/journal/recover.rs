@@ -1,14 +1,14 @@
-//! Finding the journal again: which batches count, where the next one goes, and when to refuse.
+//! Recovery of the journal at a start: which batches count, where the next one goes, and when to refuse.
 //!
-//! Batches are numbered without gaps and chained by checksum, and only one write is ever under way. So the batch
-//! after number n stands right behind it, or at the front of a later segment, or was never acknowledged. What
-//! fails its checksum at the very end is a torn write and is cut; if any good batch with a higher number exists
-//! behind it, it had been acknowledged, and the journal is damaged: nothing is guessed, the server does not start.
-//! (An idle journal ends in an empty marker, so the last acknowledged record is soon not the last batch.)
+//! Batches are numbered without gaps and chained by checksum, and only one write is ever under way. So the batch after
+//! number n stands right behind it, or at the front of a later segment, or was never acknowledged. A batch that fails
+//! its checksum at the very end is a torn write and is cut; if any good batch with a higher number exists behind it, it
+//! had been acknowledged, and the journal is damaged: nothing is guessed, the server does not start. (An idle journal
+//! ends in an empty marker, so the last acknowledged record is soon not the last batch.)
 
 use ringkeeper_wire::base::{Zxid, limits};
 
-use super::batch::{FORMAT, Header};
+use super::batch::{BatchHeader, FORMAT};
 use super::{BatchId, SegmentId};
 
 /// The journal is damaged: where, how, and what an operator can do about it.
@@ -85,13 +85,14 @@ impl JournalPosition {
     }
 }
 
-/// The scan. Feed it every segment file in the order of their numbers, then ask where the journal stands.
+/// Scans a journal. It must be given every segment file in the order of their numbers; then [`Recovery::finish`]
+/// returns the journal's end.
 pub struct Recovery {
     snapshot: Zxid,
     /// The journal that goes on from the snapshot, if the snapshot says which.
     expected: Option<u64>,
     /// The header of the last valid batch.
-    last: Option<Header>,
+    last: Option<BatchHeader>,
     is_first: bool,
     position: JournalPosition,
 }
@@ -115,7 +116,8 @@ impl Recovery {
         recovery
     }
 
-    /// Skips a segment in front of those that are read: the snapshot has all of it. `through`: an upper bound of its zxids.
+    /// Skips a segment in front of those that are read: the snapshot has all of it. `through`: an upper bound of its
+    /// zxids.
     pub fn covered(&mut self, id: SegmentId, through: Zxid) {
         match id < self.position.floor {
             true => self.position.superfluous.push(id),
@@ -181,9 +183,9 @@ impl Recovery {
     }
 
     /// The batch at `offset` if it is the one that comes next; `None` if the journal does not go on here.
-    fn batch_at(&mut self, id: SegmentId, bytes: &[u8], offset: usize) -> Result<Option<Header>, Damage> {
+    fn batch_at(&mut self, id: SegmentId, bytes: &[u8], offset: usize) -> Result<Option<BatchHeader>, Damage> {
         let Some(rest) = bytes.get(offset..) else { return Ok(None) };
-        let Some(header) = Header::read(rest).filter(|header| header.segment() == id) else { return Ok(None) };
+        let Some(header) = BatchHeader::read(rest).filter(|header| header.segment() == id) else { return Ok(None) };
         let damage = |what: String| Damage {
             segment: id,
             offset: offset as u64,
@@ -197,8 +199,8 @@ impl Recovery {
             });
         }
         let journal = header.journal.get();
-        let is_strange = self.expected.is_some_and(|expected| expected != journal);
-        if is_strange || self.last.is_some() && journal != self.position.journal {
+        let is_foreign = self.expected.is_some_and(|expected| expected != journal);
+        if is_foreign || self.last.is_some() && journal != self.position.journal {
             return Err(Damage {
                 advice: "move the files that do not belong here out of the directory".into(),
                 ..damage("this file belongs to another data directory's journal".into())
@@ -228,9 +230,9 @@ impl Recovery {
         Ok(Some(header))
     }
 
-    /// Whether this batch continues the snapshot, and everything read so far is older than it. That happens when the server
-    /// stopped after it had deleted only some of the superfluous files.
-    fn may_restart_at(&self, header: &Header) -> bool {
+    /// Whether this batch continues the snapshot, and everything read so far is older than it. That happens when the
+    /// server stopped after it had deleted only some of the superfluous files.
+    fn may_restart_at(&self, header: &BatchHeader) -> bool {
         let first = header.first_zxid.get();
         self.last.is_some_and(|last| last.last_zxid.get() <= self.snapshot.0)
             && (first <= self.snapshot.0 || header.record_count.get() > 0 && self.snapshot.is_right_before(Zxid(first)))
@@ -245,7 +247,7 @@ impl Recovery {
         &mut self,
         id: SegmentId,
         offset: usize,
-        header: &Header,
+        header: &BatchHeader,
         batch: &[u8],
         replay: &mut impl FnMut(Zxid, &[u8]) -> Result<(), String>,
     ) -> Result<(), Damage> {
@@ -282,7 +284,7 @@ impl Recovery {
         Ok(())
     }
 
-    fn count(&mut self, id: SegmentId, header: &Header, end: usize, segment_bytes: usize) {
+    fn count(&mut self, id: SegmentId, header: &BatchHeader, end: usize, segment_bytes: usize) {
         let position = &mut self.position;
         let last_zxid = Zxid(header.last_zxid.get());
         match position.segments.last_mut() {
@@ -295,7 +297,7 @@ impl Recovery {
         position.offset = end as u64;
         position.segment_bytes = segment_bytes as u64;
         position.next_segment = SegmentId(id.0.saturating_add(1));
-        // What was torn at the end of the segment before was written again here.
+        // A batch that was torn at the end of the segment before was written again here.
         position.torn = None;
         self.last = Some(*header);
     }
@@ -304,7 +306,7 @@ impl Recovery {
     fn check_rest(&self, id: SegmentId, bytes: &[u8], offset: usize) -> Result<(), Damage> {
         let last_batch = self.last.map_or(BatchId(0), |last| last.batch());
         for later in (offset..bytes.len()).step_by(limits::BLOCK_BYTES) {
-            let Some(header) = Header::read(&bytes[later..]).filter(|header| header.segment() == id) else {
+            let Some(header) = BatchHeader::read(&bytes[later..]).filter(|header| header.segment() == id) else {
                 continue;
             };
             let ours = self.last.is_none() || header.journal.get() == self.position.journal;
@@ -329,7 +331,7 @@ impl Recovery {
 
 /// The journal's identity in a segment file, if its first header belongs to this segment.
 pub fn identity_in(id: SegmentId, front: &[u8]) -> Option<u64> {
-    Header::read(front).filter(|header| header.segment() == id).map(|header| header.journal.get())
+    BatchHeader::read(front).filter(|header| header.segment() == id).map(|header| header.journal.get())
 }
 
 /// The bodies of the records that a segment file seems to hold, before anything of them is checked: for estimates.
@@ -337,7 +339,7 @@ pub fn glance(id: SegmentId, bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
     let mut offset = 0;
     let batches = std::iter::from_fn(move || {
         let rest = bytes.get(offset..)?;
-        let header = Header::read(rest).filter(|header| header.segment() == id)?;
+        let header = BatchHeader::read(rest).filter(|header| header.segment() == id)?;
         offset += header.disk_bytes();
         Some(header.bodies(rest))
     });
@@ -349,14 +351,14 @@ const NUMBERS_END: u64 = 1 << 62;
 
 const REPORT: &str = "its checksum is right, so it was written like this: please report it";
 
-/// Session and cxid come first.
+/// The zxid in a record. It follows the session id and the cxid.
 pub fn record_zxid(body: &[u8]) -> Option<Zxid> {
     body.get(12..)?.first_chunk().map(|bytes| Zxid(i64::from_be_bytes(*bytes)))
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::batch::{Pending, Place};
+    use super::super::batch::{BatchPlace, OpenBatch};
     use super::*;
 
     const SEGMENT_BYTES: u64 = 4 * limits::BLOCK_BYTES as u64;
@@ -364,8 +366,8 @@ mod tests {
     /// A segment whose only batch, a marker, has these numbers.
     fn forged(segment: u64, batch: u64) -> (SegmentId, Vec<u8>) {
         let (segment, segment_bytes) = (SegmentId(segment), SEGMENT_BYTES);
-        let place = Place { journal: 7, segment, segment_bytes, batch: BatchId(batch), previous_crc: 0 };
-        let mut bytes = Pending::new(Vec::new(), Zxid::ZERO).seal(&place).bytes;
+        let place = BatchPlace { journal: 7, segment, segment_bytes, batch: BatchId(batch), previous_crc: 0 };
+        let mut bytes = OpenBatch::new(Vec::new(), Zxid::ZERO).seal(&place).bytes;
         bytes.resize(SEGMENT_BYTES as usize, 0);
         (segment, bytes)
     }
@@ -381,7 +383,7 @@ mod tests {
             recovery.segment(id, &bytes, |_, _| Ok(())).unwrap();
             let position = recovery.finish();
             assert_eq!(position.is_ok(), is_good, "{segment:x} {batch:x} {position:?}");
-            // What is taken can be written to.
+            // A journal that is accepted can be written to.
             if let Ok(position) = position {
                 let mut effects = Vec::new();
                 super::super::Journal::new(position, SEGMENT_BYTES).next_batch(&mut effects);

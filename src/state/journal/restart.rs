@@ -7,23 +7,23 @@
 //!     go_back()                  or it was given up before that: the history before goes on
 //! ```
 //!
-//! Until the snapshot has its name not a byte of the new history is in the journal, so whoever reads the disk
-//! finds all of the old one. Afterwards the floor hides the old one, whichever of its files are still there. The
-//! marker behind it makes that hold even if the snapshot is damaged later: a batch of the new identity behind
-//! files of the old one is a damaged journal, not a short history.
+//! Until the snapshot has its name not a byte of the new history is in the journal, so a reader of the disk finds all
+//! of the old one. Afterwards the floor hides the old one, whichever of its files are still there. The marker behind it
+//! makes that hold even if the snapshot is damaged later: a batch of the new identity behind files of the old one is a
+//! damaged journal, not a short history.
 
 use std::collections::VecDeque;
 
-use ringkeeper_wire::base::Zxid;
+use ringkeeper_wire::base::{SplitMix64, Zxid};
 
 use super::SegmentId;
-use super::writer::{History, Journal};
+use super::writer::{Journal, JournalHistory};
 
 impl Journal {
     /// No record is queued or being written, and the first marker is on disk. An empty history needs no marker.
     /// One that is only a snapshot, as after an import, does: without it there is no [`Journal::durable`] to vote with.
     pub fn is_idle(&self) -> bool {
-        let History { current, last_durable, .. } = &self.history;
+        let JournalHistory { current, last_durable, .. } = &self.history;
         let has_nothing =
             current.is_none() && *last_durable == Zxid::ZERO && self.next_floor() > self.published_floor();
         self.queue.is_empty() && self.in_flight.is_none() && (!self.seal_wanted || self.is_held() || has_nothing)
@@ -41,8 +41,8 @@ impl Journal {
         self.ready.or(self.preparing).unwrap_or(self.next_segment)
     }
 
-    /// Begins another history, whose state at `after` is in a snapshot to be published with the floor returned
-    /// here and the new [`Journal::identity`]. What is appended from now on waits for [`Journal::publish`].
+    /// Begins another history, whose state at `after` is in a snapshot to be published with the floor returned here and
+    /// the new [`Journal::identity`]. Records that are appended from now on wait for [`Journal::publish`].
     ///
     /// # Panics
     /// Unless the journal is idle ([`Journal::is_idle`]).
@@ -51,7 +51,7 @@ impl Journal {
         let floor = self.next_floor();
         // Snapshots of two histories must not look like those of one.
         assert!(floor > self.published_floor(), "{floor:?} is where the history on disk begins");
-        let next = History {
+        let next = JournalHistory {
             identity: identity_after(self.history.identity, floor),
             last_batch: self.history.last_batch,
             last_crc: 0,
@@ -77,9 +77,9 @@ impl Journal {
         self.before.first().unwrap_or(&self.history).floor
     }
 
-    /// The snapshot that starts the history has its name, durably: what waits may be written. Returns the files
-    /// of the history before, oldest first. They may be removed once a batch has landed, not earlier; one may be
-    /// given back with [`Journal::recycle`].
+    /// The snapshot that starts the history has its name, durably: the queued records may be written. Returns the files
+    /// of the history before, oldest first. They may be removed once a batch has landed, not earlier; one may be given
+    /// back with [`Journal::recycle`].
     pub fn publish(&mut self) -> Vec<SegmentId> {
         let histories = self.before.drain(..);
         let mut superseded: Vec<SegmentId> =
@@ -88,8 +88,8 @@ impl Journal {
         superseded
     }
 
-    /// A file that is not needed any more. The next segment may be made of it. If another file waits for that already, this one
-    /// is returned.
+    /// A file that is not needed any more. The next segment may be made of it. If another file waits for that already,
+    /// this one is returned.
     pub fn recycle(&mut self, segment: SegmentId) -> Option<SegmentId> {
         match self.recyclable {
             None => {
@@ -100,8 +100,8 @@ impl Journal {
         }
     }
 
-    /// Gives a restart up whose snapshot has not got its name and never will: the history before goes on, and
-    /// what was appended since is forgotten.
+    /// Aborts a restart whose snapshot has not got its name and never will: the history before goes on, and what was
+    /// appended since is forgotten.
     ///
     /// # Panics
     /// If no restart is under way ([`Journal::is_held`]).
@@ -112,23 +112,23 @@ impl Journal {
         self.seal_wanted = false; // If a marker is missing, an idle time will bring it.
     }
 
-    /// The lowest segment of this history: what its snapshots carry as their floor.
+    /// The lowest segment of this history, which its snapshots carry as their floor.
     pub fn floor(&self) -> SegmentId {
         self.history.floor
     }
 
-    /// Which journal this is: what this history's snapshots name.
+    /// The journal's identity, which this history's snapshots name.
     pub fn identity(&self) -> u64 {
         self.history.identity
     }
 }
 
-/// Never the one before, and never 0, which would stand for any. Two histories that begin in the same segment of
-/// the same journal never both get there: the first was given up before a byte of it was written.
+/// The identity of the next history: never the one before, and never 0, which would stand for any. Two histories that
+/// begin in the same segment of the same journal never both get there: the first was given up before a byte of it was
+/// written.
 fn identity_after(journal: u64, floor: SegmentId) -> u64 {
-    let mut mixed = journal ^ floor.0.wrapping_mul(0x9e37_79b9_7f4a_7c15);
-    mixed = (mixed ^ mixed >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    mixed = (mixed ^ mixed >> 27).wrapping_mul(0x94d0_49bb_1331_11eb);
-    mixed ^= mixed >> 31;
+    // The generator adds this constant before it mixes. Identities on disk are made without that step.
+    const GAMMA: u64 = 0x9e37_79b9_7f4a_7c15;
+    let mixed = SplitMix64((journal ^ floor.0.wrapping_mul(GAMMA)).wrapping_sub(GAMMA)).next_u64();
     (0..3).map(|more| mixed.wrapping_add(more)).find(|id| ![journal, 0].contains(id)).expect("one of three is neither")
 }

@@ -1,30 +1,93 @@
-//! Reading a stretch of a journal that goes on being written: batch after batch, in little memory.
+//! Reads a journal that is still being written, batch after batch and in little memory.
 //!
-//! Recovery reads a whole journal nobody writes to. A walk begins at some segment of one that is in use, to hand its
-//! records out again; what it hands out it has checked as recovery does (checksums, the chain of batches, zxids that
-//! follow each other). It ends where the next batch is not there, or not there yet: how far it must come is known to
-//! whoever asked for it.
+//! Recovery reads a whole journal that nobody writes to. A walk begins at any segment of a journal in use, and checks
+//! what it returns as recovery does: checksums, the chain of batches, and the order of zxids. It ends where the next
+//! batch is missing, or not written yet. Only the caller knows how far it must get.
 
 use std::collections::VecDeque;
-use std::io;
+use std::{fmt, io};
 
 use ringkeeper_wire::base::Zxid;
 
-use super::SegmentId;
-use super::batch::{HEADER_BYTES, Header};
+use super::batch::{BatchHeader, HEADER_BYTES};
+use super::{BatchId, SegmentId};
 
 /// Bytes read at a time, unless one batch has more.
 const WINDOW_BYTES: usize = 256 << 10;
 
-/// Reads at most so many bytes at an offset of a segment into the buffer, in place of what is there; fewer at the file's end.
+/// Reads at most so many bytes at an offset of a segment into the buffer, in place of what is there; fewer at the
+/// file's end.
 pub type ReadSegment<'a> = dyn FnMut(SegmentId, u64, usize, &mut Vec<u8>) -> io::Result<()> + 'a;
 
 /// [`Walked::starts_after`] of a segment's first batch, if its header is whole and belongs to this segment.
 pub fn starts_after(segment: SegmentId, front: &[u8]) -> Option<Zxid> {
-    Header::read(front).filter(|header| header.segment() == segment).map(|header| header.starts_after())
+    BatchHeader::read(front).filter(|header| header.segment() == segment).map(|header| header.starts_after())
 }
 
-/// A place in a journal.
+/// Why a [`Walk`] cannot go on.
+#[derive(Debug)]
+pub enum WalkError {
+    Unreadable {
+        segment: SegmentId,
+        error: io::Error,
+    },
+    /// The batch at `offset` has valid checksums, but does not continue the journal.
+    Broken {
+        segment: SegmentId,
+        offset: u64,
+        fault: ChainFault,
+    },
+}
+
+/// How a batch fails to continue the journal.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum ChainFault {
+    Unchained {
+        batch: BatchId,
+        previous: BatchId,
+    },
+    ShortRecord,
+    ZxidOrder {
+        zxid: Zxid,
+        previous: Zxid,
+    },
+    /// The header names this last zxid, and the records end with another.
+    WrongLastZxid(Zxid),
+}
+
+impl fmt::Display for WalkError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            WalkError::Unreadable { segment, error } => write!(f, "{}: {error}", segment.file_name()),
+            WalkError::Broken { segment, offset, fault } => {
+                write!(f, "{} at offset {offset}: {fault}", segment.file_name())
+            }
+        }
+    }
+}
+
+impl fmt::Display for ChainFault {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            ChainFault::Unchained { batch, previous } => {
+                write!(f, "batch {} does not continue batch {}", batch.0, previous.0)
+            }
+            ChainFault::ShortRecord => f.write_str("a record is too short"),
+            ChainFault::ZxidOrder { zxid, previous } => write!(f, "zxid {zxid} follows {previous}"),
+            ChainFault::WrongLastZxid(zxid) => write!(f, "the batch says it ends at zxid {:#x}", zxid.0),
+        }
+    }
+}
+
+impl std::error::Error for WalkError {}
+
+impl From<WalkError> for String {
+    fn from(error: WalkError) -> String {
+        error.to_string()
+    }
+}
+
+/// A cursor in a journal.
 #[derive(Debug)]
 pub struct Walk {
     journal: u64,
@@ -32,8 +95,8 @@ pub struct Walk {
     segments: VecDeque<SegmentId>,
     offset: u64,
     /// The batch before.
-    last: Option<Header>,
-    /// What was read of the first segment, from `window_at` on.
+    last: Option<BatchHeader>,
+    /// The bytes read from the first segment, from `window_at` on.
     window: Vec<u8>,
     window_at: u64,
 }
@@ -41,12 +104,12 @@ pub struct Walk {
 /// One batch that the walk has read.
 #[derive(Debug)]
 pub struct Walked<'a> {
-    pub(super) header: Header,
+    pub(super) header: BatchHeader,
     bytes: &'a [u8],
 }
 
 impl Walked<'_> {
-    /// The journal's last zxid behind it; of an empty batch, a marker, that of the one before.
+    /// The journal's last zxid after this batch. For a marker, which is empty, that of the batch before.
     pub fn through(&self) -> Zxid {
         Zxid(self.header.last_zxid.get())
     }
@@ -56,13 +119,13 @@ impl Walked<'_> {
         self.header.starts_after()
     }
 
-    /// In order, as they stand in the journal.
+    /// The records, in the order of the journal.
     pub fn records(&self) -> impl Iterator<Item = (Zxid, &[u8])> {
-        // The zxids were looked at before the batch was handed out.
+        // The zxids were checked before the batch was handed out.
         self.header.bodies(self.bytes).filter_map(|body| Some((super::recover::record_zxid(body)?, body)))
     }
 
-    /// Its length on disk, in bytes.
+    /// The batch's length on disk, in bytes.
     pub fn disk_bytes(&self) -> usize {
         self.header.disk_bytes()
     }
@@ -77,20 +140,29 @@ impl Walk {
 
     /// The next batch; `None` where the journal ends.
     ///
-    /// Errors: it cannot be read, or what is there does not continue what was before.
+    /// Errors: a segment cannot be read, or a batch does not continue the one before.
     pub fn next(&mut self, read: &mut ReadSegment<'_>) -> Result<Option<Walked<'_>>, String> {
+        Ok(self.next_batch(read)?)
+    }
+
+    /// As [`Walk::next`], whose released signature has the error as text.
+    pub(super) fn next_batch(&mut self, read: &mut ReadSegment<'_>) -> Result<Option<Walked<'_>>, WalkError> {
         let Some((header, start)) = self.find(read)? else { return Ok(None) };
         let bytes = &self.window[start..start + header.disk_bytes()];
-        self.follows(&header, bytes)?;
+        self.check_chain(&header, bytes).map_err(|fault| WalkError::Broken {
+            segment: header.segment(),
+            offset: self.offset,
+            fault,
+        })?;
         self.offset += header.disk_bytes() as u64;
         self.last = Some(header);
         Ok(Some(Walked { header, bytes }))
     }
 
     /// The next whole batch and where in the window it begins: behind the last one, or at the front of a later segment.
-    fn find(&mut self, read: &mut ReadSegment<'_>) -> Result<Option<(Header, usize)>, String> {
+    fn find(&mut self, read: &mut ReadSegment<'_>) -> Result<Option<(BatchHeader, usize)>, WalkError> {
         while let Some(segment) = self.segments.front().copied() {
-            let found = self.look(segment, read).map_err(|error| format!("{}: {error}", segment.file_name()))?;
+            let found = self.batch_in(segment, read).map_err(|error| WalkError::Unreadable { segment, error })?;
             if found.is_some() {
                 return Ok(found);
             }
@@ -101,19 +173,20 @@ impl Walk {
         Ok(None)
     }
 
-    fn look(&mut self, segment: SegmentId, read: &mut ReadSegment<'_>) -> io::Result<Option<(Header, usize)>> {
+    fn batch_in(&mut self, segment: SegmentId, read: &mut ReadSegment<'_>) -> io::Result<Option<(BatchHeader, usize)>> {
         let mut start = self.fill(segment, HEADER_BYTES, read)?;
-        let Some(header) = Header::read(&self.window[start..]) else { return Ok(None) };
+        let Some(header) = BatchHeader::read(&self.window[start..]) else { return Ok(None) };
         if header.segment() != segment || header.journal.get() != self.journal {
             return Ok(None); // A batch of the file's former life: it was recycled.
         }
         start = self.fill(segment, header.disk_bytes(), read)?;
-        // Without its end it is being written, or was never finished.
+        // An incomplete batch is being written, or was never finished.
         let is_whole = header.check_payload(&self.window[start..]).is_ok();
         Ok((is_whole && self.window.len() - start >= header.disk_bytes()).then_some((header, start)))
     }
 
-    /// Makes the window hold so many bytes from the current place on, if the file does. Returns where that is in it.
+    /// Makes the window hold `bytes` bytes from the current offset on, if the file has them. Returns their start in the
+    /// window.
     fn fill(&mut self, segment: SegmentId, bytes: usize, read: &mut ReadSegment<'_>) -> io::Result<usize> {
         let start = (self.offset - self.window_at) as usize;
         if start <= self.window.len() && self.window.len() - start >= bytes {
@@ -124,25 +197,24 @@ impl Walk {
         Ok(0)
     }
 
-    fn follows(&self, header: &Header, bytes: &[u8]) -> Result<(), String> {
-        let say = |what: String| format!("{} at offset {}: {what}", header.segment().file_name(), self.offset);
+    fn check_chain(&self, header: &BatchHeader, bytes: &[u8]) -> Result<(), ChainFault> {
         let number = header.batch().0;
         if let Some(last) = &self.last
             && (last.batch().0.checked_add(1) != Some(number) || header.previous_crc.get() != last.header_crc.get())
         {
-            return Err(say(format!("batch {number} does not continue batch {}", last.batch().0)));
+            return Err(ChainFault::Unchained { batch: header.batch(), previous: last.batch() });
         }
         let mut previous = self.last.as_ref().map(|last| Zxid(last.last_zxid.get()));
         for body in header.bodies(bytes) {
-            let zxid = super::recover::record_zxid(body).ok_or_else(|| say("a record is too short".into()))?;
-            if previous.is_some_and(|previous| !previous.is_logged_before(zxid)) {
-                return Err(say(format!("zxid {zxid} follows {}", previous.unwrap_or_default())));
+            let zxid = super::recover::record_zxid(body).ok_or(ChainFault::ShortRecord)?;
+            if let Some(previous) = previous.filter(|previous| !previous.is_logged_before(zxid)) {
+                return Err(ChainFault::ZxidOrder { zxid, previous });
             }
             previous = Some(zxid);
         }
         match previous {
             Some(previous) if previous.0 != header.last_zxid.get() => {
-                Err(say(format!("the batch says it ends at zxid {:#x}", header.last_zxid.get())))
+                Err(ChainFault::WrongLastZxid(Zxid(header.last_zxid.get())))
             }
             _ => Ok(()),
         }

@@ -1,4 +1,5 @@
-//! The writing end: what queues while a write is under way is the next batch. Lives on: the replication core.
+//! The journal's writer. Records that queue while a write is under way form the next batch. Lives on: the replication
+//! core.
 //!
 //! Group commit without a timer: load itself sets the batch size, and an idle server pays for one write. One
 //! batch is in flight at a time, which is what lets recovery say that only the last one can be torn.
@@ -13,7 +14,7 @@ use std::collections::VecDeque;
 
 use ringkeeper_wire::base::{Instant, Zxid, limits};
 
-use super::batch::{Pending, Place};
+use super::batch::{BatchPlace, OpenBatch};
 use super::{Batch, BatchId, DiskEffect, Durable, JournalPosition, SegmentId, SegmentSpan};
 
 const BLOCK: u64 = limits::BLOCK_BYTES as u64;
@@ -24,14 +25,15 @@ const SEAL_AFTER_MS: u64 = 50;
 /// The journal of one replica. Lives on: the replication core.
 #[derive(Debug)]
 pub struct Journal {
-    pub(super) history: History,
-    /// The earlier histories, oldest first, from a restart until its snapshot is published. Nothing is written meanwhile.
-    pub(super) before: Vec<History>,
+    pub(super) history: JournalHistory,
+    /// The earlier histories, oldest first, from a restart until its snapshot is published. Nothing is written
+    /// meanwhile.
+    pub(super) before: Vec<JournalHistory>,
     /// The length of new segments, in bytes; the current one may differ.
     segment_bytes: u64,
     batch_bytes_max: usize,
     /// Full batches, oldest first, and behind them the one being filled.
-    pub(super) queue: VecDeque<Pending>,
+    pub(super) queue: VecDeque<OpenBatch>,
     pub(super) in_flight: Option<(BatchId, Zxid)>,
     pub(super) seal_wanted: bool,
     /// When the journal became idle, and `last_appended` at that moment.
@@ -51,26 +53,27 @@ pub struct Journal {
 
 /// One history in the journal: its end, and its files.
 #[derive(Debug)]
-pub(super) struct History {
+pub(super) struct JournalHistory {
     /// The journal's identity, which every batch names.
     pub identity: u64,
     pub last_batch: BatchId,
     pub last_crc: u32,
     pub last_appended: Zxid,
     pub last_durable: Zxid,
-    /// The segment of the last batch that has landed since this start. Before one has, nothing here is proven to be on disk.
+    /// The segment of the last batch that has landed since this start. Before one has, nothing here is proven to be on
+    /// disk.
     pub landed_in: Option<SegmentId>,
     /// The last batch is a marker, or there is none to mark.
     pub is_sealed: bool,
     /// Oldest first; the last is the current one.
     pub segments: VecDeque<SegmentSpan>,
-    pub current: Option<Current>,
+    pub current: Option<CurrentSegment>,
     /// The lowest segment.
     pub floor: SegmentId,
 }
 
 #[derive(Debug)]
-pub(super) struct Current {
+pub(super) struct CurrentSegment {
     id: SegmentId,
     offset: u64,
     bytes: u64,
@@ -101,13 +104,13 @@ impl Journal {
     /// should be served before.
     pub fn new(position: JournalPosition, segment_bytes: u64) -> Journal {
         let segment_bytes = segment_bytes.max(4 * BLOCK).next_multiple_of(BLOCK);
-        let current = position.segments.last().map(|segment| Current {
+        let current = position.segments.last().map(|segment| CurrentSegment {
             id: segment.id,
             offset: position.offset,
             bytes: position.segment_bytes / BLOCK * BLOCK,
         });
         Journal {
-            history: History {
+            history: JournalHistory {
                 identity: position.journal,
                 last_batch: position.last_batch,
                 last_crc: position.last_crc,
@@ -144,7 +147,7 @@ impl Journal {
         if self.queue.is_empty() {
             // Under steady load batches are alike: take their memory at once instead of doubling up to it.
             let buffer = Vec::with_capacity(self.last_batch_bytes);
-            self.queue.push_back(Pending::new(buffer, self.history.last_appended));
+            self.queue.push_back(OpenBatch::new(buffer, self.history.last_appended));
         }
         self.history.last_appended = zxid;
         self.stats.queued_records += 1;
@@ -154,8 +157,8 @@ impl Journal {
         }
     }
 
-    /// The next write, as full as one write may be, if none is in flight and something waits; and the next
-    /// segment, in good time.
+    /// The next write, as full as one write may be, if none is in flight and a record waits; and the next segment, in
+    /// good time.
     pub fn next_batch(&mut self, effects: &mut Vec<DiskEffect>) {
         effects.extend(self.superfluous.drain(..).map(DiskEffect::DeleteSegment));
         let mut waits_for_segment = false;
@@ -168,7 +171,7 @@ impl Journal {
             && self.preparing.is_none()
             && !self.supply.is_paused
         {
-            // One that is too short for what waits is made anew.
+            // A segment that is too short for the waiting batch is prepared again.
             let segment = self.ready.take().unwrap_or(self.next_segment);
             self.next_segment = self.next_segment.max(SegmentId(segment.0 + 1));
             self.preparing = Some(segment);
@@ -191,19 +194,19 @@ impl Journal {
         let length = self.queue.front().map_or(BLOCK, |pending| pending.disk_bytes() as u64);
         // The last block is kept for a marker, so that one can always be written to the segment recovery ends in.
         let reserve = if is_marker { 0 } else { BLOCK };
-        let fits = |current: &Current| current.offset + length + reserve <= current.bytes;
+        let fits = |current: &CurrentSegment| current.offset + length + reserve <= current.bytes;
         if !self.history.current.as_ref().is_some_and(fits) {
             let Some(id) = self.ready.take_if(|_| length + BLOCK <= self.prepared_bytes) else { return false };
-            self.history.current = Some(Current { id, offset: 0, bytes: self.prepared_bytes });
+            self.history.current = Some(CurrentSegment { id, offset: 0, bytes: self.prepared_bytes });
             self.history.segments.push_back(SegmentSpan { id, last_zxid: self.history.last_durable });
         }
         let pending = self
             .queue
             .pop_front()
-            .unwrap_or_else(|| Pending::new(Vec::with_capacity(limits::BLOCK_BYTES), self.history.last_appended));
+            .unwrap_or_else(|| OpenBatch::new(Vec::with_capacity(limits::BLOCK_BYTES), self.history.last_appended));
         let current = self.history.current.as_mut().expect("found or made above");
         let id = BatchId(self.history.last_batch.0 + 1);
-        let sealed = pending.seal(&Place {
+        let sealed = pending.seal(&BatchPlace {
             journal: self.history.identity,
             segment: current.id,
             segment_bytes: current.bytes,
@@ -220,7 +223,7 @@ impl Journal {
         self.history.is_sealed = is_marker;
         self.seal_wanted = false;
         self.history.segments.back_mut().expect("there is a current one").last_zxid = sealed.through;
-        self.note(&sealed.bytes, sealed.record_count);
+        self.count_write(&sealed.bytes, sealed.record_count);
         effects.push(DiskEffect::WriteBatch(Batch {
             id,
             segment,
@@ -232,7 +235,7 @@ impl Journal {
         true
     }
 
-    fn note(&mut self, bytes: &[u8], record_count: u32) {
+    fn count_write(&mut self, bytes: &[u8], record_count: u32) {
         self.stats.bytes += bytes.len() as u64;
         match record_count {
             0 => self.stats.markers += 1,
@@ -255,8 +258,8 @@ impl Journal {
         Durable { through }
     }
 
-    /// Proof of everything that is on disk. `None` before the first batch of this start has landed, and while a new history
-    /// waits for [`Journal::publish`].
+    /// Proof of everything that is on disk. `None` before the first batch of this start has landed, and while a new
+    /// history waits for [`Journal::publish`].
     pub fn durable(&self) -> Option<Durable> {
         // Where nothing was ever logged, nothing needs to be on disk.
         let is_proven = self.history.landed_in.is_some() || self.history.last_durable == Zxid::ZERO;
@@ -290,10 +293,10 @@ impl Journal {
         }
     }
 
-    /// Gives up the segments that no kept snapshot needs: those that end before `zxid`, the oldest kept snapshot's.
-    /// The current one stays, and the one that `zxid` stands in: should deleted files come back when the power goes, it
-    /// shows that nothing is missing between the snapshot and what follows, also where an epoch ended there. One is kept
-    /// back to become the next segment, the others are deleted, oldest first.
+    /// Retires the segments that end before `zxid`, the zxid of the oldest kept snapshot. One of them is kept for
+    /// recycling; the others are deleted, oldest first. The current segment stays, and so does the one that contains
+    /// `zxid`. Deleted files may come back after a power cut. That segment then proves that nothing is missing behind
+    /// the snapshot, even where an epoch ended there.
     pub fn retire_before(&mut self, zxid: Zxid, effects: &mut Vec<DiskEffect>) {
         while self.history.segments.len() > 1 && self.history.segments[0].last_zxid < zxid {
             let retired = self.history.segments.pop_front().expect("there are two").id;
@@ -331,19 +334,21 @@ impl Journal {
     }
 }
 
-/// Limits on new segments while the disk is short of space: they are shorter, they come later, and one that found no space is asked for again.
+/// Limits on new segments while the disk is short of space: they are shorter, they come later, and one that found no
+/// space is asked for again.
 #[derive(Debug, Default)]
 pub struct Supply {
     /// No new segment is longer, unless one batch is. A multiple of a block.
     pub bytes_max: Option<u64>,
-    /// None is asked for.
+    /// No new segment is requested.
     pub is_paused: bool,
-    /// The current segment is full, and something waits for the next.
+    /// The current segment is full, and a record waits for the next.
     pub is_awaited: bool,
 }
 
 impl Journal {
-    /// The segment that was asked for has not been made, and the file to be recycled for it is gone. Returns its length.
+    /// The segment that was asked for has not been made, and the file to be recycled for it is gone. Returns its
+    /// length.
     #[doc(hidden)]
     pub fn segment_refused(&mut self) -> u64 {
         self.next_segment = self.preparing.take().expect("a segment is refused that was not asked for");
@@ -363,7 +368,8 @@ impl Journal {
         });
     }
 
-    /// Forgets the records that wait for a segment, as the end of the process would. False if that does not leave the journal idle.
+    /// Forgets the records that wait for a segment, as the end of the process would. False if that does not leave the
+    /// journal idle.
     #[doc(hidden)]
     pub fn forget_queue(&mut self) -> bool {
         if !self.supply.is_awaited || self.in_flight.is_some() || self.seal_wanted || self.is_held() {

@@ -1,4 +1,4 @@
-//! A journal in memory, written by the real writer in small segments: what tests of its readers read.
+//! A journal in memory for the tests of its readers. The real writer writes it, in small segments.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +15,7 @@ pub struct Written {
 const ZXID_AT: usize = 12;
 
 impl Written {
-    /// An empty one behind a history that ends at `start`.
+    /// An empty journal behind a history that ends at `start`.
     pub fn behind(start: Zxid, segment_bytes: u64) -> Written {
         Written::with_identity(7, start, segment_bytes)
     }
@@ -26,7 +26,7 @@ impl Written {
         Written { journal, files: BTreeMap::new() }
     }
 
-    /// A record of so many bytes.
+    /// Appends a record of `bytes` bytes.
     pub fn append(&mut self, zxid: i64, bytes: usize) {
         self.journal.append(Zxid(zxid), |out| {
             let start = out.len();
@@ -35,7 +35,7 @@ impl Written {
         });
     }
 
-    /// What was appended is on the disk.
+    /// Writes all appended records to `files`.
     pub fn flush(&mut self) {
         loop {
             let mut effects = Vec::new();

@@ -1,4 +1,4 @@
-//! What the audit log hears of (parity 15.2).
+//! The events of the audit log (parity 15.2).
 
 use bytes::Bytes;
 use ringkeeper_wire::base::{AuthIds, ErrorCode, SessionId};
@@ -10,34 +10,34 @@ use crate::tree::Znode;
 #[derive(Clone, Debug)]
 pub enum Audited {
     Deed(Deed),
-    /// A session's end, which deleted these.
+    /// A session's end, which deleted these ephemerals.
     Ended {
         session: SessionId,
         ephemerals: Vec<Znode>,
     },
-    /// A caller of the admin port asked for this.
+    /// A command of a caller of the admin port.
     Command {
         operation: &'static str,
         ids: AuthIds,
         outcome: Outcome,
     },
-    /// The server itself did this.
+    /// An action of the server itself.
     Server {
         operation: &'static str,
         outcome: Outcome,
     },
 }
 
-/// What came of it.
+/// The result of an audited operation.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Outcome {
     Success,
     Failure,
-    /// The server begins to stop: what comes of that is not known when it is written down.
+    /// The server begins to stop. The result is not known yet when the event is logged.
     Invoked,
 }
 
-/// A write that a client of this server asked for, and what came of it.
+/// A write that a client of this server asked for, and its result.
 #[derive(Clone, Debug)]
 pub struct Deed {
     pub session: SessionId,
@@ -45,13 +45,13 @@ pub struct Deed {
     /// The request's record, as the client sent it.
     pub request: Bytes,
     pub ids: AuthIds,
-    /// What the client is answered.
+    /// The error in the reply to the client.
     pub error: Option<ErrorCode>,
     pub body: Body,
 }
 
 impl Audited {
-    /// About the memory that it takes, in bytes.
+    /// An estimate of the event's memory, in bytes.
     pub fn weight(&self) -> usize {
         const EACH: usize = 256;
         match self {

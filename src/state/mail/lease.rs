@@ -1,15 +1,15 @@
 //! For how long a member's shard may serve a client: no longer than the client's session is sure to live.
 //!
-//! The present leader ends a session no sooner than a timeout after the last sign of life that it was told of. A later leader
-//! does so no sooner than a timeout after its own beginning, which is after the last moment at which a quorum followed this
-//! one. That holds for Apache's leaders, too, so a lease needs nobody's help to end in time.
+//! The present leader ends a session no sooner than a timeout after the last touch that it was told of. A later leader
+//! does so no sooner than a timeout after its own beginning, which is after the last moment at which a quorum followed
+//! this one. That holds for Apache's leaders, too, so a lease needs nobody's help to end in time.
 
 use ringkeeper_wire::base::{Instant, limits};
 
-/// What a member knows for sure, by its own clock.
+/// The two moments from which a member computes a lease, by its own clock.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Lease {
-    /// The leader knows of every sign of life that this shard had got by then.
+    /// The leader knows of every session touch that this shard had received by then.
     #[doc(hidden)]
     pub reported: Instant,
     /// A quorum followed the leader then, or later.
@@ -17,19 +17,19 @@ pub struct Lease {
     pub led: Instant,
 }
 
-/// The clocks of two members may run apart by this part.
+/// The clocks of two members may drift apart by one part in this many.
 const DRIFT_PART: u64 = 32;
 
 impl Lease {
-    /// Until when a session lives for sure whose timeout has begun at `since`.
+    /// The earliest end of a session whose timeout began at `since`.
     #[doc(hidden)]
     pub fn life(since: Instant, timeout_ms: i32) -> Instant {
         let timeout_us = u64::try_from(timeout_ms).unwrap_or(0) * 1000;
         Instant(since.0 + timeout_us - timeout_us / DRIFT_PART)
     }
 
-    /// Until when a client is answered if nothing more is heard of a quorum after `led`. A client believes in an answer for two
-    /// thirds of its timeout, and the end of the connection may not reach it. So only the first third is used.
+    /// Until when a client is answered if no quorum is confirmed after `led`. A client trusts an answer for two thirds
+    /// of its timeout, and the end of the connection may not reach it. So only the first third is used.
     #[doc(hidden)]
     pub fn window(led: Instant, timeout_ms: i32) -> Instant {
         Lease::life(led, timeout_ms / 3).max(Lease::life(led, timeout_ms).min(led.plus_ms(limits::LEASE_FLOOR_MS)))

@@ -1,14 +1,14 @@
 //! Counters and summaries under ZooKeeper's names (parity section 9.2), as plain data.
 //!
-//! Every shard and the replica own one [`Metrics`] each and touch it without looking at anybody else's; a
-//! survey carries copies, and whoever renders merges them. Families that cannot move on this kind of server
-//! are there too and stay 0, as the reference's do, so that dashboards find them.
+//! Every shard and the replica own one [`Metrics`] each and touch it without looking at anybody else's; a survey
+//! carries copies, and the renderer merges them. Families that cannot move on this kind of server are there too and
+//! stay 0, as Apache's do, so that dashboards find them.
 //!
 //! Does not know: who asks, or the text they are printed as.
 
 use std::collections::BTreeMap;
 
-use ringkeeper_wire::base::{ServerId, limits, path};
+use ringkeeper_wire::base::{ServerId, SplitMix64, limits, path};
 
 use super::Spread;
 
@@ -29,7 +29,7 @@ macro_rules! family {
                 match self { $($name::$variant => $text,)* }
             }
 
-            /// What it counts or measures, in one line.
+            /// The help text: what the metric counts or measures, in one line.
             pub fn help(self) -> &'static str {
                 match self { $($name::$variant => $help,)* }
             }
@@ -120,7 +120,8 @@ Counter {
 }}
 
 family! {
-/// How often clients met a limit of this server, each under the name it has in deploy/limits.md. ZooKeeper has none of them.
+/// How often clients met a limit of this server, each under the name it has in deploy/limits.md. ZooKeeper has none of
+/// them.
 Limit {
     Turn = "limit_turn": "times that a client had to let others go first",
     Multi = "limit_multi": "multis with too many operations",
@@ -255,7 +256,7 @@ impl Summary {
 }
 
 /// A [`Summary`] with a uniform sample of what it saw, from which percentiles are estimated.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub struct Sampled {
     pub summary: Summary,
     pub spread: Spread,
@@ -264,7 +265,20 @@ pub struct Sampled {
     next: u64,
     /// The logarithm of the largest of the random numbers that the kept values would have drawn.
     largest: f64,
-    rng: u64,
+    rng: SplitMix64,
+}
+
+impl Default for Sampled {
+    fn default() -> Sampled {
+        Sampled {
+            summary: Summary::default(),
+            spread: Spread::default(),
+            samples: Vec::new(),
+            next: 0,
+            largest: 0.0,
+            rng: SplitMix64(0),
+        }
+    }
 }
 
 impl Sampled {
@@ -289,21 +303,18 @@ impl Sampled {
                 return;
             }
         } else {
-            let at = (self.roll() * Self::SAMPLES_MAX as f64) as usize;
+            let at = (self.random_fraction() * Self::SAMPLES_MAX as f64) as usize;
             self.samples[at] = value;
         }
-        self.largest += self.roll().ln() / Self::SAMPLES_MAX as f64;
-        let passed_over = self.roll().ln() / (-self.largest.exp()).ln_1p();
+        self.largest += self.random_fraction().ln() / Self::SAMPLES_MAX as f64;
+        let passed_over = self.random_fraction().ln() / (-self.largest.exp()).ln_1p();
         self.next = self.summary.count.saturating_add(1).saturating_add(passed_over as u64);
     }
 
-    /// Between 0 and 1, never either. A fixed xorshift: a percentile does not need better, and the machine it lives in must
-    /// not depend on anything outside.
-    fn roll(&mut self) -> f64 {
-        self.rng ^= (self.rng << 13) | 1;
-        self.rng ^= self.rng >> 7;
-        self.rng ^= self.rng << 17;
-        ((self.rng >> 12) as f64 + 0.5) / (1u64 << 52) as f64
+    /// A random number between 0 and 1, never either. The seed is fixed, because the state machine must be
+    /// deterministic.
+    fn random_fraction(&mut self) -> f64 {
+        ((self.rng.next_u64() >> 12) as f64 + 0.5) / (1u64 << 52) as f64
     }
 
     /// The estimated quantiles `at` (each in 0..=1) over several cores' samples; 0 when there are none.
@@ -330,8 +341,8 @@ impl Sampled {
     }
 }
 
-/// The name under which a namespace is counted for the first time, where `count` are told apart already: clients choose
-/// how many there are and how long their names, and `mntr` prints them all.
+/// The name under which a new namespace is counted, if `count` are known already. Their number and the length of their
+/// names are limited, because clients choose them and `mntr` prints them all.
 pub fn counted_as(namespace: &str, count: usize) -> &str {
     const OTHERS: &str = "(others)";
     // The last place is kept for the others.
@@ -349,11 +360,11 @@ pub struct Namespaces {
 }
 
 impl Namespaces {
-    /// Counts what was done with the znode of that path. Neighbouring requests mostly share a namespace, so the last one
-    /// found is tried first. The root is in no namespace.
+    /// Counts what was done with the znode of that path. Neighbouring requests mostly share a namespace, so the last
+    /// one found is tried first. The root is in no namespace.
     ///
-    /// Returns whether the path is wanted as a sample. While samples are wanted there is no last namespace, so the quick way
-    /// need not ask.
+    /// Returns whether the path is wanted as a sample. While samples are wanted there is no last namespace, so the
+    /// quick way need not ask.
     #[inline]
     pub fn add(&mut self, path: &[u8], value: u64) -> bool {
         match self.entries.get_mut(self.last) {
@@ -407,11 +418,11 @@ impl Namespaces {
     }
 }
 
-/// What a leader has sampled of one follower.
+/// A leader's samples of one follower.
 #[derive(Clone, Debug, Default)]
 pub struct Follower {
     pub ack_ms: (Summary, Spread),
-    /// Proposals.
+    /// How many proposals it still had to acknowledge.
     pub behind: (Summary, Spread),
 }
 
@@ -469,7 +480,7 @@ impl Metrics {
         self.read_paths.push(path.into());
     }
 
-    /// A client met this limit.
+    /// Counts that a client has reached this limit.
     pub fn meet(&mut self, limit: Limit) {
         self.limits[limit as usize] += 1;
     }
@@ -524,7 +535,7 @@ impl Metrics {
     pub fn reset(&mut self) {
         let was = std::mem::take(self);
         self.resets = was.resets + 1;
-        // Keys once seen stay, at zero: a dashboard that found them keeps finding them, as in the reference.
+        // Keys once seen stay, at zero: a dashboard that found them keeps finding them, as in Apache.
         self.read_per_namespace = was.read_per_namespace.zeroed();
         self.write_per_namespace = was.write_per_namespace.zeroed();
         self.quota_exceeded = was.quota_exceeded.into_keys().map(|key| (key, 0)).collect();

@@ -1,9 +1,10 @@
-//! What shards and the replica say to each other; nothing else ever crosses cores.
+//! The messages between the shards and the replica. (Machine calls, new connections, the audit log and admission cross
+//! cores too, by the driver's own channels.)
 //!
 //! Every message is `Send`. The way to a shard is a FIFO: whatever the replica answers after a commit is
 //! read by the shard after that commit, so "applied before answered" needs no further protocol.
 //!
-//! Does not know: how messages travel (rings, queues, an invented network), or what either side does with them.
+//! Does not know: how messages travel (rings, queues, the simulator), or what either side does with them.
 
 mod audit;
 mod lease;

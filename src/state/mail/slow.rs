@@ -5,11 +5,11 @@ use std::net::SocketAddr;
 use ringkeeper_wire::base::{ErrorCode, Instant, SessionId, WallMs, Zxid};
 use ringkeeper_wire::codec::opcode::OpCode;
 
-/// What the shard knows of it.
+/// A slow request, as its shard saw it.
 #[derive(Clone, Debug)]
 pub struct Late {
     pub op: OpCode,
-    /// The first one, cut short if it is long.
+    /// The request's first path, cut short if it is long.
     pub path: Option<Box<str>>,
     pub error: Option<ErrorCode>,
     pub session: SessionId,

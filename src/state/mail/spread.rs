@@ -1,5 +1,5 @@
-//! How the values of a summary are spread: a histogram. Two of them, taken at different times, give the quantiles of the
-//! time between.
+//! How the values of a summary are spread: a histogram. Two of them, taken at different times, give the quantiles of
+//! the time between.
 
 /// Values below 16 have a bucket each. Above, each power of two has eight, so a bucket is at most an eighth too wide.
 const BUCKETS: usize = 128;

@@ -1,4 +1,4 @@
-//! A survey of the whole server: every shard's part and the replica's, gathered for one asker.
+//! A survey of the whole server: every shard's part and the replica's, gathered for one request.
 //!
 //! Four-letter words and the admin view are rendered from a [`Report`] alone, so they can show nothing
 //! that was not measured, and never reach into a machine.
@@ -16,7 +16,7 @@ use super::metrics::{Metrics, Summary};
 /// Which numbers are asked for, so that a cheap word does not pay for expensive ones.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum SurveyKind {
-    /// What the host and the configuration are (envi, conf, dirs, hash, isro): the replica's part alone.
+    /// The host and the configuration (envi, conf, dirs, hash, isro): the replica's part alone.
     Host,
     /// Counters and gauges (srvr).
     Totals,
@@ -74,7 +74,7 @@ impl Sizes {
     }
 }
 
-/// What the tree says about itself. Every shard's tree says the same, so the first shard's is asked.
+/// The tree's gauges. They are the same in every shard, so only the first shard reports them.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct TreeReport {
     pub znode_count: u64,
@@ -116,7 +116,7 @@ pub struct ShardReport {
     pub watch_count: u64,
     /// Memory that clients take: buffers, waiting requests, watches, identities.
     pub client_memory_bytes: u64,
-    /// The most work that clients made the shard do at a stretch, in nanoseconds as it prices them.
+    /// The most work that clients caused in one turn of the shard, in nanoseconds as it prices them.
     pub client_turn_nanos_max: u64,
     /// Filled for `WatchSummary`, of the data table only (parity WA-66): connections, pairs of connection and
     /// path, and the paths themselves, because a path watched on two shards is one path.
@@ -137,7 +137,7 @@ pub struct ShardReport {
 #[derive(Clone, Debug)]
 pub struct ConnReport {
     pub peer: SocketAddr,
-    /// It came to the port for TLS.
+    /// The client connected to the port for TLS.
     pub is_secure: bool,
     /// Java's selection ops: 1 reads, 4 has something to write.
     pub interest_ops: u8,
@@ -157,12 +157,12 @@ pub struct ConnReport {
     pub last_response_ms: u64,
     pub last_latency_ms: u64,
     pub latency_ms: Summary,
-    /// Monotonic milliseconds at which the connection is closed if nothing is heard.
+    /// Monotonic milliseconds at which the connection is closed if nothing is received.
     pub expires_ms: u64,
 }
 
-/// What the driver knows of the machine and the process. Fed once at start; sizes and descriptor counts
-/// again whenever they are fresh (`admin::Survey::set_host`).
+/// The driver's facts about the machine and the process. Set once at start; sizes and descriptor counts again whenever
+/// they are fresh (`admin::Survey::set_host`).
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct HostFacts {
     /// Lines of `envi` in order: key, value (`<NA>` when unknown). `zookeeper.version` is put in front.
@@ -173,13 +173,13 @@ pub struct HostFacts {
     pub membership: Option<String>,
     pub data_dir_size_bytes: u64,
     pub log_dir_size_bytes: u64,
-    /// What this process may still write to their file systems; `None` when unknown.
+    /// The space on their file systems that this process may still use; `None` when unknown.
     pub data_dir_free_bytes: Option<u64>,
     pub log_dir_free_bytes: Option<u64>,
     /// -1 when unknown.
     pub open_file_descriptor_count: i64,
     pub max_file_descriptor_count: i64,
-    /// What only servers with certain settings have, by the names that `mntr` shows.
+    /// Gauges that exist only with certain settings, by the names that `mntr` shows.
     pub gauges: Vec<(&'static str, i64)>,
     /// `3.9.5-ringkeeper-<our version>-<commit>, built on <date>`: the leading number is ZooKeeper's.
     pub version: String,
@@ -213,7 +213,7 @@ pub struct ReplicaReport {
     pub local_session_count: u64,
     /// Sessions by the monotonic millisecond at which they expire. Filled for `Dump`.
     pub session_buckets: Vec<(u64, Vec<SessionId>)>,
-    /// The same of local ones; `None` where there can be none.
+    /// The same for local sessions; `None` where there can be none.
     pub local_session_buckets: Option<Vec<(u64, Vec<SessionId>)>>,
     /// This moment on both clocks: `dump` prints expiry as a date.
     pub now_mono_ms: u64,
@@ -226,7 +226,7 @@ pub struct ReplicaReport {
     pub metrics: Option<Box<Metrics>>,
 }
 
-/// What a member of an ensemble knows of it (parity FL-50, FL-53, FL-54).
+/// A member's view of its ensemble (parity FL-50, FL-53, FL-54).
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct MemberReport {
     /// The server is about to stop, and takes no new clients.
@@ -288,13 +288,13 @@ impl MemberReport {
     }
 }
 
-/// The link of an observer that learns from this server. It counts packets.
+/// The link of an observer that learns from this server, with its packet counts.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ObserverLink {
     pub server: ServerId,
     pub peer: SocketAddr,
     pub established: WallMs,
-    /// Behind its synchronization.
+    /// Packets queued behind its synchronization.
     pub queued_count: usize,
     pub queued_bytes: usize,
     pub received_count: u64,
@@ -302,13 +302,13 @@ pub struct ObserverLink {
     pub request_count: u64,
 }
 
-/// What a leader knows of its learners and proposals.
+/// A leader's view of its learners and proposals.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct LeadingReport {
     pub learners: Vec<LearnerState>,
-    /// Of learners' clients, until what was proposed before them is committed.
+    /// Syncs of learners' clients that wait for earlier proposals to commit.
     pub pending_syncs: u64,
-    /// Since a quorum had its history; 0 before.
+    /// The time since a quorum acknowledged NEWLEADER; 0 before.
     pub uptime_ms: u64,
     /// Bytes of a proposal's transaction.
     pub proposal_sizes: Sizes,
@@ -320,9 +320,9 @@ pub struct LearnerState {
     pub server: ServerId,
     /// A voter of the view.
     pub votes: bool,
-    /// It follows as an observer.
+    /// The learner follows as an observer.
     pub observes: bool,
-    /// It serves, is heard, and has acknowledged all that was proposed a second ago.
+    /// The learner serves, is not silent, and has acknowledged all that was proposed a second ago.
     pub synced: bool,
     /// The last transaction it acknowledged.
     pub acked: Zxid,

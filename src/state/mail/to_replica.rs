@@ -38,14 +38,14 @@ pub enum ToReplica {
         origin: Origin,
         session: SessionId,
     },
-    /// Which sessions this shard heard since its last such report, and when. `through` promises that every
-    /// byte which had arrived by then has been read, so silence up to it is real silence.
+    /// The sessions that this shard has touched since its last such report, and when. Every byte that had arrived by
+    /// `through` has been read, so a session without a touch was really silent until then.
     Heard {
         shard: ShardId,
         sessions: Vec<(SessionId, Instant)>,
         through: Instant,
     },
-    /// So many clients were hung up on since the last tick, because this server could not serve them.
+    /// The number of clients that were disconnected since the last tick, because this server could not serve them.
     TurnedAway(u64),
     /// The requests that this shard has found slow since its last tick.
     Slow(Vec<Late>),

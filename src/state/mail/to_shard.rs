@@ -9,7 +9,7 @@ use smallvec::SmallVec;
 use super::{Lease, Report, SurveyKind};
 use crate::tree::{Change, Tree, Znode};
 
-/// What one transaction changes. Two fit in place: most transactions make one or two.
+/// The changes of one transaction. Two fit in place: most transactions make one or two.
 pub type Changes = SmallVec<[Change; 2]>;
 
 /// The znode that a single write has made or changed. Its change is the first; the usage of a quota comes behind it.
@@ -44,14 +44,14 @@ pub enum AnswerKind {
     Granted { session: SessionId, timeout_ms: i32 },
     /// No such live session: answer the handshake with zeros and close (parity H-14).
     Refused,
-    /// The client has seen a later zxid than this server has committed: close without a word (H-08).
+    /// The client has seen a later zxid than this server has committed: close without a reply (H-08).
     Behind,
-    /// Close without a word: the session expired, was renewed elsewhere, or is not this connection's.
+    /// Close without a reply: the session expired, was renewed elsewhere, or is not this connection's.
     Hangup,
 }
 
-/// A write's reply record. The znode's path is the created path. The stat is that of the entry's [`written`] znode: the shard
-/// takes it from its own tree.
+/// A write's reply record. The znode's path is the created path. The stat is that of the entry's [`written`] znode: the
+/// shard takes it from its own tree.
 #[derive(Clone, Debug)]
 pub enum Body {
     None,
@@ -97,9 +97,10 @@ pub enum ToShard {
     Lease(Lease),
     /// The session that this connection asks for was opened with a shorter timeout.
     Opened { conn: ConnId, timeout_ms: i32 },
-    /// The history has been replaced (TRUNC, SNAP): the shard goes on from this state. No client is served at this time.
+    /// The history has been replaced (TRUNC, SNAP): the shard goes on from this state. No client is served at this
+    /// time.
     Reset(Box<Past>),
-    /// Tell the replica your part (`ToReplica::Surveyed`). `reset` kinds clear the counters they name.
+    /// Asks for the shard's part of a survey (`ToReplica::Surveyed`). `reset` kinds clear the counters they name.
     Survey { ticket: u64, kind: SurveyKind },
     /// The whole server's numbers, for the connection that asked.
     Report { conn: ConnId, kind: SurveyKind, report: Arc<Report> },

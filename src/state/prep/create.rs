@@ -1,4 +1,4 @@
-//! Judges the four creates (parity OPE-05, OPE-06). ZK: PrepRequestProcessor.pRequest2TxnCreate.
+//! Validates the four creates (parity OPE-05, OPE-06). ZK: PrepRequestProcessor.pRequest2TxnCreate.
 
 use std::borrow::Cow;
 
@@ -13,24 +13,24 @@ use crate::tree::{TTL_MAX_MS, ZnodeKind, is_dead_limit_path};
 
 /// The meaning of the flags (ZK: CreateMode).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-struct Mode {
+struct CreateMode {
     sequential: bool,
     container: bool,
     ttl: bool,
 }
 
-impl Mode {
-    fn from_flags(flags: i32) -> Option<Mode> {
+impl CreateMode {
+    fn from_flags(flags: i32) -> Option<CreateMode> {
         if !(0..=6).contains(&flags) {
             return None;
         }
-        Some(Mode { sequential: matches!(flags, 2 | 3 | 6), container: flags == 4, ttl: matches!(flags, 5 | 6) })
+        Some(CreateMode { sequential: matches!(flags, 2 | 3 | 6), container: flags == 4, ttl: matches!(flags, 5 | 6) })
     }
 }
 
 impl Judge<'_> {
     pub(super) fn create<'a>(&self, request: &CreateRequest<'a>) -> Result<Txn<'a>, ErrorCode> {
-        let mode = Mode::from_flags(request.flags).ok_or(ErrorCode::BadArguments)?;
+        let mode = CreateMode::from_flags(request.flags).ok_or(ErrorCode::BadArguments)?;
         if mode.ttl && !self.rules.extended_types {
             return Err(ErrorCode::Unimplemented);
         }
@@ -81,8 +81,8 @@ impl Judge<'_> {
     }
 }
 
-/// The suffix of a sequential znode: the number of creations in its parent, ten characters wide with the sign (parity
-/// ZN-24, ZN-26; Java's `%010d`).
+/// The suffix of a sequential znode: the number of creations in its parent, ten characters wide with the sign
+/// (parity ZN-24, ZN-26; `%010d` in Java).
 fn sequence_suffix(created: i32) -> String {
     format!("{created:010}")
 }
@@ -101,9 +101,9 @@ mod tests {
 
     #[test]
     fn flags_name_seven_modes_and_no_more() {
-        assert!(Mode::from_flags(-1).is_none() && Mode::from_flags(7).is_none());
-        assert!(Mode::from_flags(3).is_some_and(|mode| mode.sequential && !mode.ttl));
-        assert!(Mode::from_flags(6).is_some_and(|mode| mode.ttl && mode.sequential));
-        assert!(Mode::from_flags(4).is_some_and(|mode| mode.container && !mode.sequential));
+        assert!(CreateMode::from_flags(-1).is_none() && CreateMode::from_flags(7).is_none());
+        assert!(CreateMode::from_flags(3).is_some_and(|mode| mode.sequential && !mode.ttl));
+        assert!(CreateMode::from_flags(6).is_some_and(|mode| mode.ttl && mode.sequential));
+        assert!(CreateMode::from_flags(4).is_some_and(|mode| mode.container && !mode.sequential));
     }
 }

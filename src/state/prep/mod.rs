@@ -25,7 +25,7 @@ pub struct Rules {
     pub enforce_quota: bool,
 }
 
-/// Judges requests: everything that the verdict depends on.
+/// Validates requests and makes their transactions. Its fields are all that the result depends on.
 pub struct Judge<'j> {
     pub tree: &'j Tree,
     pub rules: &'j Rules,

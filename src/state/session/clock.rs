@@ -1,4 +1,4 @@
-//! A clock that runs only while the server can hear its clients.
+//! Awake time: a clock that runs only while the server is able to receive from its clients.
 //!
 //! A server that was stopped for a minute (a debugger, a suspended machine, a disk that hangs) finds a
 //! minute of silence that proves nothing: the pings are waiting in its sockets. So a step of the clock longer
@@ -13,7 +13,7 @@ use ringkeeper_wire::base::Instant;
 struct Gap {
     end: Instant,
     /// Microseconds of the step that do not count.
-    deaf: u64,
+    skipped_us: u64,
 }
 
 #[derive(Debug)]
@@ -21,7 +21,7 @@ pub struct HearingClock {
     step_max: u64,
     last: Instant,
     /// The sum of all microseconds that did not count so far.
-    deaf: u64,
+    skipped_us: u64,
     /// The latest gaps. With them an earlier instant is converted; much older instants are never asked for.
     gaps: VecDeque<Gap>,
 }
@@ -31,45 +31,45 @@ const GAPS_MAX: usize = 16;
 impl HearingClock {
     /// Starts at `now`, in agreement with the driver's clock.
     pub fn new(tick_ms: u64, now: Instant) -> HearingClock {
-        HearingClock { step_max: 2 * tick_ms * 1000, last: now, deaf: 0, gaps: VecDeque::new() }
+        HearingClock { step_max: 2 * tick_ms * 1000, last: now, skipped_us: 0, gaps: VecDeque::new() }
     }
 
-    /// What the driver's clock showed last.
+    /// The last reading of the driver's clock.
     pub fn last(&self) -> Instant {
         self.last
     }
 
-    /// The driver's clock shows `now`. Returns the heard time. If the driver's clock goes back, this one stands still.
+    /// The driver's clock shows `now`. Returns the awake time. If the driver's clock goes back, this one stands still.
     pub fn advance(&mut self, now: Instant) -> Instant {
-        let deaf = now.micros_since(self.last).saturating_sub(self.step_max);
+        let skipped_us = now.micros_since(self.last).saturating_sub(self.step_max);
         self.last = self.last.max(now);
-        if deaf > 0 {
-            self.deaf += deaf;
+        if skipped_us > 0 {
+            self.skipped_us += skipped_us;
             if self.gaps.len() == GAPS_MAX {
                 self.gaps.pop_front();
             }
-            self.gaps.push_back(Gap { end: now, deaf });
+            self.gaps.push_back(Gap { end: now, skipped_us });
         }
         self.now()
     }
 
-    /// The heard time of the last [`HearingClock::advance`].
+    /// The awake time of the last [`HearingClock::advance`].
     pub fn now(&self) -> Instant {
-        Instant(self.last.0 - self.deaf)
+        Instant(self.last.0 - self.skipped_us)
     }
 
-    /// The heard time of an instant of the driver's clock. Instants yet to come count as now.
+    /// The awake time of an instant of the driver's clock. Instants yet to come count as now.
     pub fn at(&self, when: Instant) -> Instant {
-        let mut deaf = self.deaf;
+        let mut skipped_us = self.skipped_us;
         let mut latest = self.now();
         for gap in self.gaps.iter().rev() {
             if when >= gap.end {
                 break;
             }
-            latest = Instant(gap.end.0 - deaf);
-            deaf -= gap.deaf;
+            latest = Instant(gap.end.0 - skipped_us);
+            skipped_us -= gap.skipped_us;
         }
-        Instant(when.0.saturating_sub(deaf)).min(latest)
+        Instant(when.0.saturating_sub(skipped_us)).min(latest)
     }
 }
 
@@ -92,13 +92,13 @@ mod tests {
     }
 
     #[test]
-    fn what_was_heard_before_a_stall_keeps_its_distance() {
+    fn an_instant_before_a_stall_keeps_its_distance() {
         let mut clock = HearingClock::new(100, ms(0));
         clock.advance(ms(100));
-        clock.advance(ms(10_100)); // heard time 300
+        clock.advance(ms(10_100)); // awake time 300
         clock.advance(ms(10_200)); // 400
         clock.advance(ms(20_200)); // 600
-        for (when, heard) in [
+        for (when, awake) in [
             (50, 50),
             (100, 100),
             (200, 200),
@@ -111,7 +111,7 @@ mod tests {
             (20_200, 600),
             (30_000, 600),
         ] {
-            assert_eq!(clock.at(ms(when)), ms(heard), "{when}");
+            assert_eq!(clock.at(ms(when)), ms(awake), "{when}");
         }
     }
 }

@@ -1,11 +1,11 @@
 //! New session ids: the lowest byte of the server's id on top, as in ZooKeeper, then a count of 56 bits.
 //!
-//! A server that has its byte to itself *counts* from the wall clock, and never at or below an id with that byte that it
-//! has seen, be it in its own snapshot or journal or in what a leader sends. (ZooKeeper counts from a clock that
+//! A server that has its byte to itself *counts* from the wall clock, and never at or below an id with that byte that
+//! it has seen, be it in its own snapshot or journal or in what a leader sends. (ZooKeeper counts from a clock that
 //! restarts with the machine, so that ids can come again.)
 //!
-//! Servers that share a byte and count like that fall into step. No list of members tells who shares one: learners
-//! need not be listed, and nobody hears of local sessions. So a server that cannot be sure of its byte *scatters*: each
+//! Servers that share a byte and count like that fall into step. No list of members tells who shares one: learners need
+//! not be listed, and local sessions are not announced. So a server that cannot be sure of its byte *scatters*: each
 //! run begins at a random place of [`SCATTERED`], where nobody counts, and follows nobody. Two runs of a million
 //! sessions each meet once in 9 billion times.
 //!
@@ -86,9 +86,10 @@ impl SessionIds {
         ids
     }
 
-    /// Not every id is in this server's log: those of local sessions, and those from before its disk was lost. If the clock has
-    /// gone back, a run that continued right behind the last logged id would give them again, and their old clients could take
-    /// the new sessions. So each run leaves out a random number of ids. `rng` must be different for each run of each server.
+    /// Not every id is in this server's log: those of local sessions, and those from before its disk was lost. If the
+    /// clock has gone back, a run that continued right behind the last logged id would give them again, and their old
+    /// clients could take the new sessions. So each run leaves out a random number of ids. `rng` must be different for
+    /// each run of each server.
     pub fn leave_gap(&mut self, rng: &mut SplitMix64) {
         (self.gap, self.place) = (rng.below(1 << 36), draw_place(rng));
         self.count_from(self.next);
@@ -102,7 +103,7 @@ impl SessionIds {
         }
     }
 
-    /// Goes on a gap behind `count`.
+    /// Continues the count behind `count`, after a gap.
     fn count_from(&mut self, count: u64) {
         if self.scatters {
             return;
@@ -118,7 +119,8 @@ impl SessionIds {
         id.server() == self.server && is_counted(id) && count_of(id) >= self.next
     }
 
-    /// Notes an id that exists or existed: this server will not give it. Ids with another byte cannot collide with ours.
+    /// Notes an id that exists or existed: this server will not give it. Ids with another byte cannot collide with
+    /// ours.
     pub fn note(&mut self, seen: SessionId) {
         if self.is_ahead(seen) {
             self.count_from(count_of(seen) + 1);
@@ -128,7 +130,8 @@ impl SessionIds {
         }
     }
 
-    /// Notes an id that was given just now. If it is ahead of this server's count, another server counts with the same byte.
+    /// Notes an id that was given just now. If it is ahead of this server's count, another server counts with the same
+    /// byte.
     #[doc(hidden)]
     pub fn note_new(&mut self, seen: SessionId) {
         if self.is_ahead(seen) {
@@ -205,19 +208,23 @@ mod tests {
     }
 
     /// A run that begins at the same time as all others.
-    fn run(byte: u8, seed: u64, scatters: bool) -> SessionIds {
+    fn run(byte: u8, seed: u64) -> SessionIds {
         let mut ids = new(1_800_000_000_000, byte);
         ids.leave_gap(&mut SplitMix64(seed));
-        if scatters {
-            ids.scatter();
-        }
+        ids
+    }
+
+    fn scattering_run(byte: u8, seed: u64) -> SessionIds {
+        let mut ids = run(byte, seed);
+        ids.scatter();
         ids
     }
 
     #[test]
-    fn servers_with_one_byte_never_give_the_same_id_whatever_they_hear_of_each_other() {
+    fn servers_with_one_byte_never_give_the_same_id_whatever_ids_they_see() {
         for (byte, counting) in [0, 10, 0x80, 0xff].into_iter().flat_map(|byte| [0, 1, 3].map(|it| (byte, it))) {
-            let mut servers: Vec<_> = (0..4).map(|at| run(byte, at, at >= counting)).collect();
+            let mut servers: Vec<_> =
+                (0..4).map(|at| if at < counting { run(byte, at) } else { scattering_run(byte, at) }).collect();
             let mut given = std::collections::BTreeSet::new();
             for round in 0..1000 {
                 let ids: Vec<_> = servers.iter_mut().map(SessionIds::next).collect();
@@ -233,7 +240,7 @@ mod tests {
 
     #[test]
     fn a_scattered_id_hides_no_counted_one_and_leads_no_count_astray() {
-        let (scattered, counted) = (run(1, 1, true).next(), new(5, 1).next());
+        let (scattered, counted) = (scattering_run(1, 1).next(), new(5, 1).next());
         let mut history = HighestIds::default();
         [counted, scattered].into_iter().for_each(|id| history.note(id));
         let mut ids = SessionIds::new(0, 1, &history);

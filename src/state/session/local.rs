@@ -2,15 +2,15 @@
 //!
 //! ```text
 //!               open            upgrade               its createSession is in the log
-//!   (nowhere) --------> local ----------> upgrading ----------------------------------> global: none of ours any more
+//!   (nowhere) --------> local ----------> upgrading ----------------------------------> global: forgotten here
 //!                        | close, silence
 //!                        v
 //!                    (nowhere), without a trace in any log
 //! ```
 //!
-//! A session is in one of these states and never in two. So it is always clear how it ends: a local one is closed here; an
-//! upgrading one is closed by a transaction, which is ordered behind the one that creates it (ZOOKEEPER-2926, 3471; spec:
-//! quorum 11, 25 P-1).
+//! A session is in one of these states and never in two. So it is always clear how it ends: a local one is closed here;
+//! an upgrading one is closed by a transaction, which is ordered behind the one that creates it (ZOOKEEPER-2926, 3471;
+//! spec: quorum 11, 25 P-1).
 //!
 //! ZK: UpgradeableSessionTracker, LocalSessionTracker.
 
@@ -25,7 +25,7 @@ use super::table::{Owner, SessionTable};
 pub struct Upgrading {
     /// The connection its client is on, if it is on one.
     pub owner: Option<Origin>,
-    /// What that connection negotiated, in milliseconds.
+    /// The timeout that this connection negotiated, in milliseconds.
     pub live_timeout_ms: i32,
 }
 
@@ -41,7 +41,7 @@ impl LocalSessions {
         LocalSessions { table: SessionTable::new(tick_ms), upgrading: BTreeMap::new() }
     }
 
-    /// A new session of that connection, with a full timeout from `now` (heard time).
+    /// A new session of that connection, with a full timeout from `now` (awake time).
     pub fn open(&mut self, id: SessionId, timeout_ms: i32, owner: Origin, now: Instant) {
         self.table.open(id, timeout_ms, now);
         self.table.set_owner(id, Some(Owner::Conn(owner)));
@@ -71,12 +71,12 @@ impl LocalSessions {
         }
     }
 
-    /// A local session was heard at `heard` (heard time); `false` if there is no such.
-    pub fn hear(&mut self, id: SessionId, heard: Instant) -> bool {
-        self.table.hear(id, heard)
+    /// Touches a local session at `seen` (awake time); `false` if there is no such session.
+    pub fn hear(&mut self, id: SessionId, seen: Instant) -> bool {
+        self.table.hear(id, seen)
     }
 
-    /// The client of a local session is on that connection now; who had it before is handed out.
+    /// Moves a local session to the connection `owner`. Returns its previous connection, if that is another one.
     pub fn renew(&mut self, id: SessionId, timeout_ms: i32, owner: Origin, now: Instant) -> Option<Origin> {
         let before = self.owner(id);
         if self.table.touch(id, now, timeout_ms) {
@@ -85,7 +85,7 @@ impl LocalSessions {
         before.filter(|before| *before != owner)
     }
 
-    /// That connection is gone; a session of it waits for the next one.
+    /// The connection `owner` has ended. If it had the session, the session waits for the next one.
     pub fn release(&mut self, id: SessionId, owner: Origin) {
         if self.owner(id) != Some(owner) {
             return;
@@ -96,13 +96,14 @@ impl LocalSessions {
         }
     }
 
-    /// The end of a local session.
+    /// Closes a local session.
     pub fn close(&mut self, id: SessionId) {
         self.table.close(id);
     }
 
-    /// A local session is to become a global one. From here on it is judged and closed as one. Returns the timeout that it was
-    /// opened with, in milliseconds: every member will know this one. `None` if there is no such local session.
+    /// A local session is to become a global one. From here on it is validated and closed as one. Returns the timeout
+    /// that it was opened with, in milliseconds: every member will know this one. `None` if there is no such local
+    /// session.
     pub fn upgrade(&mut self, id: SessionId) -> Option<i32> {
         let timeout_ms = self.table.timeout_ms(id)?;
         let live_timeout_ms = self.table.live_timeout_ms(id)?;
@@ -117,10 +118,10 @@ impl LocalSessions {
         self.upgrading.remove(&id)
     }
 
-    /// Takes the local sessions whose silence is over `heard_through` (heard time), in order of their deadlines, with
-    /// the connections that are to be hung up on.
-    pub fn expired(&mut self, heard_through: Instant) -> Vec<(SessionId, Option<Origin>)> {
-        let ids = self.table.expired(heard_through);
+    /// Removes the local sessions that have expired by `read_through` (awake time). Returns them in the order of their
+    /// deadlines, with the connections to close.
+    pub fn expired(&mut self, read_through: Instant) -> Vec<(SessionId, Option<Origin>)> {
+        let ids = self.table.expired(read_through);
         ids.into_iter().map(|id| (id, self.table.close(id).and_then(Owner::conn))).collect()
     }
 
@@ -139,7 +140,7 @@ impl LocalSessions {
         self.table.is_empty() && self.upgrading.is_empty()
     }
 
-    /// Deadlines (milliseconds of heard time) and who expires at each, in order: the `dump` word.
+    /// Deadlines (milliseconds of awake time) with their sessions, in order: for the `dump` word.
     pub fn buckets(&self) -> impl Iterator<Item = (u64, &BTreeSet<SessionId>)> {
         self.table.buckets()
     }
@@ -147,9 +148,9 @@ impl LocalSessions {
 
 /// The sessions that have ended last.
 ///
-/// With local sessions, a leader takes an unknown session for a local one of the learner that forwards its request. But a session
-/// that has just ended is unknown too, and its last requests may still be on their way. ZooKeeper carries them out: a client writes
-/// after it has lost its locks. So the leader remembers the ends (invariant 18).
+/// With local sessions, a leader takes an unknown session for a local one of the learner that forwards its request. But
+/// a session that has just ended is unknown too, and its last requests may still be on their way. ZooKeeper carries
+/// them out: a client writes after it has lost its locks. So the leader remembers the ends (invariant 18).
 #[derive(Default, Debug)]
 pub struct Ended {
     ids: BTreeSet<SessionId>,
@@ -245,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn silence_ends_a_local_session_and_says_whom_to_hang_up_on() {
+    fn a_local_session_expires_and_names_its_connection() {
         let mut local = opened();
         local.open(B, 250, conn(2), ms(0));
         assert!(local.hear(B, ms(90)));

@@ -1,8 +1,8 @@
-//! Sessions: who is alive, until when, and how ids and passwords are made.
+//! Sessions: their expiry, and how ids and passwords are made.
 //!
-//! Deadlines are judged in heard time ([`HearingClock`]): a stall of the server expires nobody.
+//! Deadlines are measured in awake time ([`HearingClock`]): a stall of the server expires nobody.
 //!
-//! Does not know: connections, znodes, or how a closeSession gets committed; it only says who must go.
+//! Does not know: connections, znodes, or how a closeSession gets committed; it only says which sessions have expired.
 
 mod clock;
 mod former;

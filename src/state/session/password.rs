@@ -1,7 +1,8 @@
-//! A session's password. Nothing is stored: every member works it out from the id, so that a client can move between them.
+//! A session's password. Nothing is stored: every member works it out from the id, so that a client can move between
+//! them.
 //!
-//! ZooKeeper's passwords follow from the id alone (parity SE-04..SE-07), so any client can work out those of the others. With a
-//! secret that all members share, no client can.
+//! ZooKeeper's passwords follow from the id alone (parity SE-04..SE-07), so any client can work out those of the
+//! others. With a secret that all members share, no client can.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -18,7 +19,7 @@ pub struct Passwords {
     key: Option<Key>,
     /// The operator has said which ones to use.
     is_chosen: bool,
-    /// A secret that is no longer used, but for clients that have not been back since.
+    /// A secret that is no longer used, except by clients that have not reconnected since.
     former: Option<Key>,
     /// Sessions that are older than the secret, whose clients may still have ZooKeeper's password.
     older: Arc<BTreeSet<SessionId>>,

@@ -1,4 +1,4 @@
-//! Who lives, and until when: sessions in buckets one tick wide (parity SE-10..SE-17).
+//! The session tracker: sessions by deadline, in buckets one tick wide (parity SE-10..SE-17).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU64;
@@ -26,20 +26,20 @@ impl Owner {
     }
 }
 
-/// The end of a bucket, in milliseconds of heard time.
+/// The end of a bucket, in milliseconds of awake time.
 type Deadline = NonZeroU64;
 
 #[derive(Clone, Copy, Debug)]
-struct Session {
+struct TrackedSession {
     /// The timeout in the createSession transaction, which snapshots keep (parity SE-17).
     timeout_ms: i32,
     /// The timeout that the latest connection negotiated. Deadlines are made of it.
     live_timeout_ms: i32,
     /// The timeout that another member has named since then; 0 if none has.
-    told_timeout_ms: i32,
+    reported_timeout_ms: i32,
     /// `None` once it is closing.
     deadline: Option<Deadline>,
-    heard: Instant,
+    last_seen: Instant,
     owner: Option<Owner>,
 }
 
@@ -47,7 +47,7 @@ struct Session {
 #[derive(Debug)]
 pub struct SessionTable {
     tick_ms: NonZeroU64,
-    sessions: BTreeMap<SessionId, Session>,
+    sessions: BTreeMap<SessionId, TrackedSession>,
     buckets: BTreeMap<Deadline, BTreeSet<SessionId>>,
 }
 
@@ -59,33 +59,33 @@ impl SessionTable {
         SessionTable { tick_ms, sessions: BTreeMap::new(), buckets: BTreeMap::new() }
     }
 
-    /// The end of the bucket in which a session heard at `heard` expires.
-    fn deadline(&self, heard: Instant, timeout_ms: i32) -> Deadline {
+    /// The end of the bucket in which a session touched at `seen` expires.
+    fn deadline(&self, seen: Instant, timeout_ms: i32) -> Deadline {
         let timeout_ms = u64::try_from(timeout_ms).unwrap_or(0);
-        let last_ms = heard.millis().saturating_add(timeout_ms);
+        let last_ms = seen.millis().saturating_add(timeout_ms);
         self.tick_ms.saturating_add(last_ms - last_ms % self.tick_ms)
     }
 
-    /// A session with a full timeout from `now` (heard time). One that is there already, closing or not, is
-    /// as new, and keeps its owner.
+    /// Opens a session with a full timeout from `now` (awake time). An existing session, closing or not, starts anew
+    /// and keeps its owner.
     pub fn open(&mut self, id: SessionId, timeout_ms: i32, now: Instant) {
         let owner = self.close(id);
         let deadline = self.deadline(now, timeout_ms);
         self.buckets.entry(deadline).or_default().insert(id);
         self.sessions.insert(
             id,
-            Session {
+            TrackedSession {
                 timeout_ms,
                 live_timeout_ms: timeout_ms,
-                told_timeout_ms: 0,
+                reported_timeout_ms: 0,
                 deadline: Some(deadline),
-                heard: now,
+                last_seen: now,
                 owner,
             },
         );
     }
 
-    /// Forgets a session; hands out who owned it.
+    /// Forgets a session; returns its owner.
     pub fn close(&mut self, id: SessionId) -> Option<Owner> {
         let session = self.sessions.remove(&id)?;
         self.leave_bucket(id, session.deadline);
@@ -112,10 +112,10 @@ impl SessionTable {
         self.sessions.get(&id).map(|session| session.live_timeout_ms)
     }
 
-    /// The longer one of that, and of what another member has told since.
+    /// The longer of [`SessionTable::live_timeout_ms`] and the timeout that another member has reported since.
     #[doc(hidden)]
     pub fn longest_timeout_ms(&self, id: SessionId) -> Option<i32> {
-        self.sessions.get(&id).map(|session| session.live_timeout_ms.max(session.told_timeout_ms))
+        self.sessions.get(&id).map(|session| session.live_timeout_ms.max(session.reported_timeout_ms))
     }
 
     pub fn contains(&self, id: SessionId) -> bool {
@@ -127,7 +127,7 @@ impl SessionTable {
         self.sessions.get(&id).is_some_and(|session| session.deadline.is_none())
     }
 
-    /// From now on it is neither touched nor expired (again).
+    /// Marks a session as closing: it is neither touched nor expired any more.
     pub fn mark_closing(&mut self, id: SessionId) {
         if let Some(session) = self.sessions.get_mut(&id) {
             let deadline = session.deadline.take();
@@ -135,30 +135,30 @@ impl SessionTable {
         }
     }
 
-    /// The session was heard at `heard` (heard time) over the connection it was last renewed on. That never shortens what
-    /// it has: news of a shard that stood still may be older than another member's word. `false` if there is no such
+    /// Touches the session at `seen` (awake time), with the timeout of its last renewal. The deadline never moves
+    /// earlier, because the report of a stalled shard may be older than another member's. `false` if there is no such
     /// session or it is closing.
-    pub fn hear(&mut self, id: SessionId, heard: Instant) -> bool {
+    pub fn hear(&mut self, id: SessionId, seen: Instant) -> bool {
         let Some(session) = self.sessions.get_mut(&id).filter(|session| session.deadline.is_some()) else {
             return false;
         };
-        session.heard = session.heard.max(heard);
+        session.last_seen = session.last_seen.max(seen);
         let timeout_ms = session.live_timeout_ms;
-        self.extend(id, self.deadline(heard, timeout_ms));
+        self.extend(id, self.deadline(seen, timeout_ms));
         true
     }
 
-    /// The session was heard at `heard` (heard time) over a connection with that timeout. `false` if there
-    /// is no such session or it is closing. News older than what is known changes nothing.
-    pub fn touch(&mut self, id: SessionId, heard: Instant, timeout_ms: i32) -> bool {
-        let deadline = self.deadline(heard, timeout_ms);
+    /// Touches the session at `seen` (awake time), for a connection with that timeout. `false` if there is no such
+    /// session or it is closing. A touch that is older than the last one does not move the deadline.
+    pub fn touch(&mut self, id: SessionId, seen: Instant, timeout_ms: i32) -> bool {
+        let deadline = self.deadline(seen, timeout_ms);
         let Some(session) = self.sessions.get_mut(&id) else { return false };
         let Some(old) = session.deadline else { return false };
-        (session.live_timeout_ms, session.told_timeout_ms) = (timeout_ms, 0);
-        if heard < session.heard {
+        (session.live_timeout_ms, session.reported_timeout_ms) = (timeout_ms, 0);
+        if seen < session.last_seen {
             return true;
         }
-        session.heard = heard;
+        session.last_seen = seen;
         if old != deadline {
             session.deadline = Some(deadline);
             self.leave_bucket(id, Some(old));
@@ -167,23 +167,23 @@ impl SessionTable {
         true
     }
 
-    /// As [`SessionTable::touch`], but the session keeps the time that it has: another member may be serving it on that.
+    /// As [`SessionTable::touch`], but the deadline never moves earlier: another member's lease may rely on it.
     #[doc(hidden)]
-    pub fn renew(&mut self, id: SessionId, heard: Instant, timeout_ms: i32) -> bool {
+    pub fn renew(&mut self, id: SessionId, seen: Instant, timeout_ms: i32) -> bool {
         let promised = self.sessions.get(&id).and_then(|session| session.deadline);
-        let lives = self.touch(id, heard, timeout_ms);
+        let lives = self.touch(id, seen, timeout_ms);
         promised.into_iter().for_each(|deadline| self.extend(id, deadline));
         lives
     }
 
-    /// Another member has heard the session's client over a connection with that timeout (`None`: not told). The client may
-    /// have left that connection since, so this never brings the deadline forward. In ZooKeeper a stale ping may do so, and the
-    /// session expires early.
-    pub fn vouch(&mut self, id: SessionId, heard: Instant, timeout_ms: Option<i32>) {
+    /// Touches the session for another member, whose connection has that timeout (`None`: not reported). The client may
+    /// have left that connection since, so this never brings the deadline forward. In ZooKeeper a stale ping may do so,
+    /// and the session expires early.
+    pub fn vouch(&mut self, id: SessionId, seen: Instant, timeout_ms: Option<i32>) {
         let Some(session) = self.sessions.get_mut(&id) else { return };
-        session.told_timeout_ms = timeout_ms.unwrap_or(session.told_timeout_ms);
-        let timeout_ms = timeout_ms.unwrap_or(session.live_timeout_ms.max(session.told_timeout_ms));
-        self.extend(id, self.deadline(heard, timeout_ms));
+        session.reported_timeout_ms = timeout_ms.unwrap_or(session.reported_timeout_ms);
+        let timeout_ms = timeout_ms.unwrap_or(session.live_timeout_ms.max(session.reported_timeout_ms));
+        self.extend(id, self.deadline(seen, timeout_ms));
     }
 
     /// Moves the session's deadline to `deadline`, unless it is later already or the session is closing.
@@ -197,7 +197,7 @@ impl SessionTable {
         }
     }
 
-    /// Where the session's client is; `None` to set it free.
+    /// Sets the connection of the session's client; `None` releases the session.
     pub fn set_owner(&mut self, id: SessionId, owner: Option<Owner>) {
         if let Some(session) = self.sessions.get_mut(&id) {
             session.owner = owner;
@@ -208,9 +208,9 @@ impl SessionTable {
         self.sessions.get(&id)?.owner
     }
 
-    /// All connections of clients and links of learners have ended, so no session belongs to one any more. Requests that still
-    /// come from them are too late. Members that have no link while an epoch begins keep their sessions. Clients of this
-    /// server, `me`, were here last until they shake hands again: what they asked another member before is too late as well.
+    /// Releases the sessions when all client connections and learner links have ended, so that late requests from them
+    /// are refused. Members that have no link while an epoch begins keep their sessions. This server, `me`, owns its
+    /// clients' sessions until their next handshake, so that their earlier requests to other members are refused too.
     pub fn disown(&mut self, me: ServerId) {
         for session in self.sessions.values_mut() {
             session.owner = match session.owner {
@@ -232,15 +232,16 @@ impl SessionTable {
         }
     }
 
-    /// Every session gets its whole timeout from `now` (heard time), and no less than it has: what a new leader does, which
-    /// may have heard of some before it could begin.
+    /// Gives every session its whole timeout from `now` (awake time), as a new leader does. No deadline moves earlier:
+    /// the leader may have received touches before its epoch began.
     pub fn restart(&mut self, now: Instant) {
-        let before: Vec<(SessionId, Session)> = self.sessions.iter().map(|(id, session)| (*id, *session)).collect();
-        for (id, Session { timeout_ms, live_timeout_ms, told_timeout_ms, deadline, owner, .. }) in before {
+        let before: Vec<(SessionId, TrackedSession)> =
+            self.sessions.iter().map(|(id, session)| (*id, *session)).collect();
+        for (id, TrackedSession { timeout_ms, live_timeout_ms, reported_timeout_ms, deadline, owner, .. }) in before {
             self.open(id, timeout_ms, now);
             self.extend(id, deadline.unwrap_or(Deadline::MIN));
             let Some(session) = self.sessions.get_mut(&id) else { continue };
-            session.told_timeout_ms = told_timeout_ms;
+            session.reported_timeout_ms = reported_timeout_ms;
             if owner.is_some() {
                 // Its connection has outlived the last epoch, so its timeout still holds.
                 session.live_timeout_ms = live_timeout_ms;
@@ -255,25 +256,25 @@ impl SessionTable {
         self.buckets.clear();
     }
 
-    /// Of the sessions whose bucket ended by `heard_through`, those `in_doubt` move to the bucket of `now`. It is given the owner
-    /// and the timeout in milliseconds.
+    /// Postpones the expiry of sessions that are due by `read_through` to the bucket of `now`, if `in_doubt` says so.
+    /// It is given the owner and the timeout in milliseconds.
     #[doc(hidden)]
-    pub fn hold_back(&mut self, heard_through: Instant, now: Instant, in_doubt: impl Fn(Option<Owner>, u64) -> bool) {
+    pub fn hold_back(&mut self, read_through: Instant, now: Instant, in_doubt: impl Fn(Option<Owner>, u64) -> bool) {
         let due =
-            self.buckets.iter().take_while(|(end, _)| end.get() <= heard_through.millis()).flat_map(|(_, ids)| ids);
+            self.buckets.iter().take_while(|(end, _)| end.get() <= read_through.millis()).flat_map(|(_, ids)| ids);
         let is_held = |id: &SessionId| {
             let session = &self.sessions[id];
-            in_doubt(session.owner, session.live_timeout_ms.max(session.told_timeout_ms).max(0) as u64)
+            in_doubt(session.owner, session.live_timeout_ms.max(session.reported_timeout_ms).max(0) as u64)
         };
         for id in due.copied().filter(is_held).collect::<Vec<_>>() {
             self.extend(id, self.deadline(now, 0));
         }
     }
 
-    /// Takes the next session whose bucket ended by `heard_through` (heard time), in order of their deadlines, and marks it
-    /// closing. It stays in the table until [`SessionTable::close`].
-    pub fn next_expired(&mut self, heard_through: Instant) -> Option<SessionId> {
-        let mut bucket = self.buckets.first_entry().filter(|bucket| bucket.key().get() <= heard_through.millis())?;
+    /// Takes the next session whose bucket ended by `read_through` (awake time), in order of their deadlines, and marks
+    /// it closing. It stays in the table until [`SessionTable::close`].
+    pub fn next_expired(&mut self, read_through: Instant) -> Option<SessionId> {
+        let mut bucket = self.buckets.first_entry().filter(|bucket| bucket.key().get() <= read_through.millis())?;
         let id = bucket.get_mut().pop_first()?;
         if bucket.get().is_empty() {
             bucket.remove();
@@ -285,11 +286,11 @@ impl SessionTable {
     }
 
     /// All that [`SessionTable::next_expired`] would take.
-    pub fn expired(&mut self, heard_through: Instant) -> Vec<SessionId> {
-        std::iter::from_fn(|| self.next_expired(heard_through)).collect()
+    pub fn expired(&mut self, read_through: Instant) -> Vec<SessionId> {
+        std::iter::from_fn(|| self.next_expired(read_through)).collect()
     }
 
-    /// Deadlines (milliseconds of heard time) and who expires at each, in order: the `dump` word.
+    /// Deadlines (milliseconds of awake time) with their sessions, in order: for the `dump` word.
     pub fn buckets(&self) -> impl Iterator<Item = (u64, &BTreeSet<SessionId>)> {
         self.buckets.iter().map(|(deadline, ids)| (deadline.get(), ids))
     }
@@ -323,7 +324,7 @@ mod tests {
 
     /// A client moved from a member with a short timeout to one with a long one; the first one's ping comes late.
     #[test]
-    fn word_from_other_members_never_shortens_a_session() {
+    fn a_touch_by_another_member_never_shortens_a_session() {
         let mut table = SessionTable::new(100);
         table.open(A, 200, ms(0));
         assert!(table.touch(A, ms(10), 1000));
@@ -332,13 +333,13 @@ mod tests {
         assert_eq!(table.live_timeout_ms(A), Some(1000));
         assert!(table.expired(ms(1000)).is_empty(), "its own connection gave it until 1100");
         table.vouch(A, ms(500), Some(2000));
-        // Of a shard that stood still since before that.
+        // A touch from a shard that was stalled since before that.
         assert!(table.hear(A, ms(400)));
         assert!(table.expired(ms(2500)).is_empty());
         assert_eq!(table.expired(ms(2600)), [A]);
         table.vouch(A, ms(2600), None);
         assert!(table.is_closing(A));
-        // Word without a timeout counts with the one that was named last, until a new connection has one of its own.
+        // A touch without a timeout counts with the one that was named last, until a new connection has one of its own.
         table.open(B, 200, ms(0));
         table.vouch(B, ms(0), Some(500));
         table.vouch(B, ms(400), None);
@@ -348,7 +349,8 @@ mod tests {
         assert_eq!(table.expired(ms(1300)), [B]);
     }
 
-    /// A learner told of a client with a longer timeout than its transaction's before a quorum had the leader's history.
+    /// A learner told of a client with a longer timeout than its transaction's before a quorum had the leader's
+    /// history.
     #[test]
     fn a_leader_that_begins_takes_nothing_from_a_session() {
         let mut table = SessionTable::new(100);

@@ -65,7 +65,7 @@ impl From<std::io::Error> for SnapshotError {
 /// Errors: [`SnapshotError`]. No part of a bad snapshot is ever used.
 pub fn load(source: impl Read, rules: TreeRules, more: usize) -> Result<Loaded, SnapshotError> {
     let mut loader = Tree::loader(rules);
-    let Whole { head, sessions, offset } = read_whole(source, &mut loader)?;
+    let Envelope { head, sessions, offset } = read_whole(source, &mut loader)?;
     let tree = loader.finish(more).map_err(|what| SnapshotError::Bad { offset, what })?;
     let SnapshotHead { zxid, wall, digest, max_session, floor, journal, .. } = head;
     Ok(Loaded { tree, sessions, zxid, max_session, digest, wall, floor, journal })
@@ -78,7 +78,8 @@ pub fn check(source: impl Read) -> Result<(), SnapshotError> {
     checked_head(source).map(drop)
 }
 
-/// As [`check`], for the file that is named after `zxid`. A copy of another snapshot is whole, but no start would load it.
+/// As [`check`], for the file that is named after `zxid`. A copy of another snapshot is whole, but no start would load
+/// it.
 pub fn check_named(source: impl Read, zxid: Zxid) -> Result<(), SnapshotError> {
     match checked_head(source)?.zxid {
         own if own == zxid => Ok(()),
@@ -87,8 +88,8 @@ pub fn check_named(source: impl Read, zxid: Zxid) -> Result<(), SnapshotError> {
 }
 
 fn checked_head(source: impl Read) -> Result<SnapshotHead, SnapshotError> {
-    let mut digest = Digest(0);
-    let Whole { head, offset, .. } = read_whole(source, &mut digest)?;
+    let mut digest = DigestSum(0);
+    let Envelope { head, offset, .. } = read_whole(source, &mut digest)?;
     match digest.0 == head.digest {
         true => Ok(head),
         false => Err(SnapshotError::Bad { offset, what: "its digest is not that of its znodes".into() }),
@@ -96,12 +97,12 @@ fn checked_head(source: impl Read) -> Result<SnapshotHead, SnapshotError> {
 }
 
 /// Receives the content of a snapshot while it is read.
-trait Content {
+trait Visitor {
     fn acl(&mut self, id: AclId, list: AclList);
     fn node(&mut self, node: Znode, pzxid: Zxid, cversion: i32);
 }
 
-impl Content for TreeLoader {
+impl Visitor for TreeLoader {
     fn acl(&mut self, id: AclId, list: AclList) {
         TreeLoader::acl(self, id, list);
     }
@@ -112,9 +113,9 @@ impl Content for TreeLoader {
 }
 
 /// The digest of all znodes read so far.
-struct Digest(i64);
+struct DigestSum(i64);
 
-impl Content for Digest {
+impl Visitor for DigestSum {
     fn acl(&mut self, _: AclId, _: AclList) {}
 
     fn node(&mut self, node: Znode, pzxid: Zxid, cversion: i32) {
@@ -122,27 +123,28 @@ impl Content for Digest {
     }
 }
 
-/// The parts of a snapshot that a [`Content`] does not receive.
-struct Whole {
+/// The parts of a snapshot that a [`Visitor`] does not receive.
+struct Envelope {
     head: SnapshotHead,
     sessions: Vec<(SessionId, i32)>,
     /// The offset of the snapshot's end.
     offset: u64,
 }
 
-fn read_whole(source: impl Read, content: &mut impl Content) -> Result<Whole, SnapshotError> {
-    let mut input = Input { source, offset: 0, chunk: Vec::new(), file_crc: 0, chunk_number: 0 };
+fn read_whole(source: impl Read, content: &mut impl Visitor) -> Result<Envelope, SnapshotError> {
+    let mut input = ChunkReader { source, offset: 0, chunk: Vec::new(), file_crc: 0, chunk_number: 0 };
     let header = input.file_header()?;
     let (mut sessions, mut acl_count, mut nodes) = (Vec::new(), 0u64, Totals::default());
     loop {
         let start = input.offset;
         let kind = input.next_chunk()?;
         let bad = |what: &str| SnapshotError::Bad { offset: start, what: what.into() };
+        let bad_item = |error: ItemError| bad(&error.to_string());
         let items = Items { rest: &input.chunk };
         match kind {
-            KIND_ACLS => acl_count += read_acls(items, content).map_err(bad)?,
-            KIND_SESSIONS => read_sessions(items, &mut sessions).map_err(bad)?,
-            KIND_NODES => read_nodes(items, content, &mut nodes).map_err(bad)?,
+            KIND_ACLS => acl_count += read_acls(items, content).map_err(bad_item)?,
+            KIND_SESSIONS => read_sessions(items, &mut sessions).map_err(bad_item)?,
+            KIND_NODES => read_nodes(items, content, &mut nodes).map_err(bad_item)?,
             KIND_TRAILER => {
                 let trailer =
                     Trailer::read_from_bytes(&input.chunk).map_err(|_| bad("the trailer has a wrong length"))?;
@@ -160,7 +162,7 @@ fn read_whole(source: impl Read, content: &mut impl Content) -> Result<Whole, Sn
         }
     }
     input.expect_end()?;
-    Ok(Whole { head: header.head(), sessions, offset: input.offset })
+    Ok(Envelope { head: header.head(), sessions, offset: input.offset })
 }
 
 impl FileHeader {
@@ -181,11 +183,11 @@ impl FileHeader {
 ///
 /// Errors: [`SnapshotError`]. The rest of the file is not checked.
 pub fn read_head(source: impl Read) -> Result<SnapshotHead, SnapshotError> {
-    let mut input = Input { source, offset: 0, chunk: Vec::new(), file_crc: 0, chunk_number: 0 };
+    let mut input = ChunkReader { source, offset: 0, chunk: Vec::new(), file_crc: 0, chunk_number: 0 };
     Ok(input.file_header()?.head())
 }
 
-struct Input<R> {
+struct ChunkReader<R> {
     source: R,
     offset: u64,
     /// The payload of the last chunk. Its memory is used again for the next one.
@@ -194,7 +196,7 @@ struct Input<R> {
     chunk_number: u32,
 }
 
-impl<R: Read> Input<R> {
+impl<R: Read> ChunkReader<R> {
     fn bad<T>(&self, what: impl Into<String>) -> Result<T, SnapshotError> {
         Err(SnapshotError::Bad { offset: self.offset, what: what.into() })
     }
@@ -282,27 +284,43 @@ struct Items<'a> {
     rest: &'a [u8],
 }
 
-const SHORT: &str = "an item ends outside its chunk";
+/// Why an item of a chunk with a valid checksum cannot be decoded.
+#[derive(Clone, Copy, Debug)]
+enum ItemError {
+    Truncated,
+    NotUtf8,
+    PathTooLong,
+}
+
+impl std::fmt::Display for ItemError {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(match self {
+            ItemError::Truncated => "an item ends outside its chunk",
+            ItemError::NotUtf8 => "a name is not UTF-8",
+            ItemError::PathTooLong => "a path is too long",
+        })
+    }
+}
 
 impl<'a> Items<'a> {
-    fn item<T: FromBytes>(&mut self) -> Result<T, &'static str> {
-        let (item, rest) = T::read_from_prefix(self.rest).map_err(|_| SHORT)?;
+    fn item<T: FromBytes>(&mut self) -> Result<T, ItemError> {
+        let (item, rest) = T::read_from_prefix(self.rest).map_err(|_| ItemError::Truncated)?;
         self.rest = rest;
         Ok(item)
     }
 
-    fn bytes(&mut self, count: u32) -> Result<&'a [u8], &'static str> {
-        let (bytes, rest) = self.rest.split_at_checked(count as usize).ok_or(SHORT)?;
+    fn bytes(&mut self, count: u32) -> Result<&'a [u8], ItemError> {
+        let (bytes, rest) = self.rest.split_at_checked(count as usize).ok_or(ItemError::Truncated)?;
         self.rest = rest;
         Ok(bytes)
     }
 
-    fn text(&mut self, count: u32) -> Result<&'a str, &'static str> {
-        std::str::from_utf8(self.bytes(count)?).map_err(|_| "a name is not UTF-8")
+    fn text(&mut self, count: u32) -> Result<&'a str, ItemError> {
+        std::str::from_utf8(self.bytes(count)?).map_err(|_| ItemError::NotUtf8)
     }
 }
 
-fn read_acls(mut items: Items<'_>, content: &mut impl Content) -> Result<u64, &'static str> {
+fn read_acls(mut items: Items<'_>, content: &mut impl Visitor) -> Result<u64, ItemError> {
     let mut count = 0;
     while !items.rest.is_empty() {
         let head: AclHeader = items.item()?;
@@ -319,7 +337,7 @@ fn read_acls(mut items: Items<'_>, content: &mut impl Content) -> Result<u64, &'
     Ok(count)
 }
 
-fn read_sessions(mut items: Items<'_>, sessions: &mut Vec<(SessionId, i32)>) -> Result<(), &'static str> {
+fn read_sessions(mut items: Items<'_>, sessions: &mut Vec<(SessionId, i32)>) -> Result<(), ItemError> {
     while !items.rest.is_empty() {
         let record: SessionRecord = items.item()?;
         sessions.push((SessionId(record.id.get()), record.timeout_ms.get()));
@@ -327,13 +345,13 @@ fn read_sessions(mut items: Items<'_>, sessions: &mut Vec<(SessionId, i32)>) -> 
     Ok(())
 }
 
-fn read_nodes(mut items: Items<'_>, taker: &mut impl Content, totals: &mut Totals) -> Result<(), &'static str> {
+fn read_nodes(mut items: Items<'_>, visitor: &mut impl Visitor, totals: &mut Totals) -> Result<(), ItemError> {
     while !items.rest.is_empty() {
         let header: NodeHeader = items.item()?;
         let content = items.rest;
         let path = items.text(header.path_bytes.get())?;
         if path.len() > PATH_BYTES_MAX {
-            return Err("a path is too long");
+            return Err(ItemError::PathTooLong);
         }
         let no_data = header.data_bytes.get() == NO_DATA;
         let data_bytes = if no_data { 0 } else { items.bytes(header.data_bytes.get())?.len() };
@@ -349,7 +367,7 @@ fn read_nodes(mut items: Items<'_>, taker: &mut impl Content, totals: &mut Total
             acl: AclId(header.acl.get()),
         };
         let node = Znode::of_content(&meta, path, no_data, content);
-        taker.node(node, Zxid(header.pzxid.get()), header.cversion.get());
+        visitor.node(node, Zxid(header.pzxid.get()), header.cversion.get());
         totals.count += 1;
         totals.data_bytes += data_bytes as u64;
     }

@@ -20,7 +20,7 @@ use crate::tree::{AclId, Meta, PATH_BYTES_MAX, Tree, TreeLoader, TreeRules, Znod
 /// Every byte is copied at most twice: only an item that arrives in several pieces is put together first. A length in
 /// the stream may be false, so memory is taken only for bytes that have arrived.
 pub struct StreamReader {
-    stage: Stage,
+    stage: StreamPart,
     loader: TreeLoader,
     sessions: Vec<(SessionId, i32)>,
     /// Ids of lists that are the same as the open list. Apache numbers it like any other list if a client has sent it
@@ -37,7 +37,7 @@ pub struct StreamReader {
 }
 
 /// The part of the stream that comes next. The numbers tell how many items of it are left.
-enum Stage {
+enum StreamPart {
     SessionCount,
     Sessions(i32),
     AclCount,
@@ -53,7 +53,7 @@ impl StreamReader {
     /// (jute.maxbuffer and its extra size) are refused.
     pub fn new(rules: TreeRules, field_bytes_max: usize) -> StreamReader {
         StreamReader {
-            stage: Stage::SessionCount,
+            stage: StreamPart::SessionCount,
             loader: Tree::loader(rules),
             sessions: Vec::new(),
             open_ids: BTreeSet::new(),
@@ -122,7 +122,7 @@ impl StreamReader {
 
     /// Whether the state is complete.
     pub fn is_finished(&self) -> bool {
-        matches!(self.stage, Stage::End)
+        matches!(self.stage, StreamPart::End)
     }
 
     /// How many znodes have been read.
@@ -158,43 +158,43 @@ impl StreamReader {
     /// skipped.
     fn take(&mut self, item: &mut Partial<'_>) -> Result<(), Lack> {
         match &mut self.stage {
-            Stage::SessionCount => self.stage = Stage::Sessions(count(item)?),
-            Stage::Sessions(0) => self.stage = Stage::AclCount,
-            Stage::Sessions(left) => {
+            StreamPart::SessionCount => self.stage = StreamPart::Sessions(count(item)?),
+            StreamPart::Sessions(0) => self.stage = StreamPart::AclCount,
+            StreamPart::Sessions(left) => {
                 let session = (SessionId(item.i64()?), item.i32()?);
                 *left -= 1;
                 self.sessions.push(session);
             }
-            Stage::AclCount => self.stage = Stage::Acls(count(item)?),
-            Stage::Acls(0) => self.stage = Stage::Nodes,
-            Stage::Acls(left) => {
+            StreamPart::AclCount => self.stage = StreamPart::Acls(count(item)?),
+            StreamPart::Acls(0) => self.stage = StreamPart::Nodes,
+            StreamPart::Acls(left) => {
                 let (acls, id) = (*left - 1, item.i64()?);
                 // A null list is read as an empty one.
                 let entries = item.i32()?.max(0);
-                self.stage = Stage::AclEntries { acls, id, entries, list: Vec::new() };
+                self.stage = StreamPart::AclEntries { acls, id, entries, list: Vec::new() };
             }
-            Stage::AclEntries { acls, id, entries: 0, list } => {
+            StreamPart::AclEntries { acls, id, entries: 0, list } => {
                 let (acls, id, list) = (*acls, *id, std::mem::take(list));
-                self.stage = Stage::Acls(acls);
+                self.stage = StreamPart::Acls(acls);
                 if *list == OPEN_ACL {
                     self.open_ids.insert(id);
                 } else {
                     self.loader.acl(acl_id(id)?, list.into());
                 }
             }
-            Stage::AclEntries { entries, list, .. } => {
+            StreamPart::AclEntries { entries, list, .. } => {
                 let (perms, scheme, id) = (item.i32()?, item.text()?, item.text()?);
                 list.push(Acl { perms, id: Id::new(&decode_utf8(scheme), &decode_utf8(id)) });
                 *entries -= 1;
             }
-            Stage::Nodes => return self.take_node(item),
-            Stage::Signature => {
+            StreamPart::Nodes => return self.take_node(item),
+            StreamPart::Signature => {
                 if item.text()? != SIGNATURE.as_bytes() {
                     return Err(Malformed("the state does not end in \"BenWasHere\"").into());
                 }
-                self.stage = Stage::End;
+                self.stage = StreamPart::End;
             }
-            Stage::End => {}
+            StreamPart::End => {}
         }
         Ok(())
     }
@@ -202,7 +202,7 @@ impl StreamReader {
     fn take_node(&mut self, item: &mut Partial<'_>) -> Result<(), Lack> {
         let path = item.text()?;
         if path == END_PATH.as_bytes() {
-            self.stage = if self.is_signed { Stage::Signature } else { Stage::End };
+            self.stage = if self.is_signed { StreamPart::Signature } else { StreamPart::End };
             return Ok(());
         }
         if path.len() > PATH_BYTES_MAX / 3 {

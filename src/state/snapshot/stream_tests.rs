@@ -9,6 +9,8 @@ use crate::tree::{AclId, CONTAINER_OWNER, Meta, SnapshotNode, Tree, TreeRules, Z
 
 const MAX: usize = 1 << 20;
 const SESSIONS: [(SessionId, i32); 2] = [(SessionId(7), 30_000), (SessionId(-3), 4_000)];
+const PERSISTENT: CreateKind = CreateKind::Plain { two: false, ephemeral: false };
+const EPHEMERAL: CreateKind = CreateKind::Plain { two: false, ephemeral: true };
 
 fn rules() -> TreeRules {
     TreeRules::default()
@@ -34,8 +36,7 @@ fn run(tree: &mut Tree, zxid: i64, txn: &Txn<'_>) {
     tree.apply(&header, txn, &mut Default::default()).expect("a transaction that fits");
 }
 
-fn create<'a>(path: &'a str, data: Option<&'a [u8]>, ephemeral: bool, acl: &'a [Acl]) -> Txn<'a> {
-    let kind = CreateKind::Plain { two: false, ephemeral };
+fn create<'a>(path: &'a str, data: Option<&'a [u8]>, kind: CreateKind, acl: &'a [Acl]) -> Txn<'a> {
     Txn::Create { kind, path: path.into(), data: data.map(Into::into), acl: acl.into(), parent_cversion: -1 }
 }
 
@@ -46,15 +47,15 @@ fn grown() -> Tree {
     let open = ringkeeper_wire::base::open_acl();
     let secret = [Acl { perms: 3, id: Id::new("digest", "u:\u{1f600}") }, Acl { perms: 1, id: Id::new("ip", "") }];
     for (zxid, name) in (1..).zip(["/gone1", "/gone2", "/gone3"]) {
-        run(&mut tree, zxid, &create(name, None, false, &open));
+        run(&mut tree, zxid, &create(name, None, PERSISTENT, &open));
     }
-    run(&mut tree, 4, &create("/parent", Some(b""), false, &secret));
+    run(&mut tree, 4, &create("/parent", Some(b""), PERSISTENT, &secret));
     for (zxid, name) in (5..).zip(["/gone1", "/gone2", "/gone3"]) {
         run(&mut tree, zxid, &Txn::Delete { path: name.into(), container: false });
     }
-    run(&mut tree, 8, &create("/parent/child", Some(b"data"), false, &open));
-    run(&mut tree, 9, &create("/parent/child/e", None, true, &secret));
-    run(&mut tree, 10, &create("/\u{e9}\u{1f600}", Some(&[0; 100]), false, &open));
+    run(&mut tree, 8, &create("/parent/child", Some(b"data"), PERSISTENT, &open));
+    run(&mut tree, 9, &create("/parent/child/e", None, EPHEMERAL, &secret));
+    run(&mut tree, 10, &create("/\u{e9}\u{1f600}", Some(&[0; 100]), PERSISTENT, &open));
     run(&mut tree, 11, &Txn::SetData { path: "/parent".into(), data: Some(b"x"[..].into()), version: 5 });
     tree
 }
@@ -172,7 +173,7 @@ fn chunks_are_of_a_size_and_all_of_one_moment() {
     let mut tree = Tree::new(rules());
     let open = ringkeeper_wire::base::open_acl();
     for zxid in 1..=20 {
-        run(&mut tree, zxid, &create(&format!("/n{zxid}"), Some(&[7; 100_000]), false, &open));
+        run(&mut tree, zxid, &create(&format!("/n{zxid}"), Some(&[7; 100_000]), PERSISTENT, &open));
     }
     let digest = tree.digest();
     let mut chunks = StreamChunks::new(&tree, SESSIONS.into_iter());
@@ -192,7 +193,7 @@ fn chunks_are_of_a_size_and_all_of_one_moment() {
 fn a_large_znode_may_come_byte_by_byte() {
     let mut tree = Tree::new(rules());
     let open = ringkeeper_wire::base::open_acl();
-    run(&mut tree, 1, &create("/large", Some(&vec![1; MAX]), false, &open));
+    run(&mut tree, 1, &create("/large", Some(&vec![1; MAX]), PERSISTENT, &open));
     let bytes = stream(&tree);
     let loaded = load_in(&bytes, 1).unwrap();
     assert_eq!(loaded.tree.get("/large").unwrap().data().map(<[u8]>::len), Some(MAX));
@@ -214,7 +215,7 @@ fn lists_that_mean_open_to_all_lose_their_number_and_missing_ones_are_borne() {
 
 #[test]
 fn hostile_bytes_are_refused_as_soon_as_they_are_seen() {
-    let verdict = |text: &str| StreamReader::new(rules(), 8).push(&hex(text)).map_err(|error| error.to_string());
+    let push = |text: &str| StreamReader::new(rules(), 8).push(&hex(text)).map_err(|error| error.to_string());
     for bad in [
         "ffffffff",
         "80000000",
@@ -236,11 +237,11 @@ fn hostile_bytes_are_refused_as_soon_as_they_are_seen() {
         "00000000 00000000 00000001 2f 00000008 42656e5761734865",
         "00000000 00000000 00000001 2f 0000000a",
     ] {
-        assert!(verdict(bad).is_err(), "{bad}");
+        assert!(push(bad).is_err(), "{bad}");
     }
-    assert_eq!(verdict("7fffffff 00000000000000ab 00007530"), Ok(None), "a count is a claim");
-    assert_eq!(verdict("00000000 7fffffff 0000000000000001 7fffffff"), Ok(None));
-    assert_eq!(verdict("00000000 00000000 00000000 00000008"), Ok(None));
+    assert_eq!(push("7fffffff 00000000000000ab 00007530"), Ok(None), "a count is a claim");
+    assert_eq!(push("00000000 7fffffff 0000000000000001 7fffffff"), Ok(None));
+    assert_eq!(push("00000000 00000000 00000000 00000008"), Ok(None));
     // No root.
     let mut reader = StreamReader::new(rules(), 16);
     let bytes = hex("00000000 00000000 00000001 2f 0000000a 42656e57617348657265");

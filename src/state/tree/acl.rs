@@ -1,4 +1,4 @@
-//! Who may do what: lists judged, normalised on the way in, and redacted on the way out (parity 6.1, 6.2).
+//! ACL lists: checking permissions, normalising a client's list, and redacting a reply (parity 6.1, 6.2).
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -42,7 +42,7 @@ pub fn permits(list: &[Acl], ids: &[Id], wanted: i32, rules: &AuthRules) -> bool
 
 /// The list to store for the one a client sent (parity A-10..A-18); `InvalidAcl` if there is none, or it is too long.
 ///
-/// The list is judged before it is known whether the client may write at all, so this must be cheap for any list.
+/// The list is validated before it is known whether the client may write at all, so this must be cheap for any list.
 ///
 /// ZK: PrepRequestProcessor.fixupACL.
 pub fn normalise(raw: &RawAcl, ids: &[Id], rules: &AuthRules) -> Result<Cow<'static, [Acl]>, ErrorCode> {
@@ -125,12 +125,13 @@ mod tests {
     fn lists_are_normalised_or_refused() {
         let rules = AuthRules::default();
         let me = [Id::new("ip", "10.0.0.1"), Id::new("digest", "me:h"), Id::new("super", ""), Id::new("digest", "i:h")];
-        let judge = |ids: &[Id], list: Option<Vec<_>>| normalise(&RawAcl::List(list), ids, &rules).map(Cow::into_owned);
-        let fix = |list: &[Acl]| judge(&me, Some(list.iter().cloned().map(Some).collect()));
+        let normalised =
+            |ids: &[Id], list: Option<Vec<_>>| normalise(&RawAcl::List(list), ids, &rules).map(Cow::into_owned);
+        let fix = |list: &[Acl]| normalised(&me, Some(list.iter().cloned().map(Some).collect()));
         let invalid = Err(ErrorCode::InvalidAcl);
-        assert_eq!(judge(&me, None), invalid);
-        assert_eq!(judge(&me, Some(vec![])), invalid);
-        assert_eq!(judge(&me, Some(vec![None])), invalid);
+        assert_eq!(normalised(&me, None), invalid);
+        assert_eq!(normalised(&me, Some(vec![])), invalid);
+        assert_eq!(normalised(&me, Some(vec![None])), invalid);
         let open = acl(31, "world", "anyone");
         assert_eq!(fix(&[open.clone(), open.clone()]), Ok(vec![open.clone()]));
         assert_eq!(fix(&[acl(1, "world", "x")]), invalid);
@@ -140,7 +141,7 @@ mod tests {
             fix(&[acl(3, "digest", "me:h"), acl(3, "auth", "whatever")]),
             Ok(vec![acl(3, "digest", "me:h"), acl(3, "digest", "me:h"), acl(3, "digest", "i:h")])
         );
-        assert_eq!(judge(&me[..1], Some(vec![Some(acl(3, "auth", ""))])), invalid);
+        assert_eq!(normalised(&me[..1], Some(vec![Some(acl(3, "auth", ""))])), invalid);
         assert_eq!(fix(&[acl(1, "ip", "10.0.0.0/8")]), Ok(vec![acl(1, "ip", "10.0.0.0/8")]));
         assert_eq!(fix(&[acl(1, "ip", "10.0.0.0/99")]), invalid);
         for bad in ["nocolon", "a:", "a:b:c"] {

@@ -1,7 +1,7 @@
 //! Interned ACL lists: most znodes share a handful (parity ZN-69, disk formats 3.4).
 //!
-//! Each server has its own ids. The replica's tree counts how many znodes use a list; a shard's copy is told when a list comes
-//! and goes.
+//! Each server has its own ids. The replica's tree counts how many znodes use a list; a shard's copy is told when a
+//! list comes and goes.
 
 use std::collections::BTreeMap;
 
@@ -13,14 +13,14 @@ use super::weight;
 use super::znode::AclId;
 
 #[derive(Clone, Debug)]
-pub(super) struct Entry {
+pub(super) struct InternedAcl {
     pub list: AclList,
     pub users: u64,
 }
 
 #[derive(Clone)]
 pub(super) struct AclTable {
-    entries: BTreeMap<AclId, Entry>,
+    entries: BTreeMap<AclId, InternedAcl>,
     hash: KeyedHash,
     /// The ids by their lists.
     ids: HashTable<AclId>,
@@ -64,7 +64,7 @@ impl AclTable {
         self.entries.iter().map(|(id, entry)| (*id, &entry.list))
     }
 
-    pub fn entry(&self, id: AclId) -> Option<&Entry> {
+    pub fn entry(&self, id: AclId) -> Option<&InternedAcl> {
         self.entries.get(&id)
     }
 
@@ -85,7 +85,7 @@ impl AclTable {
         AclId(id)
     }
 
-    /// Sets the counter that [`AclTable::fresh_id`] starts from; hands out the one before.
+    /// Sets the counter that [`AclTable::fresh_id`] starts from; returns the one before.
     pub fn set_next(&mut self, next: u32) -> u32 {
         std::mem::replace(&mut self.next, next)
     }
@@ -100,7 +100,7 @@ impl AclTable {
     }
 
     /// Puts a list (or a count) in place, or takes it out.
-    pub fn set(&mut self, id: AclId, entry: Option<Entry>) {
+    pub fn set(&mut self, id: AclId, entry: Option<InternedAcl>) {
         match entry {
             Some(entry) => {
                 if self.entries.get(&id).is_some_and(|before| before.list != entry.list) {
@@ -129,7 +129,7 @@ impl AclTable {
         }
     }
 
-    /// One user more or fewer of a list in the table; the count that results, `None` for an unknown id.
+    /// Changes the number of a list's users. Returns the new number; `None` for an unknown id.
     pub fn count(&mut self, id: AclId, by: i64) -> Option<u64> {
         let entry = self.entries.get_mut(&id)?;
         entry.users = entry.users.saturating_add_signed(by);

@@ -20,9 +20,9 @@ type Changes = SmallVec<[Change; 2]>;
 impl Tree {
     /// Plans and applies one transaction, pushing what happened for the shards to follow.
     ///
-    /// The transaction was judged before it was logged, so live it cannot fail. Errors (`NoNode`,
-    /// `NodeExists`) are for replay, which ignores them: a fuzzy snapshot may be ahead of its log. A multi
-    /// goes on after such an error and reports the first; a multi with a failed slot applies nothing.
+    /// The transaction was validated before it was logged, so live it cannot fail. Errors (`NoNode`, `NodeExists`) are
+    /// for replay, which ignores them: a fuzzy snapshot may be ahead of its log. A multi goes on after such an error
+    /// and reports the first; a multi with a failed slot applies nothing.
     pub fn apply(&mut self, header: &TxnHeader, txn: &Txn<'_>, changes: &mut Changes) -> Result<(), ErrorCode> {
         assert!(!self.follows, "a shard's copy follows changes");
         match txn {
@@ -151,8 +151,8 @@ impl Tree {
         Ok(())
     }
 
-    /// Deletes the ephemerals of a session. One that is missing is no error (parity SE-32). There may be hundreds of thousands:
-    /// several are fetched from memory at a time, so that the processor does not wait for each.
+    /// Deletes the ephemerals of a session. One that is missing is no error (parity SE-32). There may be hundreds of
+    /// thousands: several are fetched from memory at a time, so that the processor does not wait for each.
     fn delete_all(&mut self, zxid: Zxid, paths: &[impl AsRef<str>], changes: &mut Changes) {
         for some in paths.chunks(256) {
             if some.len() > 1 {
@@ -259,7 +259,7 @@ mod tests {
         Txn::Delete { path: path.into(), container: false }
     }
 
-    /// Applies at a zxid; what came of it, and the changes.
+    /// Applies at a zxid; returns the result and the changes.
     fn run(tree: &mut Tree, zxid: i64, txn: &Txn<'_>) -> (Result<(), ErrorCode>, Changes) {
         let mut changes = Changes::new();
         let outcome = tree.apply(&at(zxid), txn, &mut changes);

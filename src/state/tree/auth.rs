@@ -1,4 +1,5 @@
-//! Scheme `digest`: a name and a password become an id (parity A-24..A-29). And the server's settings for authentication.
+//! Scheme `digest`: a name and a password become an id (parity A-24..A-29). And the server's settings for
+//! authentication.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -76,18 +77,20 @@ pub struct AuthRules {
     pub super_digest: Option<String>,
     /// Clients may show certificates (parity A-43). Without it their scheme does not exist here.
     pub x509_enabled: bool,
-    /// `zookeeper.X509AuthenticationProvider.superUser`: whoever shows a certificate of this name stands above all lists.
+    /// `zookeeper.X509AuthenticationProvider.superUser`: a client with a certificate of this name is allowed
+    /// everything.
     pub x509_super: Option<String>,
     /// ACLs may speak of clients that log in by SASL (parity A-30). Without it their scheme does not exist here.
     pub sasl_enabled: bool,
-    /// `zookeeper.superUser`, `zookeeper.superUser.NAME`: those of them who stand above all lists.
+    /// `zookeeper.superUser`, `zookeeper.superUser.NAME`: the SASL users that are allowed everything.
     pub sasl_supers: Vec<String>,
-    /// `zookeeper.letAnySaslUserDoX`: an entry with this id is for all of them.
+    /// `zookeeper.letAnySaslUserDoX`: an entry with this id matches every SASL user.
     pub sasl_anybody: Option<String>,
 }
 
 impl AuthRules {
-    /// Whether an identity of this scheme proves who somebody is, so that he may give rights to himself (parity A-15).
+    /// Whether an identity of this scheme is authenticated, so that an ACL entry of scheme `auth` stands for it
+    /// (parity A-15).
     pub fn proves(&self, scheme: &str) -> bool {
         match scheme {
             "digest" => self.digest_enabled,

@@ -3,7 +3,7 @@
 
 use ringkeeper_wire::base::{AclList, SessionId, Zxid, path};
 
-use super::acl_table::Entry;
+use super::acl_table::InternedAcl;
 use super::slab::{NIL, Offer};
 use super::store::Tree;
 use super::znode::{AclId, Znode};
@@ -21,13 +21,14 @@ pub enum Change {
         node: Znode,
         parent_pzxid: Zxid,
     },
-    /// A new version by setData: watches hear of it.
+    /// A new version by setData: it triggers watches.
     SetData {
         node: Znode,
-        /// Its place in the replica's tree. A shard's tree nearly always has the same, and need not look the path up.
+        /// The znode's slot in the replica's tree. A shard's tree nearly always has the same, and need not look the
+        /// path up.
         slot: u32,
     },
-    /// A new version by setACL: nobody hears of it (parity WA-23).
+    /// A new version by setACL: it triggers no watch (parity WA-23).
     SetAcl {
         node: Znode,
     },
@@ -84,7 +85,7 @@ impl Tree {
                 let slot = self.followed(node);
                 self.replace(slot, node.clone());
             }
-            Change::DefineAcl { id, list } => self.acls.set(*id, Some(Entry { list: list.clone(), users: 0 })),
+            Change::DefineAcl { id, list } => self.acls.set(*id, Some(InternedAcl { list: list.clone(), users: 0 })),
             Change::ForgetAcl { id } => self.acls.set(*id, None),
             Change::Share(offer) => self.slab.accept(offer),
             Change::SessionOpened { .. } | Change::SessionClosed { .. } => {}

@@ -21,8 +21,8 @@ pub(super) struct Digests {
     sum: i64,
     /// In chunks; 0 for a free slot.
     parts: Vec<Box<[u32]>>,
-    /// The checksum of path and data of large znodes whose children change: a request with thousands of children would hash
-    /// them thousands of times.
+    /// The checksum of path and data of large znodes whose children change: a request with thousands of children would
+    /// hash them thousands of times.
     large: BTreeMap<u32, Hasher>,
 }
 
@@ -73,7 +73,8 @@ impl Digests {
     }
 }
 
-/// What a znode adds to the tree's digest. Those below /zookeeper do not count; the root is hashed under its other name, "".
+/// What a znode adds to the tree's digest. Those below /zookeeper do not count; the root is hashed under its other
+/// name, "".
 pub fn of(node: &Znode, pzxid: Zxid, cversion: i32) -> u32 {
     if counts(node) { finish(begin(node), node, pzxid, cversion) } else { 0 }
 }

@@ -1,10 +1,10 @@
-//! The few operations that change a tree's index; nothing else writes to it. Each keeps the other indexes correct, records its
-//! inverse in an open savepoint, and saves znodes that an open snapshot has not visited yet.
+//! The few operations that change a tree's index; nothing else writes to it. Each keeps the other indexes correct,
+//! records its inverse in an open savepoint, and saves znodes that an open snapshot has not visited yet.
 
 use ringkeeper_wire::base::{Acl, Zxid};
 use smallvec::SmallVec;
 
-use super::acl_table::Entry;
+use super::acl_table::InternedAcl;
 use super::change::Change;
 use super::names::PathHash;
 use super::slab::{Family, NIL, ROOT, Slot};
@@ -12,12 +12,12 @@ use super::store::Tree;
 use super::znode::{AclId, Znode, ZnodeKind};
 
 /// How to take one edit back.
-enum Step {
+enum UndoStep {
     Linked { slot: u32 },
     Unlinked { slot: u32, was: Slot, pzxid: Zxid, cversion: i32 },
     Replaced { slot: u32, was: Znode },
     Stat { slot: u32, pzxid: Zxid, cversion: i32 },
-    Acl { id: AclId, was: Option<Entry> },
+    Acl { id: AclId, was: Option<InternedAcl> },
     QuotaAdded { path: Box<str> },
     QuotaRemoved { path: Box<str> },
 }
@@ -25,7 +25,7 @@ enum Step {
 /// The steps since the savepoint.
 #[derive(Default)]
 pub(super) struct Undo {
-    steps: Vec<Step>,
+    steps: Vec<UndoStep>,
     /// The next ACL id, which is restored as it was.
     next_acl: Option<u32>,
 }
@@ -36,7 +36,7 @@ impl Undo {
     }
 
     #[inline]
-    fn note(&mut self, step: impl FnOnce() -> Step) {
+    fn note(&mut self, step: impl FnOnce() -> UndoStep) {
         if self.next_acl.is_some() {
             self.steps.push(step());
         }
@@ -72,17 +72,17 @@ impl Tree {
         let mut steps = std::mem::take(&mut self.undo.steps);
         for step in steps.drain(..).rev() {
             match step {
-                Step::Linked { slot } => {
+                UndoStep::Linked { slot } => {
                     self.unlink(slot);
                 }
-                Step::Unlinked { slot, was, pzxid, cversion } => self.relink(slot, was, pzxid, cversion),
-                Step::Replaced { slot, was } => self.replace(slot, was),
-                Step::Stat { slot, pzxid, cversion } => self.set_stat(slot, pzxid, cversion),
-                Step::Acl { id, was } => self.acls.set(id, was),
-                Step::QuotaAdded { path } => {
+                UndoStep::Unlinked { slot, was, pzxid, cversion } => self.relink(slot, was, pzxid, cversion),
+                UndoStep::Replaced { slot, was } => self.replace(slot, was),
+                UndoStep::Stat { slot, pzxid, cversion } => self.set_stat(slot, pzxid, cversion),
+                UndoStep::Acl { id, was } => self.acls.set(id, was),
+                UndoStep::QuotaAdded { path } => {
                     self.quotas.remove(&path);
                 }
-                Step::QuotaRemoved { path } => {
+                UndoStep::QuotaRemoved { path } => {
                     self.quotas.insert(path);
                 }
             }
@@ -114,7 +114,7 @@ impl Tree {
         if slot != ROOT {
             self.names.insert(&self.slab, hash, slot);
         }
-        self.undo.note(|| Step::Linked { slot });
+        self.undo.note(|| UndoStep::Linked { slot });
         slot
     }
 
@@ -138,7 +138,7 @@ impl Tree {
         self.slab.family_mut(parent).num_children -= 1;
         self.slab.count_below(parent, -1, -(node.data_len() as i64));
         let was = self.slab.give_back(slot);
-        self.undo.note(|| Step::Unlinked { slot, was, pzxid, cversion });
+        self.undo.note(|| UndoStep::Unlinked { slot, was, pzxid, cversion });
         node
     }
 
@@ -180,7 +180,7 @@ impl Tree {
         if grown != 0 {
             self.slab.count_below(parent, 0, grown);
         }
-        self.undo.note(|| Step::Replaced { slot, was });
+        self.undo.note(|| UndoStep::Replaced { slot, was });
     }
 
     pub(super) fn set_stat(&mut self, slot: u32, pzxid: Zxid, cversion: i32) {
@@ -189,7 +189,7 @@ impl Tree {
         if !self.follows {
             self.digests.restat(slot, self.slab.at(slot).znode(), pzxid, cversion);
         }
-        self.undo.note(|| Step::Stat { slot, pzxid: pzxid_was, cversion: cversion_was });
+        self.undo.note(|| UndoStep::Stat { slot, pzxid: pzxid_was, cversion: cversion_was });
     }
 
     pub(super) fn count_in(&mut self, slot: u32, node: &Znode, pzxid: Zxid, cversion: i32) {
@@ -244,7 +244,7 @@ impl Tree {
                 let id = self.acls.fresh_id();
                 self.note_acl(id);
                 let list: ringkeeper_wire::base::AclList = list.into();
-                self.acls.set(id, Some(Entry { list: list.clone(), users: 1 }));
+                self.acls.set(id, Some(InternedAcl { list: list.clone(), users: 1 }));
                 self.acls.set_next(id.0.wrapping_add(1));
                 changes.push(Change::DefineAcl { id, list });
                 id
@@ -266,18 +266,18 @@ impl Tree {
 
     fn note_acl(&mut self, id: AclId) {
         let entry = self.acls.entry(id);
-        self.undo.note(|| Step::Acl { id, was: entry.cloned() });
+        self.undo.note(|| UndoStep::Acl { id, was: entry.cloned() });
     }
 
     pub(super) fn add_quota(&mut self, path: &str) {
         if !self.follows && self.quotas.insert(path.into()) {
-            self.undo.note(|| Step::QuotaAdded { path: path.into() });
+            self.undo.note(|| UndoStep::QuotaAdded { path: path.into() });
         }
     }
 
     pub(super) fn remove_quota(&mut self, path: &str) {
         if self.quotas.remove(path) {
-            self.undo.note(|| Step::QuotaRemoved { path: path.into() });
+            self.undo.note(|| UndoStep::QuotaRemoved { path: path.into() });
         }
     }
 }

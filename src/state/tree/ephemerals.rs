@@ -7,8 +7,9 @@ use ringkeeper_wire::base::SessionId;
 
 use super::store::Tree;
 
-/// One session's ephemerals in slices. Nothing is borrowed between two of them, so the tree may move on: a znode that is there
-/// all the time is shown once, one that comes or goes meanwhile may be or not. ZooKeeper's own list is no more exact.
+/// One session's ephemerals in slices. Nothing is borrowed between two of them, so the tree may move on: a znode that
+/// is there all the time is shown once, one that comes or goes meanwhile may be or not. ZooKeeper's own list is no more
+/// exact.
 #[derive(Clone, Copy, Debug)]
 pub struct EphemeralWalk {
     session: SessionId,

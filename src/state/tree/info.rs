@@ -1,7 +1,7 @@
-//! Znodes for an operator's eyes. A [`ZnodeInfo`] borrows nothing, so another thread can judge its ACLs and search its value.
+//! Znodes for the console. A [`ZnodeInfo`] borrows nothing, so another thread can check its ACLs and search its value.
 //!
-//! Scans come in slices, and the tree may move on between two of them. A znode that is there all the time is shown once. One
-//! that comes or goes meanwhile may be shown or not.
+//! Scans come in slices, and the tree may move on between two of them. A znode that is there all the time is shown
+//! once. One that comes or goes meanwhile may be shown or not.
 
 use ringkeeper_wire::base::{Acl, AclList, Id, SessionId, Stat, path};
 
@@ -24,7 +24,8 @@ pub struct ZnodeInfo {
     pub guards: Guards,
 }
 
-/// The ACLs that keep a path secret: those of its ancestors that are not open, each with the length of the ancestor's path.
+/// The ACLs that keep a path secret: those of its ancestors that are not open, each with the length of the ancestor's
+/// path.
 #[derive(Clone, Debug, Default)]
 pub struct Guards(Vec<(usize, AclList)>);
 
@@ -37,7 +38,7 @@ impl Guards {
 
 impl Tree {
     pub fn info(&self, path: &str) -> Option<ZnodeInfo> {
-        self.slot_of(path).map(|slot| self.sight_at(slot))
+        self.slot_of(path).map(|slot| self.info_at(slot))
     }
 
     /// The guards of a path, whether it has a znode or not. `None` if its parent does not exist.
@@ -45,18 +46,18 @@ impl Tree {
         path::parent(path).map_or(Some(NIL), |parent| self.slot_of(parent)).map(|parent| self.guards_from(parent))
     }
 
-    /// The descendants of `top` among `max` places of the tree, beginning at the place `from` (0 is the first). Also returns
-    /// where to go on.
+    /// The descendants of `top` among `max` places of the tree, beginning at the place `from` (0 is the first). Also
+    /// returns where to go on.
     pub fn scan(&self, top: &str, from: u32, max: u32) -> (Vec<ZnodeInfo>, Option<u32>) {
         let Some(top_slot) = self.slot_of(top) else { return (Vec::new(), None) };
         if from == 0 && self.slab.family(self.slab.at(top_slot)).below <= max {
-            return (self.below(top_slot).map(|slot| self.sight_at(slot)).collect(), None);
+            return (self.below(top_slot).map(|slot| self.info_at(slot)).collect(), None);
         }
         let end = self.slab.end().min(from.saturating_add(max));
         let is_below = |slot: &u32| {
             self.slab.at(*slot).node.as_ref().is_some_and(|it| path::is_below(it.path_bytes(), top.as_bytes()))
         };
-        let found = (from..end).filter(is_below).map(|slot| self.sight_at(slot));
+        let found = (from..end).filter(is_below).map(|slot| self.info_at(slot));
         (found.collect(), (end < self.slab.end()).then_some(end))
     }
 
@@ -71,10 +72,10 @@ impl Tree {
             let start = if *session == first { first_slot } else { 0 };
             slots.range(start..).map(|slot| (*session, *slot))
         });
-        (places.by_ref().take(max).map(|(_, slot)| self.sight_at(slot)).collect(), places.next())
+        (places.by_ref().take(max).map(|(_, slot)| self.info_at(slot)).collect(), places.next())
     }
 
-    fn sight_at(&self, slot: u32) -> ZnodeInfo {
+    fn info_at(&self, slot: u32) -> ZnodeInfo {
         let (node, slot) = (self.node_at(slot), self.slab.at(slot));
         let family = self.slab.family(slot);
         ZnodeInfo {
@@ -116,16 +117,16 @@ mod tests {
     fn slices_of_any_size_show_each_znode_once() {
         let mut tree = Tree::new(TreeRules::default());
         let expected: Vec<String> = (10..50).map(|number| format!("/a/{number}")).collect();
-        ["/a", "/ab"].iter().for_each(|path| tree.plant(&Znode::new(&Meta::default(), path, None)));
+        ["/a", "/ab"].iter().for_each(|path| tree.insert_builtin(&Znode::new(&Meta::default(), path, None)));
         for (owner, path) in [-9, 4, 7].into_iter().cycle().zip(&expected) {
-            tree.plant(&Znode::new(&Meta { owner, ..Meta::default() }, path, None));
+            tree.insert_builtin(&Znode::new(&Meta { owner, ..Meta::default() }, path, None));
         }
         for max in [1, 7, 39, 40, 100] {
             let below = std::iter::successors(Some(tree.scan("/a", 0, max)), |it| Some(tree.scan("/a", it.1?, max)));
             let slice = |from| Some(tree.scan_ephemerals(from, max as usize));
             let owned = std::iter::successors(slice(None), |it| slice(Some(it.1?)));
-            for sights in [below.flat_map(|it| it.0).collect::<Vec<_>>(), owned.flat_map(|it| it.0).collect()] {
-                let mut paths: Vec<&str> = sights.iter().map(|it| it.znode.path()).collect();
+            for infos in [below.flat_map(|it| it.0).collect::<Vec<_>>(), owned.flat_map(|it| it.0).collect()] {
+                let mut paths: Vec<&str> = infos.iter().map(|it| it.znode.path()).collect();
                 paths.sort_unstable();
                 assert_eq!(paths, expected);
             }

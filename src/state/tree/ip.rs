@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn networks_are_told_from_nonsense() {
+    fn invalid_networks_are_refused() {
         for good in ["1.2.3.4", "1.2.3.4/0", "fe80::/10", "1:2:3:4:5:6:7:8", "1:2:3:4:5:6:7::"] {
             assert!(is_network(good), "{good}");
         }

@@ -1,17 +1,17 @@
-//! The names of many znodes at one moment, to be read in slices: a znode may have millions of children, and a session as many
-//! ephemerals.
+//! The names of many znodes at one moment, to be read in slices: a znode may have millions of children, and a session
+//! as many ephemerals.
 
 use std::vec;
 
 use ringkeeper_wire::base::SessionId;
 
-use super::slab::{Frozen, NIL};
+use super::slab::{FrozenSlots, NIL};
 use super::store::{Node, Tree, name_start};
 use super::znode::text;
 
 /// The slots at that moment. Those that have not changed since are shared with the tree.
 pub struct Listing {
-    slots: Frozen,
+    slots: FrozenSlots,
     places: Places,
     /// The offset in each path at which the listed name begins.
     start: usize,
@@ -24,8 +24,8 @@ enum Places {
 }
 
 impl Tree {
-    /// The names (not the paths) of the znode's children, the newest first. Takes some microseconds for a hundred thousand znodes
-    /// of the tree.
+    /// The names (not the paths) of the znode's children, the newest first. Takes some microseconds for a hundred
+    /// thousand znodes of the tree.
     pub fn list_children(&self, node: &Node<'_>) -> Listing {
         let places = Places::Threaded(node.first_child());
         Listing { slots: self.slab.freeze(), places, start: name_start(node.znode()) }
@@ -74,11 +74,11 @@ mod tests {
     fn what_happens_to_the_tree_meanwhile_does_not_show() {
         const OWNER: i64 = 7;
         let mut tree = Tree::new(TreeRules::default());
-        let plant = |tree: &mut Tree, path: &str, owner: i64| {
-            tree.plant(&Znode::new(&Meta { owner, ..Meta::default() }, path, None));
+        let insert_builtin = |tree: &mut Tree, path: &str, owner: i64| {
+            tree.insert_builtin(&Znode::new(&Meta { owner, ..Meta::default() }, path, None));
         };
-        plant(&mut tree, "/a", 0);
-        (0..600).for_each(|number| plant(&mut tree, &format!("/a/{number}"), OWNER));
+        insert_builtin(&mut tree, "/a", 0);
+        (0..600).for_each(|number| insert_builtin(&mut tree, &format!("/a/{number}"), OWNER));
         for max in [1, 100, 600, 601] {
             let children = tree.list_children(&tree.get("/a").unwrap());
             let ephemerals = tree.list_ephemerals(SessionId(OWNER));
@@ -86,10 +86,10 @@ mod tests {
                 let mut listed = Vec::new();
                 while listing.next(max, |name| listed.push(name.to_owned())) {
                     // One comes, and one that was there goes and comes back in another place.
-                    plant(&mut tree, &format!("/a/{}-{max}-{}", prefix.len(), listed.len()), OWNER);
+                    insert_builtin(&mut tree, &format!("/a/{}-{max}-{}", prefix.len(), listed.len()), OWNER);
                     let slot = tree.slot_of("/a/5").unwrap();
                     let node = tree.unlink(slot);
-                    plant(&mut tree, &format!("/a/{}+{max}+{}", prefix.len(), listed.len()), OWNER);
+                    insert_builtin(&mut tree, &format!("/a/{}+{max}+{}", prefix.len(), listed.len()), OWNER);
                     let (hash, parent) = (tree.names.hash(node.path_bytes()), tree.slot_of("/a").unwrap());
                     tree.link(hash, node, Zxid::ZERO, 0, parent);
                 }

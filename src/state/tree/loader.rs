@@ -1,8 +1,10 @@
 //! Builds a tree from the znodes of a snapshot, in any order.
 
+use std::fmt;
+
 use ringkeeper_wire::base::{AclList, Zxid, path};
 
-use super::acl_table::Entry;
+use super::acl_table::InternedAcl;
 use super::names::PathHash;
 use super::slab::{NIL, ROOT, Slot};
 use super::store::Tree;
@@ -12,14 +14,41 @@ use super::{digest, quota};
 /// Collects znodes; they are put in their places by [`TreeLoader::finish`].
 pub struct TreeLoader {
     tree: Tree,
-    /// Of the paths of slots 1, 2, ...; the tables are made of them at the end, when it is known how large.
+    /// The hashes of the paths in slots 1, 2, ... The name tables are built from them at the end, when their size is
+    /// known.
     hashes: Vec<PathHash>,
     root: Option<(Znode, Zxid, i32)>,
-    fault: Option<String>,
+    fault: Option<LoadError>,
+}
+
+/// Why the znodes of a snapshot form no tree. The strings are paths.
+#[derive(Debug)]
+enum LoadError {
+    NoRoot,
+    DuplicateRoot,
+    Duplicate(String),
+    InvalidPath(String),
+    NoParent(String),
+    TtlDisabled(String),
+}
+
+impl fmt::Display for LoadError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            LoadError::NoRoot => f.write_str("there is no root"),
+            LoadError::DuplicateRoot => f.write_str("the root is there twice"),
+            LoadError::Duplicate(path) => write!(f, "{path} is there twice"),
+            LoadError::InvalidPath(path) => write!(f, "{path:?} is no path"),
+            LoadError::NoParent(path) => write!(f, "{path} has no parent"),
+            LoadError::TtlDisabled(path) => {
+                write!(f, "{path} is a TTL node, but zookeeper.extendedTypesEnabled is off")
+            }
+        }
+    }
 }
 
 impl Tree {
-    /// An empty loader. A fresh one for every attempt: nothing of a bad snapshot can leak into the next.
+    /// An empty loader. Each attempt takes a fresh one, so nothing of a bad snapshot can leak into the next.
     pub fn loader(rules: TreeRules) -> TreeLoader {
         let mut tree = Tree::empty(rules);
         // Slot 0 is kept for the root, which may come at any time.
@@ -34,16 +63,16 @@ impl TreeLoader {
     pub fn acl(&mut self, id: AclId, list: AclList) {
         if id != AclId::OPEN {
             self.tree.acls.skip(id);
-            self.tree.acls.set(id, Some(Entry { list, users: 0 }));
+            self.tree.acls.set(id, Some(InternedAcl { list, users: 0 }));
         }
     }
 
-    /// One znode; `cversion` as stored. Faults (a path twice) are told by [`TreeLoader::finish`].
+    /// One znode; `cversion` as stored. Faults (a path twice) are reported by [`TreeLoader::finish`].
     pub fn node(&mut self, node: Znode, pzxid: Zxid, cversion: i32) {
         let bytes = node.path_bytes();
         if bytes == b"/" {
             if self.root.replace((node, pzxid, cversion)).is_some() {
-                self.fault.get_or_insert_with(|| "the root is there twice".into());
+                self.fault.get_or_insert(LoadError::DuplicateRoot);
             }
             return;
         }
@@ -61,15 +90,19 @@ impl TreeLoader {
     /// Errors say what is wrong with the snapshot: no root, a path twice, a znode without a parent, or a TTL
     /// node while extended types are off (it would be taken for an ephemeral and reaped, UB-17).
     pub fn finish(self, more: usize) -> Result<Tree, String> {
+        self.build(more).map_err(|error| error.to_string())
+    }
+
+    fn build(self, more: usize) -> Result<Tree, LoadError> {
         let TreeLoader { mut tree, hashes, root, fault } = self;
         if let Some(fault) = fault {
             return Err(fault);
         }
         let more = more.min(EXPECTED_MAX * hashes.len());
         let named = tree.names.fill(&tree.slab, &hashes, more);
-        named.map_err(|slot| format!("{} is there twice", tree.slab.at(slot).znode().path()))?;
+        named.map_err(|slot| LoadError::Duplicate(tree.slab.at(slot).znode().path().into()))?;
         drop(hashes);
-        let (node, pzxid, cversion) = root.ok_or("there is no root")?;
+        let (node, pzxid, cversion) = root.ok_or(LoadError::NoRoot)?;
         tree.count_in(ROOT, &node, pzxid, cversion);
         *tree.slab.at_mut(ROOT) = Slot::new(node, NIL);
         tree.slab.set_stat(ROOT, pzxid, cversion);
@@ -79,7 +112,7 @@ impl TreeLoader {
         for slot in 0..tree.slab.end() {
             let node = tree.slab.at(slot).znode();
             if looks_like_ttl(node.owner()) && !tree.rules.extended_types {
-                return Err(format!("{} is a TTL node, but zookeeper.extendedTypesEnabled is off", node.path()));
+                return Err(LoadError::TtlDisabled(node.path().into()));
             }
             if node.acl_id() != AclId::OPEN && tree.acls.count(node.acl_id(), 1).is_none() {
                 tree.acls.skip(node.acl_id());
@@ -87,10 +120,10 @@ impl TreeLoader {
             if slot == ROOT {
                 continue;
             }
-            let parent_path = path::parent(node.path()).ok_or_else(|| format!("{:?} is no path", node.path()))?;
+            let parent_path = path::parent(node.path()).ok_or_else(|| LoadError::InvalidPath(node.path().into()))?;
             if tree.slab.at(last_parent).znode().path_bytes() != parent_path.as_bytes() {
                 let found = tree.slot_of(parent_path);
-                last_parent = found.ok_or_else(|| format!("{} has no parent", node.path()))?;
+                last_parent = found.ok_or_else(|| LoadError::NoParent(node.path().into()))?;
             }
             tree.slab.thread(slot, last_parent);
         }
@@ -109,10 +142,10 @@ impl Tree {
     fn complete(&mut self) {
         if self.slot_of(path::ZOOKEEPER).is_some() {
             if self.slot_of(path::QUOTA).is_none() {
-                self.plant(&Znode::new(&Default::default(), path::QUOTA, Some(b"")));
+                self.insert_builtin(&Znode::new(&Default::default(), path::QUOTA, Some(b"")));
             }
             if self.slot_of(path::CONFIG).is_none() {
-                self.plant_config();
+                self.insert_config();
             }
         }
         let Some(top) = self.slot_of(path::QUOTA) else { return };
@@ -124,8 +157,8 @@ impl Tree {
         }
     }
 
-    /// So many more znodes are about to be replayed: makes room for them at once, because a name table that grows looks at every
-    /// znode it names. Not for more than [`EXPECTED_MAX`] times as many as there are; smaller tables grow cheaply.
+    /// Reserves room for `more` znodes that are about to be replayed, because a name table that grows reads every znode
+    /// in it. The room is limited to [`EXPECTED_MAX`] times the present number; smaller tables grow cheaply.
     pub fn expect(&mut self, more: usize) {
         self.names.reserve(&self.slab, more.min(EXPECTED_MAX * self.slab.live()));
     }

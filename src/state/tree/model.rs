@@ -1,5 +1,5 @@
-//! A second, stupid tree: a map of paths to plain values, with every number worked out anew when asked.
-//! Fed with the same random transactions as the clever one, it must agree on everything a client could see.
+//! A naive model of the tree: a map of paths to plain values, with every number worked out anew when asked. Fed with
+//! the same random transactions as the real one, it must agree on everything a client could see.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +13,7 @@ use super::store::Tree;
 use super::znode::{CONTAINER_OWNER, TreeRules, ZnodeKind, ttl_owner};
 
 #[derive(Clone, PartialEq, Eq, Debug)]
-struct Plain {
+struct ModelNode {
     data: Option<Vec<u8>>,
     acl: Vec<Acl>,
     owner: i64,
@@ -27,14 +27,14 @@ struct Plain {
     aversion: i32,
 }
 
-/// What the tree must be.
+/// The expected state of the tree.
 #[derive(Clone, PartialEq, Eq, Debug)]
 struct Model {
-    nodes: BTreeMap<String, Plain>,
+    nodes: BTreeMap<String, ModelNode>,
 }
 
-fn plain(data: Option<&[u8]>, acl: &[Acl], owner: i64, zxid: i64, time: i64) -> Plain {
-    Plain {
+fn plain(data: Option<&[u8]>, acl: &[Acl], owner: i64, zxid: i64, time: i64) -> ModelNode {
+    ModelNode {
         data: data.map(<[u8]>::to_vec),
         acl: acl.to_vec(),
         owner,
@@ -56,7 +56,7 @@ impl Model {
             nodes.insert(path.to_string(), plain(Some(b""), &open_acl(), 0, 0, 0));
         }
         let readable = [Acl { perms: 1, id: Id::new("world", "anyone") }];
-        nodes.insert("/zookeeper/config".into(), Plain { aversion: -1, ..plain(Some(b""), &readable, 0, 0, 0) });
+        nodes.insert("/zookeeper/config".into(), ModelNode { aversion: -1, ..plain(Some(b""), &readable, 0, 0, 0) });
         Model { nodes }
     }
 
@@ -69,7 +69,7 @@ impl Model {
         self.nodes.keys().filter(|path| path.len() > prefix.len() && path.starts_with(&prefix)).count()
     }
 
-    /// Only transactions that a judge would have let pass.
+    /// Takes only transactions that have passed `prep`.
     fn apply(&mut self, header: &TxnHeader, txn: &Txn<'_>) {
         let (zxid, time) = (header.zxid.0, header.time.0);
         match txn {
@@ -210,7 +210,7 @@ impl Model {
 }
 
 /// Makes legal transactions for the state of a model.
-struct Writer {
+struct TxnGenerator {
     rng: SplitMix64,
     zxid: i64,
 }
@@ -219,7 +219,7 @@ const SESSIONS: [i64; 3] = [0x100, 0x200, 0x0100_0000_0000_0003];
 const LISTS: [(i32, &str, &str); 4] =
     [(31, "world", "anyone"), (1, "world", "anyone"), (31, "digest", "a:b"), (7, "ip", "10.0.0.0/8")];
 
-impl Writer {
+impl TxnGenerator {
     fn acl(&mut self) -> Vec<Acl> {
         let (perms, scheme, id) = *self.rng.pick(&LISTS);
         vec![Acl { perms, id: Id::new(scheme, id) }]
@@ -340,13 +340,13 @@ fn apply(tree: &mut Tree, (header, txn): &(TxnHeader, Txn<'_>)) -> SmallVec<[Cha
 }
 
 #[test]
-fn the_tree_a_copy_of_it_and_the_stupid_one_agree() {
+fn the_tree_its_copy_and_the_model_agree() {
     for seed in 0..6 {
-        let mut writer = Writer { rng: SplitMix64(seed), zxid: 0 };
+        let mut generator = TxnGenerator { rng: SplitMix64(seed), zxid: 0 };
         let (mut model, mut tree) = (Model::new(), Tree::new(RULES));
         let mut copy = tree.replicate();
         for step in 0..1500 {
-            let txn = writer.write(&mut model);
+            let txn = generator.write(&mut model);
             for change in &apply(&mut tree, &txn) {
                 copy.absorb(change);
             }
@@ -379,7 +379,7 @@ fn same(one: &Tree, other: &Tree) {
 #[test]
 fn a_rollback_leaves_nothing_behind() {
     for seed in 100..104 {
-        let mut writer = Writer { rng: SplitMix64(seed), zxid: 0 };
+        let mut generator = TxnGenerator { rng: SplitMix64(seed), zxid: 0 };
         let (mut model, mut tree) = (Model::new(), Tree::new(RULES));
         for _ in 0..250 {
             let before = tree.replicate();
@@ -387,10 +387,10 @@ fn a_rollback_leaves_nothing_behind() {
             let users: Vec<u64> = tree.acls().map(|(id, _)| tree.acls.entry(id).unwrap().users).collect();
             let mut draft = model.clone();
             tree.savepoint();
-            for _ in 0..writer.rng.below(12) {
-                apply(&mut tree, &writer.write(&mut draft));
+            for _ in 0..generator.rng.below(12) {
+                apply(&mut tree, &generator.write(&mut draft));
             }
-            if writer.rng.below(3) == 0 {
+            if generator.rng.below(3) == 0 {
                 tree.release();
                 model = draft;
                 model.must_equal(&tree);
@@ -409,32 +409,32 @@ fn a_rollback_leaves_nothing_behind() {
 #[test]
 fn a_snapshot_is_the_moment_it_began_and_loads_as_such() {
     for seed in 200..206 {
-        let mut writer = Writer { rng: SplitMix64(seed), zxid: 0 };
+        let mut generator = TxnGenerator { rng: SplitMix64(seed), zxid: 0 };
         let (mut model, mut tree) = (Model::new(), Tree::new(RULES));
         for round in 0..12 {
             for _ in 0..100 {
-                apply(&mut tree, &writer.write(&mut model));
+                apply(&mut tree, &generator.write(&mut model));
             }
             let (then, digest) = (model.clone(), tree.digest());
             tree.snapshot_begin();
             let mut loader = Tree::loader(RULES);
             tree.acls().for_each(|(id, list)| loader.acl(id, list.clone()));
             loop {
-                let slice = 1 + writer.rng.below(12) as usize;
+                let slice = 1 + generator.rng.below(12) as usize;
                 let more = tree.snapshot_next(slice, &mut |node| {
                     loader.node(node.znode.clone(), node.pzxid, node.cversion);
                 });
                 if !more {
                     break;
                 }
-                for _ in 0..writer.rng.below(4) {
-                    apply(&mut tree, &writer.write(&mut model));
+                for _ in 0..generator.rng.below(4) {
+                    apply(&mut tree, &generator.write(&mut model));
                 }
-                if writer.rng.below(4) == 0 {
+                if generator.rng.below(4) == 0 {
                     tree.savepoint();
                     let mut draft = model.clone();
-                    for _ in 0..writer.rng.below(8) {
-                        apply(&mut tree, &writer.write(&mut draft));
+                    for _ in 0..generator.rng.below(8) {
+                        apply(&mut tree, &generator.write(&mut draft));
                     }
                     tree.rollback();
                 }

@@ -44,8 +44,9 @@ impl Names {
         PathHash(self.hash.of_bytes(path))
     }
 
-    /// Takes the names of the slots from 1 on, whose paths have these hashes; in tables of the right size from the start, one
-    /// after the other, so that nothing is hashed twice and what is written to stays in the cache. With room for so many more.
+    /// Builds the tables for the slots from 1 on, whose paths have these hashes, with room for `more`. Each table gets
+    /// its final size at once and is filled before the next, so nothing is hashed twice and the writes stay in the
+    /// cache.
     ///
     /// Errors: the slot of a path that is there twice.
     pub fn fill(&mut self, slab: &Slab, hashes: &[PathHash], more: usize) -> Result<(), u32> {
@@ -116,7 +117,7 @@ impl Names {
         self.parts[hash.part()].insert_unique(hash.0, slot, rehash(&self.hash, slab));
     }
 
-    /// Makes room for so many more, so that no table grows on the way there.
+    /// Makes room for `more` paths, so that no table grows on the way there.
     pub fn reserve(&mut self, slab: &Slab, more: usize) {
         for part in &mut self.parts {
             part.reserve(more.div_ceil(PARTS), rehash(&self.hash, slab));

@@ -1,8 +1,8 @@
 //! Fetches znodes into the processor's caches before they are needed. Changes no znode.
 //!
-//! A lookup waits for memory three times: for the table of names, for the slot, and for the znode. Each wait begins when the one
-//! before has ended. For many paths each of the three is done in a short loop of its own, in which the processor waits for many
-//! places at once. The slots that it finds are kept for the lookups that follow.
+//! A lookup waits for memory three times: for the table of names, for the slot, and for the znode. Each wait begins
+//! when the one before has ended. For many paths each of the three is done in a short loop of its own, in which the
+//! processor waits for many places at once. The slots that it finds are kept for the lookups that follow.
 
 use std::cell::Cell;
 use std::hint::black_box;
@@ -17,22 +17,23 @@ pub const PREFETCHED: usize = 64;
 /// For fewer znodes than this, the fetching costs more than it saves.
 const FEW: usize = 4;
 
-/// How many foreseen slots a lookup tries. Some requests before it may have needed no lookup.
+/// How many prefetched slots a lookup tries. Some requests before it may have needed no lookup.
 const TRIED: usize = 4;
 
 /// Longer paths are not fetched: a client could have a megabyte hashed twice.
 const PATH_BYTES_MAX: usize = 512;
 
-/// The slots in which the next lookups will probably end, in their order. A slot is never trusted without a look at its path.
-pub(super) struct Foreseen {
+/// The slots in which the next lookups will probably end, in their order. A slot is never trusted without a look at its
+/// path.
+pub(super) struct Prefetched {
     slots: [Cell<u32>; PREFETCHED],
     next: Cell<usize>,
     end: Cell<usize>,
 }
 
-impl Foreseen {
-    pub fn new() -> Foreseen {
-        Foreseen { slots: [const { Cell::new(0) }; PREFETCHED], next: Cell::new(0), end: Cell::new(0) }
+impl Prefetched {
+    pub fn new() -> Prefetched {
+        Prefetched { slots: [const { Cell::new(0) }; PREFETCHED], next: Cell::new(0), end: Cell::new(0) }
     }
 
     fn expect(&self, slots: impl Iterator<Item = u32>) {
@@ -45,7 +46,8 @@ impl Foreseen {
         &self.slots[self.next.get()..self.end.get()]
     }
 
-    /// The first of the next few slots that is the right one. If none is, the lookups have gone another way, and all are forgotten.
+    /// The first of the next few slots that is the right one. If none is, the lookups have gone another way, and all
+    /// are forgotten.
     #[inline]
     pub fn take(&self, is_right: impl Fn(u32) -> bool) -> Option<u32> {
         let found = self.rest().iter().map(Cell::get).take(TRIED).enumerate().find(|(_, slot)| is_right(*slot));
@@ -60,8 +62,8 @@ impl Tree {
         let hashes = paths.filter(|path| path.len() <= PATH_BYTES_MAX).map(|path| self.names.hash(path));
         in_groups(hashes, |hashes: &[PathHash]| {
             hashes.iter().for_each(|hash| self.names.prefetch(*hash));
-            self.foreseen.expect(hashes.iter().filter_map(|hash| self.names.guess(*hash)));
-            self.prefetch_slots(self.foreseen.rest().iter().map(Cell::get));
+            self.prefetched.expect(hashes.iter().filter_map(|hash| self.names.guess(*hash)));
+            self.prefetch_slots(self.prefetched.rest().iter().map(Cell::get));
         });
     }
 

@@ -20,7 +20,7 @@ pub(super) const PREFIX: &str = "/zookeeper/quota/";
 const LIMITS: &str = "zookeeper_limits";
 const USAGE: &str = "zookeeper_stats";
 
-/// A limited path's bounds; -1 is "none". Hard bounds replace the soft ones when a write is judged.
+/// A limited path's bounds; -1 is "none". Hard bounds replace the soft ones when a write is validated.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Limits {
     pub count: i64,
@@ -61,20 +61,20 @@ fn inner<'a>(path: &'a str, leaf: &str) -> Option<&'a str> {
 }
 
 /// A quota text. ZK: StatsTrack.
-struct Track<'a> {
+struct StatsTrack<'a> {
     usage: Usage,
     /// Every other key as it came; of equal ones the last counts.
     rest: SmallVec<[(&'a str, i64); 4]>,
 }
 
-impl<'a> Track<'a> {
+impl<'a> StatsTrack<'a> {
     /// `None` if it cannot be read, or is longer than anybody's quota: it is read with every write below its path.
-    fn parse(data: Option<&'a [u8]>) -> Option<Track<'a>> {
+    fn parse(data: Option<&'a [u8]>) -> Option<StatsTrack<'a>> {
         let data = data.unwrap_or_default();
         if data.len() > limits::QUOTA_TEXT_BYTES_MAX {
             return None;
         }
-        let mut track = Track { usage: Usage { count: -1, bytes: -1 }, rest: SmallVec::new() };
+        let mut track = StatsTrack { usage: Usage { count: -1, bytes: -1 }, rest: SmallVec::new() };
         let text = std::str::from_utf8(data).ok()?;
         for piece in text.split([',', ';']).filter(|piece| !piece.is_empty()) {
             let mut parts = piece.split('=');
@@ -124,8 +124,8 @@ impl Tree {
     fn deepest_quota(&self, path: &str) -> Option<&str> {
         let mut at = path;
         loop {
-            // Whatever stands between an ancestor and this path in the set's order is below that ancestor, too. So a question
-            // leads past all quotas that are elsewhere, and there are not as many questions as the path has names.
+            // Every path between an ancestor and `at` in the set's order is below that ancestor, too. So one lookup
+            // skips all unrelated quotas, and a path needs fewer lookups than it has components.
             let before = self.quotas.range::<str, _>((Bound::Unbounded, Bound::Included(at))).next_back()?;
             if at.strip_prefix(&**before).is_some_and(|rest| rest.is_empty() || rest.starts_with('/')) {
                 return Some(before);
@@ -140,8 +140,8 @@ impl Tree {
     }
 
     fn quota_at<'a>(&'a self, path: &'a str) -> Option<QuotaView<'a>> {
-        let limits = Track::parse(self.quota_node(path, LIMITS)?.data())?.limits();
-        let usage = self.quota_node(path, USAGE).and_then(|node| Track::parse(node.data()));
+        let limits = StatsTrack::parse(self.quota_node(path, LIMITS)?.data())?.limits();
+        let usage = self.quota_node(path, USAGE).and_then(|node| StatsTrack::parse(node.data()));
         Some(QuotaView { path, limits, usage: usage.map(|track| track.usage) })
     }
 
@@ -178,7 +178,7 @@ impl Tree {
             let Family { below, bytes_below, .. } = self.slab.family(top);
             Usage { count: i64::from(below) + 1, bytes: bytes_below as i64 + top.znode().data_len() as i64 }
         });
-        self.write_usage(limited, &Track { usage, rest: SmallVec::new() }.text(), changes);
+        self.write_usage(limited, &StatsTrack { usage, rest: SmallVec::new() }.text(), changes);
     }
 
     /// Counts a change at `path` in the usage of the deepest quota above it.
@@ -188,7 +188,7 @@ impl Tree {
         }
         let Some(limited) = self.deepest_quota(path) else { return };
         let Some(node) = self.quota_node(limited, USAGE) else { return };
-        let Some(mut track) = Track::parse(node.data()) else { return };
+        let Some(mut track) = StatsTrack::parse(node.data()) else { return };
         track.usage.count = track.usage.count.saturating_add(count_delta);
         track.usage.bytes = track.usage.bytes.saturating_add(bytes_delta);
         let (limited, text): (Box<str>, String) = (limited.into(), track.text());
@@ -217,14 +217,14 @@ mod tests {
     use super::*;
     use crate::tree::TreeRules;
 
-    struct World {
+    struct QuotaRig {
         tree: Tree,
         zxid: i64,
     }
 
-    impl World {
-        fn new() -> World {
-            World { tree: Tree::new(TreeRules::default()), zxid: 0 }
+    impl QuotaRig {
+        fn new() -> QuotaRig {
+            QuotaRig { tree: Tree::new(TreeRules::default()), zxid: 0 }
         }
 
         fn run(&mut self, txn: &Txn<'_>) -> Changes {
@@ -265,66 +265,66 @@ mod tests {
 
     #[test]
     fn usage_follows_every_change_and_leaves_the_usage_nodes_stat_alone() {
-        let mut world = World::new();
-        world.put("/a", "12345");
-        world.put("/a/b", "1");
-        world.limit("/a", "count=10,bytes=-1");
+        let mut rig = QuotaRig::new();
+        rig.put("/a", "12345");
+        rig.put("/a/b", "1");
+        rig.limit("/a", "count=10,bytes=-1");
         let usage = "/zookeeper/quota/a/zookeeper_stats";
-        assert_eq!(world.text(usage), "count=2,bytes=6");
-        let before = world.tree.get(usage).unwrap().stat();
-        let changes = world.put("/a/c", "123");
+        assert_eq!(rig.text(usage), "count=2,bytes=6");
+        let before = rig.tree.get(usage).unwrap().stat();
+        let changes = rig.put("/a/c", "123");
         assert!(matches!(&changes[..], [Change::Insert { .. }, Change::Usage { node }] if node.path() == usage));
-        assert_eq!(world.text(usage), "count=3,bytes=9");
-        world.put("/a/c", "1234");
-        world.run(&Txn::Delete { path: "/a/b".into(), container: false });
-        world.put("/ab", "not below");
-        assert_eq!(world.text(usage), "count=2,bytes=9");
-        assert_eq!(world.tree.get(usage).unwrap().stat().mzxid, before.mzxid);
-        assert_eq!(world.tree.get(usage).unwrap().stat().version, before.version);
-        assert_eq!(world.tree.quotas().map(|quota| quota.path).collect::<Vec<_>>(), ["/a"]);
-        world.run(&Txn::Delete { path: "/zookeeper/quota/a/zookeeper_limits".into(), container: false });
-        assert!(world.put("/a/d", "").len() == 1 && world.tree.quota_for("/a").is_none());
+        assert_eq!(rig.text(usage), "count=3,bytes=9");
+        rig.put("/a/c", "1234");
+        rig.run(&Txn::Delete { path: "/a/b".into(), container: false });
+        rig.put("/ab", "not below");
+        assert_eq!(rig.text(usage), "count=2,bytes=9");
+        assert_eq!(rig.tree.get(usage).unwrap().stat().mzxid, before.mzxid);
+        assert_eq!(rig.tree.get(usage).unwrap().stat().version, before.version);
+        assert_eq!(rig.tree.quotas().map(|quota| quota.path).collect::<Vec<_>>(), ["/a"]);
+        rig.run(&Txn::Delete { path: "/zookeeper/quota/a/zookeeper_limits".into(), container: false });
+        assert!(rig.put("/a/d", "").len() == 1 && rig.tree.quota_for("/a").is_none());
     }
 
     #[test]
     fn the_deepest_quota_counts_and_a_hard_limit_replaces_the_soft_one() {
-        let mut world = World::new();
-        world.put("/a", "");
-        world.put("/a/b", "");
-        world.limit("/a", "count=1,bytes=1=;byteHardLimit=5;countHardLimit=3");
-        world.limit("/a/b", "count=1,bytes=1");
-        let tree = &world.tree;
+        let mut rig = QuotaRig::new();
+        rig.put("/a", "");
+        rig.put("/a/b", "");
+        rig.limit("/a", "count=1,bytes=1=;byteHardLimit=5;countHardLimit=3");
+        rig.limit("/a/b", "count=1,bytes=1");
+        let tree = &rig.tree;
         assert_eq!(tree.quota_for("/a/b/c").unwrap().path, "/a/b");
         assert_eq!(tree.quota_for("/a/x").unwrap().usage, Some(Usage { count: 2, bytes: 0 }));
         // Soft limits refuse nothing.
         assert!(tree.quota_allows("/a/b/c", 1, 100));
         assert!(tree.quota_allows("/a/x", 1, 5));
         assert!(!tree.quota_allows("/a/x", 1, 6) && !tree.quota_allows("/a/x", 2, 0));
-        world.put("/a", "1234567");
-        // Above already: shrinking is refused too while the result is, and no change of bytes is not judged.
-        assert!(!world.tree.quota_allows("/a", 0, -1) && world.tree.quota_allows("/a", 0, -2));
-        assert!(world.tree.quota_allows("/a", 0, 0));
-        assert!(world.tree.quota_allows("/elsewhere", 9, 9) && world.tree.quota_allows("/", 9, 9));
+        rig.put("/a", "1234567");
+        // Above already: shrinking is refused too while the result is, and no change of bytes is not checked.
+        assert!(!rig.tree.quota_allows("/a", 0, -1) && rig.tree.quota_allows("/a", 0, -2));
+        assert!(rig.tree.quota_allows("/a", 0, 0));
+        assert!(rig.tree.quota_allows("/elsewhere", 9, 9) && rig.tree.quota_allows("/", 9, 9));
     }
 
     #[test]
     fn text_that_cannot_be_read_limits_nothing_and_breaks_nothing() {
         let long = format!("count=0,bytes=0=;countHardLimit=0{}", ";x=1".repeat(limits::QUOTA_TEXT_BYTES_MAX / 4));
         for bad in ["nonsense", "count=x", "count", "count=1,bytes=99999999999999999999", &long] {
-            let mut world = World::new();
-            world.put("/a", "");
-            world.limit("/a", bad);
-            assert!(world.tree.quota_for("/a").is_none() && world.tree.quota_allows("/a/b", 1, 1), "{bad}");
-            world.put("/zookeeper/quota/a/zookeeper_stats", bad);
-            world.put("/a/b", "x");
-            assert_eq!(world.text("/zookeeper/quota/a/zookeeper_stats"), bad);
-            assert_eq!(world.tree.quotas().count(), 0);
+            let mut rig = QuotaRig::new();
+            rig.put("/a", "");
+            rig.limit("/a", bad);
+            assert!(rig.tree.quota_for("/a").is_none() && rig.tree.quota_allows("/a/b", 1, 1), "{bad}");
+            rig.put("/zookeeper/quota/a/zookeeper_stats", bad);
+            rig.put("/a/b", "x");
+            assert_eq!(rig.text("/zookeeper/quota/a/zookeeper_stats"), bad);
+            assert_eq!(rig.tree.quotas().count(), 0);
         }
     }
 
     #[test]
     fn texts_are_read_and_written_as_zookeeper_does() {
-        let text = |text: &'static str| Track::parse(Some(text.as_bytes())).map(|track| track.text());
+        let text = |text: &'static str| StatsTrack::parse(Some(text.as_bytes())).map(|track| track.text());
         assert_eq!(text("").as_deref(), Some("count=-1,bytes=-1"));
         assert_eq!(text("bytes=2,,count=1;").as_deref(), Some("count=1,bytes=2"));
         assert_eq!(
@@ -364,9 +364,9 @@ mod tests {
         assert_eq!(limited_path("/zookeeper/quota/zookeeper_limits"), None);
         assert_eq!(limited_path("/zookeeper/quotax/zookeeper_limits"), None);
         assert_eq!(limited_path("/zookeeper/quota/a/b/zookeeper_limits"), Some("/a/b"));
-        let mut world = World::new();
-        world.put("/zookeeper/quota/zookeeper_limits", "count=0,bytes=0");
-        world.put("/a", "");
-        assert_eq!(world.tree.quotas().count(), 0);
+        let mut rig = QuotaRig::new();
+        rig.put("/zookeeper/quota/zookeeper_limits", "count=0,bytes=0");
+        rig.put("/a", "");
+        assert_eq!(rig.tree.quotas().count(), 0);
     }
 }

@@ -1,10 +1,10 @@
-//! The slots a tree's znodes live in: chunks, so that growing never moves what is there, and a copy of the whole shares with
-//! the original each chunk that neither has changed since. A chunk that the original fills later is offered to its copies, so
-//! znodes that never change have their slots only once, however many shards there are.
+//! The slots a tree's znodes live in: chunks, so that growing never moves what is there, and a copy of the whole shares
+//! with the original each chunk that neither has changed since. A chunk that the original fills later is offered to its
+//! copies, so znodes that never change have their slots only once, however many shards there are.
 //!
-//! A slot threads its znode into its parent's list of children. What children do to a znode that itself stays as it is
-//! (pzxid, cversion, their list) is a record of its own: most znodes are leaves and have none. Slot numbers are a tree's
-//! own: two trees may number differently.
+//! A slot threads its znode into its parent's list of children. The fields that children change (pzxid, cversion, their
+//! list) are in a record of their own: most znodes are leaves and have none. Slot numbers are a tree's own: two trees
+//! may number differently.
 
 use std::array;
 
@@ -18,8 +18,8 @@ pub(super) const NIL: u32 = u32::MAX;
 /// The root's slot.
 pub(super) const ROOT: u32 = 0;
 
-/// Slots that are allocated together, and copied together when one of them changes while they are shared: each is a reference to
-/// be counted somewhere in memory, so that there must not be too many.
+/// The number of slots that are allocated together, and copied together when a shared one changes. Such a copy
+/// increments a reference count for each slot, so chunks must be small.
 const CHUNK: u32 = 256;
 
 type Chunk = [Slot; CHUNK as usize];
@@ -50,8 +50,8 @@ pub(super) struct Family {
     pub num_children: u32,
     /// In a free record: the next free one.
     pub first_child: u32,
-    /// Znodes below, children's children included, and the bytes of their data: kept, because a subtree may be anything but
-    /// small, and both a client's question and a quota ask for it.
+    /// Znodes below, children's children included, and the bytes of their data: kept, because a subtree may be anything
+    /// but small, and both a client's question and a quota ask for it.
     pub below: u32,
     pub bytes_below: u64,
 }
@@ -108,9 +108,9 @@ pub struct Offer {
 }
 
 /// The slots as they were at one moment.
-pub(super) struct Frozen(Vec<Arc<Chunk>>);
+pub(super) struct FrozenSlots(Vec<Arc<Chunk>>);
 
-impl Frozen {
+impl FrozenSlots {
     pub fn at(&self, slot: u32) -> &Slot {
         &self.0[(slot / CHUNK) as usize][(slot % CHUNK) as usize]
     }
@@ -149,8 +149,8 @@ impl Slab {
     }
 
     /// Shares the slots as they are; what changes from now on is copied first.
-    pub fn freeze(&self) -> Frozen {
-        Frozen(self.chunks.clone())
+    pub fn freeze(&self) -> FrozenSlots {
+        FrozenSlots(self.chunks.clone())
     }
 
     /// The last full chunk, if a new one has been begun since the end was at `end_before`.
@@ -231,8 +231,8 @@ impl Slab {
         (chunk * FAMILIES as usize + self.families[chunk].len() - 1) as u32
     }
 
-    /// Sets what a snapshot or an edit tells of a znode; one that never had a child needs no record for it. Returns what was
-    /// there if that was something else.
+    /// Sets pzxid and cversion. A znode that never had a child needs no record for them. Returns the old values if they
+    /// differ.
     pub fn set_stat(&mut self, slot: u32, pzxid: Zxid, cversion: i32) -> Option<(Zxid, i32)> {
         let was = self.family(self.at(slot));
         if (was.pzxid, was.cversion) == (pzxid, cversion) {
@@ -256,7 +256,7 @@ impl Slab {
         (place.parent, place.next, place.prev) = (parent, first, NIL);
     }
 
-    /// So many znodes more (or fewer), and bytes of data, are below this one and all that it is below.
+    /// Adds `znodes` and `bytes` of data, which may be negative, to the totals of `parent` and all its ancestors.
     pub fn count_below(&mut self, parent: u32, znodes: i32, bytes: i64) {
         let mut at = parent;
         while at != NIL {
@@ -278,8 +278,8 @@ impl Slab {
                 family.bytes_below += bytes as u64;
             }
         }
-        // Each has counted its children; now those which have children themselves add what is below them, the longest paths first:
-        // a parent's is shorter.
+        // Each has counted its children; now those which have children themselves add what is below them, the longest
+        // paths first: a parent's is shorter.
         let has_children = |slot: &u32| self.family(self.at(*slot)).num_children > 0;
         let parents = (0..self.end).filter(has_children);
         let mut parents: Vec<(usize, u32)> =
@@ -327,7 +327,7 @@ impl Slab {
     }
 }
 
-// Neither is inlined, lest its whole chunk have room on the stack of each function that touches a slot.
+// These two are never inlined. Otherwise each function that touches a slot would reserve stack for a whole chunk.
 
 #[cold]
 #[inline(never)]

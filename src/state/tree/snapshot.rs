@@ -1,6 +1,7 @@
 //! The znodes of one moment, read in slices while the tree goes on changing.
 //!
-//! For a snapshot file, a znode that is about to change and has not been visited yet is saved first. For a learner, a [`TreeImage`] shares the unchanged slots with the tree, and gives parents before their children.
+//! For a snapshot file, a znode that is about to change and has not been visited yet is saved first. For a learner, a
+//! [`TreeImage`] shares the unchanged slots with the tree, and gives parents before their children.
 
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
@@ -19,17 +20,17 @@ pub struct SnapshotNode<'a> {
     pub cversion: i32,
 }
 
-/// What a slot held when the walk began, `None` if it was free.
+/// The content of a slot when the walk began, `None` if it was free.
 type Kept = Option<(Znode, Zxid, i32)>;
 
-pub(super) struct Walk {
+pub(super) struct SnapshotWalk {
     next: u32,
     /// Slots from here on are younger than the walk.
     end: u32,
     kept: HashMap<u32, Kept, FixedState>,
 }
 
-impl Walk {
+impl SnapshotWalk {
     /// Saves the slot's znode before it changes, if the walk has not been there.
     pub fn keep(&mut self, slot: u32, slab: &Slab) {
         if slot < self.next || slot >= self.end {
@@ -53,15 +54,15 @@ impl Tree {
     pub fn snapshot_begin(&mut self) {
         assert!(self.walk.is_none(), "a snapshot is being taken already");
         assert!(!self.undo.is_open(), "a snapshot inside a savepoint");
-        self.walk = Some(Walk {
+        self.walk = Some(SnapshotWalk {
             next: 0,
             end: self.slab.end(),
             kept: HashMap::with_hasher(FixedState::with_seed(self.rules.secret.0)),
         });
     }
 
-    /// Gives the next znodes to `sink`, in no particular order. Looks at `max_nodes` slots at most, free ones included, so that
-    /// a call's length is bounded. Returns whether there are more; if not, the snapshot is closed.
+    /// Gives the next znodes to `sink`, in no particular order. Looks at `max_nodes` slots at most, free ones included,
+    /// so that a call's length is bounded. Returns whether there are more; if not, the snapshot is closed.
     ///
     /// # Panics
     /// If none is open.

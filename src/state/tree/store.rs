@@ -9,9 +9,9 @@ use super::acl_table::AclTable;
 use super::digest::Digests;
 use super::edit::Undo;
 use super::names::{Names, PathHash};
-use super::prefetch::Foreseen;
+use super::prefetch::Prefetched;
 use super::slab::{Family, NIL, ROOT, Slab, Slot};
-use super::snapshot::Walk;
+use super::snapshot::SnapshotWalk;
 use super::znode::{AclId, Meta, TreeRules, Znode, ZnodeKind, text};
 
 /// One core's index over the shared znodes. ZK: DataTree.
@@ -19,12 +19,12 @@ pub struct Tree {
     pub(super) rules: TreeRules,
     pub(super) slab: Slab,
     pub(super) names: Names,
-    /// The slot found last. A write is judged, applied and answered with one path, so the next question is often the
+    /// The slot found last. A write is validated, applied and answered with one path, so the next lookup is often the
     /// same; comparing paths is cheaper than hashing one. Never trusted without that comparison.
     found: Cell<u32>,
     /// As `found`, for parents: several children of one znode are often created one after the other.
     found_parent: Cell<u32>,
-    pub(super) foreseen: Foreseen,
+    pub(super) prefetched: Prefetched,
     pub(super) acls: AclTable,
     pub(super) ephemerals: BTreeMap<SessionId, BTreeSet<u32>>,
     pub(super) ephemeral_count: usize,
@@ -38,17 +38,17 @@ pub struct Tree {
     /// A shard's copy: it keeps no digest, no quota paths, no count of an ACL list's users.
     pub(super) follows: bool,
     pub(super) undo: Undo,
-    pub(super) walk: Option<Walk>,
+    pub(super) walk: Option<SnapshotWalk>,
 }
 
 impl Tree {
     /// The tree of a server that never saw a transaction (parity ZN-31, ZN-32).
     pub fn new(rules: TreeRules) -> Tree {
         let mut tree = Tree::empty(rules);
-        tree.plant(&Znode::new(&Meta::default(), "/", Some(b"")));
-        tree.plant(&Znode::new(&Meta::default(), path::ZOOKEEPER, Some(b"")));
-        tree.plant(&Znode::new(&Meta::default(), path::QUOTA, Some(b"")));
-        tree.plant_config();
+        tree.insert_builtin(&Znode::new(&Meta::default(), "/", Some(b"")));
+        tree.insert_builtin(&Znode::new(&Meta::default(), path::ZOOKEEPER, Some(b"")));
+        tree.insert_builtin(&Znode::new(&Meta::default(), path::QUOTA, Some(b"")));
+        tree.insert_config();
         tree
     }
 
@@ -60,7 +60,7 @@ impl Tree {
             names: Names::new(rules.secret),
             found: Cell::new(ROOT),
             found_parent: Cell::new(ROOT),
-            foreseen: Foreseen::new(),
+            prefetched: Prefetched::new(),
             acls: AclTable::new(rules.secret),
             ephemerals: BTreeMap::new(),
             ephemeral_count: 0,
@@ -75,20 +75,20 @@ impl Tree {
     }
 
     /// Adds a znode that no transaction created. Its parent must exist, and keeps its stat.
-    pub(super) fn plant(&mut self, node: &Znode) {
+    pub(super) fn insert_builtin(&mut self, node: &Znode) {
         let hash = self.names.hash(node.path_bytes());
         let parent = path::parent(node.path()).map_or(NIL, |p| self.slot_of(p).expect("planted from the root on"));
         self.link(hash, node.clone(), Zxid::ZERO, 0, parent);
     }
 
-    pub(super) fn plant_config(&mut self) {
+    pub(super) fn insert_config(&mut self) {
         let readable = [Acl { perms: Perms::READ, id: Id::new("world", "anyone") }];
         let acl = self.use_acl(&readable, &mut Default::default());
-        self.plant(&Znode::new(&Meta { aversion: -1, acl, ..Meta::default() }, path::CONFIG, Some(b"")));
+        self.insert_builtin(&Znode::new(&Meta { aversion: -1, acl, ..Meta::default() }, path::CONFIG, Some(b"")));
     }
 
-    /// A shard's copy: the same payloads under an index of its own. The names are copied; the slots are shared as long as neither
-    /// tree changes them. Takes some 10 ns a znode.
+    /// A shard's copy: the same payloads under an index of its own. The names are copied; the slots are shared as long
+    /// as neither tree changes them. Takes some 10 ns a znode.
     ///
     /// # Panics
     /// While a savepoint is open: what may yet be undone must not be copied.
@@ -100,7 +100,7 @@ impl Tree {
             names: self.names.clone(),
             found: Cell::new(ROOT),
             found_parent: Cell::new(ROOT),
-            foreseen: Foreseen::new(),
+            prefetched: Prefetched::new(),
             acls: self.acls.clone(),
             ephemerals: self.ephemerals.clone(),
             ephemeral_count: self.ephemeral_count,
@@ -153,8 +153,8 @@ impl Tree {
 
     /// As [`Tree::slot_of`]; the path of a znode is not looked at as text for it.
     pub(super) fn slot_of_bytes(&self, path: &[u8]) -> Option<u32> {
-        let foreseen = || self.foreseen.take(|slot| self.is_at(slot, path));
-        self.look_up(&self.found, path, || foreseen().or_else(|| self.search(path)))
+        let hinted = || self.prefetched.take(|slot| self.is_at(slot, path));
+        self.look_up(&self.found, path, || hinted().or_else(|| self.search(path)))
     }
 
     /// The slot of a path to which a child comes.
@@ -249,8 +249,8 @@ impl Tree {
         self.acls.list(id)
     }
 
-    /// Containers and TTL nodes, each with the place behind it, from a place on (0 is the first): who looks at some of them goes
-    /// on from there later.
+    /// Containers and TTL nodes from the slot `from` on (0 is the first). Each comes with the slot at which a scan
+    /// resumes behind it.
     pub fn removables(&self, from: u32) -> impl Iterator<Item = (u32, Node<'_>)> {
         self.removables.range(from..).map(|slot| (slot + 1, self.node_at(*slot)))
     }
@@ -350,8 +350,8 @@ impl<'a> Node<'a> {
 }
 
 impl Tree {
-    /// False if this tree cannot have come from `earlier`, the tree at zxid `at`, by later transactions; and if it has no znode of
-    /// `earlier` left, so that nothing shows it.
+    /// False if this tree cannot have come from `earlier`, the tree at zxid `at`, by later transactions; and if it has
+    /// no znode of `earlier` left, so that nothing shows it.
     #[doc(hidden)]
     pub fn may_continue(&self, earlier: &Tree, at: Zxid) -> bool {
         let mut survivors = 0;
@@ -359,7 +359,7 @@ impl Tree {
             if node.znode().czxid() > at || is_built_in(&node) {
                 continue;
             }
-            if !earlier.get(node.path()).is_some_and(|old| has_same_past(&node, &old, at)) {
+            if !earlier.get(node.path()).is_some_and(|old| has_same_history(&node, &old, at)) {
                 return false;
             }
             survivors += 1;
@@ -374,12 +374,12 @@ impl Tree {
     }
 }
 
-/// These change without a transaction.
+/// Whether the znode is /zookeeper or below it. Those znodes change without a transaction.
 fn is_built_in(node: &Node<'_>) -> bool {
     node.path().strip_prefix(path::ZOOKEEPER).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
 
-fn has_same_past(node: &Node<'_>, old: &Node<'_>, at: Zxid) -> bool {
+fn has_same_history(node: &Node<'_>, old: &Node<'_>, at: Zxid) -> bool {
     let (now, then) = (node.znode(), old.znode());
     (now.czxid(), now.ctime()) == (then.czxid(), then.ctime())
         && (now.mzxid() > at || (now.mzxid(), now.mtime()) == (then.mzxid(), then.mtime()))
@@ -426,7 +426,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_foreseen_may_be_anything() {
+    fn any_bytes_may_be_prefetched() {
         let mut tree = Tree::new(TreeRules::default());
         tree.prefetch([&b""[..], b"/", b"/a", &[0xff; 3000]].into_iter());
         let header = TxnHeader { session: SessionId(1), cxid: Xid(0), zxid: Zxid(1), time: WallMs(1) };

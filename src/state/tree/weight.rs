@@ -1,7 +1,7 @@
 //! The memory that a tree takes together with its copies, computed from counters that every edit keeps anyway.
 //!
-//! It is an upper bound, and depends only on what the tree holds: a change that is taken back leaves it as it was, and a restart
-//! does not move it.
+//! It is an upper bound, and depends only on what the tree holds: a change that is taken back leaves it as it was, and
+//! a restart does not move it.
 
 use ringkeeper_wire::base::{Acl, limits};
 
@@ -17,7 +17,7 @@ const PARENT_BYTES: u64 = 32;
 const OWNED_BYTES: u64 = 16;
 /// In each index: an ACL list's place in the table.
 const LIST_BYTES: u64 = 80;
-/// What the allocator adds to a piece of memory, at most.
+/// The allocator's highest overhead for one allocation.
 const ALLOCATION_BYTES: usize = 32;
 /// An entry of an ACL list beside the bytes of its two strings.
 const ENTRY_BYTES: usize = size_of::<Acl>() + 2 * ALLOCATION_BYTES;
@@ -41,7 +41,8 @@ impl Tree {
         self.bytes + znodes * ZNODE_BYTES + self.acls.bytes() + index * indexes
     }
 
-    /// The most weight that one operation adds whose record has `record_bytes`. It may rewrite the usage of a quota, too.
+    /// The most weight that one operation adds whose record has `record_bytes`. It may rewrite the usage of a quota,
+    /// too.
     #[doc(hidden)]
     pub fn growth_max(record_bytes: usize, indexes: u64) -> u64 {
         let list = ALLOCATION_BYTES + limits::ACL_ENTRIES_MAX * ENTRY_BYTES;

@@ -11,8 +11,8 @@ impl AclId {
     pub const OPEN: AclId = AclId(0);
 }
 
-/// The fields that change only with a new version of the znode. Children, pzxid and cversion are kept by the index: they change
-/// without a new version.
+/// The fields that change only with a new version of the znode. Children, pzxid and cversion are kept by the index:
+/// they change without a new version.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Meta {
     pub czxid: Zxid,
@@ -26,10 +26,10 @@ pub struct Meta {
     pub acl: AclId,
 }
 
-/// The fields that every znode has. An owner, and the fields of a change after the creation, stand in front of the path only
-/// where they are needed; the flags in `path_bytes` tell.
+/// The fields that every znode has. An owner, and the fields of a change after the creation, stand in front of the path
+/// only where they are needed; the flags in `path_bytes` tell.
 #[derive(Clone, Copy)]
-struct Header {
+struct ZnodeHeader {
     czxid: Zxid,
     ctime: WallMs,
     acl: AclId,
@@ -37,7 +37,7 @@ struct Header {
     path_bytes: u32,
 }
 
-const _: () = assert!(size_of::<Header>() == 24);
+const _: () = assert!(size_of::<ZnodeHeader>() == 24);
 
 /// There is no data at all, which is not the same as empty data.
 const NO_DATA: u32 = 1 << 31;
@@ -47,12 +47,12 @@ const OWNED: u32 = 1 << 30;
 const CHANGED: u32 = 1 << 29;
 const PATH_BYTES: u32 = CHANGED - 1;
 
-/// The longest path there can be. No request is as long; whoever reads paths from a file has to look.
+/// The longest path there can be. No request is as long; code that reads paths from a file must check it.
 pub const PATH_BYTES_MAX: usize = PATH_BYTES as usize;
 
 /// The fields of [`Meta`] that a change after the creation moves.
 #[derive(Clone, Copy, PartialEq, Eq)]
-struct Later {
+struct Modified {
     mzxid: Zxid,
     mtime: WallMs,
     version: i32,
@@ -62,9 +62,9 @@ struct Later {
 const OWNER_BYTES: usize = size_of::<i64>();
 const LATER_BYTES: usize = 24;
 
-impl Later {
-    fn of_a_creation(czxid: Zxid, ctime: WallMs) -> Later {
-        Later { mzxid: czxid, mtime: ctime, version: 0, aversion: 0 }
+impl Modified {
+    fn of_a_creation(czxid: Zxid, ctime: WallMs) -> Modified {
+        Modified { mzxid: czxid, mtime: ctime, version: 0, aversion: 0 }
     }
 
     fn to_bytes(self) -> [u8; LATER_BYTES] {
@@ -77,18 +77,18 @@ impl Later {
     }
 
     #[inline]
-    fn of_bytes(bytes: &[u8; LATER_BYTES]) -> Later {
+    fn of_bytes(bytes: &[u8; LATER_BYTES]) -> Modified {
         let eight = |at: usize| i64::from_ne_bytes(*bytes[at..].first_chunk().expect("eight bytes"));
         let four = |at: usize| i32::from_ne_bytes(*bytes[at..].first_chunk().expect("four bytes"));
-        Later { mzxid: Zxid(eight(0)), mtime: WallMs(eight(8)), version: four(16), aversion: four(20) }
+        Modified { mzxid: Zxid(eight(0)), mtime: WallMs(eight(8)), version: four(16), aversion: four(20) }
     }
 }
 
 /// A handle on the payload: cheap to clone (one atomic increment), free to borrow.
 #[derive(Clone)]
-pub struct Znode(ThinArc<Header, u8>);
+pub struct Znode(ThinArc<ZnodeHeader, u8>);
 
-/// What the stored owner means (spec: disk formats 7).
+/// The meaning of the stored owner (spec: disk formats 7).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ZnodeKind {
     Persistent,
@@ -98,7 +98,7 @@ pub enum ZnodeKind {
     Ttl(i64),
 }
 
-/// What a tree is told when it is made. How stored owners are read is two system properties of the server (parity ZN-13, ZN-15).
+/// The settings of a tree. Two system properties decide how stored owners are read (parity ZN-13, ZN-15).
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct TreeRules {
     /// `zookeeper.extendedTypesEnabled`: TTL nodes exist.
@@ -129,7 +129,7 @@ pub fn looks_like_ttl(owner: i64) -> bool {
 }
 
 impl TreeRules {
-    /// What kind of znode has that stored owner. ZK: EphemeralType.get.
+    /// The kind of a znode with this stored owner. ZK: EphemeralType.get.
     pub fn kind(self, owner: i64) -> ZnodeKind {
         match owner {
             0 => ZnodeKind::Persistent,
@@ -166,13 +166,13 @@ impl Znode {
     /// `content` is the path and the data, cut anywhere.
     fn build(meta: &Meta, path_bytes: usize, no_data: bool, content: [&[u8]; 2]) -> Znode {
         assert!(path_bytes <= PATH_BYTES as usize, "path of {path_bytes} bytes");
-        let later = Later { mzxid: meta.mzxid, mtime: meta.mtime, version: meta.version, aversion: meta.aversion };
+        let later = Modified { mzxid: meta.mzxid, mtime: meta.mtime, version: meta.version, aversion: meta.aversion };
         let owned = meta.owner != 0;
-        let changed = later != Later::of_a_creation(meta.czxid, meta.ctime);
+        let changed = later != Modified::of_a_creation(meta.czxid, meta.ctime);
         let flag = |set: bool, flag: u32| if set { flag } else { 0 };
         let flags = flag(no_data, NO_DATA) | flag(owned, OWNED) | flag(changed, CHANGED);
         let header =
-            Header { czxid: meta.czxid, ctime: meta.ctime, acl: meta.acl, path_bytes: path_bytes as u32 | flags };
+            ZnodeHeader { czxid: meta.czxid, ctime: meta.ctime, acl: meta.acl, path_bytes: path_bytes as u32 | flags };
         if let ([whole, []], false, false) = (content, owned, changed) {
             return Znode(ThinArc::from_header_and_slice(header, whole));
         }
@@ -217,7 +217,7 @@ impl Znode {
     }
 
     #[inline]
-    fn header(&self) -> &Header {
+    fn header(&self) -> &ZnodeHeader {
         &self.0.header.header
     }
 
@@ -244,12 +244,12 @@ impl Znode {
     }
 
     #[inline]
-    fn later(&self) -> Later {
+    fn later(&self) -> Modified {
         if !self.has(CHANGED) {
-            return Later::of_a_creation(self.czxid(), self.ctime());
+            return Modified::of_a_creation(self.czxid(), self.ctime());
         }
         let start = if self.has(OWNED) { OWNER_BYTES } else { 0 };
-        Later::of_bytes(self.0.slice[start..].first_chunk().expect("the flag says that it is there"))
+        Modified::of_bytes(self.0.slice[start..].first_chunk().expect("the flag says that it is there"))
     }
 
     #[inline]
@@ -289,8 +289,8 @@ impl Znode {
 
     #[inline]
     pub fn meta(&self) -> Meta {
-        let Header { czxid, ctime, acl, .. } = *self.header();
-        let Later { mzxid, mtime, version, aversion } = self.later();
+        let ZnodeHeader { czxid, ctime, acl, .. } = *self.header();
+        let Modified { mzxid, mtime, version, aversion } = self.later();
         Meta { czxid, mzxid, ctime, mtime, owner: self.owner(), version, aversion, acl }
     }
 

@@ -127,11 +127,11 @@ fn path_bytes(path: &str) -> usize {
 pub struct WatchTable {
     hash: KeyedHash,
     /// Places in `paths`, by path.
-    path_index: Index,
+    path_index: SplitIndex,
     paths: Vec<PathEntry>,
     free_paths: Vec<u32>,
     /// Places in `edges`, by path and watcher.
-    edge_index: Index,
+    edge_index: SplitIndex,
     edges: Vec<Edge>,
     free_edges: Vec<u32>,
     watchers: Vec<WatcherEntry>,
@@ -147,10 +147,10 @@ impl WatchTable {
     pub fn new(secret: HashSecret) -> WatchTable {
         WatchTable {
             hash: KeyedHash::new(secret),
-            path_index: Index::new(),
+            path_index: SplitIndex::new(),
             paths: Vec::new(),
             free_paths: Vec::new(),
-            edge_index: Index::new(),
+            edge_index: SplitIndex::new(),
             edges: Vec::new(),
             free_edges: Vec::new(),
             watchers: Vec::new(),
@@ -220,7 +220,7 @@ impl WatchTable {
     /// Removes the watches of that kind; false if there were none (parity WA-61).
     pub fn disarm(&mut self, watcher: Watcher, path: &str, kind: WatcherKind) -> bool {
         let Some(edge) = self.find(watcher, path) else { return false };
-        let doomed = match kind {
+        let removed = match kind {
             WatcherKind::Children => CHILD,
             WatcherKind::Data => DATA,
             WatcherKind::Persistent => DATA_PERSISTENT | CHILD_PERSISTENT,
@@ -228,8 +228,8 @@ impl WatchTable {
             WatcherKind::Any => DATA_TABLE | CHILD_TABLE,
         };
         let modes = self.edges[edge as usize].modes;
-        self.set_modes(edge, modes & !doomed);
-        modes & doomed != 0
+        self.set_modes(edge, modes & !removed);
+        modes & removed != 0
     }
 
     /// Ends all watches of a closed connection (parity WA-15). [`WatchTable::sweep`] frees their memory.
@@ -496,21 +496,21 @@ impl WatchTable {
 
 const PARTS: usize = 256;
 
-/// A hash table of places in a vector, made of many small ones. A table that is full visits all its entries: one table of two
-/// million watches would stop its core for half a second.
+/// A hash table of places in a vector, made of many small ones. A table that is full visits all its entries: one table
+/// of two million watches would stop its core for half a second.
 ///
 /// It is never iterated, so its order has no effect.
 #[derive(Debug)]
-struct Index(Box<[HashTable<u32>; PARTS]>);
+struct SplitIndex(Box<[HashTable<u32>; PARTS]>);
 
 /// From bits that the table itself does not use first.
 fn part(hash: u64) -> usize {
     (hash >> 40) as usize % PARTS
 }
 
-impl Index {
-    fn new() -> Index {
-        Index(Box::new([const { HashTable::new() }; PARTS]))
+impl SplitIndex {
+    fn new() -> SplitIndex {
+        SplitIndex(Box::new([const { HashTable::new() }; PARTS]))
     }
 
     fn find(&self, hash: u64, is_it: impl Fn(&u32) -> bool) -> Option<u32> {

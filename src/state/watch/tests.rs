@@ -8,9 +8,9 @@ use super::*;
 
 /// One element for each watch: watcher, path, mode. ZK: the sum of WatchManager's two instances.
 #[derive(Default)]
-struct StupidList(Vec<(Watcher, String, Mode)>);
+struct NaiveWatches(Vec<(Watcher, String, Mode)>);
 
-impl StupidList {
+impl NaiveWatches {
     fn arm(&mut self, watcher: Watcher, path: &str, mode: Mode) {
         let line = (watcher, path.to_owned(), mode);
         if !self.0.contains(&line) {
@@ -85,7 +85,7 @@ fn agrees_with_a_list_scanned_end_to_end() {
         [EventKind::NodeCreated, EventKind::NodeDeleted, EventKind::NodeDataChanged, EventKind::NodeChildrenChanged];
     for seed in 1..40u64 {
         let mut rng = SplitMix64(seed);
-        let (mut table, mut list) = (WatchTable::new(HashSecret(3)), StupidList::default());
+        let (mut table, mut list) = (WatchTable::new(HashSecret(3)), NaiveWatches::default());
         for step in 0..600 {
             let path = PATHS[rng.below(PATHS.len() as u64) as usize];
             let watcher = rng.below(6) as Watcher;
