@@ -7,8 +7,8 @@ use ringkeeper_state::tree::{SLOT_BYTES, ZNODE_BYTES};
 use ringkeeper_wire::base::Acl;
 use ringkeeper_wire::codec::txn::Txn;
 
-use super::judge::BAD_ARGUMENTS;
 use super::model::{CONFIG, Model};
+use super::write_model::BAD_ARGUMENTS;
 
 /// More than the list of members takes, which each of them writes by itself, and than the usage of quotas can grow by.
 const UNKNOWN_BYTES: u64 = 2048;

@@ -1,403 +1,219 @@
-//! The protocol of the simulated clients: encodes requests and decodes replies.
-//!
-//! It is written from the protocol, and does not use the request decoder and the reply encoder of `codec/`. Otherwise a
-//! mistake there could not be noticed here. Only the primitives ([`Reader`], [`Writer`]) are shared.
+//! A simulated client: connects, sends requests, reads replies, becomes silent, and comes back with its session or
+//! without it.
 
-use ringkeeper_wire::base::{Acl, Stat};
-use ringkeeper_wire::codec::{Malformed, Reader, Writer};
+use std::collections::{BTreeSet, VecDeque};
 
-/// One request, before its xid.
-#[derive(Clone, Debug, PartialEq)]
-pub enum Op {
-    /// `code` is 1, 15, 19 or 21; `ttl` is sent only with 21. `acl: None` is a null vector.
-    Create {
-        code: i32,
-        path: String,
-        data: Option<Vec<u8>>,
-        acl: Option<Vec<Acl>>,
-        flags: i32,
-        ttl: i64,
-    },
-    Delete {
-        path: String,
-        version: i32,
-    },
-    SetData {
-        path: String,
-        data: Option<Vec<u8>>,
-        version: i32,
-    },
-    /// Each text is a list with commas.
-    Reconfig {
-        joining: String,
-        leaving: String,
-        members: Option<String>,
-        version: i64,
-    },
-    SetAcl {
-        path: String,
-        acl: Option<Vec<Acl>>,
-        version: i32,
-    },
-    /// Only inside a multi.
-    Check {
-        path: String,
-        version: i32,
-    },
-    Multi(Vec<Op>),
-    Sync {
-        path: String,
-    },
-    CloseSession,
-    Exists {
-        path: String,
-        watch: bool,
-    },
-    GetData {
-        path: String,
-        watch: bool,
-    },
-    GetAcl {
-        path: String,
-    },
-    GetChildren {
-        path: String,
-        watch: bool,
-        with_stat: bool,
-    },
-    MultiRead(Vec<Op>),
-    GetEphemerals {
-        prefix: Option<String>,
-    },
-    GetAllChildrenNumber {
-        path: String,
-    },
-    WhoAmI,
-    Ping,
-    Auth {
-        scheme: &'static str,
-        credential: &'static [u8],
-    },
-    AddWatch {
-        path: String,
-        mode: i32,
-    },
-    CheckWatches {
-        path: String,
-        kind: i32,
-    },
-    RemoveWatches {
-        path: String,
-        kind: i32,
-    },
-    /// The lists are: data, exist, child, persistent, persistent recursive. `two` is true for operation 105, false for
-    /// 101.
-    SetWatches {
-        two: bool,
-        relative: i64,
-        lists: [Vec<String>; 5],
-    },
-    /// A known operation with an incomplete record. The answer is -5.
-    Broken {
-        code: i32,
-        body: Vec<u8>,
-    },
-    /// A number that is no operation. The answer is -6, and the connection is closed.
-    Unknown {
-        code: i32,
-    },
+use ringkeeper_wire::base::Id;
+
+use super::client_checker::KNOWN_DIGESTS;
+use super::protocol::{Event, Hello, NODE_CHILDREN_CHANGED, Op, Reply, Welcome};
+use super::rng::Rng;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum State {
+    Down,
+    Greeting,
+    Up,
 }
 
-impl Op {
-    pub fn code(&self) -> i32 {
-        match self {
-            Op::Create { code, .. } | Op::Broken { code, .. } | Op::Unknown { code } => *code,
-            Op::Delete { .. } => 2,
-            Op::Exists { .. } => 3,
-            Op::GetData { .. } => 4,
-            Op::SetData { .. } => 5,
-            Op::GetAcl { .. } => 6,
-            Op::SetAcl { .. } => 7,
-            Op::Reconfig { .. } => 16,
-            Op::GetChildren { with_stat: false, .. } => 8,
-            Op::Sync { .. } => 9,
-            Op::Ping => 11,
-            Op::GetChildren { .. } => 12,
-            Op::Check { .. } => 13,
-            Op::Multi(_) => 14,
-            Op::CheckWatches { .. } => 17,
-            Op::RemoveWatches { .. } => 18,
-            Op::MultiRead(_) => 22,
-            Op::Auth { .. } => 100,
-            Op::SetWatches { two: false, .. } => 101,
-            Op::GetEphemerals { .. } => 103,
-            Op::GetAllChildrenNumber { .. } => 104,
-            Op::SetWatches { .. } => 105,
-            Op::AddWatch { .. } => 106,
-            Op::WhoAmI => 107,
-            Op::CloseSession => -11,
-        }
-    }
-
-    /// Whether the operation must cause a transaction.
-    ///
-    /// A multi gets its zxid before it is decoded, so also an incomplete one causes a transaction: an error.
-    pub fn is_write(&self) -> bool {
-        matches!(
-            self,
-            Op::Broken { code: 14, .. }
-                | Op::Create { .. }
-                | Op::Delete { .. }
-                | Op::SetData { .. }
-                | Op::SetAcl { .. }
-                | Op::Reconfig { .. }
-                | Op::Multi(_)
-                | Op::CloseSession
-        )
-    }
-
-    fn body(&self, w: &mut Writer<'_>) {
-        match self {
-            Op::Create { code, path, data, acl, flags, ttl } => {
-                w.string(path);
-                w.buffer(data.as_deref());
-                put_acl(w, acl.as_deref());
-                w.i32(*flags);
-                if *code == 21 {
-                    w.i64(*ttl);
-                }
-            }
-            Op::Delete { path, version } | Op::Check { path, version } => {
-                w.string(path);
-                w.i32(*version);
-            }
-            Op::SetData { path, data, version } => {
-                w.string(path);
-                w.buffer(data.as_deref());
-                w.i32(*version);
-            }
-            Op::Reconfig { joining, leaving, members, version } => {
-                w.string(joining);
-                w.string(leaving);
-                w.buffer(members.as_ref().map(String::as_bytes));
-                w.i64(*version);
-            }
-            Op::SetAcl { path, acl, version } => {
-                w.string(path);
-                put_acl(w, acl.as_deref());
-                w.i32(*version);
-            }
-            Op::Multi(ops) | Op::MultiRead(ops) => {
-                for op in ops {
-                    w.i32(op.code());
-                    w.bool(false);
-                    w.i32(-1);
-                    op.body(w);
-                }
-                w.i32(-1);
-                w.bool(true);
-                w.i32(-1);
-            }
-            Op::Sync { path } | Op::GetAcl { path } | Op::GetAllChildrenNumber { path } => w.string(path),
-            Op::Exists { path, watch } | Op::GetData { path, watch } | Op::GetChildren { path, watch, .. } => {
-                w.string(path);
-                w.bool(*watch);
-            }
-            Op::GetEphemerals { prefix } => match prefix {
-                Some(prefix) => w.string(prefix),
-                None => w.i32(-1),
-            },
-            Op::Auth { scheme, credential } => {
-                w.i32(0);
-                w.string(scheme);
-                w.buffer(Some(credential));
-            }
-            Op::AddWatch { path, mode: number }
-            | Op::CheckWatches { path, kind: number }
-            | Op::RemoveWatches { path, kind: number } => {
-                w.string(path);
-                w.i32(*number);
-            }
-            Op::SetWatches { two, relative, lists } => {
-                w.i64(*relative);
-                for list in &lists[..if *two { 5 } else { 3 }] {
-                    w.i32(list.len() as i32);
-                    list.iter().for_each(|path| w.string(path));
-                }
-            }
-            Op::Broken { body, .. } => w.0.extend_from_slice(body),
-            Op::WhoAmI | Op::Ping | Op::CloseSession | Op::Unknown { .. } => {}
-        }
-    }
-
-    /// The whole frame.
-    pub fn frame(&self, xid: i32) -> Vec<u8> {
-        let mut payload = Vec::new();
-        let mut w = Writer(&mut payload);
-        w.i32(xid);
-        w.i32(self.code());
-        self.body(&mut w);
-        framed(&payload)
-    }
-}
-
-fn put_acl(w: &mut Writer<'_>, acl: Option<&[Acl]>) {
-    match acl {
-        Some(list) => w.acl(list),
-        None => w.i32(-1),
-    }
-}
-
-/// `payload` with its length in front.
-pub fn framed(payload: &[u8]) -> Vec<u8> {
-    let mut frame = (payload.len() as i32).to_be_bytes().to_vec();
-    frame.extend_from_slice(payload);
-    frame
-}
-
-/// The handshake.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Hello {
-    pub last_zxid_seen: i64,
-    pub timeout_ms: i32,
+pub struct Client {
+    pub rng: Rng,
+    pub address: String,
+    pub state: State,
+    /// The number of its connection in the world.
+    pub link: Option<u64>,
     pub session: i64,
     pub password: [u8; 16],
-    /// An old client, which sends no byte for read-only, and expects none back.
-    pub old: bool,
-}
-
-impl Hello {
-    pub fn frame(&self) -> Vec<u8> {
-        let mut payload = Vec::new();
-        let mut w = Writer(&mut payload);
-        w.i32(0);
-        w.i64(self.last_zxid_seen);
-        w.i32(self.timeout_ms);
-        w.i64(self.session);
-        w.buffer(Some(&self.password));
-        if !self.old {
-            w.bool(false);
-        }
-        framed(&payload)
-    }
-}
-
-/// The handshake's answer.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Welcome {
     pub timeout_ms: i32,
-    pub session: i64,
-    pub password: [u8; 16],
+    pub last_zxid: i64,
+    next_xid: i32,
+    /// Requests on this connection that are not answered yet.
+    pub asked: VecDeque<(i32, Op)>,
+    /// Identities that it has proved on this connection, or is about to.
+    pub ids: Vec<Id>,
+    old: bool,
+    inbox: Vec<u8>,
+    /// The watches that it believes to be set: data, exist, child, persistent, recursive.
+    pub watches: [BTreeSet<String>; 5],
+    /// The client reads nothing.
+    pub stuck: bool,
+    pub closing: bool,
+    pub received: u64,
 }
 
-impl Welcome {
-    pub fn decode(payload: &[u8], old: bool) -> Result<Welcome, Malformed> {
-        let mut r = Reader::new(payload);
-        if r.i32()? != 0 {
-            return Err(Malformed("protocol version"));
+/// The news in the bytes that a client has read.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Learned {
+    Nothing,
+    Granted,
+    Refused,
+    Closed,
+}
+
+impl Client {
+    pub fn new(rng: Rng, address: String) -> Client {
+        Client {
+            rng,
+            address,
+            state: State::Down,
+            link: None,
+            session: 0,
+            password: [0; 16],
+            timeout_ms: 0,
+            last_zxid: 0,
+            next_xid: 1,
+            asked: VecDeque::new(),
+            ids: Vec::new(),
+            old: false,
+            inbox: Vec::new(),
+            watches: Default::default(),
+            stuck: false,
+            closing: false,
+            received: 0,
         }
-        let (timeout_ms, session) = (r.i32()?, r.i64()?);
-        let password = r.buffer()?.and_then(|bytes| bytes.try_into().ok()).ok_or(Malformed("password"))?;
-        if !old && r.bool()? {
-            return Err(Malformed("a read-only server"));
+    }
+
+    /// A new connection's first frame.
+    pub fn hello(&mut self, timeout_ms: i32) -> Hello {
+        self.state = State::Greeting;
+        self.old = self.rng.chance(100);
+        self.inbox.clear();
+        self.asked.clear();
+        self.stuck = false;
+        self.closing = false;
+        self.ids = vec![Id::new("ip", &self.address)];
+        let mut password = self.password;
+        if self.session != 0 && self.rng.chance(15) {
+            password[3] ^= 1;
         }
-        if r.is_empty() { Ok(Welcome { timeout_ms, session, password }) } else { Err(Malformed("welcome too long")) }
-    }
-}
-
-/// The password of a session (parity SE-04, SE-05): Java's `Random`, seeded with the id.
-pub fn password(session: i64) -> [u8; 16] {
-    const MULTIPLIER: u64 = 0x5_DEEC_E66D;
-    const MASK: u64 = (1 << 48) - 1;
-    let mut state = (session as u64 ^ 0xB341_5C00 ^ MULTIPLIER) & MASK;
-    let mut bytes = [0; 16];
-    for chunk in bytes.chunks_exact_mut(4) {
-        state = (state.wrapping_mul(MULTIPLIER) + 0xB) & MASK;
-        chunk.copy_from_slice(&((state >> 16) as u32).to_le_bytes());
-    }
-    bytes
-}
-
-/// The header of a reply or watch event, and the bytes behind it.
-#[derive(Clone, Debug)]
-pub struct Reply<'a> {
-    pub xid: i32,
-    pub zxid: i64,
-    pub error: i32,
-    pub body: Reader<'a>,
-}
-
-impl<'a> Reply<'a> {
-    pub fn decode(payload: &'a [u8]) -> Result<Reply<'a>, Malformed> {
-        let mut r = Reader::new(payload);
-        Ok(Reply { xid: r.i32()?, zxid: r.i64()?, error: r.i32()?, body: r })
+        Hello { last_zxid_seen: self.last_zxid, timeout_ms, session: self.session, password, old: self.old }
     }
 
-    /// Decodes a watch event.
-    pub fn event(&self) -> Result<Event, Malformed> {
-        let mut r = self.body.clone();
-        let (kind, state) = (r.i32()?, r.i32()?);
-        let path = r.string()?.into_owned();
-        if state != 3 || !r.is_empty() || self.error != 0 {
-            return Err(Malformed("notification"));
+    /// The connection has ended.
+    pub fn down(&mut self) {
+        self.state = State::Down;
+        self.link = None;
+        self.asked.clear();
+        self.inbox.clear();
+    }
+
+    /// Starts over without a session.
+    pub fn forget(&mut self) {
+        self.session = 0;
+        self.password = [0; 16];
+        self.last_zxid = 0;
+        self.next_xid = 1;
+        self.watches = Default::default();
+    }
+
+    /// Numbers a request and remembers it.
+    pub fn ask(&mut self, op: Op) -> (i32, Op) {
+        let xid = match &op {
+            Op::Ping => -2,
+            Op::Auth { .. } => -4,
+            Op::SetWatches { .. } => -8,
+            _ => {
+                self.next_xid += 1;
+                self.next_xid
+            }
+        };
+        if let Op::Auth { scheme: "digest", credential } = &op
+            && let Some((_, id)) = KNOWN_DIGESTS.iter().find(|(bytes, _)| bytes.as_bytes() == *credential)
+        {
+            let id = Id::new("digest", id);
+            if !self.ids.contains(&id) {
+                self.ids.push(id);
+            }
         }
-        Ok(Event { kind, path })
+        self.closing |= op == Op::CloseSession;
+        self.asked.push_back((xid, op.clone()));
+        (xid, op)
     }
-}
 
-/// A watch event. `kind` has the numbers of parity WA-01.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Event {
-    pub kind: i32,
-    pub path: String,
-}
-
-pub const NODE_CREATED: i32 = 1;
-pub const NODE_DELETED: i32 = 2;
-pub const NODE_DATA_CHANGED: i32 = 3;
-pub const NODE_CHILDREN_CHANGED: i32 = 4;
-
-/// One result in the reply to a multi or multiRead.
-#[derive(Clone, Debug, PartialEq)]
-pub enum Slot {
-    Path(String),
-    PathStat(String, Stat),
-    Stat(Stat),
-    Done(i32),
-    Data(Option<Vec<u8>>, Stat),
-    Children(Vec<String>),
-    Error(i32),
-}
-
-/// The results in the reply to a multi or multiRead.
-pub fn slots(r: &mut Reader<'_>) -> Result<Vec<Slot>, Malformed> {
-    let mut slots = Vec::new();
-    loop {
-        let (kind, done, error) = (r.i32()?, r.bool()?, r.i32()?);
-        if done {
-            return if r.is_empty() { Ok(slots) } else { Err(Malformed("bytes behind a multi's end")) };
+    /// The setWatches that a real client library sends after a reconnect; `None` if there are no watches.
+    pub fn set_watches(&mut self) -> Option<Op> {
+        if self.watches.iter().all(BTreeSet::is_empty) {
+            return None;
         }
-        slots.push(match kind {
-            1 => Slot::Path(r.string()?.into_owned()),
-            15 => Slot::PathStat(r.string()?.into_owned(), r.stat()?),
-            5 => Slot::Stat(r.stat()?),
-            2 | 13 => Slot::Done(kind),
-            4 => Slot::Data(r.buffer()?.map(<[u8]>::to_vec), r.stat()?),
-            8 => Slot::Children(r.strings()?.into_iter().map(|name| name.into_owned()).collect()),
-            -1 if r.i32()? == error => Slot::Error(error),
-            _ => return Err(Malformed("a slot of an unknown kind")),
-        });
+        let two = self.rng.chance(700);
+        let mut lists: [Vec<String>; 5] = std::array::from_fn(|at| self.watches[at].iter().cloned().collect());
+        if !two {
+            lists[3].clear();
+            lists[4].clear();
+        }
+        Some(Op::SetWatches { two, relative: self.last_zxid, lists })
     }
-}
 
-#[cfg(test)]
-mod tests {
-    use super::*;
+    /// Takes in bytes. Malformed ones are ignored here, because the witness has seen them already.
+    pub fn read(&mut self, bytes: &[u8]) -> Learned {
+        self.inbox.extend_from_slice(bytes);
+        let buffer = std::mem::take(&mut self.inbox);
+        let mut rest = &buffer[..];
+        let mut learned = Learned::Nothing;
+        while let Some((word, tail)) = rest.split_first_chunk::<4>() {
+            let Some(payload) = tail.get(..u32::from_be_bytes(*word) as usize) else { break };
+            rest = &tail[payload.len()..];
+            self.received += 1;
+            if self.state == State::Greeting {
+                learned = self.welcomed(payload);
+            } else if let Ok(reply) = Reply::decode(payload) {
+                if reply.zxid > 0 {
+                    self.last_zxid = self.last_zxid.max(reply.zxid);
+                }
+                if reply.xid == -1 {
+                    if let Ok(event) = reply.event() {
+                        self.heard(&event);
+                    }
+                } else if let Some((_, op)) = self.asked.pop_front() {
+                    self.answered(&op, reply.error);
+                    if op == Op::CloseSession && reply.error == 0 {
+                        learned = Learned::Closed;
+                    }
+                }
+            }
+            if learned == Learned::Refused || learned == Learned::Closed {
+                break;
+            }
+        }
+        self.inbox = rest.to_vec();
+        learned
+    }
 
-    #[test]
-    fn passwords_match_the_documented_vectors() {
-        assert_eq!(password(0x1)[..4], [0x05, 0x4c, 0xc7, 0x4a]);
-        assert_eq!(password(-1)[12..], [0x24, 0x86, 0xa9, 0xee]);
-        assert_eq!(password(0x100000000000000)[..4], [0xf2, 0x2a, 0xcd, 0x4a]);
+    fn welcomed(&mut self, payload: &[u8]) -> Learned {
+        self.state = State::Up;
+        match Welcome::decode(payload, self.old) {
+            Ok(welcome) if welcome.session != 0 => {
+                self.session = welcome.session;
+                self.password = welcome.password;
+                self.timeout_ms = welcome.timeout_ms;
+                Learned::Granted
+            }
+            _ => Learned::Refused,
+        }
+    }
+
+    fn heard(&mut self, event: &Event) {
+        if event.kind == NODE_CHILDREN_CHANGED {
+            self.watches[2].remove(&event.path);
+        } else {
+            self.watches[0].remove(&event.path);
+            self.watches[1].remove(&event.path);
+            if event.kind == super::protocol::NODE_DELETED {
+                self.watches[2].remove(&event.path);
+            }
+        }
+    }
+
+    fn answered(&mut self, op: &Op, error: i32) {
+        let (list, path) = match op {
+            Op::GetData { path, watch: true } if error == 0 => (0, path),
+            Op::Exists { path, watch: true } if error == 0 => (0, path),
+            Op::Exists { path, watch: true } if error == super::write_model::NO_NODE => (1, path),
+            Op::GetChildren { path, watch: true, .. } if error == 0 => (2, path),
+            Op::AddWatch { path, mode: 0 } if error == 0 => (3, path),
+            Op::AddWatch { path, mode: 1 } if error == 0 => (4, path),
+            _ => return,
+        };
+        self.watches[list].insert(path.clone());
     }
 }

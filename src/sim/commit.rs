@@ -6,9 +6,9 @@ use ringkeeper_wire::base::Id;
 use ringkeeper_wire::codec::txn::{self, DIGEST_VERSION, Txn};
 
 use super::capacity::Capacity;
-use super::client::Op;
-use super::judge;
 use super::model::Model;
+use super::protocol::Op;
+use super::write_model;
 
 /// A write that a client sent.
 #[derive(Clone, Debug)]
@@ -152,9 +152,9 @@ impl Commits {
             self.judge_order(session, xid, sent.link, sent.early)?;
         }
         if let Op::Reconfig { .. } = op {
-            return super::lists::judge(&self.model, header.zxid.0, &op, txn);
+            return super::reconfig::judge(&self.model, header.zxid.0, &op, txn);
         }
-        let due = judge::expected(&mut self.model, header, &op, &ids, self.extended_types);
+        let due = write_model::expected(&mut self.model, header, &op, &ids, self.extended_types);
         match due.map(|due| self.within_limit(header, due)) {
             Some(due) if same_txn(&due, txn) => Ok(()),
             Some(due) if self.capacity.is_some_and(|it| it.may_refuse(&self.model, &due, txn)) => Ok(()),
@@ -166,7 +166,7 @@ impl Commits {
     fn within_limit(&self, header: &txn::TxnHeader, due: Txn<'static>) -> Txn<'static> {
         let mut record = Vec::new();
         txn::encode(&mut record, header, &due, Some(txn::TxnDigest { version: DIGEST_VERSION, tree: 0 }));
-        if record.len() > self.record_bytes_max { Txn::Error { code: judge::MARSHALLING_ERROR } } else { due }
+        if record.len() > self.record_bytes_max { Txn::Error { code: write_model::MARSHALLING_ERROR } } else { due }
     }
 
     /// A session's writes are committed in the order in which its client asked for them (invariant 6).

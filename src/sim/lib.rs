@@ -4,7 +4,7 @@
 //! seed alone. So a bad night is a number.
 //!
 //! Three witnesses share nothing with the machines but the decoder of transactions: [`model`] is the tree as the commit order
-//! makes it, [`judge`] says what each request had to become, [`mod@line`] what each connection had to be told. Invariants are
+//! makes it, [`write_model`] says what each request had to become, [`client_checker`] what each connection had to be told. Invariants are
 //! named by the numbers of `invariants.md`.
 //!
 //! Does not know: glommio, files, the time of day.
@@ -13,30 +13,30 @@
 
 mod capacity;
 mod client;
+mod client_checker;
 #[doc(hidden)]
 pub mod cluster;
 mod commit;
-mod crowd;
 mod disk;
 #[cfg(test)]
-mod greed;
-mod judge;
-mod line;
-mod lists;
+mod fairness;
 mod model;
 mod net;
-mod night;
 mod packing;
+mod protocol;
 mod quotas;
 mod reads;
 #[cfg(test)]
 mod rebase;
-mod records;
+mod reconfig;
 mod rng;
+mod run;
+mod tls;
 mod watches;
 mod workload;
+mod write_model;
 
 pub use cluster::{Sabotage, Summary, run, run_alone};
 #[doc(hidden)]
-pub use night::Options;
-pub use night::Violation;
+pub use run::Options;
+pub use run::Violation;

@@ -3,7 +3,7 @@
 //!
 //! The order within a stream is kept, as in TCP. Chance decides everything else.
 
-use super::line::Line;
+use super::client_checker::Line;
 use super::rng::Rng;
 
 /// How many unread bytes a receiver's socket can have before the sender must wait.

@@ -8,8 +8,8 @@ use std::rc::Rc;
 
 use ringkeeper_wire::base::{Acl, Id, Perms, limits};
 
-use super::client::Op;
 use super::model::{Model, Node};
+use super::protocol::Op;
 use super::rng::Rng;
 
 pub const QUOTA_EXCEEDED: i32 = -125;

@@ -4,11 +4,11 @@ use ringkeeper_wire::base::{Acl, Id, Perms, Stat};
 use ringkeeper_wire::codec::txn::Txn;
 use ringkeeper_wire::codec::{Malformed, Reader};
 
-use super::client::{Op, Reply, Slot, slots};
-use super::judge::{NO_AUTH, NO_NODE, permits, valid};
-use super::line::expect_error;
+use super::client_checker::expect_error;
 use super::model::{Model, Node, Step, shared};
+use super::protocol::{Op, Reply, Slot, slots};
 use super::watches::{Mode, Table, Watches};
+use super::write_model::{NO_AUTH, NO_NODE, permits, valid};
 
 /// The client that reads, and the zxid of its reply.
 pub struct Viewer<'a> {

@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 
 use ringkeeper_wire::base::{Acl, Id, Perms};
 
-use super::client::{Event, NODE_CHILDREN_CHANGED, NODE_CREATED, NODE_DATA_CHANGED, NODE_DELETED};
-use super::judge::{permits, valid};
 use super::model::{Model, Trigger};
+use super::protocol::{Event, NODE_CHILDREN_CHANGED, NODE_CREATED, NODE_DATA_CHANGED, NODE_DELETED};
+use super::write_model::{permits, valid};
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Table {

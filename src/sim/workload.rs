@@ -3,9 +3,9 @@
 
 use ringkeeper_wire::base::{Acl, Id, Perms, limits};
 
-use super::client::Op;
-use super::line::KNOWN_DIGESTS;
+use super::client_checker::KNOWN_DIGESTS;
 use super::model::Model;
+use super::protocol::Op;
 use super::quotas;
 use super::rng::Rng;
 

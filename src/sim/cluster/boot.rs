@@ -7,9 +7,9 @@ use ringkeeper_wire::base::Zxid;
 
 use super::super::disk::Disk;
 use super::Sabotage;
+use super::file_faults::Mishaps;
 use super::machine::{Machine, Start};
 use super::member::{Fate, Server};
-use super::mishaps::Mishaps;
 use super::serving::Serving;
 use super::world::{Cluster, Happening, News};
 

@@ -77,7 +77,7 @@ impl<M: Machine> Cluster<M> {
             return Ok(());
         }
         // While a member takes over a history, it logs the transactions before their epoch is current. Until then it
-        // may neither acknowledge them nor vote with them (`desk.rs` checks both), and a boot cuts them off. But
+        // may neither acknowledge them nor vote with them (`link_checker.rs` checks both), and a boot cuts them off. But
         // transactions of an epoch that the member has not accepted are always wrong.
         let ahead = this.durable >> 32;
         if ahead > current && accepted.is_none_or(|accepted| accepted < ahead) {

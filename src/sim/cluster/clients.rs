@@ -3,15 +3,15 @@
 
 use ringkeeper_machines::shard::{self, SecureNews};
 
-use super::super::client::{Hello, Op};
+use super::super::client::{Learned, State};
+use super::super::client_checker::{Asked, Line, Phase};
 use super::super::commit::Sent;
-use super::super::crowd::{Learned, State};
-use super::super::line::{Asked, Line, Phase};
 use super::super::net::{Link, pieces};
+use super::super::protocol::{Hello, Op};
 use super::super::workload;
-use super::beliefs::Belief;
+use super::lasting_faults::WRITER;
+use super::leases::Belief;
 use super::machine::Machine;
-use super::sickness::WRITER;
 use super::world::{Cluster, Happening, Visit};
 
 impl<M: Machine> Cluster<M> {

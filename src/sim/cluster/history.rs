@@ -14,7 +14,7 @@ use ringkeeper_wire::codec::txn;
 
 use super::super::commit::{Commits, Expired};
 use super::super::model::{FRESH_DIGEST, follows};
-use super::electorate::Electorate;
+use super::quorum::Electorate;
 
 /// The transaction that a leader has proposed with a zxid.
 struct Proposal {
@@ -196,7 +196,7 @@ impl History {
             self.roots.insert(epoch, last);
         }
         if let txn::Txn::Reconfig { data: Some(text), .. } = &entry.txn {
-            self.electorates.insert(zxid, super::super::lists::voters(&String::from_utf8_lossy(text)).into());
+            self.electorates.insert(zxid, super::super::reconfig::voters(&String::from_utf8_lossy(text)).into());
         }
         self.proposals.insert(zxid, Proposal { body: body.into(), digest, durable_on: 0 });
         Ok(true)

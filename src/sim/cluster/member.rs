@@ -11,13 +11,13 @@ use ringkeeper_wire::base::{Instant, LinkId, Now, WallMs};
 
 use super::super::disk::{Disk, Flip};
 use super::super::rng::Rng;
-use super::aim::Aim;
-use super::desk::Standing;
+use super::admission::Filter;
 use super::epochs::EpochFiles;
-use super::filter::Filter;
-use super::mishaps::Mishaps;
+use super::file_faults::Mishaps;
+use super::link_checker::Standing;
 use super::plan::Plan;
 use super::serving::Serving;
+use super::targeted_faults::Aim;
 
 /// A one-way queue between two machines.
 pub struct Mailbox<T> {

@@ -14,50 +14,50 @@
 //!
 //! At first anything may fail, as long as a majority of voters keeps its disks. No acknowledged write may be lost, and
 //! no client may see a wrong state. Then a majority is healed. It must soon serve clients, and have the same state.
-//! In half of the nights a minority then falls sick for good (`sickness`).
+//! In half of the nights a minority then falls sick for good (`lasting_faults`).
 //!
 //! A lone server is an ensemble of one: it has no leader, and everything on its disk is committed. Some of its nights are
-//! harder (`lies`), and one promise is judged more exactly there (`silence`).
+//! harder (`corruption`), and one promise is judged more exactly there (`standalone_expiry`).
 //!
 //! Does not know: the protocol's machines. Packets are read by a decoder of its own.
 
-mod aim;
-mod beliefs;
+mod admission;
 mod boot;
 mod checks;
 mod clients;
-mod desk;
+mod corruption;
 mod driver;
-mod electorate;
 mod epochs;
 mod expiry;
 mod faults;
-mod filter;
-mod fullness;
+mod file_faults;
+#[cfg(test)]
+mod flood;
+mod full_disks;
 mod history;
+mod hostile_clients;
+mod hostile_peer;
 mod imports;
-mod lies;
+mod lasting_faults;
+mod leases;
+mod link_checker;
+mod liveness;
 mod machine;
 mod member;
-mod mishaps;
 mod network;
-mod nonsense;
 mod operator;
 mod packets;
 mod peers;
 mod plan;
+mod quorum;
 mod recovery;
-mod rest;
 mod serving;
 mod shards;
-mod sickness;
-mod silence;
-mod stranger;
+mod standalone_expiry;
 mod stretches;
+mod targeted_faults;
 #[cfg(test)]
 mod tests;
-#[cfg(test)]
-mod toy;
 mod world;
 
 use plan::Plan;
@@ -66,8 +66,8 @@ use ringkeeper_machines::replica::Replica;
 pub use world::Cluster;
 
 #[doc(hidden)]
-pub use super::night::Options;
-use super::night::{Violation, live_through};
+pub use super::run::Options;
+use super::run::{Violation, live_through};
 
 /// Sabotages: faults that a test puts into the simulated driver, to see whether the checks notice them.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -13,7 +13,7 @@ use ringkeeper_wire::base::LinkId;
 
 use super::super::net::pieces;
 use super::super::rng::Rng;
-use super::desk::Desk;
+use super::link_checker::Desk;
 use super::packets::Cutter;
 
 /// A message to one end of a wire.

@@ -6,13 +6,13 @@ use ringkeeper_state::mail::ToReplica;
 use ringkeeper_wire::base::{Id, ServerId};
 use ringkeeper_wire::codec::opcode::OpCode;
 
-use super::super::client::Op;
-use super::super::crowd::State;
+use super::super::client::State;
 use super::super::model::CONFIG;
+use super::super::protocol::Op;
 use super::Sabotage;
-use super::electorate::Electorate;
 use super::machine::Machine;
 use super::peers::{ELECTION_PORT, MOVED_QUORUM_PORT, QUORUM_PORT, host};
+use super::quorum::Electorate;
 use super::world::{Cluster, Happening, News};
 
 impl<M: Machine> Cluster<M> {

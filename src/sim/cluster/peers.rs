@@ -3,9 +3,9 @@
 use ringkeeper_machines::replica::{PeerNews, PeerPort};
 use ringkeeper_wire::base::{LinkId, PeerAddress};
 
+use super::lasting_faults::FOR_GOOD_US;
 use super::machine::Machine;
 use super::network::{OnWire, Wire};
-use super::sickness::FOR_GOOD_US;
 use super::world::{Cluster, Happening};
 use super::{Sabotage, packets};
 

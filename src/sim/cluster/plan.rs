@@ -12,8 +12,8 @@ use ringkeeper_wire::base::{HashSecret, ServerId, ShardId};
 use ringkeeper_zab::{ElectionSettings, Member, MemberAddress, View};
 
 use super::super::rng::Rng;
-use super::electorate::Electorate;
 use super::peers::{ELECTION_PORT, OBSERVERS_PORT, QUORUM_PORT, host};
+use super::quorum::Electorate;
 use crate::capacity::Capacity;
 
 const DISK_BYTES_MIN: u64 = 1 << 20;

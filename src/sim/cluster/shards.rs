@@ -7,7 +7,7 @@ use ringkeeper_machines::shard::{self, Shard};
 use ringkeeper_state::mail::{ToReplica, ToShard};
 use ringkeeper_wire::base::{ConnId, Now, Origin, ShardId};
 
-use super::super::line::{Phase, Scene};
+use super::super::client_checker::{Phase, Scene};
 use super::super::net::pieces;
 use super::Sabotage;
 use super::machine::Machine;

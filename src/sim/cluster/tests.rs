@@ -1,9 +1,9 @@
 //! The world itself on trial: with a machine so simple that every promise of the network and the disk can be counted.
 
-use super::super::night::{Options, Violation};
+use super::super::run::{Options, Violation};
 use super::Summary;
+use super::flood::Flood;
 use super::plan::Plan;
-use super::toy::Flood;
 use super::world::Cluster;
 
 /// Three to seven members that only talk to each other.

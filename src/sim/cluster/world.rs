@@ -8,23 +8,23 @@ use ringkeeper_machines::replica::{PeerPort, Rereading};
 use ringkeeper_state::journal::DiskNews;
 use ringkeeper_wire::base::LinkId;
 
+use super::super::client::Client;
 use super::super::commit::Commits;
-use super::super::crowd::Client;
 use super::super::net::Link;
-use super::super::night::{Options, Violation};
-use super::super::records::Records;
 use super::super::rng::Rng;
+use super::super::run::{Options, Violation};
+use super::super::tls::Records;
 use super::Summary;
-use super::beliefs::{Belief, Expiries};
 use super::expiry::Ears;
 use super::history::History;
+use super::hostile_peer::Stranger;
+use super::leases::{Belief, Expiries};
+use super::liveness::Calm;
 use super::machine::Machine;
 use super::member::Member;
 use super::network::{Network, OnWire};
 use super::plan::Plan;
-use super::rest::Calm;
-use super::silence::Silence;
-use super::stranger::Stranger;
+use super::standalone_expiry::Silence;
 
 #[derive(Debug)]
 pub enum Happening {

@@ -9,10 +9,10 @@ use ringkeeper_machines::replica::{Lists, PeerNews, PeerPort};
 use ringkeeper_wire::base::{LinkId, ServerId};
 use ringkeeper_zab::card::{self, Shown};
 
-use super::super::client::Op;
-use super::super::crowd::State;
-use super::super::lists;
+use super::super::client::State;
 use super::super::model::CONFIG;
+use super::super::protocol::Op;
+use super::super::reconfig;
 use super::machine::Machine;
 use super::peers::{ELECTION_PORT, QUORUM_PORT, host};
 use super::world::{Cluster, Happening};
@@ -154,7 +154,7 @@ impl<M: Machine> Cluster<M> {
 
     fn listed_voters(&self) -> u64 {
         let text = self.history.commits.model.node(CONFIG).and_then(|node| node.data.as_deref()).unwrap_or_default();
-        Some(lists::voters(&String::from_utf8_lossy(text)))
+        Some(reconfig::voters(&String::from_utf8_lossy(text)))
             .filter(|it| *it != 0)
             .unwrap_or(self.plan.electorate().voters())
     }

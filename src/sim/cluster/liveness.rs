@@ -1,12 +1,12 @@
 //! The end of a night: there are no more faults, and a majority of voters is running and connected. It must soon have a
 //! leader, commit a write of every client, and have the same state on all members (invariants 29, 30, 39).
 
-use super::super::client::Op;
-use super::super::crowd::State;
-use super::aim::{Aim, Harm};
+use super::super::client::State;
+use super::super::protocol::Op;
 use super::machine::Machine;
 use super::member::Fate;
 use super::network::Wire;
+use super::targeted_faults::{Aim, Harm};
 use super::world::{Cluster, Happening};
 
 /// The time of a write on a disk that is always busy, in microseconds.

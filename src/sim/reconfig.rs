@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use ringkeeper_wire::codec::txn::Txn;
 
-use super::client::Op;
-use super::judge::{BAD_ARGUMENTS, NO_AUTH};
 use super::model::{CONFIG, Model};
+use super::protocol::Op;
+use super::write_model::{BAD_ARGUMENTS, NO_AUTH};
 
 const NEW_CONFIG_NO_QUORUM: i32 = -13;
 const RECONFIG_IN_PROGRESS: i32 = -14;

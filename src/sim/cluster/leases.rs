@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
+use super::super::client_checker::Line;
 use super::super::commit::Expired;
-use super::super::line::Line;
 use super::machine::Machine;
 use super::world::{Cluster, Visit};
 
@@ -56,7 +56,7 @@ impl<M: Machine> Cluster<M> {
         for Expired { session, opened_ms } in expired {
             self.ears.forget(session);
             if !self.history.has_leaders {
-                continue; // `silence` is stricter.
+                continue; // `standalone_expiry` is stricter.
             }
             self.expiries.0.insert(session, self.now);
             let believes = |(id, Visit { link, belief, .. }): &(&u64, &Visit)| {

@@ -1,6 +1,6 @@
 //! Strangers at the clients' port: four-letter words, and bytes that are no client's.
 
-use super::super::client::{Hello, framed};
+use super::super::protocol::{Hello, framed};
 use super::super::rng::Rng;
 use super::machine::Machine;
 use super::world::{Cluster, Happening};

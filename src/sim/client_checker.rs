@@ -10,11 +10,11 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use ringkeeper_wire::base::{ConnId, Id};
 use ringkeeper_wire::codec::txn::Txn;
 
-use super::client::{Event, Hello, Op, Reply, Welcome, password};
-use super::judge::{BAD_ARGUMENTS, MARSHALLING_ERROR, NO_WATCHER, UNIMPLEMENTED, valid};
 use super::model::Model;
+use super::protocol::{Event, Hello, Op, Reply, Welcome, password};
 use super::reads;
 use super::watches::Watches;
+use super::write_model::{BAD_ARGUMENTS, MARSHALLING_ERROR, NO_WATCHER, UNIMPLEMENTED, valid};
 
 /// A request that is not answered yet.
 #[derive(Clone, Debug)]

@@ -1,11 +1,11 @@
 //! Another end of a night: a minority falls sick and stays so. The others must go on committing, and must not count on it
-//! (invariants 40, 51). Clients keep coming to every member, so `beliefs` judges what the sick ones tell them.
+//! (invariants 40, 51). Clients keep coming to every member, so `leases` judges what the sick ones tell them.
 
 use ringkeeper_machines::replica::PeerPort;
 use ringkeeper_wire::base::ServerId;
 
-use super::super::client::Op;
-use super::super::crowd::State;
+use super::super::client::State;
+use super::super::protocol::Op;
 use super::machine::Machine;
 use super::world::{Cluster, Happening};
 

@@ -1,7 +1,7 @@
 //! Disks that stay full until files go.
 //!
 //! In some nights every disk is small, and no regular purge runs: the servers must make room themselves, and serve on those disks
-//! when the calm has begun (invariant 39). In others, another program takes all free room for a while; `sickness` does that for good.
+//! when the calm has begun (invariant 39). In others, another program takes all free room for a while; `lasting_faults` does that for good.
 //! Only new files need room: segments, snapshots, epochs and lists.
 
 use ringkeeper_machines::replica::room::{Room, RoomNews, Volume};

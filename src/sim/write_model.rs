@@ -10,8 +10,8 @@ use std::rc::Rc;
 use ringkeeper_wire::base::{Acl, Id, Perms, limits};
 use ringkeeper_wire::codec::txn::{CreateKind, Txn, TxnHeader};
 
-use super::client::Op;
 use super::model::{Model, Node, next_version};
+use super::protocol::Op;
 use super::quotas::{QUOTA_EXCEEDED, usage_node};
 
 pub const NO_NODE: i32 = -101;
