@@ -1,7 +1,7 @@
-//! The ensemble's bad nights: a fixed set of seeds on every run, and the proof that the checks can fail.
+//! Simulation of an ensemble: a fixed set of seeds on every run, and the proof that the checks can fail.
 //!
-//! `RINGKEEPER_SEEDS` sets how many, `RINGKEEPER_FIRST` where they begin.
-//! `RINGKEEPER_SEED=n cargo test --profile checked --test cluster_simulation replay -- --nocapture` lives through one night again.
+//! `RINGKEEPER_SEEDS` sets how many, `RINGKEEPER_FIRST` where they begin. `RINGKEEPER_SEED=n cargo test --profile
+//! checked --test cluster_simulation replay -- --nocapture` repeats one run.
 
 #[path = "support/seeds.rs"]
 mod seeds;
@@ -49,20 +49,20 @@ fn replay() {
 }
 
 #[test]
-fn rare_nights_keep_every_promise() {
-    let nights = [
+fn rare_seeds_keep_every_promise() {
+    let cases = [
         (401_724, "a journal waits at the reserve of a disk that has room beside it"),
         (402_542, "a client sends nothing but a login"),
-        (405_319, "a candidate sends and hears nothing"),
+        (405_319, "a candidate sends and receives nothing"),
         (406_009, "a snapshot lies under the name of a later one"),
         (412_139, "the disk of a successor is slower than a short initLimit"),
         (412_595, "a snapshot comes due on a damaged member"),
         (414_365, "a leader's disk hangs while an observer is promoted"),
-        (415_082, "a leader goes deaf before UPTODATE"),
-        (612_835, "a silent stranger has the id of a member that comes back"),
+        (415_082, "a leader stops receiving before UPTODATE"),
+        (612_835, "a silent hostile peer has the id of a member that comes back"),
         (613_895, "power fails again before a start has noted what it found"),
     ];
-    for (seed, what) in nights {
+    for (seed, what) in cases {
         if let Err(violation) = run(seed, None) {
             panic!("{what}:\n{violation}");
         }
@@ -70,7 +70,7 @@ fn rare_nights_keep_every_promise() {
 }
 
 #[test]
-fn the_same_seed_is_the_same_night() {
+fn the_same_seed_gives_the_same_run() {
     seeds::are_repeatable(run);
 }
 
@@ -91,12 +91,13 @@ fn commits_out_of_order_are_noticed() {
 
 #[test]
 fn an_epoch_on_the_disk_before_its_history_is_noticed() {
-    // Some nights end earlier, because a member cannot read its disk at all. They do not show that these invariants are checked.
-    let night = |seed, sabotage| match run(seed, sabotage) {
+    // Some runs end earlier, because a member cannot read its disk at all. They do not show that these invariants are
+    // checked.
+    let simulate = |seed, sabotage| match run(seed, sabotage) {
         Err(violation) if violation.what.contains("nothing to show for itself") => Ok(Summary::default()),
         ended => ended,
     };
-    seeds::notice(night, Sabotage::EpochBeforeHistory, &["24", "27", "33"]);
+    seeds::notice(simulate, Sabotage::EpochBeforeHistory, &["24", "27", "33"]);
 }
 
 #[test]

@@ -1,7 +1,7 @@
-//! Bad nights of a server alone: a fixed set of seeds on every run, and the proof that the checks can fail.
+//! Simulation of a standalone server: a fixed set of seeds on every run, and the proof that the checks can fail.
 //!
-//! `RINGKEEPER_SEEDS` sets how many, `RINGKEEPER_FIRST` where they begin.
-//! `RINGKEEPER_SEED=n cargo test --profile checked --test simulation replay -- --nocapture` lives through one night again.
+//! `RINGKEEPER_SEEDS` sets how many, `RINGKEEPER_FIRST` where they begin. `RINGKEEPER_SEED=n cargo test --profile
+//! checked --test simulation replay -- --nocapture` repeats one run.
 
 #[path = "support/seeds.rs"]
 mod seeds;
@@ -34,7 +34,7 @@ fn replay() {
 }
 
 #[test]
-fn the_same_seed_is_the_same_night() {
+fn the_same_seed_gives_the_same_run() {
     seeds::are_repeatable(run_alone);
 }
 

@@ -1,7 +1,7 @@
 //! The limit for the tree's memory, as the model sees it.
 //!
-//! Members have different limits, and the model knows a tree's weight only between two bounds. So it says what no leader may
-//! refuse, and what none may order; in between, both are right.
+//! Members have different limits, and the model knows a tree's weight only between two bounds. So it says what no
+//! leader may refuse, and what none may order; in between, both are right.
 
 use ringkeeper_state::tree::{SLOT_BYTES, ZNODE_BYTES};
 use ringkeeper_wire::base::Acl;
@@ -22,17 +22,17 @@ pub struct Capacity {
 }
 
 impl Capacity {
-    /// Whether `told` is a refusal that a leader may give in place of `due`.
-    pub fn may_refuse(&self, model: &Model, due: &Txn<'_>, told: &Txn<'_>) -> bool {
-        let is_refusal = match (due, told) {
-            (Txn::Multi(due), Txn::Multi(told)) if due.len() == told.len() => {
-                let first = due.iter().zip(told).position(|(due, told)| due != told);
-                first.is_some_and(|at| told[at] == Txn::Error { code: BAD_ARGUMENTS })
+    /// Whether `actual` is a refusal that a leader may give in place of `expected`.
+    pub fn may_refuse(&self, model: &Model, expected: &Txn<'_>, actual: &Txn<'_>) -> bool {
+        let is_refusal = match (expected, actual) {
+            (Txn::Multi(expected), Txn::Multi(actual)) if expected.len() == actual.len() => {
+                let first = expected.iter().zip(actual).position(|(expected, actual)| expected != actual);
+                first.is_some_and(|at| actual[at] == Txn::Error { code: BAD_ARGUMENTS })
             }
             (Txn::Multi(_), _) => false,
-            _ => *told == Txn::Error { code: BAD_ARGUMENTS },
+            _ => *actual == Txn::Error { code: BAD_ARGUMENTS },
         };
-        let added = if is_refusal && !due.is_failed_multi() { self.added_at_most(model, due) } else { 0 };
+        let added = if is_refusal && !expected.is_failed_multi() { self.added_at_most(model, expected) } else { 0 };
         let weights = model.tree_at(i64::MAX).map(|(path, node)| self.at_most(path, node.data.as_deref(), &node.acl));
         added > 0 && weights.sum::<u64>() + UNKNOWN_BYTES + added > self.lowest
     }
@@ -70,17 +70,17 @@ impl Capacity {
         model.tree_at(i64::MAX).map(|(path, node)| self.at_least(path, node.data.as_deref())).sum()
     }
 
-    /// Judges the model after `txn`. `before`: its [`Capacity::weight`] then.
-    pub fn judge_growth(&self, model: &Model, txn: &Txn<'_>, before: u64) -> Result<(), String> {
+    /// Checks the model's weight after `txn`. `before` is its [`Capacity::weight`] before `txn`.
+    pub fn check_growth(&self, model: &Model, txn: &Txn<'_>, before: u64) -> Result<(), String> {
         // A deletion may free more than the model knows of, and a new list of members is never refused.
         let only_adds = |op: &Txn<'_>| match op {
             Txn::Create { .. } | Txn::Check { .. } => true,
             Txn::SetData { path, .. } => path != CONFIG,
             _ => false,
         };
-        let is_judged = if let Txn::Multi(ops) = txn { ops.iter().all(only_adds) } else { only_adds(txn) };
+        let is_checked = if let Txn::Multi(ops) = txn { ops.iter().all(only_adds) } else { only_adds(txn) };
         match self.weight(model) {
-            after if is_judged && after > before.max(self.highest) => {
+            after if is_checked && after > before.max(self.highest) => {
                 Err(format!("the tree grows from {before} to {after} bytes, beyond {self:?}"))
             }
             _ => Ok(()),

@@ -10,16 +10,16 @@ use super::protocol::{Event, Hello, NODE_CHILDREN_CHANGED, Op, Reply, Welcome};
 use super::rng::Rng;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum State {
+pub enum ClientState {
     Down,
-    Greeting,
+    Handshake,
     Up,
 }
 
 pub struct Client {
     pub rng: Rng,
     pub address: String,
-    pub state: State,
+    pub state: ClientState,
     /// The number of its connection in the world.
     pub link: Option<u64>,
     pub session: i64,
@@ -41,9 +41,9 @@ pub struct Client {
     pub received: u64,
 }
 
-/// The news in the bytes that a client has read.
+/// The result of the bytes that a client has read.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Learned {
+pub enum ReadOutcome {
     Nothing,
     Granted,
     Refused,
@@ -55,7 +55,7 @@ impl Client {
         Client {
             rng,
             address,
-            state: State::Down,
+            state: ClientState::Down,
             link: None,
             session: 0,
             password: [0; 16],
@@ -75,7 +75,7 @@ impl Client {
 
     /// A new connection's first frame.
     pub fn hello(&mut self, timeout_ms: i32) -> Hello {
-        self.state = State::Greeting;
+        self.state = ClientState::Handshake;
         self.old = self.rng.chance(100);
         self.inbox.clear();
         self.asked.clear();
@@ -91,7 +91,7 @@ impl Client {
 
     /// The connection has ended.
     pub fn down(&mut self) {
-        self.state = State::Down;
+        self.state = ClientState::Down;
         self.link = None;
         self.asked.clear();
         self.inbox.clear();
@@ -144,34 +144,34 @@ impl Client {
         Some(Op::SetWatches { two, relative: self.last_zxid, lists })
     }
 
-    /// Takes in bytes. Malformed ones are ignored here, because the witness has seen them already.
-    pub fn read(&mut self, bytes: &[u8]) -> Learned {
+    /// Takes in bytes. Malformed ones are ignored here, because the checker has seen them already.
+    pub fn read(&mut self, bytes: &[u8]) -> ReadOutcome {
         self.inbox.extend_from_slice(bytes);
         let buffer = std::mem::take(&mut self.inbox);
         let mut rest = &buffer[..];
-        let mut learned = Learned::Nothing;
+        let mut learned = ReadOutcome::Nothing;
         while let Some((word, tail)) = rest.split_first_chunk::<4>() {
             let Some(payload) = tail.get(..u32::from_be_bytes(*word) as usize) else { break };
             rest = &tail[payload.len()..];
             self.received += 1;
-            if self.state == State::Greeting {
-                learned = self.welcomed(payload);
+            if self.state == ClientState::Handshake {
+                learned = self.on_handshake_reply(payload);
             } else if let Ok(reply) = Reply::decode(payload) {
                 if reply.zxid > 0 {
                     self.last_zxid = self.last_zxid.max(reply.zxid);
                 }
                 if reply.xid == -1 {
                     if let Ok(event) = reply.event() {
-                        self.heard(&event);
+                        self.on_event(&event);
                     }
                 } else if let Some((_, op)) = self.asked.pop_front() {
-                    self.answered(&op, reply.error);
+                    self.on_reply(&op, reply.error);
                     if op == Op::CloseSession && reply.error == 0 {
-                        learned = Learned::Closed;
+                        learned = ReadOutcome::Closed;
                     }
                 }
             }
-            if learned == Learned::Refused || learned == Learned::Closed {
+            if learned == ReadOutcome::Refused || learned == ReadOutcome::Closed {
                 break;
             }
         }
@@ -179,20 +179,20 @@ impl Client {
         learned
     }
 
-    fn welcomed(&mut self, payload: &[u8]) -> Learned {
-        self.state = State::Up;
+    fn on_handshake_reply(&mut self, payload: &[u8]) -> ReadOutcome {
+        self.state = ClientState::Up;
         match Welcome::decode(payload, self.old) {
             Ok(welcome) if welcome.session != 0 => {
                 self.session = welcome.session;
                 self.password = welcome.password;
                 self.timeout_ms = welcome.timeout_ms;
-                Learned::Granted
+                ReadOutcome::Granted
             }
-            _ => Learned::Refused,
+            _ => ReadOutcome::Refused,
         }
     }
 
-    fn heard(&mut self, event: &Event) {
+    fn on_event(&mut self, event: &Event) {
         if event.kind == NODE_CHILDREN_CHANGED {
             self.watches[2].remove(&event.path);
         } else {
@@ -204,7 +204,7 @@ impl Client {
         }
     }
 
-    fn answered(&mut self, op: &Op, error: i32) {
+    fn on_reply(&mut self, op: &Op, error: i32) {
         let (list, path) = match op {
             Op::GetData { path, watch: true } if error == 0 => (0, path),
             Op::Exists { path, watch: true } if error == 0 => (0, path),

@@ -1,4 +1,4 @@
-//! The witness of one connection: it checks every byte at the moment when the server puts it into the output.
+//! The checker of one client connection: it checks every byte at the moment when the server puts it into the output.
 //!
 //! The bytes have not passed the simulated network, so delay and loss excuse no fault. Replies come in the order of the
 //! requests (invariant 5). Each is equal to the model at its own zxid (2, 3, 6, 14). Zxids never go back (4, 7), and
@@ -13,7 +13,7 @@ use ringkeeper_wire::codec::txn::Txn;
 use super::model::Model;
 use super::protocol::{Event, Hello, Op, Reply, Welcome, password};
 use super::reads;
-use super::watches::Watches;
+use super::watches::{Mode, Watches};
 use super::write_model::{BAD_ARGUMENTS, MARSHALLING_ERROR, NO_WATCHER, UNIMPLEMENTED, valid};
 
 /// A request that is not answered yet.
@@ -31,15 +31,15 @@ pub struct Asked {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Phase {
-    Greeting(Hello),
+pub enum ConnPhase {
+    Handshake(Hello),
     Live,
     /// The server has sent its last reply. No byte may follow.
     Over,
 }
 
-/// The state of the whole server, which the witness needs to judge an output.
-pub struct Scene<'a> {
+/// The state of the whole server, which the checker needs to check an output.
+pub struct ServerContext<'a> {
     pub model: &'a Model,
     /// The zxid of every write in the commit order, by (session, cxid).
     pub ledger: &'a BTreeMap<(i64, i32), i64>,
@@ -62,25 +62,26 @@ pub struct Scene<'a> {
     pub upgrading: &'a BTreeSet<i64>,
 }
 
-impl Scene<'_> {
-    /// Whether the session may be a local one of this server: made here, and not opened by a transaction yet (invariant 44).
+impl ServerContext<'_> {
+    /// Whether the session may be a local one of this server: made here, and not opened by a transaction yet
+    /// (invariant 44).
     fn is_local(&self, session: i64) -> bool {
         self.local_at == Some(session >> 56) && !self.model.session_lives_within(session, 0, self.applied.0)
     }
 }
 
-pub struct Line {
+pub struct ClientChecker {
     pub shard: u16,
     pub conn: ConnId,
-    pub phase: Phase,
+    pub phase: ConnPhase,
     pub session: i64,
     pub timeout_ms: i32,
     pub asked: VecDeque<Asked>,
     pub ids: Vec<Id>,
     /// The connection is hostile: it may send requests whose answer cannot be predicted.
     pub hostile: bool,
-    /// Bytes at the front of the shard's output that have been judged.
-    pub judged: usize,
+    /// Bytes at the front of the shard's output that have been checked.
+    pub checked_bytes: usize,
     partial: Vec<u8>,
     watches: Watches,
     /// The watches have seen all changes up to this zxid.
@@ -101,19 +102,19 @@ fn is_list(op: &Op) -> bool {
     matches!(op, Op::GetChildren { .. } | Op::GetEphemerals { .. })
 }
 
-impl Line {
-    pub fn new(shard: u16, conn: ConnId, hello: Hello, address: &str, hostile: bool) -> Line {
+impl ClientChecker {
+    pub fn new(shard: u16, conn: ConnId, hello: Hello, address: &str, hostile: bool) -> ClientChecker {
         let last_zxid = hello.last_zxid_seen;
-        Line {
+        ClientChecker {
             shard,
             conn,
-            phase: Phase::Greeting(hello),
+            phase: ConnPhase::Handshake(hello),
             session: 0,
             timeout_ms: 0,
             asked: VecDeque::new(),
             ids: vec![Id::new("ip", address)],
             hostile,
-            judged: 0,
+            checked_bytes: 0,
             partial: Vec::new(),
             watches: Watches::default(),
             position: 0,
@@ -127,9 +128,9 @@ impl Line {
         }
     }
 
-    /// Judges new output.
-    pub fn on_output(&mut self, bytes: &[u8], scene: &mut Scene<'_>) -> Result<(), String> {
-        self.judged += bytes.len();
+    /// Checks new output.
+    pub fn on_output(&mut self, bytes: &[u8], context: &mut ServerContext<'_>) -> Result<(), String> {
+        self.checked_bytes += bytes.len();
         if self.hostile {
             return Ok(());
         }
@@ -140,7 +141,7 @@ impl Line {
             let length = i32::from_be_bytes([word[0], word[1], word[2], word[3]]);
             let length = usize::try_from(length).map_err(|_| format!("a frame of {length} bytes"))?;
             let Some(payload) = buffer.get(at + 4..at + 4 + length) else { break };
-            self.on_frame(payload, scene)?;
+            self.on_frame(payload, context)?;
             at += 4 + length;
         }
         buffer.drain(..at);
@@ -150,12 +151,12 @@ impl Line {
 
     /// Checks the output after a call into the shard: it must contain all events of the transactions that the shard has
     /// applied. A long list is written in several turns, and events of this time come behind it.
-    pub fn on_turn(&mut self, scene: &Scene<'_>) -> Result<(), String> {
+    pub fn on_turn(&mut self, context: &ServerContext<'_>) -> Result<(), String> {
         let awaits_list = self.asked.front().is_some_and(|asked| is_list(&asked.op));
-        if self.phase == Phase::Live && !self.hostile && !awaits_list {
-            self.advance(scene.model, scene.applied.1);
+        if self.phase == ConnPhase::Live && !self.hostile && !awaits_list {
+            self.advance(context.model, context.applied.1);
             if let Some((zxid, event)) = self.expected.front() {
-                let cause = scene.model.step(*zxid).map(|step| (&step.header, &step.txn, &step.triggers));
+                let cause = context.model.step(*zxid).map(|step| (&step.header, &step.txn, &step.triggers));
                 return Err(format!(
                     "the watch event {event:?} of {zxid:#x} was not sent to {:?} (invariant 10); its cause is {cause:?}",
                     self.ids
@@ -165,33 +166,35 @@ impl Line {
         Ok(())
     }
 
-    fn on_frame(&mut self, payload: &[u8], scene: &mut Scene<'_>) -> Result<(), String> {
-        match std::mem::replace(&mut self.phase, Phase::Live) {
-            Phase::Greeting(hello) => self.on_welcome(payload, &hello, scene),
-            Phase::Over => Err("output after the last word".into()),
-            Phase::Live => {
+    fn on_frame(&mut self, payload: &[u8], context: &mut ServerContext<'_>) -> Result<(), String> {
+        match std::mem::replace(&mut self.phase, ConnPhase::Live) {
+            ConnPhase::Handshake(hello) => self.on_welcome(payload, &hello, context),
+            ConnPhase::Over => Err("output after the last word".into()),
+            ConnPhase::Live => {
                 let reply = Reply::decode(payload).map_err(|error| error.to_string())?;
-                if reply.xid == -1 { self.on_event(&reply, scene) } else { self.on_reply(reply, scene) }
+                if reply.xid == -1 { self.on_event(&reply, context) } else { self.on_reply(reply, context) }
             }
         }
     }
 
-    fn on_welcome(&mut self, payload: &[u8], hello: &Hello, scene: &mut Scene<'_>) -> Result<(), String> {
+    fn on_welcome(&mut self, payload: &[u8], hello: &Hello, context: &mut ServerContext<'_>) -> Result<(), String> {
         let welcome = Welcome::decode(payload, hello.old).map_err(|error| error.to_string())?;
         if welcome.session == 0 {
             if welcome.timeout_ms != 0 || welcome.password != [0; 16] || hello.session == 0 {
                 return Err(format!("refused {hello:?} with {welcome:?}"));
             }
             // A local session may be refused by another member, and become a global one meanwhile.
-            let lives_at = |zxid| scene.model.session_at(hello.session, zxid).is_some();
-            if hello.password == password(hello.session) && lives_at(self.committed_at_hello) && lives_at(scene.durable)
+            let lives_at = |zxid| context.model.session_at(hello.session, zxid).is_some();
+            if hello.password == password(hello.session)
+                && lives_at(self.committed_at_hello)
+                && lives_at(context.durable)
             {
                 return Err(format!("session {:#x} lives, and is called expired (invariant 50)", hello.session));
             }
-            self.phase = Phase::Over;
+            self.phase = ConnPhase::Over;
             return Ok(());
         }
-        let clamped = hello.timeout_ms.clamp(scene.min_timeout_ms, scene.max_timeout_ms);
+        let clamped = hello.timeout_ms.clamp(context.min_timeout_ms, context.max_timeout_ms);
         if welcome.timeout_ms != clamped || welcome.password != password(welcome.session) {
             return Err(format!("{hello:?} was granted {welcome:?}"));
         }
@@ -200,54 +203,58 @@ impl Line {
         }
         // The session must exist at the zxid of the grant, which the answer does not contain. If a disk hangs for a
         // whole timeout, one batch may have the grant and, behind it, the end of the session.
-        let (before, after) = (scene.applied.0, scene.granted_through);
-        let is_upgrading = scene.upgrading.contains(&welcome.session) && !scene.model.session_ever(welcome.session);
-        let is_global = scene.model.session_lives_within(welcome.session, before, after);
-        if !(is_global || is_upgrading || scene.is_local(welcome.session)) {
+        let (before, after) = (context.applied.0, context.granted_through);
+        let is_upgrading = context.upgrading.contains(&welcome.session) && !context.model.session_ever(welcome.session);
+        let is_global = context.model.session_lives_within(welcome.session, before, after);
+        if !(is_global || is_upgrading || context.is_local(welcome.session)) {
             return Err(format!("session {:#x} was granted but does not live (invariant 18, 33)", welcome.session));
         }
-        if hello.last_zxid_seen > scene.applied.1 {
-            return Err(format!("a client that saw {:#x} was let in at {:#x}", hello.last_zxid_seen, scene.applied.1));
+        if hello.last_zxid_seen > context.applied.1 {
+            return Err(format!(
+                "a client that saw {:#x} was let in at {:#x}",
+                hello.last_zxid_seen, context.applied.1
+            ));
         }
         self.session = welcome.session;
         self.timeout_ms = welcome.timeout_ms;
         // Not the zxid at the end of the call. The grant may come in the middle of a batch, and then requests directly
         // behind it set watches that the rest of the batch triggers. Before the first watch there are no events.
-        self.position = scene.applied.0;
+        self.position = context.applied.0;
         Ok(())
     }
 
-    fn on_event(&mut self, reply: &Reply<'_>, scene: &mut Scene<'_>) -> Result<(), String> {
+    fn on_event(&mut self, reply: &Reply<'_>, context: &mut ServerContext<'_>) -> Result<(), String> {
         let event = reply.event().map_err(|error| error.to_string())?;
         self.events += 1;
         if reply.zxid == -1 {
             self.catching_up.push(event);
             return Ok(());
         }
-        self.see_zxid(reply.zxid, scene)?;
-        self.advance(scene.model, reply.zxid);
+        self.see_zxid(reply.zxid, context)?;
+        self.advance(context.model, reply.zxid);
         match self.expected.pop_front() {
-            Some((zxid, due)) if zxid == reply.zxid && due == event => Ok(()),
-            due => {
-                Err(format!("the watch event {event:?} of {:#x} came where {due:?} was due (invariant 10)", reply.zxid))
-            }
+            Some((zxid, expected)) if zxid == reply.zxid && expected == event => Ok(()),
+            expected => Err(format!(
+                "the watch event {event:?} of {:#x} came where {expected:?} was due (invariant 10)",
+                reply.zxid
+            )),
         }
     }
 
     /// Checks that zxids never go back, and that the disk has all of them.
-    fn see_zxid(&mut self, zxid: i64, scene: &mut Scene<'_>) -> Result<(), String> {
+    fn see_zxid(&mut self, zxid: i64, context: &mut ServerContext<'_>) -> Result<(), String> {
         if zxid < self.last_zxid {
             return Err(format!("zxid {zxid:#x} after {:#x} (invariant 4)", self.last_zxid));
         }
-        if zxid > scene.durable {
-            return Err(format!("{zxid:#x} was shown, but only {:#x} is on disk (invariant 33)", scene.durable));
+        if zxid > context.durable {
+            return Err(format!("{zxid:#x} was shown, but only {:#x} is on disk (invariant 33)", context.durable));
         }
-        if zxid > scene.applied.1 {
-            return Err(format!("{zxid:#x} was shown by a shard that has applied {:#x}", scene.applied.1));
+        if zxid > context.applied.1 {
+            return Err(format!("{zxid:#x} was shown by a shard that has applied {:#x}", context.applied.1));
         }
         self.last_zxid = zxid;
-        *scene.shown = zxid.max(*scene.shown);
-        *scene.shown_here = zxid.max(*scene.shown_here);
+        *context.shown = zxid.max(*context.shown);
+        *context.shown_here = zxid.max(*context.shown_here);
         Ok(())
     }
 
@@ -256,13 +263,13 @@ impl Line {
         while let Some(step) = model.step_after(self.position).filter(|step| step.header.zxid.0 <= zxid) {
             self.position = step.header.zxid.0;
             for trigger in &step.triggers {
-                let heard = self.watches.fire(trigger, &self.ids);
-                self.expected.extend(heard.into_iter().map(|event| (self.position, event)));
+                let events = self.watches.fire(trigger, &self.ids);
+                self.expected.extend(events.into_iter().map(|event| (self.position, event)));
             }
         }
     }
 
-    fn on_reply(&mut self, mut reply: Reply<'_>, scene: &mut Scene<'_>) -> Result<(), String> {
+    fn on_reply(&mut self, mut reply: Reply<'_>, context: &mut ServerContext<'_>) -> Result<(), String> {
         self.replies += 1;
         let Some(asked) = self.asked.pop_front() else {
             return Err(format!("a reply to nothing: xid {}", reply.xid));
@@ -272,39 +279,44 @@ impl Line {
         if reply.xid != wanted_xid {
             return Err(format!("the reply to xid {} came where {asked:?} was due (invariant 5)", reply.xid));
         }
-        self.judge(&asked, &mut reply, scene).map_err(|why| format!("{asked:?} answered by {reply:?}: {why}"))
+        self.check_reply(&asked, &mut reply, context).map_err(|why| format!("{asked:?} answered by {reply:?}: {why}"))
     }
 
-    fn judge(&mut self, asked: &Asked, reply: &mut Reply<'_>, scene: &mut Scene<'_>) -> Result<(), String> {
+    fn check_reply(
+        &mut self,
+        asked: &Asked,
+        reply: &mut Reply<'_>,
+        context: &mut ServerContext<'_>,
+    ) -> Result<(), String> {
         match &asked.op {
-            Op::Auth { scheme, credential } => return self.on_auth(scheme, credential, reply, scene),
+            Op::Auth { scheme, credential } => return self.on_auth(scheme, credential, reply, context),
             Op::Unknown { .. } => {
-                self.phase = Phase::Over;
+                self.phase = ConnPhase::Over;
                 let as_told = reply.zxid == -1 && reply.error == UNIMPLEMENTED && reply.body.is_empty();
                 return if as_told { Ok(()) } else { Err("wanted zxid -1 and -6".into()) };
             }
             _ => {}
         }
-        self.see_zxid(reply.zxid, scene)?;
+        self.see_zxid(reply.zxid, context)?;
         let zxid = reply.zxid;
         if zxid < asked.floor_here {
             return Err(format!("an old answer: this server had shown {:#x} before the question", asked.floor_here));
         }
-        self.advance(scene.model, zxid);
+        self.advance(context.model, zxid);
         if let Some((at, event)) = self.expected.front() {
             return Err(format!("the watch event {event:?} of {at:#x} was not sent before it (invariant 9)"));
         }
         if let Op::SetWatches { relative, lists, .. } = &asked.op {
-            let due = self.watches.set(lists, *relative, scene.model, zxid, &self.ids);
-            let told = std::mem::take(&mut self.catching_up);
-            if due != told || reply.error != 0 {
-                return Err(format!("told {told:?}, due was {due:?} at {zxid:#x} (invariant 10)"));
+            let expected = self.watches.set(lists, *relative, context.model, zxid, &self.ids);
+            let actual = std::mem::take(&mut self.catching_up);
+            if expected != actual || reply.error != 0 {
+                return Err(format!("told {actual:?}, due was {expected:?} at {zxid:#x} (invariant 10)"));
             }
         } else if !self.catching_up.is_empty() {
             return Err(format!("events without a cause before it: {:?}", self.catching_up));
         }
         match &asked.op {
-            op if op.is_write() => self.on_written(asked, reply, scene),
+            op if op.is_write() => self.on_written(asked, reply, context),
             Op::Broken { .. } => expect_error(reply, MARSHALLING_ERROR),
             Op::AddWatch { path, mode } => {
                 if !matches!(mode, 0 | 1) {
@@ -313,7 +325,7 @@ impl Line {
                 if !valid(path) {
                     return expect_error(reply, BAD_ARGUMENTS);
                 }
-                self.watches.add(path, *mode == 1);
+                self.watches.add(path, if *mode == 1 { Mode::Recursive } else { Mode::Persistent });
                 expect_error(reply, 0)
             }
             Op::CheckWatches { kind, .. } | Op::RemoveWatches { kind, .. } if !(1..=5).contains(kind) => {
@@ -336,10 +348,10 @@ impl Line {
             }
             op => {
                 // A long list shows the moment of its request. `floor_here` limits how old it may be.
-                if zxid < scene.applied.0 && !is_list(op) {
-                    return Err(format!("read at {zxid:#x} by a shard at {:#x} (invariant 2)", scene.applied.0));
+                if zxid < context.applied.0 && !is_list(op) {
+                    return Err(format!("read at {zxid:#x} by a shard at {:#x} (invariant 2)", context.applied.0));
                 }
-                let viewer = reads::Viewer { model: scene.model, zxid, ids: &self.ids, session: self.session };
+                let viewer = reads::Viewer { model: context.model, zxid, ids: &self.ids, session: self.session };
                 reads::check(&viewer, op, reply)?;
                 reads::arm(&mut self.watches, op, reply.error);
                 Ok(())
@@ -347,10 +359,10 @@ impl Line {
         }
     }
 
-    fn on_written(&mut self, asked: &Asked, reply: &mut Reply<'_>, scene: &Scene<'_>) -> Result<(), String> {
-        let Some(&own) = scene.ledger.get(&(self.session, asked.xid)) else {
-            if asked.op == Op::CloseSession && scene.is_local(self.session) {
-                self.phase = Phase::Over;
+    fn on_written(&mut self, asked: &Asked, reply: &mut Reply<'_>, context: &ServerContext<'_>) -> Result<(), String> {
+        let Some(&own) = context.ledger.get(&(self.session, asked.xid)) else {
+            if asked.op == Op::CloseSession && context.is_local(self.session) {
+                self.phase = ConnPhase::Over;
                 return expect_error(reply, 0);
             }
             return Err("answered, but no transaction carries it (invariant 1)".into());
@@ -364,20 +376,26 @@ impl Line {
                 asked.floor
             ));
         }
-        let step = scene.model.step(own).ok_or("its transaction is gone")?;
+        let step = context.model.step(own).ok_or("its transaction is gone")?;
         if let Txn::CloseSession { .. } = step.txn {
-            self.phase = Phase::Over;
+            self.phase = ConnPhase::Over;
         }
-        reads::check_written(scene.model, step, &asked.op, reply)
+        reads::check_written(context.model, step, &asked.op, reply)
     }
 
-    fn on_auth(&mut self, scheme: &str, credential: &[u8], reply: &Reply<'_>, scene: &Scene<'_>) -> Result<(), String> {
+    fn on_auth(
+        &mut self,
+        scheme: &str,
+        credential: &[u8],
+        reply: &Reply<'_>,
+        context: &ServerContext<'_>,
+    ) -> Result<(), String> {
         if reply.zxid != 0 || !reply.body.is_empty() {
             return Err("wanted zxid 0 and no body".into());
         }
         // Earlier changes are checked with the earlier identities. In the middle of a batch, an auth is read directly
         // behind the reply that allows the connection to be read again: at the zxid of this reply.
-        self.advance(scene.model, scene.applied.0.max(self.last_zxid));
+        self.advance(context.model, context.applied.0.max(self.last_zxid));
         let known = KNOWN_DIGESTS.iter().find(|(bytes, _)| bytes.as_bytes() == credential);
         match (scheme, known) {
             ("digest", Some((_, id))) => {
@@ -389,7 +407,7 @@ impl Line {
             }
             ("ip", _) => expect_error(reply, 0),
             _ => {
-                self.phase = Phase::Over;
+                self.phase = ConnPhase::Over;
                 expect_error(reply, -115)
             }
         }

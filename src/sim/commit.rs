@@ -1,4 +1,4 @@
-//! The commit order, judged transaction by transaction.
+//! The commit order, checked transaction by transaction.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,8 +18,14 @@ pub struct Sent {
     pub ids: Vec<Id>,
     /// The client's connection.
     pub link: u64,
-    /// The write was sent before the handshake was answered.
-    pub early: bool,
+    pub moment: Moment,
+}
+
+/// When a write was sent, relative to the answer to its connection's handshake.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Moment {
+    BeforeGrant,
+    AfterGrant,
 }
 
 /// All proposed transactions, and the requests that caused them.
@@ -61,19 +67,18 @@ pub struct Expired {
 }
 
 impl Commits {
-    pub fn new(extended_types: bool, never_used_ms: Option<i64>, quotas: bool) -> Commits {
-        let mut model = Model::new();
-        model.quotas = quotas;
+    /// An empty commit order, with TTL znodes and without limits. The caller sets the fields that differ.
+    pub fn new() -> Commits {
         Commits {
-            model,
+            model: Model::new(),
             ledger: BTreeMap::new(),
             sent: BTreeMap::new(),
             last_xid: BTreeMap::new(),
             writer: BTreeMap::new(),
             left: BTreeSet::new(),
             came_back: BTreeSet::new(),
-            extended_types,
-            never_used_ms,
+            extended_types: true,
+            never_used_ms: None,
             record_bytes_max: usize::MAX,
             capacity: None,
             local_sessions: false,
@@ -81,29 +86,30 @@ impl Commits {
         }
     }
 
-    /// Takes in the next transaction of the commit order. Returns the session it ends unasked.
+    /// Checks the next transaction of the commit order, and applies it to the model. Returns the session that it
+    /// expires, if any.
     pub fn on_txn(&mut self, entry: txn::Entry<'_>) -> Result<Option<Expired>, String> {
         let (header, digest, txn) = (entry.header, entry.digest, entry.txn.into_owned());
         let mut expired = Vec::new();
         let shown = format!("{header:?} {txn:?}");
-        self.judge(&header, &txn, &mut expired).map_err(|why| format!("{shown}: {why}"))?;
-        let lone_error = matches!(txn, Txn::Error { .. });
+        self.check_txn(&header, &txn, &mut expired).map_err(|why| format!("{shown}: {why}"))?;
+        let is_bare_error = matches!(txn, Txn::Error { .. });
         let weighed = self.capacity.map(|capacity| (capacity, txn.clone(), capacity.weight(&self.model)));
         self.model.apply(header, txn).map_err(|why| format!("{shown}: {why}"))?;
         if let Some((capacity, txn, before)) = weighed {
-            capacity.judge_growth(&self.model, &txn, before).map_err(|why| format!("{shown}: {why}"))?;
+            capacity.check_growth(&self.model, &txn, before).map_err(|why| format!("{shown}: {why}"))?;
         }
         match digest {
             Some(digest) if digest.version == DIGEST_VERSION && digest.tree == self.model.digest() => {}
-            None if lone_error => {}
-            told => {
-                return Err(format!("{shown}: digest {told:?}, due was {} (invariant 42)", self.model.digest()));
+            None if is_bare_error => {}
+            actual => {
+                return Err(format!("{shown}: digest {actual:?}, due was {} (invariant 42)", self.model.digest()));
             }
         }
         Ok(expired.pop())
     }
 
-    fn judge(&mut self, header: &txn::TxnHeader, txn: &Txn<'_>, expired: &mut Vec<Expired>) -> Result<(), String> {
+    fn check_txn(&mut self, header: &txn::TxnHeader, txn: &Txn<'_>, expired: &mut Vec<Expired>) -> Result<(), String> {
         let (session, xid) = (header.session.0, header.cxid.0);
         match txn {
             Txn::CreateSession { .. } => return Ok(()),
@@ -111,7 +117,7 @@ impl Commits {
                 expired.push(Expired { session, opened_ms: self.model.session(session).unwrap_or(0) });
                 return Ok(());
             }
-            Txn::Delete { path, container: true } => return self.judge_reaping(path, header.time.0),
+            Txn::Delete { path, container: true } => return self.check_reaping(path, header.time.0),
             _ => {}
         }
         let Some(sent) = self.sent.get(&(session, xid)) else {
@@ -149,24 +155,28 @@ impl Commits {
         let is_overtaken = self.writer.get(&session).is_some_and(|(link, last)| *link != sent.link && *last > xid);
         let is_late_end = matches!(op, Op::CloseSession) && (is_overtaken || self.left.contains(&sent.link));
         if !is_late_end {
-            self.judge_order(session, xid, sent.link, sent.early)?;
+            self.check_order(session, xid, sent.link, sent.moment)?;
         }
         if let Op::Reconfig { .. } = op {
-            return super::reconfig::judge(&self.model, header.zxid.0, &op, txn);
+            return super::reconfig::check(&self.model, header.zxid.0, &op, txn);
         }
-        let due = write_model::expected(&mut self.model, header, &op, &ids, self.extended_types);
-        match due.map(|due| self.within_limit(header, due)) {
-            Some(due) if same_txn(&due, txn) => Ok(()),
-            Some(due) if self.capacity.is_some_and(|it| it.may_refuse(&self.model, &due, txn)) => Ok(()),
-            due => Err(format!("{op:?} of {ids:?} should have become {due:?} (invariants 1, 11, 12, 13)")),
+        let expected = write_model::expected(&mut self.model, header, &op, &ids, self.extended_types);
+        match expected.map(|expected| self.within_limit(header, expected)) {
+            Some(expected) if same_txn(&expected, txn) => Ok(()),
+            Some(expected) if self.capacity.is_some_and(|it| it.may_refuse(&self.model, &expected, txn)) => Ok(()),
+            expected => Err(format!("{op:?} of {ids:?} should have become {expected:?} (invariants 1, 11, 12, 13)")),
         }
     }
 
     /// The transaction, or the refusal that takes its place if its record is too long.
-    fn within_limit(&self, header: &txn::TxnHeader, due: Txn<'static>) -> Txn<'static> {
+    fn within_limit(&self, header: &txn::TxnHeader, expected: Txn<'static>) -> Txn<'static> {
         let mut record = Vec::new();
-        txn::encode(&mut record, header, &due, Some(txn::TxnDigest { version: DIGEST_VERSION, tree: 0 }));
-        if record.len() > self.record_bytes_max { Txn::Error { code: write_model::MARSHALLING_ERROR } } else { due }
+        txn::encode(&mut record, header, &expected, Some(txn::TxnDigest { version: DIGEST_VERSION, tree: 0 }));
+        if record.len() > self.record_bytes_max {
+            Txn::Error { code: write_model::MARSHALLING_ERROR }
+        } else {
+            expected
+        }
     }
 
     /// A session's writes are committed in the order in which its client asked for them (invariant 6).
@@ -176,9 +186,9 @@ impl Commits {
     /// gets the session, and the writes behind its handshake are valid: no server can know that they are older. (This
     /// is why a real client library sends no request before the answer.) Even then each connection keeps its own order,
     /// and a connection that has lost the session never writes again.
-    fn judge_order(&mut self, session: i64, xid: i32, link: u64, early: bool) -> Result<(), String> {
+    fn check_order(&mut self, session: i64, xid: i32, link: u64, moment: Moment) -> Result<(), String> {
         let last = self.last_xid.entry(session).or_default();
-        if xid <= *last && !early {
+        if xid <= *last && moment == Moment::AfterGrant {
             return Err(format!("it comes after xid {last} of its session (invariant 6)"));
         }
         *last = xid.max(*last);
@@ -197,7 +207,7 @@ impl Commits {
         }
     }
 
-    fn judge_reaping(&self, path: &str, wall_ms: i64) -> Result<(), String> {
+    fn check_reaping(&self, path: &str, wall_ms: i64) -> Result<(), String> {
         let node = self.model.node(path).ok_or("reaped, but it does not exist")?;
         let age = wall_ms - node.mtime;
         let unused = match (node.is_container(), node.ttl()) {
@@ -218,14 +228,14 @@ fn makes_ephemeral(txn: &Txn<'_>) -> bool {
 }
 
 /// Whether both are the same transaction. The order of the paths in a closeSession does not matter.
-fn same_txn(due: &Txn<'_>, told: &Txn<'_>) -> bool {
-    match (due, told) {
-        (Txn::CloseSession { ephemerals: Some(due) }, Txn::CloseSession { ephemerals: Some(told) }) => {
-            let mut told: Vec<&str> = told.iter().map(|path| &**path).collect();
-            told.sort_unstable();
-            told.len() == due.len() && told.iter().zip(due).all(|(told, due)| told == due)
+fn same_txn(expected: &Txn<'_>, actual: &Txn<'_>) -> bool {
+    match (expected, actual) {
+        (Txn::CloseSession { ephemerals: Some(expected) }, Txn::CloseSession { ephemerals: Some(actual) }) => {
+            let mut actual: Vec<&str> = actual.iter().map(|path| &**path).collect();
+            actual.sort_unstable();
+            actual.len() == expected.len() && actual.iter().zip(expected).all(|(actual, expected)| actual == expected)
         }
-        _ => due == told,
+        _ => expected == actual,
     }
 }
 
@@ -233,18 +243,21 @@ fn same_txn(due: &Txn<'_>, told: &Txn<'_>) -> bool {
 mod tests {
     use super::*;
 
-    /// Nights 139, 250, 339 and 354: there is one exception to the order of writes, and no other.
+    /// Seeds 139, 250, 339 and 354: there is one exception to the order of writes, and no other.
     #[test]
     fn only_writes_behind_an_unanswered_handshake_may_come_late() {
-        let mut commits = Commits::new(true, None, false);
-        assert!(commits.judge_order(1, 5, 10, false).is_ok());
-        assert!(commits.judge_order(1, 6, 10, false).is_ok());
-        assert!(commits.judge_order(1, 6, 10, false).is_err(), "twice");
-        assert!(commits.judge_order(1, 3, 9, true).is_ok(), "given up before it was answered, heard last");
-        assert!(commits.judge_order(1, 2, 9, true).is_err(), "within a connection there is no excuse");
-        assert!(commits.judge_order(1, 7, 10, false).is_err(), "it lost the session to link 9");
-        assert!(commits.judge_order(1, 8, 11, false).is_ok());
-        assert!(commits.judge_order(1, 4, 12, false).is_err(), "its handshake was answered");
-        assert!(commits.judge_order(2, 1, 13, false).is_ok(), "sessions do not wait for each other");
+        let mut commits = Commits::new();
+        assert!(commits.check_order(1, 5, 10, Moment::AfterGrant).is_ok());
+        assert!(commits.check_order(1, 6, 10, Moment::AfterGrant).is_ok());
+        assert!(commits.check_order(1, 6, 10, Moment::AfterGrant).is_err(), "twice");
+        assert!(
+            commits.check_order(1, 3, 9, Moment::BeforeGrant).is_ok(),
+            "given up before it was answered, heard last"
+        );
+        assert!(commits.check_order(1, 2, 9, Moment::BeforeGrant).is_err(), "within a connection there is no excuse");
+        assert!(commits.check_order(1, 7, 10, Moment::AfterGrant).is_err(), "it lost the session to link 9");
+        assert!(commits.check_order(1, 8, 11, Moment::AfterGrant).is_ok());
+        assert!(commits.check_order(1, 4, 12, Moment::AfterGrant).is_err(), "its handshake was answered");
+        assert!(commits.check_order(2, 1, 13, Moment::AfterGrant).is_ok(), "sessions do not wait for each other");
     }
 }

@@ -11,11 +11,11 @@ use std::io::{self, Read};
 use std::rc::Rc;
 
 use ringkeeper_machines::replica::BootMedia;
+use ringkeeper_state::journal::packing::Packing;
 use ringkeeper_state::journal::{Batch, SegmentId, packed};
 use ringkeeper_state::snapshot::{SnapshotHead, check_named, read_head};
-use ringkeeper_wire::base::Zxid;
+use ringkeeper_wire::base::{Zxid, limits};
 
-use super::packing;
 use super::rng::Rng;
 
 pub const SECTOR_BYTES: usize = 512;
@@ -67,18 +67,18 @@ pub enum Flip {
     Snapshot { zxid: i64, offset: usize, mask: u8 },
 }
 
-/// What becomes of a whole file.
+/// A fault that hits a whole file.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Mishap {
+pub enum FileFault {
     Emptied,
     Cut,
     Missing,
     Older,
 }
 
-impl Mishap {
-    /// Befalls the newest file, or any. Returns its name.
-    fn befall<K: Ord + Copy + std::fmt::LowerHex, V: Clone + AsRef<[u8]> + From<Vec<u8>>>(
+impl FileFault {
+    /// Hits the newest file, or any. Returns its name.
+    fn apply_to<K: Ord + Copy + std::fmt::LowerHex, V: Clone + AsRef<[u8]> + From<Vec<u8>>>(
         self,
         (files, old): (&mut BTreeMap<K, V>, &BTreeMap<K, V>),
         newest: Option<K>,
@@ -92,11 +92,11 @@ impl Mishap {
         };
         let bytes = file.as_ref();
         let left = match self {
-            Mishap::Emptied if rng.chance(300) => Some(vec![0; bytes.len()].into()),
-            Mishap::Emptied => Some(Vec::new().into()),
-            Mishap::Cut => Some(bytes[..rng.index(bytes.len().max(1))].to_vec().into()),
-            Mishap::Missing => None,
-            Mishap::Older => old.get(&name).or(old.values().next_back()).cloned(),
+            FileFault::Emptied if rng.chance(300) => Some(vec![0; bytes.len()].into()),
+            FileFault::Emptied => Some(Vec::new().into()),
+            FileFault::Cut => Some(bytes[..rng.index(bytes.len().max(1))].to_vec().into()),
+            FileFault::Missing => None,
+            FileFault::Older => old.get(&name).or(old.values().next_back()).cloned(),
         };
         files.extend(left.map(|left| (name, left)));
         format!("{name:#x}")
@@ -104,14 +104,14 @@ impl Mishap {
 }
 
 impl Disk {
-    pub(super) fn spoil_segment(&mut self, how: Mishap, old: &Disk, rng: &mut Rng) -> String {
+    pub(super) fn spoil_segment(&mut self, how: FileFault, old: &Disk, rng: &mut Rng) -> String {
         let newest = self.last_batch.take().map(|(segment, _)| segment);
-        format!("segment {}", how.befall((&mut self.segments, &old.segments), newest, rng))
+        format!("segment {}", how.apply_to((&mut self.segments, &old.segments), newest, rng))
     }
 
-    pub(super) fn spoil_snapshot(&mut self, how: Mishap, old: &Disk, rng: &mut Rng) -> String {
+    pub(super) fn spoil_snapshot(&mut self, how: FileFault, old: &Disk, rng: &mut Rng) -> String {
         let newest = self.snapshots.keys().next_back().copied();
-        format!("snapshot {}", how.befall((&mut self.snapshots, &old.snapshots), newest, rng))
+        format!("snapshot {}", how.apply_to((&mut self.snapshots, &old.snapshots), newest, rng))
     }
 
     pub(super) fn take_snapshots_of(&mut self, old: Disk) {
@@ -155,17 +155,22 @@ impl Disk {
     }
 
     /// The replica writes a batch. Errors: the replica breaks a promise.
-    pub fn write(&mut self, batch: Batch, may_queue: bool) -> Result<(), String> {
-        if !self.in_flight.is_empty() && !may_queue {
+    pub fn write(&mut self, batch: Batch) -> Result<(), String> {
+        if !self.in_flight.is_empty() {
             return Err("a batch was written while another is under way".into());
         }
+        self.enqueue(batch)
+    }
+
+    /// As [`Disk::write`], but other batches may be under way: a sabotage may have reported them too early.
+    pub fn enqueue(&mut self, batch: Batch) -> Result<(), String> {
         let Some(file) = self.segments.get_mut(&batch.segment.0) else {
             return Err(format!("a batch for {:?}, which is not there", batch.segment));
         };
-        packing::unpack(batch.segment, file);
+        unpack(batch.segment, file);
         let end = batch.offset as usize + batch.bytes.len();
-        let aligned = (batch.offset as usize).is_multiple_of(ringkeeper_wire::base::limits::BLOCK_BYTES)
-            && batch.bytes.len().is_multiple_of(ringkeeper_wire::base::limits::BLOCK_BYTES);
+        let aligned = (batch.offset as usize).is_multiple_of(limits::BLOCK_BYTES)
+            && batch.bytes.len().is_multiple_of(limits::BLOCK_BYTES);
         if end > file.len() || !aligned || batch.bytes.is_empty() {
             return Err(format!("a batch of {} bytes at {} of {}", batch.bytes.len(), batch.offset, file.len()));
         }
@@ -230,16 +235,15 @@ impl Disk {
         }
     }
 
-    /// See [`packing::pack_closed`].
+    /// Packs closed segments (see [`pack_before`]). Later faults hit the packed files.
     pub fn pack_closed(&mut self, is_hasty: bool) {
-        packing::pack_closed(&mut self.segments, self.last_batch.map_or(0, |(segment, _)| segment), is_hasty);
+        pack_before(&mut self.segments, self.last_batch.map_or(0, |(segment, _)| segment), is_hasty);
     }
 
     /// A recycled file keeps its old bytes. Recovery must not accept its old batches.
     fn make(&mut self, preparing: &Preparing) {
         let old = preparing.recycle.and_then(|id| self.segments.remove(&id.0));
-        let mut file =
-            old.filter(|old| old.len().is_multiple_of(ringkeeper_wire::base::limits::BLOCK_BYTES)).unwrap_or_default();
+        let mut file = old.filter(|old| old.len().is_multiple_of(limits::BLOCK_BYTES)).unwrap_or_default();
         file.resize(preparing.bytes as usize, 0);
         self.segments.insert(preparing.segment.0, file);
     }
@@ -291,9 +295,9 @@ impl Disk {
 
     /// Cuts the power. Returns a text about the operations that were interrupted.
     pub fn cut(&mut self, rng: &mut Rng) -> String {
-        let mut story = Vec::new();
-        // Here the lie shows: the batches survive only up to the point where the cache was written back. (There is no
-        // hole in the middle. `flip` tests whether the server notices one.)
+        let mut report = Vec::new();
+        // Now a lying disk shows: the batches survive only up to the point where the cache was written back. (There is
+        // no hole in the middle. `flip` tests whether the server notices one.)
         let cached: Vec<Batch> = self.cached.drain(..).collect();
         let written_back = rng.index(cached.len() + 1);
         for batch in &cached[..written_back] {
@@ -303,7 +307,7 @@ impl Disk {
             let kept = tear(batch.bytes.len() / SECTOR_BYTES, rng);
             self.keep(&batch, |sector| kept[sector]);
             let count = kept.iter().filter(|kept| **kept).count();
-            story.push(format!("batch {} keeps {count} of {} sectors", batch.id.0, kept.len()));
+            report.push(format!("batch {} keeps {count} of {} sectors", batch.id.0, kept.len()));
         }
         for preparing in std::mem::take(&mut self.preparing) {
             match rng.below(3) {
@@ -315,11 +319,11 @@ impl Disk {
                 }
                 _ => {}
             }
-            story.push(format!("{:?} was being prepared", preparing.segment));
+            report.push(format!("{:?} was being prepared", preparing.segment));
         }
         if let Some(draft) = self.draft.take() {
             let named = draft.closing && rng.chance(500);
-            story.push(format!("snapshot of {} {}", draft.zxid, if named { "has its name" } else { "is lost" }));
+            report.push(format!("snapshot of {} {}", draft.zxid, if named { "has its name" } else { "is lost" }));
             if named {
                 self.returned.remove(&draft.zxid.0);
                 self.snapshots.insert(draft.zxid.0, draft.bytes.into());
@@ -329,11 +333,11 @@ impl Disk {
             match file {
                 _ if rng.chance(500) => {}
                 Unlinked::Segment(id, bytes) => {
-                    story.push(format!("segment {id} is back"));
+                    report.push(format!("segment {id} is back"));
                     self.segments.entry(id).or_insert(bytes);
                 }
                 Unlinked::Snapshot(zxid, bytes) => {
-                    story.push(format!("snapshot {zxid:#x} is back"));
+                    report.push(format!("snapshot {zxid:#x} is back"));
                     if let Entry::Vacant(place) = self.snapshots.entry(zxid) {
                         place.insert(bytes);
                         self.returned.insert(zxid);
@@ -341,7 +345,7 @@ impl Disk {
                 }
             }
         }
-        story.join(", ")
+        report.join(", ")
     }
 
     /// Damages one stored byte, but not in the last batch, where damage looks like a torn write.
@@ -452,5 +456,36 @@ impl BootMedia for Media<'_> {
 
     fn read_segment_at(&self, segment: SegmentId, offset: u64, length: usize, bytes: &mut Vec<u8>) -> io::Result<()> {
         packed::read(segment, self.0.segment(segment).ok_or(io::ErrorKind::NotFound)?, offset, length, bytes)
+    }
+}
+
+/// Packs two in three of the segments before `open`, so that packed ones and others follow each other in every order.
+///
+/// `is_hasty` is the sabotage: the packer sees only the first half of a segment, as if it had not waited until it was
+/// closed, and does not ask whether the next one continues it.
+fn pack_before(files: &mut BTreeMap<u64, Vec<u8>>, open: u64, is_hasty: bool) {
+    let closed: Vec<u64> = files.range(..open).map(|(id, _)| *id).filter(|id| id % 3 != 0).collect();
+    for id in closed {
+        let (file, Some(next)) = (&files[&id], files.get(&(id + 1))) else { continue };
+        if !file.len().is_multiple_of(limits::BLOCK_BYTES) {
+            continue;
+        }
+        let mut next_front = Vec::new();
+        let read = packed::read(SegmentId(id + 1), next, 0, limits::BLOCK_BYTES, &mut next_front);
+        let packing = read.ok().and_then(|()| Packing::begin(SegmentId(id), file.len() as u64, file, &next_front));
+        let packed = packing.and_then(|packing| match is_hasty {
+            true => packing.run(&file[..file.len() / 2].to_vec(), |packing| Ok(packing.ends())).ok(),
+            false => packing.run(file, Packing::complete).ok(),
+        });
+        files.extend(packed.map(|packed| (id, packed)));
+    }
+}
+
+/// As the journal's thread does before it writes to a segment.
+pub(super) fn unpack(segment: SegmentId, file: &mut Vec<u8>) {
+    let mut bytes = Vec::new();
+    if !file.len().is_multiple_of(limits::BLOCK_BYTES) && packed::read(segment, file, 0, usize::MAX, &mut bytes).is_ok()
+    {
+        *file = bytes;
     }
 }

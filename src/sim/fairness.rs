@@ -1,8 +1,8 @@
 //! Greedy and modest clients on one shard, from a seed. A modest client must be answered in the same turn, and its
 //! connection must never be closed, whatever the others request. And each turn must be short.
 //!
-//! The length of a turn is the price of its work. Here no time passes, and nothing fails; the other simulators are for
-//! that.
+//! The length of a turn is the cost that the shard computes for its work. Here no time passes, and nothing fails; the
+//! other simulators are for that.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -31,7 +31,7 @@ enum Bug {
 
 /// The requests of a greedy client. It repeats them without end.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Greed {
+enum Abuse {
     Lists,
     MultiReads,
     /// Reads whose answers the client does not take.
@@ -41,20 +41,20 @@ enum Greed {
     SetWatches,
 }
 
-const GREEDS: [Greed; 6] =
-    [Greed::Lists, Greed::MultiReads, Greed::Unread, Greed::HalfFrames, Greed::Watches, Greed::SetWatches];
+const ABUSES: [Abuse; 6] =
+    [Abuse::Lists, Abuse::MultiReads, Abuse::Unread, Abuse::HalfFrames, Abuse::Watches, Abuse::SetWatches];
 
 /// The number of children of /wide. A list of them has the price of a fifth of a visit.
 const CHILDREN: usize = 2_000;
 
 /// The price of the most expensive request here: a multiRead that is stopped at its limit.
-const DEAREST_NANOS: u64 = limits::MULTI_READ_NANOS + 2_000_000;
+const COSTLIEST_NANOS: u64 = limits::MULTI_READ_NANOS + 2_000_000;
 
 const NOW: Now = Now { mono: Instant(1_000_000_000), wall: WallMs(1_700_000_000_000) };
 
-struct Client {
+struct RigClient {
     conn: ConnId,
-    greed: Option<Greed>,
+    abuse: Option<Abuse>,
     /// Sent bytes that the shard has not read yet.
     socket: Vec<u8>,
     /// The client is modest, and waits for an answer.
@@ -62,11 +62,11 @@ struct Client {
     asks: i32,
 }
 
-struct Night {
+struct Rig {
     shard: Shard,
     out: Effects,
     rng: Rng,
-    clients: Vec<Client>,
+    clients: Vec<RigClient>,
     turn_nanos: u64,
     memory_bytes: u64,
     /// Answers to modest clients.
@@ -83,10 +83,16 @@ fn request(xid: i32, op: OpCode, body: impl FnOnce(&mut Writer<'_>)) -> Vec<u8> 
     bytes
 }
 
-fn path_and_flag(xid: i32, op: OpCode, path: &str, watch: bool) -> Vec<u8> {
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Watch {
+    None,
+    Set,
+}
+
+fn read_request(xid: i32, op: OpCode, path: &str, watch: Watch) -> Vec<u8> {
     request(xid, op, |w| {
         w.string(path);
-        w.bool(watch);
+        w.bool(watch == Watch::Set);
     })
 }
 
@@ -112,8 +118,8 @@ fn tree() -> (Tree, Zxid) {
     (tree, zxid)
 }
 
-impl Night {
-    fn new(seed: u64, bug: Option<Bug>) -> Night {
+impl Rig {
+    fn new(seed: u64, bug: Option<Bug>) -> Rig {
         let mut rng = Rng::new(seed);
         let mut settings = Settings::defaults(ShardId(0), 1, 2000);
         settings.visit_nanos = *rng.pick(&[100_000, limits::VISIT_NANOS]);
@@ -127,7 +133,7 @@ impl Night {
             None => {}
         }
         let (tree, zxid) = tree();
-        let mut night = Night {
+        let mut rig = Rig {
             shard: Shard::new(settings, tree.replicate(), zxid, NOW.mono),
             out: Effects::default(),
             clients: Vec::new(),
@@ -136,14 +142,14 @@ impl Night {
             answered: 0,
             rng,
         };
-        for number in 0..night.rng.between(10, 60) {
-            let greed = (number >= 5).then(|| *night.rng.pick(&GREEDS));
-            night.connect(greed, zxid);
+        for number in 0..rig.rng.between(10, 60) {
+            let abuse = (number >= 5).then(|| *rig.rng.pick(&ABUSES));
+            rig.connect(abuse, zxid);
         }
-        night
+        rig
     }
 
-    fn connect(&mut self, greed: Option<Greed>, zxid: Zxid) {
+    fn connect(&mut self, abuse: Option<Abuse>, zxid: Zxid) {
         let conn = self.shard.on_accept("127.0.0.1:4000".parse().expect("an address"), NOW, &mut self.out);
         let mut hello = Vec::new();
         framed(&mut hello, |w| {
@@ -161,7 +167,7 @@ impl Night {
         self.shard.on_mail(ToShard::Batch(entries), NOW, &mut self.out);
         self.shard.output(conn).clear();
         self.shard.on_flushed(conn, NOW, &mut self.out);
-        self.clients.push(Client { conn, greed, socket: Vec::new(), waits: false, asks: 0 });
+        self.clients.push(RigClient { conn, abuse, socket: Vec::new(), waits: false, asks: 0 });
     }
 
     /// One turn of a driver: reads a chunk from each socket, serves connections that were left with requests, and sends
@@ -178,9 +184,9 @@ impl Night {
             }
         }
         self.shard.on_turn_end(NOW, &mut self.out);
-        self.judge()?;
+        self.check_turn()?;
         for client in &mut self.clients {
-            if client.greed == Some(Greed::Unread) {
+            if client.abuse == Some(Abuse::Unread) {
                 continue;
             }
             let output = self.shard.output(client.conn);
@@ -194,12 +200,12 @@ impl Night {
         Ok(())
     }
 
-    fn judge(&mut self) -> Result<(), String> {
-        let report = self.survey();
+    fn check_turn(&mut self) -> Result<(), String> {
+        let report = self.shard_report();
         // Both halves of a turn may end with a request that costs more than is left, and each client gets a small
         // allowance.
         let little = 2 * self.clients.len() as u64 * self.turn_nanos / 4 / 10;
-        let bound = self.turn_nanos + little + DEAREST_NANOS;
+        let bound = self.turn_nanos + little + COSTLIEST_NANOS;
         if report.client_turn_nanos_max > bound {
             return Err(format!("a turn took {} ns, {bound} at most were due", report.client_turn_nanos_max));
         }
@@ -210,7 +216,7 @@ impl Night {
             let Some(at) = self.clients.iter().position(|client| client.conn == close.conn) else { continue };
             let client = self.clients.remove(at);
             self.shard.on_hangup(close.conn, &mut self.out);
-            if client.greed.is_none() {
+            if client.abuse.is_none() {
                 return Err("a modest client was closed".into());
             }
         }
@@ -222,7 +228,7 @@ impl Night {
         Ok(())
     }
 
-    fn survey(&mut self) -> Box<ShardReport> {
+    fn shard_report(&mut self) -> Box<ShardReport> {
         self.shard.on_mail(ToShard::Survey { ticket: 1, kind: SurveyKind::Totals }, NOW, &mut self.out);
         let reports = self.out.mail.drain(..).filter_map(|mail| match mail {
             ToReplica::Surveyed { report, .. } => Some(report),
@@ -232,18 +238,19 @@ impl Night {
     }
 }
 
-impl Client {
+impl RigClient {
     /// Puts requests into the socket, unless it has enough.
     fn ask(&mut self, rng: &mut Rng) {
-        if self.greed.is_none() {
+        if self.abuse.is_none() {
             if !self.waits && rng.chance(500) {
                 self.asks += 1;
                 self.waits = true;
-                self.socket = path_and_flag(self.asks, OpCode::GetData, "/small", rng.chance(100));
+                let watch = if rng.chance(100) { Watch::Set } else { Watch::None };
+                self.socket = read_request(self.asks, OpCode::GetData, "/small", watch);
             }
             return;
         }
-        let has_sent_half = self.greed == Some(Greed::HalfFrames) && self.asks > 0;
+        let has_sent_half = self.abuse == Some(Abuse::HalfFrames) && self.asks > 0;
         while self.socket.len() < limits::READ_CHUNK_BYTES && !has_sent_half {
             self.asks += 1;
             let bytes = self.want();
@@ -253,10 +260,10 @@ impl Client {
 
     fn want(&self) -> Vec<u8> {
         let xid = self.asks;
-        match self.greed {
-            None | Some(Greed::Lists) => path_and_flag(xid, OpCode::GetChildren, "/wide", false),
-            Some(Greed::Unread) => path_and_flag(xid, OpCode::GetData, "/big", false),
-            Some(Greed::MultiReads) => request(xid, OpCode::MultiRead, |w| {
+        match self.abuse {
+            None | Some(Abuse::Lists) => read_request(xid, OpCode::GetChildren, "/wide", Watch::None),
+            Some(Abuse::Unread) => read_request(xid, OpCode::GetData, "/big", Watch::None),
+            Some(Abuse::MultiReads) => request(xid, OpCode::MultiRead, |w| {
                 for _ in 0..500 {
                     multi_header(w, OpCode::GetChildren.code(), -1);
                     w.string("/wide");
@@ -264,9 +271,11 @@ impl Client {
                 }
                 multi_end(w);
             }),
-            Some(Greed::HalfFrames) => [&1_000_000_u32.to_be_bytes()[..], &[0; 999_000]].concat(),
-            Some(Greed::Watches) => path_and_flag(xid, OpCode::Exists, &format!("/{xid}{}", "x".repeat(100_000)), true),
-            Some(Greed::SetWatches) => request(-8, OpCode::SetWatches, |w| {
+            Some(Abuse::HalfFrames) => [&1_000_000_u32.to_be_bytes()[..], &[0; 999_000]].concat(),
+            Some(Abuse::Watches) => {
+                read_request(xid, OpCode::Exists, &format!("/{xid}{}", "x".repeat(100_000)), Watch::Set)
+            }
+            Some(Abuse::SetWatches) => request(-8, OpCode::SetWatches, |w| {
                 w.i64(0);
                 w.i32(0);
                 w.i32(20_000);
@@ -277,18 +286,18 @@ impl Client {
     }
 }
 
-fn live(seed: u64, bug: Option<Bug>) -> Result<u64, String> {
-    let mut night = Night::new(seed, bug);
+fn run(seed: u64, bug: Option<Bug>) -> Result<u64, String> {
+    let mut rig = Rig::new(seed, bug);
     for turn in 0..100 {
-        night.turn().map_err(|why| format!("seed {seed}, turn {turn}: {why}"))?;
+        rig.turn().map_err(|why| format!("seed {seed}, turn {turn}: {why}"))?;
     }
-    Ok(night.answered)
+    Ok(rig.answered)
 }
 
 #[test]
-fn the_modest_do_not_notice_the_greedy() {
+fn greedy_clients_do_not_delay_modest_ones() {
     for seed in 1..=10 {
-        match live(seed, None) {
+        match run(seed, None) {
             Ok(answered) => assert!(answered > 100, "seed {seed}: {answered} answers"),
             Err(why) => panic!("{why}"),
         }
@@ -302,7 +311,7 @@ fn a_shard_without_its_limits_is_noticed() {
         (Bug::EndlessMemory, "clients take"),
         (Bug::TinyMemory, "a modest client was closed"),
     ] {
-        let found = (1..=50).find_map(|seed| live(seed, Some(bug)).err());
+        let found = (1..=50).find_map(|seed| run(seed, Some(bug)).err());
         assert!(found.as_ref().is_some_and(|why| why.contains(told)), "{bug:?}: {found:?}");
     }
 }

@@ -1,15 +1,16 @@
-//! The second driver: the same machines in an invented world, from one seed.
+//! The deterministic simulator: the server's state machines in a simulated world.
 //!
-//! [`cluster`] is that world. Network, mailboxes, disks and clocks are invented and faulty; what happens, and when, comes from the
-//! seed alone. So a bad night is a number.
+//! [`cluster`] is that world. Its network, mailboxes, disks and clocks are faulty. The seed alone decides what happens
+//! and when, so a seed repeats a failed run.
 //!
-//! Three witnesses share nothing with the machines but the decoder of transactions: [`model`] is the tree as the commit order
-//! makes it, [`write_model`] says what each request had to become, [`client_checker`] what each connection had to be told. Invariants are
-//! named by the numbers of `invariants.md`.
+//! The checks share nothing with the state machines but the decoder of transactions. `model` is the tree that follows
+//! from the commit order, `write_model` computes the transaction that each request must become, and `client_checker`
+//! checks every reply. Invariants are cited by their numbers in `invariants.md`.
 //!
-//! Does not know: glommio, files, the time of day.
+//! Does not know: sockets, files, the time of day.
 
-#![forbid(unsafe_code, clippy::disallowed_methods, clippy::disallowed_types)]
+#![forbid(unsafe_code, clippy::disallowed_types)]
+#![deny(clippy::disallowed_methods)]
 
 mod capacity;
 mod client;
@@ -22,7 +23,6 @@ mod disk;
 mod fairness;
 mod model;
 mod net;
-mod packing;
 mod protocol;
 mod quotas;
 mod reads;

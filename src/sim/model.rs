@@ -80,7 +80,7 @@ pub enum Trigger {
 
 /// One transaction of the commit order.
 #[derive(Clone, Debug)]
-pub struct Step {
+pub struct CommittedTxn {
     pub header: TxnHeader,
     pub txn: Txn<'static>,
     /// The digest of the tree after the transaction.
@@ -102,12 +102,13 @@ pub struct Model {
     nodes: BTreeMap<String, Versions<Rc<Node>>>,
     sessions: BTreeMap<i64, Versions<i32>>,
     /// All transactions, by zxid. Within an epoch the zxids are contiguous. The counter of a new epoch begins at 1.
-    steps: Vec<Step>,
+    steps: Vec<CommittedTxn>,
     digest: i64,
     triggers: Vec<Trigger>,
     /// Hard limits are enforced.
     pub quotas: bool,
-    /// The first leader gives the first list of servers a version, without a transaction. Nobody reads the list in such a night.
+    /// The first leader gives the first list of servers a version, without a transaction. Nobody reads the list in such
+    /// a run.
     pub numbers_list: bool,
 }
 
@@ -174,12 +175,12 @@ impl Model {
         }
     }
 
-    pub fn step(&self, zxid: i64) -> Option<&Step> {
+    pub fn step(&self, zxid: i64) -> Option<&CommittedTxn> {
         self.steps[..self.end_at(zxid)].last().filter(|step| step.header.zxid.0 == zxid)
     }
 
     /// The first step behind `zxid`.
-    pub fn step_after(&self, zxid: i64) -> Option<&Step> {
+    pub fn step_after(&self, zxid: i64) -> Option<&CommittedTxn> {
         self.steps.get(self.end_at(zxid))
     }
 
@@ -257,11 +258,11 @@ impl Model {
             single => self.apply_one(&header, single)?,
         }
         let triggers = std::mem::take(&mut self.triggers);
-        self.steps.push(Step { header, txn, digest: self.digest, triggers });
+        self.steps.push(CommittedTxn { header, txn, digest: self.digest, triggers });
         Ok(())
     }
 
-    /// Applies one operation at `header.zxid` without adding a step. For judging a multi.
+    /// Applies one operation at `header.zxid` without adding a step. For checking a multi.
     pub fn apply_one(&mut self, header: &TxnHeader, txn: &Txn<'_>) -> Result<(), String> {
         let zxid = header.zxid.0;
         match txn {
@@ -304,7 +305,7 @@ impl Model {
                 node.data = data.as_ref().map(|bytes| Rc::from(&bytes[..]));
                 self.triggers.push(Trigger::DataChanged(path.to_string(), node.acl.clone()));
                 self.put(zxid, path, Some(node));
-                self.settle_usage(zxid, path);
+                self.update_usage(zxid, path);
                 Ok(())
             }
             Txn::SetAcl { path, acl, version } => {
@@ -375,7 +376,7 @@ impl Model {
         self.triggers.push(Trigger::ChildrenChanged(parent_path.to_string(), parent.acl.clone()));
         self.put(zxid, parent_path, Some(parent));
         self.put(zxid, path, Some(node));
-        self.settle_usage(zxid, path);
+        self.update_usage(zxid, path);
         Ok(())
     }
 
@@ -392,7 +393,7 @@ impl Model {
         self.triggers.push(Trigger::ChildrenChanged(parent_path.to_string(), parent.acl.clone()));
         self.put(zxid, parent_path, Some(parent));
         self.put(zxid, path, None);
-        self.settle_usage(zxid, path);
+        self.update_usage(zxid, path);
         Ok(())
     }
 
@@ -414,21 +415,25 @@ impl Model {
     /// Compares a machine's tree with this one at `zxid`, node by node and by digest. An error says how they differ.
     pub fn describes(&self, tree: &Tree, zxid: i64) -> Result<(), String> {
         let mut count = 0;
-        for (path, due) in self.tree_at(zxid) {
+        for (path, expected) in self.tree_at(zxid) {
             count += 1;
             let Some(node) = tree.get(path) else { return Err(format!("{path} is missing")) };
-            if self.numbers_list && path == CONFIG && due.mzxid == 0 {
+            if self.numbers_list && path == CONFIG && expected.mzxid == 0 {
                 continue;
             }
             let stat = shared(path, node.stat());
-            if node.data() != due.data.as_deref() || stat != due.stat() || node.acl() != due.acl.as_slice() {
-                return Err(format!("{path} is {:?} {:?}, due was {due:?}", node.stat(), node.acl()));
+            if node.data() != expected.data.as_deref()
+                || stat != expected.stat()
+                || node.acl() != expected.acl.as_slice()
+            {
+                return Err(format!("{path} is {:?} {:?}, due was {expected:?}", node.stat(), node.acl()));
             }
             let mut names: Vec<&str> = tree.children(&node).collect();
             names.sort_unstable();
-            if names.len() != due.children.len() || names.iter().zip(due.children.iter()).any(|(name, due)| name != due)
+            if names.len() != expected.children.len()
+                || names.iter().zip(expected.children.iter()).any(|(name, expected)| name != expected)
             {
-                return Err(format!("{path} has children {names:?}, due were {:?}", due.children));
+                return Err(format!("{path} has children {names:?}, due were {:?}", expected.children));
             }
         }
         if tree.digest() != self.digest_at(zxid) {

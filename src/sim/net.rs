@@ -3,7 +3,7 @@
 //!
 //! The order within a stream is kept, as in TCP. Chance decides everything else.
 
-use super::client_checker::Line;
+use super::client_checker::ClientChecker;
 use super::rng::Rng;
 
 /// How many unread bytes a receiver's socket can have before the sender must wait.
@@ -13,7 +13,7 @@ pub const WINDOW_BYTES: usize = 16 * 1024;
 pub struct Link {
     /// The client; `None` if the bytes come from no client (garbage, four-letter words).
     pub client: Option<usize>,
-    pub line: Line,
+    pub checker: ClientChecker,
     /// Bytes that have arrived at the server, and that the shard has not read yet.
     pub inbox: Vec<u8>,
     /// The end of the client's stream has arrived, too.
@@ -37,10 +37,10 @@ pub struct Link {
 }
 
 impl Link {
-    pub fn new(client: Option<usize>, line: Line) -> Link {
+    pub fn new(client: Option<usize>, checker: ClientChecker) -> Link {
         Link {
             client,
-            line,
+            checker,
             inbox: Vec::new(),
             inbox_ended: false,
             unread: 0,
@@ -56,11 +56,11 @@ impl Link {
         }
     }
 
-    /// Takes the bytes of the output that can be sent now: they have been judged, and the client's socket has room for
+    /// Takes the bytes of the output that can be sent now: they have been checked, and the client's socket has room for
     /// them.
     pub fn take(&mut self, output: &mut Vec<u8>) -> Vec<u8> {
-        let room = WINDOW_BYTES.saturating_sub(self.unread).min(self.line.judged).min(output.len());
-        self.line.judged -= room;
+        let room = WINDOW_BYTES.saturating_sub(self.unread).min(self.checker.checked_bytes).min(output.len());
+        self.checker.checked_bytes -= room;
         self.unread += room;
         output.drain(..room).collect()
     }

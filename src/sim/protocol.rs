@@ -255,7 +255,7 @@ pub fn framed(payload: &[u8]) -> Vec<u8> {
     frame
 }
 
-/// The handshake.
+/// The handshake. ZK: ConnectRequest.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Hello {
     pub last_zxid_seen: i64,
@@ -282,7 +282,7 @@ impl Hello {
     }
 }
 
-/// The handshake's answer.
+/// The handshake's answer. ZK: ConnectResponse.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Welcome {
     pub timeout_ms: i32,

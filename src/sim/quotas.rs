@@ -69,7 +69,7 @@ impl Model {
     }
 
     /// Updates the usage node for a change at `path`.
-    pub(super) fn settle_usage(&mut self, zxid: i64, path: &str) {
+    pub(super) fn update_usage(&mut self, zxid: i64, path: &str) {
         let created = QUOTAS.iter().find(|quota| quota.usage == path);
         let felt = over(path).filter(|quota| self.node(quota.limits).is_some());
         let Some(quota) = created.or(felt) else { return };
@@ -87,7 +87,7 @@ impl Model {
         let Some(quota) = over(path).filter(|_| self.quotas) else { return true };
         let Some(limits) = self.node(quota.limits) else { return true };
         let text = String::from_utf8_lossy(limits.data.as_deref().unwrap_or_default());
-        if text == NONSENSE || text.len() > limits::QUOTA_TEXT_BYTES_MAX {
+        if text == MALFORMED || text.len() > limits::QUOTA_TEXT_BYTES_MAX {
             return true;
         }
         let hard = |key: &str| {
@@ -104,7 +104,7 @@ impl Model {
 const ODD: &str = "x=1;yy=;x=-7;";
 
 /// A malformed text of limits. It limits nothing, but the usage is still counted.
-const NONSENSE: &str = "count=many";
+const MALFORMED: &str = "count=many";
 
 /// A client's request about quotas.
 pub fn ask(rng: &mut Rng) -> Op {
@@ -132,7 +132,7 @@ pub fn ask(rng: &mut Rng) -> Op {
 fn text(rng: &mut Rng) -> Vec<u8> {
     let (count, bytes) = (rng.between(1, 8), rng.between(0, 300));
     match rng.below(10) {
-        0 => NONSENSE.into(),
+        0 => MALFORMED.into(),
         8 | 9 => {
             format!("{}countHardLimit={count}", ODD.repeat(rng.index(2 * limits::QUOTA_TEXT_BYTES_MAX / ODD.len())))
         }

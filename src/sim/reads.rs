@@ -5,7 +5,7 @@ use ringkeeper_wire::codec::txn::Txn;
 use ringkeeper_wire::codec::{Malformed, Reader};
 
 use super::client_checker::expect_error;
-use super::model::{Model, Node, Step, shared};
+use super::model::{CommittedTxn, Model, Node, shared};
 use super::protocol::{Op, Reply, Slot, slots};
 use super::watches::{Mode, Table, Watches};
 use super::write_model::{NO_AUTH, NO_NODE, permits, valid};
@@ -25,11 +25,11 @@ impl<'a> Viewer<'a> {
     }
 }
 
-fn same<T: PartialEq + std::fmt::Debug>(told: &T, due: &T) -> Result<(), String> {
-    if told == due { Ok(()) } else { Err(format!("told {told:?}, due was {due:?} (invariants 2, 14)")) }
+fn same<T: PartialEq + std::fmt::Debug>(actual: &T, expected: &T) -> Result<(), String> {
+    if actual == expected { Ok(()) } else { Err(format!("told {actual:?}, due was {expected:?} (invariants 2, 14)")) }
 }
 
-/// Judges the reply to a read.
+/// Checks the reply to a read.
 pub fn check(viewer: &Viewer<'_>, op: &Op, reply: &mut Reply<'_>) -> Result<(), String> {
     let perms = if matches!(op, Op::GetAcl { .. }) { Perms::READ | Perms::ADMIN } else { Perms::READ };
     let node = match op {
@@ -60,19 +60,19 @@ fn content(
     let verdict = match (op, node) {
         (Op::Exists { path, .. }, _) => same(&told_stat(path, r)?, &stat),
         (Op::GetData { path, .. }, Some(node)) => {
-            let told = (r.buffer()?, told_stat(path, r)?);
-            same(&told, &(node.data.as_deref(), stat))
+            let actual = (r.buffer()?, told_stat(path, r)?);
+            same(&actual, &(node.data.as_deref(), stat))
         }
         (Op::GetChildren { path, with_stat, .. }, Some(node)) => {
             let mut names: Vec<String> = r.strings()?.into_iter().map(|name| name.into_owned()).collect();
             names.sort_unstable();
-            let told = (names, if *with_stat { told_stat(path, r)? } else { stat });
-            same(&told, &(node.children.iter().cloned().collect(), stat))
+            let actual = (names, if *with_stat { told_stat(path, r)? } else { stat });
+            same(&actual, &(node.children.iter().cloned().collect(), stat))
         }
         (Op::GetAcl { path }, Some(node)) => {
             let list: Option<Vec<Acl>> = r.acl()?.unwrap_or_default().into_iter().collect();
-            let told = (list.unwrap_or_default(), told_stat(path, r)?);
-            same(&told, &(shown_acl(node, viewer.ids), stat))
+            let actual = (list.unwrap_or_default(), told_stat(path, r)?);
+            same(&actual, &(shown_acl(node, viewer.ids), stat))
         }
         (Op::GetAllChildrenNumber { path }, Some(_)) => {
             let prefix = if path == "/" { "/".to_string() } else { format!("{path}/") };
@@ -81,35 +81,35 @@ fn content(
             same(&r.i32()?, &(count as i32))
         }
         (Op::GetEphemerals { prefix }, _) => {
-            let mut told: Vec<String> = r.strings()?.into_iter().map(|path| path.into_owned()).collect();
-            told.sort_unstable();
+            let mut actual: Vec<String> = r.strings()?.into_iter().map(|path| path.into_owned()).collect();
+            actual.sort_unstable();
             let prefix = prefix.as_deref().map(str::trim).filter(|prefix| *prefix != "/").unwrap_or("");
-            let due = viewer.model.ephemerals_at(viewer.session, viewer.zxid);
-            same(&told, &due.into_iter().filter(|path| path.starts_with(prefix)).map(str::to_string).collect())
+            let expected = viewer.model.ephemerals_at(viewer.session, viewer.zxid);
+            same(&actual, &expected.into_iter().filter(|path| path.starts_with(prefix)).map(str::to_string).collect())
         }
         (Op::WhoAmI, _) => {
             let count = r.count()?.unwrap_or(0);
-            let mut told = Vec::new();
+            let mut actual = Vec::new();
             for _ in 0..count {
-                told.push((r.string()?.into_owned(), r.string()?.into_owned()));
+                actual.push((r.string()?.into_owned(), r.string()?.into_owned()));
             }
-            told.sort_unstable();
+            actual.sort_unstable();
             let user = |id: &Id| match &*id.scheme {
                 "digest" => id.id.split(':').next().unwrap_or_default().to_string(),
                 _ => id.id.to_string(),
             };
-            let mut due: Vec<_> = viewer.ids.iter().map(|id| (id.scheme.to_string(), user(id))).collect();
-            due.sort_unstable();
-            same(&told, &due)
+            let mut expected: Vec<_> = viewer.ids.iter().map(|id| (id.scheme.to_string(), user(id))).collect();
+            expected.sort_unstable();
+            same(&actual, &expected)
         }
         (Op::MultiRead(ops), _) => {
-            let told = slots(r)?;
-            let due: Vec<Slot> = ops.iter().map(|op| read_slot(viewer, op)).collect();
-            if told.len() != ops.len() {
-                return Ok(same(&told.len(), &ops.len()));
+            let actual = slots(r)?;
+            let expected: Vec<Slot> = ops.iter().map(|op| read_slot(viewer, op)).collect();
+            if actual.len() != ops.len() {
+                return Ok(same(&actual.len(), &ops.len()));
             }
-            let told = told.into_iter().zip(ops).map(|(slot, op)| comparable(slot, op)).collect();
-            same(&told, &due)
+            let actual = actual.into_iter().zip(ops).map(|(slot, op)| comparable(slot, op)).collect();
+            same(&actual, &expected)
         }
         (op, _) => Err(format!("{op:?} is not judged here")),
     };
@@ -161,8 +161,8 @@ pub fn arm(watches: &mut Watches, op: &Op, error: i32) {
     }
 }
 
-/// Judges the reply to a write against its own transaction.
-pub fn check_written(model: &Model, step: &Step, op: &Op, reply: &mut Reply<'_>) -> Result<(), String> {
+/// Checks the reply to a write against its own transaction.
+pub fn check_written(model: &Model, step: &CommittedTxn, op: &Op, reply: &mut Reply<'_>) -> Result<(), String> {
     let zxid = step.header.zxid.0;
     let stat_of = |path: &str| model.node_at(path, zxid).map(|node| node.stat()).unwrap_or_default();
     if let Txn::Error { code } = step.txn {
@@ -172,8 +172,8 @@ pub fn check_written(model: &Model, step: &Step, op: &Op, reply: &mut Reply<'_>)
     let r = &mut reply.body;
     let verdict = match (op, &step.txn) {
         (Op::Create { code, .. }, Txn::Create { path, .. }) => {
-            let told = r.string().map_err(|error| error.to_string())?;
-            same(&told, path)?;
+            let actual = r.string().map_err(|error| error.to_string())?;
+            same(&actual, path)?;
             if *code == 1 { Ok(()) } else { same(&r.stat().map_err(|error| error.to_string())?, &stat_of(path)) }
         }
         (Op::SetData { .. } | Op::SetAcl { .. }, Txn::SetData { path, .. } | Txn::SetAcl { path, .. }) => {
@@ -185,25 +185,25 @@ pub fn check_written(model: &Model, step: &Step, op: &Op, reply: &mut Reply<'_>)
         }
         (Op::Delete { .. }, Txn::Delete { .. }) | (Op::CloseSession, Txn::CloseSession { .. }) => Ok(()),
         (Op::Multi(ops), Txn::Multi(txns)) => {
-            let told = slots(r).map_err(|error| error.to_string())?;
-            check_slots(ops, txns, &told, &stat_of)
+            let actual = slots(r).map_err(|error| error.to_string())?;
+            check_slots(ops, txns, &actual, &stat_of)
         }
         (_, txn) => Err(format!("its transaction is {txn:?}")),
     };
     verdict.and_then(|()| if r.is_empty() { Ok(()) } else { Err("bytes behind the record".into()) })
 }
 
-fn check_slots(ops: &[Op], txns: &[Txn<'_>], told: &[Slot], stat_of: &dyn Fn(&str) -> Stat) -> Result<(), String> {
-    if told.len() != ops.len() || txns.len() != ops.len() {
+fn check_slots(ops: &[Op], txns: &[Txn<'_>], actual: &[Slot], stat_of: &dyn Fn(&str) -> Stat) -> Result<(), String> {
+    if actual.len() != ops.len() || txns.len() != ops.len() {
         return Err(format!(
             "{} operations, {} transactions, {} slots (invariant 13)",
             ops.len(),
             txns.len(),
-            told.len()
+            actual.len()
         ));
     }
     let failed = txns.iter().any(|txn| matches!(txn, Txn::Error { .. }));
-    for (index, ((op, txn), slot)) in ops.iter().zip(txns).zip(told).enumerate() {
+    for (index, ((op, txn), slot)) in ops.iter().zip(txns).zip(actual).enumerate() {
         // A result shows the stat after its own operation, but the model keeps only the one after the whole multi. They
         // differ if a later operation changes the znode or one of its children.
         let later_touches = |path: &str| {
@@ -216,12 +216,12 @@ fn check_slots(ops: &[Op], txns: &[Txn<'_>], told: &[Slot], stat_of: &dyn Fn(&st
         };
         let stat_fits = |path: &str, stat: &Stat| later_touches(path) || *stat == stat_of(path);
         let fits = match (op, txn, slot) {
-            (_, Txn::Error { code }, Slot::Error(told)) => code == told,
+            (_, Txn::Error { code }, Slot::Error(actual)) => code == actual,
             (_, _, Slot::Error(0)) if failed => true,
             _ if failed => false,
-            (Op::Create { code: 1, .. }, Txn::Create { path, .. }, Slot::Path(told)) => path == told,
-            (Op::Create { .. }, Txn::Create { path, .. }, Slot::PathStat(told, stat)) => {
-                path == told && stat_fits(path, stat)
+            (Op::Create { code: 1, .. }, Txn::Create { path, .. }, Slot::Path(actual)) => path == actual,
+            (Op::Create { .. }, Txn::Create { path, .. }, Slot::PathStat(actual, stat)) => {
+                path == actual && stat_fits(path, stat)
             }
             (Op::SetData { .. }, Txn::SetData { path, .. }, Slot::Stat(stat)) => stat_fits(path, stat),
             (Op::Delete { .. }, Txn::Delete { .. }, Slot::Done(2)) => true,

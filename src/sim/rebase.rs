@@ -45,9 +45,9 @@ struct Rig {
     replica: Replica,
     batches: VecDeque<DiskNews>,
     /// Answers of the disk, in the order of the requests.
-    chores: VecDeque<DiskNews>,
+    background: VecDeque<DiskNews>,
     /// Steps until the power is cut.
-    fuse: Option<u32>,
+    cut_at: Option<u32>,
     steps: u32,
     rng: Rng,
     session: SessionId,
@@ -63,8 +63,8 @@ impl Rig {
             disk,
             replica: booted.replica,
             batches: VecDeque::new(),
-            chores: VecDeque::new(),
-            fuse: None,
+            background: VecDeque::new(),
+            cut_at: None,
             steps: 0,
             rng: Rng::new(1),
             session: SessionId::NONE,
@@ -77,27 +77,27 @@ impl Rig {
     }
 
     /// Counts a step. False if the power is cut instead.
-    fn burn(&mut self) -> bool {
+    fn count_step(&mut self) -> bool {
         let alive = self.is_alive();
         self.steps += u32::from(alive);
         alive
     }
 
     fn is_alive(&self) -> bool {
-        self.fuse.is_none_or(|fuse| self.steps < fuse)
+        self.cut_at.is_none_or(|cut_at| self.steps < cut_at)
     }
 
     fn carry_out(&mut self, out: Effects) {
         assert_eq!(out.halt, None);
         for effect in out.disk {
-            if !self.burn() {
+            if !self.count_step() {
                 return;
             }
             let answers =
-                if matches!(effect, DiskEffect::WriteBatch(_)) { &mut self.batches } else { &mut self.chores };
+                if matches!(effect, DiskEffect::WriteBatch(_)) { &mut self.batches } else { &mut self.background };
             answers.extend(effect.done());
             match effect {
-                DiskEffect::WriteBatch(batch) => self.disk.write(batch, false).unwrap(),
+                DiskEffect::WriteBatch(batch) => self.disk.write(batch).unwrap(),
                 DiskEffect::PrepareSegment { segment, bytes, recycle } => {
                     self.disk.prepare(Preparing { segment, bytes, recycle }).unwrap();
                 }
@@ -142,19 +142,19 @@ impl Rig {
     fn answer(&mut self) -> bool {
         let batch_first = self.rng.chance(500);
         let (first, second) = match batch_first {
-            true => (&mut self.batches, &mut self.chores),
-            false => (&mut self.chores, &mut self.batches),
+            true => (&mut self.batches, &mut self.background),
+            false => (&mut self.background, &mut self.batches),
         };
         let Some(news) = first.pop_front().or_else(|| second.pop_front()) else { return false };
-        if !self.burn() {
+        if !self.count_step() {
             return false;
         }
-        self.hear(news);
+        self.on_disk_news(news);
         true
     }
 
     /// Gives the replica an answer of the disk.
-    fn hear(&mut self, mut news: DiskNews) {
+    fn on_disk_news(&mut self, mut news: DiskNews) {
         match &mut news {
             DiskNews::Landed(_) => _ = self.disk.land(),
             DiskNews::SegmentReady(segment) => self.disk.prepared(*segment),
@@ -174,11 +174,11 @@ impl Rig {
     /// Completes the present write.
     fn land(&mut self) {
         if let Some(news) = self.batches.pop_front() {
-            self.hear(news);
+            self.on_disk_news(news);
         }
     }
 
-    fn settle(&mut self) {
+    fn run_until_idle(&mut self) {
         while self.answer() {}
         assert!(!self.is_alive() || self.replica.is_drained() || !self.replica.rebase_is_durable());
     }
@@ -221,18 +221,18 @@ impl Rig {
     }
 
     /// The state on disk: (zxid, digest, sessions). Checks that boot and reload agree about it.
-    fn on_disk(&self) -> Seen {
-        seen_on(&self.disk).unwrap_or_else(|error| panic!("{error}"))
+    fn on_disk(&self) -> Recovered {
+        recovered_from(&self.disk).unwrap_or_else(|error| panic!("{error}"))
     }
 }
 
-type Seen = (i64, i64, BTreeMap<SessionId, i32>);
+type Recovered = (i64, i64, BTreeMap<SessionId, i32>);
 
-fn seen(state: &State) -> Seen {
+fn recovered(state: &State) -> Recovered {
     (state.zxid.0, state.tree.digest(), state.sessions.clone())
 }
 
-fn seen_on(disk: &Disk) -> Result<Seen, String> {
+fn recovered_from(disk: &Disk) -> Result<Recovered, String> {
     let media = Media(disk);
     let booted = boot(&media, settings(), 1, at(0)).map_err(|error| error.to_string())?;
     if let Some(damage) = booted.damaged {
@@ -241,7 +241,7 @@ fn seen_on(disk: &Disk) -> Result<Seen, String> {
     let last = booted.replica.last_committed();
     let state = replica::reload(&media, &settings(), last).map_err(|error| error.to_string())?;
     assert_eq!(state.tree.digest(), booted.replica.tree().digest());
-    Ok(seen(&state))
+    Ok(recovered(&state))
 }
 
 /// Makes a history: a session, and `count` creates with a snapshot after every four to eight.
@@ -252,12 +252,12 @@ fn history(name: &'static str, count: usize) -> Rig {
 /// As [`history`], but the creates in `large` have so much data that two of them nearly fill a segment.
 fn history_with(name: &'static str, count: usize, large: &[usize]) -> Rig {
     let mut rig = Rig::on(Disk::default(), name);
-    rig.settle();
+    rig.run_until_idle();
     rig.connect();
-    rig.settle();
+    rig.run_until_idle();
     for number in 0..count {
         rig.create(number, if large.contains(&number) { 2_900_000 } else { 100 });
-        rig.settle();
+        rig.run_until_idle();
     }
     assert_eq!(rig.on_disk().0, count as i64 + 1);
     rig
@@ -266,17 +266,17 @@ fn history_with(name: &'static str, count: usize, large: &[usize]) -> Rig {
 fn cut_everywhere(before: &Rig, what: &str, state: impl Fn() -> State, appended: usize) {
     let old = before.on_disk();
     let (mut olds, mut news, mut halves) = (0, 0, 0);
-    for fuse in 0.. {
+    for cut_at in 0.. {
         let mut whole = true;
         for seed in 0..3 {
             let mut rig = Rig::on(before.disk.clone(), "behind");
-            rig.rng = Rng::new(u64::from(fuse) << 8 | seed);
-            rig.settle();
+            rig.rng = Rng::new(u64::from(cut_at) << 8 | seed);
+            rig.run_until_idle();
             rig.session = before.session;
             rig.steps = 0;
-            rig.fuse = Some(fuse);
+            rig.cut_at = Some(cut_at);
             let new = state();
-            let mut allowed = vec![seen(&new)];
+            let mut allowed = vec![recovered(&new)];
             let sessions = allowed[0].2.clone();
             rig.session = *sessions.keys().next().unwrap_or(&SessionId::NONE);
             rig.rebase(new);
@@ -292,32 +292,35 @@ fn cut_everywhere(before: &Rig, what: &str, state: impl Fn() -> State, appended:
                     rig.answer();
                 }
             }
-            rig.settle();
+            rig.run_until_idle();
             let done = rig.is_alive();
             whole &= done;
             let must_be_new = rig.replica.rebase_is_durable() && rig.steps > 0;
-            let story = rig.disk.cut(&mut rig.rng);
-            let found =
-                seen_on(&rig.disk).unwrap_or_else(|why| panic!("{what}, cut at {fuse}/{seed} ({story}): {why}"));
+            let report = rig.disk.cut(&mut rig.rng);
+            let found = recovered_from(&rig.disk)
+                .unwrap_or_else(|why| panic!("{what}, cut at {cut_at}/{seed} ({report}): {why}"));
             let is_new = allowed.contains(&found);
-            assert!(is_new || found == old, "{what}, cut at {fuse}/{seed}: neither old nor new ({story}): {found:?}");
-            assert!(is_new || !must_be_new, "{what}, cut at {fuse}/{seed}: durable, but gone ({story})");
+            assert!(
+                is_new || found == old,
+                "{what}, cut at {cut_at}/{seed}: neither old nor new ({report}): {found:?}"
+            );
+            assert!(is_new || !must_be_new, "{what}, cut at {cut_at}/{seed}: durable, but gone ({report})");
             assert!(!done || found == *allowed.last().unwrap(), "{what}: all of it was done");
             news += u32::from(is_new && found != old);
             olds += u32::from(found == old);
             halves += u32::from(is_new && !done);
             // The server must go on after this, twice, even if deleted files come back.
             let mut again = Rig::on(rig.disk, "again");
-            again.settle();
+            again.run_until_idle();
             again.session = *found.2.keys().next().unwrap_or(&SessionId::NONE);
             again.connect();
             again.create(0, 50);
-            again.settle();
+            again.run_until_idle();
             let (zxid, digest) = (again.on_disk().0, again.replica.tree().digest());
             assert!(zxid > found.0);
             again.disk.cut(&mut rig.rng);
             let last = again.on_disk();
-            assert_eq!((last.0, last.1), (zxid, digest), "{what}, cut at {fuse}/{seed}: the second boot");
+            assert_eq!((last.0, last.1), (zxid, digest), "{what}, cut at {cut_at}/{seed}: the second boot");
         }
         if whole {
             break;
@@ -349,8 +352,8 @@ fn histories_replaced_one_after_another_keep_their_order() {
     let mut before = history("old", 9);
     for zxid in [17, 4, 12] {
         before.rebase(longer.state_at(zxid));
-        before.settle();
-        assert_eq!(before.on_disk(), seen(&longer.state_at(zxid)));
+        before.run_until_idle();
+        assert_eq!(before.on_disk(), recovered(&longer.state_at(zxid)));
     }
     cut_everywhere(&before, "the fourth", || longer.state_at(8), 1);
 }
@@ -359,10 +362,10 @@ fn histories_replaced_one_after_another_keep_their_order() {
 fn a_rebase_given_up_leaves_the_old_history_unless_it_is_too_late() {
     let longer = history("other", 16);
     let (mut given_up, mut too_late) = (0, 0);
-    for patience in 0..12 {
+    for answers in 0..12 {
         let mut rig = history("old", 5);
         // An ordinary snapshot is being written.
-        while rig.chores.is_empty() {
+        while rig.background.is_empty() {
             rig.create(50 + rig.steps as usize, 10);
             while !rig.batches.is_empty() {
                 rig.land();
@@ -370,7 +373,7 @@ fn a_rebase_given_up_leaves_the_old_history_unless_it_is_too_late() {
         }
         let old = rig.on_disk();
         rig.rebase(longer.state_at(11));
-        for _ in 0..patience {
+        for _ in 0..answers {
             rig.answer();
         }
         let mut out = Effects::default();
@@ -379,19 +382,19 @@ fn a_rebase_given_up_leaves_the_old_history_unless_it_is_too_late() {
         if is_old {
             given_up += 1;
             let state = rig.state_at(rig.replica.last_durable().0);
-            assert_eq!(seen(&state), old);
+            assert_eq!(recovered(&state), old);
             rig.turn(|replica, _, out| replica.adopt(state, out));
             rig.connect();
             rig.create(90, 10);
-            rig.settle();
+            rig.run_until_idle();
             // Another attempt begins at the same place as the first.
             rig.rebase(longer.state_at(7));
         } else {
             too_late += 1;
         }
-        rig.settle();
+        rig.run_until_idle();
         assert!(rig.replica.rebase_is_durable());
-        assert_eq!(rig.on_disk(), seen(&longer.state_at(if is_old { 7 } else { 11 })));
+        assert_eq!(rig.on_disk(), recovered(&longer.state_at(if is_old { 7 } else { 11 })));
     }
     assert!(given_up > 2 && too_late > 2, "{given_up} given up, {too_late} too late");
 }
@@ -401,12 +404,12 @@ fn the_state_at_a_zxid_is_exact_or_an_error() {
     let mut rig = history("old", 12);
     let digests: Vec<i64> = (1..=13).map(|zxid| rig.state_at(zxid).tree.digest()).collect();
     rig.rebase(rig.state_at(8));
-    rig.settle();
+    rig.run_until_idle();
     rig.session = *rig.state_at(8).sessions.keys().next().unwrap();
     rig.connect();
     rig.create(40, 10);
     rig.create(41, 10);
-    rig.settle();
+    rig.run_until_idle();
     assert_eq!(rig.state_at(8).tree.digest(), digests[7]);
     assert_ne!(rig.state_at(9).tree.digest(), digests[8]);
     for zxid in [7, 11, 1 << 32] {
@@ -464,14 +467,14 @@ fn records_are_handed_out_only_without_a_gap() {
     assert_eq!(old(1, 13, 1 << 30), Some((2..=13).collect()));
     assert_eq!(old(5, 9, 1 << 30), Some(vec![6, 7, 8, 9]));
     assert_eq!(old(9, 9, 0), Some(vec![]));
-    assert_eq!(old(0, 13, 1 << 30), None, "as the reference, which finds nothing before the first");
+    assert_eq!(old(0, 13, 1 << 30), None, "as Apache, which finds nothing before the first");
     assert_eq!(old(5, 14, 1 << 30), None, "it ends before");
-    assert_eq!(old(14, 14, 1 << 30), None, "never heard of");
+    assert_eq!(old(14, 14, 1 << 30), None, "unknown");
     assert_eq!(old(5, 9, 300), None, "too much");
     let mut replaced = Rig::on(rig.disk.clone(), "replaced");
-    replaced.settle();
+    replaced.run_until_idle();
     replaced.rebase(rig.state_at(8));
-    replaced.settle();
+    replaced.run_until_idle();
     assert_eq!(stretch(&replaced.disk, 7, 8, 1 << 20), None, "of a history that was replaced");
     assert_eq!(stretch(&replaced.disk, 8, 8, 1 << 20), Some(vec![]), "where this one begins");
 }
@@ -492,20 +495,20 @@ fn a_member_whose_data_is_damaged_waits_for_another_history() {
         let files = disk.segment_ids().len() + disk.snapshot_zxids().len();
         rig = Rig::on(disk, "healed");
         rig.tick();
-        rig.settle();
+        rig.run_until_idle();
         assert!(!rig.replica.rebase_is_durable());
-        assert!(seen_on(&rig.disk).is_err(), "nothing was written, nothing is better");
+        assert!(recovered_from(&rig.disk).is_err(), "nothing was written, nothing is better");
         rig.rebase(longer.state_at(17));
         let mut out = Effects::default();
         assert!(rig.replica.abort_rebase(&mut out));
         rig.carry_out(out);
         rig.turn(|replica, _, out| replica.adopt(nothing(), out));
-        rig.settle();
+        rig.run_until_idle();
         assert!(!rig.replica.rebase_is_durable());
         rig.rebase(longer.state_at(17));
-        rig.settle();
+        rig.run_until_idle();
         assert!(rig.replica.rebase_is_durable());
-        assert_eq!(rig.on_disk(), seen(&longer.state_at(17)));
+        assert_eq!(rig.on_disk(), recovered(&longer.state_at(17)));
         assert!(rig.set_aside >= files - 1, "{} of {files} set aside", rig.set_aside);
         return;
     }

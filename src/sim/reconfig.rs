@@ -1,4 +1,4 @@
-//! The witness's own reading of lists of servers, and what a `reconfig` must make of one (invariant 36).
+//! A model of `reconfig`, with its own parser for lists of servers (invariant 36).
 
 use std::collections::BTreeMap;
 
@@ -23,17 +23,17 @@ pub fn voters(text: &str) -> u64 {
     lines(text).iter().filter(|(_, line)| line.contains(":participant")).fold(0, |all, (id, _)| all | 1 << (id - 1))
 }
 
-/// Judges the transaction that a `reconfig` has become.
-pub fn judge(model: &Model, zxid: i64, op: &Op, txn: &Txn<'_>) -> Result<(), String> {
+/// Checks the transaction that a `reconfig` has become.
+pub fn check(model: &Model, zxid: i64, op: &Op, txn: &Txn<'_>) -> Result<(), String> {
     let (Op::Reconfig { joining, leaving, members, version }, Some(node)) = (op, model.node(CONFIG)) else {
         return Err("there is no list of servers".into());
     };
     let before = String::from_utf8_lossy(node.data.as_deref().unwrap_or_default());
-    let mut due = lines(members.as_deref().unwrap_or(&before));
-    due.retain(|id, _| leaving.parse() != Ok(*id));
-    due.extend(lines(joining));
-    let due = format!("{}\nversion={zxid:x}", due.into_values().collect::<Vec<_>>().join("\n"));
-    let is_bad = voters(&due).count_ones() < 2 || members.is_none() && before.contains("group.");
+    let mut expected = lines(members.as_deref().unwrap_or(&before));
+    expected.retain(|id, _| leaving.parse() != Ok(*id));
+    expected.extend(lines(joining));
+    let expected = format!("{}\nversion={zxid:x}", expected.into_values().collect::<Vec<_>>().join("\n"));
+    let is_bad = voters(&expected).count_ones() < 2 || members.is_none() && before.contains("group.");
     let is_stale = *version != -1 && *version != node.mzxid;
     let is_right = match txn {
         // This one and the lack of a quorum depend on the moment, which the commit order does not show.
@@ -42,7 +42,7 @@ pub fn judge(model: &Model, zxid: i64, op: &Op, txn: &Txn<'_>) -> Result<(), Str
         _ if is_stale => false,
         Txn::Error { code } if is_bad => *code == BAD_ARGUMENTS,
         Txn::Error { code } => [NEW_CONFIG_NO_QUORUM, NO_AUTH].contains(code),
-        Txn::Reconfig { data, .. } => !is_bad && data.as_deref() == Some(due.as_bytes()),
+        Txn::Reconfig { data, .. } => !is_bad && data.as_deref() == Some(expected.as_bytes()),
         _ => false,
     };
     if is_right { Ok(()) } else { Err(format!("{op:?} of {before:?} is not that (invariant 36)")) }

@@ -1,6 +1,6 @@
-//! Random numbers from one seed: xoshiro256**, seeded by splitmix64. The same seed gives the same night.
+//! Random numbers from one seed: xoshiro256**, seeded by splitmix64. The same seed gives the same run.
 //!
-//! This is our own code, not a crate, because a seed must give the same night also after an update of dependencies.
+//! This is our own code, not a crate, because a seed must give the same run also after an update of dependencies.
 
 use ringkeeper_wire::base::SplitMix64;
 

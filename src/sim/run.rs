@@ -1,20 +1,20 @@
-//! One night: what it is made of, what it comes to, and how a bad one is told.
+//! One simulation run: its options, its result, and the report of a violation.
 
 use super::cluster::{Sabotage, Summary};
 
 #[derive(Clone, Copy, Debug)]
 pub struct Options {
     pub seed: u64,
-    /// What is broken on purpose.
+    /// The fault that a test injects to see whether the checks notice.
     pub sabotage: Option<Sabotage>,
-    /// Keep the last lines of what happened.
+    /// Whether to keep a trace of the last events.
     pub trace: bool,
 }
 
 /// A violated invariant.
 #[derive(Clone, Debug)]
 pub struct Violation {
-    /// The test that repeats the night.
+    /// The test that repeats the run.
     pub test: &'static str,
     pub seed: u64,
     pub step: u64,
@@ -33,8 +33,8 @@ impl std::fmt::Display for Violation {
     }
 }
 
-/// Lives through a night with `run`, and through a bad one again with a trace.
-pub(super) fn live_through(
+/// Calls `run`. If it finds a violation, calls it again to get a trace.
+pub(super) fn run_traced(
     options: Options,
     run: impl Fn(Options) -> Result<Summary, Violation>,
 ) -> Result<Summary, Box<Violation>> {

@@ -1,21 +1,21 @@
-//! A connection's TLS as the world has it: each side must have heard the other's greeting, and then records come whole or not at all.
-//! Nothing is encrypted: what matters to the machines is when bytes come, and how many at once.
+//! A model of TLS on a client connection. Each side must receive the other's hello first. After that, records arrive
+//! whole or not at all. Nothing is encrypted: the state machines only notice when bytes arrive, and how many at once.
 
 use super::net::{Link, WINDOW_BYTES};
 
-/// What one record carries at most.
+/// The longest payload of a record.
 const RECORD_BYTES_MAX: usize = 16 * 1024;
-const GREETING_BYTES: usize = 300;
+const HELLO_BYTES: usize = 300;
 /// Kinds of records, by their first bytes.
-const GREETING: u8 = 0x16;
+const HELLO: u8 = 0x16;
 const DATA: u8 = 0x17;
 
 /// Both ends of a connection.
 #[derive(Default)]
-pub struct Records {
-    server: End,
-    client: End,
-    /// What the client will say once it has heard the server's greeting. `None`: it has not greeted yet.
+pub struct TlsModel {
+    server: TlsEnd,
+    client: TlsEnd,
+    /// The bytes that the client will send after the server's hello. `None`: it has not sent its own hello yet.
     waiting: Option<Vec<u8>>,
     /// Records on their way out of the server, and how many bytes of its output they carry.
     sealed: Vec<u8>,
@@ -23,14 +23,14 @@ pub struct Records {
 }
 
 #[derive(Default)]
-struct End {
-    /// Of a record that is not whole.
+struct TlsEnd {
+    /// The start of an incomplete record.
     partial: Vec<u8>,
     is_open: bool,
 }
 
-impl End {
-    /// What is in the records that these bytes complete.
+impl TlsEnd {
+    /// The payload of the records that these bytes complete.
     fn open(&mut self, bytes: &[u8]) -> Vec<u8> {
         self.partial.extend_from_slice(bytes);
         let (mut plain, mut at) = (Vec::new(), 0);
@@ -38,7 +38,7 @@ impl End {
             let length = usize::from(u16::from_be_bytes([high, low]));
             let Some(body) = self.partial.get(at + 3..at + 3 + length) else { break };
             match kind {
-                GREETING => self.is_open = true,
+                HELLO => self.is_open = true,
                 _ => plain.extend_from_slice(body),
             }
             at += 3 + length;
@@ -57,8 +57,8 @@ fn seal(plain: &[u8]) -> Vec<u8> {
     plain.chunks(RECORD_BYTES_MAX).flat_map(|body| record(DATA, body)).collect()
 }
 
-impl Records {
-    /// What leaves the client when it wants to say this.
+impl TlsModel {
+    /// The bytes that the client sends for this plain text.
     pub fn leave_client(&mut self, plain: &[u8]) -> Vec<u8> {
         match &mut self.waiting {
             _ if self.client.is_open => seal(plain),
@@ -68,12 +68,12 @@ impl Records {
             }
             None => {
                 self.waiting = Some(plain.to_vec());
-                record(GREETING, &[0; GREETING_BYTES])
+                record(HELLO, &[0; HELLO_BYTES])
             }
         }
     }
 
-    /// What the client hears, and what it can say at last.
+    /// Returns the plain text that the client receives, and the waiting plain text that it can send now.
     pub fn reach_client(&mut self, bytes: &[u8]) -> (Vec<u8>, Vec<u8>) {
         let was_open = self.client.is_open;
         let plain = self.client.open(bytes);
@@ -81,25 +81,26 @@ impl Records {
         (plain, waited.unwrap_or_default())
     }
 
-    /// Whether the server has heard the client's greeting.
+    /// Whether the server has received the client's hello.
     pub fn is_open(&self) -> bool {
         self.server.is_open
     }
 
-    /// What the server hears. To a greeting it has one of its own to say.
+    /// Returns the plain text that the server receives. A hello is answered with the server's own.
     pub fn reach_server(&mut self, bytes: &[u8]) -> Vec<u8> {
         let was_open = self.server.is_open;
         let plain = self.server.open(bytes);
         if self.server.is_open && !was_open {
-            self.sealed = record(GREETING, &[0; GREETING_BYTES]);
+            self.sealed = record(HELLO, &[0; HELLO_BYTES]);
         }
         plain
     }
 
-    /// What the server may send now. Its output stays where it is until all records that carry it are on their way.
+    /// The bytes that the server may send now. Its output stays where it is until all records that carry it are on
+    /// their way.
     pub fn leave_server(&mut self, link: &mut Link, output: &mut Vec<u8>) -> Vec<u8> {
         if self.sealed.is_empty() {
-            self.carried = link.line.judged.min(output.len());
+            self.carried = link.checker.checked_bytes.min(output.len());
             self.sealed = seal(&output[..self.carried]);
         }
         let room = WINDOW_BYTES.saturating_sub(link.unread).min(self.sealed.len());
@@ -107,7 +108,7 @@ impl Records {
         let sent = self.sealed.drain(..room).collect();
         if self.sealed.is_empty() {
             output.drain(..self.carried);
-            link.line.judged -= self.carried;
+            link.checker.checked_bytes -= self.carried;
             self.carried = 0;
         }
         sent
@@ -119,17 +120,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nothing_is_heard_before_both_have_greeted_or_before_a_record_is_whole() {
-        let mut records = Records::default();
-        let greeting = records.leave_client(b"one");
+    fn nothing_is_received_before_both_hellos_or_before_a_record_is_whole() {
+        let mut records = TlsModel::default();
+        let hello = records.leave_client(b"one");
         assert!(records.leave_client(b"two").is_empty());
-        assert!(records.reach_server(&greeting[..200]).is_empty() && !records.is_open());
-        assert!(records.reach_server(&greeting[200..]).is_empty() && records.is_open());
+        assert!(records.reach_server(&hello[..200]).is_empty() && !records.is_open());
+        assert!(records.reach_server(&hello[200..]).is_empty() && records.is_open());
         let answer = std::mem::take(&mut records.sealed);
         assert_eq!(records.reach_client(&answer), (Vec::new(), b"onetwo".to_vec()));
         let long = vec![7; RECORD_BYTES_MAX + 1];
-        let said = records.leave_client(&long);
-        assert!(records.reach_server(&said[..RECORD_BYTES_MAX]).is_empty());
-        assert_eq!(records.reach_server(&said[RECORD_BYTES_MAX..]), long);
+        let sent = records.leave_client(&long);
+        assert!(records.reach_server(&sent[..RECORD_BYTES_MAX]).is_empty());
+        assert_eq!(records.reach_server(&sent[RECORD_BYTES_MAX..]), long);
     }
 }

@@ -35,8 +35,8 @@ impl Watches {
     }
 
     /// Sets a watch of addWatch or of the persistent lists of setWatches2.
-    pub fn add(&mut self, path: &str, recursive: bool) {
-        if recursive {
+    pub fn add(&mut self, path: &str, mode: Mode) {
+        if mode == Mode::Recursive {
             self.arm(path, Table::Data, Mode::Recursive);
         } else {
             self.arm(path, Table::Data, Mode::Persistent);
@@ -76,10 +76,10 @@ impl Watches {
     /// The events of the connection for one change. A watch that triggers once is removed even if the client lacks the
     /// READ permission (WA-35).
     pub fn fire(&mut self, trigger: &Trigger, ids: &[Id]) -> Vec<Event> {
-        let mut heard = Vec::new();
+        let mut events = Vec::new();
         let mut tell = |matched: bool, acl: &[Acl], kind: i32, path: &str| {
             if matched && permits(acl, ids, Perms::READ) {
-                heard.push(Event { kind, path: path.to_string() });
+                events.push(Event { kind, path: path.to_string() });
             }
         };
         match trigger {
@@ -94,7 +94,7 @@ impl Watches {
                 tell(data || child, acl, NODE_DELETED, path);
             }
         }
-        heard
+        events
     }
 
     fn take(&mut self, path: &str, table: Table) -> bool {
@@ -140,8 +140,8 @@ impl Watches {
                 Some(_) => self.arm(path, Table::Child, Mode::Standard),
             }
         }
-        lists[3].iter().filter(|path| valid(path)).for_each(|path| self.add(path, false));
-        lists[4].iter().filter(|path| valid(path)).for_each(|path| self.add(path, true));
+        lists[3].iter().filter(|path| valid(path)).for_each(|path| self.add(path, Mode::Persistent));
+        lists[4].iter().filter(|path| valid(path)).for_each(|path| self.add(path, Mode::Recursive));
         now
     }
 }

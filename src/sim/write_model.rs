@@ -1,7 +1,7 @@
 //! Computes the right transaction for a write, from the model at the zxid before it (invariants 1, 11, 12, 13, 15).
 //!
-//! This is a second, simple form of `prep/`: one function for each operation, in the order of parity 1.6, on the
-//! model's own tree.
+//! This is a simple model of `prep/`: one function for each operation, in the order of parity 1.6, on the model's own
+//! tree.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;

@@ -1,4 +1,4 @@
-//! Nights of the simulator: which ones a test lives through, and how far it is.
+//! Runs the simulator over many seeds, and reports the progress.
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -8,9 +8,9 @@ use tracing_subscriber::filter::Targets;
 use tracing_subscriber::prelude::*;
 
 /// [`ringkeeper::sim::run`] or [`ringkeeper::sim::run_alone`].
-type Night = fn(u64, Option<Sabotage>) -> Result<Summary, Box<Violation>>;
+type Simulate = fn(u64, Option<Sabotage>) -> Result<Summary, Box<Violation>>;
 
-/// After so many violations no night begins any more: one bug seldom breaks a single night.
+/// After so many violations no run begins any more: one bug seldom breaks a single run.
 const VIOLATIONS_MAX: usize = 20;
 
 /// A number from the environment, if it is there.
@@ -18,17 +18,17 @@ fn number(name: &str) -> Option<u64> {
     std::env::var(name).ok().map(|text| text.parse().unwrap_or_else(|_| panic!("{name}={text} is no number")))
 }
 
-/// Lives through `RINGKEEPER_SEEDS` nights from `RINGKEEPER_FIRST` on, on every processor, and adds up what they were. Returns
-/// their number, too. A debug build has fewer, unless told.
+/// Runs `RINGKEEPER_SEEDS` seeds from `RINGKEEPER_FIRST` on, on every processor. Returns their number, and the sum of
+/// their summaries. By default a debug build runs fewer.
 ///
 /// # Panics
-/// If a night broke a promise. Each such night is told at once, and the others go on.
-pub fn all(night: Night) -> (u64, Summary) {
+/// If a run broke a promise. Each such run is reported at once, and the others go on.
+pub fn all(simulate: Simulate) -> (u64, Summary) {
     let count = number("RINGKEEPER_SEEDS").unwrap_or(if cfg!(debug_assertions) { 50 } else { 1000 });
     let first = number("RINGKEEPER_FIRST").unwrap_or(1);
     let next = AtomicU64::new(first);
     let broken = Mutex::new(Vec::new());
-    let nights = || {
+    let worker = || {
         let mut total = Summary::default();
         loop {
             let seed = next.fetch_add(1, Ordering::Relaxed);
@@ -39,7 +39,7 @@ pub fn all(night: Night) -> (u64, Summary) {
             if count > 1000 && done.is_multiple_of(1000) {
                 eprintln!("{done} of {count} seeds");
             }
-            match night(seed, None) {
+            match simulate(seed, None) {
                 Ok(summary) => total += summary,
                 Err(violation) => {
                     eprintln!("\n{violation}");
@@ -55,39 +55,40 @@ pub fn all(night: Night) -> (u64, Summary) {
     let mut total = Summary::default();
     std::thread::scope(|scope| {
         let threads = std::thread::available_parallelism().map_or(1, usize::from);
-        let all: Vec<_> = (0..threads).map(|_| scope.spawn(nights)).collect();
-        all.into_iter().for_each(|one| total += one.join().expect("no night panics"));
+        let all: Vec<_> = (0..threads).map(|_| scope.spawn(worker)).collect();
+        all.into_iter().for_each(|one| total += one.join().expect("no run panics"));
     });
     let broken = broken.into_inner().expect("nobody panics while holding it");
     assert!(broken.is_empty(), "these seeds broke a promise: {broken:?}");
     (count, total)
 }
 
-/// Repeats the run of `RINGKEEPER_SEED`, or else of the first seed, and prints how it ended. `RUST_LOG` shows what the servers say.
-pub fn replay(night: Night) {
+/// Repeats the run of `RINGKEEPER_SEED`, or else of the first seed, and prints how it ended. `RUST_LOG` shows what the
+/// servers say.
+pub fn replay(simulate: Simulate) {
     let asked = number("RINGKEEPER_SEED");
     if asked.is_some() {
         let shown: Targets = std::env::var("RUST_LOG").unwrap_or_default().parse().expect("RUST_LOG is a filter");
         tracing_subscriber::registry().with(shown).with(tracing_subscriber::fmt::layer().without_time()).init();
     }
     let seed = asked.unwrap_or(1);
-    match night(seed, None) {
+    match simulate(seed, None) {
         Ok(summary) => println!("seed {seed} keeps every promise: {summary:?}"),
         Err(violation) => panic!("\n{violation}"),
     }
 }
 
-/// A seed is a night, to the last byte.
-pub fn are_repeatable(night: Night) {
+/// Checks that the same seed gives the same result.
+pub fn are_repeatable(simulate: Simulate) {
     for seed in 1..4 {
-        let nights = [(); 2].map(|()| night(seed, None).map_err(|violation| violation.what));
-        assert_eq!(nights[0], nights[1]);
+        let results = [(); 2].map(|()| simulate(seed, None).map_err(|violation| violation.what));
+        assert_eq!(results[0], results[1]);
     }
 }
 
-/// The first of 500 seeds that notices must say what was broken.
-pub fn notice(night: Night, sabotage: Sabotage, by: &[&str]) {
-    let found = (1..=500).find_map(|seed| night(seed, Some(sabotage)).err());
+/// Checks that one of 500 seeds notices the sabotage, and that its violation contains one of the texts `by`.
+pub fn notice(simulate: Simulate, sabotage: Sabotage, by: &[&str]) {
+    let found = (1..=500).find_map(|seed| simulate(seed, Some(sabotage)).err());
     let what = found.unwrap_or_else(|| panic!("{sabotage:?} went unnoticed for 500 seeds")).what;
     assert!(by.iter().any(|word| what.contains(word)), "{what}");
 }

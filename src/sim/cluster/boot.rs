@@ -5,17 +5,17 @@ use ringkeeper_machines::shard::Shard;
 use ringkeeper_state::tree::Tree;
 use ringkeeper_wire::base::Zxid;
 
-use super::super::disk::Disk;
 use super::Sabotage;
-use super::file_faults::Mishaps;
+use super::file_faults::FileFaultState;
 use super::machine::{Machine, Start};
-use super::member::{Fate, Server};
+use super::member::{PendingFaults, Server, Stop};
 use super::serving::Serving;
-use super::world::{Cluster, Happening, News};
+use super::world::{Cluster, MemberEvent, WorldEvent};
+use crate::disk::Disk;
 
 impl<M: Machine> Cluster<M> {
     pub(super) fn boot(&mut self, member: usize) -> Result<(), String> {
-        if self.members[member].server.is_some() || self.calm.away.contains(&member) {
+        if self.members[member].server.is_some() || self.liveness.away.contains(&member) {
             return Ok(());
         }
         let seed = self.rng.next();
@@ -28,19 +28,19 @@ impl<M: Machine> Cluster<M> {
         };
         self.show_room(member, &mut booted);
         let zxid = booted.zxid;
-        self.note(|| format!("member {member} boots at {zxid:#x}, {}", booted.story));
+        self.note(|| format!("member {member} boots at {zxid:#x}, {}", booted.report));
         let written = self.members[member].epochs.list_version;
         if let Some(version) = booted.machine.list_version().filter(|version| *version < written) {
             return Err(format!(
                 "member {member} comes back with list {version:#x}, it wrote {written:#x} (invariant 36)"
             ));
         }
-        self.members[member].mishaps.is_damaged = zxid < 0 && M::SPEAKS_ZAB;
+        self.members[member].file_faults.is_damaged = zxid < 0 && M::SPEAKS_ZAB;
         match zxid {
-            0.. => self.judge_belief(member, booted.machine.epochs())?,
-            _ => self.members[member].mishaps.unseen = None,
+            0.. => self.check_trusted_epochs(member, booted.machine.epochs())?,
+            _ => self.members[member].file_faults.unseen = None,
         }
-        self.judge_boot(member, zxid, booted.machine.tree())?;
+        self.check_boot(member, zxid, booted.machine.tree())?;
         let shards: Vec<Shard> = (0..self.plan.shard_count)
             .map(|shard| {
                 let tree = booted.machine.tree().replicate();
@@ -54,11 +54,11 @@ impl<M: Machine> Cluster<M> {
         let lists = this.epochs.lists.clone();
         this.votes = lists.as_ref().map_or(self.plan.votes[member], |it| !it.views.active.is_observer(it.own.id));
         this.server = Some(Server { lists, ..server });
-        (this.has_lived, this.dark, this.since) = (true, false, world);
-        self.ears.fault_until(self.now);
-        self.plan_member(member, 0, News::ReplicaTick);
+        (this.has_started, this.is_powered_off, this.since) = (true, false, world);
+        self.expiry.fault_until(self.now);
+        self.schedule_for_member(member, 0, MemberEvent::ReplicaTick);
         for shard in 0..usize::from(self.plan.shard_count) {
-            self.plan_member(member, 0, News::ShardTick { shard });
+            self.schedule_for_member(member, 0, MemberEvent::ShardTick { shard });
         }
         self.give_keys(member);
         self.give_identity(member);
@@ -66,7 +66,7 @@ impl<M: Machine> Cluster<M> {
         self.carry_out(member, booted.effects)
     }
 
-    /// What a member is started with. `disk`: its own, or what that could be.
+    /// The settings and files with which a member starts. `disk` is its own disk, or a changed copy.
     pub(super) fn start<'a>(&'a self, member: usize, disk: &'a Disk, seed: u64) -> Start<'a> {
         let this = &self.members[member];
         let mut settings = self.plan.replica_settings(member);
@@ -76,7 +76,7 @@ impl<M: Machine> Cluster<M> {
                 EmptyDisk::IsNew
             } else if self.plan.doubts_empty_disks {
                 EmptyDisk::MayBeNew
-            } else if this.lost && this.flip.is_none() && this.mishaps.unseen.is_none() {
+            } else if this.lost && this.flip.is_none() && this.file_faults.unseen.is_none() {
                 EmptyDisk::IsNotNew
             } else {
                 EmptyDisk::IsNew
@@ -92,11 +92,12 @@ impl<M: Machine> Cluster<M> {
         }
     }
 
-    /// What came back holds all that ever was on the disk, and nothing that was never written (invariants 31, 33).
-    fn judge_boot(&mut self, member: usize, zxid: i64, tree: &Tree) -> Result<(), String> {
+    /// Checks that the state after a boot has all that was on the disk, and nothing that was never written
+    /// (invariants 31, 33).
+    fn check_boot(&mut self, member: usize, zxid: i64, tree: &Tree) -> Result<(), String> {
         let this = &mut self.members[member];
         let floor = this.floor;
-        this.take_stock();
+        this.read_snapshot_heads();
         if this.floor > floor {
             // The snapshot of another history got its name at the moment of the power cut.
             let begins = this.disk.heads().filter(|head| head.floor.0 == this.floor).map(|head| head.zxid.0).min();
@@ -139,21 +140,21 @@ impl<M: Machine> Cluster<M> {
             None => {
                 return Err(format!("member {member} comes back at {zxid:#x}, which nobody proposed (invariant 20)"));
             }
-            Some(due) if due != digest => {
+            Some(expected) if expected != digest => {
                 return Err(format!(
-                    "member {member} comes back at {zxid:#x} with digest {digest}, due was {due} (invariants 2, 34)"
+                    "member {member} comes back at {zxid:#x} with digest {digest}, due was {expected} (invariants 2, 34)"
                 ));
             }
             Some(_) => {}
         }
         if zxid > this.durable {
-            this.mishaps.outdate_note();
+            this.file_faults.outdate_note();
         }
         (this.durable, this.logged) = (zxid, zxid);
-        if self.plan.is_alone() {
+        if self.plan.is_standalone() {
             self.history.forget_after(zxid);
             self.history.on_durable(member, zxid);
-            return self.judge_return(member, zxid, tree);
+            return self.check_standalone_boot(member, zxid, tree);
         }
         self.history.on_durable(member, zxid);
         Ok(())
@@ -161,9 +162,9 @@ impl<M: Machine> Cluster<M> {
 
     /// Cuts the power of a member. Chance decides which unsynced writes survive. The other members get no notice.
     pub(super) fn cut_power(&mut self, member: usize) -> Result<(), String> {
-        self.end_life(member, false);
-        let down = self.rng.between(1_000, 2 * self.plan.peace_us);
-        self.plan_in(down, Happening::Boot { member });
+        self.stop_member(member, Stop::PowerCut);
+        let down = self.rng.between(1_000, 2 * self.plan.fault_interval_us);
+        self.schedule_in(down, WorldEvent::Boot { member });
         Ok(())
     }
 
@@ -172,40 +173,42 @@ impl<M: Machine> Cluster<M> {
         if self.members[member].server.is_none() {
             return;
         }
-        self.end_life(member, true);
-        let down = self.rng.between(1_000, self.plan.peace_us);
-        self.plan_in(down, Happening::Boot { member });
+        self.stop_member(member, Stop::Kill);
+        let down = self.rng.between(1_000, self.plan.fault_interval_us);
+        self.schedule_in(down, WorldEvent::Boot { member });
     }
 
-    pub(super) fn end_life(&mut self, member: usize, loud: bool) {
-        self.ears.fault_until(self.now);
+    pub(super) fn stop_member(&mut self, member: usize, stop: Stop) {
+        self.expiry.fault_until(self.now);
         self.summary.crashes += 1;
         let this = &mut self.members[member];
-        this.fate = Fate {
-            stalled_until: this.fate.stalled_until,
-            impersonated_at: this.fate.impersonated_at,
-            ..Fate::default()
+        this.faults = PendingFaults {
+            stalled_until: this.faults.stalled_until,
+            impersonated_at: this.faults.impersonated_at,
+            ..PendingFaults::default()
         };
         this.server = None;
         this.life += 1;
-        this.dark = !loud;
+        this.is_powered_off = stop == Stop::PowerCut;
         this.told_epochs.clear();
         this.stretches.clear();
         this.early.clear();
         this.stale = false;
-        let story = this.disk.cut(&mut self.disk_dice);
-        this.epochs.cut(&mut self.disk_dice);
-        self.note(|| format!("member {member} {}: {story}", if loud { "is killed" } else { "loses power" }));
-        self.tell_lies(member);
-        self.fail_wires(member, loud);
-        self.fail_visits(member, loud);
+        let report = this.disk.cut(&mut self.disk_rng);
+        this.epochs.cut(&mut self.disk_rng);
+        self.note(|| {
+            format!("member {member} {}: {report}", if stop == Stop::Kill { "is killed" } else { "loses power" })
+        });
+        self.corrupt_disk(member);
+        self.fail_wires(member, stop);
+        self.fail_connections(member, stop);
     }
 
     /// Damages a byte of the log or of a snapshot. Returns whether there was one.
     pub(super) fn damage_disk(&mut self, member: usize) -> bool {
         let hides = self.is_sabotaged(Sabotage::HidesDamage);
         let this = &mut self.members[member];
-        let Some(flip) = this.disk.flip(&mut self.disk_dice) else { return false };
+        let Some(flip) = this.disk.flip(&mut self.disk_rng) else { return false };
         if hides {
             this.disk.forget_from(flip);
             this.epochs.notes = [None; 2];
@@ -223,7 +226,7 @@ impl<M: Machine> Cluster<M> {
         let this = &mut self.members[member];
         (this.disk, this.flip) = (Disk::default(), None);
         this.epochs.lose();
-        this.mishaps = Mishaps::default();
+        this.file_faults = FileFaultState::default();
         (this.lost, this.durable, this.logged, this.floor) = (true, 0, 0, 0);
     }
 }

@@ -1,6 +1,6 @@
 //! Checks that must hold at every moment: for a member's disk, its tree and its proposals.
 
-use ringkeeper_wire::base::{SessionId, Zxid};
+use ringkeeper_wire::base::{Epoch, SessionId, Zxid};
 use ringkeeper_wire::codec::txn::{self, Txn};
 
 use super::Sabotage;
@@ -21,7 +21,7 @@ impl<M: Machine> Cluster<M> {
                 self.history.on_durable(member, through);
             }
         }
-        self.look_at_disk(member)
+        self.check_disk(member)
     }
 
     /// A snapshot gets its name, unless a sabotage keeps the history that it should replace.
@@ -44,18 +44,18 @@ impl<M: Machine> Cluster<M> {
         self.note(|| format!("member {member}: snapshot of {zxid:#x} written"));
         // The floor is higher: from now on this is the member's history, and the earlier journal does not count.
         if M::SPEAKS_ZAB {
-            self.members[member].take_stock();
+            self.members[member].read_snapshot_heads();
             if replaces {
-                self.members[member].mishaps.is_damaged = false;
+                self.members[member].file_faults.is_damaged = false;
                 (self.members[member].durable, self.members[member].logged) = (zxid, zxid);
                 self.history.on_durable(member, zxid);
             }
         }
-        self.look_at_disk(member)
+        self.check_disk(member)
     }
 
     /// Invariant 24, for the data that a power cut at this moment would leave.
-    pub(super) fn look_at_disk(&mut self, member: usize) -> Result<(), String> {
+    pub(super) fn check_disk(&mut self, member: usize) -> Result<(), String> {
         if !self.history.has_leaders {
             return Ok(());
         }
@@ -66,10 +66,10 @@ impl<M: Machine> Cluster<M> {
                 "member {member}: epoch {current:#x} is current, accepted {accepted:?} (invariant 24)"
             ));
         }
-        let reign = self.history.reigns.get(&current);
+        let reign = self.history.reigns.get(&Epoch(current));
         // A history that no quorum has taken over may be lost: later leaders need not have it.
-        let due = reign.map_or(0, |reign| if reign.established { reign.history } else { reign.committed });
-        let has_history = self.history.holds(this.durable, due);
+        let expected = reign.map_or(0, |reign| if reign.established { reign.history } else { reign.committed });
+        let has_history = self.history.holds(this.durable, expected);
         if this.lost {
             // If the epoch began with an empty history, no data is missing. But this does not prove that the disk is
             // complete.
@@ -77,8 +77,8 @@ impl<M: Machine> Cluster<M> {
             return Ok(());
         }
         // While a member takes over a history, it logs the transactions before their epoch is current. Until then it
-        // may neither acknowledge them nor vote with them (`link_checker.rs` checks both), and a boot cuts them off. But
-        // transactions of an epoch that the member has not accepted are always wrong.
+        // may neither acknowledge them nor vote with them (`link_checker.rs` checks both), and a boot cuts them off.
+        // But transactions of an epoch that the member has not accepted are always wrong.
         let ahead = this.durable >> 32;
         if ahead > current && accepted.is_none_or(|accepted| accepted < ahead) {
             return Err(format!(
@@ -91,20 +91,20 @@ impl<M: Machine> Cluster<M> {
             return Err(format!(
                 "member {member}: epoch {current:#x} is current, but only {:#x} on the disk, not its history {:#x} \
                  (invariant 24)",
-                this.durable, due
+                this.durable, expected
             ));
         }
         Ok(())
     }
 
     /// If the disk of a leader hangs, another member must lead after a limited time (invariant 41).
-    pub(super) fn look_at_queue(&self, member: usize) -> Result<(), String> {
+    pub(super) fn check_stalled_leader(&self, member: usize) -> Result<(), String> {
         let this = &self.members[member];
         let Some(server) = &this.server else { return Ok(()) };
         // The member notices it only at its ticks, and by its own clock.
-        let patience_us = u64::from(self.plan.sync_limit) * self.plan.tick_ms as u64 * 1100 + 400_000;
+        let limit_us = u64::from(self.plan.sync_limit) * self.plan.tick_ms as u64 * 1100 + 400_000;
         let waits_us = self.now.saturating_sub(this.writes_since.max(server.replica_stopped_until()));
-        if server.machine.leads() && this.logged > this.durable && !this.stale && waits_us > patience_us {
+        if server.machine.leads() && this.logged > this.durable && !this.stale && waits_us > limit_us {
             return Err(format!(
                 "member {member} leads, and its disk has taken nothing for {waits_us} us (invariant 41)"
             ));
@@ -113,20 +113,20 @@ impl<M: Machine> Cluster<M> {
     }
 
     /// The tree of each member is the one that follows from the history (invariants 2, 22, 42).
-    pub(super) fn look_at_state(&mut self, member: usize) -> Result<(), String> {
+    pub(super) fn check_state(&mut self, member: usize) -> Result<(), String> {
         let Some(server) = self.members[member].server.as_ref().filter(|_| M::SPEAKS_ZAB) else { return Ok(()) };
         let Some(applied) = server.machine.applied() else { return Ok(()) };
-        let told = server.machine.tree().digest();
+        let actual = server.machine.tree().digest();
         match self.history.digest(applied) {
-            Some(due) if due != told => Err(format!(
-                "member {member}: the digest at {applied:#x} is {told}, due was {due} (invariants 2, 22, 42)"
+            Some(expected) if expected != actual => Err(format!(
+                "member {member}: the digest at {applied:#x} is {actual}, due was {expected} (invariants 2, 22, 42)"
             )),
-            _ => self.look_at_owners(member, applied),
+            _ => self.check_ephemeral_owners(member, applied),
         }
     }
 
     /// Every ephemeral has a session (invariants 16, 17). Checked only where the model has the same state.
-    fn look_at_owners(&self, member: usize, applied: i64) -> Result<(), String> {
+    fn check_ephemeral_owners(&self, member: usize, applied: i64) -> Result<(), String> {
         let place = self.history.place(applied);
         if place != self.history.committed() || !self.summary.steps.is_multiple_of(16) {
             return Ok(());
@@ -147,11 +147,11 @@ impl<M: Machine> Cluster<M> {
     }
 
     /// A leader proposes a new transaction.
-    pub(super) fn judge_proposal(&mut self, leader: usize, body: &[u8]) -> Result<(), String> {
+    pub(super) fn check_proposal(&mut self, leader: usize, body: &[u8]) -> Result<(), String> {
         let entry = txn::decode(body).map_err(|error| error.to_string())?;
         if let Txn::Reconfig { .. } = entry.txn {
             self.note(|| format!("member {leader} proposes a list at {}", entry.header.zxid));
-            self.take_aim(leader);
+            self.target_fault(leader);
         }
         if self.plan.local_sessions && matches!(entry.txn, Txn::CreateSession { .. }) {
             self.history.commits.upgrading.insert(entry.header.session.0);
@@ -162,14 +162,14 @@ impl<M: Machine> Cluster<M> {
             let session = entry.header.session.0;
             self.note(|| format!("member {leader}: session {session:#x} expires"));
             self.summary.expired += 1;
-            if self.plan.is_alone() {
-                return self.silence.judge_end(session, self.now);
+            if self.plan.is_standalone() {
+                return self.standalone_expiry.check_expiry(session, self.now);
             }
             if self.network.is_troubled() {
-                self.ears.fault_until(self.now);
+                self.expiry.fault_until(self.now);
             }
-            let since = self.history.reigns.get(&entry.header.zxid.epoch()).map_or(0, |reign| reign.since);
-            self.ears.judge(session, leader, since.max(self.members[leader].since), self.now)?;
+            let since = self.history.reigns.get(&Epoch::of(entry.header.zxid)).map_or(0, |reign| reign.since);
+            self.expiry.check_expiry(session, leader, since.max(self.members[leader].since), self.now)?;
         }
         Ok(())
     }

@@ -3,68 +3,70 @@
 
 use ringkeeper_machines::shard::{self, SecureNews};
 
-use super::super::client::{Learned, State};
-use super::super::client_checker::{Asked, Line, Phase};
-use super::super::commit::Sent;
-use super::super::net::{Link, pieces};
-use super::super::protocol::{Hello, Op};
-use super::super::workload;
 use super::lasting_faults::WRITER;
 use super::leases::Belief;
 use super::machine::Machine;
-use super::world::{Cluster, Happening, Visit};
+use super::world::{Cluster, Connection, WorldEvent};
+use crate::client::{ClientState, ReadOutcome};
+use crate::client_checker::{Asked, ClientChecker, ConnPhase};
+use crate::commit::{Moment, Sent};
+use crate::net::{Link, pieces};
+use crate::protocol::{Hello, Op};
+use crate::workload;
 
 impl<M: Machine> Cluster<M> {
     /// Lets a client act.
     pub(super) fn act(&mut self, number: usize) -> Result<(), String> {
-        if self.calm.stopped {
+        if self.liveness.stopped {
             return Ok(());
         }
         let think = self.plan.think_us;
         let mut pause = 1 + self.clients[number].rng.below(2 * think);
         match self.clients[number].state {
-            State::Down => {
-                if !self.calm.is_on() && self.clients[number].rng.chance(20) {
+            ClientState::Down => {
+                if !self.liveness.is_on() && self.clients[number].rng.chance(20) {
                     self.clients[number].forget();
                 }
                 self.connect(number)?;
-                if self.calm.sick != 0 {
-                    pause += 100_000; // A sick member may turn it away for ever.
+                if self.liveness.failed != 0 {
+                    pause += 100_000; // A faulty member may refuse it for ever.
                 }
             }
-            State::Greeting => {
+            ClientState::Handshake => {
                 // No client waits for ever. Without a leader it may wait long.
                 if self.clients[number].rng.chance(30) {
                     self.leave(number);
                 }
             }
-            State::Up => pause = self.act_up(number, pause)?,
+            ClientState::Up => pause = self.act_up(number, pause)?,
         }
-        self.plan_in(pause, Happening::Act { client: number });
+        self.schedule_in(pause, WorldEvent::Act { client: number });
         Ok(())
     }
 
     fn act_up(&mut self, number: usize, pause: u64) -> Result<u64, String> {
         let timeout_us = self.clients[number].timeout_ms as u64 * 1000;
-        let visit = self.clients[number].link.and_then(|link| self.visits.get(&link));
-        let severed = visit.is_none_or(|visit| visit.link.severed);
+        let connection = self.clients[number].link.and_then(|link| self.connections.get(&link));
+        let severed = connection.is_none_or(|connection| connection.link.severed);
         let client = &mut self.clients[number];
-        if client.closing && !self.calm.is_on() {
+        if client.closing && !self.liveness.is_on() {
             return Ok(pause);
         }
-        if self.calm.is_on() {
-            // What is never answered is given up, as a library would after its timeout.
-            let oldest = visit.and_then(|visit| visit.link.line.asked.front()).map_or(self.now, |asked| asked.at);
-            // A new epoch may take longer than the shortest sessions last. A server alone has no excuse.
-            let is_alone = self.plan.is_alone();
-            let patience_us = if self.calm.busy || is_alone { timeout_us.max(5_000_000) } else { timeout_us };
-            if is_alone && !severed && oldest.max(self.calm.began.unwrap_or(0)) + patience_us < self.now {
+        if self.liveness.is_on() {
+            // The client gives up on an unanswered request after its timeout, as a library does.
+            let oldest = connection
+                .and_then(|connection| connection.link.checker.asked.front())
+                .map_or(self.now, |asked| asked.at);
+            // A new epoch may take longer than the shortest sessions last. A standalone server has no excuse.
+            let is_standalone = self.plan.is_standalone();
+            let limit_us = if self.liveness.busy || is_standalone { timeout_us.max(5_000_000) } else { timeout_us };
+            if is_standalone && !severed && oldest.max(self.liveness.began.unwrap_or(0)) + limit_us < self.now {
                 return Err(format!("client {number} is never answered: {:?} (invariant 5)", client.asked.front()));
             }
-            if severed || oldest + patience_us < self.now {
-                self.calm.unserved += u64::from(!severed);
+            if severed || oldest + limit_us < self.now {
+                self.liveness.unserved += u64::from(!severed);
                 self.leave(number);
-            } else if self.calm.busy {
+            } else if self.liveness.busy {
                 let write = Op::SetData { path: "/".into(), data: None, version: -1 };
                 let read = Op::GetData { path: "/".into(), watch: true };
                 let is_full = self.clients[number].asked.len() >= 10;
@@ -72,7 +74,7 @@ impl<M: Machine> Cluster<M> {
                 return Ok(pause);
             } else if self.clients[number].asked.is_empty() && !self.clients[number].closing {
                 let write = Op::SetData { path: "/".into(), data: None, version: -1 };
-                self.ask(number, if self.calm.idle { vec![Op::Ping] } else { vec![write, Op::Ping] });
+                self.ask(number, if self.liveness.idle { vec![Op::Ping] } else { vec![write, Op::Ping] });
             }
             return Ok(timeout_us / 4);
         }
@@ -107,7 +109,7 @@ impl<M: Machine> Cluster<M> {
     }
 
     pub(super) fn connect(&mut self, number: usize) -> Result<(), String> {
-        let shunned = if number == WRITER { self.calm.sick } else { 0 };
+        let shunned = if number == WRITER { self.liveness.failed } else { 0 };
         let up: Vec<usize> = (0..self.members.len()).filter(|it| self.is_open(*it) && shunned & 1 << it == 0).collect();
         if up.is_empty() {
             return Ok(());
@@ -116,11 +118,11 @@ impl<M: Machine> Cluster<M> {
         let ticks = self.clients[number].rng.between(0, 25) as i32;
         let hello = self.clients[number].hello(ticks * self.plan.tick_ms / 2);
         let address = self.clients[number].address.clone();
-        let link = self.open_visit(Some(number), &address, member, hello.clone())?;
+        let link = self.open_connection(Some(number), &address, member, hello.clone())?;
         self.clients[number].link = Some(link);
         if hello.session != 0 {
             self.history.commits.came_back.insert(hello.session);
-            self.ears.on_timeout(hello.session, hello.timeout_ms.max(self.plan.tick_ms * 2), false);
+            self.expiry.on_timeout_asked(hello.session, hello.timeout_ms.max(self.plan.tick_ms * 2));
             let before = self.homes[number].replace(member);
             self.summary.moves += u64::from(before.is_some_and(|before| before != member));
         } else {
@@ -143,13 +145,13 @@ impl<M: Machine> Cluster<M> {
         Ok(())
     }
 
-    /// Whether its clients' port is listened to.
+    /// Whether the member listens on its client port.
     pub(super) fn is_open(&self, member: usize) -> bool {
         self.members[member].server.as_ref().is_some_and(|server| server.machine.may_serve())
     }
 
-    /// A connection to a member; without a client, it is a stranger's.
-    pub(super) fn open_visit(
+    /// Opens a connection to a member. Without a client it is a hostile one.
+    pub(super) fn open_connection(
         &mut self,
         client: Option<usize>,
         address: &str,
@@ -158,7 +160,7 @@ impl<M: Machine> Cluster<M> {
     ) -> Result<u64, String> {
         let shard = self.rng.index(usize::from(self.plan.shard_count));
         // Every turn of a shard goes through all connections, so old ones are removed.
-        self.visits.retain(|_, visit| visit.link.at_client || visit.link.at_server);
+        self.connections.retain(|_, connection| connection.link.at_client || connection.link.at_server);
         let id = self.next_link;
         let peer = format!("{address}:{}", 1024 + id % 60_000).parse().map_err(|error| format!("{error}"))?;
         let now = self.members[member].clock.now(self.now);
@@ -169,16 +171,16 @@ impl<M: Machine> Cluster<M> {
             return Err("a connection had effects before it said a word".into());
         }
         self.next_link += 1;
-        let mut line = Line::new(shard as u16, conn, hello, address, client.is_none());
-        line.committed_at_hello = self.history.committed();
+        let mut checker = ClientChecker::new(shard as u16, conn, hello, address, client.is_none());
+        checker.committed_at_hello = self.history.committed();
         let is_secure = client.is_some() && self.plan.secure && self.rng.chance(500);
-        let records = is_secure.then(Box::default);
-        let (link, belief) = (Link::new(client, line), Belief::new(self.now));
-        self.visits.insert(id, Visit { member, link, belief, heard: Vec::new(), touches: false, records });
+        let tls = is_secure.then(Box::default);
+        let (link, belief) = (Link::new(client, checker), Belief::new(self.now));
+        self.connections.insert(id, Connection { member, link, belief, partial: Vec::new(), touches: false, tls });
         Ok(id)
     }
 
-    /// Sends requests, and tells the witness about them.
+    /// Sends requests, and tells the checker about them.
     pub(super) fn ask(&mut self, number: usize, ops: Vec<Op>) {
         let Some(id) = self.clients[number].link else { return };
         let mut bytes = Vec::new();
@@ -188,15 +190,17 @@ impl<M: Machine> Cluster<M> {
             bytes.extend(op.frame(xid));
             let client = &mut self.clients[number];
             if op.is_write() {
-                self.history.commits.sent.insert(
-                    (client.session, xid),
-                    Sent { op: op.clone(), ids: client.ids.clone(), link: id, early: client.state == State::Greeting },
-                );
+                let moment =
+                    if client.state == ClientState::Handshake { Moment::BeforeGrant } else { Moment::AfterGrant };
+                self.history
+                    .commits
+                    .sent
+                    .insert((client.session, xid), Sent { op: op.clone(), ids: client.ids.clone(), link: id, moment });
             }
             let alone = client.rng.chance(300);
-            if let Some(visit) = self.visits.get_mut(&id) {
-                let floor_here = self.members[visit.member].server.as_ref().map_or(0, |server| server.shown);
-                visit.link.line.asked.push_back(Asked { xid, op, floor: self.shown, floor_here, at: self.now });
+            if let Some(connection) = self.connections.get_mut(&id) {
+                let floor_here = self.members[connection.member].server.as_ref().map_or(0, |server| server.shown);
+                connection.link.checker.asked.push_back(Asked { xid, op, floor: self.shown, floor_here, at: self.now });
             }
             if alone {
                 let sent = std::mem::take(&mut bytes);
@@ -209,64 +213,66 @@ impl<M: Machine> Cluster<M> {
     }
 
     pub(super) fn send(&mut self, id: u64, bytes: Vec<u8>) {
-        let Some(Visit { link, records, .. }) = self.visits.get_mut(&id) else { return };
+        let Some(Connection { link, tls, .. }) = self.connections.get_mut(&id) else { return };
         if link.severed || !link.at_client {
             return;
         }
-        let bytes = match records {
-            Some(records) => records.leave_client(&bytes),
+        let bytes = match tls {
+            Some(tls) => tls.leave_client(&bytes),
             None => bytes,
         };
         if bytes.is_empty() {
             return;
         }
-        for bytes in pieces(&bytes, &mut self.net_dice) {
-            let at = link.arrive_at_server(self.now, &mut self.net_dice, self.plan.net_delay_us);
-            self.planned += 1;
-            self.queue.insert((at.max(self.now), self.planned), Happening::AtServer { link: id, bytes });
+        for bytes in pieces(&bytes, &mut self.net_rng) {
+            let at = link.arrive_at_server(self.now, &mut self.net_rng, self.plan.net_delay_us);
+            self.scheduled_count += 1;
+            self.queue.insert((at.max(self.now), self.scheduled_count), WorldEvent::AtServer { link: id, bytes });
         }
     }
 
     pub(super) fn at_server(&mut self, id: u64, bytes: &[u8]) -> Result<(), String> {
-        let Some(Visit { member, link, heard, touches, records, .. }) = self.visits.get_mut(&id) else { return Ok(()) };
+        let Some(Connection { member, link, partial, touches, tls, .. }) = self.connections.get_mut(&id) else {
+            return Ok(());
+        };
         let Some(server) = &mut self.members[*member].server else { return Ok(()) };
         if !link.at_server || link.severed {
             return Ok(());
         }
         let mut plain = Vec::new();
-        let bytes = match records {
+        let bytes = match tls {
             None => bytes,
-            Some(records) if !records.is_open() => {
-                let stopped = server.stopped_until[usize::from(link.line.shard)];
+            Some(tls) if !tls.is_open() => {
+                let stopped = server.stopped_until[usize::from(link.checker.shard)];
                 if stopped > self.now {
-                    self.plan_at(stopped, Happening::AtServer { link: id, bytes: bytes.to_vec() });
+                    self.schedule_at(stopped, WorldEvent::AtServer { link: id, bytes: bytes.to_vec() });
                     return Ok(());
                 }
-                records.reach_server(bytes);
-                return if records.is_open() { self.greeted(id) } else { Ok(()) };
+                tls.reach_server(bytes);
+                return if tls.is_open() { self.on_client_hello(id) } else { Ok(()) };
             }
-            Some(records) => {
-                plain.extend(records.reach_server(bytes));
+            Some(tls) => {
+                plain.extend(tls.reach_server(bytes));
                 &plain[..]
             }
         };
         let is_read_next =
-            link.inbox.is_empty() && server.shards[usize::from(link.line.shard)].wants_input(link.line.conn);
+            link.inbox.is_empty() && server.shards[usize::from(link.checker.shard)].wants_input(link.checker.conn);
         link.inbox.extend_from_slice(bytes);
-        if ends_a_request(heard, bytes) {
+        if ends_a_request(partial, bytes) {
             *touches = true;
             let is_current = link.client.is_some_and(|client| self.clients[client].link == Some(id));
-            if is_read_next && is_current && link.line.phase == Phase::Live {
-                self.silence.on_request(link.line.session, self.now);
+            if is_read_next && is_current && link.checker.phase == ConnPhase::Live {
+                self.standalone_expiry.on_request(link.checker.session, self.now);
             }
         }
         self.read_socket(id)
     }
 
-    /// The server has heard a client's greeting, and has one for it.
-    fn greeted(&mut self, id: u64) -> Result<(), String> {
-        let Some(Visit { member, link, .. }) = self.visits.get(&id) else { return Ok(()) };
-        let (member, shard, conn) = (*member, usize::from(link.line.shard), link.line.conn);
+    /// The server has received a ClientHello, and answers it.
+    fn on_client_hello(&mut self, id: u64) -> Result<(), String> {
+        let Some(Connection { member, link, .. }) = self.connections.get(&id) else { return Ok(()) };
+        let (member, shard, conn) = (*member, usize::from(link.checker.shard), link.checker.conn);
         for news in [SecureNews::Greeted, SecureNews::Open { client: None }] {
             self.shard_turn(member, shard, |machine, now, out| machine.on_secure(conn, news, now, out))?;
         }
@@ -274,26 +280,29 @@ impl<M: Machine> Cluster<M> {
     }
 
     pub(super) fn end_at_server(&mut self, id: u64) -> Result<(), String> {
-        let Some(visit) = self.visits.get_mut(&id).filter(|visit| visit.link.at_server) else { return Ok(()) };
-        visit.link.inbox_ended = true;
+        let Some(connection) = self.connections.get_mut(&id).filter(|connection| connection.link.at_server) else {
+            return Ok(());
+        };
+        connection.link.inbox_ended = true;
         self.read_socket(id)
     }
 
     /// Lets the shard read the bytes that have arrived, if it wants to and is not stopped.
     pub(super) fn read_socket(&mut self, id: u64) -> Result<(), String> {
         let now = self.now;
-        let Some(Visit { member, link, .. }) = self.visits.get_mut(&id) else { return Ok(()) };
+        let Some(Connection { member, link, .. }) = self.connections.get_mut(&id) else { return Ok(()) };
         let member = *member;
         let Some(server) = self.members[member].server.as_mut().filter(|_| link.at_server) else { return Ok(()) };
-        let (shard, conn) = (usize::from(link.line.shard), link.line.conn);
+        let (shard, conn) = (usize::from(link.checker.shard), link.checker.conn);
         let stopped = server.stopped_until[shard];
         if stopped > now {
-            self.plan_at(stopped, Happening::Readable { link: id });
+            self.schedule_at(stopped, WorldEvent::Readable { link: id });
             return Ok(());
         }
         if !link.inbox.is_empty() && server.shards[shard].wants_input(conn) {
-            self.hear_replica(member, shard)?;
-            let Some(Visit { link, touches, .. }) = self.visits.get_mut(&id).filter(|visit| visit.link.at_server)
+            self.drain_mailbox(member, shard)?;
+            let Some(Connection { link, touches, .. }) =
+                self.connections.get_mut(&id).filter(|connection| connection.link.at_server)
             else {
                 return Ok(());
             };
@@ -301,23 +310,27 @@ impl<M: Machine> Cluster<M> {
             let touches = std::mem::take(touches);
             let current = link.client.is_some_and(|client| self.clients[client].link == Some(id));
             // An auth or a part of a frame does not keep the session alive. Only bytes that surely do so count.
-            let is_live = matches!(link.line.phase, Phase::Live) && link.line.session != 0;
-            let heard = (is_live && current && touches).then_some(link.line.session);
-            self.silence.on_read(link.line.session, now);
-            // It takes the session over, however late it is heard, and whether or not the client waits for it.
-            if let Phase::Greeting(hello) = &link.line.phase
+            let is_live = matches!(link.checker.phase, ConnPhase::Live) && link.checker.session != 0;
+            let touched = (is_live && current && touches).then_some(link.checker.session);
+            self.standalone_expiry.on_read(link.checker.session, now);
+            // A handshake takes the session over, however late it is read, and whether or not the client waits for it.
+            if let ConnPhase::Handshake(hello) = &link.checker.phase
                 && hello.session != 0
             {
-                self.silence.on_read(hello.session, now);
+                self.standalone_expiry.on_read(hello.session, now);
                 // A member refuses a client that has seen a later epoch, and keeps the session's old timeout.
                 if hello.last_zxid_seen >> 32 <= self.members[member].epochs.accepted.unwrap_or(0) {
-                    self.ears.on_hello(hello.session, member, hello.timeout_ms.max(self.plan.tick_ms * 2), now);
+                    self.expiry.on_hello(hello.session, member, hello.timeout_ms.max(self.plan.tick_ms * 2), now);
                 }
             }
             self.shard_turn(member, shard, |machine, now, out| machine.on_bytes(conn, &bytes, now, out))?;
-            // A member hangs up on a client that speaks too late for its lease, and that one has to shake hands anew.
-            let is_open = self.visits.get(&id).is_some_and(|visit| visit.link.at_server && !visit.link.closing);
-            heard.filter(|_| is_open).into_iter().for_each(|session| self.ears.on_server(session, member, now));
+            // A member closes the connection if a request comes too late for the lease. The client then needs a new
+            // handshake.
+            let is_open = self
+                .connections
+                .get(&id)
+                .is_some_and(|connection| connection.link.at_server && !connection.link.closing);
+            touched.filter(|_| is_open).into_iter().for_each(|session| self.expiry.on_server(session, member, now));
             return Ok(());
         }
         if link.inbox_ended && link.inbox.is_empty() {
@@ -328,7 +341,7 @@ impl<M: Machine> Cluster<M> {
     }
 
     pub(super) fn at_client(&mut self, id: u64, bytes: &[u8]) -> Result<(), String> {
-        let Some(Visit { link, records, .. }) = self.visits.get_mut(&id) else { return Ok(()) };
+        let Some(Connection { link, tls, .. }) = self.connections.get_mut(&id) else { return Ok(()) };
         if !link.at_client || link.severed {
             return Ok(());
         }
@@ -347,13 +360,13 @@ impl<M: Machine> Cluster<M> {
         if client.link != Some(id) {
             return Ok(());
         }
-        let (bytes, waited) = match records {
-            Some(records) => records.reach_client(&bytes),
+        let (bytes, waited) = match tls {
+            Some(tls) => tls.reach_client(&bytes),
             None => (bytes, Vec::new()),
         };
         match client.read(&bytes) {
-            Learned::Nothing | Learned::Granted => {}
-            Learned::Refused | Learned::Closed => {
+            ReadOutcome::Nothing | ReadOutcome::Granted => {}
+            ReadOutcome::Refused | ReadOutcome::Closed => {
                 client.forget();
                 self.leave(number);
             }
@@ -365,10 +378,12 @@ impl<M: Machine> Cluster<M> {
     }
 
     pub(super) fn end_at_client(&mut self, id: u64) {
-        let Some(visit) = self.visits.get_mut(&id).filter(|visit| !visit.link.severed) else { return };
-        visit.link.at_client = false;
+        let Some(connection) = self.connections.get_mut(&id).filter(|connection| !connection.link.severed) else {
+            return;
+        };
+        connection.link.at_client = false;
         let current = |number: &usize| self.clients[*number].link == Some(id);
-        if let Some(number) = visit.link.client.filter(current) {
+        if let Some(number) = connection.link.client.filter(current) {
             self.clients[number].down();
         }
     }
@@ -377,11 +392,11 @@ impl<M: Machine> Cluster<M> {
     pub(super) fn leave(&mut self, number: usize) {
         let Some(id) = self.clients[number].link else { return };
         self.clients[number].down();
-        let Some(Visit { link, .. }) = self.visits.get_mut(&id) else { return };
+        let Some(Connection { link, .. }) = self.connections.get_mut(&id) else { return };
         link.at_client = false;
         if !link.severed {
-            let at = link.arrive_at_server(self.now, &mut self.net_dice, self.plan.net_delay_us);
-            self.plan_at(at, Happening::EndAtServer { link: id });
+            let at = link.arrive_at_server(self.now, &mut self.net_rng, self.plan.net_delay_us);
+            self.schedule_at(at, WorldEvent::EndAtServer { link: id });
         }
     }
 }

@@ -1,27 +1,27 @@
-//! Disks that lie to a server which has nobody to ask: it notices and refuses to start, or it comes back with all that it had
+//! Corrupt disks of a standalone server. The server must notice and refuse to start, or come back with all that it had
 //! (invariants 33 to 35). Members of an ensemble are healed by the others (`boot`).
 
 use ringkeeper_state::tree::Tree;
 use ringkeeper_wire::base::Zxid;
 
-use super::super::disk::Flip;
 use super::machine::Machine;
-use super::world::{Cluster, Happening};
+use super::world::{Cluster, WorldEvent};
+use crate::disk::Flip;
 
 impl<M: Machine> Cluster<M> {
-    /// Bytes change while the power is off.
-    pub(super) fn tell_lies(&mut self, member: usize) {
-        if !self.plan.lies || self.calm.is_on() {
+    /// Corrupts bytes while the power is off.
+    pub(super) fn corrupt_disk(&mut self, member: usize) {
+        if !self.plan.corrupt_bytes || self.liveness.is_on() {
             return;
         }
-        if self.disk_dice.chance(300) {
+        if self.disk_rng.chance(300) {
             return self.spoil_snapshots(member);
         }
         let this = &mut self.members[member];
-        if self.disk_dice.chance(400)
-            && let Some(flip) = this.disk.flip(&mut self.disk_dice)
+        if self.disk_rng.chance(400)
+            && let Some(flip) = this.disk.flip(&mut self.disk_rng)
         {
-            this.lies.push(flip);
+            this.corruptions.push(flip);
             self.note(|| format!("a byte lies: {flip:?}"));
         }
     }
@@ -30,12 +30,12 @@ impl<M: Machine> Cluster<M> {
     fn spoil_snapshots(&mut self, member: usize) {
         let this = &mut self.members[member];
         let snapshots = this.disk.snapshot_zxids();
-        let count = self.disk_dice.index(snapshots.len().max(1));
+        let count = self.disk_rng.index(snapshots.len().max(1));
         if count == 0 {
             return;
         }
         let flips: Vec<Flip> =
-            snapshots[..count].iter().map(|zxid| this.disk.flip_snapshot(zxid.0, &mut self.disk_dice)).collect();
+            snapshots[..count].iter().map(|zxid| this.disk.flip_snapshot(zxid.0, &mut self.disk_rng)).collect();
         let this = &self.members[member];
         let booted = M::boot(&self.start(member, &this.disk, 1), this.clock.now(self.now));
         if booted.is_ok_and(|booted| booted.zxid >= this.durable) {
@@ -45,39 +45,39 @@ impl<M: Machine> Cluster<M> {
         }
     }
 
-    /// The server refuses to start. If there is a reason, its operator puts the disk right and starts it again.
+    /// The server refuses to start. If there is a reason, its operator repairs the disk and starts it again.
     pub(super) fn refused(&mut self, member: usize, error: &str) -> Result<(), String> {
-        if self.members[member].lies.is_empty() {
+        if self.members[member].corruptions.is_empty() {
             return Err(format!("member {member}: boot refused without a reason: {error} (invariants 33, 35)"));
         }
         self.summary.refused_boots += 1;
         self.note(|| format!("boot refused: {error}"));
-        self.put_right(member);
-        self.plan_in(1_000, Happening::Boot { member });
+        self.repair_disk(member);
+        self.schedule_in(1_000, WorldEvent::Boot { member });
         Ok(())
     }
 
-    fn put_right(&mut self, member: usize) {
+    fn repair_disk(&mut self, member: usize) {
         let this = &mut self.members[member];
-        std::mem::take(&mut this.lies).into_iter().for_each(|flip| this.disk.toggle(flip));
+        std::mem::take(&mut this.corruptions).into_iter().for_each(|flip| this.disk.toggle(flip));
     }
 
-    /// A lone server is back. Whatever is on its disk is committed, whether anybody was told or not.
-    pub(super) fn judge_return(&mut self, member: usize, zxid: i64, tree: &Tree) -> Result<(), String> {
+    /// Checks a standalone server after a boot. Everything on its disk is committed, whether a client was told or not.
+    pub(super) fn check_standalone_boot(&mut self, member: usize, zxid: i64, tree: &Tree) -> Result<(), String> {
         let expired = self.history.on_claim("the server that is back", zxid)?;
         self.ended(expired)?;
         let model = &self.history.commits.model;
         model.describes(tree, zxid).map_err(|why| format!("back at {zxid:#x}: {why} (invariants 2, 34)"))?;
-        if self.members[member].lies.is_empty() && self.rng.chance(200) {
+        if self.members[member].corruptions.is_empty() && self.rng.chance(200) {
             self.boot_from_older(member, zxid)?;
         }
-        // Noticed or not: it was survived, and is put right.
-        self.put_right(member);
-        self.silence.begin(self.history.commits.model.sessions_at(i64::MAX), self.now);
+        // The server has survived the corruption, whether it noticed or not. The bytes are repaired.
+        self.repair_disk(member);
+        self.standalone_expiry.begin(self.history.commits.model.sessions_at(i64::MAX), self.now);
         Ok(())
     }
 
-    /// The snapshot before the newest, and the longer journal behind it, tell the same story.
+    /// Checks that the snapshot before the newest, with the longer journal behind it, gives the same state.
     fn boot_from_older(&self, member: usize, zxid: i64) -> Result<(), String> {
         let this = &self.members[member];
         let snapshots = this.disk.snapshot_zxids();

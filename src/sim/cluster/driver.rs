@@ -2,62 +2,62 @@
 //! mailboxes. The power may be cut after every effect.
 
 use ringkeeper_machines::replica;
-use ringkeeper_machines::replica::{EpochFile, PeerEffect, PeerNews, Reload, Rereading};
+use ringkeeper_machines::replica::{EpochFile, PeerEffect, PeerNews, Reload, Rereading, Stretch, StretchEffect};
 use ringkeeper_state::journal::{Batch, DiskEffect, DiskNews};
 use ringkeeper_state::mail::{ToReplica, ToShard};
-use ringkeeper_wire::base::{Now, ShardId};
+use ringkeeper_wire::base::{LinkId, Now, ShardId};
 use ringkeeper_wire::codec::txn;
 
-use super::super::disk::{Preparing, records};
 use super::Sabotage;
 use super::machine::{Machine, MemberMedia};
 use super::member::Member;
-use super::world::{Cluster, Happening, News};
+use super::world::{Cluster, MemberEvent, WorldEvent};
+use crate::disk::{Preparing, records};
 
 impl<M: Machine> Cluster<M> {
-    pub(super) fn happen_in_member(&mut self, member: usize, life: u32, news: News) -> Result<(), String> {
+    pub(super) fn dispatch_to_member(&mut self, member: usize, life: u32, news: MemberEvent) -> Result<(), String> {
         let this = &self.members[member];
         let Some(server) = this.server.as_ref().filter(|_| this.life == life) else { return Ok(()) };
         let stopped = match &news {
-            News::MailAtShard { shard } | News::ShardTick { shard } | News::ShardGoesOn { shard } => {
-                server.stopped_until[*shard]
-            }
-            News::DiskLands => 0,
+            MemberEvent::MailAtShard { shard }
+            | MemberEvent::ShardTick { shard }
+            | MemberEvent::ShardGoesOn { shard } => server.stopped_until[*shard],
+            MemberEvent::DiskLands => 0,
             _ => server.replica_stopped_until(),
         };
         if stopped > self.now {
-            self.plan_at(stopped, Happening::Member { member, life, news });
+            self.schedule_at(stopped, WorldEvent::Member { member, life, news });
             return Ok(());
         }
         match news {
-            News::MailAtShard { shard } => self.mail_at_shard(member, shard),
-            News::ShardTick { shard } => self.shard_tick(member, shard),
-            News::ShardGoesOn { shard } => {
+            MemberEvent::MailAtShard { shard } => self.mail_at_shard(member, shard),
+            MemberEvent::ShardTick { shard } => self.shard_tick(member, shard),
+            MemberEvent::ShardGoesOn { shard } => {
                 self.members[member].server.as_mut().map(|server| server.goes_on.remove(&shard));
                 self.shard_turn(member, shard, |machine, now, out| machine.on_turn_end(now, out))
             }
-            News::MailAtReplica { shard } => self.mail_at_replica(member, shard),
-            News::ReplicaTick => {
+            MemberEvent::MailAtReplica { shard } => self.mail_at_replica(member, shard),
+            MemberEvent::ReplicaTick => {
                 let late = self.rng.below(2_000);
-                self.plan_member(member, replica::Replica::TICK_MS * 1000 + late, News::ReplicaTick);
+                self.schedule_for_member(member, replica::Replica::TICK_MS * 1000 + late, MemberEvent::ReplicaTick);
                 self.replica_turn(member, |machine, now, out| machine.on_tick(now, out))?;
-                self.look_at_queue(member)?;
-                if self.plan.is_alone() && self.is_open(member) {
-                    self.silence.judge_living(self.plan.tick_ms, self.now)?;
+                self.check_stalled_leader(member)?;
+                if self.plan.is_standalone() && self.is_open(member) {
+                    self.standalone_expiry.check_overdue(self.plan.tick_ms, self.now)?;
                 }
-                self.judge_silence(member)?;
+                self.check_quorum_contact(member)?;
                 self.keep_leaving(member)
             }
-            News::Disk(news) => self.disk_says(member, news),
-            News::DiskLands => self.disk_lands(member),
-            News::Rereads(order) => self.reread(member, &order),
-            News::StretchSteps(link) => self.stretch_steps(member, link),
-            News::Measures => self.measure_room(member),
-            News::Room(news) => self.tell_of_room(member, news),
-            News::EpochLands if self.has_no_room_for_epochs(member) => self.try_epoch_again(member),
-            News::EpochLands => match self.members[member].epochs.land()? {
+            MemberEvent::Disk(news) => self.on_disk_news(member, news),
+            MemberEvent::DiskLands => self.disk_lands(member),
+            MemberEvent::Rereads(order) => self.reread(member, &order),
+            MemberEvent::StretchSteps(link) => self.stretch_steps(member, link),
+            MemberEvent::Measures => self.measure_room(member),
+            MemberEvent::Room(news) => self.tell_of_room(member, news),
+            MemberEvent::EpochLands if self.has_no_room_for_epochs(member) => self.try_epoch_again(member),
+            MemberEvent::EpochLands => match self.members[member].epochs.land()? {
                 Some(news) => {
-                    self.look_at_disk(member)?;
+                    self.check_disk(member)?;
                     match news {
                         PeerNews::EpochWritten { .. } if self.is_sabotaged(Sabotage::EpochBeforeDisk) => Ok(()),
                         news => self.peer_turn(member, news),
@@ -65,7 +65,7 @@ impl<M: Machine> Cluster<M> {
                 }
                 None => Ok(()),
             },
-            News::EpochTold => match self.members[member].told_epochs.pop_front() {
+            MemberEvent::EpochTold => match self.members[member].told_epochs.pop_front() {
                 Some((file, epoch)) => self.epoch_written(member, file, epoch),
                 None => Ok(()),
             },
@@ -73,11 +73,11 @@ impl<M: Machine> Cluster<M> {
     }
 
     /// The disk has completed a request of the replica, or has failed.
-    fn disk_says(&mut self, member: usize, mut news: DiskNews) -> Result<(), String> {
+    fn on_disk_news(&mut self, member: usize, mut news: DiskNews) -> Result<(), String> {
         let (must_stop, may_stop) = (matches!(news, DiskNews::Failed(_)), matches!(news, DiskNews::SnapshotFailed(..)));
         let this = &mut self.members[member];
-        // A failed snapshot that was to replace its history leaves it without a way on.
-        this.fate.must_halt |= must_stop || may_stop;
+        // If the failed snapshot was to replace the member's history, the member cannot go on.
+        this.faults.must_halt |= must_stop || may_stop;
         match &mut news {
             DiskNews::Landed(batch) if this.early.remove(batch) => {}
             DiskNews::Landed(_) => self.disk_lands(member)?,
@@ -97,7 +97,7 @@ impl<M: Machine> Cluster<M> {
             return Err(format!("member {member}: the disk failed and the replica goes on"));
         }
         if may_stop {
-            this.fate.must_halt = this.is_cut();
+            this.faults.must_halt = this.is_cut();
         }
         Ok(())
     }
@@ -111,7 +111,7 @@ impl<M: Machine> Cluster<M> {
     }
 
     pub(super) fn peer_turn(&mut self, member: usize, news: PeerNews<'_>) -> Result<(), String> {
-        if self.is_of_hearing(member, news) {
+        if self.handle_unidentified(member, news) {
             return Ok(());
         }
         self.replica_turn(member, |machine, now, out| {
@@ -133,22 +133,22 @@ impl<M: Machine> Cluster<M> {
         let mut out = replica::Effects::default();
         call(&mut server.machine, now, &mut out);
         self.keep_key(member);
-        self.keep_ledger(member, self.summary.steps.is_multiple_of(3))?;
+        self.store_note_and_identity(member, self.summary.steps.is_multiple_of(3))?;
         self.carry_out(member, out)?;
-        self.look_at_state(member)
+        self.check_state(member)
     }
 
     pub(super) fn carry_out(&mut self, member: usize, out: replica::Effects) -> Result<(), String> {
         for effect in out.disk {
             self.disk_effect(member, effect).map_err(|why| format!("member {member}: {why}"))?;
-            if !self.members[member].burn() {
+            if !self.members[member].count_effect() {
                 return Ok(());
             }
         }
         self.take_room_order(member);
         for effect in out.peer {
             self.peer_effect(member, effect).map_err(|why| format!("member {member}: {why}"))?;
-            if !self.members[member].burn() {
+            if !self.members[member].count_effect() {
                 return Ok(());
             }
         }
@@ -156,9 +156,9 @@ impl<M: Machine> Cluster<M> {
             self.stretch_effect(member, effect);
         }
         for (ShardId(shard), mail) in out.mail {
-            self.judge_mail(member, usize::from(shard), &mail)?;
+            self.check_mail(member, usize::from(shard), &mail)?;
             self.mail_shard(member, usize::from(shard), mail);
-            if !self.members[member].burn() {
+            if !self.members[member].count_effect() {
                 return Ok(());
             }
         }
@@ -166,20 +166,22 @@ impl<M: Machine> Cluster<M> {
             self.reload(member, what);
         }
         if let Some(halt) = out.halt {
-            if !self.members[member].fate.must_halt {
+            if !self.members[member].faults.must_halt {
                 return Err(format!("member {member} stops without a reason: {}", halt.0));
             }
-            self.members[member].fate.fuse = Some(0);
+            self.members[member].faults.effects_until_cut = Some(0);
         }
         Ok(())
     }
 
-    /// The replica wants its disk read again. That often takes longer than a tick, and all news goes on meanwhile.
+    /// The replica wants its disk read again. That often takes longer than a tick, and other events go on meanwhile.
     fn reload(&mut self, member: usize, what: Reload) {
         self.note(|| format!("member {member}: reload {what:?}"));
         let order = self.members[member].server.as_ref().and_then(|server| server.machine.rereading(what));
-        let latency = self.disk_latency(member) + self.disk_dice.below(self.plan.tick_ms as u64 * 1000);
-        order.into_iter().for_each(|order| self.plan_member(member, latency, News::Rereads(Box::new(order))));
+        let latency = self.disk_latency(member) + self.disk_rng.below(self.plan.tick_ms as u64 * 1000);
+        order
+            .into_iter()
+            .for_each(|order| self.schedule_for_member(member, latency, MemberEvent::Rereads(Box::new(order))));
     }
 
     fn reread(&mut self, member: usize, order: &Rereading) -> Result<(), String> {
@@ -206,14 +208,14 @@ impl<M: Machine> Cluster<M> {
                 let latency = self.disk_latency(member) + self.plan.epoch_file_us;
                 self.members[member].epochs.write(file, epoch);
                 if self.disk_refuses(member, 5) {
-                    self.plan_member(member, latency, News::Disk(failure()));
+                    self.schedule_for_member(member, latency, MemberEvent::Disk(failure()));
                     return Ok(());
                 }
-                self.plan_member(member, latency, News::EpochLands);
+                self.schedule_for_member(member, latency, MemberEvent::EpochLands);
                 if self.is_sabotaged(Sabotage::EpochBeforeDisk) {
                     // The news comes in a separate turn, as it would without the sabotage.
                     self.members[member].told_epochs.push_back((file, epoch));
-                    self.plan_member(member, 1, News::EpochTold);
+                    self.schedule_for_member(member, 1, MemberEvent::EpochTold);
                 }
             }
         }
@@ -221,12 +223,12 @@ impl<M: Machine> Cluster<M> {
     }
 
     pub(super) fn disk_latency(&mut self, member: usize) -> u64 {
-        self.disk_dice.latency(self.plan.disk_delay_us).max(1) + self.stall_left(member)
+        self.disk_rng.latency(self.plan.disk_delay_us).max(1) + self.stall_left(member)
     }
 
     pub(super) fn stall_left(&self, member: usize) -> u64 {
-        let fate = &self.members[member].fate;
-        fate.stalled_until.saturating_sub(self.now) + fate.slow_us
+        let faults = &self.members[member].faults;
+        faults.stalled_until.saturating_sub(self.now) + faults.slow_us
     }
 
     fn disk_effect(&mut self, member: usize, effect: DiskEffect) -> Result<(), String> {
@@ -238,7 +240,7 @@ impl<M: Machine> Cluster<M> {
         let stall = self.stall_left(member);
         let longer = |times| stall + (latency - stall) * times;
         let done = effect.done();
-        self.judge_keeping(member, &effect)?;
+        self.check_disk_is_kept(member, &effect)?;
         match effect {
             DiskEffect::WriteBatch(batch) => return self.write_batch(member, batch, latency),
             DiskEffect::PrepareSegment { segment, bytes, recycle } => {
@@ -246,26 +248,26 @@ impl<M: Machine> Cluster<M> {
                 let is_full = self.plan.full_disk;
                 let refuses = self.disk_refuses(member, 5) || self.disk_fails(is_full, 100);
                 let news = if refuses { Some(failure()) } else { done };
-                self.plan_disk(member, longer(3), news);
+                self.schedule_disk_news(member, longer(3), news);
             }
-            DiskEffect::CheckSnapshot(_) => self.plan_disk(member, longer(9), done),
+            DiskEffect::CheckSnapshot(_) => self.schedule_disk_news(member, longer(9), done),
             DiskEffect::DeleteSegment(segment) => self.members[member].disk.delete_segment(segment),
             DiskEffect::SnapshotOpen { zxid } => {
                 self.note(|| format!("member {member}: snapshot of {zxid} begins"));
                 self.members[member].disk.snapshot_open(zxid)?;
-                self.plan_snapshot(member, latency, done);
+                self.schedule_snapshot_news(member, latency, done);
             }
             DiskEffect::SnapshotChunk { bytes } => {
                 self.members[member].disk.snapshot_chunk(&bytes)?;
-                self.plan_snapshot(member, latency, done);
+                self.schedule_snapshot_news(member, latency, done);
             }
             DiskEffect::SnapshotClose { zxid } => {
                 let durable = self.members[member].durable;
-                if self.plan.is_alone() && zxid.0 > durable {
+                if self.plan.is_standalone() && zxid.0 > durable {
                     return Err(format!("a snapshot of {zxid} gets its name, {durable:#x} is on disk (invariant 33)"));
                 }
                 self.members[member].disk.snapshot_close(zxid)?;
-                self.plan_snapshot(member, latency, done);
+                self.schedule_snapshot_news(member, latency, done);
             }
             DiskEffect::SnapshotAbort { .. } => self.members[member].disk.snapshot_abort(),
             DiskEffect::DeleteSnapshot(zxid) | DiskEffect::SetAsideSnapshot(zxid) => {
@@ -281,26 +283,26 @@ impl<M: Machine> Cluster<M> {
     /// Whether a request to the disk fails: with a probability of `per_mille` / 1000, or because of a planned fault.
     fn disk_refuses(&mut self, member: usize, per_mille: u64) -> bool {
         let by_chance = self.disk_fails(self.plan.failing_writes, per_mille);
-        std::mem::take(&mut self.members[member].fate.disk_fails) || by_chance
+        std::mem::take(&mut self.members[member].faults.disk_fails) || by_chance
     }
 
-    /// Whether a disk fails by chance, in a night in which it may.
+    /// Whether a disk fails by chance, in a run in which it may.
     fn disk_fails(&mut self, may_fail: bool, per_mille: u64) -> bool {
-        may_fail && !self.calm.is_on() && self.disk_dice.chance(per_mille)
+        may_fail && !self.liveness.is_on() && self.disk_rng.chance(per_mille)
     }
 
     /// Plans an answer of the disk.
-    fn plan_disk(&mut self, member: usize, wait: u64, news: Option<DiskNews>) {
-        news.into_iter().for_each(|news| self.plan_member(member, wait, News::Disk(news)));
+    fn schedule_disk_news(&mut self, member: usize, wait: u64, news: Option<DiskNews>) {
+        news.into_iter().for_each(|news| self.schedule_for_member(member, wait, MemberEvent::Disk(news)));
     }
 
     /// Plans the answer to a step of a snapshot, which may also fail.
-    fn plan_snapshot(&mut self, member: usize, latency: u64, done: Option<DiskNews>) {
+    fn schedule_snapshot_news(&mut self, member: usize, latency: u64, done: Option<DiskNews>) {
         let zxid = self.members[member].disk.draft_zxid();
         let may_fail = self.plan.failing_snapshots;
         let failed = zxid.filter(|_| self.disk_refuses(member, 30) || self.disk_fails(may_fail, 100));
         let failed = failed.map(|zxid| DiskNews::SnapshotFailed(zxid, "invented failure".into()));
-        self.plan_disk(member, latency, failed.or(done));
+        self.schedule_disk_news(member, latency, failed.or(done));
     }
 
     fn write_batch(&mut self, member: usize, batch: Batch, latency: u64) -> Result<(), String> {
@@ -325,17 +327,20 @@ impl<M: Machine> Cluster<M> {
             Some(Sabotage::EpochBeforeHistory) => takes_over,
             _ => false,
         };
-        this.disk.write(batch, self.options.sabotage.is_some())?;
+        match self.options.sabotage {
+            Some(_) => this.disk.enqueue(batch)?,
+            None => this.disk.write(batch)?,
+        }
         this.writes_since = self.now;
         if self.disk_refuses(member, 1) {
-            self.plan_disk(member, latency, Some(failure()));
+            self.schedule_disk_news(member, latency, Some(failure()));
         } else if early {
             self.members[member].early.insert(id);
-            self.plan_disk(member, 0, Some(DiskNews::Landed(id)));
+            self.schedule_disk_news(member, 0, Some(DiskNews::Landed(id)));
             // So late that the epoch overtakes it.
-            self.plan_member(member, 20 * latency, News::DiskLands);
+            self.schedule_for_member(member, 20 * latency, MemberEvent::DiskLands);
         } else {
-            self.plan_disk(member, latency, Some(DiskNews::Landed(id)));
+            self.schedule_disk_news(member, latency, Some(DiskNews::Landed(id)));
         }
         Ok(())
     }
@@ -347,12 +352,12 @@ impl<M: Machine> Cluster<M> {
             return Ok(());
         }
         let zxid = txn::decode(body).map_err(|error| error.to_string())?.header.zxid.0;
-        if self.plan.is_alone() && zxid >> 32 != 0 {
+        if self.plan.is_standalone() && zxid >> 32 != 0 {
             return Err(format!("{zxid:#x} is proposed, but a lone server has no epochs"));
         }
         let last = self.members[member].logged;
-        if self.history.on_sight(member, last, zxid, body)? {
-            self.judge_proposal(member, body)?;
+        if self.history.on_proposal(member, last, zxid, body)? {
+            self.check_proposal(member, body)?;
         }
         self.members[member].logged = zxid;
         Ok(())
@@ -374,7 +379,7 @@ impl<M: Machine> Cluster<M> {
             let last = mailbox.queue.len() - 1;
             mailbox.queue.swap(last - 1, last);
         }
-        self.plan_member(member, wait, News::MailAtShard { shard });
+        self.schedule_for_member(member, wait, MemberEvent::MailAtShard { shard });
     }
 
     /// Whether another member leads.
@@ -395,10 +400,10 @@ impl<M: Machine> Cluster<M> {
         for mail in &mut mail {
             self.authorize(mail);
             if let ToReplica::Connect(connect) = mail
-                && self.plan.is_alone()
+                && self.plan.is_standalone()
                 && connect.last_zxid_seen.0 <= self.history.committed()
             {
-                self.silence.on_connect(connect, self.now);
+                self.standalone_expiry.on_connect(connect, self.now);
             }
         }
         self.replica_turn(member, |machine, now, out| {
@@ -412,4 +417,50 @@ impl<M: Machine> Cluster<M> {
 
 fn failure() -> DiskNews {
     DiskNews::Failed("invented failure".into())
+}
+
+/// The thread that reads stretches of the journal for learners, simulated step by step.
+impl<M: Machine> Cluster<M> {
+    fn stretch_effect(&mut self, member: usize, effect: StretchEffect) {
+        self.note(|| format!("member {member}: {effect:?}"));
+        let stretches = &mut self.members[member].stretches;
+        let link = match effect {
+            StretchEffect::Read(order) => {
+                let link = order.link;
+                stretches.insert(link, Stretch::new(order));
+                link
+            }
+            StretchEffect::ReadOn { link } => {
+                if let Some(stretch) = stretches.get_mut(&link) {
+                    stretch.read_on();
+                }
+                link
+            }
+            StretchEffect::Forget { link } => {
+                stretches.remove(&link);
+                return;
+            }
+        };
+        let latency = self.disk_latency(member);
+        self.schedule_for_member(member, latency, MemberEvent::StretchSteps(link));
+    }
+
+    fn stretch_steps(&mut self, member: usize, link: LinkId) -> Result<(), String> {
+        let Member { disk, epochs, stretches, .. } = &mut self.members[member];
+        let Some(stretch) = stretches.get_mut(&link) else { return Ok(()) };
+        let news = stretch.step(&MemberMedia { disk, epochs });
+        if stretch.is_busy() {
+            let latency = self.disk_latency(member);
+            self.schedule_for_member(member, latency, MemberEvent::StretchSteps(link));
+        } else if stretch.is_over() {
+            stretches.remove(&link);
+        }
+        match news {
+            Some(news) => self.replica_turn(member, |machine, now, out| {
+                machine.on_stretch(news, now, out);
+                machine.on_turn_end(now, out);
+            }),
+            None => Ok(()),
+        }
+    }
 }

@@ -7,8 +7,9 @@ use ringkeeper_machines::replica::{EpochFile, Lists, Note, PeerNews};
 use ringkeeper_wire::codec::stamp::Identity;
 use ringkeeper_zab::card::Key;
 
-use super::super::rng::Rng;
+use crate::rng::Rng;
 
+/// The epochs are the numbers in the files, as in `replica::Epochs`: -1 stands for a file that is empty.
 #[derive(Clone, Default, Debug)]
 pub struct EpochFiles {
     pub accepted: Option<i64>,
@@ -17,7 +18,7 @@ pub struct EpochFiles {
     pub vouched: i64,
     /// The content of a temporary file that was never renamed.
     pub current_tmp: Option<i64>,
-    /// The lists of servers in its configuration; `None`: the one that the night began with.
+    /// The lists of servers in its configuration; `None`: the one that the run began with.
     pub lists: Option<Lists>,
     /// The version of the last active list that was reported as written.
     pub list_version: i64,

@@ -2,26 +2,27 @@
 //! its disks.
 
 use super::machine::Machine;
-use super::world::{Cluster, Happening};
+use super::standalone_expiry::Paused;
+use super::world::{Cluster, WorldEvent};
 
 impl<M: Machine> Cluster<M> {
     pub(super) fn chaos(&mut self) -> Result<(), String> {
-        if self.calm.is_on() {
+        if self.liveness.is_on() {
             return Ok(());
         }
-        let next = self.rng.between(self.plan.peace_us / 40, self.plan.peace_us);
-        self.plan_in(next, Happening::Chaos);
+        let next = self.rng.between(self.plan.fault_interval_us / 40, self.plan.fault_interval_us);
+        self.schedule_in(next, WorldEvent::Chaos);
         let member = self.rng.index(self.members.len());
-        if self.plan.lost_disks && self.disk_dice.chance(400) {
+        if self.plan.lost_disks && self.disk_rng.chance(400) {
             self.back_up(member);
-        } else if self.plan.lost_disks && self.disk_dice.chance(250) {
-            self.aim_at_disk(member);
+        } else if self.plan.lost_disks && self.disk_rng.chance(250) {
+            self.schedule_disk_fault(member);
         }
         let plan = &self.plan;
         match self.rng.below(14) {
             0 | 1 if plan.power_cuts && self.members[member].server.is_some() => {
-                // In the middle of something, not between two things.
-                self.members[member].fate.fuse = Some(self.rng.between(1, 60));
+                // The power fails between two effects of a turn, not between two turns.
+                self.members[member].faults.effects_until_cut = Some(self.rng.between(1, 60));
                 self.note(|| format!("the fuse of member {member} is lit"));
             }
             2 | 3 if plan.imports => return self.import_disks(member),
@@ -29,22 +30,22 @@ impl<M: Machine> Cluster<M> {
             // There are few leaders, and their loss is the most interesting one.
             4 if plan.kills || plan.power_cuts => {
                 if let Some(reign) = self.history.reigns.values().next_back() {
-                    self.members[reign.member].fate.fuse = Some(self.rng.between(1, 30));
+                    self.members[reign.member].faults.effects_until_cut = Some(self.rng.between(1, 30));
                 }
             }
             5 | 6 if plan.partitions => self.partition(),
-            7 if plan.bad_wires => self.hurt_wire(),
-            8 if plan.bad_network => self.hurt_visit(),
+            7 if plan.bad_wires => self.break_wire(),
+            8 if plan.bad_network => self.break_connection(),
             9 if plan.pauses => self.pause(member),
-            10 => self.trouble_machine(member),
+            10 => self.inject_machine_fault(member),
             11 if plan.blackouts && self.rng.chance(300) => {
                 for member in 0..self.members.len() {
-                    self.members[member].fate.fuse = Some(self.rng.between(1, 40));
+                    self.members[member].faults.effects_until_cut = Some(self.rng.between(1, 40));
                 }
                 self.note(|| "the lights go out".into());
             }
             11 if plan.filled_disks => self.fill_disk(member),
-            12 if plan.nonsense => return self.intrude(member),
+            12 if plan.hostile_clients => return self.connect_hostile_client(member),
             13 if plan.bad_network => {
                 let client = self.rng.index(self.clients.len());
                 self.clients[client].stuck = !self.clients[client].stuck;
@@ -55,7 +56,7 @@ impl<M: Machine> Cluster<M> {
     }
 
     /// Faults of a machine: its clocks, a slow disk, a lost disk.
-    fn trouble_machine(&mut self, member: usize) {
+    fn inject_machine_fault(&mut self, member: usize) {
         match self.rng.below(3) {
             0 if self.plan.clock_jumps => {
                 let jump = self.rng.below(20_000) as i64 - 10_000;
@@ -63,24 +64,24 @@ impl<M: Machine> Cluster<M> {
                 self.note(|| format!("the wall clock of member {member} jumps by {jump} ms"));
             }
             1 if self.plan.stalls => {
-                let stall = self.disk_dice.between(10_000, 1_500_000);
-                self.members[member].fate.stalled_until = self.now + stall;
-                self.ears.fault_until(self.now + stall);
+                let stall = self.disk_rng.between(10_000, 1_500_000);
+                self.members[member].faults.stalled_until = self.now + stall;
+                self.expiry.fault_until(self.now + stall);
                 self.note(|| format!("the disk of member {member} stalls for {} ms", stall / 1000));
             }
-            2 if self.plan.lost_disks => self.aim_at_disk(member),
+            2 if self.plan.lost_disks => self.schedule_disk_fault(member),
             _ => {}
         }
     }
 
-    fn aim_at_disk(&mut self, member: usize) {
+    fn schedule_disk_fault(&mut self, member: usize) {
         // A voter that is stopped just before lacks the transactions that are only on this disk and on the leader's.
         let behind = self.rng.index(self.members.len());
         if behind != member && self.rng.chance(500) {
             self.kill(behind);
         }
         let soon = self.rng.between(1_000, 200_000);
-        self.plan_in(soon, Happening::DiskHurt { member });
+        self.schedule_in(soon, WorldEvent::DiskFault { member });
     }
 
     /// Members whose disks were lost, or may have been, as a set of bits. They cannot vote until they have caught up.
@@ -90,18 +91,19 @@ impl<M: Machine> Cluster<M> {
         without.fold(0, |all, member| all | 1 << member.id)
     }
 
-    /// Whether every list of servers that may still decide has a quorum without this member and those that are `missed`.
+    /// Whether every list of servers that may still decide has a quorum without this member and those that are
+    /// `missed`.
     pub(super) fn can_spare(&self, member: usize, missed: u64) -> bool {
         let mut lists = self.history.lists_from(self.oldest_list());
         lists.all(|list| list.voters() & 1 << member == 0 || list.can_spare(missed | 1 << member))
     }
 
     /// Replaces or damages a disk, if a majority of voters keeps theirs.
-    pub(super) fn hurt_disk(&mut self, member: usize) {
+    pub(super) fn fail_disk(&mut self, member: usize) {
         let without = self.without_history();
         let bearable = self.can_spare(member, without);
-        let is_beside_foreign = self.has_foreign_disk() && !self.members[member].mishaps.is_foreign;
-        if self.calm.is_on() || !bearable || is_beside_foreign || !self.members[member].has_lived {
+        let is_beside_foreign = self.has_foreign_disk() && !self.members[member].file_faults.is_foreign;
+        if self.liveness.is_on() || !bearable || is_beside_foreign || !self.members[member].has_started {
             return;
         }
         self.kill(member);
@@ -110,14 +112,14 @@ impl<M: Machine> Cluster<M> {
         if let Some(leader) = leader.filter(|_| self.rng.chance(500)) {
             self.kill(leader);
         }
-        let is_hurt = !self.members[member].lost
+        let is_damaged = !self.members[member].lost
             && match self.rng.below(10) {
                 0 | 1 => false,
                 2 => self.damage_disk(member),
                 3 => self.mount_foreign_disk(member),
-                _ => self.befall(member),
+                _ => self.inject_file_fault(member),
             };
-        if !is_hurt {
+        if !is_damaged {
             self.lose_disk(member);
         }
     }
@@ -125,16 +127,16 @@ impl<M: Machine> Cluster<M> {
     /// Blocks some paths between two groups of members, in one or both directions.
     fn partition(&mut self) {
         let count = self.members.len();
-        let mut here: Vec<bool> = (0..count).map(|_| self.peer_dice.chance(500)).collect();
-        if self.peer_dice.chance(400) {
+        let mut here: Vec<bool> = (0..count).map(|_| self.peer_rng.chance(500)).collect();
+        if self.peer_rng.chance(400) {
             // A single member against all others, sometimes the leader.
             let alone = match self.history.reigns.values().next_back() {
-                Some(reign) if self.peer_dice.chance(500) => reign.member,
-                _ => self.peer_dice.index(count),
+                Some(reign) if self.peer_rng.chance(500) => reign.member,
+                _ => self.peer_rng.index(count),
             };
             here = (0..count).map(|member| member == alone).collect();
         }
-        let one_way = self.plan.one_way && self.peer_dice.chance(400);
+        let one_way = self.plan.one_way && self.peer_rng.chance(400);
         let mut paths = Vec::new();
         for from in 0..count {
             for to in 0..count {
@@ -148,14 +150,14 @@ impl<M: Machine> Cluster<M> {
             return;
         }
         self.summary.partitions += 1;
-        self.ears.fault_until(self.now);
-        let lasts = self.peer_dice.between(10_000, 4_000_000);
+        self.expiry.fault_until(self.now);
+        let lasts = self.peer_rng.between(10_000, 4_000_000);
         self.note(|| format!("blocked for {} ms: {paths:?}", lasts / 1000));
-        self.plan_in(lasts, Happening::Unblock { paths });
+        self.schedule_in(lasts, WorldEvent::Unblock { paths });
     }
 
     /// Resets a connection between members, or lets it die in one or both directions.
-    fn hurt_wire(&mut self) {
+    fn break_wire(&mut self) {
         let open: Vec<u64> = self
             .network
             .wires
@@ -166,18 +168,18 @@ impl<M: Machine> Cluster<M> {
         if open.is_empty() {
             return;
         }
-        let wire = *self.peer_dice.pick(&open);
-        self.ears.fault_until(self.now);
-        let how = self.peer_dice.below(4);
+        let wire = *self.peer_rng.pick(&open);
+        self.expiry.fault_until(self.now);
+        let how = self.peer_rng.below(4);
         self.note(|| format!("wire {wire} {}", if how < 2 { "is reset" } else { "goes dead" }));
         match how {
             0 | 1 => {
                 for side in 0..2 {
-                    self.plan_in(0, Happening::Wire { wire, side, what: super::network::OnWire::Reset });
+                    self.schedule_in(0, WorldEvent::Wire { wire, side, what: super::network::OnWire::Reset });
                 }
             }
             2 => {
-                let side = self.peer_dice.index(2);
+                let side = self.peer_rng.index(2);
                 self.kill_end(wire, side);
             }
             _ => (0..2).for_each(|side| self.kill_end(wire, side)),
@@ -185,24 +187,24 @@ impl<M: Machine> Cluster<M> {
     }
 
     /// Resets a client's connection, or lets it die.
-    fn hurt_visit(&mut self) {
+    fn break_connection(&mut self) {
         let open: Vec<u64> = self
-            .visits
+            .connections
             .iter()
-            .filter(|(_, visit)| visit.link.at_server && visit.link.at_client)
+            .filter(|(_, connection)| connection.link.at_server && connection.link.at_client)
             .map(|(id, _)| *id)
             .collect();
         if open.is_empty() {
             return;
         }
-        let id = *self.net_dice.pick(&open);
-        if self.net_dice.chance(500) {
-            if let Some(visit) = self.visits.get_mut(&id) {
-                visit.link.severed = true;
+        let id = *self.net_rng.pick(&open);
+        if self.net_rng.chance(500) {
+            if let Some(connection) = self.connections.get_mut(&id) {
+                connection.link.severed = true;
             }
         } else {
-            self.plan_in(0, Happening::EndAtServer { link: id });
-            self.plan_in(0, Happening::EndAtClient { link: id });
+            self.schedule_in(0, WorldEvent::EndAtServer { link: id });
+            self.schedule_in(0, WorldEvent::EndAtClient { link: id });
         }
     }
 
@@ -212,19 +214,19 @@ impl<M: Machine> Cluster<M> {
         let whom = self.rng.index(usize::from(self.plan.shard_count) + 2);
         let until = self.now + micros;
         let Some(server) = &mut self.members[member].server else { return };
-        if self.plan.is_alone() {
-            // One at a time: silence is counted by it.
+        if self.plan.is_standalone() {
+            // Only one pause at a time, because the expiry checker can account for only one.
             if server.stopped_until.iter().any(|at| *at > self.now) {
                 return;
             }
-            let stops_replica = whom >= usize::from(self.plan.shard_count);
-            self.silence.pause(micros, stops_replica, self.now);
+            let paused = if whom >= usize::from(self.plan.shard_count) { Paused::Replica } else { Paused::Shard };
+            self.standalone_expiry.pause(micros, paused, self.now);
         }
         match server.stopped_until.get_mut(whom) {
             Some(at) => *at = until.max(*at),
             None => server.stopped_until.iter_mut().for_each(|at| *at = until.max(*at)),
         }
-        self.ears.fault_until(until);
+        self.expiry.fault_until(until);
         self.note(|| format!("actor {whom} of member {member} stands still for {} ms", micros / 1000));
     }
 }

@@ -1,6 +1,7 @@
-//! What operators and machines do to the files of a stopped member: one file is emptied, cut, missing or an older copy, one directory
-//! is of another time, or the whole disk is another ensemble's. The member comes back with all that it had, or it has no vote and
-//! destroys nothing (invariant 35). The notes and the identity, which show it, are kept here, too.
+//! Faults in the files of a stopped member: one file is emptied, cut, missing or an older copy, one directory is of
+//! another time, or the whole disk is another ensemble's. The member must come back with all that it had, or have no
+//! vote and destroy nothing (invariant 35). The notes and the identity, which reveal such faults, are simulated here
+//! too.
 
 use std::collections::BTreeSet;
 
@@ -8,39 +9,40 @@ use ringkeeper_machines::replica::Note;
 use ringkeeper_state::journal::DiskEffect;
 use ringkeeper_wire::codec::stamp::{EnsembleId, Identity};
 
-use super::super::disk::{Disk, Mishap};
 use super::Sabotage;
 use super::epochs::EpochFiles;
 use super::machine::Machine;
 use super::world::Cluster;
+use crate::disk::{Disk, FileFault};
 
 /// By so many epochs the other ensemble is ahead.
 const AHEAD: i64 = 1_000;
 
 #[derive(Default)]
-pub struct Mishaps {
+pub struct FileFaultState {
     /// The files as they once were.
     backup: Option<Box<(Disk, EpochFiles)>>,
-    /// What the replica has last wanted noted. The files lag behind.
+    /// The last note that the replica has asked for. The files lag behind.
     note: Option<Note>,
-    /// The accepted and the current epoch that it has last acted on. A write that ends with its life promises nothing.
+    /// The accepted and the current epoch that it has last acted on. A write that ends with a crash promises nothing.
     epochs: (i64, i64),
-    /// Those before a mishap that no start has seen yet.
+    /// The epochs before a file fault that no start has seen yet.
     pub unseen: Option<(i64, i64)>,
     /// The last start has found damage, and no leader has mended it.
     pub is_damaged: bool,
     pub is_foreign: bool,
 }
 
-impl Mishaps {
-    /// A start has found records that had not landed before the crash. Until a turn has noted them, nothing could show their loss.
+impl FileFaultState {
+    /// A start has found records that had not landed before the crash. Until a turn has noted them, nothing could show
+    /// their loss.
     pub fn outdate_note(&mut self) {
         self.note = None;
     }
 }
 
 impl<M: Machine> Cluster<M> {
-    /// A member has started.
+    /// Gives a member that has started its stored identity, and a fresh one.
     pub(super) fn give_identity(&mut self, member: usize) {
         let is_ignored = self.is_sabotaged(Sabotage::NoIdentities);
         let this = &mut self.members[member];
@@ -50,20 +52,20 @@ impl<M: Machine> Cluster<M> {
         }
     }
 
-    /// A turn is over. `is_due`: the thread that writes notes and identity gets to it.
-    pub(super) fn keep_ledger(&mut self, member: usize, is_due: bool) -> Result<(), String> {
+    /// Takes the replica's note and identity after a turn. `is_due`: their thread gets to write them now.
+    pub(super) fn store_note_and_identity(&mut self, member: usize, is_due: bool) -> Result<(), String> {
         let this = &mut self.members[member];
         let Some(server) = &this.server else { return Ok(()) };
-        let (note, identity) = server.machine.ledger();
-        this.mishaps.epochs = server.machine.epochs();
-        this.mishaps.note = note.or(this.mishaps.note);
+        let (note, identity) = server.machine.note_and_identity();
+        this.file_faults.epochs = server.machine.epochs();
+        this.file_faults.note = note.or(this.file_faults.note);
         if !is_due {
             return Ok(());
         }
         let directory = self.summary.steps as usize % 2;
-        this.epochs.notes[directory] = this.mishaps.note.or(this.epochs.notes[directory]);
+        this.epochs.notes[directory] = this.file_faults.note.or(this.epochs.notes[directory]);
         this.epochs.identity = identity.or(this.epochs.identity);
-        match identity.and_then(Identity::agreed).filter(|_| !this.mishaps.is_foreign) {
+        match identity.and_then(Identity::agreed).filter(|_| !this.file_faults.is_foreign) {
             Some(id) if *self.history.identity.get_or_insert(id) != id => {
                 Err(format!("member {member} agrees to a second identity, {id} (invariant 51)"))
             }
@@ -74,35 +76,35 @@ impl<M: Machine> Cluster<M> {
     /// A member that has found damage writes at once what it is missing.
     pub(super) fn note_damage(&mut self, member: usize) {
         let this = &mut self.members[member];
-        let note = this.server.as_ref().and_then(|server| server.machine.ledger().0);
-        if this.mishaps.is_damaged {
-            (this.mishaps.note, this.epochs.notes) = (note, [note; 2]);
+        let note = this.server.as_ref().and_then(|server| server.machine.note_and_identity().0);
+        if this.file_faults.is_damaged {
+            (this.file_faults.note, this.epochs.notes) = (note, [note; 2]);
         }
     }
 
     pub(super) fn back_up(&mut self, member: usize) {
         let this = &mut self.members[member];
-        this.mishaps.backup = Some(Box::new((this.disk.clone(), this.epochs.clone())));
+        this.file_faults.backup = Some(Box::new((this.disk.clone(), this.epochs.clone())));
     }
 
     /// Returns whether a file has changed.
-    pub(super) fn befall(&mut self, member: usize) -> bool {
+    pub(super) fn inject_file_fault(&mut self, member: usize) -> bool {
         let has_notes = !self.is_sabotaged(Sabotage::NoNotes);
-        let (this, rng) = (&mut self.members[member], &mut self.disk_dice);
-        let Some(note) = this.mishaps.note else { return false };
-        // What was written in the last moment before a crash is in no note, and nothing can show its loss.
-        if this.epochs.vouched > this.mishaps.epochs.1 {
+        let (this, rng) = (&mut self.members[member], &mut self.disk_rng);
+        let Some(note) = this.file_faults.note else { return false };
+        // Data that was written in the last moment before a crash is in no note, and nothing can show its loss.
+        if this.epochs.vouched > this.file_faults.epochs.1 {
             return false;
         }
         this.epochs.notes = [Some(note).filter(|_| has_notes); 2];
-        let before = this.mishaps.epochs;
-        let (old_disk, old) = this.mishaps.backup.as_deref().cloned().unwrap_or_default();
-        let how = *rng.pick(&[Mishap::Emptied, Mishap::Cut, Mishap::Missing, Mishap::Older]);
+        let before = this.file_faults.epochs;
+        let (old_disk, old) = this.file_faults.backup.as_deref().cloned().unwrap_or_default();
+        let how = *rng.pick(&[FileFault::Emptied, FileFault::Cut, FileFault::Missing, FileFault::Older]);
         let spoil = |epoch: Option<i64>, old| match how {
-            Mishap::Emptied => Some(-1),
-            Mishap::Cut => epoch.map(|epoch| epoch / 10),
-            Mishap::Missing => None,
-            Mishap::Older => old,
+            FileFault::Emptied => Some(-1),
+            FileFault::Cut => epoch.map(|epoch| epoch / 10),
+            FileFault::Missing => None,
+            FileFault::Older => old,
         };
         let files = &mut this.epochs;
         let what = match rng.below(10) {
@@ -118,7 +120,7 @@ impl<M: Machine> Cluster<M> {
             }
             7 => {
                 let directory = rng.index(2);
-                files.notes[directory] = old.notes[directory].filter(|_| how == Mishap::Older);
+                files.notes[directory] = old.notes[directory].filter(|_| how == FileFault::Older);
                 "has-journal".to_owned()
             }
             8 => {
@@ -133,16 +135,16 @@ impl<M: Machine> Cluster<M> {
                 "dataLogDir, from a backup".to_owned()
             }
         };
-        (this.lost, this.mishaps.unseen) = (true, Some(before));
+        (this.lost, this.file_faults.unseen) = (true, Some(before));
         self.summary.damaged_disks += 1;
         self.note(|| format!("a mishap on member {member}: {how:?}, {what}"));
         true
     }
 
-    /// A start has believed its disk after a mishap. The history is judged by the caller.
-    pub(super) fn judge_belief(&mut self, member: usize, epochs: (i64, i64)) -> Result<(), String> {
+    /// Checks the epochs of a start that has trusted its disk after a file fault. The caller checks the history.
+    pub(super) fn check_trusted_epochs(&mut self, member: usize, epochs: (i64, i64)) -> Result<(), String> {
         let this = &mut self.members[member];
-        let Some((accepted, current)) = this.mishaps.unseen.take() else { return Ok(()) };
+        let Some((accepted, current)) = this.file_faults.unseen.take() else { return Ok(()) };
         this.lost = false;
         // Every start would take the same from the history.
         this.epochs.accepted.get_or_insert(epochs.0);
@@ -165,19 +167,19 @@ impl<M: Machine> Cluster<M> {
         };
         (this.epochs.accepted, this.epochs.current) = (Some(accepted + AHEAD), Some(accepted + AHEAD));
         this.epochs.identity = Some(Identity { id: EnsembleId::of_chance(u64::MAX), is_agreed: true });
-        (this.lost, this.mishaps.is_foreign) = (true, true);
+        (this.lost, this.file_faults.is_foreign) = (true, true);
         self.summary.lost_disks += 1;
         self.note(|| format!("member {member} gets the disk of another ensemble"));
         true
     }
 
     pub(super) fn has_foreign_disk(&self) -> bool {
-        self.members.iter().any(|member| member.mishaps.is_foreign)
+        self.members.iter().any(|member| member.file_faults.is_foreign)
     }
 
     /// The operator does what the log says.
     pub(super) fn empty_foreign_disk(&mut self) {
-        let foreign = self.members.iter().position(|member| member.mishaps.is_foreign);
+        let foreign = self.members.iter().position(|member| member.file_faults.is_foreign);
         if let Some(member) = foreign {
             self.kill(member);
             self.lose_disk(member);
@@ -185,15 +187,15 @@ impl<M: Machine> Cluster<M> {
     }
 
     /// A disk that is damaged, or another ensemble's, stays as it is until a leader has given it a history.
-    pub(super) fn judge_keeping(&self, member: usize, effect: &DiskEffect) -> Result<(), String> {
+    pub(super) fn check_disk_is_kept(&self, member: usize, effect: &DiskEffect) -> Result<(), String> {
         let this = &self.members[member];
         let destroys = match effect {
-            DiskEffect::DeleteSegment(_) | DiskEffect::DeleteSnapshot(_) => this.mishaps.is_damaged,
+            DiskEffect::DeleteSegment(_) | DiskEffect::DeleteSnapshot(_) => this.file_faults.is_damaged,
             DiskEffect::PrepareSegment { segment, recycle, .. } => {
-                this.mishaps.is_damaged && (recycle.is_some() || this.disk.segment(*segment).is_some())
+                this.file_faults.is_damaged && (recycle.is_some() || this.disk.segment(*segment).is_some())
             }
-            DiskEffect::WriteBatch(batch) => this.mishaps.is_foreign && batch.record_count > 0,
-            DiskEffect::SetAsideHistory { .. } => this.mishaps.is_foreign,
+            DiskEffect::WriteBatch(batch) => this.file_faults.is_foreign && batch.record_count > 0,
+            DiskEffect::SetAsideHistory { .. } => this.file_faults.is_foreign,
             _ => false,
         };
         if destroys {
@@ -205,7 +207,8 @@ impl<M: Machine> Cluster<M> {
 
     /// Where all voters run, all members come to one identity.
     pub(super) fn must_share_an_identity(&mut self) -> Result<(), String> {
-        let is_due = M::SPEAKS_ZAB && self.history.has_leaders && self.calm.away.is_empty() && !self.plan.strangers;
+        let is_due =
+            M::SPEAKS_ZAB && self.history.has_leaders && self.liveness.away.is_empty() && !self.plan.hostile_peers;
         let end = self.now + self.plan.election_us();
         while is_due && !self.is_sabotaged(Sabotage::NoIdentities) {
             let identities: BTreeSet<_> = self.members.iter().map(|member| member.epochs.identity).collect();

@@ -22,21 +22,21 @@ pub struct Flood {
     members: usize,
     tree: Tree,
     journal: Journal,
-    heard: i64,
+    received: i64,
     epoch: i64,
     epoch_asked: i64,
     dialled: u64,
     /// The dialled links, by member.
     calls: BTreeMap<usize, LinkId>,
-    lines: BTreeMap<LinkId, Line>,
+    streams: BTreeMap<LinkId, Stream>,
     next_call: Instant,
 }
 
 #[derive(Default)]
-struct Line {
+struct Stream {
     open: bool,
-    said: u32,
-    heard: u32,
+    sent: u32,
+    received: u32,
     partial: Vec<u8>,
 }
 
@@ -50,7 +50,7 @@ impl Machine for Flood {
         let mut count = 0;
         for segment in start.disk.segment_ids() {
             let mut bytes = start.disk.segment(segment).cloned().unwrap_or_default();
-            super::super::packing::unpack(segment, &mut bytes);
+            crate::disk::unpack(segment, &mut bytes);
             let replay = |zxid: Zxid, _: &[u8]| {
                 count += 1;
                 if zxid.0 == count { Ok(()) } else { Err(format!("{zxid} is the {count}th")) }
@@ -58,24 +58,24 @@ impl Machine for Flood {
             recovery.segment(segment, &bytes, replay).map_err(|damage| damage.to_string())?;
         }
         let position = recovery.finish().map_err(|damage| damage.to_string())?;
-        let heard = position.last_zxid.0;
-        let story = format!("epochs {:?}", start.epochs);
+        let received = position.last_zxid.0;
+        let report = format!("epochs {:?}", start.epochs);
         let mut machine = Flood {
             member,
             members: ensemble.view.members.len(),
             tree: Tree::new(TreeRules::default()),
             journal: Journal::new(position, start.settings.segment_bytes),
-            heard,
+            received,
             epoch: start.epochs.accepted.unwrap_or(0),
             epoch_asked: start.epochs.accepted.unwrap_or(0),
             dialled: 0,
             calls: BTreeMap::new(),
-            lines: BTreeMap::new(),
+            streams: BTreeMap::new(),
             next_call: now.mono,
         };
         let mut effects = Effects::default();
         machine.journal.next_batch(&mut effects.disk);
-        Ok(Booted { machine, effects, zxid: heard, story })
+        Ok(Booted { machine, effects, zxid: received, report })
     }
 
     fn tree(&self) -> &Tree {
@@ -97,18 +97,18 @@ impl Machine for Flood {
     fn on_peer(&mut self, news: PeerNews<'_>, now: Now, out: &mut Effects) {
         match news {
             PeerNews::Accepted { link, .. } => {
-                let before = self.lines.insert(link, Line { open: true, ..Line::default() });
+                let before = self.streams.insert(link, Stream { open: true, ..Stream::default() });
                 assert!(before.is_none(), "{link:?} is accepted twice");
             }
             PeerNews::Connected { link } => {
-                let line = self.lines.get_mut(&link).expect("a call that was made");
-                assert!(!line.open, "{link:?} is connected twice");
-                line.open = true;
+                let stream = self.streams.get_mut(&link).expect("a call that was made");
+                assert!(!stream.open, "{link:?} is connected twice");
+                stream.open = true;
             }
-            PeerNews::Bytes { link, bytes } => self.hear(link, bytes),
+            PeerNews::Bytes { link, bytes } => self.on_bytes(link, bytes),
             PeerNews::Drained { link } => panic!("{link:?} drained, which nobody asked about"),
             PeerNews::Closed { link } => {
-                self.lines.remove(&link).expect("a line that was there");
+                self.streams.remove(&link).expect("a line that was there");
                 self.calls.retain(|_, call| *call != link);
                 self.next_call = self.next_call.max(now.mono.plus_ms(50));
             }
@@ -135,24 +135,24 @@ impl Machine for Flood {
                 let to = vec![PeerAddress { host: host(goal), port: ELECTION_PORT }];
                 out.peer.push(PeerEffect::Dial { link, to, timeout_ms: 300 });
                 self.calls.insert(goal, link);
-                self.lines.insert(link, Line::default());
+                self.streams.insert(link, Stream::default());
             }
         }
-        for (link, line) in self.lines.iter_mut().filter(|(_, line)| line.open) {
+        for (link, stream) in self.streams.iter_mut().filter(|(_, stream)| stream.open) {
             let mut bytes = Vec::new();
             for _ in 0..3 {
-                line.said += 1;
-                bytes.extend(line.said.to_be_bytes());
+                stream.sent += 1;
+                bytes.extend(stream.sent.to_be_bytes());
             }
             out.peer.push(PeerEffect::Send { link: *link, bytes: bytes.into() });
         }
         // From time to time it closes a link.
-        if let Some(link) = self.lines.iter().find(|(_, line)| line.said > 90).map(|(link, _)| *link) {
-            self.lines.remove(&link);
+        if let Some(link) = self.streams.iter().find(|(_, stream)| stream.sent > 90).map(|(link, _)| *link) {
+            self.streams.remove(&link);
             self.calls.retain(|_, call| *call != link);
             out.peer.push(PeerEffect::Close { link });
         }
-        if self.epoch_asked == self.epoch && self.heard % 7 == 3 {
+        if self.epoch_asked == self.epoch && self.received % 7 == 3 {
             self.epoch_asked += 1;
             out.peer.push(PeerEffect::WriteEpoch { file: EpochFile::Accepted, epoch: self.epoch_asked });
         }
@@ -171,18 +171,19 @@ impl Machine for Flood {
 }
 
 impl Flood {
-    fn hear(&mut self, link: LinkId, bytes: &[u8]) {
-        let line = self.lines.get_mut(&link).expect("nothing is heard after the end");
-        assert!(line.open, "nothing is heard before the beginning");
-        line.partial.extend_from_slice(bytes);
-        while let Some(word) = line.partial.first_chunk::<4>() {
+    fn on_bytes(&mut self, link: LinkId, bytes: &[u8]) {
+        let stream = self.streams.get_mut(&link).expect("nothing is heard after the end");
+        assert!(stream.open, "nothing is heard before the beginning");
+        stream.partial.extend_from_slice(bytes);
+        while let Some(word) = stream.partial.first_chunk::<4>() {
             let number = u32::from_be_bytes(*word);
-            assert_eq!(number, line.heard + 1, "member {}, {link:?}", self.member);
-            line.heard = number;
-            line.partial.drain(..4);
-            self.heard += 1;
+            assert_eq!(number, stream.received + 1, "member {}, {link:?}", self.member);
+            stream.received = number;
+            stream.partial.drain(..4);
+            self.received += 1;
             // The number is written as a transaction, because recovery refuses shorter records.
-            let header = TxnHeader { session: SessionId::NONE, cxid: Xid(0), zxid: Zxid(self.heard), time: WallMs(0) };
+            let header =
+                TxnHeader { session: SessionId::NONE, cxid: Xid(0), zxid: Zxid(self.received), time: WallMs(0) };
             let txn = Txn::Error { code: number as i32 };
             self.journal.append(header.zxid, |record| txn::encode(record, &header, &txn, None));
         }

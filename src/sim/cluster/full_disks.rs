@@ -1,15 +1,15 @@
-//! Disks that stay full until files go.
+//! Disks that stay full until files are deleted.
 //!
-//! In some nights every disk is small, and no regular purge runs: the servers must make room themselves, and serve on those disks
-//! when the calm has begun (invariant 39). In others, another program takes all free room for a while; `lasting_faults` does that for good.
-//! Only new files need room: segments, snapshots, epochs and lists.
+//! In some runs every disk is small, and no regular purge runs: the servers must make room themselves, and serve on
+//! those disks in the liveness phase (invariant 39). In others, another program takes all free room for a while;
+//! `lasting_faults` does that for good. Only new files need room: segments, snapshots, epochs and lists.
 
 use ringkeeper_machines::replica::room::{Room, RoomNews, Volume};
 use ringkeeper_state::journal::DiskEffect;
 
 use super::Sabotage;
 use super::machine::{Booted, Machine};
-use super::world::{Cluster, News};
+use super::world::{Cluster, MemberEvent};
 
 /// A disk that is not small, in bytes.
 const LARGE: u64 = 1 << 40;
@@ -18,7 +18,7 @@ const LARGE: u64 = 1 << 40;
 const RETRY_US: u64 = 200_000;
 
 /// Longer than any pause of a server between two attempts.
-const SETTLE_US: u64 = 3_000_000;
+const RETRY_PAUSE_MAX_US: u64 = 3_000_000;
 
 impl<M: Machine> Cluster<M> {
     fn room(&self, member: usize) -> Room {
@@ -37,7 +37,7 @@ impl<M: Machine> Cluster<M> {
 
     /// Another program takes all that is free on a disk, and all that becomes free.
     pub(super) fn fill_disk(&mut self, member: usize) {
-        let lasts = self.disk_dice.between(100_000, 4_000_000);
+        let lasts = self.disk_rng.between(100_000, 4_000_000);
         self.members[member].filled_until = self.now + lasts;
         self.note(|| format!("the disk of member {member} is filled for {} ms", lasts / 1000));
     }
@@ -50,7 +50,7 @@ impl<M: Machine> Cluster<M> {
     pub(super) fn take_room_order(&mut self, member: usize) {
         if self.members[member].server.as_mut().is_some_and(|server| server.machine.wants_room_measured()) {
             let wait = self.plan.disk_delay_us + self.stall_left(member);
-            self.plan_member(member, wait, News::Measures);
+            self.schedule_for_member(member, wait, MemberEvent::Measures);
         }
     }
 
@@ -76,7 +76,7 @@ impl<M: Machine> Cluster<M> {
             },
             _ => return false,
         };
-        self.plan_member(member, latency, News::Room(lack));
+        self.schedule_for_member(member, latency, MemberEvent::Room(lack));
         true
     }
 
@@ -85,7 +85,7 @@ impl<M: Machine> Cluster<M> {
     }
 
     pub(super) fn try_epoch_again(&mut self, member: usize) -> Result<(), String> {
-        self.plan_member(member, RETRY_US, News::EpochLands);
+        self.schedule_for_member(member, RETRY_US, MemberEvent::EpochLands);
         self.tell_of_room(member, RoomNews::NoneForEpoch)
     }
 
@@ -95,7 +95,7 @@ impl<M: Machine> Cluster<M> {
         }
         if self.lacks(member, self.plan.disk_bytes.map_or(1, |bytes| bytes / 4)) {
             // The member may wait for room, as for a disk that stalls.
-            self.ears.fault_until(self.now + RETRY_US);
+            self.expiry.fault_until(self.now + RETRY_US);
             self.note(|| format!("member {member}: {news:?}"));
         }
         self.replica_turn(member, |machine, now, out| {
@@ -104,8 +104,8 @@ impl<M: Machine> Cluster<M> {
         })
     }
 
-    /// The other programs' files go. Service must return on the small disks; only then they are enlarged, because a member that
-    /// waits for room would break the finer promises of the calm.
+    /// Deletes the other programs' files. Service must return on the small disks; only then they are enlarged, because
+    /// a member that waits for room would break the stricter checks of the liveness phase.
     pub(super) fn must_find_room(&mut self) -> Result<(), String> {
         if self.plan.disk_bytes.is_none() && !self.plan.filled_disks {
             return Ok(());
@@ -113,6 +113,6 @@ impl<M: Machine> Cluster<M> {
         self.members.iter_mut().for_each(|member| member.filled_until = 0);
         self.must_serve()?;
         self.plan.disk_bytes = None;
-        self.run_until(self.now + SETTLE_US)
+        self.run_until(self.now + RETRY_PAUSE_MAX_US)
     }
 }

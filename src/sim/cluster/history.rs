@@ -9,12 +9,13 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::Rc;
 
+use ringkeeper_wire::base::{Epoch, Zxid};
 use ringkeeper_wire::codec::stamp::EnsembleId;
 use ringkeeper_wire::codec::txn;
 
-use super::super::commit::{Commits, Expired};
-use super::super::model::{FRESH_DIGEST, follows};
-use super::quorum::Electorate;
+use super::quorum::QuorumRule;
+use crate::commit::{Commits, Expired};
+use crate::model::{FRESH_DIGEST, follows};
 
 /// The transaction that a leader has proposed with a zxid.
 struct Proposal {
@@ -46,30 +47,30 @@ pub struct Reign {
 pub struct History {
     proposals: BTreeMap<i64, Proposal>,
     /// By epoch: the last zxid before its first transaction.
-    roots: BTreeMap<i64, i64>,
-    pub reigns: BTreeMap<i64, Reign>,
+    roots: BTreeMap<Epoch, i64>,
+    pub reigns: BTreeMap<Epoch, Reign>,
     committed: i64,
     pub commits: Commits,
     /// The first list of servers at 0, and each that was proposed at its zxid.
-    electorates: BTreeMap<i64, Electorate>,
+    quorum_rules: BTreeMap<i64, QuorumRule>,
     /// Whether only the leader of an epoch may propose. A standalone server has no leader.
     pub has_leaders: bool,
     /// Which member was counted for which epoch. None may be counted twice.
-    promises: BTreeSet<(i64, usize)>,
-    /// The first that a member has agreed to.
+    promises: BTreeSet<(Epoch, usize)>,
+    /// The first identity that a member has agreed to.
     pub(super) identity: Option<EnsembleId>,
 }
 
 impl History {
-    pub fn new(commits: Commits, electorate: impl Into<Electorate>, has_leaders: bool) -> History {
+    pub fn new(commits: Commits, quorum_rule: impl Into<QuorumRule>) -> History {
         History {
             proposals: BTreeMap::new(),
             roots: BTreeMap::new(),
             reigns: BTreeMap::new(),
             committed: 0,
             commits,
-            electorates: BTreeMap::from([(0, electorate.into())]),
-            has_leaders,
+            quorum_rules: BTreeMap::from([(0, quorum_rule.into())]),
+            has_leaders: true,
             promises: BTreeSet::new(),
             identity: None,
         }
@@ -81,8 +82,8 @@ impl History {
 
     /// The newest zxid that a server may show. The first zxid of an established epoch counts, too.
     pub fn shown_most(&self) -> i64 {
-        let epoch = self.reigns.iter().rev().find(|(_, reign)| reign.established).map_or(0, |(epoch, _)| epoch << 32);
-        self.committed.max(epoch)
+        let established = self.reigns.iter().rev().find(|(_, reign)| reign.established);
+        self.committed.max(established.map_or(0, |(epoch, _)| epoch.begin().0))
     }
 
     pub fn knows(&self, zxid: i64) -> bool {
@@ -98,7 +99,7 @@ impl History {
         if zxid as u32 != 0 || zxid <= 0 {
             return zxid.max(0);
         }
-        let epoch = zxid >> 32;
+        let epoch = epoch_of(zxid);
         match (self.reigns.get(&epoch), self.roots.get(&epoch)) {
             (Some(reign), _) => reign.history,
             (None, Some(root)) => *root,
@@ -107,17 +108,17 @@ impl History {
     }
 
     fn before(&self, zxid: i64) -> i64 {
-        if zxid as u32 > 1 { zxid - 1 } else { self.roots.get(&(zxid >> 32)).copied().unwrap_or(0) }
+        if zxid as u32 > 1 { zxid - 1 } else { self.roots.get(&epoch_of(zxid)).copied().unwrap_or(0) }
     }
 
     /// Whether a history that ends at `end` contains `zxid`.
     pub fn holds(&self, end: i64, zxid: i64) -> bool {
         let (mut end, zxid) = (self.place(end), self.place(zxid));
         // Goes back epoch by epoch, because within an epoch there is only one history.
-        while end >> 32 > zxid >> 32 {
-            end = self.before((end >> 32 << 32) + 1);
+        while epoch_of(end) > epoch_of(zxid) {
+            end = self.before(epoch_of(end).begin().0 + 1);
         }
-        end >> 32 == zxid >> 32 && end >= zxid
+        epoch_of(end) == epoch_of(zxid) && end >= zxid
     }
 
     /// The last committed transaction of the history that ends at `end`.
@@ -130,21 +131,21 @@ impl History {
     }
 
     /// The lists of servers in the history that ends at `end`, with their zxids, newest first.
-    pub fn lists_in(&self, end: i64) -> impl Iterator<Item = (i64, &Electorate)> {
-        self.electorates.iter().rev().filter(move |(zxid, _)| self.holds(end, **zxid)).map(|(zxid, it)| (*zxid, it))
+    pub fn lists_in(&self, end: i64) -> impl Iterator<Item = (i64, &QuorumRule)> {
+        self.quorum_rules.iter().rev().filter(move |(zxid, _)| self.holds(end, **zxid)).map(|(zxid, it)| (*zxid, it))
     }
 
     /// The list of this version, and all that were proposed later.
-    pub fn lists_from(&self, version: i64) -> impl Iterator<Item = &Electorate> {
-        let first = if self.electorates.contains_key(&version) { version } else { 0 };
-        self.electorates.range(first..).map(|(_, electorate)| electorate)
+    pub fn lists_from(&self, version: i64) -> impl Iterator<Item = &QuorumRule> {
+        let first = if self.quorum_rules.contains_key(&version) { version } else { 0 };
+        self.quorum_rules.range(first..).map(|(_, quorum_rule)| quorum_rule)
     }
 
-    /// Whether these members decide about the history that ends at `end`: they are a quorum of its last committed list, and of a
-    /// later one (invariant 36).
+    /// Whether these members decide about the history that ends at `end`: they are a quorum of its last committed list,
+    /// and of a later one (invariant 36).
     fn is_quorum(&self, end: i64, members: u64) -> bool {
         let open = self.lists_in(end).take_while(|(zxid, _)| !self.holds(self.committed, *zxid)).count();
-        self.lists_in(end).take(open + 1).all(|(_, electorate)| electorate.is_quorum(members))
+        self.lists_in(end).take(open + 1).all(|(_, quorum_rule)| quorum_rule.is_quorum(members))
     }
 
     /// The tree's digest at `zxid`; `None` if no leader has proposed it.
@@ -156,7 +157,7 @@ impl History {
     }
 
     /// `member` logs or proposes a transaction that follows `last`. Returns whether it is new (invariants 20, 21, 27).
-    pub fn on_sight(&mut self, member: usize, last: i64, zxid: i64, body: &[u8]) -> Result<bool, String> {
+    pub fn on_proposal(&mut self, member: usize, last: i64, zxid: i64, body: &[u8]) -> Result<bool, String> {
         if let Some(known) = self.proposals.get(&zxid) {
             if *known.body != *body {
                 return Err(format!("{zxid:#x} at member {member} is not what was proposed under it (invariant 20)"));
@@ -169,7 +170,7 @@ impl History {
                 )),
             };
         }
-        let epoch = zxid >> 32;
+        let epoch = epoch_of(zxid);
         let last = self.place(last);
         if !follows(last, zxid) {
             return Err(format!("{zxid:#x} is proposed behind {last:#x} (invariant 21)"));
@@ -196,7 +197,7 @@ impl History {
             self.roots.insert(epoch, last);
         }
         if let txn::Txn::Reconfig { data: Some(text), .. } = &entry.txn {
-            self.electorates.insert(zxid, super::super::reconfig::voters(&String::from_utf8_lossy(text)).into());
+            self.quorum_rules.insert(zxid, crate::reconfig::voters(&String::from_utf8_lossy(text)).into());
         }
         self.proposals.insert(zxid, Proposal { body: body.into(), digest, durable_on: 0 });
         Ok(true)
@@ -220,23 +221,24 @@ impl History {
     }
 
     /// The leader of `epoch` sends its first NEWLEADER (invariants 23, 26).
-    pub fn on_new_leader(&mut self, epoch: i64, reign: Reign) -> Result<(), String> {
+    pub fn on_new_leader(&mut self, epoch: Epoch, reign: Reign) -> Result<(), String> {
         if let Some(known) = self.reigns.get(&epoch) {
             return match (known.member, known.life) == (reign.member, reign.life) {
                 true => Ok(()),
-                false => Err(format!("two leaders of epoch {epoch:#x}: {known:?} and {reign:?} (invariant 23)")),
+                false => Err(format!("two leaders of epoch {:#x}: {known:?} and {reign:?} (invariant 23)", epoch.0)),
             };
         }
-        if reign.history >> 32 >= epoch {
-            return Err(format!("a leader of epoch {epoch:#x} begins with {:#x} (invariant 23)", reign.history));
+        if epoch_of(reign.history) >= epoch {
+            return Err(format!("a leader of epoch {:#x} begins with {:#x} (invariant 23)", epoch.0, reign.history));
         }
-        // A leader may be late, because the others have gone on without it. It cannot know what later epochs have committed.
+        // A leader may be late, because the others have gone on without it. It cannot know what later epochs have
+        // committed.
         let committed = self.reigns.range(epoch..).map(|(_, later)| later.committed).fold(self.committed, i64::min);
         if !self.holds(reign.history, committed) {
             return Err(format!(
-                "member {} leads epoch {epoch:#x} with a history that ends at {:#x} and lacks {committed:#x}, which is \
+                "member {} leads epoch {:#x} with a history that ends at {:#x} and lacks {committed:#x}, which is \
                  committed (invariant 26)",
-                reign.member, reign.history
+                reign.member, epoch.0, reign.history
             ));
         }
         self.reigns.insert(epoch, Reign { committed, ..reign });
@@ -244,23 +246,23 @@ impl History {
     }
 
     /// `member` accepts `epoch`, and counts for its leader (invariant 23).
-    pub fn on_promise(&mut self, epoch: i64, member: usize) -> Result<(), String> {
+    pub fn on_promise(&mut self, epoch: Epoch, member: usize) -> Result<(), String> {
         match self.promises.insert((epoch, member)) {
             true => Ok(()),
-            false => Err(format!("member {member} is counted twice for epoch {epoch:#x} (invariant 23)")),
+            false => Err(format!("member {member} is counted twice for epoch {:#x} (invariant 23)", epoch.0)),
         }
     }
 
     /// The leader of `epoch` begins to serve. A quorum must have taken over its history (invariant 23).
-    pub fn on_established(&mut self, epoch: i64) -> Result<Vec<Expired>, String> {
+    pub fn on_established(&mut self, epoch: Epoch) -> Result<Vec<Expired>, String> {
         let Some(reign) = self.reigns.get(&epoch).copied() else {
-            return Err(format!("epoch {epoch:#x} is established without a NEWLEADER (invariant 28)"));
+            return Err(format!("epoch {:#x} is established without a NEWLEADER (invariant 28)", epoch.0));
         };
         if !self.is_quorum(reign.history, reign.supporters) {
-            return Err(format!("{reign:?} of epoch {epoch:#x} is established without a quorum (invariant 23)"));
+            return Err(format!("{reign:?} of epoch {:#x} is established without a quorum (invariant 23)", epoch.0));
         }
         self.reigns.insert(epoch, Reign { established: true, ..reign });
-        let (history, who) = (reign.history, format!("the leader of {epoch:#x}, member {},", reign.member));
+        let (history, who) = (reign.history, format!("the leader of {:#x}, member {},", epoch.0, reign.member));
         self.on_claim(&who, history)
     }
 
@@ -314,9 +316,14 @@ impl History {
     }
 }
 
+/// The checkers keep zxids as plain numbers, as the wire has them.
+pub fn epoch_of(zxid: i64) -> Epoch {
+    Epoch::of(Zxid(zxid))
+}
+
 #[cfg(test)]
 mod tests {
-    use ringkeeper_wire::base::{SessionId, WallMs, Xid, Zxid};
+    use ringkeeper_wire::base::{SessionId, WallMs, Xid};
     use ringkeeper_wire::codec::txn::{Txn, TxnHeader};
 
     use super::*;
@@ -337,10 +344,10 @@ mod tests {
     const E2: i64 = 2 << 32;
 
     fn three() -> History {
-        let mut history = History::new(Commits::new(true, None, false), 0b111, true);
-        history.on_new_leader(1, reign(0, 0)).unwrap();
+        let mut history = History::new(Commits::new(), 0b111);
+        history.on_new_leader(Epoch(1), reign(0, 0)).unwrap();
         for counter in 1..=3 {
-            assert_eq!(history.on_sight(0, E1 + counter - 1, E1 + counter, &body(E1 + counter, counter)), Ok(true));
+            assert_eq!(history.on_proposal(0, E1 + counter - 1, E1 + counter, &body(E1 + counter, counter)), Ok(true));
             history.on_durable(0, E1 + counter);
         }
         history
@@ -361,10 +368,10 @@ mod tests {
         let mut history = three();
         history.on_durable(1, E1 + 2);
         history.on_claim("test", E1 + 2).unwrap();
-        assert!(history.on_new_leader(1, reign(1, 0)).is_err_and(|why| why.contains("invariant 23")));
-        assert!(history.on_new_leader(2, reign(1, E1 + 1)).is_err_and(|why| why.contains("invariant 26")));
-        history.on_new_leader(2, reign(1, E1 + 2)).unwrap();
-        assert_eq!(history.on_sight(1, E2, E2 + 1, &body(E2 + 1, 9)), Ok(true));
+        assert!(history.on_new_leader(Epoch(1), reign(1, 0)).is_err_and(|why| why.contains("invariant 23")));
+        assert!(history.on_new_leader(Epoch(2), reign(1, E1 + 1)).is_err_and(|why| why.contains("invariant 26")));
+        history.on_new_leader(Epoch(2), reign(1, E1 + 2)).unwrap();
+        assert_eq!(history.on_proposal(1, E2, E2 + 1, &body(E2 + 1, 9)), Ok(true));
         assert!(history.holds(E2 + 1, E1 + 2) && !history.holds(E2 + 1, E1 + 3) && history.holds(E2, E1 + 2));
         // The last transactions of the old epoch were not taken over, so they must not be committed later.
         (0..3).for_each(|member| history.on_durable(member, E2 + 1));
@@ -376,10 +383,14 @@ mod tests {
     #[test]
     fn a_zxid_has_one_content_and_one_place() {
         let mut history = three();
-        assert_eq!(history.on_sight(2, E1, E1 + 1, &body(E1 + 1, 1)), Ok(false));
-        assert!(history.on_sight(2, E1, E1 + 1, &body(E1 + 1, 7)).is_err_and(|why| why.contains("invariant 20")));
-        assert!(history.on_sight(2, E1, E1 + 2, &body(E1 + 2, 2)).is_err_and(|why| why.contains("invariant 27")));
-        assert!(history.on_sight(0, E1 + 3, E1 + 5, &body(E1 + 5, 5)).is_err_and(|why| why.contains("invariant 21")));
-        assert!(history.on_sight(1, E1 + 3, E1 + 4, &body(E1 + 4, 5)).is_err_and(|why| why.contains("never proposed")));
+        assert_eq!(history.on_proposal(2, E1, E1 + 1, &body(E1 + 1, 1)), Ok(false));
+        assert!(history.on_proposal(2, E1, E1 + 1, &body(E1 + 1, 7)).is_err_and(|why| why.contains("invariant 20")));
+        assert!(history.on_proposal(2, E1, E1 + 2, &body(E1 + 2, 2)).is_err_and(|why| why.contains("invariant 27")));
+        assert!(
+            history.on_proposal(0, E1 + 3, E1 + 5, &body(E1 + 5, 5)).is_err_and(|why| why.contains("invariant 21"))
+        );
+        assert!(
+            history.on_proposal(1, E1 + 3, E1 + 4, &body(E1 + 4, 5)).is_err_and(|why| why.contains("never proposed"))
+        );
     }
 }

@@ -1,9 +1,9 @@
-//! Strangers at the clients' port: four-letter words, and bytes that are no client's.
+//! Hostile connections to the client port: four-letter words and malformed bytes.
 
-use super::super::protocol::{Hello, framed};
-use super::super::rng::Rng;
 use super::machine::Machine;
-use super::world::{Cluster, Happening};
+use super::world::{Cluster, WorldEvent};
+use crate::protocol::{Hello, framed};
+use crate::rng::Rng;
 
 const WORDS: [&str; 16] = [
     "ruok", "srvr", "mntr", "stat", "cons", "dump", "wchs", "wchc", "wchp", "conf", "envi", "dirs", "crst", "srst",
@@ -13,32 +13,32 @@ const WORDS: [&str; 16] = [
 const NOBODY: Hello = Hello { last_zxid_seen: 0, timeout_ms: 1000, session: 0, password: [0; 16], old: false };
 
 impl<M: Machine> Cluster<M> {
-    /// Somebody connects to a member who is no client.
-    pub(super) fn intrude(&mut self, member: usize) -> Result<(), String> {
+    /// Opens a connection to a member that no client library would make.
+    pub(super) fn connect_hostile_client(&mut self, member: usize) -> Result<(), String> {
         if !self.is_open(member) {
             return Ok(());
         }
-        let (bytes, word) = nonsense(&mut self.stranger_dice);
-        let id = self.open_visit(None, "127.0.0.9", member, NOBODY)?;
+        let (bytes, word) = garbage(&mut self.hostile_rng);
+        let id = self.open_connection(None, "127.0.0.9", member, NOBODY)?;
         self.note(|| format!("a stranger sends member {member} {} bytes, {word:?}, by link {id}", bytes.len()));
-        if let Some(visit) = self.visits.get_mut(&id) {
-            visit.link.word = word;
+        if let Some(connection) = self.connections.get_mut(&id) {
+            connection.link.word = word;
         }
         self.send(id, bytes);
         if word.is_none() {
-            // It goes some day, as everybody does.
-            let stays = self.stranger_dice.below(500_000);
-            self.plan_in(stays, Happening::EndAtServer { link: id });
+            // The connection ends after a while.
+            let stays = self.hostile_rng.below(500_000);
+            self.schedule_in(stays, WorldEvent::EndAtServer { link: id });
         }
         Ok(())
     }
 
-    /// Whoever asked a server whether it is well, and has waited since the faults ended, has been told.
-    pub(super) fn must_be_well(&self) -> Result<(), String> {
-        for (id, visit) in &self.visits {
-            let link = &visit.link;
-            let is_heard = link.at_client && link.at_server && !link.severed;
-            if is_heard && link.word == Some("ruok") && link.collected != b"imok" {
+    /// Checks that every `ruok` whose connection is still open has been answered.
+    pub(super) fn must_answer_ruok(&self) -> Result<(), String> {
+        for (id, connection) in &self.connections {
+            let link = &connection.link;
+            let is_open = link.at_client && link.at_server && !link.severed;
+            if is_open && link.word == Some("ruok") && link.collected != b"imok" {
                 return Err(format!("link {id}: ruok was answered {:?}", link.collected));
             }
         }
@@ -46,7 +46,7 @@ impl<M: Machine> Cluster<M> {
     }
 }
 
-fn nonsense(rng: &mut Rng) -> (Vec<u8>, Option<&'static str>) {
+fn garbage(rng: &mut Rng) -> (Vec<u8>, Option<&'static str>) {
     let random = |rng: &mut Rng, count: u64| (0..count).map(|_| rng.next() as u8).collect::<Vec<u8>>();
     let hello = NOBODY.frame();
     match rng.below(7) {

@@ -1,9 +1,9 @@
-//! A stranger in the network: it can reach every port of every member, and sends any bytes, again and again.
+//! A hostile peer: it can reach every port of every member, and sends any bytes, again and again.
 //!
 //! These ports have no authentication. So there is no defence against one attack: to accept an epoch or to acknowledge
-//! in a voter's name. The stranger does all but this. It must have no lasting effect: no transaction, no epoch that is
-//! far too high, no member that stops, or dials the stranger's addresses, or is separated from the others for longer
-//! than a failed election takes.
+//! in a voter's name. The hostile peer does all but this. It must have no lasting effect: no transaction, no epoch that
+//! is far too high, no member that stops, or dials the hostile peer's addresses, or is separated from the others for
+//! longer than a failed election takes.
 
 use std::collections::BTreeMap;
 
@@ -16,152 +16,162 @@ use ringkeeper_wire::codec::peer::{
 use ringkeeper_wire::codec::vote::{Notification, PeerState, Preamble, PreambleVersion};
 
 use super::machine::Machine;
-use super::packets::{self, Cutter};
-use super::world::{Cluster, Happening};
+use super::packets::{self, PacketReader};
+use super::world::{Cluster, WorldEvent};
 
 /// A server that is in no member's list.
 const NOBODY: ServerId = ServerId(77);
 
-#[derive(Default)]
-pub struct Stranger {
-    talks: BTreeMap<(usize, LinkId), Talk>,
+/// The kind of id that a hostile connection claims.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Pose {
+    /// With a voter's id the peer sends only packets that promise nothing.
+    Voter,
+    NonVoter,
 }
 
-/// One connection of the stranger.
-struct Talk {
+#[derive(Default)]
+pub struct HostilePeer {
+    links: BTreeMap<(usize, LinkId), HostileLink>,
+}
+
+/// One connection of the hostile peer.
+struct HostileLink {
     port: PeerPort,
-    heard: Cutter,
-    /// It uses a voter's id, so it sends only packets that promise nothing.
-    as_voter: bool,
+    received: PacketReader,
+    pose: Pose,
     /// The rest of a message that it has begun to send.
     rest: Vec<u8>,
 }
 
 impl<M: Machine> Cluster<M> {
-    pub(super) fn stranger_acts(&mut self) -> Result<(), String> {
-        let next = self.stranger_dice.between(1_000, 120_000);
-        self.plan_in(next, Happening::Stranger);
-        let member = self.stranger_dice.index(self.members.len());
-        match self.stranger_dice.below(8) {
+    pub(super) fn hostile_acts(&mut self) -> Result<(), String> {
+        let next = self.hostile_rng.between(1_000, 120_000);
+        self.schedule_in(next, WorldEvent::HostilePeer);
+        let member = self.hostile_rng.index(self.members.len());
+        match self.hostile_rng.below(8) {
             0 => {
                 // A flood of connections that send nothing.
-                for _ in 0..self.stranger_dice.between(1, 50) {
-                    self.stranger_calls(member, Vec::new(), false)?;
+                for _ in 0..self.hostile_rng.between(1, 50) {
+                    self.hostile_connects_silently(member)?;
                 }
                 Ok(())
             }
-            1 => self.stranger_goes_on(member),
-            2 => self.stranger_hangs_up(member),
+            1 => self.hostile_sends_more(member),
+            2 => self.hostile_closes(member),
             _ => {
-                let port = self.stranger_port();
-                let (bytes, as_voter) = match port {
-                    PeerPort::Election => (self.preamble_of_a_stranger(), false),
-                    PeerPort::Quorum | PeerPort::Observers => self.greeting_of_a_stranger(),
+                let port = self.hostile_port();
+                let (bytes, pose) = match port {
+                    PeerPort::Election => (self.hostile_preamble(), Pose::NonVoter),
+                    PeerPort::Quorum | PeerPort::Observers => self.hostile_learner_info(),
                 };
-                self.stranger_calls_for(member, port, bytes, as_voter)
+                self.hostile_connects(member, port, bytes, pose)
             }
         }
     }
 
-    fn stranger_port(&mut self) -> PeerPort {
-        *self.stranger_dice.pick(&[PeerPort::Election, PeerPort::Quorum, PeerPort::Quorum, PeerPort::Observers])
+    fn hostile_port(&mut self) -> PeerPort {
+        *self.hostile_rng.pick(&[PeerPort::Election, PeerPort::Quorum, PeerPort::Quorum, PeerPort::Observers])
     }
 
-    fn stranger_calls(&mut self, member: usize, bytes: Vec<u8>, as_voter: bool) -> Result<(), String> {
-        let port = self.stranger_port();
-        self.stranger_calls_for(member, port, bytes, as_voter)
+    fn hostile_connects_silently(&mut self, member: usize) -> Result<(), String> {
+        let port = self.hostile_port();
+        self.hostile_connects(member, port, Vec::new(), Pose::NonVoter)
     }
 
     /// Connects, and sends all bytes or half of them.
-    fn stranger_calls_for(
+    fn hostile_connects(
         &mut self,
         member: usize,
         port: PeerPort,
         mut bytes: Vec<u8>,
-        as_voter: bool,
+        pose: Pose,
     ) -> Result<(), String> {
-        if port == PeerPort::Observers && !self.plan.observer_masters || !self.hears_strangers(member) {
+        if port == PeerPort::Observers && !self.plan.observer_masters || !self.is_responsive(member) {
             return Ok(());
         }
         let link = self.network.take_call();
-        let from = match self.plan.stranger_is_near {
-            true => [127, 0, 1, self.stranger_dice.index(self.members.len()) as u8 + 1],
-            false => [10, 9, 9, 9], // The stranger's own address.
+        let from = match self.plan.hostile_peer_is_near {
+            true => [127, 0, 1, self.hostile_rng.index(self.members.len()) as u8 + 1],
+            false => [10, 9, 9, 9], // The hostile peer's own address.
         };
         let rest = match bytes.len() {
-            length if length > 1 && self.stranger_dice.chance(200) => bytes.split_off(self.stranger_dice.index(length)),
+            length if length > 1 && self.hostile_rng.chance(200) => bytes.split_off(self.hostile_rng.index(length)),
             _ => Vec::new(),
         };
         self.note(|| format!("a stranger calls member {member} for {port}: {link:?}, {} bytes", bytes.len()));
-        self.stranger.talks.insert((member, link), Talk { port, heard: Cutter::default(), as_voter, rest });
+        self.hostile_peer
+            .links
+            .insert((member, link), HostileLink { port, received: PacketReader::default(), pose, rest });
         self.peer_turn(member, PeerNews::Accepted { link, port, from: (from, 999).into() })?;
-        self.stranger_says(member, link, &bytes)
+        self.hostile_sends(member, link, &bytes)
     }
 
-    fn hears_strangers(&self, member: usize) -> bool {
+    fn is_responsive(&self, member: usize) -> bool {
         self.members[member].server.as_ref().is_some_and(|server| server.replica_stopped_until() <= self.now)
     }
 
-    pub(super) fn stranger_says(&mut self, member: usize, link: LinkId, bytes: &[u8]) -> Result<(), String> {
-        if bytes.is_empty() || !self.stranger.talks.contains_key(&(member, link)) || !self.hears_strangers(member) {
+    pub(super) fn hostile_sends(&mut self, member: usize, link: LinkId, bytes: &[u8]) -> Result<(), String> {
+        if bytes.is_empty() || !self.hostile_peer.links.contains_key(&(member, link)) || !self.is_responsive(member) {
             return Ok(());
         }
         self.peer_turn(member, PeerNews::Bytes { link, bytes })
     }
 
     /// Sends one more byte of a message that it has begun.
-    fn stranger_goes_on(&mut self, member: usize) -> Result<(), String> {
-        let begun = self.stranger.talks.iter_mut().find(|((of, _), talk)| *of == member && !talk.rest.is_empty());
-        let Some(((_, link), talk)) = begun else { return Ok(()) };
-        let (link, byte) = (*link, talk.rest.remove(0));
-        self.stranger_says(member, link, &[byte])
+    fn hostile_sends_more(&mut self, member: usize) -> Result<(), String> {
+        let begun =
+            self.hostile_peer.links.iter_mut().find(|((of, _), hostile)| *of == member && !hostile.rest.is_empty());
+        let Some(((_, link), hostile)) = begun else { return Ok(()) };
+        let (link, byte) = (*link, hostile.rest.remove(0));
+        self.hostile_sends(member, link, &[byte])
     }
 
-    fn stranger_hangs_up(&mut self, member: usize) -> Result<(), String> {
+    fn hostile_closes(&mut self, member: usize) -> Result<(), String> {
         let links: Vec<LinkId> =
-            self.stranger.talks.keys().filter(|(of, _)| *of == member).map(|(_, it)| *it).collect();
-        if links.is_empty() || !self.hears_strangers(member) {
+            self.hostile_peer.links.keys().filter(|(of, _)| *of == member).map(|(_, it)| *it).collect();
+        if links.is_empty() || !self.is_responsive(member) {
             return Ok(());
         }
-        let link = *self.stranger_dice.pick(&links);
-        self.stranger.talks.remove(&(member, link));
+        let link = *self.hostile_rng.pick(&links);
+        self.hostile_peer.links.remove(&(member, link));
         self.peer_turn(member, PeerNews::Closed { link })
     }
 
-    /// A member sends bytes on a link. Returns whether the link is a stranger's, which may answer.
-    pub(super) fn stranger_hears(&mut self, member: usize, link: LinkId, bytes: &[u8]) -> bool {
-        let Some(talk) = self.stranger.talks.get_mut(&(member, link)) else { return false };
-        if talk.port == PeerPort::Election {
+    /// A member sends bytes on a link. Returns whether the link is a hostile peer's, which may answer.
+    pub(super) fn hostile_receives(&mut self, member: usize, link: LinkId, bytes: &[u8]) -> bool {
+        let Some(hostile) = self.hostile_peer.links.get_mut(&(member, link)) else { return false };
+        if hostile.port == PeerPort::Election {
             return true;
         }
-        talk.heard.push(bytes);
+        hostile.received.push(bytes);
         let mut answers = Vec::new();
-        while let Some(packet) = talk.heard.next() {
+        while let Some(packet) = hostile.received.next() {
             let is_begun = matches!(packet.kind, packets::LEADER_INFO | packets::NEW_LEADER);
-            if is_begun && (talk.as_voter || self.stranger_dice.chance(400)) {
-                answers.push(too_early(self.stranger_dice.below(3)));
+            if is_begun && (hostile.pose == Pose::Voter || self.hostile_rng.chance(400)) {
+                answers.push(too_early(self.hostile_rng.below(3)));
             } else if packet.kind == packets::LEADER_INFO {
-                let last = Zxid(*self.stranger_dice.pick(&[-1, 0, 1 << 32, i64::MAX]));
+                let last = Zxid(*self.hostile_rng.pick(&[-1, 0, 1 << 32, i64::MAX]));
                 answers.push(Packet::with(PacketKind::AckEpoch, last, AckEpoch { current_epoch: -1 }.encode()));
             } else if packet.kind == packets::NEW_LEADER {
                 answers.push(Packet::bare(PacketKind::Ack, Zxid(packet.zxid)));
             }
         }
         for answer in answers {
-            let late = self.peer_dice.latency(self.plan.peer_delay_us);
+            let late = self.peer_rng.latency(self.plan.peer_delay_us);
             let bytes = answer.to_bytes().to_vec();
-            self.plan_in(late, Happening::StrangerSays { member, link, bytes });
+            self.schedule_in(late, WorldEvent::HostileSends { member, link, bytes });
         }
         true
     }
 
     /// A member closes a link, or all links (`None`) because it stops.
-    pub(super) fn leave_stranger(&mut self, member: usize, link: Option<LinkId>) {
-        self.stranger.talks.retain(|(of, it), _| *of != member || link.is_some_and(|link| link != *it));
+    pub(super) fn drop_hostile_links(&mut self, member: usize, link: Option<LinkId>) {
+        self.hostile_peer.links.retain(|(of, it), _| *of != member || link.is_some_and(|link| link != *it));
     }
 
-    fn preamble_of_a_stranger(&mut self) -> Vec<u8> {
-        let rng = &mut self.stranger_dice;
+    fn hostile_preamble(&mut self) -> Vec<u8> {
+        let rng = &mut self.hostile_rng;
         let smaller = ServerId(1);
         let server = *rng.pick(&[smaller, smaller, NOBODY, ServerId(i64::MAX), ServerId(-3), ServerId(0)]);
         let version = *rng.pick(&[PreambleVersion::V1, PreambleVersion::V2]);
@@ -172,14 +182,14 @@ impl<M: Machine> Cluster<M> {
             let (election_epoch, peer_epoch) = (rng.next() as i64, rng.next() as i64);
             let state = *rng.pick(&[PeerState::Looking, PeerState::Leading, PeerState::Following]);
             let config = rng.chance(500).then(|| "server.1=elsewhere:1:2:participant\nversion=f".to_owned());
-            let said = Notification { state, leader, zxid, election_epoch, peer_epoch, version: 2, config };
-            bytes.extend_from_slice(&said.encode());
+            let notification = Notification { state, leader, zxid, election_epoch, peer_epoch, version: 2, config };
+            bytes.extend_from_slice(&notification.encode());
         }
         bytes
     }
 
-    fn greeting_of_a_stranger(&mut self) -> (Vec<u8>, bool) {
-        let rng = &mut self.stranger_dice;
+    fn hostile_learner_info(&mut self) -> (Vec<u8>, Pose) {
+        let rng = &mut self.hostile_rng;
         let server = match rng.chance(600) {
             true => ServerId(rng.index(self.members.len()) as i64 + 1),
             false => *rng.pick(&[NOBODY, ServerId(-5), ServerId(i64::MAX)]),
@@ -187,12 +197,15 @@ impl<M: Machine> Cluster<M> {
         let info = LearnerInfo { server, protocol_version: PROTOCOL_VERSION, config_version: 0 };
         let kind = *rng.pick(&[PacketKind::FollowerInfo, PacketKind::ObserverInfo]);
         let epoch = *rng.pick(&[0, 3, 1 << 19, i64::from(i32::MAX) - 1, i64::from(i32::MAX)]);
-        let as_voter = usize::try_from(server.0 - 1)
+        let is_voter = usize::try_from(server.0 - 1)
             .is_ok_and(|index| self.plan.votes.get(index).is_some_and(|votes| *votes || self.plan.reconfigs));
         if let Some(member) = usize::try_from(server.0 - 1).ok().and_then(|index| self.members.get_mut(index)) {
-            member.fate.impersonated_at = Some(self.now);
+            member.faults.impersonated_at = Some(self.now);
         }
-        (Packet::with(kind, Zxid::begin_of(epoch), info.encode()).to_bytes().to_vec(), as_voter)
+        (
+            Packet::with(kind, Zxid::begin_of(epoch), info.encode()).to_bytes().to_vec(),
+            if is_voter { Pose::Voter } else { Pose::NonVoter },
+        )
     }
 }
 

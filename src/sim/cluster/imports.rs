@@ -1,13 +1,13 @@
-//! Members whose data is exported and imported again. Each is left with one snapshot of all that it had logged, and no journal.
-//! It must vote with that, and it cannot cut what was never committed.
+//! Members whose data is exported and imported again. Each is left with one snapshot of all that it had logged, and no
+//! journal. It must vote with that, and it cannot cut what was never committed.
 
 use ringkeeper_machines::replica::{Inventory, State, rebuild, tree_rules};
 use ringkeeper_state::journal::SegmentId;
 use ringkeeper_state::snapshot::{SnapshotHead, SnapshotWriter};
 
-use super::super::disk::{Disk, Media};
 use super::machine::Machine;
 use super::world::Cluster;
+use crate::disk::{Disk, Media};
 
 impl<M: Machine> Cluster<M> {
     /// Kills this member, and sometimes all, and converts their disks.
@@ -34,7 +34,8 @@ impl<M: Machine> Cluster<M> {
         let inventory = Inventory::take(&Media(&this.disk)).map_err(unreadable)?;
         let state = rebuild(&Media(&this.disk), &inventory, rules, None, 1, |_, _| {}).map_err(unreadable)?.state;
         let zxid = state.zxid;
-        // In the middle of a synchronization, the epoch file is behind the history. No Apache server would start from that.
+        // In the middle of a synchronization, the epoch file is behind the history. No Apache server would start from
+        // that.
         if zxid.0 == 0 || this.epochs.current < Some(zxid.epoch().max(inventory.epoch)) {
             return Ok(());
         }
@@ -48,7 +49,7 @@ impl<M: Machine> Cluster<M> {
             epoch: 0,
         };
         (this.disk, this.floor) = (Disk::default(), 0);
-        (this.epochs.notes, this.mishaps) = ([None; 2], Default::default());
+        (this.epochs.notes, this.file_faults) = ([None; 2], Default::default());
         write_snapshot(&mut this.disk, &head, state)?;
         self.summary.imports += 1;
         self.note(|| format!("the data of member {member} is imported at {zxid}"));

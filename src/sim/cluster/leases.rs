@@ -1,24 +1,24 @@
-//! What clients believe (invariants 49, 50). A lock is an ephemeral, so it has two holders as soon as a session expires whose
-//! client still takes itself for connected.
+//! Checks that leases end in time (invariants 49, 50). A lock is an ephemeral, so it has two holders if a session
+//! expires while its client still considers itself connected.
 
 use std::collections::BTreeMap;
 
-use super::super::client_checker::Line;
-use super::super::commit::Expired;
 use super::machine::Machine;
-use super::world::{Cluster, Visit};
+use super::world::{Cluster, Connection};
+use crate::client_checker::ClientChecker;
+use crate::commit::Expired;
 
 /// When the expiry of each session was committed, in microseconds.
 #[derive(Default)]
 pub struct Expiries(BTreeMap<i64, u64>);
 
 impl Expiries {
-    /// A connection has just been answered.
-    pub fn judge_answer(&self, line: &Line, belief: &Belief) -> Result<(), String> {
-        match self.0.get(&line.session).filter(|ended| **ended < belief.answered) {
+    /// Checks that a connection's latest answer is not to a request from after its session's expiry.
+    pub fn check_answer(&self, checker: &ClientChecker, belief: &Belief) -> Result<(), String> {
+        match self.0.get(&checker.session).filter(|ended| **ended < belief.answered) {
             Some(ended) => Err(format!(
                 "session {:#x} is answered what it asked {} ms after its end (invariant 49)",
-                line.session,
+                checker.session,
                 (belief.answered - ended) / 1000
             )),
             None => Ok(()),
@@ -26,7 +26,7 @@ impl Expiries {
     }
 }
 
-/// A client library takes itself for connected until it has had no answer for two thirds of its timeout.
+/// A client library considers itself connected until it has had no answer for two thirds of its timeout.
 #[derive(Debug)]
 pub struct Belief {
     /// When the last request was sent that has been answered, or the handshake.
@@ -51,26 +51,26 @@ impl Belief {
 }
 
 impl<M: Machine> Cluster<M> {
-    /// The ends of these sessions are committed.
+    /// The expiry of these sessions is committed. None of their clients may still consider itself connected.
     pub(super) fn ended(&mut self, expired: Vec<Expired>) -> Result<(), String> {
         for Expired { session, opened_ms } in expired {
-            self.ears.forget(session);
+            self.expiry.forget(session);
             if !self.history.has_leaders {
                 continue; // `standalone_expiry` is stricter.
             }
             self.expiries.0.insert(session, self.now);
-            let believes = |(id, Visit { link, belief, .. }): &(&u64, &Visit)| {
+            let believes = |(id, Connection { link, belief, .. }): &(&u64, &Connection)| {
                 let is_told = !link.severed && (link.closing || !link.at_server);
                 let is_used = link.client.is_some_and(|client| self.clients[client].link == Some(**id));
                 // A new leader knows only the timeout of the transaction.
-                let timeout_ms = link.line.timeout_ms.min(opened_ms);
-                link.line.session == session && is_used && !is_told && belief.holds(timeout_ms, self.now)
+                let timeout_ms = link.checker.timeout_ms.min(opened_ms);
+                link.checker.session == session && is_used && !is_told && belief.holds(timeout_ms, self.now)
             };
-            if let Some((id, Visit { member, belief, link, .. })) = self.visits.iter().find(believes) {
+            if let Some((id, Connection { member, belief, link, .. })) = self.connections.iter().find(believes) {
                 return Err(format!(
                     "session {session:#x} of {} ms has expired, but its client is connected to member {member} by link {id}: \
                      {belief:?} (invariant 49)",
-                    link.line.timeout_ms
+                    link.checker.timeout_ms
                 ));
             }
         }

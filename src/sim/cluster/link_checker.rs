@@ -1,11 +1,13 @@
-//! The witness of one link between a leader and a learner. It checks the packets of both ends, their order, and whether
+//! The checker of one link between a leader and a learner. It checks the packets of both ends, their order, and whether
 //! the sender's disk already has what they promise (invariants 23, 24, 27, 28, 31, 33, 43).
 
 use std::collections::VecDeque;
 
-use super::super::commit::Expired;
-use super::history::{History, Reign};
+use ringkeeper_wire::base::Epoch;
+
+use super::history::{History, Reign, epoch_of};
 use super::packets::*;
+use crate::commit::Expired;
 
 /// The state of a member, as its disk shows it, and the transactions that it has written.
 #[derive(Clone, Copy, Debug, Default)]
@@ -16,17 +18,18 @@ pub struct Standing {
     pub durable: i64,
     /// The last zxid on the disk, or on its way there.
     pub logged: i64,
-    pub accepted: Option<i64>,
-    pub current: Option<i64>,
-    /// What the file says. A snapshot may have a later epoch, which counts from the next start on at the latest.
-    pub current_file: Option<i64>,
+    pub accepted: Option<Epoch>,
+    pub current: Option<Epoch>,
+    /// The epoch in the currentEpoch file. A snapshot may have a later epoch, which counts from the next start on at
+    /// the latest.
+    pub current_file: Option<Epoch>,
     pub votes: bool,
     pub logs: bool,
 }
 
-/// The news in a leader's packets.
+/// The findings in a leader's packets.
 #[derive(Default)]
-pub struct Overheard {
+pub struct LeaderOutput {
     /// Expired sessions whose end was committed.
     pub expired: Vec<Expired>,
     /// New transactions.
@@ -34,11 +37,11 @@ pub struct Overheard {
     /// The leader has committed transactions.
     pub commits: bool,
     /// The learner begins to take over a history.
-    pub is_moment: bool,
+    pub begins_sync: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-enum Phase {
+enum SyncPhase {
     Fresh,
     /// The learner has sent FOLLOWERINFO.
     Greeted,
@@ -56,10 +59,10 @@ enum Phase {
     Live,
 }
 
-pub struct Desk {
-    phase: Phase,
+pub struct PeerLinkChecker {
+    phase: SyncPhase,
     observer: bool,
-    epoch: i64,
+    epoch: Epoch,
     /// The last zxid that the learner has, with all transactions sent over the link.
     tail: i64,
     /// Transactions that were proposed on this link, and are not committed.
@@ -67,28 +70,28 @@ pub struct Desk {
     last_ack: i64,
     /// The last committed zxid when UPTODATE was sent.
     committed: i64,
-    leader_says: Cutter,
-    learner_says: Cutter,
+    from_leader: PacketReader,
+    from_learner: PacketReader,
 }
 
-impl Desk {
-    pub fn new() -> Desk {
-        Desk {
-            phase: Phase::Fresh,
+impl PeerLinkChecker {
+    pub fn new() -> PeerLinkChecker {
+        PeerLinkChecker {
+            phase: SyncPhase::Fresh,
             observer: false,
-            epoch: 0,
+            epoch: Epoch::ZERO,
             tail: 0,
             pending: VecDeque::new(),
             last_ack: 0,
             committed: 0,
-            leader_says: Cutter::default(),
-            learner_says: Cutter::default(),
+            from_leader: PacketReader::default(),
+            from_learner: PacketReader::default(),
         }
     }
 
     /// The last zxid that the learner must have when it begins to serve clients; `None` if it may not serve yet.
     pub fn committed_when_live(&self) -> Option<i64> {
-        (self.phase == Phase::Live).then_some(self.committed)
+        (self.phase == SyncPhase::Live).then_some(self.committed)
     }
 
     /// The leader sends bytes.
@@ -98,16 +101,16 @@ impl Desk {
         leader: &Standing,
         now: u64,
         history: &mut History,
-    ) -> Result<Overheard, String> {
-        self.leader_says.push(bytes);
-        let mut news = Overheard::default();
-        while let Some(packet) = self.leader_says.next() {
+    ) -> Result<LeaderOutput, String> {
+        self.from_leader.push(bytes);
+        let mut news = LeaderOutput::default();
+        while let Some(packet) = self.from_leader.next() {
             let before = history.proposal_count();
-            let ends = self.judge_leader(&packet, leader, now, history);
+            let ends = self.check_leader_packet(&packet, leader, now, history);
             let shown = |why| format!("packet {} of {:#x} from a leader: {why}", packet.kind, packet.zxid);
             news.expired.extend(ends.map_err(shown)?);
             news.commits |= matches!(packet.kind, COMMIT | INFORM);
-            news.is_moment |= matches!(packet.kind, DIFF | TRUNC | SNAP);
+            news.begins_sync |= matches!(packet.kind, DIFF | TRUNC | SNAP);
             if history.proposal_count() > before {
                 news.proposed.extend(packet.data);
             }
@@ -115,7 +118,7 @@ impl Desk {
         Ok(news)
     }
 
-    fn judge_leader(
+    fn check_leader_packet(
         &mut self,
         packet: &Packet,
         leader: &Standing,
@@ -124,23 +127,23 @@ impl Desk {
     ) -> Result<Vec<Expired>, String> {
         let zxid = packet.zxid;
         // A leader syncs an observer with proposals, too, and then sends it what is committed.
-        let proposes = self.phase >= Phase::Syncing && (!self.observer || self.phase == Phase::Syncing);
+        let proposes = self.phase >= SyncPhase::Syncing && (!self.observer || self.phase == SyncPhase::Syncing);
         match packet.kind {
-            LEADER_INFO if self.phase == Phase::Greeted => {
-                self.epoch = zxid >> 32;
-                self.phase = Phase::Told;
+            LEADER_INFO if self.phase == SyncPhase::Greeted => {
+                self.epoch = epoch_of(zxid);
+                self.phase = SyncPhase::Told;
                 if leader.accepted.is_none_or(|accepted| accepted < self.epoch) {
                     return Err(format!("its own disk has accepted {:?} (invariants 23, 33)", leader.accepted));
                 }
             }
-            DIFF | TRUNC | SNAP if self.phase == Phase::Promised => {
-                self.phase = Phase::Syncing;
+            DIFF | TRUNC | SNAP if self.phase == SyncPhase::Promised => {
+                self.phase = SyncPhase::Syncing;
                 if packet.kind != DIFF {
                     self.tail = zxid;
                 }
             }
             PROPOSAL if proposes => {
-                history.on_sight(leader.member, self.tail, zxid, packet.body())?;
+                history.on_proposal(leader.member, self.tail, zxid, packet.body())?;
                 self.tail = zxid;
                 self.pending.push_back(zxid);
             }
@@ -151,23 +154,23 @@ impl Desk {
                 if self.pending.pop_front() != Some(zxid) {
                     return Err("it is not the oldest that was proposed here (invariant 28)".into());
                 }
-                return self.claim(zxid, leader, history);
+                return self.on_commit(zxid, leader, history);
             }
-            INFORM if self.phase >= Phase::Syncing && self.observer => {
-                history.on_sight(leader.member, self.tail, zxid, packet.body())?;
+            INFORM if self.phase >= SyncPhase::Syncing && self.observer => {
+                history.on_proposal(leader.member, self.tail, zxid, packet.body())?;
                 self.tail = zxid;
-                return self.claim(zxid, leader, history);
+                return self.on_commit(zxid, leader, history);
             }
-            NEW_LEADER if self.phase == Phase::Syncing => self.offer(zxid, leader, now, history)?,
-            UP_TO_DATE if self.phase == Phase::Taken => {
-                self.phase = Phase::Live;
+            NEW_LEADER if self.phase == SyncPhase::Syncing => self.on_new_leader(zxid, leader, now, history)?,
+            UP_TO_DATE if self.phase == SyncPhase::Taken => {
+                self.phase = SyncPhase::Live;
                 let ended = history.on_established(self.epoch)?;
                 // Another leader may have been established meanwhile. This one does not know its commits.
-                self.committed = if history.shown_most() >> 32 <= self.epoch { history.committed() } else { 0 };
+                self.committed = if epoch_of(history.shown_most()) <= self.epoch { history.committed() } else { 0 };
                 return Ok(ended);
             }
-            PING if self.phase >= Phase::Promised => {}
-            REVALIDATE | SYNC | PREPARE | HOMES if self.phase == Phase::Live => {}
+            PING if self.phase >= SyncPhase::Promised => {}
+            REVALIDATE | SYNC | PREPARE | HOMES if self.phase == SyncPhase::Live => {}
             LEADER_INFO | DIFF | TRUNC | SNAP | PROPOSAL | COMMIT | INFORM | NEW_LEADER | UP_TO_DATE | PING
             | REVALIDATE | SYNC => {
                 return Err(format!("it comes in phase {:?} (invariant 28)", self.phase));
@@ -178,11 +181,11 @@ impl Desk {
     }
 
     /// NEWLEADER: the learner has the initial history of the epoch, which its leader's own disk vouches for.
-    fn offer(&mut self, zxid: i64, leader: &Standing, now: u64, history: &mut History) -> Result<(), String> {
-        if zxid != self.epoch << 32 || leader.current != Some(self.epoch) {
+    fn on_new_leader(&mut self, zxid: i64, leader: &Standing, now: u64, history: &mut History) -> Result<(), String> {
+        if zxid != self.epoch.begin().0 || leader.current != Some(self.epoch) {
             return Err(format!(
                 "the epoch is {:#x}, its own disk has {:?} (invariant 24)",
-                self.epoch, leader.current
+                self.epoch.0, leader.current
             ));
         }
         let reign = Reign {
@@ -202,12 +205,12 @@ impl Desk {
                 self.tail
             ));
         }
-        self.phase = Phase::Offered;
+        self.phase = SyncPhase::Offered;
         Ok(())
     }
 
     /// A commit within the synchronisation by a leader that is not established yet is no promise to anybody.
-    fn claim(&mut self, zxid: i64, leader: &Standing, history: &mut History) -> Result<Vec<Expired>, String> {
+    fn on_commit(&mut self, zxid: i64, leader: &Standing, history: &mut History) -> Result<Vec<Expired>, String> {
         if history.reigns.get(&self.epoch).is_some_and(|reign| reign.established) {
             return history.on_claim(&format!("the leader, member {},", leader.member), zxid);
         }
@@ -216,29 +219,34 @@ impl Desk {
 
     /// The learner sends bytes.
     pub fn on_learner(&mut self, bytes: &[u8], learner: &Standing, history: &mut History) -> Result<(), String> {
-        self.learner_says.push(bytes);
-        while let Some(packet) = self.learner_says.next() {
-            self.judge_learner(&packet, learner, history).map_err(|why| {
+        self.from_learner.push(bytes);
+        while let Some(packet) = self.from_learner.next() {
+            self.check_learner_packet(&packet, learner, history).map_err(|why| {
                 format!("packet {} of {:#x} from learner {learner:?}: {why}", packet.kind, packet.zxid)
             })?;
         }
         Ok(())
     }
 
-    fn judge_learner(&mut self, packet: &Packet, learner: &Standing, history: &mut History) -> Result<(), String> {
+    fn check_learner_packet(
+        &mut self,
+        packet: &Packet,
+        learner: &Standing,
+        history: &mut History,
+    ) -> Result<(), String> {
         let zxid = packet.zxid;
         match packet.kind {
-            FOLLOWER_INFO | OBSERVER_INFO if self.phase == Phase::Fresh => {
-                self.phase = Phase::Greeted;
+            FOLLOWER_INFO | OBSERVER_INFO if self.phase == SyncPhase::Fresh => {
+                self.phase = SyncPhase::Greeted;
                 self.observer = packet.kind == OBSERVER_INFO;
                 if self.observer == learner.votes {
                     return Err("that is not its role (invariant 43)".into());
                 }
             }
-            ACK_EPOCH if self.phase == Phase::Told => {
-                self.phase = Phase::Promised;
+            ACK_EPOCH if self.phase == SyncPhase::Told => {
+                self.phase = SyncPhase::Promised;
                 if learner.accepted.is_none_or(|accepted| accepted < self.epoch) {
-                    return Err(format!("epoch {:#x} is not on its disk (invariants 23, 33)", self.epoch));
+                    return Err(format!("epoch {:#x} is not on its disk (invariants 23, 33)", self.epoch.0));
                 }
                 let epoch = packet.body().first_chunk().map(|word| i32::from_be_bytes(*word));
                 if !learner.logs {
@@ -256,11 +264,11 @@ impl Desk {
                 }
                 // A member without a history names no zxid, and does not count.
                 if zxid >= 0 && epoch != Some(-1) {
-                    let claimed = epoch.map(i64::from);
+                    let claimed = epoch.map(|epoch| Epoch(epoch.into()));
                     if claimed != learner.current && claimed != learner.current_file {
                         return Err(format!("it claims epoch {epoch:?} (invariant 24)"));
                     }
-                    if claimed.is_none_or(|current| current < zxid >> 32) {
+                    if claimed.is_none_or(|current| current < epoch_of(zxid)) {
                         return Err("no epoch of its own vouches for that history (invariant 24)".into());
                     }
                     if learner.votes {
@@ -269,9 +277,11 @@ impl Desk {
                 }
                 self.tail = zxid.max(0);
             }
-            ACK if zxid as u32 == 0 && self.phase == Phase::Offered => self.take(zxid, learner, history)?,
-            ACK if zxid as u32 == 0 && self.phase == Phase::Live => {}
-            ACK if self.phase >= Phase::Taken => {
+            ACK if zxid as u32 == 0 && self.phase == SyncPhase::Offered => {
+                self.on_new_leader_ack(zxid, learner, history)?
+            }
+            ACK if zxid as u32 == 0 && self.phase == SyncPhase::Live => {}
+            ACK if self.phase >= SyncPhase::Taken => {
                 if self.observer {
                     return Err("an observer acknowledges (invariant 43)".into());
                 }
@@ -283,7 +293,7 @@ impl Desk {
                 }
                 self.last_ack = zxid;
             }
-            PING | REQUEST | REVALIDATE | PREPARE if self.phase >= Phase::Taken => {}
+            PING | REQUEST | REVALIDATE | PREPARE if self.phase >= SyncPhase::Taken => {}
             FOLLOWER_INFO | OBSERVER_INFO | ACK_EPOCH | ACK | PING | REQUEST | REVALIDATE => {
                 return Err(format!("it comes in phase {:?} (invariant 28)", self.phase));
             }
@@ -293,10 +303,10 @@ impl Desk {
     }
 
     /// The learner has taken over the history. The history and then the epoch must be on its disk.
-    fn take(&mut self, zxid: i64, learner: &Standing, history: &mut History) -> Result<(), String> {
-        self.phase = Phase::Taken;
-        if zxid != self.epoch << 32 {
-            return Err(format!("the epoch is {:#x} (invariant 28)", self.epoch));
+    fn on_new_leader_ack(&mut self, zxid: i64, learner: &Standing, history: &mut History) -> Result<(), String> {
+        self.phase = SyncPhase::Taken;
+        if zxid != self.epoch.begin().0 {
+            return Err(format!("the epoch is {:#x} (invariant 28)", self.epoch.0));
         }
         let Some(reign) = history.reigns.get(&self.epoch).copied() else {
             return Err("nobody leads that epoch (invariant 28)".into());
@@ -322,9 +332,9 @@ mod tests {
     use ringkeeper_wire::base::{SessionId, WallMs, Xid, Zxid};
     use ringkeeper_wire::codec::txn::{self, Txn, TxnHeader};
 
-    use super::super::super::commit::Commits;
-    use super::super::packets::tests::packet;
     use super::*;
+    use crate::cluster::packets::tests::packet;
+    use crate::commit::Commits;
 
     const E1: i64 = 1 << 32;
 
@@ -334,9 +344,9 @@ mod tests {
             life: 1,
             durable,
             logged: durable,
-            accepted: Some(1),
-            current: Some(current),
-            current_file: Some(current),
+            accepted: Some(Epoch(1)),
+            current: Some(Epoch(current)),
+            current_file: Some(Epoch(current)),
             votes: true,
             logs: true,
         }
@@ -344,84 +354,84 @@ mod tests {
 
     fn txn(zxid: i64) -> Vec<u8> {
         let header = TxnHeader { session: SessionId(zxid), cxid: Xid(0), zxid: Zxid(zxid), time: WallMs(1) };
-        let digest = txn::TxnDigest { version: txn::DIGEST_VERSION, tree: super::super::super::model::FRESH_DIGEST };
+        let digest = txn::TxnDigest { version: txn::DIGEST_VERSION, tree: crate::model::FRESH_DIGEST };
         let mut bytes = Vec::new();
         txn::encode(&mut bytes, &header, &Txn::CreateSession { timeout_ms: 1000 }, Some(digest));
         bytes
     }
 
     /// A link up to the learner's ACK of NEWLEADER, with the right packets.
-    fn taken(history: &mut History) -> Desk {
-        let mut desk = Desk::new();
+    fn taken(history: &mut History) -> PeerLinkChecker {
+        let mut checker = PeerLinkChecker::new();
         let (leader, mut learner) = (standing(0, 0, 1), standing(1, 0, 0));
-        desk.on_learner(&packet(FOLLOWER_INFO, 0, None), &learner, history).unwrap();
-        desk.on_leader(&packet(LEADER_INFO, E1, Some(&[0, 1, 0, 0])), &leader, 0, history).unwrap();
-        desk.on_learner(&packet(ACK_EPOCH, 0, Some(&[0; 4])), &learner, history).unwrap();
-        desk.on_leader(&packet(DIFF, 0, None), &leader, 0, history).unwrap();
-        desk.on_leader(&packet(NEW_LEADER, E1, None), &leader, 0, history).unwrap();
-        learner.current = Some(1);
-        desk.on_learner(&packet(ACK, E1, None), &learner, history).unwrap();
-        desk
+        checker.on_learner(&packet(FOLLOWER_INFO, 0, None), &learner, history).unwrap();
+        checker.on_leader(&packet(LEADER_INFO, E1, Some(&[0, 1, 0, 0])), &leader, 0, history).unwrap();
+        checker.on_learner(&packet(ACK_EPOCH, 0, Some(&[0; 4])), &learner, history).unwrap();
+        checker.on_leader(&packet(DIFF, 0, None), &leader, 0, history).unwrap();
+        checker.on_leader(&packet(NEW_LEADER, E1, None), &leader, 0, history).unwrap();
+        learner.current = Some(Epoch(1));
+        checker.on_learner(&packet(ACK, E1, None), &learner, history).unwrap();
+        checker
     }
 
     fn history() -> History {
-        History::new(Commits::new(true, None, false), 0b111, true)
+        History::new(Commits::new(), 0b111)
     }
 
     #[test]
-    fn a_link_by_the_book() {
+    fn a_correct_link_passes() {
         let mut history = history();
-        let mut desk = taken(&mut history);
+        let mut checker = taken(&mut history);
         let leader = standing(0, 0, 1);
-        desk.on_leader(&packet(UP_TO_DATE, -1, None), &leader, 0, &mut history).unwrap();
-        desk.on_leader(&packet(PROPOSAL, E1 + 1, Some(&txn(E1 + 1))), &leader, 0, &mut history).unwrap();
-        let early = desk.on_learner(&packet(ACK, E1 + 1, None), &standing(1, 0, 1), &mut history);
+        checker.on_leader(&packet(UP_TO_DATE, -1, None), &leader, 0, &mut history).unwrap();
+        checker.on_leader(&packet(PROPOSAL, E1 + 1, Some(&txn(E1 + 1))), &leader, 0, &mut history).unwrap();
+        let early = checker.on_learner(&packet(ACK, E1 + 1, None), &standing(1, 0, 1), &mut history);
         assert!(early.is_err_and(|why| why.contains("invariant 33")));
         (0..2).for_each(|member| history.on_durable(member, E1 + 1));
-        desk.on_learner(&packet(ACK, E1 + 1, None), &standing(1, E1 + 1, 1), &mut history).unwrap();
-        desk.on_leader(&packet(COMMIT, E1 + 1, None), &leader, 0, &mut history).unwrap();
+        checker.on_learner(&packet(ACK, E1 + 1, None), &standing(1, E1 + 1, 1), &mut history).unwrap();
+        checker.on_leader(&packet(COMMIT, E1 + 1, None), &leader, 0, &mut history).unwrap();
         assert_eq!(history.committed(), E1 + 1);
     }
 
     #[test]
     fn commits_keep_the_order_of_proposals() {
         let mut history = history();
-        let mut desk = taken(&mut history);
+        let mut checker = taken(&mut history);
         let leader = standing(0, 0, 1);
-        desk.on_leader(&packet(UP_TO_DATE, -1, None), &leader, 0, &mut history).unwrap();
+        checker.on_leader(&packet(UP_TO_DATE, -1, None), &leader, 0, &mut history).unwrap();
         for counter in 1..=2 {
             let bytes = packet(PROPOSAL, E1 + counter, Some(&txn(E1 + counter)));
-            desk.on_leader(&bytes, &leader, 0, &mut history).unwrap();
+            checker.on_leader(&bytes, &leader, 0, &mut history).unwrap();
         }
-        let swapped = desk.on_leader(&packet(COMMIT, E1 + 2, None), &leader, 0, &mut history);
+        let swapped = checker.on_leader(&packet(COMMIT, E1 + 2, None), &leader, 0, &mut history);
         assert!(swapped.is_err_and(|why| why.contains("invariant 28")));
     }
 
     #[test]
-    fn no_word_before_its_disk() {
+    fn no_promise_before_it_is_on_disk() {
         let mut history = history();
-        let mut desk = Desk::new();
+        let mut checker = PeerLinkChecker::new();
         let (leader, learner) = (standing(0, 0, 1), standing(1, 0, 0));
-        desk.on_learner(&packet(FOLLOWER_INFO, 0, None), &learner, &mut history).unwrap();
-        desk.on_leader(&packet(LEADER_INFO, E1, None), &leader, 0, &mut history).unwrap();
-        let forgetful = Standing { accepted: Some(0), ..learner };
-        let told = desk.on_learner(&packet(ACK_EPOCH, 0, Some(&[0; 4])), &forgetful, &mut history);
+        checker.on_learner(&packet(FOLLOWER_INFO, 0, None), &learner, &mut history).unwrap();
+        checker.on_leader(&packet(LEADER_INFO, E1, None), &leader, 0, &mut history).unwrap();
+        let forgetful = Standing { accepted: Some(Epoch::ZERO), ..learner };
+        let told = checker.on_learner(&packet(ACK_EPOCH, 0, Some(&[0; 4])), &forgetful, &mut history);
         assert!(told.is_err_and(|why| why.contains("invariants 23, 33")));
-        let mut desk = Desk::new();
-        desk.on_learner(&packet(FOLLOWER_INFO, 0, None), &learner, &mut history).unwrap();
-        desk.on_leader(&packet(LEADER_INFO, E1, None), &leader, 0, &mut history).unwrap();
-        desk.on_learner(&packet(ACK_EPOCH, 0, Some(&[0; 4])), &learner, &mut history).unwrap();
-        desk.on_leader(&packet(DIFF, 0, None), &leader, 0, &mut history).unwrap();
-        desk.on_leader(&packet(NEW_LEADER, E1, None), &leader, 0, &mut history).unwrap();
-        let early = desk.on_learner(&packet(ACK, E1, None), &learner, &mut history);
+        let mut checker = PeerLinkChecker::new();
+        checker.on_learner(&packet(FOLLOWER_INFO, 0, None), &learner, &mut history).unwrap();
+        checker.on_leader(&packet(LEADER_INFO, E1, None), &leader, 0, &mut history).unwrap();
+        checker.on_learner(&packet(ACK_EPOCH, 0, Some(&[0; 4])), &learner, &mut history).unwrap();
+        checker.on_leader(&packet(DIFF, 0, None), &leader, 0, &mut history).unwrap();
+        checker.on_leader(&packet(NEW_LEADER, E1, None), &leader, 0, &mut history).unwrap();
+        let early = checker.on_learner(&packet(ACK, E1, None), &learner, &mut history);
         assert!(early.is_err_and(|why| why.contains("invariant 33")));
     }
 
     #[test]
     fn nobody_serves_without_a_quorum() {
-        let mut history = History::new(Commits::new(true, None, false), 0b11111, true);
-        let mut desk = taken(&mut history);
-        let told = desk.on_leader(&packet(UP_TO_DATE, -1, None), &standing(0, 0, 1), 0, &mut history);
+        let mut history = History::new(Commits::new(), 0b11111);
+        let mut checker = taken(&mut history);
+        let told = checker.on_leader(&packet(UP_TO_DATE, -1, None), &standing(0, 0, 1), 0, &mut history);
         assert!(told.is_err_and(|why| why.contains("without a quorum")));
     }
 }

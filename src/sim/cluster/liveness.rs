@@ -1,21 +1,25 @@
-//! The end of a night: there are no more faults, and a majority of voters is running and connected. It must soon have a
-//! leader, commit a write of every client, and have the same state on all members (invariants 29, 30, 39).
+//! The liveness phase at the end of a run: there are no more faults, and a majority of voters is running and connected.
+//! It must soon have a leader, commit a write of every client, and have the same state on all members (invariants 29,
+//! 30, 39).
 
-use super::super::client::State;
-use super::super::protocol::Op;
+use ringkeeper_wire::base::Epoch;
+
+use super::history::epoch_of;
 use super::machine::Machine;
-use super::member::Fate;
+use super::member::{PendingFaults, Stop};
 use super::network::Wire;
-use super::targeted_faults::{Aim, Harm};
-use super::world::{Cluster, Happening};
+use super::targeted_faults::{FaultKind, TargetedFault};
+use super::world::{Cluster, WorldEvent};
+use crate::client::ClientState;
+use crate::protocol::Op;
 
 /// The time of a write on a disk that is always busy, in microseconds.
 const BUSY_DISK_US: u64 = 2_000;
 
-/// The time without faults.
+/// The state of the liveness phase.
 #[derive(Default)]
-pub struct Calm {
-    /// `None`: the night is not over.
+pub struct Liveness {
+    /// When the phase began; `None` while faults are still injected.
     pub began: Option<u64>,
     /// Clients only ping.
     pub idle: bool,
@@ -23,32 +27,33 @@ pub struct Calm {
     pub busy: bool,
     /// Connections that a member ended while their client used them, or that a client gave up.
     pub unserved: u64,
-    /// Nobody asks any more.
+    /// Clients send no more requests.
     pub stopped: bool,
     /// The learner whose wire breaks when the next commit is on its way to it.
     pub severed: Option<usize>,
-    /// Clients whose lease has rightly ended for a new epoch. A handshake that they give up may end their next connection.
+    /// Clients whose lease has rightly ended for a new epoch. A handshake that they give up may end their next
+    /// connection.
     pub moving: Vec<usize>,
     /// Members that stay down.
     pub away: Vec<usize>,
-    /// They may, as long as the list of this version is the last one.
+    /// They may stay down as long as the list of this version is the last one.
     pub counts_on: Option<i64>,
-    /// Members that have fallen sick for good, one bit each.
-    pub sick: u64,
+    /// Members that have failed for good, one bit each.
+    pub failed: u64,
     /// The operator changes the list of servers once more.
     pub reconfigures: bool,
 }
 
-impl Calm {
+impl Liveness {
     pub fn is_on(&self) -> bool {
         self.began.is_some()
     }
 }
 
 impl<M: Machine> Cluster<M> {
-    pub(super) fn come_to_rest(&mut self) -> Result<(), String> {
-        self.calm.began = Some(self.now);
-        self.await_sleepers()?;
+    pub(super) fn heal_and_check(&mut self) -> Result<(), String> {
+        self.liveness.began = Some(self.now);
+        self.await_pauses()?;
         for member in 0..self.members.len() {
             if self.members[member].server.as_ref().is_some_and(|server| server.leaves) {
                 self.kill(member);
@@ -59,18 +64,22 @@ impl<M: Machine> Cluster<M> {
         let blocked: Vec<(usize, usize)> = self.network.blocked.iter().copied().collect();
         self.unblock(&blocked);
         for member in 0..self.members.len() {
-            let fate = &mut self.members[member].fate;
-            *fate = Fate { must_halt: fate.must_halt, impersonated_at: fate.impersonated_at, ..Fate::default() };
-            if !self.calm.away.contains(&member) {
+            let faults = &mut self.members[member].faults;
+            *faults = PendingFaults {
+                must_halt: faults.must_halt,
+                impersonated_at: faults.impersonated_at,
+                ..PendingFaults::default()
+            };
+            if !self.liveness.away.contains(&member) {
                 let soon = self.rng.below(100_000);
-                self.plan_in(soon, Happening::Boot { member });
+                self.schedule_in(soon, WorldEvent::Boot { member });
             }
         }
         // Where TCP gives up at all, both ends of a dead wire notice it now.
         let dead = |wire: &Wire| !self.plan.backs_off && wire.ends.iter().any(|end| end.dead);
         let dead: Vec<u64> = self.network.wires.iter().filter(|(_, wire)| dead(wire)).map(|(id, _)| *id).collect();
         for wire in dead {
-            (0..2).for_each(|side| self.plan_in(0, Happening::WireGivenUp { wire, side }));
+            (0..2).for_each(|side| self.schedule_in(0, WorldEvent::WireGivenUp { wire, side }));
         }
         self.must_find_room()?;
         self.must_serve()?;
@@ -79,27 +88,27 @@ impl<M: Machine> Cluster<M> {
             self.must_serve()?;
         }
         if self.plan.busy {
-            self.must_take_back()?;
+            self.must_rejoin_under_load()?;
         }
         self.must_outlive_an_old_list()?;
         self.must_fail_over()?;
-        self.must_pass_on()?;
-        self.await_service()?;
-        let epoch = self.history.reigns.keys().next_back().copied().unwrap_or(0);
-        self.must_hear()?;
         self.must_hand_over()?;
+        self.await_service()?;
+        let epoch = self.history.reigns.keys().next_back().copied().unwrap_or_default();
+        self.must_keep_idle_sessions()?;
+        self.must_roll_epochs_over()?;
         self.must_agree()?;
         self.must_share_a_key()?;
         self.must_share_an_identity()?;
-        self.must_be_well()?;
-        self.must_have_stayed(epoch)?;
-        self.must_tell_the_last()?;
-        let may_sicken = self.history.has_leaders && !self.plan.strangers;
-        if self.plan.ends_sick && may_sicken { self.must_outlive() } else { self.must_end() }
+        self.must_answer_ruok()?;
+        self.must_keep_leader(epoch)?;
+        self.must_deliver_last_commit()?;
+        let may_fail = self.history.has_leaders && !self.plan.hostile_peers;
+        if self.plan.lasting_faults && may_fail { self.must_survive_lasting_faults() } else { self.must_expire_all() }
     }
 
-    /// No new pause begins, and those under way come to their end: what a member does by its clock waits for that.
-    fn await_sleepers(&mut self) -> Result<(), String> {
+    /// Waits until all pauses have ended, because a paused member's timers do not run. No new pause begins.
+    fn await_pauses(&mut self) -> Result<(), String> {
         let servers = self.members.iter().filter_map(|member| member.server.as_ref());
         let awake = servers.flat_map(|server| server.stopped_until.iter().copied()).max();
         self.run_until(awake.unwrap_or(0).max(self.now))
@@ -117,11 +126,11 @@ impl<M: Machine> Cluster<M> {
         Ok(())
     }
 
-    /// Whoever had stopped reading reads on.
+    /// Lets the clients that had stopped reading read again.
     fn free_clients(&mut self) {
         self.clients.iter_mut().for_each(|client| client.stuck = false);
         let links: Vec<u64> = self.clients.iter().filter_map(|client| client.link).collect();
-        links.into_iter().for_each(|link| self.plan_in(0, Happening::AtClient { link, bytes: Vec::new() }));
+        links.into_iter().for_each(|link| self.schedule_in(0, WorldEvent::AtClient { link, bytes: Vec::new() }));
     }
 
     /// At times a minority stays down for good.
@@ -134,10 +143,10 @@ impl<M: Machine> Cluster<M> {
         for member in 0..self.members.len() {
             let may = self.can_spare(member, missed);
             if may && !self.members[member].lost && self.rng.chance(150) {
-                self.calm.away.push(member);
+                self.liveness.away.push(member);
                 missed |= 1 << member;
                 if self.members[member].server.is_some() {
-                    self.end_life(member, true);
+                    self.stop_member(member, Stop::Kill);
                 }
                 self.note(|| format!("member {member} stays away"));
             }
@@ -145,7 +154,7 @@ impl<M: Machine> Cluster<M> {
     }
 
     pub(super) fn present(&self) -> Vec<usize> {
-        (0..self.members.len()).filter(|member| !self.calm.away.contains(member)).collect()
+        (0..self.members.len()).filter(|member| !self.liveness.away.contains(member)).collect()
     }
 
     /// Every client must get a write done that it has sent after the healing.
@@ -181,39 +190,42 @@ impl<M: Machine> Cluster<M> {
         ))
     }
 
-    /// A member comes back while a client writes so fast that its disk never has nothing to do (invariants 25, 40). It was
-    /// killed, and lacks much; or only its links broke, and it lacks little.
+    /// A member comes back while a client writes so fast that its disk never has nothing to do (invariants 25, 40). It
+    /// was killed, and lacks much; or only its links broke, and it lacks little.
     ///
-    /// Not checked in nights with very short epochs in which observers learn from followers. At such a load an epoch
+    /// Not checked in runs with very short epochs in which observers learn from followers. At such a load an epoch
     /// lasts for 50 to 300 ms. Its end closes the links of all learners, and a leader waits only until its own learners
     /// are synchronized.
-    fn must_take_back(&mut self) -> Result<(), String> {
-        if self.plan.epoch_txns_max != u32::MAX && self.plan.has_second_hand() {
+    fn must_rejoin_under_load(&mut self) -> Result<(), String> {
+        if self.plan.epoch_txns_max != u32::MAX && self.plan.has_observer_masters() {
             return Ok(());
         }
         let Some(member) = self.pick_learner() else { return Ok(()) };
         let usual = self.plan.clone();
         self.plan.disk_delay_us = self.plan.disk_delay_us.max(BUSY_DISK_US);
-        // Whatever comes late comes sooner than a write is done.
+        // All other delays are shorter than a write to the disk.
         (self.plan.net_delay_us, self.plan.peer_delay_us, self.plan.mail_lag_us) = (20, 20, 1);
         let pause = self.plan.disk_delay_us / 8;
         let begun = self.now;
-        // Whoever votes while epochs last for some milliseconds does not hear a quorum that names the same one.
+        // A member that looks for a leader while epochs last only milliseconds never receives a quorum of votes for one
+        // epoch.
         let mut is_away = self.rng.chance(500) || self.plan.epoch_txns_max != u32::MAX;
         if is_away {
             self.kill(member);
         } else {
-            self.members[member].fate.aim = Some(Aim { effects: 0, harm: Harm::Links });
+            self.members[member].faults.targeted = Some(TargetedFault { effects: 0, kind: FaultKind::Links });
         }
-        // It is away for a second at most. Who leads is known, so this takes no longer than to find a new leader.
+        // The member is away for a second at most. The leader is known, so this takes no longer than to find a new
+        // leader.
         let within_us = 1_000_000 + self.plan.fail_over_us();
         while !is_away || !self.serves(member) {
-            // The leader cannot tell a silent stranger with its id from a member that waits for its disk (`claims.rs`).
+            // The leader cannot tell a silent hostile peer with its id from a member that waits for its disk
+            // (`claims.rs`).
             let sync_us = u64::from(self.plan.sync_limit) * self.plan.tick_ms as u64 * 1000;
-            let is_taken = self.members[member].fate.impersonated_at.is_some_and(|at| at + sync_us > begun);
+            let is_taken = self.members[member].faults.impersonated_at.is_some_and(|at| at + sync_us > begun);
             if self.now > begun + within_us + if is_taken { sync_us } else { 0 } {
                 if self.serves(member) {
-                    break; // It lost its links between two epochs, and was back before its clients noticed.
+                    break; // The member lost its links between two epochs, and was back before its clients noticed.
                 }
                 return Err(format!(
                     "member {member} is not back after {} ms in which a client wrote every {pause} us (invariant 40)",
@@ -247,16 +259,16 @@ impl<M: Machine> Cluster<M> {
     /// A client of any other member writes.
     fn write_elsewhere(&mut self, member: usize) {
         let mut up = self.clients.iter().zip(&self.homes);
-        if let Some(writer) = up.position(|(client, home)| client.state == State::Up && *home != Some(member)) {
+        if let Some(writer) = up.position(|(client, home)| client.state == ClientState::Up && *home != Some(member)) {
             self.ask(writer, vec![Op::SetData { path: "/".into(), data: None, version: -1 }]);
         }
     }
 
     /// A learner must get the last write of all even if its link breaks directly behind it, and no other write follows
     /// (invariants 7, 8).
-    fn must_tell_the_last(&mut self) -> Result<(), String> {
+    fn must_deliver_last_commit(&mut self) -> Result<(), String> {
         if let Some(member) = self.pick_learner() {
-            self.calm.severed = Some(member);
+            self.liveness.severed = Some(member);
             self.write_elsewhere(member);
             self.must_agree()?;
         }
@@ -264,7 +276,7 @@ impl<M: Machine> Cluster<M> {
     }
 
     /// Waits until every running voter has taken over the history of one leader, in an epoch after `epoch`.
-    pub(super) fn must_follow(&mut self, epoch: i64, within_us: u64) -> Result<(), String> {
+    pub(super) fn must_follow(&mut self, epoch: Epoch, within_us: u64) -> Result<(), String> {
         let end = self.now + within_us;
         loop {
             let voters = self.present().into_iter().filter(|member| self.members[*member].votes);
@@ -283,20 +295,20 @@ impl<M: Machine> Cluster<M> {
     }
 
     /// The leader is killed and comes back at once, perhaps while the others still vote. All members must soon follow
-    /// the new leader (invariant 39). Not checked in nights with strangers. While a member gathers its quorum, a
-    /// stranger with a voter's id may make it accept an epoch far ahead, and then it follows no leader before the next
-    /// election. Only authentication between members prevents this.
+    /// the new leader (invariant 39). Not checked in runs with hostile peers. While a member gathers its quorum, a
+    /// hostile peer with a voter's id may make it accept an epoch far ahead, and then it follows no leader before the
+    /// next election. Only authentication between members prevents this.
     fn must_fail_over(&mut self) -> Result<(), String> {
-        if !self.history.has_leaders || self.plan.strangers || self.members.iter().any(|member| member.lost) {
+        if !self.history.has_leaders || self.plan.hostile_peers || self.members.iter().any(|member| member.lost) {
             return Ok(());
         }
-        self.must_follow(0, self.plan.election_us())?;
+        self.must_follow(Epoch::ZERO, self.plan.election_us())?;
         let Some((epoch, reign)) = self.history.reigns.iter().next_back().map(|(epoch, reign)| (*epoch, *reign)) else {
             return Ok(());
         };
-        self.end_life(reign.member, true);
+        self.stop_member(reign.member, Stop::Kill);
         let down = self.rng.between(1_000, 250_000);
-        self.plan_in(down, Happening::Boot { member: reign.member });
+        self.schedule_in(down, WorldEvent::Boot { member: reign.member });
         self.must_follow(epoch, self.plan.fail_over_us())
             .map_err(|why| format!("the leader was away for a moment: {why} (invariant 39)"))?;
         self.must_serve()
@@ -306,37 +318,38 @@ impl<M: Machine> Cluster<M> {
     fn clients_may_wait(&self) -> bool {
         // An observer that learns from a follower must wait for the follower, too. That may be longer than some clients
         // here wait.
-        let is_second_hand = self.plan.has_second_hand();
+        let has_observer_masters = self.plan.has_observer_masters();
         // No member waits for longer than syncLimit.
         let is_short = self.plan.sync_limit * (self.plan.tick_ms as u32) < 1_000;
         // A learner that always gets the whole state cannot know whether its clients have seen the same one.
         let is_anew = self.plan.snapshots_only;
         // While a learner seems to be synchronizing, a leader delays the end of its epoch by up to initLimit.
         let is_long = self.plan.init_limit > 10;
-        !is_second_hand && !is_short && !is_anew && !is_long && self.history.has_leaders
+        !has_observer_masters && !is_short && !is_anew && !is_long && self.history.has_leaders
     }
 
     /// Leadership moves under load, and no client may lose its connection (invariant 46).
-    fn must_pass_on(&mut self) -> Result<(), String> {
+    fn must_hand_over(&mut self) -> Result<(), String> {
         let plan = &self.plan;
-        // A successor that serves no clients as a leader hangs up on its own.
-        let is_judged = plan.hand_overs && plan.leader_serves && plan.epoch_txns_max == u32::MAX && !plan.strangers;
-        if !is_judged || !self.clients_may_wait() {
+        // A successor that serves no clients as a leader disconnects its own clients.
+        let is_checked =
+            plan.hand_overs && plan.leader_serves && plan.epoch_txns_max == u32::MAX && !plan.hostile_peers;
+        if !is_checked || !self.clients_may_wait() {
             return Ok(());
         }
-        self.must_follow(0, self.plan.election_us())?;
+        self.must_follow(Epoch::ZERO, self.plan.election_us())?;
         self.run_until(self.now + 2_000_000)?;
-        self.calm.busy = true;
+        self.liveness.busy = true;
         self.run_until(self.now + 300_000)?;
         let Some((&epoch, &reign)) = self.history.reigns.iter().next_back() else { return Ok(()) };
-        let unserved = self.calm.unserved;
+        let unserved = self.liveness.unserved;
         let successor =
             self.hand_over(reign.member, None)?.map_err(|why| format!("no hand-over: {why} (invariant 46)"))?;
         self.must_follow(epoch, 1_000_000).map_err(|why| format!("after a hand-over: {why} (invariant 46)"))?;
         self.run_until(self.now + 300_000)?;
-        (self.calm.busy, self.calm.moving) = (false, Vec::new());
+        (self.liveness.busy, self.liveness.moving) = (false, Vec::new());
         let leader = self.history.reigns.values().next_back().map(|reign| reign.member as i64 + 1);
-        match self.calm.unserved - unserved {
+        match self.liveness.unserved - unserved {
             0 if leader == Some(successor.0) => Ok(()),
             count => {
                 Err(format!("handed over to {successor}: {leader:?} leads, {count} connections ended (invariant 46)"))
@@ -345,37 +358,38 @@ impl<M: Machine> Cluster<M> {
     }
 
     /// Two epochs are used up under load, and no client may lose its connection (invariant 46).
-    fn must_hand_over(&mut self) -> Result<(), String> {
-        let last = |world: &Self| world.history.reigns.keys().next_back().copied().unwrap_or(0);
+    fn must_roll_epochs_over(&mut self) -> Result<(), String> {
+        let last = |world: &Self| world.history.reigns.keys().next_back().copied().unwrap_or_default();
         if self.plan.epoch_txns_max == u32::MAX || !self.clients_may_wait() {
             return Ok(());
         }
-        // A handshake that a client has given up may arrive late, and move its session. The client learns of it at its next
-        // write, which ends its connection. That has nothing to do with an epoch, so each client writes once before.
-        self.calm.idle = false;
+        // A handshake that a client has given up may arrive late, and move its session. The client learns of it at its
+        // next write, which ends its connection. That has nothing to do with an epoch, so each client writes once
+        // before.
+        self.liveness.idle = false;
         self.must_serve()?;
-        self.calm.idle = true;
-        self.must_follow(0, self.plan.election_us())?;
-        let (epoch, unserved) = (last(self), self.calm.unserved);
-        self.calm.busy = true;
+        self.liveness.idle = true;
+        self.must_follow(Epoch::ZERO, self.plan.election_us())?;
+        let (epoch, unserved) = (last(self), self.liveness.unserved);
+        self.liveness.busy = true;
         let end = self.now + 60_000_000;
-        while last(self) < epoch + 2 && self.now < end {
+        while last(self) < epoch.next().next() && self.now < end {
             self.run_until(self.now + 100_000)?;
         }
         self.run_until(self.now + 2_000_000)?;
-        (self.calm.busy, self.calm.moving) = (false, Vec::new());
-        if last(self) < epoch + 2 {
-            return Err(format!("after a minute of writes the epoch is still {:#x} (invariant 46)", last(self)));
+        (self.liveness.busy, self.liveness.moving) = (false, Vec::new());
+        if last(self) < epoch.next().next() {
+            return Err(format!("after a minute of writes the epoch is still {:#x} (invariant 46)", last(self).0));
         }
-        match self.calm.unserved - unserved {
+        match self.liveness.unserved - unserved {
             0 => Ok(()),
             count => Err(format!("{count} connections ended, or were of no use, for a new epoch (invariant 46)")),
         }
     }
 
     /// Clients that only send pings must keep their sessions, on any member (invariant 19).
-    fn must_hear(&mut self) -> Result<(), String> {
-        self.calm.idle = true;
+    fn must_keep_idle_sessions(&mut self) -> Result<(), String> {
+        self.liveness.idle = true;
         let longest = self.clients.iter().filter(|client| client.link.is_some()).map(|client| client.timeout_ms);
         let wait_ms = longest.max().unwrap_or(0) as u64 + 3 * self.plan.tick_ms as u64;
         self.run_until(self.now + wait_ms * 1000)
@@ -384,16 +398,17 @@ impl<M: Machine> Cluster<M> {
     /// The leader of `epoch` must still lead. Only epochs that were used up may have been followed by another
     /// (invariants 25, 46).
     ///
-    /// Not checked in nights with strangers: one with a voter's id may end a leader's epoch.
-    fn must_have_stayed(&self, epoch: i64) -> Result<(), String> {
-        if self.plan.strangers {
+    /// Not checked in runs with hostile peers: one with a voter's id may end a leader's epoch.
+    fn must_keep_leader(&self, epoch: Epoch) -> Result<(), String> {
+        if self.plan.hostile_peers {
             return Ok(());
         }
         let mut before = epoch;
-        for (epoch, reign) in self.history.reigns.range(epoch + 1..) {
-            if reign.history >> 32 != before || (reign.history as u32) < self.plan.epoch_txns_max {
+        for (epoch, reign) in self.history.reigns.range(epoch.next()..) {
+            if epoch_of(reign.history) != before || (reign.history as u32) < self.plan.epoch_txns_max {
                 return Err(format!(
-                    "in the calm epoch {epoch:#x} follows {before:#x} without a reason: {reign:?} (invariants 25, 46)"
+                    "in the calm epoch {:#x} follows {:#x} without a reason: {reign:?} (invariants 25, 46)",
+                    epoch.0, before.0
                 ));
             }
             before = *epoch;
@@ -403,7 +418,7 @@ impl<M: Machine> Cluster<M> {
 
     /// All running members must have the same state.
     fn must_agree(&mut self) -> Result<(), String> {
-        self.calm.stopped = true;
+        self.liveness.stopped = true;
         let end = self.now + self.plan.election_us();
         loop {
             // There are no requests, and no session expires so soon after its last one.
@@ -442,7 +457,7 @@ impl<M: Machine> Cluster<M> {
     }
 
     /// All clients leave, and nothing of them may stay (invariants 16, 19).
-    fn must_end(&mut self) -> Result<(), String> {
+    fn must_expire_all(&mut self) -> Result<(), String> {
         for client in 0..self.clients.len() {
             self.leave(client);
         }

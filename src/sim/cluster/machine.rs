@@ -1,7 +1,7 @@
 //! The interface between the simulated ensemble and the state machine of each member: news in, effects out.
 //!
 //! This machine is a [`Replica`]. It is behind a trait, so that the simulated network, disks and clocks can be tested
-//! with a much simpler machine.
+//! with a much simpler machine (`flood.rs`).
 
 use std::io::{self, Read};
 
@@ -15,12 +15,12 @@ use ringkeeper_state::tree::Tree;
 use ringkeeper_wire::base::{Now, ServerId, Zxid};
 use ringkeeper_wire::codec::stamp::{EnsembleId, Identity};
 
-use super::super::disk::{Disk, Media};
 use super::epochs::EpochFiles;
+use crate::disk::{Disk, Media};
 
 /// The settings with which a member starts.
 pub struct Start<'a> {
-    /// What its vote is worth if its disk is empty.
+    /// How the member votes if its disk is empty.
     pub empty_disk: EmptyDisk,
     pub settings: replica::Settings,
     pub(crate) tree_limit: replica::TreeLimit,
@@ -34,11 +34,11 @@ pub struct Booted<M> {
     pub effects: Effects,
     /// The last zxid of the history that it has found.
     pub zxid: i64,
-    pub story: String,
+    pub report: String,
 }
 
 pub trait Machine: Sized {
-    /// Whether its packets to other members follow ZooKeeper's protocol, so that they can be judged.
+    /// Whether its packets to other members follow ZooKeeper's protocol, so that they can be checked.
     const SPEAKS_ZAB: bool;
 
     /// Starts the machine. Errors: it refuses to start.
@@ -58,11 +58,11 @@ pub trait Machine: Sized {
         None
     }
     fn on_identity(&mut self, _kept: Option<Identity>, _fresh: EnsembleId) {}
-    /// What it wants kept beside its data.
-    fn ledger(&self) -> (Option<Note>, Option<Identity>) {
+    /// The note and the identity that the member wants stored beside its data.
+    fn note_and_identity(&self) -> (Option<Note>, Option<Identity>) {
         (None, None)
     }
-    /// Accepted and current.
+    /// The accepted and the current epoch.
     fn epochs(&self) -> (i64, i64) {
         (0, 0)
     }
@@ -155,9 +155,9 @@ impl Machine for Replica {
         booted.replica.limit_tree(start.tree_limit);
         let damaged = booted.damaged.is_some();
         let zxid = if damaged { -1 } else { booted.replica.last_durable().0 };
-        let story = format!("{} replayed, torn {:?}", booted.replayed, booted.torn);
-        let story = format!("{story}, damaged {:?}", booted.damaged);
-        Ok(Booted { machine: booted.replica, effects: booted.effects, zxid, story })
+        let report = format!("{} replayed, torn {:?}", booted.replayed, booted.torn);
+        let report = format!("{report}, damaged {:?}", booted.damaged);
+        Ok(Booted { machine: booted.replica, effects: booted.effects, zxid, report })
     }
 
     fn tree(&self) -> &Tree {
@@ -188,7 +188,7 @@ impl Machine for Replica {
         Replica::on_identity(self, kept, fresh);
     }
 
-    fn ledger(&self) -> (Option<Note>, Option<Identity>) {
+    fn note_and_identity(&self) -> (Option<Note>, Option<Identity>) {
         (self.note(), self.identity())
     }
 

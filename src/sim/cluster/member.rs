@@ -7,17 +7,26 @@ use ringkeeper_machines::replica::{EpochFile, Lists, Stretch};
 use ringkeeper_machines::shard::Shard;
 use ringkeeper_state::journal::BatchId;
 use ringkeeper_state::mail::{ToReplica, ToShard};
-use ringkeeper_wire::base::{Instant, LinkId, Now, WallMs};
+use ringkeeper_wire::base::{Epoch, Instant, LinkId, Now, WallMs};
 
-use super::super::disk::{Disk, Flip};
-use super::super::rng::Rng;
-use super::admission::Filter;
+use super::admission::PeerAdmission;
 use super::epochs::EpochFiles;
-use super::file_faults::Mishaps;
+use super::file_faults::FileFaultState;
 use super::link_checker::Standing;
 use super::plan::Plan;
 use super::serving::Serving;
-use super::targeted_faults::Aim;
+use super::targeted_faults::TargetedFault;
+use crate::disk::{Disk, Flip};
+use crate::rng::Rng;
+
+/// How a member stops.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Stop {
+    /// The process ends. Its machine goes on, and resets its connections.
+    Kill,
+    /// The machine sends nothing more, so the other ends get no notice.
+    PowerCut,
+}
 
 /// A one-way queue between two machines.
 pub struct Mailbox<T> {
@@ -31,7 +40,7 @@ impl<T> Default for Mailbox<T> {
     }
 }
 
-/// One life of a member: from a boot to the next end.
+/// The running server of a member, from a boot to the next stop.
 pub struct Server<M> {
     pub machine: M,
     pub shards: Vec<Shard>,
@@ -46,11 +55,11 @@ pub struct Server<M> {
     pub stopped_until: Vec<u64>,
     /// Shards that have more requests to serve, and will go on by themselves.
     pub goes_on: BTreeSet<usize>,
-    /// The lists of servers in its memory; `None`: the one that the night began with.
+    /// The lists of servers in its memory; `None`: the one that the run began with.
     pub lists: Option<Lists>,
-    /// It was told to stop.
+    /// The operator has told the member to stop.
     pub leaves: bool,
-    pub filter: Filter,
+    pub admission: PeerAdmission,
 }
 
 impl<M> Server<M> {
@@ -68,7 +77,7 @@ impl<M> Server<M> {
             goes_on: BTreeSet::new(),
             lists: None,
             leaves: false,
-            filter: Filter::default(),
+            admission: PeerAdmission::default(),
         }
     }
 
@@ -80,7 +89,7 @@ impl<M> Server<M> {
 /// Both clocks of a member: the monotonic one runs a little fast or slow, the wall clock may show any time.
 #[derive(Clone, Debug)]
 pub struct Clock {
-    /// The monotonic clock at the start of the night. It differs, because members are not switched on together.
+    /// The monotonic clock at the start of the run. It differs, because members are not switched on together.
     offset_us: u64,
     drift_per_mille: u64,
     pub wall_offset_ms: i64,
@@ -105,28 +114,28 @@ impl Clock {
 /// Parts in a thousand by which a clock may be slow or fast.
 pub const DRIFT_PER_MILLE: u64 = 10;
 
-/// What will befall a member.
+/// The faults that are planned for a member, or in force.
 #[derive(Default)]
-pub struct Fate {
+pub struct PendingFaults {
     /// Effects until its power is cut.
-    pub fuse: Option<u64>,
-    /// In the middle of its work.
-    pub aim: Option<Aim>,
-    /// The next thing asked of its disk is refused.
+    pub effects_until_cut: Option<u64>,
+    /// A fault for the middle of a synchronization or a change of leader.
+    pub targeted: Option<TargetedFault>,
+    /// The next request to its disk fails.
     pub disk_fails: bool,
     /// A write failed: it must stop by itself.
     pub must_halt: bool,
     /// Until then its disk does nothing.
     pub stalled_until: u64,
-    /// All that its disk does takes so much longer.
+    /// The additional latency of each request to its disk.
     pub slow_us: u64,
-    /// When a stranger has last greeted a leader with its id.
+    /// When a hostile peer last connected to a leader with this member's id.
     pub impersonated_at: Option<u64>,
 }
 
 pub struct Member<M> {
     pub id: usize,
-    /// It is no observer in the list that it knows.
+    /// The member is no observer in the list that it knows.
     pub votes: bool,
     /// Whether it writes its leader's proposals to its disk.
     pub logs: bool,
@@ -135,7 +144,7 @@ pub struct Member<M> {
     pub server: Option<Server<M>>,
     pub disk: Disk,
     pub epochs: EpochFiles,
-    /// Epochs that were reported as written too early (sabotage), and that the replica has not heard of yet.
+    /// Epochs that were reported as written too early (sabotage), and that the replica has not received yet.
     pub told_epochs: VecDeque<(EpochFile, i64)>,
     /// Stretches of the journal that are being read for learners.
     pub stretches: BTreeMap<LinkId, Stretch>,
@@ -146,8 +155,8 @@ pub struct Member<M> {
     pub clock: Clock,
     /// Until then another program takes all the room on its disk.
     pub filled_until: u64,
-    pub fate: Fate,
-    /// Ends what it has written.
+    pub faults: PendingFaults,
+    /// The last zxid that it has written, durable or not.
     pub logged: i64,
     /// The last zxid on its disk.
     pub durable: i64,
@@ -159,15 +168,15 @@ pub struct Member<M> {
     pub lost: bool,
     /// The damaged byte on its disk.
     pub flip: Option<Flip>,
-    pub mishaps: Mishaps,
-    /// Those of a lone server, to be put right when it has started or refused to.
-    pub lies: Vec<Flip>,
-    /// When its life began, in microseconds.
+    pub file_faults: FileFaultState,
+    /// The corrupt bytes of a standalone server. They are repaired when it has started or refused to.
+    pub corruptions: Vec<Flip>,
+    /// When it last started, in microseconds.
     pub since: u64,
-    /// It has been started before.
-    pub has_lived: bool,
+    /// The member has been started before.
+    pub has_started: bool,
     /// Its machine has no power, so connections to it are not even refused.
-    pub dark: bool,
+    pub is_powered_off: bool,
 }
 
 impl<M> Member<M> {
@@ -186,24 +195,24 @@ impl<M> Member<M> {
             stale: false,
             clock: Clock::draw(plan.clock_skew, rng),
             filled_until: 0,
-            fate: Fate::default(),
+            faults: PendingFaults::default(),
             logged: 0,
             durable: 0,
             writes_since: 0,
             floor: 0,
             lost: false,
             flip: None,
-            mishaps: Mishaps::default(),
-            lies: Vec::new(),
+            file_faults: FileFaultState::default(),
+            corruptions: Vec::new(),
             since: 0,
-            has_lived: false,
-            dark: false,
+            has_started: false,
+            is_powered_off: false,
         }
     }
 
     /// Updates `floor` and `epochs` from the snapshots on its disk. At a power cut, the snapshot that replaces the
     /// history may already have had its name.
-    pub fn take_stock(&mut self) {
+    pub fn read_snapshot_heads(&mut self) {
         self.floor = self.disk.heads().map(|head| head.floor.0).max().unwrap_or(0);
         let ours = self.disk.heads().filter(|head| head.floor.0 == self.floor);
         self.epochs.vouched = ours.map(|head| head.epoch).max().unwrap_or(0);
@@ -215,9 +224,9 @@ impl<M> Member<M> {
             life: self.life,
             durable: self.durable,
             logged: self.logged,
-            accepted: self.epochs.accepted,
-            current: self.epochs.in_force(),
-            current_file: self.epochs.current,
+            accepted: self.epochs.accepted.map(Epoch),
+            current: self.epochs.in_force().map(Epoch),
+            current_file: self.epochs.current.map(Epoch),
             votes: self.votes,
             logs: self.logs,
         }
@@ -225,15 +234,15 @@ impl<M> Member<M> {
 
     /// Whether its power was cut in the middle of a turn. Then it does nothing any more.
     pub fn is_cut(&self) -> bool {
-        self.fate.fuse == Some(0)
+        self.faults.effects_until_cut == Some(0)
     }
 
     /// Counts an effect. False if the power is cut directly after it.
-    pub fn burn(&mut self) -> bool {
-        if let Some(aim) = &mut self.fate.aim {
-            aim.effects = aim.effects.saturating_sub(1);
+    pub fn count_effect(&mut self) -> bool {
+        if let Some(targeted) = &mut self.faults.targeted {
+            targeted.effects = targeted.effects.saturating_sub(1);
         }
-        match &mut self.fate.fuse {
+        match &mut self.faults.effects_until_cut {
             None => true,
             Some(0) => false,
             Some(left) => {

@@ -1,23 +1,23 @@
-//! The world in which the machines live: an ensemble of three to seven members or a server alone, the network, disks and clocks,
-//! and clients who move from one member to another. All of it is invented, faulty, and drawn from one seed.
+//! The simulated world: an ensemble of three to seven members or a standalone server, the network, disks and clocks,
+//! and clients that move from one member to another. All of it is faulty, and drawn from one seed.
 //!
 //! ```text
-//!   faults   cuts, kills, partitions, hurt disks       rest    healing, and what must come of it
-//!     |                                                  |
+//!   faults: cuts, kills, partitions, bad disks          liveness: healing, and what must follow
+//!     |                                                   |
 //!   world --- driver: effects of a member's replica --- peers: dials, bytes, ends of wires --- network
-//!     |          |                                         |
-//!   clients,   shards: output of every connection,       desk: every packet between leader and learner,
-//!   workload   judged (line)                             judged as it leaves
+//!     |          |                                        |
+//!   clients,   shards: the output of every connection   link_checker: every packet between leader
+//!   workload   (client_checker)                         and learner, as it leaves
 //!                \                                       /
-//!                 history: every proposal, the committed path, whose disk holds what (model, judge)
+//!                 history: every proposal, the committed path, which disk has what (model, write_model)
 //! ```
 //!
 //! At first anything may fail, as long as a majority of voters keeps its disks. No acknowledged write may be lost, and
-//! no client may see a wrong state. Then a majority is healed. It must soon serve clients, and have the same state.
-//! In half of the nights a minority then falls sick for good (`lasting_faults`).
+//! no client may see a wrong state. Then a majority is healed. It must soon serve clients, and have the same state. In
+//! half of the runs a minority then fails for good (`lasting_faults`).
 //!
-//! A lone server is an ensemble of one: it has no leader, and everything on its disk is committed. Some of its nights are
-//! harder (`corruption`), and one promise is judged more exactly there (`standalone_expiry`).
+//! A standalone server is an ensemble of one: it has no leader, and everything on its disk is committed. Some of its
+//! runs are harder (`corruption`), and session expiry is checked more exactly there (`standalone_expiry`).
 //!
 //! Does not know: the protocol's machines. Packets are read by a decoder of its own.
 
@@ -54,7 +54,6 @@ mod recovery;
 mod serving;
 mod shards;
 mod standalone_expiry;
-mod stretches;
 mod targeted_faults;
 #[cfg(test)]
 mod tests;
@@ -67,7 +66,7 @@ pub use world::Cluster;
 
 #[doc(hidden)]
 pub use super::run::Options;
-use super::run::{Violation, live_through};
+use super::run::{Violation, run_traced};
 
 /// Sabotages: faults that a test puts into the simulated driver, to see whether the checks notice them.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -83,7 +82,7 @@ pub enum Sabotage {
     KeepsTruncated,
     /// A learner's shards get committed batches in a wrong order.
     CommitsOutOfOrder,
-    /// The second and later leaders do not learn which sessions their learners have heard.
+    /// The second and later leaders do not learn which sessions their learners have touched.
     ForgetsTouches,
     /// A damaged log is cut off at the damage, as if it had ended there, and the member votes with the rest.
     HidesDamage,
@@ -113,7 +112,7 @@ pub enum Sabotage {
     NeverPurges,
 }
 
-/// What a run amounted to.
+/// The counters of a run.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Summary {
     pub steps: u64,
@@ -133,7 +132,7 @@ pub struct Summary {
     pub crashes: u64,
     pub lost_disks: u64,
     pub damaged_disks: u64,
-    /// Starts refused by a lone server whose disk lied.
+    /// Starts refused by a standalone server whose disk lied.
     pub refused_boots: u64,
     pub partitions: u64,
     /// How often an observer has connected to a follower.
@@ -144,7 +143,7 @@ pub struct Summary {
     pub moves: u64,
     /// The time from the healing until every client had a write done, in milliseconds.
     pub elections_ms: u64,
-    /// Members that fell sick for good.
+    /// Members that failed for good.
     pub lasting_faults: u64,
 }
 
@@ -173,18 +172,18 @@ impl std::ops::AddAssign for Summary {
     }
 }
 
-/// Lives through an ensemble's night of `seed`. A violation is lived through again with a trace, which it returns.
+/// Simulates an ensemble with `seed`. After a violation the run is repeated, to return it with a trace.
 pub fn run(seed: u64, sabotage: Option<Sabotage>) -> Result<Summary, Box<Violation>> {
-    // Few nights fill their disks.
-    let draw = if sabotage == Some(Sabotage::NeverPurges) { Plan::draw_cramped } else { Plan::draw };
-    live_through(Options { seed, sabotage, trace: false }, |options| {
+    // Few runs fill their disks.
+    let draw = if sabotage == Some(Sabotage::NeverPurges) { Plan::draw_small_disks } else { Plan::draw };
+    run_traced(Options { seed, sabotage, trace: false }, |options| {
         Cluster::<Replica>::new(options, draw).run("cluster_simulation")
     })
 }
 
-/// As [`run`], for a server without others.
+/// As [`run`], for a standalone server.
 pub fn run_alone(seed: u64, sabotage: Option<Sabotage>) -> Result<Summary, Box<Violation>> {
-    live_through(Options { seed, sabotage, trace: false }, |options| {
-        Cluster::<Replica>::new(options, Plan::draw_alone).run("simulation")
+    run_traced(Options { seed, sabotage, trace: false }, |options| {
+        Cluster::<Replica>::new(options, Plan::draw_standalone).run("simulation")
     })
 }

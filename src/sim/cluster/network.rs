@@ -11,10 +11,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use ringkeeper_machines::replica::PeerPort;
 use ringkeeper_wire::base::LinkId;
 
-use super::super::net::pieces;
-use super::super::rng::Rng;
-use super::link_checker::Desk;
-use super::packets::Cutter;
+use super::link_checker::PeerLinkChecker;
+use super::packets::PacketReader;
+use crate::net::pieces;
+use crate::rng::Rng;
 
 /// A message to one end of a wire.
 #[derive(Debug)]
@@ -44,7 +44,7 @@ pub struct End {
     /// The sender to this end waits until all its bytes have arrived.
     pub drain_asked: bool,
     /// Since when the sender to this end gets no acknowledgements.
-    pub doubted: Option<u64>,
+    pub unacknowledged_since: Option<u64>,
     arrives: u64,
 }
 
@@ -52,9 +52,9 @@ pub struct Wire {
     pub port: PeerPort,
     /// The end that has dialled, and the one that has accepted.
     pub ends: [End; 2],
-    pub desk: Desk,
+    pub checker: PeerLinkChecker,
     /// The packets that have reached the accepting end.
-    pub arrived: Cutter,
+    pub arrived: PacketReader,
 }
 
 #[derive(Default)]
@@ -70,7 +70,7 @@ pub struct Network {
 }
 
 /// A planned message: its microsecond, its wire and the end that it reaches.
-pub type Planned = (u64, u64, usize, OnWire);
+pub type Scheduled = (u64, u64, usize, OnWire);
 
 impl Network {
     /// A dialled connection reaches the other member. Returns the number of the new wire.
@@ -87,12 +87,15 @@ impl Network {
             held: Vec::new(),
             under_way: 0,
             drain_asked: false,
-            doubted: None,
+            unacknowledged_since: None,
             arrives: 0,
         };
         let ends = [end(caller.0, caller.1, caller.2, false), end(called.0, called.1, accepted, true)];
         self.ends.insert((called.0, accepted), (self.wire_count, 1));
-        self.wires.insert(self.wire_count, Wire { port, ends, desk: Desk::new(), arrived: Cutter::default() });
+        self.wires.insert(
+            self.wire_count,
+            Wire { port, ends, checker: PeerLinkChecker::new(), arrived: PacketReader::default() },
+        );
         self.wire_count
     }
 
@@ -121,7 +124,7 @@ impl Network {
     }
 
     /// Whether bytes to this end are never acknowledged, because they or the acknowledgements do not arrive.
-    pub fn is_unheard(&self, wire: u64, to: usize) -> bool {
+    pub fn is_unacknowledged(&self, wire: u64, to: usize) -> bool {
         let dead = self.wires.get(&wire).is_some_and(|wire| wire.ends.iter().any(|end| end.dead));
         dead || self.is_blocked(wire, to) || self.is_blocked(wire, 1 - to)
     }
@@ -135,7 +138,15 @@ impl Network {
     }
 
     /// Sends bytes to the other end.
-    pub fn send(&mut self, wire: u64, from: usize, bytes: &[u8], now: u64, delay: u64, rng: &mut Rng) -> Vec<Planned> {
+    pub fn send(
+        &mut self,
+        wire: u64,
+        from: usize,
+        bytes: &[u8],
+        now: u64,
+        delay: u64,
+        rng: &mut Rng,
+    ) -> Vec<Scheduled> {
         let Some(end) = self.wires.get_mut(&wire).map(|wire| &mut wire.ends[1 - from]) else { return Vec::new() };
         end.under_way += bytes.len();
         let parts = pieces(bytes, rng);
@@ -143,7 +154,15 @@ impl Network {
     }
 
     /// Sends another message to an end, behind all earlier ones.
-    pub fn tell(&mut self, wire: u64, to: usize, what: OnWire, now: u64, delay: u64, rng: &mut Rng) -> Option<Planned> {
+    pub fn tell(
+        &mut self,
+        wire: u64,
+        to: usize,
+        what: OnWire,
+        now: u64,
+        delay: u64,
+        rng: &mut Rng,
+    ) -> Option<Scheduled> {
         let end = self.wires.get_mut(&wire).map(|wire| &mut wire.ends[to])?;
         Some((end.arrival(now, delay, rng), wire, to, what))
     }

@@ -1,28 +1,29 @@
-//! The operator, who does not wait for a quiet moment: changes the list of servers, moves leadership, and stops members in an orderly
-//! way, all among the faults (invariants 36, 46).
+//! The simulated operator. It changes the list of servers, moves leadership and stops members in an orderly way, all
+//! during the faults (invariants 36, 46).
 
 use ringkeeper_machines::replica::Lists;
 use ringkeeper_state::mail::ToReplica;
 use ringkeeper_wire::base::{Id, ServerId};
 use ringkeeper_wire::codec::opcode::OpCode;
 
-use super::super::client::State;
-use super::super::model::CONFIG;
-use super::super::protocol::Op;
 use super::Sabotage;
 use super::machine::Machine;
 use super::peers::{ELECTION_PORT, MOVED_QUORUM_PORT, QUORUM_PORT, host};
-use super::quorum::Electorate;
-use super::world::{Cluster, Happening, News};
+use super::quorum::QuorumRule;
+use super::world::{Cluster, MemberEvent, WorldEvent};
+use crate::client::ClientState;
+use crate::model::CONFIG;
+use crate::protocol::Op;
 
 impl<M: Machine> Cluster<M> {
     pub(super) fn operate(&mut self) -> Result<(), String> {
-        if self.calm.is_on() {
+        if self.liveness.is_on() {
             return Ok(());
         }
-        // At times right behind the last deed, as if there were two operators.
-        let next = if self.rng.chance(200) { self.rng.below(5_000) } else { self.rng.below(self.plan.peace_us) };
-        self.plan_in(next, Happening::Operator);
+        // Sometimes directly behind the last action, as if there were two operators.
+        let next =
+            if self.rng.chance(200) { self.rng.below(5_000) } else { self.rng.below(self.plan.fault_interval_us) };
+        self.schedule_in(next, WorldEvent::Operator);
         let anybody = self.rng.index(self.members.len());
         let leader = self.history.reigns.values().next_back().map_or(anybody, |reign| reign.member);
         match self.rng.below(10) {
@@ -30,8 +31,8 @@ impl<M: Machine> Cluster<M> {
             6..9 if self.plan.hand_overs => {
                 let wanted = self.rng.chance(300).then_some(ServerId(anybody as i64 + 1));
                 if let Ok(successor) = self.hand_over(leader, wanted)? {
-                    self.take_aim(leader);
-                    self.take_aim(successor.0 as usize - 1);
+                    self.target_fault(leader);
+                    self.target_fault(successor.0 as usize - 1);
                 }
             }
             9 if self.plan.hand_overs => {
@@ -74,7 +75,7 @@ impl<M: Machine> Cluster<M> {
     /// Any client asks for any list: one server more or less, or all anew.
     pub(super) fn ask_for_reconfig(&mut self) {
         let (client, count) = (self.rng.index(self.clients.len()), self.members.len());
-        if self.clients[client].state != State::Up || self.clients[client].closing {
+        if self.clients[client].state != ClientState::Up || self.clients[client].closing {
             return;
         }
         let (mut joining, mut leaving, mut members) = (String::new(), String::new(), None);
@@ -90,9 +91,10 @@ impl<M: Machine> Cluster<M> {
                 members = Some(lines.collect::<Vec<_>>().join(","));
             }
         }
-        // The leader may not have noticed the loss of a disk yet. With such a list logged, the ensemble would rightly refuse.
+        // The leader may not have noticed the loss of a disk yet. With such a list logged, the ensemble would rightly
+        // refuse.
         let without = self.without_history() & voters;
-        if without != 0 && !Electorate::from(voters).can_spare(without) {
+        if without != 0 && !QuorumRule::from(voters).can_spare(without) {
             return;
         }
         let known = self.history.commits.model.node(CONFIG).map_or(0, |node| node.mzxid);
@@ -108,11 +110,11 @@ impl<M: Machine> Cluster<M> {
         format!("server.{}={}:{port}:{ELECTION_PORT}:{role};0.0.0.0:2181", member + 1, host(member))
     }
 
-    /// Until the night is over, whoever asks for a reconfiguration is the super user.
+    /// Makes the sender of a reconfiguration the super user, in the phases that change the list.
     pub(super) fn authorize(&self, mail: &mut ToReplica) {
         if let ToReplica::Submit(submit) = mail
             && submit.op == OpCode::Reconfig
-            && (!self.calm.is_on() || self.calm.reconfigures)
+            && (!self.liveness.is_on() || self.liveness.reconfigures)
         {
             submit.ids = vec![Id::new("super", "")].into();
         }
@@ -131,8 +133,8 @@ impl<M: Machine> Cluster<M> {
         }
         this.votes = !active.is_observer(lists.own.id);
         this.epochs.write_lists(active.version, (!is_lost).then_some(lists));
-        self.plan_member(member, latency, News::EpochLands);
-        self.take_aim(member);
+        self.schedule_for_member(member, latency, MemberEvent::EpochLands);
+        self.target_fault(member);
         if active.version >> 32 > 0 && active.version as u32 > 0 {
             let expired = self.history.on_claim(&format!("the list of member {member}"), active.version)?;
             self.ended(expired)?;

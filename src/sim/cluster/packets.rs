@@ -1,4 +1,4 @@
-//! The witness's own decoder for packets between a leader and a learner (spec: quorum 6): jute records in a stream. The
+//! The checker's own decoder for packets between a leader and a learner (spec: quorum 6): jute records in a stream. The
 //! snapshot behind SNAP is skipped.
 
 use ringkeeper_wire::codec::{Malformed, Reader};
@@ -52,12 +52,12 @@ impl Packet {
 
 /// Cuts a stream into packets.
 #[derive(Default)]
-pub struct Cutter {
+pub struct PacketReader {
     buffer: Vec<u8>,
     in_snapshot: bool,
 }
 
-impl Cutter {
+impl PacketReader {
     pub fn push(&mut self, bytes: &[u8]) {
         self.buffer.extend_from_slice(bytes);
     }
@@ -111,7 +111,7 @@ fn read(r: &mut Reader<'_>) -> Result<Packet, Malformed> {
         r.string()?;
         r.string()?;
     }
-    // The commit of a list of servers is judged like any other. Its data begins with the next leader's id.
+    // The commit of a list of servers is checked like any other. Its data begins with the next leader's id.
     Ok(match kind {
         COMMIT_AND_ACTIVATE => Packet { kind: COMMIT, zxid, data: None },
         INFORM_AND_ACTIVATE => Packet { kind: INFORM, zxid, data: data.map(|data| data.into_iter().skip(8).collect()) },
@@ -142,16 +142,16 @@ pub mod tests {
         stream.extend(b"nodes and BenWasHer and\0\0\0\x0aBenWasHere");
         stream.extend(packet(NEW_LEADER, 1 << 32, None));
         for step in [1, 3, 7, stream.len()] {
-            let mut cutter = Cutter::default();
+            let mut reader = PacketReader::default();
             let mut kinds = Vec::new();
             for piece in stream.chunks(step) {
-                cutter.push(piece);
-                while let Some(packet) = cutter.next() {
+                reader.push(piece);
+                while let Some(packet) = reader.next() {
                     kinds.push(packet.kind);
                 }
             }
             assert_eq!(kinds, [PROPOSAL, SNAP, NEW_LEADER]);
-            assert!(cutter.buffer.is_empty());
+            assert!(reader.buffer.is_empty());
         }
     }
 }

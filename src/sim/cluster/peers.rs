@@ -1,12 +1,13 @@
-//! The connections between members: dialling, sending, closing, and the checks of the witness on the way.
+//! The connections between members: dialling, sending, closing, and the link checker on the way.
 
 use ringkeeper_machines::replica::{PeerNews, PeerPort};
 use ringkeeper_wire::base::{LinkId, PeerAddress};
 
 use super::lasting_faults::FOR_GOOD_US;
 use super::machine::Machine;
+use super::member::Stop;
 use super::network::{OnWire, Wire};
-use super::world::{Cluster, Happening};
+use super::world::{Cluster, WorldEvent};
 use super::{Sabotage, packets};
 
 /// The ports of members: their addresses are `member-1:2888:3888` and so on.
@@ -63,13 +64,13 @@ impl<M: Machine> Cluster<M> {
         let life = self.members[caller].life;
         self.note(|| format!("member {caller} dials {to:?} by {link:?}"));
         self.network.dials.insert((caller, link), Vec::new());
-        let delay = self.peer_dice.latency(self.plan.peer_delay_us);
-        let mut patience = timeout_ms * 1000;
+        let delay = self.peer_rng.latency(self.plan.peer_delay_us);
+        let mut timeout_us = timeout_ms * 1000;
         match to.iter().find_map(|address| self.resolve(address).filter(|goal| self.listens(*goal, address.port))) {
-            Some((goal, port)) => self.plan_in(delay, Happening::Called { caller, life, link, goal, port }),
-            None => patience = delay,
+            Some((goal, port)) => self.schedule_in(delay, WorldEvent::Called { caller, life, link, goal, port }),
+            None => timeout_us = delay,
         }
-        self.plan_in(patience, Happening::CallFails { caller, life, link });
+        self.schedule_in(timeout_us, WorldEvent::CallFails { caller, life, link });
         Ok(())
     }
 
@@ -82,22 +83,23 @@ impl<M: Machine> Cluster<M> {
         port: PeerPort,
     ) -> Result<(), String> {
         let blocked = &self.network.blocked;
-        let lost = blocked.contains(&(caller, goal)) || blocked.contains(&(goal, caller)) || self.members[goal].dark;
+        let lost =
+            blocked.contains(&(caller, goal)) || blocked.contains(&(goal, caller)) || self.members[goal].is_powered_off;
         if self.members[caller].life != life || !self.network.dials.contains_key(&(caller, link)) {
             return Ok(());
         }
         if lost {
-            self.plan_in(CALL_AGAIN_US, Happening::Called { caller, life, link, goal, port });
+            self.schedule_in(CALL_AGAIN_US, WorldEvent::Called { caller, life, link, goal, port });
             return Ok(());
         }
-        let delay = self.peer_dice.latency(self.plan.peer_delay_us);
+        let delay = self.peer_rng.latency(self.plan.peer_delay_us);
         let Some(server) = &self.members[goal].server else {
-            self.plan_in(delay, Happening::CallFails { caller, life, link });
+            self.schedule_in(delay, WorldEvent::CallFails { caller, life, link });
             return Ok(());
         };
         let stopped = server.replica_stopped_until();
         if stopped > self.now {
-            self.plan_at(stopped, Happening::Called { caller, life, link, goal, port });
+            self.schedule_at(stopped, WorldEvent::Called { caller, life, link, goal, port });
             return Ok(());
         }
         let wire = self.network.connect(port, (caller, life, link), (goal, self.members[goal].life));
@@ -118,7 +120,7 @@ impl<M: Machine> Cluster<M> {
         }
         let stopped = self.members[caller].server.as_ref().map_or(0, |server| server.replica_stopped_until());
         if stopped > self.now {
-            self.plan_at(stopped, Happening::CallFails { caller, life, link });
+            self.schedule_at(stopped, WorldEvent::CallFails { caller, life, link });
             return Ok(());
         }
         self.network.dials.remove(&(caller, link));
@@ -127,8 +129,8 @@ impl<M: Machine> Cluster<M> {
 
     fn tell_wire(&mut self, wire: u64, to: usize, what: OnWire) {
         let delay = self.plan.peer_delay_us;
-        if let Some((at, wire, side, what)) = self.network.tell(wire, to, what, self.now, delay, &mut self.peer_dice) {
-            self.plan_at(at, Happening::Wire { wire, side, what });
+        if let Some((at, wire, side, what)) = self.network.tell(wire, to, what, self.now, delay, &mut self.peer_rng) {
+            self.schedule_at(at, WorldEvent::Wire { wire, side, what });
         }
     }
 
@@ -137,7 +139,7 @@ impl<M: Machine> Cluster<M> {
             waiting.extend_from_slice(bytes);
             return Ok(());
         }
-        if self.stranger_hears(member, link, bytes) {
+        if self.hostile_receives(member, link, bytes) {
             return Ok(());
         }
         let Some((id, side)) = self.network.find(member, link) else { return Ok(()) };
@@ -151,26 +153,26 @@ impl<M: Machine> Cluster<M> {
         {
             let learner = wire.ends[0].member;
             if side == 0 {
-                wire.desk.on_learner(bytes, &standing, &mut self.history)?;
+                wire.checker.on_learner(bytes, &standing, &mut self.history)?;
             } else {
-                let news = wire.desk.on_leader(bytes, &standing, self.now, &mut self.history)?;
+                let news = wire.checker.on_leader(bytes, &standing, self.now, &mut self.history)?;
                 for body in news.proposed {
-                    self.judge_proposal(member, &body)?;
+                    self.check_proposal(member, &body)?;
                 }
                 self.ended(news.expired)?;
-                if news.is_moment {
-                    self.take_aim(learner);
-                    self.take_aim(member);
+                if news.begins_sync {
+                    self.target_fault(learner);
+                    self.target_fault(member);
                 }
-                if news.commits && self.calm.severed == Some(learner) {
+                if news.commits && self.liveness.severed == Some(learner) {
                     self.sever(id);
                     return Ok(());
                 }
             }
         }
         let (now, delay) = (self.now, self.plan.peer_delay_us);
-        for (at, wire, side, what) in self.network.send(id, side, bytes, now, delay, &mut self.peer_dice) {
-            self.plan_at(at, Happening::Wire { wire, side, what });
+        for (at, wire, side, what) in self.network.send(id, side, bytes, now, delay, &mut self.peer_rng) {
+            self.schedule_at(at, WorldEvent::Wire { wire, side, what });
         }
         let under_way = self.network.wires.get(&id).map_or(0, |wire| wire.ends[1 - side].under_way);
         if under_way > self.plan.wire_bytes_max {
@@ -183,7 +185,7 @@ impl<M: Machine> Cluster<M> {
 
     /// Breaks the wire before the bytes on it arrive.
     fn sever(&mut self, id: u64) {
-        self.calm.severed = None;
+        self.liveness.severed = None;
         self.note(|| format!("wire {id} breaks before a commit"));
         (0..2).for_each(|side| self.tell_wire(id, side, OnWire::Reset));
     }
@@ -194,18 +196,18 @@ impl<M: Machine> Cluster<M> {
         if let Some(end) = self.network.wires.get_mut(&id).map(|wire| &mut wire.ends[1 - side]) {
             end.drain_asked = true;
         }
-        self.look_if_drained(id, 1 - side);
+        self.notify_if_drained(id, 1 - side);
     }
 
     /// Tells the sender if no bytes are on their way any more. Called when bytes arrive, or the sender asks.
-    fn look_if_drained(&mut self, id: u64, side: usize) {
+    fn notify_if_drained(&mut self, id: u64, side: usize) {
         let Some(wire) = self.network.wires.get_mut(&id) else { return };
         let sender = &wire.ends[1 - side];
         let (member, life, link) = (sender.member, sender.life, sender.link);
         let end = &mut wire.ends[side];
         if end.under_way == 0 && std::mem::take(&mut end.drain_asked) {
-            let delay = self.peer_dice.latency(self.plan.peer_delay_us);
-            self.plan_in(delay, Happening::Drained { member, life, link });
+            let delay = self.peer_rng.latency(self.plan.peer_delay_us);
+            self.schedule_in(delay, WorldEvent::Drained { member, life, link });
         }
     }
 
@@ -215,7 +217,7 @@ impl<M: Machine> Cluster<M> {
         }
         let stopped = self.members[member].server.as_ref().map_or(0, |server| server.replica_stopped_until());
         if stopped > self.now {
-            self.plan_at(stopped, Happening::Drained { member, life, link });
+            self.schedule_at(stopped, WorldEvent::Drained { member, life, link });
             return Ok(());
         }
         self.peer_turn(member, PeerNews::Drained { link })
@@ -226,7 +228,7 @@ impl<M: Machine> Cluster<M> {
     fn shut(&mut self, wire: u64, side: usize) {
         let loses = |wire: &Wire| wire.port != PeerPort::Election || wire.ends.iter().any(|end| end.dead);
         if self.network.wires.get(&wire).is_some_and(loses) {
-            self.ears.fault_until(self.now);
+            self.expiry.fault_until(self.now);
         }
         self.network.shut(wire, side);
     }
@@ -239,7 +241,7 @@ impl<M: Machine> Cluster<M> {
     }
 
     pub(super) fn close_peer(&mut self, member: usize, link: LinkId) {
-        self.leave_stranger(member, Some(link));
+        self.drop_hostile_links(member, Some(link));
         self.network.dials.remove(&(member, link));
         if let Some((wire, side)) = self.network.find(member, link) {
             self.shut(wire, side);
@@ -250,7 +252,7 @@ impl<M: Machine> Cluster<M> {
     /// A message arrives at an end, unless it is held back.
     pub(super) fn at_wire(&mut self, wire: u64, side: usize, what: OnWire) -> Result<(), String> {
         let blocked = self.network.is_blocked(wire, side);
-        let is_unheard = self.network.is_unheard(wire, side);
+        let is_unacknowledged = self.network.is_unacknowledged(wire, side);
         let Some(found) = self.network.wires.get_mut(&wire) else { return Ok(()) };
         let end = &mut found.ends[side];
         let stopped = match &self.members[end.member].server {
@@ -262,11 +264,11 @@ impl<M: Machine> Cluster<M> {
             if let OnWire::Bytes(bytes) = &what {
                 end.under_way -= bytes.len();
             }
-            self.doubt(wire, side);
+            self.start_give_up_timer(wire, side);
             return Ok(());
         }
-        if is_unheard {
-            self.doubt(wire, side);
+        if is_unacknowledged {
+            self.start_give_up_timer(wire, side);
         }
         if !keep {
             return self.arrive(wire, side, what);
@@ -275,7 +277,7 @@ impl<M: Machine> Cluster<M> {
             found.ends[side].held.push(what);
         }
         if !blocked {
-            self.plan_at(stopped, Happening::WireResumes { wire, side });
+            self.schedule_at(stopped, WorldEvent::WireResumes { wire, side });
         }
         Ok(())
     }
@@ -288,7 +290,7 @@ impl<M: Machine> Cluster<M> {
             end.under_way -= bytes.len();
         }
         let alive = self.members[member].life == end.life && self.members[member].server.is_some();
-        self.look_if_drained(id, side);
+        self.notify_if_drained(id, side);
         let Some(wire) = self.network.wires.get_mut(&id) else { return Ok(()) };
         let end = &mut wire.ends[side];
         if let OnWire::Connected = what {
@@ -308,7 +310,7 @@ impl<M: Machine> Cluster<M> {
         }
         if !alive || !end.open {
             // Bytes for a closed end are answered by a reset, unless the machine has no power.
-            if !self.members[member].dark && matches!(what, OnWire::Bytes(_)) {
+            if !self.members[member].is_powered_off && matches!(what, OnWire::Bytes(_)) {
                 self.tell_wire(id, 1 - side, OnWire::Reset);
             }
             return Ok(());
@@ -319,11 +321,11 @@ impl<M: Machine> Cluster<M> {
                 if wire.port != PeerPort::Election
                     && let Some(server) = &mut self.members[member].server
                 {
-                    server.serving.heard(from);
+                    server.serving.on_received(from);
                 }
                 if M::SPEAKS_ZAB && side == 1 && wire.port == PeerPort::Quorum {
                     wire.arrived.push(&bytes);
-                    self.overhear(id, member);
+                    self.record_touches(id, member);
                 }
                 self.peer_turn(member, PeerNews::Bytes { link, bytes: &bytes })
             }
@@ -336,20 +338,20 @@ impl<M: Machine> Cluster<M> {
         }
     }
 
-    /// Notes the sessions that a leader hears of in a learner's packets.
-    fn overhear(&mut self, id: u64, leader: usize) {
+    /// Notes the sessions that are touched in a learner's packets.
+    fn record_touches(&mut self, id: u64, leader: usize) {
         let now = self.now;
         let Some(wire) = self.network.wires.get_mut(&id) else { return };
         while let Some(packet) = wire.arrived.next() {
             match packet.kind {
                 packets::PING | packets::REVALIDATE => {
                     for (session, timeout_ms) in packet.touches() {
-                        self.ears.on_leader(session, leader, Some(timeout_ms), now);
+                        self.expiry.on_leader(session, leader, Some(timeout_ms), now);
                     }
                 }
                 packets::REQUEST => {
                     if let Some(session) = packet.body().first_chunk() {
-                        self.ears.on_leader(i64::from_be_bytes(*session), leader, None, now);
+                        self.expiry.on_leader(i64::from_be_bytes(*session), leader, None, now);
                     }
                 }
                 _ => {}
@@ -368,7 +370,7 @@ impl<M: Machine> Cluster<M> {
             _ => 0,
         };
         if stopped > self.now {
-            self.plan_at(stopped, Happening::WireResumes { wire: id, side });
+            self.schedule_at(stopped, WorldEvent::WireResumes { wire: id, side });
             return Ok(());
         }
         for what in std::mem::take(&mut end.held) {
@@ -378,20 +380,20 @@ impl<M: Machine> Cluster<M> {
     }
 
     /// The sender to this end gets no acknowledgement. After some time it will give up.
-    fn doubt(&mut self, id: u64, side: usize) {
-        let patience = if self.plan.backs_off { FOR_GOOD_US } else { self.peer_dice.between(500_000, 8_000_000) };
+    fn start_give_up_timer(&mut self, id: u64, side: usize) {
+        let timeout_us = if self.plan.backs_off { FOR_GOOD_US } else { self.peer_rng.between(500_000, 8_000_000) };
         let Some(end) = self.network.wires.get_mut(&id).map(|wire| &mut wire.ends[side]) else { return };
-        if end.doubted.is_none() {
-            end.doubted = Some(self.now);
-            self.plan_in(patience, Happening::WireGivenUp { wire: id, side });
+        if end.unacknowledged_since.is_none() {
+            end.unacknowledged_since = Some(self.now);
+            self.schedule_in(timeout_us, WorldEvent::WireGivenUp { wire: id, side });
         }
     }
 
     pub(super) fn wire_given_up(&mut self, id: u64, side: usize) -> Result<(), String> {
-        let is_unheard = self.network.is_unheard(id, side);
+        let is_unacknowledged = self.network.is_unacknowledged(id, side);
         let Some(wire) = self.network.wires.get_mut(&id) else { return Ok(()) };
-        wire.ends[side].doubted = None;
-        if !is_unheard {
+        wire.ends[side].unacknowledged_since = None;
+        if !is_unacknowledged {
             return Ok(());
         }
         let sender = &wire.ends[1 - side];
@@ -400,7 +402,7 @@ impl<M: Machine> Cluster<M> {
         let Some(server) = self.members[member].server.as_ref().filter(|_| alive) else { return Ok(()) };
         let stopped = server.replica_stopped_until();
         if stopped > self.now {
-            self.plan_at(stopped, Happening::WireGivenUp { wire: id, side });
+            self.schedule_at(stopped, WorldEvent::WireGivenUp { wire: id, side });
             return Ok(());
         }
         wire.ends[side].dead = true;
@@ -414,7 +416,7 @@ impl<M: Machine> Cluster<M> {
         for path in paths {
             self.network.blocked.remove(path);
         }
-        self.ears.fault_until(self.now);
+        self.expiry.fault_until(self.now);
         let waiting: Vec<(u64, usize)> = self
             .network
             .wires
@@ -426,20 +428,20 @@ impl<M: Machine> Cluster<M> {
         for (wire, side) in waiting {
             // Each pause between two attempts is twice the one before, so it is as long as all of them together.
             let end = self.network.wires.get_mut(&wire).map(|wire| &mut wire.ends[side]);
-            let since = end.filter(|_| self.plan.backs_off).and_then(|end| end.doubted.take());
-            let late = self.peer_dice.below(200_000 + since.map_or(0, |since| self.now - since));
-            self.ears.fault_until(self.now + late);
-            self.plan_in(late, Happening::WireResumes { wire, side });
+            let since = end.filter(|_| self.plan.backs_off).and_then(|end| end.unacknowledged_since.take());
+            let late = self.peer_rng.below(200_000 + since.map_or(0, |since| self.now - since));
+            self.expiry.fault_until(self.now + late);
+            self.schedule_in(late, WorldEvent::WireResumes { wire, side });
         }
     }
 
-    /// Ends all connections of a stopped member. `loud`: its machine goes on, and resets them.
-    pub(super) fn fail_wires(&mut self, member: usize, loud: bool) {
-        self.leave_stranger(member, None);
+    /// Ends all connections of a stopped member.
+    pub(super) fn fail_wires(&mut self, member: usize, stop: Stop) {
+        self.drop_hostile_links(member, None);
         self.network.dials.retain(|(caller, _), _| *caller != member);
         for (wire, side) in self.network.of_member(member) {
             self.shut(wire, side);
-            if loud {
+            if stop == Stop::Kill {
                 self.tell_wire(wire, 1 - side, OnWire::Reset);
             }
         }

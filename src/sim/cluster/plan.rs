@@ -1,4 +1,4 @@
-//! The kind of night that a seed is.
+//! The plan of a run: the settings and faults that its seed selects.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,10 +11,10 @@ use ringkeeper_state::prep::Rules;
 use ringkeeper_wire::base::{HashSecret, ServerId, ShardId};
 use ringkeeper_zab::{ElectionSettings, Member, MemberAddress, View};
 
-use super::super::rng::Rng;
 use super::peers::{ELECTION_PORT, OBSERVERS_PORT, QUORUM_PORT, host};
-use super::quorum::Electorate;
+use super::quorum::QuorumRule;
 use crate::capacity::Capacity;
+use crate::rng::Rng;
 
 const DISK_BYTES_MIN: u64 = 1 << 20;
 
@@ -27,7 +27,7 @@ pub struct Plan {
     pub tick_ms: i32,
     pub init_limit: u32,
     pub sync_limit: u32,
-    pub night_ms: u64,
+    pub duration_ms: u64,
     pub extended_types: bool,
     pub never_used_ms: Option<i64>,
     pub reap_interval_ms: u64,
@@ -46,7 +46,7 @@ pub struct Plan {
     /// snapshots are used, too.
     pub commit_log_count: usize,
     pub log_sync: bool,
-    // Faults. Each occurs only in some nights, so that it also occurs without the others.
+    // Faults. Each occurs only in some runs, so that it also occurs without the others.
     pub kills: bool,
     pub power_cuts: bool,
     pub partitions: bool,
@@ -64,9 +64,9 @@ pub struct Plan {
     pub blackouts: bool,
     /// Observers learn from followers.
     pub observer_masters: bool,
-    /// A stranger connects to the members' ports, sometimes from a member's machine.
-    pub strangers: bool,
-    pub stranger_is_near: bool,
+    /// A hostile peer connects to the members' ports, sometimes from a member's machine.
+    pub hostile_peers: bool,
+    pub hostile_peer_is_near: bool,
     /// Voters decide by groups.
     pub has_groups: bool,
     /// Learners are always sent the whole state.
@@ -76,7 +76,7 @@ pub struct Plan {
     /// Observers have a log.
     pub observers_log: bool,
     /// Faults hit members while they take over a history.
-    pub aimed: bool,
+    pub targeted_faults: bool,
     /// After the faults, a member comes back under load.
     pub busy: bool,
     /// Transactions after which a leader begins a new epoch.
@@ -85,12 +85,12 @@ pub struct Plan {
     pub foreign_count: usize,
     /// The additional time for writing an epoch file, compared with a journal batch.
     pub epoch_file_us: u64,
-    /// The size of a journal segment. It is mostly so small that a night fills several segments.
+    /// The size of a journal segment. It is mostly so small that a run fills several segments.
     pub segment_bytes: u64,
     /// A member with an empty disk does not know whether it has lost its data.
     pub doubts_empty_disks: bool,
-    /// Somebody who is no client speaks to the clients' port.
-    pub nonsense: bool,
+    /// Hostile connections reach the client port.
+    pub hostile_clients: bool,
     /// Half of the clients come by TLS.
     pub secure: bool,
     /// Clients set quotas, and the servers enforce them.
@@ -104,13 +104,13 @@ pub struct Plan {
     /// Other programs fill disks for a while.
     pub filled_disks: bool,
     pub failing_snapshots: bool,
-    /// Bytes change on the disk of a server that has nobody to ask.
-    pub lies: bool,
-    /// The longest time from one misfortune to the next.
-    pub peace_us: u64,
+    /// Bytes change on the disk of a standalone server.
+    pub corrupt_bytes: bool,
+    /// The longest time from one fault to the next.
+    pub fault_interval_us: u64,
     /// Where in [`SLICES`] a server begins.
     pub first_slice: usize,
-    /// The longest transaction, in bytes. In some nights clients ask for longer ones.
+    /// The longest transaction, in bytes. In some runs clients ask for longer ones.
     pub record_bytes_max: usize,
     /// A session is known to its member alone until it asks for an ephemeral.
     pub local_sessions: bool,
@@ -122,50 +122,50 @@ pub struct Plan {
     pub hand_overs: bool,
     /// Members come back with imported data.
     pub imports: bool,
-    /// At the end a minority falls sick for good.
-    pub ends_sick: bool,
+    /// At the end a minority fails for good.
+    pub lasting_faults: bool,
     /// TCP never gives up, and the longer a path was blocked, the later it tries again.
     pub backs_off: bool,
-    /// The longest pause before a vote is said again.
+    /// The longest pause before a vote is sent again.
     pub vote_again_ms: u64,
     /// The session ids of all members have the same top byte, as with the server ids 1, 257 and 513.
     pub shares_byte: bool,
 }
 
-/// What a file of the journal may be long in a night.
+/// The sizes of journal segments, one of which a run selects.
 const SEGMENT_BYTES: [u64; 4] = [32 << 10, 128 << 10, 512 << 10, 4 << 20];
 
-/// How much is done at once of what is done in slices: few, so that there are slices.
+/// The sizes of slices for work that is done in slices. Some are so small that even little work needs several.
 const SLICES: [usize; 3] = [1, 5, 4096];
 
-/// Hardly any night makes so many znodes.
+/// Hardly any run makes so many znodes.
 const ZNODES: u64 = 300;
 
-/// Of voters, in the nights that have them.
+/// The number of groups of voters, in the runs that have groups.
 const GROUPS: usize = 3;
 
-/// From less than an empty tree takes to more than most nights need.
+/// From less than an empty tree takes to more than most runs need.
 fn draw_tree_limit(mut rng: Rng) -> Option<u64> {
     rng.chance(150).then(|| rng.between(1_000, 30_000))
 }
 
 impl Plan {
     pub fn draw(rng: &mut Rng) -> Plan {
-        let plan = Plan::draw_brisk(rng);
+        let plan = Plan::draw_short_ticks(rng);
         // ZooKeeper's usual limits are far longer than the times in which a member of ours acts by itself.
-        let usual = Plan { tick_ms: 2_000, init_limit: 10, sync_limit: 5, ends_sick: true, ..plan.clone() };
+        let usual = Plan { tick_ms: 2_000, init_limit: 10, sync_limit: 5, lasting_faults: true, ..plan.clone() };
         let plan = if rng.chance(80) { usual } else { plan };
         let disk_bytes = rng.chance(150).then(|| rng.between(DISK_BYTES_MIN, 3 * DISK_BYTES_MIN));
         Plan { disk_bytes, filled_disks: rng.chance(150), ..plan }
     }
 
-    /// A night with the smallest disks that [`Plan::draw`] gives.
-    pub(super) fn draw_cramped(rng: &mut Rng) -> Plan {
+    /// A run with the smallest disks that [`Plan::draw`] gives.
+    pub(super) fn draw_small_disks(rng: &mut Rng) -> Plan {
         Plan { disk_bytes: Some(DISK_BYTES_MIN), ..Plan::draw(rng) }
     }
 
-    /// A night with short ticks and large disks.
-    fn draw_brisk(rng: &mut Rng) -> Plan {
+    /// A run with short ticks and large disks.
+    fn draw_short_ticks(rng: &mut Rng) -> Plan {
         let voters = *rng.pick(&[3, 3, 3, 4, 5, 5]);
         let observers = rng.below(3).min(7 - voters) as usize;
         let mut votes = vec![true; voters as usize];
@@ -178,7 +178,7 @@ impl Plan {
             // Sometimes far longer than an election may take.
             init_limit: *rng.pick(&[5, 7, 10, 50]),
             sync_limit: rng.between(2, 5) as u32,
-            night_ms: rng.between(3_000, 12_000),
+            duration_ms: rng.between(3_000, 12_000),
             extended_types: rng.chance(700),
             never_used_ms: rng.chance(500).then(|| rng.between(100, 3_000) as i64),
             reap_interval_ms: rng.between(200, 2_000),
@@ -208,20 +208,20 @@ impl Plan {
             failing_writes: rng.chance(150),
             blackouts: rng.chance(150),
             observer_masters: rng.chance(500),
-            strangers: rng.chance(300),
-            stranger_is_near: rng.chance(500),
+            hostile_peers: rng.chance(300),
+            hostile_peer_is_near: rng.chance(500),
             has_groups: rng.chance(150),
             snapshots_only: rng.chance(100),
             read_only_mode: rng.chance(200),
             observers_log: rng.chance(700),
-            aimed: rng.chance(400),
+            targeted_faults: rng.chance(400),
             busy: rng.chance(300),
             epoch_txns_max: if rng.chance(300) { rng.between(20, 150) as u32 } else { u32::MAX },
             foreign_count: if rng.chance(300) { 1 } else { 0 },
             epoch_file_us: *rng.pick(&[0, 0, 60_000]),
             segment_bytes: *rng.pick(&SEGMENT_BYTES),
             doubts_empty_disks: rng.chance(500),
-            nonsense: rng.chance(300),
+            hostile_clients: rng.chance(300),
             secure: rng.chance(300),
             quotas: rng.chance(300),
             tree_bytes_max: draw_tree_limit(rng.clone().fork()),
@@ -229,8 +229,8 @@ impl Plan {
             disk_bytes: None,
             filled_disks: false,
             failing_snapshots: rng.chance(150),
-            lies: false,
-            peace_us: 800_000,
+            corrupt_bytes: false,
+            fault_interval_us: 800_000,
             first_slice: 0,
             record_bytes_max: if rng.chance(150) { rng.between(4_000, 8_000) as usize } else { 2 << 20 },
             local_sessions: rng.chance(150),
@@ -238,24 +238,24 @@ impl Plan {
             is_numbered: rng.chance(700),
             hand_overs: rng.chance(400),
             imports: rng.chance(200),
-            ends_sick: rng.chance(500),
+            lasting_faults: rng.chance(500),
             backs_off: rng.chance(500),
             vote_again_ms: *rng.pick(&[2_000, 60_000]),
             shares_byte: rng.chance(200),
         }
     }
 
-    /// One server and nobody else. More befalls it in less time.
-    pub fn draw_alone(rng: &mut Rng) -> Plan {
+    /// A plan for a standalone server, with more faults in less time.
+    pub fn draw_standalone(rng: &mut Rng) -> Plan {
         let plan = Plan::draw(rng);
         Plan {
             votes: vec![true],
             shard_count: rng.between(1, 4) as u16,
             client_count: rng.between(2, 5) as usize,
-            night_ms: rng.between(2_000, 6_000),
+            duration_ms: rng.between(2_000, 6_000),
             think_us: *rng.pick(&[3_000, 10_000, 30_000]),
             power_cuts: rng.chance(800),
-            // Silence is judged to the microsecond.
+            // Expiry is checked to the microsecond.
             clock_skew: false,
             lost_disks: false,
             has_groups: false,
@@ -264,17 +264,17 @@ impl Plan {
             hand_overs: false,
             imports: false,
             tick_ms: plan.tick_ms.min(400),
-            nonsense: rng.chance(500),
+            hostile_clients: rng.chance(500),
             failing_snapshots: rng.chance(300),
-            lies: rng.chance(300),
-            peace_us: 150_000,
+            corrupt_bytes: rng.chance(300),
+            fault_interval_us: 150_000,
             first_slice: rng.index(SLICES.len()),
             ..plan
         }
     }
 
-    /// Whether there is nobody else.
-    pub fn is_alone(&self) -> bool {
+    /// Whether the server is a standalone one.
+    pub fn is_standalone(&self) -> bool {
         self.votes.len() == 1
     }
 
@@ -282,10 +282,11 @@ impl Plan {
         SLICES[(self.first_slice + number) % SLICES.len()]
     }
 
-    /// Each slice of a snapshot waits for the disk. A learner whose snapshot takes longer than initLimit is never synchronized.
+    /// Each slice of a snapshot waits for the disk. A learner whose snapshot takes longer than initLimit is never
+    /// synchronized.
     fn znodes_at_once_min(&self) -> usize {
         let init_us = u64::from(self.init_limit) * self.tick_ms as u64 * 1000;
-        if self.is_alone() { 1 } else { (ZNODES * self.disk_delay_us).div_ceil(init_us) as usize }
+        if self.is_standalone() { 1 } else { (ZNODES * self.disk_delay_us).div_ceil(init_us) as usize }
     }
 
     fn voters(&self) -> impl Iterator<Item = usize> {
@@ -293,22 +294,22 @@ impl Plan {
     }
 
     /// Whether observers learn from followers.
-    pub fn has_second_hand(&self) -> bool {
+    pub fn has_observer_masters(&self) -> bool {
         self.observer_masters && (self.votes.contains(&false) || self.reconfigs)
     }
 
-    pub fn electorate(&self) -> Electorate {
+    pub fn quorum_rule(&self) -> QuorumRule {
         if !self.has_groups {
-            return Electorate::from(self.voters().fold(0u64, |all, member| all | 1 << member));
+            return QuorumRule::from(self.voters().fold(0u64, |all, member| all | 1 << member));
         }
         let mut groups = vec![0; GROUPS];
         self.voters().for_each(|member| groups[member % GROUPS] |= 1 << member);
-        Electorate::of_groups(groups)
+        QuorumRule::of_groups(groups)
     }
 
-    /// How long a connected member takes to tell its leader which sessions it has heard, in microseconds. An observer
+    /// How long a connected member takes to tell its leader which sessions it has touched, in microseconds. An observer
     /// may tell it by way of a follower.
-    pub fn word_us(&self) -> u64 {
+    pub fn touch_delay_us(&self) -> u64 {
         let ways = if self.observer_masters { 2 } else { 1 };
         ways * (self.tick_ms as u64 * 1000 + 100_000)
     }
@@ -320,24 +321,26 @@ impl Plan {
         ticks * self.tick_ms as u64 * 1000 + 10_000_000
     }
 
-    /// As [`Plan::election_us`], for a leader that is known to be gone: its members wait 200 ms for votes, perhaps more than
-    /// once, dial each other for half a second in vain, and write their epochs.
+    /// As [`Plan::election_us`], for a leader that is known to be gone: its members wait 200 ms for votes, perhaps more
+    /// than once, dial each other for half a second in vain, and write their epochs.
     pub fn fail_over_us(&self) -> u64 {
         3_000_000 + 20 * (self.epoch_file_us + 10 * self.disk_delay_us + 10 * self.peer_delay_us)
     }
 
-    /// Whether the lease of a session with this timeout lasts while a planned epoch begins, in which no lease is renewed. That takes
-    /// four epoch files, and the lease may be three ticks of the machines old by then. 0: the handshake is not answered yet.
+    /// Whether the lease of a session with this timeout lasts while a planned epoch begins, in which no lease is
+    /// renewed. That takes four epoch files, and the lease may be three ticks of the machines old by then. 0: the
+    /// handshake is not answered yet.
     pub fn outlasts_a_new_epoch(&self, timeout_ms: i32) -> bool {
         let takes_us = 150_000 + 4 * self.epoch_file_us + 50 * (self.disk_delay_us + self.peer_delay_us);
         // The client's last sign of life before it may be a quarter of the timeout old.
         timeout_ms == 0 || timeout_ms as u64 * 700 > takes_us
     }
 
-    /// Not where records are short: there the model could not tell which of two refusals comes first.
+    /// The limits for the tree. There are none where records are short: there the model could not tell which of two
+    /// refusals comes first.
     pub fn capacity(&self) -> Option<Capacity> {
         let lowest = self.tree_bytes_max.filter(|_| self.record_bytes_max > 1 << 20)?;
-        let highest = if self.is_alone() { lowest } else { lowest + lowest / 2 };
+        let highest = if self.is_standalone() { lowest } else { lowest + lowest / 2 };
         Some(Capacity { lowest, highest, indexes: 1 + u64::from(self.shard_count) })
     }
 
@@ -351,15 +354,16 @@ impl Plan {
     }
 
     pub fn replica_settings(&self, member: usize) -> replica::Settings {
-        let lone = replica::Settings::defaults(self.tick_ms as u64, self.shard_count);
+        let standalone = replica::Settings::defaults(self.tick_ms as u64, self.shard_count);
         let settings = match self.ensemble_settings(member) {
-            Some(ensemble) => lone.in_ensemble(ensemble),
-            None => lone,
+            Some(ensemble) => standalone.in_ensemble(ensemble),
+            None => standalone,
         };
         replica::Settings {
             rules: Rules { extended_types: self.extended_types, enforce_quota: self.quotas, ..settings.rules },
             server_id: self.session_byte(member),
-            // Each its own, as real ones have: whatever depended on it would differ between them.
+            // Each member has its own secret, as real ones do. So a result that depended on it would differ between
+            // them.
             hash_secret: HashSecret(member as u64 + 1),
             znodes_at_once: self.slice(member).max(self.znodes_at_once_min()),
             segment_bytes: self.segment_bytes,
@@ -381,7 +385,7 @@ impl Plan {
 
     /// The members of the ensemble; `None` for a standalone server.
     pub fn view(&self) -> Option<View> {
-        if self.is_alone() {
+        if self.is_standalone() {
             return None;
         }
         let members = self.votes.iter().enumerate().map(|(index, votes)| {
@@ -441,7 +445,7 @@ impl Plan {
 
     pub fn shard_settings(&self, shard: u16) -> shard::Settings {
         let mut settings = shard::Settings::defaults(ShardId(shard), self.shard_count, self.tick_ms);
-        settings.serves_from_start = self.is_alone();
+        settings.serves_from_start = self.is_standalone();
         settings.words = ringkeeper_machines::admin::Whitelist::parse(Some("*"), false);
         settings.entries_at_once = self.slice(usize::from(shard));
         settings

@@ -2,20 +2,20 @@
 //! bits.
 
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Electorate {
+pub struct QuorumRule {
     /// The voters of each group; a single group if the ensemble has none.
     groups: Vec<u64>,
 }
 
-impl From<u64> for Electorate {
-    fn from(voters: u64) -> Electorate {
-        Electorate { groups: vec![voters] }
+impl From<u64> for QuorumRule {
+    fn from(voters: u64) -> QuorumRule {
+        QuorumRule { groups: vec![voters] }
     }
 }
 
-impl Electorate {
-    pub fn of_groups(groups: Vec<u64>) -> Electorate {
-        Electorate { groups }
+impl QuorumRule {
+    pub fn of_groups(groups: Vec<u64>) -> QuorumRule {
+        QuorumRule { groups }
     }
 
     pub fn voters(&self) -> u64 {
@@ -40,11 +40,11 @@ mod tests {
 
     #[test]
     fn groups_decide_by_majorities_of_majorities() {
-        let plain = Electorate::from(0b1_1111);
+        let plain = QuorumRule::from(0b1_1111);
         assert!(
             plain.is_quorum(0b1_0101) && !plain.is_quorum(0b11) && plain.can_spare(0b11) && !plain.can_spare(0b111)
         );
-        let grouped = Electorate::of_groups(vec![0b1001, 0b1_0010, 0b100]);
+        let grouped = QuorumRule::of_groups(vec![0b1001, 0b1_0010, 0b100]);
         assert!(grouped.is_quorum(0b1101) && !grouped.is_quorum(0b111) && grouped.can_spare(0b1_0010));
     }
 }

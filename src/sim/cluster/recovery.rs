@@ -1,7 +1,8 @@
-//! A lost quorum, rehearsed on copies of the disks: at some moment the power goes everywhere, and only a few members are left.
+//! Recovery from a lost quorum, tested on copies of the disks: at some moment the power goes everywhere, and only a few
+//! members are left.
 //!
-//! They are recovered as `ringkeeper recover` does it, and the founder is started from its new disk. The night itself goes on
-//! as if nothing had happened.
+//! They are recovered as `ringkeeper recover` does it, and the founder is started from its new disk. The run itself
+//! goes on as if nothing had happened.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,15 +15,15 @@ use ringkeeper_wire::base::{Now, ServerId, Zxid, path};
 use ringkeeper_wire::codec::txn;
 use ringkeeper_zab::View;
 
-use super::super::disk::{Disk, Media};
-use super::super::rng::Rng;
 use super::epochs::EpochFiles;
 use super::imports::write_snapshot;
 use super::machine::{Machine, MemberMedia};
 use super::world::Cluster;
+use crate::disk::{Disk, Media};
+use crate::rng::Rng;
 
 /// The copy of a survivor's disk, and what was read from it.
-struct Remains {
+struct SurvivorDisk {
     member: usize,
     disk: Disk,
     inventory: Inventory,
@@ -34,7 +35,7 @@ struct Remains {
 const TICKS_MAX: usize = 100;
 
 impl<M: Machine> Cluster<M> {
-    pub(super) fn rehearse_recovery(&mut self, rng: &mut Rng) -> Result<(), String> {
+    pub(super) fn test_recovery(&mut self, rng: &mut Rng) -> Result<(), String> {
         let count = self.members.len();
         let drawn: BTreeSet<usize> = (0..count.div_ceil(2)).map(|_| rng.index(count)).collect();
         let whole = drawn.into_iter().filter(|member| !self.members[*member].lost);
@@ -50,13 +51,13 @@ impl<M: Machine> Cluster<M> {
         let ends: Vec<(ServerId, Zxid)> = remains.iter().map(|it| (it.facts.id, it.facts.last_zxid)).collect();
         self.note(|| format!("a recovery is rehearsed with {ends:?}: {plan:?}"));
         let founder = remains.into_iter().find(|it| it.facts.id == plan.founder).ok_or("the founder is no survivor")?;
-        self.judge_choice(&plan, &founder.state, &ends)?;
+        self.check_founder(&plan, &founder.state, &ends)?;
         self.start_founder(&plan, founder, rng.next())?;
         self.summary.recoveries += 1;
         Ok(())
     }
 
-    fn remains(&self, member: usize, rng: &mut Rng) -> Result<Remains, String> {
+    fn remains(&self, member: usize, rng: &mut Rng) -> Result<SurvivorDisk, String> {
         let (mut disk, mut epochs) = (self.members[member].disk.clone(), self.members[member].epochs.clone());
         disk.cut(rng);
         epochs.cut(rng);
@@ -84,11 +85,11 @@ impl<M: Machine> Cluster<M> {
             view: Arc::unwrap_or_clone(view),
             is_damaged: false,
         };
-        Ok(Remains { member, disk, inventory, state, facts })
+        Ok(SurvivorDisk { member, disk, inventory, state, facts })
     }
 
     /// The founder has a state that was proposed, with every committed transaction that any survivor has.
-    fn judge_choice(&self, plan: &NewEnsemble, state: &State, ends: &[(ServerId, Zxid)]) -> Result<(), String> {
+    fn check_founder(&self, plan: &NewEnsemble, state: &State, ends: &[(ServerId, Zxid)]) -> Result<(), String> {
         let (history, chosen) = (&self.history, state.zxid.0);
         if history.digest(chosen) != Some(state.tree.digest()) {
             return Err(format!("a recovery goes on from a state at {chosen:#x} that nobody proposed"));
@@ -108,8 +109,8 @@ impl<M: Machine> Cluster<M> {
     }
 
     /// The old files stay on the disk, as after a crash in the middle of the command.
-    fn start_founder(&self, plan: &NewEnsemble, founder: Remains, seed: u64) -> Result<(), String> {
-        let Remains { member, mut disk, inventory, mut state, facts } = founder;
+    fn start_founder(&self, plan: &NewEnsemble, founder: SurvivorDisk, seed: u64) -> Result<(), String> {
+        let SurvivorDisk { member, mut disk, inventory, mut state, facts } = founder;
         let now = self.members[member].clock.now(self.now);
         let lasting = state.tree.znode_count() - state.tree.ephemeral_count();
         let head = plan.found(&mut state, &inventory, now.wall);
@@ -131,8 +132,8 @@ impl<M: Machine> Cluster<M> {
     }
 }
 
-/// The operator names as lost whom the command asks about. Errors: the order of the survivors matters.
-fn decide(remains: &[Remains]) -> Result<Result<NewEnsemble, NoRecovery>, String> {
+/// The operator declares all members lost that the command asks about. Errors: the order of the survivors matters.
+fn decide(remains: &[SurvivorDisk]) -> Result<Result<NewEnsemble, NoRecovery>, String> {
     let mut survivors: Vec<Survivor> = remains.iter().map(|it| it.facts.clone()).collect();
     let lost = match plan_recovery(&survivors, &BTreeSet::new()) {
         Err(NoRecovery::Unaccounted(ids)) => ids.into_iter().collect(),

@@ -21,7 +21,7 @@ pub struct Serving {
     /// How long each member was silent, in microseconds, on any wire between leader and learner.
     silent_us: Vec<u64>,
     last_tick: u64,
-    /// It led at that tick.
+    /// The member led at that tick.
     led: bool,
 }
 
@@ -31,14 +31,14 @@ impl Serving {
         Serving { told: vec![zxid; shard_count], everybody: false, silent_us, last_tick: now, led: false }
     }
 
-    pub fn heard(&mut self, from: usize) {
+    pub fn on_received(&mut self, from: usize) {
         self.silent_us[from] = 0;
     }
 }
 
 impl<M: Machine> Cluster<M> {
     /// A member's replica sends mail to one of its shards.
-    pub(super) fn judge_mail(&mut self, member: usize, shard: usize, mail: &ToShard) -> Result<(), String> {
+    pub(super) fn check_mail(&mut self, member: usize, shard: usize, mail: &ToShard) -> Result<(), String> {
         let due = self.due_at(member);
         let Some(Server { serving, .. }) = &mut self.members[member].server else { return Ok(()) };
         match mail {
@@ -48,7 +48,8 @@ impl<M: Machine> Cluster<M> {
             ToShard::Reset(past) => serving.told[shard] = past.zxid.0,
             ToShard::Serve(service) => {
                 serving.everybody = *service == Service::Everybody;
-                // A follower that waits for the others' synchronization owes no word. Silence counts from here on.
+                // A follower that waits for the others' synchronization need not send anything. Silence counts from
+                // here on.
                 serving.silent_us.fill(0);
                 let told = serving.told[shard];
                 if serving.everybody && M::SPEAKS_ZAB && !self.history.holds(told, due) {
@@ -69,12 +70,12 @@ impl<M: Machine> Cluster<M> {
         let leads = self.history.reigns.values().next_back().filter(|reign| reign.member == member);
         let learns = self.network.wires.values().filter(|wire| wire.port == PeerPort::Quorum);
         let learns = learns.filter(|wire| wire.ends[0].member == member && wire.ends[0].open);
-        let learned = learns.filter_map(|wire| wire.desk.committed_when_live()).max();
+        let learned = learns.filter_map(|wire| wire.checker.committed_when_live()).max();
         learned.or(leads.map(|reign| reign.history)).unwrap_or(0)
     }
 
     /// Checks a member directly after its tick.
-    pub(super) fn judge_silence(&mut self, member: usize) -> Result<(), String> {
+    pub(super) fn check_quorum_contact(&mut self, member: usize) -> Result<(), String> {
         let plan = &self.plan;
         // The clocks run at different speeds, and a member reads its own only at ticks.
         let limit_ms = u64::from(plan.sync_limit + 2) * plan.tick_ms as u64;
@@ -83,20 +84,20 @@ impl<M: Machine> Cluster<M> {
         let step = (self.now - std::mem::replace(&mut serving.last_tick, self.now)).min(STEP_MAX_US);
         serving.silent_us.iter_mut().for_each(|silent| *silent += step);
         if !std::mem::replace(&mut serving.led, machine.leads()) && serving.led {
-            serving.silent_us.fill(0); // A successor keeps its clients. Until now only its leader owed it a word.
+            serving.silent_us.fill(0); // A successor keeps its clients. Until now only its leader had to send it anything.
         }
-        if !serving.everybody || !M::SPEAKS_ZAB || plan.is_alone() {
+        if !serving.everybody || !M::SPEAKS_ZAB || plan.is_standalone() {
             return Ok(());
         }
-        let heard = |other: &usize| *other == member || serving.silent_us[*other] <= limit_us;
-        let heard: Vec<usize> = (0..plan.votes.len()).filter(heard).collect();
+        let reachable = |other: &usize| *other == member || serving.silent_us[*other] <= limit_us;
+        let reachable: Vec<usize> = (0..plan.votes.len()).filter(reachable).collect();
         if machine.leads() {
             let version = lists.as_ref().map_or(0, |lists| lists.views.active.version);
-            let members = heard.iter().fold(0, |all, other| all | 1 << *other);
-            if !self.history.lists_from(version).take(1).all(|electorate| electorate.is_quorum(members)) {
-                return Err(format!("member {member} leads, but hears only {heard:?} (invariant 37)"));
+            let members = reachable.iter().fold(0, |all, other| all | 1 << *other);
+            if !self.history.lists_from(version).take(1).all(|quorum_rule| quorum_rule.is_quorum(members)) {
+                return Err(format!("member {member} leads, but hears only {reachable:?} (invariant 37)"));
             }
-        } else if heard.len() == 1 {
+        } else if reachable.len() == 1 {
             return Err(format!("member {member} serves clients, but hears nobody (invariant 38)"));
         }
         Ok(())

@@ -1,5 +1,5 @@
-//! A member's shards. They get committed batches, and each client's witness checks their output before the network gets
-//! it.
+//! A member's shards. They get committed batches, and each connection's checker checks their output before the network
+//! gets it.
 
 use std::collections::BTreeSet;
 
@@ -7,16 +7,16 @@ use ringkeeper_machines::shard::{self, Shard};
 use ringkeeper_state::mail::{ToReplica, ToShard};
 use ringkeeper_wire::base::{ConnId, Now, Origin, ShardId};
 
-use super::super::client_checker::{Phase, Scene};
-use super::super::net::pieces;
 use super::Sabotage;
 use super::machine::Machine;
-use super::member::Member;
-use super::world::{Cluster, Happening, News, Visit};
+use super::member::{Member, Stop};
+use super::world::{Cluster, Connection, MemberEvent, WorldEvent};
+use crate::client_checker::{ConnPhase, ServerContext};
+use crate::net::pieces;
 
 impl<M: Machine> Cluster<M> {
     /// Lets the shard read its mailbox, as it does after it has received a request and before it serves it.
-    pub(super) fn hear_replica(&mut self, member: usize, shard: usize) -> Result<(), String> {
+    pub(super) fn drain_mailbox(&mut self, member: usize, shard: usize) -> Result<(), String> {
         let has_mail =
             |member: &Member<M>| member.server.as_ref().is_some_and(|server| !server.to_shard[shard].queue.is_empty());
         while has_mail(&self.members[member]) && !self.is_sabotaged(Sabotage::LooksTooLate) {
@@ -49,8 +49,8 @@ impl<M: Machine> Cluster<M> {
             server.applied[shard] = through;
             let expired = self.history.on_claim(&format!("member {member}"), through)?;
             self.ended(expired)?;
-            if self.plan.is_alone() {
-                self.silence.count(self.history.commits.model.sessions_at(i64::MAX), self.now);
+            if self.plan.is_standalone() {
+                self.standalone_expiry.count(self.history.commits.model.sessions_at(i64::MAX), self.now);
             }
         }
         self.shard_turn_from(member, before, shard, |machine, now, out| machine.on_mail(mail, now, out))
@@ -58,17 +58,23 @@ impl<M: Machine> Cluster<M> {
 
     pub(super) fn shard_tick(&mut self, member: usize, shard: usize) -> Result<(), String> {
         // A tick promises that every readable socket has been read before it.
-        for link in self.visits_of(member, shard) {
+        for link in self.connections_of(member, shard) {
             self.read_socket(link)?;
         }
         let late = self.rng.below(2_000);
-        self.plan_member(member, Shard::TICK_MS * 1000 + late, News::ShardTick { shard });
+        self.schedule_for_member(member, Shard::TICK_MS * 1000 + late, MemberEvent::ShardTick { shard });
         self.shard_turn(member, shard, |machine, now, out| machine.on_tick(now, out))
     }
 
-    fn visits_of(&self, member: usize, shard: usize) -> Vec<u64> {
-        let at = |visit: &Visit| visit.member == member && usize::from(visit.link.line.shard) == shard;
-        self.visits.iter().filter(|(_, visit)| at(visit) && visit.link.at_server).map(|(id, _)| *id).collect()
+    fn connections_of(&self, member: usize, shard: usize) -> Vec<u64> {
+        let at = |connection: &Connection| {
+            connection.member == member && usize::from(connection.link.checker.shard) == shard
+        };
+        self.connections
+            .iter()
+            .filter(|(_, connection)| at(connection) && connection.link.at_server)
+            .map(|(id, _)| *id)
+            .collect()
     }
 
     pub(super) fn shard_turn(
@@ -97,66 +103,81 @@ impl<M: Machine> Cluster<M> {
         call(&mut server.shards[shard], now, &mut out);
         if server.shards[shard].has_left() && server.goes_on.insert(shard) {
             let pause = self.rng.below(20);
-            self.plan_member(member, pause, News::ShardGoesOn { shard });
+            self.schedule_for_member(member, pause, MemberEvent::ShardGoesOn { shard });
         }
-        self.judge_outputs(member, shard, before, &out)?;
-        let visits = self.visits_of(member, shard);
+        self.check_outputs(member, shard, before, &out)?;
+        let connections = self.connections_of(member, shard);
         // Collected before any output is sent, because sending the last bytes calls the shard again.
-        for id in &visits {
-            if let Some(visit) = self.visits.get_mut(id) {
-                visit.link.closing |= out.close.iter().any(|close| close.conn == visit.link.line.conn);
+        for id in &connections {
+            if let Some(connection) = self.connections.get_mut(id) {
+                connection.link.closing |= out.close.iter().any(|close| close.conn == connection.link.checker.conn);
             }
         }
         for mail in out.mail {
             self.mail_replica(member, shard, mail);
-            if !self.members[member].burn() {
+            if !self.members[member].count_effect() {
                 return Ok(());
             }
         }
         let find = |world: &Self, conn: ConnId| {
             let is = |id: &&u64| {
-                world.visits.get(id).is_some_and(|visit| visit.link.at_server && visit.link.line.conn == conn)
+                world
+                    .connections
+                    .get(id)
+                    .is_some_and(|connection| connection.link.at_server && connection.link.checker.conn == conn)
             };
-            visits.iter().find(is).copied()
+            connections.iter().find(is).copied()
         };
         for conn in out.dirty {
             if let Some(link) = find(self, conn) {
                 self.flush(link)?;
             }
-            if !self.members[member].burn() {
+            if !self.members[member].count_effect() {
                 return Ok(());
             }
         }
         for close in out.close {
             if let Some(id) = find(self, close.conn) {
                 self.note(|| format!("link {id} is closed by member {member}"));
-                let link = &self.visits[&id].link;
+                let link = &self.connections[&id].link;
                 let is_used = link.client.is_some_and(|client| self.clients[client].link == Some(id));
-                let opened_ms = self.history.commits.model.session(link.line.session).unwrap_or(i32::MAX);
-                let may_stay = self.plan.outlasts_a_new_epoch(link.line.timeout_ms.min(opened_ms));
-                self.calm.moving.extend(link.client.filter(|_| self.calm.busy && is_used && !may_stay));
-                let is_moving = link.client.is_some_and(|client| self.calm.moving.contains(&client));
-                let is_judged = self.calm.is_on() && is_used && !link.severed && may_stay && !is_moving;
-                self.calm.unserved += u64::from(is_judged);
+                let opened_ms = self.history.commits.model.session(link.checker.session).unwrap_or(i32::MAX);
+                let may_stay = self.plan.outlasts_a_new_epoch(link.checker.timeout_ms.min(opened_ms));
+                self.liveness.moving.extend(link.client.filter(|_| self.liveness.busy && is_used && !may_stay));
+                let is_moving = link.client.is_some_and(|client| self.liveness.moving.contains(&client));
+                let is_checked = self.liveness.is_on() && is_used && !link.severed && may_stay && !is_moving;
+                self.liveness.unserved += u64::from(is_checked);
                 if close.abort { self.hang_up(id)? } else { self.flush(id)? }
             }
-            if !self.members[member].burn() {
+            if !self.members[member].count_effect() {
                 return Ok(());
             }
         }
         for conn in out.resume {
             if let Some(link) = find(self, conn) {
-                self.plan_in(0, Happening::Readable { link });
+                self.schedule_in(0, WorldEvent::Readable { link });
             }
         }
         Ok(())
     }
 
-    fn judge_outputs(&mut self, member: usize, shard: usize, before: i64, out: &shard::Effects) -> Result<(), String> {
+    fn check_outputs(&mut self, member: usize, shard: usize, before: i64, out: &shard::Effects) -> Result<(), String> {
         let swaps = self.is_sabotaged(Sabotage::EventAfterReply);
-        let Cluster { members, visits, history, shown, expiries, plan, ears, silence, summary, now, .. } = self;
+        let Cluster {
+            members,
+            connections,
+            history,
+            shown,
+            expiries,
+            plan,
+            expiry,
+            standalone_expiry,
+            summary,
+            now,
+            ..
+        } = self;
         let Some(server) = &mut members[member].server else { return Ok(()) };
-        let mut scene = Scene {
+        let mut context = ServerContext {
             model: &history.commits.model,
             ledger: &history.commits.ledger,
             durable: history.shown_most(),
@@ -170,40 +191,44 @@ impl<M: Machine> Cluster<M> {
             upgrading: &history.commits.upgrading,
         };
         let dirty: BTreeSet<_> = out.dirty.iter().map(|conn| (conn.slot, conn.generation)).collect();
-        let of_shard = |visit: &Visit| {
-            visit.member == member && visit.link.at_server && usize::from(visit.link.line.shard) == shard
+        let of_shard = |connection: &Connection| {
+            connection.member == member
+                && connection.link.at_server
+                && usize::from(connection.link.checker.shard) == shard
         };
-        for (id, Visit { link, belief, .. }) in visits.iter_mut().filter(|(_, visit)| of_shard(visit)) {
-            let conn = link.line.conn;
+        for (id, Connection { link, belief, .. }) in
+            connections.iter_mut().filter(|(_, connection)| of_shard(connection))
+        {
+            let conn = link.checker.conn;
             let output = server.shards[shard].output(conn);
-            let judged = link.line.judged;
-            if output.len() > judged {
-                if !dirty.contains(&(conn.slot, conn.generation)) && judged == 0 {
+            let checked_bytes = link.checker.checked_bytes;
+            if output.len() > checked_bytes {
+                if !dirty.contains(&(conn.slot, conn.generation)) && checked_bytes == 0 {
                     return Err(format!("link {id}: output that nobody was told of"));
                 }
-                if swaps && !link.line.hostile && link.line.phase == Phase::Live {
-                    put_events_last(&mut output[judged..]);
+                if swaps && !link.checker.hostile && link.checker.phase == ConnPhase::Live {
+                    put_events_last(&mut output[checked_bytes..]);
                 }
-                let was_greeting = matches!(link.line.phase, Phase::Greeting(_));
-                let fresh = output[judged..].to_vec();
-                let (replies, events) = (link.line.replies, link.line.events);
-                let verdict = link.line.on_output(&fresh, &mut scene);
-                summary.replies += link.line.replies - replies;
-                summary.events += link.line.events - events;
-                belief.on_answer(link.line.answered);
+                let was_handshake = matches!(link.checker.phase, ConnPhase::Handshake(_));
+                let fresh = output[checked_bytes..].to_vec();
+                let (replies, events) = (link.checker.replies, link.checker.events);
+                let verdict = link.checker.on_output(&fresh, &mut context);
+                summary.replies += link.checker.replies - replies;
+                summary.events += link.checker.events - events;
+                belief.on_answer(link.checker.answered);
                 verdict
-                    .and_then(|()| expiries.judge_answer(&link.line, belief))
+                    .and_then(|()| expiries.check_answer(&link.checker, belief))
                     .map_err(|why| format!("link {id} at member {member}: {why}"))?;
-                if was_greeting && link.line.session != 0 {
-                    ears.on_timeout(link.line.session, link.line.timeout_ms, true);
-                    let origin = Origin { shard: ShardId(link.line.shard), conn };
-                    silence.on_granted(link.line.session, origin, link.line.timeout_ms, *now);
+                if was_handshake && link.checker.session != 0 {
+                    expiry.on_timeout_granted(link.checker.session, link.checker.timeout_ms);
+                    let origin = Origin { shard: ShardId(link.checker.shard), conn };
+                    standalone_expiry.on_granted(link.checker.session, origin, link.checker.timeout_ms, *now);
                 }
             }
             if link.closing || out.close.iter().any(|close| close.conn == conn) {
                 continue; // Its watches have ended with it.
             }
-            link.line.on_turn(&scene).map_err(|why| format!("link {id} at member {member}: {why}"))?;
+            link.checker.on_turn(&context).map_err(|why| format!("link {id} at member {member}: {why}"))?;
         }
         Ok(())
     }
@@ -216,33 +241,33 @@ impl<M: Machine> Cluster<M> {
         mailbox.arrives = (now + lag).max(mailbox.arrives);
         let wait = mailbox.arrives - now;
         mailbox.queue.push_back(mail);
-        self.plan_member(member, wait, News::MailAtReplica { shard });
+        self.schedule_for_member(member, wait, MemberEvent::MailAtReplica { shard });
     }
 
     /// Sends the output that fits into the client's window. Then closes the connection, if the shard has asked for it
     /// and no output is left.
     pub(super) fn flush(&mut self, id: u64) -> Result<(), String> {
-        let Some(Visit { member, link, records, .. }) = self.visits.get_mut(&id) else { return Ok(()) };
+        let Some(Connection { member, link, tls, .. }) = self.connections.get_mut(&id) else { return Ok(()) };
         let member = *member;
         let Some(server) = self.members[member].server.as_mut().filter(|_| link.at_server) else { return Ok(()) };
-        let (shard, conn) = (usize::from(link.line.shard), link.line.conn);
+        let (shard, conn) = (usize::from(link.checker.shard), link.checker.conn);
         let stopped = server.stopped_until[shard];
         if stopped > self.now {
-            self.plan_at(stopped, Happening::Writable { link: id });
+            self.schedule_at(stopped, WorldEvent::Writable { link: id });
             return Ok(());
         }
         let output = server.shards[shard].output(conn);
         let before = output.len();
-        let sent = match records {
-            Some(records) => records.leave_server(link, output),
+        let sent = match tls {
+            Some(tls) => tls.leave_server(link, output),
             None => link.take(output),
         };
         let (empty, has_gone) = (output.is_empty(), output.len() < before);
         if !link.severed && !sent.is_empty() {
-            for bytes in pieces(&sent, &mut self.net_dice) {
-                let at = link.arrive_at_client(self.now, &mut self.net_dice, self.plan.net_delay_us);
-                self.planned += 1;
-                self.queue.insert((at, self.planned), Happening::AtClient { link: id, bytes });
+            for bytes in pieces(&sent, &mut self.net_rng) {
+                let at = link.arrive_at_client(self.now, &mut self.net_rng, self.plan.net_delay_us);
+                self.scheduled_count += 1;
+                self.queue.insert((at, self.scheduled_count), WorldEvent::AtClient { link: id, bytes });
             }
         }
         if link.closing && empty {
@@ -256,37 +281,41 @@ impl<M: Machine> Cluster<M> {
 
     /// The server's end of the connection has closed.
     pub(super) fn hang_up(&mut self, id: u64) -> Result<(), String> {
-        let Some(Visit { member, link, .. }) = self.visits.get_mut(&id).filter(|visit| visit.link.at_server) else {
+        let Some(Connection { member, link, .. }) =
+            self.connections.get_mut(&id).filter(|connection| connection.link.at_server)
+        else {
             return Ok(());
         };
         link.at_server = false;
-        let (member, shard, conn) = (*member, usize::from(link.line.shard), link.line.conn);
+        let (member, shard, conn) = (*member, usize::from(link.checker.shard), link.checker.conn);
         if !link.severed {
-            let at = link.arrive_at_client(self.now, &mut self.net_dice, self.plan.net_delay_us);
-            self.plan_at(at, Happening::EndAtClient { link: id });
+            let at = link.arrive_at_client(self.now, &mut self.net_rng, self.plan.net_delay_us);
+            self.schedule_at(at, WorldEvent::EndAtClient { link: id });
         }
         self.shard_turn(member, shard, |machine, _, out| machine.on_hangup(conn, out))
     }
 
-    /// Ends all client connections of a stopped member. `loud`: the clients notice it.
-    pub(super) fn fail_visits(&mut self, member: usize, loud: bool) {
-        let Cluster { visits, net_dice, plan, now, .. } = self;
+    /// Ends all client connections of a stopped member.
+    pub(super) fn fail_connections(&mut self, member: usize, stop: Stop) {
+        let Cluster { connections, net_rng, plan, now, .. } = self;
         let mut ends = Vec::new();
-        for (id, Visit { link, .. }) in visits.iter_mut().filter(|(_, visit)| visit.member == member) {
+        for (id, Connection { link, .. }) in
+            connections.iter_mut().filter(|(_, connection)| connection.member == member)
+        {
             if !std::mem::replace(&mut link.at_server, false) {
                 continue;
             }
             link.inbox.clear();
-            if loud && !link.severed {
-                ends.push((link.arrive_at_client(*now, net_dice, plan.net_delay_us), *id));
+            if stop == Stop::Kill && !link.severed {
+                ends.push((link.arrive_at_client(*now, net_rng, plan.net_delay_us), *id));
             } else {
                 link.severed = true;
             }
         }
         for (at, link) in ends {
-            self.plan_at(at, Happening::EndAtClient { link });
+            self.schedule_at(at, WorldEvent::EndAtClient { link });
         }
-        self.visits.retain(|_, visit| visit.link.at_client || visit.link.at_server);
+        self.connections.retain(|_, connection| connection.link.at_client || connection.link.at_server);
     }
 }
 

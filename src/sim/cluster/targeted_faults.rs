@@ -1,4 +1,4 @@
-//! Faults at special moments: while a member takes over a history, or has just become the leader. These moments last a
+//! Targeted faults. They hit while a member takes over a history, or has just become the leader. These moments last a
 //! few milliseconds, so random faults hardly ever hit them.
 //!
 //! From such a moment on, the member carries out a random number of effects. Then its power is cut, its links to leader
@@ -8,10 +8,10 @@ use ringkeeper_machines::replica::PeerPort;
 
 use super::machine::Machine;
 use super::network::OnWire;
-use super::world::{Cluster, Happening};
+use super::world::{Cluster, WorldEvent};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Harm {
+pub enum FaultKind {
     Power,
     Links,
     Disk,
@@ -19,9 +19,9 @@ pub enum Harm {
 
 /// The planned fault of a member, and the number of effects before it.
 #[derive(Clone, Copy, Debug)]
-pub struct Aim {
+pub struct TargetedFault {
     pub effects: u64,
-    pub harm: Harm,
+    pub kind: FaultKind,
 }
 
 /// Between DIFF, TRUNC or SNAP and serving clients there are hardly more effects than this.
@@ -31,35 +31,38 @@ const EFFECTS_MAX: u64 = 40;
 const HEALING_EFFECTS_MAX: u64 = 10;
 
 impl<M: Machine> Cluster<M> {
-    /// Such a moment has come for this member.
-    pub(super) fn take_aim(&mut self, member: usize) {
-        let is_taken = self.calm.is_on() || self.members[member].fate.aim.is_some();
+    /// The member has reached such a moment. Plans a fault for it, or none.
+    pub(super) fn target_fault(&mut self, member: usize) {
+        let is_taken = self.liveness.is_on() || self.members[member].faults.targeted.is_some();
         // Few members lose their history, so each one's healing is disturbed.
         let is_healed = self.members[member].lost;
-        if !is_taken && (is_healed || self.plan.aimed && self.rng.chance(300)) {
-            let harm = *self.rng.pick(&[Harm::Power, Harm::Links, Harm::Links, Harm::Disk]);
+        if !is_taken && (is_healed || self.plan.targeted_faults && self.rng.chance(300)) {
+            let kind = *self.rng.pick(&[FaultKind::Power, FaultKind::Links, FaultKind::Links, FaultKind::Disk]);
             let effects = self.rng.between(1, if is_healed { HEALING_EFFECTS_MAX } else { EFFECTS_MAX });
-            self.members[member].fate.aim = Some(Aim { effects, harm });
+            self.members[member].faults.targeted = Some(TargetedFault { effects, kind });
         }
     }
 
     /// Causes the planned fault.
-    pub(super) fn strike(&mut self, member: usize) -> Result<(), String> {
-        let Some(Aim { harm, .. }) = self.members[member].fate.aim.take_if(|aim| aim.effects == 0) else {
+    pub(super) fn inject_targeted_fault(&mut self, member: usize) -> Result<(), String> {
+        let Some(TargetedFault { kind, .. }) =
+            self.members[member].faults.targeted.take_if(|targeted| targeted.effects == 0)
+        else {
             return Ok(());
         };
         if self.members[member].server.is_none() {
             return Ok(());
         }
-        self.note(|| format!("member {member} is struck: {harm:?}"));
-        match harm {
-            Harm::Power => return self.cut_power(member),
-            Harm::Disk => self.members[member].fate.disk_fails = true,
-            Harm::Links => {
-                self.ears.fault_until(self.now);
+        self.note(|| format!("member {member} is struck: {kind:?}"));
+        match kind {
+            FaultKind::Power => return self.cut_power(member),
+            FaultKind::Disk => self.members[member].faults.disk_fails = true,
+            FaultKind::Links => {
+                self.expiry.fault_until(self.now);
                 for (wire, _) in self.network.of_member(member) {
                     if self.network.wires.get(&wire).is_some_and(|wire| wire.port != PeerPort::Election) {
-                        (0..2).for_each(|side| self.plan_in(0, Happening::Wire { wire, side, what: OnWire::Reset }));
+                        (0..2)
+                            .for_each(|side| self.schedule_in(0, WorldEvent::Wire { wire, side, what: OnWire::Reset }));
                     }
                 }
             }

@@ -1,10 +1,10 @@
-//! The world itself on trial: with a machine so simple that every promise of the network and the disk can be counted.
+//! Tests of the simulated network and disks themselves, with the simple machine of `flood.rs`.
 
-use super::super::run::{Options, Violation};
 use super::Summary;
 use super::flood::Flood;
 use super::plan::Plan;
 use super::world::Cluster;
+use crate::run::{Options, Violation};
 
 /// Three to seven members that only talk to each other.
 fn flooded(seed: u64) -> Result<Summary, Violation> {
@@ -13,7 +13,7 @@ fn flooded(seed: u64) -> Result<Summary, Violation> {
         let plan = Plan::draw(rng);
         Plan {
             client_count: 0,
-            night_ms: plan.night_ms.min(4_000),
+            duration_ms: plan.duration_ms.min(4_000),
             lost_disks: false,
             bad_network: false,
             imports: false,
@@ -36,9 +36,9 @@ fn streams_keep_their_order_and_disks_what_they_have() {
 }
 
 #[test]
-fn the_same_seed_is_the_same_night() {
+fn the_same_seed_gives_the_same_run() {
     for seed in 1..6 {
-        let nights = [(); 2].map(|()| flooded(seed).map_err(|violation| violation.what));
-        assert_eq!(nights[0], nights[1]);
+        let results = [(); 2].map(|()| flooded(seed).map_err(|violation| violation.what));
+        assert_eq!(results[0], results[1]);
     }
 }

@@ -1,5 +1,5 @@
-//! The world: members of an ensemble or a lone server, the network between them, clients who go from one to another, and one
-//! queue of events, stepped by the seed.
+//! The world: members of an ensemble or a standalone server, the network between them, clients who go from one to
+//! another, and one queue of events, stepped by the seed.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -8,36 +8,36 @@ use ringkeeper_machines::replica::{PeerPort, Rereading};
 use ringkeeper_state::journal::DiskNews;
 use ringkeeper_wire::base::LinkId;
 
-use super::super::client::Client;
-use super::super::commit::Commits;
-use super::super::net::Link;
-use super::super::rng::Rng;
-use super::super::run::{Options, Violation};
-use super::super::tls::Records;
 use super::Summary;
-use super::expiry::Ears;
+use super::expiry::ExpiryChecker;
 use super::history::History;
-use super::hostile_peer::Stranger;
+use super::hostile_peer::HostilePeer;
 use super::leases::{Belief, Expiries};
-use super::liveness::Calm;
+use super::liveness::Liveness;
 use super::machine::Machine;
 use super::member::Member;
 use super::network::{Network, OnWire};
 use super::plan::Plan;
-use super::standalone_expiry::Silence;
+use super::standalone_expiry::StandaloneExpiryChecker;
+use crate::client::Client;
+use crate::commit::Commits;
+use crate::net::Link;
+use crate::rng::Rng;
+use crate::run::{Options, Violation};
+use crate::tls::TlsModel;
 
 #[derive(Debug)]
-pub enum Happening {
+pub enum WorldEvent {
     /// News for a member. Ignored if the member has been restarted since.
     Member {
         member: usize,
         life: u32,
-        news: News,
+        news: MemberEvent,
     },
     Boot {
         member: usize,
     },
-    DiskHurt {
+    DiskFault {
         member: usize,
     },
     /// A dialled connection reaches the other member.
@@ -100,9 +100,9 @@ pub enum Happening {
     },
     Chaos,
     Operator,
-    /// A stranger acts.
-    Stranger,
-    StrangerSays {
+    /// A hostile peer acts.
+    HostilePeer,
+    HostileSends {
         member: usize,
         link: LinkId,
         bytes: Vec<u8>,
@@ -115,7 +115,7 @@ pub enum Happening {
 
 /// News for a member's state machines from its own driver.
 #[derive(Clone, Debug)]
-pub enum News {
+pub enum MemberEvent {
     MailAtReplica {
         shard: usize,
     },
@@ -147,45 +147,45 @@ pub enum News {
 }
 
 /// A client's connection to a member.
-pub struct Visit {
+pub struct Connection {
     pub member: usize,
     pub link: Link,
     pub belief: Belief,
     /// The first bytes of an incomplete request.
-    pub heard: Vec<u8>,
+    pub partial: Vec<u8>,
     /// A request that keeps the session alive has arrived since the shard read last.
     pub touches: bool,
     /// `None`: it comes without TLS.
-    pub records: Option<Box<Records>>,
+    pub tls: Option<Box<TlsModel>>,
 }
 
 pub struct Cluster<M: Machine> {
     pub(super) options: Options,
     pub(super) plan: Plan,
     pub(super) rng: Rng,
-    pub(super) net_dice: Rng,
-    pub(super) peer_dice: Rng,
-    pub(super) disk_dice: Rng,
+    pub(super) net_rng: Rng,
+    pub(super) peer_rng: Rng,
+    pub(super) disk_rng: Rng,
     pub(super) now: u64,
-    pub(super) queue: BTreeMap<(u64, u64), Happening>,
-    pub(super) planned: u64,
+    pub(super) queue: BTreeMap<(u64, u64), WorldEvent>,
+    pub(super) scheduled_count: u64,
     pub(super) members: Vec<Member<M>>,
     pub(super) network: Network,
-    pub(super) stranger: Stranger,
-    pub(super) stranger_dice: Rng,
+    pub(super) hostile_peer: HostilePeer,
+    pub(super) hostile_rng: Rng,
     pub(super) history: History,
-    pub(super) visits: BTreeMap<u64, Visit>,
+    pub(super) connections: BTreeMap<u64, Connection>,
     pub(super) next_link: u64,
     pub(super) clients: Vec<Client>,
     /// The member that each client was on last.
     pub(super) homes: Vec<Option<usize>>,
-    pub(super) ears: Ears,
-    /// As `ears`, for a lone server.
-    pub(super) silence: Silence,
+    pub(super) expiry: ExpiryChecker,
+    /// As `expiry`, for a standalone server.
+    pub(super) standalone_expiry: StandaloneExpiryChecker,
     /// The newest zxid shown to anybody.
     pub(super) shown: i64,
     pub(super) expiries: Expiries,
-    pub(super) calm: Calm,
+    pub(super) liveness: Liveness,
     pub(super) summary: Summary,
     trace: Trace,
 }
@@ -203,57 +203,62 @@ impl<M: Machine> Cluster<M> {
     pub fn new(options: Options, draw: impl FnOnce(&mut Rng) -> Plan) -> Cluster<M> {
         let mut root = Rng::new(options.seed);
         let plan = draw(&mut root.fork());
-        let (mut crowd_dice, net_dice, disk_dice, rng, peer_dice, mut clock_dice) =
+        let (mut client_rng, net_rng, disk_rng, rng, peer_rng, mut clock_rng) =
             (root.fork(), root.fork(), root.fork(), root.fork(), root.fork(), root.fork());
         let clients: Vec<Client> = (0..plan.client_count)
-            .map(|number| Client::new(crowd_dice.fork(), format!("127.0.0.{}", 1 + number % 2)))
+            .map(|number| Client::new(client_rng.fork(), format!("127.0.0.{}", 1 + number % 2)))
             .collect();
         let members =
-            plan.votes.iter().enumerate().map(|(id, votes)| Member::new(id, *votes, &plan, &mut clock_dice)).collect();
-        let ears = Ears::with_grace(plan.word_us());
-        let told = std::env::var("RINGKEEPER_TRACE").ok().and_then(|lines| lines.parse().ok());
-        let mut commits = Commits::new(plan.extended_types, plan.never_used_ms, plan.quotas);
+            plan.votes.iter().enumerate().map(|(id, votes)| Member::new(id, *votes, &plan, &mut clock_rng)).collect();
+        let expiry = ExpiryChecker::with_grace(plan.touch_delay_us());
+        #[expect(clippy::disallowed_methods, reason = "the length of the trace does not change the run")]
+        let trace_lines = std::env::var("RINGKEEPER_TRACE").ok().and_then(|lines| lines.parse().ok());
+        let mut commits = Commits::new();
+        (commits.extended_types, commits.never_used_ms) = (plan.extended_types, plan.never_used_ms);
+        commits.model.quotas = plan.quotas;
         (commits.record_bytes_max, commits.local_sessions) = (plan.record_bytes_max, plan.local_sessions);
         commits.capacity = plan.capacity().filter(|_| M::SPEAKS_ZAB);
         if let Some(view) = plan.view().filter(|_| M::SPEAKS_ZAB) {
             commits.model.show_members(&view.to_text(), view.version);
             commits.model.numbers_list = plan.reconfigs && !plan.is_numbered;
         }
+        let mut history = History::new(commits, plan.quorum_rule());
+        history.has_leaders = M::SPEAKS_ZAB && !plan.is_standalone();
         Cluster {
             options,
-            history: History::new(commits, plan.electorate(), M::SPEAKS_ZAB && !plan.is_alone()),
+            history,
             plan,
             rng,
-            net_dice,
-            peer_dice,
-            disk_dice,
+            net_rng,
+            peer_rng,
+            disk_rng,
             now: 1_000_000_000,
             queue: BTreeMap::new(),
-            planned: 0,
+            scheduled_count: 0,
             members,
             network: Network::default(),
-            stranger: Stranger::default(),
-            stranger_dice: root.fork(),
-            visits: BTreeMap::new(),
+            hostile_peer: HostilePeer::default(),
+            hostile_rng: root.fork(),
+            connections: BTreeMap::new(),
             next_link: 1,
             homes: vec![None; clients.len()],
             clients,
-            ears,
-            silence: Silence::default(),
+            expiry,
+            standalone_expiry: StandaloneExpiryChecker::default(),
             shown: 0,
             expiries: Expiries::default(),
-            calm: Calm::default(),
+            liveness: Liveness::default(),
             summary: Summary::default(),
-            trace: Trace { lines: VecDeque::new(), max: told.unwrap_or(TRACE_LINES) },
+            trace: Trace { lines: VecDeque::new(), max: trace_lines.unwrap_or(TRACE_LINES) },
         }
     }
 
-    /// Lives through the whole night, then heals and comes to rest. `test`: the one that can do so again.
+    /// Injects the faults, then heals and checks liveness. `test` names the test that can repeat the run.
     pub fn run(mut self, test: &'static str) -> Result<Summary, Violation> {
-        // A machine that panics breaks a promise like any other, and is told of with its trace and seed. (Where
-        // panics abort, the seed printed by the test before each night has to do.)
-        let lived = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| self.live()));
-        let outcome = lived.unwrap_or_else(|what| {
+        // A panic of a machine is a violation like any other, and is reported with its trace and seed. (Where panics
+        // abort, there is only the seed that the test has printed.)
+        let result = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| self.simulate()));
+        let outcome = result.unwrap_or_else(|what| {
             let text = what.downcast_ref::<String>().map(String::as_str).or(what.downcast_ref::<&str>().copied());
             Err(format!("a machine panics: {}", text.unwrap_or("without a word")))
         });
@@ -272,62 +277,62 @@ impl<M: Machine> Cluster<M> {
         }
     }
 
-    fn live(&mut self) -> Result<(), String> {
+    fn simulate(&mut self) -> Result<(), String> {
         for member in 0..self.members.len() {
             // Sometimes members start late, as if an operator started them one after the other.
             let late = if self.rng.chance(300) { self.rng.below(2_000_000) } else { self.rng.below(20_000) };
-            self.plan_in(late, Happening::Boot { member });
+            self.schedule_in(late, WorldEvent::Boot { member });
         }
         for client in 0..self.clients.len() {
             let at = self.rng.below(500_000);
-            self.plan_in(at, Happening::Act { client });
+            self.schedule_in(at, WorldEvent::Act { client });
         }
-        self.plan_in(200_000, Happening::Chaos);
-        if self.plan.strangers && M::SPEAKS_ZAB && self.history.has_leaders {
-            self.plan_in(0, Happening::Stranger);
+        self.schedule_in(200_000, WorldEvent::Chaos);
+        if self.plan.hostile_peers && M::SPEAKS_ZAB && self.history.has_leaders {
+            self.schedule_in(0, WorldEvent::HostilePeer);
         }
         if self.history.has_leaders && (self.plan.reconfigs || self.plan.hand_overs) {
-            self.plan_in(300_000, Happening::Operator);
+            self.schedule_in(300_000, WorldEvent::Operator);
         }
-        let end = self.now + self.plan.night_ms * 1000;
+        let end = self.now + self.plan.duration_ms * 1000;
         if self.history.has_leaders && self.options.sabotage.is_none() {
             let mut rng = Rng::new(!self.options.seed);
             self.run_until(rng.between(self.now, end))?;
-            self.rehearse_recovery(&mut rng)?;
+            self.test_recovery(&mut rng)?;
         }
         self.run_until(end)?;
-        self.come_to_rest()
+        self.heal_and_check()
     }
 
     pub(super) fn run_until(&mut self, end: u64) -> Result<(), String> {
         while let Some(next) = self.queue.first_entry().filter(|next| next.key().0 < end) {
-            let ((at, _), happening) = next.remove_entry();
+            let ((at, _), event) = next.remove_entry();
             self.now = at.max(self.now);
             self.summary.steps += 1;
-            self.happen(happening)?;
+            self.dispatch(event)?;
             for member in 0..self.members.len() {
                 if self.members[member].is_cut() {
                     self.cut_power(member)?;
                 }
-                self.strike(member)?;
+                self.inject_targeted_fault(member)?;
             }
         }
         self.now = end.max(self.now);
         Ok(())
     }
 
-    pub(super) fn plan_at(&mut self, at: u64, happening: Happening) {
-        self.planned += 1;
-        self.queue.insert((at.max(self.now), self.planned), happening);
+    pub(super) fn schedule_at(&mut self, at: u64, event: WorldEvent) {
+        self.scheduled_count += 1;
+        self.queue.insert((at.max(self.now), self.scheduled_count), event);
     }
 
-    pub(super) fn plan_in(&mut self, micros: u64, happening: Happening) {
-        self.plan_at(self.now + micros, happening);
+    pub(super) fn schedule_in(&mut self, micros: u64, event: WorldEvent) {
+        self.schedule_at(self.now + micros, event);
     }
 
-    pub(super) fn plan_member(&mut self, member: usize, micros: u64, news: News) {
+    pub(super) fn schedule_for_member(&mut self, member: usize, micros: u64, news: MemberEvent) {
         let life = self.members[member].life;
-        self.plan_in(micros, Happening::Member { member, life, news });
+        self.schedule_in(micros, WorldEvent::Member { member, life, news });
     }
 
     pub(super) fn note(&mut self, line: impl FnOnce() -> String) {
@@ -344,36 +349,36 @@ impl<M: Machine> Cluster<M> {
         }
     }
 
-    fn happen(&mut self, happening: Happening) -> Result<(), String> {
-        match happening {
-            Happening::Member { member, life, news } => self.happen_in_member(member, life, news),
-            Happening::Boot { member } => self.boot(member),
-            Happening::DiskHurt { member } => {
-                self.hurt_disk(member);
+    fn dispatch(&mut self, event: WorldEvent) -> Result<(), String> {
+        match event {
+            WorldEvent::Member { member, life, news } => self.dispatch_to_member(member, life, news),
+            WorldEvent::Boot { member } => self.boot(member),
+            WorldEvent::DiskFault { member } => {
+                self.fail_disk(member);
                 Ok(())
             }
-            Happening::Called { caller, life, link, goal, port } => self.called(caller, life, link, goal, port),
-            Happening::CallFails { caller, life, link } => self.call_fails(caller, life, link),
-            Happening::Wire { wire, side, what } => self.at_wire(wire, side, what),
-            Happening::WireResumes { wire, side } => self.wire_resumes(wire, side),
-            Happening::Drained { member, life, link } => self.drained(member, life, link),
-            Happening::WireGivenUp { wire, side } => self.wire_given_up(wire, side),
-            Happening::AtServer { link, bytes } => self.at_server(link, &bytes),
-            Happening::EndAtServer { link } => self.end_at_server(link),
-            Happening::AtClient { link, bytes } => self.at_client(link, &bytes),
-            Happening::EndAtClient { link } => {
+            WorldEvent::Called { caller, life, link, goal, port } => self.called(caller, life, link, goal, port),
+            WorldEvent::CallFails { caller, life, link } => self.call_fails(caller, life, link),
+            WorldEvent::Wire { wire, side, what } => self.at_wire(wire, side, what),
+            WorldEvent::WireResumes { wire, side } => self.wire_resumes(wire, side),
+            WorldEvent::Drained { member, life, link } => self.drained(member, life, link),
+            WorldEvent::WireGivenUp { wire, side } => self.wire_given_up(wire, side),
+            WorldEvent::AtServer { link, bytes } => self.at_server(link, &bytes),
+            WorldEvent::EndAtServer { link } => self.end_at_server(link),
+            WorldEvent::AtClient { link, bytes } => self.at_client(link, &bytes),
+            WorldEvent::EndAtClient { link } => {
                 self.end_at_client(link);
                 Ok(())
             }
-            Happening::Readable { link } => self.read_socket(link),
-            Happening::Writable { link } => self.flush(link),
-            Happening::Act { client } => self.act(client),
-            Happening::Operator => self.operate(),
-            Happening::Chaos => self.chaos(),
-            Happening::Stranger => self.stranger_acts(),
-            Happening::StrangerSays { member, link, bytes } => self.stranger_says(member, link, &bytes),
-            Happening::Unblock { .. } if self.calm.sick != 0 => Ok(()), // It would end a cut that is to last.
-            Happening::Unblock { paths } => {
+            WorldEvent::Readable { link } => self.read_socket(link),
+            WorldEvent::Writable { link } => self.flush(link),
+            WorldEvent::Act { client } => self.act(client),
+            WorldEvent::Operator => self.operate(),
+            WorldEvent::Chaos => self.chaos(),
+            WorldEvent::HostilePeer => self.hostile_acts(),
+            WorldEvent::HostileSends { member, link, bytes } => self.hostile_sends(member, link, &bytes),
+            WorldEvent::Unblock { .. } if self.liveness.failed != 0 => Ok(()), // It would end a cut that is to last.
+            WorldEvent::Unblock { paths } => {
                 self.unblock(&paths);
                 Ok(())
             }
