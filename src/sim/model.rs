@@ -1,6 +1,6 @@
 //! The model, a simple tree: it keeps every state of every znode, by path and zxid.
 //!
-//! It is built from the commit order in the journal, and shares no code with the server but the decoder of
+//! The model is built from the commit order in the journal, and shares no code with the server but the decoder of
 //! transactions. It is slow, and tolerates no fault: a committed transaction that does not fit the state before it is a
 //! violation (invariants 2, 12, 13, 14, 16, 21, 42).
 

@@ -1,7 +1,7 @@
 //! The protocol of the simulated clients: encodes requests and decodes replies.
 //!
-//! It is written from the protocol, and does not use the request decoder and the reply encoder of `codec/`. Otherwise a
-//! mistake there could not be noticed here. Only the primitives ([`Reader`], [`Writer`]) are shared.
+//! This code is written from the protocol, and does not use the request decoder and the reply encoder of `codec/`.
+//! Otherwise a mistake there could not be noticed here. Only the primitives ([`Reader`], [`Writer`]) are shared.
 
 use ringkeeper_wire::base::{Acl, Stat};
 use ringkeeper_wire::codec::{Malformed, Reader, Writer};

@@ -1,9 +1,9 @@
 //! A simple machine. Its whole protocol is to dial all others, to send increasing numbers on every link, and to write
 //! down the numbers that it receives.
 //!
-//! It panics if a stream skips or repeats a number, or continues after its end, because the network promises neither
-//! happens. The numbers in its journal and its epoch files also increase, so the next boot notices if the disk has lost
-//! any.
+//! The machine panics if a stream skips or repeats a number, or continues after its end, because the network promises
+//! neither happens. The numbers in its journal and its epoch files also increase, so the next boot notices if the disk
+//! has lost any.
 
 use std::collections::BTreeMap;
 

@@ -78,11 +78,11 @@ impl Network {
         self.sweep();
         self.wire_count += 1;
         let accepted = self.take_call();
-        let end = |member, life, link, open| End {
+        let end = |member, life, link| End {
             member,
             life,
             link,
-            open,
+            open: false,
             dead: false,
             held: Vec::new(),
             under_way: 0,
@@ -90,7 +90,7 @@ impl Network {
             unacknowledged_since: None,
             arrives: 0,
         };
-        let ends = [end(caller.0, caller.1, caller.2, false), end(called.0, called.1, accepted, true)];
+        let ends = [end(caller.0, caller.1, caller.2), End { open: true, ..end(called.0, called.1, accepted) }];
         self.ends.insert((called.0, accepted), (self.wire_count, 1));
         self.wires.insert(
             self.wire_count,

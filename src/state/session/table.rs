@@ -257,7 +257,7 @@ impl SessionTable {
     }
 
     /// Postpones the expiry of sessions that are due by `read_through` to the bucket of `now`, if `in_doubt` says so.
-    /// It is given the owner and the timeout in milliseconds.
+    /// `in_doubt` is given the owner and the timeout in milliseconds.
     #[doc(hidden)]
     pub fn hold_back(&mut self, read_through: Instant, now: Instant, in_doubt: impl Fn(Option<Owner>, u64) -> bool) {
         let due =

@@ -73,8 +73,8 @@ impl Digests {
     }
 }
 
-/// What a znode adds to the tree's digest. Those below /zookeeper do not count; the root is hashed under its other
-/// name, "".
+/// A znode's part of the tree's digest. Znodes below /zookeeper do not count; the root is hashed under its other name,
+/// "".
 pub fn of(node: &Znode, pzxid: Zxid, cversion: i32) -> u32 {
     if counts(node) { finish(begin(node), node, pzxid, cversion) } else { 0 }
 }

@@ -180,7 +180,7 @@ mod tests {
         ];
         assert_eq!(seen, expected.map(|(path, pzxid, cversion)| (path.to_string(), Zxid(pzxid), cversion)));
         assert_eq!(data, b"11");
-        // It closed itself; another may begin, and be given up.
+        // The snapshot closed itself; another may begin, and be given up.
         tree.snapshot_begin();
         tree.snapshot_cancel();
         tree.snapshot_begin();

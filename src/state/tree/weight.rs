@@ -1,7 +1,7 @@
 //! The memory that a tree takes together with its copies, computed from counters that every edit keeps anyway.
 //!
-//! It is an upper bound, and depends only on what the tree holds: a change that is taken back leaves it as it was, and
-//! a restart does not move it.
+//! The weight is an upper bound, and depends only on what the tree holds: a change that is taken back leaves it as it
+//! was, and a restart does not move it.
 
 use ringkeeper_wire::base::{Acl, limits};
 
