@@ -1,24 +1,22 @@
-//! Sessions: who is alive, until when, and how ids and passwords are made.
+//! Sessions: their expiry, and how ids and passwords are made.
 //!
-//! Deadlines are judged in heard time ([`HearingClock`]): a stall of the server expires nobody.
+//! Deadlines are measured in awake time ([`HearingClock`]): a stall of the server expires nobody.
 //!
-//! Does not know: connections, znodes, or how a closeSession gets committed; it only says who must go.
+//! Does not know: connections, znodes, or how a closeSession gets committed; it only says which sessions have expired.
 
-mod ended;
+mod clock;
 mod former;
-mod hearing;
 mod ids;
 mod local;
 mod password;
 mod table;
 
-pub use ended::Ended;
+pub use clock::HearingClock;
 #[doc(hidden)]
 pub use former::password;
 #[doc(hidden)]
 pub use former::password_is;
-pub use hearing::HearingClock;
 pub use ids::{HighestIds, SessionIds};
-pub use local::{LocalSessions, Upgrading};
+pub use local::{Ended, LocalSessions, Upgrading};
 pub use password::Passwords;
 pub use table::{Owner, SessionTable};

@@ -12,10 +12,9 @@
 //!
 //! A closed connection may have millions of edges. They lose their effect at once, and are removed a few at a time.
 
+use hashbrown::HashTable;
 use ringkeeper_wire::base::{HashSecret, KeyedHash, path};
 use ringkeeper_wire::codec::reply::EventKind;
-
-use super::index::Index;
 
 /// A connection that watches paths: its slot in the shard.
 pub type Watcher = u32;
@@ -128,11 +127,11 @@ fn path_bytes(path: &str) -> usize {
 pub struct WatchTable {
     hash: KeyedHash,
     /// Places in `paths`, by path.
-    path_index: Index,
+    path_index: SplitIndex,
     paths: Vec<PathEntry>,
     free_paths: Vec<u32>,
     /// Places in `edges`, by path and watcher.
-    edge_index: Index,
+    edge_index: SplitIndex,
     edges: Vec<Edge>,
     free_edges: Vec<u32>,
     watchers: Vec<WatcherEntry>,
@@ -148,10 +147,10 @@ impl WatchTable {
     pub fn new(secret: HashSecret) -> WatchTable {
         WatchTable {
             hash: KeyedHash::new(secret),
-            path_index: Index::new(),
+            path_index: SplitIndex::new(),
             paths: Vec::new(),
             free_paths: Vec::new(),
-            edge_index: Index::new(),
+            edge_index: SplitIndex::new(),
             edges: Vec::new(),
             free_edges: Vec::new(),
             watchers: Vec::new(),
@@ -221,7 +220,7 @@ impl WatchTable {
     /// Removes the watches of that kind; false if there were none (parity WA-61).
     pub fn disarm(&mut self, watcher: Watcher, path: &str, kind: WatcherKind) -> bool {
         let Some(edge) = self.find(watcher, path) else { return false };
-        let doomed = match kind {
+        let removed = match kind {
             WatcherKind::Children => CHILD,
             WatcherKind::Data => DATA,
             WatcherKind::Persistent => DATA_PERSISTENT | CHILD_PERSISTENT,
@@ -229,8 +228,8 @@ impl WatchTable {
             WatcherKind::Any => DATA_TABLE | CHILD_TABLE,
         };
         let modes = self.edges[edge as usize].modes;
-        self.set_modes(edge, modes & !doomed);
-        modes & doomed != 0
+        self.set_modes(edge, modes & !removed);
+        modes & removed != 0
     }
 
     /// Ends all watches of a closed connection (parity WA-15). [`WatchTable::sweep`] frees their memory.
@@ -491,6 +490,41 @@ impl WatchTable {
             self.path_index.remove(self.hash.of_bytes(gone.path.as_bytes()), path);
             self.bytes -= path_bytes(&gone.path);
             self.free_paths.push(path);
+        }
+    }
+}
+
+const PARTS: usize = 256;
+
+/// A hash table of places in a vector, made of many small ones. A table that is full visits all its entries: one table
+/// of two million watches would stop its core for half a second.
+///
+/// It is never iterated, so its order has no effect.
+#[derive(Debug)]
+struct SplitIndex(Box<[HashTable<u32>; PARTS]>);
+
+/// From bits that the table itself does not use first.
+fn part(hash: u64) -> usize {
+    (hash >> 40) as usize % PARTS
+}
+
+impl SplitIndex {
+    fn new() -> SplitIndex {
+        SplitIndex(Box::new([const { HashTable::new() }; PARTS]))
+    }
+
+    fn find(&self, hash: u64, is_it: impl Fn(&u32) -> bool) -> Option<u32> {
+        self.0[part(hash)].find(hash, is_it).copied()
+    }
+
+    fn insert(&mut self, place: u32, hash_of: impl Fn(&u32) -> u64) {
+        let hash = hash_of(&place);
+        self.0[part(hash)].insert_unique(hash, place, hash_of);
+    }
+
+    fn remove(&mut self, hash: u64, place: u32) {
+        if let Ok(entry) = self.0[part(hash)].find_entry(hash, |other| *other == place) {
+            entry.remove();
         }
     }
 }

@@ -1,11 +1,13 @@
-//! An exact snapshot, taken in slices while the tree moves on: whatever is about to change and was not
-//! visited yet is put aside first.
+//! The znodes of one moment, read in slices while the tree goes on changing.
+//!
+//! For a snapshot file, a znode that is about to change and has not been visited yet is saved first. For a learner, a
+//! [`TreeImage`] shares the unchanged slots with the tree, and gives parents before their children.
 
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 use ringkeeper_wire::base::Zxid;
 
-use super::slab::Slab;
+use super::slab::{NIL, ROOT, Slab};
 use super::store::Tree;
 use super::znode::Znode;
 
@@ -18,17 +20,17 @@ pub struct SnapshotNode<'a> {
     pub cversion: i32,
 }
 
-/// What a slot held when the walk began, `None` if it was free.
+/// The content of a slot when the walk began, `None` if it was free.
 type Kept = Option<(Znode, Zxid, i32)>;
 
-pub(super) struct Walk {
+pub(super) struct SnapshotWalk {
     next: u32,
     /// Slots from here on are younger than the walk.
     end: u32,
     kept: HashMap<u32, Kept, FixedState>,
 }
 
-impl Walk {
+impl SnapshotWalk {
     /// Saves the slot's znode before it changes, if the walk has not been there.
     pub fn keep(&mut self, slot: u32, slab: &Slab) {
         if slot < self.next || slot >= self.end {
@@ -52,15 +54,15 @@ impl Tree {
     pub fn snapshot_begin(&mut self) {
         assert!(self.walk.is_none(), "a snapshot is being taken already");
         assert!(!self.undo.is_open(), "a snapshot inside a savepoint");
-        self.walk = Some(Walk {
+        self.walk = Some(SnapshotWalk {
             next: 0,
             end: self.slab.end(),
             kept: HashMap::with_hasher(FixedState::with_seed(self.rules.secret.0)),
         });
     }
 
-    /// Gives the next znodes to `sink`, in no particular order. Looks at `max_nodes` slots at most, free ones included, so that
-    /// a call's length is bounded. Returns whether there are more; if not, the snapshot is closed.
+    /// Gives the next znodes to `sink`, in no particular order. Looks at `max_nodes` slots at most, free ones included,
+    /// so that a call's length is bounded. Returns whether there are more; if not, the snapshot is closed.
     ///
     /// # Panics
     /// If none is open.
@@ -91,6 +93,37 @@ impl Tree {
     /// Gives the snapshot up, if one is open.
     pub fn snapshot_cancel(&mut self) {
         self.walk = None;
+    }
+}
+
+/// The slots at that moment. Those that have not changed since are shared with the tree.
+#[derive(Clone)]
+pub struct TreeImage {
+    slab: Slab,
+    next: u32,
+}
+
+impl Tree {
+    /// As the tree is now. Takes some microseconds for a thousand znodes, and more only of those that have children.
+    ///
+    /// # Panics
+    /// While a savepoint is open: what may yet be undone must not be shown.
+    pub fn picture(&self) -> TreeImage {
+        assert!(!self.undo.is_open(), "a picture inside a savepoint");
+        TreeImage { slab: self.slab.clone(), next: ROOT }
+    }
+}
+
+impl TreeImage {
+    /// The next znode, if there is one. Its parent came before it.
+    pub fn next_znode(&mut self) -> Option<SnapshotNode<'_>> {
+        if self.next == NIL {
+            return None;
+        }
+        let slot = self.slab.at(self.next);
+        self.next = self.slab.following(ROOT, self.next).unwrap_or(NIL);
+        let family = self.slab.family(slot);
+        Some(SnapshotNode { znode: slot.znode(), pzxid: family.pzxid, cversion: family.cversion })
     }
 }
 
@@ -147,7 +180,7 @@ mod tests {
         ];
         assert_eq!(seen, expected.map(|(path, pzxid, cversion)| (path.to_string(), Zxid(pzxid), cversion)));
         assert_eq!(data, b"11");
-        // It closed itself; another may begin, and be given up.
+        // The snapshot closed itself; another may begin, and be given up.
         tree.snapshot_begin();
         tree.snapshot_cancel();
         tree.snapshot_begin();
