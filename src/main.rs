@@ -139,7 +139,7 @@ fn serve(request: Request) -> ExitCode {
             Log::finish("");
             ExitCode::SUCCESS
         }
-        Err(error) => end(&cli::coded(&error, error.code()), error.exit_code()),
+        Err(error) => end(&ringkeeper_tools::with_code(&error, error.code()), error.exit_code()),
     }
 }
 
@@ -194,7 +194,7 @@ fn convert(
             ExitCode::SUCCESS
         }
         Err(error) => {
-            eprintln!("ringkeeper: {}", cli::coded(&error, error.code()));
+            eprintln!("ringkeeper: {}", ringkeeper_tools::with_code(&error, error.code()));
             ExitCode::from(3)
         }
     }

@@ -28,7 +28,7 @@ pub fn make(args: &CertArgs) -> Result<String, String> {
     // Members that are there already may have no secret, and all must have the same.
     let (secret, is_founding) = (folder.join(SECRET), !made.is_empty());
     if is_founding && !secret.exists() {
-        made.push((secret.clone(), super::new_secret()? + "\n", false));
+        made.push((secret.clone(), super::new_secret() + "\n", false));
     }
     let holders =
         servers.iter().map(|names| Holder::Server(names)).chain(args.client.iter().map(|name| Holder::Client(name)));

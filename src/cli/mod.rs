@@ -14,11 +14,9 @@ pub mod super_user;
 
 pub use args::{Cli, Command};
 
-/// A password or secret that nobody has chosen.
-fn new_secret() -> Result<String, String> {
-    let mut random = [0_u8; 24];
-    getrandom::fill(&mut random).map_err(|error| format!("the system gives no random numbers: {error}"))?;
-    Ok(random.iter().map(|byte| format!("{byte:02x}")).collect())
+/// A random password or secret: 24 bytes as hexadecimal digits.
+fn new_secret() -> String {
+    ringkeeper_sys::random::secret()[..24].iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 /// Seconds since 1970, by this machine's clock.
@@ -32,11 +30,4 @@ pub fn completions(shell: clap_complete::Shell) -> std::process::ExitCode {
     let mut script = Vec::new();
     clap_complete::generate(shell, &mut <Cli as clap::CommandFactory>::command(), "ringkeeper", &mut script);
     u8::from(std::io::stdout().write_all(&script).is_err()).into()
-}
-
-/// An error with the code of its kind, unless its text ends with a more exact one.
-pub fn coded(error: &dyn std::fmt::Display, code: &str) -> String {
-    let text = error.to_string();
-    let has_code = text.rsplit_once(" [RK").is_some_and(|(_, rest)| rest.len() == 5 && rest.ends_with(']'));
-    if has_code { text } else { format!("{text} [{code}]") }
 }

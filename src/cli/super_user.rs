@@ -29,7 +29,7 @@ pub struct SuperUserArgs {
 pub fn run(args: &SuperUserArgs) -> Result<(), String> {
     let file = &args.password_file;
     let is_new = !file.try_exists().map_err(about(file))?;
-    let password = if is_new { super::new_secret()? } else { read_password(file)? };
+    let password = if is_new { super::new_secret() } else { read_password(file)? };
     if password.is_empty() || password.contains('\n') {
         return Err(format!("{} is no password file: it must have one line", file.display()));
     }

@@ -1,4 +1,4 @@
-//! One request to an AdminServer. In HTTP/1.0 the answer has no chunks: it ends with the connection.
+//! One blocking request to an AdminServer. An HTTP/1.0 response has no chunks: it ends with the connection.
 
 use std::net::IpAddr;
 
@@ -71,8 +71,7 @@ fn exchange(
     let request =
         format!("{method} {target} HTTP/1.0\r\nHost: {address}\r\nAuthorization: {claim}\r\nContent-Length: 0\r\n\r\n");
     let answer = dial::exchange(options, address, &request)?;
-    let parts = answer.strip_prefix("HTTP/1.").and_then(|rest| Some((rest.get(2..5)?, rest.split_once("\r\n\r\n")?.1)));
-    let (status, body) = parts.ok_or_else(|| {
+    let (status, body) = parse_response(&answer).ok_or_else(|| {
         Error::Protocol(match tls.is_none() && Protocol::at(options, address) == Protocol::Tls {
             true => format!("{address} wants TLS: give --trust-store"),
             false => format!("{address} is not an admin port"),
@@ -80,9 +79,41 @@ fn exchange(
     })?;
     let body: Value = serde_json::from_str(body).unwrap_or_default();
     let why = match body["error"].as_str() {
-        _ if status.starts_with('2') && !body.is_null() => return Ok(body),
+        _ if (200..300).contains(&status) && !body.is_null() => return Ok(body),
         Some(why) => format!("{address}: {why}"),
-        None => format!("{address} does not serve {target} (status {status}); this needs a ringkeeper server"),
+        None => format!("{address} does not serve {target} (status {status:03}); this needs a ringkeeper server"),
     };
-    Err(if matches!(status, "401" | "403") { Error::Login(why) } else { Error::Protocol(why) })
+    Err(if matches!(status, 401 | 403) { Error::Login(why) } else { Error::Protocol(why) })
+}
+
+/// The status and the body. `None` if `response` does not begin with a complete HTTP head.
+fn parse_response(response: &str) -> Option<(u16, &str)> {
+    // No header is used, so a proxy may add invalid ones, and far more than hyper's 100.
+    let mut headers = vec![httparse::EMPTY_HEADER; 1024];
+    let mut head = httparse::Response::new(&mut headers);
+    let mut parser = httparse::ParserConfig::default();
+    match parser.ignore_invalid_headers_in_responses(true).parse_response(&mut head, response.as_bytes()) {
+        Ok(httparse::Status::Complete(head_bytes)) => Some((head.code?, &response[head_bytes..])),
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_response_is_split_into_status_and_body() {
+        assert_eq!(parse_response("HTTP/1.0 200 OK\r\nA: é\r\n\r\n{}\r\n\r\n"), Some((200, "{}\r\n\r\n")));
+        assert_eq!(parse_response("HTTP/1.1 403\r\n\r\n"), Some((403, "")));
+        assert_eq!(parse_response("HTTP/1.1 200 OK\r\nno header\r\nA : b\r\n folded\r\n\r\nx"), Some((200, "x")));
+        assert_eq!(parse_response(&format!("HTTP/1.1 200 OK\r\n{}\r\nx", "A: b\r\n".repeat(500))), Some((200, "x")));
+    }
+
+    #[test]
+    fn another_protocol_or_half_a_head_is_no_response() {
+        for text in ["", "imok", "\x15\x03\x03\0\x02", "HTTP/1.1 200 OK\r\nA: b\r\n", "HTTP/2 200\r\n\r\n"] {
+            assert_eq!(parse_response(text), None, "{text:?}");
+        }
+    }
 }

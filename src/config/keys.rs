@@ -121,28 +121,13 @@ fn best(wanted: impl Fn(&Key) -> bool) -> Option<&'static Key> {
 /// The closest name to a misspelt one, if any is close.
 pub fn suggestion(name: &str) -> Option<&'static str> {
     let lower = name.to_lowercase();
-    let near = |key: &&Key| (distance(&lower, &key.name.to_lowercase()), key.name);
+    let near = |key: &&Key| (strsim::levenshtein(&lower, &key.name.to_lowercase()), key.name);
     KEYS.iter()
         .filter(|key| !key.name.ends_with('*'))
         .map(|key| near(&key))
         .min()
         .filter(|(far, _)| *far <= 2)
         .map(|(_, name)| name)
-}
-
-/// Edits between two short texts (Levenshtein).
-fn distance(a: &str, b: &str) -> usize {
-    let b: Vec<char> = b.chars().collect();
-    let mut row: Vec<usize> = (0..=b.len()).collect();
-    for (i, left) in a.chars().enumerate() {
-        let mut diagonal = std::mem::replace(&mut row[0], i + 1);
-        for (j, right) in b.iter().enumerate() {
-            let replaced = diagonal + usize::from(left != *right);
-            diagonal = row[j + 1];
-            row[j + 1] = replaced.min(diagonal + 1).min(row[j] + 1);
-        }
-    }
-    row[b.len()]
 }
 
 const I32: i64 = i32::MAX as i64;
@@ -501,3 +486,18 @@ pub static KEYS: &[Key] = &[
     key("ringkeeper.sessionSecret", Ours, "", Honoured(Judged(judged::session_secret)), "makes session passwords that no client can work out; the same at all members, none of which may be Apache's; a standalone server makes its own when unset; none = Apache's passwords"),
     key("ringkeeper.sessionSecretFile", Ours, "", Honoured(Judged(judged::session_secret_file)), "file with that secret; wins over it"),
 ];
+
+#[cfg(test)]
+mod tests {
+    use super::suggestion;
+
+    #[test]
+    fn a_suggestion_is_at_most_two_edits_away() {
+        for name in ["TICKTIME", "tickTim", "tickTmie", "tückTüme"] {
+            assert_eq!(suggestion(name), Some("tickTime"), "{name}");
+        }
+        for name in ["", "tickT", "itckTimes"] {
+            assert_eq!(suggestion(name), None, "{name}");
+        }
+    }
+}

@@ -3,20 +3,18 @@
 //! An operator's browser also shows pages of strangers, and these can send requests to loopback. They cannot choose `Origin`.
 //! They can point a name of their own at this server (DNS rebinding), but then `Host` has that name.
 
-use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use axum::extract::{Request, State};
 use axum::http::request::Parts;
-use axum::http::uri::Authority;
 use axum::http::{HeaderValue, StatusCode};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use ringkeeper_wire::base::limits;
 
 use super::{Console, forbidden};
-use crate::control::{Caller, Control, Failure};
+use crate::control::{Caller, Control, Failure, origin};
 
 const HEADERS: [(&str, &str); 6] = [
     (
@@ -55,8 +53,7 @@ fn text<'a>(request: &'a Parts, header: &str) -> Option<&'a str> {
 /// A proxy must be allowed itself, and so must the caller that it speaks for.
 fn check_address(control: &Control, request: &Parts) -> Result<(), Failure> {
     let networks = &control.config.console.networks;
-    let is_proxied =
-        ["x-forwarded-for", "forwarded", "x-real-ip"].iter().any(|name| request.headers.contains_key(*name));
+    let is_proxied = origin::is_proxied(&request.headers);
     for address in [Some(Caller::of(request).address.ip()), control.address_of(request)] {
         let address = address.ok_or_else(|| forbidden("X-Forwarded-For does not end with an address"))?;
         let is_local = address.is_loopback() && !is_proxied;
@@ -70,13 +67,9 @@ fn check_address(control: &Control, request: &Parts) -> Result<(), Failure> {
 }
 
 async fn check_host(console: &Console, request: &Parts) -> Result<(), Failure> {
-    let authority = text(request, "host").and_then(|host| host.parse::<Authority>().ok());
-    let host = authority.as_ref().map_or("", |it| it.host().trim_matches(['[', ']']));
-    let is_it = |name: &str| name.eq_ignore_ascii_case(host);
-    let is_known = host.parse::<IpAddr>().is_ok()
-        || is_it("localhost")
-        || console.control.config.console.hosts.iter().any(|name| is_it(name))
-        || console.admin_ports().await?.iter().any(|(_, address)| is_it(&address.host));
+    let host = origin::host(&request.headers).unwrap_or_default();
+    let is_known = origin::is_allowed_host(&host, &console.control.config.console)
+        || console.admin_ports().await?.iter().any(|(_, address)| address.host.eq_ignore_ascii_case(&host));
     if !is_known {
         return Err(forbidden(format!("the console is not known as {host}: add it to ringkeeper.consoleHosts")));
     }

@@ -1,4 +1,8 @@
-//! The little of ASN.1's DER that stores need beside what libraries read: one value cut off, one value written.
+//! ASN.1 values as raw tag, length and content, for the places where no library's typed structures fit.
+//!
+//! The `der` crate writes the lengths. It does not read them, because it refuses a length in more bytes than needed, and stores and certificates with such lengths are accepted here.
+
+use ::der::{Encode, Length};
 
 pub const SEQUENCE: u8 = 0x30;
 pub const OCTETS: u8 = 0x04;
@@ -33,14 +37,7 @@ pub fn values(mut bytes: &[u8]) -> Option<Vec<&[u8]>> {
 pub fn value(tag: u8, parts: &[&[u8]]) -> Vec<u8> {
     let length: usize = parts.iter().map(|part| part.len()).sum();
     let mut bytes = vec![tag];
-    if length < 0x80 {
-        bytes.push(length as u8);
-    } else {
-        let digits = length.to_be_bytes();
-        let digits = &digits[digits.iter().take_while(|digit| **digit == 0).count()..];
-        bytes.push(0x80 | digits.len() as u8);
-        bytes.extend_from_slice(digits);
-    }
+    Length::try_from(length).and_then(|length| length.encode_to_vec(&mut bytes)).expect("a value is below 4 GiB");
     parts.iter().for_each(|part| bytes.extend_from_slice(part));
     bytes
 }
@@ -64,5 +61,14 @@ mod tests {
         }
         assert_eq!(cut(&mut &[0x04, 0x84, 0xff, 0xff, 0xff, 0xff][..], OCTETS), None);
         assert_eq!(cut(&mut &[0x04, 0x80, 0, 0][..], OCTETS), None);
+    }
+
+    #[test]
+    fn a_length_is_written_in_the_fewest_bytes_and_read_in_any_number() {
+        for (length, head) in [(127, &[4, 127][..]), (128, &[4, 0x81, 128]), (256, &[4, 0x82, 1, 0])] {
+            let content = vec![7; length];
+            assert_eq!(value(OCTETS, &[&content]), [head, &content].concat());
+        }
+        assert_eq!(cut(&mut &[4, 0x82, 0, 1, 7][..], OCTETS), Some(&[7][..]));
     }
 }

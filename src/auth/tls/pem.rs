@@ -68,7 +68,7 @@ pub fn read(bytes: &[u8], password: &str) -> Result<Store, String> {
     Ok(Store { identity: keys.into_iter().next().map(|key| Identity { key, chain: trusted.clone() }), trusted })
 }
 
-/// A key with a password of its own is what a PKCS12 store has inside. So it is put into one, and there is one way to open both.
+/// Decrypts an `ENCRYPTED PRIVATE KEY` by wrapping it in a PKCS12 store, which holds keys in the same form. The `pkcs8` crate could decrypt only PBES2, while Java also reads the older ciphers.
 fn unlock(sealed: &[u8], password: &str) -> Result<PrivateKeyDer<'static>, String> {
     let opened = unseal(&legacy::store_of(sealed), password, |store| Pkcs12Archive::from_pkcs12(store, password))?;
     let key = opened.keys.first().ok_or("has a key that cannot be read")?;

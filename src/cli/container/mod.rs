@@ -44,7 +44,7 @@ impl From<ConfigError> for Refusal {
 
 impl From<ConvertError> for Refusal {
     fn from(error: ConvertError) -> Refusal {
-        Refusal { text: super::coded(&error, error.code()), exit_code: 3 }
+        Refusal { text: ringkeeper_tools::with_code(&error, error.code()), exit_code: 3 }
     }
 }
 

@@ -1,13 +1,16 @@
 //! Blocks of the manual for a terminal.
 
+use clap::builder::styling;
 use unicode_width::UnicodeWidthStr;
 
 use super::blocks::{Block, Line, Span, Style, labelled};
 
+const BOLD: styling::Style = styling::Style::new().bold();
+
 /// Lines are at most `width` wide, but for code and very long words. `has_bold`: headings may use the terminal's bold type.
 pub fn render(blocks: &[Block], width: usize, has_bold: bool) -> String {
     let render = |block: &Block| match block {
-        Block::Heading(_, title) if has_bold => format!("\x1b[1m{}\x1b[0m\n", words(title)),
+        Block::Heading(_, title) if has_bold => format!("{BOLD}{}{BOLD:#}\n", words(title)),
         Block::Heading(level, title) => {
             let (title, rule) = (words(title), if *level == 1 { "=" } else { "-" });
             format!("{title}\n{}\n", rule.repeat(title.width()))

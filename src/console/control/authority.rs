@@ -19,6 +19,7 @@ use ringkeeper_state::tree::auth::{AuthRules, digest_ids, x509_ids};
 use ringkeeper_wire::base::{Acl, Id, Perms};
 use ringkeeper_zab::View;
 
+use super::origin::{self, FORWARDED_FOR};
 use super::{Caller, Control, Failure};
 
 /// An argument of a handler that only such a caller reaches. Others get 401 or 403.
@@ -50,8 +51,6 @@ impl FromRequestParts<Control> for Authorised {
     }
 }
 
-const FORWARDED_FOR: &str = "x-forwarded-for";
-
 /// Whether a program on this host asks for itself. A proxy speaks for somebody else. So does a browser that calls this host by a
 /// name: a foreign page can make its own name point here.
 fn is_local(request: &Parts) -> bool {
@@ -60,22 +59,18 @@ fn is_local(request: &Parts) -> bool {
         host.host() == "localhost" || host.host().trim_matches(['[', ']']).parse::<IpAddr>().is_ok()
     };
     Caller::of(request).address.ip().is_loopback()
-        && ![FORWARDED_FOR, "forwarded", "x-real-ip"].iter().any(|name| request.headers.contains_key(*name))
+        && !origin::is_proxied(&request.headers)
         && request.headers.get(header::HOST).is_none_or(is_ours)
 }
 
 /// On a port that only this host can reach, a strange name means a foreign page whose name was made to point here.
 pub(super) async fn check_host(State(control): State<Control>, request: Request, next: Next) -> Response {
     let config = &control.config;
-    let Some(given) = request.headers().get(header::HOST) else { return next.run(request).await };
-    let authority = Authority::try_from(given.as_bytes()).ok();
-    let host = authority.as_ref().map_or("", |it| it.host().trim_matches(['[', ']']));
+    let Some(host) = origin::host(request.headers()) else { return next.run(request).await };
     let members =
         config.ensemble.iter().flat_map(|it| it.members.values()).flat_map(|it| &it.addresses).map(|at| &*at.host);
-    let named = config.console.hosts.iter().map(|it| &**it).chain(config.console.members.values().map(|at| &*at.host));
-    if host.parse::<IpAddr>().is_ok()
-        || named.chain(members).chain(["localhost"]).any(|name| name.eq_ignore_ascii_case(host))
-    {
+    let mut members = members.chain(config.console.members.values().map(|at| &*at.host));
+    if origin::is_allowed_host(&host, &config.console) || members.any(|name| name.eq_ignore_ascii_case(&host)) {
         return next.run(request).await;
     }
     let why = format!("this port is not known as {host}: add the name to ringkeeper.consoleHosts");

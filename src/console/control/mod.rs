@@ -19,6 +19,7 @@ mod edge;
 mod handover;
 mod jackson;
 mod machines;
+pub(crate) mod origin;
 mod probes;
 mod reply;
 mod routes;

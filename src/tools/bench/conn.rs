@@ -6,13 +6,13 @@
 
 use std::io::{ErrorKind, Read, Write};
 
-use mio::{Interest, Registry, Token};
-use ringkeeper_client::Stream;
-
 use super::mix::Own;
-use super::plan::{Asked, Plan, Rng};
+use super::plan::{Asked, Plan};
 use super::tally::Tally;
 use super::wire;
+use mio::{Interest, Registry, Token};
+use ringkeeper_client::Stream;
+use ringkeeper_wire::base::SplitMix64;
 
 /// A request on its way.
 #[derive(Clone, Copy)]
@@ -78,7 +78,7 @@ impl Conn {
 
     /// Puts the next request into the outgoing buffer. `start` is what its latency counts from.
     #[inline]
-    pub fn issue(&mut self, plan: &Plan, rng: &mut Rng, start: u64) {
+    pub fn issue(&mut self, plan: &Plan, rng: &mut SplitMix64, start: u64) {
         debug_assert!(self.in_flight < self.ring.len());
         let asked = plan.next(rng, &mut self.own, self.next_xid, &mut self.out);
         let mut at = self.head + self.in_flight;

@@ -12,13 +12,13 @@ use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use mio::{Events, Poll, Token};
-
 use super::beside::{Disturbance, Done};
 use super::conn::{Conn, READ_BYTES_MIN};
-use super::plan::{Plan, Rng};
+use super::plan::Plan;
 use super::tally::{Counted, Tally};
 use super::{BenchArgs, endpoint, session, system};
+use mio::{Events, Poll, Token};
+use ringkeeper_wire::base::SplitMix64;
 
 /// How long a server may keep silent with requests on their way before the run fails.
 const SILENCE_MAX: u64 = 30_000_000_000;
@@ -181,7 +181,7 @@ fn drive(mut conns: Vec<Conn>, task: &Task, tally: &mut Tally) -> Result<(), Str
     let mut poll = Poll::new().map_err(|e| format!("epoll: {e}"))?;
     let mut events = Events::with_capacity(1024);
     let mut inbuf = vec![0; 4 * READ_BYTES_MIN];
-    let mut rng = Rng::new(task.seed);
+    let mut rng = SplitMix64(task.seed);
     for (number, conn) in conns.iter_mut().enumerate() {
         conn.register(poll.registry(), Token(number))?;
     }
@@ -324,7 +324,7 @@ impl OpenLoop {
         now: u64,
         conns: &mut [Conn],
         task: &Task,
-        rng: &mut Rng,
+        rng: &mut SplitMix64,
         registry: &mio::Registry,
     ) -> Result<(), String> {
         while self.next_due <= now as f64 {

@@ -4,6 +4,8 @@
 //! to write the xid into it (and, for paths that must be new, sixteen digits). Nothing is encoded while measuring.
 //! A mix, whose requests differ in length, is encoded as it goes (`mix`).
 
+use ringkeeper_wire::base::SplitMix64;
+
 use super::mix::{Mix, Own};
 use super::{BenchArgs, Workload, wire};
 
@@ -25,36 +27,6 @@ pub struct Asked {
 impl Asked {
     pub const READ: Asked = Asked { kind: Kind::Read, multi: false };
     pub const WRITE: Asked = Asked { kind: Kind::Write, multi: false };
-}
-
-/// A small generator of random numbers (xorshift64*): the choice of keys must cost next to nothing.
-pub struct Rng(u64);
-
-impl Rng {
-    pub fn new(seed: u64) -> Self {
-        Rng(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1)
-    }
-
-    #[inline]
-    pub fn next(&mut self) -> u64 {
-        self.0 ^= self.0 >> 12;
-        self.0 ^= self.0 << 25;
-        self.0 ^= self.0 >> 27;
-        self.0.wrapping_mul(0x2545_f491_4f6c_dd1d)
-    }
-
-    /// A number below `bound`, which must fit 32 bits.
-    #[inline]
-    pub fn below(&mut self, bound: u64) -> u64 {
-        debug_assert!(bound <= 1 << 32);
-        ((self.next() >> 32) * bound) >> 32
-    }
-
-    /// A number from `min` to `max`, both included.
-    #[inline]
-    pub fn within(&mut self, min: u64, max: u64) -> u64 {
-        min + self.below(max - min + 1)
-    }
 }
 
 /// Frames of equal length, one per key.
@@ -136,7 +108,7 @@ impl Plan {
 
     /// Appends the next request of a connection and says what it was.
     #[inline]
-    pub fn next(&self, rng: &mut Rng, own: &mut Own, xid: i32, out: &mut Vec<u8>) -> Asked {
+    pub fn next(&self, rng: &mut SplitMix64, own: &mut Own, xid: i32, out: &mut Vec<u8>) -> Asked {
         match self {
             Plan::Templates(templates) => templates.next(rng, own.conn, own.step, xid, out),
             Plan::Mix(mix) => mix.next(rng, own, xid, out),
@@ -157,8 +129,8 @@ pub struct Templates {
 
 /// Printable bytes without an obvious pattern, so that no server gains by compressing them.
 pub fn value(bytes: usize) -> Vec<u8> {
-    let mut rng = Rng::new(1);
-    (0..bytes).map(|_| b'!' + (rng.next() >> 32) as u8 % 94).collect()
+    let mut rng = SplitMix64(1);
+    (0..bytes).map(|_| b'!' + (rng.next_u64() >> 32) as u8 % 94).collect()
 }
 
 /// The path of key number `key` below `root`; all keys have paths of one length.
@@ -206,8 +178,8 @@ impl Templates {
     }
 
     #[inline]
-    fn next(&self, rng: &mut Rng, conn: u32, step: u64, xid: i32, out: &mut Vec<u8>) -> Asked {
-        let random = rng.next();
+    fn next(&self, rng: &mut SplitMix64, conn: u32, step: u64, xid: i32, out: &mut Vec<u8>) -> Asked {
+        let random = rng.next_u64();
         let key = (((random >> 32) * self.keys as u64) >> 32) as usize;
         let name = |step: u64| (u64::from(conn) << 44) | step;
         match self.workload {

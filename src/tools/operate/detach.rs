@@ -18,7 +18,7 @@ pub struct DetachArgs {
 
 /// Errors: why nothing was changed.
 pub fn detach(args: &DetachArgs) -> Result<(), String> {
-    let unreadable = |what: String| super::coded(what, "RK6001");
+    let unreadable = |what: String| crate::with_code(what, "RK6001");
     let config = Config::inspect(&Request::file(&args.zoo_cfg)).map_err(|error| unreadable(error.to_string()))?;
     let disk = Disk::find(&config.journal.data_dir, &config.journal.data_log_dir).map_err(unreadable)?;
     if disk.is_locked() {

@@ -58,7 +58,7 @@ pub fn inspect(args: &InspectArgs) -> Result<(), String> {
         Err(error) if error.kind() != io::ErrorKind::BrokenPipe => Err(format!("standard output: {error}")),
         _ => read,
     }
-    .map_err(|what| super::coded(what, "RK6001"))
+    .map_err(|what| crate::with_code(what, "RK6001"))
 }
 
 fn print(args: &InspectArgs, out: &mut Lines) -> Result<(), String> {

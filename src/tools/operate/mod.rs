@@ -67,11 +67,6 @@ fn at<E: Display>(path: &Path) -> impl Fn(E) -> String + '_ {
     move |error| format!("{}: {error}", path.display())
 }
 
-/// An error with this code, unless it has a more exact one.
-fn coded(what: String, code: &str) -> String {
-    if what.contains(" [RK") { what } else { format!("{what} [{code}]") }
-}
-
 /// `1,2,3`.
 fn listed(items: impl IntoIterator<Item = impl Display>) -> String {
     items.into_iter().map(|item| item.to_string()).collect::<Vec<_>>().join(",")

@@ -40,7 +40,7 @@ pub struct PurgeArgs {
 ///
 /// Errors: the server runs, its data cannot be read, or a file cannot be deleted.
 pub fn purge(args: &PurgeArgs) -> Result<(), String> {
-    run(args).map_err(|what| super::coded(what, "RK2114"))
+    run(args).map_err(|what| crate::with_code(what, "RK2114"))
 }
 
 fn run(args: &PurgeArgs) -> Result<(), String> {

@@ -34,13 +34,12 @@ impl TryFrom<String> for Hex {
     }
 }
 
-/// `2026-12-25T03:47:58.123Z`.
+/// `2026-12-25T03:47:58.123Z`. A time outside the calendar stays a number.
 pub fn utc(time: WallMs) -> String {
-    let Ok(at) = time::OffsetDateTime::from_unix_timestamp_nanos(i128::from(time.0) * 1_000_000) else {
-        return time.0.to_string();
-    };
-    let (hour, minute, second, ms) = at.to_hms_milli();
-    format!("{}T{hour:02}:{minute:02}:{second:02}.{ms:03}Z", at.date())
+    let format =
+        time::macros::format_description!("[year]-[month]-[day]T[hour]:[minute]:[second].[subsecond digits:3]Z");
+    let at = time::OffsetDateTime::from_unix_timestamp_nanos(i128::from(time.0) * 1_000_000);
+    at.ok().and_then(|at| at.format(format).ok()).unwrap_or_else(|| time.0.to_string())
 }
 
 /// The data and the ACL of a znode. They may hold secrets, so they are shown only on request.
@@ -212,5 +211,23 @@ impl fmt::Display for Znode<'_> {
             write!(f, ", ephemeral of {}", self.ephemeral_owner)?;
         }
         self.values.fmt(f)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_time_is_printed_in_utc_with_milliseconds() {
+        for (ms, text) in [
+            (0, "1970-01-01T00:00:00.000Z"),
+            (-1, "1969-12-31T23:59:59.999Z"),
+            (951_782_400_007, "2000-02-29T00:00:00.007Z"),
+            (-62_167_219_200_001, "-0001-12-31T23:59:59.999Z"),
+            (i64::MAX, "9223372036854775807"),
+        ] {
+            assert_eq!(utc(WallMs(ms)), text);
+        }
     }
 }

@@ -4,6 +4,7 @@ use std::fmt::Display;
 use std::io::{self, IsTerminal, Write};
 use std::time::{Duration, Instant};
 
+use anstyle::AnsiColor;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use ringkeeper_sys::process::local_time;
@@ -21,19 +22,30 @@ pub enum Format {
     Json,
 }
 
-/// The numbers are the terminal's.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Style {
-    Normal = 0,
-    Bold = 1,
-    Dim = 2,
-    Red = 31,
-    Green = 32,
-    Yellow = 33,
-    Cyan = 36,
+    Normal,
+    Bold,
+    Dim,
+    Red,
+    Green,
+    Yellow,
+    Cyan,
 }
 
 impl Style {
+    fn ansi(self) -> anstyle::Style {
+        match self {
+            Style::Normal => anstyle::Style::new(),
+            Style::Bold => anstyle::Style::new().bold(),
+            Style::Dim => anstyle::Style::new().dimmed(),
+            Style::Red => AnsiColor::Red.on_default(),
+            Style::Green => AnsiColor::Green.on_default(),
+            Style::Yellow => AnsiColor::Yellow.on_default(),
+            Style::Cyan => AnsiColor::Cyan.on_default(),
+        }
+    }
+
     pub fn of(stat: &Stat) -> Style {
         match (stat.ephemeral_owner.0, stat.num_children) {
             (0, 0) => Style::Normal,
@@ -138,8 +150,8 @@ impl Output {
 
     /// Makes `text` harmless, too.
     pub fn paint(self, style: Style, text: &str) -> String {
-        let text = harmless(text, "\t");
-        if self.has_colour && style != Style::Normal { format!("\x1b[{}m{text}\x1b[0m", style as u8) } else { text }
+        let (text, style) = (harmless(text, "\t"), style.ansi());
+        if self.has_colour { format!("{style}{text}{style:#}") } else { text }
     }
 
     pub fn bytes(self, bytes: &[u8]) -> Outcome {
@@ -239,5 +251,21 @@ impl Progress {
         if self.has_told {
             note(&format!("Done: all {changes} changes are made"));
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_style_is_one_escape_sequence_and_only_for_a_terminal() {
+        let terminal = Output { format: Format::Table, has_colour: true };
+        let styles = [Style::Bold, Style::Dim, Style::Red, Style::Green, Style::Yellow, Style::Cyan];
+        for (style, code) in styles.into_iter().zip([1, 2, 31, 32, 33, 36]) {
+            assert_eq!(terminal.paint(style, "a"), format!("\x1b[{code}ma\x1b[0m"));
+            assert_eq!(Output { has_colour: false, ..terminal }.paint(style, "a"), "a");
+        }
+        assert_eq!(terminal.paint(Style::Normal, "\x1b"), "\\u{1b}");
     }
 }

@@ -69,7 +69,7 @@ pub fn ago(time: WallMs) -> String {
     }
 }
 
-/// A number without a unit is seconds.
+/// A whole number with one unit, in either case; without a unit, seconds. `humantime` would read `5M` as months.
 pub fn parse_duration(text: &str) -> Result<Duration, &'static str> {
     with_unit(text, &TIME_UNITS, 1000).map(Duration::from_millis).ok_or("write a time like 500ms, 30s, 5m, 2h or 7d")
 }
@@ -90,7 +90,29 @@ pub fn host_name() -> String {
 
 /// A name that no other process picks, in the form of a UUID.
 pub fn unique_name() -> String {
-    let [high, low] = [(); 2].map(|()| getrandom::u64().expect("the kernel has random bytes"));
-    let digits = format!("{high:016x}{low:016x}");
+    let digits: String = ringkeeper_sys::random::secret().iter().map(|byte| format!("{byte:02x}")).collect();
     [0..8, 8..12, 12..16, 16..20, 20..32].map(|part| &digits[part]).join("-")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_duration_is_a_whole_number_with_at_most_one_unit() {
+        for (text, ms) in
+            [("0", 0), ("3", 3000), ("500ms", 500), ("5M", 300_000), ("2h", 7_200_000), ("1d", 86_400_000)]
+        {
+            assert_eq!(parse_duration(text), Ok(Duration::from_millis(ms)));
+        }
+        for text in ["", "s", "-1s", "1.5s", "1 s", "1h30m", "1w", "4294967296"] {
+            assert!(parse_duration(text).is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_unique_name_has_the_form_of_a_uuid() {
+        assert_eq!(unique_name().split('-').map(str::len).collect::<Vec<_>>(), [8, 4, 4, 4, 12]);
+        assert_ne!(unique_name(), unique_name());
+    }
 }

@@ -4,10 +4,12 @@
 //! are carried out in order, so what it remembers is always there, without waiting for any answer. The znodes of
 //! the setup stay, and all connections share them.
 
+use ringkeeper_wire::base::SplitMix64;
+
 use super::compile::{Choice, Data, Mix, Op, Paths};
 use super::setup::LETTERS;
 use super::spec::Size;
-use crate::bench::plan::{Asked, Rng};
+use crate::bench::plan::Asked;
 use crate::bench::wire::{Ask, FrameWriter};
 
 /// The state of one connection.
@@ -46,7 +48,7 @@ impl Mix {
     /// Appends the next request of a connection and says what it was.
     // Apart, so that the plain workloads' path, of which this is the other branch, stays small.
     #[inline(never)]
-    pub fn next(&self, rng: &mut Rng, own: &mut Own, xid: i32, out: &mut Vec<u8>) -> Asked {
+    pub fn next(&self, rng: &mut SplitMix64, own: &mut Own, xid: i32, out: &mut Vec<u8>) -> Asked {
         // A pool is empty only until its create was chosen, and a create can always be asked.
         let chosen = self.requests.draw(rng, own).expect("a request that can be asked");
         let multi = match chosen {
@@ -65,7 +67,7 @@ impl Mix {
 
     fn parts<'a>(
         &self,
-        rng: &mut Rng,
+        rng: &mut SplitMix64,
         own: &mut Own,
         size: Option<Size>,
         parts: &Choice,
@@ -73,7 +75,7 @@ impl Mix {
     ) -> FrameWriter<'a> {
         match size {
             Some(size) => {
-                for _ in 0..rng.within(size.min, size.max) {
+                for _ in 0..size.draw(rng) {
                     let Some(part) = parts.draw(rng, own) else { break };
                     frame = self.ask(part, rng, own, |ask| frame.part(&ask));
                 }
@@ -90,7 +92,7 @@ impl Mix {
     }
 
     /// Settles path and value of one operation and hands it to `write`.
-    fn ask<T>(&self, op: &Op, rng: &mut Rng, own: &mut Own, write: impl FnOnce(Ask<'_>) -> T) -> T {
+    fn ask<T>(&self, op: &Op, rng: &mut SplitMix64, own: &mut Own, write: impl FnOnce(Ask<'_>) -> T) -> T {
         match op {
             Op::Create { under, name_length, data, remove_below, pool } => {
                 if let Some(pool) = pool.map(|pool| &mut own.pools[pool])
@@ -103,7 +105,7 @@ impl Mix {
                 }
                 let number = own.named * self.connections as u64 + u64::from(own.conn);
                 own.named += 1;
-                let name_length = rng.within(name_length.min, name_length.max) as u16;
+                let name_length = name_length.draw(rng) as u16;
                 let under = under[rng.below(under.len() as u64) as usize];
                 let place = Place::Made { under, name_length, number };
                 if let Some(pool) = pool {
@@ -125,11 +127,11 @@ impl Mix {
         }
     }
 
-    fn value<'a>(&'a self, data: &'a Data, rng: &mut Rng) -> &'a [u8] {
+    fn value<'a>(&'a self, data: &'a Data, rng: &mut SplitMix64) -> &'a [u8] {
         match data {
             Data::Fixed(text) => text,
             Data::Noise(size) => {
-                let bytes = rng.within(size.min, size.max) as usize;
+                let bytes = size.draw(rng) as usize;
                 let at = rng.below((self.noise.len() - bytes) as u64) as usize;
                 &self.noise[at..at + bytes]
             }
@@ -161,13 +163,13 @@ pub(super) fn spell_name(number: u64, length: u16, out: &mut Vec<u8>) {
         out.push(LETTERS[(digits % 62) as usize]);
         digits /= 62;
     }
-    let mut rng = Rng::new(number);
+    let mut rng = SplitMix64(number);
     out.extend((DIGITS..length).map(|_| LETTERS[rng.below(62) as usize]));
 }
 
 impl Choice {
     /// Chooses an operation; the one behind it where the chosen one lacks znodes.
-    fn draw(&self, rng: &mut Rng, own: &Own) -> Option<&Op> {
+    fn draw(&self, rng: &mut SplitMix64, own: &Own) -> Option<&Op> {
         let number = rng.below(*self.limits.last()?);
         let first = self.limits.partition_point(|limit| *limit <= number);
         self.ops[first..].iter().chain(&self.ops[..first]).find(|op| op.can_be_asked(own))
@@ -190,7 +192,7 @@ impl Paths {
     }
 
     /// One of the paths, of which there must be some.
-    fn draw(&self, rng: &mut Rng, own: &Own) -> Place {
+    fn draw(&self, rng: &mut SplitMix64, own: &Own) -> Place {
         let mut at = rng.below(self.count(own) as u64) as usize;
         if let Some(number) = self.fixed.get(at) {
             return Place::Setup(*number);

@@ -5,8 +5,10 @@
 
 use std::collections::HashMap;
 
+use ringkeeper_wire::base::SplitMix64;
+
 use super::spec::{SetupNode, Size, Source, Text};
-use crate::bench::plan::{self, Rng};
+use crate::bench::plan::{self};
 
 /// The characters in keeper-bench's names and random values.
 pub const LETTERS: &[u8; 62] = b"0123456789abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ";
@@ -20,7 +22,7 @@ pub struct Znode {
 /// The znodes, parents first, and what requests may call them.
 pub struct Setup {
     root: String,
-    rng: Rng,
+    rng: SplitMix64,
     pub znodes: Vec<Znode>,
     number_of: HashMap<String, u32>,
     members: HashMap<Source, Vec<u32>>,
@@ -29,7 +31,7 @@ pub struct Setup {
 impl Setup {
     pub fn new(root: &str, nodes: &[SetupNode], seed: u64) -> Setup {
         let (znodes, number_of, members) = Default::default();
-        let mut setup = Setup { root: root.into(), rng: Rng::new(seed), znodes, number_of, members };
+        let mut setup = Setup { root: root.into(), rng: SplitMix64(seed), znodes, number_of, members };
         for node in nodes {
             setup.add(node, "");
         }
@@ -46,7 +48,7 @@ impl Setup {
             let number = self.place(&path);
             self.znodes[number as usize].data = match &node.data {
                 Text::Fixed(text) => text.clone().into_bytes(),
-                Text::Random(size) => plan::value(self.rng.within(size.min, size.max) as usize),
+                Text::Random(size) => plan::value(size.draw(&mut self.rng) as usize),
             };
             if let Some(tag) = &node.tag {
                 self.members.entry(Source::Tagged(tag.clone())).or_default().push(number);
@@ -58,7 +60,7 @@ impl Setup {
     }
 
     fn word(&mut self, length: Size) -> String {
-        let length = self.rng.within(length.min.max(1), length.max.max(1));
+        let length = Size { min: length.min.max(1), max: length.max.max(1) }.draw(&mut self.rng);
         (0..length).map(|_| char::from(LETTERS[self.rng.below(62) as usize])).collect()
     }
 

@@ -1,5 +1,7 @@
 //! The description of a mix: the znodes it starts from and the requests it chooses among.
 
+use ringkeeper_wire::base::SplitMix64;
+
 /// A number, drawn anew each time it is used; both ends belong to it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Size {
@@ -8,6 +10,12 @@ pub struct Size {
 }
 
 impl Size {
+    /// A number from `min` to `max`, both included.
+    #[inline]
+    pub fn draw(self, rng: &mut SplitMix64) -> u64 {
+        self.min + rng.below(self.max - self.min + 1)
+    }
+
     pub const fn fixed(size: u64) -> Size {
         Size { min: size, max: size }
     }

@@ -2,15 +2,14 @@
 
 use std::collections::{BTreeMap, HashSet};
 
-use ringkeeper_wire::codec::Reader;
-use ringkeeper_wire::codec::opcode::OpCode;
-use ringkeeper_wire::codec::request::{CreateRequest, MultiOp, ReadOp, Request, RequestHeader};
-
 use super::draw::spell_name;
 use super::spec::{Size, Source, Spec, Text, Weighted};
 use super::*;
 use crate::bench::Workload;
-use crate::bench::plan::Rng;
+use ringkeeper_wire::base::SplitMix64;
+use ringkeeper_wire::codec::Reader;
+use ringkeeper_wire::codec::opcode::OpCode;
+use ringkeeper_wire::codec::request::{CreateRequest, MultiOp, ReadOp, Request, RequestHeader};
 
 const ROOT: &str = "/bench-test";
 const CONNECTIONS: usize = 4;
@@ -126,7 +125,7 @@ fn draw(spec: &Spec, draws: u64) -> Tree {
     let mix = Mix::new(spec, ROOT, CONNECTIONS).unwrap();
     let mut tree = Tree::of(&mix);
     let mut owns: Vec<Own> = (0..CONNECTIONS as u32).map(|conn| mix.own(conn)).collect();
-    let (mut rng, mut out) = (Rng::new(7), Vec::new());
+    let (mut rng, mut out) = (SplitMix64(7), Vec::new());
     for turn in 0..draws {
         out.clear();
         mix.next(&mut rng, &mut owns[turn as usize % CONNECTIONS], 1, &mut out);
