@@ -14,7 +14,7 @@ use super::draft::{Draft, Setting};
 use super::error::{ConfigError, ConfigErrorKind, Place};
 use super::gather::{Gathered, effective, gather};
 use super::keys::KEYS;
-use super::{Config, http, judged, login, membership, ports, secure};
+use super::{Config, http, login, membership, parsers, ports, secure};
 
 /// The world as far as a configuration may look at it.
 pub trait Outside {
@@ -136,8 +136,8 @@ fn finish(draft: &mut Draft, outside: &dyn Outside) -> Vec<ConfigError> {
     errors.extend(settle_limits(draft).err());
     settle_throttle(draft);
     errors.extend(login::settle(draft, outside).err());
-    errors.extend(judged::settle_enforced_schemes(draft).err());
-    errors.extend(judged::settle_session_secret(draft, outside).err());
+    errors.extend(parsers::settle_enforced_schemes(draft).err());
+    errors.extend(parsers::settle_session_secret(draft, outside).err());
     settle_unsafe(draft);
     errors.extend(membership::settle(draft, outside));
     login::settle_hosts(draft);

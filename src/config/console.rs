@@ -7,7 +7,7 @@ use ringkeeper_wire::base::{PeerAddress, ServerId};
 
 use super::draft::{Draft, Setting};
 use super::error::ConfigError;
-use super::judged::networks;
+use super::parsers::networks;
 
 type Judged = Result<(), ConfigError>;
 

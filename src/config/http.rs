@@ -8,7 +8,7 @@ use super::assemble::{Outside, listener, place_of};
 use super::draft::{Draft, Setting};
 use super::ensemble::parse_port;
 use super::error::{ConfigError, Place};
-use super::judged;
+use super::parsers;
 
 type Judged = Result<(), ConfigError>;
 
@@ -92,7 +92,7 @@ pub(super) fn admin_port(draft: &mut Draft, setting: &Setting) -> Judged {
 }
 
 pub(super) fn admin_address(draft: &mut Draft, setting: &Setting) -> Judged {
-    draft.http.admin_address = Some(judged::address(draft, setting));
+    draft.http.admin_address = Some(parsers::address(draft, setting));
     Ok(())
 }
 
@@ -120,7 +120,7 @@ pub(super) fn metrics_provider(draft: &mut Draft, setting: &Setting) -> Judged {
 }
 
 pub(super) fn metrics_host(draft: &mut Draft, setting: &Setting) -> Judged {
-    draft.http.metrics_host = Some(judged::address(draft, setting));
+    draft.http.metrics_host = Some(parsers::address(draft, setting));
     Ok(())
 }
 

@@ -9,7 +9,7 @@ use ringkeeper_auth::tls::Secret;
 
 use super::draft::{Draft, Setting};
 use super::error::ConfigError;
-use super::{console, http, judged, login, secure};
+use super::{console, http, login, parsers, secure};
 
 /// Where a key may be written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -174,12 +174,12 @@ const fn key(name: &'static str, origin: Origin, default: &'static str, class: C
 #[rustfmt::skip]
 pub static KEYS: &[Key] = &[
     // Basics: CF-20 to CF-34.
-    key("clientPort", Native, "", Honoured(Judged(judged::client_port)), "port of the client listener; 0 = any free one"),
-    key("clientPortAddress", Native, "", Honoured(Judged(judged::client_port_address)), "address or name it binds; all when unset"),
+    key("clientPort", Native, "", Honoured(Judged(parsers::client_port)), "port of the client listener; 0 = any free one"),
+    key("clientPortAddress", Native, "", Honoured(Judged(parsers::client_port_address)), "address or name it binds; all when unset"),
     key("secureClientPort", Native, "", Honoured(Judged(secure::port)), "port for clients that speak TLS; 0 = any free one"),
     key("secureClientPortAddress", Native, "", Honoured(Judged(secure::port_address)), "address or name it binds; all when unset"),
-    key("dataDir", Native, "", Honoured(Judged(judged::data_dir)), "directory of snapshots, myid and epoch files"),
-    key("dataLogDir", Native, "", Honoured(Judged(judged::data_log_dir)), "directory of the transaction log; dataDir when unset"),
+    key("dataDir", Native, "", Honoured(Judged(parsers::data_dir)), "directory of snapshots, myid and epoch files"),
+    key("dataLogDir", Native, "", Honoured(Judged(parsers::data_log_dir)), "directory of the transaction log; dataDir when unset"),
     key("tickTime", Native, "3000", Honoured(Reading::Native(1, I32, |d, v| d.config.client.tick_time_ms = v as u32)), "ms; session granularity and base of cluster timeouts"),
     key("minSessionTimeout", Native, "-1", Honoured(Reading::Native(-1, I32, |d, v| d.min_session_timeout_ms = v)), "ms; -1 = 2 * tickTime"),
     key("maxSessionTimeout", Native, "-1", Honoured(Reading::Native(-1, I32, |d, v| d.max_session_timeout_ms = v)), "ms; -1 = 20 * tickTime"),
@@ -188,18 +188,18 @@ pub static KEYS: &[Key] = &[
     key("clientPortListenBacklog", Native, "-1", Honoured(Reading::Native(I32_MIN, I32, |d, v| d.config.client.listen_backlog = (v > 0).then_some(v as u32))), "listen backlog; -1 = the platform's"),
     key("datadir.autocreate", Property, "true", Honoured(Flag(|d, v| d.config.journal.datadir_autocreate = v)), "create missing directories"),
     key("db.autocreate", Property, "true", Ensemble(Flag(|d, v| d.config.journal.db_autocreate = v)), "start empty when there is no data"),
-    key("serverCnxnFactory", Property, "", Pointless(Judged(judged::server_cnxn_factory), "there is one network layer, and it speaks TLS, too"), "Apache's network class"),
+    key("serverCnxnFactory", Property, "", Pointless(Judged(parsers::server_cnxn_factory), "there is one network layer, and it speaks TLS, too"), "Apache's network class"),
 
     // Cluster: CF-40 to CF-75.
-    key("server.*", Native, "", Ensemble(Judged(judged::member_line)), "a member of the ensemble"),
-    key("group*", Native, "", Ensemble(Judged(judged::member_line)), "a group of a hierarchical quorum"),
-    key("weight*", Native, "", Ensemble(Judged(judged::member_line)), "voting weight of a member"),
-    key("dynamicConfigFile", Native, "", Ensemble(Judged(judged::dynamic_config_file)), "file that holds the member lines"),
+    key("server.*", Native, "", Ensemble(Judged(parsers::member_line)), "a member of the ensemble"),
+    key("group*", Native, "", Ensemble(Judged(parsers::member_line)), "a group of a hierarchical quorum"),
+    key("weight*", Native, "", Ensemble(Judged(parsers::member_line)), "voting weight of a member"),
+    key("dynamicConfigFile", Native, "", Ensemble(Judged(parsers::dynamic_config_file)), "file that holds the member lines"),
     key("initLimit", Native, "0", Ensemble(Reading::Native(0, I32, |d, v| d.config.quorum.init_limit_ticks = v as u32)), "ticks to connect and synchronize"),
     key("syncLimit", Native, "0", Ensemble(Reading::Native(0, I32, |d, v| d.config.quorum.sync_limit_ticks = v as u32)), "ticks a learner may lag"),
     key("connectToLearnerMasterLimit", Native, "0", Ensemble(Reading::Native(0, I32, |d, v| d.config.quorum.connect_to_learner_master_limit_ticks = v as u32)), "ticks for the connect phase; 0 = initLimit"),
-    key("peerType", Native, "participant", Ensemble(Judged(judged::peer_type)), "participant or observer; only compared with this server's line server.N, which decides"),
-    key("electionAlg", Native, "3", Ensemble(Judged(judged::election_alg)), "only 3"),
+    key("peerType", Native, "participant", Ensemble(Judged(parsers::peer_type)), "participant or observer; only compared with this server's line server.N, which decides"),
+    key("electionAlg", Native, "3", Ensemble(Judged(parsers::election_alg)), "only 3"),
     key("leaderServes", Property, "yes", Ensemble(Unless("no", |d, v| d.config.quorum.leader_serves = v)), "no = the leader takes no clients"),
     key("quorumListenOnAllIPs", Native, "false", Ensemble(NativeBool(|d, v| d.config.quorum.quorum_listen_on_all_ips = v)), "bind quorum and election ports everywhere"),
     key("cnxTimeout", Property, "5000", Ensemble(Number(1, I32, |d, v| d.config.quorum.cnx_timeout_ms = v as u32)), "ms; election connect timeout"),
@@ -294,22 +294,22 @@ pub static KEYS: &[Key] = &[
     key("fips-mode", Property, "true", Honoured(Flag(|d, v| d.fips_mode = v)), "false = members' certificates must name their hosts, unless ssl.quorum.hostnameVerification=false"),
 
     // Authentication and authorisation: CF-130 to CF-153.
-    key("authProvider.*", Property, "", Honoured(Judged(judged::auth_provider)), "further authentication schemes"),
+    key("authProvider.*", Property, "", Honoured(Judged(parsers::auth_provider)), "further authentication schemes"),
     key("DigestAuthenticationProvider.enabled", Property, "true", Honoured(Flag(|d, v| d.config.auth.digest_enabled = v)), "the digest scheme"),
     key("DigestAuthenticationProvider.superDigest", Property, "", Honoured(Text(|d, v| d.config.auth.super_digest = (!v.is_empty()).then(|| v.to_owned()))), "super:<base64> of the superuser"),
-    key("DigestAuthenticationProvider.digestAlg", Property, "SHA1", Honoured(Judged(judged::digest_alg)), "hash of the digest scheme"),
+    key("DigestAuthenticationProvider.digestAlg", Property, "SHA1", Honoured(Judged(parsers::digest_alg)), "hash of the digest scheme"),
     key("X509AuthenticationProvider.superUser", Property, "", Honoured(Text(|d, v| d.config.auth.x509_super = (!v.is_empty()).then(|| v.to_owned()))), "name in the certificate of the superuser, as X500Principal writes it"),
     key("IPAuthenticationProvider.usexforwardedfor", Property, "false", Honoured(Flag(|d, v| d.config.http.trusts_forwarded_for = v)), "the AdminServer's scheme ip believes X-Forwarded-For"),
     key("SASLAuthenticationProvider.superPassword", Property, "", Honoured(Text(login::super_password)), "password of the user super in the login file, instead of the one there"),
     key("superUser*", Property, "", Honoured(Judged(login::super_user)), "a user of scheme sasl who is superuser; superUser.a, superUser.b and so on name others"),
     key("letAnySaslUserDoX", Property, "", Honoured(Text(|d, v| d.config.auth.sasl_anybody = (!v.is_empty()).then(|| v.to_owned()))), "id that stands for every user in ACLs of scheme sasl"),
     key("allowSaslFailedClients", Property, "false", Honoured(Flag(|d, v| d.config.auth.keeps_sasl_failed = v)), "whoever fails to log in by SASL stays connected, without its rights"),
-    key("sessionRequireClientSASLAuth", Property, "false", Honoured(Judged(judged::requires_sasl)), "every client must log in by SASL"),
-    key("enforce.auth.enabled", Property, "false", Honoured(Judged(judged::enforce_auth_enabled)), "every client must authenticate"),
-    key("enforce.auth.schemes", Property, "", Honoured(Judged(judged::enforce_auth_schemes)), "by one of these schemes"),
-    key("skipACL", Property, "no", Honoured(Exactly("yes", judged::skip_acl)), "every ACL check passes"),
+    key("sessionRequireClientSASLAuth", Property, "false", Honoured(Judged(parsers::requires_sasl)), "every client must log in by SASL"),
+    key("enforce.auth.enabled", Property, "false", Honoured(Judged(parsers::enforce_auth_enabled)), "every client must authenticate"),
+    key("enforce.auth.schemes", Property, "", Honoured(Judged(parsers::enforce_auth_schemes)), "by one of these schemes"),
+    key("skipACL", Property, "no", Honoured(Exactly("yes", parsers::skip_acl)), "every ACL check passes"),
     key("enableEagerACLCheck", Property, "false", Pointless(Flag(|d, v| d.config.auth.enable_eager_acl_check = v), "the leader checks each write in its turn, as with false"), "the member that receives a write checks its ACL first"),
-    key("ensembleAuthName", Property, "", Honoured(Text(judged::ensemble_names)), "names of this ensemble: a client that asks for another one by the scheme ensemble is turned away"),
+    key("ensembleAuthName", Property, "", Honoured(Text(parsers::ensemble_names)), "names of this ensemble: a client that asks for another one by the scheme ensemble is turned away"),
     key("sasl.serverconfig", Property, "Server", Honoured(Judged(login::section)), "section of the login file for clients"),
     key("sasl.*", Property, "", Pointless(UNREAD, CLIENT), "SASL of Java clients"),
     key("security.auth_to_local", Property, "DEFAULT", Honoured(Judged(login::name_rules)), "how principals become names; there is only DEFAULT"),
@@ -326,7 +326,7 @@ pub static KEYS: &[Key] = &[
     key("sun.security.jgss.native", Bare, "", Pointless(UNREAD, KERBEROS), "native Kerberos"),
 
     // Limits and throttling: CF-160 to CF-183.
-    key("jute.maxbuffer", Bare, "1048575", Honoured(Judged(judged::jute_max_buffer)), "bytes; largest frame; more than 62914560 is lowered to that"),
+    key("jute.maxbuffer", Bare, "1048575", Honoured(Judged(parsers::jute_max_buffer)), "bytes; largest frame; more than 62914560 is lowered to that"),
     key("jute.maxbuffer.extrasize", Property, "", Honoured(Number(0, I32, |d, v| d.extra_size_bytes = Some(v))), "bytes a field may exceed it by; jute.maxbuffer when unset"),
     key("globalOutstandingLimit", Property, "1000", Honoured(Number(1, I32, |d, v| d.config.client.global_outstanding_limit = v as u32)), "requests in flight before reading pauses"),
     key("request_throttle_max_requests", Property, "0", Honoured(Number(I32_MIN, I32, |d, v| d.config.client.request_throttle.max_requests = v.max(0) as u32)), "requests in the pipeline; 0 = off"),
@@ -351,7 +351,7 @@ pub static KEYS: &[Key] = &[
     key("connection_throttle_renew_session_weight", Property, "2", Honoured(Number(1, I32, |d, v| d.config.client.connection_throttle.renew_session_weight = v as u32)), "tokens of a reconnect"),
     key("enforceQuota", Property, "false", Honoured(Flag(|d, v| d.config.auth.enforce_quota = v)), "hard quotas refuse writes"),
     key("netty.*", Property, "", Pointless(UNREAD, NETTY), "Netty details"),
-    key("4lw.commands.whitelist", Property, "srvr", Honoured(Judged(judged::four_letter_words)), "four-letter words that are answered"),
+    key("4lw.commands.whitelist", Property, "srvr", Honoured(Judged(parsers::four_letter_words)), "four-letter words that are answered"),
     key("clientTcpKeepAlive", Property, "false", Honoured(Flag(|d, v| d.config.client.tcp_keep_alive = v)), "keepalive on client sockets"),
 
     // Snapshots, log, purge: CF-190 to CF-205.
@@ -359,14 +359,14 @@ pub static KEYS: &[Key] = &[
     key("snapSizeLimitInKb", Property, "4194304", Honoured(Number(i64::MIN, KIB, |d, v| d.config.journal.snap_size_limit_bytes = (v > 0).then(|| v as u64 * 1024))), "KiB of log between snapshots; 0 or less = off"),
     key("txnLogSizeLimitInKb", Property, "-1", Honoured(Number(i64::MIN, KIB, |d, v| d.config.journal.txn_log_size_limit_bytes = (v > 0).then(|| v as u64 * 1024))), "KiB; a journal segment is no larger, but at least 8192; -1 = preAllocSize alone decides"),
     key("preAllocSize", Property, "65536", Honoured(Number(0, KIB, |d, v| d.config.journal.prealloc_bytes = v as u64 * 1024)), "KiB of a journal segment, at least 8192; with less than 1 GiB of memory the default is a sixteenth of it"),
-    key("autopurge.snapRetainCount", Native, "3", Honoured(Judged(judged::snap_retain_count)), "snapshots kept, at least 3"),
-    key("autopurge.purgeInterval", Native, "0", Honoured(Judged(judged::purge_interval)), "hours, or with a suffix ms, s, m, h, d; 0 = off"),
+    key("autopurge.snapRetainCount", Native, "3", Honoured(Judged(parsers::snap_retain_count)), "snapshots kept, at least 3"),
+    key("autopurge.purgeInterval", Native, "0", Honoured(Judged(parsers::purge_interval)), "hours, or with a suffix ms, s, m, h, d; 0 = off"),
     key("snapshot.compression.method", Property, "", Pointless(UNREAD, "snapshots have a format of their own; import reads Apache's in every compression, export writes plain ones"), "gz, snappy or nothing"),
     key("snapshot.trust.empty", Property, "false", Honoured(Flag(|d, v| d.config.journal.trust_empty = v)), "Apache's logs are taken over without a snapshot, as ZooKeeper 3.4 leaves them"),
     key("serializeLastProcessedZxid.enabled", Property, "true", Pointless(UNREAD, "an export has no trailer, so Apache reads it whatever this says"), "zxid trailer in exported snapshots"),
     key("digest.enabled", Property, "true", Honoured(Flag(|d, v| d.config.journal.digest_enabled = v)), "keep the tree digest"),
     key("closeSessionTxn.enabled", Property, "true", Honoured(Flag(|d, v| d.config.journal.close_session_txn_enabled = v)), "closeSession records list their paths"),
-    key("forceSync", Property, "yes", Honoured(Unless("no", judged::force_sync)), "no = acknowledge before the disk has it"),
+    key("forceSync", Property, "yes", Honoured(Unless("no", parsers::force_sync)), "no = acknowledge before the disk has it"),
     key("fsync.warningthresholdms", PropertyOrBare, "1000", Honoured(Number(0, I64, |d, v| d.config.journal.fsync_warning_threshold_ms = v as u64)), "ms; slower syncs are logged"),
     key("flushDelay", Property, "0", Pointless(UNREAD, GROUP_COMMIT), "ms a group of writes is held back"),
     key("maxWriteQueuePollTime", Property, "", Pointless(UNREAD, GROUP_COMMIT), "ms; flushDelay / 3 when unset"),
@@ -451,15 +451,15 @@ pub static KEYS: &[Key] = &[
     key("auditlog.*", Property, "", Pointless(UNREAD, LOGGING), "logging"),
 
     // Ours.
-    key("ringkeeper.ownLine", Ours, "", Ensemble(Judged(judged::own_line)), "this server's line server.N=... while the list of servers does not have it; written by the server"),
+    key("ringkeeper.ownLine", Ours, "", Ensemble(Judged(parsers::own_line)), "this server's line server.N=... while the list of servers does not have it; written by the server"),
     key("ringkeeper.drainPerSecond", Ours, "2000", Ensemble(Number(1, U32_MAX, |d, v| d.config.quorum.drain_per_second = v as u32)), "how many clients a second a member sends to the others before it stops; more if that would take over 5 s"),
-    key("ringkeeper.peerAddresses", Ours, "members", Ensemble(Judged(judged::peer_addresses)), "who may connect to the ports for members: members = the hosts in the list of servers, this machine, and callers with a proof; networks like 10.0.0.0/8,fd00::/8 = those as well; any = everybody"),
+    key("ringkeeper.peerAddresses", Ours, "members", Ensemble(Judged(parsers::peer_addresses)), "who may connect to the ports for members: members = the hosts in the list of servers, this machine, and callers with a proof; networks like 10.0.0.0/8,fd00::/8 = those as well; any = everybody"),
     key("ringkeeper.sslCrlFile", Ours, "", Honoured(Text(|d, v| d.config.client.secure.tls.revoked = secure::file(v))), "PEM file with lists of revoked certificates: clients with one of these are refused, and those that no list speaks of"),
     key("ringkeeper.purgeWhenFull", Ours, "true", Honoured(NativeBool(|d, v| d.config.journal.purge_when_full = v)), "when the disk is short of room, the oldest files that recovery does not need are deleted; false = the server waits for room"),
     key("ringkeeper.auditFile", Ours, "", Honoured(Text(|d, v| d.config.audit.file = secure::file(v))), "file of the audit log; zookeeper_audit.log in dataDir when unset"),
     key("ringkeeper.auditFileMb", Ours, "10", Honoured(Reading::Native(1, KIB / 1024, |d, v| d.config.audit.file_bytes = (v as u64) << 20)), "MiB; a longer file of the audit log is set aside as NAME.1"),
     key("ringkeeper.auditOldFiles", Ours, "10", Honoured(Reading::Native(1, 1000, |d, v| d.config.audit.old_files = v as u32)), "files of the audit log that are kept beside the newest"),
-    key("ringkeeper.auditWhenFull", Ours, "drop", Honoured(Judged(judged::audit_when_full)), "while the audit log cannot be written: drop = lines are lost and counted; refuse = clients' writes are refused"),
+    key("ringkeeper.auditWhenFull", Ours, "drop", Honoured(Judged(parsers::audit_when_full)), "while the audit log cannot be written: drop = lines are lost and counted; refuse = clients' writes are refused"),
     key("ringkeeper.sslQuorumCrlFile", Ours, "", Ensemble(Text(|d, v| d.config.quorum.secure.tls.revoked = secure::file(v))), "the same for members' certificates"),
     key("ringkeeper.console", Ours, "read", Honoured(Judged(console::mode)), "pages for a browser on the admin port: off, read, or write"),
     key("ringkeeper.consoleName", Ours, "", Honoured(Text(|d, v| d.config.console.name = v.to_owned())), "the ensemble's name on every page of the console"),
@@ -468,23 +468,23 @@ pub static KEYS: &[Key] = &[
     key("ringkeeper.consoleHosts", Ours, "", Honoured(Text(console::hosts)), "names that browsers reach the console by, beside localhost and the hosts of the members"),
     key("ringkeeper.consoleMembers", Ours, "", Honoured(Judged(console::members)), "admin ports of members that differ from this server's, as ID=HOST:PORT,..."),
     key("ringkeeper.packJournal", Ours, "true", Honoured(NativeBool(|d, v| d.config.journal.pack_journal = v)), "false = closed segments of the journal keep their padding, and a start unpacks those that ringkeeper 0.1 needs"),
-    key("ringkeeper.shards", Ours, "", Honoured(Judged(judged::shards)), "number of shards; one per CPU left over by replication when unset"),
-    key("ringkeeper.shardCpus", Ours, "", Honoured(Judged(judged::shard_cpus)), "CPUs of the shards, for example 1-7"),
-    key("ringkeeper.replicationCpu", Ours, "", Honoured(Judged(judged::replication_cpu)), "CPU of the replication core"),
+    key("ringkeeper.shards", Ours, "", Honoured(Judged(parsers::shards)), "number of shards; one per CPU left over by replication when unset"),
+    key("ringkeeper.shardCpus", Ours, "", Honoured(Judged(parsers::shard_cpus)), "CPUs of the shards, for example 1-7"),
+    key("ringkeeper.replicationCpu", Ours, "", Honoured(Judged(parsers::replication_cpu)), "CPU of the replication core"),
     key("ringkeeper.pin", Ours, "true", Honoured(NativeBool(|d, v| d.config.cores.pin = v)), "false = leave CPUs to the kernel"),
-    key("ringkeeper.engine", Ours, "auto", Honoured(Judged(judged::engine)), "how clients' bytes come: ring = io_uring, or no start; epoll; auto = io_uring where it is allowed"),
+    key("ringkeeper.engine", Ours, "auto", Honoured(Judged(parsers::engine)), "how clients' bytes come: ring = io_uring, or no start; epoll; auto = io_uring where it is allowed"),
     key("ringkeeper.spinBeforeParkUs", Ours, "0", Honoured(Reading::Native(0, 1_000_000, |d, v| d.config.cores.spin_before_park_us = v as u32)), "us an idle executor looks for work before it sleeps"),
     key("ringkeeper.treeMemoryMb", Ours, "", Honoured(Reading::Native(0, KIB / 1024, |d, v| d.config.znode.tree_memory_bytes = (v as u64) << 20)), "MiB that the tree may take; beyond it writes that make it larger are refused; 0 = unlimited; about a quarter of the memory when unset"),
-    key("ringkeeper.treeFullError", Ours, "BadArguments", Honoured(Judged(judged::tree_full_error)), "the error for such a write: BadArguments, which all clients know, or QuotaExceeded, which ends old ones"),
+    key("ringkeeper.treeFullError", Ours, "BadArguments", Honoured(Judged(parsers::tree_full_error)), "the error for such a write: BadArguments, which all clients know, or QuotaExceeded, which ends old ones"),
     key("ringkeeper.clientMemoryMb", Ours, "", Honoured(Reading::Native(16, KIB / 1024, |d, v| d.config.client.allowance.memory_bytes = (v as usize) << 20)), "MiB that all clients' buffers, waiting requests, watches, identities and answers to words may take; beyond it the greediest is closed; a quarter of the memory when unset"),
     key("ringkeeper.maxWatches", Ours, "0", Honoured(Reading::Native(0, I64, |d, v| d.config.client.allowance.watches = v as usize)), "watches of all clients; 0 = unlimited"),
     key("ringkeeper.maxClientWatches", Ours, "0", Honoured(Reading::Native(0, I64, |d, v| d.config.client.allowance.client_watches = v as usize)), "paths that one connection may watch; 0 = unlimited"),
     key("ringkeeper.maxClientIdentities", Ours, "64", Honoured(Reading::Native(1, I32, |d, v| d.config.client.allowance.identities = v as usize)), "identities that one connection may have, its address included"),
     key("ringkeeper.maxMultiOperations", Ours, "20000", Honoured(Reading::Native(1, I32, |d, v| d.config.znode.multi_ops_max = v as usize)), "operations in one multi"),
     key("ringkeeper.slowRequestMs", Ours, "500", Honoured(Reading::Native(-1, I32, |d, v| d.config.client.slow_request_ms = u64::try_from(v).ok())), "ms; a write that takes so long is logged and listed with its stages; -1 = off"),
-    key("ringkeeper.logLevel", Ours, "info", Honoured(Judged(judged::log_level)), "error, warn, info, debug or trace; --log-level and RUST_LOG win over it"),
-    key("ringkeeper.sessionSecret", Ours, "", Honoured(Judged(judged::session_secret)), "makes session passwords that no client can work out; the same at all members, none of which may be Apache's; a standalone server makes its own when unset; none = Apache's passwords"),
-    key("ringkeeper.sessionSecretFile", Ours, "", Honoured(Judged(judged::session_secret_file)), "file with that secret; wins over it"),
+    key("ringkeeper.logLevel", Ours, "info", Honoured(Judged(parsers::log_level)), "error, warn, info, debug or trace; --log-level and RUST_LOG win over it"),
+    key("ringkeeper.sessionSecret", Ours, "", Honoured(Judged(parsers::session_secret)), "makes session passwords that no client can work out; the same at all members, none of which may be Apache's; a standalone server makes its own when unset; none = Apache's passwords"),
+    key("ringkeeper.sessionSecretFile", Ours, "", Honoured(Judged(parsers::session_secret_file)), "file with that secret; wins over it"),
 ];
 
 #[cfg(test)]

@@ -8,7 +8,7 @@ use super::assemble::{Outside, listener};
 use super::draft::{Draft, Setting, TlsWishes};
 use super::ensemble::parse_port;
 use super::error::{ConfigError, ConfigErrorKind, Place};
-use super::judged;
+use super::parsers;
 
 type Judged = Result<(), ConfigError>;
 
@@ -19,7 +19,7 @@ pub(super) fn port(draft: &mut Draft, setting: &Setting) -> Judged {
 }
 
 pub(super) fn port_address(draft: &mut Draft, setting: &Setting) -> Judged {
-    draft.secure_client_port_address = Some(judged::address(draft, setting));
+    draft.secure_client_port_address = Some(parsers::address(draft, setting));
     Ok(())
 }
 

@@ -15,7 +15,7 @@ use ringkeeper_wire::base::WallMs;
 use serde_json::{Value, json};
 
 use super::locks::Filter;
-use super::visitor::Visitor;
+use super::user::Visitor;
 use super::{Answer, Console, compute, locked};
 use crate::control::{Failure, SlowRequest, slow_requests};
 

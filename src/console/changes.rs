@@ -15,8 +15,8 @@ use ringkeeper_wire::codec::{Writer, reply};
 use serde::Deserialize;
 use serde_json::json;
 
-use super::guest::{conflict, write};
-use super::visitor::{Visitor, check_path};
+use super::session::{conflict, write};
+use super::user::{Visitor, check_path};
 use super::znodes::{Which, subtree_bytes};
 use super::{Answer, Console, forbidden, unusable};
 use crate::control::Failure;

@@ -11,8 +11,8 @@ use ringkeeper_wire::base::{Id, limits};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::others::Gathered;
-use super::visitor::Visitor;
+use super::members::Gathered;
+use super::user::Visitor;
 use super::{Answer, compute};
 use crate::control::Failure;
 

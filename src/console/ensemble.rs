@@ -15,7 +15,7 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::history::Pulse;
-use super::visitor::Visitor;
+use super::user::Visitor;
 use super::{Answer, Console, aside, locked};
 use crate::control::Failure;
 

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use super::ensemble::{self, Ensemble};
 use super::history::{HOUR_MS, Point, total};
-use super::visitor::Visitor;
+use super::user::Visitor;
 use super::{Answer, forbidden, locked};
 use crate::control::readiness;
 

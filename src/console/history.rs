@@ -13,7 +13,7 @@ use ringkeeper_state::mail::{Report, ShardReport, SurveyKind};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use super::visitor::Visitor;
+use super::user::Visitor;
 use super::{Answer, Console, locked};
 
 const STEP: Duration = Duration::from_secs(2);

@@ -16,20 +16,20 @@
 
 mod activity;
 mod assets;
+mod cache;
 mod changes;
 mod clients;
 pub mod control;
 mod ensemble;
 mod gate;
-mod guest;
 mod health;
 mod history;
 mod locks;
-mod others;
+mod members;
 mod search;
-mod shared;
+mod session;
 mod slices;
-mod visitor;
+mod user;
 mod watchers;
 mod znodes;
 
@@ -39,11 +39,11 @@ use axum::extract::DefaultBodyLimit;
 use axum::http::StatusCode;
 use axum::routing::{get, post};
 use axum::{Json, Router, middleware};
+use cache::Shared;
 use ringkeeper_config::{ConsoleMode, EffectiveSetting};
 use ringkeeper_state::mail::Report;
 use ringkeeper_wire::base::{Throttle, Zxid, limits};
 use serde_json::Value;
-use shared::Shared;
 use tokio::sync::Semaphore;
 
 use crate::control::{Control, Failure, aside};
@@ -62,7 +62,7 @@ struct Console {
 /// What outlives a request.
 #[derive(Default)]
 struct Kept {
-    logins: Mutex<visitor::Logins>,
+    logins: Mutex<user::Logins>,
     /// Lines about wrong passwords.
     refusals: Mutex<Throttle>,
     history: history::History,
@@ -73,14 +73,14 @@ struct Kept {
     writing: tokio::sync::Mutex<()>,
     ensemble: Shared<(), ensemble::Ensemble>,
     report: Shared<(), Arc<Report>>,
-    dialling: Shared<(), others::Dialling>,
+    dialling: Shared<(), members::Dialling>,
     names: Shared<(String, Zxid), znodes::Names>,
     locks: Shared<(), locks::Locks>,
     slow: Shared<(), Vec<activity::Slow>>,
     own_clients: Shared<(), Vec<clients::Client>>,
-    clients: Shared<(), others::Gathered<clients::Client>>,
+    clients: Shared<(), members::Gathered<clients::Client>>,
     own_watchers: Shared<watchers::Question, Vec<watchers::Watcher>>,
-    watchers: Shared<watchers::Question, others::Gathered<watchers::Watcher>>,
+    watchers: Shared<watchers::Question, members::Gathered<watchers::Watcher>>,
 }
 
 impl Kept {
@@ -107,7 +107,7 @@ pub fn router(control: &Control, effective: Effective) -> Router {
     Router::new()
         .route("/", get(assets::serve))
         .route("/assets/{*name}", get(assets::serve))
-        .route("/api/me", get(visitor::me))
+        .route("/api/me", get(user::me))
         .route("/api/ensemble", get(ensemble::show))
         .route("/api/node", get(znodes::node))
         .route("/api/children", get(znodes::children))
@@ -122,8 +122,8 @@ pub fn router(control: &Control, effective: Effective) -> Router {
         .route("/api/own/watchers", get(watchers::of_this_member))
         .route("/api/own/clients", get(clients::of_this_member))
         .route("/api/own/pulse", get(history::pulse))
-        .route("/api/login", post(visitor::log_in))
-        .route("/api/logout", post(visitor::log_out))
+        .route("/api/login", post(user::log_in))
+        .route("/api/logout", post(user::log_out))
         .route("/api/create", post(changes::create).layer(a_value))
         .route("/api/set", post(changes::set).layer(a_value))
         .route("/api/acl", post(changes::set_acl))

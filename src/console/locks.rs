@@ -12,8 +12,8 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::clients::{self, Client};
-use super::others::Gathered;
-use super::visitor::Visitor;
+use super::members::Gathered;
+use super::user::Visitor;
 use super::{Answer, Console, compute, unusable};
 use crate::control::Failure;
 

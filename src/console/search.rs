@@ -9,7 +9,7 @@ use ringkeeper_wire::base::{limits, path};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::visitor::Visitor;
+use super::user::Visitor;
 use super::{Answer, compute};
 
 /// A request takes no further slice after this long, or with this many matches.

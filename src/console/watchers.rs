@@ -12,7 +12,7 @@ use ringkeeper_wire::base::{limits, path};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::visitor::Visitor;
+use super::user::Visitor;
 use super::{Answer, compute};
 use crate::control::Failure;
 

@@ -11,7 +11,7 @@ use ringkeeper_wire::base::{Perms, Zxid, limits};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::visitor::Visitor;
+use super::user::Visitor;
 use super::{Answer, Console, compute};
 use crate::control::Failure;
 

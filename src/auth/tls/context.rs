@@ -20,7 +20,7 @@ use super::names::Facts;
 use super::settings::{ClientAuth, Others, Settings, StoreFile};
 use super::store::{self, Identity, Store};
 use super::trust::Trust;
-use super::{curves, faults, groups, pem};
+use super::{curves, diagnosis, groups, pem};
 
 /// The result of opening the stores once. A session keeps the context that it began with.
 pub struct Context {
@@ -154,7 +154,7 @@ impl Context {
             _ => trusted(settings, read)?,
         };
         let weak = |store: &str, all: &[CertificateDer<'_>]| -> Vec<String> {
-            all.iter().filter_map(|it| faults::weakness(it)).map(|what| format!("{prefix}{store}: {what}")).collect()
+            all.iter().filter_map(|it| diagnosis::weakness(it)).map(|what| format!("{prefix}{store}: {what}")).collect()
         };
         let weaknesses = [weak("keyStore", &own), weak("trustStore", &trusted)].concat();
         let subjects = trusted.iter().filter_map(|trusted| Facts::of(trusted)).map(|facts| facts.subject).collect();

@@ -20,7 +20,7 @@ mod client;
 mod context;
 mod curves;
 mod der;
-mod faults;
+mod diagnosis;
 mod groups;
 mod issue;
 mod jks;

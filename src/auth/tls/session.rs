@@ -11,7 +11,7 @@ use rustls::{ClientConnection, Connection, HandshakeKind, ServerConfig, ServerCo
 use super::client::Client;
 use super::context::Context;
 use super::names::Facts;
-use super::{faults, groups};
+use super::{diagnosis, groups};
 
 /// The first byte of every TLS connection: the record type of a handshake.
 pub const HANDSHAKE: u8 = 0x16;
@@ -22,10 +22,10 @@ pub struct Session {
     named_by: Option<&'static str>,
     /// A server's configuration without P-384, until the first bytes decide whether it is used.
     fast: Option<Arc<ServerConfig>>,
-    stores: faults::Stores,
+    stores: diagnosis::Stores,
 }
 
-const OF_A_SERVER: faults::Stores = ("the trust store", "the key store");
+const OF_A_SERVER: diagnosis::Stores = ("the trust store", "the key store");
 
 /// The state of the stream after some records.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -86,7 +86,7 @@ impl Session {
         }
         while !records.is_empty() {
             self.tls.read_tls(&mut records).map_err(|error| error.to_string())?;
-            let state = self.tls.process_new_packets().map_err(|error| faults::explain(&error, self.stores))?;
+            let state = self.tls.process_new_packets().map_err(|error| diagnosis::explain(&error, self.stores))?;
             let (from, count) = (plain.len(), state.plaintext_bytes_to_read());
             if count > 0 {
                 plain.resize(from + count, 0);

@@ -13,7 +13,7 @@ use x509_parser::prelude::FromDer;
 use x509_parser::x509::X509Version;
 
 use super::chain::{Algorithms, Authorities};
-use super::faults;
+use super::diagnosis;
 use super::settings::ClientAuth;
 
 #[derive(Debug)]
@@ -78,7 +78,7 @@ impl Trust {
             return Ok(());
         }
         let chain: Vec<_> = [own].into_iter().chain(others).collect();
-        self.authorities.judge(&chain, usage, self.algorithms.all, now).map_err(faults::of_chain)
+        self.authorities.judge(&chain, usage, self.algorithms.all, now).map_err(diagnosis::of_chain)
     }
 }
 

@@ -12,16 +12,16 @@
 //!
 //! Does not know: how executors are woken, or where certificates come from. The driver hands both in.
 
-mod authority;
+mod authorization;
 mod backup;
 mod commands;
-mod edge;
+mod failure;
 mod handover;
 mod jackson;
+mod listener;
 mod machines;
 pub(crate) mod origin;
 mod probes;
-mod reply;
 mod routes;
 mod scrape;
 mod slow;
@@ -30,13 +30,13 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-pub use authority::Authorised;
+pub use authorization::Authorised;
 use axum::Router;
 pub use commands::{COMMANDS, Command};
-pub use edge::{Caller, HttpListener, Keys, Purpose, oldest_of_the_greediest};
+pub use failure::Failure;
+pub use listener::{Caller, HttpListener, Keys, Purpose, oldest_of_the_greediest};
 pub use machines::{CallSender, MachineCall, Machines, Unanswered};
 pub use probes::readiness;
-pub use reply::Failure;
 use ringkeeper_config::Config;
 use ringkeeper_state::tree::auth::AuthRules;
 use ringkeeper_wire::base::limits;
@@ -101,7 +101,7 @@ pub fn start(
     for door in doors {
         let _inside = runtime.enter();
         let pages = if door.purpose == Purpose::Admin { pages(&control) } else { Router::new() };
-        edge::open(door, pages, &control)?;
+        listener::open(door, pages, &control)?;
     }
     std::thread::Builder::new()
         .name("control".to_owned())

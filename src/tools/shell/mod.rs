@@ -28,13 +28,12 @@ mod context;
 mod copy;
 mod edit;
 mod failure;
-mod habits;
-mod insight;
 mod installation;
 mod lock;
 mod output;
 mod paths;
 mod prompt;
+mod server_info;
 mod show;
 mod signals;
 mod text;
@@ -46,6 +45,7 @@ mod who;
 mod write;
 mod zkcleanup;
 mod zkcli;
+mod zkcli_hints;
 mod zkserver;
 
 use std::io::{self, IsTerminal};
@@ -56,11 +56,11 @@ use args::Command;
 pub use args::ShellArgs;
 use context::Shell;
 use failure::Outcome;
-#[doc(hidden)]
-pub use habits::advised;
 use installation::Installation;
 #[doc(hidden)]
 pub use signals::telling_what_is_left;
+#[doc(hidden)]
+pub use zkcli_hints::advised;
 
 /// Runs one command; without one, those that the user types or that come on standard input.
 pub fn run(args: ShellArgs) -> ExitCode {

@@ -78,7 +78,7 @@ fn parse(text: &str) -> Outcome<Option<Line>> {
         return Err(Kind::Usage.because("pipes and redirections are your own shell's: ringkeeper shell COMMAND | ..."));
     }
     Line::try_parse_from(words).map(Some).or_else(|error| {
-        let error = super::habits::advised(error);
+        let error = super::zkcli_hints::advised(error);
         error.print()?;
         if error.use_stderr() { Err(Failure::Quiet(Kind::Usage as u8)) } else { Ok(None) }
     })

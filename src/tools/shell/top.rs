@@ -10,8 +10,8 @@ use rustix::termios::{self, LocalModes, OptionalActions, SpecialCodeIndex, Termi
 
 use super::context::Shell;
 use super::failure::{Failure, Kind, Outcome};
-use super::insight::{Found, HotPath, Insight, Peer};
 use super::output::{Cell, Format, Output, Style, note, screen};
+use super::server_info::{Found, HotPath, Insight, Peer};
 use super::signals::{self, Catch, GLANCE};
 use super::{text, who};
 

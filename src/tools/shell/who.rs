@@ -5,8 +5,8 @@ use ringkeeper_wire::base::{WallMs, path};
 
 use super::context::Shell;
 use super::failure::{At, NO, Outcome};
-use super::insight::{Insight, Peer};
 use super::output::{Cell, Format, Style, note};
+use super::server_info::{Insight, Peer};
 use super::walk::{Reach, Visit, Walk};
 
 /// A text that is empty if it is not known.

@@ -11,8 +11,8 @@ use ringkeeper_wire::base::{Acl, ErrorCode, OPEN_ACL, Stat, path};
 
 use super::context::Shell;
 use super::failure::{At, Kind, Outcome};
-use super::insight::Insight;
 use super::output::{Cell, Format};
+use super::server_info::Insight;
 use super::text::{self, plural};
 use super::walk::{Reach, Walk};
 use super::{acl, batch, paths};

@@ -6,7 +6,7 @@ use Action::{Both, Local, Remote};
 use ringkeeper_client::Client;
 use ringkeeper_server::VERSION;
 
-use super::faults::{Outcome, number_in_any_radix};
+use super::errors::{Outcome, number_in_any_radix};
 use super::print::{err, out};
 use super::syntax::{self, Call};
 use super::{ZkCli, members, quotas, znodes};

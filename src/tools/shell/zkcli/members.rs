@@ -5,7 +5,7 @@ use std::path::Path;
 use ringkeeper_client::{Client, Reconfig, field};
 use ringkeeper_wire::base::path;
 
-use super::faults::{About, Outcome};
+use super::errors::{About, Outcome};
 use super::print::out;
 use super::syntax::Call;
 use super::znodes::stat_if_asked;

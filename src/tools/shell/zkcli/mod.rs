@@ -9,7 +9,7 @@
 //! ```
 
 mod commands;
-mod faults;
+mod errors;
 mod members;
 mod print;
 mod quotas;
@@ -26,7 +26,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use commands::{Action, COMMANDS};
-use faults::{Fault, Outcome, number};
+use errors::{Fault, Outcome, number};
 use print::{err, out};
 use ringkeeper_client::{Client, Error, Options, State};
 use rustyline::error::ReadlineError;

@@ -6,7 +6,7 @@ use std::fmt;
 use ringkeeper_client::{ANY_VERSION, Client, NewNode};
 use ringkeeper_wire::base::path::{self, QUOTA};
 
-use super::faults::{About, Fault, Outcome, check_path};
+use super::errors::{About, Fault, Outcome, check_path};
 use super::print::{err, out};
 use super::syntax::Call;
 use super::znodes::visit;

@@ -3,7 +3,7 @@
 use ringkeeper_client::ANY_VERSION;
 
 use super::commands::Command;
-use super::faults::{Fault, Outcome, check_path, number};
+use super::errors::{Fault, Outcome, check_path, number};
 use super::print::err;
 
 /// Quotes count only at the beginning of a word, and there are no escapes. A quote without its partner is dropped, unless

@@ -8,7 +8,7 @@ use ringkeeper_client::{ANY_VERSION, Change, Client, Error, Lifetime, NewNode, W
 use ringkeeper_wire::base::{Acl, ErrorCode, Id, OPEN_ACL, Perms, Stat};
 
 use super::ZkCli;
-use super::faults::{About, Fault, Outcome, check_path, exception, friendly};
+use super::errors::{About, Fault, Outcome, check_path, exception, friendly};
 use super::print::{self, err, out};
 use super::syntax::Call;
 use crate::shell::acl;

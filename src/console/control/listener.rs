@@ -78,7 +78,7 @@ pub(super) fn open(door: HttpListener, pages: Router, control: &Control) -> io::
     let idle = control.idle_timeout();
     let mut router = routes::router(purpose, control);
     if listener.local_addr()?.ip().to_canonical().is_loopback() {
-        router = router.layer(axum::middleware::from_fn_with_state(control.clone(), super::authority::check_host));
+        router = router.layer(axum::middleware::from_fn_with_state(control.clone(), super::authorization::check_host));
     }
     let port =
         Port { router: router.merge(pages), purpose, speaks_plain, keys, idle, machines: control.machines.clone() };

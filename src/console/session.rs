@@ -8,7 +8,7 @@ use ringkeeper_wire::codec::opcode::OpCode;
 use ringkeeper_wire::codec::{Malformed, Reader, Writer, reply};
 use tokio::time::{sleep, timeout};
 
-use super::visitor::Visitor;
+use super::user::Visitor;
 use super::{forbidden, unusable};
 use crate::control::{Failure, Machines};
 

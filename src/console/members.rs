@@ -15,7 +15,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::json;
 
-use super::visitor::Visitor;
+use super::user::Visitor;
 use super::{Answer, Console, aside, unusable};
 use crate::control::Failure;
 
