@@ -84,7 +84,7 @@ fn main() -> ExitCode {
 }
 
 /// How long it may take to tell of a panic, with a backtrace.
-const PANIC_PATIENCE: Duration = Duration::from_secs(5);
+const PANIC_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A thread that panics ends the process, in every profile: the other threads must not go on without it.
 fn abort_at_panics() {
@@ -92,7 +92,7 @@ fn abort_at_panics() {
     std::panic::set_hook(Box::new(move |panic| {
         // The message does not go through the log's queue, so it may wait for a reader for ever.
         let _ = std::thread::Builder::new().spawn(|| {
-            std::thread::sleep(PANIC_PATIENCE);
+            std::thread::sleep(PANIC_TIMEOUT);
             std::process::abort();
         });
         if Log::finish("") {

@@ -1,4 +1,5 @@
-//! Who is calling: certificates and records ([`tls`]), and logins ([`sasl`]). Bytes go in and come out; there is no socket.
+//! Authentication and encryption: [`tls`] for certificates and records, [`sasl`] for logins. This crate is pure: it
+//! takes bytes and returns bytes, and has no socket, file or clock.
 
 #![forbid(unsafe_code, clippy::disallowed_methods, clippy::disallowed_types)]
 

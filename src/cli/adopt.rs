@@ -1,4 +1,5 @@
-//! `adopt`: judges an Apache installation and writes the plan that replaces it, as a shell script. It changes nothing itself.
+//! `adopt`: checks an Apache installation and writes the plan that replaces it, as a shell script. It changes nothing
+//! itself.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -156,7 +157,7 @@ fn order(config: &Config) -> Vec<String> {
     steps.iter().chain([&back]).map(|step| (*step).to_owned()).collect()
 }
 
-/// What `adopt.sh` needs to know.
+/// The variables that `adopt.sh` needs.
 fn variables(config: &Config, zoo_cfg: &Path, args: &AdoptArgs) -> String {
     let path = |path: &Path| absolute(path).display().to_string();
     let port = config.client.client_addr.or(config.client.secure.addr);

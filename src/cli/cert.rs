@@ -14,8 +14,11 @@ use super::args::CertArgs;
 /// The file with the secret behind session passwords.
 const SECRET: &str = "session-secret";
 
-/// A file to write: its name in the folder, its text, and whether other users may read it.
-type Made = (PathBuf, String, bool);
+/// A file to write: its name in the folder, its text, and its mode.
+type OutputFile = (PathBuf, String, u32);
+
+const PRIVATE: u32 = 0o600;
+const PUBLIC: u32 = 0o644;
 
 /// Makes the missing files. Returns the settings for servers and clients. Errors: the fault and its remedy.
 pub fn make(args: &CertArgs) -> Result<String, String> {
@@ -23,12 +26,12 @@ pub fn make(args: &CertArgs) -> Result<String, String> {
     let folder = std::path::absolute(&args.folder).unwrap_or_else(|_| args.folder.clone());
     let servers: Vec<Vec<String>> =
         args.hosts.iter().map(|names| names.split(',').map(|name| name.trim().to_owned()).collect()).collect();
-    let mut made: Vec<Made> = Vec::new();
-    let authority = authority(&folder, now, &mut made)?;
+    let mut new_files: Vec<OutputFile> = Vec::new();
+    let authority = authority(&folder, now, &mut new_files)?;
     // Members that are there already may have no secret, and all must have the same.
-    let (secret, is_founding) = (folder.join(SECRET), !made.is_empty());
+    let (secret, is_founding) = (folder.join(SECRET), !new_files.is_empty());
     if is_founding && !secret.exists() {
-        made.push((secret.clone(), super::new_secret() + "\n", false));
+        new_files.push((secret.clone(), super::new_secret() + "\n", PRIVATE));
     }
     let holders =
         servers.iter().map(|names| Holder::Server(names)).chain(args.client.iter().map(|name| Holder::Client(name)));
@@ -47,17 +50,17 @@ pub fn make(args: &CertArgs) -> Result<String, String> {
             .issue(holder, now, args.days)
             .map_err(|error| format!("no certificate can be made for {name}: {error}"))?;
         let path = folder.join(format!("{name}.pem"));
-        if made.iter().any(|(known, ..)| *known == path) {
+        if new_files.iter().any(|(known, ..)| *known == path) {
             return Err(format!("{name} is named twice, and each needs a file of its own: leave one out"));
         }
-        made.push((path, text, false));
+        new_files.push((path, text, PRIVATE));
     }
-    write_all(&folder, &made)?;
+    write_all(&folder, &new_files)?;
     Ok(lines(&folder, &servers, &args.client, secret.exists().then_some(&secret)))
 }
 
-/// The one in the folder, or a new one.
-fn authority(folder: &Path, now: i64, made: &mut Vec<Made>) -> Result<Authority, String> {
+/// The authority in the folder, or a new one.
+fn authority(folder: &Path, now: i64, new_files: &mut Vec<OutputFile>) -> Result<Authority, String> {
     let (certificate, key) = (folder.join("authority.pem"), folder.join("authority.key"));
     let read = |file: &Path| fs::read(file).map(|bytes| saved::text(&bytes));
     match (read(&certificate), read(&key)) {
@@ -65,8 +68,8 @@ fn authority(folder: &Path, now: i64, made: &mut Vec<Made>) -> Result<Authority,
             .map_err(|error| format!("{} and {} are no authority: {error}", certificate.display(), key.display())),
         (Err(error), Err(other)) if is_missing(&error) && is_missing(&other) => {
             let authority = Authority::new(now).map_err(|error| format!("no authority can be made: {error}"))?;
-            made.push((key, authority.key.clone(), false));
-            made.push((certificate, authority.certificate.clone(), true));
+            new_files.push((key, authority.key.clone(), PRIVATE));
+            new_files.push((certificate, authority.certificate.clone(), PUBLIC));
             Ok(authority)
         }
         (Err(error), _) => {
@@ -83,8 +86,8 @@ fn is_missing(error: &io::Error) -> bool {
 }
 
 /// Nothing that exists is touched.
-fn write_all(folder: &Path, made: &[Made]) -> Result<(), String> {
-    if let Some((path, ..)) = made.iter().find(|(path, ..)| path.exists()) {
+fn write_all(folder: &Path, new_files: &[OutputFile]) -> Result<(), String> {
+    if let Some((path, ..)) = new_files.iter().find(|(path, ..)| path.exists()) {
         return Err(format!(
             "{} is there already and stays as it is: move it away to have a new one made",
             path.display()
@@ -92,9 +95,8 @@ fn write_all(folder: &Path, made: &[Made]) -> Result<(), String> {
     }
     let about = |path: &Path, error: io::Error| format!("{} cannot be written: {error}", path.display());
     DirBuilder::new().recursive(true).mode(0o700).create(folder).map_err(|error| about(folder, error))?;
-    for (path, text, is_public) in made {
-        let mode = if *is_public { 0o644 } else { 0o600 };
-        let file = OpenOptions::new().write(true).create_new(true).mode(mode).open(path);
+    for (path, text, mode) in new_files {
+        let file = OpenOptions::new().write(true).create_new(true).mode(*mode).open(path);
         file.and_then(|mut file| file.write_all(text.as_bytes())).map_err(|error| about(path, error))?;
     }
     Ok(())

@@ -21,7 +21,7 @@ pub fn affinity_mask() -> std::io::Result<Vec<usize>> {
     Ok((0..rustix::thread::CpuSet::MAX_CPU).filter(|cpu| set.is_set(*cpu)).collect())
 }
 
-/// What a start would meet, beyond the texts of the configuration.
+/// The findings about this machine that a start would meet, beyond the texts of the configuration.
 #[derive(Default)]
 pub struct Findings {
     pub facts: Vec<String>,
@@ -31,7 +31,7 @@ pub struct Findings {
 }
 
 impl Findings {
-    /// Of all but the directories.
+    /// Checks everything but the directories.
     pub fn of(config: &Config, mask: &[usize]) -> Findings {
         let mut found = Findings::default();
         match placement(mask, &config.cores) {
@@ -39,7 +39,7 @@ impl Findings {
             Err(error) => found.errors.push(error.to_string()),
         }
         match IoBackend::probe(config.cores.engine) {
-            Ok(ways) => found.facts.extend([ways.to_string()].into_iter().chain(ways.advice())),
+            Ok(backend) => found.facts.extend([backend.to_string()].into_iter().chain(backend.advice())),
             Err(error) => found.errors.push(error.to_string()),
         }
         found.keys(config);

@@ -56,7 +56,7 @@ pub fn run(args: &SuperUserArgs) -> Result<(), String> {
     Ok(())
 }
 
-/// What `zoo_cfg` lacks.
+/// The line that `zoo_cfg` lacks; empty if it has it.
 fn addition(zoo_cfg: &Path, digest: impl Fn(DigestAlg) -> String) -> Result<String, String> {
     let bytes = fs::read(zoo_cfg).map_err(about(zoo_cfg))?;
     // Its other settings may be wrong yet, or be meant for another host.

@@ -11,7 +11,7 @@ use super::{Client, Error, Options, Pending};
 pub enum Lifetime {
     Persistent,
     Ephemeral,
-    /// It cannot be sequential.
+    /// A container cannot be sequential.
     Container,
     /// In milliseconds.
     Ttl(i64),

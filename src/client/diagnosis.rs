@@ -9,9 +9,9 @@ use super::dial::{self, CLOSES, NO_CLIENT_PORT};
 use super::roll::{Answer, at_once};
 use super::{Error, Options, ask};
 
-const PATIENCE: Duration = Duration::from_secs(1);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// What a port speaks.
+/// The protocol that a port speaks.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Protocol {
     Tls,
@@ -24,7 +24,7 @@ impl Protocol {
     pub fn at(options: &Options, server: &PeerAddress) -> Protocol {
         let mut start = [0; 2];
         let plain = Options { tls: None, ..options.clone() };
-        let Ok(mut stream) = dial::open(&plain, server, 0, PATIENCE) else { return Protocol::Unknown };
+        let Ok(mut stream) = dial::open(&plain, server, 0, PROBE_TIMEOUT) else { return Protocol::Unknown };
         let _ = stream.write_all(b"\x16\x03\x01\0\x04\x01\0\0\0").and_then(|()| stream.read_exact(&mut start));
         match &start {
             [0x15, 3] => Protocol::Tls,
@@ -35,7 +35,7 @@ impl Protocol {
 }
 
 /// The same error, with the cause behind each server that has hung up.
-pub fn explained(error: Error, options: &Options) -> Error {
+pub fn with_causes(error: Error, options: &Options) -> Error {
     let Error::Unreachable(why) = error else { return error };
     let symptom = |server: &PeerAddress| {
         let symptoms = [format!("{server} gives no session: {CLOSES}"), format!("{server} {NO_CLIENT_PORT}")];
@@ -48,9 +48,9 @@ pub fn explained(error: Error, options: &Options) -> Error {
 }
 
 fn cause(options: &Options, server: &PeerAddress) -> Option<String> {
-    let told = ask(&Options { connect_timeout: PATIENCE, ..options.clone() }, server, "srvr");
-    let text = told.clone().unwrap_or_default();
-    let cause = match Answer::of(server, told) {
+    let response = ask(&Options { connect_timeout: PROBE_TIMEOUT, ..options.clone() }, server, "srvr");
+    let text = response.clone().unwrap_or_default();
+    let cause = match Answer::of(server, response) {
         Answer::NotServing => "it has no leader, so there is no quorum or it is still catching up",
         Answer::Silent(trouble) if super::field(&text, "Trouble").is_some() => return Some(trouble),
         Answer::Serving { .. } => "it serves others, but turns new sessions away; its log says why",

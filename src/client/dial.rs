@@ -12,19 +12,19 @@ use ringkeeper_wire::base::PeerAddress;
 use ringkeeper_wire::codec::opcode::OpCode;
 use ringkeeper_wire::codec::{Reader, Writer};
 
-use super::session::{Grant, XID_AUTH, auth_record, request_frame};
+use super::session::{ConnectResponse, XID_AUTH, auth_record, request_frame};
 use super::{Error, Login, Options, Stream};
 
 /// The longest answer that is taken. The names of several million children fit.
 pub const ANSWER_BYTES_MAX: usize = 256 << 20;
 /// The longest answer during a handshake or a login.
-const GREETING_BYTES_MAX: usize = 64 << 10;
+const HANDSHAKE_BYTES_MAX: usize = 64 << 10;
 /// The protocol version with which ClickHouse Keeper refuses a session. The rest of that answer looks like a grant.
 const KEEPER_REFUSES: i32 = 42;
 
-/// Connects to the first address of `server` that accepts. `patience` holds for each later read and write, too.
+/// Connects to the first address of `server` that accepts. `timeout` holds for each later read and write, too.
 /// One name may stand for all members, so each `round` begins with another address.
-pub fn open(options: &Options, server: &PeerAddress, round: usize, patience: Duration) -> Result<Stream, String> {
+pub fn open(options: &Options, server: &PeerAddress, round: usize, timeout: Duration) -> Result<Stream, String> {
     let failed = |error: io::Error| format!("cannot connect to {server}: {}", explain(&error));
     let mut connected = Err(io::Error::other("the name has no address"));
     let mut addresses: Vec<_> = (&*server.host, server.port).to_socket_addrs().map_err(failed)?.collect();
@@ -33,19 +33,19 @@ pub fn open(options: &Options, server: &PeerAddress, round: usize, patience: Dur
         addresses.sort();
     }
     for &address in addresses.iter().cycle().skip(round % addresses.len().max(1)).take(addresses.len()) {
-        connected = connected.or_else(|_| Ok((TcpStream::connect_timeout(&address, patience)?, address)));
+        connected = connected.or_else(|_| Ok((TcpStream::connect_timeout(&address, timeout)?, address)));
     }
     let (socket, address) = connected.map_err(failed)?;
     socket.set_nodelay(true).map_err(failed)?;
-    socket.set_read_timeout(Some(patience)).map_err(failed)?;
-    socket.set_write_timeout(Some(patience)).map_err(failed)?;
+    socket.set_read_timeout(Some(timeout)).map_err(failed)?;
+    socket.set_write_timeout(Some(timeout)).map_err(failed)?;
     let session = options.tls.as_ref().map(|client| tls::Session::connect(client, address.ip())).transpose()?;
     let mut stream = Stream::new(socket, session);
     stream.finish_handshake(address, &server.host)?;
     Ok(stream)
 }
 
-/// Asks on a connection of its own, and reads until the server closes it.
+/// Sends `question` on a new connection, and reads until the server closes it.
 pub fn exchange(options: &Options, server: &PeerAddress, question: &str) -> Result<String, Error> {
     let failed = |why: &dyn std::fmt::Display| Error::Unreachable(format!("{server} does not answer: {why}"));
     let deadline = Instant::now() + options.connect_timeout;
@@ -69,7 +69,7 @@ pub fn exchange(options: &Options, server: &PeerAddress, question: &str) -> Resu
 pub const NO_CLIENT_PORT: &str = "does not answer like a client port";
 pub const CLOSES: &str = "it closes the connection";
 
-/// What an error of a socket means here.
+/// A socket error in words for the user.
 fn explain(error: &io::Error) -> String {
     match error.kind() {
         ErrorKind::WouldBlock | ErrorKind::TimedOut => "it is silent".to_owned(),
@@ -80,18 +80,18 @@ fn explain(error: &io::Error) -> String {
 }
 
 /// A connection that does not carry requests yet.
-pub struct Greeting<'a> {
+pub struct Handshake<'a> {
     pub stream: Stream,
     pub server: &'a PeerAddress,
 }
 
-impl Greeting<'_> {
-    pub fn shake_hands(&mut self, request: &[u8]) -> Result<Grant, Error> {
+impl Handshake<'_> {
+    pub fn request_session(&mut self, request: &[u8]) -> Result<ConnectResponse, Error> {
         let reply = self.exchange(request)?;
         if reply.starts_with(&KEEPER_REFUSES.to_be_bytes()) {
             return Err(Error::Unreachable(format!("{} gives no session: it has no leader", self.server)));
         }
-        Ok(Grant::decode(&reply)?)
+        Ok(ConnectResponse::decode(&reply)?)
     }
 
     pub fn log_in(&mut self, login: &Login) -> Result<(), Error> {
@@ -146,7 +146,7 @@ impl Greeting<'_> {
         let mut length = [0; 4];
         self.stream.write_all(request).and_then(|()| self.stream.read_exact(&mut length)).map_err(failed)?;
         let length = u32::from_be_bytes(length) as usize;
-        if length > GREETING_BYTES_MAX {
+        if length > HANDSHAKE_BYTES_MAX {
             return Err(Error::Protocol(format!("{} {NO_CLIENT_PORT}", self.server)));
         }
         let mut reply = vec![0; length];

@@ -10,16 +10,16 @@ use ringkeeper_wire::base::{PeerAddress, Xid};
 use ringkeeper_wire::codec::frame;
 use ringkeeper_wire::codec::opcode::OpCode;
 
-use super::dial::{self, Greeting};
+use super::dial::{self, Handshake};
 use super::session::{Session, request_frame};
 use super::{Error, Event, Options, Stream};
 
-/// The pause after all servers were tried. It doubles from the first to the second.
-const PAUSES: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(1));
+/// The first and the longest pause after all servers were tried. The pause doubles each time.
+const BACKOFF: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(1));
 
 pub type Listener = Box<dyn FnMut(Event) + Send>;
 
-/// What the thread shares with the callers.
+/// The state that the thread shares with the callers.
 pub struct Shared {
     pub options: Options,
     session: Mutex<Session>,
@@ -56,9 +56,9 @@ pub struct Driver {
     poll: Poll,
     /// Counts the attempts to connect, and so picks the next server.
     attempts: usize,
-    pause: Duration,
+    backoff: Duration,
     /// Whether a server has ever accepted a connection. If so, it may only be electing.
-    has_hope: bool,
+    was_reachable: bool,
 }
 
 impl Driver {
@@ -67,7 +67,7 @@ impl Driver {
         let waker = Waker::new(poll.registry(), Token(0)).map_err(cannot_start)?;
         let shared =
             Shared { options: options.clone(), session: Mutex::default(), listener: Mutex::new(listener), waker };
-        Ok(Driver { shared: Arc::new(shared), poll, attempts: 0, pause: PAUSES.0, has_hope: false })
+        Ok(Driver { shared: Arc::new(shared), poll, attempts: 0, backoff: BACKOFF.0, was_reachable: false })
     }
 
     /// Makes the first connection, on the caller's thread.
@@ -75,7 +75,7 @@ impl Driver {
         let deadline = Instant::now() + self.shared.options.connect_timeout;
         loop {
             match self.try_all() {
-                Err(Error::Unreachable(_)) if self.has_hope && Instant::now() < deadline => self.rest(),
+                Err(Error::Unreachable(_)) if self.was_reachable && Instant::now() < deadline => self.back_off(),
                 result => return result,
             }
         }
@@ -92,26 +92,26 @@ impl Driver {
             match first.take().map_or_else(|| self.try_all(), Ok) {
                 Ok(link) => {
                     let began = Instant::now();
-                    if let Err(error) = self.carry(link) {
+                    if let Err(error) = self.serve(link) {
                         tracing::debug!("the client has lost its connection: {error}");
                         self.shared.update(|session| session.on_lost(Instant::now()));
                     }
-                    if began.elapsed() > PAUSES.1 {
-                        self.pause = PAUSES.0;
+                    if began.elapsed() > BACKOFF.1 {
+                        self.backoff = BACKOFF.0;
                     }
                 }
                 Err(why @ Error::Unreachable(_)) => {
-                    self.shared.session().give_up(Instant::now(), self.shared.options.connect_timeout, &why)
+                    self.shared.session().fail_overdue(Instant::now(), self.shared.options.connect_timeout, &why)
                 }
                 Err(why) => self.shared.update(|session| session.end(why)),
             }
-            self.rest();
+            self.back_off();
         }
     }
 
-    fn rest(&mut self) {
-        thread::sleep(self.pause);
-        self.pause = (self.pause * 2).min(PAUSES.1);
+    fn back_off(&mut self) {
+        thread::sleep(self.backoff);
+        self.backoff = (self.backoff * 2).min(BACKOFF.1);
     }
 
     /// Tries each server once.
@@ -134,45 +134,46 @@ impl Driver {
         self.attempts += 1;
         let stream =
             dial::open(options, server, round, share.max(Duration::from_secs(1))).map_err(Error::Unreachable)?;
-        let mut greeting = Greeting { stream, server };
-        let handshake = self.shared.session().handshake(options);
-        let grant = greeting.shake_hands(&handshake);
-        self.has_hope |= !matches!(grant, Err(Error::Protocol(_)));
+        let mut handshake = Handshake { stream, server };
+        let request = self.shared.session().handshake(options);
+        let grant = handshake.request_session(&request);
+        self.was_reachable |= !matches!(grant, Err(Error::Protocol(_)));
         let is_new = self.shared.session().status.server.is_none();
         self.shared.session().on_grant(server, grant?)?;
         if let Some(login) = &options.login
-            && let Err(error) = greeting.log_in(login)
+            && let Err(error) = handshake.log_in(login)
         {
             if is_new {
                 self.shared.session().forget_grant();
             }
             return Err(error);
         }
-        let mut link = Link { stream: greeting.stream, input: Vec::new(), output: Vec::new() };
+        let mut link = Link { stream: handshake.stream, input: Vec::new(), output: Vec::new() };
         self.shared.update(|session| session.on_connected(&mut link.output));
         Ok(link)
     }
 
     /// Serves one connection until the session ends. Errors: the connection has ended first.
-    fn carry(&mut self, mut link: Link) -> io::Result<()> {
+    fn serve(&mut self, mut link: Link) -> io::Result<()> {
         link.stream.register(self.poll.registry(), Token(1))?;
         link.stream.reregister(self.poll.registry(), Token(1), Interest::READABLE | Interest::WRITABLE)?;
         let timeout = self.shared.session().status.timeout;
-        let (mut heard, mut pinged, mut events) = (Instant::now(), Instant::now(), Events::with_capacity(2));
+        let (mut last_received, mut last_ping, mut events) = (Instant::now(), Instant::now(), Events::with_capacity(2));
         while !self.shared.session().is_ended() {
-            if pinged.elapsed() >= timeout / 4 {
+            if last_ping.elapsed() >= timeout / 4 {
                 request_frame(&mut link.output, Xid::PING.0, OpCode::Ping, &[]);
-                pinged = Instant::now();
+                last_ping = Instant::now();
             }
             self.shared.session().send(&mut link.output);
             link.write()?;
             if link.read(&self.shared)? {
-                heard = Instant::now();
+                last_received = Instant::now();
                 continue;
             }
             // The last third of the timeout is for finding another server.
-            let silence_left = (timeout * 2 / 3).checked_sub(heard.elapsed()).ok_or(ErrorKind::TimedOut)?;
-            match self.poll.poll(&mut events, Some(silence_left.min((timeout / 4).saturating_sub(pinged.elapsed())))) {
+            let silence_left = (timeout * 2 / 3).checked_sub(last_received.elapsed()).ok_or(ErrorKind::TimedOut)?;
+            match self.poll.poll(&mut events, Some(silence_left.min((timeout / 4).saturating_sub(last_ping.elapsed()))))
+            {
                 Err(error) if error.kind() != ErrorKind::Interrupted => return Err(error),
                 _ => {}
             }

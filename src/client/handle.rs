@@ -16,7 +16,7 @@ use super::{Error, Event, Options, State, Status, Watch, WatchType};
 /// Requests that [`pipelined`] has on their way. A server takes 1,000 from all its clients together.
 const WINDOW: usize = 128;
 /// How long the end of a session waits for the server.
-const CLOSE_PATIENCE: Duration = Duration::from_secs(5);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) type Decode<T> = fn(&mut Reader<'_>, &Options) -> Result<T, Malformed>;
 
@@ -29,7 +29,7 @@ impl Client {
     /// Waits for a session, at most `connect_timeout`. Fails at once if no server accepts a connection.
     pub fn connect(options: &Options) -> Result<Client, Error> {
         let mut driver = Driver::new(options, Box::new(drop))?;
-        let link = driver.connect().map_err(|error| super::diagnosis::explained(error, options))?;
+        let link = driver.connect().map_err(|error| super::diagnosis::with_causes(error, options))?;
         Ok(Client { shared: driver.spawn(Some(link))? })
     }
 
@@ -75,7 +75,7 @@ impl Drop for Client {
     fn drop(&mut self) {
         self.listen(drop);
         if self.status().state != State::Connecting {
-            self.submit(OpCode::CloseSession, None, |_| {}, |_, _| Ok(())).wait_for(CLOSE_PATIENCE);
+            self.submit(OpCode::CloseSession, None, |_| {}, |_, _| Ok(())).wait_for(CLOSE_TIMEOUT);
         }
         self.shared.session().end(Error::Expired);
         self.shared.wake();
@@ -104,8 +104,8 @@ impl<T> Pending<T> {
     }
 
     /// `None` if the answer has not come in time. The answer is given once.
-    pub fn wait_for(&self, patience: Duration) -> Option<Result<T, Error>> {
-        self.receiver.recv_timeout(patience).ok().map(|answer| self.read(answer))
+    pub fn wait_for(&self, timeout: Duration) -> Option<Result<T, Error>> {
+        self.receiver.recv_timeout(timeout).ok().map(|answer| self.read(answer))
     }
 
     fn read(&self, answer: Result<Vec<u8>, Error>) -> Result<T, Error> {
@@ -113,7 +113,7 @@ impl<T> Pending<T> {
     }
 }
 
-/// Runs ahead in an iterator that makes requests. So many are on their way while the caller waits for the first.
+/// Reads ahead in an iterator that makes requests, so that many are in flight while the caller waits for the first.
 pub fn pipelined<T>(requests: impl Iterator<Item = T>) -> impl Iterator<Item = T> {
     let (mut requests, mut window) = (requests.fuse(), VecDeque::new());
     std::iter::from_fn(move || {

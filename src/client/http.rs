@@ -10,8 +10,8 @@ use super::{Error, Login, Options, dial, parse_address};
 
 pub const ADMIN_PORT: u16 = 8080;
 
-/// Asks `[http[s]://]HOST[:PORT]`, within `connect_timeout`. Without a scheme it speaks TLS if `options` and the port do. The caller is
-/// the digest user of `options`; or else its certificate, or its address.
+/// Asks `[http[s]://]HOST[:PORT]`, within `connect_timeout`. Without a scheme it speaks TLS if `options` and the port
+/// do. The caller is the digest user of `options`; or else its certificate, or its address.
 ///
 /// Errors: [`Error::Login`] for 401 and 403, [`Error::Protocol`] with the server's words for other refusals.
 pub fn request(options: &Options, server: &str, method: &str, target: &str) -> Result<Value, Error> {
@@ -40,7 +40,7 @@ pub fn request_as(
     let is_guess = tls.is_some() && !server.contains("://");
     match exchange(login, &Options { tls, ..options.clone() }, &address, method, target) {
         Err(Error::Unreachable(_)) if is_guess && Protocol::at(options, &address) == Protocol::Http => {
-            // Whoever is on the way could fake a plain port, to see the password.
+            // An attacker on the network could fake a plain port to see the password.
             if login.is_some() && !is_on_this_host(&address) {
                 let why =
                     format!("{address} speaks plain HTTP; to send the password without TLS, write http://{address}");

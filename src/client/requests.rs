@@ -59,7 +59,7 @@ impl Client {
     }
 
     pub fn acl(&self, path: &str) -> Pending<(Vec<Acl>, Stat)> {
-        self.about(
+        self.submit_with_path(
             OpCode::GetAcl,
             path,
             |_| {},
@@ -72,16 +72,16 @@ impl Client {
             w.acl(acl);
             w.i32(version);
         };
-        self.about(OpCode::SetAcl, path, rest, |r, _| r.stat())
+        self.submit_with_path(OpCode::SetAcl, path, rest, |r, _| r.stat())
     }
 
     /// The server catches up with its leader before it answers this and later requests.
     pub fn sync(&self, path: &str) -> Pending<()> {
-        self.about(OpCode::Sync, path, |_| {}, |_, _| Ok(()))
+        self.submit_with_path(OpCode::Sync, path, |_| {}, |_, _| Ok(()))
     }
 
     pub fn descendant_count(&self, path: &str) -> Pending<i32> {
-        self.about(OpCode::GetAllChildrenNumber, path, |_| {}, |r, _| r.i32())
+        self.submit_with_path(OpCode::GetAllChildrenNumber, path, |_| {}, |r, _| r.i32())
     }
 
     /// This session's ephemeral znodes. The prefix and the paths ignore the chroot, as in Java's client.
@@ -102,7 +102,7 @@ impl Client {
 
     pub fn remove_watches(&self, path: &str, which: WatchType) -> Pending<()> {
         self.forget_watches(path, which);
-        self.about(OpCode::RemoveWatches, path, |w| w.i32(which as i32), |_, _| Ok(()))
+        self.submit_with_path(OpCode::RemoveWatches, path, |w| w.i32(which as i32), |_, _| Ok(()))
     }
 
     /// Adds an identity, for later connections too. A refusal ends the session.
@@ -136,7 +136,13 @@ impl Client {
     }
 
     /// A request whose record begins with a path.
-    fn about<T>(&self, op: OpCode, path: &str, rest: impl FnOnce(&mut Writer<'_>), decode: Decode<T>) -> Pending<T> {
+    fn submit_with_path<T>(
+        &self,
+        op: OpCode,
+        path: &str,
+        rest: impl FnOnce(&mut Writer<'_>),
+        decode: Decode<T>,
+    ) -> Pending<T> {
         let encode = |w: &mut Writer<'_>| {
             w.text(&self.options().server_path(path));
             rest(w);

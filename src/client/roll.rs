@@ -12,12 +12,12 @@ use super::{Error, field, parse_address};
 /// A learner is in step if it has, within this time, all that its leader had.
 const LAG_MAX: Duration = Duration::from_secs(1);
 
-/// What a server says of itself.
+/// A server's state, by its answer to `srvr`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Answer {
-    /// Nothing to count on, for this reason.
+    /// The server gave no usable answer, for this reason.
     Silent(String),
-    /// It runs, and looks for a leader or catches up.
+    /// The server runs, and looks for a leader or catches up.
     NotServing,
     Serving {
         mode: String,
@@ -26,9 +26,9 @@ pub enum Answer {
 }
 
 impl Answer {
-    /// From what the server at `address` has told for `srvr`.
-    pub fn of(address: &PeerAddress, told: Result<String, Error>) -> Answer {
-        let text = match told {
+    /// Parses the answer of the server at `address` to `srvr`.
+    pub fn of(address: &PeerAddress, response: Result<String, Error>) -> Answer {
+        let text = match response {
             Ok(text) => text,
             Err(error) => return Answer::Silent(error.to_string()),
         };
@@ -54,7 +54,7 @@ pub struct Roll {
 }
 
 impl Roll {
-    /// Asks everybody, and those that are behind again for a while.
+    /// Asks all servers, and repeats the question to lagging learners for up to `LAG_MAX`.
     pub fn call(view: View, everybody: &[ServerId], srvr: impl Fn(ServerId) -> Answer + Sync) -> Roll {
         let mut roll = Roll { answers: at_once(everybody, |id| (*id, srvr(*id))), view };
         let since = Instant::now();
@@ -138,7 +138,7 @@ pub fn at_once<T: Sync, A: Send, All: FromIterator<A>>(items: &[T], ask: impl Fn
     std::thread::scope(|scope| {
         let start = |item| std::thread::Builder::new().spawn_scoped(scope, move || ask(item)).map_err(|_| item);
         let threads: Vec<_> = items.iter().map(start).collect();
-        // What gets no thread is asked by this one.
+        // An item that gets no thread is handled on this one.
         threads
             .into_iter()
             .map(|it| it.map_or_else(ask, |thread| thread.join().expect("asking does not panic")))

@@ -1,5 +1,5 @@
 //! The state of a session across its connections: which requests wait, which are on their way, what is watched.
-//! It has no socket and no clock.
+//! This file has no socket and no clock.
 
 use std::collections::VecDeque;
 use std::sync::mpsc::Sender;
@@ -23,7 +23,7 @@ pub enum State {
     Connected,
     /// Connected to a server that has no quorum.
     ReadOnly,
-    /// For good. Every request gets this error.
+    /// The session is over. Every request gets this error.
     Ended(Error),
 }
 
@@ -49,18 +49,18 @@ pub enum Event {
 }
 
 /// A server's answer to the handshake.
-pub struct Grant {
+pub struct ConnectResponse {
     timeout_ms: i32,
     session: SessionId,
     password: Vec<u8>,
     is_read_only: bool,
 }
 
-impl Grant {
-    pub fn decode(payload: &[u8]) -> Result<Grant, Malformed> {
+impl ConnectResponse {
+    pub fn decode(payload: &[u8]) -> Result<ConnectResponse, Malformed> {
         let mut r = Reader::new(payload);
         r.i32()?;
-        Ok(Grant {
+        Ok(ConnectResponse {
             timeout_ms: r.i32()?,
             session: SessionId(r.i64()?),
             password: r.buffer()?.unwrap_or_default().to_vec(),
@@ -91,12 +91,12 @@ impl Request {
 pub struct Session {
     pub status: Status,
     pub watches: Watches,
-    /// What the listener has not been told yet.
+    /// The events that the listener has not received yet.
     pub events: Vec<Event>,
     /// The id and the password with which the session moves on. A read-only server's session cannot move.
-    ticket: Option<(SessionId, Vec<u8>)>,
+    credentials: Option<(SessionId, Vec<u8>)>,
     is_read_only: bool,
-    seen: Zxid,
+    last_zxid: Zxid,
     xid: i32,
     /// The records of the auth requests that have succeeded.
     auths: Vec<Vec<u8>>,
@@ -119,11 +119,11 @@ impl Session {
 
     /// The first frame of a connection.
     pub fn handshake(&self, options: &Options) -> Vec<u8> {
-        let (session, password) = self.ticket.clone().unwrap_or((SessionId::NONE, vec![0; 16]));
+        let (session, password) = self.credentials.clone().unwrap_or((SessionId::NONE, vec![0; 16]));
         let mut frame = Vec::new();
         framed(&mut frame, |w| {
             w.i32(0);
-            w.i64(self.seen.0);
+            w.i64(self.last_zxid.0);
             w.i32(i32::try_from(options.session_timeout.as_millis()).unwrap_or(i32::MAX));
             w.i64(session.0);
             w.buffer(Some(&password));
@@ -132,9 +132,9 @@ impl Session {
         frame
     }
 
-    pub fn on_grant(&mut self, server: &PeerAddress, grant: Grant) -> Result<(), Error> {
+    pub fn on_grant(&mut self, server: &PeerAddress, grant: ConnectResponse) -> Result<(), Error> {
         // ClickHouse Keeper moves no session: it grants a new one instead.
-        let is_other = self.ticket.as_ref().is_some_and(|(session, _)| *session != grant.session);
+        let is_other = self.credentials.as_ref().is_some_and(|(session, _)| *session != grant.session);
         if grant.timeout_ms <= 0 || is_other {
             return Err(Error::Expired);
         }
@@ -143,20 +143,21 @@ impl Session {
         self.status.timeout = Duration::from_millis(grant.timeout_ms as u64);
         self.is_read_only = grant.is_read_only;
         if !grant.is_read_only {
-            self.ticket = Some((grant.session, grant.password));
+            self.credentials = Some((grant.session, grant.password));
         }
         Ok(())
     }
 
-    /// The first login has failed. The next attempt asks for a new session, or else it might hear only of an expiry.
+    /// The first login has failed. The next attempt asks for a new session, or else it might only be told of an expiry.
     pub fn forget_grant(&mut self) {
-        (self.ticket, self.status.server) = (None, None);
+        (self.credentials, self.status.server) = (None, None);
     }
 
     /// The connection is ready. Identities and watches go before all requests.
     pub fn on_connected(&mut self, out: &mut Vec<u8>) {
         let auths = self.auths.iter().map(|record| (XID_AUTH, OpCode::Auth, record.clone()));
-        let watches = self.watches.requests(self.seen).into_iter().map(|(op, record)| (XID_SET_WATCHES, op, record));
+        let watches =
+            self.watches.requests(self.last_zxid).into_iter().map(|(op, record)| (XID_SET_WATCHES, op, record));
         for (xid, op, record) in auths.chain(watches) {
             request_frame(out, xid, op, &record);
             self.sent.push_back((xid, None));
@@ -190,7 +191,7 @@ impl Session {
             self.end(error.clone());
         }
         let Some(mut request) = request else { return Ok(()) };
-        self.seen = self.seen.max(zxid);
+        self.last_zxid = self.last_zxid.max(zxid);
         match (request.op, request.watch.take(), &result) {
             (OpCode::Auth, _, Ok(_)) => self.auths.push(request.record.clone()),
             (OpCode::Exists, Some((path, _)), Err(Error::Refused(ErrorCode::NoNode))) => {
@@ -227,9 +228,9 @@ impl Session {
         }
     }
 
-    /// No server serves. The requests fail that have waited for `patience`.
-    pub fn give_up(&mut self, now: Instant, patience: Duration, why: &Error) {
-        while let Some(request) = self.waiting.pop_front_if(|request| request.since + patience <= now) {
+    /// Called while no server is available: fails the requests that have waited for `timeout`.
+    pub fn fail_overdue(&mut self, now: Instant, timeout: Duration, why: &Error) {
+        while let Some(request) = self.waiting.pop_front_if(|request| request.since + timeout <= now) {
             request.finish(Err(why.clone()));
         }
     }
@@ -302,7 +303,12 @@ mod tests {
     #[test]
     fn another_session_in_place_of_ours_is_an_expiry() {
         let (mut session, server) = (Session::default(), PeerAddress { host: "a".to_owned(), port: 1 });
-        let grant = |id| Grant { timeout_ms: 4000, session: SessionId(id), password: Vec::new(), is_read_only: false };
+        let grant = |id| ConnectResponse {
+            timeout_ms: 4000,
+            session: SessionId(id),
+            password: Vec::new(),
+            is_read_only: false,
+        };
         assert_eq!([7, 7, 8].map(|id| session.on_grant(&server, grant(id))), [Ok(()), Ok(()), Err(Error::Expired)]);
     }
 }

@@ -23,11 +23,11 @@ thread_local! {
 /// would block must be repeated with the same bytes at its beginning.
 pub struct Stream {
     socket: TcpStream,
-    tls: Option<Box<Records>>,
+    tls: Option<Box<TlsLayer>>,
 }
 
 /// The TLS layer of a stream.
-struct Records {
+struct TlsLayer {
     session: Session,
     blocks: bool,
     /// Decrypted bytes, and how many of them the reader has taken.
@@ -42,7 +42,7 @@ impl Stream {
     /// With TLS the first write begins the handshake. Its bytes wait until [`Stream::finish_handshake`].
     pub fn new(socket: TcpStream, session: Option<Session>) -> Stream {
         let records =
-            |session| Records { session, blocks: true, plain: Vec::new(), taken: 0, unsent: Vec::new(), carried: 0 };
+            |session| TlsLayer { session, blocks: true, plain: Vec::new(), taken: 0, unsent: Vec::new(), carried: 0 };
         Stream { socket, tls: session.map(records).map(Box::new) }
     }
 
@@ -94,7 +94,7 @@ impl Write for Stream {
     }
 }
 
-impl Records {
+impl TlsLayer {
     fn finish_handshake(&mut self, socket: &TcpStream, server: SocketAddr, host: &str) -> io::Result<()> {
         while !self.session.is_open() {
             self.send(socket)?;

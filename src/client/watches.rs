@@ -41,7 +41,7 @@ impl Watches {
         self.0.insert((path, watch));
     }
 
-    /// Returns those that were there.
+    /// Returns the watches that were removed.
     pub fn remove(&mut self, path: &str, which: WatchType) -> Vec<Watch> {
         let kinds: &[Watch] = match which {
             WatchType::Children => &[Watch::Child],
@@ -63,8 +63,8 @@ impl Watches {
         }
     }
 
-    /// The requests that set all watches again. The server fires those whose znodes have changed after `seen`.
-    pub fn requests(&self, seen: Zxid) -> Vec<(OpCode, Vec<u8>)> {
+    /// The requests that set all watches again. The server fires those whose znodes have changed after `last_zxid`.
+    pub fn requests(&self, last_zxid: Zxid) -> Vec<(OpCode, Vec<u8>)> {
         let (mut requests, mut rest) = (Vec::new(), self.0.iter().peekable());
         while rest.peek().is_some() {
             let (mut lists, mut bytes) = (ALL.map(|_| Vec::new()), 0);
@@ -77,7 +77,7 @@ impl Watches {
                 if is_old { (OpCode::SetWatches, &lists[..3]) } else { (OpCode::SetWatches2, &lists[..]) };
             let mut record = Vec::new();
             let mut w = Writer(&mut record);
-            w.i64(seen.0);
+            w.i64(last_zxid.0);
             for list in lists {
                 w.i32(list.len() as i32);
                 list.iter().for_each(|path| w.text(path));

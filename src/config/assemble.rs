@@ -1,8 +1,8 @@
-//! From texts to a [`Config`]: hands each setting to its row, then settles what depends on several. Pure: files, names and
-//! variables come through [`Outside`].
+//! From texts to a [`Config`]: hands each setting to its row, then resolves what depends on several. Pure: files, names
+//! and variables come through [`Outside`].
 //!
-//! Precedence, highest first: flags of the command line; zoo.cfg; `-Dzookeeper.key` in JVMFLAGS, then SERVER_JVMFLAGS; the
-//! bare `-Dkey` where a key allows it; built-in defaults.
+//! Precedence, highest first: flags of the command line; zoo.cfg; `-Dzookeeper.key` in JVMFLAGS, then SERVER_JVMFLAGS;
+//! the bare `-Dkey` where a key allows it; built-in defaults.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -16,7 +16,7 @@ use super::gather::{Gathered, effective, gather};
 use super::keys::KEYS;
 use super::{Config, http, login, membership, parsers, ports, secure};
 
-/// The world as far as a configuration may look at it.
+/// The files, host names and environment variables that a configuration may read.
 pub trait Outside {
     /// The bytes of a file.
     fn read(&self, path: &Path) -> io::Result<Vec<u8>>;
@@ -31,7 +31,7 @@ pub trait Outside {
     }
 }
 
-/// An outside with no files, no names and no variables in it.
+/// An [`Outside`] without files, host names or variables.
 pub struct Nowhere;
 
 impl Outside for Nowhere {
@@ -57,7 +57,8 @@ pub struct Request {
     pub overrides: Vec<Setting>,
 }
 
-/// Reads everything; refusals are left in [`Config::refusals`]. Errors: the first one, in the order of the files' lines.
+/// Reads everything; refusals are left in [`Config::refusals`]. Errors: the first one, in the order of the files'
+/// lines.
 pub fn assemble(request: &Request, outside: &dyn Outside) -> Result<Config, ConfigError> {
     let (config, errors) = assemble_all(request, outside);
     errors.into_iter().next().map_or(Ok(config), Err)
@@ -79,7 +80,7 @@ pub fn assemble_all(request: &Request, outside: &dyn Outside) -> (Config, Vec<Co
     }
 }
 
-/// Hands each setting to its row. What is wrong with the settings of a feature that is off is only a warning.
+/// Applies each setting by its row. An error in a setting of a feature that is off is only a warning.
 fn take_all(draft: &mut Draft, gathered: &Gathered) -> Vec<ConfigError> {
     let mut faults = Vec::new();
     for row in KEYS {
@@ -124,25 +125,25 @@ fn unused_without(key: &str, draft: &Draft) -> Option<&'static str> {
     features.into_iter().find(|it| key.starts_with(it.0)).filter(|it| !it.1).map(|it| it.2)
 }
 
-/// Settles what depends on several keys. Returns the errors that do not follow from earlier ones.
+/// Resolves what depends on several keys. Returns the errors that do not follow from earlier ones.
 fn finish(draft: &mut Draft, outside: &dyn Outside) -> Vec<ConfigError> {
     if let Some(sync_enabled) = draft.sync_enabled_property {
         draft.config.quorum.sync_enabled = sync_enabled;
     }
     let mut errors = Vec::new();
-    errors.extend(settle_directories(draft).err());
-    errors.extend(settle_client(draft, outside).err());
-    errors.extend(secure::settle(draft, outside).err());
-    errors.extend(settle_limits(draft).err());
-    settle_throttle(draft);
-    errors.extend(login::settle(draft, outside).err());
-    errors.extend(parsers::settle_enforced_schemes(draft).err());
-    errors.extend(parsers::settle_session_secret(draft, outside).err());
-    settle_unsafe(draft);
-    errors.extend(membership::settle(draft, outside));
-    login::settle_hosts(draft);
-    errors.extend(http::settle(draft, outside).err());
-    errors.extend(ports::judge(draft).err());
+    errors.extend(resolve_directories(draft).err());
+    errors.extend(resolve_client_port(draft, outside).err());
+    errors.extend(secure::resolve(draft, outside).err());
+    errors.extend(resolve_limits(draft).err());
+    order_throttle_weights(draft);
+    errors.extend(login::resolve(draft, outside).err());
+    errors.extend(parsers::resolve_enforced_schemes(draft).err());
+    errors.extend(parsers::read_session_secret(draft, outside).err());
+    warn_of_unsafe(draft);
+    errors.extend(membership::resolve(draft, outside));
+    login::resolve_guard_hosts(draft);
+    errors.extend(http::resolve(draft, outside).err());
+    errors.extend(ports::check_conflicts(draft).err());
     let follows = |error: &ConfigError| draft.failed.iter().any(|key| error.to_string().contains(key));
     errors.retain(|error| !follows(error));
     errors
@@ -152,7 +153,7 @@ pub(super) fn whole_file(draft: &Draft) -> Option<Place> {
     draft.config.config_file.clone().map(Place::File)
 }
 
-fn settle_directories(draft: &mut Draft) -> Result<(), ConfigError> {
+fn resolve_directories(draft: &mut Draft) -> Result<(), ConfigError> {
     if draft.config.journal.data_dir.as_os_str().is_empty() {
         let place = whole_file(draft);
         return Err(ConfigError::new(
@@ -199,7 +200,7 @@ pub(super) fn listener(
     }
 }
 
-fn settle_client(draft: &mut Draft, outside: &dyn Outside) -> Result<(), ConfigError> {
+fn resolve_client_port(draft: &mut Draft, outside: &dyn Outside) -> Result<(), ConfigError> {
     if let Some((address, is_any)) =
         listener(&draft.client_port, &draft.client_port_address, "clientPort=2181", outside)?
     {
@@ -214,7 +215,7 @@ fn settle_client(draft: &mut Draft, outside: &dyn Outside) -> Result<(), ConfigE
     Ok(())
 }
 
-fn settle_limits(draft: &mut Draft) -> Result<(), ConfigError> {
+fn resolve_limits(draft: &mut Draft) -> Result<(), ConfigError> {
     let client = &mut draft.config.client;
     let tick_time_ms = i64::from(client.tick_time_ms);
     let bound = |set: i64, ticks: i64| if set == -1 { tick_time_ms.saturating_mul(ticks) } else { set };
@@ -235,8 +236,8 @@ fn settle_limits(draft: &mut Draft) -> Result<(), ConfigError> {
     Ok(())
 }
 
-/// ZK: BlueThrottle: weights fall into order.
-fn settle_throttle(draft: &mut Draft) {
+/// ZK: BlueThrottle - no weight is below that of a local session.
+fn order_throttle_weights(draft: &mut Draft) {
     let throttle = &mut draft.config.client.connection_throttle;
     throttle.global_session_weight = throttle.global_session_weight.max(throttle.local_session_weight);
     throttle.renew_session_weight = throttle.renew_session_weight.max(throttle.local_session_weight);
@@ -248,7 +249,7 @@ pub(super) fn place_of(draft: &Draft, key: &str) -> Place {
     setting.and_then(|setting| setting.place.clone()).unwrap_or(Place::BuiltIn)
 }
 
-fn settle_unsafe(draft: &mut Draft) {
+fn warn_of_unsafe(draft: &mut Draft) {
     if draft.config.auth.skip_acl {
         let place = place_of(draft, "skipACL");
         draft.warn(&place, "skipACL=yes: every client may read and change everything; remove it to have ACLs checked");

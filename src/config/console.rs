@@ -6,10 +6,8 @@ use ipnet::IpNet;
 use ringkeeper_wire::base::{PeerAddress, ServerId};
 
 use super::draft::{Draft, Setting};
-use super::error::ConfigError;
+use super::error::ConfigResult;
 use super::parsers::networks;
-
-type Judged = Result<(), ConfigError>;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum ConsoleMode {
@@ -27,7 +25,7 @@ pub struct ConsoleConfig {
     pub name: String,
     /// The ensemble's colour, as `#rrggbb`.
     pub colour: Option<String>,
-    /// Who is answered beside this host.
+    /// The networks that may use the console, besides this host.
     pub networks: Vec<IpNet>,
     /// The names that a browser may know this server by, beside `localhost` and the hosts of the members.
     pub hosts: Vec<String>,
@@ -35,7 +33,7 @@ pub struct ConsoleConfig {
     pub members: BTreeMap<ServerId, PeerAddress>,
 }
 
-pub(super) fn mode(draft: &mut Draft, setting: &Setting) -> Judged {
+pub(super) fn mode(draft: &mut Draft, setting: &Setting) -> ConfigResult {
     draft.config.console.mode = match setting.value.as_str() {
         "off" => ConsoleMode::Off,
         "read" => ConsoleMode::Read,
@@ -45,7 +43,7 @@ pub(super) fn mode(draft: &mut Draft, setting: &Setting) -> Judged {
     Ok(())
 }
 
-pub(super) fn colour(draft: &mut Draft, setting: &Setting) -> Judged {
+pub(super) fn colour(draft: &mut Draft, setting: &Setting) -> ConfigResult {
     let digits = setting.value.strip_prefix('#').unwrap_or_default();
     if digits.len() != 6 || !digits.bytes().all(|digit| digit.is_ascii_hexdigit()) {
         return Err(setting.wrong("is not a colour", "write # and six hexadecimal digits, for example #d9480f"));
@@ -54,7 +52,7 @@ pub(super) fn colour(draft: &mut Draft, setting: &Setting) -> Judged {
     Ok(())
 }
 
-pub(super) fn addresses(draft: &mut Draft, setting: &Setting) -> Judged {
+pub(super) fn addresses(draft: &mut Draft, setting: &Setting) -> ConfigResult {
     draft.config.console.networks = networks(&setting.value).ok_or_else(|| {
         setting.wrong("does not say who may use the console", "write networks like 10.0.0.0/8,fd00::/8")
     })?;
@@ -65,7 +63,7 @@ pub(super) fn hosts(draft: &mut Draft, list: &str) {
     draft.config.console.hosts = list.split([',', ' ']).filter(|host| !host.is_empty()).map(str::to_owned).collect();
 }
 
-pub(super) fn members(draft: &mut Draft, setting: &Setting) -> Judged {
+pub(super) fn members(draft: &mut Draft, setting: &Setting) -> ConfigResult {
     let member = |text: &str| {
         let (id, address) = text.trim().split_once('=')?;
         let (host, port) = address.rsplit_once(':')?;

@@ -36,7 +36,7 @@ impl Setting {
 
 /// The choices that several keys of `ssl.*` or `ssl.quorum.*` make together.
 #[derive(Default)]
-pub struct TlsWishes {
+pub struct TlsOptions {
     /// `hostnameVerification`, without which `clientHostnameVerification` does nothing.
     pub names: Option<bool>,
     pub callers_names: Option<bool>,
@@ -44,15 +44,15 @@ pub struct TlsWishes {
     pub revocation: Vec<Setting>,
 }
 
-/// The configuration, and what can only be settled once every key is read.
+/// The configuration, and the values that can be resolved only when every key is read.
 pub struct Draft {
     pub config: Config,
     pub client_port: Option<(u16, Place)>,
     pub client_port_address: Option<Setting>,
     pub secure_client_port: Option<(u16, Place)>,
     pub secure_client_port_address: Option<Setting>,
-    pub clients_tls: TlsWishes,
-    pub members_tls: TlsWishes,
+    pub clients_tls: TlsOptions,
+    pub members_tls: TlsOptions,
     pub fips_mode: bool,
     /// -1 = from tickTime.
     pub min_session_timeout_ms: i64,
@@ -95,8 +95,8 @@ impl Draft {
             client_port_address: None,
             secure_client_port: None,
             secure_client_port_address: None,
-            clients_tls: TlsWishes::default(),
-            members_tls: TlsWishes::default(),
+            clients_tls: TlsOptions::default(),
+            members_tls: TlsOptions::default(),
             fips_mode: true,
             min_session_timeout_ms: -1,
             max_session_timeout_ms: -1,
@@ -125,7 +125,7 @@ impl Draft {
         self.config.warnings.push(ConfigNotice { level, place: Some(place.clone()), text: text.into() });
     }
 
-    /// Does with a setting what its row says.
+    /// Applies a setting as its row says.
     pub fn take(&mut self, key: &Key, setting: &Setting) -> Result<(), ConfigError> {
         match &key.class {
             Class::Honoured(reading) | Class::Ensemble(reading) => self.read(key, reading, setting),
@@ -202,13 +202,14 @@ impl Draft {
                 set(self, text == *word);
             }
             Reading::Text(set) => set(self, text),
-            // A template has left it so. What ZooKeeper's own parser reads has rules of its own.
+            // A template has probably left the value empty. Keys that ZooKeeper's own parser reads have their own rules
+            // for that.
             Reading::Judged(_)
                 if text.is_empty() && key.origin != Origin::Native && !MEANT_WHEN_EMPTY.contains(&key.name) =>
             {
                 self.notice(NoticeLevel::Info, &setting.place, format!("{} is empty, so it is not set", setting.key));
             }
-            Reading::Judged(judge) => return judge(self, setting),
+            Reading::Judged(parse) => return parse(self, setting),
         }
         Ok(())
     }

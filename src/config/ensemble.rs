@@ -1,6 +1,6 @@
 //! The members of an ensemble: `server.N`, `group.G`, `weight.N`, from zoo.cfg or the dynamic file (CF-80 to CF-99).
 //!
-//! Parsed and judged completely before anything is started.
+//! Parsed and validated completely before anything is started.
 //! ZK: QuorumPeer.QuorumServer, QuorumPeerConfig.parseDynamicConfig, QuorumHierarchical.
 
 use std::collections::BTreeMap;
@@ -27,7 +27,8 @@ impl Role {
     }
 }
 
-/// A host as written (name, IPv4, or IPv6 without its brackets) and a port; resolved when it is dialled or bound (RT-87).
+/// A host as written (name, IPv4, or IPv6 without its brackets) and a port; resolved when it is dialled or bound
+/// (RT-87).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HostPort {
     pub host: String,
@@ -63,7 +64,8 @@ impl Member {
     }
 }
 
-/// The words of a warning, if a member that listens at `own` alone cannot be reached by `others`. `resolve` finds a host's address.
+/// The words of a warning, if a member that listens at `own` alone cannot be reached by `others`. `resolve` finds a
+/// host's address.
 #[doc(hidden)]
 pub fn out_of_reach(own: &[&str], others: &[&str], resolve: impl Fn(&str) -> Option<IpAddr>) -> Option<String> {
     let at = own.iter().map(|host| resolve(host).filter(IpAddr::is_loopback)).collect::<Option<Vec<_>>>()?;
@@ -76,7 +78,7 @@ pub fn out_of_reach(own: &[&str], others: &[&str], resolve: impl Fn(&str) -> Opt
     ))
 }
 
-/// A list of members that makes sense.
+/// A validated list of members.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EnsembleConfig {
     /// From `<dataDir>/myid`.
@@ -166,7 +168,7 @@ impl MemberLines {
         let refuse = |problem: &str, remedy: &str| {
             Err(ConfigError::new(ConfigErrorKind::Contradiction, place.clone(), problem, remedy))
         };
-        self.judge_groups()?;
+        self.check_groups()?;
         match voters {
             0 if !standalone_enabled => refuse(
                 "standaloneEnabled=false but no participant is listed",
@@ -201,7 +203,7 @@ impl MemberLines {
         }
     }
 
-    fn judge_groups(&self) -> Result<(), ConfigError> {
+    fn check_groups(&self) -> Result<(), ConfigError> {
         if !self.hierarchical {
             return Ok(());
         }
@@ -410,8 +412,8 @@ mod tests {
             (observer, true, Err("observers without a participant")),
             ("", false, Err("no participant is listed")),
         ] {
-            let judged = lines(text).unwrap().is_ensemble(standalone_enabled, &mut Vec::new());
-            match (judged, expected) {
+            let result = lines(text).unwrap().is_ensemble(standalone_enabled, &mut Vec::new());
+            match (result, expected) {
                 (Ok(found), Ok(expected)) => assert_eq!(found, expected, "{text}"),
                 (Err(error), Err(part)) => assert!(error.to_string().contains(part), "{text}: {error}"),
                 (found, _) => panic!("{text} {standalone_enabled}: {found:?}"),

@@ -1,7 +1,7 @@
 //! Errors in a configuration, and notices that are only logged.
 //!
-//! An operator reads these texts when a server did not start. Each names the file and line, the fault, and what would be
-//! right.
+//! An operator reads these texts when a server did not start. Each names the file and line, the fault, and what would
+//! be right.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -63,6 +63,8 @@ pub enum ConfigErrorKind {
     /// The command line makes no sense.
     CommandLine,
 }
+
+pub(crate) type ConfigResult = Result<(), ConfigError>;
 
 /// A reason not to start.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -66,7 +66,7 @@ fn gather_known(draft: &mut Draft, gathered: &mut Gathered, rank: Rank, setting:
                 (None, Some(near)) => {
                     format!("{} is not a known key and has no effect; did you mean {near}?", setting.key)
                 }
-                // It may be the rest of a password.
+                // The key is not shown, because it may be the rest of a password.
                 (None, None) if setting.value.is_empty() || draft.follows_secret => {
                     "the line has no known key, and no effect; check its spelling or remove it".to_owned()
                 }
@@ -110,7 +110,7 @@ fn gather_file(
             let text = format!("{} is set again; line {earlier} has no effect", setting.key);
             draft.warn(&setting.place, text);
         }
-        // Behind a mark alone only the first line differs for Apache.
+        // With only a byte order mark, Apache misreads just the first line.
         if let Some(oddity) = oddity.take_if(|it| line == 1 || it.contains("UTF")) {
             draft.warn(
                 &setting.place,

@@ -7,10 +7,8 @@ use ringkeeper_auth::tls::{self, ClientAuth, Others};
 use super::assemble::{Outside, listener, place_of};
 use super::draft::{Draft, Setting};
 use super::ensemble::parse_port;
-use super::error::{ConfigError, Place};
+use super::error::{ConfigError, ConfigResult, Place};
 use super::parsers;
-
-type Judged = Result<(), ConfigError>;
 
 /// Settings of the AdminServer and of the Prometheus provider.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -86,17 +84,17 @@ pub struct HttpKeys {
     pub metrics_wants_certificate: Option<bool>,
 }
 
-pub(super) fn admin_port(draft: &mut Draft, setting: &Setting) -> Judged {
+pub(super) fn admin_port(draft: &mut Draft, setting: &Setting) -> ConfigResult {
     draft.http.admin_port = Some(parse_port(&setting.key, &setting.value, &setting.place)?);
     Ok(())
 }
 
-pub(super) fn admin_address(draft: &mut Draft, setting: &Setting) -> Judged {
+pub(super) fn admin_address(draft: &mut Draft, setting: &Setting) -> ConfigResult {
     draft.http.admin_address = Some(parsers::address(draft, setting));
     Ok(())
 }
 
-pub(super) fn command_url(draft: &mut Draft, setting: &Setting) -> Judged {
+pub(super) fn command_url(draft: &mut Draft, setting: &Setting) -> ConfigResult {
     if !setting.value.starts_with('/')
         || !setting.value.chars().all(|c| c.is_ascii_alphanumeric() || "/-_.~".contains(c))
     {
@@ -106,7 +104,7 @@ pub(super) fn command_url(draft: &mut Draft, setting: &Setting) -> Judged {
     Ok(())
 }
 
-pub(super) fn metrics_provider(draft: &mut Draft, setting: &Setting) -> Judged {
+pub(super) fn metrics_provider(draft: &mut Draft, setting: &Setting) -> ConfigResult {
     draft.http.prometheus = match setting.value.strip_prefix("org.apache.zookeeper.metrics.") {
         Some("impl.DefaultMetricsProvider" | "impl.NullMetricsProvider") => false,
         Some("prometheus.PrometheusMetricsProvider") => true,
@@ -119,13 +117,13 @@ pub(super) fn metrics_provider(draft: &mut Draft, setting: &Setting) -> Judged {
     Ok(())
 }
 
-pub(super) fn metrics_host(draft: &mut Draft, setting: &Setting) -> Judged {
+pub(super) fn metrics_host(draft: &mut Draft, setting: &Setting) -> ConfigResult {
     draft.http.metrics_host = Some(parsers::address(draft, setting));
     Ok(())
 }
 
 /// Makes the ports. It must be known by now whether the server is a member of an ensemble.
-pub(super) fn settle(draft: &mut Draft, outside: &dyn Outside) -> Judged {
+pub(super) fn resolve(draft: &mut Draft, outside: &dyn Outside) -> ConfigResult {
     if draft.http.admin_enabled != Some(false) {
         draft.config.http.admin = Some(admin(draft, outside)?);
     }

@@ -1,14 +1,15 @@
-//! `-D` definitions where Apache's scripts and the JVM look for them: in the environment, and in the scripts beside zoo.cfg.
+//! `-D` definitions where Apache's scripts and the JVM look for them: in the environment, and in the scripts beside
+//! zoo.cfg.
 //!
-//! ZK: zkEnv.sh, zkServer.sh. The command line becomes `$SERVER_JVMFLAGS $JVMFLAGS`, split at blanks without quoting, and of
-//! two definitions of one name the JVM takes the last.
+//! ZK: zkEnv.sh, zkServer.sh. The command line becomes `$SERVER_JVMFLAGS $JVMFLAGS`, split at blanks without quoting,
+//! and of two definitions of one name the JVM takes the last.
 
 use std::collections::BTreeMap;
 use std::path::Path;
 
 use super::error::{ConfigError, ConfigErrorKind, ConfigNotice, NoticeLevel, Place};
 use super::keys::{self, Class};
-use super::script::{self, Course, Doubt, Followed, Mark, plain, unknown};
+use super::script::{self, Doubt, Followed, Mark, Trace, plain, unknown};
 use super::{Outside, Setting};
 
 /// The variables with a server's flags. Later ones win.
@@ -39,7 +40,7 @@ fn follow(folder: Option<&Path>, outside: &dyn Outside) -> Followed {
 
 /// The variables that the scripts in `folder` assign, as far as that is known. One that they unset is empty.
 pub fn assigned(folder: &Path, outside: &dyn Outside) -> BTreeMap<String, String> {
-    let variables = follow(Some(folder), outside).courses.swap_remove(0).variables;
+    let variables = follow(Some(folder), outside).traces.swap_remove(0).variables;
     variables.into_iter().map(|(name, (value, _))| (name, plain(&value.unwrap_or_default()))).collect()
 }
 
@@ -57,22 +58,22 @@ pub struct Flags {
 
 /// `folder`: that of zoo.cfg.
 pub fn flags(folder: Option<&Path>, outside: &dyn Outside) -> Flags {
-    let Followed { courses, doubts, remarks } = follow(folder, outside);
+    let Followed { traces, doubts, remarks } = follow(folder, outside);
     let mut flags = Flags::default();
     remarks.iter().for_each(|remark| flags.notice(NoticeLevel::Warning, remark, remark.what.clone()));
-    let all: Vec<_> = courses.iter().map(|course| words(course, outside)).collect();
+    let all: Vec<_> = traces.iter().map(|trace| words(trace, outside)).collect();
     let settings = |words: &[(String, Place)]| -> BTreeMap<String, String> {
         let known = words.iter().map(|(word, _)| plain(word)).filter(|word| is_setting(word));
         known.filter_map(|word| definition(&word).map(|(name, value)| (name.to_owned(), value.to_owned()))).collect()
     };
-    for (at, (course, words)) in courses.iter().zip(&all).enumerate() {
+    for (at, (trace, words)) in traces.iter().zip(&all).enumerate() {
         let doubtful =
             words.iter().filter_map(|(word, _)| unknown(word).filter(|(at, _)| may_be_setting(&plain(&word[..*at]))));
         // Neighbours part at the last guess that they do not share.
         let differs = at > 0 && settings(&all[at - 1]) != settings(words);
         let fork =
-            || courses[at - 1].guesses.iter().zip(&course.guesses).find(|(one, other)| one != other).map(|it| it.1.0);
-        let causes = course.opaque.iter().copied().chain(doubtful.map(|it| it.1)).chain(differs.then(fork).flatten());
+            || traces[at - 1].guesses.iter().zip(&trace.guesses).find(|(one, other)| one != other).map(|it| it.1.0);
+        let causes = trace.opaque.iter().copied().chain(doubtful.map(|it| it.1)).chain(differs.then(fork).flatten());
         causes.for_each(|doubt| flags.refuse(&doubts[doubt]));
     }
     for (word, place) in &all[0] {
@@ -81,11 +82,11 @@ pub fn flags(folder: Option<&Path>, outside: &dyn Outside) -> Flags {
     flags
 }
 
-fn words(course: &Course, outside: &dyn Outside) -> Vec<(String, Place)> {
+fn words(trace: &Trace, outside: &dyn Outside) -> Vec<(String, Place)> {
     let mut words = Vec::new();
     for name in NAMES {
         let inherited = || (outside.variable(name).map(|text| plain(&text)), Place::Environment(name));
-        let (text, place) = course.variables.get(name).cloned().unwrap_or_else(inherited);
+        let (text, place) = trace.variables.get(name).cloned().unwrap_or_else(inherited);
         words.extend(text.unwrap_or_default().split_ascii_whitespace().map(|word| (word.to_owned(), place.clone())));
     }
     words

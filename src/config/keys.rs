@@ -1,8 +1,8 @@
-//! The one table of keys: what each is called, where it may be written, its default, what becomes of it.
+//! The one table of keys: the name of each, where it may be written, its default and its treatment.
 //!
-//! A key is *honoured*; or belongs to an *ensemble* (judged now, used by its members); or is *pointless* here (JVM, Jetty,
-//! Netty: accepted, said once); or *not yet* there but harmless to miss (warned about); or *refused*, because to start
-//! without the feature would break a promise of safety or security. A key that is not in this table is unknown.
+//! A key is *honoured*; or belongs to an *ensemble* (validated now, used by its members); or is *pointless* here (JVM,
+//! Jetty, Netty: accepted, said once); or *not yet* there but harmless to miss (warned about); or *refused*, because to
+//! start without the feature would break a promise of safety or security. A key that is not in this table is unknown.
 //! Facts: parity sections 10 and 13 of ZooKeeper's own documentation and source, ids in the comments.
 
 use ringkeeper_auth::tls::Secret;
@@ -49,10 +49,10 @@ pub enum Reading {
     Judged(fn(&mut Draft, &Setting) -> Result<(), ConfigError>),
 }
 
-/// What becomes of a key.
+/// The server's treatment of a key.
 pub enum Class {
     Honoured(Reading),
-    /// Judged now; takes effect in an ensemble.
+    /// Validated now; takes effect in an ensemble.
     Ensemble(Reading),
     /// Has no meaning in this server, for this reason.
     Pointless(Reading, &'static str),
@@ -70,7 +70,7 @@ pub struct Key {
     /// As one would write it; empty = unset.
     pub default: &'static str,
     pub class: Class,
-    /// What it does, and its unit.
+    /// The key's effect, and its unit.
     pub doc: &'static str,
 }
 
@@ -285,8 +285,8 @@ pub static KEYS: &[Key] = &[
     key("client.portUnification", Property, "false", Honoured(Flag(|d, v| d.config.client.secure.unified = v)), "clients may speak TLS at clientPort too"),
     key("client.certReload", Property, "false", Pointless(UNREAD, "certificates are always read again when their files change"), "reload client-side certificates"),
     key("quorum.auth.enableSasl", Native, "false", Ensemble(NativeBool(|d, v| d.login.members.is_on = v)), "members may prove to each other who they are, by the login file"),
-    key("quorum.auth.serverRequireSasl", Native, "false", Ensemble(NativeBool(|d, v| d.login.members.are_callers_judged = v)), "refuse members that call and do not prove who they are"),
-    key("quorum.auth.learnerRequireSasl", Native, "false", Ensemble(NativeBool(|d, v| d.login.members.is_account_used = v)), "prove to members that are called who this one is; to those alone that have SASL, too"),
+    key("quorum.auth.serverRequireSasl", Native, "false", Ensemble(NativeBool(|d, v| d.login.members.server_requires_sasl = v)), "refuse members that call and do not prove who they are"),
+    key("quorum.auth.learnerRequireSasl", Native, "false", Ensemble(NativeBool(|d, v| d.login.members.learner_requires_sasl = v)), "prove to members that are called who this one is; to those alone that have SASL, too"),
     key("quorum.auth.learner.saslLoginContext", Native, "QuorumLearner", Ensemble(Text(|d, v| d.login.members.account_section = v.to_owned())), "section of the login file with this member's name and password, or its keytab"),
     key("quorum.auth.server.saslLoginContext", Native, "QuorumServer", Ensemble(Text(|d, v| d.login.members.callers_section = v.to_owned())), "section of the login file with the users that members may call as"),
     key("quorum.auth.kerberos.servicePrincipal", Native, "zkquorum/localhost", Ensemble(Text(|d, v| d.login.members.service = v.to_owned())), "Kerberos principal of a member that is called; _HOST stands for its host"),
@@ -437,7 +437,7 @@ pub static KEYS: &[Key] = &[
     key("controllerPort", Property, "", Pointless(UNREAD, TESTING), "tests"),
     key("jmx.*", Property, "", Pointless(UNREAD, JMX), "JMX"),
 
-    // What Apache's scripts and clients define: CF-250 to CF-256, logging.
+    // Defined by Apache's scripts and clients: CF-250 to CF-256, logging.
     key("client.secure", Property, "", Pointless(UNREAD, CLIENT), "client TLS"),
     key("clientCnxnSocket", Property, "", Pointless(UNREAD, CLIENT), "client socket class"),
     key("request.timeout", Property, "", Pointless(UNREAD, CLIENT), "client request timeout"),

@@ -3,7 +3,7 @@
 //! ```text
 //! properties.rs   bytes -> key, value, line        jvm.rs       -D definitions;  script/  java.env
 //! keys.rs         the one table of keys            value.rs     numbers as Java reads them
-//! draft.rs        a setting meets its row          judged.rs, secure.rs, login.rs, http.rs   rows with rules of their own
+//! draft.rs        applies a setting by its row     parsers.rs, secure.rs, login.rs, http.rs   rows with rules of their own
 //! ensemble.rs     server.N, group, weight          gather.rs    which of several values counts
 //! assemble.rs, membership.rs, ports.rs   what depends on several keys
 //! model.rs, quorum.rs   the result                 placement.rs executors on CPUs
@@ -12,7 +12,7 @@
 //! live.rs         what a running server takes      memory.rs    defaults for the memory at hand
 //! ```
 //!
-//! This module does not know which code uses a setting, nor whether the machine can honour it.
+//! This crate does not know which code uses a setting, nor whether the machine can honour it.
 
 pub mod assemble;
 mod console;
@@ -67,7 +67,8 @@ use ringkeeper_auth::tls;
 pub struct Config {
     /// The file it came from; `None` without one.
     pub config_file: Option<PathBuf>,
-    /// That file's text, verbatim, secrets included ("initial configuration" of Apache's admin commands); empty without one.
+    /// That file's text, verbatim, secrets included ("initial configuration" of Apache's admin commands); empty without
+    /// one.
     pub config_text: String,
     /// `<dataDir>/myid`; a standalone server does not use it (CF-12).
     pub server_id: Option<i64>,
@@ -104,8 +105,8 @@ pub struct EffectiveSetting {
 }
 
 impl Config {
-    /// The server one gets without a config file: standalone on 127.0.0.1:2181, data in `./ringkeeper-data`. Looks at no
-    /// file and no variable, so it is the same everywhere; [`Request::without_file`] is its counterpart that does.
+    /// The server one gets without a config file: standalone on 127.0.0.1:2181, data in `./ringkeeper-data`. Looks at
+    /// no file and no variable, so it is the same everywhere; [`Request::without_file`] is its counterpart that does.
     pub fn default_for_dev() -> Config {
         assemble(&Request::without_file(), &Nowhere).expect("built-in settings are valid")
     }
@@ -129,7 +130,7 @@ impl Config {
             let is_stray = entries.iter().any(|it| it.line == at + 1 && keys::in_file(&it.key).is_none());
             match secret {
                 _ if is_continued => {}
-                // It may be a part of a password.
+                // A stray line may be a part of a password.
                 _ if is_stray && (was_secret || !line.contains('=')) => shown.push_str("(hidden)\n"),
                 Some(key) => shown.extend([key, "=(hidden)\n"]),
                 None => shown.push_str(line),

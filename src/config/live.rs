@@ -49,7 +49,7 @@ const BASES: [&str; 2] = ["tickTime", "readonlymode.enabled"];
 /// A running server has read its files again.
 #[derive(Debug)]
 pub struct Reloaded {
-    /// What counts from now on.
+    /// The configuration in effect from now on.
     pub config: Config,
     /// `key=value (was value)`.
     pub taken: Vec<String>,
@@ -64,7 +64,8 @@ fn is_live(key: &str) -> bool {
 impl Config {
     /// This configuration with the live settings of `new`.
     ///
-    /// Errors: one of them cannot be used. A start would fall back to its default, but a running server has a better value.
+    /// Errors: one of them cannot be used. A start would fall back to its default, but a running server has a better
+    /// value.
     pub fn reloaded(&self, new: &Config) -> Result<Reloaded, String> {
         let keys: BTreeSet<&str> = self.effective.iter().chain(&new.effective).map(|it| it.key.as_str()).collect();
         let (taken, mut waiting): (Vec<_>, Vec<_>) =

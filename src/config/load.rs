@@ -43,7 +43,7 @@ fn is_temporary(error: &io::Error) -> bool {
     ["Temporary failure", "Try again"].iter().any(|text| error.to_string().contains(text))
 }
 
-/// This machine at a start, when the name server may be starting, too.
+/// This machine during the server's start, when the name server may be starting, too.
 struct Starting;
 
 impl Outside for Starting {

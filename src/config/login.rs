@@ -1,4 +1,5 @@
-//! SASL, for clients and between members: the login file, and what depends on several keys. Facts: parity sections 6.3 and 10.5.
+//! SASL, for clients and between members: the login file, and what depends on several keys. Facts: parity sections 6.3
+//! and 10.5.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -10,13 +11,11 @@ use ringkeeper_wire::base::saved;
 
 use super::assemble::Outside;
 use super::draft::{Draft, Setting};
-use super::error::{ConfigError, ConfigErrorKind, Place};
-
-type Judged = Result<(), ConfigError>;
+use super::error::{ConfigError, ConfigErrorKind, ConfigResult, Place};
 
 const DEFAULT_SECTION: &str = "Server";
 
-/// What the keys say before the file is read.
+/// The values of the keys, before the login file is read.
 #[derive(Default)]
 pub struct LoginKeys {
     file: Option<Setting>,
@@ -34,8 +33,8 @@ pub struct LoginKeys {
 /// `quorum.auth.*`.
 pub struct MemberKeys {
     pub is_on: bool,
-    pub are_callers_judged: bool,
-    pub is_account_used: bool,
+    pub server_requires_sasl: bool,
+    pub learner_requires_sasl: bool,
     pub callers_section: String,
     pub account_section: String,
     pub service: String,
@@ -45,8 +44,8 @@ impl Default for MemberKeys {
     fn default() -> MemberKeys {
         MemberKeys {
             is_on: false,
-            are_callers_judged: false,
-            is_account_used: false,
+            server_requires_sasl: false,
+            learner_requires_sasl: false,
             callers_section: "QuorumServer".to_owned(),
             account_section: "QuorumLearner".to_owned(),
             service: "zkquorum/localhost".to_owned(),
@@ -54,7 +53,7 @@ impl Default for MemberKeys {
     }
 }
 
-/// Who may log in, and where that is written.
+/// The section of the login file that authenticates clients.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LoginSection {
     pub file: PathBuf,
@@ -77,12 +76,12 @@ impl LoginSection {
     }
 }
 
-pub(super) fn file(draft: &mut Draft, setting: &Setting) -> Judged {
+pub(super) fn file(draft: &mut Draft, setting: &Setting) -> ConfigResult {
     draft.login.file = Some(setting.clone()).filter(|setting| !setting.value.is_empty());
     Ok(())
 }
 
-pub(super) fn section(draft: &mut Draft, setting: &Setting) -> Judged {
+pub(super) fn section(draft: &mut Draft, setting: &Setting) -> ConfigResult {
     draft.login.section = Some(setting.clone());
     Ok(())
 }
@@ -91,13 +90,13 @@ pub(super) fn super_password(draft: &mut Draft, password: &str) {
     draft.login.super_password = Some(password.to_owned());
 }
 
-pub(super) fn name_rules(draft: &mut Draft, setting: &Setting) -> Judged {
+pub(super) fn name_rules(draft: &mut Draft, setting: &Setting) -> ConfigResult {
     draft.login.name_rules = Some(setting.clone()).filter(|setting| setting.value.trim() != "DEFAULT");
     Ok(())
 }
 
 /// `superUser`, or with a dot and anything behind it.
-pub(super) fn super_user(draft: &mut Draft, setting: &Setting) -> Judged {
+pub(super) fn super_user(draft: &mut Draft, setting: &Setting) -> ConfigResult {
     let rest = setting.key.strip_prefix("superUser").unwrap_or_default();
     if !rest.is_empty() && !rest.starts_with('.') {
         draft.warn(&setting.place, format!("{} has no effect; write superUser.{rest}", setting.key));
@@ -133,7 +132,7 @@ impl LoginFile {
         };
         let mut used = vec![keys.section.as_ref().map_or(DEFAULT_SECTION, |section| &section.value)];
         used.extend(keys.members.is_on.then_some(&*keys.members.callers_section));
-        used.extend(keys.members.is_account_used.then_some(&*keys.members.account_section));
+        used.extend(keys.members.learner_requires_sasl.then_some(&*keys.members.account_section));
         let property =
             |name: &str| keys.properties.get(name).cloned().or_else(|| jaas::of_java(name, |it| outside.variable(it)));
         let sections = jaas::parse_sections(&saved::text(&bytes), &used, &property);
@@ -148,22 +147,22 @@ impl LoginFile {
         ConfigError::new(ConfigErrorKind::Unsupported, Place::File(self.path.clone()), problem, remedy)
     }
 
-    /// What a section that must be there says.
+    /// Reads a section that must exist.
     fn of<T>(&self, section: &str, read: fn(&[Module]) -> Result<T, String>) -> Result<T, ConfigError> {
         let modules = self.sections.get(section).ok_or_else(|| self.wrong(section, "is missing".to_owned()))?;
         read(modules).map_err(|problem| self.wrong(section, problem))
     }
 }
 
-pub(super) fn settle(draft: &mut Draft, outside: &dyn Outside) -> Judged {
+pub(super) fn resolve(draft: &mut Draft, outside: &dyn Outside) -> ConfigResult {
     let keys = std::mem::take(&mut draft.login);
     let file = keys.file.as_ref().map(|file| LoginFile::read(file, &keys, outside)).transpose()?;
-    settle_clients(draft, &keys, file.as_ref())?;
-    settle_members(draft, &keys.members, file.as_ref())
+    resolve_clients(draft, &keys, file.as_ref())?;
+    resolve_members(draft, &keys.members, file.as_ref())
 }
 
 /// The section for clients may be missing: then the file is for others.
-fn settle_clients(draft: &mut Draft, keys: &LoginKeys, file: Option<&LoginFile>) -> Judged {
+fn resolve_clients(draft: &mut Draft, keys: &LoginKeys, file: Option<&LoginFile>) -> ConfigResult {
     let name = keys.section.as_ref().map_or(DEFAULT_SECTION, |section| &section.value);
     let Some(file) = file else {
         if let Some(section) = keys.section.as_ref().filter(|section| section.value != DEFAULT_SECTION) {
@@ -199,15 +198,15 @@ fn settle_clients(draft: &mut Draft, keys: &LoginKeys, file: Option<&LoginFile>)
     Ok(())
 }
 
-fn settle_members(draft: &mut Draft, keys: &MemberKeys, file: Option<&LoginFile>) -> Judged {
+fn resolve_members(draft: &mut Draft, keys: &MemberKeys, file: Option<&LoginFile>) -> ConfigResult {
     let place = draft.config.config_file.clone().map(Place::File);
     let wrong = |problem, remedy| Err(ConfigError::new(ConfigErrorKind::Contradiction, place, problem, remedy));
-    if keys.are_callers_judged && !keys.is_account_used {
+    if keys.server_requires_sasl && !keys.learner_requires_sasl {
         let problem = "quorum.auth.serverRequireSasl=true without quorum.auth.learnerRequireSasl=true: the others would refuse this member";
         return wrong(problem, "set both, learnerRequireSasl at every member before serverRequireSasl at any");
     }
     if !keys.is_on {
-        return match keys.is_account_used {
+        return match keys.learner_requires_sasl {
             true => wrong("quorum.auth.learnerRequireSasl=true has no effect", "add quorum.auth.enableSasl=true"),
             false => Ok(()),
         };
@@ -219,14 +218,14 @@ fn settle_members(draft: &mut Draft, keys: &MemberKeys, file: Option<&LoginFile>
         callers: file.of(&keys.callers_section, Mechanism::of)?,
         service: keys.service.clone(),
         hosts: Vec::new(),
-        is_required: keys.are_callers_judged,
-        account: keys.is_account_used.then(|| file.of(&keys.account_section, Account::of)).transpose()?,
+        is_required: keys.server_requires_sasl,
+        account: keys.learner_requires_sasl.then(|| file.of(&keys.account_section, Account::of)).transpose()?,
     });
     Ok(())
 }
 
 /// Tells the guard the members' hosts, once the list of servers is known.
-pub(super) fn settle_hosts(draft: &mut Draft) {
+pub(super) fn resolve_guard_hosts(draft: &mut Draft) {
     if let (Some(guard), Some(ensemble)) = (&mut draft.config.quorum.guard, &draft.config.ensemble) {
         let addresses = ensemble.members.values().flat_map(|member| &member.addresses);
         guard.hosts.extend(addresses.map(|address| address.host.clone()).collect::<BTreeSet<_>>());

@@ -13,7 +13,7 @@ use super::gather::{entries, read, unreadable};
 use super::{EnsembleConfig, Role, ensemble, value};
 
 /// Returns the errors of all lines, or else the first one of the list as a whole.
-pub(super) fn settle(draft: &mut Draft, outside: &dyn Outside) -> Vec<ConfigError> {
+pub(super) fn resolve(draft: &mut Draft, outside: &dyn Outside) -> Vec<ConfigError> {
     let mut errors = Vec::new();
     let version = gather_members(draft, outside, &mut errors).map_err(|error| errors.push(error));
     if draft.config.journal.data_dir.as_os_str().is_empty() {
@@ -26,7 +26,7 @@ pub(super) fn settle(draft: &mut Draft, outside: &dyn Outside) -> Vec<ConfigErro
         Err(error) => errors.push(error),
     }
     if let (Ok(version), true) = (version, errors.is_empty()) {
-        errors.extend(settle_ensemble(draft, version, outside).err());
+        errors.extend(resolve_ensemble(draft, version, outside).err());
     }
     errors
 }
@@ -50,10 +50,11 @@ fn my_id(data_dir: &Path, outside: &dyn Outside) -> Result<Option<i64>, ConfigEr
     Ok(Some(id))
 }
 
-fn settle_ensemble(draft: &mut Draft, version: i64, outside: &dyn Outside) -> Result<(), ConfigError> {
+fn resolve_ensemble(draft: &mut Draft, version: i64, outside: &dyn Outside) -> Result<(), ConfigError> {
     let lines = std::mem::take(&mut draft.members);
     let place = lines.first_place.clone().or_else(|| whole_file(draft));
-    // A server that joins a single voter has that one's list for a while. It must not start as a lone server on the ensemble's data.
+    // A server that joins a single voter has that one's list for a while. It must not start as a standalone server on
+    // the ensemble's data.
     let learns = version > 0 && draft.config.server_id.is_some_and(|me| lines.voters().all(|voter| voter.id != me));
     let is_ensemble = lines
         .is_ensemble(draft.config.quorum.standalone_enabled && !learns, &mut draft.config.warnings)
@@ -136,7 +137,8 @@ fn next_view(draft: &Draft, outside: &dyn Outside) -> Result<Option<ringkeeper_z
     })
 }
 
-/// Reads the member lines of zoo.cfg or of the dynamic file; returns the version of the list. `wrong` gets the lines' errors.
+/// Reads the member lines of zoo.cfg or of the dynamic file; returns the version of the list. `wrong` gets the lines'
+/// errors.
 fn gather_members(draft: &mut Draft, outside: &dyn Outside, wrong: &mut Vec<ConfigError>) -> Result<i64, ConfigError> {
     let multi_address = draft.config.quorum.multi_address_enabled;
     let Some(pointer) = draft.dynamic_config_file.clone() else {

@@ -4,8 +4,8 @@
 //!   | clients: a quarter | work: a quarter, of a member 3/8; 1 GiB at most | the tree | as much again |
 //! ```
 //!
-//! Work is what is on its way to disk and to other members, and the segment that a start reads. The second tree is the one that a
-//! synchronization brings, or the old values that a snapshot holds while they are overwritten.
+//! Work is what is on its way to disk and to other members, and the segment that a start reads. The second tree is the
+//! one that a synchronization brings, or the old values that a snapshot holds while they are overwritten.
 
 use std::path::Path;
 
@@ -26,7 +26,7 @@ pub(super) fn defaults(bytes: u64, clients_mib: Option<u64>, is_member: bool) ->
     let quarter = (mib / 4).max(CLIENTS_MIB_MIN);
     // A generous budget for clients must not leave the tree nothing.
     let clients = clients_mib.unwrap_or(quarter).min(mib / 2);
-    // Behind a synchronization wait the writes that come meanwhile, on both sides.
+    // Writes that arrive during a synchronization are queued, on both sides.
     let work = if is_member { mib * 3 / 8 } else { mib / 4 };
     let tree = (mib - clients - work.min(WORK_MIB_MAX)) / 2;
     let mut defaults = vec![(CLIENTS_KEY, quarter), ("ringkeeper.treeMemoryMb", tree.max(1))];

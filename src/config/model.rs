@@ -1,8 +1,8 @@
 //! The settings themselves: plain data with units in the names, grouped by the part that reads them.
 //!
-//! Nothing here knows where a value came from; `keys.rs` says which key of zoo.cfg fills which field, and a test holds the
-//! defaults below against the defaults of that table. Where Apache writes `-1` or `0` for "off", the field is an `Option`
-//! or its comment says so.
+//! Nothing here knows where a value came from; `keys.rs` says which key of zoo.cfg fills which field, and a test holds
+//! the defaults below against the defaults of that table. Where Apache writes `-1` or `0` for "off", the field is an
+//! `Option` or its comment says so.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -23,8 +23,8 @@ use super::login::LoginSection;
 pub struct ClientConfig {
     /// Where plain clients connect; port 0 asks the kernel for one. `None`: no plain listener (CF-20).
     pub client_addr: Option<SocketAddr>,
-    /// True when no address was configured, so "every interface" is meant: IPv4 as `client_addr` says, and IPv6 too where
-    /// the machine has it (Java binds dual-stack).
+    /// True when no address was configured, so "every interface" is meant: IPv4 as `client_addr` says, and IPv6 too
+    /// where the machine has it (Java binds dual-stack).
     pub client_addr_is_any: bool,
     /// Listen backlog in connections; `None` = the platform's (Java's own default is 50).
     pub listen_backlog: Option<u32>,
@@ -240,8 +240,8 @@ impl Default for AuthConfig {
 /// Node types that end by themselves.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ZnodeConfig {
-    /// TTL nodes exist. On unless switched off, unlike Apache: switching the feature on later reinterprets stored owners,
-    /// so the safe default is the one that never has to change.
+    /// TTL nodes exist. On unless switched off, unlike Apache: switching the feature on later reinterprets stored
+    /// owners, so the safe default is the one that never has to change.
     pub extended_types_enabled: bool,
     /// Period of the reaper (ZN-43).
     pub container_check_interval_ms: u32,
@@ -379,10 +379,10 @@ pub struct CoresConfig {
     pub engine: EngineWish,
 }
 
-/// Which way through the kernel clients' bytes take.
+/// The I/O backend for client sockets.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum EngineWish {
-    /// io_uring where it is to be had.
+    /// io_uring where it is available.
     #[default]
     Auto,
     /// io_uring, or no start.

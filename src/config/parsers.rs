@@ -1,4 +1,4 @@
-//! Keys whose values have rules of their own. Each function is the `Judged` reading of a row in `keys.rs`.
+//! Parsers for the keys whose values have rules of their own. A row in `keys.rs` names each as its `Reading::Judged`.
 
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -12,20 +12,18 @@ use ringkeeper_wire::base::{ErrorCode, limits, saved};
 use super::assemble::Outside;
 use super::draft::{Draft, Setting};
 use super::ensemble::{Role, parse_port};
-use super::error::{ConfigError, ConfigErrorKind};
+use super::error::{ConfigError, ConfigErrorKind, ConfigResult};
 use super::model::EngineWish;
 use super::placement::SHARDS_MAX;
 use super::value;
 
-type Judged = Result<(), ConfigError>;
-
-pub(super) fn client_port(draft: &mut Draft, setting: &Setting) -> Judged {
+pub(super) fn client_port(draft: &mut Draft, setting: &Setting) -> ConfigResult {
     let port = parse_port(&setting.key, &setting.value, &setting.place)?;
     draft.client_port = Some((port, setting.place.clone()));
     Ok(())
 }
 
-pub(super) fn client_port_address(draft: &mut Draft, setting: &Setting) -> Judged {
+pub(super) fn client_port_address(draft: &mut Draft, setting: &Setting) -> ConfigResult {
     draft.client_port_address = Some(address(draft, setting));
     Ok(())
 }
@@ -40,7 +38,7 @@ pub(super) fn address(draft: &mut Draft, setting: &Setting) -> Setting {
     setting.clone()
 }
 
-pub(super) fn four_letter_words(draft: &mut Draft, setting: &Setting) -> Judged {
+pub(super) fn four_letter_words(draft: &mut Draft, setting: &Setting) -> ConfigResult {
     draft.four_letter_words = setting.value.clone();
     let is_word = |name: &&str| ["", "*"].contains(name) || Word::ALL.iter().any(|word| word.name() == *name);
     for name in setting.value.split(',').map(str::trim).filter(|name| !is_word(name)) {
@@ -50,12 +48,12 @@ pub(super) fn four_letter_words(draft: &mut Draft, setting: &Setting) -> Judged 
     Ok(())
 }
 
-pub(super) fn data_dir(draft: &mut Draft, setting: &Setting) -> Judged {
+pub(super) fn data_dir(draft: &mut Draft, setting: &Setting) -> ConfigResult {
     draft.config.journal.data_dir = directory(draft, setting)?;
     Ok(())
 }
 
-pub(super) fn data_log_dir(draft: &mut Draft, setting: &Setting) -> Judged {
+pub(super) fn data_log_dir(draft: &mut Draft, setting: &Setting) -> ConfigResult {
     draft.config.journal.data_log_dir = directory(draft, setting)?;
     Ok(())
 }
@@ -79,7 +77,7 @@ fn directory(draft: &mut Draft, setting: &Setting) -> Result<PathBuf, ConfigErro
     Ok(path)
 }
 
-pub(super) fn jute_max_buffer(draft: &mut Draft, setting: &Setting) -> Judged {
+pub(super) fn jute_max_buffer(draft: &mut Draft, setting: &Setting) -> ConfigResult {
     match value::decode_long(&setting.value).filter(|bytes| (1..=i64::from(i32::MAX)).contains(bytes)) {
         Some(bytes) if bytes > limits::FRAME_BYTES_MAX as i64 => {
             let most = limits::FRAME_BYTES_MAX;
@@ -104,7 +102,7 @@ pub(super) fn jute_max_buffer(draft: &mut Draft, setting: &Setting) -> Judged {
     }
 }
 
-pub(super) fn server_cnxn_factory(draft: &mut Draft, setting: &Setting) -> Judged {
+pub(super) fn server_cnxn_factory(draft: &mut Draft, setting: &Setting) -> ConfigResult {
     const KNOWN: [&str; 2] =
         ["org.apache.zookeeper.server.NIOServerCnxnFactory", "org.apache.zookeeper.server.NettyServerCnxnFactory"];
     if !KNOWN.contains(&setting.value.as_str()) && !setting.value.is_empty() {
@@ -114,35 +112,35 @@ pub(super) fn server_cnxn_factory(draft: &mut Draft, setting: &Setting) -> Judge
     Ok(())
 }
 
-pub(super) fn member_line(draft: &mut Draft, setting: &Setting) -> Judged {
+pub(super) fn member_line(draft: &mut Draft, setting: &Setting) -> ConfigResult {
     draft.member_settings.push(setting.clone());
     Ok(())
 }
 
-pub(super) fn own_line(draft: &mut Draft, setting: &Setting) -> Judged {
+pub(super) fn own_line(draft: &mut Draft, setting: &Setting) -> ConfigResult {
     draft.own_line = Some(setting.clone());
     Ok(())
 }
 
-pub(super) fn dynamic_config_file(draft: &mut Draft, setting: &Setting) -> Judged {
+pub(super) fn dynamic_config_file(draft: &mut Draft, setting: &Setting) -> ConfigResult {
     draft.dynamic_config_file = Some(setting.clone());
     Ok(())
 }
 
-pub(super) fn peer_type(draft: &mut Draft, setting: &Setting) -> Judged {
+pub(super) fn peer_type(draft: &mut Draft, setting: &Setting) -> ConfigResult {
     draft.config.quorum.peer_type =
         Role::parse(&setting.value).ok_or_else(|| setting.wrong("is not a role", "write participant or observer"))?;
     Ok(())
 }
 
-pub(super) fn election_alg(_: &mut Draft, setting: &Setting) -> Judged {
+pub(super) fn election_alg(_: &mut Draft, setting: &Setting) -> ConfigResult {
     match value::parse_long(&setting.value) {
         Some(3) => Ok(()),
         _ => Err(setting.wrong("is not an election algorithm", "write electionAlg=3, the only one, or leave it out")),
     }
 }
 
-pub(super) fn auth_provider(draft: &mut Draft, setting: &Setting) -> Judged {
+pub(super) fn auth_provider(draft: &mut Draft, setting: &Setting) -> ConfigResult {
     match setting.value.strip_prefix("org.apache.zookeeper.server.auth.").unwrap_or_default() {
         "DigestAuthenticationProvider" | "IPAuthenticationProvider" => {}
         "X509AuthenticationProvider" => draft.config.auth.x509_enabled = true,
@@ -169,7 +167,7 @@ pub(super) fn ensemble_names(draft: &mut Draft, names: &str) {
 }
 
 /// Each client knows one password with its id, and can try secrets at leisure. So a secret must be long.
-pub(super) fn session_secret(draft: &mut Draft, setting: &Setting) -> Judged {
+pub(super) fn session_secret(draft: &mut Draft, setting: &Setting) -> ConfigResult {
     draft.config.auth.passwords = passwords(&setting.value, setting)?;
     Ok(())
 }
@@ -182,12 +180,12 @@ fn passwords(secret: &str, setting: &Setting) -> Result<Passwords, ConfigError> 
     }
 }
 
-pub(super) fn session_secret_file(draft: &mut Draft, setting: &Setting) -> Judged {
+pub(super) fn session_secret_file(draft: &mut Draft, setting: &Setting) -> ConfigResult {
     draft.login.session_secret_file = Some(setting.clone()).filter(|it| !it.value.is_empty());
     Ok(())
 }
 
-pub(super) fn settle_session_secret(draft: &mut Draft, outside: &dyn Outside) -> Judged {
+pub(super) fn read_session_secret(draft: &mut Draft, outside: &dyn Outside) -> ConfigResult {
     let Some(file) = draft.login.session_secret_file.clone() else { return Ok(()) };
     let remedy = "name a file that this server may read, with the same secret at all members";
     let bytes =
@@ -197,19 +195,19 @@ pub(super) fn settle_session_secret(draft: &mut Draft, outside: &dyn Outside) ->
     Ok(())
 }
 
-pub(super) fn digest_alg(draft: &mut Draft, setting: &Setting) -> Judged {
+pub(super) fn digest_alg(draft: &mut Draft, setting: &Setting) -> ConfigResult {
     draft.config.auth.digest_algorithm = DigestAlg::from_name(&setting.value).ok_or_else(|| {
         setting.wrong("is not a supported hash", "write one of SHA-1, SHA-224, SHA-256, SHA-384, SHA-512, SHA-512/224, SHA-512/256, SHA3-224, SHA3-256, SHA3-384, SHA3-512")
     })?;
     Ok(())
 }
 
-pub(super) fn enforce_auth_enabled(draft: &mut Draft, setting: &Setting) -> Judged {
+pub(super) fn enforce_auth_enabled(draft: &mut Draft, setting: &Setting) -> ConfigResult {
     draft.enforce_auth = is_on(setting)?.then(|| setting.clone());
     Ok(())
 }
 
-pub(super) fn enforce_auth_schemes(draft: &mut Draft, setting: &Setting) -> Judged {
+pub(super) fn enforce_auth_schemes(draft: &mut Draft, setting: &Setting) -> ConfigResult {
     draft.enforce_auth_schemes = Some(setting.clone());
     Ok(())
 }
@@ -224,7 +222,7 @@ pub(super) fn force_sync(draft: &mut Draft, on: bool) {
     draft.config.journal.force_sync = on;
 }
 
-pub(super) fn snap_retain_count(draft: &mut Draft, setting: &Setting) -> Judged {
+pub(super) fn snap_retain_count(draft: &mut Draft, setting: &Setting) -> ConfigResult {
     let count = value::parse_long(&setting.value)
         .filter(|count| i32::try_from(*count).is_ok())
         .ok_or_else(|| setting.wrong("is not a whole number", "write how many snapshots to keep, at least 3"))?;
@@ -235,7 +233,7 @@ pub(super) fn snap_retain_count(draft: &mut Draft, setting: &Setting) -> Judged 
     Ok(())
 }
 
-pub(super) fn purge_interval(draft: &mut Draft, setting: &Setting) -> Judged {
+pub(super) fn purge_interval(draft: &mut Draft, setting: &Setting) -> ConfigResult {
     const HOUR_MS: i64 = 3_600_000;
     let interval_ms = value::interval_ms(&setting.value, HOUR_MS).ok_or_else(|| {
         setting.wrong("is not an interval", "write hours, or a number with ms, s, m, h or d; 0 switches the purge off")
@@ -253,7 +251,7 @@ pub(super) fn networks(list: &str) -> Option<Vec<IpNet>> {
     list.split(',').map(network).collect::<Result<_, _>>().ok()
 }
 
-pub(super) fn peer_addresses(draft: &mut Draft, setting: &Setting) -> Judged {
+pub(super) fn peer_addresses(draft: &mut Draft, setting: &Setting) -> ConfigResult {
     draft.config.quorum.peer_networks = match setting.value.trim() {
         "members" => Some(Vec::new()),
         "any" => None,
@@ -264,7 +262,7 @@ pub(super) fn peer_addresses(draft: &mut Draft, setting: &Setting) -> Judged {
     Ok(())
 }
 
-pub(super) fn shards(draft: &mut Draft, setting: &Setting) -> Judged {
+pub(super) fn shards(draft: &mut Draft, setting: &Setting) -> ConfigResult {
     let count = value::parse_long(&setting.value)
         .and_then(|count| usize::try_from(count).ok())
         .filter(|count| (1..=SHARDS_MAX).contains(count))
@@ -273,7 +271,7 @@ pub(super) fn shards(draft: &mut Draft, setting: &Setting) -> Judged {
     Ok(())
 }
 
-pub(super) fn shard_cpus(draft: &mut Draft, setting: &Setting) -> Judged {
+pub(super) fn shard_cpus(draft: &mut Draft, setting: &Setting) -> ConfigResult {
     let cpus = setting.value.parse().map_err(|reason| {
         setting
             .wrong(format!("is not a list of CPUs: {reason}"), "write numbers and ranges, for example 1-7 or 0,2,4-6")
@@ -282,7 +280,7 @@ pub(super) fn shard_cpus(draft: &mut Draft, setting: &Setting) -> Judged {
     Ok(())
 }
 
-pub(super) fn audit_when_full(draft: &mut Draft, setting: &Setting) -> Judged {
+pub(super) fn audit_when_full(draft: &mut Draft, setting: &Setting) -> ConfigResult {
     draft.config.audit.refuses_writes = match setting.value.as_str() {
         "drop" => false,
         "refuse" => true,
@@ -291,7 +289,7 @@ pub(super) fn audit_when_full(draft: &mut Draft, setting: &Setting) -> Judged {
     Ok(())
 }
 
-pub(super) fn tree_full_error(draft: &mut Draft, setting: &Setting) -> Judged {
+pub(super) fn tree_full_error(draft: &mut Draft, setting: &Setting) -> ConfigResult {
     draft.config.znode.tree_full_error = match setting.value.as_str() {
         "BadArguments" => ErrorCode::BadArguments,
         "QuotaExceeded" => ErrorCode::QuotaExceeded,
@@ -300,13 +298,13 @@ pub(super) fn tree_full_error(draft: &mut Draft, setting: &Setting) -> Judged {
     Ok(())
 }
 
-pub(super) fn log_level(draft: &mut Draft, setting: &Setting) -> Judged {
+pub(super) fn log_level(draft: &mut Draft, setting: &Setting) -> ConfigResult {
     let wrong = |_| setting.wrong("is not a level", "write error, warn, info, debug or trace");
     draft.config.log_level = setting.value.parse().map_err(wrong)?;
     Ok(())
 }
 
-pub(super) fn engine(draft: &mut Draft, setting: &Setting) -> Judged {
+pub(super) fn engine(draft: &mut Draft, setting: &Setting) -> ConfigResult {
     draft.config.cores.engine = match setting.value.as_str() {
         "auto" => EngineWish::Auto,
         "ring" => EngineWish::Ring,
@@ -316,7 +314,7 @@ pub(super) fn engine(draft: &mut Draft, setting: &Setting) -> Judged {
     Ok(())
 }
 
-pub(super) fn replication_cpu(draft: &mut Draft, setting: &Setting) -> Judged {
+pub(super) fn replication_cpu(draft: &mut Draft, setting: &Setting) -> ConfigResult {
     let cpu =
         setting.value.parse().map_err(|_| setting.wrong("is not a CPU number", "write one number, for example 0"))?;
     draft.config.cores.replication_cpu = Some(cpu);
@@ -324,7 +322,7 @@ pub(super) fn replication_cpu(draft: &mut Draft, setting: &Setting) -> Judged {
 }
 
 /// `sessionRequireClientSASLAuth`.
-pub(super) fn requires_sasl(draft: &mut Draft, setting: &Setting) -> Judged {
+pub(super) fn requires_sasl(draft: &mut Draft, setting: &Setting) -> ConfigResult {
     draft.requires_sasl = is_on(setting)?.then(|| setting.clone());
     Ok(())
 }
@@ -337,7 +335,7 @@ fn is_on(setting: &Setting) -> Result<bool, ConfigError> {
 }
 
 /// Decides which schemes are enforced once all keys are known.
-pub(super) fn settle_enforced_schemes(draft: &mut Draft) -> Judged {
+pub(super) fn resolve_enforced_schemes(draft: &mut Draft) -> ConfigResult {
     let (schemes, names) = match (draft.requires_sasl.clone(), draft.enforce_auth.clone()) {
         (None, None) => return Ok(()),
         // This holds regardless of enforce.auth.*.

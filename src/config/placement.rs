@@ -21,8 +21,8 @@ pub struct Core {
     pub replica: bool,
     /// The shard it runs.
     pub shard: Option<usize>,
-    /// No other executor shares this CPU and the server was not told to leave CPUs to the kernel, so an idle executor may
-    /// spin for a while without taking time from another.
+    /// No other executor shares this CPU and the server was not told to leave CPUs to the kernel, so an idle executor
+    /// may spin for a while without taking time from another.
     pub may_spin: bool,
 }
 
@@ -51,8 +51,8 @@ pub const SHARDS_MAX: usize = 256;
 ///
 /// Explicit settings win; more shards than CPUs is allowed, and they take the CPUs in turn.
 ///
-/// Errors: [`ConfigErrorKind::Contradiction`], naming the key, for a CPU outside the mask, for more shard CPUs than shards,
-/// and for pinning settings beside `ringkeeper.pin=false`.
+/// Errors: [`ConfigErrorKind::Contradiction`], naming the key, for a CPU outside the mask, for more shard CPUs than
+/// shards, and for pinning settings beside `ringkeeper.pin=false`.
 pub fn placement(mask: &[usize], cores: &CoresConfig) -> Result<Placement, ConfigError> {
     let mut cpus = mask.to_vec();
     cpus.sort_unstable();
@@ -63,7 +63,7 @@ pub fn placement(mask: &[usize], cores: &CoresConfig) -> Result<Placement, Confi
             "give it at least one CPU (taskset, cpuset)",
         ));
     }
-    judge(&cpus, cores)?;
+    check_cpus(&cpus, cores)?;
 
     let replication_cpu = replication_cpu(&cpus, cores);
     let candidates = shard_candidates(&cpus, replication_cpu, cores);
@@ -79,12 +79,12 @@ pub fn placement(mask: &[usize], cores: &CoresConfig) -> Result<Placement, Confi
             placed.push(Core { cpu: Some(cpu), replica: false, shard: Some(shard), may_spin: false });
         }
     }
-    settle(&mut placed, cores.pin);
+    apply_pinning(&mut placed, cores.pin);
     Ok(Placement { cores: placed })
 }
 
 /// Marks the executors that may spin, and takes the CPUs away again where pinning is off.
-fn settle(placed: &mut [Core], pin: bool) {
+fn apply_pinning(placed: &mut [Core], pin: bool) {
     for index in 0..placed.len() {
         let cpu = placed[index].cpu;
         placed[index].may_spin = pin && placed.iter().filter(|core| core.cpu == cpu).count() == 1;
@@ -94,7 +94,7 @@ fn settle(placed: &mut [Core], pin: bool) {
     }
 }
 
-fn judge(mask: &[usize], cores: &CoresConfig) -> Result<(), ConfigError> {
+fn check_cpus(mask: &[usize], cores: &CoresConfig) -> Result<(), ConfigError> {
     if !cores.pin && (cores.shard_cpus.is_some() || cores.replication_cpu.is_some()) {
         return Err(contradiction(
             "ringkeeper.pin=false leaves the CPUs to the kernel, but ringkeeper.shardCpus or ringkeeper.replicationCpu names some",

@@ -6,7 +6,7 @@ use super::assemble::place_of;
 use super::draft::Draft;
 use super::error::{ConfigError, ConfigErrorKind, Place};
 
-/// What asks for a listener, where that is written, its address (`None`: a name), and its port.
+/// A listener's setting, where that is written, its address (`None`: a host name), and its port.
 type Listener = (String, Place, Option<IpAddr>, u16);
 
 fn listeners(draft: &Draft) -> Vec<Listener> {
@@ -30,7 +30,7 @@ fn listeners(draft: &Draft) -> Vec<Listener> {
     all
 }
 
-pub(super) fn judge(draft: &Draft) -> Result<(), ConfigError> {
+pub(super) fn check_conflicts(draft: &Draft) -> Result<(), ConfigError> {
     let all = listeners(draft);
     for (at, (name, place, ip, port)) in all.iter().enumerate() {
         let is_everywhere = |ip: &Option<IpAddr>| ip.is_some_and(|ip| ip.is_unspecified());

@@ -1,8 +1,9 @@
 //! The syntax of a Java properties file, read so that every entry still knows its line.
 //!
-//! Source: java.util.Properties.load. Bytes are ISO-8859-1, unless [`saved`] finds otherwise; `#` and `!` open a comment; `=`, `:` or blanks separate key and
-//! value; a backslash escapes, or at the end of a line continues it. Keys and values are trimmed afterwards, as ZooKeeper
-//! does (CF-01). Duplicates are all returned; the caller lets the last one win and says so.
+//! Source: java.util.Properties.load. Bytes are ISO-8859-1, unless [`saved`] finds otherwise; `#` and `!` open a
+//! comment; `=`, `:` or blanks separate key and value; a backslash escapes, or at the end of a line continues it. Keys
+//! and values are trimmed afterwards, as ZooKeeper does (CF-01). Duplicates are all returned; the caller lets the last
+//! one win and says so.
 
 use ringkeeper_wire::base::saved;
 
@@ -67,7 +68,8 @@ pub fn value_in(bytes: &[u8], key: &str) -> Option<String> {
     parse(bytes).ok()?.into_iter().rfind(|entry| entry.key == key).map(|entry| entry.value)
 }
 
-/// Joins continued lines and drops comments and empty ones. A comment is never continued; a continued line may not be one.
+/// Joins continued lines and drops comments and empty ones. A comment is never continued; a continued line may not be
+/// one.
 fn logical_lines(bytes: &[u8]) -> Vec<(usize, Vec<char>)> {
     let mut lines = Vec::new();
     let mut pending: Option<(usize, Vec<char>)> = None;

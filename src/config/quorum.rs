@@ -39,7 +39,7 @@ pub struct QuorumConfig {
     pub min_notification_interval_ms: u32,
     pub max_notification_interval_ms: u32,
     pub max_time_to_wait_for_epoch_ms: Option<u32>,
-    /// What `testingonly.initialZxid` leaves of an epoch's 2^32 - 1 transactions.
+    /// The number of an epoch's 2^32 - 1 transactions that `testingonly.initialZxid` leaves.
     pub epoch_txns_max: u32,
     pub drain_per_second: u32,
     pub max_concurrent_snap_syncs: u32,
@@ -76,7 +76,7 @@ pub struct QuorumConfig {
     pub secure: SecureQuorumConfig,
 }
 
-/// What members speak to each other at all their ports (TL-60, TL-61).
+/// The TLS settings of all ports between members (TL-60, TL-61).
 #[derive(Clone, Debug, PartialEq)]
 pub struct SecureQuorumConfig {
     /// This member speaks TLS to those that it dials, and wants it of those that call.

@@ -1,6 +1,6 @@
 //! The files of a list of servers that has changed at run time (parity CF-89 to CF-91; disk formats 6).
 //!
-//! The reference writes zoo.cfg anew, without comments and in any order. Here every other line stays as it is.
+//! Apache writes zoo.cfg anew, without comments and in any order. Here every other line stays as it is.
 
 use std::path::{Path, PathBuf};
 
@@ -12,7 +12,7 @@ use super::properties;
 /// The key of a server's own line while the list does not have it. Without that line the server could not start again.
 pub const OWN_LINE: &str = "ringkeeper.ownLine";
 
-/// What remains of a wildcard in the own line when the list gives the server its host.
+/// The setting that replaces a wildcard in the own line when the list gives the server its host.
 pub(crate) const EVERYWHERE: &str = "quorumListenOnAllIPs";
 
 /// `before`, the content of zoo.cfg, for a server that goes on listening on all its addresses.

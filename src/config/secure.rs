@@ -1,24 +1,23 @@
-//! TLS with clients and between members: the keys `ssl.*`, and what depends on several of them. Facts: parity section 13.
+//! TLS with clients and between members: the keys `ssl.*`, and what depends on several of them. Facts: parity section
+//! 13.
 
 use std::path::PathBuf;
 
 use ringkeeper_auth::tls::{self, ClientAuth, Kind, Others, Protocol, Suite};
 
 use super::assemble::{Outside, listener};
-use super::draft::{Draft, Setting, TlsWishes};
+use super::draft::{Draft, Setting, TlsOptions};
 use super::ensemble::parse_port;
-use super::error::{ConfigError, ConfigErrorKind, Place};
+use super::error::{ConfigError, ConfigErrorKind, ConfigResult, Place};
 use super::parsers;
 
-type Judged = Result<(), ConfigError>;
-
-pub(super) fn port(draft: &mut Draft, setting: &Setting) -> Judged {
+pub(super) fn port(draft: &mut Draft, setting: &Setting) -> ConfigResult {
     let port = parse_port(&setting.key, &setting.value, &setting.place)?;
     draft.secure_client_port = Some((port, setting.place.clone()));
     Ok(())
 }
 
-pub(super) fn port_address(draft: &mut Draft, setting: &Setting) -> Judged {
+pub(super) fn port_address(draft: &mut Draft, setting: &Setting) -> ConfigResult {
     draft.secure_client_port_address = Some(parsers::address(draft, setting));
     Ok(())
 }
@@ -36,12 +35,12 @@ pub(super) fn file(path: &str) -> Option<PathBuf> {
     (!path.is_empty()).then(|| path.into())
 }
 
-pub(super) fn key_store_type(draft: &mut Draft, setting: &Setting) -> Judged {
+pub(super) fn key_store_type(draft: &mut Draft, setting: &Setting) -> ConfigResult {
     tls(draft, setting).key_store.kind = kind(setting)?;
     Ok(())
 }
 
-pub(super) fn trust_store_type(draft: &mut Draft, setting: &Setting) -> Judged {
+pub(super) fn trust_store_type(draft: &mut Draft, setting: &Setting) -> ConfigResult {
     tls(draft, setting).trust_store.kind = kind(setting)?;
     Ok(())
 }
@@ -56,7 +55,7 @@ fn kind(setting: &Setting) -> Result<Option<Kind>, ConfigError> {
 }
 
 /// `protocol` and `enabledProtocols`: the second, if there, wins, because it comes later in the table.
-pub(super) fn protocols(draft: &mut Draft, setting: &Setting) -> Judged {
+pub(super) fn protocols(draft: &mut Draft, setting: &Setting) -> ConfigResult {
     // Java's name for all of them.
     if setting.value == "TLS" {
         return Ok(());
@@ -66,7 +65,7 @@ pub(super) fn protocols(draft: &mut Draft, setting: &Setting) -> Judged {
     Ok(())
 }
 
-pub(super) fn suites(draft: &mut Draft, setting: &Setting) -> Judged {
+pub(super) fn suites(draft: &mut Draft, setting: &Setting) -> ConfigResult {
     let known = known(
         draft,
         setting,
@@ -96,7 +95,7 @@ fn known<T>(
     Ok(known)
 }
 
-pub(super) fn client_auth(draft: &mut Draft, setting: &Setting) -> Judged {
+pub(super) fn client_auth(draft: &mut Draft, setting: &Setting) -> ConfigResult {
     tls(draft, setting).client_auth = match setting.value.to_ascii_lowercase().as_str() {
         "" | "need" => ClientAuth::Need,
         "want" => ClientAuth::Want,
@@ -110,18 +109,18 @@ pub(super) fn client_auth(draft: &mut Draft, setting: &Setting) -> Judged {
 }
 
 /// `crl` and `ocsp`.
-pub(super) fn revocation(draft: &mut Draft, setting: &Setting) -> Judged {
-    let wishes = match tls(draft, setting).others {
+pub(super) fn revocation(draft: &mut Draft, setting: &Setting) -> ConfigResult {
+    let options = match tls(draft, setting).others {
         Others::Members => &mut draft.members_tls,
         _ => &mut draft.clients_tls,
     };
     if setting.value.eq_ignore_ascii_case("true") {
-        wishes.revocation.push(setting.clone());
+        options.revocation.push(setting.clone());
     }
     Ok(())
 }
 
-pub(super) fn settle(draft: &mut Draft, outside: &dyn Outside) -> Judged {
+pub(super) fn resolve(draft: &mut Draft, outside: &dyn Outside) -> ConfigResult {
     let found =
         listener(&draft.secure_client_port, &draft.secure_client_port_address, "secureClientPort=2281", outside)?;
     let (clients, members) = (&draft.clients_tls, &draft.members_tls);
@@ -130,23 +129,28 @@ pub(super) fn settle(draft: &mut Draft, outside: &dyn Outside) -> Judged {
     secure.addr = found.map(|(address, _)| address);
     secure.addr_is_any = found.is_some_and(|(_, is_any)| is_any);
     secure.tls.callers_are_named = clients.names.unwrap_or(true) && clients.callers_names.unwrap_or(false);
-    // In its FIPS mode ZooKeeper compares no names between members, whatever it is told (TL-38). Here it does what it is told.
+    // In its FIPS mode ZooKeeper compares no names between members, whatever it is told (TL-38). Here it does what it
+    // is told.
     let quorum = &mut config.quorum.secure.tls;
     quorum.dialled_are_named = members.names.unwrap_or(!draft.fips_mode);
     quorum.callers_are_named = quorum.dialled_are_named && members.callers_names.unwrap_or(true);
     let place = config.config_file.clone().map(Place::File);
     if config.client.secure.is_on() {
         config.auth.x509_enabled = true;
-        config.refusals.extend(judge(&config.client.secure.tls, clients, &place)?);
+        config.refusals.extend(check_tls(&config.client.secure.tls, clients, &place)?);
     }
     if config.quorum.secure.needs_keys() || draft.http.admin_needs_certificate {
-        config.refusals.extend(judge(&config.quorum.secure.tls, members, &place)?);
+        config.refusals.extend(check_tls(&config.quorum.secure.tls, members, &place)?);
     }
     Ok(())
 }
 
 /// Finds settings that cannot be honoured. Errors: settings contradict each other.
-fn judge(tls: &tls::Settings, wishes: &TlsWishes, place: &Option<Place>) -> Result<Vec<ConfigError>, ConfigError> {
+fn check_tls(
+    tls: &tls::Settings,
+    options: &TlsOptions,
+    place: &Option<Place>,
+) -> Result<Vec<ConfigError>, ConfigError> {
     let prefix = tls.others.prefix();
     if !tls.suites.iter().any(|suite| tls.protocols.contains(&suite.protocol())) {
         let problem = format!("{prefix}ciphersuites has no suite for a protocol that is enabled");
@@ -169,5 +173,5 @@ fn judge(tls: &tls::Settings, wishes: &TlsWishes, place: &Option<Place>) -> Resu
         let problem = format!("{}={} cannot be honoured: {problem}", setting.key, setting.value);
         Some(ConfigError::new(ConfigErrorKind::Unsupported, setting.place.clone(), problem, remedy))
     };
-    Ok(wishes.revocation.iter().filter_map(refused).collect())
+    Ok(options.revocation.iter().filter_map(refused).collect())
 }

@@ -1,7 +1,8 @@
-//! Changes, hot paths and slow requests. One task takes samples for all browsers, and ends when none of them asks any more.
+//! Changes, hot paths and slow requests. One task takes samples for all browsers, and ends when none of them asks any
+//! more.
 //!
-//! A shard keeps the first few requests of each round and counts all. So a quiet server shows everything, and a busy one pays no
-//! more than that: each of its samples stands for many requests.
+//! A shard keeps the first few requests of each round and counts all. So a quiet server shows everything, and a busy
+//! one pays no more than that: each of its samples stands for many requests.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -15,15 +16,15 @@ use ringkeeper_wire::base::WallMs;
 use serde_json::{Value, json};
 
 use super::locks::Filter;
-use super::user::Visitor;
+use super::user::User;
 use super::{Answer, Console, compute, locked};
 use crate::control::{Failure, SlowRequest, slow_requests};
 
 const ROUND: Duration = Duration::from_millis(250);
-/// Rates are those of so many rounds.
+/// Rates are averaged over this many rounds.
 const ROUNDS: usize = 40;
-/// Sampling ends when nobody has asked for so long.
-const UNASKED: Duration = Duration::from_secs(5);
+/// Sampling ends when nobody has asked for this long.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 
 const CHANGES_KEPT: usize = 1000;
 /// Rows of each list in an answer.
@@ -89,18 +90,18 @@ impl Activity {
 }
 
 async fn sample_while_asked(console: Arc<Console>) {
-    // The first round finds the samples of an earlier visit, and only notes the counts.
+    // The first round finds stale samples, so it only records the counts.
     let mut last: Option<(Instant, Vec<[u64; 2]>)> = None;
     loop {
         if let Ok(shards) = console.control.machines.shards(|shard, now, _| (now.wall, shard.take_samples())).await {
             let counts = shards.iter().map(|(_, it)| [it.read_count, it.change_count]).collect();
             if let Some((then, before)) = last.replace((Instant::now(), counts)) {
-                locked(&console.kept.activity).note(shards, &before, then.elapsed().as_secs_f64());
+                locked(&console.state.activity).note(shards, &before, then.elapsed().as_secs_f64());
             }
         }
         tokio::time::sleep(ROUND).await;
-        let mut activity = locked(&console.kept.activity);
-        if activity.asked.is_none_or(|asked| asked.elapsed() > UNASKED) {
+        let mut activity = locked(&console.state.activity);
+        if activity.asked.is_none_or(|asked| asked.elapsed() > IDLE_TIMEOUT) {
             *activity = Activity::default();
             return;
         }
@@ -120,19 +121,19 @@ async fn slow(console: &Console) -> Result<Vec<Slow>, Failure> {
     guarded.await
 }
 
-pub(super) async fn show(visitor: Visitor, Query(Filter { filter }): Query<Filter>) -> Answer {
-    visitor.read("/").await?;
-    let console = &visitor.console;
-    let slow = console.kept.slow.get((), slow(console)).await?;
-    if locked(&console.kept.activity).asked.replace(Instant::now()).is_none() {
+pub(super) async fn show(user: User, Query(Filter { filter }): Query<Filter>) -> Answer {
+    user.read("/").await?;
+    let console = &user.console;
+    let slow = console.state.slow.get((), slow(console)).await?;
+    if locked(&console.state.activity).asked.replace(Instant::now()).is_none() {
         tokio::spawn(sample_while_asked(console.clone()));
     }
-    Ok(Json(compute(move || shown(&visitor, &slow, &filter)).await))
+    Ok(Json(compute(move || shown(&user, &slow, &filter)).await))
 }
 
-fn shown(visitor: &Visitor, slow: &[Slow], filter: &str) -> Value {
-    let activity = locked(&visitor.console.kept.activity).clone();
-    let is_shown = |path: &str, guards: &Guards| path.contains(filter) && visitor.finds(guards, "/");
+fn shown(user: &User, slow: &[Slow], filter: &str) -> Value {
+    let activity = locked(&user.console.state.activity).clone();
+    let is_shown = |path: &str, guards: &Guards| path.contains(filter) && user.finds(guards, "/");
     let slow = slow.iter().filter_map(|(request, guards)| {
         let path = request.path.clone().filter(|path| guards.as_ref().is_some_and(|guards| is_shown(path, guards)));
         (path.is_some() || filter.is_empty()).then(|| SlowRequest { path, ..request.clone() })

@@ -1,4 +1,5 @@
-//! One result for all browsers. It is made by the first that asks, and the longer that takes, the longer it is used.
+//! A cache of results for all browsers. The first caller makes a result, and the longer that takes, the longer it is
+//! used.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -9,7 +10,7 @@ use tokio::sync::Mutex;
 use crate::control::Failure;
 
 /// How many results of one kind are kept.
-const KEPT: usize = 4;
+const ENTRIES_MAX: usize = 4;
 
 /// A result is used for this many times as long as it took, within these bounds.
 const REST_FACTOR: u32 = 10;
@@ -19,46 +20,46 @@ const FRESH_MAX: Duration = Duration::from_secs(5);
 /// A result that has been stale for this long is freed.
 const UNUSED: Duration = Duration::from_secs(20);
 
-/// Results by their questions, each with the time until which it is fresh. Only one is being made at a time.
-pub(super) struct Shared<K, T>(Mutex<VecDeque<(K, Instant, Arc<T>)>>);
+/// Results by their keys, each with the time until which it is fresh. Only one is being made at a time.
+pub(super) struct Cache<K, T>(Mutex<VecDeque<(K, Instant, Arc<T>)>>);
 
-impl<K, T> Default for Shared<K, T> {
+impl<K, T> Default for Cache<K, T> {
     fn default() -> Self {
-        Shared(Mutex::default())
+        Cache(Mutex::default())
     }
 }
 
-impl<K: PartialEq, T> Shared<K, T> {
+impl<K: PartialEq, T> Cache<K, T> {
     pub async fn get(&self, key: K, make: impl Future<Output = Result<T, Failure>>) -> Result<Arc<T>, Failure> {
-        self.get_unless(key, |_| false, make).await
+        self.get_or_revalidate(key, |_| false, make).await
     }
 
-    /// As [`Shared::get`]; a result that is known to be still true is used at any age.
-    pub async fn get_unless(
+    /// As [`Cache::get`]; a result that is known to be still true is used at any age.
+    pub async fn get_or_revalidate(
         &self,
         key: K,
         is_still_true: impl FnOnce(&T) -> bool,
         make: impl Future<Output = Result<T, Failure>>,
     ) -> Result<Arc<T>, Failure> {
-        let mut kept = self.0.lock().await;
+        let mut entries = self.0.lock().await;
         let began = Instant::now();
-        if let Some((_, until, result)) = kept.iter_mut().find(|(other, ..)| *other == key)
+        if let Some((_, until, result)) = entries.iter_mut().find(|(other, ..)| *other == key)
             && (began < *until || is_still_true(result))
         {
             *until = began.max(*until);
             return Ok(result.clone());
         }
-        kept.retain(|(other, ..)| *other != key);
-        kept.truncate(KEPT - 1);
+        entries.retain(|(other, ..)| *other != key);
+        entries.truncate(ENTRIES_MAX - 1);
         let result = Arc::new(make.await?);
         let fresh = (began.elapsed() * REST_FACTOR).clamp(FRESH_MIN, FRESH_MAX);
-        kept.push_front((key, Instant::now() + fresh, result.clone()));
+        entries.push_front((key, Instant::now() + fresh, result.clone()));
         Ok(result)
     }
 
     pub fn sweep(&self) {
-        if let Ok(mut kept) = self.0.try_lock() {
-            kept.retain(|(_, until, _)| until.elapsed() < UNUSED);
+        if let Ok(mut entries) = self.0.try_lock() {
+            entries.retain(|(_, until, _)| until.elapsed() < UNUSED);
         }
     }
 }
@@ -68,10 +69,10 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn those_who_ask_together_get_one_result_for_each_question() {
-        let shared = Shared::default();
+    async fn concurrent_callers_share_one_result_for_each_key() {
+        let cache = Cache::default();
         let ask = |key, result| {
-            shared.get(key, async move {
+            cache.get(key, async move {
                 tokio::task::yield_now().await;
                 Ok(result)
             })

@@ -1,4 +1,4 @@
-//! Writes. Each names the state that the visitor has seen, and is refused if somebody else has changed that since.
+//! Writes. Each names the state that the user has seen, and is refused if somebody else has changed that since.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -16,13 +16,13 @@ use serde::Deserialize;
 use serde_json::json;
 
 use super::session::{conflict, write};
-use super::user::{Visitor, check_path};
-use super::znodes::{Which, subtree_bytes};
-use super::{Answer, Console, forbidden, unusable};
+use super::user::{User, check_path};
+use super::znodes::{PathQuery, subtree_bytes};
+use super::{Answer, Console, bad_request, forbidden};
 use crate::control::Failure;
 
-/// A visitor of a console that may write. Others are refused before their request's body is read.
-pub(super) struct Editor(Visitor);
+/// A user of a console in write mode. In read mode a request is refused before its body is read.
+pub(super) struct Editor(User);
 
 impl FromRequestParts<Arc<Console>> for Editor {
     type Rejection = Failure;
@@ -31,7 +31,7 @@ impl FromRequestParts<Arc<Console>> for Editor {
         if console.control.config.console.mode != ConsoleMode::Write {
             return Err(forbidden("this console is read-only: set ringkeeper.console=write"));
         }
-        Visitor::from_request_parts(request, console).await.map(Editor)
+        User::from_request_parts(request, console).await.map(Editor)
     }
 }
 
@@ -43,71 +43,71 @@ impl Editor {
     }
 }
 
-/// A znode as the visitor has read it.
+/// A znode as the user has read it.
 #[derive(Deserialize)]
-struct Seen {
+struct ExpectedVersion {
     path: String,
     /// A znode that is deleted and created again counts its versions anew.
     czxid: String,
     version: i32,
 }
 
-impl Seen {
+impl ExpectedVersion {
     /// The leader compares the version.
-    async fn check(&self, visitor: &Visitor) -> Result<(), Failure> {
+    async fn check(&self, user: &User) -> Result<(), Failure> {
         if self.version == -1 {
-            return Err(unusable("version -1 would overwrite any change, which the console does not do"));
+            return Err(bad_request("version -1 would overwrite any change, which the console does not do"));
         }
-        let is_same = visitor.read(&self.path).await?.stat.czxid.to_string() == self.czxid;
+        let is_same = user.read(&self.path).await?.stat.czxid.to_string() == self.czxid;
         if is_same { Ok(()) } else { Err(conflict()) }
     }
 }
 
 fn decoded(value: &str) -> Result<Vec<u8>, Failure> {
-    BASE64_STANDARD.decode(value).map_err(|_| unusable("the value is not in base64"))
+    BASE64_STANDARD.decode(value).map_err(|_| bad_request("the value is not in base64"))
 }
 
 #[derive(Deserialize)]
 pub(super) struct Set {
     #[serde(flatten)]
-    seen: Seen,
+    expected: ExpectedVersion,
     value: String,
 }
 
-pub(super) async fn set(editor: Editor, Json(Set { seen, value }): Json<Set>) -> Answer {
+pub(super) async fn set(editor: Editor, Json(Set { expected, value }): Json<Set>) -> Answer {
     let data = decoded(&value)?;
-    seen.check(&editor.0).await?;
+    expected.check(&editor.0).await?;
     let record = |w: &mut Writer<'_>| {
-        w.text(&seen.path);
+        w.text(&expected.path);
         w.buffer(Some(&data));
-        w.i32(seen.version);
+        w.i32(expected.version);
     };
-    editor.submit(OpCode::SetData, &seen.path, record).await
+    editor.submit(OpCode::SetData, &expected.path, record).await
 }
 
 #[derive(Deserialize)]
 pub(super) struct SetAcl {
     #[serde(flatten)]
-    seen: Seen,
-    acl: Vec<Entry>,
+    expected: ExpectedVersion,
+    acl: Vec<AclEntry>,
 }
 
 #[derive(Deserialize)]
-struct Entry {
+struct AclEntry {
     scheme: String,
     id: String,
     perms: i32,
 }
 
-pub(super) async fn set_acl(editor: Editor, Json(SetAcl { seen, acl }): Json<SetAcl>) -> Answer {
+pub(super) async fn set_acl(editor: Editor, Json(SetAcl { expected, acl }): Json<SetAcl>) -> Answer {
     let list: Vec<Acl> = acl.iter().map(|it| Acl { perms: it.perms, id: Id::new(&it.scheme, &it.id) }).collect();
-    seen.check(&editor.0).await?;
+    expected.check(&editor.0).await?;
     let record = |w: &mut Writer<'_>| {
-        w.text(&seen.path);
+        w.text(&expected.path);
         w.acl(&list);
-        w.i32(seen.version);
+        w.i32(expected.version);
     };
-    editor.submit(OpCode::SetAcl, &seen.path, record).await
+    editor.submit(OpCode::SetAcl, &expected.path, record).await
 }
 
 #[derive(Deserialize)]
@@ -143,20 +143,20 @@ pub(super) async fn create(editor: Editor, Json(Create { path, value, access }):
 }
 
 /// A znode and its descendants, children before their parents.
-async fn subtree(visitor: &Visitor, path: &str) -> Result<Vec<ZnodeInfo>, Failure> {
-    let max = limits::CONSOLE_DELETED_MAX.min(visitor.console.control.config.znode.multi_ops_max);
-    let (mut znodes, mut next) = (vec![visitor.read(path).await?], Some(0));
+async fn subtree(user: &User, path: &str) -> Result<Vec<ZnodeInfo>, Failure> {
+    let max = limits::CONSOLE_DELETED_MAX.min(user.console.control.config.znode.multi_ops_max);
+    let (mut znodes, mut next) = (vec![user.read(path).await?], Some(0));
     while let Some(from) = next {
         let count = znodes.len().max(znodes[0].descendants as usize + 1);
         if count > max {
-            return Err(unusable(format!(
+            return Err(bad_request(format!(
                 "this subtree has {count} znodes, and the console deletes at most {max} at once: use `ringkeeper shell rm -r`"
             )));
         }
         let top = path.to_owned();
         let (found, after) =
-            visitor.console.slice(0, move |shard| shard.tree().scan(&top, from, limits::CONSOLE_SLICE)).await?;
-        if !found.iter().all(|it| visitor.may_read(&it.acl)) {
+            user.console.slice(0, move |shard| shard.tree().scan(&top, from, limits::CONSOLE_SLICE)).await?;
+        if !found.iter().all(|it| user.may_read(&it.acl)) {
             return Err(forbidden("this subtree has znodes that you may not read: log in as somebody who may"));
         }
         znodes.extend(found);
@@ -171,9 +171,9 @@ fn last_change(znodes: &[ZnodeInfo]) -> String {
     znodes.iter().map(|it| it.stat.mzxid.max(it.stat.pzxid)).max().unwrap_or_default().to_string()
 }
 
-/// What a deletion would take away.
-pub(super) async fn effect(visitor: Visitor, Query(Which { path }): Query<Which>) -> Answer {
-    let znodes = subtree(&visitor, &path).await?;
+/// Shows what a deletion would remove.
+pub(super) async fn effect(user: User, Query(PathQuery { path }): Query<PathQuery>) -> Answer {
+    let znodes = subtree(&user, &path).await?;
     Ok(Json(json!({
         "descendants": znodes.len() - 1,
         "ephemerals": znodes.iter().filter(|it| matches!(it.kind, ZnodeKind::Ephemeral(_))).count(),
@@ -185,7 +185,7 @@ pub(super) async fn effect(visitor: Visitor, Query(Which { path }): Query<Which>
 #[derive(Deserialize)]
 pub(super) struct Delete {
     path: String,
-    /// As [`effect`] has told it.
+    /// As [`effect`] reported it.
     zxid: String,
 }
 
@@ -197,7 +197,7 @@ pub(super) async fn delete(editor: Editor, Json(Delete { path, zxid }): Json<Del
     }
     let path_bytes: usize = znodes.iter().map(|it| it.znode.path_bytes().len()).sum();
     if path_bytes > editor.0.console.control.config.client.jute_max_buffer_bytes as usize {
-        return Err(unusable("the paths of this subtree do not fit one request: use `ringkeeper shell rm -r`"));
+        return Err(bad_request("the paths of this subtree do not fit one request: use `ringkeeper shell rm -r`"));
     }
     let record = |w: &mut Writer<'_>| {
         for info in &znodes {

@@ -1,4 +1,4 @@
-//! The connected sessions of all members, for a visitor who may read the root.
+//! The connected sessions of all members, for a user who may read the root.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::members::Gathered;
-use super::user::Visitor;
+use super::user::User;
 use super::{Answer, compute};
 use crate::control::Failure;
 
@@ -71,8 +71,8 @@ impl Load {
     }
 }
 
-/// Never the hash of a password.
-fn user(id: &Id) -> Option<String> {
+/// The user name in an identity, without the hash of a password.
+fn user_name(id: &Id) -> Option<String> {
     let name = match &*id.scheme {
         "digest" => id.id.split(':').next()?,
         "sasl" | "x509" => &id.id,
@@ -81,15 +81,15 @@ fn user(id: &Id) -> Option<String> {
     Some(name.chars().take(USER_CHARS_MAX).collect())
 }
 
-async fn own(visitor: &Visitor) -> Result<Arc<Vec<Client>>, Failure> {
-    visitor.read("/").await?;
-    let console = &visitor.console;
+async fn local_clients(user: &User) -> Result<Arc<Vec<Client>>, Failure> {
+    user.read("/").await?;
+    let console = &user.console;
     let client = |ClientInfo { conn, ids, watched_paths, ephemerals }| Client {
         session: conn.session.unwrap_or_default().to_string(),
         member: console.member(),
         host: conn.peer.ip().to_canonical().to_string(),
         port: conn.peer.port(),
-        users: ids.iter().filter_map(user).take(USERS_MAX).collect(),
+        users: ids.iter().filter_map(user_name).take(USERS_MAX).collect(),
         since: conn.established.0,
         timeout_ms: conn.timeout_ms,
         latency_ms: conn.latency_ms.average(),
@@ -106,33 +106,33 @@ async fn own(visitor: &Visitor) -> Result<Arc<Vec<Client>>, Failure> {
         console.scan_shards(Shard::show_clients, |info| clients.push(client(info))).await?;
         Ok(clients)
     };
-    console.kept.own_clients.get((), scan).await
+    console.state.own_clients.get((), scan).await
 }
 
-pub(super) async fn all(visitor: &Visitor) -> Result<Arc<Gathered<Client>>, Failure> {
-    let own = own(visitor).await?;
-    visitor.console.kept.clients.get((), visitor.gather(&own, "clients")).await
+pub(super) async fn all(user: &User) -> Result<Arc<Gathered<Client>>, Failure> {
+    let local_clients = local_clients(user).await?;
+    user.console.state.clients.get((), user.gather(&local_clients, "clients")).await
 }
 
-pub(super) async fn of_this_member(visitor: Visitor) -> Answer {
-    let own = own(&visitor).await?;
-    compute(move || visitor.console.own(&*own)).await
+pub(super) async fn of_this_member(user: User) -> Answer {
+    let local_clients = local_clients(&user).await?;
+    compute(move || user.console.own(&*local_clients)).await
 }
 
 #[derive(Deserialize, Default)]
 #[serde(default)]
-pub(super) struct Choice {
+pub(super) struct ClientQuery {
     session: Option<String>,
     filter: String,
     order: Order,
 }
 
-pub(super) async fn of_all(visitor: Visitor, Query(choice): Query<Choice>) -> Answer {
-    let all = all(&visitor).await?;
-    Ok(Json(compute(move || chosen(&all, &choice)).await))
+pub(super) async fn of_all(user: User, Query(choice): Query<ClientQuery>) -> Answer {
+    let all = all(&user).await?;
+    Ok(Json(compute(move || select(&all, &choice)).await))
 }
 
-fn chosen(all: &Gathered<Client>, Choice { session, filter, order }: &Choice) -> Value {
+fn select(all: &Gathered<Client>, ClientQuery { session, filter, order }: &ClientQuery) -> Value {
     let is_chosen = |it: &&Client| {
         session.as_ref().is_none_or(|session| *session == it.session)
             && [&it.session, &it.host].into_iter().chain(&it.users).any(|text| text.contains(filter))
@@ -141,8 +141,8 @@ fn chosen(all: &Gathered<Client>, Choice { session, filter, order }: &Choice) ->
     clients.sort_by_key(|it| it.load.rank(*order));
     json!({
         "clients": clients[..clients.len().min(limits::CONSOLE_ROWS_MAX)],
-        "hosts": summed(&clients, *order, |it| it.host.clone()),
-        "users": summed(&clients, *order, |it| it.users.join(", ")),
+        "hosts": sum_by(&clients, *order, |it| it.host.clone()),
+        "users": sum_by(&clients, *order, |it| it.users.join(", ")),
         "total": clients.len(),
         "missing": all.missing,
     })
@@ -156,7 +156,7 @@ struct Sum {
     load: Load,
 }
 
-fn summed(clients: &[&Client], order: Order, name: fn(&Client) -> String) -> Vec<Sum> {
+fn sum_by(clients: &[&Client], order: Order, name: fn(&Client) -> String) -> Vec<Sum> {
     let mut sums: BTreeMap<String, Sum> = BTreeMap::new();
     for client in clients {
         let sum = sums.entry(name(client)).or_default();

@@ -1,4 +1,4 @@
-//! The members: a roll call by `srvr`, judged as `ringkeeper ok-to-stop` judges it. It needs no session.
+//! The members: a roll call by `srvr`, evaluated as `ringkeeper ok-to-stop` does. It needs no session.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -15,7 +15,7 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::history::Pulse;
-use super::user::Visitor;
+use super::user::User;
 use super::{Answer, Console, aside, locked};
 use crate::control::Failure;
 
@@ -73,7 +73,7 @@ impl Row {
 }
 
 pub(super) async fn current(console: &Console) -> Result<Arc<Ensemble>, Failure> {
-    console.kept.ensemble.get((), ask(console)).await
+    console.state.ensemble.get((), ask(console)).await
 }
 
 async fn ask(console: &Console) -> Result<Ensemble, Failure> {
@@ -86,14 +86,14 @@ async fn ask(console: &Console) -> Result<Ensemble, Failure> {
         let members = vec![Row { must_stay: Some("nobody serves without it".to_owned()), ..row }];
         return Ok(Ensemble { report, members, clocks_apart_ms: None });
     };
-    let (dialling, view) = (console.dialling().await?, View::parse(&member.view).unwrap_or_default());
-    let answers = console.ask_others::<Pulse>("pulse", dialling.admin.clone(), None).await?;
+    let (dial_options, view) = (console.dial_options().await?, View::parse(&member.view).unwrap_or_default());
+    let answers = console.ask_others::<Pulse>("pulse", dial_options.admin.clone(), None).await?;
     let mut pulses: BTreeMap<_, _> = answers.into_iter().filter_map(|(id, pulse)| Some((id, pulse.ok()?))).collect();
     let after = Pulse::of(console).clock;
     let apart = |it: &Pulse| own.clock.saturating_sub(it.clock).max(it.clock.saturating_sub(after)).max(0);
     let clocks_apart_ms = pulses.values().map(apart).max();
     pulses.insert(member.me, own);
-    let members = aside(move || call(view, &pulses, own.client_port, &dialling.client)).await;
+    let members = aside(move || call(view, &pulses, own.client_port, &dial_options.client)).await;
     Ok(Ensemble { report, members, clocks_apart_ms })
 }
 
@@ -142,8 +142,8 @@ fn election(it: &ElectionReport) -> Value {
     })
 }
 
-pub(super) async fn show(visitor: Visitor) -> Answer {
-    let ensemble = current(&visitor.console).await?;
+pub(super) async fn show(user: User) -> Answer {
+    let ensemble = current(&user.console).await?;
     let Report { shards, replica } = &*ensemble.report;
     let tree = shards.iter().find_map(|shard| shard.tree.clone()).unwrap_or_default();
     Ok(Json(json!({

@@ -1,7 +1,7 @@
 //! Which requests reach the console, and what a browser may do with the answers.
 //!
-//! An operator's browser also shows pages of strangers, and these can send requests to loopback. They cannot choose `Origin`.
-//! They can point a name of their own at this server (DNS rebinding), but then `Host` has that name.
+//! An operator's browser also shows hostile pages, and these can send requests to loopback. They cannot choose
+//! `Origin`. They can point a name of their own at this server (DNS rebinding), but then `Host` has that name.
 
 use std::sync::Arc;
 use std::time::Duration;

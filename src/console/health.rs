@@ -1,5 +1,5 @@
-//! What is wrong, and what to do: readiness, the conditions of the alerts as far as one member and one hour show them, and what
-//! `check-config` says.
+//! The health page: readiness, the conditions of the alerts as far as one member and one hour show them, and the
+//! warnings of `check-config`. Each finding comes with advice.
 
 use axum::Json;
 use ringkeeper_config::{EffectiveSetting, NoticeLevel};
@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use super::ensemble::{self, Ensemble};
 use super::history::{HOUR_MS, Point, total};
-use super::user::Visitor;
+use super::user::User;
 use super::{Answer, forbidden, locked};
 use crate::control::readiness;
 
@@ -31,7 +31,7 @@ struct Finding {
     advice: String,
 }
 
-struct Facts<'a> {
+struct Observations<'a> {
     report: &'a Report,
     ensemble: &'a Ensemble,
     /// The last hour.
@@ -41,8 +41,8 @@ struct Facts<'a> {
 /// Whether it is wrong, and what was found. `None`: it does not apply here, or is not known yet.
 type Verdict = Option<(bool, String)>;
 
-/// Title, level if it is wrong, judge, the alert of the same condition, advice.
-type Check = (&'static str, Level, fn(&Facts<'_>) -> Verdict, &'static str, &'static str);
+/// Title, level if it is wrong, evaluation, the alert of the same condition, advice.
+type Check = (&'static str, Level, fn(&Observations<'_>) -> Verdict, &'static str, &'static str);
 
 #[rustfmt::skip]
 const CHECKS: &[Check] = &[
@@ -59,19 +59,19 @@ const CHECKS: &[Check] = &[
     ("Clocks", Level::Warning, clocks, "RingkeeperClocksDiffer", "Check the time service on each host."),
 ];
 
-impl Facts<'_> {
+impl Observations<'_> {
     fn last_minutes(&self, minutes: i64) -> &[Point] {
         &self.points[self.points.partition_point(|it| it.at < self.report.replica.now_wall.0 - minutes * 60_000)..]
     }
 }
 
-fn ready(facts: &Facts<'_>) -> Verdict {
-    let (is_ready, reason) = readiness(&facts.report.replica);
+fn ready(observed: &Observations<'_>) -> Verdict {
+    let (is_ready, reason) = readiness(&observed.report.replica);
     Some((!is_ready, reason.to_owned()))
 }
 
-fn quorum(facts: &Facts<'_>) -> Verdict {
-    let members = &facts.ensemble.members;
+fn quorum(observed: &Observations<'_>) -> Verdict {
+    let members = &observed.ensemble.members;
     let is_known = members.len() > 1 && members.iter().all(|it| it.address.is_some());
     let is_at_risk = members.iter().any(|it| it.must_stay.is_some());
     let detail =
@@ -79,29 +79,29 @@ fn quorum(facts: &Facts<'_>) -> Verdict {
     (is_known && members.iter().any(|it| it.role == "leader")).then(|| (is_at_risk, detail.to_owned()))
 }
 
-fn members(facts: &Facts<'_>) -> Verdict {
-    facts.report.replica.member.as_ref()?;
+fn members(observed: &Observations<'_>) -> Verdict {
+    observed.report.replica.member.as_ref()?;
     let troubles =
-        facts.ensemble.members.iter().filter_map(|it| Some(format!("member {} {}", it.id, it.trouble.as_ref()?)));
+        observed.ensemble.members.iter().filter_map(|it| Some(format!("member {} {}", it.id, it.trouble.as_ref()?)));
     let troubles = troubles.collect::<Vec<_>>().join("; ");
     Some(if troubles.is_empty() { (false, "all are in step with the leader".to_owned()) } else { (true, troubles) })
 }
 
-fn elections(facts: &Facts<'_>) -> Verdict {
-    let replica = &facts.report.replica;
+fn elections(observed: &Observations<'_>) -> Verdict {
+    let replica = &observed.report.replica;
     let count =
         replica.member.as_ref()?.elections.iter().filter(|it| it.began.0 > replica.now_wall.0 - HOUR_MS).count();
     Some((count > 4, format!("{count} in the last hour")))
 }
 
-fn sync(facts: &Facts<'_>) -> Verdict {
-    let worst = facts.last_minutes(10).iter().filter_map(|it| it.sync_ms).max_by(f64::total_cmp)?;
+fn sync(observed: &Observations<'_>) -> Verdict {
+    let worst = observed.last_minutes(10).iter().filter_map(|it| it.sync_ms).max_by(f64::total_cmp)?;
     Some((worst > 100.0, format!("worst mean in ten minutes: {worst:.0} ms")))
 }
 
 /// A short trend says little: the journal grows by whole segments.
-fn space(facts: &Facts<'_>) -> Verdict {
-    let (first, last) = (facts.points.first()?, facts.points.last()?);
+fn space(observed: &Observations<'_>) -> Verdict {
+    let (first, last) = (observed.points.first()?, observed.points.last()?);
     let (free, hours) = (last.free_bytes? as f64, (last.at - first.at) as f64 / HOUR_MS as f64);
     let fills_up = hours >= 0.5 && (first.free_bytes? as f64 - free) / hours * 24.0 >= free;
     Some((
@@ -111,59 +111,61 @@ fn space(facts: &Facts<'_>) -> Verdict {
 }
 
 /// Only the server that ends sessions counts them.
-fn sessions(facts: &Facts<'_>) -> Verdict {
-    let points = facts.last_minutes(5);
+fn sessions(observed: &Observations<'_>) -> Verdict {
+    let points = observed.last_minutes(5);
     let (expired, before) = (points.iter().map(|it| it.expired).sum::<u64>(), points.first()?.sessions);
-    let counts = facts.report.replica.member.as_ref().is_none_or(|it| it.leading.is_some());
+    let counts = observed.report.replica.member.as_ref().is_none_or(|it| it.leading.is_some());
     counts.then(|| (expired > (before / 10).max(10), format!("{expired} have expired in five minutes")))
 }
 
-fn memory(facts: &Facts<'_>) -> Verdict {
-    let gauge = |name| facts.report.replica.host.gauges.iter().find(|it| it.0 == name).map(|it| it.1);
+fn memory(observed: &Observations<'_>) -> Verdict {
+    let gauge = |name| observed.report.replica.host.gauges.iter().find(|it| it.0 == name).map(|it| it.1);
     let (bytes, limit) = (gauge("tree_memory")?, gauge("tree_memory_limit").filter(|limit| *limit > 0)?);
     Some((bytes > limit / 5 * 4, format!("the tree takes {} of {} MiB", bytes >> 20, limit >> 20)))
 }
 
-fn digests(facts: &Facts<'_>) -> Verdict {
-    let count = total(facts.report, |it| it.counter(Counter::DigestMismatchesCount));
+fn digests(observed: &Observations<'_>) -> Verdict {
+    let count = total(observed.report, |it| it.counter(Counter::DigestMismatchesCount));
     Some((count > 0, format!("{count} mismatches since the start")))
 }
 
-fn certificates(facts: &Facts<'_>) -> Verdict {
-    let gauges = facts.report.replica.host.gauges.iter();
+fn certificates(observed: &Observations<'_>) -> Verdict {
+    let gauges = observed.report.replica.host.gauges.iter();
     let days =
         gauges.filter(|it| it.0.ends_with("certificate_expires_in_s")).map(|it| it.1.div_euclid(86_400)).min()?;
     Some((days < 14, if days < 0 { "one has expired".to_owned() } else { format!("the first expires in {days} days") }))
 }
 
-fn clocks(facts: &Facts<'_>) -> Verdict {
-    facts
+fn clocks(observed: &Observations<'_>) -> Verdict {
+    observed
         .ensemble
         .clocks_apart_ms
         .map(|ms| (ms > 2000, format!("{:.1} s apart from the other members", ms as f64 / 1000.0)))
 }
 
-fn findings(facts: &Facts<'_>) -> Vec<Finding> {
-    let finding = |&(title, level, judge, alert, advice): &Check| {
-        let (is_wrong, detail) = judge(facts)?;
+fn findings(observed: &Observations<'_>) -> Vec<Finding> {
+    let finding = |&(title, level, evaluate, alert, advice): &Check| {
+        let (is_wrong, detail) = evaluate(observed)?;
         let advice = format!("{advice} More: `ringkeeper help {alert}`");
         Some(Finding { level: if is_wrong { level } else { Level::Good }, title, detail, advice })
     };
     CHECKS.iter().filter_map(finding).collect()
 }
 
-pub(super) async fn show(visitor: Visitor) -> Answer {
-    if !visitor.may(&visitor.read("/").await?.acl, Perms::ADMIN) {
+pub(super) async fn show(user: User) -> Answer {
+    if !user.may(&user.read("/").await?.acl, Perms::ADMIN) {
         return Err(forbidden("this page needs the permission admin on /: log in as somebody who has it"));
     }
-    let (console, control) = (&visitor.console, &visitor.console.control);
+    let (console, control) = (&user.console, &user.console.control);
     let ensemble = ensemble::current(console).await?;
-    let report = console.kept.report.get((), async { Ok(control.machines.survey(SurveyKind::Metrics).await?) }).await?;
-    let mut points = locked(&console.kept.history.points);
-    let mut findings = findings(&Facts { report: &report, ensemble: &ensemble, points: points.make_contiguous() });
+    let report =
+        console.state.report.get((), async { Ok(control.machines.survey(SurveyKind::Metrics).await?) }).await?;
+    let mut points = locked(&console.state.history.points);
+    let mut findings =
+        findings(&Observations { report: &report, ensemble: &ensemble, points: points.make_contiguous() });
     let notices = |level| control.config.warnings.iter().filter(move |it| it.level == level).map(ToString::to_string);
-    let doubt = |detail| Finding { level: Level::Warning, title: "Configuration", detail, advice: String::new() };
-    findings.extend(notices(NoticeLevel::Warning).map(doubt));
+    let warning = |detail| Finding { level: Level::Warning, title: "Configuration", detail, advice: String::new() };
+    findings.extend(notices(NoticeLevel::Warning).map(warning));
     findings.extend((!control.config.auth.passwords.has_secret() && control.config.ensemble.is_some()).then(|| Finding {
         level: Level::Warning,
         title: "Session passwords",
@@ -208,7 +210,7 @@ mod tests {
                 .gauges
                 .extend([("tree_memory", 94 - days), ("tree_memory_limit", 100)]);
             let ensemble = Ensemble { report: Arc::new(report), members: Vec::new(), clocks_apart_ms: Some(apart_ms) };
-            let found = findings(&Facts { report: &ensemble.report, ensemble: &ensemble, points: &points });
+            let found = findings(&Observations { report: &ensemble.report, ensemble: &ensemble, points: &points });
             found.iter().filter(|it| it.level != Level::Good).map(|it| it.title).collect::<Vec<_>>()
         };
         assert!(wrong(970, 100.0, 10, 14, 2000).is_empty());

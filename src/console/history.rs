@@ -13,7 +13,7 @@ use ringkeeper_state::mail::{Report, ShardReport, SurveyKind};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use super::user::Visitor;
+use super::user::User;
 use super::{Answer, Console, locked};
 
 const STEP: Duration = Duration::from_secs(2);
@@ -109,10 +109,10 @@ fn were_cleared(before: &Report, now: &Report) -> bool {
 
 /// Runs as long as the server.
 pub(super) async fn sample(console: Arc<Console>) {
-    let (history, mut last) = (&console.kept.history, None);
+    let (history, mut last) = (&console.state.history, None);
     for step in 0_u64.. {
         tokio::time::sleep(STEP).await;
-        console.kept.sweep();
+        console.state.sweep();
         if (history.was_asked.swap(false, Relaxed) || step.is_multiple_of(IDLE_STEPS))
             && let Ok(report) = console.control.machines.survey(SurveyKind::Metrics).await
             && let Some(before) = last.replace(report.clone())
@@ -132,13 +132,13 @@ pub(super) struct Span {
     after: i64,
 }
 
-pub(super) async fn show(visitor: Visitor, Query(Span { after }): Query<Span>) -> Answer {
-    let history = &visitor.console.kept.history;
+pub(super) async fn show(user: User, Query(Span { after }): Query<Span>) -> Answer {
+    let history = &user.console.state.history;
     history.was_asked.store(true, Relaxed);
     Ok(Json(json!({ "points": Vec::from_iter(locked(&history.points).iter().filter(|it| it.at > after)) })))
 }
 
-/// What a member tells the others beyond `srvr`.
+/// The facts beyond `srvr` that a member gives the others.
 #[derive(Clone, Copy, Serialize, Deserialize)]
 pub(super) struct Pulse {
     /// The mean in the last step that had a sync.
@@ -153,13 +153,13 @@ impl Pulse {
         let client_port = ports.client_addr.or(ports.secure.addr).map_or(0, |address| address.port());
         let clock = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as i64;
         Pulse {
-            sync_ms: locked(&console.kept.history.points).iter().rev().find_map(|point| point.sync_ms),
+            sync_ms: locked(&console.state.history.points).iter().rev().find_map(|point| point.sync_ms),
             clock,
             client_port,
         }
     }
 }
 
-pub(super) async fn pulse(visitor: Visitor) -> Answer {
-    visitor.console.own(Pulse::of(&visitor.console))
+pub(super) async fn pulse(user: User) -> Answer {
+    user.console.own(Pulse::of(&user.console))
 }

@@ -1,13 +1,16 @@
-//! The console: pages for a browser, and the JSON that they show. Lives on: the control thread, behind the admin port.
+//! Everything that a server answers over HTTP. Lives on: the control thread.
 //!
-//! Looking needs no session, no watch and no transaction. A shard copies a small slice of what it has, and this thread judges,
-//! searches and sorts it. What is expensive is made once for all browsers.
+//! [`control`] has that thread, its listeners, the AdminServer, the probes and `/metrics`. The rest of this crate is
+//! the console behind the admin port: pages for a browser, and the JSON that they show.
+//!
+//! Reading needs no session, no watch and no transaction. A shard copies a small slice of its state, and this thread
+//! checks ACLs, searches and sorts. Expensive results are made once for all browsers.
 //!
 //! ```text
-//!   gate.rs      which requests get in          shared.rs   one result for all browsers
-//!   visitor.rs   logins, and what ACLs allow    slices.rs   long scans in short errands
-//!   assets.rs    the files in assets/           others.rs   questions to the other members
-//!   changes.rs   writes                         guest.rs    the session of one write
+//!   gate.rs      which requests get in          cache.rs    one result for all browsers
+//!   user.rs      logins, and what ACLs allow    slices.rs   long scans in short machine calls
+//!   assets.rs    the files in assets/           members.rs  requests to the other members
+//!   changes.rs   writes                         session.rs  the session of one write
 //!
 //!   what the pages show: ensemble, znodes, search, watchers, locks, clients, activity, history, health
 //! ```
@@ -39,7 +42,7 @@ use axum::extract::DefaultBodyLimit;
 use axum::http::StatusCode;
 use axum::routing::{get, post};
 use axum::{Json, Router, middleware};
-use cache::Shared;
+use cache::Cache;
 use ringkeeper_config::{ConsoleMode, EffectiveSetting};
 use ringkeeper_state::mail::Report;
 use ringkeeper_wire::base::{Throttle, Zxid, limits};
@@ -56,34 +59,34 @@ pub type Effective = Arc<Mutex<Vec<EffectiveSetting>>>;
 struct Console {
     effective: Effective,
     control: Control,
-    kept: Kept,
+    state: ConsoleState,
 }
 
-/// What outlives a request.
+/// The state that outlives a request.
 #[derive(Default)]
-struct Kept {
+struct ConsoleState {
     logins: Mutex<user::Logins>,
-    /// Lines about wrong passwords.
+    /// Throttles the log lines about wrong passwords.
     refusals: Mutex<Throttle>,
     history: history::History,
     activity: Mutex<activity::Activity>,
-    /// Whoever holds it may take a slice.
+    /// Held while a slice is taken, so that there is one at a time.
     slicing: tokio::sync::Mutex<()>,
-    /// Whoever holds it may have a session.
+    /// Held during a write, so that the console has one session at a time.
     writing: tokio::sync::Mutex<()>,
-    ensemble: Shared<(), ensemble::Ensemble>,
-    report: Shared<(), Arc<Report>>,
-    dialling: Shared<(), members::Dialling>,
-    names: Shared<(String, Zxid), znodes::Names>,
-    locks: Shared<(), locks::Locks>,
-    slow: Shared<(), Vec<activity::Slow>>,
-    own_clients: Shared<(), Vec<clients::Client>>,
-    clients: Shared<(), members::Gathered<clients::Client>>,
-    own_watchers: Shared<watchers::Question, Vec<watchers::Watcher>>,
-    watchers: Shared<watchers::Question, members::Gathered<watchers::Watcher>>,
+    ensemble: Cache<(), ensemble::Ensemble>,
+    report: Cache<(), Arc<Report>>,
+    dial_options: Cache<(), members::DialOptions>,
+    names: Cache<(String, Zxid), znodes::Names>,
+    locks: Cache<(), locks::Locks>,
+    slow: Cache<(), Vec<activity::Slow>>,
+    own_clients: Cache<(), Vec<clients::Client>>,
+    clients: Cache<(), members::Gathered<clients::Client>>,
+    own_watchers: Cache<watchers::WatcherQuery, Vec<watchers::Watcher>>,
+    watchers: Cache<watchers::WatcherQuery, members::Gathered<watchers::Watcher>>,
 }
 
-impl Kept {
+impl ConsoleState {
     /// Frees the results that nobody asks for any more.
     fn sweep(&self) {
         self.names.sweep();
@@ -100,7 +103,7 @@ pub fn router(control: &Control, effective: Effective) -> Router {
     if control.config.console.mode == ConsoleMode::Off {
         return Router::new();
     }
-    let console = Arc::new(Console { effective, control: control.clone(), kept: Kept::default() });
+    let console = Arc::new(Console { effective, control: control.clone(), state: ConsoleState::default() });
     tokio::spawn(history::sample(console.clone()));
     // A value grows by a third in base64.
     let a_value = DefaultBodyLimit::max(2 * control.config.client.jute_max_buffer_bytes as usize);
@@ -137,18 +140,18 @@ fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().expect("no holder panics")
 }
 
-/// Sorts, searches or judges on another thread. A job keeps its place until it ends, even if its request is gone. So browsers
-/// never take more than two threads for this.
+/// Sorts, searches or checks ACLs on another thread. A job holds its permit until it ends, even if its request is gone.
+/// So browsers never take more than two threads for this.
 async fn compute<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
-    static PLACES: Semaphore = Semaphore::const_new(2);
-    let place = PLACES.acquire().await;
-    aside(move || (work(), place).0).await
+    static PERMITS: Semaphore = Semaphore::const_new(2);
+    let permit = PERMITS.acquire().await;
+    aside(move || (work(), permit).0).await
 }
 
 fn forbidden(why: impl Into<String>) -> Failure {
     Failure::new(StatusCode::FORBIDDEN, why)
 }
 
-fn unusable(why: impl Into<String>) -> Failure {
+fn bad_request(why: impl Into<String>) -> Failure {
     Failure::new(StatusCode::BAD_REQUEST, why)
 }

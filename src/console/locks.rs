@@ -1,4 +1,4 @@
-//! Locks and leaders: all ephemerals are scanned once for all browsers, and each visitor is shown those that it may read.
+//! Locks and leaders: all ephemerals are scanned once for all browsers, and each user is shown those that it may read.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,8 +13,8 @@ use serde_json::{Value, json};
 
 use super::clients::{self, Client};
 use super::members::Gathered;
-use super::user::Visitor;
-use super::{Answer, Console, compute, unusable};
+use super::user::User;
+use super::{Answer, Console, bad_request, compute};
 use crate::control::Failure;
 
 /// How much is shown.
@@ -41,8 +41,8 @@ async fn scan(console: &Console) -> Result<Locks, Failure> {
             let (tree, max) = (shard.tree(), limits::CONSOLE_SLICE as usize);
             (tree.ephemeral_count() <= limits::CONSOLE_EPHEMERALS_MAX).then(|| tree.scan_ephemerals(from, max))
         });
-        let Some((sights, next)) = slice.await? else { return Ok(None) };
-        for info in sights.into_iter().filter(|it| it.znode.path_bytes().len() <= limits::CONSOLE_PATH_BYTES_MAX) {
+        let Some((infos, next)) = slice.await? else { return Ok(None) };
+        for info in infos.into_iter().filter(|it| it.znode.path_bytes().len() <= limits::CONSOLE_PATH_BYTES_MAX) {
             families.entry(path::parent(info.znode.path()).unwrap_or("/").to_owned()).or_default().push(info);
         }
         from = next;
@@ -72,18 +72,18 @@ pub(super) struct Filter {
     pub filter: String,
 }
 
-pub(super) async fn show(visitor: Visitor, Query(Filter { filter }): Query<Filter>) -> Answer {
-    let clients = clients::all(&visitor).await?;
-    let locks = visitor.console.kept.locks.get((), scan(&visitor.console)).await?;
-    let shown = compute(move || locks.as_deref().map(|locks| Json(shown(&visitor, locks, &clients, &filter))));
+pub(super) async fn show(user: User, Query(Filter { filter }): Query<Filter>) -> Answer {
+    let clients = clients::all(&user).await?;
+    let locks = user.console.state.locks.get((), scan(&user.console)).await?;
+    let shown = compute(move || locks.as_deref().map(|locks| Json(shown(&user, locks, &clients, &filter))));
     shown.await.ok_or_else(|| {
         let max = limits::CONSOLE_EPHEMERALS_MAX;
-        unusable(format!("there are more than {max} ephemerals: ask for one lock with `ringkeeper shell who PATH`"))
+        bad_request(format!("there are more than {max} ephemerals: ask for one lock with `ringkeeper shell who PATH`"))
     })
 }
 
-fn shown(visitor: &Visitor, locks: &[Lock], clients: &Gathered<Client>, filter: &str) -> Value {
-    let is_readable = |it: &ZnodeInfo| visitor.finds(&it.guards, "/") && visitor.may_read(&it.acl);
+fn shown(user: &User, locks: &[Lock], clients: &Gathered<Client>, filter: &str) -> Value {
+    let is_readable = |it: &ZnodeInfo| user.finds(&it.guards, "/") && user.may_read(&it.acl);
     let mut locks: Vec<&Lock> = locks.iter().filter(|lock| lock.znodes.iter().all(is_readable)).collect();
     let cycles = cycles(&locks);
     locks.retain(|lock| lock.path.contains(filter));

@@ -1,4 +1,4 @@
-//! Questions to the consoles of the other members. Each member knows only its own clients.
+//! Requests to the consoles of the other members. Each member knows only its own clients.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -15,19 +15,19 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::json;
 
-use super::user::Visitor;
-use super::{Answer, Console, aside, unusable};
+use super::user::User;
+use super::{Answer, Console, aside, bad_request};
 use crate::control::Failure;
 
-/// How long another member is waited for: for a number, and for a scan.
-const QUICK: Duration = Duration::from_secs(2);
-const SCAN: Duration = Duration::from_secs(8);
+/// The timeouts for another member's answer: a pulse, and a scan.
+const PULSE_TIMEOUT: Duration = Duration::from_secs(2);
+const SCAN_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// Certificates change while a server runs, so the stores are opened again after this long.
-const STORES_LAST: Duration = Duration::from_secs(60);
+const STORES_MAX_AGE: Duration = Duration::from_secs(60);
 
-/// How the ports of the others are spoken to: as this member's own want it.
-pub(super) struct Dialling {
+/// The client options for other members' ports, assumed to be configured like this member's own.
+pub(super) struct DialOptions {
     opened: Instant,
     pub client: Options,
     pub admin: Options,
@@ -52,7 +52,7 @@ impl Console {
         config.ensemble.as_ref().and(config.server_id).map(|id| id.to_string())
     }
 
-    /// Those of all present members, this one too.
+    /// The admin ports of all current members, including this one.
     pub(super) async fn admin_ports(&self) -> Result<Vec<(ServerId, PeerAddress)>, Failure> {
         let (config, report) = (&self.control.config, self.control.machines.survey(SurveyKind::Host).await?);
         let view = report.replica.member.as_ref().and_then(|it| View::parse(&it.view).ok()).unwrap_or_default();
@@ -64,7 +64,7 @@ impl Console {
         Ok(ports.collect())
     }
 
-    pub(super) async fn dialling(&self) -> Result<Arc<Dialling>, Failure> {
+    pub(super) async fn dial_options(&self) -> Result<Arc<DialOptions>, Failure> {
         let config = self.control.config.clone();
         let open = aside(move || {
             // With stores that cannot be used for dialling, the plain attempt tells that the member wants TLS.
@@ -73,28 +73,29 @@ impl Console {
                 let tls =
                     settings.and_then(|it| tls::Context::open(&it, &|path| std::fs::read(path)).ok()?.into_client());
                 Options::new("localhost")
-                    .map(|plain| Options { tls, connect_timeout: QUICK, ..plain })
-                    .map_err(unusable)
+                    .map(|plain| Options { tls, connect_timeout: PULSE_TIMEOUT, ..plain })
+                    .map_err(bad_request)
             };
-            Ok(Dialling {
+            Ok(DialOptions {
                 opened: Instant::now(),
                 client: options(config.client.client_addr.is_none().then_some(&config.client.secure.tls))?,
                 admin: options(config.http.admin.as_ref().and_then(|admin| admin.tls.as_ref()))?,
             })
         });
-        self.kept.dialling.get_unless((), |it| it.opened.elapsed() < STORES_LAST, open).await
+        self.state.dial_options.get_or_revalidate((), |it| it.opened.elapsed() < STORES_MAX_AGE, open).await
     }
 
-    /// Asks all other members at once for `/api/own/TARGET`, with a visitor's `claim` if there is one.
+    /// Asks all other members at once for `/api/own/TARGET`, with a user's `credentials` if there are any.
     pub(super) async fn ask_others<T: DeserializeOwned + Send + 'static>(
         &self,
         target: &str,
         options: Options,
-        claim: Option<String>,
+        credentials: Option<String>,
     ) -> Result<Vec<(ServerId, Result<T, String>)>, Failure> {
         let (mut ports, target) = (self.admin_ports().await?, format!("/api/own/{target}"));
         ports.retain(|(id, _)| Some(id.0) != self.control.config.server_id);
-        Ok(aside(move || at_once(&ports, |(id, at)| (*id, ask(*id, at, &target, &options, claim.as_deref())))).await)
+        Ok(aside(move || at_once(&ports, |(id, at)| (*id, ask(*id, at, &target, &options, credentials.as_deref()))))
+            .await)
     }
 
     /// An answer for [`Console::ask_others`].
@@ -108,31 +109,31 @@ fn ask<T: DeserializeOwned>(
     at: &PeerAddress,
     target: &str,
     options: &Options,
-    claim: Option<&str>,
+    credentials: Option<&str>,
 ) -> Result<T, String> {
     // A password does not cross a network in the clear.
     let is_private = options.tls.is_some() || at.host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
-    let told = http::request_as(claim.filter(|_| is_private), options, &at.to_string(), "GET", target);
-    let mut told = told.map_err(|error| error.to_string())?;
-    if told["member"].as_str() != Some(&id.to_string()) {
+    let response = http::request_as(credentials.filter(|_| is_private), options, &at.to_string(), "GET", target);
+    let mut response = response.map_err(|error| error.to_string())?;
+    if response["member"].as_str() != Some(&id.to_string()) {
         return Err(format!(
             "{at} is the admin port of another server: name the right one in ringkeeper.consoleMembers"
         ));
     }
-    serde_json::from_value(told["answer"].take())
+    serde_json::from_value(response["answer"].take())
         .map_err(|error| format!("the answer of {at} is not understood: {error}"))
 }
 
-impl Visitor {
+impl User {
     /// This member's rows, and those of the others.
     pub async fn gather<T: DeserializeOwned + Clone + Send + 'static>(
         &self,
         own: &[T],
         target: &str,
     ) -> Result<Gathered<T>, Failure> {
-        let options = Options { connect_timeout: SCAN, ..self.console.dialling().await?.admin.clone() };
+        let options = Options { connect_timeout: SCAN_TIMEOUT, ..self.console.dial_options().await?.admin.clone() };
         let mut all = Gathered { rows: own.to_vec(), missing: Vec::new() };
-        for (id, answer) in self.console.ask_others::<Vec<T>>(target, options, self.claim.clone()).await? {
+        for (id, answer) in self.console.ask_others::<Vec<T>>(target, options, self.credentials.clone()).await? {
             match answer {
                 Ok(rows) => all.rows.extend(rows),
                 Err(why) => all.missing.push(Missing { member: id.to_string(), why }),

@@ -9,7 +9,7 @@ use ringkeeper_wire::base::{limits, path};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::user::Visitor;
+use super::user::User;
 use super::{Answer, compute};
 
 /// A request takes no further slice after this long, or with this many matches.
@@ -29,22 +29,22 @@ pub(super) struct Search {
     from: u32,
 }
 
-pub(super) async fn search(visitor: Visitor, Query(Search { path, text, values, from }): Query<Search>) -> Answer {
-    visitor.read(&path).await?;
+pub(super) async fn search(user: User, Query(Search { path, text, values, from }): Query<Search>) -> Answer {
+    user.read(&path).await?;
     let (began, mut next, mut searched, mut found) = (Instant::now(), Some(from), 0, Vec::new());
     while let Some(from) = next.filter(|_| found.len() < FOUND_MAX && began.elapsed() < PART) {
         let top = path.clone();
-        let (sights, after) =
-            visitor.console.slice(0, move |shard| shard.tree().scan(&top, from, limits::CONSOLE_SLICE)).await?;
-        (next, searched) = (after, searched + sights.len());
-        let (visitor, top, text) = (visitor.clone(), path.clone(), text.to_ascii_lowercase());
+        let (infos, after) =
+            user.console.slice(0, move |shard| shard.tree().scan(&top, from, limits::CONSOLE_SLICE)).await?;
+        (next, searched) = (after, searched + infos.len());
+        let (user, top, text) = (user.clone(), path.clone(), text.to_ascii_lowercase());
         let matches = compute(move || {
             let is_shown = |it: &&ZnodeInfo| {
                 it.znode.path_bytes().len() <= limits::CONSOLE_PATH_BYTES_MAX
-                    && visitor.finds(&it.guards, &top)
-                    && visitor.may_read(&it.acl)
+                    && user.finds(&it.guards, &top)
+                    && user.may_read(&it.acl)
             };
-            sights.iter().filter(is_shown).filter_map(|it| matched(it, &text, values)).collect::<Vec<_>>()
+            infos.iter().filter(is_shown).filter_map(|it| matched(it, &text, values)).collect::<Vec<_>>()
         });
         found.extend(matches.await);
     }

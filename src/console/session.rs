@@ -1,4 +1,4 @@
-//! One write, in a session of its own that has the visitor's address and identities. See `shard/guest.rs`.
+//! One write, in a session of its own that has the user's address and identities. `Shard::on_guest` is the other side.
 
 use std::time::Duration;
 
@@ -8,13 +8,13 @@ use ringkeeper_wire::codec::opcode::OpCode;
 use ringkeeper_wire::codec::{Malformed, Reader, Writer, reply};
 use tokio::time::{sleep, timeout};
 
-use super::user::Visitor;
-use super::{forbidden, unusable};
+use super::user::User;
+use super::{bad_request, forbidden};
 use crate::control::{Failure, Machines};
 
 /// How long each reply is waited for, and how often the shard is asked for it.
-const PATIENCE: Duration = Duration::from_secs(5);
-const POLL: Duration = Duration::from_millis(2);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 fn request(op: OpCode, record: impl FnOnce(&mut Writer<'_>)) -> Vec<u8> {
     let mut frame = Vec::new();
@@ -32,7 +32,7 @@ fn handshake() -> Vec<u8> {
     reply::framed(&mut frame, |w| {
         w.i32(0);
         w.i64(0);
-        w.i32(2 * PATIENCE.as_millis() as i32);
+        w.i32(2 * REPLY_TIMEOUT.as_millis() as i32);
         w.i64(0);
         w.buffer(Some(&[0; 16]));
         w.bool(false);
@@ -41,13 +41,13 @@ fn handshake() -> Vec<u8> {
 }
 
 /// Sends one request. If this is cut short, the session expires like that of any client that has vanished.
-pub(super) async fn write(visitor: &Visitor, op: OpCode, record: impl FnOnce(&mut Writer<'_>)) -> Result<(), Failure> {
-    let (control, frame) = (&visitor.console.control, request(op, record));
+pub(super) async fn write(user: &User, op: OpCode, record: impl FnOnce(&mut Writer<'_>)) -> Result<(), Failure> {
+    let (control, frame) = (&user.console.control, request(op, record));
     if frame.len() > control.config.client.jute_max_buffer_bytes as usize {
-        return Err(unusable("the change is larger than one request may be (jute.maxbuffer); nothing was changed"));
+        return Err(bad_request("the change is larger than one request may be (jute.maxbuffer); nothing was changed"));
     }
-    let _turn = visitor.console.kept.writing.lock().await;
-    let (machines, address, ids) = (&control.machines, visitor.address, visitor.ids.clone());
+    let _turn = user.console.state.writing.lock().await;
+    let (machines, address, ids) = (&control.machines, user.address, user.ids.clone());
     let conn = machines.shard(move |shard, now, _| shard.on_guest(address, &ids, now)).await?;
     let answer = if exchange(machines, conn, handshake()).await.is_some() {
         let answer = exchange(machines, conn, frame).await;
@@ -71,14 +71,14 @@ async fn exchange(machines: &Machines, conn: ConnId, frame: Vec<u8>) -> Option<V
     let answered = async {
         machines.shard(move |shard, now, out| shard.on_bytes(conn, &frame, now, out)).await.ok()?;
         loop {
-            sleep(POLL).await;
+            sleep(POLL_INTERVAL).await;
             let output = machines.shard(move |shard, _, _| shard.take_guest_output(conn)).await.ok()??;
             if !output.is_empty() {
                 return Some(output);
             }
         }
     };
-    timeout(PATIENCE, answered).await.ok()?
+    timeout(REPLY_TIMEOUT, answered).await.ok()?
 }
 
 /// The error code of a reply. That of a multi, which has only deletions, is the first among its results.
@@ -103,6 +103,6 @@ fn refusal(code: i32) -> Failure {
     match ErrorCode::from_code(code) {
         Some(ErrorCode::BadVersion | ErrorCode::NotEmpty | ErrorCode::NoNode) => conflict(),
         Some(ErrorCode::NoAuth) => forbidden("an ACL does not allow you this change: log in as somebody who may"),
-        _ => unusable(ringkeeper_client::Error::of_code(code).to_string()),
+        _ => bad_request(ringkeeper_client::Error::of_code(code).to_string()),
     }
 }

@@ -1,4 +1,5 @@
-//! Long scans in short errands. All browsers together get one slice a millisecond, so clients keep their executors.
+//! Long scans in short machine calls. All browsers together get one slice a millisecond, so clients keep their
+//! executors.
 
 use std::time::Duration;
 
@@ -17,7 +18,7 @@ impl Console {
         shard: usize,
         take: impl FnOnce(&Shard) -> T + Send + 'static,
     ) -> Result<T, Failure> {
-        let _turn = self.kept.slicing.lock().await;
+        let _turn = self.state.slicing.lock().await;
         let slice = self.control.machines.shard_at(shard, move |shard, _, _| take(shard)).await?;
         tokio::time::sleep(REST).await;
         Ok(slice)

@@ -1,4 +1,5 @@
-//! Who asks, and what the ACLs allow. A visitor has the identities of a client: its address, its certificate, its login.
+//! The console's users: logins and ACL checks. A user has the identities of a client: an address, a certificate, a
+//! login.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::{IpAddr, SocketAddr};
@@ -18,11 +19,11 @@ use serde::Deserialize;
 use serde_json::json;
 use subtle::ConstantTimeEq;
 
-use super::{Answer, Console, forbidden, locked, unusable};
+use super::{Answer, Console, bad_request, forbidden, locked};
 use crate::control::{Caller, Failure, oldest_of_the_greediest};
 
 const LOGINS_MAX: usize = 1024;
-const LOGIN_LASTS: Duration = Duration::from_secs(12 * 3600);
+const LOGIN_LIFETIME: Duration = Duration::from_secs(12 * 3600);
 const SECRET_BYTES_MAX: usize = 512;
 
 /// The oldest is the first.
@@ -30,35 +31,36 @@ pub(super) type Logins = VecDeque<Login>;
 
 pub(super) struct Login {
     token: String,
-    claim: String,
+    credentials: String,
     since: Instant,
     from: IpAddr,
 }
 
 /// The first argument of every handler.
 #[derive(Clone)]
-pub(super) struct Visitor {
+pub(super) struct User {
     pub console: Arc<Console>,
     pub address: SocketAddr,
     pub ids: Vec<Id>,
     /// `SCHEME USER:PASSWORD`
-    pub claim: Option<String>,
+    pub credentials: Option<String>,
     token: Option<String>,
-    verdicts: Arc<Mutex<Verdicts>>,
+    read_cache: Arc<Mutex<ReadCache>>,
 }
 
-/// By the address of the list, which is kept so that no other gets its address.
-type Verdicts = BTreeMap<usize, (AclList, bool)>;
+/// Whether each ACL list allows reading, by the list's address. The list is kept, so that no other list gets that
+/// address.
+type ReadCache = BTreeMap<usize, (AclList, bool)>;
 
-impl FromRequestParts<Arc<Console>> for Visitor {
+impl FromRequestParts<Arc<Console>> for User {
     type Rejection = Failure;
 
-    async fn from_request_parts(request: &mut Parts, console: &Arc<Console>) -> Result<Visitor, Failure> {
+    async fn from_request_parts(request: &mut Parts, console: &Arc<Console>) -> Result<User, Failure> {
         let (control, caller) = (&console.control, Caller::of(request));
         let header = request.headers.get(header::AUTHORIZATION).map(|it| String::from_utf8_lossy(it.as_bytes()));
-        let (claim, token) = match header.as_deref().and_then(|header| header.split_once(' ')) {
+        let (credentials, token) = match header.as_deref().and_then(|header| header.split_once(' ')) {
             Some(("digest" | "sasl", _)) => (header.as_deref().map(str::to_owned), None),
-            Some(("Bearer", token)) => (Some(claim_of(console, token)?), Some(token.to_owned())),
+            Some(("Bearer", token)) => (Some(credentials_of(console, token)?), Some(token.to_owned())),
             _ => (None, None),
         };
         let ip = control.address_of(request).unwrap_or(caller.address.ip());
@@ -66,33 +68,33 @@ impl FromRequestParts<Arc<Console>> for Visitor {
         if control.trusts_as_clients_do() || request.uri.path().starts_with("/api/own/") {
             ids.extend(caller.certificate.iter().flat_map(|name| auth::x509_ids(&control.auth, name)));
         }
-        if let Some(claim) = &claim {
-            ids.extend(proven_by(console, claim, ip)?);
+        if let Some(credentials) = &credentials {
+            ids.extend(authenticate(console, credentials, ip)?);
         }
-        Ok(Visitor {
+        Ok(User {
             console: console.clone(),
-            verdicts: Arc::default(),
+            read_cache: Arc::default(),
             address: SocketAddr::new(ip, caller.address.port()),
             ids,
-            claim,
+            credentials,
             token,
         })
     }
 }
 
-fn claim_of(console: &Console, token: &str) -> Result<String, Failure> {
-    let mut logins = locked(&console.kept.logins);
-    logins.retain(|login| login.since.elapsed() < LOGIN_LASTS);
+fn credentials_of(console: &Console, token: &str) -> Result<String, Failure> {
+    let mut logins = locked(&console.state.logins);
+    logins.retain(|login| login.since.elapsed() < LOGIN_LIFETIME);
     let login = logins.iter().find(|login| login.token.as_bytes().ct_eq(token.as_bytes()).into());
     login
-        .map(|it| it.claim.clone())
+        .map(|it| it.credentials.clone())
         .ok_or_else(|| Failure::new(StatusCode::UNAUTHORIZED, "the login has ended: log in again"))
 }
 
-fn proven_by(console: &Console, claim: &str, from: IpAddr) -> Result<Vec<Id>, Failure> {
-    let (scheme, secret) = claim.split_once(' ').unwrap_or_default();
+fn authenticate(console: &Console, credentials: &str, from: IpAddr) -> Result<Vec<Id>, Failure> {
+    let (scheme, secret) = credentials.split_once(' ').unwrap_or_default();
     if secret.len() > SECRET_BYTES_MAX || secret.contains(char::is_control) {
-        return Err(unusable(format!(
+        return Err(bad_request(format!(
             "user and password may have {SECRET_BYTES_MAX} bytes, and no control characters"
         )));
     }
@@ -107,13 +109,13 @@ fn proven_by(console: &Console, claim: &str, from: IpAddr) -> Result<Vec<Id>, Fa
         return Ok(auth::sasl_ids(rules, user));
     }
     static FIRST: LazyLock<Instant> = LazyLock::new(Instant::now);
-    if let Some(left_out) = locked(&console.kept.refusals).allow(base::Instant(FIRST.elapsed().as_micros() as u64)) {
+    if let Some(left_out) = locked(&console.state.refusals).allow(base::Instant(FIRST.elapsed().as_micros() as u64)) {
         tracing::warn!(code = "RK4004", peer = %from, left_out, "a visitor of the console gives a wrong SASL password");
     }
     Err(forbidden("the login file has no such user with this password"))
 }
 
-/// Those who may log in by DIGEST-MD5. `None` without SASL, and with Kerberos.
+/// The users who may log in by DIGEST-MD5. `None` without SASL, and with Kerberos.
 fn sasl_users(console: &Console) -> Option<&Users> {
     match &console.control.config.auth.login.as_ref()?.mechanism {
         Mechanism::DigestMd5(users) => Some(users),
@@ -121,23 +123,24 @@ fn sasl_users(console: &Console) -> Option<&Users> {
     }
 }
 
-impl Visitor {
+impl User {
     pub fn may(&self, list: &[Acl], permission: i32) -> bool {
         acl::permits(list, &self.ids, permission, &self.console.control.auth)
     }
 
-    /// Whether the visitor could find a path with these guards, by listing children from the znode `from` on.
+    /// Whether the user could find a path with these guards, by listing children from the znode `from` on.
     pub fn finds(&self, guards: &Guards, from: &str) -> bool {
         guards.below(from).all(|list| self.may_read(list))
     }
 
-    /// For many znodes: they share few lists, which may be long, so each list is judged once.
+    /// For many znodes: they share few lists, which may be long, so each list is checked once.
     pub fn may_read(&self, list: &AclList) -> bool {
-        let judge = || (list.clone(), self.may(list, Perms::READ));
-        locked(&self.verdicts).entry(list.as_ptr().addr()).or_insert_with(judge).1
+        let check = || (list.clone(), self.may(list, Perms::READ));
+        locked(&self.read_cache).entry(list.as_ptr().addr()).or_insert_with(check).1
     }
 
-    /// The znode, if a client with these identities could read it. Every answer that tells of znodes or clients begins here.
+    /// The znode, if a client with these identities could read it. Every answer that tells of znodes or clients begins
+    /// here.
     pub async fn read(&self, path: &str) -> Result<ZnodeInfo, Failure> {
         let info = self.look_up(path).await?;
         if !self.may(&info.acl, Perms::READ) {
@@ -161,20 +164,20 @@ impl Visitor {
 
 pub(super) fn check_path(path: &str) -> Result<(), Failure> {
     if path.len() > limits::CONSOLE_PATH_BYTES_MAX {
-        return Err(unusable("the path is too long for the console: use `ringkeeper shell`"));
+        return Err(bad_request("the path is too long for the console: use `ringkeeper shell`"));
     }
-    if path::is_valid(path) { Ok(()) } else { Err(unusable(format!("{path} is not a valid path"))) }
+    if path::is_valid(path) { Ok(()) } else { Err(bad_request(format!("{path} is not a valid path"))) }
 }
 
-pub(super) async fn me(visitor: Visitor) -> Answer {
-    let config = &visitor.console.control.config;
+pub(super) async fn me(user: User) -> Answer {
+    let config = &user.console.control.config;
     Ok(Json(json!({
         "name": config.console.name,
         "colour": config.console.colour.as_deref().unwrap_or("#159484"),
         "mode": if config.console.mode == ConsoleMode::Write { "write" } else { "read" },
-        "member": visitor.console.member(),
-        "user": visitor.claim.as_ref().and_then(|claim| claim.split_once(' ')?.1.split(':').next()),
-        "has_sasl": sasl_users(&visitor.console).is_some(),
+        "member": user.console.member(),
+        "user": user.credentials.as_ref().and_then(|credentials| credentials.split_once(' ')?.1.split(':').next()),
+        "has_sasl": sasl_users(&user.console).is_some(),
     })))
 }
 
@@ -186,12 +189,12 @@ pub(super) struct Credentials {
     password: String,
 }
 
-/// The token is no cookie: a browser would send that to every port of the host, and for pages of strangers.
-pub(super) async fn log_in(visitor: Visitor, Json(given): Json<Credentials>) -> Answer {
-    let claim = format!("{} {}:{}", if given.is_sasl { "sasl" } else { "digest" }, given.user, given.password);
-    let ids = proven_by(&visitor.console, &claim, visitor.address.ip())?;
+/// The token is no cookie: a browser would send that to every port of the host, and for hostile pages.
+pub(super) async fn log_in(user: User, Json(given): Json<Credentials>) -> Answer {
+    let credentials = format!("{} {}:{}", if given.is_sasl { "sasl" } else { "digest" }, given.user, given.password);
+    let ids = authenticate(&user.console, &credentials, user.address.ip())?;
     // Any other digest login is only a claim, which no server can check.
-    let has_super = visitor.console.control.auth.super_digest.is_some();
+    let has_super = user.console.control.auth.super_digest.is_some();
     if has_super && !given.is_sasl && given.user == acl::SUPER && !ids.iter().any(|id| id.scheme == acl::SUPER) {
         return Err(forbidden("this is not the super user's password"));
     }
@@ -199,16 +202,16 @@ pub(super) async fn log_in(visitor: Visitor, Json(given): Json<Credentials>) -> 
     getrandom::fill(&mut random)
         .map_err(|error| Failure::new(StatusCode::INTERNAL_SERVER_ERROR, format!("no random numbers: {error}")))?;
     let token = BASE64_STANDARD.encode(random);
-    let mut logins = locked(&visitor.console.kept.logins);
+    let mut logins = locked(&user.console.state.logins);
     if logins.len() == LOGINS_MAX {
         let addresses: Vec<IpAddr> = logins.iter().map(|login| login.from).collect();
         logins.remove(oldest_of_the_greediest(&addresses));
     }
-    logins.push_back(Login { token: token.clone(), claim, since: Instant::now(), from: visitor.address.ip() });
+    logins.push_back(Login { token: token.clone(), credentials, since: Instant::now(), from: user.address.ip() });
     Ok(Json(json!({ "token": token })))
 }
 
-pub(super) async fn log_out(visitor: Visitor) -> Answer {
-    locked(&visitor.console.kept.logins).retain(|login| Some(&login.token) != visitor.token.as_ref());
+pub(super) async fn log_out(user: User) -> Answer {
+    locked(&user.console.state.logins).retain(|login| Some(&login.token) != user.token.as_ref());
     Ok(Json(json!({})))
 }

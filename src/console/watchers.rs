@@ -1,4 +1,4 @@
-//! Who is told when a znode changes, or when its subtree is deleted.
+//! The watchers that fire when a znode changes, or when its subtree is deleted.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,18 +12,18 @@ use ringkeeper_wire::base::{limits, path};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::user::Visitor;
+use super::user::User;
 use super::{Answer, compute};
 use crate::control::Failure;
 
 #[derive(Clone, PartialEq, Deserialize)]
-pub(super) struct Question {
+pub(super) struct WatcherQuery {
     path: String,
     #[serde(default)]
     subtree: bool,
 }
 
-impl Question {
+impl WatcherQuery {
     fn concerns(&self, watched: &str, mode: Mode) -> bool {
         let is_deleted = || path::is_below(watched.as_bytes(), self.path.as_bytes());
         let loses_a_child = || mode != Mode::Data && path::parent(&self.path) == Some(watched);
@@ -42,9 +42,9 @@ pub(super) struct Watcher {
     watches: u32,
 }
 
-async fn own(visitor: &Visitor, question: &Question) -> Result<Arc<Vec<Watcher>>, Failure> {
-    visitor.read(&question.path).await?;
-    let (console, asked) = (&visitor.console, question.clone());
+async fn own(user: &User, question: &WatcherQuery) -> Result<Arc<Vec<Watcher>>, Failure> {
+    user.read(&question.path).await?;
+    let (console, asked) = (&user.console, question.clone());
     let scan = async {
         let mut watchers = BTreeMap::new();
         let take = move |shard: &Shard, from| shard.show_watches(from, |path, mode| asked.concerns(path, mode));
@@ -67,19 +67,19 @@ async fn own(visitor: &Visitor, question: &Question) -> Result<Arc<Vec<Watcher>>
         console.scan_shards(take, note).await?;
         Ok(watchers.into_values().collect())
     };
-    console.kept.own_watchers.get(question.clone(), scan).await
+    console.state.own_watchers.get(question.clone(), scan).await
 }
 
-pub(super) async fn of_this_member(visitor: Visitor, Query(question): Query<Question>) -> Answer {
-    let own = own(&visitor, &question).await?;
-    compute(move || visitor.console.own(&*own)).await
+pub(super) async fn of_this_member(user: User, Query(question): Query<WatcherQuery>) -> Answer {
+    let own = own(&user, &question).await?;
+    compute(move || user.console.own(&*own)).await
 }
 
-pub(super) async fn of_all(visitor: Visitor, Query(question): Query<Question>) -> Answer {
-    let own = own(&visitor, &question).await?;
+pub(super) async fn of_all(user: User, Query(question): Query<WatcherQuery>) -> Answer {
+    let own = own(&user, &question).await?;
     let escaped: String = question.path.bytes().map(|byte| format!("%{byte:02x}")).collect();
     let target = format!("watchers?path={escaped}&subtree={}", question.subtree);
-    let all = visitor.console.kept.watchers.get(question, visitor.gather(&own, &target)).await?;
+    let all = user.console.state.watchers.get(question, user.gather(&own, &target)).await?;
     let mut hosts: BTreeMap<&str, (u64, u64)> = BTreeMap::new();
     for watcher in &all.rows {
         let (sessions, watches) = hosts.entry(&watcher.host).or_default();

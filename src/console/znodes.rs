@@ -11,14 +11,14 @@ use ringkeeper_wire::base::{Perms, Zxid, limits};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::user::Visitor;
+use super::user::User;
 use super::{Answer, Console, compute};
 use crate::control::Failure;
 
 const PAGE: usize = 200;
 
 #[derive(Deserialize)]
-pub(super) struct Which {
+pub(super) struct PathQuery {
     pub path: String,
 }
 
@@ -35,9 +35,9 @@ pub(super) fn subtree_bytes(info: &ZnodeInfo) -> u64 {
     info.bytes_below + info.znode.data_len() as u64
 }
 
-pub(super) async fn node(visitor: Visitor, Query(Which { path }): Query<Which>) -> Answer {
-    let info = visitor.read(&path).await?;
-    let may = |permission| visitor.may(&info.acl, permission);
+pub(super) async fn node(user: User, Query(PathQuery { path }): Query<PathQuery>) -> Answer {
+    let info = user.read(&path).await?;
+    let may = |permission| user.may(&info.acl, permission);
     let list = if may(Perms::ADMIN) { info.acl.to_vec() } else { acl::redact(&info.acl) };
     let list: Value =
         list.iter().map(|it| json!({ "scheme": it.id.scheme, "id": it.id.id, "perms": it.perms })).collect();
@@ -93,7 +93,7 @@ async fn list(console: &Console, parent: &ZnodeInfo) -> Result<Names, Failure> {
     let znode = parent.znode.clone();
     let taken = console.slice(0, move |shard| {
         let (tree, mut listing) = (shard.tree(), None);
-        // A new znode of the same path has an ACL that nobody has judged.
+        // A new znode of the same path has an ACL that has not been checked.
         match tree.current(&znode).filter(|node| node.znode().czxid() == names.czxid) {
             Some(node) if node.num_children() > limits::CONSOLE_SLICE as usize => {
                 listing = Some(tree.list_children(&node))
@@ -122,25 +122,29 @@ pub(super) struct Page {
     offset: usize,
 }
 
-pub(super) async fn children(visitor: Visitor, Query(Page { path, filter, offset }): Query<Page>) -> Answer {
-    let (console, parent) = (&visitor.console, visitor.read(&path).await?);
+pub(super) async fn children(user: User, Query(Page { path, filter, offset }): Query<Page>) -> Answer {
+    let (console, parent) = (&user.console, user.read(&path).await?);
     let names = if parent.stat.num_children as u32 <= limits::CONSOLE_SLICE {
         Arc::new(list(console, &parent).await?)
     } else {
         let is_unchanged = |names: &Names| names.pzxid == parent.stat.pzxid;
-        console.kept.names.get_unless((path.clone(), parent.stat.czxid), is_unchanged, list(console, &parent)).await?
+        console
+            .state
+            .names
+            .get_or_revalidate((path.clone(), parent.stat.czxid), is_unchanged, list(console, &parent))
+            .await?
     };
     let ((total, page), filter) = compute(move || (names.page(&filter, offset), filter)).await;
     let paths: Vec<String> = page.iter().map(|name| format!("{}/{name}", path.trim_end_matches('/'))).collect();
-    let sights: Vec<_> =
+    let infos: Vec<_> =
         console.slice(0, move |shard| paths.iter().map(|path| shard.tree().info(path)).collect()).await?;
     let row = |(name, info): (&String, Option<ZnodeInfo>)| match info {
-        Some(it) if visitor.may_read(&it.acl) => {
+        Some(it) if user.may_read(&it.acl) => {
             json!({ "name": name, "kind": kind(&it), "descendants": it.descendants, "bytes": subtree_bytes(&it) })
         }
         Some(_) => json!({ "name": name, "kind": "no access" }),
         None => json!({ "name": name, "kind": "not found" }),
     };
-    let rows: Value = page.iter().zip(sights).map(row).collect();
+    let rows: Value = page.iter().zip(infos).map(row).collect();
     Ok(Json(json!({ "total": total, "offset": offset, "filter": filter, "rows": rows })))
 }

@@ -9,7 +9,8 @@ use rustix::process::{Signal, set_parent_process_death_signal, setsid};
 
 /// Formats a time in the user's zone with `strftime`. A time that the calendar cannot hold stays a number.
 ///
-/// The C library does it, so that formats, `TZ` and zone names mean what they mean to `date`. The `time` crate knows no zone names.
+/// The C library does it, so that formats, `TZ` and zone names mean what they mean to `date`. The `time` crate knows no
+/// zone names.
 pub fn local_time(time: WallMs, format: &CStr) -> String {
     let (seconds, mut text) = (time.0.div_euclid(1000), [0u8; 64]);
     // SAFETY: zeros are a valid `tm`. All that is pointed to lives here, and strftime is told the buffer's length.

@@ -1,4 +1,5 @@
-//! The commands of the binary that are not the server: [`shell`] for znodes, [`mod@bench`] for load, [`operate`] for disks and members.
+//! The commands of the binary other than the server: [`shell`] for znodes, [`mod@bench`] for load, [`operate`] for
+//! disks and members.
 
 pub mod bench;
 pub mod operate;

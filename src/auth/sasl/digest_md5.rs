@@ -1,4 +1,5 @@
-//! DIGEST-MD5 (RFC 2831) as Java's server speaks it: one challenge, one response, and no encryption of what follows.
+//! DIGEST-MD5 (RFC 2831) as the JDK's SASL server speaks it: one challenge, one response, and no encryption of what
+//! follows.
 //!
 //! ```text
 //!   client: (empty)                                       server: realm, nonce
@@ -6,7 +7,7 @@
 //!           of both nonces and the password
 //! ```
 //!
-//! The server makes each nonce anew and takes it once, so a token that was overheard is worth nothing.
+//! The server uses each nonce once, so a recorded token cannot be replayed.
 
 use digest::Digest;
 use md5::Md5;
@@ -17,7 +18,7 @@ use super::directives::{Directives, push_quoted};
 use super::login::Users;
 use super::names::is_name;
 
-/// What both sides must name. A proof for one service is worth nothing at another.
+/// The protocol and realm that both sides must name. A response for one service is invalid for another.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Service {
     protocol: &'static str,
@@ -35,26 +36,26 @@ impl Service {
     }
 }
 
-/// How far a client has come. There is one exchange for each connection.
+/// The state of a client's login. Each connection has one exchange.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum Progress {
     #[default]
     Nothing,
-    /// It has its nonce.
+    /// The client has been sent its nonce.
     Challenged,
-    /// It has proven who it is, or failed to.
+    /// The client has authenticated, or failed to.
     Over,
 }
 
 #[derive(PartialEq, Eq, Debug)]
 pub struct Reply {
     pub token: Vec<u8>,
-    /// Who it is, once that is proven.
+    /// The user's name, once authenticated.
     pub user: Option<String>,
 }
 
-/// The server's side of one step. `nonce` is always the same for one exchange, and never for another. Errors: why the client is not
-/// believed.
+/// The server's side of one step. `nonce` is always the same for one exchange, and never for another. Errors: why
+/// authentication failed.
 pub fn answer(
     progress: &mut Progress,
     service: Service,
@@ -66,14 +67,14 @@ pub fn answer(
         return Err("its SASL token is too long");
     }
     match progress {
-        // The first token should be empty. Java's server does not look at it either.
+        // The first token should be empty. The JDK's server does not look at it either.
         Progress::Nothing => {
             *progress = Progress::Challenged;
             Ok(Reply { token: challenge(service, nonce), user: None })
         }
         Progress::Challenged => {
             *progress = Progress::Over;
-            judge(service, users, nonce, token)
+            verify_response(service, users, nonce, token)
         }
         Progress::Over => Err("it sends SASL tokens after the last one"),
     }
@@ -88,7 +89,7 @@ fn challenge(service: Service, nonce: &str) -> Vec<u8> {
     token
 }
 
-fn judge(service: Service, users: &Users, nonce: &str, token: &[u8]) -> Result<Reply, &'static str> {
+fn verify_response(service: Service, users: &Users, nonce: &str, token: &[u8]) -> Result<Reply, &'static str> {
     const KNOWN: [&str; 9] =
         ["username", "realm", "nonce", "cnonce", "qop", "digest-uri", "response", "charset", "authzid"];
     let found = Directives::parse(token, &KNOWN)?;
@@ -113,7 +114,7 @@ fn judge(service: Service, users: &Users, nonce: &str, token: &[u8]) -> Result<R
     }
     let user = String::from_utf8_lossy(user).into_owned();
     let password = users.password(&user);
-    // A stranger's name takes as long as a known one.
+    // An unknown name takes as long as a known one, so timing does not reveal which users exist.
     let proof = Proof {
         user: &user,
         password: password.unwrap_or_default(),
@@ -123,10 +124,10 @@ fn judge(service: Service, users: &Users, nonce: &str, token: &[u8]) -> Result<R
         uri,
         authzid: found.get("authzid"),
     };
-    let is_right = bool::from(proof.value("AUTHENTICATE").as_bytes().ct_eq(response));
+    let is_valid = bool::from(proof.value("AUTHENTICATE").as_bytes().ct_eq(response));
     match password {
         None => Err("the login file has no user of its name"),
-        Some(_) if !is_right => Err("its password is wrong"),
+        Some(_) if !is_valid => Err("its password is wrong"),
         Some(_) if !is_name(&user) => Err("its name is none that ACLs can have"),
         Some(_) => Ok(Reply { token: format!("rspauth={}", proof.value("")).into_bytes(), user: Some(user) }),
     }
@@ -140,7 +141,7 @@ pub struct Response {
 }
 
 impl Response {
-    /// `cnonce`: a text by chance. Errors: why the challenge cannot be answered.
+    /// `cnonce`: a random text. Errors: why the challenge cannot be answered.
     pub fn new(
         service: Service,
         (user, password): (&str, &str),
@@ -170,7 +171,7 @@ impl Response {
         Ok(Response { token, expected: format!("rspauth={}", proof.value("")).into_bytes() })
     }
 
-    /// Whether the server has proven who it is.
+    /// Whether `token` authenticates the server.
     pub fn is_answered_by(&self, token: &[u8]) -> bool {
         self.expected.ct_eq(token).into()
     }
@@ -184,14 +185,20 @@ struct Proof<'a> {
     nonce: &'a [u8],
     cnonce: &'a [u8],
     uri: &'a [u8],
-    /// As whom the client wants to act. From clients of a server it is hashed and has no other effect.
+    /// The authorization id. For clients of a server it is hashed and has no other effect.
     authzid: Option<&'a [u8]>,
 }
 
 impl Proof<'_> {
     /// `method`: AUTHENTICATE in the client's hash, nothing in the server's.
     fn value(&self, method: &str) -> String {
-        let secret = hash(&[&latin(self.user), b":", &latin(self.realm), b":", &latin(self.password)]);
+        let secret = hash(&[
+            &latin1_or_utf8(self.user),
+            b":",
+            &latin1_or_utf8(self.realm),
+            b":",
+            &latin1_or_utf8(self.password),
+        ]);
         let mut session = vec![&secret[..], b":", self.nonce, b":", self.cnonce];
         session.extend(self.authzid.iter().flat_map(|authzid| [&b":"[..], authzid]));
         let (session, what) = (hex(&hash(&session)), hex(&hash(&[method.as_bytes(), b":", self.uri])));
@@ -211,7 +218,7 @@ fn hex(bytes: &[u8]) -> String {
 }
 
 /// In ISO 8859-1 where that has all its letters, else in UTF-8.
-fn latin(text: &str) -> Vec<u8> {
+fn latin1_or_utf8(text: &str) -> Vec<u8> {
     text.chars().map(|c| u8::try_from(c).ok()).collect::<Option<_>>().unwrap_or_else(|| text.as_bytes().to_vec())
 }
 
@@ -225,18 +232,18 @@ mod tests {
         Users::from_iter([("chris", "secret"), ("jürgen", "ä€"), ("a@b@c", "x")])
     }
 
-    /// What a client says that knows this password.
+    /// The response of a client that knows this password.
     fn response(user: &str, password: &str) -> String {
         let challenge = challenge(Service::CLIENTS, NONCE);
         let response = Response::new(Service::CLIENTS, (user, password), "OA6MHXh6VqTrRk", &challenge).unwrap();
         String::from_utf8(response.token).unwrap()
     }
 
-    fn judged(token: &str) -> Result<Reply, &'static str> {
+    fn verified(token: &str) -> Result<Reply, &'static str> {
         let mut progress = Progress::Challenged;
-        let judged = answer(&mut progress, Service::CLIENTS, &users(), NONCE, token.as_bytes());
+        let verified = answer(&mut progress, Service::CLIENTS, &users(), NONCE, token.as_bytes());
         assert_eq!(progress, Progress::Over);
-        judged
+        verified
     }
 
     #[test]
@@ -255,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_knows_the_password_is_believed_once() {
+    fn the_right_password_authenticates_once() {
         let mut progress = Progress::default();
         let mut step = |token: &[u8]| answer(&mut progress, Service::CLIENTS, &users(), NONCE, token);
         let challenge = step(b"").unwrap();
@@ -267,13 +274,13 @@ mod tests {
         assert_eq!(over.user.as_deref(), Some("chris"));
         assert!(right.is_answered_by(&over.token) && !right.is_answered_by(b"rspauth="));
         assert!(step(&right.token).is_err() && step(b"").is_err());
-        assert!(judged(&response("jürgen", "ä€")).is_ok());
+        assert!(verified(&response("jürgen", "ä€")).is_ok());
     }
 
     #[test]
-    fn whatever_is_not_right_is_refused() {
+    fn an_invalid_response_is_refused() {
         let right = response("chris", "secret");
-        assert!(judged(&right).is_ok());
+        assert!(verified(&right).is_ok());
         for (from, to) in [
             ("utf-8", "utf-16"),
             ("qop=auth", "qop=auth-conf"),
@@ -289,19 +296,19 @@ mod tests {
             ("authzid=\"chris\"", "authzid=\"super\""),
         ] {
             let wrong = right.replacen(from, to, 1);
-            assert!(wrong != right && judged(&wrong).is_err(), "{from} -> {to}");
+            assert!(wrong != right && verified(&wrong).is_err(), "{from} -> {to}");
         }
-        assert_eq!(judged(&response("chris", "Secret")), Err("its password is wrong"));
-        assert_eq!(judged(&response("nobody", "")), Err("the login file has no user of its name"));
-        assert_eq!(judged(&response("a@b@c", "x")), Err("its name is none that ACLs can have"));
-        assert!(judged("").is_err());
+        assert_eq!(verified(&response("chris", "Secret")), Err("its password is wrong"));
+        assert_eq!(verified(&response("nobody", "")), Err("the login file has no user of its name"));
+        assert_eq!(verified(&response("a@b@c", "x")), Err("its name is none that ACLs can have"));
+        assert!(verified("").is_err());
         // Members act for nobody else.
         let nonce = challenge(Service::MEMBERS, NONCE);
         let token = Response::new(Service::MEMBERS, ("chris", "secret"), "x", &nonce).unwrap().token;
         let other = String::from_utf8(token.clone()).unwrap().replace("authzid=\"chris\"", "authzid=\"super\"");
-        let judged = |token: &[u8]| answer(&mut Progress::Challenged, Service::MEMBERS, &users(), NONCE, token);
-        assert!(judged(&token).is_ok());
-        assert_eq!(judged(other.as_bytes()), Err("it wants to act as somebody else"));
+        let verified = |token: &[u8]| answer(&mut Progress::Challenged, Service::MEMBERS, &users(), NONCE, token);
+        assert!(verified(&token).is_ok());
+        assert_eq!(verified(other.as_bytes()), Err("it wants to act as somebody else"));
         for challenge in ["", "realm=\"zk-sasl-md5\",nonce=x", "realm=x,nonce=x,charset=utf-8,algorithm=md5-sess"] {
             assert!(Response::new(Service::CLIENTS, ("a", "b"), "x", challenge.as_bytes()).is_err(), "{challenge}");
         }

@@ -6,7 +6,8 @@ pub struct Directives<'a> {
 }
 
 impl<'a> Directives<'a> {
-    /// Takes a token apart. Of the names in `known` each may come once, and the others are left out. Errors: why it is none.
+    /// Parses a token. Each name in `known` may occur once; other names are skipped. Errors: why the token is
+    /// malformed.
     pub fn parse(mut rest: &'a [u8], known: &[&str]) -> Result<Directives<'a>, &'static str> {
         let mut found: Vec<(&[u8], Vec<u8>)> = Vec::new();
         loop {
@@ -39,7 +40,7 @@ impl<'a> Directives<'a> {
     }
 }
 
-/// The value that text begins with, and what is behind it.
+/// The value at the start of `text`, and the rest of `text`.
 fn value(text: &[u8]) -> Result<(Vec<u8>, &[u8]), &'static str> {
     let ends = |byte: &u8| *byte == b',' || byte.is_ascii_whitespace();
     let [b'"', quoted @ ..] = text else {
@@ -66,7 +67,7 @@ fn value(text: &[u8]) -> Result<(Vec<u8>, &[u8]), &'static str> {
 
 const OPEN: &str = "a token's quoted value has no end";
 
-/// Appends a value with what needs it escaped.
+/// Appends a value, quoted and escaped.
 pub fn push_quoted(to: &mut Vec<u8>, value: &[u8]) {
     to.push(b'"');
     for byte in value {

@@ -1,4 +1,4 @@
-//! The login file of a Java server (`java.security.auth.login.config`): sections, each with login modules and their options.
+//! The JAAS login file (`java.security.auth.login.config`): sections, each with login modules and their options.
 //!
 //! ```text
 //!   Server {
@@ -22,7 +22,7 @@ pub struct Module {
 /// The modules of each section, by its name.
 pub type Sections = BTreeMap<String, Vec<Module>>;
 
-/// What is wrong, and on which line, counted from 1.
+/// A syntax error and its line, counted from 1.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Wrong {
     pub line: usize,
@@ -57,8 +57,8 @@ pub fn of_java(name: &str, variable: impl Fn(&str) -> Option<String>) -> Option<
     }
 }
 
-/// As Java does it: `${{...}}` and a `${` without an end stay as they are.
-fn filled(mut value: &str, property: Property<'_>) -> Result<String, &'static str> {
+/// Expands `${name}` as Java does: `${{...}}` and a `${` without an end stay as they are.
+fn expand_properties(mut value: &str, property: Property<'_>) -> Result<String, &'static str> {
     if value.contains(NO_TEXT) {
         return Err("a value is not text in UTF-8");
     }
@@ -75,7 +75,7 @@ fn filled(mut value: &str, property: Property<'_>) -> Result<String, &'static st
 }
 
 fn read(text: &str, is_used: &dyn Fn(&str) -> bool, property: Property<'_>) -> Result<Sections, Wrong> {
-    let mut file = Tokens { rest: text, line: 1 };
+    let mut file = Lexer { rest: text, line: 1 };
     let mut sections = Sections::new();
     while let Some(token) = file.next()? {
         let name = token.word().ok_or_else(|| file.wrong("a section begins with its name"))?;
@@ -98,7 +98,7 @@ fn read(text: &str, is_used: &dyn Fn(&str) -> bool, property: Property<'_>) -> R
 }
 
 /// `property` is `None` in a section that is not used.
-fn module(class: Token, file: &mut Tokens<'_>, property: Option<Property<'_>>) -> Result<Module, Wrong> {
+fn module(class: Token, file: &mut Lexer<'_>, property: Option<Property<'_>>) -> Result<Module, Wrong> {
     const FLAGS: [&str; 4] = ["required", "requisite", "sufficient", "optional"];
     const END: &str = "an option is name=\"value\", and ; stands behind the last one";
     let class = class.word().ok_or_else(|| file.wrong("a login module begins with the name of its class"))?;
@@ -117,7 +117,7 @@ fn module(class: Token, file: &mut Tokens<'_>, property: Option<Property<'_>>) -
         file.expect('=', END)?;
         let value = file.next()?.and_then(Token::word).ok_or_else(|| file.wrong(END))?;
         if let Some(property) = property {
-            options.insert(key, filled(&value, property).map_err(|problem| file.wrong(problem))?);
+            options.insert(key, expand_properties(&value, property).map_err(|problem| file.wrong(problem))?);
         }
     }
 }
@@ -137,12 +137,12 @@ impl Token {
     }
 }
 
-struct Tokens<'a> {
+struct Lexer<'a> {
     rest: &'a str,
     line: usize,
 }
 
-impl Tokens<'_> {
+impl Lexer<'_> {
     fn wrong(&self, problem: &'static str) -> Wrong {
         Wrong { line: self.line, problem }
     }
@@ -180,7 +180,7 @@ impl Tokens<'_> {
         }
     }
 
-    /// Behind a slash: to the end of the line, or to `*/`.
+    /// Called after a slash: skips to the end of the line, or to `*/`.
     fn skip_comment(&mut self) -> Result<(), Wrong> {
         let Some(body) = self.rest.strip_prefix('*') else {
             self.rest = self.rest.find('\n').map_or("", |end| &self.rest[end..]);
@@ -192,7 +192,7 @@ impl Tokens<'_> {
         Ok(())
     }
 
-    /// Behind a quote: up to the next one on the same line.
+    /// Called after a quote: reads up to the next one on the same line.
     fn quoted(&mut self) -> Result<Token, Wrong> {
         let mut text = String::new();
         loop {
@@ -209,7 +209,7 @@ impl Tokens<'_> {
         }
     }
 
-    /// Behind a backslash.
+    /// Called after a backslash.
     fn escaped(&mut self) -> Result<char, Wrong> {
         let digits = self.rest.bytes().take(3).take_while(|digit| (b'0'..=b'7').contains(digit)).count();
         // Three digits only for what fits into a byte.

@@ -1,4 +1,4 @@
-//! What one section of the login file says, and the secret behind the nonces. Neither can be printed.
+//! The content of one section of the login file, and the secret behind the nonces. Neither can be printed.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -11,7 +11,7 @@ use sha2::Sha256;
 
 use super::jaas::Module;
 
-/// How those log in whom a section is for.
+/// The login mechanism that a section configures.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Mechanism {
     DigestMd5(Users),
@@ -19,7 +19,7 @@ pub enum Mechanism {
 }
 
 impl Mechanism {
-    /// Kerberos if any module is for it (parity A-34). Errors: a module that cannot be had here, or lacks something.
+    /// Kerberos if any module is for it (parity A-34). Errors: a module is unsupported, or lacks an option.
     pub fn of(modules: &[Module]) -> Result<Mechanism, String> {
         match modules.iter().find(|module| module.class.ends_with(KERBEROS)) {
             Some(module) => Keytab::of(module).map(Mechanism::Kerberos),
@@ -41,7 +41,7 @@ const KERBEROS: &str = ".Krb5LoginModule";
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Keytab {
     pub file: PathBuf,
-    /// As whom clients know it; `None`: as any that has a key in the file.
+    /// The server's principal. `None`: any principal that has a key in the file.
     pub principal: Option<String>,
 }
 
@@ -59,12 +59,12 @@ impl Keytab {
     }
 }
 
-/// Those who may log in by DIGEST-MD5, and their passwords.
+/// The users who may log in by DIGEST-MD5, and their passwords.
 #[derive(Clone, PartialEq, Eq, Default)]
 pub struct Users(BTreeMap<String, String>);
 
 impl Users {
-    /// The options `user_NAME="password"` of a section (parity A-34). Errors: a module that cannot be had here.
+    /// The options `user_NAME="password"` of a section (parity A-34). Errors: a module is unsupported.
     pub fn of(modules: &[Module]) -> Result<Users, String> {
         const DIGEST: &str = "org.apache.zookeeper.server.auth.DigestLoginModule";
         let mut users = Users::default();
@@ -91,7 +91,7 @@ impl Users {
         self.0.get(user).map(String::as_str)
     }
 
-    /// Gives a user another password, if the file has him (parity A-37).
+    /// Gives a user another password, if the file has that user (parity A-37).
     pub fn change_password(&mut self, user: &str, password: &str) {
         if let Some(old) = self.0.get_mut(user) {
             password.clone_into(old);
@@ -127,7 +127,8 @@ pub enum Account {
 }
 
 impl Account {
-    /// The keytab of a section, or its options `username` and `password`. Errors: a module that cannot be had here, or lacks them.
+    /// The keytab of a section, or its options `username` and `password`. Errors: a module is unsupported, or lacks
+    /// them.
     pub fn of(modules: &[Module]) -> Result<Account, String> {
         let option = |name: &str| modules.iter().find_map(|module| module.options.get(name));
         match (Mechanism::of(modules)?, option("username"), option("password")) {
@@ -170,12 +171,12 @@ impl fmt::Debug for User {
     }
 }
 
-/// Makes texts that nobody can foretell and that never come twice.
+/// Makes nonces that are unpredictable and never repeat.
 #[derive(Clone)]
 pub struct Nonces([u8; 32]);
 
 impl Nonces {
-    /// `secret` is by chance, and another one in each process.
+    /// `secret` must be random, and different in each process.
     pub fn new(secret: [u8; 32]) -> Nonces {
         Nonces(secret)
     }

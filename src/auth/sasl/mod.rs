@@ -1,12 +1,12 @@
-//! SASL: a client proves in a few steps who it is, each a token that some request carries.
+//! SASL: a client authenticates in a few steps, each a token that some request carries.
 //!
 //! ```text
-//!   jaas.rs         the login file of a Java server        names.rs       what users are called
-//!   login.rs        what one section of it says            directives.rs  a token's text: name=value, ...
+//!   jaas.rs         the JAAS login file                    names.rs       user names and principals
+//!   login.rs        the content of one section             directives.rs  a token's text: name=value, ...
 //!   digest_md5.rs   the mechanism DIGEST-MD5               tickets.rs     the steps of Kerberos
 //! ```
 //!
-//! Does not know: which requests carry the tokens, what a name is allowed to do, or where chance comes from.
+//! Does not know: which requests carry the tokens, what a name is allowed to do, or where random bytes come from.
 
 mod digest_md5;
 mod directives;

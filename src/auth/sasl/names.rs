@@ -7,7 +7,7 @@ pub fn is_name(text: &str) -> bool {
     !realm.contains(['/', '@']) && who.matches('/').count() <= 1
 }
 
-/// What a principal is called here (parity A-39).
+/// The rules that turn a principal into a user name (parity A-39).
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Principals {
     pub default_realm: String,
@@ -18,8 +18,8 @@ pub struct Principals {
 }
 
 impl Principals {
-    /// The name of this principal, who wants to be `wanted`. In the default realm that does not matter, as with ZooKeeper; the name of
-    /// anybody else stays whole. `None`: it is somebody else's.
+    /// The user name of `principal`, whose authorization id is `wanted`. In the default realm `wanted` is ignored, as
+    /// by ZooKeeper; a principal of another realm keeps its whole name. `None`: it asks for another user's name.
     pub fn name(&self, principal: &str, wanted: &str) -> Option<String> {
         let (who, realm) = principal.split_once('@').filter(|_| is_name(principal))?;
         if realm != self.default_realm {

@@ -1,4 +1,5 @@
-//! Kerberos as the state machines see it (RFC 4752). Its library reads files and asks the KDC, so a driver does that work.
+//! Kerberos as the state machines see it (RFC 4752). Its library reads files and asks the KDC, so a driver does that
+//! work.
 //!
 //! ```text
 //!   caller   Call --ticket--> Judge   server
@@ -9,7 +10,7 @@
 /// One step of one login. Each but `Forget` is answered by [`TicketNews`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum TicketOrder {
-    /// Judge a caller's token.
+    /// Verify a caller's token.
     Judge { token: Box<[u8]> },
     /// Get a ticket for this principal.
     Call { service: String },

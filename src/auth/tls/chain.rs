@@ -1,4 +1,5 @@
-//! Judges a chain of certificates. webpki does, on copies without what it refuses and Java takes:
+//! Verifies a chain of certificates. webpki does the work, on copies without the parts that it refuses and Java
+//! accepts:
 //!
 //! | left out of the copy | why that is safe |
 //! |---|---|
@@ -25,7 +26,7 @@ use x509_parser::prelude::FromDer;
 use super::der::{self, OCTETS, SEQUENCE};
 use super::names::java_name;
 
-/// Signatures that a peer may have checked. A chain with a list of revoked certificates at each of six levels needs fewer.
+/// The most signature checks that one peer may cause. A chain with a revocation list at each of six levels needs fewer.
 const SIGNATURES_MAX: usize = 24;
 
 const VERSION: u8 = 0xa0;
@@ -46,7 +47,8 @@ impl Authorities {
         revoked: Vec<CertRevocationList<'static>>,
     ) -> Self {
         let anchored = |original: &CertificateDer<'static>| {
-            let anchor = webpki::anchor_from_trusted_cert(&Copy::of(original, false)?.der).ok()?.to_owned();
+            let anchor =
+                webpki::anchor_from_trusted_cert(&WebpkiCopy::of(original, Position::Issuer)?.der).ok()?.to_owned();
             Some((anchor, original.clone()))
         };
         let (anchors, originals) = all.filter_map(anchored).unzip();
@@ -54,19 +56,19 @@ impl Authorities {
     }
 
     /// `chain` begins with the peer's own certificate.
-    pub fn judge(
+    pub fn verify_chain(
         &self,
         chain: &[&CertificateDer<'_>],
         usage: KeyUsage,
         with: Algorithms<'_>,
         now: UnixTime,
     ) -> Result<(), Error> {
-        let own = Copy::of(chain[0], true).ok_or(Error::BadDer)?;
-        let copies: Vec<Copy<'_>> =
-            [own].into_iter().chain(chain[1..].iter().filter_map(|it| Copy::of(it, false))).collect();
+        let own = WebpkiCopy::of(chain[0], Position::EndEntity).ok_or(Error::BadDer)?;
+        let copies: Vec<WebpkiCopy<'_>> =
+            [own].into_iter().chain(chain[1..].iter().filter_map(|it| WebpkiCopy::of(it, Position::Issuer))).collect();
         let checked = AtomicUsize::new(0);
         let verifiers: Vec<_> =
-            with.iter().map(|inner| OverOriginal { inner: *inner, copies: &copies, checked: &checked }).collect();
+            with.iter().map(|inner| OriginalVerifier { inner: *inner, copies: &copies, checked: &checked }).collect();
         let verifiers: Vec<&dyn SignatureVerificationAlgorithm> = verifiers.iter().map(|it| it as _).collect();
         let lists: Vec<_> = self.revoked.iter().collect();
         let revoked = RevocationOptionsBuilder::new(&lists)
@@ -75,12 +77,12 @@ impl Authorities {
         let keeps_constraints = |path: &webpki::VerifiedPath<'_>| {
             let below = path.intermediate_certificates().map(|it| it.der()).chain([copies[0].der.clone()]);
             let mut originals: Vec<_> =
-                below.map(|der| Some(original_of(&copies, signed_part(&der)?)?.whole)).collect();
+                below.map(|der| Some(original_of(&copies, signed_part(&der)?)?.original)).collect();
             originals.rotate_right(1);
             originals.push(self.anchors.iter().position(|it| it == path.anchor()).map(|at| &self.originals[at][..]));
             let parsed = originals.into_iter().map(|der| Some(X509Certificate::from_der(der?).ok()?.1));
             let parsed: Vec<_> = parsed.collect::<Option<_>>().ok_or(Error::BadDer)?;
-            // webpki does not look at it.
+            // webpki does not check that an issuer has the key usage keyCertSign.
             let may_sign = |it: &X509Certificate<'_>| {
                 it.key_usage().is_ok_and(|usage| usage.is_none_or(|it| it.value.key_cert_sign()))
             };
@@ -101,59 +103,68 @@ impl Authorities {
 
 pub type Algorithms<'a> = &'a [&'static dyn SignatureVerificationAlgorithm];
 
+/// The place of a certificate in its chain.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Position {
+    EndEntity,
+    Issuer,
+}
+
+/// A certificate without the parts that webpki refuses.
 #[derive(Debug)]
-struct Copy<'a> {
+struct WebpkiCopy<'a> {
     der: CertificateDer<'static>,
-    /// The original.
-    whole: &'a [u8],
+    original: &'a [u8],
 }
 
 /// Two originals may have the same copy. Signature and constraints are both taken from the first.
-fn original_of<'a, 'b>(copies: &'a [Copy<'b>], signed: &[u8]) -> Option<&'a Copy<'b>> {
+fn original_of<'a, 'b>(copies: &'a [WebpkiCopy<'b>], signed: &[u8]) -> Option<&'a WebpkiCopy<'b>> {
     copies.iter().find(|copy| signed_part(&copy.der) == Some(signed))
 }
 
 fn signed_part(mut certificate: &[u8]) -> Option<&[u8]> {
-    der::values(der::cut(&mut certificate, SEQUENCE)?)?.first().copied()
+    der::split(der::take(&mut certificate, SEQUENCE)?)?.first().copied()
 }
 
-impl<'a> Copy<'a> {
-    fn of(whole: &'a [u8], is_own: bool) -> Option<Copy<'a>> {
-        let [signed, algorithm, signature] = der::values(der::cut(&mut &*whole, SEQUENCE)?)?[..] else { return None };
+impl<'a> WebpkiCopy<'a> {
+    fn of(original: &'a [u8], position: Position) -> Option<WebpkiCopy<'a>> {
+        let [signed, algorithm, signature] = der::split(der::take(&mut &*original, SEQUENCE)?)?[..] else {
+            return None;
+        };
         let mut fields: Vec<Vec<u8>> = Vec::new();
-        for field in der::values(der::cut(&mut &*signed, SEQUENCE)?)? {
-            if fields.is_empty() && field[0] != VERSION && is_own {
-                fields.push(der::value(VERSION, &[&[0x02, 1, 2]]));
+        for field in der::split(der::take(&mut &*signed, SEQUENCE)?)? {
+            if fields.is_empty() && field[0] != VERSION && position == Position::EndEntity {
+                fields.push(der::encode(VERSION, &[&[0x02, 1, 2]]));
             }
-            let Some(mut list) = der::cut(&mut &*field, EXTENSIONS) else {
+            let Some(mut list) = der::take(&mut &*field, EXTENSIONS) else {
                 fields.push(field.to_vec());
                 continue;
             };
-            let extensions = der::values(der::cut(&mut list, SEQUENCE)?)?;
+            let extensions = der::split(der::take(&mut list, SEQUENCE)?)?;
             let kept =
-                extensions.into_iter().map(|it| copied_extension(it, is_own)).collect::<Option<Vec<_>>>()?.concat();
-            fields.extend((!kept.is_empty()).then(|| der::value(EXTENSIONS, &[&der::value(SEQUENCE, &[&kept])])));
+                extensions.into_iter().map(|it| copied_extension(it, position)).collect::<Option<Vec<_>>>()?.concat();
+            fields.extend((!kept.is_empty()).then(|| der::encode(EXTENSIONS, &[&der::encode(SEQUENCE, &[&kept])])));
         }
-        let signed = der::value(SEQUENCE, &[&fields.concat()]);
-        Some(Copy { der: der::value(SEQUENCE, &[&signed, algorithm, signature]).into(), whole })
+        let signed = der::encode(SEQUENCE, &[&fields.concat()]);
+        Some(WebpkiCopy { der: der::encode(SEQUENCE, &[&signed, algorithm, signature]).into(), original })
     }
 }
 
-/// Empty if it is left out.
-fn copied_extension(extension: &[u8], is_own: bool) -> Option<Vec<u8>> {
+/// The extension as the copy has it; empty if it is left out.
+fn copied_extension(extension: &[u8], position: Position) -> Option<Vec<u8>> {
     const ANY_USAGE: &[u8] = &[OBJECT, 4, 0x55, 0x1d, 37, 0];
-    let parts = der::values(der::cut(&mut &*extension, SEQUENCE)?)?;
+    let parts = der::split(der::take(&mut &*extension, SEQUENCE)?)?;
     let (value, head) = parts.split_last()?;
-    let items = || der::values(der::cut(&mut der::cut(&mut &**value, OCTETS)?, SEQUENCE)?);
-    let is_left_out = match der::cut(&mut &**head.first()?, OBJECT)? {
+    let items = || der::split(der::take(&mut der::take(&mut &**value, OCTETS)?, SEQUENCE)?);
+    let is_left_out = match der::take(&mut &**head.first()?, OBJECT)? {
         // certificatePolicies, policyMappings, inhibitAnyPolicy
         [0x55, 0x1d, 32 | 33 | 54] => true,
-        [0x55, 0x1d, 19] => is_own,
-        [0x55, 0x1d, 37] => !is_own || items()?.contains(&ANY_USAGE),
+        [0x55, 0x1d, 19] => position == Position::EndEntity,
+        [0x55, 0x1d, 37] => position == Position::Issuer || items()?.contains(&ANY_USAGE),
         [0x55, 0x1d, 30] => {
             let lists = items()?.into_iter().map(subtrees_for_webpki).collect::<Option<Vec<_>>>()?.concat();
-            let value = der::value(OCTETS, &[&der::value(SEQUENCE, &[&lists])]);
-            return Some(if lists.is_empty() { lists } else { der::value(SEQUENCE, &[&head.concat(), &value]) });
+            let value = der::encode(OCTETS, &[&der::encode(SEQUENCE, &[&lists])]);
+            return Some(if lists.is_empty() { lists } else { der::encode(SEQUENCE, &[&head.concat(), &value]) });
         }
         _ => false,
     };
@@ -164,13 +175,14 @@ fn copied_extension(extension: &[u8], is_own: bool) -> Option<Vec<u8>> {
 fn subtrees_for_webpki(list: &[u8]) -> Option<Vec<u8>> {
     const MAIL_ADDRESS: u8 = 0x81;
     const DIRECTORY_NAME: u8 = 0xa4;
-    let mut subtrees = der::values(der::cut(&mut &*list, list[0])?)?;
+    let mut subtrees = der::split(der::take(&mut &*list, list[0])?)?;
     subtrees
-        .retain(|subtree| !matches!(der::cut(&mut &**subtree, SEQUENCE), Some([MAIL_ADDRESS | DIRECTORY_NAME, ..])));
-    Some(if subtrees.is_empty() { Vec::new() } else { der::value(list[0], &subtrees) })
+        .retain(|subtree| !matches!(der::take(&mut &**subtree, SEQUENCE), Some([MAIL_ADDRESS | DIRECTORY_NAME, ..])));
+    Some(if subtrees.is_empty() { Vec::new() } else { der::encode(list[0], &subtrees) })
 }
 
-/// Whether the authority's constraints allow the directory names and mail addresses of a certificate. `None`: it cannot be read.
+/// Whether the authority's constraints allow the directory names and mail addresses of a certificate. `None`: it cannot
+/// be read.
 fn allows(authority: &X509Certificate<'_>, below: &X509Certificate<'_>) -> Option<bool> {
     let Some(constraints) = authority.name_constraints().ok()? else { return Some(true) };
     let mut names =
@@ -258,19 +270,19 @@ fn is_within(name: &GeneralName<'_>, base: &GeneralName<'_>) -> Option<bool> {
 }
 
 #[derive(Debug)]
-struct OverOriginal<'a> {
+struct OriginalVerifier<'a> {
     inner: &'static dyn SignatureVerificationAlgorithm,
-    copies: &'a [Copy<'a>],
+    copies: &'a [WebpkiCopy<'a>],
     checked: &'a AtomicUsize,
 }
 
-impl SignatureVerificationAlgorithm for OverOriginal<'_> {
+impl SignatureVerificationAlgorithm for OriginalVerifier<'_> {
     fn verify_signature(&self, key: &[u8], message: &[u8], signature: &[u8]) -> Result<(), InvalidSignature> {
         if self.checked.fetch_add(1, Relaxed) >= SIGNATURES_MAX {
             return Err(InvalidSignature);
         }
         // A list of revoked certificates has no copy.
-        let signed = original_of(self.copies, message).map_or(Some(message), |copy| signed_part(copy.whole));
+        let signed = original_of(self.copies, message).map_or(Some(message), |copy| signed_part(copy.original));
         self.inner.verify_signature(key, signed.ok_or(InvalidSignature)?, signature)
     }
 

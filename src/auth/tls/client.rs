@@ -7,7 +7,7 @@ use rustls::crypto::CryptoProvider;
 use rustls::crypto::ring::kx_group::{SECP256R1, SECP384R1, X25519};
 use rustls::sign::SingleCertAndKey;
 
-use super::context::{certified, provider};
+use super::context::{certified_key, provider};
 use super::settings::{ClientAuth, Settings};
 use super::store::Store;
 use super::trust::Trust;
@@ -38,7 +38,7 @@ impl Client {
             Some(store) => {
                 let identity = store.identity.filter(|identity| !identity.chain.is_empty());
                 let identity = identity.ok_or("the key store has no private key with a certificate")?;
-                let key = certified(identity, &provider)
+                let key = certified_key(identity, &provider)
                     .map_err(|error| format!("the key in the key store cannot be used: {error}"))?;
                 builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(key)))
             }

@@ -50,7 +50,8 @@ pub struct Served {
 }
 
 impl Served {
-    /// One line on the certificate and one on the admitted peers, each with whether all is well. `now`: seconds since 1970.
+    /// One line on the certificate and one on the admitted peers, each with `false` if it is a warning. `now`: seconds
+    /// since 1970.
     pub fn lines(&self, now: i64) -> Vec<(bool, String)> {
         const WEEKS_4: i64 = 28 * 24 * 3600;
         let Facts { subject, hosts, valid: (from, to), until, .. } = &self.certificate;
@@ -91,7 +92,7 @@ impl Served {
 type Versions<'a> = &'a [&'static SupportedProtocolVersion];
 
 /// Errors: no protocol has a suite.
-fn accepting(
+fn server_config(
     key: Arc<CertifiedKey>,
     asked: Option<Arc<Trust>>,
     provider: Arc<CryptoProvider>,
@@ -111,7 +112,7 @@ fn accepting(
 }
 
 /// Errors: no protocol has a suite.
-fn dialling(
+fn client_config(
     key: &Arc<CertifiedKey>,
     trust: Arc<Trust>,
     provider: &Arc<CryptoProvider>,
@@ -146,7 +147,7 @@ impl Context {
         let certificate = identity.chain.first().and_then(|first| Facts::of(first));
         let certificate = certificate.ok_or_else(|| about("no certificate belongs to it".to_owned()))?;
         let own = identity.chain.clone();
-        let key = Arc::new(certified(identity, &provider).map_err(about)?);
+        let key = Arc::new(certified_key(identity, &provider).map_err(about)?);
 
         let are_dialled = settings.others == Others::Members;
         let trusted = match settings.client_auth {
@@ -169,11 +170,11 @@ impl Context {
         let nothing =
             |error: Error| format!("{prefix}enabledProtocols and {prefix}ciphersuites leave nothing to speak: {error}");
         let dials = trust.clone().filter(|_| are_dialled);
-        let dials = dials.map(|trust| dialling(&key, trust, &provider, &versions)).transpose().map_err(nothing)?;
+        let dials = dials.map(|trust| client_config(&key, trust, &provider, &versions)).transpose().map_err(nothing)?;
         let asked = trust.filter(|_| settings.client_auth != ClientAuth::None);
         let fast = Arc::new(groups::without_p384(&provider));
-        let mut accepts_fast = accepting(key.clone(), asked.clone(), fast, &versions).map_err(nothing)?;
-        let accepts = accepting(key, asked, provider, &versions).map_err(nothing)?;
+        let mut accepts_fast = server_config(key.clone(), asked.clone(), fast, &versions).map_err(nothing)?;
+        let accepts = server_config(key, asked, provider, &versions).map_err(nothing)?;
         accepts_fast.ticketer = accepts.ticketer.clone();
         let (callers_named_by, dialled_named_by) = match settings.others {
             Others::Clients | Others::Operators | Others::Scrapers => ("ssl.clientHostnameVerification", None),
@@ -221,7 +222,7 @@ impl Context {
     }
 }
 
-pub(super) fn of_ring() -> CryptoProvider {
+pub(super) fn ring_provider() -> CryptoProvider {
     #[expect(
         deprecated,
         reason = "it lacks post-quantum key exchange, which Java's clients have not got either, and builds in a fifth of the time"
@@ -231,7 +232,7 @@ pub(super) fn of_ring() -> CryptoProvider {
 
 /// The cryptography, without what the operator left out.
 pub(super) fn provider(settings: &Settings) -> CryptoProvider {
-    let all = curves::widen(of_ring());
+    let all = curves::with_p521(ring_provider());
     let suites = settings.suites.iter();
     let cipher_suites =
         suites.filter_map(|wanted| all.cipher_suites.iter().find(|suite| wanted.is(suite.suite())).copied()).collect();
@@ -257,7 +258,8 @@ fn open<'a>(file: &'a StoreFile, key: &str, read: Read<'_>) -> Result<Option<(&'
     if let Some(path) = &file.password_path {
         let bytes =
             read(path).map_err(|error| format!("{} cannot be read: {error} ({key}.passwordPath)", path.display()))?;
-        // As it is meant, and as Apache reads it: with a mark or a carriage return in it.
+        // Both the intended password and Apache's reading of it are tried: Apache keeps a byte order mark or a carriage
+        // return.
         passwords = Vec::from_iter(saved::value(&bytes));
         passwords.push(String::from_utf8_lossy(bytes.strip_suffix(b"\n").unwrap_or(&bytes)).into_owned());
         passwords.dedup();
@@ -302,9 +304,9 @@ fn revoked(settings: &Settings, read: Read<'_>) -> Result<Vec<CertificateRevocat
 }
 
 /// Errors: why the key cannot sign for the certificate.
-pub(super) fn certified(identity: Identity, provider: &CryptoProvider) -> Result<CertifiedKey, String> {
+pub(super) fn certified_key(identity: Identity, provider: &CryptoProvider) -> Result<CertifiedKey, String> {
     let Identity { key, chain } = identity;
-    let key = completed(key, &chain[0]);
+    let key = with_public_key(key, &chain[0]);
     let key = provider.key_provider.load_private_key(key.clone_key()).ok().or_else(|| curves::key_on_p521(&key));
     let key = key.ok_or("it is damaged, or not RSA of 2048 to 4096 bits, EC on P-256, P-384 or P-521, or Ed25519")?;
     let key = CertifiedKey::new(chain, key);
@@ -317,27 +319,27 @@ pub(super) fn certified(identity: Identity, provider: &CryptoProvider) -> Result
     }
 }
 
-/// Java writes EC keys without their public half, which ring wants: the certificate has it.
-pub(super) fn completed(key: PrivateKeyDer<'static>, certificate: &CertificateDer<'_>) -> PrivateKeyDer<'static> {
+/// Java writes EC keys without the public key, which ring needs. This takes it from the certificate.
+pub(super) fn with_public_key(key: PrivateKeyDer<'static>, certificate: &CertificateDer<'_>) -> PrivateKeyDer<'static> {
     const EC: &[u8] = &[0x06, 7, 0x2a, 0x86, 0x48, 0xce, 0x3d, 2, 1];
     const NUMBER: u8 = 0x02;
     const PUBLIC_HALF: u8 = 0xa1;
     let whole = |bytes: &[u8]| -> Option<Vec<u8>> {
-        let mut info = der::cut(&mut &*bytes, SEQUENCE)?;
-        der::cut(&mut info, NUMBER)?;
-        let algorithm = der::cut(&mut info, SEQUENCE).filter(|algorithm| algorithm.starts_with(EC))?;
-        let mut pair = der::cut(&mut der::cut(&mut info, OCTETS)?, SEQUENCE)?;
-        der::cut(&mut pair, NUMBER)?;
-        let secret = der::cut(&mut pair, OCTETS)?;
+        let mut info = der::take(&mut &*bytes, SEQUENCE)?;
+        der::take(&mut info, NUMBER)?;
+        let algorithm = der::take(&mut info, SEQUENCE).filter(|algorithm| algorithm.starts_with(EC))?;
+        let mut pair = der::take(&mut der::take(&mut info, OCTETS)?, SEQUENCE)?;
+        der::take(&mut pair, NUMBER)?;
+        let secret = der::take(&mut pair, OCTETS)?;
         let (_, certificate) = X509Certificate::from_der(certificate).ok()?;
-        let public = der::value(0x03, &[&[0], &certificate.public_key().subject_public_key.data]);
-        let pair = der::value(
+        let public = der::encode(0x03, &[&[0], &certificate.public_key().subject_public_key.data]);
+        let pair = der::encode(
             SEQUENCE,
-            &[&[NUMBER, 1, 1], &der::value(OCTETS, &[secret]), &der::value(PUBLIC_HALF, &[&public])],
+            &[&[NUMBER, 1, 1], &der::encode(OCTETS, &[secret]), &der::encode(PUBLIC_HALF, &[&public])],
         );
-        Some(der::value(
+        Some(der::encode(
             SEQUENCE,
-            &[&[NUMBER, 1, 0], &der::value(SEQUENCE, &[algorithm]), &der::value(OCTETS, &[&pair])],
+            &[&[NUMBER, 1, 0], &der::encode(SEQUENCE, &[algorithm]), &der::encode(OCTETS, &[&pair])],
         ))
     };
     match &key {

@@ -1,4 +1,5 @@
-//! What Java has and ring has not: the curve P-521, and ECDSA with SHA-512. RustCrypto computes; this only fits it to rustls.
+//! The algorithms that Java has and ring lacks: the curve P-521, and ECDSA with SHA-512. This file adapts RustCrypto's
+//! implementations to rustls.
 
 use std::sync::{Arc, LazyLock};
 
@@ -17,10 +18,10 @@ use sha2::{Digest, Sha256, Sha384, Sha512};
 
 type Algorithm = &'static dyn SignatureVerificationAlgorithm;
 
-/// ring's provider, with what is here.
-pub fn widen(mut provider: CryptoProvider) -> CryptoProvider {
+/// Adds this file's algorithms to ring's provider.
+pub fn with_p521(mut provider: CryptoProvider) -> CryptoProvider {
     static ALGORITHMS: LazyLock<WebPkiSupportedAlgorithms> = LazyLock::new(|| {
-        let ring = super::context::of_ring().signature_verification_algorithms;
+        let ring = super::context::ring_provider().signature_verification_algorithms;
         // TLS 1.3 takes the first of a scheme. In TLS 1.2 a scheme names only the hash.
         let more = |scheme| -> &[Algorithm] {
             match scheme {
@@ -69,7 +70,7 @@ impl SignatureVerificationAlgorithm for Ecdsa {
             alg_id::ECDSA_P256 => verify!(p256),
             alg_id::ECDSA_P384 => verify!(p384),
             _ => {
-                // The same number: the library takes no hash that is shorter than half the curve.
+                // The library refuses a hash shorter than half the curve. Leading zeros do not change its value.
                 hash.splice(..0, vec![0; 64 - hash.len()]);
                 verify!(p521)
             }
@@ -124,7 +125,8 @@ impl Signer for Key {
     }
 }
 
-/// In TLS 1.2 a server shows a certificate on P-521 only to a caller that lists the curve. Only callers have it, as their last.
+/// In TLS 1.2 a server shows a certificate on P-521 only to a caller that lists the curve. Only callers have it, as
+/// their last.
 #[derive(Debug)]
 pub struct Secp521r1;
 

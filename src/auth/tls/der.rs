@@ -1,14 +1,16 @@
 //! ASN.1 values as raw tag, length and content, for the places where no library's typed structures fit.
 //!
-//! The `der` crate writes the lengths. It does not read them, because it refuses a length in more bytes than needed, and stores and certificates with such lengths are accepted here.
+//! The `der` crate writes the lengths. It does not read them, because it refuses a length in more bytes than needed,
+//! and stores and certificates with such lengths are accepted here.
 
 use ::der::{Encode, Length};
 
 pub const SEQUENCE: u8 = 0x30;
 pub const OCTETS: u8 = 0x04;
 
-/// Cuts the value with this tag off the front of `bytes`; `None` if there is another, or not all of it.
-pub fn cut<'a>(bytes: &mut &'a [u8], tag: u8) -> Option<&'a [u8]> {
+/// Takes the value with this tag off the front of `bytes` and returns its content. `None`: the tag differs, or the
+/// value is truncated.
+pub fn take<'a>(bytes: &mut &'a [u8], tag: u8) -> Option<&'a [u8]> {
     let (head, rest) = bytes.split_at_checked(2)?;
     let (length, rest) = match head[1] {
         short @ 0..=0x7f => (usize::from(short), rest),
@@ -24,17 +26,17 @@ pub fn cut<'a>(bytes: &mut &'a [u8], tag: u8) -> Option<&'a [u8]> {
 }
 
 /// The values that `bytes` consist of, each with its tag and length.
-pub fn values(mut bytes: &[u8]) -> Option<Vec<&[u8]>> {
+pub fn split(mut bytes: &[u8]) -> Option<Vec<&[u8]>> {
     let mut values = Vec::new();
     while let before @ [tag, ..] = bytes {
-        cut(&mut bytes, *tag)?;
+        take(&mut bytes, *tag)?;
         values.push(&before[..before.len() - bytes.len()]);
     }
     Some(values)
 }
 
 /// A value of this tag, made of `parts`.
-pub fn value(tag: u8, parts: &[&[u8]]) -> Vec<u8> {
+pub fn encode(tag: u8, parts: &[&[u8]]) -> Vec<u8> {
     let length: usize = parts.iter().map(|part| part.len()).sum();
     let mut bytes = vec![tag];
     Length::try_from(length).and_then(|length| length.encode_to_vec(&mut bytes)).expect("a value is below 4 GiB");
@@ -50,25 +52,25 @@ mod tests {
     fn what_is_written_is_read_again_whatever_its_length() {
         for length in [0, 1, 127, 128, 255, 256, 70_000] {
             let inner = vec![7; length];
-            let mut bytes = value(OCTETS, &[&inner[..length / 2], &inner[length / 2..]]);
+            let mut bytes = encode(OCTETS, &[&inner[..length / 2], &inner[length / 2..]]);
             bytes.push(9);
             let mut rest = &bytes[..];
-            assert_eq!(cut(&mut rest, OCTETS), Some(&inner[..]));
+            assert_eq!(take(&mut rest, OCTETS), Some(&inner[..]));
             assert_eq!(rest, [9]);
-            assert_eq!(cut(&mut &bytes[..], SEQUENCE), None);
-            assert_eq!(cut(&mut &inner[..length.min(1)], OCTETS), None);
-            assert!(length == 0 || cut(&mut &bytes[..bytes.len() - 2], OCTETS).is_none());
+            assert_eq!(take(&mut &bytes[..], SEQUENCE), None);
+            assert_eq!(take(&mut &inner[..length.min(1)], OCTETS), None);
+            assert!(length == 0 || take(&mut &bytes[..bytes.len() - 2], OCTETS).is_none());
         }
-        assert_eq!(cut(&mut &[0x04, 0x84, 0xff, 0xff, 0xff, 0xff][..], OCTETS), None);
-        assert_eq!(cut(&mut &[0x04, 0x80, 0, 0][..], OCTETS), None);
+        assert_eq!(take(&mut &[0x04, 0x84, 0xff, 0xff, 0xff, 0xff][..], OCTETS), None);
+        assert_eq!(take(&mut &[0x04, 0x80, 0, 0][..], OCTETS), None);
     }
 
     #[test]
     fn a_length_is_written_in_the_fewest_bytes_and_read_in_any_number() {
         for (length, head) in [(127, &[4, 127][..]), (128, &[4, 0x81, 128]), (256, &[4, 0x82, 1, 0])] {
             let content = vec![7; length];
-            assert_eq!(value(OCTETS, &[&content]), [head, &content].concat());
+            assert_eq!(encode(OCTETS, &[&content]), [head, &content].concat());
         }
-        assert_eq!(cut(&mut &[4, 0x82, 0, 1, 7][..], OCTETS), Some(&[7][..]));
+        assert_eq!(take(&mut &[4, 0x82, 0, 1, 7][..], OCTETS), Some(&[7][..]));
     }
 }

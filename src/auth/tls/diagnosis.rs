@@ -7,13 +7,13 @@ use x509_parser::public_key::PublicKey;
 
 use super::names::java_name;
 
-/// What this side calls its trust store and its key store.
+/// The names of this side's trust store and key store, for messages.
 pub type Stores = (&'static str, &'static str);
 
 const WEAK: &str = "SHA-1, MD5, DSA, RSA below 2048 bits, and curves other than P-256, P-384, P-521 and Ed25519";
 
-/// The error that tells the other side, by its alert, what webpki has found.
-pub fn of_chain(error: webpki::Error) -> Error {
+/// Converts webpki's error into the rustls error that sends the matching alert.
+pub fn chain_error(error: webpki::Error) -> Error {
     use webpki::Error::*;
     Error::InvalidCertificate(match error {
         CertExpired { .. } | InvalidCertValidity => CertificateError::Expired,
@@ -32,7 +32,7 @@ pub fn of_chain(error: webpki::Error) -> Error {
     })
 }
 
-fn of_certificate(error: &CertificateError, trust: &str) -> String {
+fn explain_certificate(error: &CertificateError, trust: &str) -> String {
     use CertificateError::*;
     match error {
         UnknownIssuer => {
@@ -77,7 +77,7 @@ fn in_words(name: &dyn std::fmt::Debug) -> String {
 
 pub fn explain(error: &Error, (trust, key): Stores) -> String {
     match error {
-        Error::InvalidCertificate(fault) => format!("its certificate {}", of_certificate(fault, trust)),
+        Error::InvalidCertificate(fault) => format!("its certificate {}", explain_certificate(fault, trust)),
         Error::NoCertificatesPresented => {
             "it shows no certificate, and needs one from an authority that is trusted here".to_owned()
         }
@@ -122,7 +122,7 @@ pub fn explain(error: &Error, (trust, key): Stores) -> String {
     }
 }
 
-/// What is weak about a certificate in one of this server's stores.
+/// Describes the weakness of a certificate in one of this server's stores, if it has one.
 pub fn weakness(certificate: &[u8]) -> Option<String> {
     const ED25519: &str = "1.3.101.112";
     const OLD_HASHES: [&str; 5] = [

@@ -1,8 +1,8 @@
 //! The group for the key exchange is the client's favourite, as with Java's servers.
 //!
 //! rustls takes P-384 whenever a client lists it. Java and OpenSSL list it, but send a key for X25519. So they would be
-//! asked for a second hello, and each handshake would cost several times as much. Such clients are served by a second
-//! configuration that lacks P-384.
+//! asked for a second ClientHello, and each handshake would cost several times as much. Such clients are served by a
+//! second configuration that lacks P-384.
 
 use rustls::NamedGroup::{X25519, secp256r1, secp384r1};
 use rustls::crypto::CryptoProvider;
@@ -14,7 +14,7 @@ pub fn without_p384(provider: &CryptoProvider) -> CryptoProvider {
     provider
 }
 
-/// Whether `records` begin with a whole hello that prefers X25519 or P-256 to P-384.
+/// Whether `records` begin with a whole ClientHello that prefers X25519 or P-256 to P-384.
 pub fn prefers_fast_group(mut records: &[u8]) -> bool {
     let mut acceptor = Acceptor::default();
     if acceptor.read_tls(&mut records).is_err() {

@@ -32,7 +32,7 @@ impl Authority {
     pub fn new(now: i64) -> Result<Authority, Error> {
         let key = KeyPair::generate()?;
         let mut wanted = valid(CertificateParams::default(), now, AUTHORITY_DAYS);
-        // Two of them must not be taken for each other.
+        // The number keeps two authorities from having the same name.
         let number = u32::from_be_bytes(wanted.key_identifier(&key)[..4].try_into().expect("it is longer"));
         wanted.distinguished_name = named(&format!("Ensemble authority {number:08x}"));
         wanted.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
@@ -42,7 +42,7 @@ impl Authority {
         Ok(Authority { issuer: Issuer::new(wanted, key), certificate, key: text })
     }
 
-    /// One that was made before.
+    /// Loads an existing authority.
     pub fn open(certificate: String, key: String) -> Result<Authority, Error> {
         let issuer = Issuer::from_ca_cert_pem(&certificate, KeyPair::from_pem(&key)?)?;
         Ok(Authority { issuer, certificate, key })
@@ -75,7 +75,7 @@ fn named(name: &str) -> rcgen::DistinguishedName {
     named
 }
 
-/// From an hour ago, for clocks that are slow.
+/// The validity begins an hour ago, to allow for slow clocks.
 fn valid(mut wanted: CertificateParams, now: i64, days: u32) -> CertificateParams {
     let now = OffsetDateTime::from_unix_timestamp(now).unwrap_or(OffsetDateTime::UNIX_EPOCH);
     wanted.not_before = now - Duration::HOUR;

@@ -1,7 +1,8 @@
 //! JKS, the store that Java's keytool made by default before Java 9.
 //!
-//! A list of entries, each a protected key with its chain or a trusted certificate, and a hash over all with the password in it.
-//! The protection is Java's own: the key is mixed with a stream of SHA-1 hashes that begins with the password and a salt.
+//! A list of entries, each a protected key with its chain or a trusted certificate, and a hash over all with the
+//! password in it. The protection is Java's own: the key is mixed with a stream of SHA-1 hashes that begins with the
+//! password and a salt.
 
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
 use sha1::{Digest, Sha1};
@@ -25,7 +26,7 @@ pub fn read(bytes: &[u8], password: &str) -> Result<Store, String> {
     if expected[..] != *hash {
         return Err("has another password, or is damaged".to_owned());
     }
-    let mut rest = Rest(entries);
+    let mut rest = JksReader(entries);
     rest.take(MAGIC.len())?;
     let version = rest.number()?;
     if !(1..=2).contains(&version) {
@@ -42,7 +43,7 @@ pub fn read(bytes: &[u8], password: &str) -> Result<Store, String> {
                 let count = rest.number()?;
                 let chain = (0..count).map(|_| rest.certificate(version)).collect::<Result<Vec<_>, _>>()?;
                 if store.identity.is_none() {
-                    store.identity = Some(Identity { key: unlock(protected, &password)?, chain });
+                    store.identity = Some(Identity { key: decrypt_key(protected, &password)?, chain });
                 }
             }
             TRUSTED => store.trusted.push(rest.certificate(version)?),
@@ -55,9 +56,9 @@ pub fn read(bytes: &[u8], password: &str) -> Result<Store, String> {
 const SHORT: &str = "ends too soon";
 
 /// The bytes that have not been read yet.
-struct Rest<'a>(&'a [u8]);
+struct JksReader<'a>(&'a [u8]);
 
-impl<'a> Rest<'a> {
+impl<'a> JksReader<'a> {
     fn take(&mut self, count: usize) -> Result<&'a [u8], String> {
         let (taken, rest) = self.0.split_at_checked(count).ok_or(SHORT)?;
         self.0 = rest;
@@ -87,14 +88,15 @@ impl<'a> Rest<'a> {
 }
 
 /// As Java's KeyProtector does.
-fn unlock(protected: &[u8], password: &[u8]) -> Result<PrivateKeyDer<'static>, String> {
+fn decrypt_key(protected: &[u8], password: &[u8]) -> Result<PrivateKeyDer<'static>, String> {
     let mut outer = protected;
-    let sealed = der::cut(&mut outer, der::SEQUENCE).and_then(|mut info| {
-        der::cut(&mut info, der::SEQUENCE)?; // the algorithm, of which there is one
-        der::cut(&mut info, der::OCTETS)
+    let encrypted = der::take(&mut outer, der::SEQUENCE).and_then(|mut info| {
+        der::take(&mut info, der::SEQUENCE)?; // the algorithm, of which there is one
+        der::take(&mut info, der::OCTETS)
     });
-    let sealed = sealed.filter(|sealed| sealed.len() > 2 * HASH_BYTES).ok_or("has a key that cannot be read")?;
-    let (salt, rest) = sealed.split_at(HASH_BYTES);
+    let encrypted =
+        encrypted.filter(|encrypted| encrypted.len() > 2 * HASH_BYTES).ok_or("has a key that cannot be read")?;
+    let (salt, rest) = encrypted.split_at(HASH_BYTES);
     let (mixed, hash) = rest.split_at(rest.len() - HASH_BYTES);
     let mut key = Vec::with_capacity(mixed.len());
     let mut stream = salt.to_vec();

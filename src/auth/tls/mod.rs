@@ -1,4 +1,5 @@
-//! TLS with clients and between members: the operator's stores, trust in certificates, and the records of one connection.
+//! TLS with clients and between members: the operator's stores, trust in certificates, and the records of one
+//! connection.
 //!
 //! ```text
 //!   settings.rs  the ssl.* keys of zoo.cfg        context.rs  keys and trust, ready for handshakes
@@ -7,11 +8,12 @@
 //!   suites.rs    Java's names of ciphers          session.rs  one connection: records in, bytes out, and back
 //!   issue.rs     new keys and certificates        client.rs   the client's side, for tools
 //!   groups.rs    the choice of the key exchange   chain.rs    from a certificate to an authority
-//!   curves.rs    P-521                            faults.rs   what has failed, and what is weak
+//!   curves.rs    P-521                            diagnosis.rs  failures and weaknesses, in words
 //!   legacy.rs    old ciphers of stores
 //! ```
 //!
-//! rustls does the cryptography. It is given bytes and gives bytes, so nothing here has a socket; files come through a function.
+//! rustls does the cryptography. It is given bytes and gives bytes, so nothing here has a socket; files come through a
+//! function.
 //!
 //! Does not know: the protocol inside the records, or which thread listens.
 

@@ -111,7 +111,7 @@ fn java_attribute(attribute: &AttributeTypeAndValue<'_>) -> String {
         Some((_, name)) => format!("{name}={}", escaped(&String::from_utf8_lossy(value))),
         None => {
             let mut text = format!("{}=#", named.map_or(&*kind, |(_, name)| name));
-            for byte in der::value(tag as u8, &[value]) {
+            for byte in der::encode(tag as u8, &[value]) {
                 write!(text, "{byte:02x}").expect("a String takes everything");
             }
             text
@@ -230,8 +230,8 @@ mod tests {
 
     /// A subject with one attribute, as bytes: its kind's number, the kind of text, the text.
     fn subject(kind: &[u8], tag: u8, value: &[u8]) -> Vec<u8> {
-        let attribute = der::value(der::SEQUENCE, &[&der::value(0x06, &[kind]), &der::value(tag, &[value])]);
-        der::value(der::SEQUENCE, &[&der::value(0x31, &[&attribute])])
+        let attribute = der::encode(der::SEQUENCE, &[&der::encode(0x06, &[kind]), &der::encode(tag, &[value])]);
+        der::encode(der::SEQUENCE, &[&der::encode(0x31, &[&attribute])])
     }
 
     /// Java 17 prints these names for the same bytes.

@@ -10,7 +10,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
 use super::der::{self, SEQUENCE};
 use super::legacy;
-use super::store::{Identity, Store, unseal};
+use super::store::{Identity, Store, decrypt_store};
 
 pub fn is_pem(bytes: &[u8]) -> bool {
     bytes.first() != Some(&SEQUENCE) && saved::text(bytes).contains("-BEGIN ")
@@ -39,7 +39,7 @@ pub fn sections(bytes: &[u8]) -> Result<Vec<(String, Vec<u8>)>, String> {
         let bytes = STANDARD_PAD_INDIFFERENT
             .decode(digits)
             .map_err(|_| wrong("has characters that are not base64, or lacks some"))?;
-        if label != "EC PARAMETERS" && der::cut(&mut &bytes[..], SEQUENCE).is_none() {
+        if label != "EC PARAMETERS" && der::take(&mut &bytes[..], SEQUENCE).is_none() {
             return Err(wrong("lacks a part"));
         } else if rest.contains("-END ") {
             return Err(wrong("is followed by one without BEGIN"));
@@ -50,7 +50,8 @@ pub fn sections(bytes: &[u8]) -> Result<Vec<(String, Vec<u8>)>, String> {
     Ok(sections)
 }
 
-/// Every certificate is trusted, and if there is a key they are its chain, as ZooKeeper reads such files (parity TL-41, TL-42).
+/// Every certificate is trusted, and if there is a key they are its chain, as ZooKeeper reads such files (parity TL-41,
+/// TL-42).
 ///
 /// Errors: the fault, in words that follow the file's name.
 pub fn read(bytes: &[u8], password: &str) -> Result<Store, String> {
@@ -61,16 +62,18 @@ pub fn read(bytes: &[u8], password: &str) -> Result<Store, String> {
             "PRIVATE KEY" => keys.push(PrivateKeyDer::Pkcs8(bytes.into())),
             "RSA PRIVATE KEY" => keys.push(PrivateKeyDer::Pkcs1(bytes.into())),
             "EC PRIVATE KEY" => keys.push(PrivateKeyDer::Sec1(bytes.into())),
-            "ENCRYPTED PRIVATE KEY" => keys.insert(0, unlock(&bytes, password)?),
+            "ENCRYPTED PRIVATE KEY" => keys.insert(0, decrypt_key(&bytes, password)?),
             _ => {}
         }
     }
     Ok(Store { identity: keys.into_iter().next().map(|key| Identity { key, chain: trusted.clone() }), trusted })
 }
 
-/// Decrypts an `ENCRYPTED PRIVATE KEY` by wrapping it in a PKCS12 store, which holds keys in the same form. The `pkcs8` crate could decrypt only PBES2, while Java also reads the older ciphers.
-fn unlock(sealed: &[u8], password: &str) -> Result<PrivateKeyDer<'static>, String> {
-    let opened = unseal(&legacy::store_of(sealed), password, |store| Pkcs12Archive::from_pkcs12(store, password))?;
+/// Decrypts an `ENCRYPTED PRIVATE KEY` by wrapping it in a PKCS12 store, which holds keys in the same form. The `pkcs8`
+/// crate could decrypt only PBES2, while Java also reads the older ciphers.
+fn decrypt_key(encrypted: &[u8], password: &str) -> Result<PrivateKeyDer<'static>, String> {
+    let opened =
+        decrypt_store(&legacy::store_of(encrypted), password, |store| Pkcs12Archive::from_pkcs12(store, password))?;
     let key = opened.keys.first().ok_or("has a key that cannot be read")?;
     Ok(PrivateKeyDer::Pkcs8(key.key.as_der().to_vec().into()))
 }

@@ -25,13 +25,13 @@ pub struct Session {
     stores: diagnosis::Stores,
 }
 
-const OF_A_SERVER: diagnosis::Stores = ("the trust store", "the key store");
+const SERVER_STORES: diagnosis::Stores = ("the trust store", "the key store");
 
 /// The state of the stream after some records.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Took {
     More,
-    /// The other side has said that it will say no more.
+    /// The peer has sent close_notify.
     End,
 }
 
@@ -48,7 +48,7 @@ impl Session {
     pub fn dial(context: &Context, address: IpAddr) -> Result<Session, String> {
         let config = context.dials.clone().expect("only members are dialled, and their context has it");
         let session = Session::connect(&Client { config, named_by: context.dialled_named_by }, address)?;
-        Ok(Session { stores: OF_A_SERVER, ..session })
+        Ok(Session { stores: SERVER_STORES, ..session })
     }
 
     /// A client's session with the server at `address`. Errors: as [`Session::new`].
@@ -61,7 +61,7 @@ impl Session {
     fn of(mut tls: Connection, named_by: Option<&'static str>) -> Session {
         // The caller bounds how many bytes are encrypted at a time.
         tls.set_buffer_limit(None);
-        Session { tls, named_by, fast: None, stores: OF_A_SERVER }
+        Session { tls, named_by, fast: None, stores: SERVER_STORES }
     }
 
     /// Whether the handshake is over.
@@ -76,7 +76,7 @@ impl Session {
 
     /// Decrypts the other side's records and appends their content to `plain`.
     ///
-    /// Errors: it broke a rule, and why. [`Session::flush`] has what it is told of that.
+    /// Errors: the peer violated the protocol. [`Session::flush`] then has the alert for it.
     pub fn take(&mut self, mut records: &[u8], plain: &mut Vec<u8>) -> Result<Took, String> {
         if let Some(config) = self.fast.take_if(|_| !records.is_empty())
             && groups::prefers_fast_group(records)
@@ -99,13 +99,13 @@ impl Session {
         Ok(Took::More)
     }
 
-    /// Whether the other side is to be told something of the protocol's own.
+    /// Whether handshake messages or alerts wait to be sent.
     pub fn has_records(&self) -> bool {
         self.tls.wants_write()
     }
 
-    /// Makes records of `plain`, once the session is open. `false`: the other side is told nothing more, because it broke a rule or
-    /// the keys are used up.
+    /// Encrypts `plain`, once the session is open. `false`: nothing more can be sent, because the peer violated the
+    /// protocol or the keys are used up.
     pub fn put(&mut self, plain: &[u8], records: &mut Vec<u8>) -> bool {
         let is_taken = self.tls.writer().write_all(plain).is_ok();
         self.flush(records);
@@ -127,8 +127,8 @@ impl Session {
 
     /// The other side's name as its certificate has it; `None` if it showed none.
     ///
-    /// Errors: the certificate names neither its `address` nor one of `hosts`, which are names for that address; or it has expired since
-    /// a session that this one resumes.
+    /// Errors: the certificate names neither its `address` nor one of `hosts`, which are names for that address; or it
+    /// has expired since a session that this one resumes.
     pub fn other(&self, address: IpAddr, hosts: &[String], now: WallMs) -> Result<Option<String>, String> {
         let Some(certificate) = self.tls.peer_certificates().and_then(|chain| chain.first()) else { return Ok(None) };
         let facts = Facts::of(certificate).ok_or("its certificate cannot be read")?;

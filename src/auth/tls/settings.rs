@@ -23,7 +23,7 @@ pub struct StoreFile {
     pub password: Secret,
     /// A file that holds the password, and wins over it.
     pub password_path: Option<PathBuf>,
-    /// Its content counts before this.
+    /// The configured format. The file's content takes precedence.
     pub kind: Option<Kind>,
 }
 
@@ -78,7 +78,7 @@ impl Others {
     }
 }
 
-/// All that zoo.cfg says of TLS with one kind of others.
+/// All that zoo.cfg says of TLS with one kind of peer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Settings {
     pub others: Others,

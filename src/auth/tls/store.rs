@@ -44,7 +44,7 @@ impl Kind {
     }
 }
 
-/// A key and the certificates that speak for it, its own first.
+/// A key and its certificate chain, its own certificate first.
 pub struct Identity {
     pub key: PrivateKeyDer<'static>,
     pub chain: Vec<CertificateDer<'static>>,
@@ -62,7 +62,8 @@ pub fn key_beside(path: &Path) -> Option<PathBuf> {
     path.extension().is_some_and(|end| end == "crt").then(|| path.with_extension("key"))
 }
 
-/// Reads a store by its content, whatever `_kind` it is said to be: many a file called .jks was made by a keytool that writes PKCS12.
+/// Reads a store by its content, whatever `_kind` it is said to be: many a file called .jks was made by a keytool that
+/// writes PKCS12.
 ///
 /// Errors: the fault, in words that follow the file's name.
 pub fn open(_kind: Kind, bytes: &[u8], password: &str) -> Result<Store, String> {
@@ -83,7 +84,8 @@ pub fn open_any(bytes: &[u8], password: &str) -> Result<Store, String> {
 }
 
 fn pkcs12(bytes: &[u8], password: &str) -> Result<Store, String> {
-    let found = unseal(bytes, password, |store| KeyStore::from_pkcs12(store, password, Pkcs12ImportPolicy::Strict))?;
+    let found =
+        decrypt_store(bytes, password, |store| KeyStore::from_pkcs12(store, password, Pkcs12ImportPolicy::Strict))?;
     let certificate = |certificate: &Certificate| CertificateDer::from(certificate.as_der().to_vec());
     let mut store = Store::default();
     for (_, entry) in found.entries() {
@@ -99,10 +101,14 @@ fn pkcs12(bytes: &[u8], password: &str) -> Result<Store, String> {
     Ok(store)
 }
 
-/// What `read` makes of a PKCS12 store. Errors: fixed words, because the library's may have bytes of a key.
-pub(super) fn unseal<T>(store: &[u8], password: &str, read: impl Fn(&[u8]) -> Result<T, Error>) -> Result<T, String> {
+/// Parses a PKCS12 store with `read`. Errors: fixed texts, because the library's may contain bytes of a key.
+pub(super) fn decrypt_store<T>(
+    store: &[u8],
+    password: &str,
+    read: impl Fn(&[u8]) -> Result<T, Error>,
+) -> Result<T, String> {
     let first = read(store);
-    // The library looks at ciphers only when the check sum is right.
+    // The library looks at ciphers only when the MAC is right.
     let opened = matches!(first, Err(Error::UnsupportedEncryptionScheme)).then(|| legacy::opened(store, password));
     opened.flatten().map_or(first, |opened| read(&opened)).map_err(|error| match error {
         Error::UnsupportedEncryptionScheme => {

@@ -151,7 +151,7 @@ fn client(name: Option<&str>, protocol: Protocol) -> ClientConnection {
         None => builder.with_no_client_auth(),
         Some(name) => {
             let chain: Vec<_> = CertificateDer::pem_slice_iter(bytes(name)).collect::<Result<_, _>>().unwrap();
-            let key = context::completed(PrivateKeyDer::from_pem_slice(bytes(name)).unwrap(), &chain[0]);
+            let key = context::with_public_key(PrivateKeyDer::from_pem_slice(bytes(name)).unwrap(), &chain[0]);
             let key = CertifiedKey::new(chain, provider.key_provider.load_private_key(key).unwrap());
             builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(key)))
         }
@@ -160,13 +160,17 @@ fn client(name: Option<&str>, protocol: Protocol) -> ClientConnection {
 }
 
 /// Carries records to and fro until neither side has any. Errors: the server's.
-fn talk(client: &mut ClientConnection, server: &mut Session, heard: &mut Vec<u8>) -> Result<Took, String> {
+fn exchange_records(
+    client: &mut ClientConnection,
+    server: &mut Session,
+    received: &mut Vec<u8>,
+) -> Result<Took, String> {
     loop {
         let (mut there, mut back) = (Vec::new(), Vec::new());
         while client.wants_write() {
             client.write_tls(&mut there).unwrap();
         }
-        let took = server.take(&there, heard);
+        let took = server.take(&there, received);
         server.flush(&mut back);
         let mut rest = &back[..];
         while !rest.is_empty() {
@@ -184,9 +188,9 @@ fn talk(client: &mut ClientConnection, server: &mut Session, heard: &mut Vec<u8>
 /// The certificates are good for a hundred years.
 const IN_2033: WallMs = WallMs(2_000_000_000_000);
 
-fn greet(settings: &Settings, name: Option<&str>, protocol: Protocol) -> Result<Option<String>, String> {
+fn handshake(settings: &Settings, name: Option<&str>, protocol: Protocol) -> Result<Option<String>, String> {
     let mut server = Session::new(&Context::open(settings, &read).unwrap_or_else(|error| panic!("{error}"))).unwrap();
-    talk(&mut client(name, protocol), &mut server, &mut Vec::new())?;
+    exchange_records(&mut client(name, protocol), &mut server, &mut Vec::new())?;
     assert!(server.is_open());
     server.other("127.0.0.1".parse::<IpAddr>().unwrap(), &[], IN_2033)
 }
@@ -217,7 +221,7 @@ fn clients_are_known_by_their_certificates() {
             (&listed, Some("revoked.pem"), Err("is revoked")),
             (&address, Some("client.pem"), Err("does not name 127.0.0.1 (ssl.clientHostnameVerification)")),
         ] {
-            match (greet(settings, name, protocol), expected) {
+            match (handshake(settings, name, protocol), expected) {
                 (Ok(found), Ok(expected)) => assert_eq!(found.as_deref(), expected, "{name:?}"),
                 (Err(found), Err(expected)) => {
                     assert!(found.to_lowercase().contains(&expected.to_lowercase()), "{name:?}: {found}")
@@ -230,25 +234,25 @@ fn clients_are_known_by_their_certificates() {
 
 #[test]
 fn only_enabled_protocols_are_spoken() {
-    assert!(greet(&settings(), Some("client.pem"), Protocol::Tls12).is_ok());
+    assert!(handshake(&settings(), Some("client.pem"), Protocol::Tls12).is_ok());
     let new = Settings { protocols: vec![Protocol::Tls13], ..settings() };
-    assert!(greet(&new, Some("client.pem"), Protocol::Tls12).is_err());
+    assert!(handshake(&new, Some("client.pem"), Protocol::Tls12).is_err());
     let old = Settings { protocols: vec![Protocol::Tls12], suites: vec![Suite::ALL[2]], ..settings() };
-    assert!(greet(&old, Some("client.pem"), Protocol::Tls12).is_ok());
-    assert!(greet(&old, Some("client.pem"), Protocol::Tls13).is_err());
+    assert!(handshake(&old, Some("client.pem"), Protocol::Tls12).is_ok());
+    assert!(handshake(&old, Some("client.pem"), Protocol::Tls13).is_err());
 }
 
 #[test]
-fn bytes_go_both_ways_and_the_end_is_heard() {
+fn bytes_go_both_ways_and_the_end_is_received() {
     let context = Context::open(&settings(), &read).unwrap_or_else(|error| panic!("{error}"));
-    let (mut server, mut client, mut heard) =
+    let (mut server, mut client, mut received) =
         (Session::new(&context).unwrap(), client(Some("client.pem"), Protocol::Tls13), Vec::new());
-    talk(&mut client, &mut server, &mut heard).unwrap();
+    exchange_records(&mut client, &mut server, &mut received).unwrap();
     let long: Vec<u8> = (0..100_000_u32).map(|number| number as u8).collect();
     client.set_buffer_limit(None);
     client.writer().write_all(&long).unwrap();
-    talk(&mut client, &mut server, &mut heard).unwrap();
-    assert_eq!(heard, long);
+    exchange_records(&mut client, &mut server, &mut received).unwrap();
+    assert_eq!(received, long);
     let mut records = Vec::new();
     server.put(&long, &mut records);
     let (mut rest, mut found) = (&records[..], Vec::new());
@@ -261,15 +265,15 @@ fn bytes_go_both_ways_and_the_end_is_heard() {
     }
     assert_eq!(found, long);
     client.send_close_notify();
-    assert_eq!(talk(&mut client, &mut server, &mut heard), Ok(Took::End));
+    assert_eq!(exchange_records(&mut client, &mut server, &mut received), Ok(Took::End));
 }
 
 /// A reply may be on its way to a client that breaks a rule.
 #[test]
-fn whoever_broke_a_rule_is_told_nothing_more() {
+fn nothing_is_sent_after_a_protocol_error() {
     let context = Context::open(&settings(), &read).unwrap_or_else(|error| panic!("{error}"));
     let (mut server, mut client) = (Session::new(&context).unwrap(), client(Some("client.pem"), Protocol::Tls13));
-    talk(&mut client, &mut server, &mut Vec::new()).unwrap();
+    exchange_records(&mut client, &mut server, &mut Vec::new()).unwrap();
     assert!(server.put(b"reply", &mut Vec::new()));
     assert!(server.take(b"\x17\x03\x03\x00\x01x", &mut Vec::new()).is_err());
     assert!(!server.put(b"reply", &mut Vec::new()));
@@ -277,7 +281,7 @@ fn whoever_broke_a_rule_is_told_nothing_more() {
 }
 
 /// One member dials another. Each side's result is the other's name, or the reason for a refusal.
-fn meet(dials: &Settings, accepts: &Settings, host: &str) -> [Result<Option<String>, String>; 2] {
+fn connect_members(dials: &Settings, accepts: &Settings, host: &str) -> [Result<Option<String>, String>; 2] {
     let (address, hosts) = ("10.0.0.7".parse::<IpAddr>().unwrap(), [host.to_owned()]);
     let open = |settings: &Settings| {
         let settings = Settings { others: Others::Members, ..settings.clone() };
@@ -288,43 +292,52 @@ fn meet(dials: &Settings, accepts: &Settings, host: &str) -> [Result<Option<Stri
     let (mut there, mut back) = (Vec::new(), Vec::new());
     while !(dialler.is_open() && other.is_open()) {
         dialler.flush(&mut there);
-        let heard = other.take(&std::mem::take(&mut there), &mut Vec::new());
+        let received = other.take(&std::mem::take(&mut there), &mut Vec::new());
         other.flush(&mut back);
         let said = dialler.take(&std::mem::take(&mut back), &mut Vec::new());
-        if heard.is_err() || said.is_err() {
-            return [said.map(|_| None), heard.map(|_| None)];
+        if received.is_err() || said.is_err() {
+            return [said.map(|_| None), received.map(|_| None)];
         }
     }
     [dialler.other(address, &hosts, IN_2033), other.other(address, &hosts, IN_2033)]
 }
 
 #[test]
-fn members_judge_each_other_whoever_dials() {
+fn members_verify_each_other_in_both_directions() {
     let with = |name: &str| Settings { key_store: file(name), ..settings() };
     let (good, plain) = (with("server.p12"), with("rsa.pem"));
     let strict = Settings { dialled_are_named: true, callers_are_named: true, ..good.clone() };
     let server = || Ok(Some("CN=server,O=Tests".to_owned()));
-    assert_eq!(meet(&good, &good, "elsewhere"), [server(), server()]);
-    assert_eq!(meet(&strict, &strict, "localhost"), [server(), server()], "a host may be named instead of its address");
-    let [found, heard] = meet(&strict, &good, "elsewhere");
+    assert_eq!(connect_members(&good, &good, "elsewhere"), [server(), server()]);
+    assert_eq!(
+        connect_members(&strict, &strict, "localhost"),
+        [server(), server()],
+        "a host may be named instead of its address"
+    );
+    let [found, received] = connect_members(&strict, &good, "elsewhere");
     assert_eq!(
         found.unwrap_err(),
         "its certificate (CN=server,O=Tests) does not name 10.0.0.7 or elsewhere (ssl.quorum.hostnameVerification)"
     );
-    assert_eq!(heard, server());
+    assert_eq!(received, server());
     assert!(
-        meet(&good, &strict, "elsewhere")[1].as_ref().unwrap_err().contains("(ssl.quorum.clientHostnameVerification)")
+        connect_members(&good, &strict, "elsewhere")[1]
+            .as_ref()
+            .unwrap_err()
+            .contains("(ssl.quorum.clientHostnameVerification)")
     );
     let none = Settings { client_auth: ClientAuth::None, ..good.clone() };
-    assert_eq!(meet(&plain, &none, "elsewhere"), [server(), Ok(None)]);
+    assert_eq!(connect_members(&plain, &none, "elsewhere"), [server(), Ok(None)]);
     for (name, reason) in [("stranger.pem", "from no authority"), ("expired.pem", "has expired")] {
-        assert!(meet(&good, &with(name), "localhost")[0].is_err(), "{name}");
-        let [_, heard] = meet(&with(name), &good, "localhost");
-        assert!(heard.as_ref().unwrap_err().contains(reason), "{heard:?}");
+        assert!(connect_members(&good, &with(name), "localhost")[0].is_err(), "{name}");
+        let [_, received] = connect_members(&with(name), &good, "localhost");
+        assert!(received.as_ref().unwrap_err().contains(reason), "{received:?}");
     }
     let listed = Settings { revoked: Some("revoked.crl".into()), ..good.clone() };
-    assert!(meet(&with("revoked.pem"), &listed, "localhost")[1].as_ref().unwrap_err().contains("is revoked"));
-    assert_eq!(meet(&good, &listed, "localhost"), [server(), server()]);
+    assert!(
+        connect_members(&with("revoked.pem"), &listed, "localhost")[1].as_ref().unwrap_err().contains("is revoked")
+    );
+    assert_eq!(connect_members(&good, &listed, "localhost"), [server(), server()]);
 }
 
 #[test]

@@ -1,6 +1,7 @@
-//! Which certificates of others are good: those of an authority in the trust store, and those that stand in it themselves.
+//! Decides which peer certificates are trusted: those that an authority in the trust store has signed, and those that
+//! are in the store themselves.
 //!
-//! `chain.rs` judges the former. One of the latter is good whatever it says it may be used for, as with Java.
+//! `chain.rs` verifies the former. The latter are trusted whatever their key usage, as in Java.
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms, verify_tls13_signature_with_raw_key};
@@ -24,7 +25,7 @@ pub struct Trust {
     algorithms: WebPkiSupportedAlgorithms,
     is_needed: bool,
     /// If set, a certificate that no list covers is refused.
-    asks_whether_revoked: bool,
+    checks_revocation: bool,
 }
 
 impl Trust {
@@ -40,7 +41,7 @@ impl Trust {
         if all.is_empty() {
             return Err("no certificate in it can be read".to_owned());
         }
-        let asks_whether_revoked = !revoked.is_empty();
+        let checks_revocation = !revoked.is_empty();
         let lists = revoked.iter().map(|list| OwnedCertRevocationList::from_der(list).map(Into::into));
         let lists = lists
             .collect::<Result<_, _>>()
@@ -53,7 +54,7 @@ impl Trust {
             trusted,
             algorithms,
             is_needed: auth == ClientAuth::Need,
-            asks_whether_revoked,
+            checks_revocation,
         })
     }
 
@@ -67,18 +68,18 @@ impl Trust {
             && X509Certificate::from_der(certificate).is_ok_and(is_valid)
     }
 
-    fn judge(
+    fn verify_chain(
         &self,
         own: &CertificateDer<'_>,
         others: &[CertificateDer<'_>],
         usage: KeyUsage,
         now: UnixTime,
     ) -> Result<(), Error> {
-        if !self.asks_whether_revoked && self.knows(own, now) {
+        if !self.checks_revocation && self.knows(own, now) {
             return Ok(());
         }
         let chain: Vec<_> = [own].into_iter().chain(others).collect();
-        self.authorities.judge(&chain, usage, self.algorithms.all, now).map_err(diagnosis::of_chain)
+        self.authorities.verify_chain(&chain, usage, self.algorithms.all, now).map_err(diagnosis::chain_error)
     }
 }
 
@@ -117,7 +118,8 @@ impl ClientCertVerifier for Trust {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        self.judge(certificate, intermediates, KeyUsage::client_auth(), now).map(|()| ClientCertVerified::assertion())
+        self.verify_chain(certificate, intermediates, KeyUsage::client_auth(), now)
+            .map(|()| ClientCertVerified::assertion())
     }
 
     fn verify_tls12_signature(
@@ -158,7 +160,8 @@ impl ServerCertVerifier for Trust {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         // ZooKeeper has its own rules for the name: see `Session::other`.
-        self.judge(certificate, intermediates, KeyUsage::server_auth(), now).map(|()| ServerCertVerified::assertion())
+        self.verify_chain(certificate, intermediates, KeyUsage::server_auth(), now)
+            .map(|()| ServerCertVerified::assertion())
     }
 
     fn verify_tls12_signature(

@@ -1,11 +1,10 @@
 //! `container`: what the scripts of other ZooKeeper images do before their server starts.
 //!
 //! ```text
-//! layout.rs   where the volumes and zoo.cfg are      fitting.rs  defaults for the CPUs at hand
+//! layout.rs   where the volumes and zoo.cfg are
 //! owners.rs   a new tree belongs to its users
 //! ```
 
-mod fitting;
 mod layout;
 mod owners;
 
@@ -17,11 +16,14 @@ use std::process::ExitCode;
 
 use layout::Layout;
 use ringkeeper_config::environment::{Environment, Written};
-use ringkeeper_config::{Config, ConfigError, Machine, Place, Request, Setting};
+use ringkeeper_config::{Config, ConfigError, CoresConfig, Machine, Place, Request, Setting};
 use ringkeeper_convert::{ConvertError, Holdings, ImportOptions};
 use ringkeeper_sys::durable::Draft;
 use ringkeeper_sys::layout::check_roles;
 use ringkeeper_wire::base::saved;
+
+/// Each shard has an index of the tree, so a large machine must not give a small container many.
+const SHARDS_MAX: usize = 4;
 
 /// Why a container does not start.
 pub struct Refusal {
@@ -72,7 +74,7 @@ pub fn prepare() -> Result<Request, Refusal> {
     }
     // A member's configuration cannot be loaded before it has its id.
     if let Some(data) = ringkeeper_config::value_in(&read(&zoo_cfg)?.unwrap_or_default(), "dataDir") {
-        settle_id(&Path::new(&data).join("myid"), id)?;
+        ensure_myid(&Path::new(&data).join("myid"), id)?;
     }
     let mut request = Request { defaults: flags.clone(), ..Request::file(zoo_cfg) };
     let config = Config::load_to_start(&request)?;
@@ -81,7 +83,7 @@ pub fn prepare() -> Result<Request, Refusal> {
         true => ("4lw.commands.whitelist", "srvr,mntr"),
         false => ("admin.enableServer", "true"),
     };
-    request.defaults = fitting::defaults(&config.cores);
+    request.defaults = cpu_defaults(&config.cores);
     request.defaults.push(Setting::new(key, value, Place::BuiltIn));
     request.defaults.extend(flags);
     let (data, journal) = (&config.journal.data_dir, &config.journal.data_log_dir);
@@ -95,11 +97,23 @@ pub fn prepare() -> Result<Request, Refusal> {
     Ok(request)
 }
 
-/// What the server in this container has loaded; `None` if there is none.
+/// The configuration that the server in this container has loaded; `None` if there is none.
 pub fn request() -> Result<Option<Request>, ConfigError> {
     let variables = &mut environment();
     let zoo_cfg = Some(Layout::find(variables)?.zoo_cfg()).filter(|file| file.try_exists().unwrap_or(true));
     Ok(zoo_cfg.map(|file| Request { defaults: variables.kafka_flags(), ..Request::file(file) }))
+}
+
+/// Defaults for a container, which sees all CPUs of a machine and may use a small part. The operator's settings win.
+fn cpu_defaults(cores: &CoresConfig) -> Vec<Setting> {
+    // The DNS may learn a container's name only after it has started.
+    let mut defaults = vec![("electionPortBindRetry", "0".to_owned())];
+    if cores.shard_cpus.is_none() && cores.replication_cpu.is_none() {
+        let quota = std::thread::available_parallelism().map_or(1, usize::from);
+        defaults.push(("ringkeeper.pin", "false".to_owned()));
+        defaults.push(("ringkeeper.shards", (quota - 1).clamp(1, SHARDS_MAX).to_string()));
+    }
+    defaults.into_iter().map(|(key, value)| Setting::new(key, value, Place::BuiltIn)).collect()
 }
 
 fn environment() -> Environment<'static> {
@@ -108,7 +122,7 @@ fn environment() -> Environment<'static> {
 }
 
 /// The id on a volume belongs to its data, so it stays.
-fn settle_id(file: &Path, wanted: Option<u64>) -> Result<(), Refusal> {
+fn ensure_myid(file: &Path, wanted: Option<u64>) -> Result<(), Refusal> {
     let Some(known) = read(file)? else { return write(file, format!("{}\n", wanted.unwrap_or(1)).as_bytes(), 0o644) };
     let known = saved::text(&known);
     let known = known.trim();

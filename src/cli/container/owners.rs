@@ -1,4 +1,5 @@
-//! With `ZOO_ENABLE_AUTH` the root of a new tree belongs to the users, as in Bitnami's image. Nothing else keeps anonymous clients out.
+//! With `ZOO_ENABLE_AUTH` the root of a new tree belongs to the users, as in Bitnami's image. Nothing else keeps
+//! anonymous clients out.
 //!
 //! The ACLs are set by a client, as soon as the server serves. A file remembers that this is still to be done.
 

@@ -1,4 +1,5 @@
-//! `deploy/manual/reference` has the generated pages for readers of the sources. This test compares them, or writes them.
+//! `deploy/manual/reference` has the generated pages for readers of the sources. This test compares them, or writes
+//! them.
 
 use std::collections::BTreeMap;
 use std::path::Path;

@@ -86,7 +86,7 @@ fn longer_name(word: &str) -> Option<String> {
     command.or(settings.first().copied().filter(|_| settings.len() == 1)).map(str::to_owned)
 }
 
-/// What `--help` prints for a command.
+/// The text that `--help` prints for a command.
 fn usage(topic: &str) -> Option<String> {
     let mut root = Cli::command();
     root.build();

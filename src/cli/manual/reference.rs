@@ -1,5 +1,5 @@
-//! The pages that are made from the program's own tables. `deploy/manual/reference` has copies for readers of the sources,
-//! so links lead from there.
+//! The pages that are made from the program's own tables. `deploy/manual/reference` has copies for readers of the
+//! sources, so links lead from there.
 
 use clap::CommandFactory;
 use ringkeeper_config::LIVE_KEYS;

@@ -7,7 +7,8 @@ use super::blocks::{Block, Line, Span, Style, labelled};
 
 const BOLD: styling::Style = styling::Style::new().bold();
 
-/// Lines are at most `width` wide, but for code and very long words. `has_bold`: headings may use the terminal's bold type.
+/// Lines are at most `width` wide, but for code and very long words. `has_bold`: headings may use the terminal's bold
+/// type.
 pub fn render(blocks: &[Block], width: usize, has_bold: bool) -> String {
     let render = |block: &Block| match block {
         Block::Heading(_, title) if has_bold => format!("{BOLD}{}{BOLD:#}\n", words(title)),

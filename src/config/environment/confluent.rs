@@ -3,7 +3,7 @@
 use super::{Environment, Places, Written, wrong};
 use crate::{ConfigError, Place, Setting, jvm, keys};
 
-/// What follows `ZOOKEEPER_`, and its setting.
+/// The part of a name after `ZOOKEEPER_`, and its setting.
 const SETTINGS: &[(&str, &str)] = &[
     ("CLIENT_PORT_ADDRESS", "clientPortAddress"),
     ("SECURE_CLIENT_PORT", "secureClientPort"),
@@ -42,7 +42,7 @@ const SETTINGS: &[(&str, &str)] = &[
     ("4LW_COMMANDS_WHITELIST", "4lw.commands.whitelist"),
 ];
 
-/// What follows `ZOOKEEPER_SSL_` and `ZOOKEEPER_SSL_QUORUM_`. The image spells OCSP so.
+/// The part after `ZOOKEEPER_SSL_` and `ZOOKEEPER_SSL_QUORUM_`. `OCPS` is the image's own spelling.
 const TLS: &[(&str, &str)] = &[
     ("CLIENT_AUTH", "clientAuth"),
     ("KEYSTORE_LOCATION", "keyStore.location"),

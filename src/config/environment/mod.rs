@@ -1,4 +1,5 @@
-//! The variables of ZooKeeper's official image, of Bitnami's and of Confluent's, as a zoo.cfg. Pure: files come through [`Outside`].
+//! The variables of ZooKeeper's official image, of Bitnami's and of Confluent's, as a zoo.cfg. Pure: files come through
+//! [`Outside`].
 //!
 //! ```text
 //! table.rs    variables that are one setting each       written.rs  the zoo.cfg
@@ -29,7 +30,8 @@ pub struct Environment<'a> {
 }
 
 impl<'a> Environment<'a> {
-    /// An empty variable counts as one that is not set. So does the address that Kubernetes gives for a service `zookeeper-client`.
+    /// An empty variable counts as one that is not set. So does the address that Kubernetes gives for a service
+    /// `zookeeper-client`.
     pub fn new(variables: impl Iterator<Item = (String, String)>, outside: &'a dyn Outside) -> Environment<'a> {
         let is_link = |name: &str, value: &str| name.contains("_PORT") && value.starts_with("tcp://");
         let is_set = |(name, value): &(String, String)| !value.is_empty() && !is_link(name, value);

@@ -29,7 +29,7 @@ pub struct Written {
 }
 
 impl Written {
-    /// Errors: a variable makes no sense. Values of settings are judged later, when the file is read.
+    /// Errors: a variable makes no sense. Values of settings are validated later, when the file is read.
     pub fn of(variables: &mut Environment<'_>, places: &Places) -> Result<Written, ConfigError> {
         let mut written = Written::default();
         written.set("dataDir", places.data.display());
@@ -71,7 +71,8 @@ impl Written {
         Ok(written)
     }
 
-    /// The file. With reconfig the ensemble owns the list of members, so what the server has written into `earlier` stays.
+    /// The file. With reconfig the ensemble owns the list of members, so what the server has written into `earlier`
+    /// stays.
     pub fn zoo_cfg(&self, earlier: &[u8]) -> Vec<u8> {
         let mut settings: Vec<(&str, &str)> = self.settings.iter().map(|(key, value)| (&**key, &**value)).collect();
         let mut kept = properties::parse(earlier).unwrap_or_default();

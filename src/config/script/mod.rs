@@ -4,8 +4,8 @@
 //! syntax.rs   text -> commands        run.rs    commands -> variables        words.rs   expansion, patterns, tests
 //! ```
 //!
-//! What only a program could tell is a [`Doubt`]. In a value it leaves a mark, so that the caller can judge whether it matters. In a
-//! condition it makes two courses, and the script is followed once for each.
+//! A result that only running a program could give is a [`Doubt`]. In a value it leaves a mark, so that the caller can
+//! decide whether it matters. In a condition it makes two traces, and the script is followed once for each.
 
 mod run;
 mod syntax;
@@ -20,8 +20,8 @@ use run::Run;
 
 use super::{Outside, Place};
 
-/// More courses are not followed.
-const COURSES_MAX: usize = 512;
+/// More traces are not followed.
+const TRACES_MAX: usize = 512;
 
 /// Marks are characters for private use, from these on. The rest of the number is an index of [`Followed::doubts`].
 const UNKNOWN: u32 = 0xf_0000;
@@ -31,11 +31,12 @@ const DOUBTS_MAX: usize = 0xfff0;
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Doubt {
     pub place: Place,
-    /// What cannot be told; or the name of a variable that is not set. It has no value in it, which may be a secret.
+    /// The construct whose result is unknown, or the name of an unset variable. It never contains a value, which may be
+    /// a secret.
     pub what: String,
 }
 
-/// What a character of a value stands for.
+/// The meaning of a marker character in a value.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Mark {
     /// Any text.
@@ -76,9 +77,9 @@ pub type Assigned = (Option<String>, Place);
 
 /// One way through the scripts.
 #[derive(Clone, Default, Debug)]
-pub struct Course {
+pub struct Trace {
     pub variables: BTreeMap<String, Assigned>,
-    /// The conditions that could not be told, and what they were taken for.
+    /// The conditions whose results are unknown, and the results that were assumed.
     pub guesses: Vec<(usize, bool)>,
     /// Commands that may have set any variable.
     pub opaque: Vec<usize>,
@@ -88,32 +89,32 @@ pub struct Course {
 #[derive(Default, Debug)]
 pub struct Followed {
     /// Never empty.
-    pub courses: Vec<Course>,
+    pub traces: Vec<Trace>,
     pub doubts: Vec<Doubt>,
-    /// What bash would complain of, or read in another way.
+    /// Constructs that bash would complain of, or read differently.
     pub remarks: Vec<Doubt>,
 }
 
 /// Sources those of `files` that exist. `given` are variables beside those of the environment, and win over them.
 pub fn follow(files: &[PathBuf], given: &[(&str, String)], outside: &dyn Outside) -> Followed {
     let mut run = Run::new(given, outside);
-    let (mut courses, mut guesses) = (Vec::new(), Vec::new());
+    let (mut traces, mut guesses) = (Vec::new(), Vec::new());
     loop {
-        let mut course = run.once(files, guesses);
+        let mut trace = run.once(files, guesses);
         // Depth first: the last guess that was "no" becomes "yes".
-        guesses = course.guesses.iter().map(|(_, is_so)| *is_so).collect();
+        guesses = trace.guesses.iter().map(|(_, is_so)| *is_so).collect();
         while guesses.pop_if(|is_so| *is_so).is_some() {}
         let is_last = guesses.last_mut().map(|is_so| *is_so = true).is_none();
-        let is_too_many = !is_last && courses.len() + 1 == COURSES_MAX;
-        course.opaque.extend(course.guesses.first().filter(|_| is_too_many).map(|(doubt, _)| *doubt));
-        courses.push(course);
+        let is_too_many = !is_last && traces.len() + 1 == TRACES_MAX;
+        trace.opaque.extend(trace.guesses.first().filter(|_| is_too_many).map(|(doubt, _)| *doubt));
+        traces.push(trace);
         if is_last || is_too_many {
             break;
         }
     }
     // Behind an `exit` no server would have started.
-    if courses.iter().any(|course| !course.has_exited) {
-        courses.retain(|course| !course.has_exited || !course.opaque.is_empty());
+    if traces.iter().any(|trace| !trace.has_exited) {
+        traces.retain(|trace| !trace.has_exited || !trace.opaque.is_empty());
     }
-    Followed { courses, ..run.followed }
+    Followed { traces, ..run.followed }
 }

@@ -8,14 +8,14 @@ use std::rc::Rc;
 use ringkeeper_wire::base::saved;
 
 use super::syntax::{self, Command, Piece, Script, Word};
-use super::{Assigned, Course, DOUBTS_MAX, Doubt, Followed, Mark, plain, unknown, words};
+use super::{Assigned, DOUBTS_MAX, Doubt, Followed, Mark, Trace, plain, unknown, words};
 use crate::{Outside, Place};
 
-/// Commands in all courses together.
+/// Commands in all traces together.
 const STEPS_MAX: usize = 200_000;
 /// Commands within commands, functions and files.
 const DEPTH_MAX: usize = 100;
-/// A loop whose end is not known is followed so often. What it appends shows by then.
+/// A loop whose end is unknown is followed this many times, enough to show what it appends.
 const GUESSED_ROUNDS: usize = 2;
 
 /// Whether a command succeeds. Errors: that is not known, for this doubt.
@@ -34,16 +34,16 @@ pub struct Run<'a> {
     pub outside: &'a dyn Outside,
     given: &'a [(&'a str, String)],
     pub followed: Followed,
-    pub course: Course,
+    pub trace: Trace,
     /// The results of the first conditions that are not known. Later ones are false.
     planned: Vec<bool>,
     scripts: BTreeMap<PathBuf, Result<Rc<Script>, Status>>,
     functions: BTreeMap<String, (PathBuf, Rc<Script>)>,
     /// Of the function that runs.
     pub arguments: Option<Vec<String>>,
-    /// What its local variables hide.
+    /// The values that its local variables hide.
     hidden: Vec<(String, Option<Assigned>)>,
-    /// What has been printed, for `$(...)`.
+    /// The output so far, for `$(...)`.
     pub output: String,
     pub file: PathBuf,
     line: usize,
@@ -63,7 +63,7 @@ impl<'a> Run<'a> {
             outside,
             given,
             followed: Followed::default(),
-            course: Course::default(),
+            trace: Trace::default(),
             planned: Vec::new(),
             scripts: BTreeMap::new(),
             functions: BTreeMap::new(),
@@ -79,14 +79,14 @@ impl<'a> Run<'a> {
         }
     }
 
-    pub fn once(&mut self, files: &[PathBuf], planned: Vec<bool>) -> Course {
+    pub fn once(&mut self, files: &[PathBuf], planned: Vec<bool>) -> Trace {
         (self.planned, self.jump) = (planned, None);
         self.functions.clear();
         for file in files {
             (self.file, self.line) = (file.clone(), 0);
             _ = self.source(file);
         }
-        Course { has_exited: self.jump.is_some(), ..std::mem::take(&mut self.course) }
+        Trace { has_exited: self.jump.is_some(), ..std::mem::take(&mut self.trace) }
     }
 
     fn here(&self, what: &str) -> Doubt {
@@ -108,8 +108,8 @@ impl<'a> Run<'a> {
 
     /// Any variable may have changed.
     pub fn lose_track(&mut self, doubt: usize) -> Status {
-        if !self.course.opaque.contains(&doubt) {
-            self.course.opaque.push(doubt);
+        if !self.trace.opaque.contains(&doubt) {
+            self.trace.opaque.push(doubt);
         }
         Err(doubt)
     }
@@ -128,22 +128,22 @@ impl<'a> Run<'a> {
 
     pub fn decide(&mut self, status: Status) -> bool {
         status.unwrap_or_else(|doubt| {
-            let is_so = self.planned.get(self.course.guesses.len()) == Some(&true);
-            self.course.guesses.push((doubt, is_so));
+            let is_so = self.planned.get(self.trace.guesses.len()) == Some(&true);
+            self.trace.guesses.push((doubt, is_so));
             is_so
         })
     }
 
     pub fn get(&self, name: &str) -> Option<String> {
         let given = || self.given.iter().find(|it| it.0 == name).map(|it| it.1.clone());
-        match self.course.variables.get(name) {
+        match self.trace.variables.get(name) {
             Some((value, _)) => value.clone(),
             None => given().or_else(|| self.outside.variable(name)).map(|value| plain(&value)),
         }
     }
 
     pub fn set(&mut self, name: &str, value: Option<String>) {
-        self.course.variables.insert(name.to_owned(), (value, self.here("").place));
+        self.trace.variables.insert(name.to_owned(), (value, self.here("").place));
     }
 
     /// Errors: `Ok(false)` for a file that is not there.
@@ -208,12 +208,12 @@ impl<'a> Run<'a> {
 
     /// Runs it as another shell would.
     pub fn apart(&mut self, script: &Script) -> Status {
-        let before = (self.course.variables.clone(), self.functions.clone(), self.course.opaque.len(), self.line);
+        let before = (self.trace.variables.clone(), self.functions.clone(), self.trace.opaque.len(), self.line);
         let status = self.script(script);
-        // What it cannot tell stays in that shell, but for its output.
-        let lost = self.course.opaque.split_off(before.2).first().copied();
+        // Doubts stay in the subshell, except those in its output.
+        let lost = self.trace.opaque.split_off(before.2).first().copied();
         self.output.extend(lost.map(|doubt| Mark::Unknown(doubt).text()));
-        (self.course.variables, self.functions, self.line, self.jump) = (before.0, before.1, before.3, None);
+        (self.trace.variables, self.functions, self.line, self.jump) = (before.0, before.1, before.3, None);
         self.status = lost.map_or(status, Err);
         self.status
     }
@@ -260,11 +260,11 @@ impl<'a> Run<'a> {
             Command::Loop(goes_on, condition, body) => {
                 let mut guessed = 0;
                 while guessed < GUESSED_ROUNDS && self.jump.is_none() {
-                    let before = self.course.guesses.len();
+                    let before = self.trace.guesses.len();
                     if self.holds(condition) != *goes_on || !self.round(body) {
                         break;
                     }
-                    guessed += usize::from(self.course.guesses.len() > before);
+                    guessed += usize::from(self.trace.guesses.len() > before);
                 }
             }
             Command::Group(script) => return self.script(script),
@@ -297,7 +297,7 @@ impl<'a> Run<'a> {
         if let Some((_, doubt)) = unknown(name) {
             _ = self.lose_track(doubt);
         } else if is_local || name != text {
-            self.hidden.extend(is_local.then(|| (name.to_owned(), self.course.variables.get(name).cloned())));
+            self.hidden.extend(is_local.then(|| (name.to_owned(), self.trace.variables.get(name).cloned())));
             let before = self.get(name).filter(|_| appends).unwrap_or_default();
             let whole = self.bounded(before + value);
             self.set(name, Some(whole));
@@ -306,8 +306,8 @@ impl<'a> Run<'a> {
 
     fn unhide(&mut self, from: usize) {
         for (name, before) in self.hidden.split_off(from).into_iter().rev() {
-            self.course.variables.remove(&name);
-            self.course.variables.extend(before.map(|before| (name, before)));
+            self.trace.variables.remove(&name);
+            self.trace.variables.extend(before.map(|before| (name, before)));
         }
     }
 
@@ -377,7 +377,7 @@ impl<'a> Run<'a> {
                 let doubt = self.doubt("`cd` is not followed");
                 self.set("PWD", Some(Mark::Unknown(doubt).text()));
             }
-            ("pwd", _) if self.course.variables.contains_key("PWD") => {
+            ("pwd", _) if self.trace.variables.contains_key("PWD") => {
                 self.output += &self.get("PWD").unwrap_or_default()
             }
             ("set", _) if self.arguments.is_none() => {}

@@ -24,7 +24,8 @@ pub type Script = Vec<(usize, Command)>;
 
 #[derive(Debug)]
 pub enum Command {
-    /// Assignments, name and arguments, and the file behind a `<`. An array is one word, with blanks between its elements.
+    /// Assignments, name and arguments, and the file behind a `<`. An array is one word, with blanks between its
+    /// elements.
     Simple {
         words: Vec<Word>,
         input: Option<Word>,
@@ -35,10 +36,10 @@ pub enum Command {
     If(Vec<(Script, Script)>),
     Case(Word, Vec<(Vec<Word>, Script)>),
     For(String, Vec<Word>, Script),
-    /// It goes on while the condition has this result.
+    /// The loop goes on while the condition has this result.
     Loop(bool, Script, Script),
     Group(Script),
-    /// It runs in a shell of its own, so it changes no variable.
+    /// A subshell, which changes no variable.
     Apart(Script),
     /// A pipeline, or a job in the background.
     Pipe,
@@ -46,6 +47,13 @@ pub enum Command {
     Not(Script),
     /// The second runs if the first has this result.
     Chain(Script, bool, Script),
+}
+
+/// The quotes that are open where a word begins.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Quoting {
+    None,
+    Double,
 }
 
 /// Errors: the line where the text is not understood.
@@ -241,7 +249,7 @@ impl Parser<'_> {
 
     fn case(&mut self) -> Parsed<Command> {
         self.skip_blanks();
-        let (word, mut arms) = (self.word(ENDS_WORD, false)?, Vec::new());
+        let (word, mut arms) = (self.word(ENDS_WORD, Quoting::None)?, Vec::new());
         self.expect("in")?;
         loop {
             self.skip_lines();
@@ -266,7 +274,7 @@ impl Parser<'_> {
             if self.keyword("]]") {
                 return Ok(Command::Test(words));
             }
-            words.push(Some(self.word(" \t\n", false)?).filter(|word| !word.is_empty()).ok_or(self.line)?);
+            words.push(Some(self.word(" \t\n", Quoting::None)?).filter(|word| !word.is_empty()).ok_or(self.line)?);
         }
     }
 
@@ -277,10 +285,12 @@ impl Parser<'_> {
                 continue;
             }
             let is_array = assignment(self.rest).is_some_and(|(.., value)| value.starts_with('('));
-            let mut word = self.word(ENDS_WORD, false)?;
+            let mut word = self.word(ENDS_WORD, Quoting::None)?;
             if is_array && self.eat("(") {
                 while self.expect(")").is_err() {
-                    word.extend(Some(self.word(ENDS_WORD, false)?).filter(|it| !it.is_empty()).ok_or(self.line)?);
+                    word.extend(
+                        Some(self.word(ENDS_WORD, Quoting::None)?).filter(|it| !it.is_empty()).ok_or(self.line)?,
+                    );
                     word.push((Piece::Text(" ".to_owned()), true));
                 }
             }
@@ -298,7 +308,7 @@ impl Parser<'_> {
         let Some(operator) = OPERATORS.into_iter().find(|it| rest.starts_with(it)) else { return Ok(false) };
         self.rest = &rest[operator.len()..];
         self.skip_blanks();
-        let word = Some(self.word(ENDS_WORD, false)?).filter(|word| !word.is_empty()).ok_or(self.line)?;
+        let word = Some(self.word(ENDS_WORD, Quoting::None)?).filter(|word| !word.is_empty()).ok_or(self.line)?;
         let text = |(piece, _): (Piece, bool)| if let Piece::Text(text) = piece { text } else { String::new() };
         match operator {
             "<" => *input = Some(word),
@@ -312,7 +322,7 @@ impl Parser<'_> {
         let mut words = Vec::new();
         loop {
             self.skip_blanks();
-            match self.word(ENDS_WORD, false)? {
+            match self.word(ENDS_WORD, Quoting::None)? {
                 word if word.is_empty() => return Ok(words),
                 word => words.push(word),
             }
@@ -320,7 +330,8 @@ impl Parser<'_> {
     }
 
     /// Up to one of `ends` that is not quoted anew. Empty if there is no word.
-    fn word(&mut self, ends: &str, is_quoted: bool) -> Parsed<Word> {
+    fn word(&mut self, ends: &str, quoting: Quoting) -> Parsed<Word> {
+        let is_quoted = quoting == Quoting::Double;
         let mut word = Word::new();
         while self.rest.chars().next().is_some_and(|c| !ends.contains(c)) {
             let line = self.line;
@@ -332,7 +343,7 @@ impl Parser<'_> {
                 },
                 '\'' if !is_quoted => (Piece::Text(self.until("'")?), true),
                 '"' => {
-                    word.extend(self.nested(|it| it.word("\"", true))?);
+                    word.extend(self.nested(|it| it.word("\"", Quoting::Double))?);
                     self.take().map_err(|_| line)?;
                     (Piece::Text(String::new()), true)
                 }
@@ -352,7 +363,7 @@ impl Parser<'_> {
         Ok(word)
     }
 
-    /// Behind a `$`.
+    /// Called after a `$`.
     fn expansion(&mut self, is_quoted: bool) -> Parsed<Piece> {
         const OPERATORS: [&str; 12] = [":-", ":=", ":+", ":?", "-", "=", "+", "?", "%%", "%", "##", "#"];
         if self.eat("((") {
@@ -375,7 +386,8 @@ impl Parser<'_> {
         }
         _ = self.eat("[@]") || self.eat("[*]") || name == "BASH_SOURCE" && self.eat("[0]");
         let operator = OPERATORS.into_iter().find(|operator| self.eat(operator));
-        let word = self.word("}", is_quoted && operator.is_none_or(|it| !it.starts_with(['%', '#'])))?;
+        let stays_quoted = is_quoted && operator.is_none_or(|it| !it.starts_with(['%', '#']));
+        let word = self.word("}", if stays_quoted { Quoting::Double } else { Quoting::None })?;
         self.take()?;
         Ok(match operator {
             None if !word.is_empty() => Piece::Other,

@@ -1,4 +1,4 @@
-//! What words stand for: expansions, patterns, and the conditions of `test`.
+//! Evaluates words: expansions, patterns, and the conditions of `test`.
 
 use std::io::ErrorKind;
 use std::path::Path;

@@ -1,8 +1,8 @@
-//! Who may do what by HTTP. Data takes what the client ports demand, and a change takes every permission on the root znode
-//! (parity AD-12 to AD-14).
+//! Authorization of HTTP requests. Reading data needs the identities that the client ports demand, and a change needs
+//! every permission on the root znode (parity AD-12 to AD-14).
 //!
-//! On most ensembles the root is open to the world, and `snapshot` hands out every znode, whatever its own ACL says.
-//! So an open root, or `skipACL`, is enough only for a caller on this host, unless `ringkeeper.adminOpenToWorld` is set.
+//! On most ensembles the root is open to the world, and `snapshot` hands out every znode, whatever its own ACL says. So
+//! an open root, or `skipACL`, is enough only for a caller on this host, unless `ringkeeper.adminOpenToWorld` is set.
 
 use std::net::IpAddr;
 
@@ -22,7 +22,7 @@ use ringkeeper_zab::View;
 use super::origin::{self, FORWARDED_FOR};
 use super::{Caller, Control, Failure};
 
-/// An argument of a handler that only such a caller reaches. Others get 401 or 403.
+/// An extractor for handlers that only authorised callers may reach. Others get 401 or 403.
 pub struct Authorised {
     /// Where the request came from, for the log.
     pub address: IpAddr,
@@ -41,7 +41,7 @@ impl FromRequestParts<Control> for Authorised {
             return Err(Failure::new(StatusCode::FORBIDDEN, "Not authorized"));
         }
         let address = Caller::of(request).address.ip();
-        if !(is_local(request) || control.config.http.open_to_world || is_named(root, &ids, &control.auth)) {
+        if !(is_local(request) || control.config.http.open_to_world || has_all_by_identity(root, &ids, &control.auth)) {
             let why = "Not authorized: a root znode that is open to the world admits only callers on the server's own host, \
                        as localhost or 127.0.0.1. \
                        Log in as the super user, name the caller in the ACL of /, or set ringkeeper.adminOpenToWorld=true";
@@ -51,8 +51,8 @@ impl FromRequestParts<Control> for Authorised {
     }
 }
 
-/// Whether a program on this host asks for itself. A proxy speaks for somebody else. So does a browser that calls this host by a
-/// name: a foreign page can make its own name point here.
+/// Whether the request comes directly from a program on this host. A proxy's does not. Nor does a browser's that calls
+/// this host by a name, because a foreign page can make its own name point here.
 fn is_local(request: &Parts) -> bool {
     let is_ours = |host: &HeaderValue| {
         let Ok(host) = Authority::try_from(host.as_bytes()) else { return false };
@@ -63,7 +63,7 @@ fn is_local(request: &Parts) -> bool {
         && request.headers.get(header::HOST).is_none_or(is_ours)
 }
 
-/// On a port that only this host can reach, a strange name means a foreign page whose name was made to point here.
+/// Refuses an unknown `Host` on a loopback port: it means a foreign page whose name was made to point here.
 pub(super) async fn check_host(State(control): State<Control>, request: Request, next: Next) -> Response {
     let config = &control.config;
     let Some(host) = origin::host(request.headers()) else { return next.run(request).await };
@@ -120,11 +120,11 @@ impl Control {
         ids.retain(|id| id.scheme != "x509");
         ids.extend(certificate.into_iter().flat_map(|name| x509_ids(&self.auth, name)));
         ids.extend(self.address_of(request).map(|address| Id::new("ip", &address.to_string())));
-        let advised =
+        let with_hint =
             |why: Failure| Failure::new(why.status, format!("{} (Authorization: digest super:PASSWORD)", why.error));
         self.admit_as_client(ids)
             .await
-            .map_err(|why| if why.status == StatusCode::FORBIDDEN { advised(why) } else { why })
+            .map_err(|why| if why.status == StatusCode::FORBIDDEN { with_hint(why) } else { why })
     }
 
     /// Writes a line into the audit log, if there is one.
@@ -174,8 +174,8 @@ fn has_all(list: &[Acl], ids: &[Id], rules: &AuthRules) -> bool {
         .all(|one| permits(list, ids, *one, rules))
 }
 
-/// Whether the caller has all permissions because of who it is.
-fn is_named(mut list: Vec<Acl>, ids: &[Id], rules: &AuthRules) -> bool {
+/// Whether the caller has all permissions by its own identities, and not through `world`.
+fn has_all_by_identity(mut list: Vec<Acl>, ids: &[Id], rules: &AuthRules) -> bool {
     list.retain(|entry| entry.id.scheme != "world");
     let strict = AuthRules { skip_acl: false, ..rules.clone() };
     // An empty list grants everything.

@@ -1,4 +1,5 @@
-//! The commands `snapshot` and `restore` (parity 8.3). Both speak Apache's format, so either server restores the other's backup.
+//! The commands `snapshot` and `restore` (parity 8.3). Both speak Apache's format, so either server restores the
+//! other's backup.
 
 use std::io::{self, Read};
 use std::sync::Arc;
@@ -23,22 +24,22 @@ use super::{Caller, Control, Failure, aside};
 
 /// Lets one command run at a time, and remembers when the last one began.
 #[derive(Clone, Default)]
-pub(super) struct Gate(Arc<Mutex<Option<Instant>>>);
+pub(super) struct RateLimiter(Arc<Mutex<Option<Instant>>>);
 
-type Pass = OwnedMutexGuard<Option<Instant>>;
+type Permit = OwnedMutexGuard<Option<Instant>>;
 
-impl Gate {
+impl RateLimiter {
     /// `refusals` counts those that come too early.
-    async fn pass(&self, control: &Control, refusals: Counter) -> Result<Pass, Failure> {
+    async fn acquire(&self, control: &Control, refusals: Counter) -> Result<Permit, Failure> {
         let interval = Duration::from_millis(control.config.http.rate_interval_ms);
         // The thread that has sent the last byte of a snapshot may need a moment to let go.
         let why = match timeout(Duration::from_secs(1), self.0.clone().lock_owned()).await {
             Err(_) => "The same command is still running for another caller".to_owned(),
-            Ok(mut pass) => match pass.and_then(|last| interval.checked_sub(last.elapsed())) {
+            Ok(mut permit) => match permit.and_then(|last| interval.checked_sub(last.elapsed())) {
                 Some(left) => format!("Try again in {} s (admin.rateLimiterIntervalInMS)", left.as_secs() + 1),
                 None => {
-                    *pass = Some(Instant::now());
-                    return Ok(pass);
+                    *permit = Some(Instant::now());
+                    return Ok(permit);
                 }
             },
         };
@@ -51,11 +52,11 @@ fn switched_off(key: &str) -> Failure {
     Failure::new(StatusCode::SERVICE_UNAVAILABLE, format!("The command is switched off by {key}=false"))
 }
 
-fn broken(why: impl Into<String>) -> Failure {
+fn internal_error(why: impl Into<String>) -> Failure {
     Failure::new(StatusCode::INTERNAL_SERVER_ERROR, why)
 }
 
-/// Asks the replica until it knows how `what` has ended.
+/// Polls the replica until it knows how `what` has ended.
 async fn outcome<T: Send + 'static>(
     control: &Control,
     what: &str,
@@ -63,9 +64,9 @@ async fn outcome<T: Send + 'static>(
 ) -> Result<T, Failure> {
     let (began, mut said) = (Instant::now(), 0);
     loop {
-        // A replica that is busy with a large tree may miss a question. The command has not failed for that.
+        // A replica that is busy with a large tree may miss a call. The command has not failed for that.
         if let Ok(Some(outcome)) = control.machines.replica(move |replica, _, _| ask(replica)).await {
-            return outcome.map_err(broken);
+            return outcome.map_err(internal_error);
         }
         let seconds = began.elapsed().as_secs();
         if seconds >= said + 2 {
@@ -77,17 +78,17 @@ async fn outcome<T: Send + 'static>(
 }
 
 /// A state that is committed. As a response it is encoded as fast as the caller reads.
-pub(super) struct Taken {
+pub(super) struct SnapshotBody {
     state: Frozen,
     bytes: usize,
-    pass: Pass,
+    permit: Permit,
 }
 
-pub(super) async fn snapshot(request: &Parts, control: &Control) -> Result<Taken, Failure> {
+pub(super) async fn snapshot(request: &Parts, control: &Control) -> Result<SnapshotBody, Failure> {
     if !control.config.http.snapshot_enabled {
         return Err(switched_off("admin.snapshot.enabled"));
     }
-    let pass = control.snapshots.pass(control, Counter::SnapshotRateLimitedCount).await?;
+    let permit = control.snapshots.acquire(control, Counter::SnapshotRateLimitedCount).await?;
     let (state, ticket) = control.machines.replica(|replica, _, _| replica.take_snapshot()).await?;
     tracing::info!(caller = %Caller::of(request).address, zxid = %state.zxid, "the command snapshot begins");
     outcome(control, "the snapshot", move |replica| replica.snapshot_outcome(ticket)).await?;
@@ -98,23 +99,23 @@ pub(super) async fn snapshot(request: &Parts, control: &Control) -> Result<Taken
             Ok(())
         });
         counted.expect("only the receiver can fail");
-        Taken { state, bytes, pass }
+        SnapshotBody { state, bytes, permit }
     })
     .await)
 }
 
-impl Taken {
+impl SnapshotBody {
     pub fn headers(&self) -> [(&'static str, String); 2] {
         [("last_zxid", self.state.zxid.to_string()), ("snapshot_size", self.bytes.to_string())]
     }
 }
 
-impl IntoResponse for Taken {
+impl IntoResponse for SnapshotBody {
     fn into_response(self) -> Response {
-        let Taken { state, bytes, pass } = self;
+        let SnapshotBody { state, bytes, permit } = self;
         let (pieces, mut next) = mpsc::channel::<io::Result<Bytes>>(2);
         tokio::task::spawn_blocking(move || {
-            let _pass = pass;
+            let _permit = permit;
             let gone = |_| ConvertError::Refused("the caller has gone".to_owned());
             ringkeeper_convert::write_backup(state, &mut |piece| {
                 pieces.blocking_send(Ok(Bytes::copy_from_slice(piece))).map_err(gone)
@@ -141,10 +142,10 @@ pub(super) async fn restore(request: &Parts, body: Body, control: &Control) -> R
         .replica(|replica, _, _| replica.may_restore())
         .await?
         .map_err(|why| Failure::new(StatusCode::CONFLICT, why))?;
-    let pass = control.restores.pass(control, Counter::RestoreRateLimitedCount).await?;
+    let permit = control.restores.acquire(control, Counter::RestoreRateLimitedCount).await?;
     let (caller, began) = (Caller::of(request).address, Instant::now());
     tracing::info!(%caller, "the command restore begins");
-    let restored = replace(body, pass, control).await;
+    let restored = replace(body, permit, control).await;
     match &restored {
         Ok(_) => {
             let took_ms = began.elapsed().as_millis() as u64;
@@ -158,18 +159,18 @@ pub(super) async fn restore(request: &Parts, body: Body, control: &Control) -> R
     restored
 }
 
-async fn replace(body: Body, pass: Pass, control: &Control) -> Result<Zxid, Failure> {
+async fn replace(body: Body, permit: Permit, control: &Control) -> Result<Zxid, Failure> {
     let rules = control.machines.replica(|replica, _, _| replica.tree().rules()).await?;
     let field_bytes_max = control.config.client.field_bytes_max();
-    let upload = Upload { body, piece: Bytes::new(), patience: control.idle_timeout(), runtime: Handle::current() };
-    let (state, _pass) = aside(move || {
+    let upload = Upload { body, piece: Bytes::new(), idle_timeout: control.idle_timeout(), runtime: Handle::current() };
+    let (state, _permit) = aside(move || {
         let read = ringkeeper_convert::read_backup(upload, rules, field_bytes_max, &mut |line| {
             tracing::info!("restore: {line}")
         });
-        (read.map_err(|why| why.to_string()).and_then(|(tree, zxid)| State::of_backup(tree, zxid)), pass)
+        (read.map_err(|why| why.to_string()).and_then(|(tree, zxid)| State::of_backup(tree, zxid)), permit)
     })
     .await;
-    let state = state.map_err(|why| broken(format!("Nothing was changed: {why}")))?;
+    let state = state.map_err(|why| internal_error(format!("Nothing was changed: {why}")))?;
     control
         .machines
         .replica(|replica, _, out| replica.restore(state, out))
@@ -182,14 +183,16 @@ async fn replace(body: Body, pass: Pass, control: &Control) -> Result<Zxid, Fail
 struct Upload {
     body: Body,
     piece: Bytes,
-    patience: Duration,
+    idle_timeout: Duration,
     runtime: Handle,
 }
 
 impl Read for Upload {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         while self.piece.is_empty() {
-            let Some(frame) = self.runtime.block_on(timeout(self.patience, self.body.frame()))? else { return Ok(0) };
+            let Some(frame) = self.runtime.block_on(timeout(self.idle_timeout, self.body.frame()))? else {
+                return Ok(0);
+            };
             self.piece = frame.map_err(io::Error::other)?.into_data().unwrap_or_default();
         }
         (&mut self.piece).reader().read(into)

@@ -193,26 +193,27 @@ fn failed(name: &str, failure: Failure) -> Response {
     (failure.status, answer(jackson::pretty(&json!({ "command": name, "error": failure.error })))).into_response()
 }
 
-/// A long answer, which keeps its place until it is sent.
-struct Long {
+/// A long answer, which holds its permit until it is sent.
+struct LongAnswer {
     text: Vec<u8>,
-    _place: OwnedSemaphorePermit,
+    _permit: OwnedSemaphorePermit,
 }
 
-impl AsRef<[u8]> for Long {
+impl AsRef<[u8]> for LongAnswer {
     fn as_ref(&self) -> &[u8] {
         &self.text
     }
 }
 
-/// A list may take seconds to write and much memory to keep. So another thread writes it, and only a few exist at a time.
+/// A list may take seconds to write and much memory to keep. So another thread writes it, and only a few exist at a
+/// time.
 async fn list(
     name: &'static str,
     kind: SurveyKind,
     fields: fn(&Report) -> Value,
     control: &Control,
 ) -> Result<Response, Failure> {
-    let Ok(Ok(place)) = timeout(Duration::from_millis(limits::ERRAND_MS), control.lists.clone().acquire_owned()).await
+    let Ok(Ok(permit)) = timeout(Duration::from_millis(limits::ERRAND_MS), control.lists.clone().acquire_owned()).await
     else {
         return Err(Failure::new(
             StatusCode::SERVICE_UNAVAILABLE,
@@ -228,7 +229,9 @@ async fn list(
     }
     Ok(answer(
         super::aside(move || match text(name, fields(&report)) {
-            text if text.len() > limits::HTTP_SHORT_LIST_BYTES => Bytes::from_owner(Long { text, _place: place }),
+            text if text.len() > limits::HTTP_SHORT_LIST_BYTES => {
+                Bytes::from_owner(LongAnswer { text, _permit: permit })
+            }
             text => text.into(),
         })
         .await,
@@ -242,9 +245,9 @@ async fn last_snapshot(control: &Control) -> Result<Value, Failure> {
     };
     let file = Path::new(report.replica.host.setting("dataDir")).join(snapshot::file_name(zxid));
     // A disk that hangs must not take more and more threads.
-    let place = control.disk.clone().lock_owned().await;
+    let permit = control.disk.clone().lock_owned().await;
     let written = super::aside(move || {
-        let _place = place;
+        let _permit = permit;
         file.metadata().ok()?.modified().ok()?.duration_since(SystemTime::UNIX_EPOCH).ok()
     });
     let timestamp = written.await.map_or(-1, |since| since.as_secs() as i64);

@@ -11,7 +11,7 @@ use super::Unanswered;
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Failure {
     pub status: StatusCode,
-    /// What happened, and what the caller can do.
+    /// The cause, and what the caller can do.
     pub error: String,
 }
 

@@ -13,21 +13,21 @@ use super::{Authorised, Control, Failure};
 
 /// The members have given up long before.
 const WAIT: Duration = Duration::from_secs(3);
-const LOOK_EVERY: Duration = Duration::from_millis(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 #[derive(serde::Deserialize)]
-pub(super) struct Wish {
+pub(super) struct HandoverQuery {
     to: Option<i64>,
 }
 
 pub(super) async fn run(
     State(control): State<Control>,
     _: Authorised,
-    Query(wish): Query<Wish>,
+    Query(query): Query<HandoverQuery>,
 ) -> Result<Json<Value>, Failure> {
     let refuse = |why: String| Failure::new(StatusCode::CONFLICT, why);
     let standing = || control.machines.replica(|replica, _, _| (replica.leader(), replica.leads()));
-    let (wanted, began) = (wish.to.map(ServerId), Instant::now());
+    let (wanted, began) = (query.to.map(ServerId), Instant::now());
     match standing().await? {
         _ if control.config.ensemble.is_none() => {
             return Err(refuse("this server is standalone, so there is nobody to take over".to_owned()));
@@ -42,7 +42,7 @@ pub(super) async fn run(
     let successor = control.machines.replica(move |replica, now, out| replica.hand_over(wanted, now, out)).await?;
     let successor = successor.map_err(refuse)?;
     while began.elapsed() < WAIT {
-        sleep(LOOK_EVERY).await;
+        sleep(POLL_INTERVAL).await;
         if standing().await?.0 == Some(successor) {
             return Ok(Json(json!({ "leader": successor.0, "moved": true, "ms": began.elapsed().as_millis() })));
         }

@@ -1,4 +1,4 @@
-//! The HTTP ports: who gets a connection, TLS, and how long a connection may do nothing.
+//! The HTTP listeners: connection limits, TLS and idle timeouts.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -30,7 +30,7 @@ use super::{Control, Machines, routes};
 /// The certificates for a handshake that begins now.
 pub type Keys = Box<dyn Fn() -> Arc<tls::Context> + Send + Sync>;
 
-/// What a port is for.
+/// The purpose of a port.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Purpose {
     Admin,
@@ -39,7 +39,7 @@ pub enum Purpose {
 
 /// A port that is bound already.
 pub struct HttpListener {
-    /// It must not block.
+    /// The socket must be non-blocking.
     pub listener: std::net::TcpListener,
     pub purpose: Purpose,
     pub speaks_plain: bool,
@@ -62,7 +62,7 @@ impl Caller {
     }
 }
 
-/// What the connections of one port share.
+/// The state that the connections of one port share.
 struct Port {
     router: Router,
     purpose: Purpose,
@@ -72,9 +72,9 @@ struct Port {
     machines: Machines,
 }
 
-/// Starts the task that accepts at `door`.
-pub(super) fn open(door: HttpListener, pages: Router, control: &Control) -> io::Result<()> {
-    let HttpListener { listener, purpose, speaks_plain, keys } = door;
+/// Starts the task that accepts the listener's connections.
+pub(super) fn open(http_listener: HttpListener, pages: Router, control: &Control) -> io::Result<()> {
+    let HttpListener { listener, purpose, speaks_plain, keys } = http_listener;
     let idle = control.idle_timeout();
     let mut router = routes::router(purpose, control);
     if listener.local_addr()?.ip().to_canonical().is_loopback() {
@@ -102,12 +102,13 @@ async fn accept(listener: TcpListener, port: Arc<Port>) {
             open.remove(oldest_of_the_greediest(&addresses)).1.abort();
         }
         let from = SocketAddr::new(from.ip().to_canonical(), from.port());
-        open.push((from.ip(), tokio::spawn(greet(stream, from, displaces, port.clone()))));
+        open.push((from.ip(), tokio::spawn(detect_protocol(stream, from, displaces, port.clone()))));
         tokio::task::yield_now().await;
     }
 }
 
-/// The connection that makes room. A probe gets in, however many connections somebody else holds.
+/// The connection to evict: the oldest of the address that has the most. So a probe gets in, however many connections
+/// another address holds.
 pub fn oldest_of_the_greediest(addresses: &[IpAddr]) -> usize {
     let mut counts: BTreeMap<IpAddr, usize> = BTreeMap::new();
     addresses.iter().for_each(|address| *counts.entry(*address).or_default() += 1);
@@ -115,14 +116,14 @@ pub fn oldest_of_the_greediest(addresses: &[IpAddr]) -> usize {
     addresses.iter().position(|address| counts.get(address) == most).unwrap_or(0)
 }
 
-/// Finds out what the caller speaks, and serves it. An error ends the connection and concerns nobody else.
-async fn greet(stream: TcpStream, address: SocketAddr, displaces: bool, port: Arc<Port>) -> io::Result<()> {
+/// Detects TLS or plain HTTP, and serves the connection. An error only ends this connection.
+async fn detect_protocol(stream: TcpStream, address: SocketAddr, displaces: bool, port: Arc<Port>) -> io::Result<()> {
     if displaces {
         port.machines.note(|metrics| metrics.meet(Limit::HttpConnections)).await;
     }
     let mut first = [0];
     timeout(port.idle, stream.peek(&mut first)).await??;
-    let stream = Impatient { stream, patience: port.idle, stalled: None };
+    let stream = TimedWrites { stream, idle_timeout: port.idle, stalled: None };
     match &port.keys {
         Some(keys) if first[0] == tls::HANDSHAKE || !port.speaks_plain => {
             let stream = timeout(port.idle, TlsAcceptor::from(keys().for_callers()).accept(stream)).await??;
@@ -157,7 +158,7 @@ async fn serve(stream: impl AsyncRead + AsyncWrite + Unpin, caller: Caller, port
         .timer(TokioTimer::new())
         .header_read_timeout(port.idle)
         .max_buf_size(limits::HTTP_HEAD_BYTES_MAX)
-        // An answer stays in its own memory until it is sent, and so keeps its place among the long answers.
+        // An answer stays in its own memory until it is sent, and so keeps its permit for a long answer.
         .writev(true)
         // `nc` closes its half when it has sent the request.
         .half_close(true)
@@ -167,19 +168,19 @@ async fn serve(stream: impl AsyncRead + AsyncWrite + Unpin, caller: Caller, port
 }
 
 /// A socket whose writes fail when the caller has read nothing for too long.
-struct Impatient {
+struct TimedWrites {
     stream: TcpStream,
-    patience: Duration,
+    idle_timeout: Duration,
     stalled: Option<Pin<Box<Sleep>>>,
 }
 
-impl AsyncRead for Impatient {
+impl AsyncRead for TimedWrites {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, into: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         Pin::new(&mut self.stream).poll_read(cx, into)
     }
 }
 
-impl AsyncWrite for Impatient {
+impl AsyncWrite for TimedWrites {
     fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         self.poll_write_vectored(cx, &[io::IoSlice::new(bytes)])
     }
@@ -189,14 +190,14 @@ impl AsyncWrite for Impatient {
         cx: &mut Context<'_>,
         pieces: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        let Impatient { stream, patience, stalled } = &mut *self;
+        let TimedWrites { stream, idle_timeout, stalled } = &mut *self;
         let written = Pin::new(stream).poll_write_vectored(cx, pieces);
         if written.is_ready() {
             *stalled = None;
             return written;
         }
         stalled
-            .get_or_insert_with(|| Box::pin(sleep(*patience)))
+            .get_or_insert_with(|| Box::pin(sleep(*idle_timeout)))
             .as_mut()
             .poll(cx)
             .map(|()| Err(io::ErrorKind::TimedOut.into()))

@@ -1,4 +1,5 @@
-//! Asks the machines. An errand is a short function that an executor runs on its machine, within a turn.
+//! Calls into the state machines. A machine call is a short function that an executor runs on its machine, within a
+//! turn.
 
 use std::fmt;
 use std::sync::{Arc, Mutex, OnceLock};
@@ -16,7 +17,7 @@ use tokio::time::{Instant, sleep_until, timeout};
 /// Work for the machine `M`, whose effects are `E`. Clients of that executor wait while it runs.
 pub type MachineCall<M, E> = Box<dyn FnOnce(&mut M, Now, &mut E) + Send>;
 
-/// Brings an errand to the executor of its machine.
+/// Delivers a machine call to the executor of its machine.
 pub type CallSender<M, E> = Box<dyn Fn(MachineCall<M, E>) + Send + Sync>;
 
 /// Why the machines gave no answer.
@@ -35,45 +36,45 @@ impl fmt::Display for Unanswered {
     }
 }
 
-/// The way to the replica and the shards of this server.
+/// A handle to the replica and the shards of this server.
 #[derive(Clone, Default)]
-pub struct Machines(Arc<OnceLock<Reach>>);
+pub struct Machines(Arc<OnceLock<Executors>>);
 
-struct Reach {
-    replica: Way<Replica, replica::Effects>,
-    shards: Vec<Way<Shard, shard::Effects>>,
-    /// For each kind of survey that is asked for at the moment, those who wait for the next one.
-    waiting: Mutex<Vec<(SurveyKind, Vec<Asker>)>>,
+struct Executors {
+    replica: CallQueue<Replica, replica::Effects>,
+    shards: Vec<CallQueue<Shard, shard::Effects>>,
+    /// For each kind of survey in progress, the callers that wait for the next one.
+    waiting: Mutex<Vec<(SurveyKind, Vec<Waiter>)>>,
 }
 
-type Asker = oneshot::Sender<Result<Arc<Report>, Unanswered>>;
+type Waiter = oneshot::Sender<Result<Arc<Report>, Unanswered>>;
 
-struct Way<M, E> {
-    courier: CallSender<M, E>,
-    /// Bounds the errands that wait for an executor.
-    room: Arc<Semaphore>,
+struct CallQueue<M, E> {
+    sender: CallSender<M, E>,
+    /// Bounds the calls that wait for an executor.
+    permits: Arc<Semaphore>,
 }
 
-impl<M, E> Way<M, E> {
-    fn new(courier: CallSender<M, E>) -> Way<M, E> {
-        Way { courier, room: Arc::new(Semaphore::new(limits::ERRANDS_MAX)) }
+impl<M, E> CallQueue<M, E> {
+    fn new(sender: CallSender<M, E>) -> CallQueue<M, E> {
+        CallQueue { sender, permits: Arc::new(Semaphore::new(limits::ERRANDS_MAX)) }
     }
 
     async fn ask<T: Send + 'static>(
         &self,
-        errand: impl FnOnce(&mut M, Now, &mut E) -> T + Send + 'static,
+        call: impl FnOnce(&mut M, Now, &mut E) -> T + Send + 'static,
     ) -> Result<T, Unanswered> {
         let answered = async {
-            let place = self.room.clone().acquire_owned().await.ok()?;
-            let (answer, hear) = oneshot::channel();
-            (self.courier)(Box::new(move |machine, now, out| {
-                drop(place);
+            let permit = self.permits.clone().acquire_owned().await.ok()?;
+            let (answer, receiver) = oneshot::channel();
+            (self.sender)(Box::new(move |machine, now, out| {
+                drop(permit);
                 // A caller that was told of a failure must not see its command carried out later.
                 if !answer.is_closed() {
-                    let _ = answer.send(errand(machine, now, out));
+                    let _ = answer.send(call(machine, now, out));
                 }
             }));
-            hear.await.ok()
+            receiver.await.ok()
         };
         timeout(Duration::from_millis(limits::ERRAND_MS), answered).await.ok().flatten().ok_or(Unanswered::Silent)
     }
@@ -86,51 +87,51 @@ impl Machines {
         replica: CallSender<Replica, replica::Effects>,
         shards: Vec<CallSender<Shard, shard::Effects>>,
     ) {
-        let shards = shards.into_iter().map(Way::new).collect();
-        self.0.get_or_init(|| Reach { replica: Way::new(replica), shards, waiting: Mutex::default() });
+        let shards = shards.into_iter().map(CallQueue::new).collect();
+        self.0.get_or_init(|| Executors { replica: CallQueue::new(replica), shards, waiting: Mutex::default() });
     }
 
-    fn reach(&self) -> Result<&Reach, Unanswered> {
+    fn executors(&self) -> Result<&Executors, Unanswered> {
         self.0.get().ok_or(Unanswered::Starting)
     }
 
-    /// Runs `errand` on the replica. The driver carries out its effects in the same turn.
+    /// Runs `call` on the replica. The driver carries out its effects in the same turn.
     pub async fn replica<T: Send + 'static>(
         &self,
-        errand: impl FnOnce(&mut Replica, Now, &mut replica::Effects) -> T + Send + 'static,
+        call: impl FnOnce(&mut Replica, Now, &mut replica::Effects) -> T + Send + 'static,
     ) -> Result<T, Unanswered> {
-        self.reach()?.replica.ask(errand).await
+        self.executors()?.replica.ask(call).await
     }
 
-    /// Runs `errand` on the first shard. Its tree has what is committed, as that of every shard.
+    /// Runs `call` on the first shard. Its tree has what is committed, as that of every shard.
     pub async fn shard<T: Send + 'static>(
         &self,
-        errand: impl FnOnce(&mut Shard, Now, &mut shard::Effects) -> T + Send + 'static,
+        call: impl FnOnce(&mut Shard, Now, &mut shard::Effects) -> T + Send + 'static,
     ) -> Result<T, Unanswered> {
-        self.shard_at(0, errand).await
+        self.shard_at(0, call).await
     }
 
-    /// Runs `errand` on the shard of a number below [`Machines::shard_count`].
+    /// Runs `call` on the shard of a number below [`Machines::shard_count`].
     pub async fn shard_at<T: Send + 'static>(
         &self,
         number: usize,
-        errand: impl FnOnce(&mut Shard, Now, &mut shard::Effects) -> T + Send + 'static,
+        call: impl FnOnce(&mut Shard, Now, &mut shard::Effects) -> T + Send + 'static,
     ) -> Result<T, Unanswered> {
-        self.reach()?.shards[number].ask(errand).await
+        self.executors()?.shards[number].ask(call).await
     }
 
     pub fn shard_count(&self) -> Result<usize, Unanswered> {
-        Ok(self.reach()?.shards.len())
+        Ok(self.executors()?.shards.len())
     }
 
-    /// Runs `errand` on one shard after the other.
+    /// Runs `call` on one shard after the other.
     pub async fn shards<T: Send + 'static>(
         &self,
-        errand: impl FnOnce(&mut Shard, Now, &mut shard::Effects) -> T + Clone + Send + 'static,
+        call: impl FnOnce(&mut Shard, Now, &mut shard::Effects) -> T + Clone + Send + 'static,
     ) -> Result<Vec<T>, Unanswered> {
         let mut answers = Vec::new();
-        for shard in &self.reach()?.shards {
-            answers.push(shard.ask(errand.clone()).await?);
+        for shard in &self.executors()?.shards {
+            answers.push(shard.ask(call.clone()).await?);
         }
         Ok(answers)
     }
@@ -147,29 +148,29 @@ impl Machines {
     /// A report that was begun after this call. Callers that wait at the same time share one, and after each survey
     /// its kind rests in proportion to what it cost. So more callers do not take more of an executor's time.
     pub async fn survey(&self, kind: SurveyKind) -> Result<Arc<Report>, Unanswered> {
-        let (asker, hear) = oneshot::channel();
+        let (waiter, receiver) = oneshot::channel();
         {
-            let mut waiting = self.reach()?.waiting.lock().expect("no holder panics");
-            if let Some((_, askers)) = waiting.iter_mut().find(|(other, _)| *other == kind) {
-                askers.retain(|asker| !asker.is_closed());
-                askers.push(asker);
+            let mut waiting = self.executors()?.waiting.lock().expect("no holder panics");
+            if let Some((_, waiters)) = waiting.iter_mut().find(|(other, _)| *other == kind) {
+                waiters.retain(|waiter| !waiter.is_closed());
+                waiters.push(waiter);
             } else {
-                waiting.push((kind, vec![asker]));
+                waiting.push((kind, vec![waiter]));
                 tokio::spawn(self.clone().survey_while_asked(kind));
             }
         }
-        hear.await.unwrap_or(Err(Unanswered::Silent))
+        receiver.await.unwrap_or(Err(Unanswered::Silent))
     }
 
     async fn survey_while_asked(self, kind: SurveyKind) {
-        while let Some(askers) = self.take_askers(kind) {
+        while let Some(waiters) = self.take_waiters(kind) {
             let gathered = self.gather(kind).await;
             let cost = gathered.as_ref().map_or(Duration::ZERO, |(_, cost)| *cost);
             let rested = Instant::now()
                 + (cost * limits::SURVEY_REST_FACTOR).min(Duration::from_millis(limits::SURVEY_REST_MS_MAX));
             let report = gathered.map(|(report, _)| Arc::new(report));
-            for asker in askers {
-                let _ = asker.send(report.clone());
+            for waiter in waiters {
+                let _ = waiter.send(report.clone());
             }
             drop(report);
             sleep_until(rested).await;
@@ -177,10 +178,10 @@ impl Machines {
     }
 
     /// `None` if nobody waits. The next caller then starts a task of its own.
-    fn take_askers(&self, kind: SurveyKind) -> Option<Vec<Asker>> {
+    fn take_waiters(&self, kind: SurveyKind) -> Option<Vec<Waiter>> {
         let mut waiting = self.0.get()?.waiting.lock().expect("no holder panics");
-        waiting.retain(|(other, askers)| *other != kind || !askers.is_empty());
-        waiting.iter_mut().find(|(other, _)| *other == kind).map(|(_, askers)| std::mem::take(askers))
+        waiting.retain(|(other, waiters)| *other != kind || !waiters.is_empty());
+        waiting.iter_mut().find(|(other, _)| *other == kind).map(|(_, waiters)| std::mem::take(waiters))
     }
 
     /// The report, and the most processor time that one executor may have spent on it.
@@ -191,18 +192,19 @@ impl Machines {
             shards.push(part);
             costs.push(cost);
         }
-        let (replica, cost) = self.replica(move |replica, now, _| priced(|| replica.report(kind, now))).await?;
+        let (replica, cost) = self.replica(move |replica, now, _| with_cpu_time(|| replica.report(kind, now))).await?;
         Ok((Report { shards, replica }, cost + costs.into_iter().max().unwrap_or_default()))
     }
 
     /// One shard's part, and its processor time. Between two slices of its watches the shard serves its clients.
     async fn gather_part(&self, number: usize, kind: SurveyKind) -> Result<(ShardReport, Duration), Unanswered> {
         let (mut part, mut cost) =
-            self.shard_at(number, move |shard, _, _| priced(|| shard.report_without_watches(kind))).await?;
+            self.shard_at(number, move |shard, _, _| with_cpu_time(|| shard.report_without_watches(kind))).await?;
         let Some(mut list) = WatchList::of(kind) else { return Ok((part, cost)) };
         loop {
-            let slice =
-                move |shard: &mut Shard, _, _: &mut shard::Effects| (priced(|| shard.list_watches(&mut list)), list);
+            let slice = move |shard: &mut Shard, _, _: &mut shard::Effects| {
+                (with_cpu_time(|| shard.list_watches(&mut list)), list)
+            };
             let ((has_more, took), longer) = self.shard_at(number, slice).await?;
             (list, cost) = (longer, cost + took);
             if !has_more {
@@ -214,7 +216,7 @@ impl Machines {
 }
 
 /// The result of `work`, and the processor time that it took.
-fn priced<T>(work: impl FnOnce() -> T) -> (T, Duration) {
+fn with_cpu_time<T>(work: impl FnOnce() -> T) -> (T, Duration) {
     let used = || Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap_or_default();
     let before = used();
     (work(), used().saturating_sub(before))

@@ -1,11 +1,12 @@
 //! The control thread: everything that speaks HTTP. An ordinary thread with tokio and axum, apart from the data path.
 //!
 //! ```text
-//!   edge.rs       ports, TLS, and the limits of a connection
-//!   routes.rs     the table of paths
-//!   commands.rs   the table of the AdminServer's commands
-//!   authority.rs  who may read data, and who may change something
-//!   machines.rs   errands: short functions that an executor runs on its machine between two requests
+//!   listener.rs       ports, TLS, and the limits of a connection
+//!   routes.rs         the table of paths
+//!   commands.rs       the table of the AdminServer's commands
+//!   authorization.rs  who may read data, and who may change something
+//!   origin.rs         the host name that a request used, and proxies
+//!   machines.rs       machine calls: short functions that an executor runs on its machine between two requests
 //! ```
 //!
 //! An executor only copies what is asked for. Sorting, text and waiting for a slow reader happen here.
@@ -52,12 +53,12 @@ pub struct Control {
     pub config: Arc<Config>,
     pub auth: Arc<AuthRules>,
     scrapes: Arc<scrape::Scrapes>,
-    /// Places for long answers.
+    /// Permits for long answers.
     lists: Arc<Semaphore>,
     /// Held while a file is looked at.
     disk: Arc<Mutex<()>>,
-    snapshots: backup::Gate,
-    restores: backup::Gate,
+    snapshots: backup::RateLimiter,
+    restores: backup::RateLimiter,
 }
 
 impl Control {
@@ -76,7 +77,7 @@ pub async fn aside<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static)
 ///
 /// Errors: the thread or its poller cannot be made.
 pub fn start(
-    doors: Vec<HttpListener>,
+    listeners: Vec<HttpListener>,
     machines: Machines,
     config: &Config,
     auth: AuthRules,
@@ -89,8 +90,8 @@ pub fn start(
         scrapes: Arc::new(scrape::Scrapes::new(&config.http)),
         lists: Arc::new(Semaphore::new(limits::HTTP_LISTS_MAX)),
         disk: Arc::default(),
-        snapshots: backup::Gate::default(),
-        restores: backup::Gate::default(),
+        snapshots: backup::RateLimiter::default(),
+        restores: backup::RateLimiter::default(),
     };
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_io()
@@ -98,10 +99,10 @@ pub fn start(
         .max_blocking_threads(8)
         .thread_name("control-work")
         .build()?;
-    for door in doors {
+    for http_listener in listeners {
         let _inside = runtime.enter();
-        let pages = if door.purpose == Purpose::Admin { pages(&control) } else { Router::new() };
-        listener::open(door, pages, &control)?;
+        let pages = if http_listener.purpose == Purpose::Admin { pages(&control) } else { Router::new() };
+        listener::open(http_listener, pages, &control)?;
     }
     std::thread::Builder::new()
         .name("control".to_owned())

@@ -1,4 +1,4 @@
-//! What a request's headers say about its way here: the host name that it used, and whether a proxy forwarded it.
+//! The origin of a request, by its headers: the host name that it used, and whether a proxy forwarded it.
 //!
 //! A foreign web page can point its own name at this server (DNS rebinding), but then `Host` has that name.
 

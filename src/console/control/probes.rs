@@ -26,7 +26,9 @@ pub(super) async fn live(State(control): State<Control>) -> Verdict {
 pub(super) async fn ready(State(control): State<Control>) -> Verdict {
     let report = match control.machines.survey(SurveyKind::Totals).await {
         Ok(report) => report,
-        Err(why) => return verdict(false, json!({ "ready": false, "reason": why.to_string() })),
+        Err(why) => {
+            return (StatusCode::SERVICE_UNAVAILABLE, Json(json!({ "ready": false, "reason": why.to_string() })));
+        }
     };
     let replica = &report.replica;
     let (is_ready, reason) = readiness(replica);

@@ -14,7 +14,7 @@ use rustix::time::{ClockId, clock_gettime};
 
 use super::{Control, Failure};
 
-/// What is kept from one scrape to the next.
+/// The state that is kept from one scrape to the next.
 pub(super) struct Scrapes {
     exporter: Mutex<Exporter>,
     started: Instant,

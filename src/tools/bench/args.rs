@@ -6,7 +6,7 @@ use std::time::Duration;
 use ringkeeper_client::Stores;
 use ringkeeper_wire::base::saved;
 
-use super::mix::spec::{Spec, Terms};
+use super::mix::spec::{RunDefaults, Spec};
 use super::mix::{clickhouse, keeper_bench};
 use super::system;
 
@@ -247,7 +247,7 @@ impl BenchArgs {
     }
 
     /// Takes over how a mix is meant to be run, where the command line does not say.
-    pub fn accept(&mut self, terms: &Terms) {
+    pub fn accept(&mut self, terms: &RunDefaults) {
         self.server = self.server.take().or_else(|| terms.servers.clone());
         self.connections = self.connections.or(terms.connections);
         self.outstanding = self.outstanding.or(terms.outstanding);

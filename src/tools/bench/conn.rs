@@ -6,8 +6,8 @@
 
 use std::io::{ErrorKind, Read, Write};
 
-use super::mix::Own;
-use super::plan::{Asked, Plan};
+use super::mix::ConnState;
+use super::plan::{Plan, RequestInfo};
 use super::tally::Tally;
 use super::wire;
 use mio::{Interest, Registry, Token};
@@ -19,13 +19,13 @@ use ringkeeper_wire::base::SplitMix64;
 struct Pending {
     /// When it was sent or, in an open loop, should have been sent: nanoseconds of the run's clock.
     start: u64,
-    asked: Asked,
+    request: RequestInfo,
 }
 
 pub struct Conn {
     stream: Stream,
     token: Token,
-    own: Own,
+    own: ConnState,
     next_xid: i32,
     expected_xid: i32,
     ring: Box<[Pending]>,
@@ -55,7 +55,7 @@ impl Conn {
             own: plan.own(id),
             next_xid: 1,
             expected_xid: 1,
-            ring: vec![Pending { start: 0, asked: Asked::READ }; outstanding].into_boxed_slice(),
+            ring: vec![Pending { start: 0, request: RequestInfo::READ }; outstanding].into_boxed_slice(),
             head: 0,
             in_flight: 0,
             out: Vec::with_capacity(outstanding * plan.request_bytes_max() + 64),
@@ -80,12 +80,12 @@ impl Conn {
     #[inline]
     pub fn issue(&mut self, plan: &Plan, rng: &mut SplitMix64, start: u64) {
         debug_assert!(self.in_flight < self.ring.len());
-        let asked = plan.next(rng, &mut self.own, self.next_xid, &mut self.out);
+        let request = plan.next(rng, &mut self.own, self.next_xid, &mut self.out);
         let mut at = self.head + self.in_flight;
         if at >= self.ring.len() {
             at -= self.ring.len();
         }
-        self.ring[at] = Pending { start, asked };
+        self.ring[at] = Pending { start, request };
         self.in_flight += 1;
         self.own.step += 1;
         self.next_xid = after(self.next_xid);
@@ -190,7 +190,7 @@ impl Conn {
             }
             let pending = self.ring[self.head];
             let mut err = wire::int_at(frame, 12);
-            if pending.asked.multi && err == 0 {
+            if pending.request.multi && err == 0 {
                 err = wire::multi_error(&frame[wire::HEADER_BYTES..]).unwrap_or(0);
             }
             if err != 0 {
@@ -199,10 +199,10 @@ impl Conn {
             self.head = if self.head + 1 == self.ring.len() { 0 } else { self.head + 1 };
             self.in_flight -= 1;
             self.expected_xid = after(self.expected_xid);
-            tally.answered(pending.asked.kind, pending.start, now);
+            tally.answered(pending.request.kind, pending.start, now);
             *answered += 1;
         }
-        tally.settle(now);
+        tally.flush(now);
         Ok(at)
     }
 

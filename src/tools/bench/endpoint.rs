@@ -44,21 +44,22 @@ pub static HAS_SERVED: AtomicBool = AtomicBool::new(false);
 
 impl Endpoint {
     /// Connects and writes the `first` bytes. [`Stream::finish_handshake`] must follow. `number` counts the connections
-    /// of the run. `patience` holds for connecting and for every later answer.
-    pub fn call(&self, number: usize, patience: Duration, first: &[u8]) -> Result<Stream, String> {
-        let socket = connect(self.address, number, patience).map_err(|e| match e.kind() {
+    /// of the run. `timeout` holds for connecting and for every later answer.
+    pub fn call(&self, number: usize, timeout: Duration, first: &[u8]) -> Result<Stream, String> {
+        let socket = connect(self.address, number, timeout).map_err(|e| match e.kind() {
             std::io::ErrorKind::ConnectionReset => self.refusal(&e.to_string()),
             _ => format!("cannot connect to {self}: {e}"),
         })?;
         socket.set_nodelay(true).map_err(|e| e.to_string())?;
-        socket.set_read_timeout(Some(patience)).map_err(|e| e.to_string())?;
+        socket.set_read_timeout(Some(timeout)).map_err(|e| e.to_string())?;
         let session = self.tls.as_ref().map(|client| Session::connect(client, self.address.ip())).transpose()?;
         let mut stream = Stream::new(socket, session);
         stream.write_all(first).map_err(|e| self.refusal(&e.to_string()))?;
         Ok(stream)
     }
 
-    /// The words for a handshake that has failed. A server that has given a session before, and now hangs up, is at a limit.
+    /// The words for a handshake that has failed. A server that has given a session before, and now hangs up, is at a
+    /// limit.
     pub fn refusal(&self, error: &str) -> String {
         let has_hung_up = ["reset", "Broken pipe", "fill whole buffer"].iter().any(|words| error.contains(words));
         match has_hung_up && HAS_SERVED.load(Ordering::Relaxed) {
@@ -77,14 +78,14 @@ impl fmt::Display for Endpoint {
 }
 
 /// Connects; to a server on this machine from 127.0.0.2 and so on where one address has not enough ports.
-fn connect(server: SocketAddr, number: usize, patience: Duration) -> std::io::Result<TcpStream> {
+fn connect(server: SocketAddr, number: usize, timeout: Duration) -> std::io::Result<TcpStream> {
     let socket = Socket::new(Domain::for_address(server), Type::STREAM, None)?;
     let source = number / CONNECTIONS_PER_SOURCE;
     if source > 0 && server.is_ipv4() && server.ip().is_loopback() {
         // Below a million connections this stays far from the end of the last byte.
         socket.bind(&SocketAddr::from(([127, 0, 0, 1 + source as u8], 0)).into())?;
     }
-    socket.connect_timeout(&server.into(), patience)?;
+    socket.connect_timeout(&server.into(), timeout)?;
     Ok(socket.into())
 }
 

@@ -1,7 +1,8 @@
 //! Measures TLS handshakes per second, full or resumed.
 //!
 //! Each client is a thread. It connects, shakes hands, says `ruok`, reads the answer to its end, and begins again. Any
-//! answer proves that the server has completed the handshake. No session is opened, so the disk has no part in the figure.
+//! answer proves that the server has completed the handshake. No session is opened, so the disk has no part in the
+//! figure.
 
 use std::io::Read;
 use std::sync::atomic::Ordering::Relaxed;

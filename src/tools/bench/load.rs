@@ -204,11 +204,11 @@ fn drive(mut conns: Vec<Conn>, task: &Task, tally: &mut Tally) -> Result<(), Str
         if let Some(open) = &mut open {
             open.issue_due(now, &mut conns, task, &mut rng, poll.registry())?;
         }
-        let patience = open.as_ref().map_or(Duration::from_millis(100), |open| open.patience(clock()));
-        if task.is_disturbed && patience.is_zero() {
+        let timeout = open.as_ref().map_or(Duration::from_millis(100), |open| open.poll_timeout(clock()));
+        if task.is_disturbed && timeout.is_zero() {
             std::thread::yield_now();
         }
-        wait(&mut poll, &mut events, patience)?;
+        wait(&mut poll, &mut events, timeout)?;
         for event in &events {
             let number = event.token().0;
             let conn = &mut conns[number];
@@ -238,7 +238,7 @@ fn drive(mut conns: Vec<Conn>, task: &Task, tally: &mut Tally) -> Result<(), Str
         task.answered.store(tally.total, Ordering::Relaxed);
         if now >= next_look {
             next_look = now + HOUSEKEEPING;
-            look_after(&mut conns, &poll, now, last_answer)?;
+            keep_alive(&mut conns, &poll, now, last_answer)?;
         }
     }
     if let Some(open) = &open {
@@ -247,15 +247,15 @@ fn drive(mut conns: Vec<Conn>, task: &Task, tally: &mut Tally) -> Result<(), Str
     drain(conns, poll, events, inbuf, task, tally)
 }
 
-fn wait(poll: &mut Poll, events: &mut Events, patience: Duration) -> Result<(), String> {
-    match poll.poll(events, Some(patience)) {
+fn wait(poll: &mut Poll, events: &mut Events, timeout: Duration) -> Result<(), String> {
+    match poll.poll(events, Some(timeout)) {
         Err(e) if e.kind() != std::io::ErrorKind::Interrupted => Err(format!("epoll: {e}")),
         _ => Ok(()),
     }
 }
 
 /// Pings idle sessions; fails if the server owes answers and keeps silent.
-fn look_after(conns: &mut [Conn], poll: &Poll, now: u64, last_answer: u64) -> Result<(), String> {
+fn keep_alive(conns: &mut [Conn], poll: &Poll, now: u64, last_answer: u64) -> Result<(), String> {
     let mut waiting = false;
     for conn in conns {
         waiting |= conn.in_flight() > 0;
@@ -349,7 +349,7 @@ impl OpenLoop {
     }
 
     /// How long epoll may sleep. It counts in milliseconds, so the last one is spent awake.
-    fn patience(&self, now: u64) -> Duration {
+    fn poll_timeout(&self, now: u64) -> Duration {
         if self.slots.is_empty() {
             return Duration::from_millis(100);
         }

@@ -85,11 +85,11 @@ pub fn idle_sessions(args: &BenchArgs) -> Result<(), String> {
     let pids = needs_pids(args)?;
     let servers = endpoint::resolve(args)?;
     Session::open(&servers, 30_000)?.close()?;
-    let before = settled_memory(pids)?;
+    let before = stable_memory(pids)?;
     let start = Instant::now();
     let sessions = open_sessions(args, &servers)?;
     let took = start.elapsed();
-    let after = settled_memory(pids)?;
+    let after = stable_memory(pids)?;
     let open = sessions.len() as f64;
     session::close_all(sessions)?;
     report::print_measure(
@@ -107,7 +107,7 @@ pub fn idle_sessions(args: &BenchArgs) -> Result<(), String> {
 }
 
 /// Resident memory once it no longer changes by more than a thousandth in half a second (at most 10 s).
-pub fn settled_memory(pids: &[u32]) -> Result<u64, String> {
+pub fn stable_memory(pids: &[u32]) -> Result<u64, String> {
     let mut last = system::resident_bytes(pids)?;
     for _ in 0..20 {
         std::thread::sleep(Duration::from_millis(500));
@@ -124,7 +124,7 @@ pub fn settled_memory(pids: &[u32]) -> Result<u64, String> {
 pub fn load_znodes(args: &BenchArgs) -> Result<(), String> {
     const FAN_OUT: u64 = 1000;
     let servers = endpoint::resolve(args)?;
-    let before = needs_pids(args).ok().map(settled_memory).transpose()?;
+    let before = needs_pids(args).ok().map(stable_memory).transpose()?;
     let root = args.root();
     let data = plan::value(args.value_bytes);
     let mut session = Session::open(&servers, 30_000)?;
@@ -148,7 +148,7 @@ pub fn load_znodes(args: &BenchArgs) -> Result<(), String> {
     )?;
     let took = start.elapsed().as_secs_f64();
     session.close()?;
-    let after = needs_pids(args).ok().map(settled_memory).transpose()?;
+    let after = needs_pids(args).ok().map(stable_memory).transpose()?;
     let mut result = json!({
         "measure": "load-znodes",
         "znodes": args.count,

@@ -1,4 +1,4 @@
-//! A server that answers constants: it parses frames, judges nothing, stores nothing.
+//! A server that answers constants: it parses frames, checks nothing, stores nothing.
 //!
 //! Two uses: `--measure generator` shows how fast the generator is when the server costs next to nothing,
 //! and the tests let it misbehave to see that the generator notices.
@@ -74,7 +74,7 @@ impl Drop for Mirror {
 
 struct Peer {
     stream: TcpStream,
-    greeted: bool,
+    has_session: bool,
     bytes: Vec<u8>,
     out: Vec<u8>,
     answered: i32,
@@ -98,7 +98,7 @@ fn serve(mut listener: TcpListener, stop: &AtomicBool, answers: &Answers, fault:
                     stream.set_nodelay(true)?;
                     let both = Interest::READABLE | Interest::WRITABLE;
                     poll.registry().register(&mut stream, Token(peers.len()), both)?;
-                    let peer = Peer { stream, greeted: false, bytes: Vec::new(), out: Vec::new(), answered: 0 };
+                    let peer = Peer { stream, has_session: false, bytes: Vec::new(), out: Vec::new(), answered: 0 };
                     peers.push(Some(peer));
                 }
                 continue;
@@ -145,8 +145,8 @@ impl Peer {
         while let Some(length) = self.bytes.get(at..at + 4).map(|b| wire::int_at(b, 0) as usize) {
             let Some(frame) = self.bytes.get(at + 4..at + 4 + length) else { break };
             at += 4 + length;
-            if !self.greeted {
-                self.greeted = true;
+            if !self.has_session {
+                self.has_session = true;
                 self.out.extend_from_slice(answers.greeting());
                 continue;
             }

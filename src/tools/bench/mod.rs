@@ -1,9 +1,9 @@
 //! `ringkeeper bench`: a load generator for any server that speaks ZooKeeper's client protocol.
 //!
-//! The generator is made to be cheap, because it usually shares a machine with the server: templates
-//! instead of encoding, one epoll loop per thread, many requests per write and many replies per read, and
-//! only the headers of replies looked at. It judges as it goes: an error code, a reply out of order, a lost
-//! connection or a request without an answer makes the run fail.
+//! The generator is made to be cheap, because it usually shares a machine with the server: templates instead of
+//! encoding, one epoll loop per thread, many requests per write and many replies per read, and only the headers of
+//! replies looked at. It checks as it goes: an error code, a reply out of order, a lost connection or a request without
+//! an answer makes the run fail.
 //!
 //! ```text
 //! args        the command line

@@ -6,7 +6,7 @@
 
 use ringkeeper_wire::base::SplitMix64;
 
-use super::mix::{Mix, Own};
+use super::mix::{ConnState, Mix};
 use super::{BenchArgs, Workload, wire};
 
 /// Reads and writes are counted and timed apart.
@@ -16,17 +16,17 @@ pub enum Kind {
     Write = 1,
 }
 
-/// The kind of a request, so that its reply can be judged and counted.
+/// The kind of a request, so that its reply can be checked and counted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Asked {
+pub struct RequestInfo {
     pub kind: Kind,
     /// The header of a multi's reply does not tell its failure: its body is to be looked into.
     pub multi: bool,
 }
 
-impl Asked {
-    pub const READ: Asked = Asked { kind: Kind::Read, multi: false };
-    pub const WRITE: Asked = Asked { kind: Kind::Write, multi: false };
+impl RequestInfo {
+    pub const READ: RequestInfo = RequestInfo { kind: Kind::Read, multi: false };
+    pub const WRITE: RequestInfo = RequestInfo { kind: Kind::Write, multi: false };
 }
 
 /// Frames of equal length, one per key.
@@ -99,16 +99,16 @@ impl Plan {
     }
 
     /// The first state of the run's connection `number`.
-    pub fn own(&self, number: u32) -> Own {
+    pub fn own(&self, number: u32) -> ConnState {
         match self {
-            Plan::Templates(_) => Own::new(number),
+            Plan::Templates(_) => ConnState::new(number),
             Plan::Mix(mix) => mix.own(number),
         }
     }
 
     /// Appends the next request of a connection and says what it was.
     #[inline]
-    pub fn next(&self, rng: &mut SplitMix64, own: &mut Own, xid: i32, out: &mut Vec<u8>) -> Asked {
+    pub fn next(&self, rng: &mut SplitMix64, own: &mut ConnState, xid: i32, out: &mut Vec<u8>) -> RequestInfo {
         match self {
             Plan::Templates(templates) => templates.next(rng, own.conn, own.step, xid, out),
             Plan::Mix(mix) => mix.next(rng, own, xid, out),
@@ -178,38 +178,38 @@ impl Templates {
     }
 
     #[inline]
-    fn next(&self, rng: &mut SplitMix64, conn: u32, step: u64, xid: i32, out: &mut Vec<u8>) -> Asked {
+    fn next(&self, rng: &mut SplitMix64, conn: u32, step: u64, xid: i32, out: &mut Vec<u8>) -> RequestInfo {
         let random = rng.next_u64();
         let key = (((random >> 32) * self.keys as u64) >> 32) as usize;
         let name = |step: u64| (u64::from(conn) << 44) | step;
         match self.workload {
             Workload::Read | Workload::Exists | Workload::List => {
                 self.reads.copy(key, xid, out);
-                Asked::READ
+                RequestInfo::READ
             }
             Workload::Mixed if (random & 0xffff_ffff) >= self.write_below => {
                 self.reads.copy(key, xid, out);
-                Asked::READ
+                RequestInfo::READ
             }
             Workload::Multi => {
                 self.writes.copy(key, xid, out);
-                Asked { multi: true, ..Asked::WRITE }
+                RequestInfo { multi: true, ..RequestInfo::WRITE }
             }
             Workload::Create => {
                 self.writes.copy_new_path(key, xid, name(step), out);
-                Asked::WRITE
+                RequestInfo::WRITE
             }
             // A connection's requests are served in order, so the delete always finds what was created.
             Workload::Churn => {
                 let home = conn as usize % self.keys;
                 let table = if step.is_multiple_of(2) { &self.writes } else { &self.deletes };
                 table.copy_new_path(home, xid, name(step / 2), out);
-                Asked::WRITE
+                RequestInfo::WRITE
             }
             // Mixed and Write. The published mixes never come here: they are no templates.
             _ => {
                 self.writes.copy(key, xid, out);
-                Asked::WRITE
+                RequestInfo::WRITE
             }
         }
     }

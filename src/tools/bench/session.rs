@@ -49,13 +49,14 @@ pub fn open_many(
     Ok(all)
 }
 
-/// Opens `count` sessions at once. `first` is the number of the first among all of the run. Gives way to other threads after each.
+/// Opens `count` sessions at once. `first` is the number of the first among all of the run. Gives way to other threads
+/// after each.
 pub fn open_batch(servers: &[Endpoint], first: usize, count: usize, timeout_ms: u32) -> Result<Vec<Opened>, String> {
     let mut streams = Vec::with_capacity(count);
     for number in first..first + count {
         let server = &servers[number % servers.len()];
-        let stream =
-            greet(server, number, timeout_ms, ANSWER_TIMEOUT).map_err(|e| format!("connection {}: {e}", number + 1))?;
+        let stream = send_handshake(server, number, timeout_ms, ANSWER_TIMEOUT)
+            .map_err(|e| format!("connection {}: {e}", number + 1))?;
         streams.push((server, stream));
         thread::yield_now();
     }
@@ -65,7 +66,7 @@ pub fn open_batch(servers: &[Endpoint], first: usize, count: usize, timeout_ms: 
     }
     let take = |(server, stream)| {
         thread::yield_now();
-        take_greeting(server, stream)
+        receive_handshake(server, stream)
     };
     streams.into_iter().map(take).collect()
 }
@@ -94,22 +95,22 @@ pub fn close_all(mut sessions: Vec<Opened>) -> Result<(), String> {
     Ok(())
 }
 
-fn open_one(server: &Endpoint, timeout_ms: u32, patience: Duration) -> Result<Opened, String> {
-    let mut stream = greet(server, 0, timeout_ms, patience)?;
+fn open_one(server: &Endpoint, timeout_ms: u32, timeout: Duration) -> Result<Opened, String> {
+    let mut stream = send_handshake(server, 0, timeout_ms, timeout)?;
     stream.finish_handshake(server.address, &server.host)?;
-    take_greeting(server, stream)
+    receive_handshake(server, stream)
 }
 
-/// Connects and sends the handshake. `patience` holds for connecting and for every later answer; `number` is the
+/// Connects and sends the handshake. `timeout` holds for connecting and for every later answer; `number` is the
 /// connection's among all of the run.
-fn greet(server: &Endpoint, number: usize, timeout_ms: u32, patience: Duration) -> Result<Stream, String> {
+fn send_handshake(server: &Endpoint, number: usize, timeout_ms: u32, timeout: Duration) -> Result<Stream, String> {
     let mut request = Vec::new();
     wire::connect_request(&mut request, timeout_ms as i32);
-    server.call(number, patience, &request)
+    server.call(number, timeout, &request)
 }
 
 /// Takes the server's half of the handshake (ZK: ConnectResponse).
-fn take_greeting(server: &Endpoint, mut stream: Stream) -> Result<Opened, String> {
+fn receive_handshake(server: &Endpoint, mut stream: Stream) -> Result<Opened, String> {
     let answer = read_frame(&mut stream).map_err(|e| server.refusal(&e))?;
     // A timeout of zero is how a server says no.
     if answer.len() < 16 || wire::int_at(&answer, 4) <= 0 {
@@ -160,13 +161,13 @@ impl Session {
         self.xid
     }
 
-    /// Sends `count` requests in a pipeline. `encode` writes number n with the given xid, `judge` sees its
+    /// Sends `count` requests in a pipeline. `encode` writes number n with the given xid, `check` sees its
     /// error code and the body of its reply, in order.
     pub fn pipeline(
         &mut self,
         count: u64,
         mut encode: impl FnMut(u64, i32, &mut Vec<u8>),
-        mut judge: impl FnMut(u64, i32, &[u8]) -> Result<(), String>,
+        mut check: impl FnMut(u64, i32, &[u8]) -> Result<(), String>,
     ) -> Result<(), String> {
         let first = self.xid;
         let xid_of = |number: u64| (((first as u64) + number) % (i32::MAX as u64 - 1)) as i32 + 1;
@@ -196,7 +197,7 @@ impl Session {
                 if done >= sent || xid != xid_of(done) {
                     return Err(format!("a reply out of order: xid {xid}"));
                 }
-                judge(done, wire::int_at(frame, 12), &frame[wire::HEADER_BYTES..])?;
+                check(done, wire::int_at(frame, 12), &frame[wire::HEADER_BYTES..])?;
                 done += 1;
             }
             self.inbuf.drain(..at);
@@ -331,12 +332,12 @@ fn parse_strings(body: &[u8]) -> Option<Vec<String>> {
     Some(all)
 }
 
-/// Tries until a session can be opened and the root node read, at most `patience`.
+/// Tries until a session can be opened and the root node read, at most `timeout`.
 /// Returns how long it took from the call.
 ///
-/// A server that is starting may take a connection and never answer on it (Apache does so while it loads
-/// its data), so each attempt has little patience and the next one a new connection, as with real clients.
-pub fn wait_until_served(server: &Endpoint, patience: Duration) -> Result<Duration, String> {
+/// A server that is starting may take a connection and never answer on it (Apache does so while it loads its data), so
+/// each attempt has a short timeout and the next one a new connection, as with real clients.
+pub fn wait_until_served(server: &Endpoint, timeout: Duration) -> Result<Duration, String> {
     let start = Instant::now();
     loop {
         let attempt = open_one(server, 10_000, ATTEMPT_TIMEOUT).and_then(|opened| {
@@ -348,7 +349,7 @@ pub fn wait_until_served(server: &Endpoint, patience: Duration) -> Result<Durati
         });
         match attempt {
             Ok(took) => return Ok(took),
-            Err(e) if start.elapsed() > patience => return Err(format!("{server} does not serve: {e}")),
+            Err(e) if start.elapsed() > timeout => return Err(format!("{server} does not serve: {e}")),
             Err(_) => std::thread::sleep(Duration::from_millis(5)),
         }
     }

@@ -20,7 +20,8 @@ pub fn histogram() -> Histogram<u64> {
 pub enum Counted {
     /// Requests answered in the window (closed loop).
     ByAnswer,
-    /// Requests due in the window, however late their answers. Else the slow ones at its end would be missing (open loop).
+    /// Requests due in the window, however late their answers. Else the slow ones at its end would be missing (open
+    /// loop).
     ByDue,
 }
 
@@ -73,7 +74,7 @@ impl Tally {
 
     /// To be called with the same `now` after a batch of answers: nothing of it may stay aside.
     #[inline]
-    pub fn settle(&mut self, now: u64) {
+    pub fn flush(&mut self, now: u64) {
         for kind in [Kind::Read, Kind::Write] {
             let run = std::mem::take(&mut self.run[kind as usize]);
             self.record(kind, run, now);
@@ -126,15 +127,15 @@ mod tests {
     fn only_the_window_counts_and_runs_are_complete() {
         let mut tally = Tally::new(1_000, 2_000, Counted::ByAnswer);
         tally.answered(Kind::Read, 100, 500);
-        tally.settle(500);
+        tally.flush(500);
         for _ in 0..5 {
             tally.answered(Kind::Read, 1_000, 1_500);
             tally.answered(Kind::Write, 1_100, 1_500);
         }
         tally.answered(Kind::Read, 1_200, 1_500);
-        tally.settle(1_500);
+        tally.flush(1_500);
         tally.answered(Kind::Write, 1_900, 2_000);
-        tally.settle(2_000);
+        tally.flush(2_000);
         assert_eq!(tally.count, [6, 5]);
         assert_eq!(tally.latency[0].len(), 6);
         assert!(tally.latency[0].max().abs_diff(500) < 64, "within the histogram's resolution");
@@ -148,7 +149,7 @@ mod tests {
         tally.answered(Kind::Read, 900, 1_500);
         tally.answered(Kind::Read, 1_999, 900_000);
         tally.answered(Kind::Read, 2_000, 900_000);
-        tally.settle(900_000);
+        tally.flush(900_000);
         assert_eq!(tally.count, [1, 0]);
         assert!(tally.latency[0].max().abs_diff(898_001) < 1_000);
     }

@@ -25,14 +25,14 @@ fn args(mirror: &Mirror, more: &[&str]) -> BenchArgs {
 }
 
 /// Whether bounds that only a quiet machine keeps apply.
-fn judges_speed() -> bool {
+fn checks_speed() -> bool {
     std::env::var("RINGKEEPER_FIGURES").is_ok_and(|value| value == "1")
 }
 
 /// For a run in which something must have happened by the end.
 fn long_args(mirror: &Mirror, more: &[&str]) -> BenchArgs {
     let mut args = args(mirror, more);
-    if !judges_speed() {
+    if !checks_speed() {
         args.duration = Some(Duration::from_millis(1500));
     }
     args
@@ -104,7 +104,7 @@ fn a_lost_connection_ends_the_run() {
 fn an_open_loop_keeps_its_rate() {
     let tally = outcome(Fault::None, &["--workload", "read", "--rate", "2000"]).unwrap().tally;
     // 400 are due in 200 ms and 3000 in 1500 ms; a busy machine shifts some over the borders of the window.
-    let expected = if judges_speed() { 300..=500 } else { 1000..=5000 };
+    let expected = if checks_speed() { 300..=500 } else { 1000..=5000 };
     assert!(expected.contains(&tally.count[0]), "{}", tally.count[0]);
 }
 
@@ -117,7 +117,7 @@ fn an_open_loop_charges_a_stall_to_every_request_that_was_due() {
     let tally = load::run(&args, ROOT, Plan::Templates(Templates::new(&args, ROOT))).unwrap().tally;
     // One request was slow, but about 400 were due meanwhile and waited 200 ms on average.
     assert!(tally.latency[0].value_at_quantile(0.9) > 100_000_000, "{}", tally.latency[0].value_at_quantile(0.9));
-    let longest = if judges_speed() { 500_000_000 } else { 30_000_000_000 };
+    let longest = if checks_speed() { 500_000_000 } else { 30_000_000_000 };
     assert!(tally.latency[0].count_between(50_000_000, longest) > 250);
 }
 

@@ -7,7 +7,7 @@ use ringkeeper_client::Stream;
 use serde_json::{Value, json};
 
 use super::endpoint::{self, Endpoint};
-use super::measure::{create_all, needs_pids, open_sessions, settled_memory};
+use super::measure::{create_all, needs_pids, open_sessions, stable_memory};
 use super::session::{self, Session};
 use super::{BenchArgs, plan, report, wire};
 
@@ -95,12 +95,12 @@ struct Watcher {
     bytes: Vec<u8>,
 }
 
-/// Waits until every watcher has received exactly one frame that `judge` accepts.
+/// Waits until every watcher has received exactly one frame that `check` accepts.
 fn gather(
     poll: &mut Poll,
     events: &mut Events,
     watchers: &mut [Watcher],
-    judge: impl Fn(&[u8]) -> Result<(), String>,
+    check: impl Fn(&[u8]) -> Result<(), String>,
 ) -> Result<(), String> {
     use std::io::Read;
     let (mut missing, start) = (watchers.len(), Instant::now());
@@ -138,7 +138,7 @@ fn gather(
                     watcher.bytes.drain(..used);
                     continue;
                 }
-                judge(frame)?;
+                check(frame)?;
                 if std::mem::replace(&mut served[number], true) {
                     return Err("a watcher was told twice".into());
                 }
@@ -174,7 +174,7 @@ fn set_watches(
     create_all(writer, 1, |_| root.to_string(), b"")?;
     create_all(writer, znodes, |number| plan::key_path(root, number as usize), &plan::value(args.value_bytes))?;
     let mut sessions: Vec<Session> = open_sessions(args, servers)?.into_iter().map(Session::over).collect();
-    let before = settled_memory(pids)?;
+    let before = stable_memory(pids)?;
     let start = Instant::now();
     for session in &mut sessions {
         session.pipeline(
@@ -186,7 +186,7 @@ fn set_watches(
         )?;
     }
     let took = start.elapsed();
-    let after = settled_memory(pids)?;
+    let after = stable_memory(pids)?;
     let watches = znodes * args.connections() as u64;
     Ok(json!({
         "measure": "watches",

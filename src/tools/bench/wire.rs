@@ -1,7 +1,7 @@
 //! The generator's own jute: just enough to write requests and read reply headers.
 //!
-//! This file deliberately shares nothing with the server's codec. A mistake made twice would cancel out and
-//! stay unseen; a generator that encodes for itself judges the server from outside, as any client does.
+//! This file deliberately shares nothing with the server's codec. A mistake made twice would cancel out and stay
+//! unseen; a generator that encodes for itself checks the server from outside, as any client does.
 
 /// Operation codes of the requests the generator sends (ZK: ZooDefs.OpCode).
 pub mod op {

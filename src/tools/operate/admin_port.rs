@@ -5,7 +5,7 @@ use ringkeeper_client::{ConnectArgs, http};
 use ringkeeper_wire::base::PeerAddress;
 use serde_json::Value;
 
-use super::patiently;
+use super::with_progress;
 
 #[derive(Clone, Debug, Args)]
 pub struct AdminPort {
@@ -22,7 +22,7 @@ impl AdminPort {
         let options = self.connect.options()?;
         let usual = || PeerAddress { port: http::ADMIN_PORT, ..options.servers[0].clone() }.to_string();
         let server = self.admin.clone().unwrap_or_else(usual);
-        patiently(&format!("asking {server}"), || http::request(&options, &server, method, target))
+        with_progress(&format!("asking {server}"), || http::request(&options, &server, method, target))
             .map_err(|error| error.to_string())
     }
 }

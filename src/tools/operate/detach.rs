@@ -1,4 +1,5 @@
-//! `ringkeeper detach`: the data of a member stops being its ensemble's, so that a server may start on it in another mode.
+//! `ringkeeper detach`: the data of a member stops being its ensemble's, so that a server may start on it in another
+//! mode.
 
 use std::path::PathBuf;
 
@@ -42,7 +43,7 @@ pub fn detach(args: &DetachArgs) -> Result<(), String> {
         }
     };
     write().map_err(|error| unreadable(at(&disk.data_dir)(error)))?;
-    refound::leave_to_server(&disk).map_err(unreadable)?;
+    refound::chown_to_server(&disk).map_err(unreadable)?;
     if let Some(before) = before {
         println!("The data had the identity {before}.");
     }

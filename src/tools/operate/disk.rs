@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 
 use super::at;
 
-/// Whose files these are.
+/// The product that wrote the files.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Format {
@@ -139,7 +139,8 @@ impl Disk {
             Err(BootError::Damage(damage)) => {
                 // If the damage lies before the snapshot's zxid, the snapshot is all there is.
                 let nothing = Damage { segment: SegmentId(0), ..damage.clone() };
-                let rebuilt = read(&Before(&dirs, &damage)).or_else(|_| read(&Before(&dirs, &nothing)))?;
+                let rebuilt =
+                    read(&TruncatedDisk(&dirs, &damage)).or_else(|_| read(&TruncatedDisk(&dirs, &nothing)))?;
                 let Damage { segment, offset, what, .. } = damage;
                 (rebuilt, Some(format!("{} at offset {offset}: {what}", segment.file_name())))
             }
@@ -168,9 +169,9 @@ impl Disk {
 }
 
 /// A disk whose journal ends where the damage begins.
-struct Before<'a>(&'a DataDirs, &'a Damage);
+struct TruncatedDisk<'a>(&'a DataDirs, &'a Damage);
 
-impl BootMedia for Before<'_> {
+impl BootMedia for TruncatedDisk<'_> {
     fn snapshots(&self) -> io::Result<Vec<Zxid>> {
         self.0.snapshots()
     }
@@ -234,7 +235,7 @@ pub fn each_transaction(log: &Path, mut visit: impl FnMut(&Entry<'_>)) -> Result
     }
 }
 
-/// What a single file is.
+/// The kind of a single file.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum FileKind {
     Snapshot,

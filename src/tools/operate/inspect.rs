@@ -12,8 +12,8 @@ use serde::Serialize;
 
 use super::disk::{Disk, FileKind, each_transaction, read_snapshot};
 use super::records::{Transaction, Znode};
-use super::summary::{Last, Summary};
-use super::{at, patiently};
+use super::summary::{Summary, TransactionLimit};
+use super::{at, with_progress};
 
 #[derive(Clone, Debug, Args)]
 pub struct InspectArgs {
@@ -52,7 +52,7 @@ pub(super) const COMPARED: usize = 1000;
 ///
 /// Errors: the data cannot be read, or is damaged. All that could be read has been printed.
 pub fn inspect(args: &InspectArgs) -> Result<(), String> {
-    let mut out = Lines { to: BufWriter::new(io::stdout().lock()), json: args.json, written: Ok(()) };
+    let mut out = LineWriter { to: BufWriter::new(io::stdout().lock()), json: args.json, written: Ok(()) };
     let read = print(args, &mut out);
     match out.written.and_then(|()| out.to.flush()) {
         Err(error) if error.kind() != io::ErrorKind::BrokenPipe => Err(format!("standard output: {error}")),
@@ -61,7 +61,7 @@ pub fn inspect(args: &InspectArgs) -> Result<(), String> {
     .map_err(|what| crate::with_code(what, "RK6001"))
 }
 
-fn print(args: &InspectArgs, out: &mut Lines) -> Result<(), String> {
+fn print(args: &InspectArgs, out: &mut LineWriter) -> Result<(), String> {
     let path = args.path.as_path();
     let reading = format!("reading {}", path.display());
     let is_directory = path.metadata().map_err(at(path))?.is_dir();
@@ -70,7 +70,7 @@ fn print(args: &InspectArgs, out: &mut Lines) -> Result<(), String> {
         Some(FileKind::Log) if args.znodes.is_some() => return Err(at(path)("a log has no znodes")),
         Some(FileKind::Log) => return transactions(&[path.into()], args, out),
         Some(FileKind::Snapshot) if args.transactions => return Err(at(path)("a snapshot has no transactions")),
-        Some(FileKind::Snapshot) => return znodes(&patiently(&reading, || read_snapshot(path))?, args, out),
+        Some(FileKind::Snapshot) => return znodes(&with_progress(&reading, || read_snapshot(path))?, args, out),
         Some(FileKind::Text) => Some(Config::inspect(&Request::file(path)).map_err(|error| error.to_string())?),
     };
     let (data_dir, log_dir): (&Path, &Path) =
@@ -83,7 +83,7 @@ fn print(args: &InspectArgs, out: &mut Lines) -> Result<(), String> {
         return transactions(&disk.logs()?, args, out);
     }
     let running = disk.is_locked();
-    let mut contents = patiently(&reading, || disk.read())?;
+    let mut contents = with_progress(&reading, || disk.read())?;
     if is_directory && disk.logs()?.is_empty() {
         contents.notes.push("there is no journal here; if the server has a dataLogDir, give --data-log-dir".into());
     }
@@ -94,8 +94,11 @@ fn print(args: &InspectArgs, out: &mut Lines) -> Result<(), String> {
         contents.notes.iter().for_each(|note| eprintln!("note: {note}"));
         znodes(&contents.state.tree, args, out)?;
     } else {
-        let last = Last { count: args.last.unwrap_or(if args.json { COMPARED } else { 10 }), with_values: args.values };
-        let mut summary = patiently(&reading, || Summary::of(&disk, &contents, config.as_ref(), last))?;
+        let last = TransactionLimit {
+            count: args.last.unwrap_or(if args.json { COMPARED } else { 10 }),
+            with_values: args.values,
+        };
+        let mut summary = with_progress(&reading, || Summary::of(&disk, &contents, config.as_ref(), last))?;
         summary.running = running;
         out.put(&summary);
     }
@@ -106,7 +109,7 @@ fn print(args: &InspectArgs, out: &mut Lines) -> Result<(), String> {
     }
 }
 
-fn transactions(logs: &[PathBuf], args: &InspectArgs, out: &mut Lines) -> Result<(), String> {
+fn transactions(logs: &[PathBuf], args: &InspectArgs, out: &mut LineWriter) -> Result<(), String> {
     // The logs behind a damaged one are worth reading.
     let mut faults = Vec::new();
     for log in logs {
@@ -118,7 +121,7 @@ fn transactions(logs: &[PathBuf], args: &InspectArgs, out: &mut Lines) -> Result
 }
 
 /// Parents come before their children, and these in the order of their names.
-fn znodes(tree: &Tree, args: &InspectArgs, out: &mut Lines) -> Result<(), String> {
+fn znodes(tree: &Tree, args: &InspectArgs, out: &mut LineWriter) -> Result<(), String> {
     let mut left = vec![args.znodes.clone().unwrap_or_else(|| "/".into())];
     while out.written.is_ok()
         && let Some(path) = left.pop()
@@ -133,13 +136,13 @@ fn znodes(tree: &Tree, args: &InspectArgs, out: &mut Lines) -> Result<(), String
 }
 
 /// Standard output, which takes nothing more after its first error.
-struct Lines {
+struct LineWriter {
     to: BufWriter<StdoutLock<'static>>,
     json: bool,
     written: io::Result<()>,
 }
 
-impl Lines {
+impl LineWriter {
     fn put(&mut self, item: &(impl Display + Serialize)) {
         if self.written.is_ok() {
             let line =

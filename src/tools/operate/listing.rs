@@ -1,10 +1,10 @@
-//! What `ringkeeper member` prints of a roll call.
+//! Prints a roll call for `ringkeeper member`.
 
 use ringkeeper_client::Error;
 use ringkeeper_client::roll::{Answer, Roll, at_once};
 use serde_json::json;
 
-use super::roll::Caller;
+use super::roll::EnsembleClient;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Form {
@@ -12,45 +12,47 @@ pub enum Form {
     Json,
 }
 
-pub fn print(roll: &Roll, caller: &Caller, form: Form) {
+pub fn print(roll: &Roll, ensemble: &EnsembleClient, form: Form) {
     match form {
-        Form::Table => print_table(roll, caller),
-        Form::Json => print_json(roll, caller),
+        Form::Table => print_table(roll, ensemble),
+        Form::Json => print_json(roll, ensemble),
     }
 }
 
-fn print_table(roll: &Roll, caller: &Caller) {
+fn print_table(roll: &Roll, ensemble: &EnsembleClient) {
     let width = roll.view.members.values().map(|member| member.to_text().len()).max().unwrap_or(0);
     for (id, member) in &roll.view.members {
-        let product = caller.foreign_version(*id).map(|version| format!(" (Apache {version})")).unwrap_or_default();
+        let product = ensemble.foreign_version(*id).map(|version| format!(" (Apache {version})")).unwrap_or_default();
         println!("{:width$}  {:8}  {}{product}", member.to_text(), roll.mode(*id).unwrap_or("-"), roll.state(*id));
     }
     let (all, in_step) = (roll.view.voters().count(), roll.view.voters().filter(|id| roll.acknowledges(*id)).count());
     println!("version {:x}: {in_step} of {all} voters are in step", roll.view.version);
 }
 
-fn print_json(roll: &Roll, caller: &Caller) {
+fn print_json(roll: &Roll, ensemble: &EnsembleClient) {
     let members = roll.view.members.iter().map(|(id, member)| {
         json!({
             "id": id.0,
             "line": member.to_text(),
             "role": if member.observer { "observer" } else { "participant" },
-            "address": caller.addresses.get(id).map(ToString::to_string),
+            "address": ensemble.addresses.get(id).map(ToString::to_string),
             "mode": roll.mode(*id),
             "zxid": roll.zxid(*id).map(|zxid| zxid.to_string()),
             "in_step": roll.is_in_step(*id),
             "state": roll.state(*id),
-            "apache": caller.foreign_version(*id),
+            "apache": ensemble.foreign_version(*id),
         })
     });
     let (version, leader) = (format!("{:x}", roll.view.version), roll.leader().map(|(_, id)| id.0));
     println!("{}", json!({ "version": version, "leader": leader, "members": members.collect::<Vec<_>>() }));
 }
 
-/// Without a quorum the list cannot be read: prints a row for each address of the command line. Returns why there is no more.
-pub fn without_session(error: &Error, caller: &Caller, form: Form) -> String {
+/// Without a quorum the list cannot be read: prints a row for each address of the command line. Returns why there is no
+/// more.
+pub fn without_session(error: &Error, ensemble: &EnsembleClient, form: Form) -> String {
     let Error::Unreachable(_) = error else { return error.to_string() };
-    let answers: Vec<_> = at_once(&caller.options().servers, |server| (server.to_string(), caller.answer_at(server)));
+    let answers: Vec<_> =
+        at_once(&ensemble.options().servers, |server| (server.to_string(), ensemble.answer_at(server)));
     let count = |wanted: fn(&Answer) -> bool| answers.iter().filter(|(_, answer)| wanted(answer)).count();
     let looking = count(|answer| *answer == Answer::NotServing);
     if looking == 0 || count(|answer| matches!(answer, Answer::Serving { .. })) > 0 {

@@ -9,9 +9,9 @@ use ringkeeper_wire::base::{ErrorCode, ServerId};
 use ringkeeper_zab::{Member, View};
 
 use super::listing::{self, Form};
-use super::roll::Caller;
-use super::steps::{Change, Step};
-use super::{PROGRESS, listed, patiently};
+use super::roll::EnsembleClient;
+use super::steps::{Change, NextStep};
+use super::{PROGRESS, listed, with_progress};
 
 #[derive(Clone, Debug, Args)]
 pub struct MemberArgs {
@@ -85,7 +85,8 @@ pub struct OkToStopArgs {
 
 /// Between two roll calls.
 const PAUSE: Duration = Duration::from_millis(250);
-/// Servers have so long to find their leader, before a new one is invited, a change is refused or its result is shown.
+/// The time that servers get to find their leader, before a new one is invited, a change is refused or its result is
+/// shown.
 const GRACE: Duration = Duration::from_secs(3);
 
 const FORM: &str = "write 'server.N=HOST:QUORUM_PORT:ELECTION_PORT[:observer];CLIENT_PORT', in quotes";
@@ -98,8 +99,13 @@ fn parse_line(text: &str) -> Result<Member, String> {
 }
 
 /// The line as it is to be listed. Its client port is a plain one, which the new member opens.
-fn judge_port(mut line: Member, args: &MemberArgs, view: &View, caller: &mut Caller) -> Result<Member, String> {
-    let (is_tls, usual_port) = (caller.options().tls.is_some(), caller.options().servers[0].port);
+fn check_client_port(
+    mut line: Member,
+    args: &MemberArgs,
+    view: &View,
+    ensemble: &mut EnsembleClient,
+) -> Result<Member, String> {
+    let (is_tls, usual_port) = (ensemble.options().tls.is_some(), ensemble.options().servers[0].port);
     let plain_lines = view.members.values().filter(|it| it.client.is_some()).count();
     if line.client.is_none() && plain_lines == view.members.len() && !is_tls {
         return Err(format!("refused: the client port is missing, which all other lines have; {FORM} [RK6031]"));
@@ -108,15 +114,15 @@ fn judge_port(mut line: Member, args: &MemberArgs, view: &View, caller: &mut Cal
         return Ok(line);
     }
     let address = client_address(&line, usual_port, false);
-    let speaks_tls = || !matches!(caller.answer_at(&address), Answer::Silent(_));
+    let speaks_tls = || !matches!(ensemble.answer_at(&address), Answer::Silent(_));
     let speaks_plain = || {
-        let plain = Options { tls: None, connect_timeout: GRACE, ..caller.options().clone() };
+        let plain = Options { tls: None, connect_timeout: GRACE, ..ensemble.options().clone() };
         !matches!(Answer::of(&address, ringkeeper_client::ask(&plain, &address, "srvr")), Answer::Silent(_))
     };
     let would_be_first = plain_lines == 0 && !args.open_port;
     if speaks_tls() && (would_be_first || !speaks_plain()) {
         eprintln!("{address} is the new server's port for TLS, which a line does not name: it is listed without");
-        caller.include(address);
+        ensemble.include(address);
         line.client = None;
     } else if would_be_first {
         return Err(format!(
@@ -128,24 +134,25 @@ fn judge_port(mut line: Member, args: &MemberArgs, view: &View, caller: &mut Cal
     Ok(line)
 }
 
-/// Errors: this caller may not change the members. A reconfig is judged by the ACL last, so this asks by a write that cannot succeed.
-fn prove_rights(caller: &mut Caller) -> Result<(), String> {
+/// Errors: this user may not change the members. A reconfig checks the ACL last, so this probes it with a write that
+/// cannot succeed.
+fn check_permission(ensemble: &mut EnsembleClient) -> Result<(), String> {
     const NO_SUCH_VERSION: i32 = -2;
-    match caller.ask(|session| session.set(ringkeeper_wire::base::path::CONFIG, None, NO_SUCH_VERSION).wait()) {
-        Err(error @ Error::Refused(ErrorCode::NoAuth)) => passing(&error, caller).map(drop),
+    match ensemble.ask(|session| session.set(ringkeeper_wire::base::path::CONFIG, None, NO_SUCH_VERSION).wait()) {
+        Err(error @ Error::Refused(ErrorCode::NoAuth)) => transient_reason(&error, ensemble).map(drop),
         _ => Ok(()),
     }
 }
 
 /// Errors: why the members are not as they are wanted.
 pub fn member(args: &MemberArgs) -> Result<(), String> {
-    let mut caller = Caller::new(args.connect.options().map_err(cannot_ask)?);
+    let mut ensemble = EnsembleClient::new(args.connect.options().map_err(cannot_ask)?);
     let (joining, leaving, force) = match args.verb.clone() {
         Verb::List { json, strict } => {
             let form = if json { Form::Json } else { Form::Table };
-            let roll = patiently("asking the members", || caller.call(None))
-                .map_err(|error| cannot_ask(listing::without_session(&error, &caller, form)))?;
-            listing::print(&roll, &caller, form);
+            let roll = with_progress("asking the members", || ensemble.call(None))
+                .map_err(|error| cannot_ask(listing::without_session(&error, &ensemble, form)))?;
+            listing::print(&roll, &ensemble, form);
             let absent: Vec<_> = roll.view.members.keys().filter(|id| strict && !roll.is_in_step(**id)).collect();
             return absent
                 .is_empty()
@@ -159,23 +166,23 @@ pub fn member(args: &MemberArgs) -> Result<(), String> {
         }
         Verb::Replace { id, line } => (Some(line), Some(ServerId(id)), false),
     };
-    let (mut wanted, mut waiting) = (Change { joining, leaving }, Waiting::at_most(args.timeout));
+    let (mut wanted, mut deadline) = (Change { joining, leaving }, Deadline::at_most(args.timeout));
     if let Some(line) = wanted.joining.take() {
-        let view = first_roll(&mut caller, &mut waiting)?.view;
-        wanted.joining = Some(judge_port(line, args, &view, &mut caller)?);
+        let view = first_roll(&mut ensemble, &mut deadline)?.view;
+        wanted.joining = Some(check_client_port(line, args, &view, &mut ensemble)?);
     }
-    let roll = change(&wanted, force, &mut caller, waiting)?;
-    listing::print(&roll, &caller, Form::Table);
+    let roll = change(&wanted, force, &mut ensemble, deadline)?;
+    listing::print(&roll, &ensemble, Form::Table);
     wanted.joining.iter().for_each(|new| mention_absent(&roll, new));
     leaving.iter().for_each(|id| println!("Server {id} is not a member. Stop it, if it still runs."));
     Ok(())
 }
 
-fn first_roll(caller: &mut Caller, waiting: &mut Waiting) -> Result<Roll, String> {
+fn first_roll(ensemble: &mut EnsembleClient, deadline: &mut Deadline) -> Result<Roll, String> {
     loop {
-        match patiently("asking the members", || caller.call(None)) {
+        match with_progress("asking the members", || ensemble.call(None)) {
             Ok(roll) => return Ok(roll),
-            Err(error) => waiting.or_give_up(&passing(&error, caller)?, UNCHANGED)?,
+            Err(error) => deadline.or_give_up(&transient_reason(&error, ensemble)?, UNCHANGED)?,
         }
     }
 }
@@ -196,47 +203,50 @@ fn mention_absent(roll: &Roll, new: &Member) {
     }
 }
 
-fn change(wanted: &Change, force: bool, caller: &mut Caller, mut waiting: Waiting) -> Result<Roll, String> {
-    let (mut was_listed, mut has_asked, mut doubt_since) = (false, false, None);
+fn change(wanted: &Change, force: bool, ensemble: &mut EnsembleClient, mut deadline: Deadline) -> Result<Roll, String> {
+    let (mut was_listed, mut has_asked, mut grace_since) = (false, false, None);
     let mut has_rights = false;
     loop {
-        let why = match patiently("asking the members", || caller.call(wanted.joining.as_ref())) {
-            Err(error) => passing(&error, caller)?,
+        let why = match with_progress("asking the members", || ensemble.call(wanted.joining.as_ref())) {
+            Err(error) => transient_reason(&error, ensemble)?,
             Ok(roll) => {
                 was_listed |= wanted.joining.as_ref().is_some_and(|new| roll.view.members.contains_key(&new.id));
                 let step = match wanted.next(&roll, was_listed) {
-                    Step::Unsafe(_) if force => Step::Make(wanted.clone()),
+                    NextStep::Unsafe(_) if force => NextStep::Make(wanted.clone()),
                     step => step,
                 };
-                let is_settling = has_asked && !roll.view.voters().all(|id| roll.acknowledges(id));
-                let is_doubt = matches!(step, Step::Invite(_) | Step::Unsafe(_)) || (step == Step::Done && is_settling);
-                doubt_since = is_doubt.then(|| doubt_since.unwrap_or_else(Instant::now));
-                let is_early = doubt_since.is_some_and(|since| since.elapsed() < GRACE);
+                let is_catching_up = has_asked && !roll.view.voters().all(|id| roll.acknowledges(id));
+                let needs_grace = matches!(step, NextStep::Invite(_) | NextStep::Unsafe(_))
+                    || (step == NextStep::Done && is_catching_up);
+                grace_since = needs_grace.then(|| grace_since.unwrap_or_else(Instant::now));
+                let is_early = grace_since.is_some_and(|since| since.elapsed() < GRACE);
                 match step {
-                    Step::Done if is_early && !waiting.is_over() => "a voter is not in step".into(),
-                    Step::Done => return Ok(roll),
-                    Step::Wait(why) if has_asked || std::mem::replace(&mut has_rights, true) => why,
-                    Step::Wait(why) => prove_rights(caller).map(|()| why)?,
-                    Step::Unsafe(why) if is_early => why,
-                    Step::Invite(_) if is_early => "the new server looks for the leader".into(),
-                    Step::Unsafe(why) | Step::Impossible(why) => return Err(format!("refused: {why} [RK6031]")),
-                    Step::Invite(step) | Step::Make(step) => {
-                        (has_asked, doubt_since) = (true, None);
-                        match make(&step, wanted, &roll, caller) {
-                            Ok(()) if !waiting.is_over() => continue,
+                    NextStep::Done if is_early && !deadline.is_over() => "a voter is not in step".into(),
+                    NextStep::Done => return Ok(roll),
+                    NextStep::Wait(why) if has_asked || std::mem::replace(&mut has_rights, true) => why,
+                    NextStep::Wait(why) => check_permission(ensemble).map(|()| why)?,
+                    NextStep::Unsafe(why) if is_early => why,
+                    NextStep::Invite(_) if is_early => "the new server looks for the leader".into(),
+                    NextStep::Unsafe(why) | NextStep::Impossible(why) => {
+                        return Err(format!("refused: {why} [RK6031]"));
+                    }
+                    NextStep::Invite(step) | NextStep::Make(step) => {
+                        (has_asked, grace_since) = (true, None);
+                        match make(&step, wanted, &roll, ensemble) {
+                            Ok(()) if !deadline.is_over() => continue,
                             Ok(()) => "the last step was made".into(),
-                            Err(error) => passing(&error, caller)?,
+                            Err(error) => transient_reason(&error, ensemble)?,
                         }
                     }
                 }
             }
         };
-        waiting.or_give_up(&why, if has_asked { "`member list` shows how far it came" } else { UNCHANGED })?;
+        deadline.or_give_up(&why, if has_asked { "`member list` shows how far it came" } else { UNCHANGED })?;
     }
 }
 
 /// The step is made only if the members are still those of `roll`.
-fn make(step: &Change, wanted: &Change, roll: &Roll, caller: &mut Caller) -> Result<(), Error> {
+fn make(step: &Change, wanted: &Change, roll: &Roll, ensemble: &mut EnsembleClient) -> Result<(), Error> {
     let (joining, leaving) = (step.joining.as_ref().map(Member::to_text), step.leaving.map(|id| id.to_string()));
     let mut request = Reconfig { joining, leaving, members: None, from_version: Some(roll.view.version) };
     // ZooKeeper takes a line without a client port only in a whole list.
@@ -245,7 +255,7 @@ fn make(step: &Change, wanted: &Change, roll: &Roll, caller: &mut Caller) -> Res
         let lines: Vec<String> = staying.chain([new]).map(Member::to_text).collect();
         request = Reconfig { joining: None, leaving: None, members: Some(lines.join(",")), ..request };
     }
-    patiently("changing the members", || caller.ask(|session| session.reconfig(&request).wait()))?;
+    with_progress("changing the members", || ensemble.ask(|session| session.reconfig(&request).wait()))?;
     step.joining.iter().for_each(|new| eprintln!("listed {}", new.to_text()));
     match step.leaving {
         Some(id) if step.leaving == wanted.leaving => eprintln!("took server {id} off the list"),
@@ -255,8 +265,8 @@ fn make(step: &Change, wanted: &Change, roll: &Roll, caller: &mut Caller) -> Res
     Ok(())
 }
 
-/// The words for an error that may pass by itself. Errors: any other.
-fn passing(error: &Error, caller: &Caller) -> Result<String, String> {
+/// The text of a transient error. Errors: any other error.
+fn transient_reason(error: &Error, ensemble: &EnsembleClient) -> Result<String, String> {
     use ErrorCode::*;
     match error {
         Error::Refused(BadVersion) => Ok("somebody else has changed the members meanwhile".into()),
@@ -264,7 +274,7 @@ fn passing(error: &Error, caller: &Caller) -> Result<String, String> {
         | Error::ConnectionLoss
         | Error::Expired
         | Error::Refused(NewConfigNoQuorum | ReconfigInProgress | ThrottledOp | SessionMoved) => Ok(error.to_string()),
-        Error::Refused(NoAuth) => Err(cannot_ask(match caller.options().login {
+        Error::Refused(NoAuth) => Err(cannot_ask(match ensemble.options().login {
             Some(_) => {
                 "the ACL of /zookeeper/config does not allow it for this login: the password is wrong, the user has no \
                         right to write there, or this server lacks the superDigest"
@@ -284,14 +294,14 @@ fn cannot_ask(why: impl std::fmt::Display) -> String {
 
 /// Errors: the answer is no, or there is none.
 pub fn ok_to_stop(args: &OkToStopArgs) -> Result<(), String> {
-    let mut caller = Caller::new(args.connect.options().map_err(cannot_ask)?);
-    let mut waiting = Waiting::at_most(if args.wait { args.timeout } else { 0 });
+    let mut ensemble = EnsembleClient::new(args.connect.options().map_err(cannot_ask)?);
+    let mut deadline = Deadline::at_most(if args.wait { args.timeout } else { 0 });
     loop {
-        let why = match patiently("asking the members", || caller.call(None)) {
-            Err(error) => passing(&error, &caller)?,
+        let why = match with_progress("asking the members", || ensemble.call(None)) {
+            Err(error) => transient_reason(&error, &ensemble)?,
             Ok(roll) => {
                 let named = args.ids.iter().copied().map(ServerId);
-                let ids: Vec<_> = named.chain(caller.first(&roll.view).filter(|_| args.ids.is_empty())).collect();
+                let ids: Vec<_> = named.chain(ensemble.first(&roll.view).filter(|_| args.ids.is_empty())).collect();
                 if let Some(id) = ids.iter().find(|id| !args.ids.is_empty() && !roll.view.members.contains_key(id)) {
                     return Err(cannot_ask(format!("server {id} is not a member")));
                 }
@@ -306,22 +316,22 @@ pub fn ok_to_stop(args: &OkToStopArgs) -> Result<(), String> {
                 }
             }
         };
-        if !waiting.goes_on(&why) {
+        if !deadline.goes_on(&why) {
             return Err(format!("not ok to stop: {why} [RK6033]"));
         }
     }
 }
 
-/// A wait with an end, which says what it waits for.
-struct Waiting {
+/// A bounded wait that prints what it waits for.
+struct Deadline {
     began: Instant,
     longest: Duration,
     said: Option<Instant>,
 }
 
-impl Waiting {
-    fn at_most(seconds: u32) -> Waiting {
-        Waiting { began: Instant::now(), longest: Duration::from_secs(seconds.into()), said: None }
+impl Deadline {
+    fn at_most(seconds: u32) -> Deadline {
+        Deadline { began: Instant::now(), longest: Duration::from_secs(seconds.into()), said: None }
     }
 
     fn is_over(&self) -> bool {

@@ -1,9 +1,9 @@
-//! Commands for those who operate an ensemble.
+//! Commands for the operators of an ensemble.
 //!
 //! ```text
 //!   disk.rs      a data directory, ours or Apache's, read without a server
 //!   records.rs   transactions and znodes, as lines and as JSON
-//!   summary.rs   what a disk comes to
+//!   summary.rs   the summary of a data directory
 //!   inspect.rs   `ringkeeper inspect`
 //!   recover.rs   `ringkeeper recover`: the plan and its checks; refound.rs writes it
 //!   detach.rs    `ringkeeper detach`
@@ -14,7 +14,8 @@
 //!   slow.rs      `ringkeeper slow`
 //! ```
 //!
-//! Does not know: which survivor is the best. That is decided in `replica`, where the simulator can ask for it.
+//! Does not know: which survivor is the best. That is decided in `ringkeeper_machines::replica`, where the simulator
+//! can ask for it.
 
 mod admin_port;
 mod detach;
@@ -49,7 +50,7 @@ pub use slow::{SlowArgs, slow};
 const PROGRESS: Duration = Duration::from_secs(2);
 
 /// Does `work`, and says on standard error what is being done while it takes long.
-fn patiently<T>(doing: &str, work: impl FnOnce() -> T) -> T {
+fn with_progress<T>(doing: &str, work: impl FnOnce() -> T) -> T {
     let began = Instant::now();
     std::thread::scope(|scope| {
         let (_working, ended) = channel::<()>();

@@ -12,7 +12,7 @@ use ringkeeper_state::snapshot;
 use ringkeeper_wire::base::Zxid;
 
 use super::disk::{Disk, Format};
-use super::{at, patiently};
+use super::{at, with_progress};
 
 #[derive(Clone, Debug, Args)]
 pub struct PurgeArgs {
@@ -74,29 +74,29 @@ fn run(args: &PurgeArgs) -> Result<(), String> {
     if is_member.is_some() && keep < 2 {
         return Err("a member keeps two snapshots at least: the newest may hold what was never committed".into());
     }
-    let mut doomed = patiently("reading", || superfluous(&dirs, keep)).map_err(unreadable)?;
+    let mut to_remove = with_progress("reading", || superfluous(&dirs, keep)).map_err(unreadable)?;
     let mut set_aside = SetAside::list(&dirs);
     if !args.set_aside {
         set_aside.retain(|it| it.is_replaced);
         set_aside.truncate(set_aside.len().saturating_sub(REPLACED_KEPT));
     }
-    doomed.extend(set_aside.into_iter().flat_map(|it| it.paths));
+    to_remove.extend(set_aside.into_iter().flat_map(|it| it.paths));
     // Standard output may be a file on the full disk.
     let say = |line: String| drop(writeln!(io::stdout(), "{line}"));
-    for path in &doomed {
+    for path in &to_remove {
         if !args.dry_run {
             SetAside::remove(path).map_err(at(path))?;
         }
         say(format!("{} file: {}", if args.dry_run { "Would remove" } else { "Removing" }, path.display()));
     }
-    if doomed.is_empty() {
+    if to_remove.is_empty() {
         say(format!("Nothing to remove: the newest {keep} snapshots need all that is here."));
     }
     Ok(())
 }
 
-/// What the newest `keep` whole snapshots do not need: snapshots, then segments, the oldest first. So an interrupted purge leaves
-/// no snapshot without its journal.
+/// The files that the newest `keep` whole snapshots do not need: snapshots, then segments, the oldest first. So an
+/// interrupted purge leaves no snapshot without its journal.
 fn superfluous(dirs: &DataDirs, keep: usize) -> Result<Vec<PathBuf>, String> {
     let inventory = Inventory::take(dirs).map_err(|error| error.to_string())?;
     let rebuilt =

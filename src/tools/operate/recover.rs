@@ -1,4 +1,5 @@
-//! `ringkeeper recover`: shows the survivors and the plan, and carries out this member's part once the plan is confirmed.
+//! `ringkeeper recover`: shows the survivors and the plan, and carries out this member's part once the plan is
+//! confirmed.
 
 use std::collections::BTreeSet;
 use std::net::{TcpStream, ToSocketAddrs};
@@ -15,8 +16,8 @@ use sha2::{Digest, Sha256};
 
 use super::disk::Disk;
 use super::inspect::COMPARED;
-use super::summary::{Last, Summary};
-use super::{at, listed, patiently, refound};
+use super::summary::{Summary, TransactionLimit};
+use super::{at, listed, refound, with_progress};
 
 #[derive(Clone, Debug, Args)]
 pub struct RecoverArgs {
@@ -37,7 +38,7 @@ pub struct RecoverArgs {
 }
 
 /// How long a member has to answer, to count as running.
-const KNOCK: Duration = Duration::from_secs(3);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Errors: why there is no recovery, and what to do.
 pub fn recover(args: &RecoverArgs) -> Result<(), String> {
@@ -53,9 +54,9 @@ pub fn recover(args: &RecoverArgs) -> Result<(), String> {
     refuse_running([settings.own()])?;
     let _lock = args.confirm.as_ref().map(|_| refound::lock(&disk)).transpose().map_err(unreadable)?;
     let reading = format!("reading {}", disk.data_dir.display());
-    let contents = patiently(&reading, || disk.read()).map_err(unreadable)?;
-    let last = Last { count: COMPARED, with_values: false };
-    let own = patiently(&reading, || Summary::of(&disk, &contents, Some(&config), last)).map_err(unreadable)?;
+    let contents = with_progress(&reading, || disk.read()).map_err(unreadable)?;
+    let last = TransactionLimit { count: COMPARED, with_values: false };
+    let own = with_progress(&reading, || Summary::of(&disk, &contents, Some(&config), last)).map_err(unreadable)?;
     let (survivors, summaries): (Vec<_>, Vec<_>) = gather(own, args).map_err(unreadable)?.into_iter().unzip();
     summaries.iter().for_each(|summary| println!("{}", summary.brief(5)));
 
@@ -84,7 +85,7 @@ pub fn recover(args: &RecoverArgs) -> Result<(), String> {
             ));
         }
         Some(_) if plan.founder == settings.me => {
-            patiently("writing", || refound::found(&plan, contents.state, &disk, &config, &args.zoo_cfg))
+            with_progress("writing", || refound::found(&plan, contents.state, &disk, &config, &args.zoo_cfg))
         }
         Some(_) => refound::retire(&plan, &disk),
     };
@@ -93,7 +94,8 @@ pub fn recover(args: &RecoverArgs) -> Result<(), String> {
     Ok(())
 }
 
-/// All survivors, by id. This member's own file may be among the others, so that one command line serves on every machine.
+/// All survivors, by id. This member's own file may be among the others, so that one command line serves on every
+/// machine.
 fn gather(own: Summary, args: &RecoverArgs) -> Result<Vec<(Survivor, Summary)>, String> {
     let read = |file: &Path| {
         let text = std::fs::read(file).map_err(|error| error.to_string())?;
@@ -127,11 +129,11 @@ fn name_of(survivors: &[Survivor], lost: &BTreeSet<ServerId>) -> String {
 fn refuse_running<'a>(members: impl IntoIterator<Item = &'a Member>) -> Result<(), String> {
     let answers = |address: &PeerAddress| {
         let mut found = (address.host.as_str(), address.port).to_socket_addrs().into_iter().flatten();
-        found.any(|address| TcpStream::connect_timeout(&address, KNOCK).is_ok())
+        found.any(|address| TcpStream::connect_timeout(&address, PROBE_TIMEOUT).is_ok())
     };
     for member in members {
         let doing = format!("making sure that server {} does not run", member.id);
-        if let Some(address) = patiently(&doing, || member.election_addresses().into_iter().find(answers)) {
+        if let Some(address) = with_progress(&doing, || member.election_addresses().into_iter().find(answers)) {
             return Err(format!(
                 "server {} is running: {address} answers. Stop it first; if it has data, it is a survivor [RK6002]",
                 member.id

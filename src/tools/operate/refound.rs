@@ -1,4 +1,4 @@
-//! What a recovery writes. It deletes no data: the old files move to a folder `before-recovery.EPOCH`.
+//! Writes the result of a recovery. It deletes no data: the old files move to a folder `before-recovery.EPOCH`.
 //!
 //! The founder's steps are ordered so that a crash between any two is harmless, and `recover` can be run again:
 //!
@@ -24,7 +24,7 @@ use super::disk::{Disk, Format};
 /// Keeps servers of ours away from the disk.
 pub fn lock(disk: &Disk) -> Result<Lock, String> {
     let lock = disk.dirs().lock().map_err(|error| error.to_string())?;
-    leave_to_server(disk)?;
+    chown_to_server(disk)?;
     Ok(lock)
 }
 
@@ -43,7 +43,7 @@ pub fn found(plan: &NewEnsemble, mut state: State, disk: &Disk, config: &Config,
     ringkeeper_server::write_epoch(folder, EpochFile::Accepted, plan.epoch).map_err(at(folder))?;
     ringkeeper_convert::write_snapshot(folder, &head, &mut state, &mut |_| {}).map_err(|error| error.to_string())?;
     ringkeeper_server::write_epoch(folder, EpochFile::Current, plan.epoch).map_err(at(folder))?;
-    leave_to_server(disk)?;
+    chown_to_server(disk)?;
     let aside = set_aside(plan, disk, &old)?;
     let proposed = rewrite::next_file(cfg);
     if proposed.exists() {
@@ -91,7 +91,7 @@ fn set_aside(plan: &NewEnsemble, disk: &Disk, old: &[PathBuf]) -> Result<PathBuf
 }
 
 /// Where root recovers for the server's user, that user gets the new files.
-pub fn leave_to_server(disk: &Disk) -> Result<(), String> {
+pub fn chown_to_server(disk: &Disk) -> Result<(), String> {
     if !rustix::process::geteuid().is_root() {
         return Ok(());
     }

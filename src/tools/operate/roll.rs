@@ -1,6 +1,6 @@
 //! Finds the members of a running ensemble and their client ports, for a roll call.
 //!
-//! It needs a session and the word `srvr`, which no server can switch off. So members may be Apache's.
+//! This needs only a session and the word `srvr`, which no server can switch off. So members may be Apache's.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -12,24 +12,30 @@ use ringkeeper_wire::base::{PeerAddress, ServerId};
 use ringkeeper_zab::{Member, View};
 
 /// How long a member has to answer.
-const PATIENCE: Duration = Duration::from_secs(3);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The way to an ensemble.
-pub struct Caller {
+/// A client of a whole ensemble: a session, and the client ports of its members.
+pub struct EnsembleClient {
     /// As the operator gave them.
     options: Options,
     /// For those of its servers that have given a session: the low byte of their id.
     ids: BTreeMap<PeerAddress, u8>,
     /// The client ports of the last call.
     pub addresses: BTreeMap<ServerId, PeerAddress>,
-    /// What each member has last said that it runs.
+    /// The version that each member last reported.
     versions: Mutex<BTreeMap<ServerId, String>>,
     session: Option<Client>,
 }
 
-impl Caller {
-    pub fn new(options: Options) -> Caller {
-        Caller { options, ids: BTreeMap::new(), addresses: BTreeMap::new(), versions: Mutex::default(), session: None }
+impl EnsembleClient {
+    pub fn new(options: Options) -> EnsembleClient {
+        EnsembleClient {
+            options,
+            ids: BTreeMap::new(),
+            addresses: BTreeMap::new(),
+            versions: Mutex::default(),
+            session: None,
+        }
     }
 
     pub fn options(&self) -> &Options {
@@ -49,9 +55,9 @@ impl Caller {
         (!version.contains("ringkeeper")).then(|| version.split(['-', ',']).next().unwrap_or_default().to_owned())
     }
 
-    /// What the server at an address says of itself. It needs no session, and so no quorum.
+    /// The state of the server at an address, by `srvr`. It needs no session, and so no quorum.
     pub fn answer_at(&self, address: &PeerAddress) -> Answer {
-        Answer::of(address, ringkeeper_client::ask(&self.briefly(address), address, "srvr"))
+        Answer::of(address, ringkeeper_client::ask(&self.options_for(address), address, "srvr"))
     }
 
     /// Uses the session. After a failure the next one is made with any member that is known by then.
@@ -71,7 +77,7 @@ impl Caller {
             return self.addresses.iter().find(|(_, address)| *address == first).map(|(id, _)| *id);
         };
         match view.members.keys().filter(|id| id.0 as u8 == *byte).collect::<Vec<_>>()[..] {
-            [] => Some(ServerId(i64::from(*byte))), // It follows without being listed.
+            [] => Some(ServerId(i64::from(*byte))), // The server follows without being listed.
             [id] => Some(*id),
             _ => None,
         }
@@ -92,21 +98,23 @@ impl Caller {
         self.find(&members);
         let everybody: Vec<ServerId> = members.iter().map(|member| member.id).collect();
         let mut roll = Roll::call(view, &everybody, |id| self.srvr(id));
-        if let Some(joiner) = joiner.filter(|it| !self.addresses.contains_key(&it.id) && self.has_waiting_stranger()) {
+        if let Some(joiner) =
+            joiner.filter(|it| !self.addresses.contains_key(&it.id) && self.has_unknown_looking_server())
+        {
             roll.answers.insert(joiner.id, Answer::NotServing);
         }
         Ok(roll)
     }
 
     /// A server without a leader gives no session, which would tell its id.
-    fn has_waiting_stranger(&self) -> bool {
+    fn has_unknown_looking_server(&self) -> bool {
         let is_known =
             |server: &PeerAddress| self.ids.contains_key(server) || self.addresses.values().any(|it| it == server);
         self.options.servers.iter().any(|server| !is_known(server) && self.answer_at(server) == Answer::NotServing)
     }
 
-    fn briefly(&self, server: &PeerAddress) -> Options {
-        Options { connect_timeout: PATIENCE, ..self.options.at(server) }
+    fn options_for(&self, server: &PeerAddress) -> Options {
+        Options { connect_timeout: ANSWER_TIMEOUT, ..self.options.at(server) }
     }
 
     /// Finds the client ports. No address stands for two members, so no server is counted twice.
@@ -117,7 +125,7 @@ impl Caller {
         let unknown = self.options.servers.iter().filter(|server| !is_unique(server) && !self.ids.contains_key(server));
         // A session's id begins with that of the server that has given it.
         let found: Vec<_> = at_once(&unknown.collect::<Vec<_>>(), |server| {
-            Some(((*server).clone(), Client::connect(&self.briefly(server)).ok()?.status().session.server()))
+            Some(((*server).clone(), Client::connect(&self.options_for(server)).ok()?.status().session.server()))
         });
         self.ids.extend(found.into_iter().flatten());
         let address = |(id, listed_at): (&ServerId, &PeerAddress)| {
@@ -135,11 +143,12 @@ impl Caller {
         let Some(address) = self.addresses.get(&id) else {
             return Answer::Silent("its client port is not known; name it in --server".into());
         };
-        let told = ringkeeper_client::ask(&self.briefly(address), address, "srvr");
-        if let Some(version) = told.as_deref().ok().and_then(|text| ringkeeper_client::field(text, "Zookeeper version"))
+        let response = ringkeeper_client::ask(&self.options_for(address), address, "srvr");
+        if let Some(version) =
+            response.as_deref().ok().and_then(|text| ringkeeper_client::field(text, "Zookeeper version"))
         {
             self.versions.lock().expect("no holder panics").insert(id, version.to_owned());
         }
-        Answer::of(address, told)
+        Answer::of(address, response)
     }
 }

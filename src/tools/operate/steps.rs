@@ -1,7 +1,7 @@
 //! The next step from the members that are to the members that are wanted. Pure.
 //!
-//! Each step is taken from a new roll call, so a command that was cut short goes on where it was. A new server gets its vote only
-//! when it is in step, and no step leads to members without a quorum.
+//! Each step is taken from a new roll call, so a command that was cut short goes on where it was. A new server gets its
+//! vote only when it is in step, and no step leads to members without a quorum.
 
 use ringkeeper_client::roll::{Answer, Roll};
 use ringkeeper_wire::base::ServerId;
@@ -15,7 +15,7 @@ pub struct Change {
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Step {
+pub enum NextStep {
     Done,
     Wait(String),
     /// The new server runs, and is not let in by itself: list it as an observer.
@@ -28,7 +28,7 @@ pub enum Step {
 
 impl Change {
     /// `was_listed`: the new server has been a member while this command ran, so the others let it in.
-    pub fn next(&self, roll: &Roll, was_listed: bool) -> Step {
+    pub fn next(&self, roll: &Roll, was_listed: bool) -> NextStep {
         let mut wanted = roll.view.clone();
         let leaving = self.leaving.filter(|id| wanted.members.remove(id).is_some());
         let listed = self.joining.as_ref().and_then(|new| wanted.members.insert(new.id, new.clone()));
@@ -36,35 +36,44 @@ impl Change {
             && (new.client_socket() != listed.client_socket()
                 || !alone(new).same_members(&alone(&Member { observer: new.observer, ..listed.clone() })))
         {
-            return Step::Impossible(format!("there is a {} already; remove it, or take another id", listed.to_text()));
+            return NextStep::Impossible(format!(
+                "there is a {} already; remove it, or take another id",
+                listed.to_text()
+            ));
         }
         let joining = self.joining.clone().filter(|new| listed.as_ref().is_none_or(|it| it.observer != new.observer));
         let is_made = joining.is_none() && leaving.is_none();
         if !is_made && wanted.is_hierarchical() {
-            return Step::Impossible("the ensemble has groups; give the whole list with zkCli.sh's `reconfig`".into());
+            return NextStep::Impossible(
+                "the ensemble has groups; give the whole list with zkCli.sh's `reconfig`".into(),
+            );
         }
         if wanted.voters().next().is_none() {
-            return Step::Impossible("no voter would be left".into());
+            return NextStep::Impossible("no voter would be left".into());
         }
         if let Some(new) = &self.joining {
             let has_role = new.observer || !is_made || roll.acknowledges(new.id);
             if listed.is_none() && !was_listed && roll.answers[&new.id] == Answer::NotServing {
-                return Step::Invite(Change { joining: Some(Member { observer: true, ..new.clone() }), leaving: None });
+                return NextStep::Invite(Change {
+                    joining: Some(Member { observer: true, ..new.clone() }),
+                    leaving: None,
+                });
             } else if !roll.is_in_step(new.id) {
-                return Step::Wait(format!("server {} {}", new.id, roll.state(new.id)));
+                return NextStep::Wait(format!("server {} {}", new.id, roll.state(new.id)));
             } else if !has_role {
-                return Step::Wait(format!("server {} has not taken up its vote yet", new.id));
+                return NextStep::Wait(format!("server {} has not taken up its vote yet", new.id));
             }
         }
         match (roll.has_quorum(&wanted, &[]), &joining) {
-            _ if is_made => Step::Done,
-            (Ok(()), _) => Step::Make(Change { joining, leaving }),
-            // The change needs the new voter's own acknowledgement. An observer gives none, but a server that is not listed does.
+            _ if is_made => NextStep::Done,
+            (Ok(()), _) => NextStep::Make(Change { joining, leaving }),
+            // The change needs the new voter's own acknowledgement. An observer gives none, but a server that is not
+            // listed does.
             (Err(_), Some(new)) if wanted.has_quorum_of(|id| roll.acknowledges(id) || id == new.id) => match listed {
-                Some(_) => Step::Make(Change { joining: None, leaving: Some(new.id) }),
-                None => Step::Wait(format!("server {} has to follow as a participant, but still observes", new.id)),
+                Some(_) => NextStep::Make(Change { joining: None, leaving: Some(new.id) }),
+                None => NextStep::Wait(format!("server {} has to follow as a participant, but still observes", new.id)),
             },
-            (Err(why), _) => Step::Unsafe(why),
+            (Err(why), _) => NextStep::Unsafe(why),
         }
     }
 }
@@ -84,8 +93,8 @@ mod tests {
         Member { observer, ..view.members[&ServerId(id)].clone() }
     }
 
-    /// A letter for each server from 1 on. `roles`: voter, observer, or `-`. `says`: leader, follower, observer, behind, not
-    /// serving, silent.
+    /// A letter for each server from 1 on. `roles`: voter, observer, or `-`. `says`: leader, follower, observer,
+    /// behind, not serving, silent.
     fn roll(roles: &str, says: &str) -> Roll {
         let listed = (1..).zip(roles.chars()).filter(|(_, role)| *role != '-');
         let members = listed.map(|(id, role)| (ServerId(id), member(id, role == 'o'))).collect();
@@ -117,35 +126,35 @@ mod tests {
         let next = |roles, says| add(4, false).next(&roll(roles, says), false);
         for (roles, says) in [("vvv-", "lffs"), ("vvv-", "lffl"), ("vvvo", "lffn"), ("vvv-", "lffb"), ("vvvv", "lffo")]
         {
-            assert!(matches!(next(roles, says), Step::Wait(_)), "{roles} {says}");
+            assert!(matches!(next(roles, says), NextStep::Wait(_)), "{roles} {says}");
         }
-        assert_eq!(next("vvv-", "lffn"), Step::Invite(add(4, true)));
-        assert_eq!(next("vvvo", "lffo"), Step::Make(add(4, false)));
-        assert_eq!(next("vvvv", "lfff"), Step::Done);
+        assert_eq!(next("vvv-", "lffn"), NextStep::Invite(add(4, true)));
+        assert_eq!(next("vvvo", "lffo"), NextStep::Make(add(4, false)));
+        assert_eq!(next("vvvv", "lfff"), NextStep::Done);
     }
 
     #[test]
     fn another_client_port_is_not_taken_for_the_listed_one() {
         let moved = Change { joining: Some(Member::parse("server.3=zk3:2888:3888;2182").unwrap()), leaving: None };
-        assert!(matches!(moved.next(&roll("vvv", "lff"), true), Step::Impossible(_)));
+        assert!(matches!(moved.next(&roll("vvv", "lff"), true), NextStep::Impossible(_)));
     }
 
     #[test]
     fn the_second_voter_goes_the_way_round() {
         let next = |roles, says| add(2, false).next(&roll(roles, says), true);
-        assert_eq!(next("vo", "lo"), Step::Make(remove(2)));
-        assert!(matches!((next("v-", "lo"), next("v-", "ln")), (Step::Wait(_), Step::Wait(_))));
-        assert_eq!(next("v-", "lf"), Step::Make(add(2, false)));
+        assert_eq!(next("vo", "lo"), NextStep::Make(remove(2)));
+        assert!(matches!((next("v-", "lo"), next("v-", "ln")), (NextStep::Wait(_), NextStep::Wait(_))));
+        assert_eq!(next("v-", "lf"), NextStep::Make(add(2, false)));
     }
 
     #[test]
     fn no_step_loses_the_quorum() {
-        assert!(matches!(remove(2).next(&roll("vvv", "lfs"), false), Step::Unsafe(_)));
-        assert!(matches!(add(2, true).next(&roll("vvv", "lfb"), false), Step::Unsafe(_)));
-        assert!(matches!(remove(1).next(&roll("vo", "lo"), false), Step::Impossible(_)));
-        assert_eq!(remove(3).next(&roll("vvv", "lfs"), false), Step::Make(remove(3)));
-        assert_eq!(remove(7).next(&roll("vvv", "lfs"), false), Step::Done);
+        assert!(matches!(remove(2).next(&roll("vvv", "lfs"), false), NextStep::Unsafe(_)));
+        assert!(matches!(add(2, true).next(&roll("vvv", "lfb"), false), NextStep::Unsafe(_)));
+        assert!(matches!(remove(1).next(&roll("vo", "lo"), false), NextStep::Impossible(_)));
+        assert_eq!(remove(3).next(&roll("vvv", "lfs"), false), NextStep::Make(remove(3)));
+        assert_eq!(remove(7).next(&roll("vvv", "lfs"), false), NextStep::Done);
         let replace = Change { leaving: Some(ServerId(3)), ..add(4, false) };
-        assert_eq!(replace.next(&roll("vvvo", "lfso"), true), Step::Make(replace.clone()));
+        assert_eq!(replace.next(&roll("vvvo", "lfso"), true), NextStep::Make(replace.clone()));
     }
 }

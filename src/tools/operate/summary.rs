@@ -1,4 +1,5 @@
-//! What a disk comes to. `inspect` prints it; as JSON it carries a survivor's facts to the machine where `recover` runs.
+//! The summary of a data directory. `inspect` prints it; as JSON it carries a survivor's facts to the machine where
+//! `recover` runs.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -29,7 +30,7 @@ pub struct Summary {
     znodes: usize,
     pub ephemerals: usize,
     pub sessions: usize,
-    /// By the configuration; `None` if none was read, or it is a lone server's.
+    /// By the configuration; `None` if none was read, or it is a standalone server's.
     configured_members: Option<String>,
     own_line: Option<String>,
     /// By `zoo.cfg.dynamic.next`.
@@ -50,13 +51,18 @@ struct DataFile {
 
 /// Which transactions a summary lists.
 #[derive(Clone, Copy)]
-pub struct Last {
+pub struct TransactionLimit {
     pub count: usize,
     pub with_values: bool,
 }
 
 impl Summary {
-    pub fn of(disk: &Disk, contents: &Contents, config: Option<&Config>, last: Last) -> Result<Summary, String> {
+    pub fn of(
+        disk: &Disk,
+        contents: &Contents,
+        config: Option<&Config>,
+        last: TransactionLimit,
+    ) -> Result<Summary, String> {
         let Contents { state, epochs, damage, notes } = contents;
         let logged = state.tree.get(path::CONFIG).and_then(|node| node.data()).filter(|text| !text.is_empty());
         let my_id = std::fs::read(disk.data_dir.join("myid"))
@@ -125,7 +131,7 @@ impl Summary {
 fn last_transactions(
     disk: &Disk,
     through: Zxid,
-    last: Last,
+    last: TransactionLimit,
     notes: &mut Vec<String>,
 ) -> Result<Vec<Transaction>, String> {
     let mut found = VecDeque::new();

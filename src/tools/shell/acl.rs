@@ -9,7 +9,7 @@ use super::failure::{At, Outcome};
 use super::output::{Cell, Progress};
 use super::signals;
 use super::text::plural;
-use super::walk::{Reach, Visit, Walk};
+use super::walk::{Visit, Walk, WalkOptions};
 
 #[derive(Debug, Args)]
 pub struct AclArgs {
@@ -26,7 +26,7 @@ pub struct AclArgs {
 pub fn acl(shell: &Shell, args: &AclArgs) -> Outcome {
     let (path, client) = (shell.path(&args.path)?, shell.client()?);
     let visits: Vec<Visit> = if args.recursive {
-        Walk::new(&client, &path, Reach { acl: true, skips_system: true, ..Reach::default() })
+        Walk::new(&client, &path, WalkOptions { acl: true, skips_system: true, ..WalkOptions::default() })
             .collect::<Outcome<_>>()?
     } else {
         let (acl, stat) = client.acl(&path).wait().at(&path)?;

@@ -11,7 +11,7 @@ pub struct ShellArgs {
     #[command(subcommand)]
     pub(super) command: Option<Command>,
     #[command(flatten)]
-    pub(super) manner: Manner,
+    pub(super) flags: CommonFlags,
     /// The admin port of a ringkeeper server, for who, owner, watchers and top; port 8080 is tried without it
     #[arg(long, global = true, env = "RINGKEEPER_ADMIN", value_name = "HOST:PORT", help_heading = "Connection")]
     pub(super) admin: Option<String>,
@@ -23,7 +23,7 @@ pub struct ShellArgs {
 }
 
 #[derive(Clone, Copy, Debug, Args)]
-pub struct Manner {
+pub struct CommonFlags {
     /// Without it: table on a terminal, plain in a pipe
     #[arg(short, long, global = true, value_enum, value_name = "FORM", help_heading = "General")]
     pub output: Option<Format>,
@@ -35,10 +35,14 @@ pub struct Manner {
     pub dry_run: bool,
 }
 
-impl Manner {
+impl CommonFlags {
     /// The options of one line, on top of those of the whole shell.
-    pub fn over(self, base: Manner) -> Manner {
-        Manner { output: self.output.or(base.output), yes: self.yes || base.yes, dry_run: self.dry_run || base.dry_run }
+    pub fn over(self, base: CommonFlags) -> CommonFlags {
+        CommonFlags {
+            output: self.output.or(base.output),
+            yes: self.yes || base.yes,
+            dry_run: self.dry_run || base.dry_run,
+        }
     }
 }
 
@@ -92,16 +96,16 @@ pub enum Command {
         #[arg(short, long)]
         recursive: bool,
         #[command(flatten)]
-        ends: copy::Ends,
+        ends: copy::CopyArgs,
     },
     /// Move a subtree
     Mv { source: String, target: String },
     /// Compare two subtrees
     #[command(after_help = "Example: diff /app zk://staging:2181/app")]
-    Diff(copy::Ends),
+    Diff(copy::CopyArgs),
     /// Make the target equal to the source, by deleting too
     #[command(after_help = "Example: sync dir:config /app/config")]
-    Sync(copy::Ends),
+    Sync(copy::CopyArgs),
     /// Print each change, or run a program after it
     #[command(after_help = "Example: watch /app/config -- systemctl reload app")]
     Watch(watch::Watch),

@@ -23,7 +23,7 @@ pub fn describe(change: &Change) -> (&str, &str) {
 }
 
 /// How many of the first changes go into one transaction; at least one.
-pub fn fitting(changes: &[Change]) -> usize {
+pub fn batch_len(changes: &[Change]) -> usize {
     let mut bytes = 0;
     let fits = |change: &&Change| {
         let (data, acl) = match change {
@@ -45,7 +45,7 @@ pub fn apply(client: &Client, changes: &[Change]) -> Outcome {
     let (mut done, mut progress) = (0, Progress::start());
     while done < changes.len() {
         let so_far = format!("{done} of {} changes are made", changes.len());
-        let batch = &changes[done..][..fitting(&changes[done..])];
+        let batch = &changes[done..][..batch_len(&changes[done..])];
         signals::check().inspect_err(|_| note(&so_far))?;
         commit(client, batch.to_vec()).map_err(|failure| failure.and(&so_far))?;
         progress.tell(|| so_far);

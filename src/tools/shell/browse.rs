@@ -12,7 +12,7 @@ use unicode_width::UnicodeWidthStr;
 use super::context::Shell;
 use super::failure::{At, Kind, NO, Outcome};
 use super::output::{Cell, Format, Output, Progress, Style, screen};
-use super::walk::{Reach, Walk};
+use super::walk::{Walk, WalkOptions};
 use super::{paths, signals, text};
 
 /// Colours cost a request for each child, so a longer list has none.
@@ -124,8 +124,8 @@ pub struct Tree {
 pub fn tree(shell: &Shell, args: &Tree) -> Outcome {
     let (root, client, out) = (shell.path(&args.path)?, shell.client()?, shell.out());
     let mut rails: Vec<&str> = Vec::new();
-    Walk::new(&client, &root, Reach { depth: args.depth, data: args.values, ..Reach::default() }).each_readable(
-        |visit| {
+    Walk::new(&client, &root, WalkOptions { depth: args.depth, data: args.values, ..WalkOptions::default() })
+        .each_readable(|visit| {
             let (value, children) = (Cell::Data(visit.data.unwrap_or_default()), visit.stat.num_children);
             if out.format == Format::Json {
                 let row = [Cell::text(visit.path), Cell::Count(children.into()), value];
@@ -146,8 +146,7 @@ pub fn tree(shell: &Shell, args: &Tree) -> Outcome {
                 line += &out.paint(Style::Dim, &format!(" = {}", value.for_people()));
             }
             out.line(&line)
-        },
-    )
+        })
 }
 
 #[derive(Debug, Args)]
@@ -166,7 +165,7 @@ pub fn du(shell: &Shell, args: &Du) -> Outcome {
     let (root, client) = (shell.path(&args.path)?, shell.client()?);
     // Bytes, znodes and path of each line; and the lines to which the present znode adds.
     let (mut sums, mut open) = (Vec::<(i64, i64, String)>::new(), Vec::new());
-    let walked = Walk::new(&client, &root, Reach::default()).each_readable(|visit| {
+    let walked = Walk::new(&client, &root, WalkOptions::default()).each_readable(|visit| {
         open.truncate(visit.depth);
         if visit.depth <= args.depth {
             open.push(sums.len());
@@ -243,7 +242,7 @@ impl Find {
 
 pub fn find(shell: &Shell, args: &Find) -> Outcome {
     let (root, client, out) = (shell.path(&args.path)?, shell.client()?, shell.out());
-    Walk::new(&client, &root, Reach { depth: args.depth, ..Reach::default() }).each_readable(|visit| {
+    Walk::new(&client, &root, WalkOptions { depth: args.depth, ..WalkOptions::default() }).each_readable(|visit| {
         if args.matches(&visit.path, &visit.stat) {
             out.row(&["path"], &[Cell::Text(visit.path, Style::of(&visit.stat))])?;
         }
@@ -274,7 +273,7 @@ pub fn grep(shell: &Shell, args: &Grep) -> Outcome {
     let regex = regex.map_err(|error| Kind::Usage.because(format!("{pattern}: {error}; -F searches plain text")))?;
     let (root, client, out) = (shell.path(&args.path)?, shell.client()?, shell.out());
     let mut outcome = Err(NO);
-    Walk::new(&client, &root, Reach { data: true, ..Reach::default() }).each_readable(|visit| {
+    Walk::new(&client, &root, WalkOptions { data: true, ..WalkOptions::default() }).each_readable(|visit| {
         let value = String::from_utf8_lossy(visit.data.as_deref().unwrap_or_default());
         for (line, found) in value.lines().filter_map(|line| Some((line, regex.find(line)?))) {
             outcome = Ok(());

@@ -1,4 +1,4 @@
-//! A program that runs for `lock`, `elect` or `watch`. It does not outlive the shell.
+//! A program that runs for `lock`, `elect` or `watch`. The program does not outlive the shell.
 
 use std::fs;
 use std::io::{self, IsTerminal};
@@ -11,7 +11,7 @@ use rustix::process::{Pid, Signal, kill_process, kill_process_group, test_kill_p
 
 use super::failure::{Failure, Outcome};
 use super::output::note;
-use super::signals::{self, GLANCE};
+use super::signals::{self, POLL_INTERVAL};
 
 pub struct Child {
     process: process::Child,
@@ -27,7 +27,7 @@ impl Child {
         bind_to_parent(&mut command).args(&words[1..]).envs(variables.iter().copied());
         if has_group {
             command.process_group(0);
-            // It would run on while the shell sleeps and its session expires.
+            // The program would run on while the shell is suspended and its session expires.
             signals::refuse_suspension();
         }
         let process = command.spawn().map_err(|error| {
@@ -38,7 +38,7 @@ impl Child {
     }
 
     /// Passes the shell's signals on. Returns how the program has ended, once it has.
-    pub fn tend(&mut self) -> Option<Outcome> {
+    pub fn poll_exit(&mut self) -> Option<Outcome> {
         if let Some(signal) = signals::take().and_then(Signal::from_named_raw) {
             self.is_signalled = true;
             // The terminal sends Ctrl-C to our whole group itself.
@@ -71,7 +71,7 @@ impl Child {
         self.signal(Signal::TERM);
         let began = Instant::now();
         while began.elapsed() < grace && (matches!(self.process.try_wait(), Ok(None)) || self.has_workers()) {
-            std::thread::sleep(GLANCE);
+            std::thread::sleep(POLL_INTERVAL);
         }
         if self.has_group {
             self.signal(Signal::KILL);
@@ -81,7 +81,7 @@ impl Child {
 
     fn signal(&self, signal: Signal) {
         let pid = Pid::from_child(&self.process);
-        // It may have ended already.
+        // The program may have ended already.
         let _ = if self.has_group { kill_process_group(pid, signal) } else { kill_process(pid, signal) };
     }
 }

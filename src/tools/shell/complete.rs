@@ -17,15 +17,15 @@ use rustyline::{CompletionType, Config, Context, Editor, Helper};
 use super::output::{Output, Style};
 use super::paths;
 
-/// What a key may cost.
+/// The limits for the lookups that one key press may cause.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct Effort {
+struct LookupLimits {
     children_max: i32,
-    patience: Duration,
+    timeout: Duration,
 }
 
-const TYPING: Effort = Effort { children_max: 1000, patience: Duration::from_millis(80) };
-const TAB: Effort = Effort { children_max: 100_000, patience: Duration::from_secs(3) };
+const TYPING: LookupLimits = LookupLimits { children_max: 1000, timeout: Duration::from_millis(80) };
+const TAB: LookupLimits = LookupLimits { children_max: 100_000, timeout: Duration::from_secs(3) };
 
 pub fn config() -> rustyline::Result<Config> {
     let builder = Config::builder().completion_type(CompletionType::List).completion_show_all_if_ambiguous(true);
@@ -36,13 +36,13 @@ pub fn editor() -> rustyline::Result<Editor<Completion, FileHistory>> {
     Editor::with_config(config()?)
 }
 
-/// It serves one line, and reads each list of children once.
+/// The completer for one line. It reads each list of children once.
 pub struct Completion {
     grammar: Rc<clap::Command>,
     client: Weak<Client>,
     /// `None` in zkCli, which has no relative paths and no slash at the end of one.
     cwd: Option<String>,
-    lists: RefCell<BTreeMap<(String, Effort), Vec<String>>>,
+    lists: RefCell<BTreeMap<(String, LookupLimits), Vec<String>>>,
 }
 
 /// The end of an unfinished line: where its last word begins, and that word without quotes and escapes.
@@ -69,7 +69,7 @@ impl Completion {
         Completion { grammar, client: client.map(Rc::downgrade).unwrap_or_default(), cwd, lists: RefCell::default() }
     }
 
-    fn candidates(&self, line: &str, effort: Effort) -> (usize, Vec<Pair>) {
+    fn candidates(&self, line: &str, limits: LookupLimits) -> (usize, Vec<Pair>) {
         let (start, word) = last_word(line);
         let before: Vec<&str> = line[..start].split_whitespace().collect();
         let command = before.first().filter(|name| **name != "help").map(|name| self.grammar.find_subcommand(name));
@@ -96,7 +96,7 @@ impl Completion {
                 let is_path =
                     arg.is_some_and(|arg| ["path", "paths", "source", "target"].contains(&arg.get_id().as_str()));
                 if is_path || self.cwd.is_none() && word.starts_with('/') {
-                    return (start, self.znodes(&word, effort).unwrap_or_default());
+                    return (start, self.znodes(&word, limits).unwrap_or_default());
                 }
                 arg.iter().flat_map(|arg| arg.get_possible_values()).map(|value| value.get_name().to_owned()).collect()
             }
@@ -106,23 +106,23 @@ impl Completion {
         (start, words.into_iter().map(|word| Pair { replacement: format!("{word} "), display: word }).collect())
     }
 
-    fn znodes(&self, word: &str, effort: Effort) -> Option<Vec<Pair>> {
+    fn znodes(&self, word: &str, limits: LookupLimits) -> Option<Vec<Pair>> {
         let client = self.client.upgrade().filter(|client| client.status().state != State::Connecting)?;
         let (folder, begun) = word.split_at(word.rfind('/').map_or(0, |at| at + 1));
         let parent = paths::resolve(self.cwd.as_deref().unwrap_or("/"), &format!("{folder}.")).ok()?;
-        let count = |path: &str| Some(client.stat(path, false).wait_for(effort.patience)?.ok()?.num_children);
+        let count = |path: &str| Some(client.stat(path, false).wait_for(limits.timeout)?.ok()?.num_children);
         let fetch = || {
-            count(&parent).filter(|count| (1..=effort.children_max).contains(count))?;
-            Some(client.children(&parent, false).wait_for(effort.patience)?.ok()?.0)
+            count(&parent).filter(|count| (1..=limits.children_max).contains(count))?;
+            Some(client.children(&parent, false).wait_for(limits.timeout)?.ok()?.0)
         };
         let mut lists = self.lists.borrow_mut();
-        let all = lists.entry((parent.clone(), effort)).or_insert_with(|| fetch().unwrap_or_default());
+        let all = lists.entry((parent.clone(), limits)).or_insert_with(|| fetch().unwrap_or_default());
         let mut names: Vec<_> =
             all.iter().filter(|name| name.starts_with(begun) && !name.contains(char::is_control)).collect();
         names.sort();
         let end = match names[..] {
-            [only] if effort == TAB && count(&paths::join(&parent, only)) == Some(0) => " ",
-            [_] if effort == TAB => "/",
+            [only] if limits == TAB && count(&paths::join(&parent, only)) == Some(0) => " ",
+            [_] if limits == TAB => "/",
             _ => "",
         };
         let pair = |name: &String| {

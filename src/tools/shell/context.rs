@@ -1,4 +1,4 @@
-//! What all commands share: the session, the current znode, and the user's say in changes.
+//! The state that all commands share: the session, the current znode, and the confirmation of changes.
 
 use std::cell::RefCell;
 use std::io::{self, IsTerminal};
@@ -6,7 +6,7 @@ use std::rc::Rc;
 
 use ringkeeper_client::{Client, Options, State};
 
-use super::args::{Manner, ShellArgs};
+use super::args::{CommonFlags, ShellArgs};
 use super::failure::{Kind, Outcome};
 use super::output::{Cell, Output, note};
 use super::paths;
@@ -14,7 +14,7 @@ use super::paths;
 pub struct Shell {
     pub options: Options,
     pub admin: Option<String>,
-    pub manner: Manner,
+    pub flags: CommonFlags,
     pub cwd: String,
     pub previous_cwd: String,
     pub is_interactive: bool,
@@ -31,7 +31,7 @@ impl Shell {
         Ok(Shell {
             options: Options { accepts_read_only: args.read_only, ..options },
             admin: args.admin.clone(),
-            manner: args.manner,
+            flags: args.flags,
             cwd: "/".to_owned(),
             previous_cwd: "/".to_owned(),
             is_interactive: false,
@@ -56,29 +56,29 @@ impl Shell {
     }
 
     pub fn out(&self) -> Output {
-        Output::new(self.manner.output)
+        Output::new(self.flags.output)
     }
 
     /// Every change of a znode passes here, as a verb and a path. Returns whether to make the changes.
     pub fn permits<'a>(&self, changes: impl IntoIterator<Item = (&'a str, &'a str)>) -> Outcome<bool> {
-        if self.options.accepts_read_only && !self.manner.dry_run {
+        if self.options.accepts_read_only && !self.flags.dry_run {
             return Err(Kind::Denied.because("this shell was started with --read-only"));
         }
-        self.is_for_real(changes)
+        self.proceed_unless_dry_run(changes)
     }
 
     /// A dry run prints the changes instead.
-    pub fn is_for_real<'a>(&self, changes: impl IntoIterator<Item = (&'a str, &'a str)>) -> Outcome<bool> {
-        if self.manner.dry_run {
+    pub fn proceed_unless_dry_run<'a>(&self, changes: impl IntoIterator<Item = (&'a str, &'a str)>) -> Outcome<bool> {
+        if self.flags.dry_run {
             let rows = changes.into_iter().map(|(verb, path)| vec![Cell::text(verb), Cell::text(path)]);
             self.out().table(&["would", "path"], &rows.collect::<Vec<_>>())?;
         }
-        Ok(!self.manner.dry_run)
+        Ok(!self.flags.dry_run)
     }
 
     /// Shows the effect of a dangerous change, and asks.
     pub fn confirm(&self, effect: impl FnOnce() -> String) -> Outcome {
-        if self.manner.yes {
+        if self.flags.yes {
             return Ok(());
         }
         note(&effect());

@@ -12,7 +12,7 @@ use super::context::Shell;
 use super::failure::{At, Kind, Outcome};
 use super::output::note;
 use super::show::difference;
-use super::signals::Catch;
+use super::signals::SignalGuard;
 use super::text::unique_name;
 
 pub fn edit(shell: &Shell, path: &str) -> Outcome {
@@ -42,7 +42,7 @@ fn run_editor(file: &Path) -> Outcome {
         .iter()
         .find_map(|name| shlex::split(&env::var(name).ok()?).filter(|words| !words.is_empty()));
     let words = chosen.unwrap_or_else(|| vec!["vi".to_owned()]);
-    let _catch = Catch::interrupt();
+    let _catch = SignalGuard::interrupt();
     match Command::new(&words[0]).args(&words[1..]).arg(file).status() {
         Ok(status) if status.success() => Ok(()),
         Ok(status) => Err(Kind::Other.because(format!("{} has failed ({status}); nothing was changed", words[0]))),

@@ -76,7 +76,7 @@ impl Failure {
         }
     }
 
-    /// As [`Failure::report`]; who asks for JSON gets the error so, too.
+    /// As [`Failure::report`]; with the format JSON, the error is JSON, too.
     pub fn report_as(&self, format: Option<Format>) -> u8 {
         let (Failure::Said(kind, why), Some(Format::Json)) = (self, format) else { return self.report() };
         note(&serde_json::json!({ "error": why, "code": kind.code().trim_matches(['[', ']']) }).to_string());

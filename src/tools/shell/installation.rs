@@ -1,4 +1,4 @@
-//! What Apache's scripts find around them: the configuration's folder, variables, and a Java client's properties.
+//! The environment of Apache's scripts: the configuration's folder, variables, and a Java client's properties.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -15,7 +15,7 @@ use ringkeeper_wire::base::saved;
 
 pub type Properties = BTreeMap<String, String>;
 
-/// What a client without a trust store believes, on Debian and on Red Hat.
+/// The authorities that a client without a trust store trusts, on Debian and on Red Hat.
 const SYSTEM_AUTHORITIES: [&str; 2] = ["/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt"];
 
 pub struct Installation {
@@ -59,7 +59,8 @@ impl Installation {
         flags.flat_map(jvm::definitions).map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
     }
 
-    /// TLS and SASL as the definitions and the properties in `file` ask for them. Call it first before any thread starts.
+    /// TLS and SASL as the definitions and the properties in `file` ask for them. Call it first before any thread
+    /// starts.
     pub fn client_options(&self, servers: &str, file: Option<&Path>) -> Result<Options, String> {
         static KERBEROS: Once = Once::new();
         let mut all = self.definitions();

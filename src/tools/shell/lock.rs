@@ -1,8 +1,8 @@
 //! `lock` and `elect`: a program runs while its ephemeral sequential znode is the first of the queue.
 //!
-//! The ensemble gives the lock to the next one a session timeout after it has last heard of us. The program must have
-//! ended by then. So the holder has a lease, counted from the moment at which it sent the last check that a quorum has
-//! confirmed. A ping would not do: a server that is cut off from the others still answers it.
+//! The ensemble gives the lock to the next one a session timeout after our session was last touched. The program must
+//! have ended by then. So the holder has a lease, counted from the moment at which it sent the last check that a quorum
+//! has confirmed. A ping would not do: a server that is cut off from the others still answers it.
 //!
 //! ```text
 //!   check sent ----- 1/6: next check ----- 2/3: SIGTERM ----- 5/6: SIGKILL ----- 1: the session may expire
@@ -17,7 +17,7 @@ use super::child::Child;
 use super::context::Shell;
 use super::failure::{At, Failure, Kind, Outcome};
 use super::output::{Cell, note};
-use super::signals::{self, Catch};
+use super::signals::{self, SignalGuard};
 use super::watch::{Events, reconnect};
 use super::{batch, paths, text};
 
@@ -62,7 +62,7 @@ pub fn lock(shell: &Shell, args: &Lock) -> Outcome {
     if !shell.permits([("lock", path.as_str())])? {
         return Ok(());
     }
-    let _catch = Catch::all();
+    let _catch = SignalGuard::all();
     let mut contender = Contender::new(Client::connect(&shell.options)?, &path, &args.claim, "lock-");
     match contender.run(args.wait.map(|wait| Instant::now() + wait))? {
         End::Program(outcome) => outcome,
@@ -77,7 +77,7 @@ pub fn elect(shell: &Shell, claim: &Claim) -> Outcome {
     if !shell.permits([("elect", path.as_str())])? {
         return Ok(());
     }
-    let _catch = Catch::all();
+    let _catch = SignalGuard::all();
     let mut client = Client::connect(&shell.options)?;
     loop {
         match Contender::new(client, &path, claim, "latch-").run(None) {
@@ -98,7 +98,7 @@ fn queue(mut names: Vec<String>) -> Vec<String> {
     names
 }
 
-/// It has a session of its own, whose end takes it out of the queue.
+/// A contender has a session of its own, whose end takes it out of the queue.
 struct Contender<'a> {
     client: Client,
     events: Events,
@@ -137,14 +137,15 @@ impl<'a> Contender<'a> {
             if !std::mem::replace(&mut self.has_told, true) {
                 note(&format!("Waiting for {}, which is held by {ahead}.", self.parent));
             }
-            while self.events.glance().is_none() && !is_late() {
+            while self.events.poll().is_none() && !is_late() {
                 signals::check()?;
             }
         };
         self.hold(&own)
     }
 
-    /// Joins the queue, and watches the one ahead. Returns its own znode, and who the holder is if that is somebody else.
+    /// Joins the queue, and watches the one ahead. Returns its own znode, and who the holder is if that is somebody
+    /// else.
     fn look(&self) -> Outcome<(String, Option<String>)> {
         let Contender { client, parent, .. } = self;
         loop {
@@ -196,11 +197,11 @@ impl<'a> Contender<'a> {
         let mut child = Child::start(&self.claim.program, &[("RINGKEEPER_PATH", own), ("RINGKEEPER_FENCE", &fence)])?;
         let mut asked = None;
         let why = loop {
-            let has_news = self.events.glance().is_some();
+            let has_news = self.events.poll().is_some();
             if confirmed.elapsed() > timeout * 2 / 3 {
                 break "no quorum has confirmed the session in time".to_owned();
             }
-            if let Some(outcome) = child.tend().filter(|_| !child.has_workers()) {
+            if let Some(outcome) = child.poll_exit().filter(|_| !child.has_workers()) {
                 return Ok(End::Program(outcome));
             }
             if asked.is_none() && (has_news || confirmed.elapsed() > timeout / 6) {

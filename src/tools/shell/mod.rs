@@ -1,4 +1,5 @@
-//! `ringkeeper shell`, and the binary under the names of Apache's scripts. All of it is a client: it works with any server.
+//! `ringkeeper shell`, and the binary under the names of Apache's scripts. All of it is a client: it works with any
+//! server.
 //!
 //! ```text
 //!   args.rs      the commands and their options     browse.rs    ls, tree, du, find, grep
@@ -10,8 +11,8 @@
 //!   walk.rs      reads a subtree                    lock.rs      lock, elect
 //!   batch.rs     makes many changes                 who.rs       who, owner, watchers
 //!   signals.rs, child.rs   Ctrl-C, programs         top.rs       the load, live
-//!   prompt.rs, complete.rs   the terminal           insight.rs   what servers know of their clients
-//!   habits.rs    advice for zkCli.sh's words
+//!   prompt.rs, complete.rs   the terminal           server_info.rs  what servers know of their clients
+//!   zkcli_hints.rs  hints for zkCli.sh's words
 //!
 //!   zkcli/, zkserver.rs, zkcleanup.rs, installation.rs   Apache's scripts
 //! ```
@@ -64,10 +65,10 @@ pub use zkcli_hints::advised;
 
 /// Runs one command; without one, those that the user types or that come on standard input.
 pub fn run(args: ShellArgs) -> ExitCode {
-    let format = args.manner.output;
+    let format = args.flags.output;
     let outcome = Shell::new(&args).and_then(|mut shell| match args.command {
         Some(command) => execute(&shell, command),
-        None if io::stdin().is_terminal() => prompt::converse(&mut shell),
+        None if io::stdin().is_terminal() => prompt::run_interactive(&mut shell),
         None => prompt::read_script(&mut shell),
     });
     ExitCode::from(outcome.map_or_else(|failure| failure.report_as(format), |()| 0))

@@ -13,7 +13,7 @@ use serde_json::Value;
 use unicode_width::UnicodeWidthStr;
 
 use super::failure::Outcome;
-use super::text::{self, as_text, harmless};
+use super::text::{self, as_text, sanitize};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, clap::ValueEnum)]
 pub enum Format {
@@ -80,12 +80,12 @@ impl Cell {
     fn plain(&self) -> String {
         match self {
             Cell::None => "-".to_owned(),
-            Cell::Text(text, _) => harmless(text, ""),
+            Cell::Text(text, _) => sanitize(text, ""),
             Cell::Count(number) | Cell::Size(number) => number.to_string(),
             Cell::Fraction(number) => format!("{number:.1}"),
             Cell::Time(time) => local_time(*time, c"%Y-%m-%dT%H:%M:%S%z"),
             Cell::Data(bytes) => {
-                as_text(bytes).map_or_else(|| bytes.escape_ascii().to_string(), |text| harmless(text, ""))
+                as_text(bytes).map_or_else(|| bytes.escape_ascii().to_string(), |text| sanitize(text, ""))
             }
         }
     }
@@ -148,9 +148,9 @@ impl Output {
         Output { format, has_colour: is_terminal && format == Format::Table && likes_colour }
     }
 
-    /// Makes `text` harmless, too.
+    /// Sanitizes `text`, too.
     pub fn paint(self, style: Style, text: &str) -> String {
-        let (text, style) = (harmless(text, "\t"), style.ansi());
+        let (text, style) = (sanitize(text, "\t"), style.ansi());
         if self.has_colour { format!("{style}{text}{style:#}") } else { text }
     }
 
@@ -225,7 +225,7 @@ pub fn screen() -> (usize, usize) {
 
 /// Says something on standard error.
 pub fn note(text: &str) {
-    super::installation::err(harmless(text, "\n\t"));
+    super::installation::err(sanitize(text, "\n\t"));
 }
 
 /// Says every two seconds how far a long job has come.
@@ -246,7 +246,7 @@ impl Progress {
         }
     }
 
-    /// Who has seen a part of the work sees its end, too.
+    /// Reports the end of the work, if progress was reported.
     pub fn finish(self, changes: usize) {
         if self.has_told {
             note(&format!("Done: all {changes} changes are made"));

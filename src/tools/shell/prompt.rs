@@ -14,28 +14,28 @@ use rustix::termios::{self, LocalModes, OptionalActions};
 use rustyline::error::ReadlineError;
 use rustyline::history::{FileHistory, History};
 
-use super::args::{Command, Manner};
+use super::args::{Command, CommonFlags};
 use super::complete::{self, Completion, escape};
 use super::context::Shell;
 use super::failure::{At, Failure, Kind, Outcome};
 use super::output::{Cell, Output, Style, note};
-use super::signals::{self, Catch};
-use super::text::harmless;
+use super::signals::{self, SignalGuard};
+use super::text::sanitize;
 
 #[derive(Parser)]
 #[command(name = "", no_binary_name = true, about = None, override_usage = "COMMAND [OPTIONS] [ARGUMENTS]")]
 #[command(
     after_help = "`help COMMAND` tells more. Tab completes, the right arrow takes a hint, Ctrl-R searches the history."
 )]
-struct Line {
+struct PromptLine {
     #[command(subcommand)]
-    entry: Entry,
+    action: PromptCommand,
     #[command(flatten)]
-    manner: Manner,
+    flags: CommonFlags,
 }
 
 #[derive(Subcommand)]
-enum Entry {
+enum PromptCommand {
     #[command(flatten)]
     Command(Box<Command>),
     /// Go to another znode; - is the previous one
@@ -65,7 +65,7 @@ pub fn split(line: &str) -> Outcome<Vec<String>> {
 }
 
 /// `None` if there is nothing more to do: the line is empty, or has asked for help.
-fn parse(text: &str) -> Outcome<Option<Line>> {
+fn parse(text: &str) -> Outcome<Option<PromptLine>> {
     let words = split(text)?;
     if words.is_empty() {
         return Ok(None);
@@ -77,35 +77,35 @@ fn parse(text: &str) -> Outcome<Option<Line>> {
     {
         return Err(Kind::Usage.because("pipes and redirections are your own shell's: ringkeeper shell COMMAND | ..."));
     }
-    Line::try_parse_from(words).map(Some).or_else(|error| {
+    PromptLine::try_parse_from(words).map(Some).or_else(|error| {
         let error = super::zkcli_hints::advised(error);
         error.print()?;
         if error.use_stderr() { Err(Failure::Quiet(Kind::Usage as u8)) } else { Ok(None) }
     })
 }
 
-fn perform(shell: &mut Shell, line: Option<Line>, base: Manner) -> Outcome<ControlFlow<()>> {
-    let Some(Line { entry, manner }) = line else { return Ok(ControlFlow::Continue(())) };
-    shell.manner = manner.over(base);
-    match entry {
-        Entry::Command(command) => super::execute(shell, *command)?,
-        Entry::Cd { path } => {
+fn perform(shell: &mut Shell, line: Option<PromptLine>, base: CommonFlags) -> Outcome<ControlFlow<()>> {
+    let Some(PromptLine { action, flags }) = line else { return Ok(ControlFlow::Continue(())) };
+    shell.flags = flags.over(base);
+    match action {
+        PromptCommand::Command(command) => super::execute(shell, *command)?,
+        PromptCommand::Cd { path } => {
             let path = shell.path(if path == "-" { &shell.previous_cwd } else { &path })?;
             shell.client()?.stat(&path, false).wait().at(&path)?;
             shell.previous_cwd = std::mem::replace(&mut shell.cwd, path);
         }
-        Entry::Pwd => shell.out().row(&["path"], &[Cell::text(&shell.cwd)])?,
-        Entry::Connect { servers } => {
+        PromptCommand::Pwd => shell.out().row(&["path"], &[Cell::text(&shell.cwd)])?,
+        PromptCommand::Connect { servers } => {
             let Options { servers, chroot, .. } = Options::new(&servers).map_err(|why| Kind::Usage.because(why))?;
             switch(shell, Options { servers, chroot, ..shell.options.clone() })?;
             (shell.cwd, shell.admin) = ("/".to_owned(), None);
         }
-        Entry::Login { user, sasl } => {
+        PromptCommand::Login { user, sasl } => {
             let user = User::new(&user, &ask_password()?);
             let login = Some(if sasl { Login::Sasl(user) } else { Login::Digest(user) });
             switch(shell, Options { login, ..shell.options.clone() })?;
         }
-        Entry::Exit => return Ok(ControlFlow::Break(())),
+        PromptCommand::Exit => return Ok(ControlFlow::Break(())),
     }
     Ok(ControlFlow::Continue(()))
 }
@@ -157,7 +157,7 @@ impl BufRead for SharedInput {
 
 /// Stops at the first command that fails.
 pub fn read_script(shell: &mut Shell) -> Outcome {
-    let base = shell.manner;
+    let base = shell.flags;
     for (number, text) in (1u64..).zip(saved::lines(SharedInput::default())) {
         if parse(&text?).and_then(|line| perform(shell, line, base)).at(format!("line {number}"))?.is_break() {
             break;
@@ -166,10 +166,10 @@ pub fn read_script(shell: &mut Shell) -> Outcome {
     Ok(())
 }
 
-pub fn converse(shell: &mut Shell) -> Outcome {
+pub fn run_interactive(shell: &mut Shell) -> Outcome {
     shell.is_interactive = true;
-    greet(&*shell.client()?);
-    let (base, mut grammar, mut editor) = (shell.manner, Line::command(), complete::editor()?);
+    print_banner(&*shell.client()?);
+    let (base, mut grammar, mut editor) = (shell.flags, PromptLine::command(), complete::editor()?);
     grammar.build();
     let (grammar, file) = (Rc::new(grammar), history_file());
     // The editor remembers whole lines. The file gets them without their secrets. The shell works without a file, too.
@@ -193,9 +193,9 @@ pub fn converse(shell: &mut Shell) -> Outcome {
             if let (Some(file), Ok(Some(line))) = (&file, &line)
                 && !text.starts_with(' ')
             {
-                let _ = kept.add(&without_secrets(&line.entry, text)).and_then(|_| kept.append(file));
+                let _ = kept.add(&without_secrets(&line.action, text)).and_then(|_| kept.append(file));
             }
-            let _catch = Catch::interrupt();
+            let _catch = SignalGuard::interrupt();
             match line.and_then(|line| perform(shell, line, base)) {
                 Ok(ControlFlow::Break(())) => return Ok(()),
                 Ok(ControlFlow::Continue(())) => {}
@@ -212,8 +212,8 @@ pub fn converse(shell: &mut Shell) -> Outcome {
 }
 
 /// Values, patterns, ACLs and the arguments of programs may be secrets. An empty line is not saved.
-fn without_secrets(entry: &Entry, text: &str) -> String {
-    let Entry::Command(command) = entry else { return text.to_owned() };
+fn without_secrets(action: &PromptCommand, text: &str) -> String {
+    let PromptCommand::Command(command) = action else { return text.to_owned() };
     match &**command {
         Command::Create(args) => format!("create {} ", escape(&args.node.path)),
         Command::Set(args) => format!("set {} ", escape(&args.path)),
@@ -230,7 +230,7 @@ fn history_file() -> Option<PathBuf> {
     fs::create_dir_all(&folder).ok().map(|()| folder.join("history"))
 }
 
-fn greet(client: &Client) {
+fn print_banner(client: &Client) {
     let Some(server) = client.status().server else { return };
     let answer = ringkeeper_client::ask(client.options(), &server, "srvr").unwrap_or_default();
     let about = match (ringkeeper_client::field(&answer, "Mode"), ringkeeper_client::field(&answer, "Node count")) {
@@ -256,7 +256,7 @@ fn prompt(shell: &Shell) -> (String, String) {
     let server = status.server.as_ref().unwrap_or(&shell.options.servers[0]);
     let (place, out) = (format!("{user}{server}{}{state}", shell.options.chroot), Output::new(None));
     (
-        harmless(&format!("{place} {}> ", shell.cwd), ""),
+        sanitize(&format!("{place} {}> ", shell.cwd), ""),
         format!("{} {}> ", out.paint(style, &place), out.paint(Style::Cyan, &shell.cwd)),
     )
 }

@@ -1,5 +1,5 @@
-//! What the servers know of their clients. A ringkeeper's console tells it for the whole ensemble. Without one, each
-//! member is asked by four-letter words.
+//! The servers' information about their clients. A ringkeeper's console has it for the whole ensemble. Without one,
+//! each member is asked by four-letter words.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -20,7 +20,7 @@ use super::paths::within;
 /// A client of the ensemble. Four-letter words leave the lists empty.
 #[derive(Clone, Default, Deserialize)]
 #[serde(default)]
-pub struct Peer {
+pub struct ClientInfo {
     pub session: String,
     pub member: Option<String>,
     pub host: String,
@@ -43,30 +43,36 @@ pub struct HotPath {
     pub writes: f64,
 }
 
-pub struct Found<T> {
+pub struct Partial<T> {
     pub items: Vec<T>,
-    /// Why there may be more.
+    /// The reasons why `items` may be incomplete.
     pub gaps: Vec<String>,
 }
 
-impl<T> Found<T> {
+impl<T> Partial<T> {
     /// Tells the user of the gaps.
-    pub fn told(self) -> Vec<T> {
+    pub fn report_gaps(self) -> Vec<T> {
         self.gaps.iter().for_each(|gap| note(&format!("Incomplete: {gap}.")));
         self.items
     }
 }
 
-pub struct Insight {
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Scope {
+    Znode,
+    Subtree,
+}
+
+pub struct ServerInfo {
     options: Options,
     /// Their client ports.
     members: Vec<PeerAddress>,
     console: Option<(Options, String)>,
 }
 
-impl Insight {
+impl ServerInfo {
     /// Needs no session: `top` must work when there is no quorum.
-    pub fn find(shell: &Shell) -> Insight {
+    pub fn find(shell: &Shell) -> ServerInfo {
         let options = Options {
             connect_timeout: shell.options.connect_timeout.min(Duration::from_secs(5)),
             ..shell.options.clone()
@@ -86,7 +92,7 @@ impl Insight {
             .clone()
             .map(|admin| (shell.options.clone(), admin))
             .or_else(|| usual_console(&options, &server));
-        Insight { members, options, console }
+        ServerInfo { members, options, console }
     }
 
     pub fn has_console(&self) -> bool {
@@ -98,12 +104,12 @@ impl Insight {
         at_once(&self.members, |member| (member.clone(), ringkeeper_client::ask(&self.options, member, word)))
     }
 
-    /// What `read` makes of each member's answer. Fails if no member gives one.
-    pub fn gather<T>(&self, word: &str, read: impl Fn(&PeerAddress, &str) -> Vec<T>) -> Outcome<Found<T>> {
-        let mut found = Found { items: Vec::new(), gaps: Vec::new() };
+    /// Parses each member's answer with `read`. Fails if no member gives one.
+    pub fn gather<T>(&self, word: &str, read: impl Fn(&PeerAddress, &str) -> Vec<T>) -> Outcome<Partial<T>> {
+        let mut found = Partial { items: Vec::new(), gaps: Vec::new() };
         for (member, answer) in self.ask_all(word) {
             match answer {
-                // So ClickHouse Keeper refuses a word.
+                // ClickHouse Keeper refuses a word with an empty answer.
                 Ok(text) if text.is_empty() => {
                     found.gaps.push(format!("{member} says nothing to `{word}`; it may not allow it"))
                 }
@@ -124,7 +130,7 @@ impl Insight {
         ))
     }
 
-    fn get<T: DeserializeOwned>(&self, target: &str, list: &str) -> Outcome<Found<T>> {
+    fn get<T: DeserializeOwned>(&self, target: &str, list: &str) -> Outcome<Partial<T>> {
         let needed = || Kind::Other.because("this needs a ringkeeper server; name its admin port with --admin");
         let (options, admin) = self.console.as_ref().ok_or_else(needed)?;
         let answer = http::request(options, admin, "GET", target)?;
@@ -136,10 +142,10 @@ impl Insight {
             missing.map(|gap| format!("member {}: {}", text(&gap["member"]), text(&gap["why"]))).collect();
         let total = answer["total"].as_u64().filter(|total| *total > items.len() as u64);
         gaps.extend(total.map(|total| format!("the server lists {} of {total} {list}", items.len())));
-        Ok(Found { items, gaps })
+        Ok(Partial { items, gaps })
     }
 
-    pub fn clients(&self) -> Outcome<Found<Peer>> {
+    pub fn clients(&self) -> Outcome<Partial<ClientInfo>> {
         if self.has_console() {
             return self.get("/api/clients", "clients");
         }
@@ -148,12 +154,14 @@ impl Insight {
         self.gather("cons", read).map_err(|failure| failure.and(OR_ADMIN))
     }
 
-    /// Those of `sessions` that are connected, as far as that can be known. It tells the user where it cannot.
-    pub fn clients_of(&self, sessions: &[String]) -> BTreeMap<String, Peer> {
-        /// The console's list has an end. So many sessions beyond it are asked for one by one.
+    /// The connected clients among `sessions`, as far as that can be known. The user is told where it cannot.
+    pub fn clients_of(&self, sessions: &[String]) -> BTreeMap<String, ClientInfo> {
+        /// The console's list is bounded. This many sessions beyond it are asked for one by one.
         const QUESTIONS_MAX: usize = 20;
-        let all =
-            self.clients().map(Found::told).inspect_err(|failure| note(&format!("Hosts are unknown: {failure}.")));
+        let all = self
+            .clients()
+            .map(Partial::report_gaps)
+            .inspect_err(|failure| note(&format!("Hosts are unknown: {failure}.")));
         let mut known: BTreeMap<_, _> =
             all.unwrap_or_default().into_iter().map(|peer| (peer.session.clone(), peer)).collect();
         for session in sessions.iter().take(QUESTIONS_MAX) {
@@ -167,7 +175,8 @@ impl Insight {
         known
     }
 
-    pub fn watchers(&self, path: &str, with_subtree: bool) -> Outcome<Found<Peer>> {
+    pub fn watchers(&self, path: &str, scope: Scope) -> Outcome<Partial<ClientInfo>> {
+        let with_subtree = scope == Scope::Subtree;
         let path = self.options.server_path(path);
         if self.has_console() {
             let path: String = form_urlencoded::byte_serialize(path.as_bytes()).collect();
@@ -175,17 +184,18 @@ impl Insight {
         }
         let is_meant = |watched: &str| within(&path, watched).is_some_and(|below| with_subtree || below == "/");
         let found = self.gather("wchp", |_, text| watching(text, is_meant));
-        let Found { items: sessions, mut gaps } = found.map_err(|failure| failure.and(OR_ADMIN))?;
+        let Partial { items: sessions, mut gaps } = found.map_err(|failure| failure.and(OR_ADMIN))?;
         gaps.push(
             "watches on children, and recursive ones from above, need a ringkeeper server and --admin".to_owned(),
         );
         let mut known = self.clients_of(&sessions);
-        let items =
-            sessions.into_iter().map(|session| known.remove(&session).unwrap_or(Peer { session, ..Peer::default() }));
-        Ok(Found { items: items.collect(), gaps })
+        let items = sessions
+            .into_iter()
+            .map(|session| known.remove(&session).unwrap_or(ClientInfo { session, ..ClientInfo::default() }));
+        Ok(Partial { items: items.collect(), gaps })
     }
 
-    pub fn hot_paths(&self) -> Outcome<Found<HotPath>> {
+    pub fn hot_paths(&self) -> Outcome<Partial<HotPath>> {
         self.get("/api/activity", "hot")
     }
 }
@@ -196,18 +206,21 @@ const OR_ADMIN: &str = "or name the admin port of a ringkeeper server with --adm
 fn usual_console(options: &Options, server: &PeerAddress) -> Option<(Options, String)> {
     let admin = format!("http://{}", PeerAddress { host: server.host.clone(), port: http::ADMIN_PORT });
     let options = Options { login: None, ..options.clone() };
-    let hasty = Options { connect_timeout: Duration::from_millis(500), ..options.clone() };
-    http::request(&hasty, &admin, "GET", "/commands/conf").ok().filter(|conf| conf["client_port"] == server.port)?;
+    let short_timeout = Options { connect_timeout: Duration::from_millis(500), ..options.clone() };
+    http::request(&short_timeout, &admin, "GET", "/commands/conf")
+        .ok()
+        .filter(|conf| conf["client_port"] == server.port)?;
     http::request(&options, &admin, "GET", "/api/clients?session=0x0").is_ok().then_some((options, admin))
 }
 
-/// A line of `cons`: ` /10.0.0.7:41234[1](queued=0,recved=3,sid=0x1,...)`. Keeper pads ids, and has no slash and no `[1]`.
-fn connection(member: &PeerAddress, line: &str) -> Option<Peer> {
+/// A line of `cons`: ` /10.0.0.7:41234[1](queued=0,recved=3,sid=0x1,...)`. Keeper pads ids, and has no slash and no
+/// `[1]`.
+fn connection(member: &PeerAddress, line: &str) -> Option<ClientInfo> {
     let (address, figures) = line.trim().trim_start_matches('/').strip_suffix(')')?.split_once('(')?;
     let (host, port) = address.rsplit_once(':')?;
     let figures: BTreeMap<&str, &str> = figures.split(',').filter_map(|pair| pair.split_once('=')).collect();
     let figure = |name: &str| figures.get(name).copied().unwrap_or_default();
-    Some(Peer {
+    Some(ClientInfo {
         session: session_id(figure("sid"))?,
         member: Some(member.to_string()),
         host: host.trim_matches(['[', ']']).to_owned(),
@@ -217,7 +230,7 @@ fn connection(member: &PeerAddress, line: &str) -> Option<Peer> {
         queued: figure("queued").parse().unwrap_or_default(),
         latency_ms: figure("avglat").parse().unwrap_or_default(),
         last_op: figure("lop").to_owned(),
-        ..Peer::default()
+        ..ClientInfo::default()
     })
 }
 

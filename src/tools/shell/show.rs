@@ -8,7 +8,7 @@ use clap::Args;
 use super::context::Shell;
 use super::failure::{At, Kind, Outcome};
 use super::output::{Cell, Format, note};
-use super::text::{self, as_text, harmless};
+use super::text::{self, as_text, sanitize};
 
 /// A megabyte of gzip can unpack to a gigabyte.
 const UNPACKED_BYTES_MAX: u64 = 64 << 20;
@@ -46,7 +46,7 @@ pub fn cat(shell: &Shell, args: &Cat) -> Outcome {
             }
             (Format::Plain, _, false) => out.bytes(&bytes)?,
             (_, Some(""), false) => note("(no value)"),
-            (_, Some(text), false) => out.line(&harmless(text.strip_suffix('\n').unwrap_or(text), "\n\t"))?,
+            (_, Some(text), false) => out.line(&sanitize(text.strip_suffix('\n').unwrap_or(text), "\n\t"))?,
             _ => {
                 text::hex_and_ascii(&bytes)
                     .try_for_each(|(at, hex, ascii)| out.line(&format!("{at:08x}  {hex:47}  {ascii}")))?;

@@ -13,7 +13,7 @@ use signal_hook::flag;
 use super::failure::{Failure, Outcome};
 
 /// How long a command waits at most before it looks for a signal.
-pub const GLANCE: Duration = Duration::from_millis(25);
+pub const POLL_INTERVAL: Duration = Duration::from_millis(25);
 
 /// The signal that was caught last, or 0.
 static CAUGHT: LazyLock<Arc<AtomicUsize>> = LazyLock::new(Arc::default);
@@ -31,27 +31,27 @@ fn handle(signal: c_int) -> Arc<AtomicBool> {
     is_fatal
 }
 
-/// What `nohup` has switched off stays off.
+/// Whether the signal is ignored, as under `nohup`. Such a signal stays ignored.
 fn is_ignored(signal: c_int) -> bool {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let mask = ringkeeper_client::field(&status, "SigIgn").and_then(|mask| u64::from_str_radix(mask, 16).ok());
     mask.is_some_and(|mask| mask & (1 << (signal - 1)) != 0)
 }
 
-/// Signals are caught while it lives.
-pub struct Catch(Vec<bool>);
+/// Signals are caught while this guard lives.
+pub struct SignalGuard(Vec<bool>);
 
-impl Catch {
-    pub fn interrupt() -> Catch {
-        Catch(vec![IS_FATAL[0].swap(false, SeqCst)])
+impl SignalGuard {
+    pub fn interrupt() -> SignalGuard {
+        SignalGuard(vec![IS_FATAL[0].swap(false, SeqCst)])
     }
 
-    pub fn all() -> Catch {
-        Catch(IS_FATAL.iter().map(|is_fatal| is_fatal.swap(false, SeqCst)).collect())
+    pub fn all() -> SignalGuard {
+        SignalGuard(IS_FATAL.iter().map(|is_fatal| is_fatal.swap(false, SeqCst)).collect())
     }
 }
 
-impl Drop for Catch {
+impl Drop for SignalGuard {
     fn drop(&mut self) {
         IS_FATAL.iter().zip(&self.0).for_each(|(is_fatal, before)| is_fatal.store(*before, SeqCst));
         take();
@@ -77,11 +77,11 @@ pub fn check() -> Outcome {
 
 /// Does `work`. If a signal ends the process meanwhile, `left` is printed first: what remains, and what to do with it.
 pub fn telling_what_is_left<T>(left: &str, work: impl FnOnce() -> T) -> T {
-    let _catch = Catch::all();
+    let _catch = SignalGuard::all();
     std::thread::scope(|scope| {
         let (_working, ended) = channel::<()>();
         scope.spawn(move || {
-            while ended.recv_timeout(4 * GLANCE) == Err(RecvTimeoutError::Timeout) {
+            while ended.recv_timeout(4 * POLL_INTERVAL) == Err(RecvTimeoutError::Timeout) {
                 if let Some(signal) = take() {
                     super::output::note(&format!("ringkeeper: interrupted; {left}"));
                     let _ = signal_hook::low_level::emulate_default_handler(signal);

@@ -7,9 +7,9 @@ use unicode_width::UnicodeWidthChar;
 
 const TIME_UNITS: [(&str, u64); 5] = [("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1000), ("ms", 1)];
 
-/// Strangers write names and values. A control character in them must not steer the terminal or forge a line.
-/// Those in `kept` pass.
-pub fn harmless(text: &str, kept: &str) -> String {
+/// Escapes control characters, except those in `kept`. Names and values come from untrusted clients, and must not steer
+/// the terminal or forge a line.
+pub fn sanitize(text: &str, kept: &str) -> String {
     let mut safe = String::with_capacity(text.len());
     for c in text.chars() {
         let turns_text = matches!(c, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');

@@ -11,8 +11,8 @@ use rustix::termios::{self, LocalModes, OptionalActions, SpecialCodeIndex, Termi
 use super::context::Shell;
 use super::failure::{Failure, Kind, Outcome};
 use super::output::{Cell, Format, Output, Style, note, screen};
-use super::server_info::{Found, HotPath, Insight, Peer};
-use super::signals::{self, Catch, GLANCE};
+use super::server_info::{ClientInfo, HotPath, Partial, ServerInfo};
+use super::signals::{self, POLL_INTERVAL, SignalGuard};
 use super::{text, who};
 
 #[derive(Debug, Args)]
@@ -66,16 +66,16 @@ impl View {
     }
 }
 
-type Rows = Outcome<Found<Vec<Cell>>>;
+type Rows = Outcome<Partial<Vec<Cell>>>;
 
 /// Makes rates of counters.
 #[derive(Default)]
-struct Meter {
+struct RateMeter {
     before: BTreeMap<String, (Instant, i64)>,
     now: BTreeMap<String, (Instant, i64)>,
 }
 
-impl Meter {
+impl RateMeter {
     /// `None` at the first look, and after a counter was reset.
     fn rate(&mut self, counter: String, count: Option<i64>) -> Option<f64> {
         let before = self.before.get(&counter).copied();
@@ -84,16 +84,16 @@ impl Meter {
         Some(count?.checked_sub(old).filter(|more| *more >= 0)? as f64 / then.elapsed().as_secs_f64())
     }
 
-    fn look(&mut self, insight: &Insight, only: Option<View>) -> Vec<(View, Rows)> {
+    fn look(&mut self, info: &ServerInfo, only: Option<View>) -> Vec<(View, Rows)> {
         self.before = std::mem::take(&mut self.now);
         let mut rows = |view| match view {
-            View::Members => Ok(self.members(insight)),
-            View::Operations => self.operations(insight),
-            View::Clients => self.clients(insight),
-            View::Paths => insight.hot_paths().map(|Found { items, gaps }| {
+            View::Members => Ok(self.members(info)),
+            View::Operations => self.operations(info),
+            View::Clients => self.clients(info),
+            View::Paths => info.hot_paths().map(|Partial { items, gaps }| {
                 let row =
                     |hot: HotPath| vec![Cell::Fraction(hot.reads), Cell::Fraction(hot.writes), Cell::text(hot.path)];
-                Found { items: items.into_iter().map(row).collect(), gaps }
+                Partial { items: items.into_iter().map(row).collect(), gaps }
             }),
         };
         View::value_variants()
@@ -103,9 +103,9 @@ impl Meter {
             .collect()
     }
 
-    fn members(&mut self, insight: &Insight) -> Found<Vec<Cell>> {
+    fn members(&mut self, info: &ServerInfo) -> Partial<Vec<Cell>> {
         let (mut items, mut gaps) = (Vec::new(), Vec::new());
-        for (member, answer) in insight.ask_all("srvr") {
+        for (member, answer) in info.ask_all("srvr") {
             let answer = answer.inspect_err(|error| gaps.push(error.to_string())).unwrap_or_default();
             let (role, style) = match field(&answer, "Mode") {
                 Some(mode) => (mode, if mode == "leader" { Style::Green } else { Style::Normal }),
@@ -124,32 +124,32 @@ impl Meter {
                 who::known(&product(&answer)),
             ]);
         }
-        Found { items, gaps }
+        Partial { items, gaps }
     }
 
-    fn operations(&mut self, insight: &Insight) -> Rows {
+    fn operations(&mut self, info: &ServerInfo) -> Rows {
         let counts = |answer: &str| {
             OPERATIONS.map(|names| names.iter().try_fold(0i64, |sum, name| sum.checked_add(number(answer, name)?)))
         };
-        let Found { items, gaps } =
-            insight.gather("mntr", |member, answer| vec![(member.to_string(), counts(answer))]).or_else(|failure| {
-                let (admin, answer) = insight.monitor().ok_or(failure)?;
-                Ok::<_, Failure>(Found { items: vec![(admin, counts(&answer))], gaps: Vec::new() })
+        let Partial { items, gaps } =
+            info.gather("mntr", |member, answer| vec![(member.to_string(), counts(answer))]).or_else(|failure| {
+                let (admin, answer) = info.monitor().ok_or(failure)?;
+                Ok::<_, Failure>(Partial { items: vec![(admin, counts(&answer))], gaps: Vec::new() })
             })?;
         let row = |(member, counts): (String, [Option<i64>; 4])| {
             let rates =
                 counts.iter().enumerate().map(|(at, count)| fraction(self.rate(format!("{member} {at}"), *count)));
             [Cell::text(&member)].into_iter().chain(rates).collect()
         };
-        Ok(Found { items: items.into_iter().map(row).collect(), gaps })
+        Ok(Partial { items: items.into_iter().map(row).collect(), gaps })
     }
 
-    fn clients(&mut self, insight: &Insight) -> Rows {
-        let Found { items, gaps } = insight.clients()?;
+    fn clients(&mut self, info: &ServerInfo) -> Rows {
+        let Partial { items, gaps } = info.clients()?;
         let mut rated: Vec<_> =
             items.into_iter().map(|peer| (self.rate(peer.session.clone(), Some(peer.received)), peer)).collect();
         rated.sort_by(|one, other| other.0.unwrap_or(0.0).total_cmp(&one.0.unwrap_or(0.0)));
-        let row = |(rate, peer): (Option<f64>, Peer)| {
+        let row = |(rate, peer): (Option<f64>, ClientInfo)| {
             let [host, user, session, last] =
                 [&peer.host, &peer.users.join(","), &peer.session, &peer.last_op].map(|text| who::known(text));
             vec![
@@ -163,7 +163,7 @@ impl Meter {
                 who::member(&peer),
             ]
         };
-        Ok(Found { items: rated.into_iter().map(row).collect(), gaps })
+        Ok(Partial { items: rated.into_iter().map(row).collect(), gaps })
     }
 }
 
@@ -185,17 +185,17 @@ pub fn product(answer: &str) -> String {
 }
 
 pub fn top(shell: &Shell, args: &Top) -> Outcome {
-    let (insight, mut meter, out) = (Insight::find(shell), Meter::default(), shell.out());
+    let (info, mut meter, out) = (ServerInfo::find(shell), RateMeter::default(), shell.out());
     let interval = args.interval.max(Duration::from_millis(100));
-    let _catch = Catch::all();
+    let _catch = SignalGuard::all();
     if args.once || out.format != Format::Table || !io::stdin().is_terminal() || !io::stdout().is_terminal() {
-        meter.look(&insight, args.view);
+        meter.look(&info, args.view);
         pause(interval, || None::<()>)?;
-        return print(out, meter.look(&insight, args.view));
+        return print(out, meter.look(&info, args.view));
     }
     let (_screen, mut view) = (Screen::enter(out)?, args.view);
     loop {
-        draw(out, meter.look(&insight, view))?;
+        draw(out, meter.look(&info, view))?;
         view = match pause(interval, Screen::key)? {
             Some(b'q') => return Ok(()),
             Some(key) => View::value_variants().iter().copied().find(|view| view.name().starts_with(char::from(key))),
@@ -208,7 +208,7 @@ pub fn top(shell: &Shell, args: &Top) -> Outcome {
 fn pause<T>(time: Duration, news: impl Fn() -> Option<T>) -> Outcome<Option<T>> {
     let (began, mut found) = (Instant::now(), None);
     while found.is_none() && began.elapsed() < time {
-        std::thread::sleep(GLANCE);
+        std::thread::sleep(POLL_INTERVAL);
         signals::check()?;
         found = news();
     }
@@ -218,7 +218,7 @@ fn pause<T>(time: Duration, news: impl Fn() -> Option<T>) -> Outcome<Option<T>> 
 fn print(out: Output, views: Vec<(View, Rows)>) -> Outcome {
     let is_alone = views.len() == 1;
     for (view, rows) in views {
-        match rows.map(Found::told) {
+        match rows.map(Partial::report_gaps) {
             Err(failure) if is_alone => return Err(failure),
             Err(failure) => note(&format!("No {}: {failure}.", view.name())),
             Ok(rows) if out.format == Format::Table => out.table(view.keys(), &rows).and_then(|()| out.line(""))?,
@@ -237,7 +237,7 @@ fn draw(out: Output, views: Vec<(View, Rows)>) -> Outcome {
     for (at, (view, rows)) in views.into_iter().enumerate() {
         lines.push(String::new());
         match rows {
-            Ok(Found { mut items, gaps }) => {
+            Ok(Partial { mut items, gaps }) => {
                 if view == View::Clients {
                     items.truncate(height.saturating_sub(lines.len() + 2) / (count - at));
                 }
@@ -293,6 +293,6 @@ pub fn word(shell: &Shell, word: &str) -> Outcome {
     match shell.out().format {
         _ if answer.is_empty() => Err(Kind::Other.because(format!("the server says nothing to `{word}`"))),
         Format::Json => shell.out().row(&["answer"], &[Cell::text(answer)]),
-        _ => shell.out().line(&text::harmless(answer.trim_end(), "\n\t")),
+        _ => shell.out().line(&text::sanitize(answer.trim_end(), "\n\t")),
     }
 }

@@ -13,7 +13,7 @@ use super::{batch, prompt, signals, write};
 #[derive(Parser)]
 #[command(multicall = true, disable_help_subcommand = true)]
 enum Operation {
-    Create(write::Blueprint),
+    Create(write::NodeArgs),
     Set(write::Set),
     #[command(alias = "delete")]
     Rm {

@@ -10,9 +10,9 @@ use super::{paths, signals, text};
 /// For how many of the next znodes the requests are on their way.
 const AHEAD: usize = 48;
 
-/// What to read besides names and stats.
+/// The data to read besides names and stats.
 #[derive(Clone, Copy, Default)]
-pub struct Reach {
+pub struct WalkOptions {
     pub depth: Option<usize>,
     pub data: bool,
     pub acl: bool,
@@ -31,7 +31,7 @@ pub struct Visit {
     pub acl: Vec<Acl>,
 }
 
-struct Asked {
+struct PendingReads {
     children: Pending<(Vec<String>, Stat)>,
     data: Option<Pending<Node>>,
     acl: Option<Pending<(Vec<Acl>, Stat)>>,
@@ -39,17 +39,17 @@ struct Asked {
 
 pub struct Walk<'a> {
     client: &'a Client,
-    reach: Reach,
+    walk_options: WalkOptions,
     /// The next znode is the last.
-    stack: Vec<(Visit, Option<Box<Asked>>)>,
+    stack: Vec<(Visit, Option<Box<PendingReads>>)>,
     count: usize,
     progress: Progress,
 }
 
 impl Walk<'_> {
-    pub fn new<'a>(client: &'a Client, root: &str, reach: Reach) -> Walk<'a> {
+    pub fn new<'a>(client: &'a Client, root: &str, walk_options: WalkOptions) -> Walk<'a> {
         let stack = vec![(Visit { path: root.to_owned(), ..Visit::default() }, None)];
-        Walk { client, reach, stack, count: 0, progress: Progress::start() }
+        Walk { client, walk_options, stack, count: 0, progress: Progress::start() }
     }
 
     /// Goes on behind znodes that may not be read, and fails at the end if there were any.
@@ -73,22 +73,22 @@ impl Walk<'_> {
     fn ask_ahead(&mut self) {
         for (Visit { path, .. }, asked) in self.stack.iter_mut().rev().take(AHEAD).filter(|(_, asked)| asked.is_none())
         {
-            *asked = Some(Box::new(Asked {
+            *asked = Some(Box::new(PendingReads {
                 children: self.client.children(path, false),
-                data: self.reach.data.then(|| self.client.get(path, false)),
-                acl: self.reach.acl.then(|| self.client.acl(path)),
+                data: self.walk_options.data.then(|| self.client.get(path, false)),
+                acl: self.walk_options.acl.then(|| self.client.acl(path)),
             }));
         }
     }
 
-    fn fill(&mut self, visit: &mut Visit, asked: Asked) -> Result<(), Error> {
+    fn fill(&mut self, visit: &mut Visit, asked: PendingReads) -> Result<(), Error> {
         let mut names;
         (names, visit.stat) = asked.children.wait()?;
         if let Some(node) = asked.data.map(Pending::wait).transpose()? {
             (visit.data, visit.stat) = (node.data, node.stat);
         }
         visit.acl = asked.acl.map(Pending::wait).transpose()?.unwrap_or_default().0;
-        if self.reach.depth == Some(visit.depth) {
+        if self.walk_options.depth == Some(visit.depth) {
             return Ok(());
         }
         names.sort_unstable();
@@ -98,7 +98,7 @@ impl Walk<'_> {
                 return Err(Error::Protocol(format!("the server lists the impossible child {name:?}")));
             }
             let path = paths::join(&visit.path, name);
-            if !(self.reach.skips_system && self.client.options().server_path(&path) == path::ZOOKEEPER) {
+            if !(self.walk_options.skips_system && self.client.options().server_path(&path) == path::ZOOKEEPER) {
                 self.stack.push((Visit { path, depth: visit.depth + 1, is_last: at == 0, ..Visit::default() }, None));
             }
         }
@@ -116,7 +116,7 @@ impl Iterator for Walk<'_> {
             self.count += 1;
             self.progress.tell(|| format!("{} znodes read, now at {}", self.count, visit.path));
             match self.fill(&mut visit, *asked?).at(&visit.path) {
-                // It was deleted after its parent was read.
+                // The znode was deleted after its parent was read.
                 Err(failure) if failure.is(Kind::NoNode) && visit.depth > 0 => {}
                 outcome => return Some(signals::check().and(outcome).map(|()| visit)),
             }

@@ -1,4 +1,5 @@
-//! `watch` and `tail`. They go on through lost connections and expired sessions, and say where they may have missed something.
+//! `watch` and `tail`. They go on through lost connections and expired sessions, and say where they may have missed
+//! something.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -16,7 +17,7 @@ use super::child::Child;
 use super::context::Shell;
 use super::failure::{At, Kind, Outcome};
 use super::output::{Cell, Format, Style, note};
-use super::signals::{self, Catch, GLANCE};
+use super::signals::{self, POLL_INTERVAL, SignalGuard};
 
 /// Events that wait for a slow reader. Further ones become a gap.
 const BACKLOG: usize = 16_384;
@@ -60,8 +61,8 @@ impl Events {
     }
 
     /// Waits only for a moment.
-    pub fn glance(&self) -> Option<Event> {
-        self.queue.recv_timeout(GLANCE).ok()
+    pub fn poll(&self) -> Option<Event> {
+        self.queue.recv_timeout(POLL_INTERVAL).ok()
     }
 }
 
@@ -111,7 +112,7 @@ impl Feed {
     fn wait(&mut self) -> Outcome<(&'static str, String)> {
         loop {
             signals::check()?;
-            let (name, path) = match self.events.glance() {
+            let (name, path) = match self.events.poll() {
                 Some(Event::Node { kind: EventKind::NodeCreated, path, .. }) => ("created", path),
                 Some(Event::Node { kind: EventKind::NodeDeleted, path, .. }) => ("deleted", path),
                 Some(Event::Node { kind: EventKind::NodeDataChanged, path, .. }) => ("changed", path),
@@ -156,18 +157,18 @@ fn print(shell: &Shell, event: &str, path: &str, value: Option<Cell>) -> Outcome
 }
 
 pub fn watch(shell: &Shell, args: &Watch) -> Outcome {
-    let _catch = Catch::all();
+    let _catch = SignalGuard::all();
     let mut feed = Feed::open(shell, &args.subject)?;
     for number in 0..args.subject.count.unwrap_or(u64::MAX) {
         let (event, path) = if number == 0 && args.initial { ("start", feed.path.clone()) } else { feed.wait()? };
-        if args.program.is_empty() || shell.manner.dry_run {
+        if args.program.is_empty() || shell.flags.dry_run {
             print(shell, event, &path, None)?;
             continue;
         }
         let mut child = Child::start(&args.program, &[("RINGKEEPER_EVENT", event), ("RINGKEEPER_PATH", &path)])?;
         loop {
-            match child.tend() {
-                None => sleep(GLANCE),
+            match child.poll_exit() {
+                None => sleep(POLL_INTERVAL),
                 Some(Ok(())) if !child.is_signalled => break,
                 Some(ended) => return ended,
             }
@@ -177,7 +178,7 @@ pub fn watch(shell: &Shell, args: &Watch) -> Outcome {
 }
 
 pub fn tail(shell: &Shell, args: &Subject) -> Outcome {
-    let _catch = Catch::all();
+    let _catch = SignalGuard::all();
     let mut feed = Feed::open(shell, args)?;
     let (mut first, mut left) = (Some(("start", feed.path.clone())), args.count.unwrap_or(u64::MAX));
     while left > 0 {

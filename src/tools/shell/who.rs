@@ -6,21 +6,21 @@ use ringkeeper_wire::base::{WallMs, path};
 use super::context::Shell;
 use super::failure::{At, NO, Outcome};
 use super::output::{Cell, Format, Style, note};
-use super::server_info::{Insight, Peer};
-use super::walk::{Reach, Visit, Walk};
+use super::server_info::{ClientInfo, Scope, ServerInfo};
+use super::walk::{Visit, Walk, WalkOptions};
 
 /// A text that is empty if it is not known.
 pub fn known(text: &str) -> Cell {
     if text.is_empty() { Cell::None } else { Cell::text(text) }
 }
 
-pub fn member(peer: &Peer) -> Cell {
+pub fn member(peer: &ClientInfo) -> Cell {
     peer.member.as_ref().map_or(Cell::None, Cell::text)
 }
 
 pub fn who(shell: &Shell, path: &str) -> Outcome {
     let (path, client) = (shell.path(path)?, shell.client()?);
-    let walk = Walk::new(&client, &path, Reach { depth: Some(1), data: true, ..Reach::default() });
+    let walk = Walk::new(&client, &path, WalkOptions { depth: Some(1), data: true, ..WalkOptions::default() });
     let ephemeral = walk.filter(|visit| !visit.as_ref().is_ok_and(|visit| visit.stat.ephemeral_owner.0 == 0));
     let visits: Vec<Visit> = ephemeral.collect::<Outcome<_>>()?;
     let names: Vec<&str> = visits.iter().map(|visit| path::name(&visit.path)).collect();
@@ -46,7 +46,7 @@ pub fn who(shell: &Shell, path: &str) -> Outcome {
         roles.extend(visits.iter().map(|visit| ("present", visit)));
     }
     let sessions: Vec<String> = roles.iter().map(|(_, visit)| visit.stat.ephemeral_owner.to_string()).collect();
-    let peers = Insight::find(shell).clients_of(&sessions);
+    let peers = ServerInfo::find(shell).clients_of(&sessions);
     let row = |((role, visit), session): (&(&str, &Visit), &String)| {
         vec![
             Cell::Text((*role).to_owned(), if *role == "waits" { Style::Normal } else { Style::Green }),
@@ -71,7 +71,7 @@ pub fn owner(shell: &Shell, path: &str) -> Outcome {
         return Err(NO);
     }
     let session = stat.ephemeral_owner.to_string();
-    let peer = Insight::find(shell).clients_of(std::slice::from_ref(&session)).remove(&session);
+    let peer = ServerInfo::find(shell).clients_of(std::slice::from_ref(&session)).remove(&session);
     let details = peer.map_or([const { Cell::None }; 5], |peer| {
         [
             known(&peer.host),
@@ -88,13 +88,16 @@ pub fn owner(shell: &Shell, path: &str) -> Outcome {
 pub fn watchers(shell: &Shell, path: &str, is_recursive: bool) -> Outcome {
     let path = shell.path(path)?;
     shell.client()?;
-    let watchers = Insight::find(shell).watchers(&path, is_recursive)?.told();
+    let watchers = ServerInfo::find(shell)
+        .watchers(&path, if is_recursive { Scope::Subtree } else { Scope::Znode })?
+        .report_gaps();
     if watchers.is_empty() {
         note(&format!("No watcher of {path} was found."));
         return Err(NO);
     }
-    let row =
-        |peer: &Peer| vec![Cell::text(&peer.session), known(&peer.host), member(peer), known(&peer.kinds.join(","))];
+    let row = |peer: &ClientInfo| {
+        vec![Cell::text(&peer.session), known(&peer.host), member(peer), known(&peer.kinds.join(","))]
+    };
     shell.out().table(&["session", "host", "member", "kinds"], &watchers.iter().map(row).collect::<Vec<_>>())
 }
 

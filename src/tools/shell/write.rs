@@ -12,9 +12,9 @@ use ringkeeper_wire::base::{Acl, ErrorCode, OPEN_ACL, Stat, path};
 use super::context::Shell;
 use super::failure::{At, Kind, Outcome};
 use super::output::{Cell, Format};
-use super::server_info::Insight;
+use super::server_info::{Scope, ServerInfo};
 use super::text::{self, plural};
-use super::walk::{Reach, Walk};
+use super::walk::{Walk, WalkOptions};
 use super::{acl, batch, paths};
 
 /// Far above any `jute.maxbuffer` in use.
@@ -51,14 +51,14 @@ pub fn read_value(source: impl Read) -> Outcome<Vec<u8>> {
 #[derive(Debug, Args)]
 pub struct Create {
     #[command(flatten)]
-    pub node: Blueprint,
+    pub node: NodeArgs,
     /// Create missing parents, too
     #[arg(short, long)]
     parents: bool,
 }
 
 #[derive(Debug, Args)]
-pub struct Blueprint {
+pub struct NodeArgs {
     pub path: String,
     #[command(flatten)]
     content: Content,
@@ -79,7 +79,7 @@ pub struct Blueprint {
     acl: Vec<Acl>,
 }
 
-impl Blueprint {
+impl NodeArgs {
     pub fn build(&self, shell: &Shell) -> Outcome<NewNode> {
         let mut path = shell.path(&self.path)?;
         if self.sequential && self.path.ends_with('/') && path != "/" {
@@ -225,7 +225,7 @@ fn remove_tree(shell: &Shell, root: &str) -> Outcome {
         return Err(Kind::Usage.because(format!("{root} cannot be deleted; name the znodes below it")));
     }
     let (client, mut changes, mut stats) = (shell.client()?, Vec::new(), Vec::new());
-    for visit in Walk::new(&client, root, Reach::default()) {
+    for visit in Walk::new(&client, root, WalkOptions::default()) {
         let visit = visit?;
         stats.push(visit.stat);
         changes.push(Change::Delete { path: visit.path, version: ANY_VERSION });
@@ -238,17 +238,17 @@ fn remove_tree(shell: &Shell, root: &str) -> Outcome {
     Ok(())
 }
 
-/// What the deletion of a subtree hits.
+/// Describes the effect of deleting a subtree.
 fn loss(shell: &Shell, root: &str, stats: &[Stat]) -> String {
     let size = text::size(stats.iter().map(|stat| i64::from(stat.data_length)).sum());
     let ephemeral = stats.iter().filter(|stat| stat.ephemeral_owner.0 != 0).count();
     let mut text =
         format!("This deletes {root}: {} with {size}, {ephemeral} of them ephemeral.", plural(stats.len(), "znode"));
     // Without the console the question would make the servers list all their watches.
-    let insight = Some(Insight::find(shell)).filter(Insight::has_console);
+    let info = Some(ServerInfo::find(shell)).filter(ServerInfo::has_console);
     let mut hosts = BTreeMap::<String, usize>::new();
     for watcher in
-        insight.and_then(|insight| insight.watchers(root, true).ok()).map(|found| found.items).unwrap_or_default()
+        info.and_then(|info| info.watchers(root, Scope::Subtree).ok()).map(|found| found.items).unwrap_or_default()
     {
         *hosts.entry(watcher.host).or_default() += 1;
     }

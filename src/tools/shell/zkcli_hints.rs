@@ -1,9 +1,9 @@
-//! Advice for those who type what zkCli.sh would take.
+//! Hints for users who type commands of zkCli.sh.
 
 use clap::error::{ContextKind, ContextValue, Error};
 
-/// The word that is not known here, and what does its work.
-const HABITS: [(&str, &str); 12] = [
+/// A word of zkCli.sh that is unknown here, and its replacement.
+const HINTS: [(&str, &str); 12] = [
     ("deleteall", "`rm -r PATH` deletes a subtree"),
     ("rmr", "`rm -r PATH` deletes a subtree"),
     ("getAcl", "`acl PATH` prints an ACL"),
@@ -22,7 +22,7 @@ const HABITS: [(&str, &str); 12] = [
 pub fn advised(mut error: Error) -> Error {
     let unknown = error.get(ContextKind::InvalidSubcommand).or(error.get(ContextKind::InvalidArg));
     let unknown = unknown.map(ToString::to_string).unwrap_or_default();
-    if let Some((_, advice)) = HABITS.iter().find(|(word, _)| *word == unknown) {
+    if let Some((_, advice)) = HINTS.iter().find(|(word, _)| *word == unknown) {
         error.remove(ContextKind::SuggestedSubcommand);
         error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![(*advice).into()]));
     }

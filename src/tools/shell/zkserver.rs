@@ -16,7 +16,7 @@ use super::installation::{Installation, Properties, err, out, read_properties, t
 
 /// A server that lives so long has accepted its configuration.
 const START: Duration = Duration::from_secs(1);
-const STOP_PATIENCE: Duration = Duration::from_secs(60);
+const STOP_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Whether the command has succeeded. Errors: what kept it from trying.
 type Outcome = Result<bool, String>;
@@ -37,8 +37,8 @@ pub fn run(installation: Installation, words: &[String]) -> ExitCode {
         "stop" => server.stop(),
         "restart" => server.stop().and_then(|_| server.start()),
         "status" => server.status(),
-        "print-cmd" => server.command().and_then(|command| end(true, &format!("{command:?}"))),
-        "version" => end(true, &format!("Apache ZooKeeper, version {}", VERSION.replace(", built on", ""))),
+        "print-cmd" => server.command().and_then(|command| succeed(&format!("{command:?}"))),
+        "version" => succeed(&format!("Apache ZooKeeper, version {}", VERSION.replace(", built on", ""))),
         _ => {
             err(
                 "Usage: zkServer.sh [--config <conf-dir>] {start|start-foreground|stop|version|restart|status|print-cmd}",
@@ -54,9 +54,14 @@ fn begin(what: &str) {
     let _ = write!(io::stdout(), "{what} zookeeper ... ").and_then(|()| io::stdout().flush());
 }
 
-fn end(is_good: bool, line: &str) -> Outcome {
+fn succeed(line: &str) -> Outcome {
     out(line);
-    Ok(is_good)
+    Ok(true)
+}
+
+fn fail(line: &str) -> Outcome {
+    out(line);
+    Ok(false)
 }
 
 impl Server {
@@ -102,7 +107,7 @@ impl Server {
         let (mut command, pid_file, log_file) = (self.command()?, self.pid_file()?, self.log_file()?);
         begin("Starting");
         if let Some(pid) = running(&pid_file) {
-            return end(false, &format!("already running as process {}.", pid.as_raw_pid()));
+            return fail(&format!("already running as process {}.", pid.as_raw_pid()));
         }
         let _ = fs::remove_file(&pid_file);
         command.stdin(Stdio::null()).stdout(append_to(&log_file)?).stderr(append_to(&log_file)?);
@@ -110,11 +115,11 @@ impl Server {
         let mut child =
             ringkeeper_sys::process::detach(&mut command).spawn().map_err(|error| format!("cannot start: {error}"))?;
         if write!(pid, "{}", child.id()).is_err() {
-            return end(false, "FAILED TO WRITE PID");
+            return fail("FAILED TO WRITE PID");
         }
         sleep(START);
         if matches!(child.try_wait(), Ok(None)) {
-            return end(true, "STARTED");
+            return succeed("STARTED");
         }
         out("FAILED TO START");
         Err(format!("the server has ended; the reason is in {}", log_file.display()))
@@ -125,20 +130,20 @@ impl Server {
         let pid_file = self.pid_file()?;
         begin("Stopping");
         if !pid_file.exists() {
-            return end(true, &format!("no zookeeper to stop (could not find file {})", pid_file.display()));
+            return succeed(&format!("no zookeeper to stop (could not find file {})", pid_file.display()));
         }
         if let Some(pid) = running(&pid_file) {
             let (began, number) = (Instant::now(), pid.as_raw_pid());
             kill_process(pid, Signal::TERM).map_err(|error| format!("cannot stop process {number}: {error}"))?;
             while has_threads(pid) {
-                if began.elapsed() > STOP_PATIENCE {
+                if began.elapsed() > STOP_TIMEOUT {
                     return Err(format!("process {number} still runs a minute after SIGTERM"));
                 }
                 sleep(Duration::from_millis(20));
             }
         }
         fs::remove_file(&pid_file).map_err(|error| format!("cannot remove {}: {error}", pid_file.display()))?;
-        end(true, "STOPPED")
+        succeed("STOPPED")
     }
 
     fn status(&self) -> Outcome {
@@ -152,7 +157,7 @@ impl Server {
             (Some(address), _) => address.rsplit_once(':').unwrap_or((host("clientPortAddress"), address)),
             (None, Some(port)) => (host("secureClientPortAddress"), port.as_str()),
             (None, None) => {
-                return end(false, "Unable to find either secure or unsecure client port in any configs. Terminating.");
+                return fail("Unable to find either secure or unsecure client port in any configs. Terminating.");
             }
         };
         let (host, is_secure) = (host.trim_matches(['[', ']']), plain.is_none());
@@ -162,14 +167,14 @@ impl Server {
         let answer =
             ringkeeper_client::ask(&options, &options.servers[0], "srvr").unwrap_or_else(|error| error.to_string());
         if let Some(mode) = ringkeeper_client::field(&answer, "Mode") {
-            return end(true, &format!("Mode: {mode}"));
+            return succeed(&format!("Mode: {mode}"));
         }
         let advice = if is_secure { "; CLIENT_JVMFLAGS must name the client's stores" } else { "" };
         err(format!("ringkeeper: {}{advice}", answer.trim()));
-        end(false, "Error contacting service. It is probably not running.")
+        fail("Error contacting service. It is probably not running.")
     }
 
-    /// What stands behind the semicolon of this member's `server.N` line.
+    /// The text after the semicolon of this member's `server.N` line.
     fn own_client_port(&self, settings: &Properties) -> Option<String> {
         let Some(id) = self
             .data_dir()

@@ -3,7 +3,7 @@
 //! All start from the same znodes: one hot one, a pool of 64, and an empty parent whose children come and go;
 //! 640 connections ask one request at a time. The mixes differ in their shares, and one in the size of values.
 
-use super::spec::{Request, SetupNode, Size, Source, Spec, Terms, Text, Weighted};
+use super::spec::{Request, RunDefaults, SetupNode, Size, Source, Spec, Text, Weighted};
 use crate::bench::Workload;
 
 const HOT: &str = "/e2e/prod/hot";
@@ -32,7 +32,7 @@ pub fn spec(workload: Workload) -> Option<Spec> {
         _ => return None,
     };
     let values = if workload == Workload::ClickhouseLargeValues { LARGE } else { USUAL };
-    let terms = Terms { connections: Some(640), outstanding: Some(1), ..Terms::default() };
+    let terms = RunDefaults { connections: Some(640), outstanding: Some(1), ..RunDefaults::default() };
     Some(Spec { setup: vec![setup(values)], requests, seed: 1, terms })
 }
 

@@ -7,7 +7,7 @@ use super::spec::{Request, Size, Source, Spec, Text, Weighted};
 use crate::bench::plan::{self, Kind};
 use crate::bench::wire;
 
-/// A mix, ready to be drawn from. Each connection keeps its changing state for itself (`Own`).
+/// A mix, ready to be drawn from. Each connection keeps its changing state for itself (`ConnState`).
 pub struct Mix {
     /// The znodes that must exist before the first request, parents first.
     pub znodes: Vec<Znode>,
@@ -76,7 +76,7 @@ impl Mix {
             value_bytes_max: 0,
         };
         compiler.find_pools(&spec.requests);
-        let requests = compiler.choice(&spec.requests, false)?;
+        let requests = compiler.choice(&spec.requests, Nesting::TopLevel)?;
         let path_bytes_max = compiler.setup.znodes.iter().map(|znode| znode.path.len()).max().unwrap_or_default();
         let parts = parts_max(&spec.requests);
         let name_bytes_max = name_bytes_max(&spec.requests);
@@ -156,6 +156,12 @@ fn output(under: &[Source], tag: Option<&String>) -> Option<Source> {
     }
 }
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Nesting {
+    TopLevel,
+    InMulti,
+}
+
 struct Compiler {
     setup: Setup,
     /// Sets that creates add to and other requests take from.
@@ -188,7 +194,7 @@ impl Compiler {
         self.pool_count - 1
     }
 
-    fn choice(&mut self, requests: &[Weighted], in_multi: bool) -> Result<Choice, String> {
+    fn choice(&mut self, requests: &[Weighted], nesting: Nesting) -> Result<Choice, String> {
         let mut limits = Vec::new();
         let mut sum = 0u64;
         for one in requests {
@@ -198,11 +204,11 @@ impl Compiler {
         if sum >= 1 << 32 {
             return Err("the weights are too large: together they must stay below 2^32".into());
         }
-        let ops = requests.iter().map(|one| self.op(&one.request, in_multi)).collect::<Result<_, _>>()?;
+        let ops = requests.iter().map(|one| self.op(&one.request, nesting)).collect::<Result<_, _>>()?;
         Ok(Choice { ops, limits })
     }
 
-    fn op(&mut self, request: &Request, in_multi: bool) -> Result<Op, String> {
+    fn op(&mut self, request: &Request, nesting: Nesting) -> Result<Op, String> {
         Ok(match request {
             Request::Create { under, name_length, data, remove_factor, tag } => {
                 let pool = match output(under, tag.as_ref()) {
@@ -223,11 +229,11 @@ impl Compiler {
             }
             Request::List { at, watch } => {
                 // Inside a multi only the older of the two listings exists.
-                let op = if in_multi { wire::op::GET_CHILDREN } else { wire::op::GET_CHILDREN2 };
+                let op = if nesting == Nesting::InMulti { wire::op::GET_CHILDREN } else { wire::op::GET_CHILDREN2 };
                 Op::Read { op, at: self.paths(at)?, watch_below: below(*watch) }
             }
             Request::Multi { size, parts } => {
-                let parts = self.choice(parts, true)?;
+                let parts = self.choice(parts, Nesting::InMulti)?;
                 let reads = parts.ops.iter().filter(|op| op.kind() == Kind::Read).count();
                 let op = match reads {
                     0 => wire::op::MULTI,

@@ -9,11 +9,11 @@ use ringkeeper_wire::base::SplitMix64;
 use super::compile::{Choice, Data, Mix, Op, Paths};
 use super::setup::LETTERS;
 use super::spec::Size;
-use crate::bench::plan::Asked;
+use crate::bench::plan::RequestInfo;
 use crate::bench::wire::{Ask, FrameWriter};
 
 /// The state of one connection.
-pub struct Own {
+pub struct ConnState {
     /// Number among all connections of the run; part of the names of the znodes it creates.
     pub conn: u32,
     /// Requests it has issued.
@@ -26,9 +26,9 @@ pub struct Own {
     path: Vec<u8>,
 }
 
-impl Own {
-    pub fn new(conn: u32) -> Own {
-        Own { conn, step: 0, named: 0, pools: Vec::new(), path: Vec::new() }
+impl ConnState {
+    pub fn new(conn: u32) -> ConnState {
+        ConnState { conn, step: 0, named: 0, pools: Vec::new(), path: Vec::new() }
     }
 }
 
@@ -41,14 +41,14 @@ enum Place {
 
 impl Mix {
     /// The first state of connection `conn`: no znode is created yet.
-    pub fn own(&self, conn: u32) -> Own {
-        Own { pools: vec![Vec::new(); self.pools], ..Own::new(conn) }
+    pub fn own(&self, conn: u32) -> ConnState {
+        ConnState { pools: vec![Vec::new(); self.pools], ..ConnState::new(conn) }
     }
 
     /// Appends the next request of a connection and says what it was.
     // Apart, so that the plain workloads' path, of which this is the other branch, stays small.
     #[inline(never)]
-    pub fn next(&self, rng: &mut SplitMix64, own: &mut Own, xid: i32, out: &mut Vec<u8>) -> Asked {
+    pub fn next(&self, rng: &mut SplitMix64, own: &mut ConnState, xid: i32, out: &mut Vec<u8>) -> RequestInfo {
         // A pool is empty only until its create was chosen, and a create can always be asked.
         let chosen = self.requests.draw(rng, own).expect("a request that can be asked");
         let multi = match chosen {
@@ -62,13 +62,13 @@ impl Mix {
                 false
             }
         };
-        Asked { kind: chosen.kind(), multi }
+        RequestInfo { kind: chosen.kind(), multi }
     }
 
     fn parts<'a>(
         &self,
         rng: &mut SplitMix64,
-        own: &mut Own,
+        own: &mut ConnState,
         size: Option<Size>,
         parts: &Choice,
         mut frame: FrameWriter<'a>,
@@ -82,7 +82,7 @@ impl Mix {
             }
             None => {
                 for part in &parts.ops {
-                    if part.can_be_asked(own) {
+                    if part.is_available(own) {
                         frame = self.ask(part, rng, own, |ask| frame.part(&ask));
                     }
                 }
@@ -91,8 +91,8 @@ impl Mix {
         frame
     }
 
-    /// Settles path and value of one operation and hands it to `write`.
-    fn ask<T>(&self, op: &Op, rng: &mut SplitMix64, own: &mut Own, write: impl FnOnce(Ask<'_>) -> T) -> T {
+    /// Draws path and value of one operation and hands it to `write`.
+    fn ask<T>(&self, op: &Op, rng: &mut SplitMix64, own: &mut ConnState, write: impl FnOnce(Ask<'_>) -> T) -> T {
         match op {
             Op::Create { under, name_length, data, remove_below, pool } => {
                 if let Some(pool) = pool.map(|pool| &mut own.pools[pool])
@@ -100,7 +100,7 @@ impl Mix {
                     && rng.below(1 << 32) < *remove_below
                 {
                     let place = pool.swap_remove(rng.below(pool.len() as u64) as usize);
-                    self.spell(place, &mut own.path);
+                    self.write_path(place, &mut own.path);
                     return write(Ask::Delete { path: &own.path });
                 }
                 let number = own.named * self.connections as u64 + u64::from(own.conn);
@@ -111,15 +111,15 @@ impl Mix {
                 if let Some(pool) = pool {
                     own.pools[*pool].push(place);
                 }
-                self.spell(place, &mut own.path);
+                self.write_path(place, &mut own.path);
                 write(Ask::Create { path: &own.path, data: self.value(data, rng) })
             }
             Op::Set { at, data } => {
-                self.spell(at.draw(rng, own), &mut own.path);
+                self.write_path(at.draw(rng, own), &mut own.path);
                 write(Ask::SetData { path: &own.path, data: self.value(data, rng) })
             }
             Op::Read { op, at, watch_below } => {
-                self.spell(at.draw(rng, own), &mut own.path);
+                self.write_path(at.draw(rng, own), &mut own.path);
                 let watch = *watch_below > 0 && rng.below(1 << 32) < *watch_below;
                 write(Ask::Read { op: *op, path: &own.path, watch })
             }
@@ -138,14 +138,14 @@ impl Mix {
         }
     }
 
-    fn spell(&self, place: Place, path: &mut Vec<u8>) {
+    fn write_path(&self, place: Place, path: &mut Vec<u8>) {
         path.clear();
         match place {
             Place::Setup(number) => path.extend_from_slice(self.znodes[number as usize].path.as_bytes()),
             Place::Made { under, name_length, number } => {
                 path.extend_from_slice(self.znodes[under as usize].path.as_bytes());
                 path.push(b'/');
-                spell_name(number, name_length, path);
+                write_name(number, name_length, path);
             }
         }
     }
@@ -153,7 +153,7 @@ impl Mix {
 
 /// Appends name number `number` of a length: it looks random, and no two numbers have the same name as long as
 /// so many names of this length exist.
-pub(super) fn spell_name(number: u64, length: u16, out: &mut Vec<u8>) {
+pub(super) fn write_name(number: u64, length: u16, out: &mut Vec<u8>) {
     // Ten digits hold more names than a run can use. An odd factor that 31 does not divide permutes them.
     const DIGITS: u16 = 10;
     const FACTOR: u128 = 0x9e37_79b9_7f4a_7c15;
@@ -169,30 +169,30 @@ pub(super) fn spell_name(number: u64, length: u16, out: &mut Vec<u8>) {
 
 impl Choice {
     /// Chooses an operation; the one behind it where the chosen one lacks znodes.
-    fn draw(&self, rng: &mut SplitMix64, own: &Own) -> Option<&Op> {
+    fn draw(&self, rng: &mut SplitMix64, own: &ConnState) -> Option<&Op> {
         let number = rng.below(*self.limits.last()?);
         let first = self.limits.partition_point(|limit| *limit <= number);
-        self.ops[first..].iter().chain(&self.ops[..first]).find(|op| op.can_be_asked(own))
+        self.ops[first..].iter().chain(&self.ops[..first]).find(|op| op.is_available(own))
     }
 }
 
 impl Op {
-    fn can_be_asked(&self, own: &Own) -> bool {
+    fn is_available(&self, own: &ConnState) -> bool {
         match self {
             Op::Create { .. } => true,
             Op::Set { at, .. } | Op::Read { at, .. } => at.count(own) > 0,
-            Op::Multi { parts, .. } => parts.ops.iter().any(|part| part.can_be_asked(own)),
+            Op::Multi { parts, .. } => parts.ops.iter().any(|part| part.is_available(own)),
         }
     }
 }
 
 impl Paths {
-    fn count(&self, own: &Own) -> usize {
+    fn count(&self, own: &ConnState) -> usize {
         self.fixed.len() + self.pools.iter().map(|pool| own.pools[*pool].len()).sum::<usize>()
     }
 
     /// One of the paths, of which there must be some.
-    fn draw(&self, rng: &mut SplitMix64, own: &Own) -> Place {
+    fn draw(&self, rng: &mut SplitMix64, own: &ConnState) -> Place {
         let mut at = rng.below(self.count(own) as u64) as usize;
         if let Some(number) = self.fixed.get(at) {
             return Place::Setup(*number);

@@ -4,16 +4,16 @@
 //! meaning this generator has no room for are refused only where they would change what the server is asked.
 
 use super::clickhouse::NAME_LENGTH;
-use super::spec::{Request, SetupNode, Size, Source, Spec, Terms, Text, Weighted};
+use super::spec::{Request, RunDefaults, SetupNode, Size, Source, Spec, Text, Weighted};
 use super::yaml::{self, Node};
 
-/// Keys about keeper-bench's own output, cleaning up and patience, which are other matters here: a run reports at
+/// Keys about keeper-bench's own output, cleaning up and error handling, which are other matters here: a run reports at
 /// its end, removes what it made, and goes on after an error but fails in the end.
 const NOT_OURS: &[&str] = &["name", "report_delay", "continue_on_error", "use_remove_recursive", "output"];
 
 pub fn parse(text: &str) -> Result<Spec, String> {
     let file = yaml::parse(text)?;
-    let mut spec = Spec { setup: Vec::new(), requests: Vec::new(), seed: 1, terms: Terms::default() };
+    let mut spec = Spec { setup: Vec::new(), requests: Vec::new(), seed: 1, terms: RunDefaults::default() };
     let (mut concurrency, mut depth, mut sessions) = (None, 1, None);
     for (key, node) in file.pairs("the file")? {
         match key.as_str() {
@@ -72,7 +72,7 @@ fn must_be_off(node: &Node, key: &str) -> Result<(), String> {
 }
 
 /// Endpoints and how many sessions they get, if the file says.
-fn connections(node: &Node, terms: &mut Terms) -> Result<Option<usize>, String> {
+fn connections(node: &Node, terms: &mut RunDefaults) -> Result<Option<usize>, String> {
     let (mut hosts, mut sessions, mut told) = (Vec::new(), 0, false);
     for (key, node) in node.pairs("connections")? {
         match key.as_str() {
@@ -107,7 +107,7 @@ fn connections(node: &Node, terms: &mut Terms) -> Result<Option<usize>, String> 
     Ok(told.then_some(sessions))
 }
 
-fn connection_setting(key: &str, node: &Node, place: &str, terms: &mut Terms) -> Result<(), String> {
+fn connection_setting(key: &str, node: &Node, place: &str, terms: &mut RunDefaults) -> Result<(), String> {
     match key {
         "secure" | "use_compression" | "use_xid_64" => must_be_off(node, key)?,
         "session_timeout_ms" => terms.session_timeout_ms = Some(node.number(key)?),

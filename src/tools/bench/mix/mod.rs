@@ -23,7 +23,7 @@ pub mod spec;
 mod yaml;
 
 pub use compile::Mix;
-pub use draw::Own;
+pub use draw::ConnState;
 
 #[cfg(test)]
 mod tests;

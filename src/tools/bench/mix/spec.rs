@@ -93,12 +93,12 @@ pub struct Spec {
     pub setup: Vec<SetupNode>,
     pub requests: Vec<Weighted>,
     pub seed: u64,
-    pub terms: Terms,
+    pub terms: RunDefaults,
 }
 
 /// How a mix is meant to be run; the command line may say otherwise.
 #[derive(Clone, PartialEq, Debug, Default)]
-pub struct Terms {
+pub struct RunDefaults {
     pub servers: Option<String>,
     pub connections: Option<usize>,
     pub outstanding: Option<usize>,

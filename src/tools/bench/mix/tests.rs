@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, HashSet};
 
-use super::draw::spell_name;
+use super::draw::write_name;
 use super::spec::{Size, Source, Spec, Text, Weighted};
 use super::*;
 use crate::bench::Workload;
@@ -124,7 +124,7 @@ impl Tree {
 fn draw(spec: &Spec, draws: u64) -> Tree {
     let mix = Mix::new(spec, ROOT, CONNECTIONS).unwrap();
     let mut tree = Tree::of(&mix);
-    let mut owns: Vec<Own> = (0..CONNECTIONS as u32).map(|conn| mix.own(conn)).collect();
+    let mut owns: Vec<ConnState> = (0..CONNECTIONS as u32).map(|conn| mix.own(conn)).collect();
     let (mut rng, mut out) = (SplitMix64(7), Vec::new());
     for turn in 0..draws {
         out.clear();
@@ -187,7 +187,7 @@ fn names_of_every_length_differ_until_they_run_out() {
         let mut names = HashSet::new();
         for number in 0..count {
             let mut name = Vec::new();
-            spell_name(number, length, &mut name);
+            write_name(number, length, &mut name);
             assert_eq!(name.len(), usize::from(length));
             assert!(names.insert(name), "number {number} of length {length}");
         }

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use ringkeeper_wire::base::path;
 
-use super::plan::{Entry, Plan, Step, Subtree};
+use super::plan::{CopyNode, CopyStep, Plan, Subtree};
 use crate::shell::failure::{At, Kind, Outcome};
 use crate::shell::output::{Progress, note};
 use crate::shell::write::read_value;
@@ -30,7 +30,7 @@ pub fn read(root: &Path) -> Outcome<Subtree> {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
             opened => read_value(opened.at(file.display())?).at(file.display())?,
         };
-        tree.insert(path, Entry { data: Some(data), ..Entry::default() });
+        tree.insert(path, CopyNode { data: Some(data), ..CopyNode::default() });
     }
     Ok(tree)
 }
@@ -71,10 +71,10 @@ fn fits(root: &Path, path: &str) -> bool {
     !NO_ZNODES.contains(&name) && name.len() <= 255 && whole < libc::PATH_MAX as usize
 }
 
-fn take(root: &Path, path: &str, step: &Step<'_>) -> io::Result<()> {
+fn take(root: &Path, path: &str, step: &CopyStep<'_>) -> io::Result<()> {
     let file = file_of(root, path);
     match step {
-        Step::Create(new) | Step::Set { new, .. } => {
+        CopyStep::Create(new) | CopyStep::Set { new, .. } => {
             if let Some(parent) =
                 path::parent(path).map(|parent| file_of(root, parent)).filter(|parent| parent.is_file())
             {
@@ -85,13 +85,13 @@ fn take(root: &Path, path: &str, step: &Step<'_>) -> io::Result<()> {
             }
             put(&file, new.bytes())
         }
-        Step::Delete(_) if file.is_dir() => match put(&file, b"").and_then(|()| fs::remove_dir(&file)) {
+        CopyStep::Delete(_) if file.is_dir() => match put(&file, b"").and_then(|()| fs::remove_dir(&file)) {
             // A `.git` is in it or below it.
             Err(error) if error.kind() == io::ErrorKind::DirectoryNotEmpty => Ok(()),
             removed => removed,
         },
-        Step::Delete(_) => fs::remove_file(&file),
-        Step::SetAcl { .. } => Ok(()),
+        CopyStep::Delete(_) => fs::remove_file(&file),
+        CopyStep::SetAcl { .. } => Ok(()),
     }
 }
 

@@ -11,14 +11,14 @@ use ringkeeper_wire::base::{Acl, path, saved};
 use serde::{Deserialize, Serialize};
 
 use super::files::create_private;
-use super::plan::{Entry, Subtree};
+use super::plan::{CopyNode, Subtree};
 use crate::shell::failure::{At, Kind, Outcome};
 use crate::shell::text::{as_text, unique_name};
 use crate::shell::{acl, paths};
 
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Line {
+struct JsonLine {
     path: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     value: Option<String>,
@@ -51,7 +51,7 @@ struct Listing {
 
 impl Listing {
     /// `None` for a znode that is not copied.
-    fn take(&mut self, znode: Inspected) -> Result<Option<Line>, &'static str> {
+    fn take(&mut self, znode: Inspected) -> Result<Option<JsonLine>, &'static str> {
         self.promised += znode.children + usize::from(self.root.is_none());
         let root = self.root.get_or_insert_with(|| znode.path.clone());
         let path = paths::within(&znode.path, root).ok_or("the path is not below that of the first line")?.to_owned();
@@ -60,7 +60,7 @@ impl Listing {
             return Ok(None);
         }
         let acl = znode.acl.ok_or("it has no value and no ACL; give `inspect` the option --values")?;
-        Ok(Some(Line { path, value: znode.data, base64: znode.data_base64, acl, znodes: None }))
+        Ok(Some(JsonLine { path, value: znode.data, base64: znode.data_base64, acl, znodes: None }))
     }
 }
 
@@ -76,7 +76,7 @@ fn parse(source: impl BufRead) -> Outcome<Subtree> {
     let (mut tree, mut promised, mut listing) = (Subtree::new(), 0, Listing::default());
     for (at, text) in saved::lines(source).enumerate() {
         let wrong = |why: &dyn std::fmt::Display| Kind::Other.because(format!("line {}: {why}", at + 1));
-        let line: Line = match text?.trim() {
+        let line: JsonLine = match text?.trim() {
             "" => continue,
             text => match serde_json::from_str(text) {
                 Ok(line) => line,
@@ -95,7 +95,7 @@ fn parse(source: impl BufRead) -> Outcome<Subtree> {
         let binary = line.base64.map(|text| STANDARD.decode(text)).transpose().map_err(|error| wrong(&error))?;
         let acl =
             line.acl.iter().map(|entry| acl::parse(entry)).collect::<Result<_, _>>().map_err(|why| wrong(&why))?;
-        tree.insert(line.path, Entry { data: binary.or(line.value.map(Vec::from)), acl, ..Entry::default() });
+        tree.insert(line.path, CopyNode { data: binary.or(line.value.map(Vec::from)), acl, ..CopyNode::default() });
         promised = line.znodes.unwrap_or(promised);
     }
     let promised = promised.max(listing.promised);
@@ -122,7 +122,7 @@ fn print(target: impl Write, tree: &Subtree) -> io::Result<()> {
         let value = entry.data.as_deref().and_then(as_text).map(str::to_owned);
         let base64 = entry.data.as_ref().filter(|_| value.is_none()).map(|bytes| STANDARD.encode(bytes));
         let (acl, znodes) = (entry.acl.iter().map(Acl::to_string).collect(), (path == "/").then(|| lasting().count()));
-        serde_json::to_writer(&mut target, &Line { path: path.clone(), value, base64, acl, znodes })?;
+        serde_json::to_writer(&mut target, &JsonLine { path: path.clone(), value, base64, acl, znodes })?;
         writeln!(target)?;
     }
     target.flush()

@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use std::rc::Rc;
 
 use clap::Args;
-use plan::{Entry, Plan, Step, Subtree, plan};
+use plan::{CopyNode, CopyStep, Plan, Subtree, plan};
 use ringkeeper_client::{Client, Options};
 use ringkeeper_wire::base::path;
 
@@ -19,14 +19,14 @@ use super::output::{Cell, Format, Style, note};
 use super::paths::{join, resolve, sequence, within};
 use super::show::difference;
 use super::text::plural;
-use super::walk::Reach;
+use super::walk::WalkOptions;
 use super::{acl, batch};
 
 /// How many dangerous steps are named before the question.
 const SHOWN_MAX: usize = 10;
 
 #[derive(Debug, Args)]
-pub struct Ends {
+pub struct CopyArgs {
     /// PATH, zk://HOST:PORT/PATH, dir:DIRECTORY or json:FILE (json:- is the pipe)
     source: String,
     /// The same forms
@@ -36,135 +36,147 @@ pub struct Ends {
     no_acl: bool,
 }
 
-enum Place {
+enum Location {
     Znodes(Rc<Client>, String),
     Directory(PathBuf),
     Lines(Option<PathBuf>),
 }
 
-impl Place {
-    fn open(shell: &Shell, text: &str) -> Outcome<Place> {
+impl Location {
+    fn open(shell: &Shell, text: &str) -> Outcome<Location> {
         Ok(match text.split_once(':') {
             Some(("dir" | "json", "")) => return Err(Kind::Usage.because(format!("{text} names no file"))),
-            Some(("dir", folder)) => Place::Directory(folder.into()),
-            Some(("json", file)) => Place::Lines((file != "-").then(|| file.into())),
+            Some(("dir", folder)) => Location::Directory(folder.into()),
+            Some(("json", file)) => Location::Lines((file != "-").then(|| file.into())),
             Some(("zk", rest)) => {
                 let parts = rest.strip_prefix("//").and_then(|rest| Some(rest.split_at(rest.find('/')?)));
                 let (hosts, path) =
                     parts.ok_or_else(|| Kind::Usage.because(format!("{text}: write zk://HOST:PORT/PATH")))?;
                 let Options { servers, chroot, .. } = Options::new(hosts).map_err(|why| Kind::Usage.because(why))?;
                 let client = Client::connect(&Options { servers, chroot, ..shell.options.clone() })?;
-                Place::Znodes(Rc::new(client), resolve("/", path)?)
+                Location::Znodes(Rc::new(client), resolve("/", path)?)
             }
-            _ => Place::Znodes(shell.client()?, shell.path(text)?),
+            _ => Location::Znodes(shell.client()?, shell.path(text)?),
         })
     }
 
-    fn read(&self, reach: Reach) -> Outcome<Subtree> {
+    fn read(&self, walk_options: WalkOptions) -> Outcome<Subtree> {
         let mut tree = match self {
-            Place::Znodes(client, root) => return znodes::read(client, root, reach),
-            Place::Directory(root) => files::read(root)?,
-            Place::Lines(file) => lines::read(file.as_deref())?,
+            Location::Znodes(client, root) => return znodes::read(client, root, walk_options),
+            Location::Directory(root) => files::read(root)?,
+            Location::Lines(file) => lines::read(file.as_deref())?,
         };
-        tree.values_mut().filter(|_| !reach.acl).for_each(|entry| entry.acl.clear());
+        tree.values_mut().filter(|_| !walk_options.acl).for_each(|entry| entry.acl.clear());
         Ok(tree)
     }
 
     fn name(&self, below: &str) -> String {
         match self {
-            Place::Znodes(_, root) => join(root, below),
-            Place::Directory(root) | Place::Lines(Some(root)) => join(&root.to_string_lossy(), below),
-            Place::Lines(None) => join("-", below),
+            Location::Znodes(_, root) => join(root, below),
+            Location::Directory(root) | Location::Lines(Some(root)) => join(&root.to_string_lossy(), below),
+            Location::Lines(None) => join("-", below),
         }
     }
 
     /// Two ends are in one ensemble if they name a common server.
-    fn is_below(&self, other: &Place) -> bool {
+    fn is_below(&self, other: &Location) -> bool {
         match (self, other) {
-            (Place::Znodes(client, path), Place::Znodes(others, root)) => {
+            (Location::Znodes(client, path), Location::Znodes(others, root)) => {
                 let (ours, theirs) = (client.options(), others.options());
                 ours.servers.iter().any(|server| theirs.servers.contains(server))
                     && within(&theirs.server_path(root), &ours.server_path(path)).is_some_and(|rest| rest != "/")
             }
-            (Place::Directory(path) | Place::Lines(Some(path)), Place::Directory(root)) => {
+            (Location::Directory(path) | Location::Lines(Some(path)), Location::Directory(root)) => {
                 matches!((path.canonicalize(), root.canonicalize()), (Ok(path), Ok(root)) if path != root && path.starts_with(&root))
             }
             _ => false,
         }
     }
 
-    fn read_existing(&self, reach: Reach) -> Outcome<Subtree> {
-        let tree = Some(self.read(reach)?).filter(|tree| !tree.is_empty());
+    fn read_existing(&self, walk_options: WalkOptions) -> Outcome<Subtree> {
+        let tree = Some(self.read(walk_options)?).filter(|tree| !tree.is_empty());
         tree.ok_or_else(|| Kind::NoNode.because(format!("{} does not exist, or is empty", self.name("/"))))
     }
 }
 
-impl Ends {
-    fn reach(&self) -> Reach {
-        Reach { acl: !self.no_acl && !self.target.starts_with("dir:"), ..Reach::default() }
+impl CopyArgs {
+    fn walk_options(&self) -> WalkOptions {
+        WalkOptions { acl: !self.no_acl && !self.target.starts_with("dir:"), ..WalkOptions::default() }
     }
 }
 
 /// A target that ends with a slash is the parent of the copy.
-fn inside(source: &Place, target: &str) -> Outcome<String> {
+fn inside(source: &Location, target: &str) -> Outcome<String> {
     let is_root = target == "/" || target.strip_prefix("zk://").is_some_and(|rest| rest.matches('/').count() == 1);
     let name = match source {
         _ if !target.ends_with('/') => String::new(),
-        Place::Znodes(_, path) => path::name(path).to_owned(),
-        Place::Directory(folder) => {
+        Location::Znodes(_, path) => path::name(path).to_owned(),
+        Location::Directory(folder) => {
             folder.canonicalize().at(folder.display())?.file_name().unwrap_or_default().to_string_lossy().into_owned()
         }
-        Place::Lines(_) if is_root => String::new(),
-        Place::Lines(_) => {
+        Location::Lines(_) if is_root => String::new(),
+        Location::Lines(_) => {
             return Err(Kind::Usage.because(format!("JSON lines have no name: write it behind {target}")));
         }
     };
     Ok(format!("{target}{name}"))
 }
 
-pub fn cp(shell: &Shell, ends: &Ends, is_recursive: bool) -> Outcome {
-    let reach = Reach { depth: (!is_recursive).then_some(0), ..ends.reach() };
-    let source = Place::open(shell, &ends.source)?;
-    let tree = source.read_existing(reach)?;
+pub fn cp(shell: &Shell, ends: &CopyArgs, is_recursive: bool) -> Outcome {
+    let walk_options = WalkOptions { depth: (!is_recursive).then_some(0), ..ends.walk_options() };
+    let source = Location::open(shell, &ends.source)?;
+    let tree = source.read_existing(walk_options)?;
     if !is_recursive && (tree.len() > 1 || tree["/"].stat.num_children > 0) {
         return Err(Kind::Usage.because(format!("{} has children; cp -r copies them, too", ends.source)));
     }
-    transfer(shell, &tree, &Place::open(shell, &inside(&source, &ends.target)?)?, reach, false)
+    transfer(shell, &tree, &Location::open(shell, &inside(&source, &ends.target)?)?, walk_options, Surplus::Keep)
 }
 
-pub fn sync(shell: &Shell, ends: &Ends) -> Outcome {
-    let (source, target) = (Place::open(shell, &ends.source)?, Place::open(shell, &ends.target)?);
+pub fn sync(shell: &Shell, ends: &CopyArgs) -> Outcome {
+    let (source, target) = (Location::open(shell, &ends.source)?, Location::open(shell, &ends.target)?);
     if source.is_below(&target) {
         return Err(
             Kind::Usage.because(format!("{} lies in {}: sync would delete its own source", ends.source, ends.target))
         );
     }
-    transfer(shell, &source.read_existing(ends.reach())?, &target, ends.reach(), true)
+    transfer(shell, &source.read_existing(ends.walk_options())?, &target, ends.walk_options(), Surplus::Delete)
 }
 
-fn transfer(shell: &Shell, new: &Subtree, target: &Place, reach: Reach, deletes: bool) -> Outcome {
+/// The fate of znodes that only the target has.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Surplus {
+    Keep,
+    Delete,
+}
+
+fn transfer(shell: &Shell, new: &Subtree, target: &Location, walk_options: WalkOptions, surplus: Surplus) -> Outcome {
+    let deletes = surplus == Surplus::Delete;
     znodes::check_acls(new)?;
     match new.values().filter(|entry| entry.is_ephemeral()).count() {
         0 => {}
         count if count == new.len() => return Err(Kind::Usage.because("the source is ephemeral; cat prints its value")),
         count => note(&format!("Left out: {}.", plural(count, "ephemeral znode"))),
     }
-    let old = if let Place::Lines(_) = target { Subtree::new() } else { target.read(reach)? };
-    let is_taken = |path: &&String| !new[*path].is_ephemeral() && old.get(*path).is_some_and(Entry::is_ephemeral);
+    let old = if let Location::Lines(_) = target { Subtree::new() } else { target.read(walk_options)? };
+    let is_taken = |path: &&String| !new[*path].is_ephemeral() && old.get(*path).is_some_and(CopyNode::is_ephemeral);
     if let Some(path) = new.keys().find(is_taken) {
         return Err(Kind::Usage.because(format!("{} is ephemeral: it belongs to its session", target.name(path))));
     }
-    let (mut steps, inhabited) = (plan(&old, new), plan::inhabited(&old));
-    steps.retain(|(path, step)| !matches!(step, Step::Delete(_)) || deletes && !inhabited.contains(path));
-    if let Place::Znodes(client, root) = target
-        && reach.acl
+    let (mut steps, undeletable) = (plan(&old, new), plan::with_ephemerals_below(&old));
+    steps.retain(|(path, step)| !matches!(step, CopyStep::Delete(_)) || deletes && !undeletable.contains(path));
+    if let Location::Znodes(client, root) = target
+        && walk_options.acl
     {
         znodes::check_parent(client, root)?;
         znodes::check_exposure(client, root, &old, &steps, deletes)?;
     }
     let names: Vec<_> = steps.iter().map(|(path, step)| (step.verb(), target.name(path))).collect();
     let listed = names.iter().map(|(verb, name)| (*verb, name.as_str()));
-    let goes_on = if let Place::Znodes(..) = target { shell.permits(listed)? } else { shell.is_for_real(listed)? };
+    let goes_on = if let Location::Znodes(..) = target {
+        shell.permits(listed)?
+    } else {
+        shell.proceed_unless_dry_run(listed)?
+    };
     if !goes_on {
         return Ok(());
     }
@@ -174,12 +186,12 @@ fn transfer(shell: &Shell, new: &Subtree, target: &Place, reach: Reach, deletes:
         shell.confirm(|| format!("To do: {}. Among them:{}", summary(&steps), shown.concat()))?;
     }
     match target {
-        Place::Znodes(client, root) => {
+        Location::Znodes(client, root) => {
             confirm_sequences(shell, root, &steps)?;
             znodes::write(client, root, &steps)?;
         }
-        Place::Directory(root) => files::write(root, &steps)?,
-        Place::Lines(file) => {
+        Location::Directory(root) => files::write(root, &steps)?,
+        Location::Lines(file) => {
             if let Some(file) = file.as_ref().filter(|file| file.is_file()) {
                 shell.confirm(|| format!("This replaces the file {}.", file.display()))?;
             }
@@ -193,7 +205,7 @@ fn transfer(shell: &Shell, new: &Subtree, target: &Place, reach: Reach, deletes:
 /// No client can set the counter from which a parent numbers its sequential children.
 fn confirm_sequences(shell: &Shell, root: &str, steps: &Plan<'_>) -> Outcome {
     let mut created =
-        steps.iter().filter(|(_, step)| matches!(step, Step::Create(_))).map(|(path, _)| join(root, path));
+        steps.iter().filter(|(_, step)| matches!(step, CopyStep::Create(_))).map(|(path, _)| join(root, path));
     let Some(path) = created.find(|path| sequence(path).is_some()) else { return Ok(()) };
     shell.confirm(|| format!("{path} looks sequential. Later siblings may get a lower number, or the same."))
 }
@@ -208,12 +220,12 @@ pub fn mv(shell: &Shell, source: &str, target: &str) -> Outcome {
         return Err(Kind::Usage.because("mv stays in one ensemble; use cp -r, then rm -r"));
     }
     let (from, client) = (shell.path(source)?, shell.client()?);
-    let source = Place::Znodes(client.clone(), from.clone());
+    let source = Location::Znodes(client.clone(), from.clone());
     let to = shell.path(&inside(&source, target)?)?;
     if within(&from, &to).is_some() {
         return Err(Kind::Usage.because(format!("{from} cannot move into itself")));
     }
-    let (tree, nothing) = (source.read_existing(Reach { acl: true, ..Reach::default() })?, Subtree::new());
+    let (tree, nothing) = (source.read_existing(WalkOptions { acl: true, ..WalkOptions::default() })?, Subtree::new());
     znodes::check_acls(&tree)?;
     if let Some((path, _)) = tree.iter().find(|(_, entry)| entry.is_ephemeral()) {
         return Err(Kind::Usage.because(format!("{} is ephemeral: it belongs to its session", join(&from, path))));
@@ -226,16 +238,16 @@ pub fn mv(shell: &Shell, source: &str, target: &str) -> Outcome {
         return Ok(());
     }
     confirm_sequences(shell, &to, &steps)?;
-    if batch::fitting(&changes) < changes.len() {
+    if batch::batch_len(&changes) < changes.len() {
         shell.confirm(|| format!("{from} is too large for one transaction. It is copied first, and then deleted."))?;
     }
     batch::make_parents(&client, &to)?;
     batch::apply(&client, &changes)
 }
 
-pub fn diff(shell: &Shell, ends: &Ends) -> Outcome {
+pub fn diff(shell: &Shell, ends: &CopyArgs) -> Outcome {
     let read = |end| {
-        let mut tree = Place::open(shell, end)?.read_existing(ends.reach())?;
+        let mut tree = Location::open(shell, end)?.read_existing(ends.walk_options())?;
         tree.retain(|_, entry| !entry.is_ephemeral());
         if tree.is_empty() {
             Err(Kind::Usage.because(format!("{end} is ephemeral; cat prints its value")))
@@ -248,10 +260,10 @@ pub fn diff(shell: &Shell, ends: &Ends) -> Outcome {
     steps.sort_by_key(|(path, _)| *path);
     for (path, step) in &steps {
         let (word, style, details) = match step {
-            Step::Create(_) => ("added", Style::Green, String::new()),
-            Step::Delete(_) => ("removed", Style::Red, String::new()),
-            Step::Set { old, new } => ("changed", Style::Yellow, difference(old.bytes(), new.bytes())),
-            Step::SetAcl { old, new } => {
+            CopyStep::Create(_) => ("added", Style::Green, String::new()),
+            CopyStep::Delete(_) => ("removed", Style::Red, String::new()),
+            CopyStep::Set { old, new } => ("changed", Style::Yellow, difference(old.bytes(), new.bytes())),
+            CopyStep::SetAcl { old, new } => {
                 ("acl", Style::Yellow, format!("-{}\n+{}", acl::list(&old.acl), acl::list(&new.acl)))
             }
         };

@@ -3,17 +3,17 @@
 use ringkeeper_client::{Change, Client, NewNode};
 use ringkeeper_wire::base::{OPEN_ACL, path};
 
-use super::plan::{Entry, Plan, Step, Subtree};
+use super::plan::{CopyNode, CopyStep, Plan, Subtree};
 use crate::shell::failure::{At, Kind, Outcome};
 use crate::shell::paths::{join, within};
-use crate::shell::walk::{Reach, Visit, Walk};
+use crate::shell::walk::{Visit, Walk, WalkOptions};
 use crate::shell::{acl, batch};
 
-pub fn read(client: &Client, root: &str, reach: Reach) -> Outcome<Subtree> {
+pub fn read(client: &Client, root: &str, walk_options: WalkOptions) -> Outcome<Subtree> {
     let entry = |Visit { path, data, acl, stat, .. }| {
-        (within(root, &path).unwrap_or(&path).to_owned(), Entry { data, acl, stat })
+        (within(root, &path).unwrap_or(&path).to_owned(), CopyNode { data, acl, stat })
     };
-    match Walk::new(client, root, Reach { data: true, skips_system: true, ..reach })
+    match Walk::new(client, root, WalkOptions { data: true, skips_system: true, ..walk_options })
         .map(|visit| visit.map(entry))
         .collect::<Outcome<_>>()
     {
@@ -24,14 +24,14 @@ pub fn read(client: &Client, root: &str, reach: Reach) -> Outcome<Subtree> {
 
 /// The steps that fit into transactions. Each fails if its znode has changed since it was read.
 pub fn changes(root: &str, plan: &Plan<'_>) -> Vec<Change> {
-    let change = |path: String, step: &Step<'_>| match step {
-        Step::Create(entry) => {
+    let change = |path: String, step: &CopyStep<'_>| match step {
+        CopyStep::Create(entry) => {
             let acl = if entry.acl.is_empty() { OPEN_ACL.to_vec() } else { entry.acl.clone() };
             Some(Change::Create(NewNode { data: entry.data.clone(), acl, ..NewNode::new(&path, b"") }))
         }
-        Step::Set { old, new } => Some(Change::Set { path, data: new.data.clone(), version: old.stat.version }),
-        Step::Delete(old) => Some(Change::Delete { path, version: old.stat.version }),
-        Step::SetAcl { .. } => None,
+        CopyStep::Set { old, new } => Some(Change::Set { path, data: new.data.clone(), version: old.stat.version }),
+        CopyStep::Delete(old) => Some(Change::Delete { path, version: old.stat.version }),
+        CopyStep::SetAcl { .. } => None,
     };
     plan.iter().filter_map(|(path, step)| change(join(root, path), step)).collect()
 }
@@ -40,7 +40,7 @@ pub fn write(client: &Client, root: &str, plan: &Plan<'_>) -> Outcome {
     batch::make_parents(client, root)?;
     batch::apply(client, &changes(root, plan))?;
     let lists = plan.iter().filter_map(|(path, step)| match step {
-        Step::SetAcl { old, new } => Some((join(root, path), new.acl.as_slice(), old.stat.aversion)),
+        CopyStep::SetAcl { old, new } => Some((join(root, path), new.acl.as_slice(), old.stat.aversion)),
         _ => None,
     });
     acl::set_all(client, lists)
@@ -48,7 +48,8 @@ pub fn write(client: &Client, root: &str, plan: &Plan<'_>) -> Outcome {
 
 /// A server hides the hashes of passwords from a client without the permission `a`. Such an ACL would admit nobody.
 pub fn check_acls(tree: &Subtree) -> Outcome {
-    let is_hidden = |entry: &Entry| entry.acl.iter().any(|acl| acl.id.scheme == "digest" && acl.id.id.ends_with(":x"));
+    let is_hidden =
+        |entry: &CopyNode| entry.acl.iter().any(|acl| acl.id.scheme == "digest" && acl.id.id.ends_with(":x"));
     match tree.iter().find(|(_, entry)| !entry.is_ephemeral() && is_hidden(entry)) {
         Some((path, _)) => Err(Kind::Denied
             .because(format!("the ACL of {path} in the source is hidden; log in as its admin, or copy with --no-acl"))),
@@ -64,8 +65,8 @@ pub fn check_exposure(client: &Client, root: &str, old: &Subtree, plan: &Plan<'_
     };
     for (below, step) in plan {
         let why = match step {
-            Step::SetAcl { .. } if !sets_acls => "has another ACL than its source",
-            Step::Create(entry) if entry.acl.is_empty() && is_protected(below)? => {
+            CopyStep::SetAcl { .. } if !sets_acls => "has another ACL than its source",
+            CopyStep::Create(entry) if entry.acl.is_empty() && is_protected(below)? => {
                 "would be open to all, unlike its parent"
             }
             _ => continue,

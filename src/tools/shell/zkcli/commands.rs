@@ -20,7 +20,7 @@ pub struct Command {
 }
 
 pub enum Action {
-    /// It needs no session, and gets its first argument.
+    /// The action needs no session, and gets the command's first argument.
     Local(fn(&mut ZkCli, Option<&str>) -> Outcome),
     Remote(fn(&Client, &Call) -> Outcome),
     Both(fn(&mut ZkCli, &Client, &Call) -> Outcome),

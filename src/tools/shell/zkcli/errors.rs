@@ -5,39 +5,39 @@ use std::str::FromStr;
 use ringkeeper_client::Error;
 use ringkeeper_wire::base::{ErrorCode, path};
 
-pub type Outcome<T = ()> = Result<T, Fault>;
+pub type Outcome<T = ()> = Result<T, CliError>;
 
-pub struct Fault {
+pub struct CliError {
     pub text: String,
     pub exit_code: u8,
     /// No further command is read.
     pub is_fatal: bool,
 }
 
-impl<T: Into<String>> From<T> for Fault {
-    fn from(text: T) -> Fault {
-        Fault { text: text.into(), exit_code: 1, is_fatal: false }
+impl<T: Into<String>> From<T> for CliError {
+    fn from(text: T) -> CliError {
+        CliError { text: text.into(), exit_code: 1, is_fatal: false }
     }
 }
 
-impl Fault {
+impl CliError {
     /// An exception that Apache's shell does not catch. A script ends there, so it does here.
-    pub fn thrown(class: &str, text: &str) -> Fault {
-        Fault { is_fatal: true, ..format!("Exception in thread \"main\" java.{class}: {text}").into() }
+    pub fn thrown(class: &str, text: &str) -> CliError {
+        CliError { is_fatal: true, ..format!("Exception in thread \"main\" java.{class}: {text}").into() }
     }
 
-    pub fn of_options(class: &str, text: &str) -> Fault {
+    pub fn of_options(class: &str, text: &str) -> CliError {
         format!("org.apache.commons.cli.{class}Exception: {text}").into()
     }
 }
 
 pub fn number<T: FromStr>(text: &str) -> Outcome<T> {
-    text.parse().map_err(|_| Fault::thrown("lang.NumberFormatException", &format!("For input string: \"{text}\"")))
+    text.parse().map_err(|_| CliError::thrown("lang.NumberFormatException", &format!("For input string: \"{text}\"")))
 }
 
 /// As [`number`], but hexadecimal behind `0x` or `#`, and octal behind `0`.
 pub fn number_in_any_radix(text: &str) -> Outcome<i32> {
-    let wrong = |why: &str| Fault::thrown("lang.NumberFormatException", why);
+    let wrong = |why: &str| CliError::thrown("lang.NumberFormatException", why);
     let (sign, rest) = text.split_at(usize::from(text.starts_with(['-', '+'])));
     let (digits, radix) = match ["0x", "0X", "#"].into_iter().find_map(|mark| rest.strip_prefix(mark)) {
         Some(digits) => (digits, 16),

@@ -4,7 +4,7 @@
 //! ```text
 //!   syntax.rs    words and options        znodes.rs   reads, writes, ACLs, watches
 //!   commands.rs  the table of commands    quotas.rs   setquota, listquota, delquota
-//!   faults.rs    the texts of errors      members.rs  config, reconfig
+//!   errors.rs    the texts of errors      members.rs  config, reconfig
 //!   print.rs     stats, dumps, events
 //! ```
 
@@ -26,7 +26,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use commands::{Action, COMMANDS};
-use errors::{Fault, Outcome, number};
+use errors::{CliError, Outcome, number};
 use print::{err, out};
 use ringkeeper_client::{Client, Error, Options, State};
 use rustyline::error::ReadlineError;
@@ -36,7 +36,7 @@ use super::complete::{self, Completion};
 use super::installation::Installation;
 
 /// How long a command waits for a server before it fails with ConnectionLoss.
-const PATIENCE: Duration = Duration::from_secs(5);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 struct ZkCli {
     installation: Installation,
@@ -98,9 +98,11 @@ pub fn run(installation: Installation, mut words: &[String]) -> ExitCode {
         out(format!("Welcome to ZooKeeper!\nJLine support is {}", if is_terminal { "enabled" } else { "disabled" }));
     }
     match connected {
-        Err(fault) => cli.conclude(Err(fault)),
+        Err(error) => cli.conclude(Err(error)),
         Ok(()) if !words.is_empty() => cli.execute(words),
-        Ok(()) if is_terminal => cli.converse().unwrap_or_else(|error| cli.conclude(Err(error.to_string().into()))),
+        Ok(()) if is_terminal => {
+            cli.run_interactive().unwrap_or_else(|error| cli.conclude(Err(error.to_string().into())))
+        }
         Ok(()) => {
             let mut lines = ringkeeper_wire::base::saved::lines(io::stdin().lock());
             while !cli.is_over
@@ -128,9 +130,9 @@ impl ZkCli {
         let options = self.installation.client_options(&self.start.server, self.start.properties.as_deref());
         let options = Options {
             session_timeout: timeout,
-            connect_timeout: PATIENCE,
+            connect_timeout: CONNECT_TIMEOUT,
             accepts_read_only: self.start.is_read_only,
-            ..options.map_err(|text| Fault { text, exit_code: 2, is_fatal: true })?
+            ..options.map_err(|text| CliError { text, exit_code: 2, is_fatal: true })?
         };
         let (prints, has_sasl) = (self.prints_watches.clone(), options.login.is_some());
         let listener = move |event| {
@@ -139,10 +141,10 @@ impl ZkCli {
             }
         };
         let client = Client::start(&options, listener).map_err(|error| error.to_string())?;
-        if self.start.waits && !settles(&client, timeout) {
+        if self.start.waits && !wait_for_connection(&client, timeout) {
             let cause =
                 "org.apache.zookeeper.KeeperException$ConnectionLossException: KeeperErrorCode = ConnectionLoss";
-            return Err(Fault::thrown("io.IOException", cause));
+            return Err(CliError::thrown("io.IOException", cause));
         }
         self.client = Some(Rc::new(client));
         Ok(())
@@ -166,12 +168,12 @@ impl ZkCli {
         self.client.clone().filter(|client| !matches!(client.status().state, State::Ended(_)))
     }
 
-    fn converse(&mut self) -> rustyline::Result<()> {
+    fn run_interactive(&mut self) -> rustyline::Result<()> {
         let mut editor = complete::editor()?;
         let grammar = Rc::new(commands::grammar());
         while !self.is_over {
             let state = self.client.as_ref().map(|client| {
-                settles(client, Duration::from_millis(500));
+                wait_for_connection(client, Duration::from_millis(500));
                 client.status().state
             });
             let state = match state {
@@ -210,9 +212,9 @@ impl ZkCli {
         match outcome {
             Ok(()) if self.is_over => {}
             Ok(()) => self.exit_code = 0,
-            Err(fault) => {
-                err(fault.text);
-                (self.exit_code, self.is_over) = (fault.exit_code, fault.is_fatal);
+            Err(error) => {
+                err(error.text);
+                (self.exit_code, self.is_over) = (error.exit_code, error.is_fatal);
             }
         }
     }
@@ -222,7 +224,7 @@ impl ZkCli {
         let Some(command) = COMMANDS.iter().find(|command| command.name == name) else {
             err("ZooKeeper -server host:port -client-configuration properties-file cmd args");
             COMMANDS.iter().for_each(|command| err(format!("\t{} {}", command.name, command.synopsis)));
-            return Err(Fault { exit_code: 127, ..format!("Command not found: Command not found {name}").into() });
+            return Err(CliError { exit_code: 127, ..format!("Command not found: Command not found {name}").into() });
         };
         if let Action::Local(action) = command.action {
             action(self, words.get(1).map(String::as_str))?;
@@ -238,9 +240,9 @@ impl ZkCli {
 }
 
 /// Waits until the client no longer looks for a server. Returns whether that was in time.
-fn settles(client: &Client, patience: Duration) -> bool {
+fn wait_for_connection(client: &Client, timeout: Duration) -> bool {
     let began = Instant::now();
-    while client.status().state == State::Connecting && began.elapsed() < patience {
+    while client.status().state == State::Connecting && began.elapsed() < timeout {
         std::thread::sleep(Duration::from_millis(2));
     }
     client.status().state != State::Connecting

@@ -6,7 +6,7 @@ use std::fmt;
 use ringkeeper_client::{ANY_VERSION, Client, NewNode};
 use ringkeeper_wire::base::path::{self, QUOTA};
 
-use super::errors::{About, Fault, Outcome, check_path};
+use super::errors::{About, CliError, Outcome, check_path};
 use super::print::{err, out};
 use super::syntax::Call;
 use super::znodes::visit;
@@ -23,7 +23,7 @@ impl Figures {
         let mut figures = BTreeMap::new();
         for pair in text.split([',', ';']).filter(|pair| !pair.is_empty()) {
             let (key, value) = pair.trim_end_matches('=').split_once('=').ok_or_else(|| {
-                Fault::thrown("lang.ArrayIndexOutOfBoundsException", "Index 1 out of bounds for length 1")
+                CliError::thrown("lang.ArrayIndexOutOfBoundsException", "Index 1 out of bounds for length 1")
             })?;
             let number: i64 = value.parse().map_err(|_| format!("For input string: \"{value}\""))?;
             figures.insert(key.to_owned(), number);
@@ -82,7 +82,7 @@ pub fn list(client: &Client, call: &Call) -> Outcome {
 pub fn set(client: &Client, call: &Call) -> Outcome {
     const MISSING: &str =
         "Missing required option: [-n num soft quota, -b bytes soft quota, -N num hard quota, -B bytes hard quota]";
-    let (option, value) = call.choice().ok_or_else(|| Fault::of_options("MissingOption", MISSING))?;
+    let (option, value) = call.choice().ok_or_else(|| CliError::of_options("MissingOption", MISSING))?;
     let (path, is_count) = (call.argument(0)?, option.eq_ignore_ascii_case("n"));
     match if is_count { value.parse::<i32>().map(i64::from) } else { value.parse() } {
         _ if path.starts_with(QUOTA) => err(format!("cannot set a quota under the path: {QUOTA}")),

@@ -3,11 +3,11 @@
 use ringkeeper_client::ANY_VERSION;
 
 use super::commands::Command;
-use super::errors::{Fault, Outcome, check_path, number};
+use super::errors::{CliError, Outcome, check_path, number};
 use super::print::err;
 
-/// Quotes count only at the beginning of a word, and there are no escapes. A quote without its partner is dropped, unless
-/// a space is left in front of it: then both belong to the word.
+/// Quotes count only at the beginning of a word, and there are no escapes. A quote without its partner is dropped,
+/// unless a space is left in front of it: then both belong to the word.
 pub fn split(line: &str) -> Vec<String> {
     let (mut words, mut rest) = (Vec::new(), line);
     while !rest.is_empty() {
@@ -67,7 +67,7 @@ impl Call {
     fn read_options(&mut self, word: &str, words: &mut &[String]) -> Outcome {
         let mut rest = word;
         while !rest.is_empty() {
-            let unknown = || Fault::of_options("UnrecognizedOption", &format!("Unrecognized option: -{word}"));
+            let unknown = || CliError::of_options("UnrecognizedOption", &format!("Unrecognized option: -{word}"));
             let (name, has_value) = self.option_at(rest).ok_or_else(unknown)?;
             self.check_choice(name)?;
             rest = &rest[name.len()..];
@@ -77,7 +77,7 @@ impl Call {
                     .split_off_first()
                     .filter(|next| next.strip_prefix('-').and_then(|next| self.option_at(next)).is_none())
                     .ok_or_else(|| {
-                        Fault::of_options("MissingArgument", &format!("Missing argument for option: {name}"))
+                        CliError::of_options("MissingArgument", &format!("Missing argument for option: {name}"))
                     })?,
                 (true, _) => std::mem::take(&mut rest).trim_start_matches('='),
             };
@@ -112,7 +112,7 @@ impl Call {
         let text = format!(
             "The option '{next}' was specified but an option from this group has already been selected: '{first}'"
         );
-        Err(Fault::of_options("AlreadySelected", &text))
+        Err(CliError::of_options("AlreadySelected", &text))
     }
 
     pub fn argument(&self, at: usize) -> Outcome<&str> {
@@ -128,7 +128,7 @@ impl Call {
         self.value("v").map_or(Ok(ANY_VERSION), number)
     }
 
-    pub fn usage(&self) -> Fault {
+    pub fn usage(&self) -> CliError {
         self.command.usage().into()
     }
 }

@@ -8,7 +8,7 @@ use ringkeeper_client::{ANY_VERSION, Change, Client, Error, Lifetime, NewNode, W
 use ringkeeper_wire::base::{Acl, ErrorCode, Id, OPEN_ACL, Perms, Stat};
 
 use super::ZkCli;
-use super::errors::{About, Fault, Outcome, check_path, exception, friendly};
+use super::errors::{About, CliError, Outcome, check_path, exception, friendly};
 use super::print::{self, err, out};
 use super::syntax::Call;
 use crate::shell::acl;
@@ -156,10 +156,10 @@ fn from_base64(text: &str) -> Outcome<Vec<u8>> {
         _ if text.len() > end => format!("Input byte array has incorrect ending byte at {end}"),
         _ => {
             let lenient = GeneralPurpose::new(&alphabet::STANDARD, NO_PAD.with_decode_allow_trailing_bits(true));
-            return lenient.decode(digits).map_err(|error| Fault::from(error.to_string()));
+            return lenient.decode(digits).map_err(|error| CliError::from(error.to_string()));
         }
     };
-    Err(Fault::thrown("lang.IllegalArgumentException", &why))
+    Err(CliError::thrown("lang.IllegalArgumentException", &why))
 }
 
 pub fn delete(client: &Client, call: &Call) -> Outcome {
@@ -218,7 +218,7 @@ pub fn set_acl(client: &Client, call: &Call) -> Outcome {
     stat_if_asked(call, &client.set_acl(path, &list, version).wait().about(path)?)
 }
 
-/// What cannot be read is left out, with a complaint.
+/// An entry that cannot be read is left out, with a complaint.
 fn parse_acl(text: &str) -> Vec<Acl> {
     let (mut list, entries) = (Vec::new(), text.trim_end_matches(','));
     for entry in entries.split(',').filter(|_| text.is_empty() || !entries.is_empty()) {
@@ -240,7 +240,7 @@ pub fn add_watch(cli: &mut ZkCli, client: &Client, call: &Call) -> Outcome {
         (1, Some("PERSISTENT_RECURSIVE")) => true,
         _ => return Err(call.usage()),
     };
-    let path = call.path().map_err(|fault| Fault::thrown("lang.IllegalArgumentException", &fault.text))?;
+    let path = call.path().map_err(|error| CliError::thrown("lang.IllegalArgumentException", &error.text))?;
     client.add_watch(path, cli.watches_recursively).wait().about(path)
 }
 
