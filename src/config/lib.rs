@@ -3,7 +3,7 @@
 //! ```text
 //! properties.rs   bytes -> key, value, line        jvm.rs       -D definitions;  script/  java.env
 //! keys.rs         the one table of keys            value.rs     numbers as Java reads them
-//! draft.rs        applies a setting by its row     parsers.rs, secure.rs, login.rs, http.rs   rows with rules of their own
+//! draft.rs        applies a setting by its row     parsers.rs, secure.rs, login.rs, http.rs   rows with own rules
 //! ensemble.rs     server.N, group, weight          gather.rs    which of several values counts
 //! assemble.rs, membership.rs, ports.rs   what depends on several keys
 //! model.rs, quorum.rs   the result                 placement.rs executors on CPUs
