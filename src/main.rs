@@ -84,7 +84,7 @@ fn main() -> ExitCode {
 }
 
 /// How long it may take to tell of a panic, with a backtrace.
-const PANIC_PATIENCE: Duration = Duration::from_secs(5);
+const PANIC_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A thread that panics ends the process, in every profile: the other threads must not go on without it.
 fn abort_at_panics() {
@@ -92,7 +92,7 @@ fn abort_at_panics() {
     std::panic::set_hook(Box::new(move |panic| {
         // The message does not go through the log's queue, so it may wait for a reader for ever.
         let _ = std::thread::Builder::new().spawn(|| {
-            std::thread::sleep(PANIC_PATIENCE);
+            std::thread::sleep(PANIC_TIMEOUT);
             std::process::abort();
         });
         if Log::finish("") {
@@ -139,7 +139,7 @@ fn serve(request: Request) -> ExitCode {
             Log::finish("");
             ExitCode::SUCCESS
         }
-        Err(error) => end(&cli::coded(&error, error.code()), error.exit_code()),
+        Err(error) => end(&ringkeeper_tools::with_code(&error, error.code()), error.exit_code()),
     }
 }
 
@@ -194,7 +194,7 @@ fn convert(
             ExitCode::SUCCESS
         }
         Err(error) => {
-            eprintln!("ringkeeper: {}", cli::coded(&error, error.code()));
+            eprintln!("ringkeeper: {}", ringkeeper_tools::with_code(&error, error.code()));
             ExitCode::from(3)
         }
     }

@@ -12,13 +12,13 @@ use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use mio::{Events, Poll, Token};
-
 use super::beside::{Disturbance, Done};
 use super::conn::{Conn, READ_BYTES_MIN};
-use super::plan::{Plan, Rng};
+use super::plan::Plan;
 use super::tally::{Counted, Tally};
 use super::{BenchArgs, endpoint, session, system};
+use mio::{Events, Poll, Token};
+use ringkeeper_wire::base::SplitMix64;
 
 /// How long a server may keep silent with requests on their way before the run fails.
 const SILENCE_MAX: u64 = 30_000_000_000;
@@ -181,7 +181,7 @@ fn drive(mut conns: Vec<Conn>, task: &Task, tally: &mut Tally) -> Result<(), Str
     let mut poll = Poll::new().map_err(|e| format!("epoll: {e}"))?;
     let mut events = Events::with_capacity(1024);
     let mut inbuf = vec![0; 4 * READ_BYTES_MIN];
-    let mut rng = Rng::new(task.seed);
+    let mut rng = SplitMix64(task.seed);
     for (number, conn) in conns.iter_mut().enumerate() {
         conn.register(poll.registry(), Token(number))?;
     }
@@ -204,11 +204,11 @@ fn drive(mut conns: Vec<Conn>, task: &Task, tally: &mut Tally) -> Result<(), Str
         if let Some(open) = &mut open {
             open.issue_due(now, &mut conns, task, &mut rng, poll.registry())?;
         }
-        let patience = open.as_ref().map_or(Duration::from_millis(100), |open| open.patience(clock()));
-        if task.is_disturbed && patience.is_zero() {
+        let timeout = open.as_ref().map_or(Duration::from_millis(100), |open| open.poll_timeout(clock()));
+        if task.is_disturbed && timeout.is_zero() {
             std::thread::yield_now();
         }
-        wait(&mut poll, &mut events, patience)?;
+        wait(&mut poll, &mut events, timeout)?;
         for event in &events {
             let number = event.token().0;
             let conn = &mut conns[number];
@@ -238,7 +238,7 @@ fn drive(mut conns: Vec<Conn>, task: &Task, tally: &mut Tally) -> Result<(), Str
         task.answered.store(tally.total, Ordering::Relaxed);
         if now >= next_look {
             next_look = now + HOUSEKEEPING;
-            look_after(&mut conns, &poll, now, last_answer)?;
+            keep_alive(&mut conns, &poll, now, last_answer)?;
         }
     }
     if let Some(open) = &open {
@@ -247,15 +247,15 @@ fn drive(mut conns: Vec<Conn>, task: &Task, tally: &mut Tally) -> Result<(), Str
     drain(conns, poll, events, inbuf, task, tally)
 }
 
-fn wait(poll: &mut Poll, events: &mut Events, patience: Duration) -> Result<(), String> {
-    match poll.poll(events, Some(patience)) {
+fn wait(poll: &mut Poll, events: &mut Events, timeout: Duration) -> Result<(), String> {
+    match poll.poll(events, Some(timeout)) {
         Err(e) if e.kind() != std::io::ErrorKind::Interrupted => Err(format!("epoll: {e}")),
         _ => Ok(()),
     }
 }
 
 /// Pings idle sessions; fails if the server owes answers and keeps silent.
-fn look_after(conns: &mut [Conn], poll: &Poll, now: u64, last_answer: u64) -> Result<(), String> {
+fn keep_alive(conns: &mut [Conn], poll: &Poll, now: u64, last_answer: u64) -> Result<(), String> {
     let mut waiting = false;
     for conn in conns {
         waiting |= conn.in_flight() > 0;
@@ -324,7 +324,7 @@ impl OpenLoop {
         now: u64,
         conns: &mut [Conn],
         task: &Task,
-        rng: &mut Rng,
+        rng: &mut SplitMix64,
         registry: &mio::Registry,
     ) -> Result<(), String> {
         while self.next_due <= now as f64 {
@@ -349,7 +349,7 @@ impl OpenLoop {
     }
 
     /// How long epoll may sleep. It counts in milliseconds, so the last one is spent awake.
-    fn patience(&self, now: u64) -> Duration {
+    fn poll_timeout(&self, now: u64) -> Duration {
         if self.slots.is_empty() {
             return Duration::from_millis(100);
         }

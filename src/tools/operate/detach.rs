@@ -1,4 +1,5 @@
-//! `ringkeeper detach`: the data of a member stops being its ensemble's, so that a server may start on it in another mode.
+//! `ringkeeper detach`: the data of a member stops being its ensemble's, so that a server may start on it in another
+//! mode.
 
 use std::path::PathBuf;
 
@@ -18,7 +19,7 @@ pub struct DetachArgs {
 
 /// Errors: why nothing was changed.
 pub fn detach(args: &DetachArgs) -> Result<(), String> {
-    let unreadable = |what: String| super::coded(what, "RK6001");
+    let unreadable = |what: String| crate::with_code(what, "RK6001");
     let config = Config::inspect(&Request::file(&args.zoo_cfg)).map_err(|error| unreadable(error.to_string()))?;
     let disk = Disk::find(&config.journal.data_dir, &config.journal.data_log_dir).map_err(unreadable)?;
     if disk.is_locked() {
@@ -42,7 +43,7 @@ pub fn detach(args: &DetachArgs) -> Result<(), String> {
         }
     };
     write().map_err(|error| unreadable(at(&disk.data_dir)(error)))?;
-    refound::leave_to_server(&disk).map_err(unreadable)?;
+    refound::chown_to_server(&disk).map_err(unreadable)?;
     if let Some(before) = before {
         println!("The data had the identity {before}.");
     }

@@ -4,6 +4,7 @@ use std::fmt::Display;
 use std::io::{self, IsTerminal, Write};
 use std::time::{Duration, Instant};
 
+use anstyle::AnsiColor;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use ringkeeper_sys::process::local_time;
@@ -12,7 +13,7 @@ use serde_json::Value;
 use unicode_width::UnicodeWidthStr;
 
 use super::failure::Outcome;
-use super::text::{self, as_text, harmless};
+use super::text::{self, as_text, sanitize};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, clap::ValueEnum)]
 pub enum Format {
@@ -21,19 +22,30 @@ pub enum Format {
     Json,
 }
 
-/// The numbers are the terminal's.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Style {
-    Normal = 0,
-    Bold = 1,
-    Dim = 2,
-    Red = 31,
-    Green = 32,
-    Yellow = 33,
-    Cyan = 36,
+    Normal,
+    Bold,
+    Dim,
+    Red,
+    Green,
+    Yellow,
+    Cyan,
 }
 
 impl Style {
+    fn ansi(self) -> anstyle::Style {
+        match self {
+            Style::Normal => anstyle::Style::new(),
+            Style::Bold => anstyle::Style::new().bold(),
+            Style::Dim => anstyle::Style::new().dimmed(),
+            Style::Red => AnsiColor::Red.on_default(),
+            Style::Green => AnsiColor::Green.on_default(),
+            Style::Yellow => AnsiColor::Yellow.on_default(),
+            Style::Cyan => AnsiColor::Cyan.on_default(),
+        }
+    }
+
     pub fn of(stat: &Stat) -> Style {
         match (stat.ephemeral_owner.0, stat.num_children) {
             (0, 0) => Style::Normal,
@@ -68,12 +80,12 @@ impl Cell {
     fn plain(&self) -> String {
         match self {
             Cell::None => "-".to_owned(),
-            Cell::Text(text, _) => harmless(text, ""),
+            Cell::Text(text, _) => sanitize(text, ""),
             Cell::Count(number) | Cell::Size(number) => number.to_string(),
             Cell::Fraction(number) => format!("{number:.1}"),
             Cell::Time(time) => local_time(*time, c"%Y-%m-%dT%H:%M:%S%z"),
             Cell::Data(bytes) => {
-                as_text(bytes).map_or_else(|| bytes.escape_ascii().to_string(), |text| harmless(text, ""))
+                as_text(bytes).map_or_else(|| bytes.escape_ascii().to_string(), |text| sanitize(text, ""))
             }
         }
     }
@@ -136,10 +148,10 @@ impl Output {
         Output { format, has_colour: is_terminal && format == Format::Table && likes_colour }
     }
 
-    /// Makes `text` harmless, too.
+    /// Sanitizes `text`, too.
     pub fn paint(self, style: Style, text: &str) -> String {
-        let text = harmless(text, "\t");
-        if self.has_colour && style != Style::Normal { format!("\x1b[{}m{text}\x1b[0m", style as u8) } else { text }
+        let (text, style) = (sanitize(text, "\t"), style.ansi());
+        if self.has_colour { format!("{style}{text}{style:#}") } else { text }
     }
 
     pub fn bytes(self, bytes: &[u8]) -> Outcome {
@@ -213,7 +225,7 @@ pub fn screen() -> (usize, usize) {
 
 /// Says something on standard error.
 pub fn note(text: &str) {
-    super::installation::err(harmless(text, "\n\t"));
+    super::installation::err(sanitize(text, "\n\t"));
 }
 
 /// Says every two seconds how far a long job has come.
@@ -234,10 +246,26 @@ impl Progress {
         }
     }
 
-    /// Who has seen a part of the work sees its end, too.
+    /// Reports the end of the work, if progress was reported.
     pub fn finish(self, changes: usize) {
         if self.has_told {
             note(&format!("Done: all {changes} changes are made"));
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_style_is_one_escape_sequence_and_only_for_a_terminal() {
+        let terminal = Output { format: Format::Table, has_colour: true };
+        let styles = [Style::Bold, Style::Dim, Style::Red, Style::Green, Style::Yellow, Style::Cyan];
+        for (style, code) in styles.into_iter().zip([1, 2, 31, 32, 33, 36]) {
+            assert_eq!(terminal.paint(style, "a"), format!("\x1b[{code}ma\x1b[0m"));
+            assert_eq!(Output { has_colour: false, ..terminal }.paint(style, "a"), "a");
+        }
+        assert_eq!(terminal.paint(Style::Normal, "\x1b"), "\\u{1b}");
     }
 }

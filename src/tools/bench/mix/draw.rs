@@ -4,14 +4,16 @@
 //! are carried out in order, so what it remembers is always there, without waiting for any answer. The znodes of
 //! the setup stay, and all connections share them.
 
+use ringkeeper_wire::base::SplitMix64;
+
 use super::compile::{Choice, Data, Mix, Op, Paths};
 use super::setup::LETTERS;
 use super::spec::Size;
-use crate::bench::plan::{Asked, Rng};
+use crate::bench::plan::RequestInfo;
 use crate::bench::wire::{Ask, FrameWriter};
 
 /// The state of one connection.
-pub struct Own {
+pub struct ConnState {
     /// Number among all connections of the run; part of the names of the znodes it creates.
     pub conn: u32,
     /// Requests it has issued.
@@ -24,9 +26,9 @@ pub struct Own {
     path: Vec<u8>,
 }
 
-impl Own {
-    pub fn new(conn: u32) -> Own {
-        Own { conn, step: 0, named: 0, pools: Vec::new(), path: Vec::new() }
+impl ConnState {
+    pub fn new(conn: u32) -> ConnState {
+        ConnState { conn, step: 0, named: 0, pools: Vec::new(), path: Vec::new() }
     }
 }
 
@@ -39,14 +41,14 @@ enum Place {
 
 impl Mix {
     /// The first state of connection `conn`: no znode is created yet.
-    pub fn own(&self, conn: u32) -> Own {
-        Own { pools: vec![Vec::new(); self.pools], ..Own::new(conn) }
+    pub fn own(&self, conn: u32) -> ConnState {
+        ConnState { pools: vec![Vec::new(); self.pools], ..ConnState::new(conn) }
     }
 
     /// Appends the next request of a connection and says what it was.
     // Apart, so that the plain workloads' path, of which this is the other branch, stays small.
     #[inline(never)]
-    pub fn next(&self, rng: &mut Rng, own: &mut Own, xid: i32, out: &mut Vec<u8>) -> Asked {
+    pub fn next(&self, rng: &mut SplitMix64, own: &mut ConnState, xid: i32, out: &mut Vec<u8>) -> RequestInfo {
         // A pool is empty only until its create was chosen, and a create can always be asked.
         let chosen = self.requests.draw(rng, own).expect("a request that can be asked");
         let multi = match chosen {
@@ -60,27 +62,27 @@ impl Mix {
                 false
             }
         };
-        Asked { kind: chosen.kind(), multi }
+        RequestInfo { kind: chosen.kind(), multi }
     }
 
     fn parts<'a>(
         &self,
-        rng: &mut Rng,
-        own: &mut Own,
+        rng: &mut SplitMix64,
+        own: &mut ConnState,
         size: Option<Size>,
         parts: &Choice,
         mut frame: FrameWriter<'a>,
     ) -> FrameWriter<'a> {
         match size {
             Some(size) => {
-                for _ in 0..rng.within(size.min, size.max) {
+                for _ in 0..size.draw(rng) {
                     let Some(part) = parts.draw(rng, own) else { break };
                     frame = self.ask(part, rng, own, |ask| frame.part(&ask));
                 }
             }
             None => {
                 for part in &parts.ops {
-                    if part.can_be_asked(own) {
+                    if part.is_available(own) {
                         frame = self.ask(part, rng, own, |ask| frame.part(&ask));
                     }
                 }
@@ -89,8 +91,8 @@ impl Mix {
         frame
     }
 
-    /// Settles path and value of one operation and hands it to `write`.
-    fn ask<T>(&self, op: &Op, rng: &mut Rng, own: &mut Own, write: impl FnOnce(Ask<'_>) -> T) -> T {
+    /// Draws path and value of one operation and hands it to `write`.
+    fn ask<T>(&self, op: &Op, rng: &mut SplitMix64, own: &mut ConnState, write: impl FnOnce(Ask<'_>) -> T) -> T {
         match op {
             Op::Create { under, name_length, data, remove_below, pool } => {
                 if let Some(pool) = pool.map(|pool| &mut own.pools[pool])
@@ -98,26 +100,26 @@ impl Mix {
                     && rng.below(1 << 32) < *remove_below
                 {
                     let place = pool.swap_remove(rng.below(pool.len() as u64) as usize);
-                    self.spell(place, &mut own.path);
+                    self.write_path(place, &mut own.path);
                     return write(Ask::Delete { path: &own.path });
                 }
                 let number = own.named * self.connections as u64 + u64::from(own.conn);
                 own.named += 1;
-                let name_length = rng.within(name_length.min, name_length.max) as u16;
+                let name_length = name_length.draw(rng) as u16;
                 let under = under[rng.below(under.len() as u64) as usize];
                 let place = Place::Made { under, name_length, number };
                 if let Some(pool) = pool {
                     own.pools[*pool].push(place);
                 }
-                self.spell(place, &mut own.path);
+                self.write_path(place, &mut own.path);
                 write(Ask::Create { path: &own.path, data: self.value(data, rng) })
             }
             Op::Set { at, data } => {
-                self.spell(at.draw(rng, own), &mut own.path);
+                self.write_path(at.draw(rng, own), &mut own.path);
                 write(Ask::SetData { path: &own.path, data: self.value(data, rng) })
             }
             Op::Read { op, at, watch_below } => {
-                self.spell(at.draw(rng, own), &mut own.path);
+                self.write_path(at.draw(rng, own), &mut own.path);
                 let watch = *watch_below > 0 && rng.below(1 << 32) < *watch_below;
                 write(Ask::Read { op: *op, path: &own.path, watch })
             }
@@ -125,25 +127,25 @@ impl Mix {
         }
     }
 
-    fn value<'a>(&'a self, data: &'a Data, rng: &mut Rng) -> &'a [u8] {
+    fn value<'a>(&'a self, data: &'a Data, rng: &mut SplitMix64) -> &'a [u8] {
         match data {
             Data::Fixed(text) => text,
             Data::Noise(size) => {
-                let bytes = rng.within(size.min, size.max) as usize;
+                let bytes = size.draw(rng) as usize;
                 let at = rng.below((self.noise.len() - bytes) as u64) as usize;
                 &self.noise[at..at + bytes]
             }
         }
     }
 
-    fn spell(&self, place: Place, path: &mut Vec<u8>) {
+    fn write_path(&self, place: Place, path: &mut Vec<u8>) {
         path.clear();
         match place {
             Place::Setup(number) => path.extend_from_slice(self.znodes[number as usize].path.as_bytes()),
             Place::Made { under, name_length, number } => {
                 path.extend_from_slice(self.znodes[under as usize].path.as_bytes());
                 path.push(b'/');
-                spell_name(number, name_length, path);
+                write_name(number, name_length, path);
             }
         }
     }
@@ -151,7 +153,7 @@ impl Mix {
 
 /// Appends name number `number` of a length: it looks random, and no two numbers have the same name as long as
 /// so many names of this length exist.
-pub(super) fn spell_name(number: u64, length: u16, out: &mut Vec<u8>) {
+pub(super) fn write_name(number: u64, length: u16, out: &mut Vec<u8>) {
     // Ten digits hold more names than a run can use. An odd factor that 31 does not divide permutes them.
     const DIGITS: u16 = 10;
     const FACTOR: u128 = 0x9e37_79b9_7f4a_7c15;
@@ -161,36 +163,36 @@ pub(super) fn spell_name(number: u64, length: u16, out: &mut Vec<u8>) {
         out.push(LETTERS[(digits % 62) as usize]);
         digits /= 62;
     }
-    let mut rng = Rng::new(number);
+    let mut rng = SplitMix64(number);
     out.extend((DIGITS..length).map(|_| LETTERS[rng.below(62) as usize]));
 }
 
 impl Choice {
     /// Chooses an operation; the one behind it where the chosen one lacks znodes.
-    fn draw(&self, rng: &mut Rng, own: &Own) -> Option<&Op> {
+    fn draw(&self, rng: &mut SplitMix64, own: &ConnState) -> Option<&Op> {
         let number = rng.below(*self.limits.last()?);
         let first = self.limits.partition_point(|limit| *limit <= number);
-        self.ops[first..].iter().chain(&self.ops[..first]).find(|op| op.can_be_asked(own))
+        self.ops[first..].iter().chain(&self.ops[..first]).find(|op| op.is_available(own))
     }
 }
 
 impl Op {
-    fn can_be_asked(&self, own: &Own) -> bool {
+    fn is_available(&self, own: &ConnState) -> bool {
         match self {
             Op::Create { .. } => true,
             Op::Set { at, .. } | Op::Read { at, .. } => at.count(own) > 0,
-            Op::Multi { parts, .. } => parts.ops.iter().any(|part| part.can_be_asked(own)),
+            Op::Multi { parts, .. } => parts.ops.iter().any(|part| part.is_available(own)),
         }
     }
 }
 
 impl Paths {
-    fn count(&self, own: &Own) -> usize {
+    fn count(&self, own: &ConnState) -> usize {
         self.fixed.len() + self.pools.iter().map(|pool| own.pools[*pool].len()).sum::<usize>()
     }
 
     /// One of the paths, of which there must be some.
-    fn draw(&self, rng: &mut Rng, own: &Own) -> Place {
+    fn draw(&self, rng: &mut SplitMix64, own: &ConnState) -> Place {
         let mut at = rng.below(self.count(own) as u64) as usize;
         if let Some(number) = self.fixed.get(at) {
             return Place::Setup(*number);

@@ -6,7 +6,7 @@ use Action::{Both, Local, Remote};
 use ringkeeper_client::Client;
 use ringkeeper_server::VERSION;
 
-use super::faults::{Outcome, number_in_any_radix};
+use super::errors::{Outcome, number_in_any_radix};
 use super::print::{err, out};
 use super::syntax::{self, Call};
 use super::{ZkCli, members, quotas, znodes};
@@ -20,7 +20,7 @@ pub struct Command {
 }
 
 pub enum Action {
-    /// It needs no session, and gets its first argument.
+    /// The action needs no session, and gets the command's first argument.
     Local(fn(&mut ZkCli, Option<&str>) -> Outcome),
     Remote(fn(&Client, &Call) -> Outcome),
     Both(fn(&mut ZkCli, &Client, &Call) -> Outcome),
