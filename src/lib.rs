@@ -17,12 +17,20 @@ pub mod admin {
 pub mod base {
     pub use ringkeeper_wire::base::{
         Acl, AclList, AuthIds, ConnId, ErrorCode, HashSecret, Id, Instant, KeyedHash, LinkId, Now, OPEN_ACL, Origin,
-        PeerAddress, Perms, ServerId, SessionId, ShardId, SplitMix64, Stat, Throttle, WallMs, Xid, Zxid, limits,
-        open_acl, path,
+        PeerAddress, Perms, ServerId, SessionId, ShardId, SplitMix64, Stat, Throttle, WallMs, Xid, Zxid, open_acl,
+        path,
     };
 
     #[doc(hidden)]
     pub use crate::former::base::*;
+
+    /// Bounds that several crates share.
+    pub mod limits {
+        pub use ringkeeper_wire::base::limits::*;
+
+        #[doc(hidden)]
+        pub use crate::former::limits::*;
+    }
 }
 
 /// The load generator.
@@ -51,12 +59,23 @@ pub mod codec {
 pub mod config {
     pub use ringkeeper_config::{
         AuditConfig, AuthConfig, ClientConfig, Config, ConfigError, ConfigErrorKind, ConfigNotice,
-        ConnectionThrottleConfig, ConsoleConfig, ConsoleMode, Core, CoresConfig, CpuSet, EffectiveSetting, EngineWish,
-        EnsembleConfig, HttpConfig, HttpPort, JournalConfig, LIVE_KEYS, LoginSection, Machine, NoticeLevel, Nowhere,
-        Outside, Place, Placement, QuorumConfig, Reloaded, Request, RequestThrottleConfig, Role, SecureConfig, Setting,
-        ZnodeConfig, assemble, cpuset, ensemble, environment, error, keys, model, placement, quorum, replace_settings,
-        rewrite, value_in,
+        ConnectionThrottleConfig, ConsoleConfig, ConsoleMode, Core, CoresConfig, CpuSet, EffectiveSetting,
+        EnginePreference, EnsembleConfig, HttpConfig, HttpPort, JournalConfig, LIVE_KEYS, LoginSection, Machine,
+        NoticeLevel, Nowhere, Outside, Place, Placement, QuorumConfig, Reloaded, Request, RequestThrottleConfig, Role,
+        SecureConfig, Setting, ZnodeConfig, assemble, cpuset, ensemble, environment, error, keys, placement, quorum,
+        replace_settings, rewrite, value_in,
     };
+
+    #[doc(hidden)]
+    pub use crate::former::config::*;
+
+    /// The parts of a configuration.
+    pub mod model {
+        pub use ringkeeper_config::model::*;
+
+        #[doc(hidden)]
+        pub use crate::former::model::*;
+    }
 }
 
 /// The pages for a browser.
@@ -68,8 +87,7 @@ pub mod console {
 pub mod control {
     pub use ringkeeper_console::control::{
         Authorised, COMMANDS, CallSender, Caller, Command, Control, Failure, HttpListener, Keys, MachineCall, Machines,
-        Purpose, ROUTES, Route, SlowRequest, Unanswered, aside, oldest_of_the_greediest, readiness, slow_requests,
-        start,
+        Purpose, ROUTES, Route, SlowRequest, Unanswered, aside, connection_to_evict, readiness, slow_requests, start,
     };
 
     #[doc(hidden)]
@@ -88,18 +106,24 @@ pub mod convert {
 pub mod journal {
     pub use ringkeeper_state::journal::{
         Batch, BatchId, Damage, DiskEffect, DiskNews, Durable, Journal, JournalPosition, JournalStats, NOTE,
-        ReadSegment, Recovery, SegmentId, SegmentSpan, Walk, Walked, glance, identity_in, record_zxid,
+        ReadSegment, Recovery, SegmentId, SegmentSpan, Walk, Walked, identity_in, peek_records, record_zxid,
     };
+
+    #[doc(hidden)]
+    pub use crate::former::journal::*;
 }
 
 /// What the state machines send to each other.
 pub mod mail {
     pub use ringkeeper_state::mail::{
-        Answer, AnswerKind, Audited, Body, Changes, ConnReport, Connect, Deed, Elected, ElectionReport, Entry,
-        HostFacts, Late, LeadingReport, LearnerState, Lease, MemberReport, ObserverLink, Outcome, Past, QuotaReport,
-        ReplicaReport, Report, STAGES, Service, ShardReport, Sizes, Slow, Spread, Submit, SurveyKind, ToReplica,
-        ToShard, TreeReport, metrics, written,
+        Answer, AnswerKind, Audited, AuditedWrite, Body, Changes, ConnReport, Connect, Elected, ElectionReport, Entry,
+        HostFacts, LeadingReport, LearnerState, Lease, MemberReport, ObserverLink, Outcome, Past, QuotaReport,
+        ReplicaReport, Report, STAGES, Service, ShardReport, Sizes, Slow, SlowRequestFacts, Spread, Submit, SurveyKind,
+        ToReplica, ToShard, TreeReport, metrics, written,
     };
+
+    #[doc(hidden)]
+    pub use crate::former::mail::*;
 }
 
 /// The commands for disks and members.
@@ -112,18 +136,24 @@ pub mod operate {
 
 /// From a request to its transaction.
 pub mod prep {
-    pub use ringkeeper_state::prep::{Judge, Rules};
+    pub use ringkeeper_state::prep::{Prep, Rules};
+
+    #[doc(hidden)]
+    pub use crate::former::prep::*;
 }
 
 /// The state machine that orders writes.
 pub mod replica {
     pub use ringkeeper_machines::replica::{
-        BootError, BootMedia, Booted, CatchUp, Effects, EmptyDisk, EnsembleSettings, EpochError, EpochFile, Epochs,
-        Guard, GuardSettings, Halt, Heard, Inventory, JudgedEpochs, Lists, NewEnsemble, NoMedia, NoRecovery,
+        BootError, BootMedia, Booted, CatchUp, CheckedEpochs, Effects, EmptyDisk, EnsembleSettings, EpochError,
+        EpochFile, Epochs, Guard, GuardSettings, GuardedNews, Halt, Inventory, Lists, NewEnsemble, NoMedia, NoRecovery,
         PeerEffect, PeerNews, PeerPort, REPAIR, ReaperSettings, Rebuilt, ReconfigSettings, Reload, Replica, Settings,
         SnapshotSettings, SnapshotTicket, StartTimes, State, Stretch, StretchEffect, StretchNews, StretchOrder,
-        Survivor, Timeouts, boot, judge_epochs, plan_recovery, rebuild, reload, tree_rules,
+        Survivor, Timeouts, boot, check_epochs, plan_recovery, rebuild, reload, tree_rules,
     };
+
+    #[doc(hidden)]
+    pub use crate::former::replica::*;
 }
 
 /// The server on a real machine.
@@ -132,7 +162,7 @@ pub mod runtime {
         Admission, Board, Booted, Buffers, DataDirs, Host, Inbox, IoBackend, Keyring, Lock, LockError, Log, NoLimits,
         Outbox, PeerListen, PeerSetup, Place, Refusal, ReplicaMachine, ServeError, Setup, ShardMachine, Source,
         TlsMode, VERSION, Wake, ask_for_short_slices, check_directories, create_durably, ensemble_settings, mailbox,
-        make_room, peer_setup, read_epochs, serve, spawn_without_signals, standalone, sync_directory, write_epoch,
+        make_room, peer_setup, read_epochs, run_server, serve, spawn_without_signals, sync_directory, write_epoch,
     };
     pub use ringkeeper_sys::clock::now;
     pub use ringkeeper_sys::gssapi::{Acceptor as KerberosAcceptor, KerberosCall, use_kerberos_config};
@@ -154,16 +184,19 @@ pub mod sasl {
 /// Sessions and their expiry.
 pub mod session {
     pub use ringkeeper_state::session::{
-        Ended, HearingClock, HighestIds, LocalSessions, Owner, Passwords, SessionIds, SessionTable, Upgrading,
-        password, password_is,
+        AwakeClock, Ended, HighestIds, LocalSessions, Owner, Passwords, SessionIds, SessionTable, Upgrading, password,
+        password_is,
     };
+
+    #[doc(hidden)]
+    pub use crate::former::session::*;
 }
 
 /// The state machine that serves clients.
 pub mod shard {
     pub use ringkeeper_machines::shard::{
-        Admission, Allowance, ChangeInfo, ClientInfo, Close, ConnectionThrottle, Effects, Judge, Login, Refusal,
-        Samples, SecureNews, Settings, Shard, TokenBucket, WatchInfo, java_address,
+        Admission, Allowance, Authenticator, ChangeInfo, ClientInfo, Close, ConnectionThrottle, Effects, Login,
+        Refusal, Samples, SecureNews, Settings, Shard, TokenBucket, WatchInfo, java_address,
     };
 
     #[doc(hidden)]
@@ -172,7 +205,7 @@ pub mod shard {
 
 /// Commands on znodes.
 pub mod shell {
-    pub use ringkeeper_tools::shell::{ShellArgs, advised, run, run_as_script, telling_what_is_left};
+    pub use ringkeeper_tools::shell::{ShellArgs, run, run_as_script, with_interrupt_note, with_zkcli_hint};
 }
 
 /// The deterministic simulator.
@@ -192,17 +225,20 @@ pub mod snapshot {
 /// Certificates and TLS records.
 pub mod tls {
     pub use ringkeeper_auth::tls::{
-        Authority, Client, ClientAuth, Context, Facts, HANDSHAKE, Holder, Kind, Others, Protocol, Secret, Served,
+        Authority, Client, ClientAuth, Context, Facts, HANDSHAKE, Holder, Kind, PeerKind, Protocol, Secret, Served,
         Session, Settings, Store, StoreFile, Suite, Took, is_name, open,
     };
+
+    #[doc(hidden)]
+    pub use crate::former::tls::*;
 }
 
 /// The znodes.
 pub mod tree {
     pub use ringkeeper_state::tree::{
-        AclId, CONTAINER_OWNER, Change, EphemeralWalk, Guards, Limits, Listing, Meta, Node, OwnerRules, PATH_BYTES_MAX,
-        PREFETCHED, QuotaView, SnapshotNode, TTL_MAX_MS, Tree, TreeImage, TreeLoader, TreeRules, Usage, Znode,
-        ZnodeInfo, ZnodeKind, acl, auth, digest_of, is_dead_limit_path, looks_like_ttl, ttl_owner,
+        AclId, AncestorAcls, CONTAINER_OWNER, Change, EphemeralWalk, Limits, Listing, Meta, Node, OwnerRules,
+        PATH_BYTES_MAX, PREFETCHED, QuotaView, SnapshotNode, TTL_MAX_MS, Tree, TreeImage, TreeLoader, TreeRules, Usage,
+        Znode, ZnodeInfo, ZnodeKind, acl, auth, digest_of, is_dead_limit_path, looks_like_ttl, ttl_owner,
     };
 
     #[doc(hidden)]
@@ -219,6 +255,9 @@ pub mod zab {
     pub use ringkeeper_zab::{
         EPOCH_JUMP_MAX, Elected, Election, ElectionEffect, ElectionSettings, History, Leader, LeaderEffect, Learner,
         LearnerEffect, LearnerLimits, LearnerReport, Learners, LinkIds, MasterEffect, Member, MemberAddress, Mesh,
-        MeshEffect, MeshSettings, ObserverMaster, Plan, Summary, SyncKind, Timing, View, Views, Vote, superfluous,
+        MeshEffect, MeshSettings, ObserverMaster, Plan, Summary, SyncKind, Timing, View, Views, Vote, link_to_evict,
     };
+
+    #[doc(hidden)]
+    pub use crate::former::zab::*;
 }

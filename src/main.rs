@@ -11,7 +11,7 @@ use ringkeeper_config::{Config, ConfigError, Request, placement};
 use ringkeeper_server::Log;
 use ringkeeper_tools::bench::BenchArgs;
 use ringkeeper_tools::operate;
-use ringkeeper_tools::shell::{advised, telling_what_is_left};
+use ringkeeper_tools::shell::{with_interrupt_note, with_zkcli_hint};
 
 mod cli;
 
@@ -24,7 +24,8 @@ fn main() -> ExitCode {
         return code;
     }
     let Cli { command, log } = Cli::try_parse().unwrap_or_else(|error| {
-        if std::env::args_os().nth(1).is_some_and(|word| word == "shell") { advised(error) } else { error }.exit()
+        if std::env::args_os().nth(1).is_some_and(|word| word == "shell") { with_zkcli_hint(error) } else { error }
+            .exit()
     });
     if let Err(code) = log::start(&log) {
         return code;
@@ -71,7 +72,7 @@ fn main() -> ExitCode {
             let log_dir = args.data_log_dir.as_ref().unwrap_or(&args.data_dir);
             convert(&args.apache_dir, |say| {
                 ringkeeper_sys::layout::check_roles(&args.data_dir, log_dir)
-                    .map_err(ringkeeper_convert::ConvertError::Refused)?;
+                    .map_err(|error| ringkeeper_convert::ConvertError::Refused(error.to_string()))?;
                 ringkeeper_convert::export(
                     &args.data_dir,
                     &ringkeeper_server::DataDirs::new(&args.data_dir, log_dir),
@@ -133,7 +134,7 @@ fn serve(request: Request) -> ExitCode {
         Err(error) => return refuse(&error),
     };
     check::placed_lines(&placed).into_iter().for_each(|line| tracing::info!("{line}"));
-    match ringkeeper_server::standalone(&config, &placed, ringkeeper_server::Source { request, on_taken: log::follow })
+    match ringkeeper_server::run_server(&config, &placed, ringkeeper_server::Source { request, on_taken: log::follow })
     {
         Ok(()) => {
             Log::finish("");
@@ -158,7 +159,7 @@ fn bench(mut args: BenchArgs) -> ExitCode {
     let left =
         format!("the znodes of this run stay: `ringkeeper shell -s {} rm -r {root}` deletes them", args.server());
     args.root = Some(root);
-    done(telling_what_is_left(&left, || ringkeeper_tools::bench::run(args)).map_err(|what| format!("{what} [RK1401]")))
+    done(with_interrupt_note(&left, || ringkeeper_tools::bench::run(args)).map_err(|what| format!("{what} [RK1401]")))
 }
 
 fn done(outcome: Result<(), String>) -> ExitCode {
@@ -188,7 +189,7 @@ fn convert(
         "the source is unchanged, and {} may have an unfinished file `.tmp-*`: run this again",
         target.display()
     );
-    match telling_what_is_left(&left, || job(&mut |line| eprintln!("{line}"))) {
+    match with_interrupt_note(&left, || job(&mut |line| eprintln!("{line}"))) {
         Ok(report) => {
             println!("{report}");
             ExitCode::SUCCESS

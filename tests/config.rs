@@ -842,7 +842,7 @@ fn the_table_of_limits_is_true() {
         ("watches set again at a stretch", limits::WATCHES_AT_ONCE.to_string()),
         ("first frame", format!("{} bytes", limits::HANDSHAKE_BYTES_MAX)),
         ("requests served at a stretch", millis(limits::VISIT_NANOS)),
-        ("TLS handshakes at a stretch", format!("{} us", limits::TURN_GREETING_MICROS)),
+        ("TLS handshakes at a stretch", format!("{} us", limits::TURN_HANDSHAKE_MICROS)),
         (
             "a token of SASL",
             format!(
@@ -851,7 +851,7 @@ fn the_table_of_limits_is_true() {
                 limits::KERBEROS_TOKEN_BYTES_MAX >> 10
             ),
         ),
-        ("a TLS handshake", format!("{} KiB", limits::TLS_GREETING_BYTES_MAX >> 10)),
+        ("a TLS handshake", format!("{} KiB", limits::TLS_HANDSHAKE_BYTES_MAX >> 10)),
         (
             "requests behind its own write",
             format!(

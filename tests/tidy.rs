@@ -48,7 +48,7 @@ const PURE: &[&str] = &["wire", "auth", "state", "zab", "machines", "sim"];
 
 /// The packages that they may use, for computing alone. rustls reads the clock itself, to check the dates of a certificate.
 const COMPUTING: &str = "base64 bytes cbc crc32c crc32fast der des digest foldhash hashbrown hmac md-5 p12-keystore p256 p384 p521 \
-    pkcs12 pkcs8 rc2 rcgen rustls rustls-webpki serde_json sha1 sha2 sha3 smallvec subtle time tracing triomphe x509-parser zerocopy";
+    pkcs12 rc2 rcgen rustls rustls-webpki serde_json sha1 sha2 sha3 smallvec subtle time tracing triomphe x509-parser zerocopy";
 
 #[test]
 fn the_pure_crates_depend_on_no_runtime() {
@@ -177,6 +177,27 @@ fn every_fact_that_is_cited_is_written_down() {
     assert!(count > 100, "{count} citations were found");
 }
 
+#[test]
+fn every_source_file_that_is_cited_exists() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let files: Vec<PathBuf> =
+        [src(), benches(), root.join("tests")].iter().flat_map(|folder| sources(folder)).collect();
+    let pages = FACTS.iter().map(|(_, page)| *page).chain(["src/ARCHITECTURE.md", "tests/parity/differences.md"]);
+    let mut broken = BTreeSet::new();
+    for path in sources(&src()).into_iter().chain(pages.map(|page| root.join(page))) {
+        let text = fs::read_to_string(&path).unwrap();
+        let is_page = path.extension().is_some_and(|it| it == "md");
+        let prose = text.lines().filter_map(|line| if is_page { Some(line) } else { Some(line.split_once("//")?.1) });
+        let words = prose.flat_map(|line| line.split(|c: char| !c.is_alphanumeric() && !"_/.".contains(c)));
+        for name in words.map(|word| word.trim_matches(['.', '/'])).filter(|word| word.ends_with(".rs")) {
+            if !files.iter().any(|file| file.ends_with(name)) {
+                broken.insert(format!("{}: {name}", path.display()));
+            }
+        }
+    }
+    assert!(broken.is_empty(), "{broken:#?}");
+}
+
 /// The codes in a text: `RK` and four digits.
 fn codes(text: &str) -> impl Iterator<Item = &str> {
     let words = text.split(|c: char| !c.is_ascii_alphanumeric());
@@ -214,7 +235,7 @@ fn every_warning_has_a_code_and_every_code_is_explained_once() {
 /// Files that sync or rename without `sys/durable.rs`, each with its reason.
 const SYNCS: &[(&str, &str)] = &[
     // A zoo.cfg that is mounted into a container cannot be renamed.
-    ("server/disk/lists.rs", "sync_all("),
+    ("server/disk/dynamic_config.rs", "sync_all("),
     // Writes into a file that has its name, or keeps its temporary one.
     ("server/disk/journal_file.rs", "sync_data("),
     ("server/disk/snapshot_file.rs", "sync_data("),
@@ -224,7 +245,7 @@ const SYNCS: &[(&str, &str)] = &[
     ("server/disk/packer.rs", "sync_all("),
     // Names that a crash may take back: forceSync=no, the audit log's rotation, `*.damaged`.
     ("server/disk/journal_file.rs", "fs::rename("),
-    ("server/clients/audit.rs", "fs::rename("),
+    ("server/disk/audit_log.rs", "fs::rename("),
     ("server/disk/background.rs", "fs::rename("),
 ];
 
@@ -271,7 +292,8 @@ fn no_folder_uses_one_that_depends_on_it() {
                 let is_ours = |word: &&str| word.starts_with("crate::") || word.starts_with("super::");
                 let paths = line.split(|c: char| !c.is_alphanumeric() && !"_:".contains(c)).filter(is_ours);
                 // Behind `super::` may stand a file of the folder itself that has another folder's name.
-                let is_other = |name: &&str| others.contains(name) && !src().join(format!("{folder}/{name}.rs")).exists();
+                let is_other =
+                    |name: &&str| others.contains(name) && !src().join(format!("{folder}/{name}.rs")).exists();
                 let first = |path: &'_ str| {
                     let mut names = path.split("::").skip_while(|name| ["crate", "super"].contains(name));
                     names.by_ref().take(2).find(is_other).map(str::to_owned)
@@ -291,9 +313,7 @@ fn production(text: &str) -> impl Iterator<Item = (usize, &str)> {
 
 fn is_test(path: &Path) -> bool {
     path.components().any(|part| part.as_os_str() == "tests")
-        || path.file_stem().is_some_and(|stem| {
-            stem.to_string_lossy().contains("test") || ["grid", "election_sim"].iter().any(|it| stem == *it)
-        })
+        || path.file_stem().is_some_and(|stem| stem.to_string_lossy().contains("test") || stem == "grid")
 }
 
 /// Beyond this a function cannot be read at once.

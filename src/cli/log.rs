@@ -15,6 +15,7 @@ use tracing_subscriber::prelude::*;
 use tracing_subscriber::{Registry, reload};
 
 use super::args::{LogArgs, LogFormat};
+use super::log_targets;
 
 /// The filter, if it is left to the configuration.
 static CONFIGURED: OnceLock<reload::Handle<Targets, Registry>> = OnceLock::new();
@@ -29,7 +30,7 @@ pub fn start(args: &LogArgs) -> Result<(), ExitCode> {
         eprintln!("ringkeeper: {what} {text}: {reason}; write error, warn, info, debug or trace [RK1007]");
         ExitCode::from(2)
     })?;
-    let (filter, handle) = reload::Layer::new(filter);
+    let (filter, handle) = reload::Layer::new(log_targets::resolve(&filter));
     if is_configured {
         CONFIGURED.get_or_init(|| handle);
     }

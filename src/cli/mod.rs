@@ -9,6 +9,7 @@ pub mod check;
 pub mod container;
 pub mod health;
 pub mod log;
+mod log_targets;
 pub mod manual;
 pub mod super_user;
 

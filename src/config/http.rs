@@ -2,7 +2,7 @@
 
 use std::net::{Ipv4Addr, SocketAddr};
 
-use ringkeeper_auth::tls::{self, ClientAuth, Others};
+use ringkeeper_auth::tls::{self, ClientAuth, PeerKind};
 
 use super::assemble::{Outside, listener, place_of};
 use super::draft::{Draft, Setting};
@@ -152,7 +152,7 @@ fn admin(draft: &Draft, outside: &dyn Outside) -> Result<HttpPort, ConfigError> 
         address.set_ip(Ipv4Addr::LOCALHOST.into());
     }
     let tls = speaks_tls.then(|| tls::Settings {
-        others: Others::Operators,
+        others: PeerKind::Operators,
         client_auth: if keys.admin_needs_certificate { ClientAuth::Need } else { ClientAuth::None },
         callers_are_named: false,
         ..draft.config.quorum.secure.tls.clone()
@@ -168,7 +168,7 @@ fn metrics(keys: &HttpKeys, outside: &dyn Outside) -> Result<Vec<HttpPort>, Conf
         (Some(false), _) => ClientAuth::Want,
         _ => ClientAuth::Need,
     };
-    let tls = tls::Settings { others: Others::Scrapers, client_auth, ..keys.metrics_tls.clone() };
+    let tls = tls::Settings { others: PeerKind::Scrapers, client_auth, ..keys.metrics_tls.clone() };
     // The number, whether plain HTTP is spoken there, and whether TLS is.
     let ports = match (keys.metrics_port, keys.metrics_tls_port) {
         (plain, None) => vec![(plain.unwrap_or(7000), true, false)],

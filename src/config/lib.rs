@@ -54,7 +54,7 @@ pub use live::{LIVE_KEYS, Reloaded};
 pub use load::Machine;
 pub use login::LoginSection;
 pub use model::{
-    AuditConfig, AuthConfig, ClientConfig, ConnectionThrottleConfig, CoresConfig, EngineWish, JournalConfig,
+    AuditConfig, AuthConfig, ClientConfig, ConnectionThrottleConfig, CoresConfig, EnginePreference, JournalConfig,
     RequestThrottleConfig, SecureConfig, ZnodeConfig,
 };
 pub use placement::{Core, Placement, placement};

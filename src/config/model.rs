@@ -376,12 +376,12 @@ pub struct CoresConfig {
     pub pin: bool,
     /// An idle executor looks for work this long before it sleeps; only on a CPU it has to itself (`Core::may_spin`).
     pub spin_before_park_us: u32,
-    pub engine: EngineWish,
+    pub engine: EnginePreference,
 }
 
 /// The I/O backend for client sockets.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub enum EngineWish {
+pub enum EnginePreference {
     /// io_uring where it is available.
     #[default]
     Auto,
@@ -398,7 +398,7 @@ impl Default for CoresConfig {
             replication_cpu: None,
             pin: true,
             spin_before_park_us: 0,
-            engine: EngineWish::Auto,
+            engine: EnginePreference::Auto,
         }
     }
 }

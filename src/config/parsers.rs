@@ -13,7 +13,7 @@ use super::assemble::Outside;
 use super::draft::{Draft, Setting};
 use super::ensemble::{Role, parse_port};
 use super::error::{ConfigError, ConfigErrorKind, ConfigResult};
-use super::model::EngineWish;
+use super::model::EnginePreference;
 use super::placement::SHARDS_MAX;
 use super::value;
 
@@ -306,9 +306,9 @@ pub(super) fn log_level(draft: &mut Draft, setting: &Setting) -> ConfigResult {
 
 pub(super) fn engine(draft: &mut Draft, setting: &Setting) -> ConfigResult {
     draft.config.cores.engine = match setting.value.as_str() {
-        "auto" => EngineWish::Auto,
-        "ring" => EngineWish::Ring,
-        "epoll" => EngineWish::Epoll,
+        "auto" => EnginePreference::Auto,
+        "ring" => EnginePreference::Ring,
+        "epoll" => EnginePreference::Epoll,
         _ => return Err(setting.wrong("is no engine", "write auto, ring or epoll")),
     };
     Ok(())

@@ -97,7 +97,7 @@ impl SecureQuorumConfig {
 
 impl Default for SecureQuorumConfig {
     fn default() -> Self {
-        let tls = tls::Settings { others: tls::Others::Members, ..tls::Settings::default() };
+        let tls = tls::Settings { others: tls::PeerKind::Members, ..tls::Settings::default() };
         SecureQuorumConfig { is_on: false, unified: false, detection_timeout_ms: 5000, tls }
     }
 }

@@ -3,7 +3,7 @@
 
 use std::path::PathBuf;
 
-use ringkeeper_auth::tls::{self, ClientAuth, Kind, Others, Protocol, Suite};
+use ringkeeper_auth::tls::{self, ClientAuth, Kind, PeerKind, Protocol, Suite};
 
 use super::assemble::{Outside, listener};
 use super::draft::{Draft, Setting, TlsOptions};
@@ -24,9 +24,9 @@ pub(super) fn port_address(draft: &mut Draft, setting: &Setting) -> ConfigResult
 
 /// The settings that a key belongs to: for clients, between members, or of the Prometheus provider.
 fn tls<'a>(draft: &'a mut Draft, setting: &Setting) -> &'a mut tls::Settings {
-    match setting.key.starts_with(Others::Members.prefix()) {
+    match setting.key.starts_with(PeerKind::Members.prefix()) {
         true => &mut draft.config.quorum.secure.tls,
-        false if setting.key.starts_with(Others::Scrapers.prefix()) => &mut draft.http.metrics_tls,
+        false if setting.key.starts_with(PeerKind::Scrapers.prefix()) => &mut draft.http.metrics_tls,
         false => &mut draft.config.client.secure.tls,
     }
 }
@@ -111,7 +111,7 @@ pub(super) fn client_auth(draft: &mut Draft, setting: &Setting) -> ConfigResult 
 /// `crl` and `ocsp`.
 pub(super) fn revocation(draft: &mut Draft, setting: &Setting) -> ConfigResult {
     let options = match tls(draft, setting).others {
-        Others::Members => &mut draft.members_tls,
+        PeerKind::Members => &mut draft.members_tls,
         _ => &mut draft.clients_tls,
     };
     if setting.value.eq_ignore_ascii_case("true") {

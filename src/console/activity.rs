@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use axum::Json;
 use axum::extract::Query;
 use ringkeeper_machines::shard::{ChangeInfo, Samples};
-use ringkeeper_state::tree::Guards;
+use ringkeeper_state::tree::AncestorAcls;
 use ringkeeper_wire::base::WallMs;
 use serde_json::{Value, json};
 
@@ -43,7 +43,7 @@ pub(super) struct Activity {
 struct Round {
     seconds: f64,
     /// Each sample with the reads and the writes that it stands for.
-    paths: Vec<(Box<str>, Guards, [f64; 2])>,
+    paths: Vec<(Box<str>, AncestorAcls, [f64; 2])>,
     change_count: u64,
     has_missed: bool,
 }
@@ -74,7 +74,7 @@ impl Activity {
         count / self.rounds.iter().map(|round| round.seconds).sum::<f64>().max(ROUND.as_secs_f64())
     }
 
-    fn hot(&self, is_shown: impl Fn(&str, &Guards) -> bool) -> Value {
+    fn hot(&self, is_shown: impl Fn(&str, &AncestorAcls) -> bool) -> Value {
         let mut sums: BTreeMap<&str, [f64; 2]> = BTreeMap::new();
         for (path, _, [reads, writes]) in
             self.rounds.iter().flat_map(|it| &it.paths).filter(|it| is_shown(&it.0, &it.1))
@@ -109,7 +109,7 @@ async fn sample_while_asked(console: Arc<Console>) {
 }
 
 /// A slow request. One without guards has no path, or none whose ACLs are still known.
-pub(super) type Slow = (SlowRequest, Option<Guards>);
+pub(super) type Slow = (SlowRequest, Option<AncestorAcls>);
 
 async fn slow(console: &Console) -> Result<Vec<Slow>, Failure> {
     let mut requests = slow_requests(&console.control.machines).await?;
@@ -133,7 +133,7 @@ pub(super) async fn show(user: User, Query(Filter { filter }): Query<Filter>) ->
 
 fn shown(user: &User, slow: &[Slow], filter: &str) -> Value {
     let activity = locked(&user.console.state.activity).clone();
-    let is_shown = |path: &str, guards: &Guards| path.contains(filter) && user.finds(guards, "/");
+    let is_shown = |path: &str, guards: &AncestorAcls| path.contains(filter) && user.finds(guards, "/");
     let slow = slow.iter().filter_map(|(request, guards)| {
         let path = request.path.clone().filter(|path| guards.as_ref().is_some_and(|guards| is_shown(path, guards)));
         (path.is_some() || filter.is_empty()).then(|| SlowRequest { path, ..request.clone() })

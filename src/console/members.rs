@@ -69,7 +69,7 @@ impl Console {
         let open = aside(move || {
             // With stores that cannot be used for dialling, the plain attempt tells that the member wants TLS.
             let options = |settings: Option<&tls::Settings>| {
-                let settings = settings.map(|it| tls::Settings { others: tls::Others::Members, ..it.clone() });
+                let settings = settings.map(|it| tls::Settings { others: tls::PeerKind::Members, ..it.clone() });
                 let tls =
                     settings.and_then(|it| tls::Context::open(&it, &|path| std::fs::read(path)).ok()?.into_client());
                 Options::new("localhost")

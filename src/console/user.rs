@@ -13,14 +13,14 @@ use axum::http::{StatusCode, header};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use ringkeeper_auth::sasl::{Mechanism, Users};
 use ringkeeper_config::ConsoleMode;
-use ringkeeper_state::tree::{Guards, ZnodeInfo, acl, auth};
+use ringkeeper_state::tree::{AncestorAcls, ZnodeInfo, acl, auth};
 use ringkeeper_wire::base::{self, Acl, AclList, Id, Perms, limits, path};
 use serde::Deserialize;
 use serde_json::json;
 use subtle::ConstantTimeEq;
 
 use super::{Answer, Console, bad_request, forbidden, locked};
-use crate::control::{Caller, Failure, oldest_of_the_greediest};
+use crate::control::{Caller, Failure, connection_to_evict};
 
 const LOGINS_MAX: usize = 1024;
 const LOGIN_LIFETIME: Duration = Duration::from_secs(12 * 3600);
@@ -129,7 +129,7 @@ impl User {
     }
 
     /// Whether the user could find a path with these guards, by listing children from the znode `from` on.
-    pub fn finds(&self, guards: &Guards, from: &str) -> bool {
+    pub fn finds(&self, guards: &AncestorAcls, from: &str) -> bool {
         guards.below(from).all(|list| self.may_read(list))
     }
 
@@ -205,7 +205,7 @@ pub(super) async fn log_in(user: User, Json(given): Json<Credentials>) -> Answer
     let mut logins = locked(&user.console.state.logins);
     if logins.len() == LOGINS_MAX {
         let addresses: Vec<IpAddr> = logins.iter().map(|login| login.from).collect();
-        logins.remove(oldest_of_the_greediest(&addresses));
+        logins.remove(connection_to_evict(&addresses));
     }
     logins.push_back(Login { token: token.clone(), credentials, since: Instant::now(), from: user.address.ip() });
     Ok(Json(json!({ "token": token })))

@@ -78,8 +78,6 @@ pub fn compare_histories(data_dir: &Path, data_log_dir: &Path, media: Option<&dy
     }
 }
 
-pub use compare_histories as judge;
-
 /// The operator's text for [`Beside::Newer`].
 pub fn newer_text(data_dir: &Path, zxid: Zxid) -> String {
     format!(

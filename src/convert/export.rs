@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-use ringkeeper_machines::replica::{BootError, BootMedia, Inventory, Rebuilt, prove_journal, rebuild};
+use ringkeeper_machines::replica::{BootError, BootMedia, Inventory, Rebuilt, rebuild, verify_journal};
 use ringkeeper_state::snapshot;
 
 use super::{ConvertError, Progress, Report, apache_snapshot, files, tree_rules};
@@ -38,7 +38,7 @@ pub fn export(
     let on_record = |zxid, _: &[u8]| progress.step(|| format!("replayed up to zxid {zxid}"));
     let Rebuilt { state, snapshot, position } =
         rebuild(media, &inventory, tree_rules(), None, 1, on_record).map_err(unreadable)?;
-    prove_journal(media, &noted, &inventory, &position).map_err(unreadable)?;
+    verify_journal(media, &noted, &inventory, &position).map_err(unreadable)?;
     let snapshot_zxid = snapshot.ok_or_else(|| ConvertError::Refused(format!("{}: no snapshot", ours.display())))?;
     let skipped = inventory.snapshots.iter().filter(|zxid| **zxid > snapshot_zxid);
     let mut notes: Vec<_> =

@@ -50,7 +50,7 @@ pub fn import(
 ) -> Result<Report, ConvertError> {
     let ours = data_dir.join(files::OURS);
     let data_log_dir = data_log_dir.unwrap_or(data_dir);
-    layout::validate_roles(data_dir, data_log_dir).map_err(refused)?;
+    layout::check_roles(data_dir, data_log_dir).map_err(refused)?;
     if !is_same_directory(apache_dir, data_dir) {
         layout::refuse_inner_folder(data_dir, "--data-dir").map_err(refused)?;
     }

@@ -54,7 +54,7 @@ pub fn take_over_with(
     options: &ImportOptions,
     say: &mut dyn FnMut(&str),
 ) -> Result<Option<Report>, ConvertError> {
-    layout::validate_roles(data_dir, data_log_dir).map_err(refused)?;
+    layout::check_roles(data_dir, data_log_dir).map_err(refused)?;
     match beside::compare_histories(data_dir, data_log_dir, None) {
         Beside::Alone(_) if Holdings::of(data_dir, data_log_dir)?.apache => {
             let mut report = import(data_dir, Some(data_log_dir), data_dir, Some(data_log_dir), options, say)?;

@@ -1,7 +1,7 @@
 //! Former names of public methods, so that programs written for a release compile.
 
 use crate::executor::sync::Bell;
-use crate::{Host, TlsMode};
+use crate::{Host, IoBackend, TlsMode};
 
 #[doc(hidden)]
 impl Bell {
@@ -18,8 +18,8 @@ impl Host {
 }
 
 #[doc(hidden)]
-impl crate::IoBackend {
-    pub fn rehearse(wish: ringkeeper_config::EngineWish) -> Result<Self, String> {
+impl IoBackend {
+    pub fn rehearse(wish: ringkeeper_config::EnginePreference) -> Result<Self, String> {
         Self::probe(wish)
     }
 }

@@ -9,8 +9,7 @@
 //!
 //! Does not know: sockets, files, the time of day.
 
-#![forbid(unsafe_code, clippy::disallowed_types)]
-#![deny(clippy::disallowed_methods)]
+#![forbid(unsafe_code, clippy::disallowed_methods, clippy::disallowed_types)]
 
 mod capacity;
 mod client;

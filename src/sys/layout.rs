@@ -152,13 +152,8 @@ impl From<LayoutError> for String {
     }
 }
 
-/// [`validate_roles`] with the error as text.
-pub fn check_roles(data_dir: &Path, data_log_dir: &Path) -> Result<(), String> {
-    Ok(validate_roles(data_dir, data_log_dir)?)
-}
-
 /// Errors: a directory has files of ours that belong into the other one.
-pub fn validate_roles(data_dir: &Path, data_log_dir: &Path) -> Result<(), LayoutError> {
+pub fn check_roles(data_dir: &Path, data_log_dir: &Path) -> Result<(), LayoutError> {
     let (snapshots, journal) = (data_dir.join(OURS), data_log_dir.join(OURS));
     if is_same_directory(&snapshots, &journal) {
         return Ok(());

@@ -26,7 +26,7 @@ const KEY_LINE: &str = "#key ";
 const SIGNATURE_BYTES: usize = 32;
 
 /// The most that an unknown caller may send: a preamble, and a notification with the longest view and a card.
-pub const SAID_BYTES_MAX: usize = 3 * limits::VIEW_BYTES_MAX;
+pub const CALLER_BYTES_MAX: usize = 3 * limits::VIEW_BYTES_MAX;
 
 /// What an unknown caller at the election port has shown.
 #[derive(PartialEq, Eq, Debug)]
@@ -72,7 +72,7 @@ pub fn shown(received: &[u8], key: &Key) -> Shown {
     let first =
         Preamble::cut(received).and_then(|preamble| preamble.map_or(Ok(None), |(_, at)| vote::cut(&received[at..])));
     match first {
-        Ok(None) if received.len() < SAID_BYTES_MAX => Shown::NotYet,
+        Ok(None) if received.len() < CALLER_BYTES_MAX => Shown::NotYet,
         Ok(Some((payload, _))) => match card_in(payload) {
             Some((signed, hosts)) if signature(key, hosts).verify_slice(signed).is_ok() => {
                 Shown::Hosts(String::from_utf8_lossy(hosts).split(' ').map(str::to_owned).collect())
@@ -131,7 +131,7 @@ mod tests {
             let is_same = |hosts| hosts == ["d"] && at < good.len() - SIGNATURE_BYTES - 1;
             assert!(if let Shown::Hosts(hosts) = shown(&changed, &KEY) { is_same(hosts) } else { true }, "byte {at}");
         }
-        let endless = [&4i64.to_be_bytes()[..], &500_000u32.to_be_bytes(), &[0; SAID_BYTES_MAX]].concat();
+        let endless = [&4i64.to_be_bytes()[..], &500_000u32.to_be_bytes(), &[0; CALLER_BYTES_MAX]].concat();
         assert_eq!(shown(&endless, &KEY), Shown::Nothing);
     }
 

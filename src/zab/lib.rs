@@ -23,6 +23,7 @@
 
 pub mod card;
 mod election;
+mod former;
 mod history;
 mod leader;
 mod learner;
@@ -39,5 +40,5 @@ pub use learner::{Learner, LearnerEffect, Summary};
 pub use learners::{Carries, LearnerLimits, LearnerReport, Learners, MasterEffect, SyncKind, Timing};
 pub use mesh::{LinkIds, Mesh, MeshEffect, MeshSettings};
 pub use observer_master::ObserverMaster;
-pub use unidentified::superfluous;
+pub use unidentified::link_to_evict;
 pub use view::{Member, MemberAddress, View, Views};

@@ -9,7 +9,7 @@ use std::net::IpAddr;
 use ringkeeper_wire::base::{LinkId, limits};
 
 /// The link that must be closed before one more from `newcomer` is accepted; `None` below the limit.
-pub fn superfluous(links: impl Iterator<Item = (LinkId, IpAddr)>, newcomer: IpAddr) -> Option<LinkId> {
+pub fn link_to_evict(links: impl Iterator<Item = (LinkId, IpAddr)>, newcomer: IpAddr) -> Option<LinkId> {
     let mut by_address: BTreeMap<IpAddr, (usize, LinkId)> = BTreeMap::new();
     let mut count = 0;
     // Numbers of accepted links grow: the smallest is the oldest.
@@ -37,7 +37,7 @@ mod tests {
     fn a_flood_from_one_address_pays_for_itself() {
         let mut links: BTreeMap<LinkId, IpAddr> = BTreeMap::from([(LinkId(1), address(1)), (LinkId(3), address(2))]);
         for link in (5..1000).step_by(2) {
-            let evicted = superfluous(links.iter().map(|(link, from)| (*link, *from)), address(9));
+            let evicted = link_to_evict(links.iter().map(|(link, from)| (*link, *from)), address(9));
             if let Some(evicted) = evicted {
                 assert_eq!(links.remove(&evicted), Some(address(9)));
             }
@@ -46,7 +46,7 @@ mod tests {
         }
         assert_eq!(links.len(), limits::UNIDENTIFIED_LINKS_MAX);
         assert!(links.contains_key(&LinkId(1)) && links.contains_key(&LinkId(3)) && !links.contains_key(&LinkId(5)));
-        let evicted = superfluous(links.iter().map(|(link, from)| (*link, *from)), address(3));
+        let evicted = link_to_evict(links.iter().map(|(link, from)| (*link, *from)), address(3));
         assert_eq!(links[&evicted.unwrap()], address(9), "and makes room for others");
     }
 }

@@ -18,11 +18,11 @@
 mod apache;
 mod connections;
 mod disk;
+mod generator;
 #[cfg(fuzzing)]
 mod guided;
 mod login;
 mod peers;
-mod generator;
 mod secure;
 mod settings;
 mod txns;

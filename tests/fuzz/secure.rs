@@ -2,7 +2,9 @@
 
 use std::sync::LazyLock;
 
-use ringkeeper::tls::{ClientAuth, Context, Facts, Kind, Others, Secret, Session, Settings, StoreFile, is_name, open};
+use ringkeeper::tls::{
+    ClientAuth, Context, Facts, Kind, PeerKind, Secret, Session, Settings, StoreFile, is_name, open,
+};
 use rustls::crypto::ring;
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ClientConnection, RootCertStore};
@@ -63,7 +65,7 @@ static CONTEXT: LazyLock<Context> = LazyLock::new(|| {
         ..StoreFile::default()
     };
     let settings = Settings {
-        others: Others::Members,
+        others: PeerKind::Members,
         key_store: file("3.p12"),
         trust_store: file("4.p12"),
         client_auth: ClientAuth::Want,

@@ -11,7 +11,7 @@ use ringkeeper::codec::txn::{self, CreateKind, Txn, TxnDigest, TxnHeader};
 use ringkeeper::codec::{Reader, frame};
 use ringkeeper::journal::{BatchId, DiskEffect, Journal, JournalPosition};
 use ringkeeper::mail::Changes;
-use ringkeeper::prep::{Judge, Rules};
+use ringkeeper::prep::{Prep, Rules};
 use ringkeeper::tree::auth::AuthRules;
 use ringkeeper::tree::{Tree, TreeRules};
 
@@ -86,11 +86,11 @@ fn parts_of_a_write(mut tree: Tree, paths: &[String]) {
     let requests: Vec<_> = paths.iter().map(|path| set_data(1, path, &DATA)).collect();
     let rules = Rules { auth: AuthRules::default(), extended_types: true, enforce_quota: false };
     let ids = [Id::new("world", "anyone")];
-    let judge = Judge { tree: &tree, rules: &rules, ids: &ids, ephemerals: Ok(()) };
+    let prep = Prep { tree: &tree, rules: &rules, ids: &ids, ephemerals: Ok(()) };
     let decoded: Vec<_> = requests.iter().map(|request| decode(request)).collect();
     meter::count("part: setData judged", COUNT, || {
         for request in &decoded {
-            assert!(judge.judge(black_box(request)).unwrap().is_ok());
+            assert!(prep.prepare(black_box(request)).unwrap().is_ok());
         }
     });
     let txns: Vec<Txn<'_>> = paths

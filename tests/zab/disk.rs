@@ -1,21 +1,18 @@
 //! A member's disk: files in memory. What was asked of it and not carried out yet is lost with the process.
 
 use std::collections::BTreeMap;
-use std::io::{self, Read};
 
 use ringkeeper::base::{SessionId, WallMs, Xid, Zxid, limits};
 use ringkeeper::codec::txn::{Txn, TxnHeader};
 use ringkeeper::journal::{DiskEffect, SegmentId};
 use ringkeeper::mail::Changes;
-use ringkeeper::replica::{BootMedia, EpochFile, Epochs, Settings, reload};
+use ringkeeper::replica::{EpochFile, Settings, reload};
 use ringkeeper::snapshot::{SnapshotHead, SnapshotWriter, read_head};
+use ringkeeper_machines::replica::testing::MemoryDisk;
 
 #[derive(Default)]
 pub struct Disk {
-    segments: BTreeMap<SegmentId, Vec<u8>>,
-    snapshots: BTreeMap<Zxid, Vec<u8>>,
-    draft: Vec<u8>,
-    epochs: Epochs,
+    pub files: MemoryDisk,
     /// The last transaction of each segment.
     ends: BTreeMap<SegmentId, Zxid>,
     /// The first segment of the history that counts.
@@ -25,70 +22,53 @@ pub struct Disk {
 impl Disk {
     /// Ends the history that this disk holds.
     pub fn last(&self) -> Zxid {
-        let snapshot = self.snapshots.values().filter_map(|file| read_head(&file[..]).ok());
+        let snapshot = self.files.snapshots.values().filter_map(|file| read_head(&file[..]).ok());
         let whole = snapshot.filter(|head| head.floor == self.floor).map(|head| head.zxid).max();
         self.ends.range(self.floor..).map(|(_, zxid)| *zxid).chain(whole).max().unwrap_or(Zxid::ZERO)
     }
 
     /// Carries one thing out. Returns what a reader of a story is told of it.
     pub fn carry_out(&mut self, effect: DiskEffect) -> Option<(&'static str, String)> {
+        self.files.carry_out(&effect);
         match effect {
             DiskEffect::WriteBatch(batch) => {
-                let file = self.segments.get_mut(&batch.segment).expect("a segment is prepared before it is written");
-                file[batch.offset as usize..][..batch.bytes.len()].copy_from_slice(&batch.bytes);
                 let before = self.ends.insert(batch.segment, batch.through);
-                return (batch.record_count > 0 && before != Some(batch.through))
-                    .then(|| ("logs", batch.through.to_string()));
+                (batch.record_count > 0 && before != Some(batch.through)).then(|| ("logs", batch.through.to_string()))
             }
-            DiskEffect::PrepareSegment { segment, bytes, recycle } => {
-                recycle.map(|old| self.segments.remove(&old));
-                self.segments.insert(segment, vec![0; bytes as usize]);
-            }
-            DiskEffect::SnapshotOpen { .. } | DiskEffect::SnapshotAbort { .. } => self.draft.clear(),
-            DiskEffect::SnapshotChunk { bytes } => self.draft.extend_from_slice(&bytes),
             DiskEffect::SnapshotClose { zxid } => {
-                let file = std::mem::take(&mut self.draft);
-                let floor = read_head(&file[..]).map_or(SegmentId::default(), |head| head.floor);
-                self.snapshots.insert(zxid, file);
+                let floor = read_head(&self.files.snapshots[&zxid][..]).map_or(SegmentId::default(), |head| head.floor);
                 let replaces = std::mem::replace(&mut self.floor, floor) != floor;
-                return Some((
-                    if replaces { "replaces its history by" } else { "saves a snapshot of" },
-                    zxid.to_string(),
-                ));
+                Some((if replaces { "replaces its history by" } else { "saves a snapshot of" }, zxid.to_string()))
             }
             DiskEffect::DeleteSegment(segment) | DiskEffect::SetAsideSegment(segment) => {
-                self.segments.remove(&segment);
                 self.ends.remove(&segment);
-            }
-            DiskEffect::DeleteSnapshot(zxid) | DiskEffect::SetAsideSnapshot(zxid) => {
-                self.snapshots.remove(&zxid);
+                None
             }
             DiskEffect::SetAsideHistory { .. } => {
-                return Some(("sets aside its history, which ends with", self.last().to_string()));
+                Some(("sets aside its history, which ends with", self.last().to_string()))
             }
-            DiskEffect::CheckSnapshot(_) => {}
+            _ => None,
         }
-        None
     }
 
     pub fn write_epoch(&mut self, file: EpochFile, epoch: i64) {
         match file {
-            EpochFile::Accepted => self.epochs.accepted = Some(epoch),
-            EpochFile::Current => self.epochs.current = Some(epoch),
+            EpochFile::Accepted => self.files.epochs.accepted = Some(epoch),
+            EpochFile::Current => self.files.epochs.current = Some(epoch),
         }
     }
 
     /// One bit changes in the middle of what was logged first.
     pub fn damage(&mut self) {
         let segment = *self.ends.range(self.floor..).next().expect("something is logged").0;
-        let file = self.segments.get_mut(&segment).expect("a segment that was written is there");
+        let file = self.files.segments.get_mut(&segment).expect("a segment that was written is there");
         // Behind the empty batch that every start begins with.
         file[limits::BLOCK_BYTES + 100] ^= 1;
     }
 
     /// All becomes one snapshot, in which the root has a value that no transaction has given it.
     pub fn drift(&mut self, settings: &Settings) {
-        let mut state = reload(self, settings, self.last()).expect("a whole disk");
+        let mut state = reload(&self.files, settings, self.last()).expect("a whole disk");
         let header = TxnHeader { session: SessionId::NONE, cxid: Xid(0), zxid: state.zxid, time: WallMs(1) };
         let set = Txn::SetData { path: "/".into(), data: Some(b"drifted"[..].into()), version: 1 };
         state.tree.apply(&header, &set, &mut Changes::new()).expect("there is a root");
@@ -97,30 +77,7 @@ impl Disk {
         let mut writer = SnapshotWriter::begin(&head, state.sessions.into_iter(), state.tree.acls());
         state.tree.snapshot_begin();
         while state.tree.snapshot_next(1024, &mut |node| writer.node(node)) {}
-        *self = Disk { snapshots: [(zxid, writer.finish())].into(), epochs: self.epochs, ..Disk::default() };
-    }
-}
-
-impl BootMedia for Disk {
-    fn snapshots(&self) -> io::Result<Vec<Zxid>> {
-        Ok(self.snapshots.keys().copied().collect())
-    }
-
-    fn read_snapshot(&self, zxid: Zxid) -> io::Result<Box<dyn Read>> {
-        let file = self.snapshots.get(&zxid).ok_or(io::ErrorKind::NotFound)?;
-        Ok(Box::new(io::Cursor::new(file.clone())))
-    }
-
-    fn segments(&self) -> io::Result<Vec<SegmentId>> {
-        Ok(self.segments.keys().copied().collect())
-    }
-
-    fn read_segment(&self, segment: SegmentId, bytes: &mut Vec<u8>) -> io::Result<()> {
-        bytes.clone_from(self.segments.get(&segment).ok_or(io::ErrorKind::NotFound)?);
-        Ok(())
-    }
-
-    fn epochs(&self) -> io::Result<Epochs> {
-        Ok(self.epochs)
+        let (snapshots, epochs) = ([(zxid, writer.finish())].into(), self.files.epochs);
+        *self = Disk { files: MemoryDisk { snapshots, epochs, ..MemoryDisk::default() }, ..Disk::default() };
     }
 }

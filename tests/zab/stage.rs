@@ -280,7 +280,7 @@ impl Stage {
         if let Some(what) = out.reload {
             let (now, mut out) = (self.now(), Effects::default());
             let Actor { replica, disk, .. } = self.actor(member);
-            replica.as_mut().expect("it has asked for it").on_reload(what, disk, now, &mut out);
+            replica.as_mut().expect("it has asked for it").on_reload(what, &disk.files, now, &mut out);
             self.carry_out(member, out);
         }
         if let Some(halt) = out.halt {
@@ -297,7 +297,7 @@ impl Stage {
     fn ask_disk(&mut self, member: usize, wish: Wish) {
         if let Wish::Disk(DiskEffect::WriteBatch(batch)) = &wish {
             let Actor { life, leads, .. } = self.actors[member - 1];
-            for record in journal::glance(batch.segment, &batch.bytes) {
+            for record in journal::peek_records(batch.segment, &batch.bytes) {
                 self.deeds.on_logged((member, life), leads, record);
             }
         }
@@ -338,7 +338,7 @@ impl Stage {
         }
         let mut found = Vec::new();
         while stretches.values().any(Stretch::is_busy) {
-            found.extend(stretches.values_mut().filter_map(|stretch| stretch.step(disk)));
+            found.extend(stretches.values_mut().filter_map(|stretch| stretch.step(&disk.files)));
         }
         stretches.retain(|_, stretch| !stretch.is_over());
         found.into_iter().for_each(|news| self.tell(member, News::Stretch(news)));
@@ -480,7 +480,7 @@ impl Stage {
         if actor.replica.is_some() {
             return;
         }
-        let booted = replica::boot(&actor.disk, actor.settings.clone(), member as u64, now);
+        let booted = replica::boot(&actor.disk.files, actor.settings.clone(), member as u64, now);
         let booted = booted.unwrap_or_else(|error| panic!("{member} does not start: {error}"));
         actor.life += 1;
         if let Some(why) = booted.damaged {

@@ -17,7 +17,7 @@ use x509_parser::prelude::FromDer;
 use super::client::Client;
 use super::der::{self, OCTETS, SEQUENCE};
 use super::names::Facts;
-use super::settings::{ClientAuth, Others, Settings, StoreFile};
+use super::settings::{ClientAuth, PeerKind, Settings, StoreFile};
 use super::store::{self, Identity, Store};
 use super::trust::Trust;
 use super::{curves, diagnosis, groups, pem};
@@ -40,7 +40,7 @@ pub struct Context {
 /// The served certificate and the demands on peers, for the operator.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Served {
-    pub others: Others,
+    pub others: PeerKind,
     pub certificate: Facts,
     /// Subjects of those in the trust store.
     pub trusted: Vec<String>,
@@ -57,10 +57,10 @@ impl Served {
         let Facts { subject, hosts, valid: (from, to), until, .. } = &self.certificate;
         let names = if hosts.is_empty() { "no host".to_owned() } else { hosts.join(", ") };
         let (serves, others) = match self.others {
-            Others::Clients => ("TLS serves", "clients"),
-            Others::Members => ("TLS between members shows", "members"),
-            Others::Operators => ("the AdminServer shows", "callers of the AdminServer"),
-            Others::Scrapers => ("the Prometheus provider shows", "scrapers"),
+            PeerKind::Clients => ("TLS serves", "clients"),
+            PeerKind::Members => ("TLS between members shows", "members"),
+            PeerKind::Operators => ("the AdminServer shows", "callers of the AdminServer"),
+            PeerKind::Scrapers => ("the Prometheus provider shows", "scrapers"),
         };
         let state = match now {
             _ if now < *from => "NOT VALID YET; it ends".to_owned(),
@@ -149,7 +149,7 @@ impl Context {
         let own = identity.chain.clone();
         let key = Arc::new(certified_key(identity, &provider).map_err(about)?);
 
-        let are_dialled = settings.others == Others::Members;
+        let are_dialled = settings.others == PeerKind::Members;
         let trusted = match settings.client_auth {
             ClientAuth::None if !are_dialled => Vec::new(),
             _ => trusted(settings, read)?,
@@ -177,8 +177,8 @@ impl Context {
         let accepts = server_config(key, asked, provider, &versions).map_err(nothing)?;
         accepts_fast.ticketer = accepts.ticketer.clone();
         let (callers_named_by, dialled_named_by) = match settings.others {
-            Others::Clients | Others::Operators | Others::Scrapers => ("ssl.clientHostnameVerification", None),
-            Others::Members => ("ssl.quorum.clientHostnameVerification", Some("ssl.quorum.hostnameVerification")),
+            PeerKind::Clients | PeerKind::Operators | PeerKind::Scrapers => ("ssl.clientHostnameVerification", None),
+            PeerKind::Members => ("ssl.quorum.clientHostnameVerification", Some("ssl.quorum.hostnameVerification")),
         };
         Ok(Context {
             accepts: Arc::new(accepts),
@@ -273,7 +273,7 @@ fn open<'a>(file: &'a StoreFile, key: &str, read: Read<'_>) -> Result<Option<(&'
 fn trusted(settings: &Settings, read: Read<'_>) -> Result<Vec<CertificateDer<'static>>, String> {
     let prefix = settings.others.prefix();
     let (others, or) = match settings.others {
-        Others::Members => ("member", String::new()),
+        PeerKind::Members => ("member", String::new()),
         others => ("client", format!(", or set {}", others.unasked_by())),
     };
     let Some((path, store)) = open(&settings.trust_store, &format!("{prefix}trustStore"), read)? else {

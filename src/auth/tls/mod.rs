@@ -43,6 +43,6 @@ pub use context::{Context, Served};
 pub use issue::{Authority, Holder};
 pub use names::{Facts, is_name};
 pub use session::{HANDSHAKE, Session, Took};
-pub use settings::{ClientAuth, Others, Secret, Settings, StoreFile};
+pub use settings::{ClientAuth, PeerKind, Secret, Settings, StoreFile};
 pub use store::{Kind, Store, open, open_any};
 pub use suites::{Protocol, Suite};

@@ -38,7 +38,7 @@ pub enum ClientAuth {
 
 /// The kind of peer at the other end. Each kind has settings of its own.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub enum Others {
+pub enum PeerKind {
     #[default]
     Clients,
     /// Other members of the ensemble, which are dialled, too.
@@ -49,31 +49,31 @@ pub enum Others {
     Scrapers,
 }
 
-impl Others {
+impl PeerKind {
     /// How the names of the settings begin.
     pub fn prefix(self) -> &'static str {
         match self {
-            Others::Clients => "ssl.",
-            Others::Members | Others::Operators => "ssl.quorum.",
-            Others::Scrapers => "metricsProvider.ssl.",
+            PeerKind::Clients => "ssl.",
+            PeerKind::Members | PeerKind::Operators => "ssl.quorum.",
+            PeerKind::Scrapers => "metricsProvider.ssl.",
         }
     }
 
     /// The setting by which they are not asked for a certificate.
     pub fn unasked_by(self) -> &'static str {
         match self {
-            Others::Clients => "ssl.clientAuth=none",
-            Others::Members => "ssl.quorum.clientAuth=none",
-            Others::Operators => "admin.needClientAuth=false",
-            Others::Scrapers => "metricsProvider.ssl.need.client.auth=false",
+            PeerKind::Clients => "ssl.clientAuth=none",
+            PeerKind::Members => "ssl.quorum.clientAuth=none",
+            PeerKind::Operators => "admin.needClientAuth=false",
+            PeerKind::Scrapers => "metricsProvider.ssl.need.client.auth=false",
         }
     }
 
     /// The setting for lists of revoked certificates.
     pub fn revoked_key(self) -> &'static str {
         match self {
-            Others::Clients | Others::Scrapers => "ringkeeper.sslCrlFile",
-            Others::Members | Others::Operators => "ringkeeper.sslQuorumCrlFile",
+            PeerKind::Clients | PeerKind::Scrapers => "ringkeeper.sslCrlFile",
+            PeerKind::Members | PeerKind::Operators => "ringkeeper.sslQuorumCrlFile",
         }
     }
 }
@@ -81,7 +81,7 @@ impl Others {
 /// All that zoo.cfg says of TLS with one kind of peer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Settings {
-    pub others: Others,
+    pub others: PeerKind,
     pub key_store: StoreFile,
     pub trust_store: StoreFile,
     pub protocols: Vec<Protocol>,
@@ -99,7 +99,7 @@ pub struct Settings {
 impl Default for Settings {
     fn default() -> Settings {
         Settings {
-            others: Others::default(),
+            others: PeerKind::default(),
             key_store: StoreFile::default(),
             trust_store: StoreFile::default(),
             protocols: vec![Protocol::Tls13, Protocol::Tls12],

@@ -284,7 +284,7 @@ fn nothing_is_sent_after_a_protocol_error() {
 fn connect_members(dials: &Settings, accepts: &Settings, host: &str) -> [Result<Option<String>, String>; 2] {
     let (address, hosts) = ("10.0.0.7".parse::<IpAddr>().unwrap(), [host.to_owned()]);
     let open = |settings: &Settings| {
-        let settings = Settings { others: Others::Members, ..settings.clone() };
+        let settings = Settings { others: PeerKind::Members, ..settings.clone() };
         Context::open(&settings, &read).unwrap_or_else(|error| panic!("{error}"))
     };
     let mut dialler = Session::dial(&open(dials), address).unwrap();
@@ -342,7 +342,7 @@ fn members_verify_each_other_in_both_directions() {
 
 #[test]
 fn members_need_to_know_whom_to_trust() {
-    let members = |settings: Settings| Settings { others: Others::Members, ..settings };
+    let members = |settings: Settings| Settings { others: PeerKind::Members, ..settings };
     let none = members(Settings { client_auth: ClientAuth::None, trust_store: StoreFile::default(), ..settings() });
     assert!(refusal(&none).contains("ssl.quorum.trustStore.location is not set, so no member's certificate"));
     let none = members(Settings { key_store: StoreFile::default(), ..settings() });

@@ -58,7 +58,8 @@ pub fn prepare() -> Result<Request, Refusal> {
     let id = variables.server_id(&layout::host_name())?;
     let (mut written, flags) = (Written::default(), variables.kafka_flags());
     if layout.mounted.is_none() {
-        check_roles(&layout.places.data, &layout.places.journal).map_err(ConvertError::Refused)?;
+        check_roles(&layout.places.data, &layout.places.journal)
+            .map_err(|error| ConvertError::Refused(error.to_string()))?;
         written = Written::of(variables, &layout.places)?;
         written.secrets.iter().try_for_each(|(file, text)| write(file, text.as_bytes(), 0o600))?;
         write(&zoo_cfg, &written.zoo_cfg(&read(&zoo_cfg)?.unwrap_or_default()), 0o600)?;

@@ -213,7 +213,8 @@ async fn list(
     fields: fn(&Report) -> Value,
     control: &Control,
 ) -> Result<Response, Failure> {
-    let Ok(Ok(permit)) = timeout(Duration::from_millis(limits::ERRAND_MS), control.lists.clone().acquire_owned()).await
+    let Ok(Ok(permit)) =
+        timeout(Duration::from_millis(limits::MACHINE_CALL_MS), control.lists.clone().acquire_owned()).await
     else {
         return Err(Failure::new(
             StatusCode::SERVICE_UNAVAILABLE,

@@ -99,7 +99,7 @@ async fn accept(listener: TcpListener, port: Arc<Port>) {
         let displaces = open.len() >= limits::HTTP_CONNECTIONS_MAX;
         if displaces {
             let addresses: Vec<IpAddr> = open.iter().map(|(address, _)| *address).collect();
-            open.remove(oldest_of_the_greediest(&addresses)).1.abort();
+            open.remove(connection_to_evict(&addresses)).1.abort();
         }
         let from = SocketAddr::new(from.ip().to_canonical(), from.port());
         open.push((from.ip(), tokio::spawn(detect_protocol(stream, from, displaces, port.clone()))));
@@ -109,7 +109,7 @@ async fn accept(listener: TcpListener, port: Arc<Port>) {
 
 /// The connection to evict: the oldest of the address that has the most. So a probe gets in, however many connections
 /// another address holds.
-pub fn oldest_of_the_greediest(addresses: &[IpAddr]) -> usize {
+pub fn connection_to_evict(addresses: &[IpAddr]) -> usize {
     let mut counts: BTreeMap<IpAddr, usize> = BTreeMap::new();
     addresses.iter().for_each(|address| *counts.entry(*address).or_default() += 1);
     let most = counts.values().max();

@@ -31,7 +31,9 @@ impl fmt::Display for Unanswered {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Unanswered::Starting => f.write_str("the server is still reading its data"),
-            Unanswered::Silent => write!(f, "a core of the server has not answered for {} s", limits::ERRAND_MS / 1000),
+            Unanswered::Silent => {
+                write!(f, "a core of the server has not answered for {} s", limits::MACHINE_CALL_MS / 1000)
+            }
         }
     }
 }
@@ -57,7 +59,7 @@ struct CallQueue<M, E> {
 
 impl<M, E> CallQueue<M, E> {
     fn new(sender: CallSender<M, E>) -> CallQueue<M, E> {
-        CallQueue { sender, permits: Arc::new(Semaphore::new(limits::ERRANDS_MAX)) }
+        CallQueue { sender, permits: Arc::new(Semaphore::new(limits::MACHINE_CALLS_MAX)) }
     }
 
     async fn ask<T: Send + 'static>(
@@ -76,7 +78,7 @@ impl<M, E> CallQueue<M, E> {
             }));
             receiver.await.ok()
         };
-        timeout(Duration::from_millis(limits::ERRAND_MS), answered).await.ok().flatten().ok_or(Unanswered::Silent)
+        timeout(Duration::from_millis(limits::MACHINE_CALL_MS), answered).await.ok().flatten().ok_or(Unanswered::Silent)
     }
 }
 

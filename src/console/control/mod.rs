@@ -35,7 +35,7 @@ pub use authorization::Authorised;
 use axum::Router;
 pub use commands::{COMMANDS, Command};
 pub use failure::Failure;
-pub use listener::{Caller, HttpListener, Keys, Purpose, oldest_of_the_greediest};
+pub use listener::{Caller, HttpListener, Keys, Purpose, connection_to_evict};
 pub use machines::{CallSender, MachineCall, Machines, Unanswered};
 pub use probes::readiness;
 use ringkeeper_config::Config;

@@ -1,6 +1,6 @@
 //! The lines of the audit log, field for field as Apache writes them (parity AU-02 to AU-09).
 
-use ringkeeper_state::mail::{Audited, Body, Deed, Outcome};
+use ringkeeper_state::mail::{Audited, AuditedWrite, Body, Outcome};
 use ringkeeper_wire::base::{Acl, AuthIds, SessionId};
 use ringkeeper_wire::codec::Reader;
 use ringkeeper_wire::codec::opcode::OpCode;
@@ -51,7 +51,7 @@ pub fn audit_lines(audited: &Audited, server: &str) -> Vec<AuditLine> {
     }
 }
 
-fn request_lines(record: &Deed) -> Vec<AuditLine> {
+fn request_lines(record: &AuditedWrite) -> Vec<AuditLine> {
     let (users, ip) = (users(&record.ids), record.ids.iter().find(|id| id.scheme == "ip").map(|id| &*id.id));
     let outcome = if record.error.is_none() { Outcome::Success } else { Outcome::Failure };
     let say = |fields: Fields<'_>, outcome| line(Some(record.session), users.as_deref(), ip, fields, outcome);
@@ -216,7 +216,8 @@ mod tests {
         let mut request = Vec::new();
         write(&mut Writer(&mut request));
         let ids = [Id::new("ip", "10.0.0.1"), Id::new("super", ""), Id::new("digest", "ann:hash=")];
-        let record = Deed { session: SessionId(0x1a), op, request: request.into(), ids: ids.into(), error, body };
+        let record =
+            AuditedWrite { session: SessionId(0x1a), op, request: request.into(), ids: ids.into(), error, body };
         let head = "session=0x1a\tuser=10.0.0.1,ann\tip=10.0.0.1\toperation=";
         let lines = audit_lines(&Audited::Deed(record), "root");
         lines.iter().map(|line| line.text.strip_prefix(head).expect(&line.text).to_owned()).collect()

@@ -93,7 +93,7 @@ impl State {
     /// Errors: why this server must not take it.
     pub fn of_backup(mut tree: Tree, mut zxid: Zxid) -> Result<State, String> {
         // Apache's snapshots are fuzzy, and older ones name no zxid.
-        let mut znodes = tree.picture();
+        let mut znodes = tree.image();
         while let Some(node) = znodes.next_znode() {
             let meta = node.znode.meta();
             zxid = zxid.max(node.pzxid).max(meta.mzxid).max(meta.czxid);

@@ -10,10 +10,10 @@ use ringkeeper_wire::base::{Epoch, Now, Zxid};
 use super::core::{Core, SnapshotsOnDisk, Unreadable};
 use super::member::{Member, Turn};
 use super::recovery::{
-    BootError, BootMedia, EpochDamage, Epochs, Inventory, JudgedEpochs, Note, Rebuilt, State, doubtful_epochs,
-    judge_epochs, prove_journal, rebuild, tree_rules, verify_epochs,
+    BootError, BootMedia, CheckedEpochs, EpochDamage, Epochs, Inventory, ProgressNote, Rebuilt, State, check_epochs,
+    doubtful_epochs, rebuild, tree_rules, verify_epochs, verify_journal,
 };
-use super::{Effects, EmptyDisk, EnsembleSettings, PeerEffect, Replica, Settings};
+use super::{Effects, Replica, Settings};
 
 /// A replica that has read its data, and the facts that its driver needs to go on.
 pub struct Booted {
@@ -43,17 +43,17 @@ pub fn boot(media: &dyn BootMedia, mut settings: Settings, seed: u64, now: Now) 
         return Err(BootError::TtlNodesWithoutFeature);
     }
     let (replayed, torn) = (position.replayed, position.torn);
-    let first_start = inventory.snapshots.is_empty();
+    let snapshot_count = inventory.snapshots.len();
     let mut effects = Effects::default();
     let mut kept = inventory.snapshots;
     let mut unreadable = None;
     if damaged.is_some() {
         kept.extend(inventory.superfluous);
-        let noted = Note::of_all(&notes);
+        let noted = ProgressNote::of_all(&notes);
         let (accepted, current) = epochs.as_ref().map_or((0, 0), |epochs| (epochs.accepted, epochs.current));
         let segment =
             if notes.is_empty() { inventory.segments.last().copied().unwrap_or_default() } else { noted.segment };
-        let due = Note { segment, accepted, current, ..noted };
+        let due = ProgressNote { segment, accepted, current, ..noted };
         unreadable = Some(Unreadable { segments: inventory.segments, snapshots: std::mem::take(&mut kept), due });
     } else {
         // Another history has replaced theirs. The last run ended before it had deleted them.
@@ -64,14 +64,14 @@ pub fn boot(media: &dyn BootMedia, mut settings: Settings, seed: u64, now: Now) 
         Core::new(state, position, settings, SnapshotsOnDisk { kept, loaded: snapshot }, unreadable, seed, now);
     let member = ensemble.zip(epochs).map(|(settings, epochs)| {
         let turn = &mut Turn { core: &mut core, now, out: &mut effects };
-        join(settings, epochs, recent.records.into(), first_start, seed, turn)
+        Member::start(settings, epochs, recent.records.into(), snapshot_count, seed, turn)
     });
     if damaged.is_some() {
         core.journal.restart(Zxid::ZERO);
-    } else if first_start && member.as_ref().is_none_or(|member| member.may_vote && !member.is_newcomer) {
+    } else if snapshot_count == 0 && member.as_ref().is_none_or(|member| member.has_history()) {
         // Not needed to start again (a journal from the first transaction on is the whole state), but by tools that
         // read a snapshot first. Nor may a disk that lost its data look, at the next start, as if it never had any.
-        core.start_snapshot(Epoch(member.as_ref().map_or(0, |member| member.current_epoch())), now, &mut effects);
+        core.start_snapshot(member.as_ref().map_or(Epoch::ZERO, |member| member.current_epoch()), now, &mut effects);
     }
     core.write_next(now, &mut effects);
     Ok(Booted { replica: Replica { core, member }, effects, replayed, torn, damaged })
@@ -82,7 +82,7 @@ struct StartState {
     rebuilt: Rebuilt,
     recent: RecentRecords,
     /// `None` on a standalone server.
-    epochs: Option<JudgedEpochs>,
+    epochs: Option<CheckedEpochs>,
     damaged: Option<String>,
 }
 
@@ -90,16 +90,16 @@ struct StartState {
 /// returns an empty state.
 fn read_start_state(
     media: &dyn BootMedia,
-    notes: &[Note],
+    notes: &[ProgressNote],
     inventory: &Inventory,
     settings: &Settings,
     fresh_journal: u64,
 ) -> Result<StartState, BootError> {
-    let (rules, noted) = (tree_rules(settings), Note::of_all(notes));
+    let (rules, noted) = (tree_rules(settings), ProgressNote::of_all(notes));
     let files = settings.ensemble.as_ref().map(|_| media.epochs()).transpose().map_err(BootError::io)?;
     let mut recent = RecentRecords::new(settings.commit_log_count);
     let read = rebuild(media, inventory, rules, None, fresh_journal, |zxid, record| recent.push(zxid, record))
-        .and_then(|rebuilt| prove_journal(media, notes, inventory, &rebuilt.position).map(|()| rebuilt));
+        .and_then(|rebuilt| verify_journal(media, notes, inventory, &rebuilt.position).map(|()| rebuilt));
     let (why, last) = match read {
         Ok(rebuilt) => {
             let last = rebuilt.position.last_zxid;
@@ -112,7 +112,7 @@ fn read_start_state(
                 Ok(epochs) => return Ok(StartState { rebuilt, recent, epochs, damaged: None }),
                 Err(damage) if settings.heal_from_peers => (damage.to_string(), last),
                 Err(damage) => {
-                    let checked = judge_epochs(&files.unwrap_or_default(), inventory.epoch, last);
+                    let checked = check_epochs(&files.unwrap_or_default(), inventory.epoch, last);
                     return Err(checked.map_or_else(BootError::Epochs, |_| BootError::Io(damage.to_string())));
                 }
             }
@@ -131,33 +131,8 @@ fn read_start_state(
     })
 }
 
-/// Creates the member, with its epochs and with the end of its journal for learners that lack it.
-fn join(
-    settings: EnsembleSettings,
-    epochs: JudgedEpochs,
-    recent: Vec<(Zxid, Bytes)>,
-    has_no_snapshot: bool,
-    seed: u64,
-    turn: &mut Turn<'_>,
-) -> Box<Member> {
-    let (last, is_damaged) = (turn.core.last_proposed, turn.core.is_damaged());
-    let is_empty = last == Zxid::ZERO && has_no_snapshot;
-    let may_vote = !is_damaged && (!is_empty || settings.empty_disk != EmptyDisk::IsNotNew);
-    // With an epoch beside it, the history is known to be empty.
-    let is_newcomer = is_empty
-        && epochs.current == 0
-        && settings.empty_disk == EmptyDisk::MayBeNew
-        && (settings.view.is_voter(settings.me) || settings.reconfig.is_some());
-    let mut member = Box::new(Member::new(settings, &epochs, last, recent, may_vote, seed, turn.now));
-    (member.is_newcomer, member.epochs.is_doubtful) = (is_newcomer, is_damaged);
-    turn.out.peer.extend(epochs.write.into_iter().map(|(file, epoch)| PeerEffect::WriteEpoch { file, epoch }));
-    member.begin_session_ids(turn.core, turn.now);
-    member.join(turn);
-    member
-}
-
 /// A journal whose first segment is none of those that are or were on disk, and above every floor there.
-fn position_beyond(inventory: &Inventory, noted: &Note, journal: u64) -> JournalPosition {
+fn position_beyond(inventory: &Inventory, noted: &ProgressNote, journal: u64) -> JournalPosition {
     let last = inventory.segments.last().copied().unwrap_or_default().max(inventory.floor).max(noted.segment);
     JournalPosition {
         next_segment: SegmentId(last.0 + 1),

@@ -25,7 +25,7 @@ mod recovery;
 pub mod room;
 mod settings;
 #[cfg(any(test, feature = "testing"))]
-mod testing;
+pub mod testing;
 #[cfg(test)]
 mod tests;
 
@@ -36,13 +36,13 @@ pub use backup::SnapshotTicket;
 pub use boot::{Booted, boot};
 pub use effects::{Effects, Halt, Reload};
 pub use ensemble_settings::{CatchUp, EmptyDisk, EnsembleSettings, ReconfigSettings, Timeouts};
-pub use guard::{Guard, GuardSettings, Heard};
+pub use guard::{Guard, GuardSettings, GuardedNews};
 use member::{Member, Turn};
 pub use peer_io::{EpochFile, Lists, PeerEffect, PeerNews, PeerPort};
 pub use recovery::{
-    BootError, BootMedia, EpochError, Epochs, Inventory, JudgedEpochs, NewEnsemble, NoMedia, NoRecovery, Note, REPAIR,
-    Rebuilt, Reread, Rereading, State, Stretch, StretchEffect, StretchNews, StretchOrder, Survivor, judge_epochs,
-    plan_recovery, prove_epochs, prove_journal, rebuild, reload, tree_rules,
+    BootError, BootMedia, CheckedEpochs, EpochError, Epochs, Inventory, NewEnsemble, NoMedia, NoRecovery, ProgressNote,
+    REPAIR, Rebuilt, ReloadOrder, ReloadResult, State, Stretch, StretchEffect, StretchNews, StretchOrder, Survivor,
+    check_epochs, plan_recovery, rebuild, reload, tree_rules, verify_epochs, verify_journal,
 };
 use ringkeeper_state::journal::DiskNews;
 use ringkeeper_state::mail::metrics::Metrics;
@@ -90,12 +90,12 @@ impl Replica {
     /// The mail of this turn has been ordered by `now`. A turn has only one time, so the replica cannot measure that
     /// itself. A driver need not call it.
     pub fn on_ordered(&mut self, now: Instant) {
-        self.core.watch.slow.judged.reach(self.core.last_proposed, now);
+        self.core.telemetry.slow.validated.reach(self.core.last_proposed, now);
     }
 
     /// The last slow requests of this server's clients, oldest first.
     pub fn slow_requests(&self) -> Vec<Slow> {
-        self.core.watch.slow.last.iter().cloned().collect()
+        self.core.telemetry.slow.last.iter().cloned().collect()
     }
 
     /// Takes those settings that can change while the server runs.
@@ -123,7 +123,7 @@ impl Replica {
 
     /// Time passes; called every [`Replica::TICK_MS`] or so.
     pub fn on_tick(&mut self, now: Now, out: &mut Effects) {
-        self.core.look_at_weight(now);
+        self.core.warn_of_tree_size(now);
         match &mut self.member {
             None => self.core.on_tick(now, out),
             Some(member) => member.on_tick(&mut Turn { core: &mut self.core, now, out }),
@@ -165,7 +165,7 @@ impl Replica {
         match &mut self.member {
             None => {
                 self.core.on_room(news, now);
-                self.core.tend_own_space(now, out);
+                self.core.manage_standalone_space(now, out);
             }
             Some(member) => member.on_room(news, &mut Turn { core: &mut self.core, now, out }),
         }
@@ -197,11 +197,11 @@ impl Replica {
 
     /// The progress that is on disk now, for the driver to note beside the data. `None`: the last note stands.
     #[doc(hidden)]
-    pub fn note(&self) -> Option<Note> {
+    pub fn note(&self) -> Option<ProgressNote> {
         let note = self.core.journal_note()?;
         let Some(member) = self.member.as_ref().filter(|_| !self.core.is_damaged()) else { return Some(note) };
         let (accepted, current) = member.epochs.on_disk()?;
-        Some(Note { accepted: accepted.0, current: current.0, ..note })
+        Some(ProgressNote { accepted: accepted.0, current: current.0, ..note })
     }
 
     /// A member's accepted and current epoch.
@@ -243,12 +243,12 @@ impl Replica {
     /// The first half of [`Replica::on_reload`], for a driver that reads on another thread. Any news may come before
     /// the second half.
     #[doc(hidden)]
-    pub fn rereading(&self, what: Reload) -> Rereading {
+    pub fn rereading(&self, what: Reload) -> ReloadOrder {
         self.core.rereading(what)
     }
 
     #[doc(hidden)]
-    pub fn on_reread(&mut self, reread: Reread, now: Now, out: &mut Effects) {
+    pub fn on_reread(&mut self, reread: ReloadResult, now: Now, out: &mut Effects) {
         self.member.as_mut().expect(STANDALONE).on_reread(reread, &mut Turn { core: &mut self.core, now, out });
     }
 
@@ -273,8 +273,8 @@ impl Replica {
 
     /// The replica's part of a survey that the driver gathers itself.
     pub fn report(&mut self, kind: SurveyKind, now: Now) -> ReplicaReport {
-        self.core.obey_survey(kind);
-        self.member.iter_mut().for_each(|member| member.obey_survey(kind));
+        self.core.apply_survey(kind);
+        self.member.iter_mut().for_each(|member| member.apply_survey(kind));
         match &self.member {
             None => self.core.report(kind, now),
             Some(member) => member.report(kind, &self.core, now),
@@ -283,7 +283,7 @@ impl Replica {
 
     /// The metrics, so that the driver can add its own counts.
     pub fn metrics(&mut self) -> &mut Metrics {
-        &mut self.core.watch.metrics
+        &mut self.core.telemetry.metrics
     }
 
     /// Whether clients are served here, or others serve them with this leader.

@@ -1,8 +1,69 @@
-//! The steps in which a history is replaced, one by one, for tests that cut the power between them.
+//! For tests: a disk in memory, and the steps in which a history is replaced, so that the power can be cut between them.
 
-use ringkeeper_wire::base::Now;
+use std::collections::BTreeMap;
+use std::io::{self, Read};
 
-use super::{Effects, Replica, State, core};
+use ringkeeper_state::journal::{DiskEffect, SegmentId};
+use ringkeeper_wire::base::{Now, Zxid};
+
+use super::{BootMedia, Effects, Epochs, Replica, State, core};
+
+/// A disk that does at once what it is asked, and never fails. The simulator has one with delays and faults.
+#[derive(Clone, Default)]
+pub struct MemoryDisk {
+    pub segments: BTreeMap<SegmentId, Vec<u8>>,
+    pub snapshots: BTreeMap<Zxid, Vec<u8>>,
+    pub epochs: Epochs,
+    /// The snapshot that is being written.
+    pub draft: Vec<u8>,
+}
+
+impl MemoryDisk {
+    pub fn carry_out(&mut self, effect: &DiskEffect) {
+        match effect {
+            DiskEffect::WriteBatch(batch) => {
+                let file = self.segments.get_mut(&batch.segment).expect("a segment is prepared before it is written");
+                file[batch.offset as usize..][..batch.bytes.len()].copy_from_slice(&batch.bytes);
+            }
+            DiskEffect::PrepareSegment { segment, bytes, recycle } => {
+                recycle.map(|old| self.segments.remove(&old));
+                self.segments.insert(*segment, vec![0; *bytes as usize]);
+            }
+            DiskEffect::SnapshotOpen { .. } | DiskEffect::SnapshotAbort { .. } => self.draft.clear(),
+            DiskEffect::SnapshotChunk { bytes } => self.draft.extend_from_slice(bytes),
+            DiskEffect::SnapshotClose { zxid } => _ = self.snapshots.insert(*zxid, std::mem::take(&mut self.draft)),
+            DiskEffect::DeleteSegment(segment) | DiskEffect::SetAsideSegment(segment) => {
+                _ = self.segments.remove(segment)
+            }
+            DiskEffect::DeleteSnapshot(zxid) | DiskEffect::SetAsideSnapshot(zxid) => _ = self.snapshots.remove(zxid),
+            DiskEffect::CheckSnapshot(_) | DiskEffect::SetAsideHistory { .. } => {}
+        }
+    }
+}
+
+impl BootMedia for MemoryDisk {
+    fn snapshots(&self) -> io::Result<Vec<Zxid>> {
+        Ok(self.snapshots.keys().copied().collect())
+    }
+
+    fn read_snapshot(&self, zxid: Zxid) -> io::Result<Box<dyn Read>> {
+        let file = self.snapshots.get(&zxid).ok_or(io::ErrorKind::NotFound)?;
+        Ok(Box::new(io::Cursor::new(file.clone())))
+    }
+
+    fn segments(&self) -> io::Result<Vec<SegmentId>> {
+        Ok(self.segments.keys().copied().collect())
+    }
+
+    fn read_segment(&self, segment: SegmentId, bytes: &mut Vec<u8>) -> io::Result<()> {
+        bytes.clone_from(self.segments.get(&segment).ok_or(io::ErrorKind::NotFound)?);
+        Ok(())
+    }
+
+    fn epochs(&self) -> io::Result<Epochs> {
+        Ok(self.epochs)
+    }
+}
 
 impl Replica {
     /// Whether everything that was appended is on disk.
@@ -13,13 +74,13 @@ impl Replica {
     /// Makes `state` this server's history, in memory at once, on disk in good time.
     pub fn rebase(&mut self, state: State, now: Now, out: &mut Effects) {
         self.core.replace(state, out);
-        self.core.show_shards(out);
+        self.core.reset_shards(out);
         self.core.publish(0, now, out);
     }
 
     /// A batch has landed: finishes the [`Replica::rebase`] if it has waited for that one.
     pub fn settle_rebase(&mut self, out: &mut Effects) {
-        self.core.settle_past(out);
+        self.core.finish_replacement(out);
     }
 
     /// Whether the history of [`Replica::rebase`] is on disk for good.
@@ -37,6 +98,6 @@ impl Replica {
     pub fn adopt(&mut self, state: State, out: &mut Effects) {
         assert_eq!(state.zxid, self.last_durable(), "the disk is at another zxid");
         self.core.restore(state, out);
-        self.core.show_shards(out);
+        self.core.reset_shards(out);
     }
 }

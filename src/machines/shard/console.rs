@@ -11,7 +11,7 @@
 use std::net::SocketAddr;
 
 use ringkeeper_state::mail::ConnReport;
-use ringkeeper_state::tree::{Change, Guards};
+use ringkeeper_state::tree::{AncestorAcls, Change};
 use ringkeeper_state::watch::Mode;
 use ringkeeper_wire::base::{AuthIds, ConnId, Id, Now, SessionId, Zxid, limits};
 
@@ -41,13 +41,13 @@ pub struct ChangeInfo {
     pub operation: &'static str,
     pub path: Box<str>,
     pub zxid: Zxid,
-    pub guards: Guards,
+    pub guards: AncestorAcls,
 }
 
 /// The first reads and changes since samples were last taken. Only the first shard has changes.
 #[derive(Debug)]
 pub struct Samples {
-    pub reads: Vec<(Box<str>, Guards)>,
+    pub reads: Vec<(Box<str>, AncestorAcls)>,
     pub changes: Vec<ChangeInfo>,
     /// All reads and changes that this shard has counted since the last `srst`.
     pub read_count: u64,

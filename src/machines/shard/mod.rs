@@ -61,7 +61,7 @@ use ringkeeper_state::mail::{Lease, Service, Sizes, ToReplica, ToShard};
 use ringkeeper_state::tree::Tree;
 use ringkeeper_state::watch::{WatchTable, Watcher};
 use ringkeeper_wire::base::{ConnId, Instant, Now, Origin, SplitMix64, Throttle, Xid, Zxid, limits};
-pub use sasl::{Judge, Login};
+pub use sasl::{Authenticator, Login};
 pub use settings::Settings;
 pub use throttle::{ConnectionThrottle, TokenBucket};
 pub use tls::SecureNews;

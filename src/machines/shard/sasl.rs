@@ -13,14 +13,14 @@ use super::{Effects, Shard, mark_dirty};
 /// The SASL settings of a shard.
 #[derive(Clone, Debug)]
 pub struct Login {
-    pub judge: Judge,
+    pub judge: Authenticator,
     /// `allowSaslFailedClients`: a client whose login fails stays connected, without an identity (parity A-53).
     pub keeps_failed: bool,
 }
 
 /// The mechanism, and with it the place where tokens are checked.
 #[derive(Clone, Debug)]
-pub enum Judge {
+pub enum Authenticator {
     /// The shard checks the tokens itself.
     DigestMd5 { users: Users, nonces: Nonces },
     /// The driver checks them, by [`TicketOrder`]s. Only this client waits meanwhile.
@@ -36,7 +36,7 @@ impl Shard {
         let Some(login) = &self.settings.login else { return self.answer_sasl(conn, xid, None, None, out) };
         let Some(c) = self.conns.get_mut(conn) else { return };
         match &login.judge {
-            Judge::DigestMd5 { users, nonces } => {
+            Authenticator::DigestMd5 { users, nonces } => {
                 let exchange = [u32::from(self.settings.shard.0), conn.generation, conn.slot];
                 let nonce = nonces.of(exchange.into_iter().fold(0, |number, part| number << 32 | u128::from(part)));
                 match answer(&mut c.sasl, Service::CLIENTS, users, &nonce, token) {
@@ -44,13 +44,13 @@ impl Shard {
                     Err(reason) => self.reject_token(conn, xid, reason, now, out),
                 }
             }
-            Judge::Kerberos(_) if c.sasl == Progress::Over => {
+            Authenticator::Kerberos(_) if c.sasl == Progress::Over => {
                 self.reject_token(conn, xid, "it sends SASL tokens after the last one", now, out);
             }
-            Judge::Kerberos(_) if token.len() > limits::KERBEROS_TOKEN_BYTES_MAX => {
+            Authenticator::Kerberos(_) if token.len() > limits::KERBEROS_TOKEN_BYTES_MAX => {
                 self.reject_token(conn, xid, "its SASL token is too long", now, out);
             }
-            Judge::Kerberos(_) => {
+            Authenticator::Kerberos(_) => {
                 c.sasl = Progress::Challenged;
                 c.is_stalled = true;
                 self.pending_logins.insert(conn, xid);
@@ -63,7 +63,7 @@ impl Shard {
     pub fn on_login(&mut self, conn: ConnId, news: TicketNews, now: Now, out: &mut Effects) {
         let Some(xid) = self.pending_logins.remove(&conn) else { return };
         let Some(c) = self.conns.get_mut(conn).filter(|c| c.is_stalled) else { return };
-        let Some(Login { judge: Judge::Kerberos(principals), .. }) = &self.settings.login else { return };
+        let Some(Login { judge: Authenticator::Kerberos(principals), .. }) = &self.settings.login else { return };
         c.is_stalled = false;
         match news {
             Ok(Ticket { token, client: None }) => self.accept_token(conn, xid, token.as_deref(), None, now, out),
@@ -87,7 +87,7 @@ impl Shard {
     /// Tells the driver to drop the Kerberos context of an unfinished login.
     pub(super) fn forget_login(&mut self, conn: ConnId, out: &mut Effects) {
         let is_under_way = self.conns.get(conn).is_some_and(|c| c.sasl == Progress::Challenged);
-        if is_under_way && matches!(self.settings.login, Some(Login { judge: Judge::Kerberos(_), .. })) {
+        if is_under_way && matches!(self.settings.login, Some(Login { judge: Authenticator::Kerberos(_), .. })) {
             self.pending_logins.remove(&conn);
             out.logins.push((conn, TicketOrder::Forget));
         }

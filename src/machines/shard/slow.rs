@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use ringkeeper_state::mail::{Answer, AnswerKind, Body, Entry, Late, ToReplica};
+use ringkeeper_state::mail::{Answer, AnswerKind, Body, Entry, SlowRequestFacts, ToReplica};
 use ringkeeper_state::tree::Change;
 use ringkeeper_wire::base::{ConnId, Instant, Now, limits};
 use ringkeeper_wire::codec::opcode::OpCode;
@@ -23,7 +23,7 @@ pub(super) struct SlowReplies {
     unsent: BTreeMap<ConnId, Unsent>,
     unsent_count: usize,
     /// The slow requests to report at the next tick.
-    slow: Vec<Late>,
+    slow: Vec<SlowRequestFacts>,
 }
 
 #[derive(Debug, Default)]
@@ -31,7 +31,7 @@ struct Unsent {
     /// The length of the connection's output at the last check.
     output_bytes: usize,
     /// The tracked replies, each with an upper bound of the bytes that must be sent until it is out.
-    replies: Vec<(usize, Late)>,
+    replies: Vec<(usize, SlowRequestFacts)>,
 }
 
 impl Shard {
@@ -47,7 +47,7 @@ impl Shard {
         if !is_wanted {
             return;
         }
-        let late = Late {
+        let late = SlowRequestFacts {
             op: meta.op,
             path: path_of(meta.op, body, entry),
             error: *error,
@@ -105,7 +105,7 @@ impl Shard {
 }
 
 impl SlowReplies {
-    fn keep(&mut self, late: Late, slow_ms: u64) {
+    fn keep(&mut self, late: SlowRequestFacts, slow_ms: u64) {
         if late.sent.millis_since(late.arrived) >= slow_ms && self.slow.len() < limits::SLOW_REQUESTS {
             self.slow.push(late);
         }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ringkeeper_machines::replica::room::{RoomNews, RoomOrder};
-use ringkeeper_machines::replica::{Reread, Rereading};
+use ringkeeper_machines::replica::{ReloadOrder, ReloadResult};
 use ringkeeper_state::journal::{DiskEffect, DiskNews};
 use ringkeeper_wire::base::Zxid;
 
@@ -47,7 +47,7 @@ pub struct DiskPort {
     /// Reads snapshots back.
     checks: Helper<Zxid, DiskNews>,
     /// Reads the whole state again, when a member needs another one than it has in memory.
-    pub rereads: Helper<Rereading, Reread>,
+    pub rereads: Helper<ReloadOrder, ReloadResult>,
     pub note_writer: NoteWriter,
     /// How many batches the journal's thread has.
     handed_over: usize,
@@ -68,7 +68,7 @@ impl DiskPort {
         let room = Arc::new(News::new(executor.clone()));
         Ok(DiskPort {
             rereads: Helper::start("state-reader", executor.clone(), move |requests, replies| {
-                requests.iter().for_each(|order: Rereading| replies.send([order.read(&dirs)]));
+                requests.iter().for_each(|order: ReloadOrder| replies.send([order.read(&dirs)]));
             })?,
             note_writer: NoteWriter::start(settings.clone())?,
             background: background::start(settings.clone(), journal.activity(), room.clone(), executor.clone())?,

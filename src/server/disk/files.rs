@@ -17,7 +17,7 @@ use std::fs::{self, File};
 use std::io::{self, Read, Seek, Write};
 use std::path::{Path, PathBuf};
 
-use ringkeeper_machines::replica::{BootMedia, Epochs, Note};
+use ringkeeper_machines::replica::{BootMedia, Epochs, ProgressNote};
 use ringkeeper_state::journal::{SegmentId, packed};
 use ringkeeper_sys::durable::{self, TEMPORARY_PREFIX, create_durably, private, sync_directory};
 use ringkeeper_sys::layout::{OURS, is_same_directory, lock_folder};
@@ -25,7 +25,7 @@ use ringkeeper_wire::base::Zxid;
 use rustix::fs::{FlockOperation, flock};
 
 use super::epochs;
-use super::segment_file::Cached;
+use super::segment_file::CachedFile;
 
 /// The two directories of a server.
 #[derive(Clone, Debug)]
@@ -190,7 +190,7 @@ impl DataDirs {
         length: usize,
         bytes: &mut Vec<u8>,
     ) -> io::Result<()> {
-        packed::read(segment, &Cached(File::open(self.segment_path(segment))?), offset, length, bytes)
+        packed::read(segment, &CachedFile(File::open(self.segment_path(segment))?), offset, length, bytes)
     }
 }
 
@@ -213,7 +213,7 @@ impl BootMedia for DataDirs {
     fn epochs(&self) -> io::Result<Epochs> {
         epochs::read(self.snapshot_folder())
     }
-    fn notes(&self) -> io::Result<Vec<Note>> {
+    fn notes(&self) -> io::Result<Vec<ProgressNote>> {
         self.notes()
     }
 }

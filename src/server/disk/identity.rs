@@ -8,7 +8,7 @@ use std::num::NonZeroU64;
 use std::path::PathBuf;
 use std::{fs, io};
 
-use ringkeeper_machines::replica::{Booted, Note, Replica};
+use ringkeeper_machines::replica::{Booted, ProgressNote, Replica};
 use ringkeeper_sys::{durable, random};
 use ringkeeper_wire::codec::stamp::{EnsembleId, Identity};
 
@@ -89,7 +89,7 @@ impl From<IdentityError> for String {
 
 impl Label {
     pub fn standalone() -> Label {
-        let identity = Identity { id: EnsembleId::of_chance(random::seed()), is_agreed: true };
+        let identity = Identity { id: EnsembleId::from_random(random::seed()), is_agreed: true };
         Label { identity: Some(identity), ..Label::default() }
     }
 
@@ -174,12 +174,12 @@ pub fn adopt(dirs: &DataDirs, before: Option<Label>, booted: &mut Booted) -> Res
     if let Some(identity) = label.agreed() {
         tracing::info!(%identity, "the data has an identity");
     }
-    booted.replica.on_identity(label.identity, EnsembleId::of_chance(random::seed()));
+    booted.replica.on_identity(label.identity, EnsembleId::from_random(random::seed()));
     Ok(())
 }
 
 fn refuse_a_members_data(dirs: &DataDirs, label: Option<&Label>) -> Result<(), IdentityError> {
-    let noted = Note::of_all(&dirs.notes().map_err(IdentityError::NotesUnreadable)?).current;
+    let noted = ProgressNote::of_all(&dirs.notes().map_err(IdentityError::NotesUnreadable)?).current;
     let has_epoch = super::epochs::read_leniently(dirs.snapshot_folder()).is_ok_and(|it| it.current > Some(0));
     if noted > 0 || has_epoch && label.is_some_and(|label| label.is_member) {
         return Err(IdentityError::MembersData { folder: dirs.snapshot_folder().into() });

@@ -22,7 +22,7 @@ use std::sync::mpsc::{self, Receiver, RecvTimeoutError, SyncSender};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use ringkeeper_machines::replica::Note;
+use ringkeeper_machines::replica::ProgressNote;
 use ringkeeper_state::journal::{NOTE, SegmentId};
 use ringkeeper_sys::durable;
 use ringkeeper_sys::layout::is_same_directory;
@@ -62,7 +62,7 @@ impl DataDirs {
 
     /// A damaged note proves nothing, and the data does not need it.
     #[doc(hidden)]
-    pub fn notes(&self) -> io::Result<Vec<Note>> {
+    pub fn notes(&self) -> io::Result<Vec<ProgressNote>> {
         self.read_each(NOTE, parse)
             .map_err(|(path, error)| io::Error::new(error.kind(), format!("{}: {error}", path.display())))
     }
@@ -79,7 +79,7 @@ impl DataDirs {
 
     /// Replaces both notes durably.
     #[doc(hidden)]
-    pub fn write_note(&self, note: &Note) -> io::Result<()> {
+    pub fn write_note(&self, note: &ProgressNote) -> io::Result<()> {
         self.folders().try_for_each(|folder| NoteFile::new(folder).write(self, note))
     }
 
@@ -102,7 +102,7 @@ impl NoteFile {
     }
 
     /// Only the first write is durable at once.
-    pub fn write(&mut self, dirs: &DataDirs, note: &Note) -> io::Result<()> {
+    pub fn write(&mut self, dirs: &DataDirs, note: &ProgressNote) -> io::Result<()> {
         if note.segment == SegmentId(0) {
             return Ok(()); // 0.1 would look for that file.
         }
@@ -121,22 +121,22 @@ impl NoteFile {
     }
 }
 
-fn first_line(Note { segment, through, accepted, current }: &Note) -> String {
+fn first_line(ProgressNote { segment, through, accepted, current }: &ProgressNote) -> String {
     let reached = through.unwrap_or(Zxid::NONE).0;
     let fields = format!("reached={reached:016x} accepted={accepted:08x} current={current:08x}");
     let crc = crc32c::crc32c_append(crc32c::crc32c(fields.as_bytes()), &segment.0.to_be_bytes());
     format!("{fields} crc={crc:08x}")
 }
 
-fn parse(text: &str) -> Option<Note> {
+fn parse(text: &str) -> Option<ProgressNote> {
     let segment = SegmentId::from_file_name(text.trim_end().rsplit('/').next()?)?;
     if text.starts_with('/') {
-        return Some(Note { segment, ..Note::default() });
+        return Some(ProgressNote { segment, ..ProgressNote::default() });
     }
     let line = text.lines().next()?;
     let mut numbers = line.split(' ').map(|field| Some(u64::from_str_radix(field.split_once('=')?.1, 16).ok()? as i64));
     let through = Some(Zxid(numbers.next()??)).filter(|zxid| *zxid != Zxid::NONE);
-    let note = Note { segment, through, accepted: numbers.next()??, current: numbers.next()?? };
+    let note = ProgressNote { segment, through, accepted: numbers.next()??, current: numbers.next()?? };
     (first_line(&note) == line).then_some(note)
 }
 
@@ -152,7 +152,7 @@ const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 /// The contents that the two files should have.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Ledger {
-    pub note: Option<Note>,
+    pub note: Option<ProgressNote>,
     pub identity: Option<Identity>,
 }
 
@@ -270,7 +270,7 @@ mod tests {
     #[test]
     fn a_note_is_read_as_it_was_written_or_not_at_all() {
         for through in [None, Some(Zxid::ZERO), Some(Zxid(3 << 32 | 7))] {
-            let note = Note { segment: SegmentId(0x12), through, accepted: 4, current: 3 };
+            let note = ProgressNote { segment: SegmentId(0x12), through, accepted: 4, current: 3 };
             let text = format!("{}\n/log/ringkeeper/{}\n", first_line(&note), note.segment.file_name());
             assert_eq!(parse(&text), Some(note));
             assert_eq!(Path::new(text.trim_end()).file_name().unwrap(), &*note.segment.file_name(), "as 0.1 reads it");
@@ -284,6 +284,6 @@ mod tests {
     #[test]
     fn a_note_of_0_1_names_a_file() {
         let note = parse("/log/ringkeeper/journal.0000000000000002\n");
-        assert_eq!(note, Some(Note { segment: SegmentId(2), ..Note::default() }));
+        assert_eq!(note, Some(ProgressNote { segment: SegmentId(2), ..ProgressNote::default() }));
     }
 }

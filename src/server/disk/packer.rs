@@ -20,7 +20,7 @@ use ringkeeper_sys::durable::{Draft, private, sync_directory};
 use ringkeeper_wire::base::limits;
 
 use super::files::DataDirs;
-use super::segment_file::{Cached, Uncached};
+use super::segment_file::{CachedFile, Uncached};
 use super::write_throttle::{JournalActivity, WriteThrottle};
 
 /// The nice value of the thread: other threads get more of a shared CPU.
@@ -173,7 +173,9 @@ impl Packer {
         packed.sync_all()?;
         // To read it from the page cache would prove nothing.
         let _ = rustix::fs::fadvise(packed, 0, None, rustix::fs::Advice::DontNeed);
-        Packed::open(segment, &Cached(packed))?.ok_or_else(|| io::Error::other("it does not read back"))?.check()?;
+        Packed::open(segment, &CachedFile(packed))?
+            .ok_or_else(|| io::Error::other("it does not read back"))?
+            .check()?;
         let _ = rustix::fs::fadvise(packed, 0, None, rustix::fs::Advice::DontNeed);
         let after = packed.metadata()?.len();
         {
@@ -197,10 +199,10 @@ impl Packer {
             if !self.take_closed() {
                 return Ok(PackOutcome::Skipped);
             }
-            match packing.next_frame(original, &mut frame) {
+            match packing.pack_frame(original, &mut frame) {
                 Ok(true) => packed.write_all(&frame)?,
                 Ok(false) => break,
-                Err(what) => return Ok(PackOutcome::Damaged(what)),
+                Err(error) => return Ok(PackOutcome::Damaged(error.to_string())),
             }
             unsynced += frame.len();
             if unsynced >= SYNC_BYTES {
@@ -208,9 +210,9 @@ impl Packer {
                 packed.sync_data()?;
             }
         }
-        let ends = match packing.finish() {
+        let ends = match packing.complete() {
             Ok(ends) => ends,
-            Err(what) => return Ok(PackOutcome::Damaged(what)),
+            Err(error) => return Ok(PackOutcome::Damaged(error.to_string())),
         };
         packed.write_all(&ends.back)?;
         packed.write_all_at(&ends.front, 0)?;

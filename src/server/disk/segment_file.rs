@@ -23,9 +23,9 @@ const SNAPSHOTS_UNPACKED: usize = 2;
 const SEGMENTS_OF_ROOM: u64 = 2;
 
 /// A file that is read through the page cache.
-pub struct Cached<F = File>(pub F);
+pub struct CachedFile<F = File>(pub F);
 
-impl<F: Borrow<File>> Stored for Cached<F> {
+impl<F: Borrow<File>> Stored for CachedFile<F> {
     fn length(&self) -> io::Result<u64> {
         Ok(self.0.borrow().metadata()?.len())
     }
@@ -42,14 +42,14 @@ impl<F: Borrow<File>> Stored for Cached<F> {
 /// A file that is read once, in whole blocks, past the page cache if the file system can.
 pub struct Uncached {
     direct: Option<File>,
-    buffered: Cached,
+    buffered: CachedFile,
     aligned: RefCell<Vec<Block>>,
 }
 
 impl Uncached {
     pub fn open(path: &Path) -> io::Result<Uncached> {
         let direct = OpenOptions::new().read(true).custom_flags(libc::O_DIRECT).open(path).ok();
-        Ok(Uncached { direct, buffered: Cached(File::open(path)?), aligned: RefCell::default() })
+        Ok(Uncached { direct, buffered: CachedFile(File::open(path)?), aligned: RefCell::default() })
     }
 }
 
@@ -94,7 +94,7 @@ impl DataDirs {
         if fs::metadata(&path)?.len().is_multiple_of(limits::BLOCK_BYTES as u64) {
             return Ok(());
         }
-        let file = Cached(File::open(&path)?);
+        let file = CachedFile(File::open(&path)?);
         let Some(packed) = Packed::open(segment, &file)? else { return Ok(()) };
         write_unpacked(&packed, Draft::create(&path)?)
     }
@@ -110,7 +110,7 @@ impl DataDirs {
     fn unpack_behind_snapshots(&self) -> io::Result<()> {
         let snapshot = self.snapshots()?.get(SNAPSHOTS_UNPACKED - 1).copied().unwrap_or(Zxid(i64::MIN));
         for segment in self.segments()?.into_iter().rev() {
-            let file = Cached(File::open(self.segment_path(segment))?);
+            let file = CachedFile(File::open(self.segment_path(segment))?);
             if let Some(packed) = Packed::open(segment, &file)? {
                 let room = rustix::fs::fstatvfs(&file.0)?;
                 if room.f_bavail.saturating_mul(room.f_frsize) / (1 + SEGMENTS_OF_ROOM) < packed.segment_bytes() {

@@ -4,7 +4,7 @@
 use std::sync::mpsc;
 use std::{fmt, io};
 
-use ringkeeper_config::EngineWish;
+use ringkeeper_config::EnginePreference;
 use rustix::process::{Resource, getrlimit};
 
 use super::engine::Engine;
@@ -25,9 +25,9 @@ impl IoBackend {
     /// Opens the engine of an executor. Call it on the executor's own thread.
     ///
     /// Errors: there is no engine; a text for the operator.
-    pub fn open(wish: EngineWish, host: &'static str) -> Result<(Engine, IoBackend), String> {
+    pub fn open(wish: EnginePreference, host: &'static str) -> Result<(Engine, IoBackend), String> {
         let (engine, missing) = Engine::open(wish).map_err(|error| match wish {
-            EngineWish::Ring => format!("ringkeeper.engine=ring, but {}", no_ring_reason(&error)),
+            EnginePreference::Ring => format!("ringkeeper.engine=ring, but {}", no_ring_reason(&error)),
             _ => format!("cannot open epoll: {error}"),
         })?;
         let backend = IoBackend { engine: engine.name(), host, missing: missing.as_ref().map(no_ring_reason) };
@@ -35,7 +35,7 @@ impl IoBackend {
     }
 
     /// The engine and host that a server would get. A thread tries it, and ends at once.
-    pub fn probe(wish: EngineWish) -> Result<IoBackend, String> {
+    pub fn probe(wish: EnginePreference) -> Result<IoBackend, String> {
         let (sender, receiver) = mpsc::channel();
         let place = Place { cpu: None, replica: false, shard: None, may_spin: false };
         let thread = placement::start(&place, move |host| {

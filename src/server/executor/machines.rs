@@ -7,7 +7,7 @@ use std::sync::Arc;
 use ringkeeper_auth::sasl::TicketNews;
 use ringkeeper_console::control::{CallSender, MachineCall};
 use ringkeeper_machines::replica::room::{RoomNews, RoomOrder};
-use ringkeeper_machines::replica::{BootMedia, PeerNews, Reload, Reread, Rereading, StretchNews};
+use ringkeeper_machines::replica::{BootMedia, PeerNews, Reload, ReloadOrder, ReloadResult, StretchNews};
 use ringkeeper_machines::shard::SecureNews;
 use ringkeeper_machines::{replica, shard};
 use ringkeeper_state::journal::{BatchId, DiskNews, SegmentId};
@@ -52,11 +52,11 @@ pub trait ReplicaMachine: Send + 'static {
     /// `on_reload` in two halves, with the reading on another thread. `None`: the machine knows only `on_reload`, and
     /// its executor waits for the disk.
     #[doc(hidden)]
-    fn rereading(&self, _what: Reload) -> Option<Rereading> {
+    fn rereading(&self, _what: Reload) -> Option<ReloadOrder> {
         None
     }
     #[doc(hidden)]
-    fn on_reread(&mut self, _reread: Reread, _now: Now, _out: &mut replica::Effects) {}
+    fn on_reread(&mut self, _reread: ReloadResult, _now: Now, _out: &mut replica::Effects) {}
     fn on_stretch(&mut self, news: StretchNews, now: Now, out: &mut replica::Effects);
     fn on_tick(&mut self, now: Now, out: &mut replica::Effects);
     fn on_host(&mut self, facts: HostFacts);
@@ -198,10 +198,10 @@ impl ReplicaMachine for replica::Replica {
     fn on_reload(&mut self, what: Reload, media: &dyn BootMedia, now: Now, out: &mut replica::Effects) {
         self.on_reload(what, media, now, out);
     }
-    fn rereading(&self, what: Reload) -> Option<Rereading> {
+    fn rereading(&self, what: Reload) -> Option<ReloadOrder> {
         Some(self.rereading(what))
     }
-    fn on_reread(&mut self, reread: Reread, now: Now, out: &mut replica::Effects) {
+    fn on_reread(&mut self, reread: ReloadResult, now: Now, out: &mut replica::Effects) {
         self.on_reread(reread, now, out);
     }
     fn on_stretch(&mut self, news: StretchNews, now: Now, out: &mut replica::Effects) {

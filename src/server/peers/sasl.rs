@@ -6,7 +6,7 @@ use std::io;
 use std::sync::Arc;
 
 use ringkeeper_auth::sasl::{Account, TicketOrder};
-use ringkeeper_machines::replica::{Effects, Guard, GuardSettings, Heard, PeerEffect, PeerNews};
+use ringkeeper_machines::replica::{Effects, Guard, GuardSettings, GuardedNews, PeerEffect, PeerNews};
 use ringkeeper_sys::gssapi::Acceptor;
 use ringkeeper_sys::random;
 use ringkeeper_wire::base::{LinkId, Now};
@@ -82,19 +82,25 @@ impl Peers {
         out: &mut Effects,
     ) {
         match self.ask_guard(poller, now, |guard, first| guard.on_news(&news, now.mono, first)) {
-            None | Some(Heard::Same) => self.deliver(machine, news, now, out),
+            None | Some(GuardedNews::Same) => self.deliver(machine, news, now, out),
             Some(filtered) => self.report_filtered(machine, filtered, now, out),
         }
     }
 
-    fn report_filtered(&mut self, machine: &mut impl ReplicaMachine, filtered: Heard, now: Now, out: &mut Effects) {
+    fn report_filtered(
+        &mut self,
+        machine: &mut impl ReplicaMachine,
+        filtered: GuardedNews,
+        now: Now,
+        out: &mut Effects,
+    ) {
         if let Some(link) = self.guard.as_mut().and_then(|guarded| guarded.guard.take_proven()) {
             self.on_authenticated(link, machine, now, out);
         }
         match filtered {
-            Heard::Bytes(link, bytes) => self.deliver(machine, PeerNews::Bytes { link, bytes: &bytes }, now, out),
-            Heard::Closed(link) => self.deliver(machine, PeerNews::Closed { link }, now, out),
-            Heard::Same | Heard::Nothing => {}
+            GuardedNews::Bytes(link, bytes) => self.deliver(machine, PeerNews::Bytes { link, bytes: &bytes }, now, out),
+            GuardedNews::Closed(link) => self.deliver(machine, PeerNews::Closed { link }, now, out),
+            GuardedNews::Same | GuardedNews::Nothing => {}
         }
     }
 

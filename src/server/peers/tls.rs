@@ -298,13 +298,13 @@ impl Peers {
         };
         let others = handshaker.callers.iter().filter(|(_, it)| it.1 == is_known).map(|(link, it)| (*link, it.0));
         if let Some((.., stream)) =
-            ringkeeper_zab::superfluous(others, from.ip()).and_then(|gone| handshaker.callers.remove(&gone))
+            ringkeeper_zab::link_to_evict(others, from.ip()).and_then(|gone| handshaker.callers.remove(&gone))
         {
             abort(&stream);
             let _ = stream.shutdown(Shutdown::Both);
         }
         handshaker.callers.insert(link, (from.ip(), is_known, handle));
-        let timeout_ms = limits::PEER_GREETING_MS;
+        let timeout_ms = limits::PEER_HANDSHAKE_MS;
         handshaker.handshake(HandshakeJob { link, stream, at: from, port: Some(port), hosts, timeout_ms });
     }
 

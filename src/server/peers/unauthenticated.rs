@@ -13,7 +13,7 @@ use ringkeeper_machines::replica::{Effects, PeerEffect, PeerNews, PeerPort};
 use ringkeeper_sys::random;
 use ringkeeper_wire::base::{Instant, LinkId, Now, limits};
 use ringkeeper_zab::card::{self, Key, Shown};
-use ringkeeper_zab::superfluous;
+use ringkeeper_zab::link_to_evict;
 
 use super::transport::Transport;
 use super::{Peers, conn, warn_throttled};
@@ -55,10 +55,10 @@ impl Peers {
             return false;
         }
         let others = self.unauthenticated.iter().map(|(link, caller)| (*link, caller.from.ip()));
-        superfluous(others, from.ip()).into_iter().for_each(|gone| self.refuse(gone, now));
+        link_to_evict(others, from.ip()).into_iter().for_each(|gone| self.refuse(gone, now));
         let is_admitted = self.admit(link, transport, from, poller, now);
         if is_admitted {
-            let until = now.mono.plus_ms(if self.guard.is_some() { limits::PEER_GREETING_MS } else { CARD_MS });
+            let until = now.mono.plus_ms(if self.guard.is_some() { limits::PEER_HANDSHAKE_MS } else { CARD_MS });
             self.unauthenticated
                 .insert(link, Unauthenticated { from, port, until, received: Vec::new(), is_over: false });
         }
@@ -90,9 +90,9 @@ impl Peers {
 
     fn on_unauthenticated_bytes(&mut self, link: LinkId, bytes: &[u8], now: Now) {
         let Some(caller) = self.unauthenticated.get_mut(&link) else { return };
-        caller.received.extend_from_slice(&bytes[..bytes.len().min(card::SAID_BYTES_MAX - caller.received.len())]);
+        caller.received.extend_from_slice(&bytes[..bytes.len().min(card::CALLER_BYTES_MAX - caller.received.len())]);
         let Unauthenticated { from, port, received, is_over, .. } = &self.unauthenticated[&link];
-        let is_full = received.len() == card::SAID_BYTES_MAX;
+        let is_full = received.len() == card::CALLER_BYTES_MAX;
         let shown = match self.key_for(*port) {
             _ if *is_over => Shown::Nothing,
             Some(key) => card::shown(received, &key),

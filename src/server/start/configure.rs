@@ -10,9 +10,9 @@ use ringkeeper_auth::sasl::{Mechanism, Principals};
 use ringkeeper_auth::tls;
 use ringkeeper_config::{AuthConfig, Config, Placement};
 use ringkeeper_machines::replica::{
-    self, BootMedia, EmptyDisk, Epochs, Note, ReaperSettings, Replica, SnapshotSettings, StartTimes, TreeLimit,
+    self, BootMedia, EmptyDisk, Epochs, ProgressNote, ReaperSettings, Replica, SnapshotSettings, StartTimes, TreeLimit,
 };
-use ringkeeper_machines::shard::{self, ConnectionThrottle, Judge, Pool, Shard};
+use ringkeeper_machines::shard::{self, Authenticator, ConnectionThrottle, Pool, Shard};
 use ringkeeper_state::journal::SegmentId;
 use ringkeeper_state::prep::Rules;
 use ringkeeper_state::tree::auth::AuthRules;
@@ -311,7 +311,7 @@ impl BootMedia for TimedMedia<'_> {
     fn epochs(&self) -> io::Result<Epochs> {
         epochs::read_leniently(self.dirs.snapshot_folder())
     }
-    fn notes(&self) -> io::Result<Vec<Note>> {
+    fn notes(&self) -> io::Result<Vec<ProgressNote>> {
         self.dirs.notes()
     }
 }
@@ -377,10 +377,10 @@ pub(super) fn tree_limit(config: &Config) -> TreeLimit {
 
 fn login(auth: &AuthConfig, kerberos: Option<&KerberosAcceptor>) -> Option<shard::Login> {
     let judge = match (&auth.login.as_ref()?.mechanism, kerberos) {
-        (Mechanism::DigestMd5(users), _) => Judge::DigestMd5 { users: users.clone(), nonces: random::nonces() },
+        (Mechanism::DigestMd5(users), _) => Authenticator::DigestMd5 { users: users.clone(), nonces: random::nonces() },
         (Mechanism::Kerberos(_), kerberos) => {
             let default_realm = kerberos?.default_realm.clone();
-            Judge::Kerberos(Principals { default_realm, ..auth.principals.clone() })
+            Authenticator::Kerberos(Principals { default_realm, ..auth.principals.clone() })
         }
     };
     Some(shard::Login { judge, keeps_failed: auth.keeps_sasl_failed })

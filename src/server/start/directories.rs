@@ -40,7 +40,7 @@ impl DirectoryState {
     pub fn in_directories(config: &Config) -> Result<DirectoryState, String> {
         let (data_dir, log_dir) = (&config.journal.data_dir, &config.journal.data_log_dir);
         let dirs = DataDirs::new(data_dir, log_dir);
-        layout::validate_roles(data_dir, log_dir)?;
+        layout::check_roles(data_dir, log_dir)?;
         layout::check_depth(data_dir, log_dir)?;
         refuse_journal_left_behind(&dirs)?;
         let found = DirectoryState {

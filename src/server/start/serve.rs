@@ -8,7 +8,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 use std::{fmt, io};
 
-use ringkeeper_config::EngineWish;
+use ringkeeper_config::EnginePreference;
 use ringkeeper_console::control::CallSender;
 use ringkeeper_machines::replica::{self, GuardSettings, PeerPort};
 use ringkeeper_machines::shard;
@@ -66,7 +66,7 @@ pub struct Setup {
     pub slow_write_ms: u64,
     /// How long an executor that has its CPU to itself looks for news before it sleeps.
     pub spin_micros: u64,
-    pub engine: EngineWish,
+    pub engine: EnginePreference,
     /// Where the replica looks for news of the machine.
     pub host: Arc<Board>,
     /// `None`: there is no audit log.
@@ -449,7 +449,7 @@ struct Assignment<S, R> {
     replica: Option<ReplicaSide<R>>,
     wake: Arc<Wake>,
     spin_micros: u64,
-    engine: EngineWish,
+    engine: EnginePreference,
 }
 
 impl<S: ShardMachine, R: ReplicaMachine> Plan<S, R> {

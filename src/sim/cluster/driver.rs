@@ -2,7 +2,7 @@
 //! mailboxes. The power may be cut after every effect.
 
 use ringkeeper_machines::replica;
-use ringkeeper_machines::replica::{EpochFile, PeerEffect, PeerNews, Reload, Rereading, Stretch, StretchEffect};
+use ringkeeper_machines::replica::{EpochFile, PeerEffect, PeerNews, Reload, ReloadOrder, Stretch, StretchEffect};
 use ringkeeper_state::journal::{Batch, DiskEffect, DiskNews};
 use ringkeeper_state::mail::{ToReplica, ToShard};
 use ringkeeper_wire::base::{LinkId, Now, ShardId};
@@ -184,7 +184,7 @@ impl<M: Machine> Cluster<M> {
             .for_each(|order| self.schedule_for_member(member, latency, MemberEvent::Rereads(Box::new(order))));
     }
 
-    fn reread(&mut self, member: usize, order: &Rereading) -> Result<(), String> {
+    fn reread(&mut self, member: usize, order: &ReloadOrder) -> Result<(), String> {
         self.note(|| format!("member {member}: has read its disk again"));
         let Member { disk, epochs, .. } = &self.members[member];
         let reread = order.read(&MemberMedia { disk, epochs });

@@ -3,7 +3,7 @@
 
 use std::collections::VecDeque;
 
-use ringkeeper_machines::replica::{EpochFile, Lists, Note, PeerNews};
+use ringkeeper_machines::replica::{EpochFile, Lists, PeerNews, ProgressNote};
 use ringkeeper_wire::codec::stamp::Identity;
 use ringkeeper_zab::card::Key;
 
@@ -25,7 +25,7 @@ pub struct EpochFiles {
     /// The members' key, which lies beside the lists.
     pub key: Option<Key>,
     /// In dataDir and in dataLogDir.
-    pub notes: [Option<Note>; 2],
+    pub notes: [Option<ProgressNote>; 2],
     pub identity: Option<Identity>,
     under_way: VecDeque<Write>,
 }

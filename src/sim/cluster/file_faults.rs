@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use ringkeeper_machines::replica::Note;
+use ringkeeper_machines::replica::ProgressNote;
 use ringkeeper_state::journal::DiskEffect;
 use ringkeeper_wire::codec::stamp::{EnsembleId, Identity};
 
@@ -23,7 +23,7 @@ pub struct FileFaultState {
     /// The files as they once were.
     backup: Option<Box<(Disk, EpochFiles)>>,
     /// The last note that the replica has asked for. The files lag behind.
-    note: Option<Note>,
+    note: Option<ProgressNote>,
     /// The accepted and the current epoch that it has last acted on. A write that ends with a crash promises nothing.
     epochs: (i64, i64),
     /// The epochs before a file fault that no start has seen yet.
@@ -46,7 +46,7 @@ impl<M: Machine> Cluster<M> {
     pub(super) fn give_identity(&mut self, member: usize) {
         let is_ignored = self.is_sabotaged(Sabotage::NoIdentities);
         let this = &mut self.members[member];
-        let fresh = EnsembleId::of_chance((u64::from(this.life) << 8 | member as u64) << 1);
+        let fresh = EnsembleId::from_random((u64::from(this.life) << 8 | member as u64) << 1);
         if let Some(server) = this.server.as_mut().filter(|_| !is_ignored) {
             server.machine.on_identity(this.epochs.identity, fresh);
         }
@@ -166,7 +166,7 @@ impl<M: Machine> Cluster<M> {
             return false;
         };
         (this.epochs.accepted, this.epochs.current) = (Some(accepted + AHEAD), Some(accepted + AHEAD));
-        this.epochs.identity = Some(Identity { id: EnsembleId::of_chance(u64::MAX), is_agreed: true });
+        this.epochs.identity = Some(Identity { id: EnsembleId::from_random(u64::MAX), is_agreed: true });
         (this.lost, this.file_faults.is_foreign) = (true, true);
         self.summary.lost_disks += 1;
         self.note(|| format!("member {member} gets the disk of another ensemble"));

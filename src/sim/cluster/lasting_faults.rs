@@ -1,5 +1,5 @@
 //! Another end of a run: a minority fails for good. The others must go on committing, and must not count on it
-//! (invariants 40, 51). Clients keep connecting to every member, so `leases` checks the answers of the failed ones.
+//! (invariants 40, 53). Clients keep connecting to every member, so `leases` checks the answers of the failed ones.
 
 use ringkeeper_machines::replica::PeerPort;
 use ringkeeper_wire::base::ServerId;
@@ -195,7 +195,7 @@ impl<M: Machine> Cluster<M> {
         {
             let now = leader.clock.now(self.now);
             if leader.server.as_mut().is_some_and(|it| it.machine.counts_on(ServerId(member as i64 + 1), now)) {
-                return Err(format!("member {member} is in step {lag_us} us after its last write (invariant 51)"));
+                return Err(format!("member {member} is in step {lag_us} us after its last write (invariant 53)"));
             }
         }
         Ok(())

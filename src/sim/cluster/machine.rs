@@ -7,7 +7,8 @@ use std::io::{self, Read};
 
 use ringkeeper_machines::replica::room::{Room, RoomNews};
 use ringkeeper_machines::replica::{
-    self, BootMedia, Effects, EmptyDisk, Epochs, Note, PeerNews, Reload, Replica, Reread, Rereading, StretchNews,
+    self, BootMedia, Effects, EmptyDisk, Epochs, PeerNews, ProgressNote, Reload, ReloadOrder, ReloadResult, Replica,
+    StretchNews,
 };
 use ringkeeper_state::journal::{DiskNews, SegmentId};
 use ringkeeper_state::mail::{SurveyKind, ToReplica};
@@ -59,7 +60,7 @@ pub trait Machine: Sized {
     }
     fn on_identity(&mut self, _kept: Option<Identity>, _fresh: EnsembleId) {}
     /// The note and the identity that the member wants stored beside its data.
-    fn note_and_identity(&self) -> (Option<Note>, Option<Identity>) {
+    fn note_and_identity(&self) -> (Option<ProgressNote>, Option<Identity>) {
         (None, None)
     }
     /// The accepted and the current epoch.
@@ -87,10 +88,10 @@ pub trait Machine: Sized {
         false
     }
     fn on_room(&mut self, _: RoomNews, _: Now, _: &mut Effects) {}
-    fn rereading(&self, _: Reload) -> Option<Rereading> {
+    fn rereading(&self, _: Reload) -> Option<ReloadOrder> {
         None
     }
-    fn on_reread(&mut self, _: Reread, _: Now, _: &mut Effects) {}
+    fn on_reread(&mut self, _: ReloadResult, _: Now, _: &mut Effects) {}
     fn on_stretch(&mut self, _: StretchNews, _: Now, _: &mut Effects) {}
     fn hand_over(&mut self, _: Option<ServerId>, _: Now, _: &mut Effects) -> Result<ServerId, String> {
         Err("nobody leads".into())
@@ -132,7 +133,7 @@ impl BootMedia for MemberMedia<'_> {
         Ok(Epochs { accepted, current, current_tmp })
     }
 
-    fn notes(&self) -> io::Result<Vec<Note>> {
+    fn notes(&self) -> io::Result<Vec<ProgressNote>> {
         Ok(self.epochs.notes.into_iter().flatten().collect())
     }
 }
@@ -188,7 +189,7 @@ impl Machine for Replica {
         Replica::on_identity(self, kept, fresh);
     }
 
-    fn note_and_identity(&self) -> (Option<Note>, Option<Identity>) {
+    fn note_and_identity(&self) -> (Option<ProgressNote>, Option<Identity>) {
         (self.note(), self.identity())
     }
 
@@ -234,11 +235,11 @@ impl Machine for Replica {
         Replica::on_room(self, news, now, out);
     }
 
-    fn rereading(&self, what: Reload) -> Option<Rereading> {
+    fn rereading(&self, what: Reload) -> Option<ReloadOrder> {
         Some(Replica::rereading(self, what))
     }
 
-    fn on_reread(&mut self, reread: Reread, now: Now, out: &mut Effects) {
+    fn on_reread(&mut self, reread: ReloadResult, now: Now, out: &mut Effects) {
         Replica::on_reread(self, reread, now, out);
     }
 

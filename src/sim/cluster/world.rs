@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use ringkeeper_machines::replica::room::RoomNews;
-use ringkeeper_machines::replica::{PeerPort, Rereading};
+use ringkeeper_machines::replica::{PeerPort, ReloadOrder};
 use ringkeeper_state::journal::DiskNews;
 use ringkeeper_wire::base::LinkId;
 
@@ -133,7 +133,7 @@ pub enum MemberEvent {
     /// An epoch is reported before it is on the disk (sabotage).
     EpochTold,
     /// The state is read from the disk again.
-    Rereads(Box<Rereading>),
+    Rereads(Box<ReloadOrder>),
     /// A stretch of the journal is read for a learner.
     StretchSteps(LinkId),
     ShardTick {
@@ -211,7 +211,6 @@ impl<M: Machine> Cluster<M> {
         let members =
             plan.votes.iter().enumerate().map(|(id, votes)| Member::new(id, *votes, &plan, &mut clock_rng)).collect();
         let expiry = ExpiryChecker::with_grace(plan.touch_delay_us());
-        #[expect(clippy::disallowed_methods, reason = "the length of the trace does not change the run")]
         let trace_lines = std::env::var("RINGKEEPER_TRACE").ok().and_then(|lines| lines.parse().ok());
         let mut commits = Commits::new();
         (commits.extended_types, commits.never_used_ms) = (plan.extended_types, plan.never_used_ms);

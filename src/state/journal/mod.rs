@@ -23,7 +23,7 @@ mod writer;
 #[cfg(any(test, feature = "testing"))]
 pub mod written;
 
-pub use recover::{Damage, JournalPosition, Recovery, SegmentSpan, glance, identity_in, record_zxid};
+pub use recover::{Damage, JournalPosition, Recovery, SegmentSpan, identity_in, peek_records, record_zxid};
 use ringkeeper_wire::base::Zxid;
 pub use walk::{ChainFault, ReadSegment, Walk, WalkError, Walked, starts_after};
 pub use writer::{Journal, JournalStats};

@@ -96,7 +96,7 @@ pub fn read(segment: SegmentId, file: &dyn Stored, offset: u64, length: usize, i
 
 /// Detects a packed file that has lost its front. [`read`] returns such a file as it is, but no segment is prepared
 /// with such a length.
-pub fn mangled(segment: SegmentId, bytes: &[u8]) -> Option<Damage> {
+pub fn damage_of_lost_front(segment: SegmentId, bytes: &[u8]) -> Option<Damage> {
     let is_odd = bytes.is_empty() || !bytes.len().is_multiple_of(limits::BLOCK_BYTES);
     (is_odd && identity_in(segment, bytes).is_none())
         .then(|| damage(segment, 0, format!("the file has {} bytes, and no valid header", bytes.len())))

@@ -57,7 +57,7 @@ fn pack(files: &BTreeMap<SegmentId, Vec<u8>>, segment: SegmentId) -> Option<Vec<
 fn damage_in(file: &Vec<u8>) -> Option<Damage> {
     let mut bytes = Vec::new();
     match packed::read(FIRST, file, 0, usize::MAX, &mut bytes) {
-        Ok(()) => packed::mangled(FIRST, &bytes),
+        Ok(()) => packed::damage_of_lost_front(FIRST, &bytes),
         Err(error) => Some(error.downcast().expect("it is damage")),
     }
 }
@@ -95,7 +95,7 @@ fn what_is_kept_has_at_most_twice_the_bytes_of_apaches_log() {
             let files = written(1 << 20, &[&vec![bytes; count]], load).files;
             let is_packed = begin(&files, SECOND).unwrap().is_worth_it();
             let kept = if is_packed { pack(&files, SECOND).unwrap().len() } else { files[&SECOND].len() };
-            let apache = super::glance(SECOND, &files[&SECOND]).count() * (bytes + 13);
+            let apache = super::peek_records(SECOND, &files[&SECOND]).count() * (bytes + 13);
             assert!(kept <= 2 * apache, "{count} of {bytes} bytes: {kept} against {apache}");
             assert!(!is_packed || kept <= apache + apache / 10, "{count} of {bytes} bytes: {kept} against {apache}");
             left += usize::from(!is_packed);

@@ -175,16 +175,6 @@ impl Packing {
         Ends { front, back }
     }
 
-    /// [`Packing::pack_frame`] with the error as text.
-    pub fn next_frame(&mut self, file: &dyn Stored, frame: &mut Vec<u8>) -> Result<bool, String> {
-        Ok(self.pack_frame(file, frame)?)
-    }
-
-    /// [`Packing::complete`] with the error as text.
-    pub fn finish(self) -> Result<Ends, String> {
-        Ok(self.complete()?)
-    }
-
     /// The whole packed file, in memory. `end`: [`Packing::complete`].
     pub fn run(mut self, file: &dyn Stored, end: fn(Packing) -> Result<Ends, PackError>) -> Result<Vec<u8>, PackError> {
         let (mut frames, mut frame) = (Vec::new(), Vec::new());

@@ -335,7 +335,7 @@ pub fn identity_in(id: SegmentId, front: &[u8]) -> Option<u64> {
 }
 
 /// The bodies of the records that a segment file seems to hold, before anything of them is checked: for estimates.
-pub fn glance(id: SegmentId, bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
+pub fn peek_records(id: SegmentId, bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
     let mut offset = 0;
     let batches = std::iter::from_fn(move || {
         let rest = bytes.get(offset..)?;

@@ -9,7 +9,7 @@ use crate::tree::Znode;
 
 #[derive(Clone, Debug)]
 pub enum Audited {
-    Deed(Deed),
+    Deed(AuditedWrite),
     /// A session's end, which deleted these ephemerals.
     Ended {
         session: SessionId,
@@ -39,7 +39,7 @@ pub enum Outcome {
 
 /// A write that a client of this server asked for, and its result.
 #[derive(Clone, Debug)]
-pub struct Deed {
+pub struct AuditedWrite {
     pub session: SessionId,
     pub op: OpCode,
     /// The request's record, as the client sent it.

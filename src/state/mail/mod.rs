@@ -15,9 +15,9 @@ mod survey;
 mod to_replica;
 mod to_shard;
 
-pub use audit::{Audited, Deed, Outcome};
+pub use audit::{Audited, AuditedWrite, Outcome};
 pub use lease::Lease;
-pub use slow::{Late, STAGES, Slow};
+pub use slow::{STAGES, Slow, SlowRequestFacts};
 pub use spread::Spread;
 pub use survey::{
     ConnReport, Elected, ElectionReport, HostFacts, LeadingReport, LearnerState, MemberReport, ObserverLink,

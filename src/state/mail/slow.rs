@@ -7,7 +7,7 @@ use ringkeeper_wire::codec::opcode::OpCode;
 
 /// A slow request, as its shard saw it.
 #[derive(Clone, Debug)]
-pub struct Late {
+pub struct SlowRequestFacts {
     pub op: OpCode,
     /// The request's first path, cut short if it is long.
     pub path: Option<Box<str>>,
@@ -28,7 +28,7 @@ pub const STAGES: [&str; 6] = ["queue", "judge", "disk", "quorum", "apply", "sen
 
 #[derive(Clone, Debug)]
 pub struct Slow {
-    pub request: Late,
+    pub request: SlowRequestFacts,
     /// For each of [`STAGES`].
     pub stages_ms: [u64; 6],
 }

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use ringkeeper_wire::base::{AuthIds, Instant, Origin, SessionId, ShardId, Xid, Zxid};
 use ringkeeper_wire::codec::opcode::OpCode;
 
-use super::{Late, ShardReport, SurveyKind};
+use super::{ShardReport, SlowRequestFacts, SurveyKind};
 
 /// A request that must be ordered: a write, `sync`, or closeSession. Its record has decoded once already.
 #[derive(Clone, Debug)]
@@ -48,7 +48,7 @@ pub enum ToReplica {
     /// The number of clients that were disconnected since the last tick, because this server could not serve them.
     TurnedAway(u64),
     /// The requests that this shard has found slow since its last tick.
-    Slow(Vec<Late>),
+    Slow(Vec<SlowRequestFacts>),
     /// A four-letter word (or admin view) needs numbers of the whole server. Answered with `ToShard::Report`.
     Survey {
         origin: Origin,

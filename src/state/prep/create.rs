@@ -7,7 +7,7 @@ use ringkeeper_wire::codec::opcode::OpCode;
 use ringkeeper_wire::codec::request::CreateRequest;
 use ringkeeper_wire::codec::txn::{CreateKind, Txn};
 
-use super::{Judge, parent_of};
+use super::{Prep, parent_of};
 use crate::tree::acl::normalise;
 use crate::tree::{TTL_MAX_MS, ZnodeKind, is_dead_limit_path};
 
@@ -28,7 +28,7 @@ impl CreateMode {
     }
 }
 
-impl Judge<'_> {
+impl Prep<'_> {
     pub(super) fn create<'a>(&self, request: &CreateRequest<'a>) -> Result<Txn<'a>, ErrorCode> {
         let mode = CreateMode::from_flags(request.flags).ok_or(ErrorCode::BadArguments)?;
         if mode.ttl && !self.rules.extended_types {

@@ -4,6 +4,7 @@
 //! The order of the checks is part of the protocol: the first failed check decides the error code (parity 1.6).
 
 mod create;
+mod former;
 
 use std::borrow::Cow;
 
@@ -26,7 +27,7 @@ pub struct Rules {
 }
 
 /// Validates requests and makes their transactions. Its fields are all that the result depends on.
-pub struct Judge<'j> {
+pub struct Prep<'j> {
     pub tree: &'j Tree,
     pub rules: &'j Rules,
     /// The identities of the client.
@@ -35,11 +36,11 @@ pub struct Judge<'j> {
     pub ephemerals: Result<(), ErrorCode>,
 }
 
-impl Judge<'_> {
+impl Prep<'_> {
     /// The transaction for `request`.
     ///
     /// `None` for a request that has no transaction of its own, and for a multi. Errors: the error code for the client.
-    pub fn judge<'a>(&self, request: &Request<'a>) -> Option<Result<Txn<'a>, ErrorCode>> {
+    pub fn prepare<'a>(&self, request: &Request<'a>) -> Option<Result<Txn<'a>, ErrorCode>> {
         Some(match request {
             Request::Create(create) => self.create(create),
             Request::Delete { path, version } => self.delete(path.clone(), *version),
@@ -51,7 +52,7 @@ impl Judge<'_> {
 
     /// The transaction for one operation of a multi. The tree already contains the effects of the operations before it
     /// (parity MU-14).
-    pub fn judge_op<'a>(&self, op: &MultiOp<'a>) -> Result<Txn<'a>, ErrorCode> {
+    pub fn prepare_op<'a>(&self, op: &MultiOp<'a>) -> Result<Txn<'a>, ErrorCode> {
         match op {
             MultiOp::Create(create) => self.create(create),
             MultiOp::Delete { path, version } => self.delete(path.clone(), *version),

@@ -17,7 +17,7 @@ struct Gap {
 }
 
 #[derive(Debug)]
-pub struct HearingClock {
+pub struct AwakeClock {
     step_max: u64,
     last: Instant,
     /// The sum of all microseconds that did not count so far.
@@ -28,10 +28,10 @@ pub struct HearingClock {
 
 const GAPS_MAX: usize = 16;
 
-impl HearingClock {
+impl AwakeClock {
     /// Starts at `now`, in agreement with the driver's clock.
-    pub fn new(tick_ms: u64, now: Instant) -> HearingClock {
-        HearingClock { step_max: 2 * tick_ms * 1000, last: now, skipped_us: 0, gaps: VecDeque::new() }
+    pub fn new(tick_ms: u64, now: Instant) -> AwakeClock {
+        AwakeClock { step_max: 2 * tick_ms * 1000, last: now, skipped_us: 0, gaps: VecDeque::new() }
     }
 
     /// The last reading of the driver's clock.
@@ -53,7 +53,7 @@ impl HearingClock {
         self.now()
     }
 
-    /// The awake time of the last [`HearingClock::advance`].
+    /// The awake time of the last [`AwakeClock::advance`].
     pub fn now(&self) -> Instant {
         Instant(self.last.0 - self.skipped_us)
     }
@@ -83,7 +83,7 @@ mod tests {
 
     #[test]
     fn a_stall_counts_as_two_ticks() {
-        let mut clock = HearingClock::new(100, ms(1000));
+        let mut clock = AwakeClock::new(100, ms(1000));
         assert_eq!(clock.advance(ms(1150)), ms(1150));
         assert_eq!(clock.advance(ms(1350)), ms(1350));
         assert_eq!(clock.advance(ms(61_350)), ms(1550));
@@ -93,7 +93,7 @@ mod tests {
 
     #[test]
     fn an_instant_before_a_stall_keeps_its_distance() {
-        let mut clock = HearingClock::new(100, ms(0));
+        let mut clock = AwakeClock::new(100, ms(0));
         clock.advance(ms(100));
         clock.advance(ms(10_100)); // awake time 300
         clock.advance(ms(10_200)); // 400

@@ -1,6 +1,6 @@
 //! Sessions: their expiry, and how ids and passwords are made.
 //!
-//! Deadlines are measured in awake time ([`HearingClock`]): a stall of the server expires nobody.
+//! Deadlines are measured in awake time ([`AwakeClock`]): a stall of the server expires nobody.
 //!
 //! Does not know: connections, znodes, or how a closeSession gets committed; it only says which sessions have expired.
 
@@ -11,7 +11,7 @@ mod local;
 mod password;
 mod table;
 
-pub use clock::HearingClock;
+pub use clock::AwakeClock;
 #[doc(hidden)]
 pub use former::password;
 #[doc(hidden)]

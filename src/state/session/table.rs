@@ -259,7 +259,12 @@ impl SessionTable {
     /// Postpones the expiry of sessions that are due by `read_through` to the bucket of `now`, if `in_doubt` says so.
     /// `in_doubt` is given the owner and the timeout in milliseconds.
     #[doc(hidden)]
-    pub fn hold_back(&mut self, read_through: Instant, now: Instant, in_doubt: impl Fn(Option<Owner>, u64) -> bool) {
+    pub fn postpone_expiry(
+        &mut self,
+        read_through: Instant,
+        now: Instant,
+        in_doubt: impl Fn(Option<Owner>, u64) -> bool,
+    ) {
         let due =
             self.buckets.iter().take_while(|(end, _)| end.get() <= read_through.millis()).flat_map(|(_, ids)| ids);
         let is_held = |id: &SessionId| {

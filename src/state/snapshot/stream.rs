@@ -119,7 +119,7 @@ impl StreamChunks {
         let mut out = Vec::new();
         put_sessions(&mut out, sessions);
         put_acls(&mut out, tree.acls());
-        StreamChunks { out, znodes: tree.picture(), is_ended: false }
+        StreamChunks { out, znodes: tree.image(), is_ended: false }
     }
 }
 

@@ -1,6 +1,6 @@
 //! Names of 0.1.0 that lead to today's items, so that its programs compile.
 
-use super::{Node, Tree};
+use super::{Node, Tree, TreeImage, ZnodeInfo};
 
 #[doc(hidden)]
 impl Tree {
@@ -11,11 +11,12 @@ impl Tree {
     pub fn descendant_count(&self, node: &Node<'_>) -> usize {
         node.descendant_count()
     }
-}
 
-#[doc(hidden)]
-impl super::Tree {
-    pub fn sight(&self, path: &str) -> Option<super::ZnodeInfo> {
+    pub fn picture(&self) -> TreeImage {
+        self.image()
+    }
+
+    pub fn sight(&self, path: &str) -> Option<ZnodeInfo> {
         self.info(path)
     }
 }

@@ -21,15 +21,15 @@ pub struct ZnodeInfo {
     pub descendants: u32,
     /// Bytes of the values of all descendants.
     pub bytes_below: u64,
-    pub guards: Guards,
+    pub guards: AncestorAcls,
 }
 
 /// The ACLs that keep a path secret: those of its ancestors that are not open, each with the length of the ancestor's
 /// path.
 #[derive(Clone, Debug, Default)]
-pub struct Guards(Vec<(usize, AclList)>);
+pub struct AncestorAcls(Vec<(usize, AclList)>);
 
-impl Guards {
+impl AncestorAcls {
     /// The lists that must let a client read, if it is to find the path by listing children from the ancestor `top` on.
     pub fn below(&self, top: &str) -> impl Iterator<Item = &AclList> {
         self.0.iter().filter(move |(length, _)| *length >= top.len()).map(|(_, list)| list)
@@ -42,7 +42,7 @@ impl Tree {
     }
 
     /// The guards of a path, whether it has a znode or not. `None` if its parent does not exist.
-    pub fn guards(&self, path: &str) -> Option<Guards> {
+    pub fn guards(&self, path: &str) -> Option<AncestorAcls> {
         path::parent(path).map_or(Some(NIL), |parent| self.slot_of(parent)).map(|parent| self.guards_from(parent))
     }
 
@@ -89,7 +89,7 @@ impl Tree {
         }
     }
 
-    fn guards_from(&self, mut ancestor: u32) -> Guards {
+    fn guards_from(&self, mut ancestor: u32) -> AncestorAcls {
         let mut guards = Vec::new();
         for depth in 0..=DEPTH_MAX {
             if ancestor == NIL {
@@ -104,7 +104,7 @@ impl Tree {
             }
             ancestor = slot.parent;
         }
-        Guards(guards)
+        AncestorAcls(guards)
     }
 }
 

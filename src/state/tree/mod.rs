@@ -48,7 +48,7 @@ mod znode;
 pub use change::Change;
 pub use digest::of as digest_of;
 pub use ephemerals::EphemeralWalk;
-pub use info::{Guards, ZnodeInfo};
+pub use info::{AncestorAcls, ZnodeInfo};
 pub use listing::Listing;
 pub use loader::TreeLoader;
 pub use prefetch::PREFETCHED;

@@ -108,7 +108,7 @@ impl Tree {
     ///
     /// # Panics
     /// While a savepoint is open: what may yet be undone must not be shown.
-    pub fn picture(&self) -> TreeImage {
+    pub fn image(&self) -> TreeImage {
         assert!(!self.undo.is_open(), "a picture inside a savepoint");
         TreeImage { slab: self.slab.clone(), next: ROOT }
     }

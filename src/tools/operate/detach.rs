@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use ringkeeper_config::{Config, Request};
-use ringkeeper_machines::replica::Note;
+use ringkeeper_machines::replica::ProgressNote;
 use ringkeeper_server::Label;
 
 use super::disk::{Disk, Format};
@@ -39,7 +39,7 @@ pub fn detach(args: &DetachArgs) -> Result<(), String> {
         dirs.write_label(&label)?;
         match label.is_member {
             true => Ok(()),
-            false => dirs.write_note(&Note { accepted: 0, current: 0, ..Note::of_all(&dirs.notes()?) }),
+            false => dirs.write_note(&ProgressNote { accepted: 0, current: 0, ..ProgressNote::of_all(&dirs.notes()?) }),
         }
     };
     write().map_err(|error| unreadable(at(&disk.data_dir)(error)))?;

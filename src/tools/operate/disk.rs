@@ -6,13 +6,14 @@ use std::path::{Path, PathBuf};
 
 use ringkeeper_convert::files;
 use ringkeeper_machines::replica::{
-    BootError, BootMedia, Epochs, Inventory, Note, State, prove_epochs, prove_journal, rebuild,
+    BootError, BootMedia, Epochs, Inventory, ProgressNote, State, rebuild, verify_epochs, verify_journal,
 };
 use ringkeeper_server::DataDirs;
 use ringkeeper_state::journal::{self, Damage, SegmentId, Walk, packed};
 use ringkeeper_state::snapshot;
 use ringkeeper_state::tree::Tree;
 use ringkeeper_sys::layout;
+use ringkeeper_wire::base::Epoch;
 use ringkeeper_wire::base::{Zxid, saved};
 use ringkeeper_wire::codec::txn::{self, Entry};
 use serde::{Deserialize, Serialize};
@@ -131,7 +132,7 @@ impl Disk {
     fn read_ours(&self, mut epochs: Epochs) -> Result<Contents, BootError> {
         let dirs = self.dirs();
         let notes = dirs.notes().map_err(BootError::io)?;
-        let (noted, inventory) = (Note::of_all(&notes), Inventory::take(&dirs)?);
+        let (noted, inventory) = (ProgressNote::of_all(&notes), Inventory::take(&dirs)?);
         let read = |media: &dyn BootMedia| {
             rebuild(media, &Inventory::take(media)?, ringkeeper_convert::tree_rules(), None, 1, |_, _| {})
         };
@@ -145,7 +146,7 @@ impl Disk {
                 (rebuilt, Some(format!("{} at offset {offset}: {what}", segment.file_name())))
             }
             Ok(rebuilt) => {
-                let lack = match prove_journal(&dirs, &notes, &inventory, &rebuilt.position) {
+                let lack = match verify_journal(&dirs, &notes, &inventory, &rebuilt.position) {
                     Err(BootError::Damage(Damage { segment, what, .. })) => {
                         Some(format!("{}: {what}", segment.file_name()))
                     }
@@ -153,7 +154,11 @@ impl Disk {
                 };
                 // A standalone server has no epochs.
                 let is_member = epochs.accepted.is_some() || noted.accepted > 0;
-                let epochs = || prove_epochs(&epochs, &noted, inventory.epoch, rebuilt.state.zxid).err();
+                let epochs = || {
+                    verify_epochs(&epochs, &noted, Epoch(inventory.epoch), rebuilt.state.zxid)
+                        .err()
+                        .map(|damage| damage.to_string())
+                };
                 let lack = lack.or_else(|| epochs().filter(|_| is_member && !self.is_locked()));
                 (rebuilt, lack)
             }
@@ -209,8 +214,13 @@ pub fn each_transaction(log: &Path, mut visit: impl FnMut(&Entry<'_>)) -> Result
         return ringkeeper_convert::each_apache_transaction(log, visit).map_err(|error| error.to_string());
     };
     let mut bytes = Vec::new();
-    let unpacked =
-        packed::read(segment, &ringkeeper_server::Cached(File::open(log).map_err(at(log))?), 0, usize::MAX, &mut bytes);
+    let unpacked = packed::read(
+        segment,
+        &ringkeeper_server::CachedFile(File::open(log).map_err(at(log))?),
+        0,
+        usize::MAX,
+        &mut bytes,
+    );
     // A segment that is prepared and not written yet has no identity.
     let identity = journal::identity_in(segment, &bytes);
     let mut walk = Walk::new(identity.unwrap_or(0), vec![segment]);
@@ -227,7 +237,7 @@ pub fn each_transaction(log: &Path, mut visit: impl FnMut(&Entry<'_>)) -> Result
         }
     }
     unpacked.map_err(at(log))?;
-    packed::mangled(segment, &bytes).map_or(Ok(()), Err).map_err(at(log))?;
+    packed::damage_of_lost_front(segment, &bytes).map_or(Ok(()), Err).map_err(at(log))?;
     let mut later = (end..bytes.len()).step_by(ringkeeper_wire::base::limits::BLOCK_BYTES).skip(1);
     match later.find(|offset| journal::identity_in(segment, &bytes[*offset..]).is_some()) {
         Some(next) => Err(format!("{} is damaged at offset {end}, and goes on at {next}", log.display())),

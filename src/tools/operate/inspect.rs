@@ -87,7 +87,7 @@ fn print(args: &InspectArgs, out: &mut LineWriter) -> Result<(), String> {
     if is_directory && disk.logs()?.is_empty() {
         contents.notes.push("there is no journal here; if the server has a dataLogDir, give --data-log-dir".into());
     }
-    if let Beside::Newer(zxid) = beside::judge(&disk.data_dir, &disk.log_dir, Some(&disk.dirs())) {
+    if let Beside::Newer(zxid) = beside::compare_histories(&disk.data_dir, &disk.log_dir, Some(&disk.dirs())) {
         contents.notes.push(beside::newer_text(&disk.data_dir, zxid));
     }
     if args.znodes.is_some() {

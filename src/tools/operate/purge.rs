@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use ringkeeper_config::{Config, Request};
-use ringkeeper_machines::replica::{Inventory, prove_journal, rebuild};
+use ringkeeper_machines::replica::{Inventory, rebuild, verify_journal};
 use ringkeeper_server::{DataDirs, LockError, REPLACED_KEPT, SetAside};
 use ringkeeper_state::snapshot;
 use ringkeeper_wire::base::Zxid;
@@ -102,7 +102,7 @@ fn superfluous(dirs: &DataDirs, keep: usize) -> Result<Vec<PathBuf>, String> {
     let rebuilt =
         rebuild(dirs, &inventory, ringkeeper_convert::tree_rules(), None, 1, |_, _| {}).map_err(|it| it.to_string())?;
     let notes = dirs.notes().map_err(|error| error.to_string())?;
-    prove_journal(dirs, &notes, &inventory, &rebuilt.position).map_err(|error| error.to_string())?;
+    verify_journal(dirs, &notes, &inventory, &rebuilt.position).map_err(|error| error.to_string())?;
     let mut whole: Vec<Zxid> = Vec::new();
     // A start has passed over those that are newer than the one it has loaded.
     for zxid in inventory.snapshots.iter().rev().filter(|zxid| Some(**zxid) <= rebuilt.snapshot) {

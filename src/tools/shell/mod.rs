@@ -59,9 +59,9 @@ use context::Shell;
 use failure::Outcome;
 use installation::Installation;
 #[doc(hidden)]
-pub use signals::telling_what_is_left;
+pub use signals::with_interrupt_note;
 #[doc(hidden)]
-pub use zkcli_hints::advised;
+pub use zkcli_hints::with_zkcli_hint;
 
 /// Runs one command; without one, those that the user types or that come on standard input.
 pub fn run(args: ShellArgs) -> ExitCode {

@@ -78,7 +78,7 @@ fn parse(text: &str) -> Outcome<Option<PromptLine>> {
         return Err(Kind::Usage.because("pipes and redirections are your own shell's: ringkeeper shell COMMAND | ..."));
     }
     PromptLine::try_parse_from(words).map(Some).or_else(|error| {
-        let error = super::zkcli_hints::advised(error);
+        let error = super::zkcli_hints::with_zkcli_hint(error);
         error.print()?;
         if error.use_stderr() { Err(Failure::Quiet(Kind::Usage as u8)) } else { Ok(None) }
     })

@@ -76,7 +76,7 @@ pub fn check() -> Outcome {
 }
 
 /// Does `work`. If a signal ends the process meanwhile, `left` is printed first: what remains, and what to do with it.
-pub fn telling_what_is_left<T>(left: &str, work: impl FnOnce() -> T) -> T {
+pub fn with_interrupt_note<T>(left: &str, work: impl FnOnce() -> T) -> T {
     let _catch = SignalGuard::all();
     std::thread::scope(|scope| {
         let (_working, ended) = channel::<()>();

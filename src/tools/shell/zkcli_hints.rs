@@ -19,7 +19,7 @@ const HINTS: [(&str, &str); 12] = [
 ];
 
 /// The same error of the command line, with advice in place of the nearest spelling.
-pub fn advised(mut error: Error) -> Error {
+pub fn with_zkcli_hint(mut error: Error) -> Error {
     let unknown = error.get(ContextKind::InvalidSubcommand).or(error.get(ContextKind::InvalidArg));
     let unknown = unknown.map(ToString::to_string).unwrap_or_default();
     if let Some((_, advice)) = HINTS.iter().find(|(word, _)| *word == unknown) {

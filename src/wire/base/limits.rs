@@ -63,11 +63,11 @@ pub const KERBEROS_TOKEN_BYTES_MAX: usize = 64 * 1024;
 pub const TLS_SESSION_BYTES: usize = 12 * 1024;
 
 /// Bytes of a client's TLS handshake that may wait to be processed. Most of them are certificates.
-pub const TLS_GREETING_BYTES_MAX: usize = 64 * 1024;
+pub const TLS_HANDSHAKE_BYTES_MAX: usize = 64 * 1024;
 
 /// The time that one turn spends on TLS handshakes, in microseconds; a handshake under way is not cut short. With a key
 /// of 2048 bits one takes about a millisecond.
-pub const TURN_GREETING_MICROS: u64 = 500;
+pub const TURN_HANDSHAKE_MICROS: u64 = 500;
 
 /// The memory for all clients' buffers, waiting requests, watches and identities, if neither the machine's memory nor
 /// `ringkeeper.clientMemoryMb` is known. Beyond it the connection that takes most is closed.
@@ -103,9 +103,9 @@ pub const HTTP_LISTS_MAX: usize = 4;
 /// A list no longer than this does not count once it is written.
 pub const HTTP_SHORT_LIST_BYTES: usize = 1 << 20;
 /// Machine calls of the control thread that may wait for one machine.
-pub const ERRANDS_MAX: usize = 8;
+pub const MACHINE_CALLS_MAX: usize = 8;
 /// How long the control thread waits for a machine's answer, in milliseconds.
-pub const ERRAND_MS: u64 = 10_000;
+pub const MACHINE_CALL_MS: u64 = 10_000;
 /// After a survey for HTTP, the next of its kind waits so many times as long as an executor worked for it.
 pub const SURVEY_REST_FACTOR: u32 = 200;
 /// It waits no longer than this, in milliseconds.
@@ -120,7 +120,7 @@ pub const SLOW_REQUESTS: usize = 1000;
 /// How much of the path of a slow request is kept.
 pub const SLOW_PATH_BYTES: usize = 256;
 
-/// One connection's budget in a turn of its shard, in nanoseconds as `shard/effort.rs` estimates them. Its other
+/// One connection's budget in a turn of its shard, in nanoseconds as `shard/budget.rs` estimates them. Its other
 /// requests wait for the next turn.
 pub const VISIT_NANOS: u64 = 1_000_000;
 
@@ -199,7 +199,7 @@ pub const UNIDENTIFIED_LINKS_MAX: usize = 32;
 
 /// How long a connecting member may take for its TLS handshake. At most [`UNIDENTIFIED_LINKS_MAX`] handshakes run at
 /// once.
-pub const PEER_GREETING_MS: u64 = 10_000;
+pub const PEER_HANDSHAKE_MS: u64 = 10_000;
 
 /// Ended sessions that a leader with local sessions remembers; beyond it the oldest is forgotten. Each is needed only
 /// until the learners know of its end.

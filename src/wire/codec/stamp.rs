@@ -12,7 +12,7 @@ use crate::base::Zxid;
 pub struct EnsembleId(pub NonZeroU64);
 
 impl EnsembleId {
-    pub fn of_chance(chance: u64) -> EnsembleId {
+    pub fn from_random(chance: u64) -> EnsembleId {
         EnsembleId(NonZeroU64::MIN | chance)
     }
 }
@@ -117,7 +117,7 @@ mod tests {
     use crate::codec::vote::{self, Notification, PeerState};
 
     fn agreed(id: u64) -> Option<Identity> {
-        Some(Identity { id: EnsembleId::of_chance(id), is_agreed: true })
+        Some(Identity { id: EnsembleId::from_random(id), is_agreed: true })
     }
 
     #[test]

@@ -26,7 +26,7 @@ impl Election {
     /// not report it as unreachable yet.
     #[doc(hidden)]
     pub fn on_leader_lost(&mut self, now: Instant, out: &mut Vec<ElectionEffect>) {
-        self.miss_leader();
+        self.note_silent_leader();
         if self.decide_at.is_some() {
             self.check_quorum(Tally::Unchanged, now, out);
         }

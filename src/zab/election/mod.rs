@@ -246,7 +246,7 @@ impl Election {
 
     /// Notes that the last leader was left for its silence: the next election does not wait for its vote until it sends
     /// one. Call this before [`Election::look`].
-    pub fn miss_leader(&mut self) {
+    pub fn note_silent_leader(&mut self) {
         self.silent_leader = Some(self.elected.leader);
     }
 
@@ -545,7 +545,7 @@ impl Election {
     }
 
     /// Sets the voters that refuse connections now. A connected voter is never among them.
-    pub fn on_reach(&mut self, unreachable: BTreeSet<ServerId>, now: Instant, out: &mut Vec<ElectionEffect>) {
+    pub fn on_unreachable(&mut self, unreachable: BTreeSet<ServerId>, now: Instant, out: &mut Vec<ElectionEffect>) {
         self.unreachable = unreachable;
         if self.state == PeerState::Looking && self.decide_at.is_some() {
             self.check_quorum(Tally::Unchanged, now, out);

@@ -156,7 +156,9 @@ impl Election {
         }
         self.views_compared_at.insert(from, now);
         match View::parse(text) {
-            Ok(theirs) if self.is_dynamic && self.named_view().nameless().is_some() && theirs.check().is_ok() => {
+            Ok(theirs)
+                if self.is_dynamic && self.named_view().unlocatable_member().is_some() && theirs.check().is_ok() =>
+            {
                 self.own.names = Some(self.named_view().with_hosts_of(&theirs));
             }
             Ok(theirs) if self.is_dynamic || theirs.same_members(&self.view) => {}

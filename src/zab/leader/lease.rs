@@ -72,7 +72,7 @@ impl Leader {
 
     /// Starts a round of pings. Without the other of two voters, asks the oracle as well.
     #[doc(hidden)]
-    pub fn ask_who_follows(&mut self, now: Instant, out: &mut Vec<LeaderEffect>) {
+    pub fn start_ping_round(&mut self, now: Instant, out: &mut Vec<LeaderEffect>) {
         self.learners.ping(self.last_proposed, out);
         if self.is_established() {
             self.lease.rounds.truncate(ROUNDS_MAX - 1);
@@ -109,7 +109,7 @@ impl Leader {
     /// Sends an answer about a session. An Apache learner gets it behind the answers that still wait, because an Apache
     /// observer master needs them in the order of its questions.
     #[doc(hidden)]
-    pub fn answer_in_turn(&mut self, link: LinkId, answer: &Packet, out: &mut Vec<LeaderEffect>) {
+    pub fn answer_in_order(&mut self, link: LinkId, answer: &Packet, out: &mut Vec<LeaderEffect>) {
         match self.learners.get_mut(link) {
             Some(learner) if !learner.is_ringkeeper && !learner.syncs.is_empty() => {
                 learner.syncs.answer(Zxid::ZERO, None, answer.to_bytes())

@@ -314,7 +314,7 @@ impl Leader {
     }
 
     /// Whether each of these servers is a synchronized learner.
-    pub fn has_back(&self, servers: &BTreeSet<ServerId>) -> bool {
+    pub fn are_all_synced(&self, servers: &BTreeSet<ServerId>) -> bool {
         let is_live =
             |server| self.learners.iter().any(|(_, link)| link.server == server && link.stage == LinkStage::Live);
         servers.iter().all(|server| is_live(*server))
@@ -368,7 +368,7 @@ impl Leader {
         if now >= self.next_ping {
             // Counted from the time at which this round was due, so that late ticks do not add up.
             self.next_ping = self.next_ping.plus_ms(timing.ping_ms).max(now);
-            self.ask_who_follows(now, out);
+            self.start_ping_round(now, out);
         }
         if self.is_established() {
             self.check_quorum(now, out);

@@ -34,7 +34,7 @@ impl Leader {
     }
 
     /// Tells the successor which member the client of each session is connected to.
-    pub fn bequeath(&mut self, successor: ServerId, homes: &[Home], out: &mut Vec<LeaderEffect>) {
+    pub fn send_session_homes(&mut self, successor: ServerId, homes: &[Home], out: &mut Vec<LeaderEffect>) {
         self.send_to(successor, &Packet::with(HOMES, Zxid::NONE, Home::encode_all(homes)), out);
     }
 

@@ -586,7 +586,7 @@ impl Learner {
 
     /// Whether the other end has shown that it knows no leases.
     #[doc(hidden)]
-    pub fn is_led_by_foreigner(&self) -> bool {
+    pub fn leader_lacks_leases(&self) -> bool {
         self.granted == Some(None)
     }
 
@@ -601,7 +601,7 @@ impl Learner {
         let silent_ms = self.timeout.silent_ms(now);
         if self.stage == LearnerStage::Over {
         } else if self.stage == LearnerStage::Live {
-            let kind = if self.is_led_by_foreigner() { LeaderKind::Foreign } else { LeaderKind::Ringkeeper };
+            let kind = if self.leader_lacks_leases() { LeaderKind::Foreign } else { LeaderKind::Ringkeeper };
             let limit_ms = self.timeout.limit_ms(kind);
             if silent_ms > limit_ms {
                 self.leave(LeaderFault::Silent { silent_ms, limit_ms }, out);

@@ -41,7 +41,7 @@ impl Learners {
 
     /// The identity that `server` reports; `None` if it is not synchronized, or has reported nothing since.
     #[doc(hidden)]
-    pub fn carried_by(&self, server: ServerId) -> Option<Carries> {
+    pub fn reported_identity(&self, server: ServerId) -> Option<Carries> {
         let link = self.links.values().find(|link| link.server == server && link.stage == LinkStage::Live)?;
         match link.reports.terms {
             Some(terms) => Some(Carries::Now(terms.identity)),

@@ -24,14 +24,14 @@ pub(super) use fault::LearnerFault;
 pub use identity::Carries;
 use link::Traffic;
 pub(super) use link::{LearnerLink, LinkStage};
-use ringkeeper_state::session::HearingClock;
+use ringkeeper_state::session::AwakeClock;
 use ringkeeper_wire::base::{AuthIds, Epoch, Instant, LinkId, ServerId, SessionId, Throttle, Zxid, limits};
 use ringkeeper_wire::codec::peer::{
     Forwarded, LeaderInfo, PROTOCOL_VERSION, Packet, PacketKind, Revalidate, Revalidated, decode_touches,
 };
 use ringkeeper_wire::codec::stamp::Identity;
 
-use super::unidentified::superfluous;
+use super::unidentified::link_to_evict;
 use super::view::Views;
 
 /// A running server reads its learners' links at least this often.
@@ -133,7 +133,7 @@ pub struct Learners {
     /// Rounds of pings so far.
     round: u64,
     /// The clock of all times here. It skips this server's own pauses, which are no learner's silence.
-    clock: HearingClock,
+    clock: AwakeClock,
     /// When each recent synchronization began, by server, address, and whether the learner asked for a snapshot.
     recent_syncs: BTreeMap<(ServerId, IpAddr, bool), Instant>,
     ended: Vec<liveness::EndedLink>,
@@ -152,7 +152,7 @@ impl Learners {
             links: BTreeMap::new(),
             limits,
             round: 0,
-            clock: HearingClock::new(READ_INTERVAL_MS_MAX, now),
+            clock: AwakeClock::new(READ_INTERVAL_MS_MAX, now),
             recent_syncs: BTreeMap::new(),
             ended: Vec::new(),
             log_throttle: Throttle::new(20, 10_000),
@@ -185,7 +185,7 @@ impl Learners {
     pub(super) fn add<E: From<MasterEffect>>(&mut self, link: LinkId, from: IpAddr, now: Instant, out: &mut Vec<E>) {
         let now = self.clock.advance(now);
         let unidentified = self.iter().filter(|(_, learner)| learner.stage == LinkStage::Unidentified);
-        if let Some(evicted) = superfluous(unidentified.map(|(link, learner)| (link, learner.from)), from) {
+        if let Some(evicted) = link_to_evict(unidentified.map(|(link, learner)| (link, learner.from)), from) {
             self.drop_for(evicted, LearnerFault::TooManyUnidentified, out);
         }
         self.links.insert(link, LearnerLink::new(from, now));

@@ -37,7 +37,7 @@ use ringkeeper_wire::codec::vote::{self, Notification, Preamble, PreambleVersion
 use self::peer::{ElectionLink, Peer};
 use self::silence::Silence;
 use crate::card;
-use crate::unidentified::superfluous;
+use crate::unidentified::link_to_evict;
 use crate::view::{Member, View};
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -75,7 +75,7 @@ pub enum MeshEffect {
         from: ServerId,
         notification: Notification,
     },
-    /// For `Election::on_reach`: all voters that cannot be reached. Only while LOOKING.
+    /// For `Election::on_unreachable`: all voters that cannot be reached. Only while LOOKING.
     Gone {
         voters: BTreeSet<ServerId>,
     },
@@ -228,7 +228,7 @@ impl Mesh {
             ElectionLink::Unidentified { from, .. } => Some((*link, *from)),
             ElectionLink::Dialling { .. } | ElectionLink::Identified { .. } => None,
         });
-        if let Some(evicted) = superfluous(unidentified, from.ip()) {
+        if let Some(evicted) = link_to_evict(unidentified, from.ip()) {
             self.close(evicted, out);
         }
         let until = now.plus_ms(self.settings.identify_timeout_ms);

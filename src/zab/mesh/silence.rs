@@ -43,7 +43,13 @@ impl Mesh {
     /// Asks silent voters, and redials those that have not answered. Call it on each tick during an election.
     /// `question` is a notification that every server answers.
     #[doc(hidden)]
-    pub fn ask_the_silent(&mut self, question: &Bytes, now: Instant, ids: &mut LinkIds, out: &mut Vec<MeshEffect>) {
+    pub fn probe_silent_voters(
+        &mut self,
+        question: &Bytes,
+        now: Instant,
+        ids: &mut LinkIds,
+        out: &mut Vec<MeshEffect>,
+    ) {
         let mut dead = Vec::new();
         for (id, peer) in self.peers.iter_mut().filter(|(id, _)| self.view.is_voter(**id)) {
             let (Some(link), silence) = (peer.link, &mut peer.silence) else { continue };

@@ -28,7 +28,7 @@ impl View {
         if next.to_text().len() > limits::VIEW_BYTES_MAX {
             return Err(too_long());
         }
-        if let Some(member) = next.nameless() {
+        if let Some(member) = next.unlocatable_member() {
             return Err(format!("the others cannot find server {} at a wildcard address; name its host", member.id));
         }
         next.members.values().try_for_each(|member| self.check_client_port(member))?;

@@ -33,7 +33,7 @@ impl View {
     /// A server that the others could not find with this view. If all servers are on one machine, a wildcard is good
     /// enough.
     #[doc(hidden)]
-    pub fn nameless(&self) -> Option<&Member> {
+    pub fn unlocatable_member(&self) -> Option<&Member> {
         let is_one_machine = self.members.len() > 1 && self.members.values().flat_map(Member::hosts).all(is_local);
         self.members.values().find(|member| member.has_wildcard() && !is_one_machine)
     }
@@ -42,7 +42,7 @@ impl View {
     #[doc(hidden)]
     pub fn with_hosts_of(&self, known: &View) -> View {
         let mut named = self.clone();
-        for member in named.members.values_mut().filter(|_| self.nameless().is_some()) {
+        for member in named.members.values_mut().filter(|_| self.unlocatable_member().is_some()) {
             let Some(line) = known.members.get(&member.id) else { continue };
             for at in member.addresses.iter_mut().filter(|at| is_wildcard(at)) {
                 let hosts = line.addresses.iter().filter(|other| !is_wildcard(other));
@@ -65,11 +65,11 @@ mod tests {
 
     #[test]
     fn a_wildcard_is_shared_only_by_servers_on_one_machine() {
-        let nameless = |lines| view(lines).nameless().map(|member| member.id.0);
-        assert_eq!(nameless("server.1=a:1:2 server.2=0.0.0.0:1:2"), Some(2));
-        assert_eq!(nameless("server.1=[::]:1:2"), Some(1), "the next one may be anywhere");
-        assert_eq!(nameless("server.1=a:1:2;0.0.0.0:3 server.2=b:1:2;3"), None);
-        assert_eq!(nameless("server.1=0.0.0.0:1:2 server.2=localhost:3:4"), None);
+        let unlocatable_member = |lines| view(lines).unlocatable_member().map(|member| member.id.0);
+        assert_eq!(unlocatable_member("server.1=a:1:2 server.2=0.0.0.0:1:2"), Some(2));
+        assert_eq!(unlocatable_member("server.1=[::]:1:2"), Some(1), "the next one may be anywhere");
+        assert_eq!(unlocatable_member("server.1=a:1:2;0.0.0.0:3 server.2=b:1:2;3"), None);
+        assert_eq!(unlocatable_member("server.1=0.0.0.0:1:2 server.2=localhost:3:4"), None);
     }
 
     #[test]

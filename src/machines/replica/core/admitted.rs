@@ -48,7 +48,7 @@ impl Core {
 
     /// A client's request makes a transaction that is too long for the log. Returns the error for the client.
     pub fn on_txn_too_long(&mut self, session: SessionId, now: Now) -> ErrorCode {
-        self.watch.metrics.count(Counter::LargeRequestsRejected);
+        self.telemetry.metrics.count(Counter::LargeRequestsRejected);
         if let Some(left_out) = self.refusal_log.allow(now.mono) {
             tracing::warn!(
                 code = "RK4006",
@@ -64,7 +64,7 @@ impl Core {
 
     /// A client's multi would keep all other clients waiting for too long. Returns the error for the client.
     pub fn on_multi_too_long(&mut self, session: SessionId, operations: usize, now: Now) -> ErrorCode {
-        self.watch.metrics.meet(Limit::Multi);
+        self.telemetry.metrics.meet(Limit::Multi);
         if let Some(left_out) = self.refusal_log.allow(now.mono) {
             tracing::warn!(code = "RK4007", %session, operations, left_out, "a client's multi is refused: see ringkeeper.maxMultiOperations");
         }

@@ -1,7 +1,7 @@
 //! Records for the audit log: the committed requests of this server's clients, and the ephemerals of ended sessions
 //! (parity AU-01, AU-08).
 
-use ringkeeper_state::mail::{Answer, AnswerKind, Audited, Deed, Entry, Submit};
+use ringkeeper_state::mail::{Answer, AnswerKind, Audited, AuditedWrite, Entry, Submit};
 use ringkeeper_state::tree::Change;
 use ringkeeper_wire::base::{Origin, Zxid};
 
@@ -15,7 +15,7 @@ impl Core {
         if submit.origin == Origin::ELSEWHERE || !submit.op.is_audited() {
             return;
         }
-        let record = Deed {
+        let record = AuditedWrite {
             session: submit.session,
             op: submit.op,
             request: submit.body.clone(),

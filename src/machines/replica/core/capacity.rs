@@ -114,7 +114,7 @@ impl Core {
     }
 
     /// Warns of a tree that is near its limit, or beyond it.
-    pub fn look_at_weight(&mut self, now: Now) {
+    pub fn warn_of_tree_size(&mut self, now: Now) {
         let (bytes, znodes) = (self.weight(), self.tree.znode_count());
         let Capacity { limit, near_log, over_log, .. } = &mut self.capacity;
         let (tree_mib, limit_mib) = (bytes >> 20, limit.bytes >> 20);

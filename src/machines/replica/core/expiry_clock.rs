@@ -3,11 +3,11 @@
 //! A pause of the server, or of one shard, must never expire a session. So deadlines are set and checked on a clock
 //! that skips stalls (*expiry time*), and only as far as every shard has confirmed that it has read its sockets.
 
-use ringkeeper_state::session::HearingClock;
+use ringkeeper_state::session::AwakeClock;
 use ringkeeper_wire::base::{Instant, ShardId};
 
 pub struct ExpiryClock {
-    clock: HearingClock,
+    clock: AwakeClock,
     /// Up to when each shard has read everything, in expiry time.
     confirmed: Vec<Instant>,
 }
@@ -15,7 +15,7 @@ pub struct ExpiryClock {
 impl ExpiryClock {
     /// `step_ms`: how often [`ExpiryClock::advance`] is called; a much longer gap was a stall and hardly counts.
     pub fn new(step_ms: u64, shard_count: u16, now: Instant) -> ExpiryClock {
-        let clock = HearingClock::new(step_ms, now);
+        let clock = AwakeClock::new(step_ms, now);
         let confirmed = vec![clock.now(); usize::from(shard_count)];
         ExpiryClock { clock, confirmed }
     }

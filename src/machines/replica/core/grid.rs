@@ -31,7 +31,7 @@ fn reach(past: &str) -> (Core, Effects) {
     let (mut core, mut out) = (booted.replica.core, booted.effects);
     answer(&mut core, &mut out, |_| true);
     match past {
-        "Reading" => core.read_again(Reload::All, &mut out),
+        "Reading" => core.request_reload(Reload::All, &mut out),
         "Apart" | "Writing" | "Naming" | "Named" => core.replace(state(&core), &mut out),
         _ => {}
     }
@@ -77,13 +77,13 @@ fn outcome(past: &str, news: &str) -> String {
 fn happen(core: &mut Core, news: &str, out: &mut Effects) {
     let last = core.last_proposed;
     match news {
-        "read" => core.read_again(Reload::All, out),
+        "read" => core.request_reload(Reload::All, out),
         "restored" => core.restore(state(core), out),
         "replaced" => core.replace(state(core), out),
         "publish" => core.publish(0, at(0), out),
         "named" => core.on_named(last),
         "failed" => core.on_disk(DiskNews::SnapshotFailed(last, "no space".into()), at(0), out),
-        "landed" => _ = core.settle_past(out),
+        "landed" => _ = core.finish_replacement(out),
         _ => core.give_up_publishing(out),
     }
 }

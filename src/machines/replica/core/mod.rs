@@ -44,10 +44,10 @@ use ringkeeper_state::session::{Ended, SessionIds, SessionTable};
 use ringkeeper_state::tree::Tree;
 use ringkeeper_wire::base::{Now, Throttle, Zxid};
 use ringkeeper_wire::codec::Chunks;
-use slow::OrderedBy;
+pub use slow::OrderedBy;
 use snapshots::Snapshots;
 pub use snapshots::SnapshotsOnDisk;
-pub use space::Leeway;
+pub use space::SpacePolicy;
 pub use survey::owned;
 pub use telemetry::StartTimes;
 use telemetry::Telemetry;
@@ -83,11 +83,11 @@ pub struct Core {
     pub last_released: Zxid,
     pub waiting: ReleaseQueue,
     pub proposals: Proposals,
-    pub hearing: ExpiryClock,
+    pub expiry_clock: ExpiryClock,
     pub snapshots: Snapshots,
     reaper: Reaper,
     capacity: Capacity,
-    pub watch: Telemetry,
+    pub telemetry: Telemetry,
     /// Limits the log lines about refused requests.
     refusal_log: Throttle,
     /// The first batch of this start is on disk.
@@ -95,7 +95,7 @@ pub struct Core {
     /// The disk failed: nothing is proposed or acknowledged any more.
     pub failed: bool,
     /// How many files must reach the disk before the journal's next batch.
-    pub files_first: usize,
+    pub files_before_next_batch: usize,
 }
 
 /// The records that this server has ordered, for the learners. The journal and the wire share one encoding.
@@ -119,11 +119,11 @@ impl Core {
         seed: u64,
         now: Now,
     ) -> Core {
-        let hearing = ExpiryClock::new(2 * TICK_MS, settings.shard_count, now.mono);
+        let expiry_clock = ExpiryClock::new(2 * TICK_MS, settings.shard_count, now.mono);
         // Every session that was alive gets its whole timeout from now (parity SE-15).
         let mut sessions = SessionTable::new(settings.tick_ms);
         for (session, timeout_ms) in &state.sessions {
-            sessions.open(*session, *timeout_ms, hearing.now());
+            sessions.open(*session, *timeout_ms, expiry_clock.now());
         }
         Core {
             sessions,
@@ -139,15 +139,15 @@ impl Core {
             unreadable,
             waiting: ReleaseQueue::default(),
             proposals: Proposals::default(),
-            hearing,
+            expiry_clock,
             snapshots: Snapshots::new(settings.snapshots.clone(), snapshots, seed, now.mono),
             reaper: Reaper::new(settings.reaper.clone(), now.mono),
             capacity: Capacity::new(settings.shard_count),
-            watch: Telemetry::new(settings.shard_count, now),
+            telemetry: Telemetry::new(settings.shard_count, now),
             refusal_log: Throttle::new(1, 10_000),
             has_landed: false,
             failed: false,
-            files_first: 0,
+            files_before_next_batch: 0,
             tree: state.tree,
             settings,
         }
@@ -157,7 +157,7 @@ impl Core {
     pub fn on_mail(&mut self, mail: ToReplica, now: Now, out: &mut Effects) {
         // A client's sign of life counts from now, not from the last tick: after a stall of this server the two are far
         // apart.
-        self.hearing.advance(now.mono);
+        self.expiry_clock.advance(now.mono);
         match mail {
             ToReplica::Submit(Submit { origin, .. }) | ToReplica::Connect(Connect { origin, .. })
                 if self.journal.queued_batches() > self.snapshots.space.batches_max =>
@@ -167,9 +167,9 @@ impl Core {
             ToReplica::Submit(submit) => self.on_submit(&submit, now),
             ToReplica::Connect(connect) => self.on_connect(&connect, now, out),
             ToReplica::Gone { origin, session } => self.on_gone(session, origin),
-            ToReplica::Heard { shard, sessions, through } => self.on_heard(shard, &sessions, through),
+            ToReplica::Heard { shard, sessions, through } => self.on_touches(shard, &sessions, through),
             ToReplica::TurnedAway(_) => {} // Only during a restore, which the log tells of.
-            ToReplica::Slow(requests) => self.watch.slow.record(requests, OrderedBy::ThisServer, now.mono),
+            ToReplica::Slow(requests) => self.telemetry.slow.record(requests, OrderedBy::ThisServer, now.mono),
             ToReplica::Survey { origin, kind } => {
                 let gathered = self.on_survey(origin, kind, out);
                 self.answer_survey(gathered, now, out);
@@ -191,13 +191,13 @@ impl Core {
 
     /// Time passes on a standalone server.
     pub fn on_tick(&mut self, now: Now, out: &mut Effects) {
-        self.hearing.advance(now.mono);
-        self.expire_sessions(self.hearing.confirmed(), now);
+        self.expiry_clock.advance(now.mono);
+        self.expire_sessions(self.expiry_clock.confirmed(), now);
         if !self.restore.is_under_way() {
             self.reap(now);
         }
         self.purge_when_due(self.last_committed, now, out);
-        self.tend_own_space(now, out);
+        self.manage_standalone_space(now, out);
         self.seal_when_idle(now, out);
         self.on_turn_end(now, out);
     }
@@ -252,8 +252,8 @@ impl Core {
         // After memory has switched to another history, a marker of the old one may still land.
         assert!(durable.through() <= self.last_proposed || !self.past.is_same(), "only proposals are ever written");
         self.has_landed = true;
-        self.watch.slow.durable.reach(durable.through(), now.mono);
-        self.watch.on_landed(now, self.settings.slow_sync_ms);
+        self.telemetry.slow.durable.reach(durable.through(), now.mono);
+        self.telemetry.on_landed(now, self.settings.slow_sync_ms);
         durable
     }
 
@@ -261,7 +261,7 @@ impl Core {
     /// more is acknowledged and the server stops. A new file that finds no room is no such failure (`space.rs`).
     pub fn on_disk_failed(&mut self, what: &str, out: &mut Effects) {
         self.failed = true;
-        self.watch.metrics.count(Counter::UnrecoverableErrorCount);
+        self.telemetry.metrics.count(Counter::UnrecoverableErrorCount);
         out.halt.get_or_insert(Halt(format!(
             "the journal cannot be written: {what}. Nothing after {} was acknowledged and nothing before it is lost; \
              make the disk writable (free space, repair, remount) and start again",
@@ -296,10 +296,10 @@ impl Core {
     }
 
     pub fn write_next(&mut self, now: Now, out: &mut Effects) {
-        if !self.failed && self.files_first == 0 && !matches!(self.past, Past::Reading) {
+        if !self.failed && self.files_before_next_batch == 0 && !matches!(self.past, Past::Reading) {
             let before = out.disk.len();
             self.journal.next_batch(&mut out.disk);
-            self.watch.on_disk_effects(&out.disk[before..], now);
+            self.telemetry.on_disk_effects(&out.disk[before..], now);
         }
     }
 }

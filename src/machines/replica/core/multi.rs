@@ -4,7 +4,7 @@
 //! everything back when one fails. ZK: PrepRequestProcessor.pRequestHelper, case multi.
 
 use ringkeeper_state::mail::{Body, Changes, Submit};
-use ringkeeper_state::prep::Judge;
+use ringkeeper_state::prep::Prep;
 use ringkeeper_wire::base::{ErrorCode, Now};
 use ringkeeper_wire::codec::opcode::OpCode;
 use ringkeeper_wire::codec::reply::{multi_end, multi_header};
@@ -27,8 +27,8 @@ impl Core {
         // Only the weight at the end counts. `outgrown`: the operation since which the tree is too heavy.
         let (weight_max, mut outgrown) = (self.weight_max(), None);
         for op in ops {
-            let validator = Judge { tree: &self.tree, rules: &self.settings.rules, ids: &submit.ids, ephemerals };
-            match validator.judge_op(op) {
+            let prep = Prep { tree: &self.tree, rules: &self.settings.rules, ids: &submit.ids, ephemerals };
+            match prep.prepare_op(op) {
                 Ok(txn) => {
                     bytes += txn.slot_bytes();
                     if bytes > bytes_max {

@@ -9,7 +9,7 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use ringkeeper_state::mail::{Answer, AnswerKind, Body, Changes, Entry, Submit, ToShard, written};
-use ringkeeper_state::prep::Judge;
+use ringkeeper_state::prep::Prep;
 use ringkeeper_wire::base::{ErrorCode, Now, Origin, SessionId, ShardId, WallMs, Xid, Zxid};
 use ringkeeper_wire::codec::opcode::OpCode;
 use ringkeeper_wire::codec::request::Request;
@@ -25,7 +25,7 @@ impl Core {
         if self.failed {
             return; // The server stops; an unanswered request is an honest "maybe".
         }
-        self.watch.on_request();
+        self.telemetry.on_request();
         if self.client_of(submit.session) != Some(submit.origin) {
             // Expired, closed, or moved to another connection (parity SE-21): no answer, an end.
             return self.answer(submit.origin, AnswerKind::Hangup);
@@ -59,8 +59,8 @@ impl Core {
             }
             Request::Reconfig(_) => self.refuse(submit, ErrorCode::ReconfigDisabled, now),
             request => {
-                let validator = Judge { tree: &self.tree, rules: &self.settings.rules, ids: &submit.ids, ephemerals };
-                match validator.judge(&request) {
+                let prep = Prep { tree: &self.tree, rules: &self.settings.rules, ids: &submit.ids, ephemerals };
+                match prep.prepare(&request) {
                     Some(Ok(txn)) if self.has_room_for(&txn, submit.session, now) => self.propose_one(submit, txn, now),
                     Some(Ok(_)) => {
                         let code = self.on_tree_full(submit.session, now);
@@ -124,15 +124,15 @@ impl Core {
             self.journal.append(header.zxid, |record| txn::encode(record, header, txn, digest));
         }
         self.snapshots.on_record();
-        self.watch.on_record(header.zxid, now);
-        self.watch.note_digest(header.zxid, self.tree.digest());
+        self.telemetry.on_record(header.zxid, now);
+        self.telemetry.note_digest(header.zxid, self.tree.digest());
     }
 
     /// Logs a transaction that the leader has ordered, with the bytes in which it came.
     pub fn log_record(&mut self, zxid: Zxid, record: &[u8], now: Now) {
         self.journal.append(zxid, |bytes| bytes.extend_from_slice(record));
         self.snapshots.on_record();
-        self.watch.on_record(zxid, now);
+        self.telemetry.on_record(zxid, now);
     }
 
     /// Sends every shard the committed entries that it does not have yet.
@@ -150,7 +150,7 @@ impl Core {
 
     fn send_to_shards(&mut self, entries: Arc<[Entry]>, out: &mut Effects) {
         self.last_released = entries.last().map_or(self.last_released, |entry| entry.zxid);
-        self.watch.slow.on_released(self.last_released, self.hearing.last_advanced());
+        self.telemetry.slow.on_released(self.last_released, self.expiry_clock.last_advanced());
         for shard in 0..self.settings.shard_count {
             out.mail.push((ShardId(shard), ToShard::Batch(Arc::clone(&entries))));
         }
@@ -193,9 +193,9 @@ impl Core {
     /// Deletes containers and TTL nodes that nobody uses, a few at a time.
     pub fn reap(&mut self, now: Now) {
         for path in self.reaper.due(&self.tree, self.settings.znodes_at_once, now) {
-            let validator = Judge { tree: &self.tree, rules: &self.settings.rules, ids: &[], ephemerals: Ok(()) };
+            let prep = Prep { tree: &self.tree, rules: &self.settings.rules, ids: &[], ephemerals: Ok(()) };
             // The znode is checked again: it may have got a child since the scan.
-            if let Ok(Txn::Delete { .. }) = validator.delete_container(&path) {
+            if let Ok(Txn::Delete { .. }) = prep.delete_container(&path) {
                 // A name from a time with longer records stays until they are allowed again.
                 let txn = Txn::Delete { path: Cow::Owned(path.into_string()), container: true };
                 let Some(txn) = self.admit(txn) else { continue };

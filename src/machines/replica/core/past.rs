@@ -22,7 +22,7 @@ use ringkeeper_state::session::SessionTable;
 use ringkeeper_wire::base::{Epoch, Now, ShardId, Zxid};
 
 use super::Core;
-use crate::replica::recovery::{Note, Rereading, State};
+use crate::replica::recovery::{ProgressNote, ReloadOrder, State};
 use crate::replica::{Effects, Reload};
 
 /// How the history in memory and the one on disk relate.
@@ -55,7 +55,7 @@ pub struct Unreadable {
     pub segments: Vec<SegmentId>,
     pub snapshots: Vec<Zxid>,
     /// The note to keep on disk meanwhile, so that the next start finds the same damage.
-    pub due: Note,
+    pub due: ProgressNote,
 }
 
 impl Past {
@@ -71,22 +71,22 @@ impl Past {
 
 impl Core {
     /// Asks the driver for a state that is on disk.
-    pub fn read_again(&mut self, what: Reload, out: &mut Effects) {
+    pub fn request_reload(&mut self, what: Reload, out: &mut Effects) {
         assert!(matches!(self.past, Past::Same | Past::Apart), "the disk is read again while it is {:?}", self.past);
         self.past = Past::Reading;
         out.reload = Some(what);
     }
 
     /// The order for the thread that reads the disk.
-    pub fn rereading(&self, what: Reload) -> Rereading {
+    pub fn rereading(&self, what: Reload) -> ReloadOrder {
         let last = (!self.is_damaged()).then(|| self.journal.last_durable());
-        Rereading { what, last, settings: self.settings.clone() }
+        ReloadOrder { what, last, settings: self.settings.clone() }
     }
 
     /// A synchronization broke off and left memory with half of a new history. Memory is read again from disk.
-    pub fn read_if_apart(&mut self, out: &mut Effects) {
+    pub fn reload_if_apart(&mut self, out: &mut Effects) {
         if matches!(self.past, Past::Apart) {
-            self.read_again(Reload::All, out);
+            self.request_reload(Reload::All, out);
         }
     }
 
@@ -113,7 +113,7 @@ impl Core {
         // Every session gets its whole timeout from now (parity SE-15).
         self.sessions = SessionTable::new(self.settings.tick_ms);
         for (session, timeout_ms) in &state.sessions {
-            self.sessions.open(*session, *timeout_ms, self.hearing.now());
+            self.sessions.open(*session, *timeout_ms, self.expiry_clock.now());
         }
         // Ids issued in a history that is gone may still be in clients' hands.
         self.session_ids.note_all(&state.highest_ids);
@@ -121,12 +121,12 @@ impl Core {
         self.last_committed = state.zxid;
         self.histories += 1;
         self.waiting.clear();
-        self.watch.forget_digests();
+        self.telemetry.forget_digests();
         self.tree = state.tree;
     }
 
     /// Gives every shard a copy of the tree as it is now.
-    pub fn show_shards(&mut self, out: &mut Effects) {
+    pub fn reset_shards(&mut self, out: &mut Effects) {
         for shard in 0..self.settings.shard_count {
             let past = mail::Past { tree: self.tree.replicate(), zxid: self.last_proposed };
             out.mail.push((ShardId(shard), ToShard::Reset(Box::new(past))));
@@ -203,7 +203,7 @@ impl Core {
 
     /// Call when a batch has landed. The first batch behind the snapshot of a new history completes the replacement:
     /// the files of the old history are removed, and the new currentEpoch is returned.
-    pub fn settle_past(&mut self, out: &mut Effects) -> Option<i64> {
+    pub fn finish_replacement(&mut self, out: &mut Effects) -> Option<i64> {
         let replaced = match std::mem::take(&mut self.past) {
             Past::Named(replaced) => replaced,
             past => {
@@ -224,12 +224,12 @@ impl Core {
     }
 
     /// How far the journal is known to have come, without epochs; `None` while there is nothing new to say.
-    pub fn journal_note(&self) -> Option<Note> {
+    pub fn journal_note(&self) -> Option<ProgressNote> {
         if let Some(unreadable) = &self.unreadable {
             return Some(unreadable.due);
         }
         let (segment, through) = self.journal.landed_in()?;
-        Some(Note { segment, through: Some(through), ..Note::default() })
+        Some(ProgressNote { segment, through: Some(through), ..ProgressNote::default() })
     }
 
     /// Whether this start could not read what is on disk, and nothing has taken its place yet.

@@ -50,7 +50,7 @@ impl Core {
     pub(super) fn write_waiting_backup(&mut self, now: Now, out: &mut Effects) {
         if matches!(self.restore, Restore::Waiting(_)) && self.journal.is_idle() && !self.failed {
             self.swap_for_backup(out);
-            self.show_shards(out);
+            self.reset_shards(out);
             self.set_history_aside(out);
             self.publish(0, now, out);
         }
@@ -59,7 +59,7 @@ impl Core {
     /// A batch of a standalone server has landed. The first one behind a backup ends the restore.
     #[inline]
     pub(super) fn finish_restore(&mut self, out: &mut Effects) {
-        if self.restore.is_writing() && self.settle_past(out).is_some() {
+        if self.restore.is_writing() && self.finish_replacement(out).is_some() {
             self.restore = Restore::Over(Some(Ok(self.last_proposed)));
             self.tell_service(out);
         }

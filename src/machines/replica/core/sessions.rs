@@ -18,7 +18,7 @@ impl Core {
         if self.failed {
             return;
         }
-        self.watch.on_request();
+        self.telemetry.on_request();
         if self.restore.is_under_way() {
             return self.answer_now(connect.origin, AnswerKind::Hangup, out);
         }
@@ -35,7 +35,7 @@ impl Core {
         if session == SessionId::NONE {
             return self.open_session(origin, timeout_ms, now);
         }
-        if !self.sessions.touch(session, self.hearing.now(), timeout_ms) {
+        if !self.sessions.touch(session, self.expiry_clock.now(), timeout_ms) {
             return self.answer(origin, AnswerKind::Refused);
         }
         self.grant(connect);
@@ -51,7 +51,7 @@ impl Core {
     /// Closes the connection of a request because too much waits for the disk: a disk that hangs must not fill the
     /// memory. The client may come back later.
     pub fn turn_away(&mut self, origin: Origin, now: Now, out: &mut Effects) {
-        if let Some(left_out) = self.watch.session_lines.allow(now.mono) {
+        if let Some(left_out) = self.telemetry.session_log.allow(now.mono) {
             tracing::warn!(
                 code = "RK4005",
                 left_out,
@@ -73,7 +73,7 @@ impl Core {
 
     fn open_session(&mut self, origin: Origin, timeout_ms: i32, now: Now) {
         let session = self.new_session_id();
-        self.sessions.open(session, timeout_ms, self.hearing.now());
+        self.sessions.open(session, timeout_ms, self.expiry_clock.now());
         self.sessions.set_owner(session, Some(Owner::Conn(origin)));
         let (zxid, changes) = self.propose(session, Xid::default(), &Admitted::create_session(timeout_ms), now);
         let answer = Some(Answer { to: origin, kind: AnswerKind::Granted { session, timeout_ms } });
@@ -132,11 +132,11 @@ impl Core {
     }
 
     /// Touches these sessions. Their shard has read all that had arrived by `through`.
-    pub fn on_heard(&mut self, shard: ShardId, sessions: &[(SessionId, Instant)], through: Instant) {
+    pub fn on_touches(&mut self, shard: ShardId, sessions: &[(SessionId, Instant)], through: Instant) {
         for (session, last_seen) in sessions {
-            self.sessions.hear(*session, self.hearing.at(*last_seen));
+            self.sessions.hear(*session, self.expiry_clock.at(*last_seen));
         }
-        self.hearing.confirm(shard, through);
+        self.expiry_clock.confirm(shard, through);
     }
 
     /// The connection is gone; its session waits, ownerless, for the next one or its expiry.
@@ -158,8 +158,8 @@ impl Core {
             && let Some(session) = self.sessions.next_expired(through)
         {
             left = left.saturating_sub(1 + self.tree.ephemeral_count_of(session));
-            self.watch.metrics.count(Counter::StaleSessionsExpired);
-            if let Some(left_out) = self.watch.session_lines.allow(now.mono) {
+            self.telemetry.metrics.count(Counter::StaleSessionsExpired);
+            if let Some(left_out) = self.telemetry.session_log.allow(now.mono) {
                 tracing::info!(%session, left_out, "session expired: nothing was heard of its client for its timeout");
             }
             self.end_session(session, Xid::default(), AnswerKind::Hangup, now);

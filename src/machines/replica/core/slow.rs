@@ -5,7 +5,7 @@
 
 use std::collections::VecDeque;
 
-use ringkeeper_state::mail::{Late, Slow};
+use ringkeeper_state::mail::{Slow, SlowRequestFacts};
 use ringkeeper_wire::base::{Instant, Throttle, Zxid, limits};
 use ringkeeper_wire::codec::opcode::OpCode;
 
@@ -58,7 +58,7 @@ pub struct SlowLog {
     /// The start of the turn in which this server ordered the transaction, or got it from its leader.
     pub begun: Progress,
     /// The driver has seen the end of its validation.
-    pub judged: Progress,
+    pub validated: Progress,
     pub durable: Progress,
     released: Progress,
     /// Oldest first.
@@ -68,8 +68,8 @@ pub struct SlowLog {
 
 impl Default for SlowLog {
     fn default() -> SlowLog {
-        let [begun, judged, durable, released] = Default::default();
-        SlowLog { begun, judged, durable, released, last: VecDeque::new(), lines: Throttle::new(10, 10_000) }
+        let [begun, validated, durable, released] = Default::default();
+        SlowLog { begun, validated, durable, released, last: VecDeque::new(), lines: Throttle::new(10, 10_000) }
     }
 }
 
@@ -79,17 +79,12 @@ impl SlowLog {
         self.released.reach(zxid, self.durable.0.back().map_or(last_event, |(_, at)| last_event.max(*at)));
     }
 
-    /// As [`SlowLog::record`], for a member.
-    pub fn take(&mut self, requests: Vec<Late>, is_leader: bool, now: Instant) {
-        self.record(requests, if is_leader { OrderedBy::ThisServer } else { OrderedBy::Leader }, now);
-    }
-
     /// Logs these requests with the time of each stage, and keeps the last ones.
-    pub fn record(&mut self, requests: Vec<Late>, ordered_by: OrderedBy, now: Instant) {
+    pub fn record(&mut self, requests: Vec<SlowRequestFacts>, ordered_by: OrderedBy, now: Instant) {
         for request in requests {
             let slow = Slow { stages_ms: self.stages(&request, ordered_by), request };
             if let Some(left_out) = self.lines.allow(now) {
-                let Late { op, path, session, peer, .. } = &slow.request;
+                let SlowRequestFacts { op, path, session, peer, .. } = &slow.request;
                 let [queue, judge, disk, quorum, apply, send] = slow.stages_ms;
                 let (path, total_ms, stage) = (path.as_deref(), slow.total_ms(), slow.stage());
                 tracing::warn!(
@@ -104,9 +99,9 @@ impl SlowLog {
         }
     }
 
-    fn stages(&self, request: &Late, ordered_by: OrderedBy) -> [u64; 6] {
+    fn stages(&self, request: &SlowRequestFacts, ordered_by: OrderedBy) -> [u64; 6] {
         let orders = ordered_by == OrderedBy::ThisServer;
-        let &Late { op, zxid, arrived, answered, sent, .. } = request;
+        let &SlowRequestFacts { op, zxid, arrived, answered, sent, .. } = request;
         let since_arrival = |at: Instant| at.millis_since(arrived);
         // A stage that has not reached the zxid took until the next one did: a quorum may be faster than this server's
         // disk.
@@ -116,7 +111,8 @@ impl SlowLog {
         let released = if op == OpCode::Sync { answered } else { reached(&self.released, answered) };
         let durable = reached(&self.durable, released);
         let begun = reached(&self.begun, durable);
-        let validated = self.judged.when(zxid).map(since_arrival).filter(|at| orders && (begun..=durable).contains(at));
+        let validated =
+            self.validated.when(zxid).map(since_arrival).filter(|at| orders && (begun..=durable).contains(at));
         let validated = validated.unwrap_or(begun);
         // A learner cannot see what its leader spends the time on.
         let (queue, at_leader) = if orders { (begun, 0) } else { (0, begun) };
@@ -135,8 +131,8 @@ mod tests {
         Instant(0).plus_ms(ms)
     }
 
-    fn late(zxid: i64) -> Late {
-        Late {
+    fn late(zxid: i64) -> SlowRequestFacts {
+        SlowRequestFacts {
             op: OpCode::SetData,
             path: None,
             error: None,
@@ -153,15 +149,18 @@ mod tests {
     #[test]
     fn each_stage_gets_its_own_time() {
         let mut log = SlowLog::default();
-        let SlowLog { begun, judged, durable, released, .. } = &mut log;
-        for (progress, at) in [(begun, 101), (judged, 103), (durable, 107), (released, 115)] {
+        let SlowLog { begun, validated, durable, released, .. } = &mut log;
+        for (progress, at) in [(begun, 101), (validated, 103), (durable, 107), (released, 115)] {
             [(4, 50), (6, at), (6, 120), (9, 500)]
                 .into_iter()
                 .for_each(|(zxid, at)| progress.reach(Zxid(zxid), ms(at)));
         }
         assert_eq!(log.stages(&late(5), OrderedBy::ThisServer), [1, 2, 4, 8, 16, 32]);
         assert_eq!(log.stages(&late(6), OrderedBy::Leader), [0, 0, 6, 9, 16, 32]);
-        assert_eq!(log.stages(&Late { op: OpCode::Sync, ..late(4) }, OrderedBy::ThisServer), [0, 0, 0, 31, 0, 32]);
+        assert_eq!(
+            log.stages(&SlowRequestFacts { op: OpCode::Sync, ..late(4) }, OrderedBy::ThisServer),
+            [0, 0, 0, 31, 0, 32]
+        );
         log.durable.reach(Zxid(2), ms(600));
         assert_eq!(
             log.stages(&late(5), OrderedBy::ThisServer),

@@ -304,7 +304,7 @@ impl Core {
         {
             (open.opened, open.awaited) = (true, true);
             let effect = [DiskEffect::SnapshotOpen { zxid: open.zxid }];
-            self.watch.on_disk_effects(&effect, now);
+            self.telemetry.on_disk_effects(&effect, now);
             out.disk.extend(effect);
         }
     }
@@ -363,7 +363,7 @@ impl Core {
     }
 
     pub fn on_snapshot_written(&mut self, zxid: Zxid, now: Now) {
-        self.watch.on_snapshot_done(now);
+        self.telemetry.on_snapshot_done(now);
         self.snapshots.space.on_snapshot_written();
         if self.snapshots.given_up.take().is_some() {
             // The history is being replaced, or has just been read again. The snapshot's file exists all the same.
@@ -390,7 +390,7 @@ impl Core {
                 self.snapshots.postpone_purge();
             }
         } else if is_whole == Some(false) {
-            self.watch.metrics.count(Counter::SnapshotErrorCount);
+            self.telemetry.metrics.count(Counter::SnapshotErrorCount);
             tracing::error!(
                 code = "RK2103",
                 %zxid,
@@ -405,7 +405,7 @@ impl Core {
         if self.snapshots.given_up.take().is_some() {
             return;
         }
-        self.watch.metrics.count(Counter::SnapshotErrorCount);
+        self.telemetry.metrics.count(Counter::SnapshotErrorCount);
         if self.past.is_publishing() {
             // The rename may have happened without being durable: only a boot finds out which history counts.
             return self.on_disk_failed(&format!("the snapshot that starts a new history: {what}"), out);

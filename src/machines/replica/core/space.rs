@@ -46,7 +46,7 @@ const DIRECTORIES: [&str; 2] = ["dataDir", "dataLogDir"];
 
 /// The measures for making room that the server's role allows at this moment.
 #[derive(Clone, Copy)]
-pub struct Leeway {
+pub struct SpacePolicy {
     /// Up to here no leader will cut the history. `None`: no file may go.
     pub committed: Option<Zxid>,
     pub may_snapshot: bool,
@@ -138,7 +138,7 @@ impl Space {
     }
 
     /// Whether a member would fail again if it looked for a leader now.
-    pub fn bars_a_role(&self) -> bool {
+    pub fn prevents_role(&self) -> bool {
         self.is_full || self.lack.history.is_some()
     }
 
@@ -243,7 +243,7 @@ impl Core {
                 self.snapshots.space.on_failed(JOURNAL, self.journal.segment_refused());
             }
             RoomNews::NoneForSnapshot(_) if self.drop_refused_snapshot() => {
-                self.watch.metrics.count(Counter::SnapshotErrorCount);
+                self.telemetry.metrics.count(Counter::SnapshotErrorCount);
                 let space = &mut self.snapshots.space;
                 space.on_failed(DATA, snapshot_bytes);
                 space.next_snapshot = now.mono.plus_ms(RETRY_MS);
@@ -286,10 +286,10 @@ impl Core {
         true
     }
 
-    /// As [`Core::tend_space`], on a standalone server.
-    pub fn tend_own_space(&mut self, now: Now, out: &mut Effects) {
-        self.tend_space(
-            Leeway { committed: Some(self.last_committed), may_snapshot: true, is_unadopted: false },
+    /// As [`Core::manage_space`], on a standalone server.
+    pub fn manage_standalone_space(&mut self, now: Now, out: &mut Effects) {
+        self.manage_space(
+            SpacePolicy { committed: Some(self.last_committed), may_snapshot: true, is_unadopted: false },
             now,
             out,
         );
@@ -299,7 +299,7 @@ impl Core {
     }
 
     /// Call on every tick, and after news of the room.
-    pub fn tend_space(&mut self, leeway: Leeway, now: Now, out: &mut Effects) {
+    pub fn manage_space(&mut self, leeway: SpacePolicy, now: Now, out: &mut Effects) {
         let snapshot_bytes = self.snapshot_bytes();
         let space = &mut self.snapshots.space;
         let Some(measured) = space.room.filter(|_| !self.failed) else { return };
@@ -364,7 +364,7 @@ impl Core {
     }
 
     /// Takes the next of the steps that the head of this file lists. False if none is left.
-    fn make_room(&mut self, is_short: [bool; 2], leeway: Leeway, now: Now, out: &mut Effects) -> bool {
+    fn make_room(&mut self, is_short: [bool; 2], leeway: SpacePolicy, now: Now, out: &mut Effects) -> bool {
         let Some(committed) = leeway.committed.filter(|_| self.past.is_same() && !self.is_damaged()) else {
             return false;
         };

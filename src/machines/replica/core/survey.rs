@@ -13,28 +13,28 @@ use crate::replica::Effects;
 impl Core {
     /// Sets the driver's facts about the machine; every later report shows them.
     pub fn on_host(&mut self, facts: HostFacts) {
-        self.watch.survey.set_host(facts);
+        self.telemetry.survey.set_host(facts);
     }
 
     /// Starts a survey. Returns it at once if it needs no shard's part.
     pub fn on_survey(&mut self, origin: Origin, kind: SurveyKind, out: &mut Effects) -> Option<Gathered> {
-        self.obey_survey(kind);
-        self.watch.survey.on_ask(origin, kind, &mut out.mail)
+        self.apply_survey(kind);
+        self.telemetry.survey.on_ask(origin, kind, &mut out.mail)
     }
 
     /// Carries out the side effects of a survey: `srst` clears the counters, and `stmk` sets the trace mask.
-    pub fn obey_survey(&mut self, kind: SurveyKind) {
+    pub fn apply_survey(&mut self, kind: SurveyKind) {
         if kind == SurveyKind::ResetServer {
-            self.watch.metrics.reset();
-            self.watch.slow_sync_count = 0;
-            self.watch.proposal_sizes = Sizes::default();
+            self.telemetry.metrics.reset();
+            self.telemetry.slow_sync_count = 0;
+            self.telemetry.proposal_sizes = Sizes::default();
         }
-        self.watch.survey.note_trace_mask(kind);
+        self.telemetry.survey.note_trace_mask(kind);
     }
 
     /// Takes one shard's part. Returns the survey if it was the last that was missing.
     pub fn on_surveyed(&mut self, ticket: u64, shard: ShardId, report: ShardReport) -> Option<Gathered> {
-        self.watch.survey.on_surveyed(ticket, shard, report)
+        self.telemetry.survey.on_surveyed(ticket, shard, report)
     }
 
     /// Answers the operator of a standalone server, if the survey is complete.
@@ -48,7 +48,7 @@ impl Core {
     /// The report of a standalone server.
     pub fn report(&self, kind: SurveyKind, now: Now) -> ReplicaReport {
         let buckets = (kind == SurveyKind::Dump).then(|| self.sessions.buckets().map(owned).collect());
-        let mut host = self.watch.survey.host().clone();
+        let mut host = self.telemetry.survey.host().clone();
         if kind == SurveyKind::Metrics {
             Arc::make_mut(&mut host).gauges.extend(self.capacity_gauges());
         }
@@ -59,19 +59,19 @@ impl Core {
             member: None,
             last_zxid: self.last_committed,
             last_snapshot: self.snapshots.newest(),
-            uptime_ms: now.mono.millis_since(self.watch.started),
+            uptime_ms: now.mono.millis_since(self.telemetry.started),
             outstanding_count: self.waiting.answerless_count() as u64,
             session_count: self.sessions.len() as u64,
             local_session_count: 0,
             session_buckets: buckets.unwrap_or_default(),
             local_session_buckets: None,
             // Deadlines are in expiry time, so "now" must be too, or the time that is left of each would be wrong.
-            now_mono_ms: self.hearing.now().millis(),
+            now_mono_ms: self.expiry_clock.now().millis(),
             now_wall: now.wall,
-            fsync_threshold_exceed_count: self.watch.slow_sync_count,
-            digests: self.watch.digests.iter().copied().collect(),
-            trace_mask: self.watch.survey.trace_mask(),
-            metrics: (kind == SurveyKind::Metrics).then(|| Box::new(self.watch.metrics.clone())),
+            fsync_threshold_exceed_count: self.telemetry.slow_sync_count,
+            digests: self.telemetry.digests.iter().copied().collect(),
+            trace_mask: self.telemetry.survey.trace_mask(),
+            metrics: (kind == SurveyKind::Metrics).then(|| Box::new(self.telemetry.metrics.clone())),
         }
     }
 }

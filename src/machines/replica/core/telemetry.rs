@@ -23,7 +23,7 @@ const DIGESTS_MAX: usize = 1024;
 pub struct Telemetry {
     pub(super) survey: Survey,
     pub metrics: Metrics,
-    pub stopwatch: AckTimer,
+    pub ack_timer: AckTimer,
     pub(super) started: Instant,
     /// When the oldest record in the journal's queue arrived. Queue times are those of a batch's oldest record, so they
     /// are the longest that a client waited.
@@ -35,7 +35,7 @@ pub struct Telemetry {
     pub(super) slow_sync_count: u64,
     pub slow: SlowLog,
     /// Limits the log lines about sessions that end or are refused without their client's doing.
-    pub session_lines: Throttle,
+    pub session_log: Throttle,
     pub(super) digests: VecDeque<(Zxid, i64)>,
     /// The sizes of proposals in this term as leader.
     pub proposal_sizes: Sizes,
@@ -46,7 +46,7 @@ impl Telemetry {
         Telemetry {
             survey: Survey::new(shard_count),
             metrics: Metrics::default(),
-            stopwatch: AckTimer::default(),
+            ack_timer: AckTimer::default(),
             started: now.mono,
             queue_began: None,
             batch_began: None,
@@ -54,7 +54,7 @@ impl Telemetry {
             snapshot_opened: None,
             slow_sync_count: 0,
             slow: SlowLog::default(),
-            session_lines: Throttle::default(),
+            session_log: Throttle::default(),
             digests: VecDeque::new(),
             proposal_sizes: Sizes::default(),
         }
@@ -144,7 +144,7 @@ pub struct StartTimes {
 impl Core {
     /// How long the start took; its driver measured it.
     pub fn on_started(&mut self, times: &StartTimes) {
-        let metrics = &mut self.watch.metrics;
+        let metrics = &mut self.telemetry.metrics;
         metrics.add(Basic::Dbinittime, times.all_ms);
         metrics.add(Basic::StartupSnapLoadTime, times.snapshot_ms);
         if let Some((replayed, took_ms)) = times.replayed {

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use ringkeeper_state::mail::{Changes, Deed, Entry};
+use ringkeeper_state::mail::{AuditedWrite, Changes, Entry};
 use ringkeeper_wire::base::Zxid;
 
 /// Lives on: the replication core.
@@ -14,7 +14,7 @@ pub struct ReleaseQueue {
     /// Places of answers to `sync`, which also wait until a quorum confirms that this server still leads.
     unconfirmed: VecDeque<usize>,
     /// Records for the audit log, each with the zxid of its entry.
-    audit_records: VecDeque<(Zxid, Deed)>,
+    audit_records: VecDeque<(Zxid, AuditedWrite)>,
 }
 
 impl ReleaseQueue {
@@ -46,12 +46,12 @@ impl ReleaseQueue {
     }
 
     /// Keeps a record for the audit log until the entry of `zxid` leaves.
-    pub fn push_audit_record(&mut self, zxid: Zxid, record: Deed) {
+    pub fn push_audit_record(&mut self, zxid: Zxid, record: AuditedWrite) {
         self.audit_records.push_back((zxid, record));
     }
 
     /// Takes the oldest audit record, if its zxid is at most `through`.
-    pub fn take_audit_record(&mut self, through: Zxid) -> Option<Deed> {
+    pub fn take_audit_record(&mut self, through: Zxid) -> Option<AuditedWrite> {
         self.audit_records.pop_front_if(|(zxid, _)| *zxid <= through).map(|(_, record)| record)
     }
 

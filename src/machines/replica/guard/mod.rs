@@ -50,7 +50,7 @@ enum Handshake {
 
 /// The news that the replica gets in place of the guard's.
 #[derive(PartialEq, Eq, Debug)]
-pub enum Heard {
+pub enum GuardedNews {
     /// The news itself.
     Same,
     Nothing,
@@ -201,11 +201,11 @@ impl Guard {
     }
 
     /// Returns the news for the replica. The driver carries out `out` first, and does not show it to the guard.
-    pub fn on_news(&mut self, news: &PeerNews<'_>, now: Instant, out: &mut Vec<PeerEffect>) -> Heard {
+    pub fn on_news(&mut self, news: &PeerNews<'_>, now: Instant, out: &mut Vec<PeerEffect>) -> GuardedNews {
         match *news {
             PeerNews::Accepted { link, port, from } => {
                 self.links.insert(link, Handshake::Inbound(Inbound::new(from.ip(), port, now)));
-                Heard::Same
+                GuardedNews::Same
             }
             PeerNews::Closed { link } => match self.links.get(&link) {
                 Some(Handshake::Outbound(outbound)) if !outbound.is_idle() => {
@@ -216,18 +216,18 @@ impl Guard {
                 }
                 _ => {
                     self.forget(link);
-                    Heard::Same
+                    GuardedNews::Same
                 }
             },
             PeerNews::Bytes { link, bytes } => {
                 let result = match self.handshake(link, out) {
-                    None => return Heard::Same,
+                    None => return GuardedNews::Same,
                     Some((Handshake::Outbound(outbound), mut context)) => outbound.on_bytes(bytes, &mut context),
                     Some((Handshake::Inbound(inbound), mut context)) => inbound.on_bytes(bytes, now, &mut context),
                 };
                 self.conclude(link, result, now, out)
             }
-            _ => Heard::Same,
+            _ => GuardedNews::Same,
         }
     }
 
@@ -251,9 +251,15 @@ impl Guard {
     }
 
     /// As [`Guard::on_news`], for the answer to an order.
-    pub fn on_ticket(&mut self, link: LinkId, news: TicketNews, now: Instant, out: &mut Vec<PeerEffect>) -> Heard {
+    pub fn on_ticket(
+        &mut self,
+        link: LinkId,
+        news: TicketNews,
+        now: Instant,
+        out: &mut Vec<PeerEffect>,
+    ) -> GuardedNews {
         let result = match self.handshake(link, out) {
-            None => return Heard::Nothing,
+            None => return GuardedNews::Nothing,
             Some((Handshake::Outbound(outbound), mut context)) => outbound.on_ticket(news, &mut context),
             Some((Handshake::Inbound(inbound), mut context)) => inbound.on_ticket(news, &mut context),
         };
@@ -269,12 +275,12 @@ impl Guard {
         Some((links.get_mut(&link)?, LinkContext { link, settings, nonces, orders, out }))
     }
 
-    fn conclude(&mut self, link: LinkId, result: AuthResult, now: Instant, out: &mut Vec<PeerEffect>) -> Heard {
+    fn conclude(&mut self, link: LinkId, result: AuthResult, now: Instant, out: &mut Vec<PeerEffect>) -> GuardedNews {
         let bytes = match result {
             Ok(AuthState::Wait(bytes)) => bytes,
             Ok(AuthState::Admitted(bytes)) => {
                 if !self.release(link, out) {
-                    return Heard::Nothing;
+                    return GuardedNews::Nothing;
                 }
                 bytes
             }
@@ -284,7 +290,7 @@ impl Guard {
                 return self.refuse(link, now);
             }
         };
-        if bytes.is_empty() { Heard::Nothing } else { Heard::Bytes(link, bytes) }
+        if bytes.is_empty() { GuardedNews::Nothing } else { GuardedNews::Bytes(link, bytes) }
     }
 
     fn log_failure(&mut self, link: LinkId, error: &AuthError, now: Instant) {
@@ -315,16 +321,16 @@ impl Guard {
     }
 
     /// The proof has failed, and the connection is gone.
-    fn refuse(&mut self, link: LinkId, now: Instant) -> Heard {
+    fn refuse(&mut self, link: LinkId, now: Instant) -> GuardedNews {
         if let Some(Handshake::Outbound(outbound)) = self.links.get_mut(&link)
             && !outbound.is_abandoned
         {
             outbound.on_refused(now);
-            return Heard::Nothing;
+            return GuardedNews::Nothing;
         }
         match self.forget(link) {
-            Some(Handshake::Inbound(_)) => Heard::Closed(link),
-            _ => Heard::Nothing,
+            Some(Handshake::Inbound(_)) => GuardedNews::Closed(link),
+            _ => GuardedNews::Nothing,
         }
     }
 

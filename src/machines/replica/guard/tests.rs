@@ -79,19 +79,19 @@ impl Pair {
         let mut out = Vec::new();
         let received = self.guards[side].on_news(news, NOW, &mut out);
         let received = match (received, *news) {
-            (Heard::Same, PeerNews::Bytes { link, bytes }) => Heard::Bytes(link, bytes.into()),
-            (Heard::Same, PeerNews::Closed { link }) => Heard::Closed(link),
+            (GuardedNews::Same, PeerNews::Bytes { link, bytes }) => GuardedNews::Bytes(link, bytes.into()),
+            (GuardedNews::Same, PeerNews::Closed { link }) => GuardedNews::Closed(link),
             (received, _) => received,
         };
         self.carry_out(side, received, out);
     }
 
-    fn carry_out(&mut self, side: usize, received: Heard, out: Vec<PeerEffect>) {
+    fn carry_out(&mut self, side: usize, received: GuardedNews, out: Vec<PeerEffect>) {
         self.under_way.extend(out.into_iter().map(|effect| (side, effect)));
         match received {
-            Heard::Bytes(_, bytes) => self.received[side].extend(bytes),
-            Heard::Closed(_) => self.closed[side] = true,
-            Heard::Same | Heard::Nothing => {}
+            GuardedNews::Bytes(_, bytes) => self.received[side].extend(bytes),
+            GuardedNews::Closed(_) => self.closed[side] = true,
+            GuardedNews::Same | GuardedNews::Nothing => {}
         }
         for (link, order) in self.guards[side].take_orders() {
             let me = self.guards[side].settings.callers.keytab().unwrap().principal.clone().unwrap();
@@ -106,7 +106,7 @@ impl Pair {
     /// The replica of that side wants this; then everything takes its course.
     fn wants(&mut self, side: usize, mut effects: Vec<PeerEffect>) {
         self.guards[side].on_effects(&mut effects, NOW);
-        self.carry_out(side, Heard::Nothing, effects);
+        self.carry_out(side, GuardedNews::Nothing, effects);
         while let Some((side, effect)) = self.under_way.pop_front() {
             let link = LINK[1 - side];
             match effect {
@@ -169,7 +169,10 @@ fn an_early_send_of_the_replica_admits_no_unauthenticated_peer() {
     guard.on_effects(&mut effects, NOW);
     guard.take_over(NOW.plus_ms(FIRST_TOKEN_TIMEOUT_MS), &mut effects);
     assert_eq!(effects, []);
-    assert_eq!(guard.on_news(&PeerNews::Bytes { link, bytes: b"more" }, NOW, &mut Vec::new()), Heard::Closed(link));
+    assert_eq!(
+        guard.on_news(&PeerNews::Bytes { link, bytes: b"more" }, NOW, &mut Vec::new()),
+        GuardedNews::Closed(link)
+    );
 }
 
 #[test]

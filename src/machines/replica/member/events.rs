@@ -23,7 +23,7 @@ use super::links::LinkKind;
 use super::role::Role;
 use crate::replica::core::Core;
 use crate::replica::room::RoomNews;
-use crate::replica::{Effects, PeerNews, PeerPort, Reread, StretchNews};
+use crate::replica::{Effects, PeerNews, PeerPort, ReloadResult, StretchNews};
 
 /// The core, the time and the effects, as the replica lends them to its member for one event.
 pub struct Turn<'a> {
@@ -70,14 +70,14 @@ impl Member {
     /// Mail from a shard. Batches are formed in [`Member::on_turn_end`].
     pub fn on_mail(&mut self, mail: ToReplica, turn: &mut Turn<'_>) {
         // A session's touch counts from when it came, not from the tick before it: after a stall those are far apart.
-        turn.core.hearing.advance(turn.now.mono);
+        turn.core.expiry_clock.advance(turn.now.mono);
         self.handle(turn, |member, cx| member.route_mail(mail, cx));
     }
 
     /// News of the connections to other members, and of the epoch files.
     pub fn on_peer(&mut self, news: PeerNews<'_>, turn: &mut Turn<'_>) {
         // A touch that a learner passes on counts from now, like those from the shards here.
-        turn.core.hearing.advance(turn.now.mono);
+        turn.core.expiry_clock.advance(turn.now.mono);
         self.handle(turn, |member, cx| member.route_peer_news(news, cx));
         if let PeerNews::EpochWritten { .. } | PeerNews::ListsWritten = news {
             self.handle(turn, Member::look_when_at_rest);
@@ -93,7 +93,7 @@ impl Member {
         self.handle(turn, |member, cx| {
             member.end_epoch_when_done(cx);
             cx.core.close_durable_snapshot(cx.out);
-            if let Some(epoch) = cx.core.settle_past(cx.out) {
+            if let Some(epoch) = cx.core.finish_replacement(cx.out) {
                 member.on_published(Epoch(epoch), cx);
             }
         });
@@ -101,7 +101,7 @@ impl Member {
     }
 
     pub fn on_tick(&mut self, turn: &mut Turn<'_>) {
-        turn.core.hearing.advance(turn.now.mono);
+        turn.core.expiry_clock.advance(turn.now.mono);
         self.handle(turn, |member, cx| member.voting.tick_mesh(cx));
         self.handle(turn, |member, cx| member.voting.tick_election(cx));
         self.handle(turn, Member::tick_stalls);
@@ -138,7 +138,7 @@ impl Member {
     }
 
     /// The state that [`Effects::reload`] asked for has been read.
-    pub fn on_reread(&mut self, reread: Reread, turn: &mut Turn<'_>) {
+    pub fn on_reread(&mut self, reread: ReloadResult, turn: &mut Turn<'_>) {
         self.handle(turn, |member, cx| member.reload(reread, cx));
         self.handle(turn, Member::look_when_at_rest);
     }
@@ -178,8 +178,8 @@ impl Member {
         });
         self.handle(turn, Member::send_proposals); // Followers first, so that their disks write while ours does.
         if let Role::Leading(leader) = &self.role {
-            let Core { watch, last_proposed, .. } = &mut *turn.core;
-            watch.stopwatch.on_turn_end(leader, *last_proposed, turn.now.mono, &mut watch.metrics);
+            let Core { telemetry, last_proposed, .. } = &mut *turn.core;
+            telemetry.ack_timer.on_turn_end(leader, *last_proposed, turn.now.mono, &mut telemetry.metrics);
         }
         if !self.is_unadopted(turn.core) && !self.voting.is_tree_tainted() {
             turn.core.start_due_snapshot(self.snapshot_epoch().0, turn.now, turn.out);
@@ -246,7 +246,7 @@ impl Member {
             },
             PeerNews::EpochWritten { file, epoch } => self.on_epoch_written(file, Epoch(epoch), cx),
             PeerNews::ListsWritten => {
-                cx.core.files_first -= 1;
+                cx.core.files_before_next_batch -= 1;
                 self.stalls.on_file_written();
                 if let Role::Following(following) = &mut self.role {
                     following.answer_pings(&self.settings, cx);

@@ -59,7 +59,7 @@ impl Links {
             LinkKind::Early { from, .. } => Some((*link, *from)),
             _ => None,
         });
-        let gone = ringkeeper_zab::superfluous(early, from);
+        let gone = ringkeeper_zab::link_to_evict(early, from);
         self.kinds.insert(link, LinkKind::Early { received: Vec::new(), from, since });
         gone
     }

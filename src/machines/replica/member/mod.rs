@@ -54,12 +54,12 @@ use links::Links;
 use reconfig::membership::Membership;
 use ringkeeper_state::mail::Service;
 use ringkeeper_state::session::Ended;
-use ringkeeper_wire::base::{Now, ServerId, SplitMix64, Zxid};
+use ringkeeper_wire::base::{Epoch, Now, ServerId, SplitMix64, Zxid};
 use role::Role;
 
-use crate::replica::EnsembleSettings;
 use crate::replica::core::Core;
-use crate::replica::recovery::JudgedEpochs;
+use crate::replica::recovery::CheckedEpochs;
+use crate::replica::{EmptyDisk, EnsembleSettings, PeerEffect};
 pub use events::Turn;
 
 /// Lives on: the replication core of a member of an ensemble.
@@ -83,21 +83,29 @@ pub struct Member {
     pub(super) may_vote: bool,
     /// The disk was empty at the start, and no epoch has been adopted since. See
     /// [`EmptyDisk::MayBeNew`](crate::replica::EmptyDisk::MayBeNew).
-    pub(super) is_newcomer: bool,
+    is_newcomer: bool,
 }
 
 impl Member {
-    /// A member that has read its disk. `recent`: the last logged transactions.
-    pub fn new(
+    /// A member that has read its disk. `recent`: the last logged transactions, for learners that lack them. Call it before shards
+    /// copy the tree.
+    pub fn start(
         settings: EnsembleSettings,
-        epochs: &JudgedEpochs,
-        last: Zxid,
+        epochs: CheckedEpochs,
         recent: Vec<(Zxid, Bytes)>,
-        may_vote: bool,
+        snapshot_count: usize,
         seed: u64,
-        now: Now,
-    ) -> Member {
-        Member {
+        turn: &mut Turn<'_>,
+    ) -> Box<Member> {
+        let (last, is_damaged, now) = (turn.core.last_proposed, turn.core.is_damaged(), turn.now);
+        let is_empty = last == Zxid::ZERO && snapshot_count == 0;
+        let may_vote = !is_damaged && (!is_empty || settings.empty_disk != EmptyDisk::IsNotNew);
+        // With an epoch beside it, the history is known to be empty.
+        let is_newcomer = is_empty
+            && epochs.current == 0
+            && settings.empty_disk == EmptyDisk::MayBeNew
+            && (settings.view.is_voter(settings.me) || settings.reconfig.is_some());
+        let mut member = Box::new(Member {
             role: Role::Resting,
             steps: IdleSteps::default(),
             links: Links::default(),
@@ -111,15 +119,20 @@ impl Member {
             epoch_change: EpochChange::default(),
             stalls: DiskStalls::default(),
             diagnostics: Diagnostics::new(now.mono),
-            epochs: EpochFiles::new(epochs),
+            epochs: EpochFiles::new(&epochs),
             may_vote,
-            is_newcomer: false,
+            is_newcomer,
             settings,
-        }
+        });
+        member.epochs.is_doubtful = is_damaged;
+        turn.out.peer.extend(epochs.write.into_iter().map(|(file, epoch)| PeerEffect::WriteEpoch { file, epoch }));
+        member.begin_session_ids(turn.core, now);
+        member.join(turn);
+        member
     }
 
     /// Chooses where the session ids of this run come from; see `session/ids.rs`.
-    pub fn begin_session_ids(&self, core: &mut Core, now: Now) {
+    pub(super) fn begin_session_ids(&self, core: &mut Core, now: Now) {
         let seed = self.dialler.peek_random() ^ now.wall.0 as u64 ^ now.mono.0;
         core.session_ids.leave_gap(&mut SplitMix64(seed));
         // Voters have different ids. Observers need not, and a wider id has its lowest byte in common with others.
@@ -128,8 +141,7 @@ impl Member {
         }
     }
 
-    /// Called once at the start, before shards copy the tree.
-    pub fn join(&mut self, turn: &mut Turn<'_>) {
+    fn join(&mut self, turn: &mut Turn<'_>) {
         let core = &mut *turn.core;
         core.proposals.are_wanted = true;
         self.leases = Leases::new(core.settings.shard_count, turn.now.mono);
@@ -169,8 +181,13 @@ impl Member {
         self.clients.service()
     }
 
-    /// The number of the last epoch whose history this server has.
-    pub fn current_epoch(&self) -> i64 {
-        self.epochs.current().0
+    /// The last epoch whose history this server has.
+    pub fn current_epoch(&self) -> Epoch {
+        self.epochs.current()
+    }
+
+    /// Whether the disk is neither damaged nor empty, or is trusted although it is empty.
+    pub fn has_history(&self) -> bool {
+        self.may_vote && !self.is_newcomer
     }
 }

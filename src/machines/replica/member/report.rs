@@ -56,7 +56,7 @@ impl Member {
         };
         let (leading, pending_proposals) = match &self.role {
             Role::Leading(leader) => {
-                (Some(leading(leader, core.watch.proposal_sizes, now)), leader.outstanding_count() as u64)
+                (Some(leading(leader, core.telemetry.proposal_sizes, now)), leader.outstanding_count() as u64)
             }
             _ => (None, self.forwarding.outstanding_count() as u64),
         };
@@ -98,7 +98,7 @@ impl Member {
     }
 
     /// Resets the counters that a survey of this kind asks to.
-    pub fn obey_survey(&mut self, kind: SurveyKind) {
+    pub fn apply_survey(&mut self, kind: SurveyKind) {
         if kind == (SurveyKind::Observers { reset: true }) && self.role.has_learners() {
             self.role.learners().reset_traffic();
         }

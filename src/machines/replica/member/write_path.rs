@@ -42,7 +42,7 @@ impl Member {
         if cx.core.failed || self.service() == Service::Nobody {
             return; // The connection is being closed; an unanswered request is an honest "maybe".
         }
-        cx.core.watch.on_request();
+        cx.core.telemetry.on_request();
         let session = submit.session;
         self.resume_reconfig_of(session, cx);
         let client = cx.core.client_of(session).or_else(|| self.clients.local().owner(session));
@@ -100,13 +100,13 @@ impl Member {
         }
         if op == OpCode::CreateSession && self.clients.is_id_taken(session, core) {
             // No learner asks twice: what it asks again in a new epoch was never ordered. Its client is disconnected.
-            if let Some(left_out) = core.watch.session_lines.allow(now.mono) {
+            if let Some(left_out) = core.telemetry.session_log.allow(now.mono) {
                 tracing::warn!(code = "RK3206", %session, left_out, "a member has given a session id that is taken: refused");
             }
             return core.refuse(&remote_submit(session, cxid, op, body, ids), ErrorCode::SessionMoved, now);
         }
         // Apache waits for the learner's next ping to know that the session lives, and may be too late.
-        core.sessions.vouch(session, core.hearing.now(), None);
+        core.sessions.vouch(session, core.expiry_clock.now(), None);
         if op == OpCode::Sync {
             self.send_proposals(cx); // The answer must come behind the proposals before it.
             let leader = self.role.leader();
@@ -115,7 +115,7 @@ impl Member {
         if op == OpCode::CreateSession {
             let timeout_ms = Reader::new(&body).i32().unwrap_or(core.settings.tick_ms as i32 * 2);
             core.session_ids.note_new(session);
-            core.sessions.open(session, timeout_ms, core.hearing.now());
+            core.sessions.open(session, timeout_ms, core.expiry_clock.now());
             core.sessions.set_owner(session, Some(Owner::Learner(link)));
             let (zxid, changes) = core.propose(session, cxid, &Admitted::create_session(timeout_ms), now);
             return core.waiting.push(Entry { zxid, changes, answer: None });
@@ -158,13 +158,13 @@ impl Member {
 
     /// (5) Sends the followers everything that was ordered in this turn.
     pub(super) fn send_proposals(&mut self, cx: &mut Context<'_>) {
-        let Core { proposals, watch, .. } = &mut *cx.core;
+        let Core { proposals, telemetry, .. } = &mut *cx.core;
         if proposals.unsent.is_empty() {
             return;
         }
-        watch.metrics.count_by(Counter::ProposalCount, proposals.unsent.len() as u64);
+        telemetry.metrics.count_by(Counter::ProposalCount, proposals.unsent.len() as u64);
         let leader = self.role.leader();
-        proposals.unsent.iter().for_each(|(_, record)| watch.proposal_sizes.add(record.len()));
+        proposals.unsent.iter().for_each(|(_, record)| telemetry.proposal_sizes.add(record.len()));
         cx.steps.leader(|out| leader.propose(proposals.unsent.drain(..), out));
     }
 
@@ -203,7 +203,7 @@ impl Member {
             self.voting.dispute(zxid);
             return Err(BadProposal::DigestMismatch);
         }
-        core.watch.note_digest(zxid, core.tree.digest());
+        core.telemetry.note_digest(zxid, core.tree.digest());
         let mut upgraded = None;
         match txn {
             Txn::CreateSession { timeout_ms } => {
@@ -212,7 +212,7 @@ impl Member {
                     true => core.session_ids.note_new(header.session),
                     false => core.session_ids.note(header.session),
                 }
-                core.sessions.open(header.session, timeout_ms, core.hearing.at(cx.now.mono));
+                core.sessions.open(header.session, timeout_ms, core.expiry_clock.at(cx.now.mono));
                 if let Some(Answer { to, .. }) = &answer {
                     core.sessions.set_owner(header.session, Some(Owner::Conn(*to)));
                 }
@@ -258,7 +258,7 @@ impl Member {
 
     /// A quorum has everything up to `zxid` on disk: it is committed.
     pub(super) fn on_quorum(&mut self, zxid: Zxid, record: Bytes, core: &mut Core) {
-        core.watch.metrics.count(Counter::CommitCount);
+        core.telemetry.metrics.count(Counter::CommitCount);
         core.last_committed = zxid;
         self.learner_sync.push_committed(zxid, record);
     }

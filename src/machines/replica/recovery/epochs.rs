@@ -20,7 +20,7 @@ pub struct Epochs {
 
 /// The epochs a member goes on with.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct JudgedEpochs {
+pub struct CheckedEpochs {
     pub accepted: i64,
     pub current: i64,
     /// The history is that of an epoch currentEpoch does not vouch for: the member goes on as one without data
@@ -62,7 +62,7 @@ impl std::error::Error for EpochError {}
 
 /// Checks the epoch files against the epoch that the snapshots vouch for (0: none) and the last zxid on disk
 /// ([`Zxid::ZERO`] on an empty one).
-pub fn judge_epochs(epochs: &Epochs, vouched: i64, last_zxid: Zxid) -> Result<JudgedEpochs, EpochError> {
+pub fn check_epochs(epochs: &Epochs, vouched: i64, last_zxid: Zxid) -> Result<CheckedEpochs, EpochError> {
     let of_history = last_zxid.epoch();
     let least = of_history.max(vouched);
     let mut write = Vec::new();
@@ -91,7 +91,7 @@ pub fn judge_epochs(epochs: &Epochs, vouched: i64, last_zxid: Zxid) -> Result<Ju
         current = cut_short;
         write.push((EpochFile::Current, cut_short));
     }
-    Ok(JudgedEpochs { accepted, current, is_ahead: of_history > current, write })
+    Ok(CheckedEpochs { accepted, current, is_ahead: of_history > current, write })
 }
 
 /// Whether a number from an epoch file can be an epoch.
@@ -111,14 +111,14 @@ mod tests {
     use super::*;
 
     fn check(accepted: Option<i64>, current: Option<i64>, tmp: Option<i64>, epoch: i64) -> (i64, i64, bool, usize) {
-        let epochs = judge_epochs(&Epochs { accepted, current, current_tmp: tmp }, 0, Zxid(epoch << 32 | 7)).unwrap();
+        let epochs = check_epochs(&Epochs { accepted, current, current_tmp: tmp }, 0, Zxid(epoch << 32 | 7)).unwrap();
         (epochs.accepted, epochs.current, epochs.is_ahead, epochs.write.len())
     }
 
     #[test]
     fn a_snapshot_that_replaced_a_history_brings_its_epoch() {
         let check = |accepted, current| {
-            judge_epochs(&Epochs { accepted, current, current_tmp: None }, 6, Zxid(5 << 32 | 7))
+            check_epochs(&Epochs { accepted, current, current_tmp: None }, 6, Zxid(5 << 32 | 7))
                 .map(|it| (it.current, it.write))
         };
         assert_eq!(check(Some(6), Some(2)), Ok((6, vec![(EpochFile::Current, 6)])));
@@ -132,7 +132,7 @@ mod tests {
         assert_eq!(check(None, None, None, 3), (3, 3, false, 2));
         assert_eq!(check(Some(5), None, None, 3), (5, 3, false, 1));
         assert_eq!(check(Some(5), Some(4), Some(5), 3), (5, 4, false, 0));
-        let lost = judge_epochs(&Epochs { current: Some(4), ..Epochs::default() }, 0, Zxid(3 << 32));
+        let lost = check_epochs(&Epochs { current: Some(4), ..Epochs::default() }, 0, Zxid(3 << 32));
         assert_eq!(lost, Err(EpochError::AcceptedBelowCurrent { accepted: 3, current: 4 }));
     }
 
@@ -142,7 +142,7 @@ mod tests {
         assert_eq!(check(Some(6), Some(4), None, 6), (6, 4, true, 0));
         assert_eq!(check(Some(6), Some(4), Some(5), 6), (6, 4, true, 0), "it does not vouch for this history either");
         assert_eq!(check(Some(6), Some(4), Some(9), 6), (6, 4, true, 0), "never promised");
-        let odd = judge_epochs(&Epochs { accepted: Some(-1), ..Epochs::default() }, 0, Zxid(0));
+        let odd = check_epochs(&Epochs { accepted: Some(-1), ..Epochs::default() }, 0, Zxid(0));
         assert_eq!(odd, Err(EpochError::OutOfRange { file: EpochFile::Accepted, epoch: -1 }));
     }
 }

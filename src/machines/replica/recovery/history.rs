@@ -195,7 +195,7 @@ pub fn rebuild(
         }
         // The next ones are likely to be like this one.
         state.tree.expect(estimate_creates_in(*segment, &bytes) * (read.len() - number));
-        let mut prefetcher = Prefetcher::new(&bytes, journal::glance(*segment, &bytes));
+        let mut prefetcher = Prefetcher::new(&bytes, journal::peek_records(*segment, &bytes));
         let replay = |zxid, record: &[u8]| {
             if zxid > last {
                 return Ok(());
@@ -242,7 +242,7 @@ fn is_foreign(media: &dyn BootMedia, segment: SegmentId, journal: u64) -> bool {
 /// Refuses a packed segment that is empty or has lost its front. It looks like a prepared one, but a prepared segment
 /// is never followed by a written one.
 fn refuse_mangled(media: &dyn BootMedia, segment: SegmentId, bytes: &[u8]) -> Result<(), BootError> {
-    let Some(damage) = journal::packed::mangled(segment, bytes) else { return Ok(()) };
+    let Some(damage) = journal::packed::damage_of_lost_front(segment, bytes) else { return Ok(()) };
     let (next, mut front) = (SegmentId(segment.0.saturating_add(1)), Vec::new());
     let is_followed = media.read_segment_at(next, 0, limits::BLOCK_BYTES, &mut front).is_ok()
         && journal::identity_in(next, &front).is_some();
@@ -252,7 +252,7 @@ fn refuse_mangled(media: &dyn BootMedia, segment: SegmentId, bytes: &[u8]) -> Re
 /// About how many znodes a segment creates if it goes on as it begins.
 fn estimate_creates_in(segment: SegmentId, bytes: &[u8]) -> usize {
     let front = &bytes[..bytes.len().min(limits::BATCH_BYTES_MAX)];
-    let births: i64 = journal::glance(segment, front).map(txn::births).sum();
+    let births: i64 = journal::peek_records(segment, front).map(txn::births).sum();
     usize::try_from(births).unwrap_or(0) * (bytes.len() / front.len().max(1))
 }
 
@@ -263,7 +263,7 @@ fn estimate_creates_after(media: &dyn BootMedia, segments: &[SegmentId], snapsho
         if media.read_segment_at(*segment, 0, limits::BATCH_BYTES_MAX, &mut bytes).is_err() {
             continue;
         }
-        let mut records = journal::glance(*segment, &bytes).peekable();
+        let mut records = journal::peek_records(*segment, &bytes).peekable();
         let Some(first) = records.peek().and_then(|record| journal::record_zxid(record)) else { continue };
         let (count, births) = records.fold((0, 0), |(count, births), record| (count + 1, births + txn::births(record)));
         // Zxids are counted within an epoch; how many there were in those between is not known.
@@ -333,22 +333,22 @@ fn reload_below(media: &dyn BootMedia, settings: &Settings, bound: Zxid) -> Resu
 /// An order to read the state that [`Effects::reload`](crate::replica::Effects::reload) asks for. The order and its
 /// result are plain values, so that another thread can do the reading while the member goes on.
 #[derive(Clone, Debug)]
-pub struct Rereading {
+pub struct ReloadOrder {
     pub(in crate::replica) what: Reload,
     /// Where the disk's history ends; `None` if the start could not read it.
     pub(in crate::replica) last: Option<Zxid>,
     pub(in crate::replica) settings: Settings,
 }
 
-/// The result of a [`Rereading`].
-pub struct Reread {
+/// The result of a [`ReloadOrder`].
+pub struct ReloadResult {
     pub(in crate::replica) what: Reload,
     pub(in crate::replica) state: Result<State, BootError>,
 }
 
-impl Rereading {
+impl ReloadOrder {
     /// Takes as long as a start.
-    pub fn read(&self, media: &dyn BootMedia) -> Reread {
+    pub fn read(&self, media: &dyn BootMedia) -> ReloadResult {
         let settings = &self.settings;
         let state = match (self.what, self.last) {
             // Until there is another history, this server has none.
@@ -356,7 +356,7 @@ impl Rereading {
             (Reload::All, Some(to)) | (Reload::Through(to), _) => reload(media, settings, to),
             (Reload::Below(bound), _) => reload_below(media, settings, bound),
         };
-        Reread { what: self.what, state }
+        ReloadResult { what: self.what, state }
     }
 }
 

@@ -5,7 +5,7 @@ use std::io::{self, Read};
 use ringkeeper_state::journal::{Damage, SegmentId};
 use ringkeeper_wire::base::Zxid;
 
-use super::{EpochError, Epochs, Note};
+use super::{EpochError, Epochs, ProgressNote};
 
 /// Where the driver keeps snapshots and segments; read before anything runs, and again when an earlier state or a range
 /// of the journal is needed ([`reload`](super::reload), [`Stretch`](super::Stretch)).
@@ -31,7 +31,7 @@ pub trait BootMedia {
     }
     /// The readable notes of both directories.
     #[doc(hidden)]
-    fn notes(&self) -> io::Result<Vec<Note>> {
+    fn notes(&self) -> io::Result<Vec<ProgressNote>> {
         Ok(Vec::new())
     }
 }

@@ -10,9 +10,9 @@ mod prefetch;
 mod proof;
 mod stretch;
 
-pub use epochs::{EpochError, Epochs, JudgedEpochs, REPAIR, judge_epochs};
-pub use history::{Inventory, Rebuilt, Reread, Rereading, State, rebuild, reload, tree_rules};
+pub use epochs::{CheckedEpochs, EpochError, Epochs, REPAIR, check_epochs};
+pub use history::{Inventory, Rebuilt, ReloadOrder, ReloadResult, State, rebuild, reload, tree_rules};
 pub use lost_quorum::{NewEnsemble, NoRecovery, Survivor, plan_recovery};
 pub use media::{BootError, BootMedia, NoMedia};
-pub use proof::{EpochDamage, Note, doubtful_epochs, prove_epochs, prove_journal, verify_epochs};
+pub use proof::{EpochDamage, ProgressNote, doubtful_epochs, verify_epochs, verify_journal};
 pub use stretch::{Stretch, StretchEffect, StretchNews, StretchOrder, put_committed};

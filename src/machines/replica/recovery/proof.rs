@@ -1,7 +1,7 @@
 //! Whether a disk still has all that it once promised.
 //!
 //! A journal cannot tell that its end is gone, nor an epoch file that it is an old one. So a running server keeps a
-//! [`Note`] of both in each of its directories. A note lags behind, and is never ahead: files that have less than a
+//! [`ProgressNote`] of both in each of its directories. A note lags behind, and is never ahead: files that have less than a
 //! note says are damaged.
 
 use std::fmt;
@@ -10,12 +10,12 @@ use ringkeeper_state::journal::{Damage, JournalPosition, NOTE, SegmentId};
 use ringkeeper_wire::base::{Epoch, Zxid, limits};
 
 use super::epochs::{file_name, is_epoch};
-use super::{BootError, BootMedia, EpochError, Epochs, Inventory, JudgedEpochs, REPAIR, judge_epochs};
+use super::{BootError, BootMedia, CheckedEpochs, EpochError, Epochs, Inventory, REPAIR, check_epochs};
 use crate::replica::EpochFile;
 
 /// A lower bound of the data and the epochs that a server has had on its disk.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Note {
+pub struct ProgressNote {
     pub segment: SegmentId,
     /// A batch of that segment ended here. `None`: only the file is known to have existed.
     pub through: Option<Zxid>,
@@ -24,20 +24,25 @@ pub struct Note {
     pub current: i64,
 }
 
-impl Note {
+impl ProgressNote {
     /// The maximum of these notes.
-    pub fn of_all(notes: &[Note]) -> Note {
+    pub fn of_all(notes: &[ProgressNote]) -> ProgressNote {
         let (segment, through) = notes.iter().map(|note| (note.segment, note.through)).max().unwrap_or_default();
-        let highest = |epoch: fn(&Note) -> i64| notes.iter().map(epoch).max().unwrap_or(0);
-        Note { segment, through, accepted: highest(|note| note.accepted), current: highest(|note| note.current) }
+        let highest = |epoch: fn(&ProgressNote) -> i64| notes.iter().map(epoch).max().unwrap_or(0);
+        ProgressNote {
+            segment,
+            through,
+            accepted: highest(|note| note.accepted),
+            current: highest(|note| note.current),
+        }
     }
 }
 
 /// Errors: the journal that was read, and ends at `position`, was longer once. `notes` must have been read before
 /// `inventory`.
-pub fn prove_journal(
+pub fn verify_journal(
     media: &dyn BootMedia,
-    notes: &[Note],
+    notes: &[ProgressNote],
     inventory: &Inventory,
     position: &JournalPosition,
 ) -> Result<(), BootError> {
@@ -67,7 +72,7 @@ pub fn prove_journal(
     Ok(())
 }
 
-fn missing_end(note: &Note, position: &JournalPosition) -> Damage {
+fn missing_end(note: &ProgressNote, position: &JournalPosition) -> Damage {
     let reached = note.through.map_or(String::new(), |zxid| format!(" and zxid {zxid}"));
     Damage {
         segment: note.segment,
@@ -116,13 +121,18 @@ impl fmt::Display for EpochDamage {
 }
 
 /// The epochs of a member whose data ends at `last`. `vouched`: the epoch that its snapshots name.
-pub fn verify_epochs(files: &Epochs, noted: &Note, vouched: Epoch, last: Zxid) -> Result<JudgedEpochs, EpochDamage> {
+pub fn verify_epochs(
+    files: &Epochs,
+    noted: &ProgressNote,
+    vouched: Epoch,
+    last: Zxid,
+) -> Result<CheckedEpochs, EpochDamage> {
     for (file, number) in [(EpochFile::Accepted, files.accepted), (EpochFile::Current, files.current)] {
         if number.is_some_and(|number| !is_epoch(number)) {
             return Err(EpochDamage::NoEpoch(file));
         }
     }
-    let epochs = judge_epochs(files, vouched.0, last).map_err(EpochDamage::Inconsistent)?;
+    let epochs = check_epochs(files, vouched.0, last).map_err(EpochDamage::Inconsistent)?;
     // A synchronization that broke off leaves transactions beyond currentEpoch, but never beyond acceptedEpoch.
     let checks = [
         (EpochFile::Accepted, Epoch(epochs.accepted), Epoch(noted.accepted).max(Epoch::of(last))),
@@ -134,14 +144,9 @@ pub fn verify_epochs(files: &Epochs, noted: &Note, vouched: Epoch, last: Zxid) -
     }
 }
 
-/// The check of a member's epoch files that a start makes, for tools that only print the error.
-pub fn prove_epochs(files: &Epochs, noted: &Note, vouched: i64, last: Zxid) -> Result<JudgedEpochs, String> {
-    verify_epochs(files, noted, Epoch(vouched), last).map_err(|damage| damage.to_string())
-}
-
 /// The epochs of a member whose disk is damaged: the highest that any file there names. Only acceptedEpoch is written.
 /// currentEpoch stays as it is until there is a history for it, so that the next start finds the damage, too.
-pub fn doubtful_epochs(files: &Epochs, noted: &Note, vouched: Epoch, last: Zxid) -> JudgedEpochs {
+pub fn doubtful_epochs(files: &Epochs, noted: &ProgressNote, vouched: Epoch, last: Zxid) -> CheckedEpochs {
     let read = |number: Option<i64>| number.filter(|number| is_epoch(*number)).map(Epoch);
     let (accepted, current) = (read(files.accepted), read(files.current));
     let is_ahead_of_promise = accepted.is_none_or(|accepted| accepted < Epoch::of(last));
@@ -149,7 +154,7 @@ pub fn doubtful_epochs(files: &Epochs, noted: &Note, vouched: Epoch, last: Zxid)
     let current = current.unwrap_or(Epoch::ZERO).max(Epoch(noted.current)).max(vouched).max(of_history);
     let promised = accepted.unwrap_or(Epoch::ZERO).max(Epoch(noted.accepted)).max(current);
     let write = (accepted != Some(promised)).then_some((EpochFile::Accepted, promised.0));
-    JudgedEpochs { accepted: promised.0, current: current.0, is_ahead: false, write: write.into_iter().collect() }
+    CheckedEpochs { accepted: promised.0, current: current.0, is_ahead: false, write: write.into_iter().collect() }
 }
 
 #[cfg(test)]
@@ -162,18 +167,20 @@ mod tests {
 
     #[test]
     fn only_a_synchronization_that_broke_off_may_be_cut() {
-        let prove = |accepted| prove_epochs(&files(Some(accepted), Some(2)), &Note::default(), 0, Zxid(3 << 32 | 5));
+        let prove = |accepted| {
+            verify_epochs(&files(Some(accepted), Some(2)), &ProgressNote::default(), Epoch::ZERO, Zxid(3 << 32 | 5))
+        };
         assert!(prove(3).unwrap().is_ahead);
-        assert!(prove(2).unwrap_err().contains("acceptedEpoch is missing or old"));
+        assert!(prove(2).unwrap_err().to_string().contains("acceptedEpoch is missing or old"));
     }
 
     #[test]
     fn epoch_files_below_a_note_are_damage_until_there_is_a_new_history() {
-        let (noted, last) = (Note { accepted: 5, current: 4, ..Note::default() }, Zxid(3 << 32 | 5));
-        assert!(prove_epochs(&files(Some(5), Some(4)), &noted, 0, last).is_ok());
+        let (noted, last) = (ProgressNote { accepted: 5, current: 4, ..ProgressNote::default() }, Zxid(3 << 32 | 5));
+        assert!(verify_epochs(&files(Some(5), Some(4)), &noted, Epoch::ZERO, last).is_ok());
         for current in [None, Some(3), Some(-1)] {
             for accepted in [None, Some(3), Some(5), Some(-1)] {
-                assert!(prove_epochs(&files(accepted, current), &noted, 0, last).is_err());
+                assert!(verify_epochs(&files(accepted, current), &noted, Epoch::ZERO, last).is_err());
                 let doubtful = doubtful_epochs(&files(accepted, current), &noted, Epoch::ZERO, last);
                 assert_eq!((doubtful.accepted, doubtful.current), (5, 4));
                 assert!(doubtful.write.iter().all(|write| *write == (EpochFile::Accepted, 5)));

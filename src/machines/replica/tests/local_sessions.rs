@@ -393,7 +393,7 @@ fn a_create_session_in_the_log_ends_the_local_life_of_its_session() {
     let client = members.client(FOLLOWER, 1, 1000);
     let now = members.now();
     let leader = &mut members.replicas[LEADER];
-    leader.core.sessions.open(client.1, 1000, leader.core.hearing.now());
+    leader.core.sessions.open(client.1, 1000, leader.core.expiry_clock.now());
     let (zxid, changes) = leader.core.propose(client.1, Default::default(), &Admitted::create_session(1000), now);
     leader.core.waiting.push(Entry { zxid, changes, answer: None });
     members.run(100);

@@ -1,7 +1,6 @@
 //! A member of an ensemble as its leader and its learners see it: packets in, packets out, a disk that answers at once.
 
 use std::collections::BTreeMap;
-use std::io::{self, Read};
 
 use bytes::Bytes;
 use ringkeeper_state::journal::DiskEffect;
@@ -12,6 +11,7 @@ use ringkeeper_wire::codec::peer_stream::cut;
 use ringkeeper_wire::codec::txn::{self, Txn, TxnHeader};
 
 use super::*;
+use crate::replica::testing::MemoryDisk;
 
 pub struct Rig {
     pub replica: Replica,
@@ -23,7 +23,7 @@ pub struct Rig {
     pub epochs: Vec<(EpochFile, i64)>,
     /// Records that were written to the journal.
     pub logged: u32,
-    pub disk: Disk,
+    pub disk: MemoryDisk,
     pub stretches: Vec<StretchEffect>,
     pub mail: Vec<ToShard>,
     /// Batches on their way to the disk, if it takes its time.
@@ -37,30 +37,6 @@ pub struct Rig {
 
 /// The election port of every member in these tests.
 const ELECTION_PORT: u16 = 2;
-
-#[derive(Clone, Default)]
-pub struct Disk {
-    pub segments: BTreeMap<SegmentId, Vec<u8>>,
-    pub snapshots: BTreeMap<Zxid, Vec<u8>>,
-    draft: Vec<u8>,
-}
-
-impl BootMedia for Disk {
-    fn snapshots(&self) -> io::Result<Vec<Zxid>> {
-        Ok(self.snapshots.keys().copied().collect())
-    }
-    fn read_snapshot(&self, zxid: Zxid) -> io::Result<Box<dyn Read>> {
-        let file = self.snapshots.get(&zxid).ok_or(io::ErrorKind::NotFound)?;
-        Ok(Box::new(io::Cursor::new(file.clone())))
-    }
-    fn segments(&self) -> io::Result<Vec<SegmentId>> {
-        Ok(self.segments.keys().copied().collect())
-    }
-    fn read_segment(&self, segment: SegmentId, bytes: &mut Vec<u8>) -> io::Result<()> {
-        bytes.clone_from(self.segments.get(&segment).ok_or(io::ErrorKind::NotFound)?);
-        Ok(())
-    }
-}
 
 /// A transaction that opens a session, which is as good as any.
 pub fn record(zxid: Zxid) -> Bytes {
@@ -94,7 +70,7 @@ impl Rig {
             closed: Vec::new(),
             epochs: Vec::new(),
             logged: 0,
-            disk: Disk::default(),
+            disk: MemoryDisk::default(),
             stretches: Vec::new(),
             mail: Vec::new(),
             landing: None,
@@ -150,34 +126,14 @@ impl Rig {
     }
 
     fn disk_effect(&mut self, effect: DiskEffect) {
-        let done = effect.done();
-        match effect {
-            DiskEffect::WriteBatch(batch) => {
-                self.logged += batch.record_count;
-                let file = self.disk.segments.get_mut(&batch.segment).expect("prepared");
-                file[batch.offset as usize..][..batch.bytes.len()].copy_from_slice(&batch.bytes);
-                if let Some(landing) = &mut self.landing {
-                    return landing.push(batch.id);
-                }
-            }
-            DiskEffect::PrepareSegment { segment, bytes, .. } => {
-                self.disk.segments.insert(segment, vec![0; bytes as usize]);
-            }
-            DiskEffect::SnapshotOpen { .. } | DiskEffect::SnapshotAbort { .. } => self.disk.draft.clear(),
-            DiskEffect::SnapshotChunk { bytes } => self.disk.draft.extend_from_slice(&bytes),
-            DiskEffect::SnapshotClose { zxid } => {
-                let file = std::mem::take(&mut self.disk.draft);
-                self.disk.snapshots.insert(zxid, file);
-            }
-            DiskEffect::CheckSnapshot(_) | DiskEffect::SetAsideHistory { .. } => {}
-            DiskEffect::DeleteSegment(segment) | DiskEffect::SetAsideSegment(segment) => {
-                self.disk.segments.remove(&segment);
-            }
-            DiskEffect::DeleteSnapshot(zxid) | DiskEffect::SetAsideSnapshot(zxid) => {
-                self.disk.snapshots.remove(&zxid);
+        self.disk.carry_out(&effect);
+        if let DiskEffect::WriteBatch(batch) = &effect {
+            self.logged += batch.record_count;
+            if let Some(landing) = &mut self.landing {
+                return landing.push(batch.id);
             }
         }
-        if let Some(news) = done {
+        if let Some(news) = effect.done() {
             self.turn(|replica, now, out| replica.on_disk(news, now, out));
         }
     }
@@ -296,7 +252,7 @@ impl Rig {
     }
 
     pub fn current_epoch(&self) -> i64 {
-        self.replica.member().current_epoch()
+        self.replica.member().current_epoch().0
     }
 }
 

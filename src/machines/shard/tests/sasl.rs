@@ -6,14 +6,14 @@ use ringkeeper_wire::codec::Reader;
 use ringkeeper_wire::codec::opcode::OpCode;
 
 use super::rig::*;
-use crate::shard::{Judge, Login, Settings};
+use crate::shard::{Authenticator, Login, Settings};
 
 const NULL: [u8; 4] = [0xff; 4];
 
 fn rig(change: impl FnOnce(&mut Settings)) -> Rig {
     Rig::with(|settings| {
         let users = Users::from_iter([("me", "secret"), ("root", "hidden")]);
-        let judge = Judge::DigestMd5 { users, nonces: Nonces::new([7; 32]) };
+        let judge = Authenticator::DigestMd5 { users, nonces: Nonces::new([7; 32]) };
         settings.login = Some(Login { judge, keeps_failed: false });
         settings.auth.sasl_supers = vec!["root".to_owned()];
         change(settings);
@@ -97,7 +97,7 @@ fn a_failed_login_may_stay_without_rights() {
 fn kerberos() -> (Rig, ConnId, impl Fn(&mut Rig, Result<Ticket, String>)) {
     let mut rig = rig(|settings| {
         let principals = Principals { default_realm: "R".to_owned(), drop_host: false, drop_realm: true };
-        settings.login.as_mut().unwrap().judge = Judge::Kerberos(principals);
+        settings.login.as_mut().unwrap().judge = Authenticator::Kerberos(principals);
     });
     let conn = rig.connect();
     let tell = move |rig: &mut Rig, verdict| {

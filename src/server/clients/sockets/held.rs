@@ -84,7 +84,7 @@ mod tests {
     use std::net::{TcpListener, TcpStream};
     use std::sync::Arc;
 
-    use ringkeeper_config::EngineWish;
+    use ringkeeper_config::EnginePreference;
     use ringkeeper_machines::shard::{Effects, Settings, Shard};
     use ringkeeper_state::mail::{Answer, AnswerKind, Body, Changes, Entry, ToShard};
     use ringkeeper_state::tree::{Tree, TreeRules};
@@ -127,7 +127,7 @@ mod tests {
             let settings = Settings::defaults(ShardId(0), 1, 2000);
             let mut rig = Rig {
                 sockets: ClientSockets::new(Arc::new(NoLimits), Arc::default(), None).unwrap(),
-                engine: Engine::open(EngineWish::Epoll).unwrap().0,
+                engine: Engine::open(EnginePreference::Epoll).unwrap().0,
                 shard: Shard::new(settings, Tree::new(TreeRules::default()), Zxid::ZERO, now.mono),
                 now,
                 out: Effects::default(),

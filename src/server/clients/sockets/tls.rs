@@ -201,7 +201,7 @@ impl ClientSockets {
             machine.on_secure(id, SecureNews::Greeted, now, out);
         }
         secure.unread.extend_from_slice(bytes);
-        if secure.unread.len() > limits::TLS_GREETING_BYTES_MAX {
+        if secure.unread.len() > limits::TLS_HANDSHAKE_BYTES_MAX {
             machine.on_secure(id, SecureNews::Failed("its TLS handshake is too long"), now, out);
             return StreamState::Open;
         }
@@ -226,7 +226,7 @@ impl ClientSockets {
             return;
         }
         let began = Instant::now();
-        while began.elapsed() < Duration::from_micros(limits::TURN_GREETING_MICROS)
+        while began.elapsed() < Duration::from_micros(limits::TURN_HANDSHAKE_MICROS)
             && let Some(id) = self.handshakes.queue.pop_front()
         {
             let Some(secure) = get(&mut self.conns, id).and_then(|conn| conn.secure.as_mut()) else { continue };

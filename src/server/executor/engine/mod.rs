@@ -24,7 +24,7 @@ use std::net::TcpStream;
 pub use buffers::Buffers;
 pub use poller::{Interest, Poller, Ready, Timer};
 use ring::Ring;
-use ringkeeper_config::EngineWish;
+use ringkeeper_config::EnginePreference;
 use ringkeeper_wire::base::{ConnId, limits};
 use rustix::io::Errno;
 use rustix::net::{RecvFlags, SendFlags, recv, send};
@@ -76,12 +76,12 @@ impl Engine {
     /// configuration would have allowed one.
     ///
     /// Errors: epoll cannot be opened, or the configuration demands a ring and there is none.
-    pub fn open(wish: EngineWish) -> io::Result<(Engine, Option<io::Error>)> {
+    pub fn open(wish: EnginePreference) -> io::Result<(Engine, Option<io::Error>)> {
         let poller = Poller::new()?;
         let (ring, missing) = match wish {
-            EngineWish::Epoll => (None, None),
-            EngineWish::Ring => (Some(Ring::open(&poller)?), None),
-            EngineWish::Auto => match Ring::open(&poller) {
+            EnginePreference::Epoll => (None, None),
+            EnginePreference::Ring => (Some(Ring::open(&poller)?), None),
+            EnginePreference::Auto => match Ring::open(&poller) {
                 Ok(ring) => (Some(ring), None),
                 Err(error) => (None, Some(error)),
             },

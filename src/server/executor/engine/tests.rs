@@ -58,7 +58,7 @@ const LATE: Enter = |submitter, submit, wait, flags| match calls() % 4 {
 
 /// Every engine that this machine has, with its name.
 fn engines() -> Vec<(&'static str, Engine)> {
-    let mut engines = vec![("epoll", Engine::open(EngineWish::Epoll).unwrap().0)];
+    let mut engines = vec![("epoll", Engine::open(EnginePreference::Epoll).unwrap().0)];
     let poller = Poller::new().unwrap();
     if let Err(error) = Ring::open(&poller) {
         if !HAS_SKIPPED.replace(true) {
@@ -69,7 +69,7 @@ fn engines() -> Vec<(&'static str, Engine)> {
     for (name, worse) in
         [("ring", None), ("slow ring", Some(SLOW)), ("busy ring", Some(BUSY)), ("late ring", Some(LATE))]
     {
-        let (mut engine, _) = Engine::open(EngineWish::Ring).unwrap();
+        let (mut engine, _) = Engine::open(EnginePreference::Ring).unwrap();
         if let Some(worse) = worse {
             engine.ring.as_mut().unwrap().enter = worse;
         }

@@ -89,7 +89,7 @@ fn is_turned_away(member: &mut Member, from: &str, bytes: &[u8]) {
 fn a_card_lets_in_the_host_on_it_and_nothing_else_does() {
     let (mut member, line) = (with_key(), format!("server.4={UNKNOWN}:1:2"));
     let good = card::testing::call(&line, Some(&KEY));
-    let endless = [&4i64.to_be_bytes()[..], &500_000u32.to_be_bytes(), &[0; card::SAID_BYTES_MAX]].concat();
+    let endless = [&4i64.to_be_bytes()[..], &500_000u32.to_be_bytes(), &[0; card::CALLER_BYTES_MAX]].concat();
     for bytes in
         [card::testing::call(&line, None), card::testing::call(&line, Some(&[8; 32])), endless, good[..30].to_vec()]
     {

@@ -4,7 +4,7 @@ use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 use bytes::Bytes;
-use ringkeeper_config::EngineWish;
+use ringkeeper_config::EnginePreference;
 use ringkeeper_machines::replica::{BootMedia, EpochFile, Halt, Reload, StretchNews};
 use ringkeeper_machines::shard::Shard;
 use ringkeeper_state::journal::DiskNews;
@@ -152,9 +152,15 @@ fn start(serves: Option<u16>) -> Running {
             stretches: None,
             audit_log: None,
         };
-        let driver =
-            Driver::<Shard, Player>::new(None, Some(replica), wake, stop, 0, Engine::open(EngineWish::Auto).unwrap().0)
-                .unwrap();
+        let driver = Driver::<Shard, Player>::new(
+            None,
+            Some(replica),
+            wake,
+            stop,
+            0,
+            Engine::open(EnginePreference::Auto).unwrap().0,
+        )
+        .unwrap();
         driver.run(Effects::default());
     };
     (port, folder, receiver, placement::start(&place, main).unwrap())

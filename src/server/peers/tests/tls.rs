@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use ringkeeper_auth::tls::{Others, Secret, Settings, StoreFile};
+use ringkeeper_auth::tls::{PeerKind, Secret, Settings, StoreFile};
 use ringkeeper_wire::base::limits;
 
 use super::*;
@@ -20,7 +20,7 @@ pub fn settings(key: &str) -> Settings {
         password: Secret("secret".to_owned()),
         ..StoreFile::default()
     };
-    Settings { others: Others::Members, key_store: file(key), trust_store: file("trust.p12"), ..Settings::default() }
+    Settings { others: PeerKind::Members, key_store: file(key), trust_store: file("trust.p12"), ..Settings::default() }
 }
 
 /// The steps of a rolling change from plaintext to TLS.

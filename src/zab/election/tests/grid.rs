@@ -75,7 +75,7 @@ fn handle(election: &mut Election, event: &str) -> bool {
         "leads" => (3, PeerState::Leading, 3, 0, round),
         "no_data" => (3, PeerState::Looking, 3, -1, round),
         "refuses" => {
-            election.on_reach(BTreeSet::from([ServerId(3)]), NOW, &mut out);
+            election.on_unreachable(BTreeSet::from([ServerId(3)]), NOW, &mut out);
             return !out.is_empty();
         }
         "time" => {

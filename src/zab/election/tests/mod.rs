@@ -52,7 +52,7 @@ impl Harness {
 
     fn gone(&mut self, ids: &[i64]) {
         let gone: BTreeSet<ServerId> = ids.iter().map(|id| ServerId(*id)).collect();
-        self.election.on_reach(gone, self.now, &mut self.out);
+        self.election.on_unreachable(gone, self.now, &mut self.out);
     }
 
     /// What was sent since the last call: to whom, and the vote in it.
@@ -243,7 +243,7 @@ fn a_leader_that_fell_silent_is_not_waited_for_until_it_speaks() {
         server.receive(2, notification_of(Following, 3, 0, 1, 0));
         assert_eq!(server.decided(), Some(3));
         server.out.clear();
-        server.election.miss_leader();
+        server.election.note_silent_leader();
         server.look(0, 1);
         if speaks {
             server.receive(3, notification_of(Leading, 3, 0, 1, 0));

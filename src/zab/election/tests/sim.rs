@@ -312,7 +312,7 @@ impl World {
                     let now = self.now;
                     let Some((_, election)) = &mut self.node(id).machines else { return };
                     let mut effects = Vec::new();
-                    election.on_reach(voters, now, &mut effects);
+                    election.on_unreachable(voters, now, &mut effects);
                     self.carry_out(id, Vec::new(), effects);
                 }
             }

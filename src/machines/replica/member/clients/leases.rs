@@ -106,7 +106,7 @@ impl Leases {
         let last = following.lease_requests.last;
         let waited_ms = now.millis_since(last);
         let apache_ms = self.shortest_ms.map_or(u64::MAX, |ms| ms.max(0) as u64 / APACHE_REQUESTS_PER_TIMEOUT);
-        let least_ms = if following.learner.is_led_by_foreigner() { apache_ms.min(APACHE_EVERY_MS_MAX) } else { 0 };
+        let least_ms = if following.learner.leader_lacks_leases() { apache_ms.min(APACHE_EVERY_MS_MAX) } else { 0 };
         let has_news = self.all_through() > last;
         following.is_live() && waited_ms >= least_ms && (has_news || waited_ms > Replica::TICK_MS * 3 / 2)
     }
@@ -162,7 +162,7 @@ impl Leases {
         };
         // Apache's servers answer as long as they take themselves for the leader. Their successor waits for as long.
         let terms = following.learner.terms().unwrap_or(Terms { is_mixed: true, ..Terms::default() });
-        let is_apache = following.learner.is_led_by_foreigner();
+        let is_apache = following.learner.leader_lacks_leases();
         // Their observer masters pass the request on at once, but touches only every half tick.
         let is_second_hand = following.leader() != leader;
         let lag_ms = if is_second_hand && is_apache { settings.tick_ms * 5 / 8 } else { 0 };
@@ -212,10 +212,10 @@ impl Leases {
     pub fn expire_global_sessions(&mut self, leader: &mut Leader, settings: &EnsembleSettings, cx: &mut Context<'_>) {
         self.check_earlier_leader(leader, settings, cx.now.mono);
         let core = &mut *cx.core;
-        let (learners, now) = (leader.learners(), core.hearing.now());
-        let through = core.hearing.confirmed().min(now.minus_ms(learners.report_age_ms()));
+        let (learners, now) = (leader.learners(), core.expiry_clock.now());
+        let through = core.expiry_clock.confirmed().min(now.minus_ms(learners.report_age_ms()));
         let past_ms = cx.now.mono.millis_since(self.past_until);
-        core.sessions.hold_back(through, now, |owner, timeout_ms| {
+        core.sessions.postpone_expiry(through, now, |owner, timeout_ms| {
             let stopped_ms = match owner {
                 Some(Owner::Conn(_)) => return false,
                 Some(Owner::Learner(link)) => learners.stopped_ms(|other, _| other == link),

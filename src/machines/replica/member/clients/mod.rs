@@ -29,6 +29,7 @@ use super::Member;
 use super::events::Context;
 use super::learner::forwarding::Requester;
 use super::role::Role;
+use crate::replica::core::OrderedBy;
 
 /// How long the search for a leader takes before read-only clients are let in: usually a leader is found sooner.
 const READ_ONLY_AFTER_MS_MIN: u64 = 2000;
@@ -48,7 +49,10 @@ impl Member {
             ToReplica::Gone { origin, session } => self.clients.on_gone(session, origin, &self.role, cx.core),
             ToReplica::Heard { shard, sessions, through } => self.on_touches(shard, sessions, through, cx),
             ToReplica::TurnedAway(count) => self.diagnostics.on_turned_away(count),
-            ToReplica::Slow(requests) => cx.core.watch.slow.take(requests, self.leads(), cx.now.mono),
+            ToReplica::Slow(requests) => {
+                let ordered_by = if self.leads() { OrderedBy::ThisServer } else { OrderedBy::Leader };
+                cx.core.telemetry.slow.record(requests, ordered_by, cx.now.mono);
+            }
             ToReplica::Survey { origin, kind } => {
                 let gathered = cx.core.on_survey(origin, kind, cx.out);
                 self.answer_survey(gathered, cx);
@@ -70,7 +74,7 @@ impl Member {
         if self.service() == Service::Nobody || self.clients.is_shutting_down() {
             return disconnect(origin, &self.role, cx);
         }
-        cx.core.watch.on_request();
+        cx.core.telemetry.on_request();
         if connect.last_zxid_seen > cx.core.last_committed {
             // Not "proposed": what only runs ahead in memory must not be promised to anybody.
             return cx.core.answer_now(origin, AnswerKind::Behind, cx.out);
@@ -99,7 +103,9 @@ impl Member {
                 self.forwarding.revalidate(session, timeout_ms, Requester::Client(origin), self.role.learner(), cx)
             }
             (true, SessionId::NONE) => cx.core.connect(&connect, cx.now),
-            (true, _) if cx.core.sessions.renew(session, cx.core.hearing.now(), timeout_ms) => cx.core.grant(&connect),
+            (true, _) if cx.core.sessions.renew(session, cx.core.expiry_clock.now(), timeout_ms) => {
+                cx.core.grant(&connect)
+            }
             // The session's end may not be committed yet. Or another leader has opened it.
             (true, _) => self.answer_when_confirmed(origin, AnswerKind::Refused, cx),
         }
@@ -114,7 +120,7 @@ impl Member {
         cx: &mut Context<'_>,
     ) {
         self.clients.take_local_touches(&mut sessions, cx.core);
-        cx.core.on_heard(shard, &sessions, through);
+        cx.core.on_touches(shard, &sessions, through);
         if let Role::Following(following) = &mut self.role {
             let timeout_ms = |session| cx.core.sessions.live_timeout_ms(session);
             following.touch(sessions.iter().filter_map(|(session, _)| Some((*session, timeout_ms(*session)?))));

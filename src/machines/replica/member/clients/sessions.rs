@@ -92,12 +92,12 @@ impl Clients {
         let Connect { origin, session, timeout_ms, .. } = *connect;
         if session == SessionId::NONE && settings.local_sessions {
             let session = core.new_session_id();
-            self.local.open(session, timeout_ms, origin, core.hearing.now());
+            self.local.open(session, timeout_ms, origin, core.expiry_clock.now());
             core.answer_now(origin, AnswerKind::Granted { session, timeout_ms }, cx.out);
             return true;
         }
         if self.local.is_local(session) {
-            if let Some(before) = self.local.renew(session, timeout_ms, origin, core.hearing.now()) {
+            if let Some(before) = self.local.renew(session, timeout_ms, origin, core.expiry_clock.now()) {
                 disconnect(before, role, cx);
             }
             cx.core.answer_now(origin, AnswerKind::Granted { session, timeout_ms }, cx.out);
@@ -126,7 +126,7 @@ impl Clients {
             return disconnect(origin, role, cx);
         }
         if session != SessionId::NONE && cx.core.sessions.contains(session) {
-            if let Some(left_out) = cx.core.watch.session_lines.allow(cx.now.mono) {
+            if let Some(left_out) = cx.core.telemetry.session_log.allow(cx.now.mono) {
                 tracing::info!(%session, left_out, "a session of the ensemble is not renewed by a read-only server");
             }
             return disconnect(origin, role, cx);
@@ -150,7 +150,7 @@ impl Clients {
 
     /// Touches the local ones among these sessions, and leaves the others in the list.
     pub fn take_local_touches(&mut self, sessions: &mut Vec<(SessionId, Instant)>, core: &Core) {
-        sessions.retain(|(session, seen)| !self.local.hear(*session, core.hearing.at(*seen)));
+        sessions.retain(|(session, seen)| !self.local.hear(*session, core.expiry_clock.at(*seen)));
     }
 
     /// Makes a local session a global one if this request creates an ephemeral znode. Returns the client's error where
@@ -176,11 +176,11 @@ impl Clients {
     fn upgrade(&mut self, session: SessionId, role: &mut Role, forwarding: &mut Forwarding, cx: &mut Context<'_>) {
         let (core, now) = (&mut cx.core, cx.now);
         let timeout_ms = self.local.upgrade(session).expect("a local session");
-        if let Some(left_out) = core.watch.session_lines.allow(now.mono) {
+        if let Some(left_out) = core.telemetry.session_log.allow(now.mono) {
             tracing::info!(%session, left_out, "a local session becomes global");
         }
         if role.orders() {
-            core.sessions.open(session, timeout_ms, core.hearing.now());
+            core.sessions.open(session, timeout_ms, core.expiry_clock.now());
             self.finish_upgrade(session, core);
             let (zxid, changes) = core.propose(session, Xid(0), &Admitted::create_session(timeout_ms), now);
             return core.waiting.push(Entry { zxid, changes, answer: None });
@@ -191,7 +191,7 @@ impl Clients {
     /// The session is a global one now: it is in the log. Returns whether it was a local session of this server.
     pub fn finish_upgrade(&mut self, session: SessionId, core: &mut Core) -> bool {
         let Some(upgraded) = self.local.upgraded(session) else { return false };
-        core.sessions.touch(session, core.hearing.now(), upgraded.live_timeout_ms);
+        core.sessions.touch(session, core.expiry_clock.now(), upgraded.live_timeout_ms);
         core.sessions.set_owner(session, upgraded.owner.map(Owner::Conn));
         true
     }
@@ -218,10 +218,10 @@ impl Clients {
 
     /// Ends the local sessions whose silence every shard has confirmed.
     pub fn expire_local_sessions(&mut self, role: &Role, cx: &mut Context<'_>) {
-        for (session, owner) in self.local.expired(cx.core.hearing.confirmed()) {
-            let watch = &mut cx.core.watch;
-            watch.metrics.count(Counter::StaleSessionsExpired);
-            if let Some(left_out) = watch.session_lines.allow(cx.now.mono) {
+        for (session, owner) in self.local.expired(cx.core.expiry_clock.confirmed()) {
+            let telemetry = &mut cx.core.telemetry;
+            telemetry.metrics.count(Counter::StaleSessionsExpired);
+            if let Some(left_out) = telemetry.session_log.allow(cx.now.mono) {
                 tracing::info!(%session, left_out, "local session expired: nothing was heard of its client for its timeout");
             }
             if let Some(origin) = owner {

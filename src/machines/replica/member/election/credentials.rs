@@ -54,7 +54,7 @@ impl Credentials {
         let fresh = self.fresh_id.filter(|_| leader.is_established() && !self.is_agreed())?;
         let carried = |id: ServerId| match id == me {
             true => Some(Carries::Now(self.identity)),
-            false => leader.learners().carried_by(id),
+            false => leader.learners().reported_identity(id),
         };
         let views = views();
         let all = views.iter().flat_map(|view| view.voters()).map(carried).collect::<Option<Vec<_>>>()?;
@@ -115,17 +115,17 @@ mod tests {
     use super::*;
 
     fn proposed(id: u64) -> Option<Identity> {
-        Some(Identity { id: EnsembleId::of_chance(id), is_agreed: false })
+        Some(Identity { id: EnsembleId::from_random(id), is_agreed: false })
     }
 
     fn agreed(id: u64) -> Option<Identity> {
-        Some(Identity { id: EnsembleId::of_chance(id), is_agreed: true })
+        Some(Identity { id: EnsembleId::from_random(id), is_agreed: true })
     }
 
     fn after(own: Option<Identity>, others: &[Carries]) -> Option<Identity> {
         let all = [&[Carries::Now(own)], others].concat();
         let has_quorum = all.iter().filter(|it| matches!(it, Carries::Now(_))).count() * 2 > all.len();
-        next(own, &all, has_quorum, EnsembleId::of_chance(99))
+        next(own, &all, has_quorum, EnsembleId::from_random(99))
     }
 
     #[test]

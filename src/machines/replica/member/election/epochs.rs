@@ -2,7 +2,7 @@
 
 use ringkeeper_wire::base::Epoch;
 
-use crate::replica::recovery::JudgedEpochs;
+use crate::replica::recovery::CheckedEpochs;
 use crate::replica::{Effects, EpochFile, PeerEffect};
 
 pub struct EpochFiles {
@@ -19,7 +19,7 @@ pub struct EpochFiles {
 }
 
 impl EpochFiles {
-    pub fn new(at_boot: &JudgedEpochs) -> EpochFiles {
+    pub fn new(at_boot: &CheckedEpochs) -> EpochFiles {
         EpochFiles {
             accepted: Epoch(at_boot.accepted),
             current: Epoch(at_boot.current),

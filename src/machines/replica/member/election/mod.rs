@@ -18,7 +18,7 @@ use super::Member;
 use super::events::{Context, LastStep};
 use super::links::LinkKind;
 use super::role::Role;
-use crate::replica::core::Leeway;
+use crate::replica::core::SpacePolicy;
 use crate::replica::room::RoomNews;
 use crate::replica::{Effects, EpochFile, PeerEffect, Reload};
 
@@ -37,19 +37,20 @@ impl Member {
     /// Begins to vote once nothing is on its way to the disk: then memory, disk and vote agree.
     pub(super) fn look_when_at_rest(&mut self, cx: &mut Context<'_>) {
         let core = &mut *cx.core;
-        let at_rest = core.journal.is_idle() && self.epochs.are_written() && core.files_first == 0 && !core.failed;
+        let at_rest =
+            core.journal.is_idle() && self.epochs.are_written() && core.files_before_next_batch == 0 && !core.failed;
         // Even an empty history gets a batch first: the next start would take an epoch without one for damage.
         let at_rest = at_rest && (core.has_landed || core.is_damaged());
         if !matches!(self.role, Role::Resting) || !at_rest || self.voting.is_paused(cx.now.mono) {
             return;
         }
         if !core.past.is_same() {
-            return core.read_if_apart(cx.out);
+            return core.reload_if_apart(cx.out);
         }
         if self.voting.is_tree_tainted() {
-            return core.read_again(Reload::All, cx.out);
+            return core.request_reload(Reload::All, cx.out);
         }
-        if core.snapshots.space.bars_a_role() {
+        if core.snapshots.space.prevents_role() {
             return;
         }
         // An observer that does not log goes on from what it has in memory. If a leader without a quorum has put
@@ -61,7 +62,7 @@ impl Member {
             // A synchronization did not get as far as its epoch, so nothing of it was acknowledged. Without it, this
             // server is the voter that it was before (spec: quorum 1, 25 E-1).
             tracing::warn!(code = "RK3202", %last, epoch = current.0, "cutting what belongs to an epoch never adopted");
-            return core.read_again(Reload::Below(Zxid(current.next().begin().0 - 1)), cx.out);
+            return core.request_reload(Reload::Below(Zxid(current.next().begin().0 - 1)), cx.out);
         }
         core.last_proposed = last;
         self.learner_sync.keep_uncommitted();
@@ -71,7 +72,7 @@ impl Member {
             return self.take_role(leader, LeaderChoice::Appointed, cx);
         }
         self.role = Role::Looking;
-        core.watch.metrics.count(Counter::LookingCount);
+        core.telemetry.metrics.count(Counter::LookingCount);
         let durable = core.durable().filter(|_| self.may_vote);
         let on_disk = durable.as_ref().map(|it| tracing::field::display(it.through()));
         tracing::info!(on_disk, epoch = current.0, "looking for a leader");
@@ -88,7 +89,7 @@ impl Member {
             MeshEffect::Close { link } => self.close_link(link, cx.out),
             MeshEffect::Notification { from, notification } => self.on_notification(from, notification, cx),
             MeshEffect::Gone { voters } => {
-                cx.steps.election(|out| self.voting.election_mut().on_reach(voters, cx.now.mono, out))
+                cx.steps.election(|out| self.voting.election_mut().on_unreachable(voters, cx.now.mono, out))
             }
         }
     }
@@ -96,7 +97,7 @@ impl Member {
     fn on_notification(&mut self, from: ServerId, notification: Notification, cx: &mut Context<'_>) {
         let is_looking = matches!(self.role, Role::Looking);
         let newer = self.voting.election_mut().newer_view(from, &notification);
-        if let Some(view) = newer.filter(|_| is_looking && cx.core.files_first == 0) {
+        if let Some(view) = newer.filter(|_| is_looking && cx.core.files_before_next_batch == 0) {
             self.activate(&view, cx);
             let durable = cx.core.durable().filter(|_| self.may_vote);
             self.voting.look(durable.as_ref(), self.epochs.current(), self.is_newcomer, &self.settings, cx);
@@ -325,7 +326,7 @@ impl Member {
     /// Tells the core what it may delete to make room (`core/space.rs`), and gives the role up if the disk is full.
     pub(super) fn manage_space(&mut self, cx: &mut Context<'_>) {
         let core = &mut *cx.core;
-        core.snapshots.space.lack.file &= !self.epochs.are_written() || core.files_first > 0;
+        core.snapshots.space.lack.file &= !self.epochs.are_written() || core.files_before_next_batch > 0;
         // A member that may not vote with its files deletes none.
         let has_history = self.may_vote && !self.is_newcomer;
         // After a start the whole log counts as committed, though its end may not be. So the last snapshot but one
@@ -336,12 +337,12 @@ impl Member {
             false => core.last_committed.min(core.snapshots.newest_but_one()),
         };
         let is_unadopted = has_history && self.is_unadopted(core);
-        let leeway = Leeway {
+        let leeway = SpacePolicy {
             committed: (has_history && !self.learner_sync.reads_journal()).then_some(committed),
             may_snapshot: has_history && self.settings.logs() && !is_unadopted,
             is_unadopted,
         };
-        core.tend_space(leeway, cx.now, cx.out);
+        core.manage_space(leeway, cx.now, cx.out);
         if core.snapshots.space.is_full() {
             self.leave_role(DISK_FULL, cx);
             if matches!(self.role, Role::Resting) && cx.core.fall_back_to_disk(is_unadopted, cx.out) && is_unadopted {

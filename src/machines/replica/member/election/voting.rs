@@ -141,7 +141,7 @@ impl Voting {
 
     pub fn on_decided(&mut self, leader: ServerId, cx: &mut Context<'_>) {
         self.took_ms = self.looking_ms(cx.now.mono);
-        cx.core.watch.metrics.add(Basic::ElectionTime, self.took_ms);
+        cx.core.telemetry.metrics.add(Basic::ElectionTime, self.took_ms);
         self.mesh.set_looking(false);
         tracing::info!(leader = %leader, took_ms = self.took_ms, "elected");
     }
@@ -164,7 +164,7 @@ impl Voting {
     pub fn on_leader_silent(&mut self, cx: &mut Context<'_>) {
         let leader = self.leader();
         cx.steps.mesh(|out| self.mesh.dial_anew(leader, cx.now.mono, &mut self.link_ids, out));
-        self.election.miss_leader();
+        self.election.note_silent_leader();
     }
 
     /// The role has ended.
@@ -259,7 +259,7 @@ impl Voting {
 
     pub fn ask_silent_voters(&mut self, cx: &mut Context<'_>) {
         let question = self.credentials.stamp(&self.election.question());
-        cx.steps.mesh(|out| self.mesh.ask_the_silent(&question, cx.now.mono, &mut self.link_ids, out));
+        cx.steps.mesh(|out| self.mesh.probe_silent_voters(&question, cx.now.mono, &mut self.link_ids, out));
     }
 
     /// Sends a notification, with this server's stamp and card.

@@ -27,7 +27,7 @@ pub fn send_session_homes(successor: ServerId, leader: &mut Leader, settings: &E
     };
     let homes: Vec<Home> = core.sessions.iter().filter_map(home).collect();
     for part in homes.chunks(settings.field_bytes_max / Home::BYTES) {
-        cx.steps.leader(|out| leader.bequeath(successor, part, out));
+        cx.steps.leader(|out| leader.send_session_homes(successor, part, out));
     }
 }
 
@@ -37,7 +37,7 @@ pub fn take_session_homes(homes: &[Home], me: ServerId, core: &mut Core) {
         let is_here = server == me && core.sessions.owner(session).is_some();
         // The leader may not know yet what a connection of this server has negotiated.
         let own_ms = core.sessions.live_timeout_ms(session).filter(|_| is_here);
-        let lives = core.sessions.touch(session, core.hearing.now(), timeout_ms.max(own_ms.unwrap_or(0)));
+        let lives = core.sessions.touch(session, core.expiry_clock.now(), timeout_ms.max(own_ms.unwrap_or(0)));
         if lives && !is_here {
             core.give_session(session, Owner::Member(server));
         }

@@ -144,7 +144,7 @@ impl EpochChange {
         // A learner that is being synchronized would have to begin anew, so it gets the time that it may take. No more:
         // others may follow it without an end, hostile peers among them.
         let has_waited = now.millis_since(*self.used_up_since.get_or_insert(now)) > settings.init_ms();
-        let are_back = !leader.is_synchronizing() && leader.has_back(&self.told);
+        let are_back = !leader.is_synchronizing() && leader.are_all_synced(&self.told);
         let is_due = has_waited || last.counter() >= COUNTER_URGENT || are_back;
         if is_due {
             tracing::info!(%last, "the epoch is used up: a new one begins");

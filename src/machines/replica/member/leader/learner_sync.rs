@@ -144,7 +144,7 @@ impl LearnerSync {
         cx: &mut Context<'_>,
     ) -> Option<Zxid> {
         admit_sync(link, SyncKind::Diff, learners, cx)?;
-        cx.core.watch.metrics.count(Counter::DiffCount);
+        cx.core.telemetry.metrics.count(Counter::DiffCount);
         tracing::info!(mode = ?first.kind, zxid = %first.zxid, after = %after, "synchronizing a learner");
         let mut bytes = Vec::new();
         first.encode(&mut bytes);
@@ -215,7 +215,7 @@ impl LearnerSync {
         let learners = role.learners();
         match news {
             StretchNews::Proven { .. } => {
-                cx.core.watch.metrics.count(Counter::DiffCount);
+                cx.core.telemetry.metrics.count(Counter::DiffCount);
                 tracing::info!(mode = "Diff", "synchronizing a learner from the journal on disk");
                 cx.steps.master(|out| learners.on_stretch_proven(link, now, out));
             }
@@ -282,7 +282,7 @@ pub fn send_snapshot(link: LinkId, role: &mut Role, cx: &mut Context<'_>) -> Opt
     admit_sync(link, SyncKind::Snap, role.learners(), cx)?;
     let core = &mut *cx.core;
     let zxid = core.last_proposed;
-    core.watch.metrics.count(Counter::SnapCount);
+    core.telemetry.metrics.count(Counter::SnapCount);
     tracing::info!(mode = "Snap", %zxid, znodes = core.tree.znode_count(), "synchronizing a learner");
     // The state is only frozen now. It is encoded as fast as the learner takes the bytes.
     let state = StreamChunks::new(&core.tree, core.sessions.iter());
@@ -299,6 +299,6 @@ fn admit_sync(link: LinkId, kind: SyncKind, learners: &mut Learners, cx: &mut Co
         SyncKind::Snap => Basic::InflightSnapCount,
     };
     let under_way = cx.steps.master(|out| learners.begin_sync(link, kind, out))?;
-    cx.core.watch.metrics.add(metric, under_way as u64);
+    cx.core.telemetry.metrics.add(metric, under_way as u64);
     Some(())
 }

@@ -43,7 +43,7 @@ impl Member {
         leader.learners_mut().set_identity(self.identity());
         self.role = Role::Leading(Box::new(leader));
         self.epoch_change.on_term_begun();
-        cx.core.watch.proposal_sizes = Sizes::default();
+        cx.core.telemetry.proposal_sizes = Sizes::default();
     }
 
     pub(super) fn on_leader_effect(&mut self, effect: LeaderEffect, cx: &mut Context<'_>) {
@@ -64,7 +64,7 @@ impl Member {
             LeaderEffect::Commit { zxid, record } => self.on_quorum(zxid, record, cx.core),
             LeaderEffect::Confirmed => cx.core.waiting.confirm(),
             LeaderEffect::AskOracle => cx.out.peer.push(PeerEffect::AskOracle),
-            LeaderEffect::Disloyal => cx.core.watch.metrics.count(Counter::QuitLeadingDueToDisloyalVoter),
+            LeaderEffect::Disloyal => cx.core.telemetry.metrics.count(Counter::QuitLeadingDueToDisloyalVoter),
             LeaderEffect::Abdicate { why } => self.leave_role(&why, cx),
         }
     }
@@ -75,7 +75,7 @@ impl Member {
         self.on_epoch_begun(epoch, cx);
         let core = &mut cx.core;
         // Parity SE-15.
-        core.sessions.restart(core.hearing.now());
+        core.sessions.restart(core.expiry_clock.now());
         core.last_proposed = epoch.begin();
         self.release_epoch(epoch, cx);
         // An ephemeral without a session would stay for ever. ZooKeeper drops it silently on the leader; a transaction
@@ -90,7 +90,7 @@ impl Member {
         self.check_announced(epoch, cx);
         // The first lease should not be as old as the synchronization was long.
         let leader = self.role.leader();
-        cx.steps.leader(|out| leader.ask_who_follows(cx.now.mono, out));
+        cx.steps.leader(|out| leader.start_ping_round(cx.now.mono, out));
         self.leases.renew_as_leader(&self.role, self.service(), cx);
         let serves = self.settings.leader_serves || self.settings.view.voters().count() == 1;
         self.serve_clients(if serves { Service::Everybody } else { Service::Nobody }, cx);
@@ -109,8 +109,8 @@ impl Member {
     fn on_revalidate(&mut self, link: LinkId, session: SessionId, timeout_ms: i32, cx: &mut Context<'_>) {
         self.resume_reconfig_of(session, cx);
         let core = &mut *cx.core;
-        core.watch.metrics.count(Counter::RevalidateCount);
-        let valid = core.sessions.renew(session, core.hearing.now(), timeout_ms);
+        core.telemetry.metrics.count(Counter::RevalidateCount);
+        let valid = core.sessions.renew(session, core.expiry_clock.now(), timeout_ms);
         if valid {
             core.give_session(session, Owner::Learner(link));
         }
@@ -119,7 +119,7 @@ impl Member {
         let (leader, answer) = (self.role.leader(), Revalidated { session, valid }.packet());
         // An end may not be committed yet, and a leader that has been replaced does not know the newest sessions.
         cx.steps.leader(|out| match valid {
-            true => leader.answer_in_turn(link, &answer, out),
+            true => leader.answer_in_order(link, &answer, out),
             false => leader.confirm(link, &answer, out),
         });
     }
@@ -195,7 +195,7 @@ impl Member {
                 self.forwarding.revalidate(session, timeout_ms, Requester::Observer(link), self.role.learner(), cx);
             }
             MasterEffect::Heard { sessions } if leads => {
-                let seen = cx.core.hearing.now();
+                let seen = cx.core.expiry_clock.now();
                 for (session, timeout_ms) in sessions {
                     cx.core.sessions.vouch(session, seen, Some(timeout_ms));
                 }

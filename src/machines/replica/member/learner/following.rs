@@ -121,7 +121,7 @@ impl Following {
         let core = &mut cx.core;
         tracing::warn!(code = "RK3202", mode = "Trunc", to = %to, from = %core.last_proposed, "synchronizing: cutting what was never committed");
         if to != core.journal.last_durable() || to != core.last_proposed {
-            return core.read_again(Reload::Through(to), cx.out);
+            return core.request_reload(Reload::Through(to), cx.out);
         }
         self.keep_history(to);
         cx.steps.learner(|out| self.learner.on_truncated(cx.now.mono, out));
@@ -133,7 +133,7 @@ impl Following {
         let took_ms = cx.now.mono.millis_since(self.began);
         tracing::info!(leader = %self.leader(), epoch = epoch.0, took_ms, "following");
         let metric = if settings.observer { Basic::ObserverSyncTime } else { Basic::FollowerSyncTime };
-        cx.core.watch.metrics.add(metric, took_ms);
+        cx.core.telemetry.metrics.add(metric, took_ms);
         self.committed
     }
 
@@ -165,7 +165,7 @@ impl Following {
 
     /// Does nothing while a list of servers is being written.
     pub fn answer_pings(&mut self, settings: &EnsembleSettings, cx: &mut Context<'_>) {
-        if cx.core.files_first == 0 {
+        if cx.core.files_before_next_batch == 0 {
             std::mem::take(&mut self.pings).into_iter().for_each(|zxid| self.pong(zxid, settings, cx));
         }
     }

@@ -287,7 +287,7 @@ impl Forwarding {
         match (requester, valid, core.sessions.contains(session)) {
             (Requester::Client(origin), true, true) => {
                 core.give_session(session, Owner::Conn(origin));
-                core.sessions.touch(session, core.hearing.now(), timeout_ms);
+                core.sessions.touch(session, core.expiry_clock.now(), timeout_ms);
                 core.answer_now(origin, AnswerKind::Granted { session, timeout_ms }, cx.out);
             }
             // The answer comes behind the commit of the session's end, which Apache's leader does not wait for.

@@ -32,7 +32,7 @@ use super::events::Context;
 use super::links::LinkKind;
 use super::role::Role;
 use crate::replica::core::{Core, Past};
-use crate::replica::{EpochFile, PeerEffect, Reload, Reread};
+use crate::replica::{EpochFile, PeerEffect, Reload, ReloadResult};
 
 // Following.
 impl Member {
@@ -79,7 +79,7 @@ impl Member {
             }
             LearnerEffect::Stream { bytes } => self.on_snapshot_bytes(&bytes, cx),
             LearnerEffect::Proposal { zxid, record } => {
-                cx.core.watch.metrics.count(Counter::LearnerProposalReceivedCount);
+                cx.core.telemetry.metrics.count(Counter::LearnerProposalReceivedCount);
                 self.on_proposal(zxid, record, cx);
             }
             LearnerEffect::Inform { zxid, record } => {
@@ -89,7 +89,7 @@ impl Member {
                 }
             }
             LearnerEffect::Commit { zxid } => {
-                cx.core.watch.metrics.count(Counter::LearnerCommitReceivedCount);
+                cx.core.telemetry.metrics.count(Counter::LearnerCommitReceivedCount);
                 self.on_commit(zxid, cx);
             }
             LearnerEffect::Designated { leader } => self.role.following().designate(leader),
@@ -206,7 +206,7 @@ impl Member {
 
     /// Goes on with a state that was read from the disk. The role that has asked for it may be over, but no other has
     /// begun.
-    pub(super) fn reload(&mut self, Reread { what, state }: Reread, cx: &mut Context<'_>) {
+    pub(super) fn reload(&mut self, ReloadResult { what, state }: ReloadResult, cx: &mut Context<'_>) {
         match what {
             Reload::All => match state {
                 Ok(state) => {
@@ -267,7 +267,7 @@ impl Member {
         self.voting.on_tree_replaced();
         self.read_view(cx.core, cx.now, cx.out);
         self.learner_sync.restart(cx.core.last_proposed);
-        cx.core.show_shards(cx.out);
+        cx.core.reset_shards(cx.out);
     }
 
     /// The new history is on disk under its final name. With it, `epoch` is the current one.

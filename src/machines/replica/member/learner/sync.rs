@@ -72,7 +72,7 @@ impl Synchronization {
             self.is_fuzzy = false;
         } else if !self.is_fuzzy {
             tracing::error!(code = "RK3201", %zxid, leader = promised.tree, here = digest, "the tree differs from the leader's");
-            core.watch.metrics.count(Counter::DigestMismatchesCount);
+            core.telemetry.metrics.count(Counter::DigestMismatchesCount);
             return false;
         }
         true
@@ -87,7 +87,7 @@ impl Synchronization {
     /// journal is never idle.
     pub fn ack_when_durable(&self, learner: &mut Learner, cx: &mut Context<'_>) {
         let Context { core, now, out, steps } = cx;
-        if !learner.is_settling() || core.files_first > 0 {
+        if !learner.is_settling() || core.files_before_next_batch > 0 {
             return;
         }
         match core.durable() {

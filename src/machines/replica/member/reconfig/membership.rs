@@ -197,7 +197,7 @@ impl Membership {
             Ok(View { version: core.last_proposed.next().0, ..next })
         });
         next.map_err(|why| {
-            if let Some(left_out) = core.watch.session_lines.allow(cx.now.mono) {
+            if let Some(left_out) = core.telemetry.session_log.allow(cx.now.mono) {
                 tracing::info!(session = %submit.session, why = format!("{why:.200}"), left_out, "a reconfig is refused");
             }
             ErrorCode::BadArguments
@@ -278,7 +278,7 @@ fn offered(settings: &EnsembleSettings) -> Option<&Arc<View>> {
 
 fn write_lists(settings: &EnsembleSettings, cx: &mut Context<'_>) {
     let views = Views { active: settings.view.clone(), next: offered(settings).cloned() };
-    cx.core.files_first += 1;
+    cx.core.files_before_next_batch += 1;
     cx.out.peer.push(PeerEffect::WriteLists(Box::new(Lists { views, own: settings.own().clone() })));
 }
 

@@ -26,7 +26,7 @@ use std::sync::Arc;
 
 use membership::{ParkedReconfig, guests_of, logged_view};
 use ringkeeper_state::mail::Submit;
-use ringkeeper_state::prep::Judge;
+use ringkeeper_state::prep::Prep;
 use ringkeeper_wire::base::{Epoch, ErrorCode, Now, Origin, ServerId, SessionId, Zxid};
 use ringkeeper_wire::codec::Reader;
 use ringkeeper_wire::codec::request::{ReconfigRequest, Request};
@@ -58,7 +58,7 @@ impl Member {
         let next = self.membership.requested_view(submit, request, &self.voting, &self.settings, cx);
         let core = &mut cx.core;
         let next = next.map_err(|code| core.refuse(submit, code, cx.now)).ok()?;
-        let prep = Judge { tree: &core.tree, rules: &core.settings.rules, ids: &submit.ids, ephemerals: Ok(()) };
+        let prep = Prep { tree: &core.tree, rules: &core.settings.rules, ids: &submit.ids, ephemerals: Ok(()) };
         let txn = match (prep.reconfig(next.to_text()), self.role.leader().has_quorum_in(&next)) {
             (Ok(_), false) => return Some(next),
             (Err(_), false) => Err(ErrorCode::NewConfigNoQuorum),
@@ -167,8 +167,9 @@ impl Member {
     /// later with a list of their own take this one (ZOOKEEPER-1783). Returns whether it has got one now.
     pub(super) fn number_view(&mut self, epoch: Epoch, cx: &mut Context<'_>) -> bool {
         let named = self.voting.election().named_view();
-        let is_due =
-            self.settings.reconfig.is_some() && self.views().newest().version == 0 && named.nameless().is_none();
+        let is_due = self.settings.reconfig.is_some()
+            && self.views().newest().version == 0
+            && named.unlocatable_member().is_none();
         if is_due {
             let first = Arc::new(View { version: epoch.begin().0, ..named });
             self.role.leader().propose_view(first.clone());

@@ -1,0 +1,138 @@
+//! The target of a log line is the module that writes it, such as `ringkeeper_zab::election`. A filter may also name it by its path in
+//! the public library, `ringkeeper::zab::election`, or by the path that it had in a release.
+
+use tracing_subscriber::filter::Targets;
+
+/// A path behind `ringkeeper::`, and where it leads behind `ringkeeper_`. What lies below the one lies below the other.
+const PATHS: &[(&str, &str)] = &[
+    ("admin", "machines::admin"),
+    ("bench", "tools::bench"),
+    ("client", "client"),
+    ("config", "config"),
+    ("control", "console::control"),
+    ("convert", "convert"),
+    ("operate", "tools::operate"),
+    ("replica", "machines::replica"),
+    ("runtime", "server"),
+    ("shard", "machines::shard"),
+    ("shell", "tools::shell"),
+    ("zab", "zab"),
+    // Not the whole crate, which also holds `control`.
+    ("console::changes", "console::changes"),
+    ("console::visitor", "console::user"),
+    // Modules of a release that wrote log lines. Where files were joined, a filter selects all their lines.
+    ("replica::member::absences", "machines::replica::member::election::diagnostics"),
+    ("replica::member::following", "machines::replica::member::learner"),
+    ("replica::member::forwarding", "machines::replica::member::write_path"),
+    ("replica::member::handing_over", "machines::replica::member::epoch_change"),
+    ("replica::member::identity", "machines::replica::member::election::voting"),
+    ("replica::member::leading", "machines::replica::member::leader"),
+    ("replica::member::leading", "machines::replica::member::write_path"),
+    ("replica::member::leaving", "machines::replica::member::clients"),
+    ("replica::member::local_sessions", "machines::replica::member::clients::sessions"),
+    ("replica::member::membership", "machines::replica::member::reconfig::membership"),
+    ("replica::member::read_only", "machines::replica::member::clients"),
+    ("replica::member::replacing", "machines::replica::member::learner"),
+    ("replica::member::roles", "machines::replica::member::election"),
+    ("replica::member::stalls", "machines::replica::member::election::stalls"),
+    ("replica::member::succession", "machines::replica::member::epoch_change::plan"),
+    ("replica::member::teaching", "machines::replica::member::leader"),
+    ("replica::member::timeline", "machines::replica::member::election::diagnostics"),
+    ("replica::member::voting", "machines::replica::member::election"),
+    ("runtime::accept", "server::clients::accept"),
+    ("runtime::audit", "server::disk::audit_log"),
+    ("runtime::chores", "server::disk::background"),
+    ("runtime::directories", "server::start::directories"),
+    ("runtime::files", "server::disk::files"),
+    ("runtime::http", "server::start::http"),
+    ("runtime::identity", "server::disk::identity"),
+    ("runtime::journal_file", "server::disk::journal_file"),
+    ("runtime::journal_thread", "server::disk::journal_thread"),
+    ("runtime::keyring", "server::clients::keyring"),
+    ("runtime::lists", "server::disk::dynamic_config"),
+    ("runtime::log", "server::start::log"),
+    ("runtime::lost", "server::disk::loss_monitor"),
+    ("runtime::net", "server::clients::sockets"),
+    ("runtime::notes", "server::disk::notes"),
+    ("runtime::packer", "server::disk::packer"),
+    ("runtime::peers::hearing", "server::peers::unauthenticated"),
+    ("runtime::peers::moving", "server::peers::rebind"),
+    ("runtime::placement", "server::executor::placement"),
+    ("runtime::reload", "server::start::reload"),
+    ("runtime::room", "server::disk::room"),
+    ("runtime::scribe", "server::disk::notes"),
+    ("runtime::segment_file", "server::disk::segment_file"),
+    ("runtime::serve", "server::start::serve"),
+    ("runtime::session_secret", "server::start::session_secret"),
+    ("runtime::set_aside", "server::disk::set_aside"),
+    ("runtime::snapshot_check", "server::disk::snapshot_check"),
+    ("runtime::standalone", "server::start::configure"),
+    ("shard::lease", "machines::shard::liveness"),
+    ("zab::election::lists", "zab::election::reconfig"),
+];
+
+/// `filter`, with each of its directives also for the modules that its path leads to.
+pub fn resolve(filter: &Targets) -> Targets {
+    // The longest path wins, so it comes last.
+    let mut directives: Vec<_> = filter.iter().collect();
+    directives.sort_by_key(|(named, _)| named.len());
+    let mut resolved = filter.clone();
+    for (named, level) in directives {
+        for (path, module) in PATHS {
+            let (path, module) = (format!("ringkeeper::{path}"), format!("ringkeeper_{module}"));
+            if let Some(rest) = named.strip_prefix(&path) {
+                resolved = resolved.with_target(module + rest, level);
+            } else if path.starts_with(named) && !module.starts_with(named) {
+                resolved = resolved.with_target(module, level);
+            }
+        }
+    }
+    resolved.with_targets(filter.clone())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use tracing::Level;
+
+    use super::*;
+
+    /// The most detailed level that `filter` shows of a module.
+    fn shown(filter: &str, module: &str) -> Option<Level> {
+        let filter = resolve(&filter.parse().unwrap());
+        let levels = [Level::TRACE, Level::DEBUG, Level::INFO, Level::WARN, Level::ERROR];
+        levels.into_iter().find(|level| filter.would_enable(&format!("ringkeeper_{module}"), level))
+    }
+
+    #[test]
+    fn a_filter_may_name_a_module_by_its_public_path() {
+        let accept = "server::clients::accept";
+        for (filter, module, level) in [
+            ("warn", accept, Some(Level::WARN)),
+            ("ringkeeper=debug", accept, Some(Level::DEBUG)),
+            ("ringkeeper::=debug", accept, Some(Level::DEBUG)),
+            ("ringkeeper::zab=debug", "zab::election", Some(Level::DEBUG)),
+            ("ringkeeper::zab=debug", accept, None),
+            ("info,ringkeeper::zab::election=trace", "zab::election", Some(Level::TRACE)),
+            ("info,ringkeeper::zab::election=trace", "zab::mesh", Some(Level::INFO)),
+            ("ringkeeper::runtime::accept=off,ringkeeper::runtime=debug", accept, None),
+            ("ringkeeper::runtime::accept=off,ringkeeper::runtime=debug", "server::peers", Some(Level::DEBUG)),
+            ("info,ringkeeper::console=debug", "console::changes", Some(Level::DEBUG)),
+            ("info,ringkeeper::console=debug", "console::control::backup", Some(Level::INFO)),
+            ("ringkeeper=info,ringkeeper_server=debug", accept, Some(Level::DEBUG)),
+            ("ringkeeper::runtime=warn,ringkeeper_server::clients::accept=debug", accept, Some(Level::DEBUG)),
+        ] {
+            assert_eq!(shown(filter, module), level, "{filter} of {module}");
+        }
+    }
+
+    /// Fails when a module moves. Its row must follow it.
+    #[test]
+    fn every_path_leads_to_a_module() {
+        for (_, module) in PATHS {
+            let place = Path::new(env!("CARGO_MANIFEST_DIR")).join("src").join(module.replace("::", "/"));
+            assert!(place.is_dir() || place.with_extension("rs").exists(), "{module}");
+        }
+    }
+}
