@@ -9,7 +9,7 @@
 //!   dial.rs             a connection and its login    change.rs    writes, alone or in a transaction
 //!   stream.rs           plain or with TLS             session.rs   requests and replies, without a socket
 //!   words.rs            four-letter words             watches.rs   the watches to set again
-//!   error.rs            errors                         driver.rs    the thread
+//!   error.rs            errors                        driver.rs    the thread
 //!   http.rs             a request to an AdminServer
 //!   roll.rs             which members are in step
 //! ```
