@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 
 use ringkeeper::codec::opcode::OpCode;
-use support::{OPEN, PATIENCE, Server, figure};
+use support::{OPEN, Server, TIMEOUT, figure};
 use wire::Raw;
 use zookeeper_client as zk;
 
@@ -38,7 +38,7 @@ async fn eight_shards_keep_their_promises_on_few_cpus() {
         writer.set_data("/shared", round.to_string().as_bytes(), None).await.unwrap();
     }
     for client in clients {
-        tokio::time::timeout(PATIENCE, client).await.expect("in time").unwrap();
+        tokio::time::timeout(TIMEOUT, client).await.expect("in time").unwrap();
     }
 }
 

@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 
 use ringkeeper::base::ErrorCode;
 use ringkeeper::codec::opcode::OpCode;
-use support::{OPEN, PATIENCE, Server, scratch};
+use support::{OPEN, Server, TIMEOUT, scratch};
 use wire::Raw;
 
 /// Why a test was not run.
@@ -144,7 +144,7 @@ const VALUE_BYTES: usize = 64 * 1024;
 const WRITERS: u32 = 8;
 
 fn wait_until_full(server: &mut Server) {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     while !server.log().contains("RK2112") {
         let runs = server.child.try_wait().expect("a child can be asked").is_none();
         assert!(runs && Instant::now() < deadline, "{}", server.log());
@@ -268,7 +268,7 @@ impl Drop for Frozen<'_> {
 
 fn patient(server: &Server) -> Raw {
     let raw = Raw::connect(server.address());
-    raw.0.set_read_timeout(Some(PATIENCE)).unwrap();
+    raw.0.set_read_timeout(Some(TIMEOUT)).unwrap();
     raw
 }
 
@@ -289,7 +289,7 @@ fn error_of(reply: &[u8]) -> i32 {
 
 fn word(server: &Server, word: &str) -> String {
     let (mut stream, mut said) = (TcpStream::connect(server.address()).unwrap(), String::new());
-    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    stream.set_read_timeout(Some(TIMEOUT)).unwrap();
     stream.write_all(word.as_bytes()).and_then(|()| stream.read_to_string(&mut said)).expect("the word is answered");
     said
 }
@@ -320,14 +320,14 @@ fn a_disk_that_hangs_delays_only_writes_and_not_the_end() -> Result<(), NotRun> 
         // The kernel keeps the process, with its sockets, while one of its threads waits for the disk.
         server.signal("TERM");
         assert_eq!(writer.0.read(&mut [0]).ok(), Some(0), "the connection is closed, the write is not answered");
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         while !server.log().contains("RK1304") {
             assert!(Instant::now() < deadline, "{}", server.log());
             std::thread::sleep(Duration::from_millis(10));
         }
         no_other_server_gets(&mount.0);
         drop(frozen);
-        assert_eq!(server.wait_for_end(PATIENCE).code(), Some(1));
+        assert_eq!(server.wait_for_end(TIMEOUT).code(), Some(1));
     }
     Ok(())
 }
@@ -336,7 +336,7 @@ fn a_disk_that_hangs_delays_only_writes_and_not_the_end() -> Result<(), NotRun> 
 fn no_other_server_gets(data: &Path) {
     let mut second = Server::launch_on(data, "second", "");
     // One that got past the lock would hang in the disk, and could not be killed before the thaw.
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     while second.child.try_wait().unwrap().is_none() && Instant::now() < deadline {
         std::thread::sleep(Duration::from_millis(10));
     }
@@ -357,7 +357,7 @@ fn a_killed_server_keeps_its_directory_until_its_write_is_over() -> Result<(), N
         let threads = std::fs::read_dir(format!("/proc/{}/task", server.child.id())).unwrap().flatten();
         threads.flat_map(|it| std::fs::read_to_string(it.path().join("stat"))).any(|it| it.contains("(journal) D"))
     };
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     while !is_writing() {
         assert!(Instant::now() < deadline, "{}", server.log());
         std::thread::sleep(Duration::from_millis(10));
@@ -365,7 +365,7 @@ fn a_killed_server_keeps_its_directory_until_its_write_is_over() -> Result<(), N
     server.signal("KILL");
     no_other_server_gets(&mount.0);
     drop(frozen);
-    server.wait_for_end(PATIENCE);
+    server.wait_for_end(TIMEOUT);
     server.launch();
     server.wait_until_listening();
     Ok(())

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use libc::{BPF_ABS, BPF_JEQ, BPF_JMP, BPF_K, BPF_LD, BPF_RET, BPF_W, sock_filter, sock_fprog};
 use ringkeeper::codec::opcode::OpCode;
-use support::{Limit, OPEN, PATIENCE, Server, figure};
+use support::{Limit, OPEN, Server, TIMEOUT, figure};
 use wire::Raw;
 use zookeeper_client as zk;
 
@@ -32,7 +32,7 @@ async fn is_served(server: &Server) {
     other.create("/mine", &[7; 300_000], &ephemeral).await.unwrap();
     assert_eq!(client.get_data("/mine").await.unwrap().0.len(), 300_000);
     drop(other);
-    tokio::time::timeout(figure(Duration::from_secs(10), PATIENCE / 2), async {
+    tokio::time::timeout(figure(Duration::from_secs(10), TIMEOUT / 2), async {
         while client.check_stat("/mine").await.unwrap().is_some() {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
@@ -144,7 +144,7 @@ async fn a_process_that_may_lock_no_memory_serves() {
 #[test]
 fn a_ring_that_was_asked_for_and_is_refused_ends_the_start() {
     let mut server = Server::launch_within("no-ring", "ringkeeper.engine=ring", || refuse_io_uring(libc::EPERM));
-    assert_eq!(server.wait_for_end(PATIENCE).code(), Some(1));
+    assert_eq!(server.wait_for_end(TIMEOUT).code(), Some(1));
     assert!(
         server.log().contains("ringkeeper.engine=ring, but a seccomp profile forbids io_uring"),
         "{}",

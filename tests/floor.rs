@@ -32,7 +32,7 @@ fn connect(engine: &str) -> TcpStream {
     let args = Cli::parse_from(words).floor;
     std::thread::spawn(move || panic!("the floor ended: {:?}", floor::run(&args)));
     // It writes its file before it listens.
-    for _ in 0..support::PATIENCE.as_millis() / 50 {
+    for _ in 0..support::TIMEOUT.as_millis() / 50 {
         if let Ok(stream) = TcpStream::connect(("127.0.0.1", port)) {
             return stream;
         }

@@ -6,7 +6,7 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::process::{Command, Stdio};
 
-use support::{OPEN, PATIENCE, Server, free_port, scratch};
+use support::{OPEN, Server, TIMEOUT, free_port, scratch};
 
 /// Each is a warning at the start: more than the pipe and the queue hold.
 const UNKNOWN_KEYS: usize = 800;
@@ -22,7 +22,7 @@ fn unread(name: &str) -> (Server, u16) {
     let settings = format!(
         "clientPort={port}\nclientPortAddress=127.0.0.1\nadmin.serverPort={admin}\nadmin.serverAddress=127.0.0.1\n\
          maxSessionTimeout={}\ndataDir={}\n{keys}",
-        PATIENCE.as_millis(),
+        TIMEOUT.as_millis(),
         data.display()
     );
     std::fs::write(&file, settings).unwrap();
@@ -57,12 +57,12 @@ async fn clients_are_served_and_the_reader_hears_what_it_has_missed() {
     assert!(told >= counted && told + warnings >= UNKNOWN_KEYS, "{told} told, {counted} counted, {warnings} read");
     server.signal("TERM");
     assert!(lines.any(|line| line.contains("stopping")), "the last lines are written");
-    assert!(server.wait_for_end(PATIENCE).success());
+    assert!(server.wait_for_end(TIMEOUT).success());
 }
 
 #[test]
 fn the_end_does_not_wait_for_the_reader() {
     let (mut server, _) = unread("log-gone");
     server.signal("TERM");
-    assert!(server.wait_for_end(PATIENCE).success());
+    assert!(server.wait_for_end(TIMEOUT).success());
 }

@@ -15,7 +15,7 @@ use ringkeeper::base::{Acl, ErrorCode, Id, Perms, open_acl};
 use ringkeeper::codec::Writer;
 use ringkeeper::codec::opcode::OpCode;
 use ringkeeper::codec::reply::{multi_end, multi_header};
-use support::{PATIENCE, Server, figure, skip};
+use support::{Server, TIMEOUT, figure, skip};
 use wire::{Raw, frame, read};
 
 const BINARY: &str = env!("CARGO_BIN_EXE_ringkeeper");
@@ -78,7 +78,7 @@ fn delete(client: &mut Raw, path: &str) -> i32 {
 
 fn call(server: &Server, word: &str) -> TcpStream {
     let mut link = TcpStream::connect(server.address()).unwrap();
-    link.set_read_timeout(Some(PATIENCE)).unwrap();
+    link.set_read_timeout(Some(TIMEOUT)).unwrap();
     link.write_all(word.as_bytes()).unwrap();
     link
 }
@@ -95,9 +95,9 @@ fn metric(server: &Server, name: &str) -> u64 {
 }
 
 fn until(what: &str, mut is_so: impl FnMut() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     while !is_so() {
-        assert!(Instant::now() < deadline, "not within {PATIENCE:?}: {what}");
+        assert!(Instant::now() < deadline, "not within {TIMEOUT:?}: {what}");
         std::thread::sleep(Duration::from_millis(20));
     }
 }
@@ -268,7 +268,7 @@ fn callers_who_never_read_a_long_answer_stay_within_the_budget_and_hold_nobody_u
         longest = longest.max(began.elapsed());
         metric(&server, "num_alive_connections") <= 2
     });
-    assert!(longest < figure(Duration::from_millis(100), PATIENCE), "{longest:?}");
+    assert!(longest < figure(Duration::from_millis(100), TIMEOUT), "{longest:?}");
     assert!(peak_bytes(&server) - before < 64 << 20, "from {before} to {} bytes", peak_bytes(&server));
     assert_eq!(word(&server, "wchp"), whole);
     drop(callers);

@@ -10,15 +10,15 @@ use std::time::{Duration, Instant};
 
 use ringkeeper::base::Zxid;
 use ringkeeper::runtime::DataDirs;
-use support::{OPEN, PATIENCE, Server, free_port, scratch};
+use support::{OPEN, Server, TIMEOUT, free_port, scratch};
 
 fn until<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     loop {
         if let Some(found) = look() {
             return found;
         }
-        assert!(Instant::now() < deadline, "not within {PATIENCE:?}: {what}");
+        assert!(Instant::now() < deadline, "not within {TIMEOUT:?}: {what}");
         std::thread::sleep(Duration::from_millis(10));
     }
 }
@@ -27,7 +27,7 @@ fn until<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
 fn shows(port: u16, line: &str) -> bool {
     let mut said = String::new();
     let asked = TcpStream::connect(("127.0.0.1", port)).and_then(|mut stream| {
-        stream.set_read_timeout(Some(PATIENCE))?;
+        stream.set_read_timeout(Some(TIMEOUT))?;
         stream.write_all(b"GET /metrics HTTP/1.0\r\nHost: localhost\r\n\r\n")?;
         stream.read_to_string(&mut said)
     });

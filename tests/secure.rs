@@ -60,7 +60,7 @@ fn connect_offering(port: u16, folder: &Path, name: &str, kx_groups: Vec<&'stati
         .unwrap();
     let tls = ClientConnection::new(Arc::new(config), ServerName::try_from("localhost").unwrap()).unwrap();
     let socket = TcpStream::connect(("127.0.0.1", port)).unwrap();
-    socket.set_read_timeout(Some(support::PATIENCE)).unwrap();
+    socket.set_read_timeout(Some(support::TIMEOUT)).unwrap();
     socket.set_nodelay(true).unwrap();
     StreamOwned::new(tls, socket)
 }
@@ -106,7 +106,7 @@ fn create(path: &str, data: &[u8], scheme: &str, id: &str) -> Vec<u8> {
 }
 
 fn wait_for(server: &Server, text: &str) {
-    let deadline = Instant::now() + support::PATIENCE;
+    let deadline = Instant::now() + support::TIMEOUT;
     while !server.log().contains(text) {
         assert!(Instant::now() < deadline, "no {text:?} in {}", server.log());
         std::thread::sleep(Duration::from_millis(20));
@@ -147,7 +147,7 @@ fn words_are_answered_at_both_ports_and_tell_of_their_own_clients() {
     assert_eq!(sessions(&word(plain(), "cons")), 0);
     assert!(word(plain(), "conf").contains(&format!("\nsecureClientPort={port}\n")));
     word_fails(connect(port, "stranger.pem"));
-    let deadline = Instant::now() + support::PATIENCE;
+    let deadline = Instant::now() + support::TIMEOUT;
     for line in ["zk_auth_failed_count\t1", "zk_unsuccessful_handshake\t1", "zk_outstanding_tls_handshake\t0"] {
         // The client may hear of its refusal before that is counted.
         loop {
@@ -220,7 +220,7 @@ fn new_certificates_are_served_without_a_restart_and_bad_ones_are_not() {
 #[test]
 fn a_server_does_not_start_without_its_keys() {
     let mut server = Server::launch_on(&support::scratch("secure-none"), "secure-keys", "secureClientPort=0\n");
-    assert_eq!(server.wait_for_end(support::PATIENCE).code(), Some(2));
+    assert_eq!(server.wait_for_end(support::TIMEOUT).code(), Some(2));
     assert!(server.log().contains("ssl.keyStore.location is not set"), "{}", server.log());
 }
 

@@ -5,7 +5,7 @@ mod support;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use support::{OPEN, PATIENCE, Server, figure, free_port, scratch};
+use support::{OPEN, Server, TIMEOUT, figure, free_port, scratch};
 use zookeeper_client as zk;
 
 #[tokio::test]
@@ -142,7 +142,7 @@ async fn a_session_survives_a_restart_of_the_server() {
     server.child.wait().unwrap();
     server.launch();
     server.wait_until_listening();
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     loop {
         match client.get_data("/kept").await {
             Ok((data, _)) => break assert_eq!(data, b"v"),
@@ -160,7 +160,7 @@ async fn an_interrupt_stops_the_server_cleanly() {
     let client = server.client().await;
     client.create("/x", b"", OPEN).await.unwrap();
     server.signal("INT");
-    let status = server.wait_for_end(figure(Duration::from_secs(5), PATIENCE));
+    let status = server.wait_for_end(figure(Duration::from_secs(5), TIMEOUT));
     assert!(status.success(), "{status}: {}", server.log());
 }
 
@@ -186,11 +186,11 @@ async fn a_server_without_its_journal_does_not_go_back_to_its_snapshot() {
     let mut server = Server::start("journal-gone", "");
     server.client().await.create("/acknowledged", b"", OPEN).await.unwrap();
     server.signal("KILL");
-    server.wait_for_end(PATIENCE);
+    server.wait_for_end(TIMEOUT);
     let elsewhere = server.directory.join("log-disk");
     let settings = format!("dataLogDir={}", elsewhere.display());
     let mut refused = Server::launch_on(&server.data, "journal-elsewhere", &settings);
-    assert_eq!(refused.wait_for_end(PATIENCE).code(), Some(3), "{}", refused.log());
+    assert_eq!(refused.wait_for_end(TIMEOUT).code(), Some(3), "{}", refused.log());
     assert!(refused.log().contains(&format!("move the files {}", server.data.display())), "{}", refused.log());
     std::fs::create_dir_all(elsewhere.join("ringkeeper")).unwrap();
     for file in std::fs::read_dir(server.data.join("ringkeeper")).unwrap().map(Result::unwrap) {
@@ -225,7 +225,7 @@ async fn what_nobody_can_write_down_is_refused_or_counted() {
     let strict = Server::start("audit-strict", &format!("{log}ringkeeper.auditWhenFull=refuse\n"));
     let client = strict.client().await;
     // The first line, which says that the server has started, may still be on its way.
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     while client
         .create("/a-", b"", &zk::CreateMode::PersistentSequential.with_acls(zk::Acls::anyone_all()))
         .await
@@ -241,7 +241,7 @@ async fn what_nobody_can_write_down_is_refused_or_counted() {
 
     let lenient = Server::start("audit-lenient", log);
     lenient.client().await.create("/a", b"", OPEN).await.unwrap();
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     while !lenient.log().contains("so lines are lost") {
         assert!(Instant::now() < deadline, "{}", lenient.log());
         tokio::time::sleep(Duration::from_millis(20)).await;

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
-use support::{OPEN, PATIENCE, Server, free_port, scratch};
+use support::{OPEN, Server, TIMEOUT, free_port, scratch};
 use zookeeper_client as zk;
 
 const CLIENTS_EACH: usize = 20;
@@ -33,7 +33,7 @@ fn ensemble(name: &str, voters: &[i64], observers: &[i64], extra: &str) -> Vec<(
 }
 
 async fn client(server: &Server) -> zk::Client {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     loop {
         match server.connector().with_fail_eagerly().connect(&server.address()).await {
             Ok(client) => return client,

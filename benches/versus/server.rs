@@ -20,7 +20,7 @@ const APACHE_MAIN: &str = "org.apache.zookeeper.server.quorum.QuorumPeerMain";
 /// How long a server may take to tell its mode.
 const WORD_PATIENCE: Duration = Duration::from_secs(2);
 /// How long a server may take to stop.
-const STOP_PATIENCE: Duration = Duration::from_secs(60);
+const STOP_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How a party's servers are started, apart from what is the same for all.
 #[derive(Clone, Copy)]
@@ -198,7 +198,7 @@ impl Server {
         self.signal(if hard { Signal::KILL } else { Signal::TERM })?;
         let start = Instant::now();
         while !self.has_ended() {
-            if start.elapsed() > STOP_PATIENCE {
+            if start.elapsed() > STOP_TIMEOUT {
                 return Err(format!("{} does not stop", self.kind));
             }
             std::thread::sleep(Duration::from_millis(10));

@@ -166,7 +166,7 @@ impl Rig {
             let has_landed = matches!(news, DiskNews::Landed(_));
             replica.on_disk(news, now, out);
             if has_landed {
-                replica.settle_rebase(out);
+                replica.finish_rebase(out);
             }
         });
     }

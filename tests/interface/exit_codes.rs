@@ -6,7 +6,7 @@ use std::os::unix::process::CommandExt;
 
 use crate::served::{admin_port, ready};
 use crate::support::{Server, free_port, scratch};
-use crate::{PATIENCE, assert_kept, outcome, ringkeeper};
+use crate::{TIMEOUT, assert_kept, outcome, ringkeeper};
 
 /// In this order, in a server's folder, with RINGKEEPER_SERVER and RINGKEEPER_ADMIN set to it. SILENT is a port that never answers.
 /// What follows ` < ` is standard input, for the commands that only the prompt and `txn` have.
@@ -107,7 +107,7 @@ fn a_server_ends_with_its_codes() {
         (14, &data, member),
     ] {
         let mut server = Server::launch_on(data, "interface-ending", &settings);
-        let code = server.wait_for_end(PATIENCE).code();
+        let code = server.wait_for_end(TIMEOUT).code();
         if code != Some(wanted) {
             broken.push(format!("serve with {settings:?}: {wanted}, and now {code:?}: {}", server.log()));
         }
@@ -115,5 +115,5 @@ fn a_server_ends_with_its_codes() {
     fs::remove_dir_all(data).unwrap();
     assert_kept(&broken);
     running.signal("TERM");
-    assert_eq!(running.wait_for_end(PATIENCE).code(), Some(0));
+    assert_eq!(running.wait_for_end(TIMEOUT).code(), Some(0));
 }

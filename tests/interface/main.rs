@@ -16,7 +16,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 /// Only a failing test waits so long.
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The rows of a list, of every release. Cells that a row lacks are empty.
 fn recorded<const CELLS: usize>(list: &str) -> Vec<[String; CELLS]> {
@@ -55,7 +55,7 @@ fn assert_kept(broken: &[String]) {
 /// The same for what a server shows only after a while.
 #[track_caller]
 fn assert_kept_soon(mut broken: impl FnMut() -> Vec<String>) {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     loop {
         let found = broken();
         if found.is_empty() || Instant::now() > deadline {

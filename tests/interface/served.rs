@@ -6,7 +6,7 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 
 use crate::support::{Server, free_port, scratch};
-use crate::{PATIENCE, assert_kept, assert_kept_soon, outcome, recorded, ringkeeper};
+use crate::{TIMEOUT, assert_kept, assert_kept_soon, outcome, recorded, ringkeeper};
 
 const SETTINGS: &str = "4lw.commands.whitelist=*";
 
@@ -14,7 +14,7 @@ const SETTINGS: &str = "4lw.commands.whitelist=*";
 fn ask(port: u16, request: &[u8]) -> String {
     let mut answer = Vec::new();
     let mut link = TcpStream::connect(("127.0.0.1", port)).unwrap();
-    link.set_read_timeout(Some(PATIENCE)).unwrap();
+    link.set_read_timeout(Some(TIMEOUT)).unwrap();
     link.write_all(request).unwrap();
     // A server that closes with bytes unread resets the connection, and what it has said counts all the same.
     let _ = link.read_to_end(&mut answer);

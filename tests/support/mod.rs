@@ -19,7 +19,7 @@ use zookeeper_client as zk;
 pub static OPEN: &zk::CreateOptions<'static> = &zk::CreateMode::Persistent.with_acls(zk::Acls::anyone_all());
 
 /// The bound of every wait, and the timeout of sessions. It only tells a hang from a busy machine.
-pub const PATIENCE: Duration = Duration::from_secs(120);
+pub const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// `quiet` where speed is judged (`RINGKEEPER_FIGURES=1`), else `busy`.
 pub fn figure<T>(quiet: T, busy: T) -> T {
@@ -85,7 +85,7 @@ impl Server {
         spawn: impl FnOnce(&mut Command) -> io::Result<Child>,
     ) -> Server {
         let (port, admin) = (free_port(), free_port());
-        let patience = PATIENCE.as_millis();
+        let patience = TIMEOUT.as_millis();
         let settings = format!(
             "clientPort={port}\nclientPortAddress=127.0.0.1\nadmin.serverPort={admin}\nadmin.serverAddress=127.0.0.1\n\
              tickTime=500\nmaxSessionTimeout={patience}\nfsync.warningthresholdms={patience}\ndataDir={}\n{extra}\n",
@@ -108,9 +108,9 @@ impl Server {
 
     /// Returns when the server has taken a connection. By then all its ports are open.
     pub fn wait_until_listening(&mut self) {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         while knock(self.port).is_err() {
-            assert!(Instant::now() < deadline, "no server after {PATIENCE:?}: {}", self.log());
+            assert!(Instant::now() < deadline, "no server after {TIMEOUT:?}: {}", self.log());
             assert!(self.child.try_wait().unwrap().is_none(), "the server ended: {}", self.log());
             std::thread::sleep(Duration::from_millis(10));
         }
@@ -137,7 +137,7 @@ impl Server {
     }
 
     pub fn connector(&self) -> zk::Connector {
-        zk::Client::connector().with_session_timeout(PATIENCE)
+        zk::Client::connector().with_session_timeout(TIMEOUT)
     }
 
     pub fn address(&self) -> String {
@@ -161,7 +161,7 @@ impl Drop for Server {
 /// Connects, says nothing, and waits until the other side closes, too.
 fn knock(port: u16) -> io::Result<()> {
     let mut link = TcpStream::connect(("127.0.0.1", port))?;
-    link.set_read_timeout(Some(PATIENCE))?;
+    link.set_read_timeout(Some(TIMEOUT))?;
     link.shutdown(Shutdown::Write)?;
     link.read_to_end(&mut Vec::new()).map(drop)
 }

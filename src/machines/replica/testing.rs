@@ -79,7 +79,7 @@ impl Replica {
     }
 
     /// A batch has landed: finishes the [`Replica::rebase`] if it has waited for that one.
-    pub fn settle_rebase(&mut self, out: &mut Effects) {
+    pub fn finish_rebase(&mut self, out: &mut Effects) {
         self.core.finish_replacement(out);
     }
 

@@ -177,12 +177,14 @@ impl Conn {
     }
 
     /// Whether its memory has changed since it was last counted.
+    #[inline]
     pub fn needs_recount(&self) -> bool {
         self.memory() != self.counted_bytes
     }
 
     /// Whether the shard can do nothing for this connection now: its queue is empty, or the replica has the first
     /// request.
+    #[inline]
     pub fn has_nothing_to_serve(&self) -> bool {
         self.sliced.is_none() && matches!(self.queue.front(), None | Some(Pending::Submitted { .. }))
     }

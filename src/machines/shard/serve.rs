@@ -280,6 +280,7 @@ impl<'a> View<'a> {
         if self.permits(&node, Perms::READ) { Ok(node) } else { Err(ErrorCode::NoAuth) }
     }
 
+    #[inline]
     fn permits(&self, node: &Node<'a>, wanted: i32) -> bool {
         node.acl_id() == AclId::OPEN || acl::permits(node.acl(), self.ids, wanted, self.rules)
     }
@@ -342,6 +343,7 @@ fn is_for_clients(op: OpCode) -> bool {
 }
 
 /// Counts an operation in the metrics op_count_* (parity ME-57, ME-70).
+#[inline]
 pub(super) fn count_op(metrics: &mut Metrics, op: OpCode) {
     metrics.count(Counter::OpCountTotal);
     metrics.count(match op {

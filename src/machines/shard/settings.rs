@@ -89,6 +89,7 @@ impl Settings {
     }
 
     /// Whether a client with these identities is sufficiently authenticated to send requests.
+    #[inline]
     pub fn admits(&self, ids: &[Id]) -> bool {
         let schemes = &self.enforced_schemes;
         schemes.is_empty() || ids.iter().any(|id| schemes.iter().any(|scheme| **scheme == *id.scheme))

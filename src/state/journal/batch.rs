@@ -121,6 +121,7 @@ impl OpenBatch {
         None
     }
 
+    #[inline]
     fn count(&mut self, zxid: Zxid, head: &RecordHeader) {
         if self.heads.is_empty() {
             self.first_zxid = zxid;

@@ -13,6 +13,7 @@ use crate::tree::{Change, Tree, Znode};
 pub type Changes = SmallVec<[Change; 2]>;
 
 /// The znode that a single write has made or changed. Its change is the first; the usage of a quota comes behind it.
+#[inline]
 pub fn written(changes: &[Change]) -> Option<&Znode> {
     changes.iter().find_map(|change| match change {
         Change::Insert { node, .. } | Change::SetData { node, .. } | Change::SetAcl { node } => Some(node),

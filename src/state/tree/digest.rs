@@ -32,6 +32,7 @@ impl Digests {
     }
 
     /// The slot's znode adds `part` from now on.
+    #[inline]
     fn put(&mut self, slot: u32, part: u32) {
         let (chunk, at) = ((slot / CHUNK) as usize, (slot % CHUNK) as usize);
         while self.parts.len() <= chunk {
@@ -75,6 +76,7 @@ impl Digests {
 
 /// A znode's part of the tree's digest. Znodes below /zookeeper do not count; the root is hashed under its other name,
 /// "".
+#[inline]
 pub fn of(node: &Znode, pzxid: Zxid, cversion: i32) -> u32 {
     if counts(node) { finish(begin(node), node, pzxid, cversion) } else { 0 }
 }
@@ -84,6 +86,7 @@ fn counts(node: &Znode) -> bool {
 }
 
 /// Over path and data.
+#[inline]
 fn begin(node: &Znode) -> Hasher {
     let content = if node.path_bytes() == b"/" { &node.content()[1..] } else { node.content() };
     let mut hasher = Hasher::new();
@@ -92,6 +95,7 @@ fn begin(node: &Znode) -> Hasher {
 }
 
 /// The checksum over the stat, continued from that of path and data.
+#[inline]
 fn finish(mut hasher: Hasher, node: &Znode, pzxid: Zxid, cversion: i32) -> u32 {
     let Meta { czxid, mzxid, ctime, mtime, owner, version, aversion, .. } = node.meta();
     let tail = Tail {

@@ -40,6 +40,7 @@ impl Names {
         Names { hash: KeyedHash::new(secret), parts: (0..PARTS).map(|_| HashTable::new()).collect() }
     }
 
+    #[inline]
     pub fn hash(&self, path: &[u8]) -> PathHash {
         PathHash(self.hash.of_bytes(path))
     }

@@ -245,6 +245,7 @@ impl Slab {
     }
 
     /// Makes a znode the first child of its parent.
+    #[inline]
     pub fn thread(&mut self, slot: u32, parent: u32) {
         let family = self.family_mut(parent);
         family.num_children += 1;
@@ -296,6 +297,7 @@ impl Slab {
     }
 
     /// Allocates a slot, the most recently freed one first. It stays empty until its `node` is set.
+    #[inline]
     pub fn take(&mut self) -> u32 {
         self.live += 1;
         if self.free != NIL {

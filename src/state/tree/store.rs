@@ -158,6 +158,7 @@ impl Tree {
     }
 
     /// The slot of a path to which a child comes.
+    #[inline]
     pub(super) fn slot_of_parent(&self, path: &[u8]) -> Option<u32> {
         self.look_up(&self.found_parent, path, || self.search(path))
     }
@@ -303,6 +304,7 @@ impl<'a> Node<'a> {
         self.tree.acls.list(self.acl_id())
     }
 
+    #[inline]
     pub fn kind(&self) -> ZnodeKind {
         self.znode.kind(self.tree.rules)
     }

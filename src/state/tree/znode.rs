@@ -199,6 +199,7 @@ impl Znode {
 
     /// The same path with other data and `meta`.
     #[must_use]
+    #[inline]
     pub fn with_data(&self, meta: &Meta, data: Option<&[u8]>) -> Znode {
         Znode::build(meta, self.path_len(), data.is_none(), [self.path_bytes(), data.unwrap_or_default()])
     }

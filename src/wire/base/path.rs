@@ -36,6 +36,7 @@ pub fn parent(path: &str) -> Option<&str> {
 }
 
 /// As [`parent`], for a path as bytes.
+#[inline]
 pub fn parent_of_bytes(path: &[u8]) -> Option<&[u8]> {
     let at = last_slash(path).filter(|_| path != b"/")?;
     Some(&path[..at.max(1)])

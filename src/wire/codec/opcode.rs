@@ -40,6 +40,7 @@ pub enum OpCode {
 
 impl OpCode {
     /// The operation with this number; `None` if ZooKeeper has no such operation.
+    #[inline]
     pub fn from_i32(code: i32) -> Option<OpCode> {
         use OpCode::*;
         Some(match code {

@@ -49,6 +49,7 @@ pub fn reply_or_error(
 }
 
 /// Begins a reply: leaves room for the header, and returns its offset.
+#[inline]
 pub fn begin(out: &mut Vec<u8>) -> usize {
     let start = out.len();
     out.extend_from_slice(&[0; HEAD_BYTES]);
@@ -56,6 +57,7 @@ pub fn begin(out: &mut Vec<u8>) -> usize {
 }
 
 /// Ends the reply that began at `start`: writes its header. If `outcome` is an error, the record is removed.
+#[inline]
 pub fn end(out: &mut Vec<u8>, start: usize, xid: Xid, zxid: Zxid, outcome: Result<(), ErrorCode>) {
     if outcome.is_err() {
         out.truncate(start + HEAD_BYTES);

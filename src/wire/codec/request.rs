@@ -252,6 +252,7 @@ pub enum Request<'a> {
 /// complete, before it finds a null field in it. A multi gets one despite almost any fault.
 ///
 /// The record is only skipped here. The core that orders the request decodes it.
+#[inline]
 pub fn is_ordered(op: OpCode, mut record: Reader<'_>) -> bool {
     match op {
         OpCode::Multi => {

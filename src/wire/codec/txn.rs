@@ -148,6 +148,7 @@ impl Txn<'_> {
         8 + self.body_bytes()
     }
 
+    #[inline]
     fn body_bytes(&self) -> usize {
         let data_bytes = |data: &Option<Cow<'_, [u8]>>| 4 + data.as_ref().map_or(0, |data| data.len());
         match self {

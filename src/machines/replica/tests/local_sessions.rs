@@ -68,9 +68,9 @@ fn without_the_setting_and_on_a_standalone_server_every_session_is_global() {
     let mut members = Members::serving(|_| {});
     let (_, session) = members.client(FOLLOWER, 1, 1000);
     assert_eq!(global(&members), [session]);
-    let mut lone = replica();
-    connect(&mut lone, 0, SessionId::NONE, 200, at(100));
-    only_session(&lone);
+    let mut standalone = replica();
+    connect(&mut standalone, 0, SessionId::NONE, 200, at(100));
+    only_session(&standalone);
 }
 
 #[test]
