@@ -452,6 +452,13 @@ struct Assignment<S, R> {
     engine: EnginePreference,
 }
 
+impl<S, R> Assignment<S, R> {
+    fn empty(place: Place, wake: Arc<Wake>, setup: &Setup) -> Assignment<S, R> {
+        let spin_micros = if place.may_spin { setup.spin_micros } else { 0 };
+        Assignment { place, shard: None, replica: None, wake, spin_micros, engine: setup.engine }
+    }
+}
+
 impl<S: ShardMachine, R: ReplicaMachine> Plan<S, R> {
     fn build(
         setup: &Setup,
@@ -474,12 +481,8 @@ impl<S: ShardMachine, R: ReplicaMachine> Plan<S, R> {
         let stop = Stop::new(wakes.clone(), shard_count)?;
         let loads: Vec<Arc<AtomicUsize>> = at.iter().map(|_| Arc::default()).collect();
 
-        let mut assignments: Vec<Assignment<S, R>> = Vec::new();
-        for (place, wake) in places.iter().zip(&wakes) {
-            let spin_micros = if place.may_spin { setup.spin_micros } else { 0 };
-            let (wake, engine) = (wake.clone(), setup.engine);
-            assignments.push(Assignment { place: *place, shard: None, replica: None, wake, spin_micros, engine });
-        }
+        let mut assignments: Vec<Assignment<S, R>> =
+            places.iter().zip(&wakes).map(|(place, wake)| Assignment::empty(*place, wake.clone(), setup)).collect();
         let (mut from_shards, mut to_shards) = (Vec::new(), Vec::new());
         let mut routes = Vec::new();
         for (shard, machine) in booted.shards.into_iter().enumerate() {
