@@ -1,6 +1,6 @@
 //! The names under which a release had an item. Each module of `lib.rs` takes its own, and hides them from the documentation.
 //!
-//! Rust lets only its own crate give a type a method, so former names of methods are in each crate's `former.rs`.
+//! Rust lets only its own crate give a type a method, so former names of methods are in a `former.rs` beside it.
 
 pub mod base {
     pub use crate::base::SplitMix64 as Dice;

@@ -97,8 +97,7 @@ pub mod control {
 /// Apache's data directories.
 pub mod convert {
     pub use ringkeeper_convert::{
-        ConvertError, Holdings, ImportOptions, Report, export, import, read_backup, take_over, take_over_with,
-        write_backup,
+        ConvertError, Holdings, ImportOptions, Report, export, import, read_backup, take_over, write_backup,
     };
 }
 
@@ -129,8 +128,8 @@ pub mod mail {
 /// The commands for disks and members.
 pub mod operate {
     pub use ringkeeper_tools::operate::{
-        DetachArgs, HandoverArgs, InspectArgs, MemberArgs, OkToStopArgs, PurgeArgs, RecoverArgs, SlowArgs, detach,
-        handover, inspect, member, ok_to_stop, purge, recover, slow,
+        HandoverArgs, InspectArgs, MemberArgs, OkToStopArgs, RecoverArgs, SlowArgs, handover, inspect, member,
+        ok_to_stop, recover, slow,
     };
 }
 
@@ -159,10 +158,10 @@ pub mod replica {
 /// The server on a real machine.
 pub mod runtime {
     pub use ringkeeper_server::{
-        Admission, Board, Booted, Buffers, DataDirs, Host, Inbox, IoBackend, Keyring, Lock, LockError, Log, NoLimits,
+        Admission, Board, Booted, Buffers, DataDirs, Host, Inbox, IoBackend, Keyring, Lock, LockError, NoLimits,
         Outbox, PeerListen, PeerSetup, Place, Refusal, ReplicaMachine, ServeError, Setup, ShardMachine, Source,
-        TlsMode, VERSION, Wake, ask_for_short_slices, check_directories, create_durably, ensemble_settings, mailbox,
-        make_room, peer_setup, read_epochs, run_server, serve, spawn_without_signals, sync_directory, write_epoch,
+        TlsMode, VERSION, Wake, ask_for_short_slices, create_durably, ensemble_settings, mailbox, make_room,
+        peer_setup, read_epochs, run_server, serve, spawn_without_signals, sync_directory, write_epoch,
     };
     pub use ringkeeper_sys::clock::now;
     pub use ringkeeper_sys::gssapi::{Acceptor as KerberosAcceptor, KerberosCall, use_kerberos_config};
@@ -205,7 +204,7 @@ pub mod shard {
 
 /// Commands on znodes.
 pub mod shell {
-    pub use ringkeeper_tools::shell::{ShellArgs, run, run_as_script, with_interrupt_note, with_zkcli_hint};
+    pub use ringkeeper_tools::shell::{ShellArgs, run, run_as_script};
 }
 
 /// The deterministic simulator.

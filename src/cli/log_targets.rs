@@ -1,5 +1,5 @@
 //! The target of a log line is the module that writes it, such as `ringkeeper_zab::election`. A filter may also name it by its path in
-//! the public library, `ringkeeper::zab::election`, or by the path that it had in a release.
+//! the public library, `ringkeeper::zab::election`, or by a former path.
 
 use tracing_subscriber::filter::Targets;
 
@@ -20,7 +20,7 @@ const PATHS: &[(&str, &str)] = &[
     // Not the whole crate, which also holds `control`.
     ("console::changes", "console::changes"),
     ("console::visitor", "console::user"),
-    // Modules of a release that wrote log lines. Where files were joined, a filter selects all their lines.
+    // Former modules that wrote log lines. Where files were joined, a filter selects all their lines.
     ("replica::member::absences", "machines::replica::member::election::diagnostics"),
     ("replica::member::following", "machines::replica::member::learner"),
     ("replica::member::forwarding", "machines::replica::member::write_path"),
@@ -78,14 +78,17 @@ pub fn resolve(filter: &Targets) -> Targets {
     directives.sort_by_key(|(named, _)| named.len());
     let mut resolved = filter.clone();
     for (named, level) in directives {
+        // A module that one of these covers gets no directive of its own, which would beat a narrower one.
+        let mut targets = vec![named.to_owned()];
         for (path, module) in PATHS {
             let (path, module) = (format!("ringkeeper::{path}"), format!("ringkeeper_{module}"));
             if let Some(rest) = named.strip_prefix(&path) {
-                resolved = resolved.with_target(module + rest, level);
-            } else if path.starts_with(named) && !module.starts_with(named) {
-                resolved = resolved.with_target(module, level);
+                targets.push(module + rest);
+            } else if path.starts_with(named) && !targets.iter().any(|above| module.starts_with(above)) {
+                targets.push(module);
             }
         }
+        resolved = resolved.with_targets(targets.into_iter().map(|target| (target, level)));
     }
     resolved.with_targets(filter.clone())
 }
@@ -107,7 +110,7 @@ mod tests {
 
     #[test]
     fn a_filter_may_name_a_module_by_its_public_path() {
-        let accept = "server::clients::accept";
+        let (accept, voting) = ("server::clients::accept", "machines::replica::member::election::voting");
         for (filter, module, level) in [
             ("warn", accept, Some(Level::WARN)),
             ("ringkeeper=debug", accept, Some(Level::DEBUG)),
@@ -122,6 +125,9 @@ mod tests {
             ("info,ringkeeper::console=debug", "console::control::backup", Some(Level::INFO)),
             ("ringkeeper=info,ringkeeper_server=debug", accept, Some(Level::DEBUG)),
             ("ringkeeper::runtime=warn,ringkeeper_server::clients::accept=debug", accept, Some(Level::DEBUG)),
+            ("ringkeeper::runtime=warn,ringkeeper_server::clients=debug", accept, Some(Level::DEBUG)),
+            ("ringkeeper::replica=warn,ringkeeper::replica::member::voting=debug", voting, Some(Level::DEBUG)),
+            ("ringkeeper::replica::member=debug,ringkeeper::replica::member::voting=off", voting, None),
         ] {
             assert_eq!(shown(filter, module), level, "{filter} of {module}");
         }

@@ -1,4 +1,4 @@
-//! The command line: turns the binary's arguments into requests to the library.
+//! The command line: turns the binary's arguments into calls of the other crates.
 //!
 //! Nothing is decided here that a config file could not decide too: a flag is a setting with the highest precedence.
 

@@ -6,7 +6,7 @@ cd "$(dirname "$0")/../.."
 repository=$PWD
 work=$(mktemp -d)
 server=
-trap '[ -z "$server" ] || kill "$server"; rm -rf "$work"' EXIT
+trap '[ -z "$server" ] || kill "$server" 2> /dev/null || true; rm -rf "$work"' EXIT
 # Both ways share the other packages.
 export CARGO_TARGET_DIR=$repository/target/crates
 

@@ -17,6 +17,7 @@ program=$(RUSTFLAGS=$flags cargo build --profile checked --locked --test fuzz --
 if [ ${#targets[@]} = 0 ]; then
     read -ra targets <<< "$(RINGKEEPER_FUZZ_TARGET='' "$program" -runs=0 2> /dev/null)"
 fi
+[ ${#targets[@]} != 0 ] || { echo "$program lists no targets" >&2; exit 1; }
 for target in "${targets[@]}"; do
     corpus=target/fuzz/corpus/$target
     mkdir -p "$corpus"
@@ -25,7 +26,7 @@ for target in "${targets[@]}"; do
         echo "$target: $(grep DONE "$corpus.log")"
     else
         tail -n 40 "$corpus.log"
-        echo "$target FAILED. To keep the input: od -An -tx1 -v $corpus-crash-* > tests/fuzz/kept/$target-WHAT.hex"
+        echo "$target FAILED. To keep the input that is named above: od -An -tx1 -v INPUT > tests/fuzz/kept/$target-WHAT.hex"
         exit 1
     fi
 done

@@ -1,4 +1,4 @@
-//! Machine two: prep, propose, persist, ack, commit, in that order. Lives on: the replication core.
+//! The replica: prep, propose, persist, ack, commit, in that order. Lives on: the replication core.
 //!
 //! ```text
 //!   driver --news--> Replica --> core/     every server: orders, logs, applies, answers
@@ -237,19 +237,19 @@ impl Replica {
 
     /// Does the reload that [`Effects::reload`] asked for. `media` is the disk as it is now.
     pub fn on_reload(&mut self, what: Reload, media: &dyn BootMedia, now: Now, out: &mut Effects) {
-        self.on_reread(self.rereading(what).read(media), now, out);
+        self.on_reloaded(self.reload_order(what).read(media), now, out);
     }
 
     /// The first half of [`Replica::on_reload`], for a driver that reads on another thread. Any news may come before
     /// the second half.
     #[doc(hidden)]
-    pub fn rereading(&self, what: Reload) -> ReloadOrder {
-        self.core.rereading(what)
+    pub fn reload_order(&self, what: Reload) -> ReloadOrder {
+        self.core.reload_order(what)
     }
 
     #[doc(hidden)]
-    pub fn on_reread(&mut self, reread: ReloadResult, now: Now, out: &mut Effects) {
-        self.member.as_mut().expect(STANDALONE).on_reread(reread, &mut Turn { core: &mut self.core, now, out });
+    pub fn on_reloaded(&mut self, reloaded: ReloadResult, now: Now, out: &mut Effects) {
+        self.member.as_mut().expect(STANDALONE).on_reloaded(reloaded, &mut Turn { core: &mut self.core, now, out });
     }
 
     /// Begins to move leadership to `wanted`, or to the follower that is furthest. Returns the successor.

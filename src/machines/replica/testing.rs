@@ -91,7 +91,7 @@ impl Replica {
     /// Gives the rebase up. Returns false if it is too late: the new history is getting its name, or has it.
     pub fn abort_rebase(&mut self, out: &mut Effects) -> bool {
         self.core.give_up_publishing(out);
-        matches!(self.core.past, core::Past::Apart)
+        matches!(self.core.past, core::HistoryState::Apart)
     }
 
     /// Takes over in memory what the disk holds.

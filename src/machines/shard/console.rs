@@ -4,7 +4,7 @@
 //! request runs no instruction for them: see [`Namespaces::add`](ringkeeper_state::mail::metrics::Namespaces::add).
 //!
 //! A guest is a connection without a socket. The console writes through one, with the address and the identities of its
-//! visitor, so its writes are validated, limited and audited by the same code as any client's. The console feeds it
+//! user, so its writes are validated, limited and audited by the same code as any client's. The console feeds it
 //! with [`Shard::on_bytes`], and the driver ignores its effects. A guest that the console forgets is closed like any
 //! silent connection.
 
@@ -98,7 +98,7 @@ impl Shard {
         }
     }
 
-    /// Opens a connection for a visitor who has authenticated with these identities.
+    /// Opens a connection for a user who has authenticated with these identities.
     pub fn on_guest(&mut self, peer: SocketAddr, ids: &[Id], now: Now) -> ConnId {
         let conn = self.conns.open(peer, now);
         let c = self.conns.get_mut(conn).expect("just opened");

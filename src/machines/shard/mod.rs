@@ -1,5 +1,5 @@
-//! The shard, the first of the two state machines: connections, the order of each session's requests, local reads,
-//! watch events. Lives on: every shard core.
+//! The shard: connections, the order of each session's requests, local reads, watch events.
+//! Lives on: every shard core.
 //!
 //! ```text
 //!   bytes -> input.rs  (words, handshake, frames)  -> serve.rs (reads, watches: answered here)

@@ -47,7 +47,7 @@ pub struct DiskPort {
     /// Reads snapshots back.
     checks: Helper<Zxid, DiskNews>,
     /// Reads the whole state again, when a member needs another one than it has in memory.
-    pub rereads: Helper<ReloadOrder, ReloadResult>,
+    pub reloads: Helper<ReloadOrder, ReloadResult>,
     pub note_writer: NoteWriter,
     /// How many batches the journal's thread has.
     handed_over: usize,
@@ -67,7 +67,7 @@ impl DiskPort {
         let dirs = settings.dirs.clone();
         let room = Arc::new(News::new(executor.clone()));
         Ok(DiskPort {
-            rereads: Helper::start("state-reader", executor.clone(), move |requests, replies| {
+            reloads: Helper::start("state-reader", executor.clone(), move |requests, replies| {
                 requests.iter().for_each(|order: ReloadOrder| replies.send([order.read(&dirs)]));
             })?,
             note_writer: NoteWriter::start(settings.clone())?,
@@ -147,7 +147,7 @@ impl DiskPort {
         self.journal.has_news()
             || self.background.has_news()
             || self.checks.has_news()
-            || self.rereads.has_news()
+            || self.reloads.has_news()
             || self.room.has_pending()
     }
 

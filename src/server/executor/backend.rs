@@ -25,8 +25,8 @@ impl IoBackend {
     /// Opens the engine of an executor. Call it on the executor's own thread.
     ///
     /// Errors: there is no engine; a text for the operator.
-    pub fn open(wish: EnginePreference, host: &'static str) -> Result<(Engine, IoBackend), String> {
-        let (engine, missing) = Engine::open(wish).map_err(|error| match wish {
+    pub fn open(preference: EnginePreference, host: &'static str) -> Result<(Engine, IoBackend), String> {
+        let (engine, missing) = Engine::open(preference).map_err(|error| match preference {
             EnginePreference::Ring => format!("ringkeeper.engine=ring, but {}", no_ring_reason(&error)),
             _ => format!("cannot open epoll: {error}"),
         })?;
@@ -35,11 +35,11 @@ impl IoBackend {
     }
 
     /// The engine and host that a server would get. A thread tries it, and ends at once.
-    pub fn probe(wish: EnginePreference) -> Result<IoBackend, String> {
+    pub fn probe(preference: EnginePreference) -> Result<IoBackend, String> {
         let (sender, receiver) = mpsc::channel();
         let place = Place { cpu: None, replica: false, shard: None, may_spin: false };
         let thread = placement::start(&place, move |host| {
-            let _ = sender.send(IoBackend::open(wish, host).map(|(_, backend)| backend));
+            let _ = sender.send(IoBackend::open(preference, host).map(|(_, backend)| backend));
         });
         thread.map_err(|error| format!("no thread for an executor: {error}"))?;
         receiver.recv().map_err(|_| "an executor ended before it ran".to_owned())?

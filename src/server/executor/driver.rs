@@ -67,7 +67,7 @@ pub struct ReplicaSide<R> {
     pub from_shards: Vec<Inbox<ToReplica>>,
     pub to_shards: ShardMail,
     pub disk: DiskPort,
-    /// The data directories, for a machine that has no [`ReplicaMachine::rereading`].
+    /// The data directories, for a machine that has no [`ReplicaMachine::reload_order`].
     pub dirs: DataDirs,
     pub host: Arc<Board>,
     /// Connections to the other members; `None` on a standalone server.
@@ -385,9 +385,9 @@ impl<S: ShardMachine, R: ReplicaMachine> Driver<S, R> {
             busy = true;
             replica.machine.on_stretch(news, now, out);
         }
-        if replica.disk.rereads.has_news() {
+        if replica.disk.reloads.has_news() {
             busy = true;
-            replica.disk.rereads.take_news().into_iter().for_each(|state| replica.machine.on_reread(state, now, out));
+            replica.disk.reloads.take_news().into_iter().for_each(|state| replica.machine.on_reloaded(state, now, out));
         }
         replica.calls.run(&mut replica.machine, now, out);
         if !self.announced_serving && replica.machine.may_serve() {
@@ -433,8 +433,8 @@ impl<S: ShardMachine, R: ReplicaMachine> Driver<S, R> {
             self.stop.halt(halt.0);
         }
         if let Some(what) = self.replica_out.reload.take() {
-            if let Some(order) = replica.machine.rereading(what) {
-                return replica.disk.rereads.submit(order);
+            if let Some(order) = replica.machine.reload_order(what) {
+                return replica.disk.reloads.submit(order);
             }
             replica.machine.on_reload(what, &replica.dirs, now, &mut self.replica_out);
             self.carry_out_replica(now);

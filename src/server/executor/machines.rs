@@ -52,11 +52,11 @@ pub trait ReplicaMachine: Send + 'static {
     /// `on_reload` in two halves, with the reading on another thread. `None`: the machine knows only `on_reload`, and
     /// its executor waits for the disk.
     #[doc(hidden)]
-    fn rereading(&self, _what: Reload) -> Option<ReloadOrder> {
+    fn reload_order(&self, _what: Reload) -> Option<ReloadOrder> {
         None
     }
     #[doc(hidden)]
-    fn on_reread(&mut self, _reread: ReloadResult, _now: Now, _out: &mut replica::Effects) {}
+    fn on_reloaded(&mut self, _reread: ReloadResult, _now: Now, _out: &mut replica::Effects) {}
     fn on_stretch(&mut self, news: StretchNews, now: Now, out: &mut replica::Effects);
     fn on_tick(&mut self, now: Now, out: &mut replica::Effects);
     fn on_host(&mut self, facts: HostFacts);
@@ -198,11 +198,11 @@ impl ReplicaMachine for replica::Replica {
     fn on_reload(&mut self, what: Reload, media: &dyn BootMedia, now: Now, out: &mut replica::Effects) {
         self.on_reload(what, media, now, out);
     }
-    fn rereading(&self, what: Reload) -> Option<ReloadOrder> {
-        Some(self.rereading(what))
+    fn reload_order(&self, what: Reload) -> Option<ReloadOrder> {
+        Some(self.reload_order(what))
     }
-    fn on_reread(&mut self, reread: ReloadResult, now: Now, out: &mut replica::Effects) {
-        self.on_reread(reread, now, out);
+    fn on_reloaded(&mut self, reloaded: ReloadResult, now: Now, out: &mut replica::Effects) {
+        self.on_reloaded(reloaded, now, out);
     }
     fn on_stretch(&mut self, news: StretchNews, now: Now, out: &mut replica::Effects) {
         self.on_stretch(news, now, out);

@@ -50,7 +50,7 @@ impl<M: Machine> Cluster<M> {
             }
             MemberEvent::Disk(news) => self.on_disk_news(member, news),
             MemberEvent::DiskLands => self.disk_lands(member),
-            MemberEvent::Rereads(order) => self.reread(member, &order),
+            MemberEvent::Rereads(order) => self.read_for_reload(member, &order),
             MemberEvent::StretchSteps(link) => self.stretch_steps(member, link),
             MemberEvent::Measures => self.measure_room(member),
             MemberEvent::Room(news) => self.tell_of_room(member, news),
@@ -177,19 +177,19 @@ impl<M: Machine> Cluster<M> {
     /// The replica wants its disk read again. That often takes longer than a tick, and other events go on meanwhile.
     fn reload(&mut self, member: usize, what: Reload) {
         self.note(|| format!("member {member}: reload {what:?}"));
-        let order = self.members[member].server.as_ref().and_then(|server| server.machine.rereading(what));
+        let order = self.members[member].server.as_ref().and_then(|server| server.machine.reload_order(what));
         let latency = self.disk_latency(member) + self.disk_rng.below(self.plan.tick_ms as u64 * 1000);
         order
             .into_iter()
             .for_each(|order| self.schedule_for_member(member, latency, MemberEvent::Rereads(Box::new(order))));
     }
 
-    fn reread(&mut self, member: usize, order: &ReloadOrder) -> Result<(), String> {
+    fn read_for_reload(&mut self, member: usize, order: &ReloadOrder) -> Result<(), String> {
         self.note(|| format!("member {member}: has read its disk again"));
         let Member { disk, epochs, .. } = &self.members[member];
-        let reread = order.read(&MemberMedia { disk, epochs });
+        let reloaded = order.read(&MemberMedia { disk, epochs });
         self.replica_turn(member, |machine, now, out| {
-            machine.on_reread(reread, now, out);
+            machine.on_reloaded(reloaded, now, out);
             machine.on_turn_end(now, out);
         })
     }

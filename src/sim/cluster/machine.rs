@@ -88,10 +88,10 @@ pub trait Machine: Sized {
         false
     }
     fn on_room(&mut self, _: RoomNews, _: Now, _: &mut Effects) {}
-    fn rereading(&self, _: Reload) -> Option<ReloadOrder> {
+    fn reload_order(&self, _: Reload) -> Option<ReloadOrder> {
         None
     }
-    fn on_reread(&mut self, _: ReloadResult, _: Now, _: &mut Effects) {}
+    fn on_reloaded(&mut self, _: ReloadResult, _: Now, _: &mut Effects) {}
     fn on_stretch(&mut self, _: StretchNews, _: Now, _: &mut Effects) {}
     fn hand_over(&mut self, _: Option<ServerId>, _: Now, _: &mut Effects) -> Result<ServerId, String> {
         Err("nobody leads".into())
@@ -235,12 +235,12 @@ impl Machine for Replica {
         Replica::on_room(self, news, now, out);
     }
 
-    fn rereading(&self, what: Reload) -> Option<ReloadOrder> {
-        Some(Replica::rereading(self, what))
+    fn reload_order(&self, what: Reload) -> Option<ReloadOrder> {
+        Some(Replica::reload_order(self, what))
     }
 
-    fn on_reread(&mut self, reread: ReloadResult, now: Now, out: &mut Effects) {
-        Replica::on_reread(self, reread, now, out);
+    fn on_reloaded(&mut self, reloaded: ReloadResult, now: Now, out: &mut Effects) {
+        Replica::on_reloaded(self, reloaded, now, out);
     }
 
     fn on_stretch(&mut self, news: StretchNews, now: Now, out: &mut Effects) {

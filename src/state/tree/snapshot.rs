@@ -109,7 +109,7 @@ impl Tree {
     /// # Panics
     /// While a savepoint is open: what may yet be undone must not be shown.
     pub fn image(&self) -> TreeImage {
-        assert!(!self.undo.is_open(), "a picture inside a savepoint");
+        assert!(!self.undo.is_open(), "an image inside a savepoint");
         TreeImage { slab: self.slab.clone(), next: ROOT }
     }
 }

@@ -1,4 +1,4 @@
-//! The types that all layers use: ids, time, error codes, paths, ACLs, limits. This folder uses no other.
+//! The types that all crates use: ids, time, error codes, paths, ACLs, limits. This folder uses no other.
 //!
 //! Does not know: wire formats, trees, or whether a session exists.
 

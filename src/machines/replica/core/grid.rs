@@ -1,11 +1,11 @@
-//! The grid of [`Past`]: each of its states against each event, printed and compared.
+//! The grid of [`HistoryState`]: each of its states against each event, printed and compared.
 //!
 //! `=` nothing changes, `!` must not be asked for, `stop` the server ends.
 
 use ringkeeper_state::journal::{DiskEffect, DiskNews};
 use ringkeeper_wire::base::assert_grid;
 
-use super::{Core, Past};
+use super::{Core, HistoryState};
 use crate::replica::recovery::State;
 use crate::replica::tests::{at, booted};
 use crate::replica::{Effects, Reload};
@@ -91,11 +91,11 @@ fn happen(core: &mut Core, news: &str, out: &mut Effects) {
 /// The state's name in the grid.
 fn name(core: &Core) -> &'static str {
     match &core.past {
-        Past::Same => "Same",
-        Past::Reading => "Reading",
-        Past::Apart => "Apart",
-        Past::Writing(_) if core.snapshots.is_closing() => "Naming",
-        Past::Writing(_) => "Writing",
-        Past::Named(_) => "Named",
+        HistoryState::Same => "Same",
+        HistoryState::Reading => "Reading",
+        HistoryState::Apart => "Apart",
+        HistoryState::Writing(_) if core.snapshots.is_closing() => "Naming",
+        HistoryState::Writing(_) => "Writing",
+        HistoryState::Named(_) => "Named",
     }
 }

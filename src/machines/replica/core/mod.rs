@@ -34,7 +34,7 @@ use capacity::Capacity;
 pub use capacity::TreeLimit;
 use expiry_clock::ExpiryClock;
 pub use order::sync_echo;
-pub use past::{Past, Unreadable};
+pub use past::{HistoryState, Unreadable};
 use reaper::Reaper;
 pub use restoring::Restore;
 use ringkeeper_state::journal::{BatchId, DiskNews, Durable, Journal, JournalPosition};
@@ -71,7 +71,7 @@ pub struct Core {
     pub session_ids: SessionIds,
     pub journal: Journal,
     /// How the history in memory and the one on disk relate.
-    pub past: Past,
+    pub past: HistoryState,
     /// How often the history in memory was replaced. A change invalidates snapshot tickets.
     pub histories: u64,
     pub restore: Restore,
@@ -133,7 +133,7 @@ impl Core {
             last_committed: position.last_zxid,
             last_released: position.last_zxid,
             journal: Journal::new(position, settings.segment_bytes),
-            past: Past::Same,
+            past: HistoryState::Same,
             histories: 0,
             restore: Restore::Over(None),
             unreadable,
@@ -290,13 +290,13 @@ impl Core {
 
     /// Writes a marker behind the last batch of an idle journal, but not while the driver reads the disk again.
     pub fn seal_when_idle(&mut self, now: Now, out: &mut Effects) {
-        if !self.failed && !matches!(self.past, Past::Reading) {
+        if !self.failed && !matches!(self.past, HistoryState::Reading) {
             self.journal.seal_when_idle(now.mono, &mut out.disk);
         }
     }
 
     pub fn write_next(&mut self, now: Now, out: &mut Effects) {
-        if !self.failed && self.files_before_next_batch == 0 && !matches!(self.past, Past::Reading) {
+        if !self.failed && self.files_before_next_batch == 0 && !matches!(self.past, HistoryState::Reading) {
             let before = out.disk.len();
             self.journal.next_batch(&mut out.disk);
             self.telemetry.on_disk_effects(&out.disk[before..], now);

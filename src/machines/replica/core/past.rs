@@ -27,7 +27,7 @@ use crate::replica::{Effects, Reload};
 
 /// How the history in memory and the one on disk relate.
 #[derive(Default, Debug)]
-pub enum Past {
+pub enum HistoryState {
     /// The disk has what memory has, or will when the journal's queue is written.
     #[default]
     Same,
@@ -58,34 +58,38 @@ pub struct Unreadable {
     pub due: ProgressNote,
 }
 
-impl Past {
+impl HistoryState {
     pub fn is_same(&self) -> bool {
-        matches!(self, Past::Same)
+        matches!(self, HistoryState::Same)
     }
 
     /// Whether another history is on its way to disk.
     pub fn is_publishing(&self) -> bool {
-        matches!(self, Past::Writing(_) | Past::Named(_))
+        matches!(self, HistoryState::Writing(_) | HistoryState::Named(_))
     }
 }
 
 impl Core {
     /// Asks the driver for a state that is on disk.
     pub fn request_reload(&mut self, what: Reload, out: &mut Effects) {
-        assert!(matches!(self.past, Past::Same | Past::Apart), "the disk is read again while it is {:?}", self.past);
-        self.past = Past::Reading;
+        assert!(
+            matches!(self.past, HistoryState::Same | HistoryState::Apart),
+            "the disk is read again while it is {:?}",
+            self.past
+        );
+        self.past = HistoryState::Reading;
         out.reload = Some(what);
     }
 
     /// The order for the thread that reads the disk.
-    pub fn rereading(&self, what: Reload) -> ReloadOrder {
+    pub fn reload_order(&self, what: Reload) -> ReloadOrder {
         let last = (!self.is_damaged()).then(|| self.journal.last_durable());
         ReloadOrder { what, last, settings: self.settings.clone() }
     }
 
     /// A synchronization broke off and left memory with half of a new history. Memory is read again from disk.
     pub fn reload_if_apart(&mut self, out: &mut Effects) {
-        if matches!(self.past, Past::Apart) {
+        if matches!(self.past, HistoryState::Apart) {
             self.request_reload(Reload::All, out);
         }
     }
@@ -97,7 +101,7 @@ impl Core {
             "a state is restored while records are on their way"
         );
         self.adopt_state(state, out);
-        self.past = Past::Same;
+        self.past = HistoryState::Same;
     }
 
     /// Replaces the state in memory with one that the disk does not have. Entries that waited for a commit are dropped.
@@ -105,7 +109,7 @@ impl Core {
     pub fn replace(&mut self, state: State, out: &mut Effects) {
         assert!(!self.past.is_publishing(), "a history is replaced while another is on its way");
         self.adopt_state(state, out);
-        self.past = Past::Apart;
+        self.past = HistoryState::Apart;
     }
 
     fn adopt_state(&mut self, state: State, out: &mut Effects) {
@@ -148,7 +152,7 @@ impl Core {
     /// # Panics
     /// Unless the disk knows nothing of that history, and nothing is on its way to it.
     pub fn publish(&mut self, epoch: i64, now: Now, out: &mut Effects) {
-        assert!(matches!(self.past, Past::Apart), "a history is published that is {:?}", self.past);
+        assert!(matches!(self.past, HistoryState::Apart), "a history is published that is {:?}", self.past);
         self.give_up_snapshot(out);
         let (by, epoch) = (self.last_proposed, Epoch(epoch));
         if let Some(unreadable) = &mut self.unreadable {
@@ -157,7 +161,7 @@ impl Core {
         }
         self.journal.restart(by);
         let snapshots = self.snapshots.forget_kept();
-        self.past = Past::Writing(Replaced { by, epoch, snapshots, segments: Vec::new() });
+        self.past = HistoryState::Writing(Replaced { by, epoch, snapshots, segments: Vec::new() });
         self.start_snapshot(epoch, now, out);
         self.write_next(now, out);
     }
@@ -170,11 +174,11 @@ impl Core {
             return;
         }
         self.past = match std::mem::take(&mut self.past) {
-            Past::Writing(replaced) => {
+            HistoryState::Writing(replaced) => {
                 self.give_up_snapshot(out);
                 self.journal.go_back();
                 self.snapshots.keep(replaced.snapshots);
-                Past::Apart
+                HistoryState::Apart
             }
             past => past,
         };
@@ -183,11 +187,11 @@ impl Core {
     /// The snapshot of `zxid` has been renamed to its final name.
     pub(super) fn on_named(&mut self, zxid: Zxid) {
         self.past = match std::mem::take(&mut self.past) {
-            Past::Writing(mut replaced) => {
+            HistoryState::Writing(mut replaced) => {
                 assert_eq!(replaced.by, zxid, "the only snapshot under way while a history is replaced");
                 replaced.segments = self.journal.publish();
                 replaced.snapshots.retain(|old| *old != zxid); // Replaced under its name.
-                Past::Named(replaced)
+                HistoryState::Named(replaced)
             }
             past => past,
         };
@@ -196,7 +200,7 @@ impl Core {
     /// Drops the snapshot of `zxid`, which belongs to the replaced history and got its name too late. False if no
     /// history is being replaced.
     pub(super) fn supersede(&mut self, zxid: Zxid) -> bool {
-        let (Past::Writing(replaced) | Past::Named(replaced)) = &mut self.past else { return false };
+        let (HistoryState::Writing(replaced) | HistoryState::Named(replaced)) = &mut self.past else { return false };
         replaced.snapshots.push(zxid);
         true
     }
@@ -205,7 +209,7 @@ impl Core {
     /// the files of the old history are removed, and the new currentEpoch is returned.
     pub fn finish_replacement(&mut self, out: &mut Effects) -> Option<i64> {
         let replaced = match std::mem::take(&mut self.past) {
-            Past::Named(replaced) => replaced,
+            HistoryState::Named(replaced) => replaced,
             past => {
                 self.past = past;
                 return None;

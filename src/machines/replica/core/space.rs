@@ -18,7 +18,7 @@ use ringkeeper_state::mail::metrics::Counter;
 use ringkeeper_wire::base::{Epoch, Instant, Now, Throttle, Zxid, limits};
 
 use super::snapshots::PurgeStep;
-use super::{Core, Past};
+use super::{Core, HistoryState};
 use crate::replica::Effects;
 use crate::replica::room::{DATA, JOURNAL, Level, Room, RoomNews, RoomOrder};
 
@@ -267,7 +267,7 @@ impl Core {
 
     /// Whether the snapshot of a new history has failed, and nothing else is done about that history yet.
     pub fn has_lost_its_snapshot(&self) -> bool {
-        matches!(self.past, Past::Writing(_)) && !self.snapshots.is_open()
+        matches!(self.past, HistoryState::Writing(_)) && !self.snapshots.is_open()
     }
 
     /// Makes a member without a role go back to the state on its disk, if its queued records prevent making room. They
@@ -281,7 +281,7 @@ impl Core {
             return false;
         }
         self.give_up_snapshot(out);
-        self.past = Past::Apart;
+        self.past = HistoryState::Apart;
         self.snapshots.is_asked_for |= lacks_name;
         true
     }
@@ -343,10 +343,10 @@ impl Core {
             space.lack.snapshot && may_snapshot && !is_busy && measured.volumes[DATA].free < snapshot_bytes;
         let is_in_vain = room.is_shared && (would_fail || !(fits || is_busy));
         let is_needed = match self.past {
-            Past::Same => would_free || leeway.is_unadopted,
+            HistoryState::Same => would_free || leeway.is_unadopted,
             // The snapshot of a new history comes before its first segment.
-            Past::Reading | Past::Apart | Past::Writing(_) => !self.journal.supply.is_awaited,
-            Past::Named(_) => false,
+            HistoryState::Reading | HistoryState::Apart | HistoryState::Writing(_) => !self.journal.supply.is_awaited,
+            HistoryState::Named(_) => false,
         };
         space.reserves = is_needed && !is_complete && !is_in_vain && is_down_to_reserve;
         let supply = &mut self.journal.supply;

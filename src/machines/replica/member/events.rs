@@ -138,8 +138,8 @@ impl Member {
     }
 
     /// The state that [`Effects::reload`] asked for has been read.
-    pub fn on_reread(&mut self, reread: ReloadResult, turn: &mut Turn<'_>) {
-        self.handle(turn, |member, cx| member.reload(reread, cx));
+    pub fn on_reloaded(&mut self, reloaded: ReloadResult, turn: &mut Turn<'_>) {
+        self.handle(turn, |member, cx| member.reload(reloaded, cx));
         self.handle(turn, Member::look_when_at_rest);
     }
 

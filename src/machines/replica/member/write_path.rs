@@ -34,7 +34,7 @@ use super::epoch_change::homes::reclaim_session;
 use super::events::Context;
 use super::learner::forwarding::{PendingSync, PendingWrite, Requester};
 use super::role::Role;
-use crate::replica::core::{Admitted, Core, Past, sync_echo};
+use crate::replica::core::{Admitted, Core, HistoryState, sync_echo};
 
 impl Member {
     /// (1) A request of a client of this server.
@@ -175,7 +175,7 @@ impl Member {
             Err(fault) => return self.leave_role(&format!("transaction {zxid}: {fault}"), cx),
         };
         cx.core.last_proposed = zxid;
-        if self.settings.logs() && !matches!(cx.core.past, Past::Apart) {
+        if self.settings.logs() && !matches!(cx.core.past, HistoryState::Apart) {
             cx.core.log_record(zxid, &record, cx.now);
         }
         self.learner_sync.on_logged(zxid, record);

@@ -76,9 +76,9 @@ impl Engine {
     /// configuration would have allowed one.
     ///
     /// Errors: epoll cannot be opened, or the configuration demands a ring and there is none.
-    pub fn open(wish: EnginePreference) -> io::Result<(Engine, Option<io::Error>)> {
+    pub fn open(preference: EnginePreference) -> io::Result<(Engine, Option<io::Error>)> {
         let poller = Poller::new()?;
-        let (ring, missing) = match wish {
+        let (ring, missing) = match preference {
             EnginePreference::Epoll => (None, None),
             EnginePreference::Ring => (Some(Ring::open(&poller)?), None),
             EnginePreference::Auto => match Ring::open(&poller) {

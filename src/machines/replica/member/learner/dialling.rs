@@ -126,7 +126,7 @@ impl Dialler {
         self.wants_snapshot = true;
     }
 
-    pub fn take_snapshot_wish(&mut self) -> bool {
+    pub fn take_snapshot_request(&mut self) -> bool {
         std::mem::take(&mut self.wants_snapshot)
     }
 

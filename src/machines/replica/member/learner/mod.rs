@@ -31,7 +31,7 @@ use super::epoch_change::homes::take_session_homes;
 use super::events::Context;
 use super::links::LinkKind;
 use super::role::Role;
-use crate::replica::core::{Core, Past};
+use crate::replica::core::{Core, HistoryState};
 use crate::replica::{EpochFile, PeerEffect, Reload, ReloadResult};
 
 // Following.
@@ -47,7 +47,7 @@ impl Member {
             accepted: self.epochs.accepted().0,
             current: self.epochs.current().0,
             last: if has_history { cx.core.last_proposed } else { Zxid::NONE },
-            cannot_cut: self.dialler.take_snapshot_wish(),
+            cannot_cut: self.dialler.take_snapshot_request(),
             config_version: settings.view.version,
         };
         let Route { server, dialling, is_new_master } =
@@ -217,7 +217,7 @@ impl Member {
                 Err(what) => cx.core.on_disk_failed(&format!("it cannot be read again: {what}"), cx.out),
             },
             // A marker is on its way to disk. The disk is read again when it has landed.
-            Reload::Below(_) if !cx.core.journal.is_idle() => cx.core.past = Past::Same,
+            Reload::Below(_) if !cx.core.journal.is_idle() => cx.core.past = HistoryState::Same,
             Reload::Below(_) => match state {
                 Ok(state) => {
                     cx.core.replace(state, cx.out);
@@ -226,7 +226,7 @@ impl Member {
                 }
                 Err(what) => {
                     tracing::error!(code = "RK3203", %what, "no history of an epoch this server has adopted; a snapshot is asked for");
-                    cx.core.past = Past::Same;
+                    cx.core.past = HistoryState::Same;
                     self.may_vote = false;
                 }
             },
@@ -242,7 +242,7 @@ impl Member {
                     // Not a zxid of ours: only a snapshot can bring the histories together (spec: quorum 25, T-9,
                     // D-11).
                     tracing::error!(code = "RK3203", %why, "cannot cut the history where the leader says; a snapshot is asked for");
-                    cx.core.past = Past::Apart;
+                    cx.core.past = HistoryState::Apart;
                     // The disk is as it was, so this server keeps its vote. It goes back to the same leader without an
                     // election: that one may have no quorum without it.
                     if let Role::Following(_) = self.role {

@@ -9,7 +9,7 @@ use ringkeeper_wire::codec::txn::{DIGEST_VERSION, TxnDigest};
 use ringkeeper_zab::Learner;
 
 use crate::replica::EnsembleSettings;
-use crate::replica::core::{Core, Past};
+use crate::replica::core::{Core, HistoryState};
 use crate::replica::member::events::Context;
 
 #[derive(Default)]
@@ -95,7 +95,7 @@ impl Synchronization {
                 steps.learner(|out| learner.on_settled(&durable, now.mono, out));
             }
             // A marker of the old journal may still be on its way, and must not land in the new one.
-            None if matches!(core.past, Past::Apart) && core.journal.is_idle() => {
+            None if matches!(core.past, HistoryState::Apart) && core.journal.is_idle() => {
                 if self.sets_aside {
                     core.set_history_aside(out);
                 }
