@@ -352,10 +352,14 @@ def a_member_that_cannot_read_its_data_deletes_nothing():
                 file.seek(300)
                 file.write(b"damage")
         set_aside(hurt)
-        before, filler = files(hurt, "*.*"), fill(hurt)
+        # A start deletes what the kill has left half written, and would have that room.
+        for draft in files(hurt, ".tmp*"):
+            draft.unlink()
+        # By inode: a damaged snapshot is renamed if the leader's has its zxid.
+        before, filler = {it.stat().st_ino for it in files(hurt, "*.*")}, fill(hurt)
         hurt.launch()
         says(hurt, "RK2112")
-        expect(set(files(hurt, "*.*")) >= {it for it in before if not it.name.startswith(".tmp")}, "all files are there")
+        expect({it.inode() for it in os.scandir(hurt.data / "ringkeeper")} >= before, "all files are there")
         filler.unlink()
         writer.check(hurt)
 

@@ -60,7 +60,7 @@ impl RequestQueue {
         requests.queue.push_back(pending);
     }
 
-    #[inline]
+    #[inline(always)]
     pub fn pop(&mut self) -> Option<Pending> {
         let requests = self.0.as_mut()?;
         let front = requests.queue.pop_front()?;

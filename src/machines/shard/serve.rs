@@ -343,7 +343,7 @@ fn is_for_clients(op: OpCode) -> bool {
 }
 
 /// Counts an operation in the metrics op_count_* (parity ME-57, ME-70).
-#[inline]
+#[inline(always)]
 pub(super) fn count_op(metrics: &mut Metrics, op: OpCode) {
     metrics.count(Counter::OpCountTotal);
     metrics.count(match op {

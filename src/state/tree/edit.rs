@@ -183,7 +183,7 @@ impl Tree {
         self.undo.note(|| UndoStep::Replaced { slot, was });
     }
 
-    #[inline]
+    #[inline(always)]
     pub(super) fn set_stat(&mut self, slot: u32, pzxid: Zxid, cversion: i32) {
         self.keep(slot);
         let Some((pzxid_was, cversion_was)) = self.slab.set_stat(slot, pzxid, cversion) else { return };
@@ -193,7 +193,7 @@ impl Tree {
         self.undo.note(|| UndoStep::Stat { slot, pzxid: pzxid_was, cversion: cversion_was });
     }
 
-    #[inline]
+    #[inline(always)]
     pub(super) fn count_in(&mut self, slot: u32, node: &Znode, pzxid: Zxid, cversion: i32) {
         self.bytes += node.content().len() as u64;
         if !self.follows {

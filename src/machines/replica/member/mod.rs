@@ -82,7 +82,7 @@ pub struct Member {
     /// The disk may be voted with: it is not damaged, nor cut or lost in a way that only a leader can mend.
     pub(super) may_vote: bool,
     /// The disk was empty at the start, and no epoch has been adopted since. See
-    /// [`EmptyDisk::MayBeNew`](crate::replica::EmptyDisk::MayBeNew).
+    /// [`EmptyDisk::MayBeNew`].
     is_newcomer: bool,
 }
 
