@@ -13,8 +13,6 @@
 //! A failure prints the seed, the number and the input. As `tests/fuzz/kept/<target>-<what>.hex` it is tried first
 //! by every later run. `tests/soak/fuzz.sh` runs the same targets guided by coverage.
 
-#![cfg_attr(fuzzing, no_main, allow(dead_code))]
-
 mod apache;
 mod connections;
 mod disk;

@@ -11,8 +11,8 @@ for option in level=3 inline-8bit-counters pc-table trace-compares; do
     flags+=" -C llvm-args=-sanitizer-coverage-$option"
 done
 # With --target the flags do not reach build scripts, which have no libFuzzer to link.
-program=$(RUSTFLAGS=$flags cargo build --profile checked --locked --test fuzz --target host-tuple --target-dir target/fuzz \
-    --message-format json-render-diagnostics | sed -n 's|.*"executable":"\([^"]*/deps/fuzz-[^"]*\)".*|\1|p')
+RUSTFLAGS=$flags cargo build --profile checked --locked --example libfuzzer --target host-tuple --target-dir target/fuzz
+program=target/fuzz/$(rustc --print host-tuple)/checked/examples/libfuzzer
 
 if [ ${#targets[@]} = 0 ]; then
     read -ra targets <<< "$(RINGKEEPER_FUZZ_TARGET='' "$program" -runs=0 2> /dev/null)"
