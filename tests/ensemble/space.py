@@ -95,10 +95,18 @@ def fill(member: Member, leave: int = 0) -> Path:
     """Another program takes all the room but `leave` bytes."""
     filler = member.data / "filler"
     with open(filler, "ab", buffering=0) as file:
-        for size in 1 << 20, 1024:
-            with contextlib.suppress(OSError):
-                while True:
-                    file.write(bytes(size))
+        # A file that the server has half written would give room back: when it is finished, given up, or found by a start.
+        for _ in range(40):
+            drafts = files(member, ".tmp*")
+            for draft in [] if member.running else drafts:
+                draft.unlink()
+            for size in 1 << 20, 1024:
+                with contextlib.suppress(OSError):
+                    while True:
+                        file.write(bytes(size))
+            if not drafts and not files(member, ".tmp*"):
+                break
+            time.sleep(0.05)
         file.truncate(os.fstat(file.fileno()).st_size - leave)
     return filler
 
@@ -352,11 +360,8 @@ def a_member_that_cannot_read_its_data_deletes_nothing():
                 file.seek(300)
                 file.write(b"damage")
         set_aside(hurt)
-        # A start deletes what the kill has left half written, and would have that room.
-        for draft in files(hurt, ".tmp*"):
-            draft.unlink()
         # By inode: a damaged snapshot is renamed if the leader's has its zxid.
-        before, filler = {it.stat().st_ino for it in files(hurt, "*.*")}, fill(hurt)
+        filler, before = fill(hurt), {it.stat().st_ino for it in files(hurt, "*.*")}
         hurt.launch()
         says(hurt, "RK2112")
         expect({it.inode() for it in os.scandir(hurt.data / "ringkeeper")} >= before, "all files are there")
