@@ -150,6 +150,10 @@ fn run(input: &[u8]) {
     fs::create_dir_all(&apache).expect("a folder for the test");
     for pair in files.chunks_exact(2) {
         let name = String::from_utf8_lossy(pair[0]).replace(['/', '\0'], "_");
+        // Mutated by coverage, a name may be one that no file can have.
+        if ["", ".", ".."].contains(&&*name) || name.len() > 255 {
+            continue;
+        }
         fs::write(apache.join(name), pair[1]).expect("a file for the test");
     }
     let option = |bit: u8| options.first().is_some_and(|byte| byte & bit != 0);
