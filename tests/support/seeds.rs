@@ -1,5 +1,8 @@
 //! Runs the simulator over many seeds, and reports the progress.
 
+#[path = "../../src/cli/log_targets.rs"]
+mod log_targets;
+
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -69,6 +72,7 @@ pub fn replay(simulate: Simulate) {
     let asked = number("RINGKEEPER_SEED");
     if asked.is_some() {
         let shown: Targets = std::env::var("RUST_LOG").unwrap_or_default().parse().expect("RUST_LOG is a filter");
+        let shown = log_targets::resolve(&shown);
         tracing_subscriber::registry().with(shown).with(tracing_subscriber::fmt::layer().without_time()).init();
     }
     let seed = asked.unwrap_or(1);
