@@ -83,7 +83,7 @@ fn request_lines(record: &AuditedWrite) -> Vec<AuditLine> {
                 .collect(),
             None => vec![say(Fields::of("multiOperation"), Outcome::Failure)],
         },
-        // The request failed or is malformed, so the line says only that it was tried.
+        // The request failed or is malformed, so the line names only its operation.
         _ => one(Fields::of(operation(record.op))),
     }
 }

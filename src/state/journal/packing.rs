@@ -64,12 +64,6 @@ impl From<WalkError> for PackError {
     }
 }
 
-impl From<PackError> for String {
-    fn from(error: PackError) -> String {
-        error.to_string()
-    }
-}
-
 impl Packing {
     /// `front` and `next_front`: the beginnings of this segment and of the one with the next number. `None` if the file
     /// is not a segment as it was written, or the same journal does not go on in the next.

@@ -115,7 +115,7 @@ impl Member {
             dialler: Dialler::new(&settings, seed),
             clients: Clients::new(settings.tick_ms),
             forwarding: Forwarding::default(),
-            leases: Leases::default(),
+            leases: Leases::new(turn.core.settings.shard_count, now.mono),
             epoch_change: EpochChange::default(),
             stalls: DiskStalls::default(),
             diagnostics: Diagnostics::new(now.mono),
@@ -132,7 +132,7 @@ impl Member {
     }
 
     /// Chooses where the session ids of this run come from; see `session/ids.rs`.
-    pub(super) fn begin_session_ids(&self, core: &mut Core, now: Now) {
+    fn begin_session_ids(&self, core: &mut Core, now: Now) {
         let seed = self.dialler.peek_random() ^ now.wall.0 as u64 ^ now.mono.0;
         core.session_ids.leave_gap(&mut SplitMix64(seed));
         // Voters have different ids. Observers need not, and a wider id has its lowest byte in common with others.
@@ -144,7 +144,6 @@ impl Member {
     fn join(&mut self, turn: &mut Turn<'_>) {
         let core = &mut *turn.core;
         core.proposals.are_wanted = true;
-        self.leases = Leases::new(core.settings.shard_count, turn.now.mono);
         if self.settings.local_sessions {
             core.ended = Some(Ended::default());
         }

@@ -62,7 +62,7 @@ fn engines() -> Vec<(&'static str, Engine)> {
     let poller = Poller::new().unwrap();
     if let Err(error) = Ring::open(&poller) {
         if !HAS_SKIPPED.replace(true) {
-            crate::skip::skip(&format!("only epoll was tried: {error}"));
+            crate::skip::skip(&format!("io_uring is not available, so only epoll is tested: {error}"));
         }
         return engines;
     }
