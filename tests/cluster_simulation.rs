@@ -138,6 +138,11 @@ fn a_disk_that_stays_full_of_old_files_is_noticed() {
 }
 
 #[test]
+fn a_server_that_runs_out_of_inodes_unawares_is_noticed() {
+    seeds::notice(run, Sabotage::CountsNoFiles, &["invariant 39"]);
+}
+
+#[test]
 fn a_member_that_forgets_its_list_of_servers_is_noticed() {
     seeds::notice(run, Sabotage::ForgetsLists, &["invariant 36"]);
 }

@@ -213,12 +213,24 @@ def bursts_that_are_larger_than_the_disk():
 
 @check
 def a_limit_that_the_file_system_does_not_tell():
-    """As with a user's quota, there seems to be room: here the number of files is limited."""
-    with small(1, "size=512m,nr_inodes=24", "snapCount=10\npreAllocSize=8192\n") as cluster:
+    """As with a user's quota, there seems to be room: this file system tells none of its sizes, and the number of files is limited."""
+    with small(1, "size=0,nr_inodes=24", "snapCount=10\npreAllocSize=8192\n") as cluster:
         server, writer = cluster[1], Writer(cluster[1])
         writer.write(server, 400)
         says(server, "RK2111")
         writer.check(server)
+
+
+@check
+def inodes_run_out_before_bytes():
+    """With many snapshots, and with none but those that the server takes to make room."""
+    for settings, writes in (("snapCount=10\npreAllocSize=8192\n", 400), ("preAllocSize=4096\n", 3000)):
+        with small(1, "size=512m,nr_inodes=24", settings) as cluster:
+            server, writer = cluster[1], Writer(cluster[1])
+            writer.write(server, writes)
+            says(server, "free_files=")
+            says(server, "RK2111")
+            writer.check(server)
 
 
 @check

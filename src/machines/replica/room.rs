@@ -5,11 +5,14 @@
 
 use ringkeeper_wire::base::{Zxid, limits};
 
-/// A file system, as far as it concerns this server. In bytes.
+/// A file system, as far as it concerns this server.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Volume {
+    /// In bytes.
     pub free: u64,
-    /// This server's files, those that are set aside included.
+    /// How many more files can be made: a file system may run out of inodes first.
+    pub free_files: u64,
+    /// The bytes of this server's files, those that are set aside included.
     pub own: u64,
     /// There are replaced histories or damaged files that can be deleted.
     pub has_set_aside: bool,
@@ -62,10 +65,26 @@ pub enum Level {
 
 const SEGMENT_BYTES_MIN: u64 = 64 << 10;
 
+/// The files that it takes to get rid of older ones: a snapshot, and a segment for the records that it shows.
+const FILES_RESERVED: u64 = 2;
+
+/// With fewer free files a volume is short, and with fewer than twice as many it is low.
+const FILES_SHORT: u64 = 6;
+
 impl Volume {
     /// An eighth of the room that this server can have.
     fn share(&self) -> u64 {
         self.free.saturating_add(self.own) / 8
+    }
+
+    /// The free files, if there are few. For the log.
+    pub fn scarce_files(&self) -> Option<u64> {
+        (self.free_files < 2 * FILES_SHORT).then_some(self.free_files)
+    }
+
+    /// Whether one more file of this length fits.
+    pub fn holds(&self, bytes: u64) -> bool {
+        self.free_files > 0 && self.free >= bytes
     }
 }
 
@@ -84,9 +103,9 @@ impl Room {
         [DATA, JOURNAL].map(|at| {
             let volume = &self.volumes[at];
             let short = volume.share().max(if self.is_shared { needs[DATA] + needs[JOURNAL] } else { needs[at] });
-            match volume.free {
-                free if free < short => Level::Short,
-                free if free < short + volume.share() => Level::Low,
+            match (volume.free, volume.free_files) {
+                (free, files) if free < short || files < FILES_SHORT => Level::Short,
+                (free, files) if free < short + volume.share() || files < 2 * FILES_SHORT => Level::Low,
                 _ => Level::Ample,
             }
         })
@@ -101,14 +120,15 @@ impl Room {
 
     /// Whether a snapshot is worth trying. Its size is only a guess.
     pub fn may_take(&self, snapshot_bytes: u64) -> bool {
-        self.volumes[DATA].free > snapshot_bytes / 2
+        self.volumes[DATA].holds(snapshot_bytes / 2 + 1)
     }
 
-    /// Whether another segment would take the room that is needed to get rid of the older ones: for a snapshot, and for
-    /// the records that have to be on disk before it gets its name.
-    pub fn is_down_to_reserve(&self, segment_bytes: u64, snapshot_bytes: u64) -> bool {
+    /// Whether so many new segments would take the room that is needed to get rid of the older ones: for a snapshot,
+    /// and for the records that have to be on disk before it gets its name.
+    pub fn is_down_to_reserve(&self, segments: u64, segment_bytes: u64, snapshot_bytes: u64) -> bool {
         let volume = &self.volumes[JOURNAL];
-        volume.free < segment_bytes + volume.share() / 2 + if self.is_shared { snapshot_bytes } else { 0 }
+        let reserve = volume.share() / 2 + if self.is_shared { snapshot_bytes } else { 0 };
+        volume.free < segments * segment_bytes + reserve || volume.free_files < segments + FILES_RESERVED
     }
 }
 
@@ -119,7 +139,7 @@ mod tests {
     const MIB: u64 = 1 << 20;
 
     fn volume(free: u64, own: u64) -> Volume {
-        Volume { free: free * MIB, own: own * MIB, has_set_aside: false }
+        Volume { free: free * MIB, free_files: 1_000, own: own * MIB, has_set_aside: false }
     }
 
     fn shared(free: u64, own: u64) -> Room {
@@ -138,6 +158,14 @@ mod tests {
         assert_eq!([level(60, 0, 0), level(14, 46, 0), level(0, 0, 0)], [Level::Ample, Level::Short, Level::Short]);
         let apart = Room { volumes: [volume(100, 100), volume(5_000, 500)], is_shared: false };
         assert_eq!(apart.levels(64 * MIB, 100 * MIB), [Level::Short, Level::Ample]);
+    }
+
+    #[test]
+    fn files_are_room_too() {
+        let room = |free_files| Room { volumes: [Volume { free_files, ..volume(10_000, 10) }; 2], is_shared: true };
+        assert_eq!([12, 11, 5].map(|it| room(it).levels(MIB, MIB)[DATA]), [Level::Ample, Level::Low, Level::Short]);
+        assert_eq!([3, 2].map(|it| room(it).is_down_to_reserve(1, MIB, MIB)), [false, true]);
+        assert_eq!([1, 0].map(|it| room(it).may_take(MIB)), [true, false]);
     }
 
     #[test]

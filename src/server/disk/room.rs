@@ -54,7 +54,10 @@ impl SpaceMeter {
         let (mut room, _) = *self.listed.insert(listed);
         for (volume, folder) in room.volumes.iter_mut().zip(self.folders()) {
             let system = rustix::fs::statvfs(folder).ok().filter(|system| system.f_blocks > 0);
-            volume.free = system.map_or(UNLIMITED, |it| it.f_bavail.saturating_mul(it.f_frsize).min(UNLIMITED));
+            let free = system.as_ref().map(|it| it.f_bavail.saturating_mul(it.f_frsize));
+            volume.free = free.map_or(UNLIMITED, |bytes| bytes.min(UNLIMITED));
+            // Some, like btrfs, make inodes as they need them, and report none.
+            volume.free_files = system.filter(|it| it.f_files > 0).map_or(UNLIMITED, |it| it.f_favail);
         }
         room
     }
@@ -78,6 +81,7 @@ impl SpaceMeter {
         }];
         let volumes = [0, 1].map(|at| Volume {
             free: 0,
+            free_files: 0,
             own: if is_shared { sizes[0] + sizes[1] } else { sizes[at] },
             has_set_aside: set_aside.iter().any(|it| is_shared || it.lies_in(folders[at])),
         });

@@ -1,6 +1,6 @@
 //! Disks that stay full until files are deleted.
 //!
-//! In some runs every disk is small, and no regular purge runs: the servers must make room themselves, and serve on
+//! In some runs every disk is small, in bytes or in files, and no regular purge runs: the servers must make room themselves, and serve on
 //! those disks in the liveness phase (invariant 39). In others, another program takes all free room for a while;
 //! `lasting_faults` does that for good. Only new files need room: segments, snapshots, epochs and lists.
 
@@ -25,9 +25,25 @@ impl<M: Machine> Cluster<M> {
         let this = &self.members[member];
         let segments = this.disk.segment_ids().into_iter().filter_map(|id| Some(this.disk.segment(id)?.len()));
         let snapshots = this.disk.snapshot_zxids().into_iter().filter_map(|it| Some(this.disk.snapshot(it)?.len()));
-        let own = segments.chain(snapshots).sum::<usize>() as u64;
+        let (files, own) = segments.chain(snapshots).fold((0, 0), |(files, own), it| (files + 1, own + it as u64));
+        let files = files + u64::from(this.disk.draft_zxid().is_some());
+        let free_files = self.plan.disk_files.unwrap_or(LARGE).saturating_sub(files);
         let size = if self.now < this.filled_until { 0 } else { self.plan.disk_bytes.unwrap_or(LARGE) };
-        Room { volumes: [Volume { free: size.saturating_sub(own), own, has_set_aside: false }; 2], is_shared: true }
+        let volume = Volume { free: size.saturating_sub(own), free_files, own, has_set_aside: false };
+        Room { volumes: [volume; 2], is_shared: true }
+    }
+
+    /// The room as the driver tells it.
+    fn measured_room(&self, member: usize) -> Room {
+        let mut room = self.room(member);
+        if self.is_sabotaged(Sabotage::CountsNoFiles) {
+            room.volumes.iter_mut().for_each(|volume| volume.free_files = LARGE);
+        }
+        room
+    }
+
+    fn lacks_files(&self, member: usize, files: u64) -> bool {
+        M::SPEAKS_ZAB && self.plan.disk_files.is_some() && self.room(member).volumes[0].free_files < files
     }
 
     fn lacks(&self, member: usize, bytes: u64) -> bool {
@@ -44,7 +60,7 @@ impl<M: Machine> Cluster<M> {
 
     pub(super) fn show_room(&self, member: usize, booted: &mut Booted<M>) {
         let (now, purges) = (self.members[member].clock.now(self.now), !self.is_sabotaged(Sabotage::NeverPurges));
-        booted.machine.begin_with_room(self.room(member), purges, now, &mut booted.effects);
+        booted.machine.begin_with_room(self.measured_room(member), purges, now, &mut booted.effects);
     }
 
     pub(super) fn take_room_order(&mut self, member: usize) {
@@ -55,7 +71,7 @@ impl<M: Machine> Cluster<M> {
     }
 
     pub(super) fn measure_room(&mut self, member: usize) -> Result<(), String> {
-        self.tell_of_room(member, RoomNews::Measured(self.room(member)))
+        self.tell_of_room(member, RoomNews::Measured(self.measured_room(member)))
     }
 
     /// Whether there is no room for this effect. If so, it is answered.
@@ -64,12 +80,13 @@ impl<M: Machine> Cluster<M> {
         let lack = match effect {
             DiskEffect::PrepareSegment { segment, bytes, recycle } => {
                 let is_recycled = recycle.and_then(|old| disk.segment(old)).is_some_and(|it| it.len() as u64 == *bytes);
-                if is_recycled || !self.lacks(member, *bytes) {
+                if is_recycled || !(self.lacks(member, *bytes) || self.lacks_files(member, 1)) {
                     return false;
                 }
                 recycle.iter().chain([segment]).for_each(|id| self.members[member].disk.delete_segment(*id));
                 RoomNews::NoneForSegment
             }
+            DiskEffect::SnapshotOpen { zxid } if self.lacks_files(member, 1) => RoomNews::NoneForSnapshot(*zxid),
             DiskEffect::SnapshotChunk { bytes } => match disk.draft_zxid() {
                 Some(zxid) if self.lacks(member, bytes.len() as u64) => RoomNews::NoneForSnapshot(zxid),
                 _ => return false,
@@ -93,7 +110,7 @@ impl<M: Machine> Cluster<M> {
         if let RoomNews::NoneForSnapshot(_) = news {
             self.members[member].disk.snapshot_abort();
         }
-        if self.lacks(member, self.plan.disk_bytes.map_or(1, |bytes| bytes / 4)) {
+        if self.lacks(member, self.plan.disk_bytes.map_or(1, |bytes| bytes / 4)) || self.lacks_files(member, 6) {
             // The member may wait for room, as for a disk that stalls.
             self.expiry.fault_until(self.now + RETRY_US);
             self.note(|| format!("member {member}: {news:?}"));
@@ -112,7 +129,7 @@ impl<M: Machine> Cluster<M> {
         }
         self.members.iter_mut().for_each(|member| member.filled_until = 0);
         self.must_serve()?;
-        self.plan.disk_bytes = None;
+        (self.plan.disk_bytes, self.plan.disk_files) = (None, None);
         self.run_until(self.now + RETRY_PAUSE_MAX_US)
     }
 }

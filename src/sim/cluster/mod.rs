@@ -110,6 +110,8 @@ pub enum Sabotage {
     TreeWithoutLimit,
     /// A server deletes nothing when its own files have filled its disk.
     NeverPurges,
+    /// A server is not told that its disk runs out of inodes.
+    CountsNoFiles,
 }
 
 /// The counters of a run.
@@ -175,7 +177,11 @@ impl std::ops::AddAssign for Summary {
 /// Simulates an ensemble with `seed`. After a violation the run is repeated, to return it with a trace.
 pub fn run(seed: u64, sabotage: Option<Sabotage>) -> Result<Summary, Box<Violation>> {
     // Few runs fill their disks.
-    let draw = if sabotage == Some(Sabotage::NeverPurges) { Plan::draw_small_disks } else { Plan::draw };
+    let draw = match sabotage {
+        Some(Sabotage::NeverPurges) => Plan::draw_small_disks,
+        Some(Sabotage::CountsNoFiles) => Plan::draw_few_files,
+        _ => Plan::draw,
+    };
     run_traced(Options { seed, sabotage, trace: false }, |options| {
         Cluster::<Replica>::new(options, draw).run("cluster_simulation")
     })

@@ -101,6 +101,8 @@ pub struct Plan {
     pub full_disk: bool,
     /// Every disk is so small, and no regular purge runs.
     pub disk_bytes: Option<u64>,
+    /// A small disk holds only so many segments and snapshots.
+    pub disk_files: Option<u64>,
     /// Other programs fill disks for a while.
     pub filled_disks: bool,
     pub failing_snapshots: bool,
@@ -149,6 +151,8 @@ fn draw_tree_limit(mut rng: Rng) -> Option<u64> {
     rng.chance(150).then(|| rng.between(1_000, 30_000))
 }
 
+const DISK_FILES_MIN: u64 = 10;
+
 impl Plan {
     pub fn draw(rng: &mut Rng) -> Plan {
         let plan = Plan::draw_short_ticks(rng);
@@ -156,12 +160,19 @@ impl Plan {
         let usual = Plan { tick_ms: 2_000, init_limit: 10, sync_limit: 5, lasting_faults: true, ..plan.clone() };
         let plan = if rng.chance(80) { usual } else { plan };
         let disk_bytes = rng.chance(150).then(|| rng.between(DISK_BYTES_MIN, 3 * DISK_BYTES_MIN));
-        Plan { disk_bytes, filled_disks: rng.chance(150), ..plan }
+        let mut files_rng = rng.clone().fork();
+        let disk_files = (disk_bytes.is_some() && files_rng.chance(400)).then(|| files_rng.between(DISK_FILES_MIN, 24));
+        Plan { disk_bytes, disk_files, filled_disks: rng.chance(150), ..plan }
     }
 
     /// A run with the smallest disks that [`Plan::draw`] gives.
     pub(super) fn draw_small_disks(rng: &mut Rng) -> Plan {
         Plan { disk_bytes: Some(DISK_BYTES_MIN), ..Plan::draw(rng) }
+    }
+
+    /// A run whose disks run out of files before they run out of bytes.
+    pub(super) fn draw_few_files(rng: &mut Rng) -> Plan {
+        Plan { disk_bytes: Some(100 * DISK_BYTES_MIN), disk_files: Some(DISK_FILES_MIN), ..Plan::draw(rng) }
     }
 
     /// A run with short ticks and large disks.
@@ -227,6 +238,7 @@ impl Plan {
             tree_bytes_max: draw_tree_limit(rng.clone().fork()),
             full_disk: rng.chance(100),
             disk_bytes: None,
+            disk_files: None,
             filled_disks: false,
             failing_snapshots: rng.chance(150),
             corrupt_bytes: false,

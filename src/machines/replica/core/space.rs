@@ -7,7 +7,8 @@
 //! 3. replaced histories and damaged files;
 //! 4. all snapshots before the newest that is whole and committed.
 //!
-//! If only a new snapshot would free more, one is taken. The journal leaves room for it.
+//! If only a new snapshot would free more, one is taken. The journal leaves room for it. Under a quota that only
+//! failures have shown nobody knows how much that is, so there the snapshot gets the first try at what step 4 frees.
 //!
 //! A file that finds no room is made again later. For the rest of the server it looks as if the disk hangs meanwhile.
 
@@ -70,6 +71,8 @@ pub struct Space {
     pub lack: Shortage,
     /// The journal gets no new segment: the rest of the room is for a snapshot.
     reserves: bool,
+    /// The journal gets no new segment until a snapshot has tried the room that was just freed.
+    snapshot_goes_first: bool,
     /// The journal gets no new segment until the room is measured again: near the reserve, a burst would use it up
     /// between two measurements.
     is_outdated: bool,
@@ -120,6 +123,7 @@ impl Default for Space {
             level: Level::Ample,
             lack: Shortage::default(),
             reserves: false,
+            snapshot_goes_first: false,
             is_outdated: false,
             blocked: None,
             is_full: false,
@@ -157,7 +161,7 @@ impl Space {
     }
 
     pub(super) fn on_snapshot_written(&mut self) {
-        (self.lack.snapshot, self.next_snapshot) = (false, Instant(0));
+        (self.lack.snapshot, self.snapshot_goes_first, self.next_snapshot) = (false, false, Instant(0));
         self.measure();
     }
 
@@ -194,7 +198,7 @@ impl Space {
             let is_recent = |since| now.millis_since(since) < QUOTA_MS;
             quota.limit = quota.limit.filter(|(bytes, since)| volume.own <= *bytes && is_recent(*since));
             let Some(bytes) = quota.failed.take() else { continue };
-            let is_unexplained = volume.free > 2 * bytes;
+            let is_unexplained = volume.holds(2 * bytes + 1);
             if is_unexplained && quota.suspected.is_some_and(is_recent) {
                 quota.limit = Some((volume.own + bytes, now));
             }
@@ -228,7 +232,7 @@ impl Core {
         let space = &mut self.snapshots.space;
         space.lack.segment = false;
         space.measure();
-        space.is_outdated = space.room.is_some_and(|room| room.is_down_to_reserve(3 * segment_bytes, snapshot_bytes));
+        space.is_outdated = space.room.is_some_and(|room| room.is_down_to_reserve(3, segment_bytes, snapshot_bytes));
         self.journal.supply.is_paused |= space.is_outdated;
     }
 
@@ -246,7 +250,7 @@ impl Core {
                 self.telemetry.metrics.count(Counter::SnapshotErrorCount);
                 let space = &mut self.snapshots.space;
                 space.on_failed(DATA, snapshot_bytes);
-                space.next_snapshot = now.mono.plus_ms(RETRY_MS);
+                (space.snapshot_goes_first, space.next_snapshot) = (false, now.mono.plus_ms(RETRY_MS));
                 if self.past.is_publishing() {
                     space.lack.history = Some((now.mono, snapshot_bytes));
                 } else if !std::mem::replace(&mut space.lack.snapshot, true) {
@@ -309,7 +313,7 @@ impl Core {
         self.journal.supply.bytes_max = Some(room.segment_bytes(self.settings.segment_bytes));
         let segment_bytes = self.journal.next_segment_bytes();
         // A journal that is held back for a snapshot would wait for good, unless somebody makes room.
-        let is_down_to_reserve = measured.is_down_to_reserve(segment_bytes, snapshot_bytes);
+        let is_down_to_reserve = measured.is_down_to_reserve(1, segment_bytes, snapshot_bytes);
         if is_down_to_reserve {
             levels[JOURNAL] = Level::Short;
         }
@@ -319,7 +323,7 @@ impl Core {
         }
         space.lack.history.take_if(|(since, bytes)| {
             let waited_ms = now.mono.millis_since(*since);
-            waited_ms >= HISTORY_RETRY_MS || (waited_ms >= RETRY_MS && measured.volumes[DATA].free > *bytes)
+            waited_ms >= HISTORY_RETRY_MS || (waited_ms >= RETRY_MS && measured.volumes[DATA].holds(*bytes + 1))
         });
 
         let is_short = levels.map(|level| level == Level::Short);
@@ -332,7 +336,9 @@ impl Core {
         let (is_busy, is_complete) = (self.snapshots.is_busy(), self.snapshots.is_complete());
         let space = &mut self.snapshots.space;
         let fits = measured.may_take(snapshot_bytes);
-        let is_wanted = space.lack.snapshot || (is_spent && is_short[JOURNAL] && would_free && !space.keeps_files);
+        space.snapshot_goes_first &= would_free && fits && !is_complete;
+        let is_last_resort = is_spent && is_short[JOURNAL] && would_free && !space.keeps_files;
+        let is_wanted = space.lack.snapshot || space.snapshot_goes_first || is_last_resort;
         let asks = is_wanted && may_snapshot && fits && !is_busy && now.mono >= space.next_snapshot;
         if asks {
             space.next_snapshot = now.mono.plus_ms(RETRY_MS);
@@ -340,7 +346,7 @@ impl Core {
         // Room that a snapshot cannot use is better spent on the journal. A snapshot that has failed gets the reserve
         // again when room has come back.
         let would_fail =
-            space.lack.snapshot && may_snapshot && !is_busy && measured.volumes[DATA].free < snapshot_bytes;
+            space.lack.snapshot && may_snapshot && !is_busy && !measured.volumes[DATA].holds(snapshot_bytes);
         let is_in_vain = room.is_shared && (would_fail || !(fits || is_busy));
         let is_needed = match self.past {
             HistoryState::Same => would_free || leeway.is_unadopted,
@@ -350,7 +356,7 @@ impl Core {
         };
         space.reserves = is_needed && !is_complete && !is_in_vain && is_down_to_reserve;
         let supply = &mut self.journal.supply;
-        supply.is_paused = space.quotas[JOURNAL].failed.is_some() || space.reserves;
+        supply.is_paused = space.quotas[JOURNAL].failed.is_some() || space.reserves || space.snapshot_goes_first;
         let waits = supply.is_awaited && (supply.is_paused || space.lack.segment);
         supply.is_paused |= space.is_outdated;
         space.note_wait(waits, &measured, now.mono);
@@ -400,8 +406,13 @@ impl Core {
                 disk, files, %oldest, snapshots_left,
                 "the disk is short of room: the oldest snapshots and journal files are deleted"
             );
-            self.snapshots.space.purges += 1;
-            self.snapshots.space.measure();
+            let space = &mut self.snapshots.space;
+            space.purges += 1;
+            space.measure();
+            let is_under_quota = space.quotas.iter().any(|quota| quota.suspected.is_some());
+            if is_under_quota && snapshots_left < self.settings.snapshots.retain_count {
+                (space.snapshot_goes_first, space.next_snapshot) = (true, now.mono);
+            }
         }
         step != PurgeStep::Nothing
     }
@@ -419,11 +430,19 @@ impl Space {
         self.level = levels[at];
         if self.level > Level::Ample && self.low_log.allow(now).is_some() {
             let (disk, free_bytes, own_bytes) = (DIRECTORIES[at], room.volumes[at].free, room.volumes[at].own);
+            let free_files = room.volumes[at].scarce_files();
             let next = match self.keeps_files {
                 true => "ringkeeper.purgeWhenFull=false, so the server will wait when it is full",
                 false => "old snapshots and journal files will be deleted to keep some",
             };
-            tracing::warn!(code = "RK2110", disk, free_bytes, own_bytes, "the disk is running out of room: {next}");
+            tracing::warn!(
+                code = "RK2110",
+                disk,
+                free_bytes,
+                own_bytes,
+                free_files,
+                "the disk is running out of room: {next}"
+            );
         }
     }
 
@@ -449,6 +468,7 @@ impl Space {
                 disk,
                 free_bytes,
                 own_bytes,
+                free_files = room.volumes[at].scarce_files(),
                 waited_ms,
                 "the disk is full, or its quota is used up: no room for {what}. Nothing is lost; free some space, and the \
                  server goes on by itself"
