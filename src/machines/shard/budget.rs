@@ -94,6 +94,12 @@ impl TurnBudget {
         self.spent >= self.turn_max
     }
 
+    /// Whether a request of this cost has to wait for the next turn, because the budget of this one is used up.
+    #[inline]
+    pub fn defers(&self, cost: impl FnOnce() -> Cost) -> bool {
+        self.is_turn_over() && cost() > self.visit_min
+    }
+
     fn begin_turn(&mut self) {
         self.turn_cost_max = self.turn_cost_max.max(self.spent);
         self.spent = 0;
@@ -153,11 +159,10 @@ impl Shard {
         }
     }
 
-    /// Whether this request has to wait for the next turn, because the budget of this one is used up.
+    /// As [`TurnBudget::defers`], for the payload of a frame.
     pub(super) fn exceeds_turn_budget(&self, payload: &[u8]) -> bool {
-        self.budget.is_turn_over()
-            && RequestHeader::decode(&mut Reader::new(payload))
-                .is_ok_and(|header| self.cost(OpCode::from_i32(header.op), payload) > self.budget.visit_min)
+        let op = || RequestHeader::decode(&mut Reader::new(payload)).map(|header| OpCode::from_i32(header.op));
+        self.budget.defers(|| op().map_or(0, |op| self.cost(op, payload)))
     }
 
     /// Whether work is deferred: requests that have come already, many watches of closed connections, or lists for

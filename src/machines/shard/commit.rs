@@ -5,10 +5,10 @@ use ringkeeper_state::mail::metrics::{Advanced, Counter};
 use ringkeeper_state::mail::{Answer, AnswerKind, Body, Entry, written};
 use ringkeeper_state::tree::{Change, PREFETCHED, Znode, ZnodeKind};
 use ringkeeper_wire::base::{ConnId, ErrorCode, Now, SessionId, ShardId, Xid, Zxid, limits, path};
-use ringkeeper_wire::codec::Reader;
 use ringkeeper_wire::codec::opcode::OpCode;
 use ringkeeper_wire::codec::reply::{self, ConnectResponse, EventKind};
 use ringkeeper_wire::codec::request::RequestHeader;
+use ringkeeper_wire::codec::{Reader, Writer};
 
 use super::conn::{Phase, Replies};
 use super::liveness::needs_lease_check;
@@ -29,7 +29,9 @@ impl Shard {
             if let Some(Answer { to, kind: AnswerKind::Reply { .. } }) = &entry.answer
                 && to.shard == self.settings.shard
             {
-                while self.serve_front(to.conn, now, out) {}
+                while self.conns.get(to.conn).is_some_and(|c| !c.has_nothing_to_serve()) {
+                    self.serve_front(to.conn, now, out);
+                }
             }
             // A multi, or the end of a session, has many changes of its own.
             for changes in entry.changes.chunks(PREFETCHED) {
@@ -171,7 +173,7 @@ impl Shard {
             c.stats.latency_ms.add(latency_ms);
             self.stats.latency_ms.add(latency_ms);
             self.metrics.sample(Advanced::Updatelatency, latency_ms);
-            super::serve::count_op(&mut self.metrics, OpCode::CreateSession);
+            super::serve::count_op(&mut self.metrics, OpCode::CreateSession, 1);
         }
         mark_dirty(c, out);
         self.resume_input(conn, now, out);
@@ -194,9 +196,9 @@ impl Shard {
         let start = c.output.len();
         reply::reply(&mut c.output, xid, applied, error, |w| match body {
             Body::None | Body::Refused(_) => {}
-            Body::Path(node) => w.string(node.path()),
+            Body::Path(node) => write_path(w, node),
             Body::PathStat(node) => {
-                w.string(node.path());
+                write_path(w, node);
                 w.stat(&self.tree.stat_of(node));
             }
             Body::Stat => w.stat(&self.tree.stat_of(written(&entry.changes).expect("a write has changed a znode"))),
@@ -234,30 +236,39 @@ impl Shard {
             if self.budget.is_visit_over() || c.turns_to_skip > 0 {
                 return self.defer(conn);
             }
-            self.serve_front(conn, now, out);
+            if !self.serve_queued_burst(conn, now, out) {
+                self.serve_front(conn, now, out);
+            }
         }
     }
 
-    /// Serves the first request in a connection's queue. False if there is none, or the replica has it.
-    fn serve_front(&mut self, conn: ConnId, now: Now, out: &mut Effects) -> bool {
-        let Some(c) = self.conns.get_mut(conn).filter(|c| !c.has_nothing_to_serve()) else { return false };
+    /// Serves the first request in a connection's queue. The connection must have something to serve.
+    fn serve_front(&mut self, conn: ConnId, now: Now, out: &mut Effects) {
+        let Some(c) = self.conns.get_mut(conn) else { return };
         if c.sliced.is_some() {
-            self.serve_slice(conn, now, out);
-            return true;
+            return self.serve_slice(conn, now, out);
         }
-        let Some(pending) = c.queue.pop() else { return false };
+        let Some(pending) = c.queue.pop() else { return };
         self.outstanding.remove(pending.bytes());
         match pending {
-            Pending::Local { bytes, arrived, .. } => {
+            Pending::Local { payload, arrived, .. } => {
                 self.budget.charge(budget::REQUEST);
                 self.metrics.sample(Advanced::ReadCommitprocTimeMs, now.mono.millis_since(arrived));
-                let mut record = Reader::with_limit(&bytes, self.settings.field_bytes_max);
+                let mut record = Reader::with_limit(&payload, self.settings.field_bytes_max);
                 let header = RequestHeader::decode(&mut record).expect("decoded when it arrived");
                 self.serve(conn, header, record, arrived, now, out);
             }
             Pending::Refused { xid, error } => self.answer_error(conn, xid, error, out),
             Pending::Submitted { .. } => unreachable!("it would be up to date"),
         }
-        true
+    }
+}
+
+/// Nearly every path is ASCII, which is quicker to see than that it is text.
+#[inline]
+fn write_path(w: &mut Writer<'_>, node: &Znode) {
+    match node.path_bytes() {
+        ascii if ascii.is_ascii() => w.buffer(Some(ascii)),
+        _ => w.string(node.path()),
     }
 }

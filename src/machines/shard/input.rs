@@ -6,7 +6,7 @@ use ringkeeper_state::tree::{PREFETCHED, auth};
 use ringkeeper_wire::base::{ConnId, ErrorCode, Instant, Now, SessionId, Xid, Zxid, limits};
 use ringkeeper_wire::codec::opcode::OpCode;
 use ringkeeper_wire::codec::reply::{self, ConnectResponse};
-use ringkeeper_wire::codec::request::{ConnectRequest, Request, RequestHeader, first_path, is_ordered};
+use ringkeeper_wire::codec::request::{ConnectRequest, PlainRead, Request, RequestHeader, first_path, is_ordered};
 use ringkeeper_wire::codec::{Malformed, Reader, frame};
 
 use super::conn::Phase;
@@ -44,8 +44,7 @@ impl Shard {
         });
         self.tree.prefetch(payloads.take(PREFETCHED).filter_map(|payload| {
             let mut record = Reader::new(payload);
-            let op = OpCode::from_i32(RequestHeader::decode(&mut record).ok()?.op)?;
-            if op.goes_to_replica() { None } else { first_path(record.rest()) }
+            OpCode::is_path_read(RequestHeader::decode(&mut record).ok()?.op).then(|| first_path(record.rest()))?
         }));
     }
 
@@ -101,6 +100,13 @@ impl Shard {
                     break;
                 }
             };
+            if !is_late
+                && PlainRead::decode(payload).is_some()
+                && let taken @ 1.. = self.take_burst(conn, &bytes[at..], now, out)
+            {
+                at += taken;
+                continue;
+            }
             if self.outstanding.refuses_large(payload.len()) {
                 self.metrics.count(Counter::LargeRequestsRejected);
                 self.close_for_fault(conn, "too many bytes of large requests in flight", now, out);
@@ -308,7 +314,7 @@ impl Shard {
         self.outstanding.add(payload.len());
         let Some(c) = self.conns.get_mut(conn) else { return };
         self.metrics.add(Basic::ReadsAfterWriteInSessionQueue, c.queue.len() as u64);
-        c.queue.push(Pending::Local { bytes: payload.into(), cost, arrived: now.mono });
+        c.queue.push(Pending::local(payload, cost, 0, now.mono));
     }
 
     fn submit(&mut self, conn: ConnId, xid: Xid, op: OpCode, payload: &[u8], now: Now, out: &mut Effects) {

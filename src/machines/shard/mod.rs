@@ -3,6 +3,7 @@
 //!
 //! ```text
 //!   bytes -> input.rs  (words, handshake, frames)  -> serve.rs (reads, watches: answered here)
+//!                                                  -> burst.rs (the same for plain reads, many at a time)
 //!                                                  -> Submit   (writes, sync: to the replica)
 //!   mail  -> commit.rs (absorb, fire watches, answer, then the requests that waited behind the answer)
 //! ```
@@ -16,6 +17,7 @@
 mod admission;
 mod allowance;
 mod budget;
+mod burst;
 mod commit;
 mod conn;
 mod console;
@@ -397,9 +399,7 @@ impl Shard {
             Phase::Accepted => true,
             Phase::Live => {
                 c.output.len() < limits::CONN_OUTPUT_PAUSE_BYTES
-                    && c.queue.len() < limits::CONN_PENDING_MAX
-                    && c.queue.bytes() < limits::CONN_PENDING_BYTES_MAX
-                    && c.queue.cost() < self.budget.queue_cost_max()
+                    && c.queue.has_room(self.budget.queue_cost_max())
                     && !(c.is_stalled || c.is_deferred || c.sliced.is_some())
             }
             Phase::Connecting { .. } | Phase::Asking(_) | Phase::Closing => false,

@@ -69,6 +69,11 @@ impl Outstanding {
         self.requests > self.requests_max || self.bytes > self.bytes_max
     }
 
+    /// The length of the longest request that is not large.
+    pub fn small_bytes_max(&self) -> usize {
+        self.large_request_bytes.unwrap_or(usize::MAX)
+    }
+
     /// Whether a request of this length exceeds the limit for large requests.
     pub fn refuses_large(&self, bytes: usize) -> bool {
         let counted = self.large(bytes);

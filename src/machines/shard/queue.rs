@@ -5,8 +5,9 @@
 
 use std::collections::VecDeque;
 
-use ringkeeper_wire::base::{ErrorCode, Instant, Xid};
+use ringkeeper_wire::base::{ErrorCode, Instant, Xid, limits};
 use ringkeeper_wire::codec::opcode::OpCode;
+use smallvec::SmallVec;
 
 use super::budget::Cost;
 
@@ -14,23 +15,33 @@ use super::budget::Cost;
 /// them.
 const KEPT_MAX: usize = 32;
 
+/// A frame of this length waits without an allocation of its own: a read with a path of up to 51 bytes.
+const INLINE_BYTES: usize = 64;
+
 /// A request in a connection's queue. If the first one is not `Submitted`, it waits for the client to read, or for the
 /// next turn.
 #[derive(Debug)]
 pub enum Pending {
     /// The replica has the request.
     Submitted { xid: Xid, op: OpCode, bytes: u32, arrived: Instant },
-    /// A request this shard answers itself, once those before it are answered: the whole frame.
-    Local { bytes: Box<[u8]>, cost: Cost, arrived: Instant },
+    /// A request this shard answers itself, once those before it are answered: the whole frame. `slot` is where the
+    /// tree probably has its znode.
+    Local { payload: SmallVec<[u8; INLINE_BYTES]>, cost: Cost, slot: u32, arrived: Instant },
     /// An error that waits for the replies before it.
     Refused { xid: Xid, error: ErrorCode },
 }
 
 impl Pending {
+    #[inline]
+    pub fn local(payload: &[u8], cost: Cost, slot: u32, arrived: Instant) -> Pending {
+        Pending::Local { payload: SmallVec::from_slice(payload), cost, slot, arrived }
+    }
+
+    #[inline]
     pub fn bytes(&self) -> usize {
         match self {
             Pending::Submitted { bytes, .. } => *bytes as usize,
-            Pending::Local { bytes, .. } => bytes.len(),
+            Pending::Local { payload, .. } => payload.len(),
             Pending::Refused { .. } => 0,
         }
     }
@@ -52,7 +63,7 @@ struct Requests {
 }
 
 impl RequestQueue {
-    #[inline]
+    #[inline(always)]
     pub fn push(&mut self, pending: Pending) {
         let requests = self.0.get_or_insert_default();
         requests.bytes += pending.bytes();
@@ -70,6 +81,12 @@ impl RequestQueue {
             requests.queue = VecDeque::new();
         }
         Some(front)
+    }
+
+    /// Whether another request may join those that wait.
+    #[inline]
+    pub fn has_room(&self, cost_max: Cost) -> bool {
+        self.len() < limits::CONN_PENDING_MAX && self.bytes() < limits::CONN_PENDING_BYTES_MAX && self.cost() < cost_max
     }
 
     #[inline]

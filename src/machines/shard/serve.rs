@@ -29,6 +29,34 @@ pub(super) struct RequestMeta {
     pub arrived: Instant,
 }
 
+/// Replies that are counted together: their requests have one operation and came at one time. Sizes are without the
+/// length word.
+#[derive(Clone, Copy)]
+pub(super) struct Answered {
+    last: RequestMeta,
+    pub count: u64,
+    have_failed: bool,
+    bytes: usize,
+    smallest: usize,
+    largest: usize,
+    last_bytes: usize,
+}
+
+impl Answered {
+    #[inline]
+    pub fn none(last: RequestMeta) -> Answered {
+        Answered { last, count: 0, have_failed: false, bytes: 0, smallest: usize::MAX, largest: 0, last_bytes: 0 }
+    }
+
+    #[inline]
+    pub fn add(&mut self, xid: Xid, bytes: usize) {
+        (self.last.xid, self.last_bytes) = (xid, bytes);
+        (self.smallest, self.largest) = (self.smallest.min(bytes), self.largest.max(bytes));
+        self.count += 1;
+        self.bytes += bytes;
+    }
+}
+
 /// The result of a request.
 enum Served {
     /// The reply is in the output. `bytes` is its size.
@@ -91,7 +119,7 @@ impl Shard {
                     allowance.arm(watches, metrics, c.id, key(path), Mode::Data)?;
                 }
                 data_and_stat(w, &node);
-                count_read(metrics, path, node.data().map_or(0, <[u8]>::len));
+                count_read(metrics, path.as_bytes(), node.data().map_or(0, <[u8]>::len));
                 Ok(())
             }
             Request::Exists { ref path, watch } => {
@@ -105,7 +133,7 @@ impl Shard {
                     allowance.arm(watches, metrics, c.id, key(path), Mode::Data)?;
                 }
                 w.stat(&node?.stat());
-                count_read(metrics, path, 0);
+                count_read(metrics, path.as_bytes(), 0);
                 Ok(())
             }
             Request::GetChildren { ref path, watch, with_stat } => {
@@ -123,7 +151,7 @@ impl Shard {
                 if with_stat {
                     w.stat(&node.stat());
                 }
-                count_read(metrics, path, bytes);
+                count_read(metrics, path.as_bytes(), bytes);
                 Ok(())
             }
             Request::GetAcl { ref path } => {
@@ -221,6 +249,7 @@ impl Shard {
     }
 
     /// Updates the metrics after a request was answered. `bytes` is the size of the reply.
+    #[inline(always)]
     pub(super) fn finish_request(
         &mut self,
         conn: ConnId,
@@ -230,25 +259,33 @@ impl Shard {
         now: Now,
         out: &mut Effects,
     ) {
-        let Some(c) = self.conns.get_mut(conn) else { return };
-        let RequestMeta { xid, op, arrived } = *meta;
-        let latency_ms = now.mono.millis_since(arrived);
         // ZooKeeper does not count the four bytes of the length.
         let bytes = bytes.saturating_sub(LENGTH_BYTES);
-        self.stats.sent += 1;
-        self.stats.latency_ms.add(latency_ms);
-        self.stats.response_sizes.add(bytes);
-        self.metrics.count_by(Counter::ResponseBytes, bytes as u64);
+        let mut answered = Answered { have_failed: error.is_some(), ..Answered::none(*meta) };
+        answered.add(meta.xid, bytes);
         self.budget.charge(budget::bytes(bytes));
+        self.finish(conn, &answered, now, out);
+    }
+
+    /// Updates the metrics after some requests were answered, at least one.
+    #[inline(always)]
+    pub(super) fn finish(&mut self, conn: ConnId, answered: &Answered, now: Now, out: &mut Effects) {
+        let Some(c) = self.conns.get_mut(conn) else { return };
+        let Answered { last: RequestMeta { xid, op, arrived }, count, .. } = *answered;
+        let latency_ms = now.mono.millis_since(arrived);
+        self.stats.sent += count;
+        self.stats.latency_ms.add_many(latency_ms, count);
+        self.stats.response_sizes.add_many(answered.smallest, answered.largest, answered.last_bytes);
+        self.metrics.count_by(Counter::ResponseBytes, answered.bytes as u64);
         let latency =
             if op.goes_to_replica() && op != OpCode::Sync { Advanced::Updatelatency } else { Advanced::Readlatency };
-        self.metrics.sample(latency, latency_ms);
-        if error.is_none() {
-            count_op(&mut self.metrics, op);
+        self.metrics.sample_many(latency, latency_ms, count);
+        if !answered.have_failed {
+            count_op(&mut self.metrics, op, count);
         }
         c.replies = c.replies.max(Replies::Local);
         let stats = &mut c.stats;
-        stats.sent += 1;
+        stats.sent += count;
         stats.last_op = Some(op);
         if xid.0 >= 0 {
             stats.last_cxid = xid.0;
@@ -256,7 +293,7 @@ impl Shard {
         stats.last_zxid = self.applied.0;
         stats.last_response_ms = now.mono.millis();
         stats.last_latency_ms = latency_ms;
-        stats.latency_ms.add(latency_ms);
+        stats.latency_ms.add_many(latency_ms, count);
         mark_dirty(c, out);
         if c.output.len() > limits::CONN_OUTPUT_MAX_BYTES {
             self.abort_for_fault(conn, "client does not read its replies", now, out);
@@ -265,11 +302,11 @@ impl Shard {
 }
 
 /// The znodes that a read may see.
-struct View<'a> {
-    tree: &'a Tree,
-    rules: &'a AuthRules,
+pub(super) struct View<'a> {
+    pub tree: &'a Tree,
+    pub rules: &'a AuthRules,
     /// The client's identities.
-    ids: &'a [Id],
+    pub ids: &'a [Id],
 }
 
 impl<'a> View<'a> {
@@ -277,7 +314,12 @@ impl<'a> View<'a> {
     #[inline]
     fn readable(&self, path: &str) -> Result<Node<'a>, ErrorCode> {
         let node = self.tree.get(path).ok_or(ErrorCode::NoNode)?;
-        if self.permits(&node, Perms::READ) { Ok(node) } else { Err(ErrorCode::NoAuth) }
+        if self.may_read(&node) { Ok(node) } else { Err(ErrorCode::NoAuth) }
+    }
+
+    #[inline]
+    pub fn may_read(&self, node: &Node<'a>) -> bool {
+        self.permits(node, Perms::READ)
     }
 
     #[inline]
@@ -330,9 +372,10 @@ fn key(path: &str) -> &str {
     if path.is_empty() { "/" } else { path }
 }
 
-pub(super) fn count_read(metrics: &mut Metrics, path: &str, bytes: usize) {
-    if metrics.read_per_namespace.add(path.as_bytes(), (path.len() + bytes + STAT_BYTES) as u64) {
-        metrics.sample_read(key(path));
+#[inline(always)]
+pub(super) fn count_read(metrics: &mut Metrics, path: &[u8], bytes: usize) {
+    if metrics.read_per_namespace.add(path, (path.len() + bytes + STAT_BYTES) as u64) {
+        metrics.sample_read(key(&String::from_utf8_lossy(path)));
     }
 }
 
@@ -342,11 +385,11 @@ fn is_for_clients(op: OpCode) -> bool {
     !matches!(op, OpCode::Check | OpCode::DeleteContainer | OpCode::CreateSession | OpCode::Error)
 }
 
-/// Counts an operation in the metrics op_count_* (parity ME-57, ME-70).
+/// Counts operations in the metrics op_count_* (parity ME-57, ME-70).
 #[inline(always)]
-pub(super) fn count_op(metrics: &mut Metrics, op: OpCode) {
-    metrics.count(Counter::OpCountTotal);
-    metrics.count(match op {
+pub(super) fn count_op(metrics: &mut Metrics, op: OpCode, count: u64) {
+    metrics.count_by(Counter::OpCountTotal, count);
+    let counter = match op {
         OpCode::AddWatch => Counter::OpCountAddWatch,
         OpCode::Check => Counter::OpCountCheck,
         OpCode::CheckWatches => Counter::OpCountCheckWatches,
@@ -371,5 +414,6 @@ pub(super) fn count_op(metrics: &mut Metrics, op: OpCode) {
         OpCode::Sync => Counter::OpCountSync,
         OpCode::WhoAmI => Counter::OpCountWhoAmI,
         OpCode::Error | OpCode::Auth | OpCode::Sasl => return,
-    });
+    };
+    metrics.count_by(counter, count);
 }

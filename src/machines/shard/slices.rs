@@ -115,7 +115,7 @@ impl Shard {
         }
         c.output.extend_from_slice(&events);
         if let Some(parent) = parent {
-            count_read(&mut self.metrics, &parent, name_bytes);
+            count_read(&mut self.metrics, parent.as_bytes(), name_bytes);
         }
         self.finish_request(conn, &meta, bytes, None, now, out);
         None

@@ -220,10 +220,17 @@ pub struct Summary {
 impl Summary {
     #[inline]
     pub fn add(&mut self, value: u64) {
+        self.add_many(value, 1);
+    }
+
+    /// Adds the same value `count` times, at least once.
+    #[inline]
+    #[doc(hidden)]
+    pub fn add_many(&mut self, value: u64, count: u64) {
         self.min = if self.count == 0 { value } else { self.min.min(value) };
         self.max = self.max.max(value);
-        self.count += 1;
-        self.sum = self.sum.saturating_add(value);
+        self.count += count;
+        self.sum = self.sum.saturating_add(value.saturating_mul(count));
     }
 
     pub fn merge(&mut self, other: &Summary) {
@@ -263,8 +270,6 @@ pub struct Sampled {
     samples: Vec<u64>,
     /// The next value that takes the place of another, by its number from 1: most are not looked at.
     next: u64,
-    /// The logarithm of the largest of the random numbers that the kept values would have drawn.
-    largest: f64,
     rng: SplitMix64,
 }
 
@@ -274,8 +279,7 @@ impl Default for Sampled {
             summary: Summary::default(),
             spread: Spread::default(),
             samples: Vec::new(),
-            next: 0,
-            largest: 0.0,
+            next: 1,
             rng: SplitMix64(0),
         }
     }
@@ -287,34 +291,35 @@ impl Sampled {
 
     #[inline]
     pub fn add(&mut self, value: u64) {
-        self.summary.add(value);
-        self.spread.add(value);
+        self.add_many(value, 1);
+    }
+
+    #[inline(always)]
+    fn add_many(&mut self, value: u64, count: u64) {
+        self.summary.add_many(value, count);
+        self.spread.add_many(value, count);
         if self.summary.count >= self.next {
             self.keep(value);
         }
     }
 
-    /// Li's algorithm L: it draws how many values to pass over instead of drawing for each.
+    /// In a uniform sample, value number n takes a place with a chance of `SAMPLES_MAX / n`. This draws the distance to
+    /// the next one that does, with that mean. The seed is fixed, because the state machine must be deterministic.
     #[cold]
     fn keep(&mut self, value: u64) {
-        if self.samples.len() < Self::SAMPLES_MAX {
-            self.samples.push(value);
+        const PLACES: u64 = Sampled::SAMPLES_MAX as u64;
+        while self.next <= self.summary.count {
             if self.samples.len() < Self::SAMPLES_MAX {
-                return;
+                self.samples.push(value);
+                self.next += 1;
+                continue;
             }
-        } else {
-            let at = (self.random_fraction() * Self::SAMPLES_MAX as f64) as usize;
-            self.samples[at] = value;
+            let random = self.rng.next_u64();
+            let (place, rounding, fraction) = (random % PLACES, random / PLACES % PLACES, random >> 32);
+            self.samples[place as usize] = value;
+            let passed_over = ((u128::from(self.next - PLACES) * u128::from(fraction)) >> 31) as u64;
+            self.next += 1 + (passed_over + rounding) / PLACES;
         }
-        self.largest += self.random_fraction().ln() / Self::SAMPLES_MAX as f64;
-        let passed_over = self.random_fraction().ln() / (-self.largest.exp()).ln_1p();
-        self.next = self.summary.count.saturating_add(1).saturating_add(passed_over as u64);
-    }
-
-    /// A random number between 0 and 1, never either. The seed is fixed, because the state machine must be
-    /// deterministic.
-    fn random_fraction(&mut self) -> f64 {
-        ((self.rng.next_u64() >> 12) as f64 + 0.5) / (1u64 << 52) as f64
     }
 
     /// The estimated quantiles `at` (each in 0..=1) over several cores' samples; 0 when there are none.
@@ -355,8 +360,33 @@ pub fn counted_as(namespace: &str, count: usize) -> &str {
 pub struct Namespaces {
     entries: Vec<(Box<str>, Summary)>,
     last: usize,
+    /// How the paths below the last namespace begin, if that is short.
+    last_prefix: Option<Prefix>,
     /// How many of the next paths are wanted as samples.
     wanted: usize,
+}
+
+/// Up to 16 bytes that are compared with the front of a path in one step.
+#[derive(Clone, Copy, Debug)]
+struct Prefix {
+    bytes: u128,
+    mask: u128,
+}
+
+impl Prefix {
+    fn of_namespace(name: &str) -> Option<Prefix> {
+        let mut bytes = [0; 16];
+        let [first, middle @ .., last] = bytes.get_mut(..name.len() + 2)? else { return None };
+        (*first, *last) = (b'/', b'/');
+        middle.copy_from_slice(name.as_bytes());
+        Some(Prefix { bytes: u128::from_le_bytes(bytes), mask: u128::MAX >> (8 * (14 - name.len())) })
+    }
+
+    /// False, too, for a path of less than 16 bytes.
+    #[inline]
+    fn begins(self, path: &[u8]) -> bool {
+        path.first_chunk().is_some_and(|front| u128::from_le_bytes(*front) & self.mask == self.bytes)
+    }
 }
 
 impl Namespaces {
@@ -365,15 +395,17 @@ impl Namespaces {
     ///
     /// Returns whether the path is wanted as a sample. While samples are wanted there is no last namespace, so the
     /// quick way need not ask.
-    #[inline]
+    #[inline(always)]
     pub fn add(&mut self, path: &[u8], value: u64) -> bool {
         match self.entries.get_mut(self.last) {
+            Some((_, summary)) if self.last_prefix.is_some_and(|prefix| prefix.begins(path)) => summary.add(value),
             Some((name, summary)) if path::is_in_namespace(path, name) => summary.add(value),
             _ => return self.add_slowly(path, value),
         }
         false
     }
 
+    #[inline(never)]
     fn add_slowly(&mut self, path: &[u8], value: u64) -> bool {
         self.add_elsewhere(path::namespace(str::from_utf8(path).unwrap_or_default()), value);
         if self.wanted == 0 {
@@ -404,6 +436,7 @@ impl Namespaces {
                 self.last = at;
             }
         }
+        self.last_prefix = Prefix::of_namespace(namespace);
         self.entries[self.last].1.add(value);
     }
 
@@ -485,6 +518,7 @@ impl Metrics {
         self.limits[limit as usize] += 1;
     }
 
+    #[inline]
     pub fn add(&mut self, basic: Basic, value: u64) {
         self.basic[basic as usize].add(value);
         self.basic_spreads[basic as usize].add(value);
@@ -501,7 +535,14 @@ impl Metrics {
 
     #[inline]
     pub fn sample(&mut self, advanced: Advanced, value: u64) {
-        self.advanced[advanced as usize].add(value);
+        self.sample_many(advanced, value, 1);
+    }
+
+    /// As [`Metrics::sample`], `count` times; at least once.
+    #[inline(always)]
+    #[doc(hidden)]
+    pub fn sample_many(&mut self, advanced: Advanced, value: u64, count: u64) {
+        self.advanced[advanced as usize].add_many(value, count);
     }
 
     /// One refusal for want of quota below `namespace`.

@@ -19,10 +19,15 @@ impl Default for Spread {
 impl Spread {
     #[inline]
     pub fn add(&mut self, value: u64) {
+        self.add_many(value, 1);
+    }
+
+    #[inline]
+    pub(super) fn add_many(&mut self, value: u64, count: u64) {
         if value != 0 {
             let shift = value.ilog2().saturating_sub(3);
             let bucket = &mut self.0[(8 * shift as usize + (value >> shift) as usize).min(BUCKETS - 1)];
-            *bucket = bucket.wrapping_add(1);
+            *bucket = bucket.wrapping_add(count as u32);
         }
     }
 

@@ -60,10 +60,16 @@ pub struct Sizes {
 impl Sizes {
     #[inline]
     pub fn add(&mut self, bytes: usize) {
-        let bytes = bytes as i64;
-        self.last = Some(bytes);
-        self.min = Some(self.min.map_or(bytes, |min| min.min(bytes)));
-        self.max = Some(self.max.map_or(bytes, |max| max.max(bytes)));
+        self.add_many(bytes, bytes, bytes);
+    }
+
+    #[inline]
+    #[doc(hidden)]
+    pub fn add_many(&mut self, smallest: usize, largest: usize, last: usize) {
+        let (smallest, largest) = (smallest as i64, largest as i64);
+        self.last = Some(last as i64);
+        self.min = Some(self.min.map_or(smallest, |min| min.min(smallest)));
+        self.max = Some(self.max.map_or(largest, |max| max.max(largest)));
     }
 
     /// As if both had been one; `last` is whichever is known.

@@ -158,8 +158,8 @@ impl Prep<'_> {
 /// The path of the parent, for a create or delete. ZooKeeper splits the path before it validates it. So a path without
 /// any slash is a bad argument, but one that only lacks the leading slash gets "no node" later.
 fn parent_of(path: &str) -> Result<&str, ErrorCode> {
-    match path.rfind('/') {
-        Some(at) if !path.contains('\0') => Ok(&path[..at]),
+    match memchr::memrchr(b'/', path.as_bytes()) {
+        Some(at) if memchr::memchr(0, path.as_bytes()).is_none() => Ok(&path[..at]),
         _ => Err(ErrorCode::BadArguments),
     }
 }

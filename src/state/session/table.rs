@@ -3,6 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU64;
 
+use foldhash::fast::FixedState;
+use hashbrown::HashMap;
 use ringkeeper_wire::base::{Instant, LinkId, Origin, ServerId, SessionId};
 
 /// The connection that a session's client is on.
@@ -47,7 +49,8 @@ struct TrackedSession {
 #[derive(Debug)]
 pub struct SessionTable {
     tick_ms: NonZeroU64,
-    sessions: BTreeMap<SessionId, TrackedSession>,
+    /// Every write looks its session up here. Nothing may depend on the order.
+    sessions: HashMap<SessionId, TrackedSession, FixedState>,
     buckets: BTreeMap<Deadline, BTreeSet<SessionId>>,
 }
 
@@ -56,7 +59,7 @@ impl SessionTable {
     /// If `tick_ms` is 0.
     pub fn new(tick_ms: u64) -> SessionTable {
         let tick_ms = NonZeroU64::new(tick_ms).expect("a tick takes time");
-        SessionTable { tick_ms, sessions: BTreeMap::new(), buckets: BTreeMap::new() }
+        SessionTable { tick_ms, sessions: HashMap::default(), buckets: BTreeMap::new() }
     }
 
     /// The end of the bucket in which a session touched at `seen` expires.
@@ -204,6 +207,7 @@ impl SessionTable {
         }
     }
 
+    #[inline]
     pub fn owner(&self, id: SessionId) -> Option<Owner> {
         self.sessions.get(&id)?.owner
     }
@@ -310,7 +314,9 @@ impl SessionTable {
 
     /// Sessions by id with their stored timeouts in milliseconds, closing ones included: what a snapshot keeps.
     pub fn iter(&self) -> impl Iterator<Item = (SessionId, i32)> {
-        self.sessions.iter().map(|(id, session)| (*id, session.timeout_ms))
+        let mut all: Vec<_> = self.sessions.iter().map(|(id, session)| (*id, session.timeout_ms)).collect();
+        all.sort_unstable();
+        all.into_iter()
     }
 }
 

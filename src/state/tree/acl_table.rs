@@ -70,7 +70,7 @@ impl AclTable {
 
     /// The id of a list that is in the table, or is open to everybody. An empty list means open.
     pub fn id_of(&self, list: &[Acl]) -> Option<AclId> {
-        if list.is_empty() || *list == *self.open {
+        if list.is_empty() || std::ptr::eq(list, &ringkeeper_wire::base::OPEN_ACL) || *list == *self.open {
             return Some(AclId::OPEN);
         }
         self.ids.find(self.hash.of(list), |id| *self.entries[id].list == *list).copied()

@@ -24,6 +24,8 @@ pub(super) struct Digests {
     /// The checksum of path and data of large znodes whose children change: a request with thousands of children would
     /// hash them thousands of times.
     large: BTreeMap<u32, Hasher>,
+    /// Copied for each znode, because a new one asks the processor for its features.
+    fresh: Hasher,
 }
 
 impl Digests {
@@ -47,15 +49,17 @@ impl Digests {
         if !self.large.is_empty() {
             self.large.remove(&slot);
         }
-        self.put(slot, of(node, pzxid, cversion));
+        self.put(slot, part_of(self.fresh.clone(), node, pzxid, cversion));
     }
 
     /// Only the child counters of the slot's znode have changed.
     pub fn restat(&mut self, slot: u32, node: &Znode, pzxid: Zxid, cversion: i32) {
         let part = if node.content().len() < LARGE || !counts(node) {
-            of(node, pzxid, cversion)
+            part_of(self.fresh.clone(), node, pzxid, cversion)
         } else {
-            finish(self.large.entry(slot).or_insert_with(|| begin(node)).clone(), node, pzxid, cversion)
+            let mut hasher = self.large.entry(slot).or_insert_with(|| begin(node)).clone();
+            hasher.update(tail(node, pzxid, cversion).as_bytes());
+            hasher.finalize()
         };
         self.put(slot, part);
     }
@@ -78,27 +82,48 @@ impl Digests {
 /// "".
 #[inline]
 pub fn of(node: &Znode, pzxid: Zxid, cversion: i32) -> u32 {
-    if counts(node) { finish(begin(node), node, pzxid, cversion) } else { 0 }
+    part_of(Hasher::new(), node, pzxid, cversion)
+}
+
+#[inline]
+fn part_of(mut hasher: Hasher, node: &Znode, pzxid: Zxid, cversion: i32) -> u32 {
+    if !counts(node) {
+        return 0;
+    }
+    let (content, tail) = (hashed_content(node), tail(node, pzxid, cversion));
+    if content.len() < LARGE {
+        // Each run of the checksum ends in a reduction that costs more than this copy.
+        let mut joined = [0; LARGE + size_of::<Tail>()];
+        joined[..content.len()].copy_from_slice(content);
+        joined[content.len()..][..size_of::<Tail>()].copy_from_slice(tail.as_bytes());
+        hasher.update(&joined[..content.len() + size_of::<Tail>()]);
+    } else {
+        hasher.update(content);
+        hasher.update(tail.as_bytes());
+    }
+    hasher.finalize()
 }
 
 fn counts(node: &Znode) -> bool {
     !node.path_bytes().starts_with(b"/zookeeper/")
 }
 
-/// Over path and data.
 #[inline]
+fn hashed_content(node: &Znode) -> &[u8] {
+    if node.path_bytes() == b"/" { &node.content()[1..] } else { node.content() }
+}
+
+/// The checksum over path and data.
 fn begin(node: &Znode) -> Hasher {
-    let content = if node.path_bytes() == b"/" { &node.content()[1..] } else { node.content() };
     let mut hasher = Hasher::new();
-    hasher.update(content);
+    hasher.update(hashed_content(node));
     hasher
 }
 
-/// The checksum over the stat, continued from that of path and data.
 #[inline]
-fn finish(mut hasher: Hasher, node: &Znode, pzxid: Zxid, cversion: i32) -> u32 {
+fn tail(node: &Znode, pzxid: Zxid, cversion: i32) -> Tail {
     let Meta { czxid, mzxid, ctime, mtime, owner, version, aversion, .. } = node.meta();
-    let tail = Tail {
+    Tail {
         czxid: czxid.0.into(),
         mzxid: mzxid.0.into(),
         pzxid: pzxid.0.into(),
@@ -108,12 +133,10 @@ fn finish(mut hasher: Hasher, node: &Znode, pzxid: Zxid, cversion: i32) -> u32 {
         cversion: cversion.into(),
         aversion: aversion.into(),
         owner: owner.into(),
-    };
-    hasher.update(tail.as_bytes());
-    hasher.finalize()
+    }
 }
 
-/// The stat as it is hashed.
+/// The stat as it is hashed, behind path and data.
 #[derive(IntoBytes, Immutable, Unaligned)]
 #[repr(C)]
 struct Tail {

@@ -48,9 +48,19 @@ impl Prefetched {
 
     /// The first of the next few slots that is the right one. If none is, the lookups have gone another way, and all
     /// are forgotten.
-    #[inline]
+    #[inline(always)]
     pub fn take(&self, is_right: impl Fn(u32) -> bool) -> Option<u32> {
-        let found = self.rest().iter().map(Cell::get).take(TRIED).enumerate().find(|(_, slot)| is_right(*slot));
+        let next = self.rest().first()?.get();
+        if !is_right(next) {
+            return self.take_later(&is_right);
+        }
+        self.next.set(self.next.get() + 1);
+        Some(next)
+    }
+
+    #[inline(never)]
+    fn take_later(&self, is_right: &dyn Fn(u32) -> bool) -> Option<u32> {
+        let found = self.rest().iter().map(Cell::get).take(TRIED).enumerate().skip(1).find(|(_, slot)| is_right(*slot));
         self.next.set(found.map_or(self.end.get(), |(passed, _)| self.next.get() + passed + 1));
         found.map(|(_, slot)| slot)
     }

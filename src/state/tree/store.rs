@@ -137,7 +137,7 @@ impl Tree {
         Some(found.get())
     }
 
-    #[inline]
+    #[inline(always)]
     fn is_at(&self, slot: u32, path: &[u8]) -> bool {
         self.slab.at(slot).node.as_ref().is_some_and(|node| node.has_path(path))
     }
@@ -173,6 +173,23 @@ impl Tree {
     #[inline]
     pub fn get(&self, path: &str) -> Option<Node<'_>> {
         self.slot_of(path).map(|slot| self.node_at(slot))
+    }
+
+    /// As [`Tree::get`], for the next of the paths that were prefetched, or any other. The number is for
+    /// [`Tree::get_near`]. The empty path finds nothing.
+    #[inline(always)]
+    #[doc(hidden)]
+    pub fn get_prefetched(&self, path: &[u8]) -> Option<(u32, Node<'_>)> {
+        let slot = self.prefetched.take(|slot| self.is_at(slot, path)).or_else(|| self.search(path))?;
+        Some((slot, self.node_at(slot)))
+    }
+
+    /// As [`Tree::get_prefetched`], for a znode that was found in `slot` some changes ago.
+    #[inline(always)]
+    #[doc(hidden)]
+    pub fn get_near(&self, slot: u32, path: &[u8]) -> Option<Node<'_>> {
+        let is_there = slot < self.slab.end() && self.is_at(slot, path);
+        Some(self.node_at(if is_there { slot } else { self.search(path)? }))
     }
 
     /// As [`Tree::get`], for the znode to which a child is to come.
@@ -292,10 +309,12 @@ impl<'a> Node<'a> {
         self.znode.data()
     }
 
+    #[inline]
     pub fn znode(&self) -> &'a Znode {
         self.znode
     }
 
+    #[inline]
     pub fn acl_id(&self) -> AclId {
         self.znode.acl_id()
     }
@@ -328,7 +347,7 @@ impl<'a> Node<'a> {
     }
 
     /// As clients see it (parity ZN-08, ZN-11).
-    #[inline]
+    #[inline(always)]
     pub fn stat(&self) -> Stat {
         let family = self.family();
         let Meta { czxid, mzxid, ctime, mtime, version, aversion, .. } = self.znode.meta();

@@ -1,7 +1,7 @@
 //! One version of one znode: immutable, shared between the trees of all cores, one allocation.
 
 use ringkeeper_wire::base::{HashSecret, SessionId, WallMs, Zxid};
-use triomphe::{Arc, HeaderWithLength, ThinArc};
+use triomphe::ThinArc;
 
 /// An interned ACL list. 0 is `world:anyone` with every permission and is never in the table.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
@@ -61,6 +61,9 @@ struct Modified {
 
 const OWNER_BYTES: usize = size_of::<i64>();
 const LATER_BYTES: usize = 24;
+
+/// The parts of a znode of up to this size are joined on the stack.
+const JOINED_BYTES: usize = 256;
 
 impl Modified {
     fn of_a_creation(czxid: Zxid, ctime: WallMs) -> Modified {
@@ -176,19 +179,26 @@ impl Znode {
         if let ([whole, []], false, false) = (content, owned, changed) {
             return Znode(ThinArc::from_header_and_slice(header, whole));
         }
-        let bytes = usize::from(owned) * OWNER_BYTES + usize::from(changed) * LATER_BYTES;
-        let bytes = bytes + content[0].len() + content[1].len();
-        let mut node = Arc::from_header_and_iter(HeaderWithLength::new(header, bytes), std::iter::repeat_n(0, bytes));
-        let mut rest = &mut Arc::get_mut(&mut node).expect("nobody else has it yet").slice;
-        let mut put = |part: &[u8]| rest.split_off_mut(..part.len()).expect("counted above").copy_from_slice(part);
+        let owner_bytes = usize::from(owned) * OWNER_BYTES;
+        let extra_bytes = owner_bytes + usize::from(changed) * LATER_BYTES;
+        let bytes = extra_bytes + content[0].len() + content[1].len();
+        // Safe code can only copy into a new allocation from one slice, so the parts are joined first.
+        let (mut small, mut large) = ([0; JOINED_BYTES], Vec::new());
+        let joined = small.get_mut(..bytes).unwrap_or_else(|| {
+            large = vec![0; bytes];
+            &mut large
+        });
+        let (extra, rest) = joined.split_at_mut(extra_bytes);
         if owned {
-            put(&meta.owner.to_ne_bytes());
+            extra[..OWNER_BYTES].copy_from_slice(&meta.owner.to_ne_bytes());
         }
         if changed {
-            put(&later.to_bytes());
+            extra[owner_bytes..][..LATER_BYTES].copy_from_slice(&later.to_bytes());
         }
-        content.into_iter().for_each(put);
-        Znode(Arc::into_thin(node))
+        let (first, second) = rest.split_at_mut(content[0].len());
+        first.copy_from_slice(content[0]);
+        second.copy_from_slice(content[1]);
+        Znode(ThinArc::from_header_and_slice(header, joined))
     }
 
     /// The same path and data under another `meta`.
@@ -263,15 +273,24 @@ impl Znode {
         &self.content()[..self.path_len()]
     }
 
-    /// Siblings differ at the end of their paths, so the end is compared first.
-    #[inline]
+    /// Siblings differ at the end of their paths, so the end is compared first. Most paths are covered by a few
+    /// overlapping words, which is quicker than a call of the C library.
+    #[inline(always)]
     pub(super) fn has_path(&self, path: &[u8]) -> bool {
-        let own = self.path_bytes();
-        own.last_chunk::<8>() == path.last_chunk::<8>() && own == path
+        if self.path_len() != path.len() {
+            return false;
+        }
+        let own = &self.content()[..path.len()];
+        match path.len() {
+            8..16 => own.last_chunk::<8>() == path.last_chunk() && own.first_chunk::<8>() == path.first_chunk(),
+            16..32 => own.last_chunk::<16>() == path.last_chunk() && own.first_chunk::<16>() == path.first_chunk(),
+            32..=64 => own.last_chunk::<32>() == path.last_chunk() && own.first_chunk::<32>() == path.first_chunk(),
+            _ => own == path,
+        }
     }
 
     /// `None` is null data, which clients tell from empty (parity ZN-18).
-    #[inline]
+    #[inline(always)]
     pub fn data(&self) -> Option<&[u8]> {
         if self.has_no_data() { None } else { Some(&self.content()[self.path_len()..]) }
     }

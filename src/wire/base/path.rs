@@ -18,12 +18,21 @@ pub fn is_valid(path: &str) -> bool {
         [b'/', ..] => {}
         _ => return false,
     }
-    // Neither loop ends early, so the compiler can check many bytes in one instruction.
-    let is_plain = bytes.iter().fold(true, |plain, b| plain & (0x20..0x7f).contains(b));
-    let starts_name = |(slash, first): (&u8, &u8)| (*slash == b'/') & ((*first == b'/') | (*first == b'.'));
-    let may_be_relative = bytes.iter().zip(&bytes[1..]).fold(false, |may, pair| may | starts_name(pair));
-    (!may_be_relative || bytes[1..].split(|b| *b == b'/').all(|name| !matches!(name, b"" | b"." | b"..")))
-        && (is_plain || path.chars().all(is_legal_char))
+    is_ordinary(bytes)
+        || (bytes[1..].split(|b| *b == b'/').all(|name| !matches!(name, b"" | b"." | b".."))
+            && path.chars().all(is_legal_char))
+}
+
+/// Whether all bytes are printable ASCII, and no name is empty or begins with a dot.
+fn is_ordinary(path: &[u8]) -> bool {
+    const WINDOW: usize = 16;
+    let is_odd = |(byte, next): (&u8, &u8)| {
+        !(0x20..0x7f).contains(next) | ((*byte == b'/') & ((*next == b'/') | (*next == b'.')))
+    };
+    // The loop does not end early, so the compiler checks a window in a few instructions.
+    let has_odd = |bytes: &[u8]| bytes.iter().zip(&bytes[1..]).fold(false, |odd, pair| odd | is_odd(pair));
+    let Some(last) = path.len().checked_sub(WINDOW + 1) else { return !has_odd(path) };
+    !(0..last).step_by(WINDOW).chain([last]).any(|at| has_odd(&path[at..at + WINDOW + 1]))
 }
 
 pub fn is_legal_char(c: char) -> bool {
@@ -47,9 +56,9 @@ pub fn name(path: &str) -> &str {
     last_slash(path.as_bytes()).map_or(path, |at| &path[at + 1..])
 }
 
-/// Searches byte by byte. For names of ordinary length this is faster than the search of the standard library.
+#[inline]
 fn last_slash(path: &[u8]) -> Option<usize> {
-    path.iter().rposition(|byte| *byte == b'/')
+    memchr::memrchr(b'/', path)
 }
 
 /// The first component without its slash: the namespace of the metrics (parity Q-14).

@@ -9,6 +9,7 @@ pub const LENGTH_BYTES: usize = 4;
 ///
 /// Returns its payload, and its size with the length word; `None` while the frame is not complete. Errors: the length
 /// is not in `0..=payload_bytes_max`. This is known from the length word alone, before the payload has arrived.
+#[inline]
 pub fn cut(bytes: &[u8], payload_bytes_max: usize) -> Result<Option<(&[u8], usize)>, Malformed> {
     let Some((word, rest)) = bytes.split_first_chunk::<LENGTH_BYTES>() else { return Ok(None) };
     let length = usize::try_from(i32::from_be_bytes(*word)).map_err(|_| Malformed("negative frame length"))?;

@@ -8,7 +8,7 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 use crate::base::{Acl, Id, SessionId, Stat, WallMs, Zxid};
 
 /// [`OPEN_ACL`](crate::base::OPEN_ACL) as a vector.
-const OPEN_ACL_BYTES: &[u8; 27] = b"\0\0\0\x01\0\0\0\x1f\0\0\0\x05world\0\0\0\x06anyone";
+pub(super) const OPEN_ACL_BYTES: &[u8; 27] = b"\0\0\0\x01\0\0\0\x1f\0\0\0\x05world\0\0\0\x06anyone";
 
 /// The bytes are not a valid record. The text names the rule that they break.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -71,6 +71,7 @@ impl<'a> Reader<'a> {
     }
 
     /// If `bytes` come next, steps over them and returns true.
+    #[inline]
     fn skip(&mut self, bytes: &[u8]) -> bool {
         let tail = self.rest.strip_prefix(bytes);
         self.rest = tail.unwrap_or(self.rest);
@@ -129,6 +130,7 @@ impl<'a> Reader<'a> {
 
     /// The number of elements in a vector. `None` is a null vector; any other negative count is an empty one (parity
     /// J-08).
+    #[inline]
     pub fn count(&mut self) -> Result<Option<usize>, Malformed> {
         match self.i32()? {
             -1 => Ok(None),
@@ -253,7 +255,7 @@ impl Writer<'_> {
     /// A string as Java's encoder writes it: each UTF-16 unit by itself. So a character beyond U+FFFF becomes two
     /// sequences of three bytes (parity J-12).
     pub fn string(&mut self, value: &str) {
-        if value.bytes().all(|byte| byte < 0xf0) {
+        if value.is_ascii() || value.bytes().all(|byte| byte < 0xf0) {
             return self.buffer(Some(value.as_bytes()));
         }
         let mut encoded = Vec::with_capacity(value.len() + value.len() / 2);

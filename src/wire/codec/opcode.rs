@@ -40,7 +40,7 @@ pub enum OpCode {
 
 impl OpCode {
     /// The operation with this number; `None` if ZooKeeper has no such operation.
-    #[inline]
+    #[inline(always)]
     pub fn from_i32(code: i32) -> Option<OpCode> {
         use OpCode::*;
         Some(match code {
@@ -102,6 +102,14 @@ impl OpCode {
                 | Sync
                 | CloseSession
         )
+    }
+
+    /// Whether the operation with this number reads the znode at the path with which its record begins.
+    #[inline]
+    #[doc(hidden)]
+    pub fn is_path_read(code: i32) -> bool {
+        use OpCode::*;
+        [GetData, Exists, GetChildren, GetChildren2, GetAcl, GetAllChildrenNumber].iter().any(|op| op.code() == code)
     }
 
     /// Whether the audit log tells of it (parity AU-03).

@@ -5,7 +5,8 @@ use zerocopy::{Immutable, IntoBytes, Unaligned};
 
 use super::Writer;
 use super::frame::LENGTH_BYTES;
-use crate::base::{ErrorCode, SessionId, Xid, Zxid};
+use super::jute::STAT_BYTES;
+use crate::base::{ErrorCode, SessionId, Stat, Xid, Zxid};
 
 /// The start of every reply and event: the length of the rest, and the reply header.
 #[derive(IntoBytes, Immutable, Unaligned)]
@@ -15,6 +16,14 @@ struct Head {
     xid: I32,
     zxid: I64,
     error: I32,
+}
+
+/// All that stands in front of the data in the reply to a getData.
+#[derive(IntoBytes, Immutable, Unaligned)]
+#[repr(C)]
+struct DataHead {
+    head: Head,
+    data_bytes: I32,
 }
 
 /// The bytes in front of a reply's record.
@@ -46,6 +55,19 @@ pub fn reply_or_error(
     let outcome = body(&mut Writer(out));
     end(out, start, xid, zxid, outcome);
     outcome
+}
+
+/// Appends the framed reply to a getData.
+#[inline(always)]
+pub fn data_and_stat(out: &mut Vec<u8>, xid: Xid, zxid: Zxid, data: Option<&[u8]>, stat: &Stat) {
+    let bytes = data.unwrap_or_default();
+    let length = size_of::<DataHead>() - LENGTH_BYTES + bytes.len() + STAT_BYTES;
+    let head = Head { length: (length as i32).into(), xid: xid.0.into(), zxid: zxid.0.into(), error: 0.into() };
+    let head = DataHead { head, data_bytes: data.map_or(-1, |bytes| bytes.len() as i32).into() };
+    out.reserve(LENGTH_BYTES + length);
+    out.extend_from_slice(head.as_bytes());
+    out.extend_from_slice(bytes);
+    Writer(out).stat(stat);
 }
 
 /// Begins a reply: leaves room for the header, and returns its offset.

@@ -57,6 +57,27 @@ impl RequestHeader {
     }
 }
 
+/// A getData or exists that sets no watch, with nothing unusual about its frame. The path is not checked for UTF-8.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct PlainRead<'a> {
+    /// Not negative.
+    pub xid: Xid,
+    pub op: OpCode,
+    pub path: &'a [u8],
+}
+
+impl PlainRead<'_> {
+    /// `None` for the payload of any other frame.
+    #[inline(always)]
+    pub fn decode(payload: &[u8]) -> Option<PlainRead<'_>> {
+        let mut reader = Reader::new(payload);
+        let RequestHeader { xid, op } = RequestHeader::decode(&mut reader).ok()?;
+        let op = [OpCode::GetData, OpCode::Exists].into_iter().find(|plain| plain.code() == op)?;
+        let (length, [path @ .., 0]) = (reader.i32().ok()?, reader.rest()) else { return None };
+        (xid.0 >= 0 && i64::from(length) == path.len() as i64).then_some(PlainRead { xid, op, path })
+    }
+}
+
 /// An ACL list as the client sent it. `prep/` validates it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum RawAcl {
@@ -322,6 +343,7 @@ impl<'a> Request<'a> {
 }
 
 /// Skips the record of a write. Null fields are no fault here.
+#[inline]
 fn skip_write(op: OpCode, mut reader: Reader<'_>) -> Result<(), Malformed> {
     let r = &mut reader;
     let is_create = matches!(op, OpCode::Create | OpCode::Create2 | OpCode::CreateContainer | OpCode::CreateTtl);

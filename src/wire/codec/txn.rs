@@ -5,6 +5,9 @@
 
 use std::borrow::Cow;
 
+use zerocopy::big_endian::{I32, I64};
+use zerocopy::{Immutable, IntoBytes, Unaligned};
+
 use super::opcode::OpCode;
 use super::{Malformed, Reader, Writer};
 use crate::base::{Acl, OPEN_ACL, SessionId, WallMs, Xid, Zxid};
@@ -98,6 +101,9 @@ pub const DIGEST_VERSION: i32 = 2;
 
 /// As [`Writer::acl`], but with [`Writer::text`], so every string is read back unchanged.
 fn put_acl(w: &mut Writer<'_>, list: &[Acl]) {
+    if std::ptr::eq(list, &OPEN_ACL) {
+        return w.0.extend_from_slice(super::jute::OPEN_ACL_BYTES);
+    }
     w.i32(list.len() as i32);
     for acl in list {
         w.i32(acl.perms);
@@ -311,8 +317,25 @@ impl Txn<'_> {
     }
 }
 
-const HEADER_BYTES: usize = 32;
-const DIGEST_BYTES: usize = 12;
+#[derive(IntoBytes, Immutable, Unaligned)]
+#[repr(C)]
+struct HeaderRecord {
+    session: I64,
+    cxid: I32,
+    zxid: I64,
+    time: I64,
+    type_code: I32,
+}
+
+#[derive(IntoBytes, Immutable, Unaligned)]
+#[repr(C)]
+struct DigestRecord {
+    version: I32,
+    tree: I64,
+}
+
+const HEADER_BYTES: usize = size_of::<HeaderRecord>();
+const DIGEST_BYTES: usize = size_of::<DigestRecord>();
 
 fn data<'a>(r: &mut Reader<'a>) -> Result<Option<Cow<'a, [u8]>>, Malformed> {
     Ok(r.buffer()?.map(Cow::Borrowed))
@@ -328,16 +351,12 @@ fn acl<'a>(r: &mut Reader<'a>) -> Result<Cow<'a, [Acl]>, Malformed> {
 
 /// Appends the payload of a log entry: header, body, and the digest if there is one.
 pub fn encode(out: &mut Vec<u8>, header: &TxnHeader, txn: &Txn<'_>, digest: Option<TxnDigest>) {
-    let w = &mut Writer(out);
-    w.i64(header.session.0);
-    w.i32(header.cxid.0);
-    w.i64(header.zxid.0);
-    w.i64(header.time.0);
-    w.i32(txn.type_code());
-    txn.encode_body(w);
+    let TxnHeader { session, cxid, zxid, time } = *header;
+    let (session, cxid, zxid, time) = (session.0.into(), cxid.0.into(), zxid.0.into(), time.0.into());
+    out.extend_from_slice(HeaderRecord { session, cxid, zxid, time, type_code: txn.type_code().into() }.as_bytes());
+    txn.encode_body(&mut Writer(out));
     if let Some(digest) = digest {
-        w.i32(digest.version);
-        w.i64(digest.tree);
+        out.extend_from_slice(DigestRecord { version: digest.version.into(), tree: digest.tree.into() }.as_bytes());
     }
 }
 

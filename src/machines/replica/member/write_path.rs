@@ -144,11 +144,13 @@ impl Member {
 
     /// (4) Validates a request and proposes its transaction. The client may be connected to any member.
     fn order(&mut self, submit: &Submit, cx: &mut Context<'_>) {
-        let request = Request::decode(submit.op, Reader::new(&submit.body));
-        if let Ok(Request::Reconfig(request)) = &request {
+        let request = || Request::decode(submit.op, Reader::new(&submit.body));
+        if submit.op == OpCode::Reconfig
+            && let Ok(Request::Reconfig(request)) = &request()
+        {
             return self.reconfigure(submit, request, cx);
         }
-        if submit.op != OpCode::Sync || request.is_err() {
+        if submit.op != OpCode::Sync || request().is_err() {
             let ephemerals = self.clients.may_own_ephemerals(submit.session, &self.settings, cx.core);
             return cx.core.order(submit, ephemerals, cx.now);
         }

@@ -164,7 +164,7 @@ impl LearnerSync {
             return None;
         }
         // ZK: ZKDatabase.calculateTxnLogSizeLimit, where 0 is no limit.
-        let snapshot_bytes = stream::bytes(&core.tree, core.sessions.iter().count());
+        let snapshot_bytes = stream::bytes(&core.tree, core.sessions.len());
         let bytes_max = if factor == 0.0 { u64::MAX } else { (snapshot_bytes as f64 * factor) as u64 };
         Some(StretchOrder { link, journal: core.journal.identity(), segments, after, through, bytes_max })
     }

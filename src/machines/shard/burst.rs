@@ -1,0 +1,181 @@
+//! Bursts: plain reads that a client has sent one behind the other.
+//!
+//! Most of what a request costs is not its znode but the checks before it and the counting behind it. A burst pays for
+//! those once. It takes only reads that succeed. Every other request ends it, and goes the way of `input.rs` and
+//! `serve.rs`, which give the same bytes and the same metrics for a plain read as this file does.
+
+use ringkeeper_state::mail::metrics::{Advanced, Basic, Metrics};
+use ringkeeper_state::tree::Node;
+use ringkeeper_wire::base::{ConnId, Instant, Now, Xid, Zxid, limits};
+use ringkeeper_wire::codec::frame::{self, LENGTH_BYTES};
+use ringkeeper_wire::codec::opcode::OpCode;
+use ringkeeper_wire::codec::reply;
+use ringkeeper_wire::codec::request::PlainRead;
+
+use super::budget::{self, Cost, TurnBudget};
+use super::queue::Pending;
+use super::serve::{Answered, RequestMeta, View, count_read};
+use super::{Effects, Shard};
+
+/// The replies of one burst. All its requests have the same operation, and came in the same turn.
+struct Burst {
+    answered: Answered,
+    zxid: Zxid,
+}
+
+impl Burst {
+    #[inline]
+    fn new(op: OpCode, arrived: Instant, zxid: Zxid) -> Burst {
+        Burst { answered: Answered::none(RequestMeta { xid: Xid::default(), op, arrived }), zxid }
+    }
+
+    /// Appends the reply to `output`.
+    #[inline(always)]
+    fn answer(
+        &mut self,
+        read: &PlainRead<'_>,
+        node: &Node<'_>,
+        output: &mut Vec<u8>,
+        metrics: &mut Metrics,
+        budget: &mut TurnBudget,
+    ) {
+        let (start, stat) = (output.len(), node.stat());
+        let data_bytes = if read.op == OpCode::GetData {
+            reply::data_and_stat(output, read.xid, self.zxid, node.data(), &stat);
+            node.znode().data_len()
+        } else {
+            reply::reply(output, read.xid, self.zxid, None, |w| w.stat(&stat));
+            0
+        };
+        count_read(metrics, read.path, data_bytes);
+        let bytes = output.len() - start - LENGTH_BYTES;
+        budget.charge(budget::REQUEST + budget::bytes(bytes));
+        self.answered.add(read.xid, bytes);
+    }
+}
+
+/// The plain read at the front of `bytes`, with its frame's payload.
+#[inline(always)]
+fn cut(bytes: &[u8], payload_bytes_max: usize) -> Option<(PlainRead<'_>, &[u8])> {
+    let (payload, _) = frame::cut(bytes, payload_bytes_max).ok()??;
+    Some((PlainRead::decode(payload)?, payload))
+}
+
+/// As [`Shard::cost`].
+#[inline]
+fn cost(read: &PlainRead<'_>, payload: &[u8], node: &Node<'_>) -> Cost {
+    let data_bytes = if read.op == OpCode::GetData { node.znode().data_len() } else { 0 };
+    budget::REQUEST + budget::bytes(payload.len() + data_bytes)
+}
+
+impl Shard {
+    /// Takes the plain reads at the front of `bytes`, and returns how many bytes they have. The connection must be
+    /// allowed a request, and not one that is late.
+    pub(super) fn take_burst(&mut self, conn: ConnId, bytes: &[u8], now: Now, out: &mut Effects) -> usize {
+        let Some(c) = self.conns.get(conn).filter(|c| self.settings.admits(&c.ids)) else { return 0 };
+        // No limit may apply to a request of a burst.
+        let bytes_max = self.settings.frame_bytes_max.min(self.settings.field_bytes_max);
+        let bytes_max = bytes_max.min(self.outstanding.small_bytes_max());
+        let (count, used, answered) = match c.queue.is_empty() {
+            true => self.answer_burst(conn, bytes, bytes_max, now),
+            false => self.queue_burst(conn, bytes, bytes_max, now),
+        };
+        let Some(c) = self.conns.get_mut(conn).filter(|_| count > 0) else { return used };
+        c.queue.stop_throttling();
+        c.stats.received += count;
+        self.stats.received += count;
+        self.touches.touch(c, &self.lease, now.mono);
+        if let Some(answered) = answered {
+            self.finish(conn, &answered, now, out);
+        }
+        used
+    }
+
+    /// Returns the number of requests, their bytes, and their replies.
+    #[inline]
+    fn answer_burst(
+        &mut self,
+        conn: ConnId,
+        bytes: &[u8],
+        bytes_max: usize,
+        now: Now,
+    ) -> (u64, usize, Option<Answered>) {
+        let Shard { conns, tree, settings, metrics, budget, outstanding, applied, .. } = self;
+        let (Some(c), Some((first, _))) = (conns.get_mut(conn), cut(bytes, bytes_max)) else { return (0, 0, None) };
+        let view = View { tree, rules: &settings.auth, ids: &c.ids };
+        let (mut burst, mut rest) = (Burst::new(first.op, now.mono, *applied), bytes);
+        let is_throttled = outstanding.is_throttled();
+        while let Some((read, payload)) = cut(rest, bytes_max)
+            && read.op == first.op
+            && c.output.len() < limits::CONN_OUTPUT_PAUSE_BYTES
+            && !(is_throttled || budget.is_visit_over())
+            && let Some((_, node)) = tree.get_prefetched(read.path)
+            && view.may_read(&node)
+            && !budget.defers(|| cost(&read, payload, &node))
+        {
+            budget.charge(budget::bytes(payload.len()));
+            burst.answer(&read, &node, &mut c.output, metrics, budget);
+            rest = &rest[LENGTH_BYTES + payload.len()..];
+        }
+        (burst.answered.count, bytes.len() - rest.len(), Some(burst.answered))
+    }
+
+    /// As [`Shard::answer_burst`], for reads that have to wait behind earlier requests.
+    #[inline]
+    fn queue_burst(
+        &mut self,
+        conn: ConnId,
+        bytes: &[u8],
+        bytes_max: usize,
+        now: Now,
+    ) -> (u64, usize, Option<Answered>) {
+        let Shard { conns, tree, metrics, budget, outstanding, .. } = self;
+        let Some(c) = conns.get_mut(conn) else { return (0, 0, None) };
+        let (mut count, mut rest) = (0, bytes);
+        while let Some((read, payload)) = cut(rest, bytes_max)
+            && c.queue.has_room(budget.queue_cost_max())
+            && !(outstanding.is_throttled() || budget.is_visit_over())
+            && let Some((slot, node)) = tree.get_prefetched(read.path)
+            && let cost = cost(&read, payload, &node)
+            && !budget.defers(|| cost)
+        {
+            budget.charge(budget::REQUEST + budget::bytes(payload.len()));
+            outstanding.add(payload.len());
+            metrics.add(Basic::ReadsAfterWriteInSessionQueue, c.queue.len() as u64);
+            c.queue.push(Pending::local(payload, cost, slot, now.mono));
+            (count, rest) = (count + 1, &rest[LENGTH_BYTES + payload.len()..]);
+        }
+        (count, bytes.len() - rest.len(), None)
+    }
+
+    /// Serves the plain reads at the front of a connection's queue, as far as the visit's budget and the room in the
+    /// output go. Returns whether there was any.
+    pub(super) fn serve_queued_burst(&mut self, conn: ConnId, now: Now, out: &mut Effects) -> bool {
+        let Shard { conns, tree, settings, metrics, budget, outstanding, applied, .. } = self;
+        let Some(c) = conns.get_mut(conn).filter(|c| c.sliced.is_none()) else { return false };
+        let Some(Pending::Local { payload, arrived: since, .. }) = c.queue.front() else { return false };
+        let Some(first) = PlainRead::decode(payload) else { return false };
+        let (op, since) = (first.op, *since);
+        let view = View { tree, rules: &settings.auth, ids: &c.ids };
+        let mut burst = Burst::new(op, since, *applied);
+        while let Some(Pending::Local { payload, slot, arrived, .. }) = c.queue.front()
+            && let Some(read) = PlainRead::decode(payload)
+            && (read.op, *arrived) == (op, since)
+            && read.path.len() <= settings.field_bytes_max
+            && c.output.len() < limits::CONN_OUTPUT_PAUSE_BYTES
+            && !budget.is_visit_over()
+            && let Some(node) = tree.get_near(*slot, read.path)
+            && view.may_read(&node)
+        {
+            burst.answer(&read, &node, &mut c.output, metrics, budget);
+            outstanding.remove(payload.len());
+            c.queue.pop();
+        }
+        let count = burst.answered.count;
+        if count > 0 {
+            metrics.sample_many(Advanced::ReadCommitprocTimeMs, now.mono.millis_since(since), count);
+            self.finish(conn, &burst.answered, now, out);
+        }
+        count > 0
+    }
+}
