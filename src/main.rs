@@ -9,6 +9,7 @@ use std::time::Duration;
 use clap::Parser;
 use ringkeeper_config::{Config, ConfigError, Request, placement};
 use ringkeeper_server::Log;
+use ringkeeper_sys::recycler::Recycler;
 use ringkeeper_tools::bench::BenchArgs;
 use ringkeeper_tools::operate;
 use ringkeeper_tools::shell::{with_interrupt_note, with_zkcli_hint};
@@ -17,6 +18,9 @@ mod cli;
 
 use cli::args::CheckArgs;
 use cli::{Cli, Command, check, log};
+
+#[global_allocator]
+static ALLOCATOR: Recycler = Recycler;
 
 fn main() -> ExitCode {
     abort_at_panics();

@@ -1,4 +1,4 @@
-//! What the server and the commands need from the operating system: clocks, random bytes, durable files, Kerberos.
+//! What the server and the commands need from the operating system: clocks, random bytes, memory, durable files, Kerberos.
 //!
 //! Does not know: what is in a snapshot or a segment.
 
@@ -10,3 +10,5 @@ pub mod layout;
 #[allow(unsafe_code)]
 pub mod process;
 pub mod random;
+#[allow(unsafe_code)]
+pub mod recycler;

@@ -26,12 +26,17 @@ mod writes;
 use std::process::ExitCode;
 
 use expected::Recorded;
+use ringkeeper_sys::recycler::Recycler;
 
 /// How much more than recorded an operation may take: above what the compiler makes of the same code when something elsewhere in the
 /// crate changes (4 % was seen), and well above what a tree of another shape or a stack at another address makes, a hundredth.
 const TOLERANCE: f64 = 0.05;
 /// The same in instructions, for what has few.
 const SLACK: f64 = 50.0;
+
+/// As in the binary.
+#[global_allocator]
+static ALLOCATOR: Recycler = Recycler;
 
 fn main() -> ExitCode {
     if meter::is_counted() {

@@ -96,6 +96,7 @@ impl Shard {
     }
 
     /// Every shard applies every write, so only the first shard counts them.
+    #[inline(always)]
     fn count_write(&mut self, change: &Change, node: &Znode, data_bytes: usize) {
         if self.settings.shard == ShardId(0) {
             let path = node.path_bytes();
@@ -217,6 +218,14 @@ impl Shard {
         self.finish_request(conn, &meta, reply_bytes, error, now, out);
         if op == OpCode::CloseSession {
             return self.close(conn, out);
+        }
+        // If this reply ends the reading, the driver learns so from `wants_input`.
+        if self
+            .conns
+            .get(conn)
+            .is_some_and(|c| c.is_reading && c.input.is_empty() && c.has_nothing_to_serve() && !c.needs_recount())
+        {
+            return;
         }
         self.serve_queue(conn, now, out);
         self.resume_input(conn, now, out);

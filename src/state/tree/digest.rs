@@ -33,6 +33,12 @@ impl Digests {
         self.sum
     }
 
+    /// What the slot's znode adds; 0 in a shard's tree.
+    #[inline]
+    pub fn part(&self, slot: u32) -> u32 {
+        self.parts.get((slot / CHUNK) as usize).map_or(0, |chunk| chunk[(slot % CHUNK) as usize])
+    }
+
     /// The slot's znode adds `part` from now on.
     #[inline]
     fn put(&mut self, slot: u32, part: u32) {

@@ -112,7 +112,7 @@ impl Tree {
             self.slab.count_below(parent, 1, bytes);
         }
         if slot != ROOT {
-            self.names.insert(&self.slab, hash, slot);
+            self.names.insert(hash, slot);
         }
         self.undo.note(|| UndoStep::Linked { slot });
         slot
@@ -161,7 +161,7 @@ impl Tree {
         }
         self.slab.family_mut(parent).num_children += 1;
         self.slab.count_below(parent, 1, node.data_len() as i64);
-        self.names.insert(&self.slab, self.names.hash(node.path_bytes()), slot);
+        self.names.insert(self.names.hash(node.path_bytes()), slot);
     }
 
     /// A new version of a znode in its place. The owner never changes.

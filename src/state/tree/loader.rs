@@ -120,9 +120,10 @@ impl TreeLoader {
             if slot == ROOT {
                 continue;
             }
-            let parent_path = path::parent(node.path()).ok_or_else(|| LoadError::InvalidPath(node.path().into()))?;
-            if tree.slab.at(last_parent).znode().path_bytes() != parent_path.as_bytes() {
-                let found = tree.slot_of(parent_path);
+            let parent_path = path::parent_of_bytes(node.path_bytes());
+            let parent_path = parent_path.ok_or_else(|| LoadError::InvalidPath(node.path().into()))?;
+            if !tree.slab.at(last_parent).znode().has_path(parent_path) {
+                let found = tree.slot_of_bytes(parent_path);
                 last_parent = found.ok_or_else(|| LoadError::NoParent(node.path().into()))?;
             }
             tree.slab.thread(slot, last_parent);
@@ -157,15 +158,15 @@ impl Tree {
         }
     }
 
-    /// Reserves room for `more` znodes that are about to be replayed, because a name table that grows reads every znode
-    /// in it. The room is limited to [`EXPECTED_MAX`] times the present number; smaller tables grow cheaply.
+    /// Reserves room for `more` znodes that are about to be replayed. The room is limited to [`EXPECTED_MAX`] times
+    /// the present number.
     pub fn expect(&mut self, more: usize) {
-        self.names.reserve(&self.slab, more.min(EXPECTED_MAX * self.slab.live()));
+        self.names.reserve(more.min(EXPECTED_MAX * self.slab.live()));
     }
 
     /// Gives back memory if far fewer znodes came than expected.
     pub fn expect_no_more(&mut self) {
-        self.names.trim(&self.slab);
+        self.names.trim();
     }
 
     /// The digest counted from nothing, to check the one that `apply` maintains.

@@ -1,15 +1,17 @@
 //! From a path to its slot: hash tables of slot numbers, the paths themselves being the payloads'.
 //!
-//! There are many small tables instead of one: a table that is full rehashes by visiting every path it
-//! holds, and one table of a million paths would stop its core for a tenth of a second.
+//! In a large tree every look at a znode waits for memory. So an entry has 32 bits of its path's hash beside the slot:
+//! a search reads one cache line and then only the right znode, and a table grows without reading any. The entries of a
+//! table are sorted by those bits (an ordered hash table, Amble and Knuth 1974). That ends a search for a missing path
+//! early, needs no tombstones, and makes growing one pass from front to back, cheap enough to be done in small steps.
+//!
+//! There are many small tables instead of one, so that no step stops a core for long.
 
 use std::hint::black_box;
 
-use hashbrown::HashTable;
-use hashbrown::hash_table::Entry;
 use ringkeeper_wire::base::{HashSecret, KeyedHash};
 
-use super::slab::Slab;
+use super::slab::{NIL, Slab};
 
 const PARTS: usize = 256;
 
@@ -18,26 +20,139 @@ const PARTS: usize = 256;
 pub(super) struct PathHash(u64);
 
 impl PathHash {
-    /// From bits the table itself does not use first (it takes the lowest and the top seven).
+    #[inline]
     fn part(self) -> usize {
-        (self.0 >> 40) as usize % PARTS
+        self.0 as usize % PARTS
+    }
+
+    #[inline]
+    fn entry(self, slot: u32) -> Entry {
+        Entry(self.0 & !u64::from(u32::MAX) | u64::from(slot))
     }
 }
 
-/// The hash of a slot's path, for a table that changes its size.
-fn rehash(hash: &KeyedHash, slab: &Slab) -> impl Fn(&u32) -> u64 {
-    |slot| hash.of_bytes(slab.at(*slot).znode().path_bytes())
+/// The upper half of a path's hash, and its slot.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+struct Entry(u64);
+
+impl Entry {
+    /// Above every other entry, because no slot is [`NIL`].
+    const FREE: Entry = Entry(u64::MAX);
+
+    #[inline]
+    fn slot(self) -> u32 {
+        self.0 as u32
+    }
+}
+
+/// The entries ascend, with free places between them. Each lies at its home or behind it, with no free place between.
+#[derive(Clone, Default)]
+struct Table {
+    /// A little longer than `homes`, for those that are pushed over the end.
+    places: Vec<Entry>,
+    homes: u32,
+    len: u32,
+}
+
+impl Table {
+    /// Places beyond the homes are added so many at a time.
+    const OVERFLOW: usize = 8;
+
+    /// The homes with which a table of `len` entries is full, at four fifths.
+    fn homes_for(len: usize) -> usize {
+        len + len.div_ceil(4)
+    }
+
+    #[inline]
+    fn home(&self, entry: Entry) -> usize {
+        (((entry.0 >> 32) * u64::from(self.homes)) >> 32) as usize
+    }
+
+    /// The place of `entry`, or of the first one above it, or the free one at which a search for it ends.
+    #[inline]
+    fn place_of(&self, entry: Entry) -> usize {
+        let mut at = self.home(entry);
+        while self.places.get(at).is_some_and(|other| *other < entry) {
+            at += 1;
+        }
+        at
+    }
+
+    /// The slots whose paths may have this hash.
+    #[inline]
+    fn candidates(&self, hash: PathHash) -> impl Iterator<Item = u32> {
+        let behind = self.places.get(self.place_of(hash.entry(0))..).unwrap_or_default();
+        behind.iter().take_while(move |entry| **entry < hash.entry(NIL)).map(|entry| entry.slot())
+    }
+
+    #[inline]
+    fn insert(&mut self, mut entry: Entry) {
+        self.len += 1;
+        if Table::homes_for(self.len as usize) > self.homes as usize {
+            let homes = self.homes as usize;
+            self.resize(homes + (homes / 4).max(Table::OVERFLOW));
+        }
+        let at = self.place_of(entry);
+        for place in &mut self.places[at..] {
+            entry = std::mem::replace(place, entry);
+            if entry == Entry::FREE {
+                return;
+            }
+        }
+        self.overflow(entry);
+    }
+
+    #[cold]
+    fn overflow(&mut self, entry: Entry) {
+        self.places.reserve_exact(Table::OVERFLOW);
+        self.places.push(entry);
+        self.places.extend([Entry::FREE; Table::OVERFLOW - 1]);
+    }
+
+    fn remove(&mut self, entry: Entry) {
+        let mut at = self.place_of(entry);
+        assert!(self.places.get(at) == Some(&entry), "a slot in use is named");
+        while let Some(&next) = self.places.get(at + 1).filter(|next| **next != Entry::FREE && self.home(**next) <= at)
+        {
+            self.places[at] = next;
+            at += 1;
+        }
+        self.places[at] = Entry::FREE;
+        self.len -= 1;
+    }
+
+    #[cold]
+    fn resize(&mut self, homes: usize) {
+        let old = std::mem::replace(&mut self.places, vec![Entry::FREE; homes + Table::OVERFLOW]);
+        self.homes = u32::try_from(homes).expect("a table has a small part of all slots");
+        let mut next = 0;
+        for entry in old.into_iter().filter(|entry| *entry != Entry::FREE) {
+            next = next.max(self.home(entry));
+            match self.places.get_mut(next) {
+                Some(place) => *place = entry,
+                None => self.overflow(entry),
+            }
+            next += 1;
+        }
+    }
+
+    fn reserve(&mut self, more: usize) {
+        let homes = Table::homes_for(self.len as usize + more);
+        if homes > self.homes as usize {
+            self.resize(homes);
+        }
+    }
 }
 
 #[derive(Clone)]
 pub(super) struct Names {
     hash: KeyedHash,
-    parts: Box<[HashTable<u32>]>,
+    parts: Box<[Table; PARTS]>,
 }
 
 impl Names {
     pub fn new(secret: HashSecret) -> Names {
-        Names { hash: KeyedHash::new(secret), parts: (0..PARTS).map(|_| HashTable::new()).collect() }
+        Names { hash: KeyedHash::new(secret), parts: Box::new(std::array::from_fn(|_| Table::default())) }
     }
 
     #[inline]
@@ -46,94 +161,131 @@ impl Names {
     }
 
     /// Builds the tables for the slots from 1 on, whose paths have these hashes, with room for `more`. Each table gets
-    /// its final size at once and is filled before the next, so nothing is hashed twice and the writes stay in the
-    /// cache.
+    /// its final size at once and is filled before the next, so the writes stay in the cache.
     ///
     /// Errors: the slot of a path that is there twice.
     pub fn fill(&mut self, slab: &Slab, hashes: &[PathHash], more: usize) -> Result<(), u32> {
-        let mut ends = [0usize; PARTS];
-        hashes.iter().for_each(|hash| ends[hash.part()] += 1);
-        let mut sum = 0;
-        for end in &mut ends {
-            sum += std::mem::replace(end, sum);
-        }
-        // Sorted by part; each entry of `ends` moves from its part's first place to one past its last.
-        let mut sorted = vec![(PathHash(0), 0u32); hashes.len()];
-        for (slot, hash) in (1..).zip(hashes) {
-            let end = &mut ends[hash.part()];
-            sorted[*end] = (*hash, slot);
-            *end += 1;
-        }
-        let hash_of = |slot: u32| hashes[slot as usize - 1];
+        let mut counts = [0; PARTS];
+        hashes.iter().for_each(|hash| counts[hash.part()] += 1);
+        let mut by_part = counts.map(Vec::with_capacity);
+        (1..).zip(hashes).for_each(|(slot, hash)| by_part[hash.part()].push(hash.entry(slot)));
         let path_of = |slot: u32| slab.at(slot).znode().path_bytes();
-        let mut parts = Vec::with_capacity(PARTS);
-        let mut start = 0;
-        for end in ends {
-            let mut part = HashTable::with_capacity(end - start + more.div_ceil(PARTS));
-            for &(hash, slot) in &sorted[start..end] {
-                let same = |other: &u32| hash_of(*other) == hash && path_of(*other) == path_of(slot);
-                match part.entry(hash.0, same, |other| hash_of(*other).0) {
-                    Entry::Occupied(_) => return Err(slot),
-                    Entry::Vacant(place) => place.insert(slot),
-                };
+        for (part, entries) in self.parts.iter_mut().zip(by_part) {
+            // With an eighth to spare, so that not all tables grow at the first creations.
+            part.reserve(entries.len() + (entries.len() / 8).max(more.div_ceil(PARTS)));
+            for entry in entries {
+                if part.candidates(PathHash(entry.0)).any(|other| path_of(other) == path_of(entry.slot())) {
+                    return Err(entry.slot());
+                }
+                part.insert(entry);
             }
-            parts.push(part);
-            start = end;
         }
-        self.parts = parts.into();
         Ok(())
     }
 
     /// Memory taken, in bytes.
     pub fn memory(&self) -> usize {
-        self.parts.iter().map(|part| size_of_val(part) + part.allocation_size()).sum()
+        self.parts.iter().map(|part| size_of_val(part) + part.places.capacity() * size_of::<Entry>()).sum()
     }
 
+    #[inline]
     pub fn find(&self, slab: &Slab, hash: PathHash, path: &[u8]) -> Option<u32> {
-        self.parts[hash.part()].find(hash.0, |slot| slab.at(*slot).znode().has_path(path)).copied()
+        self.parts[hash.part()].candidates(hash).find(|slot| slab.at(*slot).znode().has_path(path))
     }
 
-    /// Fetches the place where a search for this hash begins, and near which [`Names::insert`] would write.
+    /// Fetches the place where a search for this hash begins, and the next few, which [`Names::insert`] may move.
     #[inline]
     pub fn prefetch(&self, hash: PathHash) {
         let part = &self.parts[hash.part()];
-        black_box(part.get_bucket(hash.0 as usize & part.num_buckets().wrapping_sub(1)).copied());
+        if let Some([first, .., last]) = part.places.get(part.home(hash.entry(0))..).and_then(<[_]>::first_chunk::<6>) {
+            black_box(first.0 ^ last.0);
+        }
     }
 
     /// The first slot whose path may have this hash. No znode is read for it.
     #[inline]
     pub fn guess(&self, hash: PathHash) -> Option<u32> {
-        let part = &self.parts[hash.part()];
-        let found = part.find(hash.0, |_| true).copied();
-        if found.is_none() {
-            // A new slot goes next to others. (A store that waits for memory makes those behind it wait as well.)
-            let mask = part.num_buckets().wrapping_sub(1);
-            black_box((0..8).find_map(|step| part.get_bucket((hash.0 as usize).wrapping_add(step) & mask)).copied());
-        }
-        found
+        self.parts[hash.part()].candidates(hash).next()
     }
 
     /// Adds the path of `slot`, which must be new.
-    pub fn insert(&mut self, slab: &Slab, hash: PathHash, slot: u32) {
-        self.parts[hash.part()].insert_unique(hash.0, slot, rehash(&self.hash, slab));
+    #[inline]
+    pub fn insert(&mut self, hash: PathHash, slot: u32) {
+        self.parts[hash.part()].insert(hash.entry(slot));
     }
 
-    /// Makes room for `more` paths, so that no table grows on the way there.
-    pub fn reserve(&mut self, slab: &Slab, more: usize) {
-        for part in &mut self.parts {
-            part.reserve(more.div_ceil(PARTS), rehash(&self.hash, slab));
-        }
+    /// Makes room for `more` paths, so that hardly a table grows on the way there.
+    pub fn reserve(&mut self, more: usize) {
+        self.parts.iter_mut().for_each(|part| part.reserve(more.div_ceil(PARTS)));
     }
 
-    /// Gives back the room in tables that turned out to be more than twice as large as they need to be.
-    pub fn trim(&mut self, slab: &Slab) {
-        for part in self.parts.iter_mut().filter(|part| part.capacity() > 2 * part.len()) {
-            part.shrink_to(part.len(), rehash(&self.hash, slab));
+    /// Gives back the room in tables that are larger than growing would have made them.
+    pub fn trim(&mut self) {
+        for part in self.parts.iter_mut() {
+            let homes = Table::homes_for(Table::homes_for(part.len as usize));
+            if part.homes as usize > homes + Table::OVERFLOW {
+                part.resize(homes);
+            }
         }
     }
 
     pub fn remove(&mut self, hash: PathHash, slot: u32) {
-        let entry = self.parts[hash.part()].find_entry(hash.0, |other| *other == slot);
-        entry.expect("a slot in use is named").remove();
+        self.parts[hash.part()].remove(hash.entry(slot));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use ringkeeper_wire::base::SplitMix64;
+
+    use super::*;
+
+    fn slots_of(model: &BTreeSet<Entry>, hash: PathHash) -> Vec<u32> {
+        model.range(hash.entry(0)..hash.entry(NIL)).map(|entry| entry.slot()).collect()
+    }
+
+    /// With hashes that are spread, that are often equal, and that all want the first or the last place.
+    #[test]
+    fn a_table_has_what_a_set_has() {
+        for (seed, (fixed, free)) in
+            [(0, !0), (0, 0xf0f << 52), (0, 7 << 32), (!0 << 35, 7 << 32)].into_iter().enumerate()
+        {
+            let (mut rng, mut table, mut model) = (SplitMix64(seed as u64), Table::default(), BTreeSet::new());
+            for slot in 0..6_000 {
+                let hash = PathHash(fixed | rng.next_u64() & free);
+                let victim = model.range(hash.entry(0)..).next().copied();
+                match victim.filter(|_| rng.chance(if slot < 3_000 { 300 } else { 700 })) {
+                    Some(entry) => {
+                        table.remove(entry);
+                        model.remove(&entry);
+                    }
+                    None => {
+                        table.insert(hash.entry(slot));
+                        model.insert(hash.entry(slot));
+                    }
+                }
+                if slot % 500 == 0 {
+                    table.resize(Table::homes_for(model.len()) + rng.below(50) as usize);
+                }
+                assert_eq!(table.candidates(hash).collect::<Vec<_>>(), slots_of(&model, hash));
+                if slot % 100 == 0 {
+                    assert!(table.places.iter().filter(|entry| **entry != Entry::FREE).eq(&model));
+                    assert!(model.iter().all(|entry| table.places[table.place_of(*entry)] == *entry));
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn a_name_takes_at_most_thirteen_bytes_at_any_size() {
+        let mut names = Names::new(HashSecret(1));
+        for slot in 1..400_000u32 {
+            names.insert(names.hash(&slot.to_be_bytes()), slot);
+            if slot >= 100_000 && slot % 10_000 == 0 {
+                assert!(names.memory() <= 13 * slot as usize, "{} bytes for {slot}", names.memory());
+            }
+        }
     }
 }

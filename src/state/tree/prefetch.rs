@@ -50,19 +50,16 @@ impl Prefetched {
     /// are forgotten.
     #[inline(always)]
     pub fn take(&self, is_right: impl Fn(u32) -> bool) -> Option<u32> {
-        let next = self.rest().first()?.get();
-        if !is_right(next) {
-            return self.take_later(&is_right);
+        let (first, end) = (self.next.get(), self.end.get());
+        for at in first..end.min(first + TRIED) {
+            let slot = self.slots[at].get();
+            if is_right(slot) {
+                self.next.set(at + 1);
+                return Some(slot);
+            }
         }
-        self.next.set(self.next.get() + 1);
-        Some(next)
-    }
-
-    #[inline(never)]
-    fn take_later(&self, is_right: &dyn Fn(u32) -> bool) -> Option<u32> {
-        let found = self.rest().iter().map(Cell::get).take(TRIED).enumerate().skip(1).find(|(_, slot)| is_right(*slot));
-        self.next.set(found.map_or(self.end.get(), |(passed, _)| self.next.get() + passed + 1));
-        found.map(|(_, slot)| slot)
+        self.next.set(end);
+        None
     }
 }
 
@@ -73,30 +70,45 @@ impl Tree {
         in_groups(hashes, |hashes: &[PathHash]| {
             hashes.iter().for_each(|hash| self.names.prefetch(*hash));
             self.prefetched.expect(hashes.iter().filter_map(|hash| self.names.guess(*hash)));
-            self.prefetch_slots(self.prefetched.rest().iter().map(Cell::get));
+            let slots = self.prefetched.rest().iter().map(Cell::get);
+            self.prefetch_slots(slots.clone());
+            // Only writes are looked up in the replica's tree.
+            if !self.follows {
+                self.prefetch_for_change(slots);
+            }
         });
     }
 
     /// Fetches the znodes that these changes bring, and those that they replace.
     pub fn prefetch_changes<'a>(&self, changes: impl Iterator<Item = &'a Change> + Clone) {
-        self.prefetch_slots(changes.clone().filter_map(|change| match change {
-            Change::SetData { node, slot } => {
-                node.prefetch();
-                Some(*slot).filter(|slot| *slot < self.slab.end())
-            }
+        let replaced = changes.clone().filter_map(|change| match change {
+            Change::SetData { node, slot } if *slot < self.slab.end() => Some((Some(node), *slot)),
             _ => None,
-        }));
+        });
+        in_groups(replaced, |replaced| {
+            replaced.iter().flat_map(|(node, _)| node).for_each(|node| node.prefetch());
+            self.prefetch_slots(replaced.iter().map(|(_, slot)| *slot));
+            self.prefetch_for_change(replaced.iter().map(|(_, slot)| *slot));
+        });
         self.prefetch(changes.filter_map(|change| match change {
             Change::Insert { node, .. } | Change::Remove { node, .. } => Some(node.path_bytes()),
             _ => None,
         }));
     }
 
+    /// For at most [`PREFETCHED`] slots.
+    #[inline]
     fn prefetch_slots(&self, slots: impl Iterator<Item = u32>) {
-        in_groups(slots.map(|slot| self.slab.at(slot).node.as_ref()), |nodes| {
-            nodes.iter().flatten().for_each(|node| _ = black_box(node.czxid()));
-            nodes.iter().flatten().for_each(|node| node.prefetch());
-        });
+        let mut nodes = [None; PREFETCHED];
+        let count = nodes.iter_mut().zip(slots).map(|(node, slot)| *node = self.slab.at(slot).node.as_ref()).count();
+        nodes[..count].iter().flatten().for_each(|node| _ = black_box(node.czxid()));
+        nodes[..count].iter().flatten().for_each(|node| node.prefetch());
+    }
+
+    /// Fetches what a change of these slots reads beside their znodes.
+    #[inline]
+    fn prefetch_for_change(&self, slots: impl Iterator<Item = u32>) {
+        slots.for_each(|slot| _ = black_box((self.slab.is_shared(slot), self.digests.part(slot))));
     }
 }
 

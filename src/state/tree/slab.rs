@@ -193,6 +193,12 @@ impl Slab {
         &mut Arc::get_mut(chunk).expect("made so if it was not")[(slot % CHUNK) as usize]
     }
 
+    /// Whether a change of the slot has to copy its chunk first.
+    #[inline]
+    pub fn is_shared(&self, slot: u32) -> bool {
+        !self.chunks[(slot / CHUNK) as usize].is_unique()
+    }
+
     /// The fields of the slot's znode that its children change.
     #[inline]
     pub fn family(&self, slot: &Slot) -> Family {

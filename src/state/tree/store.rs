@@ -115,6 +115,7 @@ impl Tree {
     }
 
     /// The next path that is looked up is probably in this slot.
+    #[inline]
     pub(super) fn expect_in(&self, slot: u32) {
         if slot < self.slab.end() {
             self.found.set(slot);
@@ -126,7 +127,7 @@ impl Tree {
     }
 
     /// Tries the slot in `found` before it begins a `search`. "" is the root too.
-    #[inline]
+    #[inline(always)]
     fn look_up(&self, found: &Cell<u32>, path: &[u8], search: impl FnOnce() -> Option<u32>) -> Option<u32> {
         if matches!(path, b"" | b"/") {
             return Some(ROOT);
@@ -142,6 +143,7 @@ impl Tree {
         self.slab.at(slot).node.as_ref().is_some_and(|node| node.has_path(path))
     }
 
+    #[inline(never)]
     fn search(&self, path: &[u8]) -> Option<u32> {
         self.names.find(&self.slab, self.names.hash(path), path)
     }
@@ -153,8 +155,12 @@ impl Tree {
 
     /// As [`Tree::slot_of`]; the path of a znode is not looked at as text for it.
     pub(super) fn slot_of_bytes(&self, path: &[u8]) -> Option<u32> {
-        let hinted = || self.prefetched.take(|slot| self.is_at(slot, path));
-        self.look_up(&self.found, path, || hinted().or_else(|| self.search(path)))
+        self.look_up(&self.found, path, || self.search_with_hints(path))
+    }
+
+    #[inline(never)]
+    fn search_with_hints(&self, path: &[u8]) -> Option<u32> {
+        self.prefetched.take(|slot| self.is_at(slot, path)).or_else(|| self.search(path))
     }
 
     /// The slot of a path to which a child comes.
@@ -205,7 +211,12 @@ impl Tree {
     /// The stat of a znode that has just been written.
     #[inline]
     pub fn stat_of(&self, version: &Znode) -> Stat {
-        self.current(version).map(|node| node.stat()).unwrap_or_default()
+        let slot = self.slab.at(self.found.get());
+        let node = match &slot.node {
+            Some(znode) if znode.address() == version.address() => Some(Node { tree: self, znode, slot }),
+            _ => self.current(version),
+        };
+        node.map(|node| node.stat()).unwrap_or_default()
     }
 
     /// The names (not the paths) of a znode's children, the newest first.

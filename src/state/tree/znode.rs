@@ -215,6 +215,7 @@ impl Znode {
     }
 
     /// Equal for two handles on the same payload.
+    #[inline]
     pub(super) fn address(&self) -> usize {
         self.0.heap_ptr().addr()
     }

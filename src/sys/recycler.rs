@@ -1,0 +1,296 @@
+//! The binary's allocator: the C library's, with lists of small freed blocks in front of it.
+//!
+//! A write frees one version of a znode and allocates the next, mostly of the same size, and a batch does so thousands
+//! of times. glibc keeps only seven freed blocks of a size at hand. It merges the others with their neighbours and sorts
+//! them into lists, and in a large tree each of these steps waits for memory.
+//!
+//! The blocks stay the C library's. Slabs by size class would be smaller by a word for each znode. But a slab's free
+//! room serves only its own size, so values that grow could leave the process twice as large as the tree's limit.
+
+use std::alloc::{GlobalAlloc, Layout, System};
+use std::cell::Cell;
+use std::ptr::null_mut;
+use std::sync::atomic::AtomicPtr;
+use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
+
+/// The alignment of every block, and the distance between two sizes. As in glibc, so that no block is larger for this.
+const STEP: usize = 16;
+const CLASSES: usize = 32;
+/// A thread keeps at most so many blocks, of all classes together: 2 MiB at the worst.
+const KEPT_MAX: usize = 4096;
+
+/// Blocks go from thread to thread so many at a time. A shard frees the znodes that the replica allocates.
+const BUNDLE: usize = 128;
+const BUNDLES_MAX: usize = 4;
+
+/// For each class, lists of [`BUNDLE`] blocks that belong to the thread that swaps them out.
+static SHARED: [[AtomicPtr<Block>; BUNDLES_MAX]; CLASSES] =
+    [const { [const { AtomicPtr::new(null_mut()) }; BUNDLES_MAX] }; CLASSES];
+
+thread_local! {
+    static KEPT: Kept = const { Kept::new() };
+}
+
+/// For `#[global_allocator]`.
+pub struct Recycler;
+
+/// A free block. It belongs to the one list that it is in.
+struct Block {
+    next: *mut Block,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+struct Class(usize);
+
+impl Class {
+    #[inline(always)]
+    fn of(layout: Layout) -> Option<Class> {
+        let class = layout.size().saturating_sub(STEP / 2 + 1) / STEP;
+        (class < CLASSES && layout.align() <= STEP).then_some(Class(class))
+    }
+
+    #[inline(always)]
+    fn layout(self) -> Layout {
+        Layout::from_size_align((self.0 + 1) * STEP + STEP / 2, STEP).expect("small, and a power of two")
+    }
+}
+
+/// The layout under which the C library knows a block.
+#[inline(always)]
+fn system_layout(layout: Layout) -> Layout {
+    Class::of(layout).map_or(layout, Class::layout)
+}
+
+/// The free blocks of one thread.
+struct Kept {
+    lists: [List; CLASSES],
+    count: Cell<usize>,
+    /// The class that gives up a block when there are too many.
+    victim: Cell<usize>,
+}
+
+struct List {
+    first: Cell<*mut Block>,
+    len: Cell<usize>,
+}
+
+impl Kept {
+    const fn new() -> Kept {
+        let lists = [const { List { first: Cell::new(null_mut()), len: Cell::new(0) } }; CLASSES];
+        Kept { lists, count: Cell::new(0), victim: Cell::new(0) }
+    }
+
+    #[inline(always)]
+    fn pop(&self, class: Class) -> Option<*mut u8> {
+        let list = &self.lists[class.0];
+        let block = Some(list.first.get()).filter(|block| !block.is_null())?;
+        // SAFETY: `push` has written it, and only this list has it.
+        list.first.set(unsafe { (*block).next });
+        list.len.set(list.len.get().wrapping_sub(1));
+        self.count.set(self.count.get().wrapping_sub(1));
+        Some(block.cast())
+    }
+
+    /// # Safety
+    /// `block` comes from [`System`] with the layout of `class`, and nobody uses it any more.
+    #[inline(always)]
+    unsafe fn push(&self, class: Class, block: *mut u8) {
+        let (list, block) = (&self.lists[class.0], block.cast::<Block>());
+        // SAFETY: every class is large enough for a `Block`, and aligned for one.
+        unsafe { block.write(Block { next: list.first.replace(block) }) };
+        list.len.set(list.len.get().wrapping_add(1));
+        self.count.set(self.count.get().wrapping_add(1));
+        if list.len.get().is_multiple_of(BUNDLE) || self.count.get() > KEPT_MAX {
+            self.shed(class);
+        }
+    }
+
+    /// Offers a bundle to other threads, and frees what is too much.
+    #[inline(never)]
+    fn shed(&self, class: Class) {
+        // The thread keeps a bundle's worth, or it would give and take the same blocks in turn.
+        if self.lists[class.0].len.get() >= 2 * BUNDLE {
+            self.share(class);
+        }
+        while self.count.get() > KEPT_MAX {
+            if !self.free_one(Class(self.victim.get())) {
+                self.victim.set((self.victim.get() + 1) % CLASSES);
+            }
+        }
+    }
+
+    /// The list must have a bundle.
+    fn share(&self, class: Class) {
+        let Some(place) = SHARED[class.0].iter().find(|place| place.load(Relaxed).is_null()) else { return };
+        let list = &self.lists[class.0];
+        let first = list.first.get();
+        // SAFETY: the list has so many blocks, and they are this thread's unless the exchange succeeds.
+        unsafe {
+            let last = (1..BUNDLE).fold(first, |block, _| (*block).next);
+            let rest = std::mem::replace(&mut (*last).next, null_mut());
+            if place.compare_exchange(null_mut(), first, Release, Relaxed).is_err() {
+                (*last).next = rest;
+                return;
+            }
+            list.first.set(rest);
+        }
+        list.len.set(list.len.get() - BUNDLE);
+        self.count.set(self.count.get() - BUNDLE);
+    }
+
+    /// A block of a bundle that some thread has offered. This thread's list must be empty, and gets the others.
+    #[inline(always)]
+    fn take_shared(&self, class: Class) -> Option<*mut u8> {
+        let place = SHARED[class.0].iter().find(|place| !place.load(Relaxed).is_null())?;
+        let first = Some(place.swap(null_mut(), Acquire)).filter(|first| !first.is_null())?;
+        let list = &self.lists[class.0];
+        list.first.set(first);
+        list.len.set(BUNDLE);
+        self.count.set(self.count.get() + BUNDLE);
+        self.pop(class)
+    }
+
+    fn free_one(&self, class: Class) -> bool {
+        // SAFETY: as `push` demands.
+        self.pop(class).map(|block| unsafe { System.dealloc(block, class.layout()) }).is_some()
+    }
+}
+
+impl Drop for Kept {
+    fn drop(&mut self) {
+        (0..CLASSES).for_each(|class| while self.free_one(Class(class)) {});
+    }
+}
+
+// SAFETY: every block comes from `System` under `system_layout`, which is at least as large and as aligned as what was
+// asked for, and goes back under the same. In between it is in use or in one list. Nothing here unwinds or allocates.
+unsafe impl GlobalAlloc for Recycler {
+    #[inline]
+    unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
+        let Some(class) = Class::of(layout) else { return unsafe { System.alloc(layout) } };
+        // A thread that ends may allocate when its lists are gone.
+        match KEPT.try_with(|kept| kept.pop(class).or_else(|| kept.take_shared(class))) {
+            Ok(Some(block)) => block,
+            _ => unsafe { System.alloc(class.layout()) },
+        }
+    }
+
+    #[inline]
+    unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
+        if Class::of(layout).is_none_or(|class| KEPT.try_with(|kept| unsafe { kept.push(class, block) }).is_err()) {
+            unsafe { System.dealloc(block, system_layout(layout)) }
+        }
+    }
+
+    unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
+        unsafe { System.alloc_zeroed(system_layout(layout)) }
+    }
+
+    unsafe fn realloc(&self, block: *mut u8, layout: Layout, size: usize) -> *mut u8 {
+        // SAFETY: the caller promises that the size fits the alignment.
+        let new_layout = unsafe { Layout::from_size_align_unchecked(size, layout.align()) };
+        match (Class::of(layout), Class::of(new_layout)) {
+            (None, None) => unsafe { System.realloc(block, layout, size) },
+            (old, new) if old == new => block,
+            _ => unsafe {
+                let moved = self.alloc(new_layout);
+                if !moved.is_null() {
+                    moved.copy_from_nonoverlapping(block, size.min(layout.size()));
+                    self.dealloc(block, layout);
+                }
+                moved
+            },
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+    use std::sync::mpsc;
+    use std::thread;
+
+    use ringkeeper_wire::base::SplitMix64;
+
+    use super::*;
+
+    /// A block that is filled with one byte.
+    struct Owned(*mut u8, Layout, u8);
+
+    // SAFETY: nobody else has the block.
+    unsafe impl Send for Owned {}
+
+    impl Owned {
+        fn new(size: usize, align: usize, byte: u8) -> Owned {
+            let layout = Layout::from_size_align(size, align).unwrap();
+            let block = unsafe { Recycler.alloc(layout) };
+            assert!(!block.is_null() && block.addr().is_multiple_of(align));
+            unsafe { block.write_bytes(byte, size) };
+            Owned(block, layout, byte)
+        }
+
+        fn resize(&mut self, size: usize) {
+            self.0 = unsafe { Recycler.realloc(self.0, self.1, size) };
+            let kept = size.min(self.1.size());
+            unsafe { self.0.add(kept).write_bytes(self.2, size - kept) };
+            self.1 = Layout::from_size_align(size, self.1.align()).unwrap();
+            assert!(self.0.addr().is_multiple_of(self.1.align()));
+        }
+    }
+
+    impl Drop for Owned {
+        fn drop(&mut self) {
+            assert!(unsafe { std::slice::from_raw_parts(self.0, self.1.size()) }.iter().all(|byte| *byte == self.2));
+            unsafe { Recycler.dealloc(self.0, self.1) };
+        }
+    }
+
+    #[test]
+    fn a_class_holds_its_sizes_in_the_same_chunk_of_glibc() {
+        let chunk = |size: usize| (size + 8).next_multiple_of(16).max(32);
+        for size in 1..1_000 {
+            let real = system_layout(Layout::from_size_align(size, 8).unwrap()).size();
+            assert!(real >= size && chunk(real) == chunk(size), "{size}: {real}");
+        }
+    }
+
+    #[test]
+    fn no_block_has_two_owners_however_they_pass_between_threads() {
+        let (senders, receivers): (Vec<_>, Vec<_>) = (0..3).map(|_| mpsc::channel::<Vec<Owned>>()).unzip();
+        thread::scope(|scope| {
+            for (seed, from) in receivers.into_iter().enumerate() {
+                let to = senders[(seed + 1) % 3].clone();
+                scope.spawn(move || {
+                    let mut rng = SplitMix64(seed as u64);
+                    for _ in 0..60 {
+                        let (least, sizes) = *rng.pick(&[(1, 700), (160, 16), (20, 40)]);
+                        let size = |rng: &mut SplitMix64| least + rng.below(sizes) as usize;
+                        let count = rng.below(3 * KEPT_MAX as u64 / 2);
+                        let new = |_| Owned::new(size(&mut rng), *rng.pick(&[1, 8, 8, 16, 64]), rng.next_u64() as u8);
+                        to.send((0..count).map(new).collect()).unwrap();
+                        let mut theirs = from.recv().unwrap();
+                        theirs.iter_mut().step_by(7).for_each(|block| block.resize(size(&mut rng)));
+                        drop(theirs);
+                        KEPT.with(|kept| {
+                            assert_eq!(kept.count.get(), kept.lists.iter().map(|list| list.len.get()).sum::<usize>());
+                            assert!(kept.count.get() <= KEPT_MAX + BUNDLE * CLASSES);
+                        });
+                    }
+                });
+            }
+        });
+    }
+
+    #[test]
+    fn a_size_that_is_no_longer_used_gives_way() {
+        drop((0..2 * KEPT_MAX).map(|_| Owned::new(24, 8, 1)).collect::<Vec<_>>());
+        let addresses = || -> BTreeSet<usize> {
+            (0..BUNDLE).map(|_| Owned::new(400, 8, 2)).collect::<Vec<_>>().iter().map(|block| block.0.addr()).collect()
+        };
+        assert_eq!(addresses(), addresses());
+        KEPT.with(|kept| {
+            let class = Class::of(Layout::new::<[u8; 400]>()).unwrap();
+            assert!(kept.lists[class.0].len.get() >= BUNDLE && kept.count.get() <= KEPT_MAX);
+        });
+    }
+}
