@@ -9,7 +9,7 @@ use std::time::Duration;
 use clap::Parser;
 use ringkeeper_config::{Config, ConfigError, Request, placement};
 use ringkeeper_server::Log;
-use ringkeeper_tools::bench::BenchArgs;
+use ringkeeper_tools::bench::BenchCommand;
 use ringkeeper_tools::operate;
 use ringkeeper_tools::shell::{with_interrupt_note, with_zkcli_hint};
 
@@ -154,12 +154,16 @@ fn check_config(args: &CheckArgs) -> ExitCode {
     }
 }
 
-fn bench(mut args: BenchArgs) -> ExitCode {
+fn bench(mut command: BenchCommand) -> ExitCode {
+    let args = &mut command.args;
     let root = args.root();
     let left =
         format!("the znodes of this run stay: `ringkeeper shell -s {} rm -r {root}` deletes them", args.server());
     args.root = Some(root);
-    done(with_interrupt_note(&left, || ringkeeper_tools::bench::run(args)).map_err(|what| format!("{what} [RK1401]")))
+    done(
+        with_interrupt_note(&left, || ringkeeper_tools::bench::run_command(command))
+            .map_err(|what| format!("{what} [RK1401]")),
+    )
 }
 
 fn done(outcome: Result<(), String>) -> ExitCode {

@@ -72,7 +72,7 @@ pub enum Measure {
     /// Resident bytes of the server per data watch: --count of them, set by --connections sessions that each watch
     /// all of the same znodes (needs --server-pid, and a server just started, which has no memory to use again)
     Watches,
-    /// Creates --count znodes two levels deep and reports the server's memory per znode
+    /// Creates --count znodes two levels deep and reports the server's memory per znode, and the slowest create
     LoadZnodes,
     /// Waits until the server opens a session and answers a read; reports how long that took
     FirstRead,
@@ -92,6 +92,8 @@ Examples:
   ringkeeper bench --server-pid $(pidof ringkeeper) --cpu 1 --json
   ringkeeper bench --measure idle-sessions --connections 10000 --server-pid 4711
   ringkeeper bench --measure load-znodes --count 1000000 --keep
+  ringkeeper bench --root /ycsb --keep --keys 1000000 --keys-per-multi 200 --zipfian --read-ratio 1      YCSB A
+  ringkeeper bench --root /ycsb --keep --keys 1000000 --prepared --zipfian --read-ratio 19      YCSB B, on the same keys
   ringkeeper bench --workload clickhouse-prod-mix --duration 60s
   ringkeeper bench --keeper-bench prod_mix.yaml --server 127.0.0.1:9181
   ringkeeper bench --rate 20000 --beside connect-storm      tails under a disturbance
@@ -192,6 +194,38 @@ pub struct BenchArgs {
     pub output: Output,
     #[command(flatten)]
     pub stores: Stores,
+}
+
+// The whole command line. `BenchArgs` is public, and programs that name all of its fields must go on compiling.
+#[derive(Clone, Debug, clap::Args)]
+pub struct BenchCommand {
+    #[command(flatten)]
+    pub args: BenchArgs,
+    #[command(flatten)]
+    pub keys: KeyArgs,
+}
+
+#[derive(Clone, Debug, Default, clap::Args)]
+pub struct KeyArgs {
+    /// Choose keys as YCSB does: zipfian with the constant 0.99, scrambled [default: all equally often]
+    #[arg(long)]
+    pub zipfian: bool,
+    /// Create the keys with multi requests of so many each, before the load
+    #[arg(long, value_parser = clap::value_parser!(u16).range(1..=1000), value_name = "N")]
+    pub keys_per_multi: Option<u16>,
+    /// The keys below --root exist, from a run with --keep: do not create them
+    #[arg(long, requires = "root", conflicts_with = "keys_per_multi")]
+    pub prepared: bool,
+}
+
+impl KeyArgs {
+    pub fn check(&self, args: &BenchArgs) -> Result<(), String> {
+        let has_keys = !args.is_mix() && matches!(args.measure, None | Some(Measure::Generator));
+        if !has_keys && (self.zipfian || self.prepared || self.keys_per_multi.is_some()) {
+            return Err("--zipfian, --keys-per-multi and --prepared need a workload that uses --keys".into());
+        }
+        Ok(())
+    }
 }
 
 #[derive(Clone, Debug, clap::Args)]

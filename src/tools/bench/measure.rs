@@ -1,5 +1,7 @@
 //! Preparing and cleaning up, and the measurements that are not load.
 
+use std::cell::RefCell;
+use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
 use serde_json::json;
@@ -7,10 +9,10 @@ use serde_json::json;
 use super::endpoint::{self, Endpoint};
 use super::plan::{self, Plan};
 use super::session::{self, Opened, Session};
-use super::{BenchArgs, Workload, report, system, wire};
+use super::{BenchArgs, KeyArgs, Workload, report, system, wire};
 
 /// Creates the znodes that a workload needs below `root`.
-pub fn prepare(args: &BenchArgs, root: &str, plan: &Plan) -> Result<(), String> {
+pub fn prepare(args: &BenchArgs, keys: &KeyArgs, root: &str, plan: &Plan) -> Result<(), String> {
     let mut session = Session::open(&endpoint::resolve(args)?, 30_000)?;
     let data = plan::value(args.value_bytes);
     create_all(&mut session, 1, |_| root.to_string(), b"")?;
@@ -25,7 +27,11 @@ pub fn prepare(args: &BenchArgs, root: &str, plan: &Plan) -> Result<(), String> 
         )?;
         return session.close();
     }
-    create_all(&mut session, args.keys as u64, |key| plan::key_path(root, key as usize), &data)?;
+    let path = |key: u64| plan::key_path(root, key as usize);
+    match keys.keys_per_multi {
+        Some(each) => create_in_multis(&mut session, args.keys as u64, each.into(), path, &data)?,
+        None => create_all(&mut session, args.keys as u64, path, &data)?,
+    }
     if args.workload == Workload::List {
         let children = args.children as u64;
         let path =
@@ -58,6 +64,29 @@ pub fn create_all(session: &mut Session, count: u64, path: impl Fn(u64) -> Strin
         count,
         |number, xid, out| wire::create(out, xid, &path(number), data),
         |number, err, _| created(&path(number), err),
+    )
+}
+
+fn create_in_multis(
+    session: &mut Session,
+    count: u64,
+    each: u64,
+    path: impl Fn(u64) -> String,
+    data: &[u8],
+) -> Result<(), String> {
+    session.pipeline(
+        count.div_ceil(each),
+        |multi, xid, out| {
+            let mut frame = wire::FrameWriter::request(out, xid, wire::op::MULTI);
+            for number in multi * each..count.min((multi + 1) * each) {
+                frame = frame.part(&wire::Ask::Create { path: path(number).as_bytes(), data });
+            }
+            frame.end_of_parts().finish();
+        },
+        |multi, err, body| {
+            let err = if err == 0 { wire::multi_error(body).unwrap_or(0) } else { err };
+            created(&format!("{} and the others of its multi", path(multi * each)), err)
+        },
     )
 }
 
@@ -134,16 +163,21 @@ pub fn load_znodes(args: &BenchArgs) -> Result<(), String> {
     create_all(&mut session, 1, |_| root.clone(), b"")?;
     create_all(&mut session, parents, |parent| format!("{root}/{parent:03}"), b"")?;
     let path = |number: u64| format!("{root}/{:03}/{:03}", number / FAN_OUT, number % FAN_OUT);
+    let (sent, mut slowest) = (RefCell::new(VecDeque::new()), Duration::ZERO);
     session.pipeline(
         args.count,
-        |number, xid, out| wire::create(out, xid, &path(number), &data),
+        |number, xid, out| {
+            sent.borrow_mut().push_back(Instant::now());
+            wire::create(out, xid, &path(number), &data);
+        },
         |number, err, _| {
+            slowest = slowest.max(sent.borrow_mut().pop_front().expect("a reply has its request").elapsed());
             if number % 1024 == 0 && told.elapsed() >= Duration::from_secs(2) {
                 told = Instant::now();
                 let rate = number as f64 / start.elapsed().as_secs_f64();
                 args.progress(&format!("{number} of {} znodes created, {rate:.0}/s", args.count));
             }
-            created(&path(number), err)
+            if err == 0 { Ok(()) } else { created(&path(number), err) }
         },
     )?;
     let took = start.elapsed().as_secs_f64();
@@ -155,6 +189,7 @@ pub fn load_znodes(args: &BenchArgs) -> Result<(), String> {
         "value_bytes": args.value_bytes,
         "seconds": took,
         "creates_per_s": args.count as f64 / took,
+        "slowest_create_ms": slowest.as_secs_f64() * 1e3,
         "root": root,
     });
     if let Some((before, after)) = before.zip(after) {

@@ -10,6 +10,7 @@
 //! endpoint    the servers, and connecting to one
 //! wire        the generator's own jute, not shared with the server
 //! plan        workloads as templates
+//! keys        which key a request asks for: uniform or zipfian
 //! mix         weighted mixes: ClickHouse's, and keeper-bench's files
 //! session     blocking housekeeping: prepare, clean up, open many sessions
 //! conn        one loaded connection
@@ -31,6 +32,7 @@ mod beside;
 mod conn;
 mod endpoint;
 mod handshakes;
+mod keys;
 mod load;
 mod measure;
 mod mirror;
@@ -43,7 +45,7 @@ mod tally;
 mod watches;
 pub mod wire;
 
-pub use args::{BenchArgs, Beside, Measure, Workload};
+pub use args::{BenchArgs, BenchCommand, Beside, KeyArgs, Measure, Workload};
 use mix::Mix;
 use mix::spec::Spec;
 use plan::{Plan, Templates};
@@ -53,13 +55,19 @@ const FEWER: usize = 50;
 
 /// Runs what the arguments ask for and prints its result.
 /// An error is a message for the user; any wrong answer of the server is one.
-pub fn run(mut args: BenchArgs) -> Result<(), String> {
+pub fn run(args: BenchArgs) -> Result<(), String> {
+    run_command(BenchCommand { args, keys: KeyArgs::default() })
+}
+
+/// The same with all options of the command line.
+pub fn run_command(BenchCommand { mut args, keys }: BenchCommand) -> Result<(), String> {
     let mix = args.mix()?;
     if let Some(spec) = &mix {
         args.accept(&spec.terms);
     }
     args.stores.open()?;
     args.check()?;
+    keys.check(&args)?;
     // Connections, those of a disturbance, housekeeping, epoll, standard streams.
     let beside = if args.beside.is_some() { beside::CONNECTIONS_MAX } else { 0 };
     system::raise_file_limit((args.connections() + beside) as u64 + 64)?;
@@ -70,13 +78,13 @@ pub fn run(mut args: BenchArgs) -> Result<(), String> {
         system::pin_to(*cpu)?;
     }
     match args.measure {
-        None => match load_and_report(&args, mix.as_ref()) {
+        None => match load_and_report(&args, &keys, mix.as_ref()) {
             Err(why) if args.connections.is_none() && why.contains(endpoint::CONNECTION_LIMIT) => {
                 eprintln!(
                     "bench: the server's maxClientCnxns is too low for {} connections; using {FEWER}",
                     args.connections()
                 );
-                load_and_report(&BenchArgs { connections: Some(FEWER), ..args }, mix.as_ref())
+                load_and_report(&BenchArgs { connections: Some(FEWER), ..args }, &keys, mix.as_ref())
             }
             outcome => outcome,
         },
@@ -88,18 +96,18 @@ pub fn run(mut args: BenchArgs) -> Result<(), String> {
         Some(Measure::Handshakes | Measure::ResumedHandshakes) => handshakes::measure(&args),
         Some(Measure::Generator) => {
             let mirror = mirror::Mirror::start(Some(args.mirror_cpu), args.value_bytes, mirror::Fault::None)?;
-            load_and_report(&BenchArgs { server: Some(mirror.address().to_string()), ..args }, mix.as_ref())
+            load_and_report(&BenchArgs { server: Some(mirror.address().to_string()), ..args }, &keys, mix.as_ref())
         }
     }
 }
 
-fn load_and_report(args: &BenchArgs, mix: Option<&Spec>) -> Result<(), String> {
+fn load_and_report(args: &BenchArgs, keys: &KeyArgs, mix: Option<&Spec>) -> Result<(), String> {
     let root = args.root();
     let plan = match mix {
         Some(spec) => Plan::Mix(Mix::new(spec, &root, args.connections())?),
-        None => Plan::Templates(Templates::new(args, &root)),
+        None => Plan::Templates(Templates::new(args, keys, &root)),
     };
-    let prepared = measure::prepare(args, &root, &plan);
+    let prepared = if keys.prepared { Ok(()) } else { measure::prepare(args, keys, &root, &plan) };
     let outcome = prepared.and_then(|()| load::run(args, &root, plan));
     let cleaned = measure::clean_up(args, &root).or_else(|_| {
         // The server may still count the connections of the load.
@@ -107,7 +115,7 @@ fn load_and_report(args: &BenchArgs, mix: Option<&Spec>) -> Result<(), String> {
         measure::clean_up(args, &root)
     });
     let outcome = outcome?;
-    report::print_load(args, &outcome);
+    report::print_load(args, keys, &outcome);
     match outcome.tally.error_count() {
         0 => cleaned,
         count => Err(format!("{count} requests were answered with an error")),

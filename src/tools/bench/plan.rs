@@ -1,13 +1,16 @@
 //! The workloads, encoded in advance where they can be.
 //!
-//! Every request of a plain workload is a template that lies ready in one table; to send it means to copy it and
-//! to write the xid into it (and, for paths that must be new, sixteen digits). Nothing is encoded while measuring.
+//! Every request of a plain workload is a template; to send it means to copy it and to write the xid and the key into
+//! it (and, for paths that must be new, sixteen digits). Nothing is encoded while measuring.
 //! A mix, whose requests differ in length, is encoded as it goes (`mix`).
+
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use ringkeeper_wire::base::SplitMix64;
 
+use super::keys::Keys;
 use super::mix::{ConnState, Mix};
-use super::{BenchArgs, Workload, wire};
+use super::{BenchArgs, KeyArgs, Workload, wire};
 
 /// Reads and writes are counted and timed apart.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -29,38 +32,38 @@ impl RequestInfo {
     pub const WRITE: RequestInfo = RequestInfo { kind: Kind::Write, multi: false };
 }
 
-/// Frames of equal length, one per key.
+/// One frame for all keys. A frame for each would make the generator wait for memory when there are millions.
 #[derive(Default)]
-struct Table {
+struct Template {
     bytes: Vec<u8>,
-    stride: usize,
-    /// Where the sixteen digits of a new path lie in each frame; 0 if there are none.
+    /// Where the digits of the first key in the frame lie, and those of the last.
+    keys_at: (usize, usize),
+    /// Where the sixteen digits of a new path lie; 0 if there are none.
     digits_at: usize,
 }
 
-impl Table {
-    fn build(keys: usize, mut encode: impl FnMut(usize, &mut Vec<u8>)) -> Self {
-        let mut bytes = Vec::new();
-        for key in 0..keys {
-            encode(key, &mut bytes);
-        }
-        assert!(keys > 0 && bytes.len() % keys == 0, "templates of one table have one length");
-        let stride = bytes.len() / keys;
-        Table { bytes, stride, digits_at: 0 }
+impl Template {
+    fn build(encode: impl Fn(usize, &mut Vec<u8>)) -> Self {
+        let (mut bytes, mut other) = (Vec::new(), Vec::new());
+        encode(0, &mut bytes);
+        encode(9_999_999, &mut other);
+        let digits: Vec<usize> = (0..bytes.len()).filter(|at| bytes[*at] != other[*at]).collect();
+        Template { bytes, keys_at: (digits[0], digits[digits.len() - KEY_DIGITS]), digits_at: 0 }
     }
 
-    /// Finds the placeholder of new paths, which is the same place in every frame.
+    /// Finds the placeholder of new paths, which follows the key and a slash.
     fn with_digits(mut self) -> Self {
-        let frame = &self.bytes[..self.stride];
-        self.digits_at = frame.windows(16).position(|w| w == PLACEHOLDER).expect("a placeholder in the template");
+        self.digits_at = self.keys_at.1 + KEY_DIGITS + 1;
+        assert!(self.bytes[self.digits_at..].starts_with(PLACEHOLDER));
         self
     }
 
     #[inline]
     fn copy(&self, key: usize, xid: i32, out: &mut Vec<u8>) -> usize {
         let at = out.len();
-        out.extend_from_slice(&self.bytes[key * self.stride..(key + 1) * self.stride]);
+        out.extend_from_slice(&self.bytes);
         out[at + wire::XID_AT..at + wire::XID_AT + 4].copy_from_slice(&xid.to_be_bytes());
+        write_key(key, &mut out[at + self.keys_at.1..]);
         at
     }
 
@@ -73,6 +76,18 @@ impl Table {
     }
 }
 
+/// Writes the decimal digits of a key. The number is halved three times, with all parts side by side in one word.
+#[inline]
+fn write_key(key: usize, out: &mut [u8]) {
+    let fours = (key as u64 / 10_000) | ((key as u64 % 10_000) << 32);
+    let hundreds = ((fours * 10_486) >> 20) & 0x7f_0000_007f;
+    let twos = hundreds | ((fours - hundreds * 100) << 16);
+    let tens = ((twos * 103) >> 10) & 0x000f_000f_000f_000f;
+    let digits = tens | ((twos - tens * 10) << 8) | 0x3030_3030_3030_3030;
+    out[..KEY_DIGITS].copy_from_slice(&digits.to_le_bytes()[1..]);
+}
+
+const KEY_DIGITS: usize = 7;
 const PLACEHOLDER: &[u8; 16] = b"################";
 
 /// A workload, ready to be sent.
@@ -119,12 +134,15 @@ impl Plan {
 /// A workload of requests that differ in their key alone.
 pub struct Templates {
     workload: Workload,
-    reads: Table,
-    writes: Table,
-    deletes: Table,
+    reads: Template,
+    writes: Template,
+    deletes: Template,
     /// A 32-bit random number below this is a write (mixed only).
     write_below: u64,
     keys: usize,
+    choice: Keys,
+    /// Where the names of new znodes begin.
+    first_name: u64,
 }
 
 /// Printable bytes without an obvious pattern, so that no server gains by compressing them.
@@ -139,8 +157,8 @@ pub fn key_path(root: &str, key: usize) -> String {
 }
 
 impl Templates {
-    pub fn new(args: &BenchArgs, root: &str) -> Templates {
-        let (keys, data) = (args.keys, value(args.value_bytes));
+    pub fn new(args: &BenchArgs, key_args: &KeyArgs, root: &str) -> Templates {
+        let data = value(args.value_bytes);
         let path = |key: usize| key_path(root, key);
         let fresh = |key: usize| format!("{}/{}", path(key), std::str::from_utf8(PLACEHOLDER).expect("ASCII"));
         let read_op = match args.workload {
@@ -148,26 +166,35 @@ impl Templates {
             Workload::List => wire::op::GET_CHILDREN2,
             _ => wire::op::GET_DATA,
         };
-        let reads = Table::build(keys, |key, out| wire::read(out, 0, read_op, &path(key), false));
+        let reads = Template::build(|key, out| wire::read(out, 0, read_op, &path(key), false));
         let writes = match args.workload {
             Workload::Create | Workload::Churn => {
-                Table::build(keys, |key, out| wire::create(out, 0, &fresh(key), &data)).with_digits()
+                Template::build(|key, out| wire::create(out, 0, &fresh(key), &data)).with_digits()
             }
-            Workload::Multi => Table::build(keys, |key, out| {
-                wire::multi(out, 0, &path((key + 1) % keys), &path(key), &data);
-            }),
-            _ => Table::build(keys, |key, out| wire::set_data(out, 0, &path(key), &data)),
+            Workload::Multi => Template::build(|key, out| wire::multi(out, 0, &path(key), &path(key), &data)),
+            _ => Template::build(|key, out| wire::set_data(out, 0, &path(key), &data)),
         };
         let deletes = match args.workload {
-            Workload::Churn => Table::build(keys, |key, out| wire::delete(out, 0, &fresh(key))).with_digits(),
-            _ => Table::default(),
+            Workload::Churn => Template::build(|key, out| wire::delete(out, 0, &fresh(key))).with_digits(),
+            _ => Template::default(),
         };
-        let write_below = ((1u64 << 32) as f64 / (args.read_ratio + 1.0)) as u64;
-        Templates { workload: args.workload, reads, writes, deletes, write_below, keys }
+        // Earlier runs have left their znodes below prepared keys.
+        let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        let first_name = if key_args.prepared { SplitMix64(since.as_nanos() as u64).next_u64() } else { 0 };
+        Templates {
+            workload: args.workload,
+            reads,
+            writes,
+            deletes,
+            write_below: ((1u64 << 32) as f64 / (args.read_ratio + 1.0)) as u64,
+            keys: args.keys,
+            choice: Keys::new(args.keys, key_args.zipfian),
+            first_name,
+        }
     }
 
     fn request_bytes_max(&self) -> usize {
-        self.reads.stride.max(self.writes.stride).max(self.deletes.stride)
+        self.reads.bytes.len().max(self.writes.bytes.len()).max(self.deletes.bytes.len())
     }
 
     fn usual_kind(&self) -> Kind {
@@ -179,20 +206,20 @@ impl Templates {
 
     #[inline]
     fn next(&self, rng: &mut SplitMix64, conn: u32, step: u64, xid: i32, out: &mut Vec<u8>) -> RequestInfo {
-        let random = rng.next_u64();
-        let key = (((random >> 32) * self.keys as u64) >> 32) as usize;
-        let name = |step: u64| (u64::from(conn) << 44) | step;
+        let (key, random) = self.choice.draw(rng);
+        let name = |step: u64| self.first_name.wrapping_add((u64::from(conn) << 44) | step);
         match self.workload {
             Workload::Read | Workload::Exists | Workload::List => {
                 self.reads.copy(key, xid, out);
                 RequestInfo::READ
             }
-            Workload::Mixed if (random & 0xffff_ffff) >= self.write_below => {
+            Workload::Mixed if random >= self.write_below => {
                 self.reads.copy(key, xid, out);
                 RequestInfo::READ
             }
             Workload::Multi => {
-                self.writes.copy(key, xid, out);
+                let at = self.writes.copy(key, xid, out);
+                write_key((key + 1) % self.keys, &mut out[at + self.writes.keys_at.0..]);
                 RequestInfo { multi: true, ..RequestInfo::WRITE }
             }
             Workload::Create => {
@@ -202,8 +229,8 @@ impl Templates {
             // A connection's requests are served in order, so the delete always finds what was created.
             Workload::Churn => {
                 let home = conn as usize % self.keys;
-                let table = if step.is_multiple_of(2) { &self.writes } else { &self.deletes };
-                table.copy_new_path(home, xid, name(step / 2), out);
+                let template = if step.is_multiple_of(2) { &self.writes } else { &self.deletes };
+                template.copy_new_path(home, xid, name(step / 2), out);
                 RequestInfo::WRITE
             }
             // Mixed and Write. The published mixes never come here: they are no templates.
@@ -211,6 +238,23 @@ impl Templates {
                 self.writes.copy(key, xid, out);
                 RequestInfo::WRITE
             }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_template_gives_the_frame_that_would_be_encoded() {
+        let encode = |key: usize, xid: i32, out: &mut Vec<u8>| wire::set_data(out, xid, &key_path("/0", key), b"00");
+        let template = Template::build(|key, out| encode(key, 0, out));
+        for key in (0..10_000).chain((0..10_000_000).step_by(997)).chain([9_999_999]) {
+            let (mut copied, mut encoded) = (vec![1], vec![1]);
+            template.copy(key, 5, &mut copied);
+            encode(key, 5, &mut encoded);
+            assert_eq!(copied, encoded, "{key}");
         }
     }
 }

@@ -4,7 +4,7 @@ use hdrhistogram::Histogram;
 use serde_json::{Value, json};
 
 use super::load::Outcome;
-use super::{BenchArgs, wire};
+use super::{BenchArgs, KeyArgs, wire};
 
 const QUANTILES: [(&str, f64); 4] = [("p50", 0.5), ("p90", 0.9), ("p99", 0.99), ("p99.9", 0.999)];
 
@@ -21,7 +21,7 @@ fn latency_json(latency: &Histogram<u64>, count: u64, seconds: f64) -> Value {
     value
 }
 
-fn load_json(args: &BenchArgs, outcome: &Outcome) -> Value {
+fn load_json(args: &BenchArgs, keys: &KeyArgs, outcome: &Outcome) -> Value {
     let tally = &outcome.tally;
     let count: u64 = tally.count.iter().sum();
     let per_s = count as f64 / outcome.seconds;
@@ -39,6 +39,7 @@ fn load_json(args: &BenchArgs, outcome: &Outcome) -> Value {
         "outstanding": args.outstanding(),
         "threads": args.threads,
         "keys": plain.then_some(args.keys),
+        "zipfian": keys.zipfian,
         "value_bytes": plain.then_some(args.value_bytes),
         "rate": args.rate,
         "seconds": outcome.seconds,
@@ -68,8 +69,8 @@ fn load_json(args: &BenchArgs, outcome: &Outcome) -> Value {
     value
 }
 
-pub fn print_load(args: &BenchArgs, outcome: &Outcome) {
-    let value = load_json(args, outcome);
+pub fn print_load(args: &BenchArgs, keys: &KeyArgs, outcome: &Outcome) {
+    let value = load_json(args, keys, outcome);
     if args.output.json {
         println!("{value}");
         return;

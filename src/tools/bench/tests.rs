@@ -42,7 +42,7 @@ fn outcome(fault: Fault, more: &[&str]) -> Result<load::Outcome, String> {
     let mirror = Mirror::start(None, 100, fault)?;
     let args = long_args(&mirror, more);
     args.check()?;
-    load::run(&args, ROOT, Plan::Templates(Templates::new(&args, ROOT)))
+    load::run(&args, ROOT, Plan::Templates(Templates::new(&args, &KeyArgs::default(), ROOT)))
 }
 
 #[test]
@@ -114,7 +114,8 @@ fn an_open_loop_charges_a_stall_to_every_request_that_was_due() {
     let mut args = args(&mirror, &["--workload", "read", "--rate", "1000"]);
     args.connections = Some(1);
     args.duration = Some(Duration::from_millis(1500));
-    let tally = load::run(&args, ROOT, Plan::Templates(Templates::new(&args, ROOT))).unwrap().tally;
+    let tally =
+        load::run(&args, ROOT, Plan::Templates(Templates::new(&args, &KeyArgs::default(), ROOT))).unwrap().tally;
     // One request was slow, but about 400 were due meanwhile and waited 200 ms on average.
     assert!(tally.latency[0].value_at_quantile(0.9) > 100_000_000, "{}", tally.latency[0].value_at_quantile(0.9));
     let longest = if checks_speed() { 500_000_000 } else { 30_000_000_000 };
@@ -127,10 +128,63 @@ fn every_disturbance_takes_its_turn_and_is_reported() {
     for beside in Beside::value_variants() {
         let mut args = long_args(&mirror, &["--workload", "mixed", "--rate", "1000"]);
         args.beside = Some(*beside);
-        let plan = Plan::Templates(Templates::new(&args, ROOT));
+        let plan = Plan::Templates(Templates::new(&args, &KeyArgs::default(), ROOT));
         let done = load::run(&args, ROOT, plan).unwrap().beside.unwrap();
         assert!(done.times >= 1, "{}", done.what);
         assert!(done.slowest > Duration::ZERO);
+    }
+}
+
+/// The first request of a connection.
+fn first_request(mirror: &Mirror, keys: &KeyArgs, more: &[&str]) -> Vec<u8> {
+    let plan = Plan::Templates(Templates::new(&args(mirror, more), keys, ROOT));
+    let mut out = Vec::new();
+    plan.next(&mut ringkeeper_wire::base::SplitMix64(1), &mut plan.own(0), 1, &mut out);
+    out
+}
+
+#[test]
+fn a_multi_checks_the_key_after_the_one_that_it_sets() {
+    let mirror = Mirror::start(None, 100, Fault::None).unwrap();
+    let sent = first_request(&mirror, &KeyArgs::default(), &["--workload", "multi", "--keys", "5"]);
+    let encoded = |key: usize| {
+        let mut out = Vec::new();
+        wire::multi(&mut out, 1, &plan::key_path(ROOT, (key + 1) % 5), &plan::key_path(ROOT, key), &plan::value(100));
+        out
+    };
+    assert!((0..5).any(|key| encoded(key) == sent));
+}
+
+#[test]
+fn runs_on_prepared_keys_create_different_znodes() {
+    let mirror = Mirror::start(None, 100, Fault::None).unwrap();
+    let first =
+        |prepared| first_request(&mirror, &KeyArgs { prepared, ..KeyArgs::default() }, &["--workload", "create"]);
+    assert_eq!(first(false), first(false));
+    assert_ne!(first(true), first(false));
+}
+
+#[test]
+fn keys_are_created_in_multis_or_not_at_all() {
+    let run = |fault, keys| {
+        let mirror = Mirror::start(None, 100, fault).unwrap();
+        run_command(BenchCommand { args: args(&mirror, &["--workload", "read", "--keys", "25", "--keep"]), keys })
+    };
+    let in_multis = KeyArgs { keys_per_multi: Some(10), zipfian: true, prepared: false };
+    assert_eq!(run(Fault::None, in_multis.clone()), Ok(()));
+    let message = run(Fault::FailedMulti(4), in_multis).unwrap_err();
+    assert!(message.ends_with("k0000020 and the others of its multi: NoNode"), "{message}");
+    // The first request of the preparation would fail with another message.
+    let message = run(Fault::Error(1), KeyArgs { prepared: true, ..KeyArgs::default() }).unwrap_err();
+    assert_eq!(message, "4 requests were answered with an error");
+}
+
+#[test]
+fn options_of_keys_are_refused_where_there_are_none() {
+    let mirror = Mirror::start(None, 100, Fault::None).unwrap();
+    for more in [["--workload", "clickhouse-read"], ["--measure", "load-znodes"]] {
+        let keys = KeyArgs { zipfian: true, ..KeyArgs::default() };
+        assert!(run_command(BenchCommand { args: args(&mirror, &more), keys }).unwrap_err().contains("--zipfian"));
     }
 }
 

@@ -1,0 +1,95 @@
+//! Which key a request asks for.
+
+use ringkeeper_wire::base::SplitMix64;
+
+/// Draws numbers below `keys`.
+pub struct Keys {
+    keys: u64,
+    zipfian: Option<Zipfian>,
+}
+
+impl Keys {
+    pub fn new(keys: usize, zipfian: bool) -> Keys {
+        Keys { keys: keys as u64, zipfian: zipfian.then(Zipfian::new) }
+    }
+
+    /// The next key, and 32 random bits that do not depend on it.
+    #[inline]
+    pub fn draw(&self, rng: &mut SplitMix64) -> (usize, u64) {
+        let random = rng.next_u64();
+        let key = match &self.zipfian {
+            None => ((random >> 32) * self.keys) >> 32,
+            Some(zipfian) => scrambled(zipfian.rank(rng.next_u64())) % self.keys,
+        };
+        (key as usize, random & 0xffff_ffff)
+    }
+}
+
+/// Ranks as YCSB's `ScrambledZipfianGenerator` draws them: among ten billion, however many keys there are.
+struct Zipfian {
+    /// The weights of the first two ranks together.
+    zeta_2: f64,
+    eta: f64,
+}
+
+impl Zipfian {
+    const RANKS: f64 = 1e10;
+    const THETA: f64 = 0.99;
+    /// 1 / (1 - THETA)
+    const ALPHA: i32 = 100;
+    /// The sum of 1 / n^THETA over all ranks.
+    const ZETA: f64 = 26.469_028_201_783_02;
+
+    fn new() -> Zipfian {
+        let zeta_2 = 1.0 + 0.5f64.powf(Self::THETA);
+        Zipfian { zeta_2, eta: (1.0 - (2.0 / Self::RANKS).powf(1.0 - Self::THETA)) / (1.0 - zeta_2 / Self::ZETA) }
+    }
+
+    #[inline]
+    fn rank(&self, random: u64) -> u64 {
+        let uniform = (random >> 11) as f64 / (1u64 << 53) as f64;
+        match uniform * Self::ZETA {
+            ..1.0 => 0,
+            weight if weight < self.zeta_2 => 1,
+            _ => (Self::RANKS * (self.eta * uniform - self.eta + 1.0).powi(Self::ALPHA)) as u64,
+        }
+    }
+}
+
+/// FNV-1a, without the sign as in YCSB. So popular keys are no neighbours.
+#[inline]
+fn scrambled(rank: u64) -> u64 {
+    let step = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3);
+    (rank.to_le_bytes().into_iter().fold(0xcbf2_9ce4_8422_2325, step) as i64).unsigned_abs()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const DRAWS: usize = 400_000;
+
+    /// The share of each key, the largest first.
+    fn shares(keys: usize, zipfian: bool) -> Vec<f64> {
+        let (from, mut rng, mut counts) = (Keys::new(keys, zipfian), SplitMix64(1), vec![0; keys]);
+        (0..DRAWS).for_each(|_| counts[from.draw(&mut rng).0] += 1);
+        counts.sort_unstable_by(|a, b| b.cmp(a));
+        counts.into_iter().map(|count| f64::from(count) / DRAWS as f64).collect()
+    }
+
+    #[test]
+    fn uniform_keys_are_equally_popular() {
+        assert!(shares(10, false).iter().all(|share| (0.095..0.105).contains(share)));
+    }
+
+    #[test]
+    fn zipfian_keys_are_as_popular_as_the_law_says() {
+        let shares = shares(1_000_000, true);
+        let law = |ranks: u32| (1..=ranks).map(|n| f64::from(n).powf(-Zipfian::THETA) / Zipfian::ZETA).sum::<f64>();
+        for ranks in [1, 2, 1000] {
+            let share: f64 = shares[..ranks as usize].iter().sum();
+            assert!((share / law(ranks) - 1.0).abs() < 0.05, "{ranks}: {share}, not {}", law(ranks));
+        }
+        assert!(shares[100_000] > 0.0, "the tail is long");
+    }
+}
