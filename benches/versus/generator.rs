@@ -85,7 +85,7 @@ pub struct Round {
 }
 
 /// Runs `measure` and finds out how much of the machine was used by neither the servers nor the generator.
-fn watched(party: &Party, measure: impl FnOnce(&Party) -> Result<Value, String>) -> Result<Round, String> {
+pub fn watched(party: &Party, measure: impl FnOnce(&Party) -> Result<Value, String>) -> Result<Round, String> {
     let before = machine::Usage::take(&party.pids())?;
     let start = Instant::now();
     let report = measure(party)?;
@@ -136,6 +136,11 @@ pub fn load(options: &Options, party: &Party, load: &Load, more: &[&str]) -> Res
     let times = ["--warmup", &warm, "--duration", &duration];
     let more = more.iter().copied();
     bench(party, &party.addresses(load.at_follower)?, &pinned(options, arguments.into_iter().chain(times).chain(more)))
+}
+
+/// A load that `arguments` describe, on all servers of the party.
+pub fn run(options: &Options, party: &Party, arguments: &str) -> Result<Value, String> {
+    bench(party, &party.addresses(false)?, &pinned(options, arguments.split_whitespace()))
 }
 
 /// A measurement of TLS handshakes, by 16 clients at a time.

@@ -32,7 +32,7 @@ pub fn require(kinds: &[Kind]) -> Result<(), String> {
     }
 }
 
-fn is_in_path(tool: &str) -> bool {
+pub fn is_in_path(tool: &str) -> bool {
     std::env::var_os("PATH").is_some_and(|path| std::env::split_paths(&path).any(|dir| dir.join(tool).is_file()))
 }
 
@@ -77,8 +77,8 @@ pub fn allow_files(count: usize) -> Result<(), String> {
     })
 }
 
-/// What this was measured on and how, as markdown.
-pub fn describe(options: &Options, kinds: &[Kind]) -> Result<String, String> {
+/// What this was measured on.
+pub fn hardware(options: &Options) -> Result<String, String> {
     let read = |path: &str| fs::read_to_string(path).unwrap_or_default();
     let cpu_info = read("/proc/cpuinfo");
     let model = cpu_info
@@ -92,11 +92,18 @@ pub fn describe(options: &Options, kinds: &[Kind]) -> Result<String, String> {
         .unwrap_or_default();
     let virtual_machine = if cpu_info.contains(" hypervisor") { ", virtual machine" } else { "" };
     let (fs_kind, device) = file_system(&options.dir)?;
-    let mut text = format!(
-        "{model}, {cpus} CPUs{virtual_machine}, {:.1} GB memory, Linux {}, data on {fs_kind} ({device}); \
-         {} on CPU {}, generator on CPU {}; median of {} rounds of {} s, alternating.",
+    Ok(format!(
+        "{model}, {cpus} CPUs{virtual_machine}, {:.1} GB memory, Linux {}, data on {fs_kind} ({device})",
         memory_kib as f64 * 1024.0 / 1e9,
         read("/proc/sys/kernel/osrelease").trim(),
+    ))
+}
+
+/// What this was measured on and how, as markdown.
+pub fn describe(options: &Options, kinds: &[Kind]) -> Result<String, String> {
+    let mut text = format!(
+        "{}; {} on CPU {}, generator on CPU {}; median of {} rounds of {} s, alternating.",
+        hardware(options)?,
         if options.ensemble { "each ensemble of three servers" } else { "server" },
         options.server_cpu,
         options.bench_cpu,
@@ -110,7 +117,8 @@ pub fn describe(options: &Options, kinds: &[Kind]) -> Result<String, String> {
         text += " The floor: constant answers, durable writes.";
     }
     if kinds.contains(&Kind::Ringkeeper) {
-        let built = options.candidate_cmd.clone().unwrap_or_else(this_build);
+        let built = options.bin.as_ref().map_or_else(this_build, |path| path.display().to_string());
+        let built = options.candidate_cmd.clone().unwrap_or(built);
         text += &format!(" Candidate: {built}.");
     }
     if let Some(path) = &options.before {
@@ -139,7 +147,7 @@ fn apache_version() -> String {
         .unwrap_or("of unknown version".into())
 }
 
-fn java_version() -> String {
+pub fn java_version() -> String {
     let output = Command::new("java").arg("-version").output();
     let text = output.map(|output| String::from_utf8_lossy(&output.stderr).into_owned()).unwrap_or_default();
     text.lines().next().unwrap_or("unknown Java").replace('"', "")
@@ -173,6 +181,23 @@ impl Usage {
         let others = (self.busy - before.busy).saturating_sub(self.ours.saturating_sub(before.ours));
         (others + self.stolen - before.stolen) as f64 / 100.0
     }
+}
+
+/// Processor seconds that the threads of these processes have used, of those whose name has `part` in it.
+pub fn thread_seconds(pids: &[u32], part: &str) -> f64 {
+    let threads = pids.iter().flat_map(|pid| fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten());
+    let ticks = threads.filter_map(|thread| {
+        let text = fs::read_to_string(thread.path().join("stat")).ok()?;
+        let (_, fields) = text.rsplit_once(')').filter(|(name, _)| name.contains(part))?;
+        let times = fields.split_ascii_whitespace().skip(11).take(2);
+        Some(times.filter_map(|field| field.parse::<u64>().ok()).sum::<u64>())
+    });
+    ticks.sum::<u64>() as f64 / 100.0
+}
+
+/// Processor seconds that these processes have used.
+pub fn process_seconds(pids: &[u32]) -> f64 {
+    pids.iter().filter_map(|pid| times(*pid)).map(|(own, _)| own).sum::<u64>() as f64 / 100.0
 }
 
 /// Resident bytes of a process (proc(5), `status`, VmRSS).

@@ -7,6 +7,7 @@
 //!     cargo bench --bench versus -- --ensemble        three servers against three; half an hour
 //!     cargo bench --bench versus -- --tls             clients that speak TLS
 //!     cargo bench --bench versus -- --whole           all three parts, one after the other
+//!     cargo bench --bench versus -- --scoreboard      the goals, three members, latency, two cores; twelve minutes
 //!     cargo bench --bench versus -- --only ringkeeper --before PATH      this build against an earlier binary
 //!
 //! The server under test is alone on its processor (`--server-cpu`), the generator (`ringkeeper bench`)
@@ -27,6 +28,7 @@
 //!     single      memory, restarts, sessions, watchers
 //!     tails       the slowest requests while something else goes on
 //!     tls         throughput, handshakes and memory with TLS
+//!     scoreboard  the figures that have goals
 //!     machine     what this was measured on
 //!     table       the tables
 
@@ -37,6 +39,7 @@ mod load;
 mod machine;
 mod options;
 mod party;
+mod scoreboard;
 mod server;
 mod single;
 mod table;
@@ -75,6 +78,9 @@ fn run(options: &options::Options) -> Result<(), String> {
         return floor::run(args);
     }
     options.check()?;
+    if options.scoreboard {
+        return scoreboard::run(options);
+    }
     let rows = options.rows()?;
     let (kinds, servers) = (options.kinds(), options.servers());
     machine::require(&kinds)?;

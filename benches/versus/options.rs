@@ -7,6 +7,7 @@ use std::time::Duration;
 use clap::{Parser, ValueEnum};
 
 use crate::floor::FloorArgs;
+use crate::scoreboard::ScoreboardArgs;
 
 /// What is compared: two servers, and the floor on either of its engines.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
@@ -45,7 +46,7 @@ impl fmt::Display for Kind {
 }
 
 /// What this binary also is: a party to the comparison, started by itself.
-#[derive(clap::Subcommand, Debug)]
+#[derive(clap::Subcommand, Clone, Debug)]
 pub enum Role {
     /// Serves as the floor until killed
     #[command(hide = true)]
@@ -53,7 +54,7 @@ pub enum Role {
 }
 
 /// Compares Apache ZooKeeper and ringkeeper under the same load, with the floor beside them.
-#[derive(Parser, Debug)]
+#[derive(Parser, Clone, Debug)]
 #[command(name = "versus", args_conflicts_with_subcommands = true)]
 pub struct Options {
     #[command(subcommand)]
@@ -70,6 +71,9 @@ pub struct Options {
     /// One against one, three against three, then TLS: every figure there is
     #[arg(long, conflicts_with_all = ["ensemble", "tls", "rows", "only"])]
     pub whole: bool,
+    /// The goals of one server, three members beside Apache 3.9, latency against load, and a write across two cores
+    #[arg(long, conflicts_with_all = ["ensemble", "tls", "whole", "rows", "only"])]
+    pub scoreboard: bool,
     /// Rows to measure: {reads|mixed|writes}-CONNECTIONSxOUTSTANDING, of single servers with -spin for the latency profile, of
     /// ensembles with -follower; of single servers znodes, start, sessions, watchers, tails; of ensembles idle, fill
     #[arg(long, value_delimiter = ',')]
@@ -80,16 +84,19 @@ pub struct Options {
     /// An earlier ringkeeper binary, which takes its turns as one more party
     #[arg(long, value_name = "PATH")]
     pub before: Option<PathBuf>,
-    /// How to start the candidate; {cfg} stands for the path of its zoo.cfg [default: this build, `serve {cfg}`]
+    /// A ready ringkeeper binary as the candidate [default: this build]
+    #[arg(long, env = "RINGKEEPER_BIN", value_name = "PATH")]
+    pub bin: Option<PathBuf>,
+    /// How to start the candidate; {cfg} stands for the path of its zoo.cfg [default: the binary, `serve {cfg}`]
     #[arg(long, value_name = "COMMAND")]
     pub candidate_cmd: Option<String>,
     /// Line to add to the candidate's zoo.cfg; may be repeated
     #[arg(long, value_name = "KEY=VALUE")]
     pub candidate_cfg: Vec<String>,
-    /// Rounds per row and server [default: 5; quick: 1]
+    /// Rounds per row and server [default: 5; of the scoreboard's ensembles 3; quick: 1]
     #[arg(long, value_name = "N")]
     pub rounds: Option<usize>,
-    /// Seconds of a round that count [default: 5; of ensembles 10; quick: 2]
+    /// Seconds of a round that count [default: 5; of ensembles 10; quick: 2; of the scoreboard 1 to 3]
     #[arg(long, value_name = "SECONDS")]
     pub seconds: Option<u64>,
     /// Seconds of load that Apache gets before the first round, so that the JVM has compiled its code [default: 20; an
@@ -112,7 +119,7 @@ pub struct Options {
     /// tight fit
     #[arg(long, default_value = "-Xmx3000m", allow_hyphen_values = true, value_name = "OPTIONS")]
     pub jvm_znodes: String,
-    /// Znodes of the rows `znodes` and `fill`, and of the snapshot beside which `tails` looks
+    /// Znodes of the rows `znodes` and `fill`, of the snapshot beside which `tails` looks, and of the scoreboard
     #[arg(long, default_value_t = 1_000_000, value_name = "N")]
     pub znodes: u64,
     /// Znodes of the row `start`, several numbers if you like [quick: the first of them]
@@ -139,6 +146,8 @@ pub struct Options {
     /// Given by `cargo bench`; means nothing here
     #[arg(long, hide = true)]
     pub bench: bool,
+    #[command(flatten, next_help_heading = "Scoreboard")]
+    pub board: ScoreboardArgs,
 }
 
 /// A load row: what, over how many connections, with how many requests each.
@@ -338,6 +347,9 @@ impl Options {
         }
         if let Some(path) = self.before.as_ref().filter(|path| !path.is_file()) {
             return Err(format!("--before {}: no such file", path.display()));
+        }
+        if let Some(path) = self.bin.as_ref().filter(|path| !path.is_file()) {
+            return Err(format!("--bin or RINGKEEPER_BIN {}: no such file", path.display()));
         }
         if self.kinds().is_empty() {
             return Err("--only leaves nothing to measure: there is no floor of ensembles or of TLS".into());

@@ -5,12 +5,13 @@ use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
+use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::options::{Kind, Options};
-use crate::{generator, tls};
+use crate::{generator, scoreboard, tls};
 
 /// How Debian starts its ZooKeeper: this class path, this class.
 const APACHE_CLASS_PATH: &str = "/etc/zookeeper/conf:/usr/share/java/zookeeper.jar";
@@ -141,6 +142,11 @@ impl Server {
 
     /// Does it say that it leads?
     pub fn leads(&self) -> bool {
+        self.says("Mode").is_some_and(|mode| mode == "leader")
+    }
+
+    /// A line of its answer to `srvr`.
+    pub fn says(&self, name: &str) -> Option<String> {
         let ask = || -> std::io::Result<String> {
             let mut link = TcpStream::connect(("127.0.0.1", self.port))?;
             link.set_read_timeout(Some(WORD_PATIENCE))?;
@@ -149,7 +155,7 @@ impl Server {
             link.read_to_string(&mut answer)?;
             Ok(answer)
         };
-        ask().is_ok_and(|answer| answer.contains("Mode: leader"))
+        ask().ok()?.lines().find_map(|line| Some(line.strip_prefix(name)?.strip_prefix(": ")?.to_owned()))
     }
 
     /// Where it keeps its data and its log.
@@ -223,9 +229,12 @@ impl Drop for Server {
 
 /// Ports that nobody uses, below those the kernel gives to outgoing connections: a member that restarts finds its own again.
 pub fn free_ports(count: usize) -> Result<Vec<u16>, String> {
-    let first = 12_000 + (std::process::id() % 10_000) as u16;
+    // None is given twice: a follower of Apache binds its quorum port only when it comes to lead.
+    static LAST: AtomicU16 = AtomicU16::new(0);
+    let first = (12_000 + (std::process::id() % 10_000) as u16).max(LAST.load(Ordering::Relaxed) + 1);
     let found: Vec<u16> =
         (first..32_000).filter(|port| TcpListener::bind(("127.0.0.1", *port)).is_ok()).take(count).collect();
+    LAST.fetch_max(found.last().copied().unwrap_or(0), Ordering::Relaxed);
     if found.len() == count { Ok(found) } else { Err("no free ports".into()) }
 }
 
@@ -259,7 +268,10 @@ fn command_line(options: &Options, kind: Kind, manner: &Manner, dir: &Path, port
         (Kind::Apache, _) => {
             command.push("java".into());
             command.extend(manner.jvm.split_whitespace().map(String::from));
-            let class_path = [APACHE_CLASS_PATH, if manner.tls { NETTY_CLASS_PATH } else { "" }].concat();
+            let class_path = match options.scoreboard {
+                true => scoreboard::apache::class_path()?,
+                false => [APACHE_CLASS_PATH, if manner.tls { NETTY_CLASS_PATH } else { "" }].concat(),
+            };
             command.extend(["-cp", &class_path, APACHE_MAIN, &config].map(String::from));
         }
         (Kind::FloorEpoll | Kind::FloorUring, _) => {
@@ -278,7 +290,8 @@ fn command_line(options: &Options, kind: Kind, manner: &Manner, dir: &Path, port
             command.extend(given.split_whitespace().map(|word| word.replace("{cfg}", &config)));
         }
         (Kind::Ringkeeper | Kind::RingkeeperEpoll, None) => {
-            command.extend([generator::binary(), "serve", &config].map(String::from));
+            let binary = Path::new(".").join(options.bin.as_deref().unwrap_or(Path::new(generator::binary())));
+            command.extend([binary.display().to_string(), "serve".into(), config]);
         }
     }
     Ok(command)

@@ -9,7 +9,7 @@ use crate::tls::{Rate, TlsRow};
 /// A generator busier than this may have been what limited the result.
 const GENERATOR_LIMIT: f64 = 0.95;
 
-fn rate(value: f64) -> String {
+pub fn rate(value: f64) -> String {
     match value {
         1e6.. => format!("{:.2} M/s", value / 1e6),
         1e3.. => format!("{:.1} k/s", value / 1e3),
@@ -21,7 +21,7 @@ fn seconds(value: f64) -> String {
     format!("{value:.2}")
 }
 
-fn micros(value: f64) -> String {
+pub fn micros(value: f64) -> String {
     if value >= 1e3 { format!("{:.2} ms", value / 1e3) } else { format!("{value:.0} us") }
 }
 
@@ -49,12 +49,12 @@ fn ratios(values: &[(Kind, f64)], kinds: &[Kind]) -> impl Iterator<Item = String
     rivals(kinds).map(move |kind| ratio(of(values, Kind::Ringkeeper), of(values, kind)))
 }
 
-fn line(cells: impl IntoIterator<Item = String>) -> String {
+pub fn line(cells: impl IntoIterator<Item = String>) -> String {
     format!("| {} |\n", cells.into_iter().collect::<Vec<_>>().join(" | "))
 }
 
 /// A heading whose first column stands left, all others right.
-fn heading(cells: Vec<String>) -> String {
+pub fn heading(cells: Vec<String>) -> String {
     let rule: Vec<&str> = (0..cells.len()).map(|place| if place == 0 { "---" } else { "--:" }).collect();
     format!("{}|{}|\n", line(cells), rule.join("|"))
 }
@@ -82,7 +82,7 @@ pub fn load(results: &[LoadResult], kinds: &[Kind]) -> String {
 }
 
 /// Adds a footnote for each kind of mark in the tables.
-fn explained(mut text: String) -> String {
+pub fn explained(mut text: String) -> String {
     if text.contains(" * ") {
         text += "\n\\* something else used the machine in most of these rounds\n";
     }
@@ -112,7 +112,7 @@ fn table_of(figure: &Figure, results: &[LoadResult], kinds: &[Kind]) -> String {
     text
 }
 
-fn marks(disturbed: bool, generator: f64) -> String {
+pub fn marks(disturbed: bool, generator: f64) -> String {
     let star = if disturbed { " *" } else { "" };
     let dagger = if generator > GENERATOR_LIMIT { " +" } else { "" };
     format!("{star}{dagger}")

@@ -1,0 +1,224 @@
+//! The goals of one server, each beside what is measured.
+
+use std::time::Instant;
+
+use super::rounds::{self, Failures, Pace, RATE, ROOT, Ratio, Series};
+use super::{Part, cell, grouped, titles, yes_or_no};
+use crate::load::number;
+use crate::options::{Kind, Options};
+use crate::party::Party;
+use crate::server::Manner;
+use crate::{generator, single, table};
+
+const CPU: &str = "/server_cpu_s_per_million";
+const RECORD: &str = "tests/instructions/expected.txt";
+
+/// Title and arguments of the loads, and whether the floor takes them.
+const LOADS: [(&str, &str, bool); 5] = [
+    ("reads 128 x 16", "--workload read -c 128 -k 16", true),
+    ("writes 128 x 16", "--workload write -c 128 -k 16", true),
+    ("create and delete 128 x 16", "--workload churn -c 128 -k 16", false),
+    ("writes 16 x 1", "--workload write -c 16 -k 1", true),
+    ("10:1 128 x 16", "--workload mixed -c 128 -k 16", true),
+];
+
+#[derive(Clone, Copy)]
+enum Goal {
+    AtLeast(f64),
+    AtMost(f64),
+}
+
+/// A measured value, and how it reads. `None` has failed.
+type Measured = Option<(f64, String)>;
+
+/// Prints a row. `values` are in the order of [`ours`], so the last one is judged.
+fn row(title: &str, values: Vec<Measured>, goal: Goal, show: impl Fn(f64) -> String) {
+    let value = values.last().and_then(|it| Some(it.as_ref()?.0));
+    let (goal, reached) = match goal {
+        Goal::AtLeast(least) => (format!("at least {}", show(least)), value.map(|value| value >= least)),
+        Goal::AtMost(most) => (format!("at most {}", show(most)), value.map(|value| value <= most)),
+    };
+    let shown = values.into_iter().map(|it| it.map_or("failed".into(), |(_, text)| text));
+    print!("{}", table::line([title.to_owned()].into_iter().chain(shown).chain([goal, yes_or_no(reached)])));
+}
+
+fn plain_row(title: &str, values: impl IntoIterator<Item = Option<f64>>, most: f64, show: fn(f64) -> String) {
+    let values = values.into_iter().map(|value| value.map(|value| (value, show(value))));
+    row(title, values.collect(), Goal::AtMost(most), show);
+}
+
+fn ours(options: &Options) -> Vec<Kind> {
+    options.kinds().into_iter().filter(|kind| kind.is_ours()).collect()
+}
+
+pub fn print(options: &Options, failures: &mut Failures) -> Result<(), String> {
+    let pace = Pace::new(options, 5, 1);
+    let rates = if options.board.has(Part::Table) {
+        failures.note("the loads of one server", Rates::start(options)).map(|it| it.measure(options, pace, failures))
+    } else {
+        None
+    };
+    let names = ours(options).into_iter().map(|kind| kind.to_string());
+    let names = [String::new()].into_iter().chain(names).chain(titles(&["goal", "reached"]));
+    print!("### One server\n\n{}", table::heading(names.collect()));
+    if let Some(rates) = &rates {
+        rates.print_ratios(options);
+    }
+    if options.board.has(Part::Table) {
+        print_instructions(options, failures);
+        let bytes = ours(options).into_iter().map(|kind| failures.note("bytes of a znode", znode_bytes(options, kind)));
+        plain_row("a znode of 100 bytes", bytes, 190.0, |bytes| format!("{bytes:.0} B"));
+    }
+    if options.board.has(Part::Large) {
+        print_large(options, failures);
+    }
+    println!();
+    if let Some(rates) = &rates {
+        println!("Ratios are medians of {}, with their range. Instructions are those recorded in", pace.show());
+        println!("`{RECORD}`. The rates behind the ratios:\n\n{}", rates.table(options));
+    }
+    Ok(())
+}
+
+/// Of each load a series for each kind that takes it. The last load is 10:1 on the large tree.
+struct Rates(Vec<(String, Vec<(Kind, Series)>)>);
+
+/// The same before its rounds.
+struct Started(Rates, Vec<Party>);
+
+impl Rates {
+    fn start(options: &Options) -> Result<Started, String> {
+        let kinds: Vec<Kind> = options.kinds().into_iter().filter(|kind| *kind != Kind::Apache).collect();
+        let mut parties = crate::load::warm_parties(options, &kinds, &Manner::plain("goals", ""))?;
+        let mut loads = Vec::new();
+        for (title, arguments, has_floor) in LOADS {
+            let takers = kinds.iter().enumerate().filter(|(_, kind)| has_floor || kind.is_ours());
+            let series = |place| Series::new(title, place, format!("{arguments} --root {ROOT}"));
+            loads.push((title.to_owned(), takers.map(|(place, kind)| (*kind, series(place))).collect()));
+        }
+        let (mixed, arguments, _) = LOADS[LOADS.len() - 1];
+        let (title, mut large) = (format!("{mixed}, {} znodes", grouped(options.znodes)), Vec::new());
+        for kind in ours(options) {
+            let party = Party::start(options, kind, &Manner::plain("goals-filled", ""))?;
+            let keys = rounds::fill(options, &party, 100)?;
+            party.rest()?;
+            large.push((kind, Series::new(&title, parties.len(), format!("{arguments} {keys}"))));
+            parties.push(party);
+        }
+        loads.push((title, large));
+        Ok(Started(Rates(loads), parties))
+    }
+
+    fn of(&self, load: usize, kind: Kind) -> Option<&Series> {
+        self.0[load].1.iter().find(|(other, _)| *other == kind).map(|(_, series)| series)
+    }
+
+    /// The engine with the higher rate, or with less CPU time.
+    fn floor(&self, load: usize, figure: &str) -> Option<&Series> {
+        let floors = self.0[load].1.iter().filter(|(kind, _)| kind.is_floor());
+        let sign = if figure == RATE { 1.0 } else { -1.0 };
+        let scored = floors.filter_map(|(_, series)| Some((sign * series.median(figure)?, series)));
+        scored.max_by(|a, b| a.0.total_cmp(&b.0)).map(|(_, series)| series)
+    }
+
+    fn print_ratios(&self, options: &Options) {
+        let [reads, writes, churn, few_writes, mixed, large] = std::array::from_fn(|load| load);
+        let large_title = format!("10:1 with {} znodes, to the same with 1,000", grouped(options.znodes));
+        // A load, and the load of the same server that it is compared with, if not with the floor.
+        let rows = [
+            ("reads, to the floor", reads, None, RATE, Goal::AtLeast(1.0)),
+            ("10:1, to the floor", mixed, None, RATE, Goal::AtLeast(0.85)),
+            ("writes, to the floor", writes, None, RATE, Goal::AtLeast(0.7)),
+            (&large_title, large, Some(mixed), RATE, Goal::AtLeast(0.85)),
+            ("create and delete, to setData", churn, Some(writes), RATE, Goal::AtLeast(0.8)),
+            ("CPU for a write at 16 x 1, to the floor", few_writes, None, CPU, Goal::AtMost(1.15)),
+        ];
+        for (title, load, base, figure, goal) in rows {
+            let ratio = |kind| -> Option<Ratio> {
+                let base = base.map_or_else(|| self.floor(load, figure), |base| self.of(base, kind))?;
+                self.of(load, kind)?.to(options, base, figure)
+            };
+            let values = ours(options).into_iter().map(|kind| ratio(kind).map(|it| (it.middle, it.text)));
+            row(title, values.collect(), goal, |goal| format!("{goal:.2}"));
+        }
+    }
+
+    fn table(&self, options: &Options) -> String {
+        let kinds: Vec<Kind> = self.0[0].1.iter().map(|(kind, _)| *kind).collect();
+        let names = kinds.iter().map(Kind::to_string);
+        let mut text = table::heading(["operations; CPU for each".to_owned()].into_iter().chain(names).collect());
+        for (load, (title, _)) in self.0.iter().enumerate() {
+            let show =
+                |it: &Series| format!("{} ; {}", it.rate(options), cell(it.median(CPU), |us| format!("{us:.2} us")));
+            let cells = kinds.iter().map(|kind| self.of(load, *kind).map_or("-".into(), show));
+            text += &table::line([title.clone()].into_iter().chain(cells));
+        }
+        table::explained(text).replace(" ;", ";")
+    }
+}
+
+impl Started {
+    fn measure(self, options: &Options, pace: Pace, failures: &mut Failures) -> Rates {
+        let Started(mut rates, mut parties) = self;
+        let mut all: Vec<_> = rates.0.iter_mut().flat_map(|(_, load)| load).map(|(_, series)| series).collect();
+        rounds::alternate(options, &mut parties, &mut all, pace, failures);
+        rates
+    }
+}
+
+fn print_instructions(options: &Options, failures: &mut Failures) {
+    let rows = [
+        ("instructions of a pipelined getData", "getData, 16 a turn", 1000.0),
+        ("instructions of a setData, 256 in a turn, on all cores that serve it", "setData, 256 in a turn:", 4500.0),
+    ];
+    for (title, name, goal) in rows {
+        let show = |count: f64| grouped(count.round() as u64);
+        // The record is of this source tree, and says nothing of another binary.
+        let mut values: Vec<Measured> = options.before.iter().map(|_| Some((0.0, "-".into()))).collect();
+        values.push(failures.note(title, recorded(name)).map(|count| (count, show(count))));
+        row(title, values, Goal::AtMost(goal), show);
+    }
+}
+
+/// The sum of the record's lines that begin with `name`, without a shard that only looks on.
+fn recorded(name: &str) -> Result<f64, String> {
+    let path = format!("{}/{RECORD}", env!("CARGO_MANIFEST_DIR"));
+    let text = std::fs::read_to_string(&path).map_err(|e| format!("{path}: {e}"))?;
+    let lines = text.lines().filter(|line| line.starts_with(name) && !line.contains("another shard"));
+    let counts: Option<Vec<f64>> = lines.map(|line| line.split_whitespace().last()?.parse().ok()).collect();
+    let counts = counts.filter(|counts| !counts.is_empty()).ok_or(format!("{RECORD} has no count of `{name}`"))?;
+    Ok(counts.iter().sum())
+}
+
+fn znode_bytes(options: &Options, kind: Kind) -> Result<f64, String> {
+    let party = Party::start(options, kind, &Manner::plain("goals-bytes", ""))?;
+    number(&single::load_znodes(options, &party, options.znodes)?, "bytes_per_znode")
+}
+
+fn print_large(options: &Options, failures: &mut Failures) {
+    let znodes = options.board.large_znodes.unwrap_or(10 * options.znodes);
+    let title = format!("{} znodes", grouped(znodes));
+    // A start may use both processors.
+    let options = &Options { server_cpu: format!("{},{}", options.server_cpu, options.bench_cpu), ..options.clone() };
+    let measure = |kind| failures.note(&format!("{title}, {kind}"), large(options, kind, znodes));
+    let both: Vec<Option<(f64, f64)>> = ours(options).into_iter().map(measure).collect();
+    let (starts, creates) = (both.iter().map(|it| it.map(|it| it.0)), both.iter().map(|it| it.map(|it| it.1)));
+    plain_row(&format!("{title}: start after kill -9"), starts, 3.6, |seconds| format!("{seconds:.1} s"));
+    plain_row(&format!("{title}: slowest create while they are made"), creates, 46.0, |ms| format!("{ms:.0} ms"));
+}
+
+/// Seconds of a start after `kill -9`, and milliseconds of the slowest create before it.
+fn large(options: &Options, kind: Kind, znodes: u64) -> Result<(f64, f64), String> {
+    let start = Instant::now();
+    let mut party = Party::start(options, kind, &Manner { shards: Some(2), ..Manner::plain("goals-large", "") })?;
+    let more = ["--root", ROOT, "--keep", "--count", &znodes.to_string()];
+    let slowest = number(&generator::one_shot(options, &party, "load-znodes", &more)?, "slowest_create_ms")?;
+    eprintln!("versus: {kind} has {znodes} znodes after {:.0} s", start.elapsed().as_secs_f64());
+    let server = &mut party.servers[0];
+    server.stop(true)?;
+    let took = server.launch()?.as_secs_f64();
+    match server.says("Node count").and_then(|count| count.parse::<u64>().ok()) {
+        Some(count) if count > znodes => Ok((took, slowest)),
+        count => Err(format!("after its start it counts {count:?} znodes")),
+    }
+}

@@ -1,0 +1,144 @@
+//! Latency against load: 10:1 in an open loop, from idle to saturation.
+
+use super::apache::{self, Jit};
+use super::members::{APACHE, Members, OURS};
+use super::plot::{self, Curve, Point};
+use super::rounds::{self, Failures, Pace, RATE, Series};
+use super::{cell, titles, yes_or_no};
+use crate::options::{Kind, Options};
+use crate::table;
+
+/// Requests a second at which a server is all but idle.
+const IDLE: f64 = 1000.0;
+/// The loads, as shares of what a server does in a closed loop. Ours takes Apache's loads, too.
+const SHARES: [[f64; 4]; 2] = [[0.25, 0.5, 0.75, 0.95], [0.25, 0.5, 0.8, 0.95]];
+/// A load is not held if more than this share of its requests could not even be sent,
+const UNSENT_MAX: f64 = 0.01;
+/// or if the median request took longer than this.
+const MEDIAN_MAX_US: f64 = 100_000.0;
+
+const P99: [&str; 2] = ["/reads/p99_us", "/writes/p99_us"];
+const P50: [&str; 2] = ["/reads/p50_us", "/writes/p50_us"];
+
+/// One load on one server.
+struct Step {
+    rate: f64,
+    party: usize,
+    series: Series,
+}
+
+impl Step {
+    fn is_held(&self, pace: Pace) -> Option<bool> {
+        let due = self.rate * pace.seconds as f64;
+        Some(self.series.median("/unsent")? <= UNSENT_MAX * due && self.series.median("/all/p50_us")? <= MEDIAN_MAX_US)
+    }
+
+    fn point(&self, pace: Pace) -> Option<Point> {
+        let both = |[reads, writes]: [&str; 2]| Some([self.series.median(reads)?, self.series.median(writes)?]);
+        Some(Point { rate: self.rate, held: self.is_held(pace)?, p50_us: both(P50)?, p99_us: both(P99)? })
+    }
+}
+
+pub fn print(members: &mut Members, failures: &mut Failures) -> Result<(), String> {
+    let (options, keys) = (members.options, members.keys.clone());
+    let (pace, jit) = (Pace::new(options, 3, 2), Jit::now(&members.parties[APACHE]));
+    let closed = [("128 x 1", format!("{keys} -c 128 -k 1")), ("128 x 16", format!("{keys} -c 128 -k 16"))];
+    let pairs = members.both(&closed, pace, failures);
+    println!("#### Ten reads to a write\n\n{}", closed_table(options, &closed, &pairs));
+
+    let saturation = |party: usize| pairs[1][party].median(RATE).ok_or("no round has found the saturation");
+    let mut steps = Vec::new();
+    for (rate, parties) in loads([saturation(APACHE)?, saturation(OURS)?]) {
+        for party in parties {
+            let series = Series::new(&table::rate(rate), *party, format!("{keys} -c 128 -k 16 --rate {rate}"));
+            steps.push(Step { rate, party: *party, series });
+        }
+    }
+    let mut all: Vec<&mut Series> = steps.iter_mut().map(|step| &mut step.series).collect();
+    rounds::alternate(options, &mut members.parties, &mut all, pace, failures);
+    println!("{}", open_table(options, &steps, pace));
+    println!("{}\n", verdict(&steps, pace));
+    let compilers = jit.show(&members.parties[APACHE]);
+    println!("Medians of {}, but the slowest request is that of all. {compilers}\n", pace.show());
+
+    let names = [format!("Apache ZooKeeper {}", apache::version(&members.parties[APACHE])), "ringkeeper".into()];
+    let curves = [APACHE, OURS].map(|party| {
+        let points = steps.iter().filter(|step| step.party == party).filter_map(|step| step.point(pace));
+        Curve { name: names[party].clone(), points: points.collect() }
+    });
+    let title = format!("Three members, {} znodes, ten reads to a write, open loop", super::grouped(options.znodes));
+    let path = &options.board.plot;
+    std::fs::write(path, plot::svg(&title, &curves)?).map_err(|e| format!("{}: {e}", path.display()))
+}
+
+/// The loads in rising order, each with the parties that take it.
+fn loads(saturation: [f64; 2]) -> Vec<(f64, &'static [usize])> {
+    let two_digits = |rate: f64| {
+        let unit = 10f64.powf(rate.log10().floor() - 1.0);
+        (rate / unit).round() * unit
+    };
+    let mut loads: Vec<(f64, &[usize])> = vec![(IDLE, &[APACHE, OURS])];
+    for (party, takers) in [(APACHE, &[APACHE, OURS][..]), (OURS, &[OURS])] {
+        for rate in SHARES[party].map(|share| two_digits(share * saturation[party])) {
+            if rate > 1.1 * loads[loads.len() - 1].0 {
+                loads.push((rate, takers));
+            }
+        }
+    }
+    loads
+}
+
+fn name(party: usize) -> String {
+    [Kind::Apache, Kind::Ringkeeper][party].to_string()
+}
+
+fn percentiles(series: &Series) -> [String; 4] {
+    [P50[0], P99[0], P50[1], P99[1]].map(|figure| cell(series.median(figure), table::micros))
+}
+
+fn closed_table(options: &Options, loads: &[(&str, String)], pairs: &[[Series; 2]]) -> String {
+    let names = ["closed loop", "server", "operations", "reads, p50", "p99", "writes, p50", "p99"];
+    let mut text = table::heading(titles(&names));
+    for ((title, _), pair) in loads.iter().zip(pairs) {
+        for (party, series) in pair.iter().enumerate() {
+            let first = [title.to_string(), name(party), series.rate(options)];
+            text += &table::line(first.into_iter().chain(percentiles(series)));
+        }
+    }
+    table::explained(text)
+}
+
+/// Our p99 to Apache's at the same load, of reads and of writes, if Apache holds that load.
+fn to_apache(steps: &[Step], ours: &Step, pace: Pace) -> Option<[f64; 2]> {
+    let is_theirs = |step: &&Step| step.party == APACHE && ours.party == OURS && step.rate == ours.rate;
+    let theirs = steps.iter().find(is_theirs)?.point(pace).filter(|point| point.held)?;
+    // A load that we fail at must not drop out of the verdict.
+    let p99_us = ours.point(pace).map_or([f64::INFINITY; 2], |point| point.p99_us);
+    Some([0, 1].map(|kind| p99_us[kind] / theirs.p99_us[kind]))
+}
+
+fn open_table(options: &Options, steps: &[Step], pace: Pace) -> String {
+    let names = ["open loop", "server", "held", "reads, p50", "p99", "writes, p50", "p99", "slowest"];
+    let mut text = table::heading([titles(&names), titles(&["p99 to Apache's, reads", "writes"])].concat());
+    for step in steps {
+        // The generator of an open loop never sleeps, so it gets no mark for that.
+        let server = name(step.party) + &table::marks(step.series.is_disturbed(options), 0.0);
+        let mut cells = vec![table::rate(step.rate), server, yes_or_no(step.is_held(pace))];
+        cells.extend(percentiles(&step.series));
+        cells.push(cell(step.series.max("/all/max_us"), table::micros));
+        let ratios = to_apache(steps, step, pace);
+        cells.extend([0, 1].map(|kind| ratios.map_or(String::new(), |ratios| format!("{:.2}", ratios[kind]))));
+        text += &table::line(cells);
+    }
+    table::explained(text)
+}
+
+fn verdict(steps: &[Step], pace: Pace) -> String {
+    let ratios: Vec<[f64; 2]> = steps.iter().filter_map(|step| to_apache(steps, step, pace)).collect();
+    let [reads, writes] = [0, 1].map(|kind| ratios.iter().filter(|ratios| ratios[kind] < 0.2).count());
+    format!(
+        "Apache holds {} of these loads. Our p99 is below a fifth of its own at {reads} of them for reads, and at \
+         {writes} for writes; the goal is all.",
+        ratios.len()
+    )
+}

@@ -1,0 +1,116 @@
+//! Three members of either server with their znodes, and YCSB's loads on them.
+
+use super::apache::{self, Jit};
+use super::rounds::{self, Failures, Pace, RATE, ROOT, Series};
+use super::{Part, cell, grouped, latency, titles, yes_or_no};
+use crate::options::{Kind, Options};
+use crate::party::Party;
+use crate::server::Manner;
+use crate::{machine, table};
+
+const VALUE_BYTES: usize = 64;
+/// So many times Apache's rate.
+const GOAL: f64 = 20.0;
+
+/// The places of the parties.
+pub const APACHE: usize = 0;
+pub const OURS: usize = 1;
+
+const YCSB: [(&str, &str); 3] = [
+    ("YCSB A, 50 % reads", "--zipfian --workload mixed --read-ratio 1"),
+    ("YCSB B, 95 % reads", "--zipfian --workload mixed --read-ratio 19"),
+    ("YCSB C, reads", "--zipfian --workload read"),
+];
+
+pub struct Members<'a> {
+    pub options: &'a Options,
+    pub parties: [Party; 2],
+    /// The generator's arguments that use the znodes.
+    pub keys: String,
+}
+
+impl Members<'_> {
+    /// Alternating rounds of loads, each a title and the generator's arguments, on both parties.
+    pub fn both(&mut self, loads: &[(&str, String)], pace: Pace, failures: &mut Failures) -> Vec<[Series; 2]> {
+        let pair =
+            |(title, arguments): &(&str, String)| [APACHE, OURS].map(|at| Series::new(title, at, arguments.clone()));
+        let mut pairs: Vec<[Series; 2]> = loads.iter().map(pair).collect();
+        let mut all: Vec<&mut Series> = pairs.iter_mut().flatten().collect();
+        rounds::alternate(self.options, &mut self.parties, &mut all, pace, failures);
+        pairs
+    }
+}
+
+/// A load that makes znodes, below the first thousand keys.
+fn below_keys(workload: &str) -> String {
+    format!(
+        "--root {ROOT} --keep --prepared --keys 1000 --value-bytes {VALUE_BYTES} --workload {workload} -c 128 -k 16"
+    )
+}
+
+fn start(options: &Options) -> Result<Members<'_>, String> {
+    let manner = Manner::plain("members", &options.board.jvm_members);
+    let theirs = Party::start(options, Kind::Apache, &manner)?;
+    let (keys, warmed) = apache::on_both_processors(options, &theirs, || {
+        let keys = rounds::fill(options, &theirs, VALUE_BYTES)?;
+        // Every way through its code that the rounds will take. Creates with their deletes leave the tree as it is.
+        let loads = [
+            below_keys("churn"),
+            format!("{keys} --zipfian --read-ratio 1 -c 128 -k 16"),
+            format!("{keys} -c 128 -k 1"),
+            format!("{keys} --workload read -c 128 -k 16"),
+        ];
+        Ok((keys, apache::warm_up(options, &theirs, &loads)?))
+    })?;
+    let ours = Party::start(options, Kind::Ringkeeper, &manner)?;
+    rounds::fill(options, &ours, VALUE_BYTES)?;
+    println!(
+        "### Three members\n\n{} znodes of {VALUE_BYTES} bytes, durable. All members are on CPU {}, the generator is on \
+         CPU {}.\nApache ZooKeeper {} runs on {} with `{}`, after {} s of warm-up.\n",
+        grouped(options.znodes),
+        options.server_cpu,
+        options.bench_cpu,
+        apache::version(&theirs),
+        machine::java_version(),
+        options.board.jvm_members,
+        warmed.as_secs(),
+    );
+    Ok(Members { options, parties: [theirs, ours], keys })
+}
+
+pub fn print(options: &Options, failures: &mut Failures) -> Result<(), String> {
+    let mut members = start(options)?;
+    // First, because inserts leave the faster server with the larger tree.
+    if options.board.has(Part::Latency) {
+        let outcome = latency::print(&mut members, failures);
+        failures.note("latency against load", outcome);
+        failures.print();
+    }
+    if options.board.has(Part::Ensemble) {
+        print_ycsb(&mut members, failures);
+    }
+    Ok(())
+}
+
+fn print_ycsb(members: &mut Members, failures: &mut Failures) {
+    let options = members.options;
+    let (pace, jit) = (Pace::new(options, 3, 3), Jit::now(&members.parties[APACHE]));
+    let ycsb = YCSB.map(|(title, load)| (title, format!("{} {load} -c 128 -k 16", members.keys)));
+    let inserts = [("inserts", below_keys("create"))];
+    let mut pairs = members.both(&ycsb, pace, failures);
+    pairs.splice(0..0, members.both(&inserts, pace, failures));
+    let goal = format!("{GOAL} times");
+    let names = ["128 x 16", "Apache", "ringkeeper", "ratio", &goal, "p99, Apache", "ringkeeper"];
+    let mut text = table::heading(titles(&names));
+    for ((title, _), [theirs, ours]) in inserts.iter().chain(&ycsb).zip(&pairs) {
+        let ratio = ours.to(options, theirs, RATE);
+        let mut cells = vec![title.to_string(), theirs.rate(options), ours.rate(options)];
+        cells.push(ratio.as_ref().map_or("failed".into(), |it| it.text.clone()));
+        cells.push(yes_or_no(ratio.map(|it| it.middle >= GOAL)));
+        cells.extend([theirs, ours].map(|it| cell(it.median("/all/p99_us"), table::micros)));
+        text += &table::line(cells);
+    }
+    let compilers = jit.show(&members.parties[APACHE]);
+    println!("#### Inserts and YCSB\n\n{}", table::explained(text));
+    println!("Medians of {}. {compilers}\n", pace.show());
+}

@@ -1,0 +1,116 @@
+//! The figures that have goals, from one command. benches/README.md has the method.
+//!
+//!     goals      one server: ratios to the floor, instructions, memory, ten million znodes
+//!     members    three members of either server with their znodes, and YCSB's loads
+//!     latency    latency against load on those members
+//!     plot       the same as a picture
+//!     cores      a write on one core and across two, without sockets
+//!     rounds     alternating rounds, and what failed
+//!     apache     the jars of 3.9, and the warming of its JIT
+
+pub mod apache;
+mod cores;
+mod goals;
+mod latency;
+mod members;
+mod plot;
+mod rounds;
+
+use std::path::PathBuf;
+use std::time::Instant;
+
+use crate::machine;
+use crate::options::Options;
+use rounds::Failures;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, clap::ValueEnum)]
+pub enum Part {
+    /// One server: ratios, instructions, memory
+    Table,
+    /// One server with --large-znodes: the slowest create, and a start
+    Large,
+    /// Three members: inserts, YCSB A, B and C
+    Ensemble,
+    /// Three members: latency against load, and its plot
+    Latency,
+    /// A write across two cores, in this program's own build
+    Cores,
+}
+
+#[derive(Clone, Debug, clap::Args)]
+pub struct ScoreboardArgs {
+    /// Parts to measure [default: all]
+    #[arg(long, value_enum, value_delimiter = ',', requires = "scoreboard", value_name = "PART")]
+    parts: Vec<Part>,
+    /// Znodes of the part `large` [default: ten times --znodes]
+    #[arg(long, requires = "scoreboard", value_name = "N")]
+    large_znodes: Option<u64>,
+    /// Options of each of Apache's three JVMs
+    #[arg(long, default_value = "-Xms3g -Xmx3g", allow_hyphen_values = true, value_name = "OPTIONS")]
+    jvm_members: String,
+    /// Where the part `latency` writes its plot
+    #[arg(long, default_value = concat!(env!("CARGO_MANIFEST_DIR"), "/benches/latency.svg"), value_name = "FILE")]
+    plot: PathBuf,
+}
+
+impl ScoreboardArgs {
+    fn has(&self, part: Part) -> bool {
+        self.parts.is_empty() || self.parts.contains(&part)
+    }
+}
+
+/// Prints each part as soon as it is known. What fails is told in its place, and the other parts go on.
+pub fn run(options: &Options) -> Result<(), String> {
+    let board = &options.board;
+    let has_members = board.has(Part::Ensemble) || board.has(Part::Latency);
+    if !(1000..10_000_000).contains(&options.znodes) || board.large_znodes == Some(0) {
+        return Err("--znodes must be between 1000 and 9999999, and --large-znodes at least 1".into());
+    }
+    machine::require(&[])?;
+    if has_members {
+        apache::require()?;
+    }
+    std::fs::create_dir_all(&options.dir).map_err(|e| format!("{}: {e}", options.dir.display()))?;
+    machine::refuse_memory_file_system(&options.dir)?;
+    println!("{}.\n", machine::hardware(options)?);
+    let mut failures = Failures::default();
+    let mut part = |name: &str, measure: &dyn Fn(&mut Failures) -> Result<(), String>| {
+        let start = Instant::now();
+        if let Err(why) = measure(&mut failures) {
+            failures.add(name, &why);
+        }
+        failures.print();
+        eprintln!("versus: {name} took {:.0} s", start.elapsed().as_secs_f64());
+    };
+    if board.has(Part::Table) || board.has(Part::Large) {
+        part("one server", &|failures| goals::print(options, failures));
+    }
+    if has_members {
+        part("three members", &|failures| members::print(&Options { ensemble: true, ..options.clone() }, failures));
+    }
+    if board.has(Part::Cores) {
+        part("two cores", &|_| cores::print(options));
+    }
+    failures.outcome()
+}
+
+/// A whole number with commas.
+fn grouped(number: u64) -> String {
+    match number {
+        ..1000 => number.to_string(),
+        _ => format!("{},{:03}", grouped(number / 1000), number % 1000),
+    }
+}
+
+/// A cell of a table. What has no value has failed, and is told below the table.
+fn cell(value: Option<f64>, show: impl Fn(f64) -> String) -> String {
+    value.map_or("failed".into(), show)
+}
+
+fn yes_or_no(holds: Option<bool>) -> String {
+    holds.map_or("-", |holds| if holds { "yes" } else { "no" }).into()
+}
+
+fn titles(names: &[&str]) -> Vec<String> {
+    names.iter().map(|name| name.to_string()).collect()
+}

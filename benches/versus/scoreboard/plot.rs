@@ -1,0 +1,135 @@
+//! Latency against load as an SVG: reads and writes side by side, on logarithmic axes.
+
+/// Latencies are of reads and of writes.
+pub struct Point {
+    pub rate: f64,
+    pub held: bool,
+    pub p50_us: [f64; 2],
+    pub p99_us: [f64; 2],
+}
+
+pub struct Curve {
+    pub name: String,
+    pub points: Vec<Point>,
+}
+
+const WIDTH: f64 = 920.0;
+const HEIGHT: f64 = 450.0;
+/// The left edges of the panels, and what they share.
+const LEFT: [f64; 2] = [84.0, 536.0];
+const PANEL_WIDTH: f64 = 360.0;
+const TOP: f64 = 70.0;
+const BOTTOM: f64 = 360.0;
+/// Told apart by the colour-blind too.
+const COLOURS: [&str; 2] = ["#d55e00", "#0072b2"];
+const INK: &str = "#24292f";
+const DASHED: &str = r#" stroke-dasharray="5 4""#;
+
+/// Powers of ten from `low` to `high`, between two places in the picture.
+struct Axis {
+    low: i32,
+    high: i32,
+    from: f64,
+    to: f64,
+}
+
+impl Axis {
+    fn around(values: impl Iterator<Item = f64> + Clone, from: f64, to: f64) -> Result<Axis, String> {
+        let logs = values.map(|value| value.max(1.0).log10());
+        let (low, high) = logs.clone().reduce(f64::min).zip(logs.reduce(f64::max)).ok_or("nothing to plot")?;
+        Ok(Axis { low: low.floor() as i32, high: high.floor() as i32 + 1, from, to })
+    }
+
+    fn at(&self, value: f64) -> f64 {
+        let share = (value.max(1.0).log10() - f64::from(self.low)) / f64::from(self.high - self.low);
+        self.from + share * (self.to - self.from)
+    }
+
+    /// The place of each line of the grid, with its label if it has one. `units` are a thousand apart.
+    fn grid(&self, units: [&str; 3]) -> Vec<(f64, Option<String>)> {
+        let mut lines = Vec::new();
+        for power in self.low..=self.high {
+            let (value, unit) = (10f64.powi(power), (power / 3).min(2));
+            lines.push((self.at(value), Some(format!("{}{}", 10f64.powi(power - 3 * unit), units[unit as usize]))));
+            lines.extend([2.0, 5.0].iter().filter(|_| power < self.high).map(|times| (self.at(value * times), None)));
+        }
+        lines
+    }
+}
+
+fn text(x: f64, y: f64, anchor: &str, more: &str, words: &str) -> String {
+    format!("<text x=\"{x:.1}\" y=\"{y:.1}\" text-anchor=\"{anchor}\"{more}>{words}</text>\n")
+}
+
+fn line(points: &[(f64, f64)], colour: &str, width: u8, more: &str) -> String {
+    let points: Vec<String> = points.iter().map(|(x, y)| format!("{x:.1},{y:.1}")).collect();
+    let points = points.join(" ");
+    format!("<polyline points=\"{points}\" fill=\"none\" stroke=\"{colour}\" stroke-width=\"{width}\"{more}/>\n")
+}
+
+fn dot((x, y): (f64, f64), colour: &str, held: bool) -> String {
+    let fill = if held { colour } else { "#fff" };
+    format!(
+        "<circle cx=\"{x:.1}\" cy=\"{y:.1}\" r=\"3.5\" fill=\"{fill}\" stroke=\"{colour}\" stroke-width=\"1.5\"/>\n"
+    )
+}
+
+/// The picture brings its own background, so it reads the same on a dark page.
+pub fn svg(title: &str, curves: &[Curve; 2]) -> Result<String, String> {
+    let mut svg = format!(
+        "<svg xmlns=\"http://www.w3.org/2000/svg\" width=\"{WIDTH}\" height=\"{HEIGHT}\" viewBox=\"0 0 {WIDTH} {HEIGHT}\" \
+         font-family=\"sans-serif\" font-size=\"13\" fill=\"{INK}\" role=\"img\">\n<title>{title}</title>\n\
+         <rect width=\"{WIDTH}\" height=\"{HEIGHT}\" rx=\"8\" fill=\"#fff\"/>\n"
+    );
+    svg += &text(WIDTH / 2.0, 28.0, "middle", r#" font-size="16" font-weight="bold""#, title);
+    let turned = r#" transform="rotate(-90)""#;
+    svg += &text(-(TOP + BOTTOM) / 2.0, 20.0, "middle", turned, "latency, from when a request was due");
+    for kind in 0..2 {
+        svg += &panel(kind, curves)?;
+    }
+    Ok(svg + &legend(curves) + "</svg>\n")
+}
+
+fn panel(kind: usize, curves: &[Curve; 2]) -> Result<String, String> {
+    let (left, right) = (LEFT[kind], LEFT[kind] + PANEL_WIDTH);
+    let points = curves.iter().flat_map(|curve| &curve.points);
+    let load = Axis::around(points.clone().map(|point| point.rate), left, right)?;
+    let time = Axis::around(points.flat_map(|point| [point.p50_us, point.p99_us]).flatten(), BOTTOM, TOP)?;
+    let middle = (left + right) / 2.0;
+    let mut svg = text(middle, TOP - 12.0, "middle", r#" font-weight="bold""#, ["reads", "writes"][kind]);
+    svg += &text(middle, BOTTOM + 40.0, "middle", "", "load, requests a second");
+    let grey = |label: &Option<String>| if label.is_some() { "#c4cad1" } else { "#eef0f3" };
+    for (x, label) in load.grid(["", " k", " M"]) {
+        svg += &line(&[(x, TOP), (x, BOTTOM)], grey(&label), 1, "");
+        svg.extend(label.map(|label| text(x, BOTTOM + 20.0, "middle", "", &label)));
+    }
+    for (y, label) in time.grid([" µs", " ms", " s"]) {
+        svg += &line(&[(left, y), (right, y)], grey(&label), 1, "");
+        svg.extend(label.map(|label| text(left - 9.0, y + 4.0, "end", "", &label)));
+    }
+    for (curve, colour) in curves.iter().zip(COLOURS) {
+        for is_median in [true, false] {
+            let micros = |point: &Point| if is_median { point.p50_us[kind] } else { point.p99_us[kind] };
+            let places: Vec<_> = curve.points.iter().map(|it| (load.at(it.rate), time.at(micros(it)))).collect();
+            svg += &line(&places, colour, 2, if is_median { DASHED } else { "" });
+            svg.extend(places.iter().zip(&curve.points).map(|(place, point)| dot(*place, colour, point.held)));
+        }
+    }
+    Ok(svg)
+}
+
+fn legend(curves: &[Curve; 2]) -> String {
+    let y = HEIGHT - 22.0;
+    let entries = [
+        (84.0, COLOURS[0], "", curves[0].name.as_str()),
+        (310.0, COLOURS[1], "", curves[1].name.as_str()),
+        (536.0, INK, "", "p99"),
+        (630.0, INK, DASHED, "p50"),
+    ];
+    let entry = |(x, colour, more, words): (f64, &str, &str, &str)| {
+        line(&[(x, y), (x + 26.0, y)], colour, 2, more) + &text(x + 33.0, y + 4.0, "start", "", words)
+    };
+    entries.map(entry).concat()
+        + &dot((730.0, y), INK, false)
+        + &text(741.0, y + 4.0, "start", "", "the load was not held")
+}

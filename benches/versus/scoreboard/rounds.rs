@@ -1,0 +1,181 @@
+//! Alternating rounds of the scoreboard, and what failed in them.
+
+use std::time::{Duration, Instant};
+
+use crate::generator::{self, Round};
+use crate::load::median;
+use crate::options::{Kind, Options};
+use crate::party::Party;
+use crate::{machine, table};
+
+/// The znode below which the keys are.
+pub const ROOT: &str = "/scoreboard";
+/// The pointer to the rate in the generator's report.
+pub const RATE: &str = "/ops_per_s";
+/// How long ensembles may take to finish what a round has left them, such as a snapshot.
+const SETTLE_MAX: Duration = Duration::from_secs(30);
+
+/// All that went wrong. It is printed with the figures, and fails the command.
+#[derive(Default)]
+pub struct Failures {
+    untold: Vec<String>,
+    count: usize,
+}
+
+impl Failures {
+    pub fn add(&mut self, what: &str, why: &str) {
+        eprintln!("versus: {what}: FAILED: {why}");
+        self.untold.push(format!("**FAILED**, {what}: {why}\n"));
+        self.count += 1;
+    }
+
+    pub fn note<T>(&mut self, what: &str, outcome: Result<T, String>) -> Option<T> {
+        outcome.inspect_err(|why| self.add(what, why)).ok()
+    }
+
+    pub fn print(&mut self) {
+        self.untold.drain(..).for_each(|text| println!("{text}"));
+    }
+
+    pub fn outcome(&self) -> Result<(), String> {
+        if self.count == 0 { Ok(()) } else { Err(format!("failed measurements: {}", self.count)) }
+    }
+}
+
+/// One load on one party, with its rounds so far. A round that failed is `None`.
+pub struct Series {
+    title: String,
+    /// The party's place.
+    party: usize,
+    /// Of the generator.
+    arguments: String,
+    rounds: Vec<Option<Round>>,
+}
+
+impl Series {
+    pub fn new(title: &str, party: usize, arguments: String) -> Series {
+        Series { title: title.into(), party, arguments, rounds: Vec::new() }
+    }
+
+    /// A figure of each round, by its JSON pointer.
+    fn each(&self, figure: &str) -> impl Iterator<Item = Option<f64>> {
+        self.rounds.iter().map(move |round| round.as_ref()?.report.pointer(figure)?.as_f64())
+    }
+
+    pub fn median(&self, figure: &str) -> Option<f64> {
+        let mut values: Vec<f64> = self.each(figure).flatten().collect();
+        (!values.is_empty()).then(|| median(&mut values))
+    }
+
+    pub fn max(&self, figure: &str) -> Option<f64> {
+        self.each(figure).flatten().reduce(f64::max)
+    }
+
+    /// Its figure to that of `other`, round by round.
+    pub fn to(&self, options: &Options, other: &Series, figure: &str) -> Option<Ratio> {
+        let pairs = self.each(figure).zip(other.each(figure));
+        let mut ratios: Vec<f64> = pairs.filter_map(|(a, b)| Some(a? / b?)).filter(|it| it.is_finite()).collect();
+        let middle = (!ratios.is_empty()).then(|| median(&mut ratios))?;
+        let digits = if middle < 3.0 { 2 } else { 1 };
+        let range = match ratios[..] {
+            [least, .., most] => format!(" ({least:.digits$} to {most:.digits$})"),
+            _ => String::new(),
+        };
+        let disturbed = self.is_disturbed(options) || other.is_disturbed(options);
+        let marks = table::marks(disturbed, self.generator().max(other.generator()));
+        Some(Ratio { middle, text: format!("{middle:.digits$}{range}{marks}") })
+    }
+
+    pub fn is_disturbed(&self, options: &Options) -> bool {
+        2 * self.rounds.iter().flatten().filter(|round| round.noise > options.noise).count() > self.rounds.len()
+    }
+
+    fn generator(&self) -> f64 {
+        self.median("/generator_cpu").unwrap_or_default()
+    }
+
+    /// The rate of a closed loop, with its marks.
+    pub fn rate(&self, options: &Options) -> String {
+        super::cell(self.median(RATE), table::rate) + &table::marks(self.is_disturbed(options), self.generator())
+    }
+}
+
+pub struct Ratio {
+    /// The median of the rounds' ratios.
+    pub middle: f64,
+    /// The same with their range, and the marks of both sides.
+    pub text: String,
+}
+
+/// How many rounds, and how long each.
+#[derive(Clone, Copy)]
+pub struct Pace {
+    pub rounds: usize,
+    pub seconds: u64,
+}
+
+impl Pace {
+    /// These, unless the command line has others.
+    pub fn new(options: &Options, rounds: usize, seconds: u64) -> Pace {
+        let (rounds, seconds) = if options.quick { (1, 1) } else { (rounds, seconds) };
+        Pace { rounds: options.rounds.unwrap_or(rounds), seconds: options.seconds.unwrap_or(seconds) }
+    }
+
+    pub fn show(self) -> String {
+        format!("{} alternating rounds of {} s", self.rounds, self.seconds)
+    }
+}
+
+/// Gives each series its rounds, one of each in turn.
+pub fn alternate(
+    options: &Options,
+    parties: &mut [Party],
+    all: &mut [&mut Series],
+    pace: Pace,
+    failures: &mut Failures,
+) {
+    for turn in 1..=pace.rounds {
+        for series in all.iter_mut() {
+            if options.ensemble {
+                settle(parties);
+            }
+            let party = &mut parties[series.party];
+            let what = format!("{} round {turn} {party}", series.title);
+            let lead_in = if party.kind == Kind::Apache { 700 } else { 300 };
+            let arguments = format!("{} --warmup {lead_in}ms --duration {}s", series.arguments, pace.seconds);
+            let round =
+                party.alone(|party| generator::watched(party, |party| generator::run(options, party, &arguments)));
+            let round = failures.note(&what, round);
+            if let Some(Round { report, noise }) = &round {
+                let figure = |pointer: &str| report.pointer(pointer).and_then(|it| it.as_f64()).unwrap_or(f64::NAN);
+                let (rate, p99) = (figure(RATE), table::micros(figure("/all/p99_us")));
+                eprintln!("versus: {what}: {rate:.0}/s, p99 {p99}, others used {:.0} %", noise * 100.0);
+            }
+            series.rounds.push(round);
+        }
+    }
+}
+
+/// Waits until all servers are idle. Ensembles cannot be paused, and one's snapshot would take the other's processor.
+fn settle(parties: &[Party]) {
+    const LOOK: Duration = Duration::from_millis(100);
+    let pids: Vec<u32> = parties.iter().flat_map(Party::pids).collect();
+    let start = Instant::now();
+    while start.elapsed() < SETTLE_MAX {
+        let before = machine::process_seconds(&pids);
+        std::thread::sleep(LOOK);
+        if machine::process_seconds(&pids) - before < 0.15 * LOOK.as_secs_f64() {
+            return;
+        }
+    }
+    eprintln!("versus: the servers are not idle after {} s", SETTLE_MAX.as_secs());
+}
+
+/// Creates `--znodes` keys that stay. Returns the generator's arguments that use them.
+pub fn fill(options: &Options, party: &Party, value_bytes: usize) -> Result<String, String> {
+    let start = Instant::now();
+    let keys = format!("--root {ROOT} --keep --keys {} --value-bytes {value_bytes}", options.znodes);
+    generator::run(options, party, &format!("{keys} --keys-per-multi 200 --workload read --warmup 0 --duration 10ms"))?;
+    eprintln!("versus: {party} has {} znodes after {:.0} s", options.znodes, start.elapsed().as_secs_f64());
+    Ok(keys + " --prepared")
+}
