@@ -3,6 +3,7 @@
 
 mod allowance;
 mod budget;
+mod bursts;
 mod fuzz;
 mod leases;
 mod limits;

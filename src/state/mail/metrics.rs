@@ -639,6 +639,33 @@ mod tests {
     }
 
     #[test]
+    fn a_namespace_is_not_taken_for_one_that_begins_like_it() {
+        let mut namespaces = Namespaces::default();
+        let names: Vec<String> = (1..20).map(|length| "n".repeat(length)).collect();
+        for name in names.iter().chain(names.iter().rev()) {
+            namespaces.add(format!("/{name}/and-a-long-name-below").as_bytes(), name.len() as u64);
+        }
+        assert!(
+            namespaces
+                .iter()
+                .map(|(name, all)| (name, all.sum))
+                .eq(names.iter().map(|it| (&**it, 2 * it.len() as u64)))
+        );
+    }
+
+    #[test]
+    fn values_that_come_together_weigh_as_much_as_single_ones() {
+        let mut sampled = Sampled::default();
+        for _ in 0..20_000 {
+            sampled.add_many(5, 30);
+            (0..10).for_each(|_| sampled.add(9));
+        }
+        let together = sampled.samples.iter().filter(|value| **value == 5).count();
+        assert!((2900..3250).contains(&together), "{together}");
+        assert_eq!((sampled.summary.count, sampled.summary.average()), (800_000, 6.0));
+    }
+
+    #[test]
     fn the_reservoir_keeps_late_values_too() {
         let mut sampled = Sampled::default();
         for value in 0..40_960u64 {

@@ -7,8 +7,12 @@
 use std::cell::Cell;
 use std::hint::black_box;
 
+use ringkeeper_wire::base::path;
+use smallvec::SmallVec;
+
 use super::change::Change;
 use super::names::PathHash;
+use super::slab::NIL;
 use super::store::Tree;
 
 /// How many znodes a caller should fetch together: they must still be in a near cache when their turn comes.
@@ -66,17 +70,54 @@ impl Prefetched {
 impl Tree {
     /// Fetches the znodes at these paths, or the places where they would be inserted. A path may be any bytes.
     pub fn prefetch<'a>(&self, paths: impl Iterator<Item = &'a [u8]>) {
+        // Only writes are looked up in the replica's tree.
+        if !self.follows {
+            return self.prefetch_writes(paths);
+        }
         let hashes = paths.filter(|path| path.len() <= PATH_BYTES_MAX).map(|path| self.names.hash(path));
         in_groups(hashes, |hashes: &[PathHash]| {
             hashes.iter().for_each(|hash| self.names.prefetch(*hash));
             self.prefetched.expect(hashes.iter().filter_map(|hash| self.names.guess(*hash)));
+            self.prefetch_slots(self.prefetched.rest().iter().map(Cell::get));
+        });
+    }
+
+    /// As [`Tree::prefetch`], with what a change needs beside the znode. Where there is none, that is its parent.
+    fn prefetch_writes<'a>(&self, paths: impl Iterator<Item = &'a [u8]>) {
+        let hashed = paths.filter(|path| path.len() <= PATH_BYTES_MAX).map(|path| (self.names.hash(path), path));
+        in_groups(hashed, |hashed| {
+            hashed.iter().for_each(|(hash, _)| self.names.prefetch(*hash));
+            let mut parents = SmallVec::<[PathHash; PREFETCHED]>::new();
+            let mut last_parent: &[u8] = &[];
+            self.prefetched.expect(hashed.iter().filter_map(|(hash, path)| {
+                let slot = self.names.guess(*hash);
+                if slot.is_none()
+                    && let Some(parent) = path::parent_of_bytes(path).filter(|parent| *parent != last_parent)
+                {
+                    parents.push(self.names.hash(parent));
+                    last_parent = parent;
+                }
+                slot
+            }));
             let slots = self.prefetched.rest().iter().map(Cell::get);
             self.prefetch_slots(slots.clone());
-            // Only writes are looked up in the replica's tree.
-            if !self.follows {
-                self.prefetch_for_change(slots);
+            self.prefetch_for_change(slots);
+            if parents.len() >= FEW {
+                self.prefetch_parents(&parents);
             }
         });
+    }
+
+    /// Fetches znodes that are about to get a child, and the slot of their newest child, which will point to it.
+    fn prefetch_parents(&self, hashes: &[PathHash]) {
+        hashes.iter().for_each(|hash| self.names.prefetch(*hash));
+        let mut slots: SmallVec<[u32; PREFETCHED]> = hashes.iter().filter_map(|hash| self.names.guess(*hash)).collect();
+        self.prefetch_slots(slots.iter().copied());
+        self.prefetch_for_change(slots.iter().copied());
+        slots.iter_mut().for_each(|slot| *slot = self.slab.family(self.slab.at(*slot)).first_child);
+        for child in slots.iter().filter(|child| **child != NIL) {
+            black_box((self.slab.at(*child).prev, self.slab.is_shared(*child)));
+        }
     }
 
     /// Fetches the znodes that these changes bring, and those that they replace.
@@ -90,7 +131,7 @@ impl Tree {
             self.prefetch_slots(replaced.iter().map(|(_, slot)| *slot));
             self.prefetch_for_change(replaced.iter().map(|(_, slot)| *slot));
         });
-        self.prefetch(changes.filter_map(|change| match change {
+        self.prefetch_writes(changes.filter_map(|change| match change {
             Change::Insert { node, .. } | Change::Remove { node, .. } => Some(node.path_bytes()),
             _ => None,
         }));

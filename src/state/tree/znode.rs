@@ -389,6 +389,20 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_path_that_differs_in_any_byte_is_another() {
+        for length in 1..80 {
+            let path = format!("/{}", "a".repeat(length));
+            let node = Znode::new(&Meta { version: 1, ..Meta::default() }, &path, Some(b"a"));
+            assert!(node.has_path(path.as_bytes()) && !node.has_path(format!("{path}a").as_bytes()));
+            for at in 0..=length {
+                let mut other = path.clone().into_bytes();
+                other[at] = b'b';
+                assert!(!node.has_path(&other), "{length} {at}");
+            }
+        }
+    }
+
+    #[test]
     fn null_and_empty_data_stay_apart() {
         let meta = Meta { version: 3, acl: AclId(7), ..Meta::default() };
         let null = Znode::new(&meta, "/a", None);

@@ -85,6 +85,18 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_fault_is_found_at_every_place_of_a_long_path() {
+        for length in 1..70 {
+            for at in 0..=length {
+                let with = |part: &str| format!("/{}{part}{}", "a".repeat(at), "a".repeat(length - at));
+                let faults = ["\0", "\u{1f}", "\u{7f}", "\u{9f}", "//", "/./", "/../"];
+                assert!(!faults.iter().any(|fault| is_valid(&with(fault))), "{length} {at}");
+                assert!(["a/.a", "\u{e4}", "~", " "].iter().all(|part| is_valid(&with(part))), "{length} {at}");
+            }
+        }
+    }
+
+    #[test]
     fn legal_and_illegal_paths_are_told_apart() {
         for good in ["/", "/a", "/a/b", "/ ", "/...", "/a..b", "/é", "/\u{fdf0}", "/a/.b"] {
             assert!(is_valid(good), "{good:?}");
