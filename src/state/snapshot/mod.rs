@@ -22,7 +22,7 @@ pub mod stream;
 mod stream_read;
 mod write;
 
-pub use read::{Loaded, SnapshotError, check, check_named, load, read_head};
+pub use read::{Check, Loaded, SnapshotError, check, check_named, load, read_head};
 use ringkeeper_wire::base::Zxid;
 pub use stream::{Frozen, StreamChunks};
 pub use stream_read::StreamReader;

@@ -65,7 +65,7 @@ impl From<std::io::Error> for SnapshotError {
 /// Errors: [`SnapshotError`]. No part of a bad snapshot is ever used.
 pub fn load(source: impl Read, rules: TreeRules, more: usize) -> Result<Loaded, SnapshotError> {
     let mut loader = Tree::loader(rules);
-    let Envelope { head, sessions, offset } = read_whole(source, &mut loader)?;
+    let Envelope { head, sessions, offset } = Reading::begin(source)?.end(&mut loader)?;
     let tree = loader.finish(more).map_err(|what| SnapshotError::Bad { offset, what })?;
     let SnapshotHead { zxid, wall, digest, max_session, floor, journal, .. } = head;
     Ok(Loaded { tree, sessions, zxid, max_session, digest, wall, floor, journal })
@@ -75,24 +75,49 @@ pub fn load(source: impl Read, rules: TreeRules, more: usize) -> Result<Loaded, 
 ///
 /// Errors: [`SnapshotError`].
 pub fn check(source: impl Read) -> Result<(), SnapshotError> {
-    checked_head(source).map(drop)
+    Check::begin(source)?.end().map(drop)
 }
 
 /// As [`check`], for the file that is named after `zxid`. A copy of another snapshot is whole, but no start would load
 /// it.
 pub fn check_named(source: impl Read, zxid: Zxid) -> Result<(), SnapshotError> {
-    match checked_head(source)?.zxid {
-        own if own == zxid => Ok(()),
-        other => Err(SnapshotError::Bad { offset: 0, what: format!("it is the snapshot of {other}") }),
-    }
+    Check::begin(source)?.end_named(zxid)
 }
 
-fn checked_head(source: impl Read) -> Result<SnapshotHead, SnapshotError> {
-    let mut digest = DigestSum(0);
-    let Envelope { head, offset, .. } = read_whole(source, &mut digest)?;
-    match digest.0 == head.digest {
-        true => Ok(head),
-        false => Err(SnapshotError::Bad { offset, what: "its digest is not that of its znodes".into() }),
+/// [`check`] in steps, for a caller that has other things to do in between.
+pub struct Check<R> {
+    reading: Reading<R>,
+    digest: DigestSum,
+}
+
+impl<R: Read> Check<R> {
+    pub fn begin(source: R) -> Result<Check<R>, SnapshotError> {
+        Ok(Check { reading: Reading::begin(source)?, digest: DigestSum(0) })
+    }
+
+    pub fn source(&mut self) -> &mut R {
+        &mut self.reading.input.source
+    }
+
+    /// Checks one chunk. False after the last.
+    pub fn step(&mut self) -> Result<bool, SnapshotError> {
+        self.reading.step(&mut self.digest)
+    }
+
+    /// Checks the rest, as [`check_named`] does.
+    pub fn end_named(self, zxid: Zxid) -> Result<(), SnapshotError> {
+        match self.end()?.zxid {
+            own if own == zxid => Ok(()),
+            other => Err(SnapshotError::Bad { offset: 0, what: format!("it is the snapshot of {other}") }),
+        }
+    }
+
+    fn end(mut self) -> Result<SnapshotHead, SnapshotError> {
+        let Envelope { head, offset, .. } = self.reading.end(&mut self.digest)?;
+        match self.digest.0 == head.digest {
+            true => Ok(head),
+            false => Err(SnapshotError::Bad { offset, what: "its digest is not that of its znodes".into() }),
+        }
     }
 }
 
@@ -131,38 +156,61 @@ struct Envelope {
     offset: u64,
 }
 
-fn read_whole(source: impl Read, content: &mut impl Visitor) -> Result<Envelope, SnapshotError> {
-    let mut input = ChunkReader { source, offset: 0, chunk: Vec::new(), file_crc: 0, chunk_number: 0 };
-    let header = input.file_header()?;
-    let (mut sessions, mut acl_count, mut nodes) = (Vec::new(), 0u64, Totals::default());
-    loop {
+/// A snapshot that is being read, a chunk at a time.
+struct Reading<R> {
+    input: ChunkReader<R>,
+    header: FileHeader,
+    sessions: Vec<(SessionId, i32)>,
+    acl_count: u64,
+    nodes: Totals,
+    has_trailer: bool,
+}
+
+impl<R: Read> Reading<R> {
+    fn begin(source: R) -> Result<Reading<R>, SnapshotError> {
+        let mut input = ChunkReader { source, offset: 0, chunk: Vec::new(), file_crc: 0, chunk_number: 0 };
+        let header = input.file_header()?;
+        Ok(Reading { input, header, sessions: Vec::new(), acl_count: 0, nodes: Totals::default(), has_trailer: false })
+    }
+
+    /// Reads the next chunk. False if it was the trailer.
+    fn step(&mut self, content: &mut impl Visitor) -> Result<bool, SnapshotError> {
+        let Reading { input, header, sessions, acl_count, nodes, has_trailer } = self;
         let start = input.offset;
         let kind = input.next_chunk()?;
         let bad = |what: &str| SnapshotError::Bad { offset: start, what: what.into() };
         let bad_item = |error: ItemError| bad(&error.to_string());
         let items = Items { rest: &input.chunk };
         match kind {
-            KIND_ACLS => acl_count += read_acls(items, content).map_err(bad_item)?,
-            KIND_SESSIONS => read_sessions(items, &mut sessions).map_err(bad_item)?,
-            KIND_NODES => read_nodes(items, content, &mut nodes).map_err(bad_item)?,
+            KIND_ACLS => *acl_count += read_acls(items, content).map_err(bad_item)?,
+            KIND_SESSIONS => read_sessions(items, sessions).map_err(bad_item)?,
+            KIND_NODES => read_nodes(items, content, nodes).map_err(bad_item)?,
             KIND_TRAILER => {
                 let trailer =
                     Trailer::read_from_bytes(&input.chunk).map_err(|_| bad("the trailer has a wrong length"))?;
                 let is_whole = trailer.node_count.get() == nodes.count
                     && trailer.data_bytes.get() == nodes.data_bytes
                     && trailer.file_bytes.get() == start
-                    && header.acl_count.get() == acl_count
+                    && header.acl_count.get() == *acl_count
                     && header.session_count.get() == sessions.len() as u64;
                 if !is_whole {
                     return Err(bad("the snapshot does not contain as much as its counts say"));
                 }
-                break;
+                *has_trailer = true;
             }
             other => return Err(bad(&format!("a chunk of unknown kind {other}"))),
         }
+        Ok(!*has_trailer)
     }
-    input.expect_end()?;
-    Ok(Envelope { head: header.head(), sessions, offset: input.offset })
+
+    /// Reads all chunks that are left.
+    fn end(mut self, content: &mut impl Visitor) -> Result<Envelope, SnapshotError> {
+        while !self.has_trailer {
+            self.step(content)?;
+        }
+        self.input.expect_end()?;
+        Ok(Envelope { head: self.header.head(), sessions: self.sessions, offset: self.input.offset })
+    }
 }
 
 impl FileHeader {
