@@ -238,13 +238,12 @@ const SYNCS: &[(&str, &str)] = &[
     ("server/disk/dynamic_config.rs", "sync_all("),
     // Writes into a file that has its name, or keeps its temporary one.
     ("server/disk/journal_file.rs", "sync_data("),
-    ("server/disk/snapshot_file.rs", "sync_data("),
+    ("server/disk/bulk_file.rs", "sync_data("),
     ("server/disk/notes.rs", "sync_data("),
-    ("server/disk/packer.rs", "sync_data("),
     // It is read back from the disk before it gets its name.
     ("server/disk/packer.rs", "sync_all("),
     // Names that a crash may take back: forceSync=no, the audit log's rotation, `*.damaged`.
-    ("server/disk/journal_file.rs", "fs::rename("),
+    ("server/disk/new_segment.rs", "fs::rename("),
     ("server/disk/audit_log.rs", "fs::rename("),
     ("server/disk/background.rs", "fs::rename("),
 ];

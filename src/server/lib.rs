@@ -6,7 +6,7 @@
 //! | `executor/` | the event loop of one core, and the mail between cores |
 //! | `clients/` | listeners and sockets of clients |
 //! | `peers/` | links to the other members |
-//! | `disk/` | the data directories, and the threads that write and read them |
+//! | `disk/` | the data directories, and the threads and tasks that write and read them |
 //!
 //! ```text
 //!   executor = one pinned thread with one driver
@@ -19,9 +19,10 @@
 //! ```
 //!
 //! Where glommio can start, it pins the thread and hosts one task, the driver, which never awaits. The driver does not
-//! use glommio's reactor: its epoll instance and its io_uring are our own (`executor/engine/`).
+//! use glommio's reactor: its epoll instance and its io_uring are our own (`executor/engine/`). One more
+//! glommio executor runs the bulk disk work; `disk/bulk.rs` says why the two are apart.
 //!
-//! An executor waits for nothing but its engine: it touches no file and looks up no name. Helper threads do that for
+//! An executor waits for nothing but its engine: it touches no file and looks up no name. Other threads do that for
 //! it, and meanwhile hold no lock that the executor takes.
 //!
 //! The workspace has `unsafe` only here and in `ringkeeper-sys`. Each module that needs it is marked where it is

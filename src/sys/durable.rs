@@ -31,6 +31,20 @@ impl Draft {
         Draft::open(path, temporary(path), &private())
     }
 
+    /// As [`Draft::create`], also for reading, and always a new inode: no write that is still on its way to an earlier
+    /// file of that name can reach it.
+    #[doc(hidden)]
+    pub fn fresh(path: &Path) -> io::Result<Draft> {
+        let create = || Draft::open(path, temporary(path), private().read(true).create_new(true));
+        match create() {
+            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
+                fs::remove_file(temporary(path))?;
+                create()
+            }
+            created => created,
+        }
+    }
+
     /// With a temporary name in the same folder, and options, of the caller's choice.
     pub fn open(path: &Path, temporary: PathBuf, options: &OpenOptions) -> io::Result<Draft> {
         Ok(Draft { file: options.open(&temporary)?, temporary, path: path.into(), is_named: false })

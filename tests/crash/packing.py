@@ -148,6 +148,26 @@ def a_segment_is_packed_while_clients_write() -> None:
         has_all(server, values)
 
 
+def the_file_that_packing_frees_is_written_again() -> None:
+    """The kill comes while the rest of that file still has the batches of its former life."""
+    data, values = scratch(), {}
+    with start(data) as server, connect(server) as client:
+        values |= fill(client, data, 0)
+        # It keeps the number of the inode from being given to a new file, and does not count as a reader.
+        first = os.open(segment(data, 1), os.O_PATH)
+        values |= fill(client, data, 1)
+        wait_until_packed(data, range(1, 2))
+        until("the spare", lambda: list(data.glob("ringkeeper/.tmp-spare.*")))
+        while not segment(data, 4).exists():
+            values[client.create("/n", value := os.urandom(100), flags=2)[0]] = value
+        expect(os.fstat(first).st_ino == segment(data, 3).stat().st_ino, "the third segment is a new file")
+        os.close(first)
+        server.kill(signal.SIGKILL)
+    run(BINARY, "inspect", data)
+    with start(data) as server:
+        has_all(server, values)
+
+
 def a_damaged_packed_segment_stops_the_start() -> None:
     harms: list[tuple[Callable[[Path], object], str]] = [
         (lambda file: flip(file, 20), "no valid header"),
@@ -221,6 +241,7 @@ if __name__ == "__main__":
             segments_of_earlier_runs_are_packed,
             a_kill_while_packing_loses_nothing,
             a_segment_is_packed_while_clients_write,
+            the_file_that_packing_frees_is_written_again,
             a_damaged_packed_segment_stops_the_start,
             a_damaged_segment_is_left_as_it_is,
             a_journal_that_ends_in_a_packed_segment_goes_on,

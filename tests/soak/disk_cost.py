@@ -73,9 +73,13 @@ def measure_bytes(row: str, options: argparse.Namespace) -> None:
     print(f"{ROWS[row][0]}: Apache {found[0]}, ringkeeper without packing {found[1]}, ringkeeper {found[2]} bytes a write", flush=True)
 
 
+# On glommio these threads also write snapshots and new segments.
+PACKERS = ("journal-packer\n", "disk\n", "disk-idle\n")
+
+
 def packer_seconds(server: servers.Server) -> float:
     threads = Path(f"/proc/{server.process.pid}/task").iterdir()
-    return sum(int((it / "schedstat").read_text().split()[0]) / 1e9 for it in threads if (it / "comm").read_text() == "journal-packer\n")
+    return sum(int((it / "schedstat").read_text().split()[0]) / 1e9 for it in threads if (it / "comm").read_text() in PACKERS)
 
 
 def measure_speed(row: str, options: argparse.Namespace) -> None:

@@ -1,5 +1,5 @@
-//! Disk work that is not urgent: new segments, snapshots, deletions. A thread does one task after the other. The
-//! journal has a thread of its own.
+//! The chores: new segments, snapshots, deletions, measurements. One task does them one after the other, because the
+//! replica relies on their order. The journal has a thread of its own.
 
 use std::io;
 use std::os::unix::fs::MetadataExt;
@@ -7,17 +7,20 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use ringkeeper_machines::replica::room::{RoomNews, RoomOrder};
-use ringkeeper_state::journal::{DiskEffect, DiskNews};
+use ringkeeper_state::journal::{DiskEffect, DiskNews, SegmentId};
 use ringkeeper_wire::base::Zxid;
 
+use super::bulk::{Bulk, Job, Lane, Port};
+use super::bulk_file::NewFile;
 use super::effects::DiskSettings;
 use super::files::{DataDirs, error_with_advice};
-use super::journal_file::{ForceSync, prepare_segment};
+use super::new_segment::NewSegment;
+use super::packer::lock_segment_names;
 use super::room::{SpaceMeter, is_out_of_space};
 use super::set_aside::set_history_aside;
-use super::snapshot_file::SnapshotFile;
+use super::spare::Spare;
 use super::write_throttle::JournalActivity;
-use crate::executor::helper::{Helper, News};
+use crate::executor::helper::News;
 use crate::executor::wake::Wake;
 
 pub enum BackgroundTask {
@@ -25,95 +28,121 @@ pub enum BackgroundTask {
     Measure(RoomOrder),
 }
 
-pub type BackgroundDisk = Helper<BackgroundTask, DiskNews>;
+pub type BackgroundDisk = Port<BackgroundTask, DiskNews>;
 
-/// Starts the thread; see [`Helper::start`]. It reads the `activity` of the journal, and gives way to it.
-pub fn start(
+/// Adds the task. It reads the `activity` of the journal, and gives way to it.
+pub fn add(
+    bulk: &mut Bulk,
     settings: DiskSettings,
     activity: Arc<JournalActivity>,
+    spare: Arc<Spare>,
     room: Arc<News<RoomNews>>,
     executor: Arc<Wake>,
-) -> io::Result<BackgroundDisk> {
-    Helper::start("disk-chores", executor, move |tasks, news| {
+) -> BackgroundDisk {
+    bulk.serve(Job::Chores, executor, async move |lane, mut tasks, news| {
         let mut meter = SpaceMeter::new(settings.dirs.clone());
-        let mut worker = Worker { settings, activity, news, room, snapshot: None };
-        for task in tasks {
+        let mut worker = Worker { lane, settings, activity, spare, news, room, snapshot: None };
+        while let Some(task) = tasks.recv().await {
             match task {
-                BackgroundTask::Measure(order) => worker.room.send([RoomNews::Measured(meter.carry_out(order))]),
+                BackgroundTask::Measure(order) => meter = worker.measure(meter, order).await,
                 BackgroundTask::Effect(effect) => {
                     meter.on_files_changed();
-                    worker.carry_out(effect);
+                    worker.carry_out(effect).await;
                 }
             }
         }
+        worker.discard_snapshot().await;
     })
 }
 
 struct Worker {
+    lane: Lane,
     settings: DiskSettings,
     activity: Arc<JournalActivity>,
+    spare: Arc<Spare>,
     news: Arc<News<DiskNews>>,
     room: Arc<News<RoomNews>>,
     /// The snapshot that is being written. `None` after a failure, which the replica has been told.
-    snapshot: Option<SnapshotFile>,
+    snapshot: Option<(Zxid, NewFile)>,
 }
 
 impl Worker {
-    fn carry_out(&mut self, task: DiskEffect) {
-        let _names = super::packer::lock_segment_names();
-        let dirs = &self.settings.dirs;
+    async fn measure(&self, mut meter: SpaceMeter, order: RoomOrder) -> SpaceMeter {
+        let (spare, room) = (self.spare.clone(), self.room.clone());
+        let measure = move || {
+            spare.give_up_if_short_of_room();
+            room.send([RoomNews::Measured(meter.carry_out(order))]);
+            meter
+        };
+        self.lane.unblock(measure).await
+    }
+
+    async fn carry_out(&mut self, task: DiskEffect) {
         match task {
-            DiskEffect::WriteBatch(_) | DiskEffect::CheckSnapshot(_) => unreachable!("a thread of its own does it"),
-            DiskEffect::PrepareSegment { segment, bytes, recycle } => {
-                let path = dirs.segment_path(segment);
-                let old = recycle.map(|old| dirs.segment_path(old));
-                let before = inode(&path);
-                let force_sync = if self.settings.force_sync { ForceSync::Yes } else { ForceSync::No };
-                let done = prepare_segment(&path, bytes, old.as_deref(), force_sync, &self.activity);
-                if done.as_ref().is_err_and(is_out_of_space) && inode(&path) == before {
-                    // Neither holds anything that counts, and the next attempt may need their room.
-                    // A note of 0.1 names the segment that is prepared.
-                    let is_noted =
-                        dirs.noted_segment().ok().flatten().is_some_and(|noted| noted.file_name() == path.file_name());
-                    let prepared = Some(path).filter(|_| !is_noted || dirs.forget_journal().is_ok());
-                    old.into_iter().chain(prepared).filter(|file| file.exists()).for_each(delete);
-                    return self.room.send([RoomNews::NoneForSegment]);
-                }
-                self.news.send([match done {
-                    Ok(()) => DiskNews::SegmentReady(segment),
-                    Err(error) => {
-                        DiskNews::Failed(format!("cannot prepare {}: {}", path.display(), error_with_advice(&error)))
-                    }
-                }]);
+            DiskEffect::WriteBatch(_) | DiskEffect::CheckSnapshot(_) => unreachable!("it has a port of its own"),
+            DiskEffect::PrepareSegment { segment, bytes, recycle } => self.prepare(segment, bytes, recycle).await,
+            DiskEffect::DeleteSegment(segment) => self.with_names(move |dirs| delete(dirs.segment_path(segment))).await,
+            DiskEffect::DeleteSnapshot(zxid) => self.with_names(move |dirs| delete(dirs.snapshot_path(zxid))).await,
+            DiskEffect::SetAsideSegment(id) => self.with_names(move |dirs| set_aside(dirs.segment_path(id))).await,
+            DiskEffect::SetAsideHistory { below } => self.with_names(move |dirs| set_history_aside(dirs, below)).await,
+            DiskEffect::SetAsideSnapshot(zxid) => {
+                self.with_names(move |dirs| set_aside(dirs.snapshot_path(zxid))).await
             }
-            DiskEffect::DeleteSegment(segment) => delete(dirs.segment_path(segment)),
-            DiskEffect::DeleteSnapshot(zxid) => delete(dirs.snapshot_path(zxid)),
-            DiskEffect::SetAsideSegment(segment) => set_aside(dirs.segment_path(segment)),
-            DiskEffect::SetAsideHistory { below } => set_history_aside(dirs, below),
-            DiskEffect::SetAsideSnapshot(zxid) => set_aside(dirs.snapshot_path(zxid)),
             DiskEffect::SnapshotOpen { zxid } => {
-                let opened = SnapshotFile::create(zxid, dirs.snapshot_path(zxid));
-                self.snapshot = self.report(zxid, opened, DiskNews::SnapshotReady);
+                self.discard_snapshot().await;
+                let opened = NewFile::create(&self.lane, self.settings.dirs.snapshot_path(zxid)).await;
+                self.snapshot = self.report(zxid, opened, DiskNews::SnapshotReady).map(|file| (zxid, file));
             }
             DiskEffect::SnapshotChunk { bytes } => {
-                let Some(file) = self.snapshot.take() else { return };
-                let zxid = file.zxid();
-                self.snapshot = self.report(zxid, file.append(&bytes), DiskNews::SnapshotReady);
+                let Some((zxid, file)) = &mut self.snapshot else { return };
+                let (zxid, appended) = (*zxid, file.append(&bytes).await);
+                if appended.is_err() {
+                    self.discard_snapshot().await;
+                }
+                self.report(zxid, appended, DiskNews::SnapshotReady);
             }
             DiskEffect::SnapshotClose { zxid } => {
-                let Some(file) = self.snapshot.take() else { return };
-                let path = dirs.snapshot_path(zxid);
-                let before = inode(&path);
-                // Once the snapshot has its name a start may use it, so it can no longer be given up for lack of room.
-                let finished =
-                    file.finish().map_err(|it| if inode(&path) == before { it } else { io::Error::other(it) });
-                self.report(zxid, finished, DiskNews::SnapshotWritten(zxid));
+                let Some((_, file)) = self.snapshot.take() else { return };
+                let finished = file.close(|draft| {
+                    let path = draft.path().to_owned();
+                    let before = inode(&path);
+                    // Once the snapshot has its name a start may use it, so it can no longer be given up for lack of
+                    // room.
+                    draft.finish().map_err(|it| if inode(&path) == before { it } else { io::Error::other(it) })
+                });
+                self.report(zxid, finished.await, DiskNews::SnapshotWritten(zxid));
             }
-            DiskEffect::SnapshotAbort { .. } => {
-                if let Some(file) = self.snapshot.take() {
-                    file.discard();
-                }
-            }
+            DiskEffect::SnapshotAbort { .. } => self.discard_snapshot().await,
+        }
+    }
+
+    /// Makes a blocking call while the packer changes no name.
+    async fn with_names<T: Send + 'static>(&self, call: impl FnOnce(&DataDirs) -> T + Send + 'static) -> T {
+        let dirs = self.settings.dirs.clone();
+        let call = move || {
+            let _names = lock_segment_names();
+            call(&dirs)
+        };
+        self.lane.unblock(call).await
+    }
+
+    async fn prepare(&self, segment: SegmentId, bytes: u64, recycle: Option<SegmentId>) {
+        let DiskSettings { dirs, force_sync, .. } = &self.settings;
+        let (path, recycle) = (dirs.segment_path(segment), recycle.map(|old| dirs.segment_path(old)));
+        let before = self.with_names(move |dirs| inode(&dirs.segment_path(segment))).await;
+        let next = NewSegment { segment, path: path.clone(), bytes, recycle, force_sync: *force_sync };
+        let Err(error) = next.clone().prepare(&self.lane, &self.spare, &self.activity).await else {
+            return self.news.send([DiskNews::SegmentReady(segment)]);
+        };
+        if is_out_of_space(&error) && self.with_names(move |dirs| give_up(dirs, next, before)).await {
+            return self.room.send([RoomNews::NoneForSegment]);
+        }
+        self.news.send([DiskNews::Failed(format!("cannot prepare {}: {}", path.display(), error_with_advice(&error)))]);
+    }
+
+    async fn discard_snapshot(&mut self) {
+        if let Some((_, file)) = self.snapshot.take() {
+            file.discard().await;
         }
     }
 
@@ -129,6 +158,19 @@ impl Worker {
         self.news.send([news]);
         value
     }
+}
+
+/// Deletes the files of a segment that has found no room. False if its name no longer leads to the inode of `before`.
+fn give_up(dirs: &DataDirs, NewSegment { path, recycle, .. }: NewSegment, before: Option<u64>) -> bool {
+    if inode(&path) != before {
+        return false;
+    }
+    // Neither holds anything that counts, and the next attempt may need their room.
+    // A note of 0.1 names the segment that is prepared.
+    let is_noted = dirs.noted_segment().ok().flatten().is_some_and(|noted| noted.file_name() == path.file_name());
+    let prepared = Some(path).filter(|_| !is_noted || dirs.forget_journal().is_ok());
+    recycle.into_iter().chain(prepared).filter(|file| file.exists()).for_each(delete);
+    true
 }
 
 /// The inode behind a name. If a failed task has changed it, the failure was the sync of the folder, which is final.

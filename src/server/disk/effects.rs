@@ -1,6 +1,6 @@
 //! Carries out the replica's disk effects, and tells it the results.
 //!
-//! Batches go to the journal's thread (`journal_thread.rs`), all other work to another thread (`background.rs`). So the
+//! Batches go to the journal's thread (`journal_thread.rs`), all other work to the bulk tasks (`bulk.rs`). So the
 //! journal never waits for slow work.
 
 use std::io;
@@ -13,11 +13,14 @@ use ringkeeper_state::journal::{DiskEffect, DiskNews};
 use ringkeeper_wire::base::Zxid;
 
 use super::background::{self, BackgroundDisk, BackgroundTask};
+use super::bulk::{Bulk, Port};
 use super::files::DataDirs;
 use super::journal_thread::JournalThread;
 use super::loss_monitor::OpenSegment;
 use super::notes::NoteWriter;
-use super::snapshot_check;
+use super::spare::Spare;
+use super::write_throttle::JournalActivity;
+use super::{packer, snapshot_check};
 use crate::executor::helper::{Helper, News};
 use crate::executor::wake::Wake;
 
@@ -42,10 +45,10 @@ pub struct DiskPort {
     journal: JournalThread,
     background: BackgroundDisk,
     open_segment: Arc<OpenSegment>,
-    /// The background thread's news of free space.
+    /// The background task's news of free space.
     room: Arc<News<RoomNews>>,
     /// Reads snapshots back.
-    checks: Helper<Zxid, DiskNews>,
+    checks: Port<Zxid, DiskNews>,
     /// Reads the whole state again, when a member needs another one than it has in memory.
     pub reloads: Helper<ReloadOrder, ReloadResult>,
     pub note_writer: NoteWriter,
@@ -59,11 +62,14 @@ pub struct DiskPort {
 
 impl DiskPort {
     /// Starts the disk's threads. Call it from a thread that may run on every CPU of the process, because the new
-    /// threads inherit its CPUs. `executor` is woken when there is news.
+    /// threads inherit its CPUs. `executor` is woken when there is news. The tasks are added to `bulk`, which the
+    /// caller starts.
     ///
     /// Errors: a thread could not be started.
-    pub fn start(settings: DiskSettings, executor: &Arc<Wake>) -> io::Result<DiskPort> {
-        let journal = JournalThread::start(settings.clone(), executor.clone())?;
+    pub fn start(settings: DiskSettings, bulk: &mut Bulk, executor: &Arc<Wake>) -> io::Result<DiskPort> {
+        let (activity, spare): (Arc<JournalActivity>, Arc<Spare>) = Default::default();
+        let packer = settings.packs.then(|| packer::add(bulk, settings.dirs.clone(), activity.clone(), spare.clone()));
+        let journal = JournalThread::start(settings.clone(), activity.clone(), packer, executor.clone())?;
         let dirs = settings.dirs.clone();
         let room = Arc::new(News::new(executor.clone()));
         Ok(DiskPort {
@@ -71,9 +77,9 @@ impl DiskPort {
                 requests.iter().for_each(|order: ReloadOrder| replies.send([order.read(&dirs)]));
             })?,
             note_writer: NoteWriter::start(settings.clone())?,
-            background: background::start(settings.clone(), journal.activity(), room.clone(), executor.clone())?,
+            background: background::add(bulk, settings.clone(), activity, spare, room.clone(), executor.clone()),
             room,
-            checks: snapshot_check::start(settings.dirs, executor.clone())?,
+            checks: snapshot_check::add(bulk, settings.dirs, executor.clone()),
             journal,
             open_segment: settings.open_segment,
             handed_over: 0,
@@ -82,7 +88,7 @@ impl DiskPort {
         })
     }
 
-    /// Hands an effect to the thread that carries it out.
+    /// Hands an effect to the thread or task that carries it out.
     pub fn submit(&mut self, effect: DiskEffect) {
         self.open_segment.on_effect(&effect);
         match effect {
@@ -179,7 +185,10 @@ mod tests {
             open_segment: Arc::default(),
             packs: false,
         };
-        (DiskPort::start(settings, &Wake::new().unwrap()).unwrap(), file)
+        let mut bulk = Bulk::default();
+        let port = DiskPort::start(settings, &mut bulk, &Wake::new().unwrap()).unwrap();
+        bulk.start(true).unwrap();
+        (port, file)
     }
 
     /// The batch with this number. All its bytes are this number.
@@ -214,6 +223,35 @@ mod tests {
             assert_eq!(std::fs::read(&file).unwrap()[usize::from(id) * limits::BLOCK_BYTES], id);
         }
         assert!(port.journal_is_idle());
+    }
+
+    #[test]
+    fn snapshots_are_written_checked_and_deleted_in_the_order_of_their_effects() {
+        let folder = tempfile::tempdir().unwrap();
+        let (mut port, _) = port(&folder, 1);
+        let dirs = DataDirs::new(folder.path(), folder.path());
+        let [given_up, deleted, kept] = [1, 2, 3].map(Zxid);
+        for zxid in [given_up, deleted, kept] {
+            port.submit(DiskEffect::SnapshotOpen { zxid });
+            port.submit(DiskEffect::SnapshotChunk { bytes: vec![7; 3_000_000] });
+            port.submit(match zxid == given_up {
+                true => DiskEffect::SnapshotAbort { zxid },
+                false => DiskEffect::SnapshotClose { zxid },
+            });
+        }
+        port.submit(DiskEffect::DeleteSnapshot(deleted));
+        port.measure(RoomOrder::default());
+        assert!(matches!(wait(&mut port, 8)[..], [.., DiskNews::SnapshotWritten(zxid)] if zxid == kept));
+        while !port.room.has_pending() {
+            std::thread::sleep(Duration::from_millis(1));
+        }
+        let [RoomNews::Measured(room)] = port.take_room_news()[..] else { panic!("no measurement") };
+        assert_eq!(room.volumes[0].own, 3_000_000 + limits::BLOCK_BYTES as u64);
+        assert_eq!(dirs.snapshots().unwrap(), [kept]);
+        for (zxid, is_whole) in [(kept, Some(false)), (deleted, None)] {
+            port.submit(DiskEffect::CheckSnapshot(zxid));
+            assert!(matches!(wait(&mut port, 1)[..], [DiskNews::SnapshotChecked(_, found)] if found == is_whole));
+        }
     }
 
     #[test]

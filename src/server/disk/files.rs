@@ -8,7 +8,7 @@
 //!   .../has-journal, .../identity                see `notes.rs`, `identity.rs`
 //!   .../replaced.<16 hex>/                       a history that another one has replaced; never read
 //!   .../<name>.damaged                           could not be read, its data came from other members; never read
-//!   .../.tmp-*                                   unfinished; removed at the next start
+//!   .../.tmp-*                                   unfinished, or a spare (`spare.rs`); removed at the next start
 //! ```
 //!
 //! Only the server's user can read them, because they contain the data, the hashes of passwords and the sessions.

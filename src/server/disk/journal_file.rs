@@ -1,24 +1,20 @@
-//! The file of a journal segment. It is prepared once, so that later writes need no new blocks; then batches are
-//! written and synced.
+//! The file of a journal segment. It is prepared once (`new_segment.rs`); then batches are written and synced.
 //!
 //! A batch needs one system call: the file is open with O_DIRECT and O_DSYNC, so the write returns when the bytes are
 //! on the disk (with FUA, the disk need not flush its whole cache). If the file system refuses O_DIRECT, a buffered
 //! write and an fdatasync replace it.
 
-use std::fs::{self, File, OpenOptions};
+use std::fs::{File, OpenOptions};
 use std::io;
 use std::os::fd::AsRawFd;
-use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
+use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::Path;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 
 use ringkeeper_state::journal::SegmentId;
-use ringkeeper_sys::durable::{self, Draft};
 use ringkeeper_wire::base::limits;
 use zerocopy::{FromBytes, FromZeros, Immutable, IntoBytes};
-
-use super::write_throttle::{JournalActivity, WriteThrottle};
 
 /// A segment open for writing.
 pub struct JournalFile {
@@ -148,80 +144,9 @@ pub fn refuses_direct_io(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::InvalidInput | io::ErrorKind::Unsupported)
 }
 
-/// `forceSync`: whether names are synced, or the kernel decides when they are durable.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub enum ForceSync {
-    Yes,
-    No,
-}
-
-/// Makes a segment of `bytes` bytes, with a durable name. Every block of it has been written once. Blocks until it is
-/// done.
-///
-/// A recycled file keeps its old bytes, because the journal recognises old batches. A new file is filled at a speed
-/// that depends on the journal's `activity`.
-pub fn prepare_segment(
-    path: &Path,
-    bytes: u64,
-    recycle: Option<&Path>,
-    force_sync: ForceSync,
-    activity: &JournalActivity,
-) -> io::Result<()> {
-    let sync = force_sync == ForceSync::Yes;
-    if let Some(old) = recycle
-        && fs::metadata(old).is_ok_and(|old| old.len() == bytes && old.nlink() == 1)
-    {
-        return if sync { durable::rename(old, path) } else { fs::rename(old, path) };
-    }
-    let draft = match fill(path, libc::O_DIRECT, bytes, activity) {
-        Err(error) if refuses_direct_io(&error) => fill(path, 0, bytes, activity)?,
-        filled => filled?,
-    };
-    if sync { draft.finish() } else { draft.finish_unsynced() }?;
-    if let Some(old) = recycle {
-        // The old file has another size, as every packed file has, or another name under which its bytes are kept.
-        let _ = if sync { durable::remove(old) } else { fs::remove_file(old) };
-    }
-    Ok(())
-}
-
-/// A new segment is filled in slices of this size, so that the journal can write in between.
-const SLICE_BYTES: usize = 256 << 10;
-
-#[repr(align(4096))]
-struct Slice([u8; SLICE_BYTES]);
-
-fn fill(path: &Path, flags: i32, bytes: u64, activity: &JournalActivity) -> io::Result<Draft> {
-    let draft = Draft::open(path, durable::temporary(path), durable::private().custom_flags(flags))?;
-    write_zeros(draft.file(), &zeroed().0, bytes, activity)?;
-    Ok(draft)
-}
-
-fn write_zeros(file: &File, zeros: &[u8], bytes: u64, activity: &JournalActivity) -> io::Result<()> {
-    // Reserves all blocks at once, if the file system can, so that they are contiguous.
-    match rustix::fs::fallocate(file, rustix::fs::FallocateFlags::empty(), 0, bytes).map_err(io::Error::from) {
-        Err(error) if super::room::is_out_of_space(&error) => return Err(error),
-        _ => {}
-    }
-    let mut throttle = WriteThrottle::begin(activity);
-    let mut at = 0;
-    while at < bytes {
-        throttle.give_way(at);
-        let count = (bytes - at).min(zeros.len() as u64);
-        file.write_all_at(&zeros[..count as usize], at)?;
-        at += count;
-    }
-    Ok(())
-}
-
-fn zeroed() -> Box<Slice> {
-    // SAFETY: `Slice` is an array of bytes, for which all zeros is a valid value. It is made on the heap, because it is
-    // too large for the stack.
-    unsafe { Box::<Slice>::new_zeroed().assume_init() }
-}
-
 #[cfg(test)]
 mod tests {
+    use std::fs;
     use std::time::Duration;
 
     use super::*;

@@ -16,15 +16,15 @@
 
 use std::io;
 use std::path::PathBuf;
-use std::sync::{Arc, mpsc};
+use std::sync::Arc;
 use std::time::Instant;
 
 use ringkeeper_state::journal::{Batch, DiskNews, SegmentId};
+use tokio::sync::mpsc::UnboundedSender;
 
 use super::effects::DiskSettings;
 use super::files::error_with_advice;
 use super::journal_file::JournalFile;
-use super::packer;
 use super::write_throttle::JournalActivity;
 use crate::executor::helper::{News, Queue};
 use crate::executor::wake::Wake;
@@ -45,7 +45,7 @@ struct Writer {
     settings: DiskSettings,
     open: Option<JournalFile>,
     /// The packer is sent each segment in which a first batch has landed.
-    packer: Option<mpsc::Sender<SegmentId>>,
+    packer: Option<UnboundedSender<SegmentId>>,
 }
 
 /// Why a batch is not on disk.
@@ -72,12 +72,14 @@ impl JournalThread {
     /// inherits its CPUs. `executor` is woken when there is news.
     ///
     /// Errors: the thread could not be started.
-    pub fn start(settings: DiskSettings, executor: Arc<Wake>) -> io::Result<JournalThread> {
-        let shared =
-            Arc::new(Shared { batches: Queue::default(), news: News::new(executor), activity: Arc::default() });
+    pub fn start(
+        settings: DiskSettings,
+        activity: Arc<JournalActivity>,
+        packer: Option<UnboundedSender<SegmentId>>,
+        executor: Arc<Wake>,
+    ) -> io::Result<JournalThread> {
+        let shared = Arc::new(Shared { batches: Queue::default(), news: News::new(executor), activity });
         let theirs = shared.clone();
-        let packer =
-            settings.packs.then(|| packer::start(settings.dirs.clone(), shared.activity.clone())).transpose()?;
         std::thread::Builder::new().name("journal".into()).spawn(move || {
             ask_for_short_slices();
             let mut writer = Writer { settings, open: None, packer };
@@ -91,10 +93,6 @@ impl JournalThread {
     /// Queues a batch behind those before it.
     pub fn write(&self, batch: Batch) {
         self.shared.batches.push(batch);
-    }
-
-    pub fn activity(&self) -> Arc<JournalActivity> {
-        self.shared.activity.clone()
     }
 
     pub fn has_news(&self) -> bool {
@@ -138,7 +136,7 @@ impl Writer {
             && written.is_ok()
             && let Some(packer) = &self.packer
         {
-            // The thread lives as long as this sender.
+            // The task lives as long as this sender.
             let _ = packer.send(batch.segment);
         }
         written.map_err(|error| JournalError::Write { path: self.path(batch.segment), error })

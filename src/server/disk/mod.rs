@@ -1,15 +1,17 @@
-//! The files of a server, and the threads that write and read them. `effects.rs` is the executor's way in.
+//! The files of a server, and the threads and tasks that write and read them. `effects.rs` is the executor's way in.
 //!
-//! | file | thread | job |
+//! | file | thread or task | job |
 //! |---|---|---|
 //! | `files.rs` | | names, the lock, reading at the start |
 //! | `journal_thread.rs`, `journal_file.rs` | `journal` | one synced write at a time |
-//! | `background.rs`, `snapshot_file.rs` | `disk-background` | new segments, snapshots, deletions |
-//! | `room.rs`, `set_aside.rs` | `disk-background` | free space, and the data that is kept while there is some |
-//! | `snapshot_check.rs` | `snapshot-check` | reads a new snapshot back |
-//! | `packer.rs`, `segment_file.rs` | `journal-packer` | packs closed segments; reads and unpacks them |
+//! | `bulk.rs`, `bulk_file.rs` | `disk` | the glommio executor of the tasks, and their files |
+//! | `background.rs`, `new_segment.rs` | task `disk-chores` | new segments, snapshots, deletions |
+//! | `room.rs`, `set_aside.rs` | task `disk-chores` | free space, and the data that is kept while there is some |
+//! | `snapshot_check.rs` | task `snapshot-check` | reads a new snapshot back |
+//! | `packer.rs`, `segment_file.rs` | task `journal-packer` | packs closed segments; reads and unpacks them |
+//! | `spare.rs` | | keeps the file that packing frees for the next segment |
 //! | `write_throttle.rs` | | makes bulk writes give way to the journal |
-//! | `stretches.rs` | `journal-reader` | reads the journal for learners |
+//! | `stretches.rs` | task `journal-reader` | reads the journal for learners |
 //! | `epochs.rs`, `dynamic_config.rs` | `epochs` | a member's epochs, lists of servers and key |
 //! | `notes.rs`, `identity.rs` | `note_writer` | the files `has-journal` and `identity` |
 //! | `loss_monitor.rs` | `data-watch` | stops the server when its files vanish |
@@ -19,22 +21,25 @@
 
 pub mod audit_log;
 mod background;
+pub mod bulk;
+mod bulk_file;
 pub mod dynamic_config;
 pub mod effects;
 pub mod epochs;
 pub mod files;
 pub mod identity;
-#[allow(unsafe_code)]
 mod journal_file;
 #[allow(unsafe_code)]
 pub mod journal_thread;
 pub mod loss_monitor;
+mod new_segment;
 pub mod notes;
 mod packer;
 pub mod room;
 pub mod segment_file;
 pub mod set_aside;
 mod snapshot_check;
-mod snapshot_file;
+#[allow(unsafe_code)]
+mod spare;
 pub mod stretches;
 mod write_throttle;

@@ -1,39 +1,37 @@
-//! The thread that packs closed segments (`journal/packing.rs`), the newest first.
+//! The task that packs closed segments (`journal/packing.rs`), the newest first.
 //!
 //! The packed file is written aside, synced, read back from the disk, and renamed over the segment. A crash leaves the
 //! one or the other under that name, and readers get the same batches from both. No other work waits for this, so it
-//! gives way to the journal and to other threads.
+//! gives way to the journal and to other tasks.
 
 use std::collections::BTreeSet;
-use std::fs::{self, File};
-use std::io::{self, Write};
+use std::fs::{self, File, Metadata};
+use std::io;
 use std::os::unix::fs::{FileExt, MetadataExt};
-use std::path::Path;
-use std::sync::mpsc::{self, RecvTimeoutError, TryRecvError};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use futures_lite::FutureExt;
 use ringkeeper_state::journal::SegmentId;
 use ringkeeper_state::journal::packed::{FRONT_BYTES, Packed, Stored};
 use ringkeeper_state::journal::packing::Packing;
-use ringkeeper_sys::durable::{Draft, private, sync_directory};
+use ringkeeper_sys::durable::{Draft, sync_directory};
 use ringkeeper_wire::base::limits;
+use tokio::sync::mpsc::error::TryRecvError;
+use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, WeakUnboundedSender, unbounded_channel};
 
+use super::bulk::{Bulk, Job, Lane};
+use super::bulk_file::{NewFile, ReadAhead};
 use super::files::DataDirs;
-use super::segment_file::{CachedFile, Uncached};
+use super::segment_file::CachedFile;
+use super::spare::Spare;
 use super::write_throttle::{JournalActivity, WriteThrottle};
-
-/// The nice value of the thread: other threads get more of a shared CPU.
-const NICE: i32 = 10;
 
 /// The time between two checks of a busy journal. Nobody waits for a packed file.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The time after which a segment that could not be packed is tried again.
 const RETRY: Duration = Duration::from_secs(60);
-
-/// The file is synced each time after this many bytes. One large sync at the end would delay the journal's writes.
-const SYNC_BYTES: usize = 4 << 20;
 
 /// A thread holds this lock while it deletes, renames or recycles a segment of a running server. Otherwise the packed
 /// file could bring a deleted name back, or be recycled in place of the file that was checked.
@@ -42,22 +40,25 @@ pub fn lock_segment_names() -> MutexGuard<'static, ()> {
     NAMES.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Starts the thread. Send it each segment in which a first batch has landed: those before it are closed. It gives up
-/// its work when the sender is dropped.
-pub fn start(dirs: DataDirs, activity: Arc<JournalActivity>) -> io::Result<mpsc::Sender<SegmentId>> {
-    let (sender, written) = mpsc::channel();
-    std::thread::Builder::new().name("journal-packer".into()).spawn(move || {
-        // On Linux this changes only the calling thread.
-        let _ = rustix::process::setpriority_process(None, NICE);
-        Packer { dirs, activity, written, open: None, waiting: BTreeSet::new(), later: Vec::new() }.run();
-    })?;
-    Ok(sender)
+/// Adds the task. Send it each segment in which a first batch has landed: those before it are closed. It gives up its
+/// work when the sender is dropped.
+pub fn add(
+    bulk: &mut Bulk,
+    dirs: DataDirs,
+    activity: Arc<JournalActivity>,
+    spare: Arc<Spare>,
+) -> UnboundedSender<SegmentId> {
+    let (sender, written) = unbounded_channel();
+    let files = Files { dirs, spare, journal: sender.downgrade() };
+    bulk.add(Job::Packing, async move |lane| Packer::new(lane, files, activity, written).run().await);
+    sender
 }
 
 struct Packer {
-    dirs: DataDirs,
+    lane: Lane,
+    files: Files,
     activity: Arc<JournalActivity>,
-    written: mpsc::Receiver<SegmentId>,
+    written: UnboundedReceiver<SegmentId>,
     /// The segment being written.
     open: Option<SegmentId>,
     waiting: BTreeSet<SegmentId>,
@@ -76,14 +77,18 @@ enum PackOutcome {
 }
 
 impl Packer {
-    fn run(&mut self) {
+    fn new(lane: Lane, files: Files, activity: Arc<JournalActivity>, written: UnboundedReceiver<SegmentId>) -> Packer {
+        Packer { lane, files, activity, written, open: None, waiting: BTreeSet::new(), later: Vec::new() }
+    }
+
+    async fn run(&mut self) {
         // A full disk is logged once, not for each segment.
         let mut has_failed = false;
-        while self.wait() {
+        while self.wait().await {
             let Some(segment) = self.waiting.pop_last() else { continue };
-            let file = self.dirs.segment_path(segment);
+            let file = self.files.dirs.segment_path(segment);
             let file = file.display();
-            match self.pack(segment) {
+            match self.pack(segment).await {
                 Ok(PackOutcome::Packed) => has_failed = false,
                 Ok(PackOutcome::Skipped) => {}
                 Ok(PackOutcome::Linked) => self.later.push(segment),
@@ -101,73 +106,147 @@ impl Packer {
     }
 
     /// Waits until there may be work. False when the journal has ended.
-    fn wait(&mut self) -> bool {
+    async fn wait(&mut self) -> bool {
         if self.waiting.is_empty() {
-            match self.written.recv_timeout(RETRY) {
-                Ok(segment) => self.close_before(segment),
-                Err(RecvTimeoutError::Timeout) => {}
-                Err(RecvTimeoutError::Disconnected) => return false,
+            let (written, lane) = (&mut self.written, &self.lane);
+            let timeout = async {
+                lane.sleep(RETRY).await;
+                Err(TryRecvError::Empty)
+            };
+            match async { written.recv().await.ok_or(TryRecvError::Disconnected) }.or(timeout).await {
+                Ok(segment) => self.close_before(segment).await,
+                Err(TryRecvError::Empty) => {}
+                Err(TryRecvError::Disconnected) => return false,
             }
             self.waiting.extend(self.later.drain(..));
         }
-        self.take_closed()
+        self.take_closed().await
     }
 
     /// False when the journal has ended.
-    fn take_closed(&mut self) -> bool {
+    async fn take_closed(&mut self) -> bool {
         loop {
             match self.written.try_recv() {
-                Ok(segment) => self.close_before(segment),
+                Ok(segment) => self.close_before(segment).await,
                 Err(end) => return end == TryRecvError::Empty,
             }
         }
     }
 
-    fn close_before(&mut self, open: SegmentId) {
+    async fn close_before(&mut self, open: SegmentId) {
         if let Some(before) = self.open {
             self.waiting.insert(before);
         } else {
             // The first call adds the segments of earlier runs. If they cannot be listed, the next call tries again.
-            let Ok(all) = self.dirs.segments() else { return };
+            let dirs = self.files.dirs.clone();
+            let Ok(all) = self.lane.unblock(move || dirs.segments()).await else { return };
             self.waiting.extend(all.into_iter().filter(|segment| *segment < open));
         }
         self.open = Some(open);
     }
 
-    fn pack(&mut self, segment: SegmentId) -> io::Result<PackOutcome> {
-        let path = self.dirs.segment_path(segment);
-        let outcome = self.replace(segment, &path);
+    async fn pack(&mut self, segment: SegmentId) -> io::Result<PackOutcome> {
+        let (lane, path) = (self.lane.clone(), self.files.dirs.segment_path(segment));
+        let outcome = self.replace(segment, NewFile::create(&lane, path.clone())).await;
         // If the file has been recycled meanwhile, the bytes that were read mean nothing.
-        if path.try_exists().is_ok_and(|exists| !exists) { Ok(PackOutcome::Skipped) } else { outcome }
+        let is_gone = lane.unblock(move || path.try_exists().is_ok_and(|exists| !exists)).await;
+        if is_gone { Ok(PackOutcome::Skipped) } else { outcome }
     }
 
-    fn replace(&mut self, segment: SegmentId, path: &Path) -> io::Result<PackOutcome> {
-        let before = fs::metadata(path)?;
-        if !before.len().is_multiple_of(limits::BLOCK_BYTES as u64) {
-            return Ok(PackOutcome::Skipped);
+    /// `packed` is awaited only if the segment is worth packing.
+    async fn replace(
+        &mut self,
+        segment: SegmentId,
+        packed: impl Future<Output = io::Result<NewFile>>,
+    ) -> io::Result<PackOutcome> {
+        let files = self.files.clone();
+        let (packing, original, before) = match self.lane.unblock(move || files.open(segment)).await? {
+            Ok(opened) => opened,
+            Err(outcome) => return Ok(outcome),
+        };
+        let mut packed = packed.await?;
+        let mut original = ReadAhead::new(&self.lane, original, before.len()).await;
+        let written = self.write(packing, &mut original, &mut packed).await;
+        original.close().await;
+        let front = match written {
+            Ok(Ok(front)) => front,
+            unfinished => {
+                packed.discard().await;
+                return unfinished.map(|outcome| outcome.err().unwrap_or(PackOutcome::Skipped));
+            }
+        };
+        let files = self.files.clone();
+        packed.close(move |draft| files.publish(segment, &before, &front, draft)).await
+    }
+
+    /// Writes all but the front, and returns that; or why the segment is left as it is.
+    async fn write(
+        &mut self,
+        mut packing: Packing,
+        original: &mut ReadAhead,
+        packed: &mut NewFile,
+    ) -> io::Result<Result<Vec<u8>, PackOutcome>> {
+        let damaged = |error: &dyn ToString| Ok(Err(PackOutcome::Damaged(error.to_string())));
+        let activity = self.activity.clone();
+        let (mut throttle, mut frame) = (WriteThrottle::begin(&activity), Vec::new());
+        packed.append(&[0; FRONT_BYTES]).await?;
+        loop {
+            throttle.give_way(&self.lane, packing.offset(), POLL_INTERVAL).await;
+            if !self.take_closed().await {
+                return Ok(Err(PackOutcome::Skipped));
+            }
+            if let Err(error) = original.advance(packing.offset()).await {
+                return damaged(&error);
+            }
+            match packing.pack_frame(original, &mut frame) {
+                Ok(true) => packed.append(&frame).await?,
+                Ok(false) => break,
+                Err(error) => return damaged(&error),
+            }
         }
-        let original = Uncached::open(path)?;
+        match packing.complete() {
+            Ok(ends) => packed.append(&ends.back).await.map(|()| Ok(ends.front)),
+            Err(error) => damaged(&error),
+        }
+    }
+}
+
+/// The steps that block.
+#[derive(Clone)]
+struct Files {
+    dirs: DataDirs,
+    spare: Arc<Spare>,
+    /// Has no sender once the journal has ended.
+    journal: WeakUnboundedSender<SegmentId>,
+}
+
+impl Files {
+    /// Begins to pack a segment, or tells why it is left as it is.
+    fn open(&self, segment: SegmentId) -> io::Result<Result<(Packing, File, Metadata), PackOutcome>> {
+        let original = File::open(self.dirs.segment_path(segment))?;
+        let before = original.metadata()?;
+        if !before.len().is_multiple_of(limits::BLOCK_BYTES as u64) {
+            return Ok(Err(PackOutcome::Skipped));
+        }
         let (mut front, mut next_front) = (Vec::new(), Vec::new());
-        original.read_at(0, limits::BLOCK_BYTES, &mut front)?;
+        CachedFile(&original).read_at(0, limits::BLOCK_BYTES, &mut front)?;
         match self.dirs.read_segment_at(SegmentId(segment.0 + 1), 0, limits::BLOCK_BYTES, &mut next_front) {
             Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::InvalidData) => {
-                return Ok(PackOutcome::Skipped);
+                return Ok(Err(PackOutcome::Skipped));
             }
             read => read?,
         }
-        let Some(packing) = Packing::begin(segment, before.len(), &front, &next_front).filter(Packing::is_worth_it)
-        else {
-            return Ok(PackOutcome::Skipped);
-        };
-        if before.nlink() > 1 {
-            return Ok(PackOutcome::Linked);
-        }
-        let draft = Draft::open(path, DataDirs::temporary(path), private().read(true))?;
-        let packed = draft.file();
-        match self.write(packing, &original, packed)? {
-            PackOutcome::Packed => {}
-            other => return Ok(other),
-        }
+        Ok(match Packing::begin(segment, before.len(), &front, &next_front).filter(Packing::is_worth_it) {
+            None => Err(PackOutcome::Skipped),
+            Some(_) if before.nlink() > 1 => Err(PackOutcome::Linked),
+            Some(packing) => Ok((packing, original, before)),
+        })
+    }
+
+    /// Completes the packed file, reads it back, and gives it the name of the file that was `before`.
+    fn publish(&self, segment: SegmentId, before: &Metadata, front: &[u8], draft: Draft) -> io::Result<PackOutcome> {
+        let (path, packed) = (self.dirs.segment_path(segment), draft.file());
+        packed.write_all_at(front, 0)?;
         // The time shows an operator when the segment was written.
         let _ = packed.set_modified(before.modified()?);
         packed.sync_all()?;
@@ -178,54 +257,35 @@ impl Packer {
             .check()?;
         let _ = rustix::fs::fadvise(packed, 0, None, rustix::fs::Advice::DontNeed);
         let after = packed.metadata()?.len();
-        {
+        // While it is open, the rename does not free its blocks, which would take long under the lock.
+        let original = File::open(&path)?;
+        let freed = {
             let _names = lock_segment_names();
-            if !self.take_closed() || fs::metadata(path)?.ino() != before.ino() {
+            if self.journal.strong_count() == 0 || fs::metadata(&path)?.ino() != before.ino() {
                 return Ok(PackOutcome::Skipped);
             }
+            let freed = self.spare.hold(segment, &path, before.len());
             draft.finish_unsynced()?;
-        }
-        sync_directory(self.dirs.journal_folder())?;
-        tracing::debug!(file = %path.display(), before = before.len(), after, "segment packed");
-        Ok(PackOutcome::Packed)
-    }
-
-    fn write(&mut self, mut packing: Packing, original: &Uncached, mut packed: &File) -> io::Result<PackOutcome> {
-        let activity = self.activity.clone();
-        let (mut throttle, mut frame, mut unsynced) = (WriteThrottle::begin(&activity), Vec::new(), 0);
-        packed.write_all(&[0; FRONT_BYTES])?;
-        loop {
-            throttle.give_way_polling(packing.offset(), POLL_INTERVAL);
-            if !self.take_closed() {
-                return Ok(PackOutcome::Skipped);
-            }
-            match packing.pack_frame(original, &mut frame) {
-                Ok(true) => packed.write_all(&frame)?,
-                Ok(false) => break,
-                Err(error) => return Ok(PackOutcome::Damaged(error.to_string())),
-            }
-            unsynced += frame.len();
-            if unsynced >= SYNC_BYTES {
-                unsynced = 0;
-                packed.sync_data()?;
-            }
-        }
-        let ends = match packing.complete() {
-            Ok(ends) => ends,
-            Err(error) => return Ok(PackOutcome::Damaged(error.to_string())),
+            freed
         };
-        packed.write_all(&ends.back)?;
-        packed.write_all_at(&ends.front, 0)?;
+        drop(original);
+        sync_directory(self.dirs.journal_folder())?;
+        freed.into_iter().for_each(|freed| self.spare.keep(freed));
+        tracing::debug!(file = %path.display(), before = before.len(), after, "segment packed");
         Ok(PackOutcome::Packed)
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::path::PathBuf;
+    use std::sync::mpsc;
+
     use ringkeeper_state::journal::written::Written;
     use ringkeeper_wire::base::Zxid;
 
-    use super::super::journal_file::{ForceSync, prepare_segment};
+    use super::super::bulk::in_both_ways;
+    use super::super::new_segment::NewSegment;
     use super::*;
 
     const SEGMENT_BYTES: u64 = 64 << 10;
@@ -234,13 +294,14 @@ mod tests {
     /// A packer on a journal of one write in each batch, and the sender that keeps it at work.
     struct Rig {
         packer: Packer,
+        dirs: DataDirs,
         written: Written,
-        sender: Option<mpsc::Sender<SegmentId>>,
+        sender: Option<UnboundedSender<SegmentId>>,
         _root: tempfile::TempDir,
     }
 
     impl Rig {
-        fn new() -> Rig {
+        fn new(lane: Lane) -> Rig {
             let root = tempfile::tempdir().unwrap();
             let dirs = DataDirs::new(root.path(), root.path());
             fs::create_dir_all(dirs.journal_folder()).unwrap();
@@ -250,14 +311,14 @@ mod tests {
                 written.flush();
             }
             written.files.iter().for_each(|(segment, bytes)| fs::write(dirs.segment_path(*segment), bytes).unwrap());
-            let (sender, receiver) = mpsc::channel();
-            let (activity, waiting) = (Arc::default(), BTreeSet::new());
-            let packer = Packer { dirs, activity, written: receiver, open: None, waiting, later: Vec::new() };
-            Rig { packer, written, sender: Some(sender), _root: root }
+            let (sender, receiver) = unbounded_channel();
+            let files = Files { dirs: dirs.clone(), spare: Arc::default(), journal: sender.downgrade() };
+            let packer = Packer::new(lane, files, Arc::default(), receiver);
+            Rig { packer, dirs, written, sender: Some(sender), _root: root }
         }
 
-        fn path(&self) -> std::path::PathBuf {
-            self.packer.dirs.segment_path(FIRST)
+        fn path(&self) -> PathBuf {
+            self.dirs.segment_path(FIRST)
         }
 
         fn has_temporary(&self) -> bool {
@@ -267,78 +328,111 @@ mod tests {
         fn is_untouched(&self) -> bool {
             fs::read(self.path()).unwrap() == self.written.files[&FIRST] && !self.has_temporary()
         }
+
+        /// The bytes of a new segment, for which the first is offered.
+        async fn recycle(&self, spare: &Arc<Spare>) -> Vec<u8> {
+            let (segment, recycle) = (SegmentId(9), Some(self.path()));
+            let path = self.dirs.segment_path(segment);
+            let next = NewSegment { segment, path: path.clone(), bytes: SEGMENT_BYTES, recycle, force_sync: false };
+            next.prepare(&self.packer.lane, spare, &JournalActivity::default()).await.unwrap();
+            fs::read(path).unwrap()
+        }
     }
 
     #[test]
     fn only_segments_before_the_one_being_written_are_taken() {
-        let mut rig = Rig::new();
-        assert_eq!(rig.written.files.len(), 5, "the last is prepared");
-        rig.packer.close_before(SegmentId(3));
-        rig.packer.close_before(SegmentId(4));
-        assert_eq!(rig.packer.waiting, [1, 2, 3].map(SegmentId).into());
-        let outcomes =
-            [3, 2, 1, 1, 4, 5].map(|number| rig.packer.pack(SegmentId(number)).unwrap() == PackOutcome::Packed);
-        assert_eq!(outcomes, [true, true, true, false, false, false]);
-        let mut bytes = Vec::new();
-        for (segment, file) in &rig.written.files {
-            rig.packer.dirs.read_segment(*segment, &mut bytes).unwrap();
-            assert!(bytes == *file);
-        }
-        rig.packer.dirs.unpack_segment(FIRST).unwrap();
-        assert!(rig.is_untouched());
+        in_both_ways(async |lane| {
+            let mut rig = Rig::new(lane);
+            assert_eq!(rig.written.files.len(), 5, "the last is prepared");
+            rig.packer.close_before(SegmentId(3)).await;
+            rig.packer.close_before(SegmentId(4)).await;
+            assert_eq!(rig.packer.waiting, [1, 2, 3].map(SegmentId).into());
+            for (number, is_packed) in [(3, true), (2, true), (1, true), (1, false), (4, false), (5, false)] {
+                assert_eq!(rig.packer.pack(SegmentId(number)).await.unwrap() == PackOutcome::Packed, is_packed);
+            }
+            let mut bytes = Vec::new();
+            for (segment, file) in &rig.written.files {
+                rig.dirs.read_segment(*segment, &mut bytes).unwrap();
+                assert!(bytes == *file);
+            }
+            rig.dirs.unpack_segment(FIRST).unwrap();
+            assert!(rig.is_untouched());
+        });
     }
 
     #[test]
     fn a_full_disk_leaves_nothing_behind() {
-        let mut rig = Rig::new();
-        std::os::unix::fs::symlink("/dev/full", DataDirs::temporary(&rig.path())).unwrap();
-        assert_eq!(rig.packer.pack(FIRST).unwrap_err().kind(), io::ErrorKind::StorageFull);
-        assert!(rig.is_untouched());
-        assert_eq!(rig.packer.pack(FIRST).unwrap(), PackOutcome::Packed);
+        in_both_ways(async |lane| {
+            let mut rig = Rig::new(lane.clone());
+            let full = NewFile::create(&lane, rig.path()).await.unwrap().on_full_disk().await;
+            let error = rig.packer.replace(FIRST, async { Ok(full) }).await.unwrap_err();
+            assert_eq!(error.kind(), io::ErrorKind::StorageFull);
+            assert!(rig.is_untouched());
+            assert_eq!(rig.packer.pack(FIRST).await.unwrap(), PackOutcome::Packed);
+        });
     }
 
     #[test]
     fn nothing_is_renamed_after_the_journal_has_ended() {
-        let mut rig = Rig::new();
-        rig.sender = None;
-        assert_eq!(rig.packer.pack(FIRST).unwrap(), PackOutcome::Skipped);
-        assert!(rig.is_untouched());
+        in_both_ways(async |lane| {
+            let mut rig = Rig::new(lane);
+            rig.sender = None;
+            assert_eq!(rig.packer.pack(FIRST).await.unwrap(), PackOutcome::Skipped);
+            assert!(rig.is_untouched());
+        });
     }
 
     #[test]
     fn a_segment_that_is_deleted_meanwhile_does_not_come_back() {
-        let mut rig = Rig::new();
-        let (path, names) = (rig.path(), lock_segment_names());
-        std::thread::scope(|scope| {
-            let packing = scope.spawn(|| rig.packer.pack(FIRST).unwrap());
-            while !DataDirs::temporary(&path).exists() && !packing.is_finished() {
-                std::thread::sleep(Duration::from_millis(1));
-            }
-            fs::remove_file(&path).unwrap();
-            drop(names);
-            assert_eq!(packing.join().unwrap(), PackOutcome::Skipped);
+        in_both_ways(async |lane| {
+            let mut rig = Rig::new(lane);
+            let (path, (locked, is_locked)) = (rig.path(), mpsc::channel());
+            let deleter = std::thread::spawn(move || {
+                let _names = lock_segment_names();
+                locked.send(()).unwrap();
+                while !DataDirs::temporary(&path).exists() {
+                    std::thread::sleep(Duration::from_millis(1));
+                }
+                fs::remove_file(&path).unwrap();
+            });
+            is_locked.recv().unwrap();
+            assert_eq!(rig.packer.pack(FIRST).await.unwrap(), PackOutcome::Skipped);
+            deleter.join().unwrap();
+            assert!(!rig.path().exists() && !rig.has_temporary());
         });
-        assert!(!path.exists() && !rig.has_temporary());
     }
 
     #[test]
     fn a_file_with_another_name_is_neither_packed_nor_recycled() {
-        let mut rig = Rig::new();
-        let (link, next) = (rig.path().with_file_name("kept"), rig.packer.dirs.segment_path(SegmentId(9)));
-        fs::hard_link(rig.path(), &link).unwrap();
-        assert_eq!(rig.packer.pack(FIRST).unwrap(), PackOutcome::Linked);
-        prepare_segment(&next, SEGMENT_BYTES, Some(&rig.path()), ForceSync::No, &JournalActivity::default()).unwrap();
-        assert_eq!(fs::read(next).unwrap(), [0; SEGMENT_BYTES as usize]);
-        assert!(fs::read(link).unwrap() == rig.written.files[&FIRST] && !rig.path().exists());
+        in_both_ways(async |lane| {
+            let mut rig = Rig::new(lane);
+            let link = rig.path().with_file_name("kept");
+            fs::hard_link(rig.path(), &link).unwrap();
+            assert_eq!(rig.packer.pack(FIRST).await.unwrap(), PackOutcome::Linked);
+            assert_eq!(rig.recycle(&Arc::default()).await, [0; SEGMENT_BYTES as usize]);
+            assert!(fs::read(link).unwrap() == rig.written.files[&FIRST] && !rig.path().exists());
+        });
     }
 
     #[test]
     fn a_packed_file_is_not_recycled() {
-        let mut rig = Rig::new();
-        let next = rig.packer.dirs.segment_path(SegmentId(9));
-        assert_eq!(rig.packer.pack(FIRST).unwrap(), PackOutcome::Packed);
-        prepare_segment(&next, SEGMENT_BYTES, Some(&rig.path()), ForceSync::No, &JournalActivity::default()).unwrap();
-        assert_eq!(fs::read(next).unwrap(), [0; SEGMENT_BYTES as usize]);
-        assert!(!rig.path().exists());
+        in_both_ways(async |lane| {
+            let mut rig = Rig::new(lane);
+            assert_eq!(rig.packer.pack(FIRST).await.unwrap(), PackOutcome::Packed);
+            assert_eq!(rig.recycle(&Arc::default()).await, [0; SEGMENT_BYTES as usize]);
+            assert!(!rig.path().exists());
+        });
+    }
+
+    #[test]
+    fn the_file_that_packing_frees_becomes_the_next_segment() {
+        in_both_ways(async |lane| {
+            let mut rig = Rig::new(lane);
+            for number in [2, 1] {
+                assert_eq!(rig.packer.pack(SegmentId(number)).await.unwrap(), PackOutcome::Packed);
+            }
+            assert!(rig.recycle(&rig.packer.files.spare).await == rig.written.files[&SegmentId(2)]);
+            assert_eq!(fs::read_dir(rig.dirs.journal_folder()).unwrap().count(), 5, "only segments");
+        });
     }
 }

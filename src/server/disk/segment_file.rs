@@ -1,20 +1,15 @@
 //! Reading a segment's file, which may be packed (`journal/packed.rs`), and unpacking it on the disk.
 
 use std::borrow::Borrow;
-use std::cell::RefCell;
-use std::fs::{self, File, OpenOptions};
+use std::fs::{self, File};
 use std::io::{self, Read, Seek, Write};
-use std::os::unix::fs::{FileExt, OpenOptionsExt};
-use std::path::Path;
 
 use ringkeeper_state::journal::SegmentId;
 use ringkeeper_state::journal::packed::{Packed, Stored};
 use ringkeeper_sys::durable::Draft;
 use ringkeeper_wire::base::{Zxid, limits};
-use zerocopy::{FromZeros, IntoBytes};
 
 use super::files::DataDirs;
-use super::journal_file::{Block, refuses_direct_io};
 
 /// A downgrade unpacks the journal behind this many snapshots, because the newest may turn out to be damaged.
 const SNAPSHOTS_UNPACKED: usize = 2;
@@ -36,40 +31,6 @@ impl<F: Borrow<File>> Stored for CachedFile<F> {
         let mut file: &File = self.0.borrow();
         file.seek(io::SeekFrom::Start(offset))?;
         file.take(length as u64).read_to_end(into).map(drop)
-    }
-}
-
-/// A file that is read once, in whole blocks, past the page cache if the file system can.
-pub struct Uncached {
-    direct: Option<File>,
-    buffered: CachedFile,
-    aligned: RefCell<Vec<Block>>,
-}
-
-impl Uncached {
-    pub fn open(path: &Path) -> io::Result<Uncached> {
-        let direct = OpenOptions::new().read(true).custom_flags(libc::O_DIRECT).open(path).ok();
-        Ok(Uncached { direct, buffered: CachedFile(File::open(path)?), aligned: RefCell::default() })
-    }
-}
-
-impl Stored for Uncached {
-    fn length(&self) -> io::Result<u64> {
-        self.buffered.length()
-    }
-
-    fn read_at(&self, offset: u64, length: usize, into: &mut Vec<u8>) -> io::Result<()> {
-        if let Some(direct) = &self.direct {
-            let length = self.length()?.saturating_sub(offset).min(length as u64) as usize;
-            let mut aligned = self.aligned.borrow_mut();
-            aligned.resize_with(length.div_ceil(limits::BLOCK_BYTES), Block::new_zeroed);
-            let bytes = &mut aligned.as_mut_bytes()[..length];
-            match direct.read_exact_at(bytes, offset) {
-                Err(error) if refuses_direct_io(&error) => {}
-                read => return read.map(|()| (*bytes).clone_into(into)),
-            }
-        }
-        self.buffered.read_at(offset, length, into)
     }
 }
 

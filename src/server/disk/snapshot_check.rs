@@ -1,40 +1,33 @@
-//! The thread that reads new snapshots again, before older ones are deleted.
+//! The task that reads new snapshots again, before older ones are deleted.
 //!
-//! No other work waits for it, so it is slow on purpose: it gives way to other threads on its CPU, and does not use the
-//! disk most of the time.
+//! No other work waits for it, so it is slow on purpose: it uses neither the CPU nor the disk most of the time.
 
 use std::fs::File;
 use std::io::{self, Read};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ringkeeper_state::journal::DiskNews;
-use ringkeeper_state::snapshot::{self, SnapshotError};
+use ringkeeper_state::journal::packed::Stored;
+use ringkeeper_state::snapshot::{Check, SnapshotError};
 use ringkeeper_wire::base::Zxid;
 
+use super::bulk::{Bulk, Job, Lane, Port};
+use super::bulk_file::ReadAhead;
 use super::files::DataDirs;
-use crate::executor::helper::Helper;
 use crate::executor::wake::Wake;
 
-/// The nice value of the thread: other threads get more of a shared CPU.
-const NICE: i32 = 10;
-
-/// After some work the thread rests: `REST` times as long as it has worked since its last rest, but at most `REST_MAX`.
+/// After some work the task rests: `REST` times as long as it has worked since its last rest, but at most `REST_MAX`.
 /// It does not rest before it has worked for `WORK_MIN`.
 const REST: u32 = 3;
 const REST_MAX: Duration = Duration::from_millis(100);
 const WORK_MIN: Duration = Duration::from_millis(1);
 
-/// Starts the thread; see [`Helper::start`].
-pub fn start(dirs: DataDirs, executor: Arc<Wake>) -> io::Result<Helper<Zxid, DiskNews>> {
-    Helper::start("snapshot-check", executor, move |requests, news| {
-        // On Linux this changes only the calling thread.
-        let _ = rustix::process::setpriority_process(None, NICE);
-        for zxid in requests {
-            let read = open(&dirs.snapshot_path(zxid)).map_err(SnapshotError::Io);
-            let check = |file| snapshot::check_named(ThrottledReader { file, since: Instant::now() }, zxid);
-            let outcome = match read.and_then(check) {
+pub fn add(bulk: &mut Bulk, dirs: DataDirs, executor: Arc<Wake>) -> Port<Zxid, DiskNews> {
+    bulk.serve(Job::Check, executor, async move |lane, mut requests, news| {
+        while let Some(zxid) = requests.recv().await {
+            let outcome = match check(&lane, dirs.snapshot_path(zxid), zxid).await {
                 Ok(()) => Ok(true),
                 Err(SnapshotError::Bad { offset, what }) => {
                     tracing::error!(code = "RK2103", %zxid, offset, what, "a snapshot on disk is bad");
@@ -50,31 +43,51 @@ pub fn start(dirs: DataDirs, executor: Arc<Wake>) -> io::Result<Helper<Zxid, Dis
     })
 }
 
+async fn check(lane: &Lane, path: PathBuf, zxid: Zxid) -> Result<(), SnapshotError> {
+    let (file, length) = lane.unblock(move || open(&path)).await?;
+    let mut file = ReadAhead::new(lane, file, length).await;
+    let checked = check_slowly(lane, &mut file, zxid).await;
+    file.close().await;
+    checked
+}
+
 /// Opens a snapshot for reading from the disk. Its bytes may still be in the page cache, and reading them there would
 /// prove nothing.
-fn open(path: &Path) -> io::Result<File> {
+fn open(path: &Path) -> io::Result<(File, u64)> {
     let file = File::open(path)?;
     // If this fails, the file is still read.
     let _ = rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::DontNeed);
-    Ok(file)
+    let length = file.metadata()?.len();
+    Ok((file, length))
 }
 
-/// A reader that rests between its reads.
-struct ThrottledReader {
-    file: File,
-    /// The end of the last rest.
-    since: Instant,
-}
-
-impl Read for ThrottledReader {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let count = self.file.read(buffer)?;
-        // Short reads need no rest after each of them.
-        let worked = self.since.elapsed();
+async fn check_slowly(lane: &Lane, file: &mut ReadAhead, zxid: Zxid) -> Result<(), SnapshotError> {
+    let mut since = Instant::now();
+    file.advance(0).await?;
+    let mut check = Check::begin(Cursor { file, offset: 0, bytes: Vec::new() })?;
+    while check.step()? {
+        let Cursor { file, offset, .. } = check.source();
+        file.advance(*offset).await?;
+        let worked = since.elapsed();
         if worked >= WORK_MIN {
-            std::thread::sleep((worked * REST).min(REST_MAX));
-            self.since = Instant::now();
+            lane.sleep((worked * REST).min(REST_MAX)).await;
+            since = Instant::now();
         }
-        Ok(count)
+    }
+    check.end_named(zxid)
+}
+
+struct Cursor<'a> {
+    file: &'a mut ReadAhead,
+    offset: u64,
+    bytes: Vec<u8>,
+}
+
+impl Read for Cursor<'_> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        self.file.read_at(self.offset, buffer.len(), &mut self.bytes)?;
+        buffer[..self.bytes.len()].copy_from_slice(&self.bytes);
+        self.offset += self.bytes.len() as u64;
+        Ok(self.bytes.len())
     }
 }

@@ -8,6 +8,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::{Duration, Instant};
 
+use super::bulk::Lane;
+
 /// How many bytes are filled for each byte that the journal writes meanwhile. With 2, the new segment would be ready at
 /// the moment when the old one, which was half full at the start, is full.
 const LEAD: u64 = 4;
@@ -15,11 +17,8 @@ const LEAD: u64 = 4;
 /// A journal that has not written for this time has no clients, or waits for this segment.
 const IDLE_AFTER: Duration = Duration::from_millis(25);
 
-/// After this time a slice may follow the next batch, because snapshots wait for the same thread.
+/// After this time a slice may follow the next batch, because snapshots wait for the same task.
 const REST: Duration = Duration::from_millis(10);
-
-/// The time between two checks of the journal.
-const POLL_INTERVAL: Duration = Duration::from_micros(500);
 
 /// The activity of the journal.
 #[derive(Default)]
@@ -56,16 +55,12 @@ impl WriteThrottle<'_> {
         WriteThrottle { activity, before, seen: before, grown: None }
     }
 
-    /// Waits until the slice behind the first `filled` bytes may be written.
-    pub fn give_way(&mut self, filled: u64) {
-        self.give_way_polling(filled, POLL_INTERVAL);
-    }
-
-    /// As [`WriteThrottle::give_way`], with `interval` between two checks of the journal. Each costs a thread switch.
-    pub fn give_way_polling(&mut self, filled: u64, interval: Duration) {
+    /// Waits until the slice behind the first `filled` bytes may be written. `interval` is the time between two checks
+    /// of the journal. Each costs a thread switch.
+    pub async fn give_way(&mut self, lane: &Lane, filled: u64, interval: Duration) {
         let since = Instant::now();
         while self.must_wait(filled, since, Instant::now()) {
-            std::thread::sleep(interval);
+            lane.sleep(interval).await;
         }
     }
 

@@ -2,8 +2,9 @@
 
 use std::io;
 use std::thread::{self, JoinHandle};
+use std::time::Duration;
 
-use glommio::{LocalExecutorBuilder, Placement};
+use glommio::{LocalExecutor, LocalExecutorBuilder, Placement, PoolPlacement};
 use io_uring::{IoUring, Probe, opcode};
 
 /// An executor: its CPU, and the state machines that it hosts.
@@ -28,10 +29,13 @@ impl Place {
     }
 }
 
-/// The size of glommio's rings, and of the memory registered with them. Both are as small as possible, because the
-/// driver does not use them, and containers allow only 8 MiB of locked memory for all executors.
-const RING_DEPTH: usize = 128;
+/// The size of glommio's three rings, which it always makes, and of the memory registered with them. Both are small,
+/// because no executor has more than a few calls under way, and containers allow only 8 MiB of locked memory for all.
+const RING_DEPTH: usize = 32;
 const IO_MEMORY_BYTES: usize = 64 << 10;
+
+/// A time slice that does not end; `disk/bulk.rs` says why.
+const SLICE: Duration = Duration::from_secs(365 * 24 * 3600);
 
 /// Starts an executor: a thread that runs `work`, in a glommio executor if that can start. The argument of `work` is
 /// `glommio` or `thread`.
@@ -40,17 +44,28 @@ const IO_MEMORY_BYTES: usize = 64 << 10;
 pub fn start(place: &Place, work: impl FnOnce(&'static str) + Send + 'static) -> io::Result<JoinHandle<()>> {
     let cpu = place.cpu;
     thread::Builder::new().name(place.name()).spawn(move || {
-        let pinned = cpu.map_or(Placement::Unbound, Placement::Fixed);
-        let builder = LocalExecutorBuilder::new(pinned).io_memory(IO_MEMORY_BYTES).ring_depth(RING_DEPTH);
-        match glommio_may_start().then(|| builder.make()) {
+        match glommio_executor(cpu) {
             // `work` is the executor's only task, and blocks the thread when it sleeps.
-            Some(Ok(executor)) => executor.run(async { work("glommio") }),
-            _ => {
+            Some(executor) => executor.run(async { work("glommio") }),
+            None => {
                 pin(cpu);
                 work("thread");
             }
         }
     })
+}
+
+/// An executor on the calling thread, if glommio can start.
+///
+/// It has no thread for blocking calls. Its tasks must not use `spawn_blocking`, nor rename, remove or truncate a file
+/// through glommio.
+pub fn glommio_executor(cpu: Option<usize>) -> Option<LocalExecutor> {
+    let builder = LocalExecutorBuilder::new(cpu.map_or(Placement::Unbound, Placement::Fixed))
+        .io_memory(IO_MEMORY_BYTES)
+        .ring_depth(RING_DEPTH)
+        .preempt_timer(SLICE)
+        .blocking_thread_pool_placement(PoolPlacement::Custom(Vec::new()));
+    glommio_may_start().then(|| builder.make().ok())?
 }
 
 /// Whether io_uring has the features of Linux 5.8. Without them glommio 0.9.0 ends the process.

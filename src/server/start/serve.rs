@@ -24,6 +24,7 @@ use crate::clients::accept::{Acceptor, Admission, Arrival, ClientListener, TlsMo
 use crate::clients::keyring::Keyring;
 use crate::clients::sockets::ClientSockets;
 use crate::disk::audit_log::AuditLog;
+use crate::disk::bulk::Bulk;
 use crate::disk::effects::{DiskPort, DiskSettings};
 use crate::disk::epochs;
 use crate::disk::files::{DataDirs, Lock, LockError};
@@ -419,6 +420,7 @@ fn join_ensemble(
     (peer_listeners, client_listeners): (PeerListeners, peers::Rebound<ClientListener>),
     wake: &Arc<Wake>,
     dirs: &DataDirs,
+    bulk: &mut Bulk,
 ) -> io::Result<Option<(Peers, Stretches)>> {
     let options = (setup.backlog, setup.keepalive.into());
     let Some(setup) = &setup.peers else { return Ok(None) };
@@ -439,7 +441,7 @@ fn join_ensemble(
     )
     .with_rebinder(moving)
     .with_sasl(setup.guard.as_ref().map(|settings| peers::SaslGuard::start(settings, wake)).transpose()?);
-    Ok(Some((peers, stretches::start(dirs.clone(), wake.clone())?)))
+    Ok(Some((peers, stretches::add(bulk, dirs.clone(), wake.clone()))))
 }
 
 /// The parts that move to one executor's thread.
@@ -522,21 +524,22 @@ impl<S: ShardMachine, R: ReplicaMachine> Plan<S, R> {
         );
         assignments[at[0]].shard.as_mut().expect("placed above").acceptor = Some(acceptor);
         let wake = &wakes[replica_at];
-        let dirs = disk.dirs.clone();
-        let ensemble = join_ensemble(setup, (peer_listeners, client_listeners), wake, &dirs)?;
+        let (dirs, mut bulk) = (disk.dirs.clone(), Bulk::default());
+        let ensemble = join_ensemble(setup, (peer_listeners, client_listeners), wake, &dirs, &mut bulk)?;
         let (peers, stretches) = ensemble.unzip();
         assignments[replica_at].replica = Some(ReplicaSide {
             machine: booted.replica,
             calls: MachineCalls::new(wake),
             from_shards,
             to_shards: ShardMail::new(to_shards),
-            disk: DiskPort::start(disk, wake)?,
+            disk: DiskPort::start(disk, &mut bulk, wake)?,
             dirs,
             host: setup.host.clone(),
             peers,
             stretches,
             audit_log: setup.trail.clone(),
         });
+        bulk.start(setup.engine != EnginePreference::Epoll)?;
         Ok(Plan { stop, assignments, says: booted.says })
     }
 

@@ -136,7 +136,9 @@ fn start(serves: Option<u16>) -> Running {
         open_segment: Default::default(),
         packs: false,
     };
-    let disk = DiskPort::start(settings, &wake).unwrap();
+    let mut bulk = crate::disk::bulk::Bulk::default();
+    let disk = DiskPort::start(settings, &mut bulk, &wake).unwrap();
+    bulk.start(false).unwrap();
     let epochs = epochs::start(folder.path().to_owned(), wake.clone()).unwrap();
     let place = Place { cpu: None, replica: true, shard: None, may_spin: false };
     let main = move |_| {

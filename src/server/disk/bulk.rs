@@ -1,0 +1,297 @@
+//! Runs the bulk disk work: one async task for each [`Job`], on a glommio executor that serves nobody else.
+//!
+//! ```text
+//!   disk         the executor: a task queue for each job, files read and written through its ring (`bulk_file.rs`)
+//!   disk-names   the calls that no ring has, or that must be made under a lock: those of the chores
+//!   disk-idle    those of all other jobs, at a low priority
+//! ```
+//!
+//! The tasks are not on the cores' executors, because glommio's files block their executor's thread: opening one calls
+//! `statfs` and reads sysfs, and the kernel begins a ring's write on the thread that submits it, where it may wait for
+//! the file system. Besides, a sleep in glommio's reactor takes a dozen system calls, and the driver's takes one.
+//!
+//! glommio's own threads for blocking calls share one queue and one priority, so the next segment could wait there
+//! behind a packed file's sync. Therefore there are none, and the tasks call [`Lane::unblock`].
+//!
+//! Without io_uring each task gets a thread of its own, and makes its calls there.
+
+use std::pin::Pin;
+use std::sync::{Arc, mpsc};
+use std::task::Waker;
+use std::time::Duration;
+use std::{future, io, thread};
+
+use glommio::{Latency, Shares};
+use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
+use tokio::sync::oneshot;
+
+use crate::executor::helper::News;
+use crate::executor::placement;
+use crate::executor::wake::Wake;
+
+/// The nice value of threads whose work no client waits for: others get more of a shared CPU.
+const NICE: i32 = 10;
+
+/// glommio 0.9.0 goes to sleep with a task that is ready to run, if one of its timers expires just before it would run
+/// it. So its timer for time slices never does, and tasks give way by themselves. For the rare other case another thread
+/// wakes the executor at this interval.
+const NUDGE: Duration = Duration::from_millis(100);
+
+/// Long enough to make glommio look for news.
+const MOMENT: Duration = Duration::from_micros(50);
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Job {
+    /// Segments, snapshots, deletions. The journal may be waiting for it.
+    Chores,
+    History,
+    Check,
+    Packing,
+}
+
+impl Job {
+    /// Of its task queue, or its thread.
+    fn name(self) -> &'static str {
+        match self {
+            Job::Chores => "disk-chores",
+            Job::History => "journal-reader",
+            Job::Check => "snapshot-check",
+            Job::Packing => "journal-packer",
+        }
+    }
+
+    /// Of the tasks that are ready, the one that has used least of its share runs next.
+    fn shares(self) -> Shares {
+        Shares::Static(match self {
+            Job::Chores => 1000,
+            Job::History => 100,
+            Job::Check | Job::Packing => 10,
+        })
+    }
+
+    fn is_urgent(self) -> bool {
+        self == Job::Chores
+    }
+}
+
+type Call = Box<dyn FnOnce() + Send>;
+type Task = Box<dyn FnOnce(Lane) -> Pin<Box<dyn Future<Output = ()>>> + Send>;
+
+/// A task's means of waiting.
+#[derive(Clone)]
+pub struct Lane {
+    /// The thread for its blocking calls. `None`: it has a thread of its own.
+    calls: Option<mpsc::Sender<Call>>,
+}
+
+impl Lane {
+    pub fn is_on_glommio(&self) -> bool {
+        self.calls.is_some()
+    }
+
+    /// Makes a call that may block, without holding up other tasks.
+    pub async fn unblock<T: Send + 'static>(&self, call: impl FnOnce() -> T + Send + 'static) -> T {
+        let Some(calls) = &self.calls else { return call() };
+        let (result, awaited) = oneshot::channel();
+        let _ = calls.send(Box::new(move || drop(result.send(call()))));
+        awaited.await.expect("the thread lives as long as this lane")
+    }
+
+    pub async fn sleep(&self, time: Duration) {
+        if self.is_on_glommio() { glommio::timer::sleep(time).await } else { tokio::time::sleep(time).await }
+    }
+
+    /// To be called between two steps of a computation that awaits nothing else.
+    pub async fn give_way(&self) {
+        if self.is_on_glommio() {
+            glommio::timer::sleep(MOMENT).await;
+        }
+    }
+}
+
+/// An executor's handle of a task. When it is dropped, the task ends after the requests that it has got.
+pub struct Port<Request, Reply> {
+    requests: UnboundedSender<Request>,
+    replies: Arc<News<Reply>>,
+}
+
+impl<Request, Reply> Port<Request, Reply> {
+    pub fn submit(&self, request: Request) {
+        // The task lives as long as this sender.
+        let _ = self.requests.send(request);
+    }
+
+    pub fn has_news(&self) -> bool {
+        self.replies.has_pending()
+    }
+
+    /// All news, oldest first.
+    pub fn take_news(&self) -> Vec<Reply> {
+        let mut news = Vec::new();
+        self.replies.take(&mut news);
+        news
+    }
+}
+
+/// The tasks, before they are started.
+#[derive(Default)]
+pub struct Bulk {
+    tasks: Vec<(Job, Task)>,
+}
+
+impl Bulk {
+    pub fn add(&mut self, job: Job, work: impl AsyncFnOnce(Lane) + Send + 'static) {
+        self.tasks.push((job, Box::new(move |lane| Box::pin(work(lane)))));
+    }
+
+    /// Adds a task that takes requests, and wakes `executor` when it has news. `work` must return when the channel is
+    /// closed.
+    pub fn serve<Request: Send + 'static, Reply: Send + 'static>(
+        &mut self,
+        job: Job,
+        executor: Arc<Wake>,
+        work: impl AsyncFnOnce(Lane, UnboundedReceiver<Request>, Arc<News<Reply>>) + Send + 'static,
+    ) -> Port<Request, Reply> {
+        let (replies, (requests, received)) = (Arc::new(News::new(executor)), unbounded_channel());
+        let theirs = replies.clone();
+        self.add(job, async move |lane| work(lane, received, theirs).await);
+        Port { requests, replies }
+    }
+
+    /// Starts the tasks: on glommio if it `may_use_ring` and can start. Call this from a thread that may run on every
+    /// CPU of the process, because the new threads inherit its CPUs.
+    ///
+    /// Errors: a thread could not be started.
+    pub fn start(self, may_use_ring: bool) -> io::Result<()> {
+        let Some((executor, nudge)) = may_use_ring.then(start_executor).transpose()?.flatten() else {
+            return self.tasks.into_iter().try_for_each(|(job, task)| start_thread(job, task));
+        };
+        let ((urgent, urgent_calls), (idle, idle_calls)) = (mpsc::channel::<Call>(), mpsc::channel::<Call>());
+        spawn("disk-names", true, move || call_and_nudge(&urgent_calls, &nudge))?;
+        spawn("disk-idle", false, move || idle_calls.into_iter().for_each(|call| call()))?;
+        let lane = |job: Job| Lane { calls: Some(if job.is_urgent() { &urgent } else { &idle }.clone()) };
+        let _ = executor.send(self.tasks.into_iter().map(|(job, task)| (job, task, lane(job))).collect());
+        Ok(())
+    }
+}
+
+type Placed = Vec<(Job, Task, Lane)>;
+
+/// Starts the executor, which then waits for its tasks. Returns also what wakes it. `None` if glommio cannot start.
+fn start_executor() -> io::Result<Option<(mpsc::Sender<Placed>, Waker)>> {
+    let (started, outcome) = mpsc::channel();
+    thread::Builder::new().name("disk".into()).spawn(move || {
+        let Some(executor) = placement::glommio_executor(None) else { return };
+        executor.run(async {
+            let (sender, tasks) = mpsc::channel::<Placed>();
+            let _ = started.send((sender, lasting_waker().await));
+            for task in tasks.recv().into_iter().flatten().map(spawn_task).collect::<Vec<_>>() {
+                task.await;
+            }
+        });
+    })?;
+    Ok(outcome.recv().ok())
+}
+
+fn spawn_task((job, task, lane): (Job, Task, Lane)) -> glommio::Task<()> {
+    let queue = glommio::executor().create_task_queue(job.shares(), Latency::NotImportant, job.name());
+    let task = async move {
+        lasting_waker().await;
+        task(lane).await;
+    };
+    glommio::spawn_local_into(task, queue).expect("the queue has just been made")
+}
+
+/// The calling task's waker. One copy is never dropped, because glommio 0.9.0 may free a task that ends while another
+/// thread is dropping the last.
+async fn lasting_waker() -> Waker {
+    let waker = future::poll_fn(|context| context.waker().clone().into()).await;
+    std::mem::forget(waker.clone());
+    waker
+}
+
+fn call_and_nudge(calls: &mpsc::Receiver<Call>, executor: &Waker) {
+    loop {
+        match calls.recv_timeout(NUDGE) {
+            Ok(call) => call(),
+            Err(mpsc::RecvTimeoutError::Timeout) => executor.wake_by_ref(),
+            Err(mpsc::RecvTimeoutError::Disconnected) => return,
+        }
+    }
+}
+
+fn start_thread(job: Job, task: Task) -> io::Result<()> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build()?;
+    spawn(job.name(), job.is_urgent(), move || runtime.block_on(task(Lane { calls: None })))
+}
+
+fn spawn(name: &str, is_urgent: bool, work: impl FnOnce() + Send + 'static) -> io::Result<()> {
+    let thread = thread::Builder::new().name(name.into()).spawn(move || {
+        if !is_urgent {
+            // On Linux this changes only the calling thread. If it fails, the thread only takes more of a shared CPU.
+            let _ = rustix::process::setpriority_process(None, NICE);
+        }
+        work();
+    });
+    thread.map(drop)
+}
+
+/// Runs a test as a task: without a ring, and with one where this machine has it.
+#[cfg(test)]
+pub fn in_both_ways(test: impl AsyncFnOnce(Lane) + Clone + Send + 'static) {
+    use futures_lite::FutureExt;
+
+    for may_use_ring in [false, true] {
+        let (mut bulk, (sender, outcome), test) = (Bulk::default(), mpsc::channel(), test.clone());
+        bulk.add(Job::Packing, async move |lane| {
+            if may_use_ring && !lane.is_on_glommio() {
+                crate::skip::skip("glommio cannot start");
+            }
+            sender.send(std::panic::AssertUnwindSafe(test(lane)).catch_unwind().await.is_ok()).unwrap();
+        });
+        bulk.start(may_use_ring).unwrap();
+        assert_eq!(outcome.recv_timeout(Duration::from_secs(120)), Ok(true), "may_use_ring: {may_use_ring}");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::AtomicBool;
+    use std::sync::atomic::Ordering::SeqCst;
+
+    use super::*;
+
+    #[test]
+    fn chores_go_on_beside_a_call_that_hangs_and_a_task_that_computes() {
+        for may_use_ring in [false, true] {
+            let (mut bulk, (hangs, hanging), (release, held)) =
+                (Bulk::default(), mpsc::channel(), mpsc::channel::<()>());
+            let is_over = Arc::new(AtomicBool::new(false));
+            let has_ended = is_over.clone();
+            bulk.add(Job::Packing, async move |lane| {
+                let _ = lane.unblock(move || hangs.send(()).map(|()| held.recv())).await;
+            });
+            bulk.add(Job::Check, async move |lane| {
+                while !has_ended.load(SeqCst) {
+                    lane.give_way().await;
+                }
+            });
+            let (done, results) = mpsc::channel();
+            let chores = bulk.serve::<u8, ()>(Job::Chores, Wake::new().unwrap(), async move |lane, mut requests, _| {
+                while let Some(number) = requests.recv().await {
+                    lane.sleep(Duration::from_millis(1)).await;
+                    done.send(lane.unblock(move || number).await).unwrap();
+                }
+            });
+            bulk.start(may_use_ring).unwrap();
+            hanging.recv().unwrap();
+            for number in 0..20 {
+                chores.submit(number);
+                assert_eq!(results.recv_timeout(Duration::from_secs(60)), Ok(number));
+            }
+            is_over.store(true, SeqCst);
+            drop((release, chores));
+            assert_eq!(results.recv_timeout(Duration::from_secs(60)), Err(mpsc::RecvTimeoutError::Disconnected));
+        }
+    }
+}

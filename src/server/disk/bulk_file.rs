@@ -1,0 +1,425 @@
+//! The files of the bulk tasks: a [`NewFile`] is written from front to back, a [`ReadAhead`] is read so. Both go past
+//! the page cache: as a `DmaFile` on glommio, with blocking calls elsewhere, and buffered where O_DIRECT is refused.
+//!
+//! A write in a ring can outlive its killed process, and the lock of the directory. So only a [`NewFile`] is written
+//! that way: its inode is new, it gets its name after the last write has completed, and a start unlinks it unread.
+
+use std::cell::RefCell;
+use std::collections::{BTreeSet, VecDeque};
+use std::fs::{self, File, OpenOptions};
+use std::io;
+use std::os::fd::AsRawFd;
+use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
+use std::sync::Arc;
+
+use glommio::GlommioError;
+use glommio::io::{DmaBuffer, DmaFile};
+use ringkeeper_state::journal::packed::Stored;
+use ringkeeper_sys::durable::Draft;
+use ringkeeper_wire::base::limits::{BATCH_BYTES_MAX, BLOCK_BYTES};
+use tracing::instrument::WithSubscriber;
+use zerocopy::{FromZeros, IntoBytes};
+
+use super::bulk::Lane;
+use super::journal_file::{Block, refuses_direct_io};
+use super::segment_file::CachedFile;
+
+/// A stream is written when it has so many bytes. A write of the journal may have to wait for them.
+const WRITE_BYTES: usize = 1 << 20;
+
+/// A buffered file is synced each time after this many bytes. One large sync at the end would delay the journal.
+const SYNC_BYTES: usize = 4 << 20;
+
+const READ_BYTES: usize = 256 << 10;
+
+/// More than a step of packing or of a check reads, unless one record is longer than a batch.
+const AHEAD_BYTES: u64 = BATCH_BYTES_MAX as u64 + (1 << 20);
+
+thread_local! {
+    /// The devices on which this thread's glommio has opened a file for writing only.
+    ///
+    /// With the first file of a device glommio tries a read, to choose the ring for all. If that works it takes the one
+    /// that it polls without ever sleeping, on a CPU that clients need. So the first file must be one that it cannot
+    /// read, and on other devices nothing is read through a ring.
+    static UNPOLLED: RefCell<BTreeSet<u64>> = RefCell::default();
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Access {
+    Read,
+    Write,
+}
+
+/// How the bytes go. Each direct way keeps its aligned memory.
+enum Way {
+    Ring(Box<DmaFile>, Option<Rc<DmaBuffer>>),
+    Direct(Arc<File>, Vec<Block>),
+    Buffered,
+}
+
+/// A file that is read or written in whole blocks.
+struct BulkFile {
+    lane: Lane,
+    buffered: Arc<File>,
+    way: Way,
+}
+
+impl BulkFile {
+    /// Opens the file once more, by its descriptor: its name may go at any time, and then glommio would panic.
+    async fn new(lane: &Lane, buffered: File, access: Access) -> BulkFile {
+        let path = PathBuf::from(format!("/proc/self/fd/{}", buffered.as_raw_fd()));
+        let ring = if lane.is_on_glommio() { open_in_ring(lane, &path, access).await } else { None };
+        let way = match ring {
+            Some(file) => Way::Ring(Box::new(file), None),
+            None => {
+                let mut options = OpenOptions::new();
+                options.read(access == Access::Read).write(access == Access::Write).custom_flags(libc::O_DIRECT);
+                let direct = lane.unblock(move || options.open(path)).await;
+                direct.map_or(Way::Buffered, |file| Way::Direct(Arc::new(file), Vec::new()))
+            }
+        };
+        BulkFile { lane: lane.clone(), buffered: Arc::new(buffered), way }
+    }
+
+    async fn write_at(&mut self, bytes: &[u8], offset: u64) -> io::Result<()> {
+        let written = match &mut self.way {
+            Way::Ring(file, kept) => {
+                let fits = kept.take().and_then(Rc::into_inner).filter(|buffer| buffer.len() == bytes.len());
+                let mut buffer = fits.unwrap_or_else(|| file.alloc_dma_buffer(bytes.len()));
+                buffer.as_bytes_mut().copy_from_slice(bytes);
+                file.write_rc_at(kept.insert(Rc::new(buffer)).clone(), offset).await.map_err(cause)
+            }
+            Way::Direct(file, kept) => {
+                let (file, mut blocks) = (file.clone(), std::mem::take(kept));
+                blocks.resize_with(bytes.len() / BLOCK_BYTES, Block::new_zeroed);
+                blocks.as_mut_bytes().copy_from_slice(bytes);
+                let written;
+                (written, *kept) = self.lane.unblock(move || (file.write_at(blocks.as_bytes(), offset), blocks)).await;
+                written
+            }
+            Way::Buffered => Ok(0),
+        };
+        if self.is_done(written, bytes.len()).await? {
+            return Ok(());
+        }
+        let (file, bytes) = (self.buffered.clone(), bytes.to_vec());
+        let syncs = (offset as usize % SYNC_BYTES) + bytes.len() >= SYNC_BYTES;
+        let write =
+            move || file.write_all_at(&bytes, offset).and_then(|()| if syncs { file.sync_data() } else { Ok(()) });
+        self.lane.unblock(write).await
+    }
+
+    /// Reads exactly `length` bytes.
+    async fn read_at(&mut self, offset: u64, length: usize) -> io::Result<Vec<u8>> {
+        let (whole, mut bytes) = (length.next_multiple_of(BLOCK_BYTES), Vec::new());
+        let read = match &mut self.way {
+            Way::Ring(file, _) => {
+                file.read_at_aligned(offset, whole).await.map(|read| bytes.extend_from_slice(&read)).map_err(cause)
+            }
+            Way::Direct(file, kept) => {
+                let (file, mut blocks) = (file.clone(), std::mem::take(kept));
+                blocks.resize_with(whole / BLOCK_BYTES, Block::new_zeroed);
+                let read;
+                (read, *kept) = self.lane.unblock(move || (file.read_at(blocks.as_mut_bytes(), offset), blocks)).await;
+                read.map(|count| bytes.extend_from_slice(&kept.as_bytes()[..count]))
+            }
+            Way::Buffered => Ok(()),
+        };
+        let is_done = self.is_done(read.map(|()| bytes.len()), length).await?;
+        bytes.resize(length, 0);
+        if is_done {
+            return Ok(bytes);
+        }
+        let file = self.buffered.clone();
+        self.lane.unblock(move || file.read_exact_at(&mut bytes, offset).map(|()| bytes)).await
+    }
+
+    /// Whether a direct call has moved all its bytes. If it has not and the disk is not to blame, the file goes on
+    /// buffered, and the call is to be made again: that succeeds, or tells the true reason.
+    async fn is_done(&mut self, moved: io::Result<usize>, length: usize) -> io::Result<bool> {
+        use io::ErrorKind::{Interrupted, OutOfMemory, TimedOut, WouldBlock};
+        match moved {
+            Ok(count) if count >= length => return Ok(true),
+            Ok(_) => {}
+            // Some file systems accept O_DIRECT only until it is used, and a ring may get no worker from the kernel.
+            Err(error) if refuses_direct_io(&error) => {}
+            Err(error) if matches!(error.kind(), Interrupted | OutOfMemory | TimedOut | WouldBlock) => {}
+            Err(error) => return Err(error),
+        }
+        self.end_direct().await;
+        Ok(false)
+    }
+
+    async fn end_direct(&mut self) {
+        match std::mem::replace(&mut self.way, Way::Buffered) {
+            // The sync of the other descriptor reports what has failed.
+            Way::Ring(file, _) => drop(file.close().await),
+            Way::Direct(file, _) => self.lane.unblock(move || drop(file)).await,
+            Way::Buffered => {}
+        }
+    }
+
+    /// On return a deleted file has given its room back, which may take long. A file that is only dropped does so later.
+    async fn close(mut self) {
+        self.end_direct().await;
+        let BulkFile { lane, buffered, .. } = self;
+        lane.unblock(move || drop(buffered)).await;
+    }
+}
+
+async fn open_in_ring(lane: &Lane, path: &Path, access: Access) -> Option<DmaFile> {
+    let theirs = path.to_owned();
+    let device = lane.unblock(move || device_known_to_glommio(&theirs)).await?;
+    if access == Access::Read && !UNPOLLED.with_borrow(|devices| devices.contains(&device)) {
+        return None;
+    }
+    let mut options = glommio::io::OpenOptions::new();
+    options.read(access == Access::Read).write(access == Access::Write);
+    // glommio would log the read that is meant to fail as an error.
+    let file = options.dma_open(path).with_subscriber(tracing::Dispatch::none()).await.ok()?;
+    UNPOLLED.with_borrow_mut(|devices| devices.insert(device));
+    Some(file)
+}
+
+/// The file's device, unless glommio 0.9.0 would panic at what it asks about it. It looks at the device with the minor
+/// number 0, which may be a partition without a queue, or hidden from this process.
+fn device_known_to_glommio(path: &Path) -> Option<u64> {
+    const NUMBERS: &str = "rotational minimum_io_size optimal_io_size logical_block_size physical_block_size \
+                           max_sectors_kb max_segment_size";
+    rustix::fs::statfs(path).ok()?;
+    let device = fs::metadata(path).ok()?.dev();
+    let folder = match fs::canonicalize(format!("/sys/dev/block/{}:0", rustix::fs::major(device))) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Some(device),
+        found => found.ok()?,
+    };
+    let fact = |name: &str| fs::read_to_string(folder.join("queue").join(name)).unwrap_or_default();
+    let is_known = NUMBERS.split(' ').all(|name| fact(name).trim_matches('\n').parse::<isize>().is_ok())
+        && ["write back", "write through"].contains(&fact("write_cache").trim_matches('\n'))
+        && fs::read_dir(folder.join("slaves")).is_ok();
+    is_known.then_some(device)
+}
+
+/// The kernel's error, without glommio's path in /proc.
+fn cause(error: GlommioError<()>) -> io::Error {
+    match error {
+        GlommioError::IoError(source) | GlommioError::EnhancedIoError { source, .. } => source,
+        other => other.into(),
+    }
+}
+
+/// A file under its temporary name. End it with [`NewFile::close`] or [`NewFile::discard`]: dropping it blocks.
+pub struct NewFile {
+    file: BulkFile,
+    draft: Draft,
+    written: u64,
+    unwritten: Vec<u8>,
+}
+
+impl NewFile {
+    pub async fn create(lane: &Lane, path: PathBuf) -> io::Result<NewFile> {
+        let create = move || Draft::fresh(&path).and_then(|draft| Ok((draft.file().try_clone()?, draft)));
+        let (file, draft) = lane.unblock(create).await?;
+        Ok(NewFile { file: BulkFile::new(lane, file, Access::Write).await, draft, written: 0, unwritten: Vec::new() })
+    }
+
+    /// Reserves all blocks at once, if the file system can, so that they are contiguous.
+    pub async fn reserve(&self, bytes: u64) -> io::Result<()> {
+        let file = self.file.buffered.clone();
+        let reserve = move || rustix::fs::fallocate(file, rustix::fs::FallocateFlags::empty(), 0, bytes);
+        match self.file.lane.unblock(reserve).await.map_err(io::Error::from) {
+            Err(error) if super::room::is_out_of_space(&error) => Err(error),
+            _ => Ok(()),
+        }
+    }
+
+    /// Writes whole blocks at once. Not to be mixed with [`NewFile::append`].
+    pub async fn write_blocks(&mut self, blocks: &[u8]) -> io::Result<()> {
+        assert!(self.unwritten.is_empty() && blocks.len().is_multiple_of(BLOCK_BYTES));
+        self.file.write_at(blocks, self.written).await?;
+        self.written += blocks.len() as u64;
+        Ok(())
+    }
+
+    pub async fn append(&mut self, mut bytes: &[u8]) -> io::Result<()> {
+        while !bytes.is_empty() {
+            let (fitting, rest) = bytes.split_at(bytes.len().min(WRITE_BYTES - self.unwritten.len()));
+            self.unwritten.extend_from_slice(fitting);
+            bytes = rest;
+            if self.unwritten.len() == WRITE_BYTES {
+                self.file.write_at(&self.unwritten, self.written).await?;
+                self.written += WRITE_BYTES as u64;
+                self.unwritten.clear();
+            }
+        }
+        Ok(())
+    }
+
+    /// Completes the file, and calls `finish` with it where that may block. No write is under way then.
+    pub async fn close<T: Send + 'static>(
+        self,
+        finish: impl FnOnce(Draft) -> io::Result<T> + Send + 'static,
+    ) -> io::Result<T> {
+        let NewFile { mut file, draft, written, unwritten } = self;
+        file.end_direct().await;
+        let BulkFile { lane, buffered, .. } = file;
+        // The end is no whole block, and the sync that follows writes it.
+        lane.unblock(move || buffered.write_all_at(&unwritten, written).and_then(|()| finish(draft))).await
+    }
+
+    /// Deletes the file. On return its room is free.
+    pub async fn discard(mut self) {
+        self.unwritten.clear();
+        let _ = self.close(|_| Ok(())).await;
+    }
+
+    /// From now on its writes fail as on a full disk.
+    #[cfg(test)]
+    pub async fn on_full_disk(mut self) -> NewFile {
+        let full = OpenOptions::new().write(true).open("/dev/full").unwrap();
+        self.file = BulkFile::new(&self.file.lane, full, Access::Write).await;
+        self
+    }
+}
+
+/// A file whose next megabytes are in memory, for the pure code that reads without awaiting. Bytes that are not there
+/// are read with a blocking call.
+pub struct ReadAhead {
+    file: BulkFile,
+    length: u64,
+    /// Each but the file's last has [`READ_BYTES`].
+    pieces: VecDeque<Vec<u8>>,
+    /// Where the first piece begins.
+    start: u64,
+}
+
+impl ReadAhead {
+    pub async fn new(lane: &Lane, file: File, length: u64) -> ReadAhead {
+        ReadAhead { file: BulkFile::new(lane, file, Access::Read).await, length, pieces: VecDeque::new(), start: 0 }
+    }
+
+    fn end(&self) -> u64 {
+        (self.start + (self.pieces.len() * READ_BYTES) as u64).min(self.length)
+    }
+
+    /// Forgets what is before `offset`, and reads what follows it. Other tasks run meanwhile.
+    pub async fn advance(&mut self, offset: u64) -> io::Result<()> {
+        while self.start + READ_BYTES as u64 <= offset {
+            self.pieces.pop_front();
+            self.start += READ_BYTES as u64;
+        }
+        if self.end() >= self.length.min(offset + AHEAD_BYTES) {
+            self.file.lane.give_way().await;
+        }
+        while self.end() < self.length.min(offset + AHEAD_BYTES) {
+            let length = (self.length - self.end()).min(READ_BYTES as u64);
+            let piece = self.file.read_at(self.end(), length as usize).await?;
+            self.pieces.push_back(piece);
+        }
+        Ok(())
+    }
+
+    pub async fn close(self) {
+        self.file.close().await;
+    }
+}
+
+impl Stored for ReadAhead {
+    fn length(&self) -> io::Result<u64> {
+        Ok(self.length)
+    }
+
+    fn read_at(&self, mut offset: u64, length: usize, into: &mut Vec<u8>) -> io::Result<()> {
+        let end = offset.saturating_add(length as u64).min(self.length);
+        if offset < self.start || end > self.end() {
+            return CachedFile(&*self.file.buffered).read_at(offset, length, into);
+        }
+        into.clear();
+        while offset < end {
+            let at = (offset - self.start) as usize;
+            let rest = &self.pieces[at / READ_BYTES][at % READ_BYTES..];
+            let wanted = &rest[..rest.len().min((end - offset) as usize)];
+            into.extend_from_slice(wanted);
+            offset += wanted.len() as u64;
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ringkeeper_sys::durable::temporary;
+
+    use super::super::bulk::in_both_ways;
+    use super::*;
+
+    fn content(length: usize) -> Vec<u8> {
+        (0..length).map(|at| (at % 251) as u8).collect()
+    }
+
+    #[test]
+    fn a_file_has_its_name_only_when_it_is_whole() {
+        in_both_ways(async |lane| {
+            let folder = tempfile::tempdir().unwrap();
+            let path = folder.path().join("file");
+            for (length, is_buffered) in
+                [(0, false), (5, false), (WRITE_BYTES, false), (9_000_001, false), (9_000_001, true)]
+            {
+                let (mut file, bytes) = (NewFile::create(&lane, path.clone()).await.unwrap(), content(length));
+                for (number, part) in bytes.chunks(1_300_003).enumerate() {
+                    if is_buffered && number == 2 {
+                        assert!(!file.file.is_done(Err(io::ErrorKind::InvalidInput.into()), 1).await.unwrap());
+                    }
+                    file.append(part).await.unwrap();
+                }
+                assert!(!path.exists());
+                file.close(Draft::finish).await.unwrap();
+                assert!(fs::read(&path).unwrap() == bytes, "{length}");
+                fs::remove_file(&path).unwrap();
+            }
+            let mut file = NewFile::create(&lane, path).await.unwrap();
+            file.append(&content(WRITE_BYTES + 1)).await.unwrap();
+            file.discard().await;
+            assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 0);
+        });
+    }
+
+    #[test]
+    fn a_late_write_to_a_leftover_does_not_reach_the_new_file() {
+        in_both_ways(async |lane| {
+            let folder = tempfile::tempdir().unwrap();
+            let path = folder.path().join("file");
+            let leftover = File::create(temporary(&path)).unwrap();
+            let mut file = NewFile::create(&lane, path.clone()).await.unwrap();
+            file.append(b"new").await.unwrap();
+            file.close(Draft::finish).await.unwrap();
+            leftover.write_all_at(b"late", 0).unwrap();
+            assert_eq!(fs::read(&path).unwrap(), b"new");
+        });
+    }
+
+    #[test]
+    fn any_range_is_read_also_of_a_file_that_has_lost_its_name() {
+        in_both_ways(async |lane| {
+            let folder = tempfile::tempdir().unwrap();
+            let (path, bytes) = (folder.path().join("file"), content(13_000_001));
+            let mut new = NewFile::create(&lane, path.clone()).await.unwrap();
+            let uses_ring = matches!(new.file.way, Way::Ring(..));
+            new.append(&bytes).await.unwrap();
+            new.close(Draft::finish).await.unwrap();
+            let opened = File::open(&path).unwrap();
+            fs::remove_file(&path).unwrap();
+            let (mut file, mut read) = (ReadAhead::new(&lane, opened, bytes.len() as u64).await, Vec::new());
+            for offset in [0, 1, 300_000, 7_000_000, 12_999_999, 13_000_001] {
+                file.advance(offset as u64).await.unwrap();
+                for (from, length) in [(offset, 1), (offset, 700_000), (offset, 6_000_000), (offset / 2, 10)] {
+                    file.read_at(from as u64, length, &mut read).unwrap();
+                    assert!(read == bytes[from..bytes.len().min(from + length)], "{length} bytes at {from}");
+                }
+            }
+            assert_eq!(matches!(file.file.way, Way::Ring(..)), uses_ring);
+            file.close().await;
+        });
+    }
+}

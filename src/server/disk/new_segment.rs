@@ -1,0 +1,123 @@
+//! Makes the next segment. Every block of it has been written once, so that a write of the journal needs no new
+//! blocks, and its sync no write to the file system's log.
+
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+use std::{fs, io};
+
+use ringkeeper_state::journal::SegmentId;
+use ringkeeper_sys::durable;
+
+use super::bulk::Lane;
+use super::bulk_file::NewFile;
+use super::packer::lock_segment_names;
+use super::spare::Spare;
+use super::write_throttle::{JournalActivity, WriteThrottle};
+
+/// A new segment is filled in slices of this size, so that the journal can write in between.
+const SLICE_BYTES: usize = 256 << 10;
+
+/// The time between two checks of a busy journal.
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
+
+#[derive(Clone)]
+pub struct NewSegment {
+    pub segment: SegmentId,
+    pub path: PathBuf,
+    /// Whole blocks.
+    pub bytes: u64,
+    /// A segment that is not needed any more. It is gone afterwards.
+    pub recycle: Option<PathBuf>,
+    /// `forceSync`: whether names are synced, or the kernel decides when they are durable.
+    pub force_sync: bool,
+}
+
+impl NewSegment {
+    /// Makes the file, with a durable name.
+    ///
+    /// A recycled or spare file keeps its old bytes, because the journal recognises old batches. A new file is filled
+    /// at a speed that depends on the journal's `activity`.
+    pub async fn prepare(self, lane: &Lane, spare: &Arc<Spare>, activity: &JournalActivity) -> io::Result<()> {
+        let (this, spare) = (self.clone(), spare.clone());
+        if lane.unblock(move || this.reuse(&spare)).await? {
+            return Ok(());
+        }
+        let mut file = NewFile::create(lane, self.path.clone()).await?;
+        if let Err(error) = fill(lane, &mut file, self.bytes, activity).await {
+            file.discard().await;
+            return Err(error);
+        }
+        file.close(move |draft| {
+            let _names = lock_segment_names();
+            if self.force_sync { draft.finish() } else { draft.finish_unsynced() }?;
+            self.remove_old();
+            Ok(())
+        })
+        .await
+    }
+
+    /// False if there is no file to use again.
+    fn reuse(&self, spare: &Spare) -> io::Result<bool> {
+        let _names = lock_segment_names();
+        let fits = |old: &&PathBuf| fs::metadata(old).is_ok_and(|old| old.len() == self.bytes && old.nlink() == 1);
+        if let Some(old) = self.recycle.as_ref().filter(fits) {
+            return self.take_over(old).map(|()| true);
+        }
+        let Some(freed) = spare.take_for(self.segment, self.bytes) else { return Ok(false) };
+        match self.take_over(freed.path()) {
+            // Somebody has tidied up.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(false),
+            taken => taken?,
+        }
+        self.remove_old();
+        Ok(true)
+    }
+
+    fn take_over(&self, file: &Path) -> io::Result<()> {
+        if self.force_sync { durable::rename(file, &self.path) } else { fs::rename(file, &self.path) }
+    }
+
+    /// The old file has another size, as every packed file has, or another name under which its bytes are kept.
+    fn remove_old(&self) {
+        if let Some(old) = &self.recycle {
+            let _ = if self.force_sync { durable::remove(old) } else { fs::remove_file(old) };
+        }
+    }
+}
+
+async fn fill(lane: &Lane, file: &mut NewFile, bytes: u64, activity: &JournalActivity) -> io::Result<()> {
+    file.reserve(bytes).await?;
+    let (zeros, mut throttle) = (vec![0; SLICE_BYTES], WriteThrottle::begin(activity));
+    for at in (0..bytes).step_by(SLICE_BYTES) {
+        throttle.give_way(lane, at, POLL_INTERVAL).await;
+        file.write_blocks(&zeros[..(bytes - at).min(SLICE_BYTES as u64) as usize]).await?;
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::bulk::in_both_ways;
+    use super::*;
+
+    #[test]
+    fn zeros_are_written_only_if_no_file_can_be_used_again() {
+        const BYTES: usize = SLICE_BYTES + 8192;
+        in_both_ways(async |lane| {
+            let folder = tempfile::tempdir().unwrap();
+            let [path, old, freed] = ["next", "old", "freed"].map(|name| folder.path().join(name));
+            fs::write(&freed, vec![2; BYTES]).unwrap();
+            let spare = Arc::new(Spare::of(SegmentId(1), &freed));
+            for (old_bytes, first) in [(BYTES, 1), (100, 2), (100, 0)] {
+                fs::write(&old, vec![1; old_bytes]).unwrap();
+                let (segment, recycle) = (SegmentId(9), Some(old.clone()));
+                let next = NewSegment { segment, path: path.clone(), bytes: BYTES as u64, recycle, force_sync: true };
+                next.prepare(&lane, &spare, &JournalActivity::default()).await.unwrap();
+                assert!(fs::read(&path).unwrap() == vec![first; BYTES] && !old.exists(), "{first}");
+            }
+            assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 1);
+        });
+    }
+}

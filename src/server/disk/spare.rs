@@ -1,0 +1,138 @@
+//! The file that packing has freed, kept to become the next segment. It saves filling a new one with zeros, which
+//! doubles the bytes that the journal writes.
+
+use std::fs::{self, File};
+use std::os::fd::AsRawFd;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use ringkeeper_state::journal::SegmentId;
+use ringkeeper_sys::durable::temporary;
+
+/// A spare is kept only while this many segments are free, so that it is never the reason for a full disk.
+const SEGMENTS_OF_ROOM: u64 = 16;
+
+/// From Linux's `asm-generic/fcntl.h`; the crate `libc` lacks it.
+const F_SETSIG: i32 = 10;
+
+/// The file of a closed segment under a second, temporary name. Dropping it deletes that name, and blocks.
+pub struct Freed {
+    segment: SegmentId,
+    path: PathBuf,
+    bytes: u64,
+}
+
+impl Freed {
+    pub fn path(&self) -> &Path {
+        &self.path
+    }
+
+    fn has_room(&self) -> bool {
+        let disk = self.path.parent().and_then(|folder| rustix::fs::statvfs(folder).ok());
+        disk.is_some_and(|disk| disk.f_bavail.saturating_mul(disk.f_frsize) / SEGMENTS_OF_ROOM >= self.bytes)
+    }
+
+    /// Whether it has no other name, and nobody has it open. A backup that is still reading it needs its bytes.
+    fn is_unused(&self) -> bool {
+        let Ok(file) = File::open(&self.path) else { return false };
+        let fd = file.as_raw_fd();
+        // The kernel grants this lease only to the one descriptor of a file, and ends it when that is closed. It
+        // signals if the file is opened meanwhile: with SIGURG, which is ignored, instead of SIGIO, which would kill.
+        // SAFETY: both commands take an integer, and `file` keeps the descriptor open.
+        let is_alone = unsafe {
+            libc::fcntl(fd, F_SETSIG, libc::SIGURG) == 0 && libc::fcntl(fd, libc::F_SETLEASE, libc::F_WRLCK) == 0
+        };
+        is_alone && file.metadata().is_ok_and(|facts| facts.nlink() == 1 && facts.len() == self.bytes)
+    }
+}
+
+impl Drop for Freed {
+    fn drop(&mut self) {
+        // It is gone if it has become a segment. Otherwise the next start removes it.
+        let _ = fs::remove_file(&self.path);
+    }
+}
+
+/// At most one file, passed from the packer to the chores. Every call may block, but none while it holds the lock.
+#[derive(Default)]
+pub struct Spare(Mutex<Option<Freed>>);
+
+impl Spare {
+    /// Gives the file of `segment`, which is about to be replaced, a second name. `None` if it is not wanted.
+    pub fn hold(&self, segment: SegmentId, file: &Path, bytes: u64) -> Option<Freed> {
+        if self.slot().is_some() {
+            return None;
+        }
+        let freed =
+            Freed { segment, path: temporary(&file.with_file_name(format!("spare.{:016x}", segment.0))), bytes };
+        (freed.has_room() && fs::hard_link(file, &freed.path).is_ok()).then_some(freed)
+    }
+
+    /// Call it only when the packed file has its name durably. Until then a crash may give that name back to this one.
+    pub fn keep(&self, freed: Freed) {
+        let replaced = self.slot().replace(freed);
+        drop(replaced);
+    }
+
+    /// The file, if `segment` can be made of it. Otherwise it is deleted.
+    pub fn take_for(&self, segment: SegmentId, bytes: u64) -> Option<Freed> {
+        let freed = self.slot().take()?;
+        // The journal tells old batches by the number of their segment.
+        (freed.segment < segment && freed.bytes == bytes && freed.is_unused()).then_some(freed)
+    }
+
+    pub fn give_up_if_short_of_room(&self) {
+        let freed = self.slot().take();
+        freed.filter(Freed::has_room).into_iter().for_each(|freed| self.keep(freed));
+    }
+
+    fn slot(&self) -> MutexGuard<'_, Option<Freed>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+impl Spare {
+    /// With this file, as if packing had freed it.
+    pub fn of(segment: SegmentId, path: &Path) -> Spare {
+        Spare(Mutex::new(Some(Freed { segment, path: path.into(), bytes: fs::metadata(path).unwrap().len() })))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_file_that_anybody_may_still_read_is_deleted_and_not_reused() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("spare");
+        let spare = || fs::write(&path, b"old").map(|()| Spare::of(SegmentId(3), &path)).unwrap();
+        let is_taken = |spare: Spare, segment, bytes| {
+            let is_taken = spare.take_for(SegmentId(segment), bytes).is_some();
+            assert!(!path.exists());
+            is_taken
+        };
+        assert!(is_taken(spare(), 5, 3));
+        assert!(!is_taken(spare(), 5, 4), "another length");
+        assert!(!is_taken(spare(), 3, 3), "its old batches would count");
+        let (read, _reader) = (spare(), File::open(&path).unwrap());
+        assert!(!is_taken(read, 5, 3));
+        let linked = spare();
+        fs::hard_link(&path, folder.path().join("backup")).unwrap();
+        assert!(!is_taken(linked, 5, 3));
+    }
+
+    #[test]
+    fn none_is_kept_on_a_disk_that_is_short_of_room() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("segment");
+        fs::write(&path, b"old").unwrap();
+        let spare = Spare::default();
+        assert!(spare.hold(SegmentId(1), &path, u64::MAX).is_none());
+        spare.keep(Freed { segment: SegmentId(1), path, bytes: u64::MAX });
+        spare.give_up_if_short_of_room();
+        assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 0);
+    }
+}
