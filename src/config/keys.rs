@@ -355,7 +355,7 @@ pub static KEYS: &[Key] = &[
     key("clientTcpKeepAlive", Property, "false", Honoured(Flag(|d, v| d.config.client.tcp_keep_alive = v)), "keepalive on client sockets"),
 
     // Snapshots, log, purge: CF-190 to CF-205.
-    key("snapCount", Property, "100000", Honoured(Number(I32_MIN, I32, |d, v| d.config.journal.snap_count = v.max(2) as u32)), "records between snapshots, at least 2"),
+    key("snapCount", Property, "100000", Honoured(Number(I32_MIN, I32, |d, v| d.config.journal.snap_count = v.max(2) as u32)), "records between snapshots, at least 2; if it is not set, a snapshot also waits for about as much log as the last one was long"),
     key("snapSizeLimitInKb", Property, "4194304", Honoured(Number(i64::MIN, KIB, |d, v| d.config.journal.snap_size_limit_bytes = (v > 0).then(|| v as u64 * 1024))), "KiB of log between snapshots; 0 or less = off"),
     key("txnLogSizeLimitInKb", Property, "-1", Honoured(Number(i64::MIN, KIB, |d, v| d.config.journal.txn_log_size_limit_bytes = (v > 0).then(|| v as u64 * 1024))), "KiB; a journal segment is no larger, but at least 8192; -1 = preAllocSize alone decides"),
     key("preAllocSize", Property, "65536", Honoured(Number(0, KIB, |d, v| d.config.journal.prealloc_bytes = v as u64 * 1024)), "KiB of a journal segment, at least 8192; with less than 1 GiB of memory the default is a sixteenth of it"),

@@ -109,6 +109,13 @@ impl Config {
         })
     }
 
+    /// Whether nobody has chosen a `snapCount`, not even the default's number. Then snapshots follow the tree's size.
+    #[doc(hidden)]
+    pub fn snapshots_by_bytes(&self) -> bool {
+        self.journal.snap_count == super::JournalConfig::default().snap_count
+            && !self.effective.iter().any(|setting| setting.key == "snapCount" && setting.place.is_some())
+    }
+
     fn value(&self, key: &str) -> &str {
         self.effective.iter().find(|setting| setting.key == key).map_or("", |setting| &setting.value)
     }
@@ -164,6 +171,14 @@ mod tests {
             assert_eq!((&reloaded.config, reloaded.taken.len(), reloaded.waiting.len()), (&new, 1, 0), "{key}");
             assert_eq!(new.reloaded(&running).unwrap().config, running, "{key} is taken out again");
         }
+    }
+
+    #[test]
+    fn snapshots_go_by_bytes_while_no_count_is_set() {
+        let (unset, set) = (Config::default_for_dev(), with("snapCount", "100000").unwrap());
+        assert!(unset.snapshots_by_bytes() && !set.snapshots_by_bytes());
+        assert!(!unset.reloaded(&set).unwrap().config.snapshots_by_bytes());
+        assert!(set.reloaded(&unset).unwrap().config.snapshots_by_bytes());
     }
 
     #[test]

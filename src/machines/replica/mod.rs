@@ -154,6 +154,13 @@ impl Replica {
         self.core.snapshots.space.keeps_files = !is_allowed;
     }
 
+    /// Whether a snapshot also waits until the journal has grown by about the size of the last one, as it does unless
+    /// `snapCount` is set.
+    #[doc(hidden)]
+    pub fn snapshot_by_bytes(&mut self, is_on: bool) {
+        self.core.snapshots.waits_for_bytes = is_on;
+    }
+
     /// The next order about free space, to be carried out behind the disk effects so far.
     #[doc(hidden)]
     pub fn take_room_order(&mut self) -> Option<RoomOrder> {

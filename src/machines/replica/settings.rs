@@ -94,6 +94,7 @@ impl Settings {
 #[derive(Clone, PartialEq, Debug)]
 pub struct SnapshotSettings {
     /// Transactions between snapshots, at most; the real count is drawn between half of it and all.
+    /// A server without `snapCount` in its configuration may wait longer, for the sake of a large tree.
     pub snap_count: u64,
     /// Journal bytes between snapshots, at most; `None` disables this trigger.
     pub snap_bytes: Option<u64>,

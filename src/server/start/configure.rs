@@ -236,6 +236,7 @@ fn boot(
     booted.replica.limit_tree(tree_limit(config));
     booted.replica.on_started(&media.times(now.mono, booted.replayed));
     booted.replica.purge_when_full(config.journal.purge_when_full);
+    booted.replica.snapshot_by_bytes(config.snapshots_by_bytes());
     booted.replica.begin_with_room(
         SpaceMeter::new(dirs.clone()).carry_out(Default::default()),
         now,

@@ -98,6 +98,8 @@ impl Reloader {
         self.machines.replica(move |replica, _, _| replica.limit_tree(limit)).await?;
         let purges = config.journal.purge_when_full;
         self.machines.replica(move |replica, _, _| replica.purge_when_full(purges)).await?;
+        let by_bytes = config.snapshots_by_bytes();
+        self.machines.replica(move |replica, _, _| replica.snapshot_by_bytes(by_bytes)).await?;
         self.admission.retune(config);
         self.board.retune(config);
         self.effective.lock().expect("no holder panics").clone_from(&config.effective);

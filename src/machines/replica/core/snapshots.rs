@@ -22,6 +22,11 @@ pub struct Snapshots {
     /// Drawn anew after each snapshot, so that the servers of an ensemble do not all snapshot at once.
     records_due: u64,
     bytes_due: Option<u64>,
+    /// The count of records is not enough: the journal must also have grown by about `last_bytes`.
+    pub waits_for_bytes: bool,
+    /// The length of the last snapshot, if it was written since the start and has not failed. So the journal that a
+    /// start has replayed is not added to, and a failure is tried again by count.
+    last_bytes: u64,
     /// An operator wants one, whether it is due or not.
     pub is_asked_for: bool,
     rng: SplitMix64,
@@ -90,6 +95,8 @@ struct OpenSnapshot {
     zxid: Zxid,
     /// `None` once everything is handed over: the name waits for the zxid to be durable.
     writer: Option<SnapshotWriter>,
+    /// The length of the chunks so far.
+    bytes: u64,
     /// The last chunk is written.
     complete: bool,
     /// The disk was asked to open the file. That waits while the answer about a given-up snapshot is outstanding.
@@ -119,6 +126,8 @@ impl Snapshots {
             bytes_before: 0,
             records_due: 0,
             bytes_due: None,
+            waits_for_bytes: false,
+            last_bytes: 0,
             is_asked_for: false,
             rng: SplitMix64(seed),
             open: None,
@@ -236,6 +245,17 @@ impl Snapshots {
         }
     }
 
+    /// Whether enough was logged since the last one. `written`: the journal's bytes since the start.
+    fn is_due(&self, written: u64) -> bool {
+        let grown = written - self.bytes_before;
+        // Between half of the snapshot and all of it, as the count was drawn.
+        let has_bytes = || {
+            let share = u128::from(self.last_bytes) * u128::from(self.records_due);
+            !self.waits_for_bytes || u128::from(grown) * u128::from(self.settings.snap_count) >= share
+        };
+        self.records_since > self.records_due && has_bytes() || self.bytes_due.is_some_and(|bytes| grown > bytes)
+    }
+
     /// Draws when the next snapshot is due: after half the configured distance, plus anything up to the other half.
     fn draw_thresholds(&mut self) {
         let half = self.settings.snap_count.max(2) / 2;
@@ -249,9 +269,7 @@ impl Core {
     /// here.
     pub fn start_due_snapshot(&mut self, epoch: i64, now: Now, out: &mut Effects) {
         let written = self.journal.stats().bytes;
-        let due = self.snapshots.is_asked_for
-            || self.snapshots.records_since > self.snapshots.records_due
-            || self.snapshots.bytes_due.is_some_and(|bytes| written - self.snapshots.bytes_before > bytes);
+        let due = self.snapshots.is_asked_for || self.snapshots.is_due(written);
         // A snapshot that comes due while the last is still being written follows it, so that the replay at a start
         // stays short. The empty tree of a damaged server is no history, and must not take the place of its files.
         if !due || self.snapshots.open.is_some() || self.failed || !self.past.is_same() || self.is_damaged() {
@@ -285,9 +303,11 @@ impl Core {
             epoch: epoch.0,
         };
         let writer = SnapshotWriter::begin(&head, self.sessions.iter(), self.tree.acls());
+        self.snapshots.last_bytes = 0;
         self.snapshots.open = Some(OpenSnapshot {
             zxid,
             writer: Some(writer),
+            bytes: 0,
             complete: false,
             opened: false,
             awaited: false,
@@ -344,6 +364,7 @@ impl Core {
             None => open.writer.as_mut().map(SnapshotWriter::take).unwrap_or_default(),
         };
         open.awaited = true;
+        open.bytes += bytes.len() as u64;
         out.disk.push(DiskEffect::SnapshotChunk { bytes });
     }
 
@@ -373,7 +394,7 @@ impl Core {
             return;
         }
         tracing::info!(%zxid, "snapshot written");
-        self.snapshots.open = None;
+        self.snapshots.last_bytes = self.snapshots.open.take().map_or(0, |open| open.bytes);
         self.on_named(zxid);
         self.snapshots.keep(vec![zxid]);
     }
@@ -490,6 +511,30 @@ impl Core {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn by_bytes_a_snapshot_needs_the_count_and_a_journal_of_about_its_size() {
+        for seed in 0..20 {
+            let settings = SnapshotSettings {
+                snap_count: 100,
+                snap_bytes: Some(1 << 20),
+                retain_count: 3,
+                purge_interval_ms: None,
+            };
+            let mut snapshots = Snapshots::new(settings, SnapshotsOnDisk::default(), seed, Instant(0));
+            let mut is_due = |waits_for_bytes, last_bytes, records_since, written| {
+                (snapshots.waits_for_bytes, snapshots.last_bytes) = (waits_for_bytes, last_bytes);
+                snapshots.records_since = records_since;
+                snapshots.is_due(written)
+            };
+            assert!(is_due(false, 10_000, 100, 1), "by count");
+            assert!(is_due(true, 0, 100, 1), "the first of a start");
+            assert!(!is_due(true, 10_000, 1_000_000, 4_999));
+            assert!(is_due(true, 10_000, 100, 10_000));
+            assert!(!is_due(true, 10_000, 50, 100_000), "too few records");
+            assert!(is_due(true, u64::MAX, 1, 1 << 20), "snapSizeLimitInKb");
+        }
+    }
 
     #[test]
     fn a_purge_keeps_a_snapshot_that_no_leader_can_truncate() {

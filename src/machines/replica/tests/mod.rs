@@ -113,6 +113,48 @@ fn a_session_has_its_whole_timeout_from_the_mail_that_brought_it() {
     assert!(!replica.core.sessions.contains(session), "and no more than that");
 }
 
+/// Writes 5,000 small values beside one of a megabyte. Returns the journal's bytes at the beginning of each snapshot.
+fn snapshots_of_a_large_tree(by_bytes: bool) -> Vec<u64> {
+    let settings = settings_of(None);
+    let snapshots = SnapshotSettings { snap_count: 100, ..settings.snapshots.clone() };
+    let Booted { mut replica, effects: mut out, .. } =
+        boot(&NoMedia, Settings { snapshots, ..settings }, 1, at(0)).unwrap();
+    replica.snapshot_by_bytes(by_bytes);
+    let origin = connect(&mut replica, 0, SessionId::NONE, 40_000, at(1));
+    let (session, mut begun) = (only_session(&replica), Vec::new());
+    for xid in 0..5_000 {
+        let mut body = Vec::new();
+        let w = &mut Writer(&mut body);
+        w.string(if xid == 0 { "/" } else { "/zookeeper" });
+        w.buffer(Some(&vec![0; if xid == 0 { 1_000_000 } else { 1_000 }]));
+        w.i32(-1);
+        let submit =
+            Submit { origin, session, xid: Xid(xid), op: OpCode::SetData, body: body.into(), ids: Vec::new().into() };
+        replica.on_mail(ToReplica::Submit(submit), at(1), &mut out);
+        if xid % 20 == 0 {
+            replica.on_turn_end(at(1), &mut out);
+            replica.on_tick(at(1), &mut out);
+        }
+        while !out.disk.is_empty() {
+            for effect in std::mem::take(&mut out.disk) {
+                if matches!(effect, DiskEffect::SnapshotOpen { .. }) && xid > 0 {
+                    begun.push(replica.core.journal.stats().bytes);
+                }
+                effect.done().into_iter().for_each(|news| replica.on_disk(news, at(1), &mut out));
+            }
+        }
+    }
+    begun
+}
+
+#[test]
+fn by_bytes_a_large_tree_is_not_written_out_for_every_few_records() {
+    assert!(snapshots_of_a_large_tree(false).len() >= 40);
+    let begun = snapshots_of_a_large_tree(true);
+    let is_apart = |pair: &[u64]| (500_000..1_100_000).contains(&(pair[1] - pair[0]));
+    assert!(begun.len() >= 5 && begun.windows(2).all(is_apart), "{begun:?}");
+}
+
 #[derive(PartialEq)]
 enum DiskMode {
     Answers,
