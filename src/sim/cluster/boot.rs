@@ -86,6 +86,7 @@ impl<M: Machine> Cluster<M> {
                 true => ringkeeper_machines::replica::TreeLimit::NONE,
                 false => self.plan.tree_limit(member),
             },
+            snapshots_by_bytes: self.plan.snapshots_by_bytes,
             seed,
             disk,
             epochs: &this.epochs,

@@ -25,6 +25,7 @@ pub struct Start<'a> {
     pub empty_disk: EmptyDisk,
     pub settings: replica::Settings,
     pub(crate) tree_limit: replica::TreeLimit,
+    pub(crate) snapshots_by_bytes: bool,
     pub seed: u64,
     pub disk: &'a Disk,
     pub epochs: &'a EpochFiles,
@@ -154,6 +155,7 @@ impl Machine for Replica {
         let mut booted =
             replica::boot(&media as &dyn BootMedia, settings, start.seed, now).map_err(|error| error.to_string())?;
         booted.replica.limit_tree(start.tree_limit);
+        booted.replica.snapshot_by_bytes(start.snapshots_by_bytes);
         let damaged = booted.damaged.is_some();
         let zxid = if damaged { -1 } else { booted.replica.last_durable().0 };
         let report = format!("{} replayed, torn {:?}", booted.replayed, booted.torn);

@@ -97,6 +97,8 @@ pub struct Plan {
     pub quotas: bool,
     /// The lowest limit of a member for its tree; that of the others is up to half as much again.
     pub tree_bytes_max: Option<u64>,
+    /// As without `snapCount`.
+    pub(crate) snapshots_by_bytes: bool,
     /// New files of the journal often fail, for good.
     pub full_disk: bool,
     /// Every disk is so small, and no regular purge runs.
@@ -225,6 +227,7 @@ impl Plan {
             secure: rng.chance(300),
             quotas: rng.chance(300),
             tree_bytes_max: draw_tree_limit(rng.clone().fork()),
+            snapshots_by_bytes: rng.clone().fork().fork().chance(300),
             full_disk: rng.chance(100),
             disk_bytes: None,
             filled_disks: false,
