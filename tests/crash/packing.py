@@ -159,7 +159,8 @@ def the_file_that_packing_frees_is_written_again() -> None:
         wait_until_packed(data, range(1, 2))
         until("the spare", lambda: list(data.glob("ringkeeper/.tmp-spare.*")))
         while not segment(data, 4).exists():
-            values[client.create("/n", value := os.urandom(100), flags=2)[0]] = value
+            value = os.urandom(100)
+            values[client.create("/n", value, flags=2)[0]] = value
         expect(os.fstat(first).st_ino == segment(data, 3).stat().st_ino, "the third segment is a new file")
         os.close(first)
         server.kill(signal.SIGKILL)
