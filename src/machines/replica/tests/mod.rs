@@ -15,7 +15,7 @@ mod read_only;
 mod session_ids;
 
 use bytes::Bytes;
-use ringkeeper_state::journal::BatchId;
+use ringkeeper_state::journal::{BatchId, DiskEffect};
 use ringkeeper_state::mail::{Answer, AnswerKind, Connect, Entry, Service, Submit, ToShard};
 use ringkeeper_wire::base::{ConnId, Instant, Origin, ServerId, SessionId, ShardId, WallMs, Xid, limits, path};
 use ringkeeper_wire::codec::Writer;
