@@ -19,6 +19,8 @@ use std::path::{Path, PathBuf};
 
 use ringkeeper_machines::replica::{BootMedia, Epochs, ProgressNote};
 use ringkeeper_state::journal::{SegmentId, packed};
+use ringkeeper_state::snapshot::{Loaded, SnapshotError};
+use ringkeeper_state::tree::TreeRules;
 use ringkeeper_sys::durable::{self, TEMPORARY_PREFIX, create_durably, private, sync_directory};
 use ringkeeper_sys::layout::{OURS, is_same_directory, lock_folder};
 use ringkeeper_wire::base::Zxid;
@@ -195,6 +197,9 @@ impl DataDirs {
 }
 
 impl BootMedia for DataDirs {
+    fn load_snapshot(&self, file: Box<dyn Read>, rules: TreeRules, more: usize) -> Result<Loaded, SnapshotError> {
+        super::snapshot_load::on_all_cores(file, rules, more)
+    }
     fn snapshots(&self) -> io::Result<Vec<Zxid>> {
         self.snapshots()
     }

@@ -3,6 +3,7 @@
 //! | file | thread or task | job |
 //! |---|---|---|
 //! | `files.rs` | | names, the lock, reading at the start |
+//! | `snapshot_load.rs` | `snapshot-load` | makes the znodes of a snapshot on several cores |
 //! | `journal_thread.rs`, `journal_file.rs` | `journal` | one synced write at a time |
 //! | `bulk.rs`, `bulk_file.rs` | `disk` | the glommio executor of the tasks, and their files |
 //! | `background.rs`, `new_segment.rs` | task `disk-chores` | new segments, snapshots, deletions |
@@ -39,6 +40,7 @@ pub mod room;
 pub mod segment_file;
 pub mod set_aside;
 mod snapshot_check;
+mod snapshot_load;
 #[allow(unsafe_code)]
 mod spare;
 pub mod stretches;

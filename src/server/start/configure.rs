@@ -15,6 +15,8 @@ use ringkeeper_machines::replica::{
 use ringkeeper_machines::shard::{self, Authenticator, ConnectionThrottle, Pool, Shard};
 use ringkeeper_state::journal::SegmentId;
 use ringkeeper_state::prep::Rules;
+use ringkeeper_state::snapshot::{Loaded, SnapshotError};
+use ringkeeper_state::tree::TreeRules;
 use ringkeeper_state::tree::auth::AuthRules;
 use ringkeeper_sys::gssapi::Acceptor as KerberosAcceptor;
 use ringkeeper_sys::{clock, random};
@@ -290,6 +292,9 @@ impl TimedMedia<'_> {
 }
 
 impl BootMedia for TimedMedia<'_> {
+    fn load_snapshot(&self, file: Box<dyn Read>, rules: TreeRules, more: usize) -> Result<Loaded, SnapshotError> {
+        self.dirs.load_snapshot(file, rules, more)
+    }
     fn snapshots(&self) -> io::Result<Vec<Zxid>> {
         self.dirs.snapshots()
     }

@@ -17,12 +17,15 @@
 //! Does not know: files, or when to take a snapshot.
 
 mod format;
+mod items;
+mod nodes;
 mod read;
 pub mod stream;
 mod stream_read;
 mod write;
 
-pub use read::{Check, Loaded, SnapshotError, check, check_named, load, read_head};
+pub use nodes::{Decoded, Decoder, NodeChunk};
+pub use read::{Check, Loaded, SnapshotError, check, check_named, load, load_with, read_head};
 use ringkeeper_wire::base::Zxid;
 pub use stream::{Frozen, StreamChunks};
 pub use stream_read::StreamReader;

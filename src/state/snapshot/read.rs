@@ -7,11 +7,13 @@ use zerocopy::{FromBytes, FromZeros, IntoBytes};
 
 use super::format::{
     AclEntry, AclHeader, CHUNK_BYTES, ChunkHeader, FORMAT, FORMAT_1_HEADER_BYTES, FileHeader, KIND_ACLS, KIND_NODES,
-    KIND_SESSIONS, KIND_TRAILER, MAGIC, NO_DATA, NodeHeader, SessionRecord, Trailer,
+    KIND_SESSIONS, KIND_TRAILER, MAGIC, SessionRecord, Trailer,
 };
+use super::items::{ItemError, Items};
+use super::nodes::{AtOnce, DecodedNode, Decoder, NodeChunk, Nodes};
 use super::write::SnapshotHead;
 use crate::journal::SegmentId;
-use crate::tree::{AclId, Meta, PATH_BYTES_MAX, Tree, TreeLoader, TreeRules, Znode, digest_of};
+use crate::tree::{AclId, Tree, TreeLoader, TreeRules};
 
 /// The content of a snapshot.
 pub struct Loaded {
@@ -64,8 +66,18 @@ impl From<std::io::Error> for SnapshotError {
 ///
 /// Errors: [`SnapshotError`]. No part of a bad snapshot is ever used.
 pub fn load(source: impl Read, rules: TreeRules, more: usize) -> Result<Loaded, SnapshotError> {
+    load_with(source, rules, more, &mut AtOnce)
+}
+
+/// As [`load`], but the znodes are made by `decoder`. That is most of the work.
+pub fn load_with(
+    source: impl Read,
+    rules: TreeRules,
+    more: usize,
+    decoder: &mut dyn Decoder,
+) -> Result<Loaded, SnapshotError> {
     let mut loader = Tree::loader(rules);
-    let Envelope { head, sessions, offset } = Reading::begin(source)?.end(&mut loader)?;
+    let Envelope { head, sessions, offset } = Reading::begin(source)?.end(&mut loader, decoder)?;
     let tree = loader.finish(more).map_err(|what| SnapshotError::Bad { offset, what })?;
     let SnapshotHead { zxid, wall, digest, max_session, floor, journal, .. } = head;
     Ok(Loaded { tree, sessions, zxid, max_session, digest, wall, floor, journal })
@@ -101,7 +113,7 @@ impl<R: Read> Check<R> {
 
     /// Checks one chunk. False after the last.
     pub fn step(&mut self) -> Result<bool, SnapshotError> {
-        self.reading.step(&mut self.digest)
+        self.reading.step(&mut self.digest, &mut AtOnce)
     }
 
     /// Checks the rest, as [`check_named`] does.
@@ -113,7 +125,7 @@ impl<R: Read> Check<R> {
     }
 
     fn end(mut self) -> Result<SnapshotHead, SnapshotError> {
-        let Envelope { head, offset, .. } = self.reading.end(&mut self.digest)?;
+        let Envelope { head, offset, .. } = self.reading.end(&mut self.digest, &mut AtOnce)?;
         match self.digest.0 == head.digest {
             true => Ok(head),
             false => Err(SnapshotError::Bad { offset, what: "its digest is not that of its znodes".into() }),
@@ -124,7 +136,7 @@ impl<R: Read> Check<R> {
 /// Receives the content of a snapshot while it is read.
 trait Visitor {
     fn acl(&mut self, id: AclId, list: AclList);
-    fn node(&mut self, node: Znode, pzxid: Zxid, cversion: i32);
+    fn node(&mut self, node: DecodedNode);
 }
 
 impl Visitor for TreeLoader {
@@ -132,8 +144,8 @@ impl Visitor for TreeLoader {
         TreeLoader::acl(self, id, list);
     }
 
-    fn node(&mut self, node: Znode, pzxid: Zxid, cversion: i32) {
-        TreeLoader::node(self, node, pzxid, cversion);
+    fn node(&mut self, DecodedNode { node, pzxid, cversion, digest }: DecodedNode) {
+        self.node_with_digest(node, pzxid, cversion, digest);
     }
 }
 
@@ -143,8 +155,8 @@ struct DigestSum(i64);
 impl Visitor for DigestSum {
     fn acl(&mut self, _: AclId, _: AclList) {}
 
-    fn node(&mut self, node: Znode, pzxid: Zxid, cversion: i32) {
-        self.0 = self.0.wrapping_add(i64::from(digest_of(&node, pzxid, cversion)));
+    fn node(&mut self, node: DecodedNode) {
+        self.0 = self.0.wrapping_add(i64::from(node.digest));
     }
 }
 
@@ -174,7 +186,7 @@ impl<R: Read> Reading<R> {
     }
 
     /// Reads the next chunk. False if it was the trailer.
-    fn step(&mut self, content: &mut impl Visitor) -> Result<bool, SnapshotError> {
+    fn step(&mut self, content: &mut impl Visitor, decoder: &mut dyn Decoder) -> Result<bool, SnapshotError> {
         let Reading { input, header, sessions, acl_count, nodes, has_trailer } = self;
         let start = input.offset;
         let kind = input.next_chunk()?;
@@ -184,8 +196,15 @@ impl<R: Read> Reading<R> {
         match kind {
             KIND_ACLS => *acl_count += read_acls(items, content).map_err(bad_item)?,
             KIND_SESSIONS => read_sessions(items, sessions).map_err(bad_item)?,
-            KIND_NODES => read_nodes(items, content, nodes).map_err(bad_item)?,
+            KIND_NODES => {
+                if let Some(decoded) = decoder.exchange(NodeChunk::new(std::mem::take(&mut input.chunk), start)) {
+                    nodes.visit(decoded?, content);
+                }
+            }
             KIND_TRAILER => {
+                while let Some(decoded) = decoder.take() {
+                    nodes.visit(decoded?, content);
+                }
                 let trailer =
                     Trailer::read_from_bytes(&input.chunk).map_err(|_| bad("the trailer has a wrong length"))?;
                 let is_whole = trailer.node_count.get() == nodes.count
@@ -204,9 +223,9 @@ impl<R: Read> Reading<R> {
     }
 
     /// Reads all chunks that are left.
-    fn end(mut self, content: &mut impl Visitor) -> Result<Envelope, SnapshotError> {
+    fn end(mut self, content: &mut impl Visitor, decoder: &mut dyn Decoder) -> Result<Envelope, SnapshotError> {
         while !self.has_trailer {
-            self.step(content)?;
+            self.step(content, decoder)?;
         }
         self.input.expect_end()?;
         Ok(Envelope { head: self.header.head(), sessions: self.sessions, offset: self.input.offset })
@@ -238,7 +257,7 @@ pub fn read_head(source: impl Read) -> Result<SnapshotHead, SnapshotError> {
 struct ChunkReader<R> {
     source: R,
     offset: u64,
-    /// The payload of the last chunk. Its memory is used again for the next one.
+    /// The payload of the last chunk.
     chunk: Vec<u8>,
     file_crc: u32,
     chunk_number: u32,
@@ -328,43 +347,11 @@ struct Totals {
     data_bytes: u64,
 }
 
-struct Items<'a> {
-    rest: &'a [u8],
-}
-
-/// Why an item of a chunk with a valid checksum cannot be decoded.
-#[derive(Clone, Copy, Debug)]
-enum ItemError {
-    Truncated,
-    NotUtf8,
-    PathTooLong,
-}
-
-impl std::fmt::Display for ItemError {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(match self {
-            ItemError::Truncated => "an item ends outside its chunk",
-            ItemError::NotUtf8 => "a name is not UTF-8",
-            ItemError::PathTooLong => "a path is too long",
-        })
-    }
-}
-
-impl<'a> Items<'a> {
-    fn item<T: FromBytes>(&mut self) -> Result<T, ItemError> {
-        let (item, rest) = T::read_from_prefix(self.rest).map_err(|_| ItemError::Truncated)?;
-        self.rest = rest;
-        Ok(item)
-    }
-
-    fn bytes(&mut self, count: u32) -> Result<&'a [u8], ItemError> {
-        let (bytes, rest) = self.rest.split_at_checked(count as usize).ok_or(ItemError::Truncated)?;
-        self.rest = rest;
-        Ok(bytes)
-    }
-
-    fn text(&mut self, count: u32) -> Result<&'a str, ItemError> {
-        std::str::from_utf8(self.bytes(count)?).map_err(|_| ItemError::NotUtf8)
+impl Totals {
+    fn visit(&mut self, nodes: Nodes, visitor: &mut impl Visitor) {
+        self.count += nodes.nodes.len() as u64;
+        self.data_bytes += nodes.data_bytes;
+        nodes.nodes.into_iter().for_each(|node| visitor.node(node));
     }
 }
 
@@ -389,35 +376,6 @@ fn read_sessions(mut items: Items<'_>, sessions: &mut Vec<(SessionId, i32)>) -> 
     while !items.rest.is_empty() {
         let record: SessionRecord = items.item()?;
         sessions.push((SessionId(record.id.get()), record.timeout_ms.get()));
-    }
-    Ok(())
-}
-
-fn read_nodes(mut items: Items<'_>, visitor: &mut impl Visitor, totals: &mut Totals) -> Result<(), ItemError> {
-    while !items.rest.is_empty() {
-        let header: NodeHeader = items.item()?;
-        let content = items.rest;
-        let path = items.text(header.path_bytes.get())?;
-        if path.len() > PATH_BYTES_MAX {
-            return Err(ItemError::PathTooLong);
-        }
-        let no_data = header.data_bytes.get() == NO_DATA;
-        let data_bytes = if no_data { 0 } else { items.bytes(header.data_bytes.get())?.len() };
-        let content = &content[..path.len() + data_bytes];
-        let meta = Meta {
-            czxid: Zxid(header.czxid.get()),
-            mzxid: Zxid(header.mzxid.get()),
-            ctime: WallMs(header.ctime.get()),
-            mtime: WallMs(header.mtime.get()),
-            owner: header.owner.get(),
-            version: header.version.get(),
-            aversion: header.aversion.get(),
-            acl: AclId(header.acl.get()),
-        };
-        let node = Znode::of_content(&meta, path, no_data, content);
-        visitor.node(node, Zxid(header.pzxid.get()), header.cversion.get());
-        totals.count += 1;
-        totals.data_bytes += data_bytes as u64;
     }
     Ok(())
 }

@@ -41,7 +41,7 @@ impl Digests {
 
     /// The slot's znode adds `part` from now on.
     #[inline]
-    fn put(&mut self, slot: u32, part: u32) {
+    pub fn put(&mut self, slot: u32, part: u32) {
         let (chunk, at) = ((slot / CHUNK) as usize, (slot % CHUNK) as usize);
         while self.parts.len() <= chunk {
             self.parts.push(vec![0; CHUNK as usize].into());

@@ -195,10 +195,16 @@ impl Tree {
 
     #[inline(always)]
     pub(super) fn count_in(&mut self, slot: u32, node: &Znode, pzxid: Zxid, cversion: i32) {
-        self.bytes += node.content().len() as u64;
         if !self.follows {
             self.digests.enter(slot, node, pzxid, cversion);
         }
+        self.list(slot, node);
+    }
+
+    /// Counts a new znode's bytes, and enters it in the set of its kind.
+    #[inline(always)]
+    pub(super) fn list(&mut self, slot: u32, node: &Znode) {
+        self.bytes += node.content().len() as u64;
         match node.kind(self.rules) {
             ZnodeKind::Persistent => {}
             ZnodeKind::Ephemeral(session) => {

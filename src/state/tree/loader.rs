@@ -69,6 +69,12 @@ impl TreeLoader {
 
     /// One znode; `cversion` as stored. Faults (a path twice) are reported by [`TreeLoader::finish`].
     pub fn node(&mut self, node: Znode, pzxid: Zxid, cversion: i32) {
+        let digest = digest::of(&node, pzxid, cversion);
+        self.node_with_digest(node, pzxid, cversion, digest);
+    }
+
+    /// `digest`: the znode's part of the tree's digest.
+    pub(crate) fn node_with_digest(&mut self, node: Znode, pzxid: Zxid, cversion: i32, digest: u32) {
         let bytes = node.path_bytes();
         if bytes == b"/" {
             if self.root.replace((node, pzxid, cversion)).is_some() {
@@ -78,8 +84,8 @@ impl TreeLoader {
         }
         self.hashes.push(self.tree.names.hash(bytes));
         let slot = self.tree.slab.take();
-        // The digest reads all bytes, so it is computed now, while they are in the processor's cache.
-        self.tree.count_in(slot, &node, pzxid, cversion);
+        self.tree.digests.put(slot, digest);
+        self.tree.list(slot, &node);
         *self.tree.slab.at_mut(slot) = Slot::new(node, NIL);
         self.tree.slab.set_stat(slot, pzxid, cversion);
     }

@@ -286,7 +286,7 @@ fn newest_snapshot(
     for zxid in usable.iter().rev() {
         let loaded = media.read_snapshot(*zxid).map_err(|what| what.to_string()).and_then(|file| {
             let births = estimate_creates_after(media, segments, *zxid);
-            snapshot::load(file, rules, births).map_err(|what| what.to_string())
+            media.load_snapshot(file, rules, births).map_err(|what| what.to_string())
         });
         match loaded {
             Ok(loaded) if loaded.tree.digest() != loaded.digest => {

@@ -3,6 +3,8 @@
 use std::io::{self, Read};
 
 use ringkeeper_state::journal::{Damage, SegmentId};
+use ringkeeper_state::snapshot::{self, Loaded, SnapshotError};
+use ringkeeper_state::tree::TreeRules;
 use ringkeeper_wire::base::Zxid;
 
 use super::{EpochError, Epochs, ProgressNote};
@@ -14,6 +16,11 @@ pub trait BootMedia {
     fn snapshots(&self) -> io::Result<Vec<Zxid>>;
     /// From its start. Boots open each snapshot once more than they read one, for its header alone.
     fn read_snapshot(&self, zxid: Zxid) -> io::Result<Box<dyn Read>>;
+    /// [`snapshot::load`], for a file of [`BootMedia::read_snapshot`]. A driver may use several cores for it.
+    #[doc(hidden)]
+    fn load_snapshot(&self, file: Box<dyn Read>, rules: TreeRules, more: usize) -> Result<Loaded, SnapshotError> {
+        snapshot::load(file, rules, more)
+    }
     /// Segment files, in any order.
     fn segments(&self) -> io::Result<Vec<SegmentId>>;
     /// Replaces what is in `bytes`, whose memory serves one segment after the other.

@@ -1,0 +1,43 @@
+//! Cuts the payload of a chunk into its items.
+
+use zerocopy::FromBytes;
+
+pub struct Items<'a> {
+    pub rest: &'a [u8],
+}
+
+/// Why an item of a chunk with a valid checksum cannot be decoded.
+#[derive(Clone, Copy, Debug)]
+pub enum ItemError {
+    Truncated,
+    NotUtf8,
+    PathTooLong,
+}
+
+impl std::fmt::Display for ItemError {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(match self {
+            ItemError::Truncated => "an item ends outside its chunk",
+            ItemError::NotUtf8 => "a name is not UTF-8",
+            ItemError::PathTooLong => "a path is too long",
+        })
+    }
+}
+
+impl<'a> Items<'a> {
+    pub fn item<T: FromBytes>(&mut self) -> Result<T, ItemError> {
+        let (item, rest) = T::read_from_prefix(self.rest).map_err(|_| ItemError::Truncated)?;
+        self.rest = rest;
+        Ok(item)
+    }
+
+    pub fn bytes(&mut self, count: u32) -> Result<&'a [u8], ItemError> {
+        let (bytes, rest) = self.rest.split_at_checked(count as usize).ok_or(ItemError::Truncated)?;
+        self.rest = rest;
+        Ok(bytes)
+    }
+
+    pub fn text(&mut self, count: u32) -> Result<&'a str, ItemError> {
+        std::str::from_utf8(self.bytes(count)?).map_err(|_| ItemError::NotUtf8)
+    }
+}
