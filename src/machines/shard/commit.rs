@@ -12,7 +12,7 @@ use ringkeeper_wire::codec::{Reader, Writer};
 
 use super::conn::{Phase, Replies};
 use super::liveness::needs_lease_check;
-use super::queue::Pending;
+use super::queue::{Pending, Submitted};
 use super::serve::RequestMeta;
 use super::{Effects, Shard, budget, mark_dirty};
 
@@ -34,11 +34,12 @@ impl Shard {
                 }
             }
             // A multi, or the end of a session, has many changes of its own.
-            for changes in entry.changes.chunks(PREFETCHED) {
-                if changes.len() == PREFETCHED {
-                    self.tree.prefetch_changes(changes.iter());
+            let changes = entry.changes.as_slice();
+            for (at, change) in changes.iter().enumerate() {
+                if at % PREFETCHED == 0 && changes.len() - at >= PREFETCHED {
+                    self.tree.prefetch_changes(changes[at..][..PREFETCHED].iter());
                 }
-                changes.iter().for_each(|change| self.apply_change(change, entry.zxid, now, out));
+                self.apply_change(change, entry.zxid, now, out);
             }
             self.applied = entry.zxid;
             if let Some(answer) = &entry.answer
@@ -48,6 +49,7 @@ impl Shard {
                 self.end_visit(answer.to.conn);
             }
         }
+        self.count_replicated(now);
         self.release_stalled(now, out);
         self.enforce_memory_limit(now, out);
     }
@@ -190,7 +192,7 @@ impl Shard {
     ) {
         let applied = self.applied;
         let Some(c) = self.conns.get_mut(conn) else { return };
-        let Some(Pending::Submitted { xid: expected, op, bytes, arrived }) = c.queue.pop() else {
+        let Some(Submitted { xid: expected, op, bytes, arrived }) = c.queue.pop_submitted() else {
             panic!("a reply to {xid:?} for {conn:?}, a connection that waits for none: {body:?}");
         };
         assert_eq!(xid, expected, "replies come in the order of the requests");
@@ -209,13 +211,11 @@ impl Shard {
         c.replies = Replies::Replicated;
         self.outstanding.remove(bytes as usize);
         let waited_ms = now.mono.millis_since(arrived);
-        self.metrics.sample(Advanced::LocalWriteCommittedTimeMs, waited_ms);
-        self.metrics.sample(Advanced::WriteCommitprocTimeMs, waited_ms);
         let meta = RequestMeta { xid, op, arrived };
         if waited_ms >= self.settings.slow_ms || start >= super::slow::BACKLOG_BYTES {
             self.track_reply(conn, &meta, entry, now);
         }
-        self.finish_request(conn, &meta, reply_bytes, error, now, out);
+        self.finish_replicated(conn, &meta, reply_bytes, error, now, out);
         if op == OpCode::CloseSession {
             return self.close(conn, out);
         }
@@ -268,7 +268,7 @@ impl Shard {
                 self.serve(conn, header, record, arrived, now, out);
             }
             Pending::Refused { xid, error } => self.answer_error(conn, xid, error, out),
-            Pending::Submitted { .. } => unreachable!("it would be up to date"),
+            Pending::Submitted(_) => unreachable!("it would be up to date"),
         }
     }
 }

@@ -186,7 +186,7 @@ impl Conn {
     /// request.
     #[inline]
     pub fn has_nothing_to_serve(&self) -> bool {
-        self.sliced.is_none() && matches!(self.queue.front(), None | Some(Pending::Submitted { .. }))
+        self.sliced.is_none() && matches!(self.queue.front(), None | Some(Pending::Submitted(_)))
     }
 
     /// Frees the empty buffers that are kept for the next request. Its memory must be counted again.

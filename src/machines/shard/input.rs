@@ -11,7 +11,7 @@ use ringkeeper_wire::codec::{Malformed, Reader, frame};
 
 use super::conn::Phase;
 use super::liveness::{ConnLease, needs_lease_check};
-use super::queue::Pending;
+use super::queue::{Pending, Submitted};
 use super::{Effects, Shard, budget, mark_dirty};
 use crate::admin::{self, Word};
 
@@ -331,7 +331,7 @@ impl Shard {
         self.arena.extend_from_slice(&payload[RequestHeader::BYTES..]);
         let body = self.arena.split().freeze();
         self.metrics.count(Counter::RequestCommitQueued);
-        c.queue.push(Pending::Submitted { xid, op, bytes: payload.len() as u32, arrived: now.mono });
+        c.queue.push(Pending::Submitted(Submitted { xid, op, bytes: payload.len() as u32, arrived: now.mono }));
         out.mail.push(ToReplica::Submit(Submit { origin, session: c.session, xid, op, body, ids: c.ids.clone() }));
         self.outstanding.add(payload.len());
     }

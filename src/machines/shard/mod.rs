@@ -117,6 +117,8 @@ pub struct Shard {
     event_scratch: Vec<u8>,
     stats: ShardStats,
     metrics: Metrics,
+    /// Answers of the replica that `stats` and `metrics` do not have yet. `None` between two batches.
+    replicated: Option<serve::Answered>,
     /// Limits the log lines about connections that are closed because of a fault.
     fault_log: Throttle,
     /// The empty output that [`Shard::output`] returns if the connection is gone.
@@ -190,6 +192,7 @@ impl Shard {
             event_scratch: Vec::new(),
             stats: ShardStats::default(),
             metrics: Metrics::default(),
+            replicated: None,
             fault_log: Throttle::default(),
             no_output: Vec::new(),
         }
@@ -317,7 +320,7 @@ impl Shard {
     /// Whether the output holds only replies that the shard made itself, while the next request waits for the replica.
     pub fn is_half_answered(&self, conn: ConnId) -> bool {
         let Some(c) = self.conns.get(conn) else { return false };
-        c.replies == Replies::Local && matches!(c.queue.front(), Some(Pending::Submitted { .. }))
+        c.replies == Replies::Local && matches!(c.queue.front(), Some(Pending::Submitted(_)))
     }
 
     /// The driver has sent some output. If the connection was paused because of it, it may be read again
@@ -408,6 +411,7 @@ impl Shard {
 
     /// Counts the connection's memory again after its requests were served, and tells the driver if it may be read
     /// again.
+    #[inline]
     fn update_reading(&mut self, conn: ConnId, out: &mut Effects) {
         let Some(c) = self.conns.get(conn) else { return };
         let (may_read, is_reading) = (self.may_read(c), c.is_reading);

@@ -23,12 +23,20 @@ const INLINE_BYTES: usize = 64;
 #[derive(Debug)]
 pub enum Pending {
     /// The replica has the request.
-    Submitted { xid: Xid, op: OpCode, bytes: u32, arrived: Instant },
+    Submitted(Submitted),
     /// A request this shard answers itself, once those before it are answered: the whole frame. `slot` is where the
     /// tree probably has its znode.
     Local { payload: SmallVec<[u8; INLINE_BYTES]>, cost: Cost, slot: u32, arrived: Instant },
     /// An error that waits for the replies before it.
     Refused { xid: Xid, error: ErrorCode },
+}
+
+#[derive(Clone, Copy, Debug)]
+pub struct Submitted {
+    pub xid: Xid,
+    pub op: OpCode,
+    pub bytes: u32,
+    pub arrived: Instant,
 }
 
 impl Pending {
@@ -40,7 +48,7 @@ impl Pending {
     #[inline]
     pub fn bytes(&self) -> usize {
         match self {
-            Pending::Submitted { bytes, .. } => *bytes as usize,
+            Pending::Submitted(submitted) => submitted.bytes as usize,
             Pending::Local { payload, .. } => payload.len(),
             Pending::Refused { .. } => 0,
         }
@@ -81,6 +89,14 @@ impl RequestQueue {
             requests.queue = VecDeque::new();
         }
         Some(front)
+    }
+
+    /// Takes the first request, if the replica has it.
+    #[inline(always)]
+    pub fn pop_submitted(&mut self) -> Option<Submitted> {
+        let &Pending::Submitted(submitted) = self.front()? else { return None };
+        self.pop();
+        Some(submitted)
     }
 
     /// Whether another request may join those that wait.

@@ -30,7 +30,7 @@ pub(super) struct RequestMeta {
 }
 
 /// Replies that are counted together: their requests have one operation and came at one time. Sizes are without the
-/// length word.
+/// length word, as in ZooKeeper.
 #[derive(Clone, Copy)]
 pub(super) struct Answered {
     last: RequestMeta,
@@ -46,6 +46,19 @@ impl Answered {
     #[inline]
     pub fn none(last: RequestMeta) -> Answered {
         Answered { last, count: 0, have_failed: false, bytes: 0, smallest: usize::MAX, largest: 0, last_bytes: 0 }
+    }
+
+    /// `bytes` is the size of the reply's frame.
+    #[inline]
+    fn one(meta: &RequestMeta, bytes: usize, error: Option<ErrorCode>) -> Answered {
+        let mut answered = Answered { have_failed: error.is_some(), ..Answered::none(*meta) };
+        answered.add(meta.xid, bytes.saturating_sub(LENGTH_BYTES));
+        answered
+    }
+
+    #[inline]
+    fn is_like(&self, other: &Answered) -> bool {
+        (self.last.op, self.last.arrived, self.have_failed) == (other.last.op, other.last.arrived, other.have_failed)
     }
 
     #[inline]
@@ -259,19 +272,54 @@ impl Shard {
         now: Now,
         out: &mut Effects,
     ) {
-        // ZooKeeper does not count the four bytes of the length.
-        let bytes = bytes.saturating_sub(LENGTH_BYTES);
-        let mut answered = Answered { have_failed: error.is_some(), ..Answered::none(*meta) };
-        answered.add(meta.xid, bytes);
-        self.budget.charge(budget::bytes(bytes));
+        let answered = Answered::one(meta, bytes, error);
+        self.budget.charge(budget::bytes(answered.bytes));
         self.finish(conn, &answered, now, out);
     }
 
     /// Updates the metrics after some requests were answered, at least one.
     #[inline(always)]
     pub(super) fn finish(&mut self, conn: ConnId, answered: &Answered, now: Now, out: &mut Effects) {
-        let Some(c) = self.conns.get_mut(conn) else { return };
-        let Answered { last: RequestMeta { xid, op, arrived }, count, .. } = *answered;
+        self.count_for_shard(answered, now);
+        self.count_for_conn(conn, answered, now, out);
+    }
+
+    /// As [`Shard::finish_request`], for an answer of the replica. The shard's own metrics get the answers of a batch
+    /// in runs, the last with [`Shard::count_replicated`].
+    #[inline(always)]
+    pub(super) fn finish_replicated(
+        &mut self,
+        conn: ConnId,
+        meta: &RequestMeta,
+        bytes: usize,
+        error: Option<ErrorCode>,
+        now: Now,
+        out: &mut Effects,
+    ) {
+        let answered = Answered::one(meta, bytes, error);
+        self.budget.charge(budget::bytes(answered.bytes));
+        match &mut self.replicated {
+            Some(run) if run.is_like(&answered) => run.add(meta.xid, answered.bytes),
+            _ => {
+                self.count_replicated(now);
+                self.replicated = Some(answered);
+            }
+        }
+        self.count_for_conn(conn, &answered, now, out);
+    }
+
+    #[inline(never)]
+    pub(super) fn count_replicated(&mut self, now: Now) {
+        let Some(run) = self.replicated.take() else { return };
+        let waited_ms = now.mono.millis_since(run.last.arrived);
+        self.metrics.sample_many(Advanced::LocalWriteCommittedTimeMs, waited_ms, run.count);
+        self.metrics.sample_many(Advanced::WriteCommitprocTimeMs, waited_ms, run.count);
+        self.count_for_shard(&run, now);
+    }
+
+    #[inline(always)]
+    fn count_for_shard(&mut self, answered: &Answered, now: Now) {
+        let Answered { last: RequestMeta { op, arrived, .. }, count, .. } = *answered;
         let latency_ms = now.mono.millis_since(arrived);
         self.stats.sent += count;
         self.stats.latency_ms.add_many(latency_ms, count);
@@ -283,6 +331,13 @@ impl Shard {
         if !answered.have_failed {
             count_op(&mut self.metrics, op, count);
         }
+    }
+
+    #[inline(always)]
+    fn count_for_conn(&mut self, conn: ConnId, answered: &Answered, now: Now, out: &mut Effects) {
+        let Some(c) = self.conns.get_mut(conn) else { return };
+        let Answered { last: RequestMeta { xid, op, arrived }, count, .. } = *answered;
+        let latency_ms = now.mono.millis_since(arrived);
         c.replies = c.replies.max(Replies::Local);
         let stats = &mut c.stats;
         stats.sent += count;

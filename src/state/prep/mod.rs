@@ -40,6 +40,7 @@ impl Prep<'_> {
     /// The transaction for `request`.
     ///
     /// `None` for a request that has no transaction of its own, and for a multi. Errors: the error code for the client.
+    #[inline(always)]
     pub fn prepare<'a>(&self, request: &Request<'a>) -> Option<Result<Txn<'a>, ErrorCode>> {
         Some(match request {
             Request::Create(create) => self.create(create),
@@ -89,6 +90,7 @@ impl Prep<'_> {
         Ok(Txn::Delete { path: Cow::Owned(path.to_owned()), container: true })
     }
 
+    #[inline(always)]
     fn set_data<'a>(&self, path: Cow<'a, str>, data: Option<&'a [u8]>, version: i32) -> Result<Txn<'a>, ErrorCode> {
         let node = self.valid_node(&path)?;
         self.require(&node, Perms::WRITE)?;
@@ -130,6 +132,7 @@ impl Prep<'_> {
 
     /// The znode at `path`. The path is validated only if there is no such znode, because all paths in the tree are
     /// valid. The exception is the empty path, an alias of the root.
+    #[inline(always)]
     fn valid_node(&self, path: &str) -> Result<Node<'_>, ErrorCode> {
         match self.node(path) {
             Ok(node) if !path.is_empty() => Ok(node),

@@ -91,7 +91,7 @@ pub fn of(node: &Znode, pzxid: Zxid, cversion: i32) -> u32 {
     part_of(Hasher::new(), node, pzxid, cversion)
 }
 
-#[inline]
+#[inline(always)]
 fn part_of(mut hasher: Hasher, node: &Znode, pzxid: Zxid, cversion: i32) -> u32 {
     if !counts(node) {
         return 0;

@@ -154,6 +154,7 @@ impl Tree {
     }
 
     /// As [`Tree::slot_of`]; the path of a znode is not looked at as text for it.
+    #[inline(always)]
     pub(super) fn slot_of_bytes(&self, path: &[u8]) -> Option<u32> {
         self.look_up(&self.found, path, || self.search_with_hints(path))
     }

@@ -167,6 +167,7 @@ impl Znode {
     }
 
     /// `content` is the path and the data, cut anywhere.
+    #[inline(always)]
     fn build(meta: &Meta, path_bytes: usize, no_data: bool, content: [&[u8]; 2]) -> Znode {
         assert!(path_bytes <= PATH_BYTES as usize, "path of {path_bytes} bytes");
         let later = Modified { mzxid: meta.mzxid, mtime: meta.mtime, version: meta.version, aversion: meta.aversion };

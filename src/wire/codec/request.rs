@@ -299,6 +299,7 @@ impl<'a> Request<'a> {
         decoded
     }
 
+    #[inline(always)]
     fn decode_fields(op: OpCode, r: &mut Reader<'a>) -> Result<Request<'a>, Malformed> {
         Ok(match op {
             OpCode::Create | OpCode::Create2 | OpCode::CreateContainer | OpCode::CreateTtl => {
@@ -343,7 +344,7 @@ impl<'a> Request<'a> {
 }
 
 /// Skips the record of a write. Null fields are no fault here.
-#[inline]
+#[inline(always)]
 fn skip_write(op: OpCode, mut reader: Reader<'_>) -> Result<(), Malformed> {
     let r = &mut reader;
     let is_create = matches!(op, OpCode::Create | OpCode::Create2 | OpCode::CreateContainer | OpCode::CreateTtl);

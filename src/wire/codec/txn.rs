@@ -178,6 +178,7 @@ impl Txn<'_> {
         }
     }
 
+    #[inline(always)]
     fn encode_body(&self, w: &mut Writer<'_>) {
         match self {
             Txn::Create { kind, path, data, acl, parent_cversion } => {

@@ -74,6 +74,7 @@ impl Core {
     }
 
     /// Proposes a single operation that has passed validation.
+    #[inline(always)]
     pub fn propose_one(&mut self, submit: &Submit, txn: Txn<'_>, now: Now) {
         let Some(txn) = self.admit(txn) else {
             let code = self.on_txn_too_long(submit.session, now);
@@ -85,6 +86,7 @@ impl Core {
     }
 
     /// Queues the changes of a request and its answer until they are committed.
+    #[inline(always)]
     pub fn queue_reply(&mut self, submit: &Submit, zxid: Zxid, changes: Changes, error: Option<ErrorCode>, body: Body) {
         let answer = Answer { to: submit.origin, kind: AnswerKind::Reply { xid: submit.xid, error, body } };
         if self.settings.audits {
@@ -206,6 +208,7 @@ impl Core {
     }
 
     /// The reply's body for a successful `op`.
+    #[inline(always)]
     pub fn reply_body(&self, op: OpCode, changes: &Changes) -> Body {
         let Some(node) = written(changes) else { return Body::None };
         match op {
