@@ -32,7 +32,8 @@ const WRITE_BYTES: usize = 1 << 20;
 /// A buffered file is synced each time after this many bytes. One large sync at the end would delay the journal.
 const SYNC_BYTES: usize = 4 << 20;
 
-const READ_BYTES: usize = 256 << 10;
+/// One read is under way at a time, so a short one would spend most of its time waiting.
+const READ_BYTES: usize = 1 << 20;
 
 /// More than a step of packing or of a check reads, unless one record is longer than a batch.
 const AHEAD_BYTES: u64 = BATCH_BYTES_MAX as u64 + (1 << 20);

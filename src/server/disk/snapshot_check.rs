@@ -18,8 +18,8 @@ use super::bulk_file::ReadAhead;
 use super::files::DataDirs;
 use crate::executor::wake::Wake;
 
-/// After some work the task rests: `REST` times as long as it has worked since its last rest, but at most `REST_MAX`.
-/// It does not rest before it has worked for `WORK_MIN`.
+/// After some work the task rests, so that it leaves the CPU and the disk alone for `REST` times as long as it has used
+/// each, but for at most `REST_MAX`. It does not rest before it has worked for `WORK_MIN`.
 const REST: u32 = 3;
 const REST_MAX: Duration = Duration::from_millis(100);
 const WORK_MIN: Duration = Duration::from_millis(1);
@@ -62,16 +62,19 @@ fn open(path: &Path) -> io::Result<(File, u64)> {
 }
 
 async fn check_slowly(lane: &Lane, file: &mut ReadAhead, zxid: Zxid) -> Result<(), SnapshotError> {
-    let mut since = Instant::now();
+    let (mut since, mut reading) = (Instant::now(), Duration::ZERO);
     file.advance(0).await?;
     let mut check = Check::begin(Cursor { file, offset: 0, bytes: Vec::new() })?;
     while check.step()? {
         let Cursor { file, offset, .. } = check.source();
+        let asked = Instant::now();
         file.advance(*offset).await?;
+        reading += asked.elapsed();
         let worked = since.elapsed();
         if worked >= WORK_MIN {
-            lane.sleep((worked * REST).min(REST_MAX)).await;
-            since = Instant::now();
+            let computing = worked.saturating_sub(reading);
+            lane.sleep((computing.max(reading) * REST - computing.min(reading)).min(REST_MAX)).await;
+            (since, reading) = (Instant::now(), Duration::ZERO);
         }
     }
     check.end_named(zxid)
