@@ -13,7 +13,7 @@ use std::fmt;
 
 use ringkeeper_state::mail::ToReplica;
 use ringkeeper_wire::base::{Epoch, Instant, LinkId, ServerId, Zxid};
-use ringkeeper_zab::{Leader, Learner};
+use ringkeeper_zab::{EPOCH_JUMP_MAX, Leader, Learner};
 
 use crate::replica::EnsembleSettings;
 use crate::replica::member::events::Context;
@@ -33,8 +33,14 @@ const COUNTER_URGENT: u32 = 0xf800_0000;
 /// synchronization afterwards.
 const LAG_MS_MAX: u64 = 10;
 
-/// The epoch is not ended for the sake of a voter more often: whoever speaks in a voter's name could use the epochs up.
-const OUTGROWN_EVERY_MS: u64 = 20 * 60_000;
+/// After an epoch was ended for the sake of a voter, the next such end waits: whoever speaks in a voter's name could use
+/// the epochs up. The pause grows with the number of epochs that were skipped, which is a few for a real voter.
+const OUTGROWN_PAUSE_MS_MIN: u64 = 5_000;
+const OUTGROWN_PAUSE_MS_MAX: u64 = 20 * 60_000;
+
+fn outgrown_pause_ms(skipped: i64) -> u64 {
+    (OUTGROWN_PAUSE_MS_MAX * skipped.unsigned_abs() / EPOCH_JUMP_MAX.unsigned_abs()).max(OUTGROWN_PAUSE_MS_MIN)
+}
 
 #[derive(Default)]
 pub struct EpochChange {
@@ -45,8 +51,8 @@ pub struct EpochChange {
     told: BTreeSet<ServerId>,
     /// Since when the leader's epoch is used up and could end.
     used_up_since: Option<Instant>,
-    /// When an epoch was last ended for a voter's later promise.
-    outgrown_at: Option<Instant>,
+    /// Until then no epoch is ended for a voter's later promise.
+    outgrown_pause_end: Instant,
     /// The follower that this leader has asked to lead next, and when.
     asked: Option<(ServerId, Instant)>,
 }
@@ -130,12 +136,12 @@ impl EpochChange {
         if !leader.is_answered() {
             return false;
         }
-        if leader.is_outgrown() && self.outgrown_at.is_none_or(|at| now.millis_since(at) > OUTGROWN_EVERY_MS) {
+        if leader.is_outgrown() && now >= self.outgrown_pause_end {
             tracing::info!(
                 epoch = leader.next_epoch(),
                 "a voter has promised a later epoch than this one: a new one begins"
             );
-            self.outgrown_at = Some(now);
+            self.outgrown_pause_end = now.plus_ms(outgrown_pause_ms(leader.next_epoch() - leader.epoch()));
             return true;
         }
         if last.counter() < settings.epoch_txns_max {
@@ -254,5 +260,19 @@ impl fmt::Display for TransferError {
             TransferError::NotLeader => "this server does not lead",
             TransferError::NoSuccessor(why) => why,
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_real_voter_waits_for_seconds_and_the_epochs_last_for_weeks_against_a_false_one() {
+        assert_eq!([1, 100].map(outgrown_pause_ms), [5_000; 2]);
+        for skipped in (0..=20).map(|bits| 1 << bits) {
+            let days = (i64::from(i32::MAX) / skipped) as u64 * outgrown_pause_ms(skipped) / 86_400_000;
+            assert!(days >= 28, "{days} days in steps of {skipped}");
+        }
     }
 }
