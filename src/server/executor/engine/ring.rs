@@ -355,6 +355,9 @@ impl Ring {
 
     /// Appends all events that have not been taken yet, epoll's included.
     pub fn take_events(&mut self, poller: &mut Poller, out: &mut Vec<Ready>) -> io::Result<()> {
+        // While clients keep the ring busy, each send brings new events, and the driver never waits or polls. Members,
+        // timers and quiet clients must be heard all the same.
+        self.poller_is_ready |= !(self.polls_epoll || self.ready.is_empty());
         out.append(&mut self.ready);
         if self.poller_is_ready {
             self.poller_is_ready = !poller.poll(out)?;

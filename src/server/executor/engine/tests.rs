@@ -278,6 +278,37 @@ fn a_complete_poll_reports_every_client_that_sent_before_it() {
 }
 
 #[test]
+fn busy_clients_do_not_hide_what_epoll_has() {
+    const MEMBER: u64 = u64::MAX - 7;
+    for (name, engine) in engines().into_iter().filter(|(name, _)| *name == "ring") {
+        let mut echo = Echo::new(engine);
+        let (ours, mut member) = std::os::unix::net::UnixStream::pair().unwrap();
+        echo.engine.poller.register(&ours, MEMBER, Interest::Read).unwrap();
+        let mut clients: Vec<_> = (0..8).map(|_| echo.connect()).collect();
+        for _ in 0..10 {
+            clients.iter_mut().for_each(|(client, _)| client.write_all(b"x").unwrap());
+            echo.turn();
+        }
+        // Their next requests come while the replies are sent.
+        clients.iter_mut().for_each(|(client, _)| client.write_all(b"x").unwrap());
+        member.write_all(b"ACK").unwrap();
+        let reply = |conn: &Conn| Outgoing {
+            conn: ConnId { slot: 0, generation: 0 },
+            socket: conn.stream.as_raw_fd(),
+            bytes: b"y".to_vec(),
+            from: 0,
+            to: 1,
+            sent: Sent::Bytes(0),
+        };
+        echo.engine.send(&mut echo.conns.values().map(reply).collect::<Vec<_>>());
+        assert!(echo.engine.has_events(), "{name}: so the driver does not poll");
+        let mut events = Vec::new();
+        echo.engine.take_events(&mut events).unwrap();
+        assert!(events.iter().any(|event| event.token == MEMBER), "{name}");
+    }
+}
+
+#[test]
 fn a_closed_client_is_reported_in_every_state() {
     for (name, engine) in engines() {
         let mut echo = Echo::new(engine);
