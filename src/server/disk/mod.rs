@@ -3,6 +3,7 @@
 //! | file | thread or task | job |
 //! |---|---|---|
 //! | `files.rs` | | names, the lock, reading at the start |
+//! | `direct_read.rs` | `journal-load` | reads the large files of a start |
 //! | `snapshot_load.rs` | `snapshot-load` | makes the znodes of a snapshot on several cores |
 //! | `journal_thread.rs`, `journal_file.rs` | `journal` | one synced write at a time |
 //! | `bulk.rs`, `bulk_file.rs` | `disk` | the glommio executor of the tasks, and their files |
@@ -24,6 +25,7 @@ pub mod audit_log;
 mod background;
 pub mod bulk;
 mod bulk_file;
+pub mod direct_read;
 pub mod dynamic_config;
 pub mod effects;
 pub mod epochs;

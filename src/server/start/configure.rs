@@ -32,6 +32,7 @@ use super::{heap, http};
 use crate::clients::accept::{TlsMode, ipv6_exists};
 use crate::clients::keyring::Keyring;
 use crate::disk::audit_log::AuditLog;
+use crate::disk::direct_read::StartReader;
 use crate::disk::files::DataDirs;
 use crate::disk::room::SpaceMeter;
 use crate::disk::{epochs, identity};
@@ -229,7 +230,12 @@ fn boot(
     if !config.journal.pack_journal {
         dirs.unpack_for_downgrade();
     }
-    let media = TimedMedia { dirs, snapshot_read: Cell::new(false), snapshot_done: Cell::new(None) };
+    let media = TimedMedia {
+        dirs,
+        reader: StartReader::new(dirs),
+        snapshot_read: Cell::new(false),
+        snapshot_done: Cell::new(None),
+    };
     let mut booted = replica::boot(&media, settings, random::seed(), now).map_err(|error| error.to_string())?;
     identity::adopt(dirs, label, &mut booted)?;
     if let Err(error) = heap::start() {
@@ -273,6 +279,7 @@ fn boot(
 /// The data directories, timed: the moments of the reads show how long the parts of a boot took.
 struct TimedMedia<'a> {
     dirs: &'a DataDirs,
+    reader: StartReader<'a>,
     snapshot_read: Cell<bool>,
     /// When the first journal segment was wanted, which is when the snapshot was loaded.
     snapshot_done: Cell<Option<Instant>>,
@@ -300,7 +307,7 @@ impl BootMedia for TimedMedia<'_> {
     }
     fn read_snapshot(&self, zxid: Zxid) -> io::Result<Box<dyn Read>> {
         self.snapshot_read.set(true);
-        self.dirs.read_snapshot(zxid)
+        self.reader.read_snapshot(zxid)
     }
     fn segments(&self) -> io::Result<Vec<SegmentId>> {
         self.dirs.segments()
@@ -309,7 +316,7 @@ impl BootMedia for TimedMedia<'_> {
         if self.snapshot_done.get().is_none() {
             self.snapshot_done.set(Some(clock::now().mono));
         }
-        self.dirs.read_segment(segment, bytes)
+        self.reader.read_segment(segment, bytes)
     }
     fn read_segment_at(&self, segment: SegmentId, offset: u64, length: usize, bytes: &mut Vec<u8>) -> io::Result<()> {
         self.dirs.read_segment_at(segment, offset, length, bytes)
