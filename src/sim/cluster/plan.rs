@@ -155,6 +155,15 @@ fn draw_tree_limit(mut rng: Rng) -> Option<u64> {
 
 const DISK_FILES_MIN: u64 = 10;
 
+/// For each member, whether it votes.
+fn draw_votes(rng: &mut Rng) -> Vec<bool> {
+    let voters = *rng.pick(&[3, 3, 3, 4, 5, 5]);
+    let observers = rng.below(3).min(7 - voters) as usize;
+    let mut votes = vec![true; voters as usize];
+    votes.resize(voters as usize + observers, false);
+    votes
+}
+
 impl Plan {
     pub fn draw(rng: &mut Rng) -> Plan {
         let plan = Plan::draw_short_ticks(rng);
@@ -179,12 +188,8 @@ impl Plan {
 
     /// A run with short ticks and large disks.
     fn draw_short_ticks(rng: &mut Rng) -> Plan {
-        let voters = *rng.pick(&[3, 3, 3, 4, 5, 5]);
-        let observers = rng.below(3).min(7 - voters) as usize;
-        let mut votes = vec![true; voters as usize];
-        votes.resize(voters as usize + observers, false);
         Plan {
-            votes,
+            votes: draw_votes(rng),
             shard_count: rng.between(1, 3) as u16,
             client_count: rng.between(2, 6) as usize,
             tick_ms: *rng.pick(&[100, 200, 400]),
