@@ -44,7 +44,7 @@ fn table(file: &str, name: &str) -> Vec<String> {
 }
 
 /// The crates without a clock, a file, a socket or a thread.
-const PURE: &[&str] = &["wire", "auth", "state", "zab", "machines", "sim"];
+const PURE: &[&str] = &["wire", "auth", "state", "history", "zab", "machines", "sim"];
 
 /// The packages that they may use, for computing alone. src/ARCHITECTURE.md has the exception for TLS.
 const COMPUTING: &str = "base64 bytes cbc crc32c crc32fast der des digest foldhash hashbrown hmac md-5 memchr p12-keystore p256 p384 \

@@ -64,6 +64,16 @@ pub enum Command {
     Import(ImportArgs),
     /// Convert a data directory of ringkeeper into one that Apache ZooKeeper starts on.
     Export(ExportArgs),
+    /// Show the whole ensemble, what is wrong with it, and the next step; needs no quorum.
+    Status(Box<ringkeeper_tools::status::StatusArgs>),
+    /// Save all data to a file, verify such a file, or restore it.
+    Backup(Box<ringkeeper_tools::backup::BackupArgs>),
+    /// List the changes of a znode, a subtree or a session: when, what, and by whom.
+    History(Box<ringkeeper_tools::history::HistoryArgs>),
+    /// Bring a znode and all below it back to an earlier state; shows the difference first.
+    Undo(Box<ringkeeper_tools::history::UndoArgs>),
+    /// End a client's session, and so free its locks; for the super user.
+    EndSession(Box<ringkeeper_tools::end_session::EndSessionArgs>),
     /// List, add, remove or replace the members of a running ensemble, without losing its quorum.
     Member(Box<ringkeeper_tools::operate::MemberArgs>),
     /// Say whether the ensemble keeps its quorum if a member stops now; exit code 0 is yes.

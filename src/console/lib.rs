@@ -23,15 +23,18 @@ mod cache;
 mod changes;
 mod clients;
 pub mod control;
+mod end_session;
 mod ensemble;
 mod gate;
 mod health;
 mod history;
 mod locks;
 mod members;
+mod past;
 mod search;
 mod session;
 mod slices;
+mod undo;
 mod user;
 mod watchers;
 mod znodes;
@@ -131,6 +134,9 @@ pub fn router(control: &Control, effective: Effective) -> Router {
         .route("/api/set", post(changes::set).layer(a_value))
         .route("/api/acl", post(changes::set_acl))
         .route("/api/delete", post(changes::delete))
+        .merge(past::routes())
+        .merge(undo::routes())
+        .merge(end_session::routes())
         .route_layer(DefaultBodyLimit::max(limits::HTTP_BODY_BYTES_MAX))
         .route_layer(middleware::from_fn_with_state(console.clone(), gate::guard))
         .with_state(console)

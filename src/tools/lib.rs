@@ -1,9 +1,13 @@
 //! The commands of the binary other than the server: [`shell`] for znodes, [`mod@bench`] for load, [`operate`] for
 //! disks and members.
 
+pub mod backup;
 pub mod bench;
+pub mod end_session;
+pub mod history;
 pub mod operate;
 pub mod shell;
+pub mod status;
 
 /// The text of an error with `code` appended, unless it already ends with a more exact code.
 pub fn with_code(error: impl std::fmt::Display, code: &str) -> String {

@@ -17,18 +17,18 @@
 //! Does not know: which survivor is the best. That is decided in `ringkeeper_machines::replica`, where the simulator
 //! can ask for it.
 
-mod admin_port;
+pub(crate) mod admin_port;
 mod detach;
-mod disk;
+pub(crate) mod disk;
 mod handover;
 mod inspect;
 mod listing;
 mod member;
 mod purge;
-mod records;
+pub(crate) mod records;
 mod recover;
 mod refound;
-mod roll;
+pub(crate) mod roll;
 mod slow;
 mod steps;
 mod summary;
@@ -50,7 +50,7 @@ pub use slow::{SlowArgs, slow};
 const PROGRESS: Duration = Duration::from_secs(2);
 
 /// Does `work`, and says on standard error what is being done while it takes long.
-fn with_progress<T>(doing: &str, work: impl FnOnce() -> T) -> T {
+pub(crate) fn with_progress<T>(doing: &str, work: impl FnOnce() -> T) -> T {
     let began = Instant::now();
     std::thread::scope(|scope| {
         let (_working, ended) = channel::<()>();

@@ -1,0 +1,7 @@
+//! The past of every znode.
+
+#![forbid(unsafe_code, clippy::disallowed_methods, clippy::disallowed_types)]
+
+pub mod answers;
+pub mod moment;
+pub mod undo;

@@ -1,0 +1,1 @@
+//! The writes that bring a subtree back to an earlier state.
