@@ -6,6 +6,7 @@
 
 import contextlib
 import os
+import shutil
 import signal
 import subprocess
 import sys
@@ -413,6 +414,9 @@ def another_program_and_members():
         expect(not full.status() and b"disk is full" in http(full, "/readyz")[1], "it leaves its clients, and says why")
         (full.data / "filler").unlink()
         writer.check(full)
+
+        # What it has caught up with may fill its disk. Once purging is forbidden, that would stay.
+        wait_for(f"{full} makes room", lambda: shutil.disk_usage(full.data).free >= 3 << 20, 30)
 
         # Only the epoch needs room, and without this member there is no quorum.
         reload(full, FORBIDDEN)

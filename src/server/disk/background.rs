@@ -95,7 +95,8 @@ impl Worker {
             }
             DiskEffect::SnapshotChunk { bytes } => {
                 let Some((zxid, file)) = &mut self.snapshot else { return };
-                let (zxid, appended) = (*zxid, file.append(&bytes).await);
+                // After the last chunk the replica lets the journal have the room that it has kept for the snapshot.
+                let (zxid, appended) = (*zxid, file.append_with_room(&bytes).await);
                 if appended.is_err() {
                     self.discard_snapshot().await;
                 }

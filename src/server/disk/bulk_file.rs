@@ -19,6 +19,8 @@ use glommio::io::{DmaBuffer, DmaFile};
 use ringkeeper_state::journal::packed::Stored;
 use ringkeeper_sys::durable::Draft;
 use ringkeeper_wire::base::limits::{BATCH_BYTES_MAX, BLOCK_BYTES};
+use rustix::fs::FallocateFlags;
+use rustix::io::Errno;
 use tracing::instrument::WithSubscriber;
 use zerocopy::{FromZeros, IntoBytes};
 
@@ -228,7 +230,7 @@ impl NewFile {
     /// Reserves all blocks at once, if the file system can, so that they are contiguous.
     pub async fn reserve(&self, bytes: u64) -> io::Result<()> {
         let file = self.file.buffered.clone();
-        let reserve = move || rustix::fs::fallocate(file, rustix::fs::FallocateFlags::empty(), 0, bytes);
+        let reserve = move || rustix::fs::fallocate(file, FallocateFlags::empty(), 0, bytes);
         match self.file.lane.unblock(reserve).await.map_err(io::Error::from) {
             Err(error) if super::room::is_out_of_space(&error) => Err(error),
             _ => Ok(()),
@@ -255,6 +257,20 @@ impl NewFile {
             }
         }
         Ok(())
+    }
+
+    /// As [`NewFile::append`], and the bytes that still wait in memory get their room on the disk. So `close` needs none.
+    pub async fn append_with_room(&mut self, bytes: &[u8]) -> io::Result<()> {
+        self.append(bytes).await?;
+        let length = bytes.len().min(self.unwritten.len());
+        let (file, offset) = (self.file.buffered.clone(), self.written + (self.unwritten.len() - length) as u64);
+        let reserve = move || match rustix::fs::fallocate(&file, FallocateFlags::KEEP_SIZE, offset, length as u64) {
+            Err(Errno::OPNOTSUPP | Errno::NOSYS | Errno::INVAL | Errno::INTR) => {
+                file.write_all_at(&vec![0; length], offset)
+            }
+            reserved => Ok(reserved?),
+        };
+        if length == 0 { Ok(()) } else { self.file.lane.unblock(reserve).await }
     }
 
     /// Completes the file, and calls `finish` with it where that may block. No write is under way then.
@@ -383,6 +399,22 @@ mod tests {
             file.append(&content(WRITE_BYTES + 1)).await.unwrap();
             file.discard().await;
             assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 0);
+        });
+    }
+
+    #[test]
+    fn bytes_that_wait_in_memory_have_their_room() {
+        in_both_ways(async |lane| {
+            let folder = tempfile::tempdir().unwrap();
+            let (path, bytes) = (folder.path().join("file"), content(2 * WRITE_BYTES + 50_000));
+            let (mut file, mut appended) = (NewFile::create(&lane, path.clone()).await.unwrap(), 0);
+            for part in bytes.chunks(WRITE_BYTES / 3) {
+                file.append_with_room(part).await.unwrap();
+                appended += part.len() as u64;
+                assert!(fs::metadata(temporary(&path)).unwrap().blocks() * 512 >= appended);
+            }
+            file.close(Draft::finish).await.unwrap();
+            assert!(fs::read(&path).unwrap() == bytes);
         });
     }
 
