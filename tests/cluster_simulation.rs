@@ -13,7 +13,7 @@ fn no_seed_breaks_a_promise() {
     let (count, total) = seeds::all(run);
     println!(
         "cluster simulation: {count} seeds, {} ops, {} transactions, {} epochs, {} reconfigurations, {} hand-overs, {} recoveries, \
-         {} imports, {} crashes, {} partitions, {} lost \
+         {} imports, {} restores, {} crashes, {} partitions, {} lost \
          and {} damaged disks, {} lasting faults, {} moved sessions, {} expired, no violation; {} ms from healing to service on average",
         total.replies,
         total.transactions,
@@ -22,6 +22,7 @@ fn no_seed_breaks_a_promise() {
         total.hand_overs,
         total.recoveries,
         total.imports,
+        total.restores,
         total.crashes,
         total.partitions,
         total.lost_disks,
@@ -34,7 +35,7 @@ fn no_seed_breaks_a_promise() {
     // A world in which nothing happens keeps every promise.
     assert!(total.replies > count * 50 && total.transactions > count * 30 && total.epochs > count);
     assert!(count < 50 || (total.crashes > count && total.partitions > count / 2 && total.moves > count));
-    assert!(count < 50 || total.lasting_faults > count / 8);
+    assert!(count < 50 || (total.lasting_faults > count / 8 && total.restores > count / 50));
     assert!(
         count < 50 || (total.reconfigs > count / 4 && total.hand_overs > count / 4 && total.recoveries > count / 4)
     );
@@ -140,6 +141,11 @@ fn a_disk_that_stays_full_of_old_files_is_noticed() {
 #[test]
 fn a_server_that_runs_out_of_inodes_unawares_is_noticed() {
     seeds::notice(run, Sabotage::CountsNoFiles, &["invariant 39"]);
+}
+
+#[test]
+fn a_restore_that_brings_sessions_back_is_noticed() {
+    seeds::notice(run, Sabotage::RestoresSessions, &["invariant 54"]);
 }
 
 #[test]

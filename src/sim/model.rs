@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use ringkeeper_state::tree::Tree;
-use ringkeeper_wire::base::{Acl, Perms, SessionId, Stat, WallMs, Zxid};
+use ringkeeper_wire::base::{Acl, Perms, SessionId, Stat, WallMs, Xid, Zxid};
 use ringkeeper_wire::codec::txn::{CreateKind, Txn, TxnHeader};
 
 /// `owner` of a container (parity ZN-12).
@@ -260,6 +260,29 @@ impl Model {
         let triggers = std::mem::take(&mut self.triggers);
         self.steps.push(CommittedTxn { header, txn, digest: self.digest, triggers });
         Ok(())
+    }
+
+    /// The tree becomes what it was at `backup`, without ephemerals and with today's list of members. All sessions end.
+    /// `digest`: that of the server's tree.
+    pub fn restore(&mut self, zxid: i64, backup: i64, digest: i64) -> Result<(), String> {
+        let paths: Vec<String> = self.nodes.keys().filter(|path| *path != CONFIG).cloned().collect();
+        for path in &paths {
+            self.put(zxid, path, self.node_at(path, backup).map(|node| Node::clone(node)));
+        }
+        for path in &paths {
+            if let Some((parent, _)) = self.node(path).and_then(|node| node.session()).and(split(path)) {
+                self.remove(zxid, path)?;
+                self.put(zxid, parent, Some(Node { pzxid: backup, ..self.must(parent)? }));
+            }
+        }
+        let living = self.sessions.values_mut().filter(|versions| at(versions, zxid).is_some());
+        living.for_each(|versions| versions.push((zxid, None)));
+        let header = TxnHeader { session: SessionId::NONE, cxid: Xid(0), zxid: Zxid(zxid), time: WallMs(0) };
+        self.steps.push(CommittedTxn { header, txn: Txn::Error { code: 0 }, digest, triggers: Vec::new() });
+        match digest == self.digest {
+            true => Ok(()),
+            false => Err(format!("{zxid:#x} is not the state of {backup:#x} without its sessions (invariant 54)")),
+        }
     }
 
     /// Applies one operation at `header.zxid` without adding a step. For checking a multi.

@@ -134,7 +134,9 @@ impl<M: Machine> Cluster<M> {
         call(&mut server.machine, now, &mut out);
         self.keep_key(member);
         self.store_note_and_identity(member, self.summary.steps.is_multiple_of(3))?;
+        self.notice_restore(member, &out)?;
         self.carry_out(member, out)?;
+        self.check_restore_outcome(member)?;
         self.check_state(member)
     }
 

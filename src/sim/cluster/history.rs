@@ -25,6 +25,8 @@ struct Proposal {
     /// Members whose disks have had it, one bit each. Members that have lost it again still count: the question is how
     /// many disks had it when it was committed.
     durable_on: u64,
+    /// It is no transaction, but a backup of this committed zxid.
+    backup: Option<i64>,
 }
 
 /// The epoch of a leader, from its first NEWLEADER on.
@@ -199,8 +201,22 @@ impl History {
         if let txn::Txn::Reconfig { data: Some(text), .. } = &entry.txn {
             self.quorum_rules.insert(zxid, crate::reconfig::voters(&String::from_utf8_lossy(text)).into());
         }
-        self.proposals.insert(zxid, Proposal { body: body.into(), digest, durable_on: 0 });
+        self.proposals.insert(zxid, Proposal { body: body.into(), digest, durable_on: 0, backup: None });
         Ok(true)
+    }
+
+    /// A leader gives `zxid` to a backup of the state at `backup`.
+    pub fn on_restore(&mut self, member: usize, zxid: i64, backup: i64, digest: i64) -> Result<(), String> {
+        let reign = self.reigns.get(&epoch_of(zxid)).filter(|reign| reign.member == member);
+        let last = self.place(zxid - 1);
+        if reign.is_none() || self.knows(zxid) || !self.knows(last) {
+            return Err(format!("member {member} may not give {zxid:#x} to a backup (invariants 20, 54)"));
+        }
+        if zxid as u32 == 1 {
+            self.roots.insert(epoch_of(zxid), last);
+        }
+        self.proposals.insert(zxid, Proposal { body: Rc::default(), digest, durable_on: 0, backup: Some(backup) });
+        Ok(())
     }
 
     /// A standalone server has restarted without the transactions after `zxid`. Their zxids are free again.
@@ -311,6 +327,9 @@ impl History {
         }
         let body = Rc::clone(&proposal.body);
         self.committed = zxid;
+        if let Some(backup) = proposal.backup {
+            return self.commits.model.restore(zxid, backup, proposal.digest).map(|()| None);
+        }
         let entry = txn::decode(&body).map_err(|error| error.to_string())?;
         self.commits.on_txn(entry)
     }

@@ -100,6 +100,13 @@ pub trait Machine: Sized {
     fn leave(&mut self, _: Now, _: &mut Effects) -> bool {
         true
     }
+    /// Whether it accepts the backup.
+    fn restore(&mut self, _: replica::State, _: &mut Effects) -> bool {
+        false
+    }
+    fn restore_outcome(&self) -> Option<Result<Zxid, &'static str>> {
+        None
+    }
 }
 
 /// A member's disk as its replica reads it.
@@ -218,6 +225,14 @@ impl Machine for Replica {
 
     fn leave(&mut self, now: Now, out: &mut Effects) -> bool {
         Replica::leave(self, now, out)
+    }
+
+    fn restore(&mut self, state: replica::State, out: &mut Effects) -> bool {
+        Replica::restore(self, state, out).is_ok()
+    }
+
+    fn restore_outcome(&self) -> Option<Result<Zxid, &'static str>> {
+        Replica::restore_outcome(self)
     }
 
     fn on_peer(&mut self, news: PeerNews<'_>, now: Now, out: &mut Effects) {

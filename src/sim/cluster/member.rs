@@ -59,6 +59,7 @@ pub struct Server<M> {
     pub lists: Option<Lists>,
     /// The operator has told the member to stop.
     pub leaves: bool,
+    pub restoring: Option<super::restores::Restoring>,
     pub admission: PeerAdmission,
 }
 
@@ -77,6 +78,7 @@ impl<M> Server<M> {
             goes_on: BTreeSet::new(),
             lists: None,
             leaves: false,
+            restoring: None,
             admission: PeerAdmission::default(),
         }
     }

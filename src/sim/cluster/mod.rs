@@ -51,6 +51,7 @@ mod peers;
 mod plan;
 mod quorum;
 mod recovery;
+mod restores;
 mod serving;
 mod shards;
 mod standalone_expiry;
@@ -112,6 +113,8 @@ pub enum Sabotage {
     NeverPurges,
     /// A server is not told that its disk runs out of inodes.
     CountsNoFiles,
+    /// A restore brings back the sessions of the backup, and their ephemerals.
+    RestoresSessions,
 }
 
 /// The counters of a run.
@@ -131,6 +134,8 @@ pub struct Summary {
     pub recoveries: u64,
     /// Disks that were exported and imported again.
     pub imports: u64,
+    /// Backups that have replaced all data.
+    pub restores: u64,
     pub crashes: u64,
     pub lost_disks: u64,
     pub damaged_disks: u64,
@@ -160,6 +165,7 @@ impl std::ops::AddAssign for Summary {
         self.hand_overs += other.hand_overs;
         self.recoveries += other.recoveries;
         self.imports += other.imports;
+        self.restores += other.restores;
         self.crashes += other.crashes;
         self.lost_disks += other.lost_disks;
         self.damaged_disks += other.damaged_disks;

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use ringkeeper_machines::shard::{self, Shard};
-use ringkeeper_state::mail::{ToReplica, ToShard};
+use ringkeeper_state::mail::{AnswerKind, Entry, ToReplica, ToShard};
 use ringkeeper_wire::base::{ConnId, Now, Origin, ShardId};
 
 use super::Sabotage;
@@ -47,8 +47,15 @@ impl<M: Machine> Cluster<M> {
                 through = entry.zxid.0;
             }
             server.applied[shard] = through;
-            let expired = self.history.on_claim(&format!("member {member}"), through)?;
-            self.ended(expired)?;
+            // These show no zxid. They repeat the last one, which may be that of a reset.
+            let only_closes = |entry: &Entry| {
+                let kind = entry.answer.as_ref().map(|answer| &answer.kind);
+                entry.changes.is_empty() && matches!(kind, Some(AnswerKind::Hangup | AnswerKind::Behind))
+            };
+            if through > before || !entries.iter().all(only_closes) {
+                let expired = self.history.on_claim(&format!("member {member}"), through)?;
+                self.ended(expired)?;
+            }
             if self.plan.is_standalone() {
                 self.standalone_expiry.count(self.history.commits.model.sessions_at(i64::MAX), self.now);
             }

@@ -294,7 +294,9 @@ impl<M: Machine> Cluster<M> {
             self.schedule_in(300_000, WorldEvent::Operator);
         }
         let end = self.now + self.plan.duration_ms * 1000;
-        if self.history.has_leaders && self.options.sabotage.is_none() {
+        if self.has_restores() {
+            self.run_with_restores(end)?;
+        } else if self.history.has_leaders && self.options.sabotage.is_none() {
             let mut rng = Rng::new(!self.options.seed);
             self.run_until(rng.between(self.now, end))?;
             self.test_recovery(&mut rng)?;
