@@ -6,7 +6,6 @@ use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use clap::Parser;
 use ringkeeper_config::{Config, ConfigError, Request, placement};
 use ringkeeper_server::Log;
 use ringkeeper_sys::recycler::Recycler;
@@ -27,10 +26,7 @@ fn main() -> ExitCode {
     if let Some(code) = ringkeeper_tools::shell::run_as_script() {
         return code;
     }
-    let Cli { command, log } = Cli::try_parse().unwrap_or_else(|error| {
-        if std::env::args_os().nth(1).is_some_and(|word| word == "shell") { with_zkcli_hint(error) } else { error }
-            .exit()
-    });
+    let Cli { command, log } = read_command_line();
     if let Err(code) = log::start(&log) {
         return code;
     }
@@ -54,6 +50,7 @@ fn main() -> ExitCode {
         Command::Bench(args) => bench(*args),
         Command::SuperUser(args) => done(cli::super_user::run(&args).map_err(|what| format!("{what} [RK1206]"))),
         Command::Status(args) => ringkeeper_tools::status::run(&args),
+        Command::Profile(args) => done(cli::profile::run(&args).map_err(|what| format!("{what} [RK6051]"))),
         Command::Backup(args) => ringkeeper_tools::backup::run(&args),
         Command::History(args) => ringkeeper_tools::history::history(&args),
         Command::Undo(args) => ringkeeper_tools::history::undo(&args),
@@ -89,6 +86,19 @@ fn main() -> ExitCode {
                     say,
                 )
             })
+        }
+    }
+}
+
+/// Ends the process if the command line or its profile is wrong.
+fn read_command_line() -> Cli {
+    match cli::profile::parse() {
+        Ok(Ok(cli)) => cli,
+        Ok(Err(error)) if std::env::args_os().nth(1).is_some_and(|it| it == "shell") => with_zkcli_hint(error).exit(),
+        Ok(Err(error)) => error.exit(),
+        Err(why) => {
+            eprintln!("ringkeeper: {why} [RK6050]");
+            std::process::exit(2)
         }
     }
 }

@@ -66,6 +66,8 @@ pub enum Command {
     Export(ExportArgs),
     /// Show the whole ensemble, what is wrong with it, and the next step; needs no quorum.
     Status(Box<ringkeeper_tools::status::StatusArgs>),
+    /// List, show and write profiles: named sets of servers, stores, login and admin port.
+    Profile(super::profile::ProfileArgs),
     /// Save all data to a file, verify such a file, or restore it.
     Backup(Box<ringkeeper_tools::backup::BackupArgs>),
     /// List the changes of a znode, a subtree or a session: when, what, and by whom.

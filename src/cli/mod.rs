@@ -11,6 +11,7 @@ pub mod health;
 pub mod log;
 mod log_targets;
 pub mod manual;
+pub mod profile;
 pub mod super_user;
 
 pub use args::{Cli, Command};
@@ -29,6 +30,6 @@ pub fn completions(shell: clap_complete::Shell) -> std::process::ExitCode {
     use std::io::Write;
     // The generator panics if it cannot write.
     let mut script = Vec::new();
-    clap_complete::generate(shell, &mut <Cli as clap::CommandFactory>::command(), "ringkeeper", &mut script);
+    clap_complete::generate(shell, &mut profile::command(), "ringkeeper", &mut script);
     u8::from(std::io::stdout().write_all(&script).is_err()).into()
 }

@@ -47,6 +47,15 @@ pub fn with_causes(error: Error, options: &Options) -> Error {
     Error::Unreachable(found.into_iter().flatten().fold(why, |all, (symptom, cause)| all.replace(&symptom, &cause)))
 }
 
+/// Why `server` has hung up at `srvr`, or has answered with something else. `None` after any other `response`.
+pub fn why_no_answer(options: &Options, server: &PeerAddress, response: &Result<String, Error>) -> Option<String> {
+    let has_hung_up = match response {
+        Ok(text) => super::field(text, "Mode").is_none() && Answer::of(server, response.clone()) != Answer::NotServing,
+        Err(error) => error.to_string().ends_with(CLOSES),
+    };
+    has_hung_up.then(|| cause(options, server))?
+}
+
 fn cause(options: &Options, server: &PeerAddress) -> Option<String> {
     let response = ask(&Options { connect_timeout: PROBE_TIMEOUT, ..options.clone() }, server, "srvr");
     let text = response.clone().unwrap_or_default();

@@ -35,6 +35,7 @@ mod words;
 
 pub use args::ConnectArgs;
 pub use change::{Change, Done, Lifetime, NewNode, Refusal};
+pub use diagnosis::why_no_answer;
 pub use error::Error;
 pub use handle::{Client, Pending, pipelined};
 pub use options::{Login, Options, parse_address};

@@ -49,7 +49,10 @@ impl Stream {
     /// Completes the TLS handshake, if there is one, and checks that the certificate names `server` or `host`.
     pub fn finish_handshake(&mut self, server: SocketAddr, host: &str) -> Result<(), String> {
         let Some(tls) = &mut self.tls else { return Ok(()) };
-        tls.finish_handshake(&self.socket, server, host).map_err(|e| format!("TLS with {server}: {e}"))
+        tls.finish_handshake(&self.socket, server, host).map_err(|error| match error.kind() {
+            ErrorKind::WouldBlock | ErrorKind::TimedOut => format!("{server} does not answer: it is silent"),
+            _ => format!("TLS with {server}: {error}"),
+        })
     }
 
     pub fn is_resumed(&self) -> bool {

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""What operators do to real ensembles: change the members, recover a lost quorum, find slow requests, change settings.
+"""What operators do to real ensembles: change the members, recover a lost quorum, find slow requests, change settings, ask for the status.
 
     tests/operate/run.py [NAME ...]     the checks whose names begin so, three at a time
     tests/operate/run.py --long         more mixes of ringkeeper and Apache, and Apache's own tests
@@ -24,6 +24,7 @@ CHECKS = [
     "members.bad_input", "members.leader_dies", "members.ok_to_stop",
     "lost.two_of_five", "lost.old_members_return", "lost.disagreement", "lost.damage", "lost.apache_survivor",
     "tuning.slow_requests", "tuning.slow_disk", "tuning.sighup",
+    "status.bad_days", "status.with_apache", "status.bundle", "profiles.precedence", "profiles.broken",
 ]
 LONG = [
     "upstream.java rk", "upstream.java a39", "upstream.c rk,a39",
@@ -58,7 +59,7 @@ def main():
         except skips.Skipped as reason:
             skips.tell(f"operate {' '.join(options.names)}", reason)
         return 0
-    skips.need_for_step("operate", "debian", "jars39", "kazoo", "cclient")
+    skips.need_for_step("operate", "debian", "jars39", "kazoo", "cclient", "monitoring")
     chosen = [check for check in CHECKS + LONG * options.long if check.startswith(tuple(options.names) or "")]
     with ThreadPoolExecutor(3) as pool:
         results = list(pool.map(run, chosen))

@@ -3,11 +3,10 @@
 use std::path::Path;
 use std::{fs, io};
 
-use clap::{Command, CommandFactory};
+use clap::Command;
 use pulldown_cmark::{Event, Tag, TagEnd};
 
 use super::{blocks, pages, roff};
-use crate::cli::Cli;
 
 const STYLE: &str = ":root{color-scheme:light dark}body{font:1rem/1.5 system-ui;max-width:60rem;margin:auto;padding:1rem}\
                      pre{background:#8882;padding:.75rem}pre,table{display:block;overflow-x:auto}table{border-collapse:collapse}\
@@ -21,7 +20,7 @@ pub fn write(folder: &Path) -> io::Result<()> {
         fs::write(folder.join(format!("man7/ringkeeper-{topic}.7")), roff::render(topic, &blocks::parse(&text)))?;
         fs::write(folder.join(format!("html/{topic}.html")), html(topic, &text))?;
     }
-    let mut root = Cli::command();
+    let mut root = crate::cli::profile::command();
     root.build();
     write_command(&root, &folder.join("man1"))
 }

@@ -88,7 +88,7 @@ fn longer_name(word: &str) -> Option<String> {
 
 /// The text that `--help` prints for a command.
 fn usage(topic: &str) -> Option<String> {
-    let mut root = Cli::command();
+    let mut root = super::profile::command();
     root.build();
     let command = topic.split(' ').try_fold(&mut root, |command, word| command.find_subcommand_mut(word))?;
     Some(command.render_long_help().to_string())

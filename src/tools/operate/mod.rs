@@ -69,6 +69,6 @@ fn at<E: Display>(path: &Path) -> impl Fn(E) -> String + '_ {
 }
 
 /// `1,2,3`.
-fn listed(items: impl IntoIterator<Item = impl Display>) -> String {
+pub(crate) fn listed(items: impl IntoIterator<Item = impl Display>) -> String {
     items.into_iter().map(|item| item.to_string()).collect::<Vec<_>>().join(",")
 }

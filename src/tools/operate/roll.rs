@@ -14,6 +14,8 @@ use ringkeeper_zab::{Member, View};
 /// How long a member has to answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
 
+pub const PORT_UNKNOWN: &str = "its client port is not known; name it in --server";
+
 /// A client of a whole ensemble: a session, and the client ports of its members.
 pub struct EnsembleClient {
     /// As the operator gave them.
@@ -51,8 +53,9 @@ impl EnsembleClient {
 
     /// The version of a member that is not a ringkeeper.
     pub fn foreign_version(&self, id: ServerId) -> Option<String> {
-        let version = self.versions.lock().expect("no holder panics").get(&id)?.clone();
-        (!version.contains("ringkeeper")).then(|| version.split(['-', ',']).next().unwrap_or_default().to_owned())
+        let versions = self.versions.lock().expect("no holder panics");
+        let (product, number) = release(versions.get(&id)?);
+        (product == APACHE).then(|| number.to_owned())
     }
 
     /// The state of the server at an address, by `srvr`. It needs no session, and so no quorum.
@@ -85,14 +88,8 @@ impl EnsembleClient {
 
     /// Asks all members, and `joiner` if it is none yet.
     pub fn call(&mut self, joiner: Option<&Member>) -> Result<Roll, Error> {
-        let config = self.ask(|session| session.sync("/").wait().and_then(|()| session.config(false).wait()))?;
-        if config.bytes().is_empty() {
-            return Err(Error::Protocol(
-                "this is a lone server: nobody serves without it, and nobody can join it".into(),
-            ));
-        }
-        let view = View::parse(&String::from_utf8_lossy(config.bytes()))
-            .map_err(|fault| Error::Protocol(format!("the list of members cannot be read: {fault}")))?;
+        let lone = || Error::Protocol("this is a lone server: nobody serves without it, and nobody can join it".into());
+        let view = self.ask(read_list)?.ok_or_else(lone)?;
         let joiner = joiner.filter(|joiner| !view.members.contains_key(&joiner.id));
         let members: Vec<&Member> = view.members.values().chain(joiner).collect();
         self.find(&members);
@@ -117,31 +114,21 @@ impl EnsembleClient {
         Options { connect_timeout: ANSWER_TIMEOUT, ..self.options.at(server) }
     }
 
-    /// Finds the client ports. No address stands for two members, so no server is counted twice.
+    /// Finds the client ports.
     fn find(&mut self, members: &[&Member]) {
-        let (usual_port, is_tls) = (self.options.servers[0].port, self.options.tls.is_some());
-        let listed: BTreeMap<_, _> = members.iter().map(|it| (it.id, client_address(it, usual_port, is_tls))).collect();
-        let is_unique = |address: &PeerAddress| listed.values().filter(|other| *other == address).count() == 1;
-        let unknown = self.options.servers.iter().filter(|server| !is_unique(server) && !self.ids.contains_key(server));
+        let listed = listed_ports(members, &self.options);
+        let unknown = self.options.servers.iter().filter(|it| !is_unique(&listed, it) && !self.ids.contains_key(it));
         // A session's id begins with that of the server that has given it.
         let found: Vec<_> = at_once(&unknown.collect::<Vec<_>>(), |server| {
             Some(((*server).clone(), Client::connect(&self.options_for(server)).ok()?.status().session.server()))
         });
         self.ids.extend(found.into_iter().flatten());
-        let address = |(id, listed_at): (&ServerId, &PeerAddress)| {
-            let is_told_apart = listed.keys().filter(|other| other.0 as u8 == id.0 as u8).count() == 1;
-            let given = self.options.servers.iter().find(|it| is_told_apart && self.ids.get(it) == Some(&(id.0 as u8)));
-            // A name on the command line may be a balancer's, so a port in the member's own line goes first.
-            let is_exact = !is_tls && members.iter().any(|it| it.id == *id && it.client.is_some());
-            let listed_at = Some(listed_at).filter(|address| is_unique(address));
-            Some((*id, if is_exact { listed_at.or(given) } else { given.or(listed_at) }?.clone()))
-        };
-        self.addresses = listed.iter().filter_map(address).collect();
+        self.addresses = client_ports(members, &self.options, &self.ids);
     }
 
     fn srvr(&self, id: ServerId) -> Answer {
         let Some(address) = self.addresses.get(&id) else {
-            return Answer::Silent("its client port is not known; name it in --server".into());
+            return Answer::Silent(PORT_UNKNOWN.into());
         };
         let response = ringkeeper_client::ask(&self.options_for(address), address, "srvr");
         if let Some(version) =
@@ -151,4 +138,52 @@ impl EnsembleClient {
         }
         Answer::of(address, response)
     }
+}
+
+pub const APACHE: &str = "Apache";
+
+/// The product and its number, from the version that a server reports.
+pub fn release(version: &str) -> (&'static str, &str) {
+    let (product, rest) = version.split_once("ringkeeper-").map_or((APACHE, version), |(_, rest)| ("ringkeeper", rest));
+    (product, rest.split(['-', ',']).next().unwrap_or_default())
+}
+
+/// The current list of members. `None` on a standalone server.
+pub fn read_list(session: &Client) -> Result<Option<View>, Error> {
+    let config = session.sync("/").wait().and_then(|()| session.config(false).wait())?;
+    let view = (!config.bytes().is_empty()).then(|| View::parse(&String::from_utf8_lossy(config.bytes())));
+    view.transpose().map_err(|fault| Error::Protocol(format!("the list of members cannot be read: {fault}")))
+}
+
+fn listed_ports(members: &[&Member], options: &Options) -> BTreeMap<ServerId, PeerAddress> {
+    members.iter().map(|it| (it.id, client_address(it, options.servers[0].port, options.tls.is_some()))).collect()
+}
+
+fn is_unique(listed: &BTreeMap<ServerId, PeerAddress>, address: &PeerAddress) -> bool {
+    listed.values().filter(|other| *other == address).count() == 1
+}
+
+/// Whether the member's own line has the port to ask.
+pub fn has_exact_port(member: &Member, options: &Options) -> bool {
+    options.tls.is_none() && member.client.is_some()
+}
+
+/// The client ports of `members`. `ids`: the low byte of the id behind addresses of the command line. No address stands
+/// for two members, so no server is counted twice.
+pub fn client_ports(
+    members: &[&Member],
+    options: &Options,
+    ids: &BTreeMap<PeerAddress, u8>,
+) -> BTreeMap<ServerId, PeerAddress> {
+    let listed = listed_ports(members, options);
+    let address = |member: &&Member| {
+        let byte = member.id.0 as u8;
+        let is_told_apart = listed.keys().filter(|other| other.0 as u8 == byte).count() == 1;
+        let given = options.servers.iter().find(|it| is_told_apart && ids.get(it) == Some(&byte));
+        let listed_at = listed.get(&member.id).filter(|address| is_unique(&listed, address));
+        // A name on the command line may be a balancer's, so a port in the member's own line goes first.
+        let found = if has_exact_port(member, options) { listed_at.or(given) } else { given.or(listed_at) };
+        Some((member.id, found?.clone()))
+    };
+    members.iter().filter_map(address).collect()
 }

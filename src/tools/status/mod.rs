@@ -1,8 +1,97 @@
+//! `ringkeeper status`: the whole ensemble on one screen, with or without a quorum.
+//!
+//! ```text
+//!   ask.rs      one question, with a bounded wait      verdict.rs  what is wrong, and the next step
+//!   admin.rs    who is behind an admin port            screen.rs   the table, and JSON
+//!   observe.rs  finds the members, and asks them all   bundle.rs   the files of a report; archive.rs packs them
+//! ```
+
+mod admin;
+mod archive;
+mod ask;
+mod bundle;
+mod observe;
+mod screen;
+mod verdict;
+
+use std::io::{ErrorKind, IsTerminal, Write};
+use std::path::PathBuf;
 use std::process::ExitCode;
+use std::time::{Duration, Instant};
+
+use ringkeeper_client::{ConnectArgs, Options};
+
+use self::admin::AdminAddress;
+use self::observe::Observed;
+use self::verdict::{Condition, Verdict};
+use crate::operate::with_progress;
 
 #[derive(Clone, Debug, clap::Args)]
-pub struct StatusArgs {}
+#[command(
+    mut_arg("connect_timeout", |arg| arg.default_value("3").help("How long a member has to answer")),
+    after_help = "Exit codes: 0 good, 3 degraded, 4 no quorum, 5 nobody answers; 1 a file cannot be written, 2 wrong usage."
+)]
+pub struct StatusArgs {
+    /// Print one JSON object.
+    #[arg(long)]
+    json: bool,
 
-pub fn run(_: &StatusArgs) -> ExitCode {
-    ExitCode::FAILURE
+    /// Ask again for so long, until the ensemble is good.
+    #[arg(long, default_value_t = 0, value_name = "SECONDS")]
+    wait: u64,
+
+    /// Also write an archive (.tar.gz) for a report: settings, metrics and health, without values or secrets.
+    #[arg(long, value_name = "FILE")]
+    bundle: Option<PathBuf>,
+
+    /// The admin port of any member [default: 8080 on the hosts of --server].
+    #[arg(long, env = "RINGKEEPER_ADMIN", value_name = "HOST:PORT")]
+    admin: Option<String>,
+
+    #[command(flatten)]
+    connect: ConnectArgs,
+}
+
+pub fn run(args: &StatusArgs) -> ExitCode {
+    ExitCode::from(report(args).unwrap_or_else(|(code, why)| {
+        eprintln!("ringkeeper: {why}");
+        code
+    }))
+}
+
+/// The exit code. Errors: another one, and why.
+fn report(args: &StatusArgs) -> Result<u8, (u8, String)> {
+    let (usage, unwritten) = (|why| (2, format!("{why} [RK6040]")), |why| (1, format!("{why} [RK6041]")));
+    let options = Options { chroot: String::new(), ..args.connect.options().map_err(usage)? };
+    let admin = args.admin.as_deref().map(AdminAddress::parse).transpose().map_err(usage)?;
+    args.bundle.as_deref().map(bundle::check_target).transpose().map_err(unwritten)?;
+    let (observed, verdict) = with_progress("asking the members", || until_good(&options, admin.as_ref(), args.wait));
+    let has_colour = std::io::stdout().is_terminal() && std::env::var_os("NO_COLOR").is_none_or(|it| it.is_empty());
+    let text = match args.json {
+        true => format!("{}\n", screen::json(&observed, &verdict)),
+        false => screen::text(&observed, &verdict, has_colour),
+    };
+    match std::io::stdout().write_all(text.as_bytes()) {
+        Err(error) if error.kind() != ErrorKind::BrokenPipe => {
+            return Err(unwritten(format!("standard output: {error}")));
+        }
+        _ => {}
+    }
+    if let Some(file) = &args.bundle {
+        let said = with_progress("collecting the bundle", || bundle::write(file, &options, &observed, &verdict));
+        eprintln!("{}", said.map_err(unwritten)?);
+    }
+    Ok(verdict.condition.exit_code())
+}
+
+fn until_good(options: &Options, admin: Option<&AdminAddress>, seconds: u64) -> (Observed, Verdict) {
+    let began = Instant::now();
+    loop {
+        let observed = observe::observe(options, admin);
+        let verdict = verdict::judge(&observed);
+        if verdict.condition == Condition::Good || began.elapsed().as_secs() >= seconds {
+            return (observed, verdict);
+        }
+        std::thread::sleep(Duration::from_millis(500));
+    }
 }

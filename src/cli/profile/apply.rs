@@ -1,0 +1,167 @@
+//! A profile becomes the defaults of the flags, so flags and variables win over it.
+//!
+//! The command line is read twice: first to learn the command and what is given, then with those defaults.
+
+use std::env;
+
+use clap::builder::Resettable;
+use clap::parser::ValueSource;
+use clap::{Arg, ArgMatches, Command, CommandFactory, FromArgMatches};
+
+use super::file::{Entry, KEYS, Key, NEEDS, Profile};
+use super::store;
+use crate::cli::Cli;
+
+const VARIABLE: &str = "RINGKEEPER_PROFILE";
+/// Its load goes only where the command line says: it takes neither the variable nor the default profile.
+const BENCH: &str = "bench";
+
+/// The command line, with `--profile` on every command that connects.
+pub fn command() -> Command {
+    each(Cli::command(), &|command| {
+        if !connects(&command) {
+            return command;
+        }
+        let flag = Arg::new("profile").long("profile").global(true).value_name("NAME").help_heading("Connection");
+        let flag =
+            flag.help("Take servers, stores, login and admin port from this profile; see `ringkeeper help profiles`");
+        let flag = if command.get_name() == BENCH { flag } else { flag.env(VARIABLE) };
+        command.arg(flag)
+    })
+}
+
+fn each(command: Command, change: &impl Fn(Command) -> Command) -> Command {
+    change(command).mut_subcommands(|it| each(it, change))
+}
+
+fn connects(command: &Command) -> bool {
+    command.get_arguments().any(|arg| arg.get_env().is_some_and(|it| it == "RINGKEEPER_TRUST_STORE"))
+}
+
+/// The key that stands for this flag. Another command may have a flag of that name with another meaning.
+fn key_of(arg: &Arg, connects: bool) -> Option<&'static Key> {
+    KEYS.iter().find(|key| match arg.get_env() {
+        Some(variable) => key.variable.is_some_and(|it| variable == it),
+        None => connects && arg.get_long() == Some(key.name),
+    })
+}
+
+fn with_flags(change: impl Fn(Arg, &'static Key) -> Arg) -> Command {
+    each(command(), &|command| {
+        let connects = connects(&command);
+        command.mut_args(|arg| match key_of(&arg, connects) {
+            Some(key) => change(arg, key),
+            None => arg,
+        })
+    })
+}
+
+/// What the flags and variables say.
+#[derive(Default)]
+struct Given {
+    connects: bool,
+    is_bench: bool,
+    /// The command reads a data directory in place of a server.
+    is_offline: bool,
+    profile: Option<String>,
+    values: Vec<(&'static Key, String, ValueSource)>,
+}
+
+impl Given {
+    fn note(&mut self, command: &Command, matches: &ArgMatches) {
+        self.connects |= connects(command);
+        for arg in command.get_arguments() {
+            let id = arg.get_id().as_str();
+            let Some(source) = matches.value_source(id).filter(|it| *it != ValueSource::DefaultValue) else { continue };
+            let value = matches.get_raw(id).and_then(|mut it| it.next()).unwrap_or_default().to_string_lossy();
+            match key_of(arg, connects(command)) {
+                // A global flag is seen again in each subcommand.
+                Some(key) if self.value(key.name).is_none() => self.values.push((key, value.into_owned(), source)),
+                None if id == "profile" && !value.is_empty() => self.profile = Some(value.into_owned()),
+                _ => self.is_offline |= id == "data_dir",
+            }
+        }
+        if let Some((name, matches)) = matches.subcommand() {
+            self.is_bench |= name == BENCH;
+            self.note(command.find_subcommand(name).expect("the parser has found it"), matches);
+        }
+    }
+
+    fn value(&self, name: &str) -> Option<&str> {
+        self.values.iter().find(|(key, ..)| key.name == name).map(|(_, value, _)| &**value)
+    }
+
+    /// The default profile is for commands that name no server: its login must not go to other ones.
+    fn profile(&self) -> Result<Option<(String, Profile)>, String> {
+        if self.is_offline {
+            return Ok(None);
+        }
+        if let Some(name) = &self.profile {
+            return Ok(Some((name.clone(), store::load(name)?)));
+        }
+        if self.is_bench || self.value("server").or(self.value("admin")).is_some() {
+            return Ok(None);
+        }
+        let load =
+            |name: String| Ok((name.clone(), store::load(&name).map_err(|why| format!("the default profile: {why}"))?));
+        store::default()?.map(load).transpose()
+    }
+
+    /// Whether nothing that is given takes its place.
+    fn leaves(&self, entry: &Entry, profile: &Profile) -> bool {
+        let is_replaced =
+            |name| self.value(name).is_some_and(|it| profile.entry(name).is_some_and(|own| own.value != it));
+        let has_password = entry.key.name == "password-file" && env::var_os("RINGKEEPER_PASSWORD").is_some();
+        self.value(entry.key.name).is_none() && !entry.key.belongs_to.is_some_and(is_replaced) && !has_password
+    }
+}
+
+/// The outer error is the profile's, the inner one the command line's.
+pub fn parse() -> Result<Result<Cli, clap::Error>, String> {
+    // The profile may have what a flag needs.
+    let mut lenient = with_flags(|arg, _| arg.requires(Resettable::<clap::Id>::Reset));
+    let matches = match lenient.try_get_matches_from_mut(env::args_os()) {
+        Ok(matches) => matches,
+        Err(error) => return Ok(Err(error)),
+    };
+    let mut given = Given::default();
+    given.note(&lenient, &matches);
+    if !given.connects {
+        return Ok(Cli::from_arg_matches(&matches));
+    }
+    let (name, profile) = given.profile()?.unwrap_or_default();
+    let entries: Vec<&Entry> = profile.entries.iter().filter(|it| given.leaves(it, &profile)).collect();
+    if let Some(it) = entries.iter().find(|it| it.is_doubtful()) {
+        let (file, key) = (profile.file.display(), it.key.name);
+        return Err(format!("{file}:{}: {key} must name a file with the password, and there is no such file", it.line));
+    }
+    for (key, value, _) in given.values.iter().filter(|(.., source)| *source == ValueSource::EnvVariable) {
+        if matches!(key.name, "server" | "admin") && profile.entry(key.name).is_some_and(|it| it.value != *value) {
+            eprintln!("note: {}={value} wins over the profile {name}", key.variable.unwrap_or_default());
+        }
+    }
+    let value = |name: &str| entries.iter().find(|it| it.key.name == name).map(|it| it.value.clone());
+    let command = with_flags(|arg, key| {
+        let is_met = NEEDS.iter().any(|(name, needed)| *name == key.name && value(needed).is_some());
+        let arg = if is_met { arg.requires(Resettable::<clap::Id>::Reset) } else { arg };
+        // A default must live as long as the program.
+        value(key.name).into_iter().fold(arg, |arg, value| arg.default_value(&*value.leak()))
+    });
+    Ok(command.try_get_matches().and_then(|matches| Cli::from_arg_matches(&matches)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_key_is_a_flag_and_every_variable_of_a_connection_has_a_key() {
+        let root = command();
+        let slow = root.find_subcommand("slow").unwrap();
+        for key in &KEYS {
+            assert!(slow.get_arguments().any(|arg| key_of(arg, true) == Some(key) && arg.get_long() == Some(key.name)));
+        }
+        let variables = slow.get_arguments().filter(|arg| arg.get_env().is_some_and(|it| it != VARIABLE));
+        assert_eq!(variables.filter(|arg| key_of(arg, true).is_none()).count(), 0);
+    }
+}

@@ -1,0 +1,117 @@
+//! Where profiles are: `~/.config/ringkeeper/profiles/NAME.conf`, and the name of the default one beside that folder.
+
+use std::io::{self, ErrorKind, Read};
+use std::path::{Path, PathBuf};
+use std::{env, fs};
+
+use ringkeeper_sys::durable;
+use ringkeeper_wire::base::saved;
+
+use super::file::Profile;
+
+const ENDING: &str = ".conf";
+const FILE_BYTES_MAX: u64 = 64 << 10;
+
+fn absolute(variable: &str) -> Option<PathBuf> {
+    env::var_os(variable).map(PathBuf::from).filter(|it| it.is_absolute())
+}
+
+fn root() -> Result<PathBuf, String> {
+    let config = absolute("XDG_CONFIG_HOME").or_else(|| Some(absolute("HOME")?.join(".config")));
+    Ok(config.ok_or("profiles have no folder, since neither XDG_CONFIG_HOME nor HOME is set")?.join("ringkeeper"))
+}
+
+fn folder() -> Result<PathBuf, String> {
+    Ok(root()?.join("profiles"))
+}
+
+fn pointer() -> Result<PathBuf, String> {
+    Ok(root()?.join("default-profile"))
+}
+
+pub fn is_name(text: &str) -> bool {
+    text.starts_with(char::is_alphanumeric) && text.chars().all(|c| c.is_alphanumeric() || ".-_".contains(c))
+}
+
+/// A name with a slash is the path of a file.
+pub fn file_of(name: &str) -> Result<PathBuf, String> {
+    match name {
+        _ if name.contains('/') && Path::new(name).file_name().is_some() => Ok(name.into()),
+        _ if is_name(name) => Ok(folder()?.join(format!("{name}{ENDING}"))),
+        _ => Err(format!("{name:?} is not the name of a profile: use letters, digits, `.`, `-` and `_`")),
+    }
+}
+
+pub fn names() -> Result<Vec<String>, String> {
+    let folder = folder()?;
+    let entries = match fs::read_dir(&folder) {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
+        entries => entries.map_err(about(&folder))?,
+    };
+    let names = entries.filter_map(|it| Some(it.ok()?.file_name().to_str()?.strip_suffix(ENDING)?.to_owned()));
+    let mut names: Vec<String> = names.filter(|name| is_name(name)).collect();
+    names.sort();
+    Ok(names)
+}
+
+/// `None` if there is no such file.
+pub fn find(name: &str) -> Result<Option<Profile>, String> {
+    let file = file_of(name)?;
+    match read(&file) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        bytes => parse(&file, &bytes.map_err(about(&file))?).map(Some),
+    }
+}
+
+pub fn parse(file: &Path, bytes: &[u8]) -> Result<Profile, String> {
+    Profile::parse(file, bytes, absolute("HOME").as_deref())
+}
+
+/// A file that has lost its content must not send a command to the default server.
+pub fn load(name: &str) -> Result<Profile, String> {
+    let profile = find(name)?.ok_or_else(|| absent(name))?;
+    if profile.entries.is_empty() { Err(format!("{} sets nothing", profile.file.display())) } else { Ok(profile) }
+}
+
+pub fn absent(name: &str) -> String {
+    match names().unwrap_or_default().join(", ") {
+        _ if name.contains('/') => format!("there is no file {name}"),
+        names if names.is_empty() => format!("there is no profile {name}; `ringkeeper profile set {name}` makes it"),
+        names => format!("there is no profile {name}, only {names}"),
+    }
+}
+
+/// A user without a home, or with another user's, has no default.
+pub fn default() -> Result<Option<String>, String> {
+    let Some(file) = pointer().ok().filter(|it| it.symlink_metadata().is_ok()) else { return Ok(None) };
+    match saved::text(&read(&file).map_err(about(&file))?).trim() {
+        "" => Ok(None),
+        name if is_name(name) => Ok(Some(name.to_owned())),
+        _ => Err(format!("{} must hold the name of one profile; `ringkeeper profile use` writes it", file.display())),
+    }
+}
+
+pub fn set_default(name: Option<&str>) -> Result<(), String> {
+    let file = pointer()?;
+    match name {
+        Some(name) => write(&file, &format!("{name}\n")),
+        None => durable::remove(&file).map_err(about(&file)),
+    }
+}
+
+/// A link stays a link.
+pub fn write(file: &Path, text: &str) -> Result<(), String> {
+    let target = file.canonicalize().unwrap_or_else(|_| file.to_owned());
+    let made = target.parent().map_or(Ok(()), fs::create_dir_all);
+    made.and_then(|()| durable::replace(&target, text.as_bytes())).map_err(about(file))
+}
+
+fn read(file: &Path) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    fs::File::open(file)?.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)?;
+    if bytes.len() as u64 > FILE_BYTES_MAX { Err(io::Error::other("it is too long for a profile")) } else { Ok(bytes) }
+}
+
+pub fn about(file: &Path) -> impl Fn(io::Error) -> String + '_ {
+    move |error| format!("{}: {error}", file.display())
+}

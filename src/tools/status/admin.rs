@@ -1,0 +1,147 @@
+//! Who is behind an admin port. Such a port is often only guessed, so it gets no password until that is known.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::net::IpAddr;
+
+use ringkeeper_client::{Error, Options, http, parse_address};
+use ringkeeper_wire::base::{PeerAddress, ServerId};
+use ringkeeper_zab::{Member, View};
+use serde_json::Value;
+
+use super::ask;
+
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub struct AdminAddress {
+    /// `http://`, `https://`, or empty.
+    pub scheme: &'static str,
+    pub at: PeerAddress,
+}
+
+impl AdminAddress {
+    pub fn parse(text: &str) -> Result<AdminAddress, String> {
+        let scheme = ["http://", "https://"].into_iter().find(|it| text.starts_with(it)).unwrap_or_default();
+        Ok(AdminAddress { scheme, at: parse_address(text[scheme.len()..].trim_end_matches('/'), http::ADMIN_PORT)? })
+    }
+
+    pub fn usual(host: &str) -> AdminAddress {
+        AdminAddress { scheme: "", at: PeerAddress { host: host.to_owned(), port: http::ADMIN_PORT } }
+    }
+
+    /// The same port of another host.
+    pub fn on(&self, host: &str) -> AdminAddress {
+        AdminAddress { scheme: self.scheme, at: PeerAddress { host: host.to_owned(), port: self.at.port } }
+    }
+}
+
+impl fmt::Display for AdminAddress {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}{}", self.scheme, self.at)
+    }
+}
+
+/// What a server tells of itself at its admin port.
+#[derive(Clone, Debug, Default)]
+pub struct Identity {
+    /// `None`: it is standalone, or Apache's without a leader.
+    pub id: Option<ServerId>,
+    pub list: Option<View>,
+    /// Apache and release 0.1 tell only the list with which they have started.
+    pub is_list_current: bool,
+    /// The port for clients like this one: with TLS or plain.
+    pub client_port: Option<u16>,
+    pub admin_ports: BTreeMap<ServerId, PeerAddress>,
+    pub version: Option<String>,
+    pub zxid: Option<String>,
+    /// Why clients should not go there.
+    pub unready: Option<String>,
+    election_port: Option<u16>,
+}
+
+impl Identity {
+    pub fn ask(options: &Options, admin: &AdminAddress) -> Result<Identity, String> {
+        let anonymous = Options { login: None, ..options.clone() };
+        let identity = match ask::get(&anonymous, admin, "/member") {
+            Ok(told) if told["ready"].is_boolean() => Ok(Identity::of(&told, options.tls.is_some())),
+            Ok(_) | Err(Error::Protocol(_)) => Identity::by_commands(&anonymous, admin),
+            Err(error) => Err(error),
+        };
+        let identity = identity.map_err(|error| error.to_string())?;
+        Ok(Identity { list: identity.list.map(|list| seen_from(list, &admin.at.host)), ..identity })
+    }
+
+    fn of(told: &Value, is_tls: bool) -> Identity {
+        let (id, list) = (server_id(&told["id"]), told["list"].as_str().and_then(|it| View::parse(it).ok()));
+        let admin_ports = told["admin_ports"].as_object().into_iter().flatten();
+        let admin_port = |(id, at): (&String, &Value)| {
+            Some((ServerId(id.parse().ok()?), parse_address(at.as_str()?, http::ADMIN_PORT).ok()?))
+        };
+        Identity {
+            election_port: id.and_then(|id| Some(list.as_ref()?.members.get(&id)?.addresses[0].election_port)),
+            id,
+            list,
+            is_list_current: true,
+            client_port: port(&told[if is_tls { "secure_client_port" } else { "client_port" }]),
+            admin_ports: admin_ports.filter_map(admin_port).collect(),
+            version: text(&told["version"]),
+            zxid: text(&told["zxid"]),
+            unready: text(&told["reason"]).filter(|_| told["ready"] == false),
+        }
+    }
+
+    /// Apache's properties hold passwords. Only the list is taken from them.
+    fn by_commands(options: &Options, admin: &AdminAddress) -> Result<Identity, Error> {
+        let state = ask::get(options, admin, "/commands/zabstate")?;
+        let optional = |target| ask::get(options, admin, target).unwrap_or_default();
+        let properties = optional("/commands/system_properties");
+        let lines = properties.as_object().into_iter().flatten().filter_map(|(key, value)| {
+            let key = key.strip_prefix("zookeeper.")?;
+            let (kind, id) = key.split_once('.')?;
+            let is_of_list = matches!(kind, "server" | "group" | "weight") && id.parse::<i64>().is_ok();
+            is_of_list.then_some(format!("{key}={}\n", value.as_str()?))
+        });
+        let plain_port = || port(&optional("/commands/configuration")["client_port"]);
+        let only_port = || port(&optional("/api/own/pulse")["answer"]["client_port"]);
+        Ok(Identity {
+            id: server_id(&state["myid"]),
+            list: View::parse(&lines.collect::<String>()).ok().filter(|list| !list.members.is_empty()),
+            client_port: options.tls.is_none().then(|| plain_port().or_else(only_port)).flatten(),
+            version: text(&optional("/commands/environment")["zookeeper.version"]),
+            zxid: text(&state["last_zxid"]),
+            election_port: state["election_address"]["all_ports"].get(0).and_then(port),
+            ..Identity::default()
+        })
+    }
+
+    /// Ensembles that share a host have the same ids, but other ports.
+    pub fn is(&self, member: &Member) -> bool {
+        self.id == Some(member.id) && member.addresses.iter().any(|it| Some(it.election_port) == self.election_port)
+    }
+
+    /// Without a leader, Apache and release 0.1 tell no id. But their list shows whose ensemble they are of.
+    pub fn may_be(&self, member: &Member) -> bool {
+        let own = self.list.as_ref().and_then(|list| list.members.get(&member.id));
+        self.id.is_none() && own.is_some_and(|own| own.election_addresses() == member.election_addresses())
+    }
+}
+
+/// A server may write `0.0.0.0` in its own line. It was reached at `host`.
+pub fn seen_from(mut list: View, host: &str) -> View {
+    let addresses = list.members.values_mut().flat_map(|member| &mut member.addresses);
+    for address in addresses.filter(|it| it.host.parse::<IpAddr>().is_ok_and(|ip| ip.is_unspecified())) {
+        host.clone_into(&mut address.host);
+    }
+    list
+}
+
+fn text(value: &Value) -> Option<String> {
+    value.as_str().map(str::to_owned)
+}
+
+fn port(value: &Value) -> Option<u16> {
+    value.as_u64()?.try_into().ok()
+}
+
+fn server_id(value: &Value) -> Option<ServerId> {
+    value.as_i64().or_else(|| value.as_str()?.parse().ok()).map(ServerId)
+}

@@ -1,0 +1,111 @@
+//! Single questions to one server. Each ends in time, also if the server or the name service hangs.
+
+use std::net::ToSocketAddrs;
+use std::sync::mpsc::channel;
+use std::time::Duration;
+
+use ringkeeper_client::roll::Answer;
+use ringkeeper_client::{Client, Error, Options, field, http, why_no_answer};
+use ringkeeper_wire::base::PeerAddress;
+use ringkeeper_zab::View;
+use serde_json::Value;
+
+use super::admin::AdminAddress;
+use crate::operate::roll::read_list;
+
+/// Beyond `connect_timeout`: the client needs so long to find out why a server has hung up.
+const GRACE: Duration = Duration::from_millis(2500);
+
+/// A thread that is late is left behind.
+fn in_time<T: Send + 'static>(
+    options: &Options,
+    server: &PeerAddress,
+    ask: impl FnOnce(&Options, &PeerAddress) -> Result<T, Error> + Send + 'static,
+) -> Result<T, Error> {
+    let ((sender, receiver), own) = (channel(), options.at(server));
+    std::thread::Builder::new()
+        .spawn(move || drop(sender.send(ask(&own, &own.servers[0]))))
+        .map_err(|error| Error::Protocol(format!("no thread to ask {server}: {error}")))?;
+    let late = |_| Err(Error::Unreachable(format!("{server} does not answer: it is silent")));
+    receiver.recv_timeout(options.connect_timeout + GRACE).unwrap_or_else(late)
+}
+
+pub fn word(options: &Options, server: &PeerAddress, word: &'static str) -> Result<String, Error> {
+    in_time(options, server, move |options, server| ringkeeper_client::ask(options, server, word))
+}
+
+/// An answer to `srvr`.
+#[derive(Clone, Debug)]
+pub struct Srvr {
+    pub answer: Answer,
+    /// Empty if no server has answered.
+    pub text: String,
+}
+
+impl Srvr {
+    pub fn ask(options: &Options, server: &PeerAddress) -> Srvr {
+        let response = in_time(options, server, |options, server| {
+            let response = ringkeeper_client::ask(options, server, "srvr");
+            why_no_answer(options, server, &response).map_or(response, |why| Err(Error::Unreachable(why)))
+        });
+        Srvr::of(server, response)
+    }
+
+    pub fn of(server: &PeerAddress, response: Result<String, Error>) -> Srvr {
+        let answer = Answer::of(server, response.clone());
+        let text = response.ok().filter(|text| answer == Answer::NotServing || field(text, "Mode").is_some());
+        Srvr { answer, text: text.unwrap_or_default() }
+    }
+
+    pub fn silent(why: String) -> Srvr {
+        Srvr { answer: Answer::Silent(why), text: String::new() }
+    }
+
+    pub fn field(&self, name: &str) -> Option<&str> {
+        field(&self.text, name)
+    }
+
+    pub fn serves(&self) -> bool {
+        matches!(self.answer, Answer::Serving { .. })
+    }
+}
+
+/// Opens a session, and closes it. Returns the low byte of the server's id, and the list of members.
+pub fn session(options: &Options, server: &PeerAddress) -> Result<(u8, Option<View>), Error> {
+    in_time(options, server, |options, _| {
+        let session = Client::connect(options)?;
+        Ok((session.status().session.server(), read_list(&session)?))
+    })
+}
+
+/// `GET`, with the login of `options`.
+pub fn get(options: &Options, admin: &AdminAddress, target: &'static str) -> Result<Value, Error> {
+    let name = admin.to_string();
+    let body = in_time(options, &admin.at, move |options, _| http::request(options, &name, "GET", target))?;
+    // Apache's commands fail with status 200.
+    match body["error"].as_str() {
+        Some(why) => Err(Error::Protocol(format!("{admin}: {why}"))),
+        None => Ok(body),
+    }
+}
+
+/// Whether both are names of one port.
+pub fn is_same(options: &Options, one: &PeerAddress, other: &PeerAddress) -> bool {
+    let resolved = |at| {
+        let resolve = |_: &Options, at: &PeerAddress| Ok((&*at.host, at.port).to_socket_addrs().ok());
+        Vec::from_iter(in_time(options, at, resolve).ok().flatten().into_iter().flatten())
+    };
+    one == other
+        || one.port == other.port && {
+            let others = resolved(other);
+            resolved(one).iter().any(|it| others.contains(it))
+        }
+}
+
+/// Does both at the same time.
+pub fn both<A: Send, B>(one: impl FnOnce() -> A + Send, other: impl FnOnce() -> B) -> (A, B) {
+    std::thread::scope(|scope| {
+        let (thread, other) = (scope.spawn(one), other());
+        (thread.join().expect("asking does not panic"), other)
+    })
+}

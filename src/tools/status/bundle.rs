@@ -1,0 +1,148 @@
+//! `status --bundle`: the files of a report.
+//!
+//! Only answers that are named here get in, and none of them has a znode's value or ACL. Apache's `system_properties`
+//! and `initial_configuration` have passwords, and are not among them.
+
+use std::fs::File;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::Path;
+
+use ringkeeper_client::Options;
+use ringkeeper_client::roll::{Answer, at_once};
+use ringkeeper_config::keys::Key;
+use ringkeeper_sys::durable::Draft;
+use ringkeeper_wire::base::WallMs;
+use serde_json::{Value, json};
+
+use super::observe::{Observed, Server};
+use super::verdict::Verdict;
+use super::{archive, ask, screen};
+use crate::operate::records::utc;
+use crate::shell::text::{plural, sanitize};
+
+const FOLDER: &str = "ringkeeper-status";
+
+/// A file's name without its ending, its path at the admin port, and the four-letter word that may stand in for it.
+type Part = (&'static str, &'static str, Option<&'static str>);
+
+const PARTS: [Part; 6] = [
+    ("configuration", "/commands/configuration", Some("conf")),
+    ("environment", "/commands/environment", Some("envi")),
+    ("metrics", "/commands/monitor", Some("mntr")),
+    ("last-hour", "/api/metrics", None),
+    ("elections", "/api/ensemble", None),
+    ("slow-requests", "/slow", None),
+];
+
+/// A name, and the content or why there is none.
+type Collected = (String, Result<String, String>);
+
+pub fn check_target(file: &Path) -> Result<(), String> {
+    match file.symlink_metadata() {
+        Ok(_) => Err(format!("{} exists already; give --bundle another name", file.display())),
+        Err(_) if file.file_name().is_none() => Err(format!("{} is not the name of a file", file.display())),
+        Err(_) => Ok(()),
+    }
+}
+
+/// Returns a line for the operator.
+pub fn write(file: &Path, options: &Options, observed: &Observed, verdict: &Verdict) -> Result<String, String> {
+    let servers = Vec::from_iter(observed.servers.iter().chain(&observed.strangers).enumerate());
+    let collected: Vec<Vec<Collected>> = at_once(&servers, |(at, server)| {
+        // Without the list, two addresses may lead to one id.
+        let id = server.id.filter(|_| observed.roll.is_some());
+        let folder = id.map_or_else(|| format!("address-{}", at + 1), |id| format!("server-{id}"));
+        collect(options, server).into_iter().map(|(name, content)| (format!("{folder}/{name}"), content)).collect()
+    });
+    let mut files = vec![
+        ("status.txt".to_owned(), screen::text(observed, verdict, false)),
+        ("status.json".to_owned(), format!("{:#}\n", screen::json(observed, verdict))),
+    ];
+    files.extend(observed.roll.iter().map(|roll| ("members.txt".to_owned(), format!("{}\n", roll.view.to_text()))));
+    let mut missing = String::new();
+    for (name, content) in collected.into_iter().flatten() {
+        match content {
+            Ok(content) => files.push((name, content)),
+            Err(why) => missing += &format!("{name}: {}\n", sanitize(&why, "")),
+        }
+    }
+    let (now, gaps) = (ringkeeper_sys::clock::now().wall, missing.lines().count());
+    files.extend([("missing.txt".to_owned(), missing), ("README.txt".to_owned(), readme(now))]);
+    files.iter_mut().for_each(|(name, _)| *name = format!("{FOLDER}/{name}"));
+    let written = archive::pack(&files, now.0.max(0) as u64 / 1000).and_then(|bytes| {
+        let temporary = file.with_added_extension(format!("{}.tmp", std::process::id()));
+        Draft::open(file, temporary, File::options().write(true).create_new(true).mode(0o600))?.finish_with(&bytes)
+    });
+    written.map_err(|error| format!("cannot write {}: {error}", file.display()))?;
+    let gaps = if gaps == 0 { String::new() } else { format!("; missing.txt in it says why {gaps} more are absent") };
+    Ok(format!("{} has {}{gaps}. It names hosts, clients and paths.", file.display(), plural(files.len(), "file")))
+}
+
+fn readme(now: WallMs) -> String {
+    format!(
+        "Made by `ringkeeper status --bundle` of ringkeeper {} at {}.\n\n\
+         status.txt has the verdict, and missing.txt all that could not be collected.\n\
+         There are no values of znodes, no ACLs, passwords or keys, and no logs.\n\
+         There are names of hosts and folders, top-level znodes, and the paths, sessions and clients of slow requests.\n",
+        env!("CARGO_PKG_VERSION"),
+        utc(now)
+    )
+}
+
+fn collect(options: &Options, server: &Server) -> Vec<Collected> {
+    let srvr = match &server.srvr.answer {
+        Answer::Silent(why) if server.srvr.text.is_empty() => Err(why.clone()),
+        _ => Ok(server.srvr.text.clone()),
+    };
+    if let (Err(why), Err(_)) = (&srvr, &server.admin) {
+        return vec![("*".to_owned(), Err(why.clone()))];
+    }
+    let health = server.admin.as_ref().and_then(|admin| admin.health.as_ref()).map_err(String::clone);
+    let mut files = vec![
+        ("srvr.txt".to_owned(), srvr),
+        ("settings.json".to_owned(), health.clone().map(|it| format!("{:#}\n", settings(it)))),
+        ("health.json".to_owned(), health.map(|it| format!("{:#}\n", findings(it)))),
+    ];
+    files.extend(at_once::<_, _, Vec<_>>(&PARTS, |it| part(options, server, it)));
+    files
+}
+
+fn part(options: &Options, server: &Server, &(name, target, word): &Part) -> Collected {
+    let patient = Options { connect_timeout: options.connect_timeout * 2, ..options.clone() };
+    let admin = server.admin.as_ref().map_err(String::clone);
+    let why = match admin.and_then(|it| ask::get(&patient, &it.address, target).map_err(|error| error.to_string())) {
+        Ok(answer) if name == "elections" => return (format!("{name}.json"), Ok(format!("{:#}\n", answer[name]))),
+        Ok(answer) => return (format!("{name}.json"), Ok(format!("{answer:#}\n"))),
+        Err(why) => why,
+    };
+    let Some((word, address)) = word.zip(server.address.as_ref()).filter(|_| !server.srvr.text.is_empty()) else {
+        return (format!("{name}.json"), Err(why));
+    };
+    let answer = match ask::word(options, address, word) {
+        Ok(text) if Answer::of(address, Ok(text.clone())) == Answer::NotServing => {
+            Err(format!("{address} has no leader"))
+        }
+        answer => answer.map_err(|error| error.to_string()),
+    };
+    (format!("{name}.txt"), answer.map_err(|other| format!("{why}; {other}")))
+}
+
+/// The server hides secrets. But people also write one where the path of its file belongs, so those paths go, too.
+fn settings(health: &Value) -> Value {
+    let setting = |it: &Value| {
+        let key = it["key"].as_str().unwrap_or_default();
+        let is_near_secret = ["password", "secret"].iter().any(|word| key.to_ascii_lowercase().contains(word));
+        let is_hidden = (Key::is_secret(key) || is_near_secret) && !it["origin"].is_null();
+        json!({ "key": key, "value": if is_hidden { json!("(hidden)") } else { it["value"].clone() }, "origin": it["origin"] })
+    };
+    health["settings"].as_array().into_iter().flatten().map(setting).collect()
+}
+
+/// A warning about the configuration may quote a line of zoo.cfg, and a misspelt key is not known to be secret.
+fn findings(health: &Value) -> Value {
+    let finding = |it: &Value| {
+        let detail = if it["title"] == "Configuration" { json!("(hidden)") } else { it["detail"].clone() };
+        json!({ "level": it["level"], "title": it["title"], "detail": detail })
+    };
+    health["findings"].as_array().into_iter().flatten().map(finding).collect()
+}

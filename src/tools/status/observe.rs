@@ -1,0 +1,316 @@
+//! Finds the members from the addresses of the command line, and asks them all at once.
+//!
+//! A session gives the list of members, but needs a quorum. An admin port gives it without one. Without either, only
+//! the given addresses are known.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Mutex;
+
+use ringkeeper_client::roll::{Answer, Roll, at_once, client_address};
+use ringkeeper_client::{Error, Options};
+use ringkeeper_wire::base::{PeerAddress, ServerId};
+use ringkeeper_zab::{Member, View};
+use serde_json::Value;
+
+use super::admin::{AdminAddress, Identity, seen_from};
+use super::ask::{self, Srvr, both};
+use crate::operate::listed;
+use crate::operate::roll::{PORT_UNKNOWN, client_ports, has_exact_port};
+
+#[derive(Debug, Default)]
+pub struct Observed {
+    /// `None`: the list of members is not known, or there is none.
+    pub roll: Option<Roll>,
+    /// The list is the one with which a server has started.
+    pub is_list_old: bool,
+    /// The members; without a list, the given addresses.
+    pub servers: Vec<Server>,
+    /// Given addresses that are not those of a member.
+    pub strangers: Vec<Server>,
+    /// A member has opened a session, which takes a quorum.
+    pub has_session: bool,
+    /// Why servers that say that they serve have given none.
+    pub refusals: Vec<Error>,
+}
+
+#[derive(Debug)]
+pub struct Server {
+    pub id: Option<ServerId>,
+    pub address: Option<PeerAddress>,
+    /// Nobody has asked it, since its client port is not known.
+    pub is_unknown: bool,
+    pub srvr: Srvr,
+    pub admin: Result<Admin, String>,
+}
+
+/// An admin port that is known to be this server's.
+#[derive(Clone, Debug)]
+pub struct Admin {
+    pub address: AdminAddress,
+    pub identity: Identity,
+    /// The console's health page.
+    pub health: Result<Value, String>,
+}
+
+impl Admin {
+    fn ask(options: &Options, address: &AdminAddress, identity: &Identity) -> Admin {
+        // That page asks the other members itself, and waits for those that hang.
+        let patient = Options { connect_timeout: options.connect_timeout * 2, ..options.clone() };
+        let health = ask::get(&patient, address, "/api/health").map_err(|error| error.to_string());
+        Admin { address: address.clone(), identity: identity.clone(), health }
+    }
+}
+
+/// An address of the command line.
+struct Given {
+    address: PeerAddress,
+    srvr: Srvr,
+    /// `None`: it does not serve, so none was tried.
+    session: Option<Result<u8, Error>>,
+    list: Option<View>,
+}
+
+impl Given {
+    fn ask(options: &Options, address: &PeerAddress) -> Given {
+        let srvr = Srvr::ask(options, address);
+        let (session, list) = match srvr.serves().then(|| ask::session(options, address)) {
+            None => (None, None),
+            Some(Ok((id, list))) => (Some(Ok(id)), list),
+            Some(Err(error)) => (Some(Err(error)), list_by_word(options, address)),
+        };
+        Given { address: address.clone(), srvr, session, list: list.map(|list| seen_from(list, &address.host)) }
+    }
+
+    fn id(&self) -> Option<u8> {
+        self.session.clone()?.ok()
+    }
+
+    fn is_of(&self, list: &View) -> bool {
+        let has_same_ids = self.list.as_ref().is_none_or(|own| own.members.keys().eq(list.members.keys()));
+        has_same_ids && self.srvr.field("Mode") != Some("standalone")
+    }
+}
+
+fn list_by_word(options: &Options, address: &PeerAddress) -> Option<View> {
+    View::parse(ask::word(options, address, "conf").ok()?.split_once("membership: \n")?.1).ok()
+}
+
+/// The first answers: of the given addresses, and of the admin ports on their hosts.
+struct Start<'a> {
+    options: &'a Options,
+    /// The operator's --admin.
+    named: Option<&'a AdminAddress>,
+    given: Vec<Given>,
+    admins: BTreeMap<AdminAddress, Result<Identity, String>>,
+}
+
+pub fn observe(options: &Options, named: Option<&AdminAddress>) -> Observed {
+    let mut start = Start { options, named, given: Vec::new(), admins: BTreeMap::new() };
+    let (mut addresses, mut seen) = (options.servers.clone(), BTreeSet::new());
+    addresses.retain(|it| seen.insert(it.clone()));
+    let admins = addresses.iter().map(|it| start.admin_on(&it.host)).chain(named.cloned());
+    let admins = Vec::from_iter(BTreeSet::from_iter(admins));
+    (start.given, start.admins) = both(
+        || at_once(&addresses, |it| Given::ask(options, it)),
+        || at_once(&admins, |it| (it.clone(), Identity::ask(options, it))),
+    );
+    // An HTTP server waits for the rest of the line, and so looks like one that hangs.
+    for given in &mut start.given {
+        if given.srvr.text.is_empty() && start.admins.iter().any(|(it, told)| it.at == given.address && told.is_ok()) {
+            given.srvr = Srvr::silent("this is an admin port; name the client port".to_owned());
+        }
+    }
+    let sessions = || start.given.iter().filter_map(|it| it.session.as_ref());
+    let refusals = sessions().filter_map(|it| it.clone().err()).collect();
+    match start.list() {
+        Some((list, is_current)) => {
+            let has_session = start.given.iter().any(|it| it.id().is_some() && it.is_of(&list));
+            Observed { is_list_old: !is_current, has_session, refusals, ..start.call(list) }
+        }
+        None => {
+            let (has_session, servers) = (sessions().any(Result::is_ok), at_once(&start.given, |it| start.alone(it)));
+            Observed { servers, has_session, refusals, ..Observed::default() }
+        }
+    }
+}
+
+impl Start<'_> {
+    fn admin_on(&self, host: &str) -> AdminAddress {
+        self.named.map_or_else(|| AdminAddress::usual(host), |named| named.on(host))
+    }
+
+    fn identities(&self) -> impl Iterator<Item = (&AdminAddress, &Identity)> {
+        self.admins.iter().filter_map(|(admin, identity)| Some((admin, identity.as_ref().ok()?)))
+    }
+
+    /// The admin port of the server at a given address.
+    fn admin_of(&self, given: &Given) -> Option<(&AdminAddress, &Identity)> {
+        self.identities().find(|(admin, identity)| {
+            let client = identity.client_port.map(|port| PeerAddress { host: admin.at.host.clone(), port });
+            client.is_some_and(|client| ask::is_same(self.options, &client, &given.address))
+        })
+    }
+
+    /// The best list of members, and whether it is current.
+    fn list(&self) -> Option<(View, bool)> {
+        if let Some(list) = self.given.iter().find_map(|it| it.list.clone()) {
+            return Some((list, true));
+        }
+        if self.given.iter().any(|it| it.srvr.field("Mode") == Some("standalone")) {
+            return None;
+        }
+        let lists = self.identities().filter(|(admin, identity)| self.is_of_this_ensemble(admin, identity));
+        let lists = lists.filter_map(|(_, it)| Some((it.list.clone()?, it.is_list_current)));
+        lists.max_by_key(|(list, is_current)| (*is_current, list.version))
+    }
+
+    /// A port that is only guessed may be another ensemble's.
+    fn is_of_this_ensemble(&self, admin: &AdminAddress, identity: &Identity) -> bool {
+        let members = Vec::from_iter(identity.list.iter().flat_map(|list| list.members.values()));
+        let ports = client_ports(&members, self.options, &BTreeMap::new());
+        let is_known = |given: &Given| {
+            self.admin_of(given).is_some_and(|(found, _)| found == admin)
+                || ports.values().any(|port| ask::is_same(self.options, port, &given.address))
+        };
+        self.named == Some(admin) || self.given.iter().any(is_known)
+    }
+
+    /// A given address, without a list of members.
+    fn alone(&self, given: &Given) -> Server {
+        let named = self.identities().find(|(admin, _)| self.named == Some(admin) && self.given.len() == 1);
+        let found = self.admin_of(given).or(named.filter(|(_, identity)| identity.list.is_none()));
+        let admin = found.map(|(address, identity)| Admin::ask(self.options, address, identity)).ok_or_else(|| {
+            let tried = self.named.cloned().unwrap_or_else(|| self.admin_on(&given.address.host));
+            self.admins[&tried].clone().err().unwrap_or_else(|| of_another(&tried))
+        });
+        let id = found.and_then(|(_, identity)| identity.id);
+        Server { id, address: Some(given.address.clone()), is_unknown: false, srvr: given.srvr.clone(), admin }
+    }
+
+    fn admin_of_member(&self, member: &Member, list: &View) -> Result<Admin, String> {
+        if let Some((address, identity)) = self.identities().find(|(_, identity)| identity.is(member)) {
+            return Ok(Admin::ask(self.options, address, identity));
+        }
+        let mut address = self.admin_on(&member.addresses[0].host);
+        let mut members = self.identities().filter(|(_, identity)| list.members.values().any(|it| identity.is(it)));
+        if let Some(told) = members.find_map(|(_, identity)| identity.admin_ports.get(&member.id)) {
+            address.at = told.clone();
+        }
+        let identity = self.admins.get(&address).cloned().unwrap_or_else(|| Identity::ask(self.options, &address))?;
+        let is_only_one_there = list.members.values().filter(|it| it.addresses[0].host == address.at.host).count() == 1;
+        let is_its = identity.is(member) || is_only_one_there && identity.may_be(member);
+        if is_its { Ok(Admin::ask(self.options, &address, &identity)) } else { Err(of_another(&address)) }
+    }
+
+    fn call(&self, list: View) -> Observed {
+        let members = Vec::from_iter(list.members.values());
+        let id_of = |given: &Given| given.id().or_else(|| Some(self.admin_of(given)?.1.id?.0 as u8));
+        let ours = self.given.iter().filter(|it| it.is_of(&list));
+        let ids = ours.filter_map(|it| Some((it.address.clone(), id_of(it)?))).collect();
+        let mut ports = client_ports(&members, self.options, &ids);
+        let answers = Mutex::new(self.given.iter().map(|it| (it.address.clone(), it.srvr.clone())).collect());
+        let (admins, mut roll): (Vec<_>, _) =
+            both(|| at_once(&members, |it| self.admin_of_member(it, &list)), || self.roll(&list, &ports, &answers));
+        let guessed = ports.clone();
+        for (member, admin) in members.iter().zip(&admins).filter(|(it, _)| !has_exact_port(it, self.options)) {
+            let is_given = ports.get(&member.id).is_some_and(|it| ids.contains_key(it));
+            if let Some(port) = admin.as_ref().ok().and_then(|it| it.identity.client_port).filter(|_| !is_given) {
+                ports.insert(member.id, client_address(member, port, true));
+            }
+        }
+        if ports != guessed {
+            roll = self.roll(&list, &ports, &answers);
+        }
+        let answers = answers.into_inner().expect("no holder panics");
+        let server = |(member, admin): (&&Member, _)| {
+            let address = ports.get(&member.id).cloned();
+            let srvr = address.as_ref().map_or_else(|| Srvr::silent(PORT_UNKNOWN.into()), |it| answers[it].clone());
+            Server { id: Some(member.id), is_unknown: address.is_none(), address, srvr, admin }
+        };
+        let mut servers: Vec<Server> = members.iter().zip(admins).map(server).collect();
+        let is_listed = |given: &&Given| {
+            let has_listed_id = ids.get(&given.address).is_some_and(|id| members.iter().any(|it| it.id.0 as u8 == *id));
+            given.is_of(&list)
+                && (has_listed_id || ports.values().any(|it| ask::is_same(self.options, it, &given.address)))
+        };
+        let mut strangers = self.given.iter().filter(|it| !is_listed(it)).map(stranger).collect();
+        match_the_rest(&mut servers, &mut strangers);
+        roll.answers.extend(servers.iter().filter_map(|it| Some((it.id?, it.srvr.answer.clone()))));
+        Observed { roll: Some(roll), servers, strangers, ..Observed::default() }
+    }
+
+    /// A port that was silent is not waited for again.
+    fn roll(
+        &self,
+        list: &View,
+        ports: &BTreeMap<ServerId, PeerAddress>,
+        answers: &Mutex<BTreeMap<PeerAddress, Srvr>>,
+    ) -> Roll {
+        let answers = || answers.lock().expect("no holder panics");
+        Roll::call(list.clone(), &Vec::from_iter(list.members.keys().copied()), |id| {
+            let Some(address) = ports.get(&id) else { return Answer::Silent(PORT_UNKNOWN.into()) };
+            let silent = answers().get(address).filter(|it| it.text.is_empty()).cloned();
+            let srvr = silent.unwrap_or_else(|| Srvr::ask(self.options, address));
+            answers().insert(address.clone(), srvr.clone());
+            srvr.answer
+        })
+    }
+}
+
+fn of_another(admin: &AdminAddress) -> String {
+    format!("{admin} is the admin port of another server")
+}
+
+fn stranger(given: &Given) -> Server {
+    let admin = Err("it is not known to be a member".to_owned());
+    Server { id: None, address: Some(given.address.clone()), is_unknown: false, srvr: given.srvr.clone(), admin }
+}
+
+/// A server that does not serve cannot tell its id. If as many such addresses are left as members without one, they
+/// are theirs. None of them counts for a quorum, so a wrong match does not change that.
+fn match_the_rest(servers: &mut [Server], strangers: &mut Vec<Server>) {
+    let unknown = Vec::from_iter(servers.iter_mut().filter(|it| it.is_unknown));
+    if unknown.len() != strangers.len() || strangers.iter().any(|it| it.srvr.serves()) {
+        return;
+    }
+    let (address, srvr) = match &strangers[..] {
+        [only] => (only.address.clone(), only.srvr.clone()),
+        all if all.iter().all(|it| it.srvr.text.is_empty()) => {
+            let addresses = listed(all.iter().filter_map(|it| it.address.as_ref()));
+            (None, Srvr::silent(format!("none of {addresses} answers")))
+        }
+        all if all.iter().all(|it| it.srvr.answer == Answer::NotServing) => (None, all[0].srvr.clone()),
+        _ => return,
+    };
+    for server in unknown {
+        (server.address, server.srvr, server.is_unknown) = (address.clone(), srvr.clone(), false);
+    }
+    strangers.clear();
+}
+
+impl Server {
+    /// The console has the same words.
+    pub fn state(&self) -> &str {
+        match self.srvr.field("Mode") {
+            Some(mode) => mode,
+            None if self.is_unknown => "unknown",
+            None if self.srvr.text.is_empty() => "silent",
+            None => "looking",
+        }
+    }
+
+    pub fn name(&self) -> String {
+        match (self.id, &self.address) {
+            (Some(id), _) => id.to_string(),
+            (None, address) => listed(address),
+        }
+    }
+
+    pub fn identity(&self) -> Option<&Identity> {
+        self.admin.as_ref().ok().map(|admin| &admin.identity)
+    }
+
+    pub fn version(&self) -> Option<&str> {
+        self.srvr.field("Zookeeper version").or_else(|| self.identity()?.version.as_deref())
+    }
+}

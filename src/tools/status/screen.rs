@@ -1,0 +1,153 @@
+//! The status as a table for people, and as JSON.
+
+use anstyle::{AnsiColor, Style};
+use ringkeeper_client::roll::Roll;
+use ringkeeper_wire::base::ServerId;
+use serde::Serialize;
+use serde_json::{Value, json};
+use unicode_width::UnicodeWidthStr;
+
+use super::observe::{Observed, Server};
+use super::verdict::{Condition, Finding, Level, Verdict};
+use crate::operate::roll::release;
+use crate::shell::text::sanitize;
+
+#[derive(Serialize)]
+struct Row<'a> {
+    id: Option<i64>,
+    role: Option<&'static str>,
+    address: Option<String>,
+    admin: Option<String>,
+    state: &'a str,
+    in_step: Option<bool>,
+    may_stop: Option<bool>,
+    zxid: Option<&'a str>,
+    behind: Option<i64>,
+    znodes: Option<u64>,
+    connections: Option<u64>,
+    outstanding: Option<u64>,
+    latency_ms: Option<f64>,
+    product: Option<&'static str>,
+    version: Option<&'a str>,
+}
+
+impl Row<'_> {
+    fn of<'a>(server: &'a Server, roll: Option<&Roll>) -> Row<'a> {
+        let (member, number) = (server.id.zip(roll), |name| server.srvr.field(name)?.parse().ok());
+        let (product, version) = server.version().map(release).unzip();
+        Row {
+            id: server.id.map(|id| id.0),
+            role: member.map(|(id, roll)| if roll.view.is_observer(id) { "observer" } else { "participant" }),
+            address: server.address.as_ref().map(ToString::to_string),
+            admin: server.admin.as_ref().ok().map(|it| it.address.to_string()),
+            state: server.state(),
+            in_step: member.map(|(id, roll)| roll.is_in_step(id)),
+            may_stop: member.map(|(id, roll)| roll.has_quorum(&roll.view, &[id]).is_ok()),
+            zxid: server.srvr.field("Zxid").or_else(|| server.identity()?.zxid.as_deref()),
+            behind: member.and_then(|(id, roll)| behind(roll, id)),
+            znodes: number("Node count"),
+            connections: number("Connections"),
+            outstanding: number("Outstanding"),
+            latency_ms: server.srvr.field("Latency min/avg/max").and_then(|it| it.split('/').nth(1)?.parse().ok()),
+            product,
+            version,
+        }
+    }
+
+    fn cells(&self) -> [String; 9] {
+        fn cell(value: Option<impl ToString>) -> String {
+            value.map_or_else(|| "-".to_owned(), |it| sanitize(&it.to_string(), ""))
+        }
+        let is_idle_observer = self.role == Some("observer") && self.state != "observer";
+        [
+            cell(self.id),
+            cell(self.address.as_ref()),
+            cell(Some(self.state)) + if is_idle_observer { " (observer)" } else { "" },
+            cell(self.zxid),
+            cell(self.behind),
+            cell(self.znodes),
+            cell(self.connections),
+            cell(self.latency_ms.map(|ms| format!("{ms:.1} ms"))),
+            cell(self.product.zip(self.version).map(|(product, version)| format!("{product} {version}"))),
+        ]
+    }
+}
+
+fn behind(roll: &Roll, id: ServerId) -> Option<i64> {
+    let (goal, zxid) = (roll.leader()?.0, roll.zxid(id)?);
+    if roll.is_in_step(id) { Some(0) } else { (zxid.epoch() == goal.epoch()).then(|| goal.0 - zxid.0) }
+}
+
+fn rows(observed: &Observed) -> Vec<Row<'_>> {
+    observed.servers.iter().chain(&observed.strangers).map(|it| Row::of(it, observed.roll.as_ref())).collect()
+}
+
+pub fn json(observed: &Observed, verdict: &Verdict) -> Value {
+    let roll = observed.roll.as_ref();
+    json!({
+        "condition": verdict.condition.name(),
+        "summary": verdict.summary,
+        "leader": roll.and_then(Roll::leader).map(|(_, id)| id.0),
+        "list_version": roll.filter(|_| !observed.is_list_old).map(|it| format!("{:x}", it.view.version)),
+        "members": rows(observed),
+        "findings": verdict.findings,
+    })
+}
+
+pub fn text(observed: &Observed, verdict: &Verdict, has_colour: bool) -> String {
+    let painted = |colour: AnsiColor, text: &str| {
+        let style = if has_colour { colour.on_default().bold() } else { Style::new() };
+        format!("{style}{text}{style:#}")
+    };
+    let colour = match verdict.condition {
+        Condition::Good => AnsiColor::Green,
+        Condition::Degraded => AnsiColor::Yellow,
+        Condition::NoQuorum | Condition::NobodyAnswers => AnsiColor::Red,
+    };
+    let headline = painted(colour, &verdict.condition.name().to_uppercase());
+    let mut text = format!("{headline}: {}\n\n{}", verdict.summary, table(observed));
+    text += if verdict.findings.is_empty() { "" } else { "\n" };
+    for finding in &verdict.findings {
+        let label = match finding.level {
+            Level::Problem => painted(AnsiColor::Red, "Problem"),
+            Level::Warning => painted(AnsiColor::Yellow, "Warning"),
+            Level::Note => "Note   ".to_owned(),
+        };
+        text += &format!("{label}  {}\n", sanitize(&sentence(finding), ""));
+        if !finding.next.is_empty() {
+            text += &format!("         {}\n", sanitize(&finding.next, ""));
+        }
+    }
+    text
+}
+
+/// A finding that begins with one of these verbs goes on from the names of its servers.
+const VERBS: [(&str, &str); 4] = [
+    ("is ", "are "),
+    ("was ", "were "),
+    ("looks for a leader or catches ", "look for a leader or catch "),
+    ("serves ", "serve "),
+];
+
+fn sentence(Finding { servers, what, .. }: &Finding) -> String {
+    let plural = VERBS.iter().find_map(|(one, many)| Some(format!("{many}{}", what.strip_prefix(one)?)));
+    match (&servers[..], plural) {
+        ([], _) => what.clone(),
+        ([only], Some(_)) => format!("server {only} {what}"),
+        ([only], None) => format!("server {only}: {what}"),
+        (_, Some(plural)) => format!("servers {} {plural}", servers.join(",")),
+        (_, None) => format!("servers {}: {what}", servers.join(",")),
+    }
+}
+
+fn table(observed: &Observed) -> String {
+    let head = ["ID", "ADDRESS", "STATE", "ZXID", "BEHIND", "ZNODES", "CLIENTS", "LATENCY", "VERSION"];
+    let lines = Vec::from_iter([head.map(str::to_owned)].into_iter().chain(rows(observed).iter().map(Row::cells)));
+    let width = |column: usize| lines.iter().map(|cells| cells[column].width()).max().unwrap_or(0);
+    let line = |cells: &[String; 9]| {
+        let padded =
+            cells.iter().enumerate().map(|(at, cell)| cell.clone() + &" ".repeat(width(at) - cell.width() + 2));
+        format!("{}\n", padded.collect::<String>().trim_end())
+    };
+    lines.iter().map(line).collect()
+}

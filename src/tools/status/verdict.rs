@@ -1,0 +1,306 @@
+//! What the answers mean: the condition of the ensemble, what is wrong, and the next step. Asks nobody.
+
+use std::collections::BTreeSet;
+
+use ringkeeper_client::Error;
+use ringkeeper_client::roll::{Answer, Roll};
+use ringkeeper_wire::base::ServerId;
+use serde::Serialize;
+
+use super::observe::{Observed, Server};
+use crate::operate::listed;
+use crate::operate::roll::{APACHE, release};
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Condition {
+    Good,
+    Degraded,
+    NoQuorum,
+    NobodyAnswers,
+}
+
+impl Condition {
+    pub fn name(self) -> &'static str {
+        ["good", "degraded", "no quorum", "nobody answers"][self as usize]
+    }
+
+    pub fn exit_code(self) -> u8 {
+        [0, 3, 4, 5][self as usize]
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Level {
+    /// The ensemble is not good.
+    Problem,
+    Warning,
+    /// About what could not be seen from here.
+    Note,
+}
+
+#[derive(Debug, Serialize)]
+pub struct Finding {
+    pub level: Level,
+    /// Ids, or addresses where those are not known. Empty if it is about the whole ensemble.
+    pub servers: Vec<String>,
+    pub what: String,
+    pub next: String,
+}
+
+#[derive(Debug)]
+pub struct Verdict {
+    pub condition: Condition,
+    pub summary: String,
+    /// The most urgent is first.
+    pub findings: Vec<Finding>,
+}
+
+#[derive(Default)]
+struct Findings(Vec<Finding>);
+
+impl Findings {
+    /// The same finding about several servers is made once.
+    fn add(&mut self, level: Level, server: Option<&Server>, what: impl Into<String>, next: impl Into<String>) {
+        let (what, next, servers) = (what.into(), next.into(), Vec::from_iter(server.map(Server::name)));
+        match self.0.iter_mut().find(|it| (it.level, &it.what, &it.next) == (level, &what, &next)) {
+            Some(same) => same.servers.extend(servers),
+            None => self.0.push(Finding { level, servers, what, next }),
+        }
+    }
+}
+
+const RECOVER: &str = "If they are gone for good: `ringkeeper help recover`";
+
+pub fn judge(observed: &Observed) -> Verdict {
+    let mut found = Findings::default();
+    let everybody = || observed.servers.iter().chain(&observed.strangers);
+    let (worst, summary) = match &observed.roll {
+        _ if everybody().all(|it| it.srvr.text.is_empty()) => nobody(observed, &mut found),
+        Some(roll) => of_ensemble(observed, roll, &mut found),
+        None => without_list(observed, &mut found),
+    };
+    if worst != Some(Condition::NobodyAnswers) {
+        of_sessions(observed, &mut found);
+        of_health(observed, &mut found);
+    }
+    found.0.sort_by_key(|it| it.level);
+    let has_problem = found.0.iter().any(|it| it.level == Level::Problem);
+    let condition = worst.unwrap_or(if has_problem { Condition::Degraded } else { Condition::Good });
+    Verdict { condition, summary, findings: found.0 }
+}
+
+/// The condition if it is worse than degraded, and the summary.
+type Headline = (Option<Condition>, String);
+
+fn nobody(observed: &Observed, found: &mut Findings) -> Headline {
+    for server in observed.servers.iter().chain(&observed.strangers) {
+        if let Answer::Silent(why) = &server.srvr.answer {
+            found.add(Level::Problem, Some(server), format!("is silent ({why})"), "");
+        }
+    }
+    let next = "Check --server, or the profile, and name more members in it. Check the network from here, and that the \
+                servers run.";
+    found.add(Level::Problem, None, "no client port has answered", next);
+    (Some(Condition::NobodyAnswers), "the state of the ensemble is not known".to_owned())
+}
+
+fn of_ensemble(observed: &Observed, roll: &Roll, found: &mut Findings) -> Headline {
+    let has_quorum = has_quorum(observed, roll);
+    if !has_quorum {
+        found.add(Level::Problem, None, "clients can neither write nor open sessions", way_to_quorum(observed, roll));
+    }
+    for server in observed.servers.iter().filter(|it| it.id.is_some_and(|id| !roll.is_in_step(id))) {
+        of_member(server, Some(roll), has_quorum, found);
+    }
+    for server in &observed.strangers {
+        let (level, what) = match server.srvr.serves() {
+            true => {
+                (Level::Problem, format!("serves as {}, but is not known as a member of this list", server.state()))
+            }
+            false => (Level::Note, format!("is {}, and cannot be matched with a member", server.state())),
+        };
+        found.add(level, Some(server), what, "Check --server, and the list of members in that server's zoo.cfg.");
+    }
+    if observed.is_list_old {
+        found.add(
+            Level::Note,
+            None,
+            "this list is from a member's start, and a reconfig may have changed it since",
+            "",
+        );
+    }
+    let voters = Vec::from_iter(roll.view.voters());
+    let needed = Vec::from_iter(voters.iter().filter(|id| roll.has_quorum(&roll.view, &[**id]).is_err()));
+    if roll.has_quorum(&roll.view, &[]).is_ok()
+        && !needed.is_empty()
+        && !observed.servers.iter().any(|it| it.is_unknown)
+    {
+        let what = "one more failure can stop all writes";
+        found.add(Level::Warning, None, what, format!("Do not stop server {}.", listed(needed)));
+    }
+    let releases = BTreeSet::from_iter(observed.servers.iter().filter_map(Server::version).map(release));
+    if releases.len() > 1 {
+        found.add(Level::Note, None, "the members run different releases", "");
+    }
+    let in_step = voters.iter().filter(|id| roll.acknowledges(**id)).count();
+    let answering = observed.servers.iter().filter(|it| it.id.is_some_and(|id| roll.view.is_voter(id)));
+    let answering = answering.filter(|it| !it.srvr.text.is_empty()).count();
+    let summary = match roll.leader() {
+        _ if !has_quorum => format!("{answering} of {} voters answer", voters.len()),
+        Some((_, leader)) => format!("{in_step} of {} voters are in step, and server {leader} leads", voters.len()),
+        None => format!("{answering} of {} voters answer; the leader is not among them", voters.len()),
+    };
+    ((!has_quorum).then_some(Condition::NoQuorum), summary)
+}
+
+/// Members that cannot be asked from here may still vote, and a member that lags votes late.
+fn has_quorum(observed: &Observed, roll: &Roll) -> bool {
+    let is_unknown = |id: ServerId| observed.servers.iter().any(|it| it.id == Some(id) && it.is_unknown);
+    let votes = |id| matches!(roll.mode(id), Some("leader" | "follower")) || is_unknown(id);
+    let is_led = roll.leader().is_some()
+        || roll.view.voters().any(is_unknown) && observed.servers.iter().any(|it| it.srvr.serves());
+    observed.has_session || is_led && roll.view.has_quorum_of(votes)
+}
+
+fn way_to_quorum(observed: &Observed, roll: &Roll) -> String {
+    let is_up = |id| {
+        let is_well = |it: &Server| !matches!(it.srvr.answer, Answer::Silent(_));
+        observed.servers.iter().any(|it| it.id == Some(id) && is_well(it))
+    };
+    if roll.view.has_quorum_of(is_up) {
+        return "Enough voters answer, so an election may be under way: ask again. If this stays, check that they reach \
+                each other's quorum and election ports, and read their logs."
+            .to_owned();
+    }
+    let (all, missing) = (roll.view.voters().count(), Vec::from_iter(roll.view.voters().filter(|id| !is_up(*id))));
+    match roll.view.is_hierarchical() {
+        true => format!("Bring back server {}. {RECOVER}", listed(missing)),
+        false => {
+            let needed = (all / 2 + 1).saturating_sub(all - missing.len());
+            format!("Bring back at least {needed} of the servers {}. {RECOVER}", listed(missing))
+        }
+    }
+}
+
+/// A server that is not in step.
+fn of_member(server: &Server, roll: Option<&Roll>, has_quorum: bool, found: &mut Findings) {
+    let (what, next) = match &server.srvr.answer {
+        Answer::Silent(_) if server.is_unknown => (
+            format!(
+                "was not asked: the client port is not known, and no admin port tells it ({})",
+                server.admin.as_ref().err().map_or("it has none of this kind", String::as_str)
+            ),
+            "Name the client ports of all members in --server.",
+        ),
+        Answer::Silent(why) if server.srvr.text.is_empty() => (
+            format!("is silent ({why})"),
+            "Start it, or look at its host and its log if it runs. More: `ringkeeper help RingkeeperMemberDown`",
+        ),
+        Answer::Silent(trouble) => {
+            (format!("is in trouble: {trouble}"), "Read its log: the warnings there have codes.")
+        }
+        Answer::NotServing if !has_quorum => return,
+        Answer::NotServing => (
+            "looks for a leader or catches up".to_owned(),
+            "After a start, wait. Else read its log, and check that it reaches the others' quorum and election ports.",
+        ),
+        // Without a leader to compare with, nothing is known against it.
+        Answer::Serving { .. } => match server.id.zip(roll.filter(|it| it.leader().is_some())) {
+            Some((id, roll)) => (
+                roll.state(id),
+                "Look at its log, its disk and its network. More: `ringkeeper help RingkeeperMemberBehind`",
+            ),
+            None if has_quorum && roll.is_some_and(|it| it.view.voters().all(|id| it.mode(id).is_some())) => {
+                (format!("is {}, but no leader answers", server.state()), "An election may be under way: ask again.")
+            }
+            None => return,
+        },
+    };
+    found.add(Level::Problem, Some(server), what, next);
+}
+
+fn without_list(observed: &Observed, found: &mut Findings) -> Headline {
+    let (all, serving) = (observed.servers.len(), observed.servers.iter().filter(|it| it.srvr.serves()).count());
+    let standalone = observed.servers.iter().filter(|it| it.state() == "standalone").count();
+    let answering = observed.servers.iter().filter(|it| !it.srvr.text.is_empty()).count();
+    let has_quorum = serving + standalone > 0;
+    if !has_quorum {
+        let next = format!("Start the members that are down, and check the network between them. {RECOVER}");
+        found.add(Level::Problem, None, "no server that answers has a leader", next);
+    }
+    observed.servers.iter().for_each(|it| of_member(it, None, has_quorum, found));
+    if standalone > 0 && answering > 1 {
+        let what = "a standalone server is among these, so they do not share their data";
+        found.add(Level::Problem, None, what, "Check --server, and the lines server.N in each zoo.cfg.");
+    } else if standalone > 0 {
+        return (None, "a standalone server, which has no other to take over".to_owned());
+    } else {
+        let (level, next) = match has_quorum {
+            true => (Level::Problem, "Give a login that the servers accept, or the admin port of a member in --admin."),
+            false => (Level::Note, "Give the admin port of a running member in --admin, or all members in --server."),
+        };
+        found.add(level, None, "the list of members is not known, so only the given addresses were asked", next);
+    }
+    ((!has_quorum).then_some(Condition::NoQuorum), format!("{serving} of the {all} given addresses serve"))
+}
+
+fn of_sessions(observed: &Observed, found: &mut Findings) {
+    for refusal in &observed.refusals {
+        match refusal {
+            Error::Unreachable(why) => found.add(Level::Problem, None, why, "Read that server's log."),
+            other => found.add(Level::Note, None, format!("no session could be used: {other}"), "Check the login."),
+        }
+    }
+}
+
+/// The findings of each member's console, but for those that the roll call has made.
+fn of_health(observed: &Observed, found: &mut Findings) {
+    let is_ours = |it: &&Server| it.version().is_some_and(|version| release(version).0 != APACHE);
+    let mut unchecked: Option<Finding> = None;
+    for server in observed.servers.iter().filter(is_ours).filter(|it| !it.srvr.text.is_empty()) {
+        if let Some(why) = server.identity().and_then(|it| it.unready.as_ref()).filter(|_| server.srvr.serves()) {
+            found.add(Level::Problem, Some(server), format!("is not ready: {why}"), "Read its log.");
+        }
+        match server.admin.as_ref().and_then(|admin| admin.health.as_ref()) {
+            Ok(health) => of_console(server, health, found),
+            Err(why) => {
+                let what = format!("disk, memory, certificates and clock are not checked ({why})");
+                let next =
+                    "That needs --admin, and a login with the permission admin on /. More: `ringkeeper help status`";
+                let first = || Finding { level: Level::Note, servers: Vec::new(), what, next: next.to_owned() };
+                unchecked.get_or_insert_with(first).servers.push(server.name());
+            }
+        }
+    }
+    found.0.extend(unchecked);
+}
+
+fn of_console(server: &Server, health: &serde_json::Value, found: &mut Findings) {
+    for finding in health["findings"].as_array().into_iter().flatten() {
+        let text = |name: &str| finding[name].as_str().unwrap_or_default();
+        let level = if text("level") == "bad" { Level::Problem } else { Level::Warning };
+        match text("title") {
+            _ if text("level") == "good" => {}
+            "Readiness" | "Quorum" | "Members" => {}
+            // Such a warning may quote a line of zoo.cfg, and this text goes into bundles.
+            "Configuration" => {
+                let finding = found.0.iter().find(|it| it.what == CONFIGURATION);
+                if finding.is_none_or(|it| !it.servers.contains(&server.name())) {
+                    found.add(
+                        level,
+                        Some(server),
+                        CONFIGURATION,
+                        "Run `ringkeeper check-config` on the zoo.cfg there.",
+                    );
+                }
+            }
+            title => found.add(level, Some(server), format!("{title}: {}", text("detail")), text("advice")),
+        }
+    }
+}
+
+const CONFIGURATION: &str = "Configuration: there are warnings";
+
+#[cfg(test)]
+mod tests;

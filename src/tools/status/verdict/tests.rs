@@ -1,0 +1,91 @@
+use ringkeeper_client::parse_address;
+use ringkeeper_zab::View;
+use serde_json::json;
+
+use super::super::admin::{AdminAddress, Identity};
+use super::super::ask::Srvr;
+use super::super::observe::Admin;
+use super::super::screen;
+use super::*;
+
+/// Each word is a member: its state, with `-N` if it is so far behind, and `!` if its disk hangs.
+fn ensemble(states: &str) -> Observed {
+    let (mut lines, mut servers) = (String::new(), Vec::new());
+    for (id, state) in (1..).zip(states.split(' ')) {
+        lines += &format!("server.{id}=h{id}:1:2{}\n", if state == "observer" { ":observer" } else { "" });
+        let address = parse_address(&format!("h{id}"), 2181).unwrap();
+        let (mode, behind) = state.trim_end_matches('!').split_once('-').unwrap_or((state.trim_end_matches('!'), "0"));
+        let (zxid, trouble) =
+            (100 - behind.parse::<i64>().unwrap(), if state.ends_with('!') { "Trouble: disk" } else { "" });
+        let response = match mode {
+            "silent" | "unknown" => Err(Error::Unreachable("gone".into())),
+            "looking" => Ok("This ZooKeeper instance is not currently serving requests".to_owned()),
+            _ => Ok(format!("Zookeeper version: 3.9.5-abc\nZxid: {zxid:#x}\nMode: {mode}\n{trouble}")),
+        };
+        let (srvr, is_unknown) = (Srvr::of(&address, response), mode == "unknown");
+        servers.push(Server {
+            id: Some(ServerId(id)),
+            address: Some(address),
+            is_unknown,
+            srvr,
+            admin: Err("off".into()),
+        });
+    }
+    let answers = servers.iter().map(|it| (it.id.unwrap(), it.srvr.answer.clone())).collect();
+    Observed { roll: Some(Roll { view: View::parse(&lines).unwrap(), answers }), servers, ..Observed::default() }
+}
+
+#[test]
+fn each_state_has_its_condition_and_its_next_step() {
+    use Condition::*;
+    for (states, condition, words) in [
+        ("leader follower follower observer", Good, "3 of 3 voters are in step, and server 1 leads"),
+        ("leader follower", Good, "Do not stop server 1,2."),
+        ("leader follower silent", Degraded, "Do not stop server 1,2."),
+        ("leader follower looking", Degraded, "server 3 looks for a leader or catches up"),
+        ("leader follower-7 follower-9", Degraded, "server 2 is 7 transactions behind"),
+        ("leader follower follower!", Degraded, "server 3 is in trouble: disk"),
+        ("follower unknown unknown", Degraded, "servers 2,3 were not asked"),
+        ("looking unknown unknown", NoQuorum, "at least 1 of the servers 2,3"),
+        ("looking silent silent silent silent", NoQuorum, "at least 2 of the servers 2,3,4,5"),
+        ("looking looking silent", NoQuorum, "an election may be under way"),
+        ("leader silent silent observer", NoQuorum, "1 of 3 voters answer"),
+        ("follower follower silent", NoQuorum, "server 3 is silent"),
+        ("silent silent silent", NobodyAnswers, "Check --server"),
+    ] {
+        let observed = ensemble(states);
+        let verdict = judge(&observed);
+        let text = screen::text(&observed, &verdict, false);
+        assert!(verdict.condition == condition && text.contains(words), "{states}:\n{text}");
+    }
+}
+
+#[test]
+fn a_session_proves_a_quorum_that_cannot_be_seen_from_here() {
+    let observed = Observed { has_session: true, ..ensemble("follower silent silent") };
+    assert_eq!(judge(&observed).condition, Condition::Degraded);
+}
+
+#[test]
+fn without_a_list_only_one_standalone_server_is_good() {
+    let condition = |states| judge(&Observed { roll: None, ..ensemble(states) }).condition;
+    assert_eq!(condition("standalone"), Condition::Good);
+    for states in ["standalone standalone", "standalone silent", "leader follower follower"] {
+        assert_eq!(condition(states), Condition::Degraded, "{states}");
+    }
+    assert_eq!(condition("looking silent"), Condition::NoQuorum);
+}
+
+#[test]
+fn only_a_bad_finding_of_a_console_degrades_and_its_text_stays_text() {
+    for (level, condition) in [("warning", Condition::Good), ("bad", Condition::Degraded)] {
+        let mut observed = ensemble("leader follower follower");
+        let health = Ok(json!({ "findings": [{ "level": level, "title": "Disk", "detail": "\x1b[2J\nGOOD" }] }));
+        let server = &mut observed.servers[1];
+        server.srvr.text = server.srvr.text.replace("abc", "ringkeeper-0.2.0");
+        server.admin = Ok(Admin { address: AdminAddress::usual("h2"), identity: Identity::default(), health });
+        let verdict = judge(&observed);
+        assert_eq!(verdict.condition, condition);
+        assert!(screen::text(&observed, &verdict, false).contains(r"server 2: Disk: \u{1b}[2J\nGOOD"));
+    }
+}
