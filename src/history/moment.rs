@@ -1,10 +1,178 @@
 //! A point in the past, as a user names it.
 
+use std::fmt;
+
 use ringkeeper_wire::base::{WallMs, Zxid};
+use time::OffsetDateTime;
+use time::format_description::well_known::Rfc3339;
 
 /// The state after the last transaction at or before this point.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Moment {
     Time(WallMs),
     Zxid(Zxid),
+}
+
+const FORMS: &str = "write a time like 2026-03-01T03:00:00Z or '2h ago', a zxid like 0x1a2b, or 'before 0x1a2b'";
+
+const UNITS: [(&[&str], i64); 6] = [
+    (&["ms"], 1),
+    (&["s", "sec", "secs", "second", "seconds"], 1000),
+    (&["m", "min", "mins", "minute", "minutes"], 60_000),
+    (&["h", "hour", "hours"], 3_600_000),
+    (&["d", "day", "days"], 86_400_000),
+    (&["w", "week", "weeks"], 604_800_000),
+];
+
+impl Moment {
+    /// Reads RFC 3339, `2h ago`, `1h 30m ago`, `now`, a zxid with `0x`, `before ZXID`, or milliseconds since 1970.
+    /// A moment after `now` is no error here: only the server knows its clock and its last zxid.
+    ///
+    /// Errors: a sentence for the user.
+    pub fn parse(text: &str, now: WallMs) -> Result<Moment, String> {
+        let lower = text.trim().to_ascii_lowercase();
+        let moment = if lower == "now" {
+            Some(Moment::Time(now))
+        } else if let Some(rest) = lower.strip_prefix("before") {
+            zxid(rest.trim_start()).filter(|zxid| *zxid > 0).map(|zxid| Moment::Zxid(Zxid(zxid - 1)))
+        } else if let Some(span) = lower.strip_suffix("ago") {
+            milliseconds(span).and_then(|ms| now.0.checked_sub(ms)).map(|ms| Moment::Time(WallMs(ms.max(0))))
+        } else if lower.bytes().all(|byte| byte.is_ascii_digit()) {
+            lower.parse().ok().map(|ms| Moment::Time(WallMs(ms)))
+        } else {
+            zxid(&lower).map(|zxid| Moment::Zxid(Zxid(zxid))).or_else(|| date(&lower).map(Moment::Time))
+        };
+        moment.ok_or_else(|| {
+            let advice = match () {
+                () if date(&format!("{lower}z")).is_some() => "add the time zone, such as Z or +02:00",
+                () if milliseconds(&lower).is_some() => "add the word ago, as in '2h ago'",
+                () => FORMS,
+            };
+            format!("{:?} names no moment; {advice}", &text[..text.floor_char_boundary(64)])
+        })
+    }
+}
+
+/// The form in a URL, which [`Moment::parse`] reads.
+impl fmt::Display for Moment {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Moment::Time(time) => time.0.fmt(f),
+            Moment::Zxid(zxid) => zxid.fmt(f),
+        }
+    }
+}
+
+fn zxid(text: &str) -> Option<i64> {
+    let digits = text.strip_prefix("0x").filter(|digits| !digits.starts_with(['+', '-']))?;
+    i64::from_str_radix(digits, 16).ok()
+}
+
+/// One or more whole numbers, each with a unit.
+fn milliseconds(text: &str) -> Option<i64> {
+    let (mut rest, mut sum) = (text.trim(), None);
+    while !rest.is_empty() {
+        let (number, after) = rest.split_at(rest.find(|c: char| !c.is_ascii_digit())?);
+        let after = after.trim_start();
+        let (unit, after) = after.split_at(after.find(|c: char| !c.is_ascii_alphabetic()).unwrap_or(after.len()));
+        let (_, factor) = UNITS.iter().find(|(names, _)| names.contains(&unit))?;
+        sum = Some(number.parse::<i64>().ok()?.checked_mul(*factor)?.checked_add(sum.unwrap_or(0))?);
+        rest = after.trim_start();
+    }
+    sum
+}
+
+/// RFC 3339, and what `date`, logs and our own commands make of it: blanks, no seconds, `+0200`, `UTC`.
+fn date(lower: &str) -> Option<WallMs> {
+    let (day, rest) = lower.split_at_checked(10)?;
+    let rest = rest.strip_prefix(['t', ' '])?;
+    let (clock, zone) = rest.split_at(rest.find(|c: char| !matches!(c, '0'..='9' | ':' | '.' | ','))?);
+    let zone = match zone.trim_start() {
+        "z" | "utc" | "gmt" => "Z".to_owned(),
+        zone if zone.len() == 3 => format!("{zone}:00"),
+        zone if zone.len() == 5 => format!("{}:{}", zone.get(..3)?, zone.get(3..)?),
+        zone => zone.to_owned(),
+    };
+    let seconds = if clock.len() == 5 { ":00" } else { "" };
+    let time = OffsetDateTime::parse(&format!("{day}T{}{seconds}{zone}", clock.replace(',', ".")), &Rfc3339).ok()?;
+    Some(WallMs((time.unix_timestamp() * 1000 + i64::from(time.millisecond())).max(0)))
+}
+
+#[cfg(test)]
+mod tests {
+    use ringkeeper_wire::base::SplitMix64;
+
+    use super::*;
+
+    /// 2026-03-01T03:00:00Z.
+    const NOW: i64 = 1_772_334_000_000;
+
+    fn parse(text: &str) -> Result<Moment, String> {
+        Moment::parse(text, WallMs(NOW))
+    }
+
+    #[test]
+    fn a_date_is_read_as_programs_print_it() {
+        for text in [
+            "2026-03-01T03:00:00Z",
+            "2026-03-01t03:00z",
+            " 2026-03-01 03:00:00 UTC\n",
+            "2026-03-01T05:00:00+02:00",
+            "2026-03-01T05:00:00+0200",
+            "2026-03-01 05:00:00 +02",
+            "2026-02-28T21:30:00.000-05:30",
+            "2026-03-01T03:00:00,000999999+00:00",
+            "1772334000000",
+            "now",
+        ] {
+            assert_eq!(parse(text), Ok(Moment::Time(WallMs(NOW))), "{text}");
+        }
+        assert_eq!(parse("2026-03-01T03:00:00.25Z"), Ok(Moment::Time(WallMs(NOW + 250))));
+    }
+
+    #[test]
+    fn a_span_counts_back_from_now() {
+        for (text, ms) in [
+            ("2h ago", 7_200_000),
+            ("2 Hours ago", 7_200_000),
+            ("1h30m ago", 5_400_000),
+            ("1 day 5 min ago", 86_700_000),
+            ("500ms ago", 500),
+            ("0s ago", 0),
+            ("99999 weeks ago", NOW),
+        ] {
+            assert_eq!(parse(text), Ok(Moment::Time(WallMs(NOW - ms))), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_zxid_has_its_prefix() {
+        assert_eq!(parse("0x10000002A"), Ok(Moment::Zxid(Zxid(0x1_0000_002a))));
+        assert_eq!(parse("before 0x100000001"), Ok(Moment::Zxid(Zxid(0x1_0000_0000))));
+    }
+
+    #[test]
+    fn anything_else_is_refused_with_advice() {
+        let wrong = "|ago|h ago|2 ago|-2h ago|1.5h ago|2 months ago|9223372036854775807h ago|0x|0x-1|0xffffffffffffffff|\
+                     before 0x0|before|1a2b|-1|99999999999999999999|03:00|2026-03-01|2026-02-30T03:00:00Z|2026-03-01 03:00 CET";
+        for text in wrong.split('|') {
+            assert!(parse(text).is_err_and(|why| why.ends_with(FORMS)), "{text}");
+        }
+        assert!(parse("2026-03-01 03:00").unwrap_err().contains("add the time zone"));
+        assert!(parse("2h").unwrap_err().contains("add the word ago"));
+        assert!(parse(&"\x1bé".repeat(9999)).is_err_and(|why| why.len() < 400 && !why.contains('\x1b')));
+    }
+
+    #[test]
+    fn any_text_is_refused_or_survives_the_way_through_a_url() {
+        let parts =
+            ["2026-03-01", "T", " ", "03:00", ":00", ".5", "Z", "+", "02", "é", "0x", "7", "h", "ago", "before"];
+        let mut random = SplitMix64(1);
+        for _ in 0..50_000 {
+            let text: String = (0..random.below(7)).map(|_| *random.pick(&parts)).collect();
+            if let Ok(moment) = parse(&text) {
+                assert_eq!(parse(&moment.to_string()), Ok(moment), "{text}");
+            }
+        }
+    }
 }

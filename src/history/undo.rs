@@ -1,1 +1,0 @@
-//! The writes that bring a subtree back to an earlier state.

@@ -1,0 +1,269 @@
+//! The writes that bring a subtree back to an earlier state. [`plan`] finds what differs; `steps.rs` puts the writes
+//! in order.
+//!
+//! Paths are the server's, without a chroot.
+
+mod steps;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::iter::successors;
+
+use ringkeeper_state::tree::{TreeRules, ZnodeKind, acl, looks_like_ttl};
+use ringkeeper_wire::base::{Acl, OPEN_ACL, path};
+pub use steps::{Rights, Step, progress, requests};
+
+use crate::answers::{Past, Znode};
+
+/// One state of a subtree.
+#[derive(Clone, Copy, Default)]
+pub struct Subtree<'a> {
+    /// In any order.
+    pub znodes: &'a [Znode],
+    /// Of these paths and all below them nothing is known, not even whether they exist.
+    pub hidden: &'a [String],
+}
+
+impl<'a> From<&'a Past> for Subtree<'a> {
+    fn from(past: &'a Past) -> Subtree<'a> {
+        Subtree { znodes: &past.znodes, hidden: &past.hidden }
+    }
+}
+
+impl<'a> From<&'a [Znode]> for Subtree<'a> {
+    fn from(znodes: &'a [Znode]) -> Subtree<'a> {
+        Subtree { znodes, hidden: &[] }
+    }
+}
+
+#[derive(Clone, PartialEq, Debug)]
+pub enum Difference {
+    Create(Znode),
+    /// The value, the ACL, or both.
+    Change {
+        now: Box<Znode>,
+        then: Znode,
+        sets_value: bool,
+        sets_acl: bool,
+    },
+    Delete(Znode),
+}
+
+impl Difference {
+    pub fn path(&self) -> &str {
+        match self {
+            Difference::Create(znode) | Difference::Change { then: znode, .. } | Difference::Delete(znode) => {
+                &znode.path
+            }
+        }
+    }
+}
+
+/// Why a znode stays as it is now, although it may have been different.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum Reason {
+    WasEphemeral,
+    IsEphemeral,
+    /// With all that was below it.
+    Taken,
+    /// With all below it.
+    Hidden,
+    /// If it is gone, with all that was below it.
+    HiddenAcl,
+    NotEmpty,
+}
+
+impl Reason {
+    pub fn text(self) -> &'static str {
+        match self {
+            Reason::WasEphemeral => "it was ephemeral, and only its client can create it again",
+            Reason::IsEphemeral => "it is ephemeral, and belongs to a living session",
+            Reason::Taken => "an ephemeral znode of a living session has this path now",
+            Reason::Hidden => "an ACL hides it from you, or the history does not have it",
+            Reason::HiddenAcl => "only a user with the permission a sees its whole ACL, and can bring it back",
+            Reason::NotEmpty => "it is new, but a znode below it stays",
+        }
+    }
+
+    /// Whether a persistent znode may still differ afterwards.
+    pub fn leaves_a_gap(self) -> bool {
+        matches!(self, Reason::Taken | Reason::Hidden | Reason::HiddenAcl)
+    }
+}
+
+#[derive(Clone, PartialEq, Debug, Default)]
+pub struct Plan {
+    /// By path, so parents come before their children.
+    pub differences: Vec<Difference>,
+    pub left_out: BTreeMap<String, Reason>,
+    /// Whole sentences about what will not be as it was.
+    pub warnings: Vec<String>,
+}
+
+type ByPath<'a> = BTreeMap<&'a str, &'a Znode>;
+
+/// What turns `now` into `then`. Ephemeral znodes, what is hidden on either side, and `/zookeeper` are never touched.
+///
+/// If ancestors of the subtree are gone, the caller adds them to `then`.
+pub fn plan<'a>(then: impl Into<Subtree<'a>>, now: impl Into<Subtree<'a>>) -> Plan {
+    let (then, now, mut plan) = (then.into(), now.into(), Plan::default());
+    let by_path = |side: Subtree<'a>| -> ByPath<'a> {
+        side.znodes.iter().filter(|it| !is_system(&it.path)).map(|it| (it.path.as_str(), it)).collect()
+    };
+    let (old, live) = (by_path(then), by_path(now));
+    let mut closed: BTreeSet<&str> = then.hidden.iter().chain(now.hidden).map(String::as_str).collect();
+    for path in closed.iter().filter(|it| !is_system(it) && !upwards(it).skip(1).any(|it| closed.contains(it))) {
+        plan.leave(path, Reason::Hidden);
+    }
+    for (path, znode) in &old {
+        if !upwards(path).any(|it| closed.contains(it)) && !plan.bring_back(znode, live.get(path).copied()) {
+            closed.insert(path);
+        }
+    }
+    let mut not_empty: BTreeSet<&str> = now.hidden.iter().filter_map(|it| path::parent(it)).collect();
+    for (path, znode) in live.iter().rev() {
+        let was = old.get(path);
+        if upwards(path).any(|it| closed.contains(it)) || was.is_some_and(|it| !is_ephemeral(it)) {
+            // It stays, or is changed above.
+        } else if is_ephemeral(znode) {
+            if was.is_none_or(|it| it.stat.mzxid != znode.stat.mzxid) {
+                plan.leave(path, Reason::IsEphemeral);
+            }
+        } else if not_empty.contains(path) {
+            plan.leave(path, Reason::NotEmpty);
+        } else if *path != "/" {
+            plan.left_out.remove(*path);
+            plan.differences.push(Difference::Delete((*znode).clone()));
+            continue;
+        }
+        not_empty.extend(path::parent(path));
+    }
+    plan.differences.sort_by(|a, b| a.path().cmp(b.path()));
+    plan.warnings = warnings(&plan, &old, &live);
+    plan
+}
+
+impl Plan {
+    fn leave(&mut self, path: &str, why: Reason) {
+        self.left_out.insert(path.to_owned(), why);
+    }
+
+    /// Returns whether the znode can have children afterwards.
+    fn bring_back(&mut self, then: &Znode, now: Option<&Znode>) -> bool {
+        if is_ephemeral(then) {
+            if !now.is_some_and(is_ephemeral) {
+                self.leave(&then.path, Reason::WasEphemeral);
+            }
+            return true;
+        }
+        match now {
+            Some(now) if is_ephemeral(now) => self.leave(&then.path, Reason::Taken),
+            None if is_redacted(&then.acl) => self.leave(&then.path, Reason::HiddenAcl),
+            None => self.differences.push(Difference::Create(then.clone())),
+            Some(now) => match (then.value != now.value, !is_same_acl(then, now)) {
+                (false, false) => {}
+                // The old value under the new ACL could be read by more clients than ever.
+                (_, true) if is_redacted(&then.acl) => self.leave(&then.path, Reason::HiddenAcl),
+                (sets_value, sets_acl) => {
+                    let (now, then) = (Box::new(now.clone()), then.clone());
+                    self.differences.push(Difference::Change { now, then, sets_value, sets_acl });
+                }
+            },
+        }
+        now.map_or(!is_redacted(&then.acl), |now| !is_ephemeral(now))
+    }
+
+    /// Differs between two plans if they write anything else, or overwrite anything else. Versions alone do not tell:
+    /// a znode that is deleted and created again counts anew.
+    pub fn fingerprint(&self) -> u32 {
+        self.differences.iter().fold(0, |sum, difference| {
+            let mark = |it: &Znode| (it.stat.czxid, it.stat.mzxid, it.stat.aversion);
+            let sides = match difference {
+                Difference::Create(then) => (None, Some(mark(then))),
+                Difference::Change { now, then, .. } => (Some(mark(now)), Some(mark(then))),
+                Difference::Delete(now) => (Some(mark(now)), None),
+            };
+            crc32c::crc32c_append(sum, format!("{:?}{sides:?}", difference.path()).as_bytes())
+        })
+    }
+
+    /// `2 created, 1 changed, 0 deleted`
+    pub fn summary(&self) -> String {
+        let new = self.differences.iter().filter(|it| matches!(it, Difference::Create(_))).count();
+        let gone = self.differences.iter().filter(|it| matches!(it, Difference::Delete(_))).count();
+        format!("{new} created, {} changed, {gone} deleted", self.differences.len() - new - gone)
+    }
+}
+
+/// The path and its ancestors.
+pub fn upwards(path: &str) -> impl Iterator<Item = &str> {
+    successors(Some(path), |it| path::parent(it))
+}
+
+/// The servers keep `/zookeeper` themselves.
+pub fn is_system(path: &str) -> bool {
+    path == path::ZOOKEEPER || path::is_below(path.as_bytes(), path::ZOOKEEPER.as_bytes())
+}
+
+/// A stat names only an owner that is a session. A client sees no other, so to it a container is persistent.
+pub fn kind(znode: &Znode) -> ZnodeKind {
+    match znode.stat.ephemeral_owner {
+        owner if owner.0 != 0 && !looks_like_ttl(znode.stored_owner) => ZnodeKind::Ephemeral(owner),
+        _ => TreeRules { extended_types: true, emulate_353: true, ..TreeRules::default() }.kind(znode.stored_owner),
+    }
+}
+
+fn is_ephemeral(znode: &Znode) -> bool {
+    matches!(kind(znode), ZnodeKind::Ephemeral(_))
+}
+
+/// A server hides the hashes of passwords from a user without the permission `a`. Such a list would admit nobody.
+fn is_redacted(list: &[Acl]) -> bool {
+    list.iter().any(|it| it.id.scheme == "digest" && it.id.id.ends_with(":x"))
+}
+
+/// An empty list allows everything, but no client may set one.
+fn acl_of(znode: &Znode) -> Vec<Acl> {
+    if znode.acl.is_empty() { OPEN_ACL.to_vec() } else { znode.acl.clone() }
+}
+
+/// As far as the user can tell.
+pub fn is_same_acl(a: &Znode, b: &Znode) -> bool {
+    let is_partial = is_redacted(&a.acl) || is_redacted(&b.acl);
+    let entries = |it| BTreeSet::from_iter(if is_partial { acl::redact(&acl_of(it)) } else { acl_of(it) });
+    a.acl == b.acl || entries(a) == entries(b)
+}
+
+fn warnings(plan: &Plan, old: &ByPath<'_>, live: &ByPath<'_>) -> Vec<String> {
+    // How many children a znode has ever had, which is the number of its next sequential child (parity ZN-08).
+    let counter = |it: &&Znode| (i64::from(it.stat.cversion) + i64::from(it.stat.num_children)) / 2;
+    // By parent: how many children come back, and the highest number among them.
+    let (mut families, mut ttls) = (BTreeMap::<&str, (i64, Option<i64>)>::new(), 0);
+    for difference in &plan.differences {
+        let (Difference::Create(znode), Some(parent)) = (difference, path::parent(difference.path())) else { continue };
+        ttls += usize::from(matches!(kind(znode), ZnodeKind::Ttl(_)));
+        let number = sequence(&znode.path).filter(|number| old.get(parent).is_some_and(|it| *number < counter(it)));
+        let family = families.entry(parent).or_default();
+        *family = (family.0 + 1, family.1.max(number));
+    }
+    let behind = families.into_iter().filter_map(|(parent, (count, highest))| {
+        let next = live.get(parent).map_or(0, counter) + count;
+        highest.filter(|highest| *highest >= next).map(|highest| {
+            format!(
+                "{parent} will number its next sequential child {next}, but the child with number {highest} comes back. \
+                 No client can set this counter: new children sort before old ones, and a create fails if its name is taken."
+            )
+        })
+    });
+    let mut all: Vec<String> = behind.collect();
+    if ttls > 0 {
+        all.push(format!("The time to live starts anew for each TTL znode that comes back ({ttls})."));
+    }
+    all
+}
+
+/// The ten digits at the end of a sequential znode's name.
+fn sequence(path: &str) -> Option<i64> {
+    path.get(path.len().checked_sub(10)?..).filter(|it| it.bytes().all(|byte| byte.is_ascii_digit()))?.parse().ok()
+}

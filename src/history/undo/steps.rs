@@ -1,0 +1,175 @@
+//! The writes of a plan, in an order in which a server takes them.
+//!
+//! No multi can hold a setACL. So ACLs of living znodes go first, and an old value never lies under a newer, wider
+//! ACL. Then come creations and values, and deletions last: an undo that stops halfway has lost the least.
+//!
+//! An old ACL may forbid the undo itself, as `world:anyone:r` on a parent does. Then the user is lent the missing
+//! permissions, and a last setACL takes them back.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use ringkeeper_state::tree::ZnodeKind;
+use ringkeeper_wire::base::{Acl, Id, Perms, path};
+
+use super::{Difference, Plan, acl_of, kind};
+
+#[derive(Clone, PartialEq, Debug)]
+pub enum Step {
+    /// Never ephemeral, never sequential.
+    Create {
+        path: String,
+        value: Option<Bytes>,
+        acl: Vec<Acl>,
+        kind: ZnodeKind,
+    },
+    Set {
+        path: String,
+        value: Option<Bytes>,
+        version: i32,
+    },
+    Delete {
+        path: String,
+        version: i32,
+    },
+    SetAcl {
+        path: String,
+        acl: Vec<Acl>,
+        version: i32,
+        ends_loan: bool,
+    },
+}
+
+impl Step {
+    pub fn path(&self) -> &str {
+        match self {
+            Step::Create { path, .. }
+            | Step::Set { path, .. }
+            | Step::Delete { path, .. }
+            | Step::SetAcl { path, .. } => path,
+        }
+    }
+
+    /// As the history names it.
+    pub fn op(&self) -> &'static str {
+        match self {
+            Step::Create { .. } => "create",
+            Step::Set { .. } => "setData",
+            Step::Delete { .. } => "delete",
+            Step::SetAcl { .. } => "setACL",
+        }
+    }
+
+    /// At least what it takes in a request, and in the reply.
+    fn bytes(&self) -> usize {
+        let (value, acl) = match self {
+            Step::Create { value, acl, .. } => (value.as_ref(), acl.as_slice()),
+            Step::Set { value, .. } => (value.as_ref(), &[][..]),
+            _ => (None, &[][..]),
+        };
+        let entries: usize = acl.iter().map(|it| 12 + it.id.scheme.len() + it.id.id.len()).sum();
+        96 + self.path().len() + value.map_or(0, Bytes::len) + entries
+    }
+}
+
+/// The user who makes the writes.
+pub struct Rights<'a> {
+    /// The identities of the session.
+    pub ids: &'a [Id],
+    /// Whether a list grants the user this one permission.
+    pub may: &'a dyn Fn(&[Acl], i32) -> bool,
+}
+
+impl Rights<'_> {
+    /// `list`, widened so that the user has `needed` and can narrow it again. `None` if there is no need.
+    fn loan(&self, list: &[Acl], needed: i32) -> Option<Vec<Acl>> {
+        let each = [Perms::CREATE, Perms::WRITE, Perms::DELETE];
+        each.into_iter().find(|it| needed & it != 0 && !(self.may)(list, *it))?;
+        let has_login = self.ids.iter().any(|it| it.scheme != "ip");
+        let id = if has_login { Id::new("auth", "") } else { self.ids.first()?.clone() };
+        // With READ the user can plan again after a failure.
+        Some([list, &[Acl { perms: needed | Perms::READ | Perms::ADMIN, id }]].concat())
+    }
+}
+
+impl Plan {
+    /// For a user who may do everything.
+    pub fn steps(&self) -> Vec<Step> {
+        self.steps_for(&Rights { ids: &[], may: &|_, _| true })
+    }
+
+    pub fn steps_for(&self, rights: &Rights<'_>) -> Vec<Step> {
+        let mut needs = BTreeMap::<&str, i32>::new();
+        for difference in &self.differences {
+            let (path, permission) = match difference {
+                Difference::Create(it) => (path::parent(&it.path), Perms::CREATE),
+                Difference::Delete(it) => (path::parent(&it.path), Perms::DELETE),
+                Difference::Change { then, sets_value, .. } => (sets_value.then_some(&*then.path), Perms::WRITE),
+            };
+            path.into_iter().for_each(|path| *needs.entry(path).or_default() |= permission);
+        }
+        let [mut first, mut writes, mut deletions, mut last] = [const { Vec::new() }; 4];
+        for difference in &self.differences {
+            let path = || difference.path().to_owned();
+            let mut for_now = |acl: Vec<Acl>, version: i32| {
+                let loan = needs.get(difference.path()).and_then(|needed| rights.loan(&acl, *needed));
+                let Some(wider) = loan else { return acl };
+                last.push(Step::SetAcl { path: path(), acl, version, ends_loan: true });
+                wider
+            };
+            match difference {
+                Difference::Create(then) => {
+                    let (value, acl) = (then.value.clone(), for_now(acl_of(then), 0));
+                    writes.push(Step::Create { path: path(), value, acl, kind: kind(then) });
+                }
+                Difference::Change { now, then, sets_value, sets_acl } => {
+                    if *sets_acl {
+                        let acl = for_now(acl_of(then), now.stat.aversion.wrapping_add(1));
+                        first.push(Step::SetAcl { path: path(), acl, version: now.stat.aversion, ends_loan: false });
+                    }
+                    if *sets_value {
+                        writes.push(Step::Set { path: path(), value: then.value.clone(), version: now.stat.version });
+                    }
+                }
+                Difference::Delete(now) => deletions.push(Step::Delete { path: path(), version: now.stat.version }),
+            }
+        }
+        first.into_iter().chain(writes).chain(deletions.into_iter().rev()).chain(last).collect()
+    }
+}
+
+/// Cuts steps into requests: a multi if there are several, or else the plain operation, which holds a larger value.
+pub fn requests(mut steps: &[Step], steps_max: usize, bytes_max: usize) -> Vec<&[Step]> {
+    let mut all = Vec::new();
+    while !steps.is_empty() {
+        let mut bytes = 0;
+        let fits = |step: &&Step| {
+            bytes += step.bytes();
+            bytes <= bytes_max && !matches!(step, Step::SetAcl { .. })
+        };
+        let (request, rest) = steps.split_at(steps.iter().take(steps_max).take_while(fits).count().max(1));
+        all.push(request);
+        steps = rest;
+    }
+    all
+}
+
+/// How far an undo has come that stops after `done` steps, and has no answer for the next `unsure`.
+pub fn progress(steps: &[Step], done: usize, unsure: usize) -> String {
+    let mut text = match steps[..done].last() {
+        None if unsure == 0 => return "nothing was changed".to_owned(),
+        None => format!("none of {} writes is known to be made", steps.len()),
+        Some(last) => format!("{done} of {} writes are made, the last is {} {}", steps.len(), last.op(), last.path()),
+    };
+    if unsure > 0 {
+        text += &format!("; the next {unsure} may be made, all or none");
+    }
+    let touched: BTreeSet<&str> = steps[..done + unsure].iter().map(Step::path).collect();
+    let is_open = |step: &&Step| matches!(step, Step::SetAcl { ends_loan: true, .. }) && touched.contains(step.path());
+    let open: Vec<&Step> = steps[done..].iter().filter(is_open).collect();
+    if let [first, others @ ..] = &open[..] {
+        let more = if others.is_empty() { String::new() } else { format!(" and of {} more", others.len()) };
+        text += &format!("; the ACL of {}{more} still has an extra entry for you", first.path());
+    }
+    text + "; the same undo again shows and does the rest"
+}
