@@ -2,15 +2,21 @@
 
 use bytes::Bytes;
 use ringkeeper_wire::base::{Acl, SessionId, Stat, WallMs, Zxid};
+use serde::{Deserialize, Serialize};
+
+use crate::json;
 
 /// One change of one znode. A multi makes several with the same zxid.
-#[derive(Clone, PartialEq, Debug)]
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Change {
+    #[serde(with = "json::zxid")]
     pub zxid: Zxid,
+    #[serde(with = "json::time")]
     pub time: WallMs,
     /// `create`, `setData`, `setACL`, `delete`, or `expire` for a znode that went with its session.
     pub op: String,
     pub path: String,
+    #[serde(with = "json::session")]
     pub session: SessionId,
     /// The length of the value that was written.
     pub bytes: Option<u32>,
@@ -18,13 +24,13 @@ pub struct Change {
     pub writer: Option<Writer>,
 }
 
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Writer {
     pub address: Option<String>,
     pub users: Vec<User>,
 }
 
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct User {
     pub scheme: String,
     pub name: String,
@@ -33,41 +39,53 @@ pub struct User {
 }
 
 /// How far an answer can be trusted.
-#[derive(Clone, PartialEq, Debug, Default)]
+#[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
 pub struct Known {
-    /// The oldest state that can be told.
+    /// The oldest state that can be told. In JSON: `{"zxid": "0x..", "time": MS}`, or null.
+    #[serde(with = "json::point")]
     pub from: Option<(Zxid, WallMs)>,
     /// Whole sentences about what is not known: a damaged segment, a clock that jumped, a forgotten path.
     pub caveats: Vec<String>,
 }
 
-#[derive(Clone, PartialEq, Debug)]
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Changes {
     /// Newest first.
     pub changes: Vec<Change>,
     /// There are older ones.
     pub has_more: bool,
+    /// If so, the `before` that lists them. ACLs may have hidden a whole page, so the last change does not tell.
+    #[serde(with = "json::some_zxid")]
+    pub next: Option<Zxid>,
     pub known: Known,
 }
 
-#[derive(Clone, PartialEq, Debug)]
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Znode {
     pub path: String,
+    #[serde(with = "json::value")]
     pub value: Option<Bytes>,
+    #[serde(with = "json::acl")]
     pub acl: Vec<Acl>,
+    #[serde(with = "json::stat")]
     pub stat: Stat,
     /// The `ephemeralOwner` as it is stored: it also marks containers and TTL znodes.
+    #[serde(with = "json::hex")]
     pub stored_owner: i64,
 }
 
 /// A znode, or a subtree, as it was.
-#[derive(Clone, PartialEq, Debug)]
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Past {
+    #[serde(with = "json::zxid")]
     pub zxid: Zxid,
+    #[serde(with = "json::time")]
     pub time: WallMs,
     /// Parents before their children. Empty if the path did not exist.
     pub znodes: Vec<Znode>,
-    /// The paths that ACLs hide from the asker, each with all below it.
+    /// The paths that ACLs hide from the asker or that are forgotten, each with all below it.
     pub hidden: Vec<String>,
+    /// The znodes whose ACL lacks its password hashes, because the asker is not their admin. It cannot be set again.
+    pub redacted: Vec<String>,
     pub known: Known,
 }
