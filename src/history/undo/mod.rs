@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::iter::successors;
 
 use ringkeeper_state::tree::{TreeRules, ZnodeKind, acl, looks_like_ttl};
-use ringkeeper_wire::base::{Acl, OPEN_ACL, path};
+use ringkeeper_wire::base::{Acl, OPEN_ACL, Zxid, path};
 pub use steps::{Rights, Step, progress, requests};
 
 use crate::answers::{Past, Znode};
@@ -194,6 +194,15 @@ impl Plan {
         let gone = self.differences.iter().filter(|it| matches!(it, Difference::Delete(_))).count();
         format!("{new} created, {} changed, {gone} deleted", self.differences.len() - new - gone)
     }
+}
+
+/// A living znode that is older than `at`, and yet not in the state of then. Such a past is not the past of this tree.
+pub fn contradiction<'a>(then: Subtree<'_>, at: Zxid, now: Subtree<'a>) -> Option<&'a str> {
+    let born: BTreeMap<&str, _> = then.znodes.iter().map(|it| (&*it.path, (it.stat.czxid, it.stat.ctime))).collect();
+    let hidden: BTreeSet<&str> = then.hidden.iter().map(String::as_str).collect();
+    let mut older = now.znodes.iter().filter(|it| it.stat.czxid <= at && it.path != "/" && !is_system(&it.path));
+    let is_unknown = |it: &&Znode| born.get(&*it.path) != Some(&(it.stat.czxid, it.stat.ctime));
+    older.find(|it| is_unknown(it) && !upwards(&it.path).any(|path| hidden.contains(path))).map(|it| &*it.path)
 }
 
 /// The path and its ancestors.

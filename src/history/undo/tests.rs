@@ -229,3 +229,14 @@ fn a_random_tree_becomes_what_it_was_and_nothing_else_is_touched() {
         }
     }
 }
+
+#[test]
+fn a_past_that_lacks_an_older_znode_is_of_another_tree() {
+    let born = |path, zxid| Znode { stat: Stat { czxid: Zxid(zxid), ..Stat::default() }, ..znode(path, "") };
+    let (znodes, hidden) = (&[born("/a", 2)], &["/h".to_owned()]);
+    let found = |now: Znode| contradiction(Subtree { znodes, hidden }, Zxid(5), (&[now][..]).into()).is_some();
+    assert_eq!(
+        [born("/a", 2), born("/a", 6), born("/h/x", 1), born("/a", 3), born("/b", 5)].map(found),
+        [false, false, false, true, true]
+    );
+}

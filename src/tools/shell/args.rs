@@ -4,6 +4,7 @@ use clap::{Args, Subcommand};
 use ringkeeper_client::ConnectArgs;
 
 use super::output::Format;
+use super::past::When;
 use super::{acl, browse, copy, lock, show, top, watch, write};
 
 #[derive(Debug, Args)]
@@ -12,7 +13,7 @@ pub struct ShellArgs {
     pub(super) command: Option<Command>,
     #[command(flatten)]
     pub(super) flags: CommonFlags,
-    /// The admin port of a ringkeeper server, for who, owner, watchers and top; port 8080 is tried without it
+    /// The admin port of a ringkeeper server, for --at, who, owner, watchers and top; port 8080 is tried without it
     #[arg(long, global = true, env = "RINGKEEPER_ADMIN", value_name = "HOST:PORT", help_heading = "Connection")]
     pub(super) admin: Option<String>,
     /// Refuse every change, and accept a server that has no quorum
@@ -66,6 +67,8 @@ pub enum Command {
     Stat {
         #[arg(default_value = ".")]
         path: String,
+        #[command(flatten)]
+        when: When,
     },
     /// Create a znode
     #[command(after_help = "Example: create -p /app/config --file config.json")]
@@ -100,9 +103,9 @@ pub enum Command {
     },
     /// Move a subtree
     Mv { source: String, target: String },
-    /// Compare two subtrees
-    #[command(after_help = "Example: diff /app zk://staging:2181/app")]
-    Diff(copy::CopyArgs),
+    /// Compare two subtrees, or one with its past
+    #[command(after_help = "Examples: diff /app zk://staging:2181/app\n          diff /app --at '2h ago'")]
+    Diff(copy::Diff),
     /// Make the target equal to the source, by deleting too
     #[command(after_help = "Example: sync dir:config /app/config")]
     Sync(copy::CopyArgs),

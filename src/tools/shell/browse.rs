@@ -12,7 +12,8 @@ use unicode_width::UnicodeWidthStr;
 use super::context::Shell;
 use super::failure::{At, Kind, NO, Outcome};
 use super::output::{Cell, Format, Output, Progress, Style, screen};
-use super::walk::{Walk, WalkOptions};
+use super::past::{self, When};
+use super::walk::{Visit, Walk, WalkOptions, each_readable};
 use super::{paths, signals, text};
 
 /// Colours cost a request for each child, so a longer list has none.
@@ -31,28 +32,21 @@ pub struct Ls {
     /// Only the first ones
     #[arg(short = 'n', long, value_name = "COUNT")]
     limit: Option<usize>,
+    #[command(flatten)]
+    when: When,
 }
 
 /// A child, and its stat if that was asked for and may be read.
 type Listed = (String, Option<Stat>);
 
 pub fn ls(shell: &Shell, args: &Ls) -> Outcome {
-    let (path, client, out) = (shell.path(&args.path)?, shell.client()?, shell.out());
-    let (mut names, _) = client.children(&path, false).wait().at(&path)?;
-    let limit = args.limit.unwrap_or(usize::MAX);
-    names.sort_unstable();
-    if !args.time {
-        names.truncate(limit);
-    }
-    let mut listed = if args.long || args.time || out.format == Format::Table && names.len() <= COLOURED_MAX {
-        with_stats(&client, &path, names)?
-    } else {
-        names.into_iter().map(|name| (name, None)).collect()
-    };
+    let (path, out) = (shell.path(&args.path)?, shell.out());
+    let mut listed =
+        if args.when.is_past() { former_children(shell, &path, &args.when)? } else { children(shell, &path, args)? };
     if args.time {
         listed.sort_by_key(|(_, stat)| Reverse(stat.map(|stat| stat.mzxid)));
-        listed.truncate(limit);
     }
+    listed.truncate(args.limit.unwrap_or(usize::MAX));
     match (args.long, out.format) {
         (true, _) => {
             let rows: Vec<_> = listed.into_iter().map(long_row).collect();
@@ -61,6 +55,30 @@ pub fn ls(shell: &Shell, args: &Ls) -> Outcome {
         (false, Format::Table) => columns(out, listed),
         (false, _) => out.table(&["name"], &listed.iter().map(|(name, _)| vec![Cell::text(name)]).collect::<Vec<_>>()),
     }
+}
+
+fn children(shell: &Shell, path: &str, args: &Ls) -> Outcome<Vec<Listed>> {
+    let client = shell.client()?;
+    let (mut names, _) = client.children(path, false).wait().at(path)?;
+    names.sort_unstable();
+    if !args.time {
+        names.truncate(args.limit.unwrap_or(usize::MAX));
+    }
+    if args.long || args.time || shell.out().format == Format::Table && names.len() <= COLOURED_MAX {
+        with_stats(&client, path, names)
+    } else {
+        Ok(names.into_iter().map(|name| (name, None)).collect())
+    }
+}
+
+fn former_children(shell: &Shell, parent: &str, when: &When) -> Outcome<Vec<Listed>> {
+    let former = when.read_existing(shell, parent, Some(1))?;
+    let known = former.visits.iter().map(|it| (&it.path, Some(it.stat)));
+    let all = known.chain(former.hidden.iter().map(|path| (path, None)));
+    let children = all.filter(|(path, _)| path::parent(path) == Some(parent));
+    let mut listed: Vec<Listed> = children.map(|(path, stat)| (path::name(path).to_owned(), stat)).collect();
+    listed.sort_unstable_by(|a, b| a.0.cmp(&b.0));
+    Ok(listed)
 }
 
 fn with_stats(client: &Client, parent: &str, names: Vec<String>) -> Outcome<Vec<Listed>> {
@@ -119,34 +137,42 @@ pub struct Tree {
     /// With the beginning of each value
     #[arg(short, long)]
     values: bool,
+    #[command(flatten)]
+    when: When,
 }
 
 pub fn tree(shell: &Shell, args: &Tree) -> Outcome {
-    let (root, client, out) = (shell.path(&args.path)?, shell.client()?, shell.out());
+    let (root, out) = (shell.path(&args.path)?, shell.out());
     let mut rails: Vec<&str> = Vec::new();
-    Walk::new(&client, &root, WalkOptions { depth: args.depth, data: args.values, ..WalkOptions::default() })
-        .each_readable(|visit| {
-            let (value, children) = (Cell::Data(visit.data.unwrap_or_default()), visit.stat.num_children);
-            if out.format == Format::Json {
-                let row = [Cell::text(visit.path), Cell::Count(children.into()), value];
-                return out.row(&["path", "children", "value"], &row[..2 + usize::from(args.values)]);
-            }
-            let (name, branch, rail) = match (visit.depth, visit.is_last) {
-                (0, _) => (visit.path.as_str(), "", ""),
-                (_, false) => (path::name(&visit.path), "├── ", "│   "),
-                (_, true) => (path::name(&visit.path), "└── ", "    "),
-            };
-            rails.truncate(visit.depth);
-            let mut line = out.paint(Style::Dim, &(rails.concat() + branch)) + &out.paint(Style::of(&visit.stat), name);
-            rails.push(rail);
-            if args.depth == Some(visit.depth) && children > 0 {
-                line += &out.paint(Style::Dim, &format!(" (+{children})"));
-            }
-            if args.values && visit.stat.data_length > 0 {
-                line += &out.paint(Style::Dim, &format!(" = {}", value.for_people()));
-            }
-            out.line(&line)
-        })
+    let draw = |visit: Visit| {
+        let (value, children) = (Cell::Data(visit.data.unwrap_or_default()), visit.stat.num_children);
+        if out.format == Format::Json {
+            let row = [Cell::text(visit.path), Cell::Count(children.into()), value];
+            return out.row(&["path", "children", "value"], &row[..2 + usize::from(args.values)]);
+        }
+        let (name, branch, rail) = match (visit.depth, visit.is_last) {
+            (0, _) => (visit.path.as_str(), "", ""),
+            (_, false) => (path::name(&visit.path), "├── ", "│   "),
+            (_, true) => (path::name(&visit.path), "└── ", "    "),
+        };
+        rails.truncate(visit.depth);
+        let mut line = out.paint(Style::Dim, &(rails.concat() + branch)) + &out.paint(Style::of(&visit.stat), name);
+        rails.push(rail);
+        if args.depth == Some(visit.depth) && children > 0 {
+            line += &out.paint(Style::Dim, &format!(" (+{children})"));
+        }
+        if args.values && visit.stat.data_length > 0 {
+            line += &out.paint(Style::Dim, &format!(" = {}", value.for_people()));
+        }
+        out.line(&line)
+    };
+    if args.when.is_past() {
+        let former = args.when.read_existing(shell, &root, args.depth)?;
+        let hidden = former.hidden.iter().map(|path| Err(past::hidden(path)));
+        return each_readable(former.visits.into_iter().map(Ok).chain(hidden), draw);
+    }
+    let options = WalkOptions { depth: args.depth, data: args.values, ..WalkOptions::default() };
+    Walk::new(&*shell.client()?, &root, options).each_readable(draw)
 }
 
 #[derive(Debug, Args)]

@@ -28,15 +28,19 @@ impl Shell {
             return Err(Kind::Usage.because("-s names the servers here; `stat PATH` prints what zkCli.sh's -s does"));
         }
         let options = args.connect.options().map_err(|why| Kind::Usage.because(why))?;
-        Ok(Shell {
-            options: Options { accepts_read_only: args.read_only, ..options },
-            admin: args.admin.clone(),
-            flags: args.flags,
+        Ok(Shell::with(Options { accepts_read_only: args.read_only, ..options }, args.admin.clone(), args.flags))
+    }
+
+    pub fn with(options: Options, admin: Option<String>, flags: CommonFlags) -> Shell {
+        Shell {
+            options,
+            admin,
+            flags,
             cwd: "/".to_owned(),
             previous_cwd: "/".to_owned(),
             is_interactive: false,
             session: RefCell::default(),
-        })
+        }
     }
 
     /// At the prompt an expired session is replaced. A script fails instead: it may count on its ephemeral znodes.

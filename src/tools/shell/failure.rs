@@ -38,7 +38,7 @@ impl Kind {
         Failure::Said(self, why.into())
     }
 
-    fn of(error: &Error) -> Kind {
+    pub fn of(error: &Error) -> Kind {
         use ErrorCode::*;
         match error {
             Error::Refused(NoNode) => Kind::NoNode,
@@ -47,6 +47,14 @@ impl Kind {
             Error::Refused(NoAuth | AuthFailed | SessionClosedRequireAuth) | Error::Login(_) => Kind::Denied,
             Error::Unreachable(_) | Error::ConnectionLoss | Error::Expired => Kind::Connection,
             Error::Refused(_) | Error::Protocol(_) => Kind::Other,
+        }
+    }
+
+    /// The sentence and its code: that of the kind, unless the sentence ends with a more exact one.
+    fn split(self, why: &str) -> (&str, &str) {
+        match why.rfind(" [RK") {
+            Some(at) if why.len() == at + " [RK0000]".len() && why.ends_with(']') => (&why[..at], &why[at + 1..]),
+            _ => (why, self.code()),
         }
     }
 
@@ -69,7 +77,8 @@ impl Failure {
     pub fn report(&self) -> u8 {
         match self {
             Failure::Said(kind, why) => {
-                note(&format!("ringkeeper: {why} {}", kind.code()));
+                let (why, code) = kind.split(why);
+                note(&format!("ringkeeper: {why} {code}"));
                 *kind as u8
             }
             Failure::Quiet(code) => *code,
@@ -79,7 +88,8 @@ impl Failure {
     /// As [`Failure::report`]; with the format JSON, the error is JSON, too.
     pub fn report_as(&self, format: Option<Format>) -> u8 {
         let (Failure::Said(kind, why), Some(Format::Json)) = (self, format) else { return self.report() };
-        note(&serde_json::json!({ "error": why, "code": kind.code().trim_matches(['[', ']']) }).to_string());
+        let (why, code) = kind.split(why);
+        note(&serde_json::json!({ "error": why, "code": code.trim_matches(['[', ']']) }).to_string());
         *kind as u8
     }
 

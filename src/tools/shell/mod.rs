@@ -12,35 +12,36 @@
 //!   batch.rs     makes many changes                 who.rs       who, owner, watchers
 //!   signals.rs, child.rs   Ctrl-C, programs         top.rs       the load, live
 //!   prompt.rs, complete.rs   the terminal           server_info.rs  what servers know of their clients
-//!   zkcli_hints.rs  hints for zkCli.sh's words
+//!   past.rs      --at: znodes from the history      zkcli_hints.rs  hints for zkCli.sh's words
 //!
 //!   zkcli/, zkserver.rs, zkcleanup.rs, installation.rs   Apache's scripts
 //! ```
 //!
 //! Does not know: the inside of a server.
 
-mod acl;
-mod args;
+pub(crate) mod acl;
+pub(crate) mod args;
 mod batch;
 mod browse;
 mod child;
 mod complete;
-mod context;
+pub(crate) mod context;
 mod copy;
 mod edit;
-mod failure;
+pub(crate) mod failure;
 mod installation;
 mod lock;
-mod output;
-mod paths;
+pub(crate) mod output;
+mod past;
+pub(crate) mod paths;
 mod prompt;
 mod server_info;
-mod show;
-mod signals;
-mod text;
+pub(crate) mod show;
+pub(crate) mod signals;
+pub(crate) mod text;
 mod top;
 mod txn;
-mod walk;
+pub(crate) mod walk;
 mod watch;
 mod who;
 mod write;
@@ -98,7 +99,7 @@ fn execute(shell: &Shell, command: Command) -> Outcome {
         Command::Grep(args) => browse::grep(shell, &args),
         Command::Du(args) => browse::du(shell, &args),
         Command::Cat(args) => show::cat(shell, &args),
-        Command::Stat { path } => show::stat(shell, &path),
+        Command::Stat { path, when } => show::stat(shell, &path, &when),
         Command::Create(args) => write::create(shell, &args),
         Command::Set(args) => write::set(shell, &args),
         Command::Touch(args) => write::touch(shell, &args),
@@ -108,7 +109,7 @@ fn execute(shell: &Shell, command: Command) -> Outcome {
         Command::Txn { operations } => txn::txn(shell, operations),
         Command::Cp { recursive, ends } => copy::cp(shell, &ends, recursive),
         Command::Mv { source, target } => copy::mv(shell, &source, &target),
-        Command::Diff(ends) => copy::diff(shell, &ends),
+        Command::Diff(args) => copy::diff(shell, &args),
         Command::Sync(ends) => copy::sync(shell, &ends),
         Command::Watch(args) => watch::watch(shell, &args),
         Command::Tail(args) => watch::tail(shell, &args),

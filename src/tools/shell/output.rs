@@ -123,9 +123,13 @@ impl Cell {
     }
 }
 
-/// One object. The control characters that JSON would let pass are escaped, too.
 fn json_line(keys: &[&str], row: &[Cell]) -> String {
-    let line = Value::Object(keys.iter().zip(row).map(|(key, cell)| cell.json(key)).collect()).to_string();
+    json_text(&Value::Object(keys.iter().zip(row).map(|(key, cell)| cell.json(key)).collect()))
+}
+
+/// The control characters that JSON would let pass are escaped, too.
+fn json_text(value: &Value) -> String {
+    let line = value.to_string();
     if line.is_ascii() {
         return line;
     }
@@ -161,6 +165,10 @@ impl Output {
 
     pub fn line(self, line: &str) -> Outcome {
         self.bytes(format!("{line}\n").as_bytes())
+    }
+
+    pub fn json(self, value: &Value) -> Outcome {
+        self.line(&json_text(value))
     }
 
     /// One result of many that come one by one.

@@ -4,10 +4,12 @@ use std::io::Read;
 use std::time::Duration;
 
 use clap::Args;
+use ringkeeper_client::Node;
 
 use super::context::Shell;
 use super::failure::{At, Kind, Outcome};
-use super::output::{Cell, Format, note};
+use super::output::{Cell, Format, Output, Style, note};
+use super::past::When;
 use super::text::{self, as_text, sanitize};
 
 /// A megabyte of gzip can unpack to a gigabyte.
@@ -26,13 +28,18 @@ pub struct Cat {
     /// Indent JSON
     #[arg(short, long)]
     pretty: bool,
+    #[command(flatten)]
+    when: When,
 }
 
 pub fn cat(shell: &Shell, args: &Cat) -> Outcome {
     let out = shell.out();
     for path in &args.paths {
         let path = shell.path(path)?;
-        let node = shell.client()?.get(&path, false).wait().at(&path)?;
+        let node = match args.when.is_past() {
+            true => args.when.znode(shell, &path).map(|it| Node { data: it.data, stat: it.stat })?,
+            false => shell.client()?.get(&path, false).wait().at(&path)?,
+        };
         let mut bytes = if args.gunzip { gunzip(node.bytes()).at(&path)? } else { node.bytes().to_vec() };
         if args.pretty {
             serde_json::from_slice::<serde::de::IgnoredAny>(&bytes)
@@ -94,9 +101,12 @@ fn gunzip(packed: &[u8]) -> Outcome<Vec<u8>> {
     Ok(bytes)
 }
 
-pub fn stat(shell: &Shell, path: &str) -> Outcome {
+pub fn stat(shell: &Shell, path: &str, when: &When) -> Outcome {
     let path = shell.path(path)?;
-    let stat = shell.client()?.stat(&path, false).wait().at(&path)?;
+    let stat = match when.is_past() {
+        true => when.znode(shell, &path)?.stat,
+        false => shell.client()?.stat(&path, false).wait().at(&path)?,
+    };
     let fields = [
         ("path", Cell::text(path)),
         ("size", Cell::Size(stat.data_length.into())),
@@ -123,6 +133,21 @@ pub fn difference(old: &[u8], new: &[u8]) -> String {
     let diff = similar::TextDiff::configure().timeout(Duration::from_secs(1)).diff_lines(old, new);
     let text = diff.unified_diff().missing_newline_hint(old.ends_with('\n') != new.ends_with('\n')).to_string();
     text.trim_end_matches('\n').to_owned()
+}
+
+/// A row for a znode that differs, and below it the lines of `details`.
+pub fn print_difference(out: Output, (word, style): (&str, Style), path: &str, details: &str) -> Outcome {
+    let row = [Cell::Text(word.to_owned(), style), Cell::text(path), Cell::text(details)];
+    let is_json = out.format == Format::Json;
+    out.row(&["difference", "path", "details"], &row[..2 + usize::from(is_json)])?;
+    details.lines().filter(|_| !is_json).try_for_each(|line| {
+        let style = match line.chars().next() {
+            Some('+') => Style::Green,
+            Some('-') => Style::Red,
+            _ => Style::Dim,
+        };
+        out.line(&format!("\t{}", out.paint(style, line)))
+    })
 }
 
 #[cfg(test)]

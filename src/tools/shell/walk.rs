@@ -44,30 +44,36 @@ pub struct Walk<'a> {
     stack: Vec<(Visit, Option<Box<PendingReads>>)>,
     count: usize,
     progress: Progress,
+    /// The znodes so far that could not be read for lack of a permission.
+    pub denied: Vec<String>,
+}
+
+/// Goes on behind znodes that may not be read, and fails at the end if there were any.
+pub fn each_readable(visits: impl Iterator<Item = Outcome<Visit>>, mut each: impl FnMut(Visit) -> Outcome) -> Outcome {
+    let mut denied = 0;
+    for visit in visits {
+        match visit {
+            Err(failure) if failure.is(Kind::Denied) => {
+                failure.report();
+                denied += 1;
+            }
+            visit => each(visit?)?,
+        }
+    }
+    match denied {
+        0 => Ok(()),
+        _ => Err(Kind::Denied.because(format!("the result lacks {}", text::plural(denied, "subtree")))),
+    }
 }
 
 impl Walk<'_> {
     pub fn new<'a>(client: &'a Client, root: &str, walk_options: WalkOptions) -> Walk<'a> {
         let stack = vec![(Visit { path: root.to_owned(), ..Visit::default() }, None)];
-        Walk { client, walk_options, stack, count: 0, progress: Progress::start() }
+        Walk { client, walk_options, stack, count: 0, progress: Progress::start(), denied: Vec::new() }
     }
 
-    /// Goes on behind znodes that may not be read, and fails at the end if there were any.
-    pub fn each_readable(self, mut each: impl FnMut(Visit) -> Outcome) -> Outcome {
-        let mut denied = 0;
-        for visit in self {
-            match visit {
-                Err(failure) if failure.is(Kind::Denied) => {
-                    failure.report();
-                    denied += 1;
-                }
-                visit => each(visit?)?,
-            }
-        }
-        match denied {
-            0 => Ok(()),
-            _ => Err(Kind::Denied.because(format!("the result lacks {}", text::plural(denied, "subtree")))),
-        }
+    pub fn each_readable(self, each: impl FnMut(Visit) -> Outcome) -> Outcome {
+        each_readable(self, each)
     }
 
     fn ask_ahead(&mut self) {
@@ -118,7 +124,12 @@ impl Iterator for Walk<'_> {
             match self.fill(&mut visit, *asked?).at(&visit.path) {
                 // The znode was deleted after its parent was read.
                 Err(failure) if failure.is(Kind::NoNode) && visit.depth > 0 => {}
-                outcome => return Some(signals::check().and(outcome).map(|()| visit)),
+                outcome => {
+                    if outcome.as_ref().is_err_and(|failure| failure.is(Kind::Denied)) {
+                        self.denied.push(visit.path.clone());
+                    }
+                    return Some(signals::check().and(outcome).map(|()| visit));
+                }
             }
         }
     }

@@ -1,5 +1,6 @@
 //! cp, mv, diff and sync. Each reads both ends whole, plans the steps, shows them, and only then writes.
 
+mod compare;
 mod files;
 mod lines;
 mod plan;
@@ -9,18 +10,18 @@ use std::path::PathBuf;
 use std::rc::Rc;
 
 use clap::Args;
+pub use compare::{Diff, diff};
 use plan::{CopyNode, CopyStep, Plan, Subtree, plan};
 use ringkeeper_client::{Client, Options};
 use ringkeeper_wire::base::path;
 
+use super::batch;
 use super::context::Shell;
-use super::failure::{At, Kind, NO, Outcome};
-use super::output::{Cell, Format, Style, note};
+use super::failure::{At, Kind, Outcome};
+use super::output::note;
 use super::paths::{join, resolve, sequence, within};
-use super::show::difference;
 use super::text::plural;
 use super::walk::WalkOptions;
-use super::{acl, batch};
 
 /// How many dangerous steps are named before the question.
 const SHOWN_MAX: usize = 10;
@@ -243,41 +244,4 @@ pub fn mv(shell: &Shell, source: &str, target: &str) -> Outcome {
     }
     batch::make_parents(&client, &to)?;
     batch::apply(&client, &changes)
-}
-
-pub fn diff(shell: &Shell, ends: &CopyArgs) -> Outcome {
-    let read = |end| {
-        let mut tree = Location::open(shell, end)?.read_existing(ends.walk_options())?;
-        tree.retain(|_, entry| !entry.is_ephemeral());
-        if tree.is_empty() {
-            Err(Kind::Usage.because(format!("{end} is ephemeral; cat prints its value")))
-        } else {
-            Ok(tree)
-        }
-    };
-    let (old, new, out) = (read(&ends.source)?, read(&ends.target)?, shell.out());
-    let mut steps = plan(&old, &new);
-    steps.sort_by_key(|(path, _)| *path);
-    for (path, step) in &steps {
-        let (word, style, details) = match step {
-            CopyStep::Create(_) => ("added", Style::Green, String::new()),
-            CopyStep::Delete(_) => ("removed", Style::Red, String::new()),
-            CopyStep::Set { old, new } => ("changed", Style::Yellow, difference(old.bytes(), new.bytes())),
-            CopyStep::SetAcl { old, new } => {
-                ("acl", Style::Yellow, format!("-{}\n+{}", acl::list(&old.acl), acl::list(&new.acl)))
-            }
-        };
-        let row = [Cell::Text(word.to_owned(), style), Cell::text(path), Cell::text(&details)];
-        let is_json = out.format == Format::Json;
-        out.row(&["difference", "path", "details"], &row[..2 + usize::from(is_json)])?;
-        for line in details.lines().filter(|_| !is_json) {
-            let style = match line.chars().next() {
-                Some('+') => Style::Green,
-                Some('-') => Style::Red,
-                _ => Style::Dim,
-            };
-            out.line(&format!("\t{}", out.paint(style, line)))?;
-        }
-    }
-    if steps.is_empty() { Ok(()) } else { Err(NO) }
 }

@@ -1,0 +1,91 @@
+//! Makes the writes of a plan, and says how far it has come if it stops.
+
+use ringkeeper_client::{Change, Client, Error, Lifetime, NewNode, Refusal};
+use ringkeeper_history::undo::{Plan, Rights, Step, progress, requests};
+use ringkeeper_state::tree::auth::AuthRules;
+use ringkeeper_state::tree::{ZnodeKind, acl};
+use ringkeeper_wire::base::{Acl, ErrorCode, Id};
+
+use crate::shell::failure::{Kind, Outcome};
+use crate::shell::output::{Progress, note};
+use crate::shell::signals::{self, SignalGuard};
+
+/// What one transaction holds. Both are below the defaults of every server.
+const STEPS_MAX: usize = 5000;
+const BYTES_MAX: usize = 1_000_000;
+
+/// The steps for this session. A server tells its users without the hashes of their passwords, so lists are compared
+/// without them. If that judges wrongly, the server refuses a write.
+pub(super) fn steps(client: &Client, plan: &Plan) -> Outcome<Vec<Step>> {
+    let redacted = |id: Id| if id.scheme == "digest" { Id::new("digest", &format!("{}:x", id.id)) } else { id };
+    let ids: Vec<Id> = client.who_am_i().wait()?.into_iter().map(redacted).collect();
+    let rules = AuthRules { x509_enabled: true, sasl_enabled: true, ..AuthRules::default() };
+    let may = |list: &[Acl], permission| acl::permits(&acl::redact(list), &ids, permission, &rules);
+    Ok(plan.steps_for(&Rights { ids: &ids, may: &may }))
+}
+
+/// How many transactions the steps take.
+pub(super) fn count(steps: &[Step]) -> usize {
+    requests(steps, STEPS_MAX, BYTES_MAX).len()
+}
+
+pub(super) fn write(client: &Client, steps: &[Step]) -> Outcome {
+    let (_catch, mut told, mut done) = (SignalGuard::all(), Progress::start(), 0);
+    for request in requests(steps, STEPS_MAX, BYTES_MAX) {
+        signals::check().inspect_err(|_| note(&format!("ringkeeper: interrupted; {}", progress(steps, done, 0))))?;
+        if let Err(Refusal { index, error }) = send(client, request) {
+            let is_refused = matches!(error, Error::Refused(_) | Error::Unreachable(_) | Error::Login(_));
+            let so_far = progress(steps, done, if is_refused { 0 } else { request.len() });
+            let code = if done == 0 && is_refused { "RK8021" } else { "RK8022" };
+            let (kind, why) = explain(&request[index.min(request.len() - 1)], error);
+            return Err(kind.because(format!("{why}; {so_far} [{code}]")));
+        }
+        done += request.len();
+        told.tell(|| format!("{done} of {} writes are made", steps.len()));
+    }
+    Ok(())
+}
+
+fn explain(step: &Step, error: Error) -> (Kind, String) {
+    use ErrorCode::{BadVersion, NoNode, NodeExists, NotEmpty};
+    let what = format!("{} {}", step.op(), step.path());
+    match error {
+        Error::Refused(BadVersion | NoNode | NodeExists | NotEmpty) => {
+            (Kind::Conflict, format!("{what}: {error}, so somebody else has changed the tree meanwhile"))
+        }
+        Error::Refused(_) => (Kind::of(&error), format!("{what}: {error}")),
+        _ => (Kind::of(&error), error.to_string()),
+    }
+}
+
+fn send(client: &Client, request: &[Step]) -> Result<(), Refusal> {
+    let mut changes: Vec<Change> = request.iter().filter_map(change).collect();
+    let whole = |error| Refusal { index: 0, error };
+    let alone = match (request, changes.pop()) {
+        ([Step::SetAcl { path, acl, version, .. }], _) => client.set_acl(path, acl, *version).wait().map(drop),
+        ([_], Some(Change::Create(node))) => client.create(node).wait().map(drop),
+        ([_], Some(Change::Set { path, data, version })) => client.set(&path, data, version).wait().map(drop),
+        (_, last) => {
+            changes.extend(last);
+            return client.multi(&changes).wait().map_err(whole)?.map(drop);
+        }
+    };
+    alone.map_err(whole)
+}
+
+/// `None` for what no multi can hold.
+fn change(step: &Step) -> Option<Change> {
+    Some(match step.clone() {
+        Step::Create { path, value, acl, kind } => {
+            let lifetime = match kind {
+                ZnodeKind::Container => Lifetime::Container,
+                ZnodeKind::Ttl(ms) => Lifetime::Ttl(ms),
+                _ => Lifetime::Persistent,
+            };
+            Change::Create(NewNode { path, data: value.map(Into::into), acl, lifetime, is_sequential: false })
+        }
+        Step::Set { path, value, version } => Change::Set { path, data: value.map(Into::into), version },
+        Step::Delete { path, version } => Change::Delete { path, version },
+        Step::SetAcl { .. } => return None,
+    })
+}

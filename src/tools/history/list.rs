@@ -1,0 +1,132 @@
+//! `ringkeeper history`: who has changed what, and when.
+
+use std::process::ExitCode;
+
+use clap::Args;
+use ringkeeper_history::answers::{Change, User};
+use ringkeeper_wire::base::{SessionId, Zxid};
+
+use super::source::{Filter, Place, Source, moment, note_caveats};
+use crate::operate::records::utc;
+use crate::shell::context::Shell;
+use crate::shell::failure::{NO, Outcome};
+use crate::shell::output::{Cell, Format, Style, note};
+
+/// How many changes one request asks for.
+const PAGE: usize = 1000;
+
+#[derive(Clone, Debug, Args)]
+#[command(after_help = "Example: ringkeeper history -r /app --since '2h ago'")]
+pub struct HistoryArgs {
+    /// The znode; it need not exist now.
+    #[arg(required_unless_present = "session")]
+    path: Option<String>,
+
+    /// With all that is or was below it.
+    #[arg(short = 'r', long, visible_alias = "recursive")]
+    subtree: bool,
+
+    /// Only the changes of this session; without a path, in the whole tree.
+    #[arg(long, value_name = "0x..", value_parser = session)]
+    session: Option<SessionId>,
+
+    /// Only changes after this: 2026-03-01T03:00:00Z, '2h ago', or a zxid.
+    #[arg(long, value_name = "TIME")]
+    since: Option<String>,
+
+    /// Only changes up to this.
+    #[arg(long, value_name = "TIME")]
+    until: Option<String>,
+
+    /// Show only the newest so many.
+    #[arg(short = 'n', long, value_name = "COUNT", default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..))]
+    last: u32,
+
+    #[command(flatten)]
+    place: Place,
+}
+
+fn session(text: &str) -> Result<SessionId, &'static str> {
+    let id = u64::from_str_radix(text.strip_prefix("0x").unwrap_or_default(), 16);
+    id.map(|id| SessionId(id as i64)).map_err(|_| "write a session like 0x100000a2b3c0001")
+}
+
+/// Prints the newest last. Ends with 1 if there is no change.
+pub fn history(args: &HistoryArgs) -> ExitCode {
+    args.place.run(false, false, |shell| list(shell, args))
+}
+
+fn list(shell: &Shell, args: &HistoryArgs) -> Outcome {
+    let path = shell.options.server_path(&shell.path(args.path.as_deref().unwrap_or("/"))?);
+    let [since, until] = [&args.since, &args.until].map(|text| text.as_deref().map(moment).transpose());
+    let (since, until, source) = (since?, until?, Source::open(shell, args.place.data_dir.as_deref())?);
+    let before = match until {
+        Some(until) => Some(Zxid(source.past(&path, Some(until), Some(0))?.zxid.0 + 1)),
+        None => None,
+    };
+    let (subtree, wanted) = (args.subtree || args.path.is_none(), args.last as usize);
+    let mut filter = Filter { path, subtree, session: args.session, since, before, limit: wanted.min(PAGE) };
+    let mut all = source.changes(&filter)?;
+    while all.changes.len() < wanted && all.has_more && all.next.is_some() && all.next != filter.before {
+        filter.before = all.next;
+        let mut page = source.changes(&filter)?;
+        page.known.caveats.retain(|caveat| !all.known.caveats.contains(caveat));
+        all.known.caveats.extend(page.known.caveats);
+        all.changes.extend(page.changes);
+        (all.has_more, all.next) = (page.has_more, page.next);
+    }
+    let has_more = all.has_more || all.changes.len() > wanted;
+    all.changes.truncate(wanted);
+    all.changes.reverse();
+    all.changes.iter_mut().for_each(|change| change.path = shell.options.client_path(&change.path).to_owned());
+    print(shell, &all.changes)?;
+    note_caveats(&all.known);
+    if all.changes.is_empty() {
+        let from = all.known.from.map(|(zxid, time)| format!(" The history begins at {zxid} ({}).", utc(time)));
+        let below = if subtree { "" } else { " -r looks below the znode, too." };
+        note(&format!("No such change is known, or ACLs hide it from you.{}{below}", from.unwrap_or_default()));
+        return Err(NO);
+    } else if has_more {
+        note("There may be older changes; --last COUNT shows more.");
+    }
+    Ok(())
+}
+
+fn print(shell: &Shell, changes: &[Change]) -> Outcome {
+    let out = shell.out();
+    if out.format == Format::Json {
+        return changes.iter().try_for_each(|change| out.json(&serde_json::json!(change)));
+    }
+    let rows: Vec<_> = changes.iter().map(row).collect();
+    out.table(&["time", "zxid", "operation", "path", "size", "session", "address", "user"], &rows)
+}
+
+fn row(change: &Change) -> Vec<Cell> {
+    let style = match change.op.as_str() {
+        "create" => Style::Green,
+        "delete" => Style::Red,
+        _ => Style::Normal,
+    };
+    let users = match &change.writer {
+        None => "unknown".to_owned(),
+        Some(writer) if writer.users.is_empty() => "no login".to_owned(),
+        Some(writer) => writer.users.iter().map(user).collect::<Vec<_>>().join(", "),
+    };
+    vec![
+        Cell::text(utc(change.time)),
+        Cell::text(change.zxid),
+        Cell::Text(change.op.clone(), style),
+        Cell::text(&change.path),
+        change.bytes.map_or(Cell::None, |bytes| Cell::Size(bytes.into())),
+        Cell::text(change.session),
+        change.writer.as_ref().and_then(|writer| writer.address.as_ref()).map_or(Cell::None, Cell::text),
+        Cell::text(users),
+    ]
+}
+
+/// A client chooses its name. Quotes keep a name like `x (proven), sasl:root` from passing for two users.
+fn user(User { scheme, name, is_proven }: &User) -> String {
+    let is_plain = name.chars().all(|c| c.is_ascii_alphanumeric() || "-_.@/=".contains(c));
+    let name = if is_plain { name.clone() } else { format!("{name:?}") };
+    format!("{scheme}:{name} ({})", if *is_proven { "proven" } else { "claimed" })
+}

@@ -1,0 +1,73 @@
+//! Prints a plan: a row for each difference, and notes on what stays as it is.
+
+use std::collections::BTreeMap;
+
+use ringkeeper_history::answers::Znode;
+use ringkeeper_history::undo::{Difference, Plan, Reason, kind};
+use ringkeeper_state::tree::ZnodeKind;
+use ringkeeper_state::tree::acl::redact;
+use ringkeeper_wire::base::OPEN_ACL;
+
+use crate::shell::acl;
+use crate::shell::context::Shell;
+use crate::shell::failure::Outcome;
+use crate::shell::output::{Cell, Style, note};
+use crate::shell::show::{difference, print_difference};
+
+/// How many paths are named for each reason.
+const NAMED_MAX: usize = 5;
+
+pub(super) fn show(shell: &Shell, plan: &Plan) -> Outcome {
+    let out = shell.out();
+    for it in &plan.differences {
+        let (word, style, lines) = match it {
+            Difference::Create(then) => ("create", Style::Green, whole('+', then)),
+            Difference::Delete(now) => ("delete", Style::Red, whole('-', now)),
+            Difference::Change { now, then, sets_value, sets_acl } => {
+                let lists = sets_acl.then(|| format!("-ACL {}\n+ACL {}", acl_text(now), acl_text(then)));
+                ("change", Style::Yellow, sets_value.then(|| values(now, then)).into_iter().chain(lists).collect())
+            }
+        };
+        print_difference(out, (word, style), shell.options.client_path(it.path()), &lines.join("\n"))?;
+    }
+    let mut by_reason = BTreeMap::<Reason, Vec<&str>>::new();
+    plan.left_out.iter().for_each(|(path, why)| by_reason.entry(*why).or_default().push(path));
+    for (why, paths) in by_reason {
+        for path in paths.iter().take(NAMED_MAX) {
+            note(&format!("Left out: {}: {}.", shell.options.client_path(path), why.text()));
+        }
+        if paths.len() > NAMED_MAX {
+            note(&format!("Left out for the same reason: {} more.", paths.len() - NAMED_MAX));
+        }
+    }
+    plan.warnings.iter().for_each(|warning| note(warning));
+    if plan.differences.is_empty() {
+        note("There is nothing to change.");
+    }
+    Ok(())
+}
+
+/// Without the hashes of passwords.
+fn acl_text(znode: &Znode) -> String {
+    acl::list(&redact(&znode.acl))
+}
+
+/// The beginning of the value, and what is not ordinary.
+fn whole(sign: char, znode: &Znode) -> Vec<String> {
+    let value = znode.value.as_ref().filter(|it| !it.is_empty()).map(|it| Cell::Data(it.to_vec()).for_people());
+    let list = (znode.acl != OPEN_ACL).then(|| format!("ACL {}", acl_text(znode)));
+    let kind = match kind(znode) {
+        ZnodeKind::Container => Some("(a container)".to_owned()),
+        ZnodeKind::Ttl(ms) => Some(format!("(a TTL of {ms} ms)")),
+        _ => None,
+    };
+    [value, list, kind].into_iter().flatten().map(|line| format!("{sign}{line}")).collect()
+}
+
+fn values(now: &Znode, then: &Znode) -> String {
+    match (now.value.as_deref(), then.value.as_deref()) {
+        (Some([]), None) => "-(empty)\n+(null)".to_owned(),
+        (None, Some([])) => "-(null)\n+(empty)".to_owned(),
+        (now, then) => difference(now.unwrap_or_default(), then.unwrap_or_default()),
+    }
+}

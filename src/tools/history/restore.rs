@@ -1,0 +1,145 @@
+//! Makes a living subtree like a given one: reads it, shows the difference, asks, reads it again, and writes.
+//! It needs nothing but ZooKeeper's protocol. Paths are the server's.
+
+use std::process::ExitCode;
+
+use ringkeeper_client::{Client, Error, Options};
+use ringkeeper_history::answers::Znode;
+use ringkeeper_history::undo::{Plan, Subtree, is_system, plan, upwards};
+use ringkeeper_wire::base::ErrorCode;
+
+use super::{apply, preview};
+use crate::shell::args::CommonFlags;
+use crate::shell::context::Shell;
+use crate::shell::failure::{At, Kind, Outcome};
+use crate::shell::output::note;
+use crate::shell::paths::within;
+use crate::shell::text::plural;
+use crate::shell::walk::{Visit, Walk, WalkOptions};
+
+/// Makes the subtree at `path` like `znodes`, and reports any failure. `znodes` should have the ancestors of `path`,
+/// too: those are used only if they are gone.
+pub(crate) fn bring_back(options: &Options, path: &str, znodes: &[Znode], yes: bool, dry_run: bool) -> ExitCode {
+    let shell = Shell::with(options.clone(), None, CommonFlags { output: None, yes, dry_run });
+    let outcome = check_path(path).and_then(|()| Target::connect(&shell, path)).and_then(|target| {
+        let now = target.read()?;
+        let is_wanted = |it: &&Znode| within(path, &it.path).is_some() || now.missing_parents.contains(&it.path);
+        let then: Vec<Znode> = znodes.iter().filter(is_wanted).cloned().collect();
+        target.make_like(then[..].into(), &now)
+    });
+    ExitCode::from(outcome.map_or_else(|failure| failure.report(), |()| 0))
+}
+
+pub(super) fn check_path(path: &str) -> Outcome {
+    match is_system(path) {
+        true => {
+            Err(Kind::Usage.because(format!("{path} cannot be brought back: the servers keep /zookeeper themselves")))
+        }
+        false => Ok(()),
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Living {
+    znodes: Vec<Znode>,
+    hidden: Vec<String>,
+    /// The nearest first.
+    pub missing_parents: Vec<String>,
+}
+
+impl Living {
+    pub fn subtree(&self) -> Subtree<'_> {
+        Subtree { znodes: &self.znodes, hidden: &self.hidden }
+    }
+}
+
+pub(super) struct Target<'a> {
+    shell: &'a Shell,
+    /// Without a chroot, which may be gone itself.
+    client: Client,
+    path: &'a str,
+}
+
+impl<'a> Target<'a> {
+    pub fn connect(shell: &'a Shell, path: &'a str) -> Outcome<Target<'a>> {
+        Ok(Target {
+            shell,
+            client: Client::connect(&Options { chroot: String::new(), ..shell.options.clone() })?,
+            path,
+        })
+    }
+
+    pub fn read(&self) -> Outcome<Living> {
+        // The member that told the past may be ahead of this one.
+        self.client.sync("/").wait()?;
+        let options = WalkOptions { depth: None, data: true, acl: true, skips_system: true };
+        let (mut walk, mut living) = (Walk::new(&self.client, self.path, options), Living::default());
+        for visit in walk.by_ref() {
+            match visit {
+                Ok(Visit { path, data, acl, stat, .. }) => {
+                    let (value, stored_owner) = (data.map(Into::into), stat.ephemeral_owner.0);
+                    living.znodes.push(Znode { path, value, acl, stat, stored_owner });
+                }
+                Err(failure) if failure.is(Kind::Denied) => {}
+                Err(failure) if failure.is(Kind::NoNode) => {}
+                Err(failure) => return Err(failure),
+            }
+        }
+        living.hidden = walk.denied;
+        for parent in upwards(self.path).skip(1) {
+            match self.client.stat(parent, false).wait() {
+                Err(Error::Refused(ErrorCode::NoNode)) => living.missing_parents.push(parent.to_owned()),
+                Ok(_) | Err(Error::Refused(ErrorCode::NoAuth)) => break,
+                Err(error) => return Err(error).at(parent),
+            }
+        }
+        Ok(living)
+    }
+
+    pub fn make_like(&self, then: Subtree<'_>, now: &Living) -> Outcome {
+        let shown = plan(then, now.subtree());
+        self.check_parents(then, now)?;
+        preview::show(self.shell, &shown)?;
+        if !shown.differences.is_empty() {
+            let steps = apply::steps(&self.client, &shown)?;
+            let effect = format!("To do: {}, in {}.", shown.summary(), plural(apply::count(&steps), "transaction"));
+            if self.shell.flags.dry_run {
+                note(&effect);
+                return Ok(());
+            }
+            self.shell.confirm(|| effect)?;
+            // Versions alone would miss a new child, a new ACL, and a znode that was deleted and created again.
+            if plan(then, self.read()?.subtree()).fingerprint() != shown.fingerprint() {
+                return Err(Kind::Conflict.because(format!(
+                    "{} has changed since the difference was shown; nothing was changed; run the command again [RK8021]",
+                    self.shell.options.client_path(self.path)
+                )));
+            }
+            apply::write(&self.client, &steps)?;
+            note(&format!("Done: {}.", shown.summary()));
+        }
+        check_whole(&shown)
+    }
+
+    /// A parent that is made up would have to be open to all.
+    fn check_parents(&self, then: Subtree<'_>, now: &Living) -> Outcome {
+        for parent in now.missing_parents.iter().filter(|_| !then.znodes.is_empty()) {
+            let is_ours = within(&self.shell.options.server_path("/"), parent).is_some();
+            if !is_ours || !then.znodes.iter().any(|it| it.path == *parent) {
+                return Err(Kind::NoNode.because(format!(
+                    "the parent {parent} is gone, and you may not read what it was; create it first; nothing was changed"
+                )));
+            }
+            let parent = self.shell.options.client_path(parent);
+            note(&format!("The parent {parent} is gone, too. It comes back without its other children."));
+        }
+        Ok(())
+    }
+}
+
+fn check_whole(plan: &Plan) -> Outcome {
+    match plan.left_out.values().filter(|why| why.leaves_a_gap()).count() {
+        0 => Ok(()),
+        count => Err(Kind::Other.because(format!("{} could not be brought back [RK8023]", plural(count, "path")))),
+    }
+}

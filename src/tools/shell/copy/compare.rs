@@ -1,0 +1,119 @@
+//! `diff`: two subtrees, or one and its past.
+
+use std::collections::BTreeSet;
+
+use clap::Args;
+use ringkeeper_history::undo::{is_system, upwards};
+use ringkeeper_state::tree::acl::redact;
+
+use super::plan::{CopyNode, CopyStep, Subtree, plan};
+use super::{CopyArgs, Location};
+use crate::shell::acl;
+use crate::shell::context::Shell;
+use crate::shell::failure::{Kind, NO, Outcome};
+use crate::shell::output::Style;
+use crate::shell::past::{self, When};
+use crate::shell::paths::within;
+use crate::shell::show::{difference, print_difference};
+use crate::shell::text::plural;
+use crate::shell::walk::Visit;
+
+#[derive(Debug, Args)]
+pub struct Diff {
+    /// PATH, zk://HOST:PORT/PATH, dir:DIRECTORY or json:FILE (json:- is the pipe); with --at, a PATH
+    source: String,
+    /// The same forms; with --at and without a target, the source as it is now
+    #[arg(required_unless_present = "at")]
+    target: Option<String>,
+    /// Leave ACLs out
+    #[arg(long)]
+    no_acl: bool,
+    #[command(flatten)]
+    when: When,
+}
+
+pub fn diff(shell: &Shell, args: &Diff) -> Outcome {
+    let target = args.target.as_ref().unwrap_or(&args.source).clone();
+    let ends = CopyArgs { source: args.source.clone(), target, no_acl: args.no_acl };
+    if args.when.is_past() {
+        return diff_with_past(shell, &ends, &args.when);
+    }
+    let read = |end| {
+        let mut tree = Location::open(shell, end)?.read_existing(ends.walk_options())?;
+        tree.retain(|_, entry| !entry.is_ephemeral());
+        if tree.is_empty() {
+            Err(Kind::Usage.because(format!("{end} is ephemeral; cat prints its value")))
+        } else {
+            Ok(tree)
+        }
+    };
+    print(shell, &read(&ends.source)?, &read(&ends.target)?)
+}
+
+fn is_path(end: &str) -> bool {
+    !matches!(end.split_once(':'), Some(("zk" | "dir" | "json", _)))
+}
+
+/// Either side may be missing: the znode is new, or has been deleted.
+fn diff_with_past(shell: &Shell, ends: &CopyArgs, when: &When) -> Outcome {
+    if !is_path(&ends.source) {
+        return Err(Kind::Usage.because(format!("{} has no history here; name a path", ends.source)));
+    }
+    let (mut old, mut hidden) = former(shell, &ends.source, when)?;
+    let mut new = if when.data_dir.is_some() && is_path(&ends.target) {
+        let (new, forgotten) = former(shell, &ends.target, &When { at: None, ..when.clone() })?;
+        hidden.extend(forgotten);
+        new
+    } else {
+        Location::open(shell, &ends.target)?.read(ends.walk_options())?
+    };
+    if old.is_empty() && new.is_empty() {
+        return Err(
+            Kind::NoNode.because(format!("{} did not exist then, and {} does not now", ends.source, ends.target))
+        );
+    }
+    for tree in [&mut old, &mut new] {
+        tree.retain(|path, entry| !entry.is_ephemeral() && !upwards(path).any(|it| hidden.contains(it)));
+        tree.values_mut().filter(|_| !ends.walk_options().acl).for_each(|entry| entry.acl.clear());
+    }
+    // One side may lack the hashes of passwords.
+    for (path, then) in &mut old {
+        let is_same = |now: &&CopyNode| redact(&now.acl) == then.acl || redact(&then.acl) == now.acl;
+        new.get(path).filter(is_same).into_iter().for_each(|now| then.acl.clone_from(&now.acl));
+    }
+    let outcome = print(shell, &old, &new);
+    if hidden.is_empty() {
+        return outcome;
+    }
+    hidden.iter().for_each(|path| _ = past::hidden(path).report());
+    Err(Kind::Denied.because(format!("the result lacks {}", plural(hidden.len(), "subtree"))))
+}
+
+/// The subtree and what is hidden in it, by the paths below its root.
+fn former(shell: &Shell, end: &str, when: &When) -> Outcome<(Subtree, BTreeSet<String>)> {
+    let root = shell.path(end)?;
+    let (former, is_own) = (when.read(shell, &root, None)?, |path: &str| is_system(&shell.options.server_path(path)));
+    let below = |path: &str| within(&root, path).filter(|_| is_own(&root) || !is_own(path)).map(str::to_owned);
+    let entry = |Visit { path, data, acl, stat, .. }| Some((below(&path)?, CopyNode { data, acl, stat }));
+    Ok((
+        former.visits.into_iter().filter_map(entry).collect(),
+        former.hidden.iter().filter_map(|it| below(it)).collect(),
+    ))
+}
+
+fn print(shell: &Shell, old: &Subtree, new: &Subtree) -> Outcome {
+    let (mut steps, out) = (plan(old, new), shell.out());
+    steps.sort_by_key(|(path, _)| *path);
+    for (path, step) in &steps {
+        let (word, style, details) = match step {
+            CopyStep::Create(_) => ("added", Style::Green, String::new()),
+            CopyStep::Delete(_) => ("removed", Style::Red, String::new()),
+            CopyStep::Set { old, new } => ("changed", Style::Yellow, difference(old.bytes(), new.bytes())),
+            CopyStep::SetAcl { old, new } => {
+                ("acl", Style::Yellow, format!("-{}\n+{}", acl::list(&old.acl), acl::list(&new.acl)))
+            }
+        };
+        print_difference(out, (word, style), path, &details)?;
+    }
+    if steps.is_empty() { Ok(()) } else { Err(NO) }
+}

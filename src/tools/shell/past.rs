@@ -1,0 +1,79 @@
+//! `--at` and `--data-dir`: znodes from the history, in the form in which `walk.rs` gives living ones.
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+
+use clap::Args;
+use ringkeeper_wire::base::path;
+
+use super::context::Shell;
+use super::failure::{Failure, Kind, Outcome};
+use super::paths::within;
+use super::walk::Visit;
+use crate::history::source::{Source, moment, note_caveats, point};
+
+#[derive(Clone, Debug, Default, Args)]
+pub struct When {
+    /// As it was then: 2026-03-01T03:00:00Z, '2h ago', a zxid, or 'before ZXID'
+    #[arg(long, value_name = "TIME")]
+    pub at: Option<String>,
+    /// Read this data directory, or the one that this zoo.cfg names, and ask no server
+    #[arg(long, value_name = "DIR")]
+    pub data_dir: Option<PathBuf>,
+}
+
+/// A subtree as it was, with the client's paths.
+pub struct Former {
+    /// Each znode before its children, and those by name. Empty if the root did not exist.
+    pub visits: Vec<Visit>,
+    /// What ACLs hide, or what is forgotten; never the root.
+    pub hidden: Vec<String>,
+    /// The last transaction before it.
+    point: String,
+}
+
+impl When {
+    pub fn is_past(&self) -> bool {
+        self.at.is_some() || self.data_dir.is_some()
+    }
+
+    pub fn read(&self, shell: &Shell, root: &str, depth: Option<usize>) -> Outcome<Former> {
+        let (at, top) = (self.at.as_deref().map(moment).transpose()?, shell.options.server_path(root));
+        let past = Source::open(shell, self.data_dir.as_deref())?.past(&top, at, depth)?;
+        note_caveats(&past.known);
+        if past.hidden.iter().any(|hidden| within(hidden, &top).is_some()) {
+            return Err(hidden(root));
+        }
+        let (point, own) = (point(&past), |path: &str| shell.options.client_path(path).to_owned());
+        let visit = |it: ringkeeper_history::answers::Znode| {
+            let depth = within(&top, &it.path)?.split('/').filter(|name| !name.is_empty()).count();
+            let data = it.value.map(Into::into);
+            Some(Visit { path: own(&it.path), depth, is_last: false, stat: it.stat, data, acl: it.acl })
+        };
+        let mut visits: Vec<Visit> = past.znodes.into_iter().filter_map(visit).collect();
+        visits.sort_unstable_by(|a, b| a.path.split('/').cmp(b.path.split('/')));
+        let mut parents = BTreeSet::new();
+        for visit in visits.iter_mut().rev() {
+            visit.is_last = parents.insert(path::parent(&visit.path).map(str::to_owned));
+        }
+        Ok(Former { visits, hidden: past.hidden.iter().map(|path| own(path)).collect(), point })
+    }
+
+    /// Fails if the root did not exist.
+    pub fn read_existing(&self, shell: &Shell, root: &str, depth: Option<usize>) -> Outcome<Former> {
+        match self.read(shell, root, depth)? {
+            Former { visits, point, .. } if visits.is_empty() => {
+                Err(Kind::NoNode.because(format!("{root}: no such znode at {point}")))
+            }
+            former => Ok(former),
+        }
+    }
+
+    pub fn znode(&self, shell: &Shell, path: &str) -> Outcome<Visit> {
+        Ok(self.read_existing(shell, path, Some(0))?.visits.swap_remove(0))
+    }
+}
+
+pub fn hidden(path: &str) -> Failure {
+    Kind::Denied.because(format!("{path}: an ACL hides its past from you, or the history has forgotten it"))
+}
