@@ -3,8 +3,7 @@
 import os
 import subprocess
 
-from common import LONG, RECONFIG, Cluster, expect, servers, wait_for
-from cluster import kinds
+from common import LONG, RECONFIG, Cluster, expect, kinds, servers, wait_for
 from tuning import with_admin_ports
 
 
@@ -30,7 +29,7 @@ class Desk:
         done = subprocess.run([name, *line.split()], executable=servers.ringkeeper_binary(), cwd=cwd or self.home, timeout=LONG, text=True,
                               stdin=subprocess.DEVNULL, capture_output=True, env=inherited | {"HOME": str(self.home)} | variables)
         said = done.stdout + done.stderr
-        expect(code in (None, done.returncode) and says in said, f"{line}: exit code {done.returncode}, expected {code} and {says!r}:\n{said}")
+        expect(code in (None, done.returncode) and says in said, f"{line}: exit code {done.returncode}, not {code} and {says!r}:\n{said}")
         expect("hush" not in said, f"{line} shows a password:\n{said}")
         return said
 
@@ -43,7 +42,7 @@ def precedence():
         run(f"profile set away -s {nobody} --admin {nobody}")
         run("shell --profile here create /locked")
         run("shell --yes acl /locked digest:nobody:x:r --profile here")
-        for line in ("shell cat /locked", "status", "slow", "bench -q --duration 100ms --connections 1 --keys 1"):
+        for line in ("shell cat /locked", "status --wait 60", "slow", "bench -q --duration 100ms --connections 1 --keys 1"):
             run(f"{line} --profile here", cwd="/")
         run("shell cat /locked", RINGKEEPER_PROFILE="here")
         run("shell cat /locked --profile here", RINGKEEPER_PROFILE="away")

@@ -5,13 +5,13 @@ import subprocess
 import tarfile
 from functools import partial
 
-from common import LONG, RECONFIG, Changing, Cluster, Failed, command, connect_as_super, expect, servers, start, wait_for
-from cluster import kinds
+from common import LONG, RECONFIG, Changing, Cluster, Failed, command, connect_as_super, expect, kinds, servers, start, wait_for
 from tuning import with_admin_ports
 
 # Apache's AdminServer needs them.
 JETTY = ["/usr/share/java/servlet-api.jar",
-         *(f"/usr/share/java/jetty9-{part}.jar" for part in "server servlet util util-ajax http io security".split())]
+         *(f"/usr/share/java/jetty9-{part}.jar" for part in ("server", "servlet", "util", "util-ajax", "http", "io", "security"))]
+PATIENT = "--connect-timeout", 30
 CODES = {"good": 0, "degraded": 3, "no quorum": 4, "nobody answers": 5}
 
 
@@ -48,11 +48,15 @@ def until(condition, states, *words, says=(), user="super"):
 
 def bad_days():
     """From one address: all well, a member paused, a member down, one survivor, nobody."""
-    with with_admin_ports(Changing("rk,rk,rk")) as cluster:
+    cluster = with_admin_ports(Changing("rk,rk,rk"))
+    (cluster.directory / "secret").write_text("the same secret at all members\n")
+    cluster.settings += f"ringkeeper.sessionSecretFile={cluster.directory}/secret\n"
+    with cluster:
         leader, (asked, other) = cluster.leader(), cluster.followers()
         good = until("good", "leader follower follower", *at(asked))
         expect([(it["id"], it["address"]) for it in good["members"]] == [(it.sid, it.where) for it in cluster.members], good)
         expect(all(it["may_stop"] and it["product"] == "ringkeeper" for it in good["members"]), good)
+        expect("Session passwords" not in str(good["findings"]), f"the file with the session secret has no effect: {good}")
 
         other.pause()
         paused = until("degraded", "leader follower silent", *at(asked), "--connect-timeout", 1, says=[f"{other.where} does not answer"])
@@ -65,7 +69,7 @@ def bad_days():
         missing = ",".join(str(sid) for sid in sorted([leader.sid, other.sid]))
         alone = until("no quorum", "looking silent silent", *at(asked), says=[f"at least 1 of the servers {missing}", "help recover"])
         expect(alone["members"][asked.sid - 1]["zxid"], f"the survivor's zxid is missing: {alone}")
-        code, out, _ = status(*at(asked))
+        code, out, _ = status(*at(asked), *PATIENT)
         expect(code == 4 and out.startswith("NO QUORUM: 1 of 3 voters answer") and "\x1b" not in out, out)
         until("no quorum", "looking", "--server", asked.where, "--admin", other.admin, says=["the list of members is not known"])
 
@@ -107,7 +111,7 @@ def with_apache():
 def bundled(file, wanted, *words):
     """The files of a new bundle, if `wanted` is among them."""
     file.unlink(missing_ok=True)
-    code, out, err = status("--bundle", file, *words)
+    code, out, err = status("--bundle", file, *words, *PATIENT)
     expect(code in CODES.values() and file.stat().st_mode & 0o077 == 0, f"exit code {code}: {out}{err}")
     subprocess.run(["tar", "-tzf", file], check=True, stdout=subprocess.DEVNULL)
     with tarfile.open(file) as archive:

@@ -210,7 +210,9 @@ mod tests {
     fn a_profile_is_read_as_people_write_and_save_it() {
         let text =
             "# é\n\n Server = a:1, b:2 # both\ntrust_store='my #1.pem'\n--key-store=~/k#1\nlogin=SASL\nkeytab=/k";
-        for bytes in saved::ways(text) {
+        let windows = format!("\u{feff}{}\r\n", text.replace('\n', "\r\n"));
+        let utf_16 = windows.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        for bytes in [text.into(), windows.into_bytes(), utf_16] {
             let wanted =
                 ["server=a:1, b:2", "trust-store=/p/my #1.pem", "key-store=/home/k#1", "login=sasl", "keytab=/k"];
             assert_eq!(values(&bytes).unwrap(), wanted);
