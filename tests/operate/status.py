@@ -6,6 +6,7 @@ import tarfile
 from functools import partial
 
 from common import LONG, RECONFIG, Changing, Cluster, Failed, command, connect_as_super, expect, kinds, servers, start, wait_for
+
 from tuning import with_admin_ports
 
 # Apache's AdminServer needs them.

@@ -1,3 +1,5 @@
+//! Verdicts on ensembles that are made up.
+
 use ringkeeper_client::parse_address;
 use ringkeeper_zab::View;
 use serde_json::json;
