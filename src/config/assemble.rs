@@ -136,9 +136,10 @@ fn finish(draft: &mut Draft, outside: &dyn Outside) -> Vec<ConfigError> {
     errors.extend(secure::resolve(draft, outside).err());
     errors.extend(resolve_limits(draft).err());
     order_throttle_weights(draft);
+    // Before `login::resolve`, which takes `draft.login` with the file's name in it.
+    errors.extend(parsers::read_session_secret(draft, outside).err());
     errors.extend(login::resolve(draft, outside).err());
     errors.extend(parsers::resolve_enforced_schemes(draft).err());
-    errors.extend(parsers::read_session_secret(draft, outside).err());
     warn_of_unsafe(draft);
     errors.extend(membership::resolve(draft, outside));
     login::resolve_guard_hosts(draft);
