@@ -21,6 +21,7 @@ mod handover;
 mod jackson;
 mod listener;
 mod machines;
+mod member;
 pub(crate) mod origin;
 mod probes;
 mod routes;

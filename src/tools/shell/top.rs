@@ -109,7 +109,7 @@ impl RateMeter {
             let answer = answer.inspect_err(|error| gaps.push(error.to_string())).unwrap_or_default();
             let (role, style) = match field(&answer, "Mode") {
                 Some(mode) => (mode, if mode == "leader" { Style::Green } else { Style::Normal }),
-                None => (if answer.is_empty() { "unreachable" } else { "not serving" }, Style::Red),
+                None => (if answer.is_empty() { "silent" } else { "looking" }, Style::Red),
             };
             let count = |name| number(&answer, name).map_or(Cell::None, Cell::Count);
             items.push(vec![
