@@ -709,6 +709,14 @@ fn secrets_stay_out_of_the_report() {
 }
 
 #[test]
+fn the_session_secret_comes_from_its_file() {
+    let world = || World::default().with("/c/zoo.cfg", &format!("{BASE}ringkeeper.sessionSecretFile=/c/secret"));
+    let from_file = world().with("/c/secret", "hunter2hunter2hunter2\n").load().unwrap();
+    assert_eq!(from_file.auth.passwords, good("ringkeeper.sessionSecret=hunter2hunter2hunter2").auth.passwords);
+    assert!(world().load().unwrap_err().to_string().contains("cannot be read"));
+}
+
+#[test]
 fn flags_win_over_the_file() {
     let flag = |key: &str, value: &str| Setting::new(key, value, Place::CommandLine("--flag".into()));
     let mut request = Request::file("/c/zoo.cfg");

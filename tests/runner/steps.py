@@ -51,7 +51,7 @@ STEPS = [
     ensemble("ensemble", SYSTEM, "basics", "system kerberos"),
     suite("install", SYSTEM, "python3 tests/install/run.py", "system debian jars39 sasl installing"),
     suite("hostile", SYSTEM, "python3 tests/hostile/run.py", "system debian"),
-    suite("operate", SYSTEM, "python3 tests/operate/run.py", "system debian jars39 kazoo cclient"),
+    suite("operate", SYSTEM, "python3 tests/operate/run.py", "system debian jars39 kazoo cclient monitoring"),
     suite("console", SYSTEM, "python3 tests/console/run.py", "system debian jars39 sasl browser"),
     suite("shell", SYSTEM, "python3 tests/shell/run.py", "system debian jars39 sasl kerberos pykerberos"),
     suite("admin", SYSTEM, "python3 tests/admin/run.py", "system debian jars39 monitoring"),
