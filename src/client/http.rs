@@ -1,9 +1,13 @@
 //! One blocking request to an AdminServer. An HTTP/1.0 response has no chunks: it ends with the connection.
 
+mod transfer;
+
 use std::net::IpAddr;
 
 use ringkeeper_wire::base::PeerAddress;
 use serde_json::Value;
+#[doc(hidden)]
+pub use transfer::{Head, Transfer};
 
 use super::diagnosis::Protocol;
 use super::{Error, Login, Options, dial, parse_address};
@@ -15,11 +19,14 @@ pub const ADMIN_PORT: u16 = 8080;
 ///
 /// Errors: [`Error::Login`] for 401 and 403, [`Error::Protocol`] with the server's words for other refusals.
 pub fn request(options: &Options, server: &str, method: &str, target: &str) -> Result<Value, Error> {
-    let login = match &options.login {
+    request_as(digest_login(options).as_deref(), options, server, method, target)
+}
+
+fn digest_login(options: &Options) -> Option<String> {
+    match &options.login {
         Some(Login::Digest(user)) => Some(format!("digest {}:{}", user.pair().0, user.pair().1)),
         _ => None,
-    };
-    request_as(login.as_deref(), options, server, method, target)
+    }
 }
 
 /// As [`request`], with `SCHEME USER:PASSWORD` in place of the login of `options`.
@@ -30,6 +37,16 @@ pub fn request_as(
     method: &str,
     target: &str,
 ) -> Result<Value, Error> {
+    with_scheme(login, options, server, |options, address| exchange(login, options, address, method, target))
+}
+
+/// Runs `attempt` with the address in `server`, and with TLS or without.
+fn with_scheme<T>(
+    login: Option<&str>,
+    options: &Options,
+    server: &str,
+    attempt: impl Fn(&Options, &PeerAddress) -> Result<T, Error>,
+) -> Result<T, Error> {
     let (tls, address) = match (server.split_once("://"), &options.tls) {
         (None, tls) => (tls.clone(), server),
         (Some(("http", address)), _) => (None, address),
@@ -38,7 +55,7 @@ pub fn request_as(
     };
     let address = parse_address(address.trim_end_matches('/'), ADMIN_PORT).map_err(Error::Unreachable)?;
     let is_guess = tls.is_some() && !server.contains("://");
-    match exchange(login, &Options { tls, ..options.clone() }, &address, method, target) {
+    match attempt(&Options { tls, ..options.clone() }, &address) {
         Err(Error::Unreachable(_)) if is_guess && Protocol::at(options, &address) == Protocol::Http => {
             // An attacker on the network could fake a plain port to see the password.
             if login.is_some() && !is_on_this_host(&address) {
@@ -46,14 +63,24 @@ pub fn request_as(
                     format!("{address} speaks plain HTTP; to send the password without TLS, write http://{address}");
                 return Err(Error::Unreachable(why));
             }
-            exchange(login, &Options { tls: None, ..options.clone() }, &address, method, target)
+            attempt(&Options { tls: None, ..options.clone() }, &address)
         }
         answer => answer,
     }
 }
 
-fn is_on_this_host(address: &PeerAddress) -> bool {
+#[doc(hidden)]
+pub fn is_on_this_host(address: &PeerAddress) -> bool {
     address.host == "localhost" || address.host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
+}
+
+/// The value of the header `Authorization`.
+fn claim<'a>(login: Option<&'a str>, options: &Options) -> Result<&'a str, Error> {
+    let claim = login.unwrap_or(if options.tls.as_ref().is_some_and(|tls| tls.has_key()) { "x509" } else { "ip" });
+    if claim.contains(char::is_control) {
+        return Err(Error::Login("HTTP cannot carry a password with a control character".to_owned()));
+    }
+    Ok(claim)
 }
 
 fn exchange(
@@ -63,11 +90,7 @@ fn exchange(
     method: &str,
     target: &str,
 ) -> Result<Value, Error> {
-    let tls = &options.tls;
-    let claim = login.unwrap_or(if tls.as_ref().is_some_and(|tls| tls.has_key()) { "x509" } else { "ip" });
-    if claim.contains(char::is_control) {
-        return Err(Error::Login("HTTP cannot carry a password with a control character".to_owned()));
-    }
+    let (tls, claim) = (&options.tls, claim(login, options)?);
     let request =
         format!("{method} {target} HTTP/1.0\r\nHost: {address}\r\nAuthorization: {claim}\r\nContent-Length: 0\r\n\r\n");
     let answer = dial::exchange(options, address, &request)?;

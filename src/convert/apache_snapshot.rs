@@ -13,11 +13,11 @@ use ringkeeper_wire::codec::txn::DIGEST_VERSION;
 
 use super::{ConvertError, Progress, compression};
 
-const MAGIC: i32 = 0x5a4b_534e;
+pub(super) const MAGIC: i32 = 0x5a4b_534e;
 const VERSION: i32 = 2;
 const DBID: i64 = -1;
 /// Strings and buffers longer than this are damage: no server could have received them.
-const FIELD_BYTES_MAX: usize = 256 << 20;
+pub(super) const FIELD_BYTES_MAX: usize = 256 << 20;
 const FIELD_BYTES_STEP: usize = 1 << 20;
 
 /// A snapshot file's content. The tree may be fuzzy.
@@ -51,7 +51,7 @@ pub fn read_backup(
 /// The rules of the tree, and the bytes of the longest field.
 type Rules = (TreeRules, usize);
 
-fn read_from(
+pub(super) fn read_from(
     source: impl Read,
     path: &Path,
     rules: Rules,

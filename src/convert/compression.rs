@@ -1,16 +1,22 @@
 //! Opens Apache's snapshots in their three forms: plain, gzip, and the stream format of snappy-java.
 
-use std::io::{self, BufRead, BufReader, Read};
+use std::io::{self, BufReader, Read};
 use std::path::Path;
 
 /// Opens a snapshot file. Its first bytes tell the form.
 pub(super) fn open(path: &Path) -> io::Result<Box<dyn Read>> {
-    let file = std::fs::File::open(path)?;
-    let mut file = BufReader::with_capacity(1 << 18, file);
-    Ok(match file.fill_buf()? {
-        start if start.starts_with(GZIP_MARK) => Box::new(flate2::read::MultiGzDecoder::new(file)),
-        start if is_packed(start) => Box::new(Snappy::new(file)?),
-        _ => Box::new(file),
+    unpacked(std::fs::File::open(path)?)
+}
+
+/// As [`open`], also for a pipe, whose first read may be short.
+pub(super) fn unpacked<'a>(mut source: impl Read + 'a) -> io::Result<Box<dyn Read + 'a>> {
+    let mut start = Vec::new();
+    source.by_ref().take(SNAPPY_HEADER.len() as u64).read_to_end(&mut start)?;
+    let whole = BufReader::with_capacity(1 << 18, io::Cursor::new(start.clone()).chain(source));
+    Ok(match &start {
+        start if start.starts_with(GZIP_MARK) => Box::new(flate2::read::MultiGzDecoder::new(whole)),
+        start if is_packed(start) => Box::new(Snappy::new(whole)?),
+        _ => Box::new(whole),
     })
 }
 

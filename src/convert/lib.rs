@@ -6,6 +6,7 @@
 
 mod apache_log;
 mod apache_snapshot;
+pub mod backup;
 pub mod beside;
 mod compression;
 mod export;

@@ -15,6 +15,13 @@ pub fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
     Draft::create(path)?.finish_with(bytes)
 }
 
+/// Adds to a file that has its name. A crash may leave a part of `bytes`, so a reader must be able to tell.
+#[doc(hidden)]
+pub fn append(mut file: &File, bytes: &[u8]) -> io::Result<()> {
+    file.write_all(bytes)?;
+    file.sync_data()
+}
+
 /// A file under a temporary name. Dropping it before it has its final name deletes it.
 #[derive(Debug)]
 pub struct Draft {

@@ -85,7 +85,7 @@ def test_a_restore_ends_sessions_and_survives_a_crash_and_a_bad_one_changes_noth
             before = tree(server)
             for bad in b"nonsense", backup[:-5], backup[:9000], backup[:9000] + b"?" + backup[9001:], backup + b"more":
                 answer = restore(server, bad)
-                assert answer.status == 500 and "Nothing was changed" in answer.json["error"], answer
+                assert answer.status == 400 and "Nothing was changed" in answer.json["error"], answer
             assert restore(server, b"").status == 400
             assert tree(server) == before and server.scrape()["restore_error_count"] == 5
         with writing(server):
@@ -99,9 +99,21 @@ def test_a_restore_ends_sessions_and_survives_a_crash_and_a_bad_one_changes_noth
         assert tree(server) == kept
 
 
+def test_refusals_leave_the_rate_limit_alone_until_they_are_many():
+    with Server() as server:
+        backup, _ = snapshot(server)
+        assert server.command("restore", backup).status == 401
+        assert [restore(server, bad).status for bad in (b"", backup[:-5], backup, backup)] == [400, 400, 200, 429]
+    with Server() as server:
+        assert [restore(server, b"nonsense").status for _ in range(6)] == [400] * 6
+        assert "in a row have failed" in until("the command rests", lambda: (it := restore(server, b"x")).status == 429 and it.json["error"])
+        until("a good file is taken", lambda: restore(server, backup).status == 200)
+
+
 def test_the_commands_can_be_switched_off():
     with Server("admin.snapshot.enabled=false\nadmin.restore.enabled=false\n") as server:
         assert (server.command("snapshot", auth="ip").status, restore(server, b"x").status) == (503, 503)
+        assert server.ask("/backup/transactions?after=0x0", auth="ip").status == 503
 
 
 def test_a_leader_restores_the_backup_of_another_ensemble_for_all_members():

@@ -93,12 +93,13 @@ class Server(servers.Server):
 
 @contextlib.contextmanager
 def ensemble(voters=3, observers=0, config="", target="ringkeeper"):
-    """Its members by id, when all of them serve."""
+    """Its members by id, when all of them serve. `{admins}` in the configuration stands for the list of their admin ports."""
     count = voters + observers
     free = servers.unused_ports(5 * count)
     ports = [free[at::count] for at in range(count)]
     lines = "".join(f"server.{at + 1}=127.0.0.1:{own[3]}:{own[4]}:{'participant' if at < voters else 'observer'};127.0.0.1:{own[0]}\n"
                     for at, own in enumerate(ports))
+    config = config.replace("{admins}", ",".join(f"{at + 1}=127.0.0.1:{own[1]}" for at, own in enumerate(ports)))
     with contextlib.ExitStack() as stack:
         members = []
         for at, own in enumerate(ports):

@@ -2,7 +2,6 @@
 //! other's backup.
 
 use std::io::{self, Read};
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use axum::body::{Body, HttpBody};
@@ -17,38 +16,24 @@ use ringkeeper_state::mail::metrics::{Basic, Counter};
 use ringkeeper_state::snapshot::Frozen;
 use ringkeeper_wire::base::Zxid;
 use tokio::runtime::Handle;
-use tokio::sync::{Mutex, OwnedMutexGuard, mpsc};
+use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 
+use super::rate_limit::{Permit, RateLimiter};
 use super::{Caller, Control, Failure, aside};
 
-/// Lets one command run at a time, and remembers when the last one began.
-#[derive(Clone, Default)]
-pub(super) struct RateLimiter(Arc<Mutex<Option<Instant>>>);
-
-type Permit = OwnedMutexGuard<Option<Instant>>;
-
-impl RateLimiter {
+impl Control {
     /// `refusals` counts those that come too early.
-    async fn acquire(&self, control: &Control, refusals: Counter) -> Result<Permit, Failure> {
-        let interval = Duration::from_millis(control.config.http.rate_interval_ms);
-        // The thread that has sent the last byte of a snapshot may need a moment to let go.
-        let why = match timeout(Duration::from_secs(1), self.0.clone().lock_owned()).await {
-            Err(_) => "The same command is still running for another caller".to_owned(),
-            Ok(mut permit) => match permit.and_then(|last| interval.checked_sub(last.elapsed())) {
-                Some(left) => format!("Try again in {} s (admin.rateLimiterIntervalInMS)", left.as_secs() + 1),
-                None => {
-                    *permit = Some(Instant::now());
-                    return Ok(permit);
-                }
-            },
-        };
-        control.machines.count(refusals).await;
-        Err(Failure::new(StatusCode::TOO_MANY_REQUESTS, why))
+    async fn turn(&self, limiter: &RateLimiter, refusals: Counter) -> Result<Permit, Failure> {
+        let turn = limiter.acquire(Duration::from_millis(self.config.http.rate_interval_ms)).await;
+        if turn.is_err() {
+            self.machines.count(refusals).await;
+        }
+        turn.map_err(|why| Failure::new(StatusCode::TOO_MANY_REQUESTS, why))
     }
 }
 
-fn switched_off(key: &str) -> Failure {
+pub(super) fn switched_off(key: &str) -> Failure {
     Failure::new(StatusCode::SERVICE_UNAVAILABLE, format!("The command is switched off by {key}=false"))
 }
 
@@ -88,7 +73,7 @@ pub(super) async fn snapshot(request: &Parts, control: &Control) -> Result<Snaps
     if !control.config.http.snapshot_enabled {
         return Err(switched_off("admin.snapshot.enabled"));
     }
-    let permit = control.snapshots.acquire(control, Counter::SnapshotRateLimitedCount).await?;
+    let permit = control.turn(&control.snapshots, Counter::SnapshotRateLimitedCount).await?;
     let (state, ticket) = control.machines.replica(|replica, _, _| replica.take_snapshot()).await?;
     tracing::info!(caller = %Caller::of(request).address, zxid = %state.zxid, "the command snapshot begins");
     outcome(control, "the snapshot", move |replica| replica.snapshot_outcome(ticket)).await?;
@@ -108,6 +93,11 @@ impl SnapshotBody {
     pub fn headers(&self) -> [(&'static str, String); 2] {
         [("last_zxid", self.state.zxid.to_string()), ("snapshot_size", self.bytes.to_string())]
     }
+
+    /// The caller wants the snapshot on the server's disk only.
+    pub fn leave_unsent(mut self) {
+        self.permit.has_succeeded = true;
+    }
 }
 
 impl IntoResponse for SnapshotBody {
@@ -115,11 +105,12 @@ impl IntoResponse for SnapshotBody {
         let SnapshotBody { state, bytes, permit } = self;
         let (pieces, mut next) = mpsc::channel::<io::Result<Bytes>>(2);
         tokio::task::spawn_blocking(move || {
-            let _permit = permit;
+            let mut permit = permit;
             let gone = |_| ConvertError::Refused("the caller has gone".to_owned());
-            ringkeeper_convert::write_backup(state, &mut |piece| {
+            let sent = ringkeeper_convert::write_backup(state, &mut |piece| {
                 pieces.blocking_send(Ok(Bytes::copy_from_slice(piece))).map_err(gone)
-            })
+            });
+            permit.has_succeeded = sent.is_ok();
         });
         let headers = [
             (header::CONTENT_TYPE, "application/octet-stream".to_owned()),
@@ -142,7 +133,7 @@ pub(super) async fn restore(request: &Parts, body: Body, control: &Control) -> R
         .replica(|replica, _, _| replica.may_restore())
         .await?
         .map_err(|why| Failure::new(StatusCode::CONFLICT, why))?;
-    let permit = control.restores.acquire(control, Counter::RestoreRateLimitedCount).await?;
+    let permit = control.turn(&control.restores, Counter::RestoreRateLimitedCount).await?;
     let (caller, began) = (Caller::of(request).address, Instant::now());
     tracing::info!(%caller, "the command restore begins");
     let restored = replace(body, permit, control).await;
@@ -163,20 +154,23 @@ async fn replace(body: Body, permit: Permit, control: &Control) -> Result<Zxid, 
     let rules = control.machines.replica(|replica, _, _| replica.tree().rules()).await?;
     let field_bytes_max = control.config.client.field_bytes_max();
     let upload = Upload { body, piece: Bytes::new(), idle_timeout: control.idle_timeout(), runtime: Handle::current() };
-    let (state, _permit) = aside(move || {
+    let (state, mut permit) = aside(move || {
         let read = ringkeeper_convert::read_backup(upload, rules, field_bytes_max, &mut |line| {
             tracing::info!("restore: {line}")
         });
         (read.map_err(|why| why.to_string()).and_then(|(tree, zxid)| State::of_backup(tree, zxid)), permit)
     })
     .await;
-    let state = state.map_err(|why| internal_error(format!("Nothing was changed: {why}")))?;
+    // Apache says 500 (parity AD-76), which makes callers send the same file again.
+    let state = state.map_err(|why| Failure::new(StatusCode::BAD_REQUEST, format!("Nothing was changed: {why}")))?;
     control
         .machines
         .replica(|replica, _, out| replica.restore(state, out))
         .await?
         .map_err(|why| Failure::new(StatusCode::CONFLICT, why))?;
-    outcome(control, "the restored state", Replica::restore_outcome).await
+    // The restore goes on if the caller leaves now.
+    permit.has_succeeded = true;
+    outcome(control, "the restored state", Replica::restore_outcome).await.inspect_err(|_| permit.has_succeeded = false)
 }
 
 /// The body of a request, for a thread that may block.

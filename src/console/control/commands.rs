@@ -131,11 +131,16 @@ fn index(root: &str) -> Response {
     Html(COMMANDS.iter().map(link).collect::<String>()).into_response()
 }
 
-async fn admit(command: &Command, request: &mut Parts, control: &Control) -> Result<(), Failure> {
-    // Some commands reset counters by GET, and any page may make a browser send that.
+pub(super) fn refuse_other_sites(request: &Parts) -> Result<(), Failure> {
     if request.headers.get("sec-fetch-site").is_some_and(|site| site == "cross-site") {
         return Err(Failure::new(StatusCode::FORBIDDEN, "A page of another site may not call commands"));
     }
+    Ok(())
+}
+
+async fn admit(command: &Command, request: &mut Parts, control: &Control) -> Result<(), Failure> {
+    // Some commands reset counters by GET, and any page may make a browser send that.
+    refuse_other_sites(request)?;
     if command.needs_serving && !control.machines.replica(|replica, _, _| replica.is_serving()).await? {
         return Err(Failure::new(StatusCode::OK, "This ZooKeeper instance is not currently serving requests"));
     }
@@ -162,8 +167,11 @@ async fn run(command: &Command, request: &Parts, body: Body, control: &Control) 
             let taken = backup::snapshot(request, control).await?;
             let is_wanted = parameter(request, "streaming").is_none_or(|value| value.eq_ignore_ascii_case("true"));
             let headers = taken.headers();
-            return Ok((headers, if is_wanted { taken.into_response() } else { answer(text(name, json!({}))) })
-                .into_response());
+            if is_wanted {
+                return Ok((headers, taken).into_response());
+            }
+            taken.leave_unsent();
+            return Ok((headers, answer(text(name, json!({})))).into_response());
         }
         Work::SystemProperties => system_properties(control).await?,
     };
@@ -194,9 +202,9 @@ fn failed(name: &str, failure: Failure) -> Response {
 }
 
 /// A long answer, which holds its permit until it is sent.
-struct LongAnswer {
-    text: Vec<u8>,
-    _permit: OwnedSemaphorePermit,
+pub(super) struct LongAnswer {
+    pub text: Vec<u8>,
+    pub _permit: OwnedSemaphorePermit,
 }
 
 impl AsRef<[u8]> for LongAnswer {

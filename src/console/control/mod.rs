@@ -15,6 +15,7 @@
 
 mod authorization;
 mod backup;
+mod backup_source;
 mod commands;
 mod failure;
 mod handover;
@@ -23,9 +24,11 @@ mod listener;
 mod machines;
 pub(crate) mod origin;
 mod probes;
+mod rate_limit;
 mod routes;
 mod scrape;
 mod slow;
+mod transactions;
 
 use std::io;
 use std::sync::Arc;
@@ -57,8 +60,9 @@ pub struct Control {
     lists: Arc<Semaphore>,
     /// Held while a file is looked at.
     disk: Arc<Mutex<()>>,
-    snapshots: backup::RateLimiter,
-    restores: backup::RateLimiter,
+    snapshots: rate_limit::RateLimiter,
+    restores: rate_limit::RateLimiter,
+    readers: Arc<transactions::Readers>,
 }
 
 impl Control {
@@ -90,8 +94,9 @@ pub fn start(
         scrapes: Arc::new(scrape::Scrapes::new(&config.http)),
         lists: Arc::new(Semaphore::new(limits::HTTP_LISTS_MAX)),
         disk: Arc::default(),
-        snapshots: backup::RateLimiter::default(),
-        restores: backup::RateLimiter::default(),
+        snapshots: rate_limit::RateLimiter::default(),
+        restores: rate_limit::RateLimiter::default(),
+        readers: Arc::default(),
     };
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_io()

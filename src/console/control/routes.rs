@@ -5,7 +5,7 @@ use axum::extract::DefaultBodyLimit;
 use axum::routing::{MethodRouter, get};
 use ringkeeper_wire::base::limits;
 
-use super::{Control, Purpose, commands, probes, scrape, slow};
+use super::{Control, Purpose, backup_source, commands, probes, scrape, slow, transactions};
 
 /// A row of the table.
 pub struct Route {
@@ -42,6 +42,8 @@ pub static ROUTES: &[Route] = &[
     everywhere("/ready", || get(probes::ready_as_keeper), "the same verdict with the JSON of ClickHouse Keeper"),
     admin("POST", "/handover", || axum::routing::post(super::handover::run), "moves leadership away from this server, with ?to=ID to that one; no client loses its connection"),
     admin("GET", "/slow", || get(slow::list), "the last slow requests, newest first, with the time of each stage; needs authorization"),
+    admin("GET", "/backup/source", || get(backup_source::show), "for `ringkeeper backup`: this server's role and zxid, and the admin ports of the other members; needs authorization"),
+    admin("GET", "/backup/transactions", || get(transactions::list), "for `ringkeeper backup save --follow`: the committed transactions behind ?after=ZXID; needs authorization"),
 ];
 
 pub(super) fn router(purpose: Purpose, control: &Control) -> Router {

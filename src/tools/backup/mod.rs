@@ -1,8 +1,78 @@
+//! `ringkeeper backup`: save, verify and restore, through the admin ports.
+//!
+//! ```text
+//!   save.rs      one snapshot, into a file or a pipe     members.rs    which member to ask
+//!   follow.rs    keeps a directory current               contents.rs   a backup, loaded and checked
+//!   verify.rs    loads all of a backup                   directory.rs  the files of such a directory
+//!   restore.rs   all data, or one subtree                log.rs        the format of its logs
+//!   progress.rs  lines on standard error
+//! ```
+
+mod contents;
+mod directory;
+mod follow;
+mod log;
+mod members;
+mod progress;
+mod restore;
+mod save;
+mod verify;
+
+use std::fmt::Display;
+use std::io::{self, Write};
+use std::path::Path;
 use std::process::ExitCode;
 
-#[derive(Clone, Debug, clap::Args)]
-pub struct BackupArgs {}
+use crate::shell::text::sanitize;
 
-pub fn run(_: &BackupArgs) -> ExitCode {
-    ExitCode::FAILURE
+#[derive(Clone, Debug, clap::Args)]
+pub struct BackupArgs {
+    #[command(subcommand)]
+    command: Command,
+}
+
+#[derive(Clone, Debug, clap::Subcommand)]
+enum Command {
+    /// Save all data to a file, or keep a directory current.
+    Save(save::SaveArgs),
+    /// Load a backup and compare its digests; needs no server.
+    Verify(verify::VerifyArgs),
+    /// Replace all data by a backup, or bring back one subtree.
+    Restore(restore::RestoreArgs),
+}
+
+pub fn run(args: &BackupArgs) -> ExitCode {
+    let done = match &args.command {
+        Command::Save(args) => save::run(args).map_err(code("RK7010")),
+        Command::Verify(args) => verify::run(args).map_err(code("RK7011")),
+        Command::Restore(args) => restore::run(args).map_err(code("RK7014")),
+    };
+    done.unwrap_or_else(|why| {
+        note(&format!("ringkeeper: {why}"));
+        ExitCode::FAILURE
+    })
+}
+
+fn code(code: &'static str) -> impl Fn(String) -> String {
+    move |why| crate::with_code(why, code)
+}
+
+/// Whether `path` stands for standard input or output.
+fn is_standard(path: &Path) -> bool {
+    path.as_os_str() == "-"
+}
+
+/// Puts the name of a file in front of its error.
+fn at<E: Display>(path: &Path) -> impl Fn(E) -> String + '_ {
+    move |error| format!("{}: {error}", path.display())
+}
+
+/// A line on standard error, which may be on the disk that has just become full.
+fn note(text: &str) {
+    let _ = writeln!(io::stderr(), "{}", sanitize(text, "\n"));
+}
+
+/// A line on standard output.
+fn say(text: &str) {
+    let _ = writeln!(io::stdout(), "{}", sanitize(text, "\n"));
 }

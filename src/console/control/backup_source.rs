@@ -1,0 +1,46 @@
+//! `GET /backup/source`: what `ringkeeper backup` needs to choose a member.
+
+use axum::Json;
+use axum::extract::State;
+use axum::http::request::Parts;
+use ringkeeper_client::http::ADMIN_PORT;
+use ringkeeper_state::mail::SurveyKind;
+use ringkeeper_wire::base::PeerAddress;
+use ringkeeper_zab::View;
+use serde_json::{Value, json};
+
+use super::{Authorised, Control, Failure};
+
+pub(super) async fn show(
+    State(control): State<Control>,
+    _: Authorised,
+    request: Parts,
+) -> Result<Json<Value>, Failure> {
+    control.admit_to_data(&request).await?;
+    let (config, report) = (&control.config, control.machines.survey(SurveyKind::Host).await?);
+    let facts = control.machines.replica(|replica, now, _| {
+        (replica.is_serving(), replica.last_proposed(), replica.tree().znode_count(), replica.identity(), now.wall)
+    });
+    let (is_serving, zxid, znodes, identity, time) = facts.await?;
+    let member = report.replica.member.as_ref();
+    let view = member.and_then(|it| View::parse(&it.view).ok()).unwrap_or_default();
+    let port = config.http.admin.as_ref().map_or(ADMIN_PORT, |admin| admin.address.port());
+    let members = view.members.values().map(|member| {
+        let alike = || PeerAddress { host: member.addresses[0].host.clone(), port };
+        let admin = config.console.members.get(&member.id).cloned().unwrap_or_else(alike);
+        json!({ "id": member.id.0, "admin": admin.to_string() })
+    });
+    let client_ports = config.client.client_addr.iter().chain(&config.client.secure.addr).map(|at| at.port());
+    Ok(Json(json!({
+        "id": member.map(|it| it.me.0),
+        "ensemble": identity.and_then(|it| it.agreed()).map(|id| id.to_string()),
+        "role": is_serving.then_some(report.replica.server_state),
+        "zxid": zxid.0,
+        "znodes": znodes,
+        "sessions": report.replica.session_count,
+        "time": time.0,
+        "client_ports": client_ports.collect::<Vec<_>>(),
+        "commands": config.http.command_url,
+        "members": members.collect::<Vec<_>>(),
+    })))
+}

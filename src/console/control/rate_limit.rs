@@ -1,0 +1,93 @@
+//! How often `snapshot` and `restore` may run (parity AD-72). Only an attempt that succeeds uses up the interval.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use tokio::sync::{Mutex, OwnedMutexGuard};
+use tokio::time::timeout;
+
+/// So many attempts in a row may fail without a pause.
+const FREE_FAILURES: u32 = 5;
+/// Behind each further one the command rests so many times as long as the attempt took.
+const REST_FACTOR: u32 = 4;
+const REST_MIN: Duration = Duration::from_secs(1);
+
+/// Lets one command run at a time.
+#[derive(Clone, Default)]
+pub(super) struct RateLimiter(Arc<Mutex<Attempts>>);
+
+#[derive(Default)]
+struct Attempts {
+    /// When the next one may begin.
+    next: Option<Instant>,
+    /// In a row, each within an interval of the one before.
+    failures: u32,
+}
+
+impl Attempts {
+    fn note(&mut self, has_succeeded: bool, began: Instant, ended: Instant, interval: Duration) {
+        if has_succeeded {
+            *self = Attempts { next: began.checked_add(interval), failures: 0 };
+            return;
+        }
+        let is_in_row = self.next.is_some_and(|next| began.duration_since(next) < interval);
+        self.failures = if is_in_row { self.failures.saturating_add(1) } else { 1 };
+        let rest = ((ended - began) * REST_FACTOR).max(REST_MIN).min(interval);
+        self.next = Some(if self.failures > FREE_FAILURES { ended + rest } else { ended });
+    }
+}
+
+/// The attempt ends when this is dropped.
+pub(super) struct Permit {
+    attempts: OwnedMutexGuard<Attempts>,
+    began: Instant,
+    interval: Duration,
+    pub has_succeeded: bool,
+}
+
+impl Drop for Permit {
+    fn drop(&mut self) {
+        self.attempts.note(self.has_succeeded, self.began, Instant::now(), self.interval);
+    }
+}
+
+impl RateLimiter {
+    /// Errors: why the caller has to wait.
+    pub async fn acquire(&self, interval: Duration) -> Result<Permit, String> {
+        // The thread that has sent the last byte of a snapshot may need a moment to let go.
+        let attempts = timeout(Duration::from_secs(1), self.0.clone().lock_owned()).await;
+        let attempts = attempts.map_err(|_| "The same command is still running for another caller")?;
+        let began = Instant::now();
+        let Some(seconds) = attempts.next.filter(|next| *next > began).map(|next| (next - began).as_secs() + 1) else {
+            return Ok(Permit { attempts, began, interval, has_succeeded: false });
+        };
+        Err(match attempts.failures {
+            0 => format!("Try again in {seconds} s (admin.rateLimiterIntervalInMS)"),
+            failures => format!("Try again in {seconds} s: {failures} attempts in a row have failed"),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_few_failures_are_free_and_more_rest_by_their_cost() {
+        let (start, mut attempts) = (Instant::now(), Attempts::default());
+        let at = |seconds| start + Duration::from_secs(seconds);
+        let mut next_after = |has_succeeded, began, ended| {
+            attempts.note(has_succeeded, at(began), at(ended), Duration::from_secs(300));
+            (attempts.next.unwrap() - start).as_secs()
+        };
+        for began in 0..5 {
+            assert_eq!(next_after(false, began, began + 1), began + 1);
+        }
+        assert_eq!(next_after(false, 5, 5), 6);
+        assert_eq!(next_after(false, 6, 16), 56);
+        assert_eq!(next_after(false, 56, 200), 500, "never longer than the interval");
+        assert_eq!(next_after(false, 800, 810), 810, "a quiet interval ends the row");
+        assert_eq!(next_after(true, 810, 820), 1110);
+        assert_eq!(next_after(false, 1110, 1120), 1120);
+    }
+}

@@ -1,0 +1,321 @@
+//! `GET /backup/transactions?after=ZXID`: the committed transactions behind a zxid, for a backup that follows.
+//!
+//! The body has, for each, its length (u32, big-endian) and its record. If these are all that is committed, the header
+//! `time` has this server's clock, and `digest` that of its tree unless more is proposed. Status 409 says that this
+//! server has not come as far as `after`, and 410 that its journal does not lead on from there.
+//!
+//! The replica only says how far the journal may be read. The files are read on another thread.
+
+use std::collections::VecDeque;
+use std::fs::File;
+use std::io::{self, Read, Seek, SeekFrom};
+use std::net::IpAddr;
+use std::path::Path;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use axum::extract::{FromRequestParts, Query, State};
+use axum::http::StatusCode;
+use axum::http::request::Parts;
+use axum::response::{AppendHeaders, IntoResponse, Response};
+use bytes::Bytes;
+use ringkeeper_machines::replica::Replica;
+use ringkeeper_state::journal::packed::{self, Stored};
+use ringkeeper_state::journal::{ReadSegment, SegmentId, Walk};
+use ringkeeper_state::mail::Outcome;
+use ringkeeper_wire::base::{Id, WallMs, Zxid, limits};
+use rustix::fs::{Advice, fadvise};
+use tokio::sync::Semaphore;
+use tokio::time::timeout;
+
+use super::commands::{LongAnswer, refuse_other_sites};
+use super::{Authorised, Control, Failure, aside, backup};
+use crate::locked;
+
+/// An answer ends with the record that makes it longer than this.
+const ANSWER_BYTES: usize = 4 << 20;
+/// Answers that are being read or sent at a time.
+const ANSWERS_MAX: usize = 2;
+const BOOKMARKS_MAX: usize = 16;
+const OPERATION: &str = "transactions";
+
+pub(super) struct Readers {
+    permits: Arc<Semaphore>,
+    /// Where the last answers ended, so that the next ones need not read their segment from its beginning.
+    bookmarks: Mutex<VecDeque<(Reader, Place)>>,
+}
+
+impl Default for Readers {
+    fn default() -> Readers {
+        Readers { permits: Arc::new(Semaphore::new(ANSWERS_MAX)), bookmarks: Mutex::default() }
+    }
+}
+
+/// A caller, and how far it has come in which journal.
+#[derive(PartialEq)]
+struct Reader {
+    address: IpAddr,
+    ids: Vec<Id>,
+    journal: u64,
+    after: Zxid,
+}
+
+/// The beginning of a batch.
+#[derive(Clone, Copy)]
+struct Place {
+    segment: SegmentId,
+    offset: u64,
+}
+
+/// The part of the journal that may be handed out.
+struct Readable {
+    journal: u64,
+    segments: Vec<SegmentId>,
+    /// Committed, and on this server's disk.
+    through: Zxid,
+    /// The last committed transaction.
+    newest: Zxid,
+    digest: Option<i64>,
+    time: WallMs,
+}
+
+impl Readable {
+    fn behind(after: Zxid, replica: &Replica, time: WallMs) -> Result<Readable, Failure> {
+        let committed = replica.last_committed();
+        // A server in read-only mode serves, but knows nothing of what is committed.
+        if !replica.is_serving() || replica.list_version().is_some() && replica.leader().is_none() {
+            return Err(Failure::new(StatusCode::SERVICE_UNAVAILABLE, "this server is not in a quorum"));
+        }
+        if after > committed {
+            return Err(Failure::new(StatusCode::CONFLICT, format!("this server has only come to zxid {committed}")));
+        }
+        let (journal, mut segments) = replica.journal_from(Zxid::NONE);
+        // The beginning of an epoch is in no segment. The one before shows that nothing is missing.
+        let needed = replica.journal_from(after).1.len() + usize::from(after.counter() == 0);
+        segments.drain(..segments.len().saturating_sub(needed));
+        Ok(Readable {
+            journal,
+            segments,
+            through: committed.min(replica.last_durable()),
+            newest: if committed.counter() == 0 { committed.min(replica.last_logged()) } else { committed },
+            digest: (replica.last_proposed() <= committed).then(|| replica.tree().digest()),
+            time,
+        })
+    }
+}
+
+#[derive(serde::Deserialize)]
+struct After {
+    after: String,
+}
+
+pub(super) async fn list(State(control): State<Control>, mut request: Parts) -> Result<Response, Failure> {
+    let address = match admit(&mut request, &control).await {
+        Ok(address) => address,
+        Err(failure) => {
+            control.audit(&request, OPERATION, Outcome::Failure).await;
+            return Err(failure);
+        }
+    };
+    let after = Query::<After>::try_from_uri(&request.uri).ok();
+    let after = after.and_then(|it| i64::from_str_radix(it.after.strip_prefix("0x")?, 16).ok()).filter(|it| *it >= 0);
+    let after = Zxid(after.ok_or_else(|| Failure::new(StatusCode::BAD_REQUEST, "name a zxid: ?after=0x1f"))?);
+    let readable =
+        control.machines.replica(move |replica, now, _| Readable::behind(after, replica, now.wall)).await??;
+    let Readable { journal, through, newest, digest, time, .. } = readable;
+    let (body, last) = match through > after {
+        true => {
+            let reader = Reader { address, ids: control.identify(&request)?, journal, after };
+            read_on(reader, readable, &request, &control).await?
+        }
+        false => (Bytes::new(), after),
+    };
+    let current = [("time", Some(time.0)), ("digest", digest)].into_iter().filter(|_| last >= newest);
+    let headers = current.filter_map(|(name, value)| Some((name, value?.to_string())));
+    Ok((AppendHeaders(headers), body).into_response())
+}
+
+async fn admit(request: &mut Parts, control: &Control) -> Result<IpAddr, Failure> {
+    refuse_other_sites(request)?;
+    let caller = Authorised::from_request_parts(request, control).await?;
+    control.admit_to_data(request).await?;
+    if !control.config.http.snapshot_enabled {
+        return Err(backup::switched_off("admin.snapshot.enabled"));
+    }
+    Ok(caller.address)
+}
+
+/// The body, and the last zxid in it.
+async fn read_on(
+    reader: Reader,
+    readable: Readable,
+    request: &Parts,
+    control: &Control,
+) -> Result<(Bytes, Zxid), Failure> {
+    let Readers { permits, bookmarks } = &*control.readers;
+    let Ok(Ok(permit)) = timeout(Duration::from_millis(limits::MACHINE_CALL_MS), permits.clone().acquire_owned()).await
+    else {
+        return Err(Failure::new(StatusCode::SERVICE_UNAVAILABLE, "other callers are reading the journal; try again"));
+    };
+    let bookmark = {
+        let mut bookmarks = locked(bookmarks);
+        bookmarks.iter().position(|(other, _)| *other == reader).and_then(|at| bookmarks.remove(at)).map(|it| it.1)
+    };
+    let (folder, after) = (control.config.journal.data_log_dir.join(ringkeeper_convert::files::OURS), reader.after);
+    let (found, permit) = aside(move || {
+        let mut read =
+            |segment, offset, length, into: &mut Vec<u8>| read_segment(&folder, segment, offset, length, into);
+        (collect(&readable, after, bookmark, &mut read), permit)
+    })
+    .await;
+    let (text, last, place) = found.map_err(|why| Failure::new(StatusCode::GONE, why))?;
+    // One line for a caller that begins to read, and none while it goes on.
+    if bookmark.is_none() {
+        control.audit(request, OPERATION, Outcome::Success).await;
+    }
+    let mut bookmarks = locked(bookmarks);
+    bookmarks.push_front((Reader { after: last, ..reader }, place));
+    bookmarks.truncate(BOOKMARKS_MAX);
+    Ok((Bytes::from_owner(LongAnswer { text, _permit: permit }), last))
+}
+
+/// The records behind `after`, the zxid of the last one, and the place of its batch.
+///
+/// Errors: the journal does not show that they follow `after` without a gap.
+fn collect(
+    readable: &Readable,
+    after: Zxid,
+    bookmark: Option<Place>,
+    read: &mut ReadSegment<'_>,
+) -> Result<(Vec<u8>, Zxid, Place), String> {
+    let gap = || format!("this server's journal does not lead on from zxid {after}");
+    let first = Place { segment: *readable.segments.first().ok_or_else(gap)?, offset: 0 };
+    let start = bookmark.filter(|place| readable.segments.contains(&place.segment)).unwrap_or(first);
+    let segments = readable.segments.iter().copied().filter(|segment| *segment >= start.segment);
+    let mut walk = Walk::new(readable.journal, segments.collect());
+    let (mut body, mut last, mut next) = (Vec::new(), after, start);
+    // The journal is known to have all that was committed behind `after`.
+    let mut is_joined = false;
+    loop {
+        // A walk begins at the front of a segment, so the first one is shown to it from `start` on.
+        let mut shifted = |segment, offset, length, into: &mut Vec<u8>| {
+            if segment != next.segment {
+                next = Place { segment, offset: 0 };
+            }
+            read(segment, offset + if segment == start.segment { start.offset } else { 0 }, length, into)
+        };
+        let batch = walk.next(&mut shifted)?.ok_or_else(gap)?;
+        let place = next;
+        next.offset += batch.disk_bytes() as u64;
+        is_joined |= batch.starts_after() == after || batch.starts_after() < after && after.counter() == 0;
+        for (zxid, record) in batch.records().take_while(|(zxid, _)| *zxid <= readable.through) {
+            is_joined |= zxid == after;
+            if zxid > after {
+                if !is_joined {
+                    return Err(gap());
+                }
+                body.extend_from_slice(&(record.len() as u32).to_be_bytes());
+                body.extend_from_slice(record);
+                last = zxid;
+                if body.len() >= ANSWER_BYTES {
+                    return Ok((body, last, place));
+                }
+            }
+        }
+        if batch.through() >= readable.through {
+            return if last > after { Ok((body, last, place)) } else { Err(gap()) };
+        }
+    }
+}
+
+/// Leaves nothing in the page cache: the journal's direct writes would have to throw it out again.
+fn read_segment(folder: &Path, segment: SegmentId, offset: u64, length: usize, into: &mut Vec<u8>) -> io::Result<()> {
+    let file = SegmentFile(File::open(folder.join(segment.file_name()))?);
+    let _ = fadvise(&file.0, 0, None, Advice::Random);
+    let read = packed::read(segment, &file, offset, length, into);
+    let _ = fadvise(&file.0, offset, None, Advice::DontNeed);
+    read
+}
+
+struct SegmentFile(File);
+
+impl Stored for SegmentFile {
+    fn length(&self) -> io::Result<u64> {
+        Ok(self.0.metadata()?.len())
+    }
+
+    fn read_at(&self, offset: u64, length: usize, into: &mut Vec<u8>) -> io::Result<()> {
+        into.clear();
+        into.try_reserve_exact(self.length()?.saturating_sub(offset).min(length as u64) as usize)?;
+        (&self.0).seek(SeekFrom::Start(offset))?;
+        (&self.0).take(length as u64).read_to_end(into).map(drop)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ringkeeper_state::journal::written::Written;
+
+    use super::*;
+
+    const EPOCH: i64 = 1 << 32;
+
+    /// Three records in a batch, and several segments.
+    fn journal(start: i64, zxids: &[i64], bytes: usize) -> Written {
+        let mut written = Written::behind(Zxid(start), 4 * bytes as u64 + 8192);
+        for batch in zxids.chunks(3) {
+            batch.iter().for_each(|zxid| written.append(*zxid, bytes));
+            written.flush();
+        }
+        written
+    }
+
+    fn ask(written: &Written, after: i64, through: i64, bookmark: Option<Place>) -> Option<(Vec<i64>, Place)> {
+        let (journal, segments) = (written.journal.identity(), written.files.keys().copied().collect());
+        let through = Zxid(through);
+        let readable = Readable { journal, segments, through, newest: through, digest: None, time: WallMs(0) };
+        let mut read =
+            |segment, offset, length, into: &mut Vec<u8>| written.files[&segment].read_at(offset, length, into);
+        let (body, last, place) = collect(&readable, Zxid(after), bookmark, &mut read).ok()?;
+        let (mut records, mut zxids) = (ringkeeper_wire::codec::Reader::new(&body), Vec::new());
+        while !records.is_empty() {
+            zxids.push(ringkeeper_state::journal::record_zxid(records.buffer().unwrap().unwrap()).unwrap().0);
+        }
+        assert_eq!(zxids.last(), Some(&last.0));
+        Some((zxids, place))
+    }
+
+    #[test]
+    fn every_range_is_read_exactly_with_a_bookmark_and_without() {
+        let zxids: Vec<i64> = (1..=14).map(|n| EPOCH + n).chain((1..=14).map(|n| 3 * EPOCH + n)).collect();
+        let written = journal(EPOCH, &zxids, 100);
+        assert!(written.files.len() > 2);
+        for (from, after) in zxids.iter().enumerate() {
+            let (_, place) = ask(&written, EPOCH, *after, None).unwrap();
+            for (to, through) in zxids.iter().enumerate().skip(from + 1) {
+                for bookmark in [None, Some(place)] {
+                    assert_eq!(ask(&written, *after, *through, bookmark).unwrap().0, zxids[from + 1..=to]);
+                }
+            }
+        }
+        assert_eq!(ask(&written, 2 * EPOCH, zxids[27], None).unwrap().0, zxids[14..], "from an epoch without a write");
+    }
+
+    #[test]
+    fn a_gap_and_another_history_are_refused() {
+        let mut written = journal(10, &(11..=40).chain([EPOCH + 1]).collect::<Vec<_>>(), 100);
+        assert!(ask(&written, 10, 40, None).is_some());
+        assert!(ask(&written, 9, 40, None).is_none(), "as behind a restore");
+        assert!(ask(&written, 41, EPOCH + 1, None).is_none(), "a zxid that was never committed here");
+        assert!(ask(&journal(10, &[], 100), 9, 10, None).is_none(), "behind a restore, before its first write");
+        written.files.remove(written.files.clone().keys().nth(1).unwrap());
+        assert!(ask(&written, 10, 40, None).is_none(), "a segment is missing");
+    }
+
+    #[test]
+    fn a_long_range_comes_in_parts() {
+        let written = journal(0, &(1..=9).collect::<Vec<_>>(), 1 << 20);
+        let (first, place) = ask(&written, 0, 9, None).unwrap();
+        assert_eq!((first, ask(&written, 4, 9, Some(place)).unwrap().0), (vec![1, 2, 3, 4], vec![5, 6, 7, 8]));
+    }
+}

@@ -1,0 +1,99 @@
+//! A backup as the commands read it: one of Apache's snapshots, compressed or not, from a file or a pipe.
+
+use std::collections::BTreeMap;
+use std::io::{self, Read, Write};
+use std::path::Path;
+
+use adler2::Adler32;
+use ringkeeper_state::tree::Tree;
+use ringkeeper_wire::base::{SessionId, Zxid};
+
+use super::apache_snapshot::{FIELD_BYTES_MAX, MAGIC, read_from};
+use super::{ConvertError, Progress, compression, io_error, tree_rules};
+
+pub struct Backup {
+    pub tree: Tree,
+    /// With their timeouts in milliseconds.
+    pub sessions: BTreeMap<SessionId, i32>,
+    /// [`Zxid::ZERO`] if the file names none.
+    pub zxid: Zxid,
+    /// The digest that the server's tree had at `zxid`, if the file has one.
+    pub digest: Option<i64>,
+}
+
+/// Builds the tree, and checks every checksum. `name` is for errors.
+pub fn load(source: impl Read, name: &Path) -> Result<Backup, ConvertError> {
+    let source = compression::unpacked(source).map_err(io_error(name))?;
+    let read = read_from(source, name, (tree_rules(), FIELD_BYTES_MAX), &mut Progress::new(&mut |_| {}))?;
+    // Apache writes zeros if it has had no transaction since its start.
+    let digest = read.digest.filter(|digest| *digest != (Zxid::ZERO, 0));
+    let zxid = read.last_zxid.or(digest.map(|(zxid, _)| zxid)).unwrap_or(Zxid::ZERO);
+    Ok(Backup { tree: read.tree, sessions: read.sessions, zxid, digest: digest.map(|(_, digest)| digest) })
+}
+
+/// Reads an answer of the command `snapshot` to its end, in little memory, and checks the last checksum, which covers
+/// all bytes. Returns the zxid in front of that.
+pub fn check(source: impl Read) -> io::Result<Zxid> {
+    let bad = |what: &str| io::Error::new(io::ErrorKind::InvalidData, what);
+    let mut source = compression::unpacked(source)?;
+    let mut magic = [0; 4];
+    source.read_exact(&mut magic)?;
+    if magic != MAGIC.to_be_bytes() {
+        return Err(bad("this is not a snapshot"));
+    }
+    let mut end = End { adler: Adler32::new(), bytes: magic.to_vec() };
+    io::copy(&mut source, &mut end)?;
+    let (zxid, seal) = end.bytes.split_first_chunk().ok_or(io::ErrorKind::UnexpectedEof)?;
+    end.adler.write_slice(zxid);
+    match seal.strip_prefix(&i64::from(end.adler.checksum()).to_be_bytes()) {
+        Some(b"\0\0\0\x01/") => Ok(Zxid(i64::from_be_bytes(*zxid))),
+        _ => Err(bad("the checksum is wrong")),
+    }
+}
+
+/// The last zxid and its seal.
+const END_BYTES: usize = 8 + 13;
+
+/// Keeps the end of what is written, and the checksum of all before it.
+struct End {
+    adler: Adler32,
+    bytes: Vec<u8>,
+}
+
+impl Write for End {
+    fn write(&mut self, more: &[u8]) -> io::Result<usize> {
+        self.bytes.extend_from_slice(more);
+        let passed = self.bytes.len().saturating_sub(END_BYTES);
+        self.adler.write_slice(self.bytes.drain(..passed).as_slice());
+        Ok(more.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ringkeeper_state::snapshot::Frozen;
+
+    use super::*;
+
+    #[test]
+    fn the_check_finds_every_cut_and_flip_that_loses_something() {
+        let (tree, mut file) = (Tree::new(tree_rules()), Vec::new());
+        let mut take = |bytes: &[u8]| file.write_all(bytes).map_err(crate::refused);
+        crate::write_backup(Frozen::new(&tree, [].into_iter(), Zxid(7)), &mut take).unwrap();
+        assert_eq!(check(&file[..]).unwrap(), Zxid(7));
+        let loaded = load(&file[..], Path::new("-")).unwrap();
+        assert_eq!((loaded.zxid, loaded.digest), (Zxid(7), Some(tree.digest())));
+        for at in 0..file.len() {
+            // The znodes and the digest end with a seal, too.
+            let is_at_seal = [21, 54].contains(&(file.len() - at));
+            assert!(is_at_seal || check(&file[..at]).is_err(), "cut at {at}");
+            let mut bad = file.clone();
+            bad[at] ^= 2;
+            assert!(check(&bad[..]).is_err(), "flip at {at}");
+        }
+    }
+}

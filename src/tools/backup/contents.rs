@@ -1,0 +1,119 @@
+//! A backup that is loaded and checked: the state at one zxid.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::fs::File;
+use std::io::{self, BufRead, BufReader, IsTerminal, Read};
+use std::path::Path;
+
+use ringkeeper_convert::backup::{Backup, load};
+use ringkeeper_state::mail::Changes;
+use ringkeeper_state::snapshot::Frozen;
+use ringkeeper_state::tree::Tree;
+use ringkeeper_wire::base::{SessionId, WallMs, Zxid};
+use ringkeeper_wire::codec::txn::{DIGEST_VERSION, Entry, Txn};
+
+use super::progress::{Meter, Metered};
+use super::{at, code, is_standard};
+use crate::operate::records::utc;
+use crate::shell::text::plural;
+
+pub struct Contents {
+    pub tree: Tree,
+    sessions: BTreeMap<SessionId, i32>,
+    pub zxid: Zxid,
+    /// The last time at which the server is known to have had this state. A single file does not tell.
+    pub time: Option<WallMs>,
+    /// The server's digest for the snapshot that was loaded, if it has one.
+    pub promised: Option<i64>,
+}
+
+impl Contents {
+    /// Loads one snapshot; `-` is standard input. Errors: it is cut or damaged.
+    pub fn load(path: &Path) -> Result<Contents, String> {
+        Contents::read(path).map_err(code("RK7011"))
+    }
+
+    fn read(path: &Path) -> Result<Contents, String> {
+        let (source, name, total): (Box<dyn Read>, _, _) = if is_standard(path) {
+            if io::stdin().is_terminal() {
+                return Err("standard input is a terminal; name a file, or pipe a backup in".to_owned());
+            }
+            (Box::new(io::stdin()), Path::new("standard input"), None)
+        } else {
+            let file = File::open(path).map_err(at(path))?;
+            let total = file.metadata().ok().filter(|it| it.is_file()).map(|it| it.len());
+            (Box::new(file), path, total)
+        };
+        let mut source = BufReader::new(Metered(source, Meter::new(format!("reading {}", name.display()), total)));
+        if source.fill_buf().map_err(at(name))?.is_empty() {
+            return Err(format!("{} is empty", name.display()));
+        }
+        let Backup { tree, sessions, zxid, digest } = load(source, name).map_err(|why| why.to_string())?;
+        Ok(Contents { tree, sessions, zxid, time: None, promised: digest })
+    }
+
+    /// Errors: the tree that was just loaded is not the one that the server had.
+    pub fn compare_digests(&self) -> Result<(), String> {
+        match self.promised {
+            Some(promised) if promised != self.tree.digest() => Err(format!(
+                "the checksums are right, but the digest of its znodes is {:x}, and the server's was {promised:x}; \
+                 Apache writes such snapshots while clients write [RK7012]",
+                self.tree.digest()
+            )),
+            _ => Ok(()),
+        }
+    }
+
+    /// Errors: the transaction does not continue this state. Then the tree is of no use any more.
+    pub fn apply(&mut self, entry: &Entry<'_>) -> Result<(), String> {
+        let (zxid, session) = (entry.header.zxid, entry.header.session);
+        if !self.zxid.is_logged_before(zxid) {
+            return Err(format!("transaction {zxid} cannot follow {}", self.zxid));
+        }
+        let applied = self.tree.apply(&entry.header, &entry.txn, &mut Changes::new());
+        applied.map_err(|code| format!("transaction {zxid} does not fit the tree ({code:?})"))?;
+        if entry.digest.is_some_and(|it| it.version == DIGEST_VERSION && it.tree != self.tree.digest()) {
+            return Err(format!("behind transaction {zxid} the tree's digest is not the server's"));
+        }
+        match entry.txn {
+            Txn::CreateSession { timeout_ms } => self.sessions.insert(session, timeout_ms),
+            Txn::CloseSession { .. } => self.sessions.remove(&session),
+            _ => None,
+        };
+        (self.zxid, self.time) = (zxid, Some(entry.header.time));
+        Ok(())
+    }
+
+    /// Encodes the state as a snapshot. Errors: those of `write`.
+    pub fn write(&self, mut write: impl FnMut(&[u8]) -> io::Result<()>) -> io::Result<()> {
+        let state = Frozen::new(&self.tree, self.sessions.iter().map(|(id, timeout)| (*id, *timeout)), self.zxid);
+        let mut failed = |bytes: &[u8]| {
+            write(bytes).map_err(|error| ringkeeper_convert::ConvertError::Io { path: Default::default(), error })
+        };
+        ringkeeper_convert::write_backup(state, &mut failed).map_err(|why| match why {
+            ringkeeper_convert::ConvertError::Io { error, .. } => error,
+            other => io::Error::other(other),
+        })
+    }
+
+    /// `zxid 0x1f (2026-12-25T03:47:58.123Z)`.
+    pub fn moment(&self) -> String {
+        format!("zxid {}{}", self.zxid, self.time.map(|time| format!(" ({})", utc(time))).unwrap_or_default())
+    }
+
+    /// The time of the last create or setData that has left a trace.
+    pub fn last_write(&self) -> Option<WallMs> {
+        let (mut znodes, mut last) = (self.tree.image(), WallMs(0));
+        while let Some(node) = znodes.next_znode() {
+            last = last.max(node.znode.mtime());
+        }
+        Some(last).filter(|last| last.0 > 0)
+    }
+}
+
+impl fmt::Display for Contents {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} at {}", plural(self.tree.znode_count(), "znode"), self.moment())
+    }
+}

@@ -1,0 +1,217 @@
+//! The directory of a followed backup. A *part* is a snapshot and the log behind it: `00000001.snapshot` and
+//! `00000001.log`. Each part can be restored alone.
+//!
+//! The log is made last and removed first, so a part exists as long as its log does.
+
+use std::fs::{self, File};
+use std::io::{self, BufReader};
+use std::path::{Path, PathBuf};
+
+use ringkeeper_history::moment::Moment;
+use ringkeeper_wire::base::WallMs;
+
+use super::contents::Contents;
+use super::log::{Flaw, Frame, LogReader, Start, entries};
+use super::progress::{Meter, Metered};
+use super::{at, note};
+use crate::operate::records::utc;
+
+/// The clocks of two members may differ by this much without a word.
+const SKEW_MS: i64 = 5000;
+
+#[derive(Clone, Copy)]
+pub struct Part<'a> {
+    pub directory: &'a Path,
+    pub number: u64,
+}
+
+/// A part, loaded.
+pub struct Replayed {
+    pub start: Start,
+    pub contents: Contents,
+    pub transactions: u64,
+    /// The log goes on behind the moment that was asked for.
+    pub has_more: bool,
+    pub flaw: Option<Flaw>,
+    /// A time, and the earlier one that follows it.
+    pub clock_jump: Option<(WallMs, WallMs)>,
+}
+
+/// The files that end with `.extension`, oldest first.
+pub fn numbered<'a>(directory: &'a Path, extension: &str) -> io::Result<Vec<Part<'a>>> {
+    let mut parts = Vec::new();
+    for entry in fs::read_dir(directory)? {
+        let name = entry?.file_name();
+        let digits = name.to_str().and_then(|name| name.strip_suffix(extension)?.strip_suffix('.'));
+        let number = digits.and_then(|digits| digits.parse::<u32>().ok().filter(|it| format!("{it:08}") == digits));
+        parts.extend(number.map(|number| Part { directory, number: number.into() }));
+    }
+    parts.sort_by_key(|part| part.number);
+    Ok(parts)
+}
+
+/// Oldest first. Errors: there is none.
+pub fn parts(directory: &Path) -> Result<Vec<Part<'_>>, String> {
+    match numbered(directory, "log").map_err(at(directory))? {
+        parts if parts.is_empty() => Err(at(directory)("no backup of `backup save --follow` is here [RK7011]")),
+        parts => Ok(parts),
+    }
+}
+
+impl Part<'_> {
+    pub fn snapshot(&self) -> PathBuf {
+        self.directory.join(format!("{:08}.snapshot", self.number))
+    }
+
+    pub fn log(&self) -> PathBuf {
+        self.directory.join(format!("{:08}.log", self.number))
+    }
+
+    pub fn bytes(&self) -> u64 {
+        [self.snapshot(), self.log()].iter().flat_map(fs::metadata).map(|found| found.len()).sum()
+    }
+
+    fn open(&self) -> Result<LogReader<BufReader<Metered<File>>>, String> {
+        let path = self.log();
+        let file = File::open(&path).map_err(at(&path))?;
+        let meter = Meter::new(format!("reading {}", path.display()), file.metadata().ok().map(|it| it.len()));
+        LogReader::open(BufReader::new(Metered(file, meter))).map_err(|why| format!("{} [RK7011]", at(&path)(why)))
+    }
+
+    pub fn start(&self) -> Result<Start, String> {
+        Ok(self.open()?.start)
+    }
+
+    /// Loads the snapshot and applies the log, up to `until` or to its first flaw. Every digest is compared.
+    pub fn replay(&self, until: Option<Moment>) -> Result<Replayed, String> {
+        let mut log = self.open()?;
+        let (start, mut contents) = (log.start, Contents::load(&self.snapshot())?);
+        contents.compare_digests().map_err(at(&self.snapshot()))?;
+        if contents.zxid != start.zxid {
+            let (found, wanted) = (contents.zxid, start.zxid);
+            return Err(at(&self.snapshot())(format!(
+                "it has zxid {found}, but its log goes on from {wanted} [RK7011]"
+            )));
+        }
+        contents.time = Some(start.time);
+        let mut replayed = Replayed { start, contents, transactions: 0, has_more: false, flaw: None, clock_jump: None };
+        while !replayed.has_more {
+            match log.next() {
+                Ok(Some(frame)) => replayed.take(&frame, until).map_err(|why| at(&self.log())(why + " [RK7011]"))?,
+                end => return Ok(Replayed { flaw: end.err(), ..replayed }),
+            }
+        }
+        Ok(replayed)
+    }
+}
+
+impl Replayed {
+    fn take(&mut self, frame: &Frame, until: Option<Moment>) -> Result<(), String> {
+        match frame {
+            Frame::Time(time) => {
+                self.note_time(*time);
+                self.contents.time = Some(*time);
+            }
+            Frame::Records(records) => {
+                for entry in entries(records) {
+                    let entry = entry?;
+                    self.has_more = until.is_some_and(|until| match until {
+                        Moment::Time(time) => entry.header.time > time,
+                        Moment::Zxid(zxid) => entry.header.zxid > zxid,
+                    });
+                    if self.has_more {
+                        break;
+                    }
+                    // The first transactions may be older than the end of the snapshot's download.
+                    if self.contents.time != Some(self.start.time) {
+                        self.note_time(entry.header.time);
+                    }
+                    self.contents.apply(&entry)?;
+                    self.transactions += 1;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn note_time(&mut self, time: WallMs) {
+        let before = self.contents.time.filter(|before| before.0.saturating_sub(time.0) > SKEW_MS);
+        self.clock_jump = self.clock_jump.or(before.map(|before| (before, time)));
+    }
+
+    fn reaches(&self, moment: Moment) -> bool {
+        self.has_more
+            || match moment {
+                Moment::Time(time) => self.contents.time >= Some(time),
+                Moment::Zxid(zxid) => self.contents.zxid >= zxid,
+            }
+    }
+
+    pub fn clock_warning(&self) -> Option<String> {
+        let (from, to) = self.clock_jump?;
+        Some(format!(
+            "the servers' clock went back from {} to {}; for the times between, name a zxid",
+            utc(from),
+            utc(to)
+        ))
+    }
+}
+
+impl Start {
+    pub fn moment(&self) -> String {
+        format!("zxid {} ({})", self.zxid, utc(self.time))
+    }
+
+    fn is_at_or_before(&self, moment: Moment) -> bool {
+        match moment {
+            Moment::Time(time) => self.time <= time,
+            Moment::Zxid(zxid) => self.zxid <= zxid,
+        }
+    }
+}
+
+/// The state at `moment`, or the newest. Errors: the backup does not have it for sure.
+pub fn state_at(directory: &Path, moment: Option<Moment>) -> Result<Contents, String> {
+    let parts = parts(directory)?;
+    let Some(moment) = moment else { return newest(parts[parts.len() - 1]) };
+    // Of the part behind the one that is looked at.
+    let mut next: Option<Result<Start, String>> = None;
+    for part in parts.iter().rev() {
+        let start = part.start();
+        if !start.as_ref().is_ok_and(|start| start.is_at_or_before(moment)) {
+            next = Some(start);
+            continue;
+        }
+        let mut replayed = part.replay(Some(moment))?;
+        replayed.clock_warning().inspect(|warning| note(&format!("warning: {warning}")));
+        let is_continued = matches!(&next, Some(Ok(next)) if next.continues && next.zxid == replayed.contents.zxid);
+        if is_continued || replayed.reaches(moment) {
+            if let Moment::Time(time) = moment {
+                replayed.contents.time = Some(time);
+            }
+            return Ok(replayed.contents);
+        }
+        let end = replayed.contents.moment();
+        return Err(match (replayed.flaw, next) {
+            (Some(Flaw::Damaged(why)), _) => format!("{}; it can be read up to {end} [RK7011]", at(&part.log())(why)),
+            (_, Some(Err(why))) => format!("the backup can be read up to {end}, but not behind it: {why}"),
+            (_, Some(Ok(next))) => format!("the backup has nothing between {end} and {} [RK7018]", next.moment()),
+            (_, None) => format!("the backup ends at {end}; leave out --at to get that state [RK7018]"),
+        });
+    }
+    Err(format!("the backup begins only at {} [RK7018]", next.expect("there is a part")?.moment()))
+}
+
+fn newest(part: Part<'_>) -> Result<Contents, String> {
+    let Replayed { contents, flaw, .. } = part.replay(None)?;
+    match flaw {
+        Some(Flaw::Damaged(why)) => {
+            let (end, zxid) = (contents.moment(), contents.zxid);
+            Err(format!(
+                "{}; it can be read up to {end}: give --at {zxid} for that state [RK7011]",
+                at(&part.log())(why)
+            ))
+        }
+        _ => Ok(contents),
+    }
+}

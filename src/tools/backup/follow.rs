@@ -1,0 +1,365 @@
+//! `ringkeeper backup save --follow`: keeps a directory current.
+//!
+//! The command has the tree in memory, and applies each transaction before it writes it down. So it notices when the
+//! servers' history is not the backup's, and it writes later snapshots itself. Only the first one, and that behind a
+//! gap, come from a server.
+
+use std::fs::{self, File, OpenOptions, TryLockError};
+use std::io::{self, Read, Write};
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use ringkeeper_client::http::Transfer;
+use ringkeeper_sys::durable;
+use ringkeeper_wire::base::{WallMs, Zxid};
+
+use super::contents::Contents;
+use super::directory::{Part, numbered};
+use super::log::{Flaw, Frame, Start, entries};
+use super::members::{Member, Members, Product};
+use super::save::{self, Fault, Output};
+use super::{at, is_standard, note};
+use crate::operate::records::utc;
+use crate::shell::text::{parse_duration, parse_size};
+
+const POLL: Duration = Duration::from_millis(500);
+const PAUSE_MAX: Duration = Duration::from_secs(5);
+/// How long a member may give nothing although it has more, and how long a gap is doubted if no leader confirms it.
+const DOUBT: Duration = Duration::from_secs(10);
+/// A trouble that lasts is said again after this long.
+const REMINDER: Duration = Duration::from_secs(60);
+/// The log of a small tree grows to this length before the next snapshot.
+const LOG_BYTES: u64 = 64 << 20;
+/// An answer has some megabytes, and one more record.
+const ANSWER_BYTES_MAX: u64 = 1 << 30;
+/// Behind an answer of this length more may be waiting.
+const FULL_ANSWER_BYTES: usize = 1 << 20;
+/// Behind a gap, the newest part may be that of an ensemble that has lost its data.
+const PARTS_MIN: usize = 2;
+
+#[derive(Clone, Debug, clap::Args)]
+pub struct FollowArgs {
+    /// With --follow: how far back the directory reaches at least
+    #[arg(long, default_value = "7d", value_parser = parse_duration, value_name = "TIME")]
+    keep: Duration,
+
+    /// With --follow: above this size the oldest files go sooner
+    #[arg(long, default_value = "10G", value_parser = parse_room, value_name = "SIZE")]
+    keep_size: u64,
+}
+
+fn parse_room(text: &str) -> Result<u64, &'static str> {
+    let gigabytes = text.strip_suffix(['g', 'G']).and_then(|number| number.parse::<u32>().ok());
+    gigabytes.map(|number| u64::from(number) << 30).or(parse_size(text).ok()).ok_or("write a size like 500M or 10G")
+}
+
+/// The part that is being written.
+struct Open {
+    contents: Contents,
+    start: Start,
+    log: File,
+    log_bytes: u64,
+    snapshot_bytes: u64,
+}
+
+struct Follower<'a> {
+    directory: &'a Path,
+    limits: &'a FollowArgs,
+    members: Members,
+    /// The number of the newest part.
+    number: u64,
+    /// `None` until a server has given a snapshot.
+    open: Option<Open>,
+    /// How far the directory has all, as a zxid and in words.
+    reached: Option<(Zxid, String)>,
+    /// Since when nothing has come, and when that was last said.
+    trouble: Option<(Instant, Instant)>,
+}
+
+/// Why following a member has ended.
+enum Stop {
+    /// Another member, or a later attempt, may do.
+    Member(String),
+    /// Its journal does not go on from where the backup is.
+    Gap(String),
+    /// The ensemble's history is not the backup's.
+    Differs(String),
+    Fatal(String),
+}
+
+/// Returns only with the reason why it cannot go on.
+pub fn run(directory: &Path, limits: &FollowArgs, members: Members) -> String {
+    let _lock = match lock(directory) {
+        Ok(lock) => lock,
+        Err(why) => return at(directory)(why),
+    };
+    let mut follower = Follower { directory, limits, members, number: 0, open: None, reached: None, trouble: None };
+    let mut round = follower.resume();
+    while round.is_ok() {
+        round = if follower.open.is_some() { follower.follow_any() } else { follower.fetch_snapshot() };
+    }
+    let why = round.expect_err("the loop has ended");
+    match follower.reached {
+        Some((_, moment)) => format!("the backup ends at {moment}, and cannot go on: {why}"),
+        None => why,
+    }
+}
+
+fn lock(directory: &Path) -> io::Result<File> {
+    if is_standard(directory) {
+        return Err(io::Error::other("--follow needs a directory"));
+    }
+    durable::create_durably(directory)?;
+    let file = durable::private().truncate(false).open(directory.join("lock"))?;
+    match file.try_lock() {
+        Err(TryLockError::WouldBlock) => Err(io::Error::other("another command follows into this directory")),
+        locked => Ok(locked.map(|()| file)?),
+    }
+}
+
+impl<'a> Follower<'a> {
+    fn next_part(&self) -> Part<'a> {
+        Part { directory: self.directory, number: self.number + 1 }
+    }
+
+    /// Takes up what an earlier run has left.
+    fn resume(&mut self) -> Result<(), String> {
+        let Some(&part) = numbered(self.directory, "log").map_err(at(self.directory))?.last() else { return Ok(()) };
+        self.number = part.number;
+        let replayed = match part.replay(None) {
+            Ok(replayed) => replayed,
+            Err(why) => {
+                tell(&format!("a new snapshot is needed: {why}"));
+                return Ok(());
+            }
+        };
+        self.reached = Some((replayed.contents.zxid, replayed.contents.moment()));
+        self.prune(replayed.contents.time)?;
+        // Nothing is cut off, nor written behind a flaw.
+        match replayed.flaw {
+            None => self.open(part, replayed.start, replayed.contents),
+            Some(Flaw::Unfinished) => self.continue_in_new_part(replayed.contents),
+            Some(Flaw::Damaged(why)) => {
+                tell(&format!("{}; what stands behind it is fetched again [RK7011]", at(&part.log())(why)));
+                self.continue_in_new_part(replayed.contents)
+            }
+        }
+    }
+
+    fn open(&mut self, part: Part<'_>, start: Start, contents: Contents) -> Result<(), String> {
+        let path = part.log();
+        let log = OpenOptions::new().append(true).open(&path).map_err(at(&path))?;
+        let log_bytes = log.metadata().map_err(at(&path))?.len();
+        self.reached = Some((contents.zxid, contents.moment()));
+        let snapshot_bytes = part.bytes().saturating_sub(log_bytes);
+        self.open = Some(Open { contents, start, log, log_bytes, snapshot_bytes });
+        Ok(())
+    }
+
+    /// The snapshot of the next part is on disk, and has `contents`.
+    fn begin_part(&mut self, contents: Contents, continues: bool) -> Result<(), String> {
+        let (part, time) = (self.next_part(), contents.time.expect("a part has times"));
+        let previous = self.reached.as_ref().map_or(Zxid::NONE, |(zxid, _)| *zxid);
+        let start = Start { zxid: contents.zxid, time, previous, continues };
+        durable::replace(&part.log(), &start.encode()).map_err(at(&part.log()))?;
+        self.number = part.number;
+        self.open(part, start, contents)?;
+        self.prune(Some(time))
+    }
+
+    fn continue_in_new_part(&mut self, contents: Contents) -> Result<(), String> {
+        let path = self.next_part().snapshot();
+        let mut output = Output::open(&path)?;
+        contents.write(|bytes| output.write(bytes)).and_then(|()| output.finish()).map_err(at(&path))?;
+        self.begin_part(contents, true)
+    }
+
+    fn fetch_snapshot(&mut self) -> Result<(), String> {
+        let roll = self.members.call()?;
+        if !roll.members.is_empty() && roll.members.iter().all(|it| it.serves() && it.product != Product::Ours) {
+            return self.wait(format!(
+                "{} cannot send transactions; --follow needs a member of this release",
+                roll.members[0]
+            ));
+        }
+        let path = self.next_part().snapshot();
+        let mut output = Output::open(&path)?;
+        let saved = match save::from_any(&mut self.members, &mut output, |member| member.product == Product::Ours) {
+            Ok(saved) => saved,
+            Err(Fault::Source(why)) => return self.wait(why),
+            Err(Fault::Output(error)) => return Err(at(&path)(error)),
+        };
+        output.finish().map_err(at(&path))?;
+        let mut contents = Contents::load(&path)?;
+        contents.time = Some(saved.time);
+        contents.compare_digests().map_err(at(&path))?;
+        tell(&format!("saved {contents} from {}", saved.member));
+        self.trouble = None;
+        self.begin_part(contents, false)
+    }
+
+    /// Follows one member after the other, each for as long as it can.
+    fn follow_any(&mut self) -> Result<(), String> {
+        let roll = self.members.call()?;
+        let sources: Vec<Member> = roll.serving().into_iter().filter(|it| it.product == Product::Ours).collect();
+        let (mut faults, mut is_gap) = (Vec::new(), false);
+        for member in &sources {
+            let before = self.reached.clone();
+            let stop = self.follow(member);
+            // The roll is old if the member has served for a while.
+            let is_fresh = self.reached == before;
+            match stop {
+                Stop::Fatal(why) => return Err(why),
+                Stop::Differs(why) => return self.leave_gap(&format!("{member}: {why}")),
+                Stop::Member(why) | Stop::Gap(why) if !is_fresh => return self.wait(format!("{member}: {why}")),
+                Stop::Member(why) => faults.push(format!("{member}: {why}")),
+                Stop::Gap(why) => {
+                    is_gap |= member.leads() || self.trouble.is_some_and(|(since, _)| since.elapsed() > DOUBT);
+                    faults.push(format!("{member}: {why}"));
+                }
+            }
+        }
+        match is_gap {
+            true => self.leave_gap(&faults.join("; ")),
+            false if sources.is_empty() => self.wait(roll.lacks("member that can send transactions")),
+            false => self.wait(faults.join("; ")),
+        }
+    }
+
+    fn leave_gap(&mut self, why: &str) -> Result<(), String> {
+        let moment = self.reached.as_ref().map_or("", |(_, moment)| moment);
+        tell(&format!("the backup has a gap behind {moment}, and goes on with a new snapshot: {why} [RK7017]"));
+        self.open = None;
+        // A cause that does not go away must not make snapshots without a pause.
+        std::thread::sleep(POLL);
+        Ok(())
+    }
+
+    /// Errors: nothing was ever saved here, so the cause is likely in the command line, unless it is the rate limit.
+    fn wait(&mut self, why: String) -> Result<(), String> {
+        if self.number == 0 && !why.contains("Try again in") {
+            return Err(why);
+        }
+        let now = Instant::now();
+        let (since, mut said) = self.trouble.unwrap_or((now, now));
+        if self.trouble.is_none() || said.elapsed() >= REMINDER {
+            let moment = self.reached.as_ref().map(|(_, moment)| format!(" at {moment}")).unwrap_or_default();
+            tell(&crate::with_code(format!("the backup waits{moment}: {why}"), "RK7017"));
+            said = now;
+        }
+        self.trouble = Some((since, said));
+        std::thread::sleep((since.elapsed() / 4).clamp(POLL, PAUSE_MAX));
+        Ok(())
+    }
+
+    fn follow(&mut self, member: &Member) -> Stop {
+        let (mut moved, mut is_announced) = (Instant::now(), false);
+        loop {
+            let answer = match self.ask(member) {
+                Ok(answer) => answer,
+                Err(stop) => return stop,
+            };
+            let (bytes, is_current) = (answer.records.len(), answer.time.is_some());
+            if bytes > 0 || is_current {
+                if let Err(stop) = self.take(answer) {
+                    return stop;
+                }
+                if !std::mem::replace(&mut is_announced, true) {
+                    tell(&format!("following {member}"));
+                }
+                (moved, self.trouble) = (Instant::now(), None);
+            } else if moved.elapsed() > DOUBT {
+                return Stop::Member("its disk does not have what is committed".to_owned());
+            }
+            if bytes < FULL_ANSWER_BYTES {
+                std::thread::sleep(POLL);
+            }
+        }
+    }
+
+    fn ask(&self, member: &Member) -> Result<Answer, Stop> {
+        let (options, after) = (&self.members.options, self.open.as_ref().expect("a part is open").contents.zxid);
+        let failed = |why: io::Error| Stop::Member(why.to_string());
+        let target = format!("/backup/transactions?after={after}");
+        let transfer = Transfer::get(options, &member.address, &target, options.connect_timeout);
+        let mut transfer = transfer.map_err(|why| Stop::Member(why.to_string()))?;
+        let head = transfer.head().map_err(failed)?;
+        let number = |name| head.header(name).and_then(|value| value.parse::<i64>().ok());
+        let length = match (head.status, number("content-length").and_then(|it| u64::try_from(it).ok())) {
+            (200, Some(length)) if length <= ANSWER_BYTES_MAX => length,
+            (409 | 410, _) => return Err(Stop::Gap(transfer.refusal(&head))),
+            _ => return Err(Stop::Member(transfer.refusal(&head))),
+        };
+        let mut records = Vec::new();
+        if (transfer.take(length).read_to_end(&mut records).map_err(failed)? as u64) < length {
+            return Err(Stop::Member("the connection ended in the middle of an answer".to_owned()));
+        }
+        Ok(Answer { records, time: number("time").map(WallMs), digest: number("digest") })
+    }
+
+    fn take(&mut self, Answer { records, time, digest }: Answer) -> Result<(), Stop> {
+        let path = Part { directory: self.directory, number: self.number }.log();
+        let open = self.open.as_mut().expect("a part is open");
+        entries(&records).try_for_each(|entry| open.contents.apply(&entry?)).map_err(Stop::Differs)?;
+        if digest.is_some_and(|digest| digest != open.contents.tree.digest()) {
+            return Err(Stop::Differs(format!("it has other data at zxid {}", open.contents.zxid)));
+        }
+        let has_records = !records.is_empty();
+        let frames = has_records.then_some(Frame::Records(records)).into_iter().chain(time.map(Frame::Time));
+        let bytes = frames.map(|frame| frame.encode()).collect::<Vec<_>>().concat();
+        // A time alone is not worth a sync.
+        let written = if has_records { durable::append(&open.log, &bytes) } else { open.log.write_all(&bytes) };
+        written.map_err(|why| Stop::Fatal(at(&path)(why)))?;
+        open.log_bytes += bytes.len() as u64;
+        open.contents.time = time.or(open.contents.time);
+        self.reached = Some((open.contents.zxid, open.contents.moment()));
+        match self.open.take_if(|open| open.is_full(self.limits)) {
+            Some(open) => self.continue_in_new_part(open.contents).map_err(Stop::Fatal),
+            None => Ok(()),
+        }
+    }
+
+    /// Removes the oldest parts that `--keep` does not need, or that `--keep-size` has no room for.
+    fn prune(&self, now: Option<WallMs>) -> Result<(), String> {
+        let parts = numbered(self.directory, "log").map_err(at(self.directory))?;
+        let mut bytes: u64 = parts.iter().map(Part::bytes).sum();
+        let is_old = |start: Start| now.is_some_and(|now| age(start.time, now) >= self.limits.keep);
+        let mut first = 0;
+        while parts.len() - first > PARTS_MIN
+            && (bytes > self.limits.keep_size || parts[first + 1].start().is_ok_and(is_old))
+        {
+            bytes = bytes.saturating_sub(parts[first].bytes());
+            durable::remove(&parts[first].log()).map_err(at(&parts[first].log()))?;
+            first += 1;
+        }
+        let snapshots = numbered(self.directory, "snapshot").map_err(at(self.directory))?;
+        for part in snapshots.iter().filter(|part| parts.get(first).is_some_and(|first| part.number < first.number)) {
+            fs::remove_file(part.snapshot()).map_err(at(&part.snapshot()))?;
+        }
+        Ok(())
+    }
+}
+
+/// An answer of `/backup/transactions`.
+struct Answer {
+    records: Vec<u8>,
+    time: Option<WallMs>,
+    digest: Option<i64>,
+}
+
+impl Open {
+    /// A part takes about a quarter of what is kept, but snapshots take no more room than the logs that they shorten.
+    fn is_full(&self, limits: &FollowArgs) -> bool {
+        let is_old = self.contents.time.is_some_and(|now| age(self.start.time, now) >= limits.keep / 4);
+        is_old || self.log_bytes >= self.snapshot_bytes.max(LOG_BYTES.min(limits.keep_size / 4))
+    }
+}
+
+fn age(time: WallMs, now: WallMs) -> Duration {
+    Duration::from_millis(now.0.saturating_sub(time.0).max(0) as u64)
+}
+
+/// A line with its time: the command runs for months.
+fn tell(text: &str) {
+    note(&format!("{} {text}", utc(ringkeeper_sys::clock::now().wall)));
+}

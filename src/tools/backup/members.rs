@@ -1,0 +1,315 @@
+//! Finds the admin ports of an ensemble, and the member that a command should ask.
+//!
+//! One admin port of ours names those of the others. Apache's names none, so only the given ones are asked.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::time::{Duration, Instant};
+
+use ringkeeper_client::roll::at_once;
+use ringkeeper_client::{ConnectArgs, Error, Options, http, parse_address};
+use ringkeeper_wire::base::{PeerAddress, WallMs, Zxid};
+use serde::Deserialize;
+use serde_json::Value;
+
+/// How long a learner may take to get what the newest member had.
+const LAG_MAX: Duration = Duration::from_secs(1);
+const RETRY: Duration = Duration::from_millis(100);
+
+#[derive(Clone, Debug, clap::Args)]
+pub struct MemberArgs {
+    /// The admin port of a member, or several with commas between them [default: 8080 on the hosts of --server]
+    #[arg(long, env = "RINGKEEPER_ADMIN", value_name = "HOST:PORT")]
+    admin: Option<String>,
+
+    /// How long a member may be silent while it saves or restores
+    #[arg(long, default_value_t = 300, value_parser = clap::value_parser!(u64).range(1..=86_400), value_name = "SECONDS")]
+    timeout: u64,
+
+    #[command(flatten)]
+    pub connect: ConnectArgs,
+}
+
+/// The answer of `/backup/source`.
+#[derive(Clone, Default, Deserialize)]
+pub struct Facts {
+    /// `None` on a standalone server.
+    pub id: Option<i64>,
+    pub ensemble: Option<String>,
+    /// `None` while it does not serve.
+    role: Option<String>,
+    zxid: i64,
+    pub znodes: usize,
+    pub sessions: Option<usize>,
+    time: i64,
+    client_ports: Vec<u16>,
+    /// The path of the AdminServer's commands.
+    pub commands: String,
+    members: Vec<Listed>,
+}
+
+#[derive(Clone, Deserialize)]
+struct Listed {
+    id: i64,
+    admin: String,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Product {
+    Ours,
+    /// A release without `/backup/`.
+    OursOlder,
+    Apache,
+}
+
+#[derive(Clone)]
+pub struct Member {
+    /// `[http[s]://]HOST:PORT`.
+    pub address: String,
+    pub product: Product,
+    pub facts: Facts,
+    asked: Instant,
+    is_given: bool,
+}
+
+impl fmt::Display for Member {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.facts.id {
+            Some(id) => write!(f, "member {id} ({})", self.address),
+            None => write!(f, "the server at {}", self.address),
+        }
+    }
+}
+
+impl Member {
+    pub fn serves(&self) -> bool {
+        self.facts.role.as_deref().is_some_and(|role| role != "read-only")
+    }
+
+    pub fn leads(&self) -> bool {
+        matches!(self.facts.role.as_deref(), Some("leader" | "standalone"))
+    }
+
+    pub fn zxid(&self) -> Zxid {
+        Zxid(self.facts.zxid)
+    }
+
+    /// Now, by the member's clock.
+    pub fn time(&self) -> WallMs {
+        WallMs(self.facts.time.saturating_add(self.asked.elapsed().as_millis() as i64))
+    }
+
+    fn may_belong_to(&self, ensemble: Option<&String>) -> bool {
+        self.facts.ensemble.as_ref().zip(ensemble).is_none_or(|(own, other)| own == other)
+    }
+
+    /// An address that this member has named, as it is reached from here.
+    fn resolve(&self, named: &str) -> Option<String> {
+        let (scheme, own) = self.address.split_at(self.address.find("://").map_or(0, |at| at + 3));
+        let own = parse_address(own.trim_end_matches('/'), http::ADMIN_PORT).ok()?;
+        let named = parse_address(named, http::ADMIN_PORT).ok()?;
+        // Its localhost need not be ours.
+        let is_beside_it = http::is_on_this_host(&named) && !http::is_on_this_host(&own);
+        Some(format!("{scheme}{}", if is_beside_it { PeerAddress { port: named.port, ..own } } else { named }))
+    }
+}
+
+/// The members that have answered, and why the others have not.
+#[derive(Default)]
+pub struct Roll {
+    pub members: Vec<Member>,
+    faults: Vec<String>,
+}
+
+impl Roll {
+    /// The error when no member is the `wanted` one.
+    pub fn lacks(&self, wanted: &str) -> String {
+        let states = self.members.iter().map(|member| match &member.facts.role {
+            Some(role) => format!("{member} is {role}"),
+            None => format!("{member} is not in a quorum"),
+        });
+        let reasons: Vec<String> = states.chain(self.faults.iter().cloned()).collect();
+        format!("found no {wanted}: {} [RK7013]", reasons.join("; "))
+    }
+}
+
+pub struct Members {
+    pub options: Options,
+    pub patience: Duration,
+    given: Vec<String>,
+    /// The given addresses are guessed from `--server`.
+    is_guess: bool,
+    /// As members have named them. They are kept for the time when the given ones are down.
+    named: BTreeMap<i64, String>,
+    ensemble: Option<String>,
+}
+
+impl Members {
+    pub fn new(args: &MemberArgs) -> Result<Members, String> {
+        let options = args.connect.options()?;
+        let usual = |server: &PeerAddress| PeerAddress { port: http::ADMIN_PORT, ..server.clone() }.to_string();
+        let mut given: Vec<String> = match &args.admin {
+            Some(list) => list.split(',').map(str::trim).filter(|it| !it.is_empty()).map(str::to_owned).collect(),
+            None => options.servers.iter().map(usual).collect(),
+        };
+        given.dedup();
+        if given.is_empty() {
+            return Err("--admin names no admin port [RK7013]".to_owned());
+        }
+        let (patience, is_guess) = (Duration::from_secs(args.timeout), args.admin.is_none());
+        Ok(Members { options, patience, given, is_guess, named: BTreeMap::new(), ensemble: None })
+    }
+
+    /// Asks the given ports, and then those of the members that are still missing.
+    ///
+    /// Errors: the given ports belong to several ensembles.
+    pub fn call(&mut self) -> Result<Roll, String> {
+        let mut roll = Roll::default();
+        let answers: Vec<_> = at_once(&self.given, |address| self.ask_given(address));
+        answers.into_iter().for_each(|answer| roll.add(answer));
+        for member in &roll.members {
+            let is_apart = |other: &&Member| {
+                !other.may_belong_to(member.facts.ensemble.as_ref())
+                    || other.facts.role.as_deref() == Some("standalone") && other.address != member.address
+            };
+            if let Some(other) = roll.members.iter().find(is_apart) {
+                return Err(format!("{member} and {other} are not of one ensemble; correct --admin [RK7013]"));
+            }
+        }
+        if let Some(member) = roll.members.iter().filter(|it| it.product == Product::Ours).max_by_key(|it| it.zxid()) {
+            let listed = member.facts.members.iter();
+            self.named = listed.filter_map(|it| Some((it.id, member.resolve(&it.admin)?))).collect();
+            self.ensemble.clone_from(&member.facts.ensemble);
+        }
+        let has_answered = |id: i64| roll.members.iter().any(|member| member.facts.id == Some(id));
+        let missing: Vec<_> = self.named.iter().filter(|(id, _)| !has_answered(**id)).collect();
+        let answers: Vec<_> = at_once(&missing, |(id, address)| self.ask_named(**id, address));
+        answers.into_iter().for_each(|answer| roll.add(answer));
+        Ok(roll)
+    }
+
+    /// Calls until `fits` a member, as behind an election. Errors: none does within `--connect-timeout`.
+    fn call_until(&mut self, wanted: &str, fits: fn(&Member) -> bool) -> Result<Roll, String> {
+        let began = Instant::now();
+        loop {
+            let roll = self.call()?;
+            if roll.members.iter().any(fits) {
+                return Ok(roll);
+            }
+            if roll.members.is_empty() || began.elapsed() >= self.options.connect_timeout {
+                return Err(roll.lacks(wanted));
+            }
+            std::thread::sleep(RETRY);
+        }
+    }
+
+    /// The leader or the standalone server, and all who have answered.
+    pub fn leader(&mut self) -> Result<(Member, Vec<Member>), String> {
+        let members = self.call_until("leader", Member::leads)?.members;
+        // A deposed leader may not know it yet.
+        let leader = members.iter().filter(|it| it.leads()).max_by_key(|it| it.zxid()).expect("one leads").clone();
+        Ok((leader, members))
+    }
+
+    /// The members that serve and have every write that was answered before this call, in the order to try them.
+    pub fn sources(&mut self, fits: fn(&Member) -> bool) -> Result<impl Iterator<Item = Member> + '_, String> {
+        let mut members = self.call_until("member that serves", Member::serves)?.serving();
+        members.retain(fits);
+        let newest = members.iter().map(Member::zxid).max().unwrap_or_default();
+        let this = &*self;
+        Ok(members.into_iter().filter_map(move |mut member| {
+            let began = Instant::now();
+            while member.zxid() < newest && began.elapsed() < LAG_MAX {
+                std::thread::sleep(began.elapsed().min(RETRY));
+                member = this.ask(&member.address).ok()?;
+            }
+            (member.zxid() >= newest).then_some(member)
+        }))
+    }
+
+    fn ask_given(&self, address: &str) -> Result<Member, String> {
+        let asked = if self.is_guess { self.check_guess(address) } else { Ok(()) }.and_then(|()| self.ask(address));
+        let member = asked.map_err(|error| match error {
+            Error::Unreachable(_) | Error::Protocol(_) if self.is_guess => {
+                format!("{error} (name the admin port with --admin)")
+            }
+            Error::Login(_) if self.options.login.is_none() => format!("{error} (give --user and --password-file)"),
+            _ => error.to_string(),
+        })?;
+        if self.is_guess {
+            self.check_ports(address, &member.facts.client_ports).map_err(|why| format!("{why} (give --admin)"))?;
+        }
+        Ok(Member { is_given: true, ..member })
+    }
+
+    /// Another program on the same host may have the usual port. It gets no password.
+    fn check_guess(&self, address: &str) -> Result<(), Error> {
+        let anonymous = Options { login: None, ..self.options.clone() };
+        let (_, facts) =
+            by_commands(&Value::Null, &http::request(&anonymous, address, "GET", "/commands/configuration")?);
+        // That answer does not name the port for TLS.
+        let ports = if self.options.tls.is_some() { &[] } else { &facts.client_ports[..] };
+        self.check_ports(address, ports).map_err(Error::Protocol)
+    }
+
+    fn check_ports(&self, address: &str, client_ports: &[u16]) -> Result<(), String> {
+        match client_ports.first() {
+            Some(port) if !self.options.servers.iter().any(|server| client_ports.contains(&server.port)) => Err(
+                format!("{address} belongs to the server with the client port {port}, which --server does not name"),
+            ),
+            _ => Ok(()),
+        }
+    }
+
+    fn ask_named(&self, id: i64, address: &str) -> Result<Member, String> {
+        let member = self.ask(address).map_err(|error| format!("member {id}: {error}"))?;
+        if member.facts.id != Some(id) || !member.may_belong_to(self.ensemble.as_ref()) {
+            return Err(format!("the admin port of member {id} is not known (add it to --admin)"));
+        }
+        Ok(member)
+    }
+
+    fn ask(&self, address: &str) -> Result<Member, Error> {
+        let (asked, get) = (Instant::now(), |target| http::request(&self.options, address, "GET", target));
+        let (product, facts) = match get("/backup/source").map(serde_json::from_value) {
+            Ok(Ok(facts)) => (Product::Ours, facts),
+            Ok(Err(why)) => return Err(Error::Protocol(format!("the answer of {address} is not understood: {why}"))),
+            Err(Error::Protocol(_)) => by_commands(&get("/commands/server_stats")?, &get("/commands/configuration")?),
+            Err(error) => return Err(error),
+        };
+        Ok(Member { address: address.to_owned(), product, facts, asked, is_given: false })
+    }
+}
+
+/// What the commands of any AdminServer tell. One that does not serve answers with an error alone.
+fn by_commands(stats: &Value, configuration: &Value) -> (Product, Facts) {
+    let role = stats["server_stats"]["server_state"].as_str();
+    let client_port = configuration["client_port"].as_u64().and_then(|port| u16::try_from(port).ok());
+    let facts = Facts {
+        id: configuration["server_id"].as_i64().filter(|_| role != Some("standalone")),
+        role: role.map(str::to_owned),
+        zxid: stats["server_stats"]["last_processed_zxid"].as_i64().unwrap_or_default(),
+        znodes: stats["node_count"].as_u64().unwrap_or_default() as usize,
+        client_ports: client_port.into_iter().filter(|port| *port > 0).collect(),
+        commands: "/commands".to_owned(),
+        ..Facts::default()
+    };
+    let is_ours = stats["version"].as_str().is_some_and(|version| version.contains("ringkeeper"));
+    (if is_ours { Product::OursOlder } else { Product::Apache }, facts)
+}
+
+impl Roll {
+    fn add(&mut self, answer: Result<Member, String>) {
+        match answer {
+            Ok(member) => self.members.push(member),
+            Err(why) => self.faults.push(why),
+        }
+    }
+
+    /// The given ones first, and among equals the leader last: it has the most to do.
+    pub fn serving(&self) -> Vec<Member> {
+        let mut members: Vec<Member> = self.members.iter().filter(|it| it.serves()).cloned().collect();
+        members.sort_by_key(|member| (!member.is_given, member.leads()));
+        members
+    }
+}

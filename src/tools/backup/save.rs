@@ -1,0 +1,237 @@
+//! `ringkeeper backup save`: one snapshot of a member, into a file or a pipe.
+
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, IsTerminal, Read, Write};
+use std::os::fd::AsFd;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use std::time::Duration;
+
+use ringkeeper_client::Options;
+use ringkeeper_client::http::Transfer;
+use ringkeeper_sys::durable::{self, Draft};
+use ringkeeper_wire::base::{WallMs, Zxid};
+
+use super::follow::{self, FollowArgs};
+use super::members::{Member, MemberArgs, Members};
+use super::progress::Meter;
+use super::{at, code, is_standard, note, say};
+use crate::operate::with_progress;
+use crate::shell::text::size;
+
+#[derive(Clone, Debug, clap::Args)]
+pub struct SaveArgs {
+    /// The file to write; - is standard output
+    #[arg(required_unless_present = "follow", conflicts_with_all = ["follow", "keep", "keep_size"])]
+    file: Option<PathBuf>,
+
+    /// Keep this directory current with every transaction, until the command is stopped
+    #[arg(long, value_name = "DIR")]
+    follow: Option<PathBuf>,
+
+    #[command(flatten)]
+    limits: FollowArgs,
+
+    #[command(flatten)]
+    members: MemberArgs,
+}
+
+pub fn run(args: &SaveArgs) -> Result<ExitCode, String> {
+    let mut members = Members::new(&args.members)?;
+    let Some(path) = &args.file else {
+        let directory = args.follow.as_deref().expect("clap demands one of the two");
+        return Err(code("RK7016")(follow::run(directory, &args.limits, members)));
+    };
+    let mut output = Output::open(path)?;
+    let is_file = matches!(output, Output::Draft(_));
+    let kept = if is_file && path.exists() { "; the earlier backup is as it was" } else { "" };
+    let saved = from_any(&mut members, &mut output, |_| true).map_err(|fault| fault.explain(path, kept))?;
+    output.finish().map_err(at(path))?;
+    let Saved { bytes, zxid, member, .. } = saved;
+    let place = if is_standard(path) { "standard output".into() } else { path.display().to_string() };
+    let line = format!("Saved {} at zxid {zxid} from {member} to {place}.", size(bytes as i64));
+    if is_file {
+        say(&line)
+    } else {
+        note(&line)
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+pub struct Saved {
+    pub bytes: u64,
+    pub zxid: Zxid,
+    /// By the member's clock. The snapshot has no later change.
+    pub time: WallMs,
+    pub member: Member,
+}
+
+pub enum Fault {
+    /// Another member, or a later attempt, may do.
+    Source(String),
+    Output(io::Error),
+}
+
+impl Fault {
+    fn explain(self, path: &Path, kept: &str) -> String {
+        match self {
+            Fault::Source(why) => format!("no backup was saved{kept}: {why}"),
+            Fault::Output(error) if is_standard(path) => format!("no backup was saved: standard output: {error}"),
+            Fault::Output(error) => format!("no backup was saved{kept}: {}", at(path)(error)),
+        }
+    }
+}
+
+pub enum Output {
+    Draft(Draft),
+    /// Standard output, a named pipe or a device. What is written cannot be taken back.
+    Stream {
+        file: File,
+        is_begun: bool,
+    },
+}
+
+impl Output {
+    /// Comes before the request, so that a wrong path costs the server nothing.
+    pub fn open(path: &Path) -> Result<Output, String> {
+        let stream = |file: io::Result<File>| match file.map_err(at(path))? {
+            file if file.is_terminal() => {
+                Err("a backup is not written to a terminal; name a file, or pipe it".to_owned())
+            }
+            file => Ok(Output::Stream { file, is_begun: false }),
+        };
+        match path.metadata() {
+            _ if is_standard(path) => stream(io::stdout().as_fd().try_clone_to_owned().map(File::from)),
+            Ok(found) if found.is_dir() => Err(at(path)("this is a directory; name a file, or give --follow")),
+            Ok(found) if !found.is_file() => stream(OpenOptions::new().write(true).open(path)),
+            // A link stays a link.
+            Ok(_) => path.canonicalize().and_then(|path| draft(&path)).map(Output::Draft).map_err(at(path)),
+            Err(_) => draft(path).map(Output::Draft).map_err(at(path)),
+        }
+    }
+
+    /// False if it cannot begin anew.
+    fn rewind(&mut self) -> io::Result<bool> {
+        match self {
+            Output::Draft(draft) => draft.file().set_len(0).map(|()| true),
+            Output::Stream { is_begun, .. } => Ok(!*is_begun),
+        }
+    }
+
+    pub fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
+        match self {
+            Output::Draft(draft) => draft.file().write_all(bytes),
+            Output::Stream { file, is_begun } => {
+                *is_begun |= !bytes.is_empty();
+                file.write_all(bytes)
+            }
+        }
+    }
+
+    pub fn finish(self) -> io::Result<()> {
+        match self {
+            Output::Draft(draft) => draft.finish(),
+            Output::Stream { .. } => Ok(()),
+        }
+    }
+}
+
+/// Each command has a draft of its own, and holds its lock. Those of commands that were killed are removed.
+fn draft(path: &Path) -> io::Result<Draft> {
+    if path.file_name().is_none() || path.as_os_str().as_encoded_bytes().ends_with(b"/") {
+        return Err(io::Error::other("this is not the name of a file"));
+    }
+    let stem = durable::temporary(&std::path::absolute(path)?);
+    let name = format!("{}.", stem.file_name().unwrap_or_default().display());
+    for entry in stem.parent().into_iter().flat_map(fs::read_dir).flatten().flatten() {
+        let is_draft = |mark: &str| mark.len() == 16 && u64::from_str_radix(mark, 16).is_ok();
+        if entry.file_name().to_string_lossy().strip_prefix(&name).is_some_and(is_draft)
+            && entry.file_type().is_ok_and(|kind| kind.is_file())
+            && File::open(entry.path()).is_ok_and(|file| file.try_lock_shared().is_ok())
+        {
+            let _ = fs::remove_file(entry.path());
+        }
+    }
+    let temporary = stem.with_file_name(format!("{name}{:016x}", ringkeeper_sys::random::seed()));
+    let draft = Draft::open(path, temporary, durable::private().truncate(false).append(true).create_new(true))?;
+    // Where files cannot be locked, no draft is removed either.
+    let _ = draft.file().try_lock();
+    Ok(draft)
+}
+
+/// Tries one member that `fits` after the other. The caller finishes `output`.
+pub fn from_any(members: &mut Members, output: &mut Output, fits: fn(&Member) -> bool) -> Result<Saved, Fault> {
+    let (options, patience, mut faults) = (members.options.clone(), members.patience, Vec::new());
+    for member in members.sources(fits).map_err(Fault::Source)? {
+        match download(&options, patience, &member, output) {
+            Err(Fault::Source(why)) => faults.push(format!("{member}: {why}")),
+            done => return done,
+        }
+        if !output.rewind().map_err(Fault::Output)? {
+            faults.push("discard what was written".to_owned());
+            break;
+        }
+    }
+    Err(Fault::Source(if faults.is_empty() {
+        "no member that serves can give it".to_owned()
+    } else {
+        faults.join("; ")
+    }))
+}
+
+fn download(options: &Options, patience: Duration, member: &Member, output: &mut Output) -> Result<Saved, Fault> {
+    let target = format!("{}/snapshot?streaming=true", member.facts.commands);
+    let mut transfer =
+        Transfer::get(options, &member.address, &target, patience).map_err(|why| Fault::Source(why.to_string()))?;
+    let head = with_progress(&format!("{member} takes a snapshot"), || transfer.head());
+    let (head, time) = (head.map_err(|why| Fault::Source(why.to_string()))?, member.time());
+    let total = head.header("snapshot_size").and_then(|bytes| bytes.parse::<u64>().ok());
+    let (200, Some(total)) = (head.status, total) else {
+        let why = transfer.refusal(&head);
+        let hint = match head.status {
+            401 | 403 => " (log in as the super user, with --user and --password-file)",
+            _ if why.contains("Unknown command") => " (it needs ZooKeeper 3.9 or ringkeeper)",
+            _ => "",
+        };
+        return Err(Fault::Source(format!("{why}{hint}")));
+    };
+    let meter = Meter::new("saving".to_owned(), Some(total));
+    let mut copy = Tee { transfer: transfer.take(total), output, meter, output_error: None, has_ended: false };
+    let checked = ringkeeper_convert::backup::check(&mut copy);
+    let bytes = copy.meter.bytes;
+    let zxid = match (checked, copy.output_error) {
+        (_, Some(error)) => return Err(Fault::Output(error)),
+        _ if copy.has_ended && bytes < total => Err(format!("the connection ended after {bytes} of {total} bytes")),
+        (checked, _) => checked.map_err(|why| format!("after {bytes} of {total} bytes: {why}")),
+    };
+    let zxid = zxid.map_err(Fault::Source)?;
+    if let Some(began) = head.header("last_zxid").filter(|began| **began != zxid.to_string()) {
+        note(&format!(
+            "warning: {member} wrote this snapshot while its data changed from zxid {began} to {zxid}, \
+             so it may have only some of these changes [RK7012]"
+        ));
+    }
+    Ok(Saved { bytes, zxid, time, member: member.clone() })
+}
+
+/// Writes all that is read from it.
+struct Tee<'a> {
+    transfer: io::Take<Transfer>,
+    output: &'a mut Output,
+    meter: Meter,
+    output_error: Option<io::Error>,
+    has_ended: bool,
+}
+
+impl Read for Tee<'_> {
+    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+        let count = self.transfer.read(into)?;
+        self.has_ended |= count == 0 && !into.is_empty();
+        self.meter.add(count);
+        if let Err(error) = self.output.write(&into[..count]) {
+            self.output_error = Some(error);
+            return Err(io::ErrorKind::Other.into());
+        }
+        Ok(count)
+    }
+}

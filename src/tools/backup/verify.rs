@@ -1,0 +1,104 @@
+//! `ringkeeper backup verify`: loads a backup as a restore would, and says what it has.
+
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+
+use ringkeeper_wire::base::Zxid;
+
+use super::contents::Contents;
+use super::directory::{self, Part, Replayed};
+use super::log::Flaw;
+use super::{at, is_standard, say};
+use crate::operate::records::utc;
+use crate::shell::text::plural;
+
+#[derive(Clone, Debug, clap::Args)]
+pub struct VerifyArgs {
+    /// A file of `backup save`, a directory of `backup save --follow`, or - for standard input
+    backup: PathBuf,
+}
+
+pub fn run(VerifyArgs { backup }: &VerifyArgs) -> Result<ExitCode, String> {
+    if !is_standard(backup) && backup.is_dir() { directory(backup) } else { file(backup) }?;
+    Ok(ExitCode::SUCCESS)
+}
+
+fn file(path: &Path) -> Result<(), String> {
+    let contents = Contents::load(path)?;
+    contents.compare_digests().map_err(at(path))?;
+    say(&format!("The backup is whole: {contents}."));
+    if let Some(time) = contents.last_write() {
+        say(&format!("Its newest value was written at {}.", utc(time)));
+    }
+    say(&match contents.promised {
+        Some(digest) => format!("Its digest is the one that the server had, {digest:x}."),
+        None => "Its checksums are right. It has no digest to compare.".to_owned(),
+    });
+    Ok(())
+}
+
+/// A time without a gap.
+struct Range {
+    from: String,
+    to: String,
+    last: Zxid,
+    transactions: u64,
+}
+
+fn directory(path: &Path) -> Result<(), String> {
+    let parts = directory::parts(path)?;
+    let (mut ranges, mut faults, mut newest) = (Vec::<Range>::new(), Vec::new(), None);
+    for (index, part) in parts.iter().enumerate() {
+        let replayed = match part.replay(None) {
+            Ok(replayed) => replayed,
+            // The command that follows has just removed it.
+            Err(_) if !part.log().exists() => continue,
+            Err(why) => {
+                faults.push(why);
+                continue;
+            }
+        };
+        faults.extend(check_end(part, &replayed, parts.get(index + 1)).err());
+        replayed.clock_warning().inspect(|warning| say(&format!("warning: {warning}")));
+        let Replayed { start, contents, mut transactions, .. } = replayed;
+        let before = ranges.pop_if(|range| start.continues && range.last == start.zxid);
+        transactions += before.as_ref().map_or(0, |range| range.transactions);
+        let from = before.map_or_else(|| start.moment(), |range| range.from);
+        ranges.push(Range { from, to: contents.moment(), last: contents.zxid, transactions });
+        newest = Some(contents.to_string());
+    }
+    for (index, Range { from, to, transactions, .. }) in ranges.iter().enumerate() {
+        let lead = if index == 0 { "Every moment" } else { "After a gap, every moment" };
+        say(&format!("{lead} from {from} to {to} can be restored: {}.", plural(*transactions as usize, "transaction")));
+    }
+    let snapshots = directory::numbered(path, "snapshot").map_err(at(path))?;
+    if let Some(lone) = snapshots.last().filter(|part| !part.log().exists()) {
+        say(&format!("warning: {} has no log yet, or has lost it", lone.snapshot().display()));
+    }
+    match newest {
+        Some(newest) if faults.is_empty() => {
+            say(&format!("The backup is whole: {newest}. Every digest is the one that the server had."));
+            Ok(())
+        }
+        _ => Err(format!("the backup is damaged:\n  {}", faults.join("\n  "))),
+    }
+}
+
+/// Errors: the backup has had more behind this log's end.
+fn check_end(part: &Part<'_>, replayed: &Replayed, next: Option<&Part<'_>>) -> Result<(), String> {
+    let (end, log) = (replayed.contents.zxid, part.log());
+    let next = next.and_then(|next| next.start().ok());
+    match (&replayed.flaw, next) {
+        // The command has found the flaw when it started again, and has fetched the rest once more.
+        (_, Some(next)) if next.continues && next.zxid == end => Ok(()),
+        (Some(Flaw::Damaged(why)), _) => Err(at(&log)(why)),
+        (_, Some(next)) if next.previous != end && next.previous != Zxid::NONE => {
+            Err(at(&log)(format!("it ends at zxid {end}, but the backup had all up to {}", next.previous)))
+        }
+        (Some(Flaw::Unfinished), None) => {
+            say(&format!("warning: {} ends in an unfinished write, which is left out", log.display()));
+            Ok(())
+        }
+        _ => Ok(()),
+    }
+}

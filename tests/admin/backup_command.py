@@ -1,0 +1,313 @@
+"""`ringkeeper backup`, and the paths that it uses."""
+
+import contextlib
+import gzip
+import os
+import pty
+import re
+import resource
+import signal
+import socket
+import struct
+import subprocess
+import tempfile
+import threading
+import time
+import zlib
+from pathlib import Path
+
+from backups import fill, tree
+from kazoo.security import make_acl
+from lib import servers
+from rig import NO_RATE_LIMIT, PATIENCE, Server, ensemble, serving, until
+
+NAMED = "ringkeeper.consoleMembers={admins}\n"
+
+
+def words(*arguments, via=()):
+    """`via`: the servers to name."""
+    places = ["--admin", ",".join(f"127.0.0.1:{it.admin}" for it in via), "--server", ",".join(f"127.0.0.1:{it.port}" for it in via)]
+    return [servers.ringkeeper_binary(), "backup", *map(str, arguments), *(places if via else ())]
+
+
+def backup(*arguments, via=(), fails=None, **options):
+    """What the command prints. `fails`: words that its error must have."""
+    options = {"stdout": subprocess.PIPE, **({} if "stdin" in options else {"input": b""}), **options}
+    done = subprocess.run(words(*arguments, via=via), stderr=subprocess.PIPE, timeout=PATIENCE, **options)
+    errors = done.stderr.decode()
+    assert done.returncode == int(bool(fails)) and all(word in errors for word in fails or ()), (arguments, done)
+    return done.stdout if arguments[:2] == ("save", "-") else (done.stdout or b"").decode() + errors
+
+
+def files_up_to(size):
+    """Options for a command whose disk seems full. It inherits that Python ignores SIGXFSZ."""
+    return {"restore_signals": False, "preexec_fn": lambda: resource.setrlimit(resource.RLIMIT_FSIZE, (size, size))}
+
+
+@contextlib.contextmanager
+def folder():
+    with tempfile.TemporaryDirectory(prefix="ringkeeper-backup-") as name:
+        yield Path(name)
+
+
+class Relay:
+    """Stands before an admin port, and changes its answers to the command snapshot."""
+
+    def __init__(self, server, change):
+        self.listener = socket.create_server(("127.0.0.1", 0))
+        self.admin, self.port = self.listener.getsockname()[1], server.port
+        threading.Thread(target=self.serve, args=(server.admin, change), daemon=True).start()
+
+    def serve(self, port, change):
+        while True:
+            with self.listener.accept()[0] as near, socket.create_connection(("127.0.0.1", port)) as far, contextlib.suppress(OSError):
+                far.sendall(request := near.recv(65536))
+                answer = far.makefile("rb").read()
+                near.sendall(change(answer) if b"/snapshot" in request else answer)
+
+
+def flipped(data, at):
+    return data[:at] + bytes([data[at] ^ 1]) + data[at + 1:]
+
+
+def with_wrong_digest(file):
+    """The checksums are right, as in a snapshot that Apache has written under load."""
+    def sealed(data):
+        return data + struct.pack(">q", zlib.adler32(data)) + b"\0\0\0\1/"
+    return sealed(sealed(flipped(file[:-34], len(file) - 35)) + file[-21:-13])
+
+
+def test_a_file_and_a_pipe_are_saved_verified_and_restored():
+    with Server(NO_RATE_LIMIT) as server, folder() as here:
+        with server.client() as client:
+            fill(client, "/kept")
+        kept, file = tree(server), here / "backup"
+        assert "Saved" in backup("save", file, via=[server]) and file.stat().st_mode & 0o777 == 0o600
+        piped = backup("save", "-", via=[server])
+        for said in backup("verify", file), backup("verify", "-", input=gzip.compress(piped)):
+            assert "whole: 26 znodes" in said and "digest is the one" in said, said
+        with server.client() as client:
+            client.delete("/kept", recursive=True)
+        backup("restore", file, via=[server], fails=["now:    5 znodes", "backup: 26 znodes", "--yes", "RK7014"])
+        backup("restore", file, "--dry-run", "--yes", via=[server])
+        for answer, fails in (b"\n", ["nothing was changed"]), (b"y\n", None):
+            assert tree(server) == {}
+            keyboard, terminal = pty.openpty()
+            os.write(keyboard, answer)
+            backup("restore", file, via=[server], stdin=terminal, fails=fails)
+        assert tree(server) == kept
+        with server.client() as client:
+            client.create("/later")
+        assert "Restored 26 znodes" in backup("restore", "-", "--yes", via=[server], input=piped)
+        assert tree(server) == kept
+
+
+def test_bad_days_hurt_neither_the_earlier_backup_nor_the_server():
+    with Server(NO_RATE_LIMIT) as server, folder() as here:
+        with server.client() as client:
+            fill(client, "/kept")
+        file = here / "backup"
+        backup("save", file, via=[server])
+        good = file.read_bytes()
+        (here / ".tmp-backup.00000000000000ff").write_text("of a command that was killed")
+        with server.client() as client:
+            client.create("/later")
+        before = tree(server)
+        backup("save", file, via=[server], fails=["earlier backup is as it was", "too large", "RK7010"], **files_up_to(9000))
+        for change, why in (lambda it: it[:9000], "ended"), (lambda it: it[:-21], "ended"), (lambda it: flipped(it, 9000), "checksum"):
+            backup("save", file, via=[Relay(server, change)], fails=["earlier backup is as it was", why])
+            backup("save", "-", via=[Relay(server, change)], fails=["discard", why])
+        assert list(here.iterdir()) == [file] and file.read_bytes() == good
+        with open("/dev/full", "wb") as full:
+            backup("save", "-", via=[server], stdout=full, fails=["No space left"])
+        backup("save", here, via=[server], fails=["directory"])
+        backup("save", here / "no/such", via=[server], fails=["No such file"])
+        backup("verify", here, fails=["no backup", "RK7011"])
+        for bad, why in ((b"", "is empty"), (b"nonsense", "not a snapshot"), (good[:9000], "ends early"), (flipped(good, 9000), "checksum"),
+                         (with_wrong_digest(good), "RK7012")):
+            backup("verify", "-", input=bad, fails=[why])
+            backup("restore", "-", "--yes", via=[server], input=bad, fails=[why])
+            backup("restore", "-", "--yes", "--path", "/", via=[server], input=bad, fails=[why])
+        backup("restore", file, "--yes", "--at", "1h ago", via=[server], fails=["RK7018"])
+        assert tree(server) == before
+        backup("restore", "-", "--yes", "--ignore-digest", via=[server], input=with_wrong_digest(good))
+        assert "/later" not in tree(server)
+
+
+def test_one_subtree_comes_back_into_the_living_tree():
+    def values(server):
+        return {path: (node[0], acl) for path, (node, acl) in tree(server).items()}
+    with Server() as server, server.client() as client, folder() as here:
+        client.create("/team", b"parent", acl=[make_acl("ip", "127.0.0.1", all=True)])
+        fill(client, "/team/app", 3)
+        client.create("/other", b"old")
+        client.create("/team/app/lock", ephemeral=True)
+        backup("save", here / "backup", via=[server])
+        client.delete("/team/app/lock")
+        client.set("/other", b"new")
+        wanted = values(server)
+        client.delete("/team", recursive=True)
+        backup("restore", here / "backup", "--path", "/tema", "--yes", via=[server], fails=["has no znode /tema"])
+        assert "/team/app" in backup("restore", here / "backup", "--path", "/team/app", "--dry-run", via=[server])
+        assert not client.exists("/team")
+        backup("restore", here / "backup", "--path", "/team/app", "--yes", via=[server])
+        assert values(server) == wanted
+
+
+def test_apache_gives_a_backup_and_takes_no_restore():
+    with Server(target="apache39") as theirs, Server() as ours, folder() as here:
+        with theirs.client() as client:
+            fill(client, "/kept")
+        backup("save", here / "backup", via=[theirs])
+        assert "whole: 26 znodes" in backup("verify", here / "backup")
+        backup("restore", here / "backup", "--yes", via=[theirs], fails=["is Apache's"])
+        backup("restore", here / "backup", "--yes", via=[theirs, ours], fails=["not of one ensemble"])
+        backup("save", "--follow", here / "current", via=[theirs], fails=["cannot send transactions", "RK7016"])
+        backup("restore", here / "backup", "--yes", via=[ours])
+        assert tree(ours) == tree(theirs)
+
+
+def test_the_right_member_is_found():
+    with ensemble(3, config=NO_RATE_LIMIT) as members, folder() as here:
+        leader, follower, dead = serving(members)
+        dead.kill(signal.SIGKILL)
+        with leader.client() as client:
+            fill(client, "/kept", 3)
+        kept, file = tree(leader), here / "backup"
+        backup("save", file, via=[dead], fails=["nothing listens", "RK7013"])
+        backup("save", file, via=[dead, leader, follower])
+        with leader.client() as client:
+            client.create("/later")
+        backup("restore", file, "--yes", "--connect-timeout", 2, via=[follower], fails=["found no leader", "--admin", "RK7013"])
+        # A leader that is held up for a second gives up, and says so.
+        restore = words("restore", file, "--yes", via=[dead, follower, leader])
+        until("the backup is restored", lambda: subprocess.run(restore, capture_output=True).returncode == 0)
+        assert tree(follower) == kept
+
+
+def test_transactions_are_guarded_and_audited_like_a_snapshot():
+    with Server("audit.enable=true\n") as server, server.client() as client:
+        def ask(after, **options):
+            return server.ask(f"/backup/transactions?after={after}", **{"auth": "ip", **options})
+        zxid = client.create("/secret", b"value", include_data=True)[1].czxid
+        assert b"value" in ask(hex(zxid - 1)).body and ask(hex(zxid)).body == b""
+        client.set("/secret", b"next")
+        assert b"next" in ask(hex(zxid)).body
+        assert [ask(after).status for after in ("", "7", "0x-1", "0x" + "f" * 17, "0xffff")] == [400, 400, 400, 400, 409]
+        assert ask("0x0", auth=None).status == server.ask("/backup/source").status == 401
+        assert ask("0x0", headers={"Sec-Fetch-Site": "cross-site"}).status == 403
+        client.set_acls("/", [make_acl("ip", "192.0.2.1", all=True)])
+        assert ask("0x0").status == server.ask("/backup/source", auth="ip").status == 403
+        log = server.directory / "data/zookeeper_audit.log"
+        until("a reader has one line, and so has each refusal",
+              lambda: re.findall(r"operation=transactions\s+result=(\w+)", log.read_text()) == ["success"] + ["failure"] * 3)
+
+
+class Following:
+    """`backup save --follow`, which is killed at the end."""
+
+    def __init__(self, directory, *arguments, via, **options):
+        self.directory, self.log = directory, directory.with_suffix(".log")
+        with open(self.log, "wb") as log:
+            self.process = subprocess.Popen(words("save", "--follow", directory, *arguments, via=via), stderr=log,
+                                            **{"preexec_fn": servers.die_with_parent, **options})
+
+    def __enter__(self):
+        until("it follows", lambda: "following" in self.said())
+        return self
+
+    def __exit__(self, *_):
+        self.process.kill()
+        self.process.wait()
+
+    def said(self):
+        assert self.process.poll() is None, self.log.read_text()
+        return self.log.read_text()
+
+    def reach(self, zxid):
+        def has_it():
+            self.said()
+            verdict = subprocess.run(words("verify", self.directory), capture_output=True, text=True).stdout
+            found = re.search(r"whole: .* at zxid (\w+)", verdict)
+            return found and int(found[1], 16) >= zxid
+        until(f"the backup has zxid {zxid:#x}", has_it)
+
+
+def write(server, value):
+    """Returns the stat of the write. No other has its millisecond."""
+    with server.client() as client:
+        client.ensure_path("/value")
+        stat = client.set("/value", value)
+    time.sleep(0.005)
+    return stat
+
+
+def value_at(directory, moment, spare):
+    backup("restore", directory, "--yes", *(["--at", moment] if moment else []), via=[spare])
+    return tree(spare)["/value"][0][0]
+
+
+def test_following_survives_leaders_deaths_restarts_and_a_restore():
+    with ensemble(3, config=NO_RATE_LIMIT + NAMED) as members, Server(NO_RATE_LIMIT) as spare, folder() as here:
+        leader, _, _ = serving(members)
+        directory, stats = here / "current", {}
+        with Following(directory, via=[leader]) as following:
+            backup("save", "--follow", directory, via=[leader], fails=["another command"])
+            stats[b"first"] = write(leader, b"first")
+            backup("save", here / "first", via=[leader])
+            following.reach(stats[b"first"].mzxid)
+            leader.kill(signal.SIGKILL)
+            others = serving([it for it in members if it is not leader])
+            stats[b"second"] = write(others[0], b"second")
+            following.reach(stats[b"second"].mzxid)
+        stats[b"unwatched"] = write(others[0], b"unwatched")
+        with Following(directory, via=others[1:]) as following:
+            following.reach(stats[b"unwatched"].mzxid)
+            assert "gap" not in backup("verify", directory), following.said()
+            restore = words("restore", here / "first", "--yes", via=others[1:])
+            until("the leader is found, and restores", lambda: subprocess.run(restore, capture_output=True).returncode == 0)
+            until("it has a new snapshot", lambda: "saved" in following.said())
+            stats[b"restored"] = write(serving(others)[0], b"restored")
+            following.reach(stats[b"restored"].mzxid)
+        assert "After a gap" in backup("verify", directory) and "RK7017" in following.log.read_text()
+        for value, stat in stats.items():
+            assert value_at(directory, hex(stat.mzxid), spare) == value_at(directory, stat.mtime, spare) == value
+        assert value_at(directory, hex(stats[b"second"].mzxid - 1), spare) == b"first"
+        for moment, why in ("1h ago", "begins only"), (stats[b"restored"].mtime + 3_600_000, "ends at"), (
+                hex(stats[b"unwatched"].mzxid + 100), "nothing between"):
+            backup("restore", directory, "--yes", "--at", moment, via=[spare], fails=[why, "RK7018"])
+
+
+def test_following_mends_its_log_bounds_its_files_and_notices_other_data():
+    with Server(NO_RATE_LIMIT) as server, Server(NO_RATE_LIMIT) as spare, folder() as here:
+        directory = here / "current"
+        with Following(directory, via=[server], **files_up_to(30_000)) as following:
+            following.reach(write(server, b"fits").mzxid)
+            last = write(server, b"x" * 40_000)
+            assert following.process.wait(PATIENCE) == 1 and re.search("the backup ends at .*RK7016", following.log.read_text())
+        assert "unfinished write" in backup("verify", directory)
+        with Following(directory, via=[server]) as following:
+            following.reach(last.mzxid)
+        first, damaged = sorted(directory.glob("*.log"))
+        damaged.write_bytes(flipped(damaged.read_bytes(), 20_000))
+        backup("verify", directory, fails=[damaged.name, "checksum", "RK7011"])
+        backup("restore", directory, "--yes", via=[spare], fails=["can be read up to"])
+        with Following(directory, via=[server]) as following:
+            following.reach(last.mzxid)
+        assert "gap" not in backup("verify", directory) and value_at(directory, None, spare) == b"x" * 40_000
+        first.write_bytes(first.read_bytes()[:60])
+        backup("verify", directory, fails=["but the backup had all up to"])
+
+        with Following(directory, "--keep-size", "1k", via=[server]) as following:
+            for count in range(2):
+                following.reach(write(server, bytes([count]) * 50_000).mzxid)
+            until("only the newest two parts are left", lambda: len(list(directory.glob("0*"))) == 4 and not damaged.exists())
+        # The spare's journal has the zxid at which the backup ends, but with other data.
+        with spare.client() as client:
+            client.create("/other")
+        while write(spare, b"other").mzxid < last.mzxid + 30:
+            pass
+        with Following(directory, via=[spare]) as following:
+            following.reach(write(spare, b"another server").mzxid)
+            assert "gap" in following.said()
+        assert value_at(directory, None, server) == b"another server"
