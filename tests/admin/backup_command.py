@@ -14,12 +14,13 @@ import tempfile
 import threading
 import time
 import zlib
+from datetime import datetime
 from pathlib import Path
 
 from backups import fill, tree
 from kazoo.security import make_acl
 from lib import servers
-from rig import NO_RATE_LIMIT, PATIENCE, Server, ensemble, serving, until
+from rig import CERTIFICATES, NO_RATE_LIMIT, PATIENCE, STORES, Server, ensemble, serving, until
 
 NAMED = "ringkeeper.consoleMembers={admins}\n"
 
@@ -102,6 +103,18 @@ def test_a_file_and_a_pipe_are_saved_verified_and_restored():
         assert tree(server) == kept
 
 
+def test_a_backup_goes_over_tls():
+    with Server(STORES.format("ssl.quorum.") + "admin.forceHttps=true\n") as server, folder() as here:
+        with server.client() as client:
+            fill(client, "/kept", 60)
+        kept, trust = tree(server), ["--trust-store", CERTIFICATES / "authority.pem"]
+        backup("save", here / "backup", via=[server], fails=["--trust-store"])
+        backup("save", here / "backup", *trust, via=[server])
+        backup("restore", here / "backup", "--yes", *trust, via=[server])
+        backup("restore", here / "backup", "--yes", *trust, via=[server], fails=["nothing was changed", "Try again in"])
+        assert tree(server) == kept
+
+
 def test_bad_days_hurt_neither_the_earlier_backup_nor_the_server():
     with Server(NO_RATE_LIMIT) as server, folder() as here:
         with server.client() as client:
@@ -171,6 +184,7 @@ def test_the_right_member_is_found():
     with ensemble(3, config=NO_RATE_LIMIT) as members, folder() as here:
         leader, follower, dead = serving(members)
         dead.kill(signal.SIGKILL)
+        assert f"from member {follower.myid}" in backup("save", here / "empty", via=[leader, follower])
         with leader.client() as client:
             fill(client, "/kept", 3)
         kept, file = tree(leader), here / "backup"
@@ -266,15 +280,16 @@ def test_following_survives_leaders_deaths_restarts_and_a_restore():
             assert "gap" not in backup("verify", directory), following.said()
             restore = words("restore", here / "first", "--yes", via=others[1:])
             until("the leader is found, and restores", lambda: subprocess.run(restore, capture_output=True).returncode == 0)
-            until("it has a new snapshot", lambda: "saved" in following.said())
+            following.reach(write(serving(others)[0], b"in the gap, or behind it").mzxid)
             stats[b"restored"] = write(serving(others)[0], b"restored")
             following.reach(stats[b"restored"].mzxid)
-        assert "After a gap" in backup("verify", directory) and "RK7017" in following.log.read_text()
+        end = re.search(r"to zxid \w+ \((\S+)Z\) can be restored.*\nAfter a gap", backup("verify", directory))[1]
+        in_gap = round(datetime.fromisoformat(end + "+00:00").timestamp() * 1000) + 1
+        assert "RK7017" in following.log.read_text()
         for value, stat in stats.items():
             assert value_at(directory, hex(stat.mzxid), spare) == value_at(directory, stat.mtime, spare) == value
         assert value_at(directory, hex(stats[b"second"].mzxid - 1), spare) == b"first"
-        for moment, why in ("1h ago", "begins only"), (stats[b"restored"].mtime + 3_600_000, "ends at"), (
-                hex(stats[b"unwatched"].mzxid + 100), "nothing between"):
+        for moment, why in ("1h ago", "begins only"), (stats[b"restored"].mtime + 3_600_000, "ends at"), (in_gap, "nothing between"):
             backup("restore", directory, "--yes", "--at", moment, via=[spare], fails=[why, "RK7018"])
 
 
@@ -311,3 +326,10 @@ def test_following_mends_its_log_bounds_its_files_and_notices_other_data():
             following.reach(write(spare, b"another server").mzxid)
             assert "gap" in following.said()
         assert value_at(directory, None, server) == b"another server"
+        # A server that has lost its data counts from the beginning again.
+        last = write(spare, b"before the loss")
+        with Following(directory, via=[spare]) as following:
+            following.reach(last.mzxid)
+        with Server() as empty, Following(directory, via=[empty]):
+            assert "whole: 5 znodes" in backup("verify", directory)
+        assert value_at(directory, hex(last.mzxid), server) == b"before the loss"

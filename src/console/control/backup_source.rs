@@ -19,7 +19,9 @@ pub(super) async fn show(
     control.admit_to_data(&request).await?;
     let (config, report) = (&control.config, control.machines.survey(SurveyKind::Host).await?);
     let facts = control.machines.replica(|replica, now, _| {
-        (replica.is_serving(), replica.last_proposed(), replica.tree().znode_count(), replica.identity(), now.wall)
+        // On a learner only the second shows an epoch that has no transaction yet.
+        let zxid = replica.last_proposed().max(replica.last_committed());
+        (replica.is_serving(), zxid, replica.tree().znode_count(), replica.identity(), now.wall)
     });
     let (is_serving, zxid, znodes, identity, time) = facts.await?;
     let member = report.replica.member.as_ref();

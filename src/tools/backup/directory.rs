@@ -174,6 +174,16 @@ impl Start {
 pub fn state_at(directory: &Path, moment: Option<Moment>) -> Result<Contents, String> {
     let parts = parts(directory)?;
     let Some(moment) = moment else { return newest(parts[parts.len() - 1]) };
+    let found = search(&parts, moment);
+    if matches!(moment, Moment::Time(_)) || !found.as_ref().is_err_and(|why| why.ends_with("[RK7018]")) {
+        return found;
+    }
+    // An ensemble that has lost its data counts from the beginning again.
+    let restarts = (1..parts.len()).rev().filter(|at| parts[*at].start().is_ok_and(|it| it.zxid < it.previous));
+    restarts.map(|at| search(&parts[..at], moment)).find(Result::is_ok).unwrap_or(found)
+}
+
+fn search(parts: &[Part<'_>], moment: Moment) -> Result<Contents, String> {
     // Of the part behind the one that is looked at.
     let mut next: Option<Result<Start, String>> = None;
     for part in parts.iter().rev() {

@@ -68,7 +68,7 @@ pub struct Member {
     pub address: String,
     pub product: Product,
     pub facts: Facts,
-    asked: Instant,
+    answered: Instant,
     is_given: bool,
 }
 
@@ -96,7 +96,7 @@ impl Member {
 
     /// Now, by the member's clock.
     pub fn time(&self) -> WallMs {
-        WallMs(self.facts.time.saturating_add(self.asked.elapsed().as_millis() as i64))
+        WallMs(self.facts.time.saturating_add(self.answered.elapsed().as_millis() as i64))
     }
 
     fn may_belong_to(&self, ensemble: Option<&String>) -> bool {
@@ -270,14 +270,14 @@ impl Members {
     }
 
     fn ask(&self, address: &str) -> Result<Member, Error> {
-        let (asked, get) = (Instant::now(), |target| http::request(&self.options, address, "GET", target));
+        let get = |target| http::request(&self.options, address, "GET", target);
         let (product, facts) = match get("/backup/source").map(serde_json::from_value) {
             Ok(Ok(facts)) => (Product::Ours, facts),
             Ok(Err(why)) => return Err(Error::Protocol(format!("the answer of {address} is not understood: {why}"))),
             Err(Error::Protocol(_)) => by_commands(&get("/commands/server_stats")?, &get("/commands/configuration")?),
             Err(error) => return Err(error),
         };
-        Ok(Member { address: address.to_owned(), product, facts, asked, is_given: false })
+        Ok(Member { address: address.to_owned(), product, facts, answered: Instant::now(), is_given: false })
     }
 }
 
