@@ -53,6 +53,12 @@ impl Replica {
         is_committed.then_some(Ok(()))
     }
 
+    /// The journal's identity, the segment that `zxid` is in if it is anywhere, and all later ones.
+    #[doc(hidden)]
+    pub fn journal_from(&self, zxid: Zxid) -> (u64, Vec<ringkeeper_state::journal::SegmentId>) {
+        (self.core.journal.identity(), self.core.journal.segments_from(zxid))
+    }
+
     /// Errors: why this server cannot restore now, and what to do.
     pub fn may_restore(&self) -> Result<(), &'static str> {
         if self.core.restore.is_under_way() {
