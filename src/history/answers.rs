@@ -85,7 +85,5 @@ pub struct Past {
     pub znodes: Vec<Znode>,
     /// The paths that ACLs hide from the asker or that are forgotten, each with all below it.
     pub hidden: Vec<String>,
-    /// The znodes whose ACL lacks its password hashes, because the asker is not their admin. It cannot be set again.
-    pub redacted: Vec<String>,
     pub known: Known,
 }
