@@ -10,3 +10,4 @@ pub mod session;
 pub mod snapshot;
 pub mod tree;
 pub mod watch;
+pub mod writers;

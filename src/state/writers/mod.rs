@@ -1,0 +1,300 @@
+//! Who made each transaction. The journal has only the session; these notes add its address and its users.
+//!
+//! A session may move and log in again, so a note holds only until the next one, and means nothing if the next one may
+//! be missing. Notes therefore come in *runs*: for every request after [`Record::Begin`], up to the highest
+//! [`Record::Through`], the last note of its session in that run tells who sent it. Outside of runs nothing is known.
+//! Runs may overlap.
+//!
+//! A file is [`HEADER`] and records. Members send each other the same records.
+//!
+//! ```text
+//!   record   u16 length of kind and body | u8 kind | body | u32 CRC-32C of all before it      big-endian
+//!   body     zxid                                                              Begin, Through, Cut
+//!            zxid | session | address | for each user: u8 scheme, name         Note; a text is u16 length and UTF-8
+//! ```
+
+use std::net::IpAddr;
+use std::ops::Range;
+
+use ringkeeper_wire::base::{Id, SessionId, Zxid};
+
+use crate::tree::auth::{AuthRules, digest_id};
+
+/// The files are `writers.NUMBER`. The order of their names is the order in which they were written.
+pub const FILE_PREFIX: &str = "writers.";
+
+/// The start of a file, with the version of the format.
+pub const HEADER: &[u8] = b"rkwrit\0\x01";
+
+/// So that a record fits a packet, whatever `jute.maxbuffer` is.
+pub const RECORD_BYTES_MAX: usize = 1024;
+
+const NAME_BYTES_MAX: usize = 300;
+const WRITER_BYTES_MAX: usize = RECORD_BYTES_MAX - 32;
+
+/// By their number in a note: the scheme, and whether the user was proven.
+const SCHEMES: [(&str, bool); 4] = [("x509", true), ("sasl", true), ("digest", true), ("digest", false)];
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Writer {
+    pub address: Option<String>,
+    /// The proven ones first.
+    pub users: Vec<User>,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct User {
+    pub scheme: String,
+    /// The client's own text. A name that was too long ends in `...`.
+    pub name: String,
+    /// By a certificate, by SASL, or by the super user's password. Any other digest login is only a claim.
+    pub is_proven: bool,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Record<'a> {
+    /// A run of the transactions after this one.
+    Begin(Zxid),
+    /// The run's notes so far are complete up to this transaction.
+    Through(Zxid),
+    /// The history goes on from here, and may use higher zxids anew. Earlier runs end here at the latest.
+    Cut(Zxid),
+    /// `writer` comes from [`describe`].
+    Note { session: SessionId, from: Zxid, writer: &'a [u8] },
+}
+
+impl<'a> Record<'a> {
+    pub fn put(self, out: &mut Vec<u8>) {
+        let (kind, zxid, note) = match self {
+            Record::Begin(zxid) => (1, zxid, None),
+            Record::Through(zxid) => (2, zxid, None),
+            Record::Cut(zxid) => (3, zxid, None),
+            Record::Note { session, from, writer } => (4, from, Some((session, writer))),
+        };
+        let start = out.len();
+        out.extend((9 + note.map_or(0, |(_, writer)| 8 + writer.len()) as u16).to_be_bytes());
+        out.push(kind);
+        out.extend(zxid.0.to_be_bytes());
+        if let Some((session, writer)) = note {
+            out.extend(session.0.to_be_bytes());
+            out.extend_from_slice(writer);
+        }
+        out.extend(crc32c::crc32c(&out[start..]).to_be_bytes());
+    }
+
+    /// The first record and its length. `None` if it is cut short, damaged, or of an unknown kind.
+    pub fn first(bytes: &'a [u8]) -> Option<(Record<'a>, usize)> {
+        let end = 2 + usize::from(u16::from_be_bytes(*bytes.first_chunk()?));
+        let (checked, rest) = bytes.split_at_checked(end).filter(|_| end + 4 <= RECORD_BYTES_MAX)?;
+        if *rest.first_chunk()? != crc32c::crc32c(checked).to_be_bytes() {
+            return None;
+        }
+        let (kind, body) = checked[2..].split_first()?;
+        let (zxid, body) = body.split_first_chunk()?;
+        let zxid = Zxid(i64::from_be_bytes(*zxid));
+        let record = match (kind, body.split_first_chunk()) {
+            (1, _) => Record::Begin(zxid),
+            (2, _) => Record::Through(zxid),
+            (3, _) => Record::Cut(zxid),
+            (4, Some((session, writer))) => {
+                Record::Note { session: SessionId(i64::from_be_bytes(*session)), from: zxid, writer }
+            }
+            _ => return None,
+        };
+        Some((record, end + 4))
+    }
+}
+
+/// What a note tells of a client with these identities: no password and no hash. Users beyond the size of a record
+/// are left out, the claimed ones first. So are schemes of Apache's plugins, whose ids may be secrets.
+pub fn describe(ids: &[Id], rules: &AuthRules) -> Vec<u8> {
+    let mut out = Vec::with_capacity(64);
+    let address = ids.iter().find(|id| id.scheme == "ip").and_then(|id| id.id.split('%').next()?.parse().ok());
+    put_text(&mut out, &address.map(|address: IpAddr| address.to_canonical().to_string()).unwrap_or_default());
+    let is_proven = |id: &Id| id.scheme != "digest" || rules.super_digest.as_deref() == Some(&id.id);
+    for (number, scheme) in SCHEMES.iter().enumerate() {
+        for id in ids.iter().filter(|id| (&*id.scheme, is_proven(id)) == *scheme) {
+            let name = name_of(id, rules);
+            let name = match name.floor_char_boundary(NAME_BYTES_MAX) {
+                end if end < name.len() => &format!("{}...", &name[..end]),
+                _ => name,
+            };
+            if out.len() + 3 + name.len() > WRITER_BYTES_MAX {
+                return out;
+            }
+            out.push(number as u8);
+            put_text(&mut out, name);
+        }
+    }
+    out
+}
+
+fn name_of<'a>(id: &'a Id, rules: &AuthRules) -> &'a str {
+    if id.scheme != "digest" {
+        return &id.id;
+    }
+    let name = id.id.split(':').next().unwrap_or_default();
+    // A login without a colon is all password, and its id begins with it.
+    if digest_id(rules.digest_alg, name.as_bytes()) == id.id { "" } else { name }
+}
+
+fn put_text(out: &mut Vec<u8>, text: &str) {
+    out.extend((text.len() as u16).to_be_bytes());
+    out.extend_from_slice(text.as_bytes());
+}
+
+fn take_text(bytes: &mut &[u8]) -> Option<String> {
+    let (length, rest) = bytes.split_first_chunk()?;
+    let text;
+    (text, *bytes) = rest.split_at_checked(usize::from(u16::from_be_bytes(*length)))?;
+    String::from_utf8(text.to_vec()).ok()
+}
+
+impl Writer {
+    /// The reverse of [`describe`]. `None` if that knew nothing.
+    pub fn decode(mut bytes: &[u8]) -> Option<Writer> {
+        let address = Some(take_text(&mut bytes)?).filter(|address| !address.is_empty());
+        let mut users = Vec::new();
+        while let Some(number) = bytes.split_off_first() {
+            let (scheme, is_proven) = *SCHEMES.get(usize::from(*number))?;
+            users.push(User { scheme: scheme.to_owned(), name: take_text(&mut bytes)?, is_proven });
+        }
+        (address.is_some() || !users.is_empty()).then_some(Writer { address, users })
+    }
+}
+
+/// The notes of some files, for looking up.
+#[derive(Default, Debug)]
+pub struct Writers {
+    runs: Vec<Run>,
+    described: Vec<u8>,
+}
+
+#[derive(Debug)]
+struct Run {
+    after: Zxid,
+    through: Zxid,
+    /// Sorted, each with its place in [`Writers::described`].
+    notes: Vec<((SessionId, Zxid), Range<usize>)>,
+}
+
+impl Writers {
+    /// Adds the content of the next file, the oldest first. It counts up to its first damage, and returns whether there
+    /// is none.
+    pub fn add(&mut self, file: &[u8]) -> bool {
+        let Some(mut rest) = file.strip_prefix(HEADER) else { return false };
+        let mut open: Option<Run> = None;
+        while let Some((record, length)) = Record::first(rest) {
+            rest = &rest[length..];
+            match (record, &mut open) {
+                (Record::Begin(after), _) => self.close(open.replace(Run { after, through: after, notes: Vec::new() })),
+                (Record::Cut(last), _) => {
+                    self.close(open.take());
+                    self.runs.iter_mut().for_each(|run| run.through = run.through.min(last));
+                }
+                (Record::Through(zxid), Some(run)) => run.through = run.through.max(zxid),
+                (Record::Note { session, from, writer }, Some(run)) => {
+                    run.notes.push(((session, from), self.described.len()..self.described.len() + writer.len()));
+                    self.described.extend_from_slice(writer);
+                }
+                (_, None) => {}
+            }
+        }
+        self.close(open);
+        rest.is_empty()
+    }
+
+    fn close(&mut self, run: Option<Run>) {
+        if let Some(mut run) = run.filter(|run| !run.notes.is_empty()) {
+            run.notes.sort_by_key(|(key, _)| *key);
+            self.runs.push(run);
+        }
+    }
+
+    /// Who asked for the transaction `zxid`, whose header has this session. For a session that has expired it is the
+    /// sender of its last request. `None`: not known.
+    pub fn of(&self, session: SessionId, zxid: Zxid) -> Option<Writer> {
+        self.runs.iter().rev().filter(|run| run.after < zxid && zxid <= run.through).find_map(|run| {
+            let before = &run.notes[..run.notes.partition_point(|(key, _)| *key <= (session, zxid))];
+            let (_, place) = before.last().filter(|((of, _), _)| *of == session)?;
+            Writer::decode(&self.described[place.clone()])
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tree::auth::digest_ids;
+
+    const SESSION: SessionId = SessionId(7);
+
+    fn note(from: i64, address: &str) -> Vec<u8> {
+        let writer = describe(&[Id::new("ip", address)], &AuthRules::default());
+        bytes(Record::Note { session: SESSION, from: Zxid(from), writer: &writer })
+    }
+
+    fn bytes(record: Record<'_>) -> Vec<u8> {
+        let mut out = Vec::new();
+        record.put(&mut out);
+        out
+    }
+
+    fn moving() -> Vec<u8> {
+        let (begin, through) = (bytes(Record::Begin(Zxid(1))), |zxid| bytes(Record::Through(Zxid(zxid))));
+        [HEADER.to_vec(), begin, note(3, "::1"), through(4), note(5, "::2"), note(7, ""), note(8, "::3"), through(8)]
+            .concat()
+    }
+
+    /// For the zxids 1 to 9: the last digit of the address, or `-`.
+    fn told(files: &[&[u8]]) -> String {
+        let mut writers = Writers::default();
+        files.iter().for_each(|file| _ = writers.add(file));
+        assert_eq!(writers.of(SessionId(8), Zxid(6)), None);
+        (1..=9).map(|zxid| writers.of(SESSION, Zxid(zxid)).and_then(|it| it.address?.pop()).unwrap_or('-')).collect()
+    }
+
+    #[test]
+    fn a_note_holds_until_the_next_one_or_the_end_of_its_run() {
+        assert_eq!(told(&[&moving()]), "--1122-3-");
+        let later = [HEADER.to_vec(), bytes(Record::Begin(Zxid(8))), bytes(Record::Through(Zxid(9)))].concat();
+        assert_eq!(told(&[&moving(), &later]), "--1122-3-");
+        assert_eq!(told(&[&moving(), &[HEADER, &bytes(Record::Cut(Zxid(5)))].concat()]), "--112----");
+    }
+
+    #[test]
+    fn damage_hides_writers_and_invents_none() {
+        let whole = moving();
+        for at in 0..whole.len() {
+            let mut changed = whole.clone();
+            changed[at] ^= 0x10;
+            assert!(!Writers::default().add(&changed));
+            for file in [&changed[..], &whole[..at]] {
+                assert!(["---------", "--11-----"].contains(&&*told(&[file])), "byte {at}");
+            }
+        }
+    }
+
+    #[test]
+    fn users_are_proven_or_claimed_and_secrets_stay_out() {
+        let rules =
+            AuthRules { super_digest: Some("super:D/InIHSb7yEEbrWz8b9l71RjZJU=".into()), ..AuthRules::default() };
+        let logins = ["super:wrong", "super:test", "hunter2"].map(|it| digest_ids(&rules, it.as_bytes()).unwrap());
+        let mut ids = logins.concat();
+        ids.extend([("ip", "0:0:0:0:0:0:0:1"), ("token", "abc"), ("sasl", "bob")].map(|(it, id)| Id::new(it, id)));
+        let writer = Writer::decode(&describe(&ids, &rules)).unwrap();
+        let users: Vec<_> = writer.users.iter().map(|it| (&*it.scheme, &*it.name, it.is_proven)).collect();
+        let due = [("sasl", "bob", true), ("digest", "super", true), ("digest", "super", false), ("digest", "", false)];
+        assert_eq!((writer.address.as_deref(), &users[..]), (Some("::1"), &due[..]));
+    }
+
+    #[test]
+    fn many_long_claims_do_not_push_a_proven_user_out() {
+        let mut ids = vec![Id::new("digest", &format!("{}:x", "é".repeat(4000))); 50];
+        ids.push(Id::new("x509", "CN=ann"));
+        let writer = describe(&ids, &AuthRules::default());
+        assert!(Record::first(&bytes(Record::Note { session: SESSION, from: Zxid(1), writer: &writer })).is_some());
+        let users = Writer::decode(&writer).unwrap().users;
+        assert!(users[0].name == "CN=ann" && users[1].name.ends_with("é..."));
+    }
+}
