@@ -29,6 +29,9 @@ pub const LIVE_KEYS: &[&str] = &[
     "minSessionTimeout",
     "request_throttle_max_requests",
     "ringkeeper.clientMemoryMb",
+    "ringkeeper.historyForget",
+    "ringkeeper.historyHours",
+    "ringkeeper.historyMb",
     "ringkeeper.logLevel",
     "ringkeeper.maxClientIdentities",
     "ringkeeper.maxClientWatches",
@@ -162,10 +165,13 @@ mod tests {
     fn a_live_key_has_the_effect_that_it_has_at_a_start() {
         let running = Config::default_for_dev();
         for key in LIVE_KEYS {
-            let mut tried = ["7000", "0.5", "true", "false", "debug", "mntr", "QuotaExceeded"]
+            let mut tried = ["7000", "0.5", "true", "false", "debug", "mntr", "QuotaExceeded", "/a"]
                 .into_iter()
                 .filter_map(|value| with(key, value));
-            let has_effect = |new: &Config| Config { effective: running.effective.clone(), ..new.clone() } != running;
+            let has_effect = |new: &Config| {
+                Config { effective: running.effective.clone(), ..new.clone() } != running
+                    || new.history_bounds() != running.history_bounds()
+            };
             let new = tried.find(|new| new.warnings == running.warnings && has_effect(new)).expect(key);
             let reloaded = running.reloaded(&new).unwrap();
             assert_eq!((&reloaded.config, reloaded.taken.len(), reloaded.waiting.len()), (&new, 1, 0), "{key}");

@@ -6,6 +6,7 @@ pub mod clock;
 pub mod durable;
 #[allow(unsafe_code)]
 pub mod gssapi;
+pub mod history_files;
 pub mod layout;
 #[allow(unsafe_code)]
 pub mod process;

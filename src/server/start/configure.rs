@@ -28,7 +28,7 @@ use super::host::{Gauge, Host, user_name};
 use super::log::Log;
 use super::reload::{Reloader, Source};
 use super::serve::{Booted, ClosedSegments, ServeError, Setup, serve_packing};
-use super::{heap, http};
+use super::{heap, history, http};
 use crate::clients::accept::{TlsMode, ipv6_exists};
 use crate::clients::keyring::Keyring;
 use crate::disk::audit_log::AuditLog;
@@ -109,6 +109,10 @@ fn boot_and_serve(
             }
             let mut booted =
                 boot(dirs, found, config, kerberos.as_deref(), shard_count, now).map_err(ServeError::Boot)?;
+            match history::start(config, &machines, &effective) {
+                Ok(()) => booted.replica.spare_history(config.history_bounds().is_on()),
+                Err(error) => tracing::warn!(code = "RK1302", %error, "no thread for it: the purge spares no history"),
+            }
             // The first client may come before the first tick.
             booted.replica.on_host(first.facts());
             Ok(booted)

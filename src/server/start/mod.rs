@@ -9,6 +9,7 @@
 //! | `signals.rs`, `reload.rs` | SIGINT and SIGTERM; SIGHUP and the settings that it changes |
 //! | `session_secret.rs` | the secret behind a standalone server's session passwords |
 //! | `http.rs` | the ports of the control thread |
+//! | `history.rs` | the thread that looks after the history |
 //! | `host.rs` | facts about the host, for `envi`, `conf` and `dirs` |
 //! | `log.rs`, `heap.rs`, `descriptors.rs` | the process' standard error, free memory and descriptor table |
 //!
@@ -20,6 +21,7 @@ pub mod directories;
 pub mod ensemble;
 #[allow(unsafe_code)]
 mod heap;
+mod history;
 pub mod host;
 mod http;
 pub mod log;

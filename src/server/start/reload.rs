@@ -92,6 +92,8 @@ impl Reloader {
     async fn hand_out(&self, config: &Config) -> Result<(), Unanswered> {
         let settings = shard_settings(config, None, 0, self.shard_count);
         self.machines.shards(move |shard, now, _| shard.retune(settings, now.mono)).await?;
+        let spares = config.history_bounds().is_on();
+        self.machines.replica(move |replica, _, _| replica.spare_history(spares)).await?;
         let settings = replica_settings(config, self.shard_count);
         self.machines.replica(move |replica, now, _| replica.retune(settings, now)).await?;
         let limit = tree_limit(config);

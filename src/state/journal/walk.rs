@@ -125,6 +125,11 @@ impl Walked<'_> {
         self.header.bodies(self.bytes).filter_map(|body| Some((super::recover::record_zxid(body)?, body)))
     }
 
+    #[doc(hidden)]
+    pub fn number(&self) -> BatchId {
+        self.header.batch()
+    }
+
     /// The batch's length on disk, in bytes.
     pub fn disk_bytes(&self) -> usize {
         self.header.disk_bytes()
@@ -136,6 +141,12 @@ impl Walk {
     pub fn new(journal: u64, segments: Vec<SegmentId>) -> Walk {
         let segments = segments.into();
         Walk { journal, segments, offset: 0, last: None, window: Vec::new(), window_at: 0 }
+    }
+
+    /// Through the rest of one segment. `offset` is where a batch begins.
+    #[doc(hidden)]
+    pub fn from_offset(journal: u64, segment: SegmentId, offset: u64) -> Walk {
+        Walk { offset, window_at: offset, ..Walk::new(journal, vec![segment]) }
     }
 
     /// The next batch; `None` where the journal ends.

@@ -3,6 +3,8 @@
 //! The tree keeps what the open snapshot has not visited as it was, so the file shows one zxid although writes
 //! go on. It gets its final name only when that zxid is durable, so no snapshot ever holds more than the journal.
 
+mod sparing;
+
 use ringkeeper_state::journal::DiskEffect;
 use ringkeeper_state::mail::metrics::Counter;
 use ringkeeper_state::snapshot::{SnapshotHead, SnapshotWriter};
@@ -39,6 +41,7 @@ pub struct Snapshots {
     next_purge: Option<Instant>,
     /// A purge for room reads no snapshot back before this, because the last one could not be read.
     next_check: Instant,
+    sparing: sparing::Sparing,
     pub space: Space,
 }
 
@@ -136,6 +139,7 @@ impl Snapshots {
             checking: None,
             next_purge,
             next_check: now,
+            sparing: sparing::Sparing::default(),
             space: Space::default(),
         };
         snapshots.draw_thresholds();
@@ -469,27 +473,30 @@ impl Core {
         // Where there are thousands, a step deletes a sixteenth of them.
         let surplus = good.len().saturating_sub(count.max(1)).min(good.len().div_ceil(16));
         let (oldest, before) = (good[surplus].min(needed), out.disk.len());
-        self.purge_before(oldest, out);
+        self.purge_before(oldest, &[], out);
         match out.disk.len() > before {
             true => PurgeStep::Before { oldest, snapshots_left: self.snapshots.kept.len() },
             false => PurgeStep::Nothing,
         }
     }
 
-    fn purge_before(&mut self, oldest: Zxid, out: &mut Effects) {
-        let is_needed = |kept: &SnapshotFile| kept.zxid >= oldest && kept.is_whole != Some(false);
+    /// `spared`: older snapshots that stay with their journal, oldest first.
+    fn purge_before(&mut self, oldest: Zxid, spared: &[Zxid], out: &mut Effects) {
+        let is_needed =
+            |kept: &SnapshotFile| (kept.zxid >= oldest || spared.contains(&kept.zxid)) && kept.is_whole != Some(false);
         let superfluous = self.snapshots.kept.iter().filter(|kept| !is_needed(kept));
         out.disk.extend(superfluous.map(|kept| DiskEffect::DeleteSnapshot(kept.zxid)));
         self.snapshots.kept.retain(is_needed);
-        self.journal.retire_before(oldest, &mut out.disk);
+        self.journal.retire_before(spared.first().copied().unwrap_or(oldest), &mut out.disk);
     }
 
-    /// Deletes the files that the newest `retain_count` whole snapshots do not need, snapshots before journal segments.
-    /// Up to `committed` no leader will ever cut the history.
+    /// Deletes the files that the newest `retain_count` whole snapshots and the history do not need, snapshots
+    /// before journal segments. Up to `committed` no leader will ever cut the history.
     pub fn purge_when_due(&mut self, committed: Zxid, now: Now, out: &mut Effects) {
         if !self.past.is_same() {
             return; // The files are the old history's. They are deleted when the new one is on disk.
         }
+        self.snapshots.give_up_spared(now.mono);
         if self.snapshots.checking.is_some() || self.snapshots.next_purge.is_none_or(|due| now.mono < due) {
             return;
         }
@@ -500,7 +507,8 @@ impl Core {
             }
             Needed::Nothing => self.snapshots.postpone_purge(),
             Needed::From(oldest) => {
-                self.purge_before(oldest, out);
+                let Some(spared) = self.snapshots.spared_before(oldest, now.mono) else { return };
+                self.purge_before(oldest, &spared, out);
                 self.snapshots.space.measure().bounds_replaced = true;
                 self.snapshots.postpone_purge();
             }

@@ -2,7 +2,7 @@
 //!
 //! When a volume is short (`room.rs`), one thing goes at a time, and the room is measured again after each:
 //!
-//! 1. what the regular purge would delete, if it is due;
+//! 1. what the regular purge would delete, if it is due or has spared files for the history;
 //! 2. the oldest snapshots beyond `retain_count`, with their journal;
 //! 3. replaced histories and damaged files;
 //! 4. all snapshots before the newest that is whole and committed.
@@ -144,6 +144,10 @@ impl Space {
     /// Whether a member would fail again if it looked for a leader now.
     pub fn prevents_role(&self) -> bool {
         self.is_full || self.lack.history.is_some()
+    }
+
+    pub(super) fn is_ample(&self) -> bool {
+        self.level == Level::Ample && !self.is_blocked()
     }
 
     pub fn is_blocked(&self) -> bool {
@@ -360,7 +364,7 @@ impl Core {
         let waits = supply.is_awaited && (supply.is_paused || space.lack.segment);
         supply.is_paused |= space.is_outdated;
         space.note_wait(waits, &measured, now.mono);
-        let is_calm = space.level == Level::Ample && !space.is_blocked();
+        let is_calm = space.is_ample();
         if !space.is_measuring
             && now.mono.millis_since(space.measured) >= if is_calm { MEASURE_MS } else { MEASURE_SOON_MS }
         {

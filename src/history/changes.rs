@@ -1,0 +1,216 @@
+//! The changes of a path, a subtree or a session, newest first.
+
+use ringkeeper_state::writers::{FILE_PREFIX, Writers};
+use ringkeeper_wire::base::{SessionId, Zxid, path};
+use ringkeeper_wire::codec::txn::Entry;
+
+use crate::Source;
+use crate::answers::{Change, Changes, Known, User, Writer};
+use crate::bounds::is_within;
+use crate::error::{Error, Gap, Start, Utc};
+use crate::files::Folder;
+use crate::index::Key;
+use crate::moment::Moment;
+use crate::sight::{Asker, Sight};
+use crate::timeline::{JUMP_MS, Piece, Timeline};
+use crate::writes::each_write;
+
+/// The most changes in one answer, also of one transaction.
+pub const LIMIT_MAX: usize = 10_000;
+const PATH_BYTES_MAX: usize = 8 << 20;
+
+/// How often a list is filled up again when ACLs have emptied it.
+const ROUNDS: usize = 4;
+
+#[derive(Clone, Debug)]
+pub struct Query {
+    pub path: String,
+    pub is_subtree: bool,
+    pub session: Option<SessionId>,
+    /// Only what came after the state of this moment.
+    pub since: Option<Moment>,
+    /// Only transactions with lower zxids.
+    pub before: Option<Zxid>,
+    /// A transaction is not cut in two, so the list may be longer.
+    pub limit: usize,
+}
+
+impl Query {
+    fn keys(&self) -> Option<Vec<Key>> {
+        match (self.is_subtree, self.session) {
+            (false, _) => Some(vec![Key::path(&self.path)]),
+            (true, Some(session)) => Some(vec![Key::session(session)]),
+            (true, None) => Key::subtree(&self.path),
+        }
+    }
+}
+
+/// A walk back in time.
+struct Listing<'a> {
+    timeline: &'a Timeline<'a>,
+    query: &'a Query,
+    after: Zxid,
+    /// All later transactions were looked at.
+    through: Zxid,
+    gaps: Vec<Gap>,
+    caveats: Vec<String>,
+}
+
+impl Listing<'_> {
+    fn add(&self, Entry { header, txn, .. }: &Entry<'_>, changes: &mut Vec<Change>) {
+        let (query, zxid) = (self.query, header.zxid);
+        if zxid <= self.after || zxid > self.through || query.session.is_some_and(|session| session != header.session) {
+            return;
+        }
+        each_write(txn, &mut |write| {
+            let is_asked = if query.is_subtree { is_within(write.path, &query.path) } else { write.path == query.path };
+            if is_asked && !self.timeline.source.bounds.forgets(write.path) {
+                let (op, path, bytes) = (write.op().to_owned(), write.path.to_owned(), write.bytes());
+                changes.push(Change {
+                    zxid,
+                    time: header.time,
+                    op,
+                    path,
+                    session: header.session,
+                    bytes,
+                    writer: None,
+                });
+            }
+        });
+    }
+
+    /// Adds about `limit` changes to `page`. It ends at a gap, since ACLs cannot be followed across one. False if
+    /// nothing is left.
+    fn fill(&mut self, page: &mut Vec<Change>, limit: usize) -> Result<bool, Error> {
+        let (timeline, keys, mut bytes) = (self.timeline, self.query.keys(), 0);
+        for at in timeline.covering(self.after, self.through).rev() {
+            for piece in timeline.pieces(at, self.after, self.through, keys.as_deref())?.into_iter().rev() {
+                let mut found = Vec::new();
+                let read = match piece {
+                    Piece::Block(segment, block) => {
+                        timeline.read(segment, block, &mut |entry| self.add(entry, &mut found))
+                    }
+                    Piece::Gap(gap) => Err(Error::Damaged(gap)),
+                };
+                match read {
+                    Err(Error::Damaged(gap)) if gap.after < self.through => {
+                        self.through = gap.after;
+                        self.gaps.push(gap);
+                        if !page.is_empty() {
+                            return Ok(true);
+                        }
+                    }
+                    Err(Error::Damaged(_)) => {}
+                    read => read?,
+                }
+                found.reverse();
+                for all in found.chunk_by(|a, b| a.zxid == b.zxid) {
+                    if page.len() >= limit || bytes > PATH_BYTES_MAX {
+                        return Ok(true);
+                    }
+                    if all.len() > LIMIT_MAX {
+                        self.caveats
+                            .push(format!("Of the changes at zxid {} only {LIMIT_MAX} are listed.", all[0].zxid));
+                    }
+                    page.extend(all.iter().take(LIMIT_MAX).inspect(|change| bytes += change.path.len()).cloned());
+                    self.through = Zxid(all[0].zxid.0 - 1);
+                }
+            }
+            self.through = self.through.min(timeline.segments[at].front.after);
+        }
+        Ok(false)
+    }
+
+    /// The visible changes, and whether more may follow.
+    fn list(&mut self, asker: Option<&dyn Asker>) -> Result<(Vec<Change>, bool), Error> {
+        let (limit, mut changes, mut hides) = (self.query.limit.clamp(1, LIMIT_MAX), Vec::new(), false);
+        let (mut has_more, mut rounds, began) = (true, 0, self.through);
+        while has_more && changes.len() < limit && rounds < ROUNDS {
+            let (mut page, resumes) = (Vec::new(), self.through);
+            let filled = self.fill(&mut page, limit - changes.len());
+            let found = page.len();
+            let sight = asker.map(|asker| Sight { timeline: self.timeline, asker });
+            match sight.map_or(Ok(()), |sight| sight.hide_changes(&mut page, &self.query.path)) {
+                Err(Error::Stopped) => (page, self.through) = (Vec::new(), resumes),
+                Err(Error::Damaged(_) | Error::NoSnapshot(_)) => {
+                    page.clear();
+                    self.caveats
+                        .push("Damage has left some ACLs unknown: only the super user sees all changes.".into());
+                }
+                judged => judged.map(|()| hides |= page.len() < found)?,
+            }
+            changes.append(&mut page);
+            match filled.and_then(|has_more| self.timeline.source.go_on().map(|()| has_more)) {
+                Err(Error::Stopped) if self.through < began => {
+                    self.caveats.push("The time for one answer has run out: ask for the older changes.".into());
+                    break;
+                }
+                filled => (has_more, rounds) = (filled?, rounds + 1),
+            }
+        }
+        if hides {
+            self.caveats.push("ACLs hide some changes from you.".into());
+        }
+        Ok((changes, has_more))
+    }
+}
+
+impl Source<'_> {
+    /// `asker`: `None` sees all.
+    pub fn changes(&self, query: &Query, asker: Option<&dyn Asker>) -> Result<Changes, Error> {
+        let timeline = self.timeline_for(&query.path)?;
+        let (from, why) = timeline.start()?;
+        let (since, mut caveats) = match query.since {
+            None => (None, Vec::new()),
+            Some(Moment::Zxid(zxid)) => (Some(zxid).filter(|zxid| *zxid >= from.0), Vec::new()),
+            Some(Moment::Time(time)) if time < from.1 => (None, Vec::new()),
+            Some(Moment::Time(time)) => match timeline.at_time(time, from.0) {
+                Err(Error::Damaged(gap)) => (Some(gap.after), Vec::new()),
+                found => found.map(|(at, jump)| (Some(at.map_or(from.0, |it| it.0)), Vec::from_iter(jump)))?,
+            },
+        };
+        let through = query.before.map_or(self.through, |before| Zxid(before.0.saturating_sub(1)).min(self.through));
+        let after = since.map_or(from.0, |since| since.max(from.0));
+        let mut listing = Listing { timeline: &timeline, query, after, through, gaps: Vec::new(), caveats: Vec::new() };
+        let (mut changes, has_more) = listing.list(asker)?;
+        caveats.extend(listing.gaps.iter().map(|gap| format!("The {gap}.")));
+        caveats.append(&mut listing.caveats);
+        if !has_more && since.is_none() && (why != Start::Created || query.since.is_some()) {
+            caveats.push(format!("Nothing is known before {} (zxid {}): {why}.", Utc(from.1), from.0));
+        }
+        if let Some(pair) = changes.windows(2).find(|pair| pair[1].time.0.saturating_sub(pair[0].time.0) > JUMP_MS) {
+            let (later, earlier) = (pair[0].zxid, pair[1].zxid);
+            caveats.push(format!(
+                "A clock went back between zxids {earlier} and {later}. The order is right, the times are not."
+            ));
+        }
+        if query.is_subtree
+            && self.bounds.forgotten.iter().any(|it| path::is_below(it.as_bytes(), query.path.as_bytes()))
+        {
+            caveats.push("Parts of this subtree are forgotten, by ringkeeper.historyForget.".into());
+        }
+        self.name_writers(&mut changes);
+        let next = has_more.then(|| listing.through.next());
+        Ok(Changes { changes, has_more, next, known: Known { from: Some(from), caveats } })
+    }
+
+    /// Notes on writers reach the disk a moment after their transactions, so a caller may try again for the newest.
+    pub fn name_writers(&self, changes: &mut [Change]) {
+        let mut names = self.files.names(Folder::History).unwrap_or_default();
+        names.retain(|name| name.starts_with(FILE_PREFIX) && !changes.is_empty());
+        names.sort_unstable();
+        let mut writers = Writers::default();
+        // A file that is gone or damaged leaves writers unknown.
+        names.iter().filter_map(|name| self.files.whole(name).ok()).for_each(|file| _ = writers.add(&file));
+        for change in changes {
+            change.writer = writers.of(change.session, change.zxid).map(|writer| {
+                let users = writer.users.into_iter().map(|it| User {
+                    scheme: it.scheme,
+                    name: it.name,
+                    is_proven: it.is_proven,
+                });
+                Writer { address: writer.address, users: users.collect() }
+            });
+        }
+    }
+}

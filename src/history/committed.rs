@@ -1,0 +1,38 @@
+//! A member's note of how much of its journal is committed, for the time when it is stopped or has no leader.
+//!
+//! ```text
+//!   "rkcomm" 0 1 | the journal's identity u64 | zxid i64 | crc32c of all before it u32        little-endian
+//! ```
+//!
+//! What is committed stays so. An old note therefore shows less, and never anything wrong.
+
+use ringkeeper_state::journal::Reach;
+use ringkeeper_wire::base::Zxid;
+
+use crate::files::Files;
+
+const NAME: &str = "committed";
+const MAGIC: &[u8; 8] = b"rkcomm\0\x01";
+
+fn encode(journal: u64, zxid: Zxid) -> Vec<u8> {
+    let mut bytes = [*MAGIC, journal.to_le_bytes(), zxid.0.to_le_bytes()].concat();
+    bytes.extend(crc32c::crc32c(&bytes).to_le_bytes());
+    bytes
+}
+
+/// All of `sure` is committed.
+pub fn write(files: &dyn Files, sure: Reach) {
+    files.put(NAME, &encode(sure.journal, sure.through));
+}
+
+/// The committed part of what is on disk. Without the replica's word the note tells it, if there is one.
+pub fn part_of(files: &dyn Files, durable: Reach, committed: Option<Zxid>) -> Option<Reach> {
+    let committed = committed.or_else(|| read(files, durable.journal))?;
+    Some(Reach { through: durable.through.min(committed), ..durable })
+}
+
+fn read(files: &dyn Files, journal: u64) -> Option<Zxid> {
+    let bytes = files.whole(NAME).ok()?;
+    let zxid = Zxid(i64::from_le_bytes(*bytes.get(16..)?.first_chunk()?));
+    (bytes == encode(journal, zxid)).then_some(zxid)
+}

@@ -1,0 +1,146 @@
+//! Why a question about the past has no answer.
+
+use std::{fmt, io};
+
+use ringkeeper_wire::base::{WallMs, Zxid};
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Error {
+    Off,
+    /// No state on this disk is known to be committed.
+    Empty,
+    TooOld {
+        from: (Zxid, WallMs),
+        why: Start,
+    },
+    /// A zxid behind the newest one that is known to be committed.
+    TooNew {
+        newest: Zxid,
+    },
+    Damaged(Gap),
+    /// No snapshot before the moment can be read.
+    NoSnapshot(String),
+    Forgotten(String),
+    Hidden(String),
+    TooLarge {
+        bytes_max: usize,
+    },
+    /// The time for the query is over.
+    Stopped,
+    /// The folders, or the living tree, cannot be read.
+    Unreadable(String),
+}
+
+/// Why the history begins where it does.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Start {
+    Created,
+    Replaced,
+    Purged,
+    Age,
+    Bytes,
+}
+
+/// Transactions that cannot be read: those after `after`, up to `through`.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Gap {
+    pub after: Zxid,
+    pub through: Zxid,
+    pub file: String,
+}
+
+impl Error {
+    /// See deploy/manual/codes/disk.md.
+    pub fn code(&self) -> &'static str {
+        match self {
+            Error::Off | Error::Forgotten(_) | Error::Hidden(_) => "RK2130",
+            Error::Empty | Error::TooOld { .. } | Error::TooNew { .. } => "RK2131",
+            Error::Damaged(_) | Error::NoSnapshot(_) | Error::Unreadable(_) => "RK2132",
+            Error::TooLarge { .. } | Error::Stopped => "RK2133",
+        }
+    }
+}
+
+impl From<io::Error> for Error {
+    fn from(error: io::Error) -> Error {
+        Error::Unreadable(format!("the data directory cannot be read: {error}"))
+    }
+}
+
+/// Shows a time as RFC 3339.
+pub(crate) struct Utc(pub WallMs);
+
+impl fmt::Display for Utc {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Ok(at) = time::UtcDateTime::from_unix_timestamp_nanos(i128::from(self.0.0) * 1_000_000) else {
+            return self.0.0.fmt(f);
+        };
+        let ((year, month, day), (hour, minute, second, ms)) = (at.to_calendar_date(), at.as_hms_milli());
+        write!(f, "{year:04}-{:02}-{day:02}T{hour:02}:{minute:02}:{second:02}.{ms:03}Z", u8::from(month))
+    }
+}
+
+impl fmt::Display for Start {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Start::Created => "this server's journal begins there",
+            Start::Replaced => {
+                "this server's data was replaced then, by a restore or by its leader's snapshot. Another member may know more, \
+                 and so may a folder replaced.* in the data directory"
+            }
+            Start::Purged => "older files were purged. Another member may know more",
+            Start::Age => "ringkeeper.historyHours allows no more",
+            Start::Bytes => "ringkeeper.historyMb allows no more",
+        })
+    }
+}
+
+impl fmt::Display for Gap {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Gap { after, through, file } = self;
+        write!(
+            f,
+            "changes after zxid {after} up to {through} are not known: the journal is damaged or missing at {file}"
+        )
+    }
+}
+
+impl fmt::Display for Error {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Error::Off => {
+                f.write_str("this server shows no history: ringkeeper.historyHours or ringkeeper.historyMb is 0")
+            }
+            Error::Empty => {
+                f.write_str("this server has no state on its disk that it knows to be committed. Ask another member")
+            }
+            Error::TooOld { from: (zxid, time), why } => {
+                write!(f, "the oldest state that is known is that of {} (zxid {zxid}): {why}", Utc(*time))
+            }
+            Error::TooNew { newest } => write!(f, "the newest zxid that this server knows to be committed is {newest}"),
+            Error::Damaged(gap) => {
+                write!(f, "{gap}. Name a moment before that or behind the next snapshot, or ask another member")
+            }
+            Error::NoSnapshot(why) => {
+                write!(f, "no snapshot before that moment can be read ({why}). Ask another member")
+            }
+            Error::Forgotten(path) => write!(f, "the past of {path} is forgotten, by ringkeeper.historyForget"),
+            Error::Hidden(path) => {
+                write!(
+                    f,
+                    "an ACL of then or of now hides the past of {path} from you: log in as somebody who may read it"
+                )
+            }
+            Error::TooLarge { bytes_max } => write!(
+                f,
+                "that subtree had more than {} MiB: ask for its parts, or read the data directory itself",
+                bytes_max >> 20
+            ),
+            Error::Stopped => f.write_str("the history was not read in time. What was indexed is kept, so ask again"),
+            Error::Unreadable(why) => f.write_str(why),
+        }?;
+        write!(f, " [{}]", self.code())
+    }
+}
+
+impl std::error::Error for Error {}

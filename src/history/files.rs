@@ -1,0 +1,113 @@
+//! The files that the history is read from. A driver implements [`Files`]; a server may go on writing meanwhile.
+
+use std::io::{self, Read};
+
+use ringkeeper_state::journal::packed::{self, Stored};
+use ringkeeper_state::journal::{Reach, SegmentId, Walk, identity_in};
+use ringkeeper_state::snapshot::{self, SnapshotHead};
+use ringkeeper_wire::base::{Zxid, limits};
+
+use crate::error::Error;
+use crate::index::Front;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Folder {
+    Snapshots,
+    Journal,
+    /// Indexes, the note of what is committed, and who wrote what. A server starts without any of them.
+    History,
+}
+
+pub trait Files {
+    /// In any order. A folder that is missing is empty.
+    fn names(&self, folder: Folder) -> io::Result<Vec<String>>;
+    fn open(&self, folder: Folder, name: &str) -> io::Result<Box<dyn Stored + '_>>;
+    /// Writes a file of [`Folder::History`], or nothing. It need not be durable or whole: each has a checksum.
+    fn put(&self, name: &str, bytes: &[u8]) -> bool;
+    /// Deletes a file of [`Folder::History`], if it can.
+    fn remove(&self, name: &str);
+}
+
+impl dyn Files + '_ {
+    /// Oldest first.
+    pub(crate) fn snapshots(&self) -> io::Result<Vec<Zxid>> {
+        let mut found =
+            Vec::from_iter(self.names(Folder::Snapshots)?.iter().filter_map(|it| snapshot::zxid_of_file_name(it)));
+        found.sort_unstable();
+        Ok(found)
+    }
+
+    /// Newest first, with the number before each: a listing may miss a file that is being packed.
+    pub(crate) fn segments(&self) -> io::Result<Vec<SegmentId>> {
+        let names = self.names(Folder::Journal)?;
+        let listed = names.iter().filter_map(|name| SegmentId::from_file_name(name));
+        let mut found = Vec::from_iter(listed.flat_map(|id| [id, SegmentId(id.0.saturating_sub(1))]));
+        found.sort_unstable_by(|a, b| b.cmp(a));
+        found.dedup();
+        Ok(found)
+    }
+
+    /// Opens the file for each read: once a segment is packed, its former file becomes another segment.
+    pub(crate) fn read_segment(&self, id: SegmentId, offset: u64, length: usize, into: &mut Vec<u8>) -> io::Result<()> {
+        packed::read(id, &*self.open(Folder::Journal, &id.file_name())?, offset, length, into)
+    }
+
+    /// Reading fails once `is_over` says so.
+    pub(crate) fn snapshot<'a>(&'a self, zxid: Zxid, is_over: &'a dyn Fn() -> bool) -> io::Result<impl Read + 'a> {
+        let file = self.open(Folder::Snapshots, &snapshot::file_name(zxid))?;
+        Ok(Stream { file, offset: 0, buffer: Vec::new(), is_over })
+    }
+
+    pub(crate) fn snapshot_head(&self, zxid: Zxid) -> Option<SnapshotHead> {
+        snapshot::read_head(self.snapshot(zxid, &|| false).ok()?).ok().filter(|head| head.zxid == zxid)
+    }
+
+    pub(crate) fn whole(&self, name: &str) -> io::Result<Vec<u8>> {
+        let mut bytes = Vec::new();
+        self.open(Folder::History, name)?.read_at(0, usize::MAX, &mut bytes)?;
+        Ok(bytes)
+    }
+
+    /// The history that a start would take, as far as it can be read. `None`: there is none.
+    pub fn reach(&self) -> Result<Option<Reach>, Error> {
+        let newest =
+            self.snapshots()?.into_iter().filter_map(|zxid| self.snapshot_head(zxid)).max_by_key(|it| it.floor);
+        let (floor, mut through) = newest.map_or((SegmentId(0), Zxid::ZERO), |head| (head.floor, head.zxid));
+        let mut journal = newest.map(|head| head.journal);
+        for id in self.segments()?.into_iter().take_while(|id| *id >= floor) {
+            let mut front = Vec::new();
+            let own =
+                self.read_segment(id, 0, limits::BLOCK_BYTES, &mut front).ok().and_then(|()| identity_in(id, &front));
+            let Some(own) = own.filter(|own| journal.is_none_or(|named| [0, *own].contains(&named))) else { continue };
+            let mut walk = Walk::new(own, vec![id]);
+            while let Ok(Some(batch)) = walk.next(&mut |id, at, length, into| self.read_segment(id, at, length, into)) {
+                through = through.max(batch.through());
+            }
+            journal = Some(own);
+            // A batch that is torn leaves this segment without a transaction.
+            if Front::read(self, own, id).is_some() {
+                break;
+            }
+        }
+        Ok(journal.map(|journal| Reach { journal, floor, through }))
+    }
+}
+
+struct Stream<'a> {
+    file: Box<dyn Stored + 'a>,
+    offset: u64,
+    buffer: Vec<u8>,
+    is_over: &'a dyn Fn() -> bool,
+}
+
+impl Read for Stream<'_> {
+    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+        if (self.is_over)() {
+            return Err(io::ErrorKind::TimedOut.into());
+        }
+        self.file.read_at(self.offset, into.len(), &mut self.buffer)?;
+        into[..self.buffer.len()].copy_from_slice(&self.buffer);
+        self.offset += self.buffer.len() as u64;
+        Ok(self.buffer.len())
+    }
+}

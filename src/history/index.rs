@@ -1,0 +1,354 @@
+//! The index of one segment: which of its blocks may concern a path, a subtree or a session. It is only a cache.
+//!
+//! ```text
+//!   file   = | head | blocks | buckets | crc32c of these u32 | the entries of each bucket |        little-endian
+//!   bucket = where its entries end u32, their crc32c u32
+//!   entry  = the low half of a key's hash u16, a block's number u16
+//! ```
+//!
+//! The high bits of the hash choose the bucket, so a look-up reads about a kilobyte. A block is some whole batches.
+
+use ringkeeper_state::journal::packed::Stored;
+use ringkeeper_state::journal::{SegmentId, Walk};
+use ringkeeper_wire::base::{SessionId, WallMs, Zxid, path};
+use ringkeeper_wire::codec::txn::{self, Entry, Txn};
+use zerocopy::little_endian::{I64, U32, U64};
+use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
+
+use crate::error::Error;
+use crate::files::{Files, Folder};
+use crate::writes::each_write;
+
+pub(crate) const PREFIX: &str = "index.";
+const MAGIC: [u8; 8] = *b"rkindx\0\x01";
+
+/// A block ends when it has so many bytes of records, or eight times as many with their padding.
+pub const BLOCK_BYTES: usize = 128 << 10;
+const BLOCKS_MAX: usize = 1 << 16;
+const ENTRIES_PER_BUCKET: usize = 256;
+
+/// Deeper subtrees are found by their ancestor at this depth. So a path has few keys, however long it is.
+const DEPTH_MAX: usize = 8;
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(crate) struct Key(u32);
+
+impl Key {
+    /// Any setACL.
+    pub const ACLS: Key = Key(0x5e7a_c1a1);
+    /// Any closeSession: it need not list what it deletes.
+    pub const CLOSES: Key = Key(0xc105_e5e5);
+
+    fn of(kind: u32, bytes: &[u8]) -> Key {
+        // A CRC spreads similar names badly over its high bits.
+        Key(crc32c::crc32c_append(kind, bytes).wrapping_mul(0x9e37_79b1))
+    }
+
+    pub fn path(path: &str) -> Key {
+        Key::of(1, path.as_bytes())
+    }
+
+    pub fn session(session: SessionId) -> Key {
+        Key::of(2, &session.0.to_le_bytes())
+    }
+
+    /// The keys of `top` and all below it. `None`: the root, which has every block.
+    pub fn subtree(top: &str) -> Option<Vec<Key>> {
+        Some(vec![Key::path(top), Key::ancestors(top).last()?])
+    }
+
+    /// Those that a child of `parent` has for its ancestors.
+    fn ancestors(parent: &str) -> impl Iterator<Item = Key> {
+        let ends = parent.match_indices('/').map(|(at, _)| at).chain([parent.len()]).filter(|end| *end > 1);
+        ends.take(DEPTH_MAX).map(|end| Key::of(3, &parent.as_bytes()[..end]))
+    }
+
+    fn bucket(self, count: usize) -> usize {
+        ((u64::from(self.0) * count as u64) >> 32) as usize
+    }
+}
+
+#[derive(FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned, Clone, Copy)]
+#[repr(C)]
+struct Head {
+    magic: [u8; 8],
+    journal: U64,
+    segment: U64,
+    first_batch: U64,
+    last_batch: U64,
+    after: I64,
+    last: I64,
+    first_time: I64,
+    blocks: U32,
+    buckets: U32,
+}
+
+#[derive(FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned, Clone, Copy)]
+#[repr(C)]
+pub(crate) struct Block {
+    offset: U64,
+    first: I64,
+    last: I64,
+    earliest: I64,
+    latest: I64,
+}
+
+impl Block {
+    pub fn offset(&self) -> u64 {
+        self.offset.get()
+    }
+
+    pub fn first(&self) -> Zxid {
+        Zxid(self.first.get())
+    }
+
+    pub fn last(&self) -> Zxid {
+        Zxid(self.last.get())
+    }
+
+    pub fn earliest(&self) -> WallMs {
+        WallMs(self.earliest.get())
+    }
+
+    pub fn latest(&self) -> WallMs {
+        WallMs(self.latest.get())
+    }
+}
+
+#[derive(FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned, Clone, Copy)]
+#[repr(C)]
+struct Bucket {
+    end: U32,
+    crc: U32,
+}
+
+/// How a segment begins.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Front {
+    pub batch: u64,
+    /// All its transactions are newer.
+    pub after: Zxid,
+    /// That of its first transaction.
+    pub time: Option<WallMs>,
+}
+
+impl Front {
+    /// `None`: the file has nothing of this journal that can be read.
+    pub fn read(files: &dyn Files, journal: u64, segment: SegmentId) -> Option<Front> {
+        let (mut walk, mut front) = (Walk::new(journal, vec![segment]), None);
+        while let Ok(Some(batch)) = walk.next(&mut |id, at, length, into| files.read_segment(id, at, length, into)) {
+            let front = front.get_or_insert(Front { batch: batch.number().0, after: batch.starts_after(), time: None });
+            if let Some((_, record)) = batch.records().next() {
+                front.time = txn::decode(record).ok().map(|entry| entry.header.time);
+                break;
+            }
+        }
+        front
+    }
+}
+
+pub(crate) struct Index {
+    head: Head,
+    pub blocks: Vec<Block>,
+    buckets: Vec<Bucket>,
+    /// The whole file, unless it is on disk.
+    unsaved: Option<Vec<u8>>,
+}
+
+pub(crate) fn file_name(segment: SegmentId) -> String {
+    format!("{PREFIX}{:016x}", segment.0)
+}
+
+impl Index {
+    pub fn load(files: &dyn Files, journal: u64, segment: SegmentId) -> Option<Index> {
+        let index = Index::decode(&*files.open(Folder::History, &file_name(segment)).ok()?)?;
+        (index.head.journal.get() == journal && index.head.segment.get() == segment.0).then_some(index)
+    }
+
+    fn decode(file: &dyn Stored) -> Option<Index> {
+        let mut bytes = Vec::new();
+        file.read_at(0, size_of::<Head>(), &mut bytes).ok()?;
+        let head = Head::read_from_bytes(&bytes).ok().filter(|head| head.magic == MAGIC && head.buckets.get() > 0)?;
+        file.read_at(0, entries_at(&head), &mut bytes).ok()?;
+        let (checked, crc) = bytes.split_last_chunk()?;
+        let rest = checked.get(size_of::<Head>()..).filter(|_| crc32c::crc32c(checked).to_le_bytes() == *crc)?;
+        let (blocks, rest) = <[Block]>::ref_from_prefix_with_elems(rest, head.blocks.get() as usize).ok()?;
+        let buckets = <[Bucket]>::ref_from_bytes_with_elems(rest, head.buckets.get() as usize).ok()?;
+        Some(Index { head, blocks: blocks.to_vec(), buckets: buckets.to_vec(), unsaved: None })
+    }
+
+    /// Reads the segment up to its end, or its first damage.
+    pub fn build(
+        files: &dyn Files,
+        (journal, segment, front): (u64, SegmentId, Front),
+        block_bytes: usize,
+        is_over: &dyn Fn() -> bool,
+    ) -> Result<Index, Error> {
+        let head = Head {
+            magic: MAGIC,
+            journal: journal.into(),
+            segment: segment.0.into(),
+            first_batch: front.batch.into(),
+            last_batch: front.batch.saturating_sub(1).into(),
+            after: front.after.0.into(),
+            last: front.after.0.into(),
+            first_time: front.time.map_or(i64::MIN, |time| time.0).into(),
+            blocks: 0.into(),
+            buckets: 0.into(),
+        };
+        let (mut builder, mut walk) = (Builder::default(), Walk::new(journal, vec![segment]));
+        let (mut head, mut offset) = (head, 0);
+        'batches: while let Ok(Some(batch)) = walk.next(&mut |id, at, n, into| files.read_segment(id, at, n, into)) {
+            for (zxid, record) in batch.records() {
+                let Ok(entry) = txn::decode(record) else { break 'batches };
+                builder.add(&entry, record.len(), offset);
+                head.last = zxid.0.into();
+            }
+            head.last_batch = batch.number().0.into();
+            offset += batch.disk_bytes() as u64;
+            let Some(open) = builder.open else { continue };
+            let is_full = builder.bytes >= block_bytes || offset - open.offset() >= 8 * block_bytes as u64;
+            if is_full && builder.blocks.len() + 1 < BLOCKS_MAX {
+                builder.close();
+                if is_over() {
+                    return Err(Error::Stopped);
+                }
+            }
+        }
+        Ok(builder.finish(head))
+    }
+
+    pub fn save(&mut self, files: &dyn Files) {
+        let name = file_name(SegmentId(self.head.segment.get()));
+        self.unsaved.take_if(|bytes| files.put(&name, bytes));
+    }
+
+    pub fn unsaved_bytes(&self) -> usize {
+        self.unsaved.as_ref().map_or(0, Vec::len)
+    }
+
+    /// From now on every block is read.
+    pub fn drop_keys(&mut self) {
+        (self.unsaved, self.buckets) = (None, Vec::new());
+    }
+
+    pub fn front(&self) -> Front {
+        let time = Some(WallMs(self.head.first_time.get())).filter(|time| time.0 != i64::MIN);
+        Front { batch: self.head.first_batch.get(), after: Zxid(self.head.after.get()), time }
+    }
+
+    /// The last zxid that could be read.
+    pub fn last(&self) -> Zxid {
+        Zxid(self.head.last.get())
+    }
+
+    /// Whether no batch is missing between this segment and `next`.
+    pub fn leads_to(&self, next: &Front) -> bool {
+        self.head.last_batch.get().checked_add(1) == Some(next.batch) && self.last() <= next.after
+    }
+
+    /// For each block, whether it may have one of the keys. `None`: the file is gone or damaged.
+    pub fn look_up(&self, files: &dyn Files, keys: &[Key]) -> Option<Vec<bool>> {
+        let name = file_name(SegmentId(self.head.segment.get()));
+        let saved;
+        let file: &dyn Stored = match &self.unsaved {
+            Some(bytes) => bytes,
+            None => {
+                saved = files.open(Folder::History, &name).ok()?;
+                &*saved
+            }
+        };
+        let (mut found, mut bytes) = (vec![false; self.blocks.len()], Vec::new());
+        for key in keys {
+            let at = key.bucket(self.buckets.len());
+            let bucket = self.buckets.get(at)?;
+            let start = at.checked_sub(1).map_or(0, |before| self.buckets[before].end.get() as usize);
+            let length = (bucket.end.get() as usize).checked_sub(start)?;
+            file.read_at((entries_at(&self.head) + 4 * start) as u64, 4 * length, &mut bytes).ok()?;
+            if crc32c::crc32c(&bytes) != bucket.crc.get() {
+                files.remove(&name);
+                return None;
+            }
+            for entry in bytes.as_chunks().0.iter().map(|entry| u32::from_le_bytes(*entry)) {
+                if entry as u16 == key.0 as u16 {
+                    *found.get_mut((entry >> 16) as usize)? = true;
+                }
+            }
+        }
+        Some(found)
+    }
+}
+
+fn entries_at(head: &Head) -> usize {
+    let (blocks, buckets) = (head.blocks.get() as usize, head.buckets.get() as usize);
+    size_of::<Head>() + blocks * size_of::<Block>() + buckets * size_of::<Bucket>() + 4
+}
+
+#[derive(Default)]
+struct Builder {
+    blocks: Vec<Block>,
+    entries: Vec<(Key, u16)>,
+    open: Option<Block>,
+    /// Of the open block: its bytes of records and its keys.
+    bytes: usize,
+    keys: Vec<Key>,
+    /// Neighbours often have the same parent and session, whose keys the block has then.
+    parent: String,
+    session: Option<SessionId>,
+}
+
+impl Builder {
+    /// `offset`: that of the record's batch.
+    fn add(&mut self, Entry { header, txn, .. }: &Entry<'_>, bytes: usize, offset: u64) {
+        let (zxid, time) = (I64::new(header.zxid.0), I64::new(header.time.0));
+        let new = Block { offset: offset.into(), first: zxid, last: zxid, earliest: time, latest: time };
+        let block = self.open.get_or_insert(new);
+        (block.last, block.earliest, block.latest) = (zxid, block.earliest.min(time), block.latest.max(time));
+        self.bytes += bytes;
+        if self.session.replace(header.session) != Some(header.session) {
+            self.keys.push(Key::session(header.session));
+        }
+        if matches!(txn, Txn::CloseSession { .. }) {
+            self.keys.push(Key::CLOSES);
+        }
+        each_write(txn, &mut |write| {
+            self.keys.push(Key::path(write.path));
+            if matches!(write.txn, Txn::SetAcl { .. }) {
+                self.keys.push(Key::ACLS);
+            }
+            if let Some(parent) = path::parent(write.path).filter(|parent| *parent != self.parent) {
+                self.keys.extend(Key::ancestors(parent));
+                parent.clone_into(&mut self.parent);
+            }
+        });
+    }
+
+    fn close(&mut self) {
+        let Some(block) = self.open.take() else { return };
+        self.keys.sort_unstable();
+        self.keys.dedup();
+        self.entries.extend(self.keys.drain(..).map(|key| (key, self.blocks.len() as u16)));
+        self.blocks.push(block);
+        self.parent.clear();
+        (self.bytes, self.session) = (0, None);
+    }
+
+    fn finish(mut self, mut head: Head) -> Index {
+        self.close();
+        let mut lists = vec![Vec::<u8>::new(); self.entries.len() / ENTRIES_PER_BUCKET + 1];
+        let count = lists.len();
+        for (key, block) in self.entries {
+            lists[key.bucket(count)].extend((u32::from(block) << 16 | key.0 & 0xffff).to_le_bytes());
+        }
+        let mut end = 0;
+        let buckets = Vec::from_iter(lists.iter().map(|list| {
+            end += list.len() as u32 / 4;
+            Bucket { end: end.into(), crc: crc32c::crc32c(list).into() }
+        }));
+        (head.blocks, head.buckets) = ((self.blocks.len() as u32).into(), (count as u32).into());
+        let mut file = [head.as_bytes(), self.blocks.as_bytes(), buckets.as_bytes()].concat();
+        file.extend(crc32c::crc32c(&file).to_le_bytes());
+        lists.iter().for_each(|list| file.extend_from_slice(list));
+        Index { head, blocks: self.blocks, buckets, unsaved: Some(file) }
+    }
+}

@@ -1,0 +1,219 @@
+//! One subtree, brought from a snapshot to a later zxid. It takes the memory of that subtree, not of the tree.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use ringkeeper_state::tree::{CONTAINER_OWNER, Meta, SnapshotNode, TreeRules, ZnodeKind, ttl_owner};
+use ringkeeper_wire::base::{Acl, AclList, SessionId, Stat, Zxid, path};
+use ringkeeper_wire::codec::txn::{CreateKind, Entry, Txn, TxnHeader};
+
+use crate::answers::Znode;
+use crate::bounds::is_within;
+use crate::error::Error;
+use crate::index::Key;
+use crate::timeline::Timeline;
+use crate::writes::{Write, each_write};
+
+/// What a znode costs in an answer, beside its path, value and ACL.
+const ZNODE_BYTES: usize = 400;
+
+#[derive(Clone, Copy)]
+pub(crate) struct Scope<'a> {
+    pub top: &'a str,
+    pub depth: u32,
+    pub bytes_max: usize,
+}
+
+impl Scope<'_> {
+    /// How far below the top a path is.
+    pub fn depth_of(&self, path: &str) -> Option<u64> {
+        let below = path.get(self.top.trim_end_matches('/').len()..).filter(|_| is_within(path, self.top))?;
+        Some(if path == self.top { 0 } else { below.bytes().filter(|byte| *byte == b'/').count() as u64 })
+    }
+
+    pub fn has(&self, path: &str) -> bool {
+        self.depth_of(path).is_some_and(|depth| depth <= self.depth.into())
+    }
+
+    /// Also the children of the deepest znodes, which count in their parents' stats.
+    fn touches(&self, path: &str) -> bool {
+        self.depth_of(path).is_some_and(|depth| depth <= u64::from(self.depth) + 1)
+    }
+}
+
+#[derive(Default)]
+struct Node {
+    meta: Meta,
+    value: Option<Bytes>,
+    /// `None` while only children of it were met in the snapshot.
+    acl: Option<AclList>,
+    pzxid: Zxid,
+    /// As stored.
+    cversion: i32,
+    children: i32,
+}
+
+fn weight(path: &str, value: Option<&[u8]>, acl: &[Acl]) -> usize {
+    let acl: usize = acl.iter().map(|it| size_of::<Acl>() + it.id.scheme.len() + it.id.id.len()).sum();
+    ZNODE_BYTES + path.len() + value.map_or(0, <[u8]>::len) + acl
+}
+
+#[derive(Default)]
+struct Subtree {
+    nodes: BTreeMap<String, Node>,
+    /// The owners of the ephemerals that the scope touches, and the other way round.
+    owners: BTreeMap<String, i64>,
+    owned: BTreeSet<(i64, String)>,
+    bytes: usize,
+}
+
+impl Subtree {
+    /// Once it is, nothing is added or taken any more.
+    fn is_too_large(&self, scope: Scope<'_>) -> bool {
+        self.bytes > scope.bytes_max
+    }
+
+    fn insert(&mut self, scope: Scope<'_>, path: &str, meta: Meta, value: Option<&[u8]>, acl: AclList) {
+        if path != scope.top
+            && let Some(parent) = path::parent(path)
+        {
+            match self.nodes.get_mut(parent) {
+                Some(parent) => parent.children += 1,
+                None => {
+                    self.bytes += ZNODE_BYTES / 4;
+                    self.nodes.insert(parent.to_owned(), Node { children: 1, ..Node::default() });
+                }
+            }
+        }
+        if matches!(rules().kind(meta.owner), ZnodeKind::Ephemeral(_)) {
+            self.bytes += 2 * path.len() + ZNODE_BYTES / 4;
+            self.owners.insert(path.to_owned(), meta.owner);
+            self.owned.insert((meta.owner, path.to_owned()));
+        }
+        if scope.has(path) {
+            self.bytes += weight(path, value, &acl);
+            let node = self.nodes.entry(path.to_owned()).or_default();
+            (node.meta, node.value, node.acl, node.pzxid) =
+                (meta, value.map(Bytes::copy_from_slice), Some(acl), meta.czxid);
+        }
+    }
+
+    fn load(&mut self, scope: Scope<'_>, SnapshotNode { znode, pzxid, cversion }: SnapshotNode<'_>, acl: &AclList) {
+        if scope.touches(znode.path()) && !self.is_too_large(scope) {
+            self.insert(scope, znode.path(), znode.meta(), znode.data(), acl.clone());
+            if let Some(node) = self.nodes.get_mut(znode.path()) {
+                (node.pzxid, node.cversion) = (pzxid, cversion);
+            }
+        }
+    }
+
+    fn remove(&mut self, path: &str, zxid: Zxid) {
+        if let Some((path, owner)) = self.owners.remove_entry(path) {
+            self.bytes -= 2 * path.len() + ZNODE_BYTES / 4;
+            self.owned.remove(&(owner, path));
+        }
+        if let Some(Node { value, acl: Some(acl), .. }) = self.nodes.remove(path) {
+            self.bytes -= weight(path, value.as_deref(), &acl);
+        }
+        if let Some(parent) = path::parent(path).and_then(|parent| self.nodes.get_mut(parent)) {
+            (parent.children, parent.pzxid) = (parent.children - 1, parent.pzxid.max(zxid));
+        }
+    }
+
+    fn apply(&mut self, scope: Scope<'_>, Entry { header, txn, .. }: &Entry<'_>) {
+        if let Txn::CloseSession { .. } = txn {
+            // Its list may be empty (`closeSessionTxn.enabled=false`).
+            let from = (header.session.0, String::new());
+            while !self.is_too_large(scope)
+                && let Some((_, path)) = self.owned.range(&from..).next().filter(|it| it.0 == from.0).cloned()
+            {
+                self.remove(&path, header.zxid);
+            }
+            return;
+        }
+        each_write(txn, &mut |write| {
+            if scope.touches(write.path) && !self.is_too_large(scope) {
+                self.write(scope, header, &write);
+            }
+        });
+    }
+
+    fn write(&mut self, scope: Scope<'_>, header: &TxnHeader, &Write { path, txn }: &Write<'_>) {
+        let TxnHeader { zxid, time, session, .. } = *header;
+        match (txn, self.nodes.get_mut(path)) {
+            (Txn::Create { kind, data, acl, parent_cversion, .. }, _) => {
+                let owner = match *kind {
+                    CreateKind::Plain { ephemeral, .. } => i64::from(ephemeral) * session.0,
+                    CreateKind::Container => CONTAINER_OWNER,
+                    CreateKind::Ttl { ttl_ms } => ttl_owner(ttl_ms),
+                };
+                let meta = Meta { czxid: zxid, mzxid: zxid, ctime: time, mtime: time, owner, ..Meta::default() };
+                self.insert(scope, path, meta, data.as_deref(), AclList::from(&**acl));
+                if let Some(parent) = path::parent(path).and_then(|parent| self.nodes.get_mut(parent)) {
+                    let cversion =
+                        if *parent_cversion == -1 { parent.cversion.wrapping_add(1) } else { *parent_cversion };
+                    // As the tree does it: both are raised, or neither.
+                    if cversion.wrapping_sub(parent.cversion) > 0 {
+                        (parent.cversion, parent.pzxid) = (cversion, parent.pzxid.max(zxid));
+                    }
+                }
+            }
+            (Txn::Delete { .. }, _) => self.remove(path, zxid),
+            (
+                Txn::SetData { data, version, .. } | Txn::Reconfig { data, version, .. },
+                Some(node @ Node { acl: Some(_), .. }),
+            ) => {
+                let old = std::mem::replace(&mut node.value, data.as_deref().map(Bytes::copy_from_slice));
+                self.bytes = self.bytes + data.as_ref().map_or(0, |it| it.len()) - old.map_or(0, |it| it.len());
+                node.meta = Meta { version: *version, mzxid: zxid, mtime: time, ..node.meta };
+            }
+            (Txn::SetAcl { acl, version, .. }, Some(Node { acl: Some(old), meta, .. })) => {
+                self.bytes = self.bytes + weight("", None, acl) - weight("", None, old);
+                (*old, meta.aversion) = (AclList::from(&**acl), *version);
+            }
+            _ => {}
+        }
+    }
+}
+
+/// A server without TTL znodes has no owner that looks like one.
+fn rules() -> TreeRules {
+    TreeRules { extended_types: true, ..TreeRules::default() }
+}
+
+fn znode((path, node): (String, Node)) -> Option<Znode> {
+    let Meta { czxid, mzxid, ctime, mtime, owner, version, aversion, .. } = node.meta;
+    let stat = Stat {
+        czxid,
+        mzxid,
+        ctime,
+        mtime,
+        version,
+        cversion: node.cversion.wrapping_mul(2).wrapping_sub(node.children),
+        aversion,
+        ephemeral_owner: if let ZnodeKind::Ephemeral(session) = rules().kind(owner) {
+            session
+        } else {
+            SessionId::NONE
+        },
+        data_length: node.value.as_ref().map_or(0, |value| value.len() as i32),
+        num_children: node.children,
+        pzxid: node.pzxid,
+    };
+    Some(Znode { path, value: node.value, acl: node.acl?.to_vec(), stat, stored_owner: owner })
+}
+
+impl Timeline<'_> {
+    /// The znodes after the transaction `zxid`, sorted by their paths.
+    pub(crate) fn replay(&self, scope: Scope<'_>, zxid: Zxid) -> Result<Vec<Znode>, Error> {
+        let (base, mut subtree) = self.base(zxid, |subtree: &mut Subtree, node, acl| subtree.load(scope, node, acl))?;
+        let keys = Key::subtree(scope.top).map(|keys| [keys, vec![Key::CLOSES]].concat());
+        if !subtree.is_too_large(scope) {
+            self.scan((base, zxid), keys.as_deref(), &mut |entry| subtree.apply(scope, entry))?;
+        }
+        if subtree.is_too_large(scope) {
+            return Err(Error::TooLarge { bytes_max: scope.bytes_max });
+        }
+        Ok(subtree.nodes.into_iter().filter_map(znode).collect())
+    }
+}

@@ -1,0 +1,77 @@
+//! The regular purge spares the files of the history (`ringkeeper.historyHours`), while the disk has ample room.
+//!
+//! Only the driver knows their sizes and times, so a purge asks it. Sparing can only keep more than recovery needs.
+
+use ringkeeper_state::journal::{Reach, Spared, Standing};
+use ringkeeper_wire::base::{Instant, Zxid};
+
+use super::Snapshots;
+use crate::replica::Replica;
+
+/// A purge that has had no answer for so long spares nothing.
+const ANSWER_MS: u64 = 30_000;
+
+#[derive(Default)]
+pub(super) struct Sparing {
+    is_on: bool,
+    asked: Option<Instant>,
+    answer: Option<Spared>,
+    /// The last purge has left files for the history alone.
+    holds_files: bool,
+}
+
+impl Snapshots {
+    fn may_spare(&self) -> bool {
+        self.sparing.is_on && self.space.is_ample()
+    }
+
+    /// What was spared goes at once when it may not stay, even if no purge is due for hours.
+    pub(super) fn give_up_spared(&mut self, now: Instant) {
+        if self.sparing.holds_files && !self.may_spare() {
+            self.sparing.holds_files = false;
+            self.next_purge = self.next_purge.map(|due| due.min(now));
+        }
+    }
+
+    /// The snapshots before `oldest` that stay, oldest first. `None`: the purge has to wait.
+    pub(super) fn spared_before(&mut self, oldest: Zxid, now: Instant) -> Option<Vec<Zxid>> {
+        let mut older = Vec::from_iter(self.good().filter(|zxid| *zxid < oldest && self.may_spare()));
+        let answer = self.sparing.answer.take();
+        if answer.is_none() && !older.is_empty() && now.millis_since(*self.sparing.asked.get_or_insert(now)) < ANSWER_MS
+        {
+            return None;
+        }
+        older.retain(|zxid| answer.as_ref().is_some_and(|it| *zxid > it.seen || it.snapshots.contains(zxid)));
+        (self.sparing.asked, self.sparing.holds_files) = (None, !older.is_empty());
+        Some(older)
+    }
+}
+
+impl Replica {
+    /// Whether the regular purge asks what the history needs. The driver then looks at [`Replica::standing`] often.
+    #[doc(hidden)]
+    pub fn spare_history(&mut self, is_on: bool) {
+        self.core.snapshots.sparing.is_on = is_on;
+    }
+
+    /// The answer to [`Standing::purge_retains`].
+    #[doc(hidden)]
+    pub fn on_spared(&mut self, spared: Spared) {
+        let sparing = &mut self.core.snapshots.sparing;
+        sparing.answer = sparing.asked.take().map(|_| spared);
+    }
+
+    /// `None` while the disk has no history that counts: it is damaged, or being replaced.
+    #[doc(hidden)]
+    pub fn standing(&self) -> Option<Standing> {
+        let (journal, snapshots) = (&self.core.journal, &self.core.snapshots);
+        let is_sure = self.member.as_ref().is_none_or(|member| member.is_in_epoch());
+        (self.core.past.is_same() && !self.core.is_damaged()).then(|| Standing {
+            durable: Reach { journal: journal.identity(), floor: journal.floor(), through: journal.last_durable() },
+            committed: is_sure.then_some(self.core.last_committed),
+            segment: journal.landed_in().map_or(journal.floor(), |(segment, _)| segment),
+            is_short: !snapshots.space.is_ample(),
+            purge_retains: snapshots.sparing.asked.map(|_| snapshots.settings.retain_count),
+        })
+    }
+}

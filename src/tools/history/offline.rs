@@ -1,0 +1,120 @@
+//! The history of a data directory, read without its server. Nothing here writes, and no ACL hides anything.
+//!
+//! A zoo.cfg brings its bounds and forgotten paths. A directory that is named by itself shows all that it has.
+
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use ringkeeper_config::{Config, Request};
+use ringkeeper_history::answers::{Changes, Past};
+use ringkeeper_history::moment::Moment;
+use ringkeeper_history::{Bounds, Error, Files, Query, Source, Start, committed};
+use ringkeeper_server::DataDirs;
+use ringkeeper_state::journal::Reach;
+use ringkeeper_sys::history_files::HistoryFiles;
+use ringkeeper_sys::{clock, layout};
+use ringkeeper_wire::base::path;
+
+/// How long a running member is given to note that its last transactions are committed.
+const NOTE_WAIT: Duration = Duration::from_secs(2);
+
+/// `data`: a zoo.cfg or a data directory. `log_dir`: where the journal is, if elsewhere.
+pub(crate) fn changes(data: &Path, log_dir: Option<&Path>, query: &Query) -> Result<Changes, String> {
+    let (mut changes, doubt) = ask(data, log_dir, &query.path, |source| source.changes(query, None))?;
+    changes.known.caveats.extend(doubt);
+    Ok(changes)
+}
+
+/// As [`changes`]. `depth`: 0 is the znode alone, `None` its whole subtree.
+pub(crate) fn past(
+    data: &Path,
+    log_dir: Option<&Path>,
+    top: &str,
+    at: Moment,
+    depth: Option<u32>,
+) -> Result<Past, String> {
+    let (mut past, doubt) = ask(data, log_dir, top, |source| source.past(top, at, depth, None))?;
+    past.known.caveats.extend(doubt);
+    Ok(past)
+}
+
+fn ask<T>(
+    data: &Path,
+    log_dir: Option<&Path>,
+    top: &str,
+    query: impl FnOnce(&Source<'_>) -> Result<T, Error>,
+) -> Result<(T, Option<String>), String> {
+    let unreadable =
+        |what: &dyn ToString| crate::with_code(format!("{}: {}", data.display(), what.to_string()), "RK2132");
+    if !path::is_valid(top) {
+        return Err(crate::with_code(format!("{top:?} is not a valid path"), "RK2131"));
+    }
+    let (data_dir, own_log_dir, bounds) = match data.metadata().map_err(|error| unreadable(&error))?.is_dir() {
+        true => (data.to_owned(), data.to_owned(), Bounds::NONE),
+        false => {
+            let config = Config::inspect(&Request::file(data)).map_err(|error| error.to_string())?;
+            let bounds = config.history_bounds();
+            (config.journal.data_dir, config.journal.data_log_dir, bounds)
+        }
+    };
+    let log_dir = log_dir.unwrap_or(&own_log_dir);
+    layout::check_roles(&data_dir, log_dir)?;
+    layout::refuse_inner_folder(&data_dir, "dataDir")?;
+    let (dirs, files) = (DataDirs::new(&data_dir, log_dir), HistoryFiles::new(&data_dir, log_dir));
+    let found = (&files as &dyn Files).reach().map_err(|error| error.to_string())?;
+    let Some(mut reach) = found.filter(|_| layout::Contents::of(dirs.journal_folder()).journal) else {
+        return Err(unreadable(&lack(&data_dir)));
+    };
+    // A journal that ends before these notes is damaged, and not short.
+    let notes = dirs.notes().map_err(|error| unreadable(&error))?;
+    let noted = notes.iter().filter(|note| note.segment >= reach.floor).filter_map(|note| note.through);
+    reach.through = noted.fold(reach.through, Ord::max);
+    let (reach, doubt) = committed_part(&dirs, &files, reach);
+    match query(&Source::new(&files, reach, &bounds, clock::now().wall)) {
+        Ok(answer) => Ok((answer, doubt)),
+        Err(error @ (Error::Off | Error::TooOld { why: Start::Age | Start::Bytes, .. })) => {
+            Err(format!("name the data directory itself to read all that it has; with {}, {error}", data.display()))
+        }
+        Err(error) => Err(error.to_string()),
+    }
+}
+
+fn lack(data_dir: &Path) -> &'static str {
+    let (ours, apaches) =
+        (layout::Contents::of(&data_dir.join(layout::OURS)), layout::Contents::of(&data_dir.join(layout::APACHE)));
+    match (ours.is_empty(), apaches.is_empty()) {
+        (true, false) => "these are Apache's files: list their changes with `ringkeeper inspect --transactions`",
+        (true, true) => "there is no snapshot and no journal here",
+        (false, _) => "there is no journal here: if it is in a dataLogDir, name the server's zoo.cfg",
+    }
+}
+
+/// A standalone server commits all that its disk has. The end of a member's journal may be proposals that were lost.
+fn committed_part(dirs: &DataDirs, files: &HistoryFiles, durable: Reach) -> (Reach, Option<String>) {
+    if !layout::Contents::of(dirs.snapshot_folder()).epochs {
+        return (durable, None);
+    }
+    let is_running = || {
+        let folder = std::fs::File::open(dirs.snapshot_folder());
+        folder.is_ok_and(|folder| matches!(folder.try_lock_shared(), Err(std::fs::TryLockError::WouldBlock)))
+    };
+    let (began, noted) = (Instant::now(), || committed::part_of(files, durable, None));
+    while noted() != Some(durable) && began.elapsed() < NOTE_WAIT && is_running() {
+        std::thread::sleep(Duration::from_millis(50));
+    }
+    match noted() {
+        Some(sure) if sure == durable => (sure, None),
+        Some(sure) => {
+            let doubt = format!(
+                "The journal goes on after zxid {}, but this member has not noted that as committed. \
+                 `ringkeeper inspect --transactions` lists it.",
+                sure.through
+            );
+            (sure, Some(doubt))
+        }
+        None => (
+            durable,
+            Some("This directory does not say what is committed: its last changes may have been lost.".into()),
+        ),
+    }
+}
