@@ -133,6 +133,11 @@ fn a_vote_with_a_new_disk_in_place_of_a_full_one_is_noticed() {
 }
 
 #[test]
+fn a_history_that_shows_proposals_is_noticed() {
+    seeds::notice(run, Sabotage::PastShowsProposals, &["invariant 55"]);
+}
+
+#[test]
 fn a_disk_that_stays_full_of_old_files_is_noticed() {
     seeds::notice(run, Sabotage::NeverPurges, &["invariant 39"]);
 }

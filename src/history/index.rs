@@ -9,13 +9,14 @@
 //! The high bits of the hash choose the bucket, so a look-up reads about a kilobyte. A block is some whole batches.
 
 use ringkeeper_state::journal::packed::Stored;
-use ringkeeper_state::journal::{SegmentId, Walk};
-use ringkeeper_wire::base::{SessionId, WallMs, Zxid, path};
+use ringkeeper_state::journal::{SegmentId, Walk, starts_after};
+use ringkeeper_wire::base::{SessionId, WallMs, Zxid, limits, path};
 use ringkeeper_wire::codec::txn::{self, Entry, Txn};
 use zerocopy::little_endian::{I64, U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
-use crate::error::Error;
+use crate::Source;
+use crate::error::{Error, Gap};
 use crate::files::{Files, Folder};
 use crate::writes::each_write;
 
@@ -26,6 +27,9 @@ const MAGIC: [u8; 8] = *b"rkindx\0\x01";
 pub const BLOCK_BYTES: usize = 128 << 10;
 const BLOCKS_MAX: usize = 1 << 16;
 const ENTRIES_PER_BUCKET: usize = 256;
+
+/// After so many failed reads the rest of a damaged segment is given up.
+const UNREADABLE_BLOCKS_MAX: usize = 1024;
 
 /// Deeper subtrees are found by their ancestor at this depth. So a path has few keys, however long it is.
 const DEPTH_MAX: usize = 8;
@@ -81,6 +85,12 @@ struct Head {
     first_time: I64,
     blocks: U32,
     buckets: U32,
+}
+
+impl Head {
+    fn leads_to(&self, next: &Front) -> bool {
+        self.last_batch.get().checked_add(1) == Some(next.batch) && self.last.get() <= next.after.0
+    }
 }
 
 #[derive(FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned, Clone, Copy)]
@@ -151,6 +161,8 @@ pub(crate) struct Index {
     head: Head,
     pub blocks: Vec<Block>,
     buckets: Vec<Bucket>,
+    /// Between its blocks. An index that has some is not saved.
+    pub gaps: Vec<Gap>,
     /// The whole file, unless it is on disk.
     unsaved: Option<Vec<u8>>,
 }
@@ -174,53 +186,34 @@ impl Index {
         let rest = checked.get(size_of::<Head>()..).filter(|_| crc32c::crc32c(checked).to_le_bytes() == *crc)?;
         let (blocks, rest) = <[Block]>::ref_from_prefix_with_elems(rest, head.blocks.get() as usize).ok()?;
         let buckets = <[Bucket]>::ref_from_bytes_with_elems(rest, head.buckets.get() as usize).ok()?;
-        Some(Index { head, blocks: blocks.to_vec(), buckets: buckets.to_vec(), unsaved: None })
+        Some(Index { head, blocks: blocks.to_vec(), buckets: buckets.to_vec(), gaps: Vec::new(), unsaved: None })
     }
 
-    /// Reads the segment up to its end, or its first damage.
-    pub fn build(
-        files: &dyn Files,
-        (journal, segment, front): (u64, SegmentId, Front),
-        block_bytes: usize,
-        is_over: &dyn Fn() -> bool,
-    ) -> Result<Index, Error> {
-        let head = Head {
-            magic: MAGIC,
-            journal: journal.into(),
-            segment: segment.0.into(),
-            first_batch: front.batch.into(),
-            last_batch: front.batch.saturating_sub(1).into(),
-            after: front.after.0.into(),
-            last: front.after.0.into(),
-            first_time: front.time.map_or(i64::MIN, |time| time.0).into(),
-            blocks: 0.into(),
-            buckets: 0.into(),
-        };
-        let (mut builder, mut walk) = (Builder::default(), Walk::new(journal, vec![segment]));
-        let (mut head, mut offset) = (head, 0);
-        'batches: while let Ok(Some(batch)) = walk.next(&mut |id, at, n, into| files.read_segment(id, at, n, into)) {
-            for (zxid, record) in batch.records() {
-                let Ok(entry) = txn::decode(record) else { break 'batches };
-                builder.add(&entry, record.len(), offset);
-                head.last = zxid.0.into();
+    /// Reads the segment. If it ends before `next` begins, or before the end of the history, it is damaged: then whole
+    /// batches are looked for behind the damage.
+    pub fn build(source: &Source<'_>, segment: SegmentId, front: Front, next: Option<Front>) -> Result<Index, Error> {
+        let mut builder = Builder::new(source.journal, segment, front);
+        let mut offset = builder.read(source, 0)?;
+        while !next.map_or(builder.head.last.get() >= source.through.0, |next| builder.head.leads_to(&next)) {
+            let Some((at, found)) = find_batch(source, &builder.head, offset)? else { break };
+            builder.close();
+            let (after, file) = (Zxid(builder.head.last.get()), segment.file_name());
+            // If no batch is missing, the file was only being packed.
+            if !builder.head.leads_to(&found) && after < found.after {
+                builder.gaps.push(Gap { after, through: found.after, file });
+                builder.head.last = found.after.0.into();
             }
-            head.last_batch = batch.number().0.into();
-            offset += batch.disk_bytes() as u64;
-            let Some(open) = builder.open else { continue };
-            let is_full = builder.bytes >= block_bytes || offset - open.offset() >= 8 * block_bytes as u64;
-            if is_full && builder.blocks.len() + 1 < BLOCKS_MAX {
-                builder.close();
-                if is_over() {
-                    return Err(Error::Stopped);
-                }
+            offset = builder.read(source, at)?;
+            if offset == at || builder.blocks.len() + 2 >= BLOCKS_MAX {
+                break;
             }
         }
-        Ok(builder.finish(head))
+        Ok(builder.finish())
     }
 
     pub fn save(&mut self, files: &dyn Files) {
         let name = file_name(SegmentId(self.head.segment.get()));
-        self.unsaved.take_if(|bytes| files.put(&name, bytes));
+        self.unsaved.take_if(|bytes| self.gaps.is_empty() && files.put(&name, bytes));
     }
 
     pub fn unsaved_bytes(&self) -> usize {
@@ -244,7 +237,7 @@ impl Index {
 
     /// Whether no batch is missing between this segment and `next`.
     pub fn leads_to(&self, next: &Front) -> bool {
-        self.head.last_batch.get().checked_add(1) == Some(next.batch) && self.last() <= next.after
+        self.head.leads_to(next)
     }
 
     /// For each block, whether it may have one of the keys. `None`: the file is gone or damaged.
@@ -284,8 +277,37 @@ fn entries_at(head: &Head) -> usize {
     size_of::<Head>() + blocks * size_of::<Block>() + buckets * size_of::<Bucket>() + 4
 }
 
-#[derive(Default)]
+/// The first whole batch from `offset` on that is newer than all of `head`.
+fn find_batch(source: &Source<'_>, head: &Head, mut offset: u64) -> Result<Option<(u64, Front)>, Error> {
+    let (files, segment) = (source.files, SegmentId(head.segment.get()));
+    let (mut window, mut failures) = (Vec::new(), 0);
+    while failures < UNREADABLE_BLOCKS_MAX {
+        source.go_on()?;
+        if files.read_segment(segment, offset, 64 * limits::BLOCK_BYTES, &mut window).is_err()
+            && files.read_segment(segment, offset, limits::BLOCK_BYTES, &mut window).is_err()
+        {
+            (offset, failures) = (offset + limits::BLOCK_BYTES as u64, failures + 1);
+            continue;
+        }
+        if window.is_empty() {
+            break;
+        }
+        for block in window.chunks(limits::BLOCK_BYTES) {
+            let mut walk = Walk::from_offset(source.journal, segment, offset);
+            if starts_after(segment, block).is_some_and(|after| after.0 >= head.last.get())
+                && let Ok(Some(batch)) = walk.next(&mut |id, at, length, into| files.read_segment(id, at, length, into))
+            {
+                return Ok(Some((offset, Front { batch: batch.number().0, after: batch.starts_after(), time: None })));
+            }
+            offset += block.len() as u64;
+        }
+    }
+    Ok(None)
+}
+
 struct Builder {
+    head: Head,
+    gaps: Vec<Gap>,
     blocks: Vec<Block>,
     entries: Vec<(Key, u16)>,
     open: Option<Block>,
@@ -298,6 +320,47 @@ struct Builder {
 }
 
 impl Builder {
+    fn new(journal: u64, segment: SegmentId, front: Front) -> Builder {
+        let head = Head {
+            magic: MAGIC,
+            journal: journal.into(),
+            segment: segment.0.into(),
+            first_batch: front.batch.into(),
+            last_batch: front.batch.saturating_sub(1).into(),
+            after: front.after.0.into(),
+            last: front.after.0.into(),
+            first_time: front.time.map_or(i64::MIN, |time| time.0).into(),
+            blocks: 0.into(),
+            buckets: 0.into(),
+        };
+        let (gaps, blocks, entries, keys, parent) = Default::default();
+        Builder { head, gaps, blocks, entries, open: None, bytes: 0, keys, parent, session: None }
+    }
+
+    /// Adds the batches from `offset` on, and returns where they end.
+    fn read(&mut self, source: &Source<'_>, mut offset: u64) -> Result<u64, Error> {
+        let mut walk = Walk::from_offset(source.journal, SegmentId(self.head.segment.get()), offset);
+        while let Ok(Some(batch)) =
+            walk.next(&mut |id, at, length, into| source.files.read_segment(id, at, length, into))
+        {
+            for (zxid, record) in batch.records() {
+                let Ok(entry) = txn::decode(record) else { return Ok(offset) };
+                self.add(&entry, record.len(), offset);
+                self.head.last = zxid.0.into();
+            }
+            self.head.last_batch = batch.number().0.into();
+            offset += batch.disk_bytes() as u64;
+            let is_full = |open: Block| {
+                self.bytes >= source.block_bytes || offset - open.offset() >= 8 * source.block_bytes as u64
+            };
+            if self.open.is_some_and(is_full) && self.blocks.len() + 2 < BLOCKS_MAX {
+                self.close();
+                source.go_on()?;
+            }
+        }
+        Ok(offset)
+    }
+
     /// `offset`: that of the record's batch.
     fn add(&mut self, Entry { header, txn, .. }: &Entry<'_>, bytes: usize, offset: u64) {
         let (zxid, time) = (I64::new(header.zxid.0), I64::new(header.time.0));
@@ -333,8 +396,9 @@ impl Builder {
         (self.bytes, self.session) = (0, None);
     }
 
-    fn finish(mut self, mut head: Head) -> Index {
+    fn finish(mut self) -> Index {
         self.close();
+        let mut head = self.head;
         let mut lists = vec![Vec::<u8>::new(); self.entries.len() / ENTRIES_PER_BUCKET + 1];
         let count = lists.len();
         for (key, block) in self.entries {
@@ -349,6 +413,6 @@ impl Builder {
         let mut file = [head.as_bytes(), self.blocks.as_bytes(), buckets.as_bytes()].concat();
         file.extend(crc32c::crc32c(&file).to_le_bytes());
         lists.iter().for_each(|list| file.extend_from_slice(list));
-        Index { head, blocks: self.blocks, buckets, unsaved: Some(file) }
+        Index { head, blocks: self.blocks, buckets, gaps: self.gaps, unsaved: Some(file) }
     }
 }

@@ -180,10 +180,7 @@ fn damage_in_the_middle_hides_its_stretch_until_the_next_snapshot() {
         let (file, at) = server.batch_of(13);
         file[at + 110] ^= 1;
         let (listed, caveats) = server.zxids(&subtree("/"), None);
-        assert!(
-            listed.contains(&12) && !listed.contains(&13) && listed.ends_with(&Vec::from_iter(15..=30)),
-            "{listed:?}"
-        );
+        assert_eq!(listed, Vec::from_iter((1..=12).chain(14..=30)));
         assert!(caveats.contains("after zxid 0xc up to") && caveats.contains("journal.00"), "{caveats}");
         for at in 1..=30 {
             let due = if (13..20).contains(&at) { Err(()) } else { Ok(at) };

@@ -118,7 +118,10 @@ impl<'a> Timeline<'a> {
         let horizon = self.source.bounds.horizon(self.source.now);
         let bound = match self.cut {
             Some((at, Start::Age)) => {
-                let last = self.last_at(at, horizon)?.map_or(self.segments[at].front.after, |(zxid, _)| zxid);
+                let last = match self.last_at(at, horizon) {
+                    Err(Error::Damaged(gap)) => gap.after,
+                    found => found?.map_or(self.segments[at].front.after, |(zxid, _)| zxid),
+                };
                 Some(((last, horizon), Start::Age))
             }
             Some((at, why)) => {
@@ -138,16 +141,10 @@ impl<'a> Timeline<'a> {
         if let Some(index) = index.get() {
             return Ok(index);
         }
-        let build = || Index::build(source.files, (source.journal, *id, *front), source.block_bytes, source.is_over);
-        let mut built = build()?;
-        if let Some(next) = self.segments.get(at + 1) {
-            // It may have been packed during a read.
-            if !built.leads_to(&next.front) {
-                built = build()?;
-            }
-            if built.leads_to(&next.front) {
-                built.save(source.files);
-            }
+        let next = self.segments.get(at + 1).map(|next| next.front);
+        let mut built = Index::build(source, *id, *front, next)?;
+        if next.is_some_and(|next| built.leads_to(&next)) {
+            built.save(source.files);
         }
         self.unsaved_bytes.set(self.unsaved_bytes.get() + built.unsaved_bytes());
         if self.unsaved_bytes.get() > UNSAVED_BYTES_MAX && built.unsaved_bytes() > 0 {
@@ -156,16 +153,17 @@ impl<'a> Timeline<'a> {
         Ok(index.get_or_init(|| built))
     }
 
-    /// What is missing between the last readable transaction of a segment and the next segment.
-    fn gap_behind(&self, at: usize) -> Result<Option<Gap>, Error> {
+    /// What is missing in a segment, and between it and the next one.
+    fn gaps(&self, at: usize) -> Result<Vec<Gap>, Error> {
         let index = self.index(at)?;
         let through = match self.segments.get(at + 1) {
-            Some(next) if index.leads_to(&next.front) => return Ok(None),
-            Some(next) => next.front.after.min(self.source.through),
+            Some(next) if index.leads_to(&next.front) => index.last(),
+            Some(next) => next.front.after,
             None => self.source.through,
         };
-        let file = self.segments[at].id.file_name();
-        Ok((index.last() < through).then(|| Gap { after: index.last(), through, file }))
+        let behind = Gap { after: index.last(), through, file: self.segments[at].id.file_name() };
+        let committed = |gap: Gap| Gap { through: gap.through.min(self.source.through), ..gap };
+        Ok(index.gaps.iter().cloned().chain([behind]).map(committed).filter(|gap| gap.after < gap.through).collect())
     }
 
     /// The places of the segments that may have transactions after `after`, up to `through`.
@@ -184,8 +182,14 @@ impl<'a> Timeline<'a> {
             block.last() > after && block.first() <= through && found.as_ref().is_none_or(|found| found[*number])
         };
         let blocks = index.blocks.iter().enumerate().filter(is_wanted);
-        let gap = self.gap_behind(at)?.filter(|gap| gap.through > after && gap.after < through);
-        Ok(blocks.map(|(_, block)| Piece::Block(self.segments[at].id, block)).chain(gap.map(Piece::Gap)).collect())
+        let gaps = self.gaps(at)?.into_iter().filter(|gap| gap.through > after && gap.after < through);
+        let blocks = blocks.map(|(_, block)| Piece::Block(self.segments[at].id, block));
+        let mut pieces = Vec::from_iter(blocks.chain(gaps.map(Piece::Gap)));
+        pieces.sort_by_key(|piece| match piece {
+            Piece::Block(_, block) => block.last(),
+            Piece::Gap(gap) => gap.through,
+        });
+        Ok(pieces)
     }
 
     /// Shows the committed transactions of a block, oldest first. Errors: also [`Error::Damaged`], for the rest of it.
@@ -249,14 +253,9 @@ impl<'a> Timeline<'a> {
         let is_candidate = |block: &&Block| block.earliest() <= time && block.first() <= self.source.through;
         for block in self.index(at)?.blocks.iter().rev().filter(is_candidate) {
             let mut found = None;
-            let read = self.read(self.segments[at].id, block, &mut |Entry { header, .. }| {
+            self.read(self.segments[at].id, block, &mut |Entry { header, .. }| {
                 found = (header.time <= time).then_some((header.zxid, header.time)).or(found);
-            });
-            match read {
-                // What needs this block will meet its damage.
-                Err(Error::Damaged(gap)) => return Ok(Some((gap.through, block.earliest()))),
-                read => read?,
-            }
+            })?;
             if found.is_some() {
                 return Ok(found);
             }
@@ -270,7 +269,7 @@ impl<'a> Timeline<'a> {
         for at in self.covering(after, self.source.through).rev() {
             let found = self.last_at(at, time)?.filter(|(zxid, _)| *zxid > after);
             let last = found.map_or(after, |(zxid, _)| zxid);
-            if let Some(gap) = self.gap_behind(at)?.filter(|gap| gap.after <= last && last < gap.through) {
+            if let Some(gap) = self.gaps(at)?.into_iter().find(|gap| gap.after <= last && last < gap.through) {
                 return Err(Error::Damaged(gap));
             }
             if found.is_some() {

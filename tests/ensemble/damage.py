@@ -148,7 +148,7 @@ DAMAGES: dict[str, Damage] = {
 
 def each_damage(host: Host, whole: Path, old: Path) -> Iterator[str]:
     """Gives the stopped host its disk with one damage after the other."""
-    files = sorted(file.relative_to(whole) for file in whole.glob("*/ringkeeper/*"))
+    files = sorted(file.relative_to(whole) for file in whole.glob("*/ringkeeper/*") if file.is_file())
     kinds = [file.name.partition(".")[0] for file in files]
     expect(min(kinds.count(kind) for kind in ("snapshot", "journal", "identity", "has-journal")) >= 2, f"too few files: {files}")
     for file in files:
@@ -306,7 +306,7 @@ def an_epoch_alone_is_no_history() -> None:
         hosts.up(1, 2)
         hosts.down()
         for file in hosts[2].disk.glob("*/ringkeeper/*"):
-            if not file.name.endswith("Epoch"):
+            if file.is_file() and not file.name.endswith("Epoch"):
                 file.unlink()
         hosts[3].launch()
         for _ in range(2):

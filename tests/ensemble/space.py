@@ -463,7 +463,7 @@ def what_a_member_has_missed_is_larger_than_its_disk():
 @check
 def a_folder_that_cannot_be_written():
     """The advice of RK2003, RK2105 and RK2106: make it writable."""
-    with small(1, "", "snapCount=10\nautopurge.purgeInterval=100ms\n") as cluster:
+    with small(1, "", "snapCount=10\nautopurge.purgeInterval=100ms\nringkeeper.historyHours=0\n") as cluster:
         server, writer = cluster[1], Writer(cluster[1])
 
         def chattr(flag: str, path: Path) -> None:

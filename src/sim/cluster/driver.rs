@@ -46,6 +46,7 @@ impl<M: Machine> Cluster<M> {
                     self.standalone_expiry.check_overdue(self.plan.tick_ms, self.now)?;
                 }
                 self.check_quorum_contact(member)?;
+                self.tend_history(member)?;
                 self.keep_leaving(member)
             }
             MemberEvent::Disk(news) => self.on_disk_news(member, news),

@@ -148,6 +148,13 @@ impl History {
         self.lists_in(end).take(open + 1).all(|(_, quorum_rule)| quorum_rule.is_quorum(members))
     }
 
+    /// Whether a member may know `zxid` to be committed, although none has told its shards yet.
+    pub fn may_be_committed(&self, zxid: i64) -> bool {
+        let zxid = self.place(zxid);
+        self.holds(zxid, self.committed)
+            && self.proposals.get(&zxid).is_some_and(|it| self.is_quorum(zxid, it.durable_on))
+    }
+
     /// The tree's digest at `zxid`; `None` if no leader has proposed it.
     pub fn digest(&self, zxid: i64) -> Option<i64> {
         match self.place(zxid) {

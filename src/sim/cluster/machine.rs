@@ -55,6 +55,9 @@ pub trait Machine: Sized {
     fn list_version(&self) -> Option<i64> {
         None
     }
+    fn replica(&mut self) -> Option<&mut Replica> {
+        None
+    }
     fn on_keys(&mut self, _kept: Option<[u8; 32]>, _fresh: [u8; 32]) {}
     fn members_key(&self) -> Option<[u8; 32]> {
         None
@@ -177,6 +180,10 @@ impl Machine for Replica {
 
     fn list_version(&self) -> Option<i64> {
         Replica::list_version(self)
+    }
+
+    fn replica(&mut self) -> Option<&mut Replica> {
+        Some(self)
     }
 
     fn on_keys(&mut self, kept: Option<[u8; 32]>, fresh: [u8; 32]) {

@@ -47,6 +47,7 @@ mod member;
 mod network;
 mod operator;
 mod packets;
+mod past;
 mod peers;
 mod plan;
 mod quorum;
@@ -112,6 +113,8 @@ pub enum Sabotage {
     NeverPurges,
     /// A server is not told that its disk runs out of inodes.
     CountsNoFiles,
+    /// The history takes all that a member's disk has for committed.
+    PastShowsProposals,
 }
 
 /// The counters of a run.

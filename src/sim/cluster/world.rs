@@ -17,6 +17,7 @@ use super::liveness::Liveness;
 use super::machine::Machine;
 use super::member::Member;
 use super::network::{Network, OnWire};
+use super::past::PastChecker;
 use super::plan::Plan;
 use super::standalone_expiry::StandaloneExpiryChecker;
 use crate::client::Client;
@@ -186,6 +187,7 @@ pub struct Cluster<M: Machine> {
     pub(super) shown: i64,
     pub(super) expiries: Expiries,
     pub(super) liveness: Liveness,
+    pub(super) past: PastChecker,
     pub(super) summary: Summary,
     trace: Trace,
 }
@@ -247,6 +249,7 @@ impl<M: Machine> Cluster<M> {
             shown: 0,
             expiries: Expiries::default(),
             liveness: Liveness::default(),
+            past: PastChecker::new(options.seed),
             summary: Summary::default(),
             trace: Trace { lines: VecDeque::new(), max: trace_lines.unwrap_or(TRACE_LINES) },
         }

@@ -1,0 +1,250 @@
+//! Compares the answers of the history with the model: lists of changes, subtrees of then, and undos.
+
+use std::collections::BTreeMap;
+
+use ringkeeper_history::answers::{Past, Znode};
+use ringkeeper_history::moment::Moment;
+use ringkeeper_history::undo::{self, Step};
+use ringkeeper_history::{Asker, Error, Present, Query, Source};
+use ringkeeper_state::tree::auth::AuthRules;
+use ringkeeper_state::tree::{Tree, acl};
+use ringkeeper_wire::base::{Acl, Perms, WallMs, Zxid};
+use ringkeeper_wire::codec::txn::Txn;
+
+use crate::model::{CommittedTxn, Model, Node};
+use crate::rng::Rng;
+
+pub struct Examiner<'a> {
+    pub source: Source<'a>,
+    /// What the server takes for committed.
+    pub through: i64,
+    pub model: &'a Model,
+    /// The living tree.
+    pub tree: &'a Tree,
+    pub may_be_damaged: bool,
+    pub is_excused: &'a dyn Fn(&Error) -> bool,
+}
+
+/// Somebody without a login.
+impl Asker for Examiner<'_> {
+    fn may(&self, list: &[Acl], permission: i32) -> bool {
+        acl::permits(list, &[], permission, &AuthRules::default())
+    }
+
+    fn present(&self, paths: &[&str]) -> Result<Vec<Present>, Error> {
+        Ok(paths.iter().map(|path| Present::of(self.tree, path)).collect())
+    }
+}
+
+/// zxid, time, session, operation and path.
+type Row = (i64, i64, i64, String, String);
+
+fn is_within(path: &str, top: &str) -> bool {
+    top == "/" || path.strip_prefix(top).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+}
+
+fn depth_of(path: &str) -> u32 {
+    path.trim_end_matches('/').matches('/').count() as u32
+}
+
+fn rows_of(step: &CommittedTxn) -> Vec<Row> {
+    let CommittedTxn { header, txn, .. } = step;
+    let row = |op: &str, path: &str| (header.zxid.0, header.time.0, header.session.0, op.into(), path.into());
+    let single = |txn: &Txn<'_>| match txn {
+        Txn::Create { path, .. } => vec![row("create", path)],
+        Txn::Delete { path, .. } => vec![row("delete", path)],
+        Txn::SetData { path, .. } | Txn::Reconfig { path, .. } => vec![row("setData", path)],
+        Txn::SetAcl { path, .. } => vec![row("setACL", path)],
+        Txn::CloseSession { ephemerals } => ephemerals.iter().flatten().map(|path| row("expire", path)).collect(),
+        _ => Vec::new(),
+    };
+    match txn {
+        Txn::Multi(ops) if !txn.is_failed_multi() => ops.iter().flat_map(single).collect(),
+        txn => single(txn),
+    }
+}
+
+fn znode(path: &str, node: &Node) -> Znode {
+    let value = node.data.as_ref().map(|data| data.to_vec().into());
+    Znode { path: path.into(), value, acl: node.acl.to_vec(), stat: node.stat(), stored_owner: node.owner }
+}
+
+impl Examiner<'_> {
+    pub fn ask(&self, rng: &mut Rng) -> Result<(), String> {
+        let all = std::iter::successors(self.model.step_after(0), |step| self.model.step_after(step.header.zxid.0));
+        let steps = Vec::from_iter(all.take_while(|step| step.header.zxid.0 <= self.through));
+        let rows = Vec::from_iter(steps.iter().flat_map(|step| rows_of(step)));
+        if rows.is_empty() {
+            return Ok(());
+        }
+        // Old moments are often purged, so most questions are about recent ones.
+        let mut recent = |count: usize| count - 1 - (rng.below(count as u64).min(rng.below(count as u64))) as usize;
+        let (row, header) = (&rows[recent(rows.len())], steps[recent(steps.len())].header);
+        let mut top = row.4.as_str();
+        while top != "/" && rng.chance(500) {
+            top = &top[..top.rfind('/').unwrap_or(0).max(1)];
+        }
+        let at = match rng.chance(500) {
+            true => Moment::Zxid(header.zxid),
+            false => Moment::Time(WallMs(header.time.0 + rng.below(5) as i64 - 2)),
+        };
+        let query = Query {
+            path: top.to_owned(),
+            is_subtree: rng.chance(600),
+            session: rng.chance(200).then_some(header.session),
+            since: rng.chance(300).then_some(at),
+            before: None,
+            limit: 1 + rng.below(200) as usize,
+        };
+        let depth = rng.chance(400).then(|| rng.below(3) as u32);
+        let excused = |result: Result<Result<(), String>, Error>| {
+            result.unwrap_or_else(|error| if (self.is_excused)(&error) { Ok(()) } else { Err(error.to_string()) })
+        };
+        excused(self.check_changes(&steps, &rows, query.clone())).map_err(|why| format!("{query:?}: {why}"))?;
+        excused(self.check_past(&steps, top, at, depth))
+            .map_err(|why| format!("{top} at {at:?}, depth {depth:?}: {why}"))
+    }
+
+    fn check_changes(
+        &self,
+        steps: &[&CommittedTxn],
+        rows: &[Row],
+        mut query: Query,
+    ) -> Result<Result<(), String>, Error> {
+        for change in self.source.changes(&query, Some(self))?.changes {
+            let then = [change.zxid.0, change.zxid.0 - 1].map(|zxid| self.model.node_at(&change.path, zxid));
+            let then = then[usize::from(change.op != "create" && then[1].is_some())].map(|node| &node.acl[..]);
+            if then
+                .into_iter()
+                .chain(self.tree.get(&change.path).map(|it| it.acl()))
+                .any(|it| !self.may(it, Perms::READ))
+            {
+                return Ok(Err(format!("a stranger sees {change:?}")));
+            }
+        }
+        let (mut listed, mut has_gap) = (Vec::new(), false);
+        let from = loop {
+            let page = self.source.changes(&query, None)?;
+            has_gap |= page.known.caveats.iter().any(|caveat| caveat.contains("damaged"));
+            listed.extend(page.changes.into_iter().map(|it| (it.zxid.0, it.time.0, it.session.0, it.op, it.path)));
+            match page.next {
+                Some(next) if query.before.is_some_and(|before| next >= before) => {
+                    return Ok(Err("pages repeat".into()));
+                }
+                Some(next) => query.before = Some(next),
+                None => break page.known.from.expect("an answer has its beginning"),
+            }
+        };
+        let after = match query.since {
+            Some(Moment::Time(time)) if time < from.1 => from.0.0,
+            since => since.map_or(0, |since| resolve(steps, since)).max(from.0.0),
+        };
+        let is_asked = |(zxid, _, session, _, path): &&Row| {
+            let is_there = if query.is_subtree { is_within(path, &query.path) } else { *path == query.path };
+            is_there && *zxid > after && query.session.is_none_or(|asked| asked.0 == *session)
+        };
+        let due = Vec::from_iter(rows.iter().rev().filter(is_asked).cloned());
+        let is_right =
+            if has_gap { self.may_be_damaged && listed.iter().all(|it| rows.contains(it)) } else { listed == due };
+        Ok(if is_right {
+            Ok(())
+        } else {
+            Err(format!("after {after:#x}, gap {has_gap}: {listed:x?}, due was {due:x?}"))
+        })
+    }
+
+    fn subtree(&self, top: &str, zxid: i64, depth: Option<u32>) -> Vec<Znode> {
+        let is_asked =
+            |path: &str| is_within(path, top) && depth.is_none_or(|depth| depth_of(path) <= depth_of(top) + depth);
+        let nodes = self.model.tree_at(zxid).filter(|(path, _)| is_asked(path) && !undo::is_system(path));
+        nodes.map(|(path, node)| znode(path, node)).collect()
+    }
+
+    fn check_past(
+        &self,
+        steps: &[&CommittedTxn],
+        top: &str,
+        at: Moment,
+        depth: Option<u32>,
+    ) -> Result<Result<(), String>, Error> {
+        let mut past = match (self.source.past(top, at, depth, None), at) {
+            (Err(Error::TooOld { from, .. }), Moment::Time(time)) if time < from.1 => return Ok(Ok(())),
+            (Err(Error::TooOld { from, .. }), Moment::Zxid(zxid)) if zxid < from.0 => return Ok(Ok(())),
+            (past, _) => past?,
+        };
+        // Servers write there without a transaction.
+        past.znodes.retain(|znode| !undo::is_system(&znode.path));
+        let zxid = resolve(steps, at).max(past.known.from.map_or(0, |from| from.0.0));
+        let due = self.subtree(top, zxid, depth);
+        if past.zxid != Zxid(zxid) || past.znodes != due {
+            return Ok(Err(format!("{past:?}, due at {zxid:#x} was {due:?}")));
+        }
+        let shown = match self.source.past(top, at, depth, Some(self)) {
+            Err(Error::Hidden(_)) => Vec::new(),
+            shown => shown?.znodes,
+        };
+        let is_closed = |it: &&Znode| {
+            !self.may(&it.acl, Perms::READ)
+                || self.tree.get(&it.path).is_some_and(|now| !self.may(now.acl(), Perms::READ))
+        };
+        if let Some(znode) = shown.iter().find(is_closed) {
+            return Ok(Err(format!("a stranger sees {znode:?}")));
+        }
+        let has_parent =
+            ringkeeper_wire::base::path::parent(top).is_none_or(|parent| self.model.node(parent).is_some());
+        Ok(if depth.is_none() && has_parent {
+            check_undo(top, &past, &self.subtree(top, i64::MAX, None))
+        } else {
+            Ok(())
+        })
+    }
+}
+
+/// The last transaction at or before a moment.
+fn resolve(steps: &[&CommittedTxn], at: Moment) -> i64 {
+    let is_before = |step: &&&CommittedTxn| match at {
+        Moment::Time(time) => step.header.time <= time,
+        Moment::Zxid(zxid) => step.header.zxid <= zxid,
+    };
+    steps.iter().rev().find(is_before).map_or(0, |step| step.header.zxid.0)
+}
+
+/// Carries the plan out as a server would. Afterwards only what the plan has named may differ from then.
+fn check_undo(top: &str, then: &Past, now: &[Znode]) -> Result<(), String> {
+    let plan = undo::plan(then, now);
+    let mut tree = BTreeMap::from_iter(now.iter().map(|znode| (znode.path.clone(), znode.clone())));
+    let is_persistent = |znode: &Znode| znode.stat.ephemeral_owner.0 == 0;
+    for step in plan.steps() {
+        let path = step.path().to_owned();
+        let parent = ringkeeper_wire::base::path::parent(&path).unwrap_or("/");
+        let has_parent = path == top || tree.get(parent).is_some_and(is_persistent);
+        let is_empty = !tree.keys().any(|other| *other != path && is_within(other, &path));
+        match (step.clone(), tree.get_mut(&path).map(|it| (is_persistent(it), it))) {
+            (Step::Create { value, acl, .. }, None) if has_parent => {
+                tree.insert(path.clone(), Znode { path, value, acl, stat: Default::default(), stored_owner: 0 });
+            }
+            (Step::Set { value, version, .. }, Some((true, it))) if it.stat.version == version => {
+                (it.value, it.stat.version) = (value, version.wrapping_add(1));
+            }
+            (Step::SetAcl { acl, version, .. }, Some((true, it))) if it.stat.aversion == version => {
+                (it.acl, it.stat.aversion) = (acl, version.wrapping_add(1));
+            }
+            (Step::Delete { version, .. }, Some((true, it))) if it.stat.version == version && is_empty => {
+                drop(tree.remove(&path))
+            }
+            _ => return Err(format!("a server would refuse the undo's {step:?}")),
+        }
+    }
+    let content = |znode: &Znode| {
+        let is_left = |(path, why): (&String, &undo::Reason)| match why {
+            undo::Reason::NotEmpty => znode.path == *path,
+            why => why.leaves_a_gap() && is_within(&znode.path, path),
+        };
+        let acl = std::collections::BTreeSet::from_iter(znode.acl.clone());
+        (is_persistent(znode) && !plan.left_out.iter().any(is_left))
+            .then(|| (znode.path.clone(), znode.value.clone(), acl))
+    };
+    let (undone, due) =
+        (Vec::from_iter(tree.values().filter_map(content)), Vec::from_iter(then.znodes.iter().filter_map(content)));
+    if undone == due { Ok(()) } else { Err(format!("the undo leaves {undone:?}, due was {due:?}")) }
+}
