@@ -1,9 +1,127 @@
+//! The super user ends a client's session: `POST /api/end-session` is the console's button, and `POST /end-session`
+//! serves `ringkeeper end-session` whatever the console's mode is.
+
 use std::sync::Arc;
+use std::time::Duration;
 
-use axum::Router;
+use axum::extract::{Query, State};
+use axum::http::StatusCode;
+use axum::http::request::Parts;
+use axum::routing::post;
+use axum::{Json, Router};
+use ringkeeper_config::ConsoleMode;
+use ringkeeper_machines::replica::Ending;
+use ringkeeper_state::mail::{Audited, AuditedWrite, Body};
+use ringkeeper_state::tree::acl::SUPER;
+use ringkeeper_wire::base::{AuthIds, ErrorCode, Id, SessionId};
+use ringkeeper_wire::codec::opcode::OpCode;
+use serde::Deserialize;
+use serde_json::json;
+use tokio::time::{sleep, timeout};
 
-use super::Console;
+use super::user::User;
+use super::{Answer, Console, bad_request, forbidden};
+use crate::control::{Control, Failure};
+
+/// How long the commit is waited for, and how often the replica is asked for it.
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(8);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
+
+#[derive(Deserialize)]
+pub(crate) struct Target {
+    session: String,
+}
 
 pub(super) fn routes() -> Router<Arc<Console>> {
-    Router::new()
+    Router::new().route("/api/end-session", post(by_button))
+}
+
+async fn by_button(user: User, Json(target): Json<Target>) -> Answer {
+    if user.console.control.config.console.mode != ConsoleMode::Write {
+        return Err(forbidden(
+            "this console is read-only: use `ringkeeper end-session`, or set ringkeeper.console=write",
+        ));
+    }
+    end(user.console.control.clone(), &target.session, user.ids).await
+}
+
+pub(crate) async fn by_command(State(control): State<Control>, Query(target): Query<Target>, request: Parts) -> Answer {
+    let mut ids = control.identify(&request).unwrap_or_default();
+    ids.retain(|id| id.scheme != "ip");
+    ids.extend(control.address_of(&request).map(|address| Id::new("ip", &address.to_string())));
+    end(control, &target.session, ids).await
+}
+
+async fn end(control: Control, session: &str, ids: Vec<Id>) -> Answer {
+    let session = session.strip_prefix("0x").and_then(|digits| u64::from_str_radix(digits, 16).ok());
+    let session = session.ok_or_else(|| bad_request("a session is written as 0x and hexadecimal digits"))?;
+    let (session, ids) = (SessionId(session as i64), AuthIds::from(ids));
+    // A task of its own, so that the audit log gets its line even if the caller hangs up.
+    let task = tokio::spawn(async move {
+        let answer = carry_out(&control, session, &ids).await;
+        if control.config.audit.is_on {
+            let error = answer.as_ref().err().map(|_| ErrorCode::BadArguments);
+            let op = OpCode::CloseSession;
+            let line = AuditedWrite { session, op, request: Default::default(), ids, error, body: Body::None };
+            let _ = control.machines.replica(move |_, _, out| out.audit.push(Audited::Deed(line))).await;
+        }
+        answer
+    });
+    task.await.expect("a panic ends the process")
+}
+
+async fn carry_out(control: &Control, session: SessionId, ids: &AuthIds) -> Answer {
+    check_super_user(control, ids)?;
+    let by = ids.clone();
+    let ending = control.machines.replica(move |replica, now, out| replica.end_session(session, &by, now, out)).await?;
+    let unavailable = |why: &str| Failure::new(StatusCode::SERVICE_UNAVAILABLE, why);
+    let ephemerals = match ending {
+        Ending::Begun { ephemerals } => ephemerals,
+        Ending::Local => 0,
+        Ending::Unknown => {
+            let is_local = control.config.ensemble.is_some() && control.config.quorum.local_sessions_enabled;
+            let hint = if is_local { ", or it is a local session of another member: ask that one" } else { "" };
+            let why = format!("there is no session {session}: it has ended already, or the id is wrong{hint}");
+            return Err(Failure::new(StatusCode::NOT_FOUND, why));
+        }
+        Ending::NotNow => {
+            return Err(unavailable("this server has no leader now, or a restore is under way; nothing was changed"));
+        }
+    };
+    let from = ids.iter().find(|id| id.scheme == "ip").map(|id| &*id.id);
+    tracing::info!(%session, ephemerals, from, "the super user ends a session");
+    if ending != Ending::Local {
+        let late = "the ensemble has not confirmed the end of the session; it may have ended or not, so ask again";
+        timeout(COMMIT_TIMEOUT, await_commit(control, session)).await.map_err(|_| unavailable(late))??;
+    }
+    Ok(Json(json!({ "session": session.to_string(), "ephemerals": ephemerals, "is_local": ending == Ending::Local })))
+}
+
+fn check_super_user(control: &Control, ids: &[Id]) -> Result<(), Failure> {
+    let rules = &control.auth;
+    if ids.iter().any(|id| id.scheme == SUPER) {
+        Ok(())
+    } else if rules.super_digest.is_none() && rules.x509_super.is_none() && rules.sasl_supers.is_empty() {
+        Err(forbidden("only the super user may end a session, and this server has none: see `ringkeeper super-user`"))
+    } else if ids.iter().any(|id| id.scheme == "digest" && id.id.starts_with("super:")) {
+        Err(forbidden("this is not the super user's password"))
+    } else {
+        Err(forbidden("only the super user may end a session: log in as that user"))
+    }
+}
+
+async fn await_commit(control: &Control, session: SessionId) -> Result<(), Failure> {
+    // The first zxid at which the session was seen to be gone. A new leader may bring it back.
+    let mut gone_by = None;
+    loop {
+        let (gone, committed) = control
+            .machines
+            .replica(move |replica, _, _| (replica.session_gone_by(session), replica.last_committed()))
+            .await?;
+        gone_by = gone.map(|zxid| gone_by.unwrap_or(zxid));
+        if gone_by.is_some_and(|zxid| zxid <= committed) {
+            return Ok(());
+        }
+        sleep(POLL_INTERVAL).await;
+    }
 }

@@ -1,8 +1,44 @@
+//! `ringkeeper end-session`: the super user ends a client's session, through the admin port of any member.
+
 use std::process::ExitCode;
 
-#[derive(Clone, Debug, clap::Args)]
-pub struct EndSessionArgs {}
+use ringkeeper_wire::base::SessionId;
 
-pub fn run(_: &EndSessionArgs) -> ExitCode {
-    ExitCode::FAILURE
+use crate::operate::admin_port::AdminPort;
+
+#[derive(Clone, Debug, clap::Args)]
+pub struct EndSessionArgs {
+    /// The session, as the console shows it, or as the ephemeralOwner of a lock's znode: 0x...
+    #[arg(value_name = "ID", value_parser = parse_session)]
+    session: SessionId,
+
+    /// Print JSON.
+    #[arg(long)]
+    json: bool,
+
+    #[command(flatten)]
+    server: AdminPort,
+}
+
+fn parse_session(text: &str) -> Result<SessionId, &'static str> {
+    let id = text.strip_prefix("0x").and_then(|digits| u64::from_str_radix(digits, 16).ok());
+    id.map(|id| SessionId(id as i64)).ok_or("a session is written as 0x and at most 16 hexadecimal digits")
+}
+
+pub fn run(args: &EndSessionArgs) -> ExitCode {
+    let session = args.session;
+    let answer = match args.server.ask("POST", &format!("/end-session?session={session}")) {
+        Ok(answer) => answer,
+        Err(why) => {
+            eprintln!("ringkeeper: {why} [RK4031]");
+            return ExitCode::FAILURE;
+        }
+    };
+    match answer["ephemerals"].as_u64().unwrap_or(0) {
+        _ if args.json => println!("{answer}"),
+        0 => println!("Session {session} has ended. It had no ephemeral znodes."),
+        1 => println!("Session {session} has ended, and its ephemeral znode is deleted."),
+        count => println!("Session {session} has ended, and its {count} ephemeral znodes are deleted."),
+    }
+    ExitCode::SUCCESS
 }

@@ -157,6 +157,8 @@ fn operation(op: OpCode) -> &'static str {
         OpCode::SetAcl => "setAcl",
         OpCode::Multi => "multiOperation",
         OpCode::Reconfig => "reconfig",
+        // By the operator. A client's own is not audited.
+        OpCode::CloseSession => "endSession",
         _ => "create",
     }
 }

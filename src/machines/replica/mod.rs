@@ -16,6 +16,7 @@ mod backup;
 mod boot;
 mod core;
 mod effects;
+mod end_session;
 mod ensemble_settings;
 mod former;
 mod guard;
@@ -28,6 +29,7 @@ mod settings;
 pub mod testing;
 #[cfg(test)]
 mod tests;
+mod writers;
 
 use core::Core;
 pub use core::{StartTimes, TreeLimit};
@@ -35,6 +37,7 @@ pub use core::{StartTimes, TreeLimit};
 pub use backup::SnapshotTicket;
 pub use boot::{Booted, boot};
 pub use effects::{Effects, Halt, Reload};
+pub use end_session::Ending;
 pub use ensemble_settings::{CatchUp, EmptyDisk, EnsembleSettings, ReconfigSettings, Timeouts};
 pub use guard::{Guard, GuardSettings, GuardedNews};
 use member::{Member, Turn};
@@ -124,6 +127,7 @@ impl Replica {
     /// Time passes; called every [`Replica::TICK_MS`] or so.
     pub fn on_tick(&mut self, now: Now, out: &mut Effects) {
         self.core.warn_of_tree_size(now);
+        self.core.writers.renew_when_due(self.core.last_proposed, self.core.sessions.len(), now.mono);
         match &mut self.member {
             None => self.core.on_tick(now, out),
             Some(member) => member.on_tick(&mut Turn { core: &mut self.core, now, out }),

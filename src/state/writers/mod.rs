@@ -13,9 +13,12 @@
 //!            zxid | session | address | for each user: u8 scheme, name         Note; a text is u16 length and UTF-8
 //! ```
 
+mod recorder;
+
 use std::net::IpAddr;
 use std::ops::Range;
 
+pub use recorder::{Recorder, Source, Unsaved};
 use ringkeeper_wire::base::{Id, SessionId, Zxid};
 
 use crate::tree::auth::{AuthRules, digest_id};

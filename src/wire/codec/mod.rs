@@ -20,6 +20,7 @@ pub mod stamp;
 pub mod succession;
 pub mod txn;
 pub mod vote;
+pub mod writers;
 
 pub use chunks::Chunks;
 pub use jute::{Malformed, Reader, Writer};

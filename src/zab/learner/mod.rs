@@ -30,6 +30,7 @@ use ringkeeper_wire::codec::peer::{
 use ringkeeper_wire::codec::peer_stream::PacketStream;
 use ringkeeper_wire::codec::stamp::Stamp;
 use ringkeeper_wire::codec::succession::{self, Home};
+use ringkeeper_wire::codec::writers;
 
 use self::fault::LeaderFault;
 use self::timeout::{LeaderKind, LeaderTimeout};
@@ -185,6 +186,8 @@ pub struct Learner {
     field_bytes_max: usize,
     /// `None` until a request for a lease is answered. Then the terms of the last answer, if the leader knows leases.
     granted: Option<Option<Terms>>,
+    /// `None` until they are asked for. Then the records that the owner has not taken yet.
+    writer_notes: Option<Vec<u8>>,
     #[doc(hidden)]
     pub stamp: Stamp,
 }
@@ -217,6 +220,7 @@ impl Learner {
             unacked: VecDeque::new(),
             durable: summary.last,
             granted: None,
+            writer_notes: None,
             stamp: Stamp::default(),
             field_bytes_max,
         }
@@ -378,6 +382,10 @@ impl Learner {
             }
             (LearnerStage::Live, succession::HOMES) => {
                 out.push(LearnerEffect::Homes(Home::decode_all(data)?));
+                Ok(())
+            }
+            (LearnerStage::Live, writers::NOTES) => {
+                self.writer_notes.iter_mut().for_each(|records| records.extend_from_slice(data));
                 Ok(())
             }
             // A ping with a later epoch announces that epoch. An Apache leader never sends one.
@@ -576,6 +584,21 @@ impl Learner {
     #[doc(hidden)]
     pub fn ask_for_lease(&self, terms: Terms, out: &mut Vec<LearnerEffect>) {
         self.send(&terms.question(), out);
+    }
+
+    /// Asks for the notes on who made each transaction, unless that has been done.
+    #[doc(hidden)]
+    pub fn ask_for_writer_notes(&mut self, out: &mut Vec<LearnerEffect>) {
+        if self.writer_notes.is_none() {
+            self.writer_notes = Some(Vec::new());
+            self.send(&Packet::bare(writers::ASK, Zxid::NONE), out);
+        }
+    }
+
+    #[doc(hidden)]
+    #[inline]
+    pub fn take_writer_notes(&mut self) -> Option<Vec<u8>> {
+        self.writer_notes.as_mut().filter(|records| !records.is_empty()).map(std::mem::take)
     }
 
     /// The terms of the last lease that was granted.

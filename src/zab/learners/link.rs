@@ -11,6 +11,7 @@ use super::backlog::Backlog;
 use super::claims::Claim;
 use super::liveness::Reports;
 use super::sync_queue::SyncQueue;
+use super::writers::WriterNotes;
 use super::{LearnerFault, MasterEffect, SyncKind};
 
 /// How far a learner is.
@@ -114,6 +115,7 @@ pub(crate) struct LearnerLink {
     pub reports: Reports,
     pub(super) input: PacketStream,
     pub(super) traffic: Traffic,
+    pub(super) writer_notes: WriterNotes,
 }
 
 impl LearnerLink {
@@ -144,6 +146,7 @@ impl LearnerLink {
             reports: Reports::default(),
             input: PacketStream::default(),
             traffic: Traffic::default(),
+            writer_notes: WriterNotes::Unwanted,
         }
     }
 

@@ -15,6 +15,7 @@ mod liveness;
 mod sync_queue;
 #[cfg(test)]
 mod tests;
+mod writers;
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -30,6 +31,8 @@ use ringkeeper_wire::codec::peer::{
     Forwarded, LeaderInfo, PROTOCOL_VERSION, Packet, PacketKind, Revalidate, Revalidated, decode_touches,
 };
 use ringkeeper_wire::codec::stamp::Identity;
+use ringkeeper_wire::codec::writers::ASK;
+use writers::WriterNotes;
 
 use super::unidentified::link_to_evict;
 use super::view::Views;
@@ -303,6 +306,11 @@ impl Learners {
                 let data = packet.data.ok_or(LearnerFault::EmptyRequest)?;
                 let request = Forwarded::decode(&data)?;
                 out.push(MasterEffect::Request { link, request, ids: packet.auth.unwrap_or_default() }.into());
+            }
+            ASK => {
+                if let Some(learner) = self.links.get_mut(&link).filter(|learner| learner.stage == LinkStage::Live) {
+                    learner.writer_notes = learner.writer_notes.max(WriterNotes::Asked);
+                }
             }
             _ => {} // Unknown packets are ignored, as by ZooKeeper.
         }

@@ -42,6 +42,7 @@ use ringkeeper_state::mail::metrics::Counter;
 use ringkeeper_state::mail::{Connect, Submit, ToReplica};
 use ringkeeper_state::session::{Ended, SessionIds, SessionTable};
 use ringkeeper_state::tree::Tree;
+use ringkeeper_state::writers::Recorder;
 use ringkeeper_wire::base::{Now, Throttle, Zxid};
 use ringkeeper_wire::codec::Chunks;
 pub use slow::OrderedBy;
@@ -83,6 +84,8 @@ pub struct Core {
     pub last_released: Zxid,
     pub waiting: ReleaseQueue,
     pub proposals: Proposals,
+    /// Who has asked for each transaction.
+    pub writers: Recorder,
     pub expiry_clock: ExpiryClock,
     pub snapshots: Snapshots,
     reaper: Reaper,
@@ -139,6 +142,7 @@ impl Core {
             unreadable,
             waiting: ReleaseQueue::default(),
             proposals: Proposals::default(),
+            writers: Recorder::default(),
             expiry_clock,
             snapshots: Snapshots::new(settings.snapshots.clone(), snapshots, seed, now.mono),
             reaper: Reaper::new(settings.reaper.clone(), now.mono),

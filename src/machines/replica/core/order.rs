@@ -47,7 +47,10 @@ impl Core {
                 let body = sync_echo(&submit.body);
                 self.answer(submit.origin, AnswerKind::Reply { xid: submit.xid, error: None, body });
             }
-            Request::CloseSession => self.close_session(submit.session, submit.xid, now),
+            Request::CloseSession => {
+                self.close_session(submit.session, submit.xid, now);
+                self.writers.on_ordered(submit.session, self.last_proposed, &submit.ids, &self.settings.rules.auth);
+            }
             Request::Multi(ops) if ops.len() > self.settings.multi_ops_max => {
                 let code = self.on_multi_too_long(submit.session, ops.len(), now);
                 self.refuse(submit, code, now);
@@ -89,6 +92,7 @@ impl Core {
     #[inline(always)]
     pub fn queue_reply(&mut self, submit: &Submit, zxid: Zxid, changes: Changes, error: Option<ErrorCode>, body: Body) {
         let answer = Answer { to: submit.origin, kind: AnswerKind::Reply { xid: submit.xid, error, body } };
+        self.writers.on_ordered(submit.session, zxid, &submit.ids, &self.settings.rules.auth);
         if self.settings.audits {
             self.note(submit, zxid, &answer);
         }

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use ringkeeper_state::journal::BatchId;
 use ringkeeper_state::mail::{Service, ToReplica};
 use ringkeeper_state::tree::{PREFETCHED, Tree};
-use ringkeeper_wire::base::{Epoch, LinkId, Now, ServerId, Zxid};
+use ringkeeper_wire::base::{AuthIds, Epoch, LinkId, Now, ServerId, SessionId, Zxid};
 use ringkeeper_wire::codec::{request, txn};
 use ringkeeper_zab::{ElectionEffect, LeaderEffect, LearnerEffect, MasterEffect, MeshEffect};
 
@@ -23,7 +23,7 @@ use super::links::LinkKind;
 use super::role::Role;
 use crate::replica::core::Core;
 use crate::replica::room::RoomNews;
-use crate::replica::{Effects, PeerNews, PeerPort, ReloadResult, StretchNews};
+use crate::replica::{Effects, Ending, PeerNews, PeerPort, ReloadResult, StretchNews};
 
 /// The core, the time and the effects, as the replica lends them to its member for one event.
 pub struct Turn<'a> {
@@ -111,6 +111,7 @@ impl Member {
         });
         self.handle(turn, |member, cx| {
             member.agree_on_identity();
+            member.tick_writer_notes(cx);
             member.leases.renew_as_leader(&member.role, member.service(), cx);
             member.tick_epoch_change(cx);
         });
@@ -151,6 +152,11 @@ impl Member {
     /// The operator wants another leader; see [`Replica::hand_over`](crate::replica::Replica::hand_over).
     pub fn on_hand_over(&mut self, wanted: Option<ServerId>, turn: &mut Turn<'_>) -> Result<ServerId, TransferError> {
         self.handle(turn, |member, cx| member.epoch_change.ask_successor(wanted, &mut member.role, cx))
+    }
+
+    /// See [`Replica::end_session`](crate::replica::Replica::end_session).
+    pub fn on_end_session(&mut self, session: SessionId, by: &AuthIds, turn: &mut Turn<'_>) -> Ending {
+        self.handle(turn, |member, cx| member.end_session(session, by, cx))
     }
 
     /// See [`Replica::leave`](crate::replica::Replica::leave).
@@ -221,7 +227,10 @@ impl Member {
             PeerNews::Bytes { link, bytes } => match self.links.get(link) {
                 Some(LinkKind::Election) => self.voting.on_bytes(link, bytes, cx),
                 Some(LinkKind::Learner) => self.on_learner_bytes(link, bytes, cx),
-                Some(LinkKind::Leader) => cx.steps.learner(|out| self.role.learner().on_bytes(bytes, now, out)),
+                Some(LinkKind::Leader) => {
+                    cx.steps.learner(|out| self.role.learner().on_bytes(bytes, now, out));
+                    self.receive_writer_notes(cx);
+                }
                 Some(LinkKind::Early { .. }) => {
                     let has_room = self.links.buffer_early(link, bytes);
                     if !has_room {
@@ -399,7 +408,7 @@ impl Steps {
 /// What the replica's tests see of a member, and do to it behind its driver's back.
 #[cfg(test)]
 mod test_access {
-    use ringkeeper_wire::base::{Origin, SessionId};
+    use ringkeeper_wire::base::Origin;
     use ringkeeper_zab::History;
 
     use super::*;

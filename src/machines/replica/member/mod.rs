@@ -14,6 +14,7 @@
 //! |---|---|
 //! | `events.rs` | every event enters here, and the steps that it causes are carried out here |
 //! | `write_path.rs` | a client's write, from a follower to the leader and back |
+//! | `writers.rs` | the notes on who made each transaction |
 //! | `election/` | votes, epoch files, and the change from one role to the next |
 //! | `leader/` | leading, and bringing learners up to date (which an observer master does, too) |
 //! | `learner/` | following and observing: dialling, synchronization, forwarded requests |
@@ -37,6 +38,7 @@ mod reconfig;
 mod report;
 mod role;
 mod write_path;
+mod writers;
 
 use bytes::Bytes;
 use clients::leases::Leases;

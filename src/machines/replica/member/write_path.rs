@@ -121,9 +121,9 @@ impl Member {
             return core.waiting.push(Entry { zxid, changes, answer: None });
         }
         if op == OpCode::CloseSession && lives {
-            // The end may be a client's wish or an expiry at the learner: both look the same. If a connection of this
-            // server has the session by now, it did not ask for the end.
-            return core.end_session(session, cxid, AnswerKind::Hangup, now);
+            // The end may be a client's wish, the operator's, or an expiry at the learner: all look the same. If a
+            // connection of this server has the session by now, it did not ask for the end.
+            return core.end_session_for(session, cxid, &ids, now);
         }
         let submit = remote_submit(session, cxid, op, body, ids);
         let owner = core.sessions.owner(session);
@@ -160,6 +160,7 @@ impl Member {
 
     /// (5) Sends the followers everything that was ordered in this turn.
     pub(super) fn send_proposals(&mut self, cx: &mut Context<'_>) {
+        self.send_writer_notes(cx);
         let Core { proposals, telemetry, .. } = &mut *cx.core;
         if proposals.unsent.is_empty() {
             return;

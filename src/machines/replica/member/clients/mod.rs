@@ -20,8 +20,11 @@ pub mod leases;
 pub mod sessions;
 mod shutdown;
 
+use bytes::Bytes;
 use ringkeeper_state::mail::{AnswerKind, Connect, Service, ToReplica};
-use ringkeeper_wire::base::{Instant, LinkId, SessionId, ShardId};
+use ringkeeper_wire::base::{AuthIds, Instant, LinkId, SessionId, ShardId, Xid};
+use ringkeeper_wire::codec::opcode::OpCode;
+use ringkeeper_wire::codec::peer::Forwarded;
 use ringkeeper_wire::codec::stamp::Stamp;
 use sessions::disconnect;
 
@@ -29,6 +32,7 @@ use super::Member;
 use super::events::Context;
 use super::learner::forwarding::Requester;
 use super::role::Role;
+use crate::replica::Ending;
 use crate::replica::core::OrderedBy;
 
 /// How long the search for a leader takes before read-only clients are let in: usually a leader is found sooner.
@@ -140,6 +144,28 @@ impl Member {
         }
     }
 
+    /// The operator ends a session. A learner asks the leader as Apache's do for an expiry, and keeps no record of that.
+    pub(super) fn end_session(&mut self, session: SessionId, by: &AuthIds, cx: &mut Context<'_>) -> Ending {
+        self.resume_reconfig_of(session, cx);
+        if !self.is_in_epoch() || self.epoch_change.holds_clients() || self.clients.local().is_upgrading(session) {
+            return Ending::NotNow;
+        }
+        if self.clients.end_local(session, &self.role, cx) {
+            return Ending::Local;
+        }
+        let ending = cx.core.ending_of(session);
+        match ending {
+            Ending::Begun { .. } if self.orders() => cx.core.end_session_for(session, Xid::default(), by, cx.now),
+            Ending::Begun { .. } => {
+                let op = OpCode::CloseSession.code();
+                let request = Forwarded { session, cxid: Xid::default(), op, body: Bytes::new() };
+                cx.steps.learner(|out| self.role.learner().forward(&request, by, out));
+            }
+            _ => {}
+        }
+        ending
+    }
+
     /// Changes which clients are served. Earlier connections are closed, and local sessions end.
     pub(super) fn serve_clients(&mut self, service: Service, cx: &mut Context<'_>) {
         if self.service() != service {
@@ -209,5 +235,6 @@ impl Member {
         }
         let (leader, service) = (self.voting.leader(), self.service());
         self.leases.on_granted(self.role.following(), leader, service, &self.settings, cx);
+        self.ask_for_writer_notes(cx);
     }
 }

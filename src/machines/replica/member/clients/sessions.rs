@@ -216,6 +216,18 @@ impl Clients {
         forwarding.sync(request, AuthIds::default(), pending, role.learner(), cx);
     }
 
+    /// The operator ends a session. Returns whether it is a local one of this member.
+    pub fn end_local(&mut self, session: SessionId, role: &Role, cx: &mut Context<'_>) -> bool {
+        if !self.local.is_local(session) {
+            return false;
+        }
+        if let Some(origin) = self.local.owner(session) {
+            disconnect(origin, role, cx);
+        }
+        self.local.close(session);
+        true
+    }
+
     /// Ends the local sessions whose silence every shard has confirmed.
     pub fn expire_local_sessions(&mut self, role: &Role, cx: &mut Context<'_>) {
         for (session, owner) in self.local.expired(cx.core.expiry_clock.confirmed()) {

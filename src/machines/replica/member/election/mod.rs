@@ -274,6 +274,7 @@ impl Member {
         for (zxid, record) in cx.core.proposals.unsent.drain(..) {
             self.learner_sync.on_logged(zxid, record);
         }
+        cx.core.writers.end(cx.core.last_proposed);
         self.diagnostics.on_role_ended(cx.now.mono);
         self.epoch_change.on_role_ended();
         self.voting.resign();

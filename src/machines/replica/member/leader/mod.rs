@@ -11,6 +11,7 @@ use learner_sync::send_snapshot;
 use ringkeeper_state::mail::metrics::Counter;
 use ringkeeper_state::mail::{AnswerKind, Service, Sizes};
 use ringkeeper_state::session::Owner;
+use ringkeeper_state::writers::Source;
 use ringkeeper_wire::base::{Epoch, LinkId, Origin, SessionId, Xid, Zxid};
 use ringkeeper_wire::codec::peer::Revalidated;
 use ringkeeper_zab::{Elected, Leader, LeaderEffect, MasterEffect};
@@ -77,6 +78,7 @@ impl Member {
         // Parity SE-15.
         core.sessions.restart(core.expiry_clock.now());
         core.last_proposed = epoch.begin();
+        core.writers.begin(Source::Ordering, core.last_proposed, cx.now.mono);
         self.release_epoch(epoch, cx);
         // An ephemeral without a session would stay for ever. ZooKeeper drops it silently on the leader; a transaction
         // keeps the replicas alike (spec: quorum 11).

@@ -15,6 +15,7 @@ use std::collections::{BTreeMap, VecDeque};
 use bytes::Bytes;
 use ringkeeper_state::mail::{Answer, AnswerKind, Body, Changes, Connect, Submit};
 use ringkeeper_state::session::Owner;
+use ringkeeper_state::tree::acl::SUPER;
 use ringkeeper_wire::base::{AuthIds, ErrorCode, LinkId, Origin, SessionId, Xid};
 use ringkeeper_wire::codec::opcode::OpCode;
 use ringkeeper_wire::codec::peer::{Forwarded, Revalidated};
@@ -54,6 +55,13 @@ enum LeaderRequest {
 }
 
 impl LeaderRequest {
+    fn ids(&self) -> Option<&AuthIds> {
+        match self {
+            LeaderRequest::Forwarded(_, ids) => Some(ids),
+            LeaderRequest::Revalidate(..) => None,
+        }
+    }
+
     fn send(&self, learner: &mut Learner, out: &mut Vec<LearnerEffect>) {
         match self {
             LeaderRequest::Forwarded(request, ids) => learner.forward(request, ids, out),
@@ -187,7 +195,10 @@ impl Forwarding {
             && !reclaim_session(session, link, following.master().learners(), cx.core);
         // The upgrade of a local session is the observer's own request, not its client's.
         let is_upgrade = request.op == OpCode::CreateSession.code();
-        if !is_upgrade && (moved || self.is_superseded(session, Requester::Observer(link))) {
+        // So is the end of a session by the operator.
+        let is_operators = (request.op, request.cxid) == (OpCode::CloseSession.code(), Xid::default())
+            && ids.iter().any(|id| id.scheme == SUPER);
+        if !is_upgrade && !is_operators && (moved || self.is_superseded(session, Requester::Observer(link))) {
             // The session's client has left this observer. The leader cannot tell the clients of our observers from
             // ours, so it would order this late request behind newer ones. As an unknown operation it is refused, and
             // the observer gets that answer in the right order.
@@ -220,6 +231,8 @@ impl Forwarding {
         core: &mut Core,
     ) -> Option<Answer> {
         let sent = self.take_write(header.session, header.cxid).map(|sent| (sent.request, sent.pending));
+        let ids = sent.as_ref().and_then(|(asked, _)| asked.ids());
+        core.writers.on_proposed(header.session, header.zxid, ids, &core.settings.rules.auth);
         let Some((asked, PendingWrite { client: Some(origin), xid, op, timeout_ms, refusal })) = sent else {
             // Apache's snapshot may show what follows it: the digest tells whether all is well.
             let _ = core.tree.apply(header, txn, changes);

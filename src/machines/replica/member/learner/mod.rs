@@ -20,6 +20,7 @@ use dialling::{LeaderConnection, Probe, Route};
 use following::Following;
 use ringkeeper_state::mail::Service;
 use ringkeeper_state::mail::metrics::Counter;
+use ringkeeper_state::writers::Source;
 use ringkeeper_wire::base::{Epoch, LinkId, ServerId, SessionId, Zxid};
 use ringkeeper_wire::codec::peer::Revalidated;
 use ringkeeper_wire::codec::stamp::Stamp;
@@ -136,6 +137,7 @@ impl Member {
         self.on_epoch_begun(epoch, cx);
         self.learner_sync.commit_through(epoch, committed);
         cx.core.last_committed = cx.core.last_committed.max(committed);
+        cx.core.writers.begin(Source::OwnClients, cx.core.last_proposed, cx.now.mono);
         self.release_epoch(epoch, cx);
         self.check_announced(epoch, cx);
         self.serve_clients(Service::Everybody, cx);

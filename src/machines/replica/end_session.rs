@@ -1,0 +1,65 @@
+//! The operator ends a client's session. To all members that looks like its expiry: a closeSession with the cxid 0.
+//!
+//! Unlike an expiry it does not wait until the client must have given up. The client believes in the session until its
+//! member has applied the end, or its lease has run out.
+
+use ringkeeper_state::mail::{AnswerKind, Service};
+use ringkeeper_wire::base::{AuthIds, Now, SessionId, Xid, Zxid};
+
+use super::core::Core;
+use super::member::Turn;
+use super::{Effects, Replica};
+
+/// What has become of the operator's wish.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Ending {
+    /// The end is proposed, or the leader is asked for it. See [`Replica::session_gone_by`].
+    Begun { ephemerals: usize },
+    /// It was a local session of this member, and has ended.
+    Local,
+    /// No session of the ensemble has this id, and no local one of this member.
+    Unknown,
+    /// There is no leader, or an epoch or a restore is under way.
+    NotNow,
+}
+
+impl Replica {
+    /// `by`: the identities of the super user who asks.
+    #[doc(hidden)]
+    pub fn end_session(&mut self, session: SessionId, by: &AuthIds, now: Now, out: &mut Effects) -> Ending {
+        let core = &mut self.core;
+        match &mut self.member {
+            _ if core.failed || core.restore.is_under_way() => Ending::NotNow,
+            Some(member) => member.on_end_session(session, by, &mut Turn { core, now, out }),
+            None if core.service() == Service::Nobody => Ending::NotNow,
+            None => {
+                let ending = core.ending_of(session);
+                if ending != Ending::Unknown {
+                    core.end_session_for(session, Xid::default(), by, now);
+                }
+                ending
+            }
+        }
+    }
+
+    /// A zxid by which the session has ended; `None` while it lives. The end is certain once that is committed.
+    #[doc(hidden)]
+    pub fn session_gone_by(&self, session: SessionId) -> Option<Zxid> {
+        (self.is_serving() && !self.core.sessions.contains(session)).then_some(self.core.last_proposed)
+    }
+}
+
+impl Core {
+    pub fn ending_of(&self, session: SessionId) -> Ending {
+        match self.sessions.contains(session) {
+            true => Ending::Begun { ephemerals: self.tree.ephemeral_count_of(session) },
+            false => Ending::Unknown,
+        }
+    }
+
+    /// Ends a session for somebody who is not on its connection to this server. That connection is closed.
+    pub fn end_session_for(&mut self, session: SessionId, cxid: Xid, ids: &AuthIds, now: Now) {
+        self.end_session(session, cxid, AnswerKind::Hangup, now);
+        self.writers.on_ordered(session, self.last_proposed, ids, &self.settings.rules.auth);
+    }
+}

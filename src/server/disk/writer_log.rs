@@ -1,0 +1,350 @@
+//! The files with the notes on who made each transaction (`state::writers`). A thread of its own writes them, and
+//! never syncs: no write waits for a note, and a lost note only leaves a writer unknown.
+//!
+//! A file has no gaps. After any loss it is left as it is, and the next one begins with the whole current run.
+
+use std::fs::{self, DirBuilder, File};
+use std::io;
+use std::os::unix::fs::{DirBuilderExt, FileExt};
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use ringkeeper_state::writers::{FILE_PREFIX, HEADER, Record, Unsaved};
+use ringkeeper_sys::clock;
+use ringkeeper_sys::durable::private;
+use ringkeeper_wire::base::{Throttle, Zxid};
+
+use super::files::DataDirs;
+use crate::executor::machines::ReplicaMachine;
+
+/// How often old files are looked for.
+const PRUNE_INTERVAL: Duration = Duration::from_secs(60);
+
+/// The pause after a failed write.
+const RETRY: Duration = Duration::from_secs(5);
+
+/// How long the server's end waits for the last notes.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// A file gets about this part of the age and of the bytes that all may have.
+const FILE_PARTS: u32 = 8;
+
+/// The least room that a file takes.
+const BLOCK_BYTES: u64 = 4096;
+
+/// Files beyond these go, the oldest first. The newest one comes on top of the bytes.
+#[derive(Clone, Copy, Debug)]
+pub struct Bounds {
+    pub age: Duration,
+    pub bytes: u64,
+}
+
+#[derive(Default)]
+pub struct WriterLog {
+    queue: Mutex<Queue>,
+    changed: Condvar,
+}
+
+#[derive(Default)]
+struct Queue {
+    waiting: Vec<Unsaved>,
+    /// No file is open, so the thread needs a run from its beginning.
+    is_lost: bool,
+    is_short_of_room: bool,
+    is_ending: bool,
+    has_ended: bool,
+}
+
+/// Lets the replica make notes, and starts their thread. Without `bounds` history is off, and old notes are deleted.
+pub fn start_for(
+    replica: &mut impl ReplicaMachine,
+    dirs: &DataDirs,
+    bounds: Option<Bounds>,
+) -> io::Result<Option<Arc<WriterLog>>> {
+    let folder = dirs.snapshot_folder().join("history");
+    let Some(bounds) = bounds else {
+        if let Err(error) = remove_all(&folder) {
+            tracing::warn!(code = "RK4030", folder = %folder.display(), %error, "old notes on who made changes cannot be deleted");
+        }
+        return Ok(None);
+    };
+    replica.note_writers(clock::now());
+    WriterLog::start(folder, bounds, replica.last_logged()).map(Some)
+}
+
+impl WriterLog {
+    /// `last`: the last transaction of this start. Errors: the thread cannot be made.
+    fn start(folder: PathBuf, bounds: Bounds, last: Zxid) -> io::Result<Arc<WriterLog>> {
+        let log = Arc::new(WriterLog::default());
+        let (own, files) = (log.clone(), Files { folder, bounds, cut: Some(last), open: None });
+        thread::Builder::new().name("writer-notes".to_owned()).spawn(move || own.write_all(files))?;
+        Ok(log)
+    }
+
+    /// For each tick. While the thread is behind, the notes stay with the replica, which bounds them.
+    pub fn on_tick(&self, is_short_of_room: bool, take: impl FnOnce(bool) -> Option<Unsaved>) {
+        let mut queue = self.lock();
+        let mut has_news = std::mem::replace(&mut queue.is_short_of_room, is_short_of_room) != is_short_of_room;
+        if queue.waiting.is_empty() && !is_short_of_room {
+            let unsaved = take(queue.is_lost);
+            has_news |= unsaved.is_some();
+            queue.waiting.extend(unsaved);
+        }
+        drop(queue);
+        if has_news {
+            self.changed.notify_all();
+        }
+    }
+
+    /// Takes the last notes of a server that stops.
+    pub fn on_last(&self, take: impl FnOnce(bool) -> Option<Unsaved>) {
+        let mut queue = self.lock();
+        let unsaved = take(queue.is_lost);
+        queue.waiting.extend(unsaved);
+    }
+
+    /// Returns when the last notes are written, if that does not take long.
+    pub fn finish(&self) {
+        self.lock().is_ending = true;
+        self.changed.notify_all();
+        let _ = self.changed.wait_timeout_while(self.lock(), FLUSH_TIMEOUT, |queue| !queue.has_ended);
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Queue> {
+        self.queue.lock().expect("no holder panics")
+    }
+
+    fn write_all(&self, mut files: Files) {
+        let (mut errors, mut was_short, mut next_prune) = (Throttle::new(1, 600_000), false, Instant::now());
+        loop {
+            let is_idle =
+                |queue: &mut Queue| queue.waiting.is_empty() && !queue.is_ending && queue.is_short_of_room == was_short;
+            let (mut queue, _) =
+                self.changed.wait_timeout_while(self.lock(), PRUNE_INTERVAL, is_idle).expect("no holder panics");
+            let (waiting, is_ending) = (std::mem::take(&mut queue.waiting), queue.is_ending);
+            was_short = queue.is_short_of_room;
+            drop(queue);
+            let mut done = Ok(());
+            if was_short {
+                files.open = None;
+                done = remove_all(&files.folder);
+            } else if Instant::now() >= next_prune {
+                next_prune = Instant::now() + PRUNE_INTERVAL;
+                done = files.prune();
+            }
+            done = done.and_then(|()| waiting.iter().filter(|_| !was_short).try_for_each(|it| files.append(it)));
+            if let Err(error) = &done {
+                files.open = None;
+                if errors.allow(clock::now().mono).is_some() {
+                    tracing::warn!(code = "RK4030", folder = %files.folder.display(), %error, "it cannot be noted who makes changes");
+                }
+            }
+            let mut queue = self.lock();
+            (queue.is_lost, queue.has_ended) = (files.open.is_none(), is_ending);
+            if is_ending {
+                return self.changed.notify_all();
+            }
+            if done.is_err() {
+                let _ = self.changed.wait_timeout_while(queue, RETRY, |queue| !queue.is_ending);
+            }
+        }
+    }
+}
+
+fn remove_all(folder: &Path) -> io::Result<()> {
+    list(folder)?.iter().try_for_each(|(_, path)| fs::remove_file(path))
+}
+
+/// The files with their numbers, the oldest first.
+fn list(folder: &Path) -> io::Result<Vec<(u64, PathBuf)>> {
+    let entries = match fs::read_dir(folder) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
+        entries => entries?.collect::<io::Result<Vec<_>>>()?,
+    };
+    let number = |name: &str| u64::from_str_radix(name.strip_prefix(FILE_PREFIX)?, 16).ok();
+    let mut files: Vec<_> =
+        entries.iter().filter_map(|it| Some((number(it.file_name().to_str()?)?, it.path()))).collect();
+    files.sort();
+    Ok(files)
+}
+
+struct Files {
+    folder: PathBuf,
+    bounds: Bounds,
+    /// The [`Record::Cut`] of this start, until a file has it.
+    cut: Option<Zxid>,
+    open: Option<OpenFile>,
+}
+
+struct OpenFile {
+    file: File,
+    path: PathBuf,
+    since: Instant,
+    length: u64,
+    /// It ends with the [`Record::Through`] of a tick.
+    is_marked: bool,
+}
+
+impl Files {
+    fn append(&mut self, Unsaved { records, run_at, through }: &Unsaved) -> io::Result<()> {
+        let Bounds { age, bytes } = self.bounds;
+        let is_done =
+            |open: &OpenFile| open.length >= bytes / u64::from(FILE_PARTS) || open.since.elapsed() >= age / FILE_PARTS;
+        let mut records = &records[..];
+        if let Some(at) = run_at.filter(|_| self.open.as_ref().is_none_or(is_done)) {
+            if let Some(mut open) = self.open.take() {
+                open.append(&records[..at])?;
+            }
+            records = &records[at..];
+            self.create()?;
+        }
+        let Some(open) = &mut self.open else { return Ok(()) };
+        let mut tail = records.to_vec();
+        Record::Through(*through).put(&mut tail);
+        // Without new notes the file does not grow.
+        if records.is_empty() && open.is_marked {
+            return if *through > Zxid::ZERO {
+                open.file.write_all_at(&tail, open.length - tail.len() as u64)
+            } else {
+                Ok(())
+            };
+        }
+        open.append(&tail)?;
+        open.is_marked = true;
+        Ok(())
+    }
+
+    fn create(&mut self) -> io::Result<()> {
+        // Not its parents: a data directory that was deleted must not come back.
+        match DirBuilder::new().mode(0o700).create(&self.folder) {
+            Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error),
+            _ => {}
+        }
+        self.prune()?;
+        let number = list(&self.folder)?.last().map_or(1, |(number, _)| number.saturating_add(1));
+        let path = self.folder.join(format!("{FILE_PREFIX}{number:016x}"));
+        let file = private().create_new(true).open(&path)?;
+        let open = self.open.insert(OpenFile { file, path, since: Instant::now(), length: 0, is_marked: false });
+        let mut head = HEADER.to_vec();
+        self.cut.into_iter().for_each(|last| Record::Cut(last).put(&mut head));
+        open.append(&head)?;
+        self.cut = None;
+        Ok(())
+    }
+
+    /// Deletes the newest file that is beyond the bounds, and all before it.
+    fn prune(&mut self) -> io::Result<()> {
+        let (files, mut bytes) = (list(&self.folder)?, 0);
+        let is_open = |open: &Option<OpenFile>, path: &Path| open.as_ref().is_some_and(|open| open.path == path);
+        for (at, (_, path)) in files.iter().enumerate().rev() {
+            let facts = fs::metadata(path)?;
+            bytes += if is_open(&self.open, path) { 0 } else { facts.len().max(BLOCK_BYTES) };
+            if bytes > self.bounds.bytes || facts.modified()?.elapsed().is_ok_and(|age| age > self.bounds.age) {
+                if is_open(&self.open, path) {
+                    self.open = None;
+                }
+                return files[..=at].iter().try_for_each(|(_, path)| fs::remove_file(path));
+            }
+        }
+        // Somebody else has deleted it.
+        self.open.take_if(|open| files.iter().all(|(_, path)| *path != open.path));
+        Ok(())
+    }
+}
+
+impl OpenFile {
+    fn append(&mut self, bytes: &[u8]) -> io::Result<()> {
+        self.file.write_all_at(bytes, self.length)?;
+        self.length += bytes.len() as u64;
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::SystemTime;
+
+    use ringkeeper_state::tree::auth::AuthRules;
+    use ringkeeper_state::writers::{Recorder, Source, Writers};
+    use ringkeeper_wire::base::{self, Id, SessionId};
+
+    use super::*;
+
+    const SESSION: SessionId = SessionId(7);
+    const BOUNDS: Bounds = Bounds { age: Duration::from_secs(86_400), bytes: 1 << 20 };
+
+    fn recorder(last: i64) -> Recorder {
+        let mut recorder = Recorder::default();
+        recorder.switch_on();
+        recorder.begin(Source::Ordering, Zxid(last), base::Instant(0));
+        recorder
+    }
+
+    fn write(recorder: &mut Recorder, zxid: i64, host: u8) {
+        let ids = [Id::new("ip", &format!("10.0.0.{host}"))].into();
+        recorder.on_ordered(SESSION, Zxid(zxid), &ids, &AuthRules::default());
+    }
+
+    fn files(folder: &Path, bounds: Bounds, last: i64) -> Files {
+        Files { folder: folder.to_owned(), bounds, cut: Some(Zxid(last)), open: None }
+    }
+
+    /// For the zxids 1 to 6: the last digit of the address, or `-`.
+    fn told(folder: &Path) -> String {
+        let mut writers = Writers::default();
+        list(folder)
+            .unwrap_or_default()
+            .iter()
+            .for_each(|(_, path)| _ = writers.add(&fs::read(path).unwrap_or_default()));
+        (1..=6).map(|zxid| writers.of(SESSION, Zxid(zxid)).and_then(|it| it.address?.pop()).unwrap_or('-')).collect()
+    }
+
+    #[test]
+    fn a_file_grows_by_notes_only_and_a_start_cuts_what_is_gone() {
+        let folder = tempfile::tempdir().unwrap();
+        let (mut first, mut notes) = (files(folder.path(), BOUNDS, 0), recorder(0));
+        let lengths = [(1, 1), (2, 1), (3, 1), (4, 2), (5, 2)].map(|(zxid, host)| {
+            write(&mut notes, zxid, host);
+            first.append(&notes.take_unsaved(Zxid(zxid), false).unwrap()).unwrap();
+            first.open.as_ref().unwrap().file.metadata().unwrap().len()
+        });
+        assert!(lengths[0] == lengths[2] && lengths[2] < lengths[3] && lengths[3] == lengths[4], "{lengths:?}");
+        assert_eq!(told(folder.path()), "11122-");
+        files(folder.path(), BOUNDS, 2).append(&recorder(2).take_unsaved(Zxid(2), false).unwrap()).unwrap();
+        assert_eq!(told(folder.path()), "11----");
+    }
+
+    #[test]
+    fn files_go_by_bytes_and_by_age() {
+        let folder = tempfile::tempdir().unwrap();
+        let bounds = Bounds { bytes: 2 * BLOCK_BYTES, ..BOUNDS };
+        for zxid in 1..=6 {
+            let mut notes = recorder(zxid - 1);
+            write(&mut notes, zxid, zxid as u8);
+            files(folder.path(), bounds, zxid - 1).append(&notes.take_unsaved(Zxid(zxid), false).unwrap()).unwrap();
+        }
+        assert_eq!(told(folder.path()), "---456");
+        let old = File::options().write(true).open(&list(folder.path()).unwrap()[1].1).unwrap();
+        old.set_modified(SystemTime::now() - 2 * BOUNDS.age).unwrap();
+        files(folder.path(), BOUNDS, 6).prune().unwrap();
+        assert_eq!(told(folder.path()), "-----6");
+    }
+
+    #[test]
+    fn a_disk_that_is_short_of_room_has_no_notes_until_there_is_some() {
+        let folder = tempfile::tempdir().unwrap();
+        let (log, mut notes) = (WriterLog::start(folder.path().to_owned(), BOUNDS, Zxid::ZERO).unwrap(), recorder(0));
+        for (zxid, is_short, due) in [(1, false, "1-----"), (2, true, "------"), (3, false, "123---")] {
+            write(&mut notes, zxid, zxid as u8);
+            let is_reached = (0..24_000).any(|_| {
+                log.on_tick(is_short, |is_lost| notes.take_unsaved(Zxid(zxid), is_lost));
+                thread::sleep(Duration::from_millis(5));
+                told(folder.path()) == due
+            });
+            assert!(is_reached, "{} is not {due}", told(folder.path()));
+        }
+        log.finish();
+    }
+}

@@ -1,0 +1,93 @@
+//! The notes on who made each transaction: each member's files, which lose a piece now and then, and the check that
+//! they never name the wrong client (invariant 54).
+
+use std::collections::BTreeSet;
+
+use ringkeeper_state::writers::{HEADER, Record, Unsaved, Writers};
+use ringkeeper_wire::base::{SessionId, Zxid};
+
+use super::Sabotage;
+use super::machine::Machine;
+use super::world::Cluster;
+use crate::commit::Sent;
+use crate::protocol::Op;
+
+/// One in so many writes of notes is lost.
+const LOSS_STEPS: u64 = 16;
+
+#[derive(Default)]
+pub struct WriterFiles {
+    files: Vec<Vec<u8>>,
+    /// The last file has no gap so far.
+    is_open: bool,
+}
+
+impl WriterFiles {
+    fn append(&mut self, Unsaved { records, run_at, through }: Unsaved) {
+        let from = match (self.is_open, run_at) {
+            (true, _) => 0,
+            (false, None) => return,
+            (false, Some(at)) => {
+                self.files.push(HEADER.to_vec());
+                at
+            }
+        };
+        self.is_open = true;
+        let file = self.files.last_mut().expect("one is open");
+        file.extend_from_slice(&records[from..]);
+        Record::Through(through).put(file);
+    }
+}
+
+impl<M: Machine> Cluster<M> {
+    /// History is on in half of the runs. There a few members have it off, and as leaders they send no notes.
+    pub(super) fn begin_writer_notes(&mut self, member: usize) {
+        let (seed, sabotage) = (self.options.seed, self.options.sabotage);
+        let is_on = sabotage.map_or(seed % 2 == 1, |it| it == Sabotage::HidesLostNotes);
+        let this = &mut self.members[member];
+        let replica = this.server.as_mut().and_then(|server| server.machine.replica());
+        let Some(replica) = replica.filter(|_| is_on && !(seed / 2 + member as u64).is_multiple_of(9)) else { return };
+        replica.note_writers(this.clock.now(self.now));
+        let mut file = HEADER.to_vec();
+        Record::Cut(replica.last_proposed()).put(&mut file);
+        this.writer_files.files.push(file);
+        this.writer_files.is_open = false;
+    }
+
+    pub(super) fn save_writer_notes(&mut self, member: usize) {
+        let hides = self.is_sabotaged(Sabotage::HidesLostNotes);
+        let this = &mut self.members[member];
+        let Some(replica) = this.server.as_mut().and_then(|server| server.machine.replica()) else { return };
+        match replica.take_writer_notes(!this.writer_files.is_open) {
+            Some(_) if self.summary.steps.is_multiple_of(LOSS_STEPS) => this.writer_files.is_open &= hides,
+            Some(unsaved) => this.writer_files.append(unsaved),
+            None => {}
+        }
+    }
+
+    /// Asks each member's notes about every committed write.
+    pub(super) fn check_writer_notes(&mut self) -> Result<(), String> {
+        let commits = &self.history.commits;
+        for this in self.members.iter_mut().filter(|it| !it.writer_files.files.is_empty()) {
+            let replica = this.server.as_mut().and_then(|server| server.machine.replica());
+            let newest = replica.map(|replica| replica.newest_writer_notes());
+            let mut writers = Writers::default();
+            if !this.writer_files.files.iter().chain(&newest).all(|file| writers.add(file)) {
+                return Err(format!("member {} has notes that cannot be read (invariant 54)", this.id));
+            }
+            for (key @ (session, _), zxid) in &commits.ledger {
+                let Some(writer) = writers.of(SessionId(*session), Zxid(*zxid)) else { continue };
+                let Sent { op, ids, .. } = &commits.sent[key];
+                let address = writer.address.iter().map(|address| ("ip", &**address));
+                let users = writer.users.iter().filter(|user| !user.is_proven).map(|it| (&*it.scheme, &*it.name));
+                let due = ids.iter().map(|id| (&*id.scheme, id.id.split(':').next().unwrap_or_default()));
+                // The simulator gives a `reconfig` other identities behind its client's back.
+                if address.chain(users).collect::<BTreeSet<_>>() != due.collect() && !matches!(op, Op::Reconfig { .. })
+                {
+                    return Err(format!("member {} blames {zxid:#x} of {ids:?} on {writer:?} (invariant 54)", this.id));
+                }
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,331 @@
+//! Makes the notes of the current run, or takes them from the leader, and keeps them for the disk and for learners.
+
+use foldhash::fast::FixedState;
+use hashbrown::HashMap;
+use ringkeeper_wire::base::{AuthIds, Instant, SessionId, Zxid};
+use ringkeeper_wire::codec::peer::ids_bytes;
+
+use super::{HEADER, Record, describe};
+use crate::tree::auth::AuthRules;
+
+/// A run ends after so long, or at this weight beside that of its sessions. That bounds the memory here, and lets old
+/// files go.
+const RUN_MS: u64 = 600_000;
+const RUN_BYTES: usize = 1 << 20;
+const SESSION_BYTES: usize = 256;
+
+/// A learner keeps no more of a leader's run.
+const TOLD_BYTES_MAX: usize = 256 << 20;
+
+/// So much of earlier runs may wait for a disk that hangs.
+const UNSAVED_BYTES_MAX: usize = 4 << 20;
+
+/// Where the notes of the current run come from.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub enum Source {
+    /// There is no run.
+    #[default]
+    Nobody,
+    /// This server orders all requests.
+    Ordering,
+    /// The leader tells nothing, so only the requests of this server's clients are known.
+    OwnClients,
+    /// The leader is sending the run so far.
+    Arriving,
+    /// The leader sends each note before its proposal.
+    Leader,
+}
+
+/// What is to be appended to the files.
+#[derive(Default, Debug)]
+pub struct Unsaved {
+    pub records: Vec<u8>,
+    /// Where in `records` the current run begins, if it does. A file can only begin with a run.
+    pub run_at: Option<usize>,
+    /// For a [`Record::Through`] behind them.
+    pub through: Zxid,
+}
+
+/// Lives on: the replication core.
+#[derive(Default, Debug)]
+pub struct Recorder {
+    is_on: bool,
+    source: Source,
+    /// The Begin and the notes of the current run.
+    run: Vec<u8>,
+    /// The transaction before the run, and the time.
+    began: (Zxid, Instant),
+    /// The identities in each session's last note. Nothing may depend on the order.
+    noted: HashMap<SessionId, AuthIds, FixedState>,
+    noted_bytes: usize,
+    /// `None` until a learner wants notes.
+    unsent: Option<Vec<u8>>,
+    unsaved: Unsaved,
+}
+
+impl Recorder {
+    /// Before this nothing is noted.
+    pub fn switch_on(&mut self) {
+        self.is_on = true;
+    }
+
+    pub fn source(&self) -> Source {
+        self.source
+    }
+
+    /// Ends the current run at `last`, and begins one behind it.
+    pub fn begin(&mut self, source: Source, last: Zxid, now: Instant) {
+        if self.is_on {
+            self.end_run(last);
+            (self.source, self.began) = (source, (last, now));
+            self.put(Record::Begin(last));
+        }
+    }
+
+    /// The role is over: this server will not see how the transactions after `last` come about.
+    pub fn end(&mut self, last: Zxid) {
+        self.unsent = None;
+        self.end_run(last);
+        (self.source, self.run, self.unsaved.through) = (Source::Nobody, Vec::new(), Zxid::ZERO);
+    }
+
+    fn end_run(&mut self, last: Zxid) {
+        if self.is_complete() {
+            self.put(Record::Through(last));
+        }
+        (self.noted, self.noted_bytes) = Default::default();
+    }
+
+    /// Whether the run has the notes of all transactions that this server has.
+    fn is_complete(&self) -> bool {
+        !matches!(self.source, Source::Nobody | Source::Arriving)
+    }
+
+    /// Whether the run covers all clients, so that learners can use it.
+    fn is_shared(&self) -> bool {
+        !matches!(self.source, Source::Nobody | Source::OwnClients)
+    }
+
+    /// This server has made the transaction `zxid` of a request.
+    #[inline(always)]
+    pub fn on_ordered(&mut self, session: SessionId, zxid: Zxid, ids: &AuthIds, rules: &AuthRules) {
+        if self.source == Source::Ordering {
+            self.note_if_new(session, zxid, ids, rules);
+        }
+    }
+
+    /// A transaction has come from the leader. `ids`: `None` unless a client of this server has asked for it.
+    #[inline(always)]
+    pub fn on_proposed(&mut self, session: SessionId, zxid: Zxid, ids: Option<&AuthIds>, rules: &AuthRules) {
+        match ids {
+            _ if self.source != Source::OwnClients => {}
+            Some(ids) => self.note_if_new(session, zxid, ids, rules),
+            None if self.noted.remove(&session).is_some() => {
+                self.put(Record::Note { session, from: zxid, writer: &[] })
+            }
+            None => {}
+        }
+    }
+
+    #[inline(always)]
+    fn note_if_new(&mut self, session: SessionId, zxid: Zxid, ids: &AuthIds, rules: &AuthRules) {
+        if !self.noted.get(&session).is_some_and(|noted| AuthIds::ptr_eq(noted, ids)) {
+            self.note(session, zxid, ids, rules);
+        }
+    }
+
+    #[inline(never)]
+    fn note(&mut self, session: SessionId, zxid: Zxid, ids: &AuthIds, rules: &AuthRules) {
+        if self.noted.get(&session) != Some(ids) {
+            self.noted.insert(session, ids.clone());
+            self.noted_bytes += ids_bytes(ids);
+            self.put(Record::Note { session, from: zxid, writer: &describe(ids, rules) });
+        }
+    }
+
+    /// Records from the leader. `last`: this server's last transaction.
+    pub fn on_told(&mut self, mut records: &[u8], last: Zxid) {
+        while self.is_on && !records.is_empty() {
+            let Some((record, length)) = Record::first(records).filter(|_| self.run.len() < TOLD_BYTES_MAX) else {
+                return self.on_gap(last);
+            };
+            records = &records[length..];
+            match (record, self.source) {
+                (Record::Begin(_), Source::Nobody | Source::OwnClients) => {
+                    self.end_run(last);
+                    self.source = Source::Arriving;
+                }
+                (Record::Cut(_), _) | (_, Source::Nobody | Source::OwnClients | Source::Ordering) => continue,
+                (Record::Through(_), _) => self.source = Source::Leader,
+                _ => {}
+            }
+            self.put(record);
+        }
+    }
+
+    /// Nothing is known until the leader's next run. A run that covers nothing tells the observers of this server so.
+    fn on_gap(&mut self, last: Zxid) {
+        if self.is_shared() {
+            self.end_run(last);
+            self.put(Record::Begin(Zxid(i64::MAX)));
+        }
+    }
+
+    fn put(&mut self, record: Record<'_>) {
+        if let Record::Begin(_) = record {
+            if self.unsaved.records.len() > UNSAVED_BYTES_MAX + self.run.len() {
+                self.unsaved.records.clear();
+            }
+            self.run.clear();
+            self.unsaved.run_at = Some(self.unsaved.records.len());
+        }
+        let start = self.unsaved.records.len();
+        record.put(&mut self.unsaved.records);
+        let (bytes, is_shared) = (&self.unsaved.records[start..], self.is_shared());
+        if !matches!(record, Record::Through(_)) {
+            self.run.extend_from_slice(bytes);
+        }
+        if let Some(unsent) = self.unsent.as_mut().filter(|_| is_shared) {
+            unsent.extend_from_slice(bytes);
+        }
+    }
+
+    /// Begins a new run if this server's own one is old or heavy.
+    pub fn renew_when_due(&mut self, last: Zxid, session_count: usize, now: Instant) {
+        let (after, since) = self.began;
+        let is_old = now.millis_since(since) >= RUN_MS && last > after;
+        let is_heavy = self.run.len() + self.noted_bytes > RUN_BYTES + SESSION_BYTES * session_count;
+        if matches!(self.source, Source::Ordering | Source::OwnClients) && (is_old || is_heavy) {
+            self.begin(self.source, last, now);
+        }
+    }
+
+    /// The records that learners have not been sent yet.
+    #[inline]
+    pub fn take_unsent(&mut self) -> Option<Vec<u8>> {
+        self.unsent.as_mut().filter(|unsent| !unsent.is_empty()).map(std::mem::take)
+    }
+
+    /// The run so far, for a learner that is sent all [`Recorder::take_unsent`] from now on.
+    pub fn share(&mut self, last: Zxid) -> Vec<u8> {
+        self.unsent.get_or_insert_default();
+        if self.is_shared() { self.whole_run(last) } else { Vec::new() }
+    }
+
+    /// The current run as the content of a file. It is newer than the files on disk.
+    pub fn as_file(&self, last: Zxid) -> Vec<u8> {
+        [HEADER, &self.whole_run(last)].concat()
+    }
+
+    fn whole_run(&self, last: Zxid) -> Vec<u8> {
+        let mut records = self.run.clone();
+        if self.is_complete() {
+            Record::Through(last).put(&mut records);
+        }
+        records
+    }
+
+    /// What the files lack, if anything. `last`: no other transaction will ever have this zxid or a lower one.
+    /// `is_lost`: they also lack a part of the current run that was taken before.
+    pub fn take_unsaved(&mut self, last: Zxid, is_lost: bool) -> Option<Unsaved> {
+        // The end of the run before this one is among the records.
+        if self.source == Source::Ordering && last < self.began.0 {
+            return None;
+        }
+        if is_lost && self.unsaved.run_at.is_none() && !self.run.is_empty() {
+            (self.unsaved.records, self.unsaved.run_at) = (self.run.clone(), Some(0));
+        }
+        let through = if self.is_complete() { last } else { Zxid::ZERO };
+        if self.unsaved.records.is_empty() && through == self.unsaved.through {
+            return None;
+        }
+        let unsaved = std::mem::replace(&mut self.unsaved, Unsaved { through, ..Unsaved::default() });
+        Some(Unsaved { through, ..unsaved })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ringkeeper_wire::base::Id;
+
+    use super::*;
+    use crate::writers::Writers;
+
+    const SESSION: SessionId = SessionId(7);
+
+    fn ids(host: u8) -> AuthIds {
+        [Id::new("ip", &format!("10.0.0.{host}"))].into()
+    }
+
+    fn started(source: Source) -> Recorder {
+        let mut recorder = Recorder::default();
+        recorder.switch_on();
+        recorder.begin(source, Zxid::ZERO, Instant(0));
+        recorder
+    }
+
+    /// For the zxids 1 to 4: the last digit of the address, or `-`.
+    fn told(file: &[u8]) -> String {
+        let mut writers = Writers::default();
+        assert!(writers.add(file));
+        (1..=4).map(|zxid| writers.of(SESSION, Zxid(zxid)).and_then(|it| it.address?.pop()).unwrap_or('-')).collect()
+    }
+
+    #[test]
+    fn only_a_change_of_identity_is_noted() {
+        let (mut leader, rules) = (started(Source::Ordering), AuthRules::default());
+        leader.on_ordered(SESSION, Zxid(1), &ids(1), &rules);
+        leader.take_unsaved(Zxid(1), false);
+        leader.on_ordered(SESSION, Zxid(2), &ids(1), &rules);
+        assert!(leader.take_unsaved(Zxid(2), false).unwrap().records.is_empty());
+        assert!(leader.take_unsaved(Zxid(2), false).is_none());
+        leader.on_ordered(SESSION, Zxid(3), &ids(2), &rules);
+        assert_eq!(told(&leader.as_file(Zxid(3))), "112-");
+    }
+
+    #[test]
+    fn under_a_silent_leader_a_session_that_has_left_is_not_known() {
+        let (mut learner, rules) = (started(Source::OwnClients), AuthRules::default());
+        for (zxid, ids) in [(1, Some(ids(1))), (2, None), (3, None), (4, Some(ids(1)))] {
+            learner.on_proposed(SESSION, Zxid(zxid), ids.as_ref(), &rules);
+        }
+        assert_eq!(told(&learner.as_file(Zxid(4))), "1--1");
+        assert!(learner.share(Zxid(4)).is_empty());
+    }
+
+    #[test]
+    fn half_of_a_leaders_run_tells_nothing() {
+        let (mut leader, mut learner, rules) =
+            (started(Source::Ordering), started(Source::OwnClients), AuthRules::default());
+        leader.on_ordered(SESSION, Zxid(1), &ids(1), &rules);
+        let half = leader.run.len();
+        leader.on_ordered(SESSION, Zxid(2), &ids(2), &rules);
+        let run = leader.share(Zxid(2));
+        learner.on_told(&run[..half], Zxid(2));
+        assert_eq!(told(&learner.as_file(Zxid(2))), "----");
+        learner.on_told(&run[half..], Zxid(2));
+        assert_eq!(told(&learner.as_file(Zxid(3))), "122-");
+        learner.on_told(b"no record", Zxid(3));
+        assert_eq!(told(&[HEADER, &learner.take_unsaved(Zxid(4), false).unwrap().records].concat()), "122-");
+    }
+
+    #[test]
+    fn the_end_of_a_run_is_not_saved_before_its_transactions() {
+        let mut alone = started(Source::Ordering);
+        alone.on_ordered(SESSION, Zxid(1), &ids(1), &AuthRules::default());
+        alone.renew_when_due(Zxid(2), 1, Instant(0).plus_ms(RUN_MS));
+        assert!(alone.take_unsaved(Zxid(1), false).is_none());
+        assert_eq!(told(&[HEADER, &alone.take_unsaved(Zxid(2), false).unwrap().records].concat()), "11--");
+    }
+
+    #[test]
+    fn memory_is_bounded_while_the_disk_hangs() {
+        let (mut leader, rules) = (started(Source::Ordering), AuthRules::default());
+        let long = [Id::new("sasl", &"x".repeat(300))].into();
+        for zxid in 1..60_000 {
+            leader.on_ordered(SessionId(zxid), Zxid(zxid), &long, &rules);
+            leader.renew_when_due(Zxid(zxid), 0, Instant(0));
+            assert!(leader.unsaved.records.len() < UNSAVED_BYTES_MAX + 2 * RUN_BYTES && leader.noted.len() < 2000);
+        }
+    }
+}

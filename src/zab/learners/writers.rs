@@ -1,0 +1,59 @@
+//! Sends the notes on who made each transaction to the learners that have asked for them (`codec::writers`).
+
+use bytes::Bytes;
+use ringkeeper_state::writers::{RECORD_BYTES_MAX, Record};
+use ringkeeper_wire::base::Zxid;
+use ringkeeper_wire::codec::peer::Packet;
+use ringkeeper_wire::codec::writers::NOTES;
+
+use super::{Learners, MasterEffect};
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) enum WriterNotes {
+    Unwanted,
+    Asked,
+    Sent,
+}
+
+impl Learners {
+    /// Whether a learner waits for [`Learners::begin_writer_notes`].
+    #[doc(hidden)]
+    pub fn are_writer_notes_asked(&self) -> bool {
+        self.links.values().any(|link| link.writer_notes == WriterNotes::Asked)
+    }
+
+    /// Sends the run so far to the learners that have newly asked.
+    #[doc(hidden)]
+    pub fn begin_writer_notes(&mut self, records: &[u8], out: &mut Vec<MasterEffect>) {
+        self.feed_writer_notes(WriterNotes::Asked, records, out);
+    }
+
+    #[doc(hidden)]
+    pub fn send_writer_notes(&mut self, records: &[u8], out: &mut Vec<MasterEffect>) {
+        self.feed_writer_notes(WriterNotes::Sent, records, out);
+    }
+
+    fn feed_writer_notes(&mut self, to: WriterNotes, records: &[u8], out: &mut Vec<MasterEffect>) {
+        let packets = packets(records);
+        self.feed_all(out, |link| {
+            (link.writer_notes == to).then(|| link.writer_notes = WriterNotes::Sent)?;
+            (!packets.is_empty()).then(|| packets.clone())
+        });
+    }
+}
+
+/// Packets of whole records, each short enough for a learner with the lowest `jute.maxbuffer`.
+fn packets(mut records: &[u8]) -> Bytes {
+    let mut out = Vec::new();
+    loop {
+        let (most, mut end) = (&records[..records.len().min(RECORD_BYTES_MAX)], 0);
+        while let Some((_, length)) = Record::first(&most[end..]) {
+            end += length;
+        }
+        if end == 0 {
+            return out.into();
+        }
+        Packet::write(&mut out, NOTES, Zxid::NONE, Some(&[&most[..end]]), None);
+        records = &records[end..];
+    }
+}
