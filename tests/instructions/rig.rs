@@ -70,7 +70,8 @@ impl Rig {
     pub fn new() -> Rig {
         let now = Now { mono: Instant(1_000_000_000), wall: WallMs(1_700_000_000_000) };
         let booted = replica::boot(&NoMedia, settings(), 1, now).unwrap_or_else(|error| panic!("{error}"));
-        let replica = booted.replica;
+        let mut replica = booted.replica;
+        replica.note_writers(now);
         let shard = |number| {
             let settings = shard::Settings::defaults(ShardId(number), SHARDS, 2000);
             Shard::new(settings, replica.tree().replicate(), replica.last_committed(), now.mono)

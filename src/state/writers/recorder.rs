@@ -310,6 +310,30 @@ mod tests {
     }
 
     #[test]
+    fn an_observer_hears_of_its_masters_gap_and_of_the_next_run() {
+        let [mut leader, mut master, mut observer] =
+            [Source::Ordering, Source::OwnClients, Source::OwnClients].map(started);
+        assert!(master.share(Zxid::ZERO).is_empty());
+        master.on_told(&leader.share(Zxid::ZERO), Zxid::ZERO);
+        for zxid in 1..=4 {
+            let last = Zxid(zxid - 1);
+            if zxid == 4 {
+                leader.renew_when_due(last, 1, Instant(0).plus_ms(RUN_MS));
+            }
+            leader.on_ordered(SESSION, Zxid(zxid), &ids(zxid as u8), &AuthRules::default());
+            let mut records = leader.take_unsent().unwrap();
+            records[3] ^= u8::from(zxid == 2);
+            master.on_told(&records, last);
+            observer.on_told(&master.take_unsent().unwrap(), last);
+        }
+        for mut learner in [master, observer] {
+            let Unsaved { mut records, through, .. } = learner.take_unsaved(Zxid(4), false).unwrap();
+            Record::Through(through).put(&mut records);
+            assert_eq!(told(&[HEADER, &records].concat()), "1--4");
+        }
+    }
+
+    #[test]
     fn the_end_of_a_run_is_not_saved_before_its_transactions() {
         let mut alone = started(Source::Ordering);
         alone.on_ordered(SESSION, Zxid(1), &ids(1), &AuthRules::default());
