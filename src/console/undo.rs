@@ -1,9 +1,261 @@
+//! Brings a subtree back to an earlier state.
+//!
+//! `GET /api/undo?path=P&to=MOMENT` changes nothing, and works in read mode, too:
+//!
+//! ```text
+//! { "path": P, "zxid": "0x..", "time": MS,       the state to go back to
+//!   "fingerprint": "1a2b3c4d",                   of the differences
+//!   "summary": "2 created, 1 changed, 0 deleted",
+//!   "transactions": 1,                           with more than one, readers can see a state in between
+//!   "differences": [{ "path": P, "action": "create" | "change" | "delete", "sets_value": BOOL, "sets_acl": BOOL,
+//!                     "then": ZNODE | null, "now": ZNODE | null }],       ZNODE as in /api/past; parents first
+//!   "left_out": [{ "path": P, "why": CLAUSE, "is_gap": BOOL }],           a gap is more than an ephemeral znode
+//!   "warnings": [SENTENCE], "known": as in /api/past }
+//! ```
+//!
+//! `POST /api/undo` with `{ "path": P, "to": ZXID, "fingerprint": F }`, both from that answer, needs write mode. It
+//! gives `{ "summary": .. }`, or 409 if the differences are others by now. Every error says how far the undo has come.
+
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use axum::Router;
+use axum::extract::Query;
+use axum::http::StatusCode;
+use axum::routing::get;
+use axum::{Json, Router};
+use ringkeeper_history::answers::{Past, Znode};
+use ringkeeper_history::moment::Moment;
+use ringkeeper_history::undo::{self, Difference, Plan, Rights, Step, Subtree, progress, upwards};
+use ringkeeper_state::tree::{ZnodeInfo, ZnodeKind, acl};
+use ringkeeper_wire::base::{Acl, Perms, WallMs, limits};
+use ringkeeper_wire::codec::opcode::OpCode;
+use ringkeeper_wire::codec::{Writer, reply};
+use serde::Deserialize;
+use serde_json::{Value, json};
 
-use super::Console;
+use super::changes::Editor;
+use super::session::write;
+use super::user::{User, check_path};
+use super::{Answer, Console, bad_request, compute, past};
+use crate::control::Failure;
+
+/// More would not fit a page, or the time of one request.
+const ZNODES_MAX: usize = limits::CONSOLE_DELETED_MAX;
+const VALUE_BYTES_MAX: u64 = 16 << 20;
+const TRANSACTIONS_MAX: usize = 100;
 
 pub(super) fn routes() -> Router<Arc<Console>> {
-    Router::new()
+    Router::new().route("/api/undo", get(show).post(carry_out))
+}
+
+#[derive(Deserialize)]
+struct Wish {
+    path: String,
+    to: String,
+}
+
+#[derive(Deserialize)]
+struct Order {
+    #[serde(flatten)]
+    wish: Wish,
+    fingerprint: String,
+}
+
+async fn show(user: User, Query(wish): Query<Wish>) -> Answer {
+    let (then, plan, steps) = prepare(&user, &wish).await?;
+    let transactions = requests(&user, &steps)?.len();
+    let left_out = |(path, why): (&String, &undo::Reason)| json!({ "path": path, "why": why.text(), "is_gap": why.leaves_a_gap() });
+    let answer = compute(move || {
+        json!({
+            "path": wish.path, "zxid": then.zxid.to_string(), "time": then.time.0,
+            "fingerprint": fingerprint(&plan), "summary": plan.summary(), "transactions": transactions,
+            "differences": plan.differences.iter().map(difference).collect::<Value>(),
+            "left_out": plan.left_out.iter().map(left_out).collect::<Value>(),
+            "warnings": plan.warnings, "known": then.known,
+        })
+    });
+    Ok(Json(answer.await))
+}
+
+fn fingerprint(plan: &Plan) -> String {
+    format!("{:08x}", plan.fingerprint())
+}
+
+fn difference(it: &Difference) -> Value {
+    let (action, then, now, sets_value, sets_acl) = match it {
+        Difference::Create(then) => ("create", Some(then), None, true, true),
+        Difference::Change { now, then, sets_value, sets_acl } => {
+            ("change", Some(then), Some(&**now), *sets_value, *sets_acl)
+        }
+        Difference::Delete(now) => ("delete", None, Some(now), false, false),
+    };
+    json!({ "path": it.path(), "action": action, "sets_value": sets_value, "sets_acl": sets_acl, "then": then, "now": now })
+}
+
+async fn carry_out(_: Editor, user: User, Json(order): Json<Order>) -> Answer {
+    let (then, plan, steps) = prepare(&user, &order.wish).await?;
+    if fingerprint(&plan) != order.fingerprint {
+        let why = "the subtree has changed since the difference was shown; nothing was changed";
+        return Err(Failure::new(StatusCode::CONFLICT, why));
+    }
+    let mut done = 0;
+    for request in requests(&user, &steps)? {
+        send(&user, request).await.map_err(|Failure { status, error }| {
+            let certain = error.strip_suffix("; nothing was changed");
+            let unsure = if status == StatusCode::SERVICE_UNAVAILABLE && certain.is_none() { request.len() } else { 0 };
+            Failure::new(status, format!("{}; {}", certain.unwrap_or(&error), progress(&steps, done, unsure)))
+        })?;
+        done += request.len();
+    }
+    let (path, to, from) = (&order.wish.path, then.zxid, user.address.ip());
+    tracing::info!(?path, %to, writes = done, %from, "a visitor of the console has undone changes");
+    Ok(Json(json!({ "summary": plan.summary() })))
+}
+
+fn too_large() -> Failure {
+    bad_request("this is too large an undo for the console: use `ringkeeper undo`")
+}
+
+async fn prepare(user: &User, Wish { path, to }: &Wish) -> Result<(Past, Plan, Vec<Step>), Failure> {
+    check_path(path)?;
+    if undo::is_system(path) {
+        return Err(bad_request(format!("{path} cannot be brought back: the servers keep /zookeeper themselves")));
+    }
+    let clock = std::time::UNIX_EPOCH.elapsed().unwrap_or_default();
+    let to = Moment::parse(to, WallMs(clock.as_millis() as i64)).map_err(bad_request)?;
+    let mut then = past::read(user, path, to, None).await?;
+    if then.znodes.len() > ZNODES_MAX
+        || then.znodes.iter().map(|it| it.stat.data_length as u64).sum::<u64>() > VALUE_BYTES_MAX
+    {
+        return Err(too_large());
+    }
+    let infos = living(user, path).await?;
+    if infos.is_empty() && !then.znodes.is_empty() {
+        add_missing_parents(user, path, &mut then).await?;
+    }
+    let user = user.clone();
+    compute(move || {
+        let (znodes, hidden) = as_seen(&user, &infos);
+        let now = Subtree { znodes: &znodes, hidden: &hidden };
+        if let Some(older) = undo::contradiction((&then).into(), then.zxid, now) {
+            let why = format!("{older} is older than {}, but the history does not have it then", then.zxid);
+            return Err(bad_request(format!("{why}: a backup may have been restored since")));
+        }
+        let plan = undo::plan(&then, now);
+        let may = |list: &[Acl], permission| user.may(list, permission);
+        let steps = plan.steps_for(&Rights { ids: &user.ids, may: &may });
+        Ok((then, plan, steps))
+    })
+    .await
+}
+
+/// Empty if the znode does not exist.
+async fn living(user: &User, path: &str) -> Result<Vec<ZnodeInfo>, Failure> {
+    let top = match user.read(path).await {
+        Err(failure) if failure.status == StatusCode::NOT_FOUND => return Ok(Vec::new()),
+        top => top?,
+    };
+    let (mut infos, mut next) = (vec![top], Some(0));
+    while let Some(from) = next {
+        if infos.len().max(infos[0].descendants as usize + 1) > ZNODES_MAX || infos[0].bytes_below > VALUE_BYTES_MAX {
+            return Err(too_large());
+        }
+        let top = path.to_owned();
+        let (found, after) =
+            user.console.slice(0, move |shard| shard.tree().scan(&top, from, limits::CONSOLE_SLICE)).await?;
+        infos.extend(found);
+        next = after;
+    }
+    Ok(infos)
+}
+
+/// The znodes that a client with the user's identities would find, and the paths at which it would be refused.
+fn as_seen(user: &User, infos: &[ZnodeInfo]) -> (Vec<Znode>, Vec<String>) {
+    let closed: BTreeSet<&str> = infos.iter().filter(|it| !user.may_read(&it.acl)).map(|it| it.znode.path()).collect();
+    let (mut znodes, mut hidden) = (Vec::new(), Vec::new());
+    for info in infos.iter().filter(|it| !upwards(it.znode.path()).skip(1).any(|path| closed.contains(path))) {
+        let path = info.znode.path().to_owned();
+        if closed.contains(&*path) {
+            hidden.push(path);
+            continue;
+        }
+        let acl = if user.may(&info.acl, Perms::ADMIN) { info.acl.to_vec() } else { acl::redact(&info.acl) };
+        let value = info.znode.data().map(|data| data.to_vec().into());
+        znodes.push(Znode { path, value, acl, stat: info.stat, stored_owner: info.stat.ephemeral_owner.0 });
+    }
+    (znodes, hidden)
+}
+
+async fn add_missing_parents(user: &User, path: &str, then: &mut Past) -> Result<(), Failure> {
+    for parent in upwards(path).skip(1) {
+        if !user.read(parent).await.is_err_and(|failure| failure.status == StatusCode::NOT_FOUND) {
+            break;
+        }
+        let was = past::read(user, parent, Moment::Zxid(then.zxid), Some(0)).await?.znodes;
+        if was.is_empty() {
+            let why = format!("the parent {parent} is gone, and you may not read what it was; create it first");
+            return Err(bad_request(why));
+        }
+        then.znodes.extend(was);
+    }
+    Ok(())
+}
+
+fn requests<'a>(user: &User, steps: &'a [Step]) -> Result<Vec<&'a [Step]>, Failure> {
+    let config = &user.console.control.config;
+    let all = undo::requests(steps, config.znode.multi_ops_max, config.client.jute_max_buffer_bytes as usize);
+    if all.len() > TRANSACTIONS_MAX { Err(too_large()) } else { Ok(all) }
+}
+
+async fn send(user: &User, request: &[Step]) -> Result<(), Failure> {
+    if let [step] = request {
+        return write(user, op(step), |w| encode(w, step)).await;
+    }
+    let record = |w: &mut Writer<'_>| {
+        for step in request {
+            reply::multi_header(w, op(step).code(), -1);
+            encode(w, step);
+        }
+        reply::multi_end(w);
+    };
+    write(user, OpCode::Multi, record).await
+}
+
+fn op(step: &Step) -> OpCode {
+    match step {
+        Step::Create { kind: ZnodeKind::Container, .. } => OpCode::CreateContainer,
+        Step::Create { kind: ZnodeKind::Ttl(_), .. } => OpCode::CreateTtl,
+        Step::Create { .. } => OpCode::Create,
+        Step::Set { .. } => OpCode::SetData,
+        Step::Delete { .. } => OpCode::Delete,
+        Step::SetAcl { .. } => OpCode::SetAcl,
+    }
+}
+
+fn encode(w: &mut Writer<'_>, step: &Step) {
+    w.text(step.path());
+    match step {
+        Step::Create { value, acl, kind, .. } => {
+            w.buffer(value.as_deref());
+            w.acl(acl);
+            // The flags (ZK: CreateMode).
+            match kind {
+                ZnodeKind::Container => w.i32(4),
+                ZnodeKind::Ttl(ms) => {
+                    w.i32(5);
+                    w.i64(*ms);
+                }
+                _ => w.i32(0),
+            }
+        }
+        Step::Set { value, version, .. } => {
+            w.buffer(value.as_deref());
+            w.i32(*version);
+        }
+        Step::Delete { version, .. } => w.i32(*version),
+        Step::SetAcl { acl, version, .. } => {
+            w.acl(acl);
+            w.i32(*version);
+        }
+    }
 }

@@ -7,7 +7,7 @@ from json import dumps, load, loads
 
 from kazoo.client import KazooClient
 from kazoo.security import READ_ACL_UNSAFE, make_acl, make_digest_acl
-from rig import Line, expect, has, same, servers
+from rig import Line, expect, has, same, servers, until
 from terminal import Terminal
 
 SUPER = {"RINGKEEPER_USER": "super", "RINGKEEPER_PASSWORD": "secret"}
@@ -49,6 +49,7 @@ def history_names_the_writer(rig):
     def rows(*words):
         return [line.split("\t") for line in run(rig, "history", *words, **SUPER).out.splitlines()]
 
+    until("the note on the last writer", lambda: rows("/told/a")[-1][7] != "unknown", 60)
     created, changed, deleted = rows("/told/a")
     same([row[2:5] + row[7:] for row in (created, changed)], [["create", "/told/a", "3", "no login"],
                                                               ["setData", "/told/a", "5", "digest:alice (claimed)"]])
@@ -206,11 +207,10 @@ def moments_and_paths_that_are_refused(rig):
     has(run(rig, "history", "/", "--data-dir", "nowhere", code=9).err, "nowhere.*RK")
 
 
-def servers_without_a_history(rig):
-    for settings, why in ("ringkeeper.console=off\n", "only the super user"), ("ringkeeper.historyHours=0\n", "shows no history"):
-        with own_server(settings) as server:
-            for words in ["history", "/"], ["shell", "ls", "/", "--at", "now"], ["undo", "/a", "--to", "now"]:
-                has(run(rig, *words, code=6, **server.env).err, why)
+def a_server_without_a_history(rig):
+    with own_server("ringkeeper.historyHours=0\n") as server:
+        for words in ["history", "/"], ["shell", "ls", "/", "--at", "now"], ["undo", "/a", "--to", "now"]:
+            has(run(rig, *words, code=6, **server.env).err, "shows no history")
 
 
 def a_forgotten_path_is_not_deleted(rig):
@@ -237,6 +237,7 @@ def the_past_of_another_server(rig):
 def a_data_directory_alone(rig):
     with own_server("") as server:
         run(rig, "shell", input=b"create -p /app/config old\nset /app/config new\nrm /app/config\n", **server.env)
+        until("the notes on writers", lambda: "unknown" not in run(rig, "history", "-r", "/app", **server.env).out, 60)
         listed = run(rig, "history", "-r", "/app", **server.env).out
         server.kill()
         then = listed.splitlines()[1].split("\t")[1]
@@ -291,5 +292,5 @@ def the_consoles_undo(rig):
 
 
 CHECKS = [history_names_the_writer, reading_the_past, undo_brings_everything_back, undo_and_kinds_of_znodes, undo_leaves_what_is_hidden,
-          undo_into_a_changing_tree, undo_that_stops_halfway, moments_and_paths_that_are_refused, servers_without_a_history,
+          undo_into_a_changing_tree, undo_that_stops_halfway, moments_and_paths_that_are_refused, a_server_without_a_history,
           a_forgotten_path_is_not_deleted, the_past_of_another_server, a_data_directory_alone, the_consoles_undo]

@@ -3,10 +3,11 @@
 use std::process::ExitCode;
 
 use clap::Args;
+use ringkeeper_history::Query;
 use ringkeeper_history::answers::{Change, User};
 use ringkeeper_wire::base::{SessionId, Zxid};
 
-use super::source::{Filter, Place, Source, moment, note_caveats};
+use super::source::{Place, Source, moment, note_caveats};
 use crate::operate::records::utc;
 use crate::shell::context::Shell;
 use crate::shell::failure::{NO, Outcome};
@@ -65,7 +66,7 @@ fn list(shell: &Shell, args: &HistoryArgs) -> Outcome {
         None => None,
     };
     let (subtree, wanted) = (args.subtree || args.path.is_none(), args.last as usize);
-    let mut filter = Filter { path, subtree, session: args.session, since, before, limit: wanted.min(PAGE) };
+    let mut filter = Query { path, is_subtree: subtree, session: args.session, since, before, limit: wanted.min(PAGE) };
     let mut all = source.changes(&filter)?;
     while all.changes.len() < wanted && all.has_more && all.next.is_some() && all.next != filter.before {
         filter.before = all.next;

@@ -9,6 +9,7 @@
 
 mod apply;
 mod list;
+pub(crate) mod offline;
 mod preview;
 mod restore;
 mod rewind;

@@ -6,11 +6,13 @@ use std::time::Duration;
 
 use clap::Args;
 use ringkeeper_client::{ConnectArgs, Error, Login, Options, http};
+use ringkeeper_history::Query;
 use ringkeeper_history::answers::{Changes, Known, Past};
 use ringkeeper_history::moment::Moment;
-use ringkeeper_wire::base::{PeerAddress, SessionId, WallMs, Zxid};
+use ringkeeper_wire::base::{PeerAddress, WallMs};
 use serde::de::DeserializeOwned;
 
+use super::offline;
 use crate::operate::records::utc;
 use crate::operate::with_progress;
 use crate::shell::args::CommonFlags;
@@ -63,17 +65,6 @@ pub(crate) fn moment(text: &str) -> Outcome<Moment> {
     }
 }
 
-/// Which changes to list.
-#[derive(Clone)]
-pub(super) struct Filter {
-    pub path: String,
-    pub subtree: bool,
-    pub session: Option<SessionId>,
-    pub since: Option<Moment>,
-    pub before: Option<Zxid>,
-    pub limit: usize,
-}
-
 pub(crate) enum Source {
     Server(Box<Options>, String),
     Directory(PathBuf),
@@ -91,9 +82,10 @@ impl Source {
 
     /// Without a moment: the last state that the source has.
     pub fn past(&self, path: &str, at: Option<Moment>, depth: Option<usize>) -> Outcome<Past> {
-        let at = at.unwrap_or_else(|| Moment::Time(ringkeeper_sys::clock::now().wall));
+        let at = at.unwrap_or(Moment::Time(WallMs(i64::MAX)));
+        let depth = depth.map(|depth| u32::try_from(depth).unwrap_or(u32::MAX));
         with_progress("reading the history", || match self {
-            Source::Directory(directory) => Err(unreadable(directory.display())),
+            Source::Directory(directory) => offline::past(directory, None, path, at, depth).map_err(unreadable),
             Source::Server(options, admin) => {
                 let query = [("path", Some(path.to_owned())), ("at", Some(at.to_string())), ("depth", text(depth))];
                 get(options, admin, "/api/past", &query)
@@ -101,13 +93,13 @@ impl Source {
         })
     }
 
-    pub(super) fn changes(&self, filter: &Filter) -> Outcome<Changes> {
+    pub(super) fn changes(&self, filter: &Query) -> Outcome<Changes> {
         with_progress("reading the history", || match self {
-            Source::Directory(directory) => Err(unreadable(directory.display())),
+            Source::Directory(directory) => offline::changes(directory, None, filter).map_err(unreadable),
             Source::Server(options, admin) => {
                 let query = [
                     ("path", Some(filter.path.clone())),
-                    ("subtree", text(filter.subtree.then_some(true))),
+                    ("subtree", text(filter.is_subtree.then_some(true))),
                     ("session", text(filter.session)),
                     ("since", text(filter.since)),
                     ("before", text(filter.before)),
@@ -179,9 +171,8 @@ fn get<T: DeserializeOwned>(
         Ok(answer) => T::deserialize(answer).map_err(|error| unreadable(format!("{admin}{route}: {error}"))),
         Err(Error::Login(why)) => Err(Kind::Denied.because(why)),
         Err(Error::Unreachable(why)) => Err(no_admin_port(&why)),
-        Err(Error::Protocol(why)) if why.contains(&target) => Err(unreadable(format!(
-            "{admin} serves no history: it is Apache ZooKeeper, an older ringkeeper, or has ringkeeper.console=off; \
-             name another member with --admin"
+        Err(Error::Protocol(why)) if why.contains(&target) || why.contains("no such path") => Err(unreadable(format!(
+            "{admin} serves no history: it is Apache ZooKeeper or an older ringkeeper; name another member with --admin"
         ))),
         Err(error) => Err(unreadable(error)),
     }
