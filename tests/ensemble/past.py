@@ -175,7 +175,7 @@ def the_purge_spares_it_until_it_is_switched_off():
             return len(list(server.data.glob("ringkeeper/snapshot.*")))
 
         first = client.create("/a", b"first")[1].czxid
-        wait_for("snapshots are taken", lambda: client.set("/a", bytes(100_000)) and server.words.count("snapshot written") > 8, 30, 0)
+        wait_for("snapshots are taken", lambda: client.set("/a", bytes(400_000)) and server.words.count("snapshot written") > 8, 30, 0)
         wait_for("the newest three stay, and one for the history", lambda: snapshots() == 4, 20)
         same(value(server, "/a", first), b"first")
         reload(server, "autopurge.purgeInterval=24\n")
