@@ -18,6 +18,9 @@ const UNSAVED_BYTES_MAX: usize = 128 << 20;
 /// Clocks of leaders differ a little. So much is no jump.
 pub(crate) const JUMP_MS: i64 = 1000;
 
+/// A state, and its time.
+pub(crate) type Point = (Zxid, WallMs);
+
 pub(crate) struct Segment {
     pub id: SegmentId,
     pub bytes: u64,
@@ -102,7 +105,7 @@ impl<'a> Timeline<'a> {
     }
 
     /// The oldest state that is shown.
-    pub fn start(&self) -> Result<((Zxid, WallMs), Start), Error> {
+    pub fn start(&self) -> Result<(Point, Start), Error> {
         let first_time = self.segments.iter().find_map(|segment| segment.front.time);
         let oldest = self.snapshots.iter().find_map(|zxid| self.head(*zxid)).map(|head| (head.zxid, head.wall));
         let base = match oldest {
@@ -249,7 +252,7 @@ impl<'a> Timeline<'a> {
     }
 
     /// The last transaction of a segment that has this time or an earlier one.
-    fn last_at(&self, at: usize, time: WallMs) -> Result<Option<(Zxid, WallMs)>, Error> {
+    fn last_at(&self, at: usize, time: WallMs) -> Result<Option<Point>, Error> {
         let is_candidate = |block: &&Block| block.earliest() <= time && block.first() <= self.source.through;
         for block in self.index(at)?.blocks.iter().rev().filter(is_candidate) {
             let mut found = None;
@@ -265,7 +268,7 @@ impl<'a> Timeline<'a> {
 
     /// The last transaction after `after` that has this time or an earlier one. With it comes a sentence if an earlier
     /// transaction has a later time.
-    pub fn at_time(&self, time: WallMs, after: Zxid) -> Result<(Option<(Zxid, WallMs)>, Option<String>), Error> {
+    pub fn at_time(&self, time: WallMs, after: Zxid) -> Result<(Option<Point>, Option<String>), Error> {
         for at in self.covering(after, self.source.through).rev() {
             let found = self.last_at(at, time)?.filter(|(zxid, _)| *zxid > after);
             let last = found.map_or(after, |(zxid, _)| zxid);
@@ -302,7 +305,7 @@ impl<'a> Timeline<'a> {
     }
 
     /// The last transaction after `after`, up to `zxid`.
-    pub fn at_zxid(&self, zxid: Zxid, after: Zxid) -> Result<Option<(Zxid, WallMs)>, Error> {
+    pub fn at_zxid(&self, zxid: Zxid, after: Zxid) -> Result<Option<Point>, Error> {
         for at in self.covering(after, zxid).rev() {
             let mut found = None;
             let read = match self.pieces(at, after, zxid, None)?.pop() {

@@ -91,7 +91,9 @@ fn lack(data_dir: &Path) -> &'static str {
 
 /// A standalone server commits all that its disk has. The end of a member's journal may be proposals that were lost.
 fn committed_part(dirs: &DataDirs, files: &HistoryFiles, durable: Reach) -> (Reach, Option<String>) {
-    if !layout::Contents::of(dirs.snapshot_folder()).epochs {
+    // What is set aside has no epochs, whoever wrote it.
+    let is_replaced = dirs.snapshot_folder().iter().any(|name| name.to_string_lossy().starts_with("replaced."));
+    if !is_replaced && !layout::Contents::of(dirs.snapshot_folder()).epochs {
         return (durable, None);
     }
     let is_running = || {
@@ -114,7 +116,9 @@ fn committed_part(dirs: &DataDirs, files: &HistoryFiles, durable: Reach) -> (Rea
         }
         None => (
             durable,
-            Some("This directory does not say what is committed: its last changes may have been lost.".into()),
+            Some(
+                "This directory does not say what was committed: its last changes may have been only proposals.".into(),
+            ),
         ),
     }
 }
