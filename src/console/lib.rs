@@ -103,10 +103,13 @@ impl ConsoleState {
 
 /// The console's paths. Starts its sampler, so it must be called inside the control thread's runtime.
 pub fn router(control: &Control, effective: Effective) -> Router {
-    if control.config.console.mode == ConsoleMode::Off {
-        return Router::new();
-    }
     let console = Arc::new(Console { effective, control: control.clone(), state: ConsoleState::default() });
+    if control.config.console.mode == ConsoleMode::Off {
+        // For `ringkeeper history`. They answer only the super user then.
+        return past::routes()
+            .route_layer(middleware::from_fn_with_state(console.clone(), gate::guard))
+            .with_state(console);
+    }
     tokio::spawn(history::sample(console.clone()));
     // A value grows by a third in base64.
     let a_value = DefaultBodyLimit::max(2 * control.config.client.jute_max_buffer_bytes as usize);

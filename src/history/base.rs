@@ -1,7 +1,5 @@
 //! The state that a replay begins with: a snapshot, or the tree of a new server.
 
-use std::io::Read;
-
 use ringkeeper_state::snapshot::{self, SnapshotError};
 use ringkeeper_state::tree::{SnapshotNode, Tree, TreeRules};
 use ringkeeper_wire::base::{AclList, Zxid};
@@ -26,7 +24,7 @@ impl Timeline<'_> {
         for &snapshot in older.take(ATTEMPTS) {
             let mut state = T::default();
             let file = source.files.snapshot(snapshot, source.is_over).map_err(SnapshotError::Io);
-            match file.and_then(|file| each_znode(file, &mut |node, acl| add(&mut state, node, acl))) {
+            match file.and_then(|file| snapshot::scan(file, &mut |node, acl| add(&mut state, node, acl))) {
                 Ok(()) => return Ok((snapshot, state)),
                 Err(error) => fault = format!("{} {error}", snapshot::file_name(snapshot)),
             }
@@ -39,11 +37,6 @@ impl Timeline<'_> {
         each_of(Tree::new(TreeRules::default()), &mut |node, acl| add(&mut state, node, acl));
         Ok((Zxid::ZERO, state))
     }
-}
-
-fn each_znode(file: impl Read, visit: &mut Visit<'_>) -> Result<(), SnapshotError> {
-    let rules = TreeRules { extended_types: true, ..TreeRules::default() };
-    snapshot::load(file, rules, 0).map(|loaded| each_of(loaded.tree, visit))
 }
 
 fn each_of(mut tree: Tree, visit: &mut Visit<'_>) {

@@ -133,7 +133,7 @@ def sighup():
         def snapshots():
             return len(list(member.data.glob("ringkeeper/snapshot.*")))
         wait_for("snapshots are taken", lambda: client.set("/", b"") and snapshots() > 5, LONG, 0.005)
-        reload(member, "snapCount=100000\nautopurge.purgeInterval=1s\nmaxClientCnxns=1\n")
+        reload(member, "snapCount=100000\nautopurge.purgeInterval=1s\nringkeeper.historyHours=0\nmaxClientCnxns=1\n")
         wait_for("snapshots are purged", lambda: snapshots() == 3, LONG)
         expect(member.word("srvr") == "", "a second connection is let in")
 

@@ -25,7 +25,7 @@ mod stream_read;
 mod write;
 
 pub use nodes::{Decoded, Decoder, NodeChunk};
-pub use read::{Check, Loaded, SnapshotError, check, check_named, load, load_with, read_head};
+pub use read::{Check, Loaded, SnapshotError, check, check_named, load, load_with, read_head, scan};
 use ringkeeper_wire::base::Zxid;
 pub use stream::{Frozen, StreamChunks};
 pub use stream_read::StreamReader;

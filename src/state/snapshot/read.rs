@@ -1,8 +1,9 @@
 //! Reads a snapshot: a stream of chunks becomes a tree.
 
+use std::collections::BTreeMap;
 use std::io::Read;
 
-use ringkeeper_wire::base::{Acl, AclList, Id, SessionId, WallMs, Zxid};
+use ringkeeper_wire::base::{Acl, AclList, Id, SessionId, WallMs, Zxid, open_acl};
 use zerocopy::{FromBytes, FromZeros, IntoBytes};
 
 use super::format::{
@@ -13,7 +14,7 @@ use super::items::{ItemError, Items};
 use super::nodes::{AtOnce, DecodedNode, Decoder, NodeChunk, Nodes};
 use super::write::SnapshotHead;
 use crate::journal::SegmentId;
-use crate::tree::{AclId, Tree, TreeLoader, TreeRules};
+use crate::tree::{AclId, SnapshotNode, Tree, TreeLoader, TreeRules};
 
 /// The content of a snapshot.
 pub struct Loaded {
@@ -81,6 +82,31 @@ pub fn load_with(
     let tree = loader.finish(more).map_err(|what| SnapshotError::Bad { offset, what })?;
     let SnapshotHead { zxid, wall, digest, max_session, floor, journal, .. } = head;
     Ok(Loaded { tree, sessions, zxid, max_session, digest, wall, floor, journal })
+}
+
+/// Shows each znode with its ACL, in any order, and builds no tree. After an error nothing that was shown counts.
+pub fn scan(source: impl Read, visit: &mut dyn FnMut(SnapshotNode<'_>, &AclList)) -> Result<(), SnapshotError> {
+    // As in a tree, a list that is missing allows nothing.
+    let sealed = [Acl { perms: 0, id: Id::new("world", "anyone") }].into();
+    let mut scan = Scan { lists: BTreeMap::from([(AclId::OPEN.0, open_acl())]), sealed, visit };
+    Reading::begin(source)?.end(&mut scan, &mut AtOnce).map(drop)
+}
+
+struct Scan<'a> {
+    lists: BTreeMap<u32, AclList>,
+    sealed: AclList,
+    visit: &'a mut dyn FnMut(SnapshotNode<'_>, &AclList),
+}
+
+impl Visitor for Scan<'_> {
+    fn acl(&mut self, id: AclId, list: AclList) {
+        self.lists.entry(id.0).or_insert(list);
+    }
+
+    fn node(&mut self, DecodedNode { node, pzxid, cversion, .. }: DecodedNode) {
+        let list = self.lists.get(&node.acl_id().0).unwrap_or(&self.sealed);
+        (self.visit)(SnapshotNode { znode: &node, pzxid, cversion }, list);
+    }
 }
 
 /// Checks a whole snapshot without building a tree: its checksums, its counts, and the digest of its znodes.
