@@ -47,6 +47,7 @@ mod member;
 mod network;
 mod operator;
 mod packets;
+mod past;
 mod peers;
 mod plan;
 mod quorum;
@@ -115,6 +116,8 @@ pub enum Sabotage {
     CountsNoFiles,
     /// A restore brings back the sessions of the backup, and their ephemerals.
     RestoresSessions,
+    /// The history takes all that a member's disk has for committed.
+    PastShowsProposals,
 }
 
 /// The counters of a run.
