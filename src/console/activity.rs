@@ -12,7 +12,7 @@ use axum::Json;
 use axum::extract::Query;
 use ringkeeper_machines::shard::{ChangeInfo, Samples};
 use ringkeeper_state::tree::AncestorAcls;
-use ringkeeper_wire::base::WallMs;
+use ringkeeper_wire::base::{WallMs, path};
 use serde_json::{Value, json};
 
 use super::locks::Filter;
@@ -75,18 +75,27 @@ impl Activity {
     }
 
     fn hot(&self, is_shown: impl Fn(&str, &AncestorAcls) -> bool) -> Value {
-        let mut sums: BTreeMap<&str, [f64; 2]> = BTreeMap::new();
+        let mut sums: BTreeMap<(&str, bool), [f64; 2]> = BTreeMap::new();
         for (path, _, [reads, writes]) in
             self.rounds.iter().flat_map(|it| &it.paths).filter(|it| is_shown(&it.0, &it.1))
         {
-            let sum = sums.entry(path).or_default();
+            let sum = sums.entry(family(path)).or_default();
             *sum = [sum[0] + reads, sum[1] + writes];
         }
         let mut sums = Vec::from_iter(sums);
         sums.sort_by(|(_, one), (_, other)| (other[0] + other[1]).total_cmp(&(one[0] + one[1])));
-        let row = |(path, sum): (&str, [f64; 2])| json!({ "path": path, "reads": self.per_second(sum[0]), "writes": self.per_second(sum[1]) });
+        let row = |((path, is_family), sum): ((&str, bool), [f64; 2])| {
+            let [reads, writes] = sum.map(|count| self.per_second(count));
+            json!({ "path": path, "is_family": is_family, "reads": reads, "writes": writes })
+        };
         sums.into_iter().take(SHOWN).map(row).collect()
     }
+}
+
+/// A sequential znode counts for its parent, as one of a family.
+fn family(path: &str) -> (&str, bool) {
+    let is_sequential = path.bytes().rev().take_while(u8::is_ascii_digit).count() >= 10;
+    path::parent(path).filter(|_| is_sequential).map_or((path, false), |parent| (parent, true))
 }
 
 async fn sample_while_asked(console: Arc<Console>) {

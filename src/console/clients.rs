@@ -3,6 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use axum::Json;
 use axum::extract::Query;
@@ -13,7 +14,7 @@ use serde_json::{Value, json};
 
 use super::members::Gathered;
 use super::user::User;
-use super::{Answer, compute};
+use super::{Answer, compute, locked};
 use crate::control::Failure;
 
 /// How many of a client's names are shown, and how many characters of each.
@@ -41,6 +42,34 @@ struct Load {
     queued: u64,
     watches: u64,
     ephemerals: u64,
+    /// Requests a second, pings included. `None` until the client was seen twice.
+    rate: Option<f64>,
+}
+
+/// How many requests each session had sent at the last two marks, the older first.
+#[derive(Default)]
+pub(super) struct RequestCounts(Vec<(Instant, BTreeMap<String, u64>)>);
+
+impl RequestCounts {
+    /// So a rate is a mean over one to two times this.
+    const MARK_EVERY: Duration = Duration::from_secs(5);
+
+    fn rate(&mut self, clients: &mut [Client], now: Instant) {
+        for client in &mut *clients {
+            client.load.rate = self.0.iter().find_map(|(then, counts)| {
+                let rise = client.load.received.checked_sub(*counts.get(&client.session)?)?;
+                Some(rise as f64 / (now - *then).as_secs_f64().max(0.001))
+            });
+        }
+        if self.0.last().is_none_or(|(then, _)| now - *then >= Self::MARK_EVERY) {
+            self.0.drain(..self.0.len().saturating_sub(1));
+            self.0.push((now, clients.iter().map(|it| (it.session.clone(), it.load.received)).collect()));
+        }
+    }
+
+    pub fn sweep(&mut self) {
+        self.0.retain(|(then, _)| then.elapsed() < 6 * Self::MARK_EVERY);
+    }
 }
 
 #[derive(Clone, Copy, Default, Deserialize)]
@@ -48,6 +77,7 @@ struct Load {
 enum Order {
     #[default]
     Received,
+    Rate,
     Queued,
     Watches,
     Ephemerals,
@@ -59,11 +89,13 @@ impl Load {
         self.queued = self.queued.saturating_add(other.queued);
         self.watches = self.watches.saturating_add(other.watches);
         self.ephemerals = self.ephemerals.saturating_add(other.ephemerals);
+        self.rate = self.rate.into_iter().chain(other.rate).reduce(|one, other| one + other);
     }
 
     fn rank(self, order: Order) -> Reverse<u64> {
         Reverse(match order {
             Order::Received => self.received,
+            Order::Rate => (self.rate.unwrap_or_default() * 1000.0) as u64,
             Order::Queued => self.queued,
             Order::Watches => self.watches,
             Order::Ephemerals => self.ephemerals,
@@ -81,7 +113,7 @@ fn user_name(id: &Id) -> Option<String> {
     Some(name.chars().take(USER_CHARS_MAX).collect())
 }
 
-async fn local_clients(user: &User) -> Result<Arc<Vec<Client>>, Failure> {
+pub(super) async fn local_clients(user: &User) -> Result<Arc<Vec<Client>>, Failure> {
     user.read("/").await?;
     let console = &user.console;
     let client = |ClientInfo { conn, ids, watched_paths, ephemerals }| Client {
@@ -99,12 +131,18 @@ async fn local_clients(user: &User) -> Result<Arc<Vec<Client>>, Failure> {
             queued: conn.queued_count,
             watches: watched_paths as u64,
             ephemerals: ephemerals as u64,
+            rate: None,
         },
     };
     let scan = async {
         let mut clients = Vec::new();
         console.scan_shards(Shard::show_clients, |info| clients.push(client(info))).await?;
-        Ok(clients)
+        let console = console.clone();
+        Ok(compute(move || {
+            locked(&console.state.request_counts).rate(&mut clients, Instant::now());
+            clients
+        })
+        .await)
     };
     console.state.own_clients.get((), scan).await
 }
@@ -123,6 +161,7 @@ pub(super) async fn of_this_member(user: User) -> Answer {
 #[serde(default)]
 pub(super) struct ClientQuery {
     session: Option<String>,
+    member: Option<String>,
     filter: String,
     order: Order,
 }
@@ -132,9 +171,10 @@ pub(super) async fn of_all(user: User, Query(choice): Query<ClientQuery>) -> Ans
     Ok(Json(compute(move || select(&all, &choice)).await))
 }
 
-fn select(all: &Gathered<Client>, ClientQuery { session, filter, order }: &ClientQuery) -> Value {
+fn select(all: &Gathered<Client>, ClientQuery { session, member, filter, order }: &ClientQuery) -> Value {
     let is_chosen = |it: &&Client| {
         session.as_ref().is_none_or(|session| *session == it.session)
+            && (member.is_none() || *member == it.member)
             && [&it.session, &it.host].into_iter().chain(&it.users).any(|text| text.contains(filter))
     };
     let mut clients: Vec<&Client> = all.rows.iter().filter(is_chosen).collect();

@@ -14,10 +14,10 @@ use ringkeeper_zab::View;
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::history::Pulse;
+use super::history::{Pulse, clock};
 use super::user::User;
 use super::{Answer, Console, aside, locked};
-use crate::control::Failure;
+use crate::control::{Failure, readiness};
 
 pub(super) struct Ensemble {
     pub report: Arc<Report>,
@@ -37,6 +37,12 @@ pub(super) struct Row {
     pub trouble: Option<String>,
     /// Why it must not be stopped now.
     pub must_stay: Option<String>,
+    is_voter: bool,
+    /// Its `server.N` line.
+    line: Option<String>,
+    /// Its admin port, if a console has answered there.
+    console: Option<String>,
+    uptime_ms: Option<u64>,
     is_apache: bool,
     version: Option<String>,
     zxid: Option<String>,
@@ -63,7 +69,8 @@ impl Row {
             serves: field("Mode").is_some_and(|mode| mode != "read-only"),
             is_apache: version.is_some() && ours.is_none(),
             version: ours.or(version).and_then(|it| it.split(['-', ',']).next()).map(str::to_owned),
-            zxid: field("Zxid").map(str::to_owned),
+            zxid: field("Zxid").map(str::to_owned).or_else(|| pulse?.zxid.clone()),
+            uptime_ms: pulse.and_then(|it| it.uptime_ms),
             sync_ms: pulse.and_then(|it| it.sync_ms),
             latency_ms: field("Latency min/avg/max").and_then(|it| it.split('/').nth(1)?.parse().ok()),
             connections: field("Connections").and_then(|it| it.parse().ok()),
@@ -77,23 +84,35 @@ pub(super) async fn current(console: &Console) -> Result<Arc<Ensemble>, Failure>
 }
 
 async fn ask(console: &Console) -> Result<Ensemble, Failure> {
-    let (report, own) = (console.control.machines.survey(SurveyKind::Totals).await?, Pulse::of(console));
+    let report = console.control.machines.survey(SurveyKind::Totals).await?;
+    let own = Pulse::of(console, &report.replica);
     let Some(member) = &report.replica.member else {
         let ports = &console.control.config.client;
         let host = ports.client_addr.or(ports.secure.addr).map_or(Ipv4Addr::UNSPECIFIED.into(), |it| it.ip());
         let address = PeerAddress { host: host.to_string(), port: own.client_port };
         let row = Row::of(ServerId(1), Some(&address), &admin::render(Word::Srvr, &report), Some(&own));
-        let members = vec![Row { must_stay: Some("nobody serves without it".to_owned()), ..row }];
+        let members = vec![Row { is_voter: true, must_stay: Some("nobody serves without it".to_owned()), ..row }];
         return Ok(Ensemble { report, members, clocks_apart_ms: None });
     };
     let (dial_options, view) = (console.dial_options().await?, View::parse(&member.view).unwrap_or_default());
     let answers = console.ask_others::<Pulse>("pulse", dial_options.admin.clone(), None).await?;
     let mut pulses: BTreeMap<_, _> = answers.into_iter().filter_map(|(id, pulse)| Some((id, pulse.ok()?))).collect();
-    let after = Pulse::of(console).clock;
+    let after = clock();
     let apart = |it: &Pulse| own.clock.saturating_sub(it.clock).max(it.clock.saturating_sub(after)).max(0);
     let clocks_apart_ms = pulses.values().map(apart).max();
+    let (port, consoles) = (own.client_port, console.admin_ports().await?);
+    let consoles: BTreeMap<_, _> = consoles.into_iter().filter(|(id, _)| pulses.contains_key(id)).collect();
+    let events: Vec<_> = pulses.values_mut().flat_map(|it| std::mem::take(&mut it.events)).collect();
     pulses.insert(member.me, own);
-    let members = aside(move || call(view, &pulses, own.client_port, &dial_options.client)).await;
+    let members = aside(move || call(view, &pulses, &consoles, port, &dial_options.client)).await;
+    let mut timeline = locked(&console.state.timeline);
+    timeline.merge(events);
+    // A leader knows its voters by their links, whether their client ports answer or not.
+    for row in members.iter().filter(|it| !it.is_voter || member.leading.is_none()) {
+        if row.serves || row.role == "silent" {
+            timeline.note(clock(), row.id.clone(), row.serves, false);
+        }
+    }
     Ok(Ensemble { report, members, clocks_apart_ms })
 }
 
@@ -110,7 +129,13 @@ fn client_ports(
     all.iter().filter(|(id, address)| pulses.contains_key(id) || is_unique(address)).cloned().collect()
 }
 
-fn call(view: View, pulses: &BTreeMap<ServerId, Pulse>, usual_port: u16, options: &Options) -> Vec<Row> {
+fn call(
+    view: View,
+    pulses: &BTreeMap<ServerId, Pulse>,
+    consoles: &BTreeMap<ServerId, PeerAddress>,
+    usual_port: u16,
+    options: &Options,
+) -> Vec<Row> {
     let addresses = client_ports(&view, pulses, usual_port, options.tls.is_some());
     let (ids, texts) = (Vec::from_iter(view.members.keys().copied()), Mutex::new(BTreeMap::new()));
     let roll = Roll::call(view, &ids, |id| {
@@ -129,6 +154,9 @@ fn call(view: View, pulses: &BTreeMap<ServerId, Pulse>, usual_port: u16, options
         trouble: (!roll.is_in_step(id)).then(|| roll.state(id)),
         must_stay: roll.has_quorum(&roll.view, &[id]).err(),
         behind: behind(id),
+        is_voter: roll.view.is_voter(id),
+        line: roll.view.members.get(&id).map(|it| it.to_text()),
+        console: consoles.get(&id).map(PeerAddress::to_string),
         ..Row::of(id, addresses.get(&id), locked(&texts).get(&id).map_or("", String::as_str), pulses.get(&id))
     };
     ids.into_iter().map(row).collect()
@@ -146,7 +174,11 @@ pub(super) async fn show(user: User) -> Answer {
     let ensemble = current(&user.console).await?;
     let Report { shards, replica } = &*ensemble.report;
     let tree = shards.iter().find_map(|shard| shard.tree.clone()).unwrap_or_default();
+    let (is_ready, reason) = readiness(replica);
     Ok(Json(json!({
+        "is_ready": is_ready, "readiness": reason,
+        "is_in_quorum": replica.member.as_ref().is_none_or(|it| it.is_in_quorum()),
+        "events": Vec::from_iter(locked(&user.console.state.timeline).events.iter().rev()),
         "is_standalone": replica.member.is_none(),
         "epoch": replica.last_zxid.epoch(),
         "members": ensemble.members,

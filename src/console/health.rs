@@ -13,7 +13,7 @@ use super::ensemble::{self, Ensemble};
 use super::history::{HOUR_MS, Point, total};
 use super::user::User;
 use super::{Answer, forbidden, locked};
-use crate::control::readiness;
+use crate::control::{Failure, readiness};
 
 #[derive(Clone, Copy, PartialEq, Debug, Serialize)]
 #[serde(rename_all = "lowercase")]
@@ -29,6 +29,8 @@ struct Finding {
     title: &'static str,
     detail: String,
     advice: String,
+    /// The manual's page about it.
+    topic: &'static str,
 }
 
 struct Observations<'a> {
@@ -58,6 +60,9 @@ const CHECKS: &[Check] = &[
     ("Certificates", Level::Warning, certificates, "RingkeeperCertificateExpires", "Replace the key store."),
     ("Clocks", Level::Warning, clocks, "RingkeeperClocksDiffer", "Check the time service on each host."),
 ];
+
+const MEMBER_DOWN: (&str, &str) =
+    ("RingkeeperMemberDown", "Start it. If it has ended by itself, the last line of its log says why.");
 
 impl Observations<'_> {
     fn last_minutes(&self, minutes: i64) -> &[Point] {
@@ -146,13 +151,15 @@ fn clocks(observed: &Observations<'_>) -> Verdict {
 fn findings(observed: &Observations<'_>) -> Vec<Finding> {
     let finding = |&(title, level, evaluate, alert, advice): &Check| {
         let (is_wrong, detail) = evaluate(observed)?;
-        let advice = format!("{advice} More: `ringkeeper help {alert}`");
-        Some(Finding { level: if is_wrong { level } else { Level::Good }, title, detail, advice })
+        let is_down = title == "Members" && observed.ensemble.members.iter().any(|it| it.role == "silent");
+        let (topic, advice) = if is_down { MEMBER_DOWN } else { (alert, advice) };
+        let advice = format!("{advice} More: `ringkeeper help {topic}`");
+        Some(Finding { level: if is_wrong { level } else { Level::Good }, title, detail, advice, topic })
     };
     CHECKS.iter().filter_map(finding).collect()
 }
 
-pub(super) async fn show(user: User) -> Answer {
+async fn all_findings(user: &User) -> Result<Vec<Finding>, Failure> {
     if !user.may(&user.read("/").await?.acl, Perms::ADMIN) {
         return Err(forbidden("this page needs the permission admin on /: log in as somebody who has it"));
     }
@@ -163,20 +170,39 @@ pub(super) async fn show(user: User) -> Answer {
     let mut points = locked(&console.state.history.points);
     let mut findings =
         findings(&Observations { report: &report, ensemble: &ensemble, points: points.make_contiguous() });
-    let notices = |level| control.config.warnings.iter().filter(move |it| it.level == level).map(ToString::to_string);
-    let warning = |detail| Finding { level: Level::Warning, title: "Configuration", detail, advice: String::new() };
-    findings.extend(notices(NoticeLevel::Warning).map(warning));
+    let warning = |detail| Finding {
+        level: Level::Warning,
+        title: "Configuration",
+        detail,
+        advice: String::new(),
+        topic: "configuration",
+    };
+    findings.extend(notices(user, NoticeLevel::Warning).map(warning));
     findings.extend((!control.config.auth.passwords.has_secret() && control.config.ensemble.is_some()).then(|| Finding {
         level: Level::Warning,
         title: "Session passwords",
         detail: "the session secret is missing, so a client can work out other clients' passwords and close their sessions".to_owned(),
         advice: "Once no member is Apache's, give all the same ringkeeper.sessionSecretFile. More: `ringkeeper help sasl`".to_owned(),
+        topic: "sasl",
     }));
+    Ok(findings)
+}
+
+fn notices(user: &User, level: NoticeLevel) -> impl Iterator<Item = String> {
+    user.console.control.config.warnings.iter().filter(move |it| it.level == level).map(ToString::to_string)
+}
+
+pub(super) async fn findings_alone(user: User) -> Answer {
+    Ok(Json(json!({ "findings": all_findings(&user).await? })))
+}
+
+pub(super) async fn show(user: User) -> Answer {
+    let findings = all_findings(&user).await?;
     let setting = |it: &EffectiveSetting| json!({ "key": it.key, "value": it.value, "origin": it.place.as_ref().map(ToString::to_string), "doc": it.doc });
     Ok(Json(json!({
         "findings": findings,
-        "settings": locked(&console.effective).iter().map(setting).collect::<Value>(),
-        "notes": notices(NoticeLevel::Info).collect::<Value>(),
+        "settings": locked(&user.console.effective).iter().map(setting).collect::<Value>(),
+        "notes": notices(&user, NoticeLevel::Info).collect::<Value>(),
     })))
 }
 

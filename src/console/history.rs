@@ -9,12 +9,14 @@ use std::time::{Duration, SystemTime};
 use axum::Json;
 use axum::extract::Query;
 use ringkeeper_state::mail::metrics::{Advanced, Basic, Counter, Metrics, Summary};
-use ringkeeper_state::mail::{Report, ShardReport, SurveyKind};
+use ringkeeper_state::mail::{ReplicaReport, Report, ShardReport, Spread, SurveyKind};
 use serde::{Deserialize, Serialize};
-use serde_json::json;
+use serde_json::{Value, json};
 
+use super::timeline::Event;
 use super::user::User;
-use super::{Answer, Console, locked};
+use super::{Answer, Console, compute, locked};
+use crate::control::Failure;
 
 const STEP: Duration = Duration::from_secs(2);
 /// While nobody looks, only one of so many steps takes a sample.
@@ -39,6 +41,11 @@ pub(super) struct Point {
     read_ms: Option<f64>,
     write_ms: Option<f64>,
     pub sync_ms: Option<f64>,
+    read_p99_ms: Option<u64>,
+    write_p99_ms: Option<u64>,
+    sync_p99_ms: Option<u64>,
+    /// The memory of the whole process.
+    resident_bytes: Option<u64>,
     connections: u64,
     pub sessions: u64,
     outstanding: u64,
@@ -53,10 +60,34 @@ pub(super) struct Point {
     pub free_bytes: Option<u64>,
 }
 
+fn cores(report: &Report) -> impl Iterator<Item = &Metrics> {
+    report.shards.iter().map(|shard| &shard.metrics).chain([&report.replica.metrics]).flatten().map(|it| &**it)
+}
+
 /// A number of all cores together.
 pub(super) fn total(report: &Report, read: impl Fn(&Metrics) -> u64) -> u64 {
-    let cores = report.shards.iter().map(|shard| &shard.metrics).chain([&report.replica.metrics]);
-    cores.flatten().map(|metrics| read(metrics)).fold(0, u64::saturating_add)
+    cores(report).map(read).fold(0, u64::saturating_add)
+}
+
+/// The 99th percentile of the values between two reports.
+fn p99(before: &Report, now: &Report, family: Advanced) -> Option<u64> {
+    let merged = |report| {
+        let (mut summary, mut spread) = (Summary::default(), Spread::default());
+        for part in cores(report).map(|it| it.advanced(family)) {
+            summary.merge(&part.summary);
+            spread.merge(&part.spread);
+        }
+        (summary, spread)
+    };
+    let ((earlier, earlier_spread), (later, spread)) = (merged(before), merged(now));
+    let count = later.count.saturating_sub(earlier.count);
+    (count > 0).then(|| spread.quantile_since(&earlier_spread, count, 0.99).min(later.max()))
+}
+
+fn resident_bytes() -> Option<u64> {
+    let status = std::fs::read_to_string("/proc/self/status").ok()?;
+    let kib = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?.split_whitespace().next()?;
+    Some(kib.parse::<u64>().ok()? << 10)
 }
 
 impl Point {
@@ -82,6 +113,10 @@ impl Point {
             read_ms,
             write_ms,
             sync_ms: rate_and_mean(|it| it.basic(Basic::Fsynctime)).1,
+            read_p99_ms: p99(before, now, Advanced::Readlatency),
+            write_p99_ms: p99(before, now, Advanced::Updatelatency),
+            sync_p99_ms: p99(before, now, Advanced::SyncProcessorQueueFlushTimeMs),
+            resident_bytes: resident_bytes(),
             connections: sum(|it| it.connection_count),
             sessions: now.replica.session_count + now.replica.local_session_count,
             outstanding: sum(|it| it.outstanding_count),
@@ -113,6 +148,11 @@ pub(super) async fn sample(console: Arc<Console>) {
     for step in 0_u64.. {
         tokio::time::sleep(STEP).await;
         console.state.sweep();
+        if console.control.config.ensemble.is_some()
+            && let Ok(report) = console.control.machines.survey(SurveyKind::Host).await
+        {
+            locked(&console.state.timeline).observe(&report.replica);
+        }
         if (history.was_asked.swap(false, Relaxed) || step.is_multiple_of(IDLE_STEPS))
             && let Ok(report) = console.control.machines.survey(SurveyKind::Metrics).await
             && let Some(before) = last.replace(report.clone())
@@ -126,40 +166,81 @@ pub(super) async fn sample(console: Arc<Console>) {
     }
 }
 
-#[derive(Deserialize)]
+#[derive(Default, Deserialize)]
+#[serde(default)]
 pub(super) struct Span {
-    #[serde(default)]
     after: i64,
+    /// Also the points of the other members.
+    all: bool,
 }
 
-pub(super) async fn show(user: User, Query(Span { after }): Query<Span>) -> Answer {
-    let history = &user.console.state.history;
-    history.was_asked.store(true, Relaxed);
-    Ok(Json(json!({ "points": Vec::from_iter(locked(&history.points).iter().filter(|it| it.at > after)) })))
+impl History {
+    fn after(&self, after: i64) -> Vec<Point> {
+        self.was_asked.store(true, Relaxed);
+        locked(&self.points).iter().filter(|it| it.at > after).copied().collect()
+    }
+}
+
+async fn ask_others(console: &Console, after: i64) -> Result<Vec<Value>, Failure> {
+    let (options, target) = (console.dial_options().await?.admin.clone(), format!("metrics?after={after}"));
+    let answers = console.ask_others::<Vec<Value>>(&target, options, None).await?;
+    let series = answers.into_iter().map(|(id, answer)| match answer {
+        Ok(points) => json!({ "member": id.to_string(), "points": points }),
+        Err(why) => json!({ "member": id.to_string(), "points": [], "why": why }),
+    });
+    Ok(series.collect())
+}
+
+pub(super) async fn show(user: User, Query(Span { after, all }): Query<Span>) -> Answer {
+    let console = &user.console;
+    // Rounded, so that browsers share an answer.
+    let rounded = after.max(0) / 10_000 * 10_000;
+    let others = match all && console.member().is_some() {
+        true => console.state.others_points.get(rounded, ask_others(console, rounded)).await?,
+        false => Arc::default(),
+    };
+    let points = console.state.history.after(after);
+    Ok(Json(compute(move || json!({ "points": points, "others": *others })).await))
+}
+
+pub(super) async fn of_this_member(user: User, Query(span): Query<Span>) -> Answer {
+    compute(move || user.console.own(user.console.state.history.after(span.after))).await
 }
 
 /// The facts beyond `srvr` that a member gives the others.
-#[derive(Clone, Copy, Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 pub(super) struct Pulse {
     /// The mean in the last step that had a sync.
     pub sync_ms: Option<f64>,
     pub clock: i64,
     pub client_port: u16,
+    /// `srvr` tells it only with a leader.
+    pub zxid: Option<String>,
+    pub uptime_ms: Option<u64>,
+    /// What it has seen happen.
+    #[serde(default)]
+    pub events: Vec<Event>,
+}
+
+pub(super) fn clock() -> i64 {
+    SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as i64
 }
 
 impl Pulse {
-    pub fn of(console: &Console) -> Pulse {
+    pub fn of(console: &Console, replica: &ReplicaReport) -> Pulse {
         let ports = &console.control.config.client;
-        let client_port = ports.client_addr.or(ports.secure.addr).map_or(0, |address| address.port());
-        let clock = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as i64;
         Pulse {
             sync_ms: locked(&console.state.history.points).iter().rev().find_map(|point| point.sync_ms),
-            clock,
-            client_port,
+            clock: clock(),
+            client_port: ports.client_addr.or(ports.secure.addr).map_or(0, |address| address.port()),
+            zxid: Some(replica.last_zxid.to_string()),
+            uptime_ms: Some(replica.uptime_ms),
+            events: locked(&console.state.timeline).events.iter().filter(|it| it.is_exact).cloned().collect(),
         }
     }
 }
 
 pub(super) async fn pulse(user: User) -> Answer {
-    user.console.own(Pulse::of(&user.console))
+    let report = user.console.control.machines.survey(SurveyKind::Host).await?;
+    user.console.own(Pulse::of(&user.console, &report.replica))
 }

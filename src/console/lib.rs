@@ -12,7 +12,8 @@
 //!   assets.rs    the files in assets/           members.rs  requests to the other members
 //!   changes.rs   writes                         session.rs  the session of one write
 //!
-//!   what the pages show: ensemble, znodes, search, watchers, locks, clients, activity, history, health
+//!   what the pages show: ensemble, timeline, znodes, search, watchers, locks, clients, holdings, activity, history
+//!   (of the metrics), past (of the znodes), health, manual
 //! ```
 //!
 //! Session ids, server ids and zxids are strings in JSON: a browser's numbers have only 53 bits.
@@ -28,12 +29,15 @@ mod ensemble;
 mod gate;
 mod health;
 mod history;
+mod holdings;
 mod locks;
+mod manual;
 mod members;
 mod past;
 mod search;
 mod session;
 mod slices;
+mod timeline;
 mod undo;
 mod user;
 mod watchers;
@@ -46,9 +50,10 @@ use axum::http::StatusCode;
 use axum::routing::{get, post};
 use axum::{Json, Router, middleware};
 use cache::Cache;
+pub use manual::offer_manual;
 use ringkeeper_config::{ConsoleMode, EffectiveSetting};
 use ringkeeper_state::mail::Report;
-use ringkeeper_wire::base::{Throttle, Zxid, limits};
+use ringkeeper_wire::base::{SessionId, Throttle, Zxid, limits};
 use serde_json::Value;
 use tokio::sync::Semaphore;
 
@@ -72,6 +77,8 @@ struct ConsoleState {
     /// Throttles the log lines about wrong passwords.
     refusals: Mutex<Throttle>,
     history: history::History,
+    timeline: Mutex<timeline::Timeline>,
+    request_counts: Mutex<clients::RequestCounts>,
     activity: Mutex<activity::Activity>,
     /// Held while a slice is taken, so that there is one at a time.
     slicing: tokio::sync::Mutex<()>,
@@ -87,6 +94,10 @@ struct ConsoleState {
     clients: Cache<(), members::Gathered<clients::Client>>,
     own_watchers: Cache<watchers::WatcherQuery, Vec<watchers::Watcher>>,
     watchers: Cache<watchers::WatcherQuery, members::Gathered<watchers::Watcher>>,
+    own_watches: Cache<SessionId, Vec<holdings::Watch>>,
+    /// By session, and by the login that has asked the others.
+    watches: Cache<(SessionId, Option<String>), members::Gathered<holdings::Watch>>,
+    others_points: Cache<i64, Vec<Value>>,
 }
 
 impl ConsoleState {
@@ -98,6 +109,10 @@ impl ConsoleState {
         self.clients.sweep();
         self.own_watchers.sweep();
         self.watchers.sweep();
+        self.own_watches.sweep();
+        self.watches.sweep();
+        self.others_points.sweep();
+        locked(&self.request_counts).sweep();
     }
 }
 
@@ -124,9 +139,14 @@ pub fn router(control: &Control, effective: Effective) -> Router {
         .route("/api/activity", get(activity::show))
         .route("/api/metrics", get(history::show))
         .route("/api/health", get(health::show))
+        .route("/api/findings", get(health::findings_alone))
+        .route("/api/session", get(holdings::show))
+        .route("/api/manual", get(manual::show))
         .route("/api/effect", get(changes::effect))
         .route("/api/own/watchers", get(watchers::of_this_member))
         .route("/api/own/clients", get(clients::of_this_member))
+        .route("/api/own/watches", get(holdings::watches_at_this_member))
+        .route("/api/own/metrics", get(history::of_this_member))
         .route("/api/own/pulse", get(history::pulse))
         .route("/api/login", post(user::log_in))
         .route("/api/logout", post(user::log_out))

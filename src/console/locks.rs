@@ -23,7 +23,7 @@ const CONTENDERS_MAX: usize = 10;
 const CYCLES_MAX: usize = 5;
 const LABEL_BYTES_MAX: usize = 80;
 
-/// The longest queue is the first, and parties are last.
+/// The longest queue is the first, then come parties, and guesses are last.
 /// `None`: there are too many ephemerals, and a part of them would name wrong holders.
 pub(super) type Locks = Option<Vec<Lock>>;
 
@@ -62,7 +62,8 @@ fn recognised(families: BTreeMap<String, Vec<ZnodeInfo>>) -> Vec<Lock> {
         let names: Vec<&str> = znodes.iter().map(|it| path::name(it.znode.path())).collect();
         locks.extend(recipes::recognise(&names).map(|recipe| Lock { path, recipe, znodes }));
     }
-    locks.sort_by_key(|Lock { recipe, .. }| (recipe.kind == Kind::Party, Reverse(recipe.contenders.len())));
+    let rank = |it: &Recipe| (it.kind == Kind::Unknown, it.kind == Kind::Party, Reverse(it.contenders.len()));
+    locks.sort_by_key(|lock| rank(&lock.recipe));
     locks
 }
 
@@ -72,26 +73,41 @@ pub(super) struct Filter {
     pub filter: String,
 }
 
-pub(super) async fn show(user: User, Query(Filter { filter }): Query<Filter>) -> Answer {
+#[derive(Deserialize, Default)]
+#[serde(default)]
+pub(super) struct LockQuery {
+    filter: String,
+    /// Only what this session holds or waits for.
+    session: Option<String>,
+}
+
+pub(super) async fn show(user: User, Query(query): Query<LockQuery>) -> Answer {
     let clients = clients::all(&user).await?;
     let locks = user.console.state.locks.get((), scan(&user.console)).await?;
-    let shown = compute(move || locks.as_deref().map(|locks| Json(shown(&user, locks, &clients, &filter))));
+    let shown = compute(move || locks.as_deref().map(|locks| Json(shown(&user, locks, &clients, &query))));
     shown.await.ok_or_else(|| {
         let max = limits::CONSOLE_EPHEMERALS_MAX;
         bad_request(format!("there are more than {max} ephemerals: ask for one lock with `ringkeeper shell who PATH`"))
     })
 }
 
-fn shown(user: &User, locks: &[Lock], clients: &Gathered<Client>, filter: &str) -> Value {
+fn shown(user: &User, locks: &[Lock], clients: &Gathered<Client>, LockQuery { filter, session }: &LockQuery) -> Value {
     let is_readable = |it: &ZnodeInfo| user.finds(&it.guards, "/") && user.may_read(&it.acl);
     let mut locks: Vec<&Lock> = locks.iter().filter(|lock| lock.znodes.iter().all(is_readable)).collect();
     let cycles = cycles(&locks);
-    locks.retain(|lock| lock.path.contains(filter));
+    let place = |Lock { recipe, znodes, .. }: &Lock| {
+        let session = session.as_ref()?;
+        recipe.contenders.iter().position(|it| znodes[it.index].stat.ephemeral_owner.to_string() == *session)
+    };
+    locks.retain(|lock| lock.path.contains(filter) && (session.is_none() || place(lock).is_some()));
     let sessions: BTreeMap<&str, &Client> = clients.rows.iter().map(|it| (&*it.session, it)).collect();
-    let recipe = |Lock { path, recipe, znodes }: &Lock| {
+    let recipe = |lock: &Lock| {
+        let Lock { path, recipe, znodes } = lock;
         let first = recipe.contenders.iter().take(CONTENDERS_MAX);
         json!({
             "path": path, "library": recipe.library, "kind": recipe.kind.name(), "total": recipe.contenders.len(),
+            "is_guess": recipe.kind == Kind::Unknown, "place": place(lock),
+            "holders": recipe.contenders.iter().filter(|it| it.holds).count(),
             "contenders": first.map(|it| contender(it, &znodes[it.index], &sessions)).collect::<Value>(),
         })
     };

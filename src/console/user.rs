@@ -177,6 +177,7 @@ pub(super) async fn me(user: User) -> Answer {
         "mode": if config.console.mode == ConsoleMode::Write { "write" } else { "read" },
         "member": user.console.member(),
         "user": user.credentials.as_ref().and_then(|credentials| credentials.split_once(' ')?.1.split(':').next()),
+        "is_super": user.ids.iter().any(|id| id.scheme == acl::SUPER),
         "has_sasl": sasl_users(&user.console).is_some(),
     })))
 }

@@ -42,6 +42,15 @@ pub(super) struct Watcher {
     watches: u32,
 }
 
+pub(super) fn kind(mode: Mode) -> &'static str {
+    match mode {
+        Mode::Data => "data",
+        Mode::Child => "children",
+        Mode::Persistent => "persistent",
+        Mode::Recursive => "recursive",
+    }
+}
+
 async fn own(user: &User, question: &WatcherQuery) -> Result<Arc<Vec<Watcher>>, Failure> {
     user.read(&question.path).await?;
     let (console, asked) = (&user.console, question.clone());
@@ -57,12 +66,7 @@ async fn own(user: &User, question: &WatcherQuery) -> Result<Arc<Vec<Watcher>>, 
                 watches: 0,
             });
             watcher.watches += 1;
-            watcher.kinds.insert(String::from(match mode {
-                Mode::Data => "data",
-                Mode::Child => "children",
-                Mode::Persistent => "persistent",
-                Mode::Recursive => "recursive",
-            }));
+            watcher.kinds.insert(kind(mode).to_owned());
         };
         console.scan_shards(take, note).await?;
         Ok(watchers.into_values().collect())

@@ -74,15 +74,13 @@ impl Names {
     }
 
     /// How many names contain `filter`, and a page of them.
-    fn page(&self, filter: &str, offset: usize) -> (usize, Vec<String>) {
-        let name = |place: &Range<usize>| &self.text[place.clone()];
+    fn page(&self, filter: &str, offset: usize, reverse: bool) -> (usize, Vec<String>) {
+        let count = self.places.len();
+        let name = |at: usize| &self.text[self.places[if reverse { count - 1 - at } else { at }].clone()];
         if filter.is_empty() {
-            return (
-                self.places.len(),
-                self.places.iter().skip(offset).take(PAGE).map(name).map(str::to_owned).collect(),
-            );
+            return (count, (offset..count).take(PAGE).map(name).map(str::to_owned).collect());
         }
-        let matching: Vec<&str> = self.places.iter().map(name).filter(|name| name.contains(filter)).collect();
+        let matching: Vec<&str> = (0..count).map(name).filter(|name| name.contains(filter)).collect();
         (matching.len(), matching.into_iter().skip(offset).take(PAGE).map(str::to_owned).collect())
     }
 }
@@ -120,9 +118,10 @@ pub(super) struct Page {
     path: String,
     filter: String,
     offset: usize,
+    reverse: bool,
 }
 
-pub(super) async fn children(user: User, Query(Page { path, filter, offset }): Query<Page>) -> Answer {
+pub(super) async fn children(user: User, Query(Page { path, filter, offset, reverse }): Query<Page>) -> Answer {
     let (console, parent) = (&user.console, user.read(&path).await?);
     let names = if parent.stat.num_children as u32 <= limits::CONSOLE_SLICE {
         Arc::new(list(console, &parent).await?)
@@ -134,7 +133,7 @@ pub(super) async fn children(user: User, Query(Page { path, filter, offset }): Q
             .get_or_revalidate((path.clone(), parent.stat.czxid), is_unchanged, list(console, &parent))
             .await?
     };
-    let ((total, page), filter) = compute(move || (names.page(&filter, offset), filter)).await;
+    let ((total, page), filter) = compute(move || (names.page(&filter, offset, reverse), filter)).await;
     let paths: Vec<String> = page.iter().map(|name| format!("{}/{name}", path.trim_end_matches('/'))).collect();
     let infos: Vec<_> =
         console.slice(0, move |shard| paths.iter().map(|path| shard.tree().info(path)).collect()).await?;
@@ -146,5 +145,5 @@ pub(super) async fn children(user: User, Query(Page { path, filter, offset }): Q
         None => json!({ "name": name, "kind": "not found" }),
     };
     let rows: Value = page.iter().zip(infos).map(row).collect();
-    Ok(Json(json!({ "total": total, "offset": offset, "filter": filter, "rows": rows })))
+    Ok(Json(json!({ "total": total, "offset": offset, "filter": filter, "reverse": reverse, "rows": rows })))
 }

@@ -48,7 +48,7 @@ def prometheus(members):
 
 def names_in(query):
     query = re.sub(r'\{__name__=~"(\w+)', r"\1{", query)
-    bare = re.sub(r"\{.*?\}|\[.*?\]|\b(by|on|group_left) ?\(.*?\)", "", query)
+    bare = re.sub(r"\{.*?\}|\".*?\"|\[.*?\]|\b(by|on|group_left) ?\(.*?\)", "", query)
     return set(re.findall(r"\b[a-z_]\w*\b(?! *\()", bare)) - {"and", "or", "offset", "group_left"}
 
 
@@ -90,9 +90,15 @@ def test_prometheus_and_probes_follow_three_members_into_a_lost_quorum():
             client.get("/app")
         until("all three are scraped", lambda: values("znode_count") == [6, 6, 6])
         assert values("ringkeeper_is_leader") == [0, 0, 1] and values("synced_followers") == [2]
-        queries = [target["expr"] for panel in json.loads(DASHBOARD.read_text())["panels"] for target in panel.get("targets", [])]
+        panels = [panel for panel in json.loads(DASHBOARD.read_text())["panels"] if panel["type"] != "row"]
+        assert all(panel["description"] for panel in panels) and len({panel["title"] for panel in panels}) == len(panels)
+        queries = [target["expr"] for panel in panels for target in panel["targets"]]
+        filled = lambda query: query.replace("$job", "zk").replace("$namespace", ".*").replace("$__rate_interval", "1m")
         for query in queries:
-            until(query, lambda: values(query.replace("$job", "zk").replace("$namespace", ".*").replace("$__rate_interval", "1m")))
+            until(query, lambda: values(filled(query)))
+        leads, is_at_risk = map(filled, queries[:2])
+        named = lambda: [it["metric"].get("instance", it["metric"]["id"]) for it in api("query", query=leads)["result"]]
+        until("the dashboard names the leader", lambda: named() == [f"127.0.0.1:{leader.metrics}"] and values(is_at_risk) == [0])
         rules = api("rules")["groups"][0]["rules"]
         own = set().union(*map(names_in, queries + [rule["query"] for rule in rules]))
         foreign = set(re.sub("#.*", "", (HERE / "foreign_names.txt").read_text()).split())
@@ -106,6 +112,7 @@ def test_prometheus_and_probes_follow_three_members_into_a_lost_quorum():
         until("the quorum is at risk", lambda: alerts() == {"RingkeeperMemberDown", "RingkeeperQuorumAtRisk"})
         leader.kill(signal.SIGKILL)
         until("there is no leader", lambda: alerts() == {"RingkeeperMemberDown", "RingkeeperNoLeader"})
+        until("the dashboard says so", lambda: named() == ["none"] and values(is_at_risk) == [1])
         assert probes(other) == [200, 503, 503] and "looks for a leader" in other.ask("/readyz").json["reason"]
         one.launch()
         until("the survivor is ready again", lambda: probes(other) == [200] * 3)

@@ -48,6 +48,7 @@ def a_save_keeps_bytes_and_spares_a_new_znode_of_the_same_name(shop, browser):
     read = api(shop.cluster[1], "node", path="/bytes")[1]
     page = browser.open(shop.cluster[1], "tree/bytes")
     button(page, "Edit").click()
+    expect(page.get_by_label("Your value")).to_have_value("a\nb")
     saved(page)
     assert shop.zk.get("/bytes")[0] == b"a\r\nb"
     assert api(shop.cluster[1], "set", read | {"version": 1, "value": "AAAA" * 300_000})[0] == 200
@@ -213,7 +214,7 @@ def settings_say_who_may_do_what(_, browser):
         expect(page.locator(".side")).to_have_css("--ensemble", "#ff0000")
         expect(button(page, "Edit")).to_have_count(0)
         expect(go(page, "ensemble").locator(".hero")).to_contain_text("One server, serving")
-        expect(go(page, "health").locator("tr", has_text="consoleName")).to_contain_text("zoo.cfg")
+        expect(go(page, "settings").locator("tr", has_text="consoleName")).to_contain_text("zoo.cfg")
         server.cfg.write_text(server.cfg.read_text() + "maxClientCnxns=4711\n")
         server.process.send_signal(signal.SIGHUP)
         expect(page.locator("tr", has_text="maxClientCnxns")).to_contain_text("4711")
@@ -221,8 +222,9 @@ def settings_say_who_may_do_what(_, browser):
         assert api(server, "create", creation("/a"))[0] == 403
         assert api(server, "me", headers={"X-Forwarded-For": "10.1.1.1"})[0] == 403
     with standalone("enforce.auth.enabled=true\nenforce.auth.schemes=digest\n") as server:
-        for name in ("node", "children", "search", "watchers", "locks", "clients", "own/clients", "activity", "health", "effect"):
-            assert [api(server, name, path="/", headers=it)[0] for it in ({}, {"Authorization": "digest a:b"})] == [403, 200], name
+        for name in ("node", "children", "search", "watchers", "locks", "clients", "own/clients", "activity", "health", "effect",
+                     "findings", "session", "own/watches"):
+            assert [api(server, name, path="/", session="0x1", headers=it)[0] for it in ({}, {"Authorization": "digest a:b"})] == [403, 200], name
     with standalone("ringkeeper.console=write\nringkeeper.consoleAddresses=127.0.0.1,10.0.0.0/8\nringkeeper.consoleHosts=zk.example\n"
                     "IPAuthenticationProvider.usexforwardedfor=true\naudit.enable=true\n") as server:
         zk = client(server)

@@ -11,6 +11,10 @@ from shop import queue_up
 HOSTILE = "<img src=x onerror=alert(1)>"
 
 
+def strip(page):
+    return page.get_by_role("region", name="Status")
+
+
 def traces(cluster):
     """What looking must not change."""
     keys = ("watch_count", "global_sessions", "local_sessions", "connection_request_count")
@@ -19,7 +23,7 @@ def traces(cluster):
 
 
 def browse(page, dwell_ms=0):
-    for where in (*PAGES, "tree/config/checkout"):
+    for where in (*PAGES, "member/2", "tree/config/checkout"):
         go(page, where).wait_for_timeout(dwell_ms)
     button(page, "Watchers").click()
     expect(page.locator(".znode tbody tr")).to_have_count(7)
@@ -52,9 +56,12 @@ def locks_of_curator_and_kazoo_have_their_holders(shop, browser):
         recipe = page.locator(".recipe", has_text=path)
         expect(recipe).to_contain_text(kind)
         expect(recipe.locator(".holder a")).to_have_text([session])
-        expect(recipe.locator(".holder strong")).to_have_text([host])
+        expect(recipe.locator(".holder")).to_contain_text([host])
     expect(recipe.locator(".waiter a")).to_have_text([shop.clients[3].session, shop.clients[8].session])
     expect(page.locator(".notice")).to_have_count(0)
+    for _ in range(5):
+        shop.zk.create("/registry/instance-", ephemeral=True, sequence=True, makepath=True)
+    expect(page.locator(".recipe").last).to_contain_text(re.compile("/registry.*5 members"))
     queue_up(shop.clients[2], "/locks/reindex", "one")
     queue_up(shop.clients[4], "/locks/invoice-run", "other")
     expect(page.locator(".notice")).to_contain_text(f"{shop.clients[2].session} holds /locks/invoice-run and waits for /locks/reindex")
@@ -65,7 +72,8 @@ def session_ids_and_numbers_above_2_to_the_53_are_right(shop, browser):
     zk.create("/owned", ephemeral=True)
     page = browser.open(shop.cluster[1], "tree/owned")
     page.get_by_role("link", name=zk.session).click()
-    expect(page.locator("tbody a")).to_have_text([zk.session])
+    expect(page.locator("h1")).to_have_text(f"Session {zk.session}")
+    expect(page.get_by_role("group", name="Ephemerals")).to_contain_text("/owned")
     expect(go(page, "tree/config/checkout").locator(".value")).to_contain_text('"merchant": 9007199254740993')
 
 
@@ -95,7 +103,8 @@ def a_hostile_name_stays_text_in_every_place(shop, browser):
 
     wait_for("changes, hot paths and slow requests show it", is_busy, 40)
     is_text()
-    for where, *places in [("locks", "h2", ".holder"), ("clients", "td"), (f"tree{path}/absent", ".notice"), ("tree", ".list"),
+    for where, *places in [("locks", ".path", ".holder"), ("clients", "td"), (f"session/{zk.session}", ".facts", "td"),
+                           (f"tree{path}/absent", ".notice"), ("tree", ".list"),
                            (f"tree{path}", ".crumbs", ".znode h2", ".key", ".string")]:
         go(page, where)
         is_text(*places)
@@ -142,7 +151,7 @@ def three_hundred_thousand_children(_, browser):
 
 
 def judge_access(page):
-    """axe, light on a desk and dark on a phone; and nothing is wider than the screen."""
+    """axe, light on a desk and dark on a phone; and nothing is wider than the screen, nor a table wider than its card."""
     if not page.evaluate("'axe' in window"):
         page.evaluate((servers.CACHE / "axe/axe.min.js").read_text())
     for theme, width in ("dark", 360), ("light", 1280):
@@ -153,6 +162,9 @@ def judge_access(page):
             .map(it => [it.id, it.nodes[0].html, it.nodes[0].failureSummary])""")
         assert not found, (page.url, theme, found)
         assert page.evaluate("document.documentElement.scrollWidth") <= width, (page.url, width)
+        if width == 360:
+            cut = page.evaluate("[...document.querySelectorAll('.card > .scroll')].filter(it => it.scrollWidth > it.clientWidth).map(it => it.ariaLabel)")
+            assert not cut or "#/manual" in page.url, (page.url, cut)
 
 
 def axe_finds_nothing_and_360_pixels_are_enough(shop, browser):
@@ -171,12 +183,18 @@ def a_killed_leader_appears_in_the_timeline(shop, browser):
     old, witness = shop.cluster.leader(), shop.cluster.followers()[0]
     page = browser.open(witness, "ensemble")
     expect(page.locator("td .status")).to_have_text(["Yes"] * 3)
+    expect(strip(page)).to_have_attribute("data-tone", "good")
     old.kill()
     entry = page.locator(".timeline li", has_text=f"Member {shop.cluster.leader().sid} took over from member {old.sid}").first
     expect(entry).to_contain_text("the connection to the leader is gone")
-    expect(page.locator(".hero")).to_contain_text("One more failure stops all writes")
+    expect(strip(page)).to_contain_text(re.compile(f"Member {old.sid} is down.*One more failure stops all writes"))
+    expect(strip(page)).to_have_attribute("data-tone", "warning")
+    expect(page.locator("td .status", has_text="Yes")).to_have_count(0)
     expect(page.locator("td .status", has_text="No")).to_have_count(2)
     expect(go(page, "health").locator(".notice", has_text="Quorum")).to_contain_text("one more failure")
+    expect(page.locator(".alarms")).to_have_text(re.compile("^[2-9]$"))
+    page.locator(".notice", has_text="Members:").get_by_role("link").click()
+    expect(page.locator("h1")).to_have_text("RingkeeperMemberDown")
     expect(go(page, "clients").locator(".notice")).to_contain_text(f"The clients of member {old.sid} are missing")
 
 
@@ -205,3 +223,10 @@ def a_member_without_a_quorum_says_so_and_writes_nothing(shop, browser):
     button(page, "Save").click()
     expect(page.get_by_role("alert")).to_contain_text("nothing was changed")
     expect(go(page, "health").get_by_role("alert")).to_contain_text("looks for a leader")
+    expect(strip(page)).to_contain_text(re.compile("No quorum.*1 of 3 voters.*Start members 2 and 3"))
+    expect(page).to_have_title(re.compile("^No quorum"))
+    expect(go(page, "ensemble").locator("tr", has_text="looking")).to_contain_text("0x")
+    judge_access(page)
+    shop.cluster[1].kill()
+    expect(strip(page)).to_contain_text("This server does not answer")
+    judge_access(page)

@@ -11,8 +11,9 @@ import sys
 import time
 import traceback
 
-from stage import Browser, ensemble, servers
+from stage import SUPER, Browser, ensemble, servers
 import changing
+import investigating
 import looking
 from shop import Shop
 
@@ -33,6 +34,12 @@ STORIES = [
     changing.settings_say_who_may_do_what,
     changing.a_user_of_the_login_file_sees_all_members_and_writes,
     changing.members_that_speak_only_tls_ask_each_other_and_demand_certificates,
+    investigating.somebody_deleted_a_znode,
+    investigating.the_past_keeps_to_acls_and_stays_text,
+    investigating.the_super_user_frees_a_stuck_lock,
+    investigating.the_busy_come_first_and_all_members_are_measured,
+    investigating.a_subtree_is_outlined_reversed_and_exported,
+    investigating.the_timeline_has_what_happened_while_nobody_looked,
     # These change the ensemble.
     looking.a_killed_leader_appears_in_the_timeline,
     looking.take_over_is_offered_while_apache_is_a_member,
@@ -75,7 +82,7 @@ def main():
     args = parser.parse_args()
     servers.limit_minutes(args.minutes + 15)
     stories = [browsing(args.minutes)] if args.minutes else [it for it in STORIES if any(word in it.__name__ for word in args.words)]
-    with ensemble("ringkeeper.slowRequestMs=0\n") as cluster, contextlib.closing(Shop(cluster)) as shop, Browser() as browser:
+    with ensemble(f"{SUPER}ringkeeper.slowRequestMs=0\n") as cluster, contextlib.closing(Shop(cluster)) as shop, Browser() as browser:
         passed = sum(passes(story, shop, browser) for story in stories)
     print(f"console: {passed} passed, {len(stories) - passed} failed")
     sys.exit(not 0 < passed == len(stories))

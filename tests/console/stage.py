@@ -25,7 +25,10 @@ from kazoo.client import KazooClient  # noqa: E402
 from kazoo.handlers.threading import SequentialThreadingHandler  # noqa: E402
 from playwright.sync_api import expect, sync_playwright  # noqa: E402
 
-PAGES = ("ensemble", "tree", "locks", "clients", "activity", "metrics", "health", "takeover")
+PAGES = ("ensemble", "tree", "locks", "clients", "activity", "metrics", "health", "history", "settings", "manual", "takeover")
+UNDER = {"member": "ensemble", "session": "clients"}
+# Its password is "test".
+SUPER = "DigestAuthenticationProvider.superDigest=super:D/InIHSb7yEEbrWz8b9l71RjZJU=\n"
 PATIENCE_MS = 40_000
 expect.set_options(timeout=PATIENCE_MS)
 logging.getLogger("kazoo").setLevel(logging.CRITICAL)
@@ -119,7 +122,8 @@ class Browser:
 def go(page, where):
     """Shows a page of the console, and waits for its data."""
     page.goto(f"{page.origin}#/{quote(where)}")
-    page.wait_for_selector(f'#app:has([aria-current][href="#/{where.split("/")[0]}"]) main:has(h1):not(:has(.loading))')
+    name = where.split("/")[0]
+    page.wait_for_selector(f'#app:has([aria-current][href="#/{UNDER.get(name, name)}"]) main:has(h1):not(:has(.loading))')
     return page
 
 

@@ -10,10 +10,10 @@ export function setToken(token) {
   dispatchEvent(new Event('login'));
 }
 
-async function call(url, options, headers = {}) {
+async function call(url, options, headers = {}, patience = PATIENCE_MS) {
   const token = sessionStorage.getItem('token');
   if (token) headers.Authorization = `Bearer ${token}`;
-  const response = await fetch(`api/${url}`, { ...options, headers, signal: AbortSignal.timeout(PATIENCE_MS) }).catch(() => {
+  const response = await fetch(`api/${url}`, { ...options, headers, signal: AbortSignal.timeout(patience) }).catch(() => {
     throw new Error(`The server does not answer.${options.method ? ' The change may have been made or not.' : ''}`);
   });
   const body = await response.json().catch(() => null);
@@ -22,7 +22,7 @@ async function call(url, options, headers = {}) {
   throw Object.assign(new Error(body?.error ?? `The server answers with status ${response.status}.`), { status: response.status });
 }
 
-export const get = (name, query = {}) => call(`${name}?${new URLSearchParams(query)}`, {});
+export const get = (name, query = {}, patience = PATIENCE_MS) => call(`${name}?${new URLSearchParams(query)}`, {}, {}, patience);
 export const post = (name, body = {}) => call(name, { method: 'POST', body: JSON.stringify(body) }, { 'Content-Type': 'application/json' });
 
 /**

@@ -1,28 +1,39 @@
 // The frame around the pages: navigation, login, theme, keys. The address after the # names the page and what it shows.
 
 import { html, render, useEffect, useLayoutEffect, useState } from './vendor/preact.js';
-import { post, setToken, useApi, usePoll } from './api.js';
+import { get, post, setToken, useApi, usePoll } from './api.js';
+import { plain } from './format.js';
 import { Asked, Badge, Choice, Dialog, Field, Icon, Notice, Table } from './parts.js';
+import { Strip, judge } from './status.js';
 
+/** The title of each page, and its key; or the page of the navigation under which it stands. */
 const PAGES = {
-  ensemble: 'Ensemble',
-  tree: 'Tree',
-  locks: 'Locks and leaders',
-  clients: 'Clients',
-  activity: 'Activity',
-  metrics: 'Metrics',
-  health: 'Health',
-  takeover: 'Take over',
+  ensemble: { title: 'Ensemble', key: '1' },
+  tree: { title: 'Tree', key: '2' },
+  history: { title: 'History', key: 'h' },
+  locks: { title: 'Locks and leaders', key: '3' },
+  clients: { title: 'Clients', key: '4' },
+  activity: { title: 'Activity', key: '5' },
+  metrics: { title: 'Metrics', key: '6' },
+  health: { title: 'Health', key: '7' },
+  takeover: { title: 'Take over', key: '8' },
+  settings: { title: 'Settings', key: 's' },
+  manual: { title: 'Manual', key: 'm' },
+  member: { title: 'Member', under: 'ensemble' },
+  session: { title: 'Session', under: 'clients' },
 };
 
+/** A roll call with silent members takes a few seconds. A server that needs longer counts as gone. */
+const ROLL_CALL_MS = 12000;
+
 const KEYS = [
-  ['1 to 8', 'Go to a page'],
+  ['1 to 8, h, s, m', 'Go to a page'],
   ['/', 'Search or filter'],
   ['↑ ↓ Home End', 'Move in the list of children'],
   ['→ or Enter', 'Open the child'],
   ['←', 'Go to the parent'],
   ['f', 'Filter the children'],
-  ['e, n, d', 'Edit, new child, delete'],
+  ['e, n, d, x', 'Edit, new child, delete, export'],
   ['Ctrl+Enter', 'Confirm a dialog'],
   ['p', 'Pause the activity'],
   ['t', 'Light or dark'],
@@ -96,30 +107,42 @@ function Page({ page, ...props }) {
   return html`<${Asked} for=${module}>${it => html`<${it.default} ...${props} />`}<//>`;
 }
 
+const askEnsemble = async () => ({ ...(await get('ensemble', {}, ROLL_CALL_MS)), heard: Date.now() });
+
 function Frame({ page, rest }) {
   const me = useApi('me', {}, 10000).data ?? {};
-  const ensemble = useApi('ensemble', {}, ['ensemble', 'takeover'].includes(page) ? 1000 : 10000);
+  const ensemble = usePoll(askEnsemble, '', ['ensemble', 'member', 'takeover'].includes(page) ? 1000 : 3000);
+  const troubled = ensemble.data?.members.filter(it => it.address && it.trouble).length ?? 0;
+  // Not every visitor may see the findings.
+  const findings = usePoll(() => get('findings'), troubled, 15000).data?.findings.filter(it => it.level !== 'good');
+  const verdict = judge(ensemble, me, findings ?? []);
+  const isAlarm = !!verdict && !['good', 'note'].includes(verdict.tone);
+  const alarms = findings?.length ?? Math.max(troubled, Number(isAlarm));
   const [dialog, setDialog] = useState();
-  useEffect(() => void (document.title = [PAGES[page], me.name, 'ringkeeper'].filter(Boolean).join(' · ')), [page, me.name]);
+  const subject = rest !== '/' && plain(['tree', 'history'].includes(page) ? rest : rest.slice(1));
+  const title = [isAlarm && verdict.title, subject, PAGES[page].title, me.name, 'ringkeeper'].filter(Boolean).join(' · ');
+  useEffect(() => void (document.title = title), [title]);
   useLayoutEffect(() => {
     document.querySelector('main').focus();
+    document.querySelector('.side nav [aria-current]')?.scrollIntoView({ block: 'nearest', inline: 'nearest' });
     scrollTo(0, 0);
-  }, [page]);
+  }, [page, page === 'manual' && rest]);
   const hasApache = ensemble.data?.members.some(it => it.is_apache);
-  const isStale = ['tree', 'locks', 'activity'].includes(page) && ensemble.data?.members.some(it => it.id === me.member && !it.serves);
-  const pages = Object.keys(PAGES).filter(it => it !== 'takeover' || hasApache || it === page);
+  const isStale = ['tree', 'history', 'locks', 'activity'].includes(page) && ensemble.data?.members.some(it => it.id === me.member && !it.serves);
+  const pages = Object.keys(PAGES).filter(it => PAGES[it].key && (it !== 'takeover' || hasApache || it === page));
   const logOut = () => post('logout').finally(() => setToken(null));
   return html`
     <header class="side" style=${{ '--ensemble': me.colour }}>
-      <div class="brand"><img src="assets/logo.svg" alt="" width="26" height="26" />ringkeeper</div>
+      <div class="brand"><img src="assets/logo.svg" alt="" width="26" height="26" /><span>ringkeeper</span></div>
       <div class="where">
         <strong>${me.name || location.host}</strong>
         <span>${me.mode && (me.member ? `Member ${me.member}` : 'Standalone')} ${me.mode === 'read' && html`<${Badge}>read-only<//>`}</span>
       </div>
       <nav aria-label="Pages">
-        ${pages.map((it, at) => html`
-          <a href="#/${it}" aria-current=${it === page ? 'page' : null} aria-keyshortcuts=${at + 1}>
-            <${Icon} name=${it} />${PAGES[it]}<kbd aria-hidden="true">${at + 1}</kbd>
+        ${pages.map(it => html`
+          <a href="#/${it}" aria-current=${it === (PAGES[page].under ?? page) ? 'page' : null} aria-keyshortcuts=${PAGES[it].key}>
+            <${Icon} name=${it} />${PAGES[it].title}
+            ${it === 'health' && alarms > 0 && html`<span class="alarms" title="Findings">${alarms}</span>`}<kbd aria-hidden="true">${PAGES[it].key}</kbd>
           </a>`)}
       </nav>
       <div class="own">
@@ -128,6 +151,7 @@ function Frame({ page, rest }) {
         <button title="Keys" aria-label="Keys" aria-keyshortcuts="?" onClick=${() => setDialog('keys')}><${Icon} name="keys" /></button>
       </div>
     </header>
+    <${Strip} verdict=${verdict} ensemble=${ensemble.data} me=${me} />
     <main tabindex="-1">
       ${isStale && html`<${Notice} tone="warning">This member does not serve clients now. What it shows may be out of date.<//>`}
       <${Page} key=${page} page=${page} rest=${rest} me=${me} ensemble=${ensemble} />

@@ -23,12 +23,21 @@ export function duration(ms) {
   return `${Number((ms / size).toFixed(ms < 1 ? 2 : ms < 10 * size ? 1 : 0))} ${unit}`;
 }
 
+/** The server measures whole milliseconds. */
+export const latency = ms => (ms === 0 ? '<1 ms' : duration(ms));
 export const age = at => duration(Math.max(1000, Date.now() - at)).replace(/\.\d/, '');
 export const clock = at => new Date(at).toTimeString().slice(0, 8);
 
+/** The browser's time zone at that time, such as UTC+5:30. */
+export function zone(at = Date.now()) {
+  const east = -new Date(at).getTimezoneOffset();
+  const [hours, minutes] = [Math.floor(Math.abs(east) / 60), Math.abs(east) % 60];
+  return east === 0 ? 'UTC' : `UTC${east > 0 ? '+' : '-'}${hours}${minutes ? `:${two(minutes)}` : ''}`;
+}
+
 export function date(at) {
   const it = new Date(at);
-  return `${it.getFullYear()}-${two(it.getMonth() + 1)}-${two(it.getDate())} ${clock(at)}`;
+  return `${it.getFullYear()}-${two(it.getMonth() + 1)}-${two(it.getDate())} ${clock(at)} ${zone(at)}`;
 }
 
 /** Shows characters that are invisible or turn the text around, so that one name cannot pass for another. */
@@ -37,3 +46,4 @@ export const plain = text => text.replace(/(?![\n\r\t])[\p{Cc}\p{Cf}\p{Zl}\p{Zp}
 export const parentOf = path => path.slice(0, path.lastIndexOf('/')) || '/';
 export const childOf = (path, name) => `${path === '/' ? '' : path}/${name}`;
 export const treeUrl = path => `#/tree${path.split('/').map(encodeURIComponent).join('/')}`;
+export const historyUrl = path => treeUrl(path).replace('tree', 'history');

@@ -13,6 +13,11 @@ const ICONS = {
   metrics: 'M3 3v14h14M6.5 12.5l3-4 3 2L16 5.5',
   health: 'M10 17C5 13.5 3 11 3 7.7a3.7 3.7 0 0 1 7-1.6 3.7 3.7 0 0 1 7 1.6c0 3.3-2 5.8-7 9.3z',
   takeover: 'M3 6.5h13l-3-3M17 13.5H4l3 3',
+  history: 'M3 10a7 7 0 1 0 2.2-5.1L3 7M3 3.5V7h3.5M10 6.5V10l2.5 2',
+  settings: `M3 6h6M13 6h4M3 14h3M10 14h7${dot(11, 6, 2)}${dot(8, 14, 2)}`,
+  manual: 'M10 5.5C8 4 5.5 4 3 4.5v11c2.5-.5 5-.5 7 1 2-1.5 4.5-1.5 7-1v-11C14.5 4 12 4 10 5.5v11',
+  gone: `${dot(10, 10, 7.5)}M4.7 15.3L15.3 4.7`,
+  more: 'M8 5.5l4.5 4.5L8 14.5',
   good: `${dot(10, 10, 7.5)}M6.8 10.2l2.2 2.2 4.2-4.6`,
   warning: 'M10 3l8 14H2zM10 8.5v3.5M10 14.5v.1',
   bad: `${dot(10, 10, 7.5)}M7.5 7.5l5 5M12.5 7.5l-5 5`,
@@ -27,8 +32,9 @@ const ICONS = {
 export const Icon = ({ name }) => html`<svg class="icon" viewBox="0 0 20 20" aria-hidden="true"><path d=${ICONS[name]} /></svg>`;
 export const Badge = ({ tone = '', children }) => html`<span class="badge ${tone}">${children}</span>`;
 export const Status = ({ tone, children }) => html`<span class="status ${tone}"><${Icon} name=${tone} />${children}</span>`;
-export const Path = ({ path }) => html`<a class="mono path" href=${treeUrl(path)}>${plain(path)}</a>`;
-export const Session = ({ id }) => html`<a class="mono" href="#/clients/${id}">${id}</a>`;
+export const Path = ({ path, href = treeUrl(path) }) => html`<a class="mono path" href=${href}>${plain(path).split(/(?=\/)/).map(part => html`${part}<wbr />`)}</a>`;
+export const Session = ({ id }) => html`<a class="mono" href="#/session/${id}">${id}</a>`;
+export const Manual = ({ topic, children }) => html`<a href="#/manual/${topic}">${children}</a>`;
 export const Empty = ({ children }) => html`<p class="empty">${children}</p>`;
 
 /** Text of ours in which commands stand between backticks. */
@@ -58,6 +64,9 @@ export const Card = ({ title, aside, children }) => html`
 export const Figures = ({ of }) => html`
   <dl class="figures">${of.map(([name, value]) => html`<div><dt>${name}</dt><dd>${value}</dd></div>`)}</dl>`;
 
+export const Facts = ({ of }) => html`
+  <dl class="facts">${of.map(([name, value]) => html`<dt>${name}</dt><dd>${value}</dd>`)}</dl>`;
+
 export const Choice = ({ label, options, value, onChoose, kind = 'choice' }) => html`
   <div class=${kind} role="group" aria-label=${label}>
     ${options.map(it => html`<button type="button" aria-pressed=${String(it === value)} onClick=${() => onChoose(it)}>${it}</button>`)}
@@ -67,12 +76,15 @@ export const Filter = ({ label, value, onText, onKeyDown }) => html`
   <input type="search" aria-label=${label} placeholder=${label} maxlength="256" value=${value}
     onInput=${event => onText(event.target.value)} onKeyDown=${onKeyDown} />`;
 
-/** `columns`: [title, cell of a row, class]. `keyOf` keeps the focus on a row that moves. */
-export const Table = ({ label, columns, rows, empty, keyOf }) => rows.length === 0 ? html`<${Empty}>${empty}<//>` : html`
-  <div class="scroll" tabindex="0" role="group" aria-label=${label}><table>
+/**
+ * `columns`: [title, cell of a row, class]. `keyOf` keeps the focus on a row that moves.
+ * On a phone each row of a wide table becomes a few lines: the class `minor` is left out there, and `bare` needs no title.
+ */
+export const Table = ({ label, columns, rows, empty, keyOf, classOf }) => rows.length === 0 ? html`<${Empty}>${empty}<//>` : html`
+  <div class="scroll" tabindex="0" role="group" aria-label=${label}><table class=${columns.length > 3 || columns.filter(it => it[2] === 'wrap').length > 1 ? 'stacks' : ''}>
     <thead><tr>${columns.map(([title, , kind]) => html`<th scope="col" class=${kind}>${title}</th>`)}</tr></thead>
     <tbody>${rows.map(row => html`
-      <tr key=${keyOf?.(row)}>${columns.map(([, cell, kind]) => html`<td class=${kind}>${cell(row)}</td>`)}</tr>`)}
+      <tr key=${keyOf?.(row)} class=${classOf?.(row)}>${columns.map(([title, cell, kind]) => html`<td class=${kind} data-title=${title}>${cell(row)}</td>`)}</tr>`)}
     </tbody>
   </table></div>`;
 
@@ -80,7 +92,7 @@ export const Bar = ({ parts, of }) => html`
   <span class="bar">${parts.map((part, at) => html`<i class="series-${at}" style=${{ width: `${(100 * part) / (of || 1)}%` }} />`)}</span>`;
 
 export const Legend = ({ names }) => html`
-  <span class="legend">${names.map((name, at) => html`<span><i class="series-${at}" />${name}</span>`)}</span>`;
+  <span class="legend">${names.map((name, at) => html`<span><i class="series-${at % 6}" />${name}</span>`)}</span>`;
 
 /** A modal form. It closes when `onSubmit` succeeds, unless that returns false. A failure is shown in it. */
 export function Dialog({ title, action, kind = '', isReady = true, onSubmit, onClose, children }) {

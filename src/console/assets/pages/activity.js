@@ -2,25 +2,38 @@
 
 import { html, useState } from '../vendor/preact.js';
 import { get, usePoll } from '../api.js';
-import { clock, compact, duration } from '../format.js';
-import { Asked, Badge, Bar, Card, Filter, Heading, Legend, Path, Session, Table } from '../parts.js';
+import { clock, compact, duration, historyUrl, zone } from '../format.js';
+import { Asked, Bar, Card, Filter, Heading, Legend, Path, Session, Table } from '../parts.js';
+import { Operation, Who, useChanges } from '../past/changes.js';
 
-const TONES = { create: 'good', set: 'calm', delete: 'bad' };
-const time = ['Time', it => html`<span class="soft">${clock(it.time)}</span>`];
-const path = ['Path', it => (it.path ? html`<${Path} path=${it.path} />` : '–'), 'wrap wide'];
+const SHOWN = 50;
+const time = [`Time, ${zone()}`, it => html`<span class="soft">${clock(it.time)}</span>`];
+const path = ['Path', it => (it.path ? html`<${Path} path=${it.path} />${it.is_family && html`<small>its numbered children</small>`}` : '–'), 'wrap wide bare'];
 
 const CHANGES = [
   time,
-  ['Change', it => html`<${Badge} tone=${TONES[it.operation]}>${it.operation}<//>`],
-  path,
-  ['Zxid', it => html`<span class="mono soft">${it.zxid}</span>`, 'number'],
+  ['Change', it => html`<${Operation} op=${it.op ?? it.operation} />`, 'bare'],
+  ['Path', it => html`<${Path} path=${it.path} href=${historyUrl(it.path)} />`, 'wrap bare line'],
+  ['Who', it => html`<${Who} change=${it} />`, 'wrap bare who'],
 ];
+
+/** The history knows who it was, and what came before this page. Samples stand in without it, and reach further back under a filter. */
+function Changes({ activity, filter, isPaused }) {
+  const history = useChanges({ path: '/', subtree: true, limit: SHOWN }, isPaused ? 0 : 2000);
+  const known = history.error ? [] : history.data?.changes ?? [];
+  const older = activity.changes.filter(it => known.length === 0 || BigInt(it.zxid) < BigInt(known.at(-1).zxid));
+  const rows = [...known.filter(it => it.path.includes(filter)), ...older].slice(0, SHOWN);
+  return html`
+    <${Card} title="Changes" aside=${`${compact(activity.changes_per_second)} a second${activity.is_sample ? ', of which these are a few' : ''}`}>
+      <${Table} label="Changes" columns=${CHANGES} rows=${rows} empty="No change is known." />
+    <//>`;
+}
 
 const hotColumns = ([top]) => [
   path,
   ['Reads/s', it => compact(it.reads), 'number'],
   ['Writes/s', it => compact(it.writes), 'number'],
-  ['Share', it => html`<${Bar} parts=${[it.reads, it.writes]} of=${top.reads + top.writes} />`],
+  ['Share', it => html`<${Bar} parts=${[it.reads, it.writes]} of=${top.reads + top.writes} />`, 'minor'],
 ];
 
 function Stages({ it }) {
@@ -54,11 +67,9 @@ export default function Activity() {
     <//>
     <${Asked} for=${activity}>${it => html`
       <div class="grid live">
-        <${Card} title="Changes" aside=${`${compact(it.changes_per_second)} a second${it.is_sample ? ', of which this is a sample' : ''}`}>
-          <${Table} label="Changes" columns=${CHANGES} rows=${it.changes} empty="No change since this page was opened." />
-        <//>
+        <${Changes} activity=${it} filter=${filter} isPaused=${isPaused} />
         <${Card} title="Hot paths" aside=${html`<${Legend} names=${['reads', 'writes']} />`}>
-          <${Table} label="Hot paths" columns=${hotColumns(it.hot)} rows=${it.hot} keyOf=${row => row.path} empty="No request in the last ten seconds." />
+          <${Table} label="Hot paths" columns=${hotColumns(it.hot)} rows=${it.hot} keyOf=${row => row.path + row.is_family} empty="No request in the last ten seconds." />
         <//>
       </div>
       <${Card} title="Slow requests" aside=${it.slow[0] && html`<${Legend} names=${Object.keys(it.slow[0].stages_ms)} />`}>

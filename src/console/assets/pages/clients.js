@@ -2,36 +2,34 @@
 
 import { html, useEffect, useState } from '../vendor/preact.js';
 import { useApi } from '../api.js';
-import { age, count, duration, plain, plural } from '../format.js';
+import { age, compact, count, duration, plain, plural } from '../format.js';
 import { Asked, Bar, Card, Choice, Filter, Heading, Missing, Session, Table } from '../parts.js';
 
 const GROUPS = { Sessions: 'clients', Hosts: 'hosts', Users: 'users' };
-const ORDERS = { Requests: 'received', Watches: 'watches', Ephemerals: 'ephemerals', Queued: 'queued' };
+const ORDERS = { 'Requests/s': 'rate', Requests: 'received', Watches: 'watches', Ephemerals: 'ephemerals', Queued: 'queued' };
 
-function columns(group, order, rows) {
-  const numbers = Object.entries(ORDERS).map(([title, key]) => [
-    title,
-    it => html`${count(it[key])}${title === order && html`<${Bar} parts=${[it[key]]} of=${rows[0][key]} />`}`,
-    'number',
-  ]);
-  if (group !== 'Sessions') {
-    return [[group.slice(0, -1), it => plain(it.name) || 'Not logged in'], ['Sessions', it => count(it.sessions), 'number'], ...numbers];
-  }
-  return [
-    ['Client', it => html`<strong>${it.host}</strong><span class="soft">:${it.port}</span><small><${Session} id=${it.session} /></small>`],
-    ['User', it => plain(it.users.join(', ')) || '–', 'wrap'],
-    ['Member', it => it.member ?? '–'],
-    ...numbers,
-    ['Latency', it => duration(it.latency_ms), 'number'],
-    ['Timeout', it => duration(it.timeout_ms), 'number'],
-    ['Connected', it => age(it.since), 'number'],
-  ];
-}
+const numbers = (order, rows) => Object.entries(ORDERS).map(([title, key]) => [
+  title,
+  it => html`${(key === 'rate' ? compact : count)(it[key])}${title === order && html`<${Bar} parts=${[it[key]]} of=${key === 'rate' ? Math.max(1, rows[0].rate) : rows[0][key]} />`}`,
+  title === order || ['watches', 'ephemerals'].includes(key) ? 'number' : 'number minor',
+]);
+
+export const sessionColumns = (order, rows) => [
+  ['Client', it => html`<strong>${it.host}</strong><span class="soft">:${it.port}</span><small><${Session} id=${it.session} /></small>`],
+  ['User', it => plain(it.users.join(', ')) || '–', 'wrap'],
+  ['Member', it => (it.member ? html`<a class="roomy" href="#/member/${it.member}">${it.member}</a>` : '–'), 'minor'],
+  ...numbers(order, rows),
+  ['Latency', it => duration(it.latency_ms), 'number minor'],
+  ['Connected', it => age(it.since), 'number minor'],
+];
+
+const columns = (group, order, rows) => group === 'Sessions' ? sessionColumns(order, rows)
+  : [[group.slice(0, -1), it => plain(it.name) || 'Not logged in'], ['Sessions', it => count(it.sessions), 'number'], ...numbers(order, rows)];
 
 export default function Clients({ rest }) {
   const [filter, setFilter] = useState(rest.slice(1));
   const [group, setGroup] = useState('Sessions');
-  const [order, setOrder] = useState('Requests');
+  const [order, setOrder] = useState('Requests/s');
   useEffect(() => setFilter(rest.slice(1)), [rest]);
   return html`
     <${Heading} title="Clients" lead="Who is connected to which member, and how much each asks for.">

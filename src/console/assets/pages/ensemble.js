@@ -1,12 +1,12 @@
-// Who leads, who keeps up, who may be stopped, and why there were elections.
+// Who leads, who keeps up, who may be stopped, and what has happened.
 
 import { html } from '../vendor/preact.js';
-import { age, bytes, count, date, duration, sentence } from '../format.js';
-import { Asked, Badge, Card, Empty, Figures, Heading, Status, Table } from '../parts.js';
+import { bytes, count, duration, plain, sentence } from '../format.js';
+import { Asked, Badge, Card, Figures, Heading, Status, Table } from '../parts.js';
+import { downFor, isDown, judge, roleOf, toneOf } from '../status.js';
+import { Timeline } from '../timeline.js';
 
-const toneOf = member => (!member.address ? 'warning' : !member.serves ? 'bad' : ['leader', 'standalone'].includes(member.role) ? 'gold' : 'calm');
-
-export const Role = ({ member }) => html`<${Badge} tone=${toneOf(member)}>${member.role}<//>`;
+export const Role = ({ member }) => html`<${Badge} tone=${toneOf(member)}>${roleOf(member)}<//>`;
 export const software = member => (member.version ? `${member.is_apache ? 'Apache' : 'ringkeeper'} ${member.version}` : '–');
 
 function Ring({ members, epoch }) {
@@ -25,66 +25,42 @@ function Ring({ members, epoch }) {
     </svg>`;
 }
 
-function verdict({ members, is_standalone }) {
-  if (is_standalone) return ['One server, serving', 'It has no other members. Clients wait while it is stopped.'];
-  const unknown = members.find(it => !it.address);
-  if (unknown) return ['Not all members can be asked', `The client port of member ${unknown.id} is not known. Write it into its server line, or set ringkeeper.consoleMembers.`];
-  const serving = `${members.filter(it => it.serves).length} of ${members.length} members serve`;
-  const leader = members.find(it => it.role === 'leader');
-  if (!leader) return ['No leader answers', `${serving}. Writes need a leader with a quorum.`];
-  const mayStop = members.some(it => it.serves && it.role !== 'observer' && !it.must_stay);
-  return [serving, `Member ${leader.id} leads. ${mayStop ? 'A voter may be stopped, and writes go on.' : 'One more failure stops all writes.'}`];
+function MayStop({ member }) {
+  if (isDown(member)) return '–';
+  if (!member.must_stay) return html`<${Status} tone="good">Yes<//>`;
+  return html`<details><summary><${Status} tone="warning">No<//></summary><p class="soft">${sentence(plain(member.must_stay))}</p></details>`;
 }
 
-const MayStop = ({ member }) => member.must_stay
-  ? html`<details><summary><${Status} tone="warning">No<//></summary><p class="soft">${sentence(member.must_stay)}</p></details>`
-  : html`<${Status} tone="good">Yes<//>`;
-
-const COLUMNS = [
-  ['Member', it => html`<strong class="id">${it.id}</strong><span class="mono soft">${it.address}</span>`],
-  ['Role', it => html`<${Role} member=${it} />`],
-  ['Software', software],
-  ['Last zxid', it => html`<span class="mono">${it.zxid ?? '–'}</span>`],
-  ['Behind', it => count(it.behind), 'number'],
-  ['Disk sync', it => duration(it.sync_ms), 'number'],
-  ['Latency', it => duration(it.latency_ms), 'number'],
-  ['Connections', it => count(it.connections), 'number'],
+const columns = ensemble => [
+  ['Member', it => html`<a href="#/member/${it.id}"><strong class="id">${it.id}</strong><span class="mono link">${it.address}</span></a>`],
+  ['Role', it => html`<${Role} member=${it} /> ${downFor(ensemble, it)}`, 'bare'],
   ['May stop', it => html`<${MayStop} member=${it} />`],
+  ['Software', software, 'minor'],
+  ['Last zxid', it => html`<span class="mono">${it.zxid ?? '–'}</span>`, 'minor'],
+  ['Behind', it => count(it.behind), 'number'],
+  ['Disk sync', it => duration(it.sync_ms), 'number minor'],
+  ['Latency', it => duration(it.latency_ms), 'number minor'],
+  ['Connections', it => count(it.connections), 'number minor'],
 ];
 
-function outcome({ leader, former }) {
-  if (!leader) return 'An election is going on';
-  if (!former) return `Member ${leader} leads`;
-  return former === leader ? `Member ${leader} stayed the leader` : `Member ${leader} took over from member ${former}`;
+function headline({ members, is_standalone }) {
+  if (is_standalone) return 'One server, serving';
+  return members.some(it => !it.address) ? `${members.length} members` : `${members.filter(it => it.serves).length} of ${members.length} members serve`;
 }
 
-const Timeline = ({ elections }) => elections.length === 0 ? html`<${Empty}>This member has not found a leader since it started.<//>` : html`
-  <ol class="timeline">${elections.map(it => html`
-    <li>
-      <div class="when">${age(it.began)} ago<small>${date(it.began)}</small></div>
-      <div class="what">
-        <strong>${outcome(it)}</strong> ${it.leader && html`<${Badge}>epoch ${it.epoch}<//>`}
-        <p class="soft">Cause: ${it.cause}. ${it.leader && `This member had no leader for ${duration(it.took_ms)}.`}</p>
-      </div>
-    </li>`)}
-  </ol>`;
-
-export default ({ ensemble }) => html`
+export default ({ ensemble, me }) => html`
   <${Heading} title="Ensemble" lead="Who leads, who keeps up, and who may be stopped now." />
-  <${Asked} for=${ensemble}>${it => {
-    const [state, meaning] = ensemble.error ? ['The state is not known', 'Below is the last that this member has told.'] : verdict(it);
-    return html`
-      <section class="card hero">
-        <${Ring} members=${it.members} epoch=${it.epoch} />
-        <div>
-          <h2>${state}</h2><p class="soft">${meaning}</p>
-          <${Figures} of=${[
-            ['Znodes', count(it.znodes)], ['Data', bytes(it.data_bytes)], ['Sessions', count(it.sessions)],
-            ['Ephemerals', count(it.ephemerals)], ['Up for', duration(it.uptime_ms)],
-          ]} />
-        </div>
-      </section>
-      <${Card} title="Members"><${Table} label="Members" columns=${COLUMNS} rows=${it.members} /><//>
-      ${!it.is_standalone && html`
-        <${Card} title="Elections" aside="As this member saw them since it started"><${Timeline} elections=${it.elections} /><//>`}`;
-  }}<//>`;
+  <${Asked} for=${ensemble}>${it => html`
+    <section class="card hero">
+      <${Ring} members=${it.members} epoch=${it.epoch} />
+      <div>
+        <h2 class=${judge(ensemble, me, []).tone}>${ensemble.error ? 'The state is not known' : headline(it)}</h2>
+        <${Figures} of=${[
+          ['Znodes', count(it.znodes)], ['Data', bytes(it.data_bytes)], ['Sessions', count(it.sessions)],
+          ['Ephemerals', count(it.ephemerals)], ['Up for', duration(it.uptime_ms)],
+        ]} />
+      </div>
+    </section>
+    <${Card} title="Members"><${Table} label="Members" columns=${columns(it)} rows=${it.members} classOf=${row => (isDown(row) ? 'down' : '')} /><//>
+    ${!it.is_standalone && html`<${Timeline} ensemble=${it} />`}`}
+  <//>`;

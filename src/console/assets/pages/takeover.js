@@ -36,8 +36,8 @@ export default ({ ensemble }) => html`
     const next = members[done];
     const columns = [
       ['Member', member => html`<strong class="id">${member.id}</strong><span class="mono soft">${member.address}</span>`],
-      ['Role', member => html`<${Role} member=${member} />`],
-      ['Software', software],
+      ['Role', member => html`<${Role} member=${member} />`, 'bare'],
+      ['Software', software, 'minor'],
       ['Turn', member => (isOurs(member) ? html`<${Status} tone="good">Done<//>` : member === next ? html`<strong>Next</strong>` : 'Later')],
     ];
     return html`

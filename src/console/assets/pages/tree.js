@@ -2,25 +2,18 @@
 
 import { html, useEffect, useState } from '../vendor/preact.js';
 import { useApi } from '../api.js';
-import { parentOf, plain, treeUrl } from '../format.js';
+import { parentOf, treeUrl } from '../format.js';
 import { Choice, Filter, Heading } from '../parts.js';
 import { Children } from '../tree/children.js';
+import { Crumbs } from '../tree/crumbs.js';
+import { Outline } from '../tree/outline.js';
 import { Search } from '../tree/search.js';
 import { Znode } from '../tree/znode.js';
-
-function Crumbs({ path }) {
-  const names = path.split('/').filter(Boolean);
-  return html`
-    <nav class="crumbs mono" aria-label="Path">
-      <a href=${treeUrl('/')}>root</a>
-      ${names.map((name, at) => html`<span>/</span><a href=${treeUrl(`/${names.slice(0, at + 1).join('/')}`)}>${plain(name)}</a>`)}
-    </nav>`;
-}
 
 function Chosen({ path, me, onNode }) {
   const node = useApi('node', { path });
   useEffect(() => void ((node.data || node.error) && onNode(node.data)), [node.data, node.error]);
-  return html`<${Znode} node=${node} isWritable=${me.mode === 'write'} />`;
+  return html`<${Znode} path=${path} node=${node} isWritable=${me.mode === 'write'} />`;
 }
 
 export default function Tree({ rest, me }) {
@@ -30,6 +23,8 @@ export default function Tree({ rest, me }) {
   const [search, setSearch] = useState();
   // A znode without children is shown among its siblings.
   const [listed, setListed] = useState();
+  const [view, setView] = useState(localStorage.getItem('tree') ?? 'List');
+  const choose = it => (localStorage.setItem('tree', it), setView(it));
   useEffect(() => setSearch(), [path]);
   const onSubmit = event => {
     event.preventDefault();
@@ -37,17 +32,21 @@ export default function Tree({ rest, me }) {
     else setSearch(text && { path: listed ?? path, text, values: where === 'Values' });
   };
   return html`
-    <${Heading} title="Tree" lead="Read from this member's memory, without a session or a watch.">
+    <${Heading} title="Tree" lead="Znodes with their values, watchers and history.">
       <form class="tools" role="search" onSubmit=${onSubmit}>
         <${Filter} label="Search, or go to a /path" value=${text} onText=${setText} />
         <${Choice} label="Search in" options=${['Names', 'Values']} value=${where} onChoose=${setWhere} />
         <button>Search</button>
       </form>
     <//>
-    <${Crumbs} path=${path} />
+    <div class="tools">
+      <${Choice} label="View" options=${['List', 'Outline']} value=${view} onChoose=${choose} /><${Crumbs} path=${path} urlOf=${treeUrl} />
+    </div>
     ${search ? html`<${Search} query=${search} onClose=${() => setSearch()} />` : html`
       <div class="panes">
-        <section class="card children">${listed && html`<${Children} key=${listed} path=${listed} chosen=${path} />`}</section>
+        ${view === 'Outline'
+          ? html`<nav class="card outline" aria-label="Outline"><${Outline} path="/" chosen=${path} onList=${() => choose('List')} /></nav>`
+          : html`<section class="card children">${listed && html`<${Children} key=${listed} path=${listed} chosen=${path} />`}</section>`}
         <${Chosen} key=${path} path=${path} me=${me} onNode=${node => setListed(node?.children ? path : parentOf(path))} />
       </div>`}`;
 }

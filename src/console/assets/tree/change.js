@@ -4,29 +4,38 @@ import { html, useState } from '../vendor/preact.js';
 import { get, post, useApi } from '../api.js';
 import { bytes, childOf, count, parentOf, plain, plural, treeUrl } from '../format.js';
 import { Asked, Choice, Dialog, Field, Figures, Missing, Notice, Table } from '../parts.js';
-import { fromBase64, isJson, toBase64, toHex, toText } from './value.js';
+import { fromBase64, indentedText, isJson, toBase64, toHex, toText } from './value.js';
 
 /** By their bits, the lowest first. */
 export const PERMISSIONS = ['read', 'write', 'create', 'delete', 'admin'];
 
-/** A text area changes line ends, so a value with a carriage return is edited as bytes. */
+/** A text area changes line ends. If all are CR LF they are put back; a value with any other carriage return is edited as bytes. */
 function draftOf(value) {
   const text = toText(fromBase64(value));
+  if (text?.includes('\r') && !/[\r\n]/.test(text.replaceAll('\r\n', ''))) return { isCrLf: true, text: text.replaceAll('\r\n', '\n') };
   return text === null || text.includes('\r') ? { isHex: true, text: toHex(fromBase64(value)) } : { text };
 }
 
-function valueOf({ isHex, text }) {
-  if (!isHex) return toBase64(new TextEncoder().encode(text));
+function valueOf({ isHex, isCrLf, text }) {
+  if (!isHex) return toBase64(new TextEncoder().encode(isCrLf ? text.replaceAll('\n', '\r\n') : text));
   const digits = text.replace(/\s/g, '');
   if (digits.length % 2 || /[^0-9a-f]/i.test(digits)) throw new Error('Each byte must be two hexadecimal digits.');
   return toBase64((digits.match(/../g) ?? []).map(it => parseInt(it, 16)));
 }
 
 const Editor = ({ label, draft, onDraft }) => html`
-  <label class="field">${label}${draft.isHex && ', in hex'}
+  <label class="field">${label}${draft.isHex && ', in hex'}${draft.isCrLf && ', with CR LF'}
     <textarea class="mono" rows="12" ref=${area => area && (area.spellcheck = false)} value=${draft.text} readOnly=${!onDraft}
       onInput=${event => onDraft({ ...draft, text: event.target.value })} />
   </label>`;
+
+function jsonFault(text) {
+  try {
+    JSON.parse(text);
+  } catch (error) {
+    return plain(error.message);
+  }
+}
 
 export function Edit({ node, onClose }) {
   const [read] = useState(() => draftOf(node.value));
@@ -48,7 +57,11 @@ export function Edit({ node, onClose }) {
         ${theirs && html`<${Editor} key="theirs" label="Theirs is version ${version}" draft=${theirs.draft} />`}
         <${Editor} key="yours" label="Your value" draft=${draft} onDraft=${setDraft} />
       </div>
-      ${isJson(read.text) && !isJson(draft.text) && html`<${Notice} tone="warning">The value was JSON, and yours is not.<//>`}
+      <div class="check soft">
+        ${isJson(draft.text) && html`<button type="button" onClick=${() => setDraft({ ...draft, text: indentedText(draft.text) })}>Indent JSON</button>`}
+        ${!draft.isHex && `${plural(draft.text.split('\n').length, 'line')}, ${bytes(new Blob([draft.text]).size)}`}
+      </div>
+      ${isJson(read.text) && !isJson(draft.text) && html`<${Notice} tone="warning">The value was JSON, and yours is not. ${jsonFault(draft.text)}<//>`}
       ${theirs && html`
         <label class="check">
           <input type="checkbox" checked=${agreed === theirs} onChange=${event => setAgreed(event.target.checked && theirs)} />
@@ -114,7 +127,7 @@ export function Delete({ node: { path }, onClose }) {
         <${Figures} of=${[['Descendants', count(it.descendants)], ['Ephemerals', count(it.ephemerals)], ['Data', bytes(it.bytes)]]} />`}
       <//>
       <${Asked} for=${watchers}>${it => html`
-        <p><strong>${it.missing.length > 0 && 'At least '}${plural(it.total, 'watching session')}</strong> will be told. A deletion cannot be undone.</p>
+        <p><strong>${it.missing.length > 0 && 'At least '}${plural(it.total, 'watching session')}</strong> will be told. History can bring back all but the ephemerals, for as long as it keeps them.</p>
         ${it.total > 0 && html`<${Table} label="Watchers by host" columns=${HOSTS} rows=${it.hosts} />`}
         <${Missing} members=${it.missing} />`}
       <//>

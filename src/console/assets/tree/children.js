@@ -11,20 +11,21 @@ const STEP = 50;
 /** Browsers cannot lay out much more. A longer list moves more than a pixel for each pixel of scrolling. */
 const PIXELS_MAX = 8e6;
 
-const Row = ({ row }) => html`
+export const Row = ({ row }) => html`
   <${Icon} name=${row.descendants ? 'branch' : 'leaf'} />
   <span class="mono name" title=${plain(row.name)}>${plain(row.name)}</span>
   ${row.kind !== 'persistent' && html`<${Badge}>${row.kind}<//>`}
-  ${row.bytes != null && html`<small>${row.descendants > 0 && `${count(row.descendants)} · `}${bytes(row.bytes)}</small>`}`;
+  ${row.bytes != null && html`<small>${row.descendants > 0 && `${count(row.descendants)} below, `}${bytes(row.bytes)}</small>`}`;
 
 export function Children({ path, chosen }) {
   const [box, pending] = [useRef(), useRef()];
   const [filter, setFilter] = useState('');
+  const [reverse, setReverse] = useState(false);
   const [{ top, height }, setView] = useState({ top: 0, height: 0 });
   const [wanted, setCursor] = useState(0);
   const offset = useRef(0);
   // One request at a time, for wherever the list is by then: dragging the scrollbar builds no queue.
-  const ask = () => (pending.current ??= get('children', { path, filter, offset: offset.current }).finally(() => (pending.current = null)));
+  const ask = () => (pending.current ??= get('children', { path, filter, reverse, offset: offset.current }).finally(() => (pending.current = null)));
   const { data, error, reload } = usePoll(ask, chosen, 2000);
 
   const total = data?.total ?? 0;
@@ -38,8 +39,8 @@ export function Children({ path, chosen }) {
 
   const measure = () => setView({ top: box.current.scrollTop, height: box.current.clientHeight });
   useLayoutEffect(() => {
-    if (data && (data.offset !== offset.current || data.filter !== filter)) reload();
-  }, [data, offset.current, filter]);
+    if (data && (data.offset !== offset.current || data.filter !== filter || data.reverse !== reverse)) reload();
+  }, [data, offset.current, filter, reverse]);
   useLayoutEffect(() => {
     const sizes = new ResizeObserver(measure);
     sizes.observe(box.current);
@@ -84,6 +85,8 @@ export function Children({ path, chosen }) {
   return html`
     <div class="card-head">
       <h2>${data ? plural(total, ...(parentOf(chosen) === path && chosen !== path ? ['sibling'] : ['child', 'children'])) : 'Children'}</h2>
+      <span class="grow" />
+      <button aria-pressed=${String(reverse)} title="Reverse the order. The newest numbered child is then the first." onClick=${() => (setReverse(!reverse), move(0))}>Last first</button>
       <input type="search" aria-label="Filter the children" placeholder="Filter" aria-keyshortcuts="f" maxlength="256" value=${filter}
         onInput=${event => (setFilter(event.target.value), move(0))} onKeyDown=${leaveFilter} />
     </div>
@@ -94,11 +97,12 @@ export function Children({ path, chosen }) {
       <div style=${{ height: `${pixels}px` }}>${places.map(place => {
         const row = rowAt(place);
         return html`
-          <div key=${place} id="child-${place}" role="option" class=${place === cursor ? 'cursor' : ''} onClick=${() => open(place)}
+          <a key=${place} id="child-${place}" role="option" class=${place === cursor ? 'cursor' : ''} tabindex="-1"
+            href=${row && treeUrl(childOf(path, row.name))} onClick=${() => (setCursor(place), box.current.focus({ preventScroll: true }))}
             aria-selected=${String(!!row && childOf(path, row.name) === chosen)} aria-posinset=${place + 1} aria-setsize=${total}
             style=${{ top: `${Math.round(top + place * ROW - top * stretch)}px` }}>
             ${row ? html`<${Row} row=${row} />` : html`<small>…</small>`}
-          </div>`;
+          </a>`;
       })}</div>
     </div>`;
 }

@@ -33,7 +33,7 @@ export function isJson(text) {
 }
 
 /** Indents the tokens as they are written. Parsing would round large numbers. */
-function indented(text) {
+function indented(text, show = coloured) {
   let depth = 0;
   const line = change => `\n${'  '.repeat(Math.min(INDENT_MAX, (depth += change)))}`;
   return text.match(/"(?:[^"\\]|\\.)*"|\[\]|\{\}|[[\]{},:]|[^\s[\]{},:]+/g).map((token, at, tokens) => {
@@ -41,11 +41,16 @@ function indented(text) {
     if (token === '}' || token === ']') return line(-1) + token;
     if (token === ',') return token + line(0);
     if (token === ':') return ': ';
-    return html`<span class=${tokens[at + 1] === ':' ? 'key' : token[0] === '"' ? 'string' : 'literal'}>${plain(token)}</span>`;
+    return show(token, tokens[at + 1]);
   });
 }
 
-function dump(data) {
+const coloured = (token, next) => html`<span class=${next === ':' ? 'key' : token[0] === '"' ? 'string' : 'literal'}>${plain(token)}</span>`;
+
+/** JSON with a line for each field. Any other text stays as it is. */
+export const indentedText = text => (text.length <= JSON_MAX && isJson(text) ? indented(text, token => token).join('') : text);
+
+export function dump(data) {
   return Array.from({ length: Math.ceil(data.length / 16) }, (_, line) => {
     const part = data.subarray(16 * line, 16 * line + 16);
     const letters = String.fromCharCode(...part).replace(/[^ -~]/g, '·');
@@ -63,9 +68,9 @@ async function gunzip(data) {
   return new Uint8Array(await new Response(stream).arrayBuffer());
 }
 
-function download(data, name) {
+export function download(data, name, suffix = 'bin') {
   const href = URL.createObjectURL(new Blob([data], { type: 'application/octet-stream' }));
-  Object.assign(document.createElement('a'), { href, download: `${name}.bin` }).click();
+  Object.assign(document.createElement('a'), { href, download: `${name}.${suffix}` }).click();
   URL.revokeObjectURL(href);
 }
 

@@ -2,9 +2,10 @@
 
 import { html, useState } from '../vendor/preact.js';
 import { useApi } from '../api.js';
-import { age, bytes, count, date, duration, plain } from '../format.js';
+import { age, bytes, count, date, duration, historyUrl, plain } from '../format.js';
 import { Asked, Badge, Choice, Figures, Missing, Session, Table } from '../parts.js';
 import { Create, Delete, Edit, EditAcl, PERMISSIONS } from './change.js';
+import { Export } from './export.js';
 import { Value } from './value.js';
 
 const WATCHERS = [
@@ -44,7 +45,7 @@ function Stat({ node }) {
 
 const TABS = { Value, Watchers, ACL: Acl, Stat };
 
-export function Znode({ node, isWritable }) {
+export function Znode({ path, node, isWritable }) {
   const [tab, setTab] = useState('Value');
   // A dialog keeps the znode as it was when it opened, whatever happens to it meanwhile.
   const [dialog, setDialog] = useState();
@@ -56,13 +57,14 @@ export function Znode({ node, isWritable }) {
         <div class="card-head">
           <h2 class="mono">${plain(it.path.split('/').pop() || '/')}</h2>
           <span class="grow">
-            <${Badge} tone=${it.owner ? 'gold' : ''}>${it.kind}${it.ttl_ms && ` ${duration(it.ttl_ms)}`}<//> ${it.owner && html`<${Session} id=${it.owner} />`}
+            <${Badge} tone=${it.owner ? 'calm' : ''}>${it.kind}${it.ttl_ms && ` ${duration(it.ttl_ms)}`}<//> ${it.owner && html`<${Session} id=${it.owner} />`}
           </span>
-          ${isWritable && html`
-            <div class="tools">
+          <div class="tools">
+            ${isWritable && html`
               ${tab === 'ACL' ? button('Edit ACL', 'e', EditAcl, it.may.admin) : button('Edit', 'e', Edit, it.may.write)}
-              ${button('New child', 'n', Create, it.may.create)}${button('Delete', 'd', Delete, it.path !== '/')}
-            </div>`}
+              ${button('New child', 'n', Create, it.may.create)}${button('Delete', 'd', Delete, it.path !== '/')}`}
+            ${button('Export', 'x', Export, !it.owner)}<a class="button" href=${historyUrl(path)}>History</a>
+          </div>
         </div>
         <${Figures} of=${[
           ['Version', it.version], ['Changed', it.mtime ? `${age(it.mtime)} ago` : 'never'],
@@ -71,6 +73,7 @@ export function Znode({ node, isWritable }) {
         <${Choice} kind="tabs" label="About the znode" options=${Object.keys(TABS)} value=${tab} onChoose=${setTab} />
         <${TABS[tab]} node=${it} />`}
       <//>
+      ${node.error?.status === 404 && html`<p class="empty">It may have been deleted. <a href=${historyUrl(path)}>See who did it, and bring it back</a></p>`}
     </section>
     ${dialog && html`<${dialog.Form} node=${dialog.read} onClose=${() => (setDialog(), node.reload())} />`}`;
 }

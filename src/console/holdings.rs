@@ -1,0 +1,89 @@
+//! What one session has: its connection, its ephemerals and its watches.
+
+use axum::Json;
+use axum::extract::Query;
+use ringkeeper_machines::shard::Shard;
+use ringkeeper_wire::base::{SessionId, limits};
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+use super::user::User;
+use super::{Answer, bad_request, clients, watchers};
+use crate::control::Failure;
+
+/// Of ephemerals, and of watches. One slice finds their ACLs.
+const SHOWN: usize = limits::CONSOLE_SLICE as usize;
+
+#[derive(Deserialize)]
+pub(super) struct SessionQuery {
+    session: String,
+}
+
+impl SessionQuery {
+    fn id(&self) -> Result<SessionId, Failure> {
+        let id = self.session.strip_prefix("0x").and_then(|digits| u64::from_str_radix(digits, 16).ok());
+        id.map(|id| SessionId(id as i64)).ok_or_else(|| bad_request("a session's id is 0x and hexadecimal digits"))
+    }
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct Watch {
+    path: String,
+    kind: String,
+}
+
+/// The rows whose paths the user could find by listing children.
+async fn findable<T: Send + 'static>(user: &User, rows: Vec<T>, path: fn(&T) -> &str) -> Result<Vec<T>, Failure> {
+    let guard = move |shard: &Shard| {
+        let short = rows.into_iter().filter(|row| path(row).len() <= limits::CONSOLE_PATH_BYTES_MAX).take(SHOWN);
+        short.filter_map(|row| Some((shard.tree().guards(path(&row))?, row))).collect::<Vec<_>>()
+    };
+    let guarded = user.console.slice(0, guard).await?;
+    Ok(guarded.into_iter().filter(|(guards, _)| user.finds(guards, "/")).map(|(_, row)| row).collect())
+}
+
+async fn own_watches(user: &User, session: SessionId) -> Result<Vec<Watch>, Failure> {
+    // Only the member that has the session goes through its watches.
+    if !clients::local_clients(user).await?.iter().any(|it| it.session == session.to_string()) {
+        return Ok(Vec::new());
+    }
+    let scan = async {
+        let mut watches = Vec::new();
+        let note = |(path, mode)| {
+            watches.extend((watches.len() < SHOWN).then(|| Watch { path, kind: watchers::kind(mode).to_owned() }))
+        };
+        user.console.scan_shards(move |shard, from| shard.show_watches_of(session, from), note).await?;
+        watches.sort_by(|one: &Watch, other| one.path.cmp(&other.path));
+        Ok(watches)
+    };
+    findable(user, user.console.state.own_watches.get(session, scan).await?.to_vec(), |it| &it.path).await
+}
+
+pub(super) async fn watches_at_this_member(user: User, Query(query): Query<SessionQuery>) -> Answer {
+    user.console.own(own_watches(&user, query.id()?).await?)
+}
+
+async fn ephemerals(user: &User, session: SessionId) -> Result<(usize, Vec<String>), Failure> {
+    let take = move |shard: &Shard| {
+        let (tree, mut paths) = (shard.tree(), Vec::new());
+        tree.list_ephemerals(session).next(SHOWN, |path| paths.push(path.to_owned()));
+        (tree.ephemeral_count_of(session), paths)
+    };
+    let (total, mut paths) = user.console.slice(0, take).await?;
+    paths.sort();
+    Ok((total, findable(user, paths, String::as_str).await?))
+}
+
+pub(super) async fn show(user: User, Query(query): Query<SessionQuery>) -> Answer {
+    let (session, clients) = (query.id()?, clients::all(&user).await?);
+    let (own, target) = (own_watches(&user, session).await?, format!("watches?session={session}"));
+    // The others judge by the login that is passed on, but by this server's address and certificate.
+    let others = user.console.state.watches.get((session, user.credentials.clone()), user.gather(&[], &target)).await?;
+    let watches = [own, findable(&user, others.rows.clone(), |it| &it.path).await?].concat();
+    let (ephemeral_total, ephemerals) = ephemerals(&user, session).await?;
+    let session = session.to_string();
+    Ok(Json(json!({
+        "client": clients.rows.iter().find(|it| it.session == session), "session": session,
+        "ephemerals": ephemerals, "ephemeral_total": ephemeral_total, "watches": watches, "missing": clients.missing,
+    })))
+}

@@ -1,0 +1,141 @@
+//! When members went down, came back, or were added to the list or taken off it.
+//!
+//! Nobody is asked while no browser looks: the leader notes its voters from its own links, and every member notes its
+//! own list. A roll call adds who is silent at that moment, and brings what the others have noted.
+
+use std::collections::BTreeMap;
+
+use ringkeeper_state::mail::ReplicaReport;
+use ringkeeper_wire::base::ServerId;
+use ringkeeper_zab::View;
+use serde::{Deserialize, Serialize};
+
+const KEPT: usize = 64;
+
+/// A new leader gives its voters this long to join.
+const GRACE_MS: u64 = 4000;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum Kind {
+    Down,
+    Up,
+    Added,
+    Changed,
+    Removed,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(super) struct Event {
+    pub at: i64,
+    pub kind: Kind,
+    pub member: String,
+    /// Its new `server.N` line.
+    line: Option<String>,
+    /// Otherwise a roll call has found it, and it may be much older.
+    pub is_exact: bool,
+}
+
+impl Event {
+    fn is_about_the_list(&self) -> bool {
+        !matches!(self.kind, Kind::Down | Kind::Up)
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Timeline {
+    /// The oldest is the first.
+    pub events: Vec<Event>,
+    list: Option<BTreeMap<ServerId, String>>,
+}
+
+impl Timeline {
+    /// Adds events. Several members see the same thing, so only the first word of each counts.
+    pub fn merge(&mut self, events: impl IntoIterator<Item = Event>) {
+        self.events.extend(events);
+        self.events.sort_by_key(|it| it.at);
+        let mut states = BTreeMap::new();
+        self.events.retain(|it| {
+            let state = (it.kind, it.line.clone());
+            states.insert((it.member.clone(), it.is_about_the_list()), state.clone()) != Some(state)
+        });
+        self.events.drain(..self.events.len().saturating_sub(KEPT));
+    }
+
+    /// The event since which a member is down.
+    fn down(&self, member: &str) -> Option<&Event> {
+        let last = self.events.iter().rfind(|it| it.member == member && !it.is_about_the_list());
+        last.filter(|it| it.kind == Kind::Down)
+    }
+
+    pub fn note(&mut self, at: i64, member: String, is_up: bool, is_exact: bool) {
+        if self.down(&member).is_some() == is_up {
+            // The member that has noted the last event may have a clock that is ahead.
+            let at = self.events.iter().filter(|it| it.member == member).fold(at, |at, it| at.max(it.at + 1));
+            self.merge([Event { at, kind: if is_up { Kind::Up } else { Kind::Down }, member, line: None, is_exact }]);
+        }
+    }
+
+    /// Notes what this server knows without asking anybody.
+    pub fn observe(&mut self, replica: &ReplicaReport) {
+        let Some(member) = &replica.member else { return };
+        let Ok(view) = View::parse(&member.view) else { return };
+        let at = replica.now_wall.0;
+        self.note_list(at, view.members.iter().map(|(id, it)| (*id, it.to_text())).collect());
+        let Some(leading) = member.leading.as_ref().filter(|_| member.is_in_quorum()) else { return };
+        for id in view.voters() {
+            let learner = leading.learners.iter().find(|it| it.server == id);
+            // One that merely lags keeps its state.
+            if id == member.me || learner.is_some_and(|it| it.synced) {
+                self.note(at, id.to_string(), true, true);
+            } else if learner.is_none() && leading.uptime_ms > GRACE_MS {
+                self.note(at, id.to_string(), false, true);
+            }
+        }
+    }
+
+    fn note_list(&mut self, at: i64, list: BTreeMap<ServerId, String>) {
+        let Some(before) = self.list.replace(list.clone()) else { return };
+        let event = |id: &ServerId, kind, line| Event { at, kind, member: id.to_string(), line, is_exact: true };
+        let new = list.iter().filter(|(id, line)| before.get(id) != Some(line)).map(|(id, line)| {
+            event(id, if before.contains_key(id) { Kind::Changed } else { Kind::Added }, Some(line.clone()))
+        });
+        let gone = before.keys().filter(|id| !list.contains_key(id)).map(|id| event(id, Kind::Removed, None));
+        self.merge(new.chain(gone));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn told(timeline: &Timeline) -> Vec<(i64, &str, Kind)> {
+        timeline.events.iter().map(|it| (it.at, &*it.member, it.kind)).collect()
+    }
+
+    #[test]
+    fn the_leaders_earlier_word_replaces_that_of_a_roll_call() {
+        let (mut leader, mut follower) = (Timeline::default(), Timeline::default());
+        leader.note(5, "3".into(), true, true);
+        leader.note(10, "3".into(), false, true);
+        leader.note(12, "3".into(), false, true);
+        follower.note(500, "3".into(), false, false);
+        (0..2).for_each(|_| follower.merge(leader.events.clone()));
+        assert_eq!(told(&follower), [(10, "3", Kind::Down)]);
+        // Its clock is behind the leader's.
+        follower.note(8, "3".into(), true, false);
+        assert_eq!(follower.down("3"), None);
+        (0..200).for_each(|at| follower.note(at, "2".into(), at % 2 == 0, false));
+        assert_eq!(follower.events.len(), KEPT);
+    }
+
+    #[test]
+    fn each_change_of_the_list_is_noted_once() {
+        let list = |lines: &[(i64, &str)]| lines.iter().map(|(id, line)| (ServerId(*id), (*line).to_owned())).collect();
+        let mut timeline = Timeline::default();
+        timeline.note_list(1, list(&[(1, "a"), (2, "b"), (3, "c")]));
+        (2..4).for_each(|at| timeline.note_list(at, list(&[(1, "a"), (2, "other"), (4, "d")])));
+        timeline.merge(timeline.events.clone().into_iter().map(|it| Event { at: 3, ..it }));
+        assert_eq!(told(&timeline), [(2, "2", Kind::Changed), (2, "4", Kind::Added), (2, "3", Kind::Removed)]);
+    }
+}

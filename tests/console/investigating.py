@@ -1,0 +1,199 @@
+"""Stories of somebody who wants to know what has happened, and to mend it."""
+
+import http.client
+import json
+import re
+import subprocess
+
+from stage import SUPER, api, button, client, ensemble, expect, go, servers, standalone
+
+# isort: split
+from changing import saved
+from kazoo.security import CREATOR_ALL_ACL, READ_ACL_UNSAFE
+from looking import HOSTILE, judge_access, strip
+from member import wait_for
+from shop import queue_up
+
+
+def log_in(page, login):
+    button(page, "Log in").click()
+    for label, text in zip(("User", "Password"), login.split(":"), strict=True):
+        page.get_by_label(label, exact=True).fill(text)
+    saved(page, "Log in")
+
+
+def somebody_deleted_a_znode(shop, browser):
+    zk, culprit = shop.zk, client(shop.cluster[2], "127.0.1.77", "deploy:pw")
+    zk.create("/app/config", b'{"pool": 10, "host": "db1"}', makepath=True)
+    zk.create("/app/config/key", b"for the owner", acl=CREATOR_ALL_ACL + READ_ACL_UNSAFE)
+    zk.set("/app/config", b'{"pool": 20, "host": "db1"}')
+    acl = zk.get_acls("/app/config/key")[0]
+    culprit.sync("/")
+    culprit.delete("/app/config", recursive=True)
+    culprit.stop()
+
+    page = browser.open(shop.cluster[3], "tree/app/config")
+    log_in(page, "checkout:secret")
+    page.get_by_role("link", name="See who did it").click()
+    who = rf"deploy \(claimed\) from 127.0.1.77.*{culprit.session}"
+    expect(page.locator(".deleted")).to_contain_text(re.compile(f"/app/config was deleted.*{who}"))
+    expect(page.locator("td .badge")).to_have_text(["delete", "delete", "setData", "create", "create"])
+    judge_access(page)
+    button(page.locator("tr", has_text="setData"), "Difference").click()
+    expect(page.locator("dialog del")).to_have_text(['-   "pool": 10,'])
+    expect(page.locator("dialog ins")).to_have_text(['+   "pool": 20,'])
+    page.keyboard.press("Escape")
+
+    button(page, "Bring it back").click()
+    dialog = page.locator("dialog")
+    expect(dialog.locator("summary")).to_have_text(["/app/config comes back", "/app/config/key comes back"])
+    expect(dialog).to_contain_text("+ for the owner")
+    judge_access(page)
+    # The plan that was shown is no longer the one that would be carried out.
+    zk.create("/app/config", b"in a hurry")
+    button(dialog, "Undo").click()
+    expect(dialog.get_by_role("alert")).to_be_visible()
+    expect(dialog).to_contain_text("- in a hurry")
+    assert zk.get("/app/config")[0] == b"in a hurry"
+    saved(page, "Undo")
+    expect(page.locator(".value")).to_contain_text('"pool": 20')
+    zk.sync("/")
+    assert zk.get("/app/config/key")[0] == b"for the owner" and zk.get_acls("/app/config/key")[0] == acl
+    expect(go(page, "activity").locator(".who", has_text="127.0.1.77").first).to_contain_text("deploy")
+
+
+def the_past_keeps_to_acls_and_stays_text(shop, browser):
+    zk, path = client(shop.cluster[1], login=f"{HOSTILE}:x"), f"/gone{HOSTILE}"
+    zk.create(path, HOSTILE.encode())
+    zk.create(f"{path}/private", b"hidden value", acl=CREATOR_ALL_ACL)
+    zk.delete(f"{path}/private")
+    zk.delete(path)
+    zk.stop()
+    page = browser.open(shop.cluster[1], f"history{path}")
+    expect(page.locator(".deleted")).to_contain_text(f"By {HOSTILE} (claimed)")
+    for name in ("Difference", "Bring it back"):
+        button(page, name).first.click()
+        expect(page.locator("dialog .difference").first).to_contain_text(HOSTILE)
+        assert page.locator("main img").count() == 0 and "hidden value" not in page.content()
+        page.keyboard.press("Escape")
+
+
+def the_super_user_frees_a_stuck_lock(shop, browser):
+    stuck, waiter = client(shop.cluster[2], "127.0.1.78", "nightly:pw"), shop.clients[0]
+    stuck.Lock("/locks/stuck", "nightly-0").acquire()
+    stuck.create("/closed", acl=CREATOR_ALL_ACL)
+    stuck.create("/closed/unlisted", ephemeral=True)
+    for path in ("/config/mail", "/closed/unlisted"):
+        stuck.get(path, lambda _: None)
+    queue_up(waiter, "/locks/stuck", "next")
+
+    page = browser.open(shop.cluster[1], "locks")
+    page.locator(".recipe", has_text="/locks/stuck").get_by_role("link", name=stuck.session).click()
+
+    def paths(title):
+        return page.get_by_role("group", name=title, exact=True).get_by_role("link")
+
+    expect(page.locator(".facts")).to_contain_text(re.compile("127.0.1.78.*nightly.*member 2"))
+    expect(page.get_by_role("group", name="Locks and elections").locator("td")).to_have_text(["/locks/stuck", "holds", "1"])
+    expect(paths("Watches")).to_have_text(["/config/mail"])
+    expect(paths("Ephemerals")).to_have_text([re.compile("/locks/stuck/.*__lock__")])
+    expect(button(page, "End session")).to_be_disabled()
+    for server, name in (shop.cluster[1], "session"), (shop.cluster[2], "own/watches"):
+        told = str(api(server, name, session=stuck.session))
+        assert "/config/mail" in told and "unlisted" not in told, told
+        assert api(server, name, session="nonsense")[0] == 400
+    judge_access(page)
+
+    log_in(page, "super:test")
+    expect(paths("Watches")).to_have_text(["/closed/unlisted", "/config/mail"])
+    button(page, "End session").click()
+    expect(page.locator("dialog")).to_contain_text("2 ephemerals will be deleted")
+    saved(page, "End session")
+    expect(page.locator("main")).to_contain_text("The session has ended")
+    expect(go(page, "locks").locator(".recipe", has_text="/locks/stuck").locator(".holder strong")).to_have_text(["next"])
+    stuck.stop()
+
+
+def the_busy_come_first_and_all_members_are_measured(shop, browser):
+    server, idle, busy = shop.cluster[1], shop.clients[6], shop.clients[7]
+    for answer in [idle.exists_async("/") for _ in range(2000)]:
+        answer.get()
+
+    def works_until(what, condition):
+        wait_for(what, lambda: busy.create("/jobs/job-", sequence=True, makepath=True) and condition(), 60)
+
+    works_until("it has the highest rate", lambda: api(server, "clients", order="rate")[1]["clients"][0]["session"] == busy.session)
+    works_until("numbered names are one hot path", lambda: [("/jobs", True)] == [
+        (it["path"], it["is_family"]) for it in api(server, "activity", filter="/job-")[1]["hot"]])
+    works_until("member 2 tells its percentile", lambda: any(
+        it["write_p99_ms"] is not None and it["resident_bytes"] for it in api(server, "metrics", all="true")[1]["others"][0]["points"]))
+    assert api(server, "clients")[1]["clients"][0]["session"] in (idle.session, busy.session)
+    page = browser.open(server, "metrics")
+    expect(page.locator(".card", has_text="Writes, 99th percentile").locator(".legend")).to_have_text(re.compile("on 1.*on 2.*on 3"))
+    button(page, "Member 2").click()
+    expect(page.locator(".card", has_text="Memory").locator(".legend")).to_have_text(re.compile("MBprocess"))
+
+
+def a_subtree_is_outlined_reversed_and_exported(_, browser):
+    with standalone() as server:
+        zk = client(server)
+        values = {"/log": None, "/log/deep": b"\xff\0", "/log/deep/er": "é\r\n".encode()} | {f"/log/e-{at:03}": b"x" for at in range(205)}
+        for path, value in values.items():
+            zk.create(path, value)
+        page = browser.open(server, "tree/log")
+        expect(page).to_have_title(re.compile("^/log · Tree"))
+        button(page, "Last first").click()
+        expect(page.get_by_role("option").first).to_have_attribute("href", "#/tree/log/e-204")
+        button(page, "Export").click()
+        with page.expect_download() as download:
+            button(page.locator("dialog"), "Export").click()
+        copy = [servers.ringkeeper_binary(), "shell", "--server", server.where, "cp", "-r", f"json:{download.value.path()}", "/copy"]
+        subprocess.run(copy, check=True, capture_output=True)
+        assert {path: zk.get(path.replace("log", "copy"))[0] for path in values} == values
+        button(go(page, "tree/log/deep/er"), "Outline").click()
+        expect(page.locator(".outline [aria-current]")).to_have_text(re.compile("^er"))
+        button(page, "Children of zookeeper").click()
+        expect(page.locator(".outline")).to_contain_text("quota")
+        button(page, "Children of log").click()
+        judge_access(page)
+        zk.stop()
+
+
+def restore_own_backup(server):
+    link, login = http.client.HTTPConnection("127.0.0.1", server.admin, timeout=40), {"Authorization": "digest super:test"}
+    link.request("GET", "/commands/snapshot", headers=login)
+    link.request("POST", "/commands/restore", link.getresponse().read(), login)
+    assert json.load(link.getresponse())["error"] is None
+    link.close()
+
+
+def the_timeline_has_what_happened_while_nobody_looked(_, browser):
+    with ensemble(f"{SUPER}reconfigEnabled=true\n") as cluster:
+        leader, (witness, victim) = cluster.leader(), cluster.followers()
+
+        def leader_notes(kind):
+            """A pulse asks nobody, and tells only what the member has seen by itself."""
+            def last():
+                return [(it["member"], it["kind"]) for it in api(leader, "own/pulse")[1]["answer"]["events"]][-1:]
+            wait_for(f"the leader notes: {kind}", lambda: last() == [(str(victim.sid), kind)], 60)
+
+        victim.kill()
+        leader_notes("down")
+        page = browser.open(witness, "tree")
+        expect(strip(page)).to_contain_text(re.compile(rf"Member {victim.sid} is down.*Down for \d"))
+        strip(page).get_by_role("link", name=f"Member {victim.sid}: down").click()
+        expect(page.locator(".timeline")).to_contain_text("The leader lost its connection")
+        judge_access(page)
+        victim.launch()
+        leader_notes("up")
+        expect(strip(page)).to_have_attribute("data-tone", "good")
+        its_own = f"http://127.0.0.1:{victim.admin}/#/member/{victim.sid}"
+        expect(page.get_by_role("link", name="Open its console")).to_have_attribute("href", its_own)
+        restore_own_backup(cluster.leader())
+        cluster.wait_serving()
+        expect(go(page, "ensemble").locator(".timeline")).to_contain_text("A backup was restored")
+        zk = client(cluster.leader(), login="super:test")
+        zk.reconfig(None, str(victim.sid), None)
+        zk.stop()
+        entries = [f"Member {victim.sid} {it}" for it in ("was taken off the list", "joined", "went down")]
+        expect(page.locator(".timeline strong")).to_contain_text(entries)
