@@ -123,8 +123,8 @@ def the_busy_come_first_and_all_members_are_measured(shop, browser):
         wait_for(what, lambda: busy.create("/jobs/job-", sequence=True, makepath=True) and condition(), 60)
 
     works_until("it has the highest rate", lambda: api(server, "clients", order="rate")[1]["clients"][0]["session"] == busy.session)
-    works_until("numbered names are one hot path", lambda: [("/jobs", True)] == [
-        (it["path"], it["is_family"]) for it in api(server, "activity", filter="/job-")[1]["hot"]])
+    works_until("numbered names are one hot path", lambda: [
+        (it["path"], it["is_family"]) for it in api(server, "activity", filter="/job-")[1]["hot"]] == [("/jobs", True)])
     works_until("member 2 tells its percentile", lambda: any(
         it["write_p99_ms"] is not None and it["resident_bytes"] for it in api(server, "metrics", all="true")[1]["others"][0]["points"]))
     assert api(server, "clients")[1]["clients"][0]["session"] in (idle.session, busy.session)

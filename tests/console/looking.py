@@ -163,7 +163,7 @@ def judge_access(page):
         assert not found, (page.url, theme, found)
         assert page.evaluate("document.documentElement.scrollWidth") <= width, (page.url, width)
         if width == 360:
-            cut = page.evaluate("[...document.querySelectorAll('.card > .scroll')].filter(it => it.scrollWidth > it.clientWidth).map(it => it.ariaLabel)")
+            cut = page.evaluate("[...document.querySelectorAll('.card .scroll')].filter(it => it.scrollWidth > it.clientWidth).map(it => it.ariaLabel)")
             assert not cut or "#/manual" in page.url, (page.url, cut)
 
 

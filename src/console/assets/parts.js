@@ -32,7 +32,7 @@ const ICONS = {
 export const Icon = ({ name }) => html`<svg class="icon" viewBox="0 0 20 20" aria-hidden="true"><path d=${ICONS[name]} /></svg>`;
 export const Badge = ({ tone = '', children }) => html`<span class="badge ${tone}">${children}</span>`;
 export const Status = ({ tone, children }) => html`<span class="status ${tone}"><${Icon} name=${tone} />${children}</span>`;
-export const Path = ({ path, href = treeUrl(path) }) => html`<a class="mono path" href=${href}>${plain(path).split(/(?=\/)/).map(part => html`${part}<wbr />`)}</a>`;
+export const Path = ({ path, href = treeUrl(path) }) => html`<a class="mono path" href=${href}>${plain(path).split(/(?=\/)/).map(part => html`<span>${part}</span>`)}</a>`;
 export const Session = ({ id }) => html`<a class="mono" href="#/session/${id}">${id}</a>`;
 export const Manual = ({ topic, children }) => html`<a href="#/manual/${topic}">${children}</a>`;
 export const Empty = ({ children }) => html`<p class="empty">${children}</p>`;
@@ -51,9 +51,9 @@ export const Missing = ({ members }) => members?.length > 0 && html`
 
 export const Loading = () => html`<p class="empty loading">Waiting for the server…</p>`;
 
-/** Shows the state of a request. Its child is a function of the data. */
+/** Shows the state of a request. Its child is a function of the data. Without an element around it, Preact misplaces what follows. */
 export const Asked = ({ for: { data, error }, children }) => html`
-  <${Failure} error=${error} />${data ? children(data) : !error && html`<${Loading} />`}`;
+  <div class="asked"><${Failure} error=${error} />${data ? children(data) : !error && html`<${Loading} />`}</div>`;
 
 export const Heading = ({ title, lead, children }) => html`
   <div class="heading"><div><h1>${title}</h1><p>${lead}</p></div><div class="tools">${children}</div></div>`;
@@ -81,7 +81,7 @@ export const Filter = ({ label, value, onText, onKeyDown }) => html`
  * On a phone each row of a wide table becomes a few lines: the class `minor` is left out there, and `bare` needs no title.
  */
 export const Table = ({ label, columns, rows, empty, keyOf, classOf }) => rows.length === 0 ? html`<${Empty}>${empty}<//>` : html`
-  <div class="scroll" tabindex="0" role="group" aria-label=${label}><table class=${columns.length > 3 || columns.filter(it => it[2] === 'wrap').length > 1 ? 'stacks' : ''}>
+  <div class="scroll" tabindex="0" role="group" aria-label=${label}><table class=${columns.length > 3 || columns.filter(it => it[2]?.includes('wrap')).length > 1 ? 'stacks' : ''}>
     <thead><tr>${columns.map(([title, , kind]) => html`<th scope="col" class=${kind}>${title}</th>`)}</tr></thead>
     <tbody>${rows.map(row => html`
       <tr key=${keyOf?.(row)} class=${classOf?.(row)}>${columns.map(([title, cell, kind]) => html`<td class=${kind} data-title=${title}>${cell(row)}</td>`)}</tr>`)}

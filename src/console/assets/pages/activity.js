@@ -8,7 +8,7 @@ import { Operation, Who, useChanges } from '../past/changes.js';
 
 const SHOWN = 50;
 const time = [`Time, ${zone()}`, it => html`<span class="soft">${clock(it.time)}</span>`];
-const path = ['Path', it => (it.path ? html`<${Path} path=${it.path} />${it.is_family && html`<small>its numbered children</small>`}` : '–'), 'wrap wide bare'];
+const path = ['Path', it => (it.path ? html`<${Path} path=${it.path} />${it.is_family && html`<small>numbered children</small>`}` : '–'), 'wrap wide bare'];
 
 const CHANGES = [
   time,

@@ -30,7 +30,7 @@ const LOCKS = [
   path,
   ['Kind', it => html`<${Badge} tone="calm">${it.library} ${it.kind}<//>`, 'bare'],
   ['Holder or leader', it => html`<${Contenders} some=${it.contenders.slice(0, it.holders)} total=${it.holders} />`, 'wrap bare line'],
-  ['Waiting', it => html`<${Folded} title=${plural(it.total - it.holders, 'waits', 'wait')} some=${it.contenders.slice(it.holders)} total=${it.total - it.holders} />`, 'wrap queue'],
+  ['Waiting', it => html`<${Folded} title=${plural(it.total - it.holders, 'contender')} some=${it.contenders.slice(it.holders)} total=${it.total - it.holders} />`, 'wrap queue'],
 ];
 
 const GROUPS = [

@@ -73,7 +73,7 @@ function End({ holdings: { session, client, ephemeral_total }, claims, onEnded, 
 function Session({ session, me }) {
   const holdings = useApi('session', { session }, 3000);
   const locks = useApi('locks', { session }, 3000);
-  const changes = useChanges({ path: '/', subtree: true, session, limit: 20 });
+  const changes = useChanges({ path: '/', subtree: true, session, limit: 20 }, 10000);
   const [ending, setEnding] = useState();
   const [hasEnded, setEnded] = useState(false);
   const obstacle = me.mode !== 'write' ? 'Ending it here needs ringkeeper.console=write.' : !me.is_super && 'Only the super user may end it.';

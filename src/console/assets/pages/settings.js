@@ -9,7 +9,7 @@ import { Asked, Choice, Filter, Heading, Manual, Table } from '../parts.js';
 /** @type {import('../types.js').Column<Setting>[]} */
 const COLUMNS = [
   ['Key', it => html`<span class="mono">${it.key}</span><small>${it.doc}</small>`, 'wrap'],
-  ['Value', it => html`<span class="mono">${it.value}</span>`, 'wrap'],
+  ['Value', it => html`<span class="mono">${it.value}</span>`, 'wrap setting'],
   ['From', it => html`<span class="soft" title=${it.origin}>${it.origin?.replace(/^\/.*\//, '') ?? 'default'}</span>`],
 ];
 

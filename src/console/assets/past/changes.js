@@ -41,7 +41,7 @@ export function Who({ change: { writer, session, op } }) {
   const users = (writer?.users ?? []).map(it => html`
     <strong>${plain(it.name)}</strong> <span class="soft" title=${it.is_proven ? it.scheme : CLAIM}>(${it.is_proven ? 'proven' : 'claimed'})</span> `);
   const where = writer?.address ? `${users.length > 0 ? 'from ' : ''}${plain(writer.address)}` : users.length === 0 && 'Not noted';
-  return html`${op === 'expire' && 'The end of the session of '}${users}${where}<small><${Session} id=${session} /></small>`;
+  return html`${users}${where}<small><${Session} id=${session} />${op === 'expire' && ', which ended'}</small>`;
 }
 
 /** @returns {Column<Change>[]} */
