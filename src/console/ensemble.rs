@@ -33,6 +33,8 @@ pub(super) struct Row {
     pub address: Option<String>,
     pub role: String,
     pub serves: bool,
+    /// Neither its client port nor its console answers.
+    pub is_down: bool,
     /// Why it is not in step, in words that follow "member N".
     pub trouble: Option<String>,
     /// Why it must not be stopped now.
@@ -67,6 +69,7 @@ impl Row {
             address: address.map(PeerAddress::to_string),
             role: field("Mode").unwrap_or(otherwise).to_owned(),
             serves: field("Mode").is_some_and(|mode| mode != "read-only"),
+            is_down: address.is_some() && srvr.is_empty() && pulse.is_none(),
             is_apache: version.is_some() && ours.is_none(),
             version: ours.or(version).and_then(|it| it.split(['-', ',']).next()).map(str::to_owned),
             zxid: field("Zxid").map(str::to_owned).or_else(|| pulse?.zxid.clone()),
@@ -109,7 +112,7 @@ async fn ask(console: &Console) -> Result<Ensemble, Failure> {
     timeline.merge(events);
     // A leader knows its voters by their links, whether their client ports answer or not.
     for row in members.iter().filter(|it| !it.is_voter || member.leading.is_none()) {
-        if row.serves || row.role == "silent" {
+        if row.serves || row.is_down {
             timeline.note(clock(), row.id.clone(), row.serves, false);
         }
     }

@@ -151,7 +151,7 @@ fn clocks(observed: &Observations<'_>) -> Verdict {
 fn findings(observed: &Observations<'_>) -> Vec<Finding> {
     let finding = |&(title, level, evaluate, alert, advice): &Check| {
         let (is_wrong, detail) = evaluate(observed)?;
-        let is_down = title == "Members" && observed.ensemble.members.iter().any(|it| it.role == "silent");
+        let is_down = title == "Members" && observed.ensemble.members.iter().any(|it| it.is_down);
         let (topic, advice) = if is_down { MEMBER_DOWN } else { (alert, advice) };
         let advice = format!("{advice} More: `ringkeeper help {topic}`");
         Some(Finding { level: if is_wrong { level } else { Level::Good }, title, detail, advice, topic })

@@ -8,23 +8,20 @@ import { Icon, Manual, Prose } from './parts.js';
 /** @typedef {{ tone: string, title: string, detail: string, next?: string, topic?: string }} Verdict */
 
 /** @param {Member} member */
-export const isDown = member => member.role === 'silent';
-
-/** @param {Member} member */
 export function toneOf(member) {
   if (!member.address) return 'note';
-  if (isDown(member)) return 'bad';
+  if (member.is_down) return 'bad';
   if (member.trouble || !member.serves) return 'warning';
   return ['leader', 'standalone'].includes(member.role) ? 'calm leads' : 'calm';
 }
 
 /** @param {Member} member */
-export const roleOf = member => (isDown(member) ? 'down' : member.role);
+export const roleOf = member => (member.is_down ? 'down' : member.role);
 
 /** "for 5 min", or nothing if it is not known. @param {Ensemble} ensemble @param {Member} member */
 export function downFor({ events }, member) {
   const last = events.find(it => it.member === member.id && ['down', 'up'].includes(it.kind));
-  return isDown(member) && last?.kind === 'down' ? `for ${last.is_exact ? '' : 'at least '}${age(last.at)}` : '';
+  return member.is_down && last?.kind === 'down' ? `for ${last.is_exact ? '' : 'at least '}${age(last.at)}` : '';
 }
 
 /** "member 1", "members 1 and 3". @param {Member[]} members */
@@ -36,8 +33,8 @@ function named(members) {
 /** @param {Ensemble} ensemble @returns {Verdict} */
 function withoutLeader({ members, elections }) {
   const voters = members.filter(it => it.is_voter);
-  const down = voters.filter(isDown);
-  const up = voters.filter(it => it.address && !isDown(it));
+  const down = voters.filter(it => it.is_down);
+  const up = voters.filter(it => it.address && !it.is_down);
   const since = elections[0] && !elections[0].leader ? `No leader for ${age(elections[0].began)}. ` : '';
   const lacksVoters = 2 * down.length >= voters.length;
   return {
@@ -58,7 +55,7 @@ function ofMembers(ensemble, me) {
   const unknown = members.filter(it => !it.address);
   const mayStop = members.some(it => it.serves && it.is_voter && !it.must_stay);
   const margin = !leader || unknown.length > 0 ? '' : mayStop ? 'Writes go on if one more voter fails.' : 'One more failure stops all writes.';
-  const down = members.filter(isDown);
+  const down = members.filter(it => it.is_down);
   if (down.length > 0) {
     const since = down.length === 1 && downFor(ensemble, down[0]);
     return {

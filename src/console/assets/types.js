@@ -11,7 +11,7 @@
 /**
  * @typedef {{ member?: string, mode?: string, is_super?: boolean }} Me
  * @typedef {{
- *   id: string, role: string, serves: boolean, is_voter: boolean, is_apache: boolean, address?: string, trouble?: string, must_stay?: string,
+ *   id: string, role: string, serves: boolean, is_down: boolean, is_voter: boolean, is_apache: boolean, address?: string, trouble?: string, must_stay?: string,
  *   version?: string, line?: string, console?: string, zxid?: string, behind?: number, sync_ms?: number, latency_ms?: number,
  *   connections?: number, uptime_ms?: number }} Member
  * @typedef {{ began: number, cause: string, former?: string, leader?: string, epoch?: number, took_ms?: number }} Election

@@ -3,7 +3,7 @@
 import { html } from '../vendor/preact.js';
 import { bytes, count, duration, plain, sentence } from '../format.js';
 import { Asked, Badge, Card, Figures, Heading, Status, Table } from '../parts.js';
-import { downFor, isDown, judge, roleOf, toneOf } from '../status.js';
+import { downFor, judge, roleOf, toneOf } from '../status.js';
 import { Timeline } from '../timeline.js';
 
 export const Role = ({ member }) => html`<${Badge} tone=${toneOf(member)}>${roleOf(member)}<//>`;
@@ -26,7 +26,7 @@ function Ring({ members, epoch }) {
 }
 
 function MayStop({ member }) {
-  if (isDown(member)) return '–';
+  if (member.is_down) return '–';
   if (!member.must_stay) return html`<${Status} tone="good">Yes<//>`;
   return html`<details><summary><${Status} tone="warning">No<//></summary><p class="soft">${sentence(plain(member.must_stay))}</p></details>`;
 }
@@ -61,6 +61,6 @@ export default ({ ensemble, me }) => html`
         ]} />
       </div>
     </section>
-    <${Card} title="Members"><${Table} label="Members" columns=${columns(it)} rows=${it.members} classOf=${row => (isDown(row) ? 'down' : '')} /><//>
+    <${Card} title="Members"><${Table} label="Members" columns=${columns(it)} rows=${it.members} classOf=${row => (row.is_down ? 'down' : '')} /><//>
     ${!it.is_standalone && html`<${Timeline} ensemble=${it} />`}`}
   <//>`;

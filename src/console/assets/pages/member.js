@@ -4,7 +4,7 @@ import { html } from '../vendor/preact.js';
 import { useApi } from '../api.js';
 import { count, duration, plain, plural, sentence } from '../format.js';
 import { Asked, Card, Facts, Figures, Heading, Manual, Missing, Notice, Table } from '../parts.js';
-import { consoleOf, downFor, isDown } from '../status.js';
+import { consoleOf, downFor } from '../status.js';
 import { Timeline } from '../timeline.js';
 import { sessionColumns } from './clients.js';
 import { Role, software } from './ensemble.js';
@@ -27,9 +27,9 @@ function Clients({ id }) {
 /** @param {{ ensemble: Ensemble, member: Member }} props */
 const State = ({ ensemble, member }) => html`
   ${member.trouble && html`
-    <${Notice} tone=${isDown(member) ? 'bad' : 'warning'}>
-      ${isDown(member) && html`<strong>It has been down ${downFor(ensemble, member) || 'for a moment'}. </strong>`}
-      It ${plain(member.trouble)}. <${Manual} topic=${isDown(member) ? 'RingkeeperMemberDown' : 'RingkeeperMemberBehind'}>What to do<//>
+    <${Notice} tone=${member.is_down ? 'bad' : 'warning'}>
+      ${member.is_down && html`<strong>It has been down ${downFor(ensemble, member) || 'for a moment'}. </strong>`}
+      It ${plain(member.trouble)}. <${Manual} topic=${member.is_down ? 'RingkeeperMemberDown' : 'RingkeeperMemberBehind'}>What to do<//>
     <//>`}
   <section class="card summary">
     <${Figures} of=${[
@@ -37,7 +37,7 @@ const State = ({ ensemble, member }) => html`
       ['Latency', duration(member.latency_ms)], ['Connections', count(member.connections)], ['Up for', duration(member.uptime_ms)],
     ]} />
     <${Facts} of=${[
-      ['May stop', member.must_stay ? `No. ${sentence(plain(member.must_stay))}.` : isDown(member) ? 'It is down.' : 'Yes. The others keep the quorum.'],
+      ['May stop', member.must_stay ? `No. ${sentence(plain(member.must_stay))}.` : member.is_down ? 'It is down.' : 'Yes. The others keep the quorum.'],
       ['Software', software(member)],
       ['Clients connect to', html`<code>${member.address ?? '–'}</code>`],
       ['Last zxid', html`<code>${member.zxid ?? '–'}</code>`],

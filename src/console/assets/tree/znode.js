@@ -25,7 +25,7 @@ const Watchers = ({ node }) => html`
 const ACL = [
   ['Scheme', it => plain(it.scheme)],
   ['Id', it => html`<span class="mono">${plain(it.id)}</span>`, 'wrap'],
-  ['May', it => PERMISSIONS.map((name, bit) => (it.perms >> bit) % 2 !== 0 && html`<${Badge}>${name}<//> `)],
+  ['May', it => PERMISSIONS.map((name, bit) => (it.perms >> bit) % 2 !== 0 && html`<${Badge}>${name}<//> `), 'wrap bare'],
 ];
 
 const Acl = ({ node }) => html`<${Table} label="ACL" columns=${ACL} rows=${node.acl} />`;
