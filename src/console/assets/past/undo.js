@@ -7,10 +7,12 @@ import { Asked, Badge, Dialog, Notice } from '../parts.js';
 import { zxidPlus } from './changes.js';
 import { Difference } from './difference.js';
 
-/** @import { Change, Changes, Content } from '../types.js' */
+/** @import { Change, Changes, Content, Known } from '../types.js' */
 /**
- * @typedef {{ op: 'create' | 'change' | 'delete', path: string, now?: Content, then?: Content }} Step
- * @typedef {{ first: Change, differences: Step[], left_out: { path: string, why: string }[], warnings: string[], fingerprint: string }} Plan
+ * @typedef {{ action: 'create' | 'change' | 'delete', path: string, now?: Content, then?: Content }} Step
+ * @typedef {{
+ *   first: Change, differences: Step[], left_out: { path: string, why: string, is_gap: boolean }[], warnings: string[], transactions: number,
+ *   known: Known }} Plan
  */
 
 const SHOWN = 100;
@@ -41,7 +43,7 @@ const VERBS = { create: ['good', 'comes back'], change: ['calm', 'is set back'],
 /** @param {{ step: Step, isFew: boolean }} props */
 function Row({ step, isFew }) {
   const [isOpen, setOpen] = useState(isFew);
-  const [tone, verb] = VERBS[step.op];
+  const [tone, verb] = VERBS[step.action];
   /** @param {{ target: HTMLDetailsElement }} event */
   const onToggle = event => setOpen(event.target.open);
   return html`
@@ -52,28 +54,28 @@ function Row({ step, isFew }) {
 }
 
 /** @param {Plan} plan */
-const show = ({ first, differences, left_out, warnings }) => html`
+const show = ({ first, differences, left_out, warnings, transactions, known }) => html`
   <p>Back to just before ${date(first.time)}, with all below it. <strong>${plural(differences.length, 'znode differs', 'znodes differ')}</strong> from then.</p>
   <div class="plan">${differences.slice(0, SHOWN).map(it => html`<${Row} key=${it.path} step=${it} isFew=${differences.length <= OPEN} />`)}</div>
-  ${differences.length > SHOWN && html`<p>And ${count(differences.length - SHOWN)} more, of which ${count(differences.slice(SHOWN).filter(it => it.op === 'delete').length)} are deleted.</p>`}
+  ${differences.length > SHOWN && html`<p>And ${count(differences.length - SHOWN)} more, of which ${count(differences.slice(SHOWN).filter(it => it.action === 'delete').length)} are deleted.</p>`}
   ${left_out.length > 0 && html`
-    <${Notice} tone="note">
+    <${Notice} tone=${left_out.some(it => it.is_gap) ? 'warning' : 'note'}>
       ${left_out.slice(0, SHOWN).map(it => html`<p><span class="mono">${plain(it.path)}</span> is left out: ${it.why}.</p>`)}
       ${left_out.length > SHOWN && `And ${count(left_out.length - SHOWN)} more`}
     <//>`}
-  ${warnings.map(it => html`<${Notice} tone="warning">${plain(it)}<//>`)}`;
+  ${transactions > 1 && html`<p class="soft">It takes ${transactions} transactions, so clients can see a state in between.</p>`}
+  ${[...warnings, ...known.caveats].map(it => html`<${Notice} tone="warning">${plain(it)}<//>`)}`;
 
 /** @param {{ change: Change, isWritable: boolean, onClose: () => void }} props */
 export function Undo({ change, isWritable, onClose }) {
   const { path } = change;
   const ask = async () => {
     const first = await firstOf(change);
-    const to = zxidPlus(first.zxid, -1);
-    return { ...(await get('undo', { path, to })), first, to };
+    return { ...(await get('undo', { path, to: zxidPlus(first.zxid, -1) })), first };
   };
   const plan = usePoll(ask, '', 0);
   const undo = async () => {
-    await post('undo', { path, to: plan.data.to, fingerprint: plan.data.fingerprint }).catch(error => {
+    await post('undo', { path, to: plan.data.zxid, fingerprint: plan.data.fingerprint }).catch(error => {
       plan.reload();
       throw error;
     });
@@ -83,6 +85,6 @@ export function Undo({ change, isWritable, onClose }) {
     <${Dialog} title="Undo in ${plain(path)}" kind="wider" action=${isWritable && 'Undo'} isReady=${plan.data?.differences.length > 0} onSubmit=${undo} onClose=${onClose}>
       <${Asked} for=${plan}>${show}<//>
       ${!isWritable && plan.data && html`
-        <${Notice} tone="note">This console is read-only. In a terminal: <code>ringkeeper undo PATH --to ${plan.data.to}</code><//>`}
+        <${Notice} tone="note">This console is read-only. In a terminal: <code>ringkeeper undo PATH --to ${plan.data.zxid}</code><//>`}
     <//>`;
 }
