@@ -21,8 +21,9 @@ import urllib.request
 from unittest import mock
 
 from cluster import CALM_TICK, Cluster, limit_seconds, servers
-from client import Client, SessionLost, wire
 from member import expect, wait_for
+
+from client import Client, SessionLost, wire
 
 BINARY = servers.command("ringkeeper", "zoo.cfg", [])[0]
 PASSWORD = "the-password"
@@ -192,14 +193,14 @@ def ours():
         # A member that was away gets the notes of that time, and so does its observer.
         observer.stop()
         master.stop()
-        session, writes = write_everywhere([leader, follower])
+        missed = write_everywhere([leader, follower])
         port = servers.unused_ports(1)[0]
         for member in (master, observer):
             member.settings += f"observerMasterPort={port}\n"
             member.launch()
             cluster.wait_serving()
         wait_for("the observer learns from its master", lambda: master.monitor().get("zk_synced_observers") == "1", 20)
-        for session, writes in [(session, writes), write_everywhere(cluster.members)]:
+        for session, writes in [missed, write_everywhere(cluster.members)]:
             for member in cluster.members:
                 check_notes(member, session, writes)
         for held_on, asked in [(leader, follower), (follower, leader), (follower, follower), (master, observer), (observer, leader)]:

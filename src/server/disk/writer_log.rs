@@ -11,6 +11,8 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use ringkeeper_config::history_bounds;
+use ringkeeper_console::Effective;
 use ringkeeper_state::writers::{FILE_PREFIX, HEADER, Record, Unsaved};
 use ringkeeper_sys::clock;
 use ringkeeper_sys::durable::private;
@@ -18,6 +20,9 @@ use ringkeeper_wire::base::{Throttle, Zxid};
 
 use super::files::DataDirs;
 use crate::executor::machines::ReplicaMachine;
+
+/// How often an idle thread looks at the settings and the room.
+const TICK: Duration = Duration::from_millis(500);
 
 /// How often old files are looked for.
 const PRUNE_INTERVAL: Duration = Duration::from_secs(60);
@@ -34,11 +39,24 @@ const FILE_PARTS: u32 = 8;
 /// The least room that a file takes.
 const BLOCK_BYTES: u64 = 4096;
 
+/// The notes get this part of the history's bytes, on top of them. Each query reads them all, hence the maximum.
+const HISTORY_PART: u64 = 16;
+const BYTES_MAX: u64 = 64 << 20;
+
 /// Files beyond these go, the oldest first. The newest one comes on top of the bytes.
-#[derive(Clone, Copy, Debug)]
-pub struct Bounds {
-    pub age: Duration,
-    pub bytes: u64,
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+struct Bounds {
+    age: Duration,
+    bytes: u64,
+}
+
+impl Bounds {
+    /// `None`: history is off.
+    fn of(effective: &Effective) -> Option<Bounds> {
+        let history = history_bounds(&effective.lock().expect("no holder panics"));
+        let bytes = (history.bytes / HISTORY_PART).min(BYTES_MAX);
+        history.is_on().then(|| Bounds { age: Duration::from_millis(history.age_ms), bytes })
+    }
 }
 
 #[derive(Default)]
@@ -52,48 +70,43 @@ struct Queue {
     waiting: Vec<Unsaved>,
     /// No file is open, so the thread needs a run from its beginning.
     is_lost: bool,
+    /// History is off, or the disk is short of room: there are no files.
+    is_paused: bool,
     is_short_of_room: bool,
     is_ending: bool,
     has_ended: bool,
 }
 
-/// Lets the replica make notes, and starts their thread. Without `bounds` history is off, and old notes are deleted.
-pub fn start_for(
-    replica: &mut impl ReplicaMachine,
-    dirs: &DataDirs,
-    bounds: Option<Bounds>,
-) -> io::Result<Option<Arc<WriterLog>>> {
-    let folder = dirs.snapshot_folder().join("history");
-    let Some(bounds) = bounds else {
-        if let Err(error) = remove_all(&folder) {
-            tracing::warn!(code = "RK4030", folder = %folder.display(), %error, "old notes on who made changes cannot be deleted");
-        }
-        return Ok(None);
-    };
+/// Lets the replica make notes, and starts their thread. The replica does so even while history is off here: other
+/// members may want them, and SIGHUP may switch it on.
+pub fn start(replica: &mut impl ReplicaMachine, dirs: &DataDirs, effective: Effective) -> io::Result<Arc<WriterLog>> {
     replica.note_writers(clock::now());
-    WriterLog::start(folder, bounds, replica.last_logged()).map(Some)
+    WriterLog::start(dirs.snapshot_folder().join("history"), replica.last_logged(), move || Bounds::of(&effective))
 }
 
 impl WriterLog {
-    /// `last`: the last transaction of this start. Errors: the thread cannot be made.
-    fn start(folder: PathBuf, bounds: Bounds, last: Zxid) -> io::Result<Arc<WriterLog>> {
+    /// `last`: the last transaction of this start.
+    fn start(
+        folder: PathBuf,
+        last: Zxid,
+        bounds: impl Fn() -> Option<Bounds> + Send + 'static,
+    ) -> io::Result<Arc<WriterLog>> {
         let log = Arc::new(WriterLog::default());
-        let (own, files) = (log.clone(), Files { folder, bounds, cut: Some(last), open: None });
-        thread::Builder::new().name("writer-notes".to_owned()).spawn(move || own.write_all(files))?;
+        let (own, files) = (log.clone(), Files { folder, cut: Some(last), open: None });
+        thread::Builder::new().name("writer-notes".to_owned()).spawn(move || own.write_all(files, bounds))?;
         Ok(log)
     }
 
-    /// For each tick. While the thread is behind, the notes stay with the replica, which bounds them.
+    /// For each tick. While the thread is behind or paused, the notes stay with the replica, which bounds them.
     pub fn on_tick(&self, is_short_of_room: bool, take: impl FnOnce(bool) -> Option<Unsaved>) {
         let mut queue = self.lock();
-        let mut has_news = std::mem::replace(&mut queue.is_short_of_room, is_short_of_room) != is_short_of_room;
-        if queue.waiting.is_empty() && !is_short_of_room {
-            let unsaved = take(queue.is_lost);
-            has_news |= unsaved.is_some();
-            queue.waiting.extend(unsaved);
-        }
-        drop(queue);
-        if has_news {
+        queue.is_short_of_room = is_short_of_room;
+        if queue.waiting.is_empty()
+            && !queue.is_paused
+            && let Some(unsaved) = take(queue.is_lost)
+        {
+            queue.waiting.push(unsaved);
+            drop(queue);
             self.changed.notify_all();
         }
     }
@@ -116,25 +129,27 @@ impl WriterLog {
         self.queue.lock().expect("no holder panics")
     }
 
-    fn write_all(&self, mut files: Files) {
-        let (mut errors, mut was_short, mut next_prune) = (Throttle::new(1, 600_000), false, Instant::now());
+    fn write_all(&self, mut files: Files, bounds: impl Fn() -> Option<Bounds>) {
+        let mut errors = Throttle::new(1, 600_000);
+        // When, and by which bounds.
+        let mut pruned: Option<(Instant, Option<Bounds>)> = None;
         loop {
-            let is_idle =
-                |queue: &mut Queue| queue.waiting.is_empty() && !queue.is_ending && queue.is_short_of_room == was_short;
-            let (mut queue, _) =
-                self.changed.wait_timeout_while(self.lock(), PRUNE_INTERVAL, is_idle).expect("no holder panics");
-            let (waiting, is_ending) = (std::mem::take(&mut queue.waiting), queue.is_ending);
-            was_short = queue.is_short_of_room;
+            let is_idle = |queue: &mut Queue| queue.waiting.is_empty() && !queue.is_ending;
+            let (mut queue, _) = self.changed.wait_timeout_while(self.lock(), TICK, is_idle).expect("no holder panics");
+            let (waiting, is_ending, is_short) =
+                (std::mem::take(&mut queue.waiting), queue.is_ending, queue.is_short_of_room);
             drop(queue);
-            let mut done = Ok(());
-            if was_short {
-                files.open = None;
-                done = remove_all(&files.folder);
-            } else if Instant::now() >= next_prune {
-                next_prune = Instant::now() + PRUNE_INTERVAL;
-                done = files.prune();
+            let (bounds, mut done) = (bounds().filter(|_| !is_short), Ok(()));
+            if pruned.is_none_or(|(at, by)| by != bounds || at.elapsed() >= PRUNE_INTERVAL) {
+                pruned = Some((Instant::now(), bounds));
+                done = match bounds {
+                    Some(bounds) => files.prune(bounds),
+                    None => files.remove_all(),
+                };
             }
-            done = done.and_then(|()| waiting.iter().filter(|_| !was_short).try_for_each(|it| files.append(it)));
+            if let Some(bounds) = bounds {
+                done = done.and_then(|()| waiting.iter().try_for_each(|unsaved| files.append(unsaved, bounds)));
+            }
             if let Err(error) = &done {
                 files.open = None;
                 if errors.allow(clock::now().mono).is_some() {
@@ -142,7 +157,7 @@ impl WriterLog {
                 }
             }
             let mut queue = self.lock();
-            (queue.is_lost, queue.has_ended) = (files.open.is_none(), is_ending);
+            (queue.is_lost, queue.is_paused, queue.has_ended) = (files.open.is_none(), bounds.is_none(), is_ending);
             if is_ending {
                 return self.changed.notify_all();
             }
@@ -151,10 +166,6 @@ impl WriterLog {
             }
         }
     }
-}
-
-fn remove_all(folder: &Path) -> io::Result<()> {
-    list(folder)?.iter().try_for_each(|(_, path)| fs::remove_file(path))
 }
 
 /// The files with their numbers, the oldest first.
@@ -172,7 +183,6 @@ fn list(folder: &Path) -> io::Result<Vec<(u64, PathBuf)>> {
 
 struct Files {
     folder: PathBuf,
-    bounds: Bounds,
     /// The [`Record::Cut`] of this start, until a file has it.
     cut: Option<Zxid>,
     open: Option<OpenFile>,
@@ -188,8 +198,8 @@ struct OpenFile {
 }
 
 impl Files {
-    fn append(&mut self, Unsaved { records, run_at, through }: &Unsaved) -> io::Result<()> {
-        let Bounds { age, bytes } = self.bounds;
+    fn append(&mut self, Unsaved { records, run_at, through }: &Unsaved, bounds: Bounds) -> io::Result<()> {
+        let Bounds { age, bytes } = bounds;
         let is_done =
             |open: &OpenFile| open.length >= bytes / u64::from(FILE_PARTS) || open.since.elapsed() >= age / FILE_PARTS;
         let mut records = &records[..];
@@ -198,6 +208,7 @@ impl Files {
                 open.append(&records[..at])?;
             }
             records = &records[at..];
+            self.prune(bounds)?;
             self.create()?;
         }
         let Some(open) = &mut self.open else { return Ok(()) };
@@ -222,7 +233,6 @@ impl Files {
             Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error),
             _ => {}
         }
-        self.prune()?;
         let number = list(&self.folder)?.last().map_or(1, |(number, _)| number.saturating_add(1));
         let path = self.folder.join(format!("{FILE_PREFIX}{number:016x}"));
         let file = private().create_new(true).open(&path)?;
@@ -234,14 +244,19 @@ impl Files {
         Ok(())
     }
 
+    fn remove_all(&mut self) -> io::Result<()> {
+        self.open = None;
+        list(&self.folder)?.iter().try_for_each(|(_, path)| fs::remove_file(path))
+    }
+
     /// Deletes the newest file that is beyond the bounds, and all before it.
-    fn prune(&mut self) -> io::Result<()> {
+    fn prune(&mut self, bounds: Bounds) -> io::Result<()> {
         let (files, mut bytes) = (list(&self.folder)?, 0);
         let is_open = |open: &Option<OpenFile>, path: &Path| open.as_ref().is_some_and(|open| open.path == path);
         for (at, (_, path)) in files.iter().enumerate().rev() {
             let facts = fs::metadata(path)?;
             bytes += if is_open(&self.open, path) { 0 } else { facts.len().max(BLOCK_BYTES) };
-            if bytes > self.bounds.bytes || facts.modified()?.elapsed().is_ok_and(|age| age > self.bounds.age) {
+            if bytes > bounds.bytes || facts.modified()?.elapsed().is_ok_and(|age| age > bounds.age) {
                 if is_open(&self.open, path) {
                     self.open = None;
                 }
@@ -287,8 +302,8 @@ mod tests {
         recorder.on_ordered(SESSION, Zxid(zxid), &ids, &AuthRules::default());
     }
 
-    fn files(folder: &Path, bounds: Bounds, last: i64) -> Files {
-        Files { folder: folder.to_owned(), bounds, cut: Some(Zxid(last)), open: None }
+    fn files(folder: &Path, last: i64) -> Files {
+        Files { folder: folder.to_owned(), cut: Some(Zxid(last)), open: None }
     }
 
     /// For the zxids 1 to 6: the last digit of the address, or `-`.
@@ -304,15 +319,15 @@ mod tests {
     #[test]
     fn a_file_grows_by_notes_only_and_a_start_cuts_what_is_gone() {
         let folder = tempfile::tempdir().unwrap();
-        let (mut first, mut notes) = (files(folder.path(), BOUNDS, 0), recorder(0));
+        let (mut first, mut notes) = (files(folder.path(), 0), recorder(0));
         let lengths = [(1, 1), (2, 1), (3, 1), (4, 2), (5, 2)].map(|(zxid, host)| {
             write(&mut notes, zxid, host);
-            first.append(&notes.take_unsaved(Zxid(zxid), false).unwrap()).unwrap();
+            first.append(&notes.take_unsaved(Zxid(zxid), false).unwrap(), BOUNDS).unwrap();
             first.open.as_ref().unwrap().file.metadata().unwrap().len()
         });
         assert!(lengths[0] == lengths[2] && lengths[2] < lengths[3] && lengths[3] == lengths[4], "{lengths:?}");
         assert_eq!(told(folder.path()), "11122-");
-        files(folder.path(), BOUNDS, 2).append(&recorder(2).take_unsaved(Zxid(2), false).unwrap()).unwrap();
+        files(folder.path(), 2).append(&recorder(2).take_unsaved(Zxid(2), false).unwrap(), BOUNDS).unwrap();
         assert_eq!(told(folder.path()), "11----");
     }
 
@@ -323,19 +338,20 @@ mod tests {
         for zxid in 1..=6 {
             let mut notes = recorder(zxid - 1);
             write(&mut notes, zxid, zxid as u8);
-            files(folder.path(), bounds, zxid - 1).append(&notes.take_unsaved(Zxid(zxid), false).unwrap()).unwrap();
+            files(folder.path(), zxid - 1).append(&notes.take_unsaved(Zxid(zxid), false).unwrap(), bounds).unwrap();
         }
         assert_eq!(told(folder.path()), "---456");
         let old = File::options().write(true).open(&list(folder.path()).unwrap()[1].1).unwrap();
         old.set_modified(SystemTime::now() - 2 * BOUNDS.age).unwrap();
-        files(folder.path(), BOUNDS, 6).prune().unwrap();
+        files(folder.path(), 6).prune(BOUNDS).unwrap();
         assert_eq!(told(folder.path()), "-----6");
     }
 
     #[test]
     fn a_disk_that_is_short_of_room_has_no_notes_until_there_is_some() {
         let folder = tempfile::tempdir().unwrap();
-        let (log, mut notes) = (WriterLog::start(folder.path().to_owned(), BOUNDS, Zxid::ZERO).unwrap(), recorder(0));
+        let (log, mut notes) =
+            (WriterLog::start(folder.path().to_owned(), Zxid::ZERO, || Some(BOUNDS)).unwrap(), recorder(0));
         for (zxid, is_short, due) in [(1, false, "1-----"), (2, true, "------"), (3, false, "123---")] {
             write(&mut notes, zxid, zxid as u8);
             let is_reached = (0..24_000).any(|_| {
