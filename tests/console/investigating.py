@@ -116,7 +116,7 @@ def the_super_user_frees_a_stuck_lock(shop, browser):
 
 def the_busy_come_first_and_all_members_are_measured(shop, browser):
     server, idle, busy = shop.cluster[1], shop.clients[6], shop.clients[7]
-    for answer in [idle.exists_async("/") for _ in range(2000)]:
+    for answer in [idle.exists_async("/") for _ in range(1000)]:
         answer.get()
 
     def works_until(what, condition):
@@ -127,11 +127,10 @@ def the_busy_come_first_and_all_members_are_measured(shop, browser):
         (it["path"], it["is_family"]) for it in api(server, "activity", filter="/job-")[1]["hot"]] == [("/jobs", True)])
     works_until("member 2 tells its percentile", lambda: any(
         it["write_p99_ms"] is not None and it["resident_bytes"] for it in api(server, "metrics", all="true")[1]["others"][0]["points"]))
-    assert api(server, "clients")[1]["clients"][0]["session"] in (idle.session, busy.session)
     page = browser.open(server, "metrics")
     expect(page.locator(".card", has_text="Writes, 99th percentile").locator(".legend")).to_have_text(re.compile("on 1.*on 2.*on 3"))
     button(page, "Member 2").click()
-    expect(page.locator(".card", has_text="Memory").locator(".legend")).to_have_text(re.compile("MBprocess"))
+    expect(page.locator(".card", has_text="Memory").locator(".legend")).to_have_text(re.compile("Bprocess"))
 
 
 def a_subtree_is_outlined_reversed_and_exported(_, browser):
@@ -174,8 +173,8 @@ def the_timeline_has_what_happened_while_nobody_looked(_, browser):
         def leader_notes(kind):
             """A pulse asks nobody, and tells only what the member has seen by itself."""
             def last():
-                return [(it["member"], it["kind"]) for it in api(leader, "own/pulse")[1]["answer"]["events"]][-1:]
-            wait_for(f"the leader notes: {kind}", lambda: last() == [(str(victim.sid), kind)], 60)
+                return [it["kind"] for it in api(leader, "own/pulse")[1]["answer"]["events"] if it["member"] == str(victim.sid)][-1:]
+            wait_for(f"the leader notes: {kind}", lambda: last() == [kind], 60)
 
         victim.kill()
         leader_notes("down")

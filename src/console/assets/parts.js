@@ -76,12 +76,14 @@ export const Filter = ({ label, value, onText, onKeyDown }) => html`
   <input type="search" aria-label=${label} placeholder=${label} maxlength="256" value=${value}
     onInput=${event => onText(event.target.value)} onKeyDown=${onKeyDown} />`;
 
+const stacks = columns => columns.length > 3 || columns.some(it => it[2]?.includes('line')) || columns.filter(it => it[2]?.includes('wrap')).length > 1;
+
 /**
  * `columns`: [title, cell of a row, class]. `keyOf` keeps the focus on a row that moves.
- * On a phone each row of a wide table becomes a few lines: the class `minor` is left out there, and `bare` needs no title.
+ * On a phone each row of a wide table becomes a few lines: the class `minor` is left out there, `bare` needs no title, and `line` has one to itself.
  */
 export const Table = ({ label, columns, rows, empty, keyOf, classOf }) => rows.length === 0 ? html`<${Empty}>${empty}<//>` : html`
-  <div class="scroll" tabindex="0" role="group" aria-label=${label}><table class=${columns.length > 3 || columns.filter(it => it[2]?.includes('wrap')).length > 1 ? 'stacks' : ''}>
+  <div class="scroll" tabindex="0" role="group" aria-label=${label}><table class=${stacks(columns) ? 'stacks' : ''}>
     <thead><tr>${columns.map(([title, , kind]) => html`<th scope="col" class=${kind}>${title}</th>`)}</tr></thead>
     <tbody>${rows.map(row => html`
       <tr key=${keyOf?.(row)} class=${classOf?.(row)}>${columns.map(([title, cell, kind]) => html`<td class=${kind} data-title=${title}>${cell(row)}</td>`)}</tr>`)}
