@@ -30,6 +30,7 @@ PASSWORD = "the-password"
 SCHEMES = ["x509", "sasl", "proven", "claimed"]
 EPHEMERAL_SEQUENTIAL, NODE_DELETED = 3, 2
 ADMIN = "admin.enableServer=true\nadmin.serverAddress=127.0.0.1\nadmin.serverPort=0\naudit.enable=true\n"
+OPENER = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 
 
 def digest(login):
@@ -135,10 +136,21 @@ def button(member, session, login=f"super:{PASSWORD}"):
     request = urllib.request.Request(f"http://{admin(member)}/api/end-session", json.dumps({"session": session}).encode(),
                                      {"Content-Type": "application/json", "Authorization": f"digest {login}"})
     try:
-        with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request, timeout=60) as answer:
+        with OPENER.open(request, timeout=60) as answer:
             return answer.status, answer.read().decode()
     except urllib.error.HTTPError as refusal:
         return refusal.code, refusal.read().decode()
+
+
+def check_history(member, session, writes):
+    """The history of the running member names these writers."""
+    with member.connect() as client:
+        client.sync()
+    with OPENER.open(f"http://{admin(member)}/api/history?session={session:#x}", timeout=60) as answer:
+        changes = {int(change["zxid"], 16): change["writer"] for change in json.load(answer)["changes"]}
+    for zxid, _, due in writes:
+        users = [f"{'proven' if user['is_proven'] else 'claimed'} {user['name']}" for user in changes[zxid]["users"]]
+        expect([changes[zxid]["address"], *users] == due, f"the history of {member} blames {zxid:#x} of {due} on {changes[zxid]}")
 
 
 def says(outcome, code, words):
@@ -190,6 +202,7 @@ def ours():
         session, writes = write_everywhere(cluster.members)
         for member in cluster.members:
             check_notes(member, session, writes)
+            check_history(member, session, writes)
         # A member that was away gets the notes of that time, and so does its observer.
         observer.stop()
         master.stop()
@@ -267,6 +280,7 @@ def alone():
         check_expired(client, server)
         says(button(server, session), 404, "ended already")
         free_lock(server, server)
+        check_history(server, *write_everywhere([server]))
         written = write_everywhere([server])
         server.stop()
         check_notes(server, *written)
