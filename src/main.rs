@@ -34,6 +34,7 @@ fn main() -> ExitCode {
     if let Err(code) = log::start(&log) {
         return code;
     }
+    cli::manual::offer_to_console();
     match command {
         Command::Serve(args) => args.request().map_or_else(|error| refuse(&error), serve),
         Command::Container => cli::container::prepare().map_or_else(cli::container::Refusal::tell, serve),

@@ -64,6 +64,11 @@ pub fn help(args: &HelpArgs) -> Result<(), String> {
     show(&found.join("\n"))
 }
 
+/// Lets the console link into the manual.
+pub fn offer_to_console() {
+    ringkeeper_console::offer_manual(pages::all);
+}
+
 /// Errors: the code is unknown.
 pub fn explain(args: &ExplainArgs) -> Result<(), String> {
     let codes = pages::codes();

@@ -87,6 +87,19 @@ impl Shard {
         (found, next)
     }
 
+    /// The paths that one session watches in a slice of the table, and where the next slice begins.
+    #[doc(hidden)]
+    pub fn show_watches_of(&self, session: SessionId, from: u32) -> (Vec<(String, Mode)>, Option<u32>) {
+        let mut found = Vec::new();
+        let next = self.watches.scan(from, limits::CONSOLE_SLICE, |watcher, path, mode| {
+            let is_short = path.len() <= limits::CONSOLE_PATH_BYTES_MAX;
+            if is_short && self.client_in(watcher).is_some_and(|c| c.session == session) {
+                found.push((path.to_owned(), mode));
+            }
+        });
+        (found, next)
+    }
+
     /// Takes the samples, and asks for the next ones. Sampling ends by itself when there are enough.
     pub fn take_samples(&mut self) -> Samples {
         let guarded = |path: Box<str>| self.tree.guards(&path).map(|guards| (path, guards));
