@@ -90,6 +90,8 @@ STEPS = [
     suite("packing", DEFAULT, "python3 tests/crash/packing.py", "tools"),
     suite("formats", DEFAULT, "python3 tests/install/formats.py", "tools venv"),
     suite("folders", DEFAULT, "python3 tests/install/folders.py", "tools debian venv"),
+    suite("past", DEFAULT, "python3 tests/ensemble/past.py", "debian venv"),
+    suite("who", DEFAULT, "python3 tests/ensemble/who.py", "debian venv jars39"),
     Step("unit", BOTH, tests=[cargo.UNIT]),
     suite("convert", DEFAULT, "bash tests/convert/run.sh", "debian"),
     Step("seeds", [QUICK], tests=["simulation", "cluster_simulation"], arguments=["no_seed_breaks_a_promise"],

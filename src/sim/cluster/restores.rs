@@ -12,9 +12,6 @@ use super::world::Cluster;
 use crate::disk::Media;
 use crate::rng::Rng;
 
-/// One seed in so many has restores.
-const SEEDS_PER_RESTORING: u64 = 8;
-
 /// A restore that a leader has accepted, and whose end it has not told yet.
 #[derive(Clone, Copy)]
 pub struct Restoring {
@@ -27,7 +24,8 @@ pub struct Restoring {
 impl<M: Machine> Cluster<M> {
     pub(super) fn has_restores(&self) -> bool {
         let is_drawn = match self.options.sabotage {
-            None => self.options.seed.is_multiple_of(SEEDS_PER_RESTORING),
+            // Half of them also spare files for the history.
+            None => matches!(self.options.seed % 16, 0 | 4),
             Some(sabotage) => sabotage == Sabotage::RestoresSessions,
         };
         is_drawn && self.history.has_leaders
