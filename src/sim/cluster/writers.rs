@@ -1,5 +1,5 @@
 //! The notes on who made each transaction: each member's files, which lose a piece now and then, and the check that
-//! they never name the wrong client (invariant 54).
+//! they never name the wrong client (invariant 56).
 
 use std::collections::BTreeSet;
 
@@ -73,7 +73,7 @@ impl<M: Machine> Cluster<M> {
             let newest = replica.map(|replica| replica.newest_writer_notes());
             let mut writers = Writers::default();
             if !this.writer_files.files.iter().chain(&newest).all(|file| writers.add(file)) {
-                return Err(format!("member {} has notes that cannot be read (invariant 54)", this.id));
+                return Err(format!("member {} has notes that cannot be read (invariant 56)", this.id));
             }
             for (key @ (session, _), zxid) in &commits.ledger {
                 let Some(writer) = writers.of(SessionId(*session), Zxid(*zxid)) else { continue };
@@ -84,7 +84,7 @@ impl<M: Machine> Cluster<M> {
                 // The simulator gives a `reconfig` other identities behind its client's back.
                 if address.chain(users).collect::<BTreeSet<_>>() != due.collect() && !matches!(op, Op::Reconfig { .. })
                 {
-                    return Err(format!("member {} blames {zxid:#x} of {ids:?} on {writer:?} (invariant 54)", this.id));
+                    return Err(format!("member {} blames {zxid:#x} of {ids:?} on {writer:?} (invariant 56)", this.id));
                 }
             }
         }
