@@ -156,3 +156,8 @@ fn a_member_that_forgets_its_list_of_servers_is_noticed() {
 fn a_shard_that_serves_without_a_lease_is_noticed() {
     seeds::notice(run, Sabotage::NoLeases, &["invariant 49"]);
 }
+
+#[test]
+fn a_lost_note_that_blames_the_wrong_client_is_noticed() {
+    seeds::notice(run, Sabotage::HidesLostNotes, &["invariant 56"]);
+}

@@ -153,6 +153,7 @@ async fn ask<T: Send + 'static>(
     control.admit_as_client(user.ids.clone()).await?;
     let permit = PERMITS.acquire().await;
     let (standing, bounds) = (standing(user).await?, history_bounds(&locked(&user.console.effective)));
+    let newest_writers = control.machines.replica(|replica, _, _| replica.newest_writer_notes()).await?;
     let mut files = control.config.history_files();
     files.may_write = !standing.is_short;
     let visitor =
@@ -166,6 +167,7 @@ async fn ask<T: Send + 'static>(
             committed::part_of(&files, standing.durable, standing.committed).ok_or(Error::Empty).and_then(|reach| {
                 let mut source = Source::new(&files, reach, &bounds, now());
                 (source.is_over, source.answer_bytes_max) = (&is_over, ANSWER_BYTES_MAX);
+                source.newest_writers = &newest_writers;
                 Ok((query(&source, visitor.as_ref().map(|it| it as _))?, doubt(standing, reach.through)))
             });
         drop((answer.send(found), permit));

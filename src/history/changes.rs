@@ -202,6 +202,7 @@ impl Source<'_> {
         let mut writers = Writers::default();
         // A file that is gone or damaged leaves writers unknown.
         names.iter().filter_map(|name| self.files.whole(name).ok()).for_each(|file| _ = writers.add(&file));
+        writers.add(self.newest_writers);
         for change in changes {
             change.writer = writers.of(change.session, change.zxid).map(|writer| {
                 let users = writer.users.into_iter().map(|it| User {

@@ -56,6 +56,8 @@ pub struct Source<'a> {
     pub answer_bytes_max: usize,
     /// For new indexes. Tests make them finer.
     pub block_bytes: usize,
+    /// The notes on writers that a running server has in memory. Its files may lack the last of them.
+    pub newest_writers: &'a [u8],
 }
 
 impl<'a> Source<'a> {
@@ -71,6 +73,7 @@ impl<'a> Source<'a> {
             is_over: &|| false,
             answer_bytes_max: usize::MAX,
             block_bytes: index::BLOCK_BYTES,
+            newest_writers: &[],
         }
     }
 

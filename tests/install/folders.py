@@ -311,7 +311,7 @@ def the_data_is_deleted_or_replaced():
         (host.data / "ringkeeper").mkdir(parents=True)
 
     backup = apache()[0]
-    for lose in lambda it: shutil.rmtree(it.data), lambda it: run("sh", "-c", f"rm {it.data}/ringkeeper/*"), replace:
+    for lose in lambda it: shutil.rmtree(it.data), lambda it: run("sh", "-c", f"rm -r {it.data}/ringkeeper/*"), replace:
         host = Host()
         host.log = host.data
         host.launch().names("lost")

@@ -51,7 +51,8 @@ def failing_commands_give_a_code_that_is_explained():
     nobody = "--server 127.0.0.1:1 --connect-timeout 1"
     for command in ["serve /none", "check-config /none", "adopt /none", "health /none", "import /none --data-dir /none",
                     "export --data-dir /none /none", "cert /dev/null/keys", "inspect /none", "recover /none", "help nonsense", "explain 1",
-                    f"member list {nobody}", f"ok-to-stop {nobody}", f"handover {nobody}", f"slow {nobody}", f"shell {nobody} ls /"]:
+                    f"member list {nobody}", f"ok-to-stop {nobody}", f"handover {nobody}", f"slow {nobody}",
+                    f"end-session 0x1 {nobody}", f"shell {nobody} ls /"]:
         said = run("ringkeeper", *command.split(), fails=True)
         expect(code := re.search(r"\[(RK\d{4})]", said), f"ringkeeper {command} gives no code: {said}")
         run("ringkeeper", "explain", code[1])

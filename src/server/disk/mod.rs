@@ -18,6 +18,7 @@
 //! | `notes.rs`, `identity.rs` | `note_writer` | the files `has-journal` and `identity` |
 //! | `loss_monitor.rs` | `data-watch` | stops the server when its files vanish |
 //! | `audit_log.rs` | `audit` | the audit log |
+//! | `writer_log.rs` | `writer-notes` | the notes on who made each transaction |
 //!
 //! Does not know: what a batch or a snapshot contains, or when one is due.
 
@@ -47,3 +48,4 @@ mod snapshot_load;
 mod spare;
 pub mod stretches;
 mod write_throttle;
+pub mod writer_log;

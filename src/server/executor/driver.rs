@@ -39,6 +39,7 @@ use crate::disk::audit_log::AuditLog;
 use crate::disk::effects::DiskPort;
 use crate::disk::files::DataDirs;
 use crate::disk::stretches::Stretches;
+use crate::disk::writer_log::WriterLog;
 use crate::peers::{self, Peers};
 use crate::start::host::Board;
 
@@ -76,6 +77,8 @@ pub struct ReplicaSide<R> {
     pub stretches: Option<Stretches>,
     /// `None`: there is no audit log.
     pub audit_log: Option<Arc<AuditLog>>,
+    /// `None`: it is not noted who makes each transaction.
+    pub writer_log: Option<Arc<WriterLog>>,
 }
 
 pub struct Driver<S, R> {
@@ -338,6 +341,9 @@ impl<S: ShardMachine, R: ReplicaMachine> Driver<S, R> {
                 peers.on_tick(&self.engine.poller, now);
             }
             replica.machine.on_tick(now, &mut self.replica_out);
+            if let Some(log) = &replica.writer_log {
+                log.on_tick(replica.machine.is_short_of_room(), |is_lost| replica.machine.take_writer_notes(is_lost));
+            }
         }
         self.shard_tick_due |= due;
         if self.shard_tick_due
@@ -500,6 +506,9 @@ impl<S: ShardMachine, R: ReplicaMachine> Driver<S, R> {
             Phase::Starting | Phase::Running | Phase::Leaving | Phase::Quiescing => false,
             Phase::Halted => true,
             Phase::Flushed => {
+                if let Some(ReplicaSide { machine, writer_log: Some(log), .. }) = &mut self.replica {
+                    log.on_last(|is_lost| machine.take_writer_notes(is_lost));
+                }
                 if let Some(peers) = self.replica.as_mut().and_then(|replica| replica.peers.as_mut()) {
                     peers.close_all();
                 }

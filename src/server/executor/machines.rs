@@ -12,6 +12,7 @@ use ringkeeper_machines::shard::SecureNews;
 use ringkeeper_machines::{replica, shard};
 use ringkeeper_state::journal::{BatchId, DiskNews, SegmentId};
 use ringkeeper_state::mail::{HostFacts, ToReplica, ToShard};
+use ringkeeper_state::writers::Unsaved;
 use ringkeeper_wire::base::{ConnId, Instant, LinkId, Now, Zxid};
 
 use super::helper::News;
@@ -98,6 +99,16 @@ pub trait ReplicaMachine: Send + 'static {
     fn take_room_order(&mut self) -> Option<RoomOrder> {
         None
     }
+    #[doc(hidden)]
+    fn note_writers(&mut self, _now: Now) {}
+    #[doc(hidden)]
+    fn take_writer_notes(&mut self, _is_lost: bool) -> Option<Unsaved> {
+        None
+    }
+    #[doc(hidden)]
+    fn is_short_of_room(&self) -> bool {
+        false
+    }
 
     // Names of 0.1.0, for its callers.
     #[doc(hidden)]
@@ -159,6 +170,15 @@ impl ShardMachine for shard::Shard {
 }
 
 impl ReplicaMachine for replica::Replica {
+    fn note_writers(&mut self, now: Now) {
+        self.note_writers(now);
+    }
+    fn take_writer_notes(&mut self, is_lost: bool) -> Option<Unsaved> {
+        self.take_writer_notes(is_lost)
+    }
+    fn is_short_of_room(&self) -> bool {
+        self.standing().is_some_and(|standing| standing.is_short)
+    }
     fn on_room(&mut self, news: RoomNews, now: Now, out: &mut replica::Effects) {
         self.on_room(news, now, out);
     }

@@ -96,6 +96,7 @@ fn boot_and_serve(
     serve_packing(
         setup,
         if config.journal.pack_journal { ClosedSegments::Pack } else { ClosedSegments::Leave },
+        Some(effective.clone()),
         |dirs, now| {
             // Not before the server has taken the signals, which the thread would get otherwise.
             audit_log.map_or(Ok(()), AuditLog::start).map_err(|error| ServeError::Boot(error.to_string()))?;

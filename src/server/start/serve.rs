@@ -31,6 +31,7 @@ use crate::disk::files::{DataDirs, Lock, LockError};
 use crate::disk::loss_monitor::LossMonitor;
 use crate::disk::room::{RETRY_PAUSE, is_out_of_space};
 use crate::disk::stretches::{self, Stretches};
+use crate::disk::writer_log;
 use crate::executor::backend::IoBackend;
 use crate::executor::driver::{Driver, ReplicaSide, ShardMail, ShardSide};
 use crate::executor::helper::News;
@@ -219,7 +220,7 @@ pub fn serve<S: ShardMachine, R: ReplicaMachine>(
     connect: impl FnOnce(CallSender<R, replica::Effects>, Vec<CallSender<S, shard::Effects>>),
     ready: impl FnOnce(&[(SocketAddr, TlsMode)], &IoBackend),
 ) -> Result<(), ServeError> {
-    serve_packing(setup, ClosedSegments::Leave, boot, connect, ready)
+    serve_packing(setup, ClosedSegments::Leave, None, boot, connect, ready)
 }
 
 /// What becomes of the journal's closed segments (`ringkeeper.packJournal`).
@@ -233,6 +234,7 @@ pub(super) enum ClosedSegments {
 pub(super) fn serve_packing<S: ShardMachine, R: ReplicaMachine>(
     setup: Setup,
     closed_segments: ClosedSegments,
+    history_settings: Option<ringkeeper_console::Effective>,
     boot: impl FnOnce(&DataDirs, Now) -> Result<Booted<S, R>, ServeError>,
     connect: impl FnOnce(CallSender<R, replica::Effects>, Vec<CallSender<S, shard::Effects>>),
     ready: impl FnOnce(&[(SocketAddr, TlsMode)], &IoBackend),
@@ -260,7 +262,9 @@ pub(super) fn serve_packing<S: ShardMachine, R: ReplicaMachine>(
             "forceSync=no: what clients are told is written may be lost when the machine loses power"
         );
     }
-    let booted = boot(&dirs, clock::now())?;
+    let mut booted = boot(&dirs, clock::now())?;
+    let writer_log = history_settings.map(|it| writer_log::start(&mut booted.replica, &dirs, it));
+    let writer_log = writer_log.transpose().map_err(cannot_start)?;
     // A write may be under way however this function ends. No other server may have the directories until the last
     // thread of this process is gone.
     std::mem::forget(lock);
@@ -268,7 +272,8 @@ pub(super) fn serve_packing<S: ShardMachine, R: ReplicaMachine>(
     let packs = closed_segments == ClosedSegments::Pack;
     let disk =
         DiskSettings { dirs, force_sync: setup.force_sync, slow_write, open_segment: monitor.open_segment(), packs };
-    let plan = Plan::build(&setup, booted, listeners, peer_listeners, disk, descriptors).map_err(cannot_start)?;
+    let mut plan = Plan::build(&setup, booted, listeners, peer_listeners, disk, descriptors).map_err(cannot_start)?;
+    plan.assignments.iter_mut().flat_map(|it| &mut it.replica).for_each(|it| it.writer_log = writer_log.clone());
     let stop = plan.stop.clone();
     let monitor_handle = monitor.start(stop.clone()).map_err(cannot_start)?;
     let replica = plan
@@ -290,6 +295,7 @@ pub(super) fn serve_packing<S: ShardMachine, R: ReplicaMachine>(
     for thread in threads {
         let _ = thread.join();
     }
+    writer_log.iter().for_each(|log| log.finish());
     monitor_handle.finish();
     // The monitor's last check may have found the cause of a halt.
     stop.why().map_or(ended, |why| Err(ServeError::Halted(why)))
@@ -523,8 +529,7 @@ impl<S: ShardMachine, R: ReplicaMachine> Plan<S, R> {
             setup.http_descriptors + if setup.peers.is_some() { peers::DESCRIPTORS_MAX } else { 0 },
         );
         assignments[at[0]].shard.as_mut().expect("placed above").acceptor = Some(acceptor);
-        let wake = &wakes[replica_at];
-        let (dirs, mut bulk) = (disk.dirs.clone(), Bulk::default());
+        let (wake, dirs, mut bulk) = (&wakes[replica_at], disk.dirs.clone(), Bulk::default());
         let ensemble = join_ensemble(setup, (peer_listeners, client_listeners), wake, &dirs, &mut bulk)?;
         let (peers, stretches) = ensemble.unzip();
         assignments[replica_at].replica = Some(ReplicaSide {
@@ -538,6 +543,7 @@ impl<S: ShardMachine, R: ReplicaMachine> Plan<S, R> {
             peers,
             stretches,
             audit_log: setup.trail.clone(),
+            writer_log: None,
         });
         bulk.start(setup.engine != EnginePreference::Epoll)?;
         Ok(Plan { stop, assignments, says: booted.says })

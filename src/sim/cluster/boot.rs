@@ -60,6 +60,7 @@ impl<M: Machine> Cluster<M> {
         for shard in 0..usize::from(self.plan.shard_count) {
             self.schedule_for_member(member, 0, MemberEvent::ShardTick { shard });
         }
+        self.begin_writer_notes(member);
         self.give_keys(member);
         self.give_identity(member);
         self.note_damage(member);

@@ -41,6 +41,7 @@ impl<M: Machine> Cluster<M> {
                 let late = self.rng.below(2_000);
                 self.schedule_for_member(member, replica::Replica::TICK_MS * 1000 + late, MemberEvent::ReplicaTick);
                 self.replica_turn(member, |machine, now, out| machine.on_tick(now, out))?;
+                self.save_writer_notes(member);
                 self.check_stalled_leader(member)?;
                 if self.plan.is_standalone() && self.is_open(member) {
                     self.standalone_expiry.check_overdue(self.plan.tick_ms, self.now)?;

@@ -170,7 +170,7 @@ impl PeerLinkChecker {
                 return Ok(ended);
             }
             PING if self.phase >= SyncPhase::Promised => {}
-            REVALIDATE | SYNC | PREPARE | HOMES if self.phase == SyncPhase::Live => {}
+            REVALIDATE | SYNC | PREPARE | HOMES | super::packets::NOTES if self.phase == SyncPhase::Live => {}
             LEADER_INFO | DIFF | TRUNC | SNAP | PROPOSAL | COMMIT | INFORM | NEW_LEADER | UP_TO_DATE | PING
             | REVALIDATE | SYNC => {
                 return Err(format!("it comes in phase {:?} (invariant 28)", self.phase));
@@ -293,7 +293,8 @@ impl PeerLinkChecker {
                 }
                 self.last_ack = zxid;
             }
-            PING | REQUEST | REVALIDATE | PREPARE if self.phase >= SyncPhase::Taken => {}
+            PING | REQUEST | REVALIDATE | PREPARE | super::packets::ASK_FOR_NOTES if self.phase >= SyncPhase::Taken => {
+            }
             FOLLOWER_INFO | OBSERVER_INFO | ACK_EPOCH | ACK | PING | REQUEST | REVALIDATE => {
                 return Err(format!("it comes in phase {:?} (invariant 28)", self.phase));
             }

@@ -169,6 +169,7 @@ pub struct Member<M> {
     /// The damaged byte on its disk.
     pub flip: Option<Flip>,
     pub file_faults: FileFaultState,
+    pub(super) writer_files: super::writers::WriterFiles,
     /// The corrupt bytes of a standalone server. They are repaired when it has started or refused to.
     pub corruptions: Vec<Flip>,
     /// When it last started, in microseconds.
@@ -203,6 +204,7 @@ impl<M> Member<M> {
             lost: false,
             flip: None,
             file_faults: FileFaultState::default(),
+            writer_files: Default::default(),
             corruptions: Vec::new(),
             since: 0,
             has_started: false,

@@ -59,6 +59,7 @@ mod targeted_faults;
 #[cfg(test)]
 mod tests;
 mod world;
+mod writers;
 
 use plan::Plan;
 use ringkeeper_machines::replica::Replica;
@@ -115,6 +116,8 @@ pub enum Sabotage {
     CountsNoFiles,
     /// The history takes all that a member's disk has for committed.
     PastShowsProposals,
+    /// After some notes on who made the transactions are lost, their file goes on as if they were there.
+    HidesLostNotes,
 }
 
 /// The counters of a run.

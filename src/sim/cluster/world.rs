@@ -303,7 +303,8 @@ impl<M: Machine> Cluster<M> {
             self.test_recovery(&mut rng)?;
         }
         self.run_until(end)?;
-        self.heal_and_check()
+        self.heal_and_check()?;
+        self.check_writer_notes()
     }
 
     pub(super) fn run_until(&mut self, end: u64) -> Result<(), String> {

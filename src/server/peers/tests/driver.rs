@@ -153,6 +153,7 @@ fn start(serves: Option<u16>) -> Running {
             peers: Some(Peers::new(listeners, resolver, Allowlist::new(callers), None, epochs, None, KeepAlive::Off)),
             stretches: None,
             audit_log: None,
+            writer_log: None,
         };
         let driver = Driver::<Shard, Player>::new(
             None,
