@@ -42,6 +42,7 @@ pub static ROUTES: &[Route] = &[
     everywhere("/ready", || get(probes::ready_as_keeper), "the same verdict with the JSON of ClickHouse Keeper"),
     admin("GET", "/member", || get(super::member::show), "this server's id, client ports, version and zxid, and its list of members; needs no quorum"),
     admin("POST", "/handover", || axum::routing::post(super::handover::run), "moves leadership away from this server, with ?to=ID to that one; no client loses its connection"),
+    admin("POST", "/end-session", || axum::routing::post(crate::end_session::by_command), "ends the session ?session=0x..., whichever member it uses; for the super user"),
     admin("GET", "/slow", || get(slow::list), "the last slow requests, newest first, with the time of each stage; needs authorization"),
     admin("GET", "/backup/source", || get(backup_source::show), "for `ringkeeper backup`: this server's role and zxid, and the admin ports of the other members; needs authorization"),
     admin("GET", "/backup/transactions", || get(transactions::list), "for `ringkeeper backup save --follow`: the committed transactions behind ?after=ZXID; needs authorization"),
