@@ -212,10 +212,12 @@ def damage_and_a_restore_are_named():
 def main() -> None:
     servers.exit_on_signal()
     limit_seconds(300)
-    for name in sys.argv[1:] or CHECKS:
+    names = sys.argv[1:] or list(CHECKS)
+    for name in names:
         began = time.monotonic()
         CHECKS[name]()
         print(f"ok: {name}, {time.monotonic() - began:.0f} s", flush=True)
+    print(f"past: {len(names)} passed, 0 failed")
 
 
 if __name__ == "__main__":

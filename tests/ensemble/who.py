@@ -299,7 +299,7 @@ def main():
     names = sys.argv[1:] or list(CHECKS)
     for name in names:
         CHECKS[name]()
-    print(f"who: {', '.join(names)}: passed")
+    print(f"who: {len(names)} passed, 0 failed")
 
 
 if __name__ == "__main__":

@@ -1,3 +1,5 @@
+//! Plans of undos, carried out on small trees and on random ones.
+
 use bytes::Bytes;
 use ringkeeper_state::tree::{CONTAINER_OWNER, ttl_owner};
 use ringkeeper_wire::base::{Id, Perms, SessionId, SplitMix64, Stat, Zxid};

@@ -53,7 +53,7 @@ impl Kind {
     /// The sentence and its code: that of the kind, unless the sentence ends with a more exact one.
     fn split(self, why: &str) -> (&str, &str) {
         match why.rfind(" [RK") {
-            Some(at) if why.len() == at + " [RK0000]".len() && why.ends_with(']') => (&why[..at], &why[at + 1..]),
+            Some(at) if why.len() == at + " [RKnnnn]".len() && why.ends_with(']') => (&why[..at], &why[at + 1..]),
             _ => (why, self.code()),
         }
     }
