@@ -1,0 +1,110 @@
+#!/usr/bin/env python3
+"""What the history and a backup cost, on one server.
+
+    tests/soak/history_cost.py writes [--rounds 10]     pipelined writes with the history on and off, in turns
+    tests/soak/history_cost.py query [--millions 100]   all changes of one path, out of so many; needs 120 MB of disk for each million
+    tests/soak/history_cost.py backup [--millions 10]   p99 of a steady load on so many znodes, with and without a backup, in turns
+"""
+
+import argparse
+import json
+import statistics
+import subprocess
+import sys
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any
+
+sys.path.append(str(Path(__file__).resolve().parent.parent / "lib"))
+
+import servers  # noqa: E402
+
+BINARY = servers.ringkeeper_binary()
+PIPELINED = "--workload write -c 128 -k 16 --warmup 1s"
+
+
+@contextmanager
+def serving(settings: str = "") -> Iterator[tuple[servers.Server, list[str]]]:
+    """A server, and the options by which a command reaches it."""
+    admin = servers.unused_ports(1)[0]
+    usual = f"maxClientCnxns=0\nadmin.serverAddress=127.0.0.1\nadmin.serverPort={admin}\nadmin.rateLimiterIntervalInMS=0\n"
+    with servers.Server("ringkeeper", usual + settings) as server:
+        yield server, ["--server", f"127.0.0.1:{server.port}", "--admin", f"127.0.0.1:{admin}"]
+
+
+def bench(server: servers.Server, options: str) -> dict[str, Any]:
+    command = [BINARY, "bench", "--server", f"127.0.0.1:{server.port}", "--json", "--quiet", "--keep", *options.split()]
+    return json.loads(subprocess.run(command, stdout=subprocess.PIPE, check=True).stdout)
+
+
+def output(*words: str) -> str:
+    return subprocess.run([BINARY, *words], stdout=subprocess.PIPE, check=True, text=True).stdout
+
+
+def spread(figures: list[float], form: str) -> str:
+    return f"{statistics.median(figures):{form}} ({min(figures):{form}} to {max(figures):{form}})"
+
+
+def writes(options: argparse.Namespace) -> None:
+    ratios = []
+    for number in range(options.rounds):
+        rates = {}
+        for hours in sorted([0, 24], reverse=number % 2 == 1):
+            with serving(f"ringkeeper.historyHours={hours}\n") as (server, _):
+                rates[hours] = bench(server, f"{PIPELINED} --duration 2s")["ops_per_s"]
+        ratios.append(rates[24] / rates[0])
+    print(f"writes a second with the history, to without: {spread(ratios, '.3f')}")
+
+
+def query(options: argparse.Namespace) -> None:
+    with serving("ringkeeper.historyMb=1000000\nsnapCount=20000000\n") as (server, reach):
+        output("shell", *reach[:2], "create", "/asked", "0")
+        changes, own = 0, 1
+        while changes < (options.millions or 100) * 1e6:
+            bench(server, f"{PIPELINED} --root /load{own} --value-bytes 10 --keys 10000 --duration 4s")
+            output("shell", *reach[:2], "set", "/asked", str(own))
+            changes, own = int(servers.four_letter_word(server.port, "srvr").split(b"Zxid: ")[1].split()[0], 16), own + 1
+        # A calm server indexes its segments.
+        began, last, folder = time.monotonic(), -1, server.directory / "data/ringkeeper/history"
+        while last != (last := len(list(folder.glob("index.*")))):
+            time.sleep(5)
+        print(f"{changes:,} changes; {last} segments are indexed after {time.monotonic() - began:.0f} s")
+        seconds = []
+        for _ in range(11):
+            began = time.monotonic()
+            listed = output("history", "/asked", "--json", *reach).splitlines()
+            seconds.append(time.monotonic() - began)
+            assert len(listed) == own, listed
+        print(f"the whole command for the {own} changes of one path: {spread(seconds, '.3f')} s")
+
+
+def backup(options: argparse.Namespace) -> None:
+    with serving("snapCount=1000000000\nsnapSizeLimitInKb=0\n") as (server, reach):
+        bench(server, f"--measure load-znodes --count {int((options.millions or 10) * 1e6)}")
+        load, p99 = "-c 16 --rate 10000 --warmup 500ms --duration", {False: [], True: []}
+        for number in range(options.rounds):
+            p99[False].append(bench(server, f"{load} 5s --root /calm{number}")["all"]["p99_us"])
+            began = time.monotonic()
+            with subprocess.Popen([BINARY, "backup", "save", "-", *reach], stdout=subprocess.DEVNULL, stderr=subprocess.PIPE) as saving:
+                p99[True].append(bench(server, f"{load} 5s --root /saving{number}")["all"]["p99_us"])
+                told = saving.communicate()[1]
+            assert saving.returncode == 0, told
+            print(f"a backup has ended after {time.monotonic() - began:.0f} s")
+        print(f"p99 of 10:1 at 10,000 a second: {spread(p99[False], '.0f')} us; during a backup {spread(p99[True], '.0f')} us")
+
+
+def main() -> None:
+    parts = {part.__name__: part for part in (writes, query, backup)}
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("what", choices=parts)
+    parser.add_argument("--millions", type=float)
+    parser.add_argument("--rounds", type=int, default=10)
+    options = parser.parse_args()
+    servers.exit_on_signal()
+    parts[options.what](options)
+
+
+if __name__ == "__main__":
+    main()
