@@ -115,7 +115,7 @@ def every_member_knows_and_a_lonely_one_shows_no_proposal():
         client = leader.connect()
         note = leader.data / "ringkeeper/history/committed"
         last = client.set("/app", b"committed").mzxid
-        wait_for("the commit is noted", lambda: int.from_bytes(note.read_bytes()[16:24], "little") >= last, 10)
+        wait_for("the commit is noted", lambda: note.exists() and int.from_bytes(note.read_bytes()[16:24], "little") >= last, 10)
         for follower in followers:
             follower.pause()
         client.link.sendall(wire.frame(wire.header(99, wire.CREATE) + wire.create("/app/never-committed")))
