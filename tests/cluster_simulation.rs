@@ -62,6 +62,8 @@ fn rare_seeds_keep_every_promise() {
         (415_082, "a leader stops receiving before UPTODATE"),
         (612_835, "a silent hostile peer has the id of a member that comes back"),
         (613_895, "power fails again before a start has noted what it found"),
+        (700_493, "a multi replaces a closed znode by an open one"),
+        (701_069, "snapshots of transactions without a quorum take the last inodes"),
     ];
     for (seed, what) in cases {
         if let Err(violation) = run(seed, None) {

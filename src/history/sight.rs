@@ -153,9 +153,12 @@ impl Sight<'_> {
         let paths = Vec::from_iter(BTreeSet::from_iter(changes.iter().flat_map(|change| guards(&change.path, top))));
         let today = self.today(&paths, oldest)?;
         // Most znodes never get another ACL. Then the living one tells it, and no snapshot is read.
+        // But a multi may have deleted a namesake before it created that one.
+        let deleted = changes.iter().filter(|change| change.op == "delete");
+        let deleted = BTreeSet::from_iter(deleted.map(|change| (change.zxid, change.path.as_str())));
         let is_settled = |path: &str, zxid| {
             let (present, _) = &today.present[path];
-            present.has_first_acl && present.was_there_at(zxid)
+            present.has_first_acl && present.was_there_at(zxid) && !deleted.contains(&(zxid, path))
         };
         let unsettled =
             changes.iter().flat_map(|change| guards(&change.path, top).filter(|path| !is_settled(path, change.zxid)));
