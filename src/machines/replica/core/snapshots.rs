@@ -474,6 +474,12 @@ impl Core {
         let surplus = good.len().saturating_sub(count.max(1)).min(good.len().div_ceil(16));
         let (oldest, before) = (good[surplus].min(needed), out.disk.len());
         self.purge_before(oldest, &[], out);
+        if count == 1 && out.disk.len() == before {
+            // Without a quorum nothing later is committed, and those between the needed one and the newest pile up.
+            let between = good.iter().rev().skip(1).copied().rfind(|zxid| *zxid > needed);
+            self.snapshots.kept.retain(|kept| Some(kept.zxid) != between);
+            out.disk.extend(between.map(DiskEffect::DeleteSnapshot));
+        }
         match out.disk.len() > before {
             true => PurgeStep::Before { oldest, snapshots_left: self.snapshots.kept.len() },
             false => PurgeStep::Nothing,

@@ -5,7 +5,7 @@
 //! 1. what the regular purge would delete, if it is due or has spared files for the history;
 //! 2. the oldest snapshots beyond `retain_count`, with their journal;
 //! 3. replaced histories and damaged files;
-//! 4. all snapshots before the newest that is whole and committed.
+//! 4. all snapshots before the newest that is whole and committed, and then those between it and the very newest.
 //!
 //! If only a new snapshot would free more, one is taken. The journal leaves room for it. Under a quota that only
 //! failures have shown nobody knows how much that is, so there the snapshot gets the first try at what step 4 frees.
