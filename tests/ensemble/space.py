@@ -97,15 +97,19 @@ def fill(member: Member, leave: int = 0) -> Path:
     filler = member.data / "filler"
     with open(filler, "ab", buffering=0) as file:
         # A file that the server has half written would give room back: when it is finished, given up, or found by a start.
-        for _ in range(40):
-            drafts = files(member, ".tmp*")
+        # So would the notes on writers, which go when the disk is short.
+        def passing() -> list[Path]:
+            return files(member, ".tmp*") + files(member, "history/writers.*")
+
+        for _ in range(60):
+            drafts = passing()
             for draft in [] if member.running else drafts:
                 draft.unlink()
             for size in 1 << 20, 1024:
                 with contextlib.suppress(OSError):
                     while True:
                         file.write(bytes(size))
-            if not drafts and not files(member, ".tmp*"):
+            if not drafts and not passing():
                 break
             time.sleep(0.05)
         file.truncate(os.fstat(file.fileno()).st_size - leave)
